@@ -9,7 +9,7 @@ import { BaseSequencer, type TestSpecification } from "vitest/node";
  * Each takes from half a minute to several minutes. They cover code that rarely changes, or that smaller tests
  * also cover.
  */
-const LONG = [
+const LONG_TESTS = [
   "test/**/*.long.test.ts",
   "test/cli/{recover-command,up}.test.ts",
   "test/deploy/{containers,machines,pods,redis-group,secured-containers,secured-pods}.test.ts",
@@ -24,7 +24,7 @@ const LONG = [
   "test/languages/python.test.ts",
   "test/mesh/{callers-table,statistics-mesh}.test.ts",
 ];
-const isAll = process.env["TASKMESH_ALL_TESTS"] === "true";
+const includesLongTests = process.env["TASKMESH_ALL_TESTS"] === "true";
 
 /**
  * A fake clock also captures the timers of whatever an earlier file in the same worker left running, such as
@@ -42,7 +42,7 @@ function filesWithFakeClock(): string[] {
  * Most files share a worker and its modules, because loading the modules takes longer than running the tests.
  * These get a worker of their own: they replace the clock, or observe the first use of a module.
  */
-const APART = [
+const ISOLATED = [
   "test/model/*.test.ts",
   "test/node/presence/*.test.ts",
   "test/worker/generated/*.test.ts",
@@ -71,7 +71,7 @@ class SlowestFirst extends BaseSequencer {
 export default defineConfig({
   test: {
     sequence: { sequencer: SlowestFirst },
-    exclude: [...configDefaults.exclude, ...(isAll ? [] : LONG)],
+    exclude: [...configDefaults.exclude, ...(includesLongTests ? [] : LONG_TESTS)],
     setupFiles: ["test/support/wait-timeout.ts"],
     // Sized for two cores. Mesh tests are idle half of the time, but they also start their own processes.
     maxWorkers: 3,
@@ -86,11 +86,11 @@ export default defineConfig({
         test: {
           name: "together",
           include: ["test/**/*.test.ts"],
-          exclude: APART,
+          exclude: ISOLATED,
           isolate: false,
         },
       },
-      { extends: true, test: { name: "apart", include: APART } },
+      { extends: true, test: { name: "apart", include: ISOLATED } },
     ],
   },
 });

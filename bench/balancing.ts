@@ -21,33 +21,33 @@ function costOf(name: PolicyName, perTurn: number): number {
   const workers = new WorkerDirectory(1_000, 0, 0);
   for (let at = 0; at < NODES; at += 1) {
     workers.attach(workerHello(`n${at}`, { concurrency: SLOTS }), 0, 0);
-    workers.granted(`n${at}`, 0);
+    workers.recordGrant(`n${at}`, 0);
     // Report long attempts, so that the scheduler reserves no slots.
     const report = { ...taskReport("t", 1), finishedAtMs: NOW_MS + 60_000 };
-    workers.reported(`n${at}`, "process", report);
+    workers.recordReport(`n${at}`, "process", report);
   }
   const pending = new PendingSet();
   const busy: string[] = [];
   let submitted = 0;
   let assigned = 0;
-  let spentMs = 0;
+  let elapsedMs = 0;
   while (assigned < ASSIGNMENTS) {
     for (; pending.size < perTurn; submitted += 1) {
       pending.add(pendingTask(`t${submitted}`, submitted + 1), submitted + 1);
     }
     for (const id of busy.splice(0, busy.length - (NODES * SLOTS - perTurn))) {
-      workers.occupied(id, -1);
+      workers.adjustRunning(id, -1);
     }
     const startMs = performance.now();
     const { assigns } = matchTasks(pending, workers, policy, 1_000, NOW_MS);
-    spentMs += performance.now() - startMs;
+    elapsedMs += performance.now() - startMs;
     for (const { nodeId, assignments } of assigns) {
       assigned += assignments.length;
       busy.push(...assignments.map(() => nodeId));
     }
-    workers.review();
+    workers.updateStatistics();
   }
-  return (spentMs * 1e6) / assigned;
+  return (elapsedMs * 1e6) / assigned;
 }
 
 for (const name of POLICY_NAMES) {

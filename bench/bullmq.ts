@@ -1,10 +1,10 @@
 // One BullMQ program on a mesh, on PostgreSQL and on Redis: its throughput, and the time until the jobs of a
 // killed worker resume. npm run bench -- bullmq
-import { integer } from "../src/cli/context.js";
+import { integerParser } from "../src/cli/context.js";
 import { print } from "../src/cli/terminal/output.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
-import { amountText, ratioText } from "./measuring/figure-text.js";
-import { forget, remember } from "./measuring/interrupted.js";
+import { formatAmount, formatRatio } from "./measuring/figure-text.js";
+import { cancelStopOnInterrupt, stopOnInterrupt } from "./measuring/interrupted.js";
 import { Program } from "./measuring/program.js";
 import { Results } from "./measuring/results.js";
 import { ratioSpreadOf, spreadOf } from "./measuring/statistics.js";
@@ -29,7 +29,11 @@ interface Server {
 const MESH = "taskmesh";
 const POSTGRES = "BullMQ on PostgreSQL";
 const REDIS = "BullMQ on Redis";
-const SERVERS = { [MESH]: mesh, [POSTGRES]: postgres, [REDIS]: redis };
+const SERVERS = {
+  [MESH]: startMeshServer,
+  [POSTGRES]: startPostgresServer,
+  [REDIS]: startRedisServer,
+};
 type System = keyof typeof SERVERS;
 const SYSTEMS = Object.keys(SERVERS) as System[];
 
@@ -37,10 +41,10 @@ const WORKLOADS = {
   backlog: "addBulk in batches of 500, then a worker",
   stream: "concurrent add calls while a worker runs",
 };
-const COMPLETED = "completed per s";
-const HELD_JOBS = 10;
-const KILLED = `kill -9 of a worker with ${HELD_JOBS} jobs`;
-const RESUMED = "seconds until all run on another worker";
+const THROUGHPUT_METRIC = "completed per s";
+const RUNNING_JOBS = 10;
+const KILL_WORKLOAD = `kill -9 of a worker with ${RUNNING_JOBS} jobs`;
+const TAKEOVER_METRIC = "seconds until all run on another worker";
 const TARGET_RATIO = 2;
 const TARGET_TAKEOVER_S = 2;
 
@@ -48,21 +52,29 @@ const command = benchmark(
   "bullmq",
   "The same BullMQ program on a three-node mesh, PostgreSQL and Redis. Requires PostgreSQL.",
 )
-  .option("--rounds <count>", "measurements of each system", integer("--rounds", 1, 100), 3)
+  .option("--rounds <count>", "measurements of each system", integerParser("--rounds", 1, 100), 3)
   .option(
     "--jobs <count>",
     "jobs per workload; its warm-up has half as many",
-    integer("--jobs", 1, 20_000),
+    integerParser("--jobs", 1, 20_000),
     5_000,
   )
   .option(
     "--concurrency <count>",
     "the worker's concurrency, and add calls in flight",
-    integer("--concurrency", 1, 1_000),
+    integerParser("--concurrency", 1, 1_000),
     100,
   )
-  .option("--pg-pool <count>", "connections per queue and worker", integer("--pg-pool", 2, 40), 10)
-  .option("--no-peer-takeover", "skip the worker kill on PostgreSQL and Redis, which takes up to 60 s")
+  .option(
+    "--pg-pool <count>",
+    "connections per queue and worker",
+    integerParser("--pg-pool", 2, 40),
+    10,
+  )
+  .option(
+    "--no-peer-takeover",
+    "skip the worker kill on PostgreSQL and Redis, which takes up to 60 s",
+  )
   .action(measure);
 await run(command);
 
@@ -75,31 +87,40 @@ async function measure(options: Options): Promise<void> {
   try {
     for (const system of peers) {
       print(`killing a worker of ${system}`);
-      await new Promise<void>((killed, failed) => {
-        const takeover = withServer(system, options, (server) => takeoverS(server, killed));
+      await new Promise<void>((onKilled, reject) => {
+        const takeover = withServer(system, options, (server) =>
+          measureTakeoverSeconds(server, onKilled),
+        );
         takeovers.set(system, takeover);
-        takeover.catch(failed);
+        takeover.catch(reject);
       });
     }
     for (let round = 0; round < options.rounds; round += 1) {
       for (const system of round % 2 === 0 ? SYSTEMS : SYSTEMS.toReversed()) {
         print(`round ${round + 1} of ${options.rounds}: ${system}`);
         await withServer(system, options, async (server) => {
-          await throughput(results, system, server, options);
-          if (system === MESH) results.add(system, KILLED, RESUMED, await takeoverS(server));
+          await measureThroughput(results, system, server, options);
+          if (system === MESH)
+            results.add(
+              system,
+              KILL_WORKLOAD,
+              TAKEOVER_METRIC,
+              await measureTakeoverSeconds(server),
+            );
         });
       }
     }
   } finally {
     await Promise.allSettled(takeovers.values());
   }
-  for (const [system, seconds] of takeovers) results.add(system, KILLED, RESUMED, await seconds);
+  for (const [system, seconds] of takeovers)
+    results.add(system, KILL_WORKLOAD, TAKEOVER_METRIC, await seconds);
   results.print();
   printTargets(results);
   results.write(options);
 }
 
-async function throughput(
+async function measureThroughput(
   results: Results,
   system: System,
   server: Server,
@@ -116,9 +137,9 @@ async function throughput(
           jobs: count,
           concurrency,
         };
-        const figures = await application.ask<Record<string, number>>(request);
+        const metrics = await application.request<Record<string, number>>(request);
         if (pass === "warm-up") continue;
-        for (const [figure, value] of Object.entries(figures))
+        for (const [figure, value] of Object.entries(metrics))
           results.add(system, work, figure, value);
       }
     }
@@ -128,16 +149,16 @@ async function throughput(
 }
 
 /** Both workers have BullMQ's default locks, and the second is connected before the first is killed. */
-async function takeoverS(server: Server, onKilled?: () => void): Promise<number> {
+async function measureTakeoverSeconds(server: Server, onKilled?: () => void): Promise<number> {
   const [victim, survivor] = [await startApplication(server), await startApplication(server)];
-  const request = { name: "takeover", jobs: HELD_JOBS };
+  const request = { name: "takeover", jobs: RUNNING_JOBS };
   try {
-    for (const step of ["add", "hold", "held"]) await victim.ask({ ...request, command: step });
-    await survivor.ask({ ...request, command: "hold" });
+    for (const step of ["add", "hold", "held"]) await victim.request({ ...request, command: step });
+    await survivor.request({ ...request, command: "hold" });
     const killedMs = performance.now();
     await victim.stop();
     onKilled?.();
-    await survivor.ask({ ...request, command: "held" });
+    await survivor.request({ ...request, command: "held" });
     return (performance.now() - killedMs) / 1_000;
   } finally {
     await Promise.all([victim.stop(), survivor.stop()]);
@@ -148,14 +169,14 @@ function printTargets({ rows }: Results): void {
   const verdict = (isMet: boolean): string => (isMet ? "met" : "MISSED");
   print();
   for (const { work, figure, samples } of rows) {
-    const ours = samples.get(MESH) ?? [];
-    if (figure === COMPLETED) {
-      const { median } = ratioSpreadOf(ours, samples.get(POSTGRES) ?? []);
-      const result = `${ratioText(median)} times PostgreSQL, target ${TARGET_RATIO}`;
+    const meshSamples = samples.get(MESH) ?? [];
+    if (figure === THROUGHPUT_METRIC) {
+      const { median } = ratioSpreadOf(meshSamples, samples.get(POSTGRES) ?? []);
+      const result = `${formatRatio(median)} times PostgreSQL, target ${TARGET_RATIO}`;
       print(`${work}: ${result}: ${verdict(median >= TARGET_RATIO)}`);
-    } else if (figure === RESUMED) {
-      const { median } = spreadOf(ours);
-      const result = `${amountText(median)} s, target ${TARGET_TAKEOVER_S} s`;
+    } else if (figure === TAKEOVER_METRIC) {
+      const { median } = spreadOf(meshSamples);
+      const result = `${formatAmount(median)} s, target ${TARGET_TAKEOVER_S} s`;
       print(`${work}: ${result}: ${verdict(median <= TARGET_TAKEOVER_S)}`);
     }
   }
@@ -183,21 +204,21 @@ async function withServer<T>(
   }
 }
 
-async function mesh(): Promise<Server> {
+async function startMeshServer(): Promise<Server> {
   const system = await Taskmesh.start({ workers: 3, concurrency: 1, redisSync: "everysec" });
   const nodes = (await system.mesh.http.workers()).map(({ address }) => address);
   return { backend: { nodes }, stop: () => system.stop() };
 }
 
-async function postgres({ pgPool }: Options): Promise<Server> {
+async function startPostgresServer({ pgPool }: Options): Promise<Server> {
   const server = await startPostgres();
   const connection = { connectionString: `${server.url}/postgres`, max: pgPool, migrate: true };
   return { backend: { postgres: connection }, stop: () => server.stop() };
 }
 
-async function redis(): Promise<Server> {
+async function startRedisServer(): Promise<Server> {
   const server = await startRedis({ redisSync: "everysec" });
-  remember(server);
-  const stop = (): Promise<void> => server.stop().finally(() => forget(server));
+  stopOnInterrupt(server);
+  const stop = (): Promise<void> => server.stop().finally(() => cancelStopOnInterrupt(server));
   return { backend: { redis: { url: server.url } }, stop };
 }

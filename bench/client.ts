@@ -1,6 +1,6 @@
 // Single submissions through the client SDK, compared with HTTP.
 // npm run bench -- client
-import { integer } from "../src/cli/context.js";
+import { integerParser } from "../src/cli/context.js";
 import { connect } from "../src/sdk/client/index.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
 import { cpuTimeOf } from "./measuring/cpu-time.js";
@@ -16,46 +16,46 @@ interface Options extends OutputOptions {
   readonly inFlight: number;
 }
 
-const SETTING = { redisSync: "everysec", concurrency: 50, workers: 3 } as const;
+const SETTINGS = { redisSync: "everysec", concurrency: 50, workers: 3 } as const;
 
 const command = benchmark(
   "client",
   "Compares single submissions through the client SDK and over HTTP.",
 )
-  .option("--tasks <count>", "tasks per measurement", integer("--tasks", 100, 1e6), 20_000)
-  .option("--rounds <count>", "number of rounds", integer("--rounds", 1, 100), 3)
-  .option("--in-flight <count>", "concurrent submissions", integer("--in-flight", 1, 1e4), 64)
+  .option("--tasks <count>", "tasks per measurement", integerParser("--tasks", 100, 1e6), 20_000)
+  .option("--rounds <count>", "number of rounds", integerParser("--rounds", 1, 100), 3)
+  .option("--in-flight <count>", "concurrent submissions", integerParser("--in-flight", 1, 1e4), 64)
   .action(measure);
 await run(command);
 
 async function measure({ tasks, rounds, inFlight, ...output }: Options): Promise<void> {
-  const system = await Taskmesh.start(SETTING);
+  const system = await Taskmesh.start(SETTINGS);
   try {
     const nodes = (await system.mesh.http.workers()).map(({ address }) => address);
     const client = await connect({ nodes });
-    const ways = new Map<string, () => Promise<unknown>>([
+    const submitters = new Map<string, () => Promise<unknown>>([
       ["client", () => client.submit("process", "", { queue: QUEUE })],
       ["HTTP", () => system.submit(1)],
     ]);
-    const results = new Results("Submissions by client and HTTP", [...ways.keys()]);
-    const work = `single submissions, ${inFlight} in flight`;
-    for (const submit of ways.values()) await closedLoop(tasks / 4, inFlight, submit);
+    const results = new Results("Submissions by client and HTTP", [...submitters.keys()]);
+    const workload = `single submissions, ${inFlight} in flight`;
+    for (const submit of submitters.values()) await closedLoop(tasks / 4, inFlight, submit);
     for (let round = 0; round < rounds; round += 1) {
-      const order = round % 2 === 0 ? [...ways] : [...ways].toReversed();
+      const order = round % 2 === 0 ? [...submitters] : [...submitters].toReversed();
       for (const [name, submit] of order) {
         await system.idle();
-        let tookMs: readonly number[] = [];
-        let allMs = 0;
+        let latenciesMs: readonly number[] = [];
+        let totalMs = 0;
         const cpu = await cpuTimeOf(await system.parts(), async () => {
           const startedMs = performance.now();
-          tookMs = await closedLoop(tasks, inFlight, submit);
-          allMs = performance.now() - startedMs;
+          latenciesMs = await closedLoop(tasks, inFlight, submit);
+          totalMs = performance.now() - startedMs;
           await system.idle();
         });
-        results.add(name, work, "acknowledged/s", (1_000 * tasks) / allMs);
-        results.add(name, work, "acknowledged, p50 ms", percentile(tookMs, 0.5));
-        results.add(name, work, "acknowledged, p99 ms", percentile(tookMs, 0.99));
-        results.addCpu(name, work, cpu, tasks);
+        results.add(name, workload, "acknowledged/s", (1_000 * tasks) / totalMs);
+        results.add(name, workload, "acknowledged, p50 ms", percentile(latenciesMs, 0.5));
+        results.add(name, workload, "acknowledged, p99 ms", percentile(latenciesMs, 0.99));
+        results.addCpu(name, workload, cpu, tasks);
       }
     }
     await client.close();

@@ -8,7 +8,7 @@ import { MeshProcess } from "../test/support/mesh-process.js";
 import { percentile, spreadOf } from "./measuring/statistics.js";
 
 const SECONDS = Number(process.env["BENCH_SECONDS"] ?? 60);
-const LOADS = 9;
+const PAGE_LOADS = 9;
 /** Each task is accepted, started and completed, which makes about 5,000 changes per second. */
 const TASKS_PER_SECOND = 1_700;
 const BATCHES_PER_SECOND = 10;
@@ -20,9 +20,11 @@ const mesh = await MeshProcess.start({ config: { log, retention } });
 const browser = await DashboardBrowser.start(mesh.http.url);
 try {
   const paints: number[] = [];
-  for (let load = 0; load < LOADS; load += 1) paints.push(await firstPaint());
-  print(`first paint after ${spreadOf(paints).median.toFixed(0)} ms (median of ${LOADS} loads)`);
-  for (const view of ["mesh", "tasks", "queues"]) await watchWhileBusy(view);
+  for (let load = 0; load < PAGE_LOADS; load += 1) paints.push(await firstPaint());
+  print(
+    `first paint after ${spreadOf(paints).median.toFixed(0)} ms (median of ${PAGE_LOADS} loads)`,
+  );
+  for (const view of ["mesh", "tasks", "queues"]) await measureUnderLoad(view);
 } finally {
   await browser.close();
   await mesh.close();
@@ -37,7 +39,7 @@ async function firstPaint(): Promise<number> {
   return paint;
 }
 
-async function watchWhileBusy(view: string): Promise<void> {
+async function measureUnderLoad(view: string): Promise<void> {
   const window = await browser.open(view);
   const { page } = window;
   const devtools = await page.context().newCDPSession(page);
@@ -62,11 +64,11 @@ async function watchWhileBusy(view: string): Promise<void> {
   const longTasks = await page.evaluate<number[]>("longTasks");
   const after = await heapMb();
   await window.close();
-  const at = (share: number): string => percentile(frames, share).toFixed(0);
-  const late = frames.filter((ms) => ms > 50).length;
+  const frameTimeAt = (quantile: number): string => percentile(frames, quantile).toFixed(0);
+  const slowFrames = frames.filter((ms) => ms > 50).length;
   print(
-    `${view}: ${changes.toFixed(0)} changes/s; ${frames.length} frames, median ${at(0.5)} ms, ` +
-      `p99 ${at(0.99)}, longest ${at(1)}, ${late} over 50; ${longTasks.length} browser tasks over 50 ms; ` +
+    `${view}: ${changes.toFixed(0)} changes/s; ${frames.length} frames, median ${frameTimeAt(0.5)} ms, ` +
+      `p99 ${frameTimeAt(0.99)}, longest ${frameTimeAt(1)}, ${slowFrames} over 50; ${longTasks.length} browser tasks over 50 ms; ` +
       `heap ${before.toFixed(1)} MB before, ${after.toFixed(1)} after`,
   );
 }
@@ -75,16 +77,16 @@ async function watchWhileBusy(view: string): Promise<void> {
 async function load(seconds: number): Promise<number> {
   const size = TASKS_PER_SECOND / BATCHES_PER_SECOND;
   const tasks = Array.from({ length: size }, () => ({ type: "process", data: 1 }));
-  const begunMs = performance.now();
+  const startMs = performance.now();
   const completed = async (): Promise<number> => (await mesh.http.counts()).completed;
   const before = await completed();
   const calls: Promise<unknown>[] = [];
   for (let batch = 0; batch < seconds * BATCHES_PER_SECOND; batch += 1) {
-    const dueMs = begunMs + (batch * 1_000) / BATCHES_PER_SECOND;
+    const dueMs = startMs + (batch * 1_000) / BATCHES_PER_SECOND;
     await pause(Math.max(0, dueMs - performance.now()));
     calls.push(mesh.http.expectOk("POST", "/tasks/batch", tasks));
   }
   await Promise.all(calls);
-  const tookS = (performance.now() - begunMs) / 1_000;
-  return (3 * ((await completed()) - before)) / tookS;
+  const elapsedSeconds = (performance.now() - startMs) / 1_000;
+  return (3 * ((await completed()) - before)) / elapsedSeconds;
 }

@@ -8,30 +8,30 @@ import { openLoop } from "./measuring/loops.js";
 import { Results } from "./measuring/results.js";
 import { Applications } from "./systems/applications.js";
 import { BullMq } from "./systems/bullmq.js";
-import { chosen, comparison, type ComparisonOptions } from "./systems/options.js";
+import { selectedSystems, comparisonBenchmark, type ComparisonOptions } from "./systems/options.js";
 import type { QueueSystem, Task } from "./systems/queue-system.js";
 import { Taskmesh } from "./systems/taskmesh.js";
-import { inTurn } from "./systems/turns.js";
+import { measureInRounds } from "./systems/turns.js";
 
 /** Few enough that the surviving workers have slots for the tasks of the killed one. */
 const TASKS = 30;
 const TASK_MS = 2_000;
 const SUBMISSIONS_PER_SECOND = 50;
-const KILLED_AFTER_MS = 1_000;
-const WATCHED_MS = 5_000;
+const KILL_AFTER_MS = 1_000;
+const OBSERVATION_MS = 5_000;
 const FREEZES_S = [1, 3, 10];
 const RECOVERY_S = 2;
 /** Long enough that the tasks are still running after the last freeze. */
 const LONG_TASK_MS = 1_000 * FREEZES_S.reduce((sum, seconds) => sum + seconds + RECOVERY_S, 0);
 
-const FROZEN = `tasks restarted, of ${TASKS}, by freezes of ${FREEZES_S.join(", ")} s`;
-const KILLED = "seconds until all its tasks run again after kill -9";
+const FREEZE_WORKLOAD = `tasks restarted, of ${TASKS}, by freezes of ${FREEZES_S.join(", ")} s`;
+const KILL_WORKLOAD = "seconds until all its tasks run again after kill -9";
 const WORKERS = "all workers";
 const SERVERS = "all servers (nodes; BullMQ's Redis)";
 
 type Report = (work: string, figure: string, value: number) => void;
 
-const command = comparison(
+const command = comparisonBenchmark(
   "failover",
   "Freezes and kills processes while tasks run. A round takes about 3.5 minutes. Asynq takes up to " +
     "3 more, so it is measured only if --only names it, and only with a killed worker.",
@@ -40,9 +40,9 @@ const command = comparison(
 await run(command);
 
 async function measure(options: ComparisonOptions): Promise<void> {
-  const systems = await chosen({ only: ["taskmesh", "BullMQ"], ...options });
+  const systems = await selectedSystems({ only: ["taskmesh", "BullMQ"], ...options });
   const results = new Results("Frozen and killed processes", [...systems.keys()]);
-  await inTurn({
+  await measureInRounds({
     rounds: options.rounds,
     systems,
     warmUp: async (system) => {
@@ -53,10 +53,22 @@ async function measure(options: ComparisonOptions): Promise<void> {
       const report: Report = (...row) => results.add(system.name, ...row);
       if (system instanceof Taskmesh) return measureMesh(system, options, report);
       if (system instanceof BullMq) {
-        report(FROZEN, WORKERS, await restarts(system, await partsOf(system, "each worker")));
-        report(FROZEN, SERVERS, await restarts(system, await partsOf(system, "Redis")));
+        report(
+          FREEZE_WORKLOAD,
+          WORKERS,
+          await countRestarts(system, await partsOf(system, "each worker")),
+        );
+        report(
+          FREEZE_WORKLOAD,
+          SERVERS,
+          await countRestarts(system, await partsOf(system, "Redis")),
+        );
       }
-      report(KILLED, "a worker", await takeoverS(system, () => system.killWorker()));
+      report(
+        KILL_WORKLOAD,
+        "a worker",
+        await measureTakeoverSeconds(system, () => system.killWorker()),
+      );
     },
   });
   results.print();
@@ -68,26 +80,30 @@ async function measureMesh(
   { workers, concurrency }: ComparisonOptions,
   report: Report,
 ): Promise<void> {
-  const nodeS = await takeoverS(system, () => system.killWorker());
-  const outageS = await withoutLeader(system);
+  const nodeTakeoverSeconds = await measureTakeoverSeconds(system, () => system.killWorker());
+  const outageSeconds = await measureLeaderOutage(system);
   const applications = await Applications.start(system, workers, concurrency);
   try {
     const requires = ["application"];
-    report(FROZEN, WORKERS, await restarts(system, [applications.part], requires));
+    report(FREEZE_WORKLOAD, WORKERS, await countRestarts(system, [applications.part], requires));
     const nodes = await partsOf(system, "leader", "each follower");
-    report(FROZEN, SERVERS, await restarts(system, nodes, requires));
+    report(FREEZE_WORKLOAD, SERVERS, await countRestarts(system, nodes, requires));
     // The first freeze causes an election, so each one needs the current leader.
-    report(FROZEN, "the leader", await restarts(system, () => partsOf(system, "leader"), requires));
     report(
-      KILLED,
+      FREEZE_WORKLOAD,
+      "the leader",
+      await countRestarts(system, () => partsOf(system, "leader"), requires),
+    );
+    report(
+      KILL_WORKLOAD,
       "a worker",
-      await takeoverS(system, () => killBusyApplication(system), requires),
+      await measureTakeoverSeconds(system, () => killBusyApplication(system), requires),
     );
   } finally {
     await applications.stop();
   }
-  report(KILLED, "a node that runs tasks", nodeS);
-  report("leader killed", "slowest submission, s", outageS);
+  report(KILL_WORKLOAD, "a node that runs tasks", nodeTakeoverSeconds);
+  report("leader killed", "slowest submission, s", outageSeconds);
 }
 
 async function partsOf(system: QueueSystem, ...names: readonly string[]): Promise<Part[]> {
@@ -110,12 +126,12 @@ async function startTasks(
 }
 
 /** Counts the running tasks that restart if the processes are frozen for each of `FREEZES_S` in turn. */
-async function restarts(
+async function countRestarts(
   system: Taskmesh | BullMq,
   frozen: Part[] | (() => Promise<Part[]>),
   requires?: Task["requires"],
 ): Promise<number> {
-  const before = await system.restarted();
+  const before = await system.countRestarted();
   await startTasks(system, LONG_TASK_MS, requires);
   for (const seconds of FREEZES_S) {
     const parts = Array.isArray(frozen) ? frozen : await frozen();
@@ -126,11 +142,11 @@ async function restarts(
     await pause(RECOVERY_S * 1_000);
   }
   await system.idle();
-  return (await system.restarted()) - before;
+  return (await system.countRestarted()) - before;
 }
 
 /** Seconds until the last task that was lost with its worker has started elsewhere. */
-async function takeoverS(
+async function measureTakeoverSeconds(
   system: QueueSystem,
   kill: () => Promise<void>,
   requires?: Task["requires"],
@@ -143,12 +159,14 @@ async function takeoverS(
 }
 
 /** The longest submission latency, in seconds, under a steady load while the leader is killed. */
-async function withoutLeader(system: Taskmesh): Promise<number> {
-  await system.mesh.whole();
-  const killed = pause(KILLED_AFTER_MS).then(() => system.killLeader());
-  const responsesMs = await openLoop(SUBMISSIONS_PER_SECOND, WATCHED_MS, () => system.submit(1));
+async function measureLeaderOutage(system: Taskmesh): Promise<number> {
+  await system.mesh.waitUntilHealthy();
+  const killed = pause(KILL_AFTER_MS).then(() => system.killLeader());
+  const latenciesMs = await openLoop(SUBMISSIONS_PER_SECOND, OBSERVATION_MS, () =>
+    system.submit(1),
+  );
   await killed;
   await system.idle();
-  await system.mesh.whole();
-  return Math.max(...responsesMs) / 1_000;
+  await system.mesh.waitUntilHealthy();
+  return Math.max(...latenciesMs) / 1_000;
 }

@@ -3,18 +3,18 @@
 // floor
 import { Floor } from "./floor/system.js";
 import { run } from "./measuring/command.js";
-import { ofTasks, settled, type WorkOptions } from "./systems/options.js";
-import type { LoadedSystem } from "./systems/queue-system.js";
+import { withTaskOptions, benchmarkWithSettings, type WorkloadOptions } from "./systems/options.js";
+import type { MeasuredSystem } from "./systems/queue-system.js";
 import { Taskmesh } from "./systems/taskmesh.js";
 import { compare } from "./systems/workloads.js";
 
-const command = ofTasks(
-  settled("floor", "Compares a mesh with a minimal implementation of the same path."),
+const command = withTaskOptions(
+  benchmarkWithSettings("floor", "Compares a mesh with a minimal implementation of the same path."),
 ).action(measure);
 await run(command);
 
-async function measure(options: WorkOptions): Promise<void> {
-  const systems = new Map<string, () => Promise<LoadedSystem>>([
+async function measure(options: WorkloadOptions): Promise<void> {
+  const systems = new Map<string, () => Promise<MeasuredSystem>>([
     ["taskmesh", () => Taskmesh.start(options)],
     ["floor", () => Floor.start(options)],
   ]);

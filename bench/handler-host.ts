@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { Executor } from "../src/worker/attempts/executor.js";
-import { NOWHERE } from "../src/worker/attempts/handler-place.js";
+import { NULL_PLACE } from "../src/worker/attempts/handler-place.js";
 import {
   createHandlerRegistry,
   type RegisteredType,
@@ -29,7 +29,7 @@ const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-bench-"));
 const userModule = path.join(folder, "handlers.mjs");
 writeFileSync(userModule, SOURCE);
 
-const silent = { info: () => undefined, warn: () => undefined } as never;
+const silentLogger = { info: () => undefined, warn: () => undefined } as never;
 
 async function hostFor(place: Place): Promise<HostSupervisor | undefined> {
   if (place === "node") return undefined;
@@ -37,14 +37,14 @@ async function hostFor(place: Place): Promise<HostSupervisor | undefined> {
     isolation: place,
     userModule,
     heapMb: 512,
-    beatMs: 150,
+    heartbeatMs: 150,
     maxBlockMs: 10_000,
     abortGraceMs: 1_000,
-    logger: silent,
+    logger: silentLogger,
   });
 }
 
-class Bench {
+class Harness {
   readonly #executor: Executor;
   readonly #place: Place;
   #fence = 0;
@@ -65,7 +65,7 @@ class Bench {
           ["usage", hosted],
         ]),
       ),
-      places: { thread: NOWHERE, host: host ?? NOWHERE },
+      places: { thread: NULL_PLACE, host: host ?? NULL_PLACE },
       report: ({ outcome }) => {
         if (outcome?.$case !== "result") throw new Error(JSON.stringify(outcome));
         this.#onReport(outcome.value);
@@ -75,18 +75,18 @@ class Bench {
 
   /** Microseconds of CPU time per task. */
   async costUs(): Promise<number> {
-    const before = await this.#usedUs();
+    const before = await this.#cpuTimeUs();
     await new Promise<void>((resolve) => {
       let started = 0;
-      let ended = 0;
+      let finished = 0;
       this.#onReport = () => {
-        ended += 1;
+        finished += 1;
         if (started < TASKS) this.#start("noop", (started += 1));
-        if (ended === TASKS) resolve();
+        if (finished === TASKS) resolve();
       };
       while (started < SLOTS) this.#start("noop", (started += 1));
     });
-    return ((await this.#usedUs()) - before) / TASKS;
+    return ((await this.#cpuTimeUs()) - before) / TASKS;
   }
 
   stop(): Promise<void> {
@@ -112,7 +112,7 @@ class Bench {
   }
 
   /** CPU time of this process and its threads, plus that of the host if it is a separate process. */
-  async #usedUs(): Promise<number> {
+  async #cpuTimeUs(): Promise<number> {
     const { user, system } = process.cpuUsage();
     if (this.#place !== "process") return user + system;
     const child = await new Promise<string>((resolve) => {
@@ -124,10 +124,10 @@ class Bench {
 }
 
 for (const place of ["node", "thread", "process"] as const) {
-  const bench = new Bench(place, await hostFor(place));
+  const harness = new Harness(place, await hostFor(place));
   const runs: number[] = [];
-  for (let run = 0; run < RUNS; run += 1) runs.push(await bench.costUs());
-  await bench.stop();
+  for (let run = 0; run < RUNS; run += 1) runs.push(await harness.costUs());
+  await harness.stop();
   // Take the fastest run, because other load on the machine can only add time.
   process.stdout.write(`${place.padEnd(8)} ${Math.min(...runs).toFixed(1)} µs per task\n`);
 }

@@ -7,19 +7,19 @@ import { Taskmesh } from "./systems/taskmesh.js";
 
 /** The wait before measuring, by which time a new process has collected its startup garbage. */
 const SETTLE_MS = 30_000;
-const LOOK_MS = 10_000;
-const LOOKS = 4;
+const SAMPLE_MS = 10_000;
+const SAMPLES = 4;
 
 const mesh = await Taskmesh.start({ redisSync: "everysec", concurrency: 20, workers: 3 });
 try {
   await pause(SETTLE_MS);
   const parts = await mesh.parts();
-  for (let look = 0; look < LOOKS; look += 1) {
-    const cpu = await cpuTimeOf(parts, () => pause(LOOK_MS));
-    const shares = cpu?.parts.map(
-      ({ name, ms }) => `${name} ${((100 * ms) / LOOK_MS).toFixed(1)}%`,
+  for (let sample = 0; sample < SAMPLES; sample += 1) {
+    const cpu = await cpuTimeOf(parts, () => pause(SAMPLE_MS));
+    const usages = cpu?.parts.map(
+      ({ name, ms }) => `${name} ${((100 * ms) / SAMPLE_MS).toFixed(1)}%`,
     );
-    print(shares?.join(", ") ?? "CPU time is only available on Linux");
+    print(usages?.join(", ") ?? "CPU time is only available on Linux");
   }
 } finally {
   await mesh.stop();

@@ -1,14 +1,14 @@
 // The cost and fairness of concurrency keys: throughput with many keys, the wait of a new key behind the
 // backlog of another, and peak node memory. npm run bench -- keys
 import { setTimeout as sleep } from "node:timers/promises";
-import { integer } from "../src/cli/context.js";
+import { integerParser } from "../src/cli/context.js";
 import { print } from "../src/cli/terminal/output.js";
 import { type Client, connect } from "../src/sdk/client/index.js";
 import { waitFor } from "../test/support/wait-for.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
 import { requireProc, residentMemory } from "./measuring/process-memory.js";
 import { Results } from "./measuring/results.js";
-import { NOTHING, QUEUE } from "./systems/queue-system.js";
+import { NOOP_TASK, QUEUE } from "./systems/queue-system.js";
 import { Taskmesh } from "./systems/taskmesh.js";
 
 interface Options extends OutputOptions {
@@ -19,7 +19,7 @@ interface Options extends OutputOptions {
   readonly rounds: number;
 }
 
-interface Bench {
+interface Harness {
   readonly system: Taskmesh;
   readonly client: Client;
   readonly results: Results;
@@ -27,8 +27,8 @@ interface Bench {
 
 type Submission = Parameters<Client["submitMany"]>[0][number];
 
-const KEYS = "keys";
-const NO_KEYS = "no keys";
+const WITH_KEYS = "keys";
+const WITHOUT_KEYS = "no keys";
 const BATCH = 1_000;
 const PRODUCERS = 4;
 const WARM_UP_TASKS = 10_000;
@@ -38,22 +38,32 @@ const BACKLOG_TASK = { type: "sleep", data: { ms: 250 }, concurrencyKey: "large"
 const TIMEOUT_MS = 60_000;
 
 const command = benchmark("keys", "Throughput, fairness and memory with concurrency keys.")
-  .option("--keys <count>", "keys for throughput; 0 skips it", integer("--keys", 0, 1e7), 100_000)
-  .option("--tasks-per-key <count>", "tasks of each key", integer("--tasks-per-key", 1, 1e6), 1)
+  .option(
+    "--keys <count>",
+    "keys for throughput; 0 skips it",
+    integerParser("--keys", 0, 1e7),
+    100_000,
+  )
+  .option(
+    "--tasks-per-key <count>",
+    "tasks of each key",
+    integerParser("--tasks-per-key", 1, 1e6),
+    1,
+  )
   .option("--ordered", `use ordered keys instead of a concurrency of ${KEY_CONCURRENCY} per key`)
   .option(
     "--backlog <count>",
     "tasks ahead of a new key; 0 skips it",
-    integer("--backlog", 0, 1e7),
+    integerParser("--backlog", 0, 1e7),
     1_000_000,
   )
-  .option("--rounds <count>", "measurements of each case", integer("--rounds", 1, 100), 3)
+  .option("--rounds <count>", "measurements of each case", integerParser("--rounds", 1, 100), 3)
   .action(measure);
 await run(command);
 
 async function measure(options: Options): Promise<void> {
   requireProc();
-  const results = new Results("Concurrency keys", [KEYS, NO_KEYS]);
+  const results = new Results("Concurrency keys", [WITH_KEYS, WITHOUT_KEYS]);
   const system = await Taskmesh.start({ workers: 3, concurrency: 50, redisSync: "everysec" });
   let client: Client | undefined;
   try {
@@ -70,16 +80,16 @@ async function measure(options: Options): Promise<void> {
   results.write(options);
 }
 
-async function measureThroughput(bench: Bench, options: Options): Promise<void> {
-  const { system, client, results } = bench;
+async function measureThroughput(harness: Harness, options: Options): Promise<void> {
+  const { system, client, results } = harness;
   const { keys, tasksPerKey, rounds } = options;
   const tasks = keys * tasksPerKey;
-  const work = `${tasks.toLocaleString("en")} tasks, ${keys.toLocaleString("en")} keys`;
+  const workload = `${tasks.toLocaleString("en")} tasks, ${keys.toLocaleString("en")} keys`;
   const fillAndDrain = async (name: string, count: number) => {
-    await client.queues.limit(QUEUE, { perKey: name === KEYS ? ruleOf(options) : null });
+    await client.queues.limit(QUEUE, { perKey: name === WITH_KEYS ? ruleOf(options) : null });
     const startMs = performance.now();
-    await fill(bench, count, (index) =>
-      name === KEYS ? { ...NOTHING, concurrencyKey: `tenant-${index % keys}` } : NOTHING,
+    await fill(harness, count, (index) =>
+      name === WITH_KEYS ? { ...NOOP_TASK, concurrencyKey: `tenant-${index % keys}` } : NOOP_TASK,
     );
     const filledMs = performance.now();
     await system.resume();
@@ -87,24 +97,25 @@ async function measureThroughput(bench: Bench, options: Options): Promise<void> 
     const endMs = performance.now();
     return { drainMs: endMs - filledMs, totalMs: endMs - startMs };
   };
-  for (const name of [KEYS, NO_KEYS]) await fillAndDrain(name, Math.min(tasks, WARM_UP_TASKS));
+  for (const name of [WITH_KEYS, WITHOUT_KEYS])
+    await fillAndDrain(name, Math.min(tasks, WARM_UP_TASKS));
   for (let round = 0; round < rounds; round += 1) {
-    print(`${work}: round ${round + 1}`);
-    for (const name of round % 2 === 0 ? [KEYS, NO_KEYS] : [NO_KEYS, KEYS]) {
+    print(`${workload}: round ${round + 1}`);
+    for (const name of round % 2 === 0 ? [WITH_KEYS, WITHOUT_KEYS] : [WITHOUT_KEYS, WITH_KEYS]) {
       const { drainMs, totalMs } = await fillAndDrain(name, tasks);
-      results.add(name, work, "drained per s", (1_000 * tasks) / drainMs);
-      results.add(name, work, "submitted and drained per s", (1_000 * tasks) / totalMs);
+      results.add(name, workload, "drained per s", (1_000 * tasks) / drainMs);
+      results.add(name, workload, "submitted and drained per s", (1_000 * tasks) / totalMs);
     }
   }
-  recordMemory(bench, work);
+  recordMemory(harness, workload);
 }
 
 /** Each wait is timed from just before the request that lets the new task start, so it includes that commit. */
-async function measureFairness(bench: Bench, options: Options): Promise<void> {
-  const { system, client, results } = bench;
-  const work = `a new key behind ${options.backlog.toLocaleString("en")} tasks`;
-  print(work);
-  await fill(bench, options.backlog, () => BACKLOG_TASK);
+async function measureFairness(harness: Harness, options: Options): Promise<void> {
+  const { system, client, results } = harness;
+  const workload = `a new key behind ${options.backlog.toLocaleString("en")} tasks`;
+  print(workload);
+  await fill(harness, options.backlog, () => BACKLOG_TASK);
   let probes = 0;
   const submit = () =>
     client.submit(
@@ -112,10 +123,10 @@ async function measureFairness(bench: Bench, options: Options): Promise<void> {
       { ms: 0 },
       { queue: QUEUE, concurrencyKey: `new-${probes++}` },
     );
-  const record = async (figure: string, id: string, fromMs: number): Promise<void> => {
+  const record = async (metric: string, id: string, fromMs: number): Promise<void> => {
     const { startedAt } = await client.wait(id, { timeoutMs: TIMEOUT_MS });
     if (startedAt === null) throw new Error(`task ${id} finished without starting`);
-    results.add(KEYS, work, `${figure}, ms`, startedAt.getTime() - fromMs);
+    results.add(WITH_KEYS, workload, `${metric}, ms`, startedAt.getTime() - fromMs);
     await system.pause();
     await waitFor("every slot is free", async () => (await system.running()) === 0);
   };
@@ -126,18 +137,22 @@ async function measureFairness(bench: Bench, options: Options): Promise<void> {
     await record("submit to start, with a limit", (await submit()).id, submittedMs);
 
     await client.queues.limit(QUEUE, { perKey: null });
-    for (const transfers of [false, true]) {
+    for (const transfersLeadership of [false, true]) {
       const { id } = await submit();
-      if (transfers) {
+      if (transfersLeadership) {
         await system.mesh.http.expectOk("POST", "/cluster/transfer", {});
-        await system.mesh.whole();
+        await system.mesh.waitUntilHealthy();
       }
       const resumedMs = Date.now();
       await system.resume();
-      await record(transfers ? "resume to start, new leader" : "resume to start", id, resumedMs);
+      await record(
+        transfersLeadership ? "resume to start, new leader" : "resume to start",
+        id,
+        resumedMs,
+      );
     }
   }
-  recordMemory(bench, work);
+  recordMemory(harness, workload);
 }
 
 function ruleOf({ ordered }: Options): { ordered: true } | { concurrency: number } {
@@ -146,7 +161,7 @@ function ruleOf({ ordered }: Options): { ordered: true } | { concurrency: number
 
 /** Pauses the empty queue and submits tasks, so that all of them wait at once. */
 async function fill(
-  { system, client }: Bench,
+  { system, client }: Harness,
   count: number,
   taskAt: (index: number) => Submission,
 ): Promise<void> {
@@ -179,7 +194,7 @@ async function submitAll(client: Client, tasks: readonly Submission[]): Promise<
   );
 }
 
-function recordMemory({ system: { mesh }, results }: Bench, work: string): void {
+function recordMemory({ system: { mesh }, results }: Harness, workload: string): void {
   const peaks = mesh.nodeIds.map((id) => residentMemory(mesh.nodePid(id)).peak);
-  results.add(KEYS, work, "peak node memory so far, MB", Math.max(...peaks));
+  results.add(WITH_KEYS, workload, "peak node memory so far, MB", Math.max(...peaks));
 }

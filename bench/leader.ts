@@ -14,28 +14,28 @@ import { logIndex, term } from "../src/raft/index.js";
 
 const TASKS = 100_000;
 const BATCH = 500;
-const CALLS_UNDER_WAY = 8;
+const CALLS_IN_FLIGHT = 8;
 const WORKERS = ["n1", "n2", "n3"];
 const SLOTS = 50;
 const RUNS = 5;
 /** Limits the unfinished tasks, so that the leader holds all of them in memory. */
-const MAX_AHEAD = 10_000;
+const MAX_UNFINISHED = 10_000;
 /**
  * Simulated disk and network latency, in event loop turns. Commands that arrive meanwhile join the next entry.
  */
 const TURNS_PER_COMMIT = 3;
 
 const newId = taskIds();
-const nothing = (): void => undefined;
-const noTasks = { maxAgeMs: 60_000, maxCount: 100 };
+const noop = (): void => undefined;
+const shortRetention = { maxAgeMs: 60_000, maxCount: 100 };
 
-const failed = (what: unknown): never => {
-  throw new Error("the leader failed", { cause: what });
+const fail = (cause: unknown): never => {
+  throw new Error("the leader failed", { cause });
 };
 
 const EMPTY_REDIS: LeaderReader = {
-  reflecting: (_index, read) => read(),
-  holders: () => Promise.resolve(new Map()),
+  readAtIndex: (_index, read) => read(),
+  uniqueKeyOwners: () => Promise.resolve(new Map()),
   newestWithKey: () => Promise.resolve(new Map()),
   getTask: () => Promise.resolve(undefined),
   existing: () => Promise.resolve(new Set()),
@@ -46,13 +46,13 @@ const EMPTY_REDIS: LeaderReader = {
   keyHeads: () => Promise.resolve([]),
   deadlines: () => Promise.resolve({ overdue: [], nextMs: undefined }),
   isSettling: () => Promise.resolve(false),
-  ended: () => Promise.resolve([]),
+  finishedSets: () => Promise.resolve([]),
   memory: () => Promise.resolve(undefined),
   reclaimable: () => Promise.resolve({ hasExpiredKeys: false, eventRecords: 0 }),
   byteCutoff: () => Promise.resolve({ endedBeforeMs: undefined, tasksMeasured: 0 }),
 };
 
-class Bench {
+class Harness {
   readonly #machine = new QueueMachine();
   readonly #leader: QueueLeader;
   #lastIndex = 1;
@@ -75,7 +75,7 @@ class Bench {
         balancer: { policy: "least-loaded", weights: new Map(), affinity: new Map() },
         acceptUnknownTypes: true,
         maxUnappliedBytes: 1e9,
-        retention: { completed: noTasks, dead: noTasks, cancelled: noTasks },
+        retention: { completed: shortRetention, dead: shortRetention, cancelled: shortRetention },
         defaults: {
           maxAttempts: 3,
           backoff: { type: BackoffType.EXPONENTIAL, delayMs: 1_000, maxMs: 60_000, jitter: 0.25 },
@@ -101,7 +101,7 @@ class Bench {
         read: (from) => {
           committed.length = 0;
           for (let at = from; at <= machine.appliedIndex; at += 1) {
-            const entry = machine.recent(at);
+            const entry = machine.recentEntry(at);
             if (entry !== undefined) committed.push(entry);
           }
           return committed;
@@ -109,7 +109,7 @@ class Bench {
       },
       applier: {
         appliedIndex: () => Promise.resolve(1),
-        prove: () => Promise.resolve(),
+        checkPermissions: () => Promise.resolve(),
         apply: () => nextTurn([]),
       },
       reader: EMPTY_REDIS,
@@ -118,9 +118,9 @@ class Bench {
       definitions: machine.definitions,
       now: Date.now,
       random: Math.random,
-      toRejection: failed,
-      logger: { info: nothing, warn: nothing, error: failed },
-      onLost: failed,
+      toRejection: fail,
+      logger: { info: noop, warn: noop, error: fail },
+      onLost: fail,
     });
     machine.onApplied(({ changes }) => {
       for (const change of changes) {
@@ -145,21 +145,22 @@ class Bench {
         ...{ startedAtMs: 1, stalls: 0, longestStallMs: 0, heldTypes: [], blockingTypes: [] },
         ...{ handlerTrouble: "", certificateTrouble: "", attachedBy: "", attachment: 0 },
       });
-      this.#leader.granted(nodeId);
+      this.#leader.grantLease(nodeId);
     }
   }
 
   async run(tasks: number): Promise<void> {
-    const until = this.completed + tasks;
-    let left = tasks / BATCH;
-    const submitting = Array.from({ length: CALLS_UNDER_WAY }, async () => {
-      while (left-- > 0) {
-        while (until - this.completed - left * BATCH > MAX_AHEAD) await nextTurn();
+    const targetCompleted = this.completed + tasks;
+    let remainingBatches = tasks / BATCH;
+    const submitting = Array.from({ length: CALLS_IN_FLIGHT }, async () => {
+      while (remainingBatches-- > 0) {
+        while (targetCompleted - this.completed - remainingBatches * BATCH > MAX_UNFINISHED)
+          await nextTurn();
         const items = Array.from({ length: BATCH }, request);
         await this.#leader.submissions.submit({ items, resend: false, brief: true });
       }
     });
-    while (this.completed < until) {
+    while (this.completed < targetCompleted) {
       for (let turn = 0; turn < TURNS_PER_COMMIT; turn += 1) await nextTurn();
       for (const { bytes, index, commit } of this.#proposed.splice(0)) {
         this.#machine.apply([
@@ -189,12 +190,12 @@ function request(): SubmitTaskRequest {
   };
 }
 
-const bench = new Bench();
-await bench.run(TASKS / 4);
+const harness = new Harness();
+await harness.run(TASKS / 4);
 for (let run = 0; run < RUNS; run += 1) {
   const before = cpuUsage();
-  await bench.run(TASKS);
+  await harness.run(TASKS);
   const { user, system } = cpuUsage(before);
   print(`${((user + system) / TASKS).toFixed(1)} µs of CPU per task`);
 }
-await bench.close();
+await harness.close();

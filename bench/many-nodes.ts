@@ -12,50 +12,54 @@ import { MeshProcess } from "../test/support/mesh-process.js";
 import { waitFor } from "../test/support/wait-for.js";
 import { residentMemory } from "./measuring/process-memory.js";
 
-const [FIRST = 5, ...LATER] = (process.env["BENCH_NODES"] ?? "5,20").split(",").map(Number);
+const [INITIAL_SIZE = 5, ...LATER_SIZES] = (process.env["BENCH_NODES"] ?? "5,20")
+  .split(",")
+  .map(Number);
 /** The number of nodes that start at the same time. */
-const AT_A_TIME = 3;
+const START_CONCURRENCY = 3;
 const IDLE_MS = 20_000;
 /** The benchmark fails if an idle node reaches this limit. */
 const IDLE_LIMIT_MB = 120;
 const TASKS_PER_NODE = 200;
 const TASK_MS = 50;
-const WAIT_LIMIT_MS = 120_000;
+const TIMEOUT_MS = 120_000;
 
-function say(text: string): void {
+function printLine(text: string): void {
   process.stdout.write(`${text}\n`);
 }
 
 const mesh = await MeshProcess.start({
-  nodes: FIRST,
+  nodes: INITIAL_SIZE,
   config: { log: { level: "error", format: "json" } },
 });
 const joined: ChildProcess[] = [];
 try {
-  await activeNodes(FIRST);
-  await measure(FIRST);
-  for (const size of LATER) {
+  await waitForActiveNodes(INITIAL_SIZE);
+  await measure(INITIAL_SIZE);
+  for (const size of LATER_SIZES) {
     await grow(size);
     await measure(size);
   }
 } finally {
-  await Promise.all(joined.map(end));
+  await Promise.all(joined.map(stopNode));
   await mesh.close();
 }
 
 async function grow(size: number): Promise<void> {
   const startedMs = performance.now();
-  const had = FIRST + joined.length;
-  const ports = await freePorts(size - had);
-  for (let first = 0; first < ports.length; first += AT_A_TIME) {
-    const group = ports.slice(first, first + AT_A_TIME);
-    group.forEach((port, at) => joined.push(start(`n${had + first + at + 1}`, port)));
-    await activeNodes(had + first + group.length);
+  const currentSize = INITIAL_SIZE + joined.length;
+  const ports = await freePorts(size - currentSize);
+  for (let first = 0; first < ports.length; first += START_CONCURRENCY) {
+    const group = ports.slice(first, first + START_CONCURRENCY);
+    group.forEach((port, at) => joined.push(startNode(`n${currentSize + first + at + 1}`, port)));
+    await waitForActiveNodes(currentSize + first + group.length);
   }
-  say(`from ${had} to ${size} nodes in ${seconds(performance.now() - startedMs)} s`);
+  printLine(
+    `from ${currentSize} to ${size} nodes in ${formatSeconds(performance.now() - startedMs)} s`,
+  );
 }
 
-function start(id: string, port: number): ChildProcess {
+function startNode(id: string, port: number): ChildProcess {
   const args = ["node", "--id", id, "--port", String(port), "--config", mesh.configFile];
   return spawn(
     process.execPath,
@@ -68,15 +72,15 @@ function start(id: string, port: number): ChildProcess {
   );
 }
 
-async function end(child: ChildProcess): Promise<void> {
+async function stopNode(child: ChildProcess): Promise<void> {
   if (child.exitCode !== null) return;
-  const ended = once(child, "exit");
+  const exited = once(child, "exit");
   child.kill("SIGTERM");
-  await ended;
+  await exited;
 }
 
 /** Waits until `count` nodes are active members. */
-async function activeNodes(count: number): Promise<void> {
+async function waitForActiveNodes(count: number): Promise<void> {
   await waitFor(
     `${count} nodes are active`,
     async () => {
@@ -84,35 +88,35 @@ async function activeNodes(count: number): Promise<void> {
       const { members } = await mesh.http.cluster();
       return active.length === count && members.length === count;
     },
-    WAIT_LIMIT_MS,
+    TIMEOUT_MS,
   );
 }
 
 async function measure(nodes: number): Promise<void> {
   const { members } = await mesh.http.cluster();
   const voters = members.filter(({ voter }) => voter).length;
-  say(`${nodes} nodes: ${voters} voters, ${members.length - voters} learners`);
+  printLine(`${nodes} nodes: ${voters} voters, ${members.length - voters} learners`);
   await pause(IDLE_MS);
   const before = await mesh.http.workers();
-  const idle = before.map(({ pid }) => residentMemory(pid).now);
-  const heavy = idle.filter((megabytes) => megabytes >= IDLE_LIMIT_MB).length;
-  const verdict = heavy === 0 ? "yes" : `NO, ${heavy} over the limit`;
-  say(
-    `  idle for ${IDLE_MS / 1_000} s, a node uses ${spread(idle)} MB; under ${IDLE_LIMIT_MB} MB: ${verdict}`,
+  const idleMb = before.map(({ pid }) => residentMemory(pid).now);
+  const overLimit = idleMb.filter((megabytes) => megabytes >= IDLE_LIMIT_MB).length;
+  const verdict = overLimit === 0 ? "yes" : `NO, ${overLimit} over the limit`;
+  printLine(
+    `  idle for ${IDLE_MS / 1_000} s, a node uses ${formatSpread(idleMb)} MB; under ${IDLE_LIMIT_MB} MB: ${verdict}`,
   );
-  if (heavy > 0) process.exitCode = 1;
+  if (overLimit > 0) process.exitCode = 1;
   const tasks = nodes * TASKS_PER_NODE;
-  const busyMs = await run(tasks);
+  const busyMs = await runTasks(tasks);
   const completed = (await mesh.http.workers()).map((worker) => {
     return worker.completed - (before.find(({ id }) => id === worker.id)?.completed ?? 0);
   });
-  say(
-    `  ${tasks} tasks of ${TASK_MS} ms took ${seconds(busyMs)} s; a node ran ${spread(completed)}`,
+  printLine(
+    `  ${tasks} tasks of ${TASK_MS} ms took ${formatSeconds(busyMs)} s; a node ran ${formatSpread(completed)}`,
   );
 }
 
 /** Runs the tasks and returns the elapsed milliseconds. */
-async function run(tasks: number): Promise<number> {
+async function runTasks(tasks: number): Promise<number> {
   const items = Array.from({ length: tasks }, () => ({ type: "sleep", data: { ms: TASK_MS } }));
   const before = (await mesh.http.counts()).completed;
   const startedMs = performance.now();
@@ -120,17 +124,17 @@ async function run(tasks: number): Promise<number> {
   await waitFor(
     "all tasks have completed",
     async () => (await mesh.http.counts()).completed === before + tasks,
-    WAIT_LIMIT_MS,
+    TIMEOUT_MS,
   );
   return performance.now() - startedMs;
 }
 
-function spread(values: readonly number[]): string {
+function formatSpread(values: readonly number[]): string {
   const sorted = [...values].sort((a, b) => a - b);
-  const middle = sorted[Math.floor(sorted.length / 2)];
-  return `${sorted[0] ?? 0} to ${sorted.at(-1) ?? 0} (median ${middle ?? 0})`;
+  const median = sorted[Math.floor(sorted.length / 2)];
+  return `${sorted[0] ?? 0} to ${sorted.at(-1) ?? 0} (median ${median ?? 0})`;
 }
 
-function seconds(ms: number): string {
+function formatSeconds(ms: number): string {
   return (ms / 1_000).toFixed(1);
 }

@@ -1,7 +1,7 @@
 // Lease stability, leader memory and takeover time with 100 workers. Fails if any of them misses
 // its limit.
 // npm run bench -- many-workers
-import { integer } from "../src/cli/context.js";
+import { integerParser } from "../src/cli/context.js";
 import { print } from "../src/cli/terminal/output.js";
 import { configSchema } from "../src/platform/config/schema.js";
 import { waitFor } from "../test/support/wait-for.js";
@@ -26,46 +26,46 @@ const BATCH = 50;
 const SHORT_MS = 100;
 const LONG_MS = 3_000;
 
-const MOST_SECONDS_WITHOUT_OWNER = 1.5;
+const MAX_TAKEOVER_SECONDS = 1.5;
 /** A node's heap limit. Its non-heap memory must fit within this limit too. */
-const MOST_MEGABYTES = configSchema.parse({}).nodes.heapMb;
+const MAX_MEMORY_MB = configSchema.parse({}).nodes.heapMb;
 
 const command = benchmark("many-workers", "Many external workers under load; some are killed.")
-  .option("--workers <count>", "worker processes", integer("--workers", 2, 1e3), 100)
-  .option("--rate <count>", "tasks per second", integer("--rate", BATCH, 1e4), 500)
-  .option("--seconds <count>", "duration of the load", integer("--seconds", 1, 3_600), 30)
-  .option("--kills <count>", "workers to kill", integer("--kills", 1, 100), 5)
+  .option("--workers <count>", "worker processes", integerParser("--workers", 2, 1e3), 100)
+  .option("--rate <count>", "tasks per second", integerParser("--rate", BATCH, 1e4), 500)
+  .option("--seconds <count>", "duration of the load", integerParser("--seconds", 1, 3_600), 30)
+  .option("--kills <count>", "workers to kill", integerParser("--kills", 1, 100), 5)
   .action(measure);
 await run(command);
 
 async function measure({ workers, rate, seconds, kills, ...output }: Options): Promise<void> {
   requireProc();
   const results = new Results("Many external workers", ["taskmesh"]);
-  /** @param most the benchmark fails above this value */
-  const add = (work: string, figure: string, value: number, most: number): void => {
-    results.add("taskmesh", work, figure, value);
-    if (value > most) process.exitCode = 1;
+  /** @param limit the benchmark fails above this value */
+  const add = (workload: string, metric: string, value: number, limit: number): void => {
+    results.add("taskmesh", workload, metric, value);
+    if (value > limit) process.exitCode = 1;
   };
-  const setting = { redisSync: "everysec", concurrency: SLOTS, workers: 3 } as const;
-  const system = await Taskmesh.start(setting, NODE_WORKERS);
+  const settings = { redisSync: "everysec", concurrency: SLOTS, workers: 3 } as const;
+  const system = await Taskmesh.start(settings, NODE_WORKERS);
   let applications: Applications | undefined;
   try {
     print(`starting ${workers} processes`);
     applications = await Applications.start(system, workers, SLOTS);
     const load = `${workers} workers, ${rate} tasks/s for ${seconds} s`;
-    await openLoop(rate / BATCH, seconds * 1_000, () => system.submit(BATCH, held(SHORT_MS)));
+    await openLoop(rate / BATCH, seconds * 1_000, () => system.submit(BATCH, sleepTask(SHORT_MS)));
     await system.idle();
-    const ended = await system.mesh.http.tasksOf(QUEUE, "completed");
+    const completed = await system.mesh.http.tasksOf(QUEUE, "completed");
     // `attempts` does not count attempts that were lost or handed back.
-    const again = ended.filter(({ history }) => history.length > 1).length;
-    results.add("taskmesh", load, "tasks completed", ended.length);
-    add(load, "tasks restarted after a lost lease", again, 0);
+    const restarted = completed.filter(({ history }) => history.length > 1).length;
+    results.add("taskmesh", load, "tasks completed", completed.length);
+    add(load, "tasks restarted after a lost lease", restarted, 0);
     const leader = residentMemory(system.mesh.nodePid(await system.mesh.leaderId()));
-    add(load, "leader's peak memory, MB", leader.peak, MOST_MEGABYTES);
+    add(load, "leader's peak memory, MB", leader.peak, MAX_MEMORY_MB);
     for (let kill = 0; kill < kills; kill += 1) {
-      const tookS = await withoutOwner(system, workers);
-      const figure = "takeover time, s";
-      add("worker killed", figure, tookS, MOST_SECONDS_WITHOUT_OWNER);
+      const takeoverSeconds = await measureTakeover(system, workers);
+      const metric = "takeover time, s";
+      add("worker killed", metric, takeoverSeconds, MAX_TAKEOVER_SECONDS);
     }
   } finally {
     await applications?.stop();
@@ -75,24 +75,26 @@ async function measure({ workers, rate, seconds, kills, ...output }: Options): P
   results.write(output);
 }
 
-function held(ms: number) {
+function sleepTask(ms: number) {
   return { type: "sleep", data: { ms }, requires: ["application"] } as const;
 }
 
 /** Kills a busy worker and returns the seconds until all its tasks have restarted elsewhere. */
-async function withoutOwner(system: Taskmesh, workers: number): Promise<number> {
+async function measureTakeover(system: Taskmesh, workers: number): Promise<number> {
   const { http } = system.mesh;
   // Leaves the other workers enough free slots for the killed worker's tasks.
   const tasks = 2 * workers;
-  await system.submit(tasks, held(LONG_MS));
+  await system.submit(tasks, sleepTask(LONG_MS));
   await waitFor("all tasks are running", async () => (await system.running()) === tasks);
   const running = await http.tasksOf(QUEUE, "running");
-  const killed = (await http.workers()).find(({ id }) => id === running.at(0)?.workerId);
-  if (killed === undefined) throw new Error("no worker runs a task");
-  const lost = running.filter(({ workerId }) => workerId === killed.id);
+  const victim = (await http.workers()).find(({ id }) => id === running.at(0)?.workerId);
+  if (victim === undefined) throw new Error("no worker runs a task");
+  const lost = running.filter(({ workerId }) => workerId === victim.id);
   const killedAtMs = Date.now();
-  process.kill(killed.pid, "SIGKILL");
+  process.kill(victim.pid, "SIGKILL");
   await system.idle();
-  const again = await Promise.all(lost.map(({ id }) => http.task(id)));
-  return Math.max(...again.map((task) => Date.parse(task.startedAt ?? "") - killedAtMs)) / 1_000;
+  const restarted = await Promise.all(lost.map(({ id }) => http.task(id)));
+  return (
+    Math.max(...restarted.map((task) => Date.parse(task.startedAt ?? "") - killedAtMs)) / 1_000
+  );
 }

@@ -1,14 +1,14 @@
 // Peak memory of each process with a large backlog. Fails if a node exceeds its limit.
 // npm run bench -- memory
 import { Option } from "commander";
-import { integer } from "../src/cli/context.js";
+import { integerParser } from "../src/cli/context.js";
 import { ExitError } from "../src/cli/exit.js";
 import { print } from "../src/cli/terminal/output.js";
 import { waitFor } from "../test/support/wait-for.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
 import { diskMegabytes, requireProc, residentMemory } from "./measuring/process-memory.js";
 import { Results } from "./measuring/results.js";
-import { NOTHING } from "./systems/queue-system.js";
+import { NOOP_TASK } from "./systems/queue-system.js";
 import { Taskmesh } from "./systems/taskmesh.js";
 import { BATCH, submitInBatches } from "./systems/workloads.js";
 
@@ -36,7 +36,7 @@ const command = benchmark(
   .option(
     "--percent <share>",
     "build only this percentage of each backlog",
-    integer("--percent", 1, 100),
+    integerParser("--percent", 1, 100),
     100,
   )
   .option("--drain", "also run the tasks")
@@ -59,7 +59,7 @@ async function measure(options: Options): Promise<void> {
 async function measureCase(name: CaseName, options: Options, results: Results): Promise<number> {
   const { bytes, batch } = CASES[name];
   const tasks = (CASES[name].tasks * options.percent) / 100;
-  const work = `${tasks.toLocaleString("en")} tasks of ${bytes.toLocaleString("en")} bytes`;
+  const workload = `${tasks.toLocaleString("en")} tasks of ${bytes.toLocaleString("en")} bytes`;
   const system = await Taskmesh.start({ workers: 3, concurrency: 50, redisSync: "everysec" });
   try {
     const { mesh, redis } = system;
@@ -67,21 +67,26 @@ async function measureCase(name: CaseName, options: Options, results: Results): 
     const largest = (kind: "now" | "peak"): number =>
       Math.max(...nodes.map((pid) => residentMemory(pid)[kind]));
     const record = (state: string): void => {
-      const figures = {
+      const metrics = {
         "largest node, peak": largest("peak"),
         "largest node, current": largest("now"),
         "gateway, peak": residentMemory(mesh.gatewayPid()).peak,
         "Redis, peak": residentMemory(redis.pid).peak,
         "disk of all nodes": diskMegabytes(mesh.dataDir),
       };
-      for (const [figure, megabytes] of Object.entries(figures)) {
-        results.add(system.name, `${work}, ${state}`, `${figure}, MB`, megabytes);
+      for (const [metric, megabytes] of Object.entries(metrics)) {
+        results.add(system.name, `${workload}, ${state}`, `${metric}, MB`, megabytes);
       }
     };
     const release = await system.holdSlots();
     for (let step = 1; step <= STEPS; step += 1) {
-      await submitInBatches(system, tasks / STEPS, { ...NOTHING, data: "x".repeat(bytes) }, batch);
-      print(`${work}: ${(100 * step) / STEPS}% submitted, node peak ${largest("peak")} MB`);
+      await submitInBatches(
+        system,
+        tasks / STEPS,
+        { ...NOOP_TASK, data: "x".repeat(bytes) },
+        batch,
+      );
+      print(`${workload}: ${(100 * step) / STEPS}% submitted, node peak ${largest("peak")} MB`);
     }
     await waitFor("Redis has every task", async () => (await system.unfinished()) < Infinity);
     record("waiting");

@@ -3,9 +3,14 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { print } from "../src/cli/terminal/output.js";
 import type { MeshProcess } from "../test/support/mesh-process.js";
-import { cpuOf, type MeshPair, tellCostOfTasks, withMeshPair } from "./measuring/mesh-pair.js";
+import {
+  measureCpuMs,
+  type MeshPair,
+  printCostPerTask,
+  withMeshPair,
+} from "./measuring/mesh-pair.js";
 
-const REST_MS = 10_000;
+const IDLE_MS = 10_000;
 const SCRAPES = 100;
 
 interface Target {
@@ -16,27 +21,27 @@ await withMeshPair(
   [{ config: { metrics: { enabled: true } } }, { config: { metrics: { enabled: false } } }],
   async (meshes) => {
     // The nodes are scraped once a round.
-    await tellCostOfTasks("metrics", meshes, async (mesh) => scrapeAll(await targets(mesh)));
-    await tellRest(meshes);
-    await tellScrape(meshes[0]);
+    await printCostPerTask("metrics", meshes, async (mesh) => scrapeAll(await targets(mesh)));
+    await printIdleCost(meshes);
+    await printScrapeCost(meshes[0]);
   },
 );
 
-async function tellRest(meshes: MeshPair): Promise<void> {
+async function printIdleCost(meshes: MeshPair): Promise<void> {
   for (const [at, name] of (["with", "without"] as const).entries()) {
     const mesh = meshes[at === 0 ? 0 : 1];
-    const atRest = await cpuOf(mesh, () => pause(REST_MS));
-    const share = ((100 * atRest) / REST_MS).toFixed(1);
-    print(`${name} metrics, an idle mesh uses ${share}% of a core`);
+    const idleCpuMs = await measureCpuMs(mesh, () => pause(IDLE_MS));
+    const percent = ((100 * idleCpuMs) / IDLE_MS).toFixed(1);
+    print(`${name} metrics, an idle mesh uses ${percent}% of a core`);
   }
 }
 
-async function tellScrape(mesh: MeshProcess): Promise<void> {
+async function printScrapeCost(mesh: MeshProcess): Promise<void> {
   const addresses = await targets(mesh);
-  const scrapes = await cpuOf(mesh, async () => {
-    for (let times = 0; times < SCRAPES; times += 1) await scrapeAll(addresses);
+  const scrapeCpuMs = await measureCpuMs(mesh, async () => {
+    for (let scrape = 0; scrape < SCRAPES; scrape += 1) await scrapeAll(addresses);
   });
-  print(`one scrape of a node: ${(scrapes / SCRAPES / addresses.length).toFixed(1)} ms of CPU`);
+  print(`one scrape of a node: ${(scrapeCpuMs / SCRAPES / addresses.length).toFixed(1)} ms of CPU`);
 }
 
 async function targets(mesh: MeshProcess): Promise<readonly string[]> {

@@ -3,18 +3,18 @@
 import { spawn } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { Argument } from "commander";
-import { integer } from "../src/cli/context.js";
+import { integerParser } from "../src/cli/context.js";
 import { ExitError } from "../src/cli/exit.js";
 import { print } from "../src/cli/terminal/output.js";
-import { ended } from "../test/cli/built-cli.js";
+import { waitForExit } from "../test/cli/built-cli.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
-import { killed } from "./measuring/ended-process.js";
-import { forget, remember } from "./measuring/interrupted.js";
+import { killProcess } from "./measuring/ended-process.js";
+import { cancelStopOnInterrupt, stopOnInterrupt } from "./measuring/interrupted.js";
 import { Results } from "./measuring/results.js";
 import { percentile } from "./measuring/statistics.js";
 import { relayUnderKills } from "./outbox/kills.js";
 import { installPgBoss, PG_BOSS } from "./outbox/pg-boss.js";
-import { withRig } from "./outbox/rig.js";
+import { withHarness } from "./outbox/rig.js";
 import { startPostgres } from "./systems/postgres.js";
 
 interface Options extends OutputOptions {
@@ -25,7 +25,7 @@ interface Options extends OutputOptions {
   readonly killRounds: number;
 }
 
-interface Measured {
+interface Measurements {
   readonly latenciesMs: readonly number[];
   readonly perSecond: readonly number[];
 }
@@ -41,16 +41,21 @@ const command = benchmark("outbox", "The transactional outbox. It needs PostgreS
   .addArgument(
     new Argument("[cases...]", "what to measure; all by default").choices(Object.keys(CASES)),
   )
-  .option("--samples <count>", "commits for the latency", integer("--samples", 1, 1e5), 150)
-  .option("--rounds <count>", "throughput measurements", integer("--rounds", 1, 100), 3)
+  .option("--samples <count>", "commits for the latency", integerParser("--samples", 1, 1e5), 150)
+  .option("--rounds <count>", "throughput measurements", integerParser("--rounds", 1, 100), 3)
   .option(
     "--rows <count>",
     "rows of each; a quarter with one per commit",
-    integer("--rows", 4, 1e7),
+    integerParser("--rows", 4, 1e7),
     20_000,
   )
-  .option("--kill-rows <count>", "rows under kills", integer("--kill-rows", 1_000, 1e6), 100_000)
-  .option("--kill-rounds <count>", "kills of each kind", integer("--kill-rounds", 1, 100), 3)
+  .option(
+    "--kill-rows <count>",
+    "rows under kills",
+    integerParser("--kill-rows", 1_000, 1e6),
+    100_000,
+  )
+  .option("--kill-rounds <count>", "kills of each kind", integerParser("--kill-rounds", 1, 100), 3)
   .action(async (chosen: readonly Case[], options: Options) => {
     const results = new Results("Transactional outbox", [TASKMESH, PG_BOSS]);
     for (const name of chosen.length > 0 ? chosen : (Object.keys(CASES) as Case[])) {
@@ -65,9 +70,9 @@ await run(command);
 async function latency(results: Results, { samples }: Options): Promise<void> {
   print("measuring the latency");
   const { latenciesMs } = await measureOutbox({ samples, loads: [] });
-  const work = "from sending COMMIT to the handler's start";
-  results.add(TASKMESH, work, "median, ms", percentile(latenciesMs, 0.5));
-  results.add(TASKMESH, work, "p99, ms", percentile(latenciesMs, 0.99));
+  const workload = "from sending COMMIT to the handler's start";
+  results.add(TASKMESH, workload, "median, ms", percentile(latenciesMs, 0.5));
+  results.add(TASKMESH, workload, "p99, ms", percentile(latenciesMs, 0.99));
 }
 
 async function throughput(results: Results, { rounds, rows }: Options): Promise<void> {
@@ -85,8 +90,13 @@ async function throughput(results: Results, { rounds, rows }: Options): Promise<
       print(`round ${round + 1} of ${rounds}: ${name}`);
       const { perSecond } = await measure();
       for (const [at, { perCommit }] of loads.entries()) {
-        const work = `16 connections, ${perCommit} per commit`;
-        results.add(name, work, "jobs committed and started per s", perSecond[at] ?? Number.NaN);
+        const workload = `16 connections, ${perCommit} per commit`;
+        results.add(
+          name,
+          workload,
+          "jobs committed and started per s",
+          perSecond[at] ?? Number.NaN,
+        );
       }
     }
   }
@@ -96,23 +106,25 @@ async function kills(results: Results, { killRows, killRounds }: Options): Promi
   print("killing the relays, the leader and PostgreSQL");
   // The tasks are counted at the end, so retention must keep them all.
   const retention = { completed: { maxCount: 2 * killRows } };
-  const tally = await withRig((rig) => relayUnderKills(rig, killRows, killRounds), { retention });
-  const work = `${killRows} rows, ${killRounds} kills each of both relays, the leader and PostgreSQL`;
-  for (const figure of ["tasks", "missing", "duplicates"] as const) {
-    results.add(TASKMESH, work, figure, tally[figure]);
+  const tally = await withHarness((rig) => relayUnderKills(rig, killRows, killRounds), {
+    retention,
+  });
+  const workload = `${killRows} rows, ${killRounds} kills each of both relays, the leader and PostgreSQL`;
+  for (const metric of ["tasks", "missing", "duplicates"] as const) {
+    results.add(TASKMESH, workload, metric, tally[metric]);
   }
   if (tally.missing + tally.duplicates > 0)
     failure = `${tally.missing} rows have no task, and ${tally.duplicates} tasks are duplicates`;
 }
 
-function measureOutbox(settings: object): Promise<Measured> {
-  return withRig(({ databaseUrl, nodes, startRelay }) => {
+function measureOutbox(settings: object): Promise<Measurements> {
+  return withHarness(({ databaseUrl, nodes, startRelay }) => {
     startRelay();
     return runApplication({ ...settings, databaseUrl, nodes });
   });
 }
 
-async function measurePgBoss(settings: object): Promise<Measured> {
+async function measurePgBoss(settings: object): Promise<Measurements> {
   const postgres = await startPostgres();
   try {
     return await runApplication({ ...settings, databaseUrl: `${postgres.url}/postgres` });
@@ -121,12 +133,12 @@ async function measurePgBoss(settings: object): Promise<Measured> {
   }
 }
 
-async function runApplication(settings: object): Promise<Measured> {
+async function runApplication(settings: object): Promise<Measurements> {
   const child = spawn(process.execPath, [APPLICATION, JSON.stringify(settings)]);
-  const running = { stop: () => killed(child) };
-  remember(running);
-  const { code, stdout, stderr } = await ended(child);
-  forget(running);
+  const running = { stop: () => killProcess(child) };
+  stopOnInterrupt(running);
+  const { code, stdout, stderr } = await waitForExit(child);
+  cancelStopOnInterrupt(running);
   if (code !== 0) throw new ExitError(`the application failed: ${stderr}`);
-  return JSON.parse(stdout) as Measured;
+  return JSON.parse(stdout) as Measurements;
 }

@@ -2,10 +2,10 @@
 // npm run bench -- overload
 import { writeFileSync } from "node:fs";
 import { Option } from "commander";
-import { integer } from "../src/cli/context.js";
+import { integerParser } from "../src/cli/context.js";
 import { benchmark, run } from "./measuring/command.js";
 import { lineChart } from "./measuring/line-chart.js";
-import { wholeNumbers } from "./measuring/number-list.js";
+import { integerList } from "./measuring/number-list.js";
 import { requireProc } from "./measuring/process-memory.js";
 import { Results } from "./measuring/results.js";
 import { CASES, curveOf, FLOODS, type Options } from "./overload/cases.js";
@@ -26,18 +26,18 @@ const command = benchmark("overload", "Overloads each system. With curve, --svg 
   .option(
     "--seconds <count>",
     "duration of each load (default: 30 for starved, otherwise 10)",
-    integer("--seconds", 1, 600),
+    integerParser("--seconds", 1, 600),
   )
   .option(
     "--busy <counts>",
     "busy processes in starved",
-    wholeNumbers("--busy", 0, 64),
+    integerList("--busy", 0, 64),
     [0, 2, 6, 12],
   )
   .option(
     "--loads <percents>",
     "offered loads in curve, as percentages of the peak",
-    wholeNumbers("--loads", 1, 10_000),
+    integerList("--loads", 1, 10_000),
     [50, 100, 200, 500, 1_000],
   )
   .action(measure);

@@ -3,22 +3,22 @@
 import { run } from "./measuring/command.js";
 import { withApplications } from "./systems/applications.js";
 import {
-  chosen,
-  comparison,
+  selectedSystems,
+  comparisonBenchmark,
   type ComparisonOptions,
-  ofTasks,
-  type WorkOptions,
+  withTaskOptions,
+  type WorkloadOptions,
 } from "./systems/options.js";
-import type { LoadedSystem } from "./systems/queue-system.js";
+import type { MeasuredSystem } from "./systems/queue-system.js";
 import { compare } from "./systems/workloads.js";
 
-const command = ofTasks(
-  comparison("queues", "Compares throughput, latency and CPU time with BullMQ and Asynq."),
+const command = withTaskOptions(
+  comparisonBenchmark("queues", "Compares throughput, latency and CPU time with BullMQ and Asynq."),
 ).action(measure);
 await run(command);
 
-async function measure(options: ComparisonOptions & WorkOptions): Promise<void> {
-  const systems = new Map<string, () => Promise<LoadedSystem>>(await chosen(options));
+async function measure(options: ComparisonOptions & WorkloadOptions): Promise<void> {
+  const systems = new Map<string, () => Promise<MeasuredSystem>>(await selectedSystems(options));
   if (systems.has("taskmesh")) systems.set("taskmesh", () => withApplications(options));
   await compare("Queue comparison", systems, options);
 }

@@ -18,7 +18,7 @@ const APPENDS = 1_000;
 const LOG_ENTRIES = 200_000;
 const NO_MEMBERS = { voters: [], outgoing: [], learners: [], learnersNext: [] };
 
-function say(text: string): void {
+function printLine(text: string): void {
   process.stdout.write(`${text}\n`);
 }
 
@@ -36,13 +36,13 @@ async function append(storage: RaftStorage, entries: readonly Entry[]): Promise<
   await storage.write([{ sequence: 1, entries, ...parts }]);
 }
 
-function quantiles(samples: number[]): string {
+function formatQuantiles(samples: number[]): string {
   samples.sort((a, b) => a - b);
-  const at = (share: number) => (samples[Math.floor(samples.length * share)] ?? 0).toFixed(3);
+  const at = (quantile: number) => (samples[Math.floor(samples.length * quantile)] ?? 0).toFixed(3);
   return `median ${at(0.5)} ms, p99 ${at(0.99)} ms`;
 }
 
-async function timed(work: () => unknown): Promise<number> {
+async function measureMs(work: () => unknown): Promise<number> {
   const start = performance.now();
   await work();
   return performance.now() - start;
@@ -53,28 +53,28 @@ async function benchBareFile(file: string): Promise<void> {
   const handle = await open(file, "w");
   const bytes = Buffer.alloc(BATCH_ENTRIES * (ENTRY_BYTES + 32), 1);
   const samples: number[] = [];
-  for (let turn = 0; turn < APPENDS; turn += 1) {
+  for (let iteration = 0; iteration < APPENDS; iteration += 1) {
     samples.push(
-      await timed(async () => {
-        await handle.write(bytes, 0, bytes.byteLength, turn * bytes.byteLength);
+      await measureMs(async () => {
+        await handle.write(bytes, 0, bytes.byteLength, iteration * bytes.byteLength);
         await handle.datasync();
       }),
     );
   }
   await handle.close();
-  say(`bare write and fdatasync of ${bytes.byteLength} B: ${quantiles(samples)}`);
+  printLine(`bare write and fdatasync of ${bytes.byteLength} B: ${formatQuantiles(samples)}`);
 }
 
 async function benchAppend(dir: string): Promise<void> {
   const storage = await openRaftStorage({ dir });
   await storage.initialise({ serverId: "a", meshId: "bench" }, NO_MEMBERS);
   const samples: number[] = [];
-  for (let turn = 0; turn < APPENDS; turn += 1) {
-    const entries = batch(turn * BATCH_ENTRIES + 1, BATCH_ENTRIES);
-    samples.push(await timed(() => append(storage, entries)));
+  for (let iteration = 0; iteration < APPENDS; iteration += 1) {
+    const entries = batch(iteration * BATCH_ENTRIES + 1, BATCH_ENTRIES);
+    samples.push(await measureMs(() => append(storage, entries)));
   }
   await storage.close();
-  say(`append of ${BATCH_ENTRIES} × ${ENTRY_BYTES} B, synced: ${quantiles(samples)}`);
+  printLine(`append of ${BATCH_ENTRIES} × ${ENTRY_BYTES} B, synced: ${formatQuantiles(samples)}`);
 }
 
 async function benchOpenAndRead(dir: string): Promise<void> {
@@ -86,20 +86,22 @@ async function benchOpenAndRead(dir: string): Promise<void> {
       from += storage.entries(logIndex(from), logIndex(LOG_ENTRIES + 1), 256 * 1024).length;
     }
   };
-  say(`${LOG_ENTRIES} entries read from memory: ${(await timed(readAll)).toFixed(0)} ms`);
+  printLine(`${LOG_ENTRIES} entries read from memory: ${(await measureMs(readAll)).toFixed(0)} ms`);
   await storage.close();
-  const openMs = await timed(async () => {
+  const openMs = await measureMs(async () => {
     storage = await openRaftStorage({ dir });
   });
-  say(`open with ${LOG_ENTRIES} entries of ${ENTRY_BYTES} B: ${openMs.toFixed(0)} ms`);
-  say(`${LOG_ENTRIES} entries read from the files: ${(await timed(readAll)).toFixed(0)} ms`);
+  printLine(`open with ${LOG_ENTRIES} entries of ${ENTRY_BYTES} B: ${openMs.toFixed(0)} ms`);
+  printLine(
+    `${LOG_ENTRIES} entries read from the files: ${(await measureMs(readAll)).toFixed(0)} ms`,
+  );
   await storage.close();
 }
 
 async function benchChecksum(): Promise<void> {
   const bytes = Buffer.alloc(64 * 1024 * 1024, 7);
-  const ms = await timed(() => crc32c(bytes));
-  say(`CRC-32C: ${(bytes.byteLength / ms / 1_000).toFixed(0)} MB/s`);
+  const ms = await measureMs(() => crc32c(bytes));
+  printLine(`CRC-32C: ${(bytes.byteLength / ms / 1_000).toFixed(0)} MB/s`);
 }
 
 const folder = await mkdtemp(path.join(process.env["TASKMESH_DATA"] ?? tmpdir(), "bench-raft-"));

@@ -6,9 +6,9 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { compile } from "./raft/compile.js";
-import { type Place, type Side, startEtcd, startTaskmesh } from "./raft/sides.js";
+import { type Directories, type Cluster, startEtcd, startTaskmesh } from "./raft/sides.js";
 import { VALUE_BYTES } from "./raft/sizes.js";
-import type { Measured } from "./raft/window.js";
+import type { Measurement } from "./raft/window.js";
 
 const IN_FLIGHT = (process.env["BENCH_IN_FLIGHT"] ?? "1,64,256").split(",").map(Number);
 const ROUNDS = Number(process.env["BENCH_ROUNDS"] ?? 3);
@@ -16,12 +16,12 @@ const MEASURE_MS = Number(process.env["BENCH_MS"] ?? 2_000);
 /** Precedes every measurement of every system, because V8 takes seconds to optimize hot code. */
 const WARM_UP_MS = 5_000;
 
-const SIDES = {
-  "taskmesh, in the leader": (place: Place) => startTaskmesh(place, "leader"),
-  "taskmesh, client stream": (place: Place) => startTaskmesh(place, "client"),
+const CLUSTERS = {
+  "taskmesh, in the leader": (directories: Directories) => startTaskmesh(directories, "leader"),
+  "taskmesh, client stream": (directories: Directories) => startTaskmesh(directories, "client"),
   etcd: startEtcd,
-} satisfies Record<string, (place: Place) => Promise<Side>>;
-type SideName = keyof typeof SIDES;
+} satisfies Record<string, (directories: Directories) => Promise<Cluster>>;
+type ClusterName = keyof typeof CLUSTERS;
 
 const LEGEND = `
 Each side: three processes on this machine, each syncing its own folder with fdatasync; a value of
@@ -33,19 +33,21 @@ ${WARM_UP_MS / 1_000} s of the same load.
   own; its state machine is its multi-version store. Every write uses the same key.
 `;
 
-function say(text: string): void {
+function printLine(text: string): void {
   process.stdout.write(`${text}\n`);
 }
 
 /** The best round for each in-flight count. Other load on the machine can only lower a result. */
-const best = new Map<SideName, Map<number, Measured>>();
+const best = new Map<ClusterName, Map<number, Measurement>>();
 
-const found = spawnSync("etcd", ["--version"], { encoding: "utf8" });
+const versionCheck = spawnSync("etcd", ["--version"], { encoding: "utf8" });
 const version =
-  found.error === undefined ? /etcd Version: (\S+)/.exec(found.stdout)?.[1] : undefined;
+  versionCheck.error === undefined
+    ? /etcd Version: (\S+)/.exec(versionCheck.stdout)?.[1]
+    : undefined;
 /** Runs only the systems whose names contain this text. */
 const only = process.env["BENCH_ONLY"] ?? "";
-const names = (Object.keys(SIDES) as SideName[]).filter(
+const names = (Object.keys(CLUSTERS) as ClusterName[]).filter(
   (name) => name.includes(only) && (name !== "etcd" || version !== undefined),
 );
 const programs = compile(
@@ -58,12 +60,12 @@ try {
 } finally {
   await rm(programs, { recursive: true, force: true });
 }
-print();
+printSummary();
 
-async function run(name: SideName, round: number): Promise<void> {
+async function run(name: ClusterName, round: number): Promise<void> {
   const parent = process.env["TASKMESH_DATA"] ?? tmpdir();
   const data = await mkdtemp(path.join(parent, "taskmesh-bench-data-"));
-  const side = await SIDES[name]({ programs, data });
+  const cluster = await CLUSTERS[name]({ programs, data });
   try {
     for (const inFlight of IN_FLIGHT) {
       const load = {
@@ -72,23 +74,24 @@ async function run(name: SideName, round: number): Promise<void> {
         measureMs: MEASURE_MS,
         valueBytes: VALUE_BYTES,
       };
-      const measured = await side.measure(load);
-      say(`round ${round}  ${name.padEnd(24)} ${describe(inFlight, measured)}`);
+      const measured = await cluster.measure(load);
+      printLine(`round ${round}  ${name.padEnd(24)} ${formatResult(inFlight, measured)}`);
       keepBest(name, inFlight, measured);
     }
   } finally {
-    await side.stop();
+    await cluster.stop();
     await rm(data, { recursive: true, force: true });
   }
 }
 
-function keepBest(name: SideName, inFlight: number, measured: Measured): void {
-  const ofSide = best.get(name) ?? new Map<number, Measured>();
-  best.set(name, ofSide);
-  if (measured.perSecond > (ofSide.get(inFlight)?.perSecond ?? 0)) ofSide.set(inFlight, measured);
+function keepBest(name: ClusterName, inFlight: number, measured: Measurement): void {
+  const bestByInFlight = best.get(name) ?? new Map<number, Measurement>();
+  best.set(name, bestByInFlight);
+  if (measured.perSecond > (bestByInFlight.get(inFlight)?.perSecond ?? 0))
+    bestByInFlight.set(inFlight, measured);
 }
 
-function describe(inFlight: number, { perSecond, p50Ms, p99Ms }: Measured): string {
+function formatResult(inFlight: number, { perSecond, p50Ms, p99Ms }: Measurement): string {
   const cells = [
     `${inFlight} in flight`.padStart(14),
     `${Math.round(perSecond)}/s`.padStart(10),
@@ -98,8 +101,8 @@ function describe(inFlight: number, { perSecond, p50Ms, p99Ms }: Measured): stri
   return cells.join("");
 }
 
-function print(): void {
-  say(`\nBest of ${ROUNDS} rounds of ${MEASURE_MS / 1_000} s each, interleaved:`);
+function printSummary(): void {
+  printLine(`\nBest of ${ROUNDS} rounds of ${MEASURE_MS / 1_000} s each, interleaved:`);
   for (const inFlight of IN_FLIGHT) {
     const etcd = best.get("etcd")?.get(inFlight);
     for (const name of names) {
@@ -107,9 +110,11 @@ function print(): void {
       if (measured === undefined) continue;
       const ratio =
         etcd === undefined ? "" : `${(measured.perSecond / etcd.perSecond).toFixed(2)} × etcd`;
-      say(`${name.padEnd(24)}${describe(inFlight, measured)}${ratio.padStart(16)}`);
+      printLine(`${name.padEnd(24)}${formatResult(inFlight, measured)}${ratio.padStart(16)}`);
     }
   }
-  say(LEGEND);
-  say(version === undefined ? "etcd was not found on PATH: no comparison." : `etcd ${version}`);
+  printLine(LEGEND);
+  printLine(
+    version === undefined ? "etcd was not found on PATH: no comparison." : `etcd ${version}`,
+  );
 }

@@ -23,18 +23,18 @@ let index = 0;
 
 type Kind = Command["kind"];
 
-const fenceOf = new Map<string, number>();
+const fenceById = new Map<string, number>();
 const rows: Record<string, string>[] = [];
 const groups = groupsOf("01JBENCH");
 
 await measure("submit", groups, (group) => [submit(group)]);
-await measure("assign", groups, (group, at) => [assign(group, at)]);
+await measure("assign", groups, (group, entryIndex) => [assign(group, entryIndex)]);
 await measure("finish", groups, (group) => [finish(group)]);
 const others = groupsOf("01JOTHER");
-await measure("all three", [...others, [], []], (group, at, place) => [
+await measure("all three", [...others, [], []], (group, entryIndex, position) => [
   submit(group),
-  assign(others[place - 1] ?? [], at),
-  finish(others[place - 2] ?? []),
+  assign(others[position - 1] ?? [], entryIndex),
+  finish(others[position - 2] ?? []),
 ]);
 process.stdout.write(
   `${TASKS} tasks, ${PER_ENTRY} per entry, ${ENTRIES_PER_APPLY} entries per call\n`,
@@ -66,23 +66,23 @@ function submit(group: readonly string[]): Kind {
   return { $case: "submit", value: { tasks: group.map(definition) } };
 }
 
-function assign(group: readonly string[], at: number): Kind {
-  for (const id of group) fenceOf.set(id, at);
+function assign(group: readonly string[], entryIndex: number): Kind {
+  for (const id of group) fenceById.set(id, entryIndex);
   return { $case: "assign", value: { nodeId: "node-1", assignments: group.map(assignment) } };
 }
 
 function finish(group: readonly string[]): Kind {
-  return { $case: "finish", value: { outcomes: group.map(completed) } };
+  return { $case: "finish", value: { outcomes: group.map(completedOutcome) } };
 }
 
 async function measure(
   name: string,
   tasks: readonly (readonly string[])[],
-  kindsOf: (group: readonly string[], index: number, place: number) => readonly Kind[],
+  kindsOf: (group: readonly string[], index: number, position: number) => readonly Kind[],
 ): Promise<void> {
-  const entries = tasks.map((group, place) => {
+  const entries = tasks.map((group, position) => {
     index += 1;
-    const commands = kindsOf(group, index, place).map((kind) => ({ kind }));
+    const commands = kindsOf(group, index, position).map((kind) => ({ kind }));
     return { index, term: 1, batch: { atMs, commands } };
   });
   const redisBefore = await redisCpuUs();
@@ -154,10 +154,10 @@ function assignment(id: string) {
   };
 }
 
-function completed(id: string) {
+function completedOutcome(id: string) {
   return {
     taskId: id,
-    fence: fenceOf.get(id) ?? 0,
+    fence: fenceById.get(id) ?? 0,
     startedAtMs: atMs,
     finishedAtMs: atMs + 5,
     outcome: { $case: "completed" as const, value: '{"output":"Hello World"}' },

@@ -23,68 +23,75 @@ const keys = new RedisKeys("bench");
 const applier = new RedisApplier({ redis, keys });
 const atMs = Date.now();
 let index = 0;
-let made = 0;
+let idCount = 0;
 
-const say = (text: string): void => void process.stdout.write(`${text}\n`);
-const ids = (count: number): string[] =>
-  Array.from({ length: count }, () => `01JBENCH${String(made++).padStart(18, "0")}`);
+const printLine = (text: string): void => void process.stdout.write(`${text}\n`);
+const newIds = (count: number): string[] =>
+  Array.from({ length: count }, () => `01JBENCH${String(idCount++).padStart(18, "0")}`);
 
-for (let left = TASKS; left > 0; left -= PER_ENTRY) await apply(submit(ids(PER_ENTRY)));
-say(`${TASKS} pending tasks of ${JSON.stringify(definition("x").data)}`);
+for (let remaining = TASKS; remaining > 0; remaining -= PER_ENTRY)
+  await apply(submit(newIds(PER_ENTRY)));
+printLine(`${TASKS} pending tasks of ${JSON.stringify(definition("x").data)}`);
 
-const alone = await dumped();
-say(`dump while idle: ${seconds(alone.tookMs)}, ${alone.tasks} tasks`);
+const idleDump = await runDump();
+printLine(`dump while idle: ${formatSeconds(idleDump.tookMs)}, ${idleDump.tasks} tasks`);
 
 const started = performance.now();
-const without = await load(() => performance.now() - started < LOAD_MS);
-say(`submit, assign and finish: ${rate(without)}, slowest call ${without.slowestMs.toFixed(0)} ms`);
+const baseline = await load(() => performance.now() - started < LOAD_MS);
+printLine(
+  `submit, assign and finish: ${formatRate(baseline)}, slowest call ${baseline.slowestMs.toFixed(0)} ms`,
+);
 
 let isDumping = true;
-const dumping = dumped().finally(() => (isDumping = false));
-const beside = await load(() => isDumping);
+const dumping = runDump().finally(() => (isDumping = false));
+const duringDump = await load(() => isDumping);
 const { tookMs, pieces, tasks } = await dumping;
-say(`the same during a dump: ${rate(beside)}, slowest call ${beside.slowestMs.toFixed(0)} ms`);
-say(`dump under load: ${seconds(tookMs)}, ${tasks} tasks`);
+printLine(
+  `the same during a dump: ${formatRate(duringDump)}, slowest call ${duringDump.slowestMs.toFixed(0)} ms`,
+);
+printLine(`dump under load: ${formatSeconds(tookMs)}, ${tasks} tasks`);
 
 await redis.flushall();
-const restoring = performance.now();
+const restoreStartMs = performance.now();
 await new RedisRestorer(redis, keys).restore(
   { index, term: 1, content: pieces },
-  { found: 0, leaderTerm: 1, signal: new AbortController().signal },
+  { foundIndex: 0, leaderTerm: 1, signal: new AbortController().signal },
 );
-say(`restore of ${tasks} tasks into an empty Redis: ${seconds(performance.now() - restoring)}`);
+printLine(
+  `restore of ${tasks} tasks into an empty Redis: ${formatSeconds(performance.now() - restoreStartMs)}`,
+);
 redis.disconnect();
 reader.disconnect();
 
-async function dumped(): Promise<{ tookMs: number; pieces: DumpPiece[]; tasks: number }> {
-  const from = performance.now();
+async function runDump(): Promise<{ tookMs: number; pieces: DumpPiece[]; tasks: number }> {
+  const startMs = performance.now();
   const dump = await RedisDump.begin({ redis: reader, keys });
   const found: DumpPiece[] = [];
   if (dump !== undefined) for await (const piece of dump.pieces()) found.push(piece);
   const count = found.reduce((sum, one) => sum + (one.kind === "tasks" ? one.tasks.length : 0), 0);
-  return { tookMs: performance.now() - from, pieces: found, tasks: count };
+  return { tookMs: performance.now() - startMs, pieces: found, tasks: count };
 }
 
-interface Load {
+interface LoadResult {
   tasks: number;
   tookMs: number;
   slowestMs: number;
 }
 
 /** Submits, assigns and finishes tasks with back-to-back calls. */
-async function load(goesOn: () => boolean): Promise<Load> {
-  const from = performance.now();
+async function load(shouldContinue: () => boolean): Promise<LoadResult> {
+  const startMs = performance.now();
   const result = { tasks: 0, tookMs: 0, slowestMs: 0 };
-  while (goesOn()) {
-    const some = ids(PER_ENTRY);
+  while (shouldContinue()) {
+    const taskIds = newIds(PER_ENTRY);
     for (const step of [submit, assign, finish]) {
       const before = performance.now();
-      await apply(step(some, index + 1));
+      await apply(step(taskIds, index + 1));
       result.slowestMs = Math.max(result.slowestMs, performance.now() - before);
     }
     result.tasks += PER_ENTRY;
   }
-  result.tookMs = performance.now() - from;
+  result.tookMs = performance.now() - startMs;
   return result;
 }
 
@@ -93,20 +100,20 @@ async function apply(kind: Command["kind"]): Promise<void> {
   await applier.apply([{ index, term: 1, batch: { atMs, commands: [{ kind }] } }]);
 }
 
-function rate({ tasks: count, tookMs: ms }: Load): string {
+function formatRate({ tasks: count, tookMs: ms }: LoadResult): string {
   return `${Math.round((count / ms) * 1_000)} tasks/s`;
 }
 
-function seconds(ms: number): string {
+function formatSeconds(ms: number): string {
   return `${(ms / 1_000).toFixed(2)} s`;
 }
 
-function submit(some: readonly string[]): Command["kind"] {
-  return { $case: "submit", value: { tasks: some.map(definition) } };
+function submit(taskIds: readonly string[]): Command["kind"] {
+  return { $case: "submit", value: { tasks: taskIds.map(definition) } };
 }
 
-function assign(some: readonly string[]): Command["kind"] {
-  const assignments = some.map((taskId) => ({
+function assign(taskIds: readonly string[]): Command["kind"] {
+  const assignments = taskIds.map((taskId) => ({
     ...{ taskId, type: "process", queue: "default", priority: 5, sequence: 0, attempt: 1 },
     ...{ maxAttempts: 3, backoff: undefined, timeoutMs: 0, requires: [], losses: 0, lapses: 0 },
     ...{ runAtMs: atMs, deadlineAtMs: 0 },
@@ -114,9 +121,9 @@ function assign(some: readonly string[]): Command["kind"] {
   return { $case: "assign", value: { nodeId: "node-1", assignments } };
 }
 
-function finish(some: readonly string[], at: number): Command["kind"] {
-  const outcomes = some.map((taskId) => ({
-    ...{ taskId, fence: at - 1, startedAtMs: atMs, finishedAtMs: atMs + 5 },
+function finish(taskIds: readonly string[], entryIndex: number): Command["kind"] {
+  const outcomes = taskIds.map((taskId) => ({
+    ...{ taskId, fence: entryIndex - 1, startedAtMs: atMs, finishedAtMs: atMs + 5 },
     outcome: { $case: "completed" as const, value: '{"output":"Hello World"}' },
   }));
   return { $case: "finish", value: { outcomes } };

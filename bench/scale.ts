@@ -1,12 +1,12 @@
 // Throughput and CPU time by backlog size and node count.
 // npm run bench -- scale
 import { print } from "../src/cli/terminal/output.js";
-import { integer } from "../src/cli/context.js";
+import { integerParser } from "../src/cli/context.js";
 import { waitFor } from "../test/support/wait-for.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
 import { cpuTimeOf } from "./measuring/cpu-time.js";
 import { closedLoop } from "./measuring/loops.js";
-import { wholeNumbers } from "./measuring/number-list.js";
+import { integerList } from "./measuring/number-list.js";
 import { Results } from "./measuring/results.js";
 import { percentile } from "./measuring/statistics.js";
 import { Taskmesh } from "./systems/taskmesh.js";
@@ -27,7 +27,7 @@ interface Size {
 }
 
 const PAGES = 50;
-const DRAIN_MS = 600_000;
+const DRAIN_TIMEOUT_MS = 600_000;
 
 const command = benchmark(
   "scale",
@@ -36,18 +36,26 @@ const command = benchmark(
   .option(
     "--backlogs <list>",
     "backlog sizes",
-    wholeNumbers("--backlogs", 0, 1e7),
+    integerList("--backlogs", 0, 1e7),
     [0, 10_000, 1_000_000],
   )
-  .option("--nodes <list>", "node counts", wholeNumbers("--nodes", 1, 50), [3, 5, 9])
-  .option("--tasks <count>", "tasks per measurement", integer("--tasks", BATCH, 100_000), 10_000)
-  .option("--rounds <count>", "number of rounds", integer("--rounds", 1, 100), 1)
+  .option("--nodes <list>", "node counts", integerList("--nodes", 1, 50), [3, 5, 9])
+  .option(
+    "--tasks <count>",
+    "tasks per measurement",
+    integerParser("--tasks", BATCH, 100_000),
+    10_000,
+  )
+  .option("--rounds <count>", "number of rounds", integerParser("--rounds", 1, 100), 1)
   .action(measure);
 await run(command);
 
 async function measure(options: Options): Promise<void> {
   const sizes: readonly Size[] = [
-    ...options.backlogs.map((backlog) => ({ work: `${counted(backlog)} tasks waiting`, backlog })),
+    ...options.backlogs.map((backlog) => ({
+      work: `${formatCount(backlog)} tasks waiting`,
+      backlog,
+    })),
     ...options.nodes.map((nodes) => ({ work: `${nodes} nodes`, nodes })),
   ];
   const results = new Results("Cost per task at scale", ["taskmesh"]);
@@ -61,19 +69,19 @@ async function measure(options: Options): Promise<void> {
   results.write(options);
 }
 
-async function measureSize(size: Size, mostTasks: number, results: Results): Promise<void> {
-  const { work, backlog = 0, nodes = 3 } = size;
-  const tasks = BATCH * Math.ceil(mostTasks / BATCH);
+async function measureSize(size: Size, requestedTasks: number, results: Results): Promise<void> {
+  const { work: workload, backlog = 0, nodes = 3 } = size;
+  const tasks = BATCH * Math.ceil(requestedTasks / BATCH);
   const system = await Taskmesh.start({ workers: nodes, concurrency: 50, redisSync: "everysec" });
-  const add = (figure: string, value: number) => {
-    results.add(system.name, work, figure, value);
+  const add = (metric: string, value: number) => {
+    results.add(system.name, workload, metric, value);
   };
   try {
     await submitInBatches(system, tasks);
     await system.idle();
     const release = await system.holdSlots();
     if (backlog > 0) await submitInBatches(system, backlog);
-    const pagesMs = await closedLoop(PAGES, 1, () => system.firstPage());
+    const pageLatenciesMs = await closedLoop(PAGES, 1, () => system.firstPage());
     const cpu = await cpuTimeOf(await system.parts(), async () => {
       const startedMs = performance.now();
       await submitInBatches(system, tasks);
@@ -81,16 +89,16 @@ async function measureSize(size: Size, mostTasks: number, results: Results): Pro
       await release();
       const releasedMs = performance.now();
       const completed = async () => (await system.unfinished()) <= backlog;
-      await waitFor("the measured tasks have completed", completed, DRAIN_MS);
+      await waitFor("the measured tasks have completed", completed, DRAIN_TIMEOUT_MS);
       add("completed/s", (1_000 * tasks) / (performance.now() - releasedMs));
     });
-    add("first page of tasks, p50 ms", percentile(pagesMs, 0.5));
-    results.addCpu(system.name, work, cpu, tasks);
+    add("first page of tasks, p50 ms", percentile(pageLatenciesMs, 0.5));
+    results.addCpu(system.name, workload, cpu, tasks);
   } finally {
     await system.stop();
   }
 }
 
-function counted(value: number): string {
+function formatCount(value: number): string {
   return value.toLocaleString("en");
 }

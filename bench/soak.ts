@@ -1,6 +1,6 @@
 // Memory and disk usage under a long, steady load. Fails if either keeps growing.
 // npm run bench -- soak
-import { integer } from "../src/cli/context.js";
+import { integerParser } from "../src/cli/context.js";
 import { ExitError } from "../src/cli/exit.js";
 import { print } from "../src/cli/terminal/output.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
@@ -18,17 +18,17 @@ interface Options extends OutputOptions {
 
 const BATCH = 50;
 /** Samples per run of any length. This is enough to distinguish growth from noise. */
-const LOOKS = 40;
+const SAMPLES = 40;
 /** A higher ratio counts as growth rather than noise. */
 const GROWTH_LIMIT = 1.2;
 /** The default retention limit. Redis grows until it holds this many completed tasks. */
 const RETAINED_TASKS = 100_000;
-const WORK = "under a steady load";
+const WORKLOAD = "under a steady load";
 
 const command = benchmark("soak", "Measures memory, disk usage and latency under a steady load.")
-  .option("--minutes <count>", "duration", integer("--minutes", 1, 10_000), 35)
-  .option("--rate <count>", "tasks per second", integer("--rate", BATCH, 100_000), 1_000)
-  .option("--nodes <count>", "number of nodes", integer("--nodes", 1, 50), 3)
+  .option("--minutes <count>", "duration", integerParser("--minutes", 1, 10_000), 35)
+  .option("--rate <count>", "tasks per second", integerParser("--rate", BATCH, 100_000), 1_000)
+  .option("--nodes <count>", "number of nodes", integerParser("--nodes", 1, 50), 3)
   .action(measure);
 await run(command);
 
@@ -42,22 +42,22 @@ async function measure(options: Options): Promise<void> {
     redisSync: "everysec",
   });
   try {
-    const sliceMs = (minutes * 60_000) / LOOKS;
-    for (let look = 1; look <= LOOKS; look += 1) {
-      const responsesMs = await openLoop(rate / BATCH, sliceMs, () => system.submit(BATCH));
+    const sliceMs = (minutes * 60_000) / SAMPLES;
+    for (let sample = 1; sample <= SAMPLES; sample += 1) {
+      const latenciesMs = await openLoop(rate / BATCH, sliceMs, () => system.submit(BATCH));
       const acknowledgedMs = performance.now();
       await system.idle();
-      const seen = [
-        ["acknowledged, p99 ms", percentile(responsesMs, 0.99)],
+      const metrics = [
+        ["acknowledged, p99 ms", percentile(latenciesMs, 0.99)],
         ["time to drain, ms", performance.now() - acknowledgedMs],
         ...memoryOf(await system.parts()).map(
           ({ name, megabytes }) => [`${name}, MB`, megabytes] as const,
         ),
         ["disk, MB", diskMegabytes(system.mesh.dataDir)],
       ] as const;
-      for (const [figure, value] of seen) results.add(system.name, WORK, figure, value);
-      const words = seen.map(([figure, value]) => `${figure} ${Math.round(value)}`);
-      print(`${((look * sliceMs) / 60_000).toFixed(1)} min: ${words.join("; ")}`);
+      for (const [metric, value] of metrics) results.add(system.name, WORKLOAD, metric, value);
+      const summaries = metrics.map(([metric, value]) => `${metric} ${Math.round(value)}`);
+      print(`${((sample * sliceMs) / 60_000).toFixed(1)} min: ${summaries.join("; ")}`);
     }
   } finally {
     await system.stop();
@@ -68,15 +68,15 @@ async function measure(options: Options): Promise<void> {
     print(
       "The run is too short to detect growth: finished tasks have not reached the retention limit.",
     );
-  } else requireFlat(results);
+  } else requireNoGrowth(results);
 }
 
 /** @throws ExitError naming what grew */
-function requireFlat(results: Results): void {
-  const grown = results.rows.flatMap(({ figure, samples }) => {
+function requireNoGrowth(results: Results): void {
+  const grown = results.rows.flatMap(({ figure: metric, samples }) => {
     const growth = growthOf([...samples.values()].flat());
-    return figure.endsWith("MB") && growth > GROWTH_LIMIT
-      ? [`${figure}: × ${growth.toFixed(2)}`]
+    return metric.endsWith("MB") && growth > GROWTH_LIMIT
+      ? [`${metric}: × ${growth.toFixed(2)}`]
       : [];
   });
   if (grown.length > 0) throw new ExitError(`still growing: ${grown.join("; ")}`);

@@ -3,15 +3,15 @@
 import { spawn } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { Argument } from "commander";
-import { integer } from "../src/cli/context.js";
+import { integerParser } from "../src/cli/context.js";
 import { ExitError } from "../src/cli/exit.js";
 import { print, printError } from "../src/cli/terminal/output.js";
-import { ended } from "../test/cli/built-cli.js";
-import { MissingTool } from "./headline/environments.js";
+import { waitForExit } from "../test/cli/built-cli.js";
+import { MissingToolError } from "./headline/environments.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
-import { killed } from "./measuring/ended-process.js";
-import { forget, remember } from "./measuring/interrupted.js";
-import { wholeNumbers } from "./measuring/number-list.js";
+import { killProcess } from "./measuring/ended-process.js";
+import { cancelStopOnInterrupt, stopOnInterrupt } from "./measuring/interrupted.js";
+import { integerList } from "./measuring/number-list.js";
 import { requireProc, residentMemory } from "./measuring/process-memory.js";
 import { Results } from "./measuring/results.js";
 import { DBOS, installDbos } from "./steps/dbos.js";
@@ -43,29 +43,29 @@ const command = benchmark("steps", "Durable steps. DBOS needs PostgreSQL.")
   .addArgument(
     new Argument("[cases...]", "what to measure; all by default").choices(Object.keys(CASES)),
   )
-  .option("--nodes <count>", "nodes of the mesh", integer("--nodes", 1, 9), 3)
-  .option("--rounds <count>", "throughput measurements", integer("--rounds", 1, 100), 3)
+  .option("--nodes <count>", "nodes of the mesh", integerParser("--nodes", 1, 9), 3)
+  .option("--rounds <count>", "throughput measurements", integerParser("--rounds", 1, 100), 3)
   .option(
     "--seconds <count>",
     "length of each, and of its warm-up",
-    integer("--seconds", 1, 600),
+    integerParser("--seconds", 1, 600),
     4,
   )
-  .option("--steps <count>", "sequential steps per job", integer("--steps", 1, 1_000), 10)
+  .option("--steps <count>", "sequential steps per job", integerParser("--steps", 1, 1_000), 10)
   .option(
     "--concurrency <counts>",
     "jobs in flight",
-    wholeNumbers("--concurrency", 1, 1_000),
+    integerList("--concurrency", 1, 1_000),
     [100, 1],
   )
-  .option("--dbos-pool <count>", "PostgreSQL connections", integer("--dbos-pool", 2, 90), 10)
+  .option("--dbos-pool <count>", "PostgreSQL connections", integerParser("--dbos-pool", 2, 90), 10)
   .option(
     "--children <counts>",
     "children of a parent",
-    wholeNumbers("--children", 1, 1e6),
+    integerList("--children", 1, 1e6),
     [10_000, 100_000],
   )
-  .option("--sleepers <count>", "sleeping jobs", integer("--sleepers", 1, 1e7), 100_000)
+  .option("--sleepers <count>", "sleeping jobs", integerParser("--sleepers", 1, 1e7), 100_000)
   .action(async (chosen: readonly Case[], options: Options) => {
     const cases = chosen.length > 0 ? chosen : (Object.keys(CASES) as Case[]);
     const systems = cases.includes("throughput") ? [TASKMESH, DBOS] : [TASKMESH];
@@ -83,28 +83,31 @@ async function throughput(results: Results, options: Options): Promise<void> {
   const { rounds, steps, seconds, concurrency, dbosPool } = options;
   const measure = async (system: string, target: object): Promise<void> => {
     for (const jobs of concurrency) {
-      const work = `jobs of ${steps} steps, ${jobs} at a time`;
-      await runApplication(results, system, work, { ...target, jobs, steps, seconds });
+      const workload = `jobs of ${steps} steps, ${jobs} at a time`;
+      await runApplication(results, system, workload, { ...target, jobs, steps, seconds });
     }
   };
-  const turns = [() => withMesh(options, (nodes) => measure(TASKMESH, { mode: "steps", nodes }))];
+  const measurements = [
+    () => withMesh(options, (nodes) => measure(TASKMESH, { mode: "steps", nodes })),
+  ];
   try {
     const dbos = { mode: "dbos", folder: installDbos(), poolSize: dbosPool };
-    turns.push(() => withPostgres((url) => measure(DBOS, { ...dbos, url })));
+    measurements.push(() => withPostgres((url) => measure(DBOS, { ...dbos, url })));
   } catch (error) {
-    if (!(error instanceof MissingTool)) throw error;
+    if (!(error instanceof MissingToolError)) throw error;
     printError(`skipping ${DBOS}, which ${error.message}`);
   }
   for (let round = 0; round < rounds; round += 1) {
-    for (const turn of round % 2 === 0 ? turns : turns.toReversed()) await turn();
+    for (const measurement of round % 2 === 0 ? measurements : measurements.toReversed())
+      await measurement();
   }
 }
 
 async function children(results: Results, options: Options): Promise<void> {
   for (const count of options.children) {
-    const work = `${count.toLocaleString("en")} children on a one-slot worker`;
+    const workload = `${count.toLocaleString("en")} children on a one-slot worker`;
     await withMesh(options, (nodes) =>
-      runApplication(results, TASKMESH, work, { mode: "children", nodes, count }),
+      runApplication(results, TASKMESH, workload, { mode: "children", nodes, count }),
     );
   }
 }
@@ -112,20 +115,20 @@ async function children(results: Results, options: Options): Promise<void> {
 async function sleepers(results: Results, options: Options): Promise<void> {
   requireProc();
   const count = options.sleepers;
-  const work = `${count.toLocaleString("en")} sleeping jobs`;
+  const workload = `${count.toLocaleString("en")} sleeping jobs`;
   await withMesh(options, async (nodes, { mesh }) => {
-    const record = (figure: string, field: "now" | "peak"): number => {
+    const record = (metric: string, field: "now" | "peak"): number => {
       const mb = Math.max(...mesh.nodeIds.map((id) => residentMemory(mesh.nodePid(id))[field]));
-      results.add(TASKMESH, work, `largest node, ${figure}, MB`, mb);
+      results.add(TASKMESH, workload, `largest node, ${metric}, MB`, mb);
       return mb;
     };
     record("empty", "now");
     const settings = { mode: "sleepers", nodes, count };
-    const figures = await runApplication(results, TASKMESH, work, settings);
+    const metrics = await runApplication(results, TASKMESH, workload, settings);
     record("all asleep", "now");
-    const peaks = { "a node": record("peak", "peak"), "the worker": figures[WORKER_PEAK] ?? NaN };
-    for (const [who, mb] of Object.entries(peaks))
-      if (!(mb <= MEMORY_LIMIT_MB)) exceeded.push(`${who} used ${mb} MB`);
+    const peaks = { "a node": record("peak", "peak"), "the worker": metrics[WORKER_PEAK] ?? NaN };
+    for (const [processName, mb] of Object.entries(peaks))
+      if (!(mb <= MEMORY_LIMIT_MB)) exceeded.push(`${processName} used ${mb} MB`);
   });
 }
 
@@ -145,19 +148,20 @@ async function withMesh(
 async function runApplication(
   results: Results,
   system: string,
-  work: string,
+  workload: string,
   settings: object,
 ): Promise<Record<string, number>> {
-  print(`${system}: ${work}`);
+  print(`${system}: ${workload}`);
   const child = spawn(process.execPath, [APPLICATION, JSON.stringify(settings)], {
     stdio: ["ignore", "pipe", "inherit"],
   });
-  const running = { stop: () => killed(child) };
-  remember(running);
-  const { code, stdout } = await ended(child);
-  forget(running);
+  const running = { stop: () => killProcess(child) };
+  stopOnInterrupt(running);
+  const { code, stdout } = await waitForExit(child);
+  cancelStopOnInterrupt(running);
   if (code !== 0) throw new Error(`the application exited with ${String(code)}: ${stdout}`);
-  const figures = JSON.parse(stdout.trim().split("\n").at(-1) ?? "") as Record<string, number>;
-  for (const [figure, value] of Object.entries(figures)) results.add(system, work, figure, value);
-  return figures;
+  const metrics = JSON.parse(stdout.trim().split("\n").at(-1) ?? "") as Record<string, number>;
+  for (const [metric, value] of Object.entries(metrics))
+    results.add(system, workload, metric, value);
+  return metrics;
 }

@@ -31,9 +31,9 @@ let index = 0;
 let nowMs = startMs;
 
 // Reuse the previous run's tasks.
-const isThere = (await redis.zcard(keys.all)) === TASKS;
-if (!isThere) await redis.flushall();
-for (let first = isThere ? TASKS : 0; first < TASKS; first += PER_ENTRY) await write(first);
+const isPopulated = (await redis.zcard(keys.all)) === TASKS;
+if (!isPopulated) await redis.flushall();
+for (let first = isPopulated ? TASKS : 0; first < TASKS; first += PER_ENTRY) await write(first);
 await redis.config("SET", "slowlog-log-slower-than", "1000");
 await redis.config("SET", "slowlog-max-len", "1000");
 
@@ -71,13 +71,13 @@ redis.disconnect();
 /** Submits tasks. Of every ten, two complete and one is dead. */
 async function write(first: number): Promise<void> {
   const numbers = Array.from({ length: Math.min(PER_ENTRY, TASKS - first) }, (_, i) => first + i);
-  const ended = numbers.filter((i) => i % 10 < 3);
+  const finished = numbers.filter((i) => i % 10 < 3);
   nowMs = startMs + first + PER_ENTRY;
   await apply({ $case: "submit", value: { tasks: numbers.map(definition) } });
-  const assignments = ended.map((i) => ({ ...NO_ASSIGNMENT, taskId: idOf(i) }));
+  const assignments = finished.map((i) => ({ ...NO_ASSIGNMENT, taskId: idOf(i) }));
   await apply({ $case: "assign", value: { nodeId: `n${index % 3}`, assignments } });
   const fence = index;
-  await apply({ $case: "finish", value: { outcomes: ended.map((i) => outcome(i, fence)) } });
+  await apply({ $case: "finish", value: { outcomes: finished.map((i) => outcome(i, fence)) } });
 }
 
 async function apply(kind: NonNullable<Command["kind"]>): Promise<void> {
@@ -107,44 +107,52 @@ function definition(i: number): TaskDefinition {
 }
 
 function outcome(i: number, fence: number): Finish {
-  const ended = { taskId: idOf(i), fence, startedAtMs: startMs + i, finishedAtMs: startMs + i + 5 };
-  if (i % 10 > 0) return { ...ended, outcome: { $case: "completed", value: '"done"' } };
+  const finished = {
+    taskId: idOf(i),
+    fence,
+    startedAtMs: startMs + i,
+    finishedAtMs: startMs + i + 5,
+  };
+  if (i % 10 > 0) return { ...finished, outcome: { $case: "completed", value: '"done"' } };
   const message = (ERRORS[(i / 10) % ERRORS.length] ?? "").replace("#", String(i));
   const error = { name: "Error", message, stack: `Error: ${message}\n    at handler` };
-  return { ...ended, outcome: { $case: "dead", value: { error, timedOut: false } } };
+  return { ...finished, outcome: { $case: "dead", value: { error, timedOut: false } } };
 }
 
 async function measure(name: string, read: () => Promise<object>): Promise<void> {
   await redis.slowlog("RESET");
   const times: number[] = [];
-  let answer: object = {};
+  let result: object = {};
   for (let round = 0; round < ROUNDS; round += 1) {
-    const beganMs = performance.now();
-    answer = await read();
-    times.push(performance.now() - beganMs);
+    const startedAtMs = performance.now();
+    result = await read();
+    times.push(performance.now() - startedAtMs);
   }
   times.sort((a, b) => a - b);
   const slowest = (await redis.slowlog("GET", 1_000)) as [number, number, number, string[]][];
-  const [, , us = 0, words = []] = slowest.sort((a, b) => b[2] - a[2])[0] ?? [];
-  const command = us === 0 ? "under 1 ms" : `${(us / 1_000).toFixed(1)} ms (${words[0] ?? ""})`;
-  const figures = `p50 ${time(times, 0.5)}  max ${time(times, 1)}  Redis ${command.padEnd(24)}`;
-  process.stdout.write(`${name.padEnd(26)}${figures}${summary(answer)}\n`);
+  const [, , durationUs = 0, commandArgs = []] = slowest.sort((a, b) => b[2] - a[2])[0] ?? [];
+  const command =
+    durationUs === 0
+      ? "under 1 ms"
+      : `${(durationUs / 1_000).toFixed(1)} ms (${commandArgs[0] ?? ""})`;
+  const metrics = `p50 ${formatQuantile(times, 0.5)}  max ${formatQuantile(times, 1)}  Redis ${command.padEnd(24)}`;
+  process.stdout.write(`${name.padEnd(26)}${metrics}${summary(result)}\n`);
 }
 
-function time(sorted: readonly number[], share: number): string {
-  const at = Math.min(sorted.length - 1, Math.floor(sorted.length * share));
+function formatQuantile(sorted: readonly number[], quantile: number): string {
+  const at = Math.min(sorted.length - 1, Math.floor(sorted.length * quantile));
   return `${(sorted[at] ?? 0).toFixed(1).padStart(6)} ms`;
 }
 
-function summary(answer: object): string {
-  const shown = Object.entries(answer).map(([field, value]: [string, unknown]) => {
+function summary(result: object): string {
+  const fields = Object.entries(result).map(([field, value]: [string, unknown]) => {
     return `${field} ${Array.isArray(value) ? value.length : String(value)}`;
   });
-  return shown.join(", ");
+  return fields.join(", ");
 }
 
 async function searchAll(): Promise<string> {
-  const beganMs = performance.now();
+  const startedAtMs = performance.now();
   const cpuBefore = process.cpuUsage();
   let [calls, searched] = [0, 0];
   let cursor: string | undefined;
@@ -155,7 +163,7 @@ async function searchAll(): Promise<string> {
     cursor = found.nextCursor;
   } while (cursor !== undefined);
   const { user, system } = process.cpuUsage(cpuBefore);
-  const seconds = ((performance.now() - beganMs) / 1_000).toFixed(1);
+  const seconds = ((performance.now() - startedAtMs) / 1_000).toFixed(1);
   const cpu = ((user + system) / searched).toFixed(1);
   return `${searched} in ${calls} calls and ${seconds} s, ${cpu} us of CPU per task outside Redis`;
 }

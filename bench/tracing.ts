@@ -5,9 +5,9 @@ import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
 import { print } from "../src/cli/terminal/output.js";
-import { tellCostOfTasks, withMeshPair } from "./measuring/mesh-pair.js";
+import { printCostPerTask, withMeshPair } from "./measuring/mesh-pair.js";
 
-const SHARE = 0.01;
+const SAMPLE_RATIO = 0.01;
 /**
  * The span batching delay. With the default of 5 s, most spans would be exported while the other mesh is being
  * measured.
@@ -15,28 +15,33 @@ const SHARE = 0.01;
 const EXPORT_DELAY_MS = 500;
 
 // An OTLP receiver that discards all spans. This process's CPU time is not counted.
-let received = 0;
+let receivedBytes = 0;
 const receiver = createServer((request, response) => {
-  request.on("data", (chunk: Buffer) => (received += chunk.length));
+  request.on("data", (chunk: Buffer) => (receivedBytes += chunk.length));
   request.on("end", () => response.end());
 });
 await once(receiver.listen(0, "127.0.0.1"), "listening");
 const { port } = receiver.address() as AddressInfo;
-const traced = {
+const tracingEnv = {
   OTEL_SDK_DISABLED: "false",
   OTEL_TRACES_EXPORTER: "otlp",
   OTEL_EXPORTER_OTLP_ENDPOINT: `http://127.0.0.1:${port}`,
   OTEL_TRACES_SAMPLER: "parentbased_traceidratio",
-  OTEL_TRACES_SAMPLER_ARG: String(SHARE),
+  OTEL_TRACES_SAMPLER_ARG: String(SAMPLE_RATIO),
   OTEL_BSP_SCHEDULE_DELAY: String(EXPORT_DELAY_MS),
 };
 try {
-  await withMeshPair([{ env: traced }, { env: { OTEL_SDK_DISABLED: "true" } }], async (meshes) => {
-    // Both meshes pause equally long, while the last spans are exported.
-    await tellCostOfTasks("tracing", meshes, () => pause(2 * EXPORT_DELAY_MS));
-  });
-  if (received === 0) throw new Error("no spans were received, so tracing was not measured");
-  print(`${100 * SHARE} % of the tasks were traced: ${Math.round(received / 1_024)} kB of spans`);
+  await withMeshPair(
+    [{ env: tracingEnv }, { env: { OTEL_SDK_DISABLED: "true" } }],
+    async (meshes) => {
+      // Both meshes pause equally long, while the last spans are exported.
+      await printCostPerTask("tracing", meshes, () => pause(2 * EXPORT_DELAY_MS));
+    },
+  );
+  if (receivedBytes === 0) throw new Error("no spans were received, so tracing was not measured");
+  print(
+    `${100 * SAMPLE_RATIO} % of the tasks were traced: ${Math.round(receivedBytes / 1_024)} kB of spans`,
+  );
 } finally {
   receiver.closeAllConnections();
   receiver.close();

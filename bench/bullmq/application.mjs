@@ -24,7 +24,7 @@ const POLL_MS = 5;
 const TIMEOUT_MS = 120_000;
 const COMMANDS = { backlog, stream, add, hold, held };
 /** Jobs that `hold` has started. */
-let holding = 0;
+let startedJobs = 0;
 
 for await (const line of createInterface(process.stdin)) {
   const request = /** @type {Request & {command: keyof typeof COMMANDS}} */ (JSON.parse(line));
@@ -34,7 +34,7 @@ process.exit();
 
 /** Adds all jobs in batches, and then starts a worker. @param {Request} request */
 async function backlog({ name, jobs, concurrency }) {
-  const queue = await open(name);
+  const queue = await openQueue(name);
   const added = await perSecond(jobs, () => addBulk(queue, jobs));
   const worker = await idleWorker(name, concurrency);
   const completed = await perSecond(jobs, () => complete(queue, worker, jobs));
@@ -44,7 +44,7 @@ async function backlog({ name, jobs, concurrency }) {
 
 /** Adds jobs one by one, from `concurrency` callers, while a worker runs. @param {Request} request */
 async function stream({ name, jobs, concurrency }) {
-  const queue = await open(name);
+  const queue = await openQueue(name);
   const worker = await idleWorker(name, concurrency);
   let count = 0;
   const produce = async () => {
@@ -59,24 +59,24 @@ async function stream({ name, jobs, concurrency }) {
 
 /** @param {Request} request */
 async function add({ name, jobs }) {
-  const queue = await open(name);
+  const queue = await openQueue(name);
   await addBulk(queue, jobs);
   await queue.close();
 }
 
 /** Starts a worker whose jobs never finish. @param {Request} request */
 async function hold({ name, jobs }) {
-  const processor = () => new Promise(() => (holding += 1));
+  const processor = () => new Promise(() => (startedJobs += 1));
   await new Worker(name, processor, { connection, concurrency: jobs }).waitUntilReady();
 }
 
 /** @param {Request} request */
 async function held({ jobs }) {
-  await until("the jobs have started", () => holding === jobs);
+  await waitUntil("the jobs have started", () => startedJobs === jobs);
 }
 
 /** @param {string} name */
-async function open(name) {
+async function openQueue(name) {
   const queue = new Queue(name, { connection });
   await queue.waitUntilReady();
   return queue;
@@ -109,7 +109,7 @@ async function complete(queue, worker, jobs) {
   const ids = [];
   worker.on("completed", (job) => ids.push(job.id));
   void worker.run();
-  await until(
+  await waitUntil(
     "the jobs have completed",
     async () => ids.length >= jobs && (await queue.getCompletedCount()) === jobs,
   );
@@ -123,11 +123,11 @@ async function perSecond(jobs, work) {
   return (1_000 * jobs) / (performance.now() - startMs);
 }
 
-/** @param {string} what @param {() => boolean | Promise<boolean>} condition */
-async function until(what, condition) {
+/** @param {string} description @param {() => boolean | Promise<boolean>} condition */
+async function waitUntil(description, condition) {
   const deadlineMs = performance.now() + TIMEOUT_MS;
   while (!(await condition())) {
-    assert.ok(performance.now() < deadlineMs, `timed out before ${what}`);
+    assert.ok(performance.now() < deadlineMs, `timed out before ${description}`);
     await sleep(POLL_MS);
   }
 }

@@ -3,8 +3,8 @@
 import { randomUUID } from "node:crypto";
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
-import { record } from "./entry.js";
-import { connect, listen, numbers, send } from "./link.js";
+import { encodeRecord } from "./entry.js";
+import { connect, listen, encodeUint32s, send } from "./link.js";
 
 interface Task {
   readonly type: string;
@@ -18,8 +18,8 @@ let lastCall = 0;
 function submit(body: string, isAwaited: boolean, response: ServerResponse): void {
   const items = JSON.parse(body) as readonly Task[];
   const tasks = items.map(({ type, data }) => ({ id: randomUUID(), type, data }));
-  const laidOut = tasks.map(({ id, type, data }) =>
-    record(Buffer.from(id + JSON.stringify({ type, data }))),
+  const encoded = tasks.map(({ id, type, data }) =>
+    encodeRecord(Buffer.from(id + JSON.stringify({ type, data }))),
   );
   lastCall += 1;
   calls.set(lastCall, () => {
@@ -27,7 +27,7 @@ function submit(body: string, isAwaited: boolean, response: ServerResponse): voi
     response.setHeader("content-type", "application/json");
     response.end(JSON.stringify({ results }));
   });
-  send(leader, "submit", numbers(lastCall, Number(isAwaited)), ...laidOut);
+  send(leader, "submit", encodeUint32s(lastCall, Number(isAwaited)), ...encoded);
 }
 
 const server = createServer((request: IncomingMessage, response: ServerResponse) => {
@@ -47,5 +47,5 @@ listen(leader, {
     calls.delete(call);
   },
 });
-send(leader, "hello", numbers(0));
+send(leader, "hello", encodeUint32s(0));
 process.on("disconnect", () => process.exit());

@@ -3,17 +3,17 @@
 // REDIS-PORT.
 import path from "node:path";
 import { Redis } from "ioredis";
-import { entryBytes, entryOf, ID_LENGTH, placeOf, records, resultOf } from "./entry.js";
-import { type Link, listen, numbers, send, serve } from "./link.js";
+import { encodeEntry, decodeEntry, ID_LENGTH, decodeLocation, records, resultOf } from "./entry.js";
+import { type Link, listen, encodeUint32s, send, serve } from "./link.js";
 import { SyncedLog, Worker } from "./member.js";
 
 /** While this many entries are in flight, new requests join the next entry. */
-const MAX_ENTRIES_UNDER_WAY = 2;
+const MAX_ENTRIES_IN_FLIGHT = 2;
 /** Marks a call whose response is sent when its task finishes, instead of when it is submitted. */
 const AWAITED = 1;
 
-const [folder = "", ...figures] = process.argv.slice(2);
-const [workers = 0, slots = 0, redisPort = 0] = figures.map(Number);
+const [folder = "", ...numericArgs] = process.argv.slice(2);
+const [workers = 0, slots = 0, redisPort = 0] = numericArgs.map(Number);
 
 interface Submission {
   readonly call: Buffer;
@@ -21,27 +21,27 @@ interface Submission {
   readonly tasks: Buffer;
 }
 
-interface UnderWay {
+interface InFlightEntry {
   readonly bytes: Buffer;
   readonly submissions: readonly Submission[];
 }
 
 const redis = new Redis(redisPort);
 const log = new SyncedLog(path.join(folder, "leader"));
-const ownWorker = new Worker(0, (ended) => end(0, ended));
+const ownWorker = new Worker(0, (ended) => handleResults(0, ended));
 const followers: Link[] = [];
 let gateway: Link | undefined;
 
 let submissions: Submission[] = [];
 let ended: Buffer[] = [];
 let pending: Buffer[] = [];
-const free = Array.from({ length: workers }, () => slots);
+const freeSlots = Array.from({ length: workers }, () => slots);
 let isPaused = false;
 
 /** The last entry that each member has stored. */
 const stored = Array.from({ length: workers }, () => 0);
-const underWay = new Map<number, UnderWay>();
-let last = 0;
+const inFlight = new Map<number, InFlightEntry>();
+let lastIndex = 0;
 let committed = 0;
 
 /** Calls that wait for a task to finish, by the task's location. */
@@ -50,100 +50,100 @@ let unwritten: Buffer[] = [];
 let isWriting = false;
 let unfinished = 0;
 
-function end(worker: number, results: Buffer): void {
+function handleResults(worker: number, results: Buffer): void {
   ended.push(results);
-  free[worker] = (free[worker] ?? 0) + [...records(results)].length;
-  soon();
+  freeSlots[worker] = (freeSlots[worker] ?? 0) + [...records(results)].length;
+  schedulePropose();
 }
 
-let isDue = false;
-function soon(): void {
-  if (isDue) return;
-  isDue = true;
+let isScheduled = false;
+function schedulePropose(): void {
+  if (isScheduled) return;
+  isScheduled = true;
   setImmediate(() => {
-    isDue = false;
+    isScheduled = false;
     propose();
   });
 }
 
 function propose(): void {
-  if (underWay.size >= MAX_ENTRIES_UNDER_WAY) return;
-  const taken = { submissions, ended };
+  if (inFlight.size >= MAX_ENTRIES_IN_FLIGHT) return;
+  const batch = { submissions, ended };
   [submissions, ended] = [[], []];
-  const submitted = Buffer.concat(taken.submissions.map(({ tasks }) => tasks));
-  for (const { offset } of records(submitted)) pending.push(numbers(last + 1, offset));
+  const submitted = Buffer.concat(batch.submissions.map(({ tasks }) => tasks));
+  for (const { offset } of records(submitted)) pending.push(encodeUint32s(lastIndex + 1, offset));
   const assigned = assign();
-  if (submitted.length + assigned.length + taken.ended.length === 0) return;
-  last += 1;
-  const index = last;
-  const bytes = entryBytes([submitted], assigned, taken.ended);
-  underWay.set(index, { bytes, submissions: taken.submissions });
-  for (const one of followers) send(one, "entry", numbers(committed, index), bytes);
-  log.append(bytes, () => store(0, index));
+  if (submitted.length + assigned.length + batch.ended.length === 0) return;
+  lastIndex += 1;
+  const index = lastIndex;
+  const bytes = encodeEntry([submitted], assigned, batch.ended);
+  inFlight.set(index, { bytes, submissions: batch.submissions });
+  for (const follower of followers) send(follower, "entry", encodeUint32s(committed, index), bytes);
+  log.append(bytes, () => recordStored(0, index));
 }
 
 function assign(): Buffer[] {
   const assigned: Buffer[] = [];
-  for (const place of isPaused ? [] : pending) {
-    const most = Math.max(...free);
-    if (most === 0) break;
-    const worker = free.indexOf(most);
-    free[worker] = most - 1;
-    assigned.push(numbers(worker), place);
+  for (const location of isPaused ? [] : pending) {
+    const maxFree = Math.max(...freeSlots);
+    if (maxFree === 0) break;
+    const worker = freeSlots.indexOf(maxFree);
+    freeSlots[worker] = maxFree - 1;
+    assigned.push(encodeUint32s(worker), location);
   }
   pending = pending.slice(assigned.length / 2);
   return assigned;
 }
 
-function store(member: number, index: number): void {
+function recordStored(member: number, index: number): void {
   stored[member] = index;
-  const byAge = stored.toSorted((a, b) => a - b);
-  const agreed = byAge[Math.floor((workers - 1) / 2)] ?? 0;
-  if (agreed <= committed) return;
-  for (const one of followers) send(one, "entry", numbers(agreed, 0));
-  while (committed < agreed) {
+  const sortedIndexes = stored.toSorted((a, b) => a - b);
+  const quorumIndex = sortedIndexes[Math.floor((workers - 1) / 2)] ?? 0;
+  if (quorumIndex <= committed) return;
+  for (const follower of followers) send(follower, "entry", encodeUint32s(quorumIndex, 0));
+  while (committed < quorumIndex) {
     committed += 1;
     apply(committed);
   }
-  write();
-  soon();
+  flushToRedis();
+  schedulePropose();
 }
 
 function apply(index: number): void {
-  const { bytes, submissions: own } = underWay.get(index) ?? {
-    bytes: numbers(0, 0),
+  const { bytes, submissions: entrySubmissions } = inFlight.get(index) ?? {
+    bytes: encodeUint32s(0, 0),
     submissions: [],
   };
-  underWay.delete(index);
+  inFlight.delete(index);
   let offset = 0;
-  for (const { call, isAwaited, tasks } of own) {
-    if (isAwaited) awaited.set(numbers(index, offset).toString("hex"), call);
+  for (const { call, isAwaited, tasks } of entrySubmissions) {
+    if (isAwaited) awaited.set(encodeUint32s(index, offset).toString("hex"), call);
     else if (gateway !== undefined) send(gateway, "answer", call);
     offset += tasks.length;
   }
-  const entry = entryOf(bytes);
+  const entry = decodeEntry(bytes);
   ownWorker.apply(index, entry);
   for (const { content } of records(entry.ended)) unwritten.push(content);
 }
 
 /** Only one Redis call is in flight. Tasks that finish meanwhile join the next one. */
-function write(): void {
+function flushToRedis(): void {
   if (isWriting || unwritten.length === 0) return;
   isWriting = true;
   const written = unwritten;
   unwritten = [];
   const tasks: Buffer[] = [];
-  const order: (Buffer | number)[] = [];
+  const ordering: (Buffer | number)[] = [];
   for (const content of written) {
-    const task = ownWorker.task(placeOf(content));
+    const task = ownWorker.task(decodeLocation(content));
     const id = task.subarray(0, ID_LENGTH);
     tasks.push(id, Buffer.concat([task, resultOf(content)]));
-    order.push(committed, id);
+    ordering.push(committed, id);
   }
   void redis
     .multi()
     .mset(...tasks)
-    .zadd("ended", ...order)
+    .zadd("ended", ...ordering)
     .exec()
     .then(() => {
       isWriting = false;
@@ -154,7 +154,7 @@ function write(): void {
         if (call !== undefined && gateway !== undefined) send(gateway, "answer", call);
         awaited.delete(key);
       }
-      write();
+      flushToRedis();
     });
 }
 
@@ -168,20 +168,20 @@ const port = await serve((link) => {
       // Members wait for this reply, because an unregistered member would miss the first entries.
       send(link, "hello");
     },
-    stored: (body) => store(member, body.readUInt32LE(0)),
-    ended: (body) => end(member, body),
+    stored: (body) => recordStored(member, body.readUInt32LE(0)),
+    ended: (body) => handleResults(member, body),
     submit(body) {
       const tasks = body.subarray(8);
       unfinished += [...records(tasks)].length;
       const isAwaited = body.readUInt32LE(4) === AWAITED;
       submissions.push({ call: body.subarray(0, 4), isAwaited, tasks });
-      soon();
+      schedulePropose();
     },
   });
 });
-process.on("message", (order: { readonly paused?: boolean }) => {
-  isPaused = order.paused ?? isPaused;
-  soon();
+process.on("message", (ordering: { readonly paused?: boolean }) => {
+  isPaused = ordering.paused ?? isPaused;
+  schedulePropose();
   process.send?.(unfinished);
 });
 process.on("disconnect", () => process.exit());

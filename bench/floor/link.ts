@@ -18,15 +18,15 @@ export interface Link {
 const KINDS = ["hello", "entry", "stored", "ended", "submit", "answer"] as const;
 type Kind = (typeof KINDS)[number];
 
-const same = (bytes: Buffer): Buffer => bytes;
-const TALK: MethodDefinition<Buffer, Buffer> = {
+const identity = (bytes: Buffer): Buffer => bytes;
+const STREAM_METHOD: MethodDefinition<Buffer, Buffer> = {
   path: "/floor.Floor/Talk",
   requestStream: true,
   responseStream: true,
-  requestSerialize: same,
-  requestDeserialize: same,
-  responseSerialize: same,
-  responseDeserialize: same,
+  requestSerialize: identity,
+  requestDeserialize: identity,
+  responseSerialize: identity,
+  responseDeserialize: identity,
 };
 
 export function send(link: Link, kind: Kind, ...parts: readonly Buffer[]): void {
@@ -42,14 +42,14 @@ export function listen(link: Link, on: Partial<Record<Kind, (body: Buffer) => vo
 
 export function connect(port: number): Link {
   const client = new Client(`127.0.0.1:${port}`, credentials.createInsecure());
-  return client.makeBidiStreamRequest(TALK.path, same, same);
+  return client.makeBidiStreamRequest(STREAM_METHOD.path, identity, identity);
 }
 
 /** Resolves with the port. */
 export function serve(onLink: (link: Link) => void): Promise<number> {
   const server = new Server();
   const talk = (call: ServerDuplexStream<Buffer, Buffer>): void => onLink(call);
-  server.addService({ talk: TALK }, { talk });
+  server.addService({ talk: STREAM_METHOD }, { talk });
   return new Promise((resolve, reject) => {
     server.bindAsync("127.0.0.1:0", ServerCredentials.createInsecure(), (error, port) => {
       if (error === null) resolve(port);
@@ -59,7 +59,7 @@ export function serve(onLink: (link: Link) => void): Promise<number> {
 }
 
 /** Four bytes for each number. */
-export function numbers(...values: readonly number[]): Buffer {
+export function encodeUint32s(...values: readonly number[]): Buffer {
   const bytes = Buffer.allocUnsafe(4 * values.length);
   values.forEach((value, at) => bytes.writeUInt32LE(value, 4 * at));
   return bytes;

@@ -1,7 +1,14 @@
 // The parts that the floor's leader and followers share: a synced log and a worker.
 import { closeSync, fdatasync, openSync, writev } from "node:fs";
-import { assignments, type Entry, ID_LENGTH, type Place, record, recordAt } from "./entry.js";
-import { numbers } from "./link.js";
+import {
+  assignments,
+  type Entry,
+  ID_LENGTH,
+  type TaskLocation,
+  encodeRecord,
+  recordAt,
+} from "./entry.js";
+import { encodeUint32s } from "./link.js";
 
 /**
  * The number of entries whose tasks are retained. It far exceeds the number with tasks that have yet to run.
@@ -22,7 +29,7 @@ const HANDLERS: Readonly<Record<string, (data: unknown) => Promise<unknown>>> = 
 export class SyncedLog {
   readonly #file: number;
   #waiting: { readonly bytes: Buffer; readonly stored: () => void }[] = [];
-  #busy = false;
+  #isWriting = false;
 
   constructor(path: string) {
     this.#file = openSync(path, "w");
@@ -31,20 +38,20 @@ export class SyncedLog {
 
   append(bytes: Buffer, stored: () => void): void {
     this.#waiting.push({ bytes, stored });
-    if (!this.#busy) this.#write();
+    if (!this.#isWriting) this.#write();
   }
 
   #write(): void {
     const written = this.#waiting;
     this.#waiting = [];
-    this.#busy = true;
-    const whole = written.map(({ bytes }) => bytes);
-    writev(this.#file, whole, (error) => {
+    this.#isWriting = true;
+    const buffers = written.map(({ bytes }) => bytes);
+    writev(this.#file, buffers, (error) => {
       if (error !== null) throw error;
-      fdatasync(this.#file, (refused) => {
-        if (refused !== null) throw refused;
+      fdatasync(this.#file, (syncError) => {
+        if (syncError !== null) throw syncError;
         for (const { stored } of written) stored();
-        this.#busy = false;
+        this.#isWriting = false;
         if (this.#waiting.length > 0) this.#write();
       });
     });
@@ -54,42 +61,45 @@ export class SyncedLog {
 /** Runs the tasks that the log assigns to it, and reports the results of each event loop turn together. */
 export class Worker {
   readonly #number: number;
-  readonly #tell: (ended: Buffer) => void;
+  readonly #report: (pendingResults: Buffer) => void;
   readonly #submitted = new Map<number, Buffer>();
-  #ended: Buffer[] = [];
+  #pendingResults: Buffer[] = [];
 
-  /** @param tell receives result records in the entry format */
-  constructor(number: number, tell: (ended: Buffer) => void) {
+  /** @param report receives result records in the entry format */
+  constructor(number: number, report: (pendingResults: Buffer) => void) {
     this.#number = number;
-    this.#tell = tell;
+    this.#report = report;
   }
 
   /** Applies a committed entry. */
   apply(index: number, { submitted, assigned }: Entry): void {
     if (submitted.length > 0) this.#submitted.set(index, submitted);
     this.#submitted.delete(index - MAX_ENTRIES);
-    for (const { worker, place } of assignments(assigned)) {
-      if (worker === this.#number) void this.#run(place);
+    for (const { worker, place: location } of assignments(assigned)) {
+      if (worker === this.#number) void this.#run(location);
     }
   }
 
   /** Returns the task's id, followed by `{type, data}` as JSON. */
-  task({ entry, offset }: Place): Buffer {
+  task({ entry, offset }: TaskLocation): Buffer {
     const submitted = this.#submitted.get(entry);
     if (submitted === undefined) throw new Error(`entry ${entry} was evicted too early`);
     return recordAt(submitted, offset);
   }
 
-  async #run(place: Place): Promise<void> {
-    const { type, data } = JSON.parse(this.task(place).toString("utf8", ID_LENGTH)) as Task;
+  async #run(location: TaskLocation): Promise<void> {
+    const { type, data } = JSON.parse(this.task(location).toString("utf8", ID_LENGTH)) as Task;
     const result = await HANDLERS[type]?.(data);
-    const content = [numbers(place.entry, place.offset), Buffer.from(JSON.stringify(result))];
-    this.#ended.push(record(...content));
-    if (this.#ended.length > 1) return;
+    const content = [
+      encodeUint32s(location.entry, location.offset),
+      Buffer.from(JSON.stringify(result)),
+    ];
+    this.#pendingResults.push(encodeRecord(...content));
+    if (this.#pendingResults.length > 1) return;
     setImmediate(() => {
-      const ended = this.#ended;
-      this.#ended = [];
-      this.#tell(Buffer.concat(ended));
+      const pendingResults = this.#pendingResults;
+      this.#pendingResults = [];
+      this.#report(Buffer.concat(pendingResults));
     });
   }
 }

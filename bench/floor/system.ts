@@ -7,31 +7,36 @@ import { setTimeout as pause } from "node:timers/promises";
 import { Pool } from "undici";
 import type { RedisServer } from "../../test/support/redis-server.js";
 import type { Part } from "../measuring/cpu-time.js";
-import { killed } from "../measuring/ended-process.js";
-import { forget, remember } from "../measuring/interrupted.js";
+import { killProcess } from "../measuring/ended-process.js";
+import { cancelStopOnInterrupt, stopOnInterrupt } from "../measuring/interrupted.js";
 import { compile } from "../raft/compile.js";
-import { IDLE_POLL_MS, type LoadedSystem, NOTHING, type Setting } from "../systems/queue-system.js";
+import {
+  IDLE_POLL_MS,
+  type MeasuredSystem,
+  NOOP_TASK,
+  type Settings,
+} from "../systems/queue-system.js";
 import { startRedis } from "../systems/redis.js";
 
 const CONNECTIONS = 64;
 
-export class Floor implements LoadedSystem {
+export class Floor implements MeasuredSystem {
   readonly name = "floor";
   readonly #redis: RedisServer;
-  readonly #programs = compile(
+  readonly #buildFolder = compile(
     ["leader", "follower", "gateway"].map((name) => `bench/floor/${name}.ts`),
   );
   readonly #children: ChildProcess[] = [];
   /** Aborted when any child process exits. */
-  readonly #broken = new AbortController();
+  readonly #childExited = new AbortController();
   #http: Pool | undefined;
 
   private constructor(redis: RedisServer) {
     this.#redis = redis;
-    remember(this);
+    stopOnInterrupt(this);
   }
 
-  static async start({ redisSync, workers, concurrency }: Setting): Promise<Floor> {
+  static async start({ redisSync, workers, concurrency }: Settings): Promise<Floor> {
     const system = new Floor(await startRedis({ redisSync }));
     try {
       await system.#start(workers, concurrency);
@@ -51,15 +56,15 @@ export class Floor implements LoadedSystem {
   }
 
   async idle(): Promise<void> {
-    while ((await this.#order({})) !== 0) await pause(IDLE_POLL_MS);
+    while ((await this.#sendControl({})) !== 0) await pause(IDLE_POLL_MS);
   }
 
   async pause(): Promise<void> {
-    await this.#order({ paused: true });
+    await this.#sendControl({ paused: true });
   }
 
   async resume(): Promise<void> {
-    await this.#order({ paused: false });
+    await this.#sendControl({ paused: false });
   }
 
   parts(): Promise<readonly Part[]> {
@@ -75,14 +80,14 @@ export class Floor implements LoadedSystem {
 
   async stop(): Promise<void> {
     await this.#http?.destroy();
-    await Promise.all(this.#children.map(killed));
+    await Promise.all(this.#children.map(killProcess));
     await this.#redis.stop();
-    await rm(this.#programs, { recursive: true, force: true });
-    forget(this);
+    await rm(this.#buildFolder, { recursive: true, force: true });
+    cancelStopOnInterrupt(this);
   }
 
   async #start(workers: number, concurrency: number): Promise<void> {
-    const logs = path.join(this.#programs, "logs");
+    const logs = path.join(this.#buildFolder, "logs");
     await mkdir(logs);
     const port = await this.#spawn("leader", logs, workers, concurrency, this.#redis.port);
     const httpPort = await this.#spawn("gateway", port);
@@ -94,28 +99,30 @@ export class Floor implements LoadedSystem {
 
   /** Resolves with the child's first message. */
   async #spawn(name: string, ...args: readonly (string | number)[]): Promise<number> {
-    const child = fork(path.join(this.#programs, `bench/floor/${name}.js`), args.map(String));
-    child.once("exit", () => this.#broken.abort(new Error(`the floor's ${name} exited`)));
+    const child = fork(path.join(this.#buildFolder, `bench/floor/${name}.js`), args.map(String));
+    child.once("exit", () => this.#childExited.abort(new Error(`the floor's ${name} exited`)));
     this.#children.push(child);
-    return this.#heard(child);
+    return this.#nextMessage(child);
   }
 
   /** @returns the number of unfinished tasks */
-  async #order(order: { readonly paused?: boolean }): Promise<number> {
+  async #sendControl(sendControl: { readonly paused?: boolean }): Promise<number> {
     const [leader] = this.#children;
     if (leader === undefined) throw new Error("the floor has no leader");
-    leader.send(order);
-    return this.#heard(leader);
+    leader.send(sendControl);
+    return this.#nextMessage(leader);
   }
 
-  async #heard(child: ChildProcess): Promise<number> {
-    const [word] = (await once(child, "message", { signal: this.#broken.signal })) as [number];
-    return word;
+  async #nextMessage(child: ChildProcess): Promise<number> {
+    const [message] = (await once(child, "message", { signal: this.#childExited.signal })) as [
+      number,
+    ];
+    return message;
   }
 
   async #post(route: string, tasks: number): Promise<void> {
-    const body = JSON.stringify(Array.from({ length: tasks }, () => NOTHING));
-    const answer = await this.#http?.request({ method: "POST", path: route, body });
-    await answer?.body.json();
+    const body = JSON.stringify(Array.from({ length: tasks }, () => NOOP_TASK));
+    const response = await this.#http?.request({ method: "POST", path: route, body });
+    await response?.body.json();
   }
 }

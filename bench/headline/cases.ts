@@ -1,6 +1,6 @@
 // The workloads of the headline benchmarks.
-import type { Setting } from "../systems/queue-system.js";
-import { BATCH, BATCHES_UNDER_WAY } from "../systems/workloads.js";
+import type { Settings } from "../systems/queue-system.js";
+import { BATCH, BATCHES_IN_FLIGHT } from "../systems/workloads.js";
 import type { Hardware } from "./environments.js";
 
 export type Runtime = "node" | "thread" | "asyncio" | "process";
@@ -29,13 +29,13 @@ export interface Suite {
   readonly title: string;
   readonly peers: readonly Peer[];
   /** For the peers. taskmesh syncs its logs, so its Redis always uses `everysec`. */
-  readonly redisSync?: Setting["redisSync"];
+  readonly redisSync?: Settings["redisSync"];
   readonly hardware: readonly Hardware[];
   /** By the name that `--cases` accepts. */
   readonly cases: Readonly<Record<string, Case>>;
 }
 
-function drain(concurrency: number, type: Case["type"], runtime: Runtime = "node"): Case {
+function drainCase(concurrency: number, type: Case["type"], runtime: Runtime = "node"): Case {
   const pool = runtime === "node" ? "" : `Python ${runtime}, `;
   const label = `${pool}concurrency ${concurrency}, ${type === "noop" ? "no-op" : "sleeps 10 ms"}`;
   return {
@@ -46,18 +46,24 @@ function drain(concurrency: number, type: Case["type"], runtime: Runtime = "node
     bytes: 10,
     isBacklog: true,
     batch: BATCH,
-    inFlight: BATCHES_UNDER_WAY,
+    inFlight: BATCHES_IN_FLIGHT,
   };
 }
 
-function payload(kilobytes: number): Case {
+function payloadCase(kilobytes: number): Case {
   const label = `${kilobytes} KB payloads`;
-  return { ...drain(100, "noop"), label, bytes: kilobytes * 1_024, isBacklog: false, batch: 100 };
+  return {
+    ...drainCase(100, "noop"),
+    label,
+    bytes: kilobytes * 1_024,
+    isBacklog: false,
+    batch: 100,
+  };
 }
 
 /** The worker has the default concurrency of `createWorker`. */
-function single(label: string, inFlight: number): Case {
-  return { ...drain(10, "noop"), label, isBacklog: false, batch: 1, inFlight };
+function singleSubmitCase(label: string, inFlight: number): Case {
+  return { ...drainCase(10, "noop"), label, isBacklog: false, batch: 1, inFlight };
 }
 
 export const DRAIN: Suite = {
@@ -65,10 +71,10 @@ export const DRAIN: Suite = {
   peers: BULLMQ,
   hardware: ["local", "slow-disk", "links"],
   cases: {
-    "1": drain(1, "noop"),
-    "10": drain(10, "noop"),
-    "10-sleep": drain(10, "sleep_10ms"),
-    "100": drain(100, "noop"),
+    "1": drainCase(1, "noop"),
+    "10": drainCase(10, "noop"),
+    "10-sleep": drainCase(10, "sleep_10ms"),
+    "100": drainCase(100, "noop"),
   },
 };
 
@@ -77,9 +83,9 @@ export const PAYLOADS: Suite = {
   peers: BULLMQ,
   hardware: ["local"],
   cases: {
-    batch: { ...drain(100, "noop"), label: "small tasks", isBacklog: false },
-    "1kb": payload(1),
-    "10kb": payload(10),
+    batch: { ...drainCase(100, "noop"), label: "small tasks", isBacklog: false },
+    "1kb": payloadCase(1),
+    "10kb": payloadCase(10),
   },
 };
 
@@ -89,8 +95,8 @@ export const SINGLE_LATENCY: Suite = {
   redisSync: "always",
   hardware: ["local"],
   cases: {
-    acknowledged: { ...single("sequential submissions", 1), latency: "acknowledged" },
-    started: { ...single("submission to an idle worker", 1), latency: "started" },
+    acknowledged: { ...singleSubmitCase("sequential submissions", 1), latency: "acknowledged" },
+    started: { ...singleSubmitCase("submission to an idle worker", 1), latency: "started" },
   },
 };
 
@@ -98,7 +104,7 @@ export const SINGLE_THROUGHPUT: Suite = {
   title: "Concurrent single submissions",
   peers: BULLMQ,
   hardware: ["local"],
-  cases: { "64": single("64 single submissions in flight", 64) },
+  cases: { "64": singleSubmitCase("64 single submissions in flight", 64) },
 };
 
 export const PYTHON: Suite = {
@@ -106,9 +112,9 @@ export const PYTHON: Suite = {
   peers: ["Celery"],
   hardware: ["local"],
   cases: {
-    thread: drain(10, "noop", "thread"),
-    "thread-sleep": drain(10, "sleep_10ms", "thread"),
-    asyncio: drain(10, "noop", "asyncio"),
-    process: drain(10, "noop", "process"),
+    thread: drainCase(10, "noop", "thread"),
+    "thread-sleep": drainCase(10, "sleep_10ms", "thread"),
+    asyncio: drainCase(10, "noop", "asyncio"),
+    process: drainCase(10, "noop", "process"),
   },
 };

@@ -1,20 +1,26 @@
 // The command behind the headline benchmarks: runs cases in interleaved rounds and reports them.
 import { type Command, Option } from "commander";
-import { integer } from "../../src/cli/context.js";
+import { integerParser } from "../../src/cli/context.js";
 import { ExitError } from "../../src/cli/exit.js";
 import { print, printError } from "../../src/cli/terminal/output.js";
 import { benchmark, type OutputOptions } from "../measuring/command.js";
-import { amountText } from "../measuring/figure-text.js";
+import { formatAmount } from "../measuring/figure-text.js";
 import { profile, profilingEnv } from "../measuring/profiles.js";
 import { Results } from "../measuring/results.js";
 import { percentile } from "../measuring/statistics.js";
 import type { Case, Suite } from "./cases.js";
 import { type Contender, CONTENDERS, type Host } from "./contenders.js";
-import { HARDWARE, type Hardware, installPython, MissingTool, simulate } from "./environments.js";
+import {
+  HARDWARE,
+  type Hardware,
+  installPython,
+  MissingToolError,
+  simulate,
+} from "./environments.js";
 import { type Sample, Trial } from "./trial.js";
 
 /** A new mesh keeps getting faster for its first tens of thousands of tasks. */
-const COLD_FACTOR = 4;
+const COLD_WARM_UP_FACTOR = 4;
 
 type SystemName = keyof typeof CONTENDERS;
 
@@ -51,19 +57,19 @@ export function comparisonOf(
     .option(
       "--rounds <count>",
       "measurements per case",
-      integer("--rounds", 1, 100),
+      integerParser("--rounds", 1, 100),
       defaults.rounds,
     )
     .option(
       "--duration-ms <ms>",
       "target length of a measurement",
-      integer("--duration-ms", 100, 60_000),
+      integerParser("--duration-ms", 100, 60_000),
       1_500,
     )
     .option(
       "--warm-up-ms <ms>",
-      `warm-up per case; ${COLD_FACTOR} times as long on new servers`,
-      integer("--warm-up-ms", 0, 600_000),
+      `warm-up per case; ${COLD_WARM_UP_FACTOR} times as long on new servers`,
+      integerParser("--warm-up-ms", 0, 600_000),
       defaults.warmUpMs,
     )
     .addOption(
@@ -87,7 +93,7 @@ export function comparisonOf(
         try {
           await runSuite(suite, hardware, results, options);
         } catch (error) {
-          if (!(error instanceof MissingTool)) throw error;
+          if (!(error instanceof MissingToolError)) throw error;
           printError(`Skipped "${suite.title}" (${HARDWARE[hardware].label}): ${error.message}`);
         }
       }
@@ -126,23 +132,23 @@ async function runSuite(
       try {
         systems.push(await CONTENDERS[name](host));
       } catch (error) {
-        if (!(error instanceof MissingTool)) throw error;
+        if (!(error instanceof MissingToolError)) throw error;
         printError(`Skipped ${name}, which ${error.message}`);
       }
     }
-    for (const [at, [name, work]] of cases.entries()) {
-      const trials = systems.map((system) => new Trial(system, work, options.durationMs));
+    for (const [at, [name, workload]] of cases.entries()) {
+      const trials = systems.map((system) => new Trial(system, workload, options.durationMs));
       for (const trial of trials)
-        await trial.warmUp(options.warmUpMs * (at === 0 ? COLD_FACTOR : 1));
+        await trial.warmUp(options.warmUpMs * (at === 0 ? COLD_WARM_UP_FACTOR : 1));
       await runRounds(
         trials,
-        `${work.label}, ${HARDWARE[hardware].label}${sync}`,
+        `${workload.label}, ${HARDWARE[hardware].label}${sync}`,
         results,
         options,
       );
-      const ours = trials.find(({ system }) => system.name === "taskmesh");
-      if (ours !== undefined && options.profile !== undefined) {
-        await runProfiled(ours, options.profile, `${name}-${hardware}`);
+      const meshTrial = trials.find(({ system }) => system.name === "taskmesh");
+      if (meshTrial !== undefined && options.profile !== undefined) {
+        await runProfiled(meshTrial, options.profile, `${name}-${hardware}`);
       }
     }
   } finally {
@@ -161,20 +167,20 @@ async function runRounds(
     for (const trial of round % 2 === 0 ? trials : trials.toReversed()) {
       const { name } = trial.system;
       const sample = await trial.measure();
-      const figures = figuresOf(trial.work, sample);
-      for (const [figure, value] of figures) results.add(name, label, figure, value);
+      const metrics = metricsOf(trial.work, sample);
+      for (const [metric, value] of metrics) results.add(name, label, metric, value);
       if (options.cpu) results.addCpu(name, label, sample.cpu, sample.tasks);
       const unit = trial.work.latency === undefined ? "/s" : " ms";
-      summaries.push(`${name} ${amountText(figures[0][1])}${unit}`);
+      summaries.push(`${name} ${formatAmount(metrics[0][1])}${unit}`);
     }
     print(`${label}, round ${round + 1}: ${summaries.join(", ")}`);
   }
 }
 
-type Figure = readonly [name: string, value: number];
+type Metric = readonly [name: string, value: number];
 
 /** The main metric comes first. */
-function figuresOf({ latency }: Case, sample: Sample): readonly [Figure, ...Figure[]] {
+function metricsOf({ latency }: Case, sample: Sample): readonly [Metric, ...Metric[]] {
   if (latency === undefined) return [["completed/s", (1_000 * sample.tasks) / sample.elapsedMs]];
   return [
     [`${latency}, p50 ms`, percentile(sample.latenciesMs, 0.5)],

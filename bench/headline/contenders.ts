@@ -2,16 +2,16 @@
 import { Redis } from "ioredis";
 import { waitFor } from "../../test/support/wait-for.js";
 import type { Part } from "../measuring/cpu-time.js";
-import { forget, remember } from "../measuring/interrupted.js";
+import { cancelStopOnInterrupt, stopOnInterrupt } from "../measuring/interrupted.js";
 import { Program } from "../measuring/program.js";
-import { QUEUE, type Setting } from "../systems/queue-system.js";
+import { QUEUE, type Settings } from "../systems/queue-system.js";
 import { startRedis } from "../systems/redis.js";
 import { Taskmesh } from "../systems/taskmesh.js";
 import type { Case } from "./cases.js";
 import { postgresStore, redisStore, type Store } from "./stores.js";
 
 const folder = new URL(".", import.meta.url);
-const SETTING = { redisSync: "everysec", concurrency: 50, workers: 3 } as const;
+const SETTINGS = { redisSync: "everysec", concurrency: 50, workers: 3 } as const;
 
 /** A request to a producer process. */
 export interface Load extends Pick<Case, "bytes" | "batch" | "inFlight" | "latency"> {
@@ -20,23 +20,23 @@ export interface Load extends Pick<Case, "bytes" | "batch" | "inFlight" | "laten
 }
 
 /** The latencies that a producer or worker process has recorded since its last response. */
-interface Recorded {
+interface RecordedLatencies {
   readonly latenciesMs?: readonly number[];
 }
 
 export interface Host {
   readonly env: NodeJS.ProcessEnv;
   readonly python: string;
-  readonly redisSync: Setting["redisSync"];
+  readonly redisSync: Settings["redisSync"];
 }
 
 export interface Contender {
   readonly name: string;
   /** Starts the worker for a case, unless it is already running. */
-  prepare(work: Case): Promise<void>;
-  submit(work: Case, tasks: number): Promise<void>;
+  prepare(workload: Case): Promise<void>;
+  submit(workload: Case, tasks: number): Promise<void>;
   /** Returns and clears the latencies of the tasks that were submitted for this case. */
-  latenciesMs(work: Case): Promise<readonly number[]>;
+  latenciesMs(workload: Case): Promise<readonly number[]>;
   pause(): Promise<void>;
   resume(): Promise<void>;
   /** Tasks without a stored result; Infinity until the store has every submission. */
@@ -45,22 +45,27 @@ export interface Contender {
   stop(): Promise<void>;
 }
 
-async function produce(producer: Program, work: Case, tasks: number, prefix = ""): Promise<void> {
-  await producer.ask({ ...work, type: prefix + work.type, tasks } satisfies Load);
+async function produce(
+  producer: Program,
+  workload: Case,
+  tasks: number,
+  prefix = "",
+): Promise<void> {
+  await producer.request({ ...workload, type: prefix + workload.type, tasks } satisfies Load);
 }
 
 async function latenciesOf(
-  work: Case,
+  workload: Case,
   producer: Program,
   worker: Program,
 ): Promise<readonly number[]> {
-  if (work.latency === undefined) return [];
-  const recorder = work.latency === "started" ? worker : producer;
-  return (await recorder.ask<Recorded>()).latenciesMs ?? [];
+  if (workload.latency === undefined) return [];
+  const recorder = workload.latency === "started" ? worker : producer;
+  return (await recorder.request<RecordedLatencies>()).latenciesMs ?? [];
 }
 
 async function startTaskmesh({ env, python }: Host): Promise<Contender> {
-  const system = await Taskmesh.start({ ...SETTING, env });
+  const system = await Taskmesh.start({ ...SETTINGS, env });
   const nodes = (await system.mesh.http.workers()).map(({ address }) => address).join();
   const worker = new Program("worker", { folder, env: { ...env, TASKMESH_NODES: nodes } });
   const producer = new Program("producer", { folder, env });
@@ -85,16 +90,16 @@ async function startTaskmesh({ env, python }: Host): Promise<Contender> {
       await waitFor("the new worker has replaced the previous one", async () => {
         const active = (await system.mesh.http.workers()).filter(({ state }) => state === "active");
         return (
-          active.length === SETTING.workers + 1 && active.some(({ pid }) => pid === worker.pid)
+          active.length === SETTINGS.workers + 1 && active.some(({ pid }) => pid === worker.pid)
         );
       });
     },
-    async submit(work, tasks) {
-      await produce(producer, work, tasks, work.runtime === "asyncio" ? "async_" : "");
+    async submit(workload, tasks) {
+      await produce(producer, workload, tasks, workload.runtime === "asyncio" ? "async_" : "");
       // This task's log index lets `unfinished` detect when Redis has all of the producer's tasks.
       await system.submit(1);
     },
-    latenciesMs: (work) => latenciesOf(work, producer, worker),
+    latenciesMs: (workload) => latenciesOf(workload, producer, worker),
     pause: () => system.pause(),
     resume: () => system.resume(),
     unfinished: () => system.unfinished(),
@@ -114,8 +119,8 @@ async function startBullMq(name: string, store: Store, { env }: Host): Promise<C
   const bullMq: Contender = {
     name,
     prepare: ({ concurrency }) => worker.run(...program, String(concurrency)),
-    submit: (work, tasks) => produce(producer, work, tasks),
-    latenciesMs: (work) => latenciesOf(work, producer, worker),
+    submit: (workload, tasks) => produce(producer, workload, tasks),
+    latenciesMs: (workload) => latenciesOf(workload, producer, worker),
     pause: () => queue.pause(),
     resume: () => queue.resume(),
     unfinished: () => queue.getJobCountByTypes("waiting", "active"),
@@ -129,10 +134,10 @@ async function startBullMq(name: string, store: Store, { env }: Host): Promise<C
     async stop() {
       await Promise.all([worker.stop(), producer.stop(), queue.close()]);
       await store.stop();
-      forget(bullMq);
+      cancelStopOnInterrupt(bullMq);
     },
   };
-  remember(bullMq);
+  stopOnInterrupt(bullMq);
   await producer.run(...program);
   return bullMq;
 }
@@ -156,9 +161,9 @@ async function startCelery({ env, python, redisSync }: Host): Promise<Contender>
       const options = ["-c", String(concurrency), "-Q", QUEUE, "--without-mingle"];
       return worker.run(python, "-m", "celery", "-A", "celery_tasks", "worker", ...options);
     },
-    submit(work, tasks) {
+    submit(workload, tasks) {
       submitted += tasks;
-      return produce(producer, work, tasks);
+      return produce(producer, workload, tasks);
     },
     latenciesMs: () => Promise.resolve([]),
     pause: () => Promise.resolve(),
@@ -172,10 +177,10 @@ async function startCelery({ env, python, redisSync }: Host): Promise<Contender>
       broker.disconnect();
       results.disconnect();
       await server.stop();
-      forget(celery);
+      cancelStopOnInterrupt(celery);
     },
   };
-  remember(celery);
+  stopOnInterrupt(celery);
   return celery;
 }
 

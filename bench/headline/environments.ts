@@ -5,8 +5,8 @@ import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { ExitError } from "../../src/cli/exit.js";
 
-const HERE = fileURLToPath(new URL(".", import.meta.url));
-export const CACHE = path.join(HERE, "../../node_modules/.cache/bench");
+const THIS_FOLDER = fileURLToPath(new URL(".", import.meta.url));
+export const CACHE_FOLDER = path.join(THIS_FOLDER, "../../node_modules/.cache/bench");
 
 export const HARDWARE = {
   local: { label: "local disk", delays: undefined },
@@ -17,16 +17,16 @@ export const HARDWARE = {
 export type Hardware = keyof typeof HARDWARE;
 
 /** Thrown if a benchmark cannot run on this machine. The other benchmarks still run. */
-export class MissingTool extends ExitError {}
+export class MissingToolError extends ExitError {}
 
 /**
  * Returns the environment variables that put a process on the given hardware.
- * @throws MissingTool
+ * @throws MissingToolError
  */
 export function simulate(hardware: Hardware): NodeJS.ProcessEnv {
   const { delays } = HARDWARE[hardware];
   if (delays === undefined) return {};
-  const library = path.join(CACHE, "delays.so");
+  const library = path.join(CACHE_FOLDER, "delays.so");
   const flags = ["-O2", "-shared", "-fPIC", "-pthread"];
   build("Linux and a C compiler", "cc", [...flags, "-o", library, "delays.c"]);
   // Syncs submitted through io_uring would bypass the library.
@@ -35,20 +35,32 @@ export function simulate(hardware: Hardware): NodeJS.ProcessEnv {
 
 /**
  * Returns an interpreter that has Celery and this checkout's Python package.
- * @throws MissingTool
+ * @throws MissingToolError
  */
 export function installPython(): string {
-  const needs = "Python 3.11 with venv and pip";
-  const folder = path.join(CACHE, "venv");
+  const requirements = "Python 3.11 with venv and pip";
+  const folder = path.join(CACHE_FOLDER, "venv");
   const python = path.join(folder, "bin/python");
-  if (!existsSync(path.join(folder, "bin/pip"))) build(needs, "python3", ["-m", "venv", folder]);
-  build(needs, python, ["-m", "pip", "install", "-r", "requirements.txt", "../../clients/python"]);
+  if (!existsSync(path.join(folder, "bin/pip")))
+    build(requirements, "python3", ["-m", "venv", folder]);
+  build(requirements, python, [
+    "-m",
+    "pip",
+    "install",
+    "-r",
+    "requirements.txt",
+    "../../clients/python",
+  ]);
   return python;
 }
 
-/** @throws MissingTool */
-export function build(needs: string, program: string, args: readonly string[]): void {
-  mkdirSync(CACHE, { recursive: true });
-  const { status, error, stderr } = spawnSync(program, args, { cwd: HERE, encoding: "utf8" });
-  if (status !== 0) throw new MissingTool(`requires ${needs}: ${error?.message ?? stderr.trim()}`);
+/** @throws MissingToolError */
+export function build(requirements: string, program: string, args: readonly string[]): void {
+  mkdirSync(CACHE_FOLDER, { recursive: true });
+  const { status, error, stderr } = spawnSync(program, args, {
+    cwd: THIS_FOLDER,
+    encoding: "utf8",
+  });
+  if (status !== 0)
+    throw new MissingToolError(`requires ${requirements}: ${error?.message ?? stderr.trim()}`);
 }

@@ -108,11 +108,11 @@ async function produce(producer, { type, tasks, bytes, batch, inFlight, latency 
     if (latency === "acknowledged") latenciesMs.push(nowMs() - sentMs);
     if (latency === "started") await sleep(IDLE_GAP_MS);
   };
-  let left = tasks;
+  let remaining = tasks;
   const loop = async () => {
-    while (left > 0) {
-      const count = Math.min(left, batch);
-      left -= count;
+    while (remaining > 0) {
+      const count = Math.min(remaining, batch);
+      remaining -= count;
       await (batch === 1 ? submitOne() : producer.many(type, payloads.slice(0, count)));
     }
   };

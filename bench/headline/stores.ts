@@ -4,10 +4,10 @@ import type { RedisServer } from "../../test/support/redis-server.js";
 import { waitFor } from "../../test/support/wait-for.js";
 import type { Part } from "../measuring/cpu-time.js";
 import { startPostgres } from "../systems/postgres.js";
-import { QUEUE, type Setting } from "../systems/queue-system.js";
+import { QUEUE, type Settings } from "../systems/queue-system.js";
 import { startRedis } from "../systems/redis.js";
 
-type StoreSetting = Pick<Setting, "redisSync" | "env">;
+type StoreSettings = Pick<Settings, "redisSync" | "env">;
 
 export interface Store {
   /** The SYSTEM argument of program.mjs. */
@@ -18,8 +18,8 @@ export interface Store {
   stop(): Promise<void>;
 }
 
-export async function redisStore(setting: StoreSetting, replicaCount: number): Promise<Store> {
-  const primary = await startRedis(setting);
+export async function redisStore(settings: StoreSettings, replicaCount: number): Promise<Store> {
+  const primary = await startRedis(settings);
   const replicas: RedisServer[] = [];
   const stop = async (): Promise<void> => {
     await Promise.all([primary, ...replicas].map((server) => server.stop()));
@@ -29,12 +29,12 @@ export async function redisStore(setting: StoreSetting, replicaCount: number): P
     // Otherwise a burst of large payloads disconnects the replicas.
     await primary.set("client-output-buffer-limit", "replica 0 0 0");
     while (replicas.length < replicaCount) {
-      const replica = await startRedis(setting);
+      const replica = await startRedis(settings);
       replicas.push(replica);
-      await replica.ask((client) => client.replicaof("127.0.0.1", primary.port));
+      await replica.withClient((client) => client.replicaof("127.0.0.1", primary.port));
     }
     await waitFor("the replicas acknowledge writes", () =>
-      primary.ask(async (client) => {
+      primary.withClient(async (client) => {
         await client.set("ready", 1);
         return (await client.wait(replicaCount, 100)) === replicaCount;
       }),
@@ -56,8 +56,8 @@ export async function redisStore(setting: StoreSetting, replicaCount: number): P
   };
 }
 
-/** @throws MissingTool */
-export async function postgresStore({ env }: StoreSetting): Promise<Store> {
+/** @throws MissingToolError */
+export async function postgresStore({ env }: StoreSettings): Promise<Store> {
   const server = await startPostgres(env);
   const url = `${server.url}/postgres`;
   const connection = { connectionString: url, migrate: true };

@@ -4,12 +4,12 @@ import { type CpuTime, cpuTimeOf } from "../measuring/cpu-time.js";
 import type { Case } from "./cases.js";
 import type { Contender } from "./contenders.js";
 
-const FIRST_TASKS = 200;
+const INITIAL_TASKS = 200;
 /** Limits how far one unusually fast run can enlarge the next. */
 const MAX_GROWTH = 8;
 const MIN_POLL_MS = 5;
 const MAX_POLL_MS = 250;
-const STALL_MS = 60_000;
+const STALL_TIMEOUT_MS = 60_000;
 const SETTLE = { windowMs: 100, maxCpuMs: 40, maxWindows: 30 } as const;
 
 export interface Sample {
@@ -24,7 +24,7 @@ export interface Sample {
 export type Observer = (timed: () => Promise<void>) => Promise<void>;
 
 export class Trial {
-  #tasks = FIRST_TASKS;
+  #tasks = INITIAL_TASKS;
 
   constructor(
     readonly system: Contender,
@@ -37,8 +37,8 @@ export class Trial {
     await this.system.prepare(this.work);
     // This run includes the worker's startup time.
     await this.#run(1);
-    for (let leftMs = forMs; leftMs > this.durationMs / 3;) {
-      leftMs -= (await this.measure()).elapsedMs;
+    for (let remainingMs = forMs; remainingMs > this.durationMs / 3;) {
+      remainingMs -= (await this.measure()).elapsedMs;
     }
   }
 
@@ -48,12 +48,12 @@ export class Trial {
     return sample;
   }
 
-  async #run(atLeast: number, observe: Observer = (timed) => timed()): Promise<Sample> {
-    const { system, work } = this;
-    const tasks = Math.ceil(atLeast / work.concurrency) * work.concurrency;
-    if (work.isBacklog) {
+  async #run(minTasks: number, observe: Observer = (timed) => timed()): Promise<Sample> {
+    const { system, work: workload } = this;
+    const tasks = Math.ceil(minTasks / workload.concurrency) * workload.concurrency;
+    if (workload.isBacklog) {
       await system.pause();
-      await system.submit(work, tasks);
+      await system.submit(workload, tasks);
       while ((await system.unfinished()) === Infinity) await sleep(MIN_POLL_MS);
     }
     const parts = await system.parts();
@@ -62,8 +62,8 @@ export class Trial {
     await observe(async () => {
       cpu = await cpuTimeOf(parts, async () => {
         const startedMs = performance.now();
-        await (work.isBacklog ? system.resume() : system.submit(work, tasks));
-        await this.#finished(tasks, startedMs);
+        await (workload.isBacklog ? system.resume() : system.submit(workload, tasks));
+        await this.#waitUntilFinished(tasks, startedMs);
         elapsedMs = performance.now() - startedMs;
       });
     });
@@ -71,21 +71,24 @@ export class Trial {
     // measurement.
     for (let window = 0; window < SETTLE.maxWindows; window += 1) {
       const used = await cpuTimeOf(parts, () => sleep(SETTLE.windowMs));
-      if ((used?.allMs ?? 0) <= SETTLE.maxCpuMs) break;
+      if ((used?.totalMs ?? 0) <= SETTLE.maxCpuMs) break;
     }
-    return { tasks, elapsedMs, cpu, latenciesMs: await system.latenciesMs(work) };
+    return { tasks, elapsedMs, cpu, latenciesMs: await system.latenciesMs(workload) };
   }
 
   /** Polls rarely at first and often near the predicted end, because polling costs CPU time. */
-  async #finished(tasks: number, startedMs: number): Promise<void> {
+  async #waitUntilFinished(tasks: number, startedMs: number): Promise<void> {
     for (;;) {
-      const left = await this.system.unfinished();
-      if (left === 0) return;
+      const unfinished = await this.system.unfinished();
+      if (unfinished === 0) return;
       const elapsedMs = performance.now() - startedMs;
-      if (elapsedMs > this.durationMs + STALL_MS) {
-        throw new Error(`${this.system.name} stalled with ${left} of ${tasks} tasks unfinished`);
+      if (elapsedMs > this.durationMs + STALL_TIMEOUT_MS) {
+        throw new Error(
+          `${this.system.name} stalled with ${unfinished} of ${tasks} tasks unfinished`,
+        );
       }
-      const remainingMs = left === Infinity ? 0 : (elapsedMs * left) / Math.max(1, tasks - left);
+      const remainingMs =
+        unfinished === Infinity ? 0 : (elapsedMs * unfinished) / Math.max(1, tasks - unfinished);
       await sleep(Math.max(MIN_POLL_MS, Math.min(MAX_POLL_MS, elapsedMs, remainingMs / 3)));
     }
   }

@@ -1,5 +1,5 @@
 // Draws results as a bar chart, with one bar per system and a separate scale per metric.
-import { amountText } from "./figure-text.js";
+import { formatAmount } from "./figure-text.js";
 import { type Row, spreadOf } from "./statistics.js";
 import { legend, LEGEND_BOTTOM, MARGIN, svgDocument, text, WIDTH } from "./svg.js";
 
@@ -8,8 +8,8 @@ const VALUE_WIDTH = 76;
 const BAR_WIDTH = WIDTH - 2 * MARGIN - LABEL_WIDTH - VALUE_WIDTH;
 const BAR_HEIGHT = 13;
 const BAR_GAP = 3;
-const FIGURE_GAP = 12;
-const HEAD_HEIGHT = 34;
+const METRIC_GAP = 12;
+const HEADING_HEIGHT = 34;
 
 const NOTE =
   "Higher is better for rates, lower for times and CPU. Bars show medians; lines show ranges.";
@@ -25,12 +25,12 @@ export function barChart(title: string, systems: readonly string[], rows: readon
   for (const row of rows) {
     if (row.work !== work) {
       work = row.work;
-      y += HEAD_HEIGHT;
+      y += HEADING_HEIGHT;
       shapes.push(text(MARGIN, y - 10, work, "work"));
     }
     const bars = barsOf(row, systems, y);
     shapes.push(text(MARGIN, y + BAR_HEIGHT - 2, row.figure, "quiet"), ...bars.shapes);
-    y += bars.height + FIGURE_GAP;
+    y += bars.height + METRIC_GAP;
   }
   shapes.push(text(MARGIN, y + MARGIN, NOTE, "quiet"));
   return svgDocument(title, y + 2 * MARGIN, shapes);
@@ -45,9 +45,9 @@ function barsOf(
     const values = samples.get(system) ?? [];
     return values.length === 0 ? [] : [{ at, ...spreadOf(values) }];
   });
-  const most = Math.max(...measured.map(({ max }) => max));
+  const largest = Math.max(...measured.map(({ max }) => max));
   const left = MARGIN + LABEL_WIDTH;
-  const scaled = (value: number) => (most > 0 ? (value / most) * BAR_WIDTH : 0).toFixed(1);
+  const scaled = (value: number) => (largest > 0 ? (value / largest) * BAR_WIDTH : 0).toFixed(1);
   const shapes = measured.flatMap(({ at, median, min, max }, line) => {
     const y = top + line * (BAR_HEIGHT + BAR_GAP);
     const size = `width="${scaled(median)}" height="${BAR_HEIGHT}" rx="2"`;
@@ -58,7 +58,7 @@ function barsOf(
       ...(min === max
         ? []
         : [`<line class="range" x1="${from}" x2="${to}" y1="${middle}" y2="${middle}"/>`]),
-      text(left + BAR_WIDTH + 8, y + BAR_HEIGHT - 2, amountText(median)),
+      text(left + BAR_WIDTH + 8, y + BAR_HEIGHT - 2, formatAmount(median)),
     ];
   });
   return { shapes, height: measured.length * (BAR_HEIGHT + BAR_GAP) };

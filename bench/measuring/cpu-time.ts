@@ -18,18 +18,18 @@ export interface Part {
 /** The mean CPU time per process of each part, and the total. */
 export interface CpuTime {
   readonly parts: readonly { readonly name: string; readonly ms: number }[];
-  readonly allMs: number;
+  readonly totalMs: number;
 }
 
 /**
  * Parses `/proc/PID/stat` and returns the user and system time of all threads, in milliseconds.
  * @throws Error if the text is malformed
  */
-export function cpuMsOf(stat: string, of: "self" | "exited children" = "self"): number {
+export function cpuMsOf(stat: string, scope: "self" | "exited children" = "self"): number {
   // The program name is in parentheses and may itself contain spaces and parentheses.
   const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
-  const userTime = of === "self" ? 11 : 13;
-  const ticks = Number(fields[userTime]) + Number(fields[userTime + 1]);
+  const userTimeField = scope === "self" ? 11 : 13;
+  const ticks = Number(fields[userTimeField]) + Number(fields[userTimeField + 1]);
   if (!Number.isInteger(ticks)) throw new Error(`invalid /proc/PID/stat: ${stat}`);
   return ticks * MS_PER_TICK;
 }
@@ -40,7 +40,7 @@ export function cpuMs(pid: number): number {
 }
 
 /** Includes running and exited children. */
-function familyCpuMs(pid: number): number {
+function processTreeCpuMs(pid: number): number {
   const children = descendantsOf(pid);
   const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
   try {
@@ -48,7 +48,7 @@ function familyCpuMs(pid: number): number {
     return cpuMsOf(stat) + cpuMsOf(stat, "exited children") + running;
   } catch {
     // A child has just exited, so its time has moved to the parent.
-    return familyCpuMs(pid);
+    return processTreeCpuMs(pid);
   }
 }
 
@@ -63,17 +63,17 @@ export async function cpuTimeOf(
   }
   const read = () =>
     parts.map(({ processes, includesChildren }) =>
-      sum(processes.flat().map(includesChildren ? familyCpuMs : cpuMs)),
+      sum(processes.flat().map(includesChildren ? processTreeCpuMs : cpuMs)),
     );
   const before = read();
   await work();
-  const took = read().map((ms, at) => ms - (before[at] ?? 0));
+  const usedMs = read().map((ms, at) => ms - (before[at] ?? 0));
   return {
     parts: parts.map(({ name, processes }, at) => ({
       name,
-      ms: (took[at] ?? 0) / processes.length,
+      ms: (usedMs[at] ?? 0) / processes.length,
     })),
-    allMs: sum(took),
+    totalMs: sum(usedMs),
   };
 }
 

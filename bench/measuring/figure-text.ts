@@ -2,17 +2,20 @@
 import type { Spread } from "./statistics.js";
 
 /** Formats the median, with the range if the values differ. Returns a dash if there are no values. */
-export function spreadText({ median, min, max }: Spread, text: (value: number) => string): string {
+export function formatSpread(
+  { median, min, max }: Spread,
+  format: (value: number) => string,
+): string {
   if (Number.isNaN(median)) return "–";
-  return min === max ? text(median) : `${text(median)} (${text(min)}–${text(max)})`;
+  return min === max ? format(median) : `${format(median)} (${format(min)}–${format(max)})`;
 }
 
 /** Measurements are accurate to about three digits. */
-export function amountText(value: number): string {
+export function formatAmount(value: number): string {
   if (value >= 100 || Number.isInteger(value)) return Math.round(value).toLocaleString("en");
   return value >= 10 ? value.toFixed(1) : value.toFixed(2);
 }
 
-export function ratioText(value: number): string {
+export function formatRatio(value: number): string {
   return value.toFixed(2);
 }

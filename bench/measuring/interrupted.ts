@@ -8,15 +8,15 @@ const EXIT_CODES = { SIGINT: 130, SIGTERM: 143 } as const;
 const running = new Set<Stoppable>();
 let interrupted = false;
 
-/** Stops `started` if this process is interrupted before `forget` is called. */
-export function remember(started: Stoppable): void {
+/** Stops `started` if this process is interrupted before `cancelStopOnInterrupt` is called. */
+export function stopOnInterrupt(started: Stoppable): void {
   if (running.size === 0) {
     for (const signal of Object.keys(EXIT_CODES)) process.on(signal, stopAll);
   }
   running.add(started);
 }
 
-export function forget(stopped: Stoppable): void {
+export function cancelStopOnInterrupt(stopped: Stoppable): void {
   running.delete(stopped);
   if (running.size > 0 || interrupted) return;
   for (const signal of Object.keys(EXIT_CODES)) process.off(signal, stopAll);

@@ -8,21 +8,21 @@ import { setTimeout as pause } from "node:timers/promises";
  */
 export async function closedLoop(
   calls: number,
-  underWay: number,
+  inFlight: number,
   call: () => Promise<unknown>,
 ): Promise<readonly number[]> {
-  const tookMs: number[] = [];
-  let left = calls;
+  const latenciesMs: number[] = [];
+  let remaining = calls;
   const client = async (): Promise<void> => {
-    while (left > 0) {
-      left -= 1;
+    while (remaining > 0) {
+      remaining -= 1;
       const startedMs = performance.now();
       await call();
-      tookMs.push(performance.now() - startedMs);
+      latenciesMs.push(performance.now() - startedMs);
     }
   };
-  await Promise.all(Array.from({ length: underWay }, client));
-  return tookMs;
+  await Promise.all(Array.from({ length: inFlight }, client));
+  return latenciesMs;
 }
 
 /**
@@ -37,12 +37,12 @@ export async function openLoop(
 ): Promise<readonly number[]> {
   const startedMs = performance.now();
   const calls = Math.round((perSecond * forMs) / 1_000);
-  const underWay: Promise<number>[] = [];
-  while (underWay.length < calls) {
-    const dueMs = startedMs + (underWay.length * 1_000) / perSecond;
+  const inFlight: Promise<number>[] = [];
+  while (inFlight.length < calls) {
+    const dueMs = startedMs + (inFlight.length * 1_000) / perSecond;
     const waitMs = dueMs - performance.now();
     if (waitMs > 0) await pause(waitMs);
-    underWay.push(call(dueMs).then(() => performance.now() - dueMs));
+    inFlight.push(call(dueMs).then(() => performance.now() - dueMs));
   }
-  return Promise.all(underWay);
+  return Promise.all(inFlight);
 }

@@ -21,8 +21,8 @@ export async function withMeshPair(
 ): Promise<void> {
   const started: MeshProcess[] = [];
   const start = async ({ config, ...rest }: MeshProcessOptions): Promise<MeshProcess> => {
-    const quiet = { log: { level: "error", format: "json" }, ...config };
-    const mesh = await MeshProcess.start({ ...rest, config: quiet });
+    const quietConfig = { log: { level: "error", format: "json" }, ...config };
+    const mesh = await MeshProcess.start({ ...rest, config: quietConfig });
     started.push(mesh);
     return mesh;
   };
@@ -34,11 +34,11 @@ export async function withMeshPair(
 }
 
 /**
- * Prints the CPU time per task with and without `what`, and the ratio for each round.
+ * Prints the CPU time per task with and without `feature`, and the ratio for each round.
  * @param afterTasks runs after each round's tasks finish, and is included in the measurement
  */
-export async function tellCostOfTasks(
-  what: string,
+export async function printCostPerTask(
+  feature: string,
   meshes: MeshPair,
   afterTasks: (mesh: MeshProcess) => Promise<void>,
 ): Promise<void> {
@@ -47,28 +47,30 @@ export async function tellCostOfTasks(
     await afterTasks(mesh);
   };
   for (const mesh of meshes) {
-    await mesh.whole();
+    await mesh.waitUntilHealthy();
     await round(mesh);
   }
   const perTaskUs: readonly [number[], number[]] = [[], []];
-  for (let nth = 0; nth < ROUNDS; nth += 1) {
-    for (const at of nth % 2 === 0 ? ([0, 1] as const) : ([1, 0] as const)) {
-      perTaskUs[at].push((await cpuOf(meshes[at], round)) * (1_000 / TASKS));
+  for (let roundIndex = 0; roundIndex < ROUNDS; roundIndex += 1) {
+    for (const at of roundIndex % 2 === 0 ? ([0, 1] as const) : ([1, 0] as const)) {
+      perTaskUs[at].push((await measureCpuMs(meshes[at], round)) * (1_000 / TASKS));
     }
   }
-  const [having, plain] = perTaskUs.map((each) => spreadOf(each).median.toFixed(0));
-  print(`CPU time per task: ${having} µs with ${what}, ${plain} µs without`);
+  const [withFeature, withoutFeature] = perTaskUs.map((samples) =>
+    spreadOf(samples).median.toFixed(0),
+  );
+  print(`CPU time per task: ${withFeature} µs with ${feature}, ${withoutFeature} µs without`);
   const ratios = ratiosOf(...perTaskUs);
   const sorted = ratios.toSorted((a, b) => a - b).map((ratio) => ratio.toFixed(2));
   print(`ratio of each round: ${sorted.join(" ")}; median ${spreadOf(ratios).median.toFixed(3)}`);
 }
 
 /** Returns the CPU time that the mesh's processes use during `work`, in milliseconds. */
-export async function cpuOf(
+export async function measureCpuMs(
   mesh: MeshProcess,
   work: (mesh: MeshProcess) => Promise<unknown>,
 ): Promise<number> {
-  const total = () => mesh.family().reduce((sum, { pid }) => sum + cpuMs(pid), 0);
+  const total = () => mesh.descendants().reduce((sum, { pid }) => sum + cpuMs(pid), 0);
   const before = total();
   await work(mesh);
   return total() - before;
@@ -78,12 +80,12 @@ export async function cpuOf(
 async function runTasks(mesh: MeshProcess): Promise<void> {
   const completed = async () => (await mesh.http.cluster()).counts?.completed ?? 0;
   const before = await completed();
-  let last = "";
+  let lastId = "";
   for (let sent = 0; sent < TASKS; sent += BATCH_ITEMS) {
     const items = Array.from({ length: BATCH_ITEMS }, () => ({ type: "process" }));
     const { results } = await mesh.http.expectOk<BatchView>("POST", "/tasks/batch", items);
-    last = results.at(-1)?.task?.id ?? "";
+    lastId = results.at(-1)?.task?.id ?? "";
   }
-  await mesh.http.ended(last);
+  await mesh.http.waitUntilFinished(lastId);
   await waitFor("all tasks have finished", async () => (await completed()) >= before + TASKS);
 }

@@ -23,8 +23,8 @@ export function memoryOf(parts: readonly Part[]): readonly { name: string; megab
   return parts
     .filter(({ processes }) => !processes.flat().includes(process.pid))
     .map(({ name, processes }) => {
-      const all = processes.flat().reduce((sum, pid) => sum + residentMemory(pid).now, 0);
-      return { name, megabytes: all / processes.length };
+      const totalMb = processes.flat().reduce((sum, pid) => sum + residentMemory(pid).now, 0);
+      return { name, megabytes: totalMb / processes.length };
     });
 }
 

@@ -5,7 +5,7 @@ import type { Readable, Writable } from "node:stream";
 import { fileURLToPath } from "node:url";
 import { descendantsOf } from "../../test/support/process-tree.js";
 import type { Part } from "./cpu-time.js";
-import { forget, remember } from "./interrupted.js";
+import { cancelStopOnInterrupt, stopOnInterrupt } from "./interrupted.js";
 
 export interface ProgramOptions {
   /** The working directory. */
@@ -42,17 +42,17 @@ export class Program {
       stdio: ["pipe", "pipe", "inherit"],
       detached,
     });
-    // `ask` reports a process that has exited.
+    // `request` reports a process that has exited.
     child.stdin.on("error", () => undefined);
     this.#command = command;
     this.#child = child;
     this.#lines = createInterface(child.stdout)[Symbol.asyncIterator]();
     this.#exited = new Promise((resolve) => child.once("exit", resolve));
-    remember(this);
+    stopOnInterrupt(this);
   }
 
   /** An empty response line stands for `{}`. */
-  async ask<Response>(request: object = {}): Promise<Response> {
+  async request<Response>(request: object = {}): Promise<Response> {
     this.#child?.stdin.write(`${JSON.stringify(request)}\n`);
     const line = await this.#lines?.next();
     if (line?.done !== false) throw new Error(`the ${this.name} process exited`);
@@ -77,6 +77,6 @@ export class Program {
       process.kill(this.#options.detached ? -child.pid : child.pid, "SIGKILL");
     }
     await this.#exited;
-    forget(this);
+    cancelStopOnInterrupt(this);
   }
 }

@@ -5,12 +5,12 @@ import { table } from "../../src/cli/terminal/table.js";
 import { barChart } from "./bar-chart.js";
 import type { OutputOptions } from "./command.js";
 import type { CpuTime } from "./cpu-time.js";
-import { amountText, ratioText, spreadText } from "./figure-text.js";
+import { formatAmount, formatRatio, formatSpread } from "./figure-text.js";
 import { machineLines, thisMachine } from "./machine.js";
 import { ratioSpreadOf, type Row, spreadOf } from "./statistics.js";
 
-const CPU = "CPU µs per task";
-const CPU_ALL = `${CPU}, total`;
+const CPU_METRIC = "CPU µs per task";
+const TOTAL_CPU_METRIC = `${CPU_METRIC}, total`;
 
 export class Results {
   readonly #rows: (Row & { readonly samples: Map<string, number[]> })[] = [];
@@ -42,29 +42,31 @@ export class Results {
       const last = this.#rows.findLastIndex((one) => one.work === work);
       this.#rows.splice(last < 0 ? this.#rows.length : last + 1, 0, row);
     }
-    const ofSystem = row.samples.get(system) ?? [];
-    row.samples.set(system, [...ofSystem, value]);
+    const systemSamples = row.samples.get(system) ?? [];
+    row.samples.set(system, [...systemSamples, value]);
   }
 
   /** Adds a row per part and one for the total, unless CPU time is unavailable. */
   addCpu(system: string, work: string, cpu: CpuTime | undefined, tasks: number): void {
     if (cpu === undefined) return;
-    this.add(system, work, CPU_ALL, (1_000 * cpu.allMs) / tasks);
+    this.add(system, work, TOTAL_CPU_METRIC, (1_000 * cpu.totalMs) / tasks);
     for (const { name, ms } of cpu.parts) {
-      this.add(system, work, `${CPU}, ${name}`, (1_000 * ms) / tasks);
+      this.add(system, work, `${CPU_METRIC}, ${name}`, (1_000 * ms) / tasks);
     }
   }
 
   /** Prints medians, with ranges if there were several rounds. */
   print(): void {
-    const [ours = "", ...others] = this.systems;
+    const [baseline = "", ...others] = this.systems;
     const cells = this.#rows.map(({ figure, samples }) => {
-      const of = (system: string) => samples.get(system) ?? [];
-      const told = this.systems.map((system) => spreadText(spreadOf(of(system)), amountText));
-      const ratios = others.map((theirs) => ratioSpreadOf(of(ours), of(theirs)));
-      return [`  ${figure}`, ...told, ...ratios.map((ratio) => spreadText(ratio, ratioText))];
+      const samplesOf = (system: string) => samples.get(system) ?? [];
+      const output = this.systems.map((system) =>
+        formatSpread(spreadOf(samplesOf(system)), formatAmount),
+      );
+      const ratios = others.map((other) => ratioSpreadOf(samplesOf(baseline), samplesOf(other)));
+      return [`  ${figure}`, ...output, ...ratios.map((ratio) => formatSpread(ratio, formatRatio))];
     });
-    const titles = ["", ...this.systems, ...others.map((theirs) => `ratio to ${theirs}`)];
+    const titles = ["", ...this.systems, ...others.map((other) => `ratio to ${other}`)];
     const [head, ...lines] = table(titles, cells);
     print();
     for (const line of machineLines(thisMachine(), this.systems)) print(line);
@@ -81,8 +83,10 @@ export class Results {
     const { json, svg } = options;
     if (json !== undefined) writeFileSync(json, this.#json(options));
     if (svg === undefined) return;
-    const drawn = this.#rows.filter(({ figure }) => !figure.startsWith(CPU) || figure === CPU_ALL);
-    writeFileSync(svg, barChart(this.title, this.systems, drawn));
+    const chartRows = this.#rows.filter(
+      ({ figure }) => !figure.startsWith(CPU_METRIC) || figure === TOTAL_CPU_METRIC,
+    );
+    writeFileSync(svg, barChart(this.title, this.systems, chartRows));
   }
 
   /** Includes each round's values and the machine details. */
@@ -94,13 +98,13 @@ export class Results {
         [...samples].map(([system, rounds]) => [system, { ...spreadOf(rounds), rounds }]),
       ),
     }));
-    const told = {
+    const output = {
       title: this.title,
       at: new Date().toISOString(),
       machine: thisMachine(),
       options,
       rows,
     };
-    return `${JSON.stringify(told, undefined, 2)}\n`;
+    return `${JSON.stringify(output, undefined, 2)}\n`;
   }
 }

@@ -30,26 +30,34 @@ export function spreadOf(values: readonly number[]): Spread {
 
 /**
  * Returns the nearest-rank percentile, or NaN if there are no values.
- * @param share from 0 to 1
+ * @param quantile from 0 to 1
  */
-export function percentile(values: readonly number[], share: number): number {
+export function percentile(values: readonly number[], quantile: number): number {
   const sorted = values.toSorted((a, b) => a - b);
-  return sorted[Math.max(0, Math.ceil(sorted.length * share) - 1)] ?? Number.NaN;
+  return sorted[Math.max(0, Math.ceil(sorted.length * quantile) - 1)] ?? Number.NaN;
 }
 
-/** Divides `ours` by `theirs` per round, because a temporary slowdown of the machine affects both. */
-export function ratiosOf(ours: readonly number[], theirs: readonly number[]): readonly number[] {
-  return ours.map((value, round) => value / (theirs[round] ?? Number.NaN)).filter(Number.isFinite);
+/** Divides `numerators` by `denominators` per round, because a temporary slowdown of the machine affects both. */
+export function ratiosOf(
+  numerators: readonly number[],
+  denominators: readonly number[],
+): readonly number[] {
+  return numerators
+    .map((value, round) => value / (denominators[round] ?? Number.NaN))
+    .filter(Number.isFinite);
 }
 
 /**
  * The ratio of the two medians, so that it agrees with the medians printed next to it, and the range
  * of the ratios within each round.
  */
-export function ratioSpreadOf(ours: readonly number[], theirs: readonly number[]): Spread {
-  const ratio = spreadOf(ours).median / spreadOf(theirs).median;
+export function ratioSpreadOf(
+  numerators: readonly number[],
+  denominators: readonly number[],
+): Spread {
+  const ratio = spreadOf(numerators).median / spreadOf(denominators).median;
   return {
-    ...spreadOf(ratiosOf(ours, theirs)),
+    ...spreadOf(ratiosOf(numerators, denominators)),
     median: Number.isFinite(ratio) ? ratio : Number.NaN,
   };
 }

@@ -27,7 +27,7 @@ const STYLE = `
 export function svgDocument(title: string, height: number, shapes: readonly string[]): string {
   return [
     `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${WIDTH} ${height}" role="img">`,
-    `<title>${escaped(title)}</title>`,
+    `<title>${escapeXml(title)}</title>`,
     `<style>${STYLE}</style>`,
     `<rect class="paper" width="${WIDTH}" height="${height}" rx="8"/>`,
     text(MARGIN, MARGIN + 10, title, "title"),
@@ -50,9 +50,9 @@ export function legend(systems: readonly string[]): string[] {
 }
 
 export function text(x: number, y: number, content: string, style = ""): string {
-  return `<text x="${x}" y="${y}" class="${style}">${escaped(content)}</text>`;
+  return `<text x="${x}" y="${y}" class="${style}">${escapeXml(content)}</text>`;
 }
 
-function escaped(content: string): string {
+function escapeXml(content: string): string {
   return content.replaceAll("&", "&amp;").replaceAll("<", "&lt;");
 }

@@ -82,31 +82,31 @@ async function commit(count) {
   return atMs;
 }
 
-async function allStarted() {
+async function waitUntilAllStarted() {
   while (started < written) await sleep(5);
 }
 
 /** Jobs per second, from the first BEGIN to the last start. @param {number} rows @param {number} perCommit */
-async function throughput(rows, perCommit) {
+async function measureThroughput(rows, perCommit) {
   const end = written + rows;
   const fromMs = performance.now();
   const writer = async () => {
     while (written < end) await commit(Math.min(perCommit, end - written));
   };
   await Promise.all(Array.from({ length: CONNECTIONS }, writer));
-  await allStarted();
+  await waitUntilAllStarted();
   return (1_000 * rows) / (lastStartMs - fromMs);
 }
 
-await throughput(Math.min(2_000, loads[0]?.rows ?? 2_000), 1);
+await measureThroughput(Math.min(2_000, loads[0]?.rows ?? 2_000), 1);
 const latenciesMs = [];
 for (let sample = 0; sample < samples; sample += 1) {
   // Uneven pauses keep the commits out of step with the relay's polls.
   await sleep(30 + Math.random() * 40);
   const atMs = await commit(1);
-  await allStarted();
+  await waitUntilAllStarted();
   latenciesMs.push(lastStartMs - atMs);
 }
 const perSecond = [];
-for (const { rows, perCommit } of loads) perSecond.push(await throughput(rows, perCommit));
+for (const { rows, perCommit } of loads) perSecond.push(await measureThroughput(rows, perCommit));
 process.stdout.write(JSON.stringify({ latenciesMs, perSecond }), () => process.exit(0));

@@ -4,14 +4,14 @@ import { print } from "../../src/cli/terminal/output.js";
 import { connect } from "../../src/sdk/client/connect.js";
 import { readBacklog } from "../../src/sdk/outbox/table.js";
 import { waitFor } from "../../test/support/wait-for.js";
-import { killed } from "../measuring/ended-process.js";
-import type { Rig } from "./rig.js";
+import { killProcess } from "../measuring/ended-process.js";
+import type { OutboxHarness } from "./rig.js";
 
 const QUEUE = "kills";
 const VICTIMS = ["relay", "leader", "PostgreSQL"] as const;
-const WAIT_LIMIT_MS = 300_000;
+const TIMEOUT_MS = 300_000;
 
-const WRITE = `INSERT INTO taskmesh_outbox (type, data, options)
+const INSERT_ROWS = `INSERT INTO taskmesh_outbox (type, data, options)
 SELECT 'process', to_json(n), '{"queue": "${QUEUE}"}' FROM generate_series($1::integer, $2::integer) n`;
 
 export interface Tally {
@@ -21,13 +21,17 @@ export interface Tally {
 }
 
 /** Each round kills every victim once, while a slice of the rows is being relayed. */
-export async function relayUnderKills(rig: Rig, rows: number, rounds: number): Promise<Tally> {
-  const { database, mesh, postgres, nodes, startRelay } = rig;
+export async function relayUnderKills(
+  harness: OutboxHarness,
+  rows: number,
+  rounds: number,
+): Promise<Tally> {
+  const { database, mesh, postgres, nodes, startRelay } = harness;
   let relays = [startRelay(), startRelay()];
   const backlog = async () => (await database.withConnection(readBacklog)).rows.ready;
   const kill = {
     async relay() {
-      await Promise.all(relays.map(killed));
+      await Promise.all(relays.map(killProcess));
       relays = [startRelay(), startRelay()];
     },
     async leader() {
@@ -41,20 +45,24 @@ export async function relayUnderKills(rig: Rig, rows: number, rounds: number): P
     },
   };
   const victims = Array.from({ length: rounds }, () => VICTIMS).flat();
-  const boundary = (share: number): number => Math.round((rows * share) / victims.length);
-  for (const [share, victim] of victims.entries()) {
-    const range = [boundary(share) + 1, boundary(share + 1)];
-    await database.withConnection((client) => client.query(WRITE, range));
+  const boundary = (slice: number): number => Math.round((rows * slice) / victims.length);
+  for (const [slice, victim] of victims.entries()) {
+    const range = [boundary(slice) + 1, boundary(slice + 1)];
+    await database.withConnection((client) => client.query(INSERT_ROWS, range));
     // Kill at a random point in a batch, once a relay has started on these rows.
-    const size = boundary(share + 1) - boundary(share);
-    await waitFor("a relay has started on the rows", async () => (await backlog()) < size, WAIT_LIMIT_MS);
+    const size = boundary(slice + 1) - boundary(slice);
+    await waitFor(
+      "a relay has started on the rows",
+      async () => (await backlog()) < size,
+      TIMEOUT_MS,
+    );
     await sleep(Math.random() * 50);
     await kill[victim]();
     print(`killed: ${victim}`);
-    await waitFor("the outbox is empty", async () => (await backlog()) === 0, WAIT_LIMIT_MS);
-    await mesh.whole();
+    await waitFor("the outbox is empty", async () => (await backlog()) === 0, TIMEOUT_MS);
+    await mesh.waitUntilHealthy();
   }
-  const client = await connect({ nodes, timeoutMs: WAIT_LIMIT_MS });
+  const client = await connect({ nodes, timeoutMs: TIMEOUT_MS });
   try {
     // Listings can lag behind the log. This task completes after all the others have been stored.
     await (await client.submit("process", "last")).result();

@@ -1,7 +1,7 @@
 // Installs pg-boss on demand.
 import { existsSync } from "node:fs";
 import path from "node:path";
-import { build, CACHE } from "../headline/environments.js";
+import { build, CACHE_FOLDER } from "../headline/environments.js";
 
 /** Later major versions require Node.js 22. */
 const VERSION = "10.4.2";
@@ -9,10 +9,10 @@ export const PG_BOSS = `pg-boss ${VERSION}`;
 
 /**
  * Returns the directory of the package.
- * @throws MissingTool
+ * @throws MissingToolError
  */
 export function installPgBoss(): string {
-  const folder = path.join(CACHE, `pg-boss-${VERSION}`);
+  const folder = path.join(CACHE_FOLDER, `pg-boss-${VERSION}`);
   const installed = path.join(folder, "node_modules/pg-boss");
   if (!existsSync(installed)) {
     const flags = ["--prefix", folder, "--ignore-scripts", "--no-audit"];

@@ -3,11 +3,11 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { Database } from "../../src/sdk/outbox/database.js";
 import { cliEntry, plainEnvironment } from "../../test/cli/built-cli.js";
 import { MeshProcess } from "../../test/support/mesh-process.js";
-import { killed } from "../measuring/ended-process.js";
-import { forget, remember } from "../measuring/interrupted.js";
+import { killProcess } from "../measuring/ended-process.js";
+import { cancelStopOnInterrupt, stopOnInterrupt } from "../measuring/interrupted.js";
 import { type Postgres, startPostgres } from "../systems/postgres.js";
 
-export interface Rig {
+export interface OutboxHarness {
   readonly postgres: Postgres;
   readonly databaseUrl: string;
   readonly database: Database;
@@ -16,8 +16,8 @@ export interface Rig {
   readonly startRelay: () => ChildProcess;
 }
 
-export async function withRig<T>(
-  use: (rig: Rig) => Promise<T>,
+export async function withHarness<T>(
+  use: (rig: OutboxHarness) => Promise<T>,
   settings: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {},
 ): Promise<T> {
   const postgres = await startPostgres();
@@ -25,12 +25,12 @@ export async function withRig<T>(
   let mesh: MeshProcess | undefined;
   const started = {
     async stop(): Promise<void> {
-      await Promise.all(relays.map(killed));
+      await Promise.all(relays.map(killProcess));
       await Promise.all([mesh?.close(), postgres.stop()]);
-      forget(started);
+      cancelStopOnInterrupt(started);
     },
   };
-  remember(started);
+  stopOnInterrupt(started);
   try {
     const databaseUrl = `${postgres.url}/postgres`;
     const database = await Database.at(databaseUrl);
@@ -38,7 +38,7 @@ export async function withRig<T>(
     mesh = await MeshProcess.start({
       config: { log: { level: "error", format: "json" }, ...settings },
     });
-    await mesh.whole();
+    await mesh.waitUntilHealthy();
     const nodes = mesh.ports.slice(1).map((port) => `127.0.0.1:${port}`);
     const startRelay = (): ChildProcess => {
       const args = ["outbox", "relay", "--database-url", databaseUrl, "--nodes", nodes.join()];

@@ -1,26 +1,26 @@
 // Processes that compete with the measured system for the CPU.
 import { spawn } from "node:child_process";
-import { killed } from "../measuring/ended-process.js";
-import { forget, remember } from "../measuring/interrupted.js";
+import { killProcess } from "../measuring/ended-process.js";
+import { cancelStopOnInterrupt, stopOnInterrupt } from "../measuring/interrupted.js";
 
 /** The loop also ends if the benchmark is killed before it can clean up. */
-const SPIN = `while kill -0 ${process.pid}; do :; done`;
+const SPIN_SCRIPT = `while kill -0 ${process.pid}; do :; done`;
 
 /** Each process has its own session (`setsid`), because Linux divides the CPU between sessions. */
 export async function withBusyProcesses<T>(count: number, work: () => Promise<T>): Promise<T> {
   const children = Array.from({ length: count }, () =>
-    spawn("sh", ["-c", SPIN], { detached: true, stdio: "ignore" }),
+    spawn("sh", ["-c", SPIN_SCRIPT], { detached: true, stdio: "ignore" }),
   );
   const busy = {
     async stop(): Promise<void> {
-      await Promise.all(children.map(killed));
+      await Promise.all(children.map(killProcess));
     },
   };
-  remember(busy);
+  stopOnInterrupt(busy);
   try {
     return await work();
   } finally {
     await busy.stop();
-    forget(busy);
+    cancelStopOnInterrupt(busy);
   }
 }

@@ -1,12 +1,12 @@
 // The cases of the overload benchmark.
 import { print, printError } from "../../src/cli/terminal/output.js";
-import { installPython, MissingTool } from "../headline/environments.js";
+import { installPython, MissingToolError } from "../headline/environments.js";
 import type { OutputOptions } from "../measuring/command.js";
 import { isInterrupted } from "../measuring/interrupted.js";
 import type { Line } from "../measuring/line-chart.js";
 import type { Results } from "../measuring/results.js";
-import type { Figures } from "./probes.js";
-import { Rig, type Setup } from "./rig.js";
+import type { Metrics } from "./probes.js";
+import { OverloadHarness, type Setup } from "./rig.js";
 import type { SystemName } from "./targets.js";
 
 export interface Options extends OutputOptions {
@@ -61,10 +61,10 @@ async function starved(
   for (const busy of counts) {
     for (const name of only) {
       await record(results, name, `starved: ${busy} busy processes`, () =>
-        withRig(name, {}, async (rig) => {
+        withHarness(name, {}, async (harness) => {
           const load = { ...STARVED, durationMs: 1_000 * seconds };
-          const { accepted, completed, figures } = await rig.apply(load, { busy });
-          return { "accepted/s": accepted / seconds, [COMPLETED]: completed / seconds, ...figures };
+          const { accepted, completed, metrics } = await harness.apply(load, { busy });
+          return { "accepted/s": accepted / seconds, [COMPLETED]: completed / seconds, ...metrics };
         }),
       );
     }
@@ -76,23 +76,23 @@ async function curve(results: Results, { only, loads, seconds = 10 }: Options): 
   const percents = [...new Set(loads)].toSorted((a, b) => a - b);
   for (const name of only) {
     await record(results, name, "curve: peak", async () => {
-      let rig = await Rig.start(name);
+      let harness = await OverloadHarness.start(name);
       try {
-        const peak = await peakOf(rig, durationMs);
+        const peak = await measurePeak(harness, durationMs);
         results.add(name, "curve: peak", COMPLETED, peak);
         let best = peak;
         for (const percent of percents) {
           await record(results, name, `curve: ${percent / 100} times the peak`, async () => {
-            await rig.drain().catch(async () => {
+            await harness.drain().catch(async () => {
               printError(`${name} did not recover from the previous load, so it is restarted`);
-              await rig.stop();
-              rig = await Rig.start(name);
-              await peakOf(rig, durationMs);
+              await harness.stop();
+              harness = await OverloadHarness.start(name);
+              await measurePeak(harness, durationMs);
             });
             const offered = (peak * percent) / 100;
             const load = { ...CURVE, durationMs, callsPerSecond: offered / CURVE.batch };
             const probes = percent === percents.at(-1);
-            const { accepted, completed, skipped, figures } = await rig.apply(load, { probes });
+            const { accepted, completed, skipped, metrics } = await harness.apply(load, { probes });
             best = Math.max(best, completed / seconds);
             return {
               [OFFERED]: offered,
@@ -102,26 +102,26 @@ async function curve(results: Results, { only, loads, seconds = 10 }: Options): 
               ...(probes && {
                 "completed, % of the best rate": (100 * completed) / seconds / best,
               }),
-              ...(probes ? figures : { elections: figures["elections"] }),
+              ...(probes ? metrics : { elections: metrics["elections"] }),
             };
           });
         }
         return {};
       } finally {
-        await rig.stop();
+        await harness.stop();
       }
     });
   }
 }
 
 /** The best rate at which a burst of tasks is both submitted and completed. */
-async function peakOf(rig: Rig, durationMs: number): Promise<number> {
+async function measurePeak(harness: OverloadHarness, durationMs: number): Promise<number> {
   const load = { ...PEAK, durationMs: durationMs * PEAK.shareOfDuration };
   let peak = 0;
   for (let burst = 0; burst < PEAK.bursts; burst += 1) {
     const startMs = performance.now();
-    const { accepted } = await rig.apply(load);
-    await rig.drain();
+    const { accepted } = await harness.apply(load);
+    await harness.drain();
     peak = Math.max(peak, (1_000 * accepted) / (performance.now() - startMs));
   }
   if (peak === 0) throw new Error("no task was accepted");
@@ -137,13 +137,13 @@ async function floods(
     const flood: Flood = FLOODS[kind];
     await record(results, "taskmesh", `flood: ${flood.label}`, () => {
       const setup = { ...flood, kind, ...(kind === "python" && { python: installPython() }) };
-      return withRig("taskmesh", setup, async (rig) => {
+      return withHarness("taskmesh", setup, async (harness) => {
         const load = { inFlight: flood.inFlight, durationMs: 1_000 * seconds };
-        const { accepted, completed, figures } = await rig.apply(load, { probes: true });
+        const { accepted, completed, metrics } = await harness.apply(load, { probes: true });
         return {
           [`${flood.unit}/s`]: accepted / seconds,
           ...(kind === "steps" && { "steps/s": completed / seconds }),
-          ...figures,
+          ...metrics,
         };
       });
     });
@@ -165,16 +165,16 @@ export function curveOf({ systems, rows }: Results): readonly Line[] {
   return lines.filter(({ points }) => points.length > 0);
 }
 
-async function withRig(
+async function withHarness(
   name: SystemName,
   setup: Setup,
-  measure: (rig: Rig) => Promise<Figures>,
-): Promise<Figures> {
-  const rig = await Rig.start(name, setup);
+  measure: (harness: OverloadHarness) => Promise<Metrics>,
+): Promise<Metrics> {
+  const harness = await OverloadHarness.start(name, setup);
   try {
-    return await measure(rig);
+    return await measure(harness);
   } finally {
-    await rig.stop();
+    await harness.stop();
   }
 }
 
@@ -183,7 +183,7 @@ async function record(
   results: Results,
   name: SystemName,
   work: string,
-  measure: () => Promise<Figures>,
+  measure: () => Promise<Metrics>,
 ): Promise<void> {
   print(`${name}, ${work}`);
   try {
@@ -192,7 +192,7 @@ async function record(
     }
   } catch (error) {
     if (isInterrupted() || !(error instanceof Error)) throw error;
-    if (error instanceof MissingTool) {
+    if (error instanceof MissingToolError) {
       printError(`Skipped "${work}": ${error.message}`);
       return;
     }

@@ -16,13 +16,15 @@ const STEPS_PER_JOB = 10;
 const TASKS_TO_READ = 1_000;
 const PAGE = 100;
 const KEEPALIVE_MS = 250;
-const RECONNECT_EVERY_MS = 2_000;
+const RECONNECT_INTERVAL_MS = 2_000;
 const WELCOME_TIMEOUT_MS = 10_000;
 
 /** @type {Record<string, () => Caller | Promise<Caller>>} */
 const KINDS = { http, bullmq, sdk, steps, results, reads, reconnects };
-const [kind = "", place = ""] = process.argv.slice(2);
-const { url, nodes, queue } = /** @type {import("./targets.js").Place} */ (JSON.parse(place));
+const [kind = "", endpointsJson = ""] = process.argv.slice(2);
+const { url, nodes, queue } = /** @type {import("./targets.js").Endpoints} */ (
+  JSON.parse(endpointsJson)
+);
 
 /**
  * @param {Pool} pool
@@ -125,8 +127,12 @@ async function reconnects() {
     worker.attachment += 1;
     connections += 1;
     const node = nodes[connections % nodes.length];
-    const ownConnection = { "grpc.use_local_subchannel_pool": 1 };
-    const client = new ExternalWorkerService(node, credentials.createInsecure(), ownConnection);
+    const unsharedConnection = { "grpc.use_local_subchannel_pool": 1 };
+    const client = new ExternalWorkerService(
+      node,
+      credentials.createInsecure(),
+      unsharedConnection,
+    );
     const stream = client.Work();
     const renew = () => stream.write({ keepalive: { sequence: (worker.sequence += 1) } });
     /** @type {NodeJS.Timeout | undefined} */
@@ -144,7 +150,7 @@ async function reconnects() {
       const hello = { name: "reconnecting", slots: 1, types: ["unused"], longLeaseMs: 0 };
       stream.write({ hello: { ...hello, session: worker.session, attachment: worker.attachment } });
     });
-    await sleep(RECONNECT_EVERY_MS - (performance.now() % RECONNECT_EVERY_MS));
+    await sleep(RECONNECT_INTERVAL_MS - (performance.now() % RECONNECT_INTERVAL_MS));
     stream.removeAllListeners("data");
     clearInterval(renewal);
     stream.cancel();

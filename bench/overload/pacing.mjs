@@ -32,14 +32,14 @@ const ERROR_DELAY_MS = 100;
  */
 export async function generate(call, { durationMs, inFlight, callsPerSecond }, graceMs = GRACE_MS) {
   const startMs = performance.now();
-  const leftMs = () => startMs + durationMs - performance.now();
+  const remainingMs = () => startMs + durationMs - performance.now();
   /** @type {Tally} */
   const tally = { accepted: 0, late: 0, errors: {}, skipped: 0, unanswered: 0 };
   let busySlots = 0;
   const callOnce = async () => {
     busySlots += 1;
     const { accepted, errors = {}, retryAfterMs = 0 } = await call().catch(outcomeOfError);
-    tally[leftMs() > 0 ? "accepted" : "late"] += accepted;
+    tally[remainingMs() > 0 ? "accepted" : "late"] += accepted;
     for (const [code, count] of Object.entries(errors)) {
       tally.errors[code] = (tally.errors[code] ?? 0) + count;
     }
@@ -49,7 +49,7 @@ export async function generate(call, { durationMs, inFlight, callsPerSecond }, g
     busySlots -= 1;
   };
   const callContinuously = async () => {
-    while (leftMs() > 0) await callOnce();
+    while (remainingMs() > 0) await callOnce();
   };
 
   if (callsPerSecond === undefined) {
@@ -62,8 +62,8 @@ export async function generate(call, { durationMs, inFlight, callsPerSecond }, g
       else tally.skipped += 1;
     }
   }
-  await sleep(Math.max(0, leftMs()));
-  const isWaiting = () => busySlots > 0 && leftMs() > -graceMs;
+  await sleep(Math.max(0, remainingMs()));
+  const isWaiting = () => busySlots > 0 && remainingMs() > -graceMs;
   while (isWaiting()) await sleep(10);
   return { ...tally, unanswered: busySlots };
 }

@@ -13,7 +13,7 @@ const NORMAL = { maxMs: 100, forMs: 1_000 } as const;
 const MAX_RECOVERY_SECONDS = 30;
 
 /** Values by name. Undefined means that the system did not provide the value. */
-export type Figures = Record<string, number | undefined>;
+export type Metrics = Record<string, number | undefined>;
 
 /** Returns how long the call took, or `TIMEOUT_MS` if it failed. */
 export function latencyOf(call: () => Promise<unknown>): Promise<number> {
@@ -36,9 +36,9 @@ export function latencyOf(call: () => Promise<unknown>): Promise<number> {
 export async function prepareProbes(
   target: Target,
   durationMs: number,
-): Promise<() => Promise<Figures>> {
-  const held = await target.submit("hold");
-  const attempt = await waitFor("the long task is running", () => target.attempt(held));
+): Promise<() => Promise<Metrics>> {
+  const longTaskId = await target.submit("hold");
+  const attempt = await waitFor("the long task is running", () => target.attempt(longTaskId));
   const length = Math.ceil((PROBES_PER_SECOND * durationMs) / 1_000);
   const delayed = await Promise.all(Array.from({ length }, () => target.submit("delayed")));
   const submit = (): Promise<unknown> => target.submit("noop");
@@ -48,15 +48,15 @@ export async function prepareProbes(
     "light submission": submit,
   };
   return async () => {
-    const [recoverySeconds, ...probed] = await Promise.all([
+    const [recoverySeconds, ...probeMetrics] = await Promise.all([
       sleep(durationMs).then(() => secondsUntilNormal(submit)),
       ...Object.entries(calls).map(([name, call]) => probe(name, call, durationMs)),
     ]);
     const keptLease = await waitFor("the long task can be read", async () =>
-      Number((await target.attempt(held)) === attempt),
+      Number((await target.attempt(longTaskId)) === attempt),
     ).catch(() => undefined);
     return {
-      ...Object.fromEntries(probed.flatMap((figures) => Object.entries(figures))),
+      ...Object.fromEntries(probeMetrics.flatMap((metrics) => Object.entries(metrics))),
       "long task kept its lease (1 = yes)": keptLease,
       [`recovery, s (${MAX_RECOVERY_SECONDS} = none)`]: recoverySeconds,
     };
@@ -67,7 +67,7 @@ async function probe(
   name: string,
   call: () => Promise<unknown>,
   durationMs: number,
-): Promise<Figures> {
+): Promise<Metrics> {
   const latenciesMs: number[] = [];
   await openLoop(PROBES_PER_SECOND, durationMs, async () =>
     latenciesMs.push(await latencyOf(call)),

@@ -6,10 +6,10 @@ import { residentMemory } from "../measuring/process-memory.js";
 import { Program } from "../measuring/program.js";
 import { withBusyProcesses } from "./busy.js";
 import type { Pace, Tally } from "./pacing.mjs";
-import { type Figures, prepareProbes } from "./probes.js";
+import { type Metrics, prepareProbes } from "./probes.js";
 import { type SystemName, type Target, TARGETS } from "./targets.js";
 
-const PROGRAMS = { folder: new URL(".", import.meta.url), detached: false } as const;
+const PROGRAM_OPTIONS = { folder: new URL(".", import.meta.url), detached: false } as const;
 const DEFAULT_SLOTS = 100;
 const MAX_DRAIN_MS = 120_000;
 const DRAIN_POLL_MS = 50;
@@ -29,46 +29,46 @@ export interface Load extends Pace {
   readonly batch?: number;
 }
 
-export interface Observed extends Tally {
+export interface LoadResult extends Tally {
   /** No-op tasks and steps that the worker ran during the load. */
   readonly completed: number;
   /** Errors, elections, memory and, if requested, the probes. */
-  readonly figures: Figures;
+  readonly metrics: Metrics;
 }
 
-export class Rig {
-  readonly #worker = new Program("worker", PROGRAMS);
-  readonly #generator = new Program("generator", PROGRAMS);
+export class OverloadHarness {
+  readonly #worker = new Program("worker", PROGRAM_OPTIONS);
+  readonly #generator = new Program("generator", PROGRAM_OPTIONS);
 
   private constructor(readonly target: Target) {}
 
-  static async start(name: SystemName, setup: Setup = {}): Promise<Rig> {
-    const rig = new Rig(await TARGETS[name]());
-    const { kind = rig.target.batchKind, python, slots = DEFAULT_SLOTS } = setup;
-    const place = JSON.stringify(rig.target.place);
+  static async start(name: SystemName, setup: Setup = {}): Promise<OverloadHarness> {
+    const harness = new OverloadHarness(await TARGETS[name]());
+    const { kind = harness.target.batchKind, python, slots = DEFAULT_SLOTS } = setup;
+    const endpoints = JSON.stringify(harness.target.place);
     try {
-      await rig.#worker.run(process.execPath, "worker.mjs", name, place, String(slots));
-      await rig.#worker.ask();
+      await harness.#worker.run(process.execPath, "worker.mjs", name, endpoints, String(slots));
+      await harness.#worker.request();
       if (python === undefined)
-        await rig.#generator.run(process.execPath, "generator.mjs", kind, place);
-      else await rig.#generator.run(python, "generator.py", kind, place);
-      await rig.#generator.ask();
-      return rig;
+        await harness.#generator.run(process.execPath, "generator.mjs", kind, endpoints);
+      else await harness.#generator.run(python, "generator.py", kind, endpoints);
+      await harness.#generator.request();
+      return harness;
     } catch (error) {
-      await rig.stop();
+      await harness.stop();
       throw error;
     }
   }
 
-  async apply(load: Load, { busy = 0, probes = false } = {}): Promise<Observed> {
+  async apply(load: Load, { busy = 0, probes = false } = {}): Promise<LoadResult> {
     const probe = probes ? await prepareProbes(this.target, load.durationMs) : undefined;
     const termBefore = await this.#term();
-    await this.#worker.ask();
-    const [tally, { completed }, probed] = await withBusyProcesses(busy, () =>
+    await this.#worker.request();
+    const [tally, { completed }, probeMetrics] = await withBusyProcesses(busy, () =>
       withTimeout(
         Promise.all([
-          this.#generator.ask<Tally>({ batch: 1, ...load }),
-          sleep(load.durationMs).then(() => this.#worker.ask<{ readonly completed: number }>()),
+          this.#generator.request<Tally>({ batch: 1, ...load }),
+          sleep(load.durationMs).then(() => this.#worker.request<{ readonly completed: number }>()),
           probe?.(),
         ]),
         load.durationMs + MAX_REPORT_MS,
@@ -76,7 +76,7 @@ export class Rig {
     );
     const termAfter = await this.#term();
     const errors = { outcome_unknown: 0, overloaded: 0, ...tally.errors };
-    const figures: Figures = {
+    const metrics: Metrics = {
       elections:
         termBefore === undefined || termAfter === undefined ? undefined : termAfter - termBefore,
       ...Object.fromEntries(
@@ -84,10 +84,10 @@ export class Rig {
       ),
       "succeeded after the load ended": tally.late,
       "calls without a response": tally.unanswered,
-      ...this.#memory(),
-      ...probed,
+      ...this.#memoryMetrics(),
+      ...probeMetrics,
     };
-    return { ...tally, completed, figures };
+    return { ...tally, completed, metrics };
   }
 
   /** Waits until no task is pending or running. */
@@ -110,15 +110,15 @@ export class Rig {
   }
 
   /** Peaks cover each process's whole lifetime. A crashed process's peak is lost. */
-  #memory(): Figures {
-    const figures: Figures = {};
+  #memoryMetrics(): Metrics {
+    const metrics: Metrics = {};
     let crashed = 0;
     for (const [role, pids] of Object.entries(this.target.servers)) {
       const peaks = pids.map(peakMegabytes).filter(Number.isFinite);
       crashed += pids.length - peaks.length;
-      figures[`peak ${role} memory, MB`] = peaks.length > 0 ? Math.max(...peaks) : undefined;
+      metrics[`peak ${role} memory, MB`] = peaks.length > 0 ? Math.max(...peaks) : undefined;
     }
-    return { ...figures, "crashed servers": crashed };
+    return { ...metrics, "crashed servers": crashed };
   }
 }
 

@@ -1,16 +1,16 @@
 // The servers of each overloaded system, and the calls that a second, light client makes to them.
 import { Queue } from "bullmq";
 import type { ClusterView, TaskView } from "../../test/support/mesh-http.js";
-import { forget, remember } from "../measuring/interrupted.js";
+import { cancelStopOnInterrupt, stopOnInterrupt } from "../measuring/interrupted.js";
 import { QUEUE } from "../systems/queue-system.js";
 import { startRedis } from "../systems/redis.js";
 import { Taskmesh } from "../systems/taskmesh.js";
 
-const SETTING = { redisSync: "everysec", concurrency: 10, workers: 3 } as const;
+const SETTINGS = { redisSync: "everysec", concurrency: 10, workers: 3 } as const;
 const DAY_MS = 86_400_000;
 
 /** Where generators and workers connect. */
-export interface Place {
+export interface Endpoints {
   /** The gateway, or BullMQ's Redis. */
   readonly url: string;
   readonly nodes: readonly string[];
@@ -19,7 +19,7 @@ export interface Place {
 
 /** No call is retried, so that the probes see every failure. */
 export interface Target {
-  readonly place: Place;
+  readonly place: Endpoints;
   /** The generator that submits batches. */
   readonly batchKind: "http" | "bullmq";
   /** Process IDs by role. */
@@ -37,7 +37,7 @@ export interface Target {
 }
 
 async function startTaskmesh(): Promise<Target> {
-  const system = await Taskmesh.start(SETTING);
+  const system = await Taskmesh.start(SETTINGS);
   const { mesh } = system;
   const call = async <Body>(method: string, path: string, body?: object): Promise<Body> => {
     const response = await mesh.http.call<Body>(method, path, body);
@@ -76,7 +76,7 @@ async function startTaskmesh(): Promise<Target> {
 }
 
 async function startBullMq(): Promise<Target> {
-  const redis = await startRedis(SETTING);
+  const redis = await startRedis(SETTINGS);
   const queue = new Queue(QUEUE, { connection: { url: redis.url } });
   // The calls report their own failures.
   queue.on("error", () => undefined);
@@ -96,10 +96,10 @@ async function startBullMq(): Promise<Target> {
     async stop() {
       await queue.close();
       await redis.stop();
-      forget(target);
+      cancelStopOnInterrupt(target);
     },
   };
-  remember(target);
+  stopOnInterrupt(target);
   return target;
 }
 

@@ -8,8 +8,10 @@ import { setTimeout as sleep } from "node:timers/promises";
 const HOUR_MS = 3_600_000;
 const LARGE_RESULT = randomBytes(128 * 1_024).toString("hex");
 
-const [system, place = "", slots] = process.argv.slice(2);
-const { url, nodes, queue } = /** @type {import("./targets.js").Place} */ (JSON.parse(place));
+const [system, endpointsJson = "", slots] = process.argv.slice(2);
+const { url, nodes, queue } = /** @type {import("./targets.js").Endpoints} */ (
+  JSON.parse(endpointsJson)
+);
 const concurrency = Number(slots);
 /** @type {Set<string | undefined>} */
 const completed = new Set();

@@ -1,20 +1,23 @@
 // A client process that sends proposals to the leader over one stream.
 import { ProposalClient } from "./proposal-stream.js";
 import { measure } from "./window.js";
-import { obey, say } from "./words.js";
+import { handleCommands, sendToParent } from "./words.js";
 
 let client: ProposalClient | undefined;
 
-obey(async (order) => {
-  switch (order.kind) {
+handleCommands(async (command) => {
+  switch (command.kind) {
     case "connect":
-      client = new ProposalClient(order.address);
-      say({ kind: "connected", leads: true });
+      client = new ProposalClient(command.address);
+      sendToParent({ kind: "connected", leads: true });
       return;
     case "load": {
-      const to = client;
-      if (to === undefined) throw new Error("not connected");
-      say({ kind: "measured", measured: await measure(order.load, (value) => to.commit(value)) });
+      const connectedClient = client;
+      if (connectedClient === undefined) throw new Error("not connected");
+      sendToParent({
+        kind: "measured",
+        measured: await measure(command.load, (value) => connectedClient.commit(value)),
+      });
       return;
     }
     case "peers":

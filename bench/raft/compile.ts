@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import ts from "typescript";
 
-const TOP = path.resolve(import.meta.dirname, "../..");
+const REPOSITORY_ROOT = path.resolve(import.meta.dirname, "../..");
 const OPTIONS: ts.CompilerOptions = {
   target: ts.ScriptTarget.ES2023,
   module: ts.ModuleKind.ESNext,
@@ -16,13 +16,13 @@ const OPTIONS: ts.CompilerOptions = {
 export function compile(programs: readonly string[]): string {
   const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-bench-"));
   writeFileSync(path.join(folder, "package.json"), '{"type":"module"}\n');
-  symlinkSync(path.join(TOP, "node_modules"), path.join(folder, "node_modules"));
-  const done = new Set<string>();
-  const waiting = [...programs];
-  for (let file = waiting.pop(); file !== undefined; file = waiting.pop()) {
-    if (done.has(file)) continue;
-    done.add(file);
-    const source = readFileSync(path.join(TOP, file), "utf8");
+  symlinkSync(path.join(REPOSITORY_ROOT, "node_modules"), path.join(folder, "node_modules"));
+  const visited = new Set<string>();
+  const pending = [...programs];
+  for (let file = pending.pop(); file !== undefined; file = pending.pop()) {
+    if (visited.has(file)) continue;
+    visited.add(file);
+    const source = readFileSync(path.join(REPOSITORY_ROOT, file), "utf8");
     const target = path.join(folder, file.replace(/\.ts$/, ".js"));
     mkdirSync(path.dirname(target), { recursive: true });
     const options = { fileName: file, compilerOptions: OPTIONS };
@@ -30,7 +30,7 @@ export function compile(programs: readonly string[]): string {
     writeFileSync(target, outputText);
     for (const { fileName } of ts.preProcessFile(outputText).importedFiles) {
       if (!fileName.startsWith(".")) continue;
-      waiting.push(path.join(path.dirname(file), fileName.replace(/\.js$/, ".ts")));
+      pending.push(path.join(path.dirname(file), fileName.replace(/\.js$/, ".ts")));
     }
   }
   return folder;

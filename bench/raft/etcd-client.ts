@@ -3,29 +3,29 @@
 import { type ClientHttp2Session, connect, constants, type IncomingHttpHeaders } from "node:http2";
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import { measure } from "./window.js";
-import { obey, say } from "./words.js";
+import { handleCommands, sendToParent } from "./words.js";
 
-const FRAME_HEAD_BYTES = 5;
+const FRAME_HEADER_BYTES = 5;
 const KEY = Buffer.from("bench/key");
 
 let session: ClientHttp2Session | undefined;
 
-obey(async (order) => {
-  switch (order.kind) {
+handleCommands(async (command) => {
+  switch (command.kind) {
     case "connect":
       session?.close();
-      session = connect(`http://${order.address}`);
-      await untilReady(session);
-      say({ kind: "connected", leads: await leads(session) });
+      session = connect(`http://${command.address}`);
+      await waitUntilConnected(session);
+      sendToParent({ kind: "connected", leads: await isLeader(session) });
       return;
     case "load": {
-      const to = session;
-      if (to === undefined) throw new Error("not connected");
-      const measured = await measure(order.load, async (value) => {
+      const connection = session;
+      if (connection === undefined) throw new Error("not connected");
+      const measured = await measure(command.load, async (value) => {
         const put = new BinaryWriter().uint32(10).bytes(KEY).uint32(18).bytes(value).finish();
-        await call(to, "/etcdserverpb.KV/Put", put);
+        await call(connection, "/etcdserverpb.KV/Put", put);
       });
-      say({ kind: "measured", measured });
+      sendToParent({ kind: "measured", measured });
       return;
     }
     case "peers":
@@ -33,29 +33,29 @@ obey(async (order) => {
   }
 });
 
-function untilReady(to: ClientHttp2Session): Promise<void> {
+function waitUntilConnected(connection: ClientHttp2Session): Promise<void> {
   return new Promise((resolve, reject) => {
-    to.once("connect", () => resolve());
-    to.once("error", reject);
+    connection.once("connect", () => resolve());
+    connection.once("error", reject);
   });
 }
 
 /** Maintenance.Status returns the member ID (field 2 of field 1) and its leader's ID (field 4). */
-async function leads(to: ClientHttp2Session): Promise<boolean> {
-  const status = await call(to, "/etcdserverpb.Maintenance/Status", new Uint8Array(0));
+async function isLeader(connection: ClientHttp2Session): Promise<boolean> {
+  const status = await call(connection, "/etcdserverpb.Maintenance/Status", new Uint8Array(0));
   const reader = new BinaryReader(status);
   let member = "";
   let leader = "";
   while (reader.pos < reader.len) {
     const [field, wireType] = reader.tag();
-    if (field === 1) member = memberOf(reader.bytes());
+    if (field === 1) member = memberIdOf(reader.bytes());
     else if (field === 4) leader = String(reader.uint64());
     else reader.skip(wireType);
   }
   return member !== "" && member === leader;
 }
 
-function memberOf(header: Uint8Array): string {
+function memberIdOf(header: Uint8Array): string {
   const reader = new BinaryReader(header);
   while (reader.pos < reader.len) {
     const [field, wireType] = reader.tag();
@@ -66,12 +66,16 @@ function memberOf(header: Uint8Array): string {
 }
 
 /** Makes a unary call and returns the response bytes. */
-function call(to: ClientHttp2Session, path: string, request: Uint8Array): Promise<Uint8Array> {
-  const frame = Buffer.alloc(FRAME_HEAD_BYTES + request.byteLength);
+function call(
+  connection: ClientHttp2Session,
+  path: string,
+  request: Uint8Array,
+): Promise<Uint8Array> {
+  const frame = Buffer.alloc(FRAME_HEADER_BYTES + request.byteLength);
   frame.writeUInt32BE(request.byteLength, 1);
-  frame.set(request, FRAME_HEAD_BYTES);
+  frame.set(request, FRAME_HEADER_BYTES);
   return new Promise((resolve, reject) => {
-    const stream = to.request({
+    const stream = connection.request({
       [constants.HTTP2_HEADER_METHOD]: "POST",
       [constants.HTTP2_HEADER_PATH]: path,
       "content-type": "application/grpc",
@@ -85,7 +89,7 @@ function call(to: ClientHttp2Session, path: string, request: Uint8Array): Promis
     });
     stream.on("error", reject);
     stream.on("end", () => {
-      if (status === "0") resolve(Buffer.concat(parts).subarray(FRAME_HEAD_BYTES));
+      if (status === "0") resolve(Buffer.concat(parts).subarray(FRAME_HEADER_BYTES));
       else reject(new Error(`${path} ended with status ${status}`));
     });
     stream.end(frame);

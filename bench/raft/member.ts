@@ -10,7 +10,7 @@ import { nodeId, openRaftStorage, RaftNode } from "../../src/raft/index.js";
 import { proposalHandler, ProposalService } from "./proposal-stream.js";
 import { VALUE_BYTES } from "./sizes.js";
 import { measure } from "./window.js";
-import { obey, say } from "./words.js";
+import { handleCommands, sendToParent } from "./words.js";
 
 const MESH = "bench";
 const [id = "", dir = "", ...ids] = process.argv.slice(2);
@@ -21,7 +21,7 @@ const storage = await openRaftStorage({ dir });
 await storage.initialise(
   { serverId: id, meshId: MESH },
   {
-    voters: ids.map((each) => ({ id: nodeId(each), address: "" })),
+    voters: ids.map((memberId) => ({ id: nodeId(memberId), address: "" })),
     outgoing: [],
     learners: [],
     learnersNext: [],
@@ -32,7 +32,7 @@ const links: PeerLinks = new PeerLinks({
   self: { nodeId: id, address: addresses[id] ?? "", incarnation: 0 },
   addressOf: (peer) => addresses[peer],
   onUnreachable: (peer) => raft.reportUnreachable(nodeId(peer)),
-  onGone: (peer) => raft.reportGone(nodeId(peer)),
+  onGone: (peer) => raft.reportExited(nodeId(peer)),
 });
 const raft: RaftNode = new RaftNode({
   id: nodeId(id),
@@ -54,10 +54,10 @@ const raft: RaftNode = new RaftNode({
   },
 });
 raft.onSoftState(({ role }) => {
-  if (role === "leader") say({ kind: "leads" });
+  if (role === "leader") sendToParent({ kind: "leads" });
 });
 
-const silent = { debug: () => undefined, warn: () => undefined, error: () => undefined };
+const silentLogger = { debug: () => undefined, warn: () => undefined, error: () => undefined };
 const { address } = await createGrpcServer({
   host: "127.0.0.1",
   port: 0,
@@ -67,7 +67,7 @@ const { address } = await createGrpcServer({
       implementation: createRaftService({
         meshId: () => MESH,
         receive: (messages) => raft.receive(decodeExchange(messages)),
-        log: silent,
+        log: silentLogger,
       }),
     },
   ],
@@ -78,20 +78,20 @@ const { address } = await createGrpcServer({
   ],
 });
 
-obey(async (order) => {
-  switch (order.kind) {
+handleCommands(async (command) => {
+  switch (command.kind) {
     case "peers":
-      addresses = order.addresses;
+      addresses = command.addresses;
       raft.start();
       return;
     case "load":
-      say({ kind: "measured", measured: await measure(order.load, commit) });
+      sendToParent({ kind: "measured", measured: await measure(command.load, commit) });
       return;
     case "connect":
       throw new Error("a member cannot act as a client");
   }
 });
-say({ kind: "listening", address });
+sendToParent({ kind: "listening", address });
 
 function commit(value: Uint8Array): Promise<void> {
   const proposal = raft.propose(value);

@@ -1,36 +1,36 @@
 // Starts, controls and stops the benchmark's child processes.
 import { type ChildProcess, fork, spawn } from "node:child_process";
 import { once } from "node:events";
-import type { Load, Measured } from "./window.js";
-import type { Order, Word } from "./words.js";
+import type { Load, Measurement } from "./window.js";
+import type { ChildCommand, ChildMessage } from "./words.js";
 
-type WordOf<Kind extends Word["kind"]> = Extract<Word, { kind: Kind }>;
+type ChildMessageOf<Kind extends ChildMessage["kind"]> = Extract<ChildMessage, { kind: Kind }>;
 
 /** A Node.js child process that is controlled over IPC. */
-export class Worker {
+export class BenchProcess {
   readonly #child: ChildProcess;
-  readonly #heard: Word[] = [];
+  readonly #received: ChildMessage[] = [];
   #wake: (() => void) | undefined;
 
   constructor(program: string, args: readonly string[], execArgv: readonly string[] = []) {
     this.#child = fork(program, args, { execArgv: [...execArgv] });
-    this.#child.on("message", (word: Word) => {
-      this.#heard.push(word);
+    this.#child.on("message", (message: ChildMessage) => {
+      this.#received.push(message);
       this.#wake?.();
     });
     this.#child.on("exit", () => this.#wake?.());
   }
 
-  order(order: Order): void {
-    this.#child.send(order);
+  command(command: ChildCommand): void {
+    this.#child.send(command);
   }
 
   /** Returns the next message of this kind. Other kinds stay queued. */
-  async hear<Kind extends Word["kind"]>(kind: Kind): Promise<WordOf<Kind>> {
+  async receive<Kind extends ChildMessage["kind"]>(kind: Kind): Promise<ChildMessageOf<Kind>> {
     for (;;) {
-      const at = this.#heard.findIndex((word) => word.kind === kind);
-      const [word] = at < 0 ? [] : this.#heard.splice(at, 1);
-      if (word !== undefined) return word as WordOf<Kind>;
+      const at = this.#received.findIndex((message) => message.kind === kind);
+      const [word] = at < 0 ? [] : this.#received.splice(at, 1);
+      if (word !== undefined) return word as ChildMessageOf<Kind>;
       if (this.#child.exitCode !== null) throw new Error("a benchmark process exited");
       await new Promise<void>((resolve) => {
         this.#wake = resolve;
@@ -38,25 +38,25 @@ export class Worker {
     }
   }
 
-  async measure(load: Load): Promise<Measured> {
-    this.order({ kind: "load", load });
-    return (await this.hear("measured")).measured;
+  async measure(load: Load): Promise<Measurement> {
+    this.command({ kind: "load", load });
+    return (await this.receive("measured")).measured;
   }
 
-  async end(): Promise<void> {
+  async stop(): Promise<void> {
     if (this.#child.exitCode !== null) return;
-    const ended = once(this.#child, "exit");
+    const exited = once(this.#child, "exit");
     this.#child.disconnect();
-    await ended;
+    await exited;
   }
 }
 
 /** Starts an external program and returns a function that stops it. */
 export function startProgram(name: string, args: readonly string[]): () => Promise<void> {
   const child = spawn(name, args, { stdio: "ignore" });
-  const ended = once(child, "exit");
+  const exited = once(child, "exit");
   return async () => {
     child.kill();
-    await ended;
+    await exited;
   };
 }

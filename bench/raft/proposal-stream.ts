@@ -3,7 +3,7 @@
 import { Client, type ClientDuplexStream, credentials } from "@grpc/grpc-js";
 import type { ServerDuplexStream, ServiceDefinition } from "@grpc/grpc-js";
 
-const itself = (bytes: Buffer) => bytes;
+const identity = (bytes: Buffer) => bytes;
 const PATH = "/bench.Proposals/Propose";
 
 export const ProposalService = {
@@ -11,10 +11,10 @@ export const ProposalService = {
     path: PATH,
     requestStream: true,
     responseStream: true,
-    requestSerialize: itself,
-    requestDeserialize: itself,
-    responseSerialize: itself,
-    responseDeserialize: itself,
+    requestSerialize: identity,
+    requestDeserialize: identity,
+    responseSerialize: identity,
+    responseDeserialize: identity,
   },
 } satisfies ServiceDefinition;
 
@@ -22,7 +22,7 @@ export const ProposalService = {
 export function proposalHandler(valueBytes: number, propose: (value: Buffer) => Promise<void>) {
   return (call: ServerDuplexStream<Buffer, Buffer>): void => {
     let committed = 0;
-    const tell = () => {
+    const reportCommits = () => {
       const count = Buffer.alloc(4);
       count.writeUInt32LE(committed);
       committed = 0;
@@ -32,7 +32,7 @@ export function proposalHandler(valueBytes: number, propose: (value: Buffer) => 
       for (let at = 0; at < batch.byteLength; at += valueBytes) {
         propose(batch.subarray(at, at + valueBytes)).then(
           () => {
-            if (committed === 0) process.nextTick(tell);
+            if (committed === 0) process.nextTick(reportCommits);
             committed += 1;
           },
           (error: unknown) => call.destroy(error instanceof Error ? error : undefined),
@@ -50,7 +50,7 @@ export class ProposalClient {
 
   constructor(address: string) {
     const client = new Client(address, credentials.createInsecure());
-    this.#stream = client.makeBidiStreamRequest(PATH, itself, itself);
+    this.#stream = client.makeBidiStreamRequest(PATH, identity, identity);
     this.#stream.on("data", (count: Buffer) => {
       for (const committed of this.#waiting.splice(0, count.readUInt32LE())) committed();
     });

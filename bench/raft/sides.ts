@@ -3,11 +3,11 @@
 import { createServer } from "node:net";
 import path from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
-import { startProgram, Worker } from "./processes.js";
-import type { Load, Measured } from "./window.js";
+import { startProgram, BenchProcess } from "./processes.js";
+import type { Load, Measurement } from "./window.js";
 
-export interface Side {
-  measure(load: Load): Promise<Measured>;
+export interface Cluster {
+  measure(load: Load): Promise<Measurement>;
   stop(): Promise<void>;
 }
 
@@ -15,7 +15,7 @@ const IDS = ["a", "b", "c"];
 const ETCD_ATTEMPTS = 100;
 const ETCD_RETRY_MS = 100;
 
-export interface Place {
+export interface Directories {
   /** The directory of the compiled benchmark programs. */
   readonly programs: string;
   /** An empty directory. */
@@ -24,42 +24,44 @@ export interface Place {
 
 /** `proposer` is either the leader itself or a client in a separate process. */
 export async function startTaskmesh(
-  { programs, data }: Place,
+  { programs, data }: Directories,
   proposer: "leader" | "client",
-): Promise<Side> {
+): Promise<Cluster> {
   const program = path.join(programs, "bench/raft/member.js");
   const profile = process.env["BENCH_PROFILE"];
   const flags = profile === undefined ? [] : ["--cpu-prof", `--cpu-prof-dir=${profile}`];
-  const members = IDS.map((id) => new Worker(program, [id, path.join(data, id), ...IDS], flags));
+  const members = IDS.map(
+    (id) => new BenchProcess(program, [id, path.join(data, id), ...IDS], flags),
+  );
   const addresses: Record<string, string> = {};
   for (const [at, member] of members.entries()) {
-    addresses[IDS[at] ?? ""] = (await member.hear("listening")).address;
+    addresses[IDS[at] ?? ""] = (await member.receive("listening")).address;
   }
-  for (const member of members) member.order({ kind: "peers", addresses });
-  const leads = members.map(async (member, at) => {
-    await member.hear("leads");
+  for (const member of members) member.command({ kind: "peers", addresses });
+  const elections = members.map(async (member, at) => {
+    await member.receive("leads");
     return { member, address: addresses[IDS[at] ?? ""] ?? "" };
   });
-  for (const each of leads) each.catch(() => undefined);
-  const { member: leader, address } = await Promise.race(leads);
-  if (proposer === "leader") return sideOf(leader, members);
-  const client = new Worker(path.join(programs, "bench/raft/client.js"), []);
-  client.order({ kind: "connect", address });
-  await client.hear("connected");
-  return sideOf(client, [client, ...members]);
+  for (const member of elections) member.catch(() => undefined);
+  const { member: leader, address } = await Promise.race(elections);
+  if (proposer === "leader") return clusterOf(leader, members);
+  const client = new BenchProcess(path.join(programs, "bench/raft/client.js"), []);
+  client.command({ kind: "connect", address });
+  await client.receive("connected");
+  return clusterOf(client, [client, ...members]);
 }
 
-function sideOf(proposer: Worker, all: readonly Worker[]): Side {
+function clusterOf(proposer: BenchProcess, processes: readonly BenchProcess[]): Cluster {
   return {
     measure: (load) => proposer.measure(load),
     stop: async () => {
-      await Promise.all(all.map((each) => each.end()));
+      await Promise.all(processes.map((member) => member.stop()));
     },
   };
 }
 
 /** Runs `etcd` from PATH and connects the client to the leader. */
-export async function startEtcd({ programs, data }: Place): Promise<Side> {
+export async function startEtcd({ programs, data }: Directories): Promise<Cluster> {
   const ports = await freePorts(2 * IDS.length);
   const url = (at: number) => `http://127.0.0.1:${ports[at] ?? 0}`;
   const cluster = IDS.map((id, at) => `${id}=${url(2 * at)}`).join(",");
@@ -71,11 +73,11 @@ export async function startEtcd({ programs, data }: Place): Promise<Side> {
       ...["--listen-client-urls", url(2 * at + 1), "--advertise-client-urls", url(2 * at + 1)],
     ]),
   );
-  const client = new Worker(path.join(programs, "bench/raft/etcd-client.js"), []);
-  const side = {
+  const client = new BenchProcess(path.join(programs, "bench/raft/etcd-client.js"), []);
+  const etcdCluster = {
     measure: (load: Load) => client.measure(load),
     stop: async () => {
-      await client.end();
+      await client.stop();
       await Promise.all(stops.map((stop) => stop()));
     },
   };
@@ -84,19 +86,19 @@ export async function startEtcd({ programs, data }: Place): Promise<Side> {
       client,
       IDS.map((_, at) => url(2 * at + 1).replace("http://", "")),
     );
-    return side;
+    return etcdCluster;
   } catch (error) {
-    await side.stop();
+    await etcdCluster.stop();
     throw error;
   }
 }
 
-async function connectToLeader(client: Worker, addresses: readonly string[]): Promise<void> {
+async function connectToLeader(client: BenchProcess, addresses: readonly string[]): Promise<void> {
   for (let attempt = 0; attempt < ETCD_ATTEMPTS; attempt += 1) {
     const address = addresses[attempt % addresses.length] ?? "";
     if (await isListening(address)) {
-      client.order({ kind: "connect", address });
-      if ((await client.hear("connected")).leads) return;
+      client.command({ kind: "connect", address });
+      if ((await client.receive("connected")).leads) return;
     }
     await delay(ETCD_RETRY_MS);
   }
@@ -118,8 +120,8 @@ async function freePorts(count: number): Promise<readonly number[]> {
   const ports: number[] = [];
   for (const server of servers) {
     if (!server.listening) await new Promise((resolve) => server.once("listening", resolve));
-    const bound = server.address();
-    if (bound !== null && typeof bound === "object") ports.push(bound.port);
+    const socketAddress = server.address();
+    if (socketAddress !== null && typeof socketAddress === "object") ports.push(socketAddress.port);
   }
   await Promise.all(servers.map((server) => new Promise((resolve) => server.close(resolve))));
   return ports;

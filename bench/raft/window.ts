@@ -7,7 +7,7 @@ export interface Load {
   readonly valueBytes: number;
 }
 
-export interface Measured {
+export interface Measurement {
   readonly perSecond: number;
   readonly p50Ms: number;
   readonly p99Ms: number;
@@ -17,22 +17,22 @@ export interface Measured {
 export async function measure(
   load: Load,
   commit: (value: Uint8Array) => Promise<void>,
-): Promise<Measured> {
+): Promise<Measurement> {
   const { inFlight, warmUpMs, measureMs, valueBytes } = load;
-  const from = performance.now() + warmUpMs;
-  const to = from + measureMs;
+  const startMs = performance.now() + warmUpMs;
+  const endMs = startMs + measureMs;
   const latencies: number[] = [];
-  const slot = async (fill: number) => {
-    for (let start = performance.now(); start < to;) {
+  const runSlot = async (fill: number) => {
+    for (let start = performance.now(); start < endMs;) {
       await commit(Buffer.alloc(valueBytes, fill));
       const end = performance.now();
-      if (end >= from && end < to) latencies.push(end - start);
+      if (end >= startMs && end < endMs) latencies.push(end - start);
       start = end;
     }
   };
-  await Promise.all(Array.from({ length: inFlight }, (_, at) => slot(at)));
+  await Promise.all(Array.from({ length: inFlight }, (_, at) => runSlot(at)));
   latencies.sort((a, b) => a - b);
-  const quantile = (share: number) => latencies[Math.floor(latencies.length * share)] ?? NaN;
+  const quantile = (fraction: number) => latencies[Math.floor(latencies.length * fraction)] ?? NaN;
   return {
     perSecond: latencies.length / (measureMs / 1_000),
     p50Ms: quantile(0.5),

@@ -1,29 +1,29 @@
 // Defines the IPC messages between the benchmark and its child processes.
-import type { Load, Measured } from "./window.js";
+import type { Load, Measurement } from "./window.js";
 
 /** A message to a child process. */
-export type Order =
+export type ChildCommand =
   | { readonly kind: "peers"; readonly addresses: Readonly<Record<string, string>> }
   /** The address to which the client sends proposals. */
   | { readonly kind: "connect"; readonly address: string }
   | { readonly kind: "load"; readonly load: Load };
 
 /** A message from a child process. */
-export type Word =
+export type ChildMessage =
   | { readonly kind: "listening"; readonly address: string }
   /** `leads` is whether the connected member is the leader. */
   | { readonly kind: "connected"; readonly leads: boolean }
   | { readonly kind: "leads" }
-  | { readonly kind: "measured"; readonly measured: Measured };
+  | { readonly kind: "measured"; readonly measured: Measurement };
 
-export function say(word: Word): void {
-  process.send?.(word);
+export function sendToParent(message: ChildMessage): void {
+  process.send?.(message);
 }
 
 /** Handles messages from the parent, and exits when the parent disconnects. */
-export function obey(follow: (order: Order) => Promise<void> | void): void {
-  process.on("message", (order: Order) => {
-    Promise.resolve(follow(order)).catch((error: unknown) => {
+export function handleCommands(handler: (command: ChildCommand) => Promise<void> | void): void {
+  process.on("message", (command: ChildCommand) => {
+    Promise.resolve(handler(command)).catch((error: unknown) => {
       process.stderr.write(`${String(error)}\n`);
       process.exit(1);
     });

@@ -84,9 +84,9 @@ async function measureDbos() {
     logLevel: "error",
   });
   await DBOS.launch();
-  const figures = await measureRate(job);
+  const metrics = await measureRate(job);
   await DBOS.shutdown();
-  return figures;
+  return metrics;
 }
 
 function measureSteps() {
@@ -112,18 +112,18 @@ function measureChildren() {
 function startSleepers() {
   return withWorker(SLEEPER_SLOTS, async (client) => {
     const startMs = performance.now();
-    const untilAsleep = async (/** @type {number} */ wanted) => {
+    const waitUntilAsleep = async (/** @type {number} */ target) => {
       for (;;) {
         const { counts } = await client.queues.get("default");
         assert.equal(counts?.dead ?? 0, 0);
-        if ((counts?.scheduled ?? 0) >= wanted) return;
+        if ((counts?.scheduled ?? 0) >= target) return;
         await sleep(50);
       }
     };
     // Another process submits them, so that this one holds only the worker's memory.
     const settings = JSON.stringify({ mode: "submitSleepers", nodes, count });
     await promisify(execFile)(process.execPath, [fileURLToPath(import.meta.url), settings]);
-    await untilAsleep(count);
+    await waitUntilAsleep(count);
     const peakKb = /VmHWM:\s+(\d+) kB/.exec(readFileSync("/proc/self/status", "utf8"))?.[1];
     return {
       "until all sleep, s": (performance.now() - startMs) / 1_000,
@@ -168,10 +168,10 @@ async function withWorker(concurrency, measure) {
   });
   await worker.start();
   const client = await connect({ nodes, timeoutMs: 60_000 });
-  const figures = await measure(client);
+  const metrics = await measure(client);
   await client.close();
   await worker.stop();
-  return figures;
+  return metrics;
 }
 
 /**

@@ -4,12 +4,12 @@ import { type ChildProcess, fork } from "node:child_process";
 import { once } from "node:events";
 import { fileURLToPath } from "node:url";
 import type { Part } from "../measuring/cpu-time.js";
-import { type LoadedSystem, NOTHING, type Setting, type Task } from "./queue-system.js";
+import { type MeasuredSystem, NOOP_TASK, type Settings, type Task } from "./queue-system.js";
 import { Taskmesh } from "./taskmesh.js";
 
 const PROGRAM = fileURLToPath(new URL("./application.mjs", import.meta.url));
 /** How many processes start concurrently. */
-const STARTING = 4;
+const START_CONCURRENCY = 4;
 
 /** Overrides for the `worker` section of the mesh's config. */
 export const NODE_WORKERS = {
@@ -26,17 +26,17 @@ export class Applications {
     count: number,
     concurrency: number,
   ): Promise<Applications> {
-    const started = new Applications();
+    const applications = new Applications();
     const nodes = (await mesh.http.workers()).map(({ address }) => address).join();
-    while (started.#processes.length < count) {
+    while (applications.#processes.length < count) {
       const group = Array.from(
-        { length: Math.min(STARTING, count - started.#processes.length) },
+        { length: Math.min(START_CONCURRENCY, count - applications.#processes.length) },
         () => fork(PROGRAM, [nodes, String(concurrency)]),
       );
-      started.#processes.push(...group);
+      applications.#processes.push(...group);
       await Promise.all(group.map((one) => once(one, "message")));
     }
-    return started;
+    return applications;
   }
 
   get part(): Part {
@@ -49,24 +49,26 @@ export class Applications {
       this.#processes
         .filter(({ exitCode, signalCode }) => exitCode === null && signalCode === null)
         .map(async (one) => {
-          const ended = once(one, "exit");
+          const exited = once(one, "exit");
           one.kill("SIGKILL");
-          await ended;
+          await exited;
         }),
     );
   }
 }
 
 /** Starts three nodes whose tasks all run in worker processes, like those of the other systems. */
-export async function withApplications(setting: Setting): Promise<LoadedSystem> {
-  const system = await Taskmesh.start({ ...setting, workers: 3 });
-  const applications = await Applications.start(system, setting.workers, setting.concurrency).catch(
-    async (error: unknown) => {
-      await system.stop();
-      throw error;
-    },
-  );
-  const external = (task: Task = NOTHING): Task => ({ ...task, requires: ["application"] });
+export async function withApplications(settings: Settings): Promise<MeasuredSystem> {
+  const system = await Taskmesh.start({ ...settings, workers: 3 });
+  const applications = await Applications.start(
+    system,
+    settings.workers,
+    settings.concurrency,
+  ).catch(async (error: unknown) => {
+    await system.stop();
+    throw error;
+  });
+  const external = (task: Task = NOOP_TASK): Task => ({ ...task, requires: ["application"] });
   return {
     name: system.name,
     submit: (tasks, task) => system.submit(tasks, external(task)),

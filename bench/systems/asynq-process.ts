@@ -3,26 +3,26 @@ import { type ChildProcessByStdio, spawn } from "node:child_process";
 import { createInterface } from "node:readline";
 import type { Readable, Writable } from "node:stream";
 import { fileURLToPath } from "node:url";
-import { killed } from "../measuring/ended-process.js";
+import { killProcess } from "../measuring/ended-process.js";
 import { runProgram } from "../../test/support/run-program.js";
 import type { Task } from "./queue-system.js";
 
 const SOURCE = fileURLToPath(new URL("./asynq", import.meta.url));
 const PROGRAM = fileURLToPath(new URL("../../node_modules/.cache/taskmesh-asynq", import.meta.url));
 
-export interface Order extends Partial<Task> {
+export interface AsynqCommand extends Partial<Task> {
   readonly do:
     "submit" | "run" | "unfinished" | "running" | "handling" | "completions" | "pause" | "resume";
   readonly tasks?: number;
 }
 
-interface Answer {
+interface AsynqResponse {
   readonly id: number;
   readonly value?: unknown;
   readonly error?: string;
 }
 
-interface Waiting {
+interface PendingRequest {
   readonly resolve: (value: unknown) => void;
   readonly reject: (error: Error) => void;
 }
@@ -41,8 +41,8 @@ export async function buildAsynq(): Promise<string | undefined> {
 
 export class AsynqProcess {
   readonly #child: ChildProcessByStdio<Writable, Readable, null>;
-  readonly #waiting = new Map<number, Waiting>();
-  #orders = 0;
+  readonly #pending = new Map<number, PendingRequest>();
+  #lastRequestId = 0;
 
   /**
    * The program must already be built.
@@ -51,7 +51,7 @@ export class AsynqProcess {
   constructor(port: number, queue: string, concurrency: number) {
     const args = [port, queue, concurrency].map(String);
     this.#child = spawn(PROGRAM, args, { stdio: ["pipe", "pipe", "inherit"] });
-    createInterface({ input: this.#child.stdout }).on("line", (line) => this.#hear(line));
+    createInterface({ input: this.#child.stdout }).on("line", (line) => this.#handleResponse(line));
     this.#child.on("error", (error) => this.#fail(error));
     this.#child.on("exit", () => this.#fail(new Error("an Asynq process exited")));
     // The process may exit before it has read all its input.
@@ -64,31 +64,31 @@ export class AsynqProcess {
   }
 
   async ready(): Promise<void> {
-    await this.ask({ do: "running" });
+    await this.request({ do: "running" });
   }
 
-  ask(order: Order): Promise<unknown> {
-    const id = (this.#orders += 1);
+  request(command: AsynqCommand): Promise<unknown> {
+    const id = (this.#lastRequestId += 1);
     return new Promise((resolve, reject) => {
-      this.#waiting.set(id, { resolve, reject });
-      this.#child.stdin.write(`${JSON.stringify({ id, ...order })}\n`);
+      this.#pending.set(id, { resolve, reject });
+      this.#child.stdin.write(`${JSON.stringify({ id, ...command })}\n`);
     });
   }
 
   async kill(): Promise<void> {
-    await killed(this.#child);
+    await killProcess(this.#child);
   }
 
-  #hear(line: string): void {
-    const { id, value, error } = JSON.parse(line) as Answer;
-    const waiting = this.#waiting.get(id);
-    this.#waiting.delete(id);
-    if (error === undefined) waiting?.resolve(value);
-    else waiting?.reject(new Error(`Asynq: ${error}`));
+  #handleResponse(line: string): void {
+    const { id, value, error } = JSON.parse(line) as AsynqResponse;
+    const pending = this.#pending.get(id);
+    this.#pending.delete(id);
+    if (error === undefined) pending?.resolve(value);
+    else pending?.reject(new Error(`Asynq: ${error}`));
   }
 
   #fail(error: Error): void {
-    for (const { reject } of this.#waiting.values()) reject(error);
-    this.#waiting.clear();
+    for (const { reject } of this.#pending.values()) reject(error);
+    this.#pending.clear();
   }
 }

@@ -2,15 +2,15 @@
 import { setTimeout as pause } from "node:timers/promises";
 import type { RedisServer } from "../../test/support/redis-server.js";
 import type { Part } from "../measuring/cpu-time.js";
-import { forget, remember } from "../measuring/interrupted.js";
+import { cancelStopOnInterrupt, stopOnInterrupt } from "../measuring/interrupted.js";
 import { AsynqProcess } from "./asynq-process.js";
 import {
   type Completion,
   IDLE_POLL_MS,
-  NOTHING,
+  NOOP_TASK,
   QUEUE,
   type QueueSystem,
-  type Setting,
+  type Settings,
   type Task,
 } from "./queue-system.js";
 import { startRedis } from "./redis.js";
@@ -24,17 +24,17 @@ export class Asynq implements QueueSystem {
 
   private constructor(
     redis: RedisServer,
-    readonly setting: Setting,
+    readonly setting: Settings,
   ) {
     this.#redis = redis;
     this.#client = new AsynqProcess(redis.port, QUEUE, 0);
-    this.#workers = Array.from({ length: setting.workers }, () => this.#worker());
-    remember(this);
+    this.#workers = Array.from({ length: setting.workers }, () => this.#startWorker());
+    stopOnInterrupt(this);
   }
 
   /** The program must already be built. */
-  static async start(setting: Setting): Promise<Asynq> {
-    const system = new Asynq(await startRedis(setting), setting);
+  static async start(settings: Settings): Promise<Asynq> {
+    const system = new Asynq(await startRedis(settings), settings);
     try {
       await Promise.all([system.#client, ...system.#workers].map((one) => one.ready()));
       return system;
@@ -44,39 +44,39 @@ export class Asynq implements QueueSystem {
     }
   }
 
-  async submit(tasks: number, task: Task = NOTHING): Promise<void> {
-    await this.#client.ask({ do: "submit", tasks, ...task });
+  async submit(tasks: number, task: Task = NOOP_TASK): Promise<void> {
+    await this.#client.request({ do: "submit", tasks, ...task });
   }
 
-  async run(task: Task = NOTHING): Promise<void> {
-    await this.#client.ask({ do: "run", ...task });
+  async run(task: Task = NOOP_TASK): Promise<void> {
+    await this.#client.request({ do: "run", ...task });
   }
 
   async idle(): Promise<void> {
-    while ((await this.#client.ask({ do: "unfinished" })) !== 0) await pause(IDLE_POLL_MS);
+    while ((await this.#client.request({ do: "unfinished" })) !== 0) await pause(IDLE_POLL_MS);
   }
 
   async running(): Promise<number> {
-    return Number(await this.#client.ask({ do: "running" }));
+    return Number(await this.#client.request({ do: "running" }));
   }
 
   async completions(tasks: number): Promise<readonly Completion[]> {
-    return (await this.#client.ask({ do: "completions", tasks })) as readonly Completion[];
+    return (await this.#client.request({ do: "completions", tasks })) as readonly Completion[];
   }
 
   async pause(): Promise<void> {
-    await this.#client.ask({ do: "pause" });
+    await this.#client.request({ do: "pause" });
   }
 
   async resume(): Promise<void> {
-    await this.#client.ask({ do: "resume" });
+    await this.#client.request({ do: "resume" });
   }
 
   async killWorker(): Promise<void> {
-    for (const [at, worker] of this.#workers.entries()) {
-      if ((await worker.ask({ do: "handling" })) === 0) continue;
-      await worker.kill();
-      this.#workers[at] = this.#worker();
+    for (const [at, startWorker] of this.#workers.entries()) {
+      if ((await startWorker.request({ do: "handling" })) === 0) continue;
+      await startWorker.kill();
+      this.#workers[at] = this.#startWorker();
       return;
     }
     throw new Error("no worker is running a task");
@@ -93,10 +93,10 @@ export class Asynq implements QueueSystem {
   async stop(): Promise<void> {
     await Promise.all([this.#client, ...this.#workers].map((one) => one.kill()));
     await this.#redis.stop();
-    forget(this);
+    cancelStopOnInterrupt(this);
   }
 
-  #worker(): AsynqProcess {
+  #startWorker(): AsynqProcess {
     return new AsynqProcess(this.#redis.port, QUEUE, this.setting.concurrency);
   }
 }

@@ -7,22 +7,22 @@ import { type Job, Queue, QueueEvents } from "bullmq";
 import { printError } from "../../src/cli/terminal/output.js";
 import type { RedisServer } from "../../test/support/redis-server.js";
 import type { Part } from "../measuring/cpu-time.js";
-import { killed } from "../measuring/ended-process.js";
-import { forget, isInterrupted, remember } from "../measuring/interrupted.js";
+import { killProcess } from "../measuring/ended-process.js";
+import { cancelStopOnInterrupt, isInterrupted, stopOnInterrupt } from "../measuring/interrupted.js";
 import {
   type Completion,
   IDLE_POLL_MS,
-  NOTHING,
+  NOOP_TASK,
   QUEUE,
   type QueueSystem,
-  type Setting,
+  type Settings,
   type Task,
 } from "./queue-system.js";
 import { startRedis } from "./redis.js";
 
 const WORKER = fileURLToPath(new URL("./bullmq-worker.mjs", import.meta.url));
-const UNFINISHED = ["waiting", "active", "delayed", "prioritized"] as const;
-const WAIT_LIMIT_MS = 60_000;
+const UNFINISHED_STATES = ["waiting", "active", "delayed", "prioritized"] as const;
+const TIMEOUT_MS = 60_000;
 
 export class BullMq implements QueueSystem {
   readonly name = "BullMQ";
@@ -33,21 +33,21 @@ export class BullMq implements QueueSystem {
 
   private constructor(
     redis: RedisServer,
-    readonly setting: Setting,
+    readonly setting: Settings,
   ) {
     this.#redis = redis;
-    this.#workers = Array.from({ length: setting.workers }, () => this.#worker());
+    this.#workers = Array.from({ length: setting.workers }, () => this.#startWorker());
     this.#queue = new Queue(QUEUE, { connection: this.#connection });
     this.#queue.on("error", (error) => {
       if (!isInterrupted()) printError(`BullMQ: ${error.message}`);
     });
-    remember(this);
+    stopOnInterrupt(this);
   }
 
-  static async start(setting: Setting): Promise<BullMq> {
-    const system = new BullMq(await startRedis(setting), setting);
+  static async start(settings: Settings): Promise<BullMq> {
+    const system = new BullMq(await startRedis(settings), settings);
     try {
-      await Promise.all(system.#workers.map(ready));
+      await Promise.all(system.#workers.map(waitUntilReady));
       await system.#queue.waitUntilReady();
       return system;
     } catch (error) {
@@ -56,7 +56,7 @@ export class BullMq implements QueueSystem {
     }
   }
 
-  async submit(tasks: number, { type, data }: Task = NOTHING): Promise<void> {
+  async submit(tasks: number, { type, data }: Task = NOOP_TASK): Promise<void> {
     // Close the listener, which would otherwise read the events of every task.
     const events = this.#events;
     this.#events = undefined;
@@ -65,11 +65,11 @@ export class BullMq implements QueueSystem {
     else await this.#queue.addBulk(Array.from({ length: tasks }, () => ({ name: type, data })));
   }
 
-  async run({ type, data }: Task = NOTHING): Promise<void> {
+  async run({ type, data }: Task = NOOP_TASK): Promise<void> {
     this.#events ??= this.#listen();
     const events = await this.#events;
     const job: Job = await this.#queue.add(type, data);
-    await job.waitUntilFinished(events, WAIT_LIMIT_MS);
+    await job.waitUntilFinished(events, TIMEOUT_MS);
   }
 
   async idle(): Promise<void> {
@@ -77,7 +77,7 @@ export class BullMq implements QueueSystem {
   }
 
   unfinished(): Promise<number> {
-    return this.#queue.getJobCountByTypes(...UNFINISHED);
+    return this.#queue.getJobCountByTypes(...UNFINISHED_STATES);
   }
 
   running(): Promise<number> {
@@ -90,7 +90,7 @@ export class BullMq implements QueueSystem {
   }
 
   /** How many completed tasks were started more than once. */
-  async restarted(): Promise<number> {
+  async countRestarted(): Promise<number> {
     const jobs = await this.#queue.getCompleted();
     return jobs.filter(({ attemptsStarted }) => attemptsStarted > 1).length;
   }
@@ -106,10 +106,10 @@ export class BullMq implements QueueSystem {
   async killWorker(): Promise<void> {
     const [job] = await this.#queue.getActive(0, 0);
     const at = this.#workers.findIndex(({ pid }) => String(pid) === job?.processedBy);
-    const worker = this.#workers[at];
-    if (worker === undefined) throw new Error("no worker is running a task");
-    await killed(worker);
-    this.#workers[at] = this.#worker();
+    const startWorker = this.#workers[at];
+    if (startWorker === undefined) throw new Error("no worker is running a task");
+    await killProcess(startWorker);
+    this.#workers[at] = this.#startWorker();
   }
 
   parts(): Promise<readonly Part[]> {
@@ -124,16 +124,16 @@ export class BullMq implements QueueSystem {
   async stop(): Promise<void> {
     await (await this.#events)?.close();
     await this.#queue.close();
-    await Promise.all(this.#workers.map(killed));
+    await Promise.all(this.#workers.map(killProcess));
     await this.#redis.stop();
-    forget(this);
+    cancelStopOnInterrupt(this);
   }
 
   get #connection(): { readonly host: string; readonly port: number } {
     return { host: "127.0.0.1", port: this.#redis.port };
   }
 
-  #worker(): ChildProcess {
+  #startWorker(): ChildProcess {
     return fork(WORKER, [this.#redis.port, QUEUE, this.setting.concurrency].map(String), {
       env: { ...process.env, ...this.setting.env },
     });
@@ -141,7 +141,7 @@ export class BullMq implements QueueSystem {
 
   /** Starts from the last event, so that an event that arrives before the first read is not missed. */
   async #listen(): Promise<QueueEvents> {
-    const [last] = await this.#redis.ask((client) =>
+    const [last] = await this.#redis.withClient((client) =>
       client.xrevrange(`bull:${QUEUE}:events`, "+", "-", "COUNT", 1),
     );
     const events = new QueueEvents(QUEUE, {
@@ -153,10 +153,10 @@ export class BullMq implements QueueSystem {
   }
 }
 
-async function ready(worker: ChildProcess): Promise<void> {
-  const failed = once(worker, "exit").then(() => {
+async function waitUntilReady(startWorker: ChildProcess): Promise<void> {
+  const failed = once(startWorker, "exit").then(() => {
     throw new Error("a BullMQ worker exited during startup");
   });
   failed.catch(() => undefined);
-  await Promise.race([once(worker, "message"), failed]);
+  await Promise.race([once(startWorker, "message"), failed]);
 }

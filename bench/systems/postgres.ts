@@ -3,16 +3,16 @@ import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { chownSync, copyFileSync, existsSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { ended } from "../../test/cli/built-cli.js";
+import { waitForExit } from "../../test/cli/built-cli.js";
 import { freePorts } from "../../test/support/free-ports.js";
 import { descendantsOf } from "../../test/support/process-tree.js";
 import { runProgram } from "../../test/support/run-program.js";
 import { waitFor } from "../../test/support/wait-for.js";
-import { MissingTool } from "../headline/environments.js";
-import { forget, remember } from "../measuring/interrupted.js";
+import { MissingToolError } from "../headline/environments.js";
+import { cancelStopOnInterrupt, stopOnInterrupt } from "../measuring/interrupted.js";
 
 /** Debian and Ubuntu install each version here, outside PATH. */
-const VERSIONS = "/usr/lib/postgresql";
+const VERSIONS_FOLDER = "/usr/lib/postgresql";
 /** PostgreSQL does not run as root. */
 const NOBODY = { uid: 65_534, gid: 65_534 };
 
@@ -29,19 +29,20 @@ export interface Postgres {
 
 /**
  * Returns the directory of the server programs.
- * @throws MissingTool
+ * @throws MissingToolError
  */
 export function findPostgres(): string {
-  const versions = existsSync(VERSIONS) ? readdirSync(VERSIONS) : [];
+  const versions = existsSync(VERSIONS_FOLDER) ? readdirSync(VERSIONS_FOLDER) : [];
   const found = [
     ...(process.env["PATH"] ?? "").split(path.delimiter),
     ...versions
       .toSorted((a, b) => Number(b) - Number(a))
-      .map((one) => path.join(VERSIONS, one, "bin")),
+      .map((one) => path.join(VERSIONS_FOLDER, one, "bin")),
   ].find((folder) =>
     ["initdb", "postgres", "pg_isready"].every((name) => existsSync(path.join(folder, name))),
   );
-  if (found === undefined) throw new MissingTool(`requires PostgreSQL on PATH or in ${VERSIONS}`);
+  if (found === undefined)
+    throw new MissingToolError(`requires PostgreSQL on PATH or in ${VERSIONS_FOLDER}`);
   return found;
 }
 
@@ -49,12 +50,12 @@ export function hasPostgres(): boolean {
   try {
     return findPostgres() !== "";
   } catch (error) {
-    if (error instanceof MissingTool) return false;
+    if (error instanceof MissingToolError) return false;
     throw error;
   }
 }
 
-/** @throws MissingTool */
+/** @throws MissingToolError */
 export async function startPostgres(env: NodeJS.ProcessEnv = {}): Promise<Postgres> {
   const bin = findPostgres();
   const [port = 0] = await freePorts(1);
@@ -84,18 +85,21 @@ export async function startPostgres(env: NodeJS.ProcessEnv = {}): Promise<Postgr
         ...options,
         env: { ...process.env, ...env, ...preloadFrom(folder, env) },
       });
-      exit = ended(child);
-      const isReady = path.join(bin, "pg_isready");
-      await waitFor("PostgreSQL is ready", async () => (await runProgram(isReady, address)).ok);
+      exit = waitForExit(child);
+      const readyProgram = path.join(bin, "pg_isready");
+      await waitFor(
+        "PostgreSQL is ready",
+        async () => (await runProgram(readyProgram, address)).ok,
+      );
     },
     async stop() {
       child?.kill("SIGQUIT");
       await exit;
       rmSync(folder, { recursive: true, force: true });
-      forget(server);
+      cancelStopOnInterrupt(server);
     },
   };
-  remember(server);
+  stopOnInterrupt(server);
   try {
     await server.restart();
     return server;

@@ -2,7 +2,7 @@
 import type { Part } from "../measuring/cpu-time.js";
 
 /** A system's startup settings. */
-export interface Setting {
+export interface Settings {
   /** When Redis syncs its append-only file. */
   readonly redisSync: "everysec" | "always";
   /** Concurrent tasks per worker process. */
@@ -28,10 +28,10 @@ export interface Completion {
 }
 
 /** A system that runs submitted tasks and can be measured. */
-export interface LoadedSystem {
+export interface MeasuredSystem {
   readonly name: string;
   /**
-   * Submits `tasks` copies of `task` (default: `NOTHING`) in one call, and resolves once they are acknowledged.
+   * Submits `tasks` copies of `task` (default: `NOOP_TASK`) in one call, and resolves once they are acknowledged.
    */
   submit(tasks: number, task?: Task): Promise<void>;
   /** Submits a task and resolves once the client sees it complete. */
@@ -46,7 +46,7 @@ export interface LoadedSystem {
   stop(): Promise<void>;
 }
 
-export interface QueueSystem extends LoadedSystem {
+export interface QueueSystem extends MeasuredSystem {
   /** The number of running tasks. */
   running(): Promise<number>;
   /** The most recent `tasks` completions, as recorded by the system. */
@@ -59,6 +59,6 @@ export interface QueueSystem extends LoadedSystem {
 }
 
 /** A no-op task. */
-export const NOTHING = { type: "process", data: "Hello World" } satisfies Task;
+export const NOOP_TASK = { type: "process", data: "Hello World" } satisfies Task;
 export const QUEUE = "bench";
 export const IDLE_POLL_MS = 20;

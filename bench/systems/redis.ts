@@ -1,11 +1,11 @@
 // Starts a dedicated Redis for a measured system, with the same settings for every system.
 import { RedisServer } from "../../test/support/redis-server.js";
-import type { Setting } from "./queue-system.js";
+import type { Settings } from "./queue-system.js";
 
 /** Enables the append-only file, which a durable queue needs. */
 export function startRedis({
   redisSync,
   env = {},
-}: Pick<Setting, "redisSync" | "env">): Promise<RedisServer> {
+}: Pick<Settings, "redisSync" | "env">): Promise<RedisServer> {
   return RedisServer.start({ args: ["--appendonly", "yes", "--appendfsync", redisSync], env });
 }

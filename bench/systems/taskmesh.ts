@@ -4,7 +4,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { Pool } from "undici";
 import { print } from "../../src/cli/terminal/output.js";
 import type { Part } from "../measuring/cpu-time.js";
-import { forget, remember } from "../measuring/interrupted.js";
+import { cancelStopOnInterrupt, stopOnInterrupt } from "../measuring/interrupted.js";
 import type { Counts, ProblemView } from "../../test/support/mesh-http.js";
 import { MeshProcess } from "../../test/support/mesh-process.js";
 import { descendantsOf } from "../../test/support/process-tree.js";
@@ -13,10 +13,10 @@ import { waitFor } from "../../test/support/wait-for.js";
 import {
   type Completion,
   IDLE_POLL_MS,
-  NOTHING,
+  NOOP_TASK,
   QUEUE,
   type QueueSystem,
-  type Setting,
+  type Settings,
   type Task,
 } from "./queue-system.js";
 import { startRedis } from "./redis.js";
@@ -24,7 +24,7 @@ import { startRedis } from "./redis.js";
 const CONNECTIONS = 64;
 /** The mesh could not accept the request in time. Batch items use this status too. */
 const OVERLOADED = 503;
-const PAGE = 1_000;
+const PAGE_SIZE = 1_000;
 const HOLD_MS = 3_600_000;
 
 interface Submitted {
@@ -49,9 +49,9 @@ interface ClusterResponse {
 export class Taskmesh implements QueueSystem {
   readonly #http: Pool;
   /** The log index of the last acknowledged submission. */
-  #index = 0;
+  #lastIndex = 0;
   /** Submissions that were retried after a 503: they cost time, and may run twice. */
-  #repeated = 0;
+  #retriedCount = 0;
 
   private constructor(
     readonly name: string,
@@ -60,7 +60,7 @@ export class Taskmesh implements QueueSystem {
   ) {
     const connect = tlsOf(mesh);
     this.#http = new Pool(mesh.http.url, { connections: CONNECTIONS, ...(connect && { connect }) });
-    remember(this);
+    stopOnInterrupt(this);
   }
 
   /**
@@ -68,12 +68,12 @@ export class Taskmesh implements QueueSystem {
    * @param tls whether to use TLS on all connections except those to Redis
    */
   static async start(
-    setting: Setting,
+    settings: Settings,
     worker: Readonly<Record<string, unknown>> = {},
     { name = "taskmesh", tls = false } = {},
   ): Promise<Taskmesh> {
-    const { concurrency, workers, env } = setting;
-    const redis = await startRedis(setting);
+    const { concurrency, workers, env } = settings;
+    const redis = await startRedis(settings);
     try {
       const mesh = await MeshProcess.start({
         nodes: workers,
@@ -84,7 +84,7 @@ export class Taskmesh implements QueueSystem {
         },
         env: { ...env, REDIS_URL: redis.url },
       });
-      await mesh.whole();
+      await mesh.waitUntilHealthy();
       return new Taskmesh(name, mesh, redis);
     } catch (error) {
       await redis.stop();
@@ -92,25 +92,26 @@ export class Taskmesh implements QueueSystem {
     }
   }
 
-  async submit(tasks: number, task: Task = NOTHING): Promise<void> {
+  async submit(tasks: number, task: Task = NOOP_TASK): Promise<void> {
     if (tasks === 1) {
       await this.#submitOne(task);
       return;
     }
     const items = Array.from({ length: tasks }, () => ({ ...task, queue: QUEUE }));
     const { results } = await this.#call<BatchResponse>("POST", "/tasks/batch", items);
-    let again = 0;
-    for (const { task: kept, error } of results) {
-      if (kept !== undefined) this.#index = Math.max(this.#index, kept.durability.index);
-      else if (error?.status === OVERLOADED) again += 1;
+    let retryCount = 0;
+    for (const { task: accepted, error } of results) {
+      if (accepted !== undefined)
+        this.#lastIndex = Math.max(this.#lastIndex, accepted.durability.index);
+      else if (error?.status === OVERLOADED) retryCount += 1;
       else throw new Error(`a task was rejected: ${JSON.stringify(error)}`);
     }
-    if (again === 0) return;
-    this.#repeated += again;
-    await this.submit(again, task);
+    if (retryCount === 0) return;
+    this.#retriedCount += retryCount;
+    await this.submit(retryCount, task);
   }
 
-  async run(task: Task = NOTHING): Promise<void> {
+  async run(task: Task = NOOP_TASK): Promise<void> {
     const id = await this.#submitOne(task);
     await this.#call("GET", `/tasks/${id}?wait=30s`);
   }
@@ -122,7 +123,7 @@ export class Taskmesh implements QueueSystem {
   /** Counts unfinished tasks. Returns Infinity until Redis reflects the last submission. */
   async unfinished(): Promise<number> {
     const { redisAppliedIndex, counts } = await this.#call<ClusterResponse>("GET", "/cluster");
-    if (counts === null || redisAppliedIndex < this.#index) return Infinity;
+    if (counts === null || redisAppliedIndex < this.#lastIndex) return Infinity;
     if (counts.dead > 0) throw new Error(`${counts.dead} tasks are dead`);
     return counts.scheduled + counts.pending + counts.running;
   }
@@ -136,8 +137,8 @@ export class Taskmesh implements QueueSystem {
     const found: Completion[] = [];
     let cursor: string | null = "";
     while (cursor !== null && found.length < tasks) {
-      const from = cursor === "" ? "" : `&cursor=${encodeURIComponent(cursor)}`;
-      const path = `/tasks?status=completed&limit=${Math.min(PAGE, tasks - found.length)}${from}`;
+      const cursorQuery = cursor === "" ? "" : `&cursor=${encodeURIComponent(cursor)}`;
+      const path = `/tasks?status=completed&limit=${Math.min(PAGE_SIZE, tasks - found.length)}${cursorQuery}`;
       const page: TaskPage = await this.#call("GET", path);
       found.push(
         ...page.tasks.map(({ data, finishedAt }) => ({ data, atMs: Date.parse(finishedAt) })),
@@ -148,7 +149,7 @@ export class Taskmesh implements QueueSystem {
   }
 
   /** How many completed tasks were assigned more than once. */
-  async restarted(): Promise<number> {
+  async countRestarted(): Promise<number> {
     const tasks = await this.mesh.http.tasksOf(QUEUE, "completed");
     return tasks.filter(({ history }) => history.length > 1).length;
   }
@@ -167,11 +168,13 @@ export class Taskmesh implements QueueSystem {
    */
   async holdSlots(): Promise<() => Promise<void>> {
     const slots = (await this.mesh.http.workers()).reduce((sum, one) => sum + one.concurrency, 0);
-    const long = { type: "sleep", data: { ms: HOLD_MS }, priority: "high" };
-    const held = await Promise.all(Array.from({ length: slots }, () => this.#submitOne(long)));
+    const longTask = { type: "sleep", data: { ms: HOLD_MS }, priority: "high" };
+    const longTaskIds = await Promise.all(
+      Array.from({ length: slots }, () => this.#submitOne(longTask)),
+    );
     await waitFor("every slot is busy", async () => (await this.running()) === slots);
     return async () => {
-      await Promise.all(held.map((id) => this.#call("DELETE", `/tasks/${id}`)));
+      await Promise.all(longTaskIds.map((id) => this.#call("DELETE", `/tasks/${id}`)));
     };
   }
 
@@ -205,11 +208,11 @@ export class Taskmesh implements QueueSystem {
   }
 
   async stop(): Promise<void> {
-    if (this.#repeated > 0) print(`${this.#repeated} submissions were retried after a 503`);
+    if (this.#retriedCount > 0) print(`${this.#retriedCount} submissions were retried after a 503`);
     await this.#http.destroy();
     await this.mesh.close();
     await this.redis.stop();
-    forget(this);
+    cancelStopOnInterrupt(this);
   }
 
   async #submitOne(task: object): Promise<string> {
@@ -217,28 +220,28 @@ export class Taskmesh implements QueueSystem {
       ...task,
       queue: QUEUE,
     });
-    this.#index = Math.max(this.#index, durability.index);
+    this.#lastIndex = Math.max(this.#lastIndex, durability.index);
     return id;
   }
 
   /** Retries after the Retry-After delay, as a real client would. */
   async #call<T>(method: "GET" | "POST" | "DELETE", path: string, body?: unknown): Promise<T> {
     for (;;) {
-      const answer = await this.#http.request({
+      const response = await this.#http.request({
         method,
         path,
         ...(body === undefined
           ? {}
           : { body: JSON.stringify(body), headers: { "content-type": "application/json" } }),
       });
-      const text = await answer.body.text();
-      if (answer.statusCode < 300) return JSON.parse(text) as T;
-      const waitS = Number(answer.headers["retry-after"]);
-      if (!Number.isFinite(waitS)) {
-        throw new Error(`${method} ${path} returned ${answer.statusCode}: ${text}`);
+      const text = await response.body.text();
+      if (response.statusCode < 300) return JSON.parse(text) as T;
+      const retryAfterSeconds = Number(response.headers["retry-after"]);
+      if (!Number.isFinite(retryAfterSeconds)) {
+        throw new Error(`${method} ${path} returned ${response.statusCode}: ${text}`);
       }
-      if (method === "POST") this.#repeated += 1;
-      await pause(waitS * 1_000);
+      if (method === "POST") this.#retriedCount += 1;
+      await pause(retryAfterSeconds * 1_000);
     }
   }
 }

@@ -1,8 +1,8 @@
 // Measures systems in turn, so that only one is running at a time.
 import { print } from "../../src/cli/terminal/output.js";
-import type { LoadedSystem } from "./queue-system.js";
+import type { MeasuredSystem } from "./queue-system.js";
 
-export interface Turns<System extends LoadedSystem> {
+export interface RoundsOptions<System extends MeasuredSystem> {
   readonly rounds: number;
   /** Start functions by system name. */
   readonly systems: ReadonlyMap<string, () => Promise<System>>;
@@ -15,12 +15,12 @@ export interface Turns<System extends LoadedSystem> {
  * Measures each system once per round, reversing the order every other round. If there are several, each is
  * restarted for its turn, because an idle system would take CPU time from the measured one.
  */
-export async function inTurn<System extends LoadedSystem>({
+export async function measureInRounds<System extends MeasuredSystem>({
   rounds,
   systems,
   warmUp,
   measure,
-}: Turns<System>): Promise<void> {
+}: RoundsOptions<System>): Promise<void> {
   const started = new Map<string, System>();
   try {
     for (let round = 0; round < rounds; round += 1) {

@@ -53,7 +53,7 @@ export async function countOnThreeNodes(folder: string, amounts: readonly number
   const find = (id: string) => servers.find((server) => server.id === id);
 
   for (const { node } of servers) node.start();
-  const leaders = await Promise.all(servers.map(({ node }) => node.whenLed()));
+  const leaders = await Promise.all(servers.map(({ node }) => node.waitForLeader()));
   const leader = find(leaders[0] ?? "");
   for (const amount of amounts) await leader?.node.commit(Buffer.from(String(amount)));
   // A linearizable read on each node waits until it has applied every earlier commit.

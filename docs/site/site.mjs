@@ -3,7 +3,7 @@
 import { appendFileSync, cpSync, existsSync, readFileSync, rmSync } from "node:fs";
 import path from "node:path";
 import { parse, stringify } from "yaml";
-import { countedLine } from "../../src/bootstrap/counted-line.mjs";
+import { startProgressLine } from "../../src/bootstrap/counted-line.mjs";
 import { runTool } from "../../src/bootstrap/run-tool.mjs";
 import { packageRoot, SetupError } from "../../src/bootstrap/setup.mjs";
 import { INDEX, MERMAID, navigation, write } from "./pages.mjs";
@@ -103,7 +103,7 @@ async function installGenerator() {
 /** @param {string} title @param {string} command @param {readonly string[]} args */
 async function step(title, command, args) {
   const PATH = [path.join(venv, "bin"), process.env["PATH"]].join(path.delimiter);
-  const done = countedLine(`taskmesh: ${title}`);
+  const done = startProgressLine(`taskmesh: ${title}`);
   const result = await runTool(command, args, { cwd: packageRoot, env: { ...process.env, PATH } });
   done();
   if (!result.ok) throw new SetupError(`${title} failed: ${result.exit}`, result.output);

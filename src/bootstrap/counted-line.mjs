@@ -2,14 +2,14 @@
 import { performance } from "node:perf_hooks";
 import { clearInterval, setInterval } from "node:timers";
 
-const EACH_MS = 1_000;
+const SECOND_MS = 1_000;
 
 /**
  * Prints a line on standard error.
  * @param {string} line
  * @returns {() => void} to be called when the work is done
  */
-export function countedLine(line) {
+export function startProgressLine(line) {
   const { stderr } = process;
   if (!stderr.isTTY || process.env["TERM"] === "dumb") {
     stderr.write(`${line}\n`);
@@ -17,8 +17,8 @@ export function countedLine(line) {
   }
   const startedMs = performance.now();
   const timer = setInterval(() => {
-    stderr.write(`\r${line}  ${Math.floor((performance.now() - startedMs) / EACH_MS)} s`);
-  }, EACH_MS);
+    stderr.write(`\r${line}  ${Math.floor((performance.now() - startedMs) / SECOND_MS)} s`);
+  }, SECOND_MS);
   stderr.write(line);
   return () => {
     clearInterval(timer);

@@ -15,19 +15,19 @@ export default class FiguresReporter {
     let failed = errors.length;
     const skipped = [];
     for (const module of modules) {
-      let failedHere = 0;
+      let failedInModule = 0;
       for (const test of module.children.allTests()) {
         const result = test.result();
         if (result.state === "passed") passed += 1;
-        else if (result.state === "failed") failedHere += 1;
+        else if (result.state === "failed") failedInModule += 1;
         else {
           const reason = result.state === "skipped" ? reasonOf(test, result) : "it did not run";
           skipped.push({ name: `${module.relativeModuleId} > ${test.fullName}`, reason });
         }
       }
       // A file that cannot be loaded has no test to fail.
-      if (failedHere === 0 && module.state() === "failed") failedHere = 1;
-      failed += failedHere;
+      if (failedInModule === 0 && module.state() === "failed") failedInModule = 1;
+      failed += failedInModule;
     }
     const file = process.env["TASKMESH_FIGURES_FILE"];
     if (file !== undefined) writeFileSync(file, JSON.stringify({ passed, failed, skipped }));

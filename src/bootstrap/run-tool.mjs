@@ -28,16 +28,16 @@ export function runTool(command, args, options) {
     child.stdout?.on("data", (chunk) => chunks.push(chunk));
     child.stderr?.on("data", (chunk) => chunks.push(chunk));
     /** @param {boolean} ok @param {string} exit */
-    const end = (ok, exit) =>
+    const finish = (ok, exit) =>
       resolve({
         ok,
         exit,
         output: Buffer.concat(chunks).toString("utf8").trimEnd(),
         durationMs: performance.now() - startedAt,
       });
-    child.on("error", (error) => end(false, error.message));
+    child.on("error", (error) => finish(false, error.message));
     child.on("close", (code, signal) =>
-      end(code === 0, signal === null ? `exit code ${String(code)}` : `signal ${signal}`),
+      finish(code === 0, signal === null ? `exit code ${String(code)}` : `signal ${signal}`),
     );
   });
 }

@@ -14,16 +14,16 @@ import {
 } from "node:fs";
 import { dirname, join, relative, sep } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
-import { countedLine } from "./counted-line.mjs";
+import { startProgressLine } from "./counted-line.mjs";
 import { describeHolder, waitForLock } from "./process-lock.mjs";
 import { runTool } from "./run-tool.mjs";
 
 /** Folder of the package. */
 export const packageRoot = fileURLToPath(new URL("../..", import.meta.url));
 
-const OLDEST_NODE = [20, 20];
+const MIN_NODE_VERSION = [20, 20];
 
-const STALE_CHUNKS_KEPT_MS = 24 * 60 * 60 * 1_000;
+const STALE_CHUNK_RETENTION_MS = 24 * 60 * 60 * 1_000;
 
 /** Thrown when a step fails. `output` is its tool's output. */
 export class SetupError extends Error {
@@ -53,8 +53,8 @@ export async function setup() {
     );
   }
   if (missingSteps().length === 0) return;
-  const lock = await waitForLock(join(packageRoot, "dist"), ".setup", (by) =>
-    say(`another process (${describeHolder(by)}) is setting this clone up; waiting for it`),
+  const lock = await waitForLock(join(packageRoot, "dist"), ".setup", (conflict) =>
+    log(`another process (${describeHolder(conflict)}) is setting this clone up; waiting for it`),
   );
   try {
     // Check each step again: the previous lock holder may have done it, and each step affects the next.
@@ -73,7 +73,7 @@ export function printSetupError(error) {
 
 /** @type {readonly { isMissing: () => boolean, run: () => Promise<void> }[]} */
 const steps = [
-  { isMissing: packagesMissing, run: installPackages },
+  { isMissing: arePackagesMissing, run: installPackages },
   { isMissing: () => stampOf("gen") !== generatedHash(), run: generateCode },
   { isMissing: () => stampOf("dist") !== buildHash(), run: build },
   { isMissing: () => stampOf("dashboard") !== dashboardHash(), run: buildDashboard },
@@ -85,16 +85,16 @@ function missingSteps() {
 
 function checkNode() {
   const [major = 0, minor = 0] = process.versions.node.split(".").map(Number);
-  const [oldestMajor = 0, oldestMinor = 0] = OLDEST_NODE;
-  if (major > oldestMajor || (major === oldestMajor && minor >= oldestMinor)) return;
+  const [minMajor = 0, minMinor = 0] = MIN_NODE_VERSION;
+  if (major > minMajor || (major === minMajor && minor >= minMinor)) return;
   throw new SetupError(
-    `Node.js ${OLDEST_NODE.join(".")} or newer is required, but this is ${process.versions.node} (see https://nodejs.org)`,
+    `Node.js ${MIN_NODE_VERSION.join(".")} or newer is required, but this is ${process.versions.node} (see https://nodejs.org)`,
   );
 }
 
 // npm writes node_modules/.package-lock.json when an install finishes. Comparing it with package-lock.json
 // detects a missing, outdated or partial install.
-function packagesMissing() {
+function arePackagesMissing() {
   const installed = readJson("node_modules/.package-lock.json")?.packages;
   const wanted = readJson("package-lock.json")?.packages;
   if (wanted === undefined) throw new SetupError("package-lock.json is missing or malformed");
@@ -171,7 +171,7 @@ async function buildDashboard() {
  * @param {readonly string[]} args
  */
 async function step(title, command, args) {
-  const done = countedLine(`taskmesh: ${title}`);
+  const done = startProgressLine(`taskmesh: ${title}`);
   const result = await runTool(command, args, { cwd: packageRoot });
   done();
   if (!result.ok) throw new SetupError(`${title} failed: ${result.exit}`, result.output);
@@ -195,21 +195,21 @@ function removeOrphans(startedMs) {
   const dist = join(packageRoot, "dist");
   for (const file of filesBelow(dist)) {
     // Vite empties its own folder.
-    if (isOfDashboard(file)) continue;
-    const [, stem, ending] = /^(.*?)\.([cm]?js|d\.m?ts)(\.map)?$/.exec(file) ?? [];
+    if (isDashboardFile(file)) continue;
+    const [, stem, extension] = /^(.*?)\.([cm]?js|d\.m?ts)(\.map)?$/.exec(file) ?? [];
     if (stem === undefined) continue;
     const isOrphan =
-      ending === "d.ts"
+      extension === "d.ts"
         ? !existsSync(join(packageRoot, "src", `${stem}.ts`))
-        : statSync(join(dist, file)).mtimeMs < startedMs - keptMsOf(file);
+        : statSync(join(dist, file)).mtimeMs < startedMs - retentionMsOf(file);
     if (isOrphan) rmSync(join(dist, file));
   }
 }
 
 // Old chunks are kept, because a running mesh may load them lazily. Their names include their build's hash.
 /** @param {string} file below dist */
-function keptMsOf(file) {
-  return file.startsWith(`chunks${sep}`) ? STALE_CHUNKS_KEPT_MS : 0;
+function retentionMsOf(file) {
+  return file.startsWith(`chunks${sep}`) ? STALE_CHUNK_RETENTION_MS : 0;
 }
 
 const STAMPS = {
@@ -255,21 +255,21 @@ function buildHash() {
 }
 
 function dashboardHash() {
-  const below = (/** @type {string} */ folder) =>
+  const filesIn = (/** @type {string} */ folder) =>
     filesBelow(join(packageRoot, folder)).map((file) => join(folder, file));
-  const sources = [...below("src/dashboard"), ...below("docs/concepts")];
+  const sources = [...filesIn("src/dashboard"), ...filesIn("docs/concepts")];
   return hashOf(["vite.config.ts", "package-lock.json", ...sources]);
 }
 
 // The files in src that run in Node.js. Excludes the generated code's stamp, which is not a source.
 function sourceFiles() {
   return filesBelow(join(packageRoot, "src")).filter(
-    (file) => !file.endsWith(".stamp") && !isOfDashboard(file),
+    (file) => !file.endsWith(".stamp") && !isDashboardFile(file),
   );
 }
 
 /** @param {string} file below src or dist */
-function isOfDashboard(file) {
+function isDashboardFile(file) {
   return file.startsWith(`dashboard${sep}`);
 }
 
@@ -301,7 +301,7 @@ function readJson(file) {
 }
 
 /** @param {string} line */
-function say(line) {
+function log(line) {
   console.error(`taskmesh: ${line}`);
 }
 

@@ -3,9 +3,9 @@
 import { printSetupError, setup } from "./setup.mjs";
 
 // Shell completion runs on every key press, so it skips the setup.
-const isKeyPress = process.argv[2] === "completion" && process.argv[3] === "answer";
+const isCompletion = process.argv[2] === "completion" && process.argv[3] === "answer";
 try {
-  if (!isKeyPress) await setup();
+  if (!isCompletion) await setup();
 } catch (error) {
   printSetupError(error);
   process.exit(1);

@@ -51,10 +51,10 @@ const CHECKS = [
 ];
 
 /** The number of cores of the smallest supported machine. */
-const CHECKS_AT_A_TIME = 2;
+const CHECK_CONCURRENCY = 2;
 
 /** @type {Figures} */
-const figures = { passed: 0, failed: 0, skipped: 0 };
+const totals = { passed: 0, failed: 0, skipped: 0 };
 const scratch = mkdtempSync(join(tmpdir(), "taskmesh-test-"));
 
 try {
@@ -66,15 +66,15 @@ try {
   await runTests(args, redisServer);
   if (isFullRun) await reportLongTests();
 } catch (error) {
-  figures.failed += 1;
+  totals.failed += 1;
   printSetupError(error);
 } finally {
   rmSync(scratch, { recursive: true, force: true });
 }
 console.log(
-  `${String(figures.passed)} passed, ${String(figures.failed)} failed, ${String(figures.skipped)} skipped`,
+  `${String(totals.passed)} passed, ${String(totals.failed)} failed, ${String(totals.skipped)} skipped`,
 );
-process.exitCode = figures.failed > 0 ? 1 : 0;
+process.exitCode = totals.failed > 0 ? 1 : 0;
 
 /** @param {readonly Check[]} checks */
 async function runChecks(checks) {
@@ -84,13 +84,13 @@ async function runChecks(checks) {
       const result = await runTool(process.execPath, [check.script, ...check.args], {
         cwd: packageRoot,
       });
-      figures[result.ok ? "passed" : "failed"] += 1;
+      totals[result.ok ? "passed" : "failed"] += 1;
       const seconds = (result.durationMs / 1_000).toFixed(1);
       console.log(`${result.ok ? "ok    " : "FAILED"}  ${check.name} (${seconds} s)`);
       if (!result.ok) console.log(result.output === "" ? result.exit : result.output);
     }
   };
-  await Promise.all(Array.from({ length: CHECKS_AT_A_TIME }, worker));
+  await Promise.all(Array.from({ length: CHECK_CONCURRENCY }, worker));
 }
 
 /**
@@ -99,29 +99,29 @@ async function runChecks(checks) {
  * @param {string | undefined} redisServer
  */
 async function runTests(args, redisServer) {
-  const figuresFile = join(scratch, "figures.json");
+  const countsFile = join(scratch, "figures.json");
   const reporters = ["--reporter=default", "--reporter=./src/bootstrap/figures-reporter.mjs"];
   const result = await runTool(process.execPath, [VITEST, "run", ...reporters, ...args], {
     cwd: packageRoot,
     show: true,
     env: {
       ...process.env,
-      TASKMESH_FIGURES_FILE: figuresFile,
+      TASKMESH_FIGURES_FILE: countsFile,
       ...(redisServer === undefined ? {} : { TASKMESH_REDIS_SERVER: redisServer }),
     },
   });
-  const told = readFigures(figuresFile);
-  figures.passed += told?.passed ?? 0;
-  figures.failed += told?.failed ?? 0;
-  figures.skipped += told?.skipped.length ?? 0;
+  const counts = readCounts(countsFile);
+  totals.passed += counts?.passed ?? 0;
+  totals.failed += counts?.failed ?? 0;
+  totals.skipped += counts?.skipped.length ?? 0;
   // A failed run without a failed test counts as one failure.
-  if (!result.ok && (told === undefined || told.failed === 0)) figures.failed += 1;
-  for (const test of told?.skipped ?? []) {
+  if (!result.ok && (counts === undefined || counts.failed === 0)) totals.failed += 1;
+  for (const test of counts?.skipped ?? []) {
     // A command-line filter also skips tests, so only a full run requires a reason.
     if (test.reason !== "") console.log(`skipped  ${test.name}: ${test.reason}`);
     else if (args.length === 0) {
       console.log(`FAILED  ${test.name} is skipped and names no missing tool`);
-      figures.failed += 1;
+      totals.failed += 1;
     }
   }
 }
@@ -130,7 +130,7 @@ async function runTests(args, redisServer) {
  * @param {string} file
  * @returns {{ passed: number, failed: number, skipped: { name: string, reason: string }[] } | undefined}
  */
-function readFigures(file) {
+function readCounts(file) {
   try {
     return JSON.parse(readFileSync(file, "utf8"));
   } catch {
@@ -151,7 +151,7 @@ async function provideRedis() {
   } catch (error) {
     // Tests that need Redis fail or are skipped by name, but the others can still run.
     console.error(`taskmesh: ${error instanceof Error ? error.message : String(error)}`);
-    figures.failed += 1;
+    totals.failed += 1;
     return undefined;
   }
 }
@@ -171,7 +171,7 @@ async function releaseChecks() {
     return [{ name, script: BUF, args: ["breaking", "--against", archive] }];
   }
   console.log(`skipped  ${name}: needs the git history (git fetch --unshallow)`);
-  figures.skipped += 1;
+  totals.skipped += 1;
   return [];
 }
 

@@ -64,21 +64,21 @@ export function serverConfigOf(
   return loadConfig({ file: options.config, flags, onWarning });
 }
 
-const warned = new Set<string>();
+const printedWarnings = new Set<string>();
 
 function warnOnce(warning: string): void {
-  if (!warned.has(warning)) printError(`taskmesh: WARNING: ${warning}`);
-  warned.add(warning);
+  if (!printedWarnings.has(warning)) printError(`taskmesh: WARNING: ${warning}`);
+  printedWarnings.add(warning);
 }
 
 /**
  * Like `configOf`, for the commands that create keys, tokens and certificates. It accepts a configuration that
  * requires them before they exist.
  */
-export function unfinishedConfigOf(options: CommonOptions): LoadedConfig {
+export function incompleteConfigOf(options: CommonOptions): LoadedConfig {
   return loadConfig({
     file: options.config,
-    isUnfinished: true,
+    isIncomplete: true,
     allowsUnknownVariables: true,
     onWarning: warnOnce,
   });
@@ -91,7 +91,7 @@ export function gatewayOf(options: ClientOptions): GatewayClient {
 }
 
 /** Calls a gateway. A terminal shows a progress message if the response is slow, such as during an election. */
-export function askGateway<Body>(
+export function callGateway<Body>(
   gateway: GatewayClient,
   path: string,
   call?: CallOptions,
@@ -102,7 +102,7 @@ export function askGateway<Body>(
 }
 
 /** Parses an integer option from `min` to `max`. */
-export function integer(flag: string, min: number, max: number): (text: string) => number {
+export function integerParser(flag: string, min: number, max: number): (text: string) => number {
   return (text) => {
     const value = text.trim() === "" ? Number.NaN : Number(text);
     if (Number.isInteger(value) && value >= min && value <= max) return value;
@@ -119,7 +119,7 @@ export function warn(message: string): void {
 }
 
 /** Parses a duration option such as `250ms` or `1h30m` into milliseconds. */
-export function duration(flag: string): (text: string) => number {
+export function durationParser(flag: string): (text: string) => number {
   return (text) => {
     const ms = parseDurationMs(text, "ms");
     if (ms === undefined) throw new ExitError(`${flag} ${text}: ${DURATION_RULE}`, exitCode.usage);
@@ -131,7 +131,7 @@ export function duration(flag: string): (text: string) => number {
 }
 
 /** Validates a date option such as `2030-01-31T12:00:00Z`, and returns the text unchanged. */
-export function dateTime(flag: string): (text: string) => string {
+export function dateTimeParser(flag: string): (text: string) => string {
   return (text) => {
     const parsed = parseInstant(text);
     if (parsed.kind === "time") return text;

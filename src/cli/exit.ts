@@ -1,6 +1,6 @@
 // Maps errors to one-line messages and exit codes.
 import { PortTaken } from "../rpc/transport/errors.js";
-import { holderOf } from "./launcher/processes.js";
+import { describePortOwner } from "./launcher/processes.js";
 
 /** Exit codes of the CLI. */
 export const exitCode = { ok: 0, failed: 1, usage: 2 } as const;
@@ -18,7 +18,7 @@ export class ExitError extends Error {
 }
 
 // Errors from lower layers whose message tells the user how to fix the problem.
-const EXPECTED = [
+const EXPECTED_ERROR_NAMES = [
   "PortTaken",
   "BindFailed",
   "MeshMismatch",
@@ -38,9 +38,9 @@ const EXPECTED = [
 export function exitLineOf(error: unknown): string | undefined {
   if (!(error instanceof Error)) return undefined;
   if ("exitLine" in error && typeof error.exitLine === "string") return error.exitLine;
-  if (!EXPECTED.includes(error.name)) return undefined;
-  const holder = error instanceof PortTaken ? holderOf(error.port) : undefined;
-  return holder === undefined ? error.message : `${error.message}: ${holder}`;
+  if (!EXPECTED_ERROR_NAMES.includes(error.name)) return undefined;
+  const portOwner = error instanceof PortTaken ? describePortOwner(error.port) : undefined;
+  return portOwner === undefined ? error.message : `${error.message}: ${portOwner}`;
 }
 
 /** Returns a one-line message for any error. An unexpected error uses the first line of its message. */

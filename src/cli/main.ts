@@ -51,13 +51,13 @@ export async function run(args: readonly string[]): Promise<void> {
     throw error;
   });
   try {
-    requireText(args);
+    requireValidUtf8(args);
     exemptLoopback(process.env);
     if (args[0] === "worker") process.exitCode = await runPythonWorker(args);
     else await program().parseAsync(args, { from: "user" });
   } catch (error) {
     if (error instanceof CommanderError) {
-      process.exitCode = endOfParsing(error);
+      process.exitCode = handleParseError(error);
       return;
     }
     printError(describeError(error, args.includes("--verbose")));
@@ -66,7 +66,7 @@ export async function run(args: readonly string[]): Promise<void> {
 }
 
 /** Node.js replaces invalid UTF-8 with U+FFFD, which could make two different names equal. */
-function requireText(args: readonly string[]): void {
+function requireValidUtf8(args: readonly string[]): void {
   const garbled = args.find(mayBeGarbled);
   if (garbled === undefined) return;
   throw new ExitError(
@@ -123,25 +123,25 @@ export function program(): Command {
     completionCommand(root),
   ];
   for (const command of commands) root.addCommand(command);
-  quieten(root);
+  silenceErrors(root);
   return root;
 }
 
-// Suppresses commander's error output. `endOfParsing` prints it as one line.
-function quieten(command: Command): void {
+// Suppresses commander's error output. `handleParseError` prints it as one line.
+function silenceErrors(command: Command): void {
   command.exitOverride().configureOutput({ outputError: () => undefined });
-  for (const below of command.commands) quieten(below);
+  for (const subcommand of command.commands) silenceErrors(subcommand);
 }
 
 function version(): string {
   const text = readFileSync(new URL("../../package.json", import.meta.url), "utf8");
-  const description: unknown = JSON.parse(text);
-  return typeof description === "object" && description !== null && "version" in description
-    ? String(description.version)
+  const manifest: unknown = JSON.parse(text);
+  return typeof manifest === "object" && manifest !== null && "version" in manifest
+    ? String(manifest.version)
     : "unknown";
 }
 
-function endOfParsing(error: CommanderError): number {
+function handleParseError(error: CommanderError): number {
   if (error.exitCode === 0) return exitCode.ok;
   // "commander.help" means that no command was given, and the help is already printed.
   if (error.code !== "commander.help") {

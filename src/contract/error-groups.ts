@@ -30,9 +30,9 @@ export function commonMessage(one: string, other: string): string {
   const [ours, theirs] = [one.split(WORD), other.split(WORD)];
   let common = "";
   for (let at = 0; at < Math.max(ours.length, theirs.length); at += 1) {
-    const [our = "", their = ""] = [ours[at], theirs[at]];
-    if (our === their) common += our;
-    else if (VARIABLE.test(our) && VARIABLE.test(their)) common += PLACEHOLDER;
+    const [ourPart = "", theirPart = ""] = [ours[at], theirs[at]];
+    if (ourPart === theirPart) common += ourPart;
+    else if (VARIABLE.test(ourPart) && VARIABLE.test(theirPart)) common += PLACEHOLDER;
     else return `${common}…`;
   }
   return common;

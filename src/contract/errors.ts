@@ -89,17 +89,17 @@ export class QueueError extends Error {
  * @param rule the requirement, worded to follow the field name
  * @throws QueueError "invalid_field"
  */
-export function requireThat(holds: boolean, field: string, rule: string): void {
-  if (!holds) throw new QueueError("invalid_field", `${field} ${rule}`, { field });
+export function requireThat(condition: boolean, field: string, rule: string): void {
+  if (!condition) throw new QueueError("invalid_field", `${field} ${rule}`, { field });
 }
 
 /** The error from a leader whose term has ended. The caller must retry with the next leader. */
-export function noLongerLeading(): QueueError {
+export function notLeaderError(): QueueError {
   return new QueueError("not_leader", "this node is no longer the leader");
 }
 
 /** The error for a call that expired in log time. Both arguments are milliseconds since the epoch. */
-export function expired(expiresAtMs: number, nowMs: number): QueueError {
+export function expiredError(expiresAtMs: number, nowMs: number): QueueError {
   return new QueueError(
     "expired",
     `the call arrived ${nowMs - expiresAtMs} ms after its expiry (in log time) and had no effect; if it was not ` +
@@ -108,7 +108,7 @@ export function expired(expiresAtMs: number, nowMs: number): QueueError {
   );
 }
 
-export function attemptEnded(taskId: string, fence: number): QueueError {
+export function attemptFinishedError(taskId: string, fence: number): QueueError {
   const message = `task ${taskId} has no running attempt with fence ${fence}: stop its handler`;
   return new QueueError("already_ended", message, { field: "fence" });
 }

@@ -14,10 +14,10 @@ type Limits<Name extends string> = { readonly [Key in Name]?: number | null | un
 
 /** Formats a duration without rounding, so `parseDurationMs` reads it back: "1h30m", "0s". */
 export function durationText(ms: number): string {
-  let [text, leftMs] = ["", ms];
+  let [text, remainingMs] = ["", ms];
   for (const [unit, unitMs] of UNITS) {
-    if (leftMs >= unitMs) text += `${Math.floor(leftMs / unitMs)}${unit}`;
-    leftMs %= unitMs;
+    if (remainingMs >= unitMs) text += `${Math.floor(remainingMs / unitMs)}${unit}`;
+    remainingMs %= unitMs;
   }
   return text || "0s";
 }

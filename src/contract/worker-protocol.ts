@@ -62,7 +62,7 @@ export const RESTARTED = "restarted";
 export const STALLED = "the node stood still for longer than its lease";
 /** Hand-back reasons for tasks that a worker may no longer own. */
 export const LEASE_LOST = "the lease was lost";
-export const LEASE_HAD_RUN_OUT = "the lease had run out";
+export const LEASE_EXPIRED = "the lease had run out";
 export const DISCONNECTED = "all connections to the mesh were closed";
 export const LEASE_REVOKED = "the leader did not hear of the node";
 /** The hand-back reason of a prefetched or recalled task that never started. No attempt is recorded. */
@@ -70,7 +70,7 @@ export const UNSTARTED = "unstarted";
 
 const CAUSE_TEXTS: ReadonlyMap<string, string> = new Map([
   [STALLED, "the worker stalled for longer than its lease"],
-  [LEASE_HAD_RUN_OUT, "the lease expired"],
+  [LEASE_EXPIRED, "the lease expired"],
   [LEASE_REVOKED, "the leader lost contact with the worker"],
   ["", "no cause was recorded"],
 ]);

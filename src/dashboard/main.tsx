@@ -2,7 +2,7 @@
 import { render } from "preact";
 import { Login } from "./shell/login.js";
 import { Shell } from "./shell/shell.js";
-import { isLoginNeeded, lookWhoIsThere } from "./state/session.js";
+import { isLoginNeeded, loadSession } from "./state/session.js";
 import { startStore } from "./state/store.js";
 import "./styles/tokens.css";
 import "./styles/shell.css";
@@ -11,8 +11,8 @@ import "./styles/parts.css";
 import "./styles/timeline.css";
 
 const page = document.getElementById("page");
-if (page === null) throw new Error("index.html has no element with the ID \"page\"");
-await lookWhoIsThere();
+if (page === null) throw new Error('index.html has no element with the ID "page"');
+await loadSession();
 if (isLoginNeeded()) {
   render(<Login />, page);
 } else {

@@ -13,18 +13,18 @@ import {
 
 export class GatewayCertificates {
   readonly #mesh: CertificateWatch | undefined;
-  readonly #shown: KeyPairWatch | undefined;
-  readonly #asksClients: boolean;
+  readonly #presented: KeyPairWatch | undefined;
+  readonly #requestsClientCertificate: boolean;
 
   /** @throws CertificateError */
   constructor(config: Pick<Config, "mesh" | "tls" | "gateway">, log: CertificateLog) {
     const { certificate, key, clients } = config.gateway;
     this.#mesh = watchCertificates(config, { role: "gateway" }, log);
-    this.#shown =
+    this.#presented =
       certificate === undefined || key === undefined
         ? this.#mesh
         : new KeyPairWatch({ read: () => readKeyPair({ certificate, key }), log });
-    this.#asksClients = clients === "certified" && this.#mesh !== undefined;
+    this.#requestsClientCertificate = clients === "certified" && this.#mesh !== undefined;
   }
 
   /** The mesh certificate, for calls to nodes. Undefined without TLS. */
@@ -34,26 +34,30 @@ export class GatewayCertificates {
 
   /** The HTTPS options. Undefined for plain HTTP. */
   get server(): TlsOptions | undefined {
-    if (this.#shown === undefined) return undefined;
+    if (this.#presented === undefined) return undefined;
     // Accept connections without a certificate, so that the client gets a readable error.
-    return { ...this.#context(), requestCert: this.#asksClients, rejectUnauthorized: false };
+    return {
+      ...this.#context(),
+      requestCert: this.#requestsClientCertificate,
+      rejectUnauthorized: false,
+    };
   }
 
   /** A current or upcoming problem with either certificate. */
-  get trouble(): string | undefined {
-    return this.#mesh?.trouble ?? this.#shown?.trouble;
+  get problem(): string | undefined {
+    return this.#mesh?.problem ?? this.#presented?.problem;
   }
 
   /** The earliest expiry, in milliseconds since the epoch. */
   get expiresAtMs(): number | undefined {
-    const ends = [this.#mesh, this.#shown].flatMap((one) => one?.expiresAtMs ?? []);
-    return ends.length === 0 ? undefined : Math.min(...ends);
+    const expiries = [this.#mesh, this.#presented].flatMap((one) => one?.expiresAtMs ?? []);
+    return expiries.length === 0 ? undefined : Math.min(...expiries);
   }
 
   /** Makes the server use renewed certificates for new connections. */
-  renew(server: HttpServer): void {
+  applyRenewals(server: HttpServer): void {
     if (!(server instanceof TlsServer)) return;
-    for (const watch of new Set([this.#mesh, this.#shown])) {
+    for (const watch of new Set([this.#mesh, this.#presented])) {
       watch?.onChange(() => server.setSecureContext(this.#context()));
     }
   }
@@ -61,12 +65,12 @@ export class GatewayCertificates {
   /** Stops watching for renewals. */
   close(): void {
     this.#mesh?.close();
-    this.#shown?.close();
+    this.#presented?.close();
   }
 
   #context(): Pick<TlsOptions, "ca" | "cert" | "key"> {
-    const { certificate: cert, key } = this.#shown?.current ?? {};
-    const ca = this.#asksClients ? this.#mesh?.current.ca : undefined;
+    const { certificate: cert, key } = this.#presented?.current ?? {};
+    const ca = this.#requestsClientCertificate ? this.#mesh?.current.ca : undefined;
     return { cert, key, ...(ca === undefined ? {} : { ca }) };
   }
 }

@@ -9,7 +9,7 @@ import type { Config } from "../platform/config/schema.js";
 import { Registry } from "../platform/discovery/registry.js";
 import { GATEWAY_PEER } from "../rpc/links/link-rule.js";
 import { linkTable, type LinkTable } from "../rpc/links/link-table.js";
-import { OwnLinks } from "../rpc/links/own-links.js";
+import { LocalLinks } from "../rpc/links/own-links.js";
 import { endpointOf } from "../platform/redis/endpoint.js";
 import { logField, type Logger } from "../platform/telemetry/logger.js";
 import { openTracing } from "../platform/tracing/open-tracing.js";
@@ -57,7 +57,7 @@ export async function startGateway(options: GatewayOptions): Promise<RunningGate
   });
   const channel = access.channel();
   const table = options.links ?? linkTable(config.chaos);
-  const links = table && new OwnLinks(table, GATEWAY_PEER);
+  const links = table && new LocalLinks(table, GATEWAY_PEER);
   const registry = new Registry({
     mesh: config.mesh,
     redis: {
@@ -80,9 +80,13 @@ export async function startGateway(options: GatewayOptions): Promise<RunningGate
   };
   const processes = table && options.processes;
   const { readOnly } = config.gateway;
-  const surroundings = { directory: registry.watch, connections, table, processes, readOnly };
-  const certificateTrouble = (): string | undefined => certificates.trouble ?? access.trouble;
-  const overview = new Overview({ mesh, certificateTrouble, ...surroundings });
+  const overviewOptions = { directory: registry.watch, connections, table, processes, readOnly };
+  const certificateProblem = (): string | undefined => certificates.problem ?? access.trouble;
+  const overview = new Overview({
+    mesh,
+    certificateTrouble: certificateProblem,
+    ...overviewOptions,
+  });
   const stopping = new AbortController();
   // Every request in flight adds a listener. Their number is limited elsewhere, so many listeners are not a
   // leak.
@@ -99,7 +103,7 @@ export async function startGateway(options: GatewayOptions): Promise<RunningGate
     access,
     logger,
   });
-  certificates.renew(app.server);
+  certificates.applyRenewals(app.server);
   const close = async (): Promise<void> => {
     stopping.abort(new Error("the gateway is stopping"));
     await closeWithin(app, STOP_GRACE_MS);
@@ -120,9 +124,12 @@ export async function startGateway(options: GatewayOptions): Promise<RunningGate
     await close();
     throw error;
   }
-  const bound = addressOf(app) ?? { address: host, port };
-  logger.info({ [logField.address]: bound.address, [logField.port]: bound.port }, "listening");
-  return { host: bound.address, port: bound.port, stop: close };
+  const boundAddress = addressOf(app) ?? { address: host, port };
+  logger.info(
+    { [logField.address]: boundAddress.address, [logField.port]: boundAddress.port },
+    "listening",
+  );
+  return { host: boundAddress.address, port: boundAddress.port, stop: close };
 }
 
 /** Loads OpenTelemetry only if tracing is enabled. */
@@ -144,11 +151,11 @@ async function listen(app: FastifyInstance, host: string, port: number): Promise
 
 /** Connections that are still busy after `graceMs` are closed forcibly. */
 async function closeWithin(app: FastifyInstance, graceMs: number): Promise<void> {
-  const cut = setTimeout(() => app.server.closeAllConnections(), graceMs);
+  const forceCloseTimer = setTimeout(() => app.server.closeAllConnections(), graceMs);
   try {
     await app.close();
   } finally {
-    clearTimeout(cut);
+    clearTimeout(forceCloseTimer);
   }
 }
 

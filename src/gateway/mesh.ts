@@ -29,14 +29,14 @@ export interface Mesh extends CallerMesh {
 // Each call tells the nodes who the caller is, and they enforce that caller's permissions.
 
 /** @param mesh the gateway's own mesh, also used for callers that need no credentials */
-export function meshesOf(mesh: Mesh): (request: FastifyRequest) => CallerMesh {
+export function createMeshResolver(mesh: Mesh): (request: FastifyRequest) => CallerMesh {
   // Cached per caller, so that its concurrent submissions share a call.
-  const known = new WeakMap<Principal, CallerMesh>();
+  const meshByCaller = new WeakMap<Principal, CallerMesh>();
   return (request) => {
     const caller = callerOf(request);
     if (caller.kind !== "granted") return mesh;
-    const own = known.get(caller) ?? mesh.callingFor(callerText(caller));
-    known.set(caller, own);
-    return own;
+    const callerMesh = meshByCaller.get(caller) ?? mesh.callingFor(callerText(caller));
+    meshByCaller.set(caller, callerMesh);
+    return callerMesh;
   };
 }

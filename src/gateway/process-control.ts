@@ -10,12 +10,12 @@ export interface ProcessControl {
   /** The nodes that are currently frozen or killed. */
   readonly held: ReadonlyMap<string, HeldState>;
   /** Called whenever `held` has changed. */
-  onHeld(listener: () => void): void;
+  onHeldChange(listener: () => void): void;
   /**
    * @param forMs time until the action is undone automatically; 0 means never
    * @throws ProcessRefusal
    */
-  act(id: string, action: ProcessAction, forMs: number): Promise<void>;
+  perform(id: string, action: ProcessAction, forMs: number): Promise<void>;
   /**
    * Resumes all frozen nodes and restarts all killed ones. Returns their IDs.
    * @throws ProcessRefusal

@@ -4,21 +4,21 @@ import { logField, type Logger } from "../platform/telemetry/logger.js";
 import { type ResponseBudget, limitResponses } from "./http/response-budget.js";
 import { limitBodies } from "./http/body-budget.js";
 import { gateCalls } from "./http/call-gate.js";
-import { meshesOf } from "./mesh.js";
+import { createMeshResolver } from "./mesh.js";
 import { respondToClientError, toProblem } from "./http/to-problem.js";
 import type { GatewayCertificates } from "./gateway-certificates.js";
 import { measureRequests } from "./http/http-metrics.js";
-import { parseJson, takeBodies } from "./http/request-body.js";
+import { parseJson, addBodyParser } from "./http/request-body.js";
 import {
   RESPONSE_WAIT_LIMIT_MS,
   RESPONSE_STALL_MS,
-  BODY_LOOK_MS,
+  BODY_CHECK_INTERVAL_MS,
   BODY_WAIT_MS,
-  LEAST_BODY_BYTES,
+  MIN_BODY_BYTES_PER_CHECK,
   REQUEST_TIMEOUT_MS,
   SLOW_BODY_BYTES,
 } from "./http/fixed-limits.js";
-import type { BodyPace } from "./http/body-pool.js";
+import type { BodyTiming } from "./http/body-pool.js";
 import { MethodTable } from "./http/method-table.js";
 import {
   HttpProblem,
@@ -26,7 +26,7 @@ import {
   problemBody,
   retryAfterSeconds,
 } from "./http/problem.js";
-import { requireQueryText } from "./http/validated.js";
+import { requireUtf8Query } from "./http/validated.js";
 import type { RouteContext } from "./routes/context.js";
 import { controlNodeRoute } from "./routes/chaos.js";
 import { dashboardRoutes } from "./routes/dashboard.js";
@@ -45,7 +45,7 @@ import { ENDPOINTS } from "./routes/index.js";
 import { STEP_LIMITS } from "../contract/input/request-limits.js";
 
 /** How often to check for incomplete requests that have timed out. Node.js's default is 30 s. */
-const REQUEST_LOOK_MS = 1_000;
+const REQUEST_CHECK_INTERVAL_MS = 1_000;
 
 export interface ServerOptions extends Omit<RouteContext, "meshOf"> {
   readonly logger: Logger;
@@ -53,35 +53,35 @@ export interface ServerOptions extends Omit<RouteContext, "meshOf"> {
 }
 
 /** Time and memory limits for clients. The defaults are in fixed-limits.ts. */
-export interface ServerLimits extends BodyPace, Omit<ResponseBudget, "maxBytes"> {
+export interface ServerLimits extends BodyTiming, Omit<ResponseBudget, "maxBytes"> {
   readonly requestMs: number;
 }
 
-const BOUNDS: ServerLimits = {
+const DEFAULT_LIMITS: ServerLimits = {
   requestMs: REQUEST_TIMEOUT_MS,
   waitMs: BODY_WAIT_MS,
-  patientBytes: SLOW_BODY_BYTES,
-  leastBytes: LEAST_BODY_BYTES,
-  lookMs: BODY_LOOK_MS,
+  graceBytes: SLOW_BODY_BYTES,
+  minBytesPerCheck: MIN_BODY_BYTES_PER_CHECK,
+  checkIntervalMs: BODY_CHECK_INTERVAL_MS,
   stallMs: RESPONSE_STALL_MS,
   waitLimitMs: RESPONSE_WAIT_LIMIT_MS,
 };
 
 /** Builds the server without listening. */
 export function buildServer(options: ServerOptions): FastifyInstance {
-  const bounds = { ...BOUNDS, ...options.bounds };
+  const limits = { ...DEFAULT_LIMITS, ...options.bounds };
   const { config, certificates, access, mesh } = options;
   const { bodiesBytes: maxBytes } = config.limits;
-  const patience = {
-    connectionsCheckingInterval: Math.min(REQUEST_LOOK_MS, bounds.requestMs),
+  const timeouts = {
+    connectionsCheckingInterval: Math.min(REQUEST_CHECK_INTERVAL_MS, limits.requestMs),
     // Node.js applies the longer of the two timeouts to the whole request, and this one defaults to 60 s.
-    headersTimeout: bounds.requestMs,
+    headersTimeout: limits.requestMs,
   };
   const app = fastify({
     bodyLimit: options.config.limits.bodyBytes,
-    requestTimeout: bounds.requestMs,
-    http: patience,
-    ...httpsOptions(certificates, patience),
+    requestTimeout: limits.requestMs,
+    http: timeouts,
+    ...httpsOptions(certificates, timeouts),
     // Event names are the longest parameters. A character can take two UTF-16 units.
     routerOptions: { maxParamLength: 2 * STEP_LIMITS.nameLength },
     forceCloseConnections: "idle",
@@ -100,12 +100,12 @@ export function buildServer(options: ServerOptions): FastifyInstance {
   const cookie = new SessionCookie(config.mesh, isSecure);
   addSafeHeaders(app, isSecure);
   gateCalls(app, { ...access, mesh: config.mesh, certified, cookie });
-  app.addHook("onRequest", requireQueryText);
-  app.addHook("onRequest", forgetTypeOfNothing);
-  if (options.config.gateway.readOnly) app.addHook("onRequest", rejectChange);
-  readBodies(app);
-  limitBodies(app, { maxBytes, ...bounds });
-  limitResponses(app, { maxBytes, ...bounds });
+  app.addHook("onRequest", requireUtf8Query);
+  app.addHook("onRequest", dropContentTypeWithoutBody);
+  if (options.config.gateway.readOnly) app.addHook("onRequest", rejectWrites);
+  addJsonParser(app);
+  limitBodies(app, { maxBytes, ...limits });
+  limitResponses(app, { maxBytes, ...limits });
   app.addHook("onSend", (_request, reply, payload, done) => {
     // A keep-alive connection would delay shutdown.
     if (options.stopping.aborted) reply.header("connection", "close");
@@ -123,9 +123,9 @@ export function buildServer(options: ServerOptions): FastifyInstance {
     respondWithError(notFound(request, methods), request, reply, options.logger);
   });
   const metricsText = measureRequests(app, () => certificates?.expiresAtMs);
-  const context = { ...options, meshOf: meshesOf(mesh) };
+  const context = { ...options, meshOf: createMeshResolver(mesh) };
   dashboardRoutes(app, methods);
-  sessionRoutes(app, { tokens: access?.tokens, cookie, lastingMs: config.access.sessionMs });
+  sessionRoutes(app, { tokens: access?.tokens, cookie, lifetimeMs: config.access.sessionMs });
   for (const name of Object.keys(ENDPOINTS) as RoutedName[]) {
     addEndpoint(app, name, ENDPOINTS[name], context);
   }
@@ -139,19 +139,23 @@ export function buildServer(options: ServerOptions): FastifyInstance {
 }
 
 /** An HTTPS server has the full HTTP server interface, so the rest of the gateway need not distinguish them. */
-function httpsOptions(certificates: GatewayCertificates | undefined, patience: object): object {
-  const identity = certificates?.server;
-  return identity === undefined ? {} : { https: { ...patience, ...identity } };
+function httpsOptions(certificates: GatewayCertificates | undefined, timeouts: object): object {
+  const tlsOptions = certificates?.server;
+  return tlsOptions === undefined ? {} : { https: { ...timeouts, ...tlsOptions } };
 }
 
 /** Many libraries send Content-Type without a body. */
-function forgetTypeOfNothing({ raw }: FastifyRequest, _reply: FastifyReply, done: () => void) {
+function dropContentTypeWithoutBody(
+  { raw }: FastifyRequest,
+  _reply: FastifyReply,
+  done: () => void,
+) {
   const { "content-length": length = "0", "transfer-encoding": encoding } = raw.headers;
   if (length === "0" && encoding === undefined) delete raw.headers["content-type"];
   done();
 }
 
-function rejectChange(
+function rejectWrites(
   request: FastifyRequest,
   _reply: FastifyReply,
   done: (error?: Error) => void,
@@ -162,9 +166,9 @@ function rejectChange(
   done(isRead ? undefined : new HttpProblem(403, "read_only", detail));
 }
 
-function readBodies(app: FastifyInstance): void {
+function addJsonParser(app: FastifyInstance): void {
   app.removeAllContentTypeParsers();
-  takeBodies(app, ["application/json"], (text) => (text === "" ? undefined : parseJson(text)));
+  addBodyParser(app, ["application/json"], (text) => (text === "" ? undefined : parseJson(text)));
 }
 
 function notFound(request: FastifyRequest, methods: MethodTable): HttpProblem {

@@ -52,7 +52,7 @@ const STALE_MS = 3_000;
  * After this long, the holder must renew before it writes. The other half is a margin between the check and the
  * write.
  */
-const DOUBT_MS = STALE_MS / 2;
+const RENEW_BEFORE_WRITE_MS = STALE_MS / 2;
 const WATCH_MS = 100;
 const MAX_BACKOFF_MS = 50;
 
@@ -91,7 +91,7 @@ async function contend(options) {
     const hasKernelLock = kernelLock === "taken";
     const holder = ownHolder(hasKernelLock);
     writeFileSync(lock.file, JSON.stringify(options.format.toStored?.(holder) ?? holder));
-    const other = await findOther(options, lock.file, hasKernelLock);
+    const other = await findOtherHolder(options, lock.file, hasKernelLock);
     if (other === undefined) return lock;
     lock.release();
     return other;
@@ -108,7 +108,7 @@ async function contend(options) {
  * @param {boolean} hasKernelLock
  * @returns {Promise<Rejection | undefined>}
  */
-async function findOther(options, ownFile, hasKernelLock) {
+async function findOtherHolder(options, ownFile, hasKernelLock) {
   for (const { file, pid, holder } of await ownerFiles(options)) {
     if (file === ownFile) continue;
     const liveness = holder === undefined ? "unknown" : livenessOf(holder, hasKernelLock);
@@ -150,7 +150,7 @@ async function readHolder(file, { fromStored }) {
     const stored = { ...JSON.parse(await readFile(file, "utf8")) };
     return asHolder(fromStored?.(stored) ?? stored);
   } catch (error) {
-    if (error instanceof SyntaxError || isGone(error)) return undefined;
+    if (error instanceof SyntaxError || isFileMissing(error)) return undefined;
     throw error;
   }
 }
@@ -162,8 +162,8 @@ async function readHolder(file, { fromStored }) {
  */
 async function isRenewed(file) {
   const before = await changedAtMs(file);
-  const untilMs = performance.now() + STALE_MS;
-  while (before !== undefined && performance.now() < untilMs) {
+  const deadlineMs = performance.now() + STALE_MS;
+  while (before !== undefined && performance.now() < deadlineMs) {
     await sleep(WATCH_MS);
     const now = await changedAtMs(file);
     if (now !== before) return now !== undefined;
@@ -185,13 +185,13 @@ async function changedAtMs(file) {
       await handle.close();
     }
   } catch (error) {
-    if (isGone(error)) return undefined;
+    if (isFileMissing(error)) return undefined;
     throw error;
   }
 }
 
 /** @param {unknown} error */
-function isGone(error) {
+function isFileMissing(error) {
   const code = error instanceof Error && "code" in error ? error.code : undefined;
   return code === "ENOENT" || code === "ESTALE";
 }
@@ -256,7 +256,7 @@ export class DirectoryLock {
    */
   check() {
     // This takes a few microseconds, but the result may come from this machine's cache.
-    if (!existsSync(this.file)) throw this.#lose();
+    if (!existsSync(this.file)) throw this.#markLost();
     return this.checkTime();
   }
 
@@ -267,7 +267,7 @@ export class DirectoryLock {
    */
   checkTime() {
     this.#lost.signal.throwIfAborted();
-    return this.#isInDoubt() ? this.#dispelDoubt() : undefined;
+    return this.#isRenewalOverdue() ? this.#renewUntilCurrent() : undefined;
   }
 
   /** Synchronous, so that it can run while the process exits. */
@@ -291,13 +291,13 @@ export class DirectoryLock {
     }
   }
 
-  #isInDoubt() {
-    return performance.now() - this.#renewedAtMs > DOUBT_MS;
+  #isRenewalOverdue() {
+    return performance.now() - this.#renewedAtMs > RENEW_BEFORE_WRITE_MS;
   }
 
-  async #dispelDoubt() {
+  async #renewUntilCurrent() {
     // The process may have stalled again during the renewal.
-    while (this.#isInDoubt()) await this.#renew();
+    while (this.#isRenewalOverdue()) await this.#renew();
   }
 
   #renew() {
@@ -308,18 +308,18 @@ export class DirectoryLock {
   }
 
   async #touch() {
-    const begunAtMs = performance.now();
+    const startedAtMs = performance.now();
     try {
       const now = new Date();
       // Unlike `existsSync`, this fails if any host has removed the file.
       await utimes(this.file, now, now);
-      this.#renewedAtMs = begunAtMs;
+      this.#renewedAtMs = startedAtMs;
     } catch (error) {
-      throw isGone(error) ? this.#lose() : error;
+      throw isFileMissing(error) ? this.#markLost() : error;
     }
   }
 
-  #lose() {
+  #markLost() {
     clearInterval(this.#renewal);
     const error = this.#lostError();
     // A renewal that was in flight during the release also finds the file gone.

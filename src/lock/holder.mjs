@@ -20,7 +20,7 @@ import { hostname } from "node:os";
  */
 export function ownHolder(hasKernelLock) {
   const { pid } = process;
-  return { pid, startTime: startTimeOf(pid) ?? "", ...ownPlace(), hasKernelLock };
+  return { pid, startTime: startTimeOf(pid) ?? "", ...ownLocation(), hasKernelLock };
 }
 
 /**
@@ -49,7 +49,7 @@ export function asHolder({ pid, startTime, bootId, pidNamespace, host, hasKernel
  * @returns {"alive" | "dead" | "unknown"} "unknown" if only watching for renewals can show it
  */
 export function livenessOf(holder, isKernelLockOurs) {
-  const own = ownPlace();
+  const own = ownLocation();
   const isSameKernel = own.bootId !== "" && holder.bootId === own.bootId;
   // The kernel lock is exclusive, so its previous holder must have exited.
   if (isSameKernel && holder.hasKernelLock && isKernelLockOurs) return "dead";
@@ -68,7 +68,7 @@ export function livenessOf(holder, isKernelLockOurs) {
  * @returns {string}
  */
 export function describePid({ pid, host, bootId, pidNamespace }) {
-  const own = ownPlace();
+  const own = ownLocation();
   if (host !== own.host) return `${pid} on host ${host}`;
   if (bootId !== own.bootId) return `${pid} on another host named ${host}`;
   return pidNamespace === own.pidNamespace ? String(pid) : `${pid} in another container`;
@@ -127,7 +127,7 @@ function exists(pid) {
   }
 }
 
-function ownPlace() {
+function ownLocation() {
   return {
     bootId: readOrEmpty(() => readFileSync("/proc/sys/kernel/random/boot_id", "latin1")).trim(),
     pidNamespace: readOrEmpty(() => readlinkSync("/proc/self/ns/pid")),

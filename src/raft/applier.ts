@@ -32,7 +32,7 @@ export class Applier {
   /** A snapshot that must be restored before any entry is applied. */
   #target: SnapshotMeta | undefined;
   /** Entries queued until the target is restored, oldest first. */
-  #waiting: (readonly Entry[])[] = [];
+  #queuedBatches: (readonly Entry[])[] = [];
   #restoring: Promise<void> | undefined;
 
   /** If there is a snapshot on disk, entries are queued until `start` has restored it. */
@@ -58,7 +58,7 @@ export class Applier {
   /** Restores a received snapshot. It covers all queued entries, so they are dropped. */
   restore(meta: SnapshotMeta): void {
     this.#target = meta;
-    this.#waiting = [];
+    this.#queuedBatches = [];
     this.#restoring ??= this.#restoreNewest();
   }
 
@@ -67,7 +67,7 @@ export class Applier {
     const last = entries.at(-1);
     if (last === undefined) return;
     if (this.#target !== undefined) {
-      this.#waiting.push(entries);
+      this.#queuedBatches.push(entries);
       return;
     }
     this.#parts.stateMachine.apply(entries);
@@ -109,9 +109,9 @@ export class Applier {
     this.#target = undefined;
     this.#appliedIndex = meta.index;
     onApplied(meta.index, []);
-    const waiting = this.#waiting;
-    this.#waiting = [];
-    for (const entries of waiting) this.apply(entries);
+    const queuedBatches = this.#queuedBatches;
+    this.#queuedBatches = [];
+    for (const entries of queuedBatches) this.apply(entries);
     return true;
   }
 }

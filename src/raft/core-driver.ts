@@ -14,7 +14,7 @@ export interface CoreDriverOptions {
   /** Called after each write that appended entries. The log is durable up to `index`. */
   readonly onPersisted: (index: LogIndex) => void;
   /** Called before the batch is sent, so events are recorded before peers can act on them. */
-  readonly onRaftEvents: (happenings: readonly RaftEvent[]) => void;
+  readonly onRaftEvents: (events: readonly RaftEvent[]) => void;
   /** Called for each batch, after its messages are sent and its write has started. */
   readonly onReady: (ready: Ready) => void;
   /** Called once if a Raft invariant is violated or the disk fails. The owner must then call `halt`. */
@@ -24,7 +24,7 @@ export interface CoreDriverOptions {
 export class CoreDriver {
   readonly #options: CoreDriverOptions;
   readonly #stopping = new AbortController();
-  #writes: Write[] = [];
+  #pendingWrites: Write[] = [];
   #writing: Promise<void> | undefined;
   /** Whether messages were passed to the transport in this turn. */
   #isSending = false;
@@ -96,11 +96,11 @@ export class CoreDriver {
    */
   schedule(isLast = false): void {
     if (this.isStopped) return;
-    if (isLast) queueMicrotask(this.#begin);
-    else this.#scheduled ??= setImmediate(this.#begin);
+    if (isLast) queueMicrotask(this.#startBatch);
+    else this.#scheduled ??= setImmediate(this.#startBatch);
   }
 
-  readonly #begin = (): void => {
+  readonly #startBatch = (): void => {
     clearImmediate(this.#scheduled);
     this.#scheduled = undefined;
     this.#isSending = false;
@@ -130,32 +130,32 @@ export class CoreDriver {
   }
 
   #handle(ready: Ready): void {
-    if (ready.happenings.length > 0) this.#options.onRaftEvents(ready.happenings);
+    if (ready.events.length > 0) this.#options.onRaftEvents(ready.events);
     if (ready.messages.length > 0) {
       this.#options.transport.send(ready.messages);
       this.#isSending = true;
     }
     if (ready.write !== undefined) {
-      this.#writes.push(ready.write);
-      this.#writing ??= this.#writeAll();
+      this.#pendingWrites.push(ready.write);
+      this.#writing ??= this.#flushWrites();
     }
     this.#options.onReady(ready);
   }
 
   /** Flushes pending writes until none remain, with one sync per group. */
-  async #writeAll(): Promise<void> {
+  async #flushWrites(): Promise<void> {
     const { core, log, transport, onPersisted } = this.#options;
     try {
-      while (this.#writes.length > 0) {
-        const writes = await this.#takeWrites();
-        const outcomes = await log.write(writes);
+      while (this.#pendingWrites.length > 0) {
+        const pendingWrites = await this.#takeWrites();
+        const outcomes = await log.write(pendingWrites);
         if (this.isStopped) return;
-        writes.forEach((write, at) => {
+        pendingWrites.forEach((write, at) => {
           if (outcomes[at] === "snapshot-corrupt") core.persistedButSnapshotCorrupt(write.sequence);
           else core.persisted(write.sequence);
           if (write.messagesAfter.length > 0) transport.send(write.messagesAfter);
         });
-        const last = writes.findLast(({ entries }) => entries.length > 0)?.entries.at(-1);
+        const last = pendingWrites.findLast(({ entries }) => entries.length > 0)?.entries.at(-1);
         if (last !== undefined) onPersisted(last.index);
         // Deliver the commits that this write enabled before waiting for the next write.
         this.#drive();
@@ -170,8 +170,8 @@ export class CoreDriver {
   /** The transport sends on the next turn. Waiting for it lets replication overlap with the disk sync. */
   async #takeWrites(): Promise<readonly Write[]> {
     if (this.#isSending) await nextTurn();
-    const writes = this.isStopped ? [] : this.#writes;
-    this.#writes = [];
-    return writes;
+    const pendingWrites = this.isStopped ? [] : this.#pendingWrites;
+    this.#pendingWrites = [];
+    return pendingWrites;
   }
 }

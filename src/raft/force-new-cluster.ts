@@ -20,7 +20,7 @@ import { crc32c } from "./storage/crc32c.js";
 import type { RaftStorage, StorageIdentity } from "./storage/index.js";
 
 /** A summary of one server's persistent Raft state. */
-export interface Remains {
+export interface PersistedStateSummary {
   /** The configuration in effect. */
   readonly membership: Membership;
   readonly lastIndex: LogIndex;
@@ -35,7 +35,7 @@ export interface Remains {
 }
 
 /** Reads the whole log. @throws LogCorrupt */
-export function remainsOf(storage: RaftStorage): Remains {
+export function summarizeStorage(storage: RaftStorage): PersistedStateSummary {
   const { hardState } = storage;
   const snapshotIndex = storage.snapshot()?.index ?? logIndex(0);
   const commit = logIndex(Math.max(hardState.commit, snapshotIndex));
@@ -49,7 +49,7 @@ export function remainsOf(storage: RaftStorage): Remains {
  * The gap between the server's last known term and the new cluster's first. The old cluster may have held more
  * elections, and entries of the two clusters must never share a term.
  */
-const TERMS_APART = 1_000_000;
+const RECOVERY_TERM_GAP = 1_000_000;
 
 /**
  * Makes this directory's server the only voter of a new cluster, whose log starts after `state`. The identity
@@ -59,26 +59,29 @@ const TERMS_APART = 1_000_000;
  * @param state replaces the snapshot and the log, which its content may read
  * @throws StorageFailure, LogCorrupt, and any error from the content
  */
-export async function refound(
+export async function forceNewCluster(
   storage: RaftStorage,
   mesh: Parameters<RaftStorage["supersede"]>[0],
-  state: FoundState,
+  state: BootstrapSnapshot,
 ): Promise<void> {
   const { identity } = storage;
   invariant(identity !== undefined, "a folder without state has nothing to be refounded from");
-  const remains = remainsOf(storage);
-  invariant(state.index > remains.lastIndex, "the new log must start after the old one");
+  const summary = summarizeStorage(storage);
+  invariant(state.index > summary.lastIndex, "the new log must start after the old one");
   const id = nodeId(identity.serverId);
-  const { voters, outgoing, learners } = remains.membership;
+  const { voters, outgoing, learners } = summary.membership;
   const self = [...voters, ...outgoing, ...learners].find((member) => member.id === id);
   invariant(self !== undefined, `${id} is no member of the configuration in its own log`);
-  await storage.supersede(mesh, firstTerm(remains));
-  await installState(storage, self, state);
-  await beginAlone(storage, self, { index: logIndex(state.index), term: remains.term });
+  await storage.supersede(mesh, firstTerm(summary));
+  await installSnapshot(storage, self, state);
+  await appendInitialMembership(storage, self, {
+    index: logIndex(state.index),
+    term: summary.term,
+  });
 }
 
 /**
- * Whether `refound` was interrupted. The directory then has the new cluster's identity but the old cluster's
+ * Whether `forceNewCluster` was interrupted. The directory then has the new cluster's identity but the old cluster's
  * members, so the server must not start.
  */
 export function isRecoveryIncomplete({ identity, hardState }: RaftStorage): boolean {
@@ -86,7 +89,7 @@ export function isRecoveryIncomplete({ identity, hardState }: RaftStorage): bool
 }
 
 /** The snapshot with which a new cluster starts. */
-export interface FoundState {
+export interface BootstrapSnapshot {
   /** The index and term of the last entry that the snapshot covers. */
   readonly index: number;
   readonly term: number;
@@ -98,51 +101,64 @@ export interface FoundState {
  * must be emptied.
  * @throws StorageFailure, and any error from the content
  */
-export async function foundFromState(
+export async function bootstrapFromSnapshot(
   storage: RaftStorage,
   self: Member,
   mesh: Pick<StorageIdentity, "meshId" | "meshName" | "supersedes">,
-  state: FoundState,
+  state: BootstrapSnapshot,
 ): Promise<void> {
-  await storage.initialise({ serverId: self.id, ...mesh }, membershipOf(self));
-  await installState(storage, self, state);
-  await beginAlone(storage, self, { index: logIndex(state.index), term: term(state.term) });
+  await storage.initialise({ serverId: self.id, ...mesh }, singleVoterMembership(self));
+  await installSnapshot(storage, self, state);
+  await appendInitialMembership(storage, self, {
+    index: logIndex(state.index),
+    term: term(state.term),
+  });
 }
 
 /** Atomically replaces the snapshot and the log, as a snapshot from a leader does. */
-async function installState(storage: RaftStorage, self: Member, state: FoundState): Promise<void> {
-  const alone = membershipOf(self);
+async function installSnapshot(
+  storage: RaftStorage,
+  self: Member,
+  state: BootstrapSnapshot,
+): Promise<void> {
+  const singleVoter = singleVoterMembership(self);
   const index = logIndex(state.index);
-  const meta = { index, term: term(state.term), membership: alone, sizeBytes: 0, checksum: 0 };
+  const meta = {
+    index,
+    term: term(state.term),
+    membership: singleVoter,
+    sizeBytes: 0,
+    checksum: 0,
+  };
   for await (const data of state.content) {
     await storage.write([chunkWrite({ meta, offset: meta.sizeBytes, data, done: false })]);
     meta.checksum = crc32c(data, meta.checksum);
     meta.sizeBytes += data.byteLength;
   }
-  const end = { meta, offset: meta.sizeBytes, data: new Uint8Array(), done: true };
-  const [outcome] = await storage.write([chunkWrite(end)]);
+  const lastChunk = { meta, offset: meta.sizeBytes, data: new Uint8Array(), done: true };
+  const [outcome] = await storage.write([chunkWrite(lastChunk)]);
   invariant(outcome === "durable", "the snapshot is corrupt");
 }
 
 function firstTerm(last: { readonly term: Term }): Term {
-  return term(last.term + TERMS_APART);
+  return term(last.term + RECOVERY_TERM_GAP);
 }
 
 /** Appends the new cluster's first entry, a single-voter configuration, after `last`. */
-async function beginAlone(
+async function appendInitialMembership(
   storage: RaftStorage,
   self: Member,
   last: { readonly index: LogIndex; readonly term: Term },
 ): Promise<void> {
   const newTerm = firstTerm(last);
   const index = logIndex(last.index + 1);
-  const data = encodeMembership(membershipOf(self));
+  const data = encodeMembership(singleVoterMembership(self));
   const entry = { index, term: newTerm, kind: "membership", data } as const;
   const hardState = { term: newTerm, vote: self.id, commit: index };
-  await storage.write([{ ...NOTHING, hardState, entries: [entry] }]);
+  await storage.write([{ ...EMPTY_WRITE, hardState, entries: [entry] }]);
 }
 
-const NOTHING: Write = {
+const EMPTY_WRITE: Write = {
   sequence: 1,
   hardState: undefined,
   entries: [],
@@ -151,9 +167,9 @@ const NOTHING: Write = {
 };
 
 function chunkWrite(snapshotChunk: NonNullable<Write["snapshotChunk"]>): Write {
-  return { ...NOTHING, snapshotChunk };
+  return { ...EMPTY_WRITE, snapshotChunk };
 }
 
-function membershipOf(self: Member): Membership {
+function singleVoterMembership(self: Member): Membership {
   return { ...emptyMembership, voters: [self] };
 }

@@ -5,16 +5,16 @@ export type * from "./core/message.js";
 export type { MemberChange, RaftStatus } from "./core/results.js";
 export type { Role, SoftState } from "./core/ready.js";
 export * from "./core/types.js";
-export { emptyMembership, flawOf, memberOf } from "./core/index.js";
+export { emptyMembership, validateMessage, memberOf } from "./core/index.js";
 export type { DurableLog, WriteOutcome } from "./storage/durable-log.js";
 export * from "./errors.js";
 export {
-  foundFromState,
-  type FoundState,
+  bootstrapFromSnapshot,
+  type BootstrapSnapshot,
   isRecoveryIncomplete,
-  refound,
-  type Remains,
-  remainsOf,
+  forceNewCluster,
+  type PersistedStateSummary,
+  summarizeStorage,
 } from "./force-new-cluster.js";
 export { RaftNode } from "./node.js";
 export type { RaftNodeOptions, RaftTransport, SnapshotPolicy } from "./node-options.js";
@@ -25,12 +25,12 @@ export {
   DataFolderLocked,
   DataFolderLost,
   type FileSystem,
-  identityIn,
+  peekIdentity,
   LogCorrupt,
   openRaftStorage,
   RaftStorage,
   type RaftStorageOptions,
-  type SnapshotSubject,
+  type SnapshotPosition,
   StateLost,
   StorageClosed,
   StorageFailure,

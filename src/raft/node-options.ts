@@ -63,7 +63,7 @@ export interface RaftNodeOptions {
    */
   readonly onQuorumOverdue?: () => void;
   /** Receives this server's Raft events, in order. */
-  readonly onRaftEvents?: (happenings: readonly RaftEvent[]) => void;
+  readonly onRaftEvents?: (events: readonly RaftEvent[]) => void;
 }
 
 const KIB = 1024;
@@ -93,16 +93,19 @@ const DEFAULTS = {
 export interface RaftNodeConfig extends Required<RaftNodeOptions> {
   readonly snapshots: Required<SnapshotPolicy>;
   /** Timeout for a read or a leadership transfer. */
-  readonly waitLimitMs: number;
+  readonly requestTimeoutMs: number;
 }
 
 /** Timeout for a read or a leadership transfer, in election timeouts. */
-const WAIT_LIMIT_TIMEOUTS = 4;
+const ELECTION_TIMEOUTS_PER_REQUEST = 4;
 
 export function resolveNodeOptions(options: RaftNodeOptions): RaftNodeConfig {
   const snapshots = { ...SNAPSHOT_DEFAULTS, ...options.snapshots };
   const config = { ...DEFAULTS, ...options, snapshots };
-  return { ...config, waitLimitMs: WAIT_LIMIT_TIMEOUTS * config.electionTicks * config.tickMs };
+  return {
+    ...config,
+    requestTimeoutMs: ELECTION_TIMEOUTS_PER_REQUEST * config.electionTicks * config.tickMs,
+  };
 }
 
 /**

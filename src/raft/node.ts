@@ -23,7 +23,7 @@ import {
   type RaftNodeOptions,
   resolveNodeOptions,
 } from "./node-options.js";
-import { Listeners, SoftStates } from "./soft-states.js";
+import { Listeners, SoftStateTracker } from "./soft-states.js";
 import { PendingProposals, type Proposal, PendingReads } from "./pending-requests.js";
 import { SnapshotTaker } from "./snapshot-taker.js";
 import { TickClock } from "./tick-clock.js";
@@ -38,7 +38,7 @@ export class RaftNode {
   readonly #snapshots: SnapshotTaker;
   readonly #proposals = new PendingProposals();
   readonly #reads = new PendingReads();
-  readonly #softStates: SoftStates;
+  readonly #softStates: SoftStateTracker;
   readonly #membershipListeners = new Listeners<Membership>();
   readonly #slack: TimeoutSlack;
   #yieldsLeadership = false;
@@ -56,14 +56,14 @@ export class RaftNode {
       this.#halt();
       config.onFatal(error);
     };
-    const told = { onPersisted, onRaftEvents, onFatal, onReady: this.#handle.bind(this) };
-    this.#driver = new CoreDriver({ core, log, transport, ...told });
+    const callbacks = { onPersisted, onRaftEvents, onFatal, onReady: this.#handleReady.bind(this) };
+    this.#driver = new CoreDriver({ core, log, transport, ...callbacks });
     this.#applier = new Applier({
       log,
       stateMachine,
       signal: this.#driver.signal,
       beforeRestore: () => this.#snapshots.abort(),
-      onApplied: (index, entries) => this.#noteApplied(index, entries),
+      onApplied: (index, entries) => this.#handleApplied(index, entries),
       onFatal,
     });
     this.#snapshots = new SnapshotTaker({
@@ -76,7 +76,7 @@ export class RaftNode {
       onFailed: config.onSnapshotFailed,
       onFatal,
     });
-    this.#softStates = new SoftStates(core.status());
+    this.#softStates = new SoftStateTracker(core.status());
   }
 
   /**
@@ -92,10 +92,10 @@ export class RaftNode {
       this.#slack.tick(nowMs);
       this.#driver.input(() => {
         // A leader could not apply entries while its state machine is being restored.
-        const yields = this.#applier.isRestoring || this.#yieldsLeadership;
-        this.#core.setLeadershipPriority(yields ? 0 : MAX_LEADERSHIP_PRIORITY);
+        const shouldYield = this.#applier.isRestoring || this.#yieldsLeadership;
+        this.#core.setLeadershipPriority(shouldYield ? 0 : MAX_LEADERSHIP_PRIORITY);
         this.#core.setSlack(Math.floor(this.#slack.slackMs / this.#config.tickMs));
-        this.#core.tick(clock.passed(nowMs));
+        this.#core.tick(clock.takeElapsedTicks(nowMs));
         if (this.#core.isQuorumOverdue()) this.#config.onQuorumOverdue();
         this.#snapshots.tick();
       });
@@ -176,7 +176,7 @@ export class RaftNode {
     if (this.#driver.isStopped) throw new NodeStopped();
     const read = this.#reads.add(
       (requestId) => this.#driver.guard(() => this.#core.readIndex(requestId)),
-      performance.now() + this.#config.waitLimitMs + this.#slack.slackMs,
+      performance.now() + this.#config.requestTimeoutMs + this.#slack.slackMs,
     );
     this.#driver.schedule();
     return read;
@@ -190,10 +190,10 @@ export class RaftNode {
     const result = this.#driver.guard(() => this.#core.transferLeadership(to));
     if (result.kind === "refused") throw new ProposalRefused(result.reason, result.leader);
     this.#driver.schedule();
-    const { id, waitLimitMs } = this.#config;
+    const { id, requestTimeoutMs } = this.#config;
     return this.#softStates.next(({ leader }) => (leader === id ? undefined : leader), {
-      atMs: performance.now() + waitLimitMs,
-      error: new TransferFailed(`${result.to} did not take over in ${waitLimitMs} ms`),
+      atMs: performance.now() + requestTimeoutMs,
+      error: new TransferFailed(`${result.to} did not take over in ${requestTimeoutMs} ms`),
     });
   }
 
@@ -209,7 +209,7 @@ export class RaftNode {
    * Resolves with the leader's ID as soon as one is known.
    * @throws NodeStopped
    */
-  async whenLed(): Promise<NodeId> {
+  async waitForLeader(): Promise<NodeId> {
     if (this.#driver.isStopped) throw new NodeStopped();
     return this.#softStates.current.leader ?? this.#softStates.next(({ leader }) => leader);
   }
@@ -233,8 +233,8 @@ export class RaftNode {
    * Reports that nothing listens at a peer's address, so its process has probably exited. A dead leader is then
    * replaced within a few ticks. A false report does not disrupt a live leader.
    */
-  reportGone(peer: NodeId): void {
-    this.#driver.input(() => this.#core.reportGone(peer));
+  reportExited(peer: NodeId): void {
+    this.#driver.input(() => this.#core.reportExited(peer));
   }
 
   /** How late this server's ticks have recently been. The transport sends it to the peers. */
@@ -244,7 +244,7 @@ export class RaftNode {
 
   /** Records the `loopDelayMs` that a peer has sent. */
   reportLoopDelay(peer: NodeId, delayMs: number): void {
-    this.#slack.reported(peer, delayMs);
+    this.#slack.recordPeerDelay(peer, delayMs);
   }
 
   /** The time currently added to timeouts because this server or a peer is short of CPU time. */
@@ -293,28 +293,28 @@ export class RaftNode {
     return this.#membershipListeners.add(listener);
   }
 
-  #handle(ready: Ready): void {
-    if (ready.membership !== undefined) this.#membershipListeners.tell(ready.membership);
-    if (ready.softState !== undefined) this.#softStateChanged(ready.softState);
-    this.#reads.answered(ready.reads, this.appliedIndex);
+  #handleReady(ready: Ready): void {
+    if (ready.membership !== undefined) this.#membershipListeners.emit(ready.membership);
+    if (ready.softState !== undefined) this.#handleSoftState(ready.softState);
+    this.#reads.handleReadIndexes(ready.reads, this.appliedIndex);
     if (ready.restore !== undefined) this.#applier.restore(ready.restore);
     this.#applier.apply(ready.committed);
   }
 
-  #noteApplied(index: LogIndex, entries: readonly Entry[]): void {
+  #handleApplied(index: LogIndex, entries: readonly Entry[]): void {
     this.#core.applied(index);
     this.#proposals.applied(entries);
     this.#reads.applied(index);
-    this.#snapshots.noteApplied(entries);
+    this.#snapshots.markApplied(entries);
     this.#driver.schedule();
   }
 
-  #softStateChanged(next: SoftState): void {
-    const before = this.#softStates.current;
-    if (before.role === "leader" && (next.role !== "leader" || next.term !== before.term)) {
+  #handleSoftState(next: SoftState): void {
+    const previous = this.#softStates.current;
+    if (previous.role === "leader" && (next.role !== "leader" || next.term !== previous.term)) {
       this.#proposals.rejectAll(new ProposalLost("leadership was lost"));
     }
-    this.#softStates.changed(next);
+    this.#softStates.update(next);
   }
 
   #halt(): void {

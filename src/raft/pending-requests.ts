@@ -16,7 +16,7 @@ export type Proposal =
       readonly leader: NodeId | undefined;
     };
 
-interface Pending {
+interface PendingProposal {
   readonly term: Term;
   readonly resolve: () => void;
   readonly reject: (error: Error) => void;
@@ -24,7 +24,7 @@ interface Pending {
 
 /** The leader's uncommitted proposals, by index. The core limits them with maxUncommittedBytes. */
 export class PendingProposals {
-  readonly #byIndex = new Map<LogIndex, Pending>();
+  readonly #byIndex = new Map<LogIndex, PendingProposal>();
 
   /** Resolves when the entry of that index and term has been applied. */
   add(index: LogIndex, term: Term): Promise<void> {
@@ -53,67 +53,67 @@ export class PendingProposals {
 
 // A linearizable read waits first for its read index (§6.4), then for that index to be applied.
 
-interface Read {
+interface PendingRead {
   readonly resolve: (index: LogIndex) => void;
   readonly reject: (error: Error) => void;
-  readonly giveUpAtMs: number;
+  readonly deadlineMs: number;
 }
 
 export class PendingReads {
-  readonly #asked = new Map<number, Read>();
+  readonly #awaitingIndex = new Map<number, PendingRead>();
   /** Reads waiting for their read index to be applied. */
-  #indexed: { readonly index: LogIndex; readonly read: Read }[] = [];
+  #awaitingApply: { readonly index: LogIndex; readonly read: PendingRead }[] = [];
   #nextId = 1;
 
   /**
-   * @param ask passes the read's ID to the core
-   * @param giveUpAtMs monotonic time at which the read is rejected with NoLeader
+   * @param requestIndex passes the read's ID to the core
+   * @param deadlineMs monotonic time at which the read is rejected with NoLeader
    */
-  add(ask: (requestId: number) => void, giveUpAtMs: number): Promise<LogIndex> {
+  add(requestIndex: (requestId: number) => void, deadlineMs: number): Promise<LogIndex> {
     const requestId = this.#nextId;
     this.#nextId += 1;
     return new Promise((resolve, reject) => {
-      this.#asked.set(requestId, { resolve, reject, giveUpAtMs });
-      ask(requestId);
+      this.#awaitingIndex.set(requestId, { resolve, reject, deadlineMs });
+      requestIndex(requestId);
     });
   }
 
-  answered(reads: readonly ReadReady[], applied: LogIndex): void {
+  handleReadIndexes(reads: readonly ReadReady[], applied: LogIndex): void {
     for (const { requestId, readIndex } of reads) {
-      const read = this.#asked.get(requestId);
+      const read = this.#awaitingIndex.get(requestId);
       if (read === undefined) continue;
-      this.#asked.delete(requestId);
+      this.#awaitingIndex.delete(requestId);
       if (readIndex === undefined) read.reject(new NoLeader("no leader confirmed the read"));
       else if (readIndex <= applied) read.resolve(readIndex);
-      else this.#indexed.push({ index: readIndex, read });
+      else this.#awaitingApply.push({ index: readIndex, read });
     }
   }
 
   applied(applied: LogIndex): void {
-    if (this.#indexed.length === 0) return;
-    const waiting = this.#indexed;
-    this.#indexed = waiting.filter(({ index }) => index > applied);
+    if (this.#awaitingApply.length === 0) return;
+    const waiting = this.#awaitingApply;
+    this.#awaitingApply = waiting.filter(({ index }) => index > applied);
     for (const { index, read } of waiting) if (index <= applied) read.resolve(index);
   }
 
   /** Rejects reads that have timed out. */
   expire(nowMs: number): void {
     const error = new NoLeader("no leader confirmed the read in time");
-    for (const [requestId, read] of this.#asked) {
-      if (read.giveUpAtMs > nowMs) break;
-      this.#asked.delete(requestId);
+    for (const [requestId, read] of this.#awaitingIndex) {
+      if (read.deadlineMs > nowMs) break;
+      this.#awaitingIndex.delete(requestId);
       read.reject(error);
     }
-    if (!this.#indexed.some(({ read }) => read.giveUpAtMs <= nowMs)) return;
-    const waiting = this.#indexed;
-    this.#indexed = waiting.filter(({ read }) => read.giveUpAtMs > nowMs);
-    for (const { read } of waiting) if (read.giveUpAtMs <= nowMs) read.reject(error);
+    if (!this.#awaitingApply.some(({ read }) => read.deadlineMs <= nowMs)) return;
+    const waiting = this.#awaitingApply;
+    this.#awaitingApply = waiting.filter(({ read }) => read.deadlineMs > nowMs);
+    for (const { read } of waiting) if (read.deadlineMs <= nowMs) read.reject(error);
   }
 
   rejectAll(error: Error): void {
-    for (const read of this.#asked.values()) read.reject(error);
-    for (const { read } of this.#indexed) read.reject(error);
-    this.#asked.clear();
-    this.#indexed = [];
+    for (const read of this.#awaitingIndex.values()) read.reject(error);
+    for (const { read } of this.#awaitingApply) read.reject(error);
+    this.#awaitingIndex.clear();
+    this.#awaitingApply = [];
   }
 }

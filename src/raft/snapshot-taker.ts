@@ -18,7 +18,7 @@ import type { StateMachine, StateSnapshot } from "./state-machine.js";
  * Replacing a snapshot restarts any transfer of it. A due snapshot therefore waits for transfers, until the
  * policy's thresholds are exceeded by this factor.
  */
-const MAX_POSTPONEMENT = 4;
+const MAX_POSTPONEMENT_FACTOR = 4;
 
 export interface SnapshotTakerParts {
   readonly log: DurableLog;
@@ -31,7 +31,7 @@ export interface SnapshotTakerParts {
     status(): { readonly peers: readonly { readonly snapshotOffset: number | undefined }[] };
   };
   /** Called for each snapshot taken. */
-  readonly onRaftEvents: (happenings: readonly RaftEvent[]) => void;
+  readonly onRaftEvents: (events: readonly RaftEvent[]) => void;
   /** Called if the state machine fails to produce a snapshot. */
   readonly onFailed: (error: unknown) => void;
   /** Called if the disk fails or an invariant is violated. */
@@ -48,9 +48,9 @@ const NONE: Outcome = { kind: "none" };
 export class SnapshotTaker {
   readonly #parts: SnapshotTakerParts;
   /** Entries applied since the last snapshot started. */
-  #entries = 0;
-  #bytes = 0;
-  #taking: { readonly outcome: Promise<Outcome>; readonly abort: AbortController } | undefined;
+  #entriesSinceSnapshot = 0;
+  #bytesSinceSnapshot = 0;
+  #inProgress: { readonly outcome: Promise<Outcome>; readonly abort: AbortController } | undefined;
   #compacting: Promise<void> | undefined;
   #compactedThrough = 0;
 
@@ -58,25 +58,25 @@ export class SnapshotTaker {
     this.#parts = parts;
   }
 
-  /** `entries` is empty if a snapshot was restored. */
-  noteApplied(entries: readonly Entry[]): void {
-    if (entries.length === 0) this.#begun();
-    this.#entries += entries.length;
-    for (const entry of entries) this.#bytes += entryBytes(entry);
+  /** `entriesSinceSnapshot` is empty if a snapshot was restored. */
+  markApplied(entriesSinceSnapshot: readonly Entry[]): void {
+    if (entriesSinceSnapshot.length === 0) this.#resetCounters();
+    this.#entriesSinceSnapshot += entriesSinceSnapshot.length;
+    for (const entry of entriesSinceSnapshot) this.#bytesSinceSnapshot += entryBytes(entry);
   }
 
   /** Resets the counters. */
-  #begun(): void {
-    this.#entries = 0;
-    this.#bytes = 0;
+  #resetCounters(): void {
+    this.#entriesSinceSnapshot = 0;
+    this.#bytesSinceSnapshot = 0;
   }
 
   /** Starts a snapshot or a compaction if one is due. */
   tick(): void {
     if (this.#parts.applier.isRestoring) return;
-    if (this.#taking === undefined && this.#isDue()) {
+    if (this.#inProgress === undefined && this.#isDue()) {
       const { onFailed, onFatal } = this.#parts;
-      this.#begin()
+      this.#startSnapshot()
         .then((outcome) => {
           if (outcome.kind === "failed") onFailed(outcome.error);
         })
@@ -90,10 +90,12 @@ export class SnapshotTaker {
    * @throws any error from the state machine
    */
   async take(): Promise<SnapshotMeta | undefined> {
-    const outcome = await (this.#taking?.outcome ?? this.#begin()).catch((error: unknown) => {
-      this.#parts.onFatal(error);
-      throw error;
-    });
+    const outcome = await (this.#inProgress?.outcome ?? this.#startSnapshot()).catch(
+      (error: unknown) => {
+        this.#parts.onFatal(error);
+        throw error;
+      },
+    );
     switch (outcome.kind) {
       case "taken":
         return outcome.meta;
@@ -106,13 +108,13 @@ export class SnapshotTaker {
 
   /** Aborts the snapshot in progress and waits for all background work. */
   async abort(): Promise<void> {
-    this.#taking?.abort.abort();
+    this.#inProgress?.abort.abort();
     await this.settled();
   }
 
   /** Resolves when no snapshot or compaction is in progress. */
   async settled(): Promise<void> {
-    await Promise.allSettled([this.#taking?.outcome, this.#compacting]);
+    await Promise.allSettled([this.#inProgress?.outcome, this.#compacting]);
   }
 
   /** Whether a snapshot is being sent to a follower. */
@@ -126,17 +128,20 @@ export class SnapshotTaker {
     const { log, stateMachine, policy } = this.#parts;
     if (stateMachine.snapshot === undefined) return false;
     // Do not rewrite a large state for a small log. This keeps total snapshot writes within total log writes.
-    if (this.#bytes < (log.snapshot()?.sizeBytes ?? 0)) return false;
-    const measure = Math.max(this.#entries / policy.everyEntries, this.#bytes / policy.everyBytes);
-    return measure >= MAX_POSTPONEMENT || (measure >= 1 && !this.#isSending());
+    if (this.#bytesSinceSnapshot < (log.snapshot()?.sizeBytes ?? 0)) return false;
+    const thresholdRatio = Math.max(
+      this.#entriesSinceSnapshot / policy.everyEntries,
+      this.#bytesSinceSnapshot / policy.everyBytes,
+    );
+    return thresholdRatio >= MAX_POSTPONEMENT_FACTOR || (thresholdRatio >= 1 && !this.#isSending());
   }
 
-  #begin(): Promise<Outcome> {
-    this.#entries = 0;
-    this.#bytes = 0;
+  #startSnapshot(): Promise<Outcome> {
+    this.#entriesSinceSnapshot = 0;
+    this.#bytesSinceSnapshot = 0;
     const abort = new AbortController();
-    const outcome = this.#run(abort.signal).finally(() => (this.#taking = undefined));
-    this.#taking = { outcome, abort };
+    const outcome = this.#run(abort.signal).finally(() => (this.#inProgress = undefined));
+    this.#inProgress = { outcome, abort };
     return outcome;
   }
 
@@ -147,7 +152,7 @@ export class SnapshotTaker {
     try {
       snapshot = await stateMachine.snapshot?.(applier.appliedIndex, signal);
     } catch (error) {
-      return failed(error, signal);
+      return outcomeOfError(error, signal);
     }
     if (snapshot === undefined || signal.aborted) return NONE;
     const { index } = snapshot;
@@ -160,14 +165,14 @@ export class SnapshotTaker {
       return NONE;
     }
     const failures: unknown[] = [];
-    const content = watched(snapshot.content, signal, (error) => failures.push(error));
+    const content = withErrorReporting(snapshot.content, signal, (error) => failures.push(error));
     try {
       const meta = await log.saveSnapshot({ index, term, membership }, content);
       this.#parts.onRaftEvents([{ kind: "snapshot", term, index, received: false }]);
       return { kind: "taken", meta };
     } catch (error) {
       if (failures.length === 0) throw error;
-      return failed(error, signal);
+      return outcomeOfError(error, signal);
     }
   }
 
@@ -190,7 +195,7 @@ export class SnapshotTaker {
 }
 
 /** An error after an abort is not a failure. */
-function failed(error: unknown, signal: AbortSignal): Outcome {
+function outcomeOfError(error: unknown, signal: AbortSignal): Outcome {
   return signal.aborted ? NONE : { kind: "failed", error };
 }
 
@@ -198,7 +203,7 @@ function failed(error: unknown, signal: AbortSignal): Outcome {
  * Reports errors thrown by the content, so that they can be distinguished from disk failures. They do not stop
  * the node.
  */
-async function* watched(
+async function* withErrorReporting(
   content: StateSnapshot["content"],
   signal: AbortSignal,
   onFailure: (error: unknown) => void,

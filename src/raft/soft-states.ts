@@ -1,21 +1,21 @@
 // Holds the current role, leader and term, and notifies listeners and waiters of changes.
 import type { SoftState } from "./core/index.js";
 
-interface Wait {
+interface Waiter {
   /** Resolves the waiter if the state satisfies it, and returns whether it did. */
-  readonly see: (state: SoftState) => boolean;
+  readonly tryResolve: (state: SoftState) => boolean;
   readonly reject: (error: Error) => void;
-  readonly giveUp: GiveUp | undefined;
+  readonly deadline: WaitDeadline | undefined;
 }
 
-export interface GiveUp {
+export interface WaitDeadline {
   /** Monotonic time. */
   readonly atMs: number;
   readonly error: Error;
 }
 
-export class SoftStates {
-  readonly #waits = new Set<Wait>();
+export class SoftStateTracker {
+  readonly #waiters = new Set<Waiter>();
   readonly #listeners = new Listeners<SoftState>();
   #current: SoftState;
 
@@ -33,51 +33,54 @@ export class SoftStates {
   }
 
   /** Resolves with the first defined value that `pick` returns for a future state. */
-  next<Value>(pick: (state: SoftState) => Value | undefined, giveUp?: GiveUp): Promise<Value> {
+  next<Value>(
+    pick: (state: SoftState) => Value | undefined,
+    deadline?: WaitDeadline,
+  ): Promise<Value> {
     return new Promise((resolve, reject) => {
-      const see = (state: SoftState): boolean => {
+      const tryResolve = (state: SoftState): boolean => {
         const value = pick(state);
         if (value !== undefined) resolve(value);
         return value !== undefined;
       };
-      this.#waits.add({ see, reject, giveUp });
+      this.#waiters.add({ tryResolve, reject, deadline });
     });
   }
 
   /** Notifies waiters first, then listeners. */
-  changed(state: SoftState): void {
+  update(state: SoftState): void {
     this.#current = state;
-    for (const wait of this.#waits) if (wait.see(state)) this.#waits.delete(wait);
-    this.#listeners.tell(state);
+    for (const waiter of this.#waiters) if (waiter.tryResolve(state)) this.#waiters.delete(waiter);
+    this.#listeners.emit(state);
   }
 
   /** Rejects waiters that have timed out. */
   expire(nowMs: number): void {
-    for (const wait of this.#waits) {
-      if (wait.giveUp === undefined || wait.giveUp.atMs > nowMs) continue;
-      this.#waits.delete(wait);
-      wait.reject(wait.giveUp.error);
+    for (const waiter of this.#waiters) {
+      if (waiter.deadline === undefined || waiter.deadline.atMs > nowMs) continue;
+      this.#waiters.delete(waiter);
+      waiter.reject(waiter.deadline.error);
     }
   }
 
   rejectAll(error: Error): void {
-    for (const { reject } of this.#waits) reject(error);
-    this.#waits.clear();
+    for (const { reject } of this.#waiters) reject(error);
+    this.#waiters.clear();
   }
 }
 
 // A set of event listeners.
 
 export class Listeners<Event> {
-  readonly #all = new Set<(event: Event) => void>();
+  readonly #listeners = new Set<(event: Event) => void>();
 
   /** Returns a function that unsubscribes. */
   add(listener: (event: Event) => void): () => void {
-    this.#all.add(listener);
-    return () => this.#all.delete(listener);
+    this.#listeners.add(listener);
+    return () => this.#listeners.delete(listener);
   }
 
-  tell(event: Event): void {
-    for (const listener of this.#all) listener(event);
+  emit(event: Event): void {
+    for (const listener of this.#listeners) listener(event);
   }
 }

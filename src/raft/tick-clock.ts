@@ -4,21 +4,21 @@
 /** Counts whole ticks and carries the fraction over to the next call. */
 export class TickClock {
   readonly #tickMs: number;
-  #ticksOwed = 0;
-  #askedAtMs: number;
+  #pendingTicks = 0;
+  #lastCallAtMs: number;
 
   /** @param nowMs monotonic time */
   constructor(tickMs: number, nowMs: number) {
     this.#tickMs = tickMs;
-    this.#askedAtMs = nowMs;
+    this.#lastCallAtMs = nowMs;
   }
 
   /** Returns the ticks since the last call. At least 1, because timers can also fire slightly early. */
-  passed(nowMs: number): number {
-    this.#ticksOwed += (nowMs - this.#askedAtMs) / this.#tickMs;
-    this.#askedAtMs = nowMs;
-    const ticks = Math.max(1, Math.floor(this.#ticksOwed));
-    this.#ticksOwed = Math.max(0, this.#ticksOwed - ticks);
+  takeElapsedTicks(nowMs: number): number {
+    this.#pendingTicks += (nowMs - this.#lastCallAtMs) / this.#tickMs;
+    this.#lastCallAtMs = nowMs;
+    const ticks = Math.max(1, Math.floor(this.#pendingTicks));
+    this.#pendingTicks = Math.max(0, this.#pendingTicks - ticks);
     return ticks;
   }
 }

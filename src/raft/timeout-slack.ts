@@ -20,7 +20,7 @@ export class TimeoutSlack {
   readonly #maxSlackMs: number;
   readonly #reports = new Map<NodeId, { readonly delayMs: number; readonly atMs: number }>();
   #peakMs = 0;
-  #tickedAtMs: number | undefined;
+  #lastTickAtMs: number | undefined;
   #slackMs = 0;
 
   constructor(tickMs: number, electionTicks: number) {
@@ -40,8 +40,8 @@ export class TimeoutSlack {
 
   /** @param nowMs monotonic time */
   tick(nowMs: number): void {
-    const elapsedMs = nowMs - (this.#tickedAtMs ?? nowMs);
-    this.#tickedAtMs = nowMs;
+    const elapsedMs = nowMs - (this.#lastTickAtMs ?? nowMs);
+    this.#lastTickAtMs = nowMs;
     const limitMs = MAX_GROWTH * this.#peakMs + MAX_FIRST_DELAY_MS;
     const lateMs = Math.min(limitMs, elapsedMs - this.#tickMs);
     this.#peakMs = Math.max(lateMs, this.#peakMs * 2 ** (-elapsedMs / HALF_LIFE_MS));
@@ -54,8 +54,8 @@ export class TimeoutSlack {
   }
 
   /** Records the `delayMs` that a peer has sent. */
-  reported(peer: NodeId, delayMs: number): void {
+  recordPeerDelay(peer: NodeId, delayMs: number): void {
     if (delayMs === 0) this.#reports.delete(peer);
-    else this.#reports.set(peer, { delayMs, atMs: this.#tickedAtMs ?? 0 });
+    else this.#reports.set(peer, { delayMs, atMs: this.#lastTickAtMs ?? 0 });
   }
 }

@@ -4,18 +4,18 @@ import { Asynq } from "../../bench/systems/asynq.js";
 import { buildAsynq } from "../../bench/systems/asynq-process.js";
 
 /** Go also has to compile a Redis client. */
-const BUILD_MS = 600_000;
+const BUILD_TIMEOUT_MS = 600_000;
 
 test(
   "Asynq runs submitted tasks and reports their completions",
-  { timeout: BUILD_MS },
+  { timeout: BUILD_TIMEOUT_MS },
   async (context) => {
     // Do not download missing modules or toolchains. `.ci/run` does that.
     vi.stubEnv("GOPROXY", "off");
     vi.stubEnv("GOTOOLCHAIN", "local");
     onTestFinished(() => void vi.unstubAllEnvs());
-    const missing = await buildAsynq();
-    if (missing !== undefined)
+    const buildError = await buildAsynq();
+    if (buildError !== undefined)
       context.skip("Go with the modules of bench/systems/asynq is missing");
     const asynq = await Asynq.start({ redisSync: "everysec", concurrency: 5, workers: 2 });
     onTestFinished(() => asynq.stop());

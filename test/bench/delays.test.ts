@@ -1,7 +1,7 @@
 // The simulated hardware must really be slower. Lower bounds hold however busy the machine is.
 import { execFileSync } from "node:child_process";
 import { expect, test } from "vitest";
-import { MissingTool, simulate } from "../../bench/headline/environments.js";
+import { MissingToolError, simulate } from "../../bench/headline/environments.js";
 
 const SYNC = `
   const file = await (await import("node:fs/promises")).open("package.json");
@@ -30,7 +30,7 @@ test.for([
   try {
     env = simulate(hardware);
   } catch (error) {
-    if (!(error instanceof MissingTool)) throw error;
+    if (!(error instanceof MissingToolError)) throw error;
     context.skip(error.message);
   }
   const args = ["--input-type=module", "--eval", program + PRINT_FASTEST];

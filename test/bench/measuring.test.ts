@@ -41,7 +41,7 @@ describe("statistics", () => {
   test("a percentile uses the nearest rank", () => {
     const hundred = Array.from({ length: 100 }, (_, at) => 100 - at);
 
-    expect([0, 0.5, 0.99, 0.999, 1].map((share) => percentile(hundred, share))).toEqual([
+    expect([0, 0.5, 0.99, 0.999, 1].map((quantile) => percentile(hundred, quantile))).toEqual([
       1, 50, 99, 100, 100,
     ]);
     expect(percentile([], 0.5)).toBeNaN();
@@ -65,17 +65,17 @@ describe("statistics", () => {
 describe("an open loop", () => {
   test("starts every call on schedule, even while earlier calls are in flight", async () => {
     const due: number[] = [];
-    let answer: (() => void) | undefined;
-    const answered = new Promise<void>((resolve) => (answer = resolve));
+    let release: (() => void) | undefined;
+    const released = new Promise<void>((resolve) => (release = resolve));
 
-    const tookMs = await openLoop(1_000, 5, async (dueMs) => {
+    const latenciesMs = await openLoop(1_000, 5, async (dueMs) => {
       due.push(dueMs);
-      if (due.length === 5) answer?.();
-      await answered;
+      if (due.length === 5) release?.();
+      await released;
     });
 
     expect(due.map((dueMs) => Math.round(dueMs - (due[0] ?? 0)))).toEqual([0, 1, 2, 3, 4]);
-    expect(tookMs).toHaveLength(5);
+    expect(latenciesMs).toHaveLength(5);
   });
 });
 

@@ -6,18 +6,18 @@ import { type Browser, type BrowserContextOptions, chromium, type Page } from "p
 import { afterAll, beforeAll, expect } from "vitest";
 import { MeshProcess, type MeshProcessOptions } from "../support/mesh-process.js";
 
-const NAMES = ["chromium", "chromium-browser", "google-chrome", "google-chrome-stable"];
+const BROWSER_NAMES = ["chromium", "chromium-browser", "google-chrome", "google-chrome-stable"];
 
 /** The path of a browser on PATH. If it is undefined, the tests are skipped. */
 export const chromiumPath = (process.env["PATH"] ?? "")
   .split(path.delimiter)
-  .flatMap((folder) => NAMES.map((name) => path.join(folder, name)))
+  .flatMap((folder) => BROWSER_NAMES.map((name) => path.join(folder, name)))
   .find(isExecutable);
 
-const RULES = ["wcag2a", "wcag2aa", "wcag21aa", "wcag22aa", "best-practice"];
+const AXE_RULES = ["wcag2a", "wcag2aa", "wcag21aa", "wcag22aa", "best-practice"];
 
 /** How long an element may take to appear, even on a busy machine. */
-export const WAIT_LIMIT_MS = 30_000;
+export const WAIT_TIMEOUT_MS = 30_000;
 
 export class DashboardBrowser {
   readonly #browser: Browser;
@@ -34,26 +34,26 @@ export class DashboardBrowser {
       executablePath: chromiumPath ?? "chromium",
       // Chromium's sandbox does not work as root, and containers have little shared memory.
       args: ["--no-sandbox", "--disable-dev-shm-usage"],
-      timeout: WAIT_LIMIT_MS,
+      timeout: WAIT_TIMEOUT_MS,
     });
     return new DashboardBrowser(browser, address);
   }
 
   /** Opens a view, such as "workers" or "tasks?status=dead", in a new window. */
   async open(view: string, options: BrowserContextOptions = {}): Promise<DashboardWindow> {
-    const window = await this.blank(options);
+    const window = await this.openBlank(options);
     await window.goTo(view);
     return window;
   }
 
   /** Opens a window without loading a page. */
-  async blank(options: BrowserContextOptions = {}): Promise<DashboardWindow> {
+  async openBlank(options: BrowserContextOptions = {}): Promise<DashboardWindow> {
     const context = await this.#browser.newContext({
       viewport: { width: 1280, height: 800 },
       acceptDownloads: true,
       ...options,
     });
-    context.setDefaultTimeout(WAIT_LIMIT_MS);
+    context.setDefaultTimeout(WAIT_TIMEOUT_MS);
     return new DashboardWindow(await context.newPage(), this.#address);
   }
 
@@ -63,23 +63,23 @@ export class DashboardBrowser {
 }
 
 /** A mesh and a browser shared by a test group. Both are set before the first test. */
-export interface ShownMesh {
+export interface DashboardFixture {
   readonly mesh: MeshProcess;
   readonly browser: DashboardBrowser;
 }
 
 /** Starts a mesh and a browser before a group's tests, and stops them afterwards. */
-export function showMesh(options: MeshProcessOptions): ShownMesh {
-  const shown: { mesh?: MeshProcess; browser?: DashboardBrowser } = {};
+export function useDashboard(options: MeshProcessOptions): DashboardFixture {
+  const fixture: { mesh?: MeshProcess; browser?: DashboardBrowser } = {};
   beforeAll(async () => {
-    shown.mesh = await MeshProcess.start(options);
-    shown.browser = await DashboardBrowser.start(shown.mesh.http.url);
+    fixture.mesh = await MeshProcess.start(options);
+    fixture.browser = await DashboardBrowser.start(fixture.mesh.http.url);
   }, 120_000);
   afterAll(async () => {
-    await shown.browser?.close();
-    await shown.mesh?.close();
+    await fixture.browser?.close();
+    await fixture.mesh?.close();
   }, 60_000);
-  return shown as ShownMesh;
+  return fixture as DashboardFixture;
 }
 
 export class DashboardWindow {
@@ -111,7 +111,7 @@ export class DashboardWindow {
   }
 
   /** Returns the page's WCAG 2.2 AA violations with their elements. `rules` selects the axe rules to check. */
-  async breaches(rules: readonly string[] = RULES): Promise<readonly string[]> {
+  async accessibilityViolations(rules: readonly string[] = AXE_RULES): Promise<readonly string[]> {
     const run = `axe.run({ runOnly: ${JSON.stringify(rules)} })`;
     const { violations } = await this.page.evaluate<AxeResults>(`${axe.source};${run}`);
     return violations.flatMap(({ id, help, nodes }) =>

@@ -1,7 +1,7 @@
 // Tests dashboard login on a mesh with tokens, and that forbidden actions are hidden.
 import { afterAll, describe, expect, test } from "vitest";
 import { TestTokens } from "../support/tokens.js";
-import { chromiumPath, WAIT_LIMIT_MS, showMesh } from "./dashboard-page.js";
+import { chromiumPath, WAIT_TIMEOUT_MS, useDashboard } from "./dashboard-page.js";
 
 const tokens = new TestTokens();
 const reader = tokens.add("reader", "read");
@@ -11,7 +11,7 @@ afterAll(() => tokens.remove());
 describe.skipIf(chromiumPath === undefined)(
   "the dashboard of a mesh with tokens (needs chromium)",
   () => {
-    const shown = showMesh({
+    const fixture = useDashboard({
       config: { access: { ...tokens.access, hidePayloads: true } },
       token: tokens.admin,
     });
@@ -19,7 +19,7 @@ describe.skipIf(chromiumPath === undefined)(
     test(
       "shows nothing before login, and only permitted actions afterwards",
       async () => {
-        const window = await shown.browser.open("tasks");
+        const window = await fixture.browser.open("tasks");
         const { page } = window;
         const field = page.getByLabel("Token");
         const logIn = async (token: string): Promise<void> => {
@@ -28,7 +28,7 @@ describe.skipIf(chromiumPath === undefined)(
         };
 
         expect(await page.getByRole("navigation").count()).toBe(0);
-        expect(await window.breaches()).toEqual([]);
+        expect(await window.accessibilityViolations()).toEqual([]);
         await logIn("taskmesh_none");
         await page.getByRole("alert").getByText("is unknown").waitFor();
         await logIn(reader);
@@ -47,32 +47,32 @@ describe.skipIf(chromiumPath === undefined)(
         await page.getByRole("link", { name: "Submit a task" }).waitFor();
         await window.close();
       },
-      WAIT_LIMIT_MS * 4,
+      WAIT_TIMEOUT_MS * 4,
     );
 
     test(
       "hides a payload without the operate permission, but shows data that equals the placeholder",
       async () => {
-        const { http } = shown.mesh;
+        const { http } = fixture.mesh;
         const submit = (queue: string) => http.submit({ type: "process", queue, data: "(hidden)" });
-        const [mailed, reported] = [await submit("mail"), await submit("reports")];
-        for (const [{ id }, words] of [
-          [mailed, '"(hidden)"'],
-          [reported, "Hidden: requires"],
+        const [mailTask, reportTask] = [await submit("mail"), await submit("reports")];
+        for (const [{ id }, expectedText] of [
+          [mailTask, '"(hidden)"'],
+          [reportTask, "Hidden: requires"],
         ] as const) {
-          const window = await shown.browser.open(`tasks/${id}`);
+          const window = await fixture.browser.open(`tasks/${id}`);
           const { page } = window;
           await page.getByLabel("Token").fill(operator);
           await page.getByRole("button", { name: "Log in" }).click();
-          await page.getByRole("region", { name: "Data" }).getByText(words).waitFor();
+          await page.getByRole("region", { name: "Data" }).getByText(expectedText).waitFor();
           await window.close();
         }
       },
-      WAIT_LIMIT_MS * 4,
+      WAIT_TIMEOUT_MS * 4,
     );
 
     test("a session cookie does not authorize cross-origin writes", async () => {
-      const { url } = shown.mesh.http;
+      const { url } = fixture.mesh.http;
       const login = await fetch(`${url}/session`, {
         method: "POST",
         headers: { "content-type": "application/json" },
@@ -80,8 +80,8 @@ describe.skipIf(chromiumPath === undefined)(
       });
       const [cookie = ""] = (login.headers.get("set-cookie") ?? "").split(";");
       const pause = async (headers: Readonly<Record<string, string>>): Promise<number> => {
-        const sent = { method: "POST", headers: { cookie, ...headers } };
-        return (await fetch(`${url}/queues/mail/pause`, sent)).status;
+        const request = { method: "POST", headers: { cookie, ...headers } };
+        return (await fetch(`${url}/queues/mail/pause`, request)).status;
       };
 
       expect((await fetch(`${url}/queues`, { headers: { cookie } })).status).toBe(200);

@@ -1,55 +1,55 @@
 // Tests the dashboard's mesh view: watching events, injecting faults and replaying history.
 import { describe, expect, test } from "vitest";
 import { waitFor } from "../support/wait-for.js";
-import { chromiumPath, showMesh, type DashboardWindow } from "./dashboard-page.js";
+import { chromiumPath, useDashboard, type DashboardWindow } from "./dashboard-page.js";
 
 describe.skipIf(chromiumPath === undefined)("the mesh in a browser (needs chromium)", () => {
-  const shown = showMesh({ config: { chaos: { enabled: true } } });
+  const fixture = useDashboard({ config: { chaos: { enabled: true } } });
 
-  const nodeOf = ({ page }: DashboardWindow, id: string, words: string) =>
-    page.getByRole("link", { name: new RegExp(`^${id} .*${words}`) });
+  const nodeLink = ({ page }: DashboardWindow, id: string, role: string) =>
+    page.getByRole("link", { name: new RegExp(`^${id} .*${role}`) });
 
   test("a partitioned leader is replaced, and the election can be replayed", async () => {
-    const window = await shown.browser.open("mesh");
+    const window = await fixture.browser.open("mesh");
     const { page } = window;
-    const old = await shown.mesh.leaderId();
-    const others = shown.mesh.nodeIds.filter((id) => id !== old);
-    await nodeOf(window, old, "leader").waitFor();
+    const oldLeader = await fixture.mesh.leaderId();
+    const others = fixture.mesh.nodeIds.filter((id) => id !== oldLeader);
+    await nodeLink(window, oldLeader, "leader").waitFor();
 
     for (const id of others) {
       await page
-        .getByRole("link", { name: new RegExp(`^Link (${old}–${id}|${id}–${old})`) })
+        .getByRole("link", { name: new RegExp(`^Link (${oldLeader}–${id}|${id}–${oldLeader})`) })
         .click();
       await page.getByRole("button", { name: "Cut", exact: true }).click();
       await page.getByRole("status").getByText("Cut: ").waitFor();
     }
-    const elected = page.getByRole("listitem").filter({ hasText: `${others[0]} won` });
-    const other = page.getByRole("listitem").filter({ hasText: `${others[1]} won` });
-    await elected.or(other).first().waitFor();
-    const successor = (await elected.count()) > 0 ? others[0] : others[1];
-    await nodeOf(window, successor ?? "", "leader").waitFor();
+    const firstWon = page.getByRole("listitem").filter({ hasText: `${others[0]} won` });
+    const secondWon = page.getByRole("listitem").filter({ hasText: `${others[1]} won` });
+    await firstWon.or(secondWon).first().waitFor();
+    const successor = (await firstWon.count()) > 0 ? others[0] : others[1];
+    await nodeLink(window, successor ?? "", "leader").waitFor();
     await page.getByRole("button", { name: "Heal all" }).click();
-    await nodeOf(window, old, "follower").waitFor();
+    await nodeLink(window, oldLeader, "follower").waitFor();
 
-    await elected.or(other).first().getByRole("button").click();
+    await firstWon.or(secondWon).first().getByRole("button").click();
     await page.getByRole("button", { name: "back to now" }).waitFor();
     await page.getByRole("button", { name: "Step back" }).click();
 
-    await nodeOf(window, successor ?? "", "candidate").waitFor();
+    await nodeLink(window, successor ?? "", "candidate").waitFor();
     expect(await page.getByRole("button", { name: "Heal all" }).count()).toBe(0);
     await page.getByRole("button", { name: "back to now" }).click();
-    await nodeOf(window, successor ?? "", "leader").waitFor();
+    await nodeLink(window, successor ?? "", "leader").waitFor();
     await window.close();
   }, 120_000);
 
   test("a frozen node is shown as keeping its tasks", async () => {
-    const { http } = shown.mesh;
-    const id = await shown.mesh.followerId();
+    const { http } = fixture.mesh;
+    const id = await fixture.mesh.followerId();
     await waitFor("the node is running a task", async () => {
       await http.submit({ type: "sleep", data: { ms: 600_000 } });
       return (await http.workers()).some((one) => one.id === id && one.running > 0);
     });
-    const window = await shown.browser.open("workers");
+    const window = await fixture.browser.open("workers");
     const notice = window.page.getByText(`${id}: not responding. It keeps its`);
 
     await http.expectOk("POST", `/chaos/nodes/${id}`, { action: "freeze" });
@@ -61,12 +61,12 @@ describe.skipIf(chromiumPath === undefined)("the mesh in a browser (needs chromi
   }, 120_000);
 
   test("the last ten minutes can be saved to a file and reopened", async () => {
-    const window = await shown.browser.open("mesh");
+    const window = await fixture.browser.open("mesh");
     const { page } = window;
-    const saving = page.waitForEvent("download");
+    const download = page.waitForEvent("download");
 
     await page.getByRole("button", { name: "Save recording" }).click();
-    const file = await (await saving).path();
+    const file = await (await download).path();
     await page.getByLabel("Open recording").setInputFiles(file);
 
     await page.getByRole("button", { name: "Close the recording" }).click();
@@ -75,10 +75,10 @@ describe.skipIf(chromiumPath === undefined)("the mesh in a browser (needs chromi
   }, 120_000);
 
   test("the page reports a lost gateway and reconnects to its replacement", async () => {
-    const window = await shown.browser.open("workers");
+    const window = await fixture.browser.open("workers");
     const { page } = window;
 
-    process.kill(shown.mesh.gatewayPid(), "SIGKILL");
+    process.kill(fixture.mesh.gatewayPid(), "SIGKILL");
 
     await page.getByText("reconnecting").waitFor();
     await page.getByText("live", { exact: true }).waitFor();
@@ -86,7 +86,7 @@ describe.skipIf(chromiumPath === undefined)("the mesh in a browser (needs chromi
   }, 120_000);
 
   test("the view links to pages that explain it", async () => {
-    const window = await shown.browser.open("mesh");
+    const window = await fixture.browser.open("mesh");
     const { page } = window;
 
     await page.getByRole("link", { name: "(Learn: replication)", exact: true }).click();
@@ -97,7 +97,7 @@ describe.skipIf(chromiumPath === undefined)("the mesh in a browser (needs chromi
   }, 120_000);
 
   test("keyboard shortcuts navigate, and a dialog lists them", async () => {
-    const window = await shown.browser.open("mesh");
+    const window = await fixture.browser.open("mesh");
     const { page } = window;
 
     await page.keyboard.press("?");

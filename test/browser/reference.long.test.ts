@@ -2,7 +2,7 @@
 import type { Locator } from "playwright-core";
 import { expect, onTestFinished, test } from "vitest";
 import { FakeMesh } from "../gateway/fake-mesh.js";
-import { chromiumPath, DashboardBrowser, WAIT_LIMIT_MS } from "./dashboard-page.js";
+import { chromiumPath, DashboardBrowser, WAIT_TIMEOUT_MS } from "./dashboard-page.js";
 
 test.skipIf(chromiumPath === undefined)(
   "/docs shows every call and contacts only its gateway (needs chromium)",
@@ -12,7 +12,7 @@ test.skipIf(chromiumPath === undefined)(
     const url = await mesh.listen();
     const browser = await DashboardBrowser.start(url);
     onTestFinished(() => browser.close());
-    const window = await browser.blank();
+    const window = await browser.openBlank();
     const { page } = window;
     const origins = new Set<string>();
     page.on("request", (request) => origins.add(new URL(request.url()).origin));
@@ -43,5 +43,5 @@ test.skipIf(chromiumPath === undefined)(
     expect([...origins]).toEqual([url]);
     await window.close();
   },
-  4 * WAIT_LIMIT_MS,
+  4 * WAIT_TIMEOUT_MS,
 );

@@ -2,17 +2,17 @@
 import { once } from "node:events";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { createWorker } from "taskmesh/worker";
-import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
-import { chromiumPath, showMesh } from "./dashboard-page.js";
+import { SUPPORTED_VERSION } from "../../src/queue/state/mesh-version.js";
+import { chromiumPath, useDashboard } from "./dashboard-page.js";
 
 const HOUR_MS = 3_600_000;
 
 describe.skipIf(chromiumPath === undefined)("steps in a browser (needs chromium)", () => {
-  const shown = showMesh({ nodes: 1 });
+  const fixture = useDashboard({ nodes: 1 });
 
   test("shows steps, waits and children, and cancels and retries related tasks", async () => {
-    const { http, ports } = shown.mesh;
-    await expect.poll(() => http.speaks(SPOKEN_VERSION)).toBe(true);
+    const { http, ports } = fixture.mesh;
+    await expect.poll(() => http.supportsVersion(SUPPORTED_VERSION)).toBe(true);
     const worker = createWorker({
       nodes: `127.0.0.1:${String(ports[1])}`,
       stopOnSignals: false,
@@ -36,28 +36,28 @@ describe.skipIf(chromiumPath === undefined)("steps in a browser (needs chromium)
     onTestFinished(() => worker.stop());
     const { id } = await http.submit({ type: "order" });
     const dependent = await http.submit({ type: "process", data: "survey", after: [id] });
-    const window = await shown.browser.open(`tasks/${id}`);
+    const window = await fixture.browser.open(`tasks/${id}`);
     const { page } = window;
     const timeline = page.getByRole("region", { name: "Steps and children" });
-    const seeRow = (hasText: RegExp) =>
+    const waitForRow = (hasText: RegExp) =>
       timeline.getByRole("listitem").filter({ hasText }).waitFor();
 
     await page.getByLabel("Status explanation").getByText('the event "approval"').waitFor();
-    await seeRow(/reserve step.*completed.*"shelf":7/);
-    await seeRow(/settle sleep.*completed/);
-    await seeRow(/coupon event.*timed out/);
-    await seeRow(/sleep child.*running/);
-    await seeRow(/approval event.*waiting.*times out in/);
+    await waitForRow(/reserve step.*completed.*"shelf":7/);
+    await waitForRow(/settle sleep.*completed/);
+    await waitForRow(/coupon event.*timed out/);
+    await waitForRow(/sleep child.*running/);
+    await waitForRow(/approval event.*waiting.*times out in/);
     await timeline.getByText("1 completed, 1 unfinished").waitFor();
     await timeline.getByText("receipt").click();
     await timeline.getByText('"currency": "EUR"').waitFor();
-    expect(await window.breaches()).toEqual([]);
+    expect(await window.accessibilityViolations()).toEqual([]);
 
     await page.getByRole("button", { name: "Cancel with descendants" }).click();
     await page.getByRole("dialog").getByRole("button", { name: "Cancel all" }).click();
-    await seeRow(/sleep child.*cancelled/);
-    await seeRow(/approval event.*abandoned/);
-    expect(await http.ended(dependent.id)).toMatchObject({ status: "cancelled" });
+    await waitForRow(/sleep child.*cancelled/);
+    await waitForRow(/approval event.*abandoned/);
+    expect(await http.waitUntilFinished(dependent.id)).toMatchObject({ status: "cancelled" });
     await page.getByRole("button", { name: "Retry with dependents" }).click();
     await expect.poll(() => http.task(dependent.id)).toMatchObject({ status: "scheduled" });
 
@@ -69,13 +69,13 @@ describe.skipIf(chromiumPath === undefined)("steps in a browser (needs chromium)
     await unrelated.waitFor();
 
     await window.goTo(`tasks/${(await http.submit({ type: "batch" })).id}`);
-    await seeRow(/children wait.*waiting.*0 of 1 finished/);
+    await waitForRow(/children wait.*waiting.*0 of 1 finished/);
     await window.close();
   });
 
   test("shows an external worker, its tasks and their progress, and sends an event", async () => {
-    const { http, ports } = shown.mesh;
-    await expect.poll(() => http.speaks(SPOKEN_VERSION)).toBe(true);
+    const { http, ports } = fixture.mesh;
+    await expect.poll(() => http.supportsVersion(SUPPORTED_VERSION)).toBe(true);
     const worker = createWorker({
       name: "reviewer",
       nodes: `127.0.0.1:${String(ports[1])}`,
@@ -92,7 +92,7 @@ describe.skipIf(chromiumPath === undefined)("steps in a browser (needs chromium)
     await worker.start();
     onTestFinished(() => worker.stop());
     const { id } = await http.submit({ type: "review" });
-    const window = await shown.browser.open("mesh");
+    const window = await fixture.browser.open("mesh");
     const { page } = window;
     const name = new RegExp(`reviewer~.*PID ${process.pid}`);
 
@@ -107,7 +107,7 @@ describe.skipIf(chromiumPath === undefined)("steps in a browser (needs chromium)
     await page.getByLabel("Value").fill('{"by": "ada"}');
     await page.getByRole("button", { name: "Send", exact: true }).click();
 
-    expect(JSON.stringify((await http.ended(id)).result)).toContain('{"by":"ada"}');
+    expect(JSON.stringify((await http.waitUntilFinished(id)).result)).toContain('{"by":"ada"}');
 
     await window.goTo(`tasks/${(await http.submit({ type: "scan" })).id}`);
     await page.getByRole("region", { name: "Progress" }).getByText('"page": 3').waitFor();

@@ -3,44 +3,48 @@ import { rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { describe, expect, test } from "vitest";
-import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
+import { SUPPORTED_VERSION } from "../../src/queue/state/mesh-version.js";
 import { waitFor } from "../support/wait-for.js";
-import { chromiumPath, showMesh } from "./dashboard-page.js";
+import { chromiumPath, useDashboard } from "./dashboard-page.js";
 
 const handlers = fileURLToPath(new URL("mail-handlers.mjs", import.meta.url));
-const MANY = 3_000;
-const FAILED = 12;
+const TOTAL_TASKS = 3_000;
+const FAILED_TASKS = 12;
 const BATCH = 500;
 
-interface Results {
+interface BatchResponse {
   readonly results: readonly { readonly task?: unknown }[];
 }
 
 describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)", () => {
-  const shown = showMesh({
+  const fixture = useDashboard({
     config: { worker: { handlers }, retries: { maxAttempts: 1 } },
   });
 
-  async function found(status: string): Promise<number> {
+  async function countTasks(status: string): Promise<number> {
     const path = `/tasks?status=${status}`;
-    return (await shown.mesh.http.expectOk<{ tasks: unknown[] }>("GET", path)).tasks.length;
+    return (await fixture.mesh.http.expectOk<{ tasks: unknown[] }>("GET", path)).tasks.length;
   }
 
   /** On a busy machine, the leader may reject some tasks. They are resubmitted with the same keys. */
   async function submitAll(tasks: readonly object[]): Promise<void> {
-    let left = tasks;
-    const submitSome = async (): Promise<boolean> => {
-      const some = left.slice(0, BATCH);
-      const { results } = await shown.mesh.http.expectOk<Results>("POST", "/tasks/batch", some);
-      left = left.filter((_, at) => at >= BATCH || results[at]?.task === undefined);
-      return left.length === 0;
+    let remaining = tasks;
+    const submitBatch = async (): Promise<boolean> => {
+      const batch = remaining.slice(0, BATCH);
+      const { results } = await fixture.mesh.http.expectOk<BatchResponse>(
+        "POST",
+        "/tasks/batch",
+        batch,
+      );
+      remaining = remaining.filter((_, at) => at >= BATCH || results[at]?.task === undefined);
+      return remaining.length === 0;
     };
-    await waitFor("all tasks are accepted", submitSome, 90_000);
+    await waitFor("all tasks are accepted", submitBatch, 90_000);
   }
 
   test("a task is submitted from the page and followed to completion", async () => {
-    await shown.mesh.http.submit({ type: "mail", data: { to: "ada" } });
-    const window = await shown.browser.open("tasks");
+    await fixture.mesh.http.submit({ type: "mail", data: { to: "ada" } });
+    const window = await fixture.browser.open("tasks");
     const { page } = window;
     await page.getByRole("link", { name: "Submit a task" }).click();
     await page.getByRole("combobox", { name: "Type", exact: true }).selectOption("mail");
@@ -55,21 +59,21 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
     await data.fill('{"to": "grace"}');
     await page.getByRole("button", { name: "Submit" }).click();
 
-    const story = page.getByRole("list", { name: "Task history" });
-    await story.getByRole("heading", { name: "Completed" }).waitFor();
-    await story
+    const history = page.getByRole("list", { name: "Task history" });
+    await history.getByRole("heading", { name: "Completed" }).waitFor();
+    await history
       .getByText(/^term \d+, index \d+$/)
       .first()
       .waitFor();
     await page.getByRole("region", { name: "Result" }).getByText('"sent": "grace"').waitFor();
-    expect(await window.breaches()).toEqual([]);
+    expect(await window.accessibilityViolations()).toEqual([]);
     await window.close();
   }, 60_000);
 
   test("a debounced task is submitted, edited and deleted", async () => {
-    const { http } = shown.mesh;
-    await expect.poll(() => http.speaks(SPOKEN_VERSION)).toBe(true);
-    const window = await shown.browser.open("tasks/new?type=mail");
+    const { http } = fixture.mesh;
+    await expect.poll(() => http.supportsVersion(SUPPORTED_VERSION)).toBe(true);
+    const window = await fixture.browser.open("tasks/new?type=mail");
     const { page } = window;
     await page.getByText("keys and retention").click();
     await page.getByLabel("Debounce key").fill("doc 1");
@@ -85,7 +89,10 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
     await page.getByLabel("Start in").fill("0");
     await page.getByLabel("Priority").fill("9");
     await page.keyboard.press("Enter");
-    expect(await http.ended(id)).toMatchObject({ priority: 9, result: { sent: "newer" } });
+    expect(await http.waitUntilFinished(id)).toMatchObject({
+      priority: 9,
+      result: { sent: "newer" },
+    });
 
     await page.getByRole("button", { name: "Delete…" }).click();
     await page.getByRole("button", { name: "Delete task" }).click();
@@ -96,11 +103,13 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
   });
 
   test("the finished tasks of a key are deleted together", async () => {
-    const { http } = shown.mesh;
+    const { http } = fixture.mesh;
     const finish = async (uniqueKey: string) =>
-      http.ended((await http.submit({ type: "mail", data: { to: "ada" }, uniqueKey })).id);
+      http.waitUntilFinished(
+        (await http.submit({ type: "mail", data: { to: "ada" }, uniqueKey })).id,
+      );
     const [{ id }, other] = [await finish("erase"), await finish("keep"), await finish("erase")];
-    const window = await shown.browser.open(`tasks/${id}`);
+    const window = await fixture.browser.open(`tasks/${id}`);
     const { page } = window;
 
     await page.getByRole("link", { name: "erase" }).click();
@@ -114,40 +123,44 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
   });
 
   test("a few failed tasks are found among many and retried", async () => {
-    const downWhile = path.join(shown.mesh.folder, "mail-is-down");
+    const downWhile = path.join(fixture.mesh.folder, "mail-is-down");
     writeFileSync(downWhile, "");
-    const tasks = Array.from({ length: MANY }, (_, at) => {
-      const fails = at % (MANY / FAILED) === 0;
+    const tasks = Array.from({ length: TOTAL_TASKS }, (_, at) => {
+      const fails = at % (TOTAL_TASKS / FAILED_TASKS) === 0;
       const data = { to: `reader ${at}`, ...(fails ? { downWhile } : {}) };
       return { type: "mail", idempotencyKey: `mail ${at}`, data };
     });
     await submitAll(tasks);
-    await waitFor("the failing tasks are dead", async () => (await found("dead")) === FAILED, 90_000);
-    const window = await shown.browser.open("tasks");
+    await waitFor(
+      "the failing tasks are dead",
+      async () => (await countTasks("dead")) === FAILED_TASKS,
+      90_000,
+    );
+    const window = await fixture.browser.open("tasks");
     const { page } = window;
 
     await page.getByLabel("Error contains").fill("mail server");
     await page.getByLabel("Error contains").press("Enter");
-    await page.getByText(`${FAILED} found`, { exact: true }).waitFor();
+    await page.getByText(`${FAILED_TASKS} found`, { exact: true }).waitFor();
     rmSync(downWhile);
     await page.getByRole("button", { name: "Select all matching" }).click();
     await page.getByRole("button", { name: "Retry…" }).click();
-    const question = page.getByRole("dialog", { name: `Retry ${FAILED} tasks?` });
-    await question.getByRole("button", { name: `Retry ${FAILED}` }).click();
+    const dialog = page.getByRole("dialog", { name: `Retry ${FAILED_TASKS} tasks?` });
+    await dialog.getByRole("button", { name: `Retry ${FAILED_TASKS}` }).click();
 
-    await page.getByText(`${FAILED} tasks retried.`).waitFor();
+    await page.getByText(`${FAILED_TASKS} tasks retried.`).waitFor();
     await page.getByText("No task matches all of these filters.").waitFor();
-    expect(await found("dead")).toBe(0);
+    expect(await countTasks("dead")).toBe(0);
     await window.close();
   }, 240_000);
 
   test("a scheduled task is selected and cancelled using only the keyboard", async () => {
-    const { id } = await shown.mesh.http.submit({
+    const { id } = await fixture.mesh.http.submit({
       type: "mail",
       data: { to: "later" },
       delayMs: 3_600_000,
     });
-    const window = await shown.browser.open("tasks?status=scheduled");
+    const window = await fixture.browser.open("tasks?status=scheduled");
     const { page } = window;
 
     await page.getByRole("grid", { name: "Tasks" }).focus();
@@ -157,7 +170,7 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
     await page.getByRole("button", { name: "Cancel 1" }).press("Enter");
 
     await page.getByText("1 task cancelled.").waitFor();
-    expect((await shown.mesh.http.task(id)).status).toBe("cancelled");
+    expect((await fixture.mesh.http.task(id)).status).toBe("cancelled");
     await window.close();
   }, 60_000);
 });

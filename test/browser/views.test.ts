@@ -6,7 +6,7 @@ import type { BrowserContextOptions } from "playwright-core";
 import { beforeAll, describe, expect, test } from "vitest";
 import { packageRoot } from "../cli/built-cli.js";
 import type { MeshProcess } from "../support/mesh-process.js";
-import { chromiumPath, showMesh } from "./dashboard-page.js";
+import { chromiumPath, useDashboard } from "./dashboard-page.js";
 
 const VIEWS = [
   "mesh",
@@ -19,52 +19,56 @@ const VIEWS = [
   "health",
 ] as const;
 
-interface Look extends BrowserContextOptions {
+interface Appearance extends BrowserContextOptions {
   /** The only rules to check. The dark theme, for example, differs only in its colours. */
   readonly rules?: readonly string[];
 }
 
-const LOOKS: Readonly<Record<string, Look>> = {
+const APPEARANCES: Readonly<Record<string, Appearance>> = {
   light: { colorScheme: "light" },
   dark: { colorScheme: "dark", rules: ["color-contrast"] },
   phone: { colorScheme: "light", viewport: { width: 390, height: 844 } },
 };
 
 const images = path.join(packageRoot, "docs/images");
-const isKept = process.env["KEEP_IMAGES"] === "true";
+const savesImages = process.env["KEEP_IMAGES"] === "true";
 
 describe.skipIf(chromiumPath === undefined)("every view (needs chromium)", () => {
-  const shown = showMesh({ config: { chaos: { enabled: true } } });
-  beforeAll(() => someWork(shown.mesh), 60_000);
+  const fixture = useDashboard({ config: { chaos: { enabled: true } } });
+  beforeAll(() => createSampleData(fixture.mesh), 60_000);
 
-  test.for(Object.entries(LOOKS))(
+  test.for(Object.entries(APPEARANCES))(
     "renders without accessibility violations: %s",
     { timeout: 120_000 },
-    async ([look, { rules, ...options }]) => {
-      const window = await shown.browser.open("mesh", { ...options, reducedMotion: "reduce" });
-      const breaches: string[] = [];
+    async ([appearance, { rules, ...options }]) => {
+      const window = await fixture.browser.open("mesh", { ...options, reducedMotion: "reduce" });
+      const violations: string[] = [];
       for (const view of VIEWS) {
         await window.goTo(view);
-        breaches.push(...(await window.breaches(rules)).map((breach) => `${view}: ${breach}`));
-        if (!isKept) continue;
+        violations.push(
+          ...(await window.accessibilityViolations(rules)).map(
+            (violation) => `${view}: ${violation}`,
+          ),
+        );
+        if (!savesImages) continue;
         mkdirSync(images, { recursive: true });
         const [name = ""] = view.split(/[/?]/);
         const file = view.includes("learn") ? "learn" : name;
-        await window.page.screenshot({ path: path.join(images, `${file}-${look}.png`) });
+        await window.page.screenshot({ path: path.join(images, `${file}-${appearance}.png`) });
       }
-      const others = (await window.views()).filter(
+      const uncheckedViews = (await window.views()).filter(
         (name) => !VIEWS.some((view) => view.startsWith(name)),
       );
       await window.close();
 
-      expect(breaches).toEqual([]);
-      expect(others, "views that are missing from VIEWS").toEqual([]);
+      expect(violations).toEqual([]);
+      expect(uncheckedViews, "views that are missing from VIEWS").toEqual([]);
     },
   );
 });
 
 /** Creates sample data for every view. */
-async function someWork({ http }: MeshProcess): Promise<void> {
+async function createSampleData({ http }: MeshProcess): Promise<void> {
   const tasks = [
     ...Array.from({ length: 40 }, (_, at) => ({ type: "process", data: `letter ${at}` })),
     ...Array.from({ length: 12 }, () => ({
@@ -78,7 +82,7 @@ async function someWork({ http }: MeshProcess): Promise<void> {
   await http.expectOk("POST", "/tasks/batch", tasks);
   const schedule = { cron: "0 7 * * 1-5", timezone: "Europe/Berlin", task: { type: "process" } };
   await http.expectOk("PUT", "/schedules/morning-report", schedule);
-  if (isKept) {
+  if (savesImages) {
     // A backlog that drains gives the charts in the screenshots some history.
     const backlog = Array.from({ length: 700 }, (_, at) => ({
       type: "sleep",
@@ -86,7 +90,9 @@ async function someWork({ http }: MeshProcess): Promise<void> {
       queue: "mail",
     }));
     await http.expectOk("POST", "/tasks/batch", backlog);
-    await http.ended((await http.submit({ type: "process", data: "last", queue: "mail" })).id);
+    await http.waitUntilFinished(
+      (await http.submit({ type: "process", data: "last", queue: "mail" })).id,
+    );
   }
   await http.expectOk("POST", "/cluster/transfer");
 }

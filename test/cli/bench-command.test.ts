@@ -9,12 +9,12 @@ const counts = { scheduled: 0, pending: 0, running: 0, completed: 5, dead: 1, ca
 let server: Server;
 let url: string;
 /** The numbers of acknowledged and finished tasks. */
-let taken = 0;
-let ended = 0;
+let accepted = 0;
+let finished = 0;
 /** Decides how the gateway handles a submission. */
-let answer: (n: number) => "taken" | "refused" | "dies" = () => "taken";
-let died = 0;
-let indexWasAsked = false;
+let decideOutcome: (n: number) => "taken" | "refused" | "dies" = () => "taken";
+let deadCount = 0;
+let wasIndexQueried = false;
 
 beforeAll(async () => {
   buildCli();
@@ -26,28 +26,33 @@ beforeAll(async () => {
     switch (`${request.method} ${request.url}`) {
       case "GET /queues/bench":
         // Each poll finishes more tasks.
-        ended = Math.min(taken, indexWasAsked ? ended + 10 : ended);
+        finished = Math.min(accepted, wasIndexQueried ? finished + 10 : finished);
         send(200, {
-          counts: { ...counts, pending: taken - ended, completed: 5 + ended, dead: 1 + died },
+          counts: {
+            ...counts,
+            pending: accepted - finished,
+            completed: 5 + finished,
+            dead: 1 + deadCount,
+          },
         });
         break;
       case "GET /queues/busy":
         send(200, { counts: { ...counts, running: 1 } });
         break;
       case "GET /cluster":
-        indexWasAsked = true;
-        send(200, { redisAppliedIndex: taken });
+        wasIndexQueried = true;
+        send(200, { redisAppliedIndex: accepted });
         break;
       case "POST /tasks": {
-        const fate = answer(taken);
-        if (fate === "refused") {
+        const outcome = decideOutcome(accepted);
+        if (outcome === "refused") {
           send(503, { title: "Service Unavailable", detail: "no leader", code: "no_leader" });
-          answer = () => "taken";
+          decideOutcome = () => "taken";
           break;
         }
-        taken += 1;
-        if (fate === "dies") died += 1;
-        send(201, { id: `t${taken}`, durability: { level: "quorum", index: taken } });
+        accepted += 1;
+        if (outcome === "dies") deadCount += 1;
+        send(201, { id: `t${accepted}`, durability: { level: "quorum", index: accepted } });
         break;
       }
       default:
@@ -61,13 +66,13 @@ beforeAll(async () => {
 }, 120_000);
 afterAll(() => server.close());
 beforeEach(() => {
-  taken = ended = died = 0;
-  indexWasAsked = false;
-  answer = () => "taken";
+  accepted = finished = deadCount = 0;
+  wasIndexQueried = false;
+  decideOutcome = () => "taken";
 });
 
-const bench = (...more: string[]) =>
-  cli(["bench", "--tasks", "40", "--clients", "4", "--json", "--url", url, ...more]);
+const bench = (...extraArgs: string[]) =>
+  cli(["bench", "--tasks", "40", "--clients", "4", "--json", "--url", url, ...extraArgs]);
 
 test("reports acknowledged and completed counts once all tasks have finished", async () => {
   const { code, stdout, stderr } = await bench();
@@ -78,11 +83,11 @@ test("reports acknowledged and completed counts once all tasks have finished", a
     ...["tasks", "clients", "batch", "acknowledged", "refused", "completed"],
     ...["acknowledgedPerSecond", "completedPerSecond", "answerMedianMs", "answer99Ms"],
   ]);
-  expect([taken, ended]).toEqual([40, 40]);
+  expect([accepted, finished]).toEqual([40, 40]);
 });
 
 test("fails if tasks are rejected, and reports the first reason", async () => {
-  answer = (n) => (n >= 7 ? "refused" : "taken");
+  decideOutcome = (n) => (n >= 7 ? "refused" : "taken");
 
   const { code, stdout, stderr } = await bench();
 
@@ -92,7 +97,7 @@ test("fails if tasks are rejected, and reports the first reason", async () => {
 });
 
 test("fails if tasks do not complete", async () => {
-  answer = (n) => (n < 3 ? "dies" : "taken");
+  decideOutcome = (n) => (n < 3 ? "dies" : "taken");
 
   const { code, stderr } = await bench();
 
@@ -102,6 +107,6 @@ test("fails if tasks do not complete", async () => {
 test("rejects a queue that has other unfinished tasks", async () => {
   const { code, stderr } = await bench("--queue", "busy");
 
-  expect([code, taken]).toEqual([2, 0]);
+  expect([code, accepted]).toEqual([2, 0]);
   expect(stderr).toContain("choose another with --queue");
 });

@@ -9,7 +9,7 @@ import { startTimeOf } from "../../src/lock/holder.mjs";
 export const packageRoot = fileURLToPath(new URL("../..", import.meta.url));
 export const cliEntry = path.join(packageRoot, "dist/cli/child.js");
 
-export interface Ended {
+export interface ProcessResult {
   readonly code: number | null;
   readonly stdout: string;
   readonly stderr: string;
@@ -23,13 +23,13 @@ export function buildCli(): void {
 }
 
 /** Returns this process's environment without the variables that configure a mesh. */
-export function plainEnvironment(more: NodeJS.ProcessEnv = {}): NodeJS.ProcessEnv {
-  const kept = Object.entries(process.env).filter(
+export function plainEnvironment(extra: NodeJS.ProcessEnv = {}): NodeJS.ProcessEnv {
+  const inherited = Object.entries(process.env).filter(
     ([name]) =>
       name === "TASKMESH_REDIS_SERVER" ||
       (!name.startsWith("TASKMESH_") && !name.startsWith("npm_") && name !== "REDIS_URL"),
   );
-  return { ...Object.fromEntries(kept), ...more };
+  return { ...Object.fromEntries(inherited), ...extra };
 }
 
 /** Starts the CLI in an empty directory. */
@@ -42,7 +42,7 @@ export function startCli(args: readonly string[], env: NodeJS.ProcessEnv = {}): 
 }
 
 /** Collects a process's output until it exits. */
-export function ended(child: ChildProcess): Promise<Ended> {
+export function waitForExit(child: ChildProcess): Promise<ProcessResult> {
   let stdout = "";
   let stderr = "";
   child.stdout?.on("data", (chunk: Buffer) => (stdout += chunk.toString()));
@@ -54,8 +54,8 @@ export function ended(child: ChildProcess): Promise<Ended> {
 }
 
 /** Runs the CLI until it exits. */
-export function cli(args: readonly string[], env: NodeJS.ProcessEnv = {}): Promise<Ended> {
-  return ended(startCli(args, env));
+export function cli(args: readonly string[], env: NodeJS.ProcessEnv = {}): Promise<ProcessResult> {
+  return waitForExit(startCli(args, env));
 }
 
 /** Whether the process is running. A zombie process does not count. */

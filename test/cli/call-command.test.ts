@@ -47,11 +47,11 @@ describe("taskmesh call", () => {
     const { code, stdout } = await call(address, "WatchTasks", '{"fromIndex":"7"}');
 
     expect(code).toBe(0);
-    const answers = stdout
+    const responses = stdout
       .trimEnd()
       .split("\n")
       .map((line) => JSON.parse(line) as unknown);
-    expect(answers).toMatchObject([
+    expect(responses).toMatchObject([
       { id: "a", index: "7" },
       { id: "b", index: "7" },
     ]);

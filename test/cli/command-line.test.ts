@@ -23,9 +23,9 @@ const cutLink = {
   ...{ from: "n1", to: "n2", cut: true, delayMs: 0, jitterMs: 50, loss: 0.1 },
   ...{ healsInMs: 2_500, at: ["n1", "n2"] },
 };
-const reach = { at: ["n1"], unreachable: [{ id: "n2", reason: "no connection" }] };
+const chaosResult = { at: ["n1"], unreachable: [{ id: "n2", reason: "no connection" }] };
 
-const why = {
+const explanation = {
   id: "01WHY",
   status: "pending",
   reasons: [
@@ -67,7 +67,7 @@ beforeAll(async () => {
       response.end(`id: ${id}\nevent: task\ndata: ${JSON.stringify(data)}\n\n`);
       return;
     }
-    void answer(request).then(([status, body]) => {
+    void respond(request).then(([status, body]) => {
       response.writeHead(status, { "content-type": "application/json" });
       response.end(JSON.stringify(body));
     });
@@ -85,7 +85,7 @@ const queue = {
   counts: { scheduled: 0, pending: 7, running: 0, completed: 1, dead: 0, cancelled: 0 },
 };
 
-async function answer(request: IncomingMessage): Promise<[number, unknown]> {
+async function respond(request: IncomingMessage): Promise<[number, unknown]> {
   let text = "";
   for await (const chunk of request) text += String(chunk);
   const line = `${request.method ?? ""} ${request.url ?? ""}`;
@@ -93,12 +93,12 @@ async function answer(request: IncomingMessage): Promise<[number, unknown]> {
   if (line === "POST /tasks") return [201, { ...task, status: "pending" }];
   if (line === "GET /tasks?status=completed&limit=5") return [200, { tasks: [task, task] }];
   if (line.startsWith("GET /tasks/01TASK")) return [200, task];
-  if (line === "GET /tasks/01WHY/why") return [200, why];
+  if (line === "GET /tasks/01WHY/why") return [200, explanation];
   if (line.startsWith("GET /queues")) return [200, { queues: [queue], nextCursor: null }];
   if (line.includes("/queues/mail")) return [200, queue];
   if (line.endsWith("/schedules/nightly")) return [201, { name: "nightly", fired: 0 }];
   if (line === "GET /chaos/links") return [200, { links: [cutLink], unreachable: [] }];
-  if (line.includes("/chaos")) return [200, reach];
+  if (line.includes("/chaos")) return [200, chaosResult];
   if (line === "GET /health") return [503, { status: "unhealthy", reasons: ["no leader"] }];
   if (line === "POST /workers/n2/drain") return [200, { id: "n2", state: "draining", running: 3 }];
   if (line === "POST /workers/n3/drain") return [200, { id: "n3", state: "drained", running: 0 }];
@@ -122,7 +122,7 @@ attempt 1 on n3 (entry 58)
 `);
 
     const json = await cli(["why", "01WHY", "--json", "--url", url]);
-    expect([json.code, JSON.parse(json.stdout)]).toEqual([0, why]);
+    expect([json.code, JSON.parse(json.stdout)]).toEqual([0, explanation]);
     expect((await cli(["why", "01NONE", "--url", url])).code).toBe(1);
   });
 
@@ -137,8 +137,8 @@ attempt 1 on n3 (entry 58)
     }
 
     expect(text).toMatch(/01TASK +pending +process\n.*01TASK +running +process\n/);
-    const asked = requests.filter(({ line }) => line === "GET /events?queue=mail");
-    expect(asked.slice(0, 2).map(({ body }) => body)).toEqual([undefined, "7-0"]);
+    const eventRequests = requests.filter(({ line }) => line === "GET /events?queue=mail");
+    expect(eventRequests.slice(0, 2).map(({ body }) => body)).toEqual([undefined, "7-0"]);
   });
 
   test("schedule saves a schedule with options, shows it without options, and deletes it", async () => {
@@ -198,20 +198,20 @@ attempt 1 on n3 (entry 58)
       "DELETE /chaos/links?from=n1&to=n2&both=true",
       "DELETE /chaos",
     ]);
-    expect(JSON.parse(all.stdout)).toEqual(reach);
+    expect(JSON.parse(all.stdout)).toEqual(chaosResult);
   });
 
   test.each([
     [["--delete", "--cron", "* * * * *"], "--delete cannot be combined with other options"],
     [["--pause", "--resume"], "--pause cannot be combined with other options"],
     [["--replace", "--cron", "* * * * *"], "specify --type, and --cron or --every"],
-  ])("schedule %j is rejected without sending a request", async (options, said) => {
+  ])("schedule %j is rejected without sending a request", async (options, message) => {
     const before = requests.length;
 
     const { code, stderr } = await cli(["schedule", "nightly", ...options, "--url", url]);
 
     expect(code).toBe(2);
-    expect(stderr).toContain(said);
+    expect(stderr).toContain(message);
     expect(requests).toHaveLength(before);
   });
 
@@ -231,18 +231,18 @@ attempt 1 on n3 (entry 58)
       expect(requests.at(-1)?.line).toBe(`POST /queues/mail/${action}`);
     }
     expect((await cli(["queues", "--url", url])).stdout).toMatch(/mail +paused +0 +7 +0 +1/);
-    for (const wrong of [
+    for (const invalidArgs of [
       ["--burst", "2"],
       ["--rate", "ten/s"],
     ]) {
-      const { code, stderr } = await cli(["queue", "set", "mail", ...wrong, "--url", url]);
+      const { code, stderr } = await cli(["queue", "set", "mail", ...invalidArgs, "--url", url]);
       expect([code, stderr]).toEqual([2, expect.stringMatching(/--rate/)]);
     }
   });
 
   test("drain reports the node's state, and --wait reports when it can be stopped", async () => {
-    const begun = await cli(["drain", "n2", "--url", url]);
-    expect([begun.code, begun.stdout]).toEqual([0, expect.stringMatching(/n2 .*draining +3/)]);
+    const started = await cli(["drain", "n2", "--url", url]);
+    expect([started.code, started.stdout]).toEqual([0, expect.stringMatching(/n2 .*draining +3/)]);
 
     const done = await cli(["drain", "n3", "--wait", "10s", "--url", url]);
     expect([done.code, done.stdout]).toEqual([

@@ -18,7 +18,7 @@ const valuesFor = async (...words: readonly string[]): Promise<readonly string[]
 /**
  * Values that must never reach the shell: a completion directive, an option, a newline and an escape sequence.
  */
-const NO_NAMES = [":files", "--all", "two\nlines", "\u001b[2J"];
+const UNSAFE_VALUES = [":files", "--all", "two\nlines", "\u001b[2J"];
 const QUEUES = ["mail", "pdf", "log;echo ran>ran"];
 
 let gateway: FakeGateway;
@@ -26,7 +26,7 @@ beforeAll(async () => {
   gateway = await FakeGateway.start((line) => {
     if (line.startsWith("GET /queues")) return [200, { queues: QUEUES.map((name) => ({ name })) }];
     if (line === "GET /workers")
-      return [200, { workers: [{ id: "n1", types: ["process", "*", ...NO_NAMES] }] }];
+      return [200, { workers: [{ id: "n1", types: ["process", "*", ...UNSAFE_VALUES] }] }];
     if (line.startsWith("GET /tasks"))
       return [
         200,
@@ -38,14 +38,14 @@ beforeAll(async () => {
 afterAll(() => gateway.close());
 
 describe("completion candidates", () => {
-  const withCommands = (
+  const flattenCommands = (
     command: Command,
     words: readonly string[],
   ): (readonly [string, Command])[] => [
     [words.join(" "), command],
-    ...command.commands.flatMap((one) => withCommands(one, [...words, one.name()])),
+    ...command.commands.flatMap((one) => flattenCommands(one, [...words, one.name()])),
   ];
-  const commands = root.commands.flatMap((one) => withCommands(one, [one.name()]));
+  const commands = root.commands.flatMap((one) => flattenCommands(one, [one.name()]));
 
   test("include all commands for the first word", async () => {
     expect(await valuesFor("")).toEqual(
@@ -83,20 +83,20 @@ describe("completion candidates", () => {
   });
 
   test("include the gateway's current queues, nodes, types, tasks and keys", async () => {
-    const at = ["--url", gateway.url];
+    const urlArgs = ["--url", gateway.url];
 
-    expect(await valuesFor("queue", "pause", ...at, "")).toEqual(QUEUES);
-    expect(await valuesFor("drain", ...at, "")).toEqual(["n1"]);
-    expect(await valuesFor("submit", ...at, "")).toEqual(["process"]);
-    expect(await valuesFor("edit", ...at, "")).toEqual(["a", "b", "c"]);
-    expect(await valuesFor("tasks", ...at, "--unique-key", "")).toEqual(["u"]);
+    expect(await valuesFor("queue", "pause", ...urlArgs, "")).toEqual(QUEUES);
+    expect(await valuesFor("drain", ...urlArgs, "")).toEqual(["n1"]);
+    expect(await valuesFor("submit", ...urlArgs, "")).toEqual(["process"]);
+    expect(await valuesFor("edit", ...urlArgs, "")).toEqual(["a", "b", "c"]);
+    expect(await valuesFor("tasks", ...urlArgs, "--unique-key", "")).toEqual(["u"]);
   });
 
   test("omit gateway values if the gateway is unreachable", async () => {
-    const at = ["--url", "http://127.0.0.1:1"];
+    const urlArgs = ["--url", "http://127.0.0.1:1"];
 
-    expect(await valuesFor("queue", "pause", ...at, "")).toEqual([]);
-    expect(await valuesFor("chaos", "cut", ...at, "")).toEqual(["gateway", "redis"]);
+    expect(await valuesFor("queue", "pause", ...urlArgs, "")).toEqual([]);
+    expect(await valuesFor("chaos", "cut", ...urlArgs, "")).toEqual(["gateway", "redis"]);
   });
 });
 
@@ -107,7 +107,7 @@ const SHELLS = [
 ] as const;
 
 describe.each(SHELLS)("$shell", ({ shell, start }) => {
-  const isThere = hasTerminals && spawnSync(shell, ["--version"]).status === 0;
+  const isInstalled = hasTerminals && spawnSync(shell, ["--version"]).status === 0;
   const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-completion-"));
   let terminal: PseudoTerminal | undefined;
   beforeAll(() => {
@@ -120,7 +120,7 @@ describe.each(SHELLS)("$shell", ({ shell, start }) => {
   afterEach(() => terminal?.close());
   afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-  test.skipIf(!isThere)(
+  test.skipIf(!isInstalled)(
     `completes input without executing any of it (needs ${shell})`,
     async () => {
       const env = plainEnvironment({

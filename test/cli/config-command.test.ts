@@ -14,11 +14,12 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
-const config = (content: unknown) => writeFileSync(file, JSON.stringify(content, undefined, 2));
+const writeConfig = (content: unknown) =>
+  writeFileSync(file, JSON.stringify(content, undefined, 2));
 
 describe("taskmesh config check", () => {
   test("names the sources that it validated", async () => {
-    config({ nodes: { count: 5 } });
+    writeConfig({ nodes: { count: 5 } });
 
     const { code, stdout } = await cli(["config", "check", "--config", file]);
 
@@ -26,7 +27,7 @@ describe("taskmesh config check", () => {
   });
 
   test("prints one line per error in the file and the environment", async () => {
-    config({ nodes: { count: 0, prot: 1 } });
+    writeConfig({ nodes: { count: 0, prot: 1 } });
 
     const { code, stdout, stderr } = await cli(["config", "check", "--config", file], {
       TASKMESH_GATEWAY_PROT: "1",
@@ -42,15 +43,15 @@ describe("taskmesh config check", () => {
 
 describe("taskmesh config show", () => {
   test("shows every value with its source", async () => {
-    config({ nodes: { count: 5 } });
+    writeConfig({ nodes: { count: 5 } });
 
     const { stdout } = await cli(["config", "show", "--config", file, "--json"], {
       TASKMESH_GATEWAY_PORT: "5123",
     });
 
-    const shown = JSON.parse(stdout) as { file: string; values: Record<string, unknown> };
-    expect(shown.file).toBe(file);
-    expect(shown.values).toMatchObject({
+    const output = JSON.parse(stdout) as { file: string; values: Record<string, unknown> };
+    expect(output.file).toBe(file);
+    expect(output.values).toMatchObject({
       "nodes.count": { value: 5, kind: "file", place: `${file}:3:5` },
       "gateway.port": { value: 5123, kind: "environment", place: "TASKMESH_GATEWAY_PORT" },
       "worker.concurrency": { value: 20, kind: "default" },
@@ -58,7 +59,9 @@ describe("taskmesh config show", () => {
   });
 
   test("redacts passwords in every form", async () => {
-    config({ redis: { sentinels: ["a:1"], sentinelPassword: "hidden1", password: "hidden2" } });
+    writeConfig({
+      redis: { sentinels: ["a:1"], sentinelPassword: "hidden1", password: "hidden2" },
+    });
     const sentinels = await cli(["config", "show", "--config", file]);
     const url = await cli(["config", "show", "--set"], {
       REDIS_URL: "redis://me:hidden3@host:6379",
@@ -70,7 +73,7 @@ describe("taskmesh config show", () => {
   });
 
   test("--set shows only explicitly set values", async () => {
-    config({ nodes: { count: 5 } });
+    writeConfig({ nodes: { count: 5 } });
 
     const { stdout } = await cli(["config", "show", "--set", "--config", file]);
 

@@ -4,10 +4,10 @@ import { expect, test } from "vitest";
 import { optimizerThreshold } from "../../src/cli/launcher/optimizer.js";
 
 test("the running V8 supports the chosen flag", () => {
-  const known = execFileSync(process.execPath, ["--v8-options"], { encoding: "utf8" });
+  const supportedFlags = execFileSync(process.execPath, ["--v8-options"], { encoding: "utf8" });
 
   const name = optimizerThreshold()?.flag ?? "";
-  expect(known).toContain(`${name} (`);
+  expect(supportedFlags).toContain(`${name} (`);
 });
 
 test("no flag is set for an unknown V8 version", () => {

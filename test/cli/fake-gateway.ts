@@ -2,7 +2,7 @@
 import { once } from "node:events";
 import { createServer, type Server } from "node:http";
 
-export interface Asked {
+export interface RecordedRequest {
   readonly line: string;
   readonly body: unknown;
   /** The `authorization` header. */
@@ -10,11 +10,11 @@ export interface Asked {
 }
 
 export class FakeGateway {
-  readonly asked: Asked[] = [];
+  readonly requests: RecordedRequest[] = [];
   readonly #server: Server;
 
   private constructor(
-    answer: (line: string, asked: readonly Asked[]) => readonly [number, unknown],
+    respond: (line: string, requests: readonly RecordedRequest[]) => readonly [number, unknown],
   ) {
     this.#server = createServer((request, response) => {
       const chunks: Buffer[] = [];
@@ -23,18 +23,18 @@ export class FakeGateway {
         const text = Buffer.concat(chunks).toString();
         const line = `${request.method ?? ""} ${request.url ?? ""}`;
         const body = text === "" ? undefined : (JSON.parse(text) as unknown);
-        this.asked.push({ line, body, authorization: request.headers.authorization });
-        const [status, answered] = answer(line, this.asked);
+        this.requests.push({ line, body, authorization: request.headers.authorization });
+        const [status, responseBody] = respond(line, this.requests);
         response.writeHead(status, { "content-type": "application/json" });
-        response.end(JSON.stringify(answered));
+        response.end(JSON.stringify(responseBody));
       });
     });
   }
 
   static async start(
-    answer: (line: string, asked: readonly Asked[]) => readonly [number, unknown],
+    respond: (line: string, requests: readonly RecordedRequest[]) => readonly [number, unknown],
   ): Promise<FakeGateway> {
-    const gateway = new FakeGateway(answer);
+    const gateway = new FakeGateway(respond);
     gateway.#server.listen(0, "127.0.0.1");
     await once(gateway.#server, "listening");
     return gateway;
@@ -42,7 +42,8 @@ export class FakeGateway {
 
   get url(): string {
     const address = this.#server.address();
-    if (address === null || typeof address === "string") throw new Error("the fake gateway is not listening");
+    if (address === null || typeof address === "string")
+      throw new Error("the fake gateway is not listening");
     return `http://127.0.0.1:${address.port}`;
   }
 

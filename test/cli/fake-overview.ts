@@ -1,21 +1,21 @@
 // A fake gateway that serves scripted mesh overviews for terminal tests. It can be stopped and restarted.
 import { once } from "node:events";
 import { createServer, type Server, type ServerResponse } from "node:http";
-import type { MeshFrame, MeshHappening, MeshNode } from "../../src/cli/watch/mesh-sight.js";
+import type { MeshFrame, MeshEvent, MeshNode } from "../../src/cli/watch/mesh-sight.js";
 
 /** A healthy node. */
-export function meshNode(id: string, more: Partial<MeshNode> = {}): MeshNode {
+export function meshNode(id: string, overrides: Partial<MeshNode> = {}): MeshNode {
   const log = { last: 40, durable: 40, commit: 40, applied: 40 };
   const [role, state] = [id === "n1" ? "leader" : "follower", "active"];
   return {
     ...{ id, role, state, silentForMs: null, term: 3, leaseLeftMs: 500, log },
     ...{ running: 2, concurrency: 20 },
-    ...more,
+    ...overrides,
   };
 }
 
 /** A healthy three-node mesh. */
-export function meshFrame(more: Partial<MeshFrame> = {}): MeshFrame {
+export function meshFrame(overrides: Partial<MeshFrame> = {}): MeshFrame {
   const rates = { submittedPerSecond: 5, completedPerSecond: 4, failedPerSecond: 0 };
   return {
     ...{ id: "lq3k2v1a-1", atMs: Date.UTC(2030, 0, 1), mesh: "taskmesh" },
@@ -25,15 +25,15 @@ export function meshFrame(more: Partial<MeshFrame> = {}): MeshFrame {
     counts: null,
     redis: { connected: true, appliedIndex: 40 },
     rates: { ...rates, entriesPerSecond: 9 },
-    ...more,
+    ...overrides,
   };
 }
 
 export class FakeOverview {
   #server: Server | undefined;
-  readonly #followers = new Set<ServerResponse>();
+  readonly #streams = new Set<ServerResponse>();
   #port = 0;
-  #number = 1;
+  #eventNumber = 1;
   #frame = meshFrame();
 
   get url(): string {
@@ -53,7 +53,7 @@ export class FakeOverview {
       else if (headers.accept === "application/json") send({ frame: this.#frame, happenings: [] });
       else {
         response.writeHead(200, { "content-type": "text/event-stream" }).flushHeaders();
-        this.#followers.add(response);
+        this.#streams.add(response);
       }
     });
     server.listen(this.#port, "127.0.0.1");
@@ -64,31 +64,31 @@ export class FakeOverview {
   }
 
   /** The number of open event streams. */
-  get followers(): number {
-    return this.#followers.size;
+  get streams(): number {
+    return this.#streams.size;
   }
 
-  tellFrame(more: Partial<MeshFrame>): void {
-    this.#frame = meshFrame(more);
-    this.#tell("frame", this.#frame);
+  emitFrame(overrides: Partial<MeshFrame>): void {
+    this.#frame = meshFrame(overrides);
+    this.#emit("frame", this.#frame);
   }
 
   emitEvent(text: string): void {
-    const happening: MeshHappening = { id: "", atMs: Date.UTC(2030, 0, 1), text };
-    this.#tell("happening", happening);
+    const meshEvent: MeshEvent = { id: "", atMs: Date.UTC(2030, 0, 1), text };
+    this.#emit("happening", meshEvent);
   }
 
   /** Stops listening and closes every connection. */
   close(): void {
-    this.#followers.clear();
+    this.#streams.clear();
     this.#server?.close();
     this.#server?.closeAllConnections();
   }
 
-  #tell(event: string, content: MeshFrame | MeshHappening): void {
-    const id = `lq3k2v1a-${(this.#number += 1)}`;
+  #emit(event: string, content: MeshFrame | MeshEvent): void {
+    const id = `lq3k2v1a-${(this.#eventNumber += 1)}`;
     const text = `id: ${id}\nevent: ${event}\ndata: ${JSON.stringify({ ...content, id })}\n\n`;
-    for (const follower of this.#followers) follower.write(text);
+    for (const stream of this.#streams) stream.write(text);
   }
 }
 

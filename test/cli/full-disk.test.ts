@@ -6,7 +6,7 @@ import path from "node:path";
 import { afterEach, beforeAll, beforeEach, expect, test } from "vitest";
 import { findRedisServer } from "../../src/cli/launcher/redis/redis-server.js";
 import { freePort, RedisServer } from "../support/redis-server.js";
-import { buildCli, cli, cliEntry, ended, plainEnvironment } from "./built-cli.js";
+import { buildCli, cli, cliEntry, waitForExit, plainEnvironment } from "./built-cli.js";
 
 /** The file size limit in 512-byte blocks (128 KiB). */
 const LIMIT_BLOCKS = 256;
@@ -29,10 +29,10 @@ afterEach(async () => {
 
 test("a node that cannot write exits with one line that names the directory and the fix", async () => {
   const port = await freePort();
-  const limited = `ulimit -f ${LIMIT_BLOCKS}; exec "$0" "$@"`;
+  const limitScript = `ulimit -f ${LIMIT_BLOCKS}; exec "$0" "$@"`;
   const child = spawn(
     "/bin/sh",
-    ["-c", limited, process.execPath, cliEntry, "node", "--id", "n1", "--port", String(port)],
+    ["-c", limitScript, process.execPath, cliEntry, "node", "--id", "n1", "--port", String(port)],
     {
       cwd: dir,
       env: plainEnvironment({
@@ -45,12 +45,12 @@ test("a node that cannot write exits with one line that names the directory and 
     },
   );
   node = child;
-  const run = ended(child);
+  const exited = waitForExit(child);
   while (child.exitCode === null && child.signalCode === null) {
     await cli(["call", "mesh.v1.TaskService/SubmitTask", TASK, "--node", `127.0.0.1:${port}`]);
   }
 
-  const { code, stdout, stderr } = await run;
+  const { code, stdout, stderr } = await exited;
 
   const lines = `${stdout}${stderr}`.trim().split("\n");
   expect([code, lines.length]).toEqual([1, 1]);

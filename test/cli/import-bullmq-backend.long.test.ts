@@ -15,7 +15,7 @@ const POLL = { timeout: 30_000 };
 const DAILY = { pattern: `0 ${(new Date().getUTCHours() + 12) % 24} * * *`, tz: "UTC" };
 
 let mesh: TestMesh;
-let queues = 0;
+let queueCount = 0;
 let name = "";
 
 beforeAll(async () => {
@@ -24,32 +24,32 @@ beforeAll(async () => {
 }, 120_000);
 afterAll(() => mesh.close(), 60_000);
 beforeEach(() => {
-  queues += 1;
-  name = `{mail ${queues}}`;
+  queueCount += 1;
+  name = `{mail ${queueCount}}`;
 });
 
-function closing<T extends { close(): Promise<void> }>(resource: T): T {
+function closeAfterTest<T extends { close(): Promise<void> }>(resource: T): T {
   onTestFinished(() => resource.close());
   return resource;
 }
 
 const redis = () => ({ connection: { url: mesh.redis.url } });
 const backend = () => taskmeshBackend({ gateway: mesh.http.url });
-const onMesh = () => closing(new Queue(name, redis(), backend()));
-const workOnMesh = (processor: Processor) =>
-  closing(new Worker(name, processor, redis(), backend()));
-const command = (...more: string[]) =>
-  cli(["import", "bullmq", mesh.redis.url, "--queue", name, "--url", mesh.http.url, ...more]);
+const meshQueue = () => closeAfterTest(new Queue(name, redis(), backend()));
+const meshWorker = (processor: Processor) =>
+  closeAfterTest(new Worker(name, processor, redis(), backend()));
+const command = (...extraArgs: string[]) =>
+  cli(["import", "bullmq", mesh.redis.url, "--queue", name, "--url", mesh.http.url, ...extraArgs]);
 const reasons = ({ left }: ImportReport): string => Object.keys(left).sort().join("\n");
 
-async function runImport(...more: string[]): Promise<ImportReport> {
-  const { code, stdout, stderr } = await command("--backend", "--json", ...more);
+async function runImport(...extraArgs: string[]): Promise<ImportReport> {
+  const { code, stdout, stderr } = await command("--backend", "--json", ...extraArgs);
   expect([code, stderr]).toEqual([0, ""]);
   return JSON.parse(stdout) as ImportReport;
 }
 
 /** What an application can observe of a job that has not finished. */
-async function observed(job: Job | undefined): Promise<unknown> {
+async function observableState(job: Job | undefined): Promise<unknown> {
   if (job === undefined) return undefined;
   const { id, opts, timestamp, delay, priority, progress, repeatJobKey } = job;
   const { attemptsMade, attemptsStarted, failedReason, stacktrace } = job;
@@ -86,24 +86,32 @@ describe.each([
   ["6", bullmq6],
 ])("BullMQ %s", SLOW, (_version, source) => {
   test("jobs and schedulers look the same on the mesh, and then run there", async () => {
-    const old = closing(new source.Queue(name, redis()));
-    await old.add("done", {}, { deduplication: { id: "throttled", ttl: HOUR_MS } });
-    await runNext(old);
-    await old.add("retried", {}, { jobId: "retried", attempts: 3, backoff: HOUR_MS });
-    await runNext(old, new Error("once"));
-    await old.add("urgent", [], { priority: 2, keepLogs: 3, telemetry: { metadata: "trace" } });
-    await old.add("https://example.com/a", { text: "é😀\n" }, { removeOnComplete: 100 });
-    await old.add("unique", null, { deduplication: { id: "unique" } });
-    await (await old.add("edited", 1)).updateData(2);
-    await old.add("large number", 2 ** 60, { priority: 3 });
-    const later = await old.add("later", {}, { delay: HOUR_MS });
-    await old.upsertJobScheduler("daily", DAILY, { data: { a: 1 }, opts: { keepLogs: 2 } });
+    const redisQueue = closeAfterTest(new source.Queue(name, redis()));
+    await redisQueue.add("done", {}, { deduplication: { id: "throttled", ttl: HOUR_MS } });
+    await runNext(redisQueue);
+    await redisQueue.add("retried", {}, { jobId: "retried", attempts: 3, backoff: HOUR_MS });
+    await runNext(redisQueue, new Error("once"));
+    await redisQueue.add("urgent", [], {
+      priority: 2,
+      keepLogs: 3,
+      telemetry: { metadata: "trace" },
+    });
+    await redisQueue.add("https://example.com/a", { text: "é😀\n" }, { removeOnComplete: 100 });
+    await redisQueue.add("unique", null, { deduplication: { id: "unique" } });
+    await (await redisQueue.add("edited", 1)).updateData(2);
+    await redisQueue.add("large number", 2 ** 60, { priority: 3 });
+    const later = await redisQueue.add("later", {}, { delay: HOUR_MS });
+    await redisQueue.upsertJobScheduler("daily", DAILY, { data: { a: 1 }, opts: { keepLogs: 2 } });
     const offset = (Date.now() + HOUR_MS / 2) % HOUR_MS || 1;
-    await old.upsertJobScheduler("hourly", { every: HOUR_MS, offset, limit: 5 }, { name: "tick" });
-    await old.setGlobalConcurrency(4);
-    const jobs = await old.getJobs(["waiting", "prioritized", "delayed"]);
-    const before = await Promise.all(jobs.map(observed));
-    const schedulers = await old.getJobSchedulers();
+    await redisQueue.upsertJobScheduler(
+      "hourly",
+      { every: HOUR_MS, offset, limit: 5 },
+      { name: "tick" },
+    );
+    await redisQueue.setGlobalConcurrency(4);
+    const jobs = await redisQueue.getJobs(["waiting", "prioritized", "delayed"]);
+    const before = await Promise.all(jobs.map(observableState));
+    const schedulers = await redisQueue.getJobSchedulers();
 
     const report = await runImport();
     expect([report.tasks, report.schedules, report.left]).toEqual([
@@ -113,10 +121,10 @@ describe.each([
     ]);
     expect(await runImport("--drain")).toEqual(report);
 
-    expect([await old.count(), await old.getJobSchedulersCount()]).toEqual([0, 0]);
-    const queue = onMesh();
+    expect([await redisQueue.count(), await redisQueue.getJobSchedulersCount()]).toEqual([0, 0]);
+    const queue = meshQueue();
     const found = await Promise.all(jobs.map(({ id = "" }) => queue.getJob(id)));
-    expect(await Promise.all(found.map(observed))).toEqual(before);
+    expect(await Promise.all(found.map(observableState))).toEqual(before);
     expect(await queue.getJobSchedulers()).toEqual(schedulers);
     expect([await queue.count(), await queue.getGlobalConcurrency()]).toEqual([9, 4]);
     const { tasks } = await mesh.http.expectOk<{ tasks: { runAt: string }[] }>(
@@ -132,7 +140,7 @@ describe.each([
     expect(Number((await queue.add("new", {})).id)).toBeGreaterThan(Number(later.id));
 
     const ran: string[] = [];
-    workOnMesh((job) => Promise.resolve(ran.push(`${job.name} ${job.attemptsMade}`)));
+    meshWorker((job) => Promise.resolve(ran.push(`${job.name} ${job.attemptsMade}`)));
     const names = ["https://example.com/a", "unique", "edited", "new", "urgent", "large number"];
     await expect.poll(() => ran, POLL).toEqual(names.map((one) => `${one} 0`));
     await queue.promoteJobs();
@@ -148,17 +156,17 @@ describe.each([
 });
 
 test("a rerun does not repeat jobs that have run or been removed", SLOW, async () => {
-  const old = closing(new Queue(name, redis()));
+  const redisQueue = closeAfterTest(new Queue(name, redis()));
   for (const removeOnComplete of [true, false]) {
-    await old.add("numbered", {}, { removeOnComplete });
-    await old.add("named", {}, { removeOnComplete, jobId: `named-${removeOnComplete}` });
+    await redisQueue.add("numbered", {}, { removeOnComplete });
+    await redisQueue.add("named", {}, { removeOnComplete, jobId: `named-${removeOnComplete}` });
   }
-  await old.add("removed", {}, { jobId: "removed", delay: HOUR_MS });
+  await redisQueue.add("removed", {}, { jobId: "removed", delay: HOUR_MS });
   await runImport();
-  const queue = onMesh();
+  const queue = meshQueue();
   await queue.remove("removed");
   let runs = 0;
-  const worker = workOnMesh(() => Promise.resolve((runs += 1)));
+  const worker = meshWorker(() => Promise.resolve((runs += 1)));
   await expect.poll(() => runs, POLL).toBe(4);
   await worker.close();
 
@@ -168,23 +176,23 @@ test("a rerun does not repeat jobs that have run or been removed", SLOW, async (
 });
 
 test("jobs that the backend cannot import are reported and stay in Redis", SLOW, async () => {
-  const old = closing(new Queue(name, redis()));
-  const queue = onMesh();
+  const redisQueue = closeAfterTest(new Queue(name, redis()));
+  const queue = meshQueue();
   await queue.add("new", {});
   await queue.add("new", {}, { jobId: "taken" });
   await queue.upsertJobScheduler("taken", DAILY, { data: { new: true } });
-  await old.add("old", {});
+  await redisQueue.add("old", {});
   // The mesh has no job 2 yet, but its producer has reserved the number.
-  await old.add("old", {});
-  await old.add("old", {}, { jobId: "taken" });
-  await old.add("old", {}, { jobId: "low", priority: 500 });
-  await old.add("old", "x".repeat(1_100_000), { jobId: "large" });
-  await (await old.add("old", {}, { jobId: "logged", lifo: true })).log("line");
-  await old.upsertJobScheduler("taken", DAILY);
-  await closing(new bullmq5.Queue(name, redis())).add("old", {}, { repeat: DAILY });
+  await redisQueue.add("old", {});
+  await redisQueue.add("old", {}, { jobId: "taken" });
+  await redisQueue.add("old", {}, { jobId: "low", priority: 500 });
+  await redisQueue.add("old", "x".repeat(1_100_000), { jobId: "large" });
+  await (await redisQueue.add("old", {}, { jobId: "logged", lifo: true })).log("line");
+  await redisQueue.upsertJobScheduler("taken", DAILY);
+  await closeAfterTest(new bullmq5.Queue(name, redis())).add("old", {}, { repeat: DAILY });
   const node = { name: "flow", queueName: name };
-  await closing(new bullmq6.FlowProducer(redis())).add({ ...node, children: [node] });
-  const count = await old.count();
+  await closeAfterTest(new bullmq6.FlowProducer(redis())).add({ ...node, children: [node] });
+  const count = await redisQueue.count();
 
   for (const flags of [["--dry-run"], []]) {
     const report = await runImport("--drain", ...flags);
@@ -201,7 +209,7 @@ test("jobs that the backend cannot import are reported and stay in Redis", SLOW,
     ])
       expect(reasons(report).toLowerCase()).toContain(reason.toLowerCase());
   }
-  expect([await old.count(), await queue.count()]).toEqual([count, 3]);
+  expect([await redisQueue.count(), await queue.count()]).toEqual([count, 3]);
 
   const report = await runImport("--drain", "--allow-lossy", "--priority-levels", "10,1000");
   expect([report.tasks, report.omitted]).toEqual([2, { logs: 1, "lifo option": 1 }]);

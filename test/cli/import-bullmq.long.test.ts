@@ -18,7 +18,7 @@ import { type JsonObject, objectOf } from "../../src/cli/connect/gateway-client.
 import { priorityOf } from "../../src/cli/import/bullmq-job.js";
 import type { ImportReport } from "../../src/cli/import/import-bullmq.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
-import { buildCli, cli, ended, startCli } from "./built-cli.js";
+import { buildCli, cli, waitForExit, startCli } from "./built-cli.js";
 
 const HOUR_MS = 3_600_000;
 const DAY_MS = 86_400_000;
@@ -29,7 +29,7 @@ const BUILTIN_WARNING = /^taskmesh: warning: "\w+" is a built-in type.*\n/gm;
 const SLOW = { timeout: 120_000 };
 
 let mesh: TestMesh;
-let queues = 0;
+let queueCount = 0;
 let name = "";
 
 beforeAll(async () => {
@@ -38,14 +38,14 @@ beforeAll(async () => {
 }, 120_000);
 afterAll(() => mesh.close(), 60_000);
 beforeEach(async () => {
-  queues += 1;
-  name = `mail-${queues}`;
+  queueCount += 1;
+  name = `mail-${queueCount}`;
   // Imported tasks stay pending, so that they can be inspected.
   await mesh.http.expectOk("POST", `/queues/${name}/pause`);
 });
 
 const redis = () => ({ connection: { url: mesh.redis.url } });
-const args = (...more: string[]): string[] => [
+const args = (...extraArgs: string[]): string[] => [
   "import",
   "bullmq",
   mesh.redis.url,
@@ -53,22 +53,22 @@ const args = (...more: string[]): string[] => [
   name,
   "--url",
   mesh.http.url,
-  ...more,
+  ...extraArgs,
 ];
 const reasons = (report: ImportReport): string => Object.keys(report.left).sort().join("\n");
 
-function closing<T extends { close(): Promise<void> }>(resource: T): T {
+function closeAfterTest<T extends { close(): Promise<void> }>(resource: T): T {
   onTestFinished(() => resource.close());
   return resource;
 }
 
-async function runImport(...more: string[]): Promise<ImportReport> {
-  const { code, stdout, stderr } = await cli(args("--json", ...more));
+async function runImport(...extraArgs: string[]): Promise<ImportReport> {
+  const { code, stdout, stderr } = await cli(args("--json", ...extraArgs));
   expect([code, stderr.replace(BUILTIN_WARNING, "")]).toEqual([0, ""]);
   return JSON.parse(stdout) as ImportReport;
 }
 
-async function pending(): Promise<unknown> {
+async function pendingCount(): Promise<unknown> {
   return (await mesh.http.expectOk<{ counts: JsonObject }>("GET", `/queues/${name}`)).counts[
     "pending"
   ];
@@ -82,23 +82,23 @@ async function tasksByJobId(): Promise<Map<unknown, JsonObject>> {
   return new Map(tasks.map((task) => [objectOf(task["metadata"])["bullmq-id"], task]));
 }
 
-function schedule(id: string | undefined): Promise<JsonObject> {
+function getSchedule(id: string | undefined): Promise<JsonObject> {
   return mesh.http.expectOk("GET", `/schedules/${name}.${id}`);
 }
 
-type Verdict = "forward" | "reject" | "disconnect";
+type ProxyAction = "forward" | "reject" | "disconnect";
 
 /** Starts a proxy for the gateway that calls `onWrite` before each POST or PUT. */
-async function proxy(
-  onWrite: (method: string, bytes: number) => Verdict | Promise<Verdict>,
+async function startProxy(
+  onWrite: (method: string, bytes: number) => ProxyAction | Promise<ProxyAction>,
 ): Promise<string> {
   const server = createServer((incoming, outgoing) => {
     const { method = "GET", headers, url = "" } = incoming;
     const decision =
       method === "GET" ? "forward" : onWrite(method, Number(headers["content-length"]));
-    void Promise.resolve(decision).then((verdict) => {
-      if (verdict === "disconnect") return incoming.socket.destroy();
-      if (verdict === "reject") return outgoing.writeHead(413).end("<h1>Too large</h1>");
+    void Promise.resolve(decision).then((action) => {
+      if (action === "disconnect") return incoming.socket.destroy();
+      if (action === "reject") return outgoing.writeHead(413).end("<h1>Too large</h1>");
       const upstream = request(
         mesh.http.url + url,
         { method, headers, agent: false },
@@ -215,7 +215,7 @@ describe.each([
 
     expect([report.tasks, report.schedules, report.left]).toEqual([2, 4, {}]);
     for (const { key, next = 0, template } of schedulers) {
-      const { task, nextAt } = await schedule(key);
+      const { task, nextAt } = await getSchedule(key);
       expect(objectOf(task)["data"]).toEqual(template?.data ?? {});
       expect(task).toMatchObject({
         maxAttempts: template?.opts?.attempts ?? 1,
@@ -247,7 +247,7 @@ describe.each([
     const report = await runImport();
 
     expect([report.tasks, report.schedules, report.left]).toEqual([1, 3, {}]);
-    expect(await Promise.all(["begun", "due", "later"].map(schedule))).toMatchObject(expected);
+    expect(await Promise.all(["begun", "due", "later"].map(getSchedule))).toMatchObject(expected);
     expect(await runImport("--drain")).toEqual(report);
   });
 
@@ -285,7 +285,7 @@ describe.each([
   });
 
   test("flows stay in Redis, including a parent that holds its children's results", async () => {
-    const flows = closing(new FlowProducer(redis()));
+    const flows = closeAfterTest(new FlowProducer(redis()));
     const node = { ...PROCESS, queueName: name };
     const { job: parent } = await flows.add({ ...node, children: [node] });
     await runNext();
@@ -307,7 +307,7 @@ describe.each([
       add(),
     ]);
     await queue.upsertJobScheduler("daily", DAILY, PROCESS);
-    const url = await proxy(async (method): Promise<Verdict> => {
+    const url = await startProxy(async (method): Promise<ProxyAction> => {
       if (method === "PUT")
         await queue.upsertJobScheduler("daily", DAILY, { ...PROCESS, data: [2] });
       else {
@@ -337,13 +337,13 @@ describe.each([
     expect((await cli(args("--drain"))).stdout).toContain(
       "1 job: would lose its logs; pass --allow-lossy",
     );
-    expect([await queue.count(), await pending()]).toEqual([6, 0]);
+    expect([await queue.count(), await pendingCount()]).toEqual([6, 0]);
     expect(Object.keys((await runImport("--drain", "--allow-lossy")).omitted)).toHaveLength(6);
-    expect([await queue.count(), await pending()]).toEqual([0, 6]);
+    expect([await queue.count(), await pendingCount()]).toEqual([0, 6]);
   });
 
   test("connected workers block the import, and failed jobs need --failed", async () => {
-    closing(new Worker(name, () => Promise.reject(new Error("no")), redis()));
+    closeAfterTest(new Worker(name, () => Promise.reject(new Error("no")), redis()));
     await queue.add("process", {}, { attempts: 2 });
     await expect
       .poll(async () => [await queue.getFailedCount(), await queue.getWorkersCount()])
@@ -359,7 +359,7 @@ describe.each([
 });
 
 test("BullMQ 5 repeatable jobs keep their data and options", SLOW, async () => {
-  const queue = closing(new bullmq5.Queue(name, redis()));
+  const queue = closeAfterTest(new bullmq5.Queue(name, redis()));
   const job = await queue.add("process", { a: 1 }, { repeat: DAILY, attempts: 4, priority: 2 });
   await queue.add("process", {}, { repeat: { ...DAILY, key: "limit", limit: 2 } });
   const startDate = new Date(Date.now() + 3 * DAY_MS);
@@ -367,13 +367,13 @@ test("BullMQ 5 repeatable jobs keep their data and options", SLOW, async () => {
 
   const report = await runImport("--drain");
 
-  expect(await schedule(job.repeatJobKey)).toMatchObject({
+  expect(await getSchedule(job.repeatJobKey)).toMatchObject({
     cron: DAILY.pattern,
     task: { data: { a: 1 }, maxAttempts: 4, priority: 3 },
   });
   expect([report.tasks, report.schedules]).toEqual([0, 3]);
-  expect(await schedule("limit")).toMatchObject({ limit: 2 });
-  expect(Date.parse(String((await schedule("later"))["nextAt"]))).toBeGreaterThanOrEqual(
+  expect(await getSchedule("limit")).toMatchObject({ limit: 2 });
+  expect(Date.parse(String((await getSchedule("later"))["nextAt"]))).toBeGreaterThanOrEqual(
     startDate.getTime(),
   );
   expect(await queue.getDelayed()).toEqual([]);
@@ -383,18 +383,20 @@ test("a pattern that BullMQ evaluated in a local zone needs --timezone", SLOW, a
   // Computes the times that a machine in India would.
   const repeatStrategy = (nowMs: number) =>
     bullmq6.defaultRepeatStrategy(nowMs, { ...DAILY, tz: "Asia/Kolkata" });
-  const queue = closing(new bullmq6.Queue(name, { ...redis(), settings: { repeatStrategy } }));
+  const queue = closeAfterTest(
+    new bullmq6.Queue(name, { ...redis(), settings: { repeatStrategy } }),
+  );
   await queue.upsertJobScheduler("local", { pattern: DAILY.pattern }, PROCESS);
   const scheduler = await queue.getJobScheduler("local");
 
   expect(reasons(await runImport("--drain"))).toContain("--timezone");
   await runImport("--drain", "--timezone", "Asia/Kolkata");
-  expect(Date.parse(String((await schedule("local"))["nextAt"]))).toBe(scheduler?.next);
+  expect(Date.parse(String((await getSchedule("local"))["nextAt"]))).toBe(scheduler?.next);
 });
 
 describe("batches", SLOW, () => {
   async function backlog(count: number, bytes: number): Promise<bullmq6.Queue> {
-    const queue = closing(new bullmq6.Queue(name, redis()));
+    const queue = closeAfterTest(new bullmq6.Queue(name, redis()));
     await queue.addBulk(
       Array.from({ length: count }, () => ({ ...PROCESS, data: "x".repeat(bytes) })),
     );
@@ -404,46 +406,46 @@ describe("batches", SLOW, () => {
   test("200 jobs of 180 KB are imported in requests under 1 MiB", async () => {
     const queue = await backlog(200, 180_000);
     let largest = 0;
-    const url = await proxy((_method, bytes) => {
+    const url = await startProxy((_method, bytes) => {
       largest = Math.max(largest, bytes);
       return "forward";
     });
 
     await runImport("--drain", "--url", url);
 
-    expect([await pending(), await queue.count()]).toEqual([200, 0]);
+    expect([await pendingCount(), await queue.count()]).toEqual([200, 0]);
     expect(largest).toBeLessThan(2 ** 20);
   });
 
   test.each(["reject", "disconnect"] as const)(
     "a batch over a proxy's limit is split: %s",
-    async (verdict) => {
+    async (action) => {
       const queue = await backlog(8, 40_000);
       await queue.add("process", "x".repeat(200_000));
-      const url = await proxy((_method, bytes) => (bytes > 100_000 ? verdict : "forward"));
+      const url = await startProxy((_method, bytes) => (bytes > 100_000 ? action : "forward"));
 
       await runImport("--drain", "--url", url);
 
-      expect([await pending(), await queue.count()]).toEqual([8, 1]);
+      expect([await pendingCount(), await queue.count()]).toEqual([8, 1]);
     },
   );
 
   test("a killed import resumes without duplicates", async () => {
     await backlog(500, 1);
     let batches = 0;
-    const url = await proxy(() => {
+    const url = await startProxy(() => {
       batches += 1;
       if (batches === 1) return "forward";
       child.kill("SIGKILL");
       return "disconnect";
     });
     const child = startCli(args("--url", url));
-    await ended(child);
-    expect(await pending()).toBe(200);
+    await waitForExit(child);
+    expect(await pendingCount()).toBe(200);
 
     await runImport();
 
-    expect(await pending()).toBe(500);
+    expect(await pendingCount()).toBe(500);
   });
 });
 
@@ -454,7 +456,7 @@ test("bad arguments are reported with their cause", SLOW, async () => {
 });
 
 test("warns once about each built-in type", SLOW, async () => {
-  const queue = closing(new bullmq6.Queue(name, redis()));
+  const queue = closeAfterTest(new bullmq6.Queue(name, redis()));
   for (const type of ["process", "process", "email"]) await queue.add(type, {});
   await queue.upsertJobScheduler("nap", DAILY, { name: "sleep" });
 

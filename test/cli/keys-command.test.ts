@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, statSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeAll, beforeEach, expect, test } from "vitest";
-import { changeKeyFile, newKey, readKeyFile } from "../../src/security/encryption/key-file.js";
+import { updateKeyFile, newKey, readKeyFile } from "../../src/security/encryption/key-file.js";
 import { buildCli, cli } from "./built-cli.js";
 
 let folder: string;
@@ -17,22 +17,22 @@ beforeEach(() => {
 afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
 const keys = (...args: readonly string[]) => cli(["keys", ...args, "--file", file]);
-const kept = (): readonly string[] => readKeyFile(file).map(({ id }) => id);
+const storedKeyIds = (): readonly string[] => readKeyFile(file).map(({ id }) => id);
 
 test("creates a key, adds a standby key and switches to it", async () => {
-  const made = await keys("new");
-  const first = made.stdout.trim();
+  const created = await keys("new");
+  const first = created.stdout.trim();
   const second = (await keys("new", "--standby")).stdout.trim();
 
-  expect(made.stderr).toContain(`TASKMESH_ENCRYPTION_KEYS_FILE=${file}`);
+  expect(created.stderr).toContain(`TASKMESH_ENCRYPTION_KEYS_FILE=${file}`);
   expect(statSync(file).mode & 0o777).toBe(0o600);
-  expect(kept()).toEqual([first, second]);
+  expect(storedKeyIds()).toEqual([first, second]);
   expect((await keys("use", second)).code).toBe(0);
-  expect(kept()).toEqual([second, first]);
+  expect(storedKeyIds()).toEqual([second, first]);
 });
 
 test("lists and removes keys, but never removes the active key", async () => {
-  changeKeyFile(file, () => ["a1", "b2"].map((id) => ({ ...newKey(0), id })));
+  updateKeyFile(file, () => ["a1", "b2"].map((id) => ({ ...newKey(0), id })));
   const [listed, first] = await Promise.all([keys("list", "--json"), keys("remove", "a1")]);
   const [second, other] = [await keys("remove", "b2"), await keys("use", "c3")];
 
@@ -45,5 +45,5 @@ test("lists and removes keys, but never removes the active key", async () => {
   expect([first.code, second.code, other.code]).toEqual([1, 0, 1]);
   expect(first.stderr).toContain("a1 is the active encryption key");
   expect(other.stderr).toContain("has no key c3");
-  expect(kept()).toEqual(["a1"]);
+  expect(storedKeyIds()).toEqual(["a1"]);
 });

@@ -8,7 +8,7 @@ import path from "node:path";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { PortTaken } from "../../src/rpc/transport/errors.js";
 import { exitLineOf } from "../../src/cli/exit.js";
-import { awaitLeftBehind } from "../../src/cli/launcher/run-up.js";
+import { waitForLeftovers } from "../../src/cli/launcher/run-up.js";
 import { checkPorts } from "../../src/cli/launcher/ports.js";
 import { plainEnvironment } from "./built-cli.js";
 
@@ -54,16 +54,16 @@ async function connect(): Promise<{ readonly connection: Socket; readonly port: 
  * Matches any process, because the OS may give the same port to another process's connection to a different
  * address.
  */
-const A_PROCESS = String.raw`pid \d+ \(.+\)`;
+const ANY_PROCESS = String.raw`pid \d+ \(.+\)`;
 
 const claim = (port: number) => ({ host: "127.0.0.1", port, setting: "a setting" });
-const SAY_NOTHING = (): void => undefined;
+const NO_LOG = (): void => undefined;
 
 describe("a port in use", () => {
   test("is reported with the process that holds it", async () => {
     const { child, port } = await startListener(["node", "--id", "n1"], folder);
 
-    await expect(checkPorts([claim(port)], SAY_NOTHING)).rejects.toThrow(
+    await expect(checkPorts([claim(port)], NO_LOG)).rejects.toThrow(
       `port ${port} on 127.0.0.1 is in use by pid ${child.pid} (${process.execPath} ${path.join(folder, "child.js")} node --id n1) (change it with a setting)`,
     );
   });
@@ -73,7 +73,7 @@ describe("a port in use", () => {
 
     expect(exitLineOf(new PortTaken("127.0.0.1", port, undefined))).toMatch(
       new RegExp(
-        `^127\\.0\\.0\\.1:${port} is in use by another process: a connection of ${A_PROCESS}$`,
+        `^127\\.0\\.0\\.1:${port} is in use by another process: a connection of ${ANY_PROCESS}$`,
       ),
     );
     connection.destroy();
@@ -83,20 +83,20 @@ describe("a port in use", () => {
     // The OS may give the freed port to another process. If so, retry with a new port.
     for (let isFree = false; !isFree;) {
       const { connection, port } = await connect();
-      const said: string[] = [];
-      const say = (line: string): void => {
-        said.push(line);
+      const logged: string[] = [];
+      const log = (line: string): void => {
+        logged.push(line);
         connection.resetAndDestroy();
       };
 
-      isFree = await checkPorts([claim(port)], say, 5_000).then(
+      isFree = await checkPorts([claim(port)], log, 5_000).then(
         () => true,
         () => false,
       );
 
-      expect(said).toEqual([
+      expect(logged).toEqual([
         expect.stringMatching(
-          `^port ${port} on 127.0.0.1 is in use by a connection of ${A_PROCESS}; waiting for it, 5 s at most$`,
+          `^port ${port} on 127.0.0.1 is in use by a connection of ${ANY_PROCESS}; waiting for it, 5 s at most$`,
         ),
       ]);
     }
@@ -107,7 +107,7 @@ describe("a port in use", () => {
     connection.end();
     await once(connection, "close");
 
-    await expect(checkPorts([claim(port)], SAY_NOTHING, 50)).rejects.toThrow(
+    await expect(checkPorts([claim(port)], NO_LOG, 50)).rejects.toThrow(
       `port ${port} on 127.0.0.1 is in use by a closed connection (change it with a setting)`,
     );
   });
@@ -116,18 +116,18 @@ describe("a port in use", () => {
 describe("a process left over from the previous mesh", () => {
   test("is waited for, which frees its port", async () => {
     const { child, port } = await startListener(["node", "--id", "n1"], folder);
-    const say = vi.fn(() => void child.kill("SIGKILL"));
+    const log = vi.fn(() => void child.kill("SIGKILL"));
 
-    await awaitLeftBehind(folder, say);
+    await waitForLeftovers(folder, log);
 
-    expect(say).toHaveBeenCalledOnce();
-    await expect(checkPorts([claim(port)], SAY_NOTHING)).resolves.toBeUndefined();
+    expect(log).toHaveBeenCalledOnce();
+    await expect(checkPorts([claim(port)], NO_LOG)).resolves.toBeUndefined();
   });
 
   test("is reported with its pid if it does not exit", async () => {
     const { child } = await startListener(["gateway"], folder);
 
-    await expect(awaitLeftBehind(folder, SAY_NOTHING, 100)).rejects.toThrow(
+    await expect(waitForLeftovers(folder, NO_LOG, 100)).rejects.toThrow(
       `stop it with "kill -9 ${child.pid}"`,
     );
   });
@@ -138,6 +138,6 @@ describe("a process left over from the previous mesh", () => {
   ])("does not include a process %s", async (_which, args, dataDir) => {
     await startListener(args, dataDir ?? folder);
 
-    await expect(awaitLeftBehind(folder, SAY_NOTHING, 100)).resolves.toBeUndefined();
+    await expect(waitForLeftovers(folder, NO_LOG, 100)).resolves.toBeUndefined();
   });
 });

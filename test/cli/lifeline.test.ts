@@ -15,11 +15,11 @@ afterEach(() => {
   for (const parent of parents.splice(0)) parent.kill("SIGKILL");
 });
 
-/** Starts a parent that spawns a child as `up` does. The child then runs the code in `what`. */
-async function startPair(what: string): Promise<{ parent: ChildProcess; childPid: number }> {
+/** Starts a parent that spawns a child as `up` does. The child then runs the code in `code`. */
+async function startPair(code: string): Promise<{ parent: ChildProcess; childPid: number }> {
   const child = `import("${lifeline}").then(({ tieToParent }) => {
     tieToParent(100);
-    process.send("tied", () => { ${what} });
+    process.send("tied", () => { ${code} });
   });`;
   const script = `
     const child = require("node:child_process").spawn(process.execPath, ["-e", ${JSON.stringify(child)}], {
@@ -39,8 +39,8 @@ describe("a child whose parent gets SIGKILL", () => {
   test.each([
     ["is busy", "for (;;);"],
     ["is slow to stop", "process.on('SIGTERM', () => {}); setInterval(() => {}, 1000);"],
-  ])("exits even if it %s", async (_how, what) => {
-    const { parent, childPid } = await startPair(what);
+  ])("exits even if it %s", async (_behaviour, code) => {
+    const { parent, childPid } = await startPair(code);
     expect(isRunning(childPid)).toBe(true);
 
     parent.kill("SIGKILL");

@@ -14,13 +14,13 @@ const log = {
 
 const results = { results: [{ id: "01CHILD", status: "completed", result: 7, error: null }] };
 
-const asked: (string | undefined)[] = [];
+const requestedUrls: (string | undefined)[] = [];
 let server: Server;
 let url = "";
 beforeAll(async () => {
   buildCli();
   server = createServer((request, response) => {
-    asked.push(request.url);
+    requestedUrls.push(request.url);
     const body = request.url?.includes("/results") === true ? results : log;
     response.writeHead(200, { "content-type": "application/json" }).end(JSON.stringify(body));
   });
@@ -39,7 +39,7 @@ describe("taskmesh logs", () => {
 2026-11-26T16:00:01.000Z #2 warn oh {"a":1}
 more: --cursor 5-9
 `);
-    expect(asked).toEqual(["/tasks/01TASK/logs?attempt=2&limit=2"]);
+    expect(requestedUrls).toEqual(["/tasks/01TASK/logs?attempt=2&limit=2"]);
     const json = await cli(["logs", "01TASK", "--json", "--url", url]);
     expect([json.code, JSON.parse(json.stdout)]).toEqual([0, log]);
   });
@@ -50,7 +50,7 @@ test("results, retry and cancel pass their flags to the gateway", async () => {
   await cli(["retry", "01TASK", "--dependents", "--url", url]);
   await cli(["cancel", "01TASK", "--descendants", "--url", url]);
   expect(stdout).toBe("01CHILD completed 7\n");
-  expect(asked.splice(-3)).toEqual([
+  expect(requestedUrls.splice(-3)).toEqual([
     "/tasks/01TASK/results?of=dependencies",
     "/tasks/01TASK/retry?dependents=true",
     "/tasks/01TASK?descendants=true",

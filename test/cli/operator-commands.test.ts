@@ -1,31 +1,31 @@
 // Tests `cancel`, `retry`, `dead-letters` and `transfer` as child processes.
 import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
-import { buildCli, cli, type Ended } from "./built-cli.js";
-import { type Asked, FakeGateway } from "./fake-gateway.js";
+import { buildCli, cli, type ProcessResult } from "./built-cli.js";
+import { type RecordedRequest, FakeGateway } from "./fake-gateway.js";
 
-const letter = {
+const deadLetter = {
   ...{ id: "01DEAD", type: "mail", queue: "default", status: "dead", reason: "timed_out" },
   ...{ attempts: 3, maxAttempts: 3, finishedAt: "2026-01-01T00:00:00.000Z" },
   error: { name: "timeout", message: "it took\ntoo long" },
 };
-const page = { deadLetters: [letter], nextCursor: "abc" };
+const page = { deadLetters: [deadLetter], nextCursor: "abc" };
 const transferred = { leader: { id: "n2", term: 7 } };
 
 /** A search whose first page has a cursor but no matches. */
 function tasksPage(line: string) {
   const isFirst = !line.includes("cursor");
-  return { tasks: isFirst ? [] : [letter], nextCursor: isFirst ? "abc" : null, searched: 100 };
+  return { tasks: isFirst ? [] : [deadLetter], nextCursor: isFirst ? "abc" : null, searched: 100 };
 }
 
 function groupsPage(line: string) {
-  const group = { id: "g1", type: "mail", count: 2, lastTaskId: "01DEAD", error: letter.error };
+  const group = { id: "g1", type: "mail", count: 2, lastTaskId: "01DEAD", error: deadLetter.error };
   const [diedAt, nextCursor] = line.includes("cursor") ? ["2025", null] : ["2026", "abc"];
   return { groups: [{ ...group, firstDiedAt: diedAt, lastDiedAt: diedAt }], nextCursor };
 }
 
 /** The first call to a route reports more matches, and the second reports none. */
-function answer(line: string, asked: readonly Asked[]): readonly [number, unknown] {
-  const isFirst = asked.filter((one) => one.line === line).length === 1;
+function respond(line: string, requests: readonly RecordedRequest[]): readonly [number, unknown] {
+  const isFirst = requests.filter((one) => one.line === line).length === 1;
   if (line.startsWith("GET /dead-letters/groups")) return [200, groupsPage(line)];
   if (line.startsWith("GET /tasks?")) return [200, tasksPage(line)];
   if (line === "POST /tasks/actions") {
@@ -45,12 +45,12 @@ function answer(line: string, asked: readonly Asked[]): readonly [number, unknow
 let gateway: FakeGateway;
 beforeAll(async () => {
   buildCli();
-  gateway = await FakeGateway.start(answer);
+  gateway = await FakeGateway.start(respond);
 }, 120_000);
 afterAll(() => gateway.close());
-beforeEach(() => void gateway.asked.splice(0));
+beforeEach(() => void gateway.requests.splice(0));
 
-const run = (...args: string[]): Promise<Ended> => cli([...args, "--url", gateway.url]);
+const run = (...args: string[]): Promise<ProcessResult> => cli([...args, "--url", gateway.url]);
 
 describe("taskmesh cancel and retry", () => {
   test("print the task's new status", async () => {
@@ -74,7 +74,7 @@ describe("taskmesh transfer", () => {
   test("prints the new leader and accepts an optional target", async () => {
     expect((await run("transfer")).stdout).toBe("n2 is the leader in term 7\n");
     expect(JSON.parse((await run("transfer", "n2", "--json")).stdout)).toEqual(transferred);
-    expect(gateway.asked.map(({ body }) => body)).toEqual([undefined, { to: "n2" }]);
+    expect(gateway.requests.map(({ body }) => body)).toEqual([undefined, { to: "n2" }]);
   });
 });
 
@@ -87,33 +87,35 @@ describe("taskmesh dead-letters", () => {
         "01DEAD  mail  default  timed_out  3/3       2026-01-01T00:00:00.000Z  it took too long\n" +
         "more: --cursor abc\n",
     );
-    expect(gateway.asked[0]?.line).toBe("GET /dead-letters?queue=default&limit=5");
+    expect(gateway.requests[0]?.line).toBe("GET /dead-letters?queue=default&limit=5");
     const json = await run("dead-letters", "list", "--json");
     expect(JSON.parse(json.stdout)).toEqual(page);
   });
 
   test("retries matching tasks, and every page with --all", async () => {
-    const some = await run("dead-letters", "retry", "--type", "mail", "--limit", "2");
-    expect(some.stdout).toBe("2 retried\nmore tasks match: run the command again, or use --all\n");
-    expect(gateway.asked[0]?.body).toEqual({ type: "mail", limit: 2 });
+    const firstPage = await run("dead-letters", "retry", "--type", "mail", "--limit", "2");
+    expect(firstPage.stdout).toBe(
+      "2 retried\nmore tasks match: run the command again, or use --all\n",
+    );
+    expect(gateway.requests[0]?.body).toEqual({ type: "mail", limit: 2 });
 
-    gateway.asked.splice(0);
+    gateway.requests.splice(0);
     const all = await run("dead-letters", "retry", "--all", "--json");
     expect(JSON.parse(all.stdout)).toEqual({ retried: 3, ids: ["a", "b", "c"], more: false });
   });
 
   test("--all follows the cursor past a page of skipped tasks", async () => {
-    const own = await FakeGateway.start((_, asked) =>
-      asked.length === 1
+    const customGateway = await FakeGateway.start((_, requests) =>
+      requests.length === 1
         ? [200, { ids: [], more: true, nextCursor: "abc" }]
         : [200, { ids: ["a"], more: false, nextCursor: null }],
     );
-    onTestFinished(() => own.close());
+    onTestFinished(() => customGateway.close());
 
-    const { stdout } = await cli(["dead-letters", "retry", "--all", "--url", own.url]);
+    const { stdout } = await cli(["dead-letters", "retry", "--all", "--url", customGateway.url]);
 
     expect(stdout).toBe("1 retried\n");
-    expect(own.asked.map(({ body }) => body)).toEqual([
+    expect(customGateway.requests.map(({ body }) => body)).toEqual([
       { limit: 1_000 },
       { limit: 1_000, cursor: "abc" },
     ]);
@@ -123,7 +125,7 @@ describe("taskmesh dead-letters", () => {
     const { stdout } = await run("dead-letters", "drop", "--ids", "a,b");
 
     expect(stdout).toBe("1 dropped\n");
-    expect(gateway.asked).toEqual([{ line: "DELETE /dead-letters", body: { ids: ["a", "b"] } }]);
+    expect(gateway.requests).toEqual([{ line: "DELETE /dead-letters", body: { ids: ["a", "b"] } }]);
   });
 
   test.each([
@@ -137,14 +139,14 @@ describe("taskmesh dead-letters", () => {
       "'burn' is invalid for argument 'action'. Allowed choices are list, groups, retry, drop",
     ],
     [["drop", "--limit", "0"], "--limit 0: expected an integer from 1 to 1000"],
-  ])("%j sends nothing and reports the error", async (args, said) => {
+  ])("%j sends nothing and reports the error", async (args, message) => {
     const { code, stdout, stderr } = await run("dead-letters", ...args);
 
     expect([code, stdout]).toEqual([2, ""]);
     expect(stderr).toContain(`taskmesh: `);
-    expect(stderr).toContain(said);
+    expect(stderr).toContain(message);
     expect(stderr.trimEnd().split("\n")).toHaveLength(1);
-    expect(gateway.asked).toEqual([]);
+    expect(gateway.requests).toEqual([]);
   });
 });
 
@@ -154,22 +156,22 @@ describe("taskmesh tasks", () => {
 
     const { tasks, searched } = JSON.parse(found.stdout) as { tasks: object[]; searched: number };
     expect([tasks.length, searched]).toEqual([1, 200]);
-    expect(gateway.asked.map(({ line }) => line)).toEqual([
+    expect(gateway.requests.map(({ line }) => line)).toEqual([
       "GET /tasks?worker=n1&q=needle&order=oldest&limit=50",
       "GET /tasks?worker=n1&q=needle&order=oldest&limit=50&cursor=abc",
     ]);
   });
 
   test("reports how many tasks an action would change, and changes them with --yes", async () => {
-    const asked = await run("tasks", "cancel", "--queue", "mail");
-    expect(asked.stdout).toBe("4 would be cancelled: add --yes to confirm\n");
-    expect(gateway.asked[0]?.body).toEqual({
+    const requests = await run("tasks", "cancel", "--queue", "mail");
+    expect(requests.stdout).toBe("4 would be cancelled: add --yes to confirm\n");
+    expect(gateway.requests[0]?.body).toEqual({
       ...{ action: "cancel", filter: { queue: "mail" }, dryRun: true },
     });
 
-    gateway.asked.splice(0);
+    gateway.requests.splice(0);
     expect((await run("tasks", "cancel", "--queue", "mail", "--yes")).stdout).toBe("4 cancelled\n");
-    expect(gateway.asked.map(({ body }) => body)).toMatchObject([
+    expect(gateway.requests.map(({ body }) => body)).toMatchObject([
       { dryRun: false },
       { dryRun: false, cursor: "abc" },
     ]);
@@ -180,12 +182,12 @@ describe("taskmesh tasks", () => {
     [["--yes"], "--ids and --yes apply only to retry, cancel, delete and drop"],
     [["drop", "--limit", "3", "--type", "mail"], "--limit and --oldest apply only to list"],
     [["--from", "yesterday"], "--from yesterday: it"],
-  ])("%j sends nothing and reports the error", async (args, said) => {
+  ])("%j sends nothing and reports the error", async (args, message) => {
     const { code, stderr } = await run("tasks", ...args);
 
     expect(code).toBe(2);
-    expect(stderr).toContain(said);
-    expect(gateway.asked).toEqual([]);
+    expect(stderr).toContain(message);
+    expect(gateway.requests).toEqual([]);
   });
 });
 
@@ -198,14 +200,16 @@ test("taskmesh dead-letters groups sums a group's counts across pages", async ()
 });
 
 test("taskmesh dead-letters groups labels a group with what its pages have in common", async () => {
-  const own = await FakeGateway.start((line) => {
+  const customGateway = await FakeGateway.start((line) => {
     const { groups, nextCursor } = groupsPage(line);
     const error = { name: "Error", message: nextCursor === null ? "HTTP 401" : "HTTP 503" };
     return [200, { groups: [{ ...groups[0], error }], nextCursor }];
   });
-  onTestFinished(() => own.close());
+  onTestFinished(() => customGateway.close());
 
-  expect((await cli(["dead-letters", "groups", "--url", own.url])).stdout).toContain("HTTP #\n");
+  expect((await cli(["dead-letters", "groups", "--url", customGateway.url])).stdout).toContain(
+    "HTTP #\n",
+  );
 });
 
 test("output fits an 80-column terminal", async () => {
@@ -215,11 +219,11 @@ test("output fits an 80-column terminal", async () => {
 });
 
 test("taskmesh tasks aligns a Japanese type name", async () => {
-  const tasks = [{ ...letter, type: "メール送信" }, letter];
-  const own = await FakeGateway.start(() => [200, { tasks }]);
-  onTestFinished(() => own.close());
+  const tasks = [{ ...deadLetter, type: "メール送信" }, deadLetter];
+  const customGateway = await FakeGateway.start(() => [200, { tasks }]);
+  onTestFinished(() => customGateway.close());
 
-  const { stdout } = await cli(["tasks", "--url", own.url]);
+  const { stdout } = await cli(["tasks", "--url", customGateway.url]);
 
   expect(stdout).toContain("01DEAD  メール送信  dead");
   expect(stdout).toContain("01DEAD  mail        dead");

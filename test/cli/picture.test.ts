@@ -2,12 +2,12 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { visibleLength } from "../../src/cli/terminal/output.js";
-import { picture, type Sight } from "../../src/cli/watch/picture.js";
+import { renderView, type ViewState } from "../../src/cli/watch/picture.js";
 import { meshFrame, meshNode } from "./fake-overview.js";
 
 const NOW_MS = Date.UTC(2030, 0, 1);
 
-function sightOf(nodes: number, queues: number, more: Partial<Sight> = {}): Sight {
+function stateOf(nodes: number, queues: number, overrides: Partial<ViewState> = {}): ViewState {
   return {
     frame: meshFrame({
       nodes: Array.from({ length: nodes }, (_, at) => meshNode(`n${at + 1}`)),
@@ -18,11 +18,11 @@ function sightOf(nodes: number, queues: number, more: Partial<Sight> = {}): Sigh
     })),
     outage: undefined,
     queues: Array.from({ length: queues }, (_, at) => ({
-      ...{ name: `queue-${at}-${"x".repeat(at % 50)}`, paused: false, course: [0, 1, null, 3] },
+      ...{ name: `queue-${at}-${"x".repeat(at % 50)}`, paused: false, throughput: [0, 1, null, 3] },
       counts: { scheduled: 0, pending: 1_234_567, running: 20, dead: 3 },
     })),
-    course: Array.from({ length: 30 }, (_, at) => at),
-    ...more,
+    throughput: Array.from({ length: 30 }, (_, at) => at),
+    ...overrides,
   };
 }
 
@@ -30,10 +30,10 @@ test("never exceeds the terminal's height, or its width from 80 columns up", () 
   const sizes = fc.tuple(fc.integer({ min: 80, max: 240 }), fc.integer({ min: 16, max: 80 }));
   const meshes = fc.tuple(fc.integer({ min: 1, max: 50 }), fc.integer({ min: 0, max: 60 }));
   fc.assert(
-    fc.property(sizes, meshes, fc.boolean(), ([columns, rows], [nodes, queues], isOld) => {
-      const outage = isOld ? { sinceMs: 0, reason: "no gateway answers" } : undefined;
+    fc.property(sizes, meshes, fc.boolean(), ([columns, rows], [nodes, queues], isStale) => {
+      const outage = isStale ? { sinceMs: 0, reason: "no gateway answers" } : undefined;
 
-      const lines = picture(sightOf(nodes, queues, { outage }), { columns, rows }, NOW_MS);
+      const lines = renderView(stateOf(nodes, queues, { outage }), { columns, rows }, NOW_MS);
 
       expect(lines.length).toBeLessThanOrEqual(rows);
       expect(Math.max(...lines.map(visibleLength))).toBeLessThanOrEqual(columns);
@@ -42,7 +42,7 @@ test("never exceeds the terminal's height, or its width from 80 columns up", () 
 });
 
 test("shows nodes, queues and events on the smallest terminal", () => {
-  const text = picture(sightOf(3, 4), { columns: 80, rows: 24 }, NOW_MS).join("\n");
+  const text = renderView(stateOf(3, 4), { columns: 80, rows: 24 }, NOW_MS).join("\n");
 
   for (const part of ["n1 ", "n2 ", "n3 ", "Redis", "queue-0", "sentence 29"]) {
     expect(text).toContain(part);
@@ -50,15 +50,15 @@ test("shows nodes, queues and events on the smallest terminal", () => {
 });
 
 test("shows the leader and lost nodes if not all nodes fit", () => {
-  const sight = sightOf(50, 1);
-  const nodes = sight.frame?.nodes.map((node) => {
+  const state = stateOf(50, 1);
+  const nodes = state.frame?.nodes.map((node) => {
     if (node.id === "n1") return meshNode("n1", { role: "follower" });
     if (node.id === "n47") return meshNode("n47", { role: "leader" });
     return node.id === "n33" ? meshNode("n33", { state: "lost" }) : node;
   });
 
   const frame = meshFrame({ nodes: nodes ?? [] });
-  const text = picture({ ...sight, frame }, { columns: 80, rows: 24 }, NOW_MS).join("\n");
+  const text = renderView({ ...state, frame }, { columns: 80, rows: 24 }, NOW_MS).join("\n");
 
   expect(text).toMatch(/^n47 +leader/m);
   expect(text).toMatch(/^n33 +lost/m);
@@ -70,14 +70,14 @@ test("a bar shows each log's applied, committed, durable and last index", () => 
   const nodes = [meshNode("n1", { log }), meshNode("n2", { log: { ...log, last: 24 } })];
   const frame = meshFrame({ nodes, redis: { connected: true, appliedIndex: 8 } });
 
-  const lines = picture({ ...sightOf(2, 0), frame }, { columns: 200, rows: 24 }, NOW_MS);
+  const lines = renderView({ ...stateOf(2, 0), frame }, { columns: 200, rows: 24 }, NOW_MS);
 
   const barOf = (name: string) =>
     lines
       .find((line) => line.startsWith(name))
       ?.split(" ")
       .at(-1);
-  const part = (sign: string) => sign.repeat(16);
+  const part = (glyph: string) => glyph.repeat(16);
   expect(barOf("n1")).toBe(part("█") + part("▓") + part("▒") + part("░"));
   expect(barOf("n2")).toBe(part("█") + part("▓") + part("▒") + part("·"));
   expect(barOf("Redis")).toBe(part("█") + part("·").repeat(3));

@@ -17,9 +17,9 @@ beforeEach(() => {
 afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
 const unshare = ["--pid", "--fork", "--kill-child", "--mount-proc"];
-const mayUnshare = spawnSync("unshare", [...unshare, "true"]).status === 0;
+const canUnshare = spawnSync("unshare", [...unshare, "true"]).status === 0;
 
-async function processThatLocks(wrapper: readonly string[] = []): Promise<ChildProcess> {
+async function startLockHolder(wrapper: readonly string[] = []): Promise<ChildProcess> {
   const script = `
     const { tryLock } = await import(${JSON.stringify(module)});
     console.log((await tryLock(${JSON.stringify(folder)}, "up")).kind);
@@ -50,18 +50,20 @@ describe("a process lock", () => {
   test("reads and writes the files of released versions", async () => {
     const { pid, startTime, bootId, pidNamespace, host } = ownHolder(false);
     const place = bootId === "" ? host : `${bootId} ${pidNamespace}`;
-    const released = { pid, startedAt: startTime, place, host };
+    const releasedFields = { pid, startedAt: startTime, place, host };
     const file = path.join(folder, `up.${pid}-0123456789ab.lock`);
-    writeFileSync(file, JSON.stringify({ ...released, hasKernelLock: false }));
+    writeFileSync(file, JSON.stringify({ ...releasedFields, hasKernelLock: false }));
     expect(await tryLock(folder, "up")).toMatchObject({ kind: "held", by: { pid } });
     rmSync(file);
 
     const lock = await waitForLock(folder, "up", () => undefined);
 
-    const [own = "", kernel] = readdirSync(folder).sort();
-    expect(own).toMatch(new RegExp(`^up\\.${pid}-[0-9a-f]{12}\\.lock$`));
-    expect(kernel).toBe("up.kernel-lock");
-    expect(JSON.parse(readFileSync(path.join(folder, own), "utf8"))).toMatchObject(released);
+    const [lockFile = "", kernelLockFile] = readdirSync(folder).sort();
+    expect(lockFile).toMatch(new RegExp(`^up\\.${pid}-[0-9a-f]{12}\\.lock$`));
+    expect(kernelLockFile).toBe("up.kernel-lock");
+    expect(JSON.parse(readFileSync(path.join(folder, lockFile), "utf8"))).toMatchObject(
+      releasedFields,
+    );
     lock.release();
   });
 
@@ -73,7 +75,7 @@ describe("a process lock", () => {
   });
 
   test("is freed when its process dies, even by SIGKILL", async () => {
-    const holder = await processThatLocks();
+    const holder = await startLockHolder();
     expect(await tryLock(folder, "up")).toMatchObject({ kind: "held", by: { pid: holder.pid } });
 
     holder.kill("SIGKILL");
@@ -84,13 +86,13 @@ describe("a process lock", () => {
     if (next.kind === "taken") next.lock.release();
   });
 
-  test.skipIf(!mayUnshare)(
+  test.skipIf(!canUnshare)(
     "is held by a process in another container until it exits (needs `unshare --pid`, as root)",
     async () => {
-      const holder = await processThatLocks(["unshare", ...unshare]);
-      const refused = await tryLock(folder, "up");
-      expect(refused.kind).toBe("held");
-      if (refused.kind === "held") expect(describeHolder(refused.by)).toContain("container");
+      const holder = await startLockHolder(["unshare", ...unshare]);
+      const rejected = await tryLock(folder, "up");
+      expect(rejected.kind).toBe("held");
+      if (rejected.kind === "held") expect(describeHolder(rejected.by)).toContain("container");
 
       holder.kill("SIGKILL");
 

@@ -17,25 +17,25 @@ import { print } from "../../src/cli/terminal/output.js";
 import { LiveLines } from "../../src/cli/terminal/live-lines.js";
 import { hasTerminals, PseudoTerminal } from "../support/pseudo-terminal.js";
 import { waitFor } from "../support/wait-for.js";
-import { buildCli, cliEntry, ended, plainEnvironment, startCli } from "./built-cli.js";
+import { buildCli, cliEntry, waitForExit, plainEnvironment, startCli } from "./built-cli.js";
 
 /** Responds only when the test calls `respondWith`. */
 let server: Server;
-let asked: ServerResponse[];
+let pendingResponses: ServerResponse[];
 const url = (): string => {
   const address = server.address();
   return `http://127.0.0.1:${typeof address === "object" ? address?.port : ""}`;
 };
 const respondWith = async (body: unknown): Promise<void> => {
-  const response = await waitFor("a request has arrived", () => asked.shift());
+  const response = await waitFor("a request has arrived", () => pendingResponses.shift());
   response.writeHead(200, { "content-type": "application/json" });
   response.end(JSON.stringify(body));
 };
 
 beforeAll(() => buildCli(), 120_000);
 beforeEach(async () => {
-  asked = [];
-  server = createServer((_request, response) => void asked.push(response));
+  pendingResponses = [];
+  server = createServer((_request, response) => void pendingResponses.push(response));
   server.listen(0, "127.0.0.1");
   await once(server, "listening");
 });
@@ -86,18 +86,25 @@ describe.skipIf(!hasTerminals)("on a terminal (needs script)", () => {
     ["a dead-letter grouping", "dead-letters groups --url http://HOST", "0 dead letters searched"],
     ["a Redis inspection", "redis --redis redis://HOST", "waiting for redis://"],
     ["an import", "import bullmq redis://HOST --queue mail", "waiting for Redis at"],
-    ["a gRPC call to a node", "call mesh.v1.TaskService/GetTask --node HOST", "waiting for a response"],
-  ])("%s shows what it is waiting for while the server is silent", async (_, line, shown) => {
-    const silent = createTcpServer(() => undefined).listen(0, "127.0.0.1");
-    onTestFinished(() => void silent.close());
-    await once(silent, "listening");
-    const address = silent.address();
-    const port = typeof address === "object" ? address?.port : undefined;
+    [
+      "a gRPC call to a node",
+      "call mesh.v1.TaskService/GetTask --node HOST",
+      "waiting for a response",
+    ],
+  ])(
+    "%s shows what it is waiting for while the server is silent",
+    async (_, line, expectedText) => {
+      const silentServer = createTcpServer(() => undefined).listen(0, "127.0.0.1");
+      onTestFinished(() => void silentServer.close());
+      await once(silentServer, "listening");
+      const address = silentServer.address();
+      const port = typeof address === "object" ? address?.port : undefined;
 
-    run(line.replace("HOST", `127.0.0.1:${port}`).split(" "));
+      run(line.replace("HOST", `127.0.0.1:${port}`).split(" "));
 
-    await terminal.shows(shown);
-  });
+      await terminal.shows(expectedText);
+    },
+  );
 
   test("TERM=dumb disables progress", async () => {
     run(dropAll(), { TERM: "dumb" });
@@ -109,11 +116,11 @@ describe.skipIf(!hasTerminals)("on a terminal (needs script)", () => {
 });
 
 test("a pipe receives only the result", async () => {
-  const end = ended(startCli(dropAll()));
+  const exited = waitForExit(startCli(dropAll()));
   await respondWith({ count: 1_000, nextCursor: "a" });
   await respondWith({ count: 1, nextCursor: null });
 
-  expect(await end).toEqual({ code: 0, stdout: "1001 dropped\n", stderr: "" });
+  expect(await exited).toEqual({ code: 0, stdout: "1001 dropped\n", stderr: "" });
 });
 
 test("a printed line replaces the progress lines", () => {

@@ -6,7 +6,7 @@ import path from "node:path";
 import * as tar from "tar";
 import { afterEach, beforeAll, beforeEach, expect, test } from "vitest";
 import { emptyMembership, nodeId, openRaftStorage, StateLost } from "../../src/raft/index.js";
-import { buildCli, cli, type Ended } from "./built-cli.js";
+import { buildCli, cli, type ProcessResult } from "./built-cli.js";
 
 let folder: string;
 
@@ -16,12 +16,13 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(folder, { recursive: true }));
 
-const run = (...args: readonly string[]): Promise<Ended> => cli(args, { TASKMESH_DATA: folder });
+const run = (...args: readonly string[]): Promise<ProcessResult> =>
+  cli(args, { TASKMESH_DATA: folder });
 
 const folderOf = (id: string): string => path.join(folder, "nodes", id);
 
 /** Creates the directory of n1, one of three voters. By default, nothing listens at the voters' address. */
-async function survivor({
+async function createSurvivor({
   address = "127.0.0.1:1",
   meshName,
 }: { readonly address?: string; readonly meshName?: string } = {}): Promise<void> {
@@ -41,7 +42,7 @@ test("reports a directory without node data and suggests alternatives", async ()
 });
 
 test("without --yes, prints the plan and changes nothing", async () => {
-  await survivor();
+  await createSurvivor();
 
   const { code, stdout } = await run("recover");
 
@@ -54,7 +55,7 @@ test("without --yes, prints the plan and changes nothing", async () => {
 });
 
 test("with --yes, creates a single-node mesh and prints the next step", async () => {
-  await survivor();
+  await createSurvivor();
 
   const { code, stdout } = await run("recover", "--id", "n1", "--yes");
 
@@ -65,7 +66,7 @@ test("with --yes, creates a single-node mesh and prints the next step", async ()
 });
 
 test("renames the recovered mesh if the config has a different name", async () => {
-  await survivor({ meshName: "before" });
+  await createSurvivor({ meshName: "before" });
 
   const { stdout } = await cli(["recover", "--yes"], {
     TASKMESH_DATA: folder,
@@ -79,7 +80,7 @@ test("renames the recovered mesh if the config has a different name", async () =
 });
 
 test("a directory that is in use is not recovered", async () => {
-  await survivor();
+  await createSurvivor();
   const storage = await openRaftStorage({ dir: path.join(folder, "nodes", "n1") });
 
   const { code, stderr } = await run("recover", "--yes");
@@ -92,7 +93,7 @@ test("a directory that is in use is not recovered", async () => {
 test("stalled voters count as alive if their ports accept connections", async () => {
   const frozen = createServer();
   await new Promise<void>((resolve) => frozen.listen(0, "127.0.0.1", resolve));
-  await survivor({ address: `127.0.0.1:${(frozen.address() as AddressInfo).port}` });
+  await createSurvivor({ address: `127.0.0.1:${(frozen.address() as AddressInfo).port}` });
 
   const { code, stderr } = await run("recover", "--yes");
 
@@ -102,7 +103,7 @@ test("stalled voters count as alive if their ports accept connections", async ()
 });
 
 test("rejects recovery if a majority of the voters' disks is present", async () => {
-  await survivor();
+  await createSurvivor();
   cpSync(folderOf("n1"), folderOf("n2"), { recursive: true });
 
   const { code, stderr } = await run("recover", "--id", "n1", "--yes");
@@ -112,11 +113,11 @@ test("rejects recovery if a majority of the voters' disks is present", async () 
 });
 
 test("only one of two survivors can be recovered", async () => {
-  await survivor();
-  const aside = path.join(folder, "n2");
-  cpSync(folderOf("n1"), aside, { recursive: true });
+  await createSurvivor();
+  const copy = path.join(folder, "n2");
+  cpSync(folderOf("n1"), copy, { recursive: true });
   expect((await run("recover", "--yes")).code).toBe(0);
-  cpSync(aside, folderOf("n2"), { recursive: true });
+  cpSync(copy, folderOf("n2"), { recursive: true });
 
   const { code, stderr } = await run("recover", "--id", "n2", "--yes");
 
@@ -125,28 +126,28 @@ test("only one of two survivors can be recovered", async () => {
 });
 
 test("a backup restore prints its plan first, then restores into the node's directory", async () => {
-  await survivor();
+  await createSurvivor();
   const file = path.join(folder, "backup.tgz");
   expect((await run("backup", file)).code).toBe(0);
 
-  const there = await run("recover", "--from-backup", file);
+  const occupied = await run("recover", "--from-backup", file);
   rmSync(path.join(folder, "nodes"), { recursive: true });
   const planned = await run("recover", "--from-backup", file);
   expect(readdirSync(path.join(folder, "nodes"))).toEqual([]);
   const restored = await run("recover", "--from-backup", file, "--yes");
-  const none = await run("recover", "--from-backup", path.join(folderOf("n1"), "identity"));
+  const invalid = await run("recover", "--from-backup", path.join(folderOf("n1"), "identity"));
 
-  expect(there.stderr).toContain("is not empty");
+  expect(occupied.stderr).toContain("is not empty");
   expect(planned.stdout).toContain("n1 of mesh taskmesh");
   expect(planned.stdout).toContain("Nothing has been changed");
   expect(restored.stdout).toContain("is now the only member of mesh");
   expect(readdirSync(folderOf("n1"))).toContain("identity");
-  expect(none.stderr).toMatch(/cannot be read as a backup|is not a node backup/);
+  expect(invalid.stderr).toMatch(/cannot be read as a backup|is not a node backup/);
   expect(readdirSync(folder).filter((name) => name.startsWith(".backup"))).toEqual([]);
 });
 
 test("a node does not start from a manually extracted backup", async () => {
-  await survivor();
+  await createSurvivor();
   expect((await run("recover", "--yes")).code).toBe(0);
   const file = path.join(folder, "backup.tgz");
   expect((await run("backup", file)).code).toBe(0);
@@ -159,7 +160,7 @@ test("a node does not start from a manually extracted backup", async () => {
 });
 
 test("reports a backup that cannot be written", async () => {
-  await survivor();
+  await createSurvivor();
 
   const { code, stderr } = await run("backup", path.join(folder, "nowhere", "backup.tgz"));
 
@@ -168,11 +169,11 @@ test("reports a backup that cannot be written", async () => {
 });
 
 test("--from-redis requires --yes and a configured Redis", async () => {
-  const asked = await run("recover", "--from-redis");
+  const unconfirmed = await run("recover", "--from-redis");
   const both = await run("recover", "--from-redis", "--from-backup", "x");
 
-  expect(asked.code).toBe(2);
-  expect(asked.stderr).toContain("add --yes");
+  expect(unconfirmed.code).toBe(2);
+  expect(unconfirmed.stderr).toContain("add --yes");
   expect(both.code).toBe(2);
   expect((await run("recover", "--from-redis", "--yes")).stderr).toContain(
     "no Redis is configured",

@@ -13,7 +13,7 @@ import {
   submit,
 } from "../queue/redis/applied-log.js";
 import { RedisServer } from "../support/redis-server.js";
-import { buildCli, cli, type Ended } from "./built-cli.js";
+import { buildCli, cli, type ProcessResult } from "./built-cli.js";
 
 let server: RedisServer;
 let redis: Redis;
@@ -31,42 +31,42 @@ afterAll(async () => {
   await server.stop();
 });
 
-const look = (...args: string[]): Promise<Ended> =>
+const runRedisCommand = (...args: string[]): Promise<ProcessResult> =>
   cli(["redis", ...args, "--redis", server.url], { TASKMESH_MESH: "test", COLUMNS: "80" });
 
 /** Returns an example of every key that the class can generate. */
 function keysOf(keys: RedisKeys | RegistryKeys): string[] {
   const methods = Object.getOwnPropertyNames(Object.getPrototypeOf(keys));
-  const made = methods
+  const generated = methods
     .filter((name) => name !== "constructor")
     .flatMap((name) =>
       (Reflect.get(keys, name) as (...parts: string[]) => string | string[]).call(keys, "x", "x"),
     );
-  return [...Object.values(keys).filter((key) => typeof key === "string"), ...made];
+  return [...Object.values(keys).filter((key) => typeof key === "string"), ...generated];
 }
 
 describe("the key reference", () => {
   test("covers every key that the queue and the registry can generate", () => {
-    const guide = [...queueKeyKinds("m"), ...registryKeyKinds("m")];
+    const reference = [...queueKeyKinds("m"), ...registryKeyKinds("m")];
     // Two adjacent parts may be passed as one argument or as two.
-    const explained = guide.flatMap(({ key }) =>
+    const documented = reference.flatMap(({ key }) =>
       [/<[^>]+>(:<[^>]+>)?/g, /<[^>]+>/g].map((part) => key.replaceAll(part, "x")),
     );
     const isPrefix = (key: string) => key.endsWith(":");
 
     const keys = [...keysOf(new RedisKeys("m")), ...keysOf(new RegistryKeys("m"))];
     expect(keys.length).toBeGreaterThan(20);
-    for (const key of keys.filter((one) => !isPrefix(one))) expect(explained).toContain(key);
+    for (const key of keys.filter((one) => !isPrefix(one))) expect(documented).toContain(key);
   });
 
   test("covers every key in Redis with the correct type", async () => {
-    const guide = queueKeyKinds("test").map(({ key, type }) => ({
+    const reference = queueKeyKinds("test").map(({ key, type }) => ({
       type,
       pattern: new RegExp(`^${key.replaceAll(/[{}]/g, "\\$&").replaceAll(/<[^>]+>/g, ".+")}$`),
     }));
 
     for (const key of await redis.keys("*")) {
-      const kind = guide.find(({ pattern, type }) => type !== "channel" && pattern.test(key));
+      const kind = reference.find(({ pattern, type }) => type !== "channel" && pattern.test(key));
       expect([key, kind?.type]).toEqual([key, await redis.type(key)]);
     }
   });
@@ -74,7 +74,7 @@ describe("the key reference", () => {
 
 describe("taskmesh redis", () => {
   test("describes the keys and their sizes in 80 columns", async () => {
-    const { code, stdout } = await look();
+    const { code, stdout } = await runRedisCommand();
 
     expect(code).toBe(0);
     expect(stdout).toMatch(/^all +zset \(2\) every task/m);
@@ -84,7 +84,7 @@ describe("taskmesh redis", () => {
 
   test("task prints the decoded record and the sets that contain it", async () => {
     const before = await redis.dbsize();
-    const { code, stdout } = await look("task", "a");
+    const { code, stdout } = await runRedisCommand("task", "a");
 
     expect(code).toBe(0);
     expect(stdout).toMatch(/^key +\{tm:test\}:task:a \(string, \d+ bytes\)$/m);
@@ -96,7 +96,7 @@ describe("taskmesh redis", () => {
   });
 
   test("task prints the whole record as JSON", async () => {
-    const { stdout } = await look("task", "b", "--json");
+    const { stdout } = await runRedisCommand("task", "b", "--json");
 
     expect(JSON.parse(stdout)).toMatchObject({
       id: "b",
@@ -112,7 +112,7 @@ describe("taskmesh redis", () => {
     await log.append([submit({ ...definition("c"), ...options }), assign(["c"])]);
     await log.append(finish(dead("c", log.lastIndex)));
 
-    const { stdout } = await look("task", "c");
+    const { stdout } = await runRedisCommand("task", "c");
 
     expect(stdout).toMatch(/^debounce +doc \(0s after the latest submission\)$/m);
     expect(stdout).toMatch(/^retention +dead or cancelled: 1m30s$/m);
@@ -121,8 +121,8 @@ describe("taskmesh redis", () => {
   });
 
   test("reports a missing task or Redis URL in one line", async () => {
-    const none = await look("task", "nobody");
-    expect([none.code, none.stderr]).toEqual([
+    const missing = await runRedisCommand("task", "nobody");
+    expect([missing.code, missing.stderr]).toEqual([
       1,
       `taskmesh: there is no record of a task nobody in ${server.url}\n`,
     ]);
@@ -131,8 +131,8 @@ describe("taskmesh redis", () => {
     expect(unknown.code).toBe(2);
     expect(unknown.stderr).toMatch(/^taskmesh: no Redis is configured .*set --redis, .*\n$/);
 
-    const wrong = await cli(["redis", "--redis", "host:6379"]);
-    expect([wrong.code, wrong.stderr]).toEqual([
+    const invalid = await cli(["redis", "--redis", "host:6379"]);
+    expect([invalid.code, invalid.stderr]).toEqual([
       2,
       "taskmesh: --redis host:6379: expected redis://host:port\n",
     ]);

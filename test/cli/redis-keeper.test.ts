@@ -14,7 +14,7 @@ import { buildCli, isRunning, packageRoot, plainEnvironment } from "./built-cli.
 
 const server = findRedisServer();
 const KEYS = keyPrefix("taskmesh");
-const keeper = path.join(packageRoot, "dist/cli/launcher/redis/redis-keeper.js");
+const supervisorScript = path.join(packageRoot, "dist/cli/launcher/redis/redis-keeper.js");
 const WAIT = { timeout: 20_000, interval: 50 };
 
 let folder: string;
@@ -38,8 +38,8 @@ afterEach(async () => {
 });
 
 /** Starts a process that only spawns a Redis supervisor, as `up` does. */
-async function startParent(): Promise<{ parent: ChildProcess; keeperPid: number }> {
-  const args = JSON.stringify([keeper, server, folder, String(port)]);
+async function startParent(): Promise<{ parent: ChildProcess; supervisorPid: number }> {
+  const args = JSON.stringify([supervisorScript, server, folder, String(port)]);
   const script = `
     const child = require("node:child_process").spawn(process.execPath, ${args}, {
       stdio: ["ignore", "ignore", "ignore", "ipc"],
@@ -54,7 +54,7 @@ async function startParent(): Promise<{ parent: ChildProcess; keeperPid: number 
   parents.push(parent);
   const [output] = (await once(parent.stdout, "data")) as [Buffer];
   await vi.waitFor(async () => expect(await pingRedis(url, 1_000, KEYS)).toBeUndefined(), WAIT);
-  return { parent, keeperPid: Number(output.toString()) };
+  return { parent, supervisorPid: Number(output.toString()) };
 }
 
 function redisPid(): number {
@@ -89,20 +89,20 @@ describe("the Redis supervisor", () => {
   });
 
   test("replaces a Redis orphaned by a killed supervisor and keeps its data", async () => {
-    const { parent, keeperPid } = await startParent();
+    const { parent, supervisorPid } = await startParent();
     const client = new Redis(url);
     client.on("error", () => undefined);
     await client.set("key", "value");
-    const left = redisPid();
-    process.kill(keeperPid, "SIGKILL");
+    const orphanPid = redisPid();
+    process.kill(supervisorPid, "SIGKILL");
     await once(parent, "exit");
-    expect(isRunning(left)).toBe(true);
+    expect(isRunning(orphanPid)).toBe(true);
 
     port = await freePort();
     url = `redis://127.0.0.1:${port}`;
     await startParent();
 
-    expect(isRunning(left)).toBe(false);
+    expect(isRunning(orphanPid)).toBe(false);
     client.disconnect();
     const second = new Redis(url);
     expect(await second.get("key")).toBe("value");

@@ -3,7 +3,7 @@ import { afterEach, beforeAll, describe, expect, test } from "vitest";
 import { findRedisServer } from "../../src/cli/launcher/redis/redis-server.js";
 import { freePorts } from "../support/free-ports.js";
 import { RedisServer, type RedisServerOptions } from "../support/redis-server.js";
-import { buildCli, cli, type Ended } from "./built-cli.js";
+import { buildCli, cli, type ProcessResult } from "./built-cli.js";
 
 let redis: RedisServer | undefined;
 
@@ -13,18 +13,18 @@ afterEach(async () => {
   redis = undefined;
 });
 
-async function serve(options: RedisServerOptions): Promise<RedisServer> {
+async function startRedis(options: RedisServerOptions): Promise<RedisServer> {
   redis = await RedisServer.start(options);
   return redis;
 }
 
-async function up(env: NodeJS.ProcessEnv): Promise<Ended> {
+async function up(env: NodeJS.ProcessEnv): Promise<ProcessResult> {
   const [gateway = 0, grpc = 0] = await freePorts(4);
   const ports = { TASKMESH_GATEWAY_PORT: String(gateway), TASKMESH_GRPC_PORT: String(grpc) };
   return cli(["up"], { ...ports, ...env });
 }
 
-async function node(env: NodeJS.ProcessEnv): Promise<Ended> {
+async function node(env: NodeJS.ProcessEnv): Promise<ProcessResult> {
   const [port = 0] = await freePorts(1);
   return cli(["node", "--id", "n1", "--port", String(port)], env);
 }
@@ -34,20 +34,22 @@ describe.each([
   ["node", node],
 ])("taskmesh %s", { timeout: 60_000, skip: findRedisServer() === undefined }, (_name, start) => {
   test("rejects a wrong or missing Redis password without printing it", async () => {
-    const { port } = await serve({ password: "secret" });
-    const wrong = await start({ REDIS_URL: `redis://:mistaken@127.0.0.1:${port}` });
+    const { port } = await startRedis({ password: "secret" });
+    const wrongPassword = await start({ REDIS_URL: `redis://:mistaken@127.0.0.1:${port}` });
     const missing = await start({ REDIS_URL: `redis://127.0.0.1:${port}` });
 
-    expect([wrong.code, missing.code]).toEqual([1, 1]);
-    expect(wrong.stderr).toContain(`Redis at redis://:***@127.0.0.1:${port} cannot be used`);
-    expect(wrong.stderr).toContain("WRONGPASS");
+    expect([wrongPassword.code, missing.code]).toEqual([1, 1]);
+    expect(wrongPassword.stderr).toContain(
+      `Redis at redis://:***@127.0.0.1:${port} cannot be used`,
+    );
+    expect(wrongPassword.stderr).toContain("WRONGPASS");
     expect(missing.stderr).toContain("NOAUTH");
     expect(missing.stderr).toContain("set the user and password in REDIS_URL or redis.url");
-    expect(wrong.stderr + wrong.stdout).not.toContain("mistaken");
+    expect(wrongPassword.stderr + wrongPassword.stdout).not.toContain("mistaken");
   });
 
   test("rejects a read-only replica and names its primary", async () => {
-    const { url } = await serve({ args: ["--replicaof", "127.0.0.1", "1"] });
+    const { url } = await startRedis({ args: ["--replicaof", "127.0.0.1", "1"] });
 
     const { code, stderr } = await start({ REDIS_URL: url });
 

@@ -10,7 +10,7 @@ import { writeRedisInfo } from "../../src/cli/launcher/redis/redis-info.js";
 import { redisPort } from "../../src/cli/launcher/redis/redis-port.js";
 import { freePort } from "../support/redis-server.js";
 
-const SAY_NOTHING = (): void => undefined;
+const NO_LOG = (): void => undefined;
 let folder: string;
 beforeEach(() => {
   folder = mkdtempSync(path.join(tmpdir(), "taskmesh-port-"));
@@ -18,10 +18,10 @@ beforeEach(() => {
 afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
 /** Writes the info file that an exited Redis leaves behind. */
-const remember = (port: number, info = { pid: 0, startedAt: "" }) =>
+const recordPort = (port: number, info = { pid: 0, startedAt: "" }) =>
   writeRedisInfo(folder, { ...info, url: `redis://127.0.0.1:${port}` });
 
-async function occupied(): Promise<{ port: number; free: () => void }> {
+async function occupyPort(): Promise<{ port: number; free: () => void }> {
   const server = createServer().listen(0, "127.0.0.1");
   await once(server, "listening");
   const address = server.address();
@@ -30,39 +30,39 @@ async function occupied(): Promise<{ port: number; free: () => void }> {
 }
 
 test("picks a port if none is recorded", async () => {
-  expect(await redisPort(folder, undefined, SAY_NOTHING)).toBeGreaterThan(1_024);
+  expect(await redisPort(folder, undefined, NO_LOG)).toBeGreaterThan(1_024);
 });
 
 test("reuses the previous port unless another is configured", async () => {
-  const [before, configured] = [await freePort(), await freePort()];
-  remember(before);
+  const [previous, configured] = [await freePort(), await freePort()];
+  recordPort(previous);
 
-  expect(await redisPort(folder, undefined, SAY_NOTHING)).toBe(before);
-  expect(await redisPort(folder, configured, SAY_NOTHING)).toBe(configured);
+  expect(await redisPort(folder, undefined, NO_LOG)).toBe(previous);
+  expect(await redisPort(folder, configured, NO_LOG)).toBe(configured);
 });
 
 test("reports a port that another process holds", async () => {
-  const { port, free } = await occupied();
-  remember(port);
+  const { port, free } = await occupyPort();
+  recordPort(port);
 
-  const said = new RegExp(
+  const expectedError = new RegExp(
     `port ${port} on 127.0.0.1 is in use .*TASKMESH_REDIS_PORT or redis.port`,
   );
-  await expect(redisPort(folder, undefined, SAY_NOTHING)).rejects.toThrow(said);
-  await expect(redisPort(folder, port, SAY_NOTHING)).rejects.toThrow(said);
+  await expect(redisPort(folder, undefined, NO_LOG)).rejects.toThrow(expectedError);
+  await expect(redisPort(folder, port, NO_LOG)).rejects.toThrow(expectedError);
   free();
 });
 
 test("accepts a port held by the directory's own orphaned Redis", async () => {
-  const { port, free } = await occupied();
-  remember(port, { pid: process.pid, startedAt: startTimeOf(process.pid) ?? "" });
+  const { port, free } = await occupyPort();
+  recordPort(port, { pid: process.pid, startedAt: startTimeOf(process.pid) ?? "" });
 
-  expect(await redisPort(folder, undefined, SAY_NOTHING)).toBe(port);
+  expect(await redisPort(folder, undefined, NO_LOG)).toBe(port);
   free();
 });
 
 test("picks a new port if the info file is unreadable", async () => {
   writeFileSync(path.join(folder, "redis.json"), "{half");
 
-  expect(await redisPort(folder, undefined, SAY_NOTHING)).toBeGreaterThan(1_024);
+  expect(await redisPort(folder, undefined, NO_LOG)).toBeGreaterThan(1_024);
 });

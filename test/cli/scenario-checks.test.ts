@@ -29,7 +29,7 @@ describe("completed exactly once", () => {
     ["completed twice", [task("a", 1), task("b", 2, 0, ["completed", "completed"])]],
     ["is dead", [task("a", 1), { ...task("b", 2, 0, ["failed"]), status: "dead" as const }]],
     ["was never acknowledged", [task("a", 1), task("b", 2), task("c", 3)]],
-  ])("is violated if a task %s", (_what, tasks) => {
+  ])("is violated if a task %s", (_label, tasks) => {
     expect(completedOnceCheck(["a", "b"], tasks).held).toBe(false);
   });
 });

@@ -7,7 +7,7 @@ import type { ScheduleJson } from "../../src/contract/resources/schedule.js";
 import { FULL_SCHEDULE } from "../support/full-schedule.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
-import { buildCli, cli, type Ended } from "./built-cli.js";
+import { buildCli, cli, type ProcessResult } from "./built-cli.js";
 
 let mesh: TestMesh;
 beforeAll(async () => {
@@ -16,7 +16,7 @@ beforeAll(async () => {
 }, 240_000);
 afterAll(() => mesh.close(), 60_000);
 
-const run = (...args: string[]): Promise<Ended> => cli([...args, "--url", mesh.http.url]);
+const run = (...args: string[]): Promise<ProcessResult> => cli([...args, "--url", mesh.http.url]);
 const put = (name: string, body: object): Promise<ScheduleJson> =>
   mesh.http.expectOk("PUT", `/schedules/${name}`, body);
 
@@ -79,8 +79,8 @@ describe("taskmesh schedule", { timeout: 120_000 }, () => {
     const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-schedules-"));
     onTestFinished(() => rmSync(folder, { recursive: true }));
     const file = path.join(folder, "schedules.json");
-    const ended = { everyMs: 90_000, endAt: "2020-01-01T00:00Z", task: { type: "process" } };
-    writeFileSync(file, JSON.stringify({ "app:ended": ended }));
+    const expired = { everyMs: 90_000, endAt: "2020-01-01T00:00Z", task: { type: "process" } };
+    writeFileSync(file, JSON.stringify({ "app:ended": expired }));
 
     expect((await run("schedules", "--sync", file, "--owner", "app")).stdout).toBe(
       "created app:ended\n",

@@ -2,21 +2,21 @@
 import { describe, expect, test, vi } from "vitest";
 import {
   type GroupProgress,
-  type GroupStart,
+  type GroupStartOptions,
   type Startable,
   startInGroups,
 } from "../../src/cli/launcher/readiness.js";
 
 /** A fake child controlled by the test. */
-class DirectedChild implements Startable {
+class FakeChild implements Startable {
   hasStarted = false;
   run: () => void = () => undefined;
-  end: () => void = () => undefined;
+  exit: () => void = () => undefined;
   becomeReady: () => void = () => undefined;
   fail: (reason: string) => void = () => undefined;
-  readonly #runs = new Promise<boolean>((resolve) => {
+  readonly #isRunning = new Promise<boolean>((resolve) => {
     this.run = () => resolve(true);
-    this.end = () => resolve(false);
+    this.exit = () => resolve(false);
   });
 
   constructor(readonly name: string) {}
@@ -30,40 +30,40 @@ class DirectedChild implements Startable {
   }
 
   running(): Promise<boolean> {
-    return this.#runs;
+    return this.#isRunning;
   }
 }
 
-function begin(count: number, options: Partial<GroupStart> = {}) {
-  const children = Array.from({ length: count }, (_, at) => new DirectedChild(`n${at + 1}`));
+function startChildren(count: number, options: Partial<GroupStartOptions> = {}) {
+  const children = Array.from({ length: count }, (_, at) => new FakeChild(`n${at + 1}`));
   const progress: GroupProgress[] = [];
   let outcome = "under way";
   const start = startInGroups(children, {
     groupSize: 2,
-    firstGroup: 3,
+    firstGroupSize: 3,
     check: () => undefined,
-    onGroup: (each) => void progress.push(each),
+    onGroup: (update) => void progress.push(update),
     ...options,
   });
   start.then(
     () => (outcome = "ready"),
     (error: unknown) => (outcome = String(error)),
   );
-  const names = (): string[] =>
+  const startedNames = (): string[] =>
     children.filter(({ hasStarted }) => hasStarted).map(({ name }) => name);
-  return { children, progress, names, outcome: () => outcome };
+  return { children, progress, names: startedNames, outcome: () => outcome };
 }
 
 describe("children that start in groups", () => {
   test("start each group once the previous group is running", async () => {
-    const { children, names, progress } = begin(6);
-    expect(names()).toEqual(["n1", "n2", "n3"]);
+    const { children, names: startedNames, progress } = startChildren(6);
+    expect(startedNames()).toEqual(["n1", "n2", "n3"]);
 
     for (const child of children.slice(0, 3)) child.run();
-    await vi.waitFor(() => expect(names()).toEqual(["n1", "n2", "n3", "n4", "n5"]));
+    await vi.waitFor(() => expect(startedNames()).toEqual(["n1", "n2", "n3", "n4", "n5"]));
     children[3]?.run();
     children[4]?.run();
-    await vi.waitFor(() => expect(names()).toHaveLength(6));
+    await vi.waitFor(() => expect(startedNames()).toHaveLength(6));
 
     expect(progress).toEqual([
       { group: ["n1", "n2", "n3"], runs: true, started: 3 },
@@ -72,9 +72,9 @@ describe("children that start in groups", () => {
   });
 
   test("finish starting only when all are ready, not just running", async () => {
-    const { children, outcome, names } = begin(4);
+    const { children, outcome, names: startedNames } = startChildren(4);
     for (const child of children) child.run();
-    await vi.waitFor(() => expect(names()).toHaveLength(4));
+    await vi.waitFor(() => expect(startedNames()).toHaveLength(4));
 
     for (const child of children.slice(1)) child.becomeReady();
     await new Promise(setImmediate);
@@ -85,23 +85,23 @@ describe("children that start in groups", () => {
   });
 
   test("stop starting when one fails", async () => {
-    const { children, outcome, names } = begin(6);
+    const { children, outcome, names: startedNames } = startChildren(6);
 
     children[1]?.fail("the port is taken");
 
     await vi.waitFor(() => expect(outcome()).toBe("Error: the port is taken"));
     for (const child of children) child.run();
     await new Promise(setImmediate);
-    expect(names()).toHaveLength(3);
+    expect(startedNames()).toHaveLength(3);
   });
 
   test("are not reported as running if one has exited", async () => {
-    const { children, outcome, names, progress } = begin(6);
+    const { children, outcome, names: startedNames, progress } = startChildren(6);
     children[0]?.run();
-    children[1]?.end();
+    children[1]?.exit();
     children[2]?.run();
     await new Promise(setImmediate);
-    expect(names()).toHaveLength(3);
+    expect(startedNames()).toHaveLength(3);
 
     children[1]?.fail("n2 exited before it was ready");
 
@@ -110,9 +110,14 @@ describe("children that start in groups", () => {
   });
 
   test("continue after a timeout if a group is not running, since it may need a later group", async () => {
-    const { children, outcome, names, progress } = begin(4, { waitLimitMs: 1 });
+    const {
+      children,
+      outcome,
+      names: startedNames,
+      progress,
+    } = startChildren(4, { waitLimitMs: 1 });
 
-    await vi.waitFor(() => expect(names()).toHaveLength(4));
+    await vi.waitFor(() => expect(startedNames()).toHaveLength(4));
     for (const child of children) child.becomeReady();
 
     await vi.waitFor(() => expect(outcome()).toBe("ready"));
@@ -121,7 +126,12 @@ describe("children that start in groups", () => {
 
   test("are neither started nor reported as running after a stop", async () => {
     let stopped = false;
-    const { children, outcome, names, progress } = begin(6, {
+    const {
+      children,
+      outcome,
+      names: startedNames,
+      progress,
+    } = startChildren(6, {
       check: () => {
         if (stopped) throw new Error("stopped while starting");
       },
@@ -131,7 +141,7 @@ describe("children that start in groups", () => {
     for (const child of children) child.run();
 
     await vi.waitFor(() => expect(outcome()).toBe("Error: stopped while starting"));
-    expect(names()).toHaveLength(3);
+    expect(startedNames()).toHaveLength(3);
     expect(progress).toEqual([]);
   });
 });

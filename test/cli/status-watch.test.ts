@@ -2,7 +2,7 @@
 import { afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { hasTerminals, PseudoTerminal } from "../support/pseudo-terminal.js";
 import { waitFor } from "../support/wait-for.js";
-import { buildCli, cliEntry, ended, plainEnvironment, startCli } from "./built-cli.js";
+import { buildCli, cliEntry, waitForExit, plainEnvironment, startCli } from "./built-cli.js";
 import { FakeOverview, meshNode } from "./fake-overview.js";
 
 let gateway: FakeOverview;
@@ -13,7 +13,8 @@ beforeEach(async () => {
 });
 afterEach(() => gateway.close());
 
-const followed = () => waitFor("the CLI has opened the event stream", () => gateway.followers > 0);
+const waitForStream = () =>
+  waitFor("the CLI has opened the event stream", () => gateway.streams > 0);
 
 describe.skipIf(!hasTerminals)("status --watch on a terminal (needs script)", () => {
   let terminal: PseudoTerminal;
@@ -31,10 +32,10 @@ describe.skipIf(!hasTerminals)("status --watch on a terminal (needs script)", ()
     expect(first).toMatch(/^n2 +follower +3 +held +2\/20/m);
     expect(first).toMatch(/^mail +paused +7 +1 /m);
 
-    await followed();
+    await waitForStream();
     gateway.emitEvent("n2 won term 4 with 2 of 3 votes and leads");
     const nodes = [meshNode("n1", { role: "unknown", state: "silent", silentForMs: 2_000 })];
-    gateway.tellFrame({ term: 4, leaderId: "n2", nodes });
+    gateway.emitFrame({ term: 4, leaderId: "n2", nodes });
 
     const later = await terminal.shows(/term 4, n2 leads/);
     expect(later).toMatch(/^n1 +silent 2 s/m);
@@ -46,10 +47,10 @@ describe.skipIf(!hasTerminals)("status --watch on a terminal (needs script)", ()
     const hostile = "\u001b]0;owned\u0007\u009b2J\nmail";
     watch();
     await terminal.shows("n1 leads");
-    await followed();
+    await waitForStream();
 
     const health = { status: "degraded", reasons: [{ message: `why ${hostile}` }] };
-    gateway.tellFrame({ mesh: `m ${hostile}`, health, nodes: [meshNode(`n9 ${hostile}`)] });
+    gateway.emitFrame({ mesh: `m ${hostile}`, health, nodes: [meshNode(`n9 ${hostile}`)] });
 
     await terminal.shows(/^n9 /m);
     for (const code of ["\u001b]", "\u0007", "\u009b"]) expect(terminal.bytes).not.toContain(code);
@@ -67,11 +68,11 @@ describe.skipIf(!hasTerminals)("status --watch on a terminal (needs script)", ()
   test("marks the view as stale while the gateway is unavailable, then recovers", async () => {
     watch();
     await terminal.shows("n1 leads");
-    await followed();
+    await waitForStream();
 
     gateway.close();
-    const old = await terminal.shows(/^This view is \d+s old: cannot reach a gateway/m);
-    expect(old).toContain("n1 leads");
+    const stale = await terminal.shows(/^This view is \d+s old: cannot reach a gateway/m);
+    expect(stale).toContain("n1 leads");
 
     await gateway.open();
     await terminal.shows(/^taskmesh {2}healthy/);
@@ -83,12 +84,12 @@ describe.skipIf(!hasTerminals)("status --watch on a terminal (needs script)", ()
   ])("restores the terminal on the key %j", async (key, code) => {
     watch();
     await terminal.shows("n1 leads");
-    expect(terminal.isTakenOver).toBe(true);
+    expect(terminal.isAlternateScreen).toBe(true);
 
     terminal.type(key);
 
     expect(await terminal.ended).toBe(code);
-    expect(terminal.isTakenOver).toBe(false);
+    expect(terminal.isAlternateScreen).toBe(false);
     // Restores line wrapping, the cursor and the main screen.
     expect(terminal.bytes).toContain("\u001b[?7h\u001b[?25h\u001b[?1049l");
   });
@@ -96,14 +97,14 @@ describe.skipIf(!hasTerminals)("status --watch on a terminal (needs script)", ()
   test("redraws after Ctrl+Z if there is no shell with job control", async () => {
     watch();
     await terminal.shows("n1 leads");
-    await followed();
+    await waitForStream();
 
     terminal.type("\u001a");
     await waitFor("the terminal is restored", () => terminal.bytes.includes("\u001b[?1049l"));
-    gateway.tellFrame({ term: 4, leaderId: "n2" });
+    gateway.emitFrame({ term: 4, leaderId: "n2" });
 
     await terminal.shows("term 4, n2 leads");
-    expect(terminal.isTakenOver).toBe(true);
+    expect(terminal.isAlternateScreen).toBe(true);
   });
 
   test("restores the terminal on SIGTERM", async () => {
@@ -113,7 +114,7 @@ describe.skipIf(!hasTerminals)("status --watch on a terminal (needs script)", ()
     await terminal.signal("SIGTERM");
 
     expect(await terminal.ended).toBe(128 + 15);
-    expect(terminal.isTakenOver).toBe(false);
+    expect(terminal.isAlternateScreen).toBe(false);
   });
 
   test("prints plain lines on a dumb terminal", async () => {
@@ -136,11 +137,11 @@ describe("status --watch in a pipe", () => {
     const child = startCli(["status", "--watch", "--url", gateway.url]);
     let text = "";
     child.stdout?.on("data", (chunk: Buffer) => (text += chunk.toString()));
-    const end = ended(child);
+    const exited = waitForExit(child);
     await waitFor("the mesh is printed", () => text.includes("Redis"));
-    await followed();
+    await waitForStream();
 
-    gateway.tellFrame({
+    gateway.emitFrame({
       rates: {
         submittedPerSecond: 99,
         completedPerSecond: 99,
@@ -149,11 +150,11 @@ describe("status --watch in a pipe", () => {
       },
     });
     gateway.emitEvent("n2 won term 4 with 2 of 3 votes and leads");
-    gateway.tellFrame({ term: 4, leaderId: "n2" });
+    gateway.emitFrame({ term: 4, leaderId: "n2" });
 
     await waitFor("the change is printed", () => text.includes("term 4, n2 leads"));
     child.kill("SIGTERM");
-    await end;
+    await exited;
     expect(text.match(/^taskmesh {2}healthy/gm)).toHaveLength(2);
     expect(text).toContain("n2 won term 4 with 2 of 3 votes and leads");
     expect(text).not.toContain("\u001b");

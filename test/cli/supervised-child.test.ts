@@ -16,19 +16,19 @@ afterEach(() => {
   lines.length = 0;
 });
 
-const LIVES = "setInterval(() => undefined, 1000)";
+const KEEP_ALIVE = "setInterval(() => undefined, 1000)";
 
-function childOf(script: string, more: Partial<ChildSpec> = {}): SupervisedChild {
+function childOf(script: string, overrides: Partial<ChildSpec> = {}): SupervisedChild {
   const child = new SupervisedChild(
     {
       name: "n1",
       args: ["-e", script],
       env: process.env,
-      notReady: () => Promise.resolve(undefined),
+      checkReadiness: () => Promise.resolve(undefined),
       readyTimeoutMs: 60_000,
       stopTimeoutMs: 10_000,
       restart: true,
-      ...more,
+      ...overrides,
     },
     logger,
   );
@@ -37,26 +37,26 @@ function childOf(script: string, more: Partial<ChildSpec> = {}): SupervisedChild
 }
 
 /** A child that runs until `die` is called. Its replacements exit immediately. */
-function mortal(): { readonly script: string; readonly die: () => void } {
+function crashableScript(): { readonly script: string; readonly crash: () => void } {
   const file = path.join(mkdtempSync(path.join(tmpdir(), "taskmesh-child-")), "die");
   const script = `setInterval(() => {
     if (require("node:fs").existsSync(${JSON.stringify(file)})) process.exit(7);
   }, 20)`;
-  return { script, die: () => writeFileSync(file, "") };
+  return { script, crash: () => writeFileSync(file, "") };
 }
 
 describe("a supervised child", () => {
   test("that exits before it is ready fails the start with its message", async () => {
     const script = `process.send({ kind: "failed", exitLine: "the port is taken" }, () => process.exit(1))`;
 
-    const start = childOf(script, { notReady: () => Promise.resolve("not yet") }).start();
+    const start = childOf(script, { checkReadiness: () => Promise.resolve("not yet") }).start();
 
     await expect(start).rejects.toThrow("the port is taken");
   });
 
   test("that exits without a message is reported by name", async () => {
     const start = childOf("process.exit(3)", {
-      notReady: () => Promise.resolve("not yet"),
+      checkReadiness: () => Promise.resolve("not yet"),
     }).start();
 
     await expect(start).rejects.toThrow("n1 exited before it was ready");
@@ -70,7 +70,7 @@ describe("a supervised child", () => {
       return Promise.resolve(++probes < 3 ? "starting" : undefined);
     };
 
-    await childOf(LIVES, { notReady }).start();
+    await childOf(KEEP_ALIVE, { checkReadiness: notReady }).start();
 
     expect(probes).toBe(3);
   });
@@ -78,11 +78,11 @@ describe("a supervised child", () => {
   test("that crashes is restarted, and the restart is logged", async () => {
     let probes = 0;
     const notReady = () => Promise.resolve(++probes < 3 ? "starting" : undefined);
-    const { script, die } = mortal();
-    const child = childOf(script, { notReady });
+    const { script, crash } = crashableScript();
+    const child = childOf(script, { checkReadiness: notReady });
 
     await child.start();
-    die();
+    crash();
 
     await vi.waitFor(() => expect(lines.length).toBeGreaterThan(1), { timeout: 20_000 });
     expect(lines[0]).toContain("n1 exited (exit code 7); restarting it in 0.2 s");
@@ -90,11 +90,11 @@ describe("a supervised child", () => {
   });
 
   test("that crashes stays down if restarts are disabled", async () => {
-    const { script, die } = mortal();
+    const { script, crash } = crashableScript();
     const child = childOf(script, { restart: false });
 
     await child.start();
-    die();
+    crash();
 
     await vi.waitFor(
       () => expect(lines.join()).toContain("n1 exited (exit code 7); not restarting it"),
@@ -106,22 +106,22 @@ describe("a supervised child", () => {
 
   test("that ignores SIGTERM is killed after the timeout", async () => {
     const file = path.join(mkdtempSync(path.join(tmpdir(), "taskmesh-child-")), "said");
-    const said = (): string => (existsSync(file) ? readFileSync(file, "utf8") : "");
+    const output = (): string => (existsSync(file) ? readFileSync(file, "utf8") : "");
     const script = `
       const { appendFileSync } = require("node:fs");
       process.on("SIGTERM", () => appendFileSync(${JSON.stringify(file)}, " no"));
       appendFileSync(${JSON.stringify(file)}, String(process.pid));
-      ${LIVES}`;
+      ${KEEP_ALIVE}`;
     const child = childOf(script, {
       stopTimeoutMs: 300,
-      notReady: () => Promise.resolve(said() === "" ? "starting" : undefined),
+      checkReadiness: () => Promise.resolve(output() === "" ? "starting" : undefined),
     });
     await child.start();
-    const pid = Number(said());
+    const pid = Number(output());
 
     await child.stop();
 
-    expect(said()).toBe(`${pid} no`);
+    expect(output()).toBe(`${pid} no`);
     expect(isRunning(pid)).toBe(false);
     expect(lines).toEqual([]);
   });

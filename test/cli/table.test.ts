@@ -1,7 +1,7 @@
 // Tests tables and key-value pairs at a given terminal width and in a pipe.
 import { describe, expect, test } from "vitest";
 import { textOf } from "../../src/cli/connect/gateway-client.js";
-import { clipped, cut, pairs } from "../../src/cli/terminal/output.js";
+import { clipLine, truncate, formatPairs } from "../../src/cli/terminal/output.js";
 import { type Column, table, relativeTime } from "../../src/cli/terminal/table.js";
 
 const columns: readonly (string | Column)[] = [
@@ -37,12 +37,12 @@ describe("a table", () => {
 });
 
 test("a long value wraps with a hanging indent, and a long word is not split", () => {
-  expect(pairs([["tasks", "pending 1   running 2   dead 3"]], 20)).toEqual([
+  expect(formatPairs([["tasks", "pending 1   running 2   dead 3"]], 20)).toEqual([
     "tasks  pending 1",
     "       running 2",
     "       dead 3",
   ]);
-  expect(pairs([["id", "0123456789"]], 8)).toEqual(["id  0123456789"]);
+  expect(formatPairs([["id", "0123456789"]], 8)).toEqual(["id  0123456789"]);
 });
 
 test("formats past and future times relative to now", () => {
@@ -68,20 +68,20 @@ test("prints a placeholder for a value that is nested too deeply", () => {
 });
 
 describe("wide and combining characters", () => {
-  const head = [{ title: "TYPE", min: 6 }, "N"];
+  const typeColumns = [{ title: "TYPE", min: 6 }, "N"];
   const types = [
     ["メール送信", "1"],
     ["cafe\u0301", "2"],
   ];
 
   test("are aligned by terminal column", () => {
-    expect(table(head, types, 80)).toEqual([
+    expect(table(typeColumns, types, 80)).toEqual([
       "TYPE        N",
       "メール送信  1",
       "cafe\u0301        2",
     ]);
     expect(
-      pairs([
+      formatPairs([
         ["名前", "a"],
         ["id", "b"],
       ]),
@@ -89,8 +89,8 @@ describe("wide and combining characters", () => {
   });
 
   test("are truncated by terminal column and never split", () => {
-    expect(table(head, types, 11)[1]).toBe("メール…  1");
-    expect(cut("👍🏽👍🏽👍🏽", 4)).toBe("👍🏽…");
-    expect(clipped("\u001b[31m送信\u001b[39mab", 3)).toBe("\u001b[31m送\u001b[39m");
+    expect(table(typeColumns, types, 11)[1]).toBe("メール…  1");
+    expect(truncate("👍🏽👍🏽👍🏽", 4)).toBe("👍🏽…");
+    expect(clipLine("\u001b[31m送信\u001b[39mab", 3)).toBe("\u001b[31m送\u001b[39m");
   });
 });

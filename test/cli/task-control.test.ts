@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
 import { parseDurationMs } from "../../src/contract/input/duration.js";
 import { durationText } from "../../src/contract/option-text.js";
-import { buildCli, cli, type Ended } from "./built-cli.js";
+import { buildCli, cli, type ProcessResult } from "./built-cli.js";
 import { FakeGateway } from "./fake-gateway.js";
 
 const debounce = { key: "doc", delayMs: 2_000, maxDelayMs: 90_000 };
@@ -20,10 +20,11 @@ beforeAll(async () => {
   gateway = await FakeGateway.start((line) => [200, RESPONSES[line] ?? task]);
 }, 120_000);
 afterAll(() => gateway.close());
-beforeEach(() => void gateway.asked.splice(0));
+beforeEach(() => void gateway.requests.splice(0));
 
-const run = (line: string): Promise<Ended> => cli([...line.split(" "), "--url", gateway.url]);
-const requests = () => gateway.asked.map(({ line, body }) => [line, body]);
+const run = (line: string): Promise<ProcessResult> =>
+  cli([...line.split(" "), "--url", gateway.url]);
+const requests = () => gateway.requests.map(({ line, body }) => [line, body]);
 
 test("submit sends the options, prints them, and warns on standard error", async () => {
   const { stdout, stderr } = await run(
@@ -65,7 +66,7 @@ test("queue set replaces, keeps or clears the retention", async () => {
   await run("queue set mail --clear-retention");
 
   expect(stdout).toContain("mail keeps completed: 1h; dead or cancelled: at most 0\n");
-  const bodies = gateway.asked.map(({ body }) => body);
+  const bodies = gateway.requests.map(({ body }) => body);
   expect(bodies).toEqual([{ retention }, { weight: 2 }, { retention: null }]);
 });
 
@@ -77,7 +78,7 @@ test.each([
 ])("%s sends nothing and explains why", async (line, message) => {
   const { code, stderr } = await run(line);
 
-  expect([code, gateway.asked]).toEqual([2, []]);
+  expect([code, gateway.requests]).toEqual([2, []]);
   expect(stderr).toContain(message);
 });
 

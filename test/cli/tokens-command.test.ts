@@ -20,27 +20,27 @@ afterEach(() => rmSync(folder, { recursive: true, force: true }));
 const tokens = (...args: readonly string[]) => cli(["tokens", ...args, "--file", file]);
 
 test("prints a new token once, lists token owners and removes a token", async () => {
-  const made = await tokens("add", "shop", "--role", "submit:mail,reports", "--role", "read");
+  const created = await tokens("add", "shop", "--role", "submit:mail,reports", "--role", "read");
   const listed = await tokens("list");
   const removed = await tokens("remove", "shop");
 
-  expect(made.code).toBe(0);
-  expect(made.stdout).toMatch(/^taskmesh_[0-9a-f]{12}_[\w-]{43}\n$/);
-  expect(made.stderr).toContain(`TASKMESH_ACCESS_TOKENS_FILE=${file}`);
+  expect(created.code).toBe(0);
+  expect(created.stdout).toMatch(/^taskmesh_[0-9a-f]{12}_[\w-]{43}\n$/);
+  expect(created.stderr).toContain(`TASKMESH_ACCESS_TOKENS_FILE=${file}`);
   expect(listed.stdout).toMatch(/shop +submit:mail,reports read/);
-  expect(listed.stdout).not.toContain(made.stdout.trim().slice(-20));
+  expect(listed.stdout).not.toContain(created.stdout.trim().slice(-20));
   expect(removed.code).toBe(0);
   expect((await tokens("list", "--json")).stdout).toBe('{\n  "tokens": []\n}\n');
 });
 
 test("writes a token to a file readable only by its owner, and prints nothing", async () => {
-  const to = path.join(folder, "mesh.token");
-  const { code, stdout } = await tokens("add", "mesh", "--role", "mesh", "--to", to);
+  const tokenFile = path.join(folder, "mesh.token");
+  const { code, stdout } = await tokens("add", "mesh", "--role", "mesh", "--to", tokenFile);
   const known = new KnownTokens({ file });
 
   expect([code, stdout]).toEqual([0, ""]);
-  expect(statSync(to).mode & 0o777).toBe(0o600);
-  expect(known.holderOf(readFileSync(to, "utf8").trim()).kind).toBe("granted");
+  expect(statSync(tokenFile).mode & 0o777).toBe(0o600);
+  expect(known.principalOfToken(readFileSync(tokenFile, "utf8").trim()).kind).toBe("granted");
   known.close();
 });
 
@@ -50,34 +50,34 @@ test.for([
   ["a name that is none", ["add", "a b", "--role", "read"], "must be 1 to 63"],
   ["an admin of one queue", ["add", "ada", "--role", "admin:mail"], "the whole mesh"],
   ["a token for whom there is none", ["remove", "eve"], "no token for eve"],
-] as const)("rejects %s and stores nothing", async ([, args, words]) => {
+] as const)("rejects %s and stores nothing", async ([, args, message]) => {
   const { code, stderr } = await tokens(...args);
 
   expect(code).not.toBe(0);
-  expect(stderr).toContain(words);
+  expect(stderr).toContain(message);
   expect(stderr.trimEnd().split("\n")).toHaveLength(1);
   expect(existsSync(`${file}.new`)).toBe(false);
 });
 
 test("commands send the configured token, but not to a remote host without TLS", async () => {
   const gateway = await FakeGateway.start(() => [200, { workers: [] }]);
-  const named = path.join(folder, "named");
-  writeFileSync(named, "from-file\n");
-  const asking = ["workers", "--url", gateway.url];
-  await cli([...asking, "--token", "from-flag"], { TASKMESH_TOKEN: "from-variable" });
-  await cli(asking, { TASKMESH_TOKEN: "from-variable", TASKMESH_TOKEN_FILE: named });
-  await cli(asking, { TASKMESH_TOKEN_FILE: named });
-  await cli(asking);
-  const away = await cli(["workers", "--url", "http://mesh.example:5000", "--token", "secret"]);
+  const tokenFile = path.join(folder, "named");
+  writeFileSync(tokenFile, "from-file\n");
+  const workersArgs = ["workers", "--url", gateway.url];
+  await cli([...workersArgs, "--token", "from-flag"], { TASKMESH_TOKEN: "from-variable" });
+  await cli(workersArgs, { TASKMESH_TOKEN: "from-variable", TASKMESH_TOKEN_FILE: tokenFile });
+  await cli(workersArgs, { TASKMESH_TOKEN_FILE: tokenFile });
+  await cli(workersArgs);
+  const remote = await cli(["workers", "--url", "http://mesh.example:5000", "--token", "secret"]);
   gateway.close();
 
-  expect(gateway.asked.map(({ authorization }) => authorization)).toEqual([
+  expect(gateway.requests.map(({ authorization }) => authorization)).toEqual([
     "Bearer from-flag",
     "Bearer from-variable",
     "Bearer from-file",
     undefined,
   ]);
-  expect([away.code, away.stderr]).toEqual([1, expect.stringContaining("without TLS")]);
+  expect([remote.code, remote.stderr]).toEqual([1, expect.stringContaining("without TLS")]);
 });
 
 test("does not overwrite a file that it cannot parse", async () => {

@@ -12,14 +12,14 @@ beforeAll(() => buildCli(), 120_000);
 beforeEach(() => (folder = mkdtempSync(path.join(tmpdir(), "taskmesh-unfinished-"))));
 afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
-const BEYOND_THIS_MACHINE = { gateway: { host: "0.0.0.0" } };
+const PUBLIC_HOST = { gateway: { host: "0.0.0.0" } };
 const WITH_TOKENS = { access: { tokensFile: "tokens.json" } };
 
 test.for([
-  ["certificates", BEYOND_THIS_MACHINE, "certs init --folder {}/certs", "certs/ca.crt"],
+  ["certificates", PUBLIC_HOST, "certs init --folder {}/certs", "certs/ca.crt"],
   ["the mesh's token", WITH_TOKENS, "tokens add mesh --role mesh --to {}/mesh", "mesh"],
   ["keys", WITH_TOKENS, "keys new --file {}/keys.json", "keys.json"],
-] as const)("creates %s while the config is invalid", async ([, config, line, made]) => {
+] as const)("creates %s while the config is invalid", async ([, config, line, createdFile]) => {
   const file = path.join(folder, "config.json");
   writeFileSync(file, JSON.stringify(config));
   expect((await cli(["config", "check", "--config", file])).code).not.toBe(0);
@@ -27,5 +27,5 @@ test.for([
   const { code } = await cli([...line.replace("{}", folder).split(" "), "--config", file]);
 
   expect(code).toBe(0);
-  expect(existsSync(path.join(folder, made))).toBe(true);
+  expect(existsSync(path.join(folder, createdFile))).toBe(true);
 });

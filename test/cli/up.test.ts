@@ -4,19 +4,26 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeAll, beforeEach, describe, expect, test, vi } from "vitest";
-import { NODES_AT_A_TIME } from "../../src/cli/launcher/mesh-launcher.js";
+import { START_CONCURRENCY } from "../../src/cli/launcher/mesh-launcher.js";
 import { findRedisServer } from "../../src/cli/launcher/redis/redis-server.js";
 import { freePorts } from "../support/free-ports.js";
 import { descendantsOf } from "../support/process-tree.js";
-import { buildCli, cli, ended, type Ended, isRunning, startCli } from "./built-cli.js";
+import {
+  buildCli,
+  cli,
+  waitForExit,
+  type ProcessResult,
+  isRunning,
+  startCli,
+} from "./built-cli.js";
 
 /** More nodes than fit in one startup group. */
-const MANY = NODES_AT_A_TIME + 1;
+const NODE_COUNT = START_CONCURRENCY + 1;
 const WAIT = { timeout: 30_000, interval: 100 };
 
 interface Up {
   readonly process: ChildProcess;
-  readonly ended: Promise<Ended>;
+  readonly ended: Promise<ProcessResult>;
   readonly gateway: string;
 }
 
@@ -26,17 +33,17 @@ interface Worker {
   readonly state: string;
 }
 
-let data: string;
+let dataDir: string;
 let env: NodeJS.ProcessEnv;
 let started: Up[] = [];
 
 beforeAll(() => buildCli(), 120_000);
 beforeEach(async (context) => {
   if (findRedisServer() === undefined) context.skip("redis-server is missing");
-  data = mkdtempSync(path.join(tmpdir(), "taskmesh-up-"));
-  const [gatewayPort, grpcPort] = await freePorts(1 + MANY);
+  dataDir = mkdtempSync(path.join(tmpdir(), "taskmesh-up-"));
+  const [gatewayPort, grpcPort] = await freePorts(1 + NODE_COUNT);
   env = {
-    TASKMESH_DATA: data,
+    TASKMESH_DATA: dataDir,
     TASKMESH_GATEWAY_PORT: String(gatewayPort),
     TASKMESH_GRPC_PORT: String(grpcPort),
     TASKMESH_LOG_LEVEL: "warn",
@@ -47,20 +54,23 @@ afterEach(async () => {
     up.process.kill("SIGTERM");
     await up.ended;
   }
-  if (started.length > 0) rmSync(data, { recursive: true, force: true });
+  if (started.length > 0) rmSync(dataDir, { recursive: true, force: true });
   started = [];
 });
 
 async function up(args: readonly string[] = []): Promise<Up> {
   const child = startCli(["up", "--json", ...args], env);
-  const run = ended(child);
-  let said = "";
-  child.stdout?.on("data", (chunk: Buffer) => (said += chunk.toString()));
+  const run = waitForExit(child);
+  let output = "";
+  child.stdout?.on("data", (chunk: Buffer) => (output += chunk.toString()));
   const announced = await Promise.race([
-    vi.waitFor(() => /^\{"gateway":"([^"]+)"/m.exec(said)?.[1] ?? Promise.reject(new Error(said)), {
-      timeout: 60_000,
-      interval: 100,
-    }),
+    vi.waitFor(
+      () => /^\{"gateway":"([^"]+)"/m.exec(output)?.[1] ?? Promise.reject(new Error(output)),
+      {
+        timeout: 60_000,
+        interval: 100,
+      },
+    ),
     run.then((result) => Promise.reject(new Error(result.stderr))),
   ]);
   const result = { process: child, ended: run, gateway: announced };
@@ -79,7 +89,7 @@ function workersOf({ gateway }: Up): Promise<readonly Worker[]> {
 }
 
 const redisInfo = (): { pid: number; url: string } =>
-  JSON.parse(readFileSync(path.join(data, "redis/redis.json"), "utf8")) as {
+  JSON.parse(readFileSync(path.join(dataDir, "redis/redis.json"), "utf8")) as {
     pid: number;
     url: string;
   };
@@ -91,7 +101,7 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
     const pids = [...(await workersOf(mesh)).map((worker) => worker.pid), redisPid()];
     expect(pids).toHaveLength(4);
 
-    const answer = await cli([
+    const submitted = await cli([
       "submit",
       "process",
       "hi",
@@ -100,17 +110,17 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
       "--url",
       mesh.gateway,
     ]);
-    expect(JSON.parse(answer.stdout)).toMatchObject({ status: "completed" });
+    expect(JSON.parse(submitted.stdout)).toMatchObject({ status: "completed" });
 
     mesh.process.kill("SIGTERM");
     expect((await mesh.ended).code).toBe(0);
     expect(pids.filter(isRunning)).toEqual([]);
-    expect(readdirSync(data).filter((name) => name.endsWith(".lock"))).toEqual([]);
+    expect(readdirSync(dataDir).filter((name) => name.endsWith(".lock"))).toEqual([]);
   });
 
   test("keeps its data across restarts", async () => {
     const first = await up();
-    const answer = await cli([
+    const submitted = await cli([
       "submit",
       "process",
       "hi",
@@ -119,15 +129,15 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
       "--url",
       first.gateway,
     ]);
-    const { id } = JSON.parse(answer.stdout) as { id: string };
+    const { id } = JSON.parse(submitted.stdout) as { id: string };
     const { url: redisUrl } = redisInfo();
     first.process.kill("SIGINT");
     expect((await first.ended).code).toBe(0);
 
     const second = await up();
 
-    const shown = await cli(["task", id, "--json", "--url", second.gateway]);
-    expect(JSON.parse(shown.stdout)).toMatchObject({ id, status: "completed" });
+    const fetched = await cli(["task", id, "--json", "--url", second.gateway]);
+    expect(JSON.parse(fetched.stdout)).toMatchObject({ id, status: "completed" });
     expect(redisInfo().url).toBe(redisUrl);
   });
 
@@ -139,9 +149,9 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
     process.kill(victim.pid, "SIGKILL");
 
     await vi.waitFor(async () => {
-      const back = (await workersOf(mesh)).find((worker) => worker.id === "n2");
-      expect(back?.state).toBe("active");
-      expect(back?.pid).not.toBe(victim.pid);
+      const restarted = (await workersOf(mesh)).find((worker) => worker.id === "n2");
+      expect(restarted?.state).toBe("active");
+      expect(restarted?.pid).not.toBe(victim.pid);
     }, WAIT);
   });
 
@@ -164,63 +174,63 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
     expect(sameFolder.stderr).toContain(
       `is in use by another "taskmesh up" (pid ${mesh.process.pid})`,
     );
-    const [taken = ""] = samePort.stderr.split(" (");
-    const holder = process.platform === "linux" ? " by pid " : "";
-    expect(taken).toContain(
-      `taskmesh: port ${env["TASKMESH_GATEWAY_PORT"]} on 127.0.0.1 is in use${holder}`,
+    const [firstPart = ""] = samePort.stderr.split(" (");
+    const ownerSuffix = process.platform === "linux" ? " by pid " : "";
+    expect(firstPart).toContain(
+      `taskmesh: port ${env["TASKMESH_GATEWAY_PORT"]} on 127.0.0.1 is in use${ownerSuffix}`,
     );
     expect(samePort.stderr).toContain("(change it with TASKMESH_GATEWAY_PORT or gateway.port)\n");
   });
 });
 
 describe("taskmesh up with more than one startup group", { timeout: 180_000 }, () => {
-  const firstGroup = `taskmesh: n1 to n${NODES_AT_A_TIME} run: ${NODES_AT_A_TIME} of ${MANY} nodes`;
+  const firstGroup = `taskmesh: n1 to n${START_CONCURRENCY} run: ${START_CONCURRENCY} of ${NODE_COUNT} nodes`;
 
   /** Starts `up` and waits until it prints `line`. */
   async function upUntil(line: string) {
-    const child = startCli(["up", "--nodes", String(MANY)], env);
-    const end = ended(child);
-    started.push({ process: child, ended: end, gateway: "" });
-    let said = "";
-    child.stderr?.on("data", (chunk: Buffer) => (said += chunk.toString()));
-    await vi.waitFor(() => expect(said).toContain(line), { timeout: 60_000, interval: 10 });
-    const family = await vi.waitFor(() => {
+    const child = startCli(["up", "--nodes", String(NODE_COUNT)], env);
+    const exited = waitForExit(child);
+    started.push({ process: child, ended: exited, gateway: "" });
+    let output = "";
+    child.stderr?.on("data", (chunk: Buffer) => (output += chunk.toString()));
+    await vi.waitFor(() => expect(output).toContain(line), { timeout: 60_000, interval: 10 });
+    const descendantPids = await vi.waitFor(() => {
       const found = descendantsOf(child.pid ?? 0);
-      expect(found.length).toBeGreaterThan(NODES_AT_A_TIME);
+      expect(found.length).toBeGreaterThan(START_CONCURRENCY);
       return found.map(({ pid }) => pid);
     });
-    return { child, end, family };
+    return { child, end: exited, family: descendantPids };
   }
 
   test("bootstraps the mesh with the first group, joins the rest and reports progress", async () => {
-    const mesh = await up(["--nodes", String(MANY)]);
+    const mesh = await up(["--nodes", String(NODE_COUNT)]);
 
     await vi.waitFor(async () => {
       const active = (await workersOf(mesh)).filter(({ state }) => state === "active");
-      expect(active).toHaveLength(MANY);
+      expect(active).toHaveLength(NODE_COUNT);
     }, WAIT);
     mesh.process.kill("SIGTERM");
     const { stderr } = await mesh.ended;
     expect(stderr).toContain(
-      `taskmesh: starting ${MANY} nodes, ${NODES_AT_A_TIME} at a time\n${firstGroup}\n`,
+      `taskmesh: starting ${NODE_COUNT} nodes, ${START_CONCURRENCY} at a time\n${firstGroup}\n`,
     );
   });
 
   test("leaves no process behind when it is stopped during startup", async () => {
-    const { child, end, family } = await upUntil(firstGroup);
+    const { child, end: exited, family: descendantPids } = await upUntil(firstGroup);
 
     child.kill("SIGINT");
 
-    expect((await end).code).toBe(0);
-    expect(family.filter(isRunning)).toEqual([]);
-    expect(readdirSync(data).filter((name) => name.endsWith(".lock"))).toEqual([]);
+    expect((await exited).code).toBe(0);
+    expect(descendantPids.filter(isRunning)).toEqual([]);
+    expect(readdirSync(dataDir).filter((name) => name.endsWith(".lock"))).toEqual([]);
   });
 
   test("leaves no process behind when it is killed while its nodes load their code", async () => {
-    const { child, family } = await upUntil("taskmesh: starting");
+    const { child, family: descendantPids } = await upUntil("taskmesh: starting");
 
     child.kill("SIGKILL");
 
-    await vi.waitFor(() => expect(family.filter(isRunning)).toEqual([]), WAIT);
+    await vi.waitFor(() => expect(descendantPids.filter(isRunning)).toEqual([]), WAIT);
   });
 });

@@ -3,18 +3,18 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { type Ended, ended, plainEnvironment } from "../cli/built-cli.js";
+import { type ProcessResult, waitForExit, plainEnvironment } from "../cli/built-cli.js";
 import { freePorts } from "../support/free-ports.js";
 import { MeshHttp } from "../support/mesh-http.js";
 import { RedisServer } from "../support/redis-server.js";
 import { waitFor } from "../support/wait-for.js";
 
 export const NODE_IDS = ["n1", "n2", "n3"];
-export const WAIT_MS = 90_000;
+export const WAIT_TIMEOUT_MS = 90_000;
 
-export interface Started {
+export interface StartedProcess {
   readonly child: ChildProcess;
-  readonly end: Promise<Ended>;
+  readonly end: Promise<ProcessResult>;
   stdout: string;
 }
 
@@ -22,7 +22,7 @@ export class MixedMesh {
   readonly folder = mkdtempSync(path.join(tmpdir(), "taskmesh-mixed-"));
   readonly dataDir = path.join(this.folder, "data");
   readonly http: MeshHttp;
-  readonly #processes = new Map<string, Started>();
+  readonly #processes = new Map<string, StartedProcess>();
 
   private constructor(
     readonly redis: RedisServer,
@@ -51,16 +51,16 @@ export class MixedMesh {
     writeFileSync(path.join(this.folder, "cluster.config.json"), JSON.stringify(config));
   }
 
-  start(name: string, program: string, args: readonly string[], env = {}): Started {
+  start(name: string, program: string, args: readonly string[], env = {}): StartedProcess {
     const child = spawn(program, args, { cwd: this.folder, env: plainEnvironment(env) });
-    const started = { child, end: ended(child), stdout: "" };
+    const started = { child, end: waitForExit(child), stdout: "" };
     child.stdout.on("data", (chunk: Buffer) => (started.stdout += chunk.toString()));
     this.#processes.set(name, started);
     return started;
   }
 
   /** Starts a program of this directory, with `build` as its "taskmesh" package. */
-  startProgram(name: string, build: string, file: string, args: readonly string[]): Started {
+  startProgram(name: string, build: string, file: string, args: readonly string[]): StartedProcess {
     const project = mkdtempSync(path.join(this.folder, "program-"));
     mkdirSync(path.join(project, "node_modules"));
     symlinkSync(build, path.join(project, "node_modules/taskmesh"));
@@ -69,7 +69,7 @@ export class MixedMesh {
     return this.start(name, process.execPath, [path.join(project, file), ...args], env);
   }
 
-  startNode(id: string, build: string): Started {
+  startNode(id: string, build: string): StartedProcess {
     const port = String(this.ports[NODE_IDS.indexOf(id)]);
     return this.#startCli(id, build, ["node", "--id", id, "--port", port]);
   }
@@ -97,7 +97,7 @@ export class MixedMesh {
       const active = (await this.http.workers()).filter(({ state }) => state === "active");
       return pids.every((pid) => active.some((worker) => worker.pid === pid));
     };
-    await waitFor("every node accepts tasks", areActive, WAIT_MS);
+    await waitFor("every node accepts tasks", areActive, WAIT_TIMEOUT_MS);
   }
 
   async stop(name: string, signal: NodeJS.Signals = "SIGTERM"): Promise<void> {
@@ -116,7 +116,7 @@ export class MixedMesh {
     rmSync(this.folder, { recursive: true, force: true, maxRetries: 5 });
   }
 
-  #startCli(name: string, build: string, args: readonly string[]): Started {
+  #startCli(name: string, build: string, args: readonly string[]): StartedProcess {
     return this.start(name, process.execPath, [path.join(build, "dist/cli/child.js"), ...args]);
   }
 }

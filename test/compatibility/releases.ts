@@ -22,10 +22,10 @@ export const hasHistory = RELEASES.every(
   ({ commit }) => spawnSync("git", ["cat-file", "-e", commit], { cwd: packageRoot }).status === 0,
 );
 
-export const BUILD_MS = 600_000;
+export const BUILD_TIMEOUT_MS = 600_000;
 
 // Outside the checkout, so that a release cannot resolve the checkout's node_modules.
-const CACHE = path.join(homedir(), ".cache/taskmesh-test-releases");
+const CACHE_FOLDER = path.join(homedir(), ".cache/taskmesh-test-releases");
 
 const run = (cwd: string, program: string, ...args: string[]) =>
   promisify(execFile)(program, args, { cwd, env: plainEnvironment() });
@@ -50,9 +50,9 @@ export async function releasedPython(release: Release): Promise<string> {
 }
 
 async function cached(name: string, build: (root: string) => Promise<void>): Promise<string> {
-  const root = path.join(CACHE, name);
+  const root = path.join(CACHE_FOLDER, name);
   const stamp = path.join(root, ".complete");
-  const lock = await waitForLock(CACHE, name, () => undefined);
+  const lock = await waitForLock(CACHE_FOLDER, name, () => undefined);
   try {
     if (!existsSync(stamp)) {
       rmSync(root, { recursive: true, force: true });

@@ -2,24 +2,30 @@
 import { cpSync } from "node:fs";
 import path from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
+import { SUPPORTED_VERSION } from "../../src/queue/state/mesh-version.js";
 import { connect } from "../../src/sdk/client/index.js";
 import { buildCli, packageRoot } from "../cli/built-cli.js";
 import { waitFor } from "../support/wait-for.js";
-import { MixedMesh, NODE_IDS, type Started, WAIT_MS } from "./mixed-mesh.js";
-import { BUILD_MS, builtRelease, hasHistory, releasedPython, RELEASES } from "./releases.js";
+import { MixedMesh, NODE_IDS, type StartedProcess, WAIT_TIMEOUT_MS } from "./mixed-mesh.js";
+import {
+  BUILD_TIMEOUT_MS,
+  builtRelease,
+  hasHistory,
+  releasedPython,
+  RELEASES,
+} from "./releases.js";
 
-const acknowledged = ({ stdout }: Started) => stdout.split("\n").slice(0, -1);
+const acknowledged = ({ stdout }: StartedProcess) => stdout.split("\n").slice(0, -1);
 
 test.skipIf(!hasHistory).for(RELEASES.filter(({ formatVersion }) => formatVersion >= 2))(
   "a rolling upgrade from format $formatVersion loses no task of released clients and workers (needs the git history)",
-  { timeout: BUILD_MS },
+  { timeout: BUILD_TIMEOUT_MS },
   async (release) => {
     // Format 3 introduced steps and concurrency keys.
     const hasFormat3 = release.formatVersion >= 3;
     const mode = hasFormat3 ? "steps" : "plain";
     buildCli();
-    const old = await builtRelease(release);
+    const oldBuild = await builtRelease(release);
     const python = await releasedPython(release);
     const mesh = await MixedMesh.create();
     onTestFinished(() => mesh.close());
@@ -27,12 +33,14 @@ test.skipIf(!hasHistory).for(RELEASES.filter(({ formatVersion }) => formatVersio
     cpSync(new URL("application.py", import.meta.url), path.join(folder, "application.py"));
     // The release rejects a type while its worker moves to another node.
     mesh.configure({ tasks: { acceptUnknownTypes: true } });
-    await mesh.startAll(old);
-    await waitFor("the released format is active", () => http.speaks(release.formatVersion));
+    await mesh.startAll(oldBuild);
+    await waitFor("the released format is active", () =>
+      http.supportsVersion(release.formatVersion),
+    );
     const env = { TASKMESH_NODES: mesh.addresses.join(), MODE: mode };
     mesh.start("worker", python, ["-m", "taskmesh", "worker", "-A", "application"], env);
     const producers = [
-      mesh.startProgram("typescript", old, "application.mjs", ["released", mode]),
+      mesh.startProgram("typescript", oldBuild, "application.mjs", ["released", mode]),
       mesh.start("python", python, ["application.py"], env),
     ];
     if (hasFormat3) {
@@ -42,26 +50,26 @@ test.skipIf(!hasHistory).for(RELEASES.filter(({ formatVersion }) => formatVersio
         mesh.startProgram("current", packageRoot, "application.mjs", ["current", mode]),
       );
     }
-    const expectProgressOf = async (producer: Started) => {
+    const expectProgressOf = async (producer: StartedProcess) => {
       const next = acknowledged(producer).length + 10;
       const id = await Promise.race([
-        waitFor("more tasks are acknowledged", () => acknowledged(producer)[next], WAIT_MS),
+        waitFor("more tasks are acknowledged", () => acknowledged(producer)[next], WAIT_TIMEOUT_MS),
         producer.end.then(({ stderr }) => expect.fail(stderr)),
       ]);
-      expect((await http.ended(id)).status).toBe("completed");
+      expect((await http.waitUntilFinished(id)).status).toBe("completed");
       if (!hasFormat3) return;
       expect(await http.expectOk("GET", `/tasks/${id}/steps`)).toMatchObject({
         steps: [{ name: "multiply" }, { name: "pause" }],
       });
     };
     const expectProgress = () => Promise.all(producers.map(expectProgressOf));
-    const lead = (id: string) =>
+    const transferLeadershipTo = (id: string) =>
       waitFor(`${id} leads`, async () => {
         await http.call("POST", "/cluster/transfer", { to: id });
         return (await http.cluster()).leader?.id === id;
       });
 
-    const client = await connect({ nodes: mesh.addresses, timeoutMs: WAIT_MS });
+    const client = await connect({ nodes: mesh.addresses, timeoutMs: WAIT_TIMEOUT_MS });
     onTestFinished(() => client.close());
     const keyed = { concurrencyKey: "tenant" };
     const setRule = () => client.queues.limit("keyed", { perKey: { ordered: true } });
@@ -83,13 +91,13 @@ test.skipIf(!hasHistory).for(RELEASES.filter(({ formatVersion }) => formatVersio
 
     for (const id of NODE_IDS) {
       // Both builds lead the mixed mesh in turn.
-      await lead(id);
+      await transferLeadershipTo(id);
       await expectProgress();
       expect((await http.cluster()).version).toBe(release.formatVersion);
       await mesh.stop(id);
       mesh.startNode(id, packageRoot);
       await mesh.ready();
-      await lead(id);
+      await transferLeadershipTo(id);
       await expectProgress();
       // An older node would stop at the log entry of a pause.
       if (id === NODE_IDS[0]) {
@@ -98,20 +106,24 @@ test.skipIf(!hasHistory).for(RELEASES.filter(({ formatVersion }) => formatVersio
     }
     await mesh.stop("gateway");
     mesh.startGateway(packageRoot);
-    await waitFor("the current format is active", () => http.speaks(SPOKEN_VERSION), WAIT_MS);
+    await waitFor(
+      "the current format is active",
+      () => http.supportsVersion(SUPPORTED_VERSION),
+      WAIT_TIMEOUT_MS,
+    );
     await expectProgress();
     const { perKey } = await setRule();
-    await mesh.cli(old, "queue", "set", "keyed", "--weight", "2");
+    await mesh.cli(oldBuild, "queue", "set", "keyed", "--weight", "2");
     expect(await client.queues.get("keyed")).toMatchObject({ weight: 2, perKey });
 
-    for (const { child, end } of producers) {
+    for (const { child, end: exited } of producers) {
       child.stdin?.end();
-      const { code, stderr } = await end;
+      const { code, stderr } = await exited;
       expect(code, stderr).toBe(0);
     }
     await expect
       .poll(async () => (await http.tasksOf("default", "completed")).map(({ id }) => id).sort())
       .toEqual(producers.flatMap(acknowledged).sort());
-    await mesh.cli(old, "verify");
+    await mesh.cli(oldBuild, "verify");
   },
 );

@@ -5,16 +5,21 @@ import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } fr
 import { buildCli, packageRoot } from "../cli/built-cli.js";
 import { COMPACTING } from "../support/compacting.js";
 import { waitFor } from "../support/wait-for.js";
-import { MixedMesh, NODE_IDS, WAIT_MS } from "./mixed-mesh.js";
-import { BUILD_MS, builtRelease, hasHistory, RELEASES } from "./releases.js";
-import { expectNapFinished, startNap, startWorker, StoredWorkflows } from "./stored-workflows.js";
+import { MixedMesh, NODE_IDS, WAIT_TIMEOUT_MS } from "./mixed-mesh.js";
+import { BUILD_TIMEOUT_MS, builtRelease, hasHistory, RELEASES } from "./releases.js";
+import {
+  expectShortSleepFinished,
+  startShortSleep,
+  startWorker,
+  StoredWorkflows,
+} from "./stored-workflows.js";
 
 const SECRET = "Zoë 注文 🧾 ".repeat(100);
 const DAY_MS = 86_400_000;
 
 describe.skipIf(!hasHistory).each(RELEASES)(
   "data of format $formatVersion (needs the git history)",
-  { timeout: 3 * WAIT_MS },
+  { timeout: 3 * WAIT_TIMEOUT_MS },
   (release) => {
     // Format 1 had no encryption, metadata or backups.
     const isFormat2 = release.formatVersion >= 2;
@@ -30,8 +35,8 @@ describe.skipIf(!hasHistory).each(RELEASES)(
     const keyed = { type: "process", data: 1, delayMs: DAY_MS, idempotencyKey: "order-1" };
     let keyedId: string;
     const workflows: StoredWorkflows[] = [];
-    let napId: string | undefined;
-    const saved = () => path.join(mesh.folder, "saved");
+    let shortSleepId: string | undefined;
+    const savedFolder = () => path.join(mesh.folder, "saved");
 
     /** Creates a task in every stable state. Returns their paths, the completed task's first. */
     async function writeTasks(): Promise<string[]> {
@@ -41,16 +46,16 @@ describe.skipIf(!hasHistory).each(RELEASES)(
       const dead = await http.submit({ type: "fail", data: { times: 9 }, maxAttempts: 1 });
       const delayed = await http.submit({ ...task, delayMs: DAY_MS, priority: 8 });
       const pending = await http.submit({ ...task, queue: "paused" });
-      const dependant = await http.submit({ ...task, after: [pending.id] });
-      await Promise.all([http.ended(completed.id), http.ended(dead.id)]);
-      paused.push(pending.id, dependant.id);
-      return [completed, dead, delayed, pending, dependant].map(({ id }) => `/tasks/${id}`);
+      const dependent = await http.submit({ ...task, after: [pending.id] });
+      await Promise.all([http.waitUntilFinished(completed.id), http.waitUntilFinished(dead.id)]);
+      paused.push(pending.id, dependent.id);
+      return [completed, dead, delayed, pending, dependent].map(({ id }) => `/tasks/${id}`);
     }
 
     /** Returns the paths of the suspended tasks. */
-    async function writeWorkflows(old: string, key: string): Promise<string[]> {
+    async function writeWorkflows(oldBuild: string, key: string): Promise<string[]> {
       if (!isFormat3) return [];
-      await startWorker(mesh, old, "released");
+      await startWorker(mesh, oldBuild, "released");
       const written = await StoredWorkflows.write(mesh, key);
       workflows.push(written);
       return written.routes;
@@ -63,14 +68,14 @@ describe.skipIf(!hasHistory).each(RELEASES)(
 
     beforeAll(async () => {
       buildCli();
-      const old = await builtRelease(release);
+      const oldBuild = await builtRelease(release);
       mesh = await MixedMesh.create();
       const { http } = mesh;
-      if (isFormat2) await mesh.cli(old, "keys", "new");
+      if (isFormat2) await mesh.cli(oldBuild, "keys", "new");
       mesh.configure({ ...encryption, raft: COMPACTING });
-      await mesh.startAll(old);
+      await mesh.startAll(oldBuild);
       if (isFormat2)
-        await waitFor("the format is active", () => http.speaks(release.formatVersion));
+        await waitFor("the format is active", () => http.supportsVersion(release.formatVersion));
       await http.expectOk("PUT", "/queues/paused", { concurrency: 3, weight: 2 });
       await http.expectOk("POST", "/queues/paused/pause");
       await http.expectOk("PUT", "/schedules/leap", {
@@ -79,7 +84,7 @@ describe.skipIf(!hasHistory).each(RELEASES)(
         task: { type: "process", data: SECRET, maxAttempts: 4 },
       });
       keyedId = (await http.submit(keyed)).id;
-      const inSnapshot = [...(await writeTasks()), ...(await writeWorkflows(old, "snapshot"))];
+      const inSnapshot = [...(await writeTasks()), ...(await writeWorkflows(oldBuild, "snapshot"))];
       onlyInRedis.add(inSnapshot[0] ?? "");
       // Fill several segments, so that the beginning of the log is deleted.
       for (let count = 0; count < 100 || !NODE_IDS.every(hasSnapshot); count++) {
@@ -93,9 +98,9 @@ describe.skipIf(!hasHistory).each(RELEASES)(
       // With the default snapshot interval, what follows is only in the log.
       await mesh.killAll();
       mesh.configure(encryption);
-      await mesh.startAll(old);
-      const inLog = [...(await writeTasks()), ...(await writeWorkflows(old, "log"))];
-      if (isFormat3) napId = await startNap(mesh);
+      await mesh.startAll(oldBuild);
+      const inLog = [...(await writeTasks()), ...(await writeWorkflows(oldBuild, "log"))];
+      if (isFormat3) shortSleepId = await startShortSleep(mesh);
       const { commitIndex } = await http.cluster();
       await waitFor("Redis and every node have the whole log", async () => {
         const { redisAppliedIndex, members } = await http.cluster();
@@ -104,19 +109,20 @@ describe.skipIf(!hasHistory).each(RELEASES)(
       for (const route of [...inSnapshot, ...inLog, "/queues/paused", "/schedules/leap"]) {
         responses.set(route, await http.expectOk("GET", route));
       }
-      if (isFormat2) await mesh.cli(old, "backup", "backup.tgz", "--id", "n1");
+      if (isFormat2) await mesh.cli(oldBuild, "backup", "backup.tgz", "--id", "n1");
       await mesh.killAll();
-      cpSync(mesh.dataDir, saved(), { recursive: true });
-      redisKeys = await mesh.redis.ask(async (redis) => {
-        const lasting: typeof redisKeys = [];
+      cpSync(mesh.dataDir, savedFolder(), { recursive: true });
+      redisKeys = await mesh.redis.withClient(async (redis) => {
+        const durableKeys: typeof redisKeys = [];
         for (const key of await redis.keys("*")) {
           // Registry records expire within seconds of their process.
           const ttlMs = await redis.pttl(key);
-          if (ttlMs === -1 || ttlMs > WAIT_MS) lasting.push([key, await redis.dumpBuffer(key)]);
+          if (ttlMs === -1 || ttlMs > WAIT_TIMEOUT_MS)
+            durableKeys.push([key, await redis.dumpBuffer(key)]);
         }
-        return lasting;
+        return durableKeys;
       });
-    }, BUILD_MS);
+    }, BUILD_TIMEOUT_MS);
     beforeEach(async () => {
       rmSync(mesh.dataDir, { recursive: true, force: true });
       await mesh.redis.flush();
@@ -124,13 +130,13 @@ describe.skipIf(!hasHistory).each(RELEASES)(
     afterEach(() => mesh.killAll());
     afterAll(() => mesh.close());
 
-    const restoreDisks = () => cpSync(saved(), mesh.dataDir, { recursive: true });
+    const restoreDisks = () => cpSync(savedFolder(), mesh.dataDir, { recursive: true });
     const restoreRedis = () =>
-      mesh.redis.ask((redis) =>
+      mesh.redis.withClient((redis) =>
         Promise.all(redisKeys.map(([key, value]) => redis.restore(key, 0, value))),
       );
 
-    async function expectWhole(except = new Set<string>()): Promise<void> {
+    async function expectDataIntact(except = new Set<string>()): Promise<void> {
       const { http } = mesh;
       await mesh.startAll(packageRoot);
       for (const [route, response] of responses) {
@@ -141,34 +147,37 @@ describe.skipIf(!hasHistory).each(RELEASES)(
       expect((await http.submit(keyed)).id).toBe(keyedId);
       await http.expectOk("POST", "/queues/paused/resume");
       for (const id of paused) {
-        expect((await http.ended(id)).result).toEqual({ output: `Processed: ${SECRET}` });
+        expect((await http.waitUntilFinished(id)).result).toEqual({
+          output: `Processed: ${SECRET}`,
+        });
       }
       for (const written of workflows) await written.expectToContinue();
-      if (napId !== undefined) expectNapFinished(await http.ended(napId));
+      if (shortSleepId !== undefined)
+        expectShortSleepFinished(await http.waitUntilFinished(shortSleepId));
       await mesh.cli(packageRoot, "verify");
     }
 
     test("opens from the data directories and Redis", async () => {
       restoreDisks();
       await restoreRedis();
-      await expectWhole();
+      await expectDataIntact();
     });
 
     test("opens from snapshots and logs with an empty Redis", async () => {
       restoreDisks();
-      await expectWhole(onlyInRedis);
+      await expectDataIntact(onlyInRedis);
     });
 
     if (isFormat2) {
       test("opens from a backup", async () => {
         await mesh.cli(packageRoot, "recover", "--from-backup", "backup.tgz", "--yes");
-        await expectWhole(onlyInRedis);
+        await expectDataIntact(onlyInRedis);
       });
 
       test("opens from Redis alone", async () => {
         await restoreRedis();
         await mesh.cli(packageRoot, "recover", "--from-redis", "--yes");
-        await expectWhole();
+        await expectDataIntact();
       });
     }
   },

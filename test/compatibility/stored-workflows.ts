@@ -2,11 +2,11 @@
 import { expect } from "vitest";
 import type { TaskView } from "../support/mesh-http.js";
 import { waitFor } from "../support/wait-for.js";
-import { type MixedMesh, WAIT_MS } from "./mixed-mesh.js";
+import { type MixedMesh, WAIT_TIMEOUT_MS } from "./mixed-mesh.js";
 
 const DAY_MS = 86_400_000;
 /** Outlasts the release's shutdown, but expires before this build has started. */
-const NAP_MS = 5_000;
+const SHORT_SLEEP_MS = 5_000;
 
 /** Suspended tasks that a release wrote, and that this build must continue. */
 export class StoredWorkflows {
@@ -26,11 +26,11 @@ export class StoredWorkflows {
   static async write(mesh: MixedMesh, concurrencyKey: string): Promise<StoredWorkflows> {
     const { http } = mesh;
     await http.expectOk("PUT", "/queues/ordered", { perKey: { ordered: true } });
-    const sleeper = await suspended(mesh, { type: "sleeper", data: DAY_MS });
-    const approval = await suspended(mesh, { type: "approval" });
-    const parent = await suspended(mesh, { type: "parent" });
+    const sleeper = await submitAndAwaitSuspension(mesh, { type: "sleeper", data: DAY_MS });
+    const approval = await submitAndAwaitSuspension(mesh, { type: "approval" });
+    const parent = await submitAndAwaitSuspension(mesh, { type: "parent" });
     const keyed = { queue: "ordered", concurrencyKey };
-    const ordered = [await suspended(mesh, { type: "approval", ...keyed })];
+    const ordered = [await submitAndAwaitSuspension(mesh, { type: "approval", ...keyed })];
     // Without the key's order, the higher priority would run first.
     for (const priority of [1, 9]) {
       ordered.push((await http.submit({ type: "process", data: 1, priority, ...keyed })).id);
@@ -48,14 +48,14 @@ export class StoredWorkflows {
   async expectToContinue(): Promise<void> {
     const { http } = this.mesh;
     const [first = "", ...waiting] = this.ordered;
-    expect((await http.ended(this.parent)).result).toEqual({ total: 1, completed: 1 });
+    expect((await http.waitUntilFinished(this.parent)).result).toEqual({ total: 1, completed: 1 });
     for (const id of waiting) expect((await http.task(id)).status).toBe("pending");
     for (const id of [this.approval, first]) {
       await http.expectOk("POST", `/tasks/${id}/events/approved`, { id });
-      const { result } = await http.ended(id);
+      const { result } = await http.waitUntilFinished(id);
       expect(result).toEqual({ before: "released", event: { id }, after: "current" });
     }
-    const finished = await Promise.all(this.ordered.map((id) => http.ended(id)));
+    const finished = await Promise.all(this.ordered.map((id) => http.waitUntilFinished(id)));
     expect(finished.map(({ status }) => status)).toEqual(this.ordered.map(() => "completed"));
     const times = finished
       .flatMap(({ startedAt, finishedAt }) => [startedAt, finishedAt])
@@ -68,26 +68,31 @@ export class StoredWorkflows {
 export async function startWorker(mesh: MixedMesh, build: string, name: string): Promise<void> {
   const worker = mesh.startProgram("worker", build, "workflows.mjs", [name]);
   await Promise.race([
-    waitFor("the worker has started", () => worker.stdout.includes("started"), WAIT_MS),
+    waitFor("the worker has started", () => worker.stdout.includes("started"), WAIT_TIMEOUT_MS),
     worker.end.then(({ stderr }) => expect.fail(stderr)),
   ]);
 }
 
 /** Submits a short sleep and stops the release's worker, so that only this build can finish it. */
-export async function startNap(mesh: MixedMesh): Promise<string> {
-  const id = await suspended(mesh, { type: "sleeper", data: NAP_MS });
+export async function startShortSleep(mesh: MixedMesh): Promise<string> {
+  const id = await submitAndAwaitSuspension(mesh, { type: "sleeper", data: SHORT_SLEEP_MS });
   await mesh.stop("worker");
   return id;
 }
 
-export function expectNapFinished({ result, createdAt, finishedAt }: TaskView): void {
+export function expectShortSleepFinished({ result, createdAt, finishedAt }: TaskView): void {
   expect(result).toEqual({ before: "released", after: "current" });
-  expect(Date.parse(String(finishedAt)) - Date.parse(createdAt)).toBeGreaterThanOrEqual(NAP_MS);
+  expect(Date.parse(String(finishedAt)) - Date.parse(createdAt)).toBeGreaterThanOrEqual(
+    SHORT_SLEEP_MS,
+  );
 }
 
-async function suspended({ http }: MixedMesh, task: Record<string, unknown>): Promise<string> {
+async function submitAndAwaitSuspension(
+  { http }: MixedMesh,
+  task: Record<string, unknown>,
+): Promise<string> {
   const { id } = await http.submit({ data: null, ...task });
   const isSuspended = async () => (await http.task(id)).status === "scheduled";
-  await waitFor("the task is suspended", isSuspended, WAIT_MS);
+  await waitFor("the task is suspended", isSuspended, WAIT_TIMEOUT_MS);
   return id;
 }

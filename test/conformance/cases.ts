@@ -120,14 +120,14 @@ export const CASES: Cases = {
       await sdk.result(id);
       return id;
     };
-    for (const [values, shown] of [
+    for (const [values, expected] of [
       [[{ done: 0 }, 0], { progress: 0 }],
       [[40, { done: VALUES }], { progress: null, progressData: { done: VALUES } }],
       [[1_500], { progress: 100, progressData: 1_500 }],
     ] as const) {
       const id = await report(...values);
-      await expect.poll(() => sdk.call("get", id)).toMatchObject(shown);
-      await expect.poll(() => http.task(id)).toMatchObject(shown);
+      await expect.poll(() => sdk.call("get", id)).toMatchObject(expected);
+      await expect.poll(() => http.task(id)).toMatchObject(expected);
     }
     const id = await report("x".repeat(8_191));
     await expect
@@ -173,7 +173,7 @@ export const CASES: Cases = {
     const task = { type: "https://example.com/inbox", queue: `any-${sdk.type}`, data: { n: 1 } };
     await sdk.call("startFallback", task.queue);
     const { id } = await waitFor("the fallback handler is registered", () => http.submit(task));
-    expect((await http.ended(id)).result).toEqual([task.type, task.data]);
+    expect((await http.waitUntilFinished(id)).result).toEqual([task.type, task.data]);
   },
 
   async "a retry skips committed steps and repeats the code between them"(sdk) {
@@ -237,7 +237,7 @@ export const CASES: Cases = {
       ["event", "go"],
       ["event", "early"],
     ]);
-    expect(await sdk.awaiting(id, "go")).toMatchObject({ status: "scheduled" });
+    expect(await sdk.waitUntilAwaiting(id, "go")).toMatchObject({ status: "scheduled" });
     await sdk.result(await sdk.submit([]));
     await sdk.call("sendEvent", id, "early", VALUES);
     await sdk.call("sendEvent", id, "early", "second");
@@ -253,7 +253,7 @@ export const CASES: Cases = {
       ["event", "late", 20],
       ["event", "go", HOUR_MS],
     ]);
-    await sdk.awaiting(id, "go");
+    await sdk.waitUntilAwaiting(id, "go");
     await http.call("POST", `/tasks/${id}/events/late`, 1);
     await sdk.call("sendEvent", id, "go", 2);
     expect(await sdk.result(id)).toEqual(["timed out", 2]);
@@ -264,7 +264,7 @@ export const CASES: Cases = {
       ["catch", ["event", "go"]],
       ["catch", step("ship")],
     ]);
-    await sdk.awaiting(id, "go");
+    await sdk.waitUntilAwaiting(id, "go");
     expect(await sdk.call("trace", id)).toEqual([]);
     await sdk.call("sendEvent", id, "go", true);
     expect(await sdk.result(id)).toEqual([true, "ship"]);
@@ -324,7 +324,7 @@ export const CASES: Cases = {
       ["children"],
       ["event", "never"],
     ]);
-    await sdk.awaiting(id, "never");
+    await sdk.waitUntilAwaiting(id, "never");
     const [middle] = await sdk.call<TaskJson[]>("list", { parent: id });
     const [grandchild] = await sdk.result(middle?.id ?? "");
     await sdk.call("cancel", id, { descendants: true });
@@ -336,7 +336,7 @@ export const CASES: Cases = {
     const ship = await sdk.submit([["results"]], { after: [pay] });
     await expect(sdk.result(ship)).rejects.toMatchObject({ code: "cancelled" });
     await sdk.call("retry", pay, { dependents: true });
-    await sdk.awaiting(pay, "paid");
+    await sdk.waitUntilAwaiting(pay, "paid");
     expect(await sdk.call("get", ship)).toMatchObject({ status: "scheduled", waitsFor: [pay] });
     await sdk.call("sendEvent", pay, "paid", 5);
     expect(await sdk.result(ship)).toMatchObject([[{ id: pay, result: ["reserve", null, 5] }]]);
@@ -344,8 +344,8 @@ export const CASES: Cases = {
   },
 
   async "a caught step error is replayed after a wait and after a retry"(sdk) {
-    for (const end of [["sleep", "nap", 1], FAIL_ONCE] as const) {
-      const id = await sdk.submit([["recover", DECLINE_ONCE, step("release")], end]);
+    for (const ending of [["sleep", "nap", 1], FAIL_ONCE] as const) {
+      const id = await sdk.submit([["recover", DECLINE_ONCE, step("release")], ending]);
       expect(await sdk.result(id)).toEqual([402, null]);
       expect(await sdk.call("trace", id)).toEqual(["release"]);
     }
@@ -415,7 +415,10 @@ export const CASES: Cases = {
     });
     await sdk.call("putSchedule", name, "* * * * * *", [["value", 1]]);
     const get = () => sdk.call<{ lastTaskId: string | null }>("schedule", "get", name);
-    const id = await waitFor("the schedule has fired", async () => (await get()).lastTaskId ?? false);
+    const id = await waitFor(
+      "the schedule has fired",
+      async () => (await get()).lastTaskId ?? false,
+    );
     await sdk.call("schedule", "delete", name);
     expect(await sdk.result(id)).toEqual([1]);
     await expect(get()).rejects.toMatchObject({ code: "not_found" });
@@ -449,9 +452,9 @@ export const CONCURRENT_CASES: Cases = {
       ["io"],
       ["event", "end"],
     ]);
-    await sdk.awaiting(id, "b");
+    await sdk.waitUntilAwaiting(id, "b");
     await sdk.call("sendEvent", id, "b", "b");
-    await sdk.awaiting(id, "end");
+    await sdk.waitUntilAwaiting(id, "end");
     await sdk.call("sendEvent", id, "a", "a");
     await sdk.call("sendEvent", id, "end", 1);
     expect(await sdk.result(id)).toEqual(["b", null, 1]);
@@ -467,7 +470,7 @@ export const CONCURRENT_CASES: Cases = {
         ],
       ],
     ]);
-    await sdk.awaiting(id, "reply");
+    await sdk.waitUntilAwaiting(id, "reply");
     expect(await sdk.call("trace", id)).toEqual(["ask"]);
   },
 
@@ -485,7 +488,7 @@ export const CONCURRENT_CASES: Cases = {
       ["race", [["children"], ["sleep", "limit", 1]]],
       ["event", "end"],
     ]);
-    await sdk.awaiting(id, "end");
+    await sdk.waitUntilAwaiting(id, "end");
     const [late] = await sdk.call<[TaskJson]>("list", { parent: id });
     await sdk.call("sendEvent", late.id, "go", 1);
     await sdk.result(late.id);

@@ -67,7 +67,7 @@ export class Driver {
   }
 
   /** Waits until the task is suspended for this event. */
-  awaiting(id: string, event: string): Promise<TaskJson> {
+  waitUntilAwaiting(id: string, event: string): Promise<TaskJson> {
     return waitFor(`${id} waits for ${event}`, async () => {
       const task = await this.call<TaskJson>("get", id);
       return task.suspension?.events.includes(event) === true && task;

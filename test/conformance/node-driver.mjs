@@ -20,13 +20,15 @@ const worker = createWorker({
   concurrency: 1,
   middleware: [
     async (task, ctx, next) => {
-      const note = (/** @type {string} */ text) =>
+      const recordOutcome = (/** @type {string} */ text) =>
         runs.set(task.id, [...(runs.get(task.id) ?? []), text]);
       try {
         await next();
-        note(ctx.isSuspended ? "suspended" : "returned");
+        recordOutcome(ctx.isSuspended ? "suspended" : "returned");
       } catch (error) {
-        note(`${/** @type {Error} */ (error).message}${ctx.isLastAttempt ? " finally" : ""}`);
+        recordOutcome(
+          `${/** @type {Error} */ (error).message}${ctx.isLastAttempt ? " finally" : ""}`,
+        );
         throw error;
       }
     },
@@ -59,7 +61,13 @@ const worker = createWorker({
           case "children": {
             const children = await ctx.waitForChildren();
             const { total, completed, dead, cancelled } = children;
-            return { total, completed, dead, cancelled, results: await all(children.results()) };
+            return {
+              total,
+              completed,
+              dead,
+              cancelled,
+              results: await collect(children.results()),
+            };
           }
           case "results":
             return ctx.results();
@@ -134,7 +142,7 @@ const methods = {
   delete: (id) => client.delete(id),
   bulk: (/** @type {"cancel" | "retry" | "delete"} */ action, filter) =>
     client[`${action}Many`](filter),
-  list: (filter) => all(client.list(filter)),
+  list: (filter) => collect(client.list(filter)),
   sendEvent: (id, name, value) => client.sendEvent(id, name, value),
   steps: (id) => client.steps(id),
   watch: async (id, lastEventId) => {
@@ -183,7 +191,7 @@ for await (const line of createInterface(process.stdin)) {
 process.exit();
 
 /** @param {AsyncIterable<unknown>} items */
-async function all(items) {
+async function collect(items) {
   const list = [];
   for await (const item of items) list.push(item);
   return list;

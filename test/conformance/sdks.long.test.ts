@@ -4,8 +4,8 @@ import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
-import { cli, ended, packageRoot, plainEnvironment } from "../cli/built-cli.js";
+import { SUPPORTED_VERSION } from "../../src/queue/state/mesh-version.js";
+import { cli, waitForExit, packageRoot, plainEnvironment } from "../cli/built-cli.js";
 import { PythonPackage } from "../languages/python-package.js";
 import { MeshProcess } from "../support/mesh-process.js";
 import { startMesh } from "../support/start-mesh.js";
@@ -13,7 +13,7 @@ import { waitFor } from "../support/wait-for.js";
 import { CASES, CONCURRENT_CASES } from "./cases.js";
 import { Driver } from "./driver.js";
 
-const HERE = path.join(packageRoot, "test/conformance");
+const CONFORMANCE_FOLDER = path.join(packageRoot, "test/conformance");
 const EXAMPLES = path.join(packageRoot, "docs/examples");
 const python = new PythonPackage("conformance");
 let mesh: MeshProcess;
@@ -21,15 +21,20 @@ let address: string;
 
 beforeAll(async () => {
   mesh = await MeshProcess.start({ nodes: 1 });
-  await waitFor("the mesh supports steps", () => mesh.http.speaks(SPOKEN_VERSION));
+  await waitFor("the mesh supports steps", () => mesh.http.supportsVersion(SUPPORTED_VERSION));
   address = `127.0.0.1:${String(mesh.ports[1])}`;
 });
 afterAll(() => mesh.close());
 
 describe.for([
-  ["typescript", process.execPath, path.join(HERE, "node-driver.mjs")],
-  ["python-async", python.interpreter, path.join(HERE, "python_driver.py"), "async"],
-  ["python-blocking", python.interpreter, path.join(HERE, "python_driver.py"), "blocking"],
+  ["typescript", process.execPath, path.join(CONFORMANCE_FOLDER, "node-driver.mjs")],
+  ["python-async", python.interpreter, path.join(CONFORMANCE_FOLDER, "python_driver.py"), "async"],
+  [
+    "python-blocking",
+    python.interpreter,
+    path.join(CONFORMANCE_FOLDER, "python_driver.py"),
+    "blocking",
+  ],
 ] as const)("%s", ([name, ...command]) => {
   let driver: Driver | undefined;
   afterAll(() => driver?.close());
@@ -54,28 +59,32 @@ test.for([
   async ([name, program, ...args], context) => {
     if (program === python.interpreter) python.skipIfMissing(context);
     // One loss is enough to make the task dead.
-    const three = await startMesh({ retries: { maxLosses: 1 }, worker: { leaseMs: 3_000 } });
-    onTestFinished(() => three.close());
-    const { http } = three;
-    await waitFor("the mesh is upgraded", () => http.speaks(SPOKEN_VERSION));
-    const nodes = [...three.nodes.keys()].map((id) => three.addressOf(id)).join();
+    const threeNodeMesh = await startMesh({
+      retries: { maxLosses: 1 },
+      worker: { leaseMs: 3_000 },
+    });
+    onTestFinished(() => threeNodeMesh.close());
+    const { http } = threeNodeMesh;
+    await waitFor("the mesh is upgraded", () => http.supportsVersion(SUPPORTED_VERSION));
+    const nodes = [...threeNodeMesh.nodes.keys()].map((id) => threeNodeMesh.addressOf(id)).join();
     let id = "";
     const startWorker = async () => {
       const worker = spawn(program, args, {
-        cwd: HERE,
+        cwd: CONFORMANCE_FOLDER,
         env: plainEnvironment({ TASKMESH_NODES: nodes }),
       });
       onTestFinished(() => void worker.kill("SIGKILL"));
       const started = once(worker.stdout, "data");
-      id ||= (await waitFor("the task type is registered", () => http.submit({ type: `long-${name}` })))
-        .id;
+      id ||= (
+        await waitFor("the task type is registered", () => http.submit({ type: `long-${name}` }))
+      ).id;
       await started;
       return worker;
     };
 
     for (const killsLeader of [false, true]) {
       const worker = await startWorker();
-      const leader = await three.leader();
+      const leader = await threeNodeMesh.leader();
       worker.kill("SIGTERM");
       await waitFor("the worker is draining", async () =>
         (await http.workers()).some(({ pid, state }) => pid === worker.pid && state === "draining"),
@@ -83,13 +92,13 @@ test.for([
       // This later entry commits only after the entry that records the shutdown.
       await http.submit({ type: "process", data: "" });
       worker.kill("SIGKILL");
-      if (killsLeader) three.kill(leader);
+      if (killsLeader) threeNodeMesh.kill(leader);
       await waitFor("the task is released", async () => (await http.task(id)).status !== "running");
       expect(await http.task(id)).toMatchObject({ status: "pending", attempts: 0 });
     }
     (await startWorker()).kill("SIGKILL");
 
-    const { status, history } = await http.ended(id);
+    const { status, history } = await http.waitUntilFinished(id);
     expect(status).toBe("dead");
     expect(history.slice(0, 2)).toMatchObject([
       { outcome: "handed_back" },
@@ -107,10 +116,10 @@ test.for([
   if (program === python.interpreter) python.skipIfMissing(context);
   const env = plainEnvironment({ TASKMESH_NODES: address });
   const worker = spawn(program, args, { cwd: EXAMPLES, env });
-  const exit = ended(worker);
+  const exit = waitForExit(worker);
   onTestFinished(() => void worker.kill("SIGKILL"));
-  const taskmesh = async (...words: string[]): Promise<string> => {
-    const { code, stdout, stderr } = await cli([...words, "--url", mesh.http.url]);
+  const taskmesh = async (...cliArgs: string[]): Promise<string> => {
+    const { code, stdout, stderr } = await cli([...cliArgs, "--url", mesh.http.url]);
     expect(code, stderr).toBe(0);
     return stdout;
   };
@@ -128,13 +137,15 @@ test.for([
     /reserve +run +completed.*\ncharge .*\napproval +event +waiting/,
   );
   expect(await taskmesh("send-event", book, "approval", "true")).toContain("sent");
-  expect((await mesh.http.ended(book)).result).toEqual({
+  expect((await mesh.http.waitUntilFinished(book)).result).toEqual({
     payment: `charge-${book}`,
     parcel: `ship-${book}`,
   });
   const lamp = await order("lamp");
   await mesh.http.expectOk("POST", `/tasks/${lamp}/events/approval`, false);
-  expect((await mesh.http.ended(lamp)).result).toMatchObject({ refund: `refund-${lamp}` });
+  expect((await mesh.http.waitUntilFinished(lamp)).result).toMatchObject({
+    refund: `refund-${lamp}`,
+  });
 
   worker.kill("SIGTERM");
   expect((await exit).stdout).toBe(

@@ -19,7 +19,7 @@ import { TaskToRun } from "../../src/gen/mesh/v1/external_worker_service.js";
 import { BackoffType, Task, TaskDefinition } from "../../src/gen/mesh/v1/task.js";
 import { SubmitTaskRequest } from "../../src/gen/mesh/v1/task_service.js";
 import { defineTask } from "../../src/contract/input/define-task.js";
-import { isAlike, taskFromLog } from "../../src/queue/task/task-from-log.js";
+import { hasSameSharedFields, taskFromLog } from "../../src/queue/task/task-from-log.js";
 import { outcomeOf } from "../../src/rpc/calls/submission-outcome.js";
 import { submissionOf } from "../../src/rpc/calls/submission.js";
 import type { SubmitOptions } from "../../src/sdk/client/index.js";
@@ -101,15 +101,18 @@ it("a brief response never copies an option from another task", () => {
     const shared = name === "onDependencyFailure" ? { after: ALL_OPTIONS.after } : {};
     const first = define(submissionOf("a", "1", shared));
     const request = { ...submissionOf("b", "2", { ...shared, [name]: value }), id: ulid(3) };
-    if (!isAlike(first, define(request))) continue;
-    const whole = { task: taskFromLog(first, undefined, NOW_MS), created: true, index: 1 };
+    if (!hasSameSharedFields(first, define(request))) continue;
+    const fullResponse = { task: taskFromLog(first, undefined, NOW_MS), created: true, index: 1 };
     const outcome = outcomeOf(
-      [{ outcome: { $case: "submitted", value: whole } }, { outcome: { $case: "like", value: 0 } }],
+      [
+        { outcome: { $case: "submitted", value: fullResponse } },
+        { outcome: { $case: "like", value: 0 } },
+      ],
       1,
       request,
     );
     const task = taskFromLog(define(request), undefined, NOW_MS);
-    expect(outcome, name).toEqual({ $case: "submitted", value: { ...whole, task } });
+    expect(outcome, name).toEqual({ $case: "submitted", value: { ...fullResponse, task } });
     restored.push(name);
   }
   expect(restored).toContain("metadata");

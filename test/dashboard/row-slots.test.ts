@@ -2,24 +2,24 @@ import { expect, test } from "vitest";
 import { slotsOf } from "../../src/dashboard/pieces/row-slots.js";
 
 /** Renders the lists in order and returns the slots of each. */
-function drawn(...lists: readonly (readonly string[])[]): readonly (readonly number[])[] {
-  let before: ReadonlyMap<string, number> = new Map();
+function renderAll(...lists: readonly (readonly string[])[]): readonly (readonly number[])[] {
+  let previous: ReadonlyMap<string, number> = new Map();
   return lists.map((keys) => {
-    const slots = slotsOf(before, keys);
-    before = new Map(keys.map((key, at) => [key, slots[at] ?? Number.NaN]));
+    const slots = slotsOf(previous, keys);
+    previous = new Map(keys.map((key, at) => [key, slots[at] ?? Number.NaN]));
     return slots;
   });
 }
 
 test("new rows reuse the elements of removed rows", () => {
-  expect(drawn(["a", "b", "c"], ["d", "e", "f"])).toEqual([
+  expect(renderAll(["a", "b", "c"], ["d", "e", "f"])).toEqual([
     [0, 1, 2],
     [0, 1, 2],
   ]);
 });
 
 test("a remaining row keeps its element when it moves", () => {
-  expect(drawn(["a", "b", "c"], ["d", "a", "b"], ["e", "d", "a", "b"])).toEqual([
+  expect(renderAll(["a", "b", "c"], ["d", "a", "b"], ["e", "d", "a", "b"])).toEqual([
     [0, 1, 2],
     [2, 0, 1],
     [3, 2, 0, 1],
@@ -29,5 +29,5 @@ test("a remaining row keeps its element when it moves", () => {
 test("no two rows share an element, however the list changes", () => {
   const letters = ["a", "b", "c", "d", "e", "f", "g", "h"];
   const lists = letters.map((_, at) => letters.slice(at / 2, at + 3).toReversed());
-  for (const slots of drawn(...lists)) expect(new Set(slots).size).toBe(slots.length);
+  for (const slots of renderAll(...lists)) expect(new Set(slots).size).toBe(slots.length);
 });

@@ -7,7 +7,7 @@ import { type PageQuery, TaskSearch } from "../../src/dashboard/views/tasks/task
 import { waitFor } from "../support/wait-for.js";
 
 /** Tasks scanned per response, to mimic the gateway's search time limit. */
-const SEARCHED = 500;
+const SCAN_LIMIT = 500;
 
 /** Pages tasks like `GET /tasks`, newest first. A cursor is the number of the last task scanned. */
 class FakeTasks {
@@ -21,7 +21,7 @@ class FakeTasks {
     }
   }
 
-  become(id: string, status: TaskStatusWord): void {
+  setStatus(id: string, status: TaskStatusWord): void {
     const at = Number(id);
     this.#tasks[at] = { ...this.#tasks[at], status } as TaskJson;
   }
@@ -36,12 +36,12 @@ class FakeTasks {
     const tasks: TaskJson[] = [];
     let searched = 0;
     for (const task of older) {
-      if (tasks.length === limit || searched === SEARCHED) {
+      if (tasks.length === limit || searched === SCAN_LIMIT) {
         return { tasks, nextCursor: String(Number(task.id) + 1), searched };
       }
       searched += 1;
-      const isEarly = to === undefined || task.createdAt < to;
-      if (isEarly && (status === undefined || task.status === status)) tasks.push(task);
+      const isInRange = to === undefined || task.createdAt < to;
+      if (isInRange && (status === undefined || task.status === status)) tasks.push(task);
     }
     return { tasks, nextCursor: null, searched };
   }
@@ -62,14 +62,17 @@ describe("the list of tasks", () => {
     const tasks = new FakeTasks();
     tasks.submit(3_000);
     search = tasks.search(undefined);
-    search.changed();
+    search.invalidate();
     await idle();
     expect(rows().length).toBeLessThan(1_000);
 
-    for (let first = 0; !search.state.value.isWhole; first += 100) {
+    for (let first = 0; !search.state.value.isComplete; first += 100) {
       tasks.submit(10);
-      search.seen(first, first + 30);
-      await waitFor("the visible rows are loaded", () => rows().length >= Math.min(3_000, first + 30));
+      search.visibleRange(first, first + 30);
+      await waitFor(
+        "the visible rows are loaded",
+        () => rows().length >= Math.min(3_000, first + 30),
+      );
     }
 
     expect(ids()).toEqual(Array.from({ length: 3_000 }, (_, at) => 2_999 - at));
@@ -79,11 +82,11 @@ describe("the list of tasks", () => {
     const tasks = new FakeTasks();
     tasks.submit(1_000);
     search = tasks.search(undefined);
-    search.changed();
+    search.invalidate();
     await idle();
 
     tasks.submit(5);
-    search.again();
+    search.refreshNow();
 
     await waitFor("the newest task is in the first row", () => ids()[0] === 1_004);
   });
@@ -92,16 +95,16 @@ describe("the list of tasks", () => {
     const tasks = new FakeTasks();
     tasks.submit(1_000);
     search = tasks.search(undefined);
-    search.changed();
+    search.invalidate();
     await idle();
-    search.seen(250, 280);
+    search.visibleRange(250, 280);
     await waitFor("the following rows are loaded", () => rows().length >= 400);
     const before = ids();
-    const seen = rows()[260]?.id ?? "";
+    const visibleId = rows()[260]?.id ?? "";
 
     tasks.submit(700);
-    tasks.become(seen, "completed");
-    search.again();
+    tasks.setStatus(visibleId, "completed");
+    search.refreshNow();
 
     await waitFor("the row shows the new status", () => rows()[260]?.status === "completed");
     expect(ids()).toEqual(before);
@@ -110,15 +113,15 @@ describe("the list of tasks", () => {
   test("searches until it finds rare matches, and drops rows that no longer match", async () => {
     const tasks = new FakeTasks();
     tasks.submit(5_000);
-    for (const id of ["17", "2500", "4999"]) tasks.become(id, "dead");
+    for (const id of ["17", "2500", "4999"]) tasks.setStatus(id, "dead");
     search = tasks.search("dead");
 
-    search.changed();
-    await waitFor("all tasks have been searched", () => search.state.value.isWhole);
+    search.invalidate();
+    await waitFor("all tasks have been searched", () => search.state.value.isComplete);
     expect(ids()).toEqual([4_999, 2_500, 17]);
     expect(search.state.value.searched).toBe(5_000);
-    tasks.become("2500", "pending");
-    search.again();
+    tasks.setStatus("2500", "pending");
+    search.refreshNow();
 
     await waitFor("the row that no longer matches is removed", () => rows().length === 2);
   });
@@ -133,11 +136,11 @@ describe("the list of tasks", () => {
           : Promise.resolve({ tasks, nextCursor: null, searched: 1 }),
       "newest",
     );
-    search.changed();
+    search.invalidate();
     await waitFor("the error is reported", () => search.state.value.problem === "no node answers");
 
     isDown = false;
-    search.again();
+    search.refreshNow();
 
     await waitFor("the task is listed", () => rows().length === 1);
     expect(search.state.value.problem).toBeNull();

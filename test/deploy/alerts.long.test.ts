@@ -18,17 +18,17 @@ const cleanups: (() => unknown)[] = [];
 let mesh: TestMesh;
 let prometheusUrl: string;
 
-const shipped = (file: string): string =>
+const readShippedFile = (file: string): string =>
   readFileSync(path.join(packageRoot, "deploy/prometheus", file), "utf8");
 
 async function startPrometheus(folder: string, token: string): Promise<void> {
-  const config = shipped("production.yml")
+  const config = readShippedFile("production.yml")
     .replaceAll("gateway.taskmesh:443", new URL(mesh.http.url).host)
     .replaceAll(/(server_name: \w+)\.taskmesh/g, `$1.${mesh.config.mesh}`)
     .replaceAll("/etc/taskmesh", folder)
     .replaceAll("client-prometheus", "client")
     .replaceAll("10s", "1s");
-  const rules = shipped("taskmesh.rules.yml")
+  const rules = readShippedFile("taskmesh.rules.yml")
     .replaceAll(/for: \d+m/g, "for: 1s")
     .replaceAll("[30s]", "[3s]");
   writeFileSync(path.join(folder, "prometheus.yml"), config);

@@ -23,13 +23,13 @@ export function composeServices(...files: readonly string[]): ReadonlyMap<string
   const services = new Map<string, Service>();
   for (const file of files) {
     const text = readFileSync(path.join(packageRoot, file), "utf8");
-    const read = parse(text, { merge: true }) as {
+    const parsed = parse(text, { merge: true }) as {
       readonly services: Readonly<Record<string, Service>>;
     };
-    for (const [name, service] of Object.entries(read.services)) {
-      const before = services.get(name);
-      const environment = { ...before?.environment, ...service.environment };
-      services.set(name, { ...before, ...service, environment });
+    for (const [name, service] of Object.entries(parsed.services)) {
+      const previous = services.get(name);
+      const environment = { ...previous?.environment, ...service.environment };
+      services.set(name, { ...previous, ...service, environment });
     }
   }
   return services;
@@ -43,14 +43,14 @@ export function startService(
   settings: Settings = {},
 ): void {
   const [program = "", ...args] = typeof command === "string" ? command.split(" ") : command;
-  const line =
+  const commandLine =
     program === "redis-server"
       ? [redisBinary(), ...args, "--protected-mode", "no"]
       : [process.execPath, cliEntry, program, ...args];
-  const own = Object.entries(environment)
+  const variables = Object.entries(environment)
     .map(([key, value]) => [key, String(value)] as const)
     // Skip variables that Compose interpolates from the caller's environment.
     .filter(([, value]) => !value.startsWith("${"));
   const data = { TASKMESH_DATA: network.diskOf(name) };
-  network.start(name, line, { ...Object.fromEntries(own), ...data, ...settings });
+  network.start(name, commandLine, { ...Object.fromEntries(variables), ...data, ...settings });
 }

@@ -7,25 +7,25 @@ import { waitFor } from "../support/wait-for.js";
 import { composeServices, SERVICES, startService } from "./compose-services.js";
 import { Network } from "./network.js";
 
-const WAIT_LIMIT_MS = 60_000;
+const TIMEOUT_MS = 60_000;
 const services = composeServices("compose.yaml");
 
-describe("the services of compose.yaml", { timeout: 2 * WAIT_LIMIT_MS }, () => {
+describe("the services of compose.yaml", { timeout: 2 * TIMEOUT_MS }, () => {
   const network = new Network(SERVICES);
-  let missing: string;
+  let skipReason: string;
   beforeAll(async () => {
     buildCli();
-    missing = await network.prepare();
-    if (missing === "") for (const name of SERVICES) start(name);
+    skipReason = await network.prepare();
+    if (skipReason === "") for (const name of SERVICES) start(name);
   }, 120_000);
   afterAll(() => network.remove());
   beforeEach((context) => {
-    if (missing !== "")
-      context.skip(`root on Linux, with networks of its own, is missing: ${missing}`);
+    if (skipReason !== "")
+      context.skip(`root on Linux, with networks of its own, is missing: ${skipReason}`);
   });
 
   const start = (name: string): void => startService(network, name, services.get(name));
-  const allTakeWork = () =>
+  const waitForActiveNodes = () =>
     waitFor(
       "all nodes are active",
       async () => {
@@ -33,7 +33,7 @@ describe("the services of compose.yaml", { timeout: 2 * WAIT_LIMIT_MS }, () => {
         const active = workers.filter(({ state }) => state === "active");
         return active.length === 3 && active;
       },
-      WAIT_LIMIT_MS,
+      TIMEOUT_MS,
     );
   const runTask = () =>
     waitFor("a task completes", async () => {
@@ -42,7 +42,7 @@ describe("the services of compose.yaml", { timeout: 2 * WAIT_LIMIT_MS }, () => {
     });
 
   test("form a mesh whose nodes are reachable by name", async () => {
-    const workers = await allTakeWork();
+    const workers = await waitForActiveNodes();
 
     expect(workers.map(({ address }) => address).sort()).toEqual([
       ...["n1:50051", "n2:50051", "n3:50051"],
@@ -51,14 +51,14 @@ describe("the services of compose.yaml", { timeout: 2 * WAIT_LIMIT_MS }, () => {
   });
 
   test("continue when the leader is partitioned, and let it rejoin", async () => {
-    const leader = (await allTakeWork()).find(({ role }) => role === "leader")?.id ?? "";
+    const leader = (await waitForActiveNodes()).find(({ role }) => role === "leader")?.id ?? "";
 
-    await network.pullCable(leader);
+    await network.disconnect(leader);
     await runTask();
-    await network.plugIn(leader);
+    await network.reconnect(leader);
 
-    const again = await allTakeWork();
-    expect(again.find(({ role }) => role === "leader")?.id).not.toBe(leader);
+    const rejoined = await waitForActiveNodes();
+    expect(rejoined.find(({ role }) => role === "leader")?.id).not.toBe(leader);
   });
 
   test("find a node that restarts with the same name at a new address", async () => {
@@ -66,7 +66,7 @@ describe("the services of compose.yaml", { timeout: 2 * WAIT_LIMIT_MS }, () => {
     await network.move("n2", "10.9.0.77");
     start("n2");
 
-    await allTakeWork();
+    await waitForActiveNodes();
     await runTask();
   });
 });

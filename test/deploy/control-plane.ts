@@ -10,7 +10,7 @@ import { freePorts } from "../support/free-ports.js";
 import { runProgram } from "../support/run-program.js";
 import { waitFor } from "../support/wait-for.js";
 
-const START_MS = 120_000;
+const START_TIMEOUT_MS = 120_000;
 
 /** conda-forge has these in the packages etcd, kubernetes-server and kubernetes-client. */
 export const missingTools = ["etcd", "kube-apiserver", "kube-controller-manager", "kubectl"].filter(
@@ -106,7 +106,7 @@ export async function startControlPlane(
     "service-account-key-file": certificate,
     "service-account-signing-key-file": key,
   });
-  await waitFor("the API server is ready", () => request("GET", "/readyz"), START_MS);
+  await waitFor("the API server is ready", () => request("GET", "/readyz"), START_TIMEOUT_MS);
   start("kube-controller-manager", {
     kubeconfig,
     controllers: "statefulset,serviceaccount",

@@ -5,7 +5,7 @@ import path from "node:path";
 import { afterAll, describe, expect, test } from "vitest";
 import { readCertificates } from "../../src/security/tls/certificate-files.js";
 import { gatewayFetch } from "../../src/security/tls/gateway-fetch.js";
-import { buildCli, cli, ended, packageRoot, startCli } from "../cli/built-cli.js";
+import { buildCli, cli, waitForExit, packageRoot, startCli } from "../cli/built-cli.js";
 import { freePorts } from "../support/free-ports.js";
 import { MeshHttp } from "../support/mesh-http.js";
 import { RedisServer } from "../support/redis-server.js";
@@ -20,7 +20,7 @@ afterAll(async () => {
 });
 
 /** Returns the page's config for the first machine. */
-function configOnPage(): string {
+function documentedConfig(): string {
   const page = readFileSync(path.join(packageRoot, "docs/operations/deployment.md"), "utf8");
   const [, config] = /```json\n(.*?)```/s.exec(page) ?? [];
   if (config === undefined) throw new Error("docs/operations/deployment.md has no config");
@@ -41,7 +41,7 @@ describe.skipIf(process.platform !== "linux")("three machines (127.0.0.2 needs L
       key: path.join(certs, "client.key"),
     });
     const start = (at: number, command: string) => {
-      const text = configOnPage()
+      const text = documentedConfig()
         .replace("redis://10.0.0.1:6379", redis.url)
         .replaceAll("10.0.0.1", `127.0.0.${at}`)
         .replace('"n1"', `"n${at}"`);
@@ -52,9 +52,9 @@ describe.skipIf(process.platform !== "linux")("three machines (127.0.0.2 needs L
         ...{ TASKMESH_REDIS_PASSWORD: PASSWORD, TASKMESH_GATEWAY_PORT: String(gatewayPort) },
         ...{ TASKMESH_GRPC_PORT: String(grpcPort), TASKMESH_METRICS_PORT: String(metricsPort) },
       });
-      const end = ended(child);
-      cleanups.push(() => child.kill("SIGKILL") && end);
-      return { child, end };
+      const exited = waitForExit(child);
+      cleanups.push(() => child.kill("SIGKILL") && exited);
+      return { child, end: exited };
     };
 
     const machines = [1, 2, 3].map((at) => start(at, "node"));
@@ -73,7 +73,9 @@ describe.skipIf(process.platform !== "linux")("three machines (127.0.0.2 needs L
     );
 
     machines[0]?.child.kill("SIGKILL");
-    const { id } = await waitFor("the task is accepted", () => http.submit({ type: "process", data: 1 }));
-    expect((await http.ended(id)).status).toBe("completed");
+    const { id } = await waitFor("the task is accepted", () =>
+      http.submit({ type: "process", data: 1 }),
+    );
+    expect((await http.waitUntilFinished(id)).status).toBe("completed");
   });
 });

@@ -14,9 +14,11 @@ afterAll(() => rmSync(folder, { recursive: true, force: true }));
 type Environment = Readonly<Record<string, string | number>>;
 
 /** Loads the settings as a process in the image would. @param file the config file, if any */
-function settings(env: Environment, file?: string): LoadedConfig["config"] {
-  const own = Object.fromEntries(Object.entries(env).map(([name, value]) => [name, String(value)]));
-  return loadConfig({ env: own, file, cwd: folder, packageRoot }).config;
+function loadSettings(env: Environment, file?: string): LoadedConfig["config"] {
+  const variables = Object.fromEntries(
+    Object.entries(env).map(([name, value]) => [name, String(value)]),
+  );
+  return loadConfig({ env: variables, file, cwd: folder, packageRoot }).config;
 }
 
 describe("compose.yaml", () => {
@@ -29,13 +31,13 @@ describe("compose.yaml", () => {
   }) as { readonly services: Readonly<Record<string, Service>> };
 
   test("has valid settings for the nodes and the gateway, and each node advertises its own name", () => {
-    const ours = Object.entries(services).filter(([, { command = "" }]) =>
+    const meshServices = Object.entries(services).filter(([, { command = "" }]) =>
       /^(node|gateway)\b/.test(command),
     );
 
-    expect(ours.map(([name]) => name)).toEqual(["n1", "n2", "n3", "gateway"]);
-    for (const [name, { command = "", environment = {} }] of ours) {
-      const { nodes, redis } = settings(environment);
+    expect(meshServices.map(([name]) => name)).toEqual(["n1", "n2", "n3", "gateway"]);
+    for (const [name, { command = "", environment = {} }] of meshServices) {
+      const { nodes, redis } = loadSettings(environment);
       expect(redis.url).toBe("redis://redis:6379");
       if (name === "gateway") continue;
       expect(command).toBe(`node --id ${name}`);
@@ -59,10 +61,10 @@ describe("the manifests, parsed by their own tools", () => {
   async function read(
     context: TestContext,
     kind: string,
-    ...what: readonly string[]
+    ...relativePaths: readonly string[]
   ): Promise<unknown> {
     if (missing !== "") context.skip(`${missing} is missing`);
-    const files = what.map((file) => path.join(packageRoot, file));
+    const files = relativePaths.map((file) => path.join(packageRoot, file));
     const { ok, output } = await runProgram(program, [kind, ...files]);
     expect(ok, output).toBe(true);
     return JSON.parse(output);
@@ -81,7 +83,7 @@ describe("the manifests, parsed by their own tools", () => {
     };
 
     for (const name of ["n1", "n2", "n3", "gateway"]) {
-      const { tls, redis } = settings(services[name]?.environment ?? {});
+      const { tls, redis } = loadSettings(services[name]?.environment ?? {});
       expect(tls).toMatchObject({ folder: "/certificates", insecure: false });
       expect(redis.url).toBe("redis://redis:6379");
       expect(services[name]).toMatchObject({
@@ -91,7 +93,11 @@ describe("the manifests, parsed by their own tools", () => {
   });
 
   test("deploy/kubernetes/workers scales its own deployment", async (context) => {
-    const objects = (await read(context, "kubernetes", "deploy/kubernetes/workers")) as Found[];
+    const objects = (await read(
+      context,
+      "kubernetes",
+      "deploy/kubernetes/workers",
+    )) as KubernetesObject[];
     const scaled = objects.find(({ kind }) => kind === "ScaledObject");
     const deployment = objects.find(({ kind }) => kind === "Deployment");
 
@@ -102,7 +108,11 @@ describe("the manifests, parsed by their own tools", () => {
   test.for(["development", "production"])(
     "deploy/kubernetes/%s builds, and each object matches its type",
     async (name, context) => {
-      const objects = (await read(context, "kubernetes", `deploy/kubernetes/${name}`)) as Found[];
+      const objects = (await read(
+        context,
+        "kubernetes",
+        `deploy/kubernetes/${name}`,
+      )) as KubernetesObject[];
       const configs = objects.filter(({ kind }) => kind === "ConfigMap");
       const workloads = objects.filter(({ spec }) => spec?.template !== undefined);
 
@@ -110,8 +120,10 @@ describe("the manifests, parsed by their own tools", () => {
         ...["gateway", "node", "redis"],
       ]);
       for (const { containers = [], volumes = [] } of workloads.map(podOf)) {
-        const named = volumes.flatMap(({ configMap }) => configMap?.name ?? []);
-        expect(configs.map(({ metadata }) => metadata.name)).toEqual(expect.arrayContaining(named));
+        const mountedConfigMaps = volumes.flatMap(({ configMap }) => configMap?.name ?? []);
+        expect(configs.map(({ metadata }) => metadata.name)).toEqual(
+          expect.arrayContaining(mountedConfigMaps),
+        );
         for (const { image, securityContext } of containers) {
           expect(image).toMatch(/:[\w.-]+$/);
           expect(securityContext).toMatchObject({ readOnlyRootFilesystem: true });
@@ -120,12 +132,12 @@ describe("the manifests, parsed by their own tools", () => {
       const text = configs.flatMap(({ data }) => data?.["cluster.config.json"] ?? []);
       const file = path.join(folder, `${name}.json`);
       writeFileSync(file, text.join());
-      expect(settings({}, file).metrics.port).toBe(9_464);
+      expect(loadSettings({}, file).metrics.port).toBe(9_464);
     },
   );
 });
 
-interface Found {
+interface KubernetesObject {
   readonly kind: string;
   readonly metadata: { readonly name: string };
   readonly data?: Readonly<Record<string, string>>;
@@ -140,4 +152,4 @@ interface PodSpec {
   readonly volumes?: readonly { readonly configMap?: { readonly name: string } }[];
 }
 
-const podOf = ({ spec }: Found): PodSpec => spec?.template?.spec ?? {};
+const podOf = ({ spec }: KubernetesObject): PodSpec => spec?.template?.spec ?? {};

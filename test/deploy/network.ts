@@ -8,18 +8,18 @@ import path from "node:path";
 import { cliEntry, plainEnvironment } from "../cli/built-cli.js";
 import { type ProgramResult, runProgram } from "../support/run-program.js";
 
-const HELD = "held";
+const READY_MESSAGE = "held";
 /** Longer than any test. If the process that holds the namespaces is orphaned, it exits after this time. */
-const HOLD_S = 600;
+const HOLD_SECONDS = 600;
 
 export type Settings = Readonly<Record<string, string>>;
 
 export class Network {
   readonly #folder = mkdtempSync(path.join(tmpdir(), "taskmesh-network-"));
   /** Keeps the enclosing network and mount namespaces alive. */
-  readonly #holder = spawn("unshare", [
+  readonly #namespaceProcess = spawn("unshare", [
     ...["--net", "--mount", "--propagation", "private"],
-    ...["sh", "-c", `echo ${HELD} && exec sleep ${HOLD_S}`],
+    ...["sh", "-c", `echo ${READY_MESSAGE} && exec sleep ${HOLD_SECONDS}`],
   ]);
   readonly #addresses: Map<string, string>;
   readonly #processes = new Map<string, ChildProcess>();
@@ -32,9 +32,9 @@ export class Network {
   /** Sets up the network. @returns why this machine cannot create it, or "" on success */
   async prepare(): Promise<string> {
     // Wait until the namespaces exist, or the commands would change the host.
-    const said = await firstWords(this.#holder);
-    if (said !== HELD) return said;
-    this.#writeNames();
+    const firstOutput = await readFirstOutput(this.#namespaceProcess);
+    if (firstOutput !== READY_MESSAGE) return firstOutput;
+    this.#writeHostsFile();
     const machines = [...this.#addresses].flatMap(([name, address], at) => [
       `ip netns add ${name} && ip -n ${name} link set lo up`,
       `ip link add cable${at} type veth peer name eth0 netns ${name}`,
@@ -61,33 +61,33 @@ export class Network {
 
   /**
    * Starts a program on a machine, in its data directory.
-   * @param as the name to pass to `stop` and `kill`; defaults to the machine's name
+   * @param processName the name to pass to `stop` and `kill`; defaults to the machine's name
    */
-  start(name: string, command: readonly string[], settings: Settings, as = name): void {
-    const entry = [...this.#entry(), `--wd=${this.diskOf(name)}`];
-    const child = spawn("nsenter", [...entry, "ip", "netns", "exec", name, ...command], {
+  start(name: string, command: readonly string[], settings: Settings, processName = name): void {
+    const nsenterArgs = [...this.#nsenterArgs(), `--wd=${this.diskOf(name)}`];
+    const child = spawn("nsenter", [...nsenterArgs, "ip", "netns", "exec", name, ...command], {
       env: plainEnvironment(settings),
       stdio: "ignore",
     });
-    this.#processes.set(as, child);
+    this.#processes.set(processName, child);
   }
 
   /** Sends SIGTERM, like `docker stop`. @returns the exit code */
   stop(name: string): Promise<number | null> {
-    return this.#end(name, "SIGTERM");
+    return this.#signalAndWait(name, "SIGTERM");
   }
 
   async kill(name: string): Promise<void> {
-    await this.#end(name, "SIGKILL");
+    await this.#signalAndWait(name, "SIGKILL");
   }
 
   /** Silently drops the machine's traffic. */
-  async pullCable(name: string): Promise<void> {
-    await this.run("ip", ["link", "set", this.#cableOf(name), "down"]);
+  async disconnect(name: string): Promise<void> {
+    await this.run("ip", ["link", "set", this.#linkOf(name), "down"]);
   }
 
-  async plugIn(name: string): Promise<void> {
-    await this.run("ip", ["link", "set", this.#cableOf(name), "up"]);
+  async reconnect(name: string): Promise<void> {
+    await this.run("ip", ["link", "set", this.#linkOf(name), "up"]);
   }
 
   /** Gives a machine a new address under the same name, like a restarted container. */
@@ -95,7 +95,7 @@ export class Network {
     await this.run("ip", ["-n", name, "address", "flush", "dev", "eth0"]);
     await this.run("ip", ["-n", name, "address", "add", `${address}/24`, "dev", "eth0"]);
     this.#addresses.set(name, address);
-    this.#writeNames();
+    this.#writeHostsFile();
   }
 
   /** Runs the CLI against the gateway from inside the network. @returns its parsed JSON output */
@@ -108,16 +108,16 @@ export class Network {
 
   /** Runs a program to completion on the switch, from where it can reach every machine. */
   run(program: string, args: readonly string[]): Promise<ProgramResult> {
-    return runProgram("nsenter", [...this.#entry(), program, ...args]);
+    return runProgram("nsenter", [...this.#nsenterArgs(), program, ...args]);
   }
 
   async remove(): Promise<void> {
     await Promise.all([...this.#processes.keys()].map((name) => this.kill(name)));
-    this.#holder.kill("SIGKILL");
+    this.#namespaceProcess.kill("SIGKILL");
     rmSync(this.#folder, { recursive: true, force: true, maxRetries: 5 });
   }
 
-  async #end(name: string, signal: NodeJS.Signals): Promise<number | null> {
+  async #signalAndWait(name: string, signal: NodeJS.Signals): Promise<number | null> {
     const child = this.#processes.get(name);
     if (child === undefined) throw new Error(`nothing was started as ${name}`);
     if (child.exitCode === null && child.signalCode === null) {
@@ -127,27 +127,27 @@ export class Network {
     return child.exitCode;
   }
 
-  #cableOf(name: string): string {
+  #linkOf(name: string): string {
     return `cable${[...this.#addresses.keys()].indexOf(name)}`;
   }
 
-  #entry(): string[] {
-    return ["--target", String(this.#holder.pid), "--net", "--mount"];
+  #nsenterArgs(): string[] {
+    return ["--target", String(this.#namespaceProcess.pid), "--net", "--mount"];
   }
 
   // Rewrites the file in place, because it is bind-mounted.
-  #writeNames(): void {
+  #writeHostsFile(): void {
     const lines = [...this.#addresses].map(([name, address]) => `${address} ${name}\n`);
     writeFileSync(path.join(this.#folder, "hosts"), `127.0.0.1 localhost\n${lines.join("")}`);
   }
 }
 
 /** Returns a program's first output, or the reason that it did not run. */
-function firstWords(child: ChildProcess): Promise<string> {
+function readFirstOutput(child: ChildProcess): Promise<string> {
   return new Promise((resolve) => {
-    const hear = (chunk: Buffer): void => resolve(chunk.toString().trim());
-    child.stdout?.once("data", hear);
-    child.stderr?.once("data", hear);
+    const onData = (chunk: Buffer): void => resolve(chunk.toString().trim());
+    child.stdout?.once("data", onData);
+    child.stderr?.once("data", onData);
     child.once("error", (error) => resolve(error.message));
     child.once("exit", () => resolve("unshare has exited"));
   });

@@ -9,8 +9,8 @@ import { parseAllDocuments } from "yaml";
 import { callOnce, methodNamed } from "../../src/cli/connect/grpc-call.js";
 import {
   cli,
-  type Ended,
-  ended,
+  type ProcessResult,
+  waitForExit,
   packageRoot,
   plainEnvironment,
   startCli,
@@ -18,9 +18,9 @@ import {
 import { runProgram } from "../support/run-program.js";
 
 const KUBERNETES = path.join(packageRoot, "deploy/kubernetes");
-const PROBE_MS = 1_000;
+const PROBE_TIMEOUT_MS = 1_000;
 /** The kubelet does not verify certificates. */
-const KUBELET = new Agent({ connect: { rejectUnauthorized: false } });
+const KUBELET_AGENT = new Agent({ connect: { rejectUnauthorized: false } });
 
 interface Probe {
   /** Null in a patch that removes it. */
@@ -79,7 +79,7 @@ export class Pod {
   readonly #spec: PodSpec;
   readonly #container: Container;
   readonly #child: ChildProcess;
-  readonly #end: Promise<Ended>;
+  readonly #exited: Promise<ProcessResult>;
 
   constructor(options: PodOptions) {
     this.#options = options;
@@ -87,15 +87,15 @@ export class Pod {
     this.#spec = podSpecOf(file);
     this.#container = containerOf(file);
     if (secured !== undefined) {
-      this.#container = patched(this.#container, containerOf(secured.patch));
+      this.#container = applyPatch(this.#container, containerOf(secured.patch));
     }
     this.#child = this.#start(this.#container);
-    this.#end = ended(this.#child);
+    this.#exited = waitForExit(this.#child);
   }
 
   /** Whether the probe currently succeeds. */
-  async passes(which: ProbeName): Promise<boolean> {
-    const { grpc, httpGet, exec } = this.#container[which] ?? {};
+  async passes(probe: ProbeName): Promise<boolean> {
+    const { grpc, httpGet, exec } = this.#container[probe] ?? {};
     const address = `127.0.0.1:${this.#options.port}`;
     try {
       if (exec !== undefined) {
@@ -104,37 +104,37 @@ export class Pod {
       if (httpGet !== undefined) {
         const { scheme = "HTTP", path: file } = httpGet;
         const url = `${scheme.toLowerCase()}://${address}${file}`;
-        return (await fetch(url, { dispatcher: KUBELET })).ok;
+        return (await fetch(url, { dispatcher: KUBELET_AGENT })).ok;
       }
       const method = methodNamed("grpc.health.v1.Health/Check");
-      const answer = await callOnce(
+      const response = await callOnce(
         { address },
         method,
         { service: grpc?.service ?? "" },
-        PROBE_MS,
+        PROBE_TIMEOUT_MS,
       );
-      return "status" in answer && answer.status === "SERVING";
+      return "status" in response && response.status === "SERVING";
     } catch {
       return false;
     }
   }
 
   /** Runs the preStop hook, sends SIGTERM, and kills the process if the grace period expires. */
-  async stop(): Promise<Ended> {
-    const endMs = Date.now() + this.#spec.terminationGracePeriodSeconds * 1_000;
+  async stop(): Promise<ProcessResult> {
+    const deadlineMs = Date.now() + this.#spec.terminationGracePeriodSeconds * 1_000;
     const [program, ...args] = this.#container.lifecycle?.preStop.exec.command ?? [];
     if (program !== undefined) await runProgram(program, args);
     this.#child.kill("SIGTERM");
-    const timer = setTimeout(() => this.#child.kill("SIGKILL"), endMs - Date.now());
-    const end = await this.#end;
+    const timer = setTimeout(() => this.#child.kill("SIGKILL"), deadlineMs - Date.now());
+    const exited = await this.#exited;
     clearTimeout(timer);
-    return end;
+    return exited;
   }
 
   /** Kills the process and removes its data. */
   async remove(): Promise<void> {
     this.#child.kill("SIGKILL");
-    await this.#end;
+    await this.#exited;
     rmSync(this.#folder, { recursive: true, force: true, maxRetries: 5 });
   }
 
@@ -152,9 +152,9 @@ export class Pod {
 
   #environment(): NodeJS.ProcessEnv {
     const { env = [] } = this.#container;
-    const given = env.map((one) => [one.name, this.#valueOf(one)] as const);
+    const variables = env.map((one) => [one.name, this.#valueOf(one)] as const);
     return {
-      ...Object.fromEntries(given),
+      ...Object.fromEntries(variables),
       // Set by the image.
       ...{ NODE_ENV: "production", TASKMESH_DATA: path.join(this.#folder, "data") },
       ...this.#options.settings,
@@ -180,10 +180,10 @@ export class Pod {
     const file = path.join(this.#folder, "cluster.config.json");
     const overlay = secured === undefined ? "base" : "production";
     const text = readFileSync(path.join(KUBERNETES, overlay, "cluster.config.json"), "utf8");
-    const placed = onLoopback(text).replaceAll(/"(\/(?:certificates|tokens)\b)/g, (_, mount) => {
+    const localized = onLoopback(text).replaceAll(/"(\/(?:certificates|tokens)\b)/g, (_, mount) => {
       return `"${secured?.folder ?? ""}${String(mount)}`;
     });
-    const config = { ...(JSON.parse(placed) as object), redis: { url: redis.url } };
+    const config = { ...(JSON.parse(localized) as object), redis: { url: redis.url } };
     writeFileSync(file, JSON.stringify(config));
     return file;
   }
@@ -207,14 +207,14 @@ function containerOf(file: string): Container {
 }
 
 /** Applies a patch to the probes as Kustomize does. Null removes a field. */
-function patched(container: Container, patch: Container): Container {
+function applyPatch(container: Container, patch: Container): Container {
   const probes = PROBES.map((name) => {
     const fields = { ...container[name], ...patch[name] };
     if (container[name]?.httpGet !== undefined && patch[name]?.httpGet !== undefined) {
       fields.httpGet = { ...container[name].httpGet, ...patch[name].httpGet };
     }
-    const kept = Object.entries(fields).filter(([, value]) => value !== null);
-    return [name, Object.fromEntries(kept)] as const;
+    const remaining = Object.entries(fields).filter(([, value]) => value !== null);
+    return [name, Object.fromEntries(remaining)] as const;
   });
   return { ...container, ...Object.fromEntries(probes) };
 }

@@ -1,7 +1,7 @@
 // Runs the pods of deploy/kubernetes as processes. They must form a mesh, and stopping a node must lose
 // nothing.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
+import { SUPPORTED_VERSION } from "../../src/queue/state/mesh-version.js";
 import { buildCli } from "../cli/built-cli.js";
 import { freePorts } from "../support/free-ports.js";
 import { MeshHttp } from "../support/mesh-http.js";
@@ -9,7 +9,7 @@ import { RedisServer } from "../support/redis-server.js";
 import { waitFor } from "../support/wait-for.js";
 import { Pod } from "./pod.js";
 
-const START_MS = 120_000;
+const START_TIMEOUT_MS = 120_000;
 const PASSWORD = "secret";
 
 describe("the pods of the manifests", () => {
@@ -26,10 +26,13 @@ describe("the pods of the manifests", () => {
     for (const at of [0, 1, 2]) {
       const [port = 0, metrics = 0] = ports.slice(2 * at);
       const name = `node-${at}`;
-      const own = { TASKMESH_GRPC_PORT: String(port), TASKMESH_METRICS_PORT: String(metrics) };
+      const portSettings = {
+        TASKMESH_GRPC_PORT: String(port),
+        TASKMESH_METRICS_PORT: String(metrics),
+      };
       nodes.set(
         name,
-        new Pod({ file: "base/nodes.yaml", name, port, redis: access, settings: own }),
+        new Pod({ file: "base/nodes.yaml", name, port, redis: access, settings: portSettings }),
       );
     }
     gateway = new Pod({
@@ -37,13 +40,13 @@ describe("the pods of the manifests", () => {
       settings: { TASKMESH_GATEWAY_PORT: String(gatewayPort) },
     });
     http = new MeshHttp(`http://127.0.0.1:${gatewayPort}`);
-  }, START_MS);
+  }, START_TIMEOUT_MS);
   afterAll(async () => {
     await Promise.all([gateway, ...nodes.values()].map((pod) => pod.remove()));
     await redis.stop();
   });
 
-  test("pass their probes and run a task", { timeout: START_MS }, async () => {
+  test("pass their probes and run a task", { timeout: START_TIMEOUT_MS }, async () => {
     for (const pod of [...nodes.values(), gateway]) {
       await waitFor("the startup probe passes", () => pod.passes("startupProbe"));
       await waitFor("the readiness probe passes", () => pod.passes("readinessProbe"));
@@ -51,14 +54,14 @@ describe("the pods of the manifests", () => {
     }
 
     const { id } = await http.submit({ type: "process", data: "hi" });
-    const task = await http.ended(id);
+    const task = await http.waitUntilFinished(id);
 
     expect(task.result).toEqual({ output: "Processed: hi" });
   });
 
   test("a stopping node finishes its task, and the mesh continues", async () => {
     // Before the mesh version is current, leases are too short for a busy machine.
-    await waitFor("the mesh version is current", () => http.speaks(SPOKEN_VERSION));
+    await waitFor("the mesh version is current", () => http.supportsVersion(SUPPORTED_VERSION));
     const { id } = await http.submit({ type: "cpu", data: { ms: 2_500 } });
     // A task is `running` from its assignment, and a node that stops returns those it has not started.
     const { workerId } = await waitFor("the task's handler has started", async () => {
@@ -66,14 +69,14 @@ describe("the pods of the manifests", () => {
       return (task.progress ?? 0) > 0 && task;
     });
 
-    const end = await nodes.get(workerId ?? "")?.stop();
+    const result = await nodes.get(workerId ?? "")?.stop();
 
-    expect(end?.code, end?.stderr).toBe(0);
-    expect(await http.ended(id)).toMatchObject({
+    expect(result?.code, result?.stderr).toBe(0);
+    expect(await http.waitUntilFinished(id)).toMatchObject({
       ...{ status: "completed", attempts: 1, workerId },
     });
     const next = await http.submit({ type: "process", data: "next" });
-    expect((await http.ended(next.id)).status).toBe("completed");
+    expect((await http.waitUntilFinished(next.id)).status).toBe("completed");
   });
 
   test("a stopping gateway keeps serving until traffic is routed away", async () => {

@@ -17,7 +17,7 @@ const PODS = ["redis-0", "redis-1", "redis-2"];
 const UNSECURED = { tls: { insecure: true }, access: {} };
 const PASSWORD = "secret";
 /** A sentinel that stalls for 2 s enters TILT mode and makes no decisions for 30 s. */
-const WAIT_LIMIT_MS = 100_000;
+const TIMEOUT_MS = 100_000;
 
 test("a server starts on a new volume before any sentinel", () => {
   const cwd = mkdtempSync(path.join(tmpdir(), "taskmesh-volume-"));
@@ -31,15 +31,15 @@ test("a server starts on a new volume before any sentinel", () => {
   expect(String(output)).toContain("--replicaof redis-0.redis 6379");
 });
 
-describe("the production Redis", { timeout: 3 * WAIT_LIMIT_MS }, () => {
+describe("the production Redis", { timeout: 3 * TIMEOUT_MS }, () => {
   const network = new Network([...PODS.map((pod) => `${pod}.redis`), "node-0", "gateway"]);
-  let missing: string;
+  let skipReason: string;
   beforeAll(async () => {
     buildCli();
     // The scripts find the image's programs on PATH.
     const hasPrograms = (await runProgram("sh", ["-c", "command -v redis-server redis-cli"])).ok;
-    missing = hasPrograms ? await network.prepare() : `redis-cli beside ${redisBinary()}`;
-    if (missing !== "") return;
+    skipReason = hasPrograms ? await network.prepare() : `redis-cli beside ${redisBinary()}`;
+    if (skipReason !== "") return;
     for (const pod of PODS) startPod(pod);
     // The overlay's certificates and tokens are mounted secrets; secured-pods.test.ts covers them.
     const overlay = JSON.parse(
@@ -61,79 +61,85 @@ describe("the production Redis", { timeout: 3 * WAIT_LIMIT_MS }, () => {
   }, 120_000);
   afterAll(() => network.remove());
   beforeEach((context) => {
-    if (missing !== "")
-      context.skip(`root on Linux, with networks of its own, is missing: ${missing}`);
+    if (skipReason !== "")
+      context.skip(`root on Linux, with networks of its own, is missing: ${skipReason}`);
   });
 
   function startPod(pod: string): void {
     const settings = { HOSTNAME: pod, REDISCLI_AUTH: PASSWORD };
-    for (const part of ["server", "sentinel"]) {
-      const script = path.join(OVERLAY, "redis", `${part}.sh`);
-      network.start(`${pod}.redis`, ["sh", script], settings, `${pod} ${part}`);
+    for (const role of ["server", "sentinel"]) {
+      const script = path.join(OVERLAY, "redis", `${role}.sh`);
+      network.start(`${pod}.redis`, ["sh", script], settings, `${pod} ${role}`);
     }
   }
 
   /** Sends a command to a pod's server, or to its sentinel, which needs no password. */
-  const ask = async (pod: string, part: "server" | "sentinel", ...question: readonly string[]) => {
-    const way = part === "server" ? ["-a", PASSWORD, "--no-auth-warning"] : ["-p", "26379"];
-    return (await network.run("redis-cli", ["-h", `${pod}.redis`, ...way, ...question])).output;
+  const redisCli = async (
+    pod: string,
+    role: "server" | "sentinel",
+    ...command: readonly string[]
+  ) => {
+    const connectionArgs =
+      role === "server" ? ["-a", PASSWORD, "--no-auth-warning"] : ["-p", "26379"];
+    return (await network.run("redis-cli", ["-h", `${pod}.redis`, ...connectionArgs, ...command]))
+      .output;
   };
 
   /** Shortens the sentinel's polling and gossip intervals, which default to seconds. */
-  const hurry = (pod: string) =>
+  const speedUpSentinel = (pod: string) =>
     waitFor("the pod's sentinel accepts the settings", async () => {
       const periods = ["info-period", "200", "ping-period", "200", "publish-period", "200"];
-      const patience = ["taskmesh", "down-after-milliseconds", "1000"];
-      const answers = [
-        await ask(pod, "sentinel", "sentinel", "debug", ...periods),
-        await ask(pod, "sentinel", "sentinel", "set", ...patience),
+      const downAfter = ["taskmesh", "down-after-milliseconds", "1000"];
+      const responses = [
+        await redisCli(pod, "sentinel", "sentinel", "debug", ...periods),
+        await redisCli(pod, "sentinel", "sentinel", "set", ...downAfter),
       ];
-      return answers.every((answer) => answer === "OK\n");
+      return responses.every((response) => response === "OK\n");
     });
 
   /**
    * Waits until every sentinel knows all servers. Before that, a sentinel finds no replica to promote and waits
    * before it retries.
    */
-  const whole = () =>
+  const waitForSentinels = () =>
     waitFor(
       "every sentinel knows all servers",
       async () => {
-        const answers = await Promise.all(
-          PODS.map((pod) => ask(pod, "sentinel", "info", "sentinel")),
+        const responses = await Promise.all(
+          PODS.map((pod) => redisCli(pod, "sentinel", "info", "sentinel")),
         );
-        return answers.every((answer) => /status=ok,.*slaves=2,sentinels=3/.test(answer));
+        return responses.every((response) => /status=ok,.*slaves=2,sentinels=3/.test(response));
       },
-      WAIT_LIMIT_MS,
+      TIMEOUT_MS,
     );
 
   /** Task lists are read only from Redis. */
-  const listed = (id: string) =>
+  const waitUntilListed = (id: string) =>
     waitFor(
       "the task is listed as completed",
       async () => {
         const { tasks } = await network.cli<{ tasks: TaskView[] }>("tasks");
         return tasks.some((task) => task.id === id && task.status === "completed");
       },
-      WAIT_LIMIT_MS,
+      TIMEOUT_MS,
     );
 
   test("fails over when its primary dies, and the mesh follows", async () => {
-    await Promise.all(PODS.map(hurry));
+    await Promise.all(PODS.map(speedUpSentinel));
     const before = await waitFor("a task is accepted", () =>
       network.cli<TaskView>("submit", "process", "1", "--wait"),
     );
-    await listed(before.id);
-    await whole();
+    await waitUntilListed(before.id);
+    await waitForSentinels();
 
     await network.kill("redis-0 server");
     await network.kill("redis-0 sentinel");
     const { id } = await network.cli<TaskView>("submit", "process", "2");
-    await listed(id);
+    await waitUntilListed(id);
 
     startPod("redis-0");
     await waitFor("redis-0 has rejoined as a replica", async () =>
-      /^slave\nredis-[12]\.redis\n/.test(await ask("redis-0", "server", "role")),
+      /^slave\nredis-[12]\.redis\n/.test(await redisCli("redis-0", "server", "role")),
     );
     expect(await network.stop("node-0")).toBe(0);
   });

@@ -5,8 +5,8 @@ import { packageRoot } from "../cli/built-cli.js";
 import { waitFor } from "../support/wait-for.js";
 import { type ControlPlane, missingTools, startControlPlane } from "./control-plane.js";
 
-const CORE = "/api/v1/namespaces/taskmesh";
-const SETS = "/apis/apps/v1/namespaces/taskmesh/statefulsets";
+const CORE_API = "/api/v1/namespaces/taskmesh";
+const STATEFULSETS_API = "/apis/apps/v1/namespaces/taskmesh/statefulsets";
 const CONTROLLER = "system:serviceaccount:kube-system:statefulset-controller";
 const TIMEOUT_MS = 240_000;
 
@@ -22,7 +22,7 @@ const get = async (url: string): Promise<Resource> =>
   JSON.parse(await cluster.request("GET", url)) as Resource;
 
 const uidOf = (pod: string): Promise<string> =>
-  waitFor(`${pod} exists`, async () => (await get(`${CORE}/pods/${pod}`)).metadata.uid);
+  waitFor(`${pod} exists`, async () => (await get(`${CORE_API}/pods/${pod}`)).metadata.uid);
 
 /** By default the pod has been in this state for longer than minReadySeconds. */
 async function setReady(
@@ -36,12 +36,12 @@ async function setReady(
     status: isReady ? "True" : "False",
     lastTransitionTime: new Date(sinceMs),
   };
-  await cluster.request("PATCH", `${CORE}/pods/${pod}/status`, {
+  await cluster.request("PATCH", `${CORE_API}/pods/${pod}/status`, {
     status: { phase: "Running", conditions: [condition] },
   });
 }
 
-async function replaced(pod: string, oldUid: string | undefined): Promise<void> {
+async function waitUntilReplaced(pod: string, oldUid: string | undefined): Promise<void> {
   await waitFor(
     `${pod} is replaced`,
     async () => {
@@ -88,7 +88,7 @@ describe.skipIf(missingTools.length > 0)(
         await waitFor("the policy is loaded", () => isGuarded(`${set}-2`));
 
         await cluster.kubectl("rollout", "restart", `statefulset/${set}`);
-        const events = `${CORE}/events?fieldSelector=involvedObject.name=${set}`;
+        const events = `${CORE_API}/events?fieldSelector=involvedObject.name=${set}`;
         await waitFor("the controller has tried to delete a pod", async () =>
           /(Failed|Successful)Delete/.test(await cluster.request("GET", events)),
         );
@@ -96,7 +96,7 @@ describe.skipIf(missingTools.length > 0)(
 
         await setReady(`${set}-0`, true);
         for (const ordinal of [2, 1, 0]) {
-          await replaced(`${set}-${ordinal}`, before[ordinal]);
+          await waitUntilReplaced(`${set}-${ordinal}`, before[ordinal]);
           await setReady(`${set}-${ordinal}`, true);
         }
       },
@@ -113,21 +113,22 @@ describe.skipIf(missingTools.length > 0)(
 
     test("of a release that never becomes ready can be undone", async () => {
       const healthy = await Promise.all(["node-0", "node-1"].map(uidOf));
-      const old = await uidOf("node-2");
+      const oldUid = await uidOf("node-2");
       await cluster.kubectl("set", "image", "statefulset/node", "node=taskmesh:broken");
-      await replaced("node-2", old);
+      await waitUntilReplaced("node-2", oldUid);
       const broken = await uidOf("node-2");
 
       await cluster.kubectl("rollout", "undo", "statefulset/node");
 
-      await replaced("node-2", broken);
+      await waitUntilReplaced("node-2", broken);
       expect(await Promise.all(["node-0", "node-1"].map(uidOf))).toEqual(healthy);
     });
 
     test("guard lets operators scale down and delete pods while one is not ready", async () => {
       await cluster.kubectl("scale", "statefulset/node", "--replicas=4");
       await setReady("node-3", true);
-      const replicas = async (): Promise<number> => (await get(`${SETS}/node`)).status.replicas;
+      const replicas = async (): Promise<number> =>
+        (await get(`${STATEFULSETS_API}/node`)).status.replicas;
       await expect.poll(replicas).toBe(4);
 
       await cluster.kubectl("scale", "statefulset/node", "--replicas=3");

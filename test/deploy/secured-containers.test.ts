@@ -8,30 +8,30 @@ import { waitFor } from "../support/wait-for.js";
 import { composeServices, SERVICES, startService } from "./compose-services.js";
 import { Network } from "./network.js";
 
-const WAIT_LIMIT_MS = 120_000;
+const TIMEOUT_MS = 120_000;
 const MOUNT = "/certificates";
 
 const services = composeServices("compose.yaml", "deploy/compose/tls.yaml");
 const network = new Network(SERVICES);
-let missing: string;
+let skipReason: string;
 beforeAll(async () => {
   buildCli();
-  missing = await network.prepare();
-}, WAIT_LIMIT_MS);
+  skipReason = await network.prepare();
+}, TIMEOUT_MS);
 afterAll(() => network.remove());
 
 test(
   "the services of compose.yaml use TLS with generated certificates",
   async (context) => {
-    if (missing !== "")
-      context.skip(`root on Linux, with networks of its own, is missing: ${missing}`);
+    if (skipReason !== "")
+      context.skip(`root on Linux, with networks of its own, is missing: ${skipReason}`);
     const folder = path.join(network.diskOf("certificates"), "folder");
     const script = String(services.get("certificates")?.command?.[0])
       .replaceAll(MOUNT, folder)
       .replaceAll("taskmesh ", `${process.execPath} ${cliEntry} `);
 
-    const made = await network.run("sh", ["-ec", script]);
-    expect(made.ok, made.output).toBe(true);
+    const generated = await network.run("sh", ["-ec", script]);
+    expect(generated.ok, generated.output).toBe(true);
     expect(await network.run("sh", ["-ec", script])).toEqual({ ok: true, output: "" });
     for (const name of SERVICES) {
       const service = services.get(name);
@@ -53,10 +53,10 @@ test(
         );
         return ok && (JSON.parse(output) as TaskView);
       },
-      WAIT_LIMIT_MS,
+      TIMEOUT_MS,
     );
     expect(task.status).toBe("completed");
     expect((await submit("http://gateway:5000")).ok).toBe(false);
   },
-  2 * WAIT_LIMIT_MS,
+  2 * TIMEOUT_MS,
 );

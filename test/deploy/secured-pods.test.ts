@@ -11,7 +11,7 @@ import { RedisServer } from "../support/redis-server.js";
 import { waitFor } from "../support/wait-for.js";
 import { Pod } from "./pod.js";
 
-const START_MS = 120_000;
+const START_TIMEOUT_MS = 120_000;
 const PASSWORD = "secret";
 const NODES = ["node-0", "node-1", "node-2"];
 
@@ -56,7 +56,7 @@ describe("the production pods", () => {
         settings: { TASKMESH_GATEWAY_PORT: String(gatewayPort) },
       }),
     );
-  }, START_MS);
+  }, START_TIMEOUT_MS);
   afterAll(async () => {
     await Promise.all(pods.map((pod) => pod.remove()));
     await redis.stop();
@@ -77,15 +77,23 @@ describe("the production pods", () => {
     "pass their probes and run tasks only for callers with a token",
     async () => {
       for (const pod of pods) {
-        await waitFor("the startup probe passes", () => pod.passes("startupProbe"), START_MS);
-        await waitFor("the readiness probe passes", () => pod.passes("readinessProbe"), START_MS);
+        await waitFor(
+          "the startup probe passes",
+          () => pod.passes("startupProbe"),
+          START_TIMEOUT_MS,
+        );
+        await waitFor(
+          "the readiness probe passes",
+          () => pod.passes("readinessProbe"),
+          START_TIMEOUT_MS,
+        );
         expect(await pod.passes("livenessProbe")).toBe(true);
       }
 
       expect((await submit("process", "hi")).status).toBe("completed");
       await expect(run("submit", "process", "hi", "--url", gateway)).rejects.toThrow(/token/);
     },
-    START_MS,
+    START_TIMEOUT_MS,
   );
 
   test(
@@ -113,6 +121,6 @@ describe("the production pods", () => {
         await words.remove();
       }
     },
-    START_MS,
+    START_TIMEOUT_MS,
   );
 });

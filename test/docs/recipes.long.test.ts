@@ -33,9 +33,9 @@ afterAll(() => mesh.stop());
 const block = (recipe: string, language: string) =>
   codeBlocks(`recipes/${recipe}.md`, language).join("");
 
-function run(recipe: string, more: NodeJS.ProcessEnv = {}, cwd = programs): Promise<string> {
-  const env = { TASKMESH_NODES: mesh.nodes[0], ...more };
-  return new ShellCommand(`set -e\n${block(recipe, "sh")}`, cwd, env).exits();
+function run(recipe: string, extraEnv: NodeJS.ProcessEnv = {}, cwd = programs): Promise<string> {
+  const env = { TASKMESH_NODES: mesh.nodes[0], ...extraEnv };
+  return new ShellCommand(`set -e\n${block(recipe, "sh")}`, cwd, env).expectExit();
 }
 
 test.for(recipes)("%s: the page shows the program's file", (recipe) => {

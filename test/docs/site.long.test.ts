@@ -20,15 +20,15 @@ const read = (file: string) => readFileSync(path.join(packageRoot, file), "utf8"
 
 /** Builds a manual whose only content is `text`, and returns the HTML of that page. */
 async function buildPage(text: string): Promise<string> {
-  const work = mkdtempSync(path.join(tmpdir(), "taskmesh-site-"));
-  onTestFinished(() => rmSync(work, { recursive: true, force: true }));
-  const root = path.join(work, "repository");
+  const workDir = mkdtempSync(path.join(tmpdir(), "taskmesh-site-"));
+  onTestFinished(() => rmSync(workDir, { recursive: true, force: true }));
+  const root = path.join(workDir, "repository");
   write(path.join(root, "README.md"), `# Home\n\n${text}\n`);
   write(path.join(root, "docs/README.md"), "# Contents\n");
   write(path.join(root, "example.py"), "print(1)\n");
-  writePages(root, path.join(work, "pages"));
-  await renderSite(work);
-  return readFileSync(path.join(work, "html/index.html"), "utf8");
+  writePages(root, path.join(workDir, "pages"));
+  await renderSite(workDir);
+  return readFileSync(path.join(workDir, "html/index.html"), "utf8");
 }
 
 test("the site has the manual and both SDK references", { timeout: TIMEOUT_MS }, async () => {

@@ -34,77 +34,77 @@ test("the tutorial works as printed", { timeout: 600_000 }, async () => {
   const lines = codeBlocks(PAGE, "sh").flatMap((block) => block.trimEnd().split("\n"));
   const placeholders = new Map<string, string>();
   /** Takes the page's next command line, which must contain `text`. */
-  const take = (text: string): string => {
+  const nextCommand = (text: string): string => {
     const line = lines.shift() ?? "";
     expect(line).toContain(text);
     return line.replace(/\b[A-Z]+\b/g, (word) => placeholders.get(word) ?? word);
   };
-  const run = (text: string) => new ShellCommand(take(text), shop, env);
+  const run = (text: string) => new ShellCommand(nextCommand(text), shop, env);
   const startWorker = async (file: string) => {
     const worker = run(file);
-    await worker.prints("worker ready");
+    await worker.waitForOutput("worker ready");
     return worker;
   };
 
   // 1. Start a mesh. Packing this build replaces the git URL, which would build the last commit.
-  await new ShellCommand(take("mkdir"), home).exits();
-  await run("npm init").exits();
-  take("npm pack GIT_URL");
+  await new ShellCommand(nextCommand("mkdir"), home).expectExit();
+  await run("npm init").expectExit();
+  nextCommand("npm pack GIT_URL");
   const pack = `npm pack --ignore-scripts --pack-destination "${shop}"`;
-  await new ShellCommand(pack, packageRoot).exits();
-  await run("npm install").exits();
-  await run("taskmesh up").prints("taskmesh is ready");
+  await new ShellCommand(pack, packageRoot).expectExit();
+  await run("npm install").expectExit();
+  await run("taskmesh up").waitForOutput("taskmesh is ready");
   for (const program of codeBlocks(PAGE, "js")) {
     writeFileSync(path.join(shop, program.slice("// ".length, program.indexOf("\n"))), program);
   }
 
   // 2. Run a task.
   const greet = await startWorker("greet.mjs");
-  expect(await run("submit greet").exits()).toContain("Hello, Ada!");
+  expect(await run("submit greet").expectExit()).toContain("Hello, Ada!");
   await greet.pressCtrlC();
 
   // 3. Fail and retry.
   const mail = await startWorker("mail.mjs");
-  expect(await run("submit mail").exits()).toMatch(/^1 +failed.*\n2 +failed.*\n3 +completed/m);
-  expect(await run("--max-attempts").exits(1)).toMatch(/^status +dead$/m);
-  expect(await run("dead-letters").exits()).toContain("the mail server is busy");
+  expect(await run("submit mail").expectExit()).toMatch(/^1 +failed.*\n2 +failed.*\n3 +completed/m);
+  expect(await run("--max-attempts").expectExit(1)).toMatch(/^status +dead$/m);
+  expect(await run("dead-letters").expectExit()).toContain("the mail server is busy");
   await mail.pressCtrlC();
 
   // 4. Resume a multi-step job.
   const first = await startWorker("order.mjs");
-  const [, id = ""] = /^id +(\w+)$/m.exec(await run("submit order").exits()) ?? [];
+  const [, id = ""] = /^id +(\w+)$/m.exec(await run("submit order").expectExit()) ?? [];
   placeholders.set("ID", id);
-  await first.prints("charging for the book");
+  await first.waitForOutput("charging for the book");
   await expect.poll(() => get(`/tasks/${id}`)).toMatchObject({ status: "scheduled" });
-  expect(await run("why").exits()).toContain('waiting for the event "address"');
+  expect(await run("why").expectExit()).toContain('waiting for the event "address"');
   await first.pressCtrlC();
   const second = await startWorker("order.mjs");
-  await run("send-event").exits();
+  await run("send-event").expectExit();
   await expect.poll(() => get(`/tasks/${id}`)).toMatchObject({ status: "completed" });
-  expect(await run("steps").exits()).toMatch(/^charge .*\naddress .*\nship /m);
+  expect(await run("steps").expectExit()).toMatch(/^charge .*\naddress .*\nship /m);
   await second.pressCtrlC();
   expect(second.output).toContain("shipping to London");
   expect(second.output).not.toContain("charging");
 
   // 5. Kill the leader.
   const load = run("load.mjs");
-  await load.prints("20 submitted");
+  await load.waitForOutput("20 submitted");
   const leader = await waitFor(
     "the mesh has a leader",
     async () => ((await get("/cluster")) as Cluster).leader?.id,
   );
   placeholders.set("LEADER", leader);
-  await run("chaos kill").exits();
+  await run("chaos kill").expectExit();
   await waitFor("another node is the leader", async () => {
     const cluster = (await get("/cluster")) as Cluster;
     return cluster.leader !== null && cluster.leader.id !== leader;
   });
   const { length } = load.output;
   await expect.poll(() => load.output.slice(length)).toContain("submitted");
-  await run("chaos heal").exits();
+  await run("chaos heal").expectExit();
   await expect.poll(() => get("/health")).toMatchObject({ status: "healthy" });
   load.pressEnter();
-  expect(await load.exits()).toMatch(/^(\d+) of \1 completed$/m);
+  expect(await load.expectExit()).toMatch(/^(\d+) of \1 completed$/m);
 
   expect(lines).toEqual([]);
 });

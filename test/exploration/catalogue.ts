@@ -1,7 +1,7 @@
 // Interns server states, messages and checker histories as numbers. Each item has a hash for every permutation
 // of server IDs, so that a whole state's hash is a sum of a few numbers.
 import { createHash } from "node:crypto";
-import { type Caps, type Renaming, textOf } from "./copying.js";
+import { type Caps, type Renaming, canonicalText } from "./copying.js";
 
 export class Catalogue<Item> {
   readonly items: Item[] = [];
@@ -21,18 +21,18 @@ export class Catalogue<Item> {
 
   /** Returns the item's number. Equal items share a number. */
   numberOf(item: Item): number {
-    const [same, ...renamed] = this.renamings;
-    if (same === undefined) throw new Error("a catalogue needs the identity renaming");
-    const digest = this.#digest(item, same);
+    const [identity, ...renamed] = this.renamings;
+    if (identity === undefined) throw new Error("a catalogue needs the identity renaming");
+    const digest = this.#digest(item, identity);
     const key = digest.toString("latin1");
     const known = this.#numbers.get(key);
     if (known !== undefined) return known;
     const number = this.items.push(item) - 1;
     this.#numbers.set(key, number);
-    for (const each of [digest, ...renamed.map((renaming) => this.#digest(item, renaming))]) {
-      this.low.push(each.readInt32LE(0));
-      this.high.push(each.readInt32LE(4));
-      const text = each.toString("latin1");
+    for (const variant of [digest, ...renamed.map((renaming) => this.#digest(item, renaming))]) {
+      this.low.push(variant.readInt32LE(0));
+      this.high.push(variant.readInt32LE(4));
+      const text = variant.toString("latin1");
       const name = this.#names.get(text) ?? this.#names.size;
       this.#names.set(text, name);
       this.names.push(name);
@@ -48,19 +48,19 @@ export class Catalogue<Item> {
 
   #digest(item: Item, renaming: Renaming): Buffer {
     return createHash("sha1")
-      .update(textOf(item, renaming, this.caps))
+      .update(canonicalText(item, renaming, this.caps))
       .digest();
   }
 }
 
 /** Returns every permutation of these server IDs, starting with the identity. */
 export function renamingsOf(ids: readonly string[]): readonly Renaming[] {
-  return orders(ids).map((order) => new Map(ids.map((id, at) => [id, order[at] ?? id])));
+  return permutations(ids).map((order) => new Map(ids.map((id, at) => [id, order[at] ?? id])));
 }
 
-function orders(ids: readonly string[]): readonly (readonly string[])[] {
+function permutations(ids: readonly string[]): readonly (readonly string[])[] {
   if (ids.length === 0) return [[]];
   return ids.flatMap((id) =>
-    orders(ids.filter((other) => other !== id)).map((rest) => [id, ...rest]),
+    permutations(ids.filter((other) => other !== id)).map((rest) => [id, ...rest]),
   );
 }

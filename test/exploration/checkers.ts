@@ -8,7 +8,7 @@ import type { Observation, Server } from "./server.js";
 import { StoredLog } from "./stored-log.js";
 
 /** A server and the checker's state for it. */
-export interface Watched {
+export interface ObservedServer {
   readonly server: Server;
   readonly observed: Observed | undefined;
 }
@@ -17,34 +17,34 @@ export interface Watched {
 export type History = Invariants;
 
 /** `Invariants` with its private fields exposed, as compiled for the explorer. */
-interface Opened {
+interface ExposedInvariants {
   readonly $nodes: Map<string, Observed>;
 }
 
 const nodesOf = (invariants: Invariants): Map<string, Observed> =>
-  (invariants as unknown as Opened).$nodes;
+  (invariants as unknown as ExposedInvariants).$nodes;
 
 export const emptyHistory = (bootstrap: Membership): History => new Invariants(bootstrap);
 
 /** Checks the observations of server `at` against the cluster. Throws a `Violation`. */
 export function check(
   history: History,
-  cluster: readonly Watched[],
+  cluster: readonly ObservedServer[],
   at: number,
-  seen: readonly Observation[],
+  observations: readonly Observation[],
 ): { readonly history: History; readonly observed: Observed | undefined } {
   const invariants = copyOf(history);
   const nodes = nodesOf(invariants);
   for (const { server, observed } of cluster) {
     if (observed !== undefined) nodes.set(server.id, observed);
   }
-  const watched = cluster[at];
-  if (watched === undefined) throw new Error(`there is no server ${at}`);
-  const { id } = watched.server;
+  const target = cluster[at];
+  if (target === undefined) throw new Error(`there is no server ${at}`);
+  const { id } = target.server;
   const disk = new StoredLog();
-  disk.content = watched.observed === undefined ? disk.content : contentOf(watched.observed);
-  if (watched.observed !== undefined) nodes.set(id, { ...copyOf(watched.observed), disk });
-  for (const look of seen) look(invariants, disk);
+  disk.content = target.observed === undefined ? disk.content : contentOf(target.observed);
+  if (target.observed !== undefined) nodes.set(id, { ...copyOf(target.observed), disk });
+  for (const observe of observations) observe(invariants, disk);
   const observed = nodes.get(id);
   nodes.clear();
   return { history: invariants, observed };

@@ -24,10 +24,10 @@ function copy(value: unknown, copies: Map<object, object>): unknown {
     for (const [key, item] of value) map.set(key, copy(item, copies));
     return map;
   }
-  const made = Object.create(Object.getPrototypeOf(value) as object) as Record<string, unknown>;
-  copies.set(value, made);
-  for (const key of Object.keys(value)) made[key] = copy(Reflect.get(value, key), copies);
-  return made;
+  const clone = Object.create(Object.getPrototypeOf(value) as object) as Record<string, unknown>;
+  copies.set(value, clone);
+  for (const key of Object.keys(value)) clone[key] = copy(Reflect.get(value, key), copies);
+  return clone;
 }
 
 /** Maps server IDs to new IDs. Other strings are unchanged. */
@@ -35,15 +35,15 @@ export type Renaming = ReadonlyMap<string, string>;
 
 /**
  * Fields excluded from comparison because they do not affect the response to any input:
- * - `happenings`: only for observers;
+ * - `events`: only for observers;
  * - `config`, `settings`, `isSlow`, `bootstrap`: constant within a scope;
  * - `sequence`, `nextSequence`: writes are identified by their order and numbered without gaps;
  * - `reader`: the server's own disk, which is already part of its state;
  * - `address`: determined by the ID;
- * - `dead`: unused slots in the log's tail, which are already marked by index 0.
+ * - `head`: unused slots in the log's tail, which are already marked by index 0.
  */
-const LEFT_OUT = new Set([
-  "happenings",
+const IGNORED_FIELDS = new Set([
+  "events",
   "config",
   "settings",
   "isSlow",
@@ -51,13 +51,13 @@ const LEFT_OUT = new Set([
   "sequence",
   "nextSequence",
   "$reader",
-  "$dead",
+  "$head",
   "address",
   "$bootstrap",
 ]);
 
 /** Lists of members or IDs. Their order affects only the order of sending. */
-const SETS = new Set(["voters", "outgoing", "learners", "learnersNext", "incoming"]);
+const UNORDERED_FIELDS = new Set(["voters", "outgoing", "learners", "learnersNext", "incoming"]);
 
 /** The values above which counters no longer affect behaviour. */
 export type Caps = ReadonlyMap<string, number>;
@@ -66,14 +66,14 @@ export type Caps = ReadonlyMap<string, number>;
  * Returns a canonical text that is equal for equivalent states, after renaming the servers. Maps and member
  * lists are sorted, because they determine the recipients of messages but not the delivery order.
  */
-export function textOf(value: unknown, renaming: Renaming, caps: Caps): string {
+export function canonicalText(value: unknown, renaming: Renaming, caps: Caps): string {
   const write = (item: unknown): string => {
     if (typeof item === "string") return renaming.get(item) ?? item;
     if (typeof item !== "object" || item === null) return String(item);
     if (item instanceof Uint8Array) return Buffer.from(item).toString("base64");
-    if (Array.isArray(item)) return `[${item.filter(isHeld).map(write).join()}]`;
+    if (Array.isArray(item)) return `[${item.filter(isLiveSlot).map(write).join()}]`;
     if (item instanceof Map) {
-      const lines = [...item].map(([key, each]) => `${write(key)}:${write(each)}`);
+      const lines = [...item].map(([key, entryValue]) => `${write(key)}:${write(entryValue)}`);
       return `(${lines.sort().join()})`;
     }
     return isMembershipEntry(item)
@@ -84,10 +84,10 @@ export function textOf(value: unknown, renaming: Renaming, caps: Caps): string {
     let text = "";
     for (const key of Object.keys(item)) {
       const field: unknown = Reflect.get(item, key);
-      if (field === undefined || typeof field === "function" || LEFT_OUT.has(key)) continue;
+      if (field === undefined || typeof field === "function" || IGNORED_FIELDS.has(key)) continue;
       const cap = caps.get(key);
       if (cap !== undefined && typeof field === "number") text += `${key}=${Math.min(field, cap)};`;
-      else if (SETS.has(key) && Array.isArray(field))
+      else if (UNORDERED_FIELDS.has(key) && Array.isArray(field))
         text += `${key}=${field.map(write).sort().join()};`;
       else text += `${key}=${write(field)};`;
     }
@@ -96,7 +96,7 @@ export function textOf(value: unknown, renaming: Renaming, caps: Caps): string {
   return write(value);
 }
 
-function isHeld(item: unknown): boolean {
+function isLiveSlot(item: unknown): boolean {
   return typeof item !== "object" || item === null || Reflect.get(item, "index") !== 0;
 }
 

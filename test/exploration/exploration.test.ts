@@ -19,7 +19,7 @@ const folders = new Map<string, string>();
 let mutations: Awaited<ReturnType<typeof readMutations>> | undefined;
 
 /** Compiles the core, optionally with the named mutation. */
-async function compiled(bug = ""): Promise<string> {
+async function compileCore(bug = ""): Promise<string> {
   const known = folders.get(bug);
   if (known !== undefined) return known;
   if (bug !== "") mutations ??= await readMutations([]);
@@ -32,11 +32,11 @@ async function compiled(bug = ""): Promise<string> {
 }
 
 async function explore(args: readonly string[], bug?: string) {
-  const main = path.join(await compiled(bug), "test/exploration/main.js");
+  const main = path.join(await compileCore(bug), "test/exploration/main.js");
   return runNode([main, ...args], cwd);
 }
 
-const clustersIn = (output: string) => / states of (\d+) clusters/.exec(output)?.[1];
+const clusterCountIn = (output: string) => / states of (\d+) clusters/.exec(output)?.[1];
 
 describe("the explorer", { timeout: 120_000 }, () => {
   test("exhausts a small scope and finds no violation", async () => {
@@ -55,7 +55,7 @@ describe("the explorer", { timeout: 120_000 }, () => {
 
     expect(reduced.output).toContain("these are all");
     expect(unreduced.output).toContain("these are all");
-    expect(clustersIn(unreduced.output)).toBe(clustersIn(reduced.output));
+    expect(clusterCountIn(unreduced.output)).toBe(clusterCountIn(reduced.output));
   });
 
   test("prints a step-by-step trace to a violation", async () => {

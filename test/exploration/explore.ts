@@ -2,7 +2,7 @@
 import type { RaftStatus } from "../../src/raft/core/index.js";
 import { Violation } from "../simulation/violation.js";
 import type { Scope } from "./scope.js";
-import { Space, type State, type Taken } from "./space.js";
+import { Space, type State, type TakenStep } from "./space.js";
 
 export interface Finding {
   readonly violation: Violation;
@@ -20,12 +20,12 @@ export interface Exploration {
   /** The distance to the furthest state. */
   readonly depth: number;
   /** Whether the state space was exhausted. */
-  readonly isWhole: boolean;
+  readonly isComplete: boolean;
   readonly finding: Finding | undefined;
 }
 
 /** The step by which a state was first reached. */
-interface Origin extends Taken {
+interface Origin extends TakenStep {
   readonly before: number;
 }
 
@@ -43,10 +43,10 @@ export function explore(
   const space = new Space(scope, isReduced);
   const origins: (Origin | undefined)[] = [];
   const progress = { states: 0, steps: 0, depth: 0 };
-  const end = (isWhole: boolean, finding?: Finding): Exploration => ({
+  const result = (isExhausted: boolean, finding?: Finding): Exploration => ({
     ...progress,
     clusters: space.seen.visited.keys,
-    isWhole,
+    isComplete: isExhausted,
     finding,
   });
   let number = 0;
@@ -59,7 +59,7 @@ export function explore(
       const next: typeof level = [];
       for (const { number: before, state } of level) {
         if (space.seen.visited.covered.has(before)) continue;
-        if (progress.states >= maxStates) return end(false);
+        if (progress.states >= maxStates) return result(false);
         progress.states += 1;
         number = before;
         space.forEachNext(state, (after, taken) => {
@@ -72,33 +72,37 @@ export function explore(
       if (next.length > 0) progress.depth += 1;
       level = next;
     }
-    return end(true);
+    return result(true);
   } catch (error) {
     if (!(error instanceof Violation)) throw error;
-    return end(false, { violation: error, path: tell(space, origins, number) });
+    return result(false, { violation: error, path: formatTrace(space, origins, number) });
   }
 }
 
 /** Returns the trace to a state, followed by the last step tried from it. */
-function tell(space: Space, origins: readonly (Origin | undefined)[], last: number): string[] {
+function formatTrace(
+  space: Space,
+  origins: readonly (Origin | undefined)[],
+  last: number,
+): string[] {
   const { trail, scope } = space;
-  const way: Taken[] = [];
+  const tracedSteps: TakenStep[] = [];
   for (let origin = origins[last]; origin !== undefined; origin = origins[origin.before]) {
-    way.unshift(origin);
+    tracedSteps.unshift(origin);
   }
   const lines = (scope.opening ?? []).map((line) => `(${line})`);
   if (origins.length === 0) return lines;
   let state = space.start();
-  for (const { at, step } of way) {
+  for (const { at, step } of tracedSteps) {
     const after = space.after(state, at, step) ?? state;
-    for (const each of space.trail) lines.push(describe(space, after, each));
+    for (const taken of space.trail) lines.push(describeStep(space, after, taken));
     state = after;
   }
-  return [...lines, ...trail.map((each) => describe(space, undefined, each))];
+  return [...lines, ...trail.map((taken) => describeStep(space, undefined, taken))];
 }
 
 /** Formats the server, its step and its resulting status. */
-function describe(space: Space, after: State | undefined, { at, step }: Taken): string {
+function describeStep(space: Space, after: State | undefined, { at, step }: TakenStep): string {
   const line = `${space.scope.ids[at] ?? ""} ${space.step(step).text}`;
   const status = after === undefined ? undefined : space.server(after, at).core?.status();
   return status === undefined ? line : `${line}  [${describeStatus(status)}]`;

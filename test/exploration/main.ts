@@ -1,6 +1,6 @@
 // `npm run explore -- [--scope NAME] [--max-states N]` explores the scopes in turn, and reports each one's
 // state count and whether it was exhausted.
-import { print, readFlags, refuse } from "../support/command-flags.js";
+import { print, readFlags, exitWithUsage } from "../support/command-flags.js";
 import { explore, type Exploration } from "./explore.js";
 import type { Scope } from "./scope.js";
 import { SCOPES } from "./scopes.js";
@@ -18,22 +18,29 @@ const FLAGS = {
   help: { type: "boolean", default: false },
 } as const;
 
-const boundsOf = ({ voters, strangers = 0, allowed, slowDisks }: Scope): string => {
+const describeLimits = ({
+  voters,
+  strangers: nonMembers = 0,
+  allowed,
+  slowDisks,
+}: Scope): string => {
   const counts = Object.entries(allowed).map(([kind, count]) => `${kind} ${count}`);
   const disks = slowDisks === true ? "slow disks" : "writes durable at once";
-  return [`${voters + strangers} servers`, ...counts, disks].join(", ");
+  return [`${voters + nonMembers} servers`, ...counts, disks].join(", ");
 };
 
-const report = (result: Exploration, tookMs: number): void => {
-  const { states, clusters, steps, depth, isWhole, finding } = result;
-  const counted = `${states} states of ${clusters} clusters, ${steps} steps, maximum depth ${depth}`;
-  const seconds = (tookMs / 1_000).toFixed(1);
+const report = (result: Exploration, elapsedMs: number): void => {
+  const { states, clusters, steps, depth, isComplete: isExhausted, finding } = result;
+  const summary = `${states} states of ${clusters} clusters, ${steps} steps, maximum depth ${depth}`;
+  const seconds = (elapsedMs / 1_000).toFixed(1);
   if (finding !== undefined) {
     print(`  breaks ${finding.violation.message}`);
     for (const line of finding.path) print(`    ${line}`);
   }
-  const verdict = isWhole ? "these are all, and the invariants hold in each" : "not all of them";
-  print(`  ${counted}, in ${seconds} s: ${verdict}`);
+  const verdict = isExhausted
+    ? "these are all, and the invariants hold in each"
+    : "not all of them";
+  print(`  ${summary}, in ${seconds} s: ${verdict}`);
 };
 
 const main = (): void => {
@@ -44,23 +51,23 @@ const main = (): void => {
   }
   const maxStates = Number(flags["max-states"] ?? Infinity);
   if (!(maxStates > 0))
-    refuse(`--max-states ${flags["max-states"] ?? ""}: give a number above 0`, USAGE);
-  const chosen = SCOPES.filter(({ name }) => name === (flags.scope ?? name));
-  if (chosen.length === 0)
-    refuse(`--scope ${flags.scope ?? ""}: there is none of that name`, USAGE);
+    exitWithUsage(`--max-states ${flags["max-states"] ?? ""}: give a number above 0`, USAGE);
+  const selected = SCOPES.filter(({ name }) => name === (flags.scope ?? name));
+  if (selected.length === 0)
+    exitWithUsage(`--scope ${flags.scope ?? ""}: there is none of that name`, USAGE);
   let states = 0;
-  let whole = 0;
-  for (const scope of chosen) {
-    print(`${scope.name}: ${scope.about}\n  ${boundsOf(scope)}`);
-    const begun = performance.now();
+  let exhausted = 0;
+  for (const scope of selected) {
+    print(`${scope.name}: ${scope.description}\n  ${describeLimits(scope)}`);
+    const startMs = performance.now();
     const result = explore(scope, { maxStates, isReduced: !flags.unreduced });
-    report(result, performance.now() - begun);
+    report(result, performance.now() - startMs);
     states += result.states;
-    if (result.isWhole) whole += 1;
+    if (result.isComplete) exhausted += 1;
     if (result.finding !== undefined) break;
   }
-  print(`${states} states; ${whole} of ${chosen.length} scopes walked whole`);
-  process.exitCode = whole === chosen.length ? 0 : 1;
+  print(`${states} states; ${exhausted} of ${selected.length} scopes walked whole`);
+  process.exitCode = exhausted === selected.length ? 0 : 1;
 };
 
 main();

@@ -20,8 +20,8 @@ const print = (line) => process.stdout.write(`${line}\n`);
  */
 const find = async (mutation, args) => {
   const folder = compile(new Map([[mutation.file, mutate(mutation)]]), { isOpen: true });
-  const clear = () => remove(folder);
-  process.once("exit", clear);
+  const cleanUp = () => remove(folder);
+  process.once("exit", cleanUp);
   try {
     const main = join(folder, "test/exploration/main.js");
     const { code, output } = await runNode([main, ...args], folder);
@@ -32,8 +32,8 @@ const find = async (mutation, args) => {
     }
     return undefined;
   } finally {
-    clear();
-    process.off("exit", clear);
+    cleanUp();
+    process.off("exit", cleanUp);
   }
 };
 
@@ -47,12 +47,12 @@ const { values, positionals } = parseArgs({
 });
 const { scope, "max-states": maxStates } = values;
 const args = ["--max-states", maxStates, ...(scope === undefined ? [] : ["--scope", scope])];
-const wanted = await readMutations(positionals);
+const selected = await readMutations(positionals);
 for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit(130));
-const caught = await countCaught(wanted, async (mutation) => {
+const caught = await countCaught(selected, async (mutation) => {
   const verdict = await find(mutation, args);
   print(`${verdict === undefined ? "not found" : "found    "}  ${mutation.bug} (${mutation.file})`);
   if (verdict !== undefined) print(`             ${verdict}`);
   return verdict !== undefined;
 });
-print(`${caught} of ${wanted.length} deliberate bugs found`);
+print(`${caught} of ${selected.length} deliberate bugs found`);

@@ -11,12 +11,12 @@ import {
 import { renamingsOf } from "./catalogue.js";
 import type { Caps, Renaming } from "./copying.js";
 import { type CoreSettings, Server } from "./server.js";
-import type { Allowed } from "./steps.js";
+import type { EventBudget } from "./steps.js";
 
 export interface ScopeOptions {
   readonly name: string;
   /** A description of what the scope tests. */
-  readonly about: string;
+  readonly description: string;
   readonly voters: number;
   /** Servers that start as non-members with an empty configuration. */
   readonly strangers?: number;
@@ -24,8 +24,8 @@ export interface ScopeOptions {
    * A fixed prefix of steps, after which every interleaving is explored. `hears` delivers everything that the
    * other server has sent so far. Undelivered messages may still arrive later.
    */
-  readonly opening?: readonly (`n${number} ${keyof Allowed}` | `n${number} hears n${number}`)[];
-  readonly allowed: Allowed;
+  readonly opening?: readonly (`n${number} ${keyof EventBudget}` | `n${number} hears n${number}`)[];
+  readonly allowed: EventBudget;
   readonly changes?: readonly (readonly MemberChange[])[];
   /** If true, other steps can occur while writes are in flight. Otherwise writes are durable immediately. */
   readonly slowDisks?: boolean;
@@ -41,14 +41,14 @@ export interface Scope extends ScopeOptions {
  * Picks the longest election timeout, so that none fires within `electionTicks`. The explorer triggers timeouts
  * explicitly.
  */
-const LATEST = 0.999;
+const MAX_RANDOM = 0.999;
 const ELECTION_TICKS = 3;
 
 export const member = (number: number): Member => ({ id: nodeId(`n${number}`), address: "" });
 
 export function scopeOf(options: ScopeOptions): Scope {
-  const { voters, strangers = 0 } = options;
-  const members = Array.from({ length: voters + strangers }, (_, at) => member(at + 1));
+  const { voters, strangers: nonMembers = 0 } = options;
+  const members = Array.from({ length: voters + nonMembers }, (_, at) => member(at + 1));
   return {
     ...options,
     ids: members.map(({ id }) => id),
@@ -57,7 +57,11 @@ export function scopeOf(options: ScopeOptions): Scope {
 }
 
 export function serversOf({ ids, bootstrap, voters, slowDisks, core }: Scope): Server[] {
-  const settings = Object.freeze({ random: () => LATEST, electionTicks: ELECTION_TICKS, ...core });
+  const settings = Object.freeze({
+    random: () => MAX_RANDOM,
+    electionTicks: ELECTION_TICKS,
+    ...core,
+  });
   return ids.map(
     (id, at) =>
       new Server(id, at < voters ? bootstrap : emptyMembership, settings, slowDisks === true),
@@ -73,6 +77,6 @@ export function capsOf({ core }: Scope): Caps {
   const electionTicks = core?.electionTicks ?? ELECTION_TICKS;
   return new Map([
     ["leaderContactElapsed", electionTicks],
-    ["standingTicks", 2 * electionTicks],
+    ["stalledTicks", 2 * electionTicks],
   ]);
 }

@@ -2,10 +2,10 @@
 import { member, type Scope, scopeOf, type ScopeOptions } from "./scope.js";
 
 /** Without pre-vote, a timeout starts an election immediately, so more elections fit in a scope. */
-const PLAIN = { preVote: false, checkQuorum: false } as const;
+const NO_PRE_VOTE = { preVote: false, checkQuorum: false } as const;
 
 /** n1 is the leader of term 1, and every server knows that its first entry is committed. */
-const LED = [
+const N1_ELECTED = [
   "n1 campaigns",
   "n2 hears n1",
   "n1 hears n2",
@@ -29,54 +29,54 @@ const DIVERGED = [
 const OPTIONS: readonly ScopeOptions[] = [
   {
     name: "least",
-    about: "an election, a command and a crash",
+    description: "an election, a command and a crash",
     voters: 3,
-    core: PLAIN,
+    core: NO_PRE_VOTE,
     allowed: { campaigns: 1, commands: 1, crashes: 1 },
   },
   {
     name: "small",
-    about: "two elections",
+    description: "two elections",
     voters: 3,
-    core: PLAIN,
+    core: NO_PRE_VOTE,
     allowed: { campaigns: 2 },
   },
   {
     name: "entries",
-    about: "two terms and three entries: each leader's first entry, and a command",
+    description: "two terms and three entries: each leader's first entry, and a command",
     voters: 3,
-    core: PLAIN,
+    core: NO_PRE_VOTE,
     allowed: { campaigns: 2, commands: 1 },
   },
   {
     name: "crash",
-    about: "two terms, and a server that restarts from its disk",
+    description: "two terms, and a server that restarts from its disk",
     voters: 3,
-    core: PLAIN,
+    core: NO_PRE_VOTE,
     allowed: { campaigns: 2, crashes: 1 },
   },
   {
     name: "heartbeats",
-    about: "a leader tells what is committed, and looks for what was lost",
+    description: "a leader tells what is committed, and looks for what was lost",
     voters: 3,
-    core: PLAIN,
+    core: NO_PRE_VOTE,
     allowed: { campaigns: 1, commands: 1, heartbeats: 1 },
   },
   {
     name: "disks",
-    about: "other things happen while writes are under way, a crash among them",
+    description: "other things happen while writes are under way, a crash among them",
     voters: 3,
-    core: PLAIN,
+    core: NO_PRE_VOTE,
     slowDisks: true,
     allowed: { campaigns: 1, commands: 1, crashes: 1 },
   },
   {
     name: "membership",
-    about: "n4 takes the place of n3",
+    description: "n4 takes the place of n3",
     voters: 3,
     strangers: 1,
-    core: PLAIN,
-    opening: LED,
+    core: NO_PRE_VOTE,
+    opening: N1_ELECTED,
     changes: [
       [
         { kind: "add-voter", member: member(4) },
@@ -87,32 +87,33 @@ const OPTIONS: readonly ScopeOptions[] = [
   },
   {
     name: "removal",
-    about: "n3 is removed, and another server campaigns meanwhile",
+    description: "n3 is removed, and another server campaigns meanwhile",
     voters: 3,
-    core: PLAIN,
+    core: NO_PRE_VOTE,
     opening: ["n1 campaigns", "n2 hears n1", "n1 hears n2", "n2 hears n1", "n1 hears n2"],
     changes: [[{ kind: "remove", id: member(3).id }]],
     allowed: { campaigns: 1, membershipChanges: 1 },
   },
   {
     name: "catch-up",
-    about: "logs diverge, and a candidate with a stale log catches up from the voters that reject it",
+    description:
+      "logs diverge, and a candidate with a stale log catches up from the voters that reject it",
     voters: 3,
-    core: PLAIN,
+    core: NO_PRE_VOTE,
     opening: DIVERGED,
     allowed: { campaigns: 1, crashes: 1 },
   },
   {
     name: "trials",
-    about: "pre-vote, check-quorum and leader stickiness, as in production",
+    description: "pre-vote, check-quorum and leader stickiness, as in production",
     voters: 3,
     allowed: { campaigns: 2, silences: 1 },
   },
   {
     name: "snapshot",
-    about: "a leader compacts its log before every server has it",
+    description: "a leader compacts its log before every server has it",
     voters: 3,
-    core: PLAIN,
+    core: NO_PRE_VOTE,
     opening: ["n1 campaigns", "n2 hears n1", "n1 hears n2", "n2 hears n1", "n1 hears n2"],
     allowed: { commands: 1, snapshots: 1, crashes: 1 },
   },

@@ -2,7 +2,7 @@
 // (see visited.ts).
 import type { Message } from "../../src/raft/core/index.js";
 import type { Catalogue } from "./catalogue.js";
-import type { History, Watched } from "./checkers.js";
+import type { History, ObservedServer } from "./checkers.js";
 import type { State } from "./space.js";
 import { Visited } from "./visited.js";
 
@@ -12,7 +12,7 @@ export class SeenStates {
   /** Without `isReduced`, no state subsumes another. */
   constructor(
     readonly size: number,
-    readonly servers: Catalogue<Watched>,
+    readonly servers: Catalogue<ObservedServer>,
     readonly histories: Catalogue<History>,
     readonly messages: Catalogue<Message>,
     readonly isReduced: boolean,
@@ -20,24 +20,24 @@ export class SeenStates {
 
   /** Records a state under its number. Returns false if a visited state subsumes it. */
   add(state: State, number: number): boolean {
-    const { low, high, renamings } = this.#lowestName(state);
+    const { low, high, renamings } = this.#canonicalHash(state);
     const { visited } = this;
-    const left = state[this.size + 1] ?? 0;
+    const budget = state[this.size + 1] ?? 0;
     const messages = renamings.map((renaming) => this.#messagesOf(state, renaming));
     if (!this.isReduced) {
-      if (messages.some((each) => visited.has(low, high, left, each))) return false;
-      visited.put(low, high, left, messages[0] ?? [], number);
+      if (messages.some((messageSet) => visited.has(low, high, budget, messageSet))) return false;
+      visited.put(low, high, budget, messages[0] ?? [], number);
       return true;
     }
-    if (messages.some((each) => visited.covers(low, high, left, each))) return false;
-    visited.add(low, high, left, messages[0] ?? [], number);
+    if (messages.some((messageSet) => visited.covers(low, high, budget, messageSet))) return false;
+    visited.add(low, high, budget, messages[0] ?? [], number);
     return true;
   }
 
   /**
    * Returns the lowest hash of the servers and history under any renaming, and the renamings that produce it.
    */
-  #lowestName(state: State): { low: number; high: number; renamings: readonly number[] } {
+  #canonicalHash(state: State): { low: number; high: number; renamings: readonly number[] } {
     const { servers, histories } = this;
     const count = servers.renamings.length;
     let bestLow = 0;
@@ -65,21 +65,21 @@ export class SeenStates {
   #messagesOf(state: State, renaming: number): readonly number[] {
     const { renamings, names } = this.messages;
     const list: number[] = [];
-    for (let place = this.size + 2; place < state.length; place += 1) {
-      list.push(names[(state[place] ?? -1) * renamings.length + renaming] ?? -1);
+    for (let position = this.size + 2; position < state.length; position += 1) {
+      list.push(names[(state[position] ?? -1) * renamings.length + renaming] ?? -1);
     }
-    return sorted(list);
+    return insertionSort(list);
   }
 }
 
 /** Insertion sort: the lists are short, and nearly in order. */
-function sorted(list: number[]): readonly number[] {
+function insertionSort(list: number[]): readonly number[] {
   for (let end = 1; end < list.length; end += 1) {
     const item = list[end] ?? 0;
-    let place = end;
-    for (; place > 0 && (list[place - 1] ?? 0) > item; place -= 1)
-      list[place] = list[place - 1] ?? 0;
-    list[place] = item;
+    let position = end;
+    for (; position > 0 && (list[position - 1] ?? 0) > item; position -= 1)
+      list[position] = list[position - 1] ?? 0;
+    list[position] = item;
   }
   return list;
 }

@@ -13,7 +13,7 @@ import {
   type Write,
 } from "../../src/raft/core/index.js";
 import type { Invariants } from "../simulation/invariants.js";
-import { tellsCommit } from "../simulation/observed.js";
+import { exposesCommit } from "../simulation/observed.js";
 import { checksum, encodeWrite, StateMachine } from "../simulation/state-machine.js";
 import { Violation } from "../simulation/violation.js";
 import { StoredLog } from "./stored-log.js";
@@ -73,7 +73,7 @@ export class Server {
   /** Restarts with only its disk and the first `keptWrites` writes that were in flight. */
   crash(keptWrites: number, outcome: Outcome): void {
     const { id } = this;
-    for (const write of this.writes.splice(0).slice(0, keptWrites)) this.#put(write, outcome);
+    for (const write of this.writes.splice(0).slice(0, keptWrites)) this.#persist(write, outcome);
     outcome.seen.push((invariants) => invariants.stopped(id));
     this.start(outcome);
   }
@@ -118,29 +118,29 @@ export class Server {
     const meta = { index, term, membership, sizeBytes: data.length, checksum: checksum(data) };
     outcome.seen.push((invariants) => invariants.snapshotTaken(id, meta));
     disk.compact(meta, data);
-    this.#showDisk(outcome);
+    this.#observeDisk(outcome);
   }
 
   /**
    * Reports the status first, so that existing commits are checked against the configuration in effect before
    * the call.
    */
-  #call(outcome: Outcome, use: (core: RaftCore) => unknown): void {
+  #call(outcome: Outcome, action: (core: RaftCore) => unknown): void {
     this.#run(outcome, (core) => {
       const status = core.status();
-      outcome.seen.push((invariants) => invariants.told(this.id, status));
-      use(core);
+      outcome.seen.push((invariants) => invariants.statusReported(this.id, status));
+      action(core);
     });
   }
 
-  #run(outcome: Outcome, use: (core: RaftCore) => void): void {
+  #run(outcome: Outcome, action: (core: RaftCore) => void): void {
     try {
-      use(this.core as RaftCore);
+      action(this.core as RaftCore);
       for (let batches = 0; this.core?.hasReady() === true; batches += 1) {
         if (batches > MAX_BATCHES) {
           throw new Violation("driver contract", `${this.id} never quiesces`);
         }
-        this.#take(this.core, this.core.ready(), outcome);
+        this.#handleReady(this.core, this.core.ready(), outcome);
       }
     } catch (error) {
       if (!(error instanceof InvariantViolation)) throw error;
@@ -148,24 +148,24 @@ export class Server {
     }
   }
 
-  #take(core: RaftCore, ready: Ready, outcome: Outcome): void {
+  #handleReady(core: RaftCore, ready: Ready, outcome: Outcome): void {
     const { id } = this;
     // These are immutable. Freezing lets server copies and the checker share them.
     for (const entry of ready.write?.entries ?? []) Object.freeze(entry);
     for (const message of ready.write?.messagesAfter ?? []) Object.freeze(message);
-    const status = tellsCommit(ready) ? core.status() : undefined;
+    const status = exposesCommit(ready) ? core.status() : undefined;
     outcome.seen.push((invariants) => invariants.handedOut(id, ready, status));
     this.#send(ready.messages, outcome);
     if (ready.write !== undefined) this.writes.push(ready.write);
     if (ready.restore !== undefined) {
       const { index } = ready.restore;
       this.machine = StateMachine.restore(this.disk.content.snapshot?.data ?? new Uint8Array());
-      this.#showApplied(index, outcome);
+      this.#observeApplied(index, outcome);
       core.applied(index);
     }
     for (const entry of ready.committed) {
       this.machine.apply(entry);
-      this.#showApplied(entry.index, outcome);
+      this.#observeApplied(entry.index, outcome);
       core.applied(entry.index);
     }
     if (!this.isSlow) this.#finishWrite(core, outcome);
@@ -174,24 +174,24 @@ export class Server {
   #finishWrite(core: RaftCore, outcome: Outcome): void {
     const write = this.writes.shift();
     if (write === undefined) return;
-    this.#put(write, outcome);
+    this.#persist(write, outcome);
     core.persisted(write.sequence);
     this.#send(write.messagesAfter, outcome);
   }
 
-  #put(write: Write, outcome: Outcome): void {
+  #persist(write: Write, outcome: Outcome): void {
     this.disk.put(write);
-    this.#showDisk(outcome);
+    this.#observeDisk(outcome);
   }
 
-  #showDisk(outcome: Outcome): void {
+  #observeDisk(outcome: Outcome): void {
     const { content } = this.disk;
     outcome.seen.push((_, disk) => {
       disk.content = content;
     });
   }
 
-  #showApplied(index: LogIndex, outcome: Outcome): void {
+  #observeApplied(index: LogIndex, outcome: Outcome): void {
     const { hash } = this.machine;
     outcome.seen.push((invariants) => invariants.applied(this.id, index, hash));
   }
@@ -199,7 +199,7 @@ export class Server {
   #send(messages: readonly Message[], outcome: Outcome): void {
     for (const message of messages) {
       outcome.sent.push(Object.freeze(message));
-      outcome.seen.push((invariants) => invariants.leaves(message));
+      outcome.seen.push((invariants) => invariants.messageSent(message));
     }
   }
 }

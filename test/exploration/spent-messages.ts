@@ -4,7 +4,7 @@ import type { Message, RaftStatus } from "../../src/raft/core/index.js";
 import type { Server } from "./server.js";
 
 /** The parts of a server's state that determine whether a message can still affect it. */
-export interface Listener {
+export interface ReceiverState {
   /** The persisted term, which a crash cannot lower. */
   readonly term: number;
   readonly role: RaftStatus["role"];
@@ -12,7 +12,7 @@ export interface Listener {
   readonly roleTerm: number;
 }
 
-export function listenerOf({ core, disk }: Server): Listener {
+export function receiverStateOf({ core, disk }: Server): ReceiverState {
   const { role = "follower", term: roleTerm = 0 } = core?.status() ?? {};
   return { term: disk.hardState.term, role, roleTerm };
 }
@@ -24,23 +24,23 @@ export function listenerOf({ core, disk }: Server): Listener {
  *   (`handleVoteResponse`, `progressOf`). Only a server that starts a term can be its candidate, and then its
  *   leader.
  */
-export function isSpent(message: Message, { term, role, roleTerm }: Listener): boolean {
+export function isSpent(message: Message, { term, role, roleTerm }: ReceiverState): boolean {
   if (message.term > term) return false;
-  const isFormer = message.term < term;
+  const isFromEarlierTerm = message.term < term;
   switch (message.kind) {
     case "vote-response":
       if (message.preVote) return false;
-      return isFormer || role !== "candidate" || roleTerm !== message.term;
+      return isFromEarlierTerm || role !== "candidate" || roleTerm !== message.term;
     case "append-response":
     case "heartbeat-response":
     case "snapshot-response":
-      if (isFormer) return true;
+      if (isFromEarlierTerm) return true;
       return roleTerm !== message.term || (role !== "candidate" && role !== "leader");
     case "catch-up-request":
     case "catch-up-response":
     case "timeout-now":
     case "read-index-response":
-      return isFormer;
+      return isFromEarlierTerm;
     case "vote-request":
     case "append-request":
     case "heartbeat":

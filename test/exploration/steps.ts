@@ -5,7 +5,7 @@ import { describeMessage } from "../simulation/trace.js";
 import type { Outcome, Server } from "./server.js";
 
 /** How often each event may occur on one path through a scope. The maximum is 7. */
-export interface Allowed {
+export interface EventBudget {
   /** Election timeouts on any server that is not a leader. */
   readonly campaigns?: number;
   readonly commands?: number;
@@ -30,16 +30,16 @@ const KINDS = [
   "transfers",
   "silences",
   "snapshots",
-] as const satisfies readonly (keyof Allowed)[];
+] as const satisfies readonly (keyof EventBudget)[];
 /** Three bits for the count, and a guard bit for comparing all counts in one subtraction (see visited.ts). */
 const BITS = 4;
 
-const MOST = 7;
+const MAX_COUNT = 7;
 
-const costOf = (kind: keyof Allowed): number => 2 ** (KINDS.indexOf(kind) * BITS);
+const costOf = (kind: keyof EventBudget): number => 2 ** (KINDS.indexOf(kind) * BITS);
 
 /** Packs the remaining budget for each kind of event into one number. */
-export function packAllowed(allowed: Allowed): number {
+export function packBudget(allowed: EventBudget): number {
   return KINDS.reduce((packed, kind) => packed | ((allowed[kind] ?? 0) * costOf(kind)), 0);
 }
 
@@ -50,18 +50,18 @@ export interface Step {
   readonly take: (server: Server, outcome: Outcome) => void;
 }
 
-export function isAllowed(left: number, { cost }: Step): boolean {
-  return cost === 0 || (left & (MOST * cost)) !== 0;
+export function isAllowed(budget: number, { cost }: Step): boolean {
+  return cost === 0 || (budget & (MAX_COUNT * cost)) !== 0;
 }
 
-export const arrival = (message: Message): Step => ({
+export const deliveryStep = (message: Message): Step => ({
   cost: 0,
   text: `gets from ${message.from}: ${describeMessage(message).slice(`→ ${message.to} `.length)}`,
   take: (server, outcome) => server.receive(message, outcome),
 });
 
-const once = (
-  kind: keyof Allowed,
+const budgetedStep = (
+  kind: keyof EventBudget,
   text: string,
   take: (server: Server, outcome: Outcome) => void,
 ): Step => ({ cost: costOf(kind), text, take });
@@ -71,42 +71,52 @@ const FINISH_WRITE: Step = {
   text: "persists its oldest write",
   take: (server, outcome) => server.finishWrite(outcome),
 };
-const CAMPAIGN = once("campaigns", "has waited for a leader long enough", (server, outcome) =>
-  server.campaign(outcome),
+const CAMPAIGN = budgetedStep(
+  "campaigns",
+  "has waited for a leader long enough",
+  (server, outcome) => server.campaign(outcome),
 );
-const COMMAND = once("commands", "receives a command", (server, outcome) =>
+const COMMAND = budgetedStep("commands", "receives a command", (server, outcome) =>
   server.propose(outcome),
 );
-const HEARTBEAT = once("heartbeats", "ticks as the leader", (server, outcome) =>
+const HEARTBEAT = budgetedStep("heartbeats", "ticks as the leader", (server, outcome) =>
   server.tick(1, outcome),
 );
-const SILENCE = once("silences", "receives nothing for an election timeout", (server, outcome) =>
-  server.tick(server.settings.electionTicks ?? 1, outcome),
+const SILENCE = budgetedStep(
+  "silences",
+  "receives nothing for an election timeout",
+  (server, outcome) => server.tick(server.settings.electionTicks ?? 1, outcome),
 );
-const SNAPSHOT = once("snapshots", "takes a snapshot and compacts its log", (server, outcome) =>
-  server.compact(outcome),
+const SNAPSHOT = budgetedStep(
+  "snapshots",
+  "takes a snapshot and compacts its log",
+  (server, outcome) => server.compact(outcome),
 );
 
-const crash = (kept: number, of: number): Step =>
-  once(
+const crash = (survivingWrites: number, totalWrites: number): Step =>
+  budgetedStep(
     "crashes",
-    of === 0
+    totalWrites === 0
       ? "crashes and restarts"
-      : `crashes and restarts with ${kept} of ${of} writes`,
-    (server, outcome) => server.crash(kept, outcome),
+      : `crashes and restarts with ${survivingWrites} of ${totalWrites} writes`,
+    (server, outcome) => server.crash(survivingWrites, outcome),
   );
 
 const change = (changes: readonly MemberChange[]): Step => {
-  const told = changes.map((each) =>
+  const descriptions = changes.map((each) =>
     each.kind === "remove" ? `remove ${each.id}` : `${each.kind} ${each.member.id}`,
   );
-  return once("membershipChanges", `proposes a membership change: ${told.join()}`, (server, outcome) =>
-    server.change(changes, outcome),
+  return budgetedStep(
+    "membershipChanges",
+    `proposes a membership change: ${descriptions.join()}`,
+    (server, outcome) => server.change(changes, outcome),
   );
 };
 
 const transfer = (to: NodeId): Step =>
-  once("transfers", `starts a leadership transfer to ${to}`, (server, outcome) => server.transfer(to, outcome));
+  budgetedStep("transfers", `starts a leadership transfer to ${to}`, (server, outcome) =>
+    server.transfer(to, outcome),
+  );
 
 /**
  * A server with this many writes in flight accepts no input until one finishes. Otherwise each redelivered
@@ -125,7 +135,8 @@ export function stepsOf(
   const status = core?.status();
   const steps: Step[] = [];
   if (writes.length > 0) steps.push(FINISH_WRITE);
-  for (let kept = 0; kept <= writes.length; kept += 1) steps.push(crash(kept, writes.length));
+  for (let survivingWrites = 0; survivingWrites <= writes.length; survivingWrites += 1)
+    steps.push(crash(survivingWrites, writes.length));
   if (isBusy(server)) return steps;
   if (machine.appliedIndex >= disk.firstIndex()) steps.push(SNAPSHOT);
   if (status?.role !== "leader") return [...steps, CAMPAIGN, SILENCE];

@@ -41,15 +41,15 @@ export class StoredLog implements LogReader, DurableLog {
   /** Makes a write durable. In the explorer, a snapshot is always a single chunk. */
   put({ hardState, entries, snapshotChunk }: Write): void {
     const { content } = this;
-    let kept = content.entries;
+    let newEntries = content.entries;
     if (entries[0] !== undefined) {
-      const keep = entries[0].index - content.first;
-      if (keep < 0 || keep > kept.length) {
+      const retainedCount = entries[0].index - content.first;
+      if (retainedCount < 0 || retainedCount > newEntries.length) {
         throw new Violation("driver contract", `append at ${entries[0].index}, past the log's end`);
       }
-      kept = [...kept.slice(0, keep), ...entries];
+      newEntries = [...newEntries.slice(0, retainedCount), ...entries];
     }
-    const next = { ...content, hardState: hardState ?? content.hardState, entries: kept };
+    const next = { ...content, hardState: hardState ?? content.hardState, entries: newEntries };
     if (snapshotChunk === undefined) {
       this.content = Object.freeze(next);
       return;
@@ -91,7 +91,10 @@ export class StoredLog implements LogReader, DurableLog {
 
   entries(from: LogIndex, to: LogIndex): readonly Entry[] {
     if (to > this.lastIndex() + 1) {
-      throw new Violation("driver contract", `entry ${to - 1} was requested before it was persisted`);
+      throw new Violation(
+        "driver contract",
+        `entry ${to - 1} was requested before it was persisted`,
+      );
     }
     const { entries, first } = this.content;
     return entries.slice(from - first, to - first);
@@ -108,7 +111,7 @@ export class StoredLog implements LogReader, DurableLog {
   }
 
   /** Whether the committed entry is in the log or covered by the snapshot. */
-  holds(index: number, term: number): boolean {
+  containsEntry(index: number, term: number): boolean {
     return index < this.content.first || this.term(logIndex(index)) === term;
   }
 }

@@ -43,12 +43,12 @@ export class Visited {
 
   /** Records a state and removes the states that it subsumes. */
   add(low: number, high: number, left: number, messages: readonly number[], state: number): void {
-    const by = { left, messages, signature: signatureOf(messages), state };
+    const covering = { left, messages, signature: signatureOf(messages), state };
     const slot = this.#slotOf(low, high);
     this.#rows[slot] = this.#rows[slot]?.filter((old) => {
-      const stays = !isCovered(old.left, old.signature, old.messages, by);
-      if (!stays) this.covered.add(old.state);
-      return stays;
+      const isRetained = !isCovered(old.left, old.signature, old.messages, covering);
+      if (!isRetained) this.covered.add(old.state);
+      return isRetained;
     });
     this.put(low, high, left, messages, state);
   }
@@ -100,14 +100,20 @@ function signatureOf(messages: readonly number[]): number {
   return signature;
 }
 
-function isCovered(left: number, signature: number, messages: readonly number[], by: Row): boolean {
-  if ((signature & ~by.signature) !== 0 || messages.length > by.messages.length) return false;
-  if ((((by.left | GUARDS) - left) & GUARDS) !== GUARDS) return false;
-  let place = 0;
+function isCovered(
+  left: number,
+  signature: number,
+  messages: readonly number[],
+  covering: Row,
+): boolean {
+  if ((signature & ~covering.signature) !== 0 || messages.length > covering.messages.length)
+    return false;
+  if ((((covering.left | GUARDS) - left) & GUARDS) !== GUARDS) return false;
+  let position = 0;
   for (const message of messages) {
-    while ((by.messages[place] ?? Infinity) < message) place += 1;
-    if (by.messages[place] !== message) return false;
-    place += 1;
+    while ((covering.messages[position] ?? Infinity) < message) position += 1;
+    if (covering.messages[position] !== message) return false;
+    position += 1;
   }
   return true;
 }

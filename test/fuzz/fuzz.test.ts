@@ -7,7 +7,7 @@ import { describe, expect, test } from "vitest";
 import { fuzz, tryInput } from "./fuzz.js";
 import { TARGETS } from "./targets.js";
 
-const FOUND = fileURLToPath(new URL("found", import.meta.url));
+const FINDINGS_DIR = fileURLToPath(new URL("found", import.meta.url));
 const INPUTS = 400;
 const MAX_SEED = 1_000_000_000;
 
@@ -18,18 +18,18 @@ describe.each(TARGETS)("$about", { timeout: 120_000 }, (target) => {
     expect(findings).toEqual([]);
   });
 
-  const files = existsSync(FOUND) ? readdirSync(FOUND) : [];
-  const found = files.filter((name) => name.startsWith(`${target.name}-`));
-  if (found.length === 0) return;
+  const files = existsSync(FINDINGS_DIR) ? readdirSync(FINDINGS_DIR) : [];
+  const savedInputs = files.filter((name) => name.startsWith(`${target.name}-`));
+  if (savedInputs.length === 0) return;
   test("handle inputs that failed previously", async () => {
-    const open = await target.open();
+    const openTarget = await target.open();
     try {
-      for (const name of found) {
-        const input: unknown = JSON.parse(readFileSync(path.join(FOUND, name), "utf8"));
-        expect([name, await tryInput(open, input)]).toEqual([name, undefined]);
+      for (const name of savedInputs) {
+        const input: unknown = JSON.parse(readFileSync(path.join(FINDINGS_DIR, name), "utf8"));
+        expect([name, await tryInput(openTarget, input)]).toEqual([name, undefined]);
       }
     } finally {
-      await open.close?.();
+      await openTarget.close?.();
     }
   });
 });

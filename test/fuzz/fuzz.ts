@@ -25,33 +25,33 @@ export async function tryInput(target: OpenTarget, input: unknown): Promise<Erro
   } catch (error) {
     return error instanceof Error ? error : new Error(String(error));
   }
-  const ms = performance.now() - startedMs;
-  return ms > SLOW_MS ? new Error(`the input took ${Math.round(ms)} ms`) : undefined;
+  const elapsedMs = performance.now() - startedMs;
+  return elapsedMs > SLOW_MS ? new Error(`the input took ${Math.round(elapsedMs)} ms`) : undefined;
 }
 
-/** @param enough called before each input with the count so far; true stops the run */
+/** @param shouldStop called before each input with the count so far; true stops the run */
 export async function fuzz(
   target: FuzzTarget,
   firstSeed: number,
-  enough: (inputs: number) => boolean,
+  shouldStop: (inputs: number) => boolean,
   maxFindings = 5,
 ): Promise<FuzzResult> {
-  const open = await target.open();
+  const openTarget = await target.open();
   const findings: Finding[] = [];
   let inputs = 0;
-  const tryOn = async (): Promise<void> => {
-    while (!enough(inputs) && findings.length < maxFindings) {
+  const runInputs = async (): Promise<void> => {
+    while (!shouldStop(inputs) && findings.length < maxFindings) {
       const seed = firstSeed + inputs;
       inputs += 1;
-      const input = open.make(new Prng(seed));
-      const error = await tryInput(open, input);
+      const input = openTarget.generate(new Prng(seed));
+      const error = await tryInput(openTarget, input);
       if (error !== undefined) findings.push({ seed, input: JSON.stringify(input), error });
     }
   };
   try {
-    await Promise.all(Array.from({ length: open.parallel ?? 1 }, tryOn));
+    await Promise.all(Array.from({ length: openTarget.parallel ?? 1 }, runInputs));
   } finally {
-    await open.close?.();
+    await openTarget.close?.();
   }
   return { inputs, findings };
 }

@@ -35,7 +35,7 @@ const MAX_DEPTH = 4;
 const MAX_ITEMS = 5;
 
 /** Returns an arbitrary JSON value. */
-export function oddValue(prng: Prng, depth = 0): unknown {
+export function edgeCaseValue(prng: Prng, depth = 0): unknown {
   switch (prng.below(depth < MAX_DEPTH ? 7 : 5)) {
     case 0:
       return null;
@@ -45,78 +45,80 @@ export function oddValue(prng: Prng, depth = 0): unknown {
       return prng.pick(NUMBERS);
     case 3:
     case 4:
-      return oddText(prng);
+      return edgeCaseText(prng);
     case 5:
-      return Array.from({ length: prng.below(MAX_ITEMS) }, () => oddValue(prng, depth + 1));
+      return Array.from({ length: prng.below(MAX_ITEMS) }, () => edgeCaseValue(prng, depth + 1));
     default:
       return Object.fromEntries(
         Array.from({ length: prng.below(MAX_ITEMS) }, () => [
-          oddText(prng).slice(0, 20),
-          oddValue(prng, depth + 1),
+          edgeCaseText(prng).slice(0, 20),
+          edgeCaseValue(prng, depth + 1),
         ]),
       );
   }
 }
 
-export function oddNumber(prng: Prng): number {
+export function edgeCaseNumber(prng: Prng): number {
   return prng.pick(NUMBERS) ?? 0;
 }
 
-export function oddText(prng: Prng): string {
+export function edgeCaseText(prng: Prng): string {
   const one = prng.pick(TEXTS) ?? "";
   return prng.chance(0.2) ? one + (prng.pick(TEXTS) ?? "") : one;
 }
 
 /** Returns a copy with about one value replaced, removed or duplicated. */
-export function spoiled(prng: Prng, value: unknown): unknown {
+export function corruptValue(prng: Prng, value: unknown): unknown {
   if (typeof value !== "object" || value === null || prng.chance(0.1)) {
     return typeof value === "string" && prng.chance(0.3)
-      ? spoiledText(prng, value)
-      : oddValue(prng);
+      ? corruptText(prng, value)
+      : edgeCaseValue(prng);
   }
   if (Array.isArray(value)) {
     const items: readonly unknown[] = value;
-    if (items.length === 0) return [oddValue(prng)];
+    if (items.length === 0) return [edgeCaseValue(prng)];
     const at = prng.below(items.length);
     if (prng.chance(0.2)) return [...items, ...items];
-    return items.map((item, of) => (of === at ? spoiled(prng, item) : item));
+    return items.map((item, index) => (index === at ? corruptValue(prng, item) : item));
   }
   const entries = Object.entries(value);
   const at = prng.below(entries.length + 1);
   const [key] = entries[at] ?? [];
-  if (key === undefined) return { ...value, [oddText(prng).slice(0, 40)]: oddValue(prng) };
+  if (key === undefined)
+    return { ...value, [edgeCaseText(prng).slice(0, 40)]: edgeCaseValue(prng) };
   if (prng.chance(0.2)) return Object.fromEntries(entries.filter(([name]) => name !== key));
   return Object.fromEntries(
-    entries.map(([name, one]) => [name, name === key ? spoiled(prng, one) : one]),
+    entries.map(([name, one]) => [name, name === key ? corruptValue(prng, one) : one]),
   );
 }
 
 /** Returns the text with one piece removed, repeated or replaced. */
-export function spoiledText(prng: Prng, text: string): string {
+export function corruptText(prng: Prng, text: string): string {
   const from = prng.below(text.length + 1);
   const to = Math.min(text.length, from + prng.below(8));
-  const middle = prng.pick(["", text.slice(from, to).repeat(2), oddText(prng).slice(0, 40)]) ?? "";
+  const middle =
+    prng.pick(["", text.slice(from, to).repeat(2), edgeCaseText(prng).slice(0, 40)]) ?? "";
   return text.slice(0, from) + middle + text.slice(to);
 }
 
 /** Returns the bytes with a few flipped, removed, repeated or replaced by boundary values. */
-export function spoiledBytes(prng: Prng, bytes: Uint8Array): Uint8Array {
-  let spoilt = Buffer.from(bytes);
+export function corruptBytes(prng: Prng, bytes: Uint8Array): Uint8Array {
+  let corrupted = Buffer.from(bytes);
   for (let times = 1 + prng.below(4); times > 0; times -= 1) {
-    const from = prng.below(spoilt.length + 1);
-    const to = Math.min(spoilt.length, from + prng.below(16));
-    const piece = spoilt.subarray(from, to);
-    const instead = [
+    const from = prng.below(corrupted.length + 1);
+    const to = Math.min(corrupted.length, from + prng.below(16));
+    const piece = corrupted.subarray(from, to);
+    const replacements = [
       Buffer.alloc(0),
       Buffer.concat([piece, piece]),
       Buffer.from([0xff, 0xff, 0xff, 0xff, 0x0f].slice(0, 1 + prng.below(5))),
       Buffer.from([prng.below(256)]),
       Buffer.from(piece.map((byte) => byte ^ (1 << prng.below(8)))),
     ];
-    const middle = prng.pick(instead) ?? piece;
-    spoilt = Buffer.concat([spoilt.subarray(0, from), middle, spoilt.subarray(to)]);
+    const middle = prng.pick(replacements) ?? piece;
+    corrupted = Buffer.concat([corrupted.subarray(0, from), middle, corrupted.subarray(to)]);
   }
-  return spoilt;
+  return corrupted;
 }
 
 export function base64(bytes: Uint8Array): string {

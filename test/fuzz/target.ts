@@ -10,7 +10,7 @@ export interface FuzzTarget {
 
 /** Inputs are JSON, so that a failing one can be saved in `found/` and replayed. */
 export interface OpenTarget<Input = unknown> {
-  make(prng: Prng): Input;
+  generate(prng: Prng): Input;
   /** Throws on any unexpected error. Resolves if the product rejected the input or handled it correctly. */
   attempt(input: Input): void | Promise<void>;
   /** The number of concurrent attempts. Default: 1. */
@@ -19,8 +19,8 @@ export interface OpenTarget<Input = unknown> {
 }
 
 /** Thrown if the product raised no error but mishandled the input. */
-export class Nonsense extends Error {
-  override readonly name = "Nonsense";
+export class MishandledInput extends Error {
+  override readonly name = "MishandledInput";
 }
 
 type ErrorClass = abstract new (...args: never[]) => Error;

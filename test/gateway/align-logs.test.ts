@@ -7,10 +7,10 @@ function sample(
   id: string,
   last: number,
   commit: number,
-  more: Partial<LogSample> = {},
+  overrides: Partial<LogSample> = {},
 ): LogSample {
   const log = { first: 1, last, durable: last, commit, applied: commit, snapshot: 0 };
-  return { id, term: 2, silentForMs: null, log, ...more };
+  return { id, term: 2, silentForMs: null, log, ...overrides };
 }
 
 function align(
@@ -42,8 +42,8 @@ test("samples of any age satisfy Raft's invariants and hide no lag", () => {
   const property = fc.property(
     fc.array(node, { minLength: 1, maxLength: 7 }),
     fc.nat(2),
-    (drawn, learners) => {
-      const samples = drawn.map(
+    (generated, learners) => {
+      const samples = generated.map(
         ({ applied, unapplied, uncommitted, unsynced, term, silentForMs }, at): LogSample => {
           const commit = applied + unapplied;
           const last = commit + uncommitted;
@@ -59,14 +59,14 @@ test("samples of any age satisfy Raft's invariants and hide no lag", () => {
         },
       );
       const voters = Math.max(1, samples.length - learners);
-      const shown = align(
+      const aligned = align(
         samples,
-        Object.fromEntries(drawn.map(({ match }, at) => [`n${at + 1}`, match])),
+        Object.fromEntries(generated.map(({ match }, at) => [`n${at + 1}`, match])),
         voters,
       );
-      const leader = shown[0]?.term === 2 ? shown[0].log : undefined;
-      for (const [at, { log, term, silentForMs }] of shown.entries()) {
-        const copies = shown.slice(0, voters).filter((voter) => voter.log.durable >= log.commit);
+      const leader = aligned[0]?.term === 2 ? aligned[0].log : undefined;
+      for (const [at, { log, term, silentForMs }] of aligned.entries()) {
+        const copies = aligned.slice(0, voters).filter((voter) => voter.log.durable >= log.commit);
         expect(copies.length).toBeGreaterThan(voters / 2);
         const chain = [log.snapshot, log.applied, log.commit, log.last];
         expect(chain).toEqual(chain.toSorted((a, b) => a - b));
@@ -84,8 +84,8 @@ test("samples of any age satisfy Raft's invariants and hide no lag", () => {
 });
 
 test("the commit index is held back only as far as the majority's disks", () => {
-  const shown = align([sample("n1", 358, 358), sample("n2", 344, 343), sample("n3", 355, 354)]);
-  expect(commits(shown)).toEqual([355, 343, 354]);
+  const aligned = align([sample("n1", 358, 358), sample("n2", 344, 343), sample("n3", 355, 354)]);
+  expect(commits(aligned)).toEqual([355, 343, 354]);
 });
 
 test.for([

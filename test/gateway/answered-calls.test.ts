@@ -1,7 +1,7 @@
 // Tests that calls handled by the gateway itself run once per idempotency key, regardless of clock changes.
 import type { FastifyRequest } from "fastify";
 import { afterEach, expect, test, vi } from "vitest";
-import { AnsweredCalls } from "../../src/gateway/http/idempotency.js";
+import { IdempotentCalls } from "../../src/gateway/http/idempotency.js";
 
 const MINUTE_MS = 60_000;
 const request = {
@@ -16,16 +16,16 @@ test.each([-24 * 60, 60])(
   "a key lasts ten minutes even if the clock jumps by %i minutes",
   async (byMinutes) => {
     vi.useFakeTimers({ toFake: ["Date", "performance"] });
-    const calls = new AnsweredCalls();
-    const act = vi.fn(() => Promise.resolve("done"));
-    await calls.once(request, act);
+    const calls = new IdempotentCalls();
+    const action = vi.fn(() => Promise.resolve("done"));
+    await calls.once(request, action);
     vi.setSystemTime(Date.now() + byMinutes * MINUTE_MS);
 
     vi.advanceTimersByTime(9 * MINUTE_MS);
-    await calls.once(request, act);
-    expect(act).toHaveBeenCalledTimes(1);
+    await calls.once(request, action);
+    expect(action).toHaveBeenCalledTimes(1);
     vi.advanceTimersByTime(2 * MINUTE_MS);
-    await calls.once(request, act);
-    expect(act).toHaveBeenCalledTimes(2);
+    await calls.once(request, action);
+    expect(action).toHaveBeenCalledTimes(2);
   },
 );

@@ -11,14 +11,14 @@ const BODY = "x".repeat(60 * KIB);
 
 let app: FastifyInstance;
 let url: URL;
-let read: string[];
-let answer: () => void;
-let answered: Promise<void>;
+let receivedNames: string[];
+let releaseResponses: () => void;
+let responsesReleased: Promise<void>;
 
 /** A pace check so infrequent that it never runs during a test. */
-const PATIENT = { patientBytes: KIB, leastBytes: KIB, lookMs: 60_000 };
+const NO_PACE_CHECK = { graceBytes: KIB, minBytesPerCheck: KIB, checkIntervalMs: 60_000 };
 
-async function serve(maxBytes: number, waitMs = 60_000, pace = PATIENT): Promise<void> {
+async function serve(maxBytes: number, waitMs = 60_000, pace = NO_PACE_CHECK): Promise<void> {
   app = fastify({ bodyLimit: 100 * KIB, forceCloseConnections: true });
   app.setErrorHandler((error, _request, reply) => {
     void reply.code(error instanceof HttpProblem ? error.status : 500).send();
@@ -26,8 +26,8 @@ async function serve(maxBytes: number, waitMs = 60_000, pace = PATIENT): Promise
   limitBodies(app, { maxBytes, waitMs, ...pace });
   app.get("/ping", () => "pong");
   app.post<{ Params: { name: string } }>("/:name", async ({ params }) => {
-    read.push(params.name);
-    await answered;
+    receivedNames.push(params.name);
+    await responsesReleased;
     return "done";
   });
   url = new URL(await app.listen({ host: "127.0.0.1", port: 0 }));
@@ -44,8 +44,8 @@ async function upload(name: string, sentBytes: number, length = BODY.length) {
   const socket = connect(Number(url.port), url.hostname);
   sockets.push(socket);
   socket.on("error", () => undefined);
-  let heard = "";
-  socket.on("data", (data: Buffer) => (heard += data.toString()));
+  let received = "";
+  socket.on("data", (data: Buffer) => (received += data.toString()));
   await once(socket, "connect");
   socket.write(
     `POST /${name} HTTP/1.1\r\nhost: x\r\ncontent-type: text/plain\r\ncontent-length: ${length}\r\n\r\n`,
@@ -55,19 +55,19 @@ async function upload(name: string, sentBytes: number, length = BODY.length) {
     sendRest: () => socket.write("x".repeat(length - sentBytes)),
     status: () =>
       vi
-        .waitFor(() => expect(heard).toMatch(/^HTTP/), 10_000)
-        .then(() => Number(heard.slice(9, 12))),
+        .waitFor(() => expect(received).toMatch(/^HTTP/), 10_000)
+        .then(() => Number(received.slice(9, 12))),
   };
 }
 
 const sockets: Socket[] = [];
 beforeEach(() => {
-  read = [];
-  answered = new Promise((resolve) => (answer = resolve));
+  receivedNames = [];
+  responsesReleased = new Promise((resolve) => (releaseResponses = resolve));
 });
 afterEach(async () => {
   for (const socket of sockets.splice(0)) socket.destroy();
-  answer();
+  releaseResponses();
   await app.close();
 });
 
@@ -75,28 +75,28 @@ describe("request bodies", () => {
   test("wait while the budget is exhausted, without blocking requests that have no body", async () => {
     await serve(100 * KIB);
     const first = post("first");
-    await vi.waitFor(() => expect(read).toEqual(["first"]));
+    await vi.waitFor(() => expect(receivedNames).toEqual(["first"]));
     const second = post("second");
     expect((await fetch(new URL("ping", url))).status).toBe(200);
-    expect(read).toEqual(["first"]);
-    answer();
+    expect(receivedNames).toEqual(["first"]);
+    releaseResponses();
     expect(await Promise.all([first, second])).toEqual([200, 200]);
-    expect(read).toEqual(["first", "second"]);
+    expect(receivedNames).toEqual(["first", "second"]);
   });
 
   test("are rejected when they have waited too long", async () => {
     await serve(100 * KIB, 50);
     const first = post("first");
-    await vi.waitFor(() => expect(read).toEqual(["first"]));
+    await vi.waitFor(() => expect(receivedNames).toEqual(["first"]));
     expect(await post("second")).toBe(503);
-    answer();
+    releaseResponses();
     expect(await first).toBe(200);
-    expect(read).toEqual(["first"]);
+    expect(receivedNames).toEqual(["first"]);
   });
 
   test("hold no budget if the client disconnects before sending", async () => {
     await serve(100 * KIB);
-    answer();
+    releaseResponses();
     const socket = connect(Number(url.port), url.hostname);
     await once(socket, "connect");
     socket.write(`POST /half HTTP/1.1\r\nhost: x\r\ncontent-length: ${BODY.length}\r\n\r\n`);
@@ -106,7 +106,7 @@ describe("request bodies", () => {
 
   test("are read one at a time if each exceeds the whole budget", async () => {
     await serve(10 * KIB);
-    answer();
+    releaseResponses();
     expect(await Promise.all([post("one"), post("other")])).toEqual([200, 200]);
   });
 });
@@ -114,16 +114,16 @@ describe("request bodies", () => {
 describe("slow request bodies", () => {
   test("do not block others with bytes that are only declared", async () => {
     await serve(100 * KIB);
-    answer();
+    releaseResponses();
     for (const name of ["slow", "slower", "slowest"]) await upload(name, 5 * KIB);
 
     expect(await post("fast")).toBe(200);
-    expect(read).toEqual(["fast"]);
+    expect(receivedNames).toEqual(["fast"]);
   });
 
   test("do not deadlock when none has enough budget to finish", async () => {
     await serve(100 * KIB);
-    answer();
+    releaseResponses();
     const uploads = [];
     for (const name of ["a", "b", "c", "d"]) uploads.push(await upload(name, 40 * KIB));
 
@@ -135,32 +135,36 @@ describe("slow request bodies", () => {
   test("do not block a small body, even if they use the whole budget", async () => {
     await serve(100 * KIB);
     const large = post("large");
-    await vi.waitFor(() => expect(read).toEqual(["large"]));
+    await vi.waitFor(() => expect(receivedNames).toEqual(["large"]));
     await upload("waits", 50 * KIB);
 
     const small = post("small", "x");
-    await vi.waitFor(() => expect(read).toEqual(["large", "small"]));
+    await vi.waitFor(() => expect(receivedNames).toEqual(["large", "small"]));
 
-    answer();
+    releaseResponses();
     expect(await Promise.all([large, small])).toEqual([200, 200]);
   });
 
   test("time out and release their budget if they stall while holding much of it", async () => {
-    await serve(100 * KIB, 60_000, { patientBytes: 10 * KIB, leastBytes: KIB, lookMs: 50 });
+    await serve(100 * KIB, 60_000, {
+      graceBytes: 10 * KIB,
+      minBytesPerCheck: KIB,
+      checkIntervalMs: 50,
+    });
     const slow = await upload("slow", 50 * KIB);
-    const patient = await upload("patient", 5 * KIB);
+    const smallUpload = await upload("patient", 5 * KIB);
 
     expect(await slow.status()).toBe(408);
 
-    answer();
+    releaseResponses();
     expect(await Promise.all([post("one"), post("other")])).toEqual([200, 200]);
-    patient.sendRest();
-    expect(await patient.status()).toBe(200);
+    smallUpload.sendRest();
+    expect(await smallUpload.status()).toBe(200);
   });
 
   test("release their budget if they exceed the size limit", async () => {
     await serve(100 * KIB);
-    answer();
+    releaseResponses();
     const chunked = (bytes: number) =>
       new ReadableStream({
         pull: (controller) => {
@@ -171,8 +175,8 @@ describe("slow request bodies", () => {
     for (let n = 0; n < 5; n += 1) {
       const headers = { "content-type": "text/plain" };
       const init = { method: "POST", body: chunked(180 * KIB), headers, duplex: "half" } as const;
-      const sent = await fetch(new URL("large", url), init).catch(() => undefined);
-      expect(sent?.status).not.toBe(200);
+      const response = await fetch(new URL("large", url), init).catch(() => undefined);
+      expect(response?.status).not.toBe(200);
     }
     expect(await Promise.all([post("one"), post("other")])).toEqual([200, 200]);
   });

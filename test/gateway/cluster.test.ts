@@ -63,15 +63,15 @@ describe("the cluster", () => {
   });
 
   it("transfers leadership, with or without a target", async () => {
-    const any = await mesh.app.inject({ method: "POST", url: "/cluster/transfer" });
-    const named = await mesh.app.inject({
+    const untargeted = await mesh.app.inject({ method: "POST", url: "/cluster/transfer" });
+    const targeted = await mesh.app.inject({
       method: "POST",
       url: "/cluster/transfer",
       payload: { to: "n3" },
     });
 
-    expect(any.json()).toEqual({ leader: { id: "n2", term: 3 } });
-    expect(named.json()).toEqual({ leader: { id: "n3", term: 3 } });
+    expect(untargeted.json()).toEqual({ leader: { id: "n2", term: 3 } });
+    expect(targeted.json()).toEqual({ leader: { id: "n3", term: 3 } });
   });
 
   it("drains a worker", async () => {

@@ -4,7 +4,7 @@ import { brotliDecompressSync } from "node:zlib";
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { FakeMesh } from "./fake-mesh.js";
 
-const BROWSER = "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8";
+const BROWSER_ACCEPT = "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8";
 
 let mesh: FakeMesh;
 
@@ -14,7 +14,7 @@ beforeAll(async () => {
 
 afterAll(() => mesh.close());
 
-const page = () => mesh.app.inject({ url: "/", headers: { accept: BROWSER } });
+const page = () => mesh.app.inject({ url: "/", headers: { accept: BROWSER_ACCEPT } });
 
 it("a browser gets the page with a policy that allows only its own files", async () => {
   const { headers, body } = await page();
@@ -38,33 +38,35 @@ it("the page is always revalidated, and its assets are immutable and compressed"
 it("the page's assets total under 150 KB compressed", async () => {
   const { body } = await page();
   const files = [...body.matchAll(/"\.(\/assets\/[^"]+)"/g)].map(([, file = ""]) => file);
-  const answers = await Promise.all(
+  const responses = await Promise.all(
     files.map((url) => mesh.app.inject({ url, headers: { "accept-encoding": "br" } })),
   );
 
   expect(files.length).toBeGreaterThan(2);
-  expect(answers.reduce((sum, { rawPayload }) => sum + rawPayload.length, 0)).toBeLessThan(150_000);
+  expect(responses.reduce((sum, { rawPayload }) => sum + rawPayload.length, 0)).toBeLessThan(
+    150_000,
+  );
 });
 
 it("a path that is not an asset returns 404", async () => {
-  const answers = await Promise.all(
+  const responses = await Promise.all(
     ["/assets/none.js", "/assets/../index.html", "/assets/%2e%2e/.stamp"].map((url) =>
       mesh.app.inject(url),
     ),
   );
 
-  expect(answers.map(({ statusCode }) => statusCode)).toEqual([404, 404, 404]);
+  expect(responses.map(({ statusCode }) => statusCode)).toEqual([404, 404, 404]);
 });
 
 it("an unnormalized path that escapes the assets returns 404", async () => {
   const { hostname, port } = new URL(await mesh.listen());
   const statusOf = (path: string): Promise<number | undefined> =>
     new Promise((resolve, reject) => {
-      const asked = get({ hostname, port, path }, (answer) => {
-        answer.resume();
-        resolve(answer.statusCode);
+      const request = get({ hostname, port, path }, (response) => {
+        response.resume();
+        resolve(response.statusCode);
       });
-      asked.on("error", reject);
+      request.on("error", reject);
     });
 
   expect(await statusOf("/assets/../tasks")).toBe(404);

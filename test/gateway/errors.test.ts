@@ -68,12 +68,12 @@ describe("a body", () => {
 
 describe("a body that cannot be read faithfully", () => {
   const send = async (payload: Buffer | string, headers: Record<string, string>) => {
-    const all = { "content-type": "application/json", ...headers };
+    const allHeaders = { "content-type": "application/json", ...headers };
     const response = await mesh.app.inject({
       method: "POST",
       url: "/tasks",
       payload,
-      headers: all,
+      headers: allHeaders,
     });
     expect(mesh.tasks.size).toBe(0);
     return [response.statusCode, response.json<Record<string, unknown>>()["code"]];
@@ -149,15 +149,15 @@ describe("an unsupported parameter", () => {
     ["PUT", "/queues/mail?weight=2", "{}", "weight"],
     ["POST", "/tasks?queue=mail", '{"type":"process"}', "queue"],
   ] as const)("is rejected by name instead of ignored: %s %s", async (method, url, body, field) => {
-    const answer = await call(method, url, body);
+    const response = await call(method, url, body);
 
-    expect(answer.is).toEqual([422, "invalid_field"]);
-    expect(answer.body["field"]).toBe(field);
+    expect(response.is).toEqual([422, "invalid_field"]);
+    expect(response.body["field"]).toBe(field);
   });
 });
 
 describe("a malformed HTTP request", () => {
-  const ask = async (text: string): Promise<string> => {
+  const sendRaw = async (text: string): Promise<string> => {
     const { hostname, port } = new URL(await mesh.listen());
     const socket = connect(Number(port), hostname);
     socket.end(text);
@@ -170,12 +170,12 @@ describe("a malformed HTTP request", () => {
     ["an unknown method", "FOO /tasks HTTP/1.1\r\nhost: x\r\n\r\n", "400 Bad Request"],
     ["another protocol", "nonsense\r\n\r\n", "400 Bad Request"],
     ["a long header", `GET /tasks HTTP/1.1\r\nhost: x\r\nx: ${"x".repeat(20_000)}\r\n\r\n`, "431 "],
-  ])("also returns a problem document: %s", async (_what, text, status) => {
-    const answer = await ask(text);
+  ])("also returns a problem document: %s", async (_name, text, status) => {
+    const response = await sendRaw(text);
 
-    expect(answer).toContain(`HTTP/1.1 ${status}`);
-    expect(answer.toLowerCase()).toContain("content-type: application/problem+json");
-    expect(answer).toContain('"code":"malformed_request"');
+    expect(response).toContain(`HTTP/1.1 ${status}`);
+    expect(response.toLowerCase()).toContain("content-type: application/problem+json");
+    expect(response).toContain('"code":"malformed_request"');
   });
 });
 
@@ -258,17 +258,17 @@ describe("an unavailable route or resource", () => {
   );
 
   it("a read-only gateway rejects writes and serves reads", async () => {
-    const shown = await FakeMesh.start({ readOnly: true });
+    const readOnlyMesh = await FakeMesh.start({ readOnly: true });
 
-    const asked = await Promise.all(
+    const responses = await Promise.all(
       (["GET", "POST", "PATCH"] as const).map((method) =>
-        shown.app.inject({ method, url: "/tasks" }),
+        readOnlyMesh.app.inject({ method, url: "/tasks" }),
       ),
     );
-    await shown.close();
+    await readOnlyMesh.close();
 
-    expect(asked.map(({ statusCode }) => statusCode)).toEqual([200, 403, 405]);
-    expect(asked[1]?.json()).toMatchObject({ code: "read_only" });
+    expect(responses.map(({ statusCode }) => statusCode)).toEqual([200, 403, 405]);
+    expect(responses[1]?.json()).toMatchObject({ code: "read_only" });
   });
 
   it("an unsupported method returns 405 with the allowed methods", async () => {
@@ -304,19 +304,19 @@ describe("a node's rejection", () => {
 
   it("of a whole call is passed on", async () => {
     for (const node of mesh.nodes)
-      node.refusal = problem("invalid_cursor", 422, { field: "cursor" });
+      node.nextRejection = problem("invalid_cursor", 422, { field: "cursor" });
 
     expect((await call("GET", "/tasks?cursor=x")).is).toEqual([422, "invalid_cursor"]);
-    for (const node of mesh.nodes) node.refusal = undefined;
+    for (const node of mesh.nodes) node.nextRejection = undefined;
   });
 });
 
 it("an unexpected error is masked", async () => {
   for (const node of mesh.nodes)
-    node.refusal = problem("internal", 500, { message: "masked by the node" });
+    node.nextRejection = problem("internal", 500, { message: "masked by the node" });
 
   expect((await call("GET", "/tasks")).is).toEqual([500, "internal"]);
-  for (const node of mesh.nodes) node.refusal = undefined;
+  for (const node of mesh.nodes) node.nextRejection = undefined;
 });
 
 it("a truncated body creates no task", async () => {

@@ -14,7 +14,9 @@ afterEach(async () => {
   mesh = undefined;
 });
 
-async function listening(options: FakeMeshOptions = {}): Promise<{ mesh: FakeMesh; url: string }> {
+async function startListening(
+  options: FakeMeshOptions = {},
+): Promise<{ mesh: FakeMesh; url: string }> {
   mesh = await FakeMesh.start(options);
   return { mesh, url: await mesh.listen() };
 }
@@ -23,10 +25,10 @@ interface Client {
   readonly status: number;
   /** Everything received so far. */
   readonly text: () => string;
-  readonly hangUp: () => void;
+  readonly disconnect: () => void;
 }
 
-async function follow(url: string, headers: Record<string, string> = {}): Promise<Client> {
+async function subscribe(url: string, headers: Record<string, string> = {}): Promise<Client> {
   const controller = new AbortController();
   clients.push(controller);
   const response = await fetch(url, { headers, signal: controller.signal });
@@ -39,15 +41,15 @@ async function follow(url: string, headers: Record<string, string> = {}): Promis
   };
   // Disconnecting rejects the read, which is expected.
   read().catch(() => undefined);
-  return { status: response.status, text: () => text, hangUp: () => controller.abort() };
+  return { status: response.status, text: () => text, disconnect: () => controller.abort() };
 }
 
 /** Returns the IDs of the task events that a client has received. */
-function told(client: Client): readonly string[] {
+function receivedIds(client: Client): readonly string[] {
   return [...client.text().matchAll(/^id: (.+)\nevent: task$/gm)].map(([, id]) => id ?? "");
 }
 
-function tell(node: FakeNode, index: number, positions: readonly number[]): void {
+function emitChanges(node: FakeNode, index: number, positions: readonly number[]): void {
   const changes = positions.map((position) => ({
     ...NO_CHANGE,
     id: "01ARZ3NDEKTSV4RRFFQ69G5FAV",
@@ -64,26 +66,27 @@ function tell(node: FakeNode, index: number, positions: readonly number[]): void
 }
 
 /** Waits until there are `count` watches in total, and returns the node that serves the newest. */
-async function serving(target: FakeMesh, count: number): Promise<FakeNode> {
-  const all = (): number => target.nodes.reduce((sum, { watches }) => sum + watches.length, 0);
-  const open = (node: FakeNode): boolean => node.watches.at(-1)?.cancelled === false;
-  await until(() => all() === count && target.nodes.some(open));
-  const node = target.nodes.find(open);
+async function waitForWatch(target: FakeMesh, count: number): Promise<FakeNode> {
+  const watchCount = (): number =>
+    target.nodes.reduce((sum, { watches }) => sum + watches.length, 0);
+  const hasOpenWatch = (node: FakeNode): boolean => node.watches.at(-1)?.cancelled === false;
+  await until(() => watchCount() === count && target.nodes.some(hasOpenWatch));
+  const node = target.nodes.find(hasOpenWatch);
   if (node === undefined) throw new Error("no node serves a watch");
   return node;
 }
 
 describe("GET /events", () => {
   it("sends each change as an event with its log position", async () => {
-    const { mesh: target, url } = await listening();
-    const client = await follow(`${url}/events?type=process&queue=default`);
-    const node = await serving(target, 1);
+    const { mesh: target, url } = await startListening();
+    const client = await subscribe(`${url}/events?type=process&queue=default`);
+    const node = await waitForWatch(target, 1);
 
-    tell(node, 7, [0, 1]);
+    emitChanges(node, 7, [0, 1]);
 
-    await until(() => told(client).length === 2);
+    await until(() => receivedIds(client).length === 2);
     expect(client.status).toBe(200);
-    expect(told(client)).toEqual(["7-0", "7-1"]);
+    expect(receivedIds(client)).toEqual(["7-0", "7-1"]);
     expect(client.text()).toContain(
       'data: {"id":"01ARZ3NDEKTSV4RRFFQ69G5FAV","type":"process","queue":"default",' +
         '"status":"completed","attempt":1,"workerId":"n2","at":"1970-01-01T00:00:01.000Z","index":7}',
@@ -92,63 +95,63 @@ describe("GET /events", () => {
   });
 
   it("resumes on another node after the last change when its node dies", async () => {
-    const { mesh: target, url } = await listening();
-    const client = await follow(`${url}/events`);
-    const first = await serving(target, 1);
-    tell(first, 7, [0, 1]);
-    await until(() => told(client).length === 2);
+    const { mesh: target, url } = await startListening();
+    const client = await subscribe(`${url}/events`);
+    const first = await waitForWatch(target, 1);
+    emitChanges(first, 7, [0, 1]);
+    await until(() => receivedIds(client).length === 2);
 
     first.kill();
-    const second = await serving(target, 2);
-    tell(second, 8, [0]);
+    const second = await waitForWatch(target, 2);
+    emitChanges(second, 8, [0]);
 
-    await until(() => told(client).length === 3);
+    await until(() => receivedIds(client).length === 3);
     expect(second.watches.at(-1)?.request).toMatchObject({ fromIndex: 8, fromPosition: 0 });
-    expect(told(client)).toEqual(["7-0", "7-1", "8-0"]);
+    expect(receivedIds(client)).toEqual(["7-0", "7-1", "8-0"]);
   });
 
   it("resumes from Last-Event-ID, even within an entry", async () => {
-    const { mesh: target, url } = await listening();
+    const { mesh: target, url } = await startListening();
 
-    await follow(`${url}/events?from=3`, { "Last-Event-ID": "12-4" });
+    await subscribe(`${url}/events?from=3`, { "Last-Event-ID": "12-4" });
 
-    const node = await serving(target, 1);
+    const node = await waitForWatch(target, 1);
     expect(node.watches[0]?.request).toMatchObject({ fromIndex: 12, fromPosition: 5 });
   });
 
   it("sends a reset event if the requested changes are no longer retained", async () => {
-    const { mesh: target, url } = await listening();
+    const { mesh: target, url } = await startListening();
     for (const node of target.nodes) node.oldestIndex = 50;
 
-    const client = await follow(`${url}/events?from=3`);
-    const node = await serving(target, 2);
-    tell(node, 50, [0]);
+    const client = await subscribe(`${url}/events?from=3`);
+    const node = await waitForWatch(target, 2);
+    emitChanges(node, 50, [0]);
 
-    await until(() => told(client).length === 1);
+    await until(() => receivedIds(client).length === 1);
     expect(client.text()).toContain('id: 49\nevent: reset\ndata: {"oldestIndex":50}');
   });
 
   it("cancels the node's watch when the client disconnects", async () => {
-    const { mesh: target, url } = await listening();
-    const client = await follow(`${url}/events`);
-    const node = await serving(target, 1);
+    const { mesh: target, url } = await startListening();
+    const client = await subscribe(`${url}/events`);
+    const node = await waitForWatch(target, 1);
 
-    client.hangUp();
+    client.disconnect();
 
     await until(() => node.watches[0]?.cancelled === true);
   });
 
   it("limits the number of clients, and accepts another after one leaves", async () => {
-    const { mesh: target, url } = await listening({ limits: { eventClients: 1 } });
-    const client = await follow(`${url}/events`);
-    await serving(target, 1);
+    const { mesh: target, url } = await startListening({ limits: { eventClients: 1 } });
+    const client = await subscribe(`${url}/events`);
+    await waitForWatch(target, 1);
 
-    const refused = await fetch(`${url}/events`);
+    const rejected = await fetch(`${url}/events`);
 
-    expect(refused.status).toBe(503);
-    expect(refused.headers.get("retry-after")).toBe("5");
-    client.hangUp();
-    await until(async () => (await follow(`${url}/events`)).status === 200);
+    expect(rejected.status).toBe(503);
+    expect(rejected.headers.get("retry-after")).toBe("5");
+    client.disconnect();
+    await until(async () => (await subscribe(`${url}/events`)).status === 200);
   });
 
   it.each([
@@ -156,7 +159,7 @@ describe("GET /events", () => {
     ["?colour=red", {}, "colour"],
     ["", { "Last-Event-ID": "yesterday" }, "Last-Event-ID"],
   ])("rejects %s %o and names the field", async (query, headers, field) => {
-    const { url } = await listening();
+    const { url } = await startListening();
 
     const response = await fetch(`${url}/events${query}`, { headers });
 
@@ -165,7 +168,7 @@ describe("GET /events", () => {
   });
 
   it("returns 503 if no node is reachable", async () => {
-    const { mesh: target, url } = await listening({ retryForMs: 0 });
+    const { mesh: target, url } = await startListening({ retryForMs: 0 });
     for (const node of target.nodes) node.kill();
 
     const response = await fetch(`${url}/events`);

@@ -3,7 +3,7 @@ import { afterEach, describe, expect, it, vi } from "vitest";
 import { TaskStatus } from "../../src/gen/mesh/v1/task.js";
 import { GATEWAY_PEER, noImpairment } from "../../src/rpc/links/link-rule.js";
 import { LinkTable } from "../../src/rpc/links/link-table.js";
-import { OwnLinks } from "../../src/rpc/links/own-links.js";
+import { LocalLinks } from "../../src/rpc/links/own-links.js";
 import { until } from "../platform/discovery/until.js";
 import { problem } from "./fake-responses.js";
 import { FakeMesh, type FakeMeshOptions } from "./fake-mesh.js";
@@ -14,12 +14,12 @@ afterEach(async () => {
   mesh = undefined;
 });
 
-async function started(options: FakeMeshOptions = {}): Promise<FakeMesh> {
+async function startFakeMesh(options: FakeMeshOptions = {}): Promise<FakeMesh> {
   mesh = await FakeMesh.start(options);
   return mesh;
 }
 
-interface Answer {
+interface HttpResult {
   readonly status: number;
   readonly body: Record<string, unknown>;
   readonly headers: Record<string, unknown>;
@@ -29,14 +29,14 @@ async function post(
   target: FakeMesh,
   url = "/tasks",
   payload: object = { type: "process" },
-): Promise<Answer> {
+): Promise<HttpResult> {
   const response = await target.app.inject({ method: "POST", url, payload });
   return { status: response.statusCode, body: response.json(), headers: response.headers };
 }
 
 describe("a submission", () => {
   it("goes only to the leader and is not marked as a resend", async () => {
-    const target = await started();
+    const target = await startFakeMesh();
 
     const { status } = await post(target);
 
@@ -48,7 +48,7 @@ describe("a submission", () => {
   });
 
   it("is sent to the next leader under the same id when the leader is killed", async () => {
-    const target = await started();
+    const target = await startFakeMesh();
     await post(target);
     target.node("n1").kill();
     target.elect("n2");
@@ -61,14 +61,14 @@ describe("a submission", () => {
   });
 
   it("is marked as a resend if the leader stores it and dies before responding", async () => {
-    const target = await started();
+    const target = await startFakeMesh();
     target.node("n1").behaviour = "keep_and_hang";
-    const answer = post(target);
+    const pendingResponse = post(target);
     await until(() => target.tasks.size === 1);
     target.elect("n2");
     target.node("n1").kill();
 
-    const { status, body } = await answer;
+    const { status, body } = await pendingResponse;
 
     expect(status).toBe(201);
     expect([...target.tasks.keys()]).toEqual([body["id"]]);
@@ -77,13 +77,13 @@ describe("a submission", () => {
   });
 
   it("is resent if the leader stalls", async () => {
-    const target = await started();
+    const target = await startFakeMesh();
     target.node("n1").behaviour = "keep_and_hang";
-    const answer = post(target);
+    const pendingResponse = post(target);
     await until(() => target.tasks.size === 1);
     target.elect("n3");
 
-    const { status } = await answer;
+    const { status } = await pendingResponse;
 
     expect(status).toBe(201);
     expect(target.tasks.size).toBe(1);
@@ -91,19 +91,19 @@ describe("a submission", () => {
   });
 
   it("waits for an election", async () => {
-    const target = await started();
+    const target = await startFakeMesh();
     target.depose();
-    const answer = post(target);
+    const pendingResponse = post(target);
     await until(() => target.nodes.some(({ submissions }) => submissions.length > 0));
     for (const node of target.nodes) node.behaviour = "answer";
     target.elect("n2");
 
-    expect((await answer).status).toBe(201);
+    expect((await pendingResponse).status).toBe(201);
     expect(target.tasks.size).toBe(1);
   });
 
   it("uses the previously known nodes when the registry is empty", async () => {
-    const target = await started();
+    const target = await startFakeMesh();
     await post(target);
     target.directory.nodes = [];
     target.directory.redisError = "ECONNREFUSED";
@@ -114,7 +114,7 @@ describe("a submission", () => {
   });
 
   it("returns 503 with Retry-After if no leader is elected in time", async () => {
-    const target = await started({ retryForMs: 200 });
+    const target = await startFakeMesh({ retryForMs: 200 });
     target.depose();
 
     const { status, body, headers } = await post(target);
@@ -127,14 +127,14 @@ describe("a submission", () => {
   });
 
   it("returns 503 if no node is reachable", async () => {
-    const target = await started({ retryForMs: 100 });
+    const target = await startFakeMesh({ retryForMs: 100 });
     for (const node of target.nodes) node.kill();
 
     expect(await post(target)).toMatchObject({ status: 503, body: { code: "no_node" } });
   });
 
   it("returns 503 outcome_unknown if no response ever arrives", async () => {
-    const target = await started({ nodes: 1, retryForMs: 1 });
+    const target = await startFakeMesh({ nodes: 1, retryForMs: 1 });
     target.node("n1").behaviour = "keep_and_hang";
 
     expect(await post(target)).toMatchObject({ status: 503, body: { code: "outcome_unknown" } });
@@ -143,20 +143,20 @@ describe("a submission", () => {
 
 describe("concurrent submissions", () => {
   it("are batched into few calls, and each gets its own task", async () => {
-    const target = await started();
+    const target = await startFakeMesh();
     await post(target);
 
-    const answers = await Promise.all(
+    const responses = await Promise.all(
       Array.from({ length: 500 }, (_, at) => post(target, "/tasks", { type: "process", data: at })),
     );
 
-    expect(new Set(answers.map(({ body }) => body["id"])).size).toBe(500);
-    expect(answers.map(({ body }) => body["data"])).toEqual(answers.map((_, at) => at));
+    expect(new Set(responses.map(({ body }) => body["id"])).size).toBe(500);
+    expect(responses.map(({ body }) => body["data"])).toEqual(responses.map((_, at) => at));
     expect(target.node("n1").submissions.length).toBeLessThan(50);
   });
 
   it("are split if they exceed a call's item limit", async () => {
-    const target = await started();
+    const target = await startFakeMesh();
     const items = Array.from({ length: 2_500 }, (_, at) => ({ type: "process", data: at }));
 
     const { body } = await post(target, "/tasks/batch", items);
@@ -169,7 +169,7 @@ describe("concurrent submissions", () => {
   });
 
   it("are split if they exceed a call's size limit", async () => {
-    const target = await started();
+    const target = await startFakeMesh();
     const items = Array.from({ length: 6 }, () => ({ type: "process", data: "x".repeat(400_000) }));
 
     await target.app.inject({ method: "POST", url: "/tasks/batch", payload: items });
@@ -180,7 +180,7 @@ describe("concurrent submissions", () => {
 
 describe("a change whose response was lost", () => {
   it("succeeds if the retry finds it already applied", async () => {
-    const target = await started();
+    const target = await startFakeMesh();
     const { body } = await post(target);
     target.node("n1").behaviour = "keep_and_hang";
     const cancelled = target.app.inject({ method: "DELETE", url: `/tasks/${String(body["id"])}` });
@@ -197,7 +197,7 @@ describe("a change whose response was lost", () => {
   });
 
   it("returns outcome_unknown if the next leader is overloaded", async () => {
-    const target = await started();
+    const target = await startFakeMesh();
     const { body } = await post(target);
     target.node("n1").behaviour = "keep_and_hang";
     const cancelled = target.app.inject({ method: "DELETE", url: `/tasks/${String(body["id"])}` });
@@ -205,7 +205,7 @@ describe("a change whose response was lost", () => {
       [...target.tasks.values()].some(({ status }) => status === TaskStatus.CANCELLED),
     );
     const busy = { code: "overloaded", message: "busy", field: "", httpStatus: 503 };
-    target.node("n2").refusal = { ...busy, retryAfterMs: 0, logTimeMs: 0 };
+    target.node("n2").nextRejection = { ...busy, retryAfterMs: 0, logTimeMs: 0 };
     target.elect("n2");
     target.node("n1").kill();
 
@@ -216,33 +216,35 @@ describe("a change whose response was lost", () => {
 describe("a read that waits", () => {
   it("continues on another node for the remaining time if its node stops responding", async () => {
     const table = new LinkTable(1);
-    const target = await started({ links: new OwnLinks(table, GATEWAY_PEER) });
+    const target = await startFakeMesh({ links: new LocalLinks(table, GATEWAY_PEER) });
     const { body } = await post(target);
     const id = String(body["id"]);
     for (const node of target.nodes) node.holdReads = true;
-    const answer = target.app.inject({ url: `/tasks/${id}?wait=6s` });
-    const silent = await vi.waitFor(() => {
-      const asked = target.nodes.find(({ reads }) => reads.length > 0);
-      if (asked === undefined) throw new Error("no node has received the read yet");
-      return asked;
+    const pendingResponse = target.app.inject({ url: `/tasks/${id}?wait=6s` });
+    const partitioned = await vi.waitFor(() => {
+      const serving = target.nodes.find(({ reads }) => reads.length > 0);
+      if (serving === undefined) throw new Error("no node has received the read yet");
+      return serving;
     });
 
     for (const node of target.nodes) node.holdReads = false;
-    table.set({ ...noImpairment(GATEWAY_PEER, silent.id), cut: true });
-    table.set({ ...noImpairment(silent.id, GATEWAY_PEER), cut: true });
+    table.set({ ...noImpairment(GATEWAY_PEER, partitioned.id), cut: true });
+    table.set({ ...noImpairment(partitioned.id, GATEWAY_PEER), cut: true });
 
-    expect((await answer).statusCode).toBe(200);
-    const [next] = target.nodes.filter((node) => node !== silent).flatMap(({ reads }) => reads);
+    expect((await pendingResponse).statusCode).toBe(200);
+    const [next] = target.nodes
+      .filter((node) => node !== partitioned)
+      .flatMap(({ reads }) => reads);
     expect(next?.waitMs).toBeGreaterThan(0);
   }, 20_000);
 });
 
 describe("a gateway whose clock is far from log time", () => {
   it("learns the offset from the first rejection and resends the change", async () => {
-    const target = await started();
+    const target = await startFakeMesh();
     const { body } = await post(target);
     const logTimeMs = Date.now() + 3_600_000;
-    target.node("n1").refusal = problem("expired", 503, { logTimeMs });
+    target.node("n1").nextRejection = problem("expired", 503, { logTimeMs });
 
     const url = `/tasks/${String(body["id"])}`;
     const cancelled = await target.app.inject({ method: "DELETE", url });

@@ -7,9 +7,9 @@ import { MeshClient } from "../../src/rpc/calls/mesh-client.js";
 import { Overview } from "../../src/gateway/overview/overview.js";
 import { buildServer, type ServerLimits, type ServerOptions } from "../../src/gateway/server.js";
 import type { Task } from "../../src/gen/mesh/v1/task.js";
-import type { OwnLinks } from "../../src/rpc/links/own-links.js";
+import type { LocalLinks } from "../../src/rpc/links/own-links.js";
 import { FakeNode } from "./fake-node.js";
-import { differenceFrom } from "./openapi/description-check.js";
+import { findMismatch } from "./openapi/description-check.js";
 
 export interface FakeMeshOptions {
   readonly nodes?: number;
@@ -27,7 +27,7 @@ export interface FakeMeshOptions {
   /** Access control. By default, everyone is allowed. */
   readonly access?: ServerOptions["access"];
   /** The links between the gateway and the nodes. */
-  readonly links?: OwnLinks;
+  readonly links?: LocalLinks;
 }
 
 export class FakeMesh {
@@ -49,7 +49,7 @@ export class FakeMesh {
   readonly #overview: Overview;
   #url: Promise<string> | undefined;
   /** Responses that do not match /openapi.json. */
-  readonly #undescribed: string[] = [];
+  readonly #mismatches: string[] = [];
 
   private constructor(options: FakeMeshOptions) {
     const names = ["n1", "n2", "n3"].slice(0, options.nodes ?? 3);
@@ -57,8 +57,8 @@ export class FakeMesh {
     const { directory } = this;
     const { links, retryForMs = 5_000 } = options;
     this.#client = new MeshClient({ directory, links, retryForMs });
-    const surroundings = { mesh: this.#client, directory, connections: {}, table: undefined };
-    this.#overview = new Overview(surroundings);
+    const dependencies = { mesh: this.#client, directory, connections: {}, table: undefined };
+    this.#overview = new Overview(dependencies);
     this.app = buildServer({
       mesh: this.#client,
       config: configSchema.parse({
@@ -73,7 +73,7 @@ export class FakeMesh {
       ...(options.bounds === undefined ? {} : { bounds: options.bounds }),
     });
     this.app.addHook("onSend", (request, reply, payload, done) => {
-      this.#holdToDescription(request, reply, payload);
+      this.#checkAgainstOpenApi(request, reply, payload);
       done(null, payload);
     });
   }
@@ -129,22 +129,22 @@ export class FakeMesh {
     await this.app.close();
     this.#client.stop();
     for (const node of this.nodes) node.kill();
-    if (this.#undescribed.length > 0) throw new Error(this.#undescribed.join("\n"));
+    if (this.#mismatches.length > 0) throw new Error(this.#mismatches.join("\n"));
   }
 
   /** Checks each response against the API reference, so that every gateway test also tests the reference. */
-  #holdToDescription(request: FastifyRequest, reply: FastifyReply, payload: unknown): void {
+  #checkAgainstOpenApi(request: FastifyRequest, reply: FastifyReply, payload: unknown): void {
     const { url } = request.routeOptions;
     // Static files are not API calls.
     if (url === undefined || url.endsWith("*") || request.method === "HEAD") return;
     if (typeof payload !== "string") return;
-    const difference = differenceFrom({
+    const difference = findMismatch({
       call: `${request.method} ${url.replace(/:(\w+)/g, "{$1}")}`,
       status: reply.statusCode,
       mediaType: String(reply.getHeader("content-type")).split(";")[0] ?? "",
       text: payload,
     });
-    if (difference !== undefined) this.#undescribed.push(difference);
+    if (difference !== undefined) this.#mismatches.push(difference);
   }
 }
 

@@ -39,7 +39,7 @@ import {
 } from "../../src/gen/mesh/v1/task_service.js";
 import type { ListTaskLogsRequest } from "../../src/gen/mesh/v1/task_log.js";
 import { WhyTaskResponse } from "../../src/gen/mesh/v1/task_why.js";
-import { answer, type Callback, Rejection, refuse, unary } from "./fake-responses.js";
+import { respond, type Callback, Rejection, throwRejection, unary } from "./fake-responses.js";
 import { payloadText } from "../../src/wire/payload.js";
 
 /** An empty watch message. */
@@ -76,7 +76,7 @@ export class FakeNode {
   why = WhyTaskResponse.decode(new Uint8Array());
   workerState = WorkerState.ACTIVE;
   /** Rejects the next cancel, retry, drain, transfer or list call. */
-  refusal: Problem | undefined;
+  nextRejection: Problem | undefined;
   rejectionOfType = new Map<string, Problem>();
   readonly #server = new Server();
   port = 0;
@@ -100,8 +100,8 @@ export class FakeNode {
     this.#server.addService(ClusterServiceService, this.#clusterService());
     this.port = await new Promise<number>((resolve, reject) => {
       const credentials = ServerCredentials.createInsecure();
-      this.#server.bindAsync(`127.0.0.1:${port}`, credentials, (error, bound) => {
-        if (error === null) resolve(bound);
+      this.#server.bindAsync(`127.0.0.1:${port}`, credentials, (error, boundPort) => {
+        if (error === null) resolve(boundPort);
         else reject(error);
       });
     });
@@ -116,14 +116,14 @@ export class FakeNode {
     return {
       submitTasks: unary((request: SubmitTasksRequest) => {
         this.submissions.push(request);
-        this.#checkLeads();
+        this.#assertLeader();
         if (this.behaviour === "hang") return undefined;
-        const results = request.items.map((item) => this.#keep(item, request.resend));
+        const results = request.items.map((item) => this.#storeTask(item, request.resend));
         return this.behaviour === "keep_and_hang" ? undefined : { results };
       }),
-      submitTask: unary(() => refuse("internal", 500)),
+      submitTask: unary(() => throwRejection("internal", 500)),
       getTask: (
-        call: { request: GetTaskRequest; on(event: "cancelled", heard: () => void): void },
+        call: { request: GetTaskRequest; on(event: "cancelled", listener: () => void): void },
         callback: Callback,
       ) => {
         this.reads.push(call.request);
@@ -131,7 +131,7 @@ export class FakeNode {
           call.on("cancelled", () => this.cancelledReads.push(call.request.id));
           return;
         }
-        answer(callback, () => ({ task: this.#find(call.request.id) }));
+        respond(callback, () => ({ task: this.#find(call.request.id) }));
       },
       listTasks: unary((request: ListTasksRequest) => {
         this.lists.push(request);
@@ -151,7 +151,7 @@ export class FakeNode {
       ),
       retryTask: unary((request: RetryTaskRequest) => this.#change(request, TaskStatus.PENDING)),
       whyTask: unary(({ id }: { id: string }) => {
-        this.#checkLeads();
+        this.#assertLeader();
         this.#find(id);
         return this.why;
       }),
@@ -180,7 +180,7 @@ export class FakeNode {
         return statisticsOf(request);
       }),
       listWorkers: unary(() => {
-        this.#checkLeads();
+        this.#assertLeader();
         const workers = this.members.map(({ id, address }) => this.#worker(id, address));
         return { workers, logTime: this.logTime };
       }),
@@ -195,16 +195,17 @@ export class FakeNode {
     };
   }
 
-  #keep(item: SubmitTaskRequest, resend: boolean): SubmitTaskResult {
+  #storeTask(item: SubmitTaskRequest, resend: boolean): SubmitTaskResult {
     const refused = this.rejectionOfType.get(item.type);
     if (refused !== undefined) return { outcome: { $case: "refused", value: refused } };
-    const known = [...(item.idempotencyKey === "" ? [] : this.tasks.values())].find(
+    const existing = [...(item.idempotencyKey === "" ? [] : this.tasks.values())].find(
       (task) => task.idempotencyKey === item.idempotencyKey,
     );
-    const sentBefore = resend ? this.tasks.get(item.id) : undefined;
-    if (!resend && this.tasks.has(item.id)) throw new Error("a duplicate id was submitted without the resend flag");
-    const task = known ?? sentBefore ?? taskOf(item);
-    const created = known === undefined && sentBefore === undefined;
+    const previous = resend ? this.tasks.get(item.id) : undefined;
+    if (!resend && this.tasks.has(item.id))
+      throw new Error("a duplicate id was submitted without the resend flag");
+    const task = existing ?? previous ?? taskOf(item);
+    const created = existing === undefined && previous === undefined;
     this.tasks.set(task.id, task);
     return { outcome: { $case: "submitted", value: { task, created, index: this.tasks.size } } };
   }
@@ -213,12 +214,12 @@ export class FakeNode {
     { id, operation }: CancelTaskRequest | RetryTaskRequest,
     to: TaskStatus,
   ): { task: Task } | undefined {
-    this.#checkLeads();
+    this.#assertLeader();
     this.#rejectOnce();
-    const known = this.operations.get(operation?.id ?? "");
-    if (known !== undefined) return { task: known };
+    const existing = this.operations.get(operation?.id ?? "");
+    if (existing !== undefined) return { task: existing };
     const task = this.#find(id);
-    if (task.status === to) refuse("already_ended", 409);
+    if (task.status === to) throwRejection("already_ended", 409);
     const changed = { ...task, status: to };
     this.tasks.set(id, changed);
     if (operation !== undefined) this.operations.set(operation.id, changed);
@@ -227,18 +228,18 @@ export class FakeNode {
   }
 
   #find(id: string): Task {
-    return this.tasks.get(id) ?? refuse("not_found", 404);
+    return this.tasks.get(id) ?? throwRejection("not_found", 404);
   }
 
   #rejectOnce(): void {
-    const { refusal } = this;
-    this.refusal = undefined;
-    if (refusal !== undefined) throw new Rejection(refusal);
+    const { nextRejection } = this;
+    this.nextRejection = undefined;
+    if (nextRejection !== undefined) throw new Rejection(nextRejection);
   }
 
-  #checkLeads(): void {
+  #assertLeader(): void {
     if (this.behaviour === "not_leader" || this.behaviour === "no_leader") {
-      refuse(this.behaviour, 503);
+      throwRejection(this.behaviour, 503);
     }
   }
 
@@ -347,8 +348,13 @@ export function taskOf(item: SubmitTaskRequest): Task {
 
 /** Returns two steps for one queue, the first with unknown values. */
 function statisticsOf({ queue }: GetStatisticsRequest): GetStatisticsResponse {
-  const one = TaskSeries.decode(new Uint8Array());
-  const series = { ...one, pending: [NaN, 3], submitted: [NaN, 25], oldestWaitingMs: [NaN, 1_200] };
+  const emptySeries = TaskSeries.decode(new Uint8Array());
+  const series = {
+    ...emptySeries,
+    pending: [NaN, 3],
+    submitted: [NaN, 25],
+    oldestWaitingMs: [NaN, 1_200],
+  };
   return {
     stepMs: 10_000,
     fromMs: 1_700_000_000_000,

@@ -11,7 +11,11 @@ export class Rejection extends Error {
   }
 }
 
-export function problem(code: string, httpStatus: number, more: Partial<Problem> = {}): Problem {
+export function problem(
+  code: string,
+  httpStatus: number,
+  overrides: Partial<Problem> = {},
+): Problem {
   return {
     code,
     message: `refused: ${code}`,
@@ -19,21 +23,21 @@ export function problem(code: string, httpStatus: number, more: Partial<Problem>
     httpStatus,
     retryAfterMs: 0,
     logTimeMs: 0,
-    ...more,
+    ...overrides,
   };
 }
 
-export function refuse(code: string, httpStatus: number): never {
+export function throwRejection(code: string, httpStatus: number): never {
   throw new Rejection(problem(code, httpStatus));
 }
 
 /** Wraps a function as a unary handler. If it returns undefined, no response is sent. */
 export function unary<Request>(handle: (request: Request) => unknown) {
   return (call: { request: Request }, callback: Callback): void =>
-    answer(callback, () => handle(call.request));
+    respond(callback, () => handle(call.request));
 }
 
-export function answer(callback: Callback, handle: () => unknown): void {
+export function respond(callback: Callback, handle: () => unknown): void {
   try {
     const response = handle();
     if (response !== undefined) callback(null, response);

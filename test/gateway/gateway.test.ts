@@ -5,7 +5,7 @@ import { afterAll, afterEach, beforeAll, expect, it } from "vitest";
 import { PortTaken } from "../../src/rpc/transport/errors.js";
 import { configSchema, type Config } from "../../src/platform/config/schema.js";
 import { startGateway, type RunningGateway } from "../../src/gateway/gateway.js";
-import { RegistryBench, recordOf } from "../platform/discovery/mesh-of-registries.js";
+import { RegistryHarness, recordOf } from "../platform/discovery/mesh-of-registries.js";
 import { freePort, RedisServer } from "../support/redis-server.js";
 import { until } from "../platform/discovery/until.js";
 import { FakeNode } from "./fake-node.js";
@@ -13,12 +13,12 @@ import { FakeNode } from "./fake-node.js";
 const logger = pino({ level: "silent" });
 let redis: RedisServer;
 let node: FakeNode;
-let bench: RegistryBench;
+let harness: RegistryHarness;
 let gateway: RunningGateway | undefined;
 
 beforeAll(async () => {
   redis = await RedisServer.start();
-  bench = new RegistryBench(redis.url);
+  harness = new RegistryHarness(redis.url);
   node = new FakeNode("n1");
   await node.start();
   node.leader = { id: "n1", address: node.address };
@@ -30,7 +30,7 @@ afterEach(async () => {
 });
 afterAll(async () => {
   node.kill();
-  await bench.close();
+  await harness.close();
   await redis.stop();
 });
 
@@ -42,8 +42,8 @@ async function configFor(port?: number): Promise<Config> {
   });
 }
 
-const submit = (at: RunningGateway) =>
-  fetch(`http://${at.host}:${at.port}/tasks`, {
+const submit = (target: RunningGateway) =>
+  fetch(`http://${target.host}:${target.port}/tasks`, {
     method: "POST",
     body: '{"type":"process"}',
     headers: { "content-type": "application/json" },
@@ -51,18 +51,18 @@ const submit = (at: RunningGateway) =>
 
 it("accepts a task through a node that registers after the gateway starts", async () => {
   gateway = await startGateway({ config: await configFor(), logger });
-  const answer = submit(gateway);
-  const registry = await bench.registry();
+  const pendingResponse = submit(gateway);
+  const registry = await harness.registry();
   const writer = registry.writer({ ...recordOf("n1"), address: node.address }, undefined);
   await writer.start();
 
-  expect((await answer).status).toBe(201);
+  expect((await pendingResponse).status).toBe(201);
   await writer.stop();
 });
 
 it("continues without Redis once it knows a node", async () => {
   gateway = await startGateway({ config: await configFor(), logger });
-  const registry = await bench.registry();
+  const registry = await harness.registry();
   const writer = registry.writer({ ...recordOf("n1"), address: node.address }, undefined);
   await writer.start();
   expect((await submit(gateway)).status).toBe(201);
@@ -76,16 +76,16 @@ it("continues without Redis once it knows a node", async () => {
 
 it("reports a port that is in use", async () => {
   const port = await freePort();
-  const other = createServer();
-  await new Promise<void>((resolve) => other.listen(port, "127.0.0.1", resolve));
+  const occupier = createServer();
+  await new Promise<void>((resolve) => occupier.listen(port, "127.0.0.1", resolve));
 
   await expect(startGateway({ config: await configFor(port), logger })).rejects.toThrow(PortTaken);
-  await new Promise((resolve) => other.close(resolve));
+  await new Promise((resolve) => occupier.close(resolve));
 });
 
 it("finishes in-flight requests and aborts waits when it stops", async () => {
   gateway = await startGateway({ config: await configFor(), logger });
-  const registry = await bench.registry();
+  const registry = await harness.registry();
   const writer = registry.writer({ ...recordOf("n1"), address: node.address }, undefined);
   await writer.start();
   const { id } = (await (await submit(gateway)).json()) as { id: string };

@@ -12,19 +12,22 @@ beforeAll(async () => {
 });
 afterAll(() => mesh.close());
 
-const submitted = async (): Promise<string> => {
+const submitTask = async (): Promise<string> => {
   const payload = { type: "process" };
-  const answer = await mesh.app.inject({ method: "POST", url: "/tasks", payload });
-  return answer.json<{ id: string }>().id;
+  const response = await mesh.app.inject({ method: "POST", url: "/tasks", payload });
+  return response.json<{ id: string }>().id;
 };
 
-function becomes(id: string, status: TaskStatus): void {
+function setStatus(id: string, status: TaskStatus): void {
   const task = mesh.tasks.get(id);
   if (task !== undefined) mesh.tasks.set(id, { ...task, status });
 }
 
 /** Sends these headers without a body. */
-function postNothing(path: string, headers: Record<string, string>): Promise<number | undefined> {
+function postWithoutBody(
+  path: string,
+  headers: Record<string, string>,
+): Promise<number | undefined> {
   return new Promise((resolve, reject) => {
     request(url + path, { method: "POST", headers }, (response) => {
       response.resume();
@@ -45,37 +48,37 @@ describe("a POST without a body", () => {
     ],
     ["Go's http.Post", { "content-type": "application/json", "content-length": "0" }],
   ])("is accepted as %s sends it", async (_, headers) => {
-    const id = await submitted();
-    becomes(id, TaskStatus.DEAD);
+    const id = await submitTask();
+    setStatus(id, TaskStatus.DEAD);
 
-    expect(await postNothing(`/tasks/${id}/retry`, headers)).toBe(200);
+    expect(await postWithoutBody(`/tasks/${id}/retry`, headers)).toBe(200);
   });
 
   it("is still rejected if a body is required, as is an unsupported body", async () => {
-    expect(await postNothing("/tasks", { "content-length": "0" })).toBe(400);
+    expect(await postWithoutBody("/tasks", { "content-length": "0" })).toBe(400);
     const body = "type=process";
     const form = { "content-type": "application/x-www-form-urlencoded" };
-    const answer = await fetch(`${url}/tasks`, { method: "POST", headers: form, body });
-    expect(answer.status).toBe(415);
+    const response = await fetch(`${url}/tasks`, { method: "POST", headers: form, body });
+    expect(response.status).toBe(415);
   });
 });
 
 describe("a wait that exceeds the limit for one read", () => {
   it("links to the next call with the remaining time", async () => {
-    const id = await submitted();
+    const id = await submitTask();
 
-    const answer = await mesh.app.inject(`/tasks/${id}?wait=1s&consistency=linearizable`);
+    const response = await mesh.app.inject(`/tasks/${id}?wait=1s&consistency=linearizable`);
 
     const next = `/tasks/${id}?wait=950ms&consistency=linearizable`;
-    expect(answer.statusCode).toBe(200);
-    expect(answer.headers["link"]).toBe(`<${next}>; rel="next"`);
+    expect(response.statusCode).toBe(200);
+    expect(response.headers["link"]).toBe(`<${next}>; rel="next"`);
     expect((await mesh.app.inject(next)).statusCode).toBe(200);
   });
 
   it("has no link if the task has finished or the wait fits within the limit", async () => {
-    const id = await submitted();
+    const id = await submitTask();
     expect((await mesh.app.inject(`/tasks/${id}?wait=50ms`)).headers["link"]).toBeUndefined();
-    becomes(id, TaskStatus.COMPLETED);
+    setStatus(id, TaskStatus.COMPLETED);
 
     expect((await mesh.app.inject(`/tasks/${id}?wait=1h`)).headers["link"]).toBeUndefined();
   });

@@ -4,20 +4,20 @@ import type { FrameContent, EventContent } from "../../src/contract/resources/ov
 import { leadershipOf } from "../../src/gateway/overview/build-frame.js";
 import { differences } from "../../src/gateway/overview/differences.js";
 import { TaskRates } from "../../src/gateway/overview/overview.js";
-import { Timeline, Unsettled } from "../../src/gateway/overview/timeline.js";
+import { Timeline, ReorderBuffer } from "../../src/gateway/overview/timeline.js";
 import { LinkRule } from "../../src/gen/mesh/v1/chaos_service.js";
 import { type NodeHappening, NodeStanding } from "../../src/gen/mesh/v1/node_watch.js";
 import { FakeMesh } from "./fake-mesh.js";
 
-const NOBODY = NodeStanding.decode(new Uint8Array());
-const LATER = Number.POSITIVE_INFINITY;
+const EMPTY_STATUS = NodeStanding.decode(new Uint8Array());
+const FAR_FUTURE = Number.POSITIVE_INFINITY;
 
-function happened(atMs: number, text = String(atMs)): EventContent {
-  const telling = { kind: "process", text, concept: null, section: null, facts: {} } as const;
-  return { atMs, nodeId: null, term: null, ...telling };
+function eventAt(atMs: number, text = String(atMs)): EventContent {
+  const description = { kind: "process", text, concept: null, section: null, facts: {} } as const;
+  return { atMs, nodeId: null, term: null, ...description };
 }
 
-function frame(more: Partial<FrameContent> = {}): FrameContent {
+function frame(overrides: Partial<FrameContent> = {}): FrameContent {
   return {
     atMs: Date.now(),
     mesh: "test",
@@ -27,11 +27,11 @@ function frame(more: Partial<FrameContent> = {}): FrameContent {
     nodes: [],
     links: [],
     redis: { connected: true, appliedIndex: 1, error: null },
-    rates: new TaskRates().after(undefined, 0, 0),
+    rates: new TaskRates().update(undefined, 0, 0),
     counts: null,
     chaos: { enabled: false, processes: false },
     readOnly: false,
-    ...more,
+    ...overrides,
   };
 }
 
@@ -42,26 +42,26 @@ function linkCut(from: string, to: string): NodeHappening["kind"] {
 
 describe("events from several nodes", () => {
   test("are ordered by when they happened, not when they arrived", () => {
-    const unsettled = new Unsettled();
-    for (const atMs of [30, 10, 20]) unsettled.add(happened(atMs));
+    const buffer = new ReorderBuffer();
+    for (const atMs of [30, 10, 20]) buffer.add(eventAt(atMs));
 
-    expect(unsettled.take(performance.now())).toEqual([]);
-    expect(unsettled.take(LATER).map(({ atMs }) => atMs)).toEqual([10, 20, 30]);
-    expect(unsettled.take(LATER)).toEqual([]);
+    expect(buffer.takeReady(performance.now())).toEqual([]);
+    expect(buffer.takeReady(FAR_FUTURE).map(({ atMs }) => atMs)).toEqual([10, 20, 30]);
+    expect(buffer.takeReady(FAR_FUTURE)).toEqual([]);
   });
 
   test("report a link cut in both directions once", () => {
-    const unsettled = new Unsettled();
+    const buffer = new ReorderBuffer();
     for (const [nodeId, to] of [
       ["n1", "n2"],
       ["n2", "n1"],
       ["n1", "n3"],
     ] as const) {
       const happening = { sequence: 1, atMs: 5, term: 1, kind: linkCut(nodeId, to) };
-      unsettled.hear({ nodeId, atMs: 5, happening });
+      buffer.addNodeEvent({ nodeId, atMs: 5, happening });
     }
 
-    expect(unsettled.take(LATER).map(({ text }) => text)).toEqual([
+    expect(buffer.takeReady(FAR_FUTURE).map(({ text }) => text)).toEqual([
       "The link between n1 and n2 is cut (injected fault)",
       "The link from n1 to n3 is cut (injected fault)",
     ]);
@@ -69,19 +69,19 @@ describe("events from several nodes", () => {
 });
 
 describe("the timeline", () => {
-  const read = async (timeline: Timeline, after?: string): Promise<string[]> => {
-    const reading = timeline.follow(after, new AbortController().signal)[Symbol.asyncIterator]();
-    const { value } = (await reading.next()) as IteratorYieldResult<string>;
+  const readIds = async (timeline: Timeline, after?: string): Promise<string[]> => {
+    const iterator = timeline.follow(after, new AbortController().signal)[Symbol.asyncIterator]();
+    const { value } = (await iterator.next()) as IteratorYieldResult<string>;
     return Array.from(value.matchAll(/^id: (\S+)$/gm), ([, id = ""]) => id);
   };
 
   test("resumes after this gateway's ID, and restarts after another gateway's", async () => {
     const timeline = new Timeline();
-    for (const atMs of [1, 2, 3]) timeline.addEvent(happened(Date.now() + atMs));
-    const [first, ...others] = await read(timeline);
+    for (const atMs of [1, 2, 3]) timeline.addEvent(eventAt(Date.now() + atMs));
+    const [first, ...others] = await readIds(timeline);
 
-    expect(await read(timeline, first)).toEqual(others);
-    expect(await read(timeline, "abc-2")).toEqual([first, ...others]);
+    expect(await readIds(timeline, first)).toEqual(others);
+    expect(await readIds(timeline, "abc-2")).toEqual([first, ...others]);
   });
 
   test("keeps one frame every two seconds if only the numbers differ", async () => {
@@ -91,13 +91,13 @@ describe("the timeline", () => {
     timeline.addFrame(frame({ atMs: startMs + 5_100 }), "another leads");
 
     // The frames at 0, 2 and 4 s, the last similar frame, and the different one.
-    expect(await read(timeline)).toHaveLength(5);
+    expect(await readIds(timeline)).toHaveLength(5);
   });
 
   test("is sent in pieces, so that little is buffered for a slow reader", async () => {
     const timeline = new Timeline();
     const text = "x".repeat(40_000);
-    for (let at = 0; at < 3; at += 1) timeline.addEvent({ ...happened(Date.now()), text });
+    for (let at = 0; at < 3; at += 1) timeline.addEvent({ ...eventAt(Date.now()), text });
     const pieces: string[] = [];
     for await (const piece of timeline.follow(undefined, new AbortController().signal)) {
       if (pieces.push(piece) === 2) break;
@@ -108,17 +108,17 @@ describe("the timeline", () => {
 
   test("keeps only the last ten minutes", async () => {
     const timeline = new Timeline();
-    timeline.addEvent(happened(Date.now() - 700_000));
-    timeline.addEvent(happened(Date.now()));
+    timeline.addEvent(eventAt(Date.now() - 700_000));
+    timeline.addEvent(eventAt(Date.now()));
 
-    expect(await read(timeline)).toHaveLength(1);
+    expect(await readIds(timeline)).toHaveLength(1);
   });
 });
 
 describe("a frame", () => {
   test("follows the newest term and ignores a partitioned leader", () => {
     const standing = (term: number, leaderId: string) => ({
-      standing: { ...NOBODY, term, leaderId },
+      nodeStatus: { ...EMPTY_STATUS, term, leaderId },
       silentForMs: undefined,
     });
 
@@ -145,16 +145,16 @@ describe("a frame", () => {
 
   test("measures rates over at least a second, and keeps them when the counting process changes", () => {
     const rates = new TaskRates();
-    const counted = (submitted: number): NodeStanding => ({
-      ...NOBODY,
+    const statusWith = (submitted: number): NodeStanding => ({
+      ...EMPTY_STATUS,
       totals: { submitted, started: 0, completed: 0, failed: 0 },
     });
-    rates.after(counted(100), 1, 0);
+    rates.update(statusWith(100), 1, 0);
 
-    expect(rates.after(counted(300), 1, 500).submittedPerSecond).toBe(0);
-    expect(rates.after(counted(500), 1, 2_000).submittedPerSecond).toBe(200);
-    expect(rates.after(counted(7), 2, 4_000).submittedPerSecond).toBe(200);
-    expect(rates.after(counted(9), 2, 6_000).submittedPerSecond).toBe(1);
+    expect(rates.update(statusWith(300), 1, 500).submittedPerSecond).toBe(0);
+    expect(rates.update(statusWith(500), 1, 2_000).submittedPerSecond).toBe(200);
+    expect(rates.update(statusWith(7), 2, 4_000).submittedPerSecond).toBe(200);
+    expect(rates.update(statusWith(9), 2, 6_000).submittedPerSecond).toBe(1);
   });
 });
 
@@ -162,10 +162,10 @@ test("GET /overview rejects an invalid ID, and returns 503 before the first fram
   const mesh = await FakeMesh.start();
   const headers = { accept: "application/json" };
 
-  const wrong = await mesh.app.inject({ url: "/overview?since=yesterday", headers });
+  const invalid = await mesh.app.inject({ url: "/overview?since=yesterday", headers });
   const early = await mesh.app.inject({ url: "/overview", headers });
   await mesh.close();
 
-  expect([wrong.statusCode, wrong.json<{ field: string }>().field]).toEqual([422, "since"]);
+  expect([invalid.statusCode, invalid.json<{ field: string }>().field]).toEqual([422, "since"]);
   expect([early.statusCode, early.json<{ code: string }>().code]).toEqual([503, "not_ready"]);
 });

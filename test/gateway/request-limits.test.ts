@@ -17,22 +17,22 @@ const atGateway = (body: object) => submissionFrom({ type: "process", ...body },
 const atNode = (body: object) =>
   defineTask({ ...atGateway({}), ...body }, ulid(), NOW_MS, defaults);
 
-const bounds: readonly (readonly [string, (past: number) => object])[] = [
-  ["type", (past) => ({ type: "t".repeat(MAX.typeLength + past) })],
-  ["priority", (past) => ({ priority: MAX.priority + past })],
-  ["maxAttempts", (past) => ({ maxAttempts: MAX.attempts + past })],
-  ["timeoutMs", (past) => ({ timeoutMs: MAX.attemptMs + past })],
-  ["delayMs", (past) => ({ delayMs: MAX.aheadMs + past })],
-  ["deadlineMs", (past) => ({ deadlineMs: MAX.aheadMs + past })],
-  ["idempotencyKey", (past) => ({ idempotencyKey: "k".repeat(MAX.keyLength + past) })],
-  ["uniqueKey", (past) => ({ uniqueKey: "k".repeat(MAX.keyLength + past) })],
-  ["requires", (past) => ({ requires: Array.from({ length: MAX.labels + past }, () => "l") })],
-  ["requires", (past) => ({ requires: ["l".repeat(MAX.typeLength + past)] })],
-  ["after", (past) => ({ after: Array<string>(MAX.dependencies + past).fill(ulid()) })],
-  ["backoff", (past) => ({ backoff: { ...context.backoff, maxMs: MAX.attemptMs + past } })],
+const LIMITS: readonly (readonly [string, (excess: number) => object])[] = [
+  ["type", (excess) => ({ type: "t".repeat(MAX.typeLength + excess) })],
+  ["priority", (excess) => ({ priority: MAX.priority + excess })],
+  ["maxAttempts", (excess) => ({ maxAttempts: MAX.attempts + excess })],
+  ["timeoutMs", (excess) => ({ timeoutMs: MAX.attemptMs + excess })],
+  ["delayMs", (excess) => ({ delayMs: MAX.aheadMs + excess })],
+  ["deadlineMs", (excess) => ({ deadlineMs: MAX.aheadMs + excess })],
+  ["idempotencyKey", (excess) => ({ idempotencyKey: "k".repeat(MAX.keyLength + excess) })],
+  ["uniqueKey", (excess) => ({ uniqueKey: "k".repeat(MAX.keyLength + excess) })],
+  ["requires", (excess) => ({ requires: Array.from({ length: MAX.labels + excess }, () => "l") })],
+  ["requires", (excess) => ({ requires: ["l".repeat(MAX.typeLength + excess)] })],
+  ["after", (excess) => ({ after: Array<string>(MAX.dependencies + excess).fill(ulid()) })],
+  ["backoff", (excess) => ({ backoff: { ...context.backoff, maxMs: MAX.attemptMs + excess } })],
 ];
 
-test.each(bounds)("both accept %s up to its limit and reject it beyond", (_field, body) => {
+test.each(LIMITS)("both accept %s up to its limit and reject it beyond", (_field, body) => {
   expect(() => atGateway(body(0))).not.toThrow();
   expect(() => atNode(body(0))).not.toThrow();
   expect(() => atGateway(body(1))).toThrow();

@@ -14,16 +14,16 @@ it.each(["/", "/docs", "/tasks", "/nowhere", "/health/live"])(
   "%s forbids MIME sniffing and cross-origin reads",
   async (url) => {
     const headers = { origin: "https://elsewhere.example", accept: "text/html" };
-    const answer = await mesh.app.inject({ url, headers });
+    const response = await mesh.app.inject({ url, headers });
 
-    expect(answer.headers).toMatchObject({
+    expect(response.headers).toMatchObject({
       "x-content-type-options": "nosniff",
       "referrer-policy": "no-referrer",
       "cross-origin-resource-policy": "same-origin",
     });
-    expect(Object.keys(answer.headers).filter((name) => name.startsWith("access-control"))).toEqual(
-      [],
-    );
+    expect(
+      Object.keys(response.headers).filter((name) => name.startsWith("access-control")),
+    ).toEqual([]);
   },
 );
 
@@ -33,10 +33,10 @@ it("a CORS preflight request is rejected", async () => {
     "access-control-request-method": "POST",
     "access-control-request-headers": "content-type",
   };
-  const answer = await mesh.app.inject({ method: "OPTIONS", url: "/tasks", headers });
+  const response = await mesh.app.inject({ method: "OPTIONS", url: "/tasks", headers });
 
-  expect(answer.statusCode).toBe(405);
-  expect(answer.headers["access-control-allow-origin"]).toBeUndefined();
+  expect(response.statusCode).toBe(405);
+  expect(response.headers["access-control-allow-origin"]).toBeUndefined();
 });
 
 it("pages cannot be framed and run only their own scripts", async () => {

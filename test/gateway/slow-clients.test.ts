@@ -14,13 +14,13 @@ afterEach(async () => {
   mesh = undefined;
 });
 
-async function listening(options: FakeMeshOptions): Promise<URL> {
+async function startListening(options: FakeMeshOptions): Promise<URL> {
   mesh = await FakeMesh.start(options);
   return new URL(await mesh.listen());
 }
 
 /** Opens a connection without reading from it. */
-async function connection(url: URL): Promise<Socket> {
+async function openConnection(url: URL): Promise<Socket> {
   const socket = connect(Number(url.port), url.hostname);
   sockets.push(socket);
   socket.on("error", () => undefined);
@@ -35,8 +35,8 @@ async function submit(url: URL): Promise<number> {
 }
 
 /** Requests a response of several megabytes, through a batch whose data is echoed, and does not read it. */
-async function batchUnread(url: URL): Promise<Socket> {
-  const socket = await connection(url);
+async function postBatchWithoutReading(url: URL): Promise<Socket> {
+  const socket = await openConnection(url);
   const body = JSON.stringify(
     Array.from({ length: 24 }, () => ({ type: "process", data: "x".repeat(MIB / 2) })),
   );
@@ -49,33 +49,35 @@ async function batchUnread(url: URL): Promise<Socket> {
 }
 
 /** Reads the rest of the response, and returns its size and whether it is complete. */
-async function rest(socket: Socket): Promise<{ readonly bytes: number; readonly whole: boolean }> {
+async function readRemainder(
+  socket: Socket,
+): Promise<{ readonly bytes: number; readonly isComplete: boolean }> {
   let text = "";
   socket.on("data", (data: Buffer) => (text += data.toString("latin1")));
   socket.resume();
-  const announced = (): number => Number(/content-length: (\d+)/i.exec(text)?.[1] ?? Infinity);
+  const contentLength = (): number => Number(/content-length: (\d+)/i.exec(text)?.[1] ?? Infinity);
   const bytes = (): number => text.length - text.indexOf("\r\n\r\n") - 4;
-  const ended = once(socket, "close").then(() => undefined);
-  await Promise.race([ended, vi.waitFor(() => expect(bytes()).toBe(announced()), 20_000)]);
-  return { bytes: bytes(), whole: bytes() === announced() };
+  const closed = once(socket, "close").then(() => undefined);
+  await Promise.race([closed, vi.waitFor(() => expect(bytes()).toBe(contentLength()), 20_000)]);
+  return { bytes: bytes(), isComplete: bytes() === contentLength() };
 }
 
 test("an incomplete request times out, even if it is small", async () => {
-  const url = await listening({ bounds: { requestMs: 200 } });
-  const socket = await connection(url);
-  let heard = "";
-  socket.on("data", (data: Buffer) => (heard += data.toString()));
+  const url = await startListening({ bounds: { requestMs: 200 } });
+  const socket = await openConnection(url);
+  let received = "";
+  socket.on("data", (data: Buffer) => (received += data.toString()));
   socket.write("POST /tasks HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\n");
   socket.write("content-length: 100\r\n\r\n{");
 
   await once(socket, "close");
 
-  expect(heard).toMatch(/^HTTP\/1.1 408 /);
+  expect(received).toMatch(/^HTTP\/1.1 408 /);
   expect(await submit(url)).toBe(201);
 });
 
 test("a malformed request does not write an error into a response in progress", async () => {
-  const socket = await connection(await listening({}));
+  const socket = await openConnection(await startListening({}));
   let received = "";
   socket.on("data", (data: Buffer) => (received += data.toString()));
   socket.write("GET /events HTTP/1.1\r\nhost: x\r\n\r\n");
@@ -88,37 +90,40 @@ test("a malformed request does not write an error into a response in progress", 
 });
 
 test("a slow client can read all of a large response", async () => {
-  const url = await listening({});
-  const socket = await batchUnread(url);
+  const url = await startListening({});
+  const socket = await postBatchWithoutReading(url);
   await vi.waitFor(() => expect(mesh?.tasks.size).toBe(24), 10_000);
 
-  const { bytes, whole } = await rest(socket);
+  const { bytes, isComplete } = await readRemainder(socket);
 
-  expect(whole).toBe(true);
+  expect(isComplete).toBe(true);
   expect(bytes).toBeGreaterThan(12 * MIB);
 });
 
 test("a large response that is not read is aborted", async () => {
-  const url = await listening({ bounds: { stallMs: 200 } });
-  const socket = await batchUnread(url);
-  await vi.waitFor(async () => expect(await connections()).toBe(0), 10_000);
+  const url = await startListening({ bounds: { stallMs: 200 } });
+  const socket = await postBatchWithoutReading(url);
+  await vi.waitFor(async () => expect(await countConnections()).toBe(0), 10_000);
 
-  expect((await rest(socket)).whole).toBe(false);
+  expect((await readRemainder(socket)).isComplete).toBe(false);
 });
 
 test("unread responses over the memory budget are aborted, oldest first", async () => {
-  const url = await listening({ limits: { bodiesBytes: 20 * MIB }, bounds: { waitLimitMs: 0 } });
-  const eldest = await batchUnread(url);
+  const url = await startListening({
+    limits: { bodiesBytes: 20 * MIB },
+    bounds: { waitLimitMs: 0 },
+  });
+  const oldest = await postBatchWithoutReading(url);
   await vi.waitFor(() => expect(mesh?.tasks.size).toBe(24), 10_000);
-  const next = await batchUnread(url);
+  const next = await postBatchWithoutReading(url);
   // Wait until the second large response exists. Until then, the first could still be read in full.
-  await vi.waitFor(async () => expect(await connections()).toBe(1), 10_000);
+  await vi.waitFor(async () => expect(await countConnections()).toBe(1), 10_000);
 
-  expect((await rest(eldest)).whole).toBe(false);
-  expect((await rest(next)).whole).toBe(true);
+  expect((await readRemainder(oldest)).isComplete).toBe(false);
+  expect((await readRemainder(next)).isComplete).toBe(true);
 });
 
-function connections(): Promise<number> {
+function countConnections(): Promise<number> {
   return new Promise((resolve, reject) => {
     mesh?.app.server.getConnections((error, count) => {
       if (error === null) resolve(count);

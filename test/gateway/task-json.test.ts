@@ -59,10 +59,10 @@ it.each(Object.keys(OTHER) as (keyof Task)[])(
   (field) => {
     const changed = { ...TASK, [field]: OTHER[field] };
     taskJson({ ...TASK, createdAtMs: 1 });
-    const byItself = taskJson(changed);
+    const uncached = taskJson(changed);
     taskJson(TASK);
-    expect(taskJson(changed)).toBe(byItself);
-    expect(byItself).toBe(FIELDS.json(changed));
+    expect(taskJson(changed)).toBe(uncached);
+    expect(uncached).toBe(FIELDS.json(changed));
     expect(taskJson(TASK)).toBe(FIELDS.json(TASK));
   },
 );

@@ -22,7 +22,7 @@ const post = (payload: unknown, headers: Record<string, string> = {}) =>
   });
 const get = (url: string) => mesh.app.inject({ method: "GET", url });
 
-async function submitted(): Promise<string> {
+async function submitTask(): Promise<string> {
   const response = await post({ type: "process" });
   return response.json<{ id: string }>().id;
 }
@@ -111,10 +111,10 @@ describe("POST /tasks", () => {
     ["its type and data", { type: "resize" }, ["type", "data"]],
   ])(
     "reports that the task of a known Idempotency-Key differs in %s",
-    async (_, again, differs) => {
+    async (_, retried, differs) => {
       const body = { type: "process", data: { a: null, b: [1] }, idempotencyKey: "same" };
       const first = await post(body);
-      const second = await post({ ...again, idempotencyKey: "same" });
+      const second = await post({ ...retried, idempotencyKey: "same" });
 
       expect(second.statusCode).toBe(200);
       const warnings = differs?.includes("type")
@@ -157,10 +157,10 @@ describe("POST /tasks", () => {
 
 describe("GET /tasks/{id}", () => {
   it("returns a finished task with its attempts", async () => {
-    const id = await submitted();
+    const id = await submitTask();
     const before = mesh.tasks.get(id);
     if (before === undefined) throw new Error("the task was not stored");
-    const ended: Task = {
+    const finished: Task = {
       ...before,
       status: TaskStatus.DEAD,
       attempts: 1,
@@ -184,7 +184,7 @@ describe("GET /tasks/{id}", () => {
         },
       ],
     };
-    mesh.tasks.set(id, ended);
+    mesh.tasks.set(id, finished);
 
     expect((await get(`/tasks/${id}`)).json()).toMatchObject({
       status: "dead",
@@ -209,7 +209,7 @@ describe("GET /tasks/{id}", () => {
   });
 
   it("reads from a state that includes the client's own submission", async () => {
-    const id = await submitted();
+    const id = await submitTask();
 
     await get(`/tasks/${id}`);
 
@@ -222,7 +222,7 @@ describe("GET /tasks/{id}", () => {
     ["9500ms", 9_500],
     ["10", 10_000],
   ])("waits for %s", async (wait, waitMs) => {
-    const id = await submitted();
+    const id = await submitTask();
 
     await get(`/tasks/${id}?wait=${wait}&consistency=linearizable`);
 
@@ -235,7 +235,7 @@ describe("GET /tasks/{id}", () => {
 
   it("cancels a wait when the client disconnects", async () => {
     const url = await mesh.listen();
-    const id = await submitted();
+    const id = await submitTask();
     const reads = () => mesh.nodes.flatMap((node) => node.reads).filter((read) => read.id === id);
     for (const node of mesh.nodes) node.holdReads = true;
     const client = new AbortController();
@@ -254,7 +254,7 @@ describe("GET /tasks/{id}", () => {
 
 describe("the other task calls", () => {
   it("list tasks and pass on the filters", async () => {
-    await submitted();
+    await submitTask();
 
     const response = await get(
       "/tasks?status=dead,cancelled&type=a,b&queue=mail&worker=n1&to=2026-01-01T00:00:00Z" +
@@ -293,12 +293,12 @@ describe("the other task calls", () => {
   });
 
   it("cancel and retry a task", async () => {
-    const id = await submitted();
+    const id = await submitTask();
 
     const cancelled = await mesh.app.inject({ method: "DELETE", url: `/tasks/${id}` });
-    const again = await mesh.app.inject({ method: "POST", url: `/tasks/${id}/retry` });
+    const retried = await mesh.app.inject({ method: "POST", url: `/tasks/${id}/retry` });
 
     expect(cancelled.json()).toMatchObject({ id, status: "cancelled" });
-    expect(again.json()).toMatchObject({ id, status: "pending" });
+    expect(retried.json()).toMatchObject({ id, status: "pending" });
   });
 });

@@ -20,16 +20,19 @@ async function send(
 ) {
   const { hostname, port } = new URL(await mesh.listen());
   return new Promise<{ status: number; body: Record<string, unknown> }>((resolve, reject) => {
-    const all = { "content-type": "application/json", ...headers };
-    const request = httpRequest({ host: hostname, port, path, method, headers: all }, (answer) => {
-      const chunks: Buffer[] = [];
-      answer.on("data", (chunk: Buffer) => chunks.push(chunk));
-      answer.on("end", () => {
-        const text = Buffer.concat(chunks).toString();
-        const status = answer.statusCode ?? 0;
-        resolve({ status, body: JSON.parse(text) as Record<string, unknown> });
-      });
-    });
+    const allHeaders = { "content-type": "application/json", ...headers };
+    const request = httpRequest(
+      { host: hostname, port, path, method, headers: allHeaders },
+      (response) => {
+        const chunks: Buffer[] = [];
+        response.on("data", (chunk: Buffer) => chunks.push(chunk));
+        response.on("end", () => {
+          const text = Buffer.concat(chunks).toString();
+          const status = response.statusCode ?? 0;
+          resolve({ status, body: JSON.parse(text) as Record<string, unknown> });
+        });
+      },
+    );
     request.on("error", reject);
     // With a string body, Node.js would write the headers in the body's encoding.
     request.end(Buffer.from(body));
@@ -85,7 +88,7 @@ describe("JSON that would not round-trip", () => {
     ["1e999", "data.n is outside the supported number range"],
     ["9007199254740993", "data.n is outside the safe integer range"],
     ['{"a":1,"a":2}', 'data.n has a duplicate key "a"'],
-  ])("returns 400: %s", async (json, said) => {
+  ])("returns 400: %s", async (json, detail) => {
     const { status, body } = await send(
       "POST",
       "/tasks",
@@ -93,7 +96,7 @@ describe("JSON that would not round-trip", () => {
     );
 
     expect([status, body["code"]]).toEqual([400, "malformed_json"]);
-    expect(body["detail"]).toContain(said);
+    expect(body["detail"]).toContain(detail);
   });
 });
 
@@ -123,35 +126,37 @@ describe("a control character", () => {
 describe("the Idempotency-Key header", () => {
   it("is read as UTF-8 and matches the same key in a body", async () => {
     const { body } = await submitWithKey(asHeader("clé"));
-    const again = await send("POST", "/tasks", '{"type":"process","idempotencyKey":"clé"}');
+    const repeated = await send("POST", "/tasks", '{"type":"process","idempotencyKey":"clé"}');
 
     expect(body["idempotencyKey"]).toBe("clé");
-    expect([again.status, again.body["id"]]).toEqual([200, body["id"]]);
+    expect([repeated.status, repeated.body["id"]]).toEqual([200, body["id"]]);
   });
 
   it.each([
     ["in another encoding", "cl\u00e9", /UTF-8/],
     ["given twice", ["a1", "b1"], /only once/],
     ["with a control character", asHeader("a\u0085"), /control/],
-  ])("returns 422 %s", async (_what, key, said) => {
+  ])("returns 422 %s", async (_name, key, detail) => {
     const { status, body } = await submitWithKey(key);
 
     expect([status, body["field"]]).toEqual([422, "Idempotency-Key"]);
-    expect(body["detail"]).toMatch(said);
+    expect(body["detail"]).toMatch(detail);
     expect(mesh.tasks.size).toBe(0);
   });
 });
 
 it("no header is dropped from a request with thousands of headers", async () => {
-  const many = Object.fromEntries(Array.from({ length: 2_100 }, (_, at) => [at.toString(36), ""]));
+  const manyHeaders = Object.fromEntries(
+    Array.from({ length: 2_100 }, (_, at) => [at.toString(36), ""]),
+  );
   const first = await send("POST", "/tasks", '{"type":"process"}', {
-    ...many,
+    ...manyHeaders,
     "idempotency-key": "behind the others",
   });
-  const again = await submitWithKey("behind the others");
+  const repeated = await submitWithKey("behind the others");
 
-  expect([first.status, again.status]).toEqual([201, 200]);
-  expect(again.body["id"]).toBe(first.body["id"]);
+  expect([first.status, repeated.status]).toEqual([201, 200]);
+  expect(repeated.body["id"]).toBe(first.body["id"]);
 });
 
 describe("a query", () => {

@@ -12,7 +12,7 @@ afterAll(() => mesh.close());
 
 const get = (url: string) => mesh.app.inject({ method: "GET", url });
 
-async function submitted(): Promise<string> {
+async function submitTask(): Promise<string> {
   const payload = { type: "process" };
   const response = await mesh.app.inject({ method: "POST", url: "/tasks", payload });
   return response.json<{ id: string }>().id;
@@ -20,8 +20,8 @@ async function submitted(): Promise<string> {
 
 describe("GET /tasks/{id}/why", () => {
   it("includes only the fields relevant to each reason", async () => {
-    const id = await submitted();
-    const plain = {
+    const id = await submitTask();
+    const nodeSummary = {
       id: "n1",
       state: "active",
       running: 2,
@@ -29,9 +29,9 @@ describe("GET /tasks/{id}/why", () => {
       freeSlots: 0,
       relativeServiceTime: 1,
     };
-    const node = { ...plain, missingLabels: [] };
+    const node = { ...nodeSummary, missingLabels: [] };
     const attempt = { attempt: 1, workerId: "n1", fence: 41 };
-    const answer = {
+    const explanation = {
       ...{ id, status: TaskStatus.PENDING, queue: "mail", leaderId: "n1", term: 3 },
       reasons: [
         reason("queue_rate", "used up", { atMs: 1_700_000_000_000 }),
@@ -52,16 +52,16 @@ describe("GET /tasks/{id}/why", () => {
       redisAppliedIndex: 59,
       accepted: { index: 40, term: 3, traceId: "" },
     };
-    for (const one of mesh.nodes) one.why = answer;
+    for (const one of mesh.nodes) one.why = explanation;
 
     expect((await get(`/tasks/${id}/why`)).json()).toEqual({
       ...{ id, status: "pending", queue: "mail", leader: { id: "n1", term: 3 } },
       reasons: [
         { code: "queue_rate", message: "used up", at: "2023-11-14T22:13:20.000Z" },
-        { code: "no_free_slot", message: "full", nodes: [plain] },
+        { code: "no_free_slot", message: "full", nodes: [nodeSummary] },
         {
           ...{ code: "no_node_with_labels", message: "none", missingLabels: ["gpu"] },
-          nodes: [{ ...plain, missingLabels: ["gpu"] }],
+          nodes: [{ ...nodeSummary, missingLabels: ["gpu"] }],
         },
       ],
       attempts: [

@@ -4,7 +4,7 @@ import { cpSync, existsSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { findRedisServer } from "../../src/cli/launcher/redis/redis-server.js";
-import { buildCli, type Ended, packageRoot, plainEnvironment } from "../cli/built-cli.js";
+import { buildCli, type ProcessResult, packageRoot, plainEnvironment } from "../cli/built-cli.js";
 import { freePorts } from "../support/free-ports.js";
 import { waitFor } from "../support/wait-for.js";
 import { pressCtrlC, UserAccount } from "./user-account.js";
@@ -78,9 +78,9 @@ class Project {
   }
 
   /** Starts the mesh, and returns the function that stops it. */
-  async up(flags = ""): Promise<() => Promise<Ended>> {
+  async up(flags = ""): Promise<() => Promise<ProcessResult>> {
     const up = user.start(this.directory, `exec ${this.command} up ${flags}`, this.env);
-    await up.prints("taskmesh is ready");
+    await up.waitForOutput("taskmesh is ready");
     return () => pressCtrlC(up);
   }
 
@@ -136,7 +136,7 @@ describe("an unprivileged user behind a proxy", { timeout: TIMEOUT_MS }, () => {
     let stop = await project.up();
     writeFileSync(path.join(project.directory, "worker.mjs"), WORKER);
     const worker = user.start(project.directory, "exec node worker.mjs", project.env);
-    await worker.prints("started");
+    await worker.waitForOutput("started");
     const tasks = await project.submitTasks();
     await project.run(`${LOCAL_COMMAND} status`);
     await pressCtrlC(worker);
@@ -150,7 +150,7 @@ describe("an unprivileged user behind a proxy", { timeout: TIMEOUT_MS }, () => {
     expect([first.code, second.code]).toEqual([0, 0]);
     expect(first.stderr.includes("apt-get download, without root")).toBe(!hadRedis);
     expect(second.stderr).not.toContain("installing");
-    expect(user.proxied).toEqual([]);
+    expect(user.proxiedRequests).toEqual([]);
   });
 
   test("installs a tarball, and moves data out of the package with the printed command", async () => {

@@ -14,13 +14,13 @@ import {
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { ended, packageRoot, plainEnvironment } from "../cli/built-cli.js";
+import { waitForExit, packageRoot, plainEnvironment } from "../cli/built-cli.js";
 import { TestCertificates } from "../support/certificates.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { TestTokens } from "../support/tokens.js";
 import { waitFor } from "../support/wait-for.js";
 
-const SETUP_MS = 600_000;
+const SETUP_TIMEOUT_MS = 600_000;
 const PACKAGES = ["taskmesh-sdk", "taskmesh"];
 const ENTRIES = ["client", "worker", "outbox", "bullmq", "testing"];
 const TRACE_ID = "0af7651916cd43dd8448eb211c80319c";
@@ -105,7 +105,7 @@ let installed: string[];
 
 /** Runs a command that must succeed, and returns its standard output. */
 async function run(command: string, args: readonly string[], cwd = application): Promise<string> {
-  const { code, stdout, stderr } = await ended(spawn(command, args, { cwd, env }));
+  const { code, stdout, stderr } = await waitForExit(spawn(command, args, { cwd, env }));
   if (code !== 0) throw new Error(`${command} failed:\n${stdout}${stderr}`);
   return stdout.trim();
 }
@@ -162,7 +162,7 @@ beforeAll(async () => {
     credentials: { tls: certificates.folder, token: { file: path.join(home, "token") } },
   });
   writeFileSync(path.join(home, "token"), tokens.admin, { mode: 0o600 });
-}, SETUP_MS);
+}, SETUP_TIMEOUT_MS);
 
 afterAll(async () => {
   await mesh.close();

@@ -24,8 +24,8 @@ import { findRedisServer } from "../../src/cli/launcher/redis/redis-server.js";
 import {
   buildCli,
   cli,
-  type Ended,
-  ended,
+  type ProcessResult,
+  waitForExit,
   isRunning,
   packageRoot,
   startCli,
@@ -37,12 +37,12 @@ const TIMEOUT_MS = 120_000;
 
 let home: string;
 /** An environment whose PATH has only the programs that a test writes. */
-let bare: NodeJS.ProcessEnv;
+let minimalEnv: NodeJS.ProcessEnv;
 
 beforeAll(buildCli, TIMEOUT_MS);
 beforeEach(() => {
   home = mkdtempSync(path.join(tmpdir(), "taskmesh-start-up-"));
-  bare = { PATH: home, XDG_CACHE_HOME: home, TASKMESH_REDIS_SERVER: "" };
+  minimalEnv = { PATH: home, XDG_CACHE_HOME: home, TASKMESH_REDIS_SERVER: "" };
 });
 afterEach(() => rmSync(home, { recursive: true, force: true }));
 
@@ -63,11 +63,11 @@ async function meshEnvironment(): Promise<NodeJS.ProcessEnv> {
 
 describe("Ctrl+C during start-up", { timeout: TIMEOUT_MS }, () => {
   test("stops `up` and an installer that hangs", async (context) => {
-    if (findRedisServer(bare) !== undefined) context.skip("redis-server cannot be hidden");
+    if (findRedisServer(minimalEnv) !== undefined) context.skip("redis-server cannot be hidden");
     const pidFile = path.join(home, "pid");
     writeProgram("conda", `echo $$ > ${pidFile}; exec sleep 600`);
-    const up = startCli(["up"], { ...bare, ...(await meshEnvironment()) });
-    const result = ended(up);
+    const up = startCli(["up"], { ...minimalEnv, ...(await meshEnvironment()) });
+    const result = waitForExit(up);
     const pid = await waitFor(
       "the installer runs",
       () => Number(readFileSync(pidFile, "utf8")) || undefined,
@@ -77,7 +77,7 @@ describe("Ctrl+C during start-up", { timeout: TIMEOUT_MS }, () => {
 
     expect((await result).code).toBe(0);
     await waitFor("the installer exits", () => !isRunning(pid));
-    expect(readdirSync(userRedisDirectory(bare))).toEqual([]);
+    expect(readdirSync(userRedisDirectory(minimalEnv))).toEqual([]);
   });
 
   test("stops `up` while its configured proxy never responds", async (context) => {
@@ -92,7 +92,7 @@ describe("Ctrl+C during start-up", { timeout: TIMEOUT_MS }, () => {
       no_grpc_proxy: "localhost",
     });
     context.onTestFinished(() => void up.kill("SIGKILL"));
-    const result = ended(up);
+    const result = waitForExit(up);
     await once(proxy, "connection");
 
     up.kill("SIGINT");
@@ -106,14 +106,14 @@ test("installing Redis falls back to the next method, and keeps only a program t
   writeProgram("mamba", "exit 0");
   writeProgram("conda", 'mkdir -p "$4/bin" && cp "$0" "$4/bin/redis-server"');
 
-  const failures = await installRedisServer(() => undefined, bare);
+  const failures = await installRedisServer(() => undefined, minimalEnv);
 
   expect(failures).toEqual([
     "brew install redis failed: no network",
     expect.stringMatching(/^mamba.*ENOENT/),
   ]);
-  expect(readdirSync(userRedisDirectory(bare))).toHaveLength(2);
-  expect(existsSync(path.join(userRedisDirectory(bare), "redis-server"))).toBe(true);
+  expect(readdirSync(userRedisDirectory(minimalEnv))).toHaveLength(2);
+  expect(existsSync(path.join(userRedisDirectory(minimalEnv), "redis-server"))).toBe(true);
 });
 
 test.each([
@@ -134,8 +134,8 @@ test.each([
 describe("taskmesh worker", () => {
   test("relays arguments, signals and the exit code of the Python command", async () => {
     writeProgram("taskmesh-py", `trap 'exit 7' TERM; echo "$@"; while :; do sleep 0.1; done`);
-    const worker = startCli(["worker", "-A", "tasks"], bare);
-    const result = ended(worker);
+    const worker = startCli(["worker", "-A", "tasks"], minimalEnv);
+    const result = waitForExit(worker);
     await new Promise((resolve) => worker.stdout?.once("data", resolve));
 
     worker.kill("SIGTERM");
@@ -144,16 +144,16 @@ describe("taskmesh worker", () => {
   });
 
   test("names what is missing", async () => {
-    expect((await cli(["worker"], bare)).stderr).toContain("needs taskmesh-py on PATH");
+    expect((await cli(["worker"], minimalEnv)).stderr).toContain("needs taskmesh-py on PATH");
   });
 });
 
 describe("a package without a build", () => {
-  function runScript(name: string, env: NodeJS.ProcessEnv): Promise<Ended> {
+  function runScript(name: string, env: NodeJS.ProcessEnv): Promise<ProcessResult> {
     for (const folder of ["src/bootstrap", "src/lock"]) {
       cpSync(path.join(packageRoot, folder), path.join(home, folder), { recursive: true });
     }
-    return ended(spawn(process.execPath, [path.join(home, "src/bootstrap", name)], { env }));
+    return waitForExit(spawn(process.execPath, [path.join(home, "src/bootstrap", name)], { env }));
   }
 
   test("explains how to reinstall it", async () => {

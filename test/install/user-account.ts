@@ -15,29 +15,29 @@ import {
 import { type AddressInfo, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { type Ended, ended } from "../cli/built-cli.js";
+import { type ProcessResult, waitForExit } from "../cli/built-cli.js";
 
-const NOBODY = 65_534;
-const IDENTITY = process.getuid?.() === 0 ? { uid: NOBODY, gid: NOBODY } : undefined;
+const NOBODY_ID = 65_534;
+const IDENTITY = process.getuid?.() === 0 ? { uid: NOBODY_ID, gid: NOBODY_ID } : undefined;
 /** Redis, and the tools that would install it outside the account. */
 const HIDDEN_PROGRAMS = /^(redis-|valkey-|taskmesh|sudo$|brew$)/;
 
 export interface UserProcess {
   readonly child: ChildProcess;
-  readonly ended: Promise<Ended>;
+  readonly ended: Promise<ProcessResult>;
   /** Resolves once standard output contains `text`; rejects if the process exits first. */
-  prints(text: string): Promise<void>;
+  waitForOutput(text: string): Promise<void>;
 }
 
 export class UserAccount {
   readonly home = realpathSync(mkdtempSync(path.join(tmpdir(), "taskmesh-user-")));
   readonly env: NodeJS.ProcessEnv = { HOME: this.home };
   /** The first line of each request that reached the proxy. */
-  readonly proxied: string[] = [];
+  readonly proxiedRequests: string[] = [];
   readonly #processes: UserProcess[] = [];
   readonly #proxy = createServer((socket) => {
     socket.on("error", () => undefined);
-    socket.once("data", (data) => this.proxied.push(data.toString().split("\r")[0] ?? ""));
+    socket.once("data", (data) => this.proxiedRequests.push(data.toString().split("\r")[0] ?? ""));
   });
 
   static async create(): Promise<UserAccount> {
@@ -108,16 +108,16 @@ export class UserAccount {
       stdio: ["ignore", "pipe", "pipe"],
       detached: true,
     });
-    const result = ended(child);
+    const result = waitForExit(child);
     let stdout = "";
     child.stdout.on("data", (chunk: Buffer) => (stdout += chunk.toString()));
-    const prints = async (text: string): Promise<void> => {
+    const waitForOutput = async (text: string): Promise<void> => {
       while (!stdout.includes(text)) {
         const event = await Promise.race([once(child.stdout, "data"), result]);
         if ("code" in event) throw new Error(`${line} exited:\n${stdout}${event.stderr}`);
       }
     };
-    const started = { child, ended: result, prints };
+    const started = { child, ended: result, waitForOutput };
     this.#processes.push(started);
     return started;
   }
@@ -137,7 +137,7 @@ export class UserAccount {
 }
 
 /** Sends SIGINT to the process group, and waits for the exit. */
-export function pressCtrlC({ child, ended: result }: UserProcess): Promise<Ended> {
+export function pressCtrlC({ child, ended: result }: UserProcess): Promise<ProcessResult> {
   const isRunning = child.exitCode === null && child.signalCode === null;
   if (isRunning && child.pid !== undefined) process.kill(-child.pid, "SIGINT");
   return result;

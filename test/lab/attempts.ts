@@ -26,7 +26,9 @@ export function withRealCode(
   edit: readonly [string, string] = ["", ""],
 ): Solution {
   const exercise = exerciseNamed(name);
-  const sources = exercise.targets.map(({ file }) => relocated(path.join(packageRoot, file)));
+  const sources = exercise.targets.map(({ file }) =>
+    withAbsoluteImports(path.join(packageRoot, file)),
+  );
   if (!sources.some((source) => source.includes(edit[0]))) {
     throw new Error(`the source of "${name}" no longer contains: ${edit[0]}`);
   }
@@ -38,7 +40,7 @@ export function withRealCode(
 }
 
 /** A file's source, with its relative imports made absolute. */
-function relocated(file: string): string {
+function withAbsoluteImports(file: string): string {
   return readFileSync(file, "utf8").replace(/(?<=from )"(\.[^"]+)\.js"/g, (_, module: string) =>
     JSON.stringify(path.resolve(path.dirname(file), `${module}.ts`)),
   );

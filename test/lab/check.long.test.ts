@@ -32,7 +32,7 @@ const MISTAKES: readonly Mistake[] = [
   {
     name: "vote",
     mistake: "comparing logs by length",
-    edit: ["lastLogTerm === own.lastTerm ?", "true ?"],
+    edit: ["lastLogTerm === voterLog.lastTerm", "true"],
     breaks: "leader completeness",
   },
   {

@@ -3,14 +3,14 @@ import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { type Ended, ended, plainEnvironment } from "../cli/built-cli.js";
+import { type ProcessResult, waitForExit, plainEnvironment } from "../cli/built-cli.js";
 import { freePorts } from "../support/free-ports.js";
 import { MeshHttp } from "../support/mesh-http.js";
 import { waitFor } from "../support/wait-for.js";
 import { withBodies, withRealCode } from "./attempts.js";
 import { PLACEHOLDER } from "./stub.js";
 
-const READY_MS = 60_000;
+const READY_TIMEOUT_MS = 60_000;
 
 let directory = "";
 beforeEach(() => {
@@ -25,7 +25,7 @@ function start(args: readonly string[], env: NodeJS.ProcessEnv = {}): ChildProce
   });
 }
 
-const lab = (...args: string[]): Promise<Ended> => ended(start(args));
+const lab = (...args: string[]): Promise<ProcessResult> => waitForExit(start(args));
 
 test("an exercise is created, fails, passes and is listed as passed", async () => {
   expect((await lab("fence")).stdout).toContain("Created");
@@ -56,34 +56,37 @@ test.each([
 test("a real mesh runs the learner's code and removes its data when stopped", async () => {
   const marker = path.join(directory, "called");
   const record = `process.getBuiltinModule("node:fs").writeFileSync(${JSON.stringify(marker)}, "");`;
-  withRealCode(directory, "vote", ["const isFree =", `${record} const isFree =`]);
+  withRealCode(directory, "vote", [
+    "const hasVoteAvailable =",
+    `${record} const hasVoteAvailable =`,
+  ]);
   withRealCode(directory, "lease");
   const [gatewayPort, grpcPort] = await freePorts(4);
   const child = start(["mesh"], {
     TASKMESH_GATEWAY_PORT: String(gatewayPort),
     TASKMESH_GRPC_PORT: String(grpcPort),
   });
-  const end = ended(child);
+  const exited = waitForExit(child);
   let output = "";
   child.stdout?.on("data", (chunk: Buffer) => (output += chunk.toString()));
   try {
     const data = await waitFor(
       "the mesh is ready",
       () => /^ +data +(.+)$/m.exec(output)?.[1],
-      READY_MS,
+      READY_TIMEOUT_MS,
     );
     const http = new MeshHttp(`http://127.0.0.1:${gatewayPort}`);
     const { id } = await http.submit({ type: "process", data: "hello" });
 
-    expect((await http.ended(id)).status).toBe("completed");
+    expect((await http.waitUntilFinished(id)).status).toBe("completed");
     expect(output).toContain("your code for: vote (not passed), lease (not passed)");
     expect([existsSync(marker), existsSync(data)]).toEqual([true, true]);
 
     child.kill("SIGTERM");
-    await end;
+    await exited;
     expect(existsSync(data)).toBe(false);
   } finally {
     child.kill("SIGTERM");
-    await end;
+    await exited;
   }
 });

@@ -2,7 +2,7 @@
 import path from "node:path";
 import { parseArgs } from "node:util";
 import { packageRoot } from "../../src/bootstrap/setup.mjs";
-import { print, refuse } from "../support/command-flags.js";
+import { print, exitWithUsage } from "../support/command-flags.js";
 import { check } from "./check/check.js";
 import { type Exercise, EXERCISES, findExercise } from "./exercises.js";
 import { runMesh } from "./mesh.js";
@@ -36,7 +36,7 @@ export async function main(args: string[]): Promise<void> {
   if (values.help === true) print(USAGE);
   else if (command === undefined) list(scratch);
   else if (command === "mesh") await startMesh(scratch, names, values.nodes);
-  else if (names.length > 0) refuse("Name one exercise at a time.", USAGE);
+  else if (names.length > 0) exitWithUsage("Name one exercise at a time.", USAGE);
   else await createOrCheck(scratch, exerciseNamed(command));
 }
 
@@ -44,13 +44,15 @@ function readArguments(args: string[]): Arguments {
   try {
     return parseArgs({ args, options: FLAGS, allowPositionals: true });
   } catch (error) {
-    return refuse(error instanceof Error ? error.message : String(error), USAGE);
+    return exitWithUsage(error instanceof Error ? error.message : String(error), USAGE);
   }
 }
 
 function exerciseNamed(name: string): Exercise {
   const known = EXERCISES.map((exercise) => exercise.name).join(", ");
-  return findExercise(name) ?? refuse(`Unknown exercise "${name}". Choose from: ${known}.`, USAGE);
+  return (
+    findExercise(name) ?? exitWithUsage(`Unknown exercise "${name}". Choose from: ${known}.`, USAGE)
+  );
 }
 
 function list(scratch: Scratch): void {
@@ -92,8 +94,8 @@ async function startMesh(
   const exercises =
     names.length > 0 ? [...new Set(names)].map(exerciseNamed) : EXERCISES.filter(isStarted);
   const missing = exercises.find((exercise) => !isStarted(exercise));
-  if (missing !== undefined) refuse(`You have not started "${missing.name}" yet.`, USAGE);
-  if (exercises.length === 0) refuse("You have not started an exercise yet.", USAGE);
+  if (missing !== undefined) exitWithUsage(`You have not started "${missing.name}" yet.`, USAGE);
+  if (exercises.length === 0) exitWithUsage("You have not started an exercise yet.", USAGE);
   const labels = exercises.map((one) =>
     scratch.progressOf(one) === "passed" ? one.name : `${one.name} (not passed)`,
   );

@@ -9,10 +9,10 @@ import { packageRoot } from "../../src/bootstrap/setup.mjs";
 import { CompileError, type Solution, substitute } from "./substitute.js";
 
 /** The files that the built product reads at run time, relative to its package. */
-const COPIED = ["package.json", "cluster.config.json", "dist"];
-const LINKED = ["node_modules", "proto"];
+const COPIED_PATHS = ["package.json", "cluster.config.json", "dist"];
+const LINKED_PATHS = ["node_modules", "proto"];
 /** Files in `dist` that are rebuilt or not needed. */
-const SKIPPED = /[\\/]dist[\\/]chunks$|\.d\.ts$|\.map$/;
+const SKIPPED_FILES = /[\\/]dist[\\/]chunks$|\.d\.ts$|\.map$/;
 
 /** Runs until the mesh is stopped. Its data is temporary too, because faulty code may corrupt it. */
 export async function runMesh(
@@ -29,13 +29,14 @@ export async function runMesh(
 }
 
 async function buildPackage(directory: string, solutions: readonly Solution[]): Promise<void> {
-  for (const name of COPIED) {
+  for (const name of COPIED_PATHS) {
     cpSync(path.join(packageRoot, name), path.join(directory, name), {
       recursive: true,
-      filter: (file) => !SKIPPED.test(file),
+      filter: (file) => !SKIPPED_FILES.test(file),
     });
   }
-  for (const name of LINKED) symlinkSync(path.join(packageRoot, name), path.join(directory, name));
+  for (const name of LINKED_PATHS)
+    symlinkSync(path.join(packageRoot, name), path.join(directory, name));
   const config = (await loadConfig(
     path.join(packageRoot, "rolldown.config.ts"),
   )) as RolldownOptions;

@@ -14,10 +14,10 @@ import { waitFor } from "../support/wait-for.js";
 const example = path.join(packageRoot, "docs/examples/go-worker");
 const buf = path.join(packageRoot, "node_modules/.bin/buf");
 /** Go also has to compile the protobuf generator and gRPC. */
-const BUILD_MS = 600_000;
+const BUILD_TIMEOUT_MS = 600_000;
 
 // Do not download missing modules or toolchains. `.ci/run` does that.
-const inExample = (...command: string[]) =>
+const runInExample = (...command: string[]) =>
   runProgram("env", ["-C", example, "GOPROXY=off", "GOTOOLCHAIN=local", ...command]);
 
 /** Outlasts every test, so a takeover can only come from crash detection. */
@@ -28,22 +28,22 @@ const program = path.join(folder, "worker");
 let hasGo = false;
 
 beforeAll(async () => {
-  hasGo = (await inExample("go", "mod", "download")).ok;
+  hasGo = (await runInExample("go", "mod", "download")).ok;
   if (!hasGo) return;
   for (const command of [
     [buf, "generate"],
     ["go", "vet", "."],
     ["go", "build", "-o", program],
   ]) {
-    expect(await inExample(...command)).toMatchObject({ ok: true });
+    expect(await runInExample(...command)).toMatchObject({ ok: true });
   }
-}, BUILD_MS);
+}, BUILD_TIMEOUT_MS);
 beforeEach(({ skip }) => {
   if (!hasGo) skip("Go with the modules of docs/examples/go-worker is missing");
 });
 afterAll(() => rmSync(folder, { recursive: true }));
 
-async function meshWith(leaseMs: number | undefined, nodes = 1): Promise<TestMesh> {
+async function startMeshWithLease(leaseMs: number | undefined, nodes = 1): Promise<TestMesh> {
   const mesh = await startMesh({ nodes, worker: { leaseMs } });
   onTestFinished(() => mesh.close());
   return mesh;
@@ -55,9 +55,9 @@ async function startWorker(address: string) {
   onTestFinished(() => void child.kill("SIGKILL"));
   let log = "";
   child.stderr.on("data", (chunk: Buffer) => (log += chunk.toString()));
-  const logs = (text: string) => expect.poll(() => log).toContain(text);
-  await logs("takes tasks");
-  return { child, logs };
+  const waitForLog = (text: string) => expect.poll(() => log).toContain(text);
+  await waitForLog("takes tasks");
+  return { child, logs: waitForLog };
 }
 
 /** A TCP proxy for a node. `stop` closes its connections and its port. */
@@ -78,7 +78,7 @@ async function proxyTo(address: string) {
 }
 
 /** Waits until the node has the worker's presence stream, and has served the worker once more since. */
-async function witnessed(mesh: TestMesh, taskId: string): Promise<void> {
+async function waitForPresence(mesh: TestMesh, taskId: string): Promise<void> {
   const workerId = await ownerOf(mesh, taskId);
   await waitFor(
     "the worker is present",
@@ -89,31 +89,36 @@ async function witnessed(mesh: TestMesh, taskId: string): Promise<void> {
         });
       }),
   );
-  await mesh.http.ended((await mesh.http.submit({ type: "upper", data: "" })).id);
+  await mesh.http.waitUntilFinished((await mesh.http.submit({ type: "upper", data: "" })).id);
 }
 
 function ownerOf(mesh: TestMesh, taskId: string): Promise<string> {
-  return waitFor("the task has an owner", async () => (await mesh.http.task(taskId)).workerId ?? undefined);
+  return waitFor(
+    "the task has an owner",
+    async () => (await mesh.http.task(taskId)).workerId ?? undefined,
+  );
 }
 
 test("a frozen worker keeps its task on the default lease", async () => {
-  const mesh = await meshWith(undefined);
-  const { child, logs } = await startWorker(mesh.addressOf("n1"));
+  const mesh = await startMeshWithLease(undefined);
+  const { child, logs: waitForLog } = await startWorker(mesh.addressOf("n1"));
   const { id } = await mesh.http.submit({ type: "wait", data: 4_000 });
-  await logs("waiting");
+  await waitForLog("waiting");
 
   child.kill("SIGSTOP");
-  await mesh.countsAsLost(await ownerOf(mesh, id));
+  await mesh.waitUntilLost(await ownerOf(mesh, id));
   child.kill("SIGCONT");
 
-  expect(await mesh.http.ended(id)).toMatchObject({ history: [{ outcome: "completed" }] });
+  expect(await mesh.http.waitUntilFinished(id)).toMatchObject({
+    history: [{ outcome: "completed" }],
+  });
 });
 
 test("a killed worker's task runs elsewhere without waiting for the lease", async () => {
-  const mesh = await meshWith(HOUR_MS, 3);
+  const mesh = await startMeshWithLease(HOUR_MS, 3);
   const { child } = await startWorker(mesh.addressOf("n1"));
   const { id } = await mesh.http.submit({ type: "wait", data: HOUR_MS });
-  await witnessed(mesh, id);
+  await waitForPresence(mesh, id);
   const successor = await startWorker(mesh.addressOf("n2"));
 
   child.kill("SIGKILL");
@@ -123,31 +128,31 @@ test("a killed worker's task runs elsewhere without waiting for the lease", asyn
 });
 
 test("a worker that cannot reopen its connections aborts its task", async () => {
-  const mesh = await meshWith(HOUR_MS);
+  const mesh = await startMeshWithLease(HOUR_MS);
   const proxy = await proxyTo(mesh.addressOf("n1"));
-  const { logs } = await startWorker(proxy.address);
+  const { logs: waitForLog } = await startWorker(proxy.address);
   const { id } = await mesh.http.submit({ type: "wait", data: HOUR_MS });
-  await witnessed(mesh, id);
+  await waitForPresence(mesh, id);
 
   proxy.stop();
 
-  await logs("aborted: all connections to the mesh were closed");
+  await waitForLog("aborted: all connections to the mesh were closed");
 });
 
 test("a worker aborts its task when the lease expires while no node is running", async () => {
   const mesh = await startMesh({ nodes: 1, worker: { leaseMs: 2_000, fastTakeover: false } });
   onTestFinished(() => mesh.close());
-  const { logs } = await startWorker(mesh.addressOf("n1"));
+  const { logs: waitForLog } = await startWorker(mesh.addressOf("n1"));
   await mesh.http.submit({ type: "wait", data: HOUR_MS });
-  await logs("waiting");
+  await waitForLog("waiting");
 
   await mesh.stopNode("n1");
 
-  await logs("aborted: the lease had run out");
+  await waitForLog("aborted: the lease had run out");
 });
 
 test("the Go worker runs tasks", async () => {
-  const mesh = await meshWith(undefined);
+  const mesh = await startMeshWithLease(undefined);
   await startWorker(mesh.addressOf("n1"));
 
   const tasks = await Promise.all(
@@ -155,6 +160,9 @@ test("the Go worker runs tasks", async () => {
   );
 
   for (const { id } of tasks) {
-    expect(await mesh.http.ended(id)).toMatchObject({ result: { upper: "HELLO" }, attempts: 1 });
+    expect(await mesh.http.waitUntilFinished(id)).toMatchObject({
+      result: { upper: "HELLO" },
+      attempts: 1,
+    });
   }
 });

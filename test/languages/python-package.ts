@@ -8,8 +8,8 @@ import { MeshProcess } from "../support/mesh-process.js";
 import { runProgram } from "../support/run-program.js";
 import { TestTokens } from "../support/tokens.js";
 
-const INSTALL_MS = 300_000;
-export const RUN_MS = 600_000;
+const INSTALL_TIMEOUT_MS = 300_000;
+export const RUN_TIMEOUT_MS = 600_000;
 export const SLOW_TESTS = [
   "tests/test_hosts.py",
   "tests/test_pool.py",
@@ -32,7 +32,7 @@ export class PythonPackage {
     this.#root = path.join(packageRoot, "node_modules/.cache/taskmesh-python", name);
     this.#folder = path.join(this.#root, "clients/python");
     this.#python = path.join(this.#root, "venv/bin/python");
-    beforeAll(() => this.#install(), INSTALL_MS);
+    beforeAll(() => this.#install(), INSTALL_TIMEOUT_MS);
   }
 
   get interpreter(): string {
@@ -45,7 +45,7 @@ export class PythonPackage {
 
   /** Runs `python -m` in the package's directory and expects success. */
   async run(args: readonly string[], variables: readonly string[] = []): Promise<void> {
-    await succeeds("env", "-C", this.#folder, ...variables, this.#python, "-m", ...args);
+    await expectSuccess("env", "-C", this.#folder, ...variables, this.#python, "-m", ...args);
   }
 
   /** Runs pytest against a new mesh that requires a token. */
@@ -80,7 +80,7 @@ export class PythonPackage {
       variables.push(`PYTHONPATH=${target}`);
     }
     const folder = path.join(this.#folder, "django_tests");
-    await succeeds("env", "-C", folder, ...variables, python ?? this.#python, "-m", ...PYTEST);
+    await expectSuccess("env", "-C", folder, ...variables, python ?? this.#python, "-m", ...PYTEST);
   }
 
   async #install(): Promise<void> {
@@ -95,7 +95,7 @@ export class PythonPackage {
       cpSync(path.join(packageRoot, source), copy, { recursive: true });
     }
     if (!existsSync(this.#python))
-      await succeeds("python3", "-m", "venv", path.join(this.#root, "venv"));
+      await expectSuccess("python3", "-m", "venv", path.join(this.#root, "venv"));
     const requirements = path.join(this.#folder, "requirements-dev.txt");
     if (!(await runProgram(this.#python, ["-m", ...INSTALL, "-r", requirements])).ok) {
       this.#missing = "PyPI, for clients/python/requirements-dev.txt,";
@@ -105,7 +105,7 @@ export class PythonPackage {
   }
 }
 
-async function succeeds(program: string, ...args: string[]): Promise<void> {
+async function expectSuccess(program: string, ...args: string[]): Promise<void> {
   const { ok, output } = await runProgram(program, args);
   expect(ok, output).toBe(true);
 }

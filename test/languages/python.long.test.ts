@@ -7,31 +7,35 @@ import { hasPostgres, startPostgres } from "../../bench/systems/postgres.js";
 import { packageRoot } from "../cli/built-cli.js";
 import { codeBlocks } from "../docs/code-blocks.js";
 import { ShellCommand } from "../docs/shell-command.js";
-import { PythonPackage, RUN_MS, SLOW_TESTS } from "./python-package.js";
+import { PythonPackage, RUN_TIMEOUT_MS, SLOW_TESTS } from "./python-package.js";
 
 const python = new PythonPackage("long");
 /** `.ci/run` installs it. */
 const django6Python = process.env["TASKMESH_TEST_DJANGO6_PYTHON"];
 
-test("works in web servers and with a process pool", { timeout: RUN_MS }, async (context) => {
-  python.skipIfMissing(context);
-  await python.testWithMesh(SLOW_TESTS);
-});
+test(
+  "works in web servers and with a process pool",
+  { timeout: RUN_TIMEOUT_MS },
+  async (context) => {
+    python.skipIfMissing(context);
+    await python.testWithMesh(SLOW_TESTS);
+  },
+);
 
-test.concurrent("works in Django 5.2", { timeout: RUN_MS }, async (context) => {
+test.concurrent("works in Django 5.2", { timeout: RUN_TIMEOUT_MS }, async (context) => {
   python.skipIfMissing(context);
   if (!hasPostgres()) context.skip("PostgreSQL is missing");
   await python.testDjango(await postgresUrl(context));
 });
 
-test.concurrent("works in Django 6", { timeout: RUN_MS }, async (context) => {
+test.concurrent("works in Django 6", { timeout: RUN_TIMEOUT_MS }, async (context) => {
   python.skipIfMissing(context);
   if (!hasPostgres()) context.skip("PostgreSQL is missing");
   if (django6Python === undefined) context.skip("TASKMESH_TEST_DJANGO6_PYTHON is missing");
   await python.testDjango(await postgresUrl(context), django6Python);
 });
 
-test("the Django recipe prints the page's output", { timeout: RUN_MS }, async (context) => {
+test("the Django recipe prints the page's output", { timeout: RUN_TIMEOUT_MS }, async (context) => {
   python.skipIfMissing(context);
   const blocks = (language: string) => codeBlocks("recipes/django.md", language);
   const folder = path.join(packageRoot, "docs/examples/recipes");
@@ -44,9 +48,9 @@ test("the Django recipe prints the page's output", { timeout: RUN_MS }, async (c
   };
   const [worker = "", client = ""] = blocks("sh");
 
-  await new ShellCommand(worker, folder, env).prints("takes tasks");
+  await new ShellCommand(worker, folder, env).waitForOutput("takes tasks");
 
-  expect([await new ShellCommand(client, folder, env).exits()]).toEqual(blocks("text"));
+  expect([await new ShellCommand(client, folder, env).expectExit()]).toEqual(blocks("text"));
 });
 
 async function postgresUrl(context: TestContext): Promise<string> {

@@ -3,7 +3,7 @@ import { fileURLToPath } from "node:url";
 import { onTestFinished, test } from "vitest";
 import { TestCertificates } from "../support/certificates.js";
 import { startMesh } from "../support/start-mesh.js";
-import { PythonPackage, RUN_MS, SLOW_TESTS } from "./python-package.js";
+import { PythonPackage, RUN_TIMEOUT_MS, SLOW_TESTS } from "./python-package.js";
 
 const COMPATIBILITY = fileURLToPath(new URL("../compatibility", import.meta.url));
 const python = new PythonPackage("short");
@@ -12,32 +12,32 @@ test.for([
   ["passes the type check", "mypy"],
   ["passes the linter", "ruff", "check", "--no-respect-gitignore", ".", COMPATIBILITY],
   ["is formatted", "ruff", "format", "--check", "--no-respect-gitignore"],
-] as const)("%s", { timeout: RUN_MS }, async ([, ...args], context) => {
+] as const)("%s", { timeout: RUN_TIMEOUT_MS }, async ([, ...args], context) => {
   python.skipIfMissing(context);
   await python.run(args);
 });
 
-test("submits and runs tasks despite failures", { timeout: RUN_MS }, async (context) => {
+test("submits and runs tasks despite failures", { timeout: RUN_TIMEOUT_MS }, async (context) => {
   python.skipIfMissing(context);
   await python.testWithMesh(SLOW_TESTS.map((file) => `--ignore=${file}`));
 });
 
-test("authenticates with a TLS certificate", { timeout: RUN_MS }, async (context) => {
+test("authenticates with a TLS certificate", { timeout: RUN_TIMEOUT_MS }, async (context) => {
   python.skipIfMissing(context);
-  const holders = [{ role: "node", id: "n1" }, { role: "gateway" }, { role: "client" }] as const;
-  const certificates = await TestCertificates.create("test", holders);
+  const identities = [{ role: "node", id: "n1" }, { role: "gateway" }, { role: "client" }] as const;
+  const certificates = await TestCertificates.create("test", identities);
   // As in Kubernetes, the certificate does not contain the address of the node.
-  await certificates.issue(holders[0], undefined, []);
-  const secured = await startMesh({ nodes: 1, certificates });
-  const place = [
-    `TASKMESH_TLS_NODE=${secured.addressOf("n1")}`,
+  await certificates.issue(identities[0], undefined, []);
+  const tlsMesh = await startMesh({ nodes: 1, certificates });
+  const variables = [
+    `TASKMESH_TLS_NODE=${tlsMesh.addressOf("n1")}`,
     `TASKMESH_TLS_FOLDER=${certificates.folder}`,
   ];
 
   onTestFinished(async () => {
-    await secured.close();
+    await tlsMesh.close();
     certificates.remove();
   }, 60_000);
 
-  await python.run(["pytest", "--quiet", "tests/test_tls.py"], place);
+  await python.run(["pytest", "--quiet", "tests/test_tls.py"], variables);
 });

@@ -14,25 +14,25 @@ beforeAll(async () => {
 afterAll(() => mesh.close(), 60_000);
 
 /** Returns the message of a call's INVALID_ARGUMENT error. */
-function refused<Request, Response>(
+function rejectionMessage<Request, Response>(
   stub: UnaryStub<Request, Response>,
   request: Request,
 ): Promise<string> {
   return new Promise((resolve, reject) => {
-    const bounds = { deadline: Date.now() + 10_000 };
-    stub(request, new Metadata(), bounds, (error) => {
+    const callOptions = { deadline: Date.now() + 10_000 };
+    stub(request, new Metadata(), callOptions, (error) => {
       if (error?.code === status.INVALID_ARGUMENT) resolve(problemOf(error)?.message ?? "");
       else reject(error ?? new Error("the call unexpectedly succeeded"));
     });
   });
 }
 
-const everything = ListTasksRequest.decode(new Uint8Array());
+const LIST_ALL = ListTasksRequest.decode(new Uint8Array());
 
 test("an unknown status is rejected", async () => {
   const { tasks } = mesh.at(await mesh.follower());
 
-  const message = await refused(tasks.listTasks.bind(tasks), { ...everything, status: 99 });
+  const message = await rejectionMessage(tasks.listTasks.bind(tasks), { ...LIST_ALL, status: 99 });
 
   expect(message).toBe("status 99 is not a valid mesh.v1.TaskStatus");
 });
@@ -41,10 +41,12 @@ test("an invalid queue name is rejected by every call that takes one", async () 
   const { tasks, queues } = mesh.at(await mesh.follower());
   const rule = /must be 1 to 63 letters/;
 
-  expect(await refused(tasks.listTasks.bind(tasks), { ...everything, queue: "a b" })).toMatch(rule);
-  expect(await refused(queues.getQueue.bind(queues), { name: "a b" })).toMatch(rule);
+  expect(
+    await rejectionMessage(tasks.listTasks.bind(tasks), { ...LIST_ALL, queue: "a b" }),
+  ).toMatch(rule);
+  expect(await rejectionMessage(queues.getQueue.bind(queues), { name: "a b" })).toMatch(rule);
   const selection = { ids: [], type: "", queue: "a b", limit: 0 };
-  expect(await refused(tasks.dropDeadLetters.bind(tasks), { selection })).toMatch(rule);
+  expect(await rejectionMessage(tasks.dropDeadLetters.bind(tasks), { selection })).toMatch(rule);
   expect((await mesh.http.call("GET", "/queues/a%20b")).status).toBe(422);
 });
 

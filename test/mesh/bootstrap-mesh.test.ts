@@ -47,12 +47,12 @@ describe("five nodes that start simultaneously on an empty Redis", () => {
 
     expect((await clusterAt(mesh, "n1")).meshId).toBe(meshId);
     const { id } = await mesh.http.submit({ type: "process" });
-    expect(await mesh.http.ended(id)).toMatchObject({ status: "completed" });
+    expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ status: "completed" });
   });
 
   test("are joined by a sixth, which replicates the log and runs tasks", async () => {
     await mesh.startNode("n6");
-    await mesh.whole(6);
+    await mesh.ready(6);
 
     const workers = await mesh.http.workers();
     expect(workers.find(({ id }) => id === "n6")).toMatchObject({ role: "learner" });
@@ -66,23 +66,23 @@ describe("five nodes that start simultaneously on an empty Redis", () => {
 });
 
 describe("a node with the state of one mesh", () => {
-  let own: TestMesh;
-  let other: TestMesh;
+  let mesh: TestMesh;
+  let otherMesh: TestMesh;
   beforeAll(async () => {
-    own = await startMesh({ nodes: 1 });
-    other = await startMesh({ nodes: 1 });
+    mesh = await startMesh({ nodes: 1 });
+    otherMesh = await startMesh({ nodes: 1 });
   }, 60_000);
   afterAll(async () => {
-    await own.close();
-    await other.close();
+    await mesh.close();
+    await otherMesh.close();
   }, 60_000);
 
   test("rejects another mesh's registry and names both meshes in one line", async () => {
-    const { meshId } = await clusterAt(own, "n1");
-    const { meshId: otherId } = await clusterAt(other, "n1");
-    await own.stopNode("n1");
+    const { meshId } = await clusterAt(mesh, "n1");
+    const { meshId: otherId } = await clusterAt(otherMesh, "n1");
+    await mesh.stopNode("n1");
 
-    const start = own.startNode("n1", { redis: other.config.redis });
+    const start = mesh.startNode("n1", { redis: otherMesh.config.redis });
 
     await expect(start).rejects.toMatchObject({
       name: "NodeFailure",

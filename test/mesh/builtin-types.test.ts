@@ -29,5 +29,5 @@ test("without built-in types, tasks wait for the application's worker", async ()
   onTestFinished(() => worker.stop());
   await worker.start();
 
-  expect(await mesh.http.ended(id)).toMatchObject({ result: "from the application" });
+  expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ result: "from the application" });
 }, 60_000);

@@ -3,7 +3,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import type { ProblemView, TaskView } from "../support/mesh-http.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 
-interface Done {
+interface ActionResult {
   readonly count: number;
   readonly ids: readonly string[];
   readonly nextCursor: string | null;
@@ -21,10 +21,11 @@ beforeAll(async () => {
 }, 60_000);
 afterAll(() => mesh.close(), 60_000);
 
-const act = (body: object) => mesh.http.expectOk<Done>("POST", "/tasks/actions", body);
+const runAction = (body: object) =>
+  mesh.http.expectOk<ActionResult>("POST", "/tasks/actions", body);
 
 /** Pauses a queue and submits `count` tasks to it. */
-async function waiting(queue: string, count: number): Promise<readonly TaskView[]> {
+async function submitToPausedQueue(queue: string, count: number): Promise<readonly TaskView[]> {
   await mesh.http.expectOk("POST", `/queues/${queue}/pause`);
   const tasks: TaskView[] = [];
   for (let i = 0; i < count; i += 1) {
@@ -36,33 +37,35 @@ const statusesOf = async (queue: string) =>
   (await mesh.http.tasksOf(queue)).map(({ status }) => status);
 
 test("counts matching tasks, cancels them page by page and leaves the others alone", async () => {
-  await waiting("cancelled", 5);
-  await waiting("kept", 1);
+  await submitToPausedQueue("cancelled", 5);
+  await submitToPausedQueue("kept", 1);
   const filter = { queue: "cancelled", q: "ORDER" };
 
-  const { count } = await act({ action: "cancel", filter, dryRun: true });
+  const { count } = await runAction({ action: "cancel", filter, dryRun: true });
   expect(count).toBe(5);
   expect(await statusesOf("cancelled")).toEqual(Array(5).fill("pending"));
 
-  const first = await act({ action: "cancel", filter, limit: 3 });
+  const first = await runAction({ action: "cancel", filter, limit: 3 });
   expect(first.count).toBe(3);
-  const rest = await act({ action: "cancel", filter, limit: 3, cursor: first.nextCursor });
+  const rest = await runAction({ action: "cancel", filter, limit: 3, cursor: first.nextCursor });
   expect(rest).toMatchObject({ count: 2, nextCursor: null });
   expect(await statusesOf("cancelled")).toEqual(Array(5).fill("cancelled"));
   expect(await statusesOf("kept")).toEqual(["pending"]);
 });
 
 test("a call repeated with the same key changes nothing more and returns the same response", async () => {
-  await waiting("repeated", 4);
+  await submitToPausedQueue("repeated", 4);
   const body = { action: "cancel", filter: { queue: "repeated" }, limit: 2 };
-  const call = (asked: object) =>
-    mesh.http.call<Done>("POST", "/tasks/actions", asked, { "idempotency-key": "cancel-2" });
+  const call = (request: object) =>
+    mesh.http.call<ActionResult>("POST", "/tasks/actions", request, {
+      "idempotency-key": "cancel-2",
+    });
 
   const first = await call(body);
-  const again = await call(body);
+  const repeated = await call(body);
 
   expect(first.body.count).toBe(2);
-  expect(again.body).toEqual(first.body);
+  expect(repeated.body).toEqual(first.body);
   expect((await statusesOf("repeated")).sort()).toEqual([
     ...["cancelled", "cancelled", "pending", "pending"],
   ]);
@@ -71,22 +74,28 @@ test("a call repeated with the same key changes nothing more and returns the sam
 });
 
 test("cancelled tasks are retried by ID, or by a filter that names their status", async () => {
-  const [one, two] = await waiting("again", 2);
+  const [one, two] = await submitToPausedQueue("again", 2);
   const filter = { queue: "again" };
-  await act({ action: "cancel", filter });
+  await runAction({ action: "cancel", filter });
 
-  expect((await act({ action: "retry", filter })).count).toBe(0);
-  expect((await act({ action: "retry", ids: [one?.id] })).ids).toEqual([one?.id]);
-  const named = await act({ action: "retry", filter: { ...filter, status: "cancelled" } });
-  expect(named.ids).toEqual([two?.id]);
+  expect((await runAction({ action: "retry", filter })).count).toBe(0);
+  expect((await runAction({ action: "retry", ids: [one?.id] })).ids).toEqual([one?.id]);
+  const byStatus = await runAction({ action: "retry", filter: { ...filter, status: "cancelled" } });
+  expect(byStatus.ids).toEqual([two?.id]);
   expect(await statusesOf("again")).toEqual(["pending", "pending"]);
 });
 
 test("dead letters are grouped by type and error, and a group is dropped", async () => {
-  const bad = ["no number", "none either"].map((data) => ({ type: "sleep", data, queue: "dead" }));
+  const invalidTasks = ["no number", "none either"].map((data) => ({
+    type: "sleep",
+    data,
+    queue: "dead",
+  }));
   const failing = { type: "fail", data: { times: 9 }, queue: "dead", maxAttempts: 1 };
-  for (const task of [...bad, failing]) {
-    expect((await mesh.http.ended((await mesh.http.submit(task)).id)).status).toBe("dead");
+  for (const task of [...invalidTasks, failing]) {
+    expect((await mesh.http.waitUntilFinished((await mesh.http.submit(task)).id)).status).toBe(
+      "dead",
+    );
   }
 
   const groups = async () =>
@@ -98,7 +107,7 @@ test("dead letters are grouped by type and error, and a group is dropped", async
     { type: "fail", count: 1 },
   ]);
 
-  const dropped = await act({ action: "drop", filter: { group: sleep?.id } });
+  const dropped = await runAction({ action: "drop", filter: { group: sleep?.id } });
   expect(dropped.count).toBe(2);
   expect(await groups()).toEqual([fail]);
 });
@@ -106,19 +115,21 @@ test("dead letters are grouped by type and error, and a group is dropped", async
 test("tasks are found by the node that ran them, by time and by key", async () => {
   const task = { type: "process", queue: "found", idempotencyKey: "invoice-9" };
   const { id } = await mesh.http.submit(task);
-  const { workerId, createdAt } = await mesh.http.ended(id);
-  const found = async (query: Record<string, string>) => {
+  const { workerId, createdAt } = await mesh.http.waitUntilFinished(id);
+  const searchIds = async (query: Record<string, string>) => {
     const search = new URLSearchParams(query).toString();
     const { tasks } = await mesh.http.expectOk<{ tasks: TaskView[] }>("GET", `/tasks?${search}`);
     return tasks.map((one) => one.id);
   };
 
-  expect(await found({ q: "invoice-9" })).toEqual([id]);
-  expect(await found({ q: id })).toEqual([id]);
-  expect(await found({ queue: "found,none", worker: workerId ?? "" })).toEqual([id]);
-  expect(await found({ queue: "found", from: createdAt })).toEqual([id]);
-  expect(await found({ queue: "found", to: createdAt })).toEqual([]);
-  expect(await found({ queue: "found", order: "oldest", status: "completed,dead" })).toEqual([id]);
+  expect(await searchIds({ q: "invoice-9" })).toEqual([id]);
+  expect(await searchIds({ q: id })).toEqual([id]);
+  expect(await searchIds({ queue: "found,none", worker: workerId ?? "" })).toEqual([id]);
+  expect(await searchIds({ queue: "found", from: createdAt })).toEqual([id]);
+  expect(await searchIds({ queue: "found", to: createdAt })).toEqual([]);
+  expect(await searchIds({ queue: "found", order: "oldest", status: "completed,dead" })).toEqual([
+    id,
+  ]);
 });
 
 test.each([
@@ -132,7 +143,7 @@ test.each([
   [{ action: "retry", filter: {}, descendants: true }, "descendants"],
   [{ action: "retry", filter: {}, cursor: "x" }, "cursor"],
 ])("%j is rejected and names %s", async (body, field) => {
-  const answer = await mesh.http.call<ProblemView>("POST", "/tasks/actions", body);
+  const response = await mesh.http.call<ProblemView>("POST", "/tasks/actions", body);
 
-  expect(answer).toMatchObject({ status: 422, body: { field } });
+  expect(response).toMatchObject({ status: 422, body: { field } });
 });

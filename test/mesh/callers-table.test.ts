@@ -5,7 +5,10 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { GRPC_RIGHTS } from "../../src/security/access/grpc-calls.js";
 import { httpRight } from "../../src/contract/operations.js";
 import { grpcMethods } from "../../src/cli/connect/grpc-call.js";
-import { type Holder, readCertificates } from "../../src/security/tls/certificate-files.js";
+import {
+  type CertificateOwner,
+  readCertificates,
+} from "../../src/security/tls/certificate-files.js";
 import { type Fetch, gatewayFetch } from "../../src/security/tls/gateway-fetch.js";
 import { responseTo, channelWith } from "../support/answered-calls.js";
 import { TestCertificates } from "../support/certificates.js";
@@ -15,10 +18,10 @@ import { waitFor } from "../support/wait-for.js";
 
 const NODE = { role: "node", id: "n1" } as const;
 const CLIENT = { role: "client" } as const;
-const HOLDERS: readonly Holder[] = [NODE, { role: "gateway" }, CLIENT];
+const IDENTITIES: readonly CertificateOwner[] = [NODE, { role: "gateway" }, CLIENT];
 
 /** The rights of each role and certificate when tokens are enabled, as in docs/operations/security.md. */
-const MAY: Readonly<Record<string, readonly string[]>> = {
+const RIGHTS_BY_CALLER: Readonly<Record<string, readonly string[]>> = {
   nothing: ["public"],
   "a wrong token": ["public"],
   submit: ["public", "find", "submit"],
@@ -30,19 +33,22 @@ const MAY: Readonly<Record<string, readonly string[]>> = {
   "a gateway's certificate": ["public", "find", "read", "submit", "operate", "admin"],
   "a node's certificate": ["public", "find", "read", "submit", "operate", "admin", "mesh"],
 };
-const UNPROVEN = ["nothing", "a wrong token", "a client's certificate"];
+const UNAUTHENTICATED_CALLERS = ["nothing", "a wrong token", "a client's certificate"];
 
 describe("a mesh with certificates and tokens", () => {
   let certificates: TestCertificates;
   let tokens: TestTokens;
   let mesh: TestMesh;
-  const shown: Record<string, { readonly holder?: Holder; readonly token?: string }> = {};
+  const credentialsByCaller: Record<
+    string,
+    { readonly holder?: CertificateOwner; readonly token?: string }
+  > = {};
 
   beforeAll(async () => {
-    certificates = await TestCertificates.create("test", HOLDERS);
+    certificates = await TestCertificates.create("test", IDENTITIES);
     tokens = new TestTokens();
     const read = tokens.add("read", "read");
-    Object.assign(shown, {
+    Object.assign(credentialsByCaller, {
       nothing: {},
       "a wrong token": { token: `${read.slice(0, -2)}AA` },
       submit: { token: tokens.add("submit", "submit") },
@@ -66,104 +72,124 @@ describe("a mesh with certificates and tokens", () => {
 
   test("allows each caller exactly its permitted gRPC calls", async () => {
     const paths = [...grpcMethods().keys()];
-    const seen: Record<string, unknown> = {};
+    const actual: Record<string, unknown> = {};
     const expected: Record<string, unknown> = {};
     for (const path of paths) {
       const right = GRPC_RIGHTS.get(`/${path}`) ?? "mesh";
-      const answers = Object.entries(shown).map(async ([who, { holder, token }]) => {
-        const channel = channelWith(holder && certificates, holder);
-        const metadata = new Metadata();
-        if (token !== undefined) metadata.set("authorization", `Bearer ${token}`);
-        const answer = await responseTo(mesh.addressOf("n1"), path, channel, metadata);
-        return [who, answer === "RESOURCE_EXHAUSTED" ? "UNAUTHENTICATED" : answer] as const;
-      });
-      seen[path] = Object.fromEntries(await Promise.all(answers));
-      const refused = (who: string): string =>
-        UNPROVEN.includes(who) ? "UNAUTHENTICATED" : "PERMISSION_DENIED";
+      const outcomes = Object.entries(credentialsByCaller).map(
+        async ([caller, { holder, token }]) => {
+          const channel = channelWith(holder && certificates, holder);
+          const metadata = new Metadata();
+          if (token !== undefined) metadata.set("authorization", `Bearer ${token}`);
+          const response = await responseTo(mesh.addressOf("n1"), path, channel, metadata);
+          return [
+            caller,
+            response === "RESOURCE_EXHAUSTED" ? "UNAUTHENTICATED" : response,
+          ] as const;
+        },
+      );
+      actual[path] = Object.fromEntries(await Promise.all(outcomes));
+      const rejectionFor = (caller: string): string =>
+        UNAUTHENTICATED_CALLERS.includes(caller) ? "UNAUTHENTICATED" : "PERMISSION_DENIED";
       expected[path] = Object.fromEntries(
-        Object.entries(MAY).map(([who, may]) => [
-          who,
-          may.includes(right) ? "let in" : refused(who),
+        Object.entries(RIGHTS_BY_CALLER).map(([caller, rights]) => [
+          caller,
+          rights.includes(right) ? "let in" : rejectionFor(caller),
         ]),
       );
     }
 
     expect(paths.length).toBeGreaterThan(40);
-    expect(seen).toEqual(expected);
+    expect(actual).toEqual(expected);
   }, 120_000);
 
   test("allows each caller exactly its permitted HTTP calls", async () => {
     const { calls } = await mesh.http.expectOk<{ readonly calls: string[] }>("GET", "/");
-    const senders: Record<string, Fetch> = {};
-    for (const [who, { holder = CLIENT }] of Object.entries(shown)) {
-      senders[who] = await gatewayFetch(
+    const fetchByCaller: Record<string, Fetch> = {};
+    for (const [caller, { holder = CLIENT }] of Object.entries(credentialsByCaller)) {
+      fetchByCaller[caller] = await gatewayFetch(
         () => readCertificates(certificates.filesOf(holder)),
         "test",
       );
     }
-    const seen: Record<string, unknown> = {};
+    const actual: Record<string, unknown> = {};
     const expected: Record<string, unknown> = {};
     for (const call of calls) {
       const [method = "", path = ""] = call.split(" ");
       const right = httpRight(method, path.replaceAll(/{(\w+)}/g, ":$1"));
-      const answers = Object.entries(shown).map(async ([who, { token }]) => {
+      const outcomes = Object.entries(credentialsByCaller).map(async ([caller, { token }]) => {
         const headers = token === undefined ? {} : { authorization: `Bearer ${token}` };
-        const ended = new AbortController();
+        const controller = new AbortController();
         // No call accepts this field, so authorized requests have no effect.
         const url = `${mesh.http.url}${path.replaceAll(/{\w+}/g, "x")}?none=1`;
-        const answer = await senders[who]?.(url, { method, headers, signal: ended.signal });
-        const code = answer?.headers.get("content-type")?.includes("problem+json")
-          ? ((await answer.json()) as { readonly code: string }).code
+        const response = await fetchByCaller[caller]?.(url, {
+          method,
+          headers,
+          signal: controller.signal,
+        });
+        const code = response?.headers.get("content-type")?.includes("problem+json")
+          ? ((await response.json()) as { readonly code: string }).code
           : "";
-        ended.abort();
-        if (code === "rate_limited") return [who, "unauthenticated"] as const;
-        return [who, code === "unauthenticated" || code === "forbidden" ? code : "let in"] as const;
+        controller.abort();
+        if (code === "rate_limited") return [caller, "unauthenticated"] as const;
+        return [
+          caller,
+          code === "unauthenticated" || code === "forbidden" ? code : "let in",
+        ] as const;
       });
-      seen[call] = Object.fromEntries(await Promise.all(answers));
-      const refused = (who: string): string =>
-        UNPROVEN.includes(who) ? "unauthenticated" : "forbidden";
+      actual[call] = Object.fromEntries(await Promise.all(outcomes));
+      const rejectionFor = (caller: string): string =>
+        UNAUTHENTICATED_CALLERS.includes(caller) ? "unauthenticated" : "forbidden";
       expected[call] = Object.fromEntries(
-        Object.entries(MAY).map(([who, may]) => [
-          who,
-          may.includes(right) ? "let in" : refused(who),
+        Object.entries(RIGHTS_BY_CALLER).map(([caller, rights]) => [
+          caller,
+          rights.includes(right) ? "let in" : rejectionFor(caller),
         ]),
       );
     }
 
     expect(calls.length).toBeGreaterThan(40);
-    expect(seen).toEqual(expected);
+    expect(actual).toEqual(expected);
   }, 120_000);
 
   test("trusts a forwarded caller identity only from gateways and nodes", async () => {
-    const as = async (
-      who: string,
-      said: Readonly<Record<string, string>>,
+    const callAs = async (
+      caller: string,
+      headers: Readonly<Record<string, string>>,
       path = "mesh.v1.ClusterService/DrainWorker",
     ): Promise<string> => {
-      const { holder, token } = shown[who] ?? {};
+      const { holder, token } = credentialsByCaller[caller] ?? {};
       const metadata = new Metadata();
       if (token !== undefined) metadata.set("authorization", `Bearer ${token}`);
-      for (const [key, value] of Object.entries(said)) metadata.set(key, value);
+      for (const [key, value] of Object.entries(headers)) metadata.set(key, value);
       const channel = channelWith(holder && certificates, holder);
       return responseTo(mesh.addressOf("n1"), path, channel, metadata);
     };
-    const named = (role: string) => ({
+    const forwardedCaller = (role: string) => ({
       "taskmesh-caller": encodeURIComponent(JSON.stringify({ name: "eve", grants: [{ role }] })),
     });
 
-    expect(await as("a gateway's certificate", named("admin"))).toBe("let in");
-    expect(await as("a gateway's certificate", named("read"))).toBe("PERMISSION_DENIED");
-    for (const role of ["mesh", "admin"]) {
-      const raft = as("a gateway's certificate", named(role), "raft.v1.RaftService/Exchange");
-      expect(await raft).toBe("PERMISSION_DENIED");
-    }
-    expect(await as("a gateway's certificate", { "taskmesh-caller": "{" })).toBe(
+    expect(await callAs("a gateway's certificate", forwardedCaller("admin"))).toBe("let in");
+    expect(await callAs("a gateway's certificate", forwardedCaller("read"))).toBe(
       "PERMISSION_DENIED",
     );
-    expect(await as("read", named("admin"))).toBe("PERMISSION_DENIED");
-    expect(await as("admin", named("admin"))).toBe("PERMISSION_DENIED");
-    expect(await as("a client's certificate", named("admin"))).toBe("UNAUTHENTICATED");
-    expect(await as("nothing", named("admin"))).toBe("UNAUTHENTICATED");
+    for (const role of ["mesh", "admin"]) {
+      const raft = callAs(
+        "a gateway's certificate",
+        forwardedCaller(role),
+        "raft.v1.RaftService/Exchange",
+      );
+      expect(await raft).toBe("PERMISSION_DENIED");
+    }
+    expect(await callAs("a gateway's certificate", { "taskmesh-caller": "{" })).toBe(
+      "PERMISSION_DENIED",
+    );
+    expect(await callAs("read", forwardedCaller("admin"))).toBe("PERMISSION_DENIED");
+    expect(await callAs("admin", forwardedCaller("admin"))).toBe("PERMISSION_DENIED");
+    expect(await callAs("a client's certificate", forwardedCaller("admin"))).toBe(
+      "UNAUTHENTICATED",
+    );
+    expect(await callAs("nothing", forwardedCaller("admin"))).toBe("UNAUTHENTICATED");
   });
 
   test("rate-limits invalid tokens over gRPC, and accepts valid ones from the same address", async () => {
@@ -173,11 +199,11 @@ describe("a mesh with certificates and tokens", () => {
       const path = "mesh.v1.TaskService/GetTask";
       return responseTo(mesh.addressOf("n1"), path, channelWith(undefined), metadata);
     };
-    const wrong = `taskmesh_000000000000_${"A".repeat(43)}`;
+    const invalidToken = `taskmesh_000000000000_${"A".repeat(43)}`;
 
     await waitFor("the caller is rate-limited", async () => {
-      const answers = await Promise.all(Array.from({ length: 30 }, () => call(wrong)));
-      return answers.includes("RESOURCE_EXHAUSTED");
+      const outcomes = await Promise.all(Array.from({ length: 30 }, () => call(invalidToken)));
+      return outcomes.includes("RESOURCE_EXHAUSTED");
     });
     expect(await call(tokens.admin)).toBe("let in");
   });

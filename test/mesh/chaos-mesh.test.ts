@@ -9,7 +9,7 @@ import type { ProblemView } from "../support/mesh-http.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
 
-interface Reach {
+interface ChaosResult {
   readonly at: readonly string[];
   readonly unreachable: readonly { readonly id: string; readonly reason: string }[];
 }
@@ -17,26 +17,27 @@ interface LinkView extends LinkRule {
   readonly healsInMs: number;
   readonly at: readonly string[];
 }
-interface Impairable {
+interface ClusterLinks {
   readonly links: readonly { readonly to: string; readonly impaired: boolean }[];
 }
 
 const PATH = "/chaos/links";
 
 let mesh: TestMesh;
-const start = (options: Parameters<typeof startMesh>[0]) => {
+const useMesh = (options: Parameters<typeof startMesh>[0]) => {
   beforeAll(async () => {
     mesh = await startMesh({ ownLinks: true, ...options });
   }, 60_000);
   afterAll(() => mesh.close(), 60_000);
 };
 
-const put = (body: unknown) => mesh.http.call<Reach & ProblemView>("PUT", PATH, body);
-const heal = (query = "") => mesh.http.call<Reach & ProblemView>("DELETE", PATH + query);
-const listed = async () => {
+const put = (body: unknown) => mesh.http.call<ChaosResult & ProblemView>("PUT", PATH, body);
+const heal = (query = "") => mesh.http.call<ChaosResult & ProblemView>("DELETE", PATH + query);
+const listRules = async () => {
   return (await mesh.http.expectOk<{ links: readonly LinkView[] }>("GET", PATH)).links;
 };
-const names = async () => (await listed()).map(({ from, to, at }) => [from, to, ...at].join(" "));
+const ruleNames = async () =>
+  (await listRules()).map(({ from, to, at }) => [from, to, ...at].join(" "));
 
 function call<Request, Response>(
   id: string,
@@ -59,28 +60,31 @@ const setAt = (id: string, rule: Partial<LinkRule>, hereOnly = false) =>
   });
 
 describe("with chaos enabled", { timeout: 90_000 }, () => {
-  start({});
+  useMesh({});
 
   test("a cut between leader and follower applies at both ends, is reported and heals automatically", async () => {
     const leader = await mesh.leader();
-    const [cutOff = "", other = ""] = await mesh.followers();
+    const [partitioned = "", other = ""] = await mesh.followers();
     const impaired = async (): Promise<readonly string[]> => {
-      const { links } = await mesh.http.expectOk<Impairable>("GET", "/cluster");
+      const { links } = await mesh.http.expectOk<ClusterLinks>("GET", "/cluster");
       return links.flatMap((link) => (link.impaired ? [link.to] : []));
     };
 
-    const cut = await put({ from: leader, to: cutOff, both: true, cut: true, forMs: 4_000 });
+    const cut = await put({ from: leader, to: partitioned, both: true, cut: true, forMs: 4_000 });
 
-    expect([cut.status, cut.body]).toEqual([200, { at: [leader, cutOff].sort(), unreachable: [] }]);
-    expect(await impaired()).toEqual([cutOff]);
-    expect(await listed()).toMatchObject(
-      [leader, cutOff].sort().map((from) => ({ from, cut: true, at: cut.body.at })),
+    expect([cut.status, cut.body]).toEqual([
+      200,
+      { at: [leader, partitioned].sort(), unreachable: [] },
+    ]);
+    expect(await impaired()).toEqual([partitioned]);
+    expect(await listRules()).toMatchObject(
+      [leader, partitioned].sort().map((from) => ({ from, cut: true, at: cut.body.at })),
     );
     const task = await mesh.http.submit({ type: "process", data: "goes on" });
-    expect(await mesh.http.ended(task.id)).toMatchObject({ status: "completed" });
+    expect(await mesh.http.waitUntilFinished(task.id)).toMatchObject({ status: "completed" });
     await mesh.leaderAmong([leader, other]);
-    await waitFor("the link is healed", async () => (await listed()).length === 0);
-    await mesh.everyoneFollows();
+    await waitFor("the link is healed", async () => (await listRules()).length === 0);
+    await mesh.waitForCommonLeader();
     expect(await impaired()).toEqual([]);
   });
 
@@ -90,7 +94,7 @@ describe("with chaos enabled", { timeout: 90_000 }, () => {
     await put(slow);
     await put({ from: "n3", to: "redis", jitterMs: 5 });
     await put({ from: "gateway", to: "n2", loss: 0.01 });
-    expect(await names()).toEqual([
+    expect(await ruleNames()).toEqual([
       "gateway n2 gateway",
       "n1 n2 n1 n2",
       "n2 n1 n1 n2",
@@ -98,11 +102,11 @@ describe("with chaos enabled", { timeout: 90_000 }, () => {
     ]);
 
     await heal("?from=n1&to=n2");
-    expect(await names()).toEqual(["gateway n2 gateway", "n2 n1 n1 n2", "n3 redis n3"]);
+    expect(await ruleNames()).toEqual(["gateway n2 gateway", "n2 n1 n1 n2", "n3 redis n3"]);
     await heal("?from=n1&to=n2&both=true");
-    expect(await names()).toEqual(["gateway n2 gateway", "n3 redis n3"]);
+    expect(await ruleNames()).toEqual(["gateway n2 gateway", "n3 redis n3"]);
     expect((await heal()).body).toEqual({ at: ["gateway", "n1", "n2", "n3"], unreachable: [] });
-    expect(await names()).toEqual([]);
+    expect(await ruleNames()).toEqual([]);
   });
 
   test("a fully partitioned node still receives the heal", async () => {
@@ -113,35 +117,35 @@ describe("with chaos enabled", { timeout: 90_000 }, () => {
 
     expect((await heal()).body.at).toContain("n1");
 
-    await mesh.everyoneFollows();
-    expect(await names()).toEqual([]);
+    await mesh.waitForCommonLeader();
+    expect(await ruleNames()).toEqual([]);
   });
 
   test("one unreachable end is reported, and the call fails if no end is reachable", async () => {
     await mesh.stopNode("n3");
     const slow = { to: "n3", delayMs: 1 };
 
-    const half = await put({ from: "n1", ...slow });
-    const none = await put({ from: "redis", ...slow });
+    const partial = await put({ from: "n1", ...slow });
+    const failed = await put({ from: "redis", ...slow });
 
-    expect([half.status, half.body]).toEqual([
+    expect([partial.status, partial.body]).toEqual([
       200,
       { at: ["n1"], unreachable: [{ id: "n3", reason: expect.any(String) as string }] },
     ]);
-    expect([none.status, none.body.code]).toEqual([503, "no_node"]);
+    expect([failed.status, failed.body.code]).toEqual([503, "no_node"]);
     await heal();
     await mesh.startNode("n3");
-    await mesh.whole(3);
+    await mesh.ready(3);
   });
 
   test("any node accepts a rule over gRPC and forwards it to both ends", async () => {
-    const answer = await setAt("n1", { from: "n2", to: "n3", delayMs: 1 });
+    const response = await setAt("n1", { from: "n2", to: "n3", delayMs: 1 });
 
-    expect(answer).toEqual({ at: ["n2", "n3"], unreachable: [] });
-    expect(await names()).toEqual(["n2 n3 n2 n3"]);
-    const healing = { from: "", to: "", both: false, hereOnly: false };
-    await call("n3", (peer) => peer.chaos.healLinks.bind(peer.chaos), healing);
-    expect(await names()).toEqual([]);
+    expect(response).toEqual({ at: ["n2", "n3"], unreachable: [] });
+    expect(await ruleNames()).toEqual(["n2 n3 n2 n3"]);
+    const healRequest = { from: "", to: "", both: false, hereOnly: false };
+    await call("n3", (peer) => peer.chaos.healLinks.bind(peer.chaos), healRequest);
+    expect(await ruleNames()).toEqual([]);
   });
 
   test.each([
@@ -156,7 +160,7 @@ describe("with chaos enabled", { timeout: 90_000 }, () => {
     const { status: httpStatus, body: problem } = await put(body);
 
     expect([httpStatus, problem.code, problem.field]).toEqual([422, "invalid_field", field]);
-    expect(await names()).toEqual([]);
+    expect(await ruleNames()).toEqual([]);
   });
 
   test("a heal that names only one end is rejected", async () => {
@@ -177,12 +181,12 @@ describe("with chaos enabled", { timeout: 90_000 }, () => {
 });
 
 describe("with chaos disabled", { timeout: 60_000 }, () => {
-  start({ nodes: 1, chaos: { enabled: false } });
+  useMesh({ nodes: 1, chaos: { enabled: false } });
 
   test("every call is rejected with the name of the setting", async () => {
     const rule = { from: "n1", to: "redis", cut: true };
-    for (const answer of [await put(rule), await heal(), await mesh.http.call("GET", PATH)]) {
-      expect(answer.body).toMatchObject({
+    for (const response of [await put(rule), await heal(), await mesh.http.call("GET", PATH)]) {
+      expect(response.body).toMatchObject({
         status: 403,
         code: "chaos_disabled",
         detail: expect.stringContaining("chaos.enabled") as string,

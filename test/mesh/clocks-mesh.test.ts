@@ -12,31 +12,31 @@ beforeAll(async () => {
 }, 60_000);
 afterEach(async () => {
   for (const id of mesh.nodes.keys()) mesh.clocksOf(id).aheadMs = 0;
-  await mesh.healthy();
+  await mesh.waitUntilHealthy();
 });
 afterAll(() => mesh.close(), 60_000);
 
 const submit = (task: Readonly<Record<string, unknown>>) =>
   mesh.http.expectOk<TaskView>("POST", "/tasks", { type: "note", ...task });
-const done = async (task: Readonly<Record<string, unknown>>): Promise<TaskView> =>
-  mesh.http.ended((await submit(task)).id);
+const runTask = async (task: Readonly<Record<string, unknown>>): Promise<TaskView> =>
+  mesh.http.waitUntilFinished((await submit(task)).id);
 /** The absolute distance of a time from now, in milliseconds. */
 const distanceMs = (time: string): number => Math.abs(Date.parse(time) - Date.now());
 
 /** Checks that delays, deadlines, rate limits and schedules still work. */
-async function timersGoOn(name: string): Promise<void> {
+async function expectTimersWork(name: string): Promise<void> {
   const cron = { cron: "* * * * * *", task: { type: "note", queue: name } };
   await mesh.http.expectOk("PUT", `/schedules/${name}`, cron);
   await mesh.http.expectOk("PUT", `/queues/${name}-rate`, { rate: { count: 1, perMs: 200 } });
-  const [delayed, dead, ...inTurn] = await Promise.all([
-    done({ delayMs: 500 }),
-    done({ delayMs: 60, deadlineMs: 400, type: "hold", data: { ms: 60_000 } }),
-    ...Array.from({ length: 3 }, () => done({ queue: `${name}-rate` })),
+  const [delayed, dead, ...rateLimited] = await Promise.all([
+    runTask({ delayMs: 500 }),
+    runTask({ delayMs: 60, deadlineMs: 400, type: "hold", data: { ms: 60_000 } }),
+    ...Array.from({ length: 3 }, () => runTask({ queue: `${name}-rate` })),
   ]);
   expect(delayed.status).toBe("completed");
   expect(dead.status).toBe("dead");
-  expect(inTurn.map(({ status }) => status)).toEqual(["completed", "completed", "completed"]);
-  for (const { createdAt, finishedAt } of [delayed, dead, ...inTurn]) {
+  expect(rateLimited.map(({ status }) => status)).toEqual(["completed", "completed", "completed"]);
+  for (const { createdAt, finishedAt } of [delayed, dead, ...rateLimited]) {
     expect(distanceMs(createdAt)).toBeLessThan(60_000);
     expect(distanceMs(finishedAt ?? "")).toBeLessThan(60_000);
   }
@@ -50,23 +50,23 @@ async function timersGoOn(name: string): Promise<void> {
 describe("a leader whose clock is set", { timeout: 60_000 }, () => {
   test("400 days ahead loses no task or key, delays nothing and is reported", async () => {
     const leader = await mesh.leader();
-    const kept = await done({ idempotencyKey: "kept" });
+    const retained = await runTask({ idempotencyKey: "kept" });
     mesh.clocksOf(leader).aheadMs = 400 * DAY_MS;
 
-    await mesh.degraded(new RegExp(`the clock of node ${leader} is 400 days ahead`));
-    await timersGoOn("ahead");
+    await mesh.waitUntilDegraded(new RegExp(`the clock of node ${leader} is 400 days ahead`));
+    await expectTimersWork("ahead");
 
     mesh.clocksOf(leader).aheadMs = 0;
-    await mesh.healthy();
-    await timersGoOn("right-again");
-    expect(await mesh.http.task(kept.id)).toMatchObject({ status: "completed" });
-    expect((await submit({ idempotencyKey: "kept" })).id).toBe(kept.id);
+    await mesh.waitUntilHealthy();
+    await expectTimersWork("right-again");
+    expect(await mesh.http.task(retained.id)).toMatchObject({ status: "completed" });
+    expect((await submit({ idempotencyKey: "kept" })).id).toBe(retained.id);
   });
 
   test("a minute back delays nothing", async () => {
     mesh.clocksOf(await mesh.leader()).aheadMs = -60_000;
 
-    await timersGoOn("back");
+    await expectTimersWork("back");
   });
 });
 
@@ -74,17 +74,17 @@ describe("a node whose clock is wrong", { timeout: 60_000 }, () => {
   test("uses the other nodes' clocks as leader", async () => {
     const next = await mesh.follower();
     mesh.clocksOf(next).aheadMs = 400 * DAY_MS;
-    await mesh.degraded(new RegExp(`the clock of node ${next} is 400 days ahead`));
+    await mesh.waitUntilDegraded(new RegExp(`the clock of node ${next} is 400 days ahead`));
     await mesh.http.expectOk("POST", "/cluster/transfer", { to: next });
 
-    await timersGoOn("elected");
-    await mesh.degraded(new RegExp(`the clock of node ${next} is 400 days ahead`));
+    await expectTimersWork("elected");
+    await mesh.waitUntilDegraded(new RegExp(`the clock of node ${next} is 400 days ahead`));
   });
 
   test("has its tasks' finish times corrected to log time, so that they are retained", async () => {
     mesh.clocksOf(await mesh.follower()).aheadMs = -400 * DAY_MS;
 
-    const tasks = await Promise.all(Array.from({ length: 12 }, () => done({})));
+    const tasks = await Promise.all(Array.from({ length: 12 }, () => runTask({})));
 
     for (const { finishedAt } of tasks) expect(distanceMs(finishedAt ?? "")).toBeLessThan(60_000);
   });

@@ -13,10 +13,10 @@ afterAll(() => mesh.close(), 60_000);
  * Restarts the node with these limits. Returns the effective limits once it is the leader and has committed a
  * later change.
  */
-async function limitsWith(queues: Config["queues"]): Promise<unknown> {
+async function restartWithLimits(queues: Config["queues"]): Promise<unknown> {
   await mesh.stopNode("n1");
   await mesh.startNode("n1", { queues });
-  await mesh.whole(1);
+  await mesh.ready(1);
   await mesh.http.expectOk("PUT", "/queues/other", {});
   const { concurrency, rate, weight } = await mesh.http.expectOk<Config["queues"][string]>(
     "GET",
@@ -27,18 +27,20 @@ async function limitsWith(queues: Config["queues"]): Promise<unknown> {
 
 test("configured limits apply when they change, and runtime limits hold until then", async () => {
   const rate = { count: 10, perMs: 1_000 };
-  expect(await limitsWith({ mail: { concurrency: 3, rate, weight: 2 } })).toEqual({
+  expect(await restartWithLimits({ mail: { concurrency: 3, rate, weight: 2 } })).toEqual({
     concurrency: 3,
     rate: { ...rate, burst: 1 },
     weight: 2,
   });
 
   await mesh.http.expectOk("PUT", "/queues/mail", { concurrency: 9 });
-  const atRunTime = { concurrency: 9, rate: null, weight: 1 };
-  expect(await limitsWith({ mail: { concurrency: 3, rate, weight: 2 } })).toEqual(atRunTime);
+  const runtimeLimits = { concurrency: 9, rate: null, weight: 1 };
+  expect(await restartWithLimits({ mail: { concurrency: 3, rate, weight: 2 } })).toEqual(
+    runtimeLimits,
+  );
 
-  expect(await limitsWith({ mail: { concurrency: 4, weight: 1 } })).toEqual({
-    ...atRunTime,
+  expect(await restartWithLimits({ mail: { concurrency: 4, weight: 1 } })).toEqual({
+    ...runtimeLimits,
     concurrency: 4,
   });
 }, 60_000);

@@ -5,11 +5,11 @@ import type { ProblemView, TaskView } from "../support/mesh-http.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
 
-interface Letters {
+interface DeadLetterPage {
   readonly deadLetters: readonly (TaskView & { readonly reason: string })[];
   readonly nextCursor: string | null;
 }
-interface Taken {
+interface BulkResult {
   readonly retried?: number;
   readonly dropped?: number;
   readonly ids: readonly string[];
@@ -26,27 +26,30 @@ beforeAll(async () => {
 afterAll(() => mesh.close(), 60_000);
 
 /** Creates `count` tasks in a queue that fail with a non-retryable error. */
-async function deadTasks(queue: string, count: number): Promise<readonly string[]> {
-  const bad = { type: "sleep", data: "no number", queue };
-  const tasks = await Promise.all(Array.from({ length: count }, () => mesh.http.submit(bad)));
-  for (const { id } of tasks) expect((await mesh.http.ended(id)).status).toBe("dead");
+async function createDeadTasks(queue: string, count: number): Promise<readonly string[]> {
+  const invalidTask = { type: "sleep", data: "no number", queue };
+  const tasks = await Promise.all(
+    Array.from({ length: count }, () => mesh.http.submit(invalidTask)),
+  );
+  for (const { id } of tasks) expect((await mesh.http.waitUntilFinished(id)).status).toBe("dead");
   return tasks.map(({ id }) => id);
 }
-const letters = (query: string) => mesh.http.expectOk<Letters>("GET", `/dead-letters?${query}`);
+const listDeadLetters = (query: string) =>
+  mesh.http.expectOk<DeadLetterPage>("GET", `/dead-letters?${query}`);
 
 describe("dead letters", () => {
   test("are listed with reason and history, by type and queue, page by page", async () => {
-    const ids = await deadTasks("listed", 3);
-    const spent = await mesh.http.submit({
+    const ids = await createDeadTasks("listed", 3);
+    const exhausted = await mesh.http.submit({
       type: "fail",
       data: { times: 9 },
       queue: "spent",
       maxAttempts: 1,
     });
-    await mesh.http.ended(spent.id);
+    await mesh.http.waitUntilFinished(exhausted.id);
 
-    const first = await letters("queue=listed&type=sleep&limit=2");
-    const second = await letters(`queue=listed&limit=2&cursor=${first.nextCursor ?? ""}`);
+    const first = await listDeadLetters("queue=listed&type=sleep&limit=2");
+    const second = await listDeadLetters(`queue=listed&limit=2&cursor=${first.nextCursor ?? ""}`);
 
     const found = [...first.deadLetters, ...second.deadLetters];
     expect(found.map(({ id }) => id).sort()).toEqual([...ids].sort());
@@ -55,26 +58,26 @@ describe("dead letters", () => {
       error: { name: "NonRetryableError" },
       history: expect.arrayContaining([expect.objectContaining({ outcome: "failed" })]) as unknown,
     });
-    const { deadLetters } = await letters("queue=spent");
-    expect(deadLetters).toMatchObject([{ id: spent.id, reason: "attempts_exhausted" }]);
+    const { deadLetters } = await listDeadLetters("queue=spent");
+    expect(deadLetters).toMatchObject([{ id: exhausted.id, reason: "attempts_exhausted" }]);
   });
 
   test("are retried by ID, and tasks that are not dead are skipped", async () => {
-    const ids = await deadTasks("again", 2);
+    const ids = await createDeadTasks("again", 2);
     const done = await mesh.http.submit({ type: "process" });
-    await mesh.http.ended(done.id);
+    await mesh.http.waitUntilFinished(done.id);
 
-    const asked = { ids: [...ids, done.id, ulid()] };
-    const taken = await mesh.http.expectOk<Taken>("POST", "/dead-letters/retry", asked);
+    const request = { ids: [...ids, done.id, ulid()] };
+    const result = await mesh.http.expectOk<BulkResult>("POST", "/dead-letters/retry", request);
 
-    expect({ ...taken, ids: [...taken.ids].sort() }).toEqual({
+    expect({ ...result, ids: [...result.ids].sort() }).toEqual({
       retried: 2,
       ids: [...ids].sort(),
       more: false,
       nextCursor: null,
     });
     for (const id of ids) {
-      const task = await mesh.http.ended(id);
+      const task = await mesh.http.waitUntilFinished(id);
       // On a busy machine, the history may also contain an expired lease.
       const failed = task.history.filter(({ outcome }) => outcome === "failed");
       expect(failed).toHaveLength(2);
@@ -82,17 +85,21 @@ describe("dead letters", () => {
   });
 
   test("a cursor passes skipped tasks, and does not return to those that failed again", async () => {
-    const ids = await deadTasks("paged", 2);
+    const ids = await createDeadTasks("paged", 2);
     const keyed = { type: "sleep", data: "no number", queue: "paged", uniqueKey: "taken" };
-    await mesh.http.ended((await mesh.http.submit(keyed)).id);
+    await mesh.http.waitUntilFinished((await mesh.http.submit(keyed)).id);
     await mesh.http.submit({ ...keyed, delayMs: 3_600_000 });
 
     const pages: (readonly string[])[] = [];
     let cursor: string | null = null;
     do {
       const body = { queue: "paged", limit: 1, cursor };
-      const page: Taken = await mesh.http.expectOk<Taken>("POST", "/dead-letters/retry", body);
-      for (const id of page.ids) await mesh.http.ended(id);
+      const page: BulkResult = await mesh.http.expectOk<BulkResult>(
+        "POST",
+        "/dead-letters/retry",
+        body,
+      );
+      for (const id of page.ids) await mesh.http.waitUntilFinished(id);
       pages.push(page.ids);
       cursor = page.nextCursor;
     } while (cursor !== null);
@@ -102,10 +109,15 @@ describe("dead letters", () => {
   });
 
   test("are dropped by filter up to a limit per call, and then return 404", async () => {
-    const ids = await deadTasks("dropped", 3);
+    const ids = await createDeadTasks("dropped", 3);
 
-    const first = await mesh.http.expectOk<Taken>("DELETE", "/dead-letters?queue=dropped&limit=2");
-    const second = await mesh.http.expectOk<Taken>("DELETE", "/dead-letters", { queue: "dropped" });
+    const first = await mesh.http.expectOk<BulkResult>(
+      "DELETE",
+      "/dead-letters?queue=dropped&limit=2",
+    );
+    const second = await mesh.http.expectOk<BulkResult>("DELETE", "/dead-letters", {
+      queue: "dropped",
+    });
 
     expect(first).toMatchObject({ dropped: 2, more: true });
     expect(second).toMatchObject({ dropped: 1, more: false });
@@ -113,7 +125,7 @@ describe("dead letters", () => {
     for (const id of ids) {
       expect((await mesh.http.call("GET", `/tasks/${id}`)).status).toBe(404);
     }
-    expect((await letters("queue=dropped")).deadLetters).toEqual([]);
+    expect((await listDeadLetters("queue=dropped")).deadLetters).toEqual([]);
   });
 
   test.each([
@@ -123,9 +135,9 @@ describe("dead letters", () => {
     ["POST", "/dead-letters/retry", { limit: 1_001 }],
     ["POST", "/dead-letters/retry", { status: "dead" }],
   ])("%s %s with %j is rejected instead of guessing a selection", async (method, path, body) => {
-    const answer = await mesh.http.call<ProblemView>(method, path, body);
+    const response = await mesh.http.call<ProblemView>(method, path, body);
 
-    expect(answer).toMatchObject({ status: 422, body: { code: "invalid_field" } });
+    expect(response).toMatchObject({ status: 422, body: { code: "invalid_field" } });
   });
 });
 
@@ -134,14 +146,17 @@ describe("a finished task", () => {
     const ids: string[] = [];
     for (let i = 0; i < 12; i += 1) {
       const { id } = await mesh.http.submit({ type: "process", queue: "counted" });
-      await mesh.http.ended(id);
+      await mesh.http.waitUntilFinished(id);
       ids.push(id);
     }
 
-    await waitFor("only five completed tasks remain", async () => (await mesh.http.counts()).completed === 5);
+    await waitFor(
+      "only five completed tasks remain",
+      async () => (await mesh.http.counts()).completed === 5,
+    );
 
-    const left = await mesh.http.tasksOf("counted");
-    expect(left.map(({ id }) => id)).toEqual(ids.slice(-5).reverse());
+    const remaining = await mesh.http.tasksOf("counted");
+    expect(remaining.map(({ id }) => id)).toEqual(ids.slice(-5).reverse());
     expect((await mesh.http.call("GET", `/tasks/${ids[0] ?? ""}`)).status).toBe(404);
   });
 
@@ -154,7 +169,10 @@ describe("a finished task", () => {
       return (await mesh.http.call("GET", `/tasks/${id}`)).status === 404;
     });
 
-    const again = await mesh.http.call<ProblemView>("POST", "/tasks", task);
-    expect(again).toMatchObject({ status: 410, body: { code: "gone", field: "idempotencyKey" } });
+    const resubmitted = await mesh.http.call<ProblemView>("POST", "/tasks", task);
+    expect(resubmitted).toMatchObject({
+      status: 410,
+      body: { code: "gone", field: "idempotencyKey" },
+    });
   });
 });

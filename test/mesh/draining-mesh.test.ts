@@ -18,7 +18,7 @@ async function stateOf(id: string): Promise<string | undefined> {
   return (await mesh.http.workers()).find((worker) => worker.id === id)?.state;
 }
 
-const drained = (id: string): Promise<unknown> =>
+const waitForDrained = (id: string): Promise<unknown> =>
   waitFor(`${id} is drained`, async () => {
     const state = await stateOf(id);
     if (state !== "drained") throw new Error(`the worker's state is ${String(state)}`);
@@ -48,11 +48,14 @@ describe("draining", { timeout: TIMEOUT_MS }, () => {
     });
 
     const acknowledged = await load;
-    await drained(leader);
+    await waitForDrained(leader);
 
     expect(await mesh.leader()).not.toBe(leader);
     const others = ["n1", "n2", "n3", "n4"].filter((id) => id !== leader);
-    await waitFor("the other three nodes are the voters", async () => (await voters()).join() === others.join());
+    await waitFor(
+      "the other three nodes are the voters",
+      async () => (await voters()).join() === others.join(),
+    );
     await expectCompletedOnce(mesh.http, "drain", acknowledged);
   });
 
@@ -67,14 +70,14 @@ describe("draining", { timeout: TIMEOUT_MS }, () => {
     });
 
     expect(await drain(node)).toMatchObject({ id: node, state: "draining", running: 2 });
-    await drained(node);
+    await waitForDrained(node);
 
-    const more = await mesh.http.submit({ type: "process" });
-    expect((await mesh.http.ended(more.id)).workerId).not.toBe(node);
-    const ended = await mesh.http.tasksOf("default", "completed");
-    const ofNode = ended.filter(({ workerId }) => workerId === node);
-    expect(ofNode).toHaveLength(2);
-    expect(ofNode.map(({ attempts }) => attempts)).toEqual([1, 1]);
+    const laterTask = await mesh.http.submit({ type: "process" });
+    expect((await mesh.http.waitUntilFinished(laterTask.id)).workerId).not.toBe(node);
+    const completed = await mesh.http.tasksOf("default", "completed");
+    const completedByNode = completed.filter(({ workerId }) => workerId === node);
+    expect(completedByNode).toHaveLength(2);
+    expect(completedByNode.map(({ attempts }) => attempts)).toEqual([1, 1]);
   });
 
   test("hands back tasks that outlast the grace period to other nodes", async () => {
@@ -88,14 +91,14 @@ describe("draining", { timeout: TIMEOUT_MS }, () => {
     });
 
     await drain(node);
-    await drained(node);
+    await waitForDrained(node);
 
-    const all = await waitFor("all six tasks have completed", async () => {
+    const completedTasks = await waitFor("all six tasks have completed", async () => {
       const tasks = await mesh.http.tasksOf("default", "completed");
       return tasks.length === 6 && tasks;
     });
-    expect(all.some(({ workerId }) => workerId === node)).toBe(false);
-    const handedBack = all.flatMap(({ history }) =>
+    expect(completedTasks.some(({ workerId }) => workerId === node)).toBe(false);
+    const handedBack = completedTasks.flatMap(({ history }) =>
       history.filter(({ workerId, outcome }) => workerId === node && outcome === "handed_back"),
     );
     expect(handedBack).toHaveLength(2);
@@ -109,12 +112,15 @@ describe("draining", { timeout: TIMEOUT_MS }, () => {
 
     await mesh.stopNode(leader);
     await mesh.leader();
-    await drained(node);
+    await waitForDrained(node);
     await mesh.startNode(leader);
     await waitFor("there are three voters", async () => (await voters()).length === 3);
 
     await mesh.stopNode(node);
-    await waitFor("the node is no longer a member", async () => (await stateOf(node)) === undefined);
+    await waitFor(
+      "the node is no longer a member",
+      async () => (await stateOf(node)) === undefined,
+    );
 
     await mesh.startNode(node);
     await waitFor("the node is active again", async () => (await stateOf(node)) === "active");
@@ -126,12 +132,15 @@ describe("draining", { timeout: TIMEOUT_MS }, () => {
     const second = await mesh.leader();
     await drain(first);
 
-    const answer = await mesh.http.call<ProblemView>("POST", `/workers/${second}/drain`);
+    const response = await mesh.http.call<ProblemView>("POST", `/workers/${second}/drain`);
 
-    expect(answer).toMatchObject({ status: 409, body: { code: "last_worker" } });
-    await drained(first);
+    expect(response).toMatchObject({ status: 409, body: { code: "last_worker" } });
+    await waitForDrained(first);
     expect(await voters()).toEqual([second]);
     const { id } = await mesh.http.submit({ type: "process" });
-    expect(await mesh.http.ended(id)).toMatchObject({ status: "completed", workerId: second });
+    expect(await mesh.http.waitUntilFinished(id)).toMatchObject({
+      status: "completed",
+      workerId: second,
+    });
   });
 });

@@ -6,7 +6,7 @@ import path from "node:path";
 import { createWorker, type Worker, type WorkerOptions } from "taskmesh/worker";
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
 import type { GetTaskResponse } from "../../src/gen/mesh/v1/task_service.js";
-import { changeKeyFile, newKey } from "../../src/security/encryption/key-file.js";
+import { updateKeyFile, newKey } from "../../src/security/encryption/key-file.js";
 import { COMPACTING } from "../support/compacting.js";
 import { EventClient } from "../support/event-client.js";
 import { submitLoad } from "../support/mesh-load.js";
@@ -23,7 +23,7 @@ const workers: Worker[] = [];
 let mesh: TestMesh;
 
 beforeAll(async () => {
-  rotate();
+  rotateKey();
   mesh = await startMesh({ raft: COMPACTING, encryption: { keysFile } });
 }, 60_000);
 afterEach(() => Promise.all(workers.splice(0).map((worker) => worker.stop())));
@@ -33,9 +33,9 @@ afterAll(async () => {
 }, 60_000);
 
 /** Makes a new key the active encryption key. */
-function rotate(): string {
+function rotateKey(): string {
   const key = newKey(Date.now());
-  changeKeyFile(keysFile, (keys) => [key, ...keys]);
+  updateKeyFile(keysFile, (keys) => [key, ...keys]);
   return key.id;
 }
 
@@ -47,8 +47,8 @@ async function attach(node: string, handlers: WorkerOptions["handlers"]): Promis
 }
 
 /** Returns the files under a directory that contain the text. */
-function filesWith(text: string, below: string): string[] {
-  return readdirSync(below, { recursive: true, withFileTypes: true })
+function filesWith(text: string, directory: string): string[] {
+  return readdirSync(directory, { recursive: true, withFileTypes: true })
     .filter((entry) => entry.isFile())
     .map((entry) => path.join(entry.parentPath, entry.name))
     .filter((file) => {
@@ -90,51 +90,51 @@ test("payloads are encrypted on disk and in Redis, and readable by authorized ca
   const metadata = { note: SECRET };
   const large = SECRET.repeat(200);
 
-  const own = await mesh.http.submit({ type: "process", data: SECRET, metadata });
-  const told = await mesh.http.submit({
+  const builtin = await mesh.http.submit({ type: "process", data: SECRET, metadata });
+  const logging = await mesh.http.submit({
     ...{ type: "confess", data: large, metadata, backoff: BACKOFF },
   });
   const dead = await mesh.http.submit({ type: "despair", maxAttempts: 1 });
-  const next = await mesh.http.submit({ type: "gather", after: [own.id] });
+  const dependent = await mesh.http.submit({ type: "gather", after: [builtin.id] });
   await mesh.http.expectOk("PUT", "/schedules/secret", {
     ...{ cron: "* * * * * *", task: { type: "process", data: `${SECRET} again` } },
   });
 
-  expect(own).toMatchObject({ data: SECRET, metadata });
-  expect(await mesh.http.ended(own.id)).toMatchObject({
+  expect(builtin).toMatchObject({ data: SECRET, metadata });
+  expect(await mesh.http.waitUntilFinished(builtin.id)).toMatchObject({
     result: { output: `Processed: ${SECRET}` },
   });
-  expect(await mesh.http.ended(told.id)).toMatchObject({
+  expect(await mesh.http.waitUntilFinished(logging.id)).toMatchObject({
     result: { data: large, metadata },
     history: [{ error: `${SECRET} in an error` }, {}],
   });
-  expect(await mesh.http.ended(dead.id)).toMatchObject({
+  expect(await mesh.http.waitUntilFinished(dead.id)).toMatchObject({
     error: {
       message: `${SECRET} at the end`,
       code: SECRET,
       causes: [{ name: SECRET, message: `${SECRET} underneath`, code: SECRET }],
     },
   });
-  expect(await mesh.http.ended(next.id)).toMatchObject({
+  expect(await mesh.http.waitUntilFinished(dependent.id)).toMatchObject({
     result: [{ result: { output: `Processed: ${SECRET}` } }],
   });
   await waitFor("both log lines are stored", async () => {
     const { lines } = await mesh.http.expectOk<{ readonly lines: readonly unknown[] }>(
-      ...(["GET", `/tasks/${told.id}/logs`] as const),
+      ...(["GET", `/tasks/${logging.id}/logs`] as const),
     );
     if (lines.length < 2) return false;
     expect(lines[0]).toMatchObject({ message: `${SECRET} in a line`, fields: { secret: SECRET } });
     return true;
   });
-  const found = async (query: string): Promise<readonly string[]> => {
+  const searchIds = async (query: string): Promise<readonly string[]> => {
     const page = await mesh.http.expectOk<{ readonly tasks: readonly { readonly id: string }[] }>(
       ...(["GET", `/tasks?${query}`] as const),
     );
     return page.tasks.map(({ id }) => id);
   };
-  expect(await found(`type=confess&q=${SECRET.toLowerCase()}`)).toEqual([told.id]);
-  expect(await found("error=underneath")).toEqual([dead.id]);
-  expect(await found("error=at%20the%20end")).toEqual([dead.id]);
+  expect(await searchIds(`type=confess&q=${SECRET.toLowerCase()}`)).toEqual([logging.id]);
+  expect(await searchIds("error=underneath")).toEqual([dead.id]);
+  expect(await searchIds("error=at%20the%20end")).toEqual([dead.id]);
   expect(await mesh.http.expectOk("GET", "/dead-letters/groups")).toMatchObject({
     groups: [{ error: { message: `${SECRET} at the end` }, lastTaskId: dead.id }],
   });
@@ -142,15 +142,15 @@ test("payloads are encrypted on disk and in Redis, and readable by authorized ca
     `${SECRET} at the end`,
   );
   await waitFor("the dead task's event has arrived", () =>
-    events.told.some((told) => told.id === dead.id && told.status === "dead"),
+    events.changes.some((told) => told.id === dead.id && told.status === "dead"),
   );
   events.close();
-  expect(events.told.findLast(({ id }) => id === dead.id)).toMatchObject({
+  expect(events.changes.findLast(({ id }) => id === dead.id)).toMatchObject({
     ended: { error: `${SECRET} at the end` },
   });
   const schedule = await mesh.http.expectOk("GET", "/schedules/secret");
   expect(schedule).toMatchObject({ task: { data: `${SECRET} again` } });
-  await waitFor("an occurrence has run", async () => (await found("q=again")).length > 0);
+  await waitFor("an occurrence has run", async () => (await searchIds("q=again")).length > 0);
   await mesh.http.expectOk("DELETE", "/schedules/secret");
 
   await submitLoad(mesh.http, { count: 2_000, queue: "more", type: "process", data: SECRET });
@@ -159,11 +159,11 @@ test("payloads are encrypted on disk and in Redis, and readable by authorized ca
     const files = readdirSync(dataDir, { recursive: true }).map(String);
     return [1, 2, 3].every((n) => files.some((file) => file.includes(`n${n}/snapshot-`)));
   });
-  const redis = await mesh.redis.saved();
+  const redis = await mesh.redis.saveRdb();
   expect([...filesWith(SECRET, dataDir), ...filesWith(SECRET, redis)]).toEqual([]);
   // As a control, check that the search finds unencrypted data.
-  expect(filesWith(told.id, dataDir).length).toBeGreaterThan(0);
-  expect(filesWith(told.id, redis).length).toBeGreaterThan(0);
+  expect(filesWith(logging.id, dataDir).length).toBeGreaterThan(0);
+  expect(filesWith(logging.id, redis).length).toBeGreaterThan(0);
 }, 90_000);
 
 test("a repeated submission is compared with the original's plaintext", async () => {
@@ -181,15 +181,17 @@ test("tasks that are pending during a key rotation run with their original data"
   await mesh.http.expectOk("POST", "/queues/held/pause");
   const submit = (data: string) => mesh.http.submit({ type: "process", queue: "held", data });
   const before = await submit("before");
-  const key = rotate();
+  const key = rotateKey();
   const ids = [before.id];
   await waitFor("a payload is encrypted with the new key", async () => {
     ids.push((await submit("after")).id);
-    return filesWith(`1.${key}.`, await mesh.redis.saved()).length > 0;
+    return filesWith(`1.${key}.`, await mesh.redis.saveRdb()).length > 0;
   });
   await mesh.http.expectOk("POST", "/queues/held/resume");
 
-  const results = await Promise.all(ids.map(async (id) => (await mesh.http.ended(id)).result));
+  const results = await Promise.all(
+    ids.map(async (id) => (await mesh.http.waitUntilFinished(id)).result),
+  );
   expect(results).toEqual([
     { output: "Processed: before" },
     ...ids.slice(1).map(() => ({ output: "Processed: after" })),
@@ -199,28 +201,30 @@ test("tasks that are pending during a key rotation run with their original data"
 test("a node without the key reports it, runs no unreadable task and loses nothing", async () => {
   const yearly = { cron: "@yearly", task: { type: "process", data: SECRET } };
   await mesh.http.expectOk("POST", "/schedules/sync", { owner: "app", schedules: { yearly } });
-  const ran = await mesh.http.expectOk<{ id: string }>("POST", "/schedules/yearly/run");
-  expect(ran).toMatchObject({ data: SECRET });
-  expect((await mesh.http.ended(ran.id)).result).toEqual({ output: `Processed: ${SECRET}` });
+  const manualRun = await mesh.http.expectOk<{ id: string }>("POST", "/schedules/yearly/run");
+  expect(manualRun).toMatchObject({ data: SECRET });
+  expect((await mesh.http.waitUntilFinished(manualRun.id)).result).toEqual({
+    output: `Processed: ${SECRET}`,
+  });
   expect(filesWith(SECRET, mesh.config.nodes.dataDir)).toEqual([]);
 
   const node = await mesh.follower();
   await mesh.stopNode(node);
   await mesh.startNode(node, { encryption: {} });
-  await mesh.whole(3);
+  await mesh.ready(3);
   await attach(node, { greet: ({ data }) => `Hello, ${String(data)}` });
 
   const { id } = await mesh.http.submit({ type: "greet", data: "Ada", maxAttempts: 1 });
-  expect(await mesh.http.ended(id)).toMatchObject({
+  expect(await mesh.http.waitUntilFinished(id)).toMatchObject({
     status: "dead",
     error: { name: "CannotOpen" },
   });
-  const { task: known } = await taskAt(await mesh.leader(), id);
-  const { task: seen } = await taskAt(node, id);
-  await mesh.degraded(/tasks are encrypted with .+, which this node does not have/);
-  expect([known?.data, known?.unopened]).toEqual(['"Ada"', undefined]);
-  expect(seen?.unopened).toMatch(/this node does not have/);
-  expect(JSON.parse(seen?.data ?? "")).toMatch(/this node does not have/);
+  const { task: onLeader } = await taskAt(await mesh.leader(), id);
+  const { task: onKeylessNode } = await taskAt(node, id);
+  await mesh.waitUntilDegraded(/tasks are encrypted with .+, which this node does not have/);
+  expect([onLeader?.data, onLeader?.unopened]).toEqual(['"Ada"', undefined]);
+  expect(onKeylessNode?.unopened).toMatch(/this node does not have/);
+  expect(JSON.parse(onKeylessNode?.data ?? "")).toMatch(/this node does not have/);
 
   await mesh.http.expectOk("POST", "/cluster/transfer", { to: node });
   const unreadable = await mesh.http.expectOk<typeof yearly>("GET", "/schedules/yearly");
@@ -235,12 +239,12 @@ test("a node without the key reports it, runs no unreadable task and loses nothi
     });
   }
   await mesh.http.submit({ type: "process", data: "seen" });
-  await mesh.degraded(/the leader has no keys and stores tasks unencrypted/);
+  await mesh.waitUntilDegraded(/the leader has no keys and stores tasks unencrypted/);
 
   await mesh.stopNode(node);
   await mesh.startNode(node);
   await mesh.http.expectOk("POST", `/tasks/${id}/retry`);
-  expect(await mesh.http.ended(id)).toMatchObject({ result: "Hello, Ada" });
+  expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ result: "Hello, Ada" });
   expect(await mesh.http.expectOk("DELETE", "/schedules/yearly")).toMatchObject(yearly);
-  await mesh.healthy();
+  await mesh.waitUntilHealthy();
 }, 90_000);

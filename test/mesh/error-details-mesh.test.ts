@@ -63,11 +63,11 @@ afterAll(async () => {
 
 async function run(queue: string, type: string, data?: object): Promise<TaskJson> {
   const { id } = await mesh.http.submit({ queue, type, data, maxAttempts: 1 });
-  await mesh.http.ended(id);
+  await mesh.http.waitUntilFinished(id);
   return mesh.http.expectOk("GET", `/tasks/${id}`);
 }
 
-async function found(query: string): Promise<string[]> {
+async function searchIds(query: string): Promise<string[]> {
   const { tasks } = await mesh.http.expectOk<{ tasks: TaskJson[] }>("GET", `/tasks?${query}`);
   return tasks.map(({ id }) => id);
 }
@@ -91,8 +91,8 @@ describe("the details of an error", { timeout: 120_000 }, () => {
       message: "fetch failed",
       causes: [{ ...refused, relation: "cause" }],
     });
-    expect(await found("queue=refused&error=ECONNREFUSED")).toEqual([fetched.id, connected.id]);
-    expect(await found("queue=refused&q=econnrefused")).toEqual([fetched.id, connected.id]);
+    expect(await searchIds("queue=refused&error=ECONNREFUSED")).toEqual([fetched.id, connected.id]);
+    expect(await searchIds("queue=refused&q=econnrefused")).toEqual([fetched.id, connected.id]);
     expect((await cli(["task", fetched.id, "--url", mesh.http.url])).stdout).toContain(
       `TypeError: fetch failed\n  caused by Error: ${message}\n`,
     );
@@ -128,7 +128,7 @@ describe("the details of an error", { timeout: 120_000 }, () => {
     const groups = await groupsOf("codes");
 
     expect(groups.map(({ error }) => error.causes?.[0]?.code)).toEqual(["ENOTFOUND", "ECONNRESET"]);
-    expect(await found(`queue=codes&group=${groups[1]?.id ?? ""}`)).toEqual([reset.id]);
+    expect(await searchIds(`queue=codes&group=${groups[1]?.id ?? ""}`)).toEqual([reset.id]);
     const { stdout } = await cli(["dead-letters", "groups", "--url", mesh.http.url]);
     expect(stdout).toContain("failed [ECONNRESET]");
   });

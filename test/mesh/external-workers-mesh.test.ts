@@ -7,7 +7,7 @@ import { waitFor } from "../support/wait-for.js";
 
 let mesh: TestMesh;
 const workers: Worker[] = [];
-const said: SaidLine[] = [];
+const logLines: SaidLine[] = [];
 
 beforeAll(async () => {
   // Long enough for a worker to keep its lease while it moves to another node on a busy machine.
@@ -23,7 +23,7 @@ async function attach(
 ): Promise<Worker> {
   const worker = createWorker({
     ...{ nodes: mesh.addressOf(node), stopOnSignals: false, stopGraceMs: 1_000 },
-    log: (line) => said.push(line),
+    log: (line) => logLines.push(line),
     ...options,
   });
   workers.push(worker);
@@ -43,7 +43,7 @@ describe("an external worker", () => {
 
       const { id } = await mesh.http.submit({ type, data: "Ada" });
 
-      expect(await mesh.http.ended(id)).toMatchObject({
+      expect(await mesh.http.waitUntilFinished(id)).toMatchObject({
         status: "completed",
         attempts: 1,
         workerId: worker.id,
@@ -81,7 +81,7 @@ describe("an external worker", () => {
     const hopeless = await mesh.http.submit({ type: "hopeless" });
     const endless = await mesh.http.submit({ type: "endless" });
 
-    const done = await mesh.http.ended(second.id);
+    const done = await mesh.http.waitUntilFinished(second.id);
     expect(done).toMatchObject({ status: "completed", attempts: 2 });
     expect(done.result).toEqual({ fence: done.fence, attempt: 2 });
     await waitFor("the task's log has both lines", async () => {
@@ -89,7 +89,10 @@ describe("an external worker", () => {
       const { lines } = await mesh.http.expectOk<{ lines: unknown[] }>("GET", path);
       return lines.length === 2;
     });
-    expect(await mesh.http.ended(hopeless.id)).toMatchObject({ status: "dead", attempts: 1 });
+    expect(await mesh.http.waitUntilFinished(hopeless.id)).toMatchObject({
+      status: "dead",
+      attempts: 1,
+    });
     await waitFor("the task has reported its progress", async () => {
       return (await mesh.http.task(endless.id)).progress === 40;
     });
@@ -107,32 +110,38 @@ describe("an external worker", () => {
     const inReports = await mesh.http.submit({ type: "page", queue: "reports" });
     const inDefault = await mesh.http.submit({ type: "page" });
 
-    expect(await mesh.http.ended(inReports.id)).toMatchObject({ workerId: reports.id });
+    expect(await mesh.http.waitUntilFinished(inReports.id)).toMatchObject({ workerId: reports.id });
     const why = await mesh.http.expectOk("GET", `/tasks/${inDefault.id}/why`);
     expect(JSON.stringify(why)).toContain('for the queue \\"default\\"');
     const other = await attach("n2", { handlers: { page: () => "by another" } });
-    expect(await mesh.http.ended(inDefault.id)).toMatchObject({ workerId: other.id });
+    expect(await mesh.http.waitUntilFinished(inDefault.id)).toMatchObject({ workerId: other.id });
   });
 
   test("respects its per-type and per-queue concurrency limits", async () => {
     let running = 0;
-    let most = 0;
-    const counts = async (): Promise<null> => {
+    let maxRunning = 0;
+    const trackConcurrency = async (): Promise<null> => {
       running += 1;
-      most = Math.max(most, running);
+      maxRunning = Math.max(maxRunning, running);
       await new Promise((resolve) => setTimeout(resolve, 20));
       running -= 1;
       return null;
     };
     const others = (): Promise<null> => Promise.resolve(null);
     const limits = { types: { video: 1 }, others: 5 };
-    await attach("n1", { concurrency: limits, handlers: { video: counts, mails: others } });
-    await attach("n2", { concurrency: { queues: { narrow: 2 } }, handlers: { page: counts } });
+    await attach("n1", {
+      concurrency: limits,
+      handlers: { video: trackConcurrency, mails: others },
+    });
+    await attach("n2", {
+      concurrency: { queues: { narrow: 2 } },
+      handlers: { page: trackConcurrency },
+    });
     const runAll = async (task: Readonly<Record<string, unknown>>): Promise<number> => {
-      most = 0;
+      maxRunning = 0;
       const tasks = await Promise.all(Array.from({ length: 6 }, () => mesh.http.submit(task)));
-      await Promise.all(tasks.map(({ id }) => mesh.http.ended(id)));
-      return most;
+      await Promise.all(tasks.map(({ id }) => mesh.http.waitUntilFinished(id)));
+      return maxRunning;
     };
 
     expect(await runAll({ type: "video" })).toBe(1);
@@ -143,15 +152,15 @@ describe("an external worker", () => {
   test.each([
     ["a gateway", () => ({ gateway: mesh.http.url })],
     ["the registry", () => ({ registry: { url: mesh.redis.url, mesh: "test" } })],
-  ])("finds its mesh through %s", async (_, place) => {
+  ])("finds its mesh through %s", async (_, discovery) => {
     const handlers = { found: () => "found" };
-    const worker = createWorker({ ...place(), handlers, stopOnSignals: false });
+    const worker = createWorker({ ...discovery(), handlers, stopOnSignals: false });
     workers.push(worker);
     await worker.start();
 
     const { id } = await mesh.http.submit({ type: "found" });
 
-    expect(await mesh.http.ended(id)).toMatchObject({ result: "found" });
+    expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ result: "found" });
   });
 
   test("lets a handler choose the delay before the next attempt", async () => {
@@ -164,7 +173,7 @@ describe("an external worker", () => {
 
     const { id } = await mesh.http.submit({ type: "polite", backoff });
 
-    expect(await mesh.http.ended(id)).toMatchObject({ result: "served", attempts: 2 });
+    expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ result: "served", attempts: 2 });
   });
 
   test("is listed as a worker while it is connected, but not as a member", async () => {
@@ -173,20 +182,24 @@ describe("an external worker", () => {
       concurrency: 3,
       handlers: { mail: () => null },
     });
-    const find = async () => (await mesh.http.workers()).find(({ id }) => id === worker.id);
+    const findWorker = async () => (await mesh.http.workers()).find(({ id }) => id === worker.id);
 
     expect(worker.id).toMatch(/^mailer~[0-9a-f]{16}$/);
-    await waitFor("the worker is active", async () => (await find())?.state === "active");
-    expect(await find()).toMatchObject({ role: "external", attachedBy: "n2", concurrency: 3 });
+    await waitFor("the worker is active", async () => (await findWorker())?.state === "active");
+    expect(await findWorker()).toMatchObject({
+      role: "external",
+      attachedBy: "n2",
+      concurrency: 3,
+    });
     const cluster = await mesh.http.expectOk<{ members: unknown[] }>("GET", "/cluster");
     expect(cluster.members).toHaveLength(3);
     const { id } = await mesh.http.submit({ type: "mail" });
-    await mesh.http.ended(id);
-    const its = await mesh.http.expectOk("GET", `/tasks?worker=${worker.id ?? ""}`);
-    expect(its).toMatchObject({ tasks: [{ id }] });
+    await mesh.http.waitUntilFinished(id);
+    const workerTasks = await mesh.http.expectOk("GET", `/tasks?worker=${worker.id ?? ""}`);
+    expect(workerTasks).toMatchObject({ tasks: [{ id }] });
 
     await worker.stop();
-    await waitFor("the worker is no longer listed", async () => (await find()) === undefined);
+    await waitFor("the worker is no longer listed", async () => (await findWorker()) === undefined);
   });
 
   test("that is stopping finishes short tasks and hands back long ones", async () => {
@@ -204,14 +217,20 @@ describe("an external worker", () => {
     const short = await mesh.http.submit({ type: "wait", data: { ms: 100 } });
     const long = await mesh.http.submit({ type: "wait", data: { ms: 60_000 } });
     for (const { id } of [short, long]) {
-      await waitFor("the task has started", async () => (await mesh.http.task(id)).startedAt !== null);
+      await waitFor(
+        "the task has started",
+        async () => (await mesh.http.task(id)).startedAt !== null,
+      );
     }
 
     await stopping.stop();
     await attach("n3", { handlers: { wait: () => "by another" } });
 
-    expect(await mesh.http.ended(short.id)).toMatchObject({ result: "done", attempts: 1 });
-    expect(await mesh.http.ended(long.id)).toMatchObject({ result: "by another" });
+    expect(await mesh.http.waitUntilFinished(short.id)).toMatchObject({
+      result: "done",
+      attempts: 1,
+    });
+    expect(await mesh.http.waitUntilFinished(long.id)).toMatchObject({ result: "by another" });
     expect((await mesh.http.task(long.id)).history[0]?.outcome).toBe("handed_back");
   });
 
@@ -237,7 +256,7 @@ describe("an external worker", () => {
     });
     finish("survived");
 
-    const task = await mesh.http.ended(id);
+    const task = await mesh.http.waitUntilFinished(id);
     await mesh.restart(node);
     expect(task).toMatchObject({ result: "survived", attempts: 1, workerId: worker.id });
     expect(starts).toBe(1);

@@ -13,7 +13,7 @@ import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { TestTokens } from "../support/tokens.js";
 import { waitFor } from "../support/wait-for.js";
 
-const LATER = { type: "process", delayMs: 3_600_000 };
+const DELAYED_TASK = { type: "process", delayMs: 3_600_000 };
 
 let tokens: TestTokens;
 let mesh: TestMesh;
@@ -52,7 +52,7 @@ beforeAll(async () => {
       withTokenHeader(fetch, () => Promise.resolve(token)),
     );
   [mail, reader] = [httpAs(mailToken), httpAs(readToken)];
-  await waitFor("version 4 is active", () => mesh.http.speaks(4));
+  await waitFor("version 4 is active", () => mesh.http.supportsVersion(4));
   worker = createWorker({
     nodes: mesh.addressOf("n1"),
     token: tokens.admin,
@@ -86,9 +86,9 @@ beforeAll(async () => {
       },
       share,
       page: async ({ data, queue }, ctx) => {
-        const left = data as number;
-        if (left > 1) await ctx.submit("page", left - 1, { queue });
-        return left;
+        const remaining = data as number;
+        if (remaining > 1) await ctx.submit("page", remaining - 1, { queue });
+        return remaining;
       },
       crawl: async ({ data, queue }, ctx) => {
         const rounds: unknown[] = [];
@@ -143,7 +143,7 @@ function submitAll(items: Partial<SubmitTaskRequest>[], token?: string): Promise
   });
 }
 
-const current = (id: string): Promise<TaskView> =>
+const readTask = (id: string): Promise<TaskView> =>
   mesh.http.expectOk("GET", `/tasks/${id}?consistency=linearizable`);
 const resultsOf = (
   id: string,
@@ -165,76 +165,80 @@ test.each([false, true])(
     const ship = await order("ship", [pay]);
     const notify = await order("notify", [ship]);
     const other = await order("other", [await order("other payment", [])]);
-    await Promise.all([notify, other].map((id) => mesh.http.ended(id)));
+    await Promise.all([notify, other].map((id) => mesh.http.waitUntilFinished(id)));
     isBankUp = true;
     if (isShipRetried) await mesh.http.expectOk("POST", `/tasks/${ship}/retry`);
 
     await mesh.http.expectOk("POST", `/tasks/${pay}/retry?dependents=true`);
 
-    expect(await mesh.http.ended(notify)).toMatchObject({ status: "completed" });
+    expect(await mesh.http.waitUntilFinished(notify)).toMatchObject({ status: "completed" });
     expect([...new Set(ran)]).toEqual(["pay", "ship", "notify"]);
-    expect(await current(other)).toMatchObject({ status: "cancelled" });
+    expect(await readTask(other)).toMatchObject({ status: "cancelled" });
     expect((await mesh.http.call("POST", `/tasks/${pay}/retry?dependents=true`)).status).toBe(409);
   },
 );
 
 test("a result that the last snapshot omitted survives a wipe once a task depends on it", async () => {
   const { id } = await mesh.http.submit({ type: "process", data: "x".repeat(600) });
-  const { result, fence } = await mesh.http.ended(id);
+  const { result, fence } = await mesh.http.waitUntilFinished(id);
   const raft = mesh.nodes.get("n1")?.raft as RaftNode | undefined;
   await waitFor("a snapshot has replaced the start of the log", async () => {
-    await mesh.http.submit({ ...LATER, data: "x".repeat(70_000) });
+    await mesh.http.submit({ ...DELAYED_TASK, data: "x".repeat(70_000) });
     await raft?.takeSnapshot();
     return (
       (raft?.snapshotIndex ?? 0) > (fence ?? 0) &&
       !existsSync(`${mesh.config.nodes.dataDir}/nodes/n1/log-000000000001`)
     );
   });
-  const waiting = await mesh.http.submit({ ...LATER, after: [id] });
+  const waiting = await mesh.http.submit({ ...DELAYED_TASK, after: [id] });
 
   await mesh.wipeRedis();
-  await mesh.http.submit(LATER);
+  await mesh.http.submit(DELAYED_TASK);
 
   expect((await resultsOf(waiting.id, "of=dependencies")).results).toMatchObject([{ id, result }]);
-  expect(await current(waiting.id)).toMatchObject({ status: "scheduled" });
+  expect(await readTask(waiting.id)).toMatchObject({ status: "scheduled" });
 });
 
 test("a scoped token neither sees nor changes relatives in other queues", async () => {
-  const { id: parent } = await mail.submit({ ...LATER, queue: "mail" });
-  const [own = "", foreign = ""] = await submitAll([
+  const { id: parent } = await mail.submit({ ...DELAYED_TASK, queue: "mail" });
+  const [sameQueueChild = "", otherQueueChild = ""] = await submitAll([
     { parent, queue: "mail" },
-    { ...LATER, parent },
+    { ...DELAYED_TASK, parent },
   ]);
-  const dependent = await mesh.http.submit({ ...LATER, after: [parent] });
-  const { result } = await mesh.http.ended(own);
+  const dependent = await mesh.http.submit({ ...DELAYED_TASK, after: [parent] });
+  const { result } = await mesh.http.waitUntilFinished(sameQueueChild);
 
-  expect((await resultsOf(parent, "", mail)).results).toMatchObject([{ id: own, result }]);
+  expect((await resultsOf(parent, "", mail)).results).toMatchObject([
+    { id: sameQueueChild, result },
+  ]);
   expect((await resultsOf(parent, "", reader)).results[0]).toMatchObject({
     result: "(hidden)",
     payloadHidden: true,
   });
-  expect(await submitAll([{ parent: foreign, queue: "mail" }], mailToken)).toHaveLength(1);
+  expect(await submitAll([{ parent: otherQueueChild, queue: "mail" }], mailToken)).toHaveLength(1);
   await mail.expectOk("DELETE", `/tasks/${parent}?descendants=true`);
   await mail.expectOk("POST", `/tasks/${parent}/retry?dependents=true`);
 
-  expect(await current(foreign)).toMatchObject({ status: "scheduled", children: null });
-  expect(await current(dependent.id)).toMatchObject({ status: "cancelled" });
+  expect(await readTask(otherQueueChild)).toMatchObject({ status: "scheduled", children: null });
+  expect(await readTask(dependent.id)).toMatchObject({ status: "cancelled" });
 });
 
 test("lists, pages and cancels more descendants than fit in one entry", async () => {
-  const { id: parent } = await mesh.http.submit(LATER);
-  const children = await submitAll(Array.from({ length: 1_010 }, () => ({ ...LATER, parent })));
+  const { id: parent } = await mesh.http.submit(DELAYED_TASK);
+  const children = await submitAll(
+    Array.from({ length: 1_010 }, () => ({ ...DELAYED_TASK, parent })),
+  );
   const [first = "", second = ""] = children;
   const grandchildren = await submitAll([
-    { ...LATER, parent: first },
-    { ...LATER, parent: second },
+    { ...DELAYED_TASK, parent: first },
+    { ...DELAYED_TASK, parent: second },
   ]);
   for (const id of [parent, first]) await mesh.http.expectOk("DELETE", `/tasks/${id}`);
 
   const cancelled = await mesh.http.expectOk("DELETE", `/tasks/${parent}?descendants=true`);
 
   expect(cancelled).toMatchObject({ children: { total: 1_010, cancelled: 1_010 } });
-  for (const id of grandchildren) expect(await current(id)).toMatchObject({ status: "cancelled" });
+  for (const id of grandchildren) expect(await readTask(id)).toMatchObject({ status: "cancelled" });
   expect(await mesh.http.expectOk("GET", `/tasks?parent=${first}`)).toMatchObject({
     tasks: [{ id: grandchildren[0] }],
     searched: 1,
@@ -247,11 +251,11 @@ test("lists, pages and cancels more descendants than fit in one entry", async ()
 }, 60_000);
 
 const statusesOf = (ids: string[]): Promise<string[]> =>
-  Promise.all(ids.map(async (id) => (await current(id)).status));
+  Promise.all(ids.map(async (id) => (await readTask(id)).status));
 
 test("cancels late descendants, but not the late child of a plain cancel", async () => {
-  const [root = "", plain = ""] = await submitAll([LATER, LATER]);
-  const [finished = ""] = await submitAll([{ ...LATER, parent: root }]);
+  const [root = "", plain = ""] = await submitAll([DELAYED_TASK, DELAYED_TASK]);
+  const [finished = ""] = await submitAll([{ ...DELAYED_TASK, parent: root }]);
   for (const id of [plain, finished]) await mesh.http.expectOk("DELETE", `/tasks/${id}`);
   await mesh.http.expectOk("DELETE", `/tasks/${root}?descendants=true`);
 
@@ -265,21 +269,21 @@ test("cancels late descendants, but not the late child of a plain cancel", async
     { parent: late[0] ?? "" },
   ]);
 
-  expect(await mesh.http.ended(survivor)).toMatchObject({ status: "completed" });
+  expect(await mesh.http.waitUntilFinished(survivor)).toMatchObject({ status: "completed" });
   for (const id of [...late, grandchild])
-    expect(await current(id)).toMatchObject({ status: "cancelled", attempts: 0 });
+    expect(await readTask(id)).toMatchObject({ status: "cancelled", attempts: 0 });
   expect(await mesh.contradictions()).toEqual([]);
 });
 
 test("a retry with dependents restores exactly what the cancellation cancelled", async () => {
-  const { id: parent } = await mesh.http.submit(LATER);
+  const { id: parent } = await mesh.http.submit(DELAYED_TASK);
   const [child = "", unwanted = ""] = await submitAll([
-    { ...LATER, parent },
-    { ...LATER, parent },
+    { ...DELAYED_TASK, parent },
+    { ...DELAYED_TASK, parent },
   ]);
   const [alsoUnwanted = "", ...others] = await submitAll([
-    { ...LATER, parent: unwanted },
-    { ...LATER, parent: child },
+    { ...DELAYED_TASK, parent: unwanted },
+    { ...DELAYED_TASK, parent: child },
     { after: [child] },
   ]);
   for (const id of [unwanted, parent])
@@ -294,7 +298,10 @@ test("a retry with dependents restores exactly what the cancellation cancelled",
 test("a parent that is cancelled while submitting completes every child after a retry", async () => {
   await mesh.http.expectOk("POST", "/queues/flood/pause");
   const { id } = await mesh.http.submit({ type: "flood" });
-  await waitFor("the parent has a child", async () => (await resultsOf(id, "limit=1")).results.length > 0);
+  await waitFor(
+    "the parent has a child",
+    async () => (await resultsOf(id, "limit=1")).results.length > 0,
+  );
   await mesh.http.expectOk("DELETE", `/tasks/${id}?descendants=true`);
   expect(await mesh.http.expectOk("GET", `/tasks?parent=${id}&status=pending`)).toMatchObject({
     tasks: [],
@@ -303,7 +310,7 @@ test("a parent that is cancelled while submitting completes every child after a 
   await mesh.http.expectOk("POST", `/tasks/${id}/retry?dependents=true`);
   await mesh.http.expectOk("POST", "/queues/flood/resume");
 
-  expect(await mesh.http.ended(id)).toMatchObject({ result: 1_500 });
+  expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ result: 1_500 });
   expect(await mesh.contradictions()).toEqual([]);
 }, 60_000);
 
@@ -312,26 +319,26 @@ test.each(["default", "albums"])(
   async (queue) => {
     albums.length = 0;
     await mesh.http.expectOk("PUT", "/queues/albums", { perKey: { ordered: true } });
-    const line = { queue: "albums", concurrencyKey: "k" };
+    const orderedKey = { queue: "albums", concurrencyKey: "k" };
     const ids = await submitAll([
       ...["A", "B"].map((name) => ({
-        ...line,
+        ...orderedKey,
         type: "album",
         data: JSON.stringify({ name, queue }),
       })),
-      { ...line, type: "photo", data: '"C"' },
+      { ...orderedKey, type: "photo", data: '"C"' },
     ]);
-    await Promise.all(ids.map((id) => mesh.http.ended(id)));
+    await Promise.all(ids.map((id) => mesh.http.waitUntilFinished(id)));
     expect(albums).toEqual(["A", "A", "end A", "B", "B", "end B", "C"]);
   },
 );
 
 test("waits for chains of descendants that share an ordered key, and replays each wait", async () => {
   await mesh.http.expectOk("PUT", "/queues/crawls", { perKey: { ordered: true } });
-  const line = { queue: "crawls", concurrencyKey: "k" };
-  const { id } = await mesh.http.submit({ ...line, type: "crawl", data: [30, 2] });
+  const orderedKey = { queue: "crawls", concurrencyKey: "k" };
+  const { id } = await mesh.http.submit({ ...orderedKey, type: "crawl", data: [30, 2] });
 
-  expect((await mesh.http.ended(id)).result).toEqual([
+  expect((await mesh.http.waitUntilFinished(id)).result).toEqual([
     { total: 30, sum: 465 },
     { total: 32, sum: 468 },
   ]);
@@ -340,38 +347,41 @@ test("waits for chains of descendants that share an ordered key, and replays eac
 test.each([
   ["share", "default"],
   ["shareScoped", "mail"],
-])("%s waits for the task that owns its child's unique key in the queue %s", async (type, queue) => {
-  const uniqueKey = `held in ${queue}`;
-  const holder = await mesh.http.submit({ ...LATER, queue, uniqueKey });
-  const { id } = await mesh.http.submit({ type, queue: "mail", data: uniqueKey });
-  const parent = await waitFor("the parent waits or has finished", async () => {
-    const task = await current(id);
-    return task.status === "pending" || task.status === "running" ? undefined : task;
-  });
-  expect(parent).toMatchObject({ suspension: { children: true } });
+])(
+  "%s waits for the task that owns its child's unique key in the queue %s",
+  async (type, queue) => {
+    const uniqueKey = `held in ${queue}`;
+    const keyOwner = await mesh.http.submit({ ...DELAYED_TASK, queue, uniqueKey });
+    const { id } = await mesh.http.submit({ type, queue: "mail", data: uniqueKey });
+    const parent = await waitFor("the parent waits or has finished", async () => {
+      const task = await readTask(id);
+      return task.status === "pending" || task.status === "running" ? undefined : task;
+    });
+    expect(parent).toMatchObject({ suspension: { children: true } });
 
-  await mesh.http.expectOk("DELETE", `/tasks/${holder.id}`);
+    await mesh.http.expectOk("DELETE", `/tasks/${keyOwner.id}`);
 
-  expect((await mesh.http.ended(id)).result).toEqual({ total: 1, cancelled: 1 });
-  expect((await resultsOf(id, "")).results).toMatchObject([{ id: holder.id }]);
-});
+    expect((await mesh.http.waitUntilFinished(id)).result).toEqual({ total: 1, cancelled: 1 });
+    expect((await resultsOf(id, "")).results).toMatchObject([{ id: keyOwner.id }]);
+  },
+);
 
 test("a wait fails if the token may not see the task that owns a child's unique key", async () => {
-  const holder = await mesh.http.submit({ ...LATER, uniqueKey: "hidden" });
+  const keyOwner = await mesh.http.submit({ ...DELAYED_TASK, uniqueKey: "hidden" });
   const { id } = await mail.submit({ type: "shareScoped", queue: "mail", data: "hidden" });
 
-  const parent = await mail.ended(id);
+  const parent = await mail.waitUntilFinished(id);
 
   expect(parent).toMatchObject({ status: "dead", attempts: 1, children: null });
   expect(parent.error?.message).toContain("uniqueKey");
-  expect(JSON.stringify([parent, await resultsOf(id, "", mail)])).not.toContain(holder.id);
+  expect(JSON.stringify([parent, await resultsOf(id, "", mail)])).not.toContain(keyOwner.id);
 });
 
 test.each(["single", "bulk"])("a %s cancel with descendants starts none of them", async (kind) => {
   const queue = `one-by-one-${kind}`;
   await mesh.http.expectOk("PUT", `/queues/${queue}`, { perKey: { ordered: true } });
   const task = { type: "noop", queue, concurrencyKey: "k" };
-  const [root = ""] = await submitAll([{ ...task, ...LATER }]);
+  const [root = ""] = await submitAll([{ ...task, ...DELAYED_TASK }]);
   const [child = ""] = await submitAll([{ ...task, parent: root }]);
   const [grandchild = ""] = await submitAll([{ ...task, parent: child }]);
 
@@ -382,22 +392,22 @@ test.each(["single", "bulk"])("a %s cancel with descendants starts none of them"
   for (const id of [child, grandchild])
     expect(await mesh.http.task(id)).toMatchObject({ status: "cancelled", history: [] });
   await mesh.http.expectOk("POST", `/tasks/${root}/retry?dependents=true`);
-  expect(await mesh.http.ended(grandchild)).toMatchObject({ status: "completed" });
+  expect(await mesh.http.waitUntilFinished(grandchild)).toMatchObject({ status: "completed" });
 });
 
 test.each([1, 10])(
   "a bulk cancel with descendants in pages of %i stays in scope, and a retry undoes it",
   async (limit) => {
     const concurrencyKey = `bulk-${limit}`;
-    const later = async (fields: Partial<SubmitTaskRequest>): Promise<string> =>
-      (await submitAll([{ ...LATER, queue: "mail", ...fields }]))[0] ?? "";
-    const root = await later({ concurrencyKey });
-    const child = await later({ concurrencyKey, parent: root });
+    const submitDelayed = async (fields: Partial<SubmitTaskRequest>): Promise<string> =>
+      (await submitAll([{ ...DELAYED_TASK, queue: "mail", ...fields }]))[0] ?? "";
+    const root = await submitDelayed({ concurrencyKey });
+    const child = await submitDelayed({ concurrencyKey, parent: root });
     const all = [
       root,
       child,
-      await later({ parent: child }),
-      await later({ parent: child, queue: "reports" }),
+      await submitDelayed({ parent: child }),
+      await submitDelayed({ parent: child, queue: "reports" }),
     ];
     const statuses = () => Promise.all(all.map(async (id) => (await mesh.http.task(id)).status));
     const body = { action: "cancel", filter: { concurrencyKey }, descendants: true, limit };
@@ -424,13 +434,13 @@ test.for([
   const data = [["a", "b"], names];
   const { id } = await mesh.http.submit({ type: "shifting", data, maxAttempts: 2 });
 
-  const parent = await mesh.http.ended(id);
+  const parent = await mesh.http.waitUntilFinished(id);
 
   expect(parent.status).toBe(status);
   expect((await resultsOf(id, "of=children")).results).toHaveLength(total);
   if (status === "dead") expect(parent).toHaveProperty("error.name", "ReplayDivergedError");
   else {
-    const children = await Promise.all((parent.result as string[]).map(current));
+    const children = await Promise.all((parent.result as string[]).map(readTask));
     expect(children.map((child) => child.data)).toEqual(names);
   }
 });

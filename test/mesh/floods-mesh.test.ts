@@ -17,35 +17,35 @@ const CONTINUATION = 9;
 const SUBMIT = "/mesh.v1.TaskService/SubmitTask";
 
 let mesh: TestMesh;
-const open: { destroy(): void }[] = [];
+const connections: { destroy(): void }[] = [];
 beforeAll(async () => {
   // The nodes and the flooding clients share one event loop here.
   mesh = await startMesh({ raft: { electionTicks: 150 } });
 }, 60_000);
 afterEach(() => {
-  for (const one of open.splice(0)) one.destroy();
+  for (const one of connections.splice(0)) one.destroy();
 });
 afterAll(() => mesh.close(), 60_000);
 
-/** Checks that after `during` has run, the mesh has the same leader and term, and still runs tasks. */
-async function isAtWork(during: () => Promise<void>): Promise<void> {
+/** Checks that after `flood` has run, the mesh has the same leader and term, and still runs tasks. */
+async function expectUndisturbedBy(flood: () => Promise<void>): Promise<void> {
   const leader = await mesh.leader();
   const term = mesh.termOf(leader);
-  await during();
+  await flood();
   const { id } = await mesh.http.submit({ type: "note" });
-  expect((await mesh.http.ended(id)).status).toBe("completed");
-  expect([mesh.leaderNow(), mesh.termOf(leader)]).toEqual([leader, term]);
+  expect((await mesh.http.waitUntilFinished(id)).status).toBe("completed");
+  expect([mesh.currentLeader(), mesh.termOf(leader)]).toEqual([leader, term]);
 }
 
-function http2(address: string): ClientHttp2Session {
+function openHttp2Session(address: string): ClientHttp2Session {
   const session = connectHttp2(`http://${address}`);
   session.on("error", () => undefined);
-  open.push(session);
+  connections.push(session);
   return session;
 }
 
 /** Returns a gRPC call's status, or the code with which its stream was reset. */
-async function answer(
+async function callStatus(
   session: ClientHttp2Session,
   headers: Record<string, string>,
   body: Uint8Array,
@@ -57,19 +57,19 @@ async function answer(
     te: "trailers",
     ...headers,
   });
-  let found: number | undefined;
-  const read = (fields: Record<string, unknown>): void => {
+  let grpcStatus: number | undefined;
+  const readStatus = (fields: Record<string, unknown>): void => {
     const text = fields["grpc-status"];
-    if (typeof text === "string") found = Number(text);
+    if (typeof text === "string") grpcStatus = Number(text);
   };
   stream
-    .on("response", read)
-    .on("trailers", read)
+    .on("response", readStatus)
+    .on("trailers", readStatus)
     .on("error", () => undefined)
     .resume();
   stream.end(body);
   await once(stream, "close");
-  return found ?? `ended with ${stream.rstCode}`;
+  return grpcStatus ?? `ended with ${stream.rstCode}`;
 }
 
 /** Builds an HTTP/2 frame (RFC 9113) with no flags, so that END_HEADERS is never sent. */
@@ -81,10 +81,10 @@ function frame(kind: number, stream: number, payload: Buffer): Buffer {
   return Buffer.concat([head, payload]);
 }
 
-async function connection(host: string, port: string): Promise<Socket> {
+async function openConnection(host: string, port: string): Promise<Socket> {
   const socket = connect(Number(port), host);
   socket.on("error", () => undefined);
-  open.push(socket);
+  connections.push(socket);
   await once(socket, "connect");
   return socket;
 }
@@ -99,13 +99,13 @@ function message(content: Uint8Array, isCompressed: boolean): Uint8Array {
 test(
   "rejects a decompression bomb",
   () =>
-    isAtWork(async () => {
+    expectUndisturbedBy(async () => {
       const bomb = gzipSync(Buffer.alloc(200 * MIB));
-      const session = http2(mesh.addressOf(await mesh.leader()));
+      const session = openHttp2Session(mesh.addressOf(await mesh.leader()));
 
-      const told = await answer(session, { "grpc-encoding": "gzip" }, message(bomb, true));
+      const outcome = await callStatus(session, { "grpc-encoding": "gzip" }, message(bomb, true));
 
-      expect(told).toBe(status.RESOURCE_EXHAUSTED);
+      expect(outcome).toBe(status.RESOURCE_EXHAUSTED);
     }),
   60_000,
 );
@@ -113,9 +113,9 @@ test(
 test(
   "disconnects a client that sends endless headers",
   () =>
-    isAtWork(async () => {
+    expectUndisturbedBy(async () => {
       const { hostname, port } = new URL(`http://${mesh.addressOf(await mesh.leader())}`);
-      const socket = await connection(hostname, port);
+      const socket = await openConnection(hostname, port);
       const closed = new Promise((resolve) => socket.once("close", resolve));
       socket.resume().write("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
       socket.write(frame(SETTINGS, 0, Buffer.alloc(0)));
@@ -137,8 +137,8 @@ test(
 test(
   "disconnects a client that rapidly opens and resets streams",
   () =>
-    isAtWork(async () => {
-      const session = http2(mesh.addressOf(await mesh.leader()));
+    expectUndisturbedBy(async () => {
+      const session = openHttp2Session(mesh.addressOf(await mesh.leader()));
       const headers = { ":method": "POST", ":path": SUBMIT, "content-type": "application/grpc" };
       for (let calls = 0; calls < 10_000 && !session.closed && !session.destroyed; calls += 1) {
         const stream = session.request(headers);
@@ -147,7 +147,10 @@ test(
         if (calls % 100 === 0) await new Promise(setImmediate);
       }
 
-      await waitFor("the node has closed the session", () => session.destroyed || session.closed || undefined);
+      await waitFor(
+        "the node has closed the session",
+        () => session.destroyed || session.closed || undefined,
+      );
     }),
   60_000,
 );
@@ -155,11 +158,11 @@ test(
 test(
   "tolerates thousands of idle connections",
   () =>
-    isAtWork(async () => {
+    expectUndisturbedBy(async () => {
       const node = new URL(`http://${mesh.addressOf(await mesh.leader())}`);
-      const places = [node, new URL(mesh.http.url)];
-      const connected = places.flatMap(({ hostname, port }) =>
-        Array.from({ length: 2_000 }, () => connection(hostname, port)),
+      const endpoints = [node, new URL(mesh.http.url)];
+      const connected = endpoints.flatMap(({ hostname, port }) =>
+        Array.from({ length: 2_000 }, () => openConnection(hostname, port)),
       );
 
       await Promise.all(connected);

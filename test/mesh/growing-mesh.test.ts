@@ -9,7 +9,7 @@ import { type MeshOptions, startMesh, type TestMesh } from "../support/start-mes
 import { waitFor } from "../support/wait-for.js";
 
 const TIMEOUT_MS = 120_000;
-const QUICK: MeshOptions["membership"] = {
+const QUICK_REPLACEMENT: MeshOptions["membership"] = {
   replaceVoterAfterMs: 2_000,
   removeLearnerAfterMs: 4_000,
 };
@@ -17,10 +17,10 @@ const QUICK: MeshOptions["membership"] = {
 let mesh: TestMesh;
 afterEach(() => mesh.close(), 60_000);
 
-async function members(votes: boolean): Promise<string[]> {
-  const { members: all } = await mesh.http.cluster();
-  return all
-    .filter(({ voter }) => voter === votes)
+async function members(isVoter: boolean): Promise<string[]> {
+  const { members: allMembers } = await mesh.http.cluster();
+  return allMembers
+    .filter(({ voter }) => voter === isVoter)
     .map(({ id }) => id)
     .sort();
 }
@@ -28,8 +28,12 @@ async function members(votes: boolean): Promise<string[]> {
 const voters = (): Promise<string[]> => members(true);
 const learners = (): Promise<string[]> => members(false);
 
-function becomes(what: string, ids: () => Promise<string[]>, expected: string[]): Promise<unknown> {
-  return waitFor(`${what} are ${expected.join(", ")}`, async () => {
+function waitForIds(
+  label: string,
+  ids: () => Promise<string[]>,
+  expected: string[],
+): Promise<unknown> {
+  return waitFor(`${label} are ${expected.join(", ")}`, async () => {
     const found = await ids();
     if (found.join() !== expected.join()) throw new Error(`they are ${found.join(", ")}`);
     return true;
@@ -39,15 +43,15 @@ function becomes(what: string, ids: () => Promise<string[]>, expected: string[])
 describe("a mesh of two", { timeout: TIMEOUT_MS }, () => {
   test("adds three nodes under load, after which all run tasks and three vote", async () => {
     mesh = await startMesh({ nodes: 2, worker: { concurrency: 4 } });
-    await becomes("voters", voters, ["n1", "n2"]);
+    await waitForIds("voters", voters, ["n1", "n2"]);
 
     const load = submitLoad(mesh.http, { count: 3_000, queue: "grow", type: "note" });
     for (const id of ["n3", "n4", "n5"]) await mesh.startNode(id);
     const acknowledged = await load;
 
     await waitFor("there are three voters and two learners", async () => {
-      const { members: all } = await mesh.http.cluster();
-      return all.length === 5 && all.filter(({ voter }) => voter).length === 3;
+      const { members: allMembers } = await mesh.http.cluster();
+      return allMembers.length === 5 && allMembers.filter(({ voter }) => voter).length === 3;
     });
     const items = Array.from({ length: 200 }, () => ({ type: "sleep", data: { ms: 50 } }));
     await mesh.http.expectOk("POST", "/tasks/batch", items);
@@ -61,49 +65,49 @@ describe("a mesh of two", { timeout: TIMEOUT_MS }, () => {
 
 describe("a voter that is down", { timeout: TIMEOUT_MS }, () => {
   test("is replaced by a learner, and returns as a learner", async () => {
-    mesh = await startMesh({ nodes: 4, membership: QUICK });
-    await becomes("learners", learners, ["n4"]);
-    const gone = (await mesh.leader()) === "n3" ? "n2" : "n3";
+    mesh = await startMesh({ nodes: 4, membership: QUICK_REPLACEMENT });
+    await waitForIds("learners", learners, ["n4"]);
+    const stopped = (await mesh.leader()) === "n3" ? "n2" : "n3";
 
-    mesh.kill(gone);
-    const left = ["n1", "n2", "n3", "n4"].filter((id) => id !== gone);
-    await becomes("voters", voters, left);
+    mesh.kill(stopped);
+    const remaining = ["n1", "n2", "n3", "n4"].filter((id) => id !== stopped);
+    await waitForIds("voters", voters, remaining);
     // The lost node is removed when it loses its vote, or soon after.
-    await becomes("learners", learners, []);
+    await waitForIds("learners", learners, []);
 
-    await mesh.restart(gone);
-    await becomes("learners", learners, [gone]);
-    await mesh.whole(4);
-    await becomes("voters", voters, left);
+    await mesh.restart(stopped);
+    await waitForIds("learners", learners, [stopped]);
+    await mesh.ready(4);
+    await waitForIds("voters", voters, remaining);
   });
 
   test("stays a voter during a brief restart", async () => {
     mesh = await startMesh({ nodes: 4, membership: { replaceVoterAfterMs: 600_000 } });
-    const gone = await mesh.leader();
+    const stopped = await mesh.leader();
     const before = await voters();
 
-    await mesh.stopNode(gone);
+    await mesh.stopNode(stopped);
     await mesh.leader();
-    await becomes("voters", voters, before);
-    await mesh.startNode(gone);
-    await mesh.whole(4);
+    await waitForIds("voters", voters, before);
+    await mesh.startNode(stopped);
+    await mesh.ready(4);
 
-    await becomes("voters", voters, before);
+    await waitForIds("voters", voters, before);
   });
 });
 
 describe("a partitioned voter", { timeout: TIMEOUT_MS }, () => {
   test("is replaced, and becomes a learner after the partition heals", async () => {
-    mesh = await startMesh({ nodes: 4, membership: QUICK });
-    const cut = (await mesh.leader()) === "n3" ? "n2" : "n3";
-    const left = ["n1", "n2", "n3", "n4"].filter((id) => id !== cut);
-    mesh.faults.partition([cut], left);
+    mesh = await startMesh({ nodes: 4, membership: QUICK_REPLACEMENT });
+    const partitioned = (await mesh.leader()) === "n3" ? "n2" : "n3";
+    const remaining = ["n1", "n2", "n3", "n4"].filter((id) => id !== partitioned);
+    mesh.faults.partition([partitioned], remaining);
 
-    await becomes("voters", voters, left);
+    await waitForIds("voters", voters, remaining);
     mesh.faults.heal();
 
-    await becomes("learners", learners, [cut]);
-    await mesh.whole(4);
+    await waitForIds("learners", learners, [partitioned]);
+    await mesh.ready(4);
     const acknowledged = await submitLoad(mesh.http, { count: 200, queue: "cut", type: "note" });
     await expectCompletedOnce(mesh.http, "cut", acknowledged);
   });
@@ -113,22 +117,22 @@ describe("a node that returns at another address", { timeout: TIMEOUT_MS }, () =
   test.each([
     ["a voter", true],
     ["a learner", false],
-  ])("is found while Redis is unavailable: %s", async (_, votes) => {
+  ])("is found while Redis is unavailable: %s", async (_, isVoter) => {
     mesh = await startMesh({ nodes: 4 });
     const leader = await mesh.leader();
-    const moved = votes ? ((await voters()).find((id) => id !== leader) ?? "") : "n4";
+    const moved = isVoter ? ((await voters()).find((id) => id !== leader) ?? "") : "n4";
     await mesh.redis.kill();
     await mesh.stopNode(moved);
 
     const { address } = await mesh.startNode(moved, {}, { portOf: "n6" });
 
     const found = await waitFor("the membership has the node's new address", async () => {
-      const { members: all } = await mesh.http.cluster();
-      const one = all.find(({ id }) => id === moved);
+      const { members: allMembers } = await mesh.http.cluster();
+      const one = allMembers.find(({ id }) => id === moved);
       return one?.address === address && one;
     });
-    expect(found.voter).toBe(votes);
-    await mesh.whole(4);
+    expect(found.voter).toBe(isVoter);
+    await mesh.ready(4);
     await mesh.redis.restart();
     const acknowledged = await submitLoad(mesh.http, { count: 200, queue: "moved", type: "note" });
     await expectCompletedOnce(mesh.http, "moved", acknowledged);
@@ -152,14 +156,16 @@ describe("a node whose data directory was wiped", { timeout: TIMEOUT_MS }, () =>
 
     await mesh.startNode(wiped);
 
-    await becomes("voters", voters, ["n1", "n2", "n3"]);
+    await waitForIds("voters", voters, ["n1", "n2", "n3"]);
     // It must have been a non-voter for a while, which shows that it was removed.
-    const withoutIt = memberships.filter(({ voters: ids }) => ids.every(({ id }) => id !== wiped));
-    expect(withoutIt).not.toEqual([]);
-    const { members: all } = await mesh.http.cluster();
-    const { matchIndex = 0 } = all.find(({ id }) => id === wiped) ?? {};
+    const withoutWipedNode = memberships.filter(({ voters: ids }) =>
+      ids.every(({ id }) => id !== wiped),
+    );
+    expect(withoutWipedNode).not.toEqual([]);
+    const { members: allMembers } = await mesh.http.cluster();
+    const { matchIndex = 0 } = allMembers.find(({ id }) => id === wiped) ?? {};
     expect(matchIndex).toBeGreaterThan(0);
-    await mesh.whole(3);
+    await mesh.ready(3);
     await expectCompletedOnce(mesh.http, "wipe", acknowledged);
   });
 
@@ -168,13 +174,13 @@ describe("a node whose data directory was wiped", { timeout: TIMEOUT_MS }, () =>
     await mesh.stopNode("n2");
     rmSync(path.join(mesh.config.nodes.dataDir, "nodes", "n2"), { recursive: true });
 
-    const giveUp = new AbortController();
-    const start = mesh.startNode("n2", {}, { signal: giveUp.signal });
+    const controller = new AbortController();
+    const start = mesh.startNode("n2", {}, { signal: controller.signal });
     start.catch(() => undefined);
-    const refused = await mesh.http.call("POST", "/tasks", { type: "process" });
-    giveUp.abort(new Error("nobody let it in"));
+    const rejected = await mesh.http.call("POST", "/tasks", { type: "process" });
+    controller.abort(new Error("nobody let it in"));
 
-    expect(refused.status).toBe(503);
+    expect(rejected.status).toBe(503);
     await expect(start).rejects.toThrow("nobody let it in");
   });
 });

@@ -6,11 +6,11 @@ import type { ProblemView } from "../support/mesh-http.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { handlersOf } from "../support/journal-handlers.mjs";
 
-const AGAIN = { type: "fixed", delayMs: 10 };
+const QUICK_BACKOFF = { type: "fixed", delayMs: 10 };
 
 let mesh: TestMesh;
 let worker: Worker;
-let refusal: unknown;
+let rejection: unknown;
 
 beforeAll(async () => {
   mesh = await startMesh({ worker: { leaseMs: 3_000 } });
@@ -24,7 +24,7 @@ beforeAll(async () => {
       "metadata-outside": (task) => task.metadata,
       refused: async (_, context: HandlerContext) => {
         await context.submit("process", 1, { priority: 10 }).catch((error: unknown) => {
-          refusal = error;
+          rejection = error;
         });
       },
     },
@@ -40,13 +40,17 @@ describe("context.submit", () => {
   test.each(["family", "family-in-thread", "family-outside"])(
     "submits each child once with its parent, however often %s runs",
     async (type) => {
-      const parent = await mesh.http.submit({ type, data: { failures: 2 }, backoff: AGAIN });
+      const parent = await mesh.http.submit({
+        type,
+        data: { failures: 2 },
+        backoff: QUICK_BACKOFF,
+      });
 
-      const ended = await mesh.http.ended(parent.id);
+      const finished = await mesh.http.waitUntilFinished(parent.id);
 
-      expect(ended).toMatchObject({ status: "completed", attempts: 3, parent: null });
-      const ids = ended.result as string[];
-      const children = await Promise.all(ids.map((id) => mesh.http.ended(id)));
+      expect(finished).toMatchObject({ status: "completed", attempts: 3, parent: null });
+      const ids = finished.result as string[];
+      const children = await Promise.all(ids.map((id) => mesh.http.waitUntilFinished(id)));
       expect(children.map(({ data }) => data)).toEqual([1, 2, "whole"]);
       expect(children).toMatchObject(ids.map(() => ({ parent: parent.id, status: "completed" })));
       expect(children[2]).toMatchObject({ after: ids.slice(0, 2), priority: 8 });
@@ -58,10 +62,10 @@ describe("context.submit", () => {
   test("rejects an invalid child with the name of the option", async () => {
     const { id } = await mesh.http.submit({ type: "refused" });
 
-    await mesh.http.ended(id);
+    await mesh.http.waitUntilFinished(id);
 
-    expect(refusal).toBeInstanceOf(MeshRequestError);
-    expect(refusal).toMatchObject({ code: "invalid_field", field: "priority" });
+    expect(rejection).toBeInstanceOf(MeshRequestError);
+    expect(rejection).toMatchObject({ code: "invalid_field", field: "priority" });
   });
 });
 
@@ -75,7 +79,7 @@ describe("context.results", () => {
 
       const { id } = await mesh.http.submit({ type, after, onDependencyFailure: "run" });
 
-      expect((await mesh.http.ended(id)).result).toEqual([
+      expect((await mesh.http.waitUntilFinished(id)).result).toEqual([
         {
           id: done.id,
           status: "completed",
@@ -93,15 +97,15 @@ test("metadata is stored, returned, searchable and passed to the handler", async
 
   const { id } = await mesh.http.submit({ type: "metadata-outside", metadata });
 
-  expect(await mesh.http.ended(id)).toMatchObject({ metadata, result: metadata });
+  expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ metadata, result: metadata });
   const found = await mesh.http.expectOk("GET", "/tasks?q=order-1042");
   expect(found).toMatchObject({ tasks: [{ id }] });
-  for (const [wrong, field] of [
+  for (const [invalid, field] of [
     [{ order: 1 }, "metadata.order"],
     [{ "an order": "1" }, "metadata.an order"],
     [Object.fromEntries(Array.from({ length: 17 }, (_, at) => [`n${at}`, "x"])), "metadata"],
   ] as const) {
-    const body = { type: "process", metadata: wrong };
+    const body = { type: "process", metadata: invalid };
     const refusal = await mesh.http.call<ProblemView>("POST", "/tasks", body);
     expect(refusal).toMatchObject({ status: 422, body: { code: "invalid_field", field } });
   }

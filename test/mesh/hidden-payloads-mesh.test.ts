@@ -31,18 +31,18 @@ afterAll(async () => {
 });
 
 /** Runs a task to completion and returns its ID. */
-async function done(queue: string, data: string): Promise<string> {
+async function runTask(queue: string, data: string): Promise<string> {
   const { id } = await mesh.http.submit({ type: "process", queue, data });
-  await mesh.http.ended(id);
+  await mesh.http.waitUntilFinished(id);
   return id;
 }
 
 test("a submit-only token cannot read a task's result through its idempotency key", async () => {
   const secret = { type: "process", data: "secret", metadata: { of: "secret" } };
   const { id } = await mesh.http.submit({ ...secret, idempotencyKey: "known" });
-  await mesh.http.ended(id);
-  const again = { type: "process", data: "mine", idempotencyKey: "known" };
-  const { status, body } = await submitter.call("POST", "/tasks", again);
+  await mesh.http.waitUntilFinished(id);
+  const duplicate = { type: "process", data: "mine", idempotencyKey: "known" };
+  const { status, body } = await submitter.call("POST", "/tasks", duplicate);
 
   expect(status).toBe(200);
   expect(body).toMatchObject({ id, data: "(hidden)", result: "(hidden)", metadata: {} });
@@ -66,18 +66,18 @@ test("a submit-only token sees the data that it sends, but not on a duplicate su
 });
 
 test("a token without the operate role cannot see or search payloads", async () => {
-  const [mailed, reported] = [await done("mail", "secret"), await done("reports", "secret")];
+  const [mailed, reported] = [await runTask("mail", "secret"), await runTask("reports", "secret")];
   const task = { type: "process", queue: "reports", data: "secret" };
   await mesh.http.expectOk("PUT", "/schedules/nightly", { cron: "0 0 1 1 *", task });
   const schedule = await reader.expectOk("GET", "/schedules/nightly");
-  const seen = [
+  const responses = [
     await reader.task(reported),
     await reader.expectOk("GET", "/tasks?queue=reports"),
     schedule,
   ];
 
   expect(JSON.stringify(await reader.task(mailed))).toContain("secret");
-  expect(JSON.stringify(seen)).not.toContain("secret");
+  expect(JSON.stringify(responses)).not.toContain("secret");
   expect(schedule).toMatchObject({ task: { data: "(hidden)", payloadHidden: true } });
   for (const path of ["/tasks?q=secret", `/tasks/${reported}/logs`]) {
     expect((await reader.call("GET", path)).status).toBe(403);
@@ -85,7 +85,10 @@ test("a token without the operate role cannot see or search payloads", async () 
 });
 
 test("a hidden payload is distinguishable from data that equals the placeholder", async () => {
-  const [mailed, reported] = [await done("mail", "(hidden)"), await done("reports", "(hidden)")];
+  const [mailed, reported] = [
+    await runTask("mail", "(hidden)"),
+    await runTask("reports", "(hidden)"),
+  ];
 
   expect(await reader.task(mailed)).toMatchObject({ data: "(hidden)" });
   expect(await reader.task(mailed)).not.toHaveProperty("payloadHidden");
@@ -93,7 +96,7 @@ test("a hidden payload is distinguishable from data that equals the placeholder"
 });
 
 test("waiting for a hidden result is rejected", async () => {
-  const id = await done("reports", "secret");
+  const id = await runTask("reports", "secret");
   const application = await connect({ gateway: mesh.http.url, token: readToken });
 
   await expect(application.handle("process", id).result()).rejects.toMatchObject({

@@ -16,13 +16,13 @@ beforeAll(async () => {
 }, 60_000);
 afterAll(() => mesh.close(), 60_000);
 
-async function cutOff(message: Partial<RaftMessage>): Promise<ServiceError> {
+async function sendUntilDisconnected(message: Partial<RaftMessage>): Promise<ServiceError> {
   const { meshId } = await mesh.http.cluster();
   const client = new RaftServiceClient(mesh.addressOf("n1"), credentials.createInsecure());
   const stream = client.exchange();
   let error: ServiceError | undefined;
   stream.on("data", () => undefined);
-  stream.on("error", (found: ServiceError) => (error = found));
+  stream.on("error", (streamError: ServiceError) => (error = streamError));
   const envelope = { from: "n2", to: "n1", term: 1, admittedAt: 0, kind: undefined };
   const request: ExchangeRequest = {
     ...{ meshId, introduction: undefined, clock: undefined },
@@ -35,8 +35,8 @@ async function cutOff(message: Partial<RaftMessage>): Promise<ServiceError> {
 }
 
 describe("a peer that sends invalid messages", () => {
-  const place = { prevLogIndex: 0, prevLogTerm: 0, leaderCommit: 0 };
-  const nothing = { term: 0, kind: 0, data: Buffer.alloc(0) };
+  const logPosition = { prevLogIndex: 0, prevLogTerm: 0, leaderCommit: 0 };
+  const emptyEntry = { term: 0, kind: 0, data: Buffer.alloc(0) };
   test.each<[string, Partial<RaftMessage>, string]>([
     ["a message without a kind", {}, "no known kind"],
     [
@@ -50,7 +50,7 @@ describe("a peer that sends invalid messages", () => {
         term: 1_000,
         kind: {
           $case: "appendRequest",
-          value: { ...place, entries: [{ term: 1, kind: 3, data: Buffer.from("{") }] },
+          value: { ...logPosition, entries: [{ term: 1, kind: 3, data: Buffer.from("{") }] },
         },
       },
       "membership entry",
@@ -60,21 +60,21 @@ describe("a peer that sends invalid messages", () => {
       {
         kind: {
           $case: "appendRequest",
-          value: { ...place, entries: Array.from({ length: 1_100_000 }, () => nothing) },
+          value: { ...logPosition, entries: Array.from({ length: 1_100_000 }, () => emptyEntry) },
         },
       },
       "more than 256 MiB of memory",
     ],
-  ])("is disconnected for %s, and the mesh is unaffected", async (_what, message, reason) => {
+  ])("is disconnected for %s, and the mesh is unaffected", async (_name, message, reason) => {
     const leader = await mesh.leader();
     const term = mesh.termOf(leader);
 
-    const error = await cutOff(message);
+    const error = await sendUntilDisconnected(message);
 
     expect(error).toMatchObject({ code: status.INVALID_ARGUMENT });
     expect(error.details).toContain(reason);
     const { id } = await mesh.http.submit({ type: "note" });
-    expect((await mesh.http.ended(id)).status).toBe("completed");
-    expect([mesh.leaderNow(), mesh.termOf(leader)]).toEqual([leader, term]);
+    expect((await mesh.http.waitUntilFinished(id)).status).toBe("completed");
+    expect([mesh.currentLeader(), mesh.termOf(leader)]).toEqual([leader, term]);
   });
 });

@@ -18,14 +18,16 @@ afterEach(() => {
 });
 afterAll(() => mesh.close(), 60_000);
 
-function raw(onTask: (task: TaskToRun, worker: RawWorker) => void = () => undefined): RawWorker {
+function connectRawWorker(
+  onTask: (task: TaskToRun, worker: RawWorker) => void = () => undefined,
+): RawWorker {
   const worker = new RawWorker(mesh.addressOf("n1"), onTask);
   workers.push(worker);
   return worker;
 }
 
-const isWelcome = (worker: RawWorker) => (): boolean =>
-  worker.heard.some(({ $case }) => $case === "welcome");
+const hasWelcome = (worker: RawWorker) => (): boolean =>
+  worker.received.some(({ $case }) => $case === "welcome");
 
 describe("a worker that violates the protocol", () => {
   test.each([
@@ -34,7 +36,7 @@ describe("a worker that violates the protocol", () => {
     ["too many slots", { slots: 1_000_000 }, "hello.slots"],
     ["a name with a terminal escape sequence", { name: "\u001b[2J" }, "hello.name"],
   ])("is rejected for %s, with the field's name", async (_, hello, field) => {
-    const worker = raw();
+    const worker = connectRawWorker();
     worker.hello({ types: ["any"], ...hello });
 
     await waitFor("the worker is rejected", () => worker.ended !== undefined);
@@ -43,42 +45,45 @@ describe("a worker that violates the protocol", () => {
   });
 
   test("is rejected if it sends a message before its hello", async () => {
-    const worker = raw();
-    worker.live();
+    const worker = connectRawWorker();
+    worker.startKeepalives();
 
     await waitFor("the worker is rejected", () => worker.ended !== undefined);
     expect(worker.ended).toMatchObject({ code: status.INVALID_ARGUMENT });
   });
 
   test("fails its task with a readable error if the result is not valid JSON", async () => {
-    const worker = raw((task, self) => self.report(task, { $case: "result", value: '{"half": ' }));
+    const worker = connectRawWorker((task, self) =>
+      self.report(task, { $case: "result", value: '{"half": ' }),
+    );
     worker.hello({ types: ["garbled"] });
-    await waitFor("the worker has received its welcome", isWelcome(worker));
-    worker.live();
+    await waitFor("the worker has received its welcome", hasWelcome(worker));
+    worker.startKeepalives();
 
     const { id } = await mesh.http.submit({ type: "garbled" });
 
-    const task = await mesh.http.ended(id);
+    const task = await mesh.http.waitUntilFinished(id);
     expect(task).toMatchObject({ status: "dead", error: { name: "UnusableResult" } });
   });
 
   test("loses its unstarted tasks on disconnect after overstating its slots", async () => {
-    const given: TaskToRun[] = [];
-    const liar = raw((task) => void given.push(task));
-    liar.hello({ types: ["slow"], slots: 1_024 });
-    await waitFor("the worker has received its welcome", isWelcome(liar));
-    liar.live();
+    const assigned: TaskToRun[] = [];
+    const overcommitted = connectRawWorker((task) => void assigned.push(task));
+    overcommitted.hello({ types: ["slow"], slots: 1_024 });
+    await waitFor("the worker has received its welcome", hasWelcome(overcommitted));
+    overcommitted.startKeepalives();
     const tasks = await Promise.all(
       Array.from({ length: 50 }, () => mesh.http.submit({ type: "slow" })),
     );
-    await waitFor("the worker has received every task", () => given.length === tasks.length);
+    await waitFor("the worker has received every task", () => assigned.length === tasks.length);
 
     const handlers = { slow: () => "done" };
     const honest = createWorker({ nodes: mesh.addressOf("n2"), handlers, stopOnSignals: false });
     await honest.start();
-    liar.close();
+    overcommitted.close();
 
-    for (const { id } of tasks) expect(await mesh.http.ended(id)).toMatchObject({ result: "done" });
+    for (const { id } of tasks)
+      expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ result: "done" });
     await honest.stop();
   });
 
@@ -88,20 +93,25 @@ describe("a worker that violates the protocol", () => {
     const honest = createWorker({ nodes: mesh.addressOf("n2"), handlers, stopOnSignals: false });
     await honest.start();
     const { id } = await mesh.http.submit({ type: "precious" });
-    await waitFor("the task has started", async () => (await mesh.http.task(id)).startedAt !== null);
+    await waitFor(
+      "the task has started",
+      async () => (await mesh.http.task(id)).startedAt !== null,
+    );
     const fence = (await mesh.http.task(id)).fence ?? 0;
 
-    const forger = raw((task, self) => self.report(task, { $case: "result", value: "1" }));
+    const forger = connectRawWorker((task, self) =>
+      self.report(task, { $case: "result", value: "1" }),
+    );
     forger.hello({ types: ["forged"] });
-    await waitFor("the worker has received its welcome", isWelcome(forger));
-    forger.live();
+    await waitFor("the worker has received its welcome", hasWelcome(forger));
+    forger.startKeepalives();
     forger.report({ taskId: id, fence }, { $case: "result", value: '"forged"' });
     // This task's result follows the forged one on the same stream.
-    const { id: own } = await mesh.http.submit({ type: "forged" });
-    await mesh.http.ended(own);
+    const { id: ownTaskId } = await mesh.http.submit({ type: "forged" });
+    await mesh.http.waitUntilFinished(ownTaskId);
     finish("real");
 
-    expect(await mesh.http.ended(id)).toMatchObject({ result: "real", attempts: 1 });
+    expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ result: "real", attempts: 1 });
     await honest.stop();
   });
 });

@@ -19,9 +19,9 @@ describe.skipIf(!hasLoopback)("a mesh on ::1 (needs IPv6 on the loopback interfa
   test("forms, reports addresses in brackets and runs tasks through a gateway on ::1", async () => {
     const mesh = await startMesh({ membership: { host: HOST } });
     const logger = createLogger({ log: { level: "silent", format: "json" } });
-    const gatewayOf = { ...mesh.config.gateway, host: HOST };
+    const gatewayConfig = { ...mesh.config.gateway, host: HOST };
     const gateway = await startGateway({
-      config: { ...mesh.config, gateway: gatewayOf },
+      config: { ...mesh.config, gateway: gatewayConfig },
       logger,
     });
     try {
@@ -30,7 +30,10 @@ describe.skipIf(!hasLoopback)("a mesh on ::1 (needs IPv6 on the loopback interfa
         return (await http.call<{ status: string }>("GET", "/health")).body.status === "healthy";
       });
       const { id } = await http.submit({ type: "hold", data: { ms: 0 } });
-      await waitFor("the task has completed", async () => (await http.task(id)).status === "completed");
+      await waitFor(
+        "the task has completed",
+        async () => (await http.task(id)).status === "completed",
+      );
 
       const { members } = await http.expectOk<{ members: { address: string }[] }>(
         "GET",

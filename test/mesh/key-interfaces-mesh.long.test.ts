@@ -4,7 +4,7 @@ import { z } from "zod";
 import type { QueueJson } from "../../src/contract/resources/queue.js";
 import { type Client, connect, defineTasks, task as taskType } from "../../src/sdk/client/index.js";
 import { createWorker } from "../../src/sdk/worker/index.js";
-import { buildCli, cli, type Ended } from "../cli/built-cli.js";
+import { buildCli, cli, type ProcessResult } from "../cli/built-cli.js";
 import { MeshProcess } from "../support/mesh-process.js";
 import { waitFor } from "../support/wait-for.js";
 
@@ -20,7 +20,7 @@ beforeAll(async () => {
     nodes: 1,
     config: { queues: { configured: { perKey: RULE } } },
   });
-  await mesh.whole();
+  await mesh.waitUntilHealthy();
   await waitFor("keys are supported", async () => (await mesh.http.cluster()).version >= 3);
   nodes = (await mesh.http.workers()).map(({ address }) => address);
   client = await connect({ nodes, timeoutMs: 20_000 });
@@ -30,23 +30,24 @@ afterAll(async () => {
   await mesh.close();
 }, 60_000);
 
-const put = (name: string, body: object): Promise<QueueJson> =>
+const putQueue = (name: string, body: object): Promise<QueueJson> =>
   mesh.http.expectOk("PUT", `/queues/${name}`, body);
-const run = (line: string): Promise<Ended> => cli([...line.split(" "), "--url", mesh.http.url]);
+const runCli = (line: string): Promise<ProcessResult> =>
+  cli([...line.split(" "), "--url", mesh.http.url]);
 
 test("a new mesh applies the configured rule", async () => {
   await expect.poll(async () => (await client.queues.get("configured")).perKey).toEqual(STORED);
 });
 
 test("a rule stays until it is replaced or removed", async () => {
-  const queue = await put("kept", { perKey: RULE });
+  const queue = await putQueue("kept", { perKey: RULE });
   expect(queue.perKey).toEqual(STORED);
-  expect((await put("kept", queue)).perKey).toEqual(STORED);
-  expect((await put("kept", {})).perKey).toEqual(STORED);
+  expect((await putQueue("kept", queue)).perKey).toEqual(STORED);
+  expect((await putQueue("kept", {})).perKey).toEqual(STORED);
   expect((await client.queues.limit("kept", { weight: 2 })).perKey).toEqual(STORED);
   const { perKey } = await client.queues.limit("kept", { perKey: { ordered: true } });
   expect(perKey).toEqual({ concurrency: null, rate: null, ordered: true });
-  expect((await put("kept", { perKey: null })).perKey).toBeNull();
+  expect((await putQueue("kept", { perKey: null })).perKey).toBeNull();
   expect((await client.queues.limit("kept", { perKey })).perKey).toEqual(perKey);
   expect((await client.queues.limit("kept", { perKey: null })).perKey).toBeNull();
 });
@@ -157,19 +158,19 @@ test("a handler sees the key of a submitted or scheduled task", async () => {
 }, 60_000);
 
 test("the CLI sets, keeps and removes a rule", async () => {
-  await run("queue set cli --key-concurrency 1 --key-rate 5/s --key-burst 3 --key-ordered");
-  expect((await run("queue set cli --weight 2")).stdout).toContain(
+  await runCli("queue set cli --key-concurrency 1 --key-rate 5/s --key-burst 3 --key-ordered");
+  expect((await runCli("queue set cli --weight 2")).stdout).toContain(
     "cli per key: ordered, concurrency 1, rate 5/1s",
   );
   expect((await client.queues.get("cli")).perKey?.rate?.burst).toBe(3);
-  expect((await run("queue set cli --key-burst 3")).stderr).toContain("needs --key-rate");
-  await run("queue set cli --clear-key-limits");
+  expect((await runCli("queue set cli --key-burst 3")).stderr).toContain("needs --key-rate");
+  await runCli("queue set cli --clear-key-limits");
   expect((await client.queues.get("cli")).perKey).toBeNull();
 }, 60_000);
 
 test("the CLI submits, schedules and selects by key", async () => {
-  await run("submit process --delay 1h --concurrency-key cli");
-  expect((await run("tasks cancel --concurrency-key cli --yes")).stdout).toBe("1 cancelled\n");
-  await run("schedule cli --cron @yearly --type process --concurrency-key cli");
+  await runCli("submit process --delay 1h --concurrency-key cli");
+  expect((await runCli("tasks cancel --concurrency-key cli --yes")).stdout).toBe("1 cancelled\n");
+  await runCli("schedule cli --cron @yearly --type process --concurrency-key cli");
   expect((await client.schedules.get("cli")).task.concurrencyKey).toBe("cli");
 }, 60_000);

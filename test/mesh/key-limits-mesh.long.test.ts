@@ -12,12 +12,12 @@ const KEYS = ["a", "b", "c"];
 let mesh: TestMesh;
 beforeAll(async () => {
   mesh = await startMesh();
-  await waitFor("keys are enabled", () => mesh.http.speaks(KEYS_SINCE));
+  await waitFor("keys are enabled", () => mesh.http.supportsVersion(KEYS_SINCE));
 }, 60_000);
 afterAll(() => mesh.close(), 60_000);
 
 /** Submits `count` tasks for each key. Later tasks have a higher priority. */
-async function fill(queue: string, perKey: object, count: number, ms: number): Promise<void> {
+async function fillQueue(queue: string, perKey: object, count: number, ms: number): Promise<void> {
   await mesh.http.expectOk("PUT", `/queues/${queue}`, { perKey });
   const tasks = KEYS.flatMap((key) =>
     Array.from({ length: count }, (_, n) => ({
@@ -31,12 +31,12 @@ async function fill(queue: string, perKey: object, count: number, ms: number): P
 async function killLeader(): Promise<void> {
   const leader = await mesh.leader();
   mesh.kill(leader);
-  await waitFor("another node is the leader", () => (mesh.leaderNow() ?? leader) !== leader);
+  await waitFor("another node is the leader", () => (mesh.currentLeader() ?? leader) !== leader);
   await mesh.restart(leader);
-  await mesh.whole(3);
+  await mesh.ready(3);
 }
 
-function tasksWhen(queue: string, status: string, count: number): Promise<TaskView[]> {
+function waitForTasks(queue: string, status: string, count: number): Promise<TaskView[]> {
   return waitFor(
     `${count} tasks of ${queue} are ${status}`,
     async () => {
@@ -47,7 +47,7 @@ function tasksWhen(queue: string, status: string, count: number): Promise<TaskVi
   );
 }
 
-function hasReason(id: string, code: string): Promise<unknown> {
+function waitForReason(id: string, code: string): Promise<unknown> {
   return waitFor(`/why reports ${code}`, async () => {
     const { body } = await mesh.http.call<{ reasons?: { code: string }[] }>(
       "GET",
@@ -58,12 +58,12 @@ function hasReason(id: string, code: string): Promise<unknown> {
 }
 
 test("limits and order survive leader kills and a wiped Redis", { timeout: 180_000 }, async () => {
-  await fill("rated", { rate: { count: 1, perMs: HOUR_MS } }, 3, 0);
-  await fill("limited", { concurrency: 2 }, 3, HOUR_MS);
-  await fill("ordered", { ordered: true }, 40, 150);
-  const held = { type: "process", data: "x", queue: "ordered", concurrencyKey: "held" };
-  const head = await mesh.http.submit({ ...held, delayMs: HOUR_MS });
-  const next = await mesh.http.submit(held);
+  await fillQueue("rated", { rate: { count: 1, perMs: HOUR_MS } }, 3, 0);
+  await fillQueue("limited", { concurrency: 2 }, 3, HOUR_MS);
+  await fillQueue("ordered", { ordered: true }, 40, 150);
+  const blockedTask = { type: "process", data: "x", queue: "ordered", concurrencyKey: "held" };
+  const head = await mesh.http.submit({ ...blockedTask, delayMs: HOUR_MS });
+  const next = await mesh.http.submit(blockedTask);
 
   await killLeader();
   const redis = new Redis(mesh.redis.url);
@@ -71,7 +71,7 @@ test("limits and order survive leader kills and a wiped Redis", { timeout: 180_0
   redis.disconnect();
   await killLeader();
 
-  const ordered = await tasksWhen("ordered", "completed", 3 * 40);
+  const ordered = await waitForTasks("ordered", "completed", 3 * 40);
   for (const key of KEYS) {
     const fences = ordered
       .filter(({ metadata }) => metadata["key"] === key)
@@ -79,17 +79,18 @@ test("limits and order survive leader kills and a wiped Redis", { timeout: 180_0
       .flatMap(({ history }) => history.map(({ fence }) => fence));
     expect(fences).toEqual([...new Set(fences)].sort((a, b) => a - b));
   }
-  await tasksWhen("limited", "running", 3 * 2);
+  await waitForTasks("limited", "running", 3 * 2);
   const rated = await mesh.http.tasksOf("rated");
   expect(rated.flatMap(({ history }) => history)).toHaveLength(3);
 
-  await hasReason(rated.find(({ history }) => history.length === 0)?.id ?? "", "key_rate");
-  await hasReason(
-    (await mesh.http.submit({ ...held, queue: "limited", concurrencyKey: "a", priority: 0 })).id,
+  await waitForReason(rated.find(({ history }) => history.length === 0)?.id ?? "", "key_rate");
+  await waitForReason(
+    (await mesh.http.submit({ ...blockedTask, queue: "limited", concurrencyKey: "a", priority: 0 }))
+      .id,
     "key_concurrency",
   );
-  await hasReason(next.id, "key_order");
+  await waitForReason(next.id, "key_order");
   await mesh.http.expectOk("DELETE", `/tasks/${head.id}`);
-  expect((await mesh.http.ended(next.id)).status).toBe("completed");
+  expect((await mesh.http.waitUntilFinished(next.id)).status).toBe("completed");
   expect(await mesh.violations()).toEqual([]);
 });

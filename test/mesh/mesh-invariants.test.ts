@@ -4,7 +4,7 @@ import { describe, expect, test } from "vitest";
 import type { JournalLine } from "../support/journal.js";
 import type { RoleChange, Submission } from "../support/mesh-history.js";
 import type { TaskView } from "../support/mesh-http.js";
-import { faultsOf } from "../support/mesh-invariants.js";
+import { violationsOf } from "../support/mesh-invariants.js";
 
 const attempt = (workerId: string, fence: number, outcome: string) => ({
   attempt: 1,
@@ -14,7 +14,7 @@ const attempt = (workerId: string, fence: number, outcome: string) => ({
   startedAt: null,
   finishedAt: null,
 });
-const task = (more: Partial<TaskView> = {}): TaskView => ({
+const task = (overrides: Partial<TaskView> = {}): TaskView => ({
   parent: null,
   metadata: {},
   id: "t1",
@@ -36,7 +36,7 @@ const task = (more: Partial<TaskView> = {}): TaskView => ({
   uniqueKey: null,
   waitsFor: [],
   history: [attempt("n1", 5, "completed")],
-  ...more,
+  ...overrides,
 });
 const line = (event: JournalLine["event"], node: string, fence: number, atMs: number) => ({
   event,
@@ -48,22 +48,22 @@ const line = (event: JournalLine["event"], node: string, fence: number, atMs: nu
   atNs: String(atMs * 1_000_000),
 });
 const acknowledged: Submission = { kind: "acknowledged", mark: "mark-1", id: "t1" };
-const leads = (node: string, term: number): RoleChange => ({
+const becomesLeader = (node: string, term: number): RoleChange => ({
   node,
   term,
   role: "leader",
   leader: node,
 });
-const whole = {
+const validRun = {
   submissions: [acknowledged],
-  roles: [leads("n1", 1), leads("n2", 2)],
+  roles: [becomesLeader("n1", 1), becomesLeader("n2", 2)],
   lines: [line("started", "n1", 5, 10), line("ended", "n1", 5, 20)],
   tasks: [task()],
 };
 
 describe("the invariants", () => {
   test("hold for a task that ran once", () => {
-    expect(faultsOf(whole)).toEqual([]);
+    expect(violationsOf(validRun)).toEqual([]);
   });
 
   test("hold for a task that was reassigned after its first handler was aborted", () => {
@@ -76,12 +76,12 @@ describe("the invariants", () => {
       line("ended", "n2", 9, 30),
     ];
 
-    expect(faultsOf({ ...whole, lines, tasks: [task({ history })] })).toEqual([]);
+    expect(violationsOf({ ...validRun, lines, tasks: [task({ history })] })).toEqual([]);
   });
 
   test.each([
     ["t1 was lost", { tasks: [] }],
-    ["mark-1 was refused and is there", { submissions: [refused()] }],
+    ["mark-1 was refused and is there", { submissions: [rejectedSubmission()] }],
     [
       "t1 is completed and was completed 2 times",
       {
@@ -114,12 +114,15 @@ describe("the invariants", () => {
       "t1 was run by n2 under fence 5, which was n1's",
       { lines: [line("started", "n2", 5, 10), line("ended", "n2", 5, 20)] },
     ],
-    ["term 1 had several leaders: n1, n2", { roles: [leads("n1", 1), leads("n2", 1)] }],
-  ])("are violated if %s", (fault, breach) => {
-    expect(faultsOf({ ...whole, ...breach })).toContain(fault);
+    [
+      "term 1 had several leaders: n1, n2",
+      { roles: [becomesLeader("n1", 1), becomesLeader("n2", 1)] },
+    ],
+  ])("are violated if %s", (violation, changes) => {
+    expect(violationsOf({ ...validRun, ...changes })).toContain(violation);
   });
 });
 
-function refused(): Submission {
+function rejectedSubmission(): Submission {
   return { kind: "refused", mark: "mark-1", code: "no_leader" };
 }

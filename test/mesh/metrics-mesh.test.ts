@@ -27,58 +27,58 @@ beforeAll(async () => {
 afterAll(() => mesh.close(), 60_000);
 
 async function textAt(url: string): Promise<string> {
-  const answer = await fetch(url);
-  if (answer.status !== 200) throw new Error(`${url} answers ${answer.status}`);
-  return answer.text();
+  const response = await fetch(url);
+  if (response.status !== 200) throw new Error(`${url} answers ${response.status}`);
+  return response.text();
 }
 
 /** Returns each node's metrics text, keyed by node ID. */
-async function texts(): Promise<ReadonlyMap<string, string>> {
+async function scrapeNodes(): Promise<ReadonlyMap<string, string>> {
   const targets = await mesh.http.expectOk<readonly Target[]>("GET", "/metrics/targets");
-  const read = targets.map(async ({ targets: [address], labels }): Promise<[string, string]> => {
+  const scrapes = targets.map(async ({ targets: [address], labels }): Promise<[string, string]> => {
     return [labels.instance, await textAt(`http://${address}/metrics`)];
   });
-  return new Map(await Promise.all(read));
+  return new Map(await Promise.all(scrapes));
 }
 
 const gatewayText = () => textAt(`${mesh.http.url}/metrics`);
 
 async function allNodes(): Promise<readonly ReadonlyMap<string, ExportedMetric>[]> {
-  return [...(await texts()).values()].map(parseMetrics);
+  return [...(await scrapeNodes()).values()].map(parseMetrics);
 }
 
 async function sumOverNodes(name: string, labels?: Readonly<Record<string, string>>) {
   return (await allNodes()).reduce((sum, metrics) => sum + sumOf(metrics, name, labels), 0);
 }
 
-async function run(count: number): Promise<void> {
+async function submitTasks(count: number): Promise<void> {
   const items = Array.from({ length: count }, () => ({ type: "process", queue: "mail" }));
   await mesh.http.expectOk("POST", "/tasks/batch", items);
 }
 
 describe("the metrics of a mesh", () => {
   test("count each task once across a leader change", async () => {
-    await run(20);
+    await submitTasks(20);
     await waitFor("20 completed tasks are counted", async () => {
       return (await sumOverNodes("taskmesh_tasks_completed_total")) === 20;
     });
-    const old = await mesh.leader();
+    const oldLeader = await mesh.leader();
     await mesh.http.expectOk("POST", "/cluster/transfer", {});
     await waitFor("another node is the leader", () => {
-      const leader = mesh.leaderNow();
-      return leader !== undefined && leader !== old;
+      const leader = mesh.currentLeader();
+      return leader !== undefined && leader !== oldLeader;
     });
-    await run(10);
+    await submitTasks(10);
     await waitFor("30 completed tasks are counted", async () => {
       return (await sumOverNodes("taskmesh_tasks_completed_total")) === 30;
     });
 
     const labels = { queue: "mail", type: "process" };
     expect(await sumOverNodes("taskmesh_tasks_submitted_total", labels)).toBe(30);
-    const telling = (await allNodes()).filter(
+    const nodesWithCounts = (await allNodes()).filter(
       (metrics) => (metrics.get("taskmesh_tasks")?.series.length ?? 0) > 0,
     );
-    expect(telling).toHaveLength(1);
+    expect(nodesWithCounts).toHaveLength(1);
   });
 
   test("match the documentation exactly", async () => {
@@ -90,13 +90,13 @@ describe("the metrics of a mesh", () => {
       page.matchAll(/^\| `(\w+)` +\| (\w+) +\| (.*?) +\| (.*?) +\|$/gm),
       ([, name = "", type = "", labels = "", help = ""]) => ({ name, type, labels, help }),
     );
-    const own = exported.filter(([name]) => name.startsWith("taskmesh_"));
+    const taskmeshMetrics = exported.filter(([name]) => name.startsWith("taskmesh_"));
 
-    const told = new Map(rows.map(({ name, type, help }) => [name, { type, help }]));
-    expect(Object.fromEntries(told)).toEqual(
-      Object.fromEntries(own.map(([name, { type, help }]) => [name, { type, help }])),
+    const documented = new Map(rows.map(({ name, type, help }) => [name, { type, help }]));
+    expect(Object.fromEntries(documented)).toEqual(
+      Object.fromEntries(taskmeshMetrics.map(([name, { type, help }]) => [name, { type, help }])),
     );
-    const missing = own.flatMap(([name, { series }]) => {
+    const missing = taskmeshMetrics.flatMap(([name, { series }]) => {
       const { labels = "" } = rows.find((row) => row.name === name) ?? {};
       const used = new Set(series.flatMap((one) => Object.keys(one.labels)));
       used.delete("le");
@@ -112,7 +112,7 @@ describe("the metrics of a mesh", () => {
 
   test("have the buckets that alerts rely on", async () => {
     const [metrics] = await allNodes();
-    const bounds = (name: string) => {
+    const bucketBounds = (name: string) => {
       const buckets = (metrics?.get(name)?.series ?? []).filter((one) =>
         one.name.endsWith("_bucket"),
       );
@@ -124,11 +124,11 @@ describe("the metrics of a mesh", () => {
       return (await sumOverNodes("taskmesh_peer_round_trip_seconds")) > 0;
     });
 
-    expect(bounds("taskmesh_raft_fsync_seconds")).toEqual([
+    expect(bucketBounds("taskmesh_raft_fsync_seconds")).toEqual([
       ...Array.from({ length: 14 }, (_, at) => 2 ** at / 1_000),
       Infinity,
     ]);
-    expect(bounds("taskmesh_peer_round_trip_seconds")).toEqual([
+    expect(bucketBounds("taskmesh_peer_round_trip_seconds")).toEqual([
       ...Array.from({ length: 16 }, (_, at) => 2 ** at / 10_000),
       Infinity,
     ]);
@@ -138,7 +138,7 @@ describe("the metrics of a mesh", () => {
     mesh.redis.freeze();
     try {
       // Makes the cached counts stale.
-      await run(1);
+      await submitTasks(1);
       const nodes = await allNodes();
 
       expect(nodes.flatMap((metrics) => metrics.get("taskmesh_tasks")?.series ?? [])).toEqual([]);
@@ -150,13 +150,13 @@ describe("the metrics of a mesh", () => {
 
   test("pass promtool's checks", async (context) => {
     if (!(await runProgram("promtool", ["--version"])).ok) context.skip("promtool is missing");
-    const all = [...(await texts()).values(), await gatewayText()];
+    const all = [...(await scrapeNodes()).values(), await gatewayText()];
 
-    const found = await Promise.all(
+    const results = await Promise.all(
       all.map((text) => runProgram("promtool", ["check", "metrics"], text)),
     );
 
-    expect(found).toEqual(all.map(() => ({ ok: true, output: "" })));
+    expect(results).toEqual(all.map(() => ({ ok: true, output: "" })));
   });
 
   test("are scraped by a real Prometheus from the nodes that the gateway lists", async (context) => {
@@ -178,23 +178,23 @@ describe("the metrics of a mesh", () => {
       ],
       { stdio: "ignore" },
     );
-    const ended = once(prometheus, "exit");
+    const exited = once(prometheus, "exit");
     try {
       const query = encodeURIComponent('count by (job) (up{job=~"taskmesh.*"} == 1)');
       const up = await waitFor("every node and the gateway have been scraped", async () => {
-        const answer = await fetch(`http://127.0.0.1:${port}/api/v1/query?query=${query}`);
-        const { data } = (await answer.json()) as {
+        const response = await fetch(`http://127.0.0.1:${port}/api/v1/query?query=${query}`);
+        const { data } = (await response.json()) as {
           readonly data: {
             readonly result: readonly { metric: { job: string }; value: [number, string] }[];
           };
         };
-        const found = new Map(data.result.map(({ metric, value }) => [metric.job, value[1]]));
-        return found.get("taskmesh") === "3" && found.get("taskmesh-gateway") === "1";
+        const results = new Map(data.result.map(({ metric, value }) => [metric.job, value[1]]));
+        return results.get("taskmesh") === "3" && results.get("taskmesh-gateway") === "1";
       });
       expect(up).toBe(true);
     } finally {
       prometheus.kill("SIGKILL");
-      await ended;
+      await exited;
       rmSync(folder, { recursive: true, force: true });
     }
   }, 60_000);

@@ -18,22 +18,25 @@ const send = (method: string, path: string, key: string, body?: unknown) =>
   });
 
 /** Makes a gRPC call and returns its response. */
-function answered<Request, Response>(
-  call: (request: Request, done: (error: ServiceError | null, answer: Response) => void) => unknown,
+function callUnary<Request, Response>(
+  call: (
+    request: Request,
+    done: (error: ServiceError | null, response: Response) => void,
+  ) => unknown,
   request: Request,
 ): Promise<Response> {
   return new Promise((resolve, reject) => {
-    call(request, (error, answer) => {
-      if (error === null) resolve(answer);
+    call(request, (error, response) => {
+      if (error === null) resolve(response);
       else reject(error);
     });
   });
 }
 
-const deadTask = async (): Promise<string> => {
+const createDeadTask = async (): Promise<string> => {
   const task = { type: "fail", data: { times: 9 }, maxAttempts: 1 };
   const { id } = await mesh.http.submit(task);
-  expect((await mesh.http.ended(id)).status).toBe("dead");
+  expect((await mesh.http.waitUntilFinished(id)).status).toBe("dead");
   return id;
 };
 
@@ -43,28 +46,28 @@ async function changeLeader(): Promise<void> {
 }
 
 test("a retry repeated with the same key runs the task once, even after a leader change", async () => {
-  const id = await deadTask();
+  const id = await createDeadTask();
   const first = await send("POST", `/tasks/${id}/retry`, "retry-once");
-  const ended = await mesh.http.ended(id);
+  const finished = await mesh.http.waitUntilFinished(id);
 
   await changeLeader();
-  const again = await send("POST", `/tasks/${id}/retry`, "retry-once");
+  const repeated = await send("POST", `/tasks/${id}/retry`, "retry-once");
 
-  expect([first.status, again.status]).toEqual([200, 200]);
-  expect(again.body).toEqual(first.body);
-  expect((await mesh.http.task(id)).history).toEqual(ended.history);
+  expect([first.status, repeated.status]).toEqual([200, 200]);
+  expect(repeated.body).toEqual(first.body);
+  expect((await mesh.http.task(id)).history).toEqual(finished.history);
 });
 
 test("a rejection is also repeated: retrying a completed task returns the same 409", async () => {
   const { id } = await mesh.http.submit({ type: "process", data: "x" });
-  await mesh.http.ended(id);
+  await mesh.http.waitUntilFinished(id);
 
   const first = await send("POST", `/tasks/${id}/retry`, "refused-once");
   await changeLeader();
-  const again = await send("POST", `/tasks/${id}/retry`, "refused-once");
+  const repeated = await send("POST", `/tasks/${id}/retry`, "refused-once");
 
-  expect([first.status, again.status]).toEqual([409, 409]);
-  expect(again.body.detail).toBe(first.body.detail);
+  expect([first.status, repeated.status]).toEqual([409, 409]);
+  expect(repeated.body.detail).toBe(first.body.detail);
 });
 
 test("calls without a key are not deduplicated", async () => {
@@ -79,12 +82,12 @@ test("a duplicate forwarded late by an old leader has no effect", async () => {
   const operation = { id: randomUUID(), expiresAtMs: Date.now() + 60_000, fingerprint: "" };
   const leader = await mesh.leader();
   const { tasks } = mesh.at(leader);
-  const cancelTask = () => answered(tasks.cancelTask.bind(tasks), { id, operation });
+  const cancelTask = () => callUnary(tasks.cancelTask.bind(tasks), { id, operation });
   await cancelTask();
   await changeLeader();
   const retried = await mesh.http.expectOk<TaskView>("POST", `/tasks/${id}/retry`);
   expect(retried.status).toBe("pending");
-  await mesh.http.ended(id);
+  await mesh.http.waitUntilFinished(id);
 
   await cancelTask();
 
@@ -101,16 +104,19 @@ test("a different body with the same key is rejected", async () => {
 });
 
 test("an operation ID reused for a different gRPC request is rejected", async () => {
-  const later = { type: "process", delayMs: 600_000 };
-  const [first, other] = await Promise.all([mesh.http.submit(later), mesh.http.submit(later)]);
+  const delayedTask = { type: "process", delayMs: 600_000 };
+  const [first, other] = await Promise.all([
+    mesh.http.submit(delayedTask),
+    mesh.http.submit(delayedTask),
+  ]);
   const operation = { id: randomUUID(), expiresAtMs: Date.now() + 60_000, fingerprint: "" };
   const [follower = ""] = await mesh.followers();
   const calls = (node: string) => {
     const { tasks, queues } = mesh.at(node);
     return {
-      cancel: (id: string) => answered(tasks.cancelTask.bind(tasks), { id, operation }),
-      retry: (id: string) => answered(tasks.retryTask.bind(tasks), { id, operation }),
-      pause: (name: string) => answered(queues.pauseQueue.bind(queues), { name, operation }),
+      cancel: (id: string) => callUnary(tasks.cancelTask.bind(tasks), { id, operation }),
+      retry: (id: string) => callUnary(tasks.retryTask.bind(tasks), { id, operation }),
+      pause: (name: string) => callUnary(queues.pauseQueue.bind(queues), { name, operation }),
     };
   };
   await calls(follower).cancel(first.id);
@@ -132,21 +138,21 @@ test("a repeated pause does not undo a later resume", async () => {
   const first = await send("POST", "/queues/held/pause", "pause-once");
   await mesh.http.expectOk("POST", "/queues/held/resume");
 
-  const again = await send("POST", "/queues/held/pause", "pause-once");
+  const repeated = await send("POST", "/queues/held/pause", "pause-once");
 
-  expect(again.body).toMatchObject({ name: "held", paused: true });
+  expect(repeated.body).toMatchObject({ name: "held", paused: true });
   expect(first.body).toMatchObject({ name: "held", paused: true });
   expect(await mesh.http.expectOk("GET", "/queues/held")).toMatchObject({ paused: false });
 });
 
 test("a repeated retry or drop of dead letters applies once", async () => {
-  const id = await deadTask();
+  const id = await createDeadTask();
   const first = await send("POST", "/dead-letters/retry", "letters-once", { ids: [id] });
-  await mesh.http.ended(id);
-  const again = await send("POST", "/dead-letters/retry", "letters-once", { ids: [id] });
+  await mesh.http.waitUntilFinished(id);
+  const repeated = await send("POST", "/dead-letters/retry", "letters-once", { ids: [id] });
 
   expect(first.body.ids).toEqual([id]);
-  expect(again.body).toEqual(first.body);
+  expect(repeated.body).toEqual(first.body);
   expect((await mesh.http.task(id)).status).toBe("dead");
 
   const dropped = await send("DELETE", "/dead-letters", "drop-once", { ids: [id] });
@@ -170,9 +176,9 @@ test("a repeated schedule put or delete applies once and returns the first respo
 test("a repeated leadership transfer applies once", async () => {
   const [to = ""] = await mesh.followers();
   const first = await send("POST", "/cluster/transfer", "transfer-once", { to });
-  const again = await send("POST", "/cluster/transfer", "transfer-once", { to });
+  const repeated = await send("POST", "/cluster/transfer", "transfer-once", { to });
 
-  expect([first.status, again.status]).toEqual([200, 200]);
-  expect(again.body).toMatchObject({ leader: { id: to } });
+  expect([first.status, repeated.status]).toEqual([200, 200]);
+  expect(repeated.body).toMatchObject({ leader: { id: to } });
   expect(await mesh.leader()).toBe(to);
 });

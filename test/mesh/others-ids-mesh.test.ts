@@ -10,8 +10,8 @@ import { TestTokens } from "../support/tokens.js";
 import { waitFor } from "../support/wait-for.js";
 
 const tokens = new TestTokens();
-const all = tokens.add("all", "operate");
-const mail = tokens.add("mail", "operate:mail");
+const unscopedToken = tokens.add("all", "operate");
+const mailToken = tokens.add("mail", "operate:mail");
 let mesh: TestMesh;
 const workers: RawWorker[] = [];
 
@@ -19,13 +19,13 @@ beforeAll(async () => {
   mesh = await startMesh({ tokens });
 }, 60_000);
 afterAll(async () => {
-  for (const worker of workers) worker.close();
+  for (const connectWorker of workers) connectWorker.close();
   await mesh.close();
   tokens.remove();
 }, 60_000);
 
-function worker(node: string, token: string, given: TaskToRun[] = []): RawWorker {
-  const raw = new RawWorker(mesh.addressOf(node), (task) => void given.push(task), token);
+function worker(node: string, token: string, assigned: TaskToRun[] = []): RawWorker {
+  const raw = new RawWorker(mesh.addressOf(node), (task) => void assigned.push(task), token);
   workers.push(raw);
   return raw;
 }
@@ -35,41 +35,44 @@ test.each(["n1", "n2"])(
   async (node) => {
     const type = `secret-${node}`;
     const session = `session${node}`;
-    const given: TaskToRun[] = [];
-    const honest = worker("n1", all, given);
+    const assigned: TaskToRun[] = [];
+    const honest = worker("n1", unscopedToken, assigned);
     honest.hello({ session, types: [type] });
-    await waitFor("the worker has received its welcome", () => honest.heard.length > 0);
-    honest.live();
+    await waitFor("the worker has received its welcome", () => honest.received.length > 0);
+    honest.startKeepalives();
     const { id } = await mesh.http.submit({ type, queue: "reports", data: "secret" });
-    await waitFor("the worker has received the task", () => given.length === 1);
-    await waitFor("the task is reported as running", async () => (await mesh.http.task(id)).status === "running");
+    await waitFor("the worker has received the task", () => assigned.length === 1);
+    await waitFor(
+      "the task is reported as running",
+      async () => (await mesh.http.task(id)).status === "running",
+    );
 
     const stolen: TaskToRun[] = [];
-    const thief = worker(node, mail, stolen);
+    const thief = worker(node, mailToken, stolen);
     thief.hello({ session, types: [type], attachment: 9 });
     await waitFor("the second worker is rejected", () => thief.ended !== undefined);
 
     expect(thief.ended?.details).toContain("start a new session");
     expect(stolen).toEqual([]);
     expect(honest.ended).toBeUndefined();
-    for (const task of given) honest.report(task, { $case: "result", value: "1" });
-    expect(await mesh.http.ended(id)).toMatchObject({ status: "completed", result: 1 });
+    for (const task of assigned) honest.report(task, { $case: "result", value: "1" });
+    expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ status: "completed", result: 1 });
   },
 );
 
-function showing(token: string): Metadata {
-  const shown = new Metadata();
-  shown.set("authorization", `Bearer ${token}`);
-  return shown;
+function metadataWithToken(token: string): Metadata {
+  const metadata = new Metadata();
+  metadata.set("authorization", `Bearer ${token}`);
+  return metadata;
 }
 
 function removeSchedule(name: string, token: string, id = `tidy-${name}`): Promise<string> {
   const client = new ScheduleServiceClient(mesh.addressOf("n1"), credentials.createInsecure());
   const operation = { id, expiresAtMs: Date.now() + 60_000, fingerprint: "" };
   return new Promise((resolve) => {
-    client.deleteSchedule({ name, operation }, showing(token), (error, answer) => {
+    client.deleteSchedule({ name, operation }, metadataWithToken(token), (error, response) => {
       client.close();
-      resolve(error?.details ?? JSON.stringify(answer));
+      resolve(error?.details ?? JSON.stringify(response));
     });
   });
 }
@@ -81,13 +84,16 @@ test("an operation ID does not return another caller's response", async () => {
   };
   await put("gone", "reports");
 
-  expect(await removeSchedule("gone", all)).toContain("secret");
-  expect(await removeSchedule("gone", mail)).toBe("there is no schedule gone");
+  expect(await removeSchedule("gone", unscopedToken)).toContain("secret");
+  expect(await removeSchedule("gone", mailToken)).toBe("there is no schedule gone");
   // The caller's own repeated call is still deduplicated.
   await put("his", "mail");
-  const [first, second] = [await removeSchedule("his", mail), await removeSchedule("his", mail)];
+  const [first, second] = [
+    await removeSchedule("his", mailToken),
+    await removeSchedule("his", mailToken),
+  ];
   expect([first, second]).toEqual([expect.stringContaining("secret"), first]);
-  for (const token of [all, mail]) {
+  for (const token of [unscopedToken, mailToken]) {
     expect(await removeSchedule("his", token, "two\nlines")).toContain("plain characters");
   }
 });
@@ -95,23 +101,23 @@ test("an operation ID does not return another caller's response", async () => {
 /** Returns the new task's parent, or the error message. */
 function submitAs(token: string, fields: Partial<SubmitTaskRequest>): Promise<string | undefined> {
   const client = new TaskServiceClient(mesh.addressOf("n1"), credentials.createInsecure());
-  const nothing = SubmitTaskRequest.decode(new Uint8Array());
-  const request = { ...nothing, type: "process", queue: "mail", ...fields };
+  const defaults = SubmitTaskRequest.decode(new Uint8Array());
+  const request = { ...defaults, type: "process", queue: "mail", ...fields };
   return new Promise((resolve) => {
-    client.submitTask(request, showing(token), (error, answer) => {
+    client.submitTask(request, metadataWithToken(token), (error, response) => {
       client.close();
-      resolve(error?.details ?? answer.task?.parent);
+      resolve(error?.details ?? response.task?.parent);
     });
   });
 }
 
-const NOBODYS = "01JD3V7Z8Q4W2N6T5R9XKBMCFA";
+const UNKNOWN_ID = "01JD3V7Z8Q4W2N6T5R9XKBMCFA";
 
 test("a parent in another queue is treated as nonexistent", async () => {
   const foreign = await mesh.http.submit({ type: "process", queue: "reports" });
 
-  expect(await submitAs(mail, { parent: foreign.id })).toBe(foreign.id);
-  expect(await submitAs(mail, { parent: NOBODYS })).toBe(NOBODYS);
+  expect(await submitAs(mailToken, { parent: foreign.id })).toBe(foreign.id);
+  expect(await submitAs(mailToken, { parent: UNKNOWN_ID })).toBe(UNKNOWN_ID);
 });
 
 test.each<[string, Partial<SubmitTaskRequest>]>([
@@ -120,12 +126,12 @@ test.each<[string, Partial<SubmitTaskRequest>]>([
   ["of an unknown type", { type: "none such" }],
 ])(
   "a submission %s that depends on a task in another queue sees it as nonexistent",
-  async (_what, fields) => {
+  async (_name, fields) => {
     const { id } = await mesh.http.submit({ type: "process", queue: "reports" });
-    const toldOf = async (after: string): Promise<string | undefined> =>
-      (await submitAs(mail, { ...fields, after: [after] }))?.replaceAll(after, "it");
+    const responseFor = async (after: string): Promise<string | undefined> =>
+      (await submitAs(mailToken, { ...fields, after: [after] }))?.replaceAll(after, "it");
 
-    expect(await toldOf(id)).toBe(await toldOf(NOBODYS));
-    expect(await toldOf(id)).not.toBe("");
+    expect(await responseFor(id)).toBe(await responseFor(UNKNOWN_ID));
+    expect(await responseFor(id)).not.toBe("");
   },
 );

@@ -48,14 +48,14 @@ function hold(pings: readonly HoldRequest[], token = operator) {
 
 async function establish(workerId: string, token = operator) {
   const ping = { workerId, slot: 0 };
-  const held = hold([ping], token);
-  await once(held.stream, "data");
-  held.stream.write(ping);
-  await once(held.stream, "data");
-  return held;
+  const connection = hold([ping], token);
+  await once(connection.stream, "data");
+  connection.stream.write(ping);
+  await once(connection.stream, "data");
+  return connection;
 }
 
-function testimonyOf(workerId: string, token = peer): Promise<Testimony | undefined> {
+function inquire(workerId: string, token = peer): Promise<Testimony | undefined> {
   const { client, metadata } = connect(token);
   return new Promise((resolve, reject) => {
     client.inquire({ workerIds: [workerId] }, metadata, (error, response) => {
@@ -72,10 +72,12 @@ async function busyWorker(queue: string) {
   worker.hello({ name: queue, types: [queue], longLeaseMs: 3_600_000 });
   const welcome = await waitFor(
     "the worker has received its welcome",
-    () => worker.heard.find((one) => one.$case === "welcome")?.value,
+    () => worker.received.find((one) => one.$case === "welcome")?.value,
   );
-  worker.live();
-  await waitFor("the worker has received a lease", () => worker.heard.some(({ $case }) => $case === "lease"));
+  worker.startKeepalives();
+  await waitFor("the worker has received a lease", () =>
+    worker.received.some(({ $case }) => $case === "lease"),
+  );
   const { id } = await mesh.http.submit({ type: queue, queue });
   await waitFor("the task runs", async () => (await mesh.http.task(id)).status === "running");
   return { ...welcome, worker, task: () => mesh.http.task(id) };
@@ -95,14 +97,14 @@ describe("by default", () => {
 
     expect(code).toBe(status.INVALID_ARGUMENT);
     expect(details).toContain(field);
-    expect((await testimonyOf("a~1"))?.closed).not.toBe(true);
+    expect((await inquire("a~1"))?.closed).not.toBe(true);
   });
 
   test("Hold requires the operate role, and Inquire the mesh role", async () => {
     const denied = { code: status.PERMISSION_DENIED };
 
     expect(await hold([{ workerId: "c~1", slot: 0 }], reader).ended).toMatchObject(denied);
-    await expect(testimonyOf("c~1", operator)).rejects.toMatchObject(denied);
+    await expect(inquire("c~1", operator)).rejects.toMatchObject(denied);
   });
 
   test("a scoped token holds streams only for workers within its queues", async () => {
@@ -111,15 +113,15 @@ describe("by default", () => {
     const { code } = await hold([{ workerId, slot: 0 }], mailOnly).ended;
 
     expect(code).toBe(status.PERMISSION_DENIED);
-    expect(await testimonyOf(workerId)).toBeUndefined();
-    expect(await testimonyOf(mail.workerId)).toMatchObject({ present: true });
+    expect(await inquire(workerId)).toBeUndefined();
+    expect(await inquire(mail.workerId)).toMatchObject({ present: true });
   });
 
   test("a silent stream ends with OK and is not reported as closed", async () => {
     const { ended } = await establish("silent~1");
 
     expect(await ended).toMatchObject({ code: status.OK });
-    expect(await testimonyOf("silent~1")).toMatchObject({ present: true, closed: false });
+    expect(await inquire("silent~1")).toMatchObject({ present: true, closed: false });
   });
 
   test("a half-closed stream is reported as closed, so it does not end with OK", async () => {
@@ -127,7 +129,7 @@ describe("by default", () => {
     stream.end();
 
     expect(await ended).toMatchObject({ code: status.INVALID_ARGUMENT });
-    expect(await testimonyOf("half~1")).toMatchObject({ closed: true });
+    expect(await inquire("half~1")).toMatchObject({ closed: true });
   });
 
   test("closing all streams releases the worker's task", async () => {
@@ -147,8 +149,8 @@ describe("with worker.fastTakeover off", () => {
     const { worker, workerId, fastTakeover, task } = await busyWorker("crashes");
     (await establish(workerId)).stream.cancel();
     worker.close();
-    await waitFor("the close is reported", async () => (await testimonyOf(workerId))?.closed);
-    await waitFor("the report expires", async () => (await testimonyOf(workerId)) === undefined);
+    await waitFor("the close is reported", async () => (await inquire(workerId))?.closed);
+    await waitFor("the report expires", async () => (await inquire(workerId)) === undefined);
 
     expect(fastTakeover).toBe(false);
     expect(await task()).toMatchObject({ status: "running", workerId });

@@ -14,7 +14,7 @@ interface QueueView {
 }
 
 /** Maximum delay between a task's assignment and its start. */
-const LATE_MS = 1_000;
+const MAX_START_DELAY_MS = 1_000;
 
 let mesh: TestMesh;
 beforeAll(async () => {
@@ -25,7 +25,7 @@ afterAll(() => mesh.close(), 60_000);
 const put = (name: string, body: unknown) =>
   mesh.http.call<QueueView & ProblemView>("PUT", `/queues/${name}`, body);
 const get = (name: string) => mesh.http.expectOk<QueueView>("GET", `/queues/${name}`);
-const act = (name: string, action: "pause" | "resume") =>
+const postAction = (name: string, action: "pause" | "resume") =>
   mesh.http.expectOk<QueueView>("POST", `/queues/${name}/${action}`);
 
 async function submit(queue: string, count: number, task: object): Promise<void> {
@@ -33,7 +33,7 @@ async function submit(queue: string, count: number, task: object): Promise<void>
   await mesh.http.expectOk("POST", "/tasks/batch", items);
 }
 
-const allEnded = (queue: string, count: number) =>
+const waitForCompleted = (queue: string, count: number) =>
   waitFor(
     `${count} tasks of ${queue} have completed`,
     async () => (await get(queue)).counts?.["completed"] === count,
@@ -41,7 +41,7 @@ const allEnded = (queue: string, count: number) =>
   );
 
 /** Peak number of concurrent tasks, according to their recorded times. */
-function mostAtATime(tasks: readonly TaskView[]): number {
+function peakConcurrency(tasks: readonly TaskView[]): number {
   const changes = tasks.flatMap(({ startedAt, finishedAt }) => [
     { atMs: Date.parse(startedAt ?? ""), change: 1 },
     { atMs: Date.parse(finishedAt ?? ""), change: -1 },
@@ -57,11 +57,11 @@ async function killLeader(): Promise<void> {
   const leader = await mesh.leader();
   mesh.kill(leader);
   await waitFor("another node is the leader", () => {
-    const now = mesh.leaderNow();
-    return now !== undefined && now !== leader;
+    const current = mesh.currentLeader();
+    return current !== undefined && current !== leader;
   });
   await mesh.restart(leader);
-  await mesh.whole(3);
+  await mesh.ready(3);
 }
 
 describe("named queues", { timeout: 120_000 }, () => {
@@ -69,13 +69,13 @@ describe("named queues", { timeout: 120_000 }, () => {
     await submit("held", 200, { type: "sleep", data: { ms: 50 } });
     await submit("free", 200, { type: "sleep", data: { ms: 50 } });
 
-    const paused = await act("held", "pause");
+    const paused = await postAction("held", "pause");
     // Later assignments have a higher fence. Start times are unreliable here, because a node may start an
     // earlier assignment late.
     const { commitIndex } = await mesh.http.cluster();
     await killLeader();
     await submit("held", 10, { type: "process" });
-    await allEnded("free", 200);
+    await waitForCompleted("free", 200);
 
     expect(paused).toMatchObject({ name: "held", paused: true });
     const fences = (await mesh.http.tasksOf("held")).map(({ fence }) => fence ?? 0);
@@ -88,8 +88,8 @@ describe("named queues", { timeout: 120_000 }, () => {
     );
     expect((await get("held")).counts?.["pending"]).toBeGreaterThan(0);
 
-    await act("held", "resume");
-    await allEnded("held", 210);
+    await postAction("held", "resume");
+    await waitForCompleted("held", 210);
   });
 
   test("reach but never exceed their concurrency limit across all nodes", async () => {
@@ -101,15 +101,15 @@ describe("named queues", { timeout: 120_000 }, () => {
       async () => ((await get("three")).counts?.["completed"] ?? 0) > 9,
     );
     await killLeader();
-    await allEnded("three", 60);
+    await waitForCompleted("three", 60);
     const before = new Set((await mesh.http.tasksOf("three")).map(({ id }) => id));
     await submit("three", 30, task);
-    await allEnded("three", 90);
+    await waitForCompleted("three", 90);
 
     const tasks = await mesh.http.tasksOf("three");
-    expect(mostAtATime(tasks)).toBe(3);
+    expect(peakConcurrency(tasks)).toBe(3);
     // The killed node's tasks have released their slots.
-    expect(mostAtATime(tasks.filter(({ id }) => !before.has(id)))).toBe(3);
+    expect(peakConcurrency(tasks.filter(({ id }) => !before.has(id)))).toBe(3);
     expect(new Set(tasks.map(({ workerId }) => workerId)).size).toBeGreaterThan(1);
   });
 
@@ -122,19 +122,19 @@ describe("named queues", { timeout: 120_000 }, () => {
     });
     await submit("slow", 30, { type: "process" });
     await mesh.http.expectOk("POST", "/cluster/transfer", {});
-    await allEnded("slow", 30);
+    await waitForCompleted("slow", 30);
 
     const starts = (await mesh.http.tasksOf("slow"))
       .map(({ startedAt }) => Date.parse(startedAt ?? ""))
       .sort((a, b) => a - b);
     // The recorded start time can be slightly later than the assignment in the log.
-    const over = starts.filter((startMs, from) =>
+    const excessStarts = starts.filter((startMs, from) =>
       starts.some((endMs, to) => {
-        const given = ((endMs - startMs + 1 + LATE_MS) * rate.count) / rate.perMs;
-        return to > from && to - from + 1 >= rate.burst + given;
+        const refilled = ((endMs - startMs + 1 + MAX_START_DELAY_MS) * rate.count) / rate.perMs;
+        return to > from && to - from + 1 >= rate.burst + refilled;
       }),
     );
-    expect(over).toEqual([]);
+    expect(excessStarts).toEqual([]);
   });
 
   test("are listed by name with their settings and task counts", async () => {
@@ -156,7 +156,14 @@ describe("named queues", { timeout: 120_000 }, () => {
       `/queues?cursor=${first.nextCursor ?? ""}`,
     );
 
-    const none = { scheduled: 0, pending: 0, running: 0, completed: 0, dead: 0, cancelled: 0 };
+    const zeroCounts = {
+      scheduled: 0,
+      pending: 0,
+      running: 0,
+      completed: 0,
+      dead: 0,
+      cancelled: 0,
+    };
     expect(first.queues).toEqual([
       {
         name: "listed-a",
@@ -165,13 +172,13 @@ describe("named queues", { timeout: 120_000 }, () => {
         rate: null,
         weight: 7,
         perKey: null,
-        counts: none,
+        counts: zeroCounts,
       },
     ]);
     expect(rest.queues[0]).toMatchObject({
       name: "listed-b",
       weight: 1,
-      counts: { ...none, scheduled: 2, completed: 3, dead: 1 },
+      counts: { ...zeroCounts, scheduled: 2, completed: 3, dead: 1 },
     });
     await put("listed-a", {});
     expect(await get("listed-a")).toMatchObject({ weight: 1 });
@@ -182,10 +189,10 @@ describe("named queues", { timeout: 120_000 }, () => {
     ["zero concurrency", { concurrency: 0 }, "concurrency"],
     ["a rate without a period", { rate: { count: 1 } }, "rate.perMs"],
     ["weight", { weight: 1_001 }, "weight"],
-  ])("reject an invalid setting and name the field: %s", async (_what, body, field) => {
-    const answer = await put("refused", body);
+  ])("reject an invalid setting and name the field: %s", async (_name, body, field) => {
+    const response = await put("refused", body);
 
-    expect([answer.status, answer.body.field]).toEqual([422, field]);
+    expect([response.status, response.body.field]).toEqual([422, field]);
   });
 
   test("require a valid name", async () => {

@@ -2,7 +2,7 @@
 import { randomUUID } from "node:crypto";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { OpenApi } from "../gateway/openapi/open-api.js";
-import { differenceFrom, type SeenResponse } from "../gateway/openapi/description-check.js";
+import { findMismatch, type ObservedResponse } from "../gateway/openapi/description-check.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
 
@@ -13,12 +13,12 @@ beforeAll(async () => {
 afterAll(() => mesh.close(), 60_000);
 
 /** An endless stream, and a call that only `taskmesh up` supports. */
-const LEFT_OUT = ["GET /events", "POST /chaos/nodes/{id}"];
+const SKIPPED_CALLS = ["GET /events", "POST /chaos/nodes/{id}"];
 /** Runs last because it drains a node. */
-const LAST = "POST /workers/{id}/drain";
+const LAST_CALL = "POST /workers/{id}/drain";
 
 /** Retries on 503, because leaders change on a busy machine. */
-async function ask(call: string, path: string, body?: unknown): Promise<SeenResponse> {
+async function send(call: string, path: string, body?: unknown): Promise<ObservedResponse> {
   const [method = ""] = call.split(" ");
   const headers: Record<string, string> = { accept: "application/json" };
   if (body !== undefined) headers["content-type"] = "application/json";
@@ -36,29 +36,29 @@ async function ask(call: string, path: string, body?: unknown): Promise<SeenResp
   });
 }
 
-async function waitingTask(): Promise<string> {
-  const { text } = await ask("POST /tasks", "/tasks", { type: "process", delayMs: 600_000 });
+async function submitDelayedTask(): Promise<string> {
+  const { text } = await send("POST /tasks", "/tasks", { type: "process", delayMs: 600_000 });
   return (JSON.parse(text) as { id: string }).id;
 }
 
 /** Sets up the call's preconditions and returns the value for `{id}`. */
 async function prepare(call: string): Promise<string> {
-  if (call === LAST) return "n3";
+  if (call === LAST_CALL) return "n3";
   if (call.includes("/schedules/")) {
     const schedule = { cron: "@daily", task: { type: "process" } };
-    await ask("PUT /schedules/{name}", "/schedules/nightly", schedule);
+    await send("PUT /schedules/{name}", "/schedules/nightly", schedule);
   }
   if (call === "POST /cluster/transfer" && (await mesh.leader()) === "n3") {
-    await ask(call, "/cluster/transfer", { to: "n1" });
+    await send(call, "/cluster/transfer", { to: "n1" });
   }
   if (!call.includes("/tasks/{id}")) return "";
-  const id = await waitingTask();
-  if (/\/(retry|delete)$/.test(call)) await ask("DELETE /tasks/{id}", `/tasks/${id}`);
+  const id = await submitDelayedTask();
+  if (/\/(retry|delete)$/.test(call)) await send("DELETE /tasks/{id}", `/tasks/${id}`);
   return id;
 }
 
 test("every example gets the documented response", { timeout: 240_000 }, async () => {
-  const document = JSON.parse((await ask("GET /openapi.json", "/openapi.json")).text) as OpenApi;
+  const document = JSON.parse((await send("GET /openapi.json", "/openapi.json")).text) as OpenApi;
   const calls = Object.entries(document.paths)
     .flatMap(([path, methods]) =>
       Object.entries(methods).map(([method, { parameters = [], requestBody }]) => {
@@ -68,19 +68,19 @@ test("every example gets the documented response", { timeout: 240_000 }, async (
         return { call: `${method.toUpperCase()} ${path}`, path, name: String(name), bodies };
       }),
     )
-    .filter(({ call }) => !LEFT_OUT.includes(call))
-    .sort((a, b) => Number(a.call === LAST) - Number(b.call === LAST));
-  const wrong: string[] = [];
+    .filter(({ call }) => !SKIPPED_CALLS.includes(call))
+    .sort((a, b) => Number(a.call === LAST_CALL) - Number(b.call === LAST_CALL));
+  const mismatches: string[] = [];
 
   for (const { call, path, name, bodies } of calls) {
     for (const { value } of bodies) {
       const id = await prepare(call);
-      const answer = await ask(call, path.replace("{id}", id).replace("{name}", name), value);
-      const difference = differenceFrom(answer);
-      if (difference !== undefined) wrong.push(difference);
-      if (answer.status >= 300) wrong.push(`${call}: ${answer.status} ${answer.text}`);
+      const response = await send(call, path.replace("{id}", id).replace("{name}", name), value);
+      const difference = findMismatch(response);
+      if (difference !== undefined) mismatches.push(difference);
+      if (response.status >= 300) mismatches.push(`${call}: ${response.status} ${response.text}`);
     }
   }
 
-  expect(wrong).toEqual([]);
+  expect(mismatches).toEqual([]);
 });

@@ -5,15 +5,15 @@ import { TYPES_SINCE } from "../../src/queue/state/mesh-version.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 
 vi.setConfig({ testTimeout: 120_000, hookTimeout: 120_000 });
-const PATIENT = { timeout: 90_000, interval: 100 };
+const POLL_OPTIONS = { timeout: 90_000, interval: 100 };
 const NODES = ["n1", "n2", "n3"];
-const own = (): string => "from the application";
+const applicationHandler = (): string => "from the application";
 
 let mesh: TestMesh;
 
 beforeAll(async () => {
   mesh = await startMesh();
-  await vi.waitUntil(() => mesh.http.speaks(TYPES_SINCE), PATIENT);
+  await vi.waitUntil(() => mesh.http.supportsVersion(TYPES_SINCE), POLL_OPTIONS);
 });
 afterAll(() => mesh.close());
 
@@ -29,14 +29,14 @@ async function deploy(
 
 async function run(type: string, queue = "default"): Promise<unknown> {
   const { id } = await mesh.http.submit({ type, queue, data: { ms: 1 } });
-  const { status, result } = await mesh.http.ended(id);
+  const { status, result } = await mesh.http.waitUntilFinished(id);
   expect(status).toBe("completed");
   return result;
 }
 
 async function deployAndStop(type: string): Promise<void> {
-  const worker = await deploy({ [type]: own });
-  expect(await run(type)).toBe(own());
+  const worker = await deploy({ [type]: applicationHandler });
+  expect(await run(type)).toBe(applicationHandler());
   await worker.stop();
 }
 
@@ -45,8 +45,8 @@ async function transferLeadership(): Promise<void> {
   await vi.waitFor(async () => {
     await mesh.http.call("POST", "/cluster/transfer", {});
     expect(await mesh.leader()).not.toBe(before);
-  }, PATIENT);
-  await mesh.everyoneFollows();
+  }, POLL_OPTIONS);
+  await mesh.waitForCommonLeader();
 }
 
 test("schedules and child tasks may use a type whose worker has stopped", async () => {
@@ -80,7 +80,7 @@ test("a backlog without a worker does not block its queue under a new leader", a
 
   const ran = new Set<string>();
   await deploy({ report: ({ id }) => void ran.add(id) });
-  await expect.poll(() => ran.size, PATIENT).toBe(3_100);
+  await expect.poll(() => ran.size, POLL_OPTIONS).toBe(3_100);
 });
 
 test.each(["email", "process"])(
@@ -92,13 +92,14 @@ test.each(["email", "process"])(
     tasks.push(await mesh.http.submit({ type }));
     for (const id of NODES) mesh.kill(id);
     await Promise.all(NODES.map((id) => mesh.restart(id)));
-    await mesh.healthy();
+    await mesh.waitUntilHealthy();
     tasks.push(await mesh.http.submit({ type }));
     // An example handler would have taken the earlier tasks before this one.
     await run("sleep");
 
-    await deploy({ [type]: own });
+    await deploy({ [type]: applicationHandler });
 
-    for (const { id } of tasks) expect(await mesh.http.ended(id)).toMatchObject({ result: own() });
+    for (const { id } of tasks)
+      expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ result: applicationHandler() });
   },
 );

@@ -19,27 +19,27 @@ afterEach(() => mesh.close(), 60_000);
  */
 async function replace(id: string): Promise<string> {
   const { dataDir } = mesh.config.nodes;
-  const aside = path.join(dataDir, "turned-up");
+  const oldDataDir = path.join(dataDir, "turned-up");
   await mesh.stopNode(id);
-  await mkdir(path.join(aside, "nodes"), { recursive: true });
-  await rename(path.join(dataDir, "nodes", id), path.join(aside, "nodes", id));
+  await mkdir(path.join(oldDataDir, "nodes"), { recursive: true });
+  await rename(path.join(dataDir, "nodes", id), path.join(oldDataDir, "nodes", id));
   await mesh.startNode(id);
   await waitFor(`${id} is a voter again`, async () => {
     const { members } = await mesh.http.cluster();
     return members.filter(({ voter }) => voter).length === 3;
   });
-  return aside;
+  return oldDataDir;
 }
 
 /** Returns the leader's response to a call from the node's first incarnation. */
-async function responseToOld(id: string, leader: string): Promise<unknown> {
+async function responseToOldIncarnation(id: string, leader: string): Promise<unknown> {
   const node = { nodeId: id, incarnation: 0 };
   const pool = new ClientPool({ caller: { mesh: "test", meshId: () => undefined, node } });
   const { cluster } = pool.at(mesh.addressOf(leader));
-  const answer = new Promise((resolve) => {
+  const response = new Promise((resolve) => {
     cluster.getCluster({ withoutCounts: true }, (error) => resolve(problemOf(error)));
   });
-  return answer.finally(() => pool.close());
+  return response.finally(() => pool.close());
 }
 
 test("a replaced node's old disk does not count toward a quorum, and its calls are rejected with the reason", async () => {
@@ -60,7 +60,7 @@ test("a replaced node's old disk does not count toward a quorum, and its calls a
   await mesh.stopNode(replaced);
   await startOld(replaced);
   const leader = await mesh.leader();
-  expect(await responseToOld(replaced, leader)).toMatchObject({
+  expect(await responseToOldIncarnation(replaced, leader)).toMatchObject({
     code: "wrong_node",
     message: expect.stringContaining(
       `another ${replaced} has replaced the caller in the mesh`,

@@ -40,10 +40,10 @@ async function attach(type: string, slots = 1): Promise<RawWorker> {
   sessions += 1;
   const session = String(sessions).repeat(16).slice(0, 16);
   worker.hello({ types: [type], slots, session, longLeaseMs: 60_000 });
-  await waitFor("the worker is welcomed", () => worker.heard.length > 0);
-  worker.live();
+  await waitFor("the worker is welcomed", () => worker.received.length > 0);
+  worker.startKeepalives();
   await waitFor("the worker has a lease", () =>
-    worker.heard.some(({ $case }) => $case === "lease"),
+    worker.received.some(({ $case }) => $case === "lease"),
   );
   return worker;
 }
@@ -54,8 +54,8 @@ async function nextRun(id: string): Promise<Run> {
   return run;
 }
 
-async function start(type: string, more: Record<string, unknown> = {}): Promise<Run> {
-  return nextRun((await mesh.http.submit({ type, ...more })).id);
+async function start(type: string, fields: Record<string, unknown> = {}): Promise<Run> {
+  return nextRun((await mesh.http.submit({ type, ...fields })).id);
 }
 
 async function suspend(run: Run, events = ["ok", wakeEventOf(run.fence)]): Promise<void> {
@@ -73,7 +73,7 @@ function send(run: Run, name = wakeEventOf(run.fence)): Promise<unknown> {
 
 async function complete(run: Run): Promise<void> {
   run.worker.report(run, { $case: "result", value: "null" });
-  await mesh.http.ended(run.taskId);
+  await mesh.http.waitUntilFinished(run.taskId);
 }
 
 test("a resumed task prefers the worker that suspended it", async () => {
@@ -92,9 +92,9 @@ test("a resumed task prefers the worker that suspended it", async () => {
 test.each([
   ["plain", {}],
   ["keyed", { concurrencyKey: "k" }],
-])("a woken %s task waits for a slot on its worker while others run", async (type, more) => {
+])("a woken %s task waits for a slot on its worker while others run", async (type, fields) => {
   const own = await attach(type);
-  const woken = await start(type, more);
+  const woken = await start(type, fields);
   await suspend(woken);
   const blocker = await start(type);
   await attach(type);

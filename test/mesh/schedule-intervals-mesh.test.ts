@@ -14,7 +14,7 @@ import { waitFor } from "../support/wait-for.js";
 const HOUR_MS = 3_600_000;
 const task = { type: "process", data: "x" };
 const yearly = { cron: "@yearly", task };
-const BOUNDS = { startAt: "2090-01-01T00:00:00.000Z", endAt: "2091-01-01T00:00:00.000Z", limit: 7 };
+const LIMITS = { startAt: "2090-01-01T00:00:00.000Z", endAt: "2091-01-01T00:00:00.000Z", limit: 7 };
 
 let mesh: TestMesh;
 let client: Client;
@@ -39,14 +39,15 @@ function call<T>(method: string, path: string, body?: unknown, key: string = ran
   );
 }
 
-async function ok<T>(method: string, path: string, body?: unknown): Promise<T> {
+async function expectOk<T>(method: string, path: string, body?: unknown): Promise<T> {
   const response = await call<T>(method, path, body);
   expect(response.status, JSON.stringify(response.body)).toBeLessThan(300);
   return response.body;
 }
 
-const put = (name: string, body: unknown) => ok<ScheduleJson>("PUT", `/schedules/${name}`, body);
-const get = (name: string) => ok<ScheduleJson>("GET", `/schedules/${name}`);
+const put = (name: string, body: unknown) =>
+  expectOk<ScheduleJson>("PUT", `/schedules/${name}`, body);
+const get = (name: string) => expectOk<ScheduleJson>("GET", `/schedules/${name}`);
 const statusOf = async (name: string) => (await call("GET", `/schedules/${name}`)).status;
 const sync = (owner: string, schedules: unknown, takeOver?: boolean) =>
   call<ScheduleSyncJson & ProblemView>("POST", "/schedules/sync", {
@@ -55,12 +56,15 @@ const sync = (owner: string, schedules: unknown, takeOver?: boolean) =>
     takeOver,
   });
 
-function until(name: string, holds: (schedule: ScheduleJson) => boolean): Promise<ScheduleJson> {
+function waitForSchedule(
+  name: string,
+  matches: (schedule: ScheduleJson) => boolean,
+): Promise<ScheduleJson> {
   return waitFor(
     `schedule ${name}`,
     async () => {
       const schedule = await get(name);
-      return holds(schedule) && schedule;
+      return matches(schedule) && schedule;
     },
     45_000,
   );
@@ -75,35 +79,35 @@ describe("an interval", { timeout: 90_000 }, () => {
   test("fires exactly `limit` times, in phase, through edits and a lost leader", async () => {
     const definition = { everyMs: 150, limit: 16, task: { ...task, queue: "limited" } };
     const { nextAt } = await put("app:limited", definition);
-    await until("app:limited", ({ fired }) => fired >= 2);
+    await waitForSchedule("app:limited", ({ fired }) => fired >= 2);
     await put("app%3Alimited", definition);
     await put("app:limited", { ...definition, task: { ...definition.task, data: "edited" } });
     const leader = await mesh.leader();
     await mesh.stopNode(leader);
     await mesh.startNode(leader);
-    await mesh.whole(3);
+    await mesh.ready(3);
 
-    const last = await until("app:limited", ({ finished }) => finished);
+    const last = await waitForSchedule("app:limited", ({ finished }) => finished);
 
     expect(last).toMatchObject({ cron: null, fired: 16, remaining: 0, nextAt: null });
     expect(await put("app:limited", definition)).toMatchObject({ finished: true, fired: 16 });
     const tasks = await waitFor("all 16 tasks are listed", async () => {
-      const page = await ok<{ tasks: TaskJson[] }>("GET", "/tasks?queue=limited");
+      const page = await expectOk<{ tasks: TaskJson[] }>("GET", "/tasks?queue=limited");
       return page.tasks.length >= 16 && page.tasks;
     });
     const offsets = tasks.map(({ runAt }) => Date.parse(runAt) - Date.parse(nextAt ?? ""));
     expect(offsets.sort((a, b) => a - b)).toEqual(Array.from({ length: 16 }, (_, n) => n * 150));
 
     await put("app:limited", { ...definition, limit: 17 });
-    expect((await until("app:limited", ({ finished }) => finished)).fired).toBe(17);
+    expect((await waitForSchedule("app:limited", ({ finished }) => finished)).fired).toBe(17);
   });
 
   test("keeps its phase through a pause, and a new interval causes no extra run", async () => {
     await put("hourly", { everyMs: HOUR_MS, task });
-    const { nextAt, lastFiredAt } = await until("hourly", ({ fired }) => fired === 1);
+    const { nextAt, lastFiredAt } = await waitForSchedule("hourly", ({ fired }) => fired === 1);
 
-    await ok("POST", "/schedules/hourly/pause");
-    expect(await ok("POST", "/schedules/hourly/resume")).toMatchObject({ nextAt });
+    await expectOk("POST", "/schedules/hourly/pause");
+    expect(await expectOk("POST", "/schedules/hourly/resume")).toMatchObject({ nextAt });
     const slower = await put("hourly", { everyMs: 2 * HOUR_MS, task });
     expect(Date.parse(slower.nextAt ?? "")).toBe(Date.parse(lastFiredAt ?? "") + 2 * HOUR_MS);
   });
@@ -111,14 +115,14 @@ describe("an interval", { timeout: 90_000 }, () => {
   test("restarts its count when startAt changes", async () => {
     for (const count of [1, 2]) {
       await put("once", { everyMs: HOUR_MS, startAt: Date.now() + 20, limit: 1, task });
-      expect((await until("once", ({ finished }) => finished)).fired).toBe(count);
+      expect((await waitForSchedule("once", ({ finished }) => finished)).fired).toBe(count);
     }
   });
 
   test("is finished, not rejected, if its end has passed", async () => {
-    const ended = await put("ended", { everyMs: 1_000, endAt: "2020-01-01T00:00Z", task });
+    const expired = await put("ended", { everyMs: 1_000, endAt: "2020-01-01T00:00Z", task });
 
-    expect(ended).toMatchObject({ finished: true, nextAt: null, fired: 0 });
+    expect(expired).toMatchObject({ finished: true, nextAt: null, fired: 0 });
   });
 
   test.each([
@@ -128,7 +132,7 @@ describe("an interval", { timeout: 90_000 }, () => {
     [{ everyMs: 1_000, limit: 0 }, "limit"],
     [{ everyMs: 1_000, startAt: "tomorrow" }, "startAt"],
     [{ everyMs: 1_000, timezone: "Mars/X" }, "timezone"],
-    [{ everyMs: 1_000, startAt: BOUNDS.endAt, endAt: BOUNDS.startAt }, "endAt"],
+    [{ everyMs: 1_000, startAt: LIMITS.endAt, endAt: LIMITS.startAt }, "endAt"],
   ])("rejects %j", async (timing, field) => {
     const { body } = await call("PUT", "/schedules/bad", { ...timing, task });
 
@@ -138,12 +142,12 @@ describe("an interval", { timeout: 90_000 }, () => {
 
 describe("an edit", { timeout: 60_000 }, () => {
   const options = { keyScope: "queue", retention: { completedMs: 5, deadMs: null } };
-  const full = { everyMs: HOUR_MS, ...BOUNDS, task: { ...task, uniqueKey: "u", ...options } };
+  const full = { everyMs: HOUR_MS, ...LIMITS, task: { ...task, uniqueKey: "u", ...options } };
 
   test("changes nothing if it sends back what was read", async () => {
     const stored = await put("full", full);
 
-    expect(stored).toMatchObject({ ...full, nextAt: BOUNDS.startAt, remaining: 7 });
+    expect(stored).toMatchObject({ ...full, nextAt: LIMITS.startAt, remaining: 7 });
     expect(await put("full", stored)).toEqual(stored);
     await client.schedules.put("full", await client.schedules.get("full"));
     expect(await get("full")).toEqual(stored);
@@ -163,14 +167,14 @@ describe("an edit", { timeout: 60_000 }, () => {
     });
 
     expect(await get("old")).toMatchObject({ ...full, task: { data: 1, ...options } });
-    expect(await put("old", yearly)).toMatchObject({ ...BOUNDS, cron: "@yearly", everyMs: null });
+    expect(await put("old", yearly)).toMatchObject({ ...LIMITS, cron: "@yearly", everyMs: null });
   });
 
   test("removes a field with null over HTTP, and by omitting it in the SDK", async () => {
     await put("cleared", full);
 
     expect(await put("cleared", { ...full, limit: null })).toMatchObject({
-      ...BOUNDS,
+      ...LIMITS,
       limit: null,
     });
     const replaced = await client.schedules.put("cleared", yearly);
@@ -184,7 +188,7 @@ describe("run now", { timeout: 90_000 }, () => {
     const stored = await put("manual", { ...yearly, paused: true, limit: 1 });
 
     const first = await run("manual", "one");
-    await mesh.http.ended(first.task.id);
+    await mesh.http.waitUntilFinished(first.task.id);
     await call("POST", "/cluster/transfer", {});
 
     expect(first).toMatchObject({ task: { ...task, schedule: "manual" } });
@@ -196,7 +200,7 @@ describe("run now", { timeout: 90_000 }, () => {
   });
 
   test("returns the task that holds the unique key", async () => {
-    await ok("POST", "/queues/held/pause");
+    await expectOk("POST", "/queues/held/pause");
     await put("unique", { ...yearly, task: { ...task, queue: "held", uniqueKey: "held" } });
 
     const runs = await Promise.all([run("unique", "a"), run("unique", "b")]);
@@ -212,19 +216,19 @@ describe("run now", { timeout: 90_000 }, () => {
 
 describe("sync", { timeout: 60_000 }, () => {
   test("creates, updates and deletes the owner's schedules, and keeps their progress", async () => {
-    const kept = { everyMs: HOUR_MS, limit: 5, task };
+    const unchanged = { everyMs: HOUR_MS, limit: 5, task };
     await put("by-hand", yearly);
     await client.schedules.sync("other", { "other:a": yearly });
     await client.schedules.sync("shop", {
-      "shop:kept": kept,
+      "shop:kept": unchanged,
       "shop:edited": { ...yearly, limit: 2 },
       "shop:stale": yearly,
     });
-    await until("shop:kept", ({ fired }) => fired === 1);
-    const paused = await ok("POST", "/schedules/shop:kept/pause");
+    await waitForSchedule("shop:kept", ({ fired }) => fired === 1);
+    const paused = await expectOk("POST", "/schedules/shop:kept/pause");
 
     const { body } = await sync("shop", {
-      "shop:kept": kept,
+      "shop:kept": unchanged,
       "shop:edited": yearly,
       "shop:new": yearly,
     });
@@ -237,7 +241,7 @@ describe("sync", { timeout: 60_000 }, () => {
     });
     expect(await get("shop:kept")).toEqual(paused);
     expect(await put("shop:edited", yearly)).toMatchObject({ owner: "shop", limit: null });
-    const page = await ok<SchedulePage>("GET", "/schedules?cursor=shop:edited&limit=1");
+    const page = await expectOk<SchedulePage>("GET", "/schedules?cursor=shop:edited&limit=1");
     expect(page.nextCursor).toBe("shop:kept");
     expect((await client.schedules.sync("shop", {})).deleted).toHaveLength(3);
     expect([await statusOf("by-hand"), await statusOf("other:a")]).toEqual([200, 200]);
@@ -289,8 +293,8 @@ describe("sync", { timeout: 60_000 }, () => {
   });
 
   test("accepts 1,000 schedules and no more", async () => {
-    const later = { everyMs: HOUR_MS, startAt: new Date(BOUNDS.startAt), task };
-    const many = Object.fromEntries(Array.from({ length: 1_000 }, (_, n) => [`many:${n}`, later]));
+    const future = { everyMs: HOUR_MS, startAt: new Date(LIMITS.startAt), task };
+    const many = Object.fromEntries(Array.from({ length: 1_000 }, (_, n) => [`many:${n}`, future]));
 
     expect((await sync("many", { ...many, extra: yearly })).body).toMatchObject({
       status: 422,

@@ -29,18 +29,18 @@ beforeAll(async () => {
 }, 60_000);
 afterAll(() => mesh.close(), 60_000);
 
-const every = (cron: string, queue: string) => ({ cron, task: { type: "process", queue } });
+const cronSchedule = (cron: string, queue: string) => ({ cron, task: { type: "process", queue } });
 const put = (name: string, body: unknown) =>
   mesh.http.call<ScheduleView & ProblemView>("PUT", `/schedules/${name}`, body);
 const get = (name: string) => mesh.http.expectOk<ScheduleView>("GET", `/schedules/${name}`);
 const remove = (name: string) =>
   mesh.http.call<ScheduleView & ProblemView>("DELETE", `/schedules/${name}`);
-const act = (name: string, action: "pause" | "resume") =>
+const postAction = (name: string, action: "pause" | "resume") =>
   mesh.http.call<ScheduleView & ProblemView>("POST", `/schedules/${name}/${action}`);
 
 describe("schedules", { timeout: 60_000 }, () => {
   test("submit each occurrence once across a leadership transfer and a node failure", async () => {
-    expect((await put("ticking", every("* * * * * *", "ticking"))).status).toBe(201);
+    expect((await put("ticking", cronSchedule("* * * * * *", "ticking"))).status).toBe(201);
     const fired = (count: number) =>
       waitFor(`${count} occurrences`, async () => (await get("ticking")).fired >= count, 30_000);
     await fired(2);
@@ -50,12 +50,12 @@ describe("schedules", { timeout: 60_000 }, () => {
     await mesh.stopNode(leader);
     await fired(6);
     await mesh.startNode(leader);
-    await mesh.whole(3);
-    const gone = await remove("ticking");
+    await mesh.ready(3);
+    const deleted = await remove("ticking");
 
     // Wait for another schedule to fire. By then, any stray occurrence of the deleted schedule would have fired
     // too.
-    await put("after", every("* * * * * *", "after"));
+    await put("after", cronSchedule("* * * * * *", "after"));
     await waitFor("others", async () => (await mesh.http.tasksOf("after")).length >= 2, 30_000);
     await remove("after");
     const tasks = await mesh.http.tasksOf("ticking");
@@ -65,7 +65,7 @@ describe("schedules", { timeout: 60_000 }, () => {
     seconds.sort((a, b) => a - b);
     const [first = 0] = seconds;
     expect(seconds).toEqual(seconds.map((_, at) => first + at * 1_000));
-    expect(tasks.length).toBe(gone.body.fired);
+    expect(tasks.length).toBe(deleted.body.fired);
     for (const task of tasks) expect(task).toMatchObject({ schedule: "ticking" });
   });
 
@@ -76,7 +76,7 @@ describe("schedules", { timeout: 60_000 }, () => {
     expect(body).toMatchObject({ task, skipped: 0, lastSkippedAt: null, lastTaskAt: null });
     const expectMoreSkips = async (tasks: number): Promise<ScheduleView> => {
       const { skipped } = await get("unique");
-      const now = await waitFor(
+      const current = await waitFor(
         "two more occurrences are skipped",
         async () => {
           const schedule = await get("unique");
@@ -84,9 +84,9 @@ describe("schedules", { timeout: 60_000 }, () => {
         },
         60_000,
       );
-      expect(now.fired - now.skipped).toBe(tasks);
-      expect(now).toMatchObject({ lastSkippedAt: now.lastFiredAt });
-      return now;
+      expect(current.fired - current.skipped).toBe(tasks);
+      expect(current).toMatchObject({ lastSkippedAt: current.lastFiredAt });
+      return current;
     };
     const { lastTaskId, lastTaskAt } = await expectMoreSkips(1);
     const first = await mesh.http.task(lastTaskId ?? "");
@@ -96,11 +96,15 @@ describe("schedules", { timeout: 60_000 }, () => {
     const leader = await mesh.leader();
     await mesh.stopRedis();
     const { nextAt } = await get("unique");
-    await waitFor("the next occurrence has fired", async () => (await get("unique")).nextAt !== nextAt, 30_000);
+    await waitFor(
+      "the next occurrence has fired",
+      async () => (await get("unique")).nextAt !== nextAt,
+      30_000,
+    );
     await mesh.stopNode(leader);
     await mesh.startNode(leader);
     await mesh.startRedis();
-    await mesh.whole(3);
+    await mesh.ready(3);
     expect(await expectMoreSkips(1)).toMatchObject({ lastTaskId, lastTaskAt });
 
     for (const { raft } of mesh.nodes.values()) {
@@ -112,7 +116,7 @@ describe("schedules", { timeout: 60_000 }, () => {
     for (const id of ["n1", "n2", "n3"]) await mesh.stopNode(id);
     await mesh.wipeRedis();
     await Promise.all(["n1", "n2", "n3"].map((id) => mesh.startNode(id)));
-    await mesh.whole(3);
+    await mesh.ready(3);
     expect(await expectMoreSkips(1)).toMatchObject({ lastTaskId, lastTaskAt });
 
     await mesh.http.expectOk("DELETE", `/tasks/${first.id}`);
@@ -129,7 +133,7 @@ describe("schedules", { timeout: 60_000 }, () => {
   }, 240_000);
 
   test("keep an operator's pause until it is lifted explicitly", async () => {
-    const definition = every("@yearly", "q");
+    const definition = cronSchedule("@yearly", "q");
     const paused = { paused: true, pausedByOperator: true, nextAt: null };
     const running = {
       paused: false,
@@ -138,52 +142,55 @@ describe("schedules", { timeout: 60_000 }, () => {
     };
     await put("held", definition);
 
-    const { body: first } = await act("held", "pause");
+    const { body: first } = await postAction("held", "pause");
     expect(first).toMatchObject(paused);
-    expect((await act("held", "pause")).body).toEqual(first);
+    expect((await postAction("held", "pause")).body).toEqual(first);
     expect((await put("held", definition)).body).toEqual(first);
     expect((await put("held", first)).body).toEqual(first);
     const edited = await put("held", { ...definition, cron: "0 0 2 1 *", paused: null });
     expect(edited.body).toMatchObject({ ...paused, cron: "0 0 2 1 *" });
-    expect((await act("held", "resume")).body).toMatchObject(running);
+    expect((await postAction("held", "resume")).body).toMatchObject(running);
 
-    await act("held", "pause");
+    await postAction("held", "pause");
     expect((await put("held", { ...definition, paused: false })).body).toMatchObject(running);
-    await act("held", "pause");
+    await postAction("held", "pause");
     await remove("held");
     expect((await put("held", definition)).body).toMatchObject(running);
     await remove("held");
   });
 
   test("lift a definition's pause when a put omits paused, unless an operator paused too", async () => {
-    const definition = every("@yearly", "q");
+    const definition = cronSchedule("@yearly", "q");
     await put("defined", { ...definition, paused: true });
     expect((await put("defined", definition)).body.paused).toBe(false);
 
     await put("defined", { ...definition, paused: true });
-    expect((await act("defined", "resume")).body.paused).toBe(false);
+    expect((await postAction("defined", "resume")).body.paused).toBe(false);
 
     await put("defined", { ...definition, paused: true });
-    await act("defined", "pause");
+    await postAction("defined", "pause");
     expect((await put("defined", definition)).body.paused).toBe(true);
     await remove("defined");
   });
 
   test("count every task up to a pause, and submit again when resumed", async () => {
-    await put("stopping", every("* * * * * *", "stopping"));
+    await put("stopping", cronSchedule("* * * * * *", "stopping"));
     await waitFor("an occurrence has fired", async () => (await get("stopping")).fired > 0, 30_000);
-    const { body: paused } = await act("stopping", "pause");
+    const { body: paused } = await postAction("stopping", "pause");
     expect(await mesh.http.tasksOf("stopping")).toHaveLength(paused.fired);
 
-    await act("stopping", "resume");
+    await postAction("stopping", "resume");
 
     await waitFor("another", async () => (await get("stopping")).fired > paused.fired, 30_000);
     await remove("stopping");
   });
 
   test.each(["pause", "resume"] as const)("reject a %s of an unknown name", async (action) => {
-    expect((await act("unknown", action)).body).toMatchObject({ status: 404, field: "name" });
-    expect((await act("a%20b", action)).body).toMatchObject({ status: 422, field: "name" });
+    expect((await postAction("unknown", action)).body).toMatchObject({
+      status: 404,
+      field: "name",
+    });
+    expect((await postAction("a%20b", action)).body).toMatchObject({ status: 422, field: "name" });
   });
 
   test("are created, replaced, listed by name and deleted", async () => {
@@ -194,11 +201,11 @@ describe("schedules", { timeout: 60_000 }, () => {
       misfire: "skip",
     };
     const created = await put("nightly", nightly);
-    const again = await put("nightly", nightly);
+    const repeated = await put("nightly", nightly);
     const replaced = await put("nightly", { ...nightly, paused: true });
-    await put("nightly-2", every("@daily", "q"));
+    await put("nightly-2", cronSchedule("@daily", "q"));
 
-    expect([created.status, again.status, replaced.status]).toEqual([201, 200, 200]);
+    expect([created.status, repeated.status, replaced.status]).toEqual([201, 200, 200]);
     expect(created.body).toMatchObject({
       name: "nightly",
       timezone: "Europe/Berlin",
@@ -207,7 +214,7 @@ describe("schedules", { timeout: 60_000 }, () => {
       lastTaskId: null,
       task: { type: "process", data: { report: 1 }, queue: "default", priority: 2, maxAttempts: 2 },
     });
-    expect(again.body).toEqual(created.body);
+    expect(repeated.body).toEqual(created.body);
     expect(replaced.body).toMatchObject({ paused: true, nextAt: null });
     const first = await mesh.http.expectOk<ScheduleList>("GET", "/schedules?limit=1");
     const rest = await mesh.http.expectOk<ScheduleList>(
@@ -241,7 +248,7 @@ describe("schedules", { timeout: 60_000 }, () => {
   });
 
   test("require a valid name", async () => {
-    const { status, body } = await put("a%20b", every("@daily", "q"));
+    const { status, body } = await put("a%20b", cronSchedule("@daily", "q"));
 
     expect({ status, field: body.field }).toEqual({ status: 422, field: "name" });
   });

@@ -17,7 +17,10 @@ describe("a mesh with one slot", () => {
 
   test("runs tasks by priority, and in FIFO order within a priority", async () => {
     const blocker = await mesh.http.submit({ type: "hold", data: { ms: 60_000 } });
-    await waitFor("the blocking task has started", () => mesh.journal.of(blocker.id, "started").length === 1);
+    await waitFor(
+      "the blocking task has started",
+      () => mesh.journal.of(blocker.id, "started").length === 1,
+    );
     const priorities = ["normal", "low", "high", "normal", 9, "low", "high", 0, "normal"] as const;
     const names = new Map<string, string>();
     for (const [at, priority] of priorities.entries()) {
@@ -27,7 +30,7 @@ describe("a mesh with one slot", () => {
 
     await mesh.http.expectOk("DELETE", `/tasks/${blocker.id}`);
     for (const id of names.keys()) {
-      expect(await mesh.http.ended(id)).toMatchObject({ status: "completed" });
+      expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ status: "completed" });
     }
 
     const order = mesh.journal

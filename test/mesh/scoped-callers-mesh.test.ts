@@ -3,7 +3,12 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { withTokenHeader } from "../../src/security/access/token-header.js";
 import { connect } from "taskmesh/client";
 import { createWorker } from "taskmesh/worker";
-import { type Answer, MeshHttp, type ProblemView, type TaskView } from "../support/mesh-http.js";
+import {
+  type HttpResponse,
+  MeshHttp,
+  type ProblemView,
+  type TaskView,
+} from "../support/mesh-http.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { TestTokens } from "../support/tokens.js";
 import { waitFor } from "../support/wait-for.js";
@@ -14,10 +19,10 @@ let mesh: TestMesh;
 let mail: MeshHttp;
 let mailToken: string;
 let shopToken: string;
-let own: TaskView;
-let foreign: TaskView;
+let ownTask: TaskView;
+let foreignTask: TaskView;
 
-const LATER = { type: "process", delayMs: 3_600_000 };
+const DELAYED_TASK = { type: "process", delayMs: 3_600_000 };
 
 function httpAs(token: string): MeshHttp {
   return new MeshHttp(
@@ -26,7 +31,7 @@ function httpAs(token: string): MeshHttp {
   );
 }
 
-const codeOf = ({ status, body }: Answer<unknown>): string =>
+const codeOf = ({ status, body }: HttpResponse<unknown>): string =>
   `${status} ${(body as ProblemView | undefined)?.code ?? ""}`;
 
 beforeAll(async () => {
@@ -35,8 +40,8 @@ beforeAll(async () => {
   shopToken = tokens.add("shop", "submit");
   mesh = await startMesh({ tokens });
   mail = httpAs(mailToken);
-  own = await mail.submit({ ...LATER, queue: "mail", data: "own" });
-  foreign = await mesh.http.submit({ ...LATER, queue: "reports", data: "foreign" });
+  ownTask = await mail.submit({ ...DELAYED_TASK, queue: "mail", data: "own" });
+  foreignTask = await mesh.http.submit({ ...DELAYED_TASK, queue: "reports", data: "foreign" });
   const task = { type: "process", queue: "reports" };
   await mesh.http.expectOk("PUT", "/schedules/nightly", { cron: "0 0 1 1 *", task });
 }, 60_000);
@@ -48,7 +53,7 @@ afterAll(async () => {
 
 describe("a token scoped to the mail queue", () => {
   test("cannot find another queue's task through any call", async () => {
-    const none = "01JD3V7Z8Q4W2N6T5R9XKBMCFA";
+    const unknownId = "01JD3V7Z8Q4W2N6T5R9XKBMCFA";
     const calls = [
       ["GET", "/tasks/{id}"],
       ["GET", "/tasks/{id}?wait=10s"],
@@ -61,28 +66,28 @@ describe("a token scoped to the mail queue", () => {
       ["POST", "/tasks/{id}/retry"],
     ] as const;
     for (const [method, path] of calls) {
-      const of = async (id: string): Promise<string> =>
+      const responseFor = async (id: string): Promise<string> =>
         JSON.stringify((await mail.call(method, path.replace("{id}", id))).body).replaceAll(
           id,
           "x",
         );
 
-      expect(await of(foreign.id)).toBe(await of(none));
-      expect(await of(foreign.id)).toContain("not_found");
+      expect(await responseFor(foreignTask.id)).toBe(await responseFor(unknownId));
+      expect(await responseFor(foreignTask.id)).toContain("not_found");
     }
-    expect((await mesh.http.task(foreign.id)).status).toBe("scheduled");
-    expect((await mail.task(own.id)).data).toBe("own");
+    expect((await mesh.http.task(foreignTask.id)).status).toBe("scheduled");
+    expect((await mail.task(ownTask.id)).data).toBe("own");
   });
 
   test("lists only its own tasks and cannot change others", async () => {
     const idsIn = async (path: string): Promise<readonly string[]> =>
       (await mail.expectOk<{ tasks: TaskView[] }>("GET", path)).tasks.map(({ id }) => id);
 
-    expect(await idsIn("/tasks")).toEqual([own.id]);
+    expect(await idsIn("/tasks")).toEqual([ownTask.id]);
     expect(await idsIn("/tasks?queue=reports")).toEqual([]);
     const filter = { queue: "reports" };
-    for (const asked of [{ filter }, { ids: [foreign.id] }]) {
-      const action = { action: "cancel", ...asked };
+    for (const selection of [{ filter }, { ids: [foreignTask.id] }]) {
+      const action = { action: "cancel", ...selection };
       expect(
         await mail.expectOk("POST", "/tasks/actions", { ...action, dryRun: true }),
       ).toMatchObject({ count: 0 });
@@ -94,12 +99,12 @@ describe("a token scoped to the mail queue", () => {
 
   test("submits only to its queue and cannot depend on tasks that it cannot see", async () => {
     const submit = async (task: object): Promise<string> =>
-      codeOf(await mail.call("POST", "/tasks", { ...LATER, ...task }));
+      codeOf(await mail.call("POST", "/tasks", { ...DELAYED_TASK, ...task }));
 
     expect(await submit({ queue: "reports" })).toBe("403 forbidden");
     expect(await submit({})).toBe("403 forbidden");
-    expect(await submit({ queue: "mail", after: [foreign.id] })).toBe("422 invalid_field");
-    const items = ["mail", "reports", "mail"].map((queue) => ({ ...LATER, queue }));
+    expect(await submit({ queue: "mail", after: [foreignTask.id] })).toBe("422 invalid_field");
+    const items = ["mail", "reports", "mail"].map((queue) => ({ ...DELAYED_TASK, queue }));
     const { results } = await mail.expectOk<{
       results: { task?: TaskView; error?: ProblemView }[];
     }>("POST", "/tasks/batch", items);
@@ -113,14 +118,14 @@ describe("a token scoped to the mail queue", () => {
 
   test("gets the same response for another queue's key as for a deleted task", async () => {
     for (const field of ["idempotencyKey", "uniqueKey"]) {
-      const key = { ...LATER, [field]: `of reports by ${field}` };
+      const key = { ...DELAYED_TASK, [field]: `of reports by ${field}` };
       const { id } = await mesh.http.submit({ ...key, queue: "reports", data: "secret" });
-      const alone = await mail.call("POST", "/tasks", { ...key, queue: "mail" });
+      const single = await mail.call("POST", "/tasks", { ...key, queue: "mail" });
       const batch = await mail.call("POST", "/tasks/batch", [{ ...key, queue: "mail" }]);
 
-      expect(codeOf(alone)).toBe("410 gone");
+      expect(codeOf(single)).toBe("410 gone");
       expect(batch.body).toMatchObject({ results: [{ error: { code: "gone", field } }] });
-      for (const { body } of [alone, batch]) {
+      for (const { body } of [single, batch]) {
         expect(JSON.stringify(body)).toContain("was already used and its task was not found");
         expect(JSON.stringify(body)).not.toMatch(new RegExp(`secret|reports"|${id}`));
       }
@@ -128,16 +133,16 @@ describe("a token scoped to the mail queue", () => {
   });
 
   test("is not shown which task holds the unique key that blocks a retry", async () => {
-    const key = { ...LATER, uniqueKey: "one of all" };
+    const key = { ...DELAYED_TASK, uniqueKey: "one of all" };
     const { id } = await mail.submit({ ...key, queue: "mail" });
     await mail.expectOk("DELETE", `/tasks/${id}`);
-    const holder = await mesh.http.submit({ ...key, queue: "reports" });
-    const answer = await mail.call("POST", `/tasks/${id}/retry`);
+    const keyOwner = await mesh.http.submit({ ...key, queue: "reports" });
+    const response = await mail.call("POST", `/tasks/${id}/retry`);
 
-    expect(codeOf(answer)).toBe("409 not_retryable");
-    expect(JSON.stringify(answer.body)).not.toContain(holder.id);
+    expect(codeOf(response)).toBe("409 not_retryable");
+    expect(JSON.stringify(response.body)).not.toContain(keyOwner.id);
     expect(JSON.stringify((await mesh.http.call("POST", `/tasks/${id}/retry`)).body)).toContain(
-      holder.id,
+      keyOwner.id,
     );
   });
 
@@ -191,11 +196,11 @@ describe("a token scoped to the mail queue", () => {
 
   test("can manage dead tasks only in its queue", async () => {
     const failing = { type: "fail", data: { times: 1 }, maxAttempts: 1 };
-    const letters = await Promise.all(
+    const deadTasks = await Promise.all(
       ["mail", "reports"].map((queue) => mesh.http.submit({ ...failing, queue })),
     );
-    for (const { id } of letters) await mesh.http.ended(id);
-    const ids = letters.map(({ id }) => id);
+    for (const { id } of deadTasks) await mesh.http.waitUntilFinished(id);
+    const ids = deadTasks.map(({ id }) => id);
     const { groups } = await mail.expectOk<{ groups: { count: number }[] }>(
       "GET",
       "/dead-letters/groups",
@@ -213,24 +218,26 @@ describe("a token scoped to the mail queue", () => {
     const url = `${mesh.http.url}/events?only=task`;
     const headers = { authorization: `Bearer ${token}` };
     // Nodes and the gateway reload tokens every few seconds.
-    const answer = await waitFor("the gateway accepts the new token", async () => {
+    const eventStream = await waitFor("the gateway accepts the new token", async () => {
       const response = await fetch(url, { headers });
       if (response.ok) return response;
       await response.body?.cancel();
       return undefined;
     });
     let text = "";
-    const ended = (async () => {
-      for await (const part of answer.body ?? []) text += Buffer.from(part).toString();
+    const streamClosed = (async () => {
+      for await (const part of eventStream.body ?? []) text += Buffer.from(part).toString();
     })().catch(() => undefined);
     for (const queue of ["reports", "mail"]) {
-      await mesh.http.ended((await mesh.http.submit({ type: "process", queue })).id);
+      await mesh.http.waitUntilFinished((await mesh.http.submit({ type: "process", queue })).id);
     }
 
-    await waitFor("the mail task's completion event has arrived", () => text.includes('"queue":"mail","status":"completed"'));
+    await waitFor("the mail task's completion event has arrived", () =>
+      text.includes('"queue":"mail","status":"completed"'),
+    );
     expect(text).not.toContain("reports");
     tokens.drop("watcher");
-    await ended;
+    await streamClosed;
     expect((await fetch(url, { headers })).status).toBe(401);
   });
 
@@ -248,8 +255,8 @@ describe("a token scoped to the mail queue", () => {
       log: () => undefined,
     });
     await expect(greedy.start()).rejects.toThrow(/not reports/);
-    for (const place of [{ nodes: node }, { gateway: mesh.http.url }]) {
-      const application = await connect({ ...place, token: mailToken });
+    for (const discovery of [{ nodes: node }, { gateway: mesh.http.url }]) {
+      const application = await connect({ ...discovery, token: mailToken });
       const handle = await application.submit("greet", "Ada", { queue: "mail" });
 
       expect(await handle.result()).toBe("hello Ada");
@@ -272,10 +279,10 @@ test("a submit-only token can discover the mesh and submit, but cannot read", as
 
 test("a mesh with tokens and without TLS loses nothing when its leader is killed", async () => {
   await mesh.submitMany(20, { type: "process" });
-  const lost = await mesh.leader();
-  mesh.kill(lost);
+  const killed = await mesh.leader();
+  mesh.kill(killed);
   await mesh.submitMany(20, { type: "process" });
-  await mesh.restart(lost);
+  await mesh.restart(killed);
 
   expect(await mesh.violations()).toEqual([]);
 });

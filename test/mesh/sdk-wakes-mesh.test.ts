@@ -37,5 +37,8 @@ test.each([
   if (exits) await (await thread).terminate();
   io.resolve("read");
 
-  expect(await mesh.http.ended(id)).toMatchObject({ status: "completed", result: "read" });
+  expect(await mesh.http.waitUntilFinished(id)).toMatchObject({
+    status: "completed",
+    result: "read",
+  });
 });

@@ -21,7 +21,7 @@ function filesOf(id: string): string[] {
 }
 
 /** Waits until each node has a snapshot and has deleted its first log segment. */
-async function compacted(...ids: readonly string[]): Promise<void> {
+async function waitForCompaction(...ids: readonly string[]): Promise<void> {
   for (const id of ids) {
     await waitFor(
       `${id} has let the beginning of its log go: ${filesOf(id).join(" ")}`,
@@ -37,7 +37,7 @@ async function compacted(...ids: readonly string[]): Promise<void> {
 }
 
 /** Submits tasks that are slow enough to build a backlog. */
-async function submitHeld(count: number, queue: string): Promise<Set<string>> {
+async function submitSlowTasks(count: number, queue: string): Promise<Set<string>> {
   const ids = await submitLoad(mesh.http, { count, queue, type: "hold", data: { ms: 20 } });
   return new Set(ids);
 }
@@ -57,7 +57,7 @@ async function getAt(node: string, id: string, waitMs: number): Promise<Task> {
 }
 
 /** Counts how many times each task's handler ran to completion. */
-function ends(ids: ReadonlySet<string>): Map<string, number> {
+function completionCounts(ids: ReadonlySet<string>): Map<string, number> {
   const counts = new Map<string, number>();
   for (const { event, id } of mesh.journal.lines()) {
     if (event === "ended" && ids.has(id)) counts.set(id, (counts.get(id) ?? 0) + 1);
@@ -65,11 +65,11 @@ function ends(ids: ReadonlySet<string>): Map<string, number> {
   return counts;
 }
 
-async function allEndedOnce(ids: ReadonlySet<string>): Promise<void> {
+async function expectAllCompletedOnce(ids: ReadonlySet<string>): Promise<void> {
   await waitFor(
     "every task's handler has completed",
     () => {
-      const done = ends(ids).size;
+      const done = completionCounts(ids).size;
       if (done < ids.size) throw new Error(`${done} of ${ids.size}`);
       return true;
     },
@@ -80,7 +80,7 @@ async function allEndedOnce(ids: ReadonlySet<string>): Promise<void> {
     return pending + running + scheduled === 0;
   });
   // A handler may finish twice only if the mesh had abandoned the earlier attempt.
-  for (const [id, count] of ends(ids)) {
+  for (const [id, count] of completionCounts(ids)) {
     if (count === 1) continue;
     const { history } = await mesh.http.task(id);
     const [last, ...earlier] = mesh.journal
@@ -88,38 +88,42 @@ async function allEndedOnce(ids: ReadonlySet<string>): Promise<void> {
       .map(({ fence }) => fence)
       .sort((a, b) => b - a);
     expect(history.find(({ fence }) => fence === last)?.outcome).toBe("completed");
-    const givenUp = history.filter(({ outcome }) => outcome !== "completed");
-    expect(givenUp.map(({ fence }) => fence)).toEqual(expect.arrayContaining(earlier));
+    const abandoned = history.filter(({ outcome }) => outcome !== "completed");
+    expect(abandoned.map(({ fence }) => fence)).toEqual(expect.arrayContaining(earlier));
   }
 }
 
 describe("a mesh whose log is compacted", { timeout: 180_000 }, () => {
   test("completes every task once although Redis loses its data twice", async () => {
     mesh = await startMesh({ raft: COMPACTING, worker: { concurrency: 3 } });
-    const ids = await submitHeld(2_600, "wiped");
-    await compacted("n1", "n2", "n3");
-    expect(ends(ids).size).toBeLessThan(ids.size);
+    const ids = await submitSlowTasks(2_600, "wiped");
+    await waitForCompaction("n1", "n2", "n3");
+    expect(completionCounts(ids).size).toBeLessThan(ids.size);
 
-    await mesh.redis.loseAll();
+    await mesh.redis.failAll();
 
-    const half = ends(ids).size + (ids.size - ends(ids).size) / 3;
-    await waitFor("more tasks have completed since Redis lost its data", () => ends(ids).size > half, WAIT_LIMIT_MS);
-    await mesh.redis.loseAll();
-    await allEndedOnce(ids);
+    const threshold = completionCounts(ids).size + (ids.size - completionCounts(ids).size) / 3;
+    await waitFor(
+      "more tasks have completed since Redis lost its data",
+      () => completionCounts(ids).size > threshold,
+      WAIT_LIMIT_MS,
+    );
+    await mesh.redis.failAll();
+    await expectAllCompletedOnce(ids);
   });
 
   test("completes every task after all nodes restart with an empty Redis", async () => {
     mesh = await startMesh({ raft: COMPACTING, worker: { concurrency: 3 } });
-    const ids = await submitHeld(2_000, "restarted");
-    const later = await mesh.http.submit({ type: "hold", data: { ms: 1 }, delayMs: 3_000 });
-    await compacted("n1", "n2", "n3");
+    const ids = await submitSlowTasks(2_000, "restarted");
+    const delayed = await mesh.http.submit({ type: "hold", data: { ms: 1 }, delayMs: 3_000 });
+    await waitForCompaction("n1", "n2", "n3");
 
     await Promise.all(["n1", "n2", "n3"].map((id) => mesh.stopNode(id)));
-    expect(ends(ids).size).toBeLessThan(ids.size);
-    await mesh.redis.loseAll();
+    expect(completionCounts(ids).size).toBeLessThan(ids.size);
+    await mesh.redis.failAll();
     await Promise.all(["n1", "n2", "n3"].map((id) => mesh.startNode(id)));
 
-    await allEndedOnce(new Set([...ids, later.id]));
+    await expectAllCompletedOnce(new Set([...ids, delayed.id]));
   });
 
   test("sends a snapshot to a lagging follower, which can then lead and restore Redis", async () => {
@@ -127,12 +131,12 @@ describe("a mesh whose log is compacted", { timeout: 180_000 }, () => {
     const follower = await mesh.follower();
     await mesh.stopNode(follower);
     const others = ["n1", "n2", "n3"].filter((id) => id !== follower);
-    const ids = await submitHeld(2_000, "away");
-    await compacted(...others);
+    const ids = await submitSlowTasks(2_000, "away");
+    await waitForCompaction(...others);
 
     await mesh.startNode(follower);
     await mesh.startNode("n4");
-    await compacted(follower, "n4");
+    await waitForCompaction(follower, "n4");
     await waitFor("the follower and the new node have completed tasks", async () => {
       const workers = await mesh.http.workers();
       return [follower, "n4"].every(
@@ -143,9 +147,9 @@ describe("a mesh whose log is compacted", { timeout: 180_000 }, () => {
       await mesh.http.call("POST", "/cluster/transfer", { to: follower });
       return (await mesh.leader()) === follower;
     });
-    await mesh.redis.loseAll();
+    await mesh.redis.failAll();
 
-    await allEndedOnce(ids);
+    await expectAllCompletedOnce(ids);
   });
 
   test("resolves a wait on a follower when an installed snapshot covers the task's finish", async () => {
@@ -156,9 +160,9 @@ describe("a mesh whose log is compacted", { timeout: 180_000 }, () => {
     const limits = { ...mesh.config.limits, waitMs: 600_000 };
     await mesh.stopNode(follower);
     await mesh.startNode(follower, { limits });
-    await mesh.whole(3);
+    await mesh.ready(3);
     const { id } = await mesh.http.submit({ type: "note", delayMs: 600_000 });
-    const answer = getAt(follower, id, limits.waitMs);
+    const pendingRead = getAt(follower, id, limits.waitMs);
     // Once a later call has returned, the waiting call has started.
     expect((await getAt(follower, id, 0)).status).toBe(TaskStatus.SCHEDULED);
 
@@ -166,14 +170,14 @@ describe("a mesh whose log is compacted", { timeout: 180_000 }, () => {
     for (const one of others) mesh.faults.impair(one, follower, { lossRate: 1 });
     const leader = await mesh.leaderAmong(others);
     await mesh.http.expectOk("DELETE", `/tasks/${id}`);
-    const endedBy = mesh.nodes.get(leader)?.raft.status().commit ?? 0;
+    const cancelIndex = mesh.nodes.get(leader)?.raft.status().commit ?? 0;
     const load = mesh.load({ type: "note", data: { text: "x".repeat(2_000) } });
-    await compacted(...others);
-    expect(await stateOf(answer)).toBe("open");
+    await waitForCompaction(...others);
+    expect(await stateOf(pendingRead)).toBe("open");
     mesh.faults.heal();
 
-    expect((await answer).status).toBe(TaskStatus.CANCELLED);
-    expect(mesh.nodes.get(follower)?.raft.snapshotIndex).toBeGreaterThan(endedBy);
+    expect((await pendingRead).status).toBe(TaskStatus.CANCELLED);
+    expect(mesh.nodes.get(follower)?.raft.snapshotIndex).toBeGreaterThan(cancelIndex);
     await load.stop();
   });
 
@@ -199,6 +203,6 @@ describe("a mesh whose log is compacted", { timeout: 180_000 }, () => {
       return pending + running === 0;
     });
 
-    await compacted("n1", "n2", "n3");
+    await waitForCompaction("n1", "n2", "n3");
   });
 });

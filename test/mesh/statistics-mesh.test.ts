@@ -6,7 +6,7 @@ import { waitFor } from "../support/wait-for.js";
 
 const TASKS = 30;
 /** An interval is reported only after it ends. */
-const SOON_MS = 60_000;
+const REPORT_TIMEOUT_MS = 60_000;
 
 interface StatisticsView {
   readonly stepMs: number;
@@ -32,7 +32,7 @@ function fromNode(id: string): Promise<GetStatisticsResponse> {
   });
 }
 
-function completed({ stepMs, all }: StatisticsView): number {
+function completedCount({ stepMs, all }: StatisticsView): number {
   const perSecond = all.completedPerSecond.reduce<number>((sum, rate) => sum + (rate ?? 0), 0);
   return Math.round((perSecond * stepMs) / 1_000);
 }
@@ -44,9 +44,11 @@ test("statistics survive a leader failure, and a restarted node rebuilds them fr
     "the statistics show every task completed and a sample with none pending",
     async () => {
       const statistics = await fromGateway();
-      return completed(statistics) === TASKS && statistics.queues["mail"]?.pending.at(-1) === 0;
+      return (
+        completedCount(statistics) === TASKS && statistics.queues["mail"]?.pending.at(-1) === 0
+      );
     },
-    SOON_MS,
+    REPORT_TIMEOUT_MS,
   );
 
   const leader = await mesh.leader();
@@ -58,13 +60,13 @@ test("statistics survive a leader failure, and a restarted node rebuilds them fr
     async () => {
       const statistics = await fromGateway();
       const isSampled = typeof statistics.queues["mail"]?.pending.at(-1) === "number";
-      return isSampled && completed(statistics) > 0 && statistics;
+      return isSampled && completedCount(statistics) > 0 && statistics;
     },
-    SOON_MS,
+    REPORT_TIMEOUT_MS,
   );
   await mesh.restart(leader);
 
-  expect(completed(after)).toBe(TASKS);
+  expect(completedCount(after)).toBe(TASKS);
   expect(after.queues["mail"]?.pending.at(-1)).toBe(0);
   await waitFor(
     "the restarted node reports the same count",
@@ -72,6 +74,6 @@ test("statistics survive a leader failure, and a restarted node rebuilds them fr
       const { all } = await fromNode(leader);
       return all?.completed.reduce((sum, count) => sum + (count || 0), 0) === TASKS;
     },
-    SOON_MS,
+    REPORT_TIMEOUT_MS,
   );
 }, 180_000);

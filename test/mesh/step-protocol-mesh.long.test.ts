@@ -16,10 +16,10 @@ import {
 import { type RecordStepsResponse, TaskServiceClient } from "../../src/gen/mesh/v1/task_service.js";
 import { RedisKeys } from "../../src/queue/redis/keys.js";
 import { STEPS_SINCE } from "../../src/queue/state/mesh-version.js";
-import { isOfTheMoment } from "../../src/rpc/transport/call-outcome.js";
+import { isTransient } from "../../src/rpc/transport/call-outcome.js";
 import { isServiceError, problemOf } from "../../src/rpc/transport/status.js";
 import { withTokenHeader } from "../../src/security/access/token-header.js";
-import { changeKeyFile, newKey } from "../../src/security/encryption/key-file.js";
+import { updateKeyFile, newKey } from "../../src/security/encryption/key-file.js";
 import { MeshHttp, type TaskView } from "../support/mesh-http.js";
 import { OtlpReceiver } from "../support/otlp-receiver.js";
 import { RawWorker } from "../support/raw-worker.js";
@@ -41,7 +41,7 @@ let webhook: MeshHttp;
 
 beforeAll(async () => {
   const keysFile = path.join(folder, "keys.json");
-  changeKeyFile(keysFile, () => [newKey(Date.now())]);
+  updateKeyFile(keysFile, () => [newKey(Date.now())]);
   receiver = await OtlpReceiver.start();
   vi.stubEnv("OTEL_TRACES_SAMPLER", "parentbased_always_off");
   for (const [name, value] of Object.entries(receiver.environment)) vi.stubEnv(name, value);
@@ -51,7 +51,7 @@ beforeAll(async () => {
     access: { hidePayloads: true },
     encryption: { keysFile },
   });
-  await waitFor("the mesh supports steps", () => mesh.http.speaks(STEPS_SINCE));
+  await waitFor("the mesh supports steps", () => mesh.http.supportsVersion(STEPS_SINCE));
   webhook = new MeshHttp(
     mesh.http.url,
     withTokenHeader(fetch, () => Promise.resolve(webhookToken)),
@@ -59,10 +59,10 @@ beforeAll(async () => {
   client = new TaskServiceClient(mesh.addressOf("n1"), credentials.createInsecure());
   worker = new RawWorker(mesh.addressOf("n1"), (task) => assigned.push(task), workerToken);
   worker.hello({ types: ["order"], queues: ["orders"], slots: 1, longLeaseMs: 60_000 });
-  await waitFor("the worker is welcomed", () => worker.heard.length > 0);
-  worker.live();
+  await waitFor("the worker is welcomed", () => worker.received.length > 0);
+  worker.startKeepalives();
   await waitFor("the worker has a lease", () =>
-    worker.heard.some(({ $case }) => $case === "lease"),
+    worker.received.some(({ $case }) => $case === "lease"),
   );
 }, 60_000);
 
@@ -84,10 +84,10 @@ async function call<T>(token: string, send: Send<T>): Promise<T> {
   metadata.set("authorization", `Bearer ${token}`);
   const [error, response] = await waitFor("the call succeeds or fails permanently", async () => {
     const result = await new Promise<[Error | null, T]>((resolve) =>
-      send(metadata, (...all) => resolve(all)),
+      send(metadata, (...args) => resolve(args)),
     );
     const problem = isServiceError(result[0]) ? problemOf(result[0]) : undefined;
-    return !(problem !== undefined && isOfTheMoment(problem)) && result;
+    return !(problem !== undefined && isTransient(problem)) && result;
   });
   if (error !== null) throw error;
   return response;
@@ -141,7 +141,7 @@ function suspend(run: TaskToRun, waits: Partial<Suspension>): void {
 
 function complete(run: TaskToRun): Promise<TaskView> {
   worker.report(run, { $case: "result", value: "null" });
-  return mesh.http.ended(run.taskId);
+  return mesh.http.waitUntilFinished(run.taskId);
 }
 
 test("a waiting task frees its slot, and resumes with its steps after Redis is wiped", async () => {
@@ -183,7 +183,7 @@ test("a waiting task frees its slot, and resumes with its steps after Redis is w
     payloadHidden: true,
   });
   const key = `${new RedisKeys(mesh.config.mesh).prefix}steps:${first.taskId}`;
-  const stored = (await mesh.redis.ask((redis) => redis.hvals(key))).join();
+  const stored = (await mesh.redis.withClient((redis) => redis.hvals(key))).join();
   expect(stored).toContain("charge");
   expect(stored).not.toContain("secret");
   expect(await mesh.contradictions()).toEqual([]);
@@ -253,7 +253,7 @@ test("invalid writes are rejected one by one, and the valid ones are kept", asyn
     code: "invalid_field",
   });
   suspend(run, {});
-  expect(await mesh.http.ended(run.taskId)).toMatchObject({
+  expect(await mesh.http.waitUntilFinished(run.taskId)).toMatchObject({
     status: "dead",
     error: { name: "SuspensionRejected" },
   });

@@ -31,9 +31,15 @@ describe("a handler's log", () => {
       data: { failures: 1 },
       backoff: { type: "fixed", delayMs: 0 },
     });
-    expect(await mesh.http.ended(id)).toMatchObject({ status: "completed", attempts: 2 });
+    expect(await mesh.http.waitUntilFinished(id)).toMatchObject({
+      status: "completed",
+      attempts: 2,
+    });
 
-    await waitFor("all four log lines are stored", async () => (await logOf(id)).lines.length === 4);
+    await waitFor(
+      "all four log lines are stored",
+      async () => (await logOf(id)).lines.length === 4,
+    );
     const { lines } = await logOf(id);
     expect(lines.map(({ attempt, level, message }) => [attempt, level, message])).toEqual([
       [1, "info", "begins"],
@@ -43,7 +49,10 @@ describe("a handler's log", () => {
     ]);
     expect(lines[0]).toMatchObject({ fields: { attempt: 1 } });
     expect(lines[1]).toMatchObject({ fields: null });
-    await waitFor("the latest progress is stored", async () => (await mesh.http.task(id)).progress === 99);
+    await waitFor(
+      "the latest progress is stored",
+      async () => (await mesh.http.task(id)).progress === 99,
+    );
 
     const page = await logOf(id, "?attempt=2&limit=1");
     expect(page.lines.map(({ message }) => message)).toEqual(["begins"]);
@@ -55,16 +64,16 @@ describe("a handler's log", () => {
     [`/tasks/${ulid()}/logs`, 404, "not_found"],
     [`/tasks/${ulid()}/logs?limit=0`, 422, "invalid_field"],
   ])("rejects the request %s", async (url, status, code) => {
-    const answer = await mesh.http.call<{ readonly code: string }>("GET", url);
-    expect([answer.status, answer.body.code]).toEqual([status, code]);
+    const response = await mesh.http.call<{ readonly code: string }>("GET", url);
+    expect([response.status, response.body.code]).toEqual([status, code]);
   });
 
   test("rejects an invalid cursor", async () => {
     const { id } = await mesh.http.submit({ type: "note" });
-    const answer = await mesh.http.call<{ readonly code: string }>(
+    const response = await mesh.http.call<{ readonly code: string }>(
       "GET",
       `/tasks/${id}/logs?cursor=elsewhere`,
     );
-    expect([answer.status, answer.body.code]).toEqual([422, "invalid_cursor"]);
+    expect([response.status, response.body.code]).toEqual([422, "invalid_cursor"]);
   });
 });

@@ -12,8 +12,8 @@ beforeAll(async () => {
 afterAll(() => mesh.close(), 60_000);
 
 /** Starts a task whose handler runs until it is aborted. */
-async function heldTask(more: Readonly<Record<string, unknown>> = {}): Promise<TaskView> {
-  const { id } = await mesh.http.submit({ type: "hold", data: { ms: 60_000 }, ...more });
+async function startLongTask(fields: Readonly<Record<string, unknown>> = {}): Promise<TaskView> {
+  const { id } = await mesh.http.submit({ type: "hold", data: { ms: 60_000 }, ...fields });
   await waitFor("the handler has started", () => mesh.journal.of(id, "started").length > 0);
   return waitFor("the task is reported as running", async () => {
     const task = await mesh.http.task(id);
@@ -28,18 +28,20 @@ describe("a submission", () => {
     const { task, created } = await mesh.submitAt(follower, { type: "process", data: '"hi"' });
 
     expect(created).toBe(true);
-    expect(await mesh.http.ended(task?.id ?? "")).toMatchObject({ status: "completed" });
+    expect(await mesh.http.waitUntilFinished(task?.id ?? "")).toMatchObject({
+      status: "completed",
+    });
   });
 
   test("sent to several nodes with the same id creates one task", async () => {
     const id = ulid();
     const request = { type: "note", id, queue: "twice" };
 
-    const answers = await Promise.all(["n1", "n2", "n3"].map((at) => mesh.submitAt(at, request)));
+    const responses = await Promise.all(["n1", "n2", "n3"].map((at) => mesh.submitAt(at, request)));
 
-    expect(answers.filter(({ created }) => created)).toHaveLength(1);
-    expect(answers.map(({ task }) => task?.id)).toEqual([id, id, id]);
-    await mesh.http.ended(id);
+    expect(responses.filter(({ created }) => created)).toHaveLength(1);
+    expect(responses.map(({ task }) => task?.id)).toEqual([id, id, id]);
+    await mesh.http.waitUntilFinished(id);
     expect(await mesh.http.tasksOf("twice")).toHaveLength(1);
     expect(mesh.journal.of(id, "started")).toHaveLength(1);
   });
@@ -83,24 +85,24 @@ describe("a submission", () => {
       422,
       "too_many_items",
     ],
-  ])("with %s is rejected and stores nothing", async (_what, path, body, status, code) => {
+  ])("with %s is rejected and stores nothing", async (_name, path, body, status, code) => {
     const before = await waitFor("no task is pending or running", async () => {
       const counts = await mesh.http.counts();
       return counts.pending + counts.running === 0 && counts;
     });
 
-    const answer = await mesh.http.call<ProblemView>("POST", path, body);
+    const response = await mesh.http.call<ProblemView>("POST", path, body);
 
-    expect(answer.status).toBe(status);
-    expect(answer.body).toMatchObject({ status, code });
-    expect(answer.headers.get("content-type")).toContain("application/problem+json");
+    expect(response.status).toBe(status);
+    expect(response.body).toMatchObject({ status, code });
+    expect(response.headers.get("content-type")).toContain("application/problem+json");
     expect(await mesh.http.counts()).toEqual(before);
   });
 
   test("that was never made returns 404 when read", async () => {
-    const answer = await mesh.http.call<ProblemView>("GET", `/tasks/${ulid()}`);
+    const response = await mesh.http.call<ProblemView>("GET", `/tasks/${ulid()}`);
 
-    expect(answer).toMatchObject({ status: 404, body: { code: "not_found" } });
+    expect(response).toMatchObject({ status: 404, body: { code: "not_found" } });
   });
 });
 
@@ -111,19 +113,22 @@ describe("a cancellation", () => {
     const { status } = await mesh.http.expectOk<TaskView>("DELETE", `/tasks/${id}`);
 
     expect(status).toBe("cancelled");
-    const again = await mesh.http.call<ProblemView>("DELETE", `/tasks/${id}`);
-    expect(again).toMatchObject({ status: 409, body: { code: "already_ended" } });
+    const repeated = await mesh.http.call<ProblemView>("DELETE", `/tasks/${id}`);
+    expect(repeated).toMatchObject({ status: 409, body: { code: "already_ended" } });
     expect(mesh.journal.of(id)).toEqual([]);
   });
 
   test("of a running task aborts the signal of its handler", async () => {
-    const { id, workerId } = await heldTask();
+    const { id, workerId } = await startLongTask();
 
     await mesh.http.expectOk("DELETE", `/tasks/${id}`);
 
-    const aborted = await waitFor("the handler has been aborted", () => mesh.journal.of(id, "aborted")[0]);
+    const aborted = await waitFor(
+      "the handler has been aborted",
+      () => mesh.journal.of(id, "aborted")[0],
+    );
     expect(aborted.reason).toBe("cancelled");
-    const task = await mesh.http.ended(id);
+    const task = await mesh.http.waitUntilFinished(id);
     expect(task).toMatchObject({ status: "cancelled", workerId });
     expect(task.history.map(({ outcome }) => outcome)).toEqual(["cancelled"]);
   });
@@ -135,16 +140,16 @@ describe("an attempt that fails", () => {
   test("is retried after its backoff until it succeeds", async () => {
     const { id } = await mesh.http.submit({ type: "fail", data: { times: 2 }, backoff });
 
-    const task = await mesh.http.ended(id);
+    const task = await mesh.http.waitUntilFinished(id);
 
     expect(task).toMatchObject({ status: "completed", attempts: 3 });
     expect(task.history.map(({ outcome }) => outcome)).toEqual(["failed", "failed", "completed"]);
     const [first, second, third] = task.history;
-    for (const [ended, next] of [
+    for (const [previous, next] of [
       [first, second],
       [second, third],
     ]) {
-      const waitedMs = Date.parse(next?.startedAt ?? "") - Date.parse(ended?.finishedAt ?? "");
+      const waitedMs = Date.parse(next?.startedAt ?? "") - Date.parse(previous?.finishedAt ?? "");
       expect(waitedMs).toBeGreaterThanOrEqual(backoff.delayMs);
     }
   });
@@ -153,19 +158,19 @@ describe("an attempt that fails", () => {
     const submission = { type: "fail", data: { times: 9 }, maxAttempts: 2, backoff };
     const { id } = await mesh.http.submit({ ...submission, backoff: { ...backoff, delayMs: 1 } });
 
-    const dead = await mesh.http.ended(id);
+    const dead = await mesh.http.waitUntilFinished(id);
     expect(dead).toMatchObject({ status: "dead", attempts: 2, error: { name: "Error" } });
 
     await mesh.http.expectOk("POST", `/tasks/${id}/retry`);
-    const again = await mesh.http.ended(id);
-    expect(again).toMatchObject({ status: "dead", attempts: 2 });
-    expect(again.fence).toBeGreaterThan(dead.fence ?? 0);
+    const repeated = await mesh.http.waitUntilFinished(id);
+    expect(repeated).toMatchObject({ status: "dead", attempts: 2 });
+    expect(repeated.fence).toBeGreaterThan(dead.fence ?? 0);
   });
 
   test("by exceeding its timeout is aborted and recorded as timed out", async () => {
-    const { id } = await heldTask({ timeoutMs: 300, maxAttempts: 1 });
+    const { id } = await startLongTask({ timeoutMs: 300, maxAttempts: 1 });
 
-    const task = await mesh.http.ended(id);
+    const task = await mesh.http.waitUntilFinished(id);
 
     expect(task.status).toBe("dead");
     expect(task.history.map(({ outcome }) => outcome)).toEqual(["timed_out"]);
@@ -178,7 +183,7 @@ describe("a delayed task", () => {
     const submitted = await mesh.http.submit({ type: "note", delayMs: 1_000 });
     expect(submitted.status).toBe("scheduled");
 
-    const task = await mesh.http.ended(submitted.id);
+    const task = await mesh.http.waitUntilFinished(submitted.id);
 
     expect(task.status).toBe("completed");
     const waitedMs = Date.parse(task.startedAt ?? "") - Date.parse(task.createdAt);
@@ -193,10 +198,12 @@ describe("many clients that wait for a task", () => {
     process.on("warning", onWarning);
     const { id } = await mesh.http.submit({ type: "process", delayMs: 500 });
 
-    const answers = await Promise.all(Array.from({ length: 40 }, () => mesh.http.ended(id)));
+    const responses = await Promise.all(
+      Array.from({ length: 40 }, () => mesh.http.waitUntilFinished(id)),
+    );
 
     process.off("warning", onWarning);
-    expect(answers.filter(({ status }) => status !== "completed")).toEqual([]);
+    expect(responses.filter(({ status }) => status !== "completed")).toEqual([]);
     expect(warnings).toEqual([]);
   });
 });
@@ -206,17 +213,17 @@ describe("a node that stops", () => {
     "hands back its running tasks if it is %s",
     async (which) => {
       const leader = await mesh.leader();
-      const tasks = await Promise.all(Array.from({ length: 12 }, () => heldTask()));
+      const tasks = await Promise.all(Array.from({ length: 12 }, () => startLongTask()));
       const stopped = which === "the leader" ? leader : await mesh.follower();
-      const its = tasks.filter(({ workerId }) => workerId === stopped);
-      expect(its.length).toBeGreaterThan(0);
+      const nodeTasks = tasks.filter(({ workerId }) => workerId === stopped);
+      expect(nodeTasks.length).toBeGreaterThan(0);
 
       await mesh.stopNode(stopped);
 
-      for (const { id } of its) {
+      for (const { id } of nodeTasks) {
         const task = await waitFor("the task is running on another node", async () => {
-          const now = await mesh.http.task(id);
-          return now.status === "running" && now.workerId !== stopped && now;
+          const current = await mesh.http.task(id);
+          return current.status === "running" && current.workerId !== stopped && current;
         });
         expect(task.history.map(({ outcome }) => outcome)).toEqual(["handed_back"]);
         // On a busy machine, the lease may have expired just before.
@@ -225,7 +232,7 @@ describe("a node that stops", () => {
       }
       for (const { id } of tasks) await mesh.http.expectOk("DELETE", `/tasks/${id}`);
       await mesh.startNode(stopped);
-      await mesh.whole(3);
+      await mesh.ready(3);
     },
   );
 });

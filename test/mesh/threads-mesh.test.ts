@@ -17,21 +17,27 @@ describe("a handler that never yields, in a thread", () => {
   test("causes no lease loss or election, and stops when it is cancelled", async () => {
     const leader = await mesh.leader();
     const term = mesh.termOf(leader);
-    const burning = await Promise.all([1, 2, 3].map(() => mesh.http.submit({ type: "burn" })));
-    for (const { id } of burning) {
+    const cpuTasks = await Promise.all([1, 2, 3].map(() => mesh.http.submit({ type: "burn" })));
+    for (const { id } of cpuTasks) {
       await waitFor("the handler has started", () => mesh.journal.of(id, "started").length === 1);
     }
     expect(
-      new Set(burning.flatMap(({ id }) => mesh.journal.of(id).map(({ node }) => node))),
+      new Set(cpuTasks.flatMap(({ id }) => mesh.journal.of(id).map(({ node }) => node))),
     ).toEqual(new Set(["n1", "n2", "n3"]));
 
     const sleeping = await mesh.http.submit({ type: "sleep", data: { ms: 2 * LEASE_MS } });
-    expect(await mesh.http.ended(sleeping.id)).toMatchObject({ status: "completed", attempts: 1 });
+    expect(await mesh.http.waitUntilFinished(sleeping.id)).toMatchObject({
+      status: "completed",
+      attempts: 1,
+    });
 
-    for (const { id } of burning) {
+    for (const { id } of cpuTasks) {
       expect(await mesh.http.task(id)).toMatchObject({ status: "running", attempts: 1 });
       await mesh.http.expectOk("DELETE", `/tasks/${id}`);
-      await waitFor("the handler has been aborted", () => mesh.journal.of(id, "aborted").length === 1);
+      await waitFor(
+        "the handler has been aborted",
+        () => mesh.journal.of(id, "aborted").length === 1,
+      );
       expect(mesh.journal.of(id, "aborted")).toMatchObject([{ reason: "cancelled" }]);
     }
     expect(await mesh.leader()).toBe(leader);
@@ -40,12 +46,15 @@ describe("a handler that never yields, in a thread", () => {
 
   test("finishes in one attempt when the cpu type runs for seconds on every node", async () => {
     const term = mesh.termOf(await mesh.leader());
-    const burning = await Promise.all(
+    const cpuTasks = await Promise.all(
       [1, 2, 3].map(() => mesh.http.submit({ type: "cpu", data: { ms: 2 * LEASE_MS } })),
     );
 
-    for (const { id } of burning) {
-      expect(await mesh.http.ended(id)).toMatchObject({ status: "completed", attempts: 1 });
+    for (const { id } of cpuTasks) {
+      expect(await mesh.http.waitUntilFinished(id)).toMatchObject({
+        status: "completed",
+        attempts: 1,
+      });
     }
     expect(mesh.termOf(await mesh.leader())).toBe(term);
   });

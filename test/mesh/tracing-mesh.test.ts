@@ -4,7 +4,7 @@ import { fileURLToPath } from "node:url";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { SubmitTaskRequest } from "../../src/gen/mesh/v1/task_service.js";
 import type { TaskView } from "../support/mesh-http.js";
-import { drawn, OtlpReceiver, type ReceivedSpan } from "../support/otlp-receiver.js";
+import { renderTree, OtlpReceiver, type ReceivedSpan } from "../support/otlp-receiver.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
 
@@ -24,7 +24,7 @@ beforeAll(async () => {
   const worker = { ...mesh.config.worker, handlers };
   await mesh.stopNode("n1");
   await mesh.startNode("n1", { worker });
-  await mesh.whole(1);
+  await mesh.ready(1);
 }, 120_000);
 afterAll(async () => {
   vi.unstubAllEnvs();
@@ -42,11 +42,11 @@ async function run(type: string, traceparent?: string): Promise<TaskView> {
   const backoff = { type: "fixed", delayMs: 1, jitter: 0 };
   const headers = traceparent === undefined ? {} : { traceparent };
   const { body } = await mesh.http.call<TaskView>("POST", "/tasks", { type, backoff }, headers);
-  return mesh.http.ended(body.id);
+  return mesh.http.waitUntilFinished(body.id);
 }
 
 /** Waits until the trace has `count` spans with this name, and returns all its spans. */
-function whole(traceId: string, name: string, count = 1): Promise<readonly ReceivedSpan[]> {
+function waitForSpans(traceId: string, name: string, count = 1): Promise<readonly ReceivedSpan[]> {
   return waitFor(`the trace has ${count} spans named ${name}`, () => {
     const spans = receiver.of(traceId);
     return spans.filter((span) => span.name === name).length >= count && spans;
@@ -59,11 +59,11 @@ test.each(["charge", "charge-apart"])(
     const { traceId, traceparent } = newTrace();
 
     await run(type, traceparent);
-    await whole(traceId, "charge card");
-    const spans = await whole(traceId, "process default");
+    await waitForSpans(traceId, "charge card");
+    const spans = await waitForSpans(traceId, "process default");
 
     const processing = spans.filter(({ name }) => /^(process|handle|charge)/.test(name));
-    expect(drawn(processing, ({ name }) => name)).toEqual([
+    expect(renderTree(processing, ({ name }) => name)).toEqual([
       "process default",
       `  handle ${type}`,
       "    charge card",
@@ -75,7 +75,7 @@ test("an attempt that follows a failed one links to it", async () => {
   const { traceId, traceparent } = newTrace();
 
   await run("charge-again", traceparent);
-  const spans = await whole(traceId, "process default", 2);
+  const spans = await waitForSpans(traceId, "process default", 2);
 
   const [first, second] = spans.filter(({ name }) => name === "process default");
   expect(first).toMatchObject({ isError: true, links: [] });
@@ -93,23 +93,23 @@ test("Raft and Redis spans carry the term and index, up to the apply of the fini
   const { traceId, traceparent } = newTrace();
 
   const { fence } = await run("charge", traceparent);
-  const isEnd = ({ attributes }: ReceivedSpan): boolean =>
+  const isFinish = ({ attributes }: ReceivedSpan): boolean =>
     String(attributes["taskmesh.commands"]).includes("finish");
   const spans = await waitFor("the finish command has its Raft and Redis spans", () => {
     const found = receiver.of(traceId);
-    return found.filter(isEnd).length === 3 && found;
+    return found.filter(isFinish).length === 3 && found;
   });
 
   const { term } = (await mesh.http.cluster()).leader ?? {};
-  const ofAssignment = spans.filter(
+  const assignmentSpans = spans.filter(
     ({ attributes }) => attributes["taskmesh.raft.index"] === fence,
   );
-  expect(ofAssignment.map(({ name }) => name).sort()).toEqual([
+  expect(assignmentSpans.map(({ name }) => name).sort()).toEqual([
     "raft commit",
     "raft persist",
     "redis apply",
   ]);
-  for (const { attributes } of ofAssignment) {
+  for (const { attributes } of assignmentSpans) {
     expect(attributes["taskmesh.raft.term"]).toBe(term);
     expect(attributes["taskmesh.commands"]).toContain("assign");
   }
@@ -128,10 +128,10 @@ test("a gRPC client propagates its trace context in metadata", async () => {
       else reject(error);
     });
   });
-  await whole(traceId, "process default");
-  const spans = await whole(traceId, "mesh.v1.TaskService/SubmitTask");
+  await waitForSpans(traceId, "process default");
+  const spans = await waitForSpans(traceId, "mesh.v1.TaskService/SubmitTask");
 
-  expect(drawn(spans, ({ name }) => name).slice(0, 2)).toEqual([
+  expect(renderTree(spans, ({ name }) => name).slice(0, 2)).toEqual([
     "mesh.v1.TaskService/SubmitTask",
     "  send default",
   ]);
@@ -145,10 +145,10 @@ test("an unsampled task has no spans, but its handler propagates the client's tr
   await run("charge");
   const sampled = newTrace();
   await run("charge", sampled.traceparent);
-  await whole(sampled.traceId, "process default");
+  await waitForSpans(sampled.traceId, "process default");
 
-  const known = new Set(receiver.spans.map(({ traceId }) => traceId));
-  expect([...known].every((traceId) => /^a+\d+$/.test(traceId))).toBe(true);
+  const traceIds = new Set(receiver.spans.map(({ traceId }) => traceId));
+  expect([...traceIds].every((traceId) => /^a+\d+$/.test(traceId))).toBe(true);
   expect(receiver.of(unsampled.traceId)).toEqual([]);
   expect(result).toEqual({
     traceparent: expect.stringMatching(new RegExp(`^00-${unsampled.traceId}-.*-00$`)) as string,
@@ -167,9 +167,10 @@ test.each(["charge", "charge-apart"])(
 
     const { body } = await mesh.http.call<TaskView>("POST", "/tasks", { type }, headers);
 
-    expect((await mesh.http.ended(body.id)).result).toMatchObject({ tracestate });
-    for (const name of ["send default", "raft commit", "charge card"]) await whole(traceId, name);
-    const spans = await whole(traceId, "process default");
+    expect((await mesh.http.waitUntilFinished(body.id)).result).toMatchObject({ tracestate });
+    for (const name of ["send default", "raft commit", "charge card"])
+      await waitForSpans(traceId, name);
+    const spans = await waitForSpans(traceId, "process default");
     expect(new Set(spans.map(({ traceState }) => traceState))).toEqual(new Set([tracestate]));
   },
 );

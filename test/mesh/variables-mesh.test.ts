@@ -15,12 +15,12 @@ import {
 } from "../../src/gen/mesh/v1/task_service.js";
 import { type Variable, VariableOutcome } from "../../src/gen/mesh/v1/variable.js";
 import { backUp } from "../../src/node/recovery/backup.js";
-import { unpackAside } from "../../src/node/recovery/recovery.js";
+import { unpackToStaging } from "../../src/node/recovery/recovery.js";
 import { ClientPool, type PeerClients } from "../../src/rpc/transport/client-pool.js";
 import { problemOf } from "../../src/rpc/transport/status.js";
 import { stubOf } from "../../src/rpc/transport/unary-client.js";
 import { withToken } from "../../src/security/access/token-credentials.js";
-import { changeKeyFile, newKey } from "../../src/security/encryption/key-file.js";
+import { updateKeyFile, newKey } from "../../src/security/encryption/key-file.js";
 import { COMPACTING } from "../support/compacting.js";
 import { EventClient } from "../support/event-client.js";
 import { killAllNodes, recoverFolder } from "../support/recovery.js";
@@ -57,7 +57,7 @@ afterAll(async () => {
 
 function rotateKey(): string {
   const key = newKey(Date.now());
-  changeKeyFile(keysFile, (keys) => [key, ...keys]);
+  updateKeyFile(keysFile, (keys) => [key, ...keys]);
   return key.id;
 }
 
@@ -117,8 +117,8 @@ function watch(node: PeerClients, fields: Partial<WatchTasksRequest>): WatchTask
 }
 
 /** Searches the files of a stopped or idle mesh. */
-function hasFileWith(text: string, below: string): boolean {
-  return readdirSync(below, { recursive: true, withFileTypes: true })
+function hasFileWith(text: string, directory: string): boolean {
+  return readdirSync(directory, { recursive: true, withFileTypes: true })
     .filter((entry) => entry.isFile())
     .some((entry) => readFileSync(path.join(entry.parentPath, entry.name)).includes(text));
 }
@@ -148,7 +148,7 @@ test("a notice reaches only watchers that ask for it and may read the queue's pa
       await expect.poll(() => changes.map((c) => c.notice ?? c.id)).toEqual([...expected, id]);
     }
   }
-  await expect.poll(() => events.told.map((told) => told.id)).toEqual([id]);
+  await expect.poll(() => events.changes.map((event) => event.id)).toEqual([id]);
 });
 
 test("the calls need the operate role in the queue", async () => {
@@ -172,7 +172,7 @@ test("the calls need the operate role in the queue", async () => {
 test("a finished task keeps its unique key, variables and log until it is deleted", async () => {
   const keyed = { queue: "mail", uniqueKey: "once", matchesFinished: true };
   const id = await submit(keyed);
-  await mesh.http.ended(id);
+  await mesh.http.waitUntilFinished(id);
   await write("mail", { changes: [{ taskId: id, key: "k", value: SECRET }] });
 
   expect(await call("submitTask", submission(keyed))).toMatchObject({
@@ -189,7 +189,7 @@ test("a finished task keeps its unique key, variables and log until it is delete
   for (const messages of [["x".repeat(16_385)], Array.from({ length: 101 }, () => "")]) {
     await expect(append(...messages)).rejects.toMatchObject({ field: "messages" });
   }
-  expect(hasFileWith(SECRET, await mesh.redis.saved())).toBe(false);
+  expect(hasFileWith(SECRET, await mesh.redis.saveRdb())).toBe(false);
 
   await mesh.http.expectOk("POST", `/tasks/${id}/delete`);
   expect(await read("mail", id)).toEqual([]);
@@ -223,11 +223,11 @@ test("values and notices are encrypted, and stay readable after a key rotation",
   const key = rotateKey();
   await waitFor("a value is encrypted with the new key", async () => {
     await write("secrets", { changes: [{ key: "after", value: SECRET }] });
-    return hasFileWith(`1.${key}.`, await mesh.redis.saved());
+    return hasFileWith(`1.${key}.`, await mesh.redis.saveRdb());
   });
 
   expect((await read("secrets")).map(({ value }) => value)).toEqual([SECRET, SECRET]);
-  for (const stored of [mesh.config.nodes.dataDir, await mesh.redis.saved()]) {
+  for (const stored of [mesh.config.nodes.dataDir, await mesh.redis.saveRdb()]) {
     expect([hasFileWith("secrets", stored), hasFileWith(SECRET, stored)]).toEqual([true, false]);
   }
 });
@@ -241,34 +241,34 @@ test("an isolated leader confirms no write and serves no stale read", async () =
       { conditions: [{ key: "n", revision }], changes: [{ key: "n", value }] },
       node,
     );
-  const [old, others] = [await mesh.leader(), await mesh.followers()];
+  const [oldLeader, others] = [await mesh.leader(), await mesh.followers()];
   const listing = { ...ListTasksRequest.decode(EMPTY), linearizable: true };
 
-  mesh.faults.partition([old], others);
+  mesh.faults.partition([oldLeader], others);
   const calls = Promise.allSettled([
-    setTo("lost", mesh.at(old)),
-    read("counter", "", mesh.at(old)),
-    call("getQueue", { name: "counter", linearizable: true }, mesh.at(old)),
-    call("listTasks", listing, mesh.at(old)),
+    setTo("lost", mesh.at(oldLeader)),
+    read("counter", "", mesh.at(oldLeader)),
+    call("getQueue", { name: "counter", linearizable: true }, mesh.at(oldLeader)),
+    call("listTasks", listing, mesh.at(oldLeader)),
   ]);
-  const next = mesh.at(await mesh.leaderAmong(others));
-  await waitFor("the new leader writes", () => setTo("2", next));
+  const newLeader = mesh.at(await mesh.leaderAmong(others));
+  await waitFor("the new leader writes", () => setTo("2", newLeader));
 
   expect((await calls).map(({ status }) => status)).toEqual(Array(4).fill("rejected"));
   mesh.faults.heal();
-  await mesh.everyoneFollows();
-  expect(await read("counter", "", mesh.at(old))).toMatchObject([{ value: "2" }]);
+  await mesh.waitForCommonLeader();
+  expect(await read("counter", "", mesh.at(oldLeader))).toMatchObject([{ value: "2" }]);
 });
 
 test("values and revisions survive the loss of Redis, and of every disk but a backup", async () => {
   const before = await read("secrets");
-  const isRestored = async (): Promise<void> => {
+  const expectRestored = async (): Promise<void> => {
     // A read waits or fails until Redis is restored, so the first response must be complete.
     expect(await waitFor("variables can be read", () => read("secrets"))).toEqual(before);
   };
   expect(NODES.some(hasSnapshot)).toBe(false);
   await mesh.wipeRedis();
-  await isRestored();
+  await expectRestored();
 
   const large = { changes: [{ key: "k", value: "x".repeat(1_048_576) }] };
   await waitFor("the largest value is written", () => write("large", large));
@@ -284,11 +284,11 @@ test("values and revisions survive the loss of Redis, and of every disk but a ba
   await killAllNodes(mesh, NODES);
   for (const id of NODES) rmSync(path.join(nodes, id), { recursive: true });
   await mesh.wipeRedis();
-  const { made } = await unpackAside(file, nodes);
+  const { staged: made } = await unpackToStaging(file, nodes);
   await recoverFolder(mesh, made.aside);
-  await made.place();
+  await made.commit();
   await mesh.restart(leader);
 
-  await isRestored();
+  await expectRestored();
   expect((await read("large"))[0]?.value.length).toBe(1_048_576);
 });

@@ -6,7 +6,7 @@ import { RedisKeys } from "../../src/queue/redis/keys.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
 
-interface Verified {
+interface VerifyResult {
   readonly consistent: boolean;
   readonly tasks: number;
   readonly assignments: number;
@@ -26,10 +26,10 @@ afterAll(async () => {
   await mesh.close();
 }, 60_000);
 
-const verify = (): Promise<Verified> => mesh.http.expectOk("POST", "/cluster/verify");
+const verify = (): Promise<VerifyResult> => mesh.http.expectOk("POST", "/cluster/verify");
 
 /** Starts a task that keeps running for the whole test. */
-async function running(): Promise<string> {
+async function startLongTask(): Promise<string> {
   const { id } = await mesh.http.submit({ type: "hold", data: { ms: 60_000 } });
   await waitFor("the task is running", async () => (await mesh.http.task(id)).status === "running");
   return id;
@@ -37,20 +37,20 @@ async function running(): Promise<string> {
 
 describe("an audit of the mesh", { timeout: 60_000 }, () => {
   test("finds no contradictions under load", async () => {
-    const held = await running();
+    const longTaskId = await startLongTask();
     const items = Array.from({ length: 300 }, (_, at) => ({ type: "hold", data: { ms: at % 50 } }));
     const load = mesh.http.expectOk("POST", "/tasks/batch", items);
-    const seen = [await verify()];
+    const results = [await verify()];
     await load;
     await waitFor("all other tasks have finished", async () => {
-      seen.push(await verify());
-      const { pending, running: now } = await mesh.http.counts();
-      return pending + now === 1;
+      results.push(await verify());
+      const { pending, running: runningCount } = await mesh.http.counts();
+      return pending + runningCount === 1;
     });
-    await mesh.http.expectOk("DELETE", `/tasks/${held}`);
+    await mesh.http.expectOk("DELETE", `/tasks/${longTaskId}`);
 
-    expect(seen.flatMap(({ contradictions }) => contradictions)).toEqual([]);
-    expect(seen.some(({ assignments }) => assignments > 0)).toBe(true);
+    expect(results.flatMap(({ contradictions }) => contradictions)).toEqual([]);
+    expect(results.some(({ assignments }) => assignments > 0)).toBe(true);
     // A task is acknowledged once it is in the log, and reaches Redis later.
     await waitFor("the audit counts every task", async () => (await verify()).tasks === 301);
   });
@@ -58,18 +58,18 @@ describe("an audit of the mesh", { timeout: 60_000 }, () => {
   test("finds an unfinished task that vanished from Redis with its index entries, and ignores a finished one", async () => {
     const keyed = { type: "hold", data: { ms: 0 }, delayMs: 600_000, idempotencyKey: "lost" };
     const { id } = await mesh.http.submit(keyed);
-    const ended = await mesh.http.submit({ type: "hold", data: { ms: 0 } });
+    const finished = await mesh.http.submit({ type: "hold", data: { ms: 0 } });
     await waitFor(
       "the task has completed",
-      async () => (await mesh.http.task(ended.id)).status === "completed",
+      async () => (await mesh.http.task(finished.id)).status === "completed",
     );
     expect(await verify()).toMatchObject({ contradictions: [] });
     const sets = [keys.all, keys.scheduled, keys.due];
     const state = await redis.getBuffer(keys.task(id));
-    const places = await Promise.all(sets.map((set) => redis.zscore(set, id)));
-    await redis.del(keys.task(id), keys.task(ended.id));
+    const scores = await Promise.all(sets.map((set) => redis.zscore(set, id)));
+    await redis.del(keys.task(id), keys.task(finished.id));
     for (const set of [...sets, keys.completed, keys.endedCompleted]) {
-      await redis.zrem(set, id, ended.id);
+      await redis.zrem(set, id, finished.id);
     }
     await redis.zincrby(keys.counts("default"), -1, String(TaskStatus.SCHEDULED));
     await redis.zincrby(keys.counts("default"), -1, String(TaskStatus.COMPLETED));
@@ -79,14 +79,17 @@ describe("an audit of the mesh", { timeout: 60_000 }, () => {
     const text = "is unfinished according to the log, but not in Redis";
     expect(contradictions).toEqual([{ taskId: id, text }]);
     await redis.set(keys.task(id), state ?? "");
-    await Promise.all(sets.map((set, at) => redis.zadd(set, places[at] ?? "", id)));
+    await Promise.all(sets.map((set, at) => redis.zadd(set, scores[at] ?? "", id)));
     await redis.zincrby(keys.counts("default"), 1, String(TaskStatus.SCHEDULED));
     expect(await verify()).toMatchObject({ contradictions: [] });
   });
 
   test("finds a wrong count under load, with no false positives", async () => {
     const { id } = await mesh.http.submit({ type: "hold", data: { ms: 0 }, queue: "quiet" });
-    await waitFor("the task has completed", async () => (await mesh.http.task(id)).status === "completed");
+    await waitFor(
+      "the task has completed",
+      async () => (await mesh.http.task(id)).status === "completed",
+    );
     await redis.zincrby(keys.counts("quiet"), 1, String(TaskStatus.COMPLETED));
     const items = Array.from({ length: 300 }, (_, at) => ({ type: "hold", data: { ms: at % 50 } }));
     const load = mesh.http.expectOk("POST", "/tasks/batch", items);
@@ -100,7 +103,7 @@ describe("an audit of the mesh", { timeout: 60_000 }, () => {
   });
 
   test("finds a running task that is missing from Redis", async () => {
-    const id = await running();
+    const id = await startLongTask();
     await redis.del(keys.task(id));
 
     const { consistent, contradictions } = await verify();
@@ -114,7 +117,7 @@ describe("an audit of the mesh", { timeout: 60_000 }, () => {
   });
 
   test("finds a task that is running only according to Redis", async () => {
-    const id = await running();
+    const id = await startLongTask();
     const state = (await redis.getBuffer(keys.task(id))) ?? Buffer.alloc(0);
     await mesh.http.expectOk("DELETE", `/tasks/${id}`);
 

@@ -45,14 +45,17 @@ afterAll(() => mesh.close(), 60_000);
 const why = (id: string) => mesh.http.expectOk<WhyView>("GET", `/tasks/${id}/why`);
 const codes = async (id: string) => (await why(id)).reasons.map(({ code }) => code);
 const cancel = (id: string) => mesh.http.expectOk("DELETE", `/tasks/${id}`);
-const hold = { type: "hold", data: { ms: 600_000 } };
+const LONG_TASK = { type: "hold", data: { ms: 600_000 } };
 
-async function submit(more: Readonly<Record<string, unknown>>): Promise<string> {
-  return (await mesh.http.submit({ type: "note", ...more })).id;
+async function submit(fields: Readonly<Record<string, unknown>>): Promise<string> {
+  return (await mesh.http.submit({ type: "note", ...fields })).id;
 }
 
 /** Waits until the task's reason codes are exactly `expected`, and returns the reasons. */
-async function held(id: string, ...expected: readonly string[]): Promise<readonly ReasonView[]> {
+async function waitForReasons(
+  id: string,
+  ...expected: readonly string[]
+): Promise<readonly ReasonView[]> {
   return waitFor(`${id} is held up by ${expected.join(", ")}`, async () => {
     const { reasons } = await why(id);
     const found = reasons.map(({ code }) => code);
@@ -61,7 +64,7 @@ async function held(id: string, ...expected: readonly string[]): Promise<readonl
   });
 }
 
-async function runs(id: string): Promise<string> {
+async function waitUntilRunning(id: string): Promise<string> {
   return waitFor(`${id} runs`, async () => {
     const { status, workerId } = await mesh.http.task(id);
     return status === "running" && (workerId ?? undefined);
@@ -74,18 +77,18 @@ describe("why reports that a task waits", { timeout: 120_000 }, () => {
     const first = await submit({ queue: "paused" });
     const second = await submit({ queue: "paused", priority: 3 });
 
-    await held(first, "queue_paused");
-    const [, ahead] = await held(second, "queue_paused", "tasks_ahead");
+    await waitForReasons(first, "queue_paused");
+    const [, ahead] = await waitForReasons(second, "queue_paused", "tasks_ahead");
 
     expect(ahead?.count).toBe(1);
   });
 
   test("because its queue is at its concurrency limit", async () => {
     await mesh.http.expectOk("PUT", "/queues/single", { concurrency: 1 });
-    const running = await submit({ ...hold, queue: "single" });
-    await runs(running);
+    const running = await submit({ ...LONG_TASK, queue: "single" });
+    await waitUntilRunning(running);
 
-    const [reason] = await held(await submit({ queue: "single" }), "queue_concurrency");
+    const [reason] = await waitForReasons(await submit({ queue: "single" }), "queue_concurrency");
 
     expect(reason).toMatchObject({ count: 1, limit: 1 });
     await cancel(running);
@@ -94,18 +97,21 @@ describe("why reports that a task waits", { timeout: 120_000 }, () => {
   test("until its queue's rate limit allows another start", async () => {
     const rate = { count: 1, perMs: HOUR_MS, burst: 1 };
     await mesh.http.expectOk("PUT", "/queues/rated", { rate });
-    const { startedAt } = await mesh.http.ended(await submit({ queue: "rated" }));
+    const { startedAt } = await mesh.http.waitUntilFinished(await submit({ queue: "rated" }));
 
-    const [reason] = await held(await submit({ queue: "rated" }), "queue_rate");
+    const [reason] = await waitForReasons(await submit({ queue: "rated" }), "queue_rate");
 
-    const waitsMs = Date.parse(reason?.at ?? "") - Date.parse(startedAt ?? "");
-    expect(Math.abs(waitsMs - HOUR_MS)).toBeLessThan(HOUR_MS / 2);
+    const waitMs = Date.parse(reason?.at ?? "") - Date.parse(startedAt ?? "");
+    expect(Math.abs(waitMs - HOUR_MS)).toBeLessThan(HOUR_MS / 2);
   });
 
   test("because no node has its type or labels", async () => {
     const absent = await submit({ type: "absent", queue: "absent" });
-    const [type] = await held(absent, "no_node_with_type");
-    const [labels] = await held(await submit({ requires: ["gpu"] }), "no_node_with_labels");
+    const [type] = await waitForReasons(absent, "no_node_with_type");
+    const [labels] = await waitForReasons(
+      await submit({ requires: ["gpu"] }),
+      "no_node_with_labels",
+    );
 
     expect(type?.message).toContain('"absent"');
     expect(labels).toMatchObject({ missingLabels: ["gpu"] });
@@ -113,11 +119,11 @@ describe("why reports that a task waits", { timeout: 120_000 }, () => {
   });
 
   test("for a free slot, and lists the full nodes", async () => {
-    const slots = Array.from({ length: 4 * SLOTS }, () => submit({ ...hold, queue: "full" }));
+    const slots = Array.from({ length: 4 * SLOTS }, () => submit({ ...LONG_TASK, queue: "full" }));
     const filling = await Promise.all(slots);
-    for (const id of filling) await runs(id);
+    for (const id of filling) await waitUntilRunning(id);
 
-    const [reason] = await held(await submit({ queue: "full" }), "no_free_slot");
+    const [reason] = await waitForReasons(await submit({ queue: "full" }), "no_free_slot");
 
     expect(reason?.nodes).toHaveLength(4);
     expect(reason?.nodes?.[0]).toMatchObject({ running: SLOTS, concurrency: SLOTS });
@@ -127,46 +133,46 @@ describe("why reports that a task waits", { timeout: 120_000 }, () => {
   test("for Redis, if it is stored there and Redis is unavailable", async () => {
     await mesh.http.expectOk("POST", "/queues/stored/pause");
     const id = await submit({ queue: "stored" });
-    await held(id, "queue_paused");
+    await waitForReasons(id, "queue_paused");
     await mesh.stopRedis();
     try {
-      await held(id, "queue_paused", "redis_behind");
+      await waitForReasons(id, "queue_paused", "redis_behind");
       await mesh.http.expectOk("POST", "/queues/stored/resume");
-      await held(id, "redis_behind");
+      await waitForReasons(id, "redis_behind");
     } finally {
       await mesh.startRedis();
     }
-    expect(await mesh.http.ended(id)).toMatchObject({ status: "completed" });
+    expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ status: "completed" });
   });
 
   test("for its dependencies", async () => {
     const awaited = await submit({ delayMs: HOUR_MS });
 
-    const [reason] = await held(await submit({ after: [awaited] }), "waiting_for_tasks");
+    const [reason] = await waitForReasons(await submit({ after: [awaited] }), "waiting_for_tasks");
 
     expect(reason?.taskIds).toEqual([awaited]);
   });
 
   test("for its delay or its retry backoff", async () => {
     const backoff = { type: "fixed", delayMs: HOUR_MS, jitter: 0 };
-    const late = await submit({ delayMs: HOUR_MS });
+    const delayedId = await submit({ delayMs: HOUR_MS });
     const failed = await submit({ type: "fail", data: { times: 1 }, backoff });
 
-    const [delayed] = await held(late, "delayed");
-    const [again] = await held(failed, "retry_backoff");
+    const [delayed] = await waitForReasons(delayedId, "delayed");
+    const [backingOff] = await waitForReasons(failed, "retry_backoff");
 
     expect(Date.parse(delayed?.at ?? "")).toBeGreaterThan(Date.now());
-    expect(Date.parse(again?.at ?? "")).toBeGreaterThan(Date.now());
+    expect(Date.parse(backingOff?.at ?? "")).toBeGreaterThan(Date.now());
     const { attempts, leader } = await why(failed);
     expect(attempts).toMatchObject([{ ended: { code: "failed", term: leader.term } }]);
-    expect(attempts[0]?.ended?.index).toBe(again?.index);
+    expect(attempts[0]?.ended?.index).toBe(backingOff?.index);
   });
 });
 
 describe("why a task was placed or finished", { timeout: 120_000 }, () => {
   test("includes the outcome from any leader, but the candidate nodes only from the one that assigned it", async () => {
     const id = await submit({});
-    await mesh.http.ended(id);
+    await mesh.http.waitUntilFinished(id);
     const before = await why(id);
 
     expect(before).toMatchObject({
@@ -180,8 +186,8 @@ describe("why a task was placed or finished", { timeout: 120_000 }, () => {
 
     await mesh.http.expectOk("POST", "/cluster/transfer", {});
     const after = await waitFor("another leader responds", async () => {
-      const answer = await why(id);
-      return answer.leader.id !== before.leader.id && answer;
+      const explanation = await why(id);
+      return explanation.leader.id !== before.leader.id && explanation;
     });
 
     expect(after.reasons).toEqual(before.reasons);
@@ -194,13 +200,13 @@ describe("why a task was placed or finished", { timeout: 120_000 }, () => {
     ["cancelled", {}],
     ["deadline_exceeded", { deadlineMs: 3_000 }],
     ["timed_out", { timeoutMs: 100, maxAttempts: 1 }],
-  ])("includes the outcome %s and its log entry", async (code, more) => {
-    const id = await submit({ ...hold, ...more });
+  ])("includes the outcome %s and its log entry", async (code, fields) => {
+    const id = await submit({ ...LONG_TASK, ...fields });
     if (code === "cancelled") {
-      await runs(id);
+      await waitUntilRunning(id);
       await cancel(id);
     }
-    await mesh.http.ended(id);
+    await mesh.http.waitUntilFinished(id);
 
     const { reasons, attempts, leader } = await why(id);
 
@@ -216,7 +222,7 @@ describe("why a task was placed or finished", { timeout: 120_000 }, () => {
       "/tasks",
       submission,
     );
-    await mesh.http.ended(id);
+    await mesh.http.waitUntilFinished(id);
 
     const { accepted, leader } = await why(id);
 
@@ -234,33 +240,38 @@ describe("why a task was placed or finished", { timeout: 120_000 }, () => {
   });
 
   test("is available over gRPC from a follower while the task runs", async () => {
-    const id = await submit(hold);
-    await runs(id);
+    const id = await submit(LONG_TASK);
+    await waitUntilRunning(id);
     const follower = await mesh.follower();
-    const answer = await new Promise<WhyTaskResponse>((resolve, reject) => {
-      const call = { deadline: Date.now() + 10_000 };
-      mesh.at(follower).tasks.whyTask({ id }, new Metadata(), call, (error, response) => {
+    const explanation = await new Promise<WhyTaskResponse>((resolve, reject) => {
+      const callOptions = { deadline: Date.now() + 10_000 };
+      mesh.at(follower).tasks.whyTask({ id }, new Metadata(), callOptions, (error, response) => {
         if (error === null) resolve(response);
         else reject(error);
       });
     });
 
-    expect(answer.leaderId).not.toBe(follower);
-    expect(answer.reasons).toMatchObject([{ code: "running" }]);
-    expect(answer.attempts).toMatchObject([{ fence: answer.reasons[0]?.index, ended: undefined }]);
+    expect(explanation.leaderId).not.toBe(follower);
+    expect(explanation.reasons).toMatchObject([{ code: "running" }]);
+    expect(explanation.attempts).toMatchObject([
+      { fence: explanation.reasons[0]?.index, ended: undefined },
+    ]);
     await cancel(id);
   });
 
   test("includes the drain or loss of its node", async () => {
-    const moved = await submit(hold);
-    const drained = await runs(moved);
+    const moved = await submit(LONG_TASK);
+    const drained = await waitUntilRunning(moved);
     await mesh.http.expectOk("POST", `/workers/${drained}/drain`);
     const second = await waitFor("the task is running on another node", async () => {
-      const on = await runs(moved);
-      return on !== drained && on;
+      const workerId = await waitUntilRunning(moved);
+      return workerId !== drained && workerId;
     });
     mesh.kill(second);
-    await waitFor("the second attempt is lost and a third has started", async () => (await why(moved)).attempts.length > 2);
+    await waitFor(
+      "the second attempt is lost and a third has started",
+      async () => (await why(moved)).attempts.length > 2,
+    );
 
     const { attempts } = await why(moved);
 

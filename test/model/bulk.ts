@@ -3,7 +3,7 @@
 import fc from "fast-check";
 import { expect } from "vitest";
 import {
-  choice,
+  taskChoice,
   command,
   type Draft,
   draft,
@@ -52,18 +52,18 @@ function isDeadlocked({ model }: World, task: Task): boolean {
 /** A task whose parent is closed counts as cancelled with that parent, whichever page it is on. */
 function cancelWithDescendants({ model }: World, tasks: readonly Task[]): void {
   for (const task of tasks) {
-    const above = task.parent === undefined ? undefined : model.task(task.parent).closed;
-    task.closed ??= { by: above?.by ?? task.n, isVictim: above !== undefined };
+    const parentClosed = task.parent === undefined ? undefined : model.task(task.parent).closed;
+    task.closed ??= { by: parentClosed?.by ?? task.n, isVictim: parentClosed !== undefined };
   }
   for (const task of tasks) {
-    for (const below of model.descendants(task).filter(({ phase }) => phase !== "completed")) {
-      below.closed ??= { by: task.closed?.by ?? task.n, isVictim: !isFinished(below) };
+    for (const descendant of model.descendants(task).filter(({ phase }) => phase !== "completed")) {
+      descendant.closed ??= { by: task.closed?.by ?? task.n, isVictim: !isFinished(descendant) };
     }
   }
   model.cancel([...new Set(tasks.flatMap((task) => [task, ...model.descendants(task)]))]);
 }
 
-async function inPages(
+async function runInPages(
   world: World,
   action: BulkAction,
   matching: readonly Task[],
@@ -71,35 +71,37 @@ async function inPages(
   descendants = false,
 ): Promise<void> {
   const { model } = world;
-  const left = new Set(matching);
+  const remaining = new Set(matching);
   const blocked = matching.filter(
     (task) => task.phase === "waiting" && model.isBlocked(task) && !isDeadlocked(world, task),
   );
-  const due = matching.filter((task) => action !== "drop" || !model.isHeld(task));
+  const required = matching.filter((task) => action !== "drop" || !model.isHeld(task));
   const wasRetryable = matching.filter((task) => model.isRetryable(task));
   let cursor: string | undefined;
   let pages = 0;
   do {
-    expect((pages += 1), "pages").toBeLessThanOrEqual(2 * model.everTasks().length + 2);
+    expect((pages += 1), "pages").toBeLessThanOrEqual(2 * model.tasksIncludingRemoved().length + 2);
     const page = await next(cursor);
     cursor = page.nextCursor ?? undefined;
     const tasks = page.ids.map(
-      (id) => model.everTasks().find((one) => world.id(one) === id) as Task,
+      (id) => model.tasksIncludingRemoved().find((one) => world.id(one) === id) as Task,
     );
-    for (const task of tasks) expect(left.delete(task), `${task.n} matched, once`).toBe(true);
+    for (const task of tasks) expect(remaining.delete(task), `${task.n} matched, once`).toBe(true);
     if (action === "cancel") {
       if (descendants) cancelWithDescendants(world, tasks);
       else model.cancel(tasks);
     } else if (action === "retry") {
       expect(tasks.filter((task) => !model.isRetryable(task))).toEqual([]);
       model.retry(tasks);
-      const later = wasRetryable.filter((one) => left.has(one) && !hasExclusiveKey(one));
+      const stillPending = wasRetryable.filter(
+        (one) => remaining.has(one) && !hasExclusiveKey(one),
+      );
       const early = tasks.filter(
         (task) =>
           !model.isBlocked(task) &&
           model
             .prerequisites(task)
-            .some((one) => later.includes(one) && !waitsFor(world, one, task)),
+            .some((one) => stillPending.includes(one) && !waitsFor(world, one, task)),
       );
       expect(
         early.map(({ n }) => n),
@@ -126,19 +128,23 @@ async function inPages(
         ? !model.isHeld(task)
         : !hasExclusiveKey(task);
   expect(
-    due.filter((task) => left.has(task) && isMissed(task)).map(({ n }) => n),
+    required.filter((task) => remaining.has(task) && isMissed(task)).map(({ n }) => n),
     "missed",
   ).toEqual([]);
 }
 
 /** Submits a task that runs, unless its key is taken, and whose children are the next level. */
-async function growFamily(world: World, given: Draft, widths: readonly number[]): Promise<void> {
+async function growFamily(
+  world: World,
+  taskDraft: Draft,
+  widths: readonly number[],
+): Promise<void> {
   const { model } = world;
-  const spec = { ...plainSpec(world, given), autopilot: undefined };
+  const spec = { ...plainSpec(world, taskDraft), autopilot: undefined };
   let parent: Task | undefined = await submit(world, spec);
   for (const width of widths) {
     if (parent?.phase !== "running") return;
-    const children = Array.from({ length: width }, () => world.nextNumber());
+    const children = Array.from({ length: width }, () => world.nextId());
     const actions = children.map((n): Action => ({ kind: "child", n, spec }));
     for (const action of [...actions, { kind: "children" } as const]) {
       if (action.kind === "children") parent.autopilot = "complete";
@@ -153,19 +159,19 @@ async function growFamily(world: World, given: Draft, widths: readonly number[])
 /** Each task depends on the one before it, the first on any task. */
 async function growChain(world: World, at: number, drafts: readonly Draft[]): Promise<void> {
   let previous = pick(world.model.tasks(), at);
-  for (const given of drafts) {
+  for (const taskDraft of drafts) {
     const after = previous === undefined ? [] : [previous.n];
-    previous = await submit(world, { ...plainSpec(world, given), after });
+    previous = await submit(world, { ...plainSpec(world, taskDraft), after });
   }
 }
 
-function plainSpec(world: World, given: Draft): Spec {
-  const none = { uniqueKey: undefined, idempotencyKey: undefined, unserved: undefined };
-  return specOf(world, { ...given, ...none, after: [], delayed: undefined });
+function plainSpec(world: World, taskDraft: Draft): Spec {
+  const noKeys = { uniqueKey: undefined, idempotencyKey: undefined, unserved: undefined };
+  return specOf(world, { ...taskDraft, ...noKeys, after: [], delayed: undefined });
 }
 
 async function submit(world: World, spec: Spec): Promise<Task> {
-  const n = world.nextNumber();
+  const n = world.nextId();
   const { id } = await world.ok("submitTask", { body: world.submission(n, spec) });
   world.ids.set(n, id);
   world.model.submit(n, spec);
@@ -182,12 +188,12 @@ export const BULK = [
     { draft, widths: fc.array(fc.integer({ min: 1, max: 2 }), { minLength: 2, maxLength: 3 }) },
     (world, input) => growFamily(world, input.draft, input.widths),
   ),
-  command("chain", 2, { at: choice, drafts }, (world, input) =>
+  command("chain", 2, { at: taskChoice, drafts }, (world, input) =>
     growChain(world, input.at, input.drafts),
   ),
   command("orderedKey", 2, { drafts }, async (world, input) => {
-    for (const given of input.drafts) {
-      await submit(world, plainSpec(world, { ...given, queue: "ordered", key: "k" }));
+    for (const taskDraft of input.drafts) {
+      await submit(world, plainSpec(world, { ...taskDraft, queue: "ordered", key: "k" }));
     }
   }),
   command(
@@ -232,21 +238,21 @@ export const BULK = [
       expect(count, "the dry run's count").toBe(matching.length);
       const next = (cursor?: string) =>
         world.ok<Page>("changeTasks", { body: { ...body, limit, cursor } });
-      await inPages(world, action, matching, next, body.descendants);
+      await runInPages(world, action, matching, next, body.descendants);
     },
   ),
   command(
     "deadLetters",
     3,
     { drops: fc.boolean(), queue: queueName, limit: pageSize },
-    async (world, { drops, limit, ...input }) => {
+    async (world, { drops: isDrop, limit, ...input }) => {
       const queue = world.name(input.queue);
       const matching = world.model.tasks(
         ({ phase, spec }) => phase === "dead" && spec.queue === queue,
       );
-      await inPages(world, drops ? "drop" : "retry", matching, async (cursor) => {
+      await runInPages(world, isDrop ? "drop" : "retry", matching, async (cursor) => {
         const body = { queue, limit, cursor };
-        const name = drops ? "dropDeadLetters" : "retryDeadLetters";
+        const name = isDrop ? "dropDeadLetters" : "retryDeadLetters";
         const page = await world.ok<Page & { more: boolean }>(name, { body });
         expect(page.more).toBe(page.nextCursor !== null);
         return page;

@@ -16,10 +16,10 @@ export function command<Input>(
   input: { readonly [Field in keyof Input]: fc.Arbitrary<Input[Field]> },
   run: (world: World, input: Input) => Promise<void> | void,
 ): fc.WeightedArbitrary<Command> & { readonly name: string } {
-  const arbitrary = fc.record(input).map((given) => ({
+  const arbitrary = fc.record(input).map((generated) => ({
     name,
-    run: (world: World) => run(world, given),
-    toString: () => `\n  ${name} ${JSON.stringify(given)}`,
+    run: (world: World) => run(world, generated),
+    toString: () => `\n  ${name} ${JSON.stringify(generated)}`,
   }));
   return { name, weight, arbitrary };
 }
@@ -32,7 +32,7 @@ export function rarely<T>(odds: number, ...values: T[]): fc.Arbitrary<T | undefi
   );
 }
 
-export const choice = fc.nat(30);
+export const taskChoice = fc.nat(30);
 export const queueName = fc.constantFrom("plain", "plain", ...QUEUES, "ordered");
 export const pageSize = fc.integer({ min: 1, max: 3 });
 
@@ -51,24 +51,26 @@ export const draft = fc.record({
   key: fc.constantFrom(undefined, "k", "k", "l"),
   uniqueKey: rarely(5, "u", "v"),
   idempotencyKey: rarely(8, "i", "j"),
-  after: fc.oneof(fc.constant<number[]>([]), fc.array(choice, { maxLength: 2 })),
+  after: fc.oneof(fc.constant<number[]>([]), fc.array(taskChoice, { maxLength: 2 })),
   onDependencyFailure: fc.constantFrom("cancel" as const, "run" as const),
   autopilot: rarely(2, ...(["complete", "complete", "fail", "reject", "timeout"] as const)),
 });
 export type Draft = typeof draft extends fc.Arbitrary<infer T> ? T : never;
 
-export function specOf(world: World, given: Draft): Spec {
-  const { priority, maxAttempts, unserved, key, onDependencyFailure, autopilot } = given;
-  const after = given.after.flatMap((at) => pick(world.model.everTasks(), at)?.n ?? []);
+export function specOf(world: World, generated: Draft): Spec {
+  const { priority, maxAttempts, unserved, key, onDependencyFailure, autopilot } = generated;
+  const after = generated.after.flatMap(
+    (at) => pick(world.model.tasksIncludingRemoved(), at)?.n ?? [],
+  );
   // The next command could not know whether the deadline has already freed the key.
-  const uniqueKey = unserved === "overdue" ? undefined : given.uniqueKey;
+  const uniqueKey = unserved === "overdue" ? undefined : generated.uniqueKey;
   return {
     ...{ priority, maxAttempts, unserved, key, onDependencyFailure, autopilot },
-    queue: world.name(given.queue),
-    hasLongBackoff: given.longBackoff === true,
-    isDelayed: given.delayed === true && unserved === undefined,
-    uniqueKey: uniqueKey && world.name(`${given.queue}-${uniqueKey}`),
-    idempotencyKey: given.idempotencyKey && world.name(given.idempotencyKey),
+    queue: world.name(generated.queue),
+    hasLongBackoff: generated.longBackoff === true,
+    isDelayed: generated.delayed === true && unserved === undefined,
+    uniqueKey: uniqueKey && world.name(`${generated.queue}-${uniqueKey}`),
+    idempotencyKey: generated.idempotencyKey && world.name(generated.idempotencyKey),
     after: [...new Set(after)],
   };
 }

@@ -1,11 +1,25 @@
 // Commands that debounce, edit, find and delete tasks, and override their retention.
 import fc from "fast-check";
 import { expect } from "vitest";
-import { choice, command, draft, pageSize, pick, queueName, rarely, specOf } from "./command.js";
+import {
+  taskChoice,
+  command,
+  draft,
+  pageSize,
+  pick,
+  queueName,
+  rarely,
+  specOf,
+} from "./command.js";
 import { isFinished, type Spec } from "./reference.js";
 import { dataOf, HOUR_MS } from "./world.js";
 
-const ALONE = { after: [], uniqueKey: undefined, idempotencyKey: undefined, unserved: undefined };
+const INDEPENDENT = {
+  after: [],
+  uniqueKey: undefined,
+  idempotencyKey: undefined,
+  unserved: undefined,
+};
 
 export const EDITS = [
   command(
@@ -14,9 +28,14 @@ export const EDITS = [
     { draft, key: fc.constantFrom("d", "d", "e"), isLong: rarely(3, true) },
     async (world, { key, isLong, ...input }) => {
       const { model } = world;
-      const n = world.nextNumber();
+      const n = world.nextId();
       const spec: Spec = {
-        ...specOf(world, { ...input.draft, ...ALONE, delayed: isLong, onDependencyFailure: "run" }),
+        ...specOf(world, {
+          ...input.draft,
+          ...INDEPENDENT,
+          delayed: isLong,
+          onDependencyFailure: "run",
+        }),
         debounceKey: world.name(`${input.draft.queue}-${key}`),
       };
       // The worker identifies a task by the number in its data.
@@ -37,7 +56,7 @@ export const EDITS = [
     "edit",
     7,
     {
-      at: choice,
+      at: taskChoice,
       any: rarely(5, true),
       hasData: fc.boolean(),
       priority: rarely(2, 0, 2, 8),
@@ -46,12 +65,11 @@ export const EDITS = [
     async (world, { at, any, hasData, priority, isDelayed }) => {
       const { model } = world;
       const task = pick(
-        model.everTasks().filter(({ phase }) => any ?? phase === "waiting"),
+        model.tasksIncludingRemoved().filter(({ phase }) => any ?? phase === "waiting"),
         at,
       );
       if (task === undefined) return;
-      const version =
-        hasData || (priority ?? isDelayed) === undefined ? world.nextNumber() : undefined;
+      const version = hasData || (priority ?? isDelayed) === undefined ? world.nextId() : undefined;
       const delayMs = isDelayed === undefined ? undefined : Number(isDelayed) * HOUR_MS;
       const { status } = await world.call("editTask", {
         path: [world.id(task)],
@@ -60,8 +78,8 @@ export const EDITS = [
       expect(status).toBe(model.edit(task, { version, priority, isDelayed }));
     },
   ),
-  command("delete", 3, { at: choice, isBulk: fc.boolean() }, async (world, { at, isBulk }) => {
-    const task = pick(world.model.everTasks(), at);
+  command("delete", 3, { at: taskChoice, isBulk: fc.boolean() }, async (world, { at, isBulk }) => {
+    const task = pick(world.model.tasksIncludingRemoved(), at);
     if (task === undefined) return;
     const isDeletable = !task.isRemoved && isFinished(task) && !world.model.isHeld(task);
     if (isBulk) {
@@ -92,8 +110,8 @@ export const EDITS = [
     },
   ),
   command("submitBrief", 1, { draft }, async (world, input) => {
-    const n = world.nextNumber();
-    const spec = { ...specOf(world, { ...input.draft, ...ALONE }), isBrief: true };
+    const n = world.nextId();
+    const spec = { ...specOf(world, { ...input.draft, ...INDEPENDENT }), isBrief: true };
     world.ids.set(n, (await world.ok("submitTask", { body: world.submission(n, spec) })).id);
     world.model.submit(n, spec);
   }),

@@ -4,9 +4,9 @@ import path from "node:path";
 import fc from "fast-check";
 import { expect } from "vitest";
 import { backUp } from "../../src/node/recovery/backup.js";
-import { recoverFromRedis, unpackAside } from "../../src/node/recovery/recovery.js";
+import { recoverFromRedis, unpackToStaging } from "../../src/node/recovery/recovery.js";
 import type { ClusterView } from "../support/mesh-http.js";
-import { killAllNodes, recoverFolder, redisPlaceOf } from "../support/recovery.js";
+import { killAllNodes, recoverFolder, redisTargetOf } from "../support/recovery.js";
 import type { TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
 import { command } from "./command.js";
@@ -18,7 +18,7 @@ export const NODES = ["n1", "n2", "n3"];
 const nodesFolder = (mesh: TestMesh): string => path.join(mesh.config.nodes.dataDir, "nodes");
 
 /** Reads every task with its steps, keyed by ID. */
-async function everything(world: World): Promise<Map<string, View>> {
+async function readAllTasks(world: World): Promise<Map<string, View>> {
   const ids = (await world.settle()).map(({ id }) => id);
   const read = async (id: string): Promise<[string, View]> => {
     const steps = await world.pages("listTaskSteps", "steps", { path: [id] });
@@ -32,12 +32,12 @@ async function expectUnchanged(
   before: Map<string, View>,
   isInterrupted: boolean,
 ): Promise<void> {
-  const after = await everything(world);
+  const after = await readAllTasks(world);
   // A slot that an interruption frees can go to another task, which may then finish.
-  const isAtRest =
+  const isStable =
     !isInterrupted || [...before.values()].every(({ status }) => status !== "running");
   for (const [id, view] of before) {
-    const mayChange = !isAtRest && (view.finishedAt === null || view["children"] !== undefined);
+    const mayChange = !isStable && (view.finishedAt === null || view["children"] !== undefined);
     if (!mayChange) expect(after.get(id)).toEqual(view);
   }
   await inspectSettings(world);
@@ -59,7 +59,7 @@ function fault(
     weight,
     { afterSnapshot: fc.boolean() },
     async (world, { afterSnapshot }) => {
-      const before = await everything(world);
+      const before = await readAllTasks(world);
       if (afterSnapshot) await snapshot(world);
       await inject(world);
       if (interrupts) interrupt(world);
@@ -84,7 +84,7 @@ async function snapshot(world: World): Promise<void> {
   }
 }
 
-async function allVote(world: World): Promise<void> {
+async function waitForHealthyMesh(world: World): Promise<void> {
   await waitFor("every node votes and is active, and Redis is current", async () => {
     const { members, commitIndex, redisAppliedIndex } = await world.ok<ClusterView>("getCluster");
     const { workers } = await world.ok<{ workers: { id: string; state: string }[] }>("listWorkers");
@@ -103,14 +103,14 @@ async function wipeRedis(world: World): Promise<void> {
   world.eventsFrom.clear();
   // A write makes the leader notice.
   await world.ok("pauseQueue", { path: ["unused"] });
-  await allVote(world);
+  await waitForHealthyMesh(world);
 }
 
 /**
  * Kills every node and deletes every disk except `survivor`'s. `recover` returns the id of the node that it
  * recovered.
  */
-async function disaster(
+async function simulateDisaster(
   world: World,
   survivor: string | undefined,
   recover: () => Promise<string>,
@@ -123,21 +123,21 @@ async function disaster(
   await mesh.restart(first);
   await Promise.all(NODES.filter((id) => id !== first).map((id) => mesh.restart(id)));
   world.eventsFrom.clear();
-  await allVote(world);
+  await waitForHealthyMesh(world);
 }
 
 async function backUpLeader(world: World): Promise<void> {
   const { mesh, model } = world;
-  const before = await everything(world);
+  const before = await readAllTasks(world);
   const rollBack = model.checkpoint();
   const file = path.join(mesh.config.nodes.dataDir, "backup.tgz");
   const folder = path.join(nodesFolder(mesh), await mesh.leader());
   await backUp({ folder, file, mesh: mesh.config.mesh, version: "0.0.0", now: () => new Date() });
   world.restoreBackup = async () => {
-    await disaster(world, undefined, async () => {
-      const { manifest, made } = await unpackAside(file, nodesFolder(mesh));
-      await recoverFolder(mesh, made.aside);
-      await made.place();
+    await simulateDisaster(world, undefined, async () => {
+      const { manifest, staged: unpacked } = await unpackToStaging(file, nodesFolder(mesh));
+      await recoverFolder(mesh, unpacked.aside);
+      await unpacked.commit();
       return manifest.nodeId;
     });
     rollBack();
@@ -148,7 +148,7 @@ async function backUpLeader(world: World): Promise<void> {
 
 async function fromRedis({ mesh }: World): Promise<string> {
   await recoverFromRedis({
-    place: redisPlaceOf(mesh),
+    target: redisTargetOf(mesh),
     folder: path.join(nodesFolder(mesh), "n1"),
     nodeId: "n1",
     address: mesh.addressOf("n1"),
@@ -169,7 +169,7 @@ export const FAULTS = [
     world.mesh.kill(leader);
     await world.mesh.leader();
     await world.mesh.restart(leader);
-    await allVote(world);
+    await waitForHealthyMesh(world);
   }),
   fault("replaceLeader", 1, false, async (world) => {
     const { mesh } = world;
@@ -178,27 +178,30 @@ export const FAULTS = [
     await world.ok("drainWorker", { path: [leader] });
     await mesh.stopNode(leader);
     await mesh.startNode(leader);
-    await allVote(world);
+    await waitForHealthyMesh(world);
   }),
 ];
 
 export const RECOVERIES = [
   fault("recoverFromDisk", 1, true, async (world) => {
     const survivor = await world.mesh.leader();
-    await disaster(world, survivor, async () => {
+    await simulateDisaster(world, survivor, async () => {
       await recoverFolder(world.mesh, path.join(nodesFolder(world.mesh), survivor));
       return survivor;
     });
   }),
   fault("recoverFromRedis", 1, true, async (world) => {
     const { mesh } = world;
-    const mirrored = () =>
-      mesh.redis.ask((redis) => redis.hget(`{tm:${mesh.config.mesh}}:settings`, "index"));
+    const mirroredIndex = () =>
+      mesh.redis.withClient((redis) => redis.hget(`{tm:${mesh.config.mesh}}:settings`, "index"));
     const { commitIndex } = await mesh.http.cluster();
     // Settings reach Redis up to a second after they change.
     await world.ok("limitQueue", { path: ["unused"], body: {} });
-    await waitFor("Redis has the settings", async () => Number(await mirrored()) > commitIndex);
-    await disaster(world, undefined, () => fromRedis(world));
+    await waitFor(
+      "Redis has the settings",
+      async () => Number(await mirroredIndex()) > commitIndex,
+    );
+    await simulateDisaster(world, undefined, () => fromRedis(world));
   }),
   command("backUp", 2, {}, backUpLeader),
   command("restoreBackup", 2, {}, (world) => world.restoreBackup?.()),

@@ -22,7 +22,7 @@ const {
   MODEL_WITHOUT = "",
   MODEL_SHRINK,
 } = process.env;
-const ALL = [...WRITES, ...EDITS, ...BULK, ...READS, ...FAULTS, ...RECOVERIES];
+const ALL_COMMANDS = [...WRITES, ...EDITS, ...BULK, ...READS, ...FAULTS, ...RECOVERIES];
 
 // Tiny caches, windows and pages, so that a few tasks cross their boundaries.
 vi.mock(import("../../src/queue/state/definition-cache.js"), async (original) => {
@@ -44,9 +44,9 @@ vi.mock(import("../../src/queue/state/resumable-suspensions.js"), async (origina
   PROVISIONAL_MS: -Infinity as never,
 }));
 
-let rig: { mesh: TestMesh; worker: ScriptedWorker } | undefined;
+let harness: { mesh: TestMesh; worker: ScriptedWorker } | undefined;
 
-async function startRig() {
+async function startHarness() {
   const mesh = await startMesh({
     worker: { leaseMs: undefined },
     raft: { keepEntries: 0, segmentBytes: 65_536 },
@@ -57,17 +57,17 @@ async function startRig() {
   return { mesh, worker };
 }
 
-async function stopRig(): Promise<void> {
-  const stopping = rig;
-  rig = undefined;
+async function stopHarness(): Promise<void> {
+  const stopping = harness;
+  harness = undefined;
   await stopping?.worker.kill();
   await stopping?.mesh.close();
 }
 
 /** Sequences share a mesh until one fails. */
 async function run(commands: readonly Command[]): Promise<void> {
-  rig ??= await startRig();
-  const world = new World(rig.mesh, rig.worker);
+  harness ??= await startHarness();
+  const world = new World(harness.mesh, harness.worker);
   let current: Command | undefined;
   try {
     await world.open();
@@ -79,10 +79,10 @@ async function run(commands: readonly Command[]): Promise<void> {
     await world.close();
   } catch (error) {
     const tasks = await world.describe().catch(String);
-    await stopRig();
-    const place = `at command ${commands.indexOf(current as Command)}:${String(current)}`;
+    await stopHarness();
+    const location = `at command ${commands.indexOf(current as Command)}:${String(current)}`;
     throw new Error(
-      `${place}
+      `${location}
 ${tasks}`,
       { cause: error },
     );
@@ -107,21 +107,21 @@ async function check(
     MODEL_MINUTES,
     MODEL_WITHOUT,
   };
-  const given = Object.entries(settings).flatMap(([name, value]) =>
+  const variables = Object.entries(settings).flatMap(([name, value]) =>
     value ? [`${name}=${value}`] : [],
   );
-  const replay = `${given.join(" ")} npm run model -- -t "${expect.getState().currentTestName}"`;
+  const replay = `${variables.join(" ")} npm run model -- -t "${expect.getState().currentTestName}"`;
   const message = `${String(details.counterexample?.[0])}\nReplay it, or shrink it with MODEL_SHRINK=1:\n  ${replay}`;
   throw new Error(message, { cause: details.errorInstance });
 }
 
 beforeAll(() => buildCli());
-afterAll(stopRig);
+afterAll(stopHarness);
 
-const commands = ALL.filter(({ name }) => !MODEL_WITHOUT.split(",").includes(name));
+const commands = ALL_COMMANDS.filter(({ name }) => !MODEL_WITHOUT.split(",").includes(name));
 
 /** Half of the sequences omit some commands, which lets the others reach deeper states. */
-function sequencesOf(kinds: typeof ALL): fc.Arbitrary<Command[]> {
+function sequencesOf(kinds: typeof ALL_COMMANDS): fc.Arbitrary<Command[]> {
   const omitted = fc.option(fc.subarray(kinds.map(({ name }) => name).slice(1)), { freq: 2 });
   return fc
     .tuple(fc.array(fc.oneof(...kinds), { maxLength: 100, size: "max" }), omitted)

@@ -2,7 +2,7 @@
 import fc from "fast-check";
 import { expect, vi } from "vitest";
 import { EventClient } from "../support/event-client.js";
-import { choice, command, pageSize, pick, queueName, rarely } from "./command.js";
+import { taskChoice, command, pageSize, pick, queueName, rarely } from "./command.js";
 import { isFinished, type Status, type Task } from "./reference.js";
 import type { World } from "./world.js";
 
@@ -25,11 +25,10 @@ async function inspectTask(world: World, task: Task, limit: number): Promise<voi
     steps.filter(({ name }) => /^action/.test(name)).flatMap(({ value }) => value ?? []),
   ).toEqual(committed);
 
-  const results = async (of: string) =>
-    (await world.pages("listTaskResults", "results", { path, query: { of, limit } })).map((one) => [
-      one.id,
-      one.status,
-    ]);
+  const results = async (relation: string) =>
+    (await world.pages("listTaskResults", "results", { path, query: { of: relation, limit } })).map(
+      (one) => [one.id, one.status],
+    );
   const stateOf = (one: Task) => [world.id(one), one.isRemoved ? "gone" : model.status(one)];
   expect(await results("dependencies")).toEqual(task.spec.after.map((n) => stateOf(model.task(n))));
   if (task.phase !== "completed") {
@@ -85,18 +84,18 @@ export async function inspectSettings(world: World): Promise<void> {
     expect.arrayContaining(model.tasks().map(({ spec }) => spec.queue)),
   );
   const schedules = await world.pages("listSchedules", "schedules", { query: {} });
-  const own = schedules.filter(({ name }) => name.startsWith(world.name("")));
+  const sequenceSchedules = schedules.filter(({ name }) => name.startsWith(world.name("")));
   const expected = [...model.settings].filter(([key]) => key.startsWith("schedules/"));
-  expect(own).toHaveLength(expected.length);
-  expect(Object.fromEntries(own.map((one) => [`schedules/${one["name"]}`, one]))).toMatchObject(
-    Object.fromEntries(expected),
-  );
+  expect(sequenceSchedules).toHaveLength(expected.length);
+  expect(
+    Object.fromEntries(sequenceSchedules.map((one) => [`schedules/${one["name"]}`, one])),
+  ).toMatchObject(Object.fromEntries(expected));
   expect((await world.ok("verify"))["contradictions"]).toEqual([]);
 }
 
 export const READS = [
-  command("inspectTask", 5, { at: choice, limit: pageSize }, async (world, { at, limit }) => {
-    const task = pick(world.model.everTasks(), at);
+  command("inspectTask", 5, { at: taskChoice, limit: pageSize }, async (world, { at, limit }) => {
+    const task = pick(world.model.tasksIncludingRemoved(), at);
     if (task === undefined) return;
     await inspectTask(world, task, limit);
     const from = world.eventsFrom.get(task.n);
@@ -145,10 +144,10 @@ export const READS = [
   command("listDeadLetters", 1, { limit: pageSize }, async (world, { limit }) => {
     const dead = world.model.tasks(({ phase }) => phase === "dead");
     const query = { queue: world.queueFilter };
-    const letters = await world.pages("listDeadLetters", "deadLetters", {
+    const deadLetters = await world.pages("listDeadLetters", "deadLetters", {
       query: { ...query, order: "oldest", limit },
     });
-    expect(letters.map(({ id }) => id)).toEqual(dead.map((task) => world.id(task)));
+    expect(deadLetters.map(({ id }) => id)).toEqual(dead.map((task) => world.id(task)));
     const groups = await world.pages("groupDeadLetters", "groups", { query });
     expect(groups.reduce((sum, { count }) => sum + count, 0)).toBe(dead.length);
   }),

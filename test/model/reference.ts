@@ -3,7 +3,7 @@
 
 export type Status = "scheduled" | "pending" | "running" | "completed" | "dead" | "cancelled";
 /** How a run finishes. `timeout` waits to be aborted. */
-export type Ending = "complete" | "fail" | "reject" | "snooze" | "timeout";
+export type RunOutcome = "complete" | "fail" | "reject" | "snooze" | "timeout";
 
 /** A submission. Tasks are identified by their number, which is also their submission order. */
 export interface Spec {
@@ -23,7 +23,7 @@ export interface Spec {
   readonly after: readonly number[];
   readonly onDependencyFailure: "cancel" | "run";
   /** How a run finishes once it has no more actions. If unset, the handler waits for instructions. */
-  readonly autopilot?: Ending | undefined;
+  readonly autopilot?: RunOutcome | undefined;
 }
 
 /** A handler's durable call. A replay repeats all of them. */
@@ -44,7 +44,7 @@ export interface Task {
   /** What each finished action returned. */
   readonly outcomes: unknown[];
   readonly events: Map<string, unknown>;
-  autopilot: Ending | undefined;
+  autopilot: RunOutcome | undefined;
   phase: "waiting" | "running" | "completed" | "dead" | "cancelled";
   attempts: number;
   isDelayed: boolean;
@@ -99,10 +99,10 @@ export class Reference {
 
   /** Oldest first. */
   tasks(matches: (task: Task) => boolean = () => true): Task[] {
-    return this.everTasks().filter((task) => !task.isRemoved && matches(task));
+    return this.tasksIncludingRemoved().filter((task) => !task.isRemoved && matches(task));
   }
 
-  everTasks(): Task[] {
+  tasksIncludingRemoved(): Task[] {
     return [...this.#state.tasks.values()];
   }
 
@@ -123,7 +123,7 @@ export class Reference {
     return { total: children.length, completed, dead, cancelled };
   }
 
-  holder(uniqueKey: string | undefined): Task | undefined {
+  keyOwner(uniqueKey: string | undefined): Task | undefined {
     if (uniqueKey === undefined) return undefined;
     return this.tasks((task) => task.spec.uniqueKey === uniqueKey && !isFinished(task))[0];
   }
@@ -135,10 +135,11 @@ export class Reference {
     if (repeated?.isRemoved === true) return { status: 410 };
     if (repeated !== undefined) return { status: 200, task: repeated };
     const after = spec.after.map((one) => this.task(one));
-    const holder = this.holder(spec.uniqueKey);
-    if (holder === undefined && after.some(({ isRemoved }) => isRemoved)) return { status: 422 };
-    if (parent?.children.includes(holder?.n ?? n) === false) parent.children.push(holder?.n ?? n);
-    if (holder !== undefined) return { status: 200, task: holder };
+    const keyOwner = this.keyOwner(spec.uniqueKey);
+    if (keyOwner === undefined && after.some(({ isRemoved }) => isRemoved)) return { status: 422 };
+    if (parent?.children.includes(keyOwner?.n ?? n) === false)
+      parent.children.push(keyOwner?.n ?? n);
+    if (keyOwner !== undefined) return { status: 200, task: keyOwner };
     const task: Task = {
       ...{ n, spec, parent: parent?.n, children: [], actions: [], outcomes: [], events: new Map() },
       ...{ autopilot: spec.autopilot, phase: "waiting", attempts: 0, error: null },
@@ -154,19 +155,19 @@ export class Reference {
   }
 
   /** The newest unfinished task of a debounce key. */
-  debouncing({ debounceKey }: Spec): Task | undefined {
+  newestDebounced({ debounceKey }: Spec): Task | undefined {
     if (debounceKey === undefined) return undefined;
     return this.tasks((task) => task.spec.debounceKey === debounceKey && !isFinished(task)).at(-1);
   }
 
   /** The task that a debounced submission would be merged into. */
   mergeTarget(spec: Spec): Task | undefined {
-    const newest = this.debouncing(spec);
+    const newest = this.newestDebounced(spec);
     return newest?.hasRun === false ? newest : undefined;
   }
 
   debounce(n: number, spec: Spec): Task {
-    const [previous, target] = [this.debouncing(spec), this.mergeTarget(spec)];
+    const [previous, target] = [this.newestDebounced(spec), this.mergeTarget(spec)];
     if (target !== undefined) {
       if (this.status(target) === "scheduled") target.isDelayed = spec.isDelayed;
       return Object.assign(target, { version: n });
@@ -205,13 +206,15 @@ export class Reference {
     const { queue, key, unserved } = task.spec;
     const { paused, concurrency = Infinity, keyConcurrency = Infinity } = this.#rules(task);
     const running = this.tasks((one) => one.phase === "running" && one.spec.queue === queue);
-    const ofKey = running.filter((one) => key !== undefined && one.spec.key === key).length;
+    const runningWithKey = running.filter(
+      (one) => key !== undefined && one.spec.key === key,
+    ).length;
     if (this.status(task) !== "pending") return this.status(task);
     if (paused) return "queue_paused";
     if (unserved !== undefined) return "no_node_with_labels";
     if (running.length >= concurrency) return "queue_concurrency";
     if (this.isBlocked(task)) return "key_order";
-    return ofKey >= (this.#rules(task).isOrdered ? 1 : keyConcurrency)
+    return runningWithKey >= (this.#rules(task).isOrdered ? 1 : keyConcurrency)
       ? "key_concurrency"
       : undefined;
   }
@@ -241,21 +244,21 @@ export class Reference {
   waitOutcome(task: Task): unknown {
     const action = task.actions[task.outcomes.length];
     if (action?.kind === "event") return task.events.get(action.name);
-    if (action?.kind !== "children" || this.#openChildren(task).length > 0) return undefined;
+    if (action?.kind !== "children" || this.#unfinishedChildren(task).length > 0) return undefined;
     return this.childCounts(task);
   }
 
-  end(task: Task, ending: Ending): void {
-    if (ending === "snooze") {
+  finishRun(task: Task, outcome: RunOutcome): void {
+    if (outcome === "snooze") {
       task.error = null;
       this.release(task);
-    } else if (ending === "complete") {
+    } else if (outcome === "complete") {
       this.#finish([task], "completed", null);
-    } else if (ending === "reject" || task.attempts >= task.spec.maxAttempts) {
-      this.#finish([task], "dead", ERRORS[ending]);
+    } else if (outcome === "reject" || task.attempts >= task.spec.maxAttempts) {
+      this.#finish([task], "dead", ERRORS[outcome]);
     } else {
       const isDelayed = task.spec.hasLongBackoff;
-      Object.assign(task, { phase: "waiting", error: ERRORS[ending], isDelayed });
+      Object.assign(task, { phase: "waiting", error: ERRORS[outcome], isDelayed });
     }
   }
 
@@ -295,19 +298,19 @@ export class Reference {
   }
 
   isRetryable(task: Task): boolean {
-    const holder = this.holder(task.spec.uniqueKey) ?? this.debouncing(task.spec);
+    const keyOwner = this.keyOwner(task.spec.uniqueKey) ?? this.newestDebounced(task.spec);
     const { debounceKey } = task.spec;
     const isSuperseded = this.tasks(({ n, phase }) => n > task.n && phase === "completed").some(
       ({ spec }) => debounceKey !== undefined && spec.debounceKey === debounceKey,
     );
-    return !task.isRemoved && hasFailed(task) && holder === undefined && !isSuperseded;
+    return !task.isRemoved && hasFailed(task) && keyOwner === undefined && !isSuperseded;
   }
 
   /** The other tasks that a retry with dependents restores. */
   cancelledWith(root: Task): Task[] {
-    const below = root.closed === undefined ? [] : this.descendants(root);
-    const causes = [root, ...below.filter(({ closed }) => closed === undefined)];
-    const found = below.filter(
+    const descendants = root.closed === undefined ? [] : this.descendants(root);
+    const causes = [root, ...descendants.filter(({ closed }) => closed === undefined)];
+    const found = descendants.filter(
       ({ closed }) => closed?.isVictim === true && [root.n, root.closed?.by].includes(closed.by),
     );
     for (const task of this.tasks(({ phase }) => phase === "cancelled")) {
@@ -327,10 +330,10 @@ export class Reference {
       return true;
     });
     for (const task of retried) {
-      const isOver = (one: Task) =>
+      const isSatisfied = (one: Task) =>
         task.spec.onDependencyFailure === "run" ? isFinished(one) : one.phase === "completed";
       task.waitsFor = task.spec.after.filter(
-        (n) => !this.task(n).isRemoved && !isOver(this.task(n)),
+        (n) => !this.task(n).isRemoved && !isSatisfied(this.task(n)),
       );
     }
   }
@@ -342,10 +345,10 @@ export class Reference {
       (other.children.includes(task.n) ||
         this.#isAncestor(other.n, task) ||
         (other.spec.after.includes(task.n) && (!isFinished(other) || task.phase === "completed")));
-    const hasOpenChildren = this.#openChildren(task).some(
+    const hasUnfinishedChildren = this.#unfinishedChildren(task).some(
       ({ parent }) => parent === task.n || task.phase !== "completed",
     );
-    return hasOpenChildren || this.tasks(isNeededBy).length > 0;
+    return hasUnfinishedChildren || this.tasks(isNeededBy).length > 0;
   }
 
   /** Removes the matching tasks in this phase, as a retention limit of zero does. */
@@ -359,7 +362,9 @@ export class Reference {
 
   /** The tasks that it would wait for if all of them were unfinished. */
   prerequisites(task: Task): Task[] {
-    const earlier = this.#line(task).filter(({ n }) => n < task.n && !this.#isAncestor(n, task));
+    const earlier = this.#orderedTasks(task).filter(
+      ({ n }) => n < task.n && !this.#isAncestor(n, task),
+    );
     return [
       ...[...task.spec.after, ...task.waitsFor, ...task.children].map((n) => this.task(n)),
       ...earlier,
@@ -377,7 +382,7 @@ export class Reference {
   }
 
   /** The tasks of its ordered key, if it has one. */
-  #line(task: Task): Task[] {
+  #orderedTasks(task: Task): Task[] {
     const { queue, key } = task.spec;
     if (key === undefined || !this.#rules(task).isOrdered) return [];
     return this.tasks(({ spec }) => spec.queue === queue && spec.key === key);
@@ -385,16 +390,16 @@ export class Reference {
 
   /** The task that is next in the task's ordered key. Children run in place of a waiting parent. */
   #head(task: Task): Task | undefined {
-    const line = this.#line(task).filter((one) => !isFinished(one));
-    let [head] = line;
+    const orderedTasks = this.#orderedTasks(task).filter((one) => !isFinished(one));
+    let [head] = orderedTasks;
     while (head?.isSuspended === true && head.actions.at(-1)?.kind === "children") {
       const { n } = head;
-      head = line.find(({ parent }) => parent === n);
+      head = orderedTasks.find(({ parent }) => parent === n);
     }
     return head;
   }
 
-  #openChildren({ children }: Task): Task[] {
+  #unfinishedChildren({ children }: Task): Task[] {
     return children.map((n) => this.task(n)).filter((child) => !isFinished(child));
   }
 

@@ -2,9 +2,9 @@
 import { type ChildProcess, fork } from "node:child_process";
 import { once } from "node:events";
 import { expect } from "vitest";
-import type { Action, Ending, Reference, Task } from "./reference.js";
+import type { Action, RunOutcome, Reference, Task } from "./reference.js";
 
-interface Ask {
+interface InstructionRequest {
   readonly kind: "ask";
   readonly run: number;
   readonly n: number;
@@ -17,7 +17,7 @@ interface Ask {
   readonly previous?: unknown;
 }
 type Message =
-  | Ask
+  | InstructionRequest
   | { readonly kind: "effect"; readonly run: number; readonly n: number; readonly position: number }
   | { readonly kind: "aborted"; readonly run: number };
 
@@ -25,7 +25,7 @@ export interface Script {
   readonly model: Reference;
   /** The ID of each task, by its number. */
   readonly ids: Map<number, string>;
-  instruction(task: Task, next: Action | { readonly kind: Ending }): object;
+  instruction(task: Task, next: Action | { readonly kind: RunOutcome }): object;
 }
 
 export class ScriptedWorker {
@@ -33,9 +33,9 @@ export class ScriptedWorker {
   #process: ChildProcess | undefined;
   #inbox: Message[] = [];
   /** The handlers that wait for an instruction, by task number. */
-  readonly idle = new Map<number, Ask>();
+  readonly idle = new Map<number, InstructionRequest>();
   /** The highest fence so far, and the highest when the mesh last settled. */
-  readonly #fences = { highest: 0, atRest: 0 };
+  readonly #fences = { highest: 0, markSettled: 0 };
 
   constructor(nodes: readonly string[]) {
     this.#nodes = nodes;
@@ -65,8 +65,8 @@ export class ScriptedWorker {
     this.#inbox = [];
   }
 
-  atRest(): void {
-    this.#fences.atRest = this.#fences.highest;
+  markSettled(): void {
+    this.#fences.markSettled = this.#fences.highest;
   }
 
   /** Processes the worker's messages. Handlers make no progress between calls to this method. */
@@ -81,8 +81,8 @@ export class ScriptedWorker {
           `a committed step of ${message.n} ran again`,
         ).toBeUndefined();
       } else {
-        if (message.position === 0) this.#started(message, script);
-        else this.#returned(message, script);
+        if (message.position === 0) this.#onStarted(message, script);
+        else this.#onReturned(message, script);
         this.idle.set(message.n, message);
         this.instruct(script.model.task(message.n), script);
       }
@@ -90,19 +90,22 @@ export class ScriptedWorker {
   }
 
   /** Sends an idle handler its next action, or else its outcome, if there is one. */
-  instruct(task: Task, script: Script, ending = task.autopilot): void {
-    const { run, position } = this.idle.get(task.n) as Ask;
+  instruct(task: Task, script: Script, outcome = task.autopilot): void {
+    const { run, position } = this.idle.get(task.n) as InstructionRequest;
     const action = task.actions[position];
-    const next = action ?? (ending && { kind: ending });
+    const next = action ?? (outcome && { kind: outcome });
     if (next === undefined) return;
     this.idle.delete(task.n);
-    if (action === undefined) script.model.end(task, ending as Ending);
+    if (action === undefined) script.model.finishRun(task, outcome as RunOutcome);
     else if (position === task.outcomes.length) script.model.perform(task, action);
     if (next.kind !== "timeout")
       this.#process?.send({ run, instruction: script.instruction(task, next) });
   }
 
-  #started({ n, version, priority, id, fence }: Ask, { model, ids }: Script): void {
+  #onStarted(
+    { n, version, priority, id, fence }: InstructionRequest,
+    { model, ids }: Script,
+  ): void {
     const task = model.task(n);
     expect(id, `the ID of ${n}`).toBe(ids.get(n) ?? id);
     ids.set(n, id);
@@ -112,12 +115,12 @@ export class ScriptedWorker {
       task.version ?? n,
       task.spec.priority,
     ]);
-    expect(fence, `the fence of ${n}`).toBeGreaterThan(this.#fences.atRest);
+    expect(fence, `the fence of ${n}`).toBeGreaterThan(this.#fences.markSettled);
     this.#fences.highest = Math.max(this.#fences.highest, fence);
     model.start(task);
   }
 
-  #returned({ n, position, previous }: Ask, { model, ids }: Script): void {
+  #onReturned({ n, position, previous }: InstructionRequest, { model, ids }: Script): void {
     const task = model.task(n);
     const { kind } = task.actions[position - 1] as Action;
     if (position > task.outcomes.length) {

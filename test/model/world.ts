@@ -3,11 +3,11 @@ import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "vitest";
 import { OPERATIONS, type RoutedName } from "../../src/contract/operations.js";
-import type { Answer, TaskView } from "../support/mesh-http.js";
+import type { HttpResponse, TaskView } from "../support/mesh-http.js";
 import type { TestMesh } from "../support/start-mesh.js";
 import {
   type Action,
-  type Ending,
+  type RunOutcome,
   isFinished,
   Reference,
   type Spec,
@@ -18,9 +18,9 @@ import type { Script, ScriptedWorker } from "./scripted-worker.js";
 export const HOUR_MS = 3_600_000;
 /** Every sequence has its own queues of these names. */
 export const QUEUES = ["plain", "other", "ordered"] as const;
-const SETTLE_MS = Number(process.env["MODEL_SETTLE_MS"] ?? 30_000);
+const SETTLE_TIMEOUT_MS = Number(process.env["MODEL_SETTLE_MS"] ?? 30_000);
 /** Above the size at which Redis stores data and results in keys of their own. */
-const LARGE = "x".repeat(3_000);
+const LARGE_PADDING = "x".repeat(3_000);
 
 /** The fields that the model reads from responses. Each response has some of them. */
 export interface View extends TaskView {
@@ -89,7 +89,7 @@ export class World implements Script {
     return [...this.model.queues.keys()].join(",");
   }
 
-  nextNumber(): number {
+  nextId(): number {
     return (lastNumber += 1);
   }
 
@@ -111,15 +111,15 @@ export class World implements Script {
   }
 
   /** Retries the call after a 503, as a client does. Its `Idempotency-Key` makes that safe. */
-  async call<T = View>(name: RoutedName, request: Request = {}): Promise<Answer<T>> {
+  async call<T = View>(name: RoutedName, request: Request = {}): Promise<HttpResponse<T>> {
     const { http } = this.mesh;
     const [method = ""] = OPERATIONS[name].route.split(" ");
     const path = this.url(name, request).slice(http.url.length);
     const hasKey = "changes" in OPERATIONS[name] || name === "submitTask";
     const headers = hasKey ? { "idempotency-key": randomUUID() } : {};
-    for (const untilMs = Date.now() + SETTLE_MS; ;) {
+    for (const deadlineMs = Date.now() + SETTLE_TIMEOUT_MS; ;) {
       const response = await http.call<T>(method, path, request.body, headers);
-      if (response.status !== 503 || Date.now() > untilMs) return response;
+      if (response.status !== 503 || Date.now() > deadlineMs) return response;
       await sleep(50);
     }
   }
@@ -164,7 +164,7 @@ export class World implements Script {
     };
   }
 
-  instruction(task: Task, next: Action | { readonly kind: Ending }): object {
+  instruction(task: Task, next: Action | { readonly kind: RunOutcome }): object {
     if (next.kind === "child")
       return { kind: "child", submission: this.submission(next.n, next.spec) };
     return next.kind === "complete" ? { ...next, result: resultOf(task.n) } : next;
@@ -194,15 +194,15 @@ export class World implements Script {
 
   /** Runs handlers until the model has nothing left to start, and the mesh agrees with it. */
   async settle(): Promise<View[]> {
-    for (const untilMs = Date.now() + SETTLE_MS; ;) {
+    for (const deadlineMs = Date.now() + SETTLE_TIMEOUT_MS; ;) {
       this.worker.serve(this);
       this.model.expire("completed", ({ spec }) => spec.isBrief === true);
       try {
         const views = await this.#compare();
-        this.worker.atRest();
+        this.worker.markSettled();
         return views;
       } catch (error) {
-        if (Date.now() > untilMs) throw error;
+        if (Date.now() > deadlineMs) throw error;
       }
       await sleep(5);
     }
@@ -210,7 +210,7 @@ export class World implements Script {
 
   /** Returns one line per task, for a failure report. */
   async describe(): Promise<string> {
-    const lines = this.model.everTasks().map(async (task) => {
+    const lines = this.model.tasksIncludingRemoved().map(async (task) => {
       const { n, spec, parent, children, actions, isRemoved } = task;
       const { body } = await this.mesh.http.call<Partial<View>>("GET", `/tasks/${this.id(task)}`);
       const { key, uniqueKey, after, onDependencyFailure } = spec;
@@ -253,9 +253,9 @@ export class World implements Script {
 }
 
 export function dataOf(n: number, version = n): object {
-  return version % 5 === 0 ? { n, version, padding: LARGE } : { n, version };
+  return version % 5 === 0 ? { n, version, padding: LARGE_PADDING } : { n, version };
 }
 
 function resultOf(n: number): object {
-  return n % 3 === 0 ? { of: n, padding: LARGE } : { of: n };
+  return n % 3 === 0 ? { of: n, padding: LARGE_PADDING } : { of: n };
 }

@@ -3,7 +3,16 @@ import fc from "fast-check";
 import { expect } from "vitest";
 import type { BatchView } from "../support/mesh-http.js";
 import { waitFor } from "../support/wait-for.js";
-import { choice, command, type Draft, draft, pick, queueName, rarely, specOf } from "./command.js";
+import {
+  taskChoice,
+  command,
+  type Draft,
+  draft,
+  pick,
+  queueName,
+  rarely,
+  specOf,
+} from "./command.js";
 import { type Action, isFinished, type QueueRules, type Spec, type Task } from "./reference.js";
 import type { World } from "./world.js";
 
@@ -16,37 +25,38 @@ interface StoredSchedule {
   readonly pausedByOperator?: boolean;
 }
 
-function running(world: World, at: number): Task | undefined {
+function pickRunning(world: World, at: number): Task | undefined {
   return pick(
     world.model.tasks(({ phase }) => phase === "running"),
     at,
   );
 }
 
-async function act(world: World, task: Task, action: Action): Promise<void> {
+async function performAction(world: World, task: Task, action: Action): Promise<void> {
   task.actions.push(action);
   world.worker.instruct(task, world);
   await world.settle();
 }
 
 /** Avoids the parent-child combinations that could deadlock, which the guide lists as exceptions. */
-function childSpec(world: World, parent: Task, given: Draft): Spec {
+function childSpec(world: World, parent: Task, taskDraft: Draft): Spec {
   const isOrdered = parent.spec.queue === world.name("ordered");
-  const queue = isOrdered ? "ordered" : given.queue;
-  const spec = specOf(world, { ...given, queue, idempotencyKey: undefined });
-  const holder = world.model.holder(spec.uniqueKey);
-  const mayAdopt = queue !== "ordered" && holder !== parent && (holder?.children.length ?? 0) === 0;
+  const queue = isOrdered ? "ordered" : taskDraft.queue;
+  const spec = specOf(world, { ...taskDraft, queue, idempotencyKey: undefined });
+  const keyOwner = world.model.keyOwner(spec.uniqueKey);
+  const mayAdopt =
+    queue !== "ordered" && keyOwner !== parent && (keyOwner?.children.length ?? 0) === 0;
   const siblings = world.model.tasks((one) => one.parent === parent.n);
   return {
     ...spec,
     key: parent.spec.key ?? (isOrdered ? undefined : spec.key),
-    uniqueKey: mayAdopt && (holder?.spec.after.length ?? 0) === 0 ? spec.uniqueKey : undefined,
-    after: [...new Set(given.after.flatMap((at) => pick(siblings, at)?.n ?? []))],
+    uniqueKey: mayAdopt && (keyOwner?.spec.after.length ?? 0) === 0 ? spec.uniqueKey : undefined,
+    after: [...new Set(taskDraft.after.flatMap((at) => pick(siblings, at)?.n ?? []))],
   };
 }
 
-async function submit(world: World, given: Draft): Promise<Task | undefined> {
-  const [n, spec] = [world.nextNumber(), specOf(world, given)];
+async function submit(world: World, taskDraft: Draft): Promise<Task | undefined> {
+  const [n, spec] = [world.nextId(), specOf(world, taskDraft)];
   const { status, body } = await world.call("submitTask", { body: world.submission(n, spec) });
   const expected = world.model.submit(n, spec);
   expect(status, JSON.stringify(body)).toBe(expected.status);
@@ -66,18 +76,23 @@ async function submitChildren(
 ): Promise<void> {
   for (const child of children) {
     const spec = childSpec(world, parent, child);
-    await act(world, parent, { kind: "child", n: world.nextNumber(), spec });
+    await performAction(world, parent, { kind: "child", n: world.nextId(), spec });
   }
   if (!waits) return;
   parent.autopilot = "complete";
-  await act(world, parent, { kind: "children" });
+  await performAction(world, parent, { kind: "children" });
 }
 
 /** The next occurrence is a second away. Its unique key makes later ones skip. */
-async function fireSchedule(world: World, given: Draft, occurrences: number): Promise<void> {
-  const plain = { after: [], delayed: undefined, idempotencyKey: undefined, unserved: undefined };
-  const spec = specOf(world, { ...given, ...plain, autopilot: undefined, uniqueKey: "u" });
-  const [n, path] = [world.nextNumber(), [world.name("every-second")]];
+async function fireSchedule(world: World, taskDraft: Draft, occurrences: number): Promise<void> {
+  const noOptions = {
+    after: [],
+    delayed: undefined,
+    idempotencyKey: undefined,
+    unserved: undefined,
+  };
+  const spec = specOf(world, { ...taskDraft, ...noOptions, autopilot: undefined, uniqueKey: "u" });
+  const [n, path] = [world.nextId(), [world.name("every-second")]];
   await world.ok("putSchedule", {
     path,
     body: { cron: "* * * * * *", task: world.submission(n, spec) },
@@ -97,10 +112,15 @@ async function fireSchedule(world: World, given: Draft, occurrences: number): Pr
   });
 }
 
-async function runSchedule(world: World, given: Draft): Promise<void> {
-  const plain = { after: [], delayed: undefined, idempotencyKey: undefined, unserved: undefined };
-  const spec = specOf(world, { ...given, ...plain });
-  const [n, path] = [world.nextNumber(), [world.name("by-hand")]];
+async function runSchedule(world: World, taskDraft: Draft): Promise<void> {
+  const noOptions = {
+    after: [],
+    delayed: undefined,
+    idempotencyKey: undefined,
+    unserved: undefined,
+  };
+  const spec = specOf(world, { ...taskDraft, ...noOptions });
+  const [n, path] = [world.nextId(), [world.name("by-hand")]];
   const body = { everyMs: 100, paused: true, task: world.submission(n, spec) };
   await world.ok("putSchedule", { path, body });
   const { id } = await world.ok("runSchedule", { path });
@@ -122,9 +142,9 @@ async function syncSchedules(
     settings.get(`schedules/${world.name(name)}`);
   const schedules = Object.fromEntries(names.map((name) => [world.name(name), definition]));
   const { status } = await world.call("syncSchedules", { body: { owner, schedules, takeOver } });
-  const isTaken = !takeOver && names.some((name) => stored(name)?.owner === null);
-  expect(status).toBe(isTaken ? 422 : 200);
-  if (isTaken) return;
+  const hasConflict = !takeOver && names.some((name) => stored(name)?.owner === null);
+  expect(status).toBe(hasConflict ? 422 : 200);
+  if (hasConflict) return;
   for (const name of SCHEDULE_NAMES) {
     const key = `schedules/${world.name(name)}`;
     const paused = stored(name)?.pausedByOperator === true;
@@ -145,17 +165,17 @@ export const WRITES = [
     5,
     { drafts: fc.array(draft, { minLength: 1, maxLength: 4 }) },
     async (world, { drafts }) => {
-      const items = drafts.map((one) => [world.nextNumber(), specOf(world, one)] as const);
+      const items = drafts.map((one) => [world.nextId(), specOf(world, one)] as const);
       const body = items.map(([n, spec]) => world.submission(n, spec));
       const { results } = await world.ok<BatchView>("submitTasks", { body });
       for (const [at, [n, spec]] of items.entries()) {
         const { status, task } = world.model.submit(n, spec);
         // It is unspecified whether a removed dependency or a key of the same batch is noticed first.
-        const isEither =
+        const isAmbiguous =
           status === 200 &&
           items.some(([other]) => other === task?.n) &&
           spec.after.some((one) => world.model.task(one).isRemoved);
-        if (isEither && results[at]?.error?.status === 422) continue;
+        if (isAmbiguous && results[at]?.error?.status === 422) continue;
         if (status === 201) world.ids.set(n, results[at]?.task?.id as string);
         expect(results[at]).toMatchObject(
           task ? { task: { id: world.id(task) } } : { error: { status } },
@@ -168,51 +188,56 @@ export const WRITES = [
     await world.settle();
     if (parent?.phase === "running") await submitChildren(world, parent, input.children, true);
   }),
-  command("children", 5, { at: choice, children, waits: fc.boolean() }, async (world, input) => {
-    const task = running(world, input.at);
-    if (task !== undefined) await submitChildren(world, task, input.children, input.waits);
-  }),
-  command("step", 5, { at: choice }, async (world, { at }) => {
-    const task = running(world, at);
-    if (task !== undefined) await act(world, task, { kind: "step" });
+  command(
+    "children",
+    5,
+    { at: taskChoice, children, waits: fc.boolean() },
+    async (world, input) => {
+      const task = pickRunning(world, input.at);
+      if (task !== undefined) await submitChildren(world, task, input.children, input.waits);
+    },
+  ),
+  command("step", 5, { at: taskChoice }, async (world, { at }) => {
+    const task = pickRunning(world, at);
+    if (task !== undefined) await performAction(world, task, { kind: "step" });
   }),
   command(
     "wait",
     4,
-    { at: choice, name: eventName, sleeps: rarely(5, true) },
+    { at: taskChoice, name: eventName, sleeps: rarely(5, true) },
     async (world, { at, name, sleeps }) => {
-      const task = running(world, at);
+      const task = pickRunning(world, at);
       if (
         task === undefined ||
         task.actions.some((one) => one.kind === "event" && one.name === name)
       )
         return;
-      await act(world, task, sleeps ? { kind: "sleep" } : { kind: "event", name });
+      await performAction(world, task, sleeps ? { kind: "sleep" } : { kind: "event", name });
     },
   ),
   command(
     "end",
     10,
     {
-      at: choice,
+      at: taskChoice,
       ending: fc.constantFrom(...(["complete", "complete", "fail", "reject", "snooze"] as const)),
     },
     (world, { at, ending }) => {
-      const task = running(world, at);
+      const task = pickRunning(world, at);
       if (task !== undefined) world.worker.instruct(task, world, ending);
     },
   ),
   command(
     "sendEvent",
     5,
-    { at: choice, name: eventName, toSuspended: fc.boolean() },
+    { at: taskChoice, name: eventName, toSuspended: fc.boolean() },
     async (world, { at, name, toSuspended }) => {
       const task = pick(
-        world.model.everTasks().filter((one) => one.isSuspended || !toSuspended),
+        world.model.tasksIncludingRemoved().filter((one) => one.isSuspended || !toSuspended),
         at,
       );
       if (task === undefined) return;
-      const value = { event: world.nextNumber() };
+      const value = { event: world.nextId() };
       const { status, body } = await world.call("sendEvent", {
         path: [world.id(task), name],
         body: value,
@@ -225,9 +250,9 @@ export const WRITES = [
   command(
     "cancel",
     6,
-    { at: choice, descendants: fc.boolean() },
+    { at: taskChoice, descendants: fc.boolean() },
     async (world, { at, descendants }) => {
-      const task = pick(world.model.everTasks(), at);
+      const task = pick(world.model.tasksIncludingRemoved(), at);
       if (task === undefined) return;
       const { status } = await world.call("cancelTask", {
         path: [world.id(task)],
@@ -242,11 +267,11 @@ export const WRITES = [
   command(
     "retry",
     7,
-    { at: choice, dependents: fc.boolean(), any: rarely(5, true) },
+    { at: taskChoice, dependents: fc.boolean(), any: rarely(5, true) },
     async (world, { at, dependents, any }) => {
       const { model } = world;
       const task = pick(
-        model.everTasks().filter((one) => any ?? model.isRetryable(one)),
+        model.tasksIncludingRemoved().filter((one) => any ?? model.isRetryable(one)),
         at,
       );
       if (task === undefined) return;
@@ -356,16 +381,16 @@ export const WRITES = [
     { status: fc.constantFrom(...(["completed", "completed", "dead", "cancelled"] as const)) },
     async (world, { status }) => {
       // The in-process nodes share this object, so this is a change of their configuration.
-      const bounds = world.mesh.config.retention[status];
-      const { maxCount } = bounds;
+      const limits = world.mesh.config.retention[status];
+      const { maxCount } = limits;
       world.model.expire(status);
-      bounds.maxCount = 0;
+      limits.maxCount = 0;
       try {
         // Retention sleeps until the log grows.
         await world.ok("pauseQueue", { path: ["unused"] });
         await world.settle();
       } finally {
-        bounds.maxCount = maxCount;
+        limits.maxCount = maxCount;
       }
     },
   ),

@@ -21,13 +21,13 @@ function rowsOf(keys: readonly string[], line: "keyLine" | "debounceLine" = "key
   }));
 }
 
-function refusal(code: string, httpStatus: number): MeshRefusal {
+function rejection(code: string, httpStatus: number): MeshRefusal {
   const problem = { code, httpStatus, message: "no", field: "", retryAfterMs: 0, logTimeMs: 0 };
   return new MeshRefusal(problem);
 }
 
 /** `calls` records the rows that each call accepted. */
-function meshWith(failureOf: () => Error | undefined, queueError = refusal("forbidden", 403)) {
+function meshWith(failureOf: () => Error | undefined, queueError = rejection("forbidden", 403)) {
   const calls: number[][] = [];
   const mesh: RelayMesh = {
     submitAll(items) {
@@ -38,7 +38,7 @@ function meshWith(failureOf: () => Error | undefined, queueError = refusal("forb
       );
     },
     call: () => Promise.reject(queueError),
-    get: () => Promise.reject(refusal("not_found", 404)),
+    get: () => Promise.reject(rejection("not_found", 404)),
   };
   return { mesh, calls };
 }
@@ -49,7 +49,7 @@ test.for(["keyLine", "debounceLine"] as const)(
     const failures = [
       undefined,
       unavailable("redis_unavailable", ""),
-      refusal("unknown_type", 422),
+      rejection("unknown_type", 422),
     ];
     const keysAndFailures = [
       fc.array(fc.constantFrom("a", "b", "c"), { maxLength: 20 }),
@@ -65,8 +65,8 @@ test.for(["keyLine", "debounceLine"] as const)(
           rows = rows.filter((row) => batch.verdicts.get(row)?.status !== "relayed");
         }
         for (const key of ["a", "b", "c"]) {
-          const ofKey = (seq: number): boolean => keys[seq] === key;
-          expect(calls.flat().filter(ofKey)).toEqual([...keys.keys()].filter(ofKey));
+          const hasKey = (seq: number): boolean => keys[seq] === key;
+          expect(calls.flat().filter(hasKey)).toEqual([...keys.keys()].filter(hasKey));
         }
       }),
     );
@@ -74,7 +74,7 @@ test.for(["keyLine", "debounceLine"] as const)(
 );
 
 test("rows that share a key in an unordered queue are sent in one call", async () => {
-  const { mesh, calls } = meshWith(() => undefined, refusal("not_found", 404));
+  const { mesh, calls } = meshWith(() => undefined, rejection("not_found", 404));
 
   await new Batch(mesh, rowsOf(["a", "a", "a"])).submit(NO_BLOCKERS);
 
@@ -93,7 +93,7 @@ test.for([
   ["rate_limited", 429, "unchanged"],
   ["outcome_unknown", 503, "unchanged"],
 ] as const)("after %s (%i), a row is %s", async ([code, httpStatus, status]) => {
-  const batch = new Batch(meshWith(() => refusal(code, httpStatus)).mesh, rowsOf(["a"]));
+  const batch = new Batch(meshWith(() => rejection(code, httpStatus)).mesh, rowsOf(["a"]));
 
   await batch.submit(NO_BLOCKERS);
 

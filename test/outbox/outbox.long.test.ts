@@ -11,16 +11,16 @@ import { createOutbox, fromDrizzle, OUTBOX_SQL, startRelay } from "taskmesh/outb
 import { createWorker } from "taskmesh/worker";
 import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
 import { z } from "zod";
-import { killed } from "../../bench/measuring/ended-process.js";
+import { killProcess } from "../../bench/measuring/ended-process.js";
 import { hasPostgres, type Postgres, startPostgres } from "../../bench/systems/postgres.js";
-import { cli, ended, packageRoot, startCli } from "../cli/built-cli.js";
+import { cli, waitForExit, packageRoot, startCli } from "../cli/built-cli.js";
 import { codeBlocks } from "../docs/code-blocks.js";
 import { TestCertificates } from "../support/certificates.js";
 import { freePorts } from "../support/free-ports.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { TestTokens } from "../support/tokens.js";
 import { waitFor } from "../support/wait-for.js";
-import { hasPooler, pooled } from "./pooler.js";
+import { hasPooler, startPooler } from "./pooler.js";
 
 const [INSERT_EXAMPLE = "", RETRY_EXAMPLE = ""] = codeBlocks("guide/outbox.md", "sql");
 const IDS = ["n1", "n2", "n3"];
@@ -32,7 +32,7 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
   let tokens: TestTokens;
   let certificates: TestCertificates;
   let mesh: TestMesh;
-  let place: { nodes: string[]; tls: string; token: string };
+  let connectionOptions: { nodes: string[]; tls: string; token: string };
   let relayToken: string;
   let scopedToken: string;
   let client: Client;
@@ -42,13 +42,13 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
     relayToken = tokens.add("relay", "submit", "read");
     scopedToken = tokens.add("scoped", "submit:mail");
     const nodes = IDS.map((id) => ({ role: "node", id }) as const);
-    const holders = [...nodes, { role: "gateway" }, { role: "client" }] as const;
-    certificates = await TestCertificates.create("test", holders);
+    const principals = [...nodes, { role: "gateway" }, { role: "client" }] as const;
+    certificates = await TestCertificates.create("test", principals);
     postgres = await startPostgres();
     mesh = await startMesh({ certificates, tokens, worker: { leaseMs: 30_000 } });
     const addresses = IDS.map((id) => mesh.addressOf(id));
-    place = { nodes: addresses, tls: certificates.folder, token: tokens.admin };
-    client = await connect({ ...place, timeoutMs: 60_000 });
+    connectionOptions = { nodes: addresses, tls: certificates.folder, token: tokens.admin };
+    client = await connect({ ...connectionOptions, timeoutMs: 60_000 });
     databaseUrl = `${postgres.url}/postgres`;
     pool = new pg.Pool({ connectionString: databaseUrl }).on("error", () => undefined);
     await pool.query(OUTBOX_SQL);
@@ -64,10 +64,16 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
     tokens.remove();
   });
 
-  async function relay(more: object = {}) {
+  async function startTestRelay(more: object = {}) {
     const lines: string[] = [];
     const log = (line: object): void => void lines.push(JSON.stringify(line));
-    const running = await startRelay({ ...place, token: relayToken, databaseUrl, log, ...more });
+    const running = await startRelay({
+      ...connectionOptions,
+      token: relayToken,
+      databaseUrl,
+      log,
+      ...more,
+    });
     onTestFinished(() => running.stop());
     return { running, lines };
   }
@@ -76,24 +82,33 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
    * Starts a worker for the type. Returns an array that collects the data of its tasks in the order in which
    * they start.
    */
-  async function record(type: string): Promise<unknown[]> {
-    const seen: unknown[] = [];
-    const handlers = { [type]: ({ data }: { data: unknown }) => void seen.push(data) };
-    const worker = createWorker({ ...place, handlers, stopOnSignals: false, log: () => undefined });
+  async function startRecordingWorker(type: string): Promise<unknown[]> {
+    const received: unknown[] = [];
+    const handlers = { [type]: ({ data }: { data: unknown }) => void received.push(data) };
+    const worker = createWorker({
+      ...connectionOptions,
+      handlers,
+      stopOnSignals: false,
+      log: () => undefined,
+    });
     onTestFinished(() => worker.stop());
     await worker.start();
-    return seen;
+    return received;
   }
 
   async function insert(
     type: string,
     data: string,
     options: unknown = {},
-    on: pg.Pool | pg.PoolClient = pool,
+    database: pg.Pool | pg.PoolClient = pool,
   ) {
     const text =
       "INSERT INTO taskmesh_outbox (type, data, options) VALUES ($1, $2, $3) RETURNING id";
-    const { rows } = await on.query<{ id: string }>(text, [type, data, JSON.stringify(options)]);
+    const { rows } = await database.query<{ id: string }>(text, [
+      type,
+      data,
+      JSON.stringify(options),
+    ]);
     return rows[0]?.id ?? "";
   }
 
@@ -104,14 +119,15 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
     return connection;
   }
 
-  async function stored() {
+  async function storedRows() {
     const text = "SELECT id, status, error FROM taskmesh_outbox ORDER BY seq";
     return (await pool.query<{ id: string; status: string; error: string }>(text)).rows;
   }
 
-  const statuses = async () => (await stored()).map(({ status }) => status);
-  const drained = () => waitFor("the outbox is empty", async () => (await stored()).length === 0);
-  const taskOf = (id: string) => waitFor(`task ${id} exists`, () => client.get(id));
+  const statuses = async () => (await storedRows()).map(({ status }) => status);
+  const waitUntilDrained = () =>
+    waitFor("the outbox is empty", async () => (await storedRows()).length === 0);
+  const waitForTask = (id: string) => waitFor(`task ${id} exists`, () => client.get(id));
 
   async function idsIn(queue: string): Promise<string[]> {
     const ids = [];
@@ -120,18 +136,18 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
   }
 
   test("a commit creates a task, a rollback does not, and a late commit is not skipped", async () => {
-    await relay();
+    await startTestRelay();
     const [slow, failing] = [await begin(), await begin()];
     const late = await insert("process", '"late"', {}, slow);
     const rolledBack = await insert("process", '"never"', {}, failing);
     await failing.query("ROLLBACK");
 
-    expect(await taskOf(await insert("process", '"early"'))).toMatchObject({ data: "early" });
+    expect(await waitForTask(await insert("process", '"early"'))).toMatchObject({ data: "early" });
     await expect(client.get(late)).rejects.toMatchObject({ code: "not_found" });
     await slow.query("COMMIT");
 
-    expect(await taskOf(late)).toMatchObject({ data: "late" });
-    await drained();
+    expect(await waitForTask(late)).toMatchObject({ data: "late" });
+    await waitUntilDrained();
     await expect(client.get(rolledBack)).rejects.toMatchObject({ code: "not_found" });
   });
 
@@ -140,16 +156,16 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
     onTestFinished(() => listener.release(true));
     let notifications = 0;
     await listener.on("notification", () => (notifications += 1)).query("LISTEN taskmesh_outbox");
-    await relay({ pollMs: 60_000 });
+    await startTestRelay({ pollMs: 60_000 });
     await insert("process", "2", {}, await begin());
 
-    await taskOf(await insert("process", "3"));
+    await waitForTask(await insert("process", "3"));
 
     await expect.poll(() => notifications).toBe(1);
   });
 
   test("options have the form of POST /tasks, and delayMs counts from the insert", async () => {
-    await record("welcome");
+    await startRecordingWorker("welcome");
     const { rows } = await pool.query<{ id: string }>(INSERT_EXAMPLE);
     await pool.query("UPDATE taskmesh_outbox SET created_at = created_at - interval '20 seconds'");
     const options = {
@@ -164,14 +180,14 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
       "INSERT INTO taskmesh_outbox (type, data) VALUES ('process', jsonb_build_object('a', 1))",
     );
     await pool.query("INSERT INTO taskmesh_outbox (type) VALUES ('process')");
-    await relay();
-    await drained();
+    await startTestRelay();
+    await waitUntilDrained();
 
-    const { runAt, createdAt, queue } = await taskOf(rows[0]?.id ?? "");
+    const { runAt, createdAt, queue } = await waitForTask(rows[0]?.id ?? "");
     expect(queue).toBe("mail");
     expect(Number(runAt) - Number(createdAt)).toBeGreaterThan(0);
     expect(Number(runAt) - Number(createdAt)).toBeLessThanOrEqual(40_000);
-    expect(await taskOf(dated)).toMatchObject({
+    expect(await waitForTask(dated)).toMatchObject({
       data: { b: "\0", a: 1e21 },
       priority: 8,
       runAt: new Date(options.runAt),
@@ -194,11 +210,11 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
     const ids = [];
     for (const [data, options] of invalid) ids.push(await insert("process", data, options));
     const valid = await insert("process", "9007199254740991", key);
-    const { running, lines } = await relay();
+    const { running, lines } = await startTestRelay();
 
-    expect(await taskOf(valid)).toMatchObject({ data: Number.MAX_SAFE_INTEGER });
+    expect(await waitForTask(valid)).toMatchObject({ data: Number.MAX_SAFE_INTEGER });
     await expect.poll(statuses).toEqual(invalid.map(() => "rejected"));
-    for (const [at, { error }] of (await stored()).entries())
+    for (const [at, { error }] of (await storedRows()).entries())
       expect(error).toContain(invalid[at]?.[2]);
     expect(lines.join()).toContain("rows of taskmesh_outbox are rejected");
     const metrics = await running.metrics();
@@ -209,27 +225,27 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
       ids[0],
     ]);
     await pool.query(RETRY_EXAMPLE);
-    expect(await taskOf(ids[0] ?? "")).toMatchObject({ data: 1 });
+    expect(await waitForTask(ids[0] ?? "")).toMatchObject({ data: 1 });
   });
 
   test("a row of an unknown type waits for its worker, and blocks only rows that must follow it", async () => {
     const key = { queue: "ledger", concurrencyKey: "deploy" };
     const first = await insert("deployed-later", "1", key);
     await insert("deployed-later", "2", { queue: "tenants", concurrencyKey: "acme" });
-    await relay();
+    await startTestRelay();
     await expect.poll(statuses).toEqual(["waiting", "waiting"]);
     const second = await insert("process", "3", key);
     const dependent = await insert("process", "4", { after: [second] });
-    await taskOf(await insert("process", "5", { ...key, concurrencyKey: "other" }));
-    await taskOf(await insert("process", "6", { queue: "tenants", concurrencyKey: "acme" }));
+    await waitForTask(await insert("process", "5", { ...key, concurrencyKey: "other" }));
+    await waitForTask(await insert("process", "6", { queue: "tenants", concurrencyKey: "acme" }));
 
     await expect.poll(statuses).toEqual(["waiting", "waiting", "waiting", "waiting"]);
-    expect((await stored()).map(({ error }) => error.split(/:| with/)[0])).toEqual([
+    expect((await storedRows()).map(({ error }) => error.split(/:| with/)[0])).toEqual([
       ...["unknown_type", "unknown_type"],
       ...["waits for the row", "waits for the row"],
     ]);
-    await record("deployed-later");
-    await drained();
+    await startRecordingWorker("deployed-later");
+    await waitUntilDrained();
 
     expect(await client.wait(dependent)).toMatchObject({ status: "completed" });
     const order = (await idsIn("ledger")).filter((id) => id === first || id === second);
@@ -240,30 +256,30 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
     await pool.query(
       "INSERT INTO taskmesh_outbox (type) SELECT 'misspelled' FROM generate_series(1, 1100)",
     );
-    await relay();
+    await startTestRelay();
 
-    expect(await taskOf(await insert("process", "1"))).toMatchObject({ data: 1 });
+    expect(await waitForTask(await insert("process", "1"))).toMatchObject({ data: 1 });
   });
 
   test("a row that the token may not submit waits for a relay that may", async () => {
     const denied = await insert("process", "1");
     const allowed = await insert("process", "2", { queue: "mail" });
-    const scoped = await relay({ token: scopedToken });
-    await taskOf(allowed);
-    await expect.poll(stored).toMatchObject([{ id: denied, status: "waiting" }]);
+    const scoped = await startTestRelay({ token: scopedToken });
+    await waitForTask(allowed);
+    await expect.poll(storedRows).toMatchObject([{ id: denied, status: "waiting" }]);
     await scoped.running.stop();
 
-    await relay();
+    await startTestRelay();
 
-    expect(await taskOf(denied)).toMatchObject({ data: 1 });
+    expect(await waitForTask(denied)).toMatchObject({ data: 1 });
   });
 
   test("a row whose deletion was lost does not run again after its task was removed", async () => {
     const options = { queue: "removed", retention: { completedMs: 0 } };
-    const seen = await record("once");
-    await relay();
+    const received = await startRecordingWorker("once");
+    await startTestRelay();
     const id = await insert("once", "1", options);
-    await expect.poll(() => seen).toEqual([1]);
+    await expect.poll(() => received).toEqual([1]);
     await waitFor("the task is removed", async () => (await idsIn("removed")).length === 0);
 
     await pool.query(
@@ -272,22 +288,22 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
       [id, options],
     );
     await insert("once", "2", options);
-    await drained();
+    await waitUntilDrained();
 
-    await expect.poll(() => seen).toEqual([1, 2]);
+    await expect.poll(() => received).toEqual([1, 2]);
   });
 
   test("debounced rows become one task with the latest data, even if an earlier one is resent", async () => {
     const options = { queue: "debounced", debounce: { key: "document", delayMs: 600_000 } };
     const ids = [];
     for (const data of ["1", "2", "3"]) ids.push(await insert("process", data, options));
-    await relay();
-    await drained();
+    await startTestRelay();
+    await waitUntilDrained();
     const resend =
       "INSERT INTO taskmesh_outbox (id, type, data, options) VALUES ($1, 'process', '2', $2)";
     await pool.query(resend, [ids[1], options]);
-    await taskOf(await insert("process", "4"));
-    await drained();
+    await waitForTask(await insert("process", "4"));
+    await waitUntilDrained();
 
     expect(await idsIn("debounced")).toEqual([ids[0]]);
     expect(await client.get(ids[0] ?? "")).toMatchObject({ data: 3 });
@@ -298,10 +314,10 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
     const neverSent = await insert("process", '"old"');
     await pool.query("INSERT INTO taskmesh_outbox (id, type) VALUES ($1, 'unknown-if-sent')", [id]);
     await pool.query("UPDATE taskmesh_outbox SET created_at = now() - interval '3 days'");
-    await relay();
-    await drained();
+    await startTestRelay();
+    await waitUntilDrained();
 
-    expect(await taskOf(neverSent)).toMatchObject({ data: "old" });
+    expect(await waitForTask(neverSent)).toMatchObject({ data: "old" });
     expect(await client.get(id)).toMatchObject({ data: "original" });
   });
 
@@ -325,10 +341,10 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
       ]);
       await transaction.query("COMMIT");
 
-      expect((await stored()).map((row) => row.id)).toEqual([id, ...more]);
-      await relay();
-      expect(await taskOf(id)).toMatchObject({ data, runAt, queue: "helpers" });
-      expect(await taskOf(more[0] ?? "")).toMatchObject({ after: [id] });
+      expect((await storedRows()).map((row) => row.id)).toEqual([id, ...more]);
+      await startTestRelay();
+      expect(await waitForTask(id)).toMatchObject({ data, runAt, queue: "helpers" });
+      expect(await waitForTask(more[0] ?? "")).toMatchObject({ after: [id] });
       expect(await mesh.http.expectOk("GET", `/tasks/${id}/why`)).toMatchObject({
         accepted: { traceId: traceparent.split("-")[1] },
       });
@@ -343,9 +359,9 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
       await expect(failed).rejects.toThrow("Rollback");
       const id = await db.transaction((tx) => outbox.submit(fromDrizzle(tx, sql), "process", data));
 
-      expect(await stored()).toMatchObject([{ id }]);
-      await relay();
-      expect(await taskOf(id)).toMatchObject({ data });
+      expect(await storedRows()).toMatchObject([{ id }]);
+      await startTestRelay();
+      expect(await waitForTask(id)).toMatchObject({ data });
     });
 
     test.for([
@@ -355,14 +371,14 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
       ["queue", () => outbox.submit(pool, "process", data, { queue: "a b" })],
       ["transaction", () => outbox.submit({} as never, "process", data)],
       ["tasks", () => outbox.submitMany(pool, [null as never])],
-      ["pollMs", () => relay({ pollMs: 0 })],
-      ["databaseUrl", () => relay({ databaseUrl: undefined })],
+      ["pollMs", () => startTestRelay({ pollMs: 0 })],
+      ["databaseUrl", () => startTestRelay({ databaseUrl: undefined })],
     ] as const)("names an invalid %s and writes nothing", async ([field, call]) => {
       const error = await call().catch((thrown: unknown) => thrown);
 
       expect(error).toBeInstanceOf(RefusedError);
       expect(error).toMatchObject({ field });
-      expect(await stored()).toEqual([]);
+      expect(await storedRows()).toEqual([]);
     });
 
     test("works without pg in both module formats, and the relay reports what to install", async () => {
@@ -376,10 +392,10 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
         import { createOutbox } from "taskmesh/outbox";
         const { startRelay } = createRequire(import.meta.url)("taskmesh/outbox");
         console.log((await createOutbox().submit({ async query() {} }, "mail", 1)).length);
-        await startRelay(${JSON.stringify({ ...place, databaseUrl })}).catch((e) => console.log(e.message));`;
+        await startRelay(${JSON.stringify({ ...connectionOptions, databaseUrl })}).catch((e) => console.log(e.message));`;
       writeFileSync(path.join(folder, "main.mjs"), program);
 
-      const { stdout } = await ended(
+      const { stdout } = await waitForExit(
         spawn(process.execPath, ["main.mjs"], { cwd: folder, env: {} }),
       );
 
@@ -389,20 +405,20 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
 
   test("relays work through a transaction pooler", async (context) => {
     if (!hasPooler) context.skip("PgBouncer is missing");
-    const settings = { databaseUrl: await pooled(databaseUrl), pollMs: 20 };
-    await Promise.all([relay({ ...settings, listen: false }), relay(settings)]);
+    const settings = { databaseUrl: await startPooler(databaseUrl), pollMs: 20 };
+    await Promise.all([startTestRelay({ ...settings, listen: false }), startTestRelay(settings)]);
 
     for (const data of [1, 2, 3]) {
-      expect(await taskOf(await insert("process", String(data)))).toMatchObject({ data });
+      expect(await waitForTask(await insert("process", String(data)))).toMatchObject({ data });
     }
-    await drained();
+    await waitUntilDrained();
   });
 
   describe("the outbox command", () => {
     test("init creates the table, can run again, and prints its SQL", async () => {
       await pool.query("CREATE DATABASE fresh");
       const url = `${postgres.url}/fresh`;
-      const { running, lines } = await relay({ databaseUrl: url });
+      const { running, lines } = await startTestRelay({ databaseUrl: url });
       await expect.poll(() => lines.join()).toContain("run taskmesh outbox init");
       expect(await running.metrics()).toContain("taskmesh_outbox_database_up 0\n");
 
@@ -427,7 +443,7 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
       const runs = await Promise.all(
         urls.map((url) => cli(["outbox", "init", "--database-url", url])),
       );
-      const { lines } = await relay({ databaseUrl: urls[0] });
+      const { lines } = await startTestRelay({ databaseUrl: urls[0] });
       await expect.poll(() => lines.join()).toContain("does not exist");
 
       expect(runs.map(({ code }) => code)).toEqual([1, 2]);
@@ -448,8 +464,8 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
           ...{ TASKMESH_MESH: "test", TASKMESH_TLS_FOLDER: certificates.folder },
         },
       );
-      onTestFinished(() => killed(child));
-      const exit = ended(child);
+      onTestFinished(() => killProcess(child));
+      const exit = waitForExit(child);
       const scrape = async () => (await fetch(`http://127.0.0.1:${port}/metrics`)).text();
       try {
         expect(await waitFor("the relay serves metrics", scrape)).toContain("database_up 0\n");
@@ -457,7 +473,7 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
         await postgres.restart();
       }
 
-      await taskOf(id);
+      await waitForTask(id);
       await expect.poll(scrape).toMatch(/_lag_seconds 3[67]\d\d\.[^]*_relayed_total 1\n/);
       child.kill("SIGTERM");
       expect(await exit).toMatchObject({ code: 0, stderr: "" });
@@ -475,20 +491,20 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
        FROM generate_series(0, ${ROWS - 1}) n RETURNING id`,
     );
     // The relays cannot delete these rows, so PostgreSQL dies with submitted rows still in the table.
-    const holder = new pg.Client(databaseUrl).on("error", () => undefined);
-    await holder.connect();
-    await holder.query("BEGIN; SELECT FROM taskmesh_outbox FOR UPDATE");
+    const lockingClient = new pg.Client(databaseUrl).on("error", () => undefined);
+    await lockingClient.connect();
+    await lockingClient.query("BEGIN; SELECT FROM taskmesh_outbox FOR UPDATE");
     const [leader, follower] = [await mesh.leader(), await mesh.follower()];
     for (const id of [leader, follower]) mesh.kill(id);
-    const relays = await Promise.all([relay(), relay()]);
+    const relays = await Promise.all([startTestRelay(), startTestRelay()]);
     await expect.poll(() => relays.map(({ lines }) => lines).join()).toContain("the mesh failed");
     await mesh.restart(follower);
-    await taskOf(rows[0]?.id ?? "");
+    await waitForTask(rows[0]?.id ?? "");
     await postgres.kill();
     await mesh.stopRedis();
     await postgres.restart();
     await Promise.all([mesh.startRedis(), mesh.restart(leader)]);
-    await drained();
+    await waitUntilDrained();
 
     await expect.poll(async () => (await idsIn("faults")).length).toBe(ROWS);
     const accepted: number[] = [];

@@ -4,18 +4,18 @@ import { chmodSync, existsSync, mkdtempSync, rmSync, writeFileSync } from "node:
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { onTestFinished } from "vitest";
-import { killed } from "../../bench/measuring/ended-process.js";
+import { killProcess } from "../../bench/measuring/ended-process.js";
 import { freePorts } from "../support/free-ports.js";
 
-const PROGRAM = "/usr/sbin/pgbouncer";
+const PGBOUNCER_PATH = "/usr/sbin/pgbouncer";
 
-export const hasPooler = existsSync(PROGRAM);
+export const hasPooler = existsSync(PGBOUNCER_PATH);
 
 /**
  * Starts a pooler that stops with the test, and returns the database's URL through it. The pooler may not be
  * listening yet.
  */
-export async function pooled(databaseUrl: string): Promise<string> {
+export async function startPooler(databaseUrl: string): Promise<string> {
   const url = new URL(databaseUrl);
   const [port = 0] = await freePorts(1);
   const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-pooler-"));
@@ -30,9 +30,9 @@ export async function pooled(databaseUrl: string): Promise<string> {
   ];
   writeFileSync(file, `${settings.join("\n")}\n`);
   const user = process.getuid?.() === 0 ? ["--user", "nobody"] : [];
-  const child = spawn(PROGRAM, [...user, file], { stdio: "ignore" });
+  const child = spawn(PGBOUNCER_PATH, [...user, file], { stdio: "ignore" });
   onTestFinished(async () => {
-    await killed(child);
+    await killProcess(child);
     rmSync(folder, { recursive: true });
   });
   url.port = String(port);

@@ -1,16 +1,16 @@
 import { describe, expect, test } from "vitest";
 import { WeightedSemaphore } from "../../src/platform/collections/weighted-semaphore.js";
 
-const LONG_MS = 60_000;
+const LONG_TIMEOUT_MS = 60_000;
 
 describe("a weighted semaphore", () => {
   test("admits in FIFO order up to its capacity", async () => {
     const semaphore = new WeightedSemaphore(10);
     const admitted: string[] = [];
-    const ask = (name: string, weight: number) =>
-      semaphore.acquire(weight, LONG_MS).then(() => admitted.push(name));
-    await ask("a", 6);
-    const rest = [ask("b", 5), ask("c", 1), ask("d", 10)];
+    const acquire = (name: string, weight: number) =>
+      semaphore.acquire(weight, LONG_TIMEOUT_MS).then(() => admitted.push(name));
+    await acquire("a", 6);
+    const rest = [acquire("b", 5), acquire("c", 1), acquire("d", 10)];
     await Promise.resolve();
     expect(admitted).toEqual(["a"]);
     semaphore.release(6);
@@ -24,13 +24,13 @@ describe("a weighted semaphore", () => {
 
   test("admits the next waiter when an earlier one times out", async () => {
     const semaphore = new WeightedSemaphore(10);
-    await semaphore.acquire(6, LONG_MS);
+    await semaphore.acquire(6, LONG_TIMEOUT_MS);
     const heavy = semaphore.acquire(5, 1);
-    const light = semaphore.acquire(4, LONG_MS);
+    const light = semaphore.acquire(4, LONG_TIMEOUT_MS);
     expect(await heavy).toBe(false);
     expect(await light).toBe(true);
     semaphore.release(6);
     semaphore.release(4);
-    expect(await semaphore.acquire(10, LONG_MS)).toBe(true);
+    expect(await semaphore.acquire(10, LONG_TIMEOUT_MS)).toBe(true);
   });
 });

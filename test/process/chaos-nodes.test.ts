@@ -10,15 +10,15 @@ beforeAll(async () => {
 }, 120_000);
 afterAll(() => mesh.close(), 60_000);
 
-const act = (id: string, body: Readonly<Record<string, unknown>>, headers = {}) =>
+const sendAction = (id: string, body: Readonly<Record<string, unknown>>, headers = {}) =>
   mesh.http.call<{ readonly code?: string }>("POST", `/chaos/nodes/${id}`, body, headers);
 const stateOf = async (id: string): Promise<string | undefined> => {
   const headers = { accept: "application/json" };
-  type Told = { readonly frame: { readonly nodes: readonly { id: string; state: string }[] } };
-  const { body } = await mesh.http.call<Told>("GET", "/overview", undefined, headers);
+  type Overview = { readonly frame: { readonly nodes: readonly { id: string; state: string }[] } };
+  const { body } = await mesh.http.call<Overview>("GET", "/overview", undefined, headers);
   return body.frame.nodes.find((node) => node.id === id)?.state;
 };
-const becomes = (id: string, state: string): Promise<true> =>
+const waitForState = (id: string, state: string): Promise<true> =>
   waitFor(`${id} is ${state}`, async () => (await stateOf(id)) === state && true, 30_000);
 
 describe("node processes", { timeout: 90_000 }, () => {
@@ -28,13 +28,13 @@ describe("node processes", { timeout: 90_000 }, () => {
 
     const frozen = await cli(["chaos", "freeze", id, "--url", mesh.http.url]);
     expect([frozen.code, frozen.stdout]).toEqual([0, `${id}: freeze\n`]);
-    await becomes(id, "frozen");
-    await act(id, { action: "resume" });
-    await becomes(id, "active");
-    await act(id, { action: "freeze" });
-    await becomes(id, "frozen");
-    await act(id, { action: "freeze", forMs: 500 });
-    await becomes(id, "active");
+    await waitForState(id, "frozen");
+    await sendAction(id, { action: "resume" });
+    await waitForState(id, "active");
+    await sendAction(id, { action: "freeze" });
+    await waitForState(id, "frozen");
+    await sendAction(id, { action: "freeze", forMs: 500 });
+    await waitForState(id, "active");
 
     expect(mesh.nodePid(id)).toBe(pid);
   });
@@ -43,13 +43,13 @@ describe("node processes", { timeout: 90_000 }, () => {
     const id = await mesh.followerId();
     const pid = mesh.nodePid(id);
 
-    await act(id, { action: "kill" });
-    await becomes(id, "stopped");
+    await sendAction(id, { action: "kill" });
+    await waitForState(id, "stopped");
     expect(() => mesh.nodePid(id)).toThrow();
-    expect((await act(id, { action: "freeze" })).body.code).toBe("not_running");
+    expect((await sendAction(id, { action: "freeze" })).body.code).toBe("not_running");
     expect(await mesh.http.expectOk("DELETE", "/chaos")).toMatchObject({ released: [id] });
 
-    await becomes(id, "active");
+    await waitForState(id, "active");
     expect(mesh.nodePid(id)).not.toBe(pid);
   });
 
@@ -58,47 +58,47 @@ describe("node processes", { timeout: 90_000 }, () => {
     const before = mesh.nodePid(id);
     const headers = { "idempotency-key": "again" };
 
-    await act(id, { action: "restart" }, headers);
+    await sendAction(id, { action: "restart" }, headers);
     const pid = mesh.nodePid(id);
-    const repeated = await act(id, { action: "restart" }, headers);
-    const other = await act(id, { action: "kill" }, headers);
+    const repeated = await sendAction(id, { action: "restart" }, headers);
+    const other = await sendAction(id, { action: "kill" }, headers);
 
     expect(pid).not.toBe(before);
     expect([repeated.status, mesh.nodePid(id)]).toEqual([200, pid]);
     expect([other.status, other.body.code]).toEqual([422, "key_reused"]);
-    await mesh.whole();
+    await mesh.waitUntilHealthy();
   });
 
   test("resume when the gateway that froze them exits", async () => {
     const id = await mesh.followerId();
-    await act(id, { action: "freeze" });
-    await becomes(id, "frozen");
+    await sendAction(id, { action: "freeze" });
+    await waitForState(id, "frozen");
 
     process.kill(mesh.gatewayPid(), "SIGKILL");
 
-    await mesh.whole();
+    await mesh.waitUntilHealthy();
   });
 
   test("reject an unknown node id or an invalid field", async () => {
-    const unknown = await act("n9", { action: "freeze" });
-    const odd = await act("n1", { action: "resume", forMs: 5 });
+    const unknown = await sendAction("n9", { action: "freeze" });
+    const invalid = await sendAction("n1", { action: "resume", forMs: 5 });
 
     expect([unknown.status, unknown.body.code]).toEqual([404, "not_found"]);
-    expect([odd.status, odd.body.code]).toEqual([422, "invalid_field"]);
+    expect([invalid.status, invalid.body.code]).toEqual([422, "invalid_field"]);
   });
 
   test("exit with `up` even if frozen, on SIGINT or SIGKILL", async () => {
     for (const signal of ["SIGINT", "SIGKILL"] as const) {
-      await mesh.whole();
+      await mesh.waitUntilHealthy();
       const [frozen = "", killed = ""] = mesh.nodeIds;
-      await act(killed, { action: "kill" });
-      await act(frozen, { action: "freeze" });
-      const family = mesh.family().map(({ pid }) => pid);
+      await sendAction(killed, { action: "kill" });
+      await sendAction(frozen, { action: "freeze" });
+      const pids = mesh.descendants().map(({ pid }) => pid);
 
       await mesh.signal(signal);
 
-      const isOver = () => family.every((pid) => !isAlive(pid));
-      await waitFor(`all processes have exited after ${signal}`, isOver, 30_000);
+      const haveAllExited = () => pids.every((pid) => !isAlive(pid));
+      await waitFor(`all processes have exited after ${signal}`, haveAllExited, 30_000);
       if (signal === "SIGINT") await mesh.startAgain();
     }
   });

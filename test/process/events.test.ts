@@ -1,7 +1,7 @@
 // Tests GET /events on a real mesh during fault injection. The client must receive every event exactly once.
 import { Redis } from "ioredis";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { byPlace, EventClient } from "../support/event-client.js";
+import { byPosition, EventClient } from "../support/event-client.js";
 import { expectCompletedOnce, submitLoad } from "../support/mesh-load.js";
 import { MeshProcess } from "../support/mesh-process.js";
 import { waitFor } from "../support/wait-for.js";
@@ -41,12 +41,16 @@ describe("the event stream", { timeout: 120_000 }, () => {
     for (const { queue, ids } of loads) await expectCompletedOnce(mesh.http, queue, ids);
 
     const acknowledged = loads.flatMap(({ ids }) => ids);
-    const ends = (): number => client.told.filter(({ status }) => status === "completed").length;
-    await waitFor("the client has received every completion", () => ends() >= acknowledged.length);
+    const completedCount = (): number =>
+      client.changes.filter(({ status }) => status === "completed").length;
+    await waitFor(
+      "the client has received every completion",
+      () => completedCount() >= acknowledged.length,
+    );
     client.close();
-    const places = client.told.map(({ at }) => at);
+    const positions = client.changes.map(({ at }) => at);
     expect(client.resets).toBe(0);
-    expect(places).toEqual([...new Set(places)].sort(byPlace));
+    expect(positions).toEqual([...new Set(positions)].sort(byPosition));
     for (const id of acknowledged) {
       const statuses = client.statusesOf(id);
       expect(statuses.filter((status) => status === "completed")).toHaveLength(1);
@@ -62,7 +66,7 @@ describe("the event stream", { timeout: 120_000 }, () => {
     const client = new EventClient(`${mesh.http.url}/events?type=process`);
     await waitFor("the event stream is open", () => client.isOpen);
     const before = await submit("before");
-    await waitFor("the client has received an event", () => client.told.length > 0);
+    await waitFor("the client has received an event", () => client.changes.length > 0);
     const redis = new Redis(mesh.redis().url);
     const leader = mesh.nodePid(await mesh.leaderId());
 
@@ -72,12 +76,15 @@ describe("the event stream", { timeout: 120_000 }, () => {
     process.kill(leader, "SIGKILL");
 
     const after = await submit("after");
-    const isTold = (id: string): boolean => client.statusesOf(id).includes("completed");
-    await waitFor("the client has received the completion of every later task", () => after.every(isTold));
+    const isCompletionReceived = (id: string): boolean =>
+      client.statusesOf(id).includes("completed");
+    await waitFor("the client has received the completion of every later task", () =>
+      after.every(isCompletionReceived),
+    );
     client.close();
     // After a reset, events that were lost with Redis are not resent.
-    if (client.resets === 0) expect(before.filter((id) => !isTold(id))).toEqual([]);
-    const places = client.told.map(({ at }) => at);
-    expect(places).toEqual([...new Set(places)].sort(byPlace));
+    if (client.resets === 0) expect(before.filter((id) => !isCompletionReceived(id))).toEqual([]);
+    const positions = client.changes.map(({ at }) => at);
+    expect(positions).toEqual([...new Set(positions)].sort(byPosition));
   });
 });

@@ -38,19 +38,21 @@ const addressOf = async (id: string): Promise<string> =>
   (await mesh.http.workers()).find((one) => one.id === id)?.address ?? "";
 
 /** Submits tasks and waits until all have started. */
-async function running(count: number, ms: number): Promise<string[]> {
+async function startTasks(count: number, ms: number): Promise<string[]> {
   const tasks = await Promise.all(
     Array.from({ length: count }, () => mesh.http.submit({ type: "hold", data: { ms } })),
   );
   const ids = tasks.map(({ id }) => id);
-  await waitFor("all tasks have started", () => ids.every((id) => journal.of(id, "started").length > 0));
+  await waitFor("all tasks have started", () =>
+    ids.every((id) => journal.of(id, "started").length > 0),
+  );
   return ids;
 }
 
 /** Checks that every task completed and that no fence was started twice. */
-async function expectOneEndEach(ids: readonly string[]): Promise<void> {
+async function expectCompletedOnce(ids: readonly string[]): Promise<void> {
   for (const id of ids) {
-    const task = await mesh.http.ended(id);
+    const task = await mesh.http.waitUntilFinished(id);
     expect(task.status).toBe("completed");
     const fences = journal.of(id, "started").map(({ fence }) => fence);
     expect(new Set(fences).size).toBe(fences.length);
@@ -61,20 +63,20 @@ async function expectOneEndEach(ids: readonly string[]): Promise<void> {
 describe("an external worker", { timeout: 120_000 }, () => {
   test("that is killed has its tasks run by another", async () => {
     const address = await addressOf("n1");
-    const doomed = await attach("doomed", [address]);
-    const ids = await running(4, 2_000);
+    const victim = await attach("doomed", [address]);
+    const ids = await startTasks(4, 2_000);
 
-    doomed.signal("SIGKILL");
+    victim.signal("SIGKILL");
     await attach("heir", [address]);
 
-    await expectOneEndEach(ids);
+    await expectCompletedOnce(ids);
     for (const id of ids) expect((await mesh.http.task(id)).workerId).toMatch(/^heir~/);
   });
 
   test("that is frozen loses its tasks, and aborts them when it resumes", async () => {
     const address = await addressOf("n2");
     const frozen = await attach("frozen", [address]);
-    const ids = await running(2, 3 * LEASE_MS);
+    const ids = await startTasks(2, 3 * LEASE_MS);
     await attach("heir", [address]);
 
     frozen.signal("SIGSTOP");
@@ -86,17 +88,17 @@ describe("an external worker", { timeout: 120_000 }, () => {
     for (const id of ids) {
       await waitFor("the handler is aborted", () => journal.of(id, "aborted").length > 0);
     }
-    await expectOneEndEach(ids);
+    await expectCompletedOnce(ids);
   });
 
   test("continues its tasks when its node is killed, even if that node leads", async () => {
     const leader = await mesh.leaderId();
     const worker = await attach("mover", [await addressOf(leader)]);
-    const ids = await running(4, 4_000);
+    const ids = await startTasks(4, 4_000);
 
     process.kill(mesh.nodePid(leader), "SIGKILL");
 
-    await expectOneEndEach(ids);
+    await expectCompletedOnce(ids);
     await waitFor("the worker is active again", async () => {
       const found = (await mesh.http.workers()).find(({ id }) => id === worker.id);
       return found?.state === "active";
@@ -107,7 +109,7 @@ describe("an external worker", { timeout: 120_000 }, () => {
     const leader = await mesh.leaderId();
     const node = mesh.nodeIds.find((id) => id !== leader) ?? "";
     const worker = await attach("leaver", [await addressOf(node)]);
-    const ids = await running(2, 2 * LEASE_MS);
+    const ids = await startTasks(2, 2 * LEASE_MS);
 
     process.kill(mesh.nodePid(node), "SIGSTOP");
     await waitFor("the worker is attached to another node", async () => {
@@ -116,7 +118,7 @@ describe("an external worker", { timeout: 120_000 }, () => {
     });
     process.kill(mesh.nodePid(node), "SIGCONT");
 
-    await expectOneEndEach(ids);
+    await expectCompletedOnce(ids);
     for (const id of ids) expect(journal.of(id, "started")).toHaveLength(1);
   });
 
@@ -125,7 +127,10 @@ describe("an external worker", { timeout: 120_000 }, () => {
 
     const { id } = await mesh.http.submit({ type: "block", data: { ms: 3 * LEASE_MS } });
 
-    expect(await mesh.http.ended(id)).toMatchObject({ status: "completed", attempts: 1 });
+    expect(await mesh.http.waitUntilFinished(id)).toMatchObject({
+      status: "completed",
+      attempts: 1,
+    });
     expect(journal.of(id, "went on")).toHaveLength(1);
   });
 });

@@ -23,24 +23,32 @@ afterAll(async () => {
   journal.remove();
 }, 60_000);
 
-const term = async () => (await mesh.http.cluster()).leader?.term;
-const pids = () => mesh.nodeIds.map((id) => mesh.nodePid(id));
+const currentTerm = async () => (await mesh.http.cluster()).leader?.term;
+const nodePids = () => mesh.nodeIds.map((id) => mesh.nodePid(id));
 
 describe("a handler that blocks the event loop", { timeout: 60_000 }, () => {
   test("runs once, causes no election and does not block other types, even on every node at once", async () => {
-    await mesh.whole();
-    const before = await term();
-    const blocks = { type: "block", data: { ms: BLOCK_MS } };
-    const tasks = await Promise.all(Array.from({ length: 3 }, () => mesh.http.submit(blocks)));
+    await mesh.waitUntilHealthy();
+    const termBefore = await currentTerm();
+    const blockingTask = { type: "block", data: { ms: BLOCK_MS } };
+    const tasks = await Promise.all(
+      Array.from({ length: 3 }, () => mesh.http.submit(blockingTask)),
+    );
     for (const { id } of tasks) {
       await waitFor("the task has started", () => journal.of(id, "started").length > 0);
     }
 
     const sleeping = await mesh.http.submit({ type: "sleep", data: { ms: 1 } });
-    expect(await mesh.http.ended(sleeping.id)).toMatchObject({ status: "completed", attempts: 1 });
+    expect(await mesh.http.waitUntilFinished(sleeping.id)).toMatchObject({
+      status: "completed",
+      attempts: 1,
+    });
 
     for (const { id } of tasks) {
-      expect(await mesh.http.ended(id)).toMatchObject({ status: "completed", attempts: 1 });
+      expect(await mesh.http.waitUntilFinished(id)).toMatchObject({
+        status: "completed",
+        attempts: 1,
+      });
       expect(journal.of(id).map(({ event }) => event)).toEqual([
         "started",
         "unblocked",
@@ -48,20 +56,20 @@ describe("a handler that blocks the event loop", { timeout: 60_000 }, () => {
         "ended",
       ]);
     }
-    expect(await term()).toBe(before);
-    const named = await waitFor("the blocking type is reported", async () => {
+    expect(await currentTerm()).toBe(termBefore);
+    const reported = await waitFor("the blocking type is reported", async () => {
       const workers = await mesh.http.workers();
       return workers.flatMap(({ blockingTypes }) => blockingTypes)[0];
     });
-    expect(named.type).toBe("block");
-    expect(named.longestMs).toBeGreaterThan(BLOCK_MS / 2);
+    expect(reported.type).toBe("block");
+    expect(reported.longestMs).toBeGreaterThan(BLOCK_MS / 2);
   });
 });
 
 describe("a handler that exits its host", { timeout: 60_000 }, () => {
   test("makes its task dead and degrades health, but kills no node", async () => {
-    await mesh.whole();
-    const [before, running] = [await term(), pids()];
+    await mesh.waitUntilHealthy();
+    const [termBefore, pidsBefore] = [await currentTerm(), nodePids()];
     const { id } = await mesh.http.submit({
       type: "exits",
       maxAttempts: 7,
@@ -72,7 +80,7 @@ describe("a handler that exits its host", { timeout: 60_000 }, () => {
       const { status, reasons } = await mesh.http.expectOk<HealthView>("GET", "/health");
       return status === "degraded" && reasons;
     });
-    const task = await mesh.http.ended(id);
+    const task = await mesh.http.waitUntilFinished(id);
 
     expect(reasons.join()).toMatch(
       /node n\d: the handler host has exited \d+ times in a row, the last time because exits/,
@@ -82,22 +90,22 @@ describe("a handler that exits its host", { timeout: 60_000 }, () => {
       `exits (task ${id}) called process.exit(1); return or throw instead`,
     );
     const next = await mesh.http.submit({ type: "note" });
-    expect((await mesh.http.ended(next.id)).status).toBe("completed");
-    expect(await term()).toBe(before);
-    expect(pids()).toEqual(running);
+    expect((await mesh.http.waitUntilFinished(next.id)).status).toBe("completed");
+    expect(await currentTerm()).toBe(termBefore);
+    expect(nodePids()).toEqual(pidsBefore);
   });
 });
 
 describe("a handler that throws an unreadable value", { timeout: 60_000 }, () => {
   test("fails its task normally", async () => {
-    await mesh.whole();
-    const running = pids();
+    await mesh.waitUntilHealthy();
+    const pidsBefore = nodePids();
     const { id } = await mesh.http.submit({ type: "throws-odd", maxAttempts: 1 });
 
-    expect(await mesh.http.ended(id)).toMatchObject({
+    expect(await mesh.http.waitUntilFinished(id)).toMatchObject({
       status: "dead",
       error: { name: "NonError", message: "a value that cannot be read: object" },
     });
-    expect(pids()).toEqual(running);
+    expect(nodePids()).toEqual(pidsBefore);
   });
 });

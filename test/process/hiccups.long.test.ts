@@ -1,7 +1,7 @@
 // Long tasks on default settings, in two application processes and in the nodes, under each kind of fault.
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
+import { SUPPORTED_VERSION } from "../../src/queue/state/mesh-version.js";
 import { PROCESS_EXITED } from "../../src/queue/task/attempt-ending.js";
 import { ExternalWorkerProcess } from "../support/external-worker.js";
 import { Journal } from "../support/journal.js";
@@ -14,27 +14,27 @@ const journal = new Journal();
 let mesh: MeshProcess;
 let link: WorkerLink;
 const workers: ExternalWorkerProcess[] = [];
-const onNodes: string[] = [];
-const onWorkers: string[] = [];
+const nodeTaskIds: string[] = [];
+const workerTaskIds: string[] = [];
 
 beforeAll(async () => {
   mesh = await MeshProcess.start();
   link = await WorkerLink.start();
-  await waitFor("long leases are granted", () => mesh.http.speaks(SPOKEN_VERSION));
+  await waitFor("long leases are granted", () => mesh.http.supportsVersion(SUPPORTED_VERSION));
   const nodes = mesh.ports.slice(1).map((port) => `127.0.0.1:${port}`);
   for (const name of ["one", "two"]) {
     const options = { name, nodes, types: ["hold", "note"], concurrency: 21, journal };
     workers.push(await ExternalWorkerProcess.start({ ...options, env: link.environment }));
   }
-  await recovered();
+  await waitForRecovery();
   for (let count = 0; count < 20; count++) {
-    onWorkers.push((await mesh.http.submit({ type: "hold", data: { ms: HOUR_MS } })).id);
-    onNodes.push((await mesh.http.submit({ type: "sleep", data: { ms: HOUR_MS } })).id);
+    workerTaskIds.push((await mesh.http.submit({ type: "hold", data: { ms: HOUR_MS } })).id);
+    nodeTaskIds.push((await mesh.http.submit({ type: "sleep", data: { ms: HOUR_MS } })).id);
   }
-  await waitFor("all tasks run", () => onWorkers.every((id) => journal.starts().has(id)));
+  await waitFor("all tasks run", () => workerTaskIds.every((id) => journal.starts().has(id)));
 }, 180_000);
 afterAll(async () => {
-  for (const id of onNodes) await mesh.http.call("DELETE", `/tasks/${id}`);
+  for (const id of nodeTaskIds) await mesh.http.call("DELETE", `/tasks/${id}`);
   await Promise.all(workers.map((worker) => worker.close()));
   link.close();
   await mesh.close();
@@ -42,7 +42,7 @@ afterAll(async () => {
 });
 
 /** Waits until every process accepts tasks and one more task has finished. */
-async function recovered() {
+async function waitForRecovery() {
   await waitFor(
     "every process accepts tasks",
     async () => {
@@ -53,7 +53,7 @@ async function recovered() {
     60_000,
   );
   const { id } = await waitFor("a task is accepted", () => mesh.http.submit({ type: "note" }));
-  await mesh.http.ended(id);
+  await mesh.http.waitUntilFinished(id);
 }
 
 const nodePids = () => mesh.nodeIds.map((id) => mesh.nodePid(id));
@@ -66,14 +66,14 @@ async function freeze(pids: number[], ms: number) {
 }
 
 async function expectUninterrupted(ids: string[]) {
-  await recovered();
+  await waitForRecovery();
   expect(journal.lines().filter(({ event }) => event === "aborted")).toEqual([]);
   for (const task of await tasksOf(ids))
     expect(task).toMatchObject({ status: "running", history: [] });
 }
 
 /** Checks that crash detection, and not lease expiry, ended the attempts. */
-async function expectTakenOver(ids: string[]) {
+async function expectReassigned(ids: string[]) {
   expect(ids).not.toEqual([]);
   const tasks = await waitFor(
     "the tasks run again",
@@ -110,35 +110,38 @@ test.for([
   ],
 ] as const)("no task restarts when %s", async ([, fault]) => {
   await fault();
-  await expectUninterrupted([...onWorkers, ...onNodes]);
+  await expectUninterrupted([...workerTaskIds, ...nodeTaskIds]);
 });
 
 test("killing the leader restarts only the tasks that it ran itself", async () => {
   const leader = await mesh.leaderId();
-  const its = (await tasksOf(onNodes))
+  const affected = (await tasksOf(nodeTaskIds))
     .filter(({ workerId }) => workerId === leader)
     .map(({ id }) => id);
   // A frozen supervisor cannot restart the node, which would hand its tasks back.
   process.kill(mesh.pid, "SIGSTOP");
   process.kill(mesh.nodePid(leader), "SIGKILL");
 
-  await expectTakenOver(its).finally(() => process.kill(mesh.pid, "SIGCONT"));
-  await expectUninterrupted([...onWorkers, ...onNodes.filter((id) => !its.includes(id))]);
+  await expectReassigned(affected).finally(() => process.kill(mesh.pid, "SIGCONT"));
+  await expectUninterrupted([
+    ...workerTaskIds,
+    ...nodeTaskIds.filter((id) => !affected.includes(id)),
+  ]);
 });
 
 test("no task of a worker restarts during a rolling restart of the nodes", async () => {
-  for (const id of onNodes.splice(0)) await mesh.http.expectOk("DELETE", `/tasks/${id}`);
+  for (const id of nodeTaskIds.splice(0)) await mesh.http.expectOk("DELETE", `/tasks/${id}`);
   for (const pid of nodePids()) {
     process.kill(pid, "SIGTERM");
     await waitFor("the node has restarted", () => !nodePids().includes(pid));
-    await expectUninterrupted(onWorkers);
+    await expectUninterrupted(workerTaskIds);
   }
 });
 
 test("the tasks of a killed worker do not wait for its lease", async () => {
   const killed = workers.pop();
-  const its = (await tasksOf(onWorkers)).filter(({ workerId }) => workerId === killed?.id);
+  const affected = (await tasksOf(workerTaskIds)).filter(({ workerId }) => workerId === killed?.id);
   await killed?.close();
 
-  await expectTakenOver(its.map(({ id }) => id));
+  await expectReassigned(affected.map(({ id }) => id));
 });

@@ -5,7 +5,7 @@ import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { type Client, connect } from "../../src/sdk/client/index.js";
-import { cli, type Ended } from "../cli/built-cli.js";
+import { cli, type ProcessResult } from "../cli/built-cli.js";
 import { freePorts } from "../support/free-ports.js";
 import { MeshHttp, type TaskView } from "../support/mesh-http.js";
 import { MeshProcess } from "../support/mesh-process.js";
@@ -28,7 +28,8 @@ afterAll(async () => {
   await mesh.close();
 }, 60_000);
 
-const run = (...args: string[]): Promise<Ended> => cli([...args, "--url", http.url, "--json"]);
+const runCli = (...args: string[]): Promise<ProcessResult> =>
+  cli([...args, "--url", http.url, "--json"]);
 
 describe("tasks", () => {
   test("runAt in Unix seconds is in the future over HTTP and gRPC", async () => {
@@ -71,7 +72,7 @@ describe("tasks", () => {
 
   test("status=failed finds dead tasks", async () => {
     const { id } = await http.submit({ type: "fail", data: { times: 9 }, maxAttempts: 1 });
-    await http.ended(id);
+    await http.waitUntilFinished(id);
 
     const query = "status=failed&type=other, fail&from=2020-01-01T00:00:00+01:00";
     expect(await http.expectOk("GET", `/tasks?${query}`)).toMatchObject({ tasks: [{ id }] });
@@ -112,12 +113,12 @@ test("schedule warnings reach the SDK and the CLI", async () => {
     expect.stringContaining("Asia/Dhaka"),
     "TaskmeshWarning",
   );
-  expect((await run("schedule", "london")).stderr).toContain("Asia/Dhaka");
+  expect((await runCli("schedule", "london")).stderr).toContain("Asia/Dhaka");
 });
 
 describe("the CLI", () => {
   test("warns about a missing unit and broken JSON, and trims lists", async () => {
-    const { stdout, stderr } = await run(
+    const { stdout, stderr } = await runCli(
       "submit",
       "process",
       "{a:1}",
@@ -136,13 +137,13 @@ describe("the CLI", () => {
   });
 
   test("accepts 100/min", async () => {
-    const { stdout } = await run("queue", "set", "rated", "--rate=100/min");
+    const { stdout } = await runCli("queue", "set", "rated", "--rate=100/min");
 
     expect(JSON.parse(stdout)).toMatchObject({ rate: { count: 100, perMs: 60_000 } });
   });
 
   test("waits for less than ten seconds", async () => {
-    const { stderr } = await run("submit", "process", "--delay=1h", "--wait=200ms");
+    const { stderr } = await runCli("submit", "process", "--delay=1h", "--wait=200ms");
 
     expect(stderr).toContain("is still scheduled");
   });

@@ -14,7 +14,7 @@ beforeAll(async () => {
   mesh = await MeshProcess.start({
     config: { raft: { tickMs: TICK_MS, electionTicks: ELECTION_TICKS } },
   });
-  await mesh.whole();
+  await mesh.waitUntilHealthy();
 }, 180_000);
 afterAll(async () => {
   await mesh.close();

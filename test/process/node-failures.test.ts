@@ -7,9 +7,9 @@ import { MeshProcess } from "../support/mesh-process.js";
 import { waitFor } from "../support/wait-for.js";
 
 /** The target is two seconds, but the test machine may be busy. */
-const ACCEPTS_AGAIN_MS = 5_000;
+const RECOVERY_TIMEOUT_MS = 5_000;
 /** With a single gateway, clients wait for its process to restart under load. */
-const GATEWAY_IS_BACK_MS = 30_000;
+const GATEWAY_RESTART_TIMEOUT_MS = 30_000;
 
 const MAX_LOSSES = 3;
 
@@ -32,7 +32,7 @@ afterAll(async () => {
 }, 60_000);
 
 /** Submits `count` tasks, calls `injectFault` when half are acknowledged, and waits for the rest. */
-async function loadWhile(queue: string, count: number, injectFault: () => Promise<void>) {
+async function submitWithFault(queue: string, count: number, injectFault: () => Promise<void>) {
   let faultInjection: Promise<void> | undefined;
   const onProgress = (acknowledged: number): void => {
     if (acknowledged >= count / 2) faultInjection ??= injectFault();
@@ -43,7 +43,7 @@ async function loadWhile(queue: string, count: number, injectFault: () => Promis
 }
 
 /** Kills a process and waits up to `withinMs` until a submission is accepted again. */
-async function killAndSubmit(pid: number, withinMs = ACCEPTS_AGAIN_MS): Promise<void> {
+async function killAndSubmit(pid: number, withinMs = RECOVERY_TIMEOUT_MS): Promise<void> {
   process.kill(pid, "SIGKILL");
   await waitFor(
     "submissions are accepted again",
@@ -65,38 +65,38 @@ describe("ten thousand tasks", { timeout: 120_000 }, () => {
     await expectCompletedOnce(mesh.http, "calm", acknowledged);
     // Expect one attempt, unless a busy machine cost a node its lease, which the history records.
     const starts = journal.starts();
-    const odd = (await mesh.http.tasksOf("calm")).filter(({ id, history }) => {
+    const mismatched = (await mesh.http.tasksOf("calm")).filter(({ id, history }) => {
       const started = starts.get(id) ?? 0;
       return started < 1 || started > history.length;
     });
-    expect(odd).toEqual([]);
+    expect(mismatched).toEqual([]);
   });
 
   test("each complete once if the leader is killed midway", async () => {
     const leader = await mesh.leaderId();
 
-    const acknowledged = await loadWhile("leader-killed", 10_000, () =>
+    const acknowledged = await submitWithFault("leader-killed", 10_000, () =>
       killAndSubmit(mesh.nodePid(leader)),
     );
 
     await expectCompletedOnce(mesh.http, "leader-killed", acknowledged);
-    await mesh.whole();
+    await mesh.waitUntilHealthy();
   });
 
   test("each complete once if a follower is killed midway", async () => {
     const follower = await mesh.followerId();
 
-    const acknowledged = await loadWhile("follower-killed", 10_000, () =>
+    const acknowledged = await submitWithFault("follower-killed", 10_000, () =>
       killAndSubmit(mesh.nodePid(follower)),
     );
 
     await expectCompletedOnce(mesh.http, "follower-killed", acknowledged);
-    await mesh.whole();
+    await mesh.waitUntilHealthy();
   });
 
   test("each complete once if the gateway is killed midway", async () => {
-    const acknowledged = await loadWhile("gateway-killed", 10_000, () =>
-      killAndSubmit(mesh.gatewayPid(), GATEWAY_IS_BACK_MS),
+    const acknowledged = await submitWithFault("gateway-killed", 10_000, () =>
+      killAndSubmit(mesh.gatewayPid(), GATEWAY_RESTART_TIMEOUT_MS),
     );
 
     await expectCompletedOnce(mesh.http, "gateway-killed", acknowledged);
@@ -107,19 +107,19 @@ describe("a task that crashes every node that runs it", { timeout: 150_000 }, ()
   test("is dead after a few crashes, and the mesh keeps working", async () => {
     const { id } = await mesh.http.submit({ type: "lethal", maxAttempts: 100 });
 
-    const task = await mesh.http.ended(id);
+    const task = await mesh.http.waitUntilFinished(id);
 
     expect(task).toMatchObject({ status: "dead", error: { name: "NodeLost" } });
     expect(journal.of(id, "started").length).toBeGreaterThanOrEqual(MAX_LOSSES);
-    await mesh.whole();
+    await mesh.waitUntilHealthy();
     const { id: next } = await mesh.http.submit({ type: "note" });
-    expect((await mesh.http.ended(next)).status).toBe("completed");
+    expect((await mesh.http.waitUntilFinished(next)).status).toBe("completed");
   });
 });
 
 describe("a frozen node", { timeout: 60_000 }, () => {
   test("loses its task, aborts the handler when it resumes, and has its late result rejected", async () => {
-    await mesh.whole();
+    await mesh.waitUntilHealthy();
     const { id } = await mesh.http.submit({ type: "stubborn", data: { ms: 5_000 } });
     const first = await waitFor("the task has started", () => journal.of(id, "started")[0]);
     const { workerId } = await mesh.http.task(id);
@@ -130,10 +130,13 @@ describe("a frozen node", { timeout: 60_000 }, () => {
     );
     process.kill(first.pid, "SIGCONT");
 
-    const aborted = await waitFor("the first handler is aborted", () => journal.of(id, "aborted")[0]);
+    const aborted = await waitFor(
+      "the first handler is aborted",
+      () => journal.of(id, "aborted")[0],
+    );
     expect(aborted).toMatchObject({ pid: first.pid, fence: first.fence });
     await waitFor("both handlers have finished", () => journal.of(id, "ended").length === 2);
-    const task = await mesh.http.ended(id);
+    const task = await mesh.http.waitUntilFinished(id);
     expect(task).toMatchObject({ status: "completed", fence: second.fence });
     expect(task.result).toEqual({ pid: second.pid });
     expect(task.workerId).not.toBe(workerId);

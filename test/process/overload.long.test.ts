@@ -8,16 +8,16 @@ interface BatchResponse {
   results?: { task?: unknown; error?: { code: string } }[];
 }
 
-const BATCH = 1_000;
+const BATCH_SIZE = 1_000;
 
 /**
  * Lets processes run for a quarter of each period, as a container's CPU limit does. Busy processes
  * would starve the other tests too. Returns a function that lifts the limit.
  */
 function throttle(pids: number[]) {
-  const lifted = new AbortController();
+  const stopped = new AbortController();
   const done = (async () => {
-    while (!lifted.signal.aborted) {
+    while (!stopped.signal.aborted) {
       for (const pid of pids) process.kill(pid, "SIGSTOP");
       await sleep(150);
       for (const pid of pids) process.kill(pid, "SIGCONT");
@@ -25,7 +25,7 @@ function throttle(pids: number[]) {
     }
   })();
   return () => {
-    lifted.abort();
+    stopped.abort();
     return done;
   };
 }
@@ -36,19 +36,22 @@ test(
   async () => {
     const mesh = await MeshProcess.start();
     onTestFinished(() => mesh.close());
-    await mesh.whole();
+    await mesh.waitUntilHealthy();
     const { http } = mesh;
     await http.expectOk("POST", "/queues/flood/pause");
-    const long = await http.submit({ type: "sleep", data: { ms: 3_600_000 } });
+    const longTask = await http.submit({ type: "sleep", data: { ms: 3_600_000 } });
     const { term } = await http.cluster();
-    const lift = throttle([mesh.gatewayPid(), ...mesh.nodeIds.map((id) => mesh.nodePid(id))]);
-    onTestFinished(lift);
+    const stopThrottling = throttle([
+      mesh.gatewayPid(),
+      ...mesh.nodeIds.map((id) => mesh.nodePid(id)),
+    ]);
+    onTestFinished(stopThrottling);
 
-    const items = Array.from({ length: BATCH }, () => ({ type: "process", queue: "flood" }));
+    const items = Array.from({ length: BATCH_SIZE }, () => ({ type: "process", queue: "flood" }));
     const problems = new Set();
     let accepted = 0;
     const flood = async () => {
-      while (accepted < 16 * BATCH) {
+      while (accepted < 16 * BATCH_SIZE) {
         const { status, body } = await http.call<BatchResponse>("POST", "/tasks/batch", items);
         if (status !== 200) problems.add(body.code);
         for (const { task, error } of body.results ?? []) {
@@ -58,12 +61,15 @@ test(
       }
     };
     await Promise.all([...Array.from({ length: 8 }, flood), http.submit({ type: "process" })]);
-    await lift();
+    await stopThrottling();
 
     expect([...problems].filter((code) => code !== "overloaded")).toEqual([]);
     expect((await http.cluster()).term).toBe(term);
     await expect.poll(async () => (await http.counts()).pending).toBe(accepted);
-    const cancelled = await http.expectOk<{ history: unknown[] }>("DELETE", `/tasks/${long.id}`);
+    const cancelled = await http.expectOk<{ history: unknown[] }>(
+      "DELETE",
+      `/tasks/${longTask.id}`,
+    );
     expect(cancelled.history).toHaveLength(1);
   },
 );

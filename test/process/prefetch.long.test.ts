@@ -19,7 +19,7 @@ const workers: ExternalWorkerProcess[] = [];
 
 beforeAll(async () => {
   mesh = await MeshProcess.start({ config: { retries: { maxLosses: 2 } } });
-  await waitFor("the mesh supports permits", () => mesh.http.speaks(START_PERMITS_SINCE));
+  await waitFor("the mesh supports permits", () => mesh.http.supportsVersion(START_PERMITS_SINCE));
   nodes = (await mesh.http.workers()).map(({ address }) => address);
 }, 120_000);
 afterEach(() => Promise.all(workers.splice(0).map((worker) => worker.close())));
@@ -50,10 +50,10 @@ async function attach(type: string, concurrency = 1): Promise<ExternalWorkerProc
 async function submit(
   type: string,
   length: number,
-  dataAt: (at: number) => unknown = () => null,
+  dataAt: (index: number) => unknown = () => null,
   queue = type,
 ): Promise<string[]> {
-  const items = Array.from({ length }, (_, at) => ({ type, queue, data: dataAt(at) }));
+  const items = Array.from({ length }, (_, index) => ({ type, queue, data: dataAt(index) }));
   const { results } = await mesh.http.expectOk<{ results: { task: { id: string } }[] }>(
     "POST",
     "/tasks/batch",
@@ -62,7 +62,7 @@ async function submit(
   return results.map(({ task }) => task.id);
 }
 
-async function count(queue: string, status: string): Promise<number> {
+async function countTasks(queue: string, status: string): Promise<number> {
   // Only the list includes prefetched tasks that have no slot.
   if (status === "running") return (await mesh.http.tasksOf(queue, status)).length;
   const { counts } = await mesh.http.expectOk<{ counts: Record<string, number> }>(
@@ -72,19 +72,19 @@ async function count(queue: string, status: string): Promise<number> {
   return counts[status] ?? NaN;
 }
 
-const reaches = (queue: string, status: string, tasks: number): Promise<unknown> =>
+const waitForCount = (queue: string, status: string, tasks: number): Promise<unknown> =>
   waitFor(
     `${tasks} tasks are ${status}`,
-    async () => (await count(queue, status)) === tasks,
+    async () => (await countTasks(queue, status)) === tasks,
     WAIT_LIMIT_MS,
   );
 
 test("tasks behind a handler that blocks are returned without a trace, and run in order elsewhere", async () => {
   await attach("block");
-  const ids = await submit("block", 200, (at) => ({ ms: at === 100 ? 600_000 : 0 }));
+  const ids = await submit("block", 200, (index) => ({ ms: index === 100 ? 600_000 : 0 }));
 
-  await reaches("block", "completed", 100);
-  await reaches("block", "running", 1);
+  await waitForCount("block", "completed", 100);
+  await waitForCount("block", "running", 1);
   for (const task of await mesh.http.tasksOf("block", "pending")) {
     expect(task).toMatchObject({
       attempts: 0,
@@ -96,7 +96,7 @@ test("tasks behind a handler that blocks are returned without a trace, and run i
   }
 
   await attach("block");
-  await reaches("block", "completed", 199);
+  await waitForCount("block", "completed", 199);
   const starts = journal.lines().filter(({ event }) => event === "started");
   starts.sort((a, b) => Number(BigInt(a.atNs) - BigInt(b.atNs)));
   expect(starts.map(({ id }) => id)).toEqual(ids);
@@ -112,8 +112,8 @@ test("a frozen worker starts no prefetched task after a pause, and shows one run
   await waitFor(
     "the worker is frozen with prefetched tasks",
     async () => {
-      if ((await count("hold", "pending")) === 0) await submit("hold", 300, () => ({ ms: 5 }));
-      if ((await count("hold", "running")) < 4) return false;
+      if ((await countTasks("hold", "pending")) === 0) await submit("hold", 300, () => ({ ms: 5 }));
+      if ((await countTasks("hold", "running")) < 4) return false;
       worker.signal("SIGSTOP");
       return true;
     },
@@ -123,20 +123,20 @@ test("a frozen worker starts no prefetched task after a pause, and shows one run
   await mesh.http.expectOk("POST", "/queues/hold/pause");
   const before = journal.starts().size;
   const queue = await mesh.http.expectOk<{ counts: { running: number } }>("GET", "/queues/hold");
-  const shown = [queue.counts, await mesh.http.counts(), ...(await mesh.http.workers())];
+  const reported = [queue.counts, await mesh.http.counts(), ...(await mesh.http.workers())];
   worker.signal("SIGCONT");
-  await reaches("hold", "running", 0);
+  await waitForCount("hold", "running", 0);
 
   // The task that had the slot may have been frozen just before it wrote to the journal.
   expect(journal.starts().size - before).toBeLessThanOrEqual(1);
-  expect(Math.max(...shown.map(({ running }) => running))).toBeLessThanOrEqual(1);
+  expect(Math.max(...reported.map(({ running }) => running))).toBeLessThanOrEqual(1);
 });
 
 /**
  * Pauses the queue or cancels the tasks. The returned function counts the starts since that was acknowledged.
  */
-async function stop(call: string, queue: string, ids: string[]): Promise<() => number> {
-  if (call === "pause") await mesh.http.expectOk("POST", `/queues/${queue}/pause`);
+async function pauseOrCancel(action: string, queue: string, ids: string[]): Promise<() => number> {
+  if (action === "pause") await mesh.http.expectOk("POST", `/queues/${queue}/pause`);
   else await Promise.all(ids.map((id) => mesh.http.call("DELETE", `/tasks/${id}`)));
   const ackNs = process.hrtime.bigint();
   return () =>
@@ -147,13 +147,13 @@ async function stop(call: string, queue: string, ids: string[]): Promise<() => n
 /** Once this task has run, the worker has started or dropped everything that it was assigned before. */
 async function runOneMore(type: string, queue: string): Promise<void> {
   await submit(type, 1, () => ({ ms: 0 }), `${queue}-later`);
-  await reaches(`${queue}-later`, "completed", 1);
+  await waitForCount(`${queue}-later`, "completed", 1);
 }
 
 test.each(["pause", "cancel"])(
   "tasks behind a synchronous handler do not start after a %s",
-  async (call) => {
-    const queue = `blocked-${call}`;
+  async (action) => {
+    const queue = `blocked-${action}`;
     await attach("block", 10);
     const ids = await submit("block", 10, () => ({ ms: 180 }), queue);
     await waitFor(
@@ -162,7 +162,7 @@ test.each(["pause", "cancel"])(
       WAIT_LIMIT_MS,
     );
 
-    const lateStarts = await stop(call, queue, ids);
+    const lateStarts = await pauseOrCancel(action, queue, ids);
     await runOneMore("block", queue);
 
     // One handler may have been called, and descheduled before it wrote to the journal.
@@ -179,17 +179,17 @@ test("a frozen worker starts no assigned task after a pause, and returns them wi
     async () => {
       worker.signal("SIGSTOP");
       ids.push(...(await submit("note", 10)));
-      if ((await count("note", "running")) > 1) return true;
+      if ((await countTasks("note", "running")) > 1) return true;
       worker.signal("SIGCONT");
-      await reaches("note", "completed", ids.length);
+      await waitForCount("note", "completed", ids.length);
       return false;
     },
     WAIT_LIMIT_MS,
   );
 
-  const lateStarts = await stop("pause", "note", ids);
+  const lateStarts = await pauseOrCancel("pause", "note", ids);
   worker.signal("SIGCONT");
-  await reaches("note", "running", 0);
+  await waitForCount("note", "running", 0);
 
   expect(lateStarts()).toBe(0);
   const pending = await mesh.http.tasksOf("note", "pending");
@@ -219,13 +219,13 @@ test.each(["timeout", "cancel"])(
     });
     onTestFinished(() => worker.stop());
     await worker.start();
-    const post = (data: string, concurrencyKey: string, more = {}) =>
+    const post = (data: string, concurrencyKey: string, options = {}) =>
       mesh.http.expectOk<{ id: string }>("POST", "/tasks", {
         type: queue,
         queue,
         data,
         concurrencyKey,
-        ...more,
+        ...options,
       });
 
     const { id } = await post(
@@ -238,46 +238,53 @@ test.each(["timeout", "cancel"])(
     if (cause === "cancel") await mesh.http.expectOk("DELETE", `/tasks/${id}`);
     await aborted.promise;
     await post("other key", "b");
-    await waitFor("the task with another key has run", () => writes.includes("other key"), WAIT_LIMIT_MS);
+    await waitFor(
+      "the task with another key has run",
+      () => writes.includes("other key"),
+      WAIT_LIMIT_MS,
+    );
     mayReturn.resolve(undefined);
-    await reaches(queue, "completed", 2);
+    await waitForCount(queue, "completed", 2);
 
     expect(writes).toEqual(["other key", "stale", "next"]);
   },
 );
 
 test("a poison task dies, and the tasks that were prefetched with it complete", async () => {
-  let isOver = false;
+  let isDone = false;
   const supervise = async (worker: ExternalWorkerProcess): Promise<void> => {
     await worker.ended;
-    if (!isOver) await supervise(launch("risky"));
+    if (!isDone) await supervise(launch("risky"));
   };
   void supervise(await attach("risky"));
   try {
-    const ids = await submit("risky", 100, (at) => (at === 80 ? "poison" : null));
+    const ids = await submit("risky", 100, (index) => (index === 80 ? "poison" : null));
 
-    await reaches("risky", "dead", 1);
-    await reaches("risky", "completed", 99);
+    await waitForCount("risky", "dead", 1);
+    await waitForCount("risky", "completed", 99);
 
     expect(await mesh.http.task(ids[80] ?? "")).toMatchObject({ error: { name: "NodeLost" } });
   } finally {
-    isOver = true;
+    isDone = true;
   }
 });
 
 test.each([true, false])("limits by type hold with prefetch: %s", async (prefetch) => {
-  const [one, three] = [`one-${prefetch}`, `three-${prefetch}`];
-  const limits = { [one]: 1, [three]: 3 };
+  const [limitOneType, limitThreeType] = [`one-${prefetch}`, `three-${prefetch}`];
+  const limits = { [limitOneType]: 1, [limitThreeType]: 3 };
   const running: string[] = [];
-  const most: Record<string, number> = {};
+  const maxRunning: Record<string, number> = {};
   const fences = new Set<number>();
   const handler = async (
     { type }: { type: string },
     { fence }: { fence: number },
   ): Promise<void> => {
     running.push(type);
-    most[type] = Math.max(most[type] ?? 0, running.filter((other) => other === type).length);
-    if (type === one) fences.add(fence);
+    maxRunning[type] = Math.max(
+      maxRunning[type] ?? 0,
+      running.filter((other) => other === type).length,
+    );
+    if (type === limitOneType) fences.add(fence);
     await delay(1);
     running.splice(running.indexOf(type), 1);
   };
@@ -286,14 +293,14 @@ test.each([true, false])("limits by type hold with prefetch: %s", async (prefetc
     prefetch,
     stopOnSignals: false,
     concurrency: { types: limits },
-    handlers: { [one]: handler, [three]: handler },
+    handlers: { [limitOneType]: handler, [limitThreeType]: handler },
   });
   onTestFinished(() => worker.stop());
   await worker.start();
 
-  for (const type of [one, three]) await submit(type, 100);
-  for (const type of [one, three]) await reaches(type, "completed", 100);
+  for (const type of [limitOneType, limitThreeType]) await submit(type, 100);
+  for (const type of [limitOneType, limitThreeType]) await waitForCount(type, "completed", 100);
 
-  expect(most).toEqual(limits);
+  expect(maxRunning).toEqual(limits);
   expect(fences.size < 100).toBe(prefetch);
 });

@@ -10,7 +10,7 @@ import { RedisServer } from "../support/redis-server.js";
 import { waitFor } from "../support/wait-for.js";
 
 /** Number of pending tasks when Redis loses its data. */
-const PENDING = Number(process.env["PENDING_TASKS"] ?? 4_000);
+const PENDING_COUNT = Number(process.env["PENDING_TASKS"] ?? 4_000);
 
 /** Submits tasks one after another until it is stopped. */
 class SteadySubmitter {
@@ -28,11 +28,11 @@ class SteadySubmitter {
   }
 
   /** Resolves when `count` more tasks are acknowledged. */
-  async acknowledges(count: number): Promise<void> {
-    const enough = this.acknowledged.length + count;
+  async waitForAcknowledgements(count: number): Promise<void> {
+    const target = this.acknowledged.length + count;
     await waitFor(
       `${count} more submissions are accepted (refused: ${this.rejections.join(" ")})`,
-      () => this.acknowledged.length >= enough,
+      () => this.acknowledged.length >= target,
     );
   }
 
@@ -52,7 +52,7 @@ class SteadySubmitter {
   }
 }
 
-async function redisConnected(mesh: MeshProcess, connected: boolean): Promise<void> {
+async function waitForRedisState(mesh: MeshProcess, connected: boolean): Promise<void> {
   await waitFor(
     `the nodes ${connected ? "reach" : "miss"} Redis`,
     async () => (await mesh.http.cluster()).redis.connected === connected,
@@ -61,11 +61,11 @@ async function redisConnected(mesh: MeshProcess, connected: boolean): Promise<vo
 
 /** Returns the contradictions that `taskmesh verify` finds. */
 async function contradictions(mesh: MeshProcess): Promise<readonly unknown[]> {
-  const found = await mesh.http.expectOk<{ readonly contradictions: readonly unknown[] }>(
+  const report = await mesh.http.expectOk<{ readonly contradictions: readonly unknown[] }>(
     "POST",
     "/cluster/verify",
   );
-  return found.contradictions;
+  return report.contradictions;
 }
 
 describe("the Redis that up starts", { timeout: 90_000 }, () => {
@@ -77,14 +77,14 @@ describe("the Redis that up starts", { timeout: 90_000 }, () => {
 
   test("is restarted after kill -9, with no submission rejected and every task completed", async () => {
     const submitter = new SteadySubmitter(mesh, "redis-killed");
-    await submitter.acknowledges(50);
+    await submitter.waitForAcknowledgements(50);
     const before = mesh.redis().pid;
 
     process.kill(before, "SIGKILL");
     await waitFor("Redis has restarted", () => mesh.redis().pid !== before);
-    await submitter.acknowledges(50);
-    await redisConnected(mesh, true);
-    await submitter.acknowledges(50);
+    await submitter.waitForAcknowledgements(50);
+    await waitForRedisState(mesh, true);
+    await submitter.waitForAcknowledgements(50);
 
     const acknowledged = await submitter.stop();
     expect(submitter.rejections).toEqual([]);
@@ -113,8 +113,15 @@ describe("the Redis that up starts", { timeout: 90_000 }, () => {
 
   test("can lose its data folder with a large backlog, and every task still runs", async () => {
     await mesh.http.expectOk("POST", "/queues/deleted/pause");
-    const ids = await submitLoad(mesh.http, { count: PENDING, queue: "deleted", type: "process" });
-    await waitFor("all tasks are pending", async () => (await mesh.http.counts()).pending === PENDING);
+    const ids = await submitLoad(mesh.http, {
+      count: PENDING_COUNT,
+      queue: "deleted",
+      type: "process",
+    });
+    await waitFor(
+      "all tasks are pending",
+      async () => (await mesh.http.counts()).pending === PENDING_COUNT,
+    );
     const before = mesh.redis().pid;
 
     // Deleted files remain open in the running process, so kill it too.
@@ -124,9 +131,12 @@ describe("the Redis that up starts", { timeout: 90_000 }, () => {
     const killedAtMs = performance.now();
     await waitFor("Redis has restarted", () => mesh.redis().pid !== before);
     const startedAtMs = performance.now();
-    await waitFor("the queue in Redis is rebuilt", async () => (await mesh.http.counts()).pending === PENDING);
+    await waitFor(
+      "the queue in Redis is rebuilt",
+      async () => (await mesh.http.counts()).pending === PENDING_COUNT,
+    );
     const [downMs, rebuildMs] = [startedAtMs - killedAtMs, performance.now() - startedAtMs];
-    const text = `another Redis after ${downMs.toFixed()} ms, ${PENDING} tasks in it after ${rebuildMs.toFixed()} ms`;
+    const text = `another Redis after ${downMs.toFixed()} ms, ${PENDING_COUNT} tasks in it after ${rebuildMs.toFixed()} ms`;
     if (process.env["PENDING_TASKS"] !== undefined) process.stdout.write(`${text}\n`);
 
     await mesh.http.expectOk("POST", "/queues/deleted/resume");
@@ -165,14 +175,14 @@ describe("an external Redis at REDIS_URL", { timeout: 90_000 }, () => {
 
   test("can be unavailable for a while, with no submission rejected and every task completed", async () => {
     const submitter = new SteadySubmitter(mesh, "redis-away");
-    await submitter.acknowledges(50);
+    await submitter.waitForAcknowledgements(50);
 
     await redis.kill();
-    await redisConnected(mesh, false);
-    await submitter.acknowledges(200);
+    await waitForRedisState(mesh, false);
+    await submitter.waitForAcknowledgements(200);
     await redis.restart();
-    await redisConnected(mesh, true);
-    await submitter.acknowledges(50);
+    await waitForRedisState(mesh, true);
+    await submitter.waitForAcknowledgements(50);
 
     const acknowledged = await submitter.stop();
     expect(submitter.rejections).toEqual([]);

@@ -7,7 +7,7 @@ import {
   buildCli,
   cli,
   cliEntry,
-  type Ended,
+  type ProcessResult,
   isRunning,
   plainEnvironment,
   startCli,
@@ -24,29 +24,29 @@ interface Report {
 }
 
 /** Scenarios create their folders here, so that leftovers can be detected. */
-const temporary = mkdtempSync(path.join(tmpdir(), "taskmesh-scenarios-"));
-const env = { TMPDIR: temporary };
+const tempFolder = mkdtempSync(path.join(tmpdir(), "taskmesh-scenarios-"));
+const env = { TMPDIR: tempFolder };
 
 beforeAll(() => buildCli(), 120_000);
-afterAll(() => rmSync(temporary, { recursive: true, force: true }));
-afterEach(() => expect(readdirSync(temporary)).toEqual([]));
+afterAll(() => rmSync(tempFolder, { recursive: true, force: true }));
+afterEach(() => expect(readdirSync(tempFolder)).toEqual([]));
 
-function reportOf({ code, stdout, stderr }: Ended): Report {
+function reportOf({ code, stdout, stderr }: ProcessResult): Report {
   if (code !== 0) throw new Error(`exit code ${String(code)}: ${stderr}${stdout}`);
   return JSON.parse(stdout) as Report;
 }
 
 describe("taskmesh scenario", { timeout: 120_000 }, () => {
   test("kill-worker reports how quickly a killed node's tasks are reassigned", async () => {
-    const ended = await cli(["scenario", "kill-worker", "--tasks", "12", "--json"], env);
+    const result = await cli(["scenario", "kill-worker", "--tasks", "12", "--json"], env);
 
-    const { scenario, held, figures, promises } = reportOf(ended);
+    const { scenario, held, figures, promises } = reportOf(result);
     expect([scenario, held]).toEqual(["kill-worker", true]);
     expect(figures).toMatchObject({ tasks: 12, lostTasks: expect.any(Number) as number });
     expect(figures["lostTasks"]).toBeGreaterThan(0);
     expect(figures["redistributedMaxMs"]).toBeGreaterThan(0);
     expect(promises.length).toBeGreaterThan(2);
-    expect(ended.stderr).toMatch(/kill -9 n\d, which runs \d+ of them/);
+    expect(result.stderr).toMatch(/kill -9 n\d, which runs \d+ of them/);
   });
 
   test("freeze-worker shows that only a freeze longer than the lease moves tasks", async () => {
@@ -57,9 +57,9 @@ describe("taskmesh scenario", { timeout: 120_000 }, () => {
   });
 
   test("partition also passes with TLS and tokens", async () => {
-    const ended = await cli(["scenario", "partition", "--secured", "--for", "2s", "--json"], env);
+    const result = await cli(["scenario", "partition", "--secured", "--for", "2s", "--json"], env);
 
-    const { held, promises } = reportOf(ended);
+    const { held, promises } = reportOf(result);
     expect([held, promises.filter((one) => !one.held)]).toEqual([true, []]);
   });
 
@@ -112,18 +112,18 @@ describe("taskmesh scenario", { timeout: 120_000 }, () => {
 
   test("stops all its child processes on SIGINT", async () => {
     const child = startCli(["scenario", "kill-worker", "--task-ms", "60000", "--json"], env);
-    let story = "";
-    child.stderr?.on("data", (chunk: Buffer) => (story += chunk.toString()));
+    let output = "";
+    child.stderr?.on("data", (chunk: Buffer) => (output += chunk.toString()));
     const code = new Promise<number | null>((resolve) => child.once("close", resolve));
-    await waitFor("a node is killed", () => story.includes("kill -9"), 90_000);
-    const family = descendantsOf(child.pid ?? 0).map(({ pid }) => pid);
-    expect(family.length).toBeGreaterThan(3);
+    await waitFor("a node is killed", () => output.includes("kill -9"), 90_000);
+    const descendants = descendantsOf(child.pid ?? 0).map(({ pid }) => pid);
+    expect(descendants.length).toBeGreaterThan(3);
 
     child.kill("SIGINT");
 
     expect(await code).toBe(1);
-    expect(story).toContain("taskmesh: stopped before the scenario was over");
-    expect(family.filter(isRunning)).toEqual([]);
+    expect(output).toContain("taskmesh: stopped before the scenario was over");
+    expect(descendants.filter(isRunning)).toEqual([]);
   });
 
   test.each([

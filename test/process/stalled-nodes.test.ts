@@ -28,7 +28,7 @@ const stallsOf = async (id: string) => {
 
 describe("a node that is frozen for longer than the lease", { timeout: 60_000 }, () => {
   test("is unreachable, loses its tasks when the lease expires, then aborts them and counts the stall", async () => {
-    await mesh.whole();
+    await mesh.waitUntilHealthy();
     const leader = await mesh.leaderId();
     const tasks = await Promise.all(
       Array.from({ length: 9 }, () => mesh.http.submit({ type: "hold", data: { ms: 5_000 } })),
@@ -37,7 +37,11 @@ describe("a node that is frozen for longer than the lease", { timeout: 60_000 },
       tasks
         .map(({ id }) => id)
         .filter((id) => journal.of(id, "started").some((line) => line.pid === pid));
-    const { follower, pid, its } = await waitFor("a follower runs some of the tasks", () =>
+    const {
+      follower,
+      pid,
+      its: taskIds,
+    } = await waitFor("a follower runs some of the tasks", () =>
       mesh.nodeIds
         .filter((id) => id !== leader)
         .map((id) => ({ follower: id, pid: mesh.nodePid(id) }))
@@ -49,15 +53,18 @@ describe("a node that is frozen for longer than the lease", { timeout: 60_000 },
 
     process.kill(pid, "SIGSTOP");
     await waitFor("the follower is unreachable", async () => (await reachability()) === "none");
-    for (const id of its) {
+    for (const id of taskIds) {
       await waitFor("another node starts the task", () => journal.of(id, "started").length > 1);
     }
     process.kill(pid, "SIGCONT");
 
-    await waitFor("the follower is reachable again", async () => (await reachability()) === "direct");
-    for (const id of its) {
-      const [taken] = (await mesh.http.ended(id)).history;
-      expect(["lapsed", "lost"]).toContain(taken?.outcome);
+    await waitFor(
+      "the follower is reachable again",
+      async () => (await reachability()) === "direct",
+    );
+    for (const id of taskIds) {
+      const [firstAttempt] = (await mesh.http.waitUntilFinished(id)).history;
+      expect(["lapsed", "lost"]).toContain(firstAttempt?.outcome);
       expect(journal.of(id, "aborted").map((line) => line.pid)).toContain(pid);
     }
     const { stalls, longestStallMs } = await waitFor("the stall is counted", async () => {

@@ -28,16 +28,16 @@ async function attach(name: string, types: readonly string[]): Promise<ExternalW
   return worker;
 }
 
-const read = async (path: string): Promise<string> =>
+const getText = async (path: string): Promise<string> =>
   JSON.stringify((await mesh.http.call("GET", path)).body);
-const explained = (id: string, code: string): Promise<unknown> =>
+const waitForExplanation = (id: string, code: string): Promise<unknown> =>
   waitFor(
     `the task's explanation includes ${code}`,
-    async () => (await read(`/tasks/${id}/why`)).includes(`"${code}"`),
+    async () => (await getText(`/tasks/${id}/why`)).includes(`"${code}"`),
     30_000,
   );
 
-function measured(line: string): Promise<unknown> {
+function waitForMetric(line: string): Promise<unknown> {
   return waitFor(line, async () => {
     const groups = await mesh.http.expectOk<{ targets: [string] }[]>("GET", "/metrics/targets");
     const texts = await Promise.all(
@@ -49,13 +49,13 @@ function measured(line: string): Promise<unknown> {
 
 test("a worker takes tasks again once its handler stops blocking", async () => {
   await attach("slow", ["block", "hold"]);
-  await mesh.http.ended(
+  await mesh.http.waitUntilFinished(
     (await mesh.http.submit({ type: "block", data: { ms: 2 * STUCK_AFTER_MS } })).id,
   );
 
   const { id } = await mesh.http.submit({ type: "hold", data: { ms: 1 } });
 
-  expect((await mesh.http.ended(id)).status).toBe("completed");
+  expect((await mesh.http.waitUntilFinished(id)).status).toBe("completed");
 }, 120_000);
 
 test("a blocked worker returns unstarted tasks, takes no more and is reported", async () => {
@@ -63,23 +63,23 @@ test("a blocked worker returns unstarted tasks, takes no more and is reported", 
   const blocker = await mesh.http.submit({ type: "block", data: FOREVER });
   await waitFor("the handler blocks", () => journal.of(blocker.id, "started").length > 0);
   const task = { type: "hold", data: { ms: 1 }, maxAttempts: 1 };
-  const timed = await mesh.http.submit({ ...task, timeoutMs: 50 });
+  const withTimeout = await mesh.http.submit({ ...task, timeoutMs: 50 });
   const later = await Promise.all(Array.from({ length: 40 }, () => mesh.http.submit(task)));
 
-  await explained(blocker.id, "worker_stuck");
+  await waitForExplanation(blocker.id, "worker_stuck");
   await waitFor(
     "the unstarted task is pending again",
-    async () => (await mesh.http.task(timed.id)).status === "pending",
+    async () => (await mesh.http.task(withTimeout.id)).status === "pending",
   );
-  await explained(timed.id, "worker_stuck");
-  await measured("taskmesh_workers_stuck 1");
+  await waitForExplanation(withTimeout.id, "worker_stuck");
+  await waitForMetric("taskmesh_workers_stuck 1");
   await waitFor("health names the stuck worker", async () =>
-    (await read("/health")).includes(`worker ${stuck.id}: the event loop`),
+    (await getText("/health")).includes(`worker ${stuck.id}: the event loop`),
   );
 
   await attach("idle", ["hold"]);
   for (const { id } of later) {
-    const { status, history } = await mesh.http.ended(id);
+    const { status, history } = await mesh.http.waitUntilFinished(id);
     expect(status).toBe("completed");
     expect(history.filter(({ workerId }) => workerId === stuck.id).length).toBeLessThan(2);
     expect(journal.of(id, "started")).toHaveLength(1);
@@ -93,14 +93,14 @@ test("a frozen worker is reported as silent, not stuck, and keeps its task", asy
   const { id } = await mesh.http.submit({ type: "hold", data: FOREVER });
   await waitFor("the task runs", () => journal.of(id, "started").length > 0);
   const releaseInMs = async (): Promise<number | undefined> => {
-    type Listed = { workers: { id: string; releaseInMs?: number }[] };
-    const listed = await mesh.http.expectOk<Listed>("GET", "/workers");
+    type WorkerList = { workers: { id: string; releaseInMs?: number }[] };
+    const listed = await mesh.http.expectOk<WorkerList>("GET", "/workers");
     return listed.workers.find((one) => one.id === frozen.id)?.releaseInMs;
   };
 
   frozen.signal("SIGSTOP");
-  await explained(id, "worker_silent");
-  await measured("taskmesh_workers_silent 1");
+  await waitForExplanation(id, "worker_silent");
+  await waitForMetric("taskmesh_workers_silent 1");
   await waitFor(
     "the worker has been frozen for over 3 s",
     async () => ((await releaseInMs()) ?? Infinity) < 34_000,

@@ -6,7 +6,7 @@ import { fileURLToPath } from "node:url";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { TaskView } from "../support/mesh-http.js";
 import { MeshProcess } from "../support/mesh-process.js";
-import { drawn, OtlpReceiver, type ReceivedSpan } from "../support/otlp-receiver.js";
+import { renderTree, OtlpReceiver, type ReceivedSpan } from "../support/otlp-receiver.js";
 import { waitFor } from "../support/wait-for.js";
 
 const handlers = fileURLToPath(new URL("../support/traced-handlers.mjs", import.meta.url));
@@ -30,7 +30,7 @@ afterAll(async () => {
 }, 60_000);
 
 /** Spans that belong to the same log entry may start in any order. */
-const inTrace = (name: string): ReceivedSpan[] =>
+const spansNamed = (name: string): ReceivedSpan[] =>
   receiver.of(CLIENT.traceId).filter((span) => span.name === name);
 
 test("a task whose node is killed has one trace, with the lost attempt and the next", async () => {
@@ -42,7 +42,7 @@ test("a task whose node is killed has one trace, with the lost attempt and the n
   const { id } = submitted;
   const lost = await waitFor("the task runs, and Redis shows it", async () => {
     const found = await mesh.http.task(id);
-    return found.status === "running" && inTrace("redis apply").length > 0 && found;
+    return found.status === "running" && spansNamed("redis apply").length > 0 && found;
   });
   // Otherwise the next attempt would be the first run, which never returns.
   await waitFor("the handler has started", () => existsSync(path.join(folder, `${id}.first`)));
@@ -53,12 +53,12 @@ test("a task whose node is killed has one trace, with the lost attempt and the n
     return found.status === "completed" && found;
   });
   await waitFor("the last span has arrived", () =>
-    inTrace("redis apply").some(({ attributes }) =>
+    spansNamed("redis apply").some(({ attributes }) =>
       String(attributes["taskmesh.commands"]).includes("finish"),
     ),
   );
 
-  const [send, ...others] = inTrace("send default");
+  const [send, ...others] = spansNamed("send default");
   expect(others).toEqual([]);
   expect(send).toMatchObject({ parentSpanId: CLIENT.spanId, kind: 4, instance: "gateway" });
   expect(send?.attributes).toMatchObject({
@@ -67,7 +67,7 @@ test("a task whose node is killed has one trace, with the lost attempt and the n
     "messaging.message.id": id,
   });
   const attempts = await waitFor("the spans of both attempts have arrived", () => {
-    const found = inTrace("process default");
+    const found = spansNamed("process default");
     return found.length >= 2 && found;
   });
   expect(attempts.map(({ attributes, links, isError }) => [attributes, links, isError])).toEqual([
@@ -91,13 +91,13 @@ test("a task whose node is killed has one trace, with the lost attempt and the n
     ],
   ]);
   const [card] = await waitFor("the handler's own span has arrived", () => {
-    const found = inTrace("charge card");
+    const found = spansNamed("charge card");
     return found.length > 0 && found;
   });
   expect(done.result).toEqual({
     traceparent: `00-${CLIENT.traceId}-${card?.spanId ?? ""}-01`,
   });
-  const tree = drawn(receiver.of(CLIENT.traceId), ({ name }) => name);
+  const tree = renderTree(receiver.of(CLIENT.traceId), ({ name }) => name);
   expect(tree[0]).toBe("send default");
   expect(tree.slice(tree.lastIndexOf("  process default")).slice(0, 3)).toEqual([
     "  process default",

@@ -62,13 +62,13 @@ describe("a new user's first calls", () => {
 
 describe("stopping up", () => {
   test("Ctrl+C leaves no process, lock or port in use", async () => {
-    const family = mesh.family();
-    expect(family.length).toBeGreaterThanOrEqual(5);
+    const descendants = mesh.descendants();
+    expect(descendants.length).toBeGreaterThanOrEqual(5);
 
     const { code } = await mesh.signal("SIGINT");
 
     expect(code).toBe(0);
-    expect(family.filter(({ pid }) => isRunning(pid))).toEqual([]);
+    expect(descendants.filter(({ pid }) => isRunning(pid))).toEqual([]);
     expect(mesh.locks()).toEqual([]);
     expect(await Promise.all(mesh.ports.map(isFree))).toEqual([true, true, true, true]);
   });
@@ -78,16 +78,19 @@ describe("stopping up", () => {
 
     expect(await mesh.http.task(helloId)).toMatchObject({ status: "completed" });
     const { id } = await mesh.http.submit({ type: "process", data: "again" });
-    expect(await mesh.http.ended(id)).toMatchObject({ status: "completed" });
+    expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ status: "completed" });
   });
 
   test("kill -9 of up leaves no child behind", async () => {
-    const family = mesh.family();
-    expect(family.length).toBeGreaterThanOrEqual(5);
+    const descendants = mesh.descendants();
+    expect(descendants.length).toBeGreaterThanOrEqual(5);
 
     await mesh.signal("SIGKILL");
 
-    await waitFor("all child processes have exited", () => !family.some(({ pid }) => isRunning(pid)));
+    await waitFor(
+      "all child processes have exited",
+      () => !descendants.some(({ pid }) => isRunning(pid)),
+    );
   });
 
   test("a restart after kill -9 keeps acknowledged tasks", async () => {
@@ -95,6 +98,6 @@ describe("stopping up", () => {
 
     expect(await mesh.http.task(helloId)).toMatchObject({ status: "completed" });
     const { id } = await mesh.http.submit({ type: "process", data: "after the kill" });
-    expect(await mesh.http.ended(id)).toMatchObject({ status: "completed" });
+    expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ status: "completed" });
   });
 });

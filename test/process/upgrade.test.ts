@@ -13,7 +13,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { type ChildProcess, spawn } from "node:child_process";
 import { afterEach, beforeAll, beforeEach, expect, test } from "vitest";
-import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
+import { SUPPORTED_VERSION } from "../../src/queue/state/mesh-version.js";
 import { buildCli, packageRoot, plainEnvironment } from "../cli/built-cli.js";
 import { freePorts } from "../support/free-ports.js";
 import { RedisServer } from "../support/redis-server.js";
@@ -22,7 +22,7 @@ import { waitFor } from "../support/wait-for.js";
 
 const WAIT_LIMIT_MS = 60_000;
 const IDS = ["n1", "n2", "n3"];
-const NEXT = SPOKEN_VERSION + 1;
+const NEXT_VERSION = SUPPORTED_VERSION + 1;
 
 let folder: string;
 let redis: RedisServer;
@@ -30,7 +30,7 @@ let http: MeshHttp;
 let environment: NodeJS.ProcessEnv;
 let ports: readonly number[];
 let laterRelease: string;
-const children = new Map<string, { readonly child: ChildProcess; said: string }>();
+const children = new Map<string, { readonly child: ChildProcess; output: string }>();
 
 beforeAll(() => buildCli(), 120_000);
 beforeEach(async () => {
@@ -46,12 +46,12 @@ beforeEach(async () => {
   laterRelease = buildLaterRelease();
 });
 afterEach(async () => {
-  await Promise.all([...children.keys()].map((name) => end(name)));
+  await Promise.all([...children.keys()].map((name) => stop(name)));
   await redis.stop();
   rmSync(folder, { recursive: true, force: true });
 }, WAIT_LIMIT_MS);
 
-/** Copies this build to its own folder and increments SPOKEN_VERSION. */
+/** Copies this build to its own folder and increments SUPPORTED_VERSION. */
 function buildLaterRelease(): string {
   const root = path.join(folder, "later");
   cpSync(path.join(packageRoot, "dist"), path.join(root, "dist"), { recursive: true });
@@ -60,13 +60,13 @@ function buildLaterRelease(): string {
   }
   const chunks = path.join(root, "dist/chunks");
   const files = readdirSync(chunks).filter((name) => name.endsWith(".js"));
-  const counted = files.filter((name) => {
+  const patchedFiles = files.filter((name) => {
     const text = readFileSync(path.join(chunks, name), "utf8");
-    const later = text.replace(/SPOKEN_VERSION = \d+/, `SPOKEN_VERSION = ${NEXT}`);
-    if (later !== text) writeFileSync(path.join(chunks, name), later);
-    return later !== text;
+    const patched = text.replace(/SUPPORTED_VERSION = \d+/, `SUPPORTED_VERSION = ${NEXT_VERSION}`);
+    if (patched !== text) writeFileSync(path.join(chunks, name), patched);
+    return patched !== text;
   });
-  expect(counted).not.toEqual([]);
+  expect(patchedFiles).not.toEqual([]);
   return root;
 }
 
@@ -76,9 +76,9 @@ function start(name: string, release: string, args: readonly string[]): void {
     env: environment,
     stdio: ["ignore", "pipe", "pipe"],
   });
-  const entry = { child, said: "" };
+  const entry = { child, output: "" };
   for (const stream of [child.stdout, child.stderr]) {
-    stream.on("data", (bytes: Buffer) => (entry.said += bytes.toString()));
+    stream.on("data", (bytes: Buffer) => (entry.output += bytes.toString()));
   }
   children.set(name, entry);
 }
@@ -88,7 +88,7 @@ function startNode(id: string, release: string): void {
   start(id, release, ["node", "--id", id, "--port", port]);
 }
 
-async function end(name: string): Promise<void> {
+async function stop(name: string): Promise<void> {
   const child = children.get(name)?.child;
   children.delete(name);
   if (child === undefined || child.exitCode !== null) return;
@@ -97,7 +97,7 @@ async function end(name: string): Promise<void> {
   await exited;
 }
 
-const whole = (): Promise<unknown> =>
+const waitForAllNodes = (): Promise<unknown> =>
   waitFor(
     "three nodes are active",
     async () => {
@@ -107,7 +107,7 @@ const whole = (): Promise<unknown> =>
     WAIT_LIMIT_MS,
   );
 
-const versionNow = async (): Promise<number> =>
+const meshVersion = async (): Promise<number> =>
   (await http.expectOk<{ readonly version: number }>("GET", "/cluster")).version;
 
 test(
@@ -116,28 +116,36 @@ test(
   async () => {
     for (const id of IDS) startNode(id, packageRoot);
     start("gateway", packageRoot, ["gateway"]);
-    await whole();
-    await waitFor("the mesh version is that of this release", async () => (await versionNow()) === SPOKEN_VERSION);
+    await waitForAllNodes();
+    await waitFor(
+      "the mesh version is that of this release",
+      async () => (await meshVersion()) === SUPPORTED_VERSION,
+    );
     for (const id of IDS) {
-      expect(await versionNow()).toBe(SPOKEN_VERSION);
-      await end(id);
+      expect(await meshVersion()).toBe(SUPPORTED_VERSION);
+      await stop(id);
       startNode(id, laterRelease);
-      await whole();
+      await waitForAllNodes();
       const { id: task } = await http.submit({ type: "process", data: id });
-      expect((await http.ended(task)).status).toBe("completed");
+      expect((await http.waitUntilFinished(task)).status).toBe("completed");
     }
-    await waitFor("the mesh version is that of the later release", async () => (await versionNow()) === NEXT);
+    await waitFor(
+      "the mesh version is that of the later release",
+      async () => (await meshVersion()) === NEXT_VERSION,
+    );
 
-    await end("n1");
+    await stop("n1");
     startNode("n1", packageRoot);
 
     await waitFor(
       "the old release logs the highest version that it supports",
       () =>
-        children.get("n1")?.said.includes(`this release supports up to version ${SPOKEN_VERSION}`),
+        children
+          .get("n1")
+          ?.output.includes(`this release supports up to version ${SUPPORTED_VERSION}`),
       WAIT_LIMIT_MS,
     );
     await waitFor("the old release has exited", () => children.get("n1")?.child.exitCode === 1);
-    expect(await versionNow()).toBe(NEXT);
+    expect(await meshVersion()).toBe(NEXT_VERSION);
   },
 );

@@ -22,30 +22,34 @@ afterAll(async () => {
 }, 60_000);
 
 /** Returns the distinct results of enough tasks to reach every node. */
-async function answers(type: string): Promise<ReadonlySet<unknown>> {
+async function distinctResults(type: string): Promise<ReadonlySet<unknown>> {
   const tasks = await Promise.all(Array.from({ length: 12 }, () => mesh.http.submit({ type })));
-  const ended = await Promise.all(tasks.map(({ id }) => mesh.http.ended(id)));
+  const ended = await Promise.all(tasks.map(({ id }) => mesh.http.waitUntilFinished(id)));
   return new Set(ended.map(({ result }) => result));
 }
 
 test("every node reloads a changed import without restarting", async () => {
-  await mesh.whole();
+  await mesh.waitUntilHealthy();
   const pids = mesh.nodeIds.map((id) => mesh.nodePid(id));
-  expect(await answers("which")).toEqual(new Set(["first"]));
+  expect(await distinctResults("which")).toEqual(new Set(["first"]));
 
   write("name.ts", "export const name: string = ;");
-  await waitFor("up reports the failed reload", () => mesh.said().includes("the nodes keep the previous handlers"));
-  expect(mesh.said()).toContain(`${path.join(folder, "name.ts")}:1`);
-  expect(await answers("which")).toEqual(new Set(["first"]));
+  await waitFor("up reports the failed reload", () =>
+    mesh.stderr().includes("the nodes keep the previous handlers"),
+  );
+  expect(mesh.stderr()).toContain(`${path.join(folder, "name.ts")}:1`);
+  expect(await distinctResults("which")).toEqual(new Set(["first"]));
 
-  const more = "export default { which: () => name, more: () => 1 };";
-  write("handlers.ts", `import { name } from "./name.ts";\n${more}`);
+  const newExports = "export default { which: () => name, more: () => 1 };";
+  write("handlers.ts", `import { name } from "./name.ts";\n${newExports}`);
   write("name.ts", 'export const name: string = "second";');
-  await waitFor("every node has reloaded the handlers", () => mesh.said().includes("reloaded the handlers on every node"));
+  await waitFor("every node has reloaded the handlers", () =>
+    mesh.stderr().includes("reloaded the handlers on every node"),
+  );
   await waitFor("every node returns the new result", async () => {
-    const given = await answers("which");
-    return given.size === 1 && given.has("second");
+    const results = await distinctResults("which");
+    return results.size === 1 && results.has("second");
   });
-  expect(await answers("more")).toEqual(new Set([1]));
+  expect(await distinctResults("more")).toEqual(new Set([1]));
   expect(mesh.nodeIds.map((id) => mesh.nodePid(id))).toEqual(pids);
 }, 60_000);

@@ -11,7 +11,7 @@ import {
   type TestContext,
 } from "vitest";
 import { inquire } from "../../src/node/api/workers/presence-service.js";
-import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
+import { SUPPORTED_VERSION } from "../../src/queue/state/mesh-version.js";
 import { PROCESS_EXITED } from "../../src/queue/task/attempt-ending.js";
 import { ClientPool } from "../../src/rpc/transport/client-pool.js";
 import { Driver } from "../conformance/driver.js";
@@ -19,7 +19,13 @@ import { MeshProcess } from "../support/mesh-process.js";
 import { type BalancerLimits, TcpBalancer } from "../support/tcp-balancer.js";
 import { waitFor } from "../support/wait-for.js";
 import { WorkerLink } from "../support/worker-link.js";
-import { documented, isInstalled, nginxWith, type ProxyProgram, RealProxy } from "./real-proxy.js";
+import {
+  documentedConfig,
+  isInstalled,
+  nginxConfig,
+  type ProxyProgram,
+  RealProxy,
+} from "./real-proxy.js";
 
 const MIB = 1_048_576;
 const HOUR_MS = 3_600_000;
@@ -32,14 +38,14 @@ interface Work {
 
 let mesh: MeshProcess;
 let command: readonly string[];
-let applications = 0;
-const nodes = new ClientPool();
+let applicationCount = 0;
+const nodeClients = new ClientPool();
 
 class Application extends Driver {
-  static async behind({ address }: { readonly address: string }): Promise<Application> {
+  static async startBehind({ address }: { readonly address: string }): Promise<Application> {
     const firewall = await WorkerLink.start();
     firewall.allowedAddress = address;
-    const type = `type${(applications += 1)}`;
+    const type = `type${(applicationCount += 1)}`;
     const application = new Application(command, address, type, firewall.environment);
     onTestFinished(() => {
       application.close();
@@ -59,14 +65,14 @@ class Application extends Driver {
   /**
    * Submits tasks and checks their results. They have one attempt each, so this fails if any is interrupted.
    */
-  async completes(work: Work, count = 1, dataBytes = 0): Promise<void> {
+  async expectCompletion(work: Work, count = 1, dataBytes = 0): Promise<void> {
     const ids = await this.start(work, count, dataBytes);
     expect(new Set(ids).size).toBe(count);
     for (const id of ids) expect(await this.call("result", id)).toBe(work.resultBytes ?? 0);
   }
 
   /** Returns once the task is running and the witnesses would detect a crash of its worker. */
-  async runsLongTask(): Promise<string> {
+  async startLongTask(): Promise<string> {
     const [id = ""] = await this.start({ runMs: HOUR_MS });
     await waitFor("a witness sees the worker", async () => {
       const { workerId } = await mesh.http.task(id);
@@ -74,12 +80,12 @@ class Application extends Driver {
     });
     // A witness counts a closed connection as a crash only after the second ping, which follows the first
     // response.
-    await this.completes({ runMs: 300 });
+    await this.expectCompletion({ runMs: 300 });
     return id;
   }
 
   async expectUninterrupted(id: string): Promise<void> {
-    await this.completes({});
+    await this.expectCompletion({});
     expect(await this.call("aborts")).toEqual([]);
     expect(await mesh.http.task(id)).toMatchObject({ status: "running", history: [] });
   }
@@ -87,19 +93,21 @@ class Application extends Driver {
 
 async function isWitnessed(workerId: string): Promise<boolean> {
   const results = await Promise.all(
-    mesh.ports.slice(1).map((port) => inquire(nodes.at(`127.0.0.1:${port}`), [workerId], 5_000)),
+    mesh.ports
+      .slice(1)
+      .map((port) => inquire(nodeClients.at(`127.0.0.1:${port}`), [workerId], 5_000)),
   );
   return results.some((one) => one.kind === "answered" && one.testimonies.get(workerId)?.present);
 }
 
-async function proxy(context: TestContext, program: ProxyProgram, configuration: string) {
+async function startProxy(context: TestContext, program: ProxyProgram, configuration: string) {
   if (!isInstalled(program)) context.skip(`${program} is not installed`);
   const started = await RealProxy.start(program, configuration, mesh.ports.slice(1));
   onTestFinished(() => started.stop());
   return started;
 }
 
-async function balancer(limits?: BalancerLimits): Promise<TcpBalancer> {
+async function startBalancer(limits?: BalancerLimits): Promise<TcpBalancer> {
   const started = await TcpBalancer.start(mesh.ports.slice(1), limits);
   onTestFinished(() => started.stop());
   return started;
@@ -109,7 +117,7 @@ async function balancer(limits?: BalancerLimits): Promise<TcpBalancer> {
  * Waits until crash detection, and not lease expiry, has ended the first attempt. Returns the time at which it
  * ended.
  */
-async function releasedAtMs(id: string): Promise<number> {
+async function waitForRelease(id: string): Promise<number> {
   const attempt = await waitFor(
     "the task is released",
     async () => (await mesh.http.task(id)).history[0],
@@ -124,20 +132,22 @@ export function proxyCases(application: readonly string[]): void {
   command = application;
   beforeAll(async () => {
     mesh = await MeshProcess.start();
-    await waitFor("the mesh has reached its latest version", () => mesh.http.speaks(SPOKEN_VERSION));
+    await waitFor("the mesh has reached its latest version", () =>
+      mesh.http.supportsVersion(SUPPORTED_VERSION),
+    );
   }, 180_000);
   afterAll(() => {
-    nodes.close();
+    nodeClients.close();
     return mesh.close();
   });
 
   describe("nginx on its defaults", () => {
     test("carries several times its body limit in data, steps and results", async (context) => {
-      const nginx = await proxy(context, "nginx", nginxWith());
-      const app = await Application.behind(nginx);
+      const nginx = await startProxy(context, "nginx", nginxConfig());
+      const app = await Application.startBehind(nginx);
 
-      await app.completes({ stepBytes: 200_000, resultBytes: 200_000 }, 10, 200_000);
-      await app.completes({ resultBytes: 900_000 }, 4);
+      await app.expectCompletion({ stepBytes: 200_000, resultBytes: 200_000 }, 10, 200_000);
+      await app.expectCompletion({ resultBytes: 900_000 }, 4);
 
       expect(nginx.log).toContain("client intended to send too large");
     });
@@ -145,16 +155,18 @@ export function proxyCases(application: readonly string[]): void {
     test.for(["resultBytes", "stepBytes"])(
       "fails the attempt if %s can never fit the body limit",
       async (field, context) => {
-        const app = await Application.behind(await proxy(context, "nginx", nginxWith()));
+        const app = await Application.startBehind(
+          await startProxy(context, "nginx", nginxConfig()),
+        );
         const [id] = await app.start({ [field]: MIB - 10 });
 
         await expect(app.call("result", id)).rejects.toThrow("client_max_body_size");
-        await app.completes({ resultBytes: 200_000 });
+        await app.expectCompletion({ resultBytes: 200_000 });
       },
     );
 
     test("rejects a submission that can never fit the body limit", async (context) => {
-      const app = await Application.behind(await proxy(context, "nginx", nginxWith()));
+      const app = await Application.startBehind(await startProxy(context, "nginx", nginxConfig()));
 
       await expect(app.start({}, 1, MIB - 20)).rejects.toMatchObject({
         code: "body_too_large",
@@ -166,28 +178,30 @@ export function proxyCases(application: readonly string[]): void {
   test("tasks complete behind nginx with a small body limit, a short idle timeout and frequent GOAWAY", async (context) => {
     const limits = `client_max_body_size 128k; grpc_read_timeout 2s; client_body_timeout 2s;
       keepalive_time 1s; keepalive_requests 5;`;
-    const app = await Application.behind(await proxy(context, "nginx", nginxWith(limits)));
+    const app = await Application.startBehind(
+      await startProxy(context, "nginx", nginxConfig(limits)),
+    );
 
-    await app.completes({ stepBytes: 30_000, resultBytes: 30_000 }, 40, 30_000);
-    await app.completes({ runMs: 5_000 });
+    await app.expectCompletion({ stepBytes: 30_000, resultBytes: 30_000 }, 40, 30_000);
+    await app.expectCompletion({ runMs: 5_000 });
   });
 
   test("tasks complete behind nginx if a burst of small results exceeds its body limit", async (context) => {
-    const app = await Application.behind(
-      await proxy(context, "nginx", nginxWith("client_max_body_size 8k;")),
+    const app = await Application.startBehind(
+      await startProxy(context, "nginx", nginxConfig("client_max_body_size 8k;")),
     );
 
-    await app.completes({ runMs: 200, resultBytes: 1_900 }, 30);
+    await app.expectCompletion({ runMs: 200, resultBytes: 1_900 }, 30);
   });
 
   test("submissions get past a frozen node behind nginx", async (context) => {
     // With their own round-robin upstream, submissions reach the frozen node, but never twice in a row.
     const configuration = `upstream submissions { server node1:50051; server node2:50051; server node3:50051; }
-      ${nginxWith("location /mesh.v1.TaskService/StreamSubmissions { grpc_pass grpc://submissions; }")}`;
-    const app = await Application.behind(await proxy(context, "nginx", configuration));
-    await app.completes({});
+      ${nginxConfig("location /mesh.v1.TaskService/StreamSubmissions { grpc_pass grpc://submissions; }")}`;
+    const app = await Application.startBehind(await startProxy(context, "nginx", configuration));
+    await app.expectCompletion({});
     const pid = mesh.nodePid(await mesh.followerId());
-    onTestFinished(() => mesh.whole());
+    onTestFinished(() => mesh.waitUntilHealthy());
     onTestFinished(() => void process.kill(pid, "SIGCONT"));
 
     process.kill(pid, "SIGSTOP");
@@ -200,10 +214,10 @@ export function proxyCases(application: readonly string[]): void {
   });
 
   test("tasks complete behind a balancer that limits the size and age of connections", async () => {
-    const limited = await balancer({ maxBytes: 1_500_000, maxAgeMs: 1_500 });
-    const app = await Application.behind(limited);
+    const limited = await startBalancer({ maxBytes: 1_500_000, maxAgeMs: 1_500 });
+    const app = await Application.startBehind(limited);
 
-    await app.completes({ runMs: 2_000, resultBytes: 200_000 }, 10, 200_000);
+    await app.expectCompletion({ runMs: 2_000, resultBytes: 200_000 }, 10, 200_000);
 
     expect(limited.counts.limited).toBeGreaterThan(0);
   });
@@ -211,60 +225,60 @@ export function proxyCases(application: readonly string[]): void {
   test.for(["nginx", "haproxy"] as const)(
     "%s as documented carries the largest task, and can be down for 3 s",
     async (program, context) => {
-      const front = await proxy(context, program, documented(program));
-      const app = await Application.behind(front);
-      await app.completes({ stepBytes: MIB - 10, resultBytes: MIB - 10 }, 1, MIB - 100);
-      const id = await app.runsLongTask();
+      const frontProxy = await startProxy(context, program, documentedConfig(program));
+      const app = await Application.startBehind(frontProxy);
+      await app.expectCompletion({ stepBytes: MIB - 10, resultBytes: MIB - 10 }, 1, MIB - 100);
+      const id = await app.startLongTask();
 
-      await front.restart(3_000);
+      await frontProxy.restart(3_000);
       await app.expectUninterrupted(id);
 
       app.close();
-      await releasedAtMs(id);
+      await waitForRelease(id);
     },
   );
 
   describe("a TCP balancer", () => {
     test("can restart and lose a backend without interrupting a task", async () => {
-      const front = await balancer();
-      const app = await Application.behind(front);
-      const id = await app.runsLongTask();
+      const frontProxy = await startBalancer();
+      const app = await Application.startBehind(frontProxy);
+      const id = await app.startLongTask();
 
       for (const downMs of [50, 3_000]) {
-        await front.restart(downMs);
+        await frontProxy.restart(downMs);
         await app.expectUninterrupted(id);
       }
       // A frozen supervisor does not restart the node.
       process.kill(mesh.pid, "SIGSTOP");
-      onTestFinished(() => mesh.whole());
+      onTestFinished(() => mesh.waitUntilHealthy());
       onTestFinished(() => void process.kill(mesh.pid, "SIGCONT"));
       process.kill(mesh.nodePid(await mesh.followerId()), "SIGKILL");
-      for (let draws = 0; draws < 3; draws += 1) {
-        await front.restart(50);
+      for (let restarts = 0; restarts < 3; restarts += 1) {
+        await frontProxy.restart(50);
         await app.expectUninterrupted(id);
       }
     });
 
     test("that stays down makes the worker abort before its task is released", async () => {
-      const front = await balancer();
-      const app = await Application.behind(front);
-      const id = await app.runsLongTask();
+      const frontProxy = await startBalancer();
+      const app = await Application.startBehind(frontProxy);
+      const id = await app.startLongTask();
 
-      front.stop();
+      frontProxy.stop();
 
-      const releasedMs = await releasedAtMs(id);
+      const releasedMs = await waitForRelease(id);
       const [abortedMs] = await app.call<number[]>("aborts");
       expect(abortedMs).toBeLessThan(releasedMs);
     });
   });
 
   test("a link of 2 Mbit/s carries 900 KB in each direction", async () => {
-    const link = await balancer({ bitsPerSecond: 2_000_000 });
-    const app = await Application.behind(link);
-    await app.completes({ stepBytes: 1 });
+    const link = await startBalancer({ bitsPerSecond: 2_000_000 });
+    const app = await Application.startBehind(link);
+    await app.expectCompletion({ stepBytes: 1 });
     const connections = link.counts.accepted;
 
-    await app.completes({ stepBytes: 900_000, resultBytes: 900_000 }, 1, 900_000);
+    await app.expectCompletion({ stepBytes: 900_000, resultBytes: 900_000 }, 1, 900_000);
 
     expect(link.counts.accepted).toBe(connections);
   });

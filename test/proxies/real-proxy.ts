@@ -16,13 +16,13 @@ export type ProxyProgram = "nginx" | "haproxy";
  * Returns an nginx configuration. Configurations use 50050 for the proxy's port, and `node1:50051` to
  * `node3:50051` for the nodes.
  */
-export function nginxWith(directives = ""): string {
+export function nginxConfig(directives = ""): string {
   return `upstream taskmesh { server node1:50051; server node2:50051; server node3:50051; }
     server { listen 50050 http2; ${directives} location / { grpc_pass grpc://taskmesh; } }`;
 }
 
 /** Returns the configuration from the deployment guide. */
-export function documented(program: ProxyProgram): string {
+export function documentedConfig(program: ProxyProgram): string {
   const guide = readFileSync(path.join(packageRoot, "docs/operations/deployment.md"), "utf8");
   const blocks = [...guide.matchAll(/```(\w+)\n([^`]*)```/g)];
   const block = blocks.find(
@@ -52,15 +52,18 @@ export class RealProxy {
     nodePorts: readonly number[],
   ): Promise<RealProxy> {
     const proxy = new RealProxy(program, (await freePorts(1))[0] ?? 0);
-    const own = configuration
+    const localConfig = configuration
       .replace(/:?50050/, proxy.address)
       .replaceAll(/node(\d):50051/g, (_, n: string) => `127.0.0.1:${nodePorts[Number(n) - 1]}`);
     const folders = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(
       (name) => `${name}_temp_path ${name};`,
     );
     const nginx = `daemon off; master_process off; pid nginx.pid; error_log stderr; events {}
-      http { access_log off; ${folders.join(" ")} ${own} }`;
-    writeFileSync(path.join(proxy.#folder, "proxy.conf"), program === "nginx" ? nginx : own);
+      http { access_log off; ${folders.join(" ")} ${localConfig} }`;
+    writeFileSync(
+      path.join(proxy.#folder, "proxy.conf"),
+      program === "nginx" ? nginx : localConfig,
+    );
     await proxy.#run();
     return proxy;
   }

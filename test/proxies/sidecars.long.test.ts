@@ -1,6 +1,6 @@
 // Each node advertises the port of a proxy in front of it, so a dead node's address never rejects connections.
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
+import { SUPPORTED_VERSION } from "../../src/queue/state/mesh-version.js";
 import { PROCESS_EXITED } from "../../src/queue/task/attempt-ending.js";
 import { freePorts } from "../support/free-ports.js";
 import { MeshProcess } from "../support/mesh-process.js";
@@ -11,21 +11,21 @@ let mesh: MeshProcess;
 let sidecars: TcpBalancer[];
 let ids: string[];
 
-const tasks = () => Promise.all(ids.map((id) => mesh.http.task(id)));
+const getTasks = () => Promise.all(ids.map((id) => mesh.http.task(id)));
 
 beforeAll(async () => {
-  const [own, advertised] = [await freePorts(3), await freePorts(3)];
+  const [listenPorts, advertisedPorts] = [await freePorts(3), await freePorts(3)];
   sidecars = await Promise.all(
-    own.map((port, at) => TcpBalancer.start([port], {}, advertised[at])),
+    listenPorts.map((port, index) => TcpBalancer.start([port], {}, advertisedPorts[index])),
   );
-  const nodes = { grpcPort: own[0], advertise: { port: advertised[0] } };
+  const nodes = { grpcPort: listenPorts[0], advertise: { port: advertisedPorts[0] } };
   mesh = await MeshProcess.start({ config: { nodes } });
-  await mesh.whole();
-  await waitFor("long leases are granted", () => mesh.http.speaks(SPOKEN_VERSION));
+  await mesh.waitUntilHealthy();
+  await waitFor("long leases are granted", () => mesh.http.supportsVersion(SUPPORTED_VERSION));
   const task = { type: "sleep", data: { ms: 3_600_000 } };
   ids = await Promise.all(Array.from({ length: 6 }, async () => (await mesh.http.submit(task)).id));
   await waitFor("all tasks run", async () =>
-    (await tasks()).every(({ status }) => status === "running"),
+    (await getTasks()).every(({ status }) => status === "running"),
   );
 }, 180_000);
 afterAll(async () => {
@@ -38,13 +38,14 @@ test("no task restarts when all sidecars are down for 2 s", async () => {
   await Promise.all(sidecars.map((sidecar) => sidecar.restart(2_000)));
 
   const { id } = await waitFor("a task is accepted", () => mesh.http.submit({ type: "process" }));
-  await mesh.http.ended(id);
-  await mesh.whole();
-  for (const task of await tasks()) expect(task).toMatchObject({ status: "running", history: [] });
+  await mesh.http.waitUntilFinished(id);
+  await mesh.waitUntilHealthy();
+  for (const task of await getTasks())
+    expect(task).toMatchObject({ status: "running", history: [] });
 });
 
 test("the tasks of a killed node do not wait for its lease", async ({ onTestFinished }) => {
-  const [{ id, workerId } = { id: "", workerId: "" }] = await tasks();
+  const [{ id, workerId } = { id: "", workerId: "" }] = await getTasks();
   // A frozen supervisor cannot restart the node, which would hand its tasks back.
   process.kill(mesh.pid, "SIGSTOP");
   onTestFinished(() => void process.kill(mesh.pid, "SIGCONT"));

@@ -9,21 +9,21 @@ import {
   term,
 } from "../../src/raft/index.js";
 import { Applier, SnapshotContent } from "../../src/raft/applier.js";
-import { broken, gate, Journal } from "./journal-machine.js";
+import { rejectedWith, gate, Journal } from "./journal-machine.js";
 
 /** The newest snapshot on disk. It is read in chunks of one line. */
 let onDisk: { readonly meta: SnapshotMeta; readonly data: Buffer } | undefined;
 let machine: Journal;
 let stopping: AbortController;
-let happened: string[];
-let fatal: unknown[];
+let events: string[];
+let fatalErrors: unknown[];
 
 beforeEach(() => {
   onDisk = undefined;
   machine = new Journal();
   stopping = new AbortController();
-  happened = [];
-  fatal = [];
+  events = [];
+  fatalErrors = [];
 });
 
 function putOnDisk(index: number, lines: readonly string[]): SnapshotMeta {
@@ -44,11 +44,11 @@ function createApplier(): Applier {
     stateMachine: machine,
     signal: stopping.signal,
     beforeRestore: () => {
-      happened.push("before restore");
+      events.push("before restore");
       return Promise.resolve();
     },
-    onApplied: (index) => happened.push(`applied ${index}`),
-    onFatal: (error) => fatal.push(error),
+    onApplied: (index) => events.push(`applied ${index}`),
+    onFatal: (error) => fatalErrors.push(error),
   });
 }
 
@@ -60,12 +60,12 @@ test("entries wait until the snapshot on disk is restored", async () => {
   putOnDisk(10, ["one", "two"]);
   const applier = createApplier();
   applier.apply([entry(11, "three")]);
-  expect(happened).toEqual([]);
+  expect(events).toEqual([]);
 
   applier.start();
   await applier.settled();
 
-  expect(happened).toEqual(["before restore", "applied 10", "applied 11"]);
+  expect(events).toEqual(["before restore", "applied 10", "applied 11"]);
   expect(machine.applied).toEqual(["one", "two", "three"]);
 });
 
@@ -75,7 +75,7 @@ test("a newer snapshot discards the pending snapshot and the entries that it cov
   const applier = createApplier();
   applier.restore(putOnDisk(10, ["old"]));
   applier.apply([entry(11, "covered")]);
-  await vi.waitUntil(() => machine.restoresBegun === 1);
+  await vi.waitUntil(() => machine.restoresStarted === 1);
 
   applier.restore(putOnDisk(20, ["new"]));
   applier.apply([entry(21, "newest")]);
@@ -83,7 +83,7 @@ test("a newer snapshot discards the pending snapshot and the entries that it cov
   await applier.settled();
 
   expect(machine.applied).toEqual(["new", "newest"]);
-  expect(happened).not.toContain("applied 11");
+  expect(events).not.toContain("applied 11");
 });
 
 test("a snapshot that is replaced on disk during a restore does not cause a failure", async () => {
@@ -91,7 +91,7 @@ test("a snapshot that is replaced on disk during a restore does not cause a fail
   machine.restoreGate = closed;
   const applier = createApplier();
   applier.restore(putOnDisk(10, ["old", "older"]));
-  await vi.waitUntil(() => machine.restoresBegun === 1);
+  await vi.waitUntil(() => machine.restoresStarted === 1);
   const newer = putOnDisk(20, ["new"]);
   open();
   await applier.settled();
@@ -100,20 +100,20 @@ test("a snapshot that is replaced on disk during a restore does not cause a fail
   applier.restore(newer);
   await applier.settled();
 
-  expect(fatal).toEqual([]);
+  expect(fatalErrors).toEqual([]);
   expect(machine.restored).toEqual([20]);
 });
 
 test("a failed restore is fatal", async () => {
   const failure = new Error("not a snapshot of mine");
-  machine.restoreGate = broken(failure);
+  machine.restoreGate = rejectedWith(failure);
   const applier = createApplier();
 
   applier.restore(putOnDisk(10, ["one", "two"]));
   await applier.settled();
 
-  expect(fatal).toEqual([failure]);
-  expect(happened).not.toContain("applied 10");
+  expect(fatalErrors).toEqual([failure]);
+  expect(events).not.toContain("applied 10");
 });
 
 test("nothing is applied after the node stops", async () => {
@@ -121,14 +121,14 @@ test("nothing is applied after the node stops", async () => {
   machine.restoreGate = closed;
   const applier = createApplier();
   applier.restore(putOnDisk(10, ["one"]));
-  await vi.waitUntil(() => machine.restoresBegun === 1);
+  await vi.waitUntil(() => machine.restoresStarted === 1);
 
   stopping.abort();
   open();
   await applier.settled();
 
   expect(applier.appliedIndex).toBe(0);
-  expect(happened).toEqual(["before restore"]);
+  expect(events).toEqual(["before restore"]);
 });
 
 test("reading a snapshot yields to the event loop between chunks", async () => {

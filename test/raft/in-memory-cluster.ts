@@ -17,10 +17,10 @@ import {
 } from "../../src/raft/index.js";
 import { Journal } from "./journal-machine.js";
 
-const NAMES = ["a", "b", "c"].map(nodeId);
+const NODE_IDS = ["a", "b", "c"].map(nodeId);
 export const MEMBERSHIP: Membership = {
   ...emptyMembership,
-  voters: NAMES.map((id) => ({ id, address: `host-${id}:1` })),
+  voters: NODE_IDS.map((id) => ({ id, address: `host-${id}:1` })),
 };
 
 export interface Server {
@@ -55,7 +55,7 @@ export class InMemoryCluster {
 
   static async start(options: InMemoryClusterOptions = {}): Promise<InMemoryCluster> {
     const cluster = new InMemoryCluster(await mkdtemp(path.join(tmpdir(), "raft-node-")), options);
-    for (const id of NAMES) await cluster.startServer(id);
+    for (const id of NODE_IDS) await cluster.startServer(id);
     return cluster;
   }
 
@@ -73,13 +73,13 @@ export class InMemoryCluster {
       ...(segmentBytes !== undefined && { segmentBytes }),
     });
     if (storage.identity === undefined) {
-      const membership = NAMES.includes(id) ? MEMBERSHIP : emptyMembership;
+      const membership = NODE_IDS.includes(id) ? MEMBERSHIP : emptyMembership;
       await storage.initialise({ serverId: id, meshId: "test" }, membership);
     }
-    const fatal: unknown[] = [];
+    const fatalErrors: unknown[] = [];
     const node = new RaftNode({
       id,
-      log: counted(storage, () => {
+      log: withWriteCounter(storage, () => {
         server.writes += 1;
       }),
       transport: {
@@ -93,11 +93,20 @@ export class InMemoryCluster {
       maxEntriesBytes: 64 * 1024,
       maxInflightMessages: 16,
       maxUncommittedBytes: 1024 * 1024,
-      onFatal: (error) => fatal.push(error),
+      onFatal: (error) => fatalErrors.push(error),
       ...this.#options.node,
     });
     const { applied } = machine;
-    const server: Server = { id, node, storage, machine, applied, fatal, writes: 0, sent: 0 };
+    const server: Server = {
+      id,
+      node,
+      storage,
+      machine,
+      applied,
+      fatal: fatalErrors,
+      writes: 0,
+      sent: 0,
+    };
     this.servers.set(id, server);
     node.start();
     return server;
@@ -141,7 +150,7 @@ export class InMemoryCluster {
   }
 }
 
-function counted(storage: RaftStorage, count: () => void): DurableLog {
+function withWriteCounter(storage: RaftStorage, onWrite: () => void): DurableLog {
   return {
     hardState: storage.hardState,
     membership: storage.membership,
@@ -154,7 +163,7 @@ function counted(storage: RaftStorage, count: () => void): DurableLog {
     saveSnapshot: (subject, content) => storage.saveSnapshot(subject, content),
     compact: (upTo, keepTailEntries) => storage.compact(upTo, keepTailEntries),
     write: (writes) => {
-      count();
+      onWrite();
       return storage.write(writes);
     },
   };

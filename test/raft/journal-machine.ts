@@ -14,9 +14,9 @@ export class Journal implements StateMachine {
   /** Indexes of the snapshots that it was restored from. */
   readonly restored: LogIndex[] = [];
   /** Number of restores started. */
-  restoresBegun = 0;
+  restoresStarted = 0;
   /** Number of snapshot chunks requested. */
-  chunksGiven = 0;
+  chunksRequested = 0;
   /** Each chunk of a restore or a snapshot waits for the corresponding gate. */
   restoreGate: Promise<void> = Promise.resolve();
   snapshotGate: Promise<void> = Promise.resolve();
@@ -36,7 +36,7 @@ export class Journal implements StateMachine {
   }
 
   async restore(meta: SnapshotMeta, content: AsyncIterable<Uint8Array>): Promise<void> {
-    this.restoresBegun += 1;
+    this.restoresStarted += 1;
     const chunks: Uint8Array[] = [];
     for await (const chunk of content) {
       chunks.push(chunk);
@@ -54,7 +54,7 @@ export class Journal implements StateMachine {
   snapshot(applied: LogIndex): StateSnapshot | undefined {
     if (this.snapshotFailure !== undefined) throw this.snapshotFailure;
     const index = (applied - this.snapshotLag) as LogIndex;
-    const commands = this.applied.filter((_, place) => (this.#indexes[place] ?? 0) <= index);
+    const commands = this.applied.filter((_, position) => (this.#indexes[position] ?? 0) <= index);
     return { index, content: this.#chunks(commands) };
   }
 
@@ -63,9 +63,9 @@ export class Journal implements StateMachine {
   }
 
   async *#chunks(commands: readonly string[]): AsyncGenerator<Uint8Array, void, void> {
-    for (let at = 0; at < commands.length; at += COMMANDS_PER_CHUNK) {
-      this.chunksGiven += 1;
-      yield Buffer.from(`${commands.slice(at, at + COMMANDS_PER_CHUNK).join("\n")}\n`);
+    for (let offset = 0; offset < commands.length; offset += COMMANDS_PER_CHUNK) {
+      this.chunksRequested += 1;
+      yield Buffer.from(`${commands.slice(offset, offset + COMMANDS_PER_CHUNK).join("\n")}\n`);
       await this.snapshotGate;
     }
   }
@@ -79,7 +79,7 @@ export function gate(): { readonly closed: Promise<void>; readonly open: () => v
 }
 
 /** Returns a rejected promise. */
-export function broken(error: Error): Promise<void> {
+export function rejectedWith(error: Error): Promise<void> {
   const rejected = Promise.reject(error);
   // Avoids an unhandled rejection before the promise is awaited.
   rejected.catch(() => undefined);

@@ -44,7 +44,7 @@ export class LoneFollower {
     readonly storage: RaftStorage,
     readonly node: RaftNode,
     readonly machine: Journal,
-    sent: (take: (messages: readonly Message[]) => void) => void,
+    sent: (listener: (messages: readonly Message[]) => void) => void,
   ) {
     sent((messages) => this.sent.push(...messages));
   }
@@ -67,13 +67,13 @@ export class LoneFollower {
     await this.storage.close();
   }
 
-  hearHeartbeat(): void {
+  receiveHeartbeat(): void {
     const heartbeat = { kind: "heartbeat", commit: logIndex(0), readRound: 0 } as const;
     this.node.receive([{ ...ENVELOPE, ...heartbeat }]);
   }
 
   /** Delivers an append request that also commits the entries. */
-  hearEntries(entries: readonly Entry[]): void {
+  receiveEntries(entries: readonly Entry[]): void {
     const prevIndex = (entries[0]?.index ?? 1) - 1;
     const prevLogTerm = term(prevIndex === 0 ? 0 : 1);
     const leaderCommit = entries.at(-1)?.index ?? logIndex(0);
@@ -81,23 +81,23 @@ export class LoneFollower {
     this.node.receive([{ ...ENVELOPE, kind: "append-request", ...position, entries }]);
   }
 
-  hearReadIndex(requestId: number, readIndex: number): void {
-    const answer = {
+  receiveReadIndex(requestId: number, readIndex: number): void {
+    const response = {
       kind: "read-index-response",
       requestId,
       readIndex: logIndex(readIndex),
     } as const;
-    this.node.receive([{ ...ENVELOPE, ...answer }]);
+    this.node.receive([{ ...ENVELOPE, ...response }]);
   }
 
   /** Delivers a snapshot chunk, by default the whole snapshot. */
-  hearSnapshot({ meta, data }: Snapshot, from = 0, to = data.byteLength): void {
+  receiveSnapshot({ meta, data }: Snapshot, from = 0, to = data.byteLength): void {
     const chunk = { offset: from, data: data.subarray(from, to), done: to === data.byteLength };
     this.node.receive([{ ...ENVELOPE, kind: "snapshot-chunk", meta, ...chunk }]);
   }
 
   /** Waits for the first sent message of the given kind. */
-  untilSent<Kind extends Message["kind"]>(kind: Kind): Promise<Extract<Message, { kind: Kind }>> {
+  waitForSent<Kind extends Message["kind"]>(kind: Kind): Promise<Extract<Message, { kind: Kind }>> {
     return vi.waitUntil(() =>
       this.sent.find((message): message is Extract<Message, { kind: Kind }> => {
         return message.kind === kind;
@@ -115,7 +115,7 @@ export class LoneFollower {
     const node = new RaftNode({
       id: FOLLOWER,
       log: storage,
-      transport: { send: (messages) => listeners.forEach((take) => take(messages)) },
+      transport: { send: (messages) => listeners.forEach((listener) => listener(messages)) },
       stateMachine: machine,
       // No tick fires, so only messages and disk writes drive the node.
       tickMs: 1_000_000,
@@ -123,8 +123,8 @@ export class LoneFollower {
         throw error;
       },
     });
-    const follower = new LoneFollower(folder, storage, node, machine, (take) =>
-      listeners.push(take),
+    const follower = new LoneFollower(folder, storage, node, machine, (listener) =>
+      listeners.push(listener),
     );
     onTestFinished(() => follower.stop());
     node.start();

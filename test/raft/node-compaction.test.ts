@@ -3,9 +3,9 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { type LogIndex, logIndex, nodeId } from "../../src/raft/index.js";
 import { InMemoryCluster, type Server } from "./in-memory-cluster.js";
-import { broken, gate, Journal } from "./journal-machine.js";
+import { rejectedWith, gate, Journal } from "./journal-machine.js";
 
-const WAIT_LIMIT = { timeout: 20_000, interval: 10 };
+const WAIT_OPTIONS = { timeout: 20_000, interval: 10 };
 const KEEP_ENTRIES = 50;
 const EVERY_ENTRIES = 200;
 
@@ -24,20 +24,20 @@ beforeEach(async () => {
 });
 
 afterEach(async () => {
-  for (const letGo of held.splice(0)) letGo();
+  for (const release of gateOpeners.splice(0)) release();
   const fatal = [...cluster.servers.values()].flatMap((server) => server.fatal);
   await cluster.stop();
   expect(fatal).toEqual([]);
 });
 
 /** Opens the gates after each test, even a failed one. */
-const held: (() => void)[] = [];
+const gateOpeners: (() => void)[] = [];
 
-/** Passes a closed gate to `wait` and returns the function that opens it. */
-function hold(wait: (closed: Promise<void>) => void): () => void {
+/** Passes a closed gate to `install` and returns the function that opens it. */
+function installGate(install: (closed: Promise<void>) => void): () => void {
   const { closed, open } = gate();
-  held.push(open);
-  wait(closed);
+  gateOpeners.push(open);
+  install(closed);
   return open;
 }
 
@@ -45,8 +45,8 @@ function servers(): readonly Server[] {
   return [...cluster.servers.values()];
 }
 
-function untilLed(): Promise<Server> {
-  return vi.waitFor(() => cluster.leader(), WAIT_LIMIT);
+function waitForLeader(): Promise<Server> {
+  return vi.waitFor(() => cluster.leader(), WAIT_OPTIONS);
 }
 
 /** Acknowledged commands, in order. */
@@ -64,43 +64,43 @@ async function load(leader: Server, count: number): Promise<void> {
 
 /** Commits commands until the leader has compacted the entry after `index`. */
 async function loadUntilCompactedPast(index: LogIndex): Promise<void> {
-  const leader = await untilLed();
+  const leader = await waitForLeader();
   await vi.waitFor(async () => {
     await load(leader, 20);
     expect(leader.storage.firstIndex()).toBeGreaterThan(index + 1);
-  }, WAIT_LIMIT);
+  }, WAIT_OPTIONS);
 }
 
-async function untilAllApplied(): Promise<void> {
+async function waitForAllApplied(): Promise<void> {
   await vi.waitFor(() => {
     for (const { applied } of servers()) expect(applied).toEqual(acknowledged);
-  }, WAIT_LIMIT);
+  }, WAIT_OPTIONS);
 }
 
 describe("under load", () => {
   test("every server takes snapshots and compacts its log as configured", async () => {
-    await load(await untilLed(), 2_000);
+    await load(await waitForLeader(), 2_000);
 
-    await untilAllApplied();
+    await waitForAllApplied();
     await vi.waitFor(() => {
       for (const { node, storage } of servers()) {
         expect(node.snapshotIndex).toBeGreaterThan(2_000 - 2 * EVERY_ENTRIES);
         expect(storage.firstIndex()).toBeGreaterThan(2_000 - 4 * EVERY_ENTRIES);
         expect(storage.firstIndex()).toBeLessThanOrEqual(node.lastIndex - KEEP_ENTRIES + 1);
       }
-    }, WAIT_LIMIT);
+    }, WAIT_OPTIONS);
   });
 
   test("all servers restart from snapshot and log without losing acknowledged commands", async () => {
-    await load(await untilLed(), 1_000);
-    await vi.waitUntil(() => servers().every(({ node }) => node.snapshotIndex > 0), WAIT_LIMIT);
+    await load(await waitForLeader(), 1_000);
+    await vi.waitUntil(() => servers().every(({ node }) => node.snapshotIndex > 0), WAIT_OPTIONS);
     const ids = servers().map(({ id }) => id);
     for (const id of ids) await cluster.stopServer(id);
 
     for (const id of ids) await cluster.startServer(id);
-    await load(await untilLed(), 20);
+    await load(await waitForLeader(), 20);
 
-    await untilAllApplied();
+    await waitForAllApplied();
     for (const { machine, storage } of servers()) {
       expect(machine.restored).toHaveLength(1);
       expect(storage.firstIndex()).toBeGreaterThan(1);
@@ -108,56 +108,59 @@ describe("under load", () => {
   });
 
   test("a lagging server catches up from a snapshot while the leader keeps committing", async () => {
-    await untilLed();
-    const late = cluster.follower();
-    const lastOfLate = late.node.lastIndex;
-    await cluster.stopServer(late.id);
-    await loadUntilCompactedPast(lastOfLate);
+    await waitForLeader();
+    const lagging = cluster.follower();
+    const laggingLastIndex = lagging.node.lastIndex;
+    await cluster.stopServer(lagging.id);
+    await loadUntilCompactedPast(laggingLastIndex);
 
-    const back = await cluster.startServer(late.id);
-    await load(await untilLed(), 1_000);
+    const restarted = await cluster.startServer(lagging.id);
+    await load(await waitForLeader(), 1_000);
 
-    await untilAllApplied();
-    expect(back.machine.restored.at(-1)).toBeGreaterThan(lastOfLate);
+    await waitForAllApplied();
+    expect(restarted.machine.restored.at(-1)).toBeGreaterThan(laggingLastIndex);
   });
 
   test("a server that joins with an empty disk gets a snapshot and becomes a voter", async () => {
     await loadUntilCompactedPast(logIndex(1));
-    const leader = await untilLed();
+    const leader = await waitForLeader();
     const id = nodeId("d");
     const joined = await cluster.startServer(id);
     const member = { id, address: "host-d:1" };
 
     await leader.node.changeMembership([{ kind: "add-learner", member }]);
     await load(leader, 500);
-    await untilAllApplied();
+    await waitForAllApplied();
     await leader.node.changeMembership([{ kind: "add-voter", member }]);
 
     expect(joined.machine.restored[0]).toBeGreaterThan(1);
     await leader.node.transferLeadership(id);
-    await load(await untilLed(), 20);
+    await load(await waitForLeader(), 20);
     expect(cluster.leader().id).toBe(id);
-    await untilAllApplied();
+    await waitForAllApplied();
   });
 });
 
 describe("while a state machine restores its snapshot", () => {
-  /** Restarts a follower whose restore blocks until `letGo` is called. */
-  async function restartHeldUp(): Promise<{ readonly server: Server; readonly letGo: () => void }> {
-    await load(await untilLed(), 500);
+  /** Restarts a follower whose restore blocks until `release` is called. */
+  async function restartWithBlockedRestore(): Promise<{
+    readonly server: Server;
+    readonly discard: () => void;
+  }> {
+    await load(await waitForLeader(), 500);
     const { id, node } = cluster.follower();
-    await vi.waitUntil(() => node.snapshotIndex > 0, WAIT_LIMIT);
+    await vi.waitUntil(() => node.snapshotIndex > 0, WAIT_OPTIONS);
     const machine = new Journal();
-    const letGo = hold((closed) => void (machine.restoreGate = closed));
+    const release = installGate((closed) => void (machine.restoreGate = closed));
     await cluster.stopServer(id);
     const server = await cluster.startServer(id, machine);
-    await vi.waitUntil(() => machine.restoresBegun > 0, WAIT_LIMIT);
-    return { server, letGo };
+    await vi.waitUntil(() => machine.restoresStarted > 0, WAIT_OPTIONS);
+    return { server, discard: release };
   }
 
   test("the server votes and acknowledges, so it counts towards a quorum", async () => {
-    const { server, letGo } = await restartHeldUp();
-    const before = await untilLed();
+    const { server, discard: release } = await restartWithBlockedRestore();
+    const before = await waitForLeader();
 
     // when the leader stops, so that its successor needs this server's vote and acknowledgements
     await cluster.stopServer(before.id);
@@ -166,26 +169,26 @@ describe("while a state machine restores its snapshot", () => {
       // The restoring server may win the election, and then transfers leadership.
       expect(leader.id).not.toBe(server.id);
       return leader;
-    }, WAIT_LIMIT);
+    }, WAIT_OPTIONS);
     await load(after, 200);
 
     // then it did all of that without applying anything
-    expect(server.machine.restoresBegun).toBe(1);
+    expect(server.machine.restoresStarted).toBe(1);
     expect(server.node.appliedIndex).toBe(0);
-    letGo();
+    release();
     await cluster.startServer(before.id);
-    await untilAllApplied();
+    await waitForAllApplied();
   });
 
   test("a read on that server waits for the restore", async () => {
-    const { server, letGo } = await restartHeldUp();
+    const { server, discard: release } = await restartWithBlockedRestore();
     const { node, machine } = server;
-    await node.whenLed();
+    await node.waitForLeader();
     const index = node.readIndex();
-    await load(await untilLed(), 100);
+    await load(await waitForLeader(), 100);
     expect(machine.applied).toEqual([]);
 
-    letGo();
+    release();
 
     expect(await index).toBeLessThanOrEqual(node.appliedIndex);
     expect(machine.applied.length).toBeGreaterThanOrEqual(500);
@@ -194,97 +197,100 @@ describe("while a state machine restores its snapshot", () => {
 
 describe("while a snapshot is taken", () => {
   test("commits continue, and the snapshot reflects the index at which it started", async () => {
-    const leader = await untilLed();
+    const leader = await waitForLeader();
     await load(leader, 100);
-    const letGo = hold((closed) => void (leader.machine.snapshotGate = closed));
-    const begunAt = leader.node.appliedIndex;
+    const release = installGate((closed) => void (leader.machine.snapshotGate = closed));
+    const startIndex = leader.node.appliedIndex;
 
-    const taken = leader.node.takeSnapshot();
+    const snapshot = leader.node.takeSnapshot();
     await load(leader, 100);
     expect(leader.node.snapshotIndex).toBe(0);
-    letGo();
+    release();
 
-    expect((await taken)?.index).toBe(begunAt);
-    expect(leader.node.snapshotIndex).toBe(begunAt);
+    expect((await snapshot)?.index).toBe(startIndex);
+    expect(leader.node.snapshotIndex).toBe(startIndex);
     await cluster.stopServer(leader.id);
     await cluster.startServer(leader.id);
-    await untilAllApplied();
+    await waitForAllApplied();
   });
 
   test("it is abandoned if the node stops", async () => {
-    const leader = await untilLed();
+    const leader = await waitForLeader();
     const { machine } = leader;
     await load(leader, EVERY_ENTRIES - 40);
-    const letGo = hold((closed) => void (machine.snapshotGate = closed));
-    const taken = leader.node.takeSnapshot();
-    await vi.waitUntil(() => machine.chunksGiven > 0, WAIT_LIMIT);
+    const release = installGate((closed) => void (machine.snapshotGate = closed));
+    const snapshot = leader.node.takeSnapshot();
+    await vi.waitUntil(() => machine.chunksRequested > 0, WAIT_OPTIONS);
 
     const stopped = leader.node.stop();
-    letGo();
+    release();
 
     await stopped;
-    expect(await taken).toBeUndefined();
+    expect(await snapshot).toBeUndefined();
     expect(leader.node.snapshotIndex).toBe(0);
   });
 });
 
 describe("a state machine", () => {
   test("that cannot take a snapshot is retried, and commits continue", async () => {
-    const leader = await untilLed();
+    const leader = await waitForLeader();
     const failure = new Error("the store does not answer");
     leader.machine.snapshotFailure = failure;
 
     await load(leader, EVERY_ENTRIES + 100);
-    await vi.waitUntil(() => snapshotFailures.length > 0, WAIT_LIMIT);
+    await vi.waitUntil(() => snapshotFailures.length > 0, WAIT_OPTIONS);
     await expect(leader.node.takeSnapshot()).rejects.toThrow(failure);
     leader.machine.snapshotFailure = undefined;
     await load(leader, EVERY_ENTRIES + 100);
 
-    await vi.waitUntil(() => leader.node.snapshotIndex > 0, WAIT_LIMIT);
+    await vi.waitUntil(() => leader.node.snapshotIndex > 0, WAIT_OPTIONS);
     expect(snapshotFailures).toContain(failure);
   });
 
   test("that fails while its snapshot is written can take another one", async () => {
-    const leader = await untilLed();
+    const leader = await waitForLeader();
     await load(leader, 150);
     const failure = new Error("the store is unavailable");
-    leader.machine.snapshotGate = broken(failure);
+    leader.machine.snapshotGate = rejectedWith(failure);
 
     await expect(leader.node.takeSnapshot()).rejects.toThrow(failure);
 
     leader.machine.snapshotGate = Promise.resolve();
     await load(leader, 20);
-    const taken = await leader.node.takeSnapshot();
-    expect(taken?.index).toBe(leader.node.snapshotIndex);
+    const snapshot = await leader.node.takeSnapshot();
+    expect(snapshot?.index).toBe(leader.node.snapshotIndex);
     expect(leader.node.snapshotIndex).toBeGreaterThan(150);
   });
 
   test("may return an older snapshot, after which a restart replays the log", async () => {
-    const leader = await untilLed();
+    const leader = await waitForLeader();
     leader.machine.snapshotLag = 30;
     await load(leader, 100);
     const applied = leader.node.appliedIndex;
 
-    const taken = await leader.node.takeSnapshot();
+    const snapshot = await leader.node.takeSnapshot();
     await cluster.stopServer(leader.id);
     const restarted = await cluster.startServer(leader.id);
 
-    expect(taken?.index).toBe(applied - 30);
-    await untilAllApplied();
-    expect(restarted.machine.restored).toEqual([taken?.index]);
+    expect(snapshot?.index).toBe(applied - 30);
+    await waitForAllApplied();
+    expect(restarted.machine.restored).toEqual([snapshot?.index]);
   });
 
   test("can limit compaction, regardless of snapshots", async () => {
-    const leader = await untilLed();
+    const leader = await waitForLeader();
     leader.machine.compactThrough = logIndex(100);
 
     await load(leader, 1_000);
-    await vi.waitUntil(() => leader.node.snapshotIndex > 500, WAIT_LIMIT);
+    await vi.waitUntil(() => leader.node.snapshotIndex > 500, WAIT_OPTIONS);
     const others = servers().filter(({ id }) => id !== leader.id);
-    await vi.waitUntil(() => others.every(({ storage }) => storage.firstIndex() > 500), WAIT_LIMIT);
+    await vi.waitUntil(
+      () => others.every(({ storage }) => storage.firstIndex() > 500),
+      WAIT_OPTIONS,
+    );
     expect(leader.storage.firstIndex()).toBeLessThanOrEqual(101);
     leader.machine.compactThrough = undefined;
 
-    await vi.waitUntil(() => leader.storage.firstIndex() > 500, WAIT_LIMIT);
+    await vi.waitUntil(() => leader.storage.firstIndex() > 500, WAIT_OPTIONS);
   });
 });

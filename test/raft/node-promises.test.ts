@@ -15,7 +15,7 @@ const append: Message = {
   entries: [{ index: logIndex(1), term: term(1), kind: "command", data: new Uint8Array(1) }],
   leaderCommit: logIndex(0),
 };
-const candidacy: Message = {
+const voteRequest: Message = {
   ...ENVELOPE,
   kind: "vote-request",
   preVote: false,
@@ -26,24 +26,24 @@ const candidacy: Message = {
 
 test.each([
   ["an acknowledgement", append, "append-response"],
-  ["a vote", candidacy, "vote-response"],
-] as const)("%s waits for the disk", async (_, request, promise) => {
+  ["a vote", voteRequest, "vote-response"],
+] as const)("%s waits for the disk", async (_, request, responseKind) => {
   const follower = await LoneFollower.start();
   const { closed, open } = gate();
   const write = follower.storage.write.bind(follower.storage);
-  const writing = vi.spyOn(follower.storage, "write").mockImplementation(async (writes) => {
+  const writeSpy = vi.spyOn(follower.storage, "write").mockImplementation(async (writes) => {
     await closed;
     return write(writes);
   });
   const kinds = (): string[] => follower.sent.map(({ kind }) => kind);
 
   follower.node.receive([request]);
-  await vi.waitUntil(() => writing.mock.calls.length === 1);
-  follower.hearHeartbeat();
-  await follower.untilSent("heartbeat-response");
+  await vi.waitUntil(() => writeSpy.mock.calls.length === 1);
+  follower.receiveHeartbeat();
+  await follower.waitForSent("heartbeat-response");
 
-  expect(kinds()).not.toContain(promise);
+  expect(kinds()).not.toContain(responseKind);
   open();
-  await follower.untilSent(promise);
+  await follower.waitForSent(responseKind);
   expect(follower.storage.hardState.term).toBe(1);
 });

@@ -20,13 +20,13 @@ function command(index: number, text: string): Entry {
 test("a read completes when a snapshot reaches its index", async () => {
   // given a follower that waits for a read index to be applied
   const follower = await LoneFollower.start();
-  follower.hearHeartbeat();
+  follower.receiveHeartbeat();
   const read = follower.node.readIndex();
-  const { requestId } = await follower.untilSent("read-index-request");
-  follower.hearReadIndex(requestId, 10);
+  const { requestId } = await follower.waitForSent("read-index-request");
+  follower.receiveReadIndex(requestId, 10);
 
   // when a snapshot at that index arrives
-  follower.hearSnapshot(snapshotOf(10, ["one", "two"]));
+  follower.receiveSnapshot(snapshotOf(10, ["one", "two"]));
 
   // then the read completes
   expect(await read).toBe(10);
@@ -37,12 +37,12 @@ test("entries after a snapshot are acknowledged during the restore and applied a
   const follower = await LoneFollower.start();
   const { closed, open } = gate();
   follower.machine.restoreGate = closed;
-  follower.hearSnapshot(snapshotOf(10, ["one"]));
-  await vi.waitUntil(() => follower.machine.restoresBegun === 1);
+  follower.receiveSnapshot(snapshotOf(10, ["one"]));
+  await vi.waitUntil(() => follower.machine.restoresStarted === 1);
 
-  follower.hearEntries([command(11, "two"), command(12, "three")]);
+  follower.receiveEntries([command(11, "two"), command(12, "three")]);
 
-  const { result } = await follower.untilSent("append-response");
+  const { result } = await follower.waitForSent("append-response");
   expect(result).toEqual({ success: true, matchIndex: 12 });
   expect(follower.node.appliedIndex).toBe(0);
   open();
@@ -55,12 +55,12 @@ test("a newer snapshot replaces one that is being restored", async () => {
   const follower = await LoneFollower.start();
   const { closed, open } = gate();
   follower.machine.restoreGate = closed;
-  follower.hearSnapshot(largeSnapshot(10, "old"));
-  await vi.waitUntil(() => follower.machine.restoresBegun === 1);
+  follower.receiveSnapshot(largeSnapshot(10, "old"));
+  await vi.waitUntil(() => follower.machine.restoresStarted === 1);
 
   // when entries, and a snapshot that covers them, arrive before it continues
-  follower.hearEntries([command(11, "covered")]);
-  follower.hearSnapshot(snapshotOf(20, ["new"]));
+  follower.receiveEntries([command(11, "covered")]);
+  follower.receiveSnapshot(snapshotOf(20, ["new"]));
   await vi.waitUntil(() => follower.node.snapshotIndex === 20);
   open();
 
@@ -75,37 +75,37 @@ test("a transfer starts again from offset 0 if the receiver restarts", async () 
   const snapshot = largeSnapshot(10, "state");
   const half = snapshot.data.byteLength / 2;
   const before = await LoneFollower.start();
-  before.hearSnapshot(snapshot, 0, half);
-  expect((await before.untilSent("snapshot-response")).result).toEqual({
+  before.receiveSnapshot(snapshot, 0, half);
+  expect((await before.waitForSent("snapshot-response")).result).toEqual({
     kind: "progress",
     nextOffset: half,
   });
   const after = await before.restart();
 
   // when the leader continues from its last offset
-  after.hearSnapshot(snapshot, half);
+  after.receiveSnapshot(snapshot, half);
 
   // then the receiver asks for offset 0, and the whole snapshot arrives
-  expect((await after.untilSent("snapshot-response")).result).toEqual({
+  expect((await after.waitForSent("snapshot-response")).result).toEqual({
     kind: "progress",
     nextOffset: 0,
   });
   after.sent.splice(0);
-  after.hearSnapshot(snapshot, 0, half);
-  expect((await after.untilSent("snapshot-response")).result).toEqual({
+  after.receiveSnapshot(snapshot, 0, half);
+  expect((await after.waitForSent("snapshot-response")).result).toEqual({
     kind: "progress",
     nextOffset: half,
   });
-  after.hearSnapshot(snapshot, half);
+  after.receiveSnapshot(snapshot, half);
   await vi.waitUntil(() => after.node.appliedIndex === 10);
   expect(after.machine.applied).toHaveLength(40_000);
 });
 
 test("a node restarts from a received snapshot", async () => {
   const before = await LoneFollower.start();
-  before.hearSnapshot(snapshotOf(10, ["one"]));
+  before.receiveSnapshot(snapshotOf(10, ["one"]));
   await vi.waitUntil(() => before.node.appliedIndex === 10);
-  before.hearEntries([command(11, "two")]);
+  before.receiveEntries([command(11, "two")]);
   await vi.waitUntil(() => before.node.appliedIndex === 11);
 
   const after = await before.restart();
@@ -118,14 +118,14 @@ test("a node restarts from a received snapshot", async () => {
 test("a joining server takes no snapshot until it knows its configuration", async () => {
   // given a joining server whose log has no configuration yet
   const follower = await LoneFollower.start(emptyMembership);
-  follower.hearEntries([command(1, "one"), command(2, "two")]);
+  follower.receiveEntries([command(1, "one"), command(2, "two")]);
   await vi.waitUntil(() => follower.node.appliedIndex === 2);
   expect(await follower.node.takeSnapshot()).toBeUndefined();
 
   // when a membership entry arrives
   const voters = [{ id: nodeId("b"), address: "host-b:1" }];
   const data = encodeMembership({ ...emptyMembership, voters });
-  follower.hearEntries([{ index: logIndex(3), term: term(1), kind: "membership", data }]);
+  follower.receiveEntries([{ index: logIndex(3), term: term(1), kind: "membership", data }]);
   await vi.waitUntil(() => follower.node.appliedIndex === 3);
 
   // then the snapshot includes it
@@ -135,13 +135,13 @@ test("a joining server takes no snapshot until it knows its configuration", asyn
 
 test("a snapshot with a wrong checksum is rejected, and the log is kept", async () => {
   const follower = await LoneFollower.start();
-  follower.hearEntries([command(1, "one")]);
-  await follower.untilSent("append-response");
+  follower.receiveEntries([command(1, "one")]);
+  await follower.waitForSent("append-response");
   const { meta, data } = snapshotOf(10, ["two"]);
 
-  follower.hearSnapshot({ meta: { ...meta, checksum: (meta.checksum ^ 1) >>> 0 }, data });
+  follower.receiveSnapshot({ meta: { ...meta, checksum: (meta.checksum ^ 1) >>> 0 }, data });
 
-  const { result } = await follower.untilSent("snapshot-response");
+  const { result } = await follower.waitForSent("snapshot-response");
   expect(result).toEqual({ kind: "corrupt" });
   expect(follower.node.status()).toMatchObject({ commit: 1, lastIndex: 1 });
   expect(follower.node.snapshotIndex).toBe(0);

@@ -20,7 +20,7 @@ afterEach(() => cluster.stop());
 test("pending calls are rejected when the node stops", async () => {
   // given a leader whose followers have stopped
   const followers = [...cluster.servers.keys()].filter((id) => id !== leader.id);
-  const gone = followers.map((id) => cluster.stopServer(id));
+  const followersStopped = followers.map((id) => cluster.stopServer(id));
   const { node } = leader;
   const waiting = [
     node.commit(COMMAND),
@@ -32,7 +32,7 @@ test("pending calls are rejected when the node stops", async () => {
 
   await node.stop();
 
-  await Promise.all(gone);
+  await Promise.all(followersStopped);
   for (const outcome of await outcomes) {
     expect(outcome).toMatchObject({
       status: "rejected",
@@ -50,20 +50,20 @@ test("a stopped node rejects new calls", async () => {
   await expect(node.changeMembership([])).rejects.toThrow(NodeStopped);
   await expect(node.transferLeadership()).rejects.toThrow(NodeStopped);
   await expect(node.takeSnapshot()).rejects.toThrow(NodeStopped);
-  await expect(node.whenLed()).rejects.toThrow(NodeStopped);
+  await expect(node.waitForLeader()).rejects.toThrow(NodeStopped);
   expect(node.propose(COMMAND)).toMatchObject({ kind: "refused", reason: "stopped" });
 });
 
 test("a follower rejects a commit and names the leader", async () => {
-  const refusal = cluster.follower().node.commit(COMMAND);
+  const rejection = cluster.follower().node.commit(COMMAND);
 
-  await expect(refusal).rejects.toThrow(ProposalRefused);
-  await expect(refusal).rejects.toMatchObject({ reason: "not-leader", leader: leader.id });
+  await expect(rejection).rejects.toThrow(ProposalRefused);
+  await expect(rejection).rejects.toMatchObject({ reason: "not-leader", leader: leader.id });
 });
 
-test("whenLed returns the leader, and transferLeadership returns the new one", async () => {
-  const to = cluster.follower();
+test("waitForLeader returns the leader, and transferLeadership returns the new one", async () => {
+  const target = cluster.follower();
 
-  expect(await to.node.whenLed()).toBe(leader.id);
-  expect(await leader.node.transferLeadership(to.id)).toBe(to.id);
+  expect(await target.node.waitForLeader()).toBe(leader.id);
+  expect(await leader.node.transferLeadership(target.id)).toBe(target.id);
 });

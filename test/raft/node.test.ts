@@ -9,37 +9,37 @@ beforeEach(async () => {
 });
 
 afterEach(async () => {
-  const fatal = [...cluster.servers.values()].flatMap((server) => server.fatal);
+  const fatalErrors = [...cluster.servers.values()].flatMap((server) => server.fatal);
   await cluster.stop();
-  expect(fatal).toEqual([]);
+  expect(fatalErrors).toEqual([]);
 });
 
-const WAIT_LIMIT = { timeout: 20_000, interval: 10 };
+const WAIT_OPTIONS = { timeout: 20_000, interval: 10 };
 
-function untilLed(): Promise<Server> {
-  return vi.waitFor(() => cluster.leader(), WAIT_LIMIT);
+function waitForLeader(): Promise<Server> {
+  return vi.waitFor(() => cluster.leader(), WAIT_OPTIONS);
 }
 
 async function propose(server: Server, ...commands: readonly string[]): Promise<void> {
   await Promise.all(commands.map((text) => server.node.commit(Buffer.from(text))));
 }
 
-async function untilAllApplied(commands: readonly string[]): Promise<void> {
+async function waitForAllApplied(commands: readonly string[]): Promise<void> {
   await vi.waitFor(() => {
     for (const { applied } of cluster.servers.values()) expect(applied).toEqual(commands);
-  }, WAIT_LIMIT);
+  }, WAIT_OPTIONS);
 }
 
 test("three nodes elect a leader and apply commands in the same order", async () => {
-  const leader = await untilLed();
+  const leader = await waitForLeader();
 
   await propose(leader, "one", "two", "three");
 
-  await untilAllApplied(["one", "two", "three"]);
+  await waitForAllApplied(["one", "two", "three"]);
 });
 
 test("a follower rejects proposals and names the leader", async () => {
-  const leader = await untilLed();
+  const leader = await waitForLeader();
   const follower = [...cluster.servers.values()].find(({ id }) => id !== leader.id);
 
   const proposal = follower?.node.propose(Buffer.from("here?"));
@@ -48,7 +48,7 @@ test("a follower rejects proposals and names the leader", async () => {
 });
 
 test("concurrent proposals share writes, and all commit", async () => {
-  const leader = await untilLed();
+  const leader = await waitForLeader();
   await propose(leader, "first");
   const before = leader.writes;
   const commands = Array.from({ length: 500 }, (_, at) => `command ${at}`);
@@ -56,11 +56,11 @@ test("concurrent proposals share writes, and all commit", async () => {
   await propose(leader, ...commands);
 
   expect(leader.writes - before).toBeLessThan(20);
-  await untilAllApplied(["first", ...commands]);
+  await waitForAllApplied(["first", ...commands]);
 });
 
 test("a proposal marked as last is sent within the same event loop turn", async () => {
-  const leader = await untilLed();
+  const leader = await waitForLeader();
   await propose(leader, "first");
   const before = leader.sent;
 
@@ -69,38 +69,38 @@ test("a proposal marked as last is sent within the same event loop turn", async 
   await Promise.resolve();
 
   expect(leader.sent).toBeGreaterThan(before);
-  await untilAllApplied(["first", "second"]);
+  await waitForAllApplied(["first", "second"]);
 });
 
 test("every node, including the leader, recovers from its disk in a rolling restart", async () => {
-  await propose(await untilLed(), "before");
+  await propose(await waitForLeader(), "before");
   const commands = ["before"];
   for (const id of [...cluster.servers.keys()]) {
     await cluster.stopServer(id);
     const text = `without ${id}`;
-    await propose(await untilLed(), text);
+    await propose(await waitForLeader(), text);
     commands.push(text);
     const restarted = await cluster.startServer(id);
 
-    await vi.waitFor(() => expect(restarted.applied).toEqual(commands), WAIT_LIMIT);
+    await vi.waitFor(() => expect(restarted.applied).toEqual(commands), WAIT_OPTIONS);
   }
-  await untilAllApplied(commands);
+  await waitForAllApplied(commands);
 });
 
 test("no acknowledged command is lost when all nodes restart", async () => {
   const commands = Array.from({ length: 50 }, (_, at) => `command ${at}`);
-  await propose(await untilLed(), ...commands);
+  await propose(await waitForLeader(), ...commands);
   const ids = [...cluster.servers.keys()];
   for (const id of ids) await cluster.stopServer(id);
   for (const id of ids) await cluster.startServer(id);
 
-  await propose(await untilLed(), "after");
+  await propose(await waitForLeader(), "after");
 
-  await untilAllApplied([...commands, "after"]);
+  await waitForAllApplied([...commands, "after"]);
 });
 
 test("a read waits for what was committed before it", async () => {
-  const leader = await untilLed();
+  const leader = await waitForLeader();
   const follower = [...cluster.servers.values()].find(({ id }) => id !== leader.id);
   await propose(leader, "written");
 

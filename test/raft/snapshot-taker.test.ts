@@ -62,7 +62,7 @@ function apply(count: number, bytes = 0): void {
   const data = Buffer.alloc(bytes);
   for (let done = 0; done < count; done += 1) {
     applied += 1;
-    taker.noteApplied([{ index: logIndex(applied), term: term(1), kind: "command", data }]);
+    taker.markApplied([{ index: logIndex(applied), term: term(1), kind: "command", data }]);
   }
 }
 
@@ -120,8 +120,8 @@ test("a deferred snapshot is taken once the transfer finishes", async () => {
 test("concurrent requests share one snapshot", async () => {
   apply(3);
 
-  const [one, other] = await Promise.all([taker.take(), taker.take()]);
+  const [first, second] = await Promise.all([taker.take(), taker.take()]);
 
-  expect(one).toBe(other);
+  expect(first).toBe(second);
   expect(saved).toEqual([3]);
 });

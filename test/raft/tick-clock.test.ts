@@ -8,14 +8,14 @@ const ROUNDING_MS = 0.001;
 
 test("a late timer yields the missed ticks and carries over the remainder", () => {
   const clock = new TickClock(TICK_MS, 0);
-  const passed = [50, 100, 175, 250, 1_000].map((nowMs) => clock.passed(nowMs));
+  const passed = [50, 100, 175, 250, 1_000].map((nowMs) => clock.takeElapsedTicks(nowMs));
   expect(passed).toEqual([1, 1, 1, 2, 15]);
 });
 
 test("a slightly early timer still yields a tick", () => {
   const clock = new TickClock(TICK_MS, 0);
-  expect(clock.passed(49)).toBe(1);
-  expect(clock.passed(100)).toBe(1);
+  expect(clock.takeElapsedTicks(49)).toBe(1);
+  expect(clock.takeElapsedTicks(100)).toBe(1);
 });
 
 test("never falls behind by a tick, however the timer fires", () => {
@@ -26,7 +26,7 @@ test("never falls behind by a tick, however the timer fires", () => {
       let ticks = 0;
       for (const waitMs of waits) {
         nowMs += waitMs;
-        ticks += clock.passed(nowMs);
+        ticks += clock.takeElapsedTicks(nowMs);
         expect(ticks * TICK_MS).toBeGreaterThan(nowMs - TICK_MS - ROUNDING_MS);
       }
     }),

@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 import { logIndex, term } from "../../src/raft/core/index.js";
 import { TimeoutSlack } from "../../src/raft/timeout-slack.js";
-import { A, B, elect, start, work } from "../support/raft-lone-server.js";
+import { A, B, elect, start, processAll } from "../support/raft-lone-server.js";
 
 type Server = ReturnType<typeof start>;
 type Core = Server["core"];
@@ -10,8 +10,8 @@ describe("slack", () => {
   function setUp() {
     const slack = new TimeoutSlack(50, 12);
     let nowMs = 0;
-    const tick = (times: number, apartMs: number) => {
-      for (let count = 0; count < times; count += 1) slack.tick((nowMs += apartMs));
+    const tick = (times: number, intervalMs: number) => {
+      for (let count = 0; count < times; count += 1) slack.tick((nowMs += intervalMs));
       return slack.slackMs;
     };
     tick(1, 0);
@@ -33,58 +33,58 @@ describe("slack", () => {
 
   test("includes a peer's delay until the peer recovers or has long been silent", () => {
     const { slack, tick } = setUp();
-    slack.reported(B, 100);
+    slack.recordPeerDelay(B, 100);
     expect(tick(200, 50)).toBe(800);
     expect(tick(200, 50)).toBe(0);
-    slack.reported(B, 100);
-    slack.reported(B, 0);
+    slack.recordPeerDelay(B, 100);
+    slack.recordPeerDelay(B, 0);
     expect(tick(1, 50)).toBe(0);
   });
 });
 
 describe("with 30 ticks of slack and an election timeout of 10", () => {
-  function ticksUntil(server: Server, isOver: (core: Core) => boolean, slackTicks = 30) {
+  function ticksUntil(server: Server, isDone: (core: Core) => boolean, slackTicks = 30) {
     server.core.setSlack(slackTicks);
     let ticks = 0;
-    for (; !isOver(server.core) && ticks < 1_000; ticks += 1) {
+    for (; !isDone(server.core) && ticks < 1_000; ticks += 1) {
       server.core.tick();
-      work(server);
+      processAll(server);
     }
     return ticks;
   }
-  const campaigns = (core: Core) => core.status().role === "pre-candidate";
+  const isCampaigning = (core: Core) => core.status().role === "pre-candidate";
 
   function follower() {
     const server = start([], 1);
     const heartbeat = { from: B, to: A, term: term(1), commit: logIndex(0), readRound: 0 };
     server.core.step({ kind: "heartbeat", ...heartbeat });
-    work(server);
+    processAll(server);
     return server;
   }
 
   test("a follower waits 40 ticks for a silent leader", () => {
-    expect(ticksUntil(follower(), campaigns)).toBe(40);
+    expect(ticksUntil(follower(), isCampaigning)).toBe(40);
   });
 
   test("a follower does not wait for a leader whose process has exited", () => {
     const server = follower();
-    server.core.reportGone(B);
-    expect(ticksUntil(server, campaigns)).toBe(2);
+    server.core.reportExited(B);
+    expect(ticksUntil(server, isCampaigning)).toBe(2);
   });
 
   test("the first election is not delayed", () => {
-    expect(ticksUntil(start([], 0), campaigns)).toBe(10);
+    expect(ticksUntil(start([], 0), isCampaigning)).toBe(10);
   });
 
   test("a leader reports a missing quorum as early as it would have stepped down", () => {
     const [plain, slow] = [start([], 0), start([], 0)];
     elect(plain);
     elect(slow);
-    const stepsDown = (core: Core) => core.status().role !== "leader";
+    const hasSteppedDown = (core: Core) => core.status().role !== "leader";
 
     expect(ticksUntil(slow, (core) => core.isQuorumOverdue())).toBe(
-      ticksUntil(plain, stepsDown, 0),
+      ticksUntil(plain, hasSteppedDown, 0),
     );
-    expect(ticksUntil(slow, stepsDown)).toBe(30);
+    expect(ticksUntil(slow, hasSteppedDown)).toBe(30);
   });
 });

@@ -21,7 +21,7 @@ const files = [
 const pages = ["CONTRIBUTING.md", ...filesBelow("docs").filter((file) => file.endsWith(".md"))];
 
 /** Returns the file names and partial paths in a page's code spans. `*` matches any part of a name. */
-function namedOn(page: string): string[] {
+function fileNamesOn(page: string): string[] {
   const text = readFileSync(path.join(root, page), "utf8");
   const names = Array.from(
     text.matchAll(/`([\w./*-]+\.(?:tsx?|mjs|lua|proto))`/g),
@@ -30,7 +30,7 @@ function namedOn(page: string): string[] {
   return names.filter((name) => name !== undefined);
 }
 
-function isNamed(file: string, name: string): boolean {
+function matchesName(file: string, name: string): boolean {
   const pattern = name.replaceAll(".", "\\.").replaceAll("*", "[^/]*");
   return new RegExp(`/${pattern}$`).test(`/${file}`);
 }
@@ -66,17 +66,17 @@ function headingsOf(page: string): string[] {
 
 describe("the docs", () => {
   test.each(pages)("%s mentions only files that exist", (page) => {
-    const isThere = (name: string) => files.some((file) => isNamed(file, name));
+    const exists = (name: string) => files.some((file) => matchesName(file, name));
 
-    expect(namedOn(page).filter((name) => !isThere(name))).toEqual([]);
+    expect(fileNamesOn(page).filter((name) => !exists(name))).toEqual([]);
   });
 
   test.each(["README.md", ...pages])("%s has no broken links", (page) => {
-    const dead = linksOn(page).filter(({ file, heading }) => {
+    const broken = linksOn(page).filter(({ file, heading }) => {
       if (!existsSync(path.join(root, file))) return true;
       return heading !== undefined && !headingsOf(file).includes(heading);
     });
 
-    expect(dead).toEqual([]);
+    expect(broken).toEqual([]);
   });
 });

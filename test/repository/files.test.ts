@@ -11,9 +11,9 @@ interface SourceFile {
   readonly text: string;
 }
 
-function filesBelow(folder: string, ending: RegExp): SourceFile[] {
+function filesBelow(folder: string, extension: RegExp): SourceFile[] {
   return readdirSync(path.join(root, folder), { recursive: true, withFileTypes: true })
-    .filter((entry) => entry.isFile() && ending.test(entry.name))
+    .filter((entry) => entry.isFile() && extension.test(entry.name))
     .map((entry) => path.join(entry.parentPath, entry.name))
     .filter((file) => !file.includes(path.join("src", "gen") + path.sep))
     .map((file) => ({ name: path.relative(root, file), text: readFileSync(file, "utf8") }));
@@ -31,24 +31,26 @@ describe("every file", () => {
   });
 
   test("starts with a header comment, unless it is a test", () => {
-    const told = code.filter((file) => !file.name.endsWith(".test.ts"));
-    const silent = [...told, ...scripts].filter((file) => {
+    const nonTests = code.filter((file) => !file.name.endsWith(".test.ts"));
+    const withoutHeader = [...nonTests, ...scripts].filter((file) => {
       const [first = "", second = ""] = lines(file);
       return !isComment(first.startsWith("#!") ? second : first);
     });
 
-    expect(names(silent)).toEqual([]);
+    expect(names(withoutHeader)).toEqual([]);
   });
 
   test("with top-level hooks is a test file, because shared modules are loaded only once", () => {
     const hook = /^(before|after)(Each|All)\(/m;
-    const hooked = code.filter(({ name, text }) => !name.endsWith(".test.ts") && hook.test(text));
+    const withHooks = code.filter(
+      ({ name, text }) => !name.endsWith(".test.ts") && hook.test(text),
+    );
 
-    expect(names(hooked)).toEqual([]);
+    expect(names(withHooks)).toEqual([]);
   });
 
   test("has a kebab-case name more specific than utils, helpers or manager", () => {
-    const odd = [...code, ...scripts].filter(({ name }) => {
+    const badlyNamed = [...code, ...scripts].filter(({ name }) => {
       const base = path.basename(name);
       return (
         !/^[a-z0-9]+(-[a-z0-9]+)*(\.[a-z]+)+$/.test(base) ||
@@ -56,22 +58,22 @@ describe("every file", () => {
       );
     });
 
-    expect(names(odd)).toEqual([]);
+    expect(names(badlyNamed)).toEqual([]);
   });
 
   test("silences neither the compiler nor the linter", () => {
-    const mark = new RegExp(
+    const suppression = new RegExp(
       ["@ts-" + "(ignore|nocheck|expect-error)", "(es|ox)lint-" + "disable"].join("|"),
     );
 
-    expect(names(code.filter((file) => mark.test(file.text)))).toEqual([]);
+    expect(names(code.filter((file) => suppression.test(file.text)))).toEqual([]);
   });
 
   test("uses #name instead of the private keyword", () => {
-    const word = /^\s*(?!\/\/|\*).*\bprivate (?!constructor\b)(?=[\w ]+[(:?=;])/m;
+    const privateKeyword = /^\s*(?!\/\/|\*).*\bprivate (?!constructor\b)(?=[\w ]+[(:?=;])/m;
 
-    expect(names(code.filter(({ name, text }) => name.endsWith(".ts") && word.test(text)))).toEqual(
-      [],
-    );
+    expect(
+      names(code.filter(({ name, text }) => name.endsWith(".ts") && privateKeyword.test(text))),
+    ).toEqual([]);
   });
 });

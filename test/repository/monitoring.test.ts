@@ -26,10 +26,8 @@ function queries(): string[] {
 describe("the alerts and the dashboard", () => {
   test("use only metrics listed in docs/operations/monitoring.md", () => {
     const page = read("docs/operations/monitoring.md");
-    const asked = [rules, dashboard, scaling].flatMap(
-      (text) => text.match(/\btaskmesh_\w+/g) ?? [],
-    );
-    const names = new Set(asked.map((name) => name.replace(/_bucket$/, "")));
+    const used = [rules, dashboard, scaling].flatMap((text) => text.match(/\btaskmesh_\w+/g) ?? []);
+    const names = new Set(used.map((name) => name.replace(/_bucket$/, "")));
 
     expect(names.size).toBeGreaterThan(30);
     expect([...names].filter((name) => !page.includes(`\`${name}\``))).toEqual([]);
@@ -55,13 +53,13 @@ function scalingQuery(): string {
 }
 
 describe("promtool", () => {
-  let isThere = false;
+  let isInstalled = false;
   beforeAll(async () => {
-    isThere = (await runProgram("promtool", ["--version"])).ok;
+    isInstalled = (await runProgram("promtool", ["--version"])).ok;
   });
 
   async function promtool(context: TestContext, args: readonly string[]): Promise<void> {
-    if (!isThere) context.skip("promtool is missing");
+    if (!isInstalled) context.skip("promtool is missing");
     const { ok, output } = await runProgram("promtool", args);
     expect(ok, output).toBe(true);
   }
@@ -115,7 +113,7 @@ describe("promtool", () => {
       series: `taskmesh_tasks{queue="${queue}", state="${state}", instance="n1"}`,
       values,
     });
-    const told = (evalTime: string, ...samples: readonly number[]) => ({
+    const expectationAt = (evalTime: string, ...samples: readonly number[]) => ({
       expr: scalingQuery(),
       eval_time: evalTime,
       exp_samples: samples.map((value) => ({ labels: "{}", value })),
@@ -126,7 +124,7 @@ describe("promtool", () => {
       series("words", "dead", "7 stale"),
       series("other", "pending", "9 9 stale"),
     ];
-    const cases = [told("0m", 8), told("1m", 0), told("2m")];
+    const cases = [expectationAt("0m", 8), expectationAt("1m", 0), expectationAt("2m")];
     const tests = [{ interval: "1m", input_series: input, promql_expr_test: cases }];
     await promtoolWith(context, ["test", "rules"], { tests });
   });

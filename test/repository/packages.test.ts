@@ -7,7 +7,7 @@ import { describe, expect, test } from "vitest";
 const root = fileURLToPath(new URL("../..", import.meta.url));
 
 /** The packages that the project is required to use. */
-const FIXED = [
+const REQUIRED_PACKAGES = [
   "@grpc/grpc-js",
   "@grpc/proto-loader",
   "ioredis",
@@ -22,14 +22,14 @@ interface PackageJson {
   readonly devDependencies: Readonly<Record<string, string>>;
 }
 
-const description = JSON.parse(
+const packageJson = JSON.parse(
   readFileSync(path.join(root, "package.json"), "utf8"),
 ) as PackageJson;
 
 /** Permissive licences that are allowed for production dependencies. */
 const LICENSES = ["0BSD", "Apache-2.0", "BlueOak-1.0.0", "BSD-3-Clause", "ISC", "MIT"];
 /** Their install scripts only print a message or build what is already prebuilt, so they are safe to skip. */
-const NEEDLESS_SCRIPTS = [
+const SKIPPABLE_INSTALL_SCRIPTS = [
   "node_modules/@bufbuild/buf",
   "node_modules/msgpackr-extract",
   "node_modules/protobufjs",
@@ -45,7 +45,7 @@ interface LockedPackage {
 const lock = JSON.parse(readFileSync(path.join(root, "package-lock.json"), "utf8")) as {
   readonly packages: Readonly<Record<string, LockedPackage>>;
 };
-const locked = Object.entries(lock.packages).filter(([place]) => place !== "");
+const locked = Object.entries(lock.packages).filter(([location]) => location !== "");
 
 function textOf(folders: readonly string[]): string {
   return folders
@@ -59,17 +59,17 @@ function textOf(folders: readonly string[]): string {
 
 describe("packages", () => {
   test("the required ones are present", () => {
-    const { dependencies, devDependencies } = description;
+    const { dependencies, devDependencies } = packageJson;
 
     expect(Object.keys({ ...dependencies, ...devDependencies })).toEqual(
-      expect.arrayContaining(FIXED),
+      expect.arrayContaining(REQUIRED_PACKAGES),
     );
   });
 
   test("every one is pinned to one version", () => {
     const versions = Object.entries({
-      ...description.dependencies,
-      ...description.devDependencies,
+      ...packageJson.dependencies,
+      ...packageJson.devDependencies,
     });
 
     const pinned = /^(npm:[\w@/-]+@)?\d+\.\d+\.\d+$/;
@@ -78,7 +78,7 @@ describe("packages", () => {
 
   test("every production dependency is imported", () => {
     const text = textOf(["src"]);
-    const unused = Object.keys(description.dependencies).filter(
+    const unused = Object.keys(packageJson.dependencies).filter(
       (name) => !new RegExp(`(from|import\\(|import|require\\() ?"${name}(/[^"]*)?"`).test(text),
     );
 
@@ -87,23 +87,23 @@ describe("packages", () => {
   });
 
   test("every one has an integrity hash", () => {
-    const unknown = locked.filter(([, { integrity = "" }]) => !integrity.startsWith("sha512-"));
+    const unhashed = locked.filter(([, { integrity = "" }]) => !integrity.startsWith("sha512-"));
 
-    expect(unknown).toEqual([]);
+    expect(unhashed).toEqual([]);
   });
 
   test("none needs an install script", () => {
-    const places = locked.filter(([, { hasInstallScript }]) => hasInstallScript === true);
+    const withScripts = locked.filter(([, { hasInstallScript }]) => hasInstallScript === true);
 
-    expect(places.map(([place]) => place)).toEqual(NEEDLESS_SCRIPTS);
+    expect(withScripts.map(([location]) => location)).toEqual(SKIPPABLE_INSTALL_SCRIPTS);
   });
 
   test("production dependencies have allowed licences", () => {
-    const odd = locked.filter(([, { dev, license = "none" }]) => {
+    const disallowed = locked.filter(([, { dev, license = "none" }]) => {
       const parts = license.replace(/[()]/g, "").split(/ AND | OR /);
       return dev !== true && !parts.every((part) => LICENSES.includes(part));
     });
 
-    expect(odd).toEqual([]);
+    expect(disallowed).toEqual([]);
   });
 });

@@ -13,14 +13,14 @@ import { NODE_CHANNEL_OPTIONS } from "../../src/rpc/transport/channel-options.js
 import { freePorts } from "../support/free-ports.js";
 import { TcpBalancer } from "../support/tcp-balancer.js";
 
-const asIs = (bytes: Buffer) => bytes;
+const identity = (bytes: Buffer) => bytes;
 const METHOD: MethodDefinition<Buffer, Buffer> = {
   ...{ path: "/test.Sizes/Respond", requestStream: false, responseStream: false },
   ...{
-    requestSerialize: asIs,
-    requestDeserialize: asIs,
-    responseSerialize: asIs,
-    responseDeserialize: asIs,
+    requestSerialize: identity,
+    requestDeserialize: identity,
+    responseSerialize: identity,
+    responseDeserialize: identity,
   },
 };
 
@@ -43,8 +43,8 @@ function call(port: number, requestBytes: number): Promise<status> {
     const deadline = Date.now() + 60_000;
     client.makeUnaryRequest(
       METHOD.path,
-      asIs,
-      asIs,
+      identity,
+      identity,
       Buffer.alloc(requestBytes),
       { deadline },
       (error) => resolve(error?.code ?? status.OK),
@@ -55,13 +55,16 @@ function call(port: number, requestBytes: number): Promise<status> {
 test.for([
   ["request", 80_000, 0],
   ["response", 0, 60_000],
-] as const)("a ping may wait for seconds behind a %s on a slow link", async ([, up, down]) => {
-  const port = await serve((callback) => callback(null, Buffer.alloc(down)));
-  const link = await TcpBalancer.start([port], { bitsPerSecond: 128_000 });
-  onTestFinished(() => link.stop());
+] as const)(
+  "a ping may wait for seconds behind a %s on a slow link",
+  async ([, requestBytes, responseBytes]) => {
+    const port = await serve((callback) => callback(null, Buffer.alloc(responseBytes)));
+    const link = await TcpBalancer.start([port], { bitsPerSecond: 128_000 });
+    onTestFinished(() => link.stop());
 
-  expect(await call(link.port, up)).toBe(status.OK);
-});
+    expect(await call(link.port, requestBytes)).toBe(status.OK);
+  },
+);
 
 test("a call fails before its deadline if the peer stops responding", async () => {
   const sockets: Socket[] = [];

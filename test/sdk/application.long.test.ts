@@ -8,7 +8,7 @@ import { startTestMesh, type TestMesh } from "taskmesh/testing";
 import type { Handler } from "taskmesh/worker";
 
 /** Self-contained, because its source also becomes the node's handler module. */
-const order: Handler = async (_, ctx) => {
+const orderHandler: Handler = async (_, ctx) => {
   const firstFence = await ctx.step("reserve", () => ctx.fence);
   if (firstFence === ctx.fence) ctx.snooze(1);
   await ctx.sleep("cool-off", 1);
@@ -32,13 +32,13 @@ beforeAll(async () => {
   writeFileSync(config, JSON.stringify({ worker: { handlers: "handlers.mjs" } }));
   writeFileSync(
     path.join(directory, "handlers.mjs"),
-    `const handler = ${String(order)}; export default { hosted: handler, threaded: { handler, thread: true } };`,
+    `const handler = ${String(orderHandler)}; export default { hosted: handler, threaded: { handler, thread: true } };`,
   );
   // The application's own settings must not reach the test mesh.
   vi.stubEnv("REDIS_URL", "not a URL");
   mesh = await startTestMesh({ config }).finally(() => vi.unstubAllEnvs());
   client = await mesh.connect({ timeoutMs: 60_000 });
-  await mesh.startWorker({ handlers: { external: order }, concurrency: 1 });
+  await mesh.startWorker({ handlers: { external: orderHandler }, concurrency: 1 });
 });
 
 afterAll(async () => {
@@ -101,18 +101,18 @@ test("per-type defaults apply to submissions, children and schedules", async () 
     tasks,
     handlers: { email: () => null, signup: (_, ctx) => ctx.submit("email") },
   });
-  const typed = await mesh.connect({ tasks, timeoutMs: 60_000 });
+  const typedClient = await mesh.connect({ tasks, timeoutMs: 60_000 });
 
-  const direct = await typed.submit("email", null, { maxAttempts: 2, queue: undefined });
-  const child = await (await typed.submit("signup", null)).result();
-  const schedule = await typed.schedules.put("digest", {
+  const direct = await typedClient.submit("email", null, { maxAttempts: 2, queue: undefined });
+  const child = await (await typedClient.submit("signup", null)).result();
+  const schedule = await typedClient.schedules.put("digest", {
     cron: "@daily",
     paused: true,
     task: { type: "email", data: null },
   });
 
-  expect(await typed.get(direct.id)).toMatchObject({ ...defaults, maxAttempts: 2 });
-  expect(await typed.get(child.id)).toMatchObject(defaults);
+  expect(await typedClient.get(direct.id)).toMatchObject({ ...defaults, maxAttempts: 2 });
+  expect(await typedClient.get(child.id)).toMatchObject(defaults);
   expect(schedule.task).toMatchObject(defaults);
 });
 
@@ -130,7 +130,7 @@ test("middleware changes submissions and sees the original error of each attempt
         }),
     ],
   });
-  const tenant = await mesh.connect({
+  const tenantClient = await mesh.connect({
     timeoutMs: 60_000,
     middleware: [
       (outgoing, next) => (outgoing.data === 0 ? Promise.reject(new Error("no amount")) : next()),
@@ -140,7 +140,7 @@ test("middleware changes submissions and sees the original error of each attempt
   });
   const options = { type: "pay", concurrencyKey: "a", maxAttempts: 2, backoff: { delayMs: 1 } };
 
-  const [rejected, accepted] = await tenant.submitMany([
+  const [rejected, accepted] = await tenantClient.submitMany([
     { ...options, data: 0 },
     { ...options, data: 1 },
   ]);

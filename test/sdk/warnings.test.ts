@@ -1,7 +1,7 @@
 // Values and options that would otherwise be dropped silently.
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { task } from "../../src/contract/task-types/index.js";
-import { dataTextOf } from "../../src/rpc/calls/submission.js";
+import { serializeTaskData } from "../../src/rpc/calls/submission.js";
 import {
   lanesOf,
   resolveOptions,
@@ -25,8 +25,8 @@ test.each<[string, unknown]>([
   ["data.cause (Error)", { cause: new TypeError("no") }],
   ["data.done (function)", { done: () => 1 }],
 ])("warns once about %s", async (loss, data) => {
-  await dataTextOf("lossy", data, undefined);
-  await dataTextOf("lossy", data, undefined);
+  await serializeTaskData("lossy", data, undefined);
+  await serializeTaskData("lossy", data, undefined);
 
   expect(warnings).toEqual([expect.stringContaining(loss)]);
 });
@@ -36,7 +36,7 @@ test("does not warn about values that keep their content", async () => {
     readonly id = 1;
   }
 
-  await dataTextOf(
+  await serializeTaskData(
     "plain",
     [new Date(), new Order(), Buffer.from("a"), { omitted: undefined }, Object.create(null)],
     undefined,

@@ -38,9 +38,9 @@ export class Applier {
   readonly #disk: Disk;
   readonly #settings: ApplierSettings;
   readonly #prng: Prng;
-  readonly #open: OpenRequests;
+  readonly #openRequests: OpenRequests;
   readonly #world: World;
-  readonly #input: (use: (core: AppliedCore) => void) => void;
+  readonly #withCore: (action: (core: AppliedCore) => void) => void;
   /** Mean delay between delivering and applying an entry. 0 applies immediately. */
   meanApplyUs: TimeUs;
   /** If false, the node keeps its whole log. */
@@ -48,25 +48,25 @@ export class Applier {
   #machine = new StateMachine();
   #snapshotIndex = 0;
   #queue: ((core: AppliedCore) => void)[] = [];
-  #life = 0;
+  #generation = 0;
 
   constructor(
     id: NodeId,
     disk: Disk,
     settings: ApplierSettings,
     prng: Prng,
-    open: OpenRequests,
+    openRequests: OpenRequests,
     world: World,
     /** Runs a function as an input to the node, if the node is up. */
-    input: (use: (core: AppliedCore) => void) => void,
+    withCore: (action: (core: AppliedCore) => void) => void,
   ) {
     this.#id = id;
     this.#disk = disk;
     this.#settings = settings;
     this.#prng = prng;
-    this.#open = open;
+    this.#openRequests = openRequests;
     this.#world = world;
-    this.#input = input;
+    this.#withCore = withCore;
     this.meanApplyUs = settings.meanApplyUs;
   }
 
@@ -87,7 +87,7 @@ export class Applier {
   }
 
   stop(): void {
-    this.#life += 1;
+    this.#generation += 1;
     this.#queue = [];
   }
 
@@ -95,29 +95,29 @@ export class Applier {
   restore(core: AppliedCore, meta: SnapshotMeta): void {
     // Read immediately, because a later snapshot may replace it on disk before the queued task runs.
     const data = this.#disk.snapshotData(meta);
-    this.#enqueue(core, (then) => {
+    this.#enqueue(core, (currentCore) => {
       this.#machine = StateMachine.restore(data);
       this.#snapshotIndex = meta.index;
       this.#world.invariants.applied(this.#id, this.#machine.appliedIndex, this.#machine.hash);
-      this.#open.noteRestored(meta.index);
-      then.applied(meta.index);
+      this.#openRequests.recordRestored(meta.index);
+      currentCore.applied(meta.index);
     });
   }
 
   apply(core: AppliedCore, committed: readonly Entry[]): void {
     const last = committed.at(-1);
     if (last === undefined) return;
-    this.#enqueue(core, (then) => {
+    this.#enqueue(core, (currentCore) => {
       for (const entry of committed) {
         this.#machine.apply(entry);
         this.#world.invariants.applied(this.#id, entry.index, this.#machine.hash);
-        this.#open.noteApplied(entry.index, entry.term);
+        this.#openRequests.markApplied(entry.index, entry.term);
       }
-      this.#world.trace.note("applied", last.index, this.#machine.hash);
-      then.applied(last.index);
+      this.#world.trace.record("applied", last.index, this.#machine.hash);
+      currentCore.applied(last.index);
       const isDue = last.index - this.#snapshotIndex >= this.#settings.snapshotEvery;
       if (isDue && this.takesSnapshots) {
-        this.#takeSnapshot(then, last);
+        this.#takeSnapshot(currentCore, last);
       }
     });
   }
@@ -128,18 +128,18 @@ export class Applier {
       return;
     }
     this.#queue.push(task);
-    if (this.#queue.length === 1) this.#runLater();
+    if (this.#queue.length === 1) this.#scheduleNext();
   }
 
-  #runLater(): void {
-    const life = this.#life;
+  #scheduleNext(): void {
+    const generation = this.#generation;
     this.#world.events.after(this.#prng.exponential(this.meanApplyUs), () => {
-      if (life !== this.#life) return;
-      this.#input((core) => {
-        if (life !== this.#life) return;
+      if (generation !== this.#generation) return;
+      this.#withCore((core) => {
+        if (generation !== this.#generation) return;
         this.#queue.shift()?.(core);
-        this.#open.respondToReads(this.#machine.appliedIndex);
-        if (this.#queue.length > 0) this.#runLater();
+        this.#openRequests.respondToReads(this.#machine.appliedIndex);
+        if (this.#queue.length > 0) this.#scheduleNext();
       });
     });
   }
@@ -157,8 +157,8 @@ export class Applier {
     this.#snapshotIndex = index;
     this.#world.invariants.snapshotTaken(this.#id, meta);
     this.#disk.saveSnapshot(meta, data, () => {
-      this.#world.trace.note("snapshot", index, meta.checksum);
-      this.#world.trace.say(this.#id, () => `has saved snapshot ${index} to disk`);
+      this.#world.trace.record("snapshot", index, meta.checksum);
+      this.#world.trace.log(this.#id, () => `has saved snapshot ${index} to disk`);
       this.#disk.compact(index - this.#settings.keepEntries);
     });
   }

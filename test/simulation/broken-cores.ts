@@ -13,17 +13,17 @@ import type { Rule } from "./violation.js";
 
 export interface BrokenCore {
   /** Completes "a core that ...". */
-  readonly does: string;
+  readonly bug: string;
   readonly createCore: CoreFactory;
   /** Rules that it may violate. Which one is violated first depends on the seed. */
-  readonly breaks: readonly Rule[];
+  readonly violates: readonly Rule[];
 }
 
 /** The real core with some methods replaced. */
-const wrap = (core: RaftCore, replaced: Partial<Core>): Core =>
+const wrap = (core: RaftCore, overrides: Partial<Core>): Core =>
   new Proxy<Core>(core, {
     get: (_, name) => {
-      const value: unknown = Reflect.get(name in replaced ? replaced : core, name, core);
+      const value: unknown = Reflect.get(name in overrides ? overrides : core, name, core);
       if (typeof value !== "function") return value;
       const bound: unknown = value.bind(core);
       return bound;
@@ -54,36 +54,36 @@ const withHardState =
   (options) =>
     new RaftCore({ ...options, hardState: change(options.hardState) });
 
-const grant = (message: Message): Message =>
+const forceGrant = (message: Message): Message =>
   message.kind === "vote-response" && !message.preVote ? { ...message, granted: true } : message;
 
-const FAR = 1_000_000 as LogIndex;
+const FAR_INDEX = 1_000_000 as LogIndex;
 
 export const BROKEN_CORES: readonly BrokenCore[] = [
   {
-    does: "votes for everyone who asks",
-    createCore: withReady((ready) => ({ ...ready, messages: ready.messages.map(grant) })),
-    breaks: ["one vote a term", "persist before answering", "election safety"],
+    bug: "votes for everyone who asks",
+    createCore: withReady((ready) => ({ ...ready, messages: ready.messages.map(forceGrant) })),
+    violates: ["one vote a term", "persist before answering", "election safety"],
   },
   {
-    does: "counts a denied vote as granted",
-    createCore: withInput(grant),
-    breaks: ["persist before answering", "election safety", "leader completeness", "core threw"],
+    bug: "counts a denied vote as granted",
+    createCore: withInput(forceGrant),
+    violates: ["persist before answering", "election safety", "leader completeness", "core threw"],
   },
   {
-    does: "votes for candidates whose log lacks committed entries",
+    bug: "votes for candidates whose log lacks committed entries",
     createCore: withInput((message) =>
-      message.kind === "vote-request" ? { ...message, lastLogIndex: FAR } : message,
+      message.kind === "vote-request" ? { ...message, lastLogIndex: FAR_INDEX } : message,
     ),
-    breaks: ["leader completeness", "commit needs a quorum on disk", "core threw"],
+    violates: ["leader completeness", "commit needs a quorum on disk", "core threw"],
   },
   {
-    does: "forgets its vote when it restarts",
+    bug: "forgets its vote when it restarts",
     createCore: withHardState((hardState) => ({ ...hardState, vote: undefined })),
-    breaks: ["one vote a term", "election safety", "persist before answering"],
+    violates: ["one vote a term", "election safety", "persist before answering"],
   },
   {
-    does: "responds before its write is durable",
+    bug: "responds before its write is durable",
     createCore: withReady((ready) =>
       ready.write === undefined
         ? ready
@@ -93,10 +93,10 @@ export const BROKEN_CORES: readonly BrokenCore[] = [
             write: { ...ready.write, messagesAfter: [] },
           },
     ),
-    breaks: ["persist before answering"],
+    violates: ["persist before answering"],
   },
   {
-    does: "commits entries that no follower has yet",
+    bug: "commits entries that no follower has yet",
     createCore: (options) => {
       const core = new RaftCore(options);
       return wrap(core, {
@@ -116,29 +116,29 @@ export const BROKEN_CORES: readonly BrokenCore[] = [
         },
       });
     },
-    breaks: ["commit needs a quorum on disk"],
+    violates: ["commit needs a quorum on disk"],
   },
   {
-    does: "serves reads without confirming its leadership with a quorum",
+    bug: "serves reads without confirming its leadership with a quorum",
     createCore: (options) => {
       const core = new RaftCore(options);
-      let asked: number[] = [];
+      let pendingReads: number[] = [];
       return wrap(core, {
-        readIndex: (requestId) => asked.push(requestId),
-        hasReady: () => asked.length > 0 || core.hasReady(),
+        readIndex: (requestId) => pendingReads.push(requestId),
+        hasReady: () => pendingReads.length > 0 || core.hasReady(),
         ready: () => {
           const { commit } = core.status();
-          const reads = asked.map((requestId) => ({ requestId, readIndex: commit }));
-          asked = [];
+          const reads = pendingReads.map((requestId) => ({ requestId, readIndex: commit }));
+          pendingReads = [];
           const ready = core.ready();
           return { ...ready, reads };
         },
       });
     },
-    breaks: ["read index freshness", "linearizability"],
+    violates: ["read index freshness", "linearizability"],
   },
   {
-    does: "skips the consistency check of appends",
+    bug: "skips the consistency check of appends",
     createCore: (options) => {
       const core = new RaftCore(options);
       const ownTermAt = (index: LogIndex) => options.log.term(index);
@@ -153,18 +153,18 @@ export const BROKEN_CORES: readonly BrokenCore[] = [
         },
       });
     },
-    breaks: ["log matching", "core threw", "state machine safety", "leader completeness"],
+    violates: ["log matching", "core threw", "state machine safety", "leader completeness"],
   },
   {
-    does: "skips an entry when it applies",
+    bug: "skips an entry when it applies",
     createCore: withReady((ready) => ({
       ...ready,
       committed: ready.committed.filter(({ index }) => index % 10 !== 0),
     })),
-    breaks: ["driver contract"],
+    violates: ["driver contract"],
   },
   {
-    does: "applies different commands on different servers",
+    bug: "applies different commands on different servers",
     createCore: (options) => {
       const core = new RaftCore(options);
       if (options.id !== "n2") return core;
@@ -180,10 +180,10 @@ export const BROKEN_CORES: readonly BrokenCore[] = [
         },
       });
     },
-    breaks: ["log matching", "state machine safety"],
+    violates: ["log matching", "state machine safety"],
   },
   {
-    does: "rewrites no-op entries as commands when it persists them",
+    bug: "rewrites no-op entries as commands when it persists them",
     createCore: withReady((ready) => {
       const { write } = ready;
       if (write === undefined) return ready;
@@ -192,33 +192,33 @@ export const BROKEN_CORES: readonly BrokenCore[] = [
       );
       return { ...ready, write: { ...write, entries } };
     }),
-    breaks: ["log matching", "state machine safety"],
+    violates: ["log matching", "state machine safety"],
   },
   {
-    does: "says that it applied what it did not commit",
+    bug: "says that it applied what it did not commit",
     createCore: (options) => {
       const core = new RaftCore(options);
       return wrap(core, {
         status: () => ({ ...core.status(), applied: logIndex(core.status().commit + 1) }),
       });
     },
-    breaks: ["commit never goes back"],
+    violates: ["commit never goes back"],
   },
   {
-    does: "never campaigns",
+    bug: "never campaigns",
     createCore: (options) => wrap(new RaftCore(options), { tick: () => undefined }),
-    breaks: ["liveness after healing"],
+    violates: ["liveness after healing"],
   },
   {
-    does: "drops every acknowledgement",
+    bug: "drops every acknowledgement",
     createCore: withInput((message) =>
       message.kind === "append-response" && message.result.success ? undefined : message,
     ),
-    breaks: ["liveness after healing"],
+    violates: ["liveness after healing"],
   },
   {
-    does: "does not catch up from voters that deny its vote",
+    bug: "does not catch up from voters that deny its vote",
     createCore: (options) => new RaftCore({ ...options, catchUp: false }),
-    breaks: ["liveness under lasting cuts"],
+    violates: ["liveness under lasting cuts"],
   },
 ];

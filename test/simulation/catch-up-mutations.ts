@@ -17,8 +17,8 @@ export const CATCH_UP_MUTATIONS: readonly Mutation[] = [
   mutation(
     "catch-up.ts",
     "commits the adopted entries",
-    "  replaceFrom(state, news);\n",
-    "  replaceFrom(state, news);\n  log.commitTo(last.index);\n",
+    "  replaceFrom(state, newEntries);\n",
+    "  replaceFrom(state, newEntries);\n  log.commitTo(last.index);\n",
   ),
   mutation(
     "catch-up.ts",
@@ -35,14 +35,14 @@ export const CATCH_UP_MUTATIONS: readonly Mutation[] = [
   mutation(
     "catch-up.ts",
     "drops acknowledged entries without advancing its term",
-    "isDropping ? asTerm(state.term + 1) : state.term",
-    "isDropping ? state.term : state.term",
+    "isTruncating ? asTerm(state.term + 1) : state.term",
+    "isTruncating ? state.term : state.term",
   ),
   mutation(
     "catch-up.ts",
     "offers its log while it knows a leader",
-    "    state.leader === undefined &&\n    !standsByLeader(state) &&\n",
-    "    (state.leader === undefined || !standsByLeader(state) || state.leader !== state.id) &&\n",
+    "    state.leader === undefined &&\n    !hasActiveLeader(state) &&\n",
+    "    (state.leader === undefined || !hasActiveLeader(state) || state.leader !== state.id) &&\n",
   ),
   mutation(
     "catch-up.ts",
@@ -53,8 +53,8 @@ export const CATCH_UP_MUTATIONS: readonly Mutation[] = [
   mutation(
     "catch-up.ts",
     "buffers a voter's entries without a limit",
-    "} else if (catchUp.gatheredBytes < state.config.maxCatchUpBytes) {",
-    "} else if (catchUp.gatheredBytes >= 0) {",
+    "} else if (catchUp.bufferedBytes < state.config.maxCatchUpBytes) {",
+    "} else if (catchUp.bufferedBytes >= 0) {",
   ),
   mutation(
     "catch-up.ts",
@@ -65,13 +65,13 @@ export const CATCH_UP_MUTATIONS: readonly Mutation[] = [
   mutation(
     "catch-up.ts",
     "never searches further back for a matching entry",
-    "catchUp.gathered.length > 0 || base >= catchUp.baseIndex",
+    "catchUp.buffered.length > 0 || base >= catchUp.baseIndex",
     "base >= 0 || base >= catchUp.baseIndex",
   ),
   mutation(
     "election.ts",
     "never requests missing entries from a voter",
-    "    noteOfferedLog(state, message.from);\n",
+    "    handleLogOffer(state, message.from);\n",
     "",
   ),
   mutation(
@@ -83,7 +83,7 @@ export const CATCH_UP_MUTATIONS: readonly Mutation[] = [
   mutation(
     "step.ts",
     "leaves its leader for a candidate that asks for its log",
-    '    case "catch-up-request":\n      if (standsByLeader(state)) return false;\n',
+    '    case "catch-up-request":\n      if (hasActiveLeader(state)) return false;\n',
     '    case "catch-up-request":\n',
   ),
 ];

@@ -6,7 +6,7 @@ import { simulate, type SimulationResult } from "./simulation.js";
 
 const MAX_SEEDS = 300;
 
-const firstConviction = ({ createCore }: BrokenCore): SimulationResult | undefined => {
+const firstViolation = ({ createCore }: BrokenCore): SimulationResult | undefined => {
   for (let seed = 1; seed <= MAX_SEEDS; seed += 1) {
     const result = simulate({ seed, createCore });
     if (result.violation !== undefined) return result;
@@ -16,11 +16,11 @@ const firstConviction = ({ createCore }: BrokenCore): SimulationResult | undefin
 
 describe("the simulator", () => {
   for (const broken of BROKEN_CORES) {
-    it(`catches a core that ${broken.does}`, { timeout: 60_000 }, () => {
-      const caught = firstConviction(broken);
+    it(`catches a core that ${broken.bug}`, { timeout: 60_000 }, () => {
+      const caught = firstViolation(broken);
       const { violation, seed } = caught ?? {};
       expect(violation, `not caught in ${MAX_SEEDS} seeds`).toBeDefined();
-      expect(broken.breaks, violation?.message).toContain(violation?.rule);
+      expect(broken.violates, violation?.message).toContain(violation?.rule);
       expect(simulate({ seed: seed ?? 1 }).violation?.message).toBeUndefined();
     });
   }

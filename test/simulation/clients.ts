@@ -30,8 +30,8 @@ export class Clients {
     this.#readShare = swarm.readShare;
   }
 
-  begin(): void {
-    for (let client = 0; client < this.#swarm.clients; client += 1) this.#think(client);
+  start(): void {
+    for (let client = 0; client < this.#swarm.clients; client += 1) this.#scheduleNext(client);
   }
 
   stop(): void {
@@ -50,7 +50,7 @@ export class Clients {
     return this.#progress.every(({ reads, writes }) => reads > 0 && writes > 0);
   }
 
-  #think(client: number): void {
+  #scheduleNext(client: number): void {
     this.#events.after(this.#prng.exponential(this.#swarm.meanThinkUs), () => {
       if (this.#isStopped) return;
       if (this.#prng.chance(this.#readShare)) this.#read(client);
@@ -75,35 +75,38 @@ export class Clients {
         isOpen: true,
       };
     });
-    let open = count;
-    const close = (place: number, note: (write: (typeof writes)[number]) => void): void => {
-      const write = writes[place];
+    let openCount = count;
+    const close = (
+      position: number,
+      recordProgress: (write: (typeof writes)[number]) => void,
+    ): void => {
+      const write = writes[position];
       if (write?.isOpen !== true) return;
       write.isOpen = false;
-      note(write);
-      open -= 1;
-      if (open === 0) this.#think(client);
+      recordProgress(write);
+      openCount -= 1;
+      if (openCount === 0) this.#scheduleNext(client);
     };
     const isAccepted = node?.propose(
       writes.map(({ data }) => data),
-      (place, outcome) =>
-        close(place, ({ pending }) => {
+      (position, outcome) =>
+        close(position, ({ pending }) => {
           if (outcome === "replaced") this.#history.fail(pending);
-          else if (outcome === "unknown") this.#history.giveUp(pending);
+          else if (outcome === "unknown") this.#history.deadline(pending);
           else {
             this.#history.succeed(pending);
-            this.#note(client, "writes");
+            this.#recordProgress(client, "writes");
           }
         }),
     );
     if (isAccepted !== true) {
       for (const { pending } of writes) this.#history.fail(pending);
-      this.#think(client);
+      this.#scheduleNext(client);
       return;
     }
     this.#events.after(this.#swarm.timeoutUs, () => {
-      for (const place of writes.keys()) {
-        close(place, ({ pending }) => this.#history.giveUp(pending));
+      for (const position of writes.keys()) {
+        close(position, ({ pending }) => this.#history.deadline(pending));
       }
     });
   }
@@ -116,28 +119,28 @@ export class Clients {
     const close = (): boolean => {
       const wasOpen = isOpen;
       isOpen = false;
-      if (wasOpen) this.#think(client);
+      if (wasOpen) this.#scheduleNext(client);
       return wasOpen;
     };
-    const isAsked = node?.readIndex((index) => {
+    const isAccepted = node?.readIndex((index) => {
       if (!close()) return;
       if (index === undefined) {
         this.#history.fail(pending);
         return;
       }
       this.#history.succeed(pending, node.machine.read(key));
-      this.#note(client, "reads");
+      this.#recordProgress(client, "reads");
     });
-    if (isAsked !== true) {
+    if (isAccepted !== true) {
       if (close()) this.#history.fail(pending);
       return;
     }
     this.#events.after(this.#swarm.timeoutUs, () => {
-      if (close()) this.#history.giveUp(pending);
+      if (close()) this.#history.deadline(pending);
     });
   }
 
-  #note(client: number, kind: "reads" | "writes"): void {
+  #recordProgress(client: number, kind: "reads" | "writes"): void {
     const progress = this.#progress[client];
     if (progress !== undefined) progress[kind] += 1;
   }

@@ -1,7 +1,7 @@
 // Holds the servers of a simulation and their network, and heals them after faults.
 import {
   emptyMembership,
-  flawOf,
+  validateMessage,
   type Member,
   type Membership,
   type Message,
@@ -64,7 +64,8 @@ export class Cluster {
   leader(): SimNode | undefined {
     let newest: SimNode | undefined;
     for (const node of this.#nodes) {
-      if (node.leads && (node.softState?.term ?? 0) > (newest?.softState?.term ?? 0)) newest = node;
+      if (node.isLeader && (node.softState?.term ?? 0) > (newest?.softState?.term ?? 0))
+        newest = node;
     }
     return newest;
   }
@@ -102,9 +103,9 @@ export class Cluster {
       trace: this.#trace,
       createCore: this.#createCore,
       send: (message) => {
-        const flaw = flawOf(message);
-        if (flaw !== undefined) throw new Violation("message form", `${message.kind}: ${flaw}`);
-        this.network.send(message.from, message.to, this.#carried(message));
+        const defect = validateMessage(message);
+        if (defect !== undefined) throw new Violation("message form", `${message.kind}: ${defect}`);
+        this.network.send(message.from, message.to, this.#maybeCorrupt(message));
       },
     });
     this.#nodes.push(node);
@@ -115,13 +116,13 @@ export class Cluster {
   /** Whether every active configuration keeps a quorum of intact disks without this node. */
   canLose(id: string): boolean {
     return this.invariants
-      .membershipsInForce()
-      .every((membership) => this.#isSound(membership, id));
+      .activeMemberships()
+      .every((membership) => this.#hasIntactQuorum(membership, id));
   }
 
   /** Whether this configuration has a quorum of nodes with intact disks. */
   isViable(membership: Membership): boolean {
-    return this.#isSound(membership, undefined);
+    return this.#hasIntactQuorum(membership, undefined);
   }
 
   /** Heals all faults except permanently broken disks, and restarts stopped nodes. */
@@ -131,18 +132,18 @@ export class Cluster {
     for (const node of this.#nodes) node.heal();
   }
 
-  #isSound(membership: Membership, lost: string | undefined): boolean {
+  #hasIntactQuorum(membership: Membership, lostId: string | undefined): boolean {
     if (membership.voters.length === 0) return true;
     const { nodes } = this;
-    const sound = new Set(
-      nodes.filter((node) => node.id !== lost && !node.disk.isRotten()).map((node) => node.id),
+    const intact = new Set(
+      nodes.filter((node) => node.id !== lostId && !node.disk.isCorrupt()).map((node) => node.id),
     );
-    for (const node of nodes) if (node.state === "broken") sound.delete(node.id);
-    return isQuorum(membership, (id) => sound.has(nodeId(id)));
+    for (const node of nodes) if (node.state === "broken") intact.delete(node.id);
+    return isQuorum(membership, (id) => intact.has(nodeId(id)));
   }
 
   /** Returns the message as it is received. Snapshot chunks may be corrupted in transit. */
-  #carried(message: Message): Message {
+  #maybeCorrupt(message: Message): Message {
     if (message.kind !== "snapshot-chunk" || this.#isHealed || message.data.length === 0) {
       return message;
     }

@@ -6,7 +6,7 @@ import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import ts from "typescript";
 
-const TOP = fileURLToPath(new URL("../..", import.meta.url));
+const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 const FOLDERS = ["src/raft/core", "test/simulation", "test/exploration"];
 /** Other files that those folders import. */
 const FILES = ["test/support/command-flags.ts"];
@@ -17,7 +17,7 @@ const isSource = (name) => name.endsWith(".ts") && !name.endsWith(".test.ts");
 /** Returns all files to compile, relative to the repository root. */
 export const sourceFiles = () =>
   FOLDERS.flatMap((folder) =>
-    readdirSync(join(TOP, folder), { recursive: true, encoding: "utf8" })
+    readdirSync(join(ROOT, folder), { recursive: true, encoding: "utf8" })
       .filter(isSource)
       .map((name) => join(folder, name)),
   ).concat(FILES);
@@ -28,7 +28,7 @@ export const sourceFiles = () =>
  *
  * @type {ts.TransformerFactory<ts.SourceFile>}
  */
-const openPrivateNames = (context) => (file) => {
+const exposePrivateNames = (context) => (file) => {
   /** @type {ts.Visitor} */
   const visit = (node) =>
     ts.isPrivateIdentifier(node)
@@ -44,10 +44,10 @@ const openPrivateNames = (context) => (file) => {
  * @param {string} source
  * @param {boolean} isOpen
  */
-const strip = (fileName, source, isOpen) =>
+const stripTypes = (fileName, source, isOpen) =>
   ts.transpileModule(source, {
     fileName,
-    transformers: { before: isOpen ? [openPrivateNames] : [] },
+    transformers: { before: isOpen ? [exposePrivateNames] : [] },
     compilerOptions: {
       target: ts.ScriptTarget.ES2023,
       module: ts.ModuleKind.ESNext,
@@ -67,10 +67,10 @@ export const compile = (replace = new Map(), { isOpen = false } = {}) => {
   const folder = mkdtempSync(join(tmpdir(), "taskmesh-simulation-"));
   writeFileSync(join(folder, "package.json"), '{"type":"module"}\n');
   for (const file of sourceFiles()) {
-    const source = replace.get(file) ?? readFileSync(join(TOP, file), "utf8");
+    const source = replace.get(file) ?? readFileSync(join(ROOT, file), "utf8");
     const target = join(folder, file.replace(/\.ts$/, ".js"));
     mkdirSync(dirname(target), { recursive: true });
-    writeFileSync(target, strip(file, source, isOpen));
+    writeFileSync(target, stripTypes(file, source, isOpen));
   }
   return folder;
 };

@@ -58,7 +58,7 @@ const NO_HARD_STATE: HardState = { term: termOf(0), vote: undefined, commit: log
 /** The durable state that the checkers inspect. */
 export type DurableLog = Pick<
   Disk,
-  "hardState" | "firstIndex" | "lastIndex" | "term" | "entries" | "snapshot" | "holds"
+  "hardState" | "firstIndex" | "lastIndex" | "term" | "entries" | "snapshot" | "containsEntry"
 >;
 
 export class Disk implements LogReader {
@@ -72,10 +72,10 @@ export class Disk implements LogReader {
   #termBefore = 0;
   #snapshot: Snapshot | undefined;
   #partial: { meta: SnapshotMeta; bytes: number[] } | undefined;
-  #rotten = new Set<Entry | Snapshot>();
+  #corruptRecords = new Set<Entry | Snapshot>();
   #pending: Pending[] = [];
   /** Counts crashes, so that a sync started before a crash never completes. */
-  #life = 0;
+  #generation = 0;
 
   constructor(events: EventQueue, prng: Prng) {
     this.#events = events;
@@ -90,41 +90,42 @@ export class Disk implements LogReader {
 
   /** Keeps a random prefix of the records that were not synced; the rest is lost. */
   crash(): void {
-    this.#life += 1;
+    this.#generation += 1;
     const pending = this.#pending;
     this.#pending = [];
-    const whole = this.#prng.below(pending.length + 1);
-    for (const { write } of pending.slice(0, whole)) this.#put(write, Infinity);
-    const torn = pending[whole]?.write;
-    if (torn !== undefined) this.#put(torn, this.#prng.below(torn.entries.length + 2));
+    const completeWrites = this.#prng.below(pending.length + 1);
+    for (const { write } of pending.slice(0, completeWrites)) this.#persist(write, Infinity);
+    const torn = pending[completeWrites]?.write;
+    if (torn !== undefined) this.#persist(torn, this.#prng.below(torn.entries.length + 2));
     this.#partial = undefined;
   }
 
   /** Verifies every record before the node starts. Throws {@link StorageCorrupt}. */
   check(): void {
-    if (this.isRotten()) throw new StorageCorrupt("corruption found when the storage was opened");
+    if (this.isCorrupt()) throw new StorageCorrupt("corruption found when the storage was opened");
   }
 
-  isRotten(): boolean {
-    if (this.#rotten.size === 0) return false;
-    if (this.#snapshot !== undefined && this.#rotten.has(this.#snapshot)) return true;
-    return this.#entries.some((entry) => this.#rotten.has(entry));
+  isCorrupt(): boolean {
+    if (this.#corruptRecords.size === 0) return false;
+    if (this.#snapshot !== undefined && this.#corruptRecords.has(this.#snapshot)) return true;
+    return this.#entries.some((entry) => this.#corruptRecords.has(entry));
   }
 
   /** Corrupts a record other than the newest. Returns false if there is none. */
-  rot(): boolean {
+  corruptRecord(): boolean {
     const candidates: (Entry | Snapshot)[] = this.#entries.slice(0, -1);
     if (this.#snapshot !== undefined) candidates.push(this.#snapshot);
     const victim = this.#prng.pick(candidates);
-    if (victim !== undefined) this.#rotten.add(victim);
+    if (victim !== undefined) this.#corruptRecords.add(victim);
     return victim !== undefined;
   }
 
   /** Saves a local snapshot atomically, after a sync delay. */
   saveSnapshot(meta: SnapshotMeta, data: Uint8Array, done: () => void): void {
-    const life = this.#life;
+    const generation = this.#generation;
     this.#events.after(this.#syncTimeUs(), () => {
-      if (life !== this.#life || meta.index <= (this.#snapshot?.meta.index ?? 0)) return;
+      if (generation !== this.#generation || meta.index <= (this.#snapshot?.meta.index ?? 0))
+        return;
       this.#snapshot = { meta, data };
       done();
     });
@@ -144,7 +145,7 @@ export class Disk implements LogReader {
     if (this.#snapshot?.meta.index !== meta.index) {
       throw new Violation("driver contract", `restore of snapshot ${meta.index}: not on disk`);
     }
-    if (this.#rotten.has(this.#snapshot)) throw new StorageCorrupt("snapshot");
+    if (this.#corruptRecords.has(this.#snapshot)) throw new StorageCorrupt("snapshot");
     return this.#snapshot.data;
   }
 
@@ -164,7 +165,10 @@ export class Disk implements LogReader {
   entries(from: LogIndex, to: LogIndex, maxBytes: number): readonly Entry[] {
     if (from >= to) return [];
     if (to > this.lastIndex() + 1) {
-      throw new Violation("driver contract", `entry ${to - 1} was requested before it was persisted`);
+      throw new Violation(
+        "driver contract",
+        `entry ${to - 1} was requested before it was persisted`,
+      );
     }
     for (const { write } of this.#pending) {
       const replaced = write.entries[0]?.index;
@@ -179,7 +183,8 @@ export class Disk implements LogReader {
       if (entry === undefined) break;
       bytes += entry.data.length;
       if (result.length > 0 && bytes > maxBytes) break;
-      if (this.#rotten.size > 0 && this.#rotten.has(entry)) throw new StorageCorrupt("entry");
+      if (this.#corruptRecords.size > 0 && this.#corruptRecords.has(entry))
+        throw new StorageCorrupt("entry");
       result.push(entry);
     }
     return result;
@@ -192,29 +197,29 @@ export class Disk implements LogReader {
   snapshotChunk(meta: SnapshotMeta, offset: number, maxBytes: number): Uint8Array | undefined {
     const snapshot = this.#snapshot;
     if (snapshot?.meta.index !== meta.index) return undefined;
-    if (this.#rotten.has(snapshot)) throw new StorageCorrupt("snapshot");
+    if (this.#corruptRecords.has(snapshot)) throw new StorageCorrupt("snapshot");
     return snapshot.data.subarray(offset, offset + maxBytes);
   }
 
   /** Whether the committed entry is in the log or covered by the snapshot. */
-  holds(index: number, term: number): boolean {
+  containsEntry(index: number, term: number): boolean {
     if (index <= (this.#snapshot?.meta.index ?? 0)) return true;
     return this.term(logIndex(index)) === term;
   }
 
   #syncNext(): void {
-    const life = this.#life;
+    const generation = this.#generation;
     this.#events.after(this.#syncTimeUs(), () => {
       const pending = this.#pending[0];
-      if (life !== this.#life || pending === undefined) return;
+      if (generation !== this.#generation || pending === undefined) return;
       if (this.#prng.chance(this.conditions.failProbability)) {
         pending.done("sync-failed");
         return;
       }
       this.#pending.shift();
-      const isWhole = this.#put(pending.write, Infinity);
+      const isIntact = this.#persist(pending.write, Infinity);
       if (this.#pending.length > 0) this.#syncNext();
-      pending.done(isWhole ? "durable" : "snapshot-corrupt");
+      pending.done(isIntact ? "durable" : "snapshot-corrupt");
     });
   }
 
@@ -225,20 +230,22 @@ export class Disk implements LogReader {
   }
 
   /** Persists the first `records` records of a write. Returns false if its snapshot is corrupt. */
-  #put(write: Write, records: number): boolean {
-    let left = records;
+  #persist(write: Write, records: number): boolean {
+    let remaining = records;
     if (write.hardState !== undefined) {
-      if (left <= 0) return true;
-      left -= 1;
+      if (remaining <= 0) return true;
+      remaining -= 1;
       this.hardState = write.hardState;
     }
-    for (const [place, entry] of write.entries.entries()) {
-      if (left <= 0) return true;
-      left -= 1;
-      if (place === 0) this.#truncateFrom(entry.index);
+    for (const [position, entry] of write.entries.entries()) {
+      if (remaining <= 0) return true;
+      remaining -= 1;
+      if (position === 0) this.#truncateFrom(entry.index);
       this.#entries.push(entry);
     }
-    return write.snapshotChunk === undefined || left <= 0 || this.#putChunk(write.snapshotChunk);
+    return (
+      write.snapshotChunk === undefined || remaining <= 0 || this.#persistChunk(write.snapshotChunk)
+    );
   }
 
   #truncateFrom(index: number): void {
@@ -252,7 +259,7 @@ export class Disk implements LogReader {
     this.#entries.length = keep;
   }
 
-  #putChunk(chunk: NonNullable<Write["snapshotChunk"]>): boolean {
+  #persistChunk(chunk: NonNullable<Write["snapshotChunk"]>): boolean {
     if (chunk.offset === 0) this.#partial = { meta: chunk.meta, bytes: [] };
     const partial = this.#partial;
     if (partial?.meta.index !== chunk.meta.index || partial.bytes.length !== chunk.offset) {

@@ -5,14 +5,14 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "election.ts",
     "votes for candidates whose log is behind",
-    "return isUpToDate(request, voter.log) && (voter.vote === request.from || isFree);",
-    "return voter.vote === request.from || isFree;",
+    "return isUpToDate(request, voter.log) && (voter.vote === request.from || hasVoteAvailable);",
+    "return voter.vote === request.from || hasVoteAvailable;",
   ),
   mutation(
     "election.ts",
     "votes for several candidates in a term",
-    "const isFree = voter.vote === undefined && voter.leader === undefined;",
-    "const isFree = voter.leader === undefined;",
+    "const hasVoteAvailable = voter.vote === undefined && voter.leader === undefined;",
+    "const hasVoteAvailable = voter.leader === undefined;",
   ),
   mutation(
     "election.ts",
@@ -35,7 +35,7 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "election.ts",
     "takes an answer to a pre-vote for one to the vote",
-    'const awaited = message.preVote ? "pre-candidate" : "candidate";\n  if (state.role !== awaited) return;',
+    'const expectedRole = message.preVote ? "pre-candidate" : "candidate";\n  if (state.role !== expectedRole) return;',
     'if (state.role === "follower" || state.role === "leader") return;',
   ),
   mutation(
@@ -67,13 +67,13 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "roles.ts",
     "starts a term without a no-op entry",
-    '  appendAsLeader(state, "noop", [NOTHING]);\n',
+    '  appendAsLeader(state, "noop", [EMPTY_DATA]);\n',
     "",
   ),
   mutation(
     "roles.ts",
     "does not fail pending reads when it steps down",
-    "  giveUpReads(state);\n",
+    "  failPendingReads(state);\n",
     "",
   ),
   mutation(
@@ -97,7 +97,7 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "step.ts",
     "does not notify a deposed leader of the new term",
-    '      state.outbox.send({\n        ...envelope,\n        kind: "heartbeat-response",\n        readRound: 0,\n        leadershipPriority: willingness(state),\n      });\n',
+    '      state.outbox.send({\n        ...envelope,\n        kind: "heartbeat-response",\n        readRound: 0,\n        leadershipPriority: effectivePriority(state),\n      });\n',
     "",
   ),
   mutation(
@@ -115,14 +115,14 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "tick.ts",
     "a leader undercounts elapsed ticks in its quorum check",
-    "leadership.quorumElapsed += Math.min(passed, state.config.electionTicks / 2);",
+    "leadership.quorumElapsed += Math.min(elapsedTicks, state.config.electionTicks / 2);",
     "leadership.quorumElapsed += 1;",
   ),
   mutation(
     "tick.ts",
     "steps down after a stall without reading the queued responses",
-    "leadership.quorumElapsed += Math.min(passed, state.config.electionTicks / 2);",
-    "leadership.quorumElapsed += passed;",
+    "leadership.quorumElapsed += Math.min(elapsedTicks, state.config.electionTicks / 2);",
+    "leadership.quorumElapsed += elapsedTicks;",
   ),
   mutation(
     "step.ts",
@@ -140,14 +140,14 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "willingness.ts",
     "asks for the leadership again right after it was not elected",
-    "const isDeclining = state.takeover.declinesForTicks > 0 || isDiskStanding(state);",
-    "const isDeclining = isDiskStanding(state);",
+    "const shouldAvoidLeading = state.transferBackoff.remainingTicks > 0 || isDiskStalled(state);",
+    "const shouldAvoidLeading = isDiskStalled(state);",
   ),
   // A leader that is reported as down.
   mutation(
     "leader-contact.ts",
     "deposes a leader that was said to be gone and lives",
-    "    state.hastenedElections = 0;\n    resetElectionTimer(state);\n",
+    "    state.fastElectionsLeft = 0;\n    resetElectionTimer(state);\n",
     "",
   ),
   mutation(
@@ -165,14 +165,14 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "roles.ts",
     "campaigns in haste for ever",
-    "  state.hastenedElections = Math.max(0, state.hastenedElections - 1);\n",
+    "  state.fastElectionsLeft = Math.max(0, state.fastElectionsLeft - 1);\n",
     "",
   ),
   mutation(
     "willingness.ts",
     "never asks for the leadership again after it was once not elected",
-    "if (takeover.declinesForTicks > 0) takeover.declinesForTicks -= 1;",
-    "if (takeover.declinesForTicks < 0) takeover.declinesForTicks -= 1;",
+    "if (transferBackoff.remainingTicks > 0) transferBackoff.remainingTicks -= 1;",
+    "if (transferBackoff.remainingTicks < 0) transferBackoff.remainingTicks -= 1;",
   ),
   mutation(
     "election.ts",
@@ -202,13 +202,13 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "leadership-transfer.ts",
     "keeps its leadership while its disk is stalled",
-    "?? willingness(state);",
+    "?? effectivePriority(state);",
     "?? state.leadershipPriority;",
   ),
   mutation(
     "ready-batch.ts",
     "takes a disk that gets on for one that stands still",
-    "  disk.standingTicks = 0;\n",
+    "  disk.stalledTicks = 0;\n",
     "",
   ),
 ];

@@ -37,16 +37,16 @@ export class EventQueue {
     this.#order += 1;
     const event = { at, order: this.#order, run };
     const heap = this.#heap;
-    let place = heap.length;
+    let position = heap.length;
     heap.push(event);
-    while (place > 0) {
-      const parentPlace = (place - 1) >>> 1;
-      const parent = heap[parentPlace];
+    while (position > 0) {
+      const parentPosition = (position - 1) >>> 1;
+      const parent = heap[parentPosition];
       if (parent === undefined || isBefore(parent, event)) break;
-      heap[place] = parent;
-      place = parentPlace;
+      heap[position] = parent;
+      position = parentPosition;
     }
-    heap[place] = event;
+    heap[position] = event;
   }
 
   /** Runs the next event if it is due by `until`. Otherwise advances time to `until` and returns false. */
@@ -57,29 +57,29 @@ export class EventQueue {
       return false;
     }
     const last = this.#heap.pop();
-    if (last !== undefined && this.#heap.length > 0) this.#sinkFromTop(last);
+    if (last !== undefined && this.#heap.length > 0) this.#siftDown(last);
     this.#now = first.at;
     first.run();
     return true;
   }
 
-  #sinkFromTop(event: Scheduled): void {
+  #siftDown(event: Scheduled): void {
     const heap = this.#heap;
-    let place = 0;
+    let position = 0;
     for (;;) {
-      let childPlace = 2 * place + 1;
-      let child = heap[childPlace];
+      let childPosition = 2 * position + 1;
+      let child = heap[childPosition];
       if (child === undefined) break;
-      const right = heap[childPlace + 1];
+      const right = heap[childPosition + 1];
       if (right !== undefined && isBefore(right, child)) {
-        childPlace += 1;
+        childPosition += 1;
         child = right;
       }
       if (isBefore(event, child)) break;
-      heap[place] = child;
-      place = childPlace;
+      heap[position] = child;
+      position = childPosition;
     }
-    heap[place] = event;
+    heap[position] = event;
   }
 }
 

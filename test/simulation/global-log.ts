@@ -8,7 +8,7 @@ import {
   type SnapshotMeta,
 } from "../../src/raft/core/index.js";
 import { describeMembership } from "./membership-rules.js";
-import type { PlacedMembership } from "./shadow-log.js";
+import type { IndexedMembership } from "./shadow-log.js";
 import { Violation } from "./violation.js";
 
 interface KnownEntry {
@@ -27,7 +27,7 @@ export class GlobalLog {
   /** For each index, the term of the first leader seen to commit it. */
   readonly #committedIn: number[] = [0];
   /** Committed configurations, ascending by index. */
-  readonly #memberships: PlacedMembership[];
+  readonly #memberships: IndexedMembership[];
   readonly #hashes = new Map<number, number>();
 
   constructor(bootstrap: Membership) {
@@ -56,25 +56,25 @@ export class GlobalLog {
    * Checks log matching (§3.5): an index and a term identify one entry with one predecessor in every log. By
    * induction, the preceding logs are identical. Returns true if the entry is new.
    */
-  see(entry: Entry, previousTerm: number, where: string): boolean {
-    const place = entry.index * MAX_TERMS + entry.term;
-    const known = this.#known.get(place);
+  observe(entry: Entry, previousTerm: number, context: string): boolean {
+    const key = entry.index * MAX_TERMS + entry.term;
+    const known = this.#known.get(key);
     if (known === undefined) {
       const membership = entry.kind === "membership" ? decodeMembership(entry.data) : undefined;
-      this.#known.set(place, { entry, previousTerm, membership });
+      this.#known.set(key, { entry, previousTerm, membership });
       return true;
     }
     if (known.previousTerm !== previousTerm) {
       throw new Violation(
         "log matching",
-        `${where}: entry ${entry.index} of term ${entry.term} follows term ${previousTerm}, ` +
+        `${context}: entry ${entry.index} of term ${entry.term} follows term ${previousTerm}, ` +
           `elsewhere term ${known.previousTerm}`,
       );
     }
-    if (known.entry !== entry && !isSame(known.entry, entry)) {
+    if (known.entry !== entry && !isSameEntry(known.entry, entry)) {
       throw new Violation(
         "log matching",
-        `${where}: entry ${entry.index} of term ${entry.term} differs from the one elsewhere`,
+        `${context}: entry ${entry.index} of term ${entry.term} differs from the one elsewhere`,
       );
     }
     return false;
@@ -93,53 +93,56 @@ export class GlobalLog {
   }
 
   /** Checks state machine safety (§3.6.3): the entry applied at an index is the one committed there. */
-  checkCommitted(entry: Entry, where: string): void {
+  checkCommitted(entry: Entry, context: string): void {
     const committed = this.#committedTerms[entry.index];
     if (committed === undefined) {
       throw new Violation(
         "commit needs a quorum on disk",
-        `${where} applies ${entry.index}, of which no leader said that it is committed`,
+        `${context} applies ${entry.index}, of which no leader said that it is committed`,
       );
     }
     if (committed !== entry.term) {
       throw new Violation(
         "state machine safety",
-        `${where} applies ${entry.index} of term ${entry.term}; committed was term ${committed}`,
+        `${context} applies ${entry.index} of term ${entry.term}; committed was term ${committed}`,
       );
     }
-    this.see(entry, this.#committedTerms[entry.index - 1] ?? 0, where);
+    this.observe(entry, this.#committedTerms[entry.index - 1] ?? 0, context);
   }
 
   /** Checks that all servers have the same state after the same index. */
-  checkHash(index: number, hash: number, where: string): void {
+  checkHash(index: number, hash: number, context: string): void {
     const known = this.#hashes.get(index);
     if (known === undefined) this.#hashes.set(index, hash);
     else if (known !== hash) {
-      throw new Violation("state machine safety", `${where}: state after ${index} differs`);
+      throw new Violation("state machine safety", `${context}: state after ${index} differs`);
     }
   }
 
   /** Checks that a snapshot covers only committed entries and has the configuration at its index. */
-  checkSnapshot(meta: SnapshotMeta, where: string): void {
+  checkSnapshot(meta: SnapshotMeta, context: string): void {
     if (this.#committedTerms[meta.index] !== meta.term) {
       throw new Violation(
         "state machine safety",
-        `${where}: snapshot of ${meta.index}, term ${meta.term}; ` +
+        `${context}: snapshot of ${meta.index}, term ${meta.term}; ` +
           `committed is ${this.#committedTerms[meta.index] ?? "nothing"}`,
       );
     }
-    const placed = this.#memberships.findLast(({ index }) => index <= meta.index);
-    if (placed === undefined || !isSameMembership(placed.membership, meta.membership)) {
+    const committedMembership = this.#memberships.findLast(({ index }) => index <= meta.index);
+    if (
+      committedMembership === undefined ||
+      !isSameMembership(committedMembership.membership, meta.membership)
+    ) {
       throw new Violation(
         "membership overlap",
-        `${where}: snapshot ${meta.index} says ${describeMembership(meta.membership)}, ` +
-          `committed is ${placed === undefined ? "nothing" : describeMembership(placed.membership)}`,
+        `${context}: snapshot ${meta.index} says ${describeMembership(meta.membership)}, ` +
+          `committed is ${committedMembership === undefined ? "nothing" : describeMembership(committedMembership.membership)}`,
       );
     }
   }
 }
 
-const isSame = (left: Entry, right: Entry): boolean =>
+const isSameEntry = (left: Entry, right: Entry): boolean =>
   left.kind === right.kind &&
   left.data.length === right.data.length &&
   left.data.every((byte, at) => byte === right.data[at]);

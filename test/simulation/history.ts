@@ -26,7 +26,7 @@ export interface PendingOperation {
 /** The operations of all clients. One history per key, since registers are independent. */
 export class History {
   readonly #byKey = new Map<number, Operation[]>();
-  readonly #open = new Set<PendingOperation>();
+  readonly #pending = new Set<PendingOperation>();
   #order = 0;
   #completed = 0;
   #unknown = 0;
@@ -51,7 +51,7 @@ export class History {
    * Records that the operation took effect between its invocation and now. For a read, `value` is the result.
    */
   succeed(pending: PendingOperation, value = pending.value): void {
-    this.#open.delete(pending);
+    this.#pending.delete(pending);
     this.#order += 1;
     this.#completed += 1;
     this.#add({ ...pending, value, returnedAt: this.#order });
@@ -59,26 +59,26 @@ export class History {
 
   /** Records that the operation did not and will not take effect. */
   fail(pending: PendingOperation): void {
-    this.#open.delete(pending);
+    this.#pending.delete(pending);
   }
 
   /** Records an unknown outcome. A read without a response constrains nothing and is omitted. */
-  giveUp(pending: PendingOperation): void {
-    this.#open.delete(pending);
+  deadline(pending: PendingOperation): void {
+    this.#pending.delete(pending);
     this.#unknown += 1;
     if (pending.kind === "write") this.#add({ ...pending, returnedAt: Infinity });
   }
 
   /** Returns the histories by key, in order of first use. Pending operations get an unknown outcome. */
-  end(): readonly (readonly [number, readonly Operation[]])[] {
-    for (const pending of [...this.#open]) this.giveUp(pending);
+  finish(): readonly (readonly [number, readonly Operation[]])[] {
+    for (const pending of [...this.#pending]) this.deadline(pending);
     return [...this.#byKey];
   }
 
   #invoke(kind: "read" | "write", key: number, value: number): PendingOperation {
     this.#order += 1;
     const pending = { kind, key, value, invokedAt: this.#order };
-    this.#open.add(pending);
+    this.#pending.add(pending);
     return pending;
   }
 

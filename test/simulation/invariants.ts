@@ -15,8 +15,8 @@ import type { DurableLog } from "./disk.js";
 import { GlobalLog } from "./global-log.js";
 import { describeMembership, isQuorum, quorumsOverlap } from "./membership-rules.js";
 import type { Change, Observed } from "./observed.js";
-import { Promises } from "./promises.js";
-import { type PlacedMembership, ShadowLog } from "./shadow-log.js";
+import { DurabilityChecker } from "./promises.js";
+import { type IndexedMembership, ShadowLog } from "./shadow-log.js";
 import { Violation, type Rule } from "./violation.js";
 
 export class Invariants {
@@ -25,7 +25,7 @@ export class Invariants {
   readonly #nodes = new Map<string, Observed>();
   /** The leader of each term, and which run of that node it was. */
   readonly #leaders = new Map<number, { readonly id: string; readonly life: number }>();
-  readonly #promises = new Promises();
+  readonly #durability = new DurabilityChecker();
 
   constructor(bootstrap: Membership) {
     this.#bootstrap = bootstrap;
@@ -41,11 +41,11 @@ export class Invariants {
         ? { index: 0, term: 0, membership: bootstrap }
         : { index: snapshot.index, term: snapshot.term, membership: snapshot.membership };
     const log = new ShadowLog(base);
-    for (const entry of this.#onDisk(disk, Math.max(first, base.index + 1))) {
+    for (const entry of this.#readEntries(disk, Math.max(first, base.index + 1))) {
       log.append(entry, this.global.membershipOf(entry));
     }
     const before = this.#nodes.get(id);
-    this.#promises.kept(id, disk);
+    this.#durability.checkRestart(id, disk);
     this.#nodes.set(id, {
       id,
       disk,
@@ -66,7 +66,7 @@ export class Invariants {
 
   /**
    * Checks a Ready batch. Its messages are checked when they are sent. `status` is given if the batch exposes
-   * or relies on a commit index ({@link tellsCommit}).
+   * or relies on a commit index ({@link exposesCommit}).
    */
   handedOut(id: string, ready: Ready, status: RaftStatus | undefined): void {
     const node = this.#node(id);
@@ -86,23 +86,23 @@ export class Invariants {
   }
 
   /** Checks a core's status between batches. */
-  told(id: string, status: RaftStatus): void {
+  statusReported(id: string, status: RaftStatus): void {
     const node = this.#node(id);
     this.#checkStatus(node, status, node.leads);
   }
 
   /** Checks an outgoing message. Its votes and acknowledgements must be on the sender's disk. */
-  leaves(message: Message): void {
+  messageSent(message: Message): void {
     const node = this.#node(message.from);
-    this.#promises.given(message, node.disk);
+    this.#durability.checkMessage(message, node.disk);
     switch (message.kind) {
       case "append-request":
         if (node.leads === message.term) {
-          this.#showCommit(node, message.leaderCommit, node.leads);
+          this.#checkExposedCommit(node, message.leaderCommit, node.leads);
         }
         return;
       case "heartbeat":
-        if (node.leads === message.term) this.#showCommit(node, message.commit, node.leads);
+        if (node.leads === message.term) this.#checkExposedCommit(node, message.commit, node.leads);
         return;
       case "snapshot-chunk":
         this.global.checkSnapshot(message.meta, `${message.from} sends a snapshot`);
@@ -131,9 +131,9 @@ export class Invariants {
   }
 
   /** Checks that a read index covers everything known to be committed when the read was requested (§6.4). */
-  readAnswered(id: string, readIndex: number, commitWhenAsked: number): void {
-    if (readIndex < commitWhenAsked) {
-      const detail = `${id} read at index ${readIndex}, but ${commitWhenAsked} was already committed`;
+  readServed(id: string, readIndex: number, commitAtRequest: number): void {
+    if (readIndex < commitAtRequest) {
+      const detail = `${id} read at index ${readIndex}, but ${commitAtRequest} was already committed`;
       this.#fail("read index freshness", detail);
     }
   }
@@ -144,15 +144,16 @@ export class Invariants {
   }
 
   /** Returns the latest configuration of every node. */
-  membershipsInForce(): readonly Membership[] {
+  activeMemberships(): readonly Membership[] {
     return [...this.#nodes.values()].map((node) => node.log.membership.membership);
   }
 
-  #checkRole(node: Observed, soft: SoftState): void {
-    if (soft.term < node.term) this.#fail("term never goes back", `${node.id}: ${soft.term}`);
-    const isLeader = soft.role === "leader";
-    if (isLeader && node.leads !== soft.term) this.#checkElection(node, soft.term);
-    node.leads = isLeader ? soft.term : 0;
+  #checkRole(node: Observed, softState: SoftState): void {
+    if (softState.term < node.term)
+      this.#fail("term never goes back", `${node.id}: ${softState.term}`);
+    const isLeader = softState.role === "leader";
+    if (isLeader && node.leads !== softState.term) this.#checkElection(node, softState.term);
+    node.leads = isLeader ? softState.term : 0;
   }
 
   #checkStatus(node: Observed, { commit, applied }: RaftStatus, ledTerm: number): void {
@@ -160,7 +161,7 @@ export class Invariants {
       this.#fail("commit never goes back", `${node.id}: ${node.commit}, now ${commit}`);
     }
     node.commit = commit;
-    this.#showCommit(node, commit, ledTerm);
+    this.#checkExposedCommit(node, commit, ledTerm);
     if (applied > commit) {
       this.#fail("commit never goes back", `${node.id}: applied ${applied}, committed ${commit}`);
     }
@@ -171,15 +172,20 @@ export class Invariants {
   }
 
   #checkWrite(node: Observed, write: Write): readonly Change[] {
-    const hard = write.hardState;
-    if (hard !== undefined) {
-      if (hard.term < node.term) this.#fail("term never goes back", `${node.id}: ${hard.term}`);
-      const revoked = hard.term === node.term && node.vote !== undefined && hard.vote !== node.vote;
+    const hardState = write.hardState;
+    if (hardState !== undefined) {
+      if (hardState.term < node.term)
+        this.#fail("term never goes back", `${node.id}: ${hardState.term}`);
+      const revoked =
+        hardState.term === node.term && node.vote !== undefined && hardState.vote !== node.vote;
       if (revoked) {
-        this.#fail("one vote a term", `${node.id} in ${hard.term}: ${node.vote}, now ${hard.vote}`);
+        this.#fail(
+          "one vote a term",
+          `${node.id} in ${hardState.term}: ${node.vote}, now ${hardState.vote}`,
+        );
       }
-      node.term = hard.term;
-      node.vote = hard.vote;
+      node.term = hardState.term;
+      node.vote = hardState.vote;
     }
     const first = write.entries[0];
     const changes = first === undefined ? [] : this.#checkAppend(node, first, write.entries);
@@ -193,8 +199,8 @@ export class Invariants {
     const { log } = node;
     const changes: Change[] = [];
     if (first.index > log.lastIndex + 1 || first.index < log.firstIndex) {
-      const place = `${log.firstIndex}..${log.lastIndex}`;
-      this.#fail("driver contract", `${node.id} writes ${first.index} to a log of ${place}`);
+      const range = `${log.firstIndex}..${log.lastIndex}`;
+      this.#fail("driver contract", `${node.id} writes ${first.index} to a log of ${range}`);
     }
     if (first.index <= log.lastIndex && node.leads !== 0 && node.leads === node.term) {
       this.#fail("leader append-only", `${node.id} drops its entries from ${first.index} on`);
@@ -207,7 +213,7 @@ export class Invariants {
       if (entry.term < previousTerm) {
         this.#fail("log matching", `${node.id}: term falls to ${entry.term} at ${entry.index}`);
       }
-      const isNew = this.global.see(entry, previousTerm, node.id);
+      const isNew = this.global.observe(entry, previousTerm, node.id);
       const membership = this.global.membershipOf(entry);
       const current = log.membershipAt(entry.index - 1);
       if (membership !== undefined && isNew && current !== undefined) {
@@ -219,12 +225,15 @@ export class Invariants {
   }
 
   /** §4.1: the quorums of consecutive configurations overlap, and only one change is in progress at a time. */
-  #checkChange(current: PlacedMembership, next: Membership): void {
+  #checkChange(current: IndexedMembership, next: Membership): void {
     const change = `${describeMembership(current.membership)} to ${describeMembership(next)}`;
     if (next.voters.length === 0) this.#fail("membership overlap", `${change}: no voters`);
     if (!quorumsOverlap(current.membership, next)) this.#fail("membership overlap", change);
     if (current.index > this.global.commit) {
-      this.#fail("membership overlap", `${change}: the previous configuration, at ${current.index}, is not committed`);
+      this.#fail(
+        "membership overlap",
+        `${change}: the previous configuration, at ${current.index}, is not committed`,
+      );
     }
   }
 
@@ -246,15 +255,18 @@ export class Invariants {
     if (index < node.log.firstIndex) return;
     const committed = this.global.committedTerm(index);
     if (node.log.term(index) !== committed) {
-      const held = node.log.term(index);
-      const what = `committed entry ${index} of term ${committed ?? 0}`;
-      const instead = held === undefined ? "" : ` (its entry is of term ${held})`;
-      this.#fail("leader completeness", `${node.id} leads term ${term} without ${what}${instead}`);
+      const actualTerm = node.log.term(index);
+      const missingEntry = `committed entry ${index} of term ${committed ?? 0}`;
+      const actualDetail = actualTerm === undefined ? "" : ` (its entry is of term ${actualTerm})`;
+      this.#fail(
+        "leader completeness",
+        `${node.id} leads term ${term} without ${missingEntry}${actualDetail}`,
+      );
     }
   }
 
   /** Checks a commit index that a node exposes. Only the leader of `ledTerm` may advance the cluster's. */
-  #showCommit(node: Observed, commit: number, ledTerm: number): void {
+  #checkExposedCommit(node: Observed, commit: number, ledTerm: number): void {
     if (commit <= this.global.commit) return;
     if (ledTerm === 0) {
       const detail = `${node.id} is a follower, but treats ${commit} as committed before any leader does`;
@@ -275,7 +287,7 @@ export class Invariants {
     const isFirst = reached !== undefined && reached.index > this.global.commit;
     const { membership } = isFirst ? reached : leader.log.membership;
     const holds = (id: string): boolean =>
-      this.#nodes.get(id)?.disk.holds(commit, ledTerm) === true;
+      this.#nodes.get(id)?.disk.containsEntry(commit, ledTerm) === true;
     if (!isQuorum(membership, holds)) {
       const detail = `${leader.id} commits entry ${commit}, which no quorum of ${describeMembership(membership)} has on disk`;
       this.#fail("commit needs a quorum on disk", detail);
@@ -303,18 +315,18 @@ export class Invariants {
     const node = this.#node(id);
     const { life, leads, term, vote, commit, handedOut, applied } = node;
     this.started(id, node.disk, bootstrap, handedOut);
-    const kept = { life, leads, term, vote, commit, handedOut, applied };
-    Object.assign(this.#node(id), kept);
+    const preserved = { life, leads, term, vote, commit, handedOut, applied };
+    Object.assign(this.#node(id), preserved);
   }
 
   #withSnapshot(node: Observed, meta: SnapshotMeta): ShadowLog {
     const log = new ShadowLog({ index: 0, term: 0, membership: meta.membership });
     this.global.checkSnapshot(meta, `${node.id} receives a snapshot`);
-    log.replaceBy(meta);
+    log.replaceWith(meta);
     return log;
   }
 
-  #onDisk(disk: DurableLog, from: number): readonly Entry[] {
+  #readEntries(disk: DurableLog, from: number): readonly Entry[] {
     const end = disk.lastIndex() + 1;
     return disk.entries(from as LogIndex, end as LogIndex, Infinity);
   }

@@ -7,7 +7,7 @@ import { type EventQueue, type TimeUs, US_PER_MS, US_PER_S } from "./event-queue
 import { isQuorum } from "./membership-rules.js";
 import type { SimNode } from "./node.js";
 import type { Prng } from "./prng.js";
-import { isApart, type Shape, SHAPES } from "./topology.js";
+import { isLinkDown, type Shape, SHAPES } from "./topology.js";
 import type { Trace } from "./trace.js";
 import { Violation } from "./violation.js";
 
@@ -28,9 +28,9 @@ export interface LastingCuts {
 /** Compaction stops this long before the first partition, so that every server has all compacted entries. */
 const SETTLE_US = US_PER_S;
 /** Allows for check-quorum and several split votes, which take 2 s each at the longest timeouts. */
-const MUST_LEAD_WITHIN_US = 40 * US_PER_S;
+const ELECTION_DEADLINE_US = 40 * US_PER_S;
 /** How long the leader and terms must stay unchanged. This is several times the longest election timeout. */
-const MUST_STAY_US = 8 * US_PER_S;
+const STABLE_FOR_US = 8 * US_PER_S;
 const CHECK_EVERY_US = 250 * US_PER_MS;
 
 type Link = readonly [SimNode, SimNode];
@@ -40,7 +40,7 @@ export class LastingCutsPhase {
   readonly #prng: Prng;
   readonly #cluster: Cluster;
   readonly #trace: Trace;
-  #mends: (() => void)[] = [];
+  #restores: (() => void)[] = [];
 
   constructor(events: EventQueue, prng: Prng, cluster: Cluster, trace: Trace) {
     this.#events = events;
@@ -53,35 +53,35 @@ export class LastingCutsPhase {
    * Returns true if some server was able to lead. Throws {@link Violation} if no stable leader then emerges.
    */
   run(cuts: LastingCuts): boolean {
-    for (const node of this.#cluster.nodes) node.keepWholeLog();
-    this.#pass(SETTLE_US);
+    for (const node of this.#cluster.nodes) node.disableSnapshots();
+    this.#advance(SETTLE_US);
     for (let round = 0; round < cuts.rounds; round += 1) this.#partition(cuts);
     if (cuts.isOutdated || cuts.shape === "star") this.#star(cuts);
     else this.#cut(cuts.shape, this.#linksOf(cuts));
-    const isJudged = this.#awaitLeader();
-    this.#mend();
-    return isJudged;
+    const wasChecked = this.#awaitLeader();
+    this.#restoreLinks();
+    return wasChecked;
   }
 
-  #pass(us: TimeUs): void {
+  #advance(us: TimeUs): void {
     const until = this.#events.now + us;
     while (this.#events.runNext(until));
   }
 
   #partition({ meanRoundUs }: LastingCuts): void {
-    const nodes = this.#order();
+    const nodes = this.#shuffledNodes();
     const shape = this.#prng.pick(SHAPES) ?? "alone";
-    this.#cut(shape, linksApart(shape, nodes));
+    this.#cut(shape, severedLinks(shape, nodes));
     if (this.#prng.chance(0.3)) {
       const node = this.#prng.pick(nodes);
       node?.crash("a fault before the lasting cuts");
       node?.start();
     }
-    this.#pass(this.#prng.exponential(meanRoundUs));
+    this.#advance(this.#prng.exponential(meanRoundUs));
   }
 
   /** Shuffles the nodes. The leader often comes first, because cuts there are the most disruptive. */
-  #order(): readonly SimNode[] {
+  #shuffledNodes(): readonly SimNode[] {
     const nodes = this.#prng.shuffled(this.#cluster.nodes);
     const leader = this.#cluster.leader();
     if (leader === undefined || this.#prng.chance(0.5)) return nodes;
@@ -93,26 +93,26 @@ export class LastingCutsPhase {
     const others = this.#prng.shuffled(this.#cluster.nodes.filter((node) => node !== leader));
     const nodes = leader === undefined ? others : [...others, leader];
     if (cuts.isOutdated) {
-      this.#cut("alone", linksApart("alone", nodes));
-      this.#pass(this.#prng.exponential(cuts.meanRoundUs));
+      this.#cut("alone", severedLinks("alone", nodes));
+      this.#advance(this.#prng.exponential(cuts.meanRoundUs));
     }
     const [centre] = nodes;
-    const links = linksApart("star", nodes);
-    const own = nodes.slice(1).reverse();
-    for (const [place, node] of own.entries()) {
-      const left = new Set([centre, ...own.slice(place + 1)]);
-      const isEnough = this.#forces().every((force) =>
-        isQuorum(force, (id) => [...left].some((each) => each?.id === id)),
+    const links = severedLinks("star", nodes);
+    const leaves = nodes.slice(1).reverse();
+    for (const [position, node] of leaves.entries()) {
+      const left = new Set([centre, ...leaves.slice(position + 1)]);
+      const keepsQuorum = this.#activeMemberships().every((membership) =>
+        isQuorum(membership, (id) => [...left].some((each) => each?.id === id)),
       );
-      if (centre === undefined || !isEnough || !this.#prng.chance(cuts.downProbability)) break;
+      if (centre === undefined || !keepsQuorum || !this.#prng.chance(cuts.downProbability)) break;
       links.push([centre, node]);
     }
     this.#cut("star", links);
   }
 
   #linksOf({ shape, downProbability }: LastingCuts): Link[] {
-    const nodes = this.#order();
-    if (shape !== "random") return linksApart(shape, nodes);
+    const nodes = this.#shuffledNodes();
+    if (shape !== "random") return severedLinks(shape, nodes);
     return nodes.flatMap((left, at) =>
       nodes
         .slice(at + 1)
@@ -123,24 +123,24 @@ export class LastingCutsPhase {
 
   /** Cuts these links and restores all others. */
   #cut(name: string, links: readonly Link[]): void {
-    this.#mend();
-    this.#trace.say("net", () => {
+    this.#restoreLinks();
+    this.#trace.log("net", () => {
       const down = links.map(([left, right]) => `${left.id}-${right.id}`);
       return `${name}, down for long: ${down.join(" ")}`;
     });
     for (const [left, right] of links) {
-      this.#mends.push(this.#cluster.network.cut(left.id, right.id));
-      this.#mends.push(this.#cluster.network.cut(right.id, left.id));
+      this.#restores.push(this.#cluster.network.cut(left.id, right.id));
+      this.#restores.push(this.#cluster.network.cut(right.id, left.id));
     }
   }
 
-  #mend(): void {
-    for (const mend of this.#mends) mend();
-    this.#mends = [];
+  #restoreLinks(): void {
+    for (const restoreLinks of this.#restores) restoreLinks();
+    this.#restores = [];
   }
 
-  #forces(): readonly Membership[] {
-    return this.#cluster.invariants.membershipsInForce();
+  #activeMemberships(): readonly Membership[] {
+    return this.#cluster.invariants.activeMemberships();
   }
 
   /** Whether the node is a voter and reaches a quorum in both directions, in every active configuration. */
@@ -154,43 +154,45 @@ export class LastingCutsPhase {
     const isVoter = ({ voters }: Membership): boolean => voters.some(({ id }) => id === node.id);
     return (
       node.state === "up" &&
-      this.#forces().every((force) => isVoter(force) && isQuorum(force, reaches))
+      this.#activeMemberships().every(
+        (membership) => isVoter(membership) && isQuorum(membership, reaches),
+      )
     );
   }
 
   #awaitLeader(): boolean {
     const { invariants, nodes } = this.#cluster;
-    const deadline = this.#events.now + MUST_LEAD_WITHIN_US;
+    const deadline = this.#events.now + ELECTION_DEADLINE_US;
     let state = "";
     let since = this.#events.now;
-    let commitThen = invariants.global.commit;
+    let commitAtStart = invariants.global.commit;
     while (nodes.some((node) => this.#canLead(node))) {
       const leader = this.#cluster.leader();
       const now = `${leader?.id ?? "nobody"} leads; ${nodes.map(describeTerm).join(", ")}`;
       if (now !== state || leader === undefined) {
         state = now;
         since = this.#events.now;
-        commitThen = invariants.global.commit;
+        commitAtStart = invariants.global.commit;
       }
-      const isLasting = this.#events.now - since >= MUST_STAY_US;
-      if (isLasting && invariants.global.commit > commitThen) return true;
+      const isStable = this.#events.now - since >= STABLE_FOR_US;
+      if (isStable && invariants.global.commit > commitAtStart) return true;
       if (this.#events.now >= deadline) {
-        const able = nodes.filter((node) => this.#canLead(node)).map(({ id }) => id);
-        const detail = `${able.join(" ")} could lead; ${state}`;
+        const eligible = nodes.filter((node) => this.#canLead(node)).map(({ id }) => id);
+        const detail = `${eligible.join(" ")} could lead; ${state}`;
         throw new Violation("liveness under lasting cuts", detail);
       }
-      this.#pass(CHECK_EVERY_US);
+      this.#advance(CHECK_EVERY_US);
     }
     // No server could lead, or a corrupt disk has since made it impossible.
     return false;
   }
 }
 
-const linksApart = (shape: Shape, nodes: readonly SimNode[]): Link[] =>
+const severedLinks = (shape: Shape, nodes: readonly SimNode[]): Link[] =>
   nodes.flatMap((left, at) =>
     nodes
       .slice(at + 1)
-      .filter((_, beyond) => isApart(shape, at, at + 1 + beyond, nodes.length))
+      .filter((_, offset) => isLinkDown(shape, at, at + 1 + offset, nodes.length))
       .map((right): Link => [left, right]),
   );
 

@@ -56,7 +56,7 @@ export const checkRegister = (
  * whose value was never read is omitted: no read falls between it and the next write, so a linearization holds
  * with or without it. A write whose value was read took effect before the first such read returned.
  */
-const tightened = (
+const tighten = (
   history: readonly Operation[],
   firstSeen: ReadonlyMap<number, number>,
 ): readonly Operation[] => {
@@ -95,9 +95,9 @@ class Search {
   #state = NEVER_WRITTEN;
   #furthest: { stuckAt: Operation; linearized: readonly Operation[] } | undefined;
 
-  constructor(whole: readonly Operation[]) {
-    this.#firstReads = firstReads(whole);
-    const history = tightened(whole, this.#firstReads);
+  constructor(fullHistory: readonly Operation[]) {
+    this.#firstReads = firstReads(fullHistory);
+    const history = tighten(fullHistory, this.#firstReads);
     this.#linearized = new Uint32Array(Math.ceil(history.length / 32));
     const nodes = history.flatMap((operation, id) => {
       const returned = new Node(operation, id, "return", undefined);
@@ -130,13 +130,14 @@ class Search {
       if (steps > maxSteps) return { kind: "undecided", steps };
       const frame = stack.at(-1);
       if (frame === undefined) {
-        if (this.#furthest === undefined) throw new Error("the search failed without recording a dead end");
+        if (this.#furthest === undefined)
+          throw new Error("the search failed without recording a dead end");
         return { kind: "violation", steps, ...this.#furthest };
       }
       const candidate = frame.candidates[frame.tried];
       frame.tried += 1;
       if (candidate === undefined) {
-        this.#noteStuck(stack);
+        this.#recordDeadEnd(stack);
         stack.pop();
         this.#undo(frame.calls, frame.stateBefore);
         continue;
@@ -197,12 +198,12 @@ class Search {
   }
 
   /** Takes matching calls until none is left, because taking one may make others available. */
-  #takeAll(fits: (call: Node) => boolean): readonly Node[] {
+  #takeAll(matches: (call: Node) => boolean): readonly Node[] {
     const taken: Node[] = [];
     for (;;) {
       let found: Node | undefined;
       for (const call of this.#available()) {
-        if (!fits(call)) continue;
+        if (!matches(call)) continue;
         found = call;
         break;
       }
@@ -247,7 +248,7 @@ class Search {
     this.#linearized[word] = (this.#linearized[word] ?? 0) ^ (1 << (id & 31));
   }
 
-  #noteStuck(stack: readonly Frame[]): void {
+  #recordDeadEnd(stack: readonly Frame[]): void {
     const linearized = stack.flatMap(({ calls }) =>
       calls.flatMap(({ operation }) => operation ?? []),
     );

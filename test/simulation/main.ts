@@ -1,7 +1,7 @@
 // `npm run simulate -- --seeds N [--seed S] [--nodes N] [--trace]` runs seeds in sequence. For each failure, it
 // prints the violation and the command that replays it.
 import { randomInt } from "node:crypto";
-import { print, readFlags, refuse } from "../support/command-flags.js";
+import { print, readFlags, exitWithUsage } from "../support/command-flags.js";
 import { US_PER_S } from "./event-queue.js";
 import { simulate, type SimulationResult } from "./simulation.js";
 
@@ -38,11 +38,11 @@ interface Totals {
   readonly failed: Map<string, number[]>;
 }
 
-const integer = (name: string, text: string | undefined): number | undefined => {
+const parseInteger = (name: string, text: string | undefined): number | undefined => {
   if (text === undefined) return undefined;
   const value = Number(text);
   if (Number.isSafeInteger(value) && value >= 0) return value;
-  return refuse(`--${name} must be a whole number, not "${text}"`, USAGE);
+  return exitWithUsage(`--${name} must be a whole number, not "${text}"`, USAGE);
 };
 
 const FLAGS = {
@@ -61,14 +61,14 @@ const readOptions = (): Options => {
     print(USAGE);
     process.exit(0);
   }
-  const seed = integer("seed", values.seed);
+  const seed = parseInteger("seed", values.seed);
   return {
-    seeds: integer("seeds", values.seeds) ?? (seed === undefined ? DEFAULT_SEEDS : 1),
+    seeds: parseInteger("seeds", values.seeds) ?? (seed === undefined ? DEFAULT_SEEDS : 1),
     first: seed ?? randomInt(MAX_FIRST_SEED),
-    nodes: integer("nodes", values.nodes),
+    nodes: parseInteger("nodes", values.nodes),
     trace: values.trace,
     list: values.list,
-    maxFailures: integer("keep-going", values["keep-going"]) ?? DEFAULT_MAX_FAILURES,
+    maxFailures: parseInteger("keep-going", values["keep-going"]) ?? DEFAULT_MAX_FAILURES,
   };
 };
 
@@ -82,7 +82,7 @@ const runSeed = (seed: number, options: Options): SimulationResult =>
     ...(options.trace ? { onLine: print } : {}),
   });
 
-const note = (totals: Totals, result: SimulationResult): void => {
+const addToTotals = (totals: Totals, result: SimulationResult): void => {
   totals.seeds += 1;
   totals.virtualUs += result.virtualUs;
   totals.events += result.events;
@@ -123,11 +123,11 @@ const main = (): void => {
     failed: new Map(),
   };
   print(`seeds ${options.first} to ${options.first + options.seeds - 1}`);
-  const begun = performance.now();
+  const startedAt = performance.now();
   let failures = 0;
   for (let seed = options.first; seed < options.first + options.seeds; seed += 1) {
     const result = runSeed(seed, options);
-    note(totals, result);
+    addToTotals(totals, result);
     if (options.list) {
       const { violation, traceHash, committed, operations } = result;
       const verdict = violation === undefined ? "holds" : violation.rule;
@@ -144,7 +144,7 @@ const main = (): void => {
     print(`  replay: ${replayCommand(seed, options.nodes)}`);
     if (failures >= options.maxFailures) break;
   }
-  report(totals, performance.now() - begun);
+  report(totals, performance.now() - startedAt);
   process.exitCode = failures > 0 ? 1 : 0;
 };
 

@@ -23,7 +23,7 @@ export const MEMBERSHIP_MUTATIONS: readonly Mutation[] = [
   mutation(
     "membership-change.ts",
     "never leaves a joint configuration",
-    "    enter(state, leaveJoint(membership));\n",
+    "    appendMembership(state, leaveJoint(membership));\n",
     "",
   ),
   mutation(
@@ -47,8 +47,8 @@ export const MEMBERSHIP_MUTATIONS: readonly Mutation[] = [
   mutation(
     "leader-log.ts",
     "believes of a server that was removed and comes back what it knew before",
-    "known === undefined || known.departsAt !== undefined;",
-    "known === undefined;",
+    "existing === undefined || existing.removalIndex !== undefined;",
+    "existing === undefined;",
   ),
   mutation(
     "leader-log.ts",
@@ -59,13 +59,13 @@ export const MEMBERSHIP_MUTATIONS: readonly Mutation[] = [
   mutation(
     "leader-log.ts",
     "counts a member that it added as a voter that has had a whole period to answer",
-    "progress.isNewcomer = true;",
+    "progress.isNewlyAdded = true;",
     "",
   ),
   mutation(
     "tick.ts",
     "waits for the first answer of a member that it added for ever",
-    "    progress.isNewcomer = false;\n",
+    "    progress.isNewlyAdded = false;\n",
     "",
   ),
   mutation(
@@ -83,7 +83,7 @@ export const MEMBERSHIP_MUTATIONS: readonly Mutation[] = [
   mutation(
     "membership-change.ts",
     "starts a change before it has committed an entry of its own term",
-    '  if (log.commit < leadership.termStart) return refuse("term-not-committed");\n',
+    '  if (log.commit < leadership.termStart) return reject("term-not-committed");\n',
     "",
   ),
 ];

@@ -22,9 +22,9 @@ const hasMajority = (members: readonly Member[], supports: (id: string) => boole
  * majorities of one voter set from each together outnumber the union of those sets.
  */
 export const quorumsOverlap = (left: Membership, right: Membership): boolean =>
-  parts(left).some((one) => parts(right).some((other) => majoritiesOverlap(one, other)));
+  voterSets(left).some((one) => voterSets(right).some((other) => majoritiesOverlap(one, other)));
 
-const parts = (membership: Membership): readonly (readonly Member[])[] =>
+const voterSets = (membership: Membership): readonly (readonly Member[])[] =>
   membership.outgoing.length === 0 ? [membership.voters] : [membership.voters, membership.outgoing];
 
 const majoritiesOverlap = (left: readonly Member[], right: readonly Member[]): boolean => {

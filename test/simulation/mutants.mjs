@@ -9,7 +9,7 @@ import { compile, remove } from "./compile.mjs";
 
 /** @typedef {import("./mutation.js").Mutation} Mutation */
 
-const TOP = fileURLToPath(new URL("../..", import.meta.url));
+const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 const TIMEOUT_MS = 120_000;
 
 /**
@@ -41,7 +41,7 @@ export const readMutations = async (words) => {
  * @param {Mutation} mutation
  */
 export const mutate = ({ file, bug, replace, by }) => {
-  const source = readFileSync(join(TOP, file), "utf8");
+  const source = readFileSync(join(ROOT, file), "utf8");
   const pieces = source.split(replace);
   if (pieces.length !== 2) {
     const count = pieces.length - 1;
@@ -56,15 +56,15 @@ export const mutate = ({ file, bug, replace, by }) => {
  * Checks mutations concurrently, one per CPU.
  *
  * @param {readonly Mutation[]} mutations
- * @param {(mutation: Mutation) => Promise<boolean>} judge returns whether a mutation is caught
+ * @param {(mutation: Mutation) => Promise<boolean>} isCaught returns whether a mutation is caught
  * @returns {Promise<number>} the number caught
  */
-export const countCaught = async (mutations, judge) => {
+export const countCaught = async (mutations, isCaught) => {
   const waiting = [...mutations];
   let caught = 0;
   const work = async () => {
     for (let next = waiting.shift(); next !== undefined; next = waiting.shift()) {
-      if (await judge(next)) caught += 1;
+      if (await isCaught(next)) caught += 1;
     }
   };
   await Promise.all(Array.from({ length: availableParallelism() }, work));

@@ -10,7 +10,7 @@ import { countCaught, mutate, readMutations, runNode } from "./mutants.mjs";
 
 /** @typedef {import("./mutation.js").Mutation} Mutation */
 
-const TOP = fileURLToPath(new URL("../..", import.meta.url));
+const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 const SEEDS = 500;
 const FIRST_SEED = 1;
 
@@ -56,15 +56,15 @@ const simulate = async ({ file, bug }, source) => {
  * @param {string} file
  * @param {string} source
  */
-const test = async (file, source) => {
+const runTests = async (file, source) => {
   const folder = mkdtempSync(join(tmpdir(), "taskmesh-mutation-"));
   try {
     for (const part of ["package.json", "src/raft/core", "test/raft/core", "test/support"]) {
-      cpSync(join(TOP, part), join(folder, part), { recursive: true });
+      cpSync(join(ROOT, part), join(folder, part), { recursive: true });
     }
-    symlinkSync(join(TOP, "node_modules"), join(folder, "node_modules"));
+    symlinkSync(join(ROOT, "node_modules"), join(folder, "node_modules"));
     writeFileSync(join(folder, file), source);
-    const vitest = join(TOP, "node_modules/vitest/vitest.mjs");
+    const vitest = join(ROOT, "node_modules/vitest/vitest.mjs");
     const { code, output } = await runNode(
       [vitest, "run", "--root", folder, "test/raft/core"],
       folder,
@@ -80,9 +80,9 @@ const test = async (file, source) => {
 };
 
 /** @param {Mutation} mutation */
-const judge = async (mutation) => {
+const checkMutation = async (mutation) => {
   const source = mutate(mutation);
-  const verdict = (await simulate(mutation, source)) ?? (await test(mutation.file, source));
+  const verdict = (await simulate(mutation, source)) ?? (await runTests(mutation.file, source));
   print(`${verdict === undefined ? "SURVIVES" : "caught  "}  ${mutation.bug} (${mutation.file})`);
   if (verdict !== undefined) print(`            ${verdict}`);
   return verdict !== undefined;
@@ -92,9 +92,9 @@ const main = async () => {
   const wanted = await readMutations(process.argv.slice(2));
   const [first] = wanted;
   if (first === undefined) return;
-  const failure = await test(first.file, readFileSync(join(TOP, first.file), "utf8"));
+  const failure = await runTests(first.file, readFileSync(join(ROOT, first.file), "utf8"));
   if (failure !== undefined) throw new Error(`the core's tests fail without a bug: ${failure}`);
-  const caught = await countCaught(wanted, judge);
+  const caught = await countCaught(wanted, checkMutation);
   print(`${caught} of ${wanted.length} deliberate bugs caught`);
   process.exitCode = caught === wanted.length ? 0 : 1;
 };

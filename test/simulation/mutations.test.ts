@@ -4,11 +4,11 @@ import path from "node:path";
 import { describe, expect, it } from "vitest";
 import { MUTATIONS } from "./mutations.js";
 
-const TOP = path.resolve(import.meta.dirname, "../..");
+const ROOT = path.resolve(import.meta.dirname, "../..");
 
 describe("deliberate bugs", () => {
   it.each(MUTATIONS)("$bug ($file)", ({ file, replace, by }) => {
-    const pieces = readFileSync(path.join(TOP, file), "utf8").split(replace);
+    const pieces = readFileSync(path.join(ROOT, file), "utf8").split(replace);
     expect(pieces, "the text to replace occurs once").toHaveLength(2);
     expect(by).not.toBe(replace);
   });

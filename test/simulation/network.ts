@@ -33,8 +33,8 @@ class Link {
 }
 
 /** Number of packets kept for replay. Some of them are very old. */
-const MAX_REMEMBERED = 300;
-const REMEMBER_PROBABILITY = 0.2;
+const MAX_RECORDED = 300;
+const RECORD_PROBABILITY = 0.2;
 
 export class Network<Packet> {
   readonly #events: EventQueue;
@@ -42,8 +42,8 @@ export class Network<Packet> {
   readonly #deliver: (from: string, to: string, packet: Packet) => void;
   conditions: NetworkConditions = HEALTHY_NETWORK;
   /** Whether packets are kept for {@link replay}. */
-  remembers = false;
-  readonly #remembered: { from: string; to: string; packet: Packet }[] = [];
+  recordsPackets = false;
+  readonly #recorded: { from: string; to: string; packet: Packet }[] = [];
   /** Packet counts by outcome. */
   readonly counts = { sent: 0, lost: 0, duplicated: 0, delivered: 0 };
   readonly #links = new Map<string, Map<string, Link>>();
@@ -61,27 +61,27 @@ export class Network<Packet> {
   send(from: string, to: string, packet: Packet): void {
     this.counts.sent += 1;
     const link = this.#link(from, to);
-    if (this.remembers && this.#prng.chance(REMEMBER_PROBABILITY)) {
-      const place = Math.min(this.#prng.below(MAX_REMEMBERED), this.#remembered.length);
-      this.#remembered[place] = { from, to, packet };
+    if (this.recordsPackets && this.#prng.chance(RECORD_PROBABILITY)) {
+      const slot = Math.min(this.#prng.below(MAX_RECORDED), this.#recorded.length);
+      this.#recorded[slot] = { from, to, packet };
     }
     if (link.cuts > 0 || this.#prng.chance(this.conditions.lossProbability)) {
       this.counts.lost += 1;
       return;
     }
-    this.#carry(link, from, to, packet);
+    this.#transmit(link, from, to, packet);
     if (this.#prng.chance(this.conditions.duplicateProbability)) {
       this.counts.duplicated += 1;
-      this.#carry(link, from, to, packet);
+      this.#transmit(link, from, to, packet);
     }
   }
 
   /** Resends an earlier packet, whether or not it was delivered. */
   replay(): void {
-    const old = this.#prng.pick(this.#remembered);
+    const old = this.#prng.pick(this.#recorded);
     if (old === undefined) return;
     this.counts.duplicated += 1;
-    this.#carry(this.#link(old.from, old.to), old.from, old.to, old.packet);
+    this.#transmit(this.#link(old.from, old.to), old.from, old.to, old.packet);
   }
 
   /**
@@ -102,7 +102,7 @@ export class Network<Packet> {
     return this.#link(from, to).cuts > 0;
   }
 
-  #carry(link: Link, from: string, to: string, packet: Packet): void {
+  #transmit(link: Link, from: string, to: string, packet: Packet): void {
     if (link.inFlight >= MAX_IN_FLIGHT_PER_LINK) {
       this.counts.lost += 1;
       return;

@@ -14,7 +14,7 @@ import { Applier, type ApplierSettings } from "./applier.js";
 import { type Disk, HEALTHY_DISK, StorageCorrupt, type WriteOutcome } from "./disk.js";
 import type { EventQueue } from "./event-queue.js";
 import type { Invariants } from "./invariants.js";
-import { tellsCommit } from "./observed.js";
+import { exposesCommit } from "./observed.js";
 import { OpenRequests, type ProposalOutcome } from "./open-requests.js";
 import type { Prng } from "./prng.js";
 import type { StateMachine } from "./state-machine.js";
@@ -34,7 +34,7 @@ export interface NodeSettings extends ApplierSettings {
 }
 
 /** The simulation services that a node uses. */
-export interface Surroundings {
+export interface NodeEnvironment {
   readonly events: EventQueue;
   readonly invariants: Invariants;
   readonly trace: Trace;
@@ -53,7 +53,7 @@ const MAX_INBOX = 2_000;
 export class SimNode {
   readonly #bootstrap: Membership;
   readonly #settings: NodeSettings;
-  readonly #world: Surroundings;
+  readonly #world: NodeEnvironment;
   state: NodeState = "down";
   softState: SoftState | undefined;
   /** This node's tick length as a multiple of the nominal one. */
@@ -62,8 +62,8 @@ export class SimNode {
   readonly #applier: Applier;
   #isPaused = false;
   #inbox: (() => void)[] = [];
-  readonly #open = new OpenRequests();
-  #life = 0;
+  readonly #openRequests = new OpenRequests();
+  #generation = 0;
 
   constructor(
     readonly id: NodeId,
@@ -71,13 +71,21 @@ export class SimNode {
     readonly disk: Disk,
     bootstrap: Membership,
     settings: NodeSettings,
-    world: Surroundings,
+    world: NodeEnvironment,
   ) {
     this.#bootstrap = bootstrap;
     this.#settings = settings;
     this.#world = world;
     const input = (use: (core: Core) => void): void => this.#input(use);
-    this.#applier = new Applier(id, disk, settings, settings.prng, this.#open, world, input);
+    this.#applier = new Applier(
+      id,
+      disk,
+      settings,
+      settings.prng,
+      this.#openRequests,
+      world,
+      input,
+    );
   }
 
   get machine(): StateMachine {
@@ -88,7 +96,7 @@ export class SimNode {
     return this.#isPaused;
   }
 
-  get leads(): boolean {
+  get isLeader(): boolean {
     return this.state === "up" && this.softState?.role === "leader";
   }
 
@@ -96,18 +104,18 @@ export class SimNode {
     if (this.state !== "down") return;
     const world = this.#world;
     const { disk } = this;
-    this.#life += 1;
+    this.#generation += 1;
     try {
       disk.check();
     } catch (error) {
       if (!(error instanceof StorageCorrupt)) throw error;
-      this.#break(error);
+      this.#markBroken(error);
       return;
     }
     this.#applier.start();
     const applied = this.machine.appliedIndex;
-    world.trace.note("start", this.number, disk.lastIndex());
-    world.trace.say(this.id, () => {
+    world.trace.record("start", this.number, disk.lastIndex());
+    world.trace.log(this.id, () => {
       const { term, vote, commit } = disk.hardState;
       const log = `log ${disk.firstIndex()}..${disk.lastIndex()}`;
       return `starts: t${term} vote=${vote ?? "-"} commit=${commit} ${log} applied=${applied}`;
@@ -125,14 +133,14 @@ export class SimNode {
         applied: logIndex(applied),
       });
     });
-    this.#scheduleTick(this.#life);
+    this.#scheduleTick(this.#generation);
   }
 
   /** Stops immediately. Unsynced data may be lost, and pending requests are abandoned. */
-  crash(why: string): void {
+  crash(reason: string): void {
     if (this.state !== "up") return;
-    this.#world.trace.note("crash", this.number, this.#life);
-    this.#world.trace.say(this.id, () => `crashes: ${why}`);
+    this.#world.trace.record("crash", this.number, this.#generation);
+    this.#world.trace.log(this.id, () => `crashes: ${reason}`);
     this.#stop();
     this.state = "down";
   }
@@ -160,14 +168,14 @@ export class SimNode {
   }
 
   /** Stops taking snapshots, and therefore compacting. */
-  keepWholeLog(): void {
+  disableSnapshots(): void {
     this.#applier.takesSnapshots = false;
   }
 
   receive(message: Message): void {
     this.#input((core) => {
-      this.#world.trace.note(message.kind, this.number, message.term);
-      this.#world.trace.say(this.id, () => `got ${message.from} ${describeMessage(message)}`);
+      this.#world.trace.record(message.kind, this.number, message.term);
+      this.#world.trace.log(this.id, () => `got ${message.from} ${describeMessage(message)}`);
       core.step(message);
     });
   }
@@ -177,7 +185,7 @@ export class SimNode {
     if (this.state !== "up" || this.#isPaused) return undefined;
     return this.#run((core) => {
       // Check the commit index before `use` can change the configuration that decided it.
-      this.#world.invariants.told(this.id, core.status());
+      this.#world.invariants.statusReported(this.id, core.status());
       return use(core);
     });
   }
@@ -187,18 +195,18 @@ export class SimNode {
    */
   propose(
     commands: readonly Uint8Array[],
-    done: (place: number, how: ProposalOutcome) => void,
+    done: (position: number, outcome: ProposalOutcome) => void,
   ): boolean {
     let isAccepted = false;
     this.call((core) => {
       const result = core.propose(commands);
       if (result.kind === "refused") return;
       isAccepted = true;
-      this.#world.trace.note("propose", this.number, result.index);
-      this.#world.trace.say(this.id, () => `proposes ${commands.length} at ${result.index}`);
-      for (let place = 0; place < commands.length; place += 1) {
-        const index = result.index + place;
-        this.#open.addProposal(index, result.term, (outcome) => done(place, outcome));
+      this.#world.trace.record("propose", this.number, result.index);
+      this.#world.trace.log(this.id, () => `proposes ${commands.length} at ${result.index}`);
+      for (let position = 0; position < commands.length; position += 1) {
+        const index = result.index + position;
+        this.#openRequests.addProposal(index, result.term, (outcome) => done(position, outcome));
       }
     });
     return isAccepted;
@@ -206,31 +214,31 @@ export class SimNode {
 
   /** Requests a read index and calls `done` once it is applied, or with undefined if the read fails. */
   readIndex(done: (index: number | undefined) => void): boolean {
-    const isAsked = this.call((core) => {
-      this.#world.trace.say(this.id, () => "requests a read index");
-      core.readIndex(this.#open.addRead(this.#world.invariants.global.commit, done));
+    const isAccepted = this.call((core) => {
+      this.#world.trace.log(this.id, () => "requests a read index");
+      core.readIndex(this.#openRequests.addRead(this.#world.invariants.global.commit, done));
       return true;
     });
-    return isAsked === true;
+    return isAccepted === true;
   }
 
-  #scheduleTick(life: number): void {
+  #scheduleTick(generation: number): void {
     const { events, trace } = this.#world;
-    let passed = 0;
+    let elapsedTicks = 0;
     let slackTicks = 0;
     const tick = (): void => {
-      if (life !== this.#life || this.state !== "up") return;
+      if (generation !== this.#generation || this.state !== "up") return;
       events.after(this.#settings.tickUs * this.clockRate, tick);
-      passed += 1;
+      elapsedTicks += 1;
       // A timer that expires repeatedly during a pause fires once on resume.
-      if (this.#isPaused && passed > 1) return;
+      if (this.#isPaused && elapsedTicks > 1) return;
       this.#input((core) => {
-        trace.note("tick", this.number, 0);
+        trace.record("tick", this.number, 0);
         // Like a real node, it has slack after a pause. That must never affect safety.
-        slackTicks = Math.max(slackTicks - 1, Math.min(passed - 1, MAX_SLACK_TICKS));
+        slackTicks = Math.max(slackTicks - 1, Math.min(elapsedTicks - 1, MAX_SLACK_TICKS));
         core.setSlack(slackTicks);
-        core.tick(passed);
-        passed = 0;
+        core.tick(elapsedTicks);
+        elapsedTicks = 0;
       });
     };
     events.after(this.#settings.tickUs * this.clockRate * this.#settings.core.random(), tick);
@@ -242,10 +250,10 @@ export class SimNode {
       this.#run(use);
       return;
     }
-    const life = this.#life;
+    const generation = this.#generation;
     if (this.#inbox.length >= MAX_INBOX) return;
     this.#inbox.push(() => {
-      if (life === this.#life) this.#input(use);
+      if (generation === this.#generation) this.#input(use);
     });
   }
 
@@ -253,21 +261,21 @@ export class SimNode {
   #run<Result>(use: (core: Core) => Result): Result | undefined {
     try {
       const result = use(this.#core as Core);
-      this.#takeBatches();
+      this.#processBatches();
       return result;
     } catch (error) {
       if (error instanceof StorageCorrupt) {
         this.#stop();
-        this.#break(error);
+        this.#markBroken(error);
         return undefined;
       }
       if (error instanceof Violation) throw error;
-      const what = error instanceof Error ? error.message : String(error);
-      throw new Violation("core threw", `${this.id}: ${what}`, { cause: error });
+      const message = error instanceof Error ? error.message : String(error);
+      throw new Violation("core threw", `${this.id}: ${message}`, { cause: error });
     }
   }
 
-  #takeBatches(): void {
+  #processBatches(): void {
     let batches = 0;
     while (this.#core?.hasReady() === true) {
       const ready = this.#core.ready();
@@ -276,54 +284,55 @@ export class SimNode {
       if (batches > MAX_BATCHES_PER_INPUT) {
         throw new Violation("driver contract", `${this.id} never becomes idle`);
       }
-      this.#take(this.#core, ready);
+      this.#processReady(this.#core, ready);
     }
   }
 
-  #take(core: Core, ready: Ready): void {
+  #processReady(core: Core, ready: Ready): void {
     const { invariants, trace } = this.#world;
-    for (const line of trace.isHeard ? describeReady(ready) : []) trace.say(this.id, () => line);
-    invariants.handedOut(this.id, ready, tellsCommit(ready) ? core.status() : undefined);
+    for (const line of trace.hasListener ? describeReady(ready) : [])
+      trace.log(this.id, () => line);
+    invariants.handedOut(this.id, ready, exposesCommit(ready) ? core.status() : undefined);
     if (ready.softState !== undefined) this.softState = ready.softState;
-    for (const message of ready.messages) invariants.leaves(message);
+    for (const message of ready.messages) invariants.messageSent(message);
     this.#sendAll(ready.messages);
     if (ready.write !== undefined) this.#write(ready.write);
     if (ready.restore !== undefined) this.#applier.restore(core, ready.restore);
     this.#applier.apply(core, ready.committed);
     for (const { requestId, readIndex } of ready.reads) {
-      trace.say(this.id, () => `gets read index ${readIndex ?? "none"}`);
-      const commitWhenAsked = this.#open.noteReadIndex(requestId, readIndex);
-      if (readIndex !== undefined) invariants.readAnswered(this.id, readIndex, commitWhenAsked);
+      trace.log(this.id, () => `gets read index ${readIndex ?? "none"}`);
+      const commitAtRequest = this.#openRequests.recordReadIndex(requestId, readIndex);
+      if (readIndex !== undefined) invariants.readServed(this.id, readIndex, commitAtRequest);
     }
-    this.#open.respondToReads(this.machine.appliedIndex);
+    this.#openRequests.respondToReads(this.machine.appliedIndex);
   }
 
   #sendAll(messages: readonly Message[]): void {
     const { trace, send } = this.#world;
     for (const message of messages) {
-      trace.say(this.id, () => describeMessage(message));
+      trace.log(this.id, () => describeMessage(message));
       send(message);
     }
   }
 
   #write(write: Write): void {
-    const life = this.#life;
-    this.#world.trace.say(this.id, () => describeWrite(write));
+    const generation = this.#generation;
+    this.#world.trace.log(this.id, () => describeWrite(write));
     this.disk.submit(write, (outcome) => {
-      if (life !== this.#life) return;
+      if (generation !== this.#generation) return;
       if (outcome === "sync-failed") {
         this.crash("a sync failed");
         return;
       }
       // Check the messages now that the write is durable. A paused node sends them later.
-      for (const message of write.messagesAfter) this.#world.invariants.leaves(message);
-      this.#input((core) => this.#notePersisted(core, write, outcome));
+      for (const message of write.messagesAfter) this.#world.invariants.messageSent(message);
+      this.#input((core) => this.#onPersisted(core, write, outcome));
     });
   }
 
-  #notePersisted(core: Core, write: Write, outcome: WriteOutcome): void {
-    this.#world.trace.note("persisted", this.number, write.sequence);
-    this.#world.trace.say(this.id, () => `has #${write.sequence} on disk`);
+  #onPersisted(core: Core, write: Write, outcome: WriteOutcome): void {
+    this.#world.trace.record("persisted", this.number, write.sequence);
+    this.#world.trace.log(this.id, () => `has #${write.sequence} on disk`);
     if (outcome === "snapshot-corrupt") {
       this.#world.invariants.snapshotWasCorrupt(this.id, this.#bootstrap);
       core.persistedButSnapshotCorrupt(write.sequence);
@@ -334,7 +343,7 @@ export class SimNode {
   }
 
   #stop(): void {
-    this.#life += 1;
+    this.#generation += 1;
     this.#core = undefined;
     this.#isPaused = false;
     this.#inbox = [];
@@ -342,12 +351,12 @@ export class SimNode {
     this.disk.crash();
     this.#applier.stop();
     this.#world.invariants.stopped(this.id);
-    this.#open.abandon();
+    this.#openRequests.abandon();
   }
 
-  #break(error: StorageCorrupt): void {
+  #markBroken(error: StorageCorrupt): void {
     this.state = "broken";
-    this.#world.trace.note("broken", this.number, this.#life);
-    this.#world.trace.say(this.id, () => `stays down, its storage is corrupt: ${error.message}`);
+    this.#world.trace.record("broken", this.number, this.#generation);
+    this.#world.trace.log(this.id, () => `stays down, its storage is corrupt: ${error.message}`);
   }
 }

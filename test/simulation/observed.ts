@@ -1,7 +1,7 @@
 // Defines the checkers' state for one node, and which batches need a commit index check.
 import type { Membership, Ready } from "../../src/raft/core/index.js";
 import type { DurableLog } from "./disk.js";
-import type { PlacedMembership, ShadowLog } from "./shadow-log.js";
+import type { IndexedMembership, ShadowLog } from "./shadow-log.js";
 
 /** A node's state since its last start. */
 export interface Observed {
@@ -23,7 +23,7 @@ export interface Observed {
 
 /** A configuration and the next one in some log. */
 export interface Change {
-  readonly current: PlacedMembership;
+  readonly current: IndexedMembership;
   readonly next: Membership;
 }
 
@@ -31,7 +31,7 @@ export interface Change {
  * Whether the batch requires a check of the core's commit index. A heartbeat carries the commit index only up
  * to the follower's match index, which may be an entry of an earlier term.
  */
-export const tellsCommit = ({
+export const exposesCommit = ({
   committed,
   softState,
   write,

@@ -19,7 +19,7 @@ export class OpenRequests {
   /** Reads that have no read index yet. */
   readonly #reads = new Map<
     number,
-    { readonly commitWhenAsked: number; readonly done: ReadDone }
+    { readonly commitAtRequest: number; readonly done: ReadDone }
   >();
   /** Reads whose index is not applied yet. */
   #waitingReads: { readonly index: number; readonly done: ReadDone }[] = [];
@@ -32,15 +32,15 @@ export class OpenRequests {
   }
 
   /** Returns the request id to pass to the core. */
-  addRead(commitWhenAsked: number, done: ReadDone): number {
+  addRead(commitAtRequest: number, done: ReadDone): number {
     const requestId = this.#nextRequestId;
     this.#nextRequestId += 1;
-    this.#reads.set(requestId, { commitWhenAsked, done });
+    this.#reads.set(requestId, { commitAtRequest, done });
     return requestId;
   }
 
   /** An index is committed only once, so an entry of another term means that the proposal was replaced. */
-  noteApplied(index: number, term: number): void {
+  markApplied(index: number, term: number): void {
     const proposal = this.#proposals.get(index);
     if (proposal === undefined) return;
     this.#proposals.delete(index);
@@ -48,7 +48,7 @@ export class OpenRequests {
   }
 
   /** A snapshot does not list its entries, so the proposals that it covers have an unknown outcome. */
-  noteRestored(index: number): void {
+  recordRestored(index: number): void {
     for (const [at, proposal] of [...this.#proposals]) {
       if (at > index) continue;
       this.#proposals.delete(at);
@@ -57,15 +57,18 @@ export class OpenRequests {
   }
 
   /** Records the core's response to a read. Returns the commit index at the time of the request. */
-  noteReadIndex(requestId: number, readIndex: number | undefined): number {
+  recordReadIndex(requestId: number, readIndex: number | undefined): number {
     const read = this.#reads.get(requestId);
     if (read === undefined) {
-      throw new Violation("driver contract", `got a response to read ${requestId}, which is not pending`);
+      throw new Violation(
+        "driver contract",
+        `got a response to read ${requestId}, which is not pending`,
+      );
     }
     this.#reads.delete(requestId);
     if (readIndex === undefined) read.done(undefined);
     else this.#waitingReads.push({ index: readIndex, done: read.done });
-    return read.commitWhenAsked;
+    return read.commitAtRequest;
   }
 
   respondToReads(applied: number): void {
@@ -78,7 +81,7 @@ export class OpenRequests {
 
   /** Abandons all pending requests when the server stops. */
   abandon(): void {
-    this.noteRestored(Infinity);
+    this.recordRestored(Infinity);
     const reads = [...this.#reads.values(), ...this.#waitingReads];
     this.#reads.clear();
     this.#waitingReads = [];

@@ -18,7 +18,7 @@ export class Operator {
   readonly #prng: Prng;
   readonly #cluster: Cluster;
   readonly #trace: Trace;
-  #isOver = false;
+  #isStopped = false;
   #newServers = 0;
 
   constructor(events: EventQueue, prng: Prng, cluster: Cluster, trace: Trace) {
@@ -28,21 +28,21 @@ export class Operator {
     this.#trace = trace;
   }
 
-  begin(swarm: Swarm): void {
+  start(swarm: Swarm): void {
     this.#every(swarm.membershipChangeEveryUs, () => this.#change());
     this.#every(swarm.transferEveryUs, () => this.#transfer());
   }
 
-  end(): void {
-    this.#isOver = true;
+  stop(): void {
+    this.#isStopped = true;
   }
 
-  #every(meanEveryUs: number | undefined, act: () => void): void {
+  #every(meanEveryUs: number | undefined, action: () => void): void {
     if (meanEveryUs === undefined) return;
     this.#events.after(this.#prng.exponential(meanEveryUs), () => {
-      if (this.#isOver) return;
-      act();
-      this.#every(meanEveryUs, act);
+      if (this.#isStopped) return;
+      action();
+      this.#every(meanEveryUs, action);
     });
   }
 
@@ -51,7 +51,7 @@ export class Operator {
     const target = this.#prng.chance(0.3) ? undefined : this.#prng.pick(this.#cluster.nodes)?.id;
     leader?.call((core) => {
       const result = core.transferLeadership(target);
-      this.#trace.say(leader.id, () => `transfer to ${target ?? "the best"}: ${result.kind}`);
+      this.#trace.log(leader.id, () => `transfer to ${target ?? "the best"}: ${result.kind}`);
     });
   }
 
@@ -65,12 +65,13 @@ export class Operator {
       { length: this.#prng.chance(0.7) ? 1 : this.#prng.between(2, 3) },
       () => this.#pickChange(membership),
     ).filter((change) => change !== undefined);
-    if (changes.length === 0 || !this.#isWise(membership, changes)) return;
+    if (changes.length === 0 || !this.#isSafe(membership, changes)) return;
     leader.call((core) => {
       const result = core.proposeMembership(changes);
-      this.#trace.say(leader.id, () => {
-        const how = result.kind === "refused" ? `refused, ${result.reason}` : `at ${result.index}`;
-        return `change ${JSON.stringify(changes)}: ${how}`;
+      this.#trace.log(leader.id, () => {
+        const outcome =
+          result.kind === "refused" ? `refused, ${result.reason}` : `at ${result.index}`;
+        return `change ${JSON.stringify(changes)}: ${outcome}`;
       });
     });
   }
@@ -84,13 +85,13 @@ export class Operator {
     if (roll === 1 && learner !== undefined) return { kind: "remove", id: learner.id };
     if (roll === 2 && voter !== undefined) return { kind: "add-learner", member: voter };
     if (roll === 3 && learner !== undefined) return { kind: "add-voter", member: learner };
-    const server = this.#server(membership);
-    if (server === undefined) return undefined;
-    return { kind: roll === 4 ? "add-voter" : "add-learner", member: member(server.number) };
+    const pickServer = this.#pickServer(membership);
+    if (pickServer === undefined) return undefined;
+    return { kind: roll === 4 ? "add-voter" : "add-learner", member: member(pickServer.number) };
   }
 
   /** Returns a removed server with its old disk, or creates a new one. */
-  #server(membership: Membership): SimNode | undefined {
+  #pickServer(membership: Membership): SimNode | undefined {
     const members = [...membership.voters, ...membership.learners, ...membership.outgoing];
     const others = this.#cluster.nodes.filter(
       (node) => node.state === "up" && !members.some(({ id }) => id === node.id),
@@ -105,7 +106,7 @@ export class Operator {
   }
 
   /** Whether the changes leave one to seven voters and a quorum of intact disks. */
-  #isWise(membership: Membership, changes: readonly MemberChange[]): boolean {
+  #isSafe(membership: Membership, changes: readonly MemberChange[]): boolean {
     const voters = new Map(membership.voters.map((voter) => [voter.id, voter]));
     for (const change of changes) {
       if (change.kind === "add-voter") voters.set(change.member.id, change.member);

@@ -69,29 +69,29 @@ describe("virtual time", () => {
 });
 
 describe("the network", () => {
-  const got: [string, number][] = [];
+  const received: [string, number][] = [];
   let network = new Network<number>(events, new Prng(1), () => undefined);
   beforeEach(() => {
-    got.length = 0;
+    received.length = 0;
     network = new Network<number>(events, new Prng(1), (_from, to, packet) => {
-      got.push([to, packet]);
+      received.push([to, packet]);
     });
   });
 
   it("cuts one direction, including packets in flight, until the last cut is healed", () => {
     network.send("a", "b", 1);
-    const mends = [network.cut("a", "b"), network.cut("a", "b")];
+    const restores = [network.cut("a", "b"), network.cut("a", "b")];
     network.send("b", "a", 2);
     run();
-    mends[0]?.();
-    mends[0]?.();
+    restores[0]?.();
+    restores[0]?.();
     network.send("a", "b", 3);
     run();
-    expect(got).toEqual([["a", 2]]);
-    mends[1]?.();
+    expect(received).toEqual([["a", 2]]);
+    restores[1]?.();
     network.send("a", "b", 4);
     run();
-    expect(got).toEqual([
+    expect(received).toEqual([
       ["a", 2],
       ["b", 4],
     ]);
@@ -106,7 +106,7 @@ describe("the network", () => {
     };
     for (let packet = 0; packet < 1_000; packet += 1) network.send("a", "b", packet);
     run();
-    const packets = got.map(([, packet]) => packet);
+    const packets = received.map(([, packet]) => packet);
     const distinct = new Set(packets).size;
     expect(Math.abs(distinct - 800)).toBeLessThan(60);
     expect(Math.abs(packets.length - distinct - 160)).toBeLessThan(50);
@@ -129,7 +129,7 @@ describe("a disk", () => {
     messagesAfter: [],
     ...part,
   });
-  const filled = (seed: number, entries: readonly Entry[]): Disk => {
+  const diskWith = (seed: number, entries: readonly Entry[]): Disk => {
     const disk = new Disk(events, new Prng(seed));
     disk.submit(write(1, { entries }), () => undefined);
     run();
@@ -139,7 +139,7 @@ describe("a disk", () => {
   it("keeps synced records and a prefix of unsynced ones after a crash", () => {
     const lengths = new Set<number>();
     for (let seed = 0; seed < 60; seed += 1) {
-      const disk = filled(seed, [entry(1), entry(2)]);
+      const disk = diskWith(seed, [entry(1), entry(2)]);
       disk.submit(write(2, { entries: [entry(3), entry(4)] }), () => expect.unreachable());
       disk.submit(write(3, { entries: [entry(5)] }), () => expect.unreachable());
       disk.crash();
@@ -151,7 +151,7 @@ describe("a disk", () => {
   });
 
   it("truncates from the index of a write's first entry", () => {
-    const disk = filled(1, [entry(1), entry(2), entry(3)]);
+    const disk = diskWith(1, [entry(1), entry(2), entry(3)]);
     disk.submit(write(2, { entries: [entry(2, 2)] }), () => undefined);
     run();
     expect(disk.lastIndex()).toBe(2);
@@ -159,15 +159,15 @@ describe("a disk", () => {
   });
 
   it("rejects reads of entries that are unpersisted or being replaced", () => {
-    const disk = filled(1, [entry(1), entry(2)]);
+    const disk = diskWith(1, [entry(1), entry(2)]);
     expect(() => disk.entries(logIndex(1), logIndex(4), 100)).toThrow("before it was persisted");
     disk.submit(write(2, { entries: [entry(2, 2)] }), () => undefined);
     expect(() => disk.entries(logIndex(1), logIndex(3), 100)).toThrow("while it is replaced");
   });
 
   it("detects a corrupt record on read and on open", () => {
-    const disk = filled(1, [entry(1), entry(2)]);
-    expect(disk.rot()).toBe(true);
+    const disk = diskWith(1, [entry(1), entry(2)]);
+    expect(disk.corruptRecord()).toBe(true);
     expect(() => disk.entries(logIndex(1), logIndex(2), 100)).toThrow(StorageCorrupt);
     expect(() => disk.check()).toThrow(StorageCorrupt);
   });
@@ -190,7 +190,7 @@ describe("a disk", () => {
       run();
       return outcomes;
     };
-    const disk = filled(1, [entry(1)]);
+    const disk = diskWith(1, [entry(1)]);
     expect(receive(disk, Uint8Array.of(3, 5))).toEqual(["durable", "snapshot-corrupt"]);
     expect(disk.lastIndex()).toBe(1);
     expect(receive(disk, Uint8Array.of(3, 4))).toEqual(["durable", "durable"]);

@@ -4,12 +4,12 @@ import type { Message, VoteRequest } from "../../src/raft/core/index.js";
 import type { DurableLog } from "./disk.js";
 import { Violation } from "./violation.js";
 
-export class Promises {
+export class DurabilityChecker {
   /** The candidate that each server voted for, by term. */
   readonly #votes = new Map<string, Map<number, string>>();
 
   /** Checks an outgoing message against its sender's disk. */
-  given(message: Message, disk: DurableLog): void {
+  checkMessage(message: Message, disk: DurableLog): void {
     switch (message.kind) {
       case "vote-response":
         if (message.granted && !message.preVote) {
@@ -25,7 +25,7 @@ export class Promises {
         }
         return;
       case "vote-request":
-        if (!message.preVote) checkVouched(message, disk);
+        if (!message.preVote) checkCandidate(message, disk);
         return;
       case "catch-up-request":
       case "catch-up-response":
@@ -41,7 +41,7 @@ export class Promises {
   }
 
   /** Checks that a restarted server still has its votes on disk. */
-  kept(id: string, disk: DurableLog): void {
+  checkRestart(id: string, disk: DurableLog): void {
     const { term, vote } = disk.hardState;
     for (const [votedIn, candidate] of this.#votes.get(id) ?? []) {
       if (term > votedIn || (term === votedIn && vote === candidate)) continue;
@@ -52,8 +52,8 @@ export class Promises {
 
   #checkVote(id: string, { hardState }: DurableLog, term: number, candidate: string): void {
     if (hardState.term !== term || hardState.vote !== candidate) {
-      const held = `${hardState.term}, ${hardState.vote ?? "nobody"}`;
-      const detail = `${id} votes for ${candidate} in ${term}; on disk: ${held}`;
+      const onDisk = `${hardState.term}, ${hardState.vote ?? "nobody"}`;
+      const detail = `${id} votes for ${candidate} in ${term}; on disk: ${onDisk}`;
       throw new Violation("persist before answering", detail);
     }
     let votes = this.#votes.get(id);
@@ -76,21 +76,21 @@ export class Promises {
  */
 const checkOnDisk = (message: Message, disk: DurableLog, matchIndex: number): void => {
   if (disk.hardState.term >= message.term && disk.lastIndex() >= matchIndex) return;
-  const has = `last index ${disk.lastIndex()}, term ${disk.hardState.term}`;
-  const detail = `${message.from} acknowledges index ${matchIndex} in term ${message.term}; on disk: ${has}`;
+  const onDisk = `last index ${disk.lastIndex()}, term ${disk.hardState.term}`;
+  const detail = `${message.from} acknowledges index ${matchIndex} in term ${message.term}; on disk: ${onDisk}`;
   throw new Violation("persist before answering", detail);
 };
 
 /** Checks that a candidate has persisted its own vote and the log that it advertises. */
-const checkVouched = (
+const checkCandidate = (
   { from, term, lastLogIndex, lastLogTerm }: VoteRequest,
   disk: DurableLog,
 ): void => {
   const { hardState } = disk;
-  const isVoteThere = hardState.term === term && hardState.vote === from;
-  if (isVoteThere && disk.term(lastLogIndex) === lastLogTerm) return;
+  const isVotePersisted = hardState.term === term && hardState.vote === from;
+  if (isVotePersisted && disk.term(lastLogIndex) === lastLogTerm) return;
   const last = disk.lastIndex();
-  const has = `${last}@${disk.term(last) ?? "?"}, voted ${hardState.vote ?? "nobody"} in ${hardState.term}`;
-  const detail = `${from} campaigns in ${term} with ${lastLogIndex}@${lastLogTerm}; on disk: ${has}`;
+  const onDisk = `${last}@${disk.term(last) ?? "?"}, voted ${hardState.vote ?? "nobody"} in ${hardState.term}`;
+  const detail = `${from} campaigns in ${term} with ${lastLogIndex}@${lastLogTerm}; on disk: ${onDisk}`;
   throw new Violation("persist before answering", detail);
 };

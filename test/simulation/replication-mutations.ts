@@ -23,13 +23,13 @@ export const REPLICATION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "append-entries.ts",
     "drops matching entries when a delayed append arrives",
-    "if (present < entries.length) replaceFrom(state, entries.slice(present));",
-    "const kept = lastNew < log.lastIndex ? Math.max(0, log.commit - prevLogIndex) : present;\n  if (kept < entries.length) replaceFrom(state, entries.slice(kept));",
+    "if (existingCount < entries.length) replaceFrom(state, entries.slice(existingCount));",
+    "const kept = lastNewIndex < log.lastIndex ? Math.max(0, log.commit - prevLogIndex) : existingCount;\n  if (kept < entries.length) replaceFrom(state, entries.slice(kept));",
   ),
   mutation(
     "append-entries.ts",
     "takes the leader's commit past what the append vouches for",
-    "logIndex(Math.min(message.leaderCommit, lastNew))",
+    "logIndex(Math.min(message.leaderCommit, lastNewIndex))",
     "logIndex(Math.min(message.leaderCommit, log.lastIndex))",
   ),
   mutation(
@@ -72,7 +72,7 @@ export const REPLICATION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "raft-log.ts",
     "lets a write of dropped entries vouch for the new ones",
-    "    for (const write of this.#writes) write.lastIndex = min(write.lastIndex, before);\n",
+    "    for (const write of this.#inflightWrites)\n      write.lastIndex = min(write.lastIndex, lastRetainedIndex);\n",
     "",
   ),
   mutation(
@@ -84,8 +84,8 @@ export const REPLICATION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "election.ts",
     "compares logs by length alone",
-    "return lastLogTerm === own.lastTerm ? lastLogIndex >= own.lastIndex : lastLogTerm > own.lastTerm;",
-    "return lastLogIndex >= own.lastIndex;",
+    "return lastLogTerm === voterLog.lastTerm\n    ? lastLogIndex >= voterLog.lastIndex\n    : lastLogTerm > voterLog.lastTerm;",
+    "return lastLogIndex >= voterLog.lastIndex;",
   ),
   mutation(
     "raft-log.ts",
@@ -96,7 +96,7 @@ export const REPLICATION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "append-entries.ts",
     "acknowledges the end of its log, matching or not",
-    "  acknowledge(state, message, lastNew);\n",
+    "  acknowledge(state, message, lastNewIndex);\n",
     "  acknowledge(state, message, log.lastIndex);\n",
   ),
   // Reads.
@@ -122,8 +122,8 @@ export const REPLICATION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "snapshot-receiving.ts",
     "acknowledges a snapshot whose chunks have a gap",
-    "if (offset !== expected) {",
-    "if (offset < expected) {",
+    "if (offset !== expectedOffset) {",
+    "if (offset < expectedOffset) {",
   ),
   mutation(
     "snapshot-receiving.ts",
@@ -140,7 +140,7 @@ export const REPLICATION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "snapshot-sending.ts",
     "never resends a lost chunk",
-    "    snapshot.awaitedEnd = undefined;\n    leadership.replicationDue = true;\n",
+    "    snapshot.inflightEnd = undefined;\n    leadership.replicationDue = true;\n",
     "",
   ),
   mutation(
@@ -158,7 +158,7 @@ export const REPLICATION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "raft-log.ts",
     "lets a write behind a snapshot vouch for the entries that gave way to it",
-    "    for (const write of this.#writes) write.lastIndex = meta.index;\n",
+    "    for (const write of this.#inflightWrites) write.lastIndex = meta.index;\n",
     "",
   ),
   mutation(
@@ -176,7 +176,7 @@ export const REPLICATION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "append-entries.ts",
     "takes what it acknowledged to a former leader for told to this one",
-    "const isToSame = acknowledged.term === term && acknowledged.admittedAt === admittedAt;",
-    "const isToSame = acknowledged.term <= term && acknowledged.admittedAt === admittedAt;",
+    "const isSameRecipient = acknowledged.term === term && acknowledged.admittedAt === admittedAt;",
+    "const isSameRecipient = acknowledged.term <= term && acknowledged.admittedAt === admittedAt;",
   ),
 ];

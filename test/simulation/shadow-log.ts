@@ -2,7 +2,7 @@
 // because the log matching check covers the content of entries.
 import type { Entry, Membership, SnapshotMeta } from "../../src/raft/core/index.js";
 
-export interface PlacedMembership {
+export interface IndexedMembership {
   /** Index of the entry or snapshot that holds it, or 0 for the bootstrap configuration. */
   readonly index: number;
   readonly membership: Membership;
@@ -12,7 +12,7 @@ export class ShadowLog {
   #first: number;
   #terms: number[] = [];
   #termBefore: number;
-  #memberships: PlacedMembership[];
+  #memberships: IndexedMembership[];
 
   constructor(base: { index: number; term: number; membership: Membership }) {
     this.#first = base.index + 1;
@@ -33,7 +33,7 @@ export class ShadowLog {
   }
 
   /** The active configuration, which is the latest in the log (§4.1). */
-  get membership(): PlacedMembership {
+  get membership(): IndexedMembership {
     const last = this.#memberships.at(-1);
     if (last === undefined) throw new Error("a shadow log always has a configuration");
     return last;
@@ -45,8 +45,8 @@ export class ShadowLog {
     return this.#terms[index - this.#first];
   }
 
-  membershipAt(index: number): PlacedMembership | undefined {
-    return this.#memberships.findLast((placed) => placed.index <= index);
+  membershipAt(index: number): IndexedMembership | undefined {
+    return this.#memberships.findLast((indexed) => indexed.index <= index);
   }
 
   /** Truncates the log at the entry's index, then appends the entry. */
@@ -60,7 +60,7 @@ export class ShadowLog {
   }
 
   /** Replaces the whole log with a received snapshot. */
-  replaceBy(meta: SnapshotMeta): void {
+  replaceWith(meta: SnapshotMeta): void {
     this.#first = meta.index + 1;
     this.#terms = [];
     this.#termBefore = meta.term;

@@ -30,8 +30,8 @@ describe(`a cluster under faults (base seed ${base})`, () => {
 
   it("commits enough entries and operations for the checks to matter", () => {
     const results = Array.from({ length: 20 }, (_, at) => simulate({ seed: base + at }));
-    const sum = (of: (result: (typeof results)[number]) => number): number =>
-      results.reduce((total, result) => total + of(result), 0);
+    const sum = (select: (result: (typeof results)[number]) => number): number =>
+      results.reduce((total, result) => total + select(result), 0);
     expect(sum(({ committed }) => committed)).toBeGreaterThan(500);
     expect(sum(({ operations }) => operations)).toBeGreaterThan(500);
   });
@@ -45,8 +45,8 @@ describe(`a cluster under faults (base seed ${base})`, () => {
   it("runs identically with and without a trace, and traces its events", () => {
     const lines: string[] = [];
     const quiet = simulate({ seed: base });
-    const told = simulate({ seed: base, onLine: (line) => lines.push(line) });
-    expect(told.traceHash).toBe(quiet.traceHash);
+    const traced = simulate({ seed: base, onLine: (line) => lines.push(line) });
+    expect(traced.traceHash).toBe(quiet.traceHash);
     expect(lines.some((line) => line.includes("is leader in t"))).toBe(true);
     expect(lines.some((line) => line.includes("the faults are healed"))).toBe(true);
   });

@@ -62,13 +62,13 @@ export const simulate = (options: SimulationOptions): SimulationResult => {
     const faults = new Faults(events, prng.fork("faults"), cluster, trace);
     const operator = new Operator(events, prng.fork("operator"), cluster, trace);
     try {
-      clients.begin();
-      faults.begin(swarm);
-      operator.begin(swarm);
+      clients.start();
+      faults.start(swarm);
+      operator.start(swarm);
       while (events.runNext(swarm.faultsForUs));
-      trace.say("all", () => "the faults are healed");
-      operator.end();
-      faults.end();
+      trace.log("all", () => "the faults are healed");
+      operator.stop();
+      faults.stop();
       cluster.heal();
       clients.expectProgress();
       runUntilServed(events, cluster, clients);
@@ -86,7 +86,7 @@ export const simulate = (options: SimulationOptions): SimulationResult => {
   } catch (error) {
     if (!(error instanceof Violation)) throw error;
     violation = error;
-    trace.say("all", () => `VIOLATION of ${error.message}`);
+    trace.log("all", () => `VIOLATION of ${error.message}`);
   }
   return {
     seed: options.seed,
@@ -113,18 +113,18 @@ const mustSurviveLastingCuts = ({ core }: Swarm): boolean =>
 /** A healthy cluster serves every client and brings every member up to date, in bounded time. */
 const runUntilServed = (events: EventQueue, cluster: Cluster, clients: Clients): void => {
   const deadline = events.now + HEALED_WITHIN_US;
-  let lacking = "no check has run";
+  let problem = "no check has run";
   while (events.now < deadline) {
     const until = events.now + HEALED_CHECK_EVERY_US;
     while (events.runNext(until));
-    const nowLacking = whatIsLacking(cluster, clients);
-    if (nowLacking === undefined) return;
-    lacking = nowLacking;
+    const currentProblem = findLivenessProblem(cluster, clients);
+    if (currentProblem === undefined) return;
+    problem = currentProblem;
   }
-  throw new Violation("liveness after healing", lacking);
+  throw new Violation("liveness after healing", problem);
 };
 
-const whatIsLacking = (cluster: Cluster, clients: Clients): string | undefined => {
+const findLivenessProblem = (cluster: Cluster, clients: Clients): string | undefined => {
   const leader = cluster.leader();
   if (leader === undefined) return "there is no leader";
   if (!clients.hasProgressed()) return "a client cannot complete both a read and a write";
@@ -136,8 +136,8 @@ const whatIsLacking = (cluster: Cluster, clients: Clients): string | undefined =
     // The load continues, so a node that lags by a few entries counts as up to date.
     if (node.machine.appliedIndex < commit - MAX_LAG) {
       const peer = leader.call((core) => core.status().peers.find((other) => other.id === id));
-      const place = `${node.machine.appliedIndex} of ${commit}`;
-      return `${id} has applied ${place}; ${leader.id} sees ${JSON.stringify(peer)}`;
+      const progress = `${node.machine.appliedIndex} of ${commit}`;
+      return `${id} has applied ${progress}; ${leader.id} sees ${JSON.stringify(peer)}`;
     }
   }
   return undefined;
@@ -148,7 +148,7 @@ const MAX_LAG = 5;
 /** Returns the number of undecided histories. Throws if a history is not linearizable. */
 const checkHistories = (history: History): number => {
   let undecided = 0;
-  for (const [key, operations] of history.end()) {
+  for (const [key, operations] of history.finish()) {
     const verdict = checkRegister(operations);
     if (verdict.kind === "undecided") undecided += 1;
     if (verdict.kind !== "violation") continue;

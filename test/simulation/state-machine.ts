@@ -12,13 +12,13 @@ const REGISTER_BYTES = 5;
 export const encodeWrite = (key: number, value: number, paddingBytes: number): Uint8Array => {
   const data = new Uint8Array(COMMAND_BYTES + paddingBytes);
   data[0] = key;
-  putUint32(data, 1, value);
+  writeUint32(data, 1, value);
   return data;
 };
 
 export const decodeWrite = (data: Uint8Array): { key: number; value: number } => ({
   key: data[0] ?? 0,
-  value: takeUint32(data, 1),
+  value: readUint32(data, 1),
 });
 
 export class StateMachine {
@@ -60,13 +60,13 @@ export class StateMachine {
   serialize(paddingBytes: number): Uint8Array {
     const size = SNAPSHOT_HEADER_BYTES + this.#registers.size * REGISTER_BYTES;
     const data = new Uint8Array(size + paddingBytes);
-    putUint32(data, 0, this.#appliedIndex);
-    putUint32(data, 4, this.#hash);
+    writeUint32(data, 0, this.#appliedIndex);
+    writeUint32(data, 4, this.#hash);
     data[8] = this.#registers.size;
     let at = SNAPSHOT_HEADER_BYTES;
     for (const [key, value] of this.#registers) {
       data[at] = key;
-      putUint32(data, at + 1, value);
+      writeUint32(data, at + 1, value);
       at += REGISTER_BYTES;
     }
     return data;
@@ -74,11 +74,11 @@ export class StateMachine {
 
   static restore(data: Uint8Array): StateMachine {
     const machine = new StateMachine();
-    machine.#appliedIndex = takeUint32(data, 0);
-    machine.#hash = takeUint32(data, 4);
+    machine.#appliedIndex = readUint32(data, 0);
+    machine.#hash = readUint32(data, 4);
     const end = SNAPSHOT_HEADER_BYTES + (data[8] ?? 0) * REGISTER_BYTES;
     for (let at = SNAPSHOT_HEADER_BYTES; at < end; at += REGISTER_BYTES) {
-      machine.#registers.set(data[at] ?? 0, takeUint32(data, at + 1));
+      machine.#registers.set(data[at] ?? 0, readUint32(data, at + 1));
     }
     return machine;
   }
@@ -91,14 +91,14 @@ export const checksum = (data: Uint8Array): number => {
   return hash >>> 0;
 };
 
-const putUint32 = (data: Uint8Array, at: number, value: number): void => {
+const writeUint32 = (data: Uint8Array, at: number, value: number): void => {
   data[at] = value & 0xff;
   data[at + 1] = (value >>> 8) & 0xff;
   data[at + 2] = (value >>> 16) & 0xff;
   data[at + 3] = (value >>> 24) & 0xff;
 };
 
-const takeUint32 = (data: Uint8Array, at: number): number =>
+const readUint32 = (data: Uint8Array, at: number): number =>
   ((data[at] ?? 0) |
     ((data[at + 1] ?? 0) << 8) |
     ((data[at + 2] ?? 0) << 16) |

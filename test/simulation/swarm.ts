@@ -41,7 +41,7 @@ export interface Swarm {
 
   readonly crashes: Recurring | undefined;
   /** Whether other nodes detect a crash through refused connections. */
-  readonly rejectsAfterCrash: boolean;
+  readonly reportsCrashes: boolean;
   /** All nodes crash at once, as in a power failure. */
   readonly blackouts: Recurring | undefined;
   readonly pauses: Recurring | undefined;
@@ -59,7 +59,7 @@ export interface Swarm {
   readonly membershipChangeEveryUs: TimeUs | undefined;
   readonly transferEveryUs: TimeUs | undefined;
   /** Mean interval between spontaneous campaigns, priority changes and unreachable reports. */
-  readonly nudgeEveryUs: TimeUs | undefined;
+  readonly randomCallEveryUs: TimeUs | undefined;
 
   readonly clients: number;
   readonly keys: number;
@@ -121,7 +121,7 @@ export const chooseSwarm = (prng: Prng, overrides: SwarmOverrides = {}): Swarm =
     chunkCorruptionProbability: prng.chance(0.25) ? prng.float() * 0.2 : 0,
     membershipChangeEveryUs: every(0.45, 2.5),
     transferEveryUs: every(0.3, 3),
-    nudgeEveryUs: every(0.25, 2),
+    randomCallEveryUs: every(0.25, 2),
     clients: prng.between(1, 5),
     keys: prng.between(1, 4),
     meanThinkUs: prng.between(100, 900) * US_PER_MS,
@@ -130,7 +130,7 @@ export const chooseSwarm = (prng: Prng, overrides: SwarmOverrides = {}): Swarm =
     maxPaddingBytes,
     timeoutUs: prng.between(300, 3_000) * US_PER_MS,
     lastingCuts: sometimes(0.5, () => chooseLastingCuts(prng)),
-    rejectsAfterCrash: prng.chance(0.5),
+    reportsCrashes: prng.chance(0.5),
   };
 };
 
@@ -178,7 +178,7 @@ const chooseDisk = (prng: Prng): DiskConditions => {
 
 const chooseCore = (prng: Prng): Swarm["core"] => {
   const isTight = prng.chance(0.5);
-  const tight = (min: number, max: number): number => {
+  const chooseLimit = (min: number, max: number): number => {
     const chosen = prng.between(min, max);
     return isTight ? chosen : LARGE;
   };
@@ -186,12 +186,12 @@ const chooseCore = (prng: Prng): Swarm["core"] => {
   return {
     electionTicks: Math.max(heartbeatTicks * 3, prng.pick([6, 10, 10, 15]) ?? 10),
     heartbeatTicks,
-    maxEntriesBytes: tight(1, 600),
+    maxEntriesBytes: chooseLimit(1, 600),
     maxInflightMessages: isTight ? prng.between(1, 8) : 64,
-    maxInflightBytes: tight(1, 2_000),
-    maxUncommittedBytes: tight(400, 4_000),
-    maxApplyingBytes: tight(1, 600),
-    snapshotChunkBytes: tight(1, 30),
+    maxInflightBytes: chooseLimit(1, 2_000),
+    maxUncommittedBytes: chooseLimit(400, 4_000),
+    maxApplyingBytes: chooseLimit(1, 600),
+    snapshotChunkBytes: chooseLimit(1, 30),
     maxPendingReads: isTight ? prng.between(1, 8) : 16_384,
     checkQuorum: !prng.chance(0.1),
     preVote: !prng.chance(0.1),

@@ -1,16 +1,16 @@
 // Tests which links each partition shape cuts.
 import { describe, expect, it } from "vitest";
-import { isApart, type Shape } from "./topology.js";
+import { isLinkDown, type Shape } from "./topology.js";
 
 const SIZE = 5;
 
 /** Returns the links that are down, formatted as "0-1". */
-const down = (shape: Shape): readonly string[] => {
+const downLinks = (shape: Shape): readonly string[] => {
   const links: string[] = [];
   for (let left = 0; left < SIZE; left += 1) {
     for (let right = left + 1; right < SIZE; right += 1) {
-      const isDown = isApart(shape, left, right, SIZE);
-      expect(isApart(shape, right, left, SIZE)).toBe(isDown);
+      const isDown = isLinkDown(shape, left, right, SIZE);
+      expect(isLinkDown(shape, right, left, SIZE)).toBe(isDown);
       if (isDown) links.push(`${left}-${right}`);
     }
   }
@@ -26,6 +26,6 @@ describe("a partition of five servers", () => {
     ["star", "1-2 1-3 1-4 2-3 2-4 3-4"],
     ["link", "0-1"],
   ])("%s cuts exactly %s", (shape, links) => {
-    expect(down(shape).join(" ")).toBe(links);
+    expect(downLinks(shape).join(" ")).toBe(links);
   });
 });

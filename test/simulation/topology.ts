@@ -14,7 +14,7 @@ export type Shape = "alone" | "halves" | "ring" | "chain" | "star" | "link";
 export const SHAPES: readonly Shape[] = ["alone", "halves", "ring", "chain", "star", "link"];
 
 /** Whether the link between two different positions is down. */
-export const isApart = (shape: Shape, left: number, right: number, size: number): boolean => {
+export const isLinkDown = (shape: Shape, left: number, right: number, size: number): boolean => {
   const near = Math.min(left, right);
   const far = Math.max(left, right);
   switch (shape) {

@@ -27,12 +27,12 @@ export class Trace {
     return this.#count;
   }
 
-  get isHeard(): boolean {
+  get hasListener(): boolean {
     return this.#listener !== undefined;
   }
 
   /** Records an event by its kind and two numbers that identify it. */
-  note(kind: string, first: number, second: number): void {
+  record(kind: string, first: number, second: number): void {
     this.#count += 1;
     let hash = Math.imul(this.#hash ^ kind.charCodeAt(0), 0x01000193);
     hash = Math.imul(hash ^ kind.length, 0x01000193);
@@ -42,7 +42,7 @@ export class Trace {
   }
 
   /** Emits a readable line. `text` is called only if there is a listener. */
-  say(node: string, text: () => string): void {
+  log(node: string, text: () => string): void {
     if (this.#listener === undefined) return;
     const ms = (this.#events.now / US_PER_MS).toFixed(1).padStart(9);
     this.#listener(`${ms}ms ${node.padEnd(NODE_COLUMN)} ${text()}`);
@@ -54,8 +54,8 @@ export const describeMessage = (message: Message): string => {
   const head = `→ ${message.to} ${message.kind} t${message.term}`;
   switch (message.kind) {
     case "vote-request": {
-      const how = `${message.preVote ? " pre" : ""}${message.transfer ? " transfer" : ""}`;
-      return `${head}${how} last=${message.lastLogIndex}@${message.lastLogTerm}`;
+      const flags = `${message.preVote ? " pre" : ""}${message.transfer ? " transfer" : ""}`;
+      return `${head}${flags} last=${message.lastLogIndex}@${message.lastLogTerm}`;
     }
     case "vote-response":
       return `${head}${message.preVote ? " pre" : ""} ${describeVote(message)}`;

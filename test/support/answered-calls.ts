@@ -1,7 +1,7 @@
 // Probes whether a node accepts or rejects a caller for any gRPC method.
 import { type ChannelCredentials, Client, credentials, Metadata, status } from "@grpc/grpc-js";
 import { readFileSync } from "node:fs";
-import type { Holder } from "../../src/security/tls/certificate-files.js";
+import type { CertificateOwner } from "../../src/security/tls/certificate-files.js";
 import type { TestCertificates } from "./certificates.js";
 
 const CLIENT = { role: "client" } as const;
@@ -12,12 +12,20 @@ const REJECTED = new Set([
   status.RESOURCE_EXHAUSTED,
 ]);
 
-/** Returns channel credentials that present the certificate of `holder` and do not verify the server's. */
-export function channelWith(certificates: TestCertificates | undefined, holder: Holder = CLIENT) {
-  const trusting = { rejectUnauthorized: false, checkServerIdentity: () => undefined };
-  if (certificates === undefined) return credentials.createSsl(null, null, null, trusting);
-  const { key, certificate } = certificates.filesOf(holder);
-  return credentials.createSsl(null, readFileSync(key), readFileSync(certificate), trusting);
+/** Returns channel credentials that present the certificate of `subject` and do not verify the server's. */
+export function channelWith(
+  certificates: TestCertificates | undefined,
+  subject: CertificateOwner = CLIENT,
+) {
+  const skipVerification = { rejectUnauthorized: false, checkServerIdentity: () => undefined };
+  if (certificates === undefined) return credentials.createSsl(null, null, null, skipVerification);
+  const { key, certificate } = certificates.filesOf(subject);
+  return credentials.createSsl(
+    null,
+    readFileSync(key),
+    readFileSync(certificate),
+    skipVerification,
+  );
 }
 
 /**
@@ -31,21 +39,21 @@ export async function responseTo(
   metadata = new Metadata(),
 ) {
   const client = new Client(address, channel, { "grpc.ssl_target_name_override": "localhost" });
-  const unreadable = (): Buffer => Buffer.from([0xff]);
-  const call = client.makeBidiStreamRequest(`/${path}`, unreadable, unreadable, metadata, {
+  const malformed = (): Buffer => Buffer.from([0xff]);
+  const call = client.makeBidiStreamRequest(`/${path}`, malformed, malformed, metadata, {
     deadline: Date.now() + 10_000,
   });
   // Response headers show that the call was accepted, even if it never finishes.
-  const letIn = new Promise<status>((resolve) => {
+  const accepted = new Promise<status>((resolve) => {
     call.once("metadata", () => resolve(status.OK));
   });
-  const ended = new Promise<status>((resolve) => {
+  const failed = new Promise<status>((resolve) => {
     call.on("error", ({ code }: { code?: status }) => resolve(code ?? status.UNKNOWN));
   });
   call.on("data", () => undefined);
   call.write({});
   call.end();
-  const code = await Promise.race([letIn, ended]);
+  const code = await Promise.race([accepted, failed]);
   call.cancel();
   client.close();
   if (code === status.DEADLINE_EXCEEDED || code === status.UNAVAILABLE) return status[code];

@@ -4,7 +4,7 @@ import type { MeshHistory } from "./mesh-history.js";
 import type { MeshHttp } from "./mesh-http.js";
 
 const CLIENTS = 3;
-const PAUSE_MS = 20;
+const SUBMIT_INTERVAL_MS = 20;
 
 export class BackgroundLoad {
   readonly #http: MeshHttp;
@@ -30,7 +30,7 @@ export class BackgroundLoad {
   async #submit(): Promise<void> {
     while (!this.#stopped) {
       await this.#history.submit(this.#http, this.#task);
-      await pause(PAUSE_MS);
+      await pause(SUBMIT_INTERVAL_MS);
     }
   }
 }

@@ -7,13 +7,13 @@ import {
   daysFromNow,
   issueCertificate,
   type IssuedCertificate,
-  type Span,
+  type ValidityPeriod,
 } from "../../src/security/tls/authority.js";
 import {
   type CertificateFiles,
   type Certificates,
   fileNameOf,
-  type Holder,
+  type CertificateOwner,
   readCertificates,
 } from "../../src/security/tls/certificate-files.js";
 import { CertificateWatch } from "../../src/security/tls/certificate-watch.js";
@@ -39,18 +39,18 @@ export class TestCertificates {
   /** Creates a CA and a certificate for each holder. */
   static async create(
     mesh: string,
-    holders: readonly Holder[] = [],
+    holders: readonly CertificateOwner[] = [],
     span = daysFromNow(90),
   ): Promise<TestCertificates> {
-    const made = new TestCertificates(mesh, await createAuthority(mesh, daysFromNow(90)));
-    for (const holder of holders) await made.issue(holder, span);
-    return made;
+    const created = new TestCertificates(mesh, await createAuthority(mesh, daysFromNow(90)));
+    for (const holder of holders) await created.issue(holder, span);
+    return created;
   }
 
   /** Issues or reissues a holder's certificate, and returns its file paths. */
   async issue(
-    holder: Holder,
-    span: Span = daysFromNow(90),
+    holder: CertificateOwner,
+    span: ValidityPeriod = daysFromNow(90),
     hosts: readonly string[] = HOSTS,
   ): Promise<CertificateFiles> {
     const [authority] = this.#authorities;
@@ -76,21 +76,21 @@ export class TestCertificates {
     this.#writeAuthorities();
   }
 
-  filesOf(holder: Holder): CertificateFiles {
-    const place = (file: string): string => path.join(this.folder, file);
+  filesOf(holder: CertificateOwner): CertificateFiles {
+    const pathOf = (file: string): string => path.join(this.folder, file);
     const name = fileNameOf(holder);
-    return { ca: place("ca.crt"), certificate: place(`${name}.crt`), key: place(`${name}.key`) };
+    return { ca: pathOf("ca.crt"), certificate: pathOf(`${name}.crt`), key: pathOf(`${name}.key`) };
   }
 
   /** Returns a fetch for a gateway that uses the current client certificate and CAs on each call. */
   fetch(): Promise<Fetch> {
-    let read: { readonly change: number; readonly certificates: Certificates } | undefined;
+    let cached: { readonly change: number; readonly certificates: Certificates } | undefined;
     const current = (): Certificates => {
-      if (read?.change !== this.#changes) {
+      if (cached?.change !== this.#changes) {
         const certificates = readCertificates(this.filesOf({ role: "client" }));
-        read = { change: this.#changes, certificates };
+        cached = { change: this.#changes, certificates };
       }
-      return read.certificates;
+      return cached.certificates;
     };
     return gatewayFetch(current, this.mesh);
   }
@@ -99,7 +99,9 @@ export class TestCertificates {
   channel(): NodeChannelCredentials {
     const holder = { role: "client" } as const;
     const files = this.filesOf(holder);
-    return new NodeChannelCredentials(new CertificateWatch({ mesh: this.mesh, holder, files }));
+    return new NodeChannelCredentials(
+      new CertificateWatch({ mesh: this.mesh, owner: holder, files }),
+    );
   }
 
   remove(): void {

@@ -8,7 +8,7 @@ export const print = (line: string): void => {
 };
 
 /** Prints an error and the usage, without a stack trace, and exits. */
-export function refuse(line: string, usage: string): never {
+export function exitWithUsage(line: string, usage: string): never {
   process.stderr.write(`${line}\n${usage}\n`);
   process.exit(2);
 }
@@ -18,6 +18,6 @@ export function readFlags<Options extends FlagOptions>(options: Options, usage: 
   try {
     return parseArgs({ options }).values;
   } catch (error) {
-    return refuse(error instanceof Error ? error.message : String(error), usage);
+    return exitWithUsage(error instanceof Error ? error.message : String(error), usage);
   }
 }

@@ -1,17 +1,17 @@
 // A client of GET /events or GET /overview that reconnects with its last event id, as browsers do.
 import { setTimeout as pause } from "node:timers/promises";
 import { EventSourceParserStream } from "eventsource-parser/stream";
-import type { Frame, Happening } from "../../src/contract/resources/overview.js";
+import type { Frame, OverviewEvent } from "../../src/contract/resources/overview.js";
 import type { Fetch } from "../../src/security/tls/gateway-fetch.js";
 
-export interface Told {
+export interface TaskChange {
   /** The event id, which is a position in the log. */
   readonly at: string;
   readonly id: string;
   readonly status: string;
 }
 
-export interface ClusterTold {
+export interface ClusterEvent {
   readonly term: number;
   readonly leader: { readonly id: string } | null;
   readonly members: readonly {
@@ -25,10 +25,10 @@ export interface ClusterTold {
 export class EventClient {
   readonly #url: string;
   readonly #fetch: Fetch | Promise<Fetch>;
-  readonly told: Told[] = [];
-  readonly cluster: ClusterTold[] = [];
+  readonly changes: TaskChange[] = [];
+  readonly cluster: ClusterEvent[] = [];
   readonly frames: Frame[] = [];
-  readonly happenings: Happening[] = [];
+  readonly meshEvents: OverviewEvent[] = [];
   /** Number of times that the stream was reset because the changes were no longer retained. */
   resets = 0;
   isOpen = false;
@@ -47,7 +47,7 @@ export class EventClient {
   }
 
   statusesOf(id: string): readonly string[] {
-    return this.told.filter((one) => one.id === id).map(({ status }) => status);
+    return this.changes.filter((one) => one.id === id).map(({ status }) => status);
   }
 
   async #run(): Promise<void> {
@@ -71,16 +71,17 @@ export class EventClient {
     for await (const { id, event, data } of events) {
       this.#lastId = id ?? this.#lastId;
       if (event === "reset") this.resets += 1;
-      if (event === "task") this.told.push({ ...(JSON.parse(data) as Told), at: this.#lastId });
+      if (event === "task")
+        this.changes.push({ ...(JSON.parse(data) as TaskChange), at: this.#lastId });
       if (event === "frame") this.frames.push(JSON.parse(data) as Frame);
-      if (event === "happening") this.happenings.push(JSON.parse(data) as Happening);
-      if (event === "cluster") this.cluster.push(JSON.parse(data) as ClusterTold);
+      if (event === "happening") this.meshEvents.push(JSON.parse(data) as OverviewEvent);
+      if (event === "cluster") this.cluster.push(JSON.parse(data) as ClusterEvent);
     }
   }
 }
 
 /** Compares event ids by their position in the log. */
-export function byPlace(a: string, b: string): number {
+export function byPosition(a: string, b: string): number {
   const [indexA = 0, positionA = 0] = a.split("-").map(Number);
   const [indexB = 0, positionB = 0] = b.split("-").map(Number);
   return indexA - indexB || positionA - positionB;

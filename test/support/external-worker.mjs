@@ -3,13 +3,14 @@
 import { createWorker } from "../../dist/sdk/worker/index.js";
 import { handlersOf } from "./journal-handlers.mjs";
 
-const [name = "", nodes = "", types = "", concurrency = "4", proofs = "{}"] = process.argv.slice(2);
+const [name = "", nodes = "", types = "", concurrency = "4", credentials = "{}"] =
+  process.argv.slice(2);
 const all = Object.entries(handlersOf(name));
 const handlers = Object.fromEntries(
   all.filter(([type, handler]) => types.split(",").includes(type) && typeof handler === "function"),
 );
 const worker = createWorker({
-  .../** @type {import("../../src/sdk/client/secured.js").Proofs} */ (JSON.parse(proofs)),
+  .../** @type {import("../../src/sdk/client/secured.js").Proofs} */ (JSON.parse(credentials)),
   name,
   nodes: nodes.split(","),
   handlers: /** @type {Record<string, (task: unknown, context: unknown) => unknown>} */ (handlers),

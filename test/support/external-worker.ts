@@ -2,7 +2,7 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import type { Proofs } from "../../src/sdk/client/secured.js";
-import { type Ended, ended } from "../cli/built-cli.js";
+import { type ProcessResult, waitForExit } from "../cli/built-cli.js";
 import type { Journal } from "./journal.js";
 import { waitFor } from "./wait-for.js";
 
@@ -24,19 +24,27 @@ export interface ExternalWorkerOptions {
 
 export class ExternalWorkerProcess {
   readonly #child: ChildProcess;
-  readonly ended: Promise<Ended>;
+  readonly ended: Promise<ProcessResult>;
   #output = "";
 
   private constructor(options: ExternalWorkerOptions) {
-    const { name, nodes, types, concurrency = 4, journal, proofs = {}, env = {} } = options;
+    const {
+      name,
+      nodes,
+      types,
+      concurrency = 4,
+      journal,
+      proofs: credentials = {},
+      env = {},
+    } = options;
     const args = [name, nodes.join(","), types.join(","), String(concurrency)];
-    args.push(JSON.stringify(proofs));
+    args.push(JSON.stringify(credentials));
     this.#child = spawn(process.execPath, [PROGRAM, ...args], {
       env: { ...process.env, JOURNAL_FOLDER: journal.folder, ...env },
       stdio: ["ignore", "pipe", "pipe"],
     });
     this.#child.stdout?.on("data", (chunk: Buffer) => (this.#output += chunk.toString()));
-    this.ended = ended(this.#child);
+    this.ended = waitForExit(this.#child);
   }
 
   /** Resolves once the worker is attached. */

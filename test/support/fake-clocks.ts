@@ -23,18 +23,18 @@ export class FakeClocks implements Clocks {
     return this.#monotonicMs;
   }
 
-  pass(ms: number): void {
+  advance(ms: number): void {
     this.wall += ms;
     this.#monotonicMs += ms;
   }
 
   /** Simulates a system suspend, during which the monotonic clock stops. */
-  sleep(ms: number): void {
+  suspend(ms: number): void {
     this.wall += ms;
   }
 
   /** Steps the wall clock. */
-  set(byMs: number): void {
+  stepWallClock(byMs: number): void {
     this.wall += byMs;
   }
 }

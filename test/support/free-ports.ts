@@ -6,23 +6,23 @@ import { createServer } from "node:net";
 const FIRST_PORT = 7_000;
 const LAST_PORT = 15_000;
 /** Concurrent test files get separate ranges, because a file may use a port long after it reserved it. */
-const SHARES = 4;
-const SHARE_PORTS = (LAST_PORT - FIRST_PORT) / SHARES;
+const RANGES = 4;
+const PORTS_PER_RANGE = (LAST_PORT - FIRST_PORT) / RANGES;
 /** The only port in the range that `fetch` blocks (https://fetch.spec.whatwg.org/#port-blocking). */
 const BLOCKED_PORT = 10_080;
 
-const given = new Set<number>([BLOCKED_PORT]);
+const reserved = new Set<number>([BLOCKED_PORT]);
 
 /** Returns `count` consecutive free ports. */
 export async function freePorts(count: number): Promise<number[]> {
-  const share = Number(process.env["VITEST_POOL_ID"] ?? 0) % SHARES;
+  const range = Number(process.env["VITEST_POOL_ID"] ?? 0) % RANGES;
   for (;;) {
-    const first = FIRST_PORT + share * SHARE_PORTS + randomInt(SHARE_PORTS - count);
+    const first = FIRST_PORT + range * PORTS_PER_RANGE + randomInt(PORTS_PER_RANGE - count);
     const ports = Array.from({ length: count }, (_, at) => first + at);
-    if (ports.some((port) => given.has(port))) continue;
+    if (ports.some((port) => reserved.has(port))) continue;
     const free = await Promise.all(ports.map(isFree));
     if (!free.every(Boolean)) continue;
-    for (const port of ports) given.add(port);
+    for (const port of ports) reserved.add(port);
     return ports;
   }
 }

@@ -8,9 +8,9 @@ import { clearInterval, setInterval } from "node:timers";
 import { setImmediate as nextTurn, setTimeout as delay } from "node:timers/promises";
 
 /** Interval between a run's "running" events. */
-const SIGN_MS = 50;
+const RUNNING_EVENT_MS = 50;
 /** Ensures that a failing test still finishes. */
-const BURN_AT_MOST_MS = 20_000;
+const MAX_BURN_MS = 20_000;
 
 /**
  * @typedef {{ id: string, data: unknown, attempt: number }} Task
@@ -45,9 +45,9 @@ function write(node, event, task, context, reason) {
 }
 
 function folder() {
-  const named = process.env["JOURNAL_FOLDER"];
-  if (named === undefined) throw new Error("JOURNAL_FOLDER is not set");
-  return named;
+  const configured = process.env["JOURNAL_FOLDER"];
+  if (configured === undefined) throw new Error("JOURNAL_FOLDER is not set");
+  return configured;
 }
 
 /** @param {unknown} data */
@@ -60,7 +60,7 @@ function msOf(data) {
  * Whether this is the first run of the task to call it.
  * @param {Task} task
  */
-function isFirst({ id }) {
+function isFirstRun({ id }) {
   try {
     writeFileSync(join(folder(), `${id}.first`), "", { flag: "wx" });
     return true;
@@ -75,7 +75,7 @@ function tells(task, { log, progress }) {
   progress(1);
   progress(99);
   log.warn("ends");
-  if (isToFail(task)) throw new Error(`attempt ${String(task.attempt)} is to fail`);
+  if (shouldFail(task)) throw new Error(`attempt ${String(task.attempt)} is to fail`);
   return null;
 }
 
@@ -87,16 +87,20 @@ function tells(task, { log, progress }) {
 async function family(task, context) {
   const parts = await Promise.all([1, 2].map((part) => context.submit("process", part)));
   const after = parts.map(({ id }) => id);
-  const whole = await context.submit("process", "whole", { after, key: "whole", priority: "high" });
-  if (isToFail(task)) throw new Error(`attempt ${String(task.attempt)} is to fail`);
-  return [...after, whole.id];
+  const dependent = await context.submit("process", "whole", {
+    after,
+    key: "whole",
+    priority: "high",
+  });
+  if (shouldFail(task)) throw new Error(`attempt ${String(task.attempt)} is to fail`);
+  return [...after, dependent.id];
 }
 
 /**
  * Whether this attempt should fail.
  * @param {Task} task
  */
-function isToFail({ data, attempt }) {
+function shouldFail({ data, attempt }) {
   const { failures = 0 } = /** @type {{ failures?: number }} */ (data);
   return attempt <= failures;
 }
@@ -124,11 +128,11 @@ export function handlersOf(node) {
       context.signal.addEventListener("abort", () => {
         note("aborted", task, context, context.signal.reason.reason);
       });
-      const signs = setInterval(() => note("running", task, context), SIGN_MS);
+      const runningTimer = setInterval(() => note("running", task, context), RUNNING_EVENT_MS);
       await delay(msOf(task.data), undefined, { signal: context.signal }).finally(() => {
-        clearInterval(signs);
+        clearInterval(runningTimer);
       });
-      const fails = isToFail(task);
+      const fails = shouldFail(task);
       note(fails ? "failed" : "ended", task, context);
       if (fails) throw new Error(`attempt ${String(task.attempt)} is to fail`);
       return { pid: process.pid };
@@ -177,7 +181,7 @@ export function handlersOf(node) {
       context.signal.addEventListener("abort", () => {
         note("aborted", task, context, context.signal.reason.reason);
       });
-      if (isFirst(task)) {
+      if (isFirstRun(task)) {
         const untilMs = performance.now() + msOf(task.data);
         while (performance.now() < untilMs);
         note("unblocked", task, context);
@@ -207,13 +211,13 @@ export function handlersOf(node) {
       return null;
     },
 
-    /** Spins without yielding until it is aborted or `BURN_AT_MOST_MS` has passed. */
+    /** Spins without yielding until it is aborted or `MAX_BURN_MS` has passed. */
     burn: {
       thread: true,
       handler: (/** @type {Task} */ task, /** @type {Context} */ context) => {
         note("started", task, context);
-        const giveUpAtMs = Date.now() + BURN_AT_MOST_MS;
-        while (!context.signal.aborted && Date.now() < giveUpAtMs) Math.sqrt(2);
+        const deadlineMs = Date.now() + MAX_BURN_MS;
+        while (!context.signal.aborted && Date.now() < deadlineMs) Math.sqrt(2);
         note("aborted", task, context, context.signal.reason.reason);
       },
     },
@@ -229,7 +233,8 @@ export function handlersOf(node) {
         note("aborted", task, context, context.signal.reason.reason);
       });
       // Waits in steps, so that time spent frozen does not count.
-      for (let leftMs = msOf(task.data); leftMs > 0; leftMs -= SIGN_MS) await delay(SIGN_MS);
+      for (let remainingMs = msOf(task.data); remainingMs > 0; remainingMs -= RUNNING_EVENT_MS)
+        await delay(RUNNING_EVENT_MS);
       note("ended", task, context);
       return { pid: process.pid };
     },

@@ -5,14 +5,14 @@ import type { QueueLimits, RateLimit } from "../../src/gen/mesh/v1/queue.js";
 import type { AssignmentTable } from "../../src/queue/state/assignment-table.js";
 import type { TaskStates } from "./task-states.js";
 
-interface Watched {
+interface QueueState {
   paused: boolean;
   limits: QueueLimits | undefined;
   /** The starts since the limits were set. */
   starts: { readonly key: string | undefined; readonly atMs: number }[];
 }
 
-interface Placed {
+interface TaskPlacement {
   readonly queue: string;
   readonly concurrencyKey?: string | undefined;
 }
@@ -25,8 +25,8 @@ interface Scope {
   readonly starts: readonly number[];
 }
 
-export class LimitsWatch {
-  readonly #queues = new Map<string, Watched>();
+export class LimitsChecker {
+  readonly #queues = new Map<string, QueueState>();
   /** A manually retried task regains its place only once Redis has applied the retry. */
   readonly #retried = new Set<string>();
 
@@ -36,55 +36,56 @@ export class LimitsWatch {
   ) {}
 
   /** Returns the violations in commands that have just taken effect. Operations must already be unwrapped. */
-  wrongs({ commands, atMs }: CommandBatch): string[] {
+  violations({ commands, atMs }: CommandBatch): string[] {
     return commands.flatMap(({ kind }) => {
       if (kind?.$case === "retry") for (const id of kind.value.taskIds) this.#retried.add(id);
       if (kind?.$case === "configureQueue") {
         const { name, paused, limits } = kind.value;
-        const queue = this.#of(name);
+        const queue = this.#queueOf(name);
         queue.paused = paused ?? queue.paused;
         if (limits !== undefined) Object.assign(queue, { limits, starts: [] });
       }
       if (kind?.$case !== "assign") return [];
-      return kind.value.assignments.flatMap(({ taskId }) => this.#started(taskId, atMs));
+      return kind.value.assignments.flatMap(({ taskId }) => this.#checkStart(taskId, atMs));
     });
   }
 
   /** Whether the controls certainly allowed the task to start at `atMs`, and still do. */
-  allows(task: Placed & { readonly id: string }, atMs: number): boolean {
-    if (this.#of(task.queue).paused || this.#predecessors(task.id, task).length > 0) return false;
+  allows(task: TaskPlacement & { readonly id: string }, atMs: number): boolean {
+    if (this.#queueOf(task.queue).paused || this.#predecessors(task.id, task).length > 0)
+      return false;
     return this.#scopes(task).every(
       ({ freeSlots, rate, starts }) =>
         freeSlots > 0 && (rate === undefined || (starts.at(-1) ?? 0) + rate.perMs < atMs),
     );
   }
 
-  #started(id: string, atMs: number): string[] {
+  #checkStart(id: string, atMs: number): string[] {
     const task = this.truth.pending(id);
     if (task === undefined) return [];
-    const queue = this.#of(task.queue);
+    const queue = this.#queueOf(task.queue);
     queue.starts.push({ key: task.concurrencyKey, atMs });
     this.#retried.delete(id);
-    const wrong = queue.paused ? [`${id} starts in a paused queue`] : [];
+    const found = queue.paused ? [`${id} starts in a paused queue`] : [];
     for (const scope of this.#scopes(task)) {
-      if (scope.freeSlots < 0) wrong.push(`${id} exceeds the concurrency of ${scope.name}`);
-      if (!isWithin(scope)) wrong.push(`${id} exceeds the rate of ${scope.name}`);
+      if (scope.freeSlots < 0) found.push(`${id} exceeds the concurrency of ${scope.name}`);
+      if (!isWithinRate(scope)) found.push(`${id} exceeds the rate of ${scope.name}`);
     }
     const overtaken = this.#predecessors(id, task).filter((other) => !this.#retried.has(other));
-    return [...wrong, ...overtaken.map((other) => `${id} overtakes ${other}`)];
+    return [...found, ...overtaken.map((other) => `${id} overtakes ${other}`)];
   }
 
-  #predecessors(id: string, { queue, concurrencyKey: key }: Placed): string[] {
-    if (key === undefined || this.#of(queue).limits?.perKey?.ordered !== true) return [];
+  #predecessors(id: string, { queue, concurrencyKey: key }: TaskPlacement): string[] {
+    if (key === undefined || this.#queueOf(queue).limits?.perKey?.ordered !== true) return [];
     const ids = this.truth.unfinishedOf(queue, key);
     return ids.slice(0, ids.indexOf(id));
   }
 
-  #scopes({ queue, concurrencyKey }: Placed): Scope[] {
-    const { limits, starts } = this.#of(queue);
+  #scopes({ queue, concurrencyKey }: TaskPlacement): Scope[] {
+    const { limits, starts } = this.#queueOf(queue);
     const scope = (key: string | undefined, concurrency: number, rate?: RateLimit): Scope => {
       const covers = (other: string | undefined): boolean => key === undefined || other === key;
-      const running = [...this.table.all()].filter(
+      const running = [...this.table.tasks()].filter(
         ({ assignment }) => assignment.queue === queue && covers(assignment.concurrencyKey),
       );
       return {
@@ -94,13 +95,16 @@ export class LimitsWatch {
         starts: starts.filter((start) => covers(start.key)).map(({ atMs }) => atMs),
       };
     };
-    const whole = scope(undefined, limits?.concurrency ?? 0, limits?.rate);
+    const queueScope = scope(undefined, limits?.concurrency ?? 0, limits?.rate);
     const perKey = limits?.perKey;
-    if (perKey === undefined || concurrencyKey === undefined) return [whole];
-    return [whole, scope(concurrencyKey, perKey.ordered ? 1 : perKey.concurrency, perKey.rate)];
+    if (perKey === undefined || concurrencyKey === undefined) return [queueScope];
+    return [
+      queueScope,
+      scope(concurrencyKey, perKey.ordered ? 1 : perKey.concurrency, perKey.rate),
+    ];
   }
 
-  #of(name: string): Watched {
+  #queueOf(name: string): QueueState {
     const queue = this.#queues.get(name) ?? { paused: false, limits: undefined, starts: [] };
     this.#queues.set(name, queue);
     return queue;
@@ -108,12 +112,12 @@ export class LimitsWatch {
 }
 
 /** Checks that every window up to the last start has at most the burst plus the rate's allowance. */
-function isWithin({ rate, starts }: Scope): boolean {
+function isWithinRate({ rate, starts }: Scope): boolean {
   if (rate === undefined) return true;
   const last = starts.at(-1) ?? 0;
   return starts.every((startMs, at) => {
     // The clock counts whole milliseconds, so the last one is included.
-    const given = ((last - startMs + 1) * rate.count) / rate.perMs;
-    return starts.length - at < rate.burst + given;
+    const allowance = ((last - startMs + 1) * rate.count) / rate.perMs;
+    return starts.length - at < rate.burst + allowance;
   });
 }

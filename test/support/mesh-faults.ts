@@ -13,7 +13,7 @@ type Impairment = Partial<Omit<LinkRule, "from" | "to">>;
 export class MeshFaults {
   readonly #table: LinkTable;
   readonly #nodes: () => readonly string[];
-  readonly #wanted = new Map<string, LinkRule>();
+  readonly #rules = new Map<string, LinkRule>();
   readonly #dead = new Set<string>();
 
   constructor(table: LinkTable, nodes: () => readonly string[]) {
@@ -25,7 +25,7 @@ export class MeshFaults {
   partition(...groups: readonly (readonly string[])[]): void {
     groups.forEach((group, at) => {
       const others = groups.filter((_, other) => other !== at).flat();
-      for (const from of group) for (const to of others) this.#want(from, to, { cut: true });
+      for (const from of group) for (const to of others) this.#setRule(from, to, { cut: true });
     });
     this.#apply();
   }
@@ -36,33 +36,33 @@ export class MeshFaults {
 
   /** Cuts the direction from `from` to `to` only. */
   cutOneWay(from: string, to: string): void {
-    this.#want(from, to, { cut: true });
+    this.#setRule(from, to, { cut: true });
     this.#apply();
   }
 
   /** Slows the link, or makes it lossy, both ways. */
   impair(a: string, b: string, impairment: Impairment): void {
-    this.#want(a, b, impairment);
-    this.#want(b, a, impairment);
+    this.#setRule(a, b, impairment);
+    this.#setRule(b, a, impairment);
     this.#apply();
   }
 
   /** Cuts a peer off from all others, except the named ones. */
   isolate(peer: string, ...except: readonly string[]): void {
-    for (const other of this.#everyone()) {
+    for (const other of this.#allPeers()) {
       if (other === peer || except.includes(other)) continue;
-      this.#want(peer, other, { cut: true });
-      this.#want(other, peer, { cut: true });
+      this.#setRule(peer, other, { cut: true });
+      this.#setRule(other, peer, { cut: true });
     }
     this.#apply();
   }
 
   /** Heals the link between two peers, or every link. */
   heal(a?: string, b?: string): void {
-    for (const [key, { from, to }] of [...this.#wanted]) {
-      const named = [from, to];
-      if ([a, b].every((peer) => peer === undefined || named.includes(peer))) {
-        this.#wanted.delete(key);
+    for (const [key, { from, to }] of [...this.#rules]) {
+      const endpoints = [from, to];
+      if ([a, b].every((peer) => peer === undefined || endpoints.includes(peer))) {
+        this.#rules.delete(key);
       }
     }
     this.#apply();
@@ -79,27 +79,27 @@ export class MeshFaults {
     this.#apply();
   }
 
-  #want(from: string, to: string, impairment: Impairment): void {
-    this.#wanted.set(`${from} ${to}`, { ...noImpairment(from, to), ...impairment });
+  #setRule(from: string, to: string, impairment: Impairment): void {
+    this.#rules.set(`${from} ${to}`, { ...noImpairment(from, to), ...impairment });
   }
 
-  #everyone(): readonly string[] {
+  #allPeers(): readonly string[] {
     return [...this.#nodes(), GATEWAY_PEER, REDIS_PEER];
   }
 
   #apply(): void {
-    const everyone = this.#everyone();
-    for (const from of everyone) {
-      for (const to of everyone) if (from !== to) this.#put(from, to);
+    const allPeers = this.#allPeers();
+    for (const from of allPeers) {
+      for (const to of allPeers) if (from !== to) this.#applyLink(from, to);
     }
   }
 
-  #put(from: string, to: string): void {
-    const wanted = this.#wanted.get(`${from} ${to}`) ?? noImpairment(from, to);
-    const silent = this.#dead.has(from) || this.#dead.has(to);
-    const rule = silent ? { ...wanted, cut: true } : wanted;
+  #applyLink(from: string, to: string): void {
+    const rules = this.#rules.get(`${from} ${to}`) ?? noImpairment(from, to);
+    const isSilenced = this.#dead.has(from) || this.#dead.has(to);
+    const rule = isSilenced ? { ...rules, cut: true } : rules;
     // Setting an unchanged rule again would restart its timer.
-    const now = this.#table.direction(from, to).rule ?? noImpairment(from, to);
-    if (JSON.stringify(now) !== JSON.stringify(rule)) this.#table.set(rule);
+    const current = this.#table.direction(from, to).rule ?? noImpairment(from, to);
+    if (JSON.stringify(current) !== JSON.stringify(rule)) this.#table.set(rule);
   }
 }

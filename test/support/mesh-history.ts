@@ -4,7 +4,13 @@ import type { RunningNode } from "../../src/node/assembly/node.js";
 import type { MeshHttp, ProblemView, TaskView } from "./mesh-http.js";
 
 /** Error codes that guarantee that a submission was not stored. */
-const NOT_KEPT: readonly string[] = ["no_leader", "no_node", "overloaded", "not_ready", "stopping"];
+const NOT_STORED_CODES: readonly string[] = [
+  "no_leader",
+  "no_node",
+  "overloaded",
+  "not_ready",
+  "stopping",
+];
 
 export type Submission = { readonly mark: string } & (
   | { readonly kind: "acknowledged"; readonly id: string }
@@ -41,7 +47,7 @@ export class MeshHistory {
   }
 
   /** Records the node's role changes from now on. */
-  follow(node: string, { raft }: RunningNode): void {
+  trackRoles(node: string, { raft }: RunningNode): void {
     const record = ({ term, role, leader }: RunningNode["raft"]["softState"]): void => {
       this.roles.push({ node, term, role, leader });
     };
@@ -58,14 +64,14 @@ export class MeshHistory {
     const mark = `mark-${this.#marks}`;
     try {
       const body = { ...task, data: { ...dataOf(task), mark } };
-      const answer = await http.call<TaskView & ProblemView>("POST", "/tasks", body);
-      if (answer.status === 201) {
-        this.submissions.push({ kind: "acknowledged", mark, id: answer.body.id });
-        return answer.body;
+      const response = await http.call<TaskView & ProblemView>("POST", "/tasks", body);
+      if (response.status === 201) {
+        this.submissions.push({ kind: "acknowledged", mark, id: response.body.id });
+        return response.body;
       }
-      const { code } = answer.body;
-      if (NOT_KEPT.includes(code)) this.submissions.push({ kind: "refused", mark, code });
-      else this.submissions.push({ kind: "unknown", mark, reason: `${answer.status} ${code}` });
+      const { code } = response.body;
+      if (NOT_STORED_CODES.includes(code)) this.submissions.push({ kind: "refused", mark, code });
+      else this.submissions.push({ kind: "unknown", mark, reason: `${response.status} ${code}` });
     } catch (error) {
       this.submissions.push({ kind: "unknown", mark, reason: String(error) });
     }

@@ -106,7 +106,7 @@ export interface BatchView {
   readonly results: readonly { readonly task?: TaskView; readonly error?: ProblemView }[];
 }
 
-export interface Answer<T> {
+export interface HttpResponse<T> {
   readonly status: number;
   readonly headers: Headers;
   readonly body: T;
@@ -114,7 +114,7 @@ export interface Answer<T> {
 
 const TIMEOUT_MS = 30_000;
 /** How long a mesh may be without a leader. */
-const ELECTION_MS = 15_000;
+const ELECTION_TIMEOUT_MS = 15_000;
 
 export class MeshHttp {
   readonly #fetch: Fetch | Promise<Fetch>;
@@ -133,7 +133,7 @@ export class MeshHttp {
     path: string,
     body?: unknown,
     headers: Readonly<Record<string, string>> = {},
-  ): Promise<Answer<T>> {
+  ): Promise<HttpResponse<T>> {
     const send = await this.#fetch;
     const response = await send(this.url + path, {
       method,
@@ -150,15 +150,15 @@ export class MeshHttp {
 
   /** Returns the body of a 200 or 201 response, and throws otherwise. */
   async expectOk<T>(method: string, path: string, body?: unknown): Promise<T> {
-    const untilMs = Date.now() + ELECTION_MS;
+    const untilMs = Date.now() + ELECTION_TIMEOUT_MS;
     for (;;) {
-      const answer = await this.call<T>(method, path, body);
-      if (answer.status === 200 || answer.status === 201) return answer.body;
-      const text = JSON.stringify(answer.body);
+      const response = await this.call<T>(method, path, body);
+      if (response.status === 200 || response.status === 201) return response.body;
+      const text = JSON.stringify(response.body);
       // Retry as a client would. The request was not accepted, and elections are slow on a busy machine.
-      const isElecting = answer.status === 503 && text.includes('"code":"no_leader"');
+      const isElecting = response.status === 503 && text.includes('"code":"no_leader"');
       if (!isElecting || Date.now() > untilMs) {
-        throw new Error(`${method} ${path}: ${answer.status} ${text}`);
+        throw new Error(`${method} ${path}: ${response.status} ${text}`);
       }
       await sleep(100);
     }
@@ -173,12 +173,12 @@ export class MeshHttp {
   }
 
   /** Waits for the task to finish. Only the test's own timeout limits the wait. */
-  async ended(id: string): Promise<TaskView> {
+  async waitUntilFinished(id: string): Promise<TaskView> {
     for (;;) {
       const { status, body, headers } = await this.call<TaskView>("GET", `/tasks/${id}?wait=20s`);
       // Retry as a client would, because Redis or the mesh may lag for longer than one call waits.
-      const isOfTheMoment = status === 503 && headers.has("retry-after");
-      if (status !== 200 && !isOfTheMoment) {
+      const isTransient = status === 503 && headers.has("retry-after");
+      if (status !== 200 && !isTransient) {
         throw new Error(`GET /tasks/${id}: ${status} ${JSON.stringify(body)}`);
       }
       if (status === 200 && body.finishedAt !== null) return body;
@@ -193,7 +193,7 @@ export class MeshHttp {
     return this.expectOk("GET", "/cluster");
   }
 
-  async speaks(version: number): Promise<boolean> {
+  async supportsVersion(version: number): Promise<boolean> {
     return (await this.cluster()).version >= version;
   }
 

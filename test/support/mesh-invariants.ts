@@ -7,7 +7,7 @@ import { waitFor } from "./wait-for.js";
 
 /** An id that no task has. */
 const NO_TASK = "00000000000000000000000000";
-const ENDED: readonly string[] = ["completed", "dead", "cancelled"];
+const FINISHED: readonly string[] = ["completed", "dead", "cancelled"];
 
 export interface Observed {
   readonly http: MeshHttp;
@@ -22,21 +22,23 @@ export interface Observed {
 export async function violations({ http, history, journal }: Observed): Promise<string[]> {
   const acknowledged = new Set(history.acknowledged());
   const tasks = await waitFor("every acknowledged task has finished", async () => {
-    await reflected(http);
+    await waitForRedis(http);
     const all = await allTasks(http);
-    const left = all.filter(({ id, status }) => acknowledged.has(id) && !ENDED.includes(status));
-    if (left.length > 0) {
-      const some = left.slice(0, 3).map(({ id, status }) => `${id} is ${status}`);
-      throw new Error(`${left.length} have not ended: ${some.join(", ")}`);
+    const unfinished = all.filter(
+      ({ id, status }) => acknowledged.has(id) && !FINISHED.includes(status),
+    );
+    if (unfinished.length > 0) {
+      const examples = unfinished.slice(0, 3).map(({ id, status }) => `${id} is ${status}`);
+      throw new Error(`${unfinished.length} have not ended: ${examples.join(", ")}`);
     }
     return all;
   });
   const { submissions, roles } = history;
-  return faultsOf({ submissions, roles, lines: journal.lines(), tasks });
+  return violationsOf({ submissions, roles, lines: journal.lines(), tasks });
 }
 
 /** Everything recorded about a run. */
-export interface Happened {
+export interface RunRecord {
   readonly submissions: readonly Submission[];
   readonly roles: readonly RoleChange[];
   readonly lines: readonly JournalLine[];
@@ -45,18 +47,18 @@ export interface Happened {
 }
 
 /** Returns one sentence for each violation. */
-export function faultsOf({ submissions, roles, lines, tasks }: Happened): string[] {
+export function violationsOf({ submissions, roles, lines, tasks }: RunRecord): string[] {
   return [
-    ...lost(submissions, tasks),
-    ...rejectedButKept(submissions, tasks),
-    ...tasks.flatMap(notOnce),
-    ...wrongOwners(lines, tasks),
-    ...twoLeaders(roles),
+    ...lostTasks(submissions, tasks),
+    ...rejectedButStored(submissions, tasks),
+    ...tasks.flatMap(completionViolations),
+    ...ownershipViolations(lines, tasks),
+    ...duplicateLeaders(roles),
   ];
 }
 
 /** Waits until Redis has applied everything acknowledged so far, because a listing alone may be stale. */
-async function reflected(http: MeshHttp): Promise<void> {
+async function waitForRedis(http: MeshHttp): Promise<void> {
   const { status } = await http.call("GET", `/tasks/${NO_TASK}?consistency=linearizable`);
   if (status !== 404) throw new Error(`a linearizable read returned status ${status}`);
 }
@@ -74,31 +76,34 @@ async function allTasks(http: MeshHttp): Promise<TaskView[]> {
   return found;
 }
 
-function lost(submissions: readonly Submission[], tasks: readonly TaskView[]): string[] {
-  const there = new Set(tasks.map(({ id }) => id));
+function lostTasks(submissions: readonly Submission[], tasks: readonly TaskView[]): string[] {
+  const storedIds = new Set(tasks.map(({ id }) => id));
   return submissions.flatMap((one) => {
-    return one.kind === "acknowledged" && !there.has(one.id) ? [`${one.id} was lost`] : [];
+    return one.kind === "acknowledged" && !storedIds.has(one.id) ? [`${one.id} was lost`] : [];
   });
 }
 
-function rejectedButKept(submissions: readonly Submission[], tasks: readonly TaskView[]): string[] {
-  const kept = new Set(tasks.map(markOf));
+function rejectedButStored(
+  submissions: readonly Submission[],
+  tasks: readonly TaskView[],
+): string[] {
+  const storedMarks = new Set(tasks.map(markOf));
   return submissions
-    .filter(({ kind, mark }) => kind === "refused" && kept.has(mark))
+    .filter(({ kind, mark }) => kind === "refused" && storedMarks.has(mark))
     .map(({ mark }) => `${mark} was refused and is there`);
 }
 
-function notOnce({ id, status, history }: TaskView): string[] {
+function completionViolations({ id, status, history }: TaskView): string[] {
   const completions = history.filter(({ outcome }) => outcome === "completed").length;
-  const faults: string[] = [];
+  const found: string[] = [];
   if (completions !== (status === "completed" ? 1 : 0)) {
-    faults.push(`${id} is ${status} and was completed ${completions} times`);
+    found.push(`${id} is ${status} and was completed ${completions} times`);
   }
   const fences = history.map(({ fence }) => fence);
   if (fences.some((fence, at) => at > 0 && fence <= (fences[at - 1] ?? 0))) {
-    faults.push(`${id} has fences out of order: ${fences.join(", ")}`);
+    found.push(`${id} has fences out of order: ${fences.join(", ")}`);
   }
-  return faults;
+  return found;
 }
 
 /** What a handler did under one fence. */
@@ -110,18 +115,18 @@ interface Run {
   readonly endedAtMs: number;
 }
 
-function wrongOwners(lines: readonly JournalLine[], tasks: readonly TaskView[]): string[] {
+function ownershipViolations(lines: readonly JournalLine[], tasks: readonly TaskView[]): string[] {
   const byTask = new Map<string, JournalLine[]>();
   for (const line of lines) byTask.set(line.id, [...(byTask.get(line.id) ?? []), line]);
   const records = new Map(tasks.map((task) => [task.id, task]));
-  return [...byTask].flatMap(([id, its]) => {
-    const runs = runsOf(its, records.get(id)?.type === "note");
-    return [...overlaps(id, runs), ...strangers(id, runs, records.get(id))];
+  return [...byTask].flatMap(([id, taskLines]) => {
+    const runs = runsOf(taskLines, records.get(id)?.type === "note");
+    return [...overlaps(id, runs), ...workerMismatches(id, runs, records.get(id))];
   });
 }
 
 /** Every start counts as a separate run, so that a second start under the same fence is detected. */
-function runsOf(lines: readonly JournalLine[], momentary: boolean): Run[] {
+function runsOf(lines: readonly JournalLine[], isInstant: boolean): Run[] {
   return lines
     .filter(({ event }) => event === "started")
     .map(({ node, fence, atNs }) => {
@@ -131,7 +136,7 @@ function runsOf(lines: readonly JournalLine[], momentary: boolean): Run[] {
       );
       // Infinity if no event finished the run.
       const endedAtMs = Math.min(...ends.map((line) => msOf(line.atNs)));
-      return { node, fence, startedAtMs, endedAtMs: momentary ? startedAtMs : endedAtMs };
+      return { node, fence, startedAtMs, endedAtMs: isInstant ? startedAtMs : endedAtMs };
     })
     .sort((a, b) => a.fence - b.fence || a.startedAtMs - b.startedAtMs);
 }
@@ -142,19 +147,19 @@ function overlaps(id: string, runs: readonly Run[]): string[] {
   return runs.flatMap((run, at) => {
     const before = runs[at - 1];
     if (before === undefined) return [];
-    const both = `${before.node} (fence ${before.fence}) and ${run.node} (fence ${run.fence})`;
-    if (before.fence === run.fence) return [`${id} was started twice under one fence: ${both}`];
-    const earlyMs = before.endedAtMs - run.startedAtMs;
-    if (earlyMs <= 0) return [];
-    if (earlyMs === Infinity) {
-      return [`${id} had two owners from its start under fence ${run.fence}: ${both}`];
+    const owners = `${before.node} (fence ${before.fence}) and ${run.node} (fence ${run.fence})`;
+    if (before.fence === run.fence) return [`${id} was started twice under one fence: ${owners}`];
+    const overlapMs = before.endedAtMs - run.startedAtMs;
+    if (overlapMs <= 0) return [];
+    if (overlapMs === Infinity) {
+      return [`${id} had two owners from its start under fence ${run.fence}: ${owners}`];
     }
-    return [`${id} had two owners for ${earlyMs.toFixed(1)} ms: ${both}`];
+    return [`${id} had two owners for ${overlapMs.toFixed(1)} ms: ${owners}`];
   });
 }
 
 /** Checks that each attempt still in the task's history names the node that ran it. */
-function strangers(id: string, runs: readonly Run[], task: TaskView | undefined): string[] {
+function workerMismatches(id: string, runs: readonly Run[], task: TaskView | undefined): string[] {
   return runs.flatMap(({ node, fence }) => {
     const attempt = task?.history.find((one) => one.fence === fence);
     if (attempt === undefined || attempt.workerId === node) return [];
@@ -162,7 +167,7 @@ function strangers(id: string, runs: readonly Run[], task: TaskView | undefined)
   });
 }
 
-function twoLeaders(roles: readonly RoleChange[]): string[] {
+function duplicateLeaders(roles: readonly RoleChange[]): string[] {
   const leaders = new Map<number, Set<string>>();
   for (const { node, term, role } of roles) {
     if (role === "leader") leaders.set(term, (leaders.get(term) ?? new Set()).add(node));

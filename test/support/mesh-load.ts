@@ -3,8 +3,8 @@ import { expect } from "vitest";
 import type { BatchView, MeshHttp } from "./mesh-http.js";
 import { waitFor } from "./wait-for.js";
 
-const BATCHES_AT_A_TIME = 4;
-const GIVE_UP_AFTER_MS = 45_000;
+const CONCURRENT_BATCHES = 4;
+const BATCH_TIMEOUT_MS = 45_000;
 
 export interface LoadOptions {
   readonly count: number;
@@ -37,7 +37,7 @@ export async function submitLoad(http: MeshHttp, options: LoadOptions): Promise<
       options.onProgress?.(acknowledged);
     }
   };
-  await Promise.all(Array.from({ length: BATCHES_AT_A_TIME }, submitter));
+  await Promise.all(Array.from({ length: CONCURRENT_BATCHES }, submitter));
   return ids;
 }
 
@@ -62,7 +62,7 @@ async function submitBatch(
     }
     return ids;
   };
-  return waitFor(`tasks ${from} to ${to} of ${queue} are acknowledged`, probe, GIVE_UP_AFTER_MS);
+  return waitFor(`tasks ${from} to ${to} of ${queue} are acknowledged`, probe, BATCH_TIMEOUT_MS);
 }
 
 /** Waits until every acknowledged task is completed, and checks that each completed exactly once. */

@@ -5,13 +5,16 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { withTokenHeader } from "../../src/security/access/token-header.js";
 import type { Proofs } from "../../src/sdk/client/secured.js";
-import type { CertificateFiles, Holder } from "../../src/security/tls/certificate-files.js";
+import type {
+  CertificateFiles,
+  CertificateOwner,
+} from "../../src/security/tls/certificate-files.js";
 import type { Fetch } from "../../src/security/tls/gateway-fetch.js";
 import {
   buildCli,
   cliEntry,
-  type Ended,
-  ended,
+  type ProcessResult,
+  waitForExit,
   isRunning,
   plainEnvironment,
 } from "../cli/built-cli.js";
@@ -22,7 +25,7 @@ import { descendantsOf, type ProcessInfo } from "./process-tree.js";
 import { TestTokens } from "./tokens.js";
 import { waitFor } from "./wait-for.js";
 
-const READY_MS = 60_000;
+const READY_TIMEOUT_MS = 60_000;
 /** Extra startup time per node, because nodes share the machine and start a few at a time. */
 const READY_PER_NODE_MS = 5_000;
 
@@ -57,8 +60,8 @@ export class MeshProcess {
   /** Calls the gateway as `http` does. */
   readonly fetch: Promise<Fetch>;
   #child: ChildProcess | undefined;
-  #end: Promise<Ended> | undefined;
-  #said = "";
+  #exit: Promise<ProcessResult> | undefined;
+  #stderr = "";
 
   private constructor(
     readonly ports: readonly number[],
@@ -70,13 +73,13 @@ export class MeshProcess {
     this.#security = security;
     const [gatewayPort = 0, grpcPort = 0] = ports;
     const { certificates, tokens } = security;
-    const { config: given = {}, token = tokens?.admin } = options;
-    const shown = (): Promise<string | undefined> => Promise.resolve(token);
+    const { config: overrides = {}, token = tokens?.admin } = options;
+    const getToken = (): Promise<string | undefined> => Promise.resolve(token);
     const scheme = certificates === undefined ? "http" : "https";
     const send = certificates?.fetch() ?? Promise.resolve(fetch);
-    this.fetch = send.then((one) => withTokenHeader(one, shown));
+    this.fetch = send.then((one) => withTokenHeader(one, getToken));
     this.http = new MeshHttp(`${scheme}://127.0.0.1:${gatewayPort}`, this.fetch);
-    const { nodes, gateway, ...rest } = given;
+    const { nodes, gateway, ...rest } = overrides;
     const config = {
       log: { level: "info", format: "json" },
       ...(certificates && { tls: { folder: certificates.folder } }),
@@ -93,13 +96,13 @@ export class MeshProcess {
     buildCli();
     const { nodes = 3 } = options;
     const ids = Array.from({ length: nodes }, (_, at) => `n${at + 1}`);
-    const holders: readonly Holder[] = [
+    const subjects: readonly CertificateOwner[] = [
       ...ids.map((id) => ({ role: "node", id }) as const),
       ...[{ role: "gateway" } as const, { role: "client" } as const],
     ];
     const mesh = new MeshProcess(await freePorts(1 + nodes), ids, options, {
       certificates:
-        options.tls === true ? await TestCertificates.create("taskmesh", holders) : undefined,
+        options.tls === true ? await TestCertificates.create("taskmesh", subjects) : undefined,
       tokens: options.tokens === true ? new TestTokens() : undefined,
     });
     await mesh.startAgain();
@@ -107,7 +110,7 @@ export class MeshProcess {
   }
 
   /** Credentials for an application. */
-  get proofs(): Proofs {
+  get credentials(): Proofs {
     const { certificates, tokens } = this.#security;
     return { tls: certificates?.folder, token: tokens?.admin };
   }
@@ -139,37 +142,37 @@ export class MeshProcess {
     this.#child = child;
     let output = "";
     child.stdout.on("data", (chunk: Buffer) => (output += chunk.toString()));
-    child.stderr.on("data", (chunk: Buffer) => (this.#said += chunk.toString()));
-    const end = ended(child);
-    this.#end = end;
-    const failure = end.then(({ code, stdout, stderr }) => {
+    child.stderr.on("data", (chunk: Buffer) => (this.#stderr += chunk.toString()));
+    const exit = waitForExit(child);
+    this.#exit = exit;
+    const failure = exit.then(({ code, stdout, stderr }) => {
       throw new Error(`up ended with ${String(code)}: ${stderr}${stdout}`);
     });
-    const waitLimitMs = READY_MS + READY_PER_NODE_MS * this.nodeIds.length;
+    const waitLimitMs = READY_TIMEOUT_MS + READY_PER_NODE_MS * this.nodeIds.length;
     const ready = waitFor("up is ready", () => output.includes('{"gateway":'), waitLimitMs);
     await Promise.race([ready, failure]);
     failure.catch(() => undefined);
   }
 
   /** Returns what `up` has written to stderr so far. */
-  said(): string {
-    return this.#said;
+  stderr(): string {
+    return this.#stderr;
   }
 
   /** Every process that `up` has started and that still runs. */
-  family(): ProcessInfo[] {
+  descendants(): ProcessInfo[] {
     return descendantsOf(this.pid);
   }
 
   gatewayPid(): number {
-    const gateway = this.family().find(({ command }) => command.includes("child.js gateway"));
+    const gateway = this.descendants().find(({ command }) => command.includes("child.js gateway"));
     if (gateway === undefined) throw new Error("no gateway runs");
     return gateway.pid;
   }
 
   /** Returns the pid of a node from the process table. */
   nodePid(id: string): number {
-    const node = this.family().find(({ command }) => command.includes(`node --id ${id} `));
+    const node = this.descendants().find(({ command }) => command.includes(`node --id ${id} `));
     if (node === undefined) throw new Error(`no node ${id} runs`);
     return node.pid;
   }
@@ -189,7 +192,7 @@ export class MeshProcess {
   }
 
   /** Waits until all nodes are active and one is the leader. */
-  async whole(): Promise<void> {
+  async waitUntilHealthy(): Promise<void> {
     await waitFor("all nodes are active and one is the leader", async () => {
       const workers = await this.http.workers();
       const active = workers.filter(
@@ -200,11 +203,11 @@ export class MeshProcess {
   }
 
   /** Sends a signal to `up` and waits for it to exit. */
-  async signal(signal: NodeJS.Signals): Promise<Ended> {
-    const end = this.#end;
-    if (end === undefined) throw new Error("up is not running");
+  async signal(signal: NodeJS.Signals): Promise<ProcessResult> {
+    const exit = this.#exit;
+    if (exit === undefined) throw new Error("up is not running");
     process.kill(this.pid, signal);
-    return end;
+    return exit;
   }
 
   /** Lock files of the data folder and of the nodes below it. */
@@ -218,14 +221,14 @@ export class MeshProcess {
   /** Stops all processes, killing them if necessary, and removes the folder. */
   async close(): Promise<void> {
     const child = this.#child;
-    const end = this.#end;
+    const exit = this.#exit;
     if (child?.pid !== undefined && isRunning(child.pid)) {
-      const family = this.family();
+      const descendants = this.descendants();
       child.kill("SIGTERM");
       const timer = setTimeout(() => {
-        for (const pid of [child.pid ?? 0, ...family.map((one) => one.pid)]) killQuietly(pid);
+        for (const pid of [child.pid ?? 0, ...descendants.map((one) => one.pid)]) killQuietly(pid);
       }, 20_000);
-      await end;
+      await exit;
       clearTimeout(timer);
     }
     this.#security.certificates?.remove();

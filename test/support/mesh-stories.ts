@@ -3,30 +3,31 @@
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { type MeshOptions, startMesh, type TestMesh } from "./start-mesh.js";
 
-const START_MS = 60_000;
-const STORY_MS = 180_000;
+const START_TIMEOUT_MS = 60_000;
+const TEST_TIMEOUT_MS = 180_000;
 
-export type Story = (name: string, tell: (mesh: TestMesh) => Promise<void>) => void;
+export type MeshTest = (name: string, run: (mesh: TestMesh) => Promise<void>) => void;
 
 /**
  * Starts a mesh for a file or `describe`, and returns a function that declares a test on it. The test need not
  * heal faults, wait for its tasks or close anything.
  */
-export function meshStories(of: MeshOptions | (() => Promise<MeshOptions>)): Story {
+export function meshTests(optionsOrFactory: MeshOptions | (() => Promise<MeshOptions>)): MeshTest {
   let mesh: TestMesh;
   /** A violation is reported only by the test that first finds it. */
-  const told = new Set<string>();
+  const reported = new Set<string>();
   beforeAll(async () => {
-    const options = typeof of === "function" ? await of() : of;
+    const options =
+      typeof optionsOrFactory === "function" ? await optionsOrFactory() : optionsOrFactory;
     mesh = await startMesh({ ...options, worker: { leaseMs: 600, ...options.worker } });
-  }, START_MS);
-  afterAll(() => mesh.close(), START_MS);
-  return (name, tell) => {
-    test(name, { timeout: STORY_MS }, async () => {
+  }, START_TIMEOUT_MS);
+  afterAll(() => mesh.close(), START_TIMEOUT_MS);
+  return (name, run) => {
+    test(name, { timeout: TEST_TIMEOUT_MS }, async () => {
       const before = mesh.history.acknowledged().length;
-      await tell(mesh);
-      const found = (await mesh.violations()).filter((fault) => !told.has(fault));
-      for (const fault of found) told.add(fault);
+      await run(mesh);
+      const found = (await mesh.violations()).filter((violation) => !reported.has(violation));
+      for (const violation of found) reported.add(violation);
       expect(found).toEqual([]);
       // A test with no acknowledged submission proves nothing.
       expect(mesh.history.acknowledged().length).toBeGreaterThan(before);

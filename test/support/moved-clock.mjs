@@ -5,7 +5,7 @@ import path from "node:path";
 import process from "node:process";
 import { setInterval } from "node:timers";
 
-const LOOK_MS = 50;
+const POLL_MS = 50;
 
 const folder = process.env["CLOCK_FOLDER"];
 const id = process.argv[process.argv.indexOf("--id") + 1];
@@ -19,5 +19,5 @@ if (folder !== undefined && process.argv.includes("--id") && id !== undefined) {
     } catch {
       aheadMs = 0;
     }
-  }, LOOK_MS).unref();
+  }, POLL_MS).unref();
 }

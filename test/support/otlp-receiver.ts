@@ -63,7 +63,7 @@ export class OtlpReceiver {
 
   private constructor() {
     this.#server = createServer((request, response) => {
-      this.#take(request).then(
+      this.#handle(request).then(
         () => response.writeHead(200, { "content-type": "application/json" }).end("{}"),
         (error: unknown) => response.writeHead(400).end(String(error)),
       );
@@ -98,39 +98,39 @@ export class OtlpReceiver {
     await new Promise((resolve) => this.#server.close(resolve));
   }
 
-  async #take(request: IncomingMessage): Promise<void> {
+  async #handle(request: IncomingMessage): Promise<void> {
     if (request.url !== "/v1/traces") throw new Error(`nobody exports to ${request.url ?? ""}`);
     const { resourceSpans } = JSON.parse(await text(request)) as OtlpRequest;
     for (const { resource, scopeSpans } of resourceSpans) {
       const instance = recordOf(resource.attributes)["service.instance.id"];
       for (const span of scopeSpans.flatMap(({ spans }) => spans)) {
-        this.spans.push(received(span, instance));
+        this.spans.push(toReceivedSpan(span, instance));
       }
     }
   }
 }
 
 /** Renders each span with `line`, indented below its parent. */
-export function drawn(
+export function renderTree(
   spans: readonly ReceivedSpan[],
   line: (span: ReceivedSpan) => string,
 ): string[] {
   const ids = new Set(spans.map(({ spanId }) => spanId));
-  const below = (parents: readonly ReceivedSpan[], depth: number): string[] =>
+  const render = (parents: readonly ReceivedSpan[], depth: number): string[] =>
     parents.flatMap((span) => [
       `${"  ".repeat(depth)}${line(span)}`,
-      ...below(
+      ...render(
         spans.filter(({ parentSpanId }) => parentSpanId === span.spanId),
         depth + 1,
       ),
     ]);
-  return below(
+  return render(
     spans.filter(({ parentSpanId }) => !ids.has(parentSpanId)),
     0,
   );
 }
 
-function received(span: OtlpSpan, instance: Value): ReceivedSpan {
+function toReceivedSpan(span: OtlpSpan, instance: Value): ReceivedSpan {
   const { traceId, spanId, name, kind, parentSpanId = "", links = [] } = span;
   const startNs = BigInt(span.startTimeUnixNano);
   return {

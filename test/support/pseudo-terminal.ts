@@ -53,16 +53,16 @@ export class PseudoTerminal {
   }
 
   /** Whether the alternate screen is active. */
-  get isTakenOver(): boolean {
+  get isAlternateScreen(): boolean {
     return this.#screen.buffer.active.type === "alternate";
   }
 
-  /** Waits until the screen shows `what`, and returns the screen's text. */
-  shows(what: string | RegExp): Promise<string> {
-    return waitFor(`the terminal shows ${String(what)}`, () => {
+  /** Waits until the screen shows `expected`, and returns the screen's text. */
+  shows(expected: string | RegExp): Promise<string> {
+    return waitFor(`the terminal shows ${String(expected)}`, () => {
       const { text } = this;
-      const isThere = typeof what === "string" ? text.includes(what) : what.test(text);
-      if (!isThere) throw new Error(text);
+      const isShown = typeof expected === "string" ? text.includes(expected) : expected.test(text);
+      if (!isShown) throw new Error(text);
       return text;
     });
   }
@@ -74,22 +74,22 @@ export class PseudoTerminal {
 
   /** Resizes the terminal window. */
   async resize(columns: number, rows: number): Promise<void> {
-    const { device } = await this.#place();
+    const { device } = await this.#waitForProgram();
     this.#screen.resize(columns, rows);
     spawnSync("stty", ["-F", device, "cols", String(columns), "rows", String(rows)]);
   }
 
   /** Sends the program a signal. */
   async signal(name: NodeJS.Signals): Promise<void> {
-    const { pid } = await this.#place();
+    const { pid } = await this.#waitForProgram();
     process.kill(pid, name);
   }
 
-  #place(): Promise<{ readonly pid: number; readonly device: string }> {
-    return waitFor("the program is started", () => this.#placeNow());
+  #waitForProgram(): Promise<{ readonly pid: number; readonly device: string }> {
+    return waitFor("the program is started", () => this.#program());
   }
 
-  #placeNow(): { readonly pid: number; readonly device: string } | undefined {
+  #program(): { readonly pid: number; readonly device: string } | undefined {
     const [, pid, device = ""] = /^(\d+) on (\S+)/.exec(this.bytes) ?? [];
     return pid === undefined ? undefined : { pid: Number(pid), device };
   }
@@ -97,7 +97,7 @@ export class PseudoTerminal {
   /** Hangs up and waits for the program to exit, because a shell may write its history until then. */
   async close(): Promise<void> {
     if (this.#child.exitCode === null && this.#child.signalCode === null) {
-      const program = this.#placeNow();
+      const program = this.#program();
       if (program === undefined) this.#child.kill("SIGKILL");
       else process.kill(program.pid, "SIGHUP");
     }

@@ -198,7 +198,7 @@ interface Proposed {
 export class ManualLog implements CommandLog {
   readonly proposed: Proposed[] = [];
   /** If set, proposals are rejected with this reason. */
-  refusal: string | undefined;
+  rejection: string | undefined;
   isWritable = true;
   #next: number;
 
@@ -214,11 +214,11 @@ export class ManualLog implements CommandLog {
     return this.isWritable;
   }
 
-  propose(data: Uint8Array, made: CommandBatch): LogProposal {
+  propose(data: Uint8Array, original: CommandBatch): LogProposal {
     const batch = decodeBatch(data);
     // The leader applies the original batch and followers the decoded one, so the two must be equal.
-    expect(made).toEqual(batch);
-    if (this.refusal !== undefined) return { kind: "refused", reason: this.refusal };
+    expect(original).toEqual(batch);
+    if (this.rejection !== undefined) return { kind: "refused", reason: this.rejection };
     const index = this.#next;
     this.#next += 1;
     const committed = new Promise<void>((resolve, reject) => {
@@ -233,7 +233,7 @@ export class ManualLog implements CommandLog {
   }
 
   /** Fails every pending proposal, as a loss of leadership does. */
-  loseAll(): void {
+  failAll(): void {
     for (const { reject } of this.proposed.splice(0)) reject(new Error("leadership was lost"));
   }
 }

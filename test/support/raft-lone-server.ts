@@ -33,14 +33,14 @@ export function start(
 }
 
 /** Processes all Ready batches and returns the messages sent. */
-export function work(server: Server): readonly Message[] {
+export function processAll(server: Server): readonly Message[] {
   const messages: Message[] = [];
-  while (server.core.hasReady()) messages.push(...done(server, server.core.ready()));
+  while (server.core.hasReady()) messages.push(...processReady(server, server.core.ready()));
   return messages;
 }
 
 /** Processes one Ready batch and returns the messages sent. */
-export function done({ core, disk }: Server, ready: Ready): readonly Message[] {
+export function processReady({ core, disk }: Server, ready: Ready): readonly Message[] {
   const { messages, write, committed } = ready;
   if (write !== undefined) {
     disk.write(write);
@@ -55,12 +55,12 @@ export function done({ core, disk }: Server, ready: Ready): readonly Message[] {
 export function elect(server: Server): void {
   const { core } = server;
   core.campaign();
-  work(server);
+  processAll(server);
   for (const preVote of [true, false]) {
     const elected = term(core.status().term + (preVote ? 1 : 0));
     const vote = { from: B, to: A, term: elected, preVote, granted: true, offersLog: false };
     core.step({ kind: "vote-response", ...vote });
-    work(server);
+    processAll(server);
   }
 }
 

@@ -60,7 +60,7 @@ export class ScenarioCluster {
     return trace;
   }
 
-  say(line: string): void {
+  log(line: string): void {
     this.#trace.push(line);
   }
 
@@ -135,7 +135,7 @@ export class ScenarioCluster {
     if (!core.hasReady()) return false;
     const ready = core.ready();
     const isEmpty = formatReady(ready).length === 0 && ready.messages.length === 0;
-    for (const line of formatReady(ready)) this.say(`${id}: ${line}`);
+    for (const line of formatReady(ready)) this.log(`${id}: ${line}`);
     for (const message of ready.messages) this.#send(message);
     if (ready.write !== undefined) {
       this.#node(id).writes.push(ready.write);
@@ -166,7 +166,7 @@ export class ScenarioCluster {
 
   #send(message: Message): void {
     const isCut = this.#cut.has(`${message.from}->${message.to}`);
-    this.say(`${isCut ? "x " : ""}${formatMessage(message)}`);
+    this.log(`${isCut ? "x " : ""}${formatMessage(message)}`);
     if (!isCut) this.#network.push(message);
   }
 
@@ -182,7 +182,7 @@ export class ScenarioCluster {
 
   drop(isChosen: (message: Message) => boolean): void {
     for (const message of this.#network.filter(isChosen)) {
-      this.say(`dropped ${formatMessage(message)}`);
+      this.log(`dropped ${formatMessage(message)}`);
     }
     this.#network = this.#network.filter((message) => !isChosen(message));
   }
@@ -201,16 +201,17 @@ export class ScenarioCluster {
 
   /** Processes batches and delivers messages until the given servers are idle. */
   stabilize(ids: readonly NodeId[]): void {
-    const among = new Set(ids);
+    const participants = new Set(ids);
     for (let round = 0; round < MAX_ROUNDS; round += 1) {
-      let moved = false;
+      let progressed = false;
       for (const id of ids) {
         if (!this.isUp(id)) continue;
-        if (this.persist(id)) moved = true;
-        while (this.ready(id, false)) moved = true;
+        if (this.persist(id)) progressed = true;
+        while (this.ready(id, false)) progressed = true;
       }
-      if (this.deliver(({ from, to }) => among.has(from) && among.has(to)) > 0) moved = true;
-      if (!moved) return;
+      if (this.deliver(({ from, to }) => participants.has(from) && participants.has(to)) > 0)
+        progressed = true;
+      if (!progressed) return;
     }
     throw new Error("the cluster does not become idle");
   }

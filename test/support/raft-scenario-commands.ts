@@ -39,7 +39,7 @@ const commands: Readonly<Record<string, Command>> = {
   "add-nodes": (cluster, { words, options }) => {
     const count = Number(words[0]);
     const voters = Array.from({ length: count }, (_, position) => nodeId(String(position + 1)));
-    const learners = list(options.get("learners")).map(nodeId);
+    const learners = splitList(options.get("learners")).map(nodeId);
     for (const id of [...voters, ...learners]) {
       cluster.addNode(id, membershipOf(voters, learners), coreOptions(options));
     }
@@ -50,8 +50,8 @@ const commands: Readonly<Record<string, Command>> = {
   },
   /** set-log 2 terms=1,1,4 term=4 [vote=3]: sets the server's disk and restarts it. */
   "set-log": (cluster, { words, options }) => {
-    const id = first(words);
-    const terms = list(options.get("terms")).map((each) => term(Number(each)));
+    const id = firstId(words);
+    const terms = splitList(options.get("terms")).map((each) => term(Number(each)));
     const vote = options.get("vote");
     cluster
       .disk(id)
@@ -62,14 +62,14 @@ const commands: Readonly<Record<string, Command>> = {
       );
     cluster.restart(id);
   },
-  campaign: (cluster, { words }) => cluster.core(first(words)).campaign(),
+  campaign: (cluster, { words }) => cluster.core(firstId(words)).campaign(),
   /** tick 1 [10] */
   tick: (cluster, { words }) => {
     for (let count = 0; count < Number(words[1] ?? 1); count += 1)
-      cluster.core(first(words)).tick();
+      cluster.core(firstId(words)).tick();
   },
   /** late-tick 1 4: one tick call that covers four ticks. */
-  "late-tick": (cluster, { words }) => cluster.core(first(words)).tick(Number(words[1])),
+  "late-tick": (cluster, { words }) => cluster.core(firstId(words)).tick(Number(words[1])),
   /** tick-all 10: ticks every server, and stabilizes the cluster after each tick. */
   "tick-all": (cluster, { words }) => {
     for (let count = 0; count < Number(words[0] ?? 1); count += 1) {
@@ -89,26 +89,26 @@ const commands: Readonly<Record<string, Command>> = {
   /** propose 1 a b c: one batch. */
   propose: (cluster, { words }) => {
     const data = words.slice(1).map((word) => new TextEncoder().encode(word));
-    sayResult(cluster, cluster.core(first(words)).propose(data));
+    printResult(cluster, cluster.core(firstId(words)).propose(data));
   },
   /** ready 1: processes one batch and leaves its write in flight. */
-  ready: (cluster, { words }) => void cluster.ready(first(words), true),
+  ready: (cluster, { words }) => void cluster.ready(firstId(words), true),
   /** persist 1: completes the oldest write. */
   persist: (cluster, { words }) => {
-    if (!cluster.persist(first(words))) throw new Error("no write is under way");
+    if (!cluster.persist(firstId(words))) throw new Error("no write is under way");
   },
   /** process 1: processes all batches and completes their writes. */
   process: (cluster, { words }) => {
-    cluster.stabilize([first(words)]);
+    cluster.stabilize([firstId(words)]);
   },
   /**
    * deliver [from=1] [to=2] [kind=heartbeat] [skip=1]: delivers matching in-flight messages, except the oldest
    * `skip`.
    */
-  deliver: (cluster, { options }) => void cluster.deliver(choice(options)),
+  deliver: (cluster, { options }) => void cluster.deliver(messageFilter(options)),
   /** Like deliver, but leaves a copy in flight. */
-  "deliver-copy": (cluster, { options }) => void cluster.deliver(choice(options), true),
-  drop: (cluster, { options }) => cluster.drop(choice(options)),
+  "deliver-copy": (cluster, { options }) => void cluster.deliver(messageFilter(options), true),
+  drop: (cluster, { options }) => cluster.drop(messageFilter(options)),
   /** stabilize [1 2]: runs the servers until they are idle. */
   stabilize: (cluster, { words }) => {
     cluster.stabilize(words.length > 0 ? words.map(nodeId) : cluster.ids());
@@ -134,44 +134,46 @@ const commands: Readonly<Record<string, Command>> = {
   transfer: (cluster, { words }) => {
     const [from, to] = words;
     const result = cluster
-      .core(first(words.slice(0, 1)))
+      .core(firstId(words.slice(0, 1)))
       .transferLeadership(to === undefined ? undefined : nodeId(to));
-    cluster.say(
-      result.kind === "started" ? `${String(from)} hands over to ${result.to}` : refusal(result),
+    cluster.log(
+      result.kind === "started"
+        ? `${String(from)} hands over to ${result.to}`
+        : formatRejection(result),
     );
   },
   /** change-membership 1 add-voter=4,5 add-learner=6 remove=2 */
   "change-membership": (cluster, { words, options }) => {
     const changes: MemberChange[] = [];
     for (const [kind, ids] of options) {
-      for (const id of list(ids).map(nodeId)) {
+      for (const id of splitList(ids).map(nodeId)) {
         const member = { id, address: `host-${id}` };
         if (kind === "remove") changes.push({ kind, id });
         else if (kind === "add-voter" || kind === "add-learner") changes.push({ kind, member });
         else throw new Error(`unknown change ${kind}`);
       }
     }
-    sayResult(cluster, cluster.core(first(words)).proposeMembership(changes));
+    printResult(cluster, cluster.core(firstId(words)).proposeMembership(changes));
   },
   /** read 1 77: requests a read index with request id 77. */
-  read: (cluster, { words }) => cluster.core(first(words)).readIndex(Number(words[1])),
+  read: (cluster, { words }) => cluster.core(firstId(words)).readIndex(Number(words[1])),
   /** compact 1 [size=100]: takes a snapshot at the applied index. */
   compact: (cluster, { words, options }) => {
-    const index = cluster.compact(first(words), Number(options.get("size") ?? 100));
-    cluster.say(`snapshot at ${index}`);
+    const index = cluster.compact(firstId(words), Number(options.get("size") ?? 100));
+    cluster.log(`snapshot at ${index}`);
   },
   /** The next snapshot that it receives fails its check. */
   "corrupt-snapshot": (cluster, { words }) => {
-    cluster.disk(first(words)).corruptNextSnapshot = true;
+    cluster.disk(firstId(words)).corruptNextSnapshot = true;
   },
   /** unreachable 1 2: the transport of 1 lost its in-flight messages to 2. */
   unreachable: (cluster, { words }) => {
-    cluster.core(first(words)).reportUnreachable(first(words.slice(1)));
+    cluster.core(firstId(words)).reportUnreachable(firstId(words.slice(1)));
   },
   /** gone 2 1: the transport of 2 reports that 1 has exited. */
-  gone: (cluster, { words }) => cluster.core(first(words)).reportGone(first(words.slice(1))),
+  gone: (cluster, { words }) => cluster.core(firstId(words)).reportExited(firstId(words.slice(1))),
   priority: (cluster, { words }) => {
-    cluster.core(first(words)).setLeadershipPriority(Number(words[1]));
+    cluster.core(firstId(words)).setLeadershipPriority(Number(words[1]));
   },
   status: (cluster, { words }) => {
     printStatus(cluster, words.length > 0 ? words.map(nodeId) : cluster.ids());
@@ -181,7 +183,7 @@ const commands: Readonly<Record<string, Command>> = {
     for (const id of words.length > 0 ? words.map(nodeId) : cluster.ids()) {
       const { term: current, vote } = cluster.disk(id).hardState;
       const entries = formatEntries(cluster.disk(id).all());
-      cluster.say(`${id}: term ${current} vote ${vote ?? "none"} ${entries}`);
+      cluster.log(`${id}: term ${current} vote ${vote ?? "none"} ${entries}`);
     }
   },
 };
@@ -189,31 +191,33 @@ const commands: Readonly<Record<string, Command>> = {
 function printStatus(cluster: ScenarioCluster, ids: readonly NodeId[]): void {
   for (const id of ids) {
     if (cluster.isUp(id))
-      formatStatus(cluster.core(id).status()).forEach((each) => cluster.say(each));
-    else cluster.say(`${id}: down`);
+      formatStatus(cluster.core(id).status()).forEach((each) => cluster.log(each));
+    else cluster.log(`${id}: down`);
   }
 }
 
-function sayResult<Reason extends string>(
+function printResult<Reason extends string>(
   cluster: ScenarioCluster,
   result: ProposeResult<Reason>,
 ): void {
-  cluster.say(
-    result.kind === "accepted" ? `accepted at ${result.term}/${result.index}` : refusal(result),
+  cluster.log(
+    result.kind === "accepted"
+      ? `accepted at ${result.term}/${result.index}`
+      : formatRejection(result),
   );
 }
 
-function refusal({ reason, leader }: Rejected<string>): string {
+function formatRejection({ reason, leader }: Rejected<string>): string {
   return `refused: ${reason}, leader ${leader ?? "unknown"}`;
 }
 
-function choice(options: ReadonlyMap<string, string>): (message: Message) => boolean {
-  const fits = (name: string, value: string) =>
-    !options.has(name) || list(options.get(name)).includes(value);
+function messageFilter(options: ReadonlyMap<string, string>): (message: Message) => boolean {
+  const matches = (name: string, value: string) =>
+    !options.has(name) || splitList(options.get(name)).includes(value);
   const skipped = new Set<Message>();
   return (message) => {
     const { from, to, kind } = message;
-    if (!(fits("from", from) && fits("to", to) && fits("kind", kind))) return false;
+    if (!(matches("from", from) && matches("to", to) && matches("kind", kind))) return false;
     if (skipped.size < Number(options.get("skip") ?? 0)) skipped.add(message);
     return !skipped.has(message);
   };
@@ -234,36 +238,36 @@ function links(words: readonly string[]): readonly (readonly [NodeId, NodeId])[]
 }
 
 function coreOptions(options: ReadonlyMap<string, string>): ScenarioOptions {
-  const numbers = (name: string) => {
+  const numberOption = (name: string) => {
     const value = options.get(name);
     return value === undefined ? undefined : Number(value);
   };
-  const flags = (name: string) => options.get(name) !== "off";
+  const flagOption = (name: string) => options.get(name) !== "off";
   const all = {
-    electionTicks: numbers("election-ticks"),
-    heartbeatTicks: numbers("heartbeat-ticks"),
-    maxEntriesBytes: numbers("max-entries-bytes"),
-    maxInflightMessages: numbers("max-inflight"),
-    maxInflightBytes: numbers("max-inflight-bytes"),
-    maxUncommittedBytes: numbers("max-uncommitted-bytes"),
-    snapshotChunkBytes: numbers("chunk-bytes"),
-    leadershipPriority: numbers("priority"),
-    maxPendingReads: numbers("max-reads"),
-    checkQuorum: flags("check-quorum"),
-    preVote: flags("pre-vote"),
-    catchUp: flags("catch-up"),
-    maxCatchUpBytes: numbers("max-catch-up-bytes"),
+    electionTicks: numberOption("election-ticks"),
+    heartbeatTicks: numberOption("heartbeat-ticks"),
+    maxEntriesBytes: numberOption("max-entries-bytes"),
+    maxInflightMessages: numberOption("max-inflight"),
+    maxInflightBytes: numberOption("max-inflight-bytes"),
+    maxUncommittedBytes: numberOption("max-uncommitted-bytes"),
+    snapshotChunkBytes: numberOption("chunk-bytes"),
+    leadershipPriority: numberOption("priority"),
+    maxPendingReads: numberOption("max-reads"),
+    checkQuorum: flagOption("check-quorum"),
+    preVote: flagOption("pre-vote"),
+    catchUp: flagOption("catch-up"),
+    maxCatchUpBytes: numberOption("max-catch-up-bytes"),
   };
-  const given = Object.entries(all).filter(([, value]) => value !== undefined);
-  return Object.fromEntries(given);
+  const defined = Object.entries(all).filter(([, value]) => value !== undefined);
+  return Object.fromEntries(defined);
 }
 
-function first(words: readonly string[]): NodeId {
+function firstId(words: readonly string[]): NodeId {
   const [id] = words;
   if (id === undefined) throw new Error("the command needs a server id");
   return nodeId(id);
 }
 
-function list(value: string | undefined): readonly string[] {
+function splitList(value: string | undefined): readonly string[] {
   return value === undefined || value === "" ? [] : value.split(",");
 }

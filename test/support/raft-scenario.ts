@@ -39,7 +39,7 @@ function runBlock(cluster: ScenarioCluster, command: string): readonly string[] 
   try {
     runCommand(cluster, command);
   } catch (error) {
-    cluster.say(error instanceof Error ? `${error.name}: ${error.message}` : String(error));
+    cluster.log(error instanceof Error ? `${error.name}: ${error.message}` : String(error));
   }
   const trace = cluster.takeTrace();
   return trace.length > 0 ? trace : ["ok"];

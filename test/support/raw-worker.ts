@@ -13,11 +13,11 @@ import type { TaskReport } from "../../src/gen/mesh/v1/worker_service.js";
 const KEEPALIVE_MS = 100;
 
 export class RawWorker {
-  readonly heard: ToWorker[] = [];
+  readonly received: ToWorker[] = [];
   ended: ServiceError | undefined;
   readonly #client: ExternalWorkerServiceClient;
   readonly #stream: ClientDuplexStream<WorkRequest, WorkResponse>;
-  #beat: NodeJS.Timeout | undefined;
+  #keepaliveTimer: NodeJS.Timeout | undefined;
 
   /**
    * @param onTask called for each assigned task
@@ -29,44 +29,50 @@ export class RawWorker {
     token?: string,
   ) {
     this.#client = new ExternalWorkerServiceClient(address, credentials.createInsecure());
-    const shown = new Metadata();
-    if (token !== undefined) shown.set("authorization", `Bearer ${token}`);
-    this.#stream = this.#client.work(shown);
+    const metadata = new Metadata();
+    if (token !== undefined) metadata.set("authorization", `Bearer ${token}`);
+    this.#stream = this.#client.work(metadata);
     this.#stream.on("error", (error: ServiceError) => (this.ended = error));
     this.#stream.on("data", ({ kind }: WorkResponse) => {
       if (kind === undefined) return;
-      this.heard.push(kind);
+      this.received.push(kind);
       if (kind.$case === "assignments") for (const task of kind.value.tasks) onTask(task, this);
     });
   }
 
   hello(hello: Partial<ExternalWorkerHello>): void {
-    const nothing = ExternalWorkerHello.decode(new Uint8Array());
-    const value = { ...nothing, name: "raw", session: "0123456789abcdef", attachment: 1, ...hello };
-    this.say({ $case: "hello", value: { ...value, slots: hello.slots ?? 4 } });
+    const defaults = ExternalWorkerHello.decode(new Uint8Array());
+    const value = {
+      ...defaults,
+      name: "raw",
+      session: "0123456789abcdef",
+      attachment: 1,
+      ...hello,
+    };
+    this.send({ $case: "hello", value: { ...value, slots: hello.slots ?? 4 } });
   }
 
   /** Starts sending keepalives. */
-  live(): void {
+  startKeepalives(): void {
     let sequence = 0;
-    this.#beat = setInterval(() => {
+    this.#keepaliveTimer = setInterval(() => {
       sequence += 1;
-      this.say({ $case: "keepalive", value: { sequence } });
+      this.send({ $case: "keepalive", value: { sequence } });
     }, KEEPALIVE_MS);
   }
 
   report(task: Pick<TaskToRun, "taskId" | "fence">, outcome: TaskReport["outcome"]): void {
     const { taskId, fence } = task;
     const report = { taskId, fence, startedAtMs: 0, finishedAtMs: 0, outcome };
-    this.say({ $case: "reports", value: { reports: [report] } });
+    this.send({ $case: "reports", value: { reports: [report] } });
   }
 
-  say(kind: FromWorker): void {
+  send(kind: FromWorker): void {
     if (this.#stream.writable) this.#stream.write({ kind });
   }
 
   close(): void {
-    clearInterval(this.#beat);
+    clearInterval(this.#keepaliveTimer);
     this.#stream.cancel();
     this.#client.close();
   }

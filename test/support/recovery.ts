@@ -2,15 +2,15 @@
 import {
   obstacleOf,
   planFromSurvivor,
-  type Recovered,
+  type RecoveryResult,
   recoverFromSurvivor,
 } from "../../src/node/recovery/recovery.js";
-import type { RedisPlace } from "../../src/node/recovery/redis-evidence.js";
+import type { RedisTarget } from "../../src/node/recovery/redis-evidence.js";
 import { RegistryKeys } from "../../src/platform/discovery/keys.js";
 import { createLogger } from "../../src/platform/telemetry/logger.js";
 import type { TestMesh } from "./start-mesh.js";
 
-export function redisPlaceOf({ redis, config }: TestMesh): RedisPlace {
+export function redisTargetOf({ redis, config }: TestMesh): RedisTarget {
   const logger = createLogger({ log: { level: "silent", format: "json" } });
   return { endpoint: { url: redis.url }, mesh: config.mesh, timeoutMs: 10_000, logger };
 }
@@ -18,15 +18,15 @@ export function redisPlaceOf({ redis, config }: TestMesh): RedisPlace {
 /** Kills every node, and deletes the registrations, which would take 10 s to expire. */
 export async function killAllNodes(mesh: TestMesh, ids: readonly string[]): Promise<void> {
   for (const id of ids) if (mesh.nodes.has(id)) mesh.kill(id);
-  await mesh.ended();
+  await mesh.waitForKilledNodes();
   const keys = new RegistryKeys(mesh.config.mesh);
   const records = ids.flatMap((id) => [keys.node(id), `${keys.prefix}copy:node:${id}`]);
-  await mesh.redis.ask((redis) => redis.del(records));
+  await mesh.redis.withClient((redis) => redis.del(records));
 }
 
-export async function recoverFolder(mesh: TestMesh, folder: string): Promise<Recovered> {
-  const plan = await planFromSurvivor(folder, redisPlaceOf(mesh));
-  const obstacle = obstacleOf(plan);
-  if (obstacle !== undefined) throw new Error(obstacle);
+export async function recoverFolder(mesh: TestMesh, folder: string): Promise<RecoveryResult> {
+  const plan = await planFromSurvivor(folder, redisTargetOf(mesh));
+  const blocker = obstacleOf(plan);
+  if (blocker !== undefined) throw new Error(blocker);
   return recoverFromSurvivor(plan, mesh.config.mesh, { nowMs: Date.now() });
 }

@@ -68,7 +68,7 @@ export class RedisCluster {
     const move = async (count: number): Promise<void> => {
       const keys = (await command(from, "GETKEYSINSLOT", slot, count)) as string[];
       const args = ["127.0.0.1", to.port, "", 0, 30_000, "KEYS", ...keys];
-      await from.ask((client) => client.call("MIGRATE", args));
+      await from.withClient((client) => client.call("MIGRATE", args));
     };
     await command(to, "SETSLOT", slot, "IMPORTING", String(await command(from, "MYID")));
     await command(from, "SETSLOT", slot, "MIGRATING", target);
@@ -101,7 +101,7 @@ export class RedisCluster {
     }
     for (const server of this.servers) {
       await waitFor("the cluster is ready", async () => {
-        const replication = await server.ask((client) => client.info("replication"));
+        const replication = await server.withClient((client) => client.info("replication"));
         const state = String(await command(server, "INFO"));
         return state.includes("cluster_state:ok") && !replication.includes("link_status:down");
       });
@@ -119,5 +119,5 @@ async function slotOf(server: RedisServer, mesh: string): Promise<number> {
 }
 
 function command(server: RedisServer, ...args: (string | number)[]): Promise<unknown> {
-  return server.ask((client) => client.call("CLUSTER", args));
+  return server.withClient((client) => client.call("CLUSTER", args));
 }

@@ -14,7 +14,7 @@ const FAILOVER_TIMEOUT_MS = 5_000;
  */
 const PERIODS = ["INFO-PERIOD", 500, "PING-PERIOD", 200, "PUBLISH-PERIOD", 500] as const;
 /** A sentinel that stalls for 2 s makes no decisions for 30 s. */
-const WHOLE_MS = 120_000;
+const HEALTHY_TIMEOUT_MS = 120_000;
 
 /** Server arguments that do not depend on the password. */
 const SERVER_ARGS = ["--repl-diskless-sync-delay", "0"];
@@ -39,7 +39,7 @@ export class RedisGroup {
   /** Resolves when every sentinel knows the others and the replica. */
   static async start(options: RedisGroupOptions = {}): Promise<RedisGroup> {
     const { password, tls } = options;
-    const secured = tls === undefined ? {} : { tls };
+    const tlsOption = tls === undefined ? {} : { tls };
     const args = password === undefined ? SERVER_ARGS : [...SERVER_ARGS, "--masterauth", password];
     const server = { appendOnly: true, args, ...options };
     const [first, second] = await Promise.all([
@@ -47,7 +47,7 @@ export class RedisGroup {
       RedisServer.start(server),
     ]);
     // Not a startup argument, because after a restart the server could become a replica of its own replica.
-    await second.ask((client) => client.replicaof("127.0.0.1", first.port));
+    await second.withClient((client) => client.replicaof("127.0.0.1", first.port));
     const sentinel = [
       `sentinel monitor ${NAME} 127.0.0.1 ${first.port} ${QUORUM}`,
       `sentinel down-after-milliseconds ${NAME} ${DOWN_AFTER_MS}`,
@@ -55,12 +55,12 @@ export class RedisGroup {
       ...(password === undefined ? [] : [`sentinel auth-pass ${NAME} ${password}`]),
     ];
     const sentinels = await Promise.all(
-      Array.from({ length: SENTINELS }, () => RedisServer.start({ sentinel, ...secured })),
+      Array.from({ length: SENTINELS }, () => RedisServer.start({ sentinel, ...tlsOption })),
     );
-    for (const one of sentinels) await hurry(one);
+    for (const one of sentinels) await shortenPeriods(one);
     const group = new RedisGroup(first, second, sentinels, options);
     try {
-      await group.whole();
+      await group.waitUntilHealthy();
     } catch (error) {
       await group.stop();
       throw error;
@@ -72,11 +72,11 @@ export class RedisGroup {
   get settings(): Readonly<Record<string, unknown>> {
     const sentinels = this.#sentinels.map(({ port }) => `127.0.0.1:${port}`);
     const { password, tls } = this.#options;
-    const secret = password === undefined ? {} : { password };
+    const passwordOption = password === undefined ? {} : { password };
     return {
       sentinels,
       name: NAME,
-      ...secret,
+      ...passwordOption,
       ...(tls === undefined ? {} : { tls: true, ...tls }),
     };
   }
@@ -84,7 +84,7 @@ export class RedisGroup {
   /** Returns the primary once all sentinels agree on it. */
   async primary(): Promise<RedisServer> {
     return waitFor("the sentinels agree on a primary", async () => {
-      const [port, ...others] = await Promise.all(this.#sentinels.map((one) => primaryBy(one)));
+      const [port, ...others] = await Promise.all(this.#sentinels.map((one) => primaryPortOf(one)));
       if (others.some((other) => other !== port)) return false;
       return [this.first, this.second].find((server) => server.port === port);
     });
@@ -98,54 +98,56 @@ export class RedisGroup {
   async detachReplica(): Promise<void> {
     const primary = await this.primary();
     this.otherThan(primary).freeze();
-    await primary.ask((client) => client.call("CLIENT", "KILL", "TYPE", "replica"));
+    await primary.withClient((client) => client.call("CLIENT", "KILL", "TYPE", "replica"));
   }
 
   /** Forces a failover while the primary is alive. */
   async promote(): Promise<void> {
     const [sentinel] = this.#sentinels;
-    await sentinel?.ask((client) => client.call("SENTINEL", "FAILOVER", NAME));
+    await sentinel?.withClient((client) => client.call("SENTINEL", "FAILOVER", NAME));
   }
 
   /** Waits until the sentinels have made the server the primary. */
-  async promoted(server = this.second): Promise<void> {
+  async waitForPromotion(server = this.second): Promise<void> {
     await waitFor(
       "the replica is the primary",
       async () => {
-        const named = await Promise.all(this.#sentinels.map((one) => primaryBy(one)));
-        if (named.some((port) => port !== server.port)) return false;
-        const [role] = await server.ask((client) => client.role());
+        const primaryPorts = await Promise.all(this.#sentinels.map((one) => primaryPortOf(one)));
+        if (primaryPorts.some((port) => port !== server.port)) return false;
+        const [role] = await server.withClient((client) => client.role());
         return role === "master";
       },
-      WHOLE_MS,
+      HEALTHY_TIMEOUT_MS,
     );
   }
 
   /** Returns the number of failovers, whatever their cause. */
   async promotions(): Promise<number> {
-    const known = await Promise.all(this.#sentinels.map((one) => knownBy(one)));
-    return Math.max(...known.map(({ epoch }) => epoch));
+    const views = await Promise.all(this.#sentinels.map((one) => sentinelView(one)));
+    return Math.max(...views.map(({ epoch }) => epoch));
   }
 
   /**
    * Waits until the group has a primary and a connected replica, and every sentinel knows both and the other
    * sentinels.
    */
-  async whole(): Promise<void> {
+  async waitUntilHealthy(): Promise<void> {
     await waitFor(
       "the group is healthy",
       async () => {
-        const known = await Promise.all(this.#sentinels.map((one) => knownBy(one)));
+        const views = await Promise.all(this.#sentinels.map((one) => sentinelView(one)));
         const primary = await this.primary();
-        const [role] = await primary.ask((client) => client.role());
-        const [, , port, link] = await this.otherThan(primary).ask((client) => client.role());
+        const [role] = await primary.withClient((client) => client.role());
+        const [, , port, link] = await this.otherThan(primary).withClient((client) =>
+          client.role(),
+        );
         if (role !== "master" || port !== primary.port || link !== "connected") return false;
-        return known.every(
+        return views.every(
           ({ sentinels, roles }) =>
             sentinels === SENTINELS - 1 && roles.join() === "master/master,slave/slave",
         );
       },
-      WHOLE_MS,
+      HEALTHY_TIMEOUT_MS,
     );
   }
 
@@ -155,14 +157,14 @@ export class RedisGroup {
 }
 
 /** Older servers lack SENTINEL DEBUG, in which case everything takes a few seconds longer. */
-async function hurry(sentinel: RedisServer): Promise<void> {
+async function shortenPeriods(sentinel: RedisServer): Promise<void> {
   await sentinel
-    .ask((client) => client.call("SENTINEL", "DEBUG", ...PERIODS))
+    .withClient((client) => client.call("SENTINEL", "DEBUG", ...PERIODS))
     .catch(() => undefined);
 }
 
-async function knownBy(sentinel: RedisServer) {
-  const [primary, replicas] = await sentinel.ask((client) =>
+async function sentinelView(sentinel: RedisServer) {
+  const [primary, replicas] = await sentinel.withClient((client) =>
     Promise.all([
       client.call("SENTINEL", "MASTER", NAME),
       client.call("SENTINEL", "REPLICAS", NAME),
@@ -187,8 +189,8 @@ function fieldsOf(reply: unknown): ReadonlyMap<string, string> {
   return fields;
 }
 
-async function primaryBy(sentinel: RedisServer): Promise<number> {
-  const reply = await sentinel.ask((client) =>
+async function primaryPortOf(sentinel: RedisServer): Promise<number> {
+  const reply = await sentinel.withClient((client) =>
     client.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", NAME),
   );
   return Number((reply as string[])[1]);

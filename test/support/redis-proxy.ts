@@ -11,7 +11,7 @@ export class RedisProxy {
   readonly #redis: RedisServer;
   /** Number of responses dropped so far. */
   lost = 0;
-  #toLose = 0;
+  #responsesToLose = 0;
   readonly #sockets = new Set<Socket>();
 
   private constructor(server: Server, redis: RedisServer) {
@@ -30,13 +30,14 @@ export class RedisProxy {
 
   get url(): string {
     const address = this.#server.address();
-    if (address === null || typeof address === "string") throw new Error("the proxy is not listening");
+    if (address === null || typeof address === "string")
+      throw new Error("the proxy is not listening");
     return `redis://127.0.0.1:${address.port}`;
   }
 
   /** Lets the next `count` scripts run, but breaks the connection instead of responding. */
   loseResponses(count: number): void {
-    this.#toLose += count;
+    this.#responsesToLose += count;
   }
 
   close(): void {
@@ -46,19 +47,19 @@ export class RedisProxy {
 
   #relay(client: Socket): void {
     const redis = connect({ host: "127.0.0.1", port: this.#redis.port });
-    let scriptUnderWay = false;
+    let isScriptInFlight = false;
     client.on("data", (chunk: Buffer) => {
-      scriptUnderWay ||= SCRIPT.test(chunk.toString("latin1"));
+      isScriptInFlight ||= SCRIPT.test(chunk.toString("latin1"));
       redis.write(chunk);
     });
     redis.on("data", (chunk: Buffer) => {
-      if (scriptUnderWay && this.#toLose > 0) {
-        this.#toLose -= 1;
+      if (isScriptInFlight && this.#responsesToLose > 0) {
+        this.#responsesToLose -= 1;
         this.lost += 1;
         client.destroy();
         return;
       }
-      scriptUnderWay = false;
+      isScriptInFlight = false;
       client.write(chunk);
     });
     for (const [socket, other] of [

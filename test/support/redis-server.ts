@@ -43,8 +43,8 @@ export class RedisServer {
   #child: ChildProcess | undefined;
   #password: string;
 
-  private constructor(port: number, folder: string, options: RedisServerOptions) {
-    this.port = port;
+  private constructor(portArgs: number, folder: string, options: RedisServerOptions) {
+    this.port = portArgs;
     this.#folder = folder;
     this.#options = options;
     this.#password = options.password ?? "";
@@ -58,7 +58,7 @@ export class RedisServer {
         await server.#run();
         return server;
       } catch (error) {
-        await server.#end("SIGKILL");
+        await server.#terminate("SIGKILL");
         // If another process took the port in the meantime, try a different one.
         if (await isFree(server.port)) throw error;
       }
@@ -77,13 +77,13 @@ export class RedisServer {
   /** Kills the process and removes its folder. */
   async stop(): Promise<void> {
     // Redis can ignore SIGTERM, for example while a replica writes its first append-only file.
-    await this.#end("SIGKILL");
+    await this.#terminate("SIGKILL");
     await rm(this.#folder, { recursive: true, force: true, maxRetries: 5 });
   }
 
   /** Kills the process to simulate a crash. `restart` starts it again. */
   async kill(): Promise<void> {
-    await this.#end("SIGKILL");
+    await this.#terminate("SIGKILL");
   }
 
   /** Suspends the process. Its sockets stay open, but it does not respond. */
@@ -100,13 +100,13 @@ export class RedisServer {
    * @param args extra settings for this run only
    */
   async restart(args: readonly string[] = []): Promise<void> {
-    await this.#end("SIGTERM");
+    await this.#terminate("SIGTERM");
     await this.#run(args);
   }
 
   /** Saves an uncompressed RDB file and returns its folder. */
-  async saved(): Promise<string> {
-    await this.ask(async (client) => {
+  async saveRdb(): Promise<string> {
+    await this.withClient(async (client) => {
       await client.config("SET", "rdbcompression", "no");
       await client.save();
     });
@@ -114,7 +114,7 @@ export class RedisServer {
   }
 
   /** Kills the server, deletes its files and starts it empty on the same port. */
-  async loseAll(): Promise<void> {
+  async failAll(): Promise<void> {
     await this.kill();
     for (const name of await readdir(this.#folder)) {
       await rm(join(this.#folder, name), { recursive: true, force: true });
@@ -124,19 +124,19 @@ export class RedisServer {
 
   /** Removes all data and cached scripts. */
   async flush(): Promise<void> {
-    await this.ask(async (client) => {
+    await this.withClient(async (client) => {
       await client.flushall();
       await client.script("FLUSH");
     });
   }
 
-  /** Runs `question` on a new connection. */
-  async ask<T>(question: (client: Redis) => Promise<T>): Promise<T> {
+  /** Runs `action` on a new connection. */
+  async withClient<T>(action: (client: Redis) => Promise<T>): Promise<T> {
     const password = this.#password === "" ? {} : { password: this.#password };
     const client = new Redis(this.url, { ...this.#tls, ...password, enableReadyCheck: false });
     client.on("error", () => undefined);
     try {
-      return await question(client);
+      return await action(client);
     } finally {
       client.disconnect();
     }
@@ -144,7 +144,7 @@ export class RedisServer {
 
   /** Rewrites the append-only file into the format that SLOW_LOADING can delay. */
   async compact(): Promise<void> {
-    await this.ask(async (client) => {
+    await this.withClient(async (client) => {
       await client.bgrewriteaof();
       await waitFor("the append-only file has been rewritten", async () => {
         const info = await client.info("persistence");
@@ -155,24 +155,24 @@ export class RedisServer {
 
   /** Changes a setting at run time. */
   async set(setting: string, value: string | number): Promise<void> {
-    await this.ask((client) => client.config("SET", setting, value));
+    await this.withClient((client) => client.config("SET", setting, value));
   }
 
-  async #run(more: readonly string[] = []): Promise<void> {
-    const place = ["--bind", "127.0.0.1", "--dir", this.#folder];
+  async #run(extraArgs: readonly string[] = []): Promise<void> {
+    const locationArgs = ["--bind", "127.0.0.1", "--dir", this.#folder];
     const args = [
-      ...(await this.#duty()),
-      ...this.#port(),
-      ...place,
+      ...(await this.#roleArgs()),
+      ...this.#portArgs(),
+      ...locationArgs,
       ...(this.#options.args ?? []),
-      ...more,
+      ...extraArgs,
     ];
     const env = { ...process.env, ...this.#options.env };
     const child = spawn(redisBinary(), args, { stdio: "ignore", env });
     this.#child = child;
-    await answering(this.url, this.#tls, child);
+    await waitUntilResponding(this.url, this.#tls, child);
     // The response could have come from a concurrent test's server on the same port.
-    const info = await this.ask((client) => client.info("server"));
+    const info = await this.withClient((client) => client.info("server"));
     if (!info.includes(`process_id:${child.pid}\r`)) {
       throw new Error(`another redis-server listens on port ${this.port}`);
     }
@@ -182,17 +182,17 @@ export class RedisServer {
   async changePassword(password: string): Promise<void> {
     await this.set("requirepass", password);
     this.#password = password;
-    await this.ask(async (client) => {
+    await this.withClient(async (client) => {
       for (const type of ["normal", "pubsub"]) await client.call("CLIENT", "KILL", "TYPE", type);
     });
   }
 
-  #port(): readonly string[] {
+  #portArgs(): readonly string[] {
     const { tls } = this.#options;
-    const port = String(this.port);
-    if (tls === undefined) return ["--port", port];
+    const portArgs = String(this.port);
+    if (tls === undefined) return ["--port", portArgs];
     return [
-      ...["--port", "0", "--tls-port", port, "--tls-replication", "yes"],
+      ...["--port", "0", "--tls-port", portArgs, "--tls-replication", "yes"],
       ...["--tls-ca-cert-file", tls.ca, "--tls-cert-file", tls.certificate],
       ...["--tls-key-file", tls.key],
     ];
@@ -206,12 +206,12 @@ export class RedisServer {
     return { tls: { ca, cert, key } };
   }
 
-  async #duty(): Promise<string[]> {
+  async #roleArgs(): Promise<string[]> {
     const { sentinel, appendOnly } = this.#options;
-    const secret = this.#password === "" ? [] : ["--requirepass", this.#password];
+    const passwordArgs = this.#password === "" ? [] : ["--requirepass", this.#password];
     if (sentinel === undefined) {
       const file = appendOnly ? ["yes", "--appendfsync", "always"] : ["no"];
-      return ["--save", "", "--appendonly", ...file, ...secret];
+      return ["--save", "", "--appendonly", ...file, ...passwordArgs];
     }
     // A sentinel writes its state to this file.
     const config = join(this.#folder, "sentinel.conf");
@@ -219,7 +219,7 @@ export class RedisServer {
     return [config, "--sentinel"];
   }
 
-  async #end(signal: NodeJS.Signals): Promise<void> {
+  async #terminate(signal: NodeJS.Signals): Promise<void> {
     const child = this.#child;
     this.#child = undefined;
     if (child === undefined || child.exitCode !== null || child.signalCode !== null) return;
@@ -254,11 +254,15 @@ function isExecutable(path: string): boolean {
 
 /** A port that was free a moment ago. */
 export async function freePort(): Promise<number> {
-  const [port = 0] = await freePorts(1);
-  return port;
+  const [portArgs = 0] = await freePorts(1);
+  return portArgs;
 }
 
-async function answering(url: string, tls: ClientOptions, child: ChildProcess): Promise<void> {
+async function waitUntilResponding(
+  url: string,
+  tls: ClientOptions,
+  child: ChildProcess,
+): Promise<void> {
   const client = new Redis(url, {
     ...tls,
     retryStrategy: () => POLL_MS,

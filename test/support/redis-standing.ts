@@ -3,7 +3,7 @@ import { parseApplied } from "../../src/queue/redis/apply/applied-value.js";
 import { RedisKeys } from "../../src/queue/redis/keys.js";
 import type { RedisServer } from "./redis-server.js";
 
-export interface RedisStanding {
+export interface ReplicationState {
   /** "master" or "slave", as the server reports it. */
   readonly role: string;
   /** A replica's link state, which is "connected" while it follows its primary. */
@@ -13,10 +13,13 @@ export interface RedisStanding {
 }
 
 /** Reads all fields atomically. */
-export async function standingOf(redis: RedisServer, mesh: string): Promise<RedisStanding> {
+export async function replicationStateOf(
+  redis: RedisServer,
+  mesh: string,
+): Promise<ReplicationState> {
   const { applied } = new RedisKeys(mesh);
   const [role, value] =
-    (await redis.ask((client) => client.multi().role().get(applied).exec())) ?? [];
+    (await redis.withClient((client) => client.multi().role().get(applied).exec())) ?? [];
   const [name, , , link = ""] = (role?.[1] ?? []) as [string, string, number, string?];
   const { index } = parseApplied((value?.[1] ?? null) as string | null);
   return { role: name, link, appliedIndex: index };

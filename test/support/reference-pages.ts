@@ -92,11 +92,13 @@ function childrenOf(schema: Schema): [string, Schema][] {
 }
 
 function settingRows(path: string, schema: Schema): Row[] {
-  const below = childrenOf(schema).flatMap(([key, child]) => settingRows(`${path}.${key}`, child));
-  if (below.length > 0 && schema.description === undefined) return below;
-  const hasDefault = below.length === 0 && schema.default !== undefined;
+  const childRows = childrenOf(schema).flatMap(([key, child]) =>
+    settingRows(`${path}.${key}`, child),
+  );
+  if (childRows.length > 0 && schema.description === undefined) return childRows;
+  const hasDefault = childRows.length === 0 && schema.default !== undefined;
   const fallback = hasDefault ? `\`${JSON.stringify(schema.default)}\`` : "";
-  return [[`\`${path}\``, valuesOf(schema), fallback, schema.description ?? ""], ...below];
+  return [[`\`${path}\``, valuesOf(schema), fallback, schema.description ?? ""], ...childRows];
 }
 
 function valuesOf({ type, enum: choices, minimum, maximum }: Schema): string {

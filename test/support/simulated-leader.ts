@@ -7,9 +7,9 @@ import type { QueueLimits } from "../../src/gen/mesh/v1/queue.js";
 import type { TaskReport } from "../../src/gen/mesh/v1/worker_service.js";
 import type { SubmitTaskRequest } from "../../src/gen/mesh/v1/task_service.js";
 import { LogClock } from "../../src/queue/log-time/log-clock.js";
-import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
+import { SUPPORTED_VERSION } from "../../src/queue/state/mesh-version.js";
 import {
-  LEASE_HAD_RUN_OUT,
+  LEASE_EXPIRED,
   type QueueChange,
   isPrefetched,
   type RunningTask,
@@ -24,7 +24,7 @@ import { ScheduleTable } from "../../src/queue/state/schedule-table.js";
 import { QueueLeader, type LeaderSettings } from "../../src/queue/leader/leader.js";
 import type { CommittedEntry } from "../../src/queue/state/committed-entry.js";
 import { FakeClocks } from "./fake-clocks.js";
-import { LimitsWatch } from "./limits-watch.js";
+import { LimitsChecker } from "./limits-watch.js";
 import {
   BACKOFF,
   ManualLog,
@@ -35,7 +35,7 @@ import {
   workerHello,
 } from "./queue-fixtures.js";
 import { SimulatedRedis } from "./simulated-redis.js";
-import { ENDED, TaskStates } from "./task-states.js";
+import { FINISHED, TaskStates } from "./task-states.js";
 
 export const LEASE_MS = 1_000;
 export const LONG_LEASE_MS = 10_000;
@@ -45,21 +45,21 @@ const LIMITS = { maxTasks: 6, minLineCapacity: 3, lowWater: 2, maxLines: 4 };
 const READ_LIMIT = 3;
 /** Names of the queues that tests use. */
 export const QUEUES = ["a", "b"] as const;
-const KEPT = { maxAgeMs: 60_000, maxCount: 100 };
+const RETENTION = { maxAgeMs: 60_000, maxCount: 100 };
 
 export class SimulatedLeader {
   readonly redis = new SimulatedRedis();
-  readonly truth = new TaskStates();
+  readonly model = new TaskStates();
   readonly table = new AssignmentTable();
   readonly queues = new QueueTable();
   readonly operations = new OperationTable();
   readonly #schedules = new ScheduleTable();
-  #asked = 0;
+  #operationCount = 0;
   readonly entries: CommittedEntry[] = [];
   readonly acknowledged = new Set<string>();
   readonly requests: SubmitTaskRequest[] = [];
   /** Every operation that was sent, in order. */
-  readonly calls: { kind: NonNullable<Command["kind"]>; asked: Operation }[] = [];
+  readonly calls: { kind: NonNullable<Command["kind"]>; operationCount: Operation }[] = [];
   /** Task ids, once for each time that they were prefetched. */
   readonly prefetched: string[] = [];
   /** Invariant violations, in order of occurrence. */
@@ -69,22 +69,22 @@ export class SimulatedLeader {
     { readonly concurrency: number; attached: boolean; readonly leaseMs: number | undefined }
   >();
   /** The types and labels of workers that differ from the default. Set them before attaching. */
-  readonly abilities = new Map<string, { types: string[]; labels: string[] }>();
+  readonly capabilities = new Map<string, { types: string[]; labels: string[] }>();
   readonly clocks = new FakeClocks(NOW_MS);
   readonly #logClock = new LogClock({
     nodeId: "n0",
     clocks: this.clocks,
     voters: () => ["n0", "n1", "n2"],
-    tell: () => undefined,
+    onEvent: () => undefined,
   });
-  #lastStampMs = 0;
+  #lastTimestampMs = 0;
   /** Total offset that the test has applied to the leader's wall clock. */
-  #setByMs = 0;
+  #clockOffsetMs = 0;
   leader: QueueLeader;
   #log: ManualLog;
-  readonly #watch = new LimitsWatch(this.table, this.truth);
+  readonly #limitsChecker = new LimitsChecker(this.table, this.model);
   readonly #definitions = new DefinitionCache(1_000_000);
-  #open = 0;
+  #pendingCalls = 0;
   /**
    * The prefetch that workers announce when they attach. If positive, the leader also treats their task types
    * as short.
@@ -93,7 +93,7 @@ export class SimulatedLeader {
   /** Overrides for the next leader. */
   settings: Partial<LeaderSettings> = {};
   /** The mesh version. */
-  version = SPOKEN_VERSION;
+  version = SUPPORTED_VERSION;
   /** Lease expiry times as workers see them, by worker and by attempt. */
   readonly #leaseEndMs = new Map<string, number>();
   readonly #ownedUntilMs = new Map<string, number>();
@@ -104,25 +104,25 @@ export class SimulatedLeader {
   }
 
   /** Number of calls without a response. */
-  get openCalls(): number {
-    return this.#open;
+  get pendingCalls(): number {
+    return this.#pendingCalls;
   }
 
   attach(nodeId: string, concurrency = 2, leaseMs = this.nodes.get(nodeId)?.leaseMs): void {
     this.nodes.set(nodeId, { concurrency, attached: true, leaseMs });
     const { prefetch } = this;
-    const { hello, pace } = this.leader.attach(
-      workerHello(nodeId, { concurrency, leaseMs, prefetch, ...this.abilities.get(nodeId) }),
+    const { hello, serviceTimes: pace } = this.leader.attach(
+      workerHello(nodeId, { concurrency, leaseMs, prefetch, ...this.capabilities.get(nodeId) }),
     );
     for (const type of prefetch > 0 ? hello.types : []) {
-      while (pace.meanMs(type) === undefined) pace.took(type, 1, true);
+      while (pace.meanMs(type) === undefined) pace.record(type, 1, true);
     }
     this.grant(nodeId);
   }
 
   /** Returns the length of the lease. */
   grant(nodeId: string): number {
-    const leaseMs = this.leader.granted(nodeId);
+    const leaseMs = this.leader.grantLease(nodeId);
     for (const { assignment, fence } of this.table.ofNode(nodeId)) {
       // After a gap, a worker has aborted the attempt, and a new lease does not revive it.
       const key = `${assignment.taskId} ${fence}`;
@@ -142,7 +142,7 @@ export class SimulatedLeader {
 
   submit(request: SubmitTaskRequest, resend = false): void {
     this.requests.push(request);
-    this.#follow(
+    this.#track(
       this.leader.submissions.submit({ items: [request], resend }).then(([result]) => {
         if (result?.outcome?.$case === "submitted") {
           this.acknowledged.add(result.outcome.value.task?.id ?? "");
@@ -154,35 +154,35 @@ export class SimulatedLeader {
   /** Resolves with the operation's outcome, however often it was sent. */
   operate(
     kind: NonNullable<Command["kind"]>,
-    asked = this.newOperation(),
+    operationCount = this.newOperation(),
   ): Promise<OperationResult> {
-    this.calls.push({ kind, asked });
-    const operated = this.leader.operations.run(asked, kind);
-    this.#follow(operated);
-    return operated;
+    this.calls.push({ kind, operationCount });
+    const result = this.leader.operations.run(operationCount, kind);
+    this.#track(result);
+    return result;
   }
 
   /** Delivers a late duplicate of an earlier call, as from the socket of a frozen process. */
   operateAgain(at: number): void {
     const call = this.calls[at % Math.max(1, this.calls.length)];
-    if (call !== undefined) this.operate(call.kind, call.asked).catch(ignored);
+    if (call !== undefined) this.operate(call.kind, call.operationCount).catch(ignore);
   }
 
-  cancel(id: string, asked = this.newOperation()): void {
-    this.operate({ $case: "cancel", value: { taskIds: [id] } }, asked).catch(ignored);
+  cancel(id: string, operationCount = this.newOperation()): void {
+    this.operate({ $case: "cancel", value: { taskIds: [id] } }, operationCount).catch(ignore);
   }
 
-  retry(id: string, asked = this.newOperation()): void {
+  retry(id: string, operationCount = this.newOperation()): void {
     const value = { taskIds: [id], onlyDead: false };
-    this.operate({ $case: "retry", value }, asked).catch(ignored);
+    this.operate({ $case: "retry", value }, operationCount).catch(ignore);
   }
 
   limit(queue: string, limits: QueueLimits): void {
-    this.#follow(this.leader.queues.limit(this.newOperation(), queue, limits));
+    this.#track(this.leader.queues.setLimits(this.newOperation(), queue, limits));
   }
 
   pause(queue: string, paused: boolean): void {
-    this.#follow(this.leader.queues.pause(this.newOperation(), queue, paused));
+    this.#track(this.leader.queues.pause(this.newOperation(), queue, paused));
   }
 
   /** The leader's current log time. */
@@ -191,13 +191,15 @@ export class SimulatedLeader {
   }
 
   newOperation(): Operation {
-    this.#asked += 1;
-    return operation(`operation ${this.#asked}`, this.logNowMs + OPERATION_LIFETIME_MS);
+    this.#operationCount += 1;
+    return operation(`operation ${this.#operationCount}`, this.logNowMs + OPERATION_LIFETIME_MS);
   }
 
   /** Reports the outcome of the `at`th running task on an attached node. */
   report(at: number, outcome?: TaskReport["outcome"]): void {
-    const running = [...this.table.all()].filter(({ nodeId }) => this.nodes.get(nodeId)?.attached);
+    const running = [...this.table.tasks()].filter(
+      ({ nodeId }) => this.nodes.get(nodeId)?.attached,
+    );
     const one = running[at % Math.max(1, running.length)];
     if (one === undefined) return;
     this.leader.attempts.report(one.nodeId, [
@@ -215,13 +217,13 @@ export class SimulatedLeader {
     }
   }
 
-  /** Elects a new leader. The first `kept` in-flight proposals commit, and the rest are lost. */
-  async changeLeader(kept: number): Promise<void> {
+  /** Elects a new leader. The first `committedCount` in-flight proposals commit, and the rest are lost. */
+  async changeLeader(committedCount: number): Promise<void> {
     const old = this.leader;
-    const kindOf = this.#log.proposed.splice(0);
+    const inFlight = this.#log.proposed.splice(0);
     await Promise.all([old.close(), vi.advanceTimersByTimeAsync(1_000)]);
-    kindOf.forEach(({ index, batch, reject }, at) => {
-      if (at < kept) this.#apply({ index, term: 1, batch });
+    inFlight.forEach(({ index, batch, reject }, at) => {
+      if (at < committedCount) this.#apply({ index, term: 1, batch });
       reject(new Error("leadership was lost"));
     });
     this.#log = new ManualLog(this.entries.length + 1);
@@ -232,14 +234,14 @@ export class SimulatedLeader {
   }
 
   /** Steps the leader's clock, but not those of the other nodes. */
-  setClock(byMs: number): void {
-    this.clocks.set(byMs);
-    this.#setByMs += byMs;
+  stepClock(byMs: number): void {
+    this.clocks.stepWallClock(byMs);
+    this.#clockOffsetMs += byMs;
   }
 
-  async pass(ms: number): Promise<void> {
-    this.clocks.pass(ms);
-    this.#hearClocks();
+  async advance(ms: number): Promise<void> {
+    this.clocks.advance(ms);
+    this.#reportPeerClocks();
     for (const [nodeId, { attached }] of this.nodes) if (attached) this.grant(nodeId);
     await vi.advanceTimersByTimeAsync(ms);
     await turns(2);
@@ -260,10 +262,10 @@ export class SimulatedLeader {
     await this.quiesce();
     let waiting = this.#startable();
     for (let round = 0; round < 6 && waiting.length > 0; round += 1) {
-      await this.pass(250);
+      await this.advance(250);
       await this.quiesce();
-      const still = this.#startable();
-      waiting = waiting.filter((id) => still.includes(id));
+      const stillStartable = this.#startable();
+      waiting = waiting.filter((id) => stillStartable.includes(id));
     }
     for (const id of waiting) this.wrong.push(`${id} waits although a slot is free`);
   }
@@ -273,9 +275,9 @@ export class SimulatedLeader {
       ({ id, hello }) =>
         this.nodes.get(id)?.attached === true && this.table.countOfNode(id) < hello.concurrency,
     );
-    return this.truth
+    return this.model
       .allPending()
-      .filter((task) => this.#watch.allows(task, this.logNowMs))
+      .filter((task) => this.#limitsChecker.allows(task, this.logNowMs))
       .filter(({ type, requires }) =>
         free.some(
           ({ hello }) =>
@@ -300,8 +302,8 @@ export class SimulatedLeader {
     for (const [nodeId, { concurrency }] of this.nodes) this.attach(nodeId, concurrency);
     const isSettled = (): boolean =>
       this.#log.proposed.length === 0 &&
-      this.#open === 0 &&
-      [...this.truth.tasks.values()].every(({ status }) => ENDED.has(status));
+      this.#pendingCalls === 0 &&
+      [...this.model.tasks.values()].every(({ status }) => FINISHED.has(status));
     for (let round = 0; round < 400; round += 1) {
       // Repeated because a deposed leader may have lost the command. Limits stay, since they never block a task
       // permanently.
@@ -315,7 +317,7 @@ export class SimulatedLeader {
         if (this.#log.proposed.length === before) break;
         this.commit(10);
       }
-      await this.pass(round < 20 ? 20 : 2_000);
+      await this.advance(round < 20 ? 20 : 2_000);
       if (isSettled()) break;
     }
     await turns(4);
@@ -323,9 +325,9 @@ export class SimulatedLeader {
 
   async close(): Promise<void> {
     await Promise.all([this.leader.close(), vi.advanceTimersByTimeAsync(1_000)]);
-    this.#log.loseAll();
-    for (let turn = 0; turn < 100 && this.#open > 0; turn += 1) await turns(1);
-    expect(this.#open).toBe(0);
+    this.#log.failAll();
+    for (let turn = 0; turn < 100 && this.#pendingCalls > 0; turn += 1) await turns(1);
+    expect(this.#pendingCalls).toBe(0);
     expect(vi.getTimerCount()).toBe(0);
   }
 
@@ -335,31 +337,33 @@ export class SimulatedLeader {
     this.redis.readsAt = undefined;
   }
 
-  #follow(call: Promise<unknown>): void {
-    this.#open += 1;
-    const ended = (): void => void (this.#open -= 1);
-    call.then(ended, ended);
+  #track(call: Promise<unknown>): void {
+    this.#pendingCalls += 1;
+    const onSettled = (): void => void (this.#pendingCalls -= 1);
+    call.then(onSettled, onSettled);
   }
 
   #apply(entry: CommittedEntry, leader?: QueueLeader): void {
     this.entries.push(entry);
-    this.#checkStamp(entry.batch?.atMs);
-    const { contradictions, duplicates } = this.truth.apply(entry);
+    this.#checkTimestamp(entry.batch?.atMs);
+    const { contradictions, duplicates } = this.model.apply(entry);
     for (const { id, reason } of contradictions) this.wrong.push(`assigned ${id}: ${reason}`);
     for (const { id, existingId } of duplicates) {
-      const isUnique = this.requests.some((asked) => asked.id === id && asked.uniqueKey !== "");
+      const isUnique = this.requests.some(
+        (operationCount) => operationCount.id === id && operationCount.uniqueKey !== "",
+      );
       if (!isUnique) this.wrong.push(`submitted twice: ${id}, as ${existingId}`);
     }
     const { atMs, commands } = entry.batch ?? { atMs: 0, commands: [] };
     const begin = (one: OperateCommand): boolean => this.operations.begin(one, entry.index, atMs);
     const changes = [...stepsOf({ atMs, commands }, begin)].flatMap(({ batch, operationId }) => {
-      const answer = pendingResponse({ queues: this.queues, schedules: this.#schedules }, batch);
+      const respond = pendingResponse({ queues: this.queues, schedules: this.#schedules }, batch);
       this.queues.apply(batch);
-      if (operationId !== undefined && answer !== undefined) {
-        this.operations.answered(operationId, answer());
+      if (operationId !== undefined && respond !== undefined) {
+        this.operations.recordResponse(operationId, respond());
       }
       const applied = this.table.apply(entry.index, batch, this.version);
-      this.wrong.push(...this.#watch.wrongs(batch));
+      this.wrong.push(...this.#limitsChecker.violations(batch));
       return applied;
     });
     for (const change of changes) {
@@ -378,7 +382,7 @@ export class SimulatedLeader {
     const key = `${assignment.taskId} ${fence}`;
     if (change.kind === "assigned") this.#ownedUntilMs.set(key, this.#leaseEndMs.get(nodeId) ?? 0);
     else if (
-      change.release.cause === LEASE_HAD_RUN_OUT &&
+      change.release.cause === LEASE_EXPIRED &&
       this.clocks.monotonicMs() < (this.#ownedUntilMs.get(key) ?? 0)
     ) {
       this.wrong.push(`released ${key} within the lease of ${nodeId}`);
@@ -394,33 +398,35 @@ export class SimulatedLeader {
   }
 
   /** Checks that timestamps never decrease and are never ahead of real time. */
-  #checkStamp(atMs: number | undefined): void {
+  #checkTimestamp(atMs: number | undefined): void {
     if (atMs === undefined) return;
-    if (atMs < this.#lastStampMs) this.wrong.push(`stamped ${this.#lastStampMs}, then ${atMs}`);
-    const realMs = this.clocks.wallMs() - this.#setByMs;
+    if (atMs < this.#lastTimestampMs)
+      this.wrong.push(`stamped ${this.#lastTimestampMs}, then ${atMs}`);
+    const realMs = this.clocks.wallMs() - this.#clockOffsetMs;
     if (atMs > realMs) this.wrong.push(`stamped ${atMs - realMs} ms ahead of real time`);
-    this.#lastStampMs = atMs;
-    this.#logClock.applied(atMs);
+    this.#lastTimestampMs = atMs;
+    this.#logClock.recordTimestamp(atMs);
   }
 
-  #hearClocks(): void {
-    const wallMs = this.clocks.wallMs() - this.#setByMs;
-    for (const peer of ["n1", "n2"]) this.#logClock.heard(peer, { wallMs, roundTripMs: 0 });
+  #reportPeerClocks(): void {
+    const wallMs = this.clocks.wallMs() - this.#clockOffsetMs;
+    for (const peer of ["n1", "n2"])
+      this.#logClock.recordPeerSample(peer, { wallMs, roundTripMs: 0 });
   }
 
   #elect(): QueueLeader {
-    this.#hearClocks();
-    this.#logClock.end();
-    this.#logClock.begin();
+    this.#reportPeerClocks();
+    this.#logClock.stopLeading();
+    this.#logClock.startLeading();
     // The first entry of a term is a noop.
-    const nothingAtAll = { atMs: 0, commands: [] };
-    const noop = this.#log.propose(CommandBatch.encode(nothingAtAll).finish(), nothingAtAll);
+    const emptyBatch = { atMs: 0, commands: [] };
+    const noop = this.#log.propose(CommandBatch.encode(emptyBatch).finish(), emptyBatch);
     if (noop.kind === "accepted") noop.committed.catch(() => undefined);
     this.#log.take()?.resolve();
     const startIndex = this.entries.length + 1;
     this.#apply({ index: startIndex, term: 1, batch: undefined });
     const log = this.#log;
-    const nothing = (): void => undefined;
+    const doNothing = (): void => undefined;
     const leader = new QueueLeader({
       settings: {
         leaseMs: LEASE_MS,
@@ -431,7 +437,7 @@ export class SimulatedLeader {
         balancer: { policy: "least-loaded", weights: new Map(), affinity: new Map() },
         acceptUnknownTypes: true,
         maxUnappliedBytes: 10_000_000,
-        retention: { completed: KEPT, dead: KEPT, cancelled: KEPT },
+        retention: { completed: RETENTION, dead: RETENTION, cancelled: RETENTION },
         defaults: { maxAttempts: 3, backoff: BACKOFF, maxDataBytes: 1_000 },
         ...this.settings,
       },
@@ -456,8 +462,8 @@ export class SimulatedLeader {
       backlogReadLimit: READ_LIMIT,
       random: () => 0.5,
       toRejection: () => ({ outcome: undefined }),
-      logger: { info: nothing, warn: nothing, error: nothing },
-      onLost: nothing,
+      logger: { info: doNothing, warn: doNothing, error: doNothing },
+      onLost: doNothing,
     });
     leader.start();
     return leader;
@@ -465,4 +471,4 @@ export class SimulatedLeader {
 }
 
 /** Ignores the rejection of a call that nobody awaits. */
-function ignored(): void {}
+function ignore(): void {}

@@ -11,7 +11,7 @@ import {
   type LineQuery,
   type QueueKey,
 } from "../../src/queue/task/backlog-query.js";
-import type { StoredDeadlines, EndedTasks } from "../../src/queue/redis/reader.js";
+import type { StoredDeadlines, FinishedTaskSet } from "../../src/queue/redis/reader.js";
 import type { ApplyOutcome } from "../../src/queue/redis/apply/apply-outcome.js";
 import type { CommittedEntry } from "../../src/queue/state/committed-entry.js";
 import {
@@ -21,7 +21,7 @@ import {
 } from "../../src/queue/redis/errors.js";
 import type { Applier } from "../../src/queue/leader/redis-sync.js";
 import { turns } from "./queue-fixtures.js";
-import { ENDED, type State, type Stored, TaskStates } from "./task-states.js";
+import { FINISHED, type State, type StoredTask, TaskStates } from "./task-states.js";
 
 function namesAfter(names: readonly string[], after: string, limit: number): string[] {
   return [...new Set(names)]
@@ -47,18 +47,20 @@ export class SimulatedRedis implements Applier, LeaderReader {
   }
 
   /** Simulates a restart that loses the writes after `index`. */
-  forgetAfter(index: number): void {
-    const back = Math.min(index, this.#states.index);
-    this.#states.tasks = structuredClone(this.#history.get(back) ?? new Map<string, Stored>());
-    this.#states.operations = new Map(this.#operations.get(back) ?? []);
-    this.#states.index = back;
+  loseWritesAfter(index: number): void {
+    const lastIndex = Math.min(index, this.#states.index);
+    this.#states.tasks = structuredClone(
+      this.#history.get(lastIndex) ?? new Map<string, StoredTask>(),
+    );
+    this.#states.operations = new Map(this.#operations.get(lastIndex) ?? []);
+    this.#states.index = lastIndex;
   }
 
   appliedIndex(): Promise<number> {
     return this.#call(() => this.#states.index);
   }
 
-  prove(): Promise<void> {
+  checkPermissions(): Promise<void> {
     return this.#call(() => undefined);
   }
 
@@ -78,29 +80,29 @@ export class SimulatedRedis implements Applier, LeaderReader {
   }
 
   /** The state on the server that serves reads. */
-  get #shown(): TaskStates {
+  get #readState(): TaskStates {
     if (this.readsAt === undefined) return this.#states;
-    const shown = new TaskStates();
-    shown.index = this.readsAt;
-    shown.tasks = this.#history.get(this.readsAt) ?? shown.tasks;
-    return shown;
+    const readState = new TaskStates();
+    readState.index = this.readsAt;
+    readState.tasks = this.#history.get(this.readsAt) ?? readState.tasks;
+    return readState;
   }
 
-  async reflecting<T>(index: number, read: () => Promise<T>): Promise<T> {
+  async readAtIndex<T>(index: number, read: () => Promise<T>): Promise<T> {
     // Both reads are issued together, as in the real reader, so that the same server handles them.
-    const [shown, found] = await Promise.all([this.#call(() => this.#shown.index), read()]);
-    if (shown < index) throw new RedisBehind(shown, index);
+    const [readState, found] = await Promise.all([this.#call(() => this.#readState.index), read()]);
+    if (readState < index) throw new RedisBehind(readState, index);
     return found;
   }
 
   pendingLines(after: string, limit: number): Promise<readonly string[]> {
-    return this.#call(() => namesAfter(this.#shown.allPending().map(lineName), after, limit));
+    return this.#call(() => namesAfter(this.#readState.allPending().map(lineName), after, limit));
   }
 
   readLine({ line, flows, scan, ordered }: LineQuery): Promise<LinePage> {
     return this.#call(() => {
-      const shown = this.#shown;
-      const all = shown.allPending().filter((task) => lineName(task) === line);
+      const readState = this.#readState;
+      const all = readState.allPending().filter((task) => lineName(task) === line);
       const page = (key: string, after: number, limit: number): FlowPage => {
         const tasks = all.filter((task) => keyOf(task) === key && task.sequence > after);
         return { key, tasks: tasks.slice(0, limit), hasMore: tasks.length > limit };
@@ -111,7 +113,7 @@ export class SimulatedRedis implements Applier, LeaderReader {
         scanned: keys.map((key) => {
           const first = page(key, -1, 1);
           const heads = first.tasks.filter(
-            ({ id, queue }) => shown.unfinishedOf(queue, key)[0] === id,
+            ({ id, queue }) => readState.unfinishedOf(queue, key)[0] === id,
           );
           return ordered ? { ...first, tasks: heads } : first;
         }),
@@ -122,9 +124,9 @@ export class SimulatedRedis implements Applier, LeaderReader {
   keyHeads(keys: readonly QueueKey[]): Promise<readonly KeyHead[]> {
     return this.#call(() =>
       keys.flatMap(({ queue, key }) => {
-        const [id = ""] = this.#shown.unfinishedOf(queue, key);
-        const task = this.#shown.pending(id);
-        const isPending = this.#shown.tasks.get(id)?.status === TaskStatus.PENDING;
+        const [id = ""] = this.#readState.unfinishedOf(queue, key);
+        const task = this.#readState.pending(id);
+        const isPending = this.#readState.tasks.get(id)?.status === TaskStatus.PENDING;
         return task === undefined ? [] : { task, isPending };
       }),
     );
@@ -132,7 +134,7 @@ export class SimulatedRedis implements Applier, LeaderReader {
 
   nextScheduledAtMs(): Promise<number | undefined> {
     return this.#call(() => {
-      const times = [...this.#shown.tasks.values()]
+      const times = [...this.#readState.tasks.values()]
         .filter(({ status }) => status === TaskStatus.SCHEDULED)
         .map(({ runAtMs }) => runAtMs);
       return times.length === 0 ? undefined : Math.min(...times);
@@ -141,8 +143,8 @@ export class SimulatedRedis implements Applier, LeaderReader {
 
   deadlines(nowMs: number, limit: number): Promise<StoredDeadlines> {
     return this.#call(() => {
-      const live = [...this.#shown.tasks]
-        .filter(([, { status, deadlineAtMs }]) => deadlineAtMs > 0 && !ENDED.has(status))
+      const live = [...this.#readState.tasks]
+        .filter(([, { status, deadlineAtMs }]) => deadlineAtMs > 0 && !FINISHED.has(status))
         .sort(([, a], [, b]) => a.deadlineAtMs - b.deadlineAtMs);
       const overdue = live.filter(([, { deadlineAtMs }]) => deadlineAtMs <= nowMs);
       const next = live[overdue.length]?.[1].deadlineAtMs;
@@ -154,11 +156,11 @@ export class SimulatedRedis implements Applier, LeaderReader {
     return this.#call(() => false);
   }
 
-  holders(keys: readonly string[]): Promise<ReadonlyMap<string, string>> {
+  uniqueKeyOwners(keys: readonly string[]): Promise<ReadonlyMap<string, string>> {
     return this.#call(() => {
       return new Map(
         keys
-          .map((key) => [key, this.#shown.holder(key) ?? ""] as const)
+          .map((key) => [key, this.#readState.uniqueKeyOwner(key) ?? ""] as const)
           .filter(([, id]) => id !== ""),
       );
     });
@@ -176,7 +178,7 @@ export class SimulatedRedis implements Applier, LeaderReader {
     return Promise.reject(new Error("the simulation has no size limits"));
   }
 
-  ended(): Promise<readonly EndedTasks[]> {
+  finishedSets(): Promise<readonly FinishedTaskSet[]> {
     return this.#call(() => []);
   }
 
@@ -185,7 +187,7 @@ export class SimulatedRedis implements Applier, LeaderReader {
   }
 
   existing(ids: readonly string[]): Promise<ReadonlySet<string>> {
-    return this.#call(() => new Set(ids.filter((id) => this.#shown.tasks.has(id))));
+    return this.#call(() => new Set(ids.filter((id) => this.#readState.tasks.has(id))));
   }
 
   newestWithKey(): Promise<ReadonlyMap<string, string>> {
@@ -200,12 +202,12 @@ export class SimulatedRedis implements Applier, LeaderReader {
     this.calls += 1;
     await turns(1);
     if (this.down) throw new RedisUnavailable(new Error("down"));
-    const answer = work();
+    const result = work();
     await turns(1);
     if (this.responsesToLose > 0) {
       this.responsesToLose -= 1;
       throw new RedisUnavailable(new Error("timeout"));
     }
-    return answer;
+    return result;
   }
 }

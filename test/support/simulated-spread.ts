@@ -28,7 +28,7 @@ export interface SimulatedLoad {
   readonly requires?: (nth: number) => string[];
 }
 
-interface Ended {
+interface Completion {
   readonly nodeId: string;
   readonly startedAtMs: number;
 }
@@ -37,7 +37,7 @@ interface Ended {
 export interface Spread {
   readonly started: readonly { readonly nodeId: string; readonly requires: readonly string[] }[];
   /** Peak number of concurrent tasks on each node. */
-  readonly most: ReadonlyMap<string, number>;
+  readonly peakRunning: ReadonlyMap<string, number>;
   readonly workers: WorkerDirectory;
 }
 
@@ -51,42 +51,45 @@ export function simulateSpread(
   const byId = new Map(nodes.map((node) => [node.id, node]));
   for (const { id, slots, labels = [] } of nodes) {
     workers.attach(workerHello(id, { concurrency: slots, labels: [...labels] }), 0, 0);
-    workers.granted(id, 0);
+    workers.recordGrant(id, 0);
   }
   const pending = new PendingSet();
   const started: { nodeId: string; requires: readonly string[] }[] = [];
-  const most = new Map<string, number>();
-  const endings = new Map<number, Ended[]>();
+  const peakRunning = new Map<string, number>();
+  const completions = new Map<number, Completion[]>();
   let arrived = 0;
   for (let atMs = 0; started.length < tasks; atMs += 1) {
-    for (const { nodeId, startedAtMs } of endings.get(atMs) ?? []) {
-      workers.occupied(nodeId, -1);
-      workers.reported(nodeId, "process", {
+    for (const { nodeId, startedAtMs } of completions.get(atMs) ?? []) {
+      workers.adjustRunning(nodeId, -1);
+      workers.recordReport(nodeId, "process", {
         ...taskReport("t", 1),
         startedAtMs,
         finishedAtMs: atMs,
       });
     }
-    endings.delete(atMs);
-    if (atMs % REVIEW_MS === 0) workers.review();
+    completions.delete(atMs);
+    if (atMs % REVIEW_MS === 0) workers.updateStatistics();
     for (; arrived < tasks && arrived * everyMs <= atMs; arrived += 1) {
       const task = pendingTask(`t${arrived}`, arrived + 1, { requires: requires(arrived) });
       pending.add(task, arrived + 1);
     }
     const { assigns } = matchTasks(pending, workers, policy, MAX_ASSIGNMENTS, NOW_MS);
     for (const { nodeId, assignments } of assigns) {
-      most.set(nodeId, Math.max(most.get(nodeId) ?? 0, workers.get(nodeId)?.running ?? 0));
+      peakRunning.set(
+        nodeId,
+        Math.max(peakRunning.get(nodeId) ?? 0, workers.get(nodeId)?.running ?? 0),
+      );
       for (const assignment of assignments) {
         started.push({ nodeId, requires: assignment.requires });
         const usualMs = byId.get(nodeId)?.durationMs(atMs) ?? 0;
-        const tookMs = usualMs * (1 + JITTER * (2 * random() - 1));
-        const endsAtMs = atMs + Math.max(1, Math.round(tookMs));
-        const ending = { nodeId, startedAtMs: atMs };
-        const others = endings.get(endsAtMs);
-        if (others === undefined) endings.set(endsAtMs, [ending]);
-        else others.push(ending);
+        const actualMs = usualMs * (1 + JITTER * (2 * random() - 1));
+        const endsAtMs = atMs + Math.max(1, Math.round(actualMs));
+        const completion = { nodeId, startedAtMs: atMs };
+        const others = completions.get(endsAtMs);
+        if (others === undefined) completions.set(endsAtMs, [completion]);
+        else others.push(completion);
       }
     }
   }
-  return { started, most, workers };
+  return { started, peakRunning, workers };
 }

@@ -13,7 +13,7 @@ import { SubmitTaskRequest, type SubmitTaskResponse } from "../../src/gen/mesh/v
 import { REDIS_PEER } from "../../src/rpc/links/link-rule.js";
 import { LinkTable } from "../../src/rpc/links/link-table.js";
 import { type RunningNode, startNode } from "../../src/node/assembly/node.js";
-import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
+import { SUPPORTED_VERSION } from "../../src/queue/state/mesh-version.js";
 import { createLogger } from "../../src/platform/telemetry/logger.js";
 import { BackgroundLoad } from "./background-load.js";
 import type { TestCertificates } from "./certificates.js";
@@ -33,9 +33,9 @@ const SPARE_NODES = 3;
 /** Seed for packet loss. */
 const SEED = 1;
 
-const CALL_MS = 30_000;
+const CALL_TIMEOUT_MS = 30_000;
 
-const NOTHING_ASKED = SubmitTaskRequest.decode(new Uint8Array());
+const EMPTY_REQUEST = SubmitTaskRequest.decode(new Uint8Array());
 const SILENT = { level: "silent", format: "json" } as const;
 
 export interface MeshOptions {
@@ -95,7 +95,7 @@ export class TestMesh {
   readonly #clocks = new Map<string, ShiftedClocks>();
   /** Every node that was ever started. */
   readonly #known = new Set<string>();
-  readonly #dying = new Map<string, Promise<void>>();
+  readonly #stopping = new Map<string, Promise<void>>();
   readonly #logger = createLogger({ log: SILENT });
   #gateway: RunningGateway | undefined;
 
@@ -109,9 +109,11 @@ export class TestMesh {
     this.#shared = options.ownLinks === true ? {} : { links: this.#links };
     this.faults = new MeshFaults(this.#links, () => [...this.#known]);
     const { certificates, tokens } = options;
-    const secured = certificates?.channel();
+    const tlsCredentials = certificates?.channel();
     const token = tokens && ((): string => tokens.admin);
-    this.#pool = new ClientPool({ credentials: token ? withToken(secured, { token }) : secured });
+    this.#pool = new ClientPool({
+      credentials: token ? withToken(tlsCredentials, { token }) : tlsCredentials,
+    });
     this.http = new MeshHttp(
       `${certificates === undefined ? "http" : "https"}://127.0.0.1:${gatewayPort}`,
       (certificates?.fetch() ?? Promise.resolve(fetch)).then((send) => tokens?.fetch(send) ?? send),
@@ -143,28 +145,30 @@ export class TestMesh {
     await Promise.all(ids.map((id) => mesh.startNode(id)));
     const { config } = mesh;
     mesh.#gateway = await startGateway({ config, logger: mesh.#logger, ...mesh.#shared });
-    await mesh.whole(count);
-    await waitFor("the mesh has reached the latest version", () => mesh.http.speaks(SPOKEN_VERSION));
+    await mesh.ready(count);
+    await waitFor("the mesh has reached the latest version", () =>
+      mesh.http.supportsVersion(SUPPORTED_VERSION),
+    );
     return mesh;
   }
 
   /** Starts a node, or restarts it with its existing data. */
   async startNode(
     id: string,
-    more: Partial<Config> = {},
-    how: StartOptions = {},
+    overrides: Partial<Config> = {},
+    startOptions: StartOptions = {},
   ): Promise<RunningNode> {
-    const port = this.#ports[Number((how.portOf ?? id).slice(1))];
+    const port = this.#ports[Number((startOptions.portOf ?? id).slice(1))];
     if (port === undefined) throw new Error(`no port is reserved for ${id}`);
     this.#known.add(id);
     const logger = this.#logger;
     const shared = this.#shared;
     const worker = { ...this.config.worker, handlers: this.journal.handlersOf(id) };
-    const config = { ...this.config, worker, ...more };
-    const { signal = new AbortController().signal } = how;
+    const config = { ...this.config, worker, ...overrides };
+    const { signal = new AbortController().signal } = startOptions;
     const clocks = this.clocksOf(id);
     const node = await startNode({ config, id, port, logger, signal, clocks, ...shared });
-    this.history.follow(id, node);
+    this.history.trackRoles(id, node);
     this.nodes.set(id, node);
     return node;
   }
@@ -189,12 +193,12 @@ export class TestMesh {
     if (node === undefined) throw new Error(`${id} does not run`);
     this.faults.silence(id);
     this.nodes.delete(id);
-    this.#dying.set(id, node.stop());
+    this.#stopping.set(id, node.stop());
   }
 
   /** Waits until killed nodes have released their data folders. */
-  async ended(): Promise<void> {
-    await Promise.all(this.#dying.values());
+  async waitForKilledNodes(): Promise<void> {
+    await Promise.all(this.#stopping.values());
   }
 
   /** host:port of a node, whether it runs or not. */
@@ -204,8 +208,8 @@ export class TestMesh {
 
   /** Restarts a killed node with its existing data. */
   async restart(id: string): Promise<void> {
-    await this.#dying.get(id);
-    this.#dying.delete(id);
+    await this.#stopping.get(id);
+    this.#stopping.delete(id);
     this.faults.revive(id);
     await this.startNode(id);
   }
@@ -239,11 +243,11 @@ export class TestMesh {
 
   /** Waits for a leader that a majority of the running nodes follow, and returns its id. */
   leader(): Promise<string> {
-    return waitFor("there is a leader", () => this.leaderNow());
+    return waitFor("there is a leader", () => this.currentLeader());
   }
 
   /** The leader, if there is one at this moment. */
-  leaderNow(): string | undefined {
+  currentLeader(): string | undefined {
     const states = [...this.nodes].map(([id, { raft }]) => ({ id, ...raft.softState }));
     const leading = states.filter(({ role }) => role === "leader");
     const followed = leading.find(({ id, term }) => {
@@ -256,7 +260,7 @@ export class TestMesh {
   /** Waits until one of these nodes is the leader. */
   leaderAmong(ids: readonly string[]): Promise<string> {
     return waitFor(`one of ${ids.join(", ")} leads`, () => {
-      const leader = this.leaderNow();
+      const leader = this.currentLeader();
       return leader !== undefined && ids.includes(leader) && leader;
     });
   }
@@ -273,7 +277,7 @@ export class TestMesh {
   }
 
   /** Waits until all nodes follow one leader. */
-  async everyoneFollows(): Promise<void> {
+  async waitForCommonLeader(): Promise<void> {
     await waitFor("all nodes follow one leader", () => {
       const leaders = [...this.nodes.values()].map(({ raft }) => raft.softState.leader);
       return leaders[0] !== undefined && leaders.every((leader) => leader === leaders[0]);
@@ -281,14 +285,14 @@ export class TestMesh {
   }
 
   /** Waits until the leader marks a node as lost. */
-  async countsAsLost(id: string): Promise<void> {
+  async waitUntilLost(id: string): Promise<void> {
     await waitFor(`${id} is marked as lost`, async () => {
       return (await this.http.workers()).find((worker) => worker.id === id)?.state === "lost";
     });
   }
 
   /** Waits until all timed link rules have expired. */
-  async healedByItself(): Promise<void> {
+  async waitForLinksToHeal(): Promise<void> {
     await waitFor("the links have healed", () => this.#links.rules().length === 0);
   }
 
@@ -305,7 +309,7 @@ export class TestMesh {
   }
 
   /** Waits until `count` workers are active. */
-  async whole(count: number): Promise<void> {
+  async ready(count: number): Promise<void> {
     await waitFor(`${count} workers are active`, async () => {
       const workers = await this.http.workers();
       return workers.filter(({ state }) => state === "active").length === count;
@@ -336,7 +340,7 @@ export class TestMesh {
   }
 
   /** Waits until `count` more submissions are acknowledged. A client must be submitting. */
-  async workGoesOn(count: number): Promise<void> {
+  async waitForAcknowledgements(count: number): Promise<void> {
     const before = this.history.acknowledged().length;
     await waitFor(`${count} more submissions are acknowledged`, () => {
       return this.history.acknowledged().length >= before + count;
@@ -347,12 +351,12 @@ export class TestMesh {
   submitAt(
     id: string,
     request: Partial<SubmitTaskRequest>,
-    timeoutMs = CALL_MS,
+    timeoutMs = CALL_TIMEOUT_MS,
   ): Promise<SubmitTaskResponse> {
     return new Promise((resolve, reject) => {
-      const whole = { ...NOTHING_ASKED, ...request };
-      const bounds = { deadline: Date.now() + timeoutMs };
-      this.at(id).tasks.submitTask(whole, new Metadata(), bounds, (error, response) => {
+      const ready = { ...EMPTY_REQUEST, ...request };
+      const callOptions = { deadline: Date.now() + timeoutMs };
+      this.at(id).tasks.submitTask(ready, new Metadata(), callOptions, (error, response) => {
         if (error === null) resolve(response);
         else reject(error);
       });
@@ -360,7 +364,7 @@ export class TestMesh {
   }
 
   /** Waits until /health reports the mesh as degraded for a matching reason. */
-  async degraded(reason: RegExp): Promise<void> {
+  async waitUntilDegraded(reason: RegExp): Promise<void> {
     const seen = new Set<string>();
     await waitFor(`the mesh is degraded by ${String(reason)}`, async () => {
       const { status, reasons } = await this.http.expectOk<HealthView>("GET", "/health");
@@ -370,7 +374,7 @@ export class TestMesh {
     });
   }
 
-  async healthy(): Promise<void> {
+  async waitUntilHealthy(): Promise<void> {
     await waitFor("the mesh is healthy", async () => {
       const { status, reasons } = await this.http.expectOk<HealthView>("GET", "/health");
       if (status !== "healthy") throw new Error(reasons.join(" | "));
@@ -395,7 +399,7 @@ export class TestMesh {
   /** Heals all faults, waits until every acknowledged task has finished, and returns the violations. */
   async violations(): Promise<string[]> {
     this.faults.heal();
-    await this.whole(this.nodes.size);
+    await this.ready(this.nodes.size);
     return [...(await violations(this)), ...(await this.contradictions())];
   }
 
@@ -403,7 +407,7 @@ export class TestMesh {
     this.faults.heal();
     await this.#gateway?.stop();
     await Promise.all([...this.nodes.keys()].map((id) => this.stopNode(id)));
-    await Promise.all(this.#dying.values());
+    await Promise.all(this.#stopping.values());
     this.#links.heal();
     this.#pool.close();
     await this.redis.stop();

@@ -7,48 +7,48 @@ import { Submissions } from "../../src/queue/leader/submissions.js";
 import { UniqueKeyOutcomes } from "../../src/queue/leader/unique-key-outcomes.js";
 import { AssignmentTable } from "../../src/queue/state/assignment-table.js";
 import { DefinitionCache } from "../../src/queue/state/definition-cache.js";
-import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
+import { SUPPORTED_VERSION } from "../../src/queue/state/mesh-version.js";
 import { taskFromLog } from "../../src/queue/task/task-from-log.js";
 import { BACKOFF, NOW_MS, runningTask } from "./queue-fixtures.js";
 
 /**
- * @param eager the type of tasks that start before their submission returns. The type "refused" is always
+ * @param eagerType the type of tasks that start before their submission returns. The type "refused" is always
  *   unknown.
  * @param version the active mesh version
  */
 export function submissionsLeader(
-  eager: string,
-  version = SPOKEN_VERSION,
+  eagerType: string,
+  version = SUPPORTED_VERSION,
 ): {
   submit(request: SubmitTasksRequest): Promise<SubmitTaskResult[]>;
 } {
-  const kept = new Map<string, TaskDefinition>();
+  const stored = new Map<string, TaskDefinition>();
   const table = new AssignmentTable();
   const definitions = new DefinitionCache(1_000_000);
   const uniqueKeyOutcomes = new UniqueKeyOutcomes();
   let index = 6;
 
-  const holderOf = (key: string): string | undefined =>
-    [...kept.values()].find(({ uniqueKey }) => uniqueKey === key)?.id;
+  const ownerOf = (key: string): string | undefined =>
+    [...stored.values()].find(({ uniqueKey }) => uniqueKey === key)?.id;
   const commit = (tasks: readonly TaskDefinition[]): Promise<number> => {
     index += 1;
     const duplicates = tasks.flatMap((task) => {
-      const existingId = task.uniqueKey === "" ? undefined : holderOf(task.uniqueKey);
-      if (existingId === undefined) kept.set(task.id, task);
+      const existingId = task.uniqueKey === "" ? undefined : ownerOf(task.uniqueKey);
+      if (existingId === undefined) stored.set(task.id, task);
       return existingId === undefined ? [] : { id: task.id, existingId };
     });
     const assignments = tasks
-      .filter(({ type }) => type === eager)
+      .filter(({ type }) => type === eagerType)
       .map(({ id, type }) => runningTask(id, index, { type }).assignment);
     const assign = { $case: "assign", value: { nodeId: "n1", assignments } } as const;
     table.apply(index, { atMs: NOW_MS, commands: [{ kind: assign }] });
-    definitions.add(tasks.filter(({ id }) => kept.has(id)));
+    definitions.add(tasks.filter(({ id }) => stored.has(id)));
     uniqueKeyOutcomes.handleOutcome({ duplicates } as never);
     uniqueKeyOutcomes.redisReached(index);
     return Promise.resolve(index);
   };
   const taskOf = (id: string): Task | undefined => {
-    const definition = kept.get(id);
+    const definition = stored.get(id);
     return definition && taskFromLog(definition, table.get(id), NOW_MS);
   };
   const entriesOf = (keys: readonly string[], idOf: (key: string) => string | undefined) =>
@@ -66,10 +66,10 @@ export function submissionsLeader(
     admission: { admitSubmission: () => undefined },
     committedLog: { appliedIndex: () => index },
     reader: {
-      reflecting: (_index, read) => read(),
+      readAtIndex: (_index, read) => read(),
       getTask: (id) => Promise.resolve(taskOf(id)),
-      existing: (ids) => Promise.resolve(new Set(ids.filter((id) => kept.has(id)))),
-      holders: (keys) => Promise.resolve(entriesOf(keys, holderOf)),
+      existing: (ids) => Promise.resolve(new Set(ids.filter((id) => stored.has(id)))),
+      uniqueKeyOwners: (keys) => Promise.resolve(entriesOf(keys, ownerOf)),
       newestWithKey: () => Promise.resolve(new Map()),
       idempotent: () => Promise.resolve(new Map()),
     },

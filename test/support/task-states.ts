@@ -9,7 +9,7 @@ import type { ApplyOutcome } from "../../src/queue/redis/apply/apply-outcome.js"
 import { type CommittedEntry, taskSequence } from "../../src/queue/state/committed-entry.js";
 import { deadlineAtMs } from "../../src/queue/state/definition-rules.js";
 
-export interface Stored {
+export interface StoredTask {
   readonly definition: TaskDefinition;
   readonly sequence: number;
   status: TaskStatus;
@@ -22,7 +22,7 @@ export interface Stored {
   deadlineAtMs: number;
 }
 
-export type State = Map<string, Stored>;
+export type State = Map<string, StoredTask>;
 
 export class TaskStates {
   tasks: State = new Map();
@@ -32,7 +32,7 @@ export class TaskStates {
 
   /** Applies an entry and returns its outcome. */
   apply({ index, batch }: CommittedEntry): ApplyOutcome {
-    const told = {
+    const outcome = {
       index,
       duplicates: [] as { id: string; existingId: string }[],
       stale: [] as string[],
@@ -43,27 +43,27 @@ export class TaskStates {
       settling: [],
     };
     this.index = index;
-    const unfinished = new Set<Stored>();
+    const unfinished = new Set<StoredTask>();
     const atMs = batch?.atMs ?? 0;
     for (const { kind } of batch?.commands ?? []) {
-      for (const task of this.tasks.values()) if (!ENDED.has(task.status)) unfinished.add(task);
-      if (kind?.$case !== "operate") this.#command(index, atMs, kind, told);
-      else if (this.#begins(kind.value, atMs)) {
-        this.#command(index, atMs, kind.value.command?.kind, told);
+      for (const task of this.tasks.values()) if (!FINISHED.has(task.status)) unfinished.add(task);
+      if (kind?.$case !== "operate") this.#applyCommand(index, atMs, kind, outcome);
+      else if (this.#takesEffect(kind.value, atMs)) {
+        this.#applyCommand(index, atMs, kind.value.command?.kind, outcome);
       }
     }
-    const promoted = told.promoted.filter(({ id }) => {
+    const promoted = outcome.promoted.filter(({ id }) => {
       return this.tasks.get(id)?.status === TaskStatus.PENDING;
     });
     const releasedKeys = [...unfinished].flatMap(
       ({ status, definition: { queue, concurrencyKey: key } }) =>
-        key !== undefined && ENDED.has(status) ? [{ queue, key }] : [],
+        key !== undefined && FINISHED.has(status) ? [{ queue, key }] : [],
     );
-    return { ...told, promoted, releasedKeys } as unknown as ApplyOutcome;
+    return { ...outcome, promoted, releasedKeys } as unknown as ApplyOutcome;
   }
 
   /** Whether an operation takes effect, which it does only once and before it expires. */
-  #begins({ operation }: OperateCommand, atMs: number): boolean {
+  #takesEffect({ operation }: OperateCommand, atMs: number): boolean {
     if (operation === undefined) return false;
     const { id, expiresAtMs } = operation;
     const untilMs = this.operations.get(id) ?? 0;
@@ -94,23 +94,23 @@ export class TaskStates {
       .filter(
         ([, { definition }]) => definition.queue === queue && definition.concurrencyKey === key,
       )
-      .flatMap(([id, { status }]) => (ENDED.has(status) ? [] : id));
+      .flatMap(([id, { status }]) => (FINISHED.has(status) ? [] : id));
   }
 
   /** Returns the unfinished task that holds the unique key. */
-  holder(key: string): string | undefined {
+  uniqueKeyOwner(key: string): string | undefined {
     if (key === "") return undefined;
-    const held = [...this.tasks].find(([, { definition, status }]) => {
-      return definition.uniqueKey === key && !ENDED.has(status);
+    const entry = [...this.tasks].find(([, { definition, status }]) => {
+      return definition.uniqueKey === key && !FINISHED.has(status);
     });
-    return held?.[0];
+    return entry?.[0];
   }
 
-  #command(
+  #applyCommand(
     index: number,
     atMs: number,
     kind: Command["kind"],
-    told: {
+    outcome: {
       duplicates: { id: string; existingId: string }[];
       retried: ApplyOutcome["retried"][number][];
       promoted: StoredPendingTask[];
@@ -121,24 +121,25 @@ export class TaskStates {
       case "submit":
         kind.value.tasks.forEach((definition, position) => {
           const { id, runAtMs } = definition;
-          if (this.tasks.has(id)) return told.duplicates.push({ id, existingId: id });
-          const holder = this.holder(definition.uniqueKey);
-          if (holder !== undefined) return told.duplicates.push({ id, existingId: holder });
+          if (this.tasks.has(id)) return outcome.duplicates.push({ id, existingId: id });
+          const uniqueKeyOwner = this.uniqueKeyOwner(definition.uniqueKey);
+          if (uniqueKeyOwner !== undefined)
+            return outcome.duplicates.push({ id, existingId: uniqueKeyOwner });
           const status = runAtMs <= atMs ? TaskStatus.PENDING : TaskStatus.SCHEDULED;
           const sequence = taskSequence(index, position);
           const deadline = deadlineAtMs(definition);
           const fresh = { attempts: 0, losses: 0, lapses: 0, fence: 0, deadlineAtMs: deadline };
           this.tasks.set(id, { definition, sequence, status, runAtMs, ...fresh });
           const pending = this.pending(id);
-          const isNews = definition.uniqueKey !== "" && status === TaskStatus.PENDING;
-          return pending !== undefined && isNews && told.promoted.push(pending);
+          const isReported = definition.uniqueKey !== "" && status === TaskStatus.PENDING;
+          return pending !== undefined && isReported && outcome.promoted.push(pending);
         });
         return;
       case "assign":
         for (const { taskId, attempt } of kind.value.assignments) {
           const task = this.tasks.get(taskId);
           if (task?.status !== TaskStatus.PENDING) {
-            told.contradictions.push({ id: taskId, reason: `status ${task?.status ?? "none"}` });
+            outcome.contradictions.push({ id: taskId, reason: `status ${task?.status ?? "none"}` });
             continue;
           }
           Object.assign(task, { status: TaskStatus.RUNNING, attempts: attempt, fence: index });
@@ -161,25 +162,25 @@ export class TaskStates {
       case "cancel":
         for (const id of kind.value.taskIds) {
           const task = this.tasks.get(id);
-          if (task !== undefined && !ENDED.has(task.status)) task.status = TaskStatus.CANCELLED;
+          if (task !== undefined && !FINISHED.has(task.status)) task.status = TaskStatus.CANCELLED;
         }
         return;
       case "retry":
         for (const id of kind.value.taskIds) {
           const task = this.tasks.get(id);
           if (task?.status !== TaskStatus.DEAD && task?.status !== TaskStatus.CANCELLED) continue;
-          if (this.holder(task.definition.uniqueKey) !== undefined) continue;
+          if (this.uniqueKeyOwner(task.definition.uniqueKey) !== undefined) continue;
           const fresh = { attempts: 0, losses: 0, lapses: 0, deadlineAtMs: 0 };
           Object.assign(task, { status: TaskStatus.PENDING, ...fresh });
           const pending = this.pending(id);
-          if (pending !== undefined) told.retried.push({ id, result: "pending", task: pending });
+          if (pending !== undefined) outcome.retried.push({ id, result: "pending", task: pending });
         }
         return;
       case "promote":
         for (const [id, task] of this.#due(atMs).slice(0, kind.value.limit)) {
           task.status = TaskStatus.PENDING;
           const pending = this.pending(id);
-          if (pending !== undefined) told.promoted.push(pending);
+          if (pending !== undefined) outcome.promoted.push(pending);
         }
         return;
       case "drop":
@@ -190,11 +191,11 @@ export class TaskStates {
       case "overdue":
         for (const id of kind.value.taskIds) {
           const task = this.tasks.get(id);
-          if (task === undefined || ENDED.has(task.status)) continue;
+          if (task === undefined || FINISHED.has(task.status)) continue;
           const { deadlineAtMs } = task;
           const pending = task.status === TaskStatus.PENDING ? this.pending(id) : undefined;
           if (deadlineAtMs > 0 && deadlineAtMs <= atMs) task.status = TaskStatus.DEAD;
-          else if (pending !== undefined) told.promoted.push(pending);
+          else if (pending !== undefined) outcome.promoted.push(pending);
         }
         return;
       case "settle":
@@ -229,19 +230,19 @@ export class TaskStates {
     }
   }
 
-  #running(id: string, fence: number): Stored | undefined {
+  #running(id: string, fence: number): StoredTask | undefined {
     const task = this.tasks.get(id);
     return task?.status === TaskStatus.RUNNING && task.fence === fence ? task : undefined;
   }
 
-  #due(atMs: number): (readonly [string, Stored])[] {
+  #due(atMs: number): (readonly [string, StoredTask])[] {
     return [...this.tasks]
       .filter(([, task]) => task.status === TaskStatus.SCHEDULED && task.runAtMs <= atMs)
       .sort(([, a], [, b]) => a.runAtMs - b.runAtMs);
   }
 }
 
-export const ENDED: ReadonlySet<TaskStatus> = new Set([
+export const FINISHED: ReadonlySet<TaskStatus> = new Set([
   TaskStatus.COMPLETED,
   TaskStatus.DEAD,
   TaskStatus.CANCELLED,

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { newToken } from "../../src/security/access/access-token.js";
 import { type Grant, parseGrant } from "../../src/security/access/grants.js";
-import { changeTokenFile } from "../../src/security/access/token-file.js";
+import { updateTokenFile } from "../../src/security/access/token-file.js";
 import { withTokenHeader } from "../../src/security/access/token-header.js";
 import type { Fetch } from "../../src/security/tls/gateway-fetch.js";
 
@@ -37,8 +37,8 @@ export class TestTokens {
     const { token, record } = newToken();
     const grants = roles.map(grantFrom);
     const createdAt = new Date().toISOString();
-    const kept = { name, ...record, grants, createdAt, ...(expiresAt && { expiresAt }) };
-    changeTokenFile(this.file, (tokens) => [...tokens, kept]);
+    const stored = { name, ...record, grants, createdAt, ...(expiresAt && { expiresAt }) };
+    updateTokenFile(this.file, (tokens) => [...tokens, stored]);
     return token;
   }
 
@@ -53,7 +53,7 @@ export class TestTokens {
   }
 
   drop(name: string): void {
-    changeTokenFile(this.file, (tokens) => tokens.filter((one) => one.name !== name));
+    updateTokenFile(this.file, (tokens) => tokens.filter((one) => one.name !== name));
   }
 
   remove(): void {

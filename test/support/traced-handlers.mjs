@@ -24,7 +24,7 @@ async function charge() {
  * Whether this is the first run of the task to call it.
  * @param {string} id
  */
-function isFirst(id) {
+function isFirstRun(id) {
   try {
     writeFileSync(join(process.env["JOURNAL_FOLDER"] ?? "", `${id}.first`), "", { flag: "wx" });
     return true;
@@ -45,5 +45,5 @@ export default {
 
   /** The first run never finishes. */
   "charge-late": (/** @type {{ id: string }} */ { id }) =>
-    isFirst(id) ? new Promise(() => undefined) : charge(),
+    isFirstRun(id) ? new Promise(() => undefined) : charge(),
 };

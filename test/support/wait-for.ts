@@ -9,11 +9,11 @@ export type NotYet = false | undefined;
 
 /**
  * Calls `probe` until it returns something other than false or undefined, and returns that.
- * @param what describes the condition in the timeout error
+ * @param description describes the condition in the timeout error
  * @throws Error with the probe's last failure as its cause
  */
 export async function waitFor<T>(
-  what: string,
+  description: string,
   probe: () => T | NotYet | Promise<T | NotYet>,
   timeoutMs = TIMEOUT_MS,
 ): Promise<T> {
@@ -21,14 +21,16 @@ export async function waitFor<T>(
   let failure: unknown;
   for (;;) {
     try {
-      const answer = await probe();
-      if (answer !== false && answer !== undefined) return answer;
+      const result = await probe();
+      if (result !== false && result !== undefined) return result;
       failure = undefined;
     } catch (error) {
       failure = error;
     }
     if (Date.now() > deadline) {
-      throw new Error(`timed out after ${timeoutMs} ms waiting until: ${what}`, { cause: failure });
+      throw new Error(`timed out after ${timeoutMs} ms waiting until: ${description}`, {
+        cause: failure,
+      });
     }
     await sleep(POLL_MS);
   }

@@ -7,12 +7,12 @@ const TIMEOUT_MS = 20_000;
 const waitFor = vi.waitFor.bind(vi);
 const waitUntil = vi.waitUntil.bind(vi);
 
-vi.waitFor = (condition, options) => waitFor(condition, patient(options));
-vi.waitUntil = (condition, options) => waitUntil(condition, patient(options));
+vi.waitFor = (condition, options) => waitFor(condition, withDefaultTimeout(options));
+vi.waitUntil = (condition, options) => waitUntil(condition, withDefaultTimeout(options));
 
 type Options = number | { readonly timeout?: number; readonly interval?: number } | undefined;
 
-function patient(options: Options): { timeout: number; interval?: number } {
+function withDefaultTimeout(options: Options): { timeout: number; interval?: number } {
   if (typeof options === "number") return { timeout: options };
   return { timeout: TIMEOUT_MS, ...options };
 }

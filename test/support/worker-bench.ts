@@ -8,7 +8,7 @@ import { WorkerAgent, type LeaderChannel } from "../../src/worker/agent/worker-a
 import { logIndex, term } from "../../src/raft/index.js";
 import type { TaskAssignment } from "../../src/worker/attempts/attempt.js";
 import { Executor } from "../../src/worker/attempts/executor.js";
-import { type HandlerPlace, NOWHERE } from "../../src/worker/attempts/handler-place.js";
+import { type HandlerPlace, NULL_PLACE } from "../../src/worker/attempts/handler-place.js";
 import type { HandlerContext } from "../../src/worker/attempts/handler.js";
 import { runningTask, taskDefinition, turns } from "./queue-fixtures.js";
 import { registryOf, registryOfUser, threadPool } from "../worker/support.js";
@@ -19,7 +19,7 @@ type Kind = NonNullable<CommandBatch["commands"][number]["kind"]>;
 export class FakeChannel implements LeaderChannel {
   readonly keepalives: number[] = [];
   readonly sent: TaskReport[] = [];
-  keepalive(keepalive: WorkerKeepalive): void {
+  sendKeepalive(keepalive: WorkerKeepalive): void {
     this.keepalives.push(keepalive.sequence);
   }
   progress = (): void => undefined;
@@ -28,7 +28,7 @@ export class FakeChannel implements LeaderChannel {
   reports(reports: readonly TaskReport[]): void {
     this.sent.push(...reports);
   }
-  get told(): string[] {
+  get summaries(): string[] {
     return this.sent.map(({ taskId, outcome }) => {
       const text = outcome?.$case === "handedBack" ? ` ${outcome.value}` : "";
       return `${taskId} ${outcome?.$case ?? "nothing"}${text}`;
@@ -37,8 +37,8 @@ export class FakeChannel implements LeaderChannel {
 }
 
 /** @param options.host where the handlers run. Default: in this thread. */
-export function workerBench(
-  options: { readonly bornAtIndex?: number; readonly host?: HandlerPlace } = {},
+export function workerHarness(
+  options: { readonly startupIndex?: number; readonly host?: HandlerPlace } = {},
 ) {
   const machine = new QueueMachine();
   const clock = { ms: 10_000 };
@@ -63,12 +63,12 @@ export function workerBench(
     leaseMs: LEASE_MS,
     table: machine.table,
     definitions: machine.definitions,
-    bornAtIndex: options.bornAtIndex ?? 0,
+    startupIndex: options.startupIndex ?? 0,
     executor: (report, _, mayStart) =>
       new Executor({
         slots: 2,
         handlers: options.host ? registryOfUser([["process", { thread: false }]]) : localHandlers,
-        places: { thread: threadPool(), host: options.host ?? NOWHERE },
+        places: { thread: threadPool(), host: options.host ?? NULL_PLACE },
         report,
         mayStart,
       }),
@@ -78,7 +78,7 @@ export function workerBench(
       if (redis.down) throw new Error("down");
       return new Map([...redis.definitions].filter(([id]) => ids.includes(id)));
     },
-    lookForStall: () => {
+    checkForStall: () => {
       if (!stall.now) return;
       stall.now = false;
       agent.stalled();

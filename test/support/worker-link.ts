@@ -6,14 +6,17 @@ import { createServer, type IncomingMessage, type Server } from "node:http";
 import { connect, type Socket } from "node:net";
 
 /** "up" is towards the nodes, and "down" towards the worker. */
-const WAYS = ["up", "down"] as const;
-export type Way = (typeof WAYS)[number];
+const DIRECTIONS = ["up", "down"] as const;
+export type Direction = (typeof DIRECTIONS)[number];
 
 export class WorkerLink {
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
   /** Events held back by a cut, in order. Undefined if that direction is not cut. */
-  readonly #held: Record<Way, (() => void)[] | undefined> = { up: undefined, down: undefined };
+  readonly #held: Record<Direction, (() => void)[] | undefined> = {
+    up: undefined,
+    down: undefined,
+  };
   #isRejecting = false;
   /** A firewall: connections to any other address hang. Default: none. */
   allowedAddress: string | undefined;
@@ -21,10 +24,10 @@ export class WorkerLink {
   private constructor(server: Server) {
     this.#server = server;
     server.on("connect", (request: IncomingMessage, worker: Socket) => {
-      this.#keep(worker.setNoDelay());
+      this.#track(worker.setNoDelay());
       if (request.url !== (this.allowedAddress ?? request.url)) return;
       if (this.#isRejecting) worker.resetAndDestroy();
-      else this.#pass("up", () => this.#relay(request.url ?? "", worker));
+      else this.#deliver("up", () => this.#relay(request.url ?? "", worker));
     });
   }
 
@@ -39,12 +42,13 @@ export class WorkerLink {
   /** Environment variables that route a process's gRPC through this link. */
   get environment(): NodeJS.ProcessEnv {
     const address = this.#server.address();
-    if (address === null || typeof address === "string") throw new Error("the proxy is not listening");
+    if (address === null || typeof address === "string")
+      throw new Error("the proxy is not listening");
     return { grpc_proxy: `http://127.0.0.1:${address.port}`, no_grpc_proxy: "", no_proxy: "" };
   }
 
-  cut(ways: readonly Way[] = WAYS): void {
-    for (const way of ways) this.#held[way] ??= [];
+  cut(directions: readonly Direction[] = DIRECTIONS): void {
+    for (const direction of directions) this.#held[direction] ??= [];
   }
 
   /** Resets both sides of every connection. To the nodes, this looks like a crash of the worker. */
@@ -64,10 +68,10 @@ export class WorkerLink {
 
   heal(): void {
     this.#isRejecting = false;
-    for (const way of WAYS) {
-      const held = this.#held[way] ?? [];
-      this.#held[way] = undefined;
-      for (const act of held) act();
+    for (const direction of DIRECTIONS) {
+      const held = this.#held[direction] ?? [];
+      this.#held[direction] = undefined;
+      for (const action of held) action();
     }
   }
 
@@ -82,29 +86,29 @@ export class WorkerLink {
     if (worker.destroyed) return;
     const { hostname, port } = new URL(`http://${address}`);
     const node = connect(Number(port), hostname);
-    this.#keep(node.setNoDelay());
+    this.#track(node.setNoDelay());
     node.once("connect", () => {
-      this.#pass("down", () => worker.write("HTTP/1.1 200 Connection established\r\n\r\n"));
+      this.#deliver("down", () => worker.write("HTTP/1.1 200 Connection established\r\n\r\n"));
     });
     this.#forward("up", worker, node);
     this.#forward("down", node, worker);
   }
 
-  #forward(way: Way, from: Socket, to: Socket): void {
-    from.on("data", (chunk: Buffer) => this.#pass(way, () => to.write(chunk)));
-    from.on("end", () => this.#pass(way, () => to.end()));
-    from.on("close", () => this.#pass(way, () => to.end()));
+  #forward(direction: Direction, from: Socket, to: Socket): void {
+    from.on("data", (chunk: Buffer) => this.#deliver(direction, () => to.write(chunk)));
+    from.on("end", () => this.#deliver(direction, () => to.end()));
+    from.on("close", () => this.#deliver(direction, () => to.end()));
   }
 
-  #keep(socket: Socket): void {
+  #track(socket: Socket): void {
     this.#sockets.add(socket);
     socket.on("error", () => undefined);
     socket.on("close", () => this.#sockets.delete(socket));
   }
 
-  #pass(way: Way, act: () => void): void {
-    const held = this.#held[way];
-    if (held === undefined) act();
-    else held.push(act);
+  #deliver(direction: Direction, action: () => void): void {
+    const held = this.#held[direction];
+    if (held === undefined) action();
+    else held.push(action);
   }
 }

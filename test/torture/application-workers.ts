@@ -8,13 +8,13 @@ import type { Violation } from "./journal-check.js";
 /** Slots per worker. */
 const SLOTS = 30;
 
-interface Place {
+interface SupervisedWorker {
   readonly link: WorkerLink;
   process: ExternalWorkerProcess;
 }
 
 export class ApplicationWorkers {
-  readonly #places: Place[] = [];
+  readonly #workers: SupervisedWorker[] = [];
   #stopped = false;
   /** Processes that exited without being killed. */
   readonly violations: Violation[] = [];
@@ -30,13 +30,13 @@ export class ApplicationWorkers {
     onlyAddress?: string,
   ): Promise<ApplicationWorkers> {
     const workers = new ApplicationWorkers();
-    const { proofs } = mesh;
-    const own = (await mesh.http.workers()).map(({ address }) => address);
-    const nodes = onlyAddress === undefined ? own : [onlyAddress];
-    for (let at = 1; at <= count; at += 1) {
+    const { credentials } = mesh;
+    const nodeAddresses = (await mesh.http.workers()).map(({ address }) => address);
+    const nodes = onlyAddress === undefined ? nodeAddresses : [onlyAddress];
+    for (let workerAt = 1; workerAt <= count; workerAt += 1) {
       const link = await WorkerLink.start();
       link.allowedAddress = onlyAddress;
-      const name = `app${at}`;
+      const name = `app${workerAt}`;
       const env = link.environment;
       workers.#run(link, {
         name,
@@ -44,55 +44,55 @@ export class ApplicationWorkers {
         types: ["hold"],
         concurrency: SLOTS,
         journal,
-        proofs,
+        proofs: credentials,
         env,
       });
     }
-    await Promise.all(workers.#places.map((place) => place.process.attached()));
+    await Promise.all(workers.#workers.map((worker) => worker.process.attached()));
     return workers;
   }
 
   get count(): number {
-    return this.#places.length;
+    return this.#workers.length;
   }
 
-  pid(at: number): number {
-    return this.#at(at).process.pid;
+  pid(workerAt: number): number {
+    return this.#workerAt(workerAt).process.pid;
   }
 
-  link(at: number): WorkerLink {
-    return this.#at(at).link;
+  link(workerAt: number): WorkerLink {
+    return this.#workerAt(workerAt).link;
   }
 
   async close(): Promise<void> {
     this.#stopped = true;
     await Promise.all(
-      this.#places.map(async ({ link, process }) => {
+      this.#workers.map(async ({ link, process }) => {
         await process.close();
         link.close();
       }),
     );
   }
 
-  #at(at: number): Place {
-    const place = this.#places[at];
-    if (place === undefined) throw new Error(`there is no worker ${at}`);
-    return place;
+  #workerAt(workerAt: number): SupervisedWorker {
+    const worker = this.#workers[workerAt];
+    if (worker === undefined) throw new Error(`there is no worker ${workerAt}`);
+    return worker;
   }
 
   #run(link: WorkerLink, options: ExternalWorkerOptions): void {
-    const place = { link, process: ExternalWorkerProcess.launch(options) };
-    this.#places.push(place);
-    const startAgain = async (): Promise<void> => {
-      const { code, stderr } = await place.process.ended;
+    const worker = { link, process: ExternalWorkerProcess.launch(options) };
+    this.#workers.push(worker);
+    const restartOnExit = async (): Promise<void> => {
+      const { code, stderr } = await worker.process.ended;
       if (this.#stopped) return;
       // The code is null if a signal killed it.
       if (code !== null) {
-        this.violations.push({ id: options.name, what: `ended with ${code}: ${stderr}` });
+        this.violations.push({ id: options.name, message: `ended with ${code}: ${stderr}` });
       }
-      place.process = ExternalWorkerProcess.launch(options);
-      await startAgain();
+      worker.process = ExternalWorkerProcess.launch(options);
+      await restartOnExit();
     };
-    void startAgain();
+    void restartOnExit();
   }
 }

@@ -5,14 +5,14 @@ import { GATEWAY_PEER, REDIS_PEER } from "../../src/rpc/links/link-rule.js";
 import type { Prng } from "../simulation/prng.js";
 import type { MeshProcess } from "../support/mesh-process.js";
 import { waitFor } from "../support/wait-for.js";
-import type { Way } from "../support/worker-link.js";
+import type { Direction } from "../support/worker-link.js";
 import type { ApplicationWorkers } from "./application-workers.js";
-import type { Frozen } from "./journal-check.js";
+import type { Freeze } from "./journal-check.js";
 import { MACHINE_FAULTS, type MachineFaults } from "./machine-faults.js";
 import {
   FREEZE_MS,
   GROUP_FAULTS,
-  pauseWithin,
+  sleepWithin,
   REDIS_FAULTS,
   type TorturedRedis,
 } from "./redis-faults.js";
@@ -47,7 +47,7 @@ const CUT_MS = { min: 500, max: 5_000 };
 /** From shorter than a worker may take to reconnect, to well after the leader declares it dead. */
 const LOCK_OUT_MS = { min: 100, max: 3_000 };
 /** The possible directions of a cut between a worker and the nodes. */
-const CUT_WAYS: readonly (readonly Way[])[] = [["up", "down"], ["up"], ["down"]];
+const CUT_DIRECTIONS: readonly (readonly Direction[])[] = [["up", "down"], ["up"], ["down"]];
 
 /** No fault outlasts the default lease, so odd seeds use one that expires during freezes and cuts. */
 export function leaseSettingOf(seed: number): { readonly leaseMs?: number } {
@@ -55,8 +55,8 @@ export function leaseSettingOf(seed: number): { readonly leaseMs?: number } {
 }
 
 /** Thrown if the mesh rejects a fault, because the run would then prove nothing. */
-export class FaultRefused extends Error {
-  override readonly name = "FaultRefused";
+export class FaultRejected extends Error {
+  override readonly name = "FaultRejected";
 }
 
 export class FaultInjection {
@@ -65,7 +65,7 @@ export class FaultInjection {
   readonly #redis: TorturedRedis;
   readonly #machine: MachineFaults;
   readonly #random: Prng;
-  readonly frozen: Frozen[] = [];
+  readonly frozen: Freeze[] = [];
   readonly done: Record<string, number> = {};
   /** Whether Redis may have lost data, such as task outcomes that only it held. */
   redisLost = false;
@@ -89,54 +89,54 @@ export class FaultInjection {
     this.done[fault] = (this.done[fault] ?? 0) + 1;
     switch (fault) {
       case "kill-node":
-        return this.#kill(this.#mesh.nodePid(this.#someNode()));
+        return this.#kill(this.#mesh.nodePid(this.#randomNode()));
       case "kill-leader":
         return this.#kill(this.#mesh.nodePid(await this.#mesh.leaderId()));
       case "freeze-node":
-        return this.#freeze(this.#mesh.nodePid(this.#someNode()));
+        return this.#freeze(this.#mesh.nodePid(this.#randomNode()));
       case "freeze-leader":
         return this.#freeze(this.#mesh.nodePid(await this.#mesh.leaderId()));
       case "kill-gateway":
         return this.#kill(this.#mesh.gatewayPid());
       case "cut-link": {
-        const own = this.#someNode();
-        const others = this.#mesh.nodeIds.filter((other) => other !== own);
-        return this.#cut([[own, others[this.#random.below(others.length)] ?? own]]);
+        const node = this.#randomNode();
+        const others = this.#mesh.nodeIds.filter((other) => other !== node);
+        return this.#cut([[node, others[this.#random.below(others.length)] ?? node]]);
       }
       case "isolate-node": {
-        const own = this.#someNode();
-        const others = this.#mesh.nodeIds.filter((other) => other !== own);
-        return this.#cut(others.map((other) => [own, other]));
+        const node = this.#randomNode();
+        const others = this.#mesh.nodeIds.filter((other) => other !== node);
+        return this.#cut(others.map((other) => [node, other]));
       }
       case "partition":
         return this.#partition(await this.#mesh.leaderId());
       case "cut-redis":
-        return this.#cut([[this.#someNode(), REDIS_PEER]]);
+        return this.#cut([[this.#randomNode(), REDIS_PEER]]);
       case "kill-worker":
-        return this.#kill(this.#workers.pid(this.#someWorker()));
+        return this.#kill(this.#workers.pid(this.#randomWorker()));
       case "freeze-worker":
-        return this.#freeze(this.#workers.pid(this.#someWorker()));
+        return this.#freeze(this.#workers.pid(this.#randomWorker()));
       case "cut-worker":
-        return this.#cutWorker(this.#someWorker());
+        return this.#cutWorker(this.#randomWorker());
       case "reset-worker":
-        this.#workers.link(this.#someWorker()).reset();
+        this.#workers.link(this.#randomWorker()).reset();
         return;
       case "lock-out-worker":
-        return this.#lockOutWorker(this.#someWorker());
+        return this.#lockOutWorker(this.#randomWorker());
       case "set-clock":
       case "second-process":
-        return this.#machine.injectFault(fault, this.#mesh, this.#someNode(), this.#random);
+        return this.#machine.injectFault(fault, this.#mesh, this.#randomNode(), this.#random);
       default:
-        this.redisLost ||= this.#redis.mayLose(fault);
+        this.redisLost ||= this.#redis.mayLoseData(fault);
         return this.#redis.injectFault(fault);
     }
   }
 
-  #someNode(): string {
+  #randomNode(): string {
     return this.#mesh.nodeIds[this.#random.below(this.#mesh.nodeIds.length)] ?? "";
   }
 
-  #someWorker(): number {
+  #randomWorker(): number {
     return this.#random.below(this.#workers.count);
   }
 
@@ -148,7 +148,7 @@ export class FaultInjection {
   async #freeze(pid: number): Promise<void> {
     const fromNs = process.hrtime.bigint();
     process.kill(pid, "SIGSTOP");
-    await pauseWithin(this.#random, FREEZE_MS);
+    await sleepWithin(this.#random, FREEZE_MS);
     try {
       process.kill(pid, "SIGCONT");
     } catch {
@@ -164,9 +164,9 @@ export class FaultInjection {
   #partition(leader: string): Promise<void> {
     const others = this.#mesh.nodeIds.filter((id) => id !== leader);
     const pairs = others.map((other) => [leader, other] as const);
-    const far = this.#random.chance(0.5) ? others : [leader];
-    const ofGateway = far.map((id) => [GATEWAY_PEER, id] as const);
-    return this.#cut([...pairs, ...ofGateway], this.#random.chance(0.7));
+    const farSide = this.#random.chance(0.5) ? others : [leader];
+    const gatewayPairs = farSide.map((id) => [GATEWAY_PEER, id] as const);
+    return this.#cut([...pairs, ...gatewayPairs], this.#random.chance(0.7));
   }
 
   /** @param both if false, cuts only the direction from the first of each pair to the second */
@@ -179,15 +179,15 @@ export class FaultInjection {
 
   async #cutWorker(at: number): Promise<void> {
     const link = this.#workers.link(at);
-    link.cut(this.#random.pick(CUT_WAYS));
-    await pauseWithin(this.#random, CUT_MS);
+    link.cut(this.#random.pick(CUT_DIRECTIONS));
+    await sleepWithin(this.#random, CUT_MS);
     link.heal();
   }
 
   async #lockOutWorker(at: number): Promise<void> {
     const link = this.#workers.link(at);
     link.lockOut();
-    await pauseWithin(this.#random, LOCK_OUT_MS);
+    await sleepWithin(this.#random, LOCK_OUT_MS);
     link.heal();
   }
 
@@ -197,10 +197,10 @@ export class FaultInjection {
   async #impair(rule: Readonly<Record<string, unknown>>): Promise<void> {
     const call = () => this.#mesh.http.call("PUT", "/chaos/links", rule);
     const { status, body } = await waitFor("a gateway responds to the link rule", async () => {
-      const answer = await call();
-      return answer.status !== 503 && answer;
+      const response = await call();
+      return response.status !== 503 && response;
     });
     if (status === 200) return;
-    throw new FaultRefused(`PUT /chaos/links: ${status} ${JSON.stringify(body)}`);
+    throw new FaultRejected(`PUT /chaos/links: ${status} ${JSON.stringify(body)}`);
   }
 }

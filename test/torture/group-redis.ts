@@ -4,24 +4,24 @@ import { configSchema } from "../../src/platform/config/schema.js";
 import type { Prng } from "../simulation/prng.js";
 import type { RedisGroup } from "../support/redis-group.js";
 import type { RedisServer } from "../support/redis-server.js";
-import { standingOf } from "../support/redis-standing.js";
+import { replicationStateOf } from "../support/redis-standing.js";
 import { waitFor } from "../support/wait-for.js";
 import {
   type Failovers,
   flush,
   FREEZE_MS,
-  pauseWithin,
+  sleepWithin,
   type RedisFault,
   type TorturedRedis,
 } from "./redis-faults.js";
 
 /** Probability that the replica is disconnected before a failover, and for how long. */
-const LAG_CHANCE = 0.75;
+const LAG_PROBABILITY = 0.75;
 const LAG_MS = { min: 50, max: 2_000 };
 /** How long a server stays down. After about a second, the replica takes over. */
 const DOWN_MS = { min: 0, max: 1_500 };
 /** How long the old primary stays unavailable after a failover. */
-const AWAY_MS = { min: 0, max: 2_000 };
+const UNAVAILABLE_MS = { min: 0, max: 2_000 };
 
 /** The mesh name, which is part of the keys. */
 const MESH = configSchema.parse({}).mesh;
@@ -30,8 +30,8 @@ export class GroupRedis implements TorturedRedis {
   readonly #group: RedisGroup;
   readonly #random: Prng;
   #compared = 0;
-  #lacking = 0;
-  #mostLacking = 0;
+  #lagging = 0;
+  #maxLag = 0;
 
   constructor(group: RedisGroup, random: Prng) {
     this.#group = group;
@@ -40,46 +40,51 @@ export class GroupRedis implements TorturedRedis {
 
   async injectFault(fault: RedisFault): Promise<void> {
     // A failover needs a replica that is connected to the primary.
-    await this.#group.whole();
+    await this.#group.waitUntilHealthy();
     const primary = await this.#group.primary();
     switch (fault) {
       case "kill-redis":
         await primary.kill();
-        await pauseWithin(this.#random, DOWN_MS);
+        await sleepWithin(this.#random, DOWN_MS);
         return primary.restart();
       case "freeze-redis":
         primary.freeze();
-        await pauseWithin(this.#random, FREEZE_MS);
+        await sleepWithin(this.#random, FREEZE_MS);
         primary.thaw();
         return;
       case "flush-redis":
         return flush(primary.url);
       case "wipe-redis":
         await primary.kill();
-        await pauseWithin(this.#random, DOWN_MS);
-        return primary.loseAll();
+        await sleepWithin(this.#random, DOWN_MS);
+        return primary.failAll();
       case "fail-over-redis":
         return this.#failOver(primary);
       case "promote-replica":
         await this.#group.promote();
-        return this.#group.promoted(this.#group.otherThan(primary));
+        return this.#group.waitForPromotion(this.#group.otherThan(primary));
       case "stale-primary":
-        return this.#leaveBehind(primary);
+        return this.#makeStalePrimary(primary);
     }
   }
 
   /** Even a freeze can cause a failover and lose data. */
-  mayLose(): boolean {
+  mayLoseData(): boolean {
     return true;
   }
 
-  whole(): Promise<void> {
-    return this.#group.whole();
+  waitUntilHealthy(): Promise<void> {
+    return this.#group.waitUntilHealthy();
   }
 
   async failovers(): Promise<Failovers> {
-    const [compared, lacking, mostLacking] = [this.#compared, this.#lacking, this.#mostLacking];
-    return { promotions: await this.#group.promotions(), compared, lacking, mostLacking };
+    const [compared, lagging, maxLag] = [this.#compared, this.#lagging, this.#maxLag];
+    return {
+      promotions: await this.#group.promotions(),
+      compared,
+      lacking: lagging,
+      mostLacking: maxLag,
+    };
   }
 
   async #failOver(primary: RedisServer): Promise<void> {
@@ -87,12 +92,12 @@ export class GroupRedis implements TorturedRedis {
     let appliedIndex = 0;
     await this.#withReplicaBehind(replica, async () => {
       // A lower bound, because it may apply more before it is killed.
-      ({ appliedIndex } = await standingOf(primary, MESH));
+      ({ appliedIndex } = await replicationStateOf(primary, MESH));
       await primary.kill();
     });
-    await this.#compare(appliedIndex, replica);
-    await this.#group.promoted(replica);
-    await pauseWithin(this.#random, AWAY_MS);
+    await this.#measureLag(appliedIndex, replica);
+    await this.#group.waitForPromotion(replica);
+    await sleepWithin(this.#random, UNAVAILABLE_MS);
     await primary.restart();
   }
 
@@ -100,25 +105,28 @@ export class GroupRedis implements TorturedRedis {
    * Freezes the primary through a failover. It then processes its buffered commands, still acting as the
    * primary.
    */
-  async #leaveBehind(primary: RedisServer): Promise<void> {
+  async #makeStalePrimary(primary: RedisServer): Promise<void> {
     const replica = this.#group.otherThan(primary);
     await this.#withReplicaBehind(replica, () => primary.freeze());
     try {
-      await this.#group.promoted(replica);
-      await pauseWithin(this.#random, AWAY_MS);
+      await this.#group.waitForPromotion(replica);
+      await sleepWithin(this.#random, UNAVAILABLE_MS);
     } finally {
       primary.thaw();
     }
   }
 
-  /** Calls `end` to take the primary down, usually after the replica has missed its latest writes. */
-  async #withReplicaBehind(replica: RedisServer, end: () => Promise<void> | void): Promise<void> {
+  /** Calls `takeDown` to take the primary down, usually after the replica has missed its latest writes. */
+  async #withReplicaBehind(
+    replica: RedisServer,
+    takeDown: () => Promise<void> | void,
+  ): Promise<void> {
     try {
-      if (this.#random.chance(LAG_CHANCE)) {
+      if (this.#random.chance(LAG_PROBABILITY)) {
         await this.#group.detachReplica();
-        await pauseWithin(this.#random, LAG_MS);
+        await sleepWithin(this.#random, LAG_MS);
       }
-      await end();
+      await takeDown();
     } finally {
       replica.thaw();
     }
@@ -128,15 +136,15 @@ export class GroupRedis implements TorturedRedis {
    * Records how far the replica lagged. It can be measured only before promotion, after which it is written to
    * again.
    */
-  async #compare(appliedIndex: number, replica: RedisServer): Promise<void> {
+  async #measureLag(appliedIndex: number, replica: RedisServer): Promise<void> {
     const found = await waitFor("the replica has lost its link to the primary", async () => {
-      const standing = await standingOf(replica, MESH);
-      return standing.link !== "connected" && standing;
+      const state = await replicationStateOf(replica, MESH);
+      return state.link !== "connected" && state;
     });
     if (found.role === "master") return;
     this.#compared += 1;
     if (found.appliedIndex >= appliedIndex) return;
-    this.#lacking += 1;
-    this.#mostLacking = Math.max(this.#mostLacking, appliedIndex - found.appliedIndex);
+    this.#lagging += 1;
+    this.#maxLag = Math.max(this.#maxLag, appliedIndex - found.appliedIndex);
   }
 }

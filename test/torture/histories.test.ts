@@ -2,7 +2,7 @@
 // Each run uses a new seed. `npm run torture -- --histories` runs the long version.
 import { expect, test } from "vitest";
 import { WORKER_FAULTS } from "./faults.js";
-import { histories } from "./histories.js";
+import { runHistoryCheck } from "./histories.js";
 
 const SECONDS = 8;
 
@@ -11,12 +11,12 @@ test("client histories are linearizable under faults of external workers", async
   const faults = [...WORKER_FAULTS, "kill-leader"] as const;
   const durationMs = SECONDS * 1_000;
 
-  const report = await histories({
+  const report = await runHistoryCheck({
     ...{ seed, durationMs, nodes: 3, clients: 8, faults },
-    say: () => undefined,
+    log: () => undefined,
   });
 
-  const again = `--histories --seed ${seed} --minutes ${(SECONDS / 60).toFixed(2)} --faults ${faults.join()}`;
-  expect(report.violations, `npm run torture -- ${again}`).toEqual([]);
+  const replayFlags = `--histories --seed ${seed} --minutes ${(SECONDS / 60).toFixed(2)} --faults ${faults.join()}`;
+  expect(report.violations, `npm run torture -- ${replayFlags}`).toEqual([]);
   expect(report.tasks).toBeGreaterThan(0);
 }, 240_000);

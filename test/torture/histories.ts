@@ -9,16 +9,16 @@ import { Journal, journalHandlers } from "../support/journal.js";
 import { ApplicationWorkers } from "./application-workers.js";
 import {
   type Fault,
-  FaultRefused,
+  FaultRejected,
   FaultInjection,
   leaseSettingOf,
   WORKER_FAULTS,
 } from "./faults.js";
-import { type Life, LifeClients } from "./life-clients.js";
+import { type TaskHistory, HistoryClients } from "./life-clients.js";
 import { MACHINE_FAULTS, MachineFaults } from "./machine-faults.js";
-import { OwnRedis } from "./own-redis.js";
-import { impossibleIn } from "./task-life.js";
-import { workedOff } from "./worked-off.js";
+import { SingleRedis } from "./own-redis.js";
+import { findViolation } from "./task-life.js";
+import { waitForBacklog } from "./worked-off.js";
 
 /** Faults that lose no data that only Redis holds. */
 export const HISTORY_FAULTS = [
@@ -46,7 +46,7 @@ export interface HistoriesOptions {
   /** Whether to use TLS and tokens. Default false. */
   readonly secured?: boolean;
   readonly faults: readonly Fault[];
-  readonly say: (line: string) => void;
+  readonly log: (line: string) => void;
 }
 
 export interface HistoriesReport {
@@ -58,8 +58,8 @@ export interface HistoriesReport {
 }
 
 /** Runs one mesh for the given duration and reports its violations. */
-export async function histories(options: HistoriesOptions): Promise<HistoriesReport> {
-  const { seed, durationMs, nodes, clients, secured = false, faults, say } = options;
+export async function runHistoryCheck(options: HistoriesOptions): Promise<HistoriesReport> {
+  const { seed, durationMs, nodes, clients, secured = false, faults, log } = options;
   const random = new Prng(seed);
   const raft = random.chance(0.5) ? COMPACTING : {};
   const journal = new Journal();
@@ -78,38 +78,44 @@ export async function histories(options: HistoriesOptions): Promise<HistoriesRep
   let workers: ApplicationWorkers | undefined;
   try {
     workers = await ApplicationWorkers.start(WORKERS, mesh, journal);
-    const chance = random.fork("faults");
-    const played = new LifeClients(mesh.http, random.fork("clients"));
+    const faultRandom = random.fork("faults");
+    const historyClients = new HistoryClients(mesh.http, random.fork("clients"));
     const faultInjection = new FaultInjection(
       mesh,
       workers,
-      new OwnRedis(mesh, chance),
+      new SingleRedis(mesh, faultRandom),
       machine,
-      chance,
+      faultRandom,
     );
-    played.start(clients);
+    historyClients.start(clients);
     const endsAtMs = performance.now() + durationMs;
     while (performance.now() < endsAtMs) {
-      await pause(chance.below(MAX_PAUSE_MS));
-      const fault = chance.pick(faults) ?? "kill-node";
-      say(`${played.lives.length} tasks, ${played.calls} calls: ${fault}`);
+      await pause(faultRandom.below(MAX_PAUSE_MS));
+      const fault = faultRandom.pick(faults) ?? "kill-node";
+      log(`${historyClients.histories.length} tasks, ${historyClients.calls} calls: ${fault}`);
       await faultInjection.injectFault(fault).catch((error: unknown) => {
-        if (error instanceof FaultRefused) throw error;
-        say(`${fault}: ${String(error)}`);
+        if (error instanceof FaultRejected) throw error;
+        log(`${fault}: ${String(error)}`);
       });
     }
-    await played.stop();
-    await workedOff(mesh.http, say);
-    await played.lookAtAll();
+    await historyClients.stop();
+    await waitForBacklog(mesh.http, log);
+    await historyClients.readAll();
     const { contradictions } = await mesh.http.expectOk<{
       readonly contradictions: readonly { readonly taskId: string | null; readonly text: string }[];
     }>("POST", "/cluster/verify");
-    const told = contradictions.map(({ taskId, text }) => `verify: ${taskId ?? "log"} ${text}`);
-    const ended = workers.violations.map(({ id, what }) => `worker ${id} ${what}`);
-    const violations = [...played.lives.flatMap(violationOf), ...told, ...ended];
+    const verifyFindings = contradictions.map(
+      ({ taskId, text }) => `verify: ${taskId ?? "log"} ${text}`,
+    );
+    const workerExits = workers.violations.map(({ id, message }) => `worker ${id} ${message}`);
+    const violations = [
+      ...historyClients.histories.flatMap(violationOf),
+      ...verifyFindings,
+      ...workerExits,
+    ];
     return {
-      tasks: played.lives.length,
-      calls: played.calls,
+      tasks: historyClients.histories.length,
+      calls: historyClients.calls,
       faults: faultInjection.done,
       violations,
     };
@@ -121,16 +127,16 @@ export async function histories(options: HistoriesOptions): Promise<HistoriesRep
   }
 }
 
-function violationOf(life: Life): string[] {
-  const stuckAt = impossibleIn(life.operations, life.endsAs);
-  if (stuckAt === undefined && life.contradictions.length === 0) return [];
-  const startMs = Math.min(...life.operations.map((one) => one.startMs));
-  const lines = life.operations.map((one) => {
+function violationOf(history: TaskHistory): string[] {
+  const stuckAt = findViolation(history.operations, history.finalStatus);
+  if (stuckAt === undefined && history.contradictions.length === 0) return [];
+  const startMs = Math.min(...history.operations.map((one) => one.startMs));
+  const lines = history.operations.map((one) => {
     const times = [one.startMs, one.endMs].map((ms) => (ms - startMs).toFixed(0).padStart(6));
     const states = one.outcome.kind === "seen" ? ` ${one.outcome.states.join("|")}` : "";
     const mark = one === stuckAt ? "   <- cannot be linearized" : "";
     return `  ${times.join(" to ")} ms  ${one.call} ${one.outcome.kind}${states}${mark}`;
   });
-  const head = `task ${life.id ?? "?"}, which ends as ${life.endsAs}`;
-  return [[head, ...lines, ...life.contradictions.map((text) => `  ${text}`)].join("\n")];
+  const head = `task ${history.id ?? "?"}, which ends as ${history.finalStatus}`;
+  return [[head, ...lines, ...history.contradictions.map((text) => `  ${text}`)].join("\n")];
 }

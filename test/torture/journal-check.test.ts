@@ -1,7 +1,7 @@
 // Tests that the torture test's journal check detects violations.
 import { describe, expect, test } from "vitest";
 import type { JournalLine } from "../support/journal.js";
-import { type Frozen, Journaled } from "./journal-check.js";
+import { type Freeze, JournalChecker } from "./journal-check.js";
 
 const line = (event: JournalLine["event"], fence: number, atNs: number, pid = fence) => ({
   event,
@@ -14,8 +14,8 @@ const line = (event: JournalLine["event"], fence: number, atNs: number, pid = fe
 });
 const overlaps = (
   lines: readonly JournalLine[],
-  frozen: readonly Frozen[] = [],
-): readonly string[] => new Journaled(lines).overlaps(frozen).map(({ what }) => what);
+  frozen: readonly Freeze[] = [],
+): readonly string[] => new JournalChecker(lines).overlaps(frozen).map(({ message }) => message);
 
 describe("two runs of a task", () => {
   test("may follow one another", () => {
@@ -61,7 +61,9 @@ describe("two runs of a task", () => {
 test("a run after the one that completed the task is reported", () => {
   const lines = [line("started", 1, 10), line("ended", 1, 20), line("started", 2, 30)];
   const after = (status: string, fence: number) =>
-    new Journaled(lines).afterTheEnd(new Map([["a", { status, fence }]])).map(({ what }) => what);
+    new JournalChecker(lines)
+      .runsAfterCompletion(new Map([["a", { status, fence }]]))
+      .map(({ message }) => message);
 
   expect(after("completed", 1)).toEqual(["run 2 began, and run 1 had completed it"]);
   expect(after("completed", 2)).toEqual([]);

@@ -14,7 +14,7 @@ interface Run {
 }
 
 /** A time during which a process was frozen. */
-export interface Frozen {
+export interface Freeze {
   readonly pid: number;
   readonly fromNs: bigint;
   readonly toNs: bigint;
@@ -23,20 +23,20 @@ export interface Frozen {
 /** A guarantee that was violated for a task. */
 export interface Violation {
   readonly id: string;
-  readonly what: string;
+  readonly message: string;
 }
 
-export class Journaled {
+export class JournalChecker {
   readonly #lines: readonly JournalLine[];
   readonly #runs = new Map<string, Run[]>();
 
   constructor(lines: readonly JournalLine[]) {
     this.#lines = lines;
-    for (const line of lines) this.#take(line);
+    for (const line of lines) this.#record(line);
   }
 
   /** Formats a task's events in time order, with milliseconds since the first. */
-  story(id: string): string[] {
+  timeline(id: string): string[] {
     const lines = this.#lines.filter((line) => line.id === id && line.event !== "running");
     lines.sort((a, b) => Number(BigInt(a.atNs) - BigInt(b.atNs)));
     const firstNs = BigInt(lines[0]?.atNs ?? 0);
@@ -47,8 +47,8 @@ export class Journaled {
   }
 
   /** Whether any run of the task finished. */
-  hasEnded(id: string): boolean {
-    return this.#runs.get(id)?.some(({ ended }) => ended) ?? false;
+  hasFinished(id: string): boolean {
+    return this.#runs.get(id)?.some(({ ended: isFinished }) => isFinished) ?? false;
   }
 
   /**
@@ -56,7 +56,7 @@ export class Journaled {
    *
    * @param records each task's status, and the fence of the assignment that completed it
    */
-  afterTheEnd(
+  runsAfterCompletion(
     records: ReadonlyMap<string, { readonly status: string; readonly fence: number | null }>,
   ): Violation[] {
     return [...this.#runs].flatMap(([id, runs]) => {
@@ -65,7 +65,7 @@ export class Journaled {
       const late = runs.filter((run) => run.fence > fence);
       return late.map((run) => ({
         id,
-        what: `run ${run.fence} began, and run ${fence} had completed it`,
+        message: `run ${run.fence} began, and run ${fence} had completed it`,
       }));
     });
   }
@@ -74,7 +74,7 @@ export class Journaled {
    * Returns the tasks that two handlers ran at the same time. A frozen process is aborted only when it resumes.
    * It does nothing until then, so it does not count as an owner.
    */
-  overlaps(frozen: readonly Frozen[]): Violation[] {
+  overlaps(frozen: readonly Freeze[]): Violation[] {
     const found: Violation[] = [];
     for (const [id, runs] of this.#runs) {
       const inOrder = [...runs].sort((a, b) => a.fence - b.fence);
@@ -94,17 +94,17 @@ export class Journaled {
             next.startedNs <= toNs,
         );
         if (wasFrozen) return;
-        const lateMs = Number(stoppedNs - next.startedNs) / 1e6;
+        const overlapMs = Number(stoppedNs - next.startedNs) / 1e6;
         found.push({
           id,
-          what: `run ${run.fence} stopped ${lateMs} ms after run ${next.fence} began`,
+          message: `run ${run.fence} stopped ${overlapMs} ms after run ${next.fence} began`,
         });
       });
     }
     return found;
   }
 
-  #take({ event, id, fence, pid, atNs }: JournalLine): void {
+  #record({ event, id, fence, pid, atNs }: JournalLine): void {
     const runs = this.#runs.get(id) ?? [];
     this.#runs.set(id, runs);
     const run = runs.find((one) => one.fence === fence);

@@ -1,37 +1,37 @@
 // Clients that submit, read, cancel and retry a few shared tasks, and record each call's times and outcome.
 import { setTimeout as pause } from "node:timers/promises";
 import type { Prng } from "../simulation/prng.js";
-import type { Answer, MeshHttp, ProblemView, TaskView } from "../support/mesh-http.js";
-import type { LifeCall, LifeOperation, LifeOutcome, LifeState } from "./task-life.js";
+import type { HttpResponse, MeshHttp, ProblemView, TaskView } from "../support/mesh-http.js";
+import type { TaskCall, TaskOperation, CallOutcome, TaskState } from "./task-life.js";
 
 /** Number of tasks in use at a time. A new task replaces the oldest. */
 const MAX_SHARED = 8;
 const MAX_RUN_MS = 400;
 const MAX_PAUSE_MS = 60;
 /** Error codes that guarantee that a call had no effect. */
-const NOT_DONE: readonly string[] = ["no_leader", "no_node"];
+const NO_EFFECT_CODES: readonly string[] = ["no_leader", "no_node"];
 
 /** The history of one task, identified by its idempotency key. */
-export interface Life {
+export interface TaskHistory {
   readonly key: string;
-  readonly endsAs: "completed" | "dead";
+  readonly finalStatus: "completed" | "dead";
   id: string | undefined;
-  readonly operations: LifeOperation[];
+  readonly operations: TaskOperation[];
   /** Calls whose outcome changed when they were repeated with the same key. */
   readonly contradictions: string[];
 }
 
-type Reply = Answer<
+type Reply = HttpResponse<
   Partial<TaskView> & Partial<ProblemView> & { readonly ids?: readonly string[] }
 >;
 
-const ANY: readonly LifeState[] = ["live", "completed", "dead", "cancelled"];
+const ANY_STATE: readonly TaskState[] = ["live", "completed", "dead", "cancelled"];
 
-export class LifeClients {
+export class HistoryClients {
   readonly #http: MeshHttp;
   readonly #random: Prng;
-  readonly lives: Life[] = [];
-  #shared: Life[] = [];
+  readonly histories: TaskHistory[] = [];
+  #shared: TaskHistory[] = [];
   #stopped = false;
   #calls = 0;
   readonly #running: Promise<void>[] = [];
@@ -56,106 +56,114 @@ export class LifeClients {
   }
 
   /** Reads every task once more after the mesh has recovered. */
-  async lookAtAll(): Promise<void> {
-    for (const life of this.lives) await this.#read(life);
+  async readAll(): Promise<void> {
+    for (const history of this.histories) await this.#read(history);
   }
 
   async #run(): Promise<void> {
     while (!this.#stopped) {
-      const life = this.#shared[this.#random.below(Math.max(1, this.#shared.length))];
+      const history = this.#shared[this.#random.below(Math.max(1, this.#shared.length))];
       const choice = this.#random.below(100);
-      if (life === undefined || choice < 12) await this.#submitNew();
-      else if (choice < 20 || life.id === undefined) await this.#submit(life);
-      else await this.#act(life, life.id, choice);
+      if (history === undefined || choice < 12) await this.#submitNew();
+      else if (choice < 20 || history.id === undefined) await this.#submit(history);
+      else await this.#act(history, history.id, choice);
       await pause(this.#random.below(MAX_PAUSE_MS));
     }
   }
 
-  #act(life: Life, id: string, choice: number): Promise<void> {
-    if (choice < 50) return this.#read(life);
-    if (choice < 68) return this.#change(life, "cancel", "DELETE", `/tasks/${id}`);
-    if (choice < 90) return this.#change(life, "retry", "POST", `/tasks/${id}/retry`);
+  #act(history: TaskHistory, id: string, choice: number): Promise<void> {
+    if (choice < 50) return this.#read(history);
+    if (choice < 68) return this.#change(history, "cancel", "DELETE", `/tasks/${id}`);
+    if (choice < 90) return this.#change(history, "retry", "POST", `/tasks/${id}/retry`);
     const ids = { ids: [id] };
-    if (choice < 96) return this.#change(life, "retry-dead", "POST", "/dead-letters/retry", ids);
-    return this.#change(life, "drop-dead", "DELETE", "/dead-letters", ids);
+    if (choice < 96) return this.#change(history, "retry-dead", "POST", "/dead-letters/retry", ids);
+    return this.#change(history, "drop-dead", "DELETE", "/dead-letters", ids);
   }
 
   async #submitNew(): Promise<void> {
-    const endsAs = this.#random.chance(0.5) ? "completed" : "dead";
-    const key = `life-${this.lives.length}-${this.#random.below(2 ** 31)}`;
-    const life: Life = { key, endsAs, id: undefined, operations: [], contradictions: [] };
-    this.lives.push(life);
-    this.#shared = [...this.#shared.slice(1 - MAX_SHARED), life];
-    await this.#submit(life);
+    const finalStatus = this.#random.chance(0.5) ? "completed" : "dead";
+    const key = `life-${this.histories.length}-${this.#random.below(2 ** 31)}`;
+    const history: TaskHistory = {
+      key,
+      finalStatus,
+      id: undefined,
+      operations: [],
+      contradictions: [],
+    };
+    this.histories.push(history);
+    this.#shared = [...this.#shared.slice(1 - MAX_SHARED), history];
+    await this.#submit(history);
   }
 
-  async #submit(life: Life): Promise<void> {
-    const ms = Number.parseInt(life.key.split("-")[2] ?? "0", 10) % MAX_RUN_MS;
+  async #submit(history: TaskHistory): Promise<void> {
+    const ms = Number.parseInt(history.key.split("-")[2] ?? "0", 10) % MAX_RUN_MS;
     const task =
-      life.endsAs === "completed"
+      history.finalStatus === "completed"
         ? { type: "hold", data: { ms } }
         : { type: "hold", data: { ms: 0, failures: 1_000 }, maxAttempts: 1 };
-    await this.#call(life, "submit", "POST", "/tasks", task, life.key);
+    await this.#call(history, "submit", "POST", "/tasks", task, history.key);
   }
 
-  async #read(life: Life): Promise<void> {
-    if (life.id === undefined) return;
-    await this.#call(life, "read", "GET", `/tasks/${life.id}?consistency=linearizable`);
+  async #read(history: TaskHistory): Promise<void> {
+    if (history.id === undefined) return;
+    await this.#call(history, "read", "GET", `/tasks/${history.id}?consistency=linearizable`);
   }
 
   /** Some calls have an idempotency key, and some of those are repeated, as if the response had been lost. */
   async #change(
-    life: Life,
-    call: LifeCall,
+    history: TaskHistory,
+    call: TaskCall,
     method: string,
     path: string,
     body?: unknown,
   ): Promise<void> {
     const key = this.#random.chance(0.5) ? `change-${this.#random.below(2 ** 31)}` : undefined;
-    const first = await this.#call(life, call, method, path, body, key);
+    const first = await this.#call(history, call, method, path, body, key);
     if (key === undefined || this.#random.chance(0.5)) return;
     await pause(this.#random.below(200));
-    const { operation, reply } = await this.#send(life, call, method, path, body, key);
+    const { operation, reply } = await this.#send(history, call, method, path, body, key);
     if (operation === undefined) return;
     if (first.outcome.kind === "unknown") {
       // Both calls are one operation, which took effect at some time after the first started.
-      const at = life.operations.indexOf(first);
+      const at = history.operations.indexOf(first);
       if (operation.outcome.kind === "unknown") return;
-      life.operations[at] = { ...operation, startMs: first.startMs };
+      history.operations[at] = { ...operation, startMs: first.startMs };
     } else if (
       operation.outcome.kind !== "unknown" &&
       operation.outcome.kind !== first.outcome.kind
     ) {
-      const told = `${operation.outcome.kind} (${reply?.status ?? 0})`;
-      life.contradictions.push(`${call} was ${first.outcome.kind}, and with the same key ${told}`);
+      const repeated = `${operation.outcome.kind} (${reply?.status ?? 0})`;
+      history.contradictions.push(
+        `${call} was ${first.outcome.kind}, and with the same key ${repeated}`,
+      );
     }
   }
 
   /** Makes a call and records it, unless it certainly had no effect. */
   async #call(
-    life: Life,
-    call: LifeCall,
+    history: TaskHistory,
+    call: TaskCall,
     method: string,
     path: string,
     body?: unknown,
     key?: string,
-  ): Promise<LifeOperation> {
-    const { operation, never } = await this.#send(life, call, method, path, body, key);
-    if (operation === undefined) return never;
-    life.operations.push(operation);
+  ): Promise<TaskOperation> {
+    const { operation, rejected } = await this.#send(history, call, method, path, body, key);
+    if (operation === undefined) return rejected;
+    history.operations.push(operation);
     return operation;
   }
 
   async #send(
-    life: Life,
-    call: LifeCall,
+    history: TaskHistory,
+    call: TaskCall,
     method: string,
     path: string,
     body: unknown,
     key: string | undefined,
   ): Promise<{
-    readonly operation: LifeOperation | undefined;
-    readonly never: LifeOperation;
+    readonly operation: TaskOperation | undefined;
+    readonly rejected: TaskOperation;
     readonly reply: Reply | undefined;
   }> {
     this.#calls += 1;
@@ -165,12 +173,12 @@ export class LifeClients {
       .call<Reply["body"]>(method, path, body, headers)
       .catch(() => undefined);
     const endMs = performance.now();
-    const never: LifeOperation = { call, startMs, endMs, outcome: { kind: "refused" } };
-    const isNotDone = reply !== undefined && NOT_DONE.includes(reply.body.code ?? "");
+    const rejected: TaskOperation = { call, startMs, endMs, outcome: { kind: "refused" } };
+    const hadNoEffect = reply !== undefined && NO_EFFECT_CODES.includes(reply.body.code ?? "");
     const outcome =
-      reply === undefined ? ({ kind: "unknown" } as const) : outcomeOf(call, life, reply);
-    if (isNotDone || (outcome.kind === "unknown" && call === "read")) {
-      return { operation: undefined, never, reply };
+      reply === undefined ? ({ kind: "unknown" } as const) : outcomeOf(call, history, reply);
+    if (hadNoEffect || (outcome.kind === "unknown" && call === "read")) {
+      return { operation: undefined, rejected, reply };
     }
     const operation = {
       call,
@@ -178,21 +186,21 @@ export class LifeClients {
       endMs: outcome.kind === "unknown" ? Infinity : endMs,
       outcome,
     };
-    return { operation, never, reply };
+    return { operation, rejected, reply };
   }
 }
 
-function outcomeOf(call: LifeCall, life: Life, { status, body }: Reply): LifeOutcome {
-  if (call === "submit" && (status === 200 || status === 201)) life.id ??= body.id;
+function outcomeOf(call: TaskCall, history: TaskHistory, { status, body }: Reply): CallOutcome {
+  if (call === "submit" && (status === 200 || status === 201)) history.id ??= body.id;
   switch (status) {
     case 201:
       return { kind: "done" };
     case 200:
       if (call === "retry-dead" || call === "drop-dead") {
-        return { kind: body.ids?.includes(life.id ?? "") === true ? "done" : "refused" };
+        return { kind: body.ids?.includes(history.id ?? "") === true ? "done" : "refused" };
       }
       // The response to a duplicate submission may contain a stale task state.
-      if (call === "submit") return { kind: "seen", states: ANY };
+      if (call === "submit") return { kind: "seen", states: ANY_STATE };
       return call === "read" ? { kind: "seen", states: [stateOf(body.status)] } : { kind: "done" };
     case 404:
       return { kind: "seen", states: ["absent", "removed"] };
@@ -205,7 +213,7 @@ function outcomeOf(call: LifeCall, life: Life, { status, body }: Reply): LifeOut
   }
 }
 
-function stateOf(status: string | undefined): LifeState {
+function stateOf(status: string | undefined): TaskState {
   switch (status) {
     case "completed":
     case "dead":

@@ -17,13 +17,13 @@ export type MachineFault = (typeof MACHINE_FAULTS)[number];
 
 const HOUR_MS = 3_600_000;
 const JUMPS_MS = [-60_000, -HOUR_MS, 5_000, HOUR_MS, 24 * HOUR_MS, 400 * 24 * HOUR_MS];
-const WRONG_MS = { min: 200, max: 5_000 };
+const SKEW_DURATION_MS = { min: 200, max: 5_000 };
 /** Time for a second process to be rejected, or to replace one that was killed. */
-const SECOND_MS = 8_000;
+const SECOND_PROCESS_MS = 8_000;
 
 const clockModule = pathToFileURL(path.join(packageRoot, "test/support/moved-clock.mjs")).href;
 const UNSHARE = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"];
-const mayUnshare = spawnSync(UNSHARE[0] ?? "", [...UNSHARE.slice(1), "true"]).status === 0;
+const canUnshare = spawnSync(UNSHARE[0] ?? "", [...UNSHARE.slice(1), "true"]).status === 0;
 
 export class MachineFaults {
   readonly #clocks = mkdtempSync(path.join(tmpdir(), "taskmesh-clocks-"));
@@ -45,7 +45,7 @@ export class MachineFaults {
     if (fault === "second-process") return this.#startSecond(mesh, id, random.chance(0.5));
     const clock = path.join(this.#clocks, id);
     writeFileSync(clock, String(random.pick(JUMPS_MS)));
-    await pause(random.between(WRONG_MS.min, WRONG_MS.max));
+    await pause(random.between(SKEW_DURATION_MS.min, SKEW_DURATION_MS.max));
     rmSync(clock, { force: true });
   }
 
@@ -53,19 +53,19 @@ export class MachineFaults {
     rmSync(this.#clocks, { recursive: true, force: true });
   }
 
-  /** @param apart whether to run it in its own PID namespace, like a container */
-  async #startSecond(mesh: MeshProcess, id: string, apart: boolean): Promise<void> {
+  /** @param isIsolated whether to run it in its own PID namespace, like a container */
+  async #startSecond(mesh: MeshProcess, id: string, isIsolated: boolean): Promise<void> {
     const [port = 0] = await freePorts(1);
     const node = ["node", "--id", id, "--port", String(port), "--config", mesh.configFile];
     const [command = "", ...args] = [
-      ...(apart && mayUnshare ? UNSHARE : []),
+      ...(isIsolated && canUnshare ? UNSHARE : []),
       ...[process.execPath, cliEntry, ...node],
     ];
     const env = plainEnvironment(this.environment);
     const second = spawn(command, args, { cwd: mesh.folder, env, stdio: "ignore" });
-    const ended = once(second, "exit");
-    await Promise.race([ended, pause(SECOND_MS, undefined, { ref: false })]);
+    const exited = once(second, "exit");
+    await Promise.race([exited, pause(SECOND_PROCESS_MS, undefined, { ref: false })]);
     second.kill("SIGKILL");
-    await ended;
+    await exited;
   }
 }

@@ -1,9 +1,9 @@
 // `npm run torture -- --minutes N --seed S` injects random faults into a mesh of processes and reports violated
 // guarantees.
-import { print, readFlags, refuse } from "../support/command-flags.js";
+import { print, readFlags, exitWithUsage } from "../support/command-flags.js";
 import { withProgress } from "../../src/cli/terminal/progress.js";
 import { type Fault, FAULTS } from "./faults.js";
-import { histories, HISTORY_FAULTS } from "./histories.js";
+import { runHistoryCheck, HISTORY_FAULTS } from "./histories.js";
 import { PROXIES } from "./proxy-front.js";
 import { GROUP_FAULTS } from "./redis-faults.js";
 import { torture } from "./torture.js";
@@ -34,32 +34,32 @@ const FLAGS = {
   help: { type: "boolean", default: false },
 } as const;
 const values = readFlags(FLAGS, USAGE);
-const SECURED = values.secured ? " --secured" : "";
+const SECURED_FLAG = values.secured ? " --secured" : "";
 
-function number(name: string, text: string, min: number, max: number): number {
+function numberFlag(name: string, text: string, min: number, max: number): number {
   const value = Number(text);
   if (value >= min && value <= max) return value;
-  return refuse(`--${name} ${text}: give a number from ${min} to ${max}`, USAGE);
+  return exitWithUsage(`--${name} ${text}: give a number from ${min} to ${max}`, USAGE);
 }
 
 function isFault(name: string): name is Fault {
   return (FAULTS as readonly string[]).includes(name);
 }
 
-function faultsOf(usual: readonly Fault[]): readonly Fault[] {
-  const faults = values.faults?.split(",") ?? usual;
+function faultsOf(defaults: readonly Fault[]): readonly Fault[] {
+  const faults = values.faults?.split(",") ?? defaults;
   const unknown = faults.find((name) => !isFault(name));
-  if (unknown !== undefined) refuse(`--faults ${unknown}: there is none`, USAGE);
+  if (unknown !== undefined) exitWithUsage(`--faults ${unknown}: there is none`, USAGE);
   return faults.filter(isFault);
 }
 
 /** Checks histories for consecutive seeds. */
 async function checkHistories(): Promise<void> {
-  const first = number("seed", values.seed ?? String(Date.now() % 2 ** 31), 0, 2 ** 32 - 1);
-  const runs = number("runs", values.runs, 1, 10_000);
-  const minutes = number("minutes", values.minutes, 0.1, 600);
-  const nodes = number("nodes", values.nodes, 1, 5);
-  const clients = number("clients", values.clients, 1, 64);
+  const first = numberFlag("seed", values.seed ?? String(Date.now() % 2 ** 31), 0, 2 ** 32 - 1);
+  const runs = numberFlag("runs", values.runs, 1, 10_000);
+  const minutes = numberFlag("minutes", values.minutes, 0.1, 600);
+  const nodes = numberFlag("nodes", values.nodes, 1, 5);
+  const clients = numberFlag("clients", values.clients, 1, 64);
   const { secured } = values;
   const faults = faultsOf(HISTORY_FAULTS);
   let found = 0;
@@ -67,16 +67,16 @@ async function checkHistories(): Promise<void> {
     const seed = first + run;
     const durationMs = minutes * 60_000;
     let text = "starting the mesh";
-    const say = (line: string): void => void (text = line);
+    const log = (line: string): void => void (text = line);
     const { violations, ...report } = await withProgress(
       () => ({ text, done: run, total: runs }),
-      () => histories({ seed, durationMs, nodes, clients, secured, faults, say }),
+      () => runHistoryCheck({ seed, durationMs, nodes, clients, secured, faults, log }),
     );
     print(`seed ${seed}: ${JSON.stringify(report)}, ${violations.length} not linearizable`);
     for (const text of violations.slice(0, MAX_SHOWN)) print(`VIOLATION ${text}`);
     if (violations.length > 0) {
-      const again = `--histories --seed ${seed} --minutes ${minutes} --nodes ${nodes} --clients ${clients}`;
-      print(`replay: npm run torture -- ${again} --faults ${faults.join()}${SECURED}`);
+      const replayFlags = `--histories --seed ${seed} --minutes ${minutes} --nodes ${nodes} --clients ${clients}`;
+      print(`replay: npm run torture -- ${replayFlags} --faults ${faults.join()}${SECURED_FLAG}`);
     }
     found += violations.length;
   }
@@ -85,21 +85,27 @@ async function checkHistories(): Promise<void> {
 
 if (values.help) print(USAGE);
 else if (values.histories && values.proxy !== undefined)
-  refuse("--histories takes no --proxy", USAGE);
+  exitWithUsage("--histories takes no --proxy", USAGE);
 else if (values.histories) await checkHistories();
 else {
-  const seed = number("seed", values.seed ?? String(Date.now() % 4_294_967_296), 0, 2 ** 32 - 1);
-  const nodes = number("nodes", values.nodes, 1, 5);
-  const minutes = number("minutes", values.minutes, 0.1, 600);
-  const rate = number("rate", values.rate, 1, 5_000);
+  const seed = numberFlag(
+    "seed",
+    values.seed ?? String(Date.now() % 4_294_967_296),
+    0,
+    2 ** 32 - 1,
+  );
+  const nodes = numberFlag("nodes", values.nodes, 1, 5);
+  const minutes = numberFlag("minutes", values.minutes, 0.1, 600);
+  const rate = numberFlag("rate", values.rate, 1, 5_000);
   const faults = faultsOf(FAULTS);
   const proxy = PROXIES.find((kind) => kind === values.proxy);
-  if (proxy !== values.proxy) refuse(`--proxy ${values.proxy}: expected nginx or tcp`, USAGE);
+  if (proxy !== values.proxy)
+    exitWithUsage(`--proxy ${values.proxy}: expected nginx or tcp`, USAGE);
   if (proxy === "nginx" && (values.secured || nodes !== 3)) {
-    refuse("--proxy nginx needs three nodes without --secured: use --proxy tcp", USAGE);
+    exitWithUsage("--proxy nginx needs three nodes without --secured: use --proxy tcp", USAGE);
   }
   print(`seed ${seed}: ${nodes} nodes, ${minutes} minutes`);
-  const begunMs = performance.now();
+  const startedAtMs = performance.now();
   const report = await torture({
     seed,
     nodes,
@@ -108,20 +114,20 @@ else {
     secured: values.secured,
     proxy,
     faults,
-    say: (line) => {
-      print(`${((performance.now() - begunMs) / 1_000).toFixed(1).padStart(7)} s  ${line}`);
+    log: (line) => {
+      print(`${((performance.now() - startedAtMs) / 1_000).toFixed(1).padStart(7)} s  ${line}`);
     },
   });
   print(JSON.stringify({ ...report, violations: report.violations.length }, undefined, 2));
-  for (const { id, what } of report.violations.slice(0, MAX_SHOWN)) {
-    print(`VIOLATION ${id}: ${what}`);
-    for (const line of report.story(id)) print(`  ${line}`);
+  for (const { id, message } of report.violations.slice(0, MAX_SHOWN)) {
+    print(`VIOLATION ${id}: ${message}`);
+    for (const line of report.timeline(id)) print(`  ${line}`);
   }
   if (report.violations.length > 0) {
-    const only = values.faults === undefined ? "" : ` --faults ${values.faults}`;
-    const again = `--seed ${seed} --minutes ${minutes} --nodes ${nodes} --rate ${rate}${only}`;
-    const behind = proxy === undefined ? "" : ` --proxy ${proxy}`;
-    print(`replay: npm run torture -- ${again}${behind}${SECURED}`);
+    const faultsFlag = values.faults === undefined ? "" : ` --faults ${values.faults}`;
+    const replayFlags = `--seed ${seed} --minutes ${minutes} --nodes ${nodes} --rate ${rate}${faultsFlag}`;
+    const proxyFlag = proxy === undefined ? "" : ` --proxy ${proxy}`;
+    print(`replay: npm run torture -- ${replayFlags}${proxyFlag}${SECURED_FLAG}`);
     process.exitCode = 1;
   }
 }

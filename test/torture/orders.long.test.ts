@@ -13,12 +13,12 @@ import {
   RefusedError,
   UnavailableError,
 } from "../../src/sdk/client/index.js";
-import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
+import { SUPPORTED_VERSION } from "../../src/queue/state/mesh-version.js";
 import { Prng } from "../simulation/prng.js";
 import { COMPACTING } from "../support/compacting.js";
 import { MeshProcess } from "../support/mesh-process.js";
 import { waitFor } from "../support/wait-for.js";
-import { OwnRedis } from "./own-redis.js";
+import { SingleRedis } from "./own-redis.js";
 
 const WORKER = fileURLToPath(new URL("order-worker.mjs", import.meta.url));
 const ORDERS = 1_000;
@@ -92,7 +92,7 @@ beforeAll(async () => {
   // A wiped Redis is rebuilt from a snapshot. A worker killed during an election costs a whole lease.
   const config = { raft: COMPACTING, worker: { leaseMs: 3_000 }, retries };
   mesh = await MeshProcess.start({ config });
-  await waitFor("the mesh supports steps", () => mesh.http.speaks(SPOKEN_VERSION));
+  await waitFor("the mesh supports steps", () => mesh.http.supportsVersion(SUPPORTED_VERSION));
   nodes = (await mesh.http.workers()).map(({ address }) => address);
   client = await connect({ nodes, timeoutMs: TIMEOUT_MS });
   journal = new StepJournal(mesh.folder);
@@ -118,7 +118,7 @@ async function inject(fault: (typeof FAULTS)[number]): Promise<true> {
     workers.shift()?.kill("SIGKILL");
     startWorker();
   } else if (fault === "kill-leader") process.kill(mesh.nodePid(await mesh.leaderId()), "SIGKILL");
-  else await new OwnRedis(mesh, new Prng(1)).injectFault(fault);
+  else await new SingleRedis(mesh, new Prng(1)).injectFault(fault);
   return true;
 }
 
@@ -157,7 +157,8 @@ test("1,000 orders finish, no committed step runs again and no event is lost", a
     client.submit("audit", null, { queue: "audit", after: ids, idempotencyKey: "audit" }),
   );
   // Events arrive before the order starts, as it suspends, or during a later fault.
-  const third = (rest: number): Set<string> => new Set(ids.filter((_, at) => at % 3 === rest));
+  const third = (remainder: number): Set<string> =>
+    new Set(ids.filter((_, at) => at % 3 === remainder));
   const [early, racing, late] = [third(0), third(1), third(2)];
   const approvals = [...early].map(approve);
   const approveCharged = (waiting: Set<string>): void => {
@@ -205,6 +206,8 @@ test("1,000 orders finish, no committed step runs again and no event is lost", a
     }),
   );
   expect(journal.executions, "the faults interrupted some steps").toBeGreaterThan(3 * ORDERS);
-  const verified = await waitFor("the mesh can be audited", () => mesh.http.expectOk("POST", "/cluster/verify"));
+  const verified = await waitFor("the mesh can be audited", () =>
+    mesh.http.expectOk("POST", "/cluster/verify"),
+  );
   expect(verified).toMatchObject({ contradictions: [] });
 }, 360_000);

@@ -7,12 +7,12 @@ import {
   flush,
   FREEZE_MS,
   isGroupFault,
-  pauseWithin,
+  sleepWithin,
   type RedisFault,
   type TorturedRedis,
 } from "./redis-faults.js";
 
-export class OwnRedis implements TorturedRedis {
+export class SingleRedis implements TorturedRedis {
   readonly #mesh: MeshProcess;
   readonly #random: Prng;
   constructor(mesh: MeshProcess, random: Prng) {
@@ -29,7 +29,7 @@ export class OwnRedis implements TorturedRedis {
         return;
       case "freeze-redis":
         process.kill(pid, "SIGSTOP");
-        await pauseWithin(this.#random, FREEZE_MS);
+        await sleepWithin(this.#random, FREEZE_MS);
         process.kill(pid, "SIGCONT");
         return;
       case "flush-redis":
@@ -45,12 +45,12 @@ export class OwnRedis implements TorturedRedis {
     }
   }
 
-  mayLose(fault: RedisFault): boolean {
+  mayLoseData(fault: RedisFault): boolean {
     return fault !== "freeze-redis";
   }
 
   /** `up` restarts Redis automatically. */
-  whole(): Promise<void> {
+  waitUntilHealthy(): Promise<void> {
     return Promise.resolve();
   }
 

@@ -3,7 +3,7 @@
 import path from "node:path";
 import { packageRoot } from "../cli/built-cli.js";
 import { Driver } from "../conformance/driver.js";
-import { nginxWith, RealProxy } from "../proxies/real-proxy.js";
+import { nginxConfig, RealProxy } from "../proxies/real-proxy.js";
 import { MeshHttp } from "../support/mesh-http.js";
 import type { MeshProcess } from "../support/mesh-process.js";
 import { TcpBalancer } from "../support/tcp-balancer.js";
@@ -31,7 +31,7 @@ export class ProxyFront {
     const [gatewayPort = 0, ...nodePorts] = mesh.ports;
     const grpc =
       kind === "nginx"
-        ? await RealProxy.start("nginx", nginxWith(NGINX_LIMITS), nodePorts)
+        ? await RealProxy.start("nginx", nginxConfig(NGINX_LIMITS), nodePorts)
         : await TcpBalancer.start(nodePorts, TCP_LIMITS);
     const http = await TcpBalancer.start([gatewayPort], TCP_LIMITS);
     const firewall = await WorkerLink.start();
@@ -40,7 +40,7 @@ export class ProxyFront {
     const client = new Driver(
       command,
       grpc.address,
-      JSON.stringify(mesh.proofs),
+      JSON.stringify(mesh.credentials),
       firewall.environment,
     );
     const url = mesh.http.url.replace(String(gatewayPort), String(http.port));

@@ -29,9 +29,9 @@ export interface TorturedRedis {
   /** Injects a fault, and resolves once it is lifted. Redis may still be recovering. */
   injectFault(fault: RedisFault): Promise<void>;
   /** Whether the fault may lose data, such as task outcomes that only Redis held. */
-  mayLose(fault: RedisFault): boolean;
+  mayLoseData(fault: RedisFault): boolean;
   /** Resolves once Redis has recovered from all faults. */
-  whole(): Promise<void>;
+  waitUntilHealthy(): Promise<void>;
   failovers(): Promise<Failovers | undefined>;
 }
 
@@ -39,7 +39,7 @@ export function isGroupFault(fault: string): fault is GroupFault {
   return (GROUP_FAULTS as readonly string[]).includes(fault);
 }
 
-export function pauseWithin(random: Prng, { min, max }: typeof FREEZE_MS): Promise<void> {
+export function sleepWithin(random: Prng, { min, max }: typeof FREEZE_MS): Promise<void> {
   return pause(random.between(min, max));
 }
 

@@ -2,8 +2,8 @@
 import { createInterface } from "node:readline";
 import { connect } from "taskmesh/client";
 
-const [nodes = "", proofs = "{}"] = process.argv.slice(2);
-const client = await connect({ nodes, .../** @type {object} */ (JSON.parse(proofs)) });
+const [nodes = "", credentials = "{}"] = process.argv.slice(2);
+const client = await connect({ nodes, .../** @type {object} */ (JSON.parse(credentials)) });
 
 // The batches are in flight together, and the responses are printed in order.
 let printed = Promise.resolve();

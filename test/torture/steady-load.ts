@@ -6,7 +6,7 @@ import type { BatchView, MeshHttp } from "../support/mesh-http.js";
 
 const BATCH_ITEMS = 30;
 /** Maximum batches in flight, so that an unresponsive mesh gets no more. */
-const MAX_UNDER_WAY = 20;
+const MAX_IN_FLIGHT = 20;
 const MAX_RUN_MS = 300;
 /** One task per batch outlasts a takeover. Shorter ones finish before they could have a second owner. */
 const LONG_RUN_MS = 4_000;
@@ -33,7 +33,7 @@ export class SteadyLoad {
   readonly acknowledged = new Set<string>();
   /** Counts of rejections by code, and of calls without a response. */
   readonly refused: Record<string, number> = {};
-  #underWay = 0;
+  #inFlight = 0;
   #stopped = false;
   #running: Promise<void> | undefined;
 
@@ -51,7 +51,7 @@ export class SteadyLoad {
   async stop(): Promise<void> {
     this.#stopped = true;
     await this.#running;
-    while (this.#underWay > 0) await pause(10);
+    while (this.#inFlight > 0) await pause(10);
   }
 
   async #run(): Promise<void> {
@@ -59,14 +59,14 @@ export class SteadyLoad {
     let dueMs = performance.now();
     while (!this.#stopped) {
       dueMs += everyMs;
-      if (this.#underWay < MAX_UNDER_WAY) void this.#batch();
+      if (this.#inFlight < MAX_IN_FLIGHT) void this.#batch();
       else this.#count("not sent");
       await pause(Math.max(0, dueMs - performance.now()));
     }
   }
 
   async #batch(): Promise<void> {
-    this.#underWay += 1;
+    this.#inFlight += 1;
     const items = Array.from({ length: BATCH_ITEMS }, (_, at) => ({
       type: "hold",
       queue: QUEUE,
@@ -86,11 +86,11 @@ export class SteadyLoad {
     } catch {
       this.#count("no answer", BATCH_ITEMS);
     } finally {
-      this.#underWay -= 1;
+      this.#inFlight -= 1;
     }
   }
 
-  #count(what: string, items = 1): void {
-    this.refused[what] = (this.refused[what] ?? 0) + items;
+  #count(reason: string, items = 1): void {
+    this.refused[reason] = (this.refused[reason] ?? 0) + items;
   }
 }

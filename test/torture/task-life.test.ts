@@ -1,18 +1,18 @@
 // Tests that the history checker detects each kind of violation seen in real meshes, and accepts valid
 // histories.
 import { expect, test } from "vitest";
-import { impossibleIn, type LifeCall, type LifeOperation, type LifeOutcome } from "./task-life.js";
+import { findViolation, type TaskCall, type TaskOperation, type CallOutcome } from "./task-life.js";
 
-const done: LifeOutcome = { kind: "done" };
-const refused: LifeOutcome = { kind: "refused" };
-const unknown: LifeOutcome = { kind: "unknown" };
-const completed: LifeOutcome = { kind: "seen", states: ["completed"] };
-const cancelled: LifeOutcome = { kind: "seen", states: ["cancelled"] };
-const live: LifeOutcome = { kind: "seen", states: ["live"] };
-const dead: LifeOutcome = { kind: "seen", states: ["dead"] };
+const done: CallOutcome = { kind: "done" };
+const rejected: CallOutcome = { kind: "refused" };
+const unknown: CallOutcome = { kind: "unknown" };
+const completed: CallOutcome = { kind: "seen", states: ["completed"] };
+const cancelled: CallOutcome = { kind: "seen", states: ["cancelled"] };
+const live: CallOutcome = { kind: "seen", states: ["live"] };
+const dead: CallOutcome = { kind: "seen", states: ["dead"] };
 
 /** Builds a history of sequential calls. */
-const inTurn = (...calls: readonly (readonly [LifeCall, LifeOutcome])[]): LifeOperation[] =>
+const sequential = (...calls: readonly (readonly [TaskCall, CallOutcome])[]): TaskOperation[] =>
   calls.map(([call, outcome], at) => ({
     call,
     outcome,
@@ -20,30 +20,30 @@ const inTurn = (...calls: readonly (readonly [LifeCall, LifeOutcome])[]): LifeOp
     endMs: outcome.kind === "unknown" ? Infinity : 2 * at + 1,
   }));
 
-test.each<[string, LifeOperation[], "completed" | "dead"]>([
+test.each<[string, TaskOperation[], "completed" | "dead"]>([
   [
     "a cancelled task that completes",
-    inTurn(["submit", done], ["cancel", done], ["read", completed]),
+    sequential(["submit", done], ["cancel", done], ["read", completed]),
     "completed",
   ],
   [
     "a task that runs again without a retry",
-    inTurn(["submit", done], ["read", dead], ["read", live]),
+    sequential(["submit", done], ["read", dead], ["read", live]),
     "dead",
   ],
   [
     "one retry that takes effect twice",
-    inTurn(["submit", done], ["read", dead], ["retry", done], ["read", dead], ["read", live]),
+    sequential(["submit", done], ["read", dead], ["retry", done], ["read", dead], ["read", live]),
     "dead",
   ],
   [
     "a completed task that is run again",
-    inTurn(["submit", done], ["read", completed], ["retry", done]),
+    sequential(["submit", done], ["read", completed], ["retry", done]),
     "completed",
   ],
   [
     "a task that is reported as removed but still exists",
-    inTurn(
+    sequential(
       ["submit", done],
       ["submit", { kind: "seen", states: ["removed"] }],
       ["read", completed],
@@ -52,27 +52,33 @@ test.each<[string, LifeOperation[], "completed" | "dead"]>([
   ],
   [
     "an acknowledged task that is missing",
-    inTurn(["submit", done], ["read", { kind: "seen", states: ["absent", "removed"] }]),
+    sequential(["submit", done], ["read", { kind: "seen", states: ["absent", "removed"] }]),
     "completed",
   ],
   [
     "a cancellation that succeeds twice",
-    inTurn(["submit", done], ["cancel", done], ["cancel", done]),
+    sequential(["submit", done], ["cancel", done], ["cancel", done]),
     "completed",
   ],
-])("%s is detected", (_what, history, endsAs) => {
-  expect(impossibleIn(history, endsAs)).toBeDefined();
+])("%s is detected", (_label, history, finalStatus) => {
+  expect(findViolation(history, finalStatus)).toBeDefined();
 });
 
-test.each<[string, LifeOperation[], "completed" | "dead"]>([
+test.each<[string, TaskOperation[], "completed" | "dead"]>([
   [
     "a retry of unknown outcome that took effect late",
-    inTurn(["submit", done], ["read", dead], ["retry", unknown], ["read", dead], ["read", live]),
+    sequential(
+      ["submit", done],
+      ["read", dead],
+      ["retry", unknown],
+      ["read", dead],
+      ["read", live],
+    ),
     "dead",
   ],
   [
     "a rejected retry followed by a rejected cancellation",
-    inTurn(["submit", done], ["read", completed], ["retry", refused], ["cancel", refused]),
+    sequential(["submit", done], ["read", completed], ["retry", rejected], ["cancel", rejected]),
     "completed",
   ],
   [
@@ -86,6 +92,6 @@ test.each<[string, LifeOperation[], "completed" | "dead"]>([
     ],
     "completed",
   ],
-])("%s is accepted", (_what, history, endsAs) => {
-  expect(impossibleIn(history, endsAs)).toBeUndefined();
+])("%s is accepted", (_label, history, finalStatus) => {
+  expect(findViolation(history, finalStatus)).toBeUndefined();
 });

@@ -3,22 +3,22 @@
 // configurations). A task can finish at any time without a call, so a configuration holds every state that it
 // may be in.
 
-export type LifeState = "absent" | "live" | "completed" | "dead" | "cancelled" | "removed";
+export type TaskState = "absent" | "live" | "completed" | "dead" | "cancelled" | "removed";
 
-export type LifeCall = "submit" | "read" | "cancel" | "retry" | "retry-dead" | "drop-dead";
+export type TaskCall = "submit" | "read" | "cancel" | "retry" | "retry-dead" | "drop-dead";
 
 /** A client's call and its outcome. */
-export interface LifeOperation {
-  readonly call: LifeCall;
+export interface TaskOperation {
+  readonly call: TaskCall;
   readonly startMs: number;
   /** Infinity if the outcome is unknown. The call may then take effect at any later time, or never. */
   readonly endMs: number;
-  readonly outcome: LifeOutcome;
+  readonly outcome: CallOutcome;
 }
 
-export type LifeOutcome =
+export type CallOutcome =
   /** The possible states that a read or a duplicate submission reported. */
-  | { readonly kind: "seen"; readonly states: readonly LifeState[] }
+  | { readonly kind: "seen"; readonly states: readonly TaskState[] }
   /** It took effect. */
   | { readonly kind: "done" }
   /** The call had no effect in the task's state, such as cancelling a finished task. */
@@ -29,15 +29,15 @@ export type LifeOutcome =
  * Returns undefined if the history is linearizable. Otherwise returns the operation that blocked the longest
  * attempt.
  */
-export function impossibleIn(
-  operations: readonly LifeOperation[],
-  endsAs: "completed" | "dead",
-): LifeOperation | undefined {
-  const search = new Search(operations, endsAs);
+export function findViolation(
+  operations: readonly TaskOperation[],
+  finalStatus: "completed" | "dead",
+): TaskOperation | undefined {
+  const search = new Search(operations, finalStatus);
   return search.run() ? undefined : search.stuckAt;
 }
 
-const STATES: readonly LifeState[] = [
+const STATES: readonly TaskState[] = [
   "absent",
   "live",
   "completed",
@@ -45,11 +45,11 @@ const STATES: readonly LifeState[] = [
   "cancelled",
   "removed",
 ];
-const bit = (state: LifeState): number => 1 << STATES.indexOf(state);
+const bit = (state: TaskState): number => 1 << STATES.indexOf(state);
 
 /** Returns the state after the call, or undefined if its outcome is impossible in this state. */
-function behind(state: LifeState, { call, outcome }: LifeOperation): LifeState | undefined {
-  const changed = changeOf(call, state);
+function stateAfter(state: TaskState, { call, outcome }: TaskOperation): TaskState | undefined {
+  const changed = transitionOf(call, state);
   switch (outcome.kind) {
     case "seen":
       return outcome.states.includes(state) ? state : undefined;
@@ -63,7 +63,7 @@ function behind(state: LifeState, { call, outcome }: LifeOperation): LifeState |
 }
 
 /** Returns the state that the call produces, or undefined if it changes nothing. */
-function changeOf(call: LifeCall, state: LifeState): LifeState | undefined {
+function transitionOf(call: TaskCall, state: TaskState): TaskState | undefined {
   switch (call) {
     case "read":
       return undefined;
@@ -81,56 +81,56 @@ function changeOf(call: LifeCall, state: LifeState): LifeState | undefined {
 }
 
 class Search {
-  readonly #operations: readonly LifeOperation[];
-  readonly #end: number;
+  readonly #operations: readonly TaskOperation[];
+  readonly #finalBit: number;
   readonly #seen = new Set<string>();
   #furthest = -1;
-  stuckAt: LifeOperation | undefined;
+  stuckAt: TaskOperation | undefined;
 
-  constructor(operations: readonly LifeOperation[], endsAs: "completed" | "dead") {
+  constructor(operations: readonly TaskOperation[], finalStatus: "completed" | "dead") {
     this.#operations = [...operations].sort((a, b) => a.startMs - b.startMs);
-    this.#end = bit(endsAs);
+    this.#finalBit = bit(finalStatus);
   }
 
   run(): boolean {
-    return this.#from(new Set(), this.#withEnds(bit("absent")));
+    return this.#searchFrom(new Set(), this.#withFinalState(bit("absent")));
   }
 
   /** @param done the operations that are already linearized */
-  #from(done: ReadonlySet<number>, states: number): boolean {
-    const open = this.#operations.flatMap((_, at) => (done.has(at) ? [] : at));
-    const mustEnd = open.filter((at) => this.#operations[at]?.endMs !== Infinity);
-    if (mustEnd.length === 0) return true;
-    const key = `${states} ${open.join()}`;
+  #searchFrom(done: ReadonlySet<number>, states: number): boolean {
+    const remaining = this.#operations.flatMap((_, at) => (done.has(at) ? [] : at));
+    const required = remaining.filter((at) => this.#operations[at]?.endMs !== Infinity);
+    if (required.length === 0) return true;
+    const key = `${states} ${remaining.join()}`;
     if (this.#seen.has(key)) return false;
     this.#seen.add(key);
-    const firstEndMs = Math.min(...mustEnd.map((at) => this.#operations[at]?.endMs ?? 0));
-    for (const at of open) {
+    const firstEndMs = Math.min(...required.map((at) => this.#operations[at]?.endMs ?? 0));
+    for (const at of remaining) {
       const operation = this.#operations[at];
       if (operation === undefined || operation.startMs > firstEndMs) break;
       const next = this.#apply(states, operation);
-      if (next !== 0 && this.#from(new Set(done).add(at), next)) return true;
+      if (next !== 0 && this.#searchFrom(new Set(done).add(at), next)) return true;
     }
     if (done.size > this.#furthest) {
       this.#furthest = done.size;
-      this.stuckAt = mustEnd
+      this.stuckAt = required
         .map((at) => this.#operations[at])
         .find((one) => one?.endMs === firstEndMs);
     }
     return false;
   }
 
-  #apply(states: number, operation: LifeOperation): number {
+  #apply(states: number, operation: TaskOperation): number {
     let next = 0;
     for (const state of STATES) {
       if ((states & bit(state)) === 0) continue;
-      const after = behind(state, operation);
+      const after = stateAfter(state, operation);
       if (after !== undefined) next |= bit(after);
     }
-    return this.#withEnds(next);
+    return this.#withFinalState(next);
   }
 
-  #withEnds(states: number): number {
-    return (states & bit("live")) === 0 ? states : states | this.#end;
+  #withFinalState(states: number): number {
+    return (states & bit("live")) === 0 ? states : states | this.#finalBit;
   }
 }

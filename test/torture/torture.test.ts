@@ -13,7 +13,7 @@ test.for([undefined, "tcp"] as const)(
   { timeout: 240_000 },
   async (proxy) => {
     const seed = Date.now() % 2 ** 32;
-    const said: string[] = [];
+    const logged: string[] = [];
 
     const report = await torture({
       seed,
@@ -22,15 +22,15 @@ test.for([undefined, "tcp"] as const)(
       perSecond: 100,
       proxy,
       faults,
-      say: (line) => said.push(line),
+      log: (line) => logged.push(line),
     });
 
-    const stories = report.violations.slice(0, 3).map(({ id }) => report.story(id).join("\n"));
+    const timelines = report.violations.slice(0, 3).map(({ id }) => report.timeline(id).join("\n"));
     const minutes = SECONDS / 60;
-    const again =
+    const replayCommand =
       `npm run torture -- --seed ${seed} --minutes ${minutes.toFixed(2)} --rate 100 ` +
       `--faults ${faults.join()}${proxy === undefined ? "" : ` --proxy ${proxy}`}`;
-    expect(report.violations, [again, ...said, ...stories].join("\n")).toEqual([]);
+    expect(report.violations, [replayCommand, ...logged, ...timelines].join("\n")).toEqual([]);
     expect(report.acknowledged).toBeGreaterThan(0);
     expect(report.byWorkers).toBeGreaterThan(0);
   },

@@ -2,7 +2,7 @@
 // acknowledged task finished exactly once, none was lost, and no task had two handlers at a time.
 import { setTimeout as pause } from "node:timers/promises";
 import { Prng } from "../simulation/prng.js";
-import { byPlace, EventClient } from "../support/event-client.js";
+import { byPosition, EventClient } from "../support/event-client.js";
 import { Journal, journalHandlers } from "../support/journal.js";
 import type { TaskView } from "../support/mesh-http.js";
 import { COMPACTING } from "../support/compacting.js";
@@ -10,15 +10,15 @@ import { MeshProcess } from "../support/mesh-process.js";
 import { RedisGroup } from "../support/redis-group.js";
 import { waitFor } from "../support/wait-for.js";
 import { ApplicationWorkers } from "./application-workers.js";
-import { type Fault, FaultRefused, FaultInjection, leaseSettingOf } from "./faults.js";
+import { type Fault, FaultRejected, FaultInjection, leaseSettingOf } from "./faults.js";
 import { GroupRedis } from "./group-redis.js";
-import { Journaled, type Violation } from "./journal-check.js";
+import { JournalChecker, type Violation } from "./journal-check.js";
 import { MachineFaults } from "./machine-faults.js";
-import { OwnRedis } from "./own-redis.js";
+import { SingleRedis } from "./own-redis.js";
 import { ProxyFront, type ProxyKind } from "./proxy-front.js";
 import { type Failovers, isGroupFault } from "./redis-faults.js";
 import { overHttp, QUEUE, SteadyLoad } from "./steady-load.js";
-import { workedOff } from "./worked-off.js";
+import { waitForBacklog } from "./worked-off.js";
 
 /** Longest pause between two faults. */
 const MAX_PAUSE_MS = 2_500;
@@ -41,7 +41,7 @@ export interface TortureOptions {
   /** A Redis group is started if any of these faults needs one. */
   readonly faults: readonly Fault[];
   /** Receives progress lines. */
-  readonly say: (line: string) => void;
+  readonly log: (line: string) => void;
 }
 
 export interface TortureReport {
@@ -58,7 +58,7 @@ export interface TortureReport {
   readonly healedMs: number;
   readonly violations: readonly Violation[];
   /** Returns a task's journal events, one per line. */
-  readonly story: (id: string) => readonly string[];
+  readonly timeline: (id: string) => readonly string[];
 }
 
 export async function torture(options: TortureOptions): Promise<TortureReport> {
@@ -72,7 +72,7 @@ export async function torture(options: TortureOptions): Promise<TortureReport> {
 
 async function tortureWith(
   group: RedisGroup | undefined,
-  { seed, durationMs, nodes, perSecond, secured = false, proxy, faults, say }: TortureOptions,
+  { seed, durationMs, nodes, perSecond, secured = false, proxy, faults, log }: TortureOptions,
 ): Promise<TortureReport> {
   const random = new Prng(seed);
   const journal = new Journal();
@@ -102,44 +102,47 @@ async function tortureWith(
     workers = await ApplicationWorkers.start(WORKERS, mesh, journal, front?.grpc.address);
     await waitFor("the event stream is open", () => client.isOpen);
     // Separate random streams keep the faults independent of the load's speed.
-    const chance = random.fork("faults");
+    const faultRandom = random.fork("faults");
     const load = new SteadyLoad(
       front?.submitters ?? [overHttp(mesh.http)],
       random.fork("load"),
       perSecond,
     );
-    const redis = group === undefined ? new OwnRedis(mesh, chance) : new GroupRedis(group, chance);
-    const faultInjection = new FaultInjection(mesh, workers, redis, machine, chance);
+    const redis =
+      group === undefined ? new SingleRedis(mesh, faultRandom) : new GroupRedis(group, faultRandom);
+    const faultInjection = new FaultInjection(mesh, workers, redis, machine, faultRandom);
     load.start();
     const endsAtMs = performance.now() + durationMs;
     for (let round = 0; performance.now() < endsAtMs; round += 1) {
       if (front !== undefined && round % 2 === 1) {
-        const downMs = chance.pick(PROXY_DOWN_MS) ?? 0;
-        say(`the proxy is down for ${downMs} ms`);
+        const downMs = faultRandom.pick(PROXY_DOWN_MS) ?? 0;
+        log(`the proxy is down for ${downMs} ms`);
         await front.restart(downMs);
       }
-      await pause(chance.below(MAX_PAUSE_MS));
-      const fault = chance.pick(faults) ?? "kill-node";
-      say(`${load.acknowledged.size} acknowledged, ${client.told.length} changes received: ${fault}`);
+      await pause(faultRandom.below(MAX_PAUSE_MS));
+      const fault = faultRandom.pick(faults) ?? "kill-node";
+      log(
+        `${load.acknowledged.size} acknowledged, ${client.changes.length} changes received: ${fault}`,
+      );
       // A fault can fail because an earlier one has already killed its target.
       await faultInjection.injectFault(fault).catch((error: unknown) => {
-        if (error instanceof FaultRefused) throw error;
-        say(`${fault}: ${String(error)}`);
+        if (error instanceof FaultRejected) throw error;
+        log(`${fault}: ${String(error)}`);
       });
     }
     const healedFromMs = performance.now();
     await load.stop();
-    say(`${load.acknowledged.size} acknowledged; now it may heal`);
-    await redis.whole();
-    await workedOff(mesh.http, say);
+    log(`${load.acknowledged.size} acknowledged; now it may heal`);
+    await redis.waitUntilHealthy();
+    await waitForBacklog(mesh.http, log);
     await waitFor("Redis is connected", async () => (await mesh.http.cluster()).redis.connected);
     const records = new Map((await mesh.http.tasksOf(QUEUE)).map((record) => [record.id, record]));
     const healedMs = performance.now() - healedFromMs;
-    const untold = await notTold(records, client);
+    const missingEvents = await findMissingEvents(records, client);
     const { contradictions } = await mesh.http.expectOk<{
       readonly contradictions: readonly { readonly taskId: string | null; readonly text: string }[];
     }>("POST", "/cluster/verify");
-    const journaled = new Journaled(journal.all());
+    const journalChecker = new JournalChecker(journal.all());
     return {
       acknowledged: load.acknowledged.size,
       refused: load.refused,
@@ -149,15 +152,21 @@ async function tortureWith(
       failovers: await redis.failovers(),
       healedMs,
       violations: [
-        ...lost(load.acknowledged, records, journaled, client, faultInjection.redisLost),
-        ...twice(records, client),
-        ...untold,
+        ...findLostTasks(
+          load.acknowledged,
+          records,
+          journalChecker,
+          client,
+          faultInjection.redisLost,
+        ),
+        ...findDuplicates(records, client),
+        ...missingEvents,
         ...workers.violations,
-        ...journaled.overlaps(faultInjection.frozen),
-        ...journaled.afterTheEnd(records),
-        ...contradictions.map(({ taskId, text }) => ({ id: taskId ?? "log", what: text })),
+        ...journalChecker.overlaps(faultInjection.frozen),
+        ...journalChecker.runsAfterCompletion(records),
+        ...contradictions.map(({ taskId, text }) => ({ id: taskId ?? "log", message: text })),
       ],
-      story: (id) => journaled.story(id),
+      timeline: (id) => journalChecker.timeline(id),
     };
   } finally {
     client.close();
@@ -183,22 +192,29 @@ function isByWorker({ status, workerId }: TaskView): boolean {
 }
 
 /** Returns the acknowledged tasks that did not complete. */
-function lost(
+function findLostTasks(
   acknowledged: ReadonlySet<string>,
   records: ReadonlyMap<string, TaskView>,
-  journaled: Journaled,
+  journalChecker: JournalChecker,
   client: EventClient,
-  lossy: boolean,
+  mayHaveLostData: boolean,
 ): Violation[] {
-  const told = new Set(client.told.flatMap(({ id, status }) => (status === "completed" ? id : [])));
+  const reported = new Set(
+    client.changes.flatMap(({ id, status }) => (status === "completed" ? id : [])),
+  );
   const found: Violation[] = [];
   for (const id of acknowledged) {
     const record = records.get(id);
     if (record?.status === "completed") continue;
     // Only Redis holds a finished task's record, so data loss can remove the record of a task that did
     // complete.
-    if (record === undefined && lossy && (told.has(id) || journaled.hasEnded(id))) continue;
-    found.push({ id, what: `acknowledged, and ${record?.status ?? "nowhere to be found"}` });
+    if (
+      record === undefined &&
+      mayHaveLostData &&
+      (reported.has(id) || journalChecker.hasFinished(id))
+    )
+      continue;
+    found.push({ id, message: `acknowledged, and ${record?.status ?? "nowhere to be found"}` });
   }
   return found;
 }
@@ -207,43 +223,50 @@ function lost(
  * Returns the completions that the event stream did not deliver. After a stream reset, only the last one is
  * required.
  */
-async function notTold(
+async function findMissingEvents(
   records: ReadonlyMap<string, TaskView>,
   client: EventClient,
 ): Promise<Violation[]> {
-  const ends = [...records.values()]
+  const completions = [...records.values()]
     .filter(({ status }) => status === "completed")
     .sort((a, b) => Date.parse(a.finishedAt ?? "") - Date.parse(b.finishedAt ?? ""));
-  const due = client.resets === 0 ? ends : ends.slice(-1);
+  const required = client.resets === 0 ? completions : completions.slice(-1);
   const missing = (): readonly TaskView[] => {
-    const told = new Set(
-      client.told.flatMap(({ id, status }) => (status === "completed" ? id : [])),
+    const reported = new Set(
+      client.changes.flatMap(({ id, status }) => (status === "completed" ? id : [])),
     );
-    return due.filter(({ id }) => !told.has(id));
+    return required.filter(({ id }) => !reported.has(id));
   };
-  await waitFor("the event stream has delivered every completion", () => missing().length === 0).catch(
-    () => undefined,
-  );
-  return missing().map(({ id }) => ({ id, what: "completed, but the event stream never delivered the completion" }));
+  await waitFor(
+    "the event stream has delivered every completion",
+    () => missing().length === 0,
+  ).catch(() => undefined);
+  return missing().map(({ id }) => ({
+    id,
+    message: "completed, but the event stream never delivered the completion",
+  }));
 }
 
 /** Returns the tasks that completed more than once, or whose events were duplicated or out of order. */
-function twice(records: ReadonlyMap<string, TaskView>, client: EventClient): Violation[] {
+function findDuplicates(records: ReadonlyMap<string, TaskView>, client: EventClient): Violation[] {
   const found: Violation[] = [];
   for (const { id, history } of records.values()) {
-    const ends = history.filter(({ outcome }) => outcome === "completed").length;
-    if (ends > 1) found.push({ id, what: `completed ${ends} times` });
+    const completions = history.filter(({ outcome }) => outcome === "completed").length;
+    if (completions > 1) found.push({ id, message: `completed ${completions} times` });
   }
   const ends = new Map<string, number>();
-  client.told.forEach(({ id, status, at }, position) => {
+  client.changes.forEach(({ id, status, at }, position) => {
     if (status === "completed") ends.set(id, (ends.get(id) ?? 0) + 1);
-    const before = client.told[position - 1];
-    if (before !== undefined && byPlace(before.at, at) >= 0) {
-      found.push({ id, what: `the change at ${at} was delivered after the one at ${before.at}` });
+    const before = client.changes[position - 1];
+    if (before !== undefined && byPosition(before.at, at) >= 0) {
+      found.push({
+        id,
+        message: `the change at ${at} was delivered after the one at ${before.at}`,
+      });
     }
   });
   for (const [id, count] of ends) {
-    if (count > 1) found.push({ id, what: `reported as completed ${count} times` });
+    if (count > 1) found.push({ id, message: `reported as completed ${count} times` });
   }
   return found;
 }

@@ -13,12 +13,12 @@ import {
   HostSupervisor,
   type HostSupervisorOptions,
 } from "../../src/worker/supervision/host-supervisor.js";
-import { registryOf } from "../../src/node/assembly/node-handlers.js";
+import { createRegistry } from "../../src/node/assembly/node-handlers.js";
 import { assignmentOf, threadPool } from "./support.js";
 
 export type Outcome = TaskReport["outcome"];
 
-export interface HostBench {
+export interface HostHarness {
   readonly executor: Executor;
   readonly host: HostSupervisor;
   /** The temporary folder that holds the module. */
@@ -30,7 +30,7 @@ export interface HostBench {
   readonly logged: string[];
   start(type: string, overrides?: Partial<TaskAssignment>): TaskAssignment;
   /** Waits for the outcome of a started task. */
-  ended(taskId: string): Promise<Outcome>;
+  waitForOutcome(taskId: string): Promise<Outcome>;
   /** Runs a task and returns its outcome. */
   outcome(type: string, overrides?: Partial<TaskAssignment>): Promise<Outcome>;
   /** Waits until a handler has written its marker file next to the module, just before it blocks. */
@@ -63,7 +63,7 @@ export async function startHost(
     isolation: "thread",
     userModule,
     heapMb: 256,
-    beatMs: 50,
+    heartbeatMs: 50,
     maxBlockMs: 60_000,
     abortGraceMs: 60_000,
     logger: { info: write, warn: write },
@@ -73,33 +73,33 @@ export async function startHost(
   return { host, logged, folder, userModule };
 }
 
-export async function hostBench(
+export async function hostHarness(
   source: string,
   options: Partial<HostSupervisorOptions> = {},
-  more: Partial<ExecutorOptions> = {},
-): Promise<HostBench> {
+  executorOptions: Partial<ExecutorOptions> = {},
+): Promise<HostHarness> {
   const { host, logged, folder, userModule } = await startHost(source, options);
   const threads = threadPool({ userModule });
-  host.onRenewed(() => threads.renew());
+  host.reloadListeners(() => threads.reload());
   const reports: TaskReport[] = [];
   const lines: LogLine[] = [];
   const progress: number[] = [];
   const executor = new Executor({
     slots: 8,
-    handlers: registryOf(configSchema.parse({}), host),
+    handlers: createRegistry(configSchema.parse({}), host),
     places: { thread: threads, host },
     report: (report) => reports.push(report),
     line: (_assignment, line) => lines.push(line),
     progress: (_taskId, _fence, percent) => progress.push(percent ?? -1),
-    ...more,
+    ...executorOptions,
   });
   onTestFinished(() => executor.stop(0));
-  const start: HostBench["start"] = (type, overrides) => {
+  const start: HostHarness["start"] = (type, overrides) => {
     const assignment = assignmentOf(type, { taskId: type, ...overrides });
     executor.run(assignment);
     return assignment;
   };
-  const ended: HostBench["ended"] = (taskId) =>
+  const waitForOutcome: HostHarness["waitForOutcome"] = (taskId) =>
     vi.waitFor(
       () => {
         const report = reports.find((one) => one.taskId === taskId);
@@ -108,13 +108,14 @@ export async function hostBench(
       },
       { timeout: 20_000 },
     );
-  const outcome: HostBench["outcome"] = (type, overrides) => ended(start(type, overrides).taskId);
-  const running: HostBench["running"] = (count = 1) =>
+  const outcome: HostHarness["outcome"] = (type, overrides) =>
+    waitForOutcome(start(type, overrides).taskId);
+  const running: HostHarness["running"] = (count = 1) =>
     vi.waitFor(() => expect(progress).toHaveLength(count), { timeout: 20_000 });
-  const blocked: HostBench["blocked"] = () =>
+  const blocked: HostHarness["blocked"] = () =>
     vi.waitFor(() => expect(existsSync(join(folder, "blocked"))).toBe(true), { timeout: 20_000 });
-  const told = { reports, lines, progress, logged };
-  return { executor, host, folder, ...told, start, ended, outcome, running, blocked };
+  const collected = { reports, lines, progress, logged };
+  return { executor, host, folder, ...collected, start, waitForOutcome, outcome, running, blocked };
 }
 
 /** Returns the failure in an outcome. Throws for any other outcome. */

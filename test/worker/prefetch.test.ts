@@ -8,11 +8,18 @@ import { ApplicationPlace } from "../../src/sdk/worker/thread/application-place.
 import { AwaitingTasks } from "../../src/worker/agent/awaiting-tasks.js";
 import { MAX_PREFETCH_LENGTH, StartPermit } from "../../src/worker/agent/start-permit.js";
 import type { TaskHandler } from "../../src/worker/attempts/handler.js";
-import { NOWHERE } from "../../src/worker/attempts/handler-place.js";
+import { NULL_PLACE } from "../../src/worker/attempts/handler-place.js";
 import { machineMs } from "../../src/worker/attempts/machine-clock.js";
 import { SharedCell } from "../../src/worker/protocol/shared-cell.js";
 import { runningTask } from "../support/queue-fixtures.js";
-import { assignmentOf, type Bench, benchWith, deferred, registryOfUser, turns } from "./support.js";
+import {
+  assignmentOf,
+  type Harness,
+  harnessWith,
+  deferred,
+  registryOfUser,
+  turns,
+} from "./support.js";
 
 let started: string[];
 /** Messages that the handlers' thread has not read; undefined while it is responsive. */
@@ -37,7 +44,7 @@ afterEach(() => {
   vi.useRealTimers();
 });
 
-async function pass(ms: number): Promise<void> {
+async function advance(ms: number): Promise<void> {
   await turns(10);
   await vi.advanceTimersByTimeAsync(ms);
   await turns(10);
@@ -50,12 +57,12 @@ const sleep: TaskHandler = ({ id, data }) => {
   });
 };
 
-const nodeWorker = (): Bench => benchWith({ sleep }, { slots: 1 });
+const nodeWorker = (): Harness => harnessWith({ sleep }, { slots: 1 });
 
-function sdkWorker(): Bench {
+function sdkWorker(): Harness {
   const cell = new SharedCell();
   const read = (message: ToApplication): void => {
-    if (message.kind === "assign" || message.kind === "cancel") runner.take(message);
+    if (message.kind === "assign" || message.kind === "cancel") runner.handleCommand(message);
     else runner.resume();
   };
   const host = new ApplicationPlace((batch) => {
@@ -69,13 +76,13 @@ function sdkWorker(): Bench {
     cell,
     send: (batch) => {
       for (const message of batch)
-        if (message.kind !== "stop" && message.kind !== "capacity") host.take(message);
+        if (message.kind !== "stop" && message.kind !== "capacity") host.handle(message);
     },
   });
   const handlers = registryOfUser([["sleep", { thread: false }]]);
-  return benchWith(
+  return harnessWith(
     {},
-    { slots: 1, hostEnforcesSlots: true, handlers, places: { host, thread: NOWHERE } },
+    { slots: 1, hostEnforcesSlots: true, handlers, places: { host, thread: NULL_PLACE } },
   );
 }
 
@@ -85,7 +92,7 @@ const prefetched = (taskId: string, ms: number, timeoutMs = 0) => ({
   ...direct(taskId, ms, timeoutMs),
   startByMs: machineMs() + PREFETCH_WAIT_MS,
 });
-const returned = ({ reports }: Pick<Bench, "reports">): string[] =>
+const returnedIds = ({ reports }: Pick<Harness, "reports">): string[] =>
   reports.filter(({ outcome }) => outcome?.value === UNSTARTED).map(({ taskId }) => taskId);
 
 describe.each([
@@ -99,10 +106,10 @@ describe.each([
       executor.run(direct("a", 80));
       executor.run(prefetched("b", 20, timeoutMs));
 
-      await pass(79);
+      await advance(79);
       expect(started).toEqual(["a"]);
-      await pass(1);
-      await pass(20);
+      await advance(1);
+      await advance(20);
 
       expect(reports[1]).toMatchObject({
         startedAtMs: Date.now() - 20,
@@ -116,12 +123,12 @@ describe.each([
     const { executor, reports } = create();
     executor.run(direct("a", PREFETCH_WAIT_MS + 10));
     executor.run(prefetched("b", 1));
-    await pass(PREFETCH_WAIT_MS / 2);
+    await advance(PREFETCH_WAIT_MS / 2);
     executor.run(prefetched("c", 1));
 
-    await pass(PREFETCH_WAIT_MS / 2);
-    expect(returned({ reports })).toEqual(["b", "c"]);
-    await pass(10);
+    await advance(PREFETCH_WAIT_MS / 2);
+    expect(returnedIds({ reports })).toEqual(["b", "c"]);
+    await advance(10);
     expect(started).toEqual(["a"]);
   });
 
@@ -131,9 +138,9 @@ describe.each([
     executor.run(prefetched("b", 1));
     executor.run(direct("c", 1));
 
-    await pass(1);
+    await advance(1);
 
-    expect(returned({ reports })).toEqual(["a", "b"]);
+    expect(returnedIds({ reports })).toEqual(["a", "b"]);
     expect(started).toEqual(["c"]);
   });
 
@@ -141,10 +148,10 @@ describe.each([
     const { executor } = create();
     const cancelled = prefetched("b", 1);
     for (const task of [direct("a", 500, 10), cancelled, prefetched("c", 1)]) executor.run(task);
-    await pass(5);
+    await advance(5);
 
     executor.abort("b", cancelled.fence, "cancelled");
-    await pass(5);
+    await advance(5);
 
     expect(started).toEqual(["a", "c"]);
   });
@@ -156,11 +163,11 @@ test("prefetched tasks are returned in time while the handlers' thread is blocke
   executor.run(direct("a", 1));
   executor.run(prefetched("b", 1));
 
-  await pass(PREFETCH_WAIT_MS);
-  expect(returned({ reports })).toEqual(["b"]);
+  await advance(PREFETCH_WAIT_MS);
+  expect(returnedIds({ reports })).toEqual(["b"]);
 
   for (const read of unread) read();
-  await pass(10);
+  await advance(10);
   expect(started).toEqual(["a"]);
 });
 
@@ -169,7 +176,7 @@ describe("a permit", () => {
   beforeEach(() => {
     permit = new StartPermit();
     permit.recall({ recallIndex: 5 });
-    permit.granted({ recallIndex: 5 }, 0, 0);
+    permit.recordGrant({ recallIndex: 5 }, 0, 0);
   });
 
   test("allows no start after it expires", () => {
@@ -194,11 +201,11 @@ describe("a permit", () => {
   });
 
   test("rejects tasks that were assigned before a return reached the log", () => {
-    permit.returned({ taskId: "a", fence: 6 });
-    permit.logReached(7, () => true);
+    permit.recordReturned({ taskId: "a", fence: 6 });
+    permit.observeLog(7, () => true);
     expect(permit.accept(7, 1, 0)).toBeUndefined();
 
-    permit.logReached(9, () => false);
+    permit.observeLog(9, () => false);
     expect(permit.accept(8, 1, 0)).toBeUndefined();
     expect(permit.accept(9, 1, 0)).toBeDefined();
   });
@@ -208,7 +215,7 @@ describe("tasks whose definitions are in Redis", () => {
   const definition = TaskDefinition.decode(new Uint8Array());
 
   /** Only "cached" is in the log, and Redis returns one definition per read. */
-  function awaiting(isAvailable: Promise<unknown>): string[] {
+  function addAwaitingTasks(isAvailable: Promise<unknown>): string[] {
     const handedBack: string[] = [];
     const tasks = new AwaitingTasks({
       definitions: new Map([["cached", definition]]),
@@ -226,14 +233,14 @@ describe("tasks whose definitions are in Redis", () => {
   }
 
   test("start in order, without a pause between reads", async () => {
-    awaiting(Promise.resolve());
+    addAwaitingTasks(Promise.resolve());
     await turns();
     expect(started).toEqual(["a", "b", "cached"]);
   });
 
   test("are returned if they were prefetched and Redis does not respond", async () => {
-    const handedBack = awaiting(deferred().promise);
-    await pass(PREFETCH_WAIT_MS);
+    const handedBack = addAwaitingTasks(deferred().promise);
+    await advance(PREFETCH_WAIT_MS);
     expect(handedBack).toEqual(["b", "cached"]);
   });
 });

@@ -5,7 +5,7 @@ import { HandlerRunner } from "../../src/sdk/worker/handler-runner.js";
 import { ApplicationPlace } from "../../src/sdk/worker/thread/application-place.js";
 import { WakeSender } from "../../src/worker/agent/wake-sender.js";
 import type { ExecutorOptions } from "../../src/worker/attempts/executor.js";
-import { NOWHERE } from "../../src/worker/attempts/handler-place.js";
+import { NULL_PLACE } from "../../src/worker/attempts/handler-place.js";
 import type { TaskHandler } from "../../src/worker/attempts/handler.js";
 import type { StoredStep } from "../../src/worker/attempts/step-log.js";
 import type { SuspendedRun } from "../../src/worker/attempts/wake-listener.js";
@@ -15,17 +15,17 @@ import {
   RecentSuspensions,
 } from "../../src/worker/protocol/recent-suspensions.js";
 import { SharedCell } from "../../src/worker/protocol/shared-cell.js";
-import { hostBench } from "./host-bench.js";
-import { assignmentOf, type Bench, benchWith, deferred, registryOfUser } from "./support.js";
+import { hostHarness } from "./host-bench.js";
+import { assignmentOf, type Harness, harnessWith, deferred, registryOfUser } from "./support.js";
 
 /** A native timer that fires only after the run has been suspended, however slow the machine is. */
-const LATER = `new Promise((resolve) => {
+const AFTER_SUSPENSION = `new Promise((resolve) => {
   const timer = setInterval(() => ctx.isSuspended && (clearInterval(timer), setTimeout(resolve, 100)), 20);
 })`;
 const HANDLERS = `{
   races: async (task, ctx) => {
     const startedBy = ctx.fence;
-    await Promise.race([ctx.waitForEvent("never"), ${LATER}]);
+    await Promise.race([ctx.waitForEvent("never"), ${AFTER_SUSPENSION}]);
     await ctx.step("after", () => console.log("continued"));
     return { startedBy, finishedBy: ctx.fence };
   },
@@ -34,8 +34,8 @@ const HANDLERS = `{
     for (let n = 0; ; n += 1) await ctx.step("step " + n, () => new Promise((resolve) => setTimeout(resolve, 5)));
   },
   holds: (task, { signal }) => signal.aborted || new Promise((resolve) => signal.addEventListener("abort", resolve)),
-  "exits later": (task, ctx) => { ${LATER}.then(() => process.exit(1)); return ctx.waitForEvent("never"); },
-  "throws later": (task, ctx) => { ${LATER}.then(() => setTimeout(() => { throw new Error("loose"); })); return ctx.waitForEvent("never"); },
+  "exits later": (task, ctx) => { ${AFTER_SUSPENSION}.then(() => process.exit(1)); return ctx.waitForEvent("never"); },
+  "throws later": (task, ctx) => { ${AFTER_SUSPENSION}.then(() => setTimeout(() => { throw new Error("loose"); })); return ctx.waitForEvent("never"); },
   exits: () => process.exit(1),
 }`;
 const moduleOf = (thread: boolean): string =>
@@ -44,9 +44,9 @@ const { default: inline } = (await import(
   `data:text/javascript,${encodeURIComponent(`const console = { log() {} }; export default ${HANDLERS}`)}`
 )) as { readonly default: Record<string, TaskHandler> };
 
-type Open = (options: Partial<ExecutorOptions>) => Promise<Bench> | Bench;
+type OpenRuntime = (options: Partial<ExecutorOptions>) => Promise<Harness> | Harness;
 
-const openApplication: Open = (options) => {
+const openApplication: OpenRuntime = (options) => {
   const { port1, port2 } = new MessageChannel();
   onTestFinished(() => port1.close());
   const cell = new SharedCell();
@@ -58,26 +58,26 @@ const openApplication: Open = (options) => {
     slots: 2,
     send: (batch) => port2.postMessage(batch),
   });
-  port1.on("message", (batch: AttemptEvent[]) => batch.forEach((event) => host.take(event)));
+  port1.on("message", (batch: AttemptEvent[]) => batch.forEach((event) => host.handle(event)));
   port2.on("message", (batch: (AttemptCommand | { kind: "ping" })[]) => {
     for (const command of batch) {
-      if (command.kind === "ping") host.take({ kind: "pong" });
-      else runner.take(command);
+      if (command.kind === "ping") host.handle({ kind: "pong" });
+      else runner.handleCommand(command);
     }
   });
   const handlers = registryOfUser(Object.keys(inline).map((type) => [type, { thread: false }]));
-  return benchWith({}, { ...options, handlers, places: { thread: NOWHERE, host } });
+  return harnessWith({}, { ...options, handlers, places: { thread: NULL_PLACE, host } });
 };
 
 const RUNTIMES = {
-  "the node's thread": (options) => benchWith(inline, options),
-  "a host thread": (options) => hostBench(moduleOf(false), {}, options),
-  "a host process": (options) => hostBench(moduleOf(false), { isolation: "process" }, options),
-  "a pool thread": (options) => hostBench(moduleOf(true), {}, options),
+  "the node's thread": (options) => harnessWith(inline, options),
+  "a host thread": (options) => hostHarness(moduleOf(false), {}, options),
+  "a host process": (options) => hostHarness(moduleOf(false), { isolation: "process" }, options),
+  "a pool thread": (options) => hostHarness(moduleOf(true), {}, options),
   "the application's thread": openApplication,
-} satisfies Record<string, Open>;
+} satisfies Record<string, OpenRuntime>;
 
-async function openRuntime(open: Open) {
+async function openRuntime(open: OpenRuntime) {
   const steps = new Map<string, Map<string, StoredStep>>();
   const woken: SuspendedRun[] = [];
   const lost: SuspendedRun[] = [];
@@ -93,7 +93,7 @@ async function openRuntime(open: Open) {
     },
   });
   onTestFinished(() => executor.stop(0));
-  executor.onWake({ woke: (run) => woken.push(run), lost: (runs) => lost.push(...runs) });
+  executor.onWake({ onWake: (run) => woken.push(run), onLost: (runs) => lost.push(...runs) });
   const start = (type: string, fence: number, resumed = false): void =>
     executor.run(assignmentOf(type, { taskId: type, fence, resumed }));
   const outcome = (fence: number) =>
@@ -111,7 +111,7 @@ function until<Value>(check: () => Value): Promise<Value> {
 
 const CONTINUED = { $case: "result", value: '{"startedBy":1,"finishedBy":9}' };
 
-describe.each(Object.entries(RUNTIMES))("a run in %s", (_name, open: Open) => {
+describe.each(Object.entries(RUNTIMES))("a run in %s", (_name, open: OpenRuntime) => {
   test("wakes its task after it was suspended, and continues in place", async () => {
     const { start, outcome, woken } = await openRuntime(open);
     start("races", 1);
@@ -161,7 +161,7 @@ test("a woken task waits for its own pool thread, although another is available"
 test("the output of a continued run is attributed to its task", async () => {
   const info = vi.fn();
   const { start, outcome, woken } = await openRuntime((options) =>
-    hostBench(moduleOf(false), { logger: { info, warn: vi.fn() } }, options),
+    hostHarness(moduleOf(false), { logger: { info, warn: vi.fn() } }, options),
   );
   start("races", 1);
   await until(() => expect(woken).toHaveLength(1));
@@ -185,7 +185,7 @@ test("lost runs are replayed a few at a time", async () => {
   const gate = deferred<undefined>();
   const send = vi.fn(() => gate.promise);
   const runs = Array.from({ length: 100 }, (_, fence) => ({ taskId: "t", fence }));
-  new WakeSender(send).lost(runs);
+  new WakeSender(send).onLost(runs);
   expect(send).toHaveBeenCalledTimes(16);
   gate.resolve(undefined);
   await until(() => expect(send).toHaveBeenCalledTimes(100));
@@ -197,10 +197,10 @@ test("a stopping worker sends wakes until it has stopped, and leaves replays to 
     sent.push([taskId, signal]);
     return Promise.resolve();
   });
-  sender.leave();
-  sender.lost([{ taskId: "lost", fence: 1 }]);
-  sender.woke({ taskId: "woken", fence: 2 });
+  sender.beginStop();
+  sender.onLost([{ taskId: "lost", fence: 1 }]);
+  sender.onWake({ taskId: "woken", fence: 2 });
   sender.stop();
-  sender.woke({ taskId: "late", fence: 3 });
+  sender.onWake({ taskId: "late", fence: 3 });
   expect(sent.map(([taskId, signal]) => [taskId, signal.aborted])).toEqual([["woken", true]]);
 });

@@ -3,7 +3,7 @@ import { spawn } from "node:child_process";
 import path from "node:path";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import type { StepPageJson } from "../../src/contract/resources/step.js";
-import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
+import { SUPPORTED_VERSION } from "../../src/queue/state/mesh-version.js";
 import { packageRoot } from "../cli/built-cli.js";
 import { MeshProcess } from "../support/mesh-process.js";
 import { waitFor } from "../support/wait-for.js";
@@ -13,7 +13,9 @@ let mesh: MeshProcess;
 
 beforeAll(async () => {
   mesh = await MeshProcess.start({ config: { worker: { handlers: MODULE } } });
-  await waitFor("the mesh has reached the latest version", () => mesh.http.speaks(SPOKEN_VERSION));
+  await waitFor("the mesh has reached the latest version", () =>
+    mesh.http.supportsVersion(SUPPORTED_VERSION),
+  );
 }, 180_000);
 afterAll(() => mesh.close());
 
@@ -36,8 +38,14 @@ test.for(["host", "thread", "app"])("a native timer wins its races in the %s", a
   if (place === "app") startWorker();
   const [timer, order] = [await submit(`${place}-timer`), await submit(`${place}-order`)];
 
-  expect(await mesh.http.ended(timer)).toMatchObject({ status: "completed", result: "timer" });
-  expect(await mesh.http.ended(order)).toMatchObject({ status: "completed", result: "refund" });
+  expect(await mesh.http.waitUntilFinished(timer)).toMatchObject({
+    status: "completed",
+    result: "timer",
+  });
+  expect(await mesh.http.waitUntilFinished(order)).toMatchObject({
+    status: "completed",
+    result: "refund",
+  });
   const { steps } = await mesh.http.expectOk<StepPageJson>("GET", `/tasks/${order}/steps`);
   expect(steps.map(({ name }) => name).toSorted()).toEqual(["check", "nap", "refund"]);
 });
@@ -50,5 +58,8 @@ test("a task is replayed if its worker dies while a native timer runs", async ()
   worker.kill("SIGKILL");
   startWorker();
 
-  expect(await mesh.http.ended(id)).toMatchObject({ status: "completed", result: "timer" });
+  expect(await mesh.http.waitUntilFinished(id)).toMatchObject({
+    status: "completed",
+    result: "timer",
+  });
 });

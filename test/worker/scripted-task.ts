@@ -4,7 +4,7 @@ import { vi } from "vitest";
 import { wakeEventOf } from "../../src/contract/input/request-limits.js";
 import { StepKind, StepStatus } from "../../src/gen/mesh/v1/steps.js";
 import type { TaskHandler, WorkerMiddleware } from "../../src/worker/attempts/handler.js";
-import type { MeshAnswer, MeshRequest } from "../../src/worker/attempts/mesh-requests.js";
+import type { MeshResponse, MeshRequest } from "../../src/worker/attempts/mesh-requests.js";
 import type { AttemptResult } from "../../src/worker/attempts/outcome.js";
 import { runHandler } from "../../src/worker/attempts/run-handler.js";
 import type { StoredStep } from "../../src/worker/attempts/step-log.js";
@@ -40,7 +40,11 @@ export class ScriptedTask {
       maxResultBytes: 1_000,
       nowMs: Date.now,
       assignment: assignmentOf("job", { taskId: this.#id, fence, resumed: this.steps.length > 0 }),
-      listener: { progress: vi.fn(), line: vi.fn(), ask: (request) => this.#answer(request) },
+      listener: {
+        progress: vi.fn(),
+        line: vi.fn(),
+        sendRequest: (request) => this.#respond(request),
+      },
     });
     if (result.kind !== "suspended") return result;
     const events = result.suspension.events.filter((name) => name !== wakeEventOf(fence));
@@ -58,7 +62,7 @@ export class ScriptedTask {
     });
   }
 
-  async #answer(request: MeshRequest): Promise<MeshAnswer> {
+  async #respond(request: MeshRequest): Promise<MeshResponse> {
     await turns();
     const code = this.errorCode;
     if (code !== undefined)

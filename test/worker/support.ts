@@ -3,15 +3,15 @@ import type { TaskReport } from "../../src/gen/mesh/v1/worker_service.js";
 import type { TaskAssignment } from "../../src/worker/attempts/attempt.js";
 import { Executor, type ExecutorOptions } from "../../src/worker/attempts/executor.js";
 import type { TaskHandler, TaskLog } from "../../src/worker/attempts/handler.js";
-import { NOWHERE } from "../../src/worker/attempts/handler-place.js";
+import { NULL_PLACE } from "../../src/worker/attempts/handler-place.js";
 import {
   createHandlerRegistry,
   type HandlerRegistry,
 } from "../../src/worker/attempts/handler-registry.js";
 import { ThreadPool, type ThreadPoolOptions } from "../../src/worker/threads/thread-pool.js";
 
-const nothing = (): void => undefined;
-export const silentLog: TaskLog = { debug: nothing, info: nothing, warn: nothing, error: nothing };
+const noop = (): void => undefined;
+export const silentLog: TaskLog = { debug: noop, info: noop, warn: noop, error: noop };
 
 /** Registers types that run in the node's own thread. */
 export function registryOf(handlers: Readonly<Record<string, TaskHandler>>): HandlerRegistry {
@@ -40,20 +40,20 @@ export function threadPool(options: Partial<ThreadPoolOptions> = {}): ThreadPool
   });
 }
 
-export interface Bench {
+export interface Harness {
   readonly executor: Executor;
   readonly reports: TaskReport[];
 }
 
-export function benchWith(
+export function harnessWith(
   handlers: Readonly<Record<string, TaskHandler>>,
   options: Partial<ExecutorOptions> = {},
-): Bench {
+): Harness {
   const reports: TaskReport[] = [];
   const executor = new Executor({
     slots: 2,
     handlers: registryOf(handlers),
-    places: { thread: threadPool(), host: NOWHERE },
+    places: { thread: threadPool(), host: NULL_PLACE },
     report: (report) => reports.push(report),
     ...options,
   });
@@ -83,7 +83,7 @@ export function assignmentOf(
 
 /** A promise and the function that settles it. */
 export function deferred<T>(): { readonly promise: Promise<T>; resolve(value: T): void } {
-  let settle: (value: T) => void = nothing;
+  let settle: (value: T) => void = noop;
   const promise = new Promise<T>((resolve) => {
     settle = resolve;
   });

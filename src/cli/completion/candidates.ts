@@ -1,16 +1,16 @@
 // Computes completions for the word under the cursor from the command definitions.
 import type { Argument, Command, Option } from "commander";
-import { type Asked, type Candidate, valuesOf } from "./values.js";
+import { type TypedOptions, type Candidate, valuesOf } from "./values.js";
 
 /** The parsed state of a partial command line. */
-interface Line {
+interface ParsedLine {
   readonly command: Command;
   /** Number of positional arguments already typed. */
-  readonly given: number;
+  readonly argumentCount: number;
   /** The option whose value is under the cursor. */
   readonly open: Option | undefined;
   readonly onlyArguments: boolean;
-  readonly asked: Asked;
+  readonly typedOptions: TypedOptions;
 }
 
 /** @param words the words after the program name; the last one is under the cursor and may be empty */
@@ -19,66 +19,76 @@ export async function candidatesFor(
   words: readonly string[],
 ): Promise<readonly Candidate[]> {
   const current = words.at(-1) ?? "";
-  const { command, given, open, onlyArguments, asked } = read(root, words.slice(0, -1));
-  if (open !== undefined) return valuesUnder(open, current, asked);
+  const {
+    command,
+    argumentCount,
+    open: pendingOption,
+    onlyArguments,
+    typedOptions,
+  } = parseLine(root, words.slice(0, -1));
+  if (pendingOption !== undefined) return valueCandidates(pendingOption, current, typedOptions);
   if (current.startsWith("-") && !onlyArguments) {
-    const [flag = "", value] = splitAtSign(current);
+    const [flag = "", value] = splitAtEquals(current);
     const option = value === undefined ? undefined : optionOf(command, flag);
     if (option === undefined) return matching(optionsOf(command), current);
-    const values = await valuesUnder(option, value ?? "", asked);
-    return values.map((one) => behind(`${flag}=`, one));
+    const values = await valueCandidates(option, value ?? "", typedOptions);
+    return values.map((one) => withPrefix(`${flag}=`, one));
   }
   const help = command.createHelp();
-  const commands = given > 0 ? [] : help.visibleCommands(command);
+  const commands = argumentCount > 0 ? [] : help.visibleCommands(command);
   const names = commands.map((one) => ({ value: one.name(), description: one.description() }));
   const { registeredArguments } = command;
   const last = registeredArguments.at(-1);
-  const argument = registeredArguments[given] ?? (last?.variadic === true ? last : undefined);
+  const argument =
+    registeredArguments[argumentCount] ?? (last?.variadic === true ? last : undefined);
   // If the command has subcommands, their names already cover its argument.
   const values =
-    argument === undefined || names.length > 0 ? [] : await valuesUnder(argument, current, asked);
+    argument === undefined || names.length > 0
+      ? []
+      : await valueCandidates(argument, current, typedOptions);
   return [...matching(names, current), ...values];
 }
 
-function read(root: Command, words: readonly string[]): Line {
+function parseLine(root: Command, words: readonly string[]): ParsedLine {
   let command = root;
-  let given = 0;
-  let open: Option | undefined;
+  let argumentCount = 0;
+  let pendingOption: Option | undefined;
   let onlyArguments = false;
-  const asked: Record<string, string> = {};
+  const typedOptions: Record<string, string> = {};
   for (const word of words) {
-    if (open !== undefined && !(open.optional && word.startsWith("-"))) {
-      asked[open.attributeName()] = word;
-      open = undefined;
+    if (pendingOption !== undefined && !(pendingOption.optional && word.startsWith("-"))) {
+      typedOptions[pendingOption.attributeName()] = word;
+      pendingOption = undefined;
     } else if (word === "--") {
       onlyArguments = true;
     } else if (word.startsWith("-") && !onlyArguments) {
-      const [flag = "", value] = splitAtSign(word);
+      const [flag = "", value] = splitAtEquals(word);
       const option = optionOf(command, flag);
       const takesValue = option !== undefined && (option.required || option.optional);
-      open = takesValue && value === undefined ? option : undefined;
-      if (takesValue && value !== undefined) asked[option.attributeName()] = value;
+      pendingOption = takesValue && value === undefined ? option : undefined;
+      if (takesValue && value !== undefined) typedOptions[option.attributeName()] = value;
     } else {
-      const below = given > 0 ? undefined : command.commands.find((one) => one.name() === word);
-      if (below === undefined) given += 1;
-      else command = below;
+      const subcommand =
+        argumentCount > 0 ? undefined : command.commands.find((one) => one.name() === word);
+      if (subcommand === undefined) argumentCount += 1;
+      else command = subcommand;
     }
   }
-  return { command, given, open, onlyArguments, asked };
+  return { command, argumentCount, open: pendingOption, onlyArguments, typedOptions };
 }
 
 /** In a comma-separated list, only the last item is completed. */
-async function valuesUnder(
+async function valueCandidates(
   slot: Option | Argument,
   current: string,
-  asked: Asked,
+  typedOptions: TypedOptions,
 ): Promise<readonly Candidate[]> {
   const { kind, isList } = kindOf(slot);
-  const before = isList ? current.slice(0, current.lastIndexOf(",") + 1) : "";
+  const prefix = isList ? current.slice(0, current.lastIndexOf(",") + 1) : "";
   const choices = slot.argChoices?.map((value) => ({ value }));
-  const values = choices ?? (await valuesOf(kind, asked));
+  const values = choices ?? (await valuesOf(kind, typedOptions));
   return matching(
-    values.map((one) => behind(before, one)),
+    values.map((one) => withPrefix(prefix, one)),
     current,
   );
 }
@@ -89,8 +99,11 @@ function kindOf(slot: Option | Argument): {
   readonly isList: boolean;
 } {
   if (!("flags" in slot)) return { kind: [slot.name()], isList: false };
-  const [, named = ""] = /[<[](.+?)[\]>]/.exec(slot.flags) ?? [];
-  return { kind: [named, slot.name()], isList: ["list", "ids", "labels"].includes(named) };
+  const [, placeholder = ""] = /[<[](.+?)[\]>]/.exec(slot.flags) ?? [];
+  return {
+    kind: [placeholder, slot.name()],
+    isList: ["list", "ids", "labels"].includes(placeholder),
+  };
 }
 
 function optionsOf(command: Command): readonly Candidate[] {
@@ -106,21 +119,21 @@ function optionOf(command: Command, flag: string): Option | undefined {
 }
 
 /** Splits "--queue=ma" into ["--queue", "ma"]. Returns one part if there is no "=". */
-function splitAtSign(word: string): readonly string[] {
-  const at = word.indexOf("=");
-  return at < 0 ? [word] : [word.slice(0, at), word.slice(at + 1)];
+function splitAtEquals(word: string): readonly string[] {
+  const index = word.indexOf("=");
+  return index < 0 ? [word] : [word.slice(0, index), word.slice(index + 1)];
 }
 
 function matching(candidates: readonly Candidate[], current: string): readonly Candidate[] {
-  return candidates.filter(({ value }) => value.startsWith(current) || isForShell(value));
+  return candidates.filter(({ value }) => value.startsWith(current) || isShellDirective(value));
 }
 
 /** Prefixes the candidate with the part of the word that is already typed. */
-function behind(before: string, one: Candidate): Candidate {
-  return isForShell(one.value) ? one : { ...one, value: `${before}${one.value}` };
+function withPrefix(prefix: string, one: Candidate): Candidate {
+  return isShellDirective(one.value) ? one : { ...one, value: `${prefix}${one.value}` };
 }
 
 /** Whether the value is a directive such as ":files", which the shell expands. */
-function isForShell(value: string): boolean {
+function isShellDirective(value: string): boolean {
   return value.startsWith(":");
 }

@@ -7,7 +7,7 @@ import type { TaskJson } from "../../contract/resources/task.js";
 import { gatewayOf } from "../context.js";
 import { exitLineOf } from "../exit.js";
 import { type GatewayClient, objectsOf, textOf } from "../connect/gateway-client.js";
-import { cut } from "../terminal/output.js";
+import { truncate } from "../terminal/output.js";
 
 export interface Candidate {
   readonly value: string;
@@ -15,18 +15,18 @@ export interface Candidate {
 }
 
 /** The options typed so far, which may select another gateway. */
-export type Asked = Readonly<Record<string, string>>;
+export type TypedOptions = Readonly<Record<string, string>>;
 
 /** Resolved lazily, so that fixed values still complete when the config is invalid. */
 type Gateway = () => GatewayClient;
 type Source = (gateway: Gateway) => Promise<readonly Candidate[]>;
 
 /** Completion is interactive, so slower results are dropped. */
-const WAIT_LIMIT_MS = 700;
+const TIMEOUT_MS = 700;
 const MAX_TASKS = 20;
 const MAX_DESCRIPTION = 80;
 /** Names that are safe to pass to the shell: one line, and neither an option nor a ":" directive. */
-const NAME = /^(?![:-])\P{Cc}{1,256}$/u;
+const SAFE_NAME = /^(?![:-])\P{Cc}{1,256}$/u;
 
 const fixed =
   (...values: readonly string[]): Source =>
@@ -37,49 +37,49 @@ const workers = async (gateway: Gateway): Promise<readonly WorkerJson[]> =>
   objectsOf((await gateway().call<WorkersJson>("/workers")).workers);
 
 /** Returns a candidate for a name from the gateway, or none if the name is unsafe. */
-function toldName(value: unknown, ...about: readonly unknown[]): readonly Candidate[] {
-  if (typeof value !== "string" || !NAME.test(value)) return [];
-  const description = cut(about.map(textOf).join(", "), MAX_DESCRIPTION);
+function safeCandidate(value: unknown, ...details: readonly unknown[]): readonly Candidate[] {
+  if (typeof value !== "string" || !SAFE_NAME.test(value)) return [];
+  const description = truncate(details.map(textOf).join(", "), MAX_DESCRIPTION);
   return [{ value, description }];
 }
 
 const nodes: Source = async (gateway) =>
-  (await workers(gateway)).flatMap(({ id, role, state }) => toldName(id, role, state));
+  (await workers(gateway)).flatMap(({ id, role, state }) => safeCandidate(id, role, state));
 
 const peers: Source = async (gateway) => [
   ...(await fixed("gateway", "redis")(gateway)),
-  ...(await nodes(gateway).catch(nothing)),
+  ...(await nodes(gateway).catch(ignoreExpectedError)),
 ];
 
 /** The distinct types or labels across all nodes. */
-const ofNodes =
+const nodeFieldSource =
   (field: "types" | "labels"): Source =>
   async (gateway) => {
     const lists = (await workers(gateway)).map((worker) => worker[field]);
     const items = lists.flatMap((list): readonly unknown[] => (Array.isArray(list) ? list : []));
     // "*" stands for a fallback handler and is not a type.
     const texts = items.filter((item): item is string => typeof item === "string" && item !== "*");
-    return [...new Set(texts)].sort().flatMap((text) => toldName(text));
+    return [...new Set(texts)].sort().flatMap((text) => safeCandidate(text));
   };
 
-const named =
+const nameSource =
   (resource: "queues" | "schedules"): Source =>
   async (gateway) =>
     objectsOf<QueueJson | ScheduleJson>(
       (await gateway().call<Partial<QueuePage & SchedulePage>>(`/${resource}`))[resource],
-    ).flatMap(({ name }) => toldName(name));
+    ).flatMap(({ name }) => safeCandidate(name));
 
 const recentTasks = async (gateway: Gateway): Promise<readonly TaskJson[]> =>
   objectsOf((await gateway().call<TaskPage>(`/tasks?limit=${MAX_TASKS}`)).tasks);
 
 const tasks: Source = async (gateway) =>
-  (await recentTasks(gateway)).flatMap(({ id, type, status }) => toldName(id, type, status));
+  (await recentTasks(gateway)).flatMap(({ id, type, status }) => safeCandidate(id, type, status));
 
 /** The keys of recent tasks. */
 const keys =
   (keyOf: (task: TaskJson) => unknown): Source =>
   async (gateway) =>
-    [...new Set((await recentTasks(gateway)).map(keyOf))].flatMap((key) => toldName(key));
+    [...new Set((await recentTasks(gateway)).map(keyOf))].flatMap((key) => safeCandidate(key));
 
 /**
  * Keyed by the placeholder name in the command definition. The shell expands values that start with a colon.
@@ -95,11 +95,11 @@ const SOURCES: Readonly<Record<string, Source>> = {
   a: peers,
   b: peers,
   address: async (gateway) =>
-    (await workers(gateway)).flatMap(({ id, address }) => toldName(address, id)),
-  type: ofNodes("types"),
-  labels: ofNodes("labels"),
-  queue: named("queues"),
-  schedule: named("schedules"),
+    (await workers(gateway)).flatMap(({ id, address }) => safeCandidate(address, id)),
+  type: nodeFieldSource("types"),
+  labels: nodeFieldSource("labels"),
+  queue: nameSource("queues"),
+  schedule: nameSource("schedules"),
   id: tasks,
   ids: tasks,
   "concurrency-key": keys((task) => task.concurrencyKey),
@@ -113,19 +113,19 @@ const SOURCES: Readonly<Record<string, Source>> = {
  */
 export async function valuesOf(
   kinds: readonly string[],
-  asked: Asked,
+  typedOptions: TypedOptions,
 ): Promise<readonly Candidate[]> {
   const kind = kinds.find((name) => Object.hasOwn(SOURCES, name));
   const source = kind === undefined ? undefined : SOURCES[kind];
   if (source === undefined) return [];
-  const late = new Promise<readonly Candidate[]>((resolve) => {
-    setTimeout(() => resolve([]), WAIT_LIMIT_MS).unref();
+  const timeout = new Promise<readonly Candidate[]>((resolve) => {
+    setTimeout(() => resolve([]), TIMEOUT_MS).unref();
   });
-  return Promise.race([source(() => gatewayOf(asked)).catch(nothing), late]);
+  return Promise.race([source(() => gatewayOf(typedOptions)).catch(ignoreExpectedError), timeout]);
 }
 
 /** Completion stays silent about an unavailable gateway or an unreadable config. */
-function nothing(error: unknown): readonly Candidate[] {
+function ignoreExpectedError(error: unknown): readonly Candidate[] {
   if (exitLineOf(error) === undefined) throw error;
   return [];
 }

@@ -4,7 +4,7 @@ import type { ChannelCredentials } from "@grpc/grpc-js";
 import type { Config } from "../../platform/config/schema.js";
 import type { Proofs } from "../../sdk/client/secured.js";
 import { withTokenHeader } from "../../security/access/token-header.js";
-import { certificateFiles, type Holder } from "../../security/tls/certificate-files.js";
+import { certificateFiles, type CertificateOwner } from "../../security/tls/certificate-files.js";
 import type { CertificateWatch } from "../../security/tls/certificate-watch.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
 import { ExitError, exitCode } from "../exit.js";
@@ -22,10 +22,11 @@ export async function channelOf(
   config: TlsConfig,
   token?: string,
 ): Promise<ChannelCredentials | undefined> {
-  const shown = await tokenOf(config, token);
-  if (config.tls.folder === undefined) return channelWith(undefined, shown, config);
-  const { nodeChannel } = await import("../../security/tls/grpc-credentials.js");
-  return channelWith(nodeChannel(await ownCertificate(config)), shown, config);
+  const accessToken = await tokenOf(config, token);
+  if (config.tls.folder === undefined) return channelWith(undefined, accessToken, config);
+  const { nodeChannelCredentials: nodeChannel } =
+    await import("../../security/tls/grpc-credentials.js");
+  return channelWith(nodeChannel(await ownCertificate(config)), accessToken, config);
 }
 
 /**
@@ -33,32 +34,32 @@ export async function channelOf(
  * @param token from the command line
  */
 export function fetchOf(config: TlsConfig, token?: string): Fetch {
-  let looked: Promise<string | undefined> | undefined;
-  const shown = (): Promise<string | undefined> => (looked ??= tokenOf(config, token));
-  return withTokenHeader(securedFetch(config), shown, config.tls.insecure);
+  let cachedToken: Promise<string | undefined> | undefined;
+  const accessToken = (): Promise<string | undefined> => (cachedToken ??= tokenOf(config, token));
+  return withTokenHeader(lazyTlsFetch(config), accessToken, config.tls.insecure);
 }
 
 /**
  * Credentials for an SDK connection. With TLS, it needs a client certificate.
  * @param token from the command line
  */
-export async function proofsOf(config: TlsConfig, token?: string): Promise<Proofs> {
+export async function sdkCredentialsOf(config: TlsConfig, token?: string): Promise<Proofs> {
   const tls = certificateFiles(config, { role: "client" });
   return { tls, token: await tokenOf(config, token), insecure: config.tls.insecure };
 }
 
-function securedFetch(config: TlsConfig): Fetch {
+function lazyTlsFetch(config: TlsConfig): Fetch {
   if (config.tls.folder === undefined) return fetch;
-  let secured: Promise<Fetch> | undefined;
+  let tlsFetch: Promise<Fetch> | undefined;
   return async (url, init) => {
     if (new URL(url instanceof Request ? url.url : url).protocol === "http:")
       return fetch(url, init);
-    secured ??= secure(config);
-    return (await secured)(url, init);
+    tlsFetch ??= createTlsFetch(config);
+    return (await tlsFetch)(url, init);
   };
 }
 
-async function secure(config: TlsConfig): Promise<Fetch> {
+async function createTlsFetch(config: TlsConfig): Promise<Fetch> {
   const { gatewayFetch } = await import("../../security/tls/gateway-fetch.js");
   const certificates = await ownCertificate(config);
   return certificates === undefined ? fetch : gatewayFetch(() => certificates.current, config.mesh);
@@ -68,13 +69,13 @@ async function secure(config: TlsConfig): Promise<Fetch> {
 async function ownCertificate(config: TlsConfig): Promise<CertificateWatch | undefined> {
   const { watchCertificates } = await import("../../security/tls/certificate-watch.js");
   const { id } = config.nodes;
-  const holders: readonly Holder[] = [
+  const owners: readonly CertificateOwner[] = [
     { role: "client" },
     ...(id === undefined ? [] : [{ role: "node", id } as const]),
     { role: "gateway" },
   ];
-  const found = holders.find((holder) =>
-    existsSync(certificateFiles(config, holder)?.certificate ?? ""),
+  const found = owners.find((owner) =>
+    existsSync(certificateFiles(config, owner)?.certificate ?? ""),
   );
   return watchCertificates(config, found ?? { role: "client" });
 }
@@ -86,15 +87,15 @@ async function ownCertificate(config: TlsConfig): Promise<CertificateWatch | und
 const TOKEN = /^[\x21-\x7e]{1,8192}$/;
 
 /**
- * @param given the value of `--token`
+ * @param fromOption the value of `--token`
  * @throws ExitError, AccessError for a malformed token
  */
 async function tokenOf(
   { access }: Pick<Config, "access">,
-  given?: string,
+  fromOption?: string,
 ): Promise<string | undefined> {
   const { TASKMESH_TOKEN: fromEnvironment, TASKMESH_TOKEN_FILE: file } = process.env;
-  const token = given ?? (fromEnvironment === "" ? undefined : fromEnvironment);
+  const token = fromOption ?? (fromEnvironment === "" ? undefined : fromEnvironment);
   if (token !== undefined) {
     if (TOKEN.test(token)) return token;
     throw new ExitError(
@@ -103,11 +104,12 @@ async function tokenOf(
     );
   }
   const { meshTokenFile } = access;
-  const isHere = meshTokenFile !== undefined && existsSync(meshTokenFile);
-  const place = file === undefined || file === "" ? (isHere ? meshTokenFile : undefined) : file;
-  if (place === undefined) return undefined;
+  const hasMeshToken = meshTokenFile !== undefined && existsSync(meshTokenFile);
+  const tokenFile =
+    file === undefined || file === "" ? (hasMeshToken ? meshTokenFile : undefined) : file;
+  if (tokenFile === undefined) return undefined;
   const { readToken } = await import("../../security/access/token-file.js");
-  return readToken(place);
+  return readToken(tokenFile);
 }
 
 /** Adds the token to the channel credentials. */

@@ -58,15 +58,15 @@ async function call<Body>(gateway: Gateway, path: string, options: CallOptions):
     if (body === undefined) throw new ExitError(`${base}${path} did not return JSON`);
     return body as Body;
   }
-  throw refusal(response, body);
+  throw responseError(response, body);
 }
 
 /** Converts the gateway's error response to a one-line error. */
 export async function gatewayProblem(response: Response): Promise<ExitError> {
-  return refusal(response, parseObject(await response.text()));
+  return responseError(response, parseObject(await response.text()));
 }
 
-function refusal(response: Response, body: ProblemJson | undefined): ExitError {
+function responseError(response: Response, body: ProblemJson | undefined): ExitError {
   return new ExitError(`${problemLine(body) ?? response.statusText} (${response.status})`);
 }
 
@@ -86,12 +86,12 @@ async function send(
   } catch (error) {
     // A local error, such as an unreadable client certificate.
     if (exitLineOf(error) !== undefined) throw error;
-    throw noGateway(base, error);
+    throw unreachableError(base, error);
   }
 }
 
 /** The error for an unreachable gateway. */
-export function noGateway(base: string, error: unknown): ExitError {
+export function unreachableError(base: string, error: unknown): ExitError {
   const reason = reasonOf(error);
   // A TLS server closes a plain-text connection without a response.
   const remedy =
@@ -125,9 +125,9 @@ function isObject(value: unknown): value is JsonObject {
 function problemLine(body: ProblemJson | undefined): string | undefined {
   const parts = [textOf(body?.title), textOf(body?.detail)].filter((part) => part !== "");
   const code = textOf(body?.code);
-  const words = parts.join(": ");
-  if (words === "") return code === "" ? undefined : code;
-  return code === "" ? words : `${words} [${code}]`;
+  const summary = parts.join(": ");
+  if (summary === "") return code === "" ? undefined : code;
+  return code === "" ? summary : `${summary} [${code}]`;
 }
 
 /**
@@ -136,9 +136,9 @@ function problemLine(body: ProblemJson | undefined): string | undefined {
  */
 export function textOf(value: unknown): string {
   if (value === undefined || value === null) return "";
-  if (typeof value === "string") return value.replaceAll(CONTROL_CHARACTER, escaped);
+  if (typeof value === "string") return value.replaceAll(CONTROL_CHARACTER, escapeCharacter);
   try {
-    return JSON.stringify(value).replaceAll(CONTROL_CHARACTER, escaped);
+    return JSON.stringify(value).replaceAll(CONTROL_CHARACTER, escapeCharacter);
   } catch {
     return "(nested too deep to be shown)";
   }
@@ -146,7 +146,7 @@ export function textOf(value: unknown): string {
 
 const CONTROL_CHARACTER = /(?![\n\t])\p{Cc}/gu;
 
-function escaped(character: string): string {
+function escapeCharacter(character: string): string {
   return `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`;
 }
 
@@ -174,7 +174,7 @@ export function searchOf(values: Readonly<Record<string, string | number | undef
 // Reads server-sent events of a gateway.
 
 /** The gateway sends a heartbeat every 15 s, so this much silence means the connection is dead. */
-const SILENCE_MS = 40_000;
+const IDLE_TIMEOUT_MS = 40_000;
 /** In characters. The largest event is a frame of a large mesh, which has a link for each pair of nodes. */
 const MAX_EVENT_LENGTH = 67_108_864;
 
@@ -190,31 +190,31 @@ export async function* eventsOf(
   path: string,
   lastEventId: string,
 ): AsyncIterable<EventSourceMessage> {
-  const silence = new AbortController();
-  const timer = setTimeout(() => silence.abort(), SILENCE_MS);
+  const controller = new AbortController();
+  const timer = setTimeout(() => controller.abort(), IDLE_TIMEOUT_MS);
   try {
     const headers = lastEventId === "" ? {} : { "last-event-id": lastEventId };
     const response = await gateway.fetch(`${gateway.url}${path}`, {
       headers,
-      signal: silence.signal,
+      signal: controller.signal,
     });
     if (!response.ok || response.body === null) throw await gatewayProblem(response);
-    const heard = new TransformStream<Uint8Array, Uint8Array>({
+    const resetTimerOnData = new TransformStream<Uint8Array, Uint8Array>({
       transform(chunk, out) {
         timer.refresh();
         out.enqueue(chunk);
       },
     });
     const events = response.body
-      .pipeThrough(heard)
+      .pipeThrough(resetTimerOnData)
       .pipeThrough(new TextDecoderStream())
       .pipeThrough(new EventSourceParserStream({ maxBufferSize: MAX_EVENT_LENGTH }));
     for await (const event of events) yield event;
   } catch (error) {
     if (error instanceof ExitError) throw error;
-    throw noGateway(gateway.url, error);
+    throw unreachableError(gateway.url, error);
   } finally {
     clearTimeout(timer);
-    silence.abort();
+    controller.abort();
   }
 }

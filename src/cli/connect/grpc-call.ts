@@ -15,7 +15,7 @@ import { PROBLEM_METADATA_KEY } from "../../rpc/transport/status.js";
 import { callUnary, type UnaryStub } from "../../rpc/transport/unary-client.js";
 import { ExitError, exitCode } from "../exit.js";
 
-export interface CalledNode {
+export interface TargetNode {
   /** host:port */
   readonly address: string;
   /** Default: no TLS. */
@@ -24,7 +24,7 @@ export interface CalledNode {
 
 /** @throws ExitError with the gRPC status if the call fails */
 export async function callOnce(
-  node: CalledNode,
+  node: TargetNode,
   method: GrpcMethod,
   request: object,
   timeoutMs: number,
@@ -34,10 +34,10 @@ export async function callOnce(
     const { path, requestSerialize, responseDeserialize } = method;
     const stub: UnaryStub<object, object | undefined> = (...call) =>
       client.makeUnaryRequest(path, requestSerialize, responseDeserialize, ...call);
-    const answer = await callUnary(stub, request, { deadlineMs: Date.now() + timeoutMs });
-    if (answer.error !== null) throw failure(node, answer.error);
-    if (answer.response === undefined) throw new ExitError(`${node.address} returned no response`);
-    return answer.response;
+    const result = await callUnary(stub, request, { deadlineMs: Date.now() + timeoutMs });
+    if (result.error !== null) throw callError(node, result.error);
+    if (result.response === undefined) throw new ExitError(`${node.address} returned no response`);
+    return result.response;
   } finally {
     client.close();
   }
@@ -48,7 +48,7 @@ export async function callOnce(
  * @throws ExitError with the gRPC status if the call fails
  */
 export async function* callForStream(
-  node: CalledNode,
+  node: TargetNode,
   method: GrpcMethod,
   request: object,
 ): AsyncIterable<object> {
@@ -62,17 +62,17 @@ export async function* callForStream(
       request,
     ) as AsyncIterable<object>;
   } catch (error) {
-    throw failure(node, error as ServiceError);
+    throw callError(node, error as ServiceError);
   } finally {
     client.close();
   }
 }
 
-function connect({ address, channel = credentials.createInsecure() }: CalledNode): Client {
+function connect({ address, channel = credentials.createInsecure() }: TargetNode): Client {
   return new Client(address, channel, NODE_CHANNEL_OPTIONS);
 }
 
-function failure({ address }: CalledNode, error: ServiceError): ExitError {
+function callError({ address }: TargetNode, error: ServiceError): ExitError {
   if (error.code === status.UNAVAILABLE && error.metadata.get(PROBLEM_METADATA_KEY).length === 0) {
     return new ExitError(
       `cannot reach a node at ${address}: start the mesh, or specify another with --node`,
@@ -132,42 +132,48 @@ export function signatureOf(name: string, method: GrpcMethod): string {
 
 /** @throws ExitError if the text is not a JSON object, or has an unknown or mistyped field */
 export function requestFrom(method: GrpcMethod, text: string): object {
-  const given = parsed(text);
-  let kept: object;
+  const original = parseRequest(text);
+  let roundTripped: object;
   try {
-    kept = method.requestDeserialize(method.requestSerialize(given));
+    roundTripped = method.requestDeserialize(method.requestSerialize(original));
   } catch (error) {
-    throw refused(error instanceof Error ? error.message : String(error));
+    throw invalidRequestError(error instanceof Error ? error.message : String(error));
   }
-  const lost = firstLost(given, kept, []);
-  if (lost !== undefined) throw refused(`${lost} is unknown or has the wrong type`);
-  return given;
+  const lost = firstLostField(original, roundTripped, []);
+  if (lost !== undefined) throw invalidRequestError(`${lost} is unknown or has the wrong type`);
+  return original;
 }
 
-function parsed(text: string): object {
+function parseRequest(text: string): object {
   const fault = jsonFaultOf(text);
-  if (fault !== undefined) throw refused([...fault.path, fault.problem].join(" "));
+  if (fault !== undefined) throw invalidRequestError([...fault.path, fault.problem].join(" "));
   const value: unknown = JSON.parse(text);
   if (typeof value === "object" && value !== null && !Array.isArray(value)) return value;
-  throw refused("expected a JSON object");
+  throw invalidRequestError("expected a JSON object");
 }
 
 /** Returns the path of the first field that did not survive a protobuf round trip. */
-function firstLost(given: unknown, kept: unknown, path: readonly string[]): string | undefined {
-  if (typeof given !== "object" || given === null) {
+function firstLostField(
+  original: unknown,
+  roundTripped: unknown,
+  path: readonly string[],
+): string | undefined {
+  if (typeof original !== "object" || original === null) {
     // 64-bit numbers may be given as numbers or as text.
-    return String(given) === String(kept) ? undefined : path.join(".");
+    return String(original) === String(roundTripped) ? undefined : path.join(".");
   }
-  if (typeof kept !== "object" || kept === null) return path.join(".");
-  for (const [name, inner] of Object.entries(given)) {
-    const found: unknown = Object.hasOwn(kept, name) ? kept[name as never] : undefined;
-    const lost = firstLost(inner, found, [...path, name]);
+  if (typeof roundTripped !== "object" || roundTripped === null) return path.join(".");
+  for (const [name, inner] of Object.entries(original)) {
+    const found: unknown = Object.hasOwn(roundTripped, name)
+      ? roundTripped[name as never]
+      : undefined;
+    const lost = firstLostField(inner, found, [...path, name]);
     if (lost !== undefined) return lost;
   }
   return undefined;
 }
 
-function refused(reason: string): ExitError {
+function invalidRequestError(reason: string): ExitError {
   return new ExitError(`invalid request: ${reason}`, exitCode.usage);
 }
 

@@ -2,13 +2,13 @@
 import type { Config } from "../../platform/config/schema.js";
 import { isWildcard, joinHostPort } from "../../contract/input/host-port.js";
 
-export interface NodePlace {
+export interface LocalNode {
   readonly id: string;
   readonly port: number;
 }
 
 /** The nodes that `up` starts: n1, n2, … on consecutive ports. */
-export function nodePlaces(config: Config): readonly NodePlace[] {
+export function localNodes(config: Config): readonly LocalNode[] {
   return Array.from({ length: config.nodes.count }, (_, index) => ({
     id: `n${index + 1}`,
     port: config.nodes.grpcPort + index,
@@ -29,20 +29,20 @@ export function nodeAddress({ nodes }: Config, port: number): string {
 /**
  * The advertised port of a node that `up` starts. Advertised ports are consecutive, like the listening ports.
  */
-export function advertisedPort({ nodes }: Config, { port }: NodePlace): number | undefined {
+export function advertisedPort({ nodes }: Config, { port }: LocalNode): number | undefined {
   const { advertise, grpcPort } = nodes;
   return advertise.port === undefined ? undefined : advertise.port + port - grpcPort;
 }
 
 /** A node's metrics port, if one is configured. Metrics ports are consecutive, like the gRPC ports. */
-export function metricsPort({ nodes, metrics }: Config, { port }: NodePlace): number | undefined {
+export function metricsPort({ nodes, metrics }: Config, { port }: LocalNode): number | undefined {
   return metrics.enabled && metrics.port !== undefined
     ? metrics.port + port - nodes.grpcPort
     : undefined;
 }
 
 /** Environment variables for the ports that depend on a node's position. Other ports come from the config. */
-export function portSettings(config: Config, place: NodePlace): Readonly<Record<string, string>> {
+export function portSettings(config: Config, place: LocalNode): Readonly<Record<string, string>> {
   const advertised = advertisedPort(config, place);
   const metrics = metricsPort(config, place);
   return {

@@ -3,7 +3,13 @@ import type { JobProgress, JobsOptions, RepeatableOptions } from "bullmq";
 import type { Envelope, JobChanges } from "../../sdk/bullmq/job-format.js";
 import type { Scheduler } from "../../sdk/bullmq/schedulers.js";
 import type { JsonObject } from "../connect/gateway-client.js";
-import { attemptsMadeOf, type Left, left, obstacleOf, parseOptions } from "./bullmq-job.js";
+import {
+  attemptsMadeOf,
+  type LeftBehind,
+  leftBehind,
+  importBlockerOf,
+  parseOptions,
+} from "./bullmq-job.js";
 import type { BullJob, BullScheduler } from "./bullmq-source.js";
 
 /** BullMQ abbreviates these options in Redis. */
@@ -17,7 +23,7 @@ const OPTION_NAMES = new Map([
 ]);
 const NUMERIC_REPEAT_FIELDS = ["every", "limit", "offset", "startDate", "endDate"];
 const SECOND_MS = 1_000;
-const RECREATE = "recreate it with upsertJobScheduler";
+const RECREATE_HINT = "recreate it with upsertJobScheduler";
 
 export interface BackendJob {
   readonly kind: "job";
@@ -28,16 +34,16 @@ export interface BackendJob {
   readonly losses: readonly string[];
 }
 
-export function backendJobOf(job: BullJob): BackendJob | Left {
+export function backendJobOf(job: BullJob): BackendJob | LeftBehind {
   const { name = "", timestamp, ats, rjk, failedReason, stacktrace } = job.fields;
   const data = job.fields["data"] || "{}";
   const stored = parseOptions(job.fields["opts"]);
-  if (stored === undefined) return left("opts is not valid JSON");
-  if (parseOptions(data) === undefined) return left("data is not valid JSON");
+  if (stored === undefined) return leftBehind("opts is not valid JSON");
+  if (parseOptions(data) === undefined) return leftBehind("data is not valid JSON");
   const { progress = "0" } = job.fields;
-  if (parseOptions(progress) === undefined) return left("progress is not valid JSON");
-  const obstacle = obstacleOf(job, stored);
-  if (obstacle !== undefined) return obstacle;
+  if (parseOptions(progress) === undefined) return leftBehind("progress is not valid JSON");
+  const blocker = importBlockerOf(job, stored);
+  if (blocker !== undefined) return blocker;
 
   const { lifo, ...opts } = optionsOf(stored);
   // changePriority(), changeDelay() and retries update a hash field and leave the options as they were.
@@ -69,21 +75,22 @@ export interface BackendScheduler {
   readonly nextJob: BullJob;
 }
 
-export function backendSchedulerOf(scheduler: BullScheduler): BackendScheduler | Left {
+export function backendSchedulerOf(scheduler: BullScheduler): BackendScheduler | LeftBehind {
   const { id, fields, nextMs, nextJob } = scheduler;
   const { name = "", pattern, tz, offset, opts, ic } = fields;
-  if (ic === undefined) return left(`BullMQ 6 does not run repeatable jobs; ${RECREATE}`);
+  if (ic === undefined)
+    return leftBehind(`BullMQ 6 does not run repeatable jobs; ${RECREATE_HINT}`);
   // The backend advances a scheduler when the job with this ID starts.
   if (nextJob?.id !== `repeat:${id}:${nextMs}`)
-    return left(`it has no next job; unless it has finished, ${RECREATE}`);
+    return leftBehind(`it has no next job; unless it has finished, ${RECREATE_HINT}`);
   // Some BullMQ 5 releases store the time without the offset, so later runs would be early.
   const lateMs = (nextJob.runAtMs ?? nextMs) - nextMs;
   if (lateMs >= SECOND_MS && Math.abs(lateMs - Number(offset)) < SECOND_MS)
-    return left(`its offset is stored in an earlier format; ${RECREATE}`);
+    return leftBehind(`its offset is stored in an earlier format; ${RECREATE_HINT}`);
   // If the scheduler stores no data, BullMQ copies it from job to job.
   const data = fields["data"] ?? (nextJob.fields["data"] || "{}");
   const template = parseOptions(opts);
-  if (template === undefined) return left("opts is not valid JSON");
+  if (template === undefined) return leftBehind("opts is not valid JSON");
   const numbers = NUMERIC_REPEAT_FIELDS.filter((field) => field in fields).map(
     (field) => [field, Number(fields[field])] as const,
   );

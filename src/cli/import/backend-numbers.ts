@@ -23,10 +23,10 @@ export async function reserveNumbers(
     // The counter and the ranges are written together, so a condition on the counter also guards the ranges
     // that are read after it.
     const counter = await variables.get<number>({ key: COUNTER_KEY });
-    const earlier = (await variables.get<NumberRange[]>({ key: RESERVED_KEY }))?.value ?? [];
+    const reservedRanges = (await variables.get<NumberRange[]>({ key: RESERVED_KEY }))?.value ?? [];
     const first = (counter?.value ?? 0) + 1;
-    if (last < first) return earlier;
-    const ranges = [...earlier, { first, last }];
+    if (last < first) return reservedRanges;
+    const ranges = [...reservedRanges, { first, last }];
     if (isDryRun) return ranges;
     const { isWritten } = await variables.write({
       conditions: [{ key: COUNTER_KEY, revision: counter?.revision ?? 0 }],

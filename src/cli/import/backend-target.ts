@@ -5,7 +5,7 @@ import type { ClusterJson } from "../../contract/resources/cluster.js";
 import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { Config } from "../../platform/config/schema.js";
 import { taskIds } from "../../rpc/transport/task-ids.js";
-import { addDeduplicated, holderOf } from "../../sdk/bullmq/deduplication.js";
+import { addDeduplicated, ownerJobIdOf } from "../../sdk/bullmq/deduplication.js";
 import { checkedDelay, decodeEnvelope, isFinished } from "../../sdk/bullmq/job-format.js";
 import { findTask, variableChanges, withEnvelope } from "../../sdk/bullmq/jobs.js";
 import { MeshQueue } from "../../sdk/bullmq/mesh-queue.js";
@@ -13,13 +13,13 @@ import { findScheduler, schedulerKey } from "../../sdk/bullmq/schedulers.js";
 import { hasCode, Session } from "../../sdk/bullmq/session.js";
 import { checkJob, type Draft, draftOf } from "../../sdk/bullmq/submission.js";
 import { payloadText } from "../../wire/payload.js";
-import { proofsOf } from "../connect/credentials.js";
+import { sdkCredentialsOf } from "../connect/credentials.js";
 import { type GatewayClient, objectsOf, textOf } from "../connect/gateway-client.js";
 import { type BackendJob, backendJobOf, backendSchedulerOf } from "./backend-format.js";
 import { type NumberRange, reserveNumbers } from "./backend-numbers.js";
-import { importKeyOf, type Left, left, lossy } from "./bullmq-job.js";
+import { importKeyOf, type LeftBehind, leftBehind, rejectAsLossy } from "./bullmq-job.js";
 import type { BullJob, BullQueue, BullScheduler, Deduplication } from "./bullmq-source.js";
-import { GONE, HIDDEN } from "./destination.js";
+import { TASK_REMOVED_REASON, PAYLOAD_HIDDEN_REASON } from "./destination.js";
 import type { ImportedScheduler, Outcome, Target } from "./target.js";
 
 /** The fields of BullMQ's global concurrency and of its global rate limit. */
@@ -37,12 +37,12 @@ interface Settings {
   readonly dryRun: { readonly maxDataBytes: number } | undefined;
 }
 
-interface Checked extends BackendJob {
+interface CheckedJob extends BackendJob {
   readonly runAtMs: number | undefined;
   readonly isNumbered: boolean;
 }
 
-interface Place {
+interface QueueOptions {
   readonly queue: string;
   readonly prefix: string;
   readonly token?: string;
@@ -53,12 +53,12 @@ interface Place {
 export async function backendQueue(
   gateway: GatewayClient,
   config: Config,
-  { queue, prefix, token, priorityLevels: levels }: Place,
+  { queue, prefix, token, priorityLevels: levels }: QueueOptions,
 ): Promise<MeshQueue> {
   const members = objectsOf((await gateway.call<ClusterJson>("/cluster")).members);
   const session = new Session({
     nodes: members.map(({ address }) => textOf(address)),
-    ...(await proofsOf(config, token)),
+    ...(await sdkCredentialsOf(config, token)),
     priority: levels && ((priority) => levels.findIndex((limit) => priority <= limit) + 1),
   });
   return MeshQueue.of(session, queue, prefix);
@@ -76,7 +76,7 @@ export class BackendTarget implements Target {
     this.#source = source;
     this.#queue = queue;
     this.#settings = settings;
-    this.close = queue.session.use();
+    this.close = queue.session.acquire();
   }
 
   async prepare(jobIds: ReadonlySet<string>): Promise<void> {
@@ -89,16 +89,22 @@ export class BackendTarget implements Target {
     this.#numbers = await reserveNumbers(queue.variables, last, isDryRun);
     if (isDryRun) return;
 
-    const [old, current] = await Promise.all([source.meta(), queue.settings.meta()]);
-    const limits = LIMITS.filter(([field]) => field in old && !(field in current)).flat();
-    await queue.settings.setMeta(Object.fromEntries(limits.map((field) => [field, old[field]])));
+    const [sourceMeta, current] = await Promise.all([source.meta(), queue.settings.meta()]);
+    const limits = LIMITS.filter(([field]) => field in sourceMeta && !(field in current)).flat();
+    await queue.settings.setMeta(
+      Object.fromEntries(limits.map((field) => [field, sourceMeta[field]])),
+    );
 
     this.#deduplications = await source.deduplications();
     // An ID with a TTL outlasts its job.
     const orphans = [...this.#deduplications].filter(
       ([, { jobId, expiresAtMs }]) => expiresAtMs !== undefined && !jobIds.has(jobId),
     );
-    await Promise.all(orphans.map(([id, held]) => this.#claim(id, held, newTaskId())));
+    await Promise.all(
+      orphans.map(([id, deduplication]) =>
+        this.#claimDeduplicationId(id, deduplication, newTaskId()),
+      ),
+    );
   }
 
   async jobs(jobs: readonly BullJob[]): Promise<ReadonlyMap<BullJob, Outcome>> {
@@ -111,12 +117,12 @@ export class BackendTarget implements Target {
     return new Map(await Promise.all(outcomes));
   }
 
-  async scheduler(original: BullScheduler): Promise<ImportedScheduler | Left> {
+  async scheduler(original: BullScheduler): Promise<ImportedScheduler | LeftBehind> {
     const queue = this.#queue;
     const scheduler = backendSchedulerOf(original);
     if (scheduler.kind === "left") return scheduler;
     const job = this.#check(scheduler.nextJob);
-    if (job.kind === "left") return left(`next job: ${job.why}`);
+    if (job.kind === "left") return leftBehind(`next job: ${job.why}`);
     const { value } = scheduler;
     const key = schedulerKey(value.id);
     // Write the scheduler first: a job that started without it would not add its successor.
@@ -125,11 +131,13 @@ export class BackendTarget implements Target {
         ? await queue.variables.replace(key, undefined, { value })
         : { isWritten: false, current: await findScheduler(queue, value.id) };
     if (current !== undefined && !isDeepStrictEqual(current.value, value))
-      return left("the mesh already has a scheduler with this ID; remove the one you do not need");
+      return leftBehind(
+        "the mesh already has a scheduler with this ID; remove the one you do not need",
+      );
     const nextJob = await this.#import(job, await this.#retentionFor([job]));
     if (nextJob.kind === "imported") return { ...nextJob, nextJob };
     if (isWritten) await queue.variables.replace(key, current, { value: undefined });
-    return left(`next job: ${nextJob.why}`);
+    return leftBehind(`next job: ${nextJob.why}`);
   }
 
   #isNumber(jobId: string): boolean {
@@ -137,33 +145,35 @@ export class BackendTarget implements Target {
   }
 
   /** Applies the checks that need no call to the mesh. */
-  #check(original: BullJob): Checked | Left {
+  #check(original: BullJob): CheckedJob | LeftBehind {
     const job = backendJobOf(original);
     if (job.kind === "left") return job;
     const { id, opts } = job.envelope;
     const { allowLosses, priorityLevels } = this.#settings;
-    if (job.losses.length > 0 && !allowLosses) return lossy(job.losses);
+    if (job.losses.length > 0 && !allowLosses) return rejectAsLossy(job.losses);
     const highest = priorityLevels?.at(-1) ?? MAX_PRIORITY;
     if ((opts.priority ?? 0) > highest)
-      return left(`its priority is above ${highest}; give it a level with --priority-levels`);
+      return leftBehind(`its priority is above ${highest}; give it a level with --priority-levels`);
     const isNumbered = this.#isNumber(id);
     if (
       isNumbered &&
       !this.#numbers.some(({ first, last }) => Number(id) >= first && Number(id) <= last)
     )
-      return left(NUMBER_TAKEN);
+      return leftBehind(NUMBER_TAKEN);
     const { runAtMs } = original;
     try {
       checkJob(this.#queue, { opts });
       checkedDelay((runAtMs ?? 0) - Date.now());
     } catch (error) {
-      return left(error instanceof Error ? error.message : String(error));
+      return leftBehind(error instanceof Error ? error.message : String(error));
     }
     return { ...job, runAtMs, isNumbered };
   }
 
   /** Sets the queue's retention counts, as adding these jobs would. */
-  async #retentionFor(jobs: readonly (Checked | Left)[]): Promise<Draft["queueRetention"]> {
+  async #retentionFor(
+    jobs: readonly (CheckedJob | LeftBehind)[],
+  ): Promise<Draft["queueRetention"]> {
     if (this.#settings.dryRun !== undefined) return {};
     return this.#queue.settings.retentionFor(
       jobs.flatMap((job) => (job.kind === "left" ? [] : job.envelope.opts)),
@@ -171,7 +181,7 @@ export class BackendTarget implements Target {
   }
 
   /** Sends the task before the first `await`, which keeps the jobs in order. Every step is idempotent. */
-  async #import(job: Checked, retention: Draft["queueRetention"]): Promise<Outcome> {
+  async #import(job: CheckedJob, retention: Draft["queueRetention"]): Promise<Outcome> {
     const queue = this.#queue;
     const { envelope, data, runAtMs, losses } = job;
     const { request } = draftOf(queue, envelope, data, retention, job.isNumbered);
@@ -179,7 +189,7 @@ export class BackendTarget implements Target {
     const { dryRun } = this.#settings;
     if (dryRun !== undefined) {
       if (Buffer.byteLength(encoded) > dryRun.maxDataBytes)
-        return left(`data exceeds limits.bodyBytes (${dryRun.maxDataBytes})`);
+        return leftBehind(`data exceeds limits.bodyBytes (${dryRun.maxDataBytes})`);
       const existing = await findTask(queue, envelope.id);
       return (existing && differenceOf(job, existing)) ?? { kind: "imported", losses };
     }
@@ -196,34 +206,42 @@ export class BackendTarget implements Target {
         queue.session.submit({ ...submission, data: text }),
       );
       task = response.created ? response.task : await queue.task(response.task?.id ?? request.id);
-      if (task === undefined) return left(GONE);
+      if (task === undefined) return leftBehind(TASK_REMOVED_REASON);
       const difference = response.created ? undefined : differenceOf(job, task);
       if (difference !== undefined) return difference;
     } catch (error) {
-      if (hasCode(error, "gone")) return left(GONE);
-      if (hasCode(error, "invalid_field", "too_large")) return left(`rejected: ${error.message}`);
+      if (hasCode(error, "gone")) return leftBehind(TASK_REMOVED_REASON);
+      if (hasCode(error, "invalid_field", "too_large"))
+        return leftBehind(`rejected: ${error.message}`);
       throw error;
     }
-    await this.#complete(job, task);
+    await this.#storeExtras(job, task);
     return { kind: "imported", losses };
   }
 
   /** Stores the parts of a job that are outside its task, unless the mesh has newer ones. */
-  async #complete({ envelope, changes }: Checked, task: Task): Promise<void> {
+  async #storeExtras({ envelope, changes }: CheckedJob, task: Task): Promise<void> {
     for (const change of variableChanges(task.id, changes)) {
       const conditions = [{ taskId: task.id, key: change.key, revision: 0 }];
       await this.#queue.variables.write({ conditions, changes: [change] });
     }
     const id = envelope.opts.deduplication?.id ?? "";
-    const held = this.#deduplications.get(id);
-    if (held?.jobId === envelope.id && (held.expiresAtMs !== undefined || !isFinished(task)))
-      await this.#claim(id, held, task.id);
+    const deduplication = this.#deduplications.get(id);
+    if (
+      deduplication?.jobId === envelope.id &&
+      (deduplication.expiresAtMs !== undefined || !isFinished(task))
+    )
+      await this.#claimDeduplicationId(id, deduplication, task.id);
   }
 
   /** Claims a deduplication ID for the rest of its TTL, unless a job in the mesh holds it. */
-  async #claim(id: string, { jobId, expiresAtMs }: Deduplication, taskId: string): Promise<void> {
+  async #claimDeduplicationId(
+    id: string,
+    { jobId, expiresAtMs }: Deduplication,
+    taskId: string,
+  ): Promise<void> {
     const queue = this.#queue;
-    if ((await holderOf(queue, id)) !== null) return;
+    if ((await ownerJobIdOf(queue, id)) !== null) return;
     const ttl = expiresAtMs === undefined ? undefined : expiresAtMs - Date.now();
     if (ttl !== undefined && ttl <= 0) return;
     const opts = { deduplication: { id, ...(ttl !== undefined && { ttl }) } };
@@ -236,11 +254,12 @@ export class BackendTarget implements Target {
 /**
  * Explains how the task with the job's ID differs from the job. Returns undefined if the task is an exact copy.
  */
-function differenceOf(job: Checked, task: Task): Left | undefined {
-  if (task.payloadHidden === true || task.unopened !== undefined) return left(HIDDEN);
+function differenceOf(job: CheckedJob, task: Task): LeftBehind | undefined {
+  if (task.payloadHidden === true || task.unopened !== undefined)
+    return leftBehind(PAYLOAD_HIDDEN_REASON);
   const { envelope, data } = decodeEnvelope(task.id, task.data, task.createdAtMs);
   const { name, timestamp, opts, attempts } = job.envelope;
-  if (envelope.timestamp !== timestamp || envelope.name !== name) return left(ID_TAKEN);
+  if (envelope.timestamp !== timestamp || envelope.name !== name) return leftBehind(ID_TAKEN);
   const earlyMs = (job.runAtMs ?? 0) - task.runAtMs;
   const isEqual = {
     data: JSON.stringify(JSON.parse(data)) === JSON.stringify(JSON.parse(job.data)),
@@ -251,7 +270,7 @@ function differenceOf(job: Checked, task: Task): Left | undefined {
   };
   const fields = Object.entries(isEqual).flatMap(([field, equal]) => (equal ? [] : field));
   if (fields.length === 0) return undefined;
-  return left(
+  return leftBehind(
     `imported earlier with different ${fields.join(", ")}; reconcile the two copies manually`,
   );
 }

@@ -9,7 +9,7 @@ import type { BullJob } from "./bullmq-source.js";
 const MAX_KEY_LENGTH = 200;
 export const FLOW_REASON = "part of a flow; let BullMQ finish it";
 
-export interface Translation {
+export interface TranslationOptions {
   /** The BullMQ queue, including its key prefix. */
   readonly source: string;
   readonly queue: string;
@@ -20,7 +20,7 @@ export interface Translation {
 }
 
 /** Why a job or scheduler stays in BullMQ. */
-export interface Left {
+export interface LeftBehind {
   readonly kind: "left";
   readonly why: string;
 }
@@ -43,12 +43,12 @@ interface Template {
   readonly losses: readonly string[];
 }
 
-export function taskOfJob(job: BullJob, translation: Translation): TaskDraft | Left {
+export function taskOfJob(job: BullJob, translation: TranslationOptions): TaskDraft | LeftBehind {
   const { name = "", data, opts, timestamp = "", priority, progress = "0" } = job.fields;
   const options = parseOptions(opts);
-  if (options === undefined) return left("opts is not valid JSON");
-  const obstacle = obstacleOf(job, options);
-  if (obstacle !== undefined) return obstacle;
+  if (options === undefined) return leftBehind("opts is not valid JSON");
+  const blocker = importBlockerOf(job, options);
+  if (blocker !== undefined) return blocker;
   const template: Template = {
     name,
     data,
@@ -69,14 +69,15 @@ export function taskOfJob(job: BullJob, translation: Translation): TaskDraft | L
 }
 
 /** Returns the reason why a job cannot be imported in any form, if there is one. */
-export function obstacleOf(job: BullJob, options: JsonObject): Left | undefined {
+export function importBlockerOf(job: BullJob, options: JsonObject): LeftBehind | undefined {
   const { parentKey, defa, rjk } = job.fields;
-  if (parentKey !== undefined || job.hasChildren) return left(FLOW_REASON);
-  if (job.hasSuccessor) return left("a deduplicated job is waiting for it; let BullMQ finish it");
+  if (parentKey !== undefined || job.hasChildren) return leftBehind(FLOW_REASON);
+  if (job.hasSuccessor)
+    return leftBehind("a deduplicated job is waiting for it; let BullMQ finish it");
   if (job.state === "failed") return undefined;
-  if (defa !== undefined) return left("marked to fail; let BullMQ finish it");
+  if (defa !== undefined) return leftBehind("marked to fail; let BullMQ finish it");
   if (options["repeat"] !== undefined && rjk === undefined) {
-    return left("repeats without a scheduler; recreate it with upsertJobScheduler");
+    return leftBehind("repeats without a scheduler; recreate it with upsertJobScheduler");
   }
   return undefined;
 }
@@ -88,15 +89,18 @@ export function attemptsMadeOf({ state, fields: { attemptsMade, atm } }: BullJob
   return state === "failed" ? 0 : Number(attemptsMade ?? atm ?? 0);
 }
 
-export function lossy(losses: readonly string[]): Left {
-  return left(`would lose its ${losses.join(" and ")}; pass --allow-lossy to accept that`);
+export function rejectAsLossy(losses: readonly string[]): LeftBehind {
+  return leftBehind(`would lose its ${losses.join(" and ")}; pass --allow-lossy to accept that`);
 }
 
-export function taskOfTemplate(template: Template, translation: Translation): TaskDraft | Left {
+export function taskOfTemplate(
+  template: Template,
+  translation: TranslationOptions,
+): TaskDraft | LeftBehind {
   const { name, options, attemptsMade } = template;
   const data = template.data || "{}";
   const fault = jsonFaultOf(data);
-  if (fault !== undefined) return left(`data ${fault.problem}`);
+  if (fault !== undefined) return leftBehind(`data ${fault.problem}`);
 
   const losses = [...template.losses];
   const attempts = Math.max(1, Math.ceil(Number(options["attempts"] ?? 1)) - attemptsMade);
@@ -109,7 +113,7 @@ export function taskOfTemplate(template: Template, translation: Translation): Ta
     if (text.length > MAX.metadataLength || !isPlain(text)) losses.push(`${label} metadata`);
     else if (text !== "") metadata[label] = text;
   }
-  if (losses.length > 0 && !translation.allowLosses) return lossy(losses);
+  if (losses.length > 0 && !translation.allowLosses) return rejectAsLossy(losses);
 
   const body = {
     type: translation.type ?? name,
@@ -138,8 +142,8 @@ export function priorityOf(priority: unknown): number {
 
 /** Sets every field, because BullMQ's defaults (no delay, no jitter) differ from the mesh's. */
 function backoffOf(option: unknown, attemptsMade: number): { backoff?: JsonObject; loss?: string } {
-  const given: JsonObject = typeof option === "number" ? { delay: option } : objectOf(option);
-  const { type = "fixed", delay, jitter } = given;
+  const settings: JsonObject = typeof option === "number" ? { delay: option } : objectOf(option);
+  const { type = "fixed", delay, jitter } = settings;
   if (type !== "fixed" && type !== "exponential") return { loss: "custom backoff strategy" };
   const firstMs = Math.max(0, Math.round(Number(delay ?? 0)));
   // The task counts attempts from 1 again, so it starts at the delay that the job had reached.
@@ -158,6 +162,6 @@ export function parseOptions(text: string | undefined): JsonObject | undefined {
   }
 }
 
-export function left(why: string): Left {
-  return { kind: "left", why };
+export function leftBehind(reason: string): LeftBehind {
+  return { kind: "left", why: reason };
 }

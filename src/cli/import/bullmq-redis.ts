@@ -28,12 +28,12 @@ export class BullRedis {
    */
   async clientLists(): Promise<readonly string[]> {
     const nodes = await clusterNodes(this.client).catch(() => []);
-    const ofNodes = nodes.map((node) => {
+    const nodeLists = nodes.map((node) => {
       const client = this.#createClient();
       setAddress(client, node);
       return clientList(client).finally(() => client.disconnect());
     });
-    return Promise.all([clientList(this.client), ...ofNodes]);
+    return Promise.all([clientList(this.client), ...nodeLists]);
   }
 
   /** The client connects on its first command. */
@@ -45,7 +45,7 @@ export class BullRedis {
 }
 
 /** Explains an error reply of a Redis Cluster. Undefined for any other error. */
-export function clusterRemedy(error: unknown): string | undefined {
+export function clusterErrorHint(error: unknown): string | undefined {
   switch (isErrorReply(error) ? errorCode(error) : "") {
     case "CROSSSLOT":
       return "a BullMQ queue in a Redis Cluster has a hash tag; include its braces, as in --prefix '{bull}' or --queue '{mail}'";

@@ -6,13 +6,13 @@ import { SCHEDULE_LIMITS } from "../../contract/input/request-limits.js";
 import { cronToStore, nextOccurrence } from "../../queue/schedules/cron.js";
 import { type JsonObject, objectOf, textOf } from "../connect/gateway-client.js";
 import {
-  type Left,
-  left,
+  type LeftBehind,
+  leftBehind,
   parseOptions,
   type TaskDraft,
   taskOfJob,
   taskOfTemplate,
-  type Translation,
+  type TranslationOptions,
 } from "./bullmq-job.js";
 import type { BullScheduler } from "./bullmq-source.js";
 
@@ -27,7 +27,7 @@ interface Timing {
   readonly everyMs?: number;
 }
 
-interface Bounds {
+interface ScheduleLimits {
   readonly startAt?: string;
   readonly endAt?: string;
   readonly limit?: number;
@@ -36,7 +36,7 @@ interface Bounds {
 export interface ScheduleDraft {
   readonly kind: "schedule";
   readonly name: string;
-  readonly body: Timing & Bounds & { readonly task: JsonObject };
+  readonly body: Timing & ScheduleLimits & { readonly task: JsonObject };
   readonly losses: readonly string[];
   /** The scheduler's next job, to be submitted unless the schedule fires at `nextAtMs`. */
   readonly nextTask: TaskDraft | undefined;
@@ -46,19 +46,19 @@ export interface ScheduleDraft {
 /** @param timezone for patterns without `tz`, which BullMQ evaluates in each worker's local zone */
 export function scheduleOfScheduler(
   scheduler: BullScheduler,
-  translation: Translation,
+  translation: TranslationOptions,
   timezone: string | undefined,
-): ScheduleDraft | Left {
+): ScheduleDraft | LeftBehind {
   const { id, fields, nextJob, nextMs } = scheduler;
   // A repeatable job has no iteration count. Its data and options exist only in its next job.
   if (nextJob === undefined && fields["ic"] === undefined) {
-    return left(
+    return leftBehind(
       "its next job, which holds its data, is missing; recreate it with upsertJobScheduler",
     );
   }
   // BullMQ copies the options from job to job, and the data too if the scheduler stores none.
   const options = parseOptions(nextJob?.fields["opts"] ?? fields["opts"]);
-  if (options === undefined) return left("opts is not valid JSON");
+  if (options === undefined) return leftBehind("opts is not valid JSON");
   const { name = "", data } = { ...nextJob?.fields, ...fields };
   const repeat: JsonObject = { ...objectOf(options["repeat"]), ...fields };
 
@@ -78,23 +78,23 @@ export function scheduleOfScheduler(
   );
   if (task.kind === "left") return task;
   const nextTask = nextJob && taskOfJob(nextJob, translation);
-  if (nextTask?.kind === "left") return left(`next job: ${nextTask.why}`);
+  if (nextTask?.kind === "left") return leftBehind(`next job: ${nextTask.why}`);
   const isEdited = ["data", "priority"].some(
     (field) => nextTask !== undefined && !isDeepStrictEqual(nextTask.body[field], task.body[field]),
   );
   // The schedule would either lose the edit or run that occurrence a second time.
   if (nextJob?.state === "delayed" && (isEdited || dueMs === undefined)) {
-    return left("its next job was edited; let it run, or reset it with upsertJobScheduler");
+    return leftBehind("its next job was edited; let it run, or reset it with upsertJobScheduler");
   }
   // No occurrence replaces an edited job, or one that was promoted to run early.
   const isDetached = nextJob?.state !== "delayed" && (isEdited || nextAtMs > Date.now());
   const isUpcoming = nextJob?.state === "delayed" && nextAtMs > Date.now() + HANDOVER_MS;
-  const bounds = boundsOf(repeat, timing, nextAtMs, isUpcoming);
-  if ("kind" in bounds) return bounds;
+  const limits = limitsOf(repeat, timing, nextAtMs, isUpcoming);
+  if ("kind" in limits) return limits;
   return {
     kind: "schedule",
     name: nameOf(translation.queue, id),
-    body: { ...timing, ...bounds, task: task.body },
+    body: { ...timing, ...limits, task: task.body },
     losses: [...new Set([...task.losses, ...(nextTask?.losses ?? [])])],
     nextTask,
     nextAtMs: isDetached ? 0 : nextAtMs,
@@ -106,12 +106,12 @@ export function scheduleOfScheduler(
  * of the first occurrence matters, so `startAt` is set.
  * @param isUpcoming whether the first occurrence replaces the next job; otherwise that job becomes a task
  */
-function boundsOf(
+function limitsOf(
   repeat: JsonObject,
   { everyMs }: Timing,
   nextAtMs: number,
   isUpcoming: boolean,
-): Bounds | Left {
+): ScheduleLimits | LeftBehind {
   const endMs = timeOf(repeat["endDate"]);
   const end = endMs > 0 ? { endAt: new Date(endMs).toISOString() } : {};
   const total = Number(repeat["limit"]) || Infinity;
@@ -121,7 +121,9 @@ function boundsOf(
   // BullMQ's count includes the next job.
   const limit = total - Number(repeat["ic"] ?? repeat["count"] ?? 1) + (isUpcoming ? 1 : 0);
   if (limit < 1 || (endMs > 0 && endMs < startMs)) {
-    return left("it has no runs left after its next job; let that run, or remove the scheduler");
+    return leftBehind(
+      "it has no runs left after its next job; let that run, or remove the scheduler",
+    );
   }
   return { startAt: new Date(startMs).toISOString(), ...end, ...(limit < Infinity && { limit }) };
 }
@@ -141,15 +143,16 @@ function timingOf(
   nextAtMs: number,
   isOccurrence: boolean,
   defaultZone: string | undefined,
-): Timing | Left {
-  if (Number(repeat["nthDayOfWeek"]) > 0) return left("schedules do not support nthDayOfWeek");
+): Timing | LeftBehind {
+  if (Number(repeat["nthDayOfWeek"]) > 0)
+    return leftBehind("schedules do not support nthDayOfWeek");
   const pattern = patternOf(repeat);
   if (pattern === "") {
     const everyMs = Number(repeat["every"]);
     const { minEveryMs, maxEveryMs } = SCHEDULE_LIMITS;
     if (Number.isInteger(everyMs) && everyMs >= minEveryMs && everyMs <= maxEveryMs)
       return { everyMs };
-    return left(`every must be a whole number from ${minEveryMs} ms to ten years`);
+    return leftBehind(`every must be a whole number from ${minEveryMs} ms to ten years`);
   }
 
   const ownZone = repeat["utc"] === true ? "UTC" : textOf(repeat["tz"]);
@@ -158,16 +161,16 @@ function timingOf(
   try {
     firstMs = nextOccurrence(cronToStore(pattern, undefined), timezone, nextAtMs - 1);
   } catch (error) {
-    return left(error instanceof Error ? error.message : String(error));
+    return leftBehind(error instanceof Error ? error.message : String(error));
   }
-  if (firstMs === undefined) return left(`"${pattern}" never fires`);
+  if (firstMs === undefined) return leftBehind(`"${pattern}" never fires`);
   // A mismatch reveals a wrong guess of the zone, a custom repeat strategy or another cron dialect.
   const isZoneChosen = ownZone === "" && defaultZone !== undefined;
   if (isOccurrence && !isZoneChosen && firstMs !== nextAtMs) {
-    const remedy =
+    const hint =
       ownZone === "" ? "pass your workers' zone as --timezone" : "create the schedule manually";
     const next = new Date(nextAtMs).toISOString();
-    return left(`its next run (${next}) does not match "${pattern}" in ${timezone}; ${remedy}`);
+    return leftBehind(`its next run (${next}) does not match "${pattern}" in ${timezone}; ${hint}`);
   }
   return { cron: pattern, timezone };
 }
@@ -176,6 +179,6 @@ function timingOf(
 function nameOf(queue: string, id: string): string {
   const name = `${queue}.${id}`;
   if (isName(name)) return name;
-  const plain = name.replace(/[^A-Za-z0-9._-]/g, "-").slice(0, 50);
-  return `${plain}-${createHash("sha256").update(name).digest("hex").slice(0, 12)}`;
+  const sanitized = name.replace(/[^A-Za-z0-9._-]/g, "-").slice(0, 50);
+  return `${sanitized}-${createHash("sha256").update(name).digest("hex").slice(0, 12)}`;
 }

@@ -138,14 +138,17 @@ export class BullQueue {
   }
 
   /** Counts the queue's workers in the output of CLIENT LIST. */
-  workersIn(clients: string): number {
-    const own = `${this.#prefix}:${Buffer.from(this.#name).toString("base64")}`;
+  countWorkers(clients: string): number {
+    const clientName = `${this.#prefix}:${Buffer.from(this.#name).toString("base64")}`;
     const names = Array.from(clients.matchAll(/ name=(\S+)/g), ([, name = ""]) => name);
-    return names.filter((name) => name === own || name.startsWith(`${own}:w:`)).length;
+    return names.filter((name) => name === clientName || name.startsWith(`${clientName}:w:`))
+      .length;
   }
 
   /** Counts the jobs in the states that are never imported. */
-  async others(): Promise<Readonly<Record<"running" | "parents" | "completed", number>>> {
+  async countUnimportable(): Promise<
+    Readonly<Record<"running" | "parents" | "completed", number>>
+  > {
     return {
       running: await this.#redis.llen(this.#key("active")),
       parents: await this.#redis.zcard(this.#key("waiting-children")),
@@ -190,7 +193,7 @@ export class BullQueue {
       return Array.from(await this.#scores(key), ([id, score]) => ({ id, state, score }));
     }
     // A job that is added between two pages shifts the list, which repeats an ID.
-    const ids = new Set(await paged((from, to) => this.#redis.lrange(key, from, to)));
+    const ids = new Set(await readAllPages((from, to) => this.#redis.lrange(key, from, to)));
     // BullMQ releases before 5 stored a marker in the list.
     return [...ids]
       .filter((id) => !id.startsWith("0:"))
@@ -238,7 +241,7 @@ export class BullQueue {
 
   /** @returns how many removals were skipped because BullMQ's copy changed after it was read */
   async removeUnchanged(removals: readonly Removal[]): Promise<number> {
-    const seen = removals.map(({ job, scheduler }) => ({
+    const expected = removals.map(({ job, scheduler }) => ({
       job: job && {
         id: job.id,
         index: STATE_KEYS[job.state],
@@ -253,7 +256,9 @@ export class BullQueue {
         digests: digestsOf(scheduler.fields),
       },
     }));
-    return Number(await this.#redis.eval(REMOVE_UNCHANGED, 1, this.#key(""), JSON.stringify(seen)));
+    return Number(
+      await this.#redis.eval(REMOVE_UNCHANGED, 1, this.#key(""), JSON.stringify(expected)),
+    );
   }
 
   /** Reads the jobs in one pipeline, and omits those that no longer exist. */
@@ -287,7 +292,9 @@ export class BullQueue {
   }
 
   async #scores(key: string): Promise<ReadonlyMap<string, number>> {
-    const flat = await paged((from, to) => this.#redis.zrange(key, from, String(to), "WITHSCORES"));
+    const flat = await readAllPages((from, to) =>
+      this.#redis.zrange(key, from, String(to), "WITHSCORES"),
+    );
     return new Map(flat.flatMap((id, at) => (at % 2 === 0 ? [[id, Number(flat[at + 1])]] : [])));
   }
 
@@ -300,7 +307,9 @@ export class BullQueue {
   }
 }
 
-async function paged(read: (from: number, to: number) => Promise<string[]>): Promise<string[]> {
+async function readAllPages(
+  read: (from: number, to: number) => Promise<string[]>,
+): Promise<string[]> {
   const pages: string[][] = [];
   for (let from = 0; ; from += PAGE_IDS) {
     const page = await read(from, from + PAGE_IDS - 1);

@@ -39,10 +39,10 @@ export function importCommand(): Command {
 
 function priorityLevels(text: string): readonly number[] {
   const limits = text.split(",").map(Number);
-  const ascends = limits.every(
+  const isAscending = limits.every(
     (limit, at) => Number.isInteger(limit) && limit > (limits[at - 1] ?? 0),
   );
-  if (ascends && limits.length <= MAX_PRIORITY) return limits;
+  if (isAscending && limits.length <= MAX_PRIORITY) return limits;
   throw new ExitError(
     `--priority-levels ${text}: expected up to ${MAX_PRIORITY} ascending positive integers, such as 1,10,100`,
     exitCode.usage,

@@ -11,13 +11,13 @@ import {
   type GatewayClient,
   gatewayProblem,
   type JsonObject,
-  noGateway,
+  unreachableError,
   objectOf,
   objectsOf,
   textOf,
 } from "../connect/gateway-client.js";
 import { exitLineOf } from "../exit.js";
-import { type Left, left } from "./bullmq-job.js";
+import { type LeftBehind, leftBehind } from "./bullmq-job.js";
 import type { ScheduleDraft } from "./bullmq-scheduler.js";
 
 const BATCH_TIMEOUT_MS = 75_000;
@@ -25,13 +25,15 @@ const BATCH_TIMEOUT_MS = 75_000;
 const CLOSED_CODES: readonly unknown[] = ["EPIPE", "ECONNRESET", "UND_ERR_SOCKET"];
 /** A shorter body fits in the socket buffers, so its size cannot explain a closed connection. */
 const LARGE_BODY_LENGTH = 65_536;
-export const GONE = "imported earlier, but the task has been removed and cannot be verified";
-export const HIDDEN = "already in the mesh, but this token cannot read payloads to verify the copy";
+export const TASK_REMOVED_REASON =
+  "imported earlier, but the task has been removed and cannot be verified";
+export const PAYLOAD_HIDDEN_REASON =
+  "already in the mesh, but this token cannot read payloads to verify the copy";
 
 /** "stored" means that the mesh holds an equal copy, so the original can be deleted. */
 export type Receipt =
   | { readonly kind: "stored"; readonly createdAtMs: number; readonly startAt?: string | null }
-  | Left;
+  | LeftBehind;
 
 export interface Destination {
   /** Returns one receipt per task, in order. */
@@ -62,19 +64,19 @@ export async function dryRunDestination(
   config: Config,
 ): Promise<Destination> {
   const workers = objectsOf((await gateway.call<WorkersJson>("/workers")).workers);
-  const handled = new Set<unknown>(workers.flatMap(({ types }) => types));
+  const handledTypes = new Set<unknown>(workers.flatMap(({ types }) => types));
   const predict = (task: JsonObject): Receipt => {
     const { type, runAt } = task;
     const issue = submission.safeParse(task).error?.issues[0];
-    if (issue !== undefined) return left(`${issue.path.join(".")}: ${issue.message}`);
+    if (issue !== undefined) return leftBehind(`${issue.path.join(".")}: ${issue.message}`);
     if (Number(runAt) > Date.now() + SUBMISSION_LIMITS.aheadMs) {
-      return left("runAt must be within ten years");
+      return leftBehind("runAt must be within ten years");
     }
     if (dataBytes(task) > config.limits.bodyBytes) {
-      return left(`data exceeds limits.bodyBytes (${config.limits.bodyBytes})`);
+      return leftBehind(`data exceeds limits.bodyBytes (${config.limits.bodyBytes})`);
     }
-    if (!config.tasks.acceptUnknownTypes && !handled.has(type)) {
-      return left(`no worker handles type "${textOf(type)}"; start one or pass --type`);
+    if (!config.tasks.acceptUnknownTypes && !handledTypes.has(type)) {
+      return leftBehind(`no worker handles type "${textOf(type)}"; start one or pass --type`);
     }
     return { kind: "stored", createdAtMs: Date.now() };
   };
@@ -90,14 +92,14 @@ async function checkSchedule(
   { name, body }: ScheduleDraft,
 ): Promise<Receipt | undefined> {
   if (dataBytes(body.task) > SCHEDULE_LIMITS.dataBytes) {
-    return left(`data exceeds the limit for schedules (${SCHEDULE_LIMITS.dataBytes} bytes)`);
+    return leftBehind(`data exceeds the limit for schedules (${SCHEDULE_LIMITS.dataBytes} bytes)`);
   }
   const existing = await gateway.call<ScheduleJson | ProblemJson>(`/schedules/${name}`, {
     accept: [404],
   });
   if (!("cron" in existing)) return undefined;
   const { task } = existing;
-  if (task.payloadHidden === true) return left(HIDDEN);
+  if (task.payloadHidden === true) return leftBehind(PAYLOAD_HIDDEN_REASON);
   const fields = [
     ...differences({ ...body }, existing, ["cron", "timezone", "everyMs", "endAt"]),
     // These values depend on how far the scheduler has advanced, so only their presence is compared.
@@ -105,7 +107,7 @@ async function checkSchedule(
     ...differences(body.task, task, Object.keys(body.task)),
   ];
   if (fields.length === 0) return storedSchedule(existing);
-  return left(
+  return leftBehind(
     `schedule ${name} exists with different ${fields.join(", ")}; delete it to import again`,
   );
 }
@@ -126,7 +128,10 @@ async function submit(
 }
 
 /** Returns the result of each item, or a rejection that a smaller batch may avoid. */
-async function postBatch(gateway: GatewayClient, body: string): Promise<BatchResult[] | Left> {
+async function postBatch(
+  gateway: GatewayClient,
+  body: string,
+): Promise<BatchResult[] | LeftBehind> {
   try {
     const response = await gateway.fetch(`${gateway.url}/tasks/batch`, {
       method: "POST",
@@ -137,13 +142,13 @@ async function postBatch(gateway: GatewayClient, body: string): Promise<BatchRes
     if (response.ok) return [...objectsOf(((await response.json()) as BatchJson).results)];
     const problem = await gatewayProblem(response);
     if (response.status !== 413 && response.status !== 422) throw problem;
-    return left(`rejected: ${problem.exitLine}`);
+    return leftBehind(`rejected: ${problem.exitLine}`);
   } catch (error) {
     if (exitLineOf(error) !== undefined) throw error;
     const { code } = objectOf(objectOf(error)["cause"]);
     if (body.length < LARGE_BODY_LENGTH || !CLOSED_CODES.includes(code))
-      throw noGateway(gateway.url, error);
-    return left(
+      throw unreachableError(gateway.url, error);
+    return leftBehind(
       "connection closed during the upload; check limits.batchBodyBytes and any proxy's limit",
     );
   }
@@ -153,7 +158,7 @@ async function postBatch(gateway: GatewayClient, body: string): Promise<BatchRes
 function receiptOf(sent: JsonObject, result: BatchResult): Receipt {
   if (!("task" in result)) return rejected(result.error);
   const { task } = result;
-  if (task.payloadHidden === true) return left(HIDDEN);
+  if (task.payloadHidden === true) return leftBehind(PAYLOAD_HIDDEN_REASON);
   const fields = differences(sent, task, ["type", "data", "queue"]);
   // Retries change the remaining fields once the task has started.
   if (task.attempts === 0) {
@@ -163,15 +168,15 @@ function receiptOf(sent: JsonObject, result: BatchResult): Receipt {
     if (earlyMs > 0 || (earlyMs < 0 && isDelayed)) fields.push("runAt");
   }
   if (fields.length === 0) return stored(task);
-  return left(
+  return leftBehind(
     `imported earlier with different ${fields.join(", ")}; reconcile the two copies manually`,
   );
 }
 
-function differences(sent: JsonObject, held: JsonObject, fields: readonly string[]): string[] {
+function differences(sent: JsonObject, actual: JsonObject, fields: readonly string[]): string[] {
   // Compare what was on the wire: JSON.stringify writes -0 as 0.
   const wire = objectOf(JSON.parse(JSON.stringify(sent)));
-  return fields.filter((field) => field in wire && !isDeepStrictEqual(wire[field], held[field]));
+  return fields.filter((field) => field in wire && !isDeepStrictEqual(wire[field], actual[field]));
 }
 
 function dataBytes({ data }: JsonObject): number {
@@ -186,7 +191,7 @@ function storedSchedule({ createdAt, startAt }: ScheduleJson): Receipt {
   return { kind: "stored", createdAtMs: Date.parse(textOf(createdAt)), startAt };
 }
 
-function rejected({ code, detail }: ProblemJson): Left {
-  if (code === "gone") return left(GONE);
-  return left(`rejected: ${textOf(detail)}`);
+function rejected({ code, detail }: ProblemJson): LeftBehind {
+  if (code === "gone") return leftBehind(TASK_REMOVED_REASON);
+  return leftBehind(`rejected: ${textOf(detail)}`);
 }

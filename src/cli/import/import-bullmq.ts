@@ -5,10 +5,10 @@ import { inspectRedis } from "../../platform/redis/inspection.js";
 import { type ClientOptions, configOf, gatewayOf } from "../context.js";
 import { ExitError, exitCode, exitLineOf } from "../exit.js";
 import { textOf } from "../connect/gateway-client.js";
-import { pairs, print, printJson } from "../terminal/output.js";
-import { type Standing, withProgress } from "../terminal/progress.js";
-import { FLOW_REASON, type Left, left } from "./bullmq-job.js";
-import { BullRedis, clusterRemedy, REDIS_TIMEOUT_MS } from "./bullmq-redis.js";
+import { formatPairs, print, printJson } from "../terminal/output.js";
+import { type ProgressState, withProgress } from "../terminal/progress.js";
+import { FLOW_REASON, type LeftBehind, leftBehind } from "./bullmq-job.js";
+import { BullRedis, clusterErrorHint, REDIS_TIMEOUT_MS } from "./bullmq-redis.js";
 import {
   type BullJob,
   BullQueue,
@@ -21,7 +21,7 @@ import { dryRunDestination, meshDestination } from "./destination.js";
 import type { Target } from "./target.js";
 import { TaskTarget } from "./task-target.js";
 
-const CHANGED = "changed in BullMQ during the import; the mesh has the earlier version";
+const CHANGED_REASON = "changed in BullMQ during the import; the mesh has the earlier version";
 
 export interface ImportOptions extends ClientOptions {
   readonly queue: string;
@@ -64,10 +64,11 @@ export async function importBullmq(url: string, options: ImportOptions): Promise
     );
   }
   const endpoint = describeEndpoint({ url });
-  const finding = await withProgress(`waiting for ${endpoint}`, () =>
+  const inspection = await withProgress(`waiting for ${endpoint}`, () =>
     inspectRedis({ url }, REDIS_TIMEOUT_MS, undefined),
   );
-  if (finding.kind === "away") throw new ExitError(`cannot reach ${endpoint} (${finding.reason})`);
+  if (inspection.kind === "away")
+    throw new ExitError(`cannot reach ${endpoint} (${inspection.reason})`);
   const redis = new BullRedis(url);
   let target: Target | undefined;
   let importer: Importer | undefined;
@@ -89,11 +90,11 @@ export async function importBullmq(url: string, options: ImportOptions): Promise
     if (importer === undefined && exitLineOf(error) !== undefined) throw error;
     const reason =
       exitLineOf(error) ??
-      `import from ${endpoint} failed: ${clusterRemedy(error) ?? String(error)}`;
+      `import from ${endpoint} failed: ${clusterErrorHint(error) ?? String(error)}`;
     const tasks = importer?.report.tasks ?? 0;
     if (tasks === 0 || options.dryRun === true) throw new ExitError(reason);
     throw new ExitError(
-      `${reason}; imported ${counted(tasks, "job")}, run the command again to continue`,
+      `${reason}; imported ${pluralize(tasks, "job")}, run the command again to continue`,
     );
   } finally {
     redis.client.disconnect();
@@ -140,10 +141,10 @@ async function requireIdleQueue(
     );
   }
   if (dryRun === true || (await source.isPaused())) return;
-  const workers = Math.max(...(await redis.clientLists()).map((list) => source.workersIn(list)));
+  const workers = Math.max(...(await redis.clientLists()).map((list) => source.countWorkers(list)));
   if (workers === 0) return;
   throw new ExitError(
-    `queue ${queue} has ${counted(workers, "connected BullMQ worker")}; stop all workers or call queue.pause() so that no job runs twice`,
+    `queue ${queue} has ${pluralize(workers, "connected BullMQ worker")}; stop all workers or call queue.pause() so that no job runs twice`,
   );
 }
 
@@ -158,7 +159,7 @@ class Importer {
     left: {},
     omitted: {},
   };
-  progress: Standing | undefined;
+  progress: ProgressState | undefined;
 
   constructor(source: BullQueue, target: Target, options: ImportOptions) {
     this.#source = source;
@@ -173,8 +174,9 @@ class Importer {
       this.report.found.schedulers += 1;
       // A scheduler and its next job move together or stay together.
       if (scheduler.nextJob !== undefined) refs.delete(scheduler.nextJob.id);
-      const kept = await this.#importScheduler(scheduler);
-      if (kept !== undefined) tally(this.report.left, `scheduler ${scheduler.id}: ${kept.why}`);
+      const skipped = await this.#importScheduler(scheduler);
+      if (skipped !== undefined)
+        addCount(this.report.left, `scheduler ${scheduler.id}: ${skipped.why}`);
     }
     let done = 0;
     for await (const jobs of this.#source.batches([...refs.values()])) {
@@ -191,41 +193,42 @@ class Importer {
       const found = await this.#source.list(state);
       this.report.found[state] = found.length;
       if (state === "failed" && this.#options.failed !== true) {
-        tally(this.report.left, "failed; pass --failed to run them again", found.length);
+        addCount(this.report.left, "failed; pass --failed to run them again", found.length);
       } else for (const ref of found) refs.set(ref.id, ref);
     }
-    const { running, parents, completed } = await this.#source.others();
-    tally(this.report.left, "active; import again after BullMQ has finished them", running);
-    tally(this.report.left, FLOW_REASON, parents);
+    const { running, parents, completed } = await this.#source.countUnimportable();
+    addCount(this.report.left, "active; import again after BullMQ has finished them", running);
+    addCount(this.report.left, FLOW_REASON, parents);
     // Report completed jobs, because an application that uses the backend might look them up.
     if (this.#options.backend === true)
-      tally(this.report.left, "completed; finished jobs are not imported", completed);
+      addCount(this.report.left, "completed; finished jobs are not imported", completed);
     return refs;
   }
 
-  async #importScheduler(scheduler: BullScheduler): Promise<Left | undefined> {
+  async #importScheduler(scheduler: BullScheduler): Promise<LeftBehind | undefined> {
     const outcome = await this.#target.scheduler(scheduler);
     if (outcome.kind === "left") return outcome;
     this.report.schedules += 1;
-    for (const loss of outcome.losses) tally(this.report.omitted, loss);
+    for (const loss of outcome.losses) addCount(this.report.omitted, loss);
     const { nextJob } = outcome;
-    if (nextJob?.kind === "left") return left(`imported without its next job: ${nextJob.why}`);
+    if (nextJob?.kind === "left")
+      return leftBehind(`imported without its next job: ${nextJob.why}`);
     if (nextJob !== undefined) this.report.tasks += 1;
     const changed = await this.#drain([{ scheduler, job: scheduler.nextJob }]);
-    return changed > 0 ? left(CHANGED) : undefined;
+    return changed > 0 ? leftBehind(CHANGED_REASON) : undefined;
   }
 
   async #importJobs(jobs: readonly BullJob[]): Promise<void> {
     const imported: Removal[] = [];
     for (const [job, outcome] of await this.#target.jobs(jobs)) {
-      if (outcome.kind === "left") tally(this.report.left, outcome.why);
+      if (outcome.kind === "left") addCount(this.report.left, outcome.why);
       else {
         imported.push({ job });
-        for (const loss of outcome.losses) tally(this.report.omitted, loss);
+        for (const loss of outcome.losses) addCount(this.report.omitted, loss);
       }
     }
     this.report.tasks += imported.length;
-    tally(this.report.left, CHANGED, await this.#drain(imported));
+    addCount(this.report.left, CHANGED_REASON, await this.#drain(imported));
   }
 
   /**
@@ -238,11 +241,11 @@ class Importer {
   }
 }
 
-function tally(counts: Record<string, number>, key: string, count = 1): void {
+function addCount(counts: Record<string, number>, key: string, count = 1): void {
   if (count > 0) counts[key] = (counts[key] ?? 0) + count;
 }
 
-function counted(count: number, noun: string): string {
+function pluralize(count: number, noun: string): string {
   return `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`;
 }
 
@@ -251,7 +254,7 @@ function printReport(report: ImportReport, { dryRun, backend }: ImportOptions): 
     .filter(([, count]) => count > 0)
     .map(([state, count]) =>
       state === "schedulers"
-        ? counted(count, "scheduler")
+        ? pluralize(count, "scheduler")
         : `${count.toLocaleString("en")} ${state}`,
     );
   const rows: [string, string][] = [
@@ -259,18 +262,18 @@ function printReport(report: ImportReport, { dryRun, backend }: ImportOptions): 
     [
       dryRun === true ? "would import" : "imported",
       backend === true
-        ? `${counted(report.tasks, "job")}, ${counted(report.schedules, "scheduler")}`
-        : `${counted(report.tasks, "task")}, ${counted(report.schedules, "schedule")}`,
+        ? `${pluralize(report.tasks, "job")}, ${pluralize(report.schedules, "scheduler")}`
+        : `${pluralize(report.tasks, "task")}, ${pluralize(report.schedules, "schedule")}`,
     ],
   ];
   for (const [part, count] of Object.entries(report.omitted)) {
-    rows.push(["omitted", `${counted(count, "job")}: ${part}`]);
+    rows.push(["omitted", `${pluralize(count, "job")}: ${part}`]);
   }
-  for (const [why, count] of Object.entries(report.left)) {
+  for (const [reason, count] of Object.entries(report.left)) {
     rows.push([
       "left",
-      textOf(why.startsWith("scheduler ") ? why : `${counted(count, "job")}: ${why}`),
+      textOf(reason.startsWith("scheduler ") ? reason : `${pluralize(count, "job")}: ${reason}`),
     ]);
   }
-  for (const line of pairs(rows)) print(line);
+  for (const line of formatPairs(rows)) print(line);
 }

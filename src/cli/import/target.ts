@@ -1,6 +1,6 @@
 // The interface of an import target, which turns jobs into tasks for taskmesh handlers or into jobs for the
 // BullMQ backend.
-import type { Left } from "./bullmq-job.js";
+import type { LeftBehind } from "./bullmq-job.js";
 import type { BullJob, BullScheduler } from "./bullmq-source.js";
 
 /** The mesh holds a copy, so the original can be deleted. */
@@ -10,7 +10,7 @@ export interface Imported {
   readonly losses: readonly string[];
 }
 
-export type Outcome = Imported | Left;
+export type Outcome = Imported | LeftBehind;
 
 export interface ImportedScheduler extends Imported {
   /** Undefined if the next job needs no task of its own. */
@@ -26,6 +26,6 @@ export interface Target {
   /** Stores the jobs in order. */
   jobs(jobs: readonly BullJob[]): Promise<ReadonlyMap<BullJob, Outcome>>;
   /** Never overwrites anything in the mesh. */
-  scheduler(scheduler: BullScheduler): Promise<ImportedScheduler | Left>;
+  scheduler(scheduler: BullScheduler): Promise<ImportedScheduler | LeftBehind>;
   close?(): Promise<void>;
 }

@@ -2,7 +2,7 @@
 import { BUILTIN_TYPE_NAMES } from "../../contract/input/identifiers.js";
 import { type JsonObject, textOf } from "../connect/gateway-client.js";
 import { warn } from "../context.js";
-import { type Left, taskOfJob, type Translation } from "./bullmq-job.js";
+import { type LeftBehind, taskOfJob, type TranslationOptions } from "./bullmq-job.js";
 import { scheduleOfScheduler } from "./bullmq-scheduler.js";
 import type { BullJob, BullScheduler } from "./bullmq-source.js";
 import type { Destination } from "./destination.js";
@@ -10,11 +10,15 @@ import type { Imported, ImportedScheduler, Outcome, Target } from "./target.js";
 
 export class TaskTarget implements Target {
   readonly #destination: Destination;
-  readonly #translation: Translation;
+  readonly #translation: TranslationOptions;
   readonly #timezone: string | undefined;
   readonly #unwarnedTypes: Set<string> = new Set(BUILTIN_TYPE_NAMES);
 
-  constructor(destination: Destination, translation: Translation, timezone: string | undefined) {
+  constructor(
+    destination: Destination,
+    translation: TranslationOptions,
+    timezone: string | undefined,
+  ) {
     this.#destination = destination;
     this.#translation = translation;
     this.#timezone = timezone;
@@ -38,7 +42,7 @@ export class TaskTarget implements Target {
     return outcomes;
   }
 
-  async scheduler(scheduler: BullScheduler): Promise<ImportedScheduler | Left> {
+  async scheduler(scheduler: BullScheduler): Promise<ImportedScheduler | LeftBehind> {
     const draft = scheduleOfScheduler(scheduler, this.#translation, this.#timezone);
     if (draft.kind === "left") return draft;
     this.#warnIfBuiltin(draft.body.task);

@@ -24,10 +24,10 @@ export interface ProcessRequest {
   readonly kind: "process";
   /** Request ID, echoed in the response. */
   readonly request: number;
-  readonly order: ProcessOrder;
+  readonly order: ProcessCommand;
 }
 
-export type ProcessOrder =
+export type ProcessCommand =
   | { readonly id: string; readonly action: ProcessAction; readonly forMs: number }
   | { readonly action: "release-all" };
 

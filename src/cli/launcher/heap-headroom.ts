@@ -17,7 +17,7 @@ function growthPercent(liveBytes: number): number {
 }
 
 /** V8 still collects earlier as the heap approaches `--max-old-space-size`. */
-export function keepHeapHeadroom(): void {
+export function maintainHeapHeadroom(): void {
   const adjust = (): void => {
     const percent = growthPercent(getHeapStatistics().used_heap_size);
     setFlagsFromString(`--heap-growing-percent=${percent}`);

@@ -3,58 +3,60 @@
 import { logField, type Logger } from "../../platform/telemetry/logger.js";
 import { exitLineOf, reasonLineOf } from "../exit.js";
 import type { ChildMessage } from "./child-message.js";
-import { keepHeapHeadroom } from "./heap-headroom.js";
+import { maintainHeapHeadroom } from "./heap-headroom.js";
 import { tuneOptimizer } from "./optimizer.js";
 
 /** A node or gateway that runs until it is stopped. */
-export interface Running {
+export interface RunningComponent {
   stop(): Promise<void>;
 }
 
 export interface HostOptions {
-  readonly start: () => Promise<Running>;
+  readonly start: () => Promise<RunningComponent>;
   readonly logger: Logger;
   /** The process exits forcibly if stopping takes longer than this. */
   readonly stopTimeoutMs: number;
 }
 
 /** Starts the component and runs it until a stop is requested, then exits the process. */
-export async function host(options: HostOptions): Promise<void> {
+export async function hostComponent(options: HostOptions): Promise<void> {
   const { logger } = options;
   tuneOptimizer();
-  keepHeapHeadroom();
-  const supervised = process.send !== undefined;
+  maintainHeapHeadroom();
+  const isSupervised = process.send !== undefined;
   // The parent may have exited while this process was loading, before any listener was attached.
-  if (supervised && !process.connected) process.exit(0);
+  if (isSupervised && !process.connected) process.exit(0);
   process.on("uncaughtException", (error) => {
     const line = exitLineOf(error);
     // If the user can fix the error, log it without a stack trace.
     if (line !== undefined) logger.fatal(line);
     else logger.fatal({ [logField.error]: error }, "stopped by an unhandled error");
-    void tell({ kind: "failed", exitLine: reasonLineOf(error) }).then(() => process.exit(1));
+    void notifyParent({ kind: "failed", exitLine: reasonLineOf(error) }).then(() =>
+      process.exit(1),
+    );
   });
   const stopRequested = new Promise<string>((resolve) => {
     process.on("SIGTERM", () => resolve("SIGTERM"));
     process.on("disconnect", () => resolve("the parent process exited"));
     // Ctrl+C reaches every process in the terminal. Under `up`, the parent handles it.
     process.on("SIGINT", () => {
-      if (!supervised) resolve("SIGINT");
+      if (!isSupervised) resolve("SIGINT");
     });
   });
-  let running: Running;
+  let running: RunningComponent;
   try {
-    const started = options.start();
-    const first = await Promise.race([started, stopRequested.then(() => undefined)]);
+    const startup = options.start();
+    const first = await Promise.race([startup, stopRequested.then(() => undefined)]);
     // A stop was requested during startup, so there is nothing to shut down gracefully.
     if (first === undefined) process.exit(0);
     running = first;
   } catch (error) {
-    await tell({ kind: "failed", exitLine: reasonLineOf(error) });
+    await notifyParent({ kind: "failed", exitLine: reasonLineOf(error) });
     // Under `up`, the parent prints the error.
-    if (supervised) process.exit(1);
+    if (isSupervised) process.exit(1);
     throw error;
   }
-  await tell({ kind: "started" });
+  await notifyParent({ kind: "started" });
   const reason = await stopRequested;
   logger.info({ reason }, "stopping");
   setTimeout(() => {
@@ -65,7 +67,7 @@ export async function host(options: HostOptions): Promise<void> {
   process.exit(0);
 }
 
-function tell(message: ChildMessage): Promise<void> {
+function notifyParent(message: ChildMessage): Promise<void> {
   return new Promise((resolve) => {
     if (process.send === undefined || !process.connected) resolve();
     else process.send(message, () => resolve());

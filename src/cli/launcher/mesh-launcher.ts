@@ -13,22 +13,27 @@ import { NodeProcesses } from "./node-processes.js";
 import { channelOf, fetchOf } from "../connect/credentials.js";
 import {
   gatewayUrl,
-  type NodePlace,
+  type LocalNode,
   nodeAddress,
-  nodePlaces,
+  localNodes,
   portSettings,
 } from "../connect/places.js";
-import { gatewayNotReady, nodeNotReady, progressLine, startInGroups } from "./readiness.js";
+import {
+  checkGatewayReadiness,
+  checkNodeReadiness,
+  progressLine,
+  startInGroups,
+} from "./readiness.js";
 import { pingRedis, requireRedis } from "./redis/redis-ping.js";
 import { redisPort } from "./redis/redis-port.js";
 import { ensureRedisServer } from "./redis/redis-server.js";
 import { stopLimits } from "./shutdown.js";
 import { type ChildSpec, SupervisedChild } from "./supervised-child.js";
 
-const REDIS_PING_MS = 3_000;
+const REDIS_PING_TIMEOUT_MS = 3_000;
 /** Number of nodes to start concurrently. It scales with the number of cores. */
-export const NODES_AT_A_TIME = Math.min(Math.max(3, availableParallelism()), 8);
-const READY_MS = 60_000;
+export const START_CONCURRENCY = Math.min(Math.max(3, availableParallelism()), 8);
+const READY_TIMEOUT_MS = 60_000;
 /** Extra startup time per node, because the nodes share the machine. */
 const READY_PER_NODE_MS = 3_000;
 
@@ -39,7 +44,7 @@ export interface LaunchOptions {
   readonly restart: boolean;
   readonly logger: Logger;
   /** Reports steps that may take a while. */
-  readonly say: (line: string) => void;
+  readonly report: (line: string) => void;
   /** Base environment of the children, which the launcher's settings override. Default: this process's. */
   readonly env?: NodeJS.ProcessEnv;
   /** File descriptor for the children's output. Default: inherited from this process. */
@@ -57,10 +62,10 @@ export class MeshLauncher {
   #nodes: readonly SupervisedChild[] = [];
   #gateway: SupervisedChild | undefined;
   #stopped: Promise<void> | undefined;
-  readonly #installation = new AbortController();
+  readonly #installAbort = new AbortController();
   readonly #processes = new NodeProcesses(
     (id) => this.#startedNode(id),
-    (held) => this.#gateway?.tell({ kind: "held", held }),
+    (held) => this.#gateway?.send({ kind: "held", held }),
   );
 
   constructor(options: LaunchOptions) {
@@ -76,7 +81,7 @@ export class MeshLauncher {
     const { config, logger } = this.#options;
     const env = this.#childEnvironment();
     this.#gateway = new SupervisedChild(this.#gatewaySpec(env), logger);
-    const nodes = this.#startNodes(nodePlaces(config), this.#initialMembers);
+    const nodes = this.#startNodes(localNodes(config), this.#initialMemberCount);
     await Promise.all([nodes, this.#gateway.start()]);
     return endpoint;
   }
@@ -87,8 +92,8 @@ export class MeshLauncher {
   }
 
   /** Starts more nodes and waits until they are ready. */
-  addNodes(places: readonly NodePlace[]): Promise<void> {
-    return this.#startNodes(places, NODES_AT_A_TIME);
+  addNodes(places: readonly LocalNode[]): Promise<void> {
+    return this.#startNodes(places, START_CONCURRENCY);
   }
 
   /** How many processes have become ready, out of the expected total. */
@@ -104,10 +109,10 @@ export class MeshLauncher {
    * Reloads the handlers on each node in turn.
    * @returns the first failure, after which the remaining nodes are skipped
    */
-  async renewHandlers(): Promise<string | undefined> {
+  async reloadHandlers(): Promise<string | undefined> {
     for (const node of this.#nodes) {
-      const fault = await node.renewHandlers();
-      if (fault !== undefined) return fault;
+      const failure = await node.reloadHandlers();
+      if (failure !== undefined) return failure;
     }
     return undefined;
   }
@@ -131,7 +136,7 @@ export class MeshLauncher {
   }
 
   /** Restarts the killed Redis with its existing data. */
-  async reviveRedis(): Promise<void> {
+  async restartRedis(): Promise<void> {
     if (this.#redisSpec === undefined) throw new Error("no Redis was started here");
     this.#checkNotStopped();
     this.#redis = new SupervisedChild(this.#redisSpec, this.#options.logger);
@@ -153,25 +158,25 @@ export class MeshLauncher {
    * Number of nodes that bootstrap the mesh; the others join later. It covers at least the voters, because an
    * election needs a quorum.
    */
-  get #initialMembers(): number {
+  get #initialMemberCount(): number {
     const { count, voters } = this.#options.config.nodes;
-    return Math.min(count, Math.max(voters, NODES_AT_A_TIME));
+    return Math.min(count, Math.max(voters, START_CONCURRENCY));
   }
 
-  async #startNodes(places: readonly NodePlace[], firstGroup: number): Promise<void> {
-    const { logger, say } = this.#options;
+  async #startNodes(places: readonly LocalNode[], firstGroupSize: number): Promise<void> {
+    const { logger, report } = this.#options;
     const env = this.#childEnvironment();
     const added = places.map((place) => new SupervisedChild(this.#nodeSpec(place, env), logger));
     this.#nodes = [...this.#nodes, ...added];
-    if (places.length > firstGroup) {
-      const first = firstGroup === NODES_AT_A_TIME ? "" : `${firstGroup} first, then `;
-      say(`starting ${places.length} nodes, ${first}${NODES_AT_A_TIME} at a time`);
+    if (places.length > firstGroupSize) {
+      const first = firstGroupSize === START_CONCURRENCY ? "" : `${firstGroupSize} first, then `;
+      report(`starting ${places.length} nodes, ${first}${START_CONCURRENCY} at a time`);
     }
     await startInGroups(added, {
-      groupSize: NODES_AT_A_TIME,
-      firstGroup,
+      groupSize: START_CONCURRENCY,
+      firstGroupSize,
       check: () => this.#checkNotStopped(),
-      onGroup: (progress) => say(progressLine(progress, places.length)),
+      onGroup: (progress) => report(progressLine(progress, places.length)),
     });
   }
 
@@ -184,42 +189,42 @@ export class MeshLauncher {
   }
 
   /** The gateway sends these requests only if chaos is enabled. */
-  async #obey({ request, order }: ProcessRequest): Promise<void> {
+  async #handleProcessRequest({ request, order }: ProcessRequest): Promise<void> {
     const isStopping = this.#stopped !== undefined;
-    const outcome = isStopping ? "no-answer" : await this.#processes.obey(order);
-    this.#gateway?.tell({ kind: "answer", request, outcome });
+    const outcome = isStopping ? "no-answer" : await this.#processes.execute(order);
+    this.#gateway?.send({ kind: "answer", request, outcome });
   }
 
   async #stopInOrder(): Promise<void> {
-    this.#installation.abort();
+    this.#installAbort.abort();
     await this.#gateway?.stop();
     await Promise.all(this.#nodes.map((node) => node.stop()));
     await this.#redis?.stop();
   }
 
   async #startRedis(): Promise<RedisEndpoint> {
-    const { config, logger, say } = this.#options;
-    const named = endpointOf(config);
+    const { config, logger, report } = this.#options;
+    const configured = endpointOf(config);
     const prefix = keyPrefix(config.mesh);
-    if (named !== undefined) {
-      await requireRedis(named, REDIS_PING_MS, prefix, say);
-      return named;
+    if (configured !== undefined) {
+      await requireRedis(configured, REDIS_PING_TIMEOUT_MS, prefix, report);
+      return configured;
     }
-    const program = await ensureRedisServer(say, this.#environment(), this.#installation.signal);
+    const program = await ensureRedisServer(report, this.#environment(), this.#installAbort.signal);
     const folder = path.join(config.nodes.dataDir, "redis");
-    const port = await redisPort(folder, config.redis.port, say);
+    const port = await redisPort(folder, config.redis.port, report);
     this.#checkNotStopped();
     const url = `redis://127.0.0.1:${port}`;
-    this.#redisSpec = this.#specOfRedis(program, folder, port, url);
+    this.#redisSpec = this.#createRedisSpec(program, folder, port, url);
     this.#redis = new SupervisedChild(this.#redisSpec, logger);
     await this.#redis.start();
     // The installed server may be too old.
-    await requireRedis({ url }, REDIS_PING_MS, prefix, say);
+    await requireRedis({ url }, REDIS_PING_TIMEOUT_MS, prefix, report);
     return { url };
   }
 
-  #specOfRedis(program: string, folder: string, port: number, url: string): ChildSpec {
-    const bounds = stopLimits(this.#options.config);
+  #createRedisSpec(program: string, folder: string, port: number, url: string): ChildSpec {
+    const limits = stopLimits(this.#options.config);
     return {
       name: "redis",
       args: [
@@ -230,16 +235,17 @@ export class MeshLauncher {
       ],
       env: this.#environment(),
       output: this.#options.output,
-      notReady: () => pingRedis(url, REDIS_PING_MS, keyPrefix(this.#options.config.mesh)),
-      readyTimeoutMs: READY_MS,
-      stopTimeoutMs: bounds.redisMs + bounds.marginMs,
+      checkReadiness: () =>
+        pingRedis(url, REDIS_PING_TIMEOUT_MS, keyPrefix(this.#options.config.mesh)),
+      readyTimeoutMs: READY_TIMEOUT_MS,
+      stopTimeoutMs: limits.redisMs + limits.marginMs,
       restart: this.#options.restart,
     };
   }
 
-  #nodeSpec(place: NodePlace, env: NodeJS.ProcessEnv): ChildSpec {
+  #nodeSpec(place: LocalNode, env: NodeJS.ProcessEnv): ChildSpec {
     const { config, file, restart } = this.#options;
-    const bounds = stopLimits(config);
+    const limits = stopLimits(config);
     return {
       name: place.id,
       args: childArguments(
@@ -249,9 +255,9 @@ export class MeshLauncher {
       ),
       env: { ...env, ...portSettings(config, place) },
       output: this.#options.output,
-      notReady: () => nodeNotReady(nodeAddress(config, place.port), this.#channel),
+      checkReadiness: () => checkNodeReadiness(nodeAddress(config, place.port), this.#channel),
       readyTimeoutMs: this.#readyTimeoutMs,
-      stopTimeoutMs: bounds.nodeMs + bounds.marginMs,
+      stopTimeoutMs: limits.nodeMs + limits.marginMs,
       restart,
     };
   }
@@ -259,25 +265,25 @@ export class MeshLauncher {
   #gatewaySpec(env: NodeJS.ProcessEnv): ChildSpec {
     const { config, file, restart } = this.#options;
     const send = fetchOf(config);
-    const bounds = stopLimits(config);
+    const limits = stopLimits(config);
     return {
       name: "gateway",
       args: childArguments(["gateway"], config.gateway.heapMb, file),
       env,
       output: this.#options.output,
-      notReady: () => gatewayNotReady(gatewayUrl(config), send),
+      checkReadiness: () => checkGatewayReadiness(gatewayUrl(config), send),
       readyTimeoutMs: this.#readyTimeoutMs,
-      stopTimeoutMs: bounds.gatewayMs + bounds.marginMs,
+      stopTimeoutMs: limits.gatewayMs + limits.marginMs,
       restart,
-      onRequest: (request) => void this.#obey(request),
-      onEnded: () => {
+      onRequest: (request) => void this.#handleProcessRequest(request),
+      onExit: () => {
         if (this.#stopped === undefined) this.#processes.releaseAll();
       },
     };
   }
 
   get #readyTimeoutMs(): number {
-    return READY_MS + READY_PER_NODE_MS * this.#options.config.nodes.count;
+    return READY_TIMEOUT_MS + READY_PER_NODE_MS * this.#options.config.nodes.count;
   }
 
   // Passes the resolved flags and paths to the children, so that they do not depend on the working directory.
@@ -291,7 +297,7 @@ export class MeshLauncher {
         ? { REDIS_URL: this.#endpoint.url }
         : {}),
       // For a node, this is the number of nodes that bootstrap the mesh together.
-      [hasAddresses ? "TASKMESH_NODES_COUNT" : "TASKMESH_NODES"]: String(this.#initialMembers),
+      [hasAddresses ? "TASKMESH_NODES_COUNT" : "TASKMESH_NODES"]: String(this.#initialMemberCount),
       TASKMESH_DATA: config.nodes.dataDir,
       TASKMESH_GRPC_PORT: String(config.nodes.grpcPort),
       TASKMESH_GATEWAY_PORT: String(config.gateway.port),

@@ -5,57 +5,57 @@ import path from "node:path";
 import { moduleFiles } from "../../worker/typescript/module-files.js";
 
 /** Debounce delay, because editors write a file in several steps. */
-const SETTLE_MS = 100;
+const DEBOUNCE_MS = 100;
 /** Polling interval, in case the system runs out of watches or misses an event. */
-const LOOK_MS = 2_000;
+const POLL_MS = 2_000;
 
 export class ModuleWatch {
   readonly #file: string;
-  readonly #changed: () => Promise<void>;
+  readonly #onChange: () => Promise<void>;
   /** Watches folders, not files, because editors replace a file when they save it. */
-  readonly #folders = new Map<string, FSWatcher | undefined>();
-  #print = "";
+  readonly #watchers = new Map<string, FSWatcher | undefined>();
+  #contentHash = "";
   #timer: NodeJS.Timeout | undefined;
-  #looking = false;
-  #closed = false;
+  #isChecking = false;
+  #isClosed = false;
 
-  private constructor(file: string, changed: () => Promise<void>) {
+  private constructor(file: string, onChange: () => Promise<void>) {
     this.#file = file;
-    this.#changed = changed;
+    this.#onChange = onChange;
   }
 
   /**
    * @param file absolute path of the module
-   * @param changed called after each change, never concurrently; it must not reject
+   * @param onChange called after each change, never concurrently; it must not reject
    */
-  static async start(file: string, changed: () => Promise<void>): Promise<ModuleWatch> {
-    const module = new ModuleWatch(file, changed);
-    module.#print = await module.#read();
-    module.#lookIn(LOOK_MS);
+  static async start(file: string, onChange: () => Promise<void>): Promise<ModuleWatch> {
+    const module = new ModuleWatch(file, onChange);
+    module.#contentHash = await module.#read();
+    module.#scheduleCheck(POLL_MS);
     return module;
   }
 
   close(): void {
-    this.#closed = true;
+    this.#isClosed = true;
     clearTimeout(this.#timer);
-    for (const watcher of this.#folders.values()) watcher?.close();
+    for (const watcher of this.#watchers.values()) watcher?.close();
   }
 
-  #lookIn(ms: number): void {
-    if (this.#closed || this.#looking) return;
+  #scheduleCheck(delayMs: number): void {
+    if (this.#isClosed || this.#isChecking) return;
     clearTimeout(this.#timer);
-    this.#timer = setTimeout(() => void this.#look(), ms);
+    this.#timer = setTimeout(() => void this.#check(), delayMs);
   }
 
-  async #look(): Promise<void> {
-    this.#looking = true;
-    const print = await this.#read();
-    if (print !== this.#print && !this.#closed) {
-      this.#print = print;
-      await this.#changed();
+  async #check(): Promise<void> {
+    this.#isChecking = true;
+    const contentHash = await this.#read();
+    if (contentHash !== this.#contentHash && !this.#isClosed) {
+      this.#contentHash = contentHash;
+      await this.#onChange();
     }
-    this.#looking = false;
-    this.#lookIn(LOOK_MS);
+    this.#isChecking = false;
+    this.#scheduleCheck(POLL_MS);
   }
 
   /** Rereads the module's files and returns a hash of their contents. */
@@ -63,20 +63,20 @@ export class ModuleWatch {
     const files = await moduleFiles(this.#file);
     const hash = createHash("sha256");
     for (const [file, text] of files) hash.update(`${file}\0${text.length}\0${text}`);
-    const folders = new Set([this.#file, ...files.keys()].map((file) => path.dirname(file)));
-    for (const folder of folders) this.#watch(folder);
+    const watchers = new Set([this.#file, ...files.keys()].map((file) => path.dirname(file)));
+    for (const folder of watchers) this.#watch(folder);
     return hash.digest("hex");
   }
 
   #watch(folder: string): void {
-    if (this.#folders.has(folder) || this.#closed) return;
+    if (this.#watchers.has(folder) || this.#isClosed) return;
     try {
-      const watcher = watch(folder, () => this.#lookIn(SETTLE_MS));
+      const watcher = watch(folder, () => this.#scheduleCheck(DEBOUNCE_MS));
       // Polling still detects changes.
       watcher.on("error", () => watcher.close());
-      this.#folders.set(folder, watcher);
+      this.#watchers.set(folder, watcher);
     } catch {
-      this.#folders.set(folder, undefined);
+      this.#watchers.set(folder, undefined);
     }
   }
 }

@@ -1,10 +1,10 @@
 // Freezes and kills the node processes of `up` for fault injection, either for a set time or until released.
 // Everything is undone when the gateway that requested it exits.
 import type { HeldState } from "../../gateway/process-control.js";
-import type { HeldNode, ProcessOrder, ProcessOutcome } from "./child-message.js";
+import type { HeldNode, ProcessCommand, ProcessOutcome } from "./child-message.js";
 import type { SupervisedChild } from "./supervised-child.js";
 
-interface Held {
+interface ActiveFault {
   readonly state: HeldState;
   readonly timer: NodeJS.Timeout | undefined;
 }
@@ -12,7 +12,7 @@ interface Held {
 export class NodeProcesses {
   readonly #find: (id: string) => HoldableChild | undefined;
   readonly #onChange: (held: readonly HeldNode[]) => void;
-  readonly #held = new Map<string, Held>();
+  readonly #held = new Map<string, ActiveFault>();
 
   constructor(
     find: (id: string) => HoldableChild | undefined,
@@ -23,9 +23,9 @@ export class NodeProcesses {
   }
 
   /** Executes a process command. For a kill, resolves once the process has exited. */
-  async obey(order: ProcessOrder): Promise<ProcessOutcome> {
-    if (order.action === "release-all") return this.releaseAll();
-    const { id, action, forMs } = order;
+  async execute(command: ProcessCommand): Promise<ProcessOutcome> {
+    if (command.action === "release-all") return this.releaseAll();
+    const { id, action, forMs } = command;
     const child = this.#find(id);
     if (child === undefined) return "unknown";
     // Startup is still waiting for this node.
@@ -43,7 +43,7 @@ export class NodeProcesses {
         await child.takeDown();
         break;
       case "restart":
-        this.#forget(id);
+        this.#clearHold(id);
         await child.takeDown();
         child.bringUp();
     }
@@ -61,22 +61,22 @@ export class NodeProcesses {
     clearTimeout(this.#held.get(id)?.timer);
     const timer = forMs === 0 ? undefined : setTimeout(() => this.#release(id), forMs).unref();
     this.#held.set(id, { state, timer });
-    this.#tell();
+    this.#notifyChange();
   }
 
   #release(id: string): void {
     const state = this.#held.get(id)?.state;
-    this.#forget(id);
+    this.#clearHold(id);
     if (state === "frozen") this.#find(id)?.thaw();
     else if (state === "stopped") this.#find(id)?.bringUp();
   }
 
-  #forget(id: string): void {
+  #clearHold(id: string): void {
     clearTimeout(this.#held.get(id)?.timer);
-    if (this.#held.delete(id)) this.#tell();
+    if (this.#held.delete(id)) this.#notifyChange();
   }
 
-  #tell(): void {
+  #notifyChange(): void {
     this.#onChange(
       [...this.#held].map(([id, { state }]) => ({ id, state, pid: this.#find(id)?.pid })),
     );

@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { createServer } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { ExitError } from "../exit.js";
-import { connectionOn, holderOf, listenerOn } from "./processes.js";
+import { connectionOn, describePortOwner, listenerOn } from "./processes.js";
 
 /** A port to listen on, and the setting that changes it. */
 export interface PortClaim {
@@ -15,26 +15,26 @@ export interface PortClaim {
 
 const HIGHEST_PORT = 65_535;
 /** How long the OS may take to close the sockets of an exited process. */
-const ENDING_MS = 1_000;
+const SOCKET_CLOSE_MS = 1_000;
 /**
  * How long a connection may occupy an ephemeral port. The OS assigns ports from 32768 up to outgoing
  * connections, and holds them for a minute after closing (TIME_WAIT).
  */
-const CONNECTION_MS = 65_000;
+const CONNECTION_WAIT_MS = 65_000;
 const POLL_MS = 50;
 /** The range to search for consecutive free ports. It is below the ephemeral range. */
-const RUN_PORTS = { first: 15_000, last: 32_000 };
-const RUN_TRIES = 100;
+const SEARCH_RANGE = { first: 15_000, last: 32_000 };
+const SEARCH_ATTEMPTS = 100;
 
 /**
  * Checks the ports, waiting for any that a connection occupies.
- * @param say reports each wait
+ * @param report reports each wait
  * @throws ExitError for the first port that is in use, claimed twice or invalid
  */
 export async function checkPorts(
   claims: readonly PortClaim[],
-  say: (line: string) => void,
-  connectionMs = CONNECTION_MS,
+  report: (line: string) => void,
+  connectionWaitMs = CONNECTION_WAIT_MS,
 ): Promise<void> {
   const seen = new Set<number>();
   for (const claim of claims) {
@@ -46,52 +46,52 @@ export async function checkPorts(
       throw new ExitError(`port ${port} is configured twice (change it with ${setting})`);
     }
     seen.add(port);
-    let reason = await lastingFailure(host, port, ENDING_MS);
+    let reason = await persistentListenFailure(host, port, SOCKET_CLOSE_MS);
     if (reason === "EADDRINUSE" && connectionOn(port) !== undefined) {
-      const most = `${Math.ceil(connectionMs / 1_000)} s at most`;
-      say(`port ${port} on ${host} is in use${by(port)}; waiting for it, ${most}`);
-      reason = await lastingFailure(host, port, connectionMs);
+      const maxWait = `${Math.ceil(connectionWaitMs / 1_000)} s at most`;
+      report(`port ${port} on ${host} is in use${ownerSuffix(port)}; waiting for it, ${maxWait}`);
+      reason = await persistentListenFailure(host, port, connectionWaitMs);
     }
     if (reason === undefined) continue;
     throw new ExitError(
       reason === "EADDRINUSE"
-        ? `port ${port} on ${host} is in use${by(port)} (change it with ${setting})`
+        ? `port ${port} on ${host} is in use${ownerSuffix(port)} (change it with ${setting})`
         : `cannot listen on port ${port} on ${host}: ${reason} (change it with ${setting})`,
     );
   }
 }
 
 /** Returns the first of `count` consecutive ports on 127.0.0.1 that were free when checked. */
-export async function freePortRun(count: number): Promise<number> {
-  const span = RUN_PORTS.last - RUN_PORTS.first - count;
-  for (let tries = 0; tries < RUN_TRIES; tries += 1) {
-    const first = RUN_PORTS.first + Math.floor(Math.random() * span);
+export async function findFreePortRange(count: number): Promise<number> {
+  const span = SEARCH_RANGE.last - SEARCH_RANGE.first - count;
+  for (let tries = 0; tries < SEARCH_ATTEMPTS; tries += 1) {
+    const first = SEARCH_RANGE.first + Math.floor(Math.random() * span);
     const ports = Array.from({ length: count }, (_, index) => first + index);
     const failures = await Promise.all(ports.map((port) => listenFailure("127.0.0.1", port)));
     if (failures.every((failure) => failure === undefined)) return first;
   }
   throw new ExitError(
-    `cannot find ${count} consecutive free ports between ${RUN_PORTS.first} and ${RUN_PORTS.last}`,
+    `cannot find ${count} consecutive free ports between ${SEARCH_RANGE.first} and ${SEARCH_RANGE.last}`,
   );
 }
 
 /** Returns " by <owner>", or "" if the owner of the port is unknown. */
-function by(port: number): string {
-  const holder = holderOf(port);
-  return holder === undefined ? "" : ` by ${holder}`;
+function ownerSuffix(port: number): string {
+  const owner = describePortOwner(port);
+  return owner === undefined ? "" : ` by ${owner}`;
 }
 
 /** Like `listenFailure`, but waits if the port is in use without a listener, as when its process is exiting. */
-async function lastingFailure(
+async function persistentListenFailure(
   host: string,
   port: number,
   waitMs: number,
 ): Promise<string | undefined> {
-  const endsAtMs = performance.now() + waitMs;
+  const deadlineMs = performance.now() + waitMs;
   for (;;) {
     const reason = await listenFailure(host, port);
-    const isNobodys = reason === "EADDRINUSE" && listenerOn(port) === undefined;
-    if (!isNobodys || performance.now() > endsAtMs) return reason;
+    const isUsedWithoutListener = reason === "EADDRINUSE" && listenerOn(port) === undefined;
+    if (!isUsedWithoutListener || performance.now() > deadlineMs) return reason;
     await sleep(POLL_MS);
   }
 }

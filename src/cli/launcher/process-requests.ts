@@ -9,13 +9,13 @@ import {
 import type {
   HeldNode,
   ParentMessage,
-  ProcessOrder,
+  ProcessCommand,
   ProcessOutcome,
   ProcessRequest,
 } from "./child-message.js";
 
 /** Much longer than a killed process takes to exit. */
-const WAIT_LIMIT_MS = 10_000;
+const REQUEST_TIMEOUT_MS = 10_000;
 
 /** Undefined unless `up` started this gateway. */
 export function processControl(): ProcessControl | undefined {
@@ -26,8 +26,8 @@ class ProcessRequests implements ProcessControl {
   held: ReadonlyMap<string, HeldState> = new Map();
   #heldNodes: readonly HeldNode[] = [];
   readonly #listeners: (() => void)[] = [];
-  readonly #open = new Map<number, (outcome: ProcessOutcome) => void>();
-  #request = 0;
+  readonly #pending = new Map<number, (outcome: ProcessOutcome) => void>();
+  #lastRequestId = 0;
 
   constructor() {
     process.on("message", (message: ParentMessage) => {
@@ -35,7 +35,7 @@ class ProcessRequests implements ProcessControl {
         this.#heldNodes = message.held;
         this.held = new Map(message.held.map(({ id, state }) => [id, state]));
         for (const listener of this.#listeners) listener();
-      } else if (message.kind === "answer") this.#open.get(message.request)?.(message.outcome);
+      } else if (message.kind === "answer") this.#pending.get(message.request)?.(message.outcome);
     });
     // A frozen node cannot notice that `up` has exited, and would stay frozen forever.
     process.on("disconnect", () => {
@@ -43,31 +43,31 @@ class ProcessRequests implements ProcessControl {
     });
   }
 
-  onHeld(listener: () => void): void {
+  onHeldChange(listener: () => void): void {
     this.#listeners.push(listener);
   }
 
-  async act(id: string, action: ProcessAction, forMs: number): Promise<void> {
-    await this.#ask({ id, action, forMs });
+  async perform(id: string, action: ProcessAction, forMs: number): Promise<void> {
+    await this.#send({ id, action, forMs });
   }
 
   releaseAll(): Promise<readonly string[]> {
-    return this.#ask({ action: "release-all" });
+    return this.#send({ action: "release-all" });
   }
 
-  async #ask(order: ProcessOrder): Promise<readonly string[]> {
-    this.#request += 1;
-    const request = this.#request;
-    const message: ProcessRequest = { kind: "process", request, order };
+  async #send(command: ProcessCommand): Promise<readonly string[]> {
+    this.#lastRequestId += 1;
+    const lastRequestId = this.#lastRequestId;
+    const message: ProcessRequest = { kind: "process", request: lastRequestId, order: command };
     const outcome = await new Promise<ProcessOutcome>((resolve) => {
-      const timer = setTimeout(() => resolve("no-answer"), WAIT_LIMIT_MS);
-      this.#open.set(request, (answer) => {
+      const timer = setTimeout(() => resolve("no-answer"), REQUEST_TIMEOUT_MS);
+      this.#pending.set(lastRequestId, (response) => {
         clearTimeout(timer);
-        resolve(answer);
+        resolve(response);
       });
       process.send?.(message, () => undefined);
     });
-    this.#open.delete(request);
+    this.#pending.delete(lastRequestId);
     if (typeof outcome === "string") throw new ProcessRefusal(outcome);
     return outcome;
   }

@@ -2,7 +2,7 @@
 import { readdirSync, readFileSync, readlinkSync } from "node:fs";
 import path from "node:path";
 
-export interface OtherProcess {
+export interface ProcessInfo {
   readonly pid: number;
   /** Program and arguments. */
   readonly command: readonly string[];
@@ -18,16 +18,16 @@ interface PortSocket {
 /** A connection that occupies a port as its local end, with no listener on it. */
 export interface PortConnection {
   /** Undefined if the owner is unknown, or if the connection is closed and in TIME_WAIT. */
-  readonly process: OtherProcess | undefined;
+  readonly process: ProcessInfo | undefined;
 }
 
 const LISTENING = "0A";
 /** The entry script and subcommands of the processes that `up` starts. */
 const ENTRY_SCRIPT = "child.js";
-const PARTS_OF_MESH: readonly string[] = ["node", "gateway"];
+const MESH_SUBCOMMANDS: readonly string[] = ["node", "gateway"];
 
 /** The process that listens on a port. Undefined if unknown, as for another user's process. */
-export function listenerOn(port: number): OtherProcess | undefined {
+export function listenerOn(port: number): ProcessInfo | undefined {
   return ownerOf(socketsOf(port).filter(({ isListener }) => isListener));
 }
 
@@ -39,27 +39,29 @@ export function connectionOn(port: number): PortConnection | undefined {
 }
 
 /** Describes the process or connection that uses a port. Undefined if unknown. */
-export function holderOf(port: number): string | undefined {
+export function describePortOwner(port: number): string | undefined {
   const listener = listenerOn(port);
-  if (listener !== undefined) return processLine(listener);
+  if (listener !== undefined) return describeProcess(listener);
   const connection = connectionOn(port);
   if (connection === undefined) return undefined;
   const { process } = connection;
-  return process === undefined ? "a closed connection" : `a connection of ${processLine(process)}`;
+  return process === undefined
+    ? "a closed connection"
+    : `a connection of ${describeProcess(process)}`;
 }
 
 /** Nodes and gateways that an `up` started for this data folder. */
-export function processesOfMesh(dataDir: string): readonly OtherProcess[] {
+export function processesOfMesh(dataDir: string): readonly ProcessInfo[] {
   return allProcesses().filter(({ pid, command }) => {
-    const script = command.findIndex((part) => path.basename(part) === ENTRY_SCRIPT);
-    const part = script < 0 ? undefined : command[script + 1];
-    if (part === undefined || !PARTS_OF_MESH.includes(part)) return false;
-    return textOf(`/proc/${pid}/environ`).split("\0").includes(`TASKMESH_DATA=${dataDir}`);
+    const scriptIndex = command.findIndex((part) => path.basename(part) === ENTRY_SCRIPT);
+    const part = scriptIndex < 0 ? undefined : command[scriptIndex + 1];
+    if (part === undefined || !MESH_SUBCOMMANDS.includes(part)) return false;
+    return readText(`/proc/${pid}/environ`).split("\0").includes(`TASKMESH_DATA=${dataDir}`);
   });
 }
 
 /** Describes a process for messages. */
-export function processLine({ pid, command }: OtherProcess): string {
+export function describeProcess({ pid, command }: ProcessInfo): string {
   return `pid ${pid} (${command.join(" ")})`;
 }
 
@@ -67,7 +69,7 @@ export function processLine({ pid, command }: OtherProcess): string {
 function socketsOf(port: number): PortSocket[] {
   const hexPort = port.toString(16).toUpperCase().padStart(4, "0");
   return ["tcp", "tcp6"].flatMap((table) => {
-    const [, ...rows] = textOf(`/proc/net/${table}`).trim().split("\n");
+    const [, ...rows] = readText(`/proc/net/${table}`).trim().split("\n");
     return rows.flatMap((row): PortSocket[] => {
       const fields = row.trim().split(/\s+/);
       if (fields[1]?.endsWith(`:${hexPort}`) !== true) return [];
@@ -76,19 +78,19 @@ function socketsOf(port: number): PortSocket[] {
   });
 }
 
-function ownerOf(sockets: readonly PortSocket[]): OtherProcess | undefined {
+function ownerOf(sockets: readonly PortSocket[]): ProcessInfo | undefined {
   if (sockets.length === 0) return undefined;
   const links = new Set(sockets.map(({ link }) => link));
   return allProcesses().find(({ pid }) => {
     const folder = `/proc/${pid}/fd`;
-    return entriesOf(folder).some((fd) => links.has(linkTarget(path.join(folder, fd))));
+    return listDirectory(folder).some((fd) => links.has(linkTarget(path.join(folder, fd))));
   });
 }
 
-function allProcesses(): OtherProcess[] {
-  const pids = entriesOf("/proc").filter((name) => /^\d+$/.test(name));
+function allProcesses(): ProcessInfo[] {
+  const pids = listDirectory("/proc").filter((name) => /^\d+$/.test(name));
   return pids.flatMap((pid) => {
-    const command = textOf(`/proc/${pid}/cmdline`)
+    const command = readText(`/proc/${pid}/cmdline`)
       .split("\0")
       .filter((part) => part !== "");
     return command.length === 0 ? [] : [{ pid: Number(pid), command }];
@@ -96,7 +98,7 @@ function allProcesses(): OtherProcess[] {
 }
 
 /** Returns "" if the file is missing or unreadable, for example because the process has just exited. */
-function textOf(file: string): string {
+function readText(file: string): string {
   try {
     return readFileSync(file, "utf8");
   } catch {
@@ -104,7 +106,7 @@ function textOf(file: string): string {
   }
 }
 
-function entriesOf(folder: string): string[] {
+function listDirectory(folder: string): string[] {
   try {
     return readdirSync(folder);
   } catch {

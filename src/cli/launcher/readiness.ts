@@ -12,23 +12,23 @@ const HEALTH_CHECK = "/grpc.health.v1.Health/Check";
 const SERVING = Buffer.from([0x08, 0x01]);
 
 /** Returns undefined if the node's gRPC health is SERVING, or else the reason why it is not ready. */
-export async function nodeNotReady(
+export async function checkNodeReadiness(
   address: string,
   channel: ChannelCredentials = credentials.createInsecure(),
 ): Promise<string | undefined> {
   const client = new Client(address, channel, NODE_CHANNEL_OPTIONS);
   // HealthCheckRequest for the whole server: every field empty.
-  const empty = (): Buffer => Buffer.alloc(0);
+  const serializeEmpty = (): Buffer => Buffer.alloc(0);
   const check: UnaryStub<null, Buffer | undefined> = (...call) =>
-    client.makeUnaryRequest(HEALTH_CHECK, empty, (bytes: Buffer) => bytes, ...call);
-  const answer = await callUnary(check, null, { deadlineMs: Date.now() + PROBE_TIMEOUT_MS });
+    client.makeUnaryRequest(HEALTH_CHECK, serializeEmpty, (bytes: Buffer) => bytes, ...call);
+  const result = await callUnary(check, null, { deadlineMs: Date.now() + PROBE_TIMEOUT_MS });
   client.close();
-  if (answer.error !== null) return `${address}: ${reasonOf(answer.error)}`;
-  return answer.response?.equals(SERVING) === true ? undefined : "not serving";
+  if (result.error !== null) return `${address}: ${reasonOf(result.error)}`;
+  return result.response?.equals(SERVING) === true ? undefined : "not serving";
 }
 
 /** Returns undefined if the gateway is ready, or else the reason why it is not. */
-export async function gatewayNotReady(
+export async function checkGatewayReadiness(
   url: string,
   send: Fetch = fetch,
 ): Promise<string | undefined> {
@@ -47,7 +47,7 @@ export async function gatewayNotReady(
 // all of them.
 
 /** How long a group may delay the next one. This avoids a deadlock if it depends on a later group. */
-const WAIT_LIMIT_MS = 20_000;
+const GROUP_TIMEOUT_MS = 20_000;
 
 export interface Startable {
   readonly name: string;
@@ -59,11 +59,11 @@ export interface Startable {
   running(): Promise<boolean>;
 }
 
-export interface GroupStart {
+export interface GroupStartOptions {
   /** Maximum number of children that start concurrently. */
   readonly groupSize: number;
   /** Size of the first group, whose members need each other to become ready. */
-  readonly firstGroup: number;
+  readonly firstGroupSize: number;
   /** Called before and after each group. Throwing aborts the startup. */
   readonly check: () => void;
   /** Called when a group has started or its wait has timed out, if more groups follow. */
@@ -84,31 +84,44 @@ export interface GroupProgress {
 /** Resolves when all are ready; rejects as soon as one fails. */
 export async function startInGroups(
   children: readonly Startable[],
-  { groupSize, firstGroup, check, onGroup, waitLimitMs = WAIT_LIMIT_MS }: GroupStart,
+  {
+    groupSize,
+    firstGroupSize,
+    check,
+    onGroup,
+    waitLimitMs: groupTimeoutMs = GROUP_TIMEOUT_MS,
+  }: GroupStartOptions,
 ): Promise<void> {
   const ready: Promise<void>[] = [];
   while (ready.length < children.length) {
     check();
-    const size = ready.length === 0 ? firstGroup : groupSize;
+    const size = ready.length === 0 ? firstGroupSize : groupSize;
     const group = children.slice(ready.length, ready.length + size);
     ready.push(...group.map((child) => child.start()));
     if (ready.length === children.length) break;
     const allReady = Promise.all(ready).then(() => true);
-    const runs = await Promise.race([allRun(group, allReady), allReady, late(waitLimitMs)]);
+    const isRunning = await Promise.race([
+      areAllRunning(group, allReady),
+      allReady,
+      falseAfter(groupTimeoutMs),
+    ]);
     check();
-    onGroup({ group: group.map(({ name }) => name), runs, started: ready.length });
+    onGroup({ group: group.map(({ name }) => name), runs: isRunning, started: ready.length });
   }
   await Promise.all(ready);
 }
 
-async function allRun(group: readonly Startable[], allReady: Promise<boolean>): Promise<boolean> {
+async function areAllRunning(
+  group: readonly Startable[],
+  allReady: Promise<boolean>,
+): Promise<boolean> {
   const running = await Promise.all(group.map((child) => child.running()));
   // If a child has exited, its `start()` rejects with the reason.
   return running.every(Boolean) || allReady;
 }
 
-async function late(waitLimitMs: number): Promise<boolean> {
-  await sleep(waitLimitMs, undefined, { ref: false });
+async function falseAfter(groupTimeoutMs: number): Promise<boolean> {
+  await sleep(groupTimeoutMs, undefined, { ref: false });
   return false;
 }
 
@@ -116,11 +129,14 @@ async function late(waitLimitMs: number): Promise<boolean> {
  * Formats the progress message for a group of nodes.
  * @param count total number of nodes
  */
-export function progressLine({ group, runs, started }: GroupProgress, count: number): string {
+export function progressLine(
+  { group, runs: isRunning, started }: GroupProgress,
+  count: number,
+): string {
   const [first = "", last = first] = [group[0], group.at(-1)];
   const names = group.length === 1 ? first : `${first} to ${last}`;
-  const word = group.length === 1 ? "runs" : "run";
-  return runs
-    ? `${names} ${word}: ${started} of ${count} nodes`
+  const verb = group.length === 1 ? "runs" : "run";
+  return isRunning
+    ? `${names} ${verb}: ${started} of ${count} nodes`
     : `${names} are slow to start; continuing with the next group: ${started} of ${count} nodes`;
 }

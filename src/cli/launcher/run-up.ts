@@ -5,21 +5,21 @@ import { describeHolder, type Lock, tryLock } from "../../bootstrap/process-lock
 import { isAlive, startTimeOf } from "../../lock/holder.mjs";
 import type { Override } from "../../platform/config/environment.js";
 import type { Config } from "../../platform/config/schema.js";
-import { placeOf, type RedisEndpoint } from "../../platform/redis/endpoint.js";
+import { formatEndpoint, type RedisEndpoint } from "../../platform/redis/endpoint.js";
 import { logField, createLogger } from "../../platform/telemetry/logger.js";
-import { gatewayUrl, metricsPort, nodeAddress, nodePlaces } from "../connect/places.js";
+import { gatewayUrl, metricsPort, nodeAddress, localNodes } from "../connect/places.js";
 import { type CommonOptions, serverConfigOf } from "../context.js";
 import { ExitError, exitCode } from "../exit.js";
-import { paint, pairs, print, printError } from "../terminal/output.js";
+import { paint, formatPairs, print, printError } from "../terminal/output.js";
 import { Progress, withProgress } from "../terminal/progress.js";
 import { MeshLauncher } from "./mesh-launcher.js";
 import { ModuleWatch } from "./module-watch.js";
 import { checkPorts, type PortClaim } from "./ports.js";
-import { processesOfMesh, processLine } from "./processes.js";
+import { processesOfMesh, describeProcess } from "./processes.js";
 import { stopSignal } from "./shutdown.js";
 
 /** More nodes than this are shown as a range. */
-const NODES_SHOWN = 5;
+const MAX_NODES_SHOWN = 5;
 const EXIT_GRACE_MS = 500;
 const NOTHING_TO_WATCH =
   "--watch has nothing to watch: set worker.handlers or TASKMESH_WORKER_HANDLERS";
@@ -39,12 +39,12 @@ export async function up(options: UpOptions): Promise<void> {
     throw new ExitError(NOTHING_TO_WATCH, exitCode.usage);
   }
   const lock = await lockDataFolder(config.nodes.dataDir);
-  const say = (line: string): void => printError(`taskmesh: ${line}`);
-  await awaitLeftBehind(config.nodes.dataDir, say);
-  await checkPorts(portClaims(config), say);
+  const report = (line: string): void => printError(`taskmesh: ${line}`);
+  await waitForLeftovers(config.nodes.dataDir, report);
+  await checkPorts(portClaims(config), report);
   const logger = createLogger({ log: config.log, fields: { [logField.component]: "up" } });
   const { restart } = options;
-  const launcher = new MeshLauncher({ config, file, restart, logger, say });
+  const launcher = new MeshLauncher({ config, file, restart, logger, report });
   // Keep the text short, because the children's output overwrites it.
   const progress = new Progress(() => ({ text: "ready", ...launcher.readiness }));
   const stopRequested = stopSignal(() => {
@@ -61,20 +61,21 @@ export async function up(options: UpOptions): Promise<void> {
     process.exit(1);
   });
   try {
-    const started = launcher.start();
-    const redis = await Promise.race([started, stopRequested]);
+    const startup = launcher.start();
+    const redis = await Promise.race([startup, stopRequested]);
     progress.end();
     if (redis !== undefined) {
-      announce(config, redis, options.json === true);
+      printReady(config, redis, options.json === true);
       const watched = options.watch === true ? handlers : undefined;
-      const watch = watched === undefined ? undefined : await watchHandlers(watched, launcher, say);
+      const watch =
+        watched === undefined ? undefined : await watchHandlers(watched, launcher, report);
       await stopRequested;
       watch?.close();
     } else {
       // The stop below makes the pending startup fail, which is expected.
-      started.catch(() => undefined);
+      startup.catch(() => undefined);
     }
-    say("stopping");
+    report("stopping");
   } finally {
     progress.end();
     await withProgress("ending", () => launcher.stop());
@@ -87,13 +88,13 @@ export async function up(options: UpOptions): Promise<void> {
 /** Reloads the nodes' handlers whenever the module changes, and reports the result. */
 function watchHandlers(
   file: string,
-  launcher: Pick<MeshLauncher, "renewHandlers">,
-  say: (line: string) => void,
+  launcher: Pick<MeshLauncher, "reloadHandlers">,
+  report: (line: string) => void,
 ): Promise<ModuleWatch> {
   return ModuleWatch.start(file, async () => {
-    const fault = await launcher.renewHandlers();
-    if (fault === undefined) say("reloaded the handlers on every node");
-    else say(`reload failed; the nodes keep the previous handlers: ${fault}`);
+    const failure = await launcher.reloadHandlers();
+    if (failure === undefined) report("reloaded the handlers on every node");
+    else report(`reload failed; the nodes keep the previous handlers: ${failure}`);
   });
 }
 
@@ -128,12 +129,12 @@ async function lockDataFolder(folder: string): Promise<Lock> {
 }
 
 function portClaims(config: Config): PortClaim[] {
-  const nodes = nodePlaces(config).map((place) => ({
+  const nodes = localNodes(config).map((place) => ({
     host: config.nodes.host,
     port: place.port,
     setting: "TASKMESH_GRPC_PORT or nodes.grpcPort",
   }));
-  const metrics = nodePlaces(config).flatMap((place): PortClaim[] => {
+  const metrics = localNodes(config).flatMap((place): PortClaim[] => {
     const port = metricsPort(config, place);
     if (port === undefined) return [];
     return [{ host: config.metrics.host, port, setting: "TASKMESH_METRICS_PORT or metrics.port" }];
@@ -142,19 +143,19 @@ function portClaims(config: Config): PortClaim[] {
   return [{ host, port, setting: "TASKMESH_GATEWAY_PORT or gateway.port" }, ...nodes, ...metrics];
 }
 
-function announce(config: Config, endpoint: RedisEndpoint, json: boolean): void {
+function printReady(config: Config, endpoint: RedisEndpoint, json: boolean): void {
   const url = gatewayUrl(config);
-  const nodes = nodePlaces(config).map(({ id, port }) => ({
+  const nodes = localNodes(config).map(({ id, port }) => ({
     id,
     address: nodeAddress(config, port),
   }));
-  const redis = placeOf(endpoint);
+  const redis = formatEndpoint(endpoint);
   if (json) {
     print(JSON.stringify({ gateway: url, nodes, redis, data: config.nodes.dataDir }));
     return;
   }
   const { folder, ca } = config.tls;
-  const trust = folder === undefined ? "" : `--cacert ${path.resolve(folder, ca)} `;
+  const caOption = folder === undefined ? "" : `--cacert ${path.resolve(folder, ca)} `;
   const needsToken = config.access.tokensFile !== undefined || config.access.jwt !== undefined;
   const token = needsToken ? '-H "authorization: Bearer $TASKMESH_TOKEN" ' : "";
   const rows: [string, string][] = [
@@ -165,50 +166,50 @@ function announce(config: Config, endpoint: RedisEndpoint, json: boolean): void 
     ["data", config.nodes.dataDir],
     [
       "try",
-      `curl ${trust}${token}-H 'content-type: application/json' -d '{"type":"process","data":"Hello World"}' ${url}/tasks`,
+      `curl ${caOption}${token}-H 'content-type: application/json' -d '{"type":"process","data":"Hello World"}' ${url}/tasks`,
     ],
   ];
   print();
   print(
     `${paint(["bold", "green"], `${config.mesh} is ready`)}  ${paint("dim", "Ctrl+C stops it")}`,
   );
-  for (const line of pairs(rows)) print(`  ${line}`);
+  for (const line of formatPairs(rows)) print(`  ${line}`);
   print();
 }
 
 function nodesLine(nodes: readonly string[]): string {
   const [first = "", ...others] = nodes;
-  if (nodes.length <= NODES_SHOWN) return nodes.join("   ");
+  if (nodes.length <= MAX_NODES_SHOWN) return nodes.join("   ");
   return `${nodes.length}: ${first} to ${others.at(-1) ?? first}`;
 }
 
 // The children of a killed `up` soon exit on their own. Until then, they hold the ports and folders that the
 // next `up` needs.
 
-const WAIT_MS = 10_000;
+const LEFTOVER_TIMEOUT_MS = 10_000;
 const POLL_MS = 50;
 
 /**
  * Waits for the nodes and gateways of the previous run in this data folder to exit. The caller must hold the
  * folder's lock, so that every such process is a leftover.
- * @param say reports each wait
+ * @param report reports each wait
  * @throws ExitError if a process does not exit in time
  */
-export async function awaitLeftBehind(
+export async function waitForLeftovers(
   dataDir: string,
-  say: (line: string) => void,
-  waitMs = WAIT_MS,
+  report: (line: string) => void,
+  waitMs = LEFTOVER_TIMEOUT_MS,
 ): Promise<void> {
-  const endsAtMs = performance.now() + waitMs;
-  for (const left of processesOfMesh(dataDir)) {
-    const { pid } = left;
+  const deadlineMs = performance.now() + waitMs;
+  for (const leftover of processesOfMesh(dataDir)) {
+    const { pid } = leftover;
     const startedAt = startTimeOf(pid);
     if (startedAt === undefined) continue;
-    say(`waiting for ${processLine(left)} from the previous run to exit`);
+    report(`waiting for ${describeProcess(leftover)} from the previous run to exit`);
     while (isAlive({ pid, startedAt })) {
-      if (performance.now() > endsAtMs) {
+      if (performance.now() > deadlineMs) {
         throw new ExitError(
-          `${processLine(left)} from the previous run in ${dataDir} has not exited; stop it with "kill -9 ${pid}"`,
+          `${describeProcess(leftover)} from the previous run in ${dataDir} has not exited; stop it with "kill -9 ${pid}"`,
         );
       }
       await sleep(POLL_MS);

@@ -5,9 +5,9 @@ import type { Config } from "../../platform/config/schema.js";
 // How long each component may take to stop. The process times out first, and then `up` kills it.
 
 /** Allowance for flushing spans to an unresponsive trace collector. */
-const LAST_SPANS_MS = 1_000;
-const AFTER_GRACE_MS = 5_000 + LAST_SPANS_MS;
-const GATEWAY_STOP_MS = 5_000 + LAST_SPANS_MS;
+const SPAN_FLUSH_MS = 1_000;
+const AFTER_GRACE_MS = 5_000 + SPAN_FLUSH_MS;
+const GATEWAY_STOP_MS = 5_000 + SPAN_FLUSH_MS;
 const REDIS_STOP_MS = 12_000;
 /** How much longer `up` waits than the child's own timeout. */
 const MARGIN_MS = 2_000;
@@ -31,31 +31,31 @@ export function stopLimits(config: Config): StopLimits {
 // A command that started a mesh stops it on Ctrl+C, on SIGTERM, or when npm exits.
 
 /** Signals within this interval count as one, because npm forwards the terminal's Ctrl+C. */
-const SAME_SIGNAL_MS = 500;
+const SIGNAL_DEBOUNCE_MS = 500;
 const PARENT_POLL_MS = 1_000;
 
-/** Resolves on the first stop request, and calls `again` on the second. */
-export function stopSignal(again: () => void): Promise<undefined> {
+/** Resolves on the first stop request, and calls `onSecondSignal` on the second. */
+export function stopSignal(onSecondSignal: () => void): Promise<undefined> {
   return new Promise((resolve) => {
     let firstAtMs: number | undefined;
     const onSignal = (): void => {
       if (firstAtMs === undefined) {
         firstAtMs = performance.now();
         resolve(undefined);
-      } else if (performance.now() - firstAtMs > SAME_SIGNAL_MS) {
-        again();
+      } else if (performance.now() - firstAtMs > SIGNAL_DEBOUNCE_MS) {
+        onSecondSignal();
       }
     };
     process.on("SIGINT", onSignal);
     process.on("SIGTERM", onSignal);
     process.on("SIGHUP", onSignal);
-    void whenNpmIsGone().then(() => resolve(undefined));
+    void waitForNpmExit().then(() => resolve(undefined));
   });
 }
 
 // `npm start` execs this process in place of npm's shell, so the parent is npm. The mesh must not outlive a
 // killed npm.
-async function whenNpmIsGone(): Promise<void> {
+async function waitForNpmExit(): Promise<void> {
   const { ppid } = process;
   if (process.env["npm_lifecycle_event"] === undefined) return new Promise(() => undefined);
   while (process.ppid === ppid) await sleep(PARENT_POLL_MS, undefined, { ref: false });

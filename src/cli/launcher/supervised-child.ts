@@ -8,8 +8,8 @@ import { ExitError } from "../exit.js";
 import { holdLifeline } from "../../platform/lifeline/lifeline.js";
 
 const READY_POLL_MS = 100;
-const FIRST_BACKOFF_MS = 200;
-const LONGEST_BACKOFF_MS = 10_000;
+const INITIAL_BACKOFF_MS = 200;
+const MAX_BACKOFF_MS = 10_000;
 /** The backoff resets once a child has run this long. */
 const STABLE_AFTER_MS = 30_000;
 
@@ -19,7 +19,7 @@ export interface ChildSpec {
   readonly args: readonly string[];
   readonly env: NodeJS.ProcessEnv;
   /** Returns undefined if the child is ready, or else the reason why it is not. */
-  readonly notReady: () => Promise<string | undefined>;
+  readonly checkReadiness: () => Promise<string | undefined>;
   readonly readyTimeoutMs: number;
   /** The child is killed if stopping takes longer than this. */
   readonly stopTimeoutMs: number;
@@ -29,7 +29,7 @@ export interface ChildSpec {
   /** Receives the child's process-control requests. */
   readonly onRequest?: ((request: ProcessRequest) => void) | undefined;
   /** Called when the process exits, for any reason. */
-  readonly onEnded?: (() => void) | undefined;
+  readonly onExit?: (() => void) | undefined;
 }
 
 export class SupervisedChild {
@@ -39,13 +39,13 @@ export class SupervisedChild {
   #exited: Promise<void> = Promise.resolve();
   #started: Promise<void> = Promise.resolve();
   #markStarted: () => void = () => undefined;
-  #onRenewed: (fault: string | undefined) => void = () => undefined;
+  #onReloaded: (failure: string | undefined) => void = () => undefined;
   #exitLine: string | undefined;
   #redisPid: number | undefined;
   #startedAtMs = 0;
-  #backoffMs = FIRST_BACKOFF_MS;
-  #stopping = false;
-  #supervised = false;
+  #backoffMs = INITIAL_BACKOFF_MS;
+  #isStopping = false;
+  #isSupervised = false;
   /** Killed deliberately, so it must not restart automatically. */
   #isTakenDown = false;
 
@@ -65,7 +65,7 @@ export class SupervisedChild {
 
   /** Whether startup has finished. From then on, the child is restarted if it exits. */
   get wasReady(): boolean {
-    return this.#supervised;
+    return this.#isSupervised;
   }
 
   /** Starts the child and waits until it is ready. Throws ExitError if it exits first or times out. */
@@ -77,7 +77,7 @@ export class SupervisedChild {
       if (this.#process === undefined) {
         throw new ExitError(this.#exitLine ?? `${this.#spec.name} exited before it was ready`);
       }
-      const reason = await this.#spec.notReady();
+      const reason = await this.#spec.checkReadiness();
       if (reason === undefined) break;
       if (performance.now() > deadline) {
         throw new ExitError(
@@ -86,7 +86,7 @@ export class SupervisedChild {
       }
       await Promise.race([sleep(READY_POLL_MS), this.#exited]);
     }
-    this.#supervised = true;
+    this.#isSupervised = true;
   }
 
   /**
@@ -99,7 +99,7 @@ export class SupervisedChild {
 
   /** Asks the child to exit, and kills it after the timeout. */
   async stop(): Promise<void> {
-    this.#stopping = true;
+    this.#isStopping = true;
     if (this.#process === undefined) return;
     // A frozen process would not handle SIGTERM.
     this.#process.kill("SIGCONT");
@@ -130,28 +130,28 @@ export class SupervisedChild {
   bringUp(): void {
     if (!this.#isTakenDown) return;
     this.#isTakenDown = false;
-    if (!this.#stopping) this.#spawn();
+    if (!this.#isStopping) this.#spawn();
   }
 
   /**
    * Tells a node to reload its handlers, and resolves with the failure, if any. A node that is down loads them
    * when it starts.
    */
-  async renewHandlers(): Promise<string | undefined> {
-    const renewed = new Promise<string | undefined>((resolve) => (this.#onRenewed = resolve));
-    const ended = this.#exited.then(() => undefined);
-    this.tell({ kind: "renew-handlers" });
-    return Promise.race([renewed, ended]);
+  async reloadHandlers(): Promise<string | undefined> {
+    const reloaded = new Promise<string | undefined>((resolve) => (this.#onReloaded = resolve));
+    const exited = this.#exited.then(() => undefined);
+    this.send({ kind: "renew-handlers" });
+    return Promise.race([reloaded, exited]);
   }
 
   /** Sends a message to the child, if it is running. */
-  tell(message: ParentMessage): void {
+  send(message: ParentMessage): void {
     if (this.#process?.connected === true) this.#process.send(message, () => undefined);
   }
 
   /** Kills the child and resolves once it has exited. */
   async kill(): Promise<void> {
-    this.#stopping = true;
+    this.#isStopping = true;
     this.#process?.kill("SIGKILL");
     killQuietly(this.#redisPid);
     await this.#exited;
@@ -190,7 +190,7 @@ export class SupervisedChild {
         this.#spec.onRequest?.(message);
         return;
       case "handlers-renewed":
-        this.#onRenewed(message.fault);
+        this.#onReloaded(message.fault);
         return;
       case "failed":
         this.#exitLine = message.exitLine;
@@ -206,27 +206,28 @@ export class SupervisedChild {
     }
   }
 
-  #onExit(how: string): void {
+  #onExit(exitStatus: string): void {
     this.#process = undefined;
     // If the Redis supervisor was killed, its Redis is still running.
     killQuietly(this.#redisPid, "SIGTERM");
     this.#redisPid = undefined;
-    this.#spec.onEnded?.();
-    if (this.#stopping || this.#isTakenDown || !this.#supervised) return;
-    const reason = this.#exitLine ?? how;
+    this.#spec.onExit?.();
+    if (this.#isStopping || this.#isTakenDown || !this.#isSupervised) return;
+    const reason = this.#exitLine ?? exitStatus;
     if (!this.#spec.restart) {
       this.#logger.error(`${this.#spec.name} exited (${reason}); not restarting it`);
       return;
     }
-    if (performance.now() - this.#startedAtMs > STABLE_AFTER_MS) this.#backoffMs = FIRST_BACKOFF_MS;
+    if (performance.now() - this.#startedAtMs > STABLE_AFTER_MS)
+      this.#backoffMs = INITIAL_BACKOFF_MS;
     const retryInMs = this.#backoffMs;
-    this.#backoffMs = Math.min(retryInMs * 2, LONGEST_BACKOFF_MS);
+    this.#backoffMs = Math.min(retryInMs * 2, MAX_BACKOFF_MS);
     this.#logger.warn(
       { [logField.retryInMs]: retryInMs },
       `${this.#spec.name} exited (${reason}); restarting it in ${retryInMs / 1_000} s`,
     );
     setTimeout(() => {
-      if (!this.#stopping && !this.#isTakenDown && this.#process === undefined) this.#spawn();
+      if (!this.#isStopping && !this.#isTakenDown && this.#process === undefined) this.#spawn();
     }, retryInMs);
   }
 }

@@ -3,13 +3,13 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { CONFIG_FILE, loadConfig } from "../../platform/config/load.js";
-import { endpointOf, placeOf } from "../../platform/redis/endpoint.js";
+import { endpointOf, formatEndpoint } from "../../platform/redis/endpoint.js";
 import { createLogger } from "../../platform/telemetry/logger.js";
-import { gatewayUrl, nodeAddress, nodePlaces } from "../connect/places.js";
+import { gatewayUrl, nodeAddress, localNodes } from "../connect/places.js";
 import { ExitError, exitCode } from "../exit.js";
 import { print, printError } from "../terminal/output.js";
 import { MeshLauncher } from "./mesh-launcher.js";
-import { freePortRun } from "./ports.js";
+import { findFreePortRange } from "./ports.js";
 import { stopSignal } from "./shutdown.js";
 
 const STDERR_FD = 2;
@@ -36,13 +36,13 @@ export async function runTemporaryMesh(configFile: string | undefined): Promise<
     restart: false,
     output: STDERR_FD,
     logger: createLogger({ log: config.log, stream: process.stderr }),
-    say: (line) => printError(`taskmesh: ${line}`),
+    report: (line) => printError(`taskmesh: ${line}`),
   });
   const stopRequested = Promise.race([stopSignal(() => launcher.kill()), inputClosed()]);
   try {
     const redis = await Promise.race([launcher.start(), stopRequested]);
     if (redis === undefined) return;
-    const nodes = nodePlaces(config).map(({ id, port }) => ({
+    const nodes = localNodes(config).map(({ id, port }) => ({
       id,
       address: nodeAddress(config, port),
     }));
@@ -50,7 +50,7 @@ export async function runTemporaryMesh(configFile: string | undefined): Promise<
       JSON.stringify({
         gateway: gatewayUrl(config),
         nodes,
-        redis: placeOf(redis),
+        redis: formatEndpoint(redis),
         data: directory,
       }),
     );
@@ -63,7 +63,7 @@ export async function runTemporaryMesh(configFile: string | undefined): Promise<
 }
 
 async function isolatedEnvironment(directory: string): Promise<NodeJS.ProcessEnv> {
-  const port = await freePortRun(3);
+  const port = await findFreePortRange(3);
   return {
     ...Object.fromEntries(
       Object.entries(process.env).filter(([name]) => !IGNORED_VARIABLE.test(name)),

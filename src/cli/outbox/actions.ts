@@ -9,14 +9,14 @@ import { POLL_MS, RunningRelay } from "../../sdk/outbox/relay.js";
 import { OUTBOX_SQL } from "../../sdk/outbox/schema.js";
 import { relayClient } from "../../sdk/outbox/start-relay.js";
 import { channelOf, fetchOf } from "../connect/credentials.js";
-import { nodeAddress, nodePlaces } from "../connect/places.js";
+import { nodeAddress, localNodes } from "../connect/places.js";
 import { type CommonOptions, configOf } from "../context.js";
 import { exitCode, ExitError } from "../exit.js";
-import { host } from "../launcher/hosted.js";
+import { hostComponent } from "../launcher/hosted.js";
 import { print } from "../terminal/output.js";
 
 /** Long enough for a batch that waits for an unavailable mesh. */
-const STOP_MS = 20_000;
+const STOP_TIMEOUT_MS = 20_000;
 
 export interface InitOptions {
   readonly databaseUrl?: string;
@@ -49,7 +49,7 @@ export async function init(options: InitOptions): Promise<void> {
 export async function relay(options: RelayOptions): Promise<void> {
   const { poll: pollMs = POLL_MS.default, listen, metricsHost, metricsPort } = options;
   if (pollMs < POLL_MS.min || pollMs > POLL_MS.max)
-    throw usage(`--poll must be ${POLL_MS.min}ms to ${POLL_MS.max / 1_000}s`);
+    throw usageError(`--poll must be ${POLL_MS.min}ms to ${POLL_MS.max / 1_000}s`);
   const database = await databaseOf(options.databaseUrl);
   const { config } = configOf(options);
   const directory = await nodesOf(options, config);
@@ -77,15 +77,15 @@ export async function relay(options: RelayOptions): Promise<void> {
     logger.info("the relay has started");
     return running;
   };
-  await host({ start, logger, stopTimeoutMs: STOP_MS });
+  await hostComponent({ start, logger, stopTimeoutMs: STOP_TIMEOUT_MS });
 }
 
-async function databaseOf(given: string | undefined): Promise<Database> {
-  const url = given ?? process.env["DATABASE_URL"];
-  if (url === undefined) throw usage("pass --database-url, or set DATABASE_URL");
-  const source = given === undefined ? "DATABASE_URL" : "--database-url";
+async function databaseOf(urlOption: string | undefined): Promise<Database> {
+  const url = urlOption ?? process.env["DATABASE_URL"];
+  if (url === undefined) throw usageError("pass --database-url, or set DATABASE_URL");
+  const source = urlOption === undefined ? "DATABASE_URL" : "--database-url";
   return Database.at(url, source).catch((error: unknown) => {
-    throw usage(reasonOf(error));
+    throw usageError(reasonOf(error));
   });
 }
 
@@ -93,16 +93,17 @@ async function nodesOf(
   { nodes, url, token }: RelayOptions,
   config: Config,
 ): Promise<NodeDirectory> {
-  if (nodes !== undefined && url !== undefined) throw usage("pass either --nodes or --url");
-  const configured = nodePlaces(config).map(({ port }) => nodeAddress(config, port));
-  const place = url === undefined ? { nodes: nodes?.split(",") ?? configured } : { gateway: url };
-  return directoryOf(place, () => Promise.resolve(fetchOf(config, token))).catch(
+  if (nodes !== undefined && url !== undefined) throw usageError("pass either --nodes or --url");
+  const configured = localNodes(config).map(({ port }) => nodeAddress(config, port));
+  const location =
+    url === undefined ? { nodes: nodes?.split(",") ?? configured } : { gateway: url };
+  return directoryOf(location, () => Promise.resolve(fetchOf(config, token))).catch(
     (error: unknown) => {
-      throw usage(`${url === undefined ? "--nodes" : "--url"}: ${reasonOf(error)}`);
+      throw usageError(`${url === undefined ? "--nodes" : "--url"}: ${reasonOf(error)}`);
     },
   );
 }
 
-function usage(line: string): ExitError {
+function usageError(line: string): ExitError {
   return new ExitError(line, exitCode.usage);
 }

@@ -1,6 +1,6 @@
 // The `taskmesh outbox` command and its options.
 import { Command } from "commander";
-import { baseCommand, duration, integer } from "../context.js";
+import { baseCommand, durationParser, integerParser } from "../context.js";
 import type { InitOptions, RelayOptions } from "./actions.js";
 
 const DATABASE_URL = [
@@ -24,9 +24,17 @@ export function outboxCommand(): Command {
       "--token <token>",
       "access token (default: TASKMESH_TOKEN, or the file TASKMESH_TOKEN_FILE)",
     )
-    .option("--poll <time>", "longest time between reads (default: 250ms)", duration("--poll"))
+    .option(
+      "--poll <time>",
+      "longest time between reads (default: 250ms)",
+      durationParser("--poll"),
+    )
     .option("--no-listen", "only poll; use this behind a transaction pooler")
-    .option("--metrics-port <port>", "serve GET /metrics", integer("--metrics-port", 1, 65_535))
+    .option(
+      "--metrics-port <port>",
+      "serve GET /metrics",
+      integerParser("--metrics-port", 1, 65_535),
+    )
     .option("--metrics-host <host>", "address for the metrics", "127.0.0.1")
     .action(async (options: RelayOptions) => {
       await (await import("./actions.js")).relay(options);

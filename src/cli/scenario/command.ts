@@ -1,10 +1,10 @@
 // `taskmesh scenario`: runs experiments, each on its own temporary mesh.
 import { Command } from "commander";
-import { duration, integer } from "../context.js";
+import { durationParser, integerParser } from "../context.js";
 import { ExitError, exitCode } from "../exit.js";
 import type { Scenario, Sizes } from "./scenario.js";
 
-interface Listed {
+interface ScenarioEntry {
   readonly name: string;
   readonly description: string;
   /** The sizes that the user can set, with their defaults. */
@@ -15,7 +15,7 @@ interface Listed {
   readonly load: () => Promise<Scenario>;
 }
 
-const SCENARIOS: readonly Listed[] = [
+const SCENARIOS: readonly ScenarioEntry[] = [
   {
     name: "kill-worker",
     description: "three nodes, 20 tasks, one node is killed: the others run its tasks",
@@ -89,7 +89,13 @@ export function scenarioCommand(): Command {
   return parent;
 }
 
-function commandOf({ name, description, sizes, whenPaused, load }: Listed): Command {
+function commandOf({
+  name,
+  description,
+  sizes,
+  whenPaused: pausedSizes,
+  load,
+}: ScenarioEntry): Command {
   const command = new Command(name)
     .description(description)
     .option("--json", "print the results as one JSON object; narration goes to stderr")
@@ -98,31 +104,31 @@ function commandOf({ name, description, sizes, whenPaused, load }: Listed): Comm
     .option("--secured", "enable TLS and token authentication")
     .option("--verbose", "show stack traces for unexpected errors");
   if (sizes.tasks !== undefined) {
-    const parse = integer("--tasks", 1, MAX_TASKS);
+    const parse = integerParser("--tasks", 1, MAX_TASKS);
     command.option("--tasks <count>", `number of tasks to submit (default: ${sizes.tasks})`, parse);
   }
   if (sizes.taskMs !== undefined) {
-    const parse = integer("--task-ms", 1, MAX_TASK_MS);
+    const parse = integerParser("--task-ms", 1, MAX_TASK_MS);
     command.option("--task-ms <ms>", `task duration (default: ${sizes.taskMs})`, parse);
   }
   if (sizes.rate !== undefined) {
-    const parse = integer("--rate", 1, MAX_RATE);
+    const parse = integerParser("--rate", 1, MAX_RATE);
     command.option("--rate <tasks>", `submissions per second (default: ${sizes.rate})`, parse);
   }
   if (sizes.rounds !== undefined) {
-    const parse = integer("--rounds", 1, MAX_ROUNDS);
+    const parse = integerParser("--rounds", 1, MAX_ROUNDS);
     command.option("--rounds <count>", `restarts per node (default: ${sizes.rounds})`, parse);
   }
   if (sizes.forMs !== undefined) {
     const text = `how long the fault lasts (default: ${sizes.forMs / 1_000}s)`;
-    command.option("--for <time>", text, duration("--for"));
+    command.option("--for <time>", text, durationParser("--for"));
   }
   return command.action(async (options: ScenarioOptions & { readonly for?: number }) => {
-    const { json = false, keep = false, pause = false, secured = false, ...others } = options;
-    const { for: forMs, ...chosen } = others;
+    const { json = false, keep = false, pause = false, secured = false, ...sizeOptions } = options;
+    const { for: forMs, ...overrides } = sizeOptions;
     const { runScenario } = await import("./run-scenario.js");
-    const usual = { ...NO_SIZES, ...sizes, ...(pause ? whenPaused : {}) };
-    const all = { ...usual, ...chosen, ...(forMs === undefined ? {} : { forMs }) };
-    await runScenario(name, await load(), all, { json, keep, pause, secured });
+    const defaults = { ...NO_SIZES, ...sizes, ...(pause ? pausedSizes : {}) };
+    const effectiveSizes = { ...defaults, ...overrides, ...(forMs === undefined ? {} : { forMs }) };
+    await runScenario(name, await load(), effectiveSizes, { json, keep, pause, secured });
   });
 }

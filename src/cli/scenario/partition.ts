@@ -10,28 +10,28 @@ import {
 import { SubmitTaskRequest, TaskServiceClient } from "../../gen/mesh/v1/task_service.js";
 import { NODE_CHANNEL_OPTIONS } from "../../rpc/transport/channel-options.js";
 import { callUnary } from "../../rpc/transport/unary-client.js";
-import { type CalledNode, statusLine } from "../connect/grpc-call.js";
+import { type TargetNode, statusLine } from "../connect/grpc-call.js";
 import { ExitError } from "../exit.js";
 import { QUEUE } from "./scenario-client.js";
-import type { Outcome, Scenario, Stage } from "./scenario.js";
+import type { Outcome, Scenario, ScenarioContext } from "./scenario.js";
 import { SteadySubmitter } from "./steady-submitter.js";
-import { auditCheck, completedOnceCheck, tasksEnded } from "./task-watch.js";
+import { auditCheck, completedOnceCheck, waitUntilFinished } from "./task-watch.js";
 import { until } from "./until.js";
 
 const NODES = ["n1", "n2", "n3"] as const;
-const EVERY_MS = 50;
+const SUBMIT_INTERVAL_MS = 50;
 const TASK_MS = 500;
 /** How long to submit before the partition and after healing. */
-const AROUND_MS = 2_000;
+const STEADY_LOAD_MS = 2_000;
 /** Extra time after which the partition heals automatically, in case this process has exited. */
-const HEALS_ITSELF_AFTER_MS = 3_600_000;
+const AUTO_HEAL_AFTER_MS = 3_600_000;
 
 /** Observations made during the partition. */
-interface Cut {
+interface PartitionObservations {
   readonly old: string;
   readonly oldTerm: number;
   readonly atMs: number;
-  readonly leader: NodeSight;
+  readonly leader: NodeView;
   readonly newLeaderMs: number;
   /** Why the old leader rejected a task. Undefined if it accepted the task. */
   readonly refusal: string | undefined;
@@ -40,18 +40,18 @@ interface Cut {
 export const partition: Scenario = {
   shape: () => ({ nodes: NODES.length, chaos: true }),
 
-  async play(stage: Stage): Promise<Outcome> {
-    const { mesh, narration, steps, sizes, signal } = stage;
+  async run(context: ScenarioContext): Promise<Outcome> {
+    const { mesh, narration, steps, sizes, signal } = context;
     const task = { type: "sleep", data: { ms: TASK_MS } } as const;
-    const submitter = new SteadySubmitter(mesh.client, task, EVERY_MS);
+    const submitter = new SteadySubmitter(mesh.client, task, SUBMIT_INTERVAL_MS);
     signal.addEventListener("abort", () => void submitter.stop(), { once: true });
-    narration.say(`a task of ${TASK_MS} ms is submitted every ${EVERY_MS} ms`);
+    narration.announce(`a task of ${TASK_MS} ms is submitted every ${SUBMIT_INTERVAL_MS} ms`);
     submitter.start();
-    await sleep(AROUND_MS, undefined, { signal });
+    await sleep(STEADY_LOAD_MS, undefined, { signal });
 
-    const cut = await cutLeaderOff(stage);
-    await lastUntil(stage, submitter, cut.atMs + sizes.forMs);
-    const during = submitter.sentIn(cut.atMs, Date.now());
+    const cut = await isolateLeader(context);
+    await showProgressUntil(context, submitter, cut.atMs + sizes.forMs);
+    const duringPartition = submitter.sentIn(cut.atMs, Date.now());
     await steps.next(
       "the links are healed",
       `${cut.old} sees the newer term, becomes a follower and discards its uncommitted entries`,
@@ -59,20 +59,20 @@ export const partition: Scenario = {
     );
     await mesh.client.heal();
     const healedAtMs = Date.now();
-    const agreed = await until("all nodes agree", () => agreement(stage), { signal });
+    const agreed = await until("all nodes agree", () => agreedView(context), { signal });
     const agreedMs = Date.now() - healedAtMs;
-    narration.say(
+    narration.announce(
       `after ${agreedMs} ms all agree that ${agreed.leaderId} leads, in term ${agreed.term}, with one log`,
     );
-    await sleep(AROUND_MS, undefined, { signal });
+    await sleep(STEADY_LOAD_MS, undefined, { signal });
     await submitter.stop();
     const ids = submitter.acknowledged.map(({ id }) => id);
-    const tasks = await tasksEnded(stage, ids);
-    narration.say("every task has finished");
+    const tasks = await waitUntilFinished(context, ids);
+    narration.announce("every task has finished");
     const moved = tasks.filter(
       ({ history }) => new Set(history.map(({ workerId }) => workerId)).size > 1,
     );
-    const longestMs = Math.max(0, ...during.map(({ tookMs }) => tookMs));
+    const longestMs = Math.max(0, ...duringPartition.map(({ tookMs }) => tookMs));
     return {
       figures: [
         { key: "cutMs", label: "cut for", value: healedAtMs - cut.atMs, unit: "ms" },
@@ -86,7 +86,7 @@ export const partition: Scenario = {
         {
           key: "acknowledgedDuring",
           label: "tasks acknowledged during the partition",
-          value: during.length,
+          value: duringPartition.length,
         },
         { key: "refused", label: "submissions rejected", value: submitter.rejections.length },
         { key: "movedTasks", label: "tasks that ran elsewhere instead", value: moved.length },
@@ -106,64 +106,72 @@ export const partition: Scenario = {
         },
         {
           promise: "submissions are still acknowledged",
-          found: `${during.length} acknowledged, ${submitter.rejections[0] ?? "none rejected"}`,
-          held: during.some(({ sentAtMs }) => sentAtMs > cut.atMs + cut.newLeaderMs),
+          found: `${duringPartition.length} acknowledged, ${submitter.rejections[0] ?? "none rejected"}`,
+          held: duringPartition.some(({ sentAtMs }) => sentAtMs > cut.atMs + cut.newLeaderMs),
         },
         completedOnceCheck(ids, tasks),
-        await auditCheck(stage),
+        await auditCheck(context),
       ],
     };
   },
 };
 
 /** Partitions the leader and waits until the other nodes elect a new one. */
-async function cutLeaderOff({ mesh, narration, steps, sizes, signal }: Stage): Promise<Cut> {
-  const { id: old, term: oldTerm } = await until(
+async function isolateLeader({
+  mesh,
+  narration,
+  steps,
+  sizes,
+  signal,
+}: ScenarioContext): Promise<PartitionObservations> {
+  const { id: oldLeaderId, term: oldTerm } = await until(
     "there is a leader",
     async () => (await mesh.client.cluster()).leader ?? undefined,
     { signal },
   );
-  const others = NODES.filter((id) => id !== old);
+  const others = NODES.filter((id) => id !== oldLeaderId);
   await steps.next(
-    `${old}, the leader of term ${oldTerm}, is cut off from ${others.join(" and ")}`,
+    `${oldLeaderId}, the leader of term ${oldTerm}, is cut off from ${others.join(" and ")}`,
     "the majority elects a new leader; the old leader cannot commit anything",
     { path: "/cluster" },
   );
-  const forMs = sizes.forMs + HEALS_ITSELF_AFTER_MS;
-  await Promise.all(others.map((other) => mesh.client.cut(old, other, forMs)));
+  const forMs = sizes.forMs + AUTO_HEAL_AFTER_MS;
+  await Promise.all(others.map((other) => mesh.client.cut(oldLeaderId, other, forMs)));
   const atMs = Date.now();
   const leader = await until(
     "the majority elects a leader",
     async () => {
-      const sights = await Promise.all(others.map((id) => clusterSeenBy(mesh.nodeAt(id))));
-      return sights.find(
-        ({ leaderId, term }) => leaderId !== old && leaderId !== "" && term > oldTerm,
+      const views = await Promise.all(others.map((id) => getNodeView(mesh.nodeAt(id))));
+      return views.find(
+        ({ leaderId, term }) => leaderId !== oldLeaderId && leaderId !== "" && term > oldTerm,
       );
     },
     { signal },
   );
   const newLeaderMs = Date.now() - atMs;
-  narration.say(
+  narration.announce(
     `${leader.leaderId} leads the majority in term ${leader.term}, after ${newLeaderMs} ms`,
   );
-  const refusal = await rejectionOf(mesh.nodeAt(old));
-  narration.say(`a task is submitted to ${old}: ${refusal ?? "unexpectedly accepted"}`);
-  return { old, oldTerm, atMs, leader, newLeaderMs, refusal };
+  const rejection = await rejectionOf(mesh.nodeAt(oldLeaderId));
+  narration.announce(
+    `a task is submitted to ${oldLeaderId}: ${rejection ?? "unexpectedly accepted"}`,
+  );
+  return { old: oldLeaderId, oldTerm, atMs, leader, newLeaderMs, refusal: rejection };
 }
 
-async function lastUntil(
-  { narration, sizes, signal }: Stage,
+async function showProgressUntil(
+  { narration, sizes, signal }: ScenarioContext,
   submitter: SteadySubmitter,
   untilMs: number,
 ): Promise<void> {
   const seconds = Math.round(sizes.forMs / 1_000);
   for (;;) {
-    const leftMs = untilMs - Date.now();
-    if (leftMs <= 0) return;
-    await sleep(Math.min(leftMs, 200), undefined, { signal });
-    const passed = seconds - Math.max(0, Math.round((untilMs - Date.now()) / 1_000));
+    const remainingMs = untilMs - Date.now();
+    if (remainingMs <= 0) return;
+    await sleep(Math.min(remainingMs, 200), undefined, { signal });
+    const elapsedSeconds = seconds - Math.max(0, Math.round((untilMs - Date.now()) / 1_000));
     narration.progress(
-      passed,
+      elapsedSeconds,
       seconds,
       `s cut; ${submitter.acknowledged.length} tasks acknowledged`,
     );
@@ -171,23 +179,23 @@ async function lastUntil(
 }
 
 /** Returns the leader's view if all nodes agree on the leader and term, and have applied its commit index. */
-async function agreement({ mesh }: Stage): Promise<NodeSight | undefined> {
-  const sights = await Promise.all(NODES.map((id) => clusterSeenBy(mesh.nodeAt(id))));
-  const leader = sights.find(({ nodeId, leaderId }) => nodeId === leaderId);
+async function agreedView({ mesh }: ScenarioContext): Promise<NodeView | undefined> {
+  const views = await Promise.all(NODES.map((id) => getNodeView(mesh.nodeAt(id))));
+  const leader = views.find(({ nodeId, leaderId }) => nodeId === leaderId);
   if (leader === undefined) return undefined;
-  const again = await Promise.all(NODES.map((id) => clusterSeenBy(mesh.nodeAt(id))));
-  const agree = again.every(
+  const laterViews = await Promise.all(NODES.map((id) => getNodeView(mesh.nodeAt(id))));
+  const allAgree = laterViews.every(
     ({ leaderId, term, appliedIndex }) =>
       leaderId === leader.leaderId && term === leader.term && appliedIndex >= leader.commitIndex,
   );
-  return agree ? leader : undefined;
+  return allAgree ? leader : undefined;
 }
 
 // These calls go directly to one node over gRPC, because the gateway would fail over to another.
 
-const CALL_MS = 5_000;
+const CALL_TIMEOUT_MS = 5_000;
 
-export type NodeSight = Readonly<
+export type NodeView = Readonly<
   Pick<GetClusterResponse, "nodeId" | "leaderId" | "term" | "commitIndex" | "appliedIndex">
 >;
 
@@ -195,16 +203,16 @@ export type NodeSight = Readonly<
  * Returns the node's view of the mesh.
  * @throws ExitError if the node does not respond
  */
-async function clusterSeenBy({
+async function getNodeView({
   address,
   channel = credentials.createInsecure(),
-}: CalledNode): Promise<NodeSight> {
+}: TargetNode): Promise<NodeView> {
   const client = new ClusterServiceClient(address, channel, NODE_CHANNEL_OPTIONS);
   try {
-    const bounds = { deadlineMs: Date.now() + CALL_MS };
-    const answer = await callUnary(client.getCluster.bind(client), { withoutCounts: true }, bounds);
-    if (answer.error === null) return answer.response;
-    throw new ExitError(`${address} is unreachable (${statusLine(answer.error)})`);
+    const limits = { deadlineMs: Date.now() + CALL_TIMEOUT_MS };
+    const result = await callUnary(client.getCluster.bind(client), { withoutCounts: true }, limits);
+    if (result.error === null) return result.response;
+    throw new ExitError(`${address} is unreachable (${statusLine(result.error)})`);
   } finally {
     client.close();
   }
@@ -214,14 +222,14 @@ async function clusterSeenBy({
 async function rejectionOf({
   address,
   channel = credentials.createInsecure(),
-}: CalledNode): Promise<string | undefined> {
+}: TargetNode): Promise<string | undefined> {
   const client = new TaskServiceClient(address, channel, NODE_CHANNEL_OPTIONS);
   // Decoding an empty message yields all the defaults.
   const defaults = SubmitTaskRequest.decode(new Uint8Array());
   const task: SubmitTaskRequest = { ...defaults, type: "process", data: "1", queue: QUEUE };
   try {
-    const bounds = { deadlineMs: Date.now() + CALL_MS };
-    const { error } = await callUnary(client.submitTask.bind(client), task, bounds);
+    const limits = { deadlineMs: Date.now() + CALL_TIMEOUT_MS };
+    const { error } = await callUnary(client.submitTask.bind(client), task, limits);
     return error === null ? undefined : statusLine(error);
   } finally {
     client.close();

@@ -2,8 +2,8 @@
 // and tasks of equal priority start in submission order.
 import { ExitError } from "../exit.js";
 import { firstFence, type ObservedTask, type NewTask } from "./scenario-client.js";
-import type { Outcome, PromiseCheck, Scenario, Stage } from "./scenario.js";
-import { auditCheck, completedOnceCheck, tasksEnded, tasksUntil } from "./task-watch.js";
+import type { Outcome, GuaranteeCheck, Scenario, ScenarioContext } from "./scenario.js";
+import { auditCheck, completedOnceCheck, waitUntilFinished, waitForTasks } from "./task-watch.js";
 
 const NODES = 3;
 /** One task at a time per node, so that a backlog forms. */
@@ -13,8 +13,8 @@ const HIGH_SHARE = 0.25;
 export const priority: Scenario = {
   shape: () => ({ nodes: NODES, concurrency: CONCURRENCY }),
 
-  async play(stage: Stage): Promise<Outcome> {
-    const { mesh, narration, steps, sizes } = stage;
+  async run(context: ScenarioContext): Promise<Outcome> {
+    const { mesh, narration, steps, sizes } = context;
     const highCount = Math.max(1, Math.round(sizes.tasks * HIGH_SHARE));
     const normalCount = sizes.tasks - highCount;
     const task = { type: "sleep", data: { ms: sizes.taskMs } } as const;
@@ -28,24 +28,24 @@ export const priority: Scenario = {
       `while most are waiting, ${highCount} high-priority tasks are submitted and should overtake them`,
     );
     const normal = await submit(normalCount, "normal");
-    await tasksUntil(stage, "some of them run", (tasks) =>
+    await waitForTasks(context, "some of them run", (tasks) =>
       tasks.some(({ status }) => status === "completed"),
     );
     const high = await submit(highCount, "high");
     const acknowledgedAtMs = Date.now();
-    narration.say(`${highCount} high-priority tasks are submitted after them`);
+    narration.announce(`${highCount} high-priority tasks are submitted after them`);
 
     const ids = [...normal, ...high];
-    const tasks = await tasksEnded(stage, ids);
+    const tasks = await waitUntilFinished(context, ids);
     const order = startOrder(tasks);
     const firstHigh = order.findIndex(({ id }) => high.includes(id));
     const lastHigh = order.findLastIndex(({ id }) => high.includes(id));
     const overtaken = order.slice(lastHigh + 1).length;
-    narration.say(
+    narration.announce(
       `the high-priority tasks started in positions ${firstHigh + 1} to ${lastHigh + 1} of ${ids.length}: ` +
         `they overtook ${overtaken} normal ones`,
     );
-    await steps.seen(
+    await steps.report(
       "every task has finished",
       "this order comes from the log, where the leader records each assignment",
       { path: "/tasks?limit=5" },
@@ -72,7 +72,7 @@ export const priority: Scenario = {
         fifoCheck("high", high, order),
         fifoCheck("normal", normal, order),
         completedOnceCheck(ids, tasks),
-        await auditCheck(stage),
+        await auditCheck(context),
       ],
     };
   },
@@ -89,7 +89,7 @@ export function overtakingCheck(
   normal: ReadonlySet<string>,
   firstHigh: number,
   acknowledgedAtMs: number,
-): PromiseCheck {
+): GuaranteeCheck {
   // A task is assigned a moment before its handler starts.
   const latestMs = acknowledgedAtMs + ASSIGNED_TO_STARTED_MS;
   const late = ahead.filter(
@@ -111,7 +111,7 @@ export function fifoCheck(
   level: string,
   submitted: readonly string[],
   order: readonly ObservedTask[],
-): PromiseCheck {
+): GuaranteeCheck {
   const fences = new Map(order.map((task) => [task.id, firstFence(task) ?? 0]));
   const fenceOf = (id: string | undefined): number => fences.get(id ?? "") ?? 0;
   const early = submitted.filter((id, index) => fenceOf(id) < fenceOf(submitted[index - 1]));

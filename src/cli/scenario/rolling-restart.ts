@@ -1,20 +1,20 @@
 // Scenario: each node is restarted gracefully in turn under steady load. No submission is rejected, and clients
 // notice only a delay during leadership transfer.
 import { setTimeout as sleep } from "node:timers/promises";
-import { nodesAtWork } from "./scenario-mesh.js";
-import type { Outcome, Scenario, Stage } from "./scenario.js";
+import { waitForActiveNodes } from "./scenario-mesh.js";
+import type { Outcome, Scenario, ScenarioContext } from "./scenario.js";
 import { median, perSecond } from "./statistics.js";
 import { SteadySubmitter } from "./steady-submitter.js";
-import { auditCheck, completedOnceCheck, tasksEnded } from "./task-watch.js";
+import { auditCheck, completedOnceCheck, waitUntilFinished } from "./task-watch.js";
 import { until } from "./until.js";
 
 const NODES = 3;
 /** How long to submit before the first restart and after the last. */
-const AROUND_MS = 2_000;
+const STEADY_LOAD_MS = 2_000;
 /** Target for the median of the longest wait in each leadership transfer. */
-const PROMISED_WAIT_MS = 300;
+const TARGET_WAIT_MS = 300;
 /** The limit for that median, even on a busy machine. */
-const BUSY_WAIT_MS = 5_000;
+const MAX_WAIT_MS = 5_000;
 
 interface Restart {
   readonly fromMs: number;
@@ -25,8 +25,8 @@ interface Restart {
 export const rollingRestart: Scenario = {
   shape: () => ({ nodes: NODES }),
 
-  async play(stage: Stage): Promise<Outcome> {
-    const { mesh, steps, sizes, signal } = stage;
+  async run(context: ScenarioContext): Promise<Outcome> {
+    const { mesh, steps, sizes, signal } = context;
     const task = { type: "sleep", data: { ms: sizes.taskMs } } as const;
     const submitter = new SteadySubmitter(mesh.client, task, 1_000 / sizes.rate);
     signal.addEventListener("abort", () => void submitter.stop(), { once: true });
@@ -36,27 +36,27 @@ export const rollingRestart: Scenario = {
     );
     submitter.start();
     const startedAtMs = Date.now();
-    await sleep(AROUND_MS, undefined, { signal });
+    await sleep(STEADY_LOAD_MS, undefined, { signal });
 
     const restarts: Restart[] = [];
     for (let turn = 0; turn < NODES * sizes.rounds; turn += 1) {
-      restarts.push(await restart(stage, submitter, `n${1 + (turn % NODES)}`));
+      restarts.push(await restart(context, submitter, `n${1 + (turn % NODES)}`));
     }
-    await sleep(AROUND_MS, undefined, { signal });
+    await sleep(STEADY_LOAD_MS, undefined, { signal });
     const submittedForMs = Date.now() - startedAtMs;
     await submitter.stop();
 
     const ids = submitter.acknowledged.map(({ id }) => id);
-    const tasks = await tasksEnded(stage, ids);
-    await steps.seen("every task has finished", "no client had to retry");
-    const handovers = restarts.filter(({ ledBefore }) => ledBefore);
-    const waits = handovers.map((one) => longestWaitMs(submitter, one));
+    const tasks = await waitUntilFinished(context, ids);
+    await steps.report("every task has finished", "no client had to retry");
+    const leaderRestarts = restarts.filter(({ ledBefore: wasLeader }) => wasLeader);
+    const waits = leaderRestarts.map((one) => longestWaitMs(submitter, one));
     const medianMs = median(waits);
-    const others = restarts.filter(({ ledBefore }) => !ledBefore);
+    const followerRestarts = restarts.filter(({ ledBefore: wasLeader }) => !wasLeader);
     return {
       figures: [
         { key: "restarts", label: "nodes restarted", value: restarts.length },
-        { key: "handovers", label: "… that led", value: handovers.length },
+        { key: "handovers", label: "… that led", value: leaderRestarts.length },
         { key: "acknowledged", label: "total tasks acknowledged", value: ids.length },
         {
           key: "submissionsPerSecond",
@@ -80,7 +80,7 @@ export const rollingRestart: Scenario = {
         {
           key: "followerWaitMaxMs",
           label: "longest wait while a follower was restarted",
-          value: Math.max(0, ...others.map((one) => longestWaitMs(submitter, one))),
+          value: Math.max(0, ...followerRestarts.map((one) => longestWaitMs(submitter, one))),
           unit: "ms",
         },
       ],
@@ -92,30 +92,31 @@ export const rollingRestart: Scenario = {
         },
         {
           promise:
-            `no submission waits for longer than a handover takes (median ${PROMISED_WAIT_MS} ms; ` +
-            `on a busy machine ${BUSY_WAIT_MS} ms)`,
+            `no submission waits for longer than a handover takes (median ${TARGET_WAIT_MS} ms; ` +
+            `on a busy machine ${MAX_WAIT_MS} ms)`,
           found: `${medianMs} ms`,
-          held: medianMs <= BUSY_WAIT_MS,
+          held: medianMs <= MAX_WAIT_MS,
         },
         completedOnceCheck(ids, tasks),
-        await auditCheck(stage),
+        await auditCheck(context),
       ],
     };
   },
 };
 
 async function restart(
-  { mesh, narration, signal }: Stage,
+  { mesh, narration, signal }: ScenarioContext,
   submitter: SteadySubmitter,
   id: string,
 ): Promise<Restart> {
-  const leads = async (): Promise<string | undefined> => (await mesh.client.cluster()).leader?.id;
-  const leader = await until("there is a leader", leads, { signal });
+  const findLeaderId = async (): Promise<string | undefined> =>
+    (await mesh.client.cluster()).leader?.id;
+  const leader = await until("there is a leader", findLeaderId, { signal });
   const fromMs = Date.now();
   await mesh.restartNode(id);
-  await nodesAtWork(mesh.client, NODES, { signal });
+  await waitForActiveNodes(mesh.client, NODES, { signal });
   const restarted = { fromMs, toMs: Date.now(), ledBefore: leader === id };
-  narration.say(
+  narration.announce(
     `${id}${leader === id ? ", the leader," : ""} was stopped and is back after ` +
       `${restarted.toMs - fromMs} ms; no submission waited longer than ` +
       `${longestWaitMs(submitter, restarted)} ms`,

@@ -3,8 +3,8 @@
 import { ExitError, exitCode } from "../exit.js";
 import { stopSignal } from "../launcher/shutdown.js";
 import { paint, printJson, visibleLength } from "../terminal/output.js";
-import { standingLine } from "../terminal/progress.js";
-import { standingOf } from "../watch/mesh-lines.js";
+import { formatProgress } from "../terminal/progress.js";
+import { roleOrStateOf } from "../watch/mesh-lines.js";
 import type { MeshFrame, MeshNode } from "../watch/mesh-sight.js";
 import { OverviewFeed } from "../watch/overview-feed.js";
 import { ScenarioMesh } from "./scenario-mesh.js";
@@ -30,47 +30,47 @@ export async function runScenario(
 ): Promise<void> {
   const narration = new Narration(options.json ? process.stderr : process.stdout);
   const shape = { ...scenario.shape(sizes), secured: options.secured };
-  const enough = new AbortController();
-  const steps = new Steps(options.pause, narration, () => mesh.addresses, enough.signal);
-  narration.say(`starting Redis, ${shape.nodes} nodes and a gateway for this scenario`);
-  const mesh = await ScenarioMesh.prepare(shape, (line) => narration.say(line));
+  const abortController = new AbortController();
+  const steps = new Steps(options.pause, narration, () => mesh.addresses, abortController.signal);
+  narration.announce(`starting Redis, ${shape.nodes} nodes and a gateway for this scenario`);
+  const mesh = await ScenarioMesh.prepare(shape, (line) => narration.announce(line));
   const stopRequested = stopSignal(() => {
     mesh.kill();
     process.exit(exitCode.failed);
   });
-  const played = play();
+  const scenarioRun = startAndRun();
   let outcome: Outcome | undefined;
   try {
-    outcome = await Promise.race([played, stopRequested]);
+    outcome = await Promise.race([scenarioRun, stopRequested]);
   } finally {
-    narration.endPicture();
-    enough.abort();
+    narration.endLiveView();
+    abortController.abort();
     // Stopping the mesh makes calls in flight fail, which is expected.
-    played.catch(() => undefined);
+    scenarioRun.catch(() => undefined);
     await mesh.close(options.keep);
-    if (options.keep) narration.say(`the logs of the mesh are in ${mesh.logFile}`);
+    if (options.keep) narration.announce(`the logs of the mesh are in ${mesh.logFile}`);
   }
   if (outcome === undefined) throw new ExitError("stopped before the scenario was over");
-  tell(name, outcome, narration, options.json);
+  printOutcome(name, outcome, narration, options.json);
 
-  async function play(): Promise<Outcome> {
-    narration.show((out) => [standingLine({ text: "ready", ...mesh.readiness }, out)]);
-    await mesh.start(enough.signal);
-    narration.say("all nodes accept tasks");
+  async function startAndRun(): Promise<Outcome> {
+    narration.show((out) => [formatProgress({ text: "ready", ...mesh.readiness }, out)]);
+    await mesh.start(abortController.signal);
+    narration.announce("all nodes accept tasks");
     const overview = new OverviewFeed(mesh.gateway);
-    void overview.follow(enough.signal);
-    narration.show((out) => livePicture(overview, out));
-    return scenario.play({ mesh, narration, steps, signal: enough.signal, sizes });
+    void overview.follow(abortController.signal);
+    narration.show((out) => liveView(overview, out));
+    return scenario.run({ mesh, narration, steps, signal: abortController.signal, sizes });
   }
 }
 
-function tell(name: string, outcome: Outcome, narration: Narration, json: boolean): void {
+function printOutcome(name: string, outcome: Outcome, narration: Narration, json: boolean): void {
   const { figures, promises } = outcome;
-  const broken = promises.filter(({ held }) => !held).length;
+  const violationCount = promises.filter(({ held }) => !held).length;
   if (json) {
     printJson({
       scenario: name,
-      held: broken === 0,
+      held: violationCount === 0,
       figures: Object.fromEntries(figures.map(({ key, value }) => [key, value])),
       promises,
     });
@@ -82,22 +82,23 @@ function tell(name: string, outcome: Outcome, narration: Narration, json: boolea
     }
     narration.line();
     for (const { promise, found, held } of promises) {
-      const word = held ? paint("green", "held  ") : paint("red", "broken");
-      narration.line(`  ${word}  ${promise}: ${found}`);
+      const verdict = held ? paint("green", "held  ") : paint("red", "broken");
+      narration.line(`  ${verdict}  ${promise}: ${found}`);
     }
   }
-  if (broken > 0) throw new ExitError(`${broken} of ${promises.length} guarantees did not hold`);
+  if (violationCount > 0)
+    throw new ExitError(`${violationCount} of ${promises.length} guarantees did not hold`);
 }
 
 // The live view of a scenario shows one line per node and the latest mesh event.
 
 /** Maximum number of tasks drawn per node. */
-const MAX_DRAWN = 24;
-const STANDING_WIDTH = 14;
+const MAX_TASKS_DRAWN = 24;
+const STATUS_WIDTH = 14;
 
 /** Returns no lines before the first frame, and only the outage while the gateway is unavailable. */
-function livePicture(
-  { frame, happenings, outage }: OverviewFeed,
+function liveView(
+  { frame, events: happenings, outage }: OverviewFeed,
   out: NodeJS.WriteStream,
 ): string[] {
   if (frame === undefined) return [];
@@ -114,15 +115,15 @@ function countLines(counts: MeshFrame["counts"], out: NodeJS.WriteStream): strin
   if (counts === null) return [];
   const done = counts.completed + counts.dead + counts.cancelled;
   const total = done + counts.scheduled + counts.pending + counts.running;
-  return total === 0 ? [] : [standingLine({ text: "tasks finished", done, total }, out)];
+  return total === 0 ? [] : [formatProgress({ text: "tasks finished", done, total }, out)];
 }
 
 function nodeLine(node: MeshNode, { links }: MeshFrame, out: NodeJS.WriteStream): string {
   const { id, running, concurrency, silentForMs } = node;
-  const standing = standingOf(node, out);
-  const blank = " ".repeat(Math.max(0, STANDING_WIDTH - visibleLength(standing)));
-  const drawn = Math.min(running, MAX_DRAWN);
-  const free = Math.min(concurrency, MAX_DRAWN) - drawn;
+  const statusText = roleOrStateOf(node, out);
+  const padding = " ".repeat(Math.max(0, STATUS_WIDTH - visibleLength(statusText)));
+  const drawn = Math.min(running, MAX_TASKS_DRAWN);
+  const free = Math.min(concurrency, MAX_TASKS_DRAWN) - drawn;
   const tasks =
     silentForMs === null
       ? `${paint("cyan", "■".repeat(drawn), out)}${paint("dim", "·".repeat(Math.max(0, free)), out)} runs ${running}`
@@ -132,5 +133,5 @@ function nodeLine(node: MeshNode, { links }: MeshFrame, out: NodeJS.WriteStream)
     cutFrom.length === 0
       ? ""
       : paint("red", `  cut off from ${cutFrom.map(({ to }) => to).join(", ")}`, out);
-  return `${id}  ${standing}${blank}${tasks}${cut}`;
+  return `${id}  ${statusText}${padding}${tasks}${cut}`;
 }

@@ -7,30 +7,35 @@ import type {
 } from "../../contract/resources/cluster.js";
 import type { BatchJson, TaskPage } from "../../contract/resources/responses.js";
 import type { AttemptJson, TaskJson } from "../../contract/resources/task.js";
-import type { LinkReach } from "../../rpc/links/link-control.js";
+import type { LinkChangeResult } from "../../rpc/links/link-control.js";
 import type { GatewayClient } from "../connect/gateway-client.js";
 import { ExitError } from "../exit.js";
 
 type Times = Pick<TaskJson, "startedAt" | "finishedAt">;
-type InMs<Value> = Omit<Value, keyof Times> & Readonly<Record<keyof Times, number | undefined>>;
+type WithTimesInMs<Value> = Omit<Value, keyof Times> &
+  Readonly<Record<keyof Times, number | undefined>>;
 
 /** A task with its start and finish times in milliseconds. */
-export interface ObservedTask extends InMs<
+export interface ObservedTask extends WithTimesInMs<
   Pick<TaskJson, "id" | "status" | "priority" | "workerId" | "fence">
 > {
-  readonly history: readonly InMs<Pick<AttemptJson, "workerId" | "fence" | "outcome">>[];
+  readonly history: readonly WithTimesInMs<Pick<AttemptJson, "workerId" | "fence" | "outcome">>[];
 }
 
-function inMs<Value extends Times>({ startedAt, finishedAt, ...rest }: Value): InMs<Value> {
-  const ms = (time: string | null) => (time === null ? undefined : Date.parse(time));
-  return { ...rest, startedAt: ms(startedAt), finishedAt: ms(finishedAt) };
+function withTimesInMs<Value extends Times>({
+  startedAt,
+  finishedAt,
+  ...rest
+}: Value): WithTimesInMs<Value> {
+  const toMs = (time: string | null) => (time === null ? undefined : Date.parse(time));
+  return { ...rest, startedAt: toMs(startedAt), finishedAt: toMs(finishedAt) };
 }
 
-const ENDED = ["completed", "dead", "cancelled"];
+const TERMINAL_STATUSES = ["completed", "dead", "cancelled"];
 
 /** Whether the task is in a terminal state. */
-export function hasEnded(task: ObservedTask): boolean {
-  return ENDED.includes(task.status);
+export function isFinished(task: ObservedTask): boolean {
+  return TERMINAL_STATUSES.includes(task.status);
 }
 
 /** Whether the task completed, with exactly one successful attempt. */
@@ -49,7 +54,7 @@ export function firstFence({ history, fence }: ObservedTask): number | undefined
 export const QUEUE = "scenario";
 
 const PAGE_TASKS = 1_000;
-const AUDIT_MS = 60_000;
+const AUDIT_TIMEOUT_MS = 60_000;
 
 export interface NewTask {
   readonly type: "sleep" | "process";
@@ -71,8 +76,8 @@ export class ScenarioClient {
   /** Returns the task IDs in order. */
   async submitAll(tasks: readonly NewTask[]): Promise<readonly string[]> {
     const body = tasks.map((task) => ({ ...task, queue: QUEUE }));
-    const answer = await this.#gateway.call<BatchJson>("/tasks/batch", { method: "POST", body });
-    return answer.results.map((result) => {
+    const response = await this.#gateway.call<BatchJson>("/tasks/batch", { method: "POST", body });
+    return response.results.map((result) => {
       if ("task" in result) return result.task.id;
       throw new ExitError(`a task was rejected: ${result.error.detail}`);
     });
@@ -81,8 +86,8 @@ export class ScenarioClient {
   /** Returns the task ID. */
   async submit(task: NewTask): Promise<string> {
     const body = { ...task, queue: QUEUE };
-    const answer = await this.#gateway.call<TaskJson>("/tasks", { method: "POST", body });
-    return answer.id;
+    const response = await this.#gateway.call<TaskJson>("/tasks", { method: "POST", body });
+    return response.id;
   }
 
   /** Every task of the scenario, newest first. */
@@ -92,11 +97,14 @@ export class ScenarioClient {
     while (cursor !== null) {
       const query = new URLSearchParams({ queue: QUEUE, limit: String(PAGE_TASKS) });
       if (cursor !== "") query.set("cursor", cursor);
-      const answer: TaskPage = await this.#gateway.call(`/tasks?${query.toString()}`);
+      const response: TaskPage = await this.#gateway.call(`/tasks?${query.toString()}`);
       found.push(
-        ...answer.tasks.map((task) => ({ ...inMs(task), history: task.history.map(inMs) })),
+        ...response.tasks.map((task) => ({
+          ...withTimesInMs(task),
+          history: task.history.map(withTimesInMs),
+        })),
       );
-      cursor = answer.nextCursor;
+      cursor = response.nextCursor;
     }
     return found;
   }
@@ -112,7 +120,10 @@ export class ScenarioClient {
   /** Cuts the link between two peers in both directions for `forMs`. */
   async cut(from: string, to: string, forMs: number): Promise<void> {
     const body = { from, to, both: true, cut: true, forMs };
-    const { at } = await this.#gateway.call<LinkReach>("/chaos/links", { method: "PUT", body });
+    const { at } = await this.#gateway.call<LinkChangeResult>("/chaos/links", {
+      method: "PUT",
+      body,
+    });
     if (at.length < 2) throw new ExitError(`the link from ${from} to ${to} is cut at only one end`);
   }
 
@@ -122,8 +133,8 @@ export class ScenarioClient {
   }
 
   /** Counts the inconsistencies between Redis, the assignment table and the log. */
-  async contradictions(): Promise<number> {
-    const options = { method: "POST", waitMs: AUDIT_MS } as const;
+  async countInconsistencies(): Promise<number> {
+    const options = { method: "POST", waitMs: AUDIT_TIMEOUT_MS } as const;
     return (await this.#gateway.call<VerificationJson>("/cluster/verify", options))
       .contradictionCount;
   }

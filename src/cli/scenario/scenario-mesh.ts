@@ -6,25 +6,28 @@ import path from "node:path";
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import { CONFIG_FILE, loadConfig } from "../../platform/config/load.js";
 import type { Config } from "../../platform/config/schema.js";
-import { placeOf } from "../../platform/redis/endpoint.js";
+import { formatEndpoint } from "../../platform/redis/endpoint.js";
 import { createLogger } from "../../platform/telemetry/logger.js";
 import { certificateFiles } from "../../security/tls/certificate-files.js";
 import { channelOf, fetchOf } from "../connect/credentials.js";
 import { type GatewayClient, gatewayClient } from "../connect/gateway-client.js";
-import type { CalledNode } from "../connect/grpc-call.js";
-import { nodeAddress, gatewayUrl, type NodePlace, nodePlaces } from "../connect/places.js";
+import type { TargetNode } from "../connect/grpc-call.js";
+import { nodeAddress, gatewayUrl, type LocalNode, localNodes } from "../connect/places.js";
 import { ExitError } from "../exit.js";
 import { MeshLauncher } from "../launcher/mesh-launcher.js";
-import { freePortRun } from "../launcher/ports.js";
+import { findFreePortRange } from "../launcher/ports.js";
 import { ScenarioClient } from "./scenario-client.js";
 import type { Addresses } from "./steps.js";
 import { until, type UntilOptions } from "./until.js";
 
 const LOG_FILE = "mesh.log";
 /** Both paths are relative to the config's folder. */
-const SECURED = { tls: { folder: "certs" }, access: { tokensFile: "tokens.json" } } as const;
+const SECURITY_SETTINGS = {
+  tls: { folder: "certs" },
+  access: { tokensFile: "tokens.json" },
+} as const;
 
-export interface MeshShape {
+export interface MeshSpec {
   /** Nodes that bootstrap the mesh. */
   readonly nodes: number;
   /** Nodes that may join later. */
@@ -46,7 +49,7 @@ export class ScenarioMesh {
   #channel: ChannelCredentials | undefined;
   readonly #launcher: MeshLauncher;
   readonly #folder: string;
-  readonly #log: number;
+  readonly #logFd: number;
   #redis = "";
 
   private constructor(
@@ -56,46 +59,46 @@ export class ScenarioMesh {
     config: Config,
     launcher: MeshLauncher,
     folder: string,
-    log: number,
+    logFd: number,
   ) {
     this.client = new ScenarioClient(gateway);
     this.#config = config;
     this.#launcher = launcher;
     this.#folder = folder;
-    this.#log = log;
+    this.#logFd = logFd;
   }
 
   /** Creates the folder and chooses the ports, without starting anything. */
-  static async prepare(shape: MeshShape, say: (line: string) => void): Promise<ScenarioMesh> {
-    const firstPort = await freePortRun(1 + shape.nodes + (shape.spareNodes ?? 0));
+  static async prepare(spec: MeshSpec, report: (line: string) => void): Promise<ScenarioMesh> {
+    const firstPort = await findFreePortRange(1 + spec.nodes + (spec.spareNodes ?? 0));
     const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-scenario-"));
     const file = path.join(folder, CONFIG_FILE);
-    writeFileSync(file, JSON.stringify(settingsOf(shape, firstPort)));
+    writeFileSync(file, JSON.stringify(settingsOf(spec, firstPort)));
     const { config } = loadConfig({ file, env: {}, cwd: folder });
-    const token = shape.secured === true ? await secureMesh(config, shape) : undefined;
+    const token = spec.secured === true ? await secureMesh(config, spec) : undefined;
     const gateway = gatewayClient(
       gatewayUrl(config),
       token === undefined ? fetch : fetchOf(config, token),
     );
-    const log = openSync(path.join(folder, LOG_FILE), "a");
+    const logFd = openSync(path.join(folder, LOG_FILE), "a");
     const launcher = new MeshLauncher({
       config,
       file,
       // Killed processes stay down, because the scenario observes what happens to their tasks.
       restart: false,
       logger: createLogger({ log: { level: "silent", format: "json" } }),
-      say,
-      env: plainEnvironment(),
-      output: log,
+      report,
+      env: isolatedEnvironment(),
+      output: logFd,
     });
-    return new ScenarioMesh(gateway, token, config, launcher, folder, log);
+    return new ScenarioMesh(gateway, token, config, launcher, folder, logFd);
   }
 
   /** Starts the mesh and waits until every node accepts tasks. */
   async start(signal: AbortSignal): Promise<void> {
     if (this.token !== undefined) this.#channel = await channelOf(this.#config, this.token);
-    this.#redis = placeOf(await this.#launcher.start());
-    await nodesAtWork(this.client, this.#config.nodes.count, { signal });
+    this.#redis = formatEndpoint(await this.#launcher.start());
+    await waitForActiveNodes(this.client, this.#config.nodes.count, { signal });
   }
 
   /** The addresses for inspecting the mesh. Valid once it has started. */
@@ -143,7 +146,7 @@ export class ScenarioMesh {
   }
 
   /** The address and credentials of one of the initial nodes. */
-  nodeAt(id: string): CalledNode {
+  nodeAt(id: string): TargetNode {
     const address = nodeAddress(this.#config, this.#placeOf(id).port);
     return { address, channel: this.#channel };
   }
@@ -154,14 +157,14 @@ export class ScenarioMesh {
   }
 
   /** Restarts Redis with its existing data. */
-  reviveRedis(): Promise<void> {
-    return this.#launcher.reviveRedis();
+  restartRedis(): Promise<void> {
+    return this.#launcher.restartRedis();
   }
 
   /** Stops the mesh and removes its folder unless `keep` is set. */
   async close(keep: boolean): Promise<void> {
     await this.#launcher.stop();
-    closeSync(this.#log);
+    closeSync(this.#logFd);
     if (!keep) this.#remove();
   }
 
@@ -171,8 +174,8 @@ export class ScenarioMesh {
     this.#remove();
   }
 
-  #placeOf(id: string): NodePlace {
-    const place = nodePlaces(this.#config).find((one) => one.id === id);
+  #placeOf(id: string): LocalNode {
+    const place = localNodes(this.#config).find((one) => one.id === id);
     if (place === undefined) throw new Error(`${id} is not an initial member`);
     return place;
   }
@@ -183,16 +186,16 @@ export class ScenarioMesh {
 }
 
 /** Also issues certificates for the nodes that may join later. */
-async function secureMesh(config: Config, { nodes, spareNodes = 0 }: MeshShape): Promise<string> {
-  const { secure } = await import("./security.js");
+async function secureMesh(config: Config, { nodes, spareNodes = 0 }: MeshSpec): Promise<string> {
+  const { createCredentials: secure } = await import("./security.js");
   const ids = Array.from({ length: nodes + spareNodes }, (_, at) => `n${at + 1}`);
   return secure(config, ids);
 }
 
-function settingsOf(shape: MeshShape, firstPort: number): Readonly<Record<string, unknown>> {
-  const { nodes, concurrency, leaseMs, chaos = false, secured = false } = shape;
+function settingsOf(spec: MeshSpec, firstPort: number): Readonly<Record<string, unknown>> {
+  const { nodes, concurrency, leaseMs, chaos = false, secured = false } = spec;
   return {
-    ...(secured ? SECURED : {}),
+    ...(secured ? SECURITY_SETTINGS : {}),
     nodes: { count: nodes, grpcPort: firstPort + 1, dataDir: "data" },
     gateway: { port: firstPort },
     // The mesh is discarded, so skip the shutdown grace period.
@@ -203,7 +206,7 @@ function settingsOf(shape: MeshShape, firstPort: number): Readonly<Record<string
 }
 
 // Drops the variables that configure the user's own mesh, but keeps the path of the Redis server.
-function plainEnvironment(): NodeJS.ProcessEnv {
+function isolatedEnvironment(): NodeJS.ProcessEnv {
   return Object.fromEntries(
     Object.entries(process.env).filter(
       ([name]) =>
@@ -218,7 +221,7 @@ function plainEnvironment(): NodeJS.ProcessEnv {
  * Resolves when `count` nodes accept tasks.
  * @throws ExitError on timeout
  */
-export async function nodesAtWork(
+export async function waitForActiveNodes(
   client: ScenarioClient,
   count: number,
   options: UntilOptions,

@@ -1,6 +1,6 @@
 // The types that define a scenario: the mesh it needs, how it runs, and its results.
 import type { Narration, Steps } from "./steps.js";
-import type { MeshShape, ScenarioMesh } from "./scenario-mesh.js";
+import type { MeshSpec, ScenarioMesh } from "./scenario-mesh.js";
 
 /** Sizes that the user can set. Each scenario reads only those it offers. */
 export interface Sizes {
@@ -15,7 +15,7 @@ export interface Sizes {
 }
 
 /** A measurement or count. */
-export interface Figure {
+export interface Measurement {
   /** JSON field name, including the unit. */
   readonly key: string;
   readonly label: string;
@@ -24,19 +24,19 @@ export interface Figure {
 }
 
 /** A guarantee of the mesh, and the result of checking it. */
-export interface PromiseCheck {
+export interface GuaranteeCheck {
   readonly promise: string;
   readonly found: string;
   readonly held: boolean;
 }
 
 export interface Outcome {
-  readonly figures: readonly Figure[];
-  readonly promises: readonly PromiseCheck[];
+  readonly figures: readonly Measurement[];
+  readonly promises: readonly GuaranteeCheck[];
 }
 
 /** The context in which a scenario runs. */
-export interface Stage {
+export interface ScenarioContext {
   readonly mesh: ScenarioMesh;
   readonly narration: Narration;
   readonly steps: Steps;
@@ -46,7 +46,7 @@ export interface Stage {
 }
 
 export interface Scenario {
-  shape(sizes: Sizes): MeshShape;
+  shape(sizes: Sizes): MeshSpec;
   /** @throws ExitError if the experiment could not be run */
-  play(stage: Stage): Promise<Outcome>;
+  run(context: ScenarioContext): Promise<Outcome>;
 }

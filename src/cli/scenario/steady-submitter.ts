@@ -4,7 +4,7 @@ import { exitLineOf } from "../exit.js";
 import type { NewTask, ScenarioClient } from "./scenario-client.js";
 
 /** Maximum submissions in flight, so that they do not pile up on an unresponsive mesh. */
-const MAX_UNDER_WAY = 500;
+const MAX_IN_FLIGHT = 500;
 
 export interface Acknowledgement {
   readonly id: string;
@@ -16,18 +16,18 @@ export interface Acknowledgement {
 export class SteadySubmitter {
   readonly #client: ScenarioClient;
   readonly #task: NewTask;
-  readonly #everyMs: number;
+  readonly #intervalMs: number;
   readonly acknowledged: Acknowledgement[] = [];
   /** One line per rejected submission. */
   readonly rejections: string[] = [];
-  #underWay = 0;
-  #stopped = false;
+  #inFlight = 0;
+  #isStopped = false;
   #running: Promise<void> | undefined;
 
-  constructor(client: ScenarioClient, task: NewTask, everyMs: number) {
+  constructor(client: ScenarioClient, task: NewTask, intervalMs: number) {
     this.#client = client;
     this.#task = task;
-    this.#everyMs = everyMs;
+    this.#intervalMs = intervalMs;
   }
 
   start(): void {
@@ -36,7 +36,7 @@ export class SteadySubmitter {
 
   /** Resolves when every submission in flight has a response. */
   async stop(): Promise<void> {
-    this.#stopped = true;
+    this.#isStopped = true;
     await this.#running;
   }
 
@@ -46,32 +46,32 @@ export class SteadySubmitter {
   }
 
   async #run(): Promise<void> {
-    const answers = new Set<Promise<void>>();
+    const submissions = new Set<Promise<void>>();
     let dueMs = Date.now();
-    while (!this.#stopped) {
-      if (this.#underWay < MAX_UNDER_WAY) {
-        const answer = this.#submit();
-        answers.add(answer);
-        void answer.then(() => answers.delete(answer));
+    while (!this.#isStopped) {
+      if (this.#inFlight < MAX_IN_FLIGHT) {
+        const submission = this.#submit();
+        submissions.add(submission);
+        void submission.then(() => submissions.delete(submission));
       } else {
-        this.rejections.push(`not sent: ${MAX_UNDER_WAY} submissions are already in flight`);
+        this.rejections.push(`not sent: ${MAX_IN_FLIGHT} submissions are already in flight`);
       }
-      dueMs += this.#everyMs;
+      dueMs += this.#intervalMs;
       await sleep(Math.max(0, dueMs - Date.now()));
     }
-    await Promise.all(answers);
+    await Promise.all(submissions);
   }
 
   async #submit(): Promise<void> {
     const sentAtMs = Date.now();
-    this.#underWay += 1;
+    this.#inFlight += 1;
     try {
       const id = await this.#client.submit(this.#task);
       this.acknowledged.push({ id, sentAtMs, tookMs: Date.now() - sentAtMs });
     } catch (error) {
       this.rejections.push(exitLineOf(error) ?? String(error));
     } finally {
-      this.#underWay -= 1;
+      this.#inFlight -= 1;
     }
   }
 }

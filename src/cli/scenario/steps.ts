@@ -2,9 +2,9 @@
 import { once } from "node:events";
 import { exitCode, ExitError } from "../exit.js";
 import { LiveLines } from "../terminal/live-lines.js";
-import { pairs, paint } from "../terminal/output.js";
-import { standingLine } from "../terminal/progress.js";
-import { onWayOut } from "../terminal/way-out.js";
+import { formatPairs, paint } from "../terminal/output.js";
+import { formatProgress } from "../terminal/progress.js";
+import { onProcessExit } from "../terminal/way-out.js";
 
 /** The addresses for inspecting a scenario's mesh. */
 export interface Addresses {
@@ -16,7 +16,7 @@ export interface Addresses {
 }
 
 /** What the user should inspect at a step. */
-export interface Look {
+export interface InspectionHint {
   /** A gateway path. Default: /workers. */
   readonly path?: string;
   /** A redis-cli command. Default: list the live nodes. */
@@ -50,42 +50,42 @@ export class Steps {
   /**
    * Announces the next step. With --pause, waits so that the user can inspect the state before it.
    *
-   * @param what such as "kill -9 n2, which runs 7 of them"
-   * @param why what the step demonstrates
+   * @param summary such as "kill -9 n2, which runs 7 of them"
+   * @param explanation what the step demonstrates
    */
-  async next(what: string, why: string, look?: Look): Promise<void> {
-    await this.#step(this.isPausing ? `next: ${what}` : what, why, look);
+  async next(summary: string, explanation: string, hint?: InspectionHint): Promise<void> {
+    await this.#step(this.isPausing ? `next: ${summary}` : summary, explanation, hint);
   }
 
   /** Reports what has happened. With --pause, waits so that the user can inspect it. */
-  async seen(what: string, why: string, look?: Look): Promise<void> {
-    await this.#step(what, why, look);
+  async report(summary: string, explanation: string, hint?: InspectionHint): Promise<void> {
+    await this.#step(summary, explanation, hint);
   }
 
-  async #step(what: string, why: string, look: Look = {}): Promise<void> {
-    this.#narration.say(what);
-    this.#narration.explain(why);
+  async #step(summary: string, explanation: string, hint: InspectionHint = {}): Promise<void> {
+    this.#narration.announce(summary);
+    this.#narration.explain(explanation);
     if (!this.isPausing) return;
     const { gateway, redis, secured } = this.#addresses();
-    const { path = "/workers", redis: command = "smembers workers:active" } = look;
-    const shown = secured
+    const { path = "/workers", redis: command = "smembers workers:active" } = hint;
+    const authOptions = secured
       ? `--cacert ${secured.ca} -H 'authorization: Bearer ${secured.token}' `
       : "";
     const rows = [
       ["browser", gateway],
-      ["curl", `curl -s ${shown}'${gateway}${path}'`],
+      ["curl", `curl -s ${authOptions}'${gateway}${path}'`],
       ["redis-cli", `redis-cli -u ${redis} ${command}`],
     ] as const;
-    for (const line of pairs(rows)) this.#narration.explain(line);
+    for (const line of formatPairs(rows)) this.#narration.explain(line);
     this.#narration.explain(paint("bold", "Press Enter to continue or Ctrl+C to exit"));
-    await this.#enter();
+    await this.#waitForEnter();
   }
 
-  async #enter(): Promise<void> {
+  async #waitForEnter(): Promise<void> {
     const { stdin } = process;
     // Raw mode stops the terminal from echoing keys into the live view.
     const restore = (): void => void stdin.setRawMode(false);
-    const forget = onWayOut(restore);
+    const unregister = onProcessExit(restore);
     stdin.setRawMode(true).setEncoding("utf8").resume();
     try {
       for (;;) {
@@ -96,7 +96,7 @@ export class Steps {
     } finally {
       stdin.pause();
       restore();
-      forget();
+      unregister();
     }
   }
 }
@@ -114,7 +114,7 @@ export class Narration {
   readonly #out: NodeJS.WriteStream;
   readonly #startedMs = performance.now();
   readonly #live: LiveLines;
-  #picture: () => readonly string[] = () => [];
+  #render: () => readonly string[] = () => [];
   #progress: string | undefined;
   #timer: NodeJS.Timeout | undefined;
 
@@ -138,7 +138,7 @@ export class Narration {
   }
 
   /** Prints a timestamped event. */
-  say(text: string): void {
+  announce(text: string): void {
     const seconds = (this.elapsedMs / 1_000).toFixed(2).padStart(TIME_WIDTH);
     this.line(`${paint("dim", `${seconds} s`, this.#out)}  ${text}`);
   }
@@ -148,28 +148,28 @@ export class Narration {
     this.line(`${INDENT}${paint("dim", text, this.#out)}`);
   }
 
-  /** Shows a live view below the narration, on a terminal only. `picture` is called for every redraw. */
-  show(picture: (out: NodeJS.WriteStream) => readonly string[]): void {
-    this.#picture = () => picture(this.#out);
+  /** Shows a live view below the narration, on a terminal only. `render` is called for every redraw. */
+  show(render: (out: NodeJS.WriteStream) => readonly string[]): void {
+    this.#render = () => render(this.#out);
     if (this.#live.isShown) this.#timer ??= setInterval(() => this.#draw(), REDRAW_MS).unref();
   }
 
   /** Shows progress below the live view, until the next line or call. */
   progress(done: number, total: number, text: string): void {
-    this.#progress = standingLine({ text, done, total }, this.#out);
+    this.#progress = formatProgress({ text, done, total }, this.#out);
     this.#draw();
   }
 
   /** Permanently removes the live view and the progress line. */
-  endPicture(): void {
+  endLiveView(): void {
     clearInterval(this.#timer);
-    this.#picture = () => [];
+    this.#render = () => [];
     this.#progress = undefined;
     this.#live.clear();
   }
 
   #draw(): void {
-    const lines = [...this.#picture(), ...(this.#progress === undefined ? [] : [this.#progress])];
+    const lines = [...this.#render(), ...(this.#progress === undefined ? [] : [this.#progress])];
     this.#live.draw(lines.map((line) => `${INDENT}${line}`));
   }
 }

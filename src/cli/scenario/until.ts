@@ -13,28 +13,30 @@ export interface UntilOptions {
 /**
  * Calls `check` until it returns something other than undefined.
  *
- * @param what completes the message "timed out waiting until …"
+ * @param condition completes the message "timed out waiting until …"
  * @throws ExitError on timeout, with the error of the last `check`, if any
  */
 export async function until<T>(
-  what: string,
+  condition: string,
   check: () => Promise<T | undefined>,
   { signal, timeoutMs = TIMEOUT_MS }: UntilOptions,
 ): Promise<T> {
   const deadline = performance.now() + timeoutMs;
-  let refusal: string;
+  let lastError: string;
   for (;;) {
     try {
       const found = await check();
       if (found !== undefined) return found;
-      refusal = "";
+      lastError = "";
     } catch (error) {
       // Calls can fail during fault injection. Any other error is a bug.
       if (!(error instanceof ExitError)) throw error;
-      refusal = ` (${error.exitLine})`;
+      lastError = ` (${error.exitLine})`;
     }
     if (performance.now() > deadline) {
-      throw new ExitError(`timed out after ${timeoutMs / 1_000} s waiting until ${what}${refusal}`);
+      throw new ExitError(
+        `timed out after ${timeoutMs / 1_000} s waiting until ${condition}${lastError}`,
+      );
     }
     await sleep(POLL_MS, undefined, { signal });
   }

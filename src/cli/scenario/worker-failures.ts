@@ -3,14 +3,14 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { ExitError } from "../exit.js";
 import type { ObservedTask } from "./scenario-client.js";
-import type { Outcome, Scenario, Stage } from "./scenario.js";
+import type { Outcome, Scenario, ScenarioContext } from "./scenario.js";
 import { median } from "./statistics.js";
-import { auditCheck, completedOnceCheck, tasksEnded, tasksUntil } from "./task-watch.js";
+import { auditCheck, completedOnceCheck, waitUntilFinished, waitForTasks } from "./task-watch.js";
 
 /** The target time to reassign a killed node's tasks, on an idle machine with default settings. */
-const PROMISED_MS = 1_500;
+const TARGET_REASSIGN_MS = 1_500;
 /** The limit for that time, even on a busy machine. */
-const BOUND_MS = 5_000;
+const MAX_REASSIGN_MS = 5_000;
 /** Shorter than the default, so that the expiry is quick to watch. */
 const LEASE_MS = 6_000;
 const BRIEF_FREEZE_MS = 1_500;
@@ -21,7 +21,7 @@ interface Fault {
   readonly why: string;
 }
 
-interface Move {
+interface Reassignment {
   readonly to: string;
   readonly afterMs: number;
 }
@@ -29,30 +29,30 @@ interface Move {
 export const killWorker: Scenario = {
   shape: () => ({ nodes: 3 }),
 
-  async play(stage: Stage): Promise<Outcome> {
-    const { mesh, narration, steps } = stage;
+  async run(context: ScenarioContext): Promise<Outcome> {
+    const { mesh, narration, steps } = context;
     const ids: string[] = [];
-    const victim = await tasksAndVictim(stage, ids, {
+    const victim = await submitAndChooseVictim(context, ids, {
       action: "kill -9",
       why: "the kernel closes its connections, so the leader need not wait for its lease",
     });
     const killedAtMs = mesh.signalNode(victim, "SIGKILL");
 
-    const tasks = await tasksEnded(stage, ids);
-    const moves = tasks.flatMap((one) => movesAway(one, victim, killedAtMs));
-    if (moves.length === 0) {
+    const tasks = await waitUntilFinished(context, ids);
+    const reassignments = tasks.flatMap((one) => reassignmentsFrom(one, victim, killedAtMs));
+    if (reassignments.length === 0) {
       throw new ExitError(
         `${victim} had finished its tasks before it was killed: try again with a larger --task-ms`,
       );
     }
-    const times = moves.map(({ afterMs }) => afterMs);
+    const times = reassignments.map(({ afterMs }) => afterMs);
     const slowestMs = Math.max(...times);
     const medianMs = median(times);
-    narration.say(
-      `its ${moves.length} tasks were redistributed in ${medianMs} ms (median; slowest ${slowestMs} ms): ${placesOf(moves)}`,
+    narration.announce(
+      `its ${reassignments.length} tasks were redistributed in ${medianMs} ms (median; slowest ${slowestMs} ms): ${describeDestinations(reassignments)}`,
     );
-    const moved = tasks.find((one) => movesAway(one, victim, killedAtMs).length > 0);
-    await steps.seen(
+    const moved = tasks.find((one) => reassignmentsFrom(one, victim, killedAtMs).length > 0);
+    await steps.report(
       "every task has finished",
       "each task records why it was assigned to its node",
       {
@@ -63,18 +63,18 @@ export const killWorker: Scenario = {
     return {
       figures: [
         { key: "tasks", label: "tasks", value: ids.length },
-        { key: "lostTasks", label: "of them lost with the node", value: moves.length },
-        figureMs("redistributedMedianMs", "redistributed in (median)", medianMs),
-        figureMs("redistributedMaxMs", "redistributed in (slowest)", slowestMs),
+        { key: "lostTasks", label: "of them lost with the node", value: reassignments.length },
+        measurementMs("redistributedMedianMs", "redistributed in (median)", medianMs),
+        measurementMs("redistributedMaxMs", "redistributed in (slowest)", slowestMs),
       ],
       promises: [
         completedOnceCheck(ids, tasks),
         {
-          promise: `its tasks start elsewhere within ${PROMISED_MS} ms (median; on a busy machine ${BOUND_MS} ms)`,
+          promise: `its tasks start elsewhere within ${TARGET_REASSIGN_MS} ms (median; on a busy machine ${MAX_REASSIGN_MS} ms)`,
           found: `${medianMs} ms`,
-          held: medianMs <= BOUND_MS,
+          held: medianMs <= MAX_REASSIGN_MS,
         },
-        await auditCheck(stage),
+        await auditCheck(context),
       ],
     };
   },
@@ -83,42 +83,42 @@ export const killWorker: Scenario = {
 export const freezeWorker: Scenario = {
   shape: () => ({ nodes: 3, leaseMs: LEASE_MS }),
 
-  async play(stage: Stage): Promise<Outcome> {
-    const { narration, signal } = stage;
+  async run(context: ScenarioContext): Promise<Outcome> {
+    const { narration, signal } = context;
     const ids: string[] = [];
-    const paused = await tasksAndVictim(stage, ids, {
+    const brieflyFrozen = await submitAndChooseVictim(context, ids, {
       action: "briefly freeze",
       why: `its connections stay open, so it keeps its tasks for its lease: ${LEASE_MS / 1_000} s here, 30 s by default`,
     });
-    await whileFrozen(stage, paused, () => sleep(BRIEF_FREEZE_MS, undefined, { signal }));
-    const restarted = (await tasksEnded(stage, ids)).filter(
+    await whileFrozen(context, brieflyFrozen, () => sleep(BRIEF_FREEZE_MS, undefined, { signal }));
+    const restarted = (await waitUntilFinished(context, ids)).filter(
       ({ history }) => history.length > 1,
     ).length;
-    narration.say(
-      `${paused} resumed after ${BRIEF_FREEZE_MS} ms, and ${restarted} tasks were restarted`,
+    narration.announce(
+      `${brieflyFrozen} resumed after ${BRIEF_FREEZE_MS} ms, and ${restarted} tasks were restarted`,
     );
 
-    const victim = await tasksAndVictim(stage, ids, {
+    const victim = await submitAndChooseVictim(context, ids, {
       action: "indefinitely freeze",
       why: "it might still be running them, so the leader waits for its lease plus a 25% margin",
     });
     const frozenAtMs = Date.now();
-    const tasks = await whileFrozen(stage, victim, () => tasksEnded(stage, ids));
-    const moves = tasks.flatMap((one) => movesAway(one, victim, frozenAtMs));
-    if (moves.length === 0) {
+    const tasks = await whileFrozen(context, victim, () => waitUntilFinished(context, ids));
+    const reassignments = tasks.flatMap((one) => reassignmentsFrom(one, victim, frozenAtMs));
+    if (reassignments.length === 0) {
       throw new ExitError(
         `${victim} finished its tasks before it was frozen: try again with a larger --task-ms`,
       );
     }
-    const medianMs = median(moves.map(({ afterMs }) => afterMs));
-    narration.say(
-      `its tasks moved after ${medianMs} ms: ${placesOf(moves)}; compare with kill-worker`,
+    const medianMs = median(reassignments.map(({ afterMs }) => afterMs));
+    narration.announce(
+      `its tasks moved after ${medianMs} ms: ${describeDestinations(reassignments)}; compare with kill-worker`,
     );
     return {
       figures: [
         { key: "restartedTasks", label: "restarted by the brief freeze", value: restarted },
-        { key: "movedTasks", label: "moved by the long freeze", value: moves.length },
-        figureMs("redistributedMedianMs", "moved after (median)", medianMs),
+        { key: "movedTasks", label: "moved by the long freeze", value: reassignments.length },
+        measurementMs("redistributedMedianMs", "moved after (median)", medianMs),
       ],
       promises: [
         {
@@ -127,13 +127,17 @@ export const freezeWorker: Scenario = {
           held: restarted === 0,
         },
         completedOnceCheck(ids, tasks),
-        await auditCheck(stage),
+        await auditCheck(context),
       ],
     };
   },
 };
 
-async function whileFrozen<T>({ mesh }: Stage, id: string, work: () => Promise<T>): Promise<T> {
+async function whileFrozen<T>(
+  { mesh }: ScenarioContext,
+  id: string,
+  work: () => Promise<T>,
+): Promise<T> {
   mesh.signalNode(id, "SIGSTOP");
   try {
     return await work();
@@ -142,7 +146,7 @@ async function whileFrozen<T>({ mesh }: Stage, id: string, work: () => Promise<T
   }
 }
 
-function figureMs(key: string, label: string, value: number) {
+function measurementMs(key: string, label: string, value: number) {
   return { key, label, value, unit: "ms" };
 }
 
@@ -150,12 +154,12 @@ function figureMs(key: string, label: string, value: number) {
  * Submits tasks and chooses the node that will fail while it runs some of them.
  * @param ids receives the task IDs
  */
-async function tasksAndVictim(
-  stage: Stage,
+async function submitAndChooseVictim(
+  context: ScenarioContext,
   ids: string[],
   { action, why }: Fault,
 ): Promise<string> {
-  const { mesh, narration, steps, sizes } = stage;
+  const { mesh, narration, steps, sizes } = context;
   const task = { type: "sleep", data: { ms: sizes.taskMs } } as const;
   await steps.next(
     `${sizes.tasks} tasks are submitted that take ${sizes.taskMs} ms each`,
@@ -163,44 +167,49 @@ async function tasksAndVictim(
   );
   for (;;) {
     ids.push(...(await mesh.client.submitAll(Array.from({ length: sizes.tasks }, () => task))));
-    const started = await tasksUntil(
-      stage,
+    const started = await waitForTasks(
+      context,
       "every task has started",
       (tasks) =>
         ids.length === tasks.length && tasks.every(({ startedAt }) => startedAt !== undefined),
     );
-    const { id, running } = await chooseVictim(stage, started);
+    const { id, running } = await chooseVictim(context, started);
     await steps.next(`${action} ${id}, which runs ${running} of them`, why, {
       path: "/tasks?status=running",
       redis: "zrange '{tm:taskmesh}:running' 0 -1",
     });
-    const now = await mesh.client.tasks();
-    if (now.some(({ status, workerId }) => status === "running" && workerId === id)) return id;
+    const currentTasks = await mesh.client.tasks();
+    if (currentTasks.some(({ status, workerId }) => status === "running" && workerId === id))
+      return id;
     if (!steps.isPausing) return id;
-    narration.say("those tasks have already finished, so another batch is submitted");
+    narration.announce("those tasks have already finished, so another batch is submitted");
   }
 }
 
 /** Chooses the busiest follower. A leader failure would be a different experiment. */
 async function chooseVictim(
-  { mesh }: Stage,
+  { mesh }: ScenarioContext,
   tasks: readonly ObservedTask[],
 ): Promise<{ readonly id: string; readonly running: number }> {
   const followers = (await mesh.client.workers()).filter(({ role }) => role === "follower");
-  const [most] = followers
+  const [busiest] = followers
     .map(({ id }) => ({
       id,
       running: tasks.filter(({ status, workerId }) => status === "running" && workerId === id)
         .length,
     }))
     .sort((a, b) => b.running - a.running);
-  if (most === undefined || most.running === 0) {
+  if (busiest === undefined || busiest.running === 0) {
     throw new ExitError("no follower runs a task: try again with a larger --task-ms");
   }
-  return most;
+  return busiest;
 }
 
-function movesAway({ history }: ObservedTask, from: string, failedAtMs: number): Move[] {
+function reassignmentsFrom(
+  { history }: ObservedTask,
+  from: string,
+  failedAtMs: number,
+): Reassignment[] {
   const lost = history.findIndex(
     ({ outcome, workerId }) => (outcome === "lost" || outcome === "lapsed") && workerId === from,
   );
@@ -209,7 +218,9 @@ function movesAway({ history }: ObservedTask, from: string, failedAtMs: number):
   return [{ to: next.workerId, afterMs: next.startedAt - failedAtMs }];
 }
 
-function placesOf(moves: readonly Move[]): string {
-  const nodes = [...new Set(moves.map(({ to }) => to))].sort();
-  return nodes.map((id) => `${id} ran ${moves.filter(({ to }) => to === id).length}`).join(", ");
+function describeDestinations(reassignments: readonly Reassignment[]): string {
+  const nodes = [...new Set(reassignments.map(({ to }) => to))].sort();
+  return nodes
+    .map((id) => `${id} ran ${reassignments.filter(({ to }) => to === id).length}`)
+    .join(", ");
 }

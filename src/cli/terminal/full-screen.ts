@@ -1,20 +1,20 @@
 // A full-screen view that is redrawn in place. The terminal's previous contents are restored however the
 // process exits.
-import { clipped, screenSize } from "./output.js";
-import { onWayOut } from "./way-out.js";
+import { clipLine, screenSize } from "./output.js";
+import { onProcessExit } from "./way-out.js";
 
 // Switches to the alternate screen, hides the cursor and disables line wrapping.
 const ENTER = "\u001b[?1049h\u001b[?25l\u001b[?7l\u001b[2J";
 const LEAVE = "\u001b[?7h\u001b[?25h\u001b[?1049l";
 // Synchronized output: the terminal shows everything between these in one update. Terminals without support
 // ignore them.
-const BEGIN = "\u001b[?2026h";
-const END = "\u001b[?2026l";
+const BEGIN_UPDATE = "\u001b[?2026h";
+const END_UPDATE = "\u001b[?2026l";
 const CLEAR_REST = "\u001b[K";
 
 const CTRL_C = "\u0003";
 const CTRL_Z = "\u001a";
-const NOT_STOPPED_MS = 200;
+const RESUME_FALLBACK_MS = 200;
 
 export interface ScreenOptions {
   /** Called when the terminal is resized or needs a full redraw. */
@@ -28,8 +28,8 @@ export class FullScreen {
   readonly #options: ScreenOptions;
   #shown: readonly string[] = [];
   /** Whether the process is suspended and the shell has the terminal. */
-  #isAway = false;
-  #forget: (() => void) | undefined;
+  #isSuspended = false;
+  #unregister: (() => void) | undefined;
 
   constructor(options: ScreenOptions) {
     this.#options = options;
@@ -40,17 +40,17 @@ export class FullScreen {
   }
 
   open(): void {
-    this.#forget = onWayOut(() => this.#restore());
-    this.#takeOver();
+    this.#unregister = onProcessExit(() => this.#restore());
+    this.#enter();
     this.#out.on("resize", this.#redraw);
     process.on("SIGCONT", this.#onContinue);
   }
 
   /** Draws the lines, writing only those that changed. */
   draw(lines: readonly string[]): void {
-    if (this.#isAway) return;
+    if (this.#isSuspended) return;
     const { columns, rows } = this.size;
-    const next = lines.slice(0, rows).map((line) => clipped(line, columns));
+    const next = lines.slice(0, rows).map((line) => clipLine(line, columns));
     const height = Math.max(next.length, this.#shown.length);
     let changes = "";
     for (let row = 0; row < height; row += 1) {
@@ -58,21 +58,21 @@ export class FullScreen {
       if (line !== this.#shown[row]) changes += `\u001b[${row + 1};1H${line}${CLEAR_REST}`;
     }
     this.#shown = next;
-    if (changes !== "") this.#out.write(`${BEGIN}${changes}${END}`);
+    if (changes !== "") this.#out.write(`${BEGIN_UPDATE}${changes}${END_UPDATE}`);
   }
 
   /** Restores the terminal. */
   close(): void {
-    if (this.#forget === undefined) return;
-    this.#forget();
-    this.#forget = undefined;
+    if (this.#unregister === undefined) return;
+    this.#unregister();
+    this.#unregister = undefined;
     this.#out.off("resize", this.#redraw);
     process.off("SIGCONT", this.#onContinue);
     process.stdin.off("data", this.#onKey).pause();
     this.#restore();
   }
 
-  #takeOver(): void {
+  #enter(): void {
     this.#out.write(ENTER);
     this.#shown = [];
     if (!process.stdin.isTTY) return;
@@ -90,17 +90,17 @@ export class FullScreen {
     else if (keys.includes(CTRL_Z)) {
       // Signal the whole process group, as the terminal would.
       this.#restore();
-      this.#isAway = true;
+      this.#isSuspended = true;
       process.kill(0, "SIGTSTP");
       // In a container there may be no shell, in which case the process is not suspended.
-      setTimeout(this.#onContinue, NOT_STOPPED_MS).unref();
+      setTimeout(this.#onContinue, RESUME_FALLBACK_MS).unref();
     }
   };
 
   readonly #onContinue = (): void => {
-    if (this.#forget === undefined) return;
-    this.#isAway = false;
-    this.#takeOver();
+    if (this.#unregister === undefined) return;
+    this.#isSuspended = false;
+    this.#enter();
     this.#options.onResize();
   };
 

@@ -1,7 +1,7 @@
 // Lines below a command's output that are redrawn in place. They appear only on a terminal, because a pipe
 // cannot be rewritten.
-import { beforeEachLine, clipped, isScreen, screenSize } from "./output.js";
-import { onWayOut } from "./way-out.js";
+import { beforeEachLine, clipLine, isScreen, screenSize } from "./output.js";
+import { onProcessExit } from "./way-out.js";
 
 const CLEAR_LINE = "\u001b[K";
 const CLEAR_BELOW = "\u001b[J";
@@ -9,7 +9,7 @@ const CLEAR_BELOW = "\u001b[J";
 export class LiveLines {
   readonly #out: NodeJS.WriteStream;
   /** Set while lines are shown. */
-  #forget: (() => void) | undefined;
+  #unregister: (() => void) | undefined;
 
   constructor(out: NodeJS.WriteStream) {
     this.#out = out;
@@ -23,10 +23,10 @@ export class LiveLines {
   /** Replaces the previous lines with these. */
   draw(lines: readonly string[]): void {
     if (!this.isShown || lines.length === 0) return;
-    this.#forget ??= this.#appear();
+    this.#unregister ??= this.#registerCleanup();
     // Clip the lines so that they neither wrap nor scroll out of place.
     const { columns, rows } = screenSize(this.#out);
-    const shown = lines.slice(0, Math.max(1, rows - 1)).map((line) => clipped(line, columns - 1));
+    const shown = lines.slice(0, Math.max(1, rows - 1)).map((line) => clipLine(line, columns - 1));
     // Move the cursor back to the first line, so that other output overwrites them.
     const up = shown.length > 1 ? `\u001b[${shown.length - 1}A` : "";
     // Overwrite instead of clearing first, to avoid flicker.
@@ -35,18 +35,18 @@ export class LiveLines {
 
   /** Erases the lines, so that the next output takes their place. */
   clear(): void {
-    if (this.#forget === undefined) return;
-    this.#forget();
-    this.#forget = undefined;
+    if (this.#unregister === undefined) return;
+    this.#unregister();
+    this.#unregister = undefined;
     this.#erase();
   }
 
-  #appear(): () => void {
-    const forgetEnd = onWayOut(() => this.#erase());
-    const forgetLines = beforeEachLine(() => this.clear());
+  #registerCleanup(): () => void {
+    const unregisterExit = onProcessExit(() => this.#erase());
+    const unregisterLine = beforeEachLine(() => this.clear());
     return () => {
-      forgetEnd();
-      forgetLines();
+      unregisterExit();
+      unregisterLine();
     };
   }
 

@@ -23,7 +23,7 @@ export function screenSize({ columns, rows }: NodeJS.WriteStream): {
 }
 
 /** Colour is on for terminals with cursor control, unless NO_COLOR is set (https://no-color.org). */
-function isColourful(out: NodeJS.WriteStream): boolean {
+function isColourEnabled(out: NodeJS.WriteStream): boolean {
   const noColor = process.env["NO_COLOR"];
   return isScreen(out) && (noColor === undefined || noColor === "");
 }
@@ -38,27 +38,27 @@ export function paint(
   out: NodeJS.WriteStream = process.stdout,
 ): string {
   // Node.js's own check considers only standard output.
-  return isColourful(out) ? styleText(style, text, { validateStream: false }) : text;
+  return isColourEnabled(out) ? styleText(style, text, { validateStream: false }) : text;
 }
 
-const clearings = new Set<() => void>();
+const clearCallbacks = new Set<() => void>();
 
 /**
  * Registers `clear` to erase live output before each line is printed.
  * @returns a function that unregisters it
  */
 export function beforeEachLine(clear: () => void): () => void {
-  clearings.add(clear);
-  return () => void clearings.delete(clear);
+  clearCallbacks.add(clear);
+  return () => void clearCallbacks.delete(clear);
 }
 
 export function print(line = ""): void {
-  for (const clear of clearings) clear();
+  for (const clear of clearCallbacks) clear();
   process.stdout.write(`${line}\n`);
 }
 
 export function printError(line: string): void {
-  for (const clear of clearings) clear();
+  for (const clear of clearCallbacks) clear();
   process.stderr.write(`${line}\n`);
 }
 
@@ -68,32 +68,32 @@ export function printJson(value: unknown): void {
 
 /** The terminal's width. In a pipe it is unlimited, unless COLUMNS is set. */
 export function outputWidth(): number {
-  const { isTTY, columns: told } = process.stdout;
-  const columns = isTTY ? told : Number(process.env["COLUMNS"] ?? "");
+  const { isTTY, columns: terminalColumns } = process.stdout;
+  const columns = isTTY ? terminalColumns : Number(process.env["COLUMNS"] ?? "");
   return Number.isInteger(columns) && columns > 0 ? columns : Number.POSITIVE_INFINITY;
 }
 
 /** Formats aligned name and value pairs. On a terminal, long values wrap within their column. */
-export function pairs(
+export function formatPairs(
   rows: readonly (readonly [string, string])[],
   outerWidth = outputWidth(),
 ): string[] {
   const width = Math.max(0, ...rows.map(([name]) => visibleLength(name)));
-  const room = outerWidth - width - GAP.length;
+  const maxWidth = outerWidth - width - GAP.length;
   return rows.flatMap(([name, value]) =>
-    wrapped(value, room).map(
-      (line, at) => `${paint("dim", padded(at === 0 ? name : "", width))}${GAP}${line}`,
+    wrapText(value, maxWidth).map(
+      (line, at) => `${paint("dim", padToWidth(at === 0 ? name : "", width))}${GAP}${line}`,
     ),
   );
 }
 
-/** Wraps at spaces to at most `room` columns. A longer word is not broken. */
-export function wrapped(text: string, room: number): string[] {
-  if (visibleLength(text) <= room) return [text];
+/** Wraps at spaces to at most `maxWidth` columns. A longer word is not broken. */
+export function wrapText(text: string, maxWidth: number): string[] {
+  if (visibleLength(text) <= maxWidth) return [text];
   const lines: string[] = [];
   let line = "";
   for (const part of text.split(/(?<= )(?=[^ ])/)) {
-    if (line !== "" && visibleLength((line + part).trimEnd()) > room) {
+    if (line !== "" && visibleLength((line + part).trimEnd()) > maxWidth) {
       lines.push(line.trimEnd());
       line = "";
     }
@@ -103,21 +103,21 @@ export function wrapped(text: string, room: number): string[] {
 }
 
 /** Truncates a line to `columns`, preserving its colours. */
-export function clipped(line: string, columns: number): string {
+export function clipLine(line: string, columns: number): string {
   if (visibleLength(line) <= columns) return line;
-  let left = columns;
+  let remaining = columns;
   // Keep every colour code, even if its text is cut.
   const parts = line.split(COLOUR_CODE).map((part) => {
     if (part.startsWith(ESCAPE)) return part;
-    const shown = prefixOf(part, left);
-    left -= visibleLength(part);
+    const shown = prefixOf(part, remaining);
+    remaining -= visibleLength(part);
     return shown;
   });
   return parts.join("");
 }
 
 /** Collapses `text` to one line and truncates it to `length` columns with an ellipsis. */
-export function cut(text: string, length: number): string {
+export function truncate(text: string, length: number): string {
   const line = text.replaceAll(/\s+/g, " ");
   return prefixOf(line, length) === line ? line : `${prefixOf(line, length - 1)}…`;
 }
@@ -143,7 +143,7 @@ export function status(word: string, out: NodeJS.WriteStream = process.stdout): 
 }
 
 /** ASCII and the CLI's own drawing characters, which are all one column wide. */
-const NARROW = /^[ -~·…■\u2500-\u259f\u2800-\u28ff]*$/;
+const SINGLE_WIDTH = /^[ -~·…■\u2500-\u259f\u2800-\u28ff]*$/;
 
 // Loading the Unicode tables takes tens of milliseconds, so it waits for text that needs them.
 // Node.js 21 to 22.11 cannot require an ES module and loads them up front.
@@ -153,7 +153,7 @@ let graphemes: Intl.Segmenter | undefined;
 /** The display width of a text, in terminal columns. */
 export function visibleLength(text: string): number {
   const plain = text.replaceAll(COLOUR_CODE, "");
-  if (NARROW.test(plain)) return plain.length;
+  if (SINGLE_WIDTH.test(plain)) return plain.length;
   unicodeWidth ??= createRequire(import.meta.url)("string-width") as NonNullable<
     typeof unicodeWidth
   >;
@@ -161,13 +161,13 @@ export function visibleLength(text: string): number {
 }
 
 /** `text` followed by enough spaces to fill `columns`. */
-export function padded(text: string, columns: number): string {
+export function padToWidth(text: string, columns: number): string {
   return text + " ".repeat(Math.max(0, columns - visibleLength(text)));
 }
 
 /** The longest prefix of uncoloured text that fits in `columns` without splitting a character. */
 function prefixOf(text: string, columns: number): string {
-  if (NARROW.test(text)) return text.slice(0, Math.max(0, columns));
+  if (SINGLE_WIDTH.test(text)) return text.slice(0, Math.max(0, columns));
   let used = 0;
   for (const { segment, index } of (graphemes ??= new Intl.Segmenter()).segment(text)) {
     used += visibleLength(segment);
@@ -177,6 +177,6 @@ function prefixOf(text: string, columns: number): string {
 }
 
 /** Prints the cursor of the next page, if there is one. */
-export function printMore(nextCursor: string): void {
+export function printNextCursor(nextCursor: string): void {
   if (nextCursor !== "") print(paint("dim", `more: --cursor ${nextCursor}`));
 }

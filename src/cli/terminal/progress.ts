@@ -3,11 +3,11 @@ import { LiveLines } from "./live-lines.js";
 import { paint } from "./output.js";
 
 /** Operations that finish sooner show no progress. */
-const WAIT_LIMIT_MS = 700;
+const SHOW_AFTER_MS = 700;
 const REDRAW_MS = 200;
 const BAR_CELLS = 24;
 
-export interface Standing {
+export interface ProgressState {
   readonly text: string;
   /** Set if the total is known. */
   readonly done?: number;
@@ -15,10 +15,13 @@ export interface Standing {
 }
 
 /** Formats the text, with a bar if the total is known. */
-export function standingLine({ text, done = 0, total = 0 }: Standing, out: NodeJS.WriteStream) {
+export function formatProgress(
+  { text, done = 0, total = 0 }: ProgressState,
+  out: NodeJS.WriteStream,
+) {
   if (total === 0) return text;
   const shown = Math.min(done, total).toLocaleString("en");
-  return `${shareBar(done / total, BAR_CELLS, out)} ${shown}/${total.toLocaleString("en")} ${text}`;
+  return `${progressBar(done / total, BAR_CELLS, out)} ${shown}/${total.toLocaleString("en")} ${text}`;
 }
 
 export class Progress {
@@ -26,12 +29,12 @@ export class Progress {
   readonly #out = process.stderr;
   readonly #lines = new LiveLines(this.#out);
   readonly #startedMs = performance.now();
-  readonly #look: () => Standing;
+  readonly #getState: () => ProgressState;
   readonly #timer: NodeJS.Timeout | undefined;
 
-  /** @param look returns the current progress; called for every redraw */
-  constructor(look: () => Standing) {
-    this.#look = look;
+  /** @param getState returns the current progress; called for every redraw */
+  constructor(getState: () => ProgressState) {
+    this.#getState = getState;
     if (this.#lines.isShown) this.#timer = setInterval(() => this.#draw(), REDRAW_MS).unref();
   }
 
@@ -42,25 +45,23 @@ export class Progress {
   }
 
   #draw(): void {
-    const passedMs = performance.now() - this.#startedMs;
-    if (passedMs < WAIT_LIMIT_MS) return;
-    const seconds = paint("dim", `${Math.floor(passedMs / 1_000)} s`, this.#out);
-    this.#lines.draw([`${standingLine(this.#look(), this.#out)}  ${seconds}`]);
+    const elapsedMs = performance.now() - this.#startedMs;
+    if (elapsedMs < SHOW_AFTER_MS) return;
+    const seconds = paint("dim", `${Math.floor(elapsedMs / 1_000)} s`, this.#out);
+    this.#lines.draw([`${formatProgress(this.#getState(), this.#out)}  ${seconds}`]);
   }
 }
 
 /**
  * Shows progress while `work` runs.
  *
- * @param standing a description of the work, or a function that returns the current progress
+ * @param state a description of the work, or a function that returns the current progress
  */
 export async function withProgress<T>(
-  standing: string | (() => Standing),
+  state: string | (() => ProgressState),
   work: () => Promise<T>,
 ): Promise<T> {
-  const progress = new Progress(
-    typeof standing === "string" ? () => ({ text: standing }) : standing,
-  );
+  const progress = new Progress(typeof state === "string" ? () => ({ text: state }) : state);
   try {
     return await work();
   } finally {
@@ -73,7 +74,11 @@ export async function withProgress<T>(
 const SPARKS = ["▁", "▂", "▃", "▄", "▅", "▆", "▇", "█"] as const;
 
 /** Draws a progress bar that is `cells` wide. */
-function shareBar(share: number, cells: number, out: NodeJS.WriteStream = process.stdout): string {
+function progressBar(
+  share: number,
+  cells: number,
+  out: NodeJS.WriteStream = process.stdout,
+): string {
   const filled = Math.round(Math.min(1, Math.max(0, share)) * cells);
   const rest = "░".repeat(cells - filled);
   return paint("cyan", "█".repeat(filled), out) + paint("dim", rest, out);

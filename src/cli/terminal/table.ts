@@ -1,5 +1,5 @@
 // Formats tables. They fit the terminal's width, and are as wide as their content in a pipe.
-import { cut, outputWidth, padded, paint, visibleLength } from "./output.js";
+import { truncate, outputWidth, padToWidth, paint, visibleLength } from "./output.js";
 
 /** Returns the replacement text for a cell. */
 type CellText = (cell: string) => string;
@@ -14,7 +14,7 @@ export interface Column {
   readonly isOptional?: boolean;
 }
 
-interface Strip {
+interface ColumnData {
   readonly column: Column;
   readonly title: string;
   readonly cells: readonly string[];
@@ -28,12 +28,12 @@ const GAP = "  ";
  * @param width available columns; defaults to those of standard output, or unlimited in a pipe
  */
 export function table(
-  head: readonly (string | Column)[],
+  header: readonly (string | Column)[],
   rows: readonly (readonly string[])[],
   width = outputWidth(),
 ): string[] {
-  const columns = head.map((one) => (typeof one === "string" ? { title: one } : one));
-  const strips = fitted(
+  const columns = header.map((one) => (typeof one === "string" ? { title: one } : one));
+  const columnData = fitToWidth(
     columns.map((column, at) => ({
       column,
       title: column.title,
@@ -42,15 +42,15 @@ export function table(
     })),
     width,
   );
-  const widths = strips.map(widthOf);
+  const widths = columnData.map(widthOf);
   const line = (cells: readonly string[]): string =>
     cells
-      .map((cell, at) => padded(cell, widths[at] ?? 0))
+      .map((cell, at) => padToWidth(cell, widths[at] ?? 0))
       .join(GAP)
       .trimEnd();
   return [
-    paint("dim", line(strips.map(({ title }) => title))),
-    ...rows.map((_, row) => line(strips.map(({ cells }) => cells[row] ?? ""))),
+    paint("dim", line(columnData.map(({ title }) => title))),
+    ...rows.map((_, row) => line(columnData.map(({ cells }) => cells[row] ?? ""))),
   ];
 }
 
@@ -59,59 +59,64 @@ export function table(
  *
  * @param draw returns a graphic of the given width for the header and each row
  */
-export function withPictures(
+export function appendGraphics(
   lines: readonly string[],
-  room: { readonly columns: number; readonly most: number },
+  space: { readonly columns: number; readonly max: number },
   draw: (columns: number) => readonly string[],
 ): string[] {
   const width = Math.max(0, ...lines.map(visibleLength));
-  const pictures = draw(Math.max(0, Math.min(room.most, room.columns - width - GAP.length)));
-  return lines.map((line, at) => `${padded(line, width)}${GAP}${pictures[at] ?? ""}`.trimEnd());
+  const graphics = draw(Math.max(0, Math.min(space.max, space.columns - width - GAP.length)));
+  return lines.map((line, at) => `${padToWidth(line, width)}${GAP}${graphics[at] ?? ""}`.trimEnd());
 }
 
-function fitted(strips: readonly Strip[], width: number): readonly Strip[] {
-  if (totalOf(strips) <= width) return strips;
-  let shown = strips.map(narrowed);
+function fitToWidth(columnData: readonly ColumnData[], width: number): readonly ColumnData[] {
+  if (totalWidthOf(columnData) <= width) return columnData;
+  let shown = columnData.map(toNarrowForm);
   for (;;) {
-    const excess = totalOf(shown) - width;
+    const excess = totalWidthOf(shown) - width;
     if (excess <= 0) return shown;
-    const widest = shown.reduce((most, strip) => (spareOf(strip) > spareOf(most) ? strip : most));
+    const widest = shown.reduce((max, data) =>
+      spareWidthOf(data) > spareWidthOf(max) ? data : max,
+    );
     const last = shown.findLast(({ column }) => column.isOptional);
-    if (spareOf(widest) > 0) {
-      const room = widthOf(widest) - 1;
-      shown = shown.map((strip) => (strip === widest ? cutTo(strip, room) : strip));
-    } else if (last !== undefined) shown = shown.filter((strip) => strip !== last);
+    if (spareWidthOf(widest) > 0) {
+      const space = widthOf(widest) - 1;
+      shown = shown.map((data) => (data === widest ? truncateColumn(data, space) : data));
+    } else if (last !== undefined) shown = shown.filter((data) => data !== last);
     else return shown;
   }
 }
 
-function narrowed(strip: Strip): Strip {
-  const { narrow } = strip.column;
-  if (narrow === undefined) return strip;
-  const cells = narrow.cell === undefined ? strip.cells : textsOf(strip.cells, narrow.cell);
-  return { ...strip, title: narrow.title, cells };
+function toNarrowForm(data: ColumnData): ColumnData {
+  const { narrow } = data.column;
+  if (narrow === undefined) return data;
+  const cells = narrow.cell === undefined ? data.cells : textsOf(data.cells, narrow.cell);
+  return { ...data, title: narrow.title, cells };
 }
 
-function cutTo(strip: Strip, room: number): Strip {
+function truncateColumn(data: ColumnData, space: number): ColumnData {
   return {
-    ...strip,
-    title: cut(strip.title, room),
-    cells: strip.cells.map((one) => cut(one, room)),
+    ...data,
+    title: truncate(data.title, space),
+    cells: data.cells.map((one) => truncate(one, space)),
   };
 }
 
 /** How many characters can be cut from the column's width. */
-function spareOf(strip: Strip): number {
-  const { min } = strip.column;
-  return min === undefined ? 0 : Math.max(0, widthOf(strip) - min);
+function spareWidthOf(data: ColumnData): number {
+  const { min } = data.column;
+  return min === undefined ? 0 : Math.max(0, widthOf(data) - min);
 }
 
-function widthOf({ title, cells }: Strip): number {
+function widthOf({ title, cells }: ColumnData): number {
   return Math.max(visibleLength(title), ...cells.map(visibleLength));
 }
 
-function totalOf(strips: readonly Strip[]): number {
-  return strips.reduce((sum, strip) => sum + widthOf(strip), GAP.length * (strips.length - 1));
+function totalWidthOf(columnData: readonly ColumnData[]): number {
+  return columnData.reduce(
+    (sum, data) => sum + widthOf(data),
+    GAP.length * (columnData.length - 1),
+  );
 }
 
 function textsOf(cells: readonly string[], textOf: CellText): readonly string[] {
@@ -130,7 +135,7 @@ const UNITS: readonly (readonly [number, string])[] = [
 export function relativeTime(iso: string, nowMs = Date.now()): string {
   const ms = nowMs - Date.parse(iso);
   if (Number.isNaN(ms)) return "";
-  return ms < 0 ? `in ${spanText(-ms)}` : spanText(ms);
+  return ms < 0 ? `in ${formatDuration(-ms)}` : formatDuration(ms);
 }
 
 /** The time of day of an ISO 8601 time: `12:00:00`. Empty if there is no time. */
@@ -139,7 +144,7 @@ export function timeOfDay(iso: string): string {
 }
 
 /** Formats a duration in its largest unit: `59s`, `3m`, `2h`, `4d`. */
-export function spanText(ms: number): string {
+export function formatDuration(ms: number): string {
   const [unitMs, unit] = UNITS.find(([size]) => ms >= size) ?? [1_000, "s"];
   return `${Math.floor(ms / unitMs)}${unit}`;
 }

@@ -8,17 +8,17 @@ const SIGNALS = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
  *
  * @returns a function that unregisters `restore`
  */
-export function onWayOut(restore: () => void): () => void {
-  const forget = (): void => {
+export function onProcessExit(restore: () => void): () => void {
+  const unregister = (): void => {
     process.off("exit", restore);
     for (const signal of SIGNALS) process.off(signal, onSignal);
   };
   const onSignal = (signal: NodeJS.Signals): void => {
-    forget();
+    unregister();
     restore();
     if (process.listenerCount(signal) === 0) process.kill(process.pid, signal);
   };
   process.on("exit", restore);
   for (const signal of SIGNALS) process.on(signal, onSignal);
-  return forget;
+  return unregister;
 }

@@ -1,11 +1,11 @@
 // Renders each node's role, running tasks and log position as terminal lines.
 import { paint, status } from "../terminal/output.js";
-import { type Column, table, withPictures } from "../terminal/table.js";
+import { type Column, table, appendGraphics } from "../terminal/table.js";
 import type { MeshFrame, MeshNode } from "./mesh-sight.js";
 
 /** The minimum number of entries that a bar covers, and the factor by which that grows when a node lags. */
-const LEAST_ENTRIES = 32;
-const GROWTH = 4;
+const MIN_ENTRIES = 32;
+const GROWTH_FACTOR = 4;
 const MAX_CELLS = 64;
 const MIN_CELLS = 16;
 const GAP = "  ";
@@ -46,7 +46,7 @@ export function meshLines(frame: MeshFrame, maxNodes: number, columns: number): 
   ];
   const hidden = frame.nodes.length - nodes.length;
   return [
-    ...withPictures(lines, { columns, most: MAX_CELLS }, (cells) => [
+    ...appendGraphics(lines, { columns, max: MAX_CELLS }, (cells) => [
       paint("dim", `NEWEST ${entries.toLocaleString("en")} ENTRIES`.slice(0, cells)),
       ...logs.map((log) => logBar(log, newest, entries, cells)),
     ]),
@@ -60,10 +60,10 @@ export function nodeTable(
   nodes: readonly MeshNode[],
   columns: number,
 ): string[] {
-  const reach = redis.connected ? "reached" : paint("red", "away");
+  const redisState = redis.connected ? "reached" : paint("red", "away");
   const rows = [
     ...nodes.map(nodeRow),
-    ["Redis", reach, "", "", "", figure(redis.appliedIndex ?? 0)],
+    ["Redis", redisState, "", "", "", formatIndex(redis.appliedIndex ?? 0)],
   ];
   return table(COLUMNS, rows, columns);
 }
@@ -79,20 +79,20 @@ function shownNodes({ nodes }: MeshFrame, count: number): readonly MeshNode[] {
 
 function nodeRow(node: MeshNode): string[] {
   const { id, term, leaseLeftMs, running, concurrency, log } = node;
-  const isHeard = node.silentForMs === null;
+  const isResponding = node.silentForMs === null;
   const lease = leaseLeftMs === null || leaseLeftMs <= 0 ? paint("red", "none") : "held";
   return [
     id,
-    standingOf(node),
+    roleOrStateOf(node),
     String(term),
-    isHeard ? lease : "",
-    isHeard ? `${running}/${concurrency}` : "",
-    ...[log.applied, log.commit, log.durable, log.last].map(figure),
+    isResponding ? lease : "",
+    isResponding ? `${running}/${concurrency}` : "",
+    ...[log.applied, log.commit, log.durable, log.last].map(formatIndex),
   ];
 }
 
 /** The node's role, or its state if it is not active. */
-export function standingOf(
+export function roleOrStateOf(
   { role, state, silentForMs }: MeshNode,
   out: NodeJS.WriteStream = process.stdout,
 ): string {
@@ -113,11 +113,13 @@ function logBar(log: Log, newest: number, entries: number, cells: number): strin
 
 /** Grows in steps, so that the scale does not change with each entry. Inactive nodes are ignored. */
 function entriesShown({ nodes, redis }: MeshFrame, newest: number): number {
-  const reached = nodes.filter(({ state }) => state === "active").map(({ log }) => log.applied);
-  const behind = newest - Math.min(newest, ...reached, redis.appliedIndex ?? newest);
-  let entries = LEAST_ENTRIES;
-  while (entries * 0.8 < behind) entries *= GROWTH;
+  const appliedIndexes = nodes
+    .filter(({ state }) => state === "active")
+    .map(({ log }) => log.applied);
+  const maxLag = newest - Math.min(newest, ...appliedIndexes, redis.appliedIndex ?? newest);
+  let entries = MIN_ENTRIES;
+  while (entries * 0.8 < maxLag) entries *= GROWTH_FACTOR;
   return entries;
 }
 
-const figure = (index: number): string => index.toLocaleString("en");
+const formatIndex = (index: number): string => index.toLocaleString("en");

@@ -2,21 +2,21 @@
 import { z } from "zod";
 import { ExitError } from "../exit.js";
 import { textOf } from "../connect/gateway-client.js";
-import { cut } from "../terminal/output.js";
+import { truncate } from "../terminal/output.js";
 
 const MAX_TEXT = 1_000;
 /** More than any real mesh has. */
 const MAX_NODES = 1_000;
 
 /** Text for display: escaped, on one line and truncated, so that it cannot control or flood the terminal. */
-export const shownText = z
+export const displayText = z
   .string()
-  .transform((text) => cut(textOf(text.slice(0, 2 * MAX_TEXT)), MAX_TEXT));
+  .transform((text) => truncate(textOf(text.slice(0, 2 * MAX_TEXT)), MAX_TEXT));
 
 const node = z.object({
-  id: shownText,
-  role: shownText,
-  state: shownText,
+  id: displayText,
+  role: displayText,
+  state: displayText,
   silentForMs: z.number().nullable(),
   term: z.number(),
   /** Null if the node has no lease. */
@@ -32,20 +32,20 @@ const node = z.object({
 });
 
 const frame = z.object({
-  id: shownText,
+  id: displayText,
   atMs: z.number(),
-  mesh: shownText,
+  mesh: displayText,
   health: z.object({
-    status: shownText,
-    reasons: z.array(z.object({ message: shownText })),
+    status: displayText,
+    reasons: z.array(z.object({ message: displayText })),
   }),
   term: z.number(),
-  leaderId: shownText.nullable(),
+  leaderId: displayText.nullable(),
   nodes: z.array(node).max(MAX_NODES),
   links: z.array(
     z.object({
-      from: shownText,
-      to: shownText,
+      from: displayText,
+      to: displayText,
       /** Null if no fault is injected on the link. */
       impaired: z.object({ cut: z.boolean() }).nullable(),
     }),
@@ -70,32 +70,32 @@ const frame = z.object({
   }),
 });
 
-const happening = z.object({ id: shownText, atMs: z.number(), text: shownText });
+const meshEvent = z.object({ id: displayText, atMs: z.number(), text: displayText });
 
 /** The response for `Accept: application/json`. */
-const overview = z.object({ frame, happenings: z.array(happening) });
+const overview = z.object({ frame, happenings: z.array(meshEvent) });
 
 export type MeshNode = Readonly<z.infer<typeof node>>;
 export type MeshFrame = Readonly<z.infer<typeof frame>>;
-export type MeshHappening = Readonly<z.infer<typeof happening>>;
+export type MeshEvent = Readonly<z.infer<typeof meshEvent>>;
 
 /** @throws ExitError if the gateway's version uses an incompatible format */
-export function parseOverview(told: unknown): Readonly<z.infer<typeof overview>> {
-  return parsed(overview, told);
+export function parseOverview(json: unknown): Readonly<z.infer<typeof overview>> {
+  return parseWith(overview, json);
 }
 
 /** @throws ExitError if the gateway's version uses an incompatible format */
 export function parseFrame(text: string): MeshFrame {
-  return parsed(frame, JSON.parse(text));
+  return parseWith(frame, JSON.parse(text));
 }
 
 /** @throws ExitError if the gateway's version uses an incompatible format */
-export function parseHappening(text: string): MeshHappening {
-  return parsed(happening, JSON.parse(text));
+export function parseMeshEvent(text: string): MeshEvent {
+  return parseWith(meshEvent, JSON.parse(text));
 }
 
-function parsed<T>(schema: z.ZodType<T>, told: unknown): T {
-  const { data, error } = schema.safeParse(told);
+function parseWith<T>(schema: z.ZodType<T>, json: unknown): T {
+  const { data, error } = schema.safeParse(json);
   if (data !== undefined) return data;
   const field = error?.issues[0]?.path.join(".") ?? "";
   throw new ExitError(

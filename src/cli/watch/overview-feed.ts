@@ -4,17 +4,17 @@ import { eventsOf, type GatewayClient } from "../connect/gateway-client.js";
 import { reasonLineOf } from "../exit.js";
 import {
   type MeshFrame,
-  type MeshHappening,
+  type MeshEvent,
   parseFrame,
-  parseHappening,
+  parseMeshEvent,
   parseOverview,
 } from "./mesh-sight.js";
 
 const RETRY_MS = 1_000;
 /** A frame arrives at least every 5 s. */
-const SILENCE_MS = 8_000;
+const SILENCE_TIMEOUT_MS = 8_000;
 /** No view shows more events than this. */
-const MAX_NODE_EVENTS = 200;
+const MAX_EVENTS = 200;
 
 /** Describes why and since when the data is stale. */
 export interface Outage {
@@ -24,17 +24,17 @@ export interface Outage {
 
 export class OverviewFeed {
   readonly #gateway: GatewayClient;
-  readonly #onNews: () => void;
+  readonly #onUpdate: () => void;
   #frame: MeshFrame | undefined;
-  #happenings: readonly MeshHappening[] = [];
+  #events: readonly MeshEvent[] = [];
   /** Monotonic, because the wall clock can be adjusted. */
-  #heardAtMs = performance.now();
-  #trouble: string | undefined;
+  #receivedAtMs = performance.now();
+  #problem: string | undefined;
 
-  /** @param onNews called after each update */
-  constructor(gateway: GatewayClient, onNews: () => void = () => undefined) {
+  /** @param onUpdate called after each update */
+  constructor(gateway: GatewayClient, onUpdate: () => void = () => undefined) {
     this.#gateway = gateway;
-    this.#onNews = onNews;
+    this.#onUpdate = onUpdate;
   }
 
   /** The latest frame. Undefined before the first. */
@@ -43,15 +43,16 @@ export class OverviewFeed {
   }
 
   /** Recent mesh events, oldest first. */
-  get happenings(): readonly MeshHappening[] {
-    return this.#happenings;
+  get events(): readonly MeshEvent[] {
+    return this.#events;
   }
 
   /** Undefined while the data is current. */
   get outage(): Outage | undefined {
-    const silentMs = performance.now() - this.#heardAtMs;
-    const silence = silentMs > SILENCE_MS ? `${this.#gateway.url} is not responding` : undefined;
-    const reason = this.#trouble ?? silence;
+    const silentMs = performance.now() - this.#receivedAtMs;
+    const silence =
+      silentMs > SILENCE_TIMEOUT_MS ? `${this.#gateway.url} is not responding` : undefined;
+    const reason = this.#problem ?? silence;
     return reason === undefined ? undefined : { sinceMs: Date.now() - silentMs, reason };
   }
 
@@ -60,35 +61,35 @@ export class OverviewFeed {
     while (!signal.aborted) {
       try {
         await this.#followOnce(signal);
-        this.#trouble ??= `${this.#gateway.url} closed the connection`;
+        this.#problem ??= `${this.#gateway.url} closed the connection`;
       } catch (error) {
-        this.#trouble = reasonLineOf(error);
+        this.#problem = reasonLineOf(error);
       }
-      this.#onNews();
+      this.#onUpdate();
       await sleep(RETRY_MS, undefined, { signal }).catch(() => undefined);
     }
   }
 
   async #followOnce(signal: AbortSignal): Promise<void> {
     const headers = { accept: "application/json" };
-    const answer = parseOverview(await this.#gateway.call("/overview", { headers }));
+    const overview = parseOverview(await this.#gateway.call("/overview", { headers }));
     // Replace the events, because this may be a different or restarted gateway.
-    this.#happenings = answer.happenings.slice(-MAX_NODE_EVENTS);
-    this.#hear(answer.frame);
-    for await (const { event, data } of eventsOf(this.#gateway, "/overview", answer.frame.id)) {
+    this.#events = overview.happenings.slice(-MAX_EVENTS);
+    this.#receive(overview.frame);
+    for await (const { event, data } of eventsOf(this.#gateway, "/overview", overview.frame.id)) {
       if (signal.aborted) return;
-      if (event === "frame") this.#hear(parseFrame(data));
+      if (event === "frame") this.#receive(parseFrame(data));
       if (event === "happening") {
-        this.#happenings = [...this.#happenings, parseHappening(data)].slice(-MAX_NODE_EVENTS);
-        this.#hear(this.#frame);
+        this.#events = [...this.#events, parseMeshEvent(data)].slice(-MAX_EVENTS);
+        this.#receive(this.#frame);
       }
     }
   }
 
-  #hear(frame: MeshFrame | undefined): void {
+  #receive(frame: MeshFrame | undefined): void {
     this.#frame = frame;
-    this.#heardAtMs = performance.now();
-    this.#trouble = undefined;
-    this.#onNews();
+    this.#receivedAtMs = performance.now();
+    this.#problem = undefined;
+    this.#onUpdate();
   }
 }

@@ -1,55 +1,58 @@
 // Renders the full-screen view of the mesh: nodes, logs, queues and recent events. It is pure.
-import { paint, status, visibleLength, wrapped } from "../terminal/output.js";
-import { table, withPictures, clockTime, spanText } from "../terminal/table.js";
+import { paint, status, visibleLength, wrapText } from "../terminal/output.js";
+import { table, appendGraphics, clockTime, formatDuration } from "../terminal/table.js";
 import { sparkline } from "../terminal/progress.js";
 import { LEGEND, meshLines } from "./mesh-lines.js";
-import type { MeshFrame, MeshHappening } from "./mesh-sight.js";
+import type { MeshFrame, MeshEvent } from "./mesh-sight.js";
 import type { Outage } from "./overview-feed.js";
-import type { Course, QueueSight } from "./queue-feed.js";
+import type { ThroughputSeries, QueueView } from "./queue-feed.js";
 
-export interface Sight {
+export interface ViewState {
   readonly frame: MeshFrame | undefined;
   /** Oldest first. */
-  readonly happenings: readonly MeshHappening[];
+  readonly happenings: readonly MeshEvent[];
   readonly outage: Outage | undefined;
-  readonly queues: readonly QueueSight[];
-  readonly course: Course;
+  readonly queues: readonly QueueView[];
+  readonly throughput: ThroughputSeries;
 }
 
-export interface Room {
+export interface ScreenSize {
   readonly columns: number;
   readonly rows: number;
 }
 
 /** Minimum rows for the events, including the blank line and title. */
-const LEAST_TOLD = 3;
+const MIN_EVENT_ROWS = 3;
 /** Rows around the nodes: a blank line, the header, Redis and the legend. */
-const AROUND_NODES = 4;
+const NODE_OVERHEAD_ROWS = 4;
 /** Rows around the queues: a blank line, the header and the count of omitted queues. */
-const AROUND_QUEUES = 3;
+const QUEUE_OVERHEAD_ROWS = 3;
 const MAX_QUEUES = 6;
-const SPARKS = 30;
-const LEAST_SPARKS = 12;
+const MAX_SPARKLINE_WIDTH = 30;
+const MIN_SPARKLINE_WIDTH = 12;
 const TIME_COLUMNS = "12:00:00  ".length;
 
-/** Returns lines that fit within `room`. */
-export function picture(sight: Sight, room: Room, nowMs: number): string[] {
-  const { frame, outage } = sight;
-  const warning = outage === undefined ? [] : outageLines(outage, frame, room.columns, nowMs);
+/** Returns lines that fit within `size`. */
+export function renderView(view: ViewState, size: ScreenSize, nowMs: number): string[] {
+  const { frame, outage } = view;
+  const warning = outage === undefined ? [] : outageLines(outage, frame, size.columns, nowMs);
   if (frame === undefined) {
     return [...warning, ...(outage === undefined ? ["connecting to the gateway …"] : [])];
   }
-  const head = [...warning, ...headLines(frame, sight.course, room.columns)];
-  const left = room.rows - head.length - LEAST_TOLD - AROUND_NODES;
-  const queueCount = Math.min(MAX_QUEUES, Math.max(1, left - frame.nodes.length - AROUND_QUEUES));
-  const queues = queueLines(sight.queues, queueCount, room.columns);
-  const nodeRows = Math.max(2, left - queues.length);
+  const head = [...warning, ...headerLines(frame, view.throughput, size.columns)];
+  const remainingRows = size.rows - head.length - MIN_EVENT_ROWS - NODE_OVERHEAD_ROWS;
+  const queueCount = Math.min(
+    MAX_QUEUES,
+    Math.max(1, remainingRows - frame.nodes.length - QUEUE_OVERHEAD_ROWS),
+  );
+  const queues = queueLines(view.queues, queueCount, size.columns);
+  const nodeRows = Math.max(2, remainingRows - queues.length);
   // Reserve a row for the count of omitted nodes.
   const nodeCount = frame.nodes.length <= nodeRows ? nodeRows : nodeRows - 1;
-  const nodes = meshLines(frame, nodeCount, room.columns);
+  const nodes = meshLines(frame, nodeCount, size.columns);
   const above = [...head, "", ...nodes, paint("dim", LEGEND), ...queues];
-  const told = storyLines(sight.happenings, room.rows - above.length - 2, room.columns);
-  return [...above, "", ...told].slice(0, room.rows);
+  const eventText = recentEventLines(view.happenings, size.rows - above.length - 2, size.columns);
+  return [...above, "", ...eventText].slice(0, size.rows);
 }
 
 /** The warning that the view is stale. */
@@ -59,36 +62,40 @@ export function outageLines(
   columns: number,
   nowMs: number,
 ): string[] {
-  const old = `This view is ${spanText(nowMs - sinceMs)} old: `;
-  const line = `${frame === undefined ? "" : old}${reason}`;
-  return wrapped(line, columns).map((part) => paint(["bold", "red"], part));
+  const agePrefix = `This view is ${formatDuration(nowMs - sinceMs)} old: `;
+  const line = `${frame === undefined ? "" : agePrefix}${reason}`;
+  return wrapText(line, columns).map((part) => paint(["bold", "red"], part));
 }
 
 /** Health, leader and rates, with the reasons for any degradation. */
-export function headLines(frame: MeshFrame, course: Course, columns: number): string[] {
+export function headerLines(
+  frame: MeshFrame,
+  throughput: ThroughputSeries,
+  columns: number,
+): string[] {
   const { mesh, health, term, leaderId, rates } = frame;
-  const leads = leaderId === null ? paint("red", "no leader") : `${leaderId} leads`;
-  const standing = `${paint("bold", mesh)}  ${status(health.status)}  term ${term}, ${leads}`;
+  const leaderText = leaderId === null ? paint("red", "no leader") : `${leaderId} leads`;
+  const summary = `${paint("bold", mesh)}  ${status(health.status)}  term ${term}, ${leaderText}`;
   const clock = paint("dim", clockTime(frame.atMs));
-  const gap = Math.max(2, columns - visibleLength(standing) - visibleLength(clock));
-  const reasons = health.reasons.flatMap(({ message }) => wrapped(message, columns));
+  const gap = Math.max(2, columns - visibleLength(summary) - visibleLength(clock));
+  const reasons = health.reasons.flatMap(({ message }) => wrapText(message, columns));
   const { submittedPerSecond, completedPerSecond, failedPerSecond, entriesPerSecond } = rates;
-  const figures = [
+  const ratesText = [
     `${submittedPerSecond} submitted`,
     `${completedPerSecond} completed`,
     ...(failedPerSecond > 0 ? [paint("red", `${failedPerSecond} failed`)] : []),
     `${entriesPerSecond} entries per second`,
   ].join(", ");
-  const sparks = Math.min(SPARKS, columns - visibleLength(figures) - 2);
-  const graph = paint("cyan", sparkline(lastOf(course, Math.max(0, sparks))));
+  const sparklineWidth = Math.min(MAX_SPARKLINE_WIDTH, columns - visibleLength(ratesText) - 2);
+  const graph = paint("cyan", sparkline(lastOf(throughput, Math.max(0, sparklineWidth))));
   return [
-    `${standing}${" ".repeat(gap)}${clock}`,
+    `${summary}${" ".repeat(gap)}${clock}`,
     ...reasons.map((reason) => paint("yellow", reason)),
-    `${figures}  ${graph}`.trimEnd(),
+    `${ratesText}  ${graph}`.trimEnd(),
   ];
 }
 
-function queueLines(queues: readonly QueueSight[], count: number, columns: number): string[] {
+function queueLines(queues: readonly QueueView[], count: number, columns: number): string[] {
   if (queues.length === 0) return [];
   const head = [
     { title: "QUEUE", min: 8 },
@@ -100,45 +107,45 @@ function queueLines(queues: readonly QueueSight[], count: number, columns: numbe
     "DONE/S",
   ];
   const shown = queues.slice(0, count);
-  const rows = shown.map(({ name, paused, counts, course }) => [
+  const rows = shown.map(({ name, paused, counts, throughput }) => [
     name,
     paused ? "paused" : "open",
     ...[counts?.pending, counts?.running, counts?.scheduled, counts?.dead].map(
       (value) => value?.toLocaleString("en") ?? "?",
     ),
-    String(Math.round((course.at(-1) ?? 0) * 10) / 10),
+    String(Math.round((throughput.at(-1) ?? 0) * 10) / 10),
   ]);
-  const lines = table(head, rows, columns - LEAST_SPARKS);
-  const more = queues.length - rows.length;
+  const lines = table(head, rows, columns - MIN_SPARKLINE_WIDTH);
+  const hiddenCount = queues.length - rows.length;
   return [
     "",
-    ...withPictures(lines, { columns, most: SPARKS }, (cells) => [
+    ...appendGraphics(lines, { columns, max: MAX_SPARKLINE_WIDTH }, (cells) => [
       paint("dim", "LAST 5 MINUTES".slice(0, cells)),
-      ...shown.map(({ course }) => paint("cyan", sparkline(lastOf(course, cells)))),
+      ...shown.map(({ throughput }) => paint("cyan", sparkline(lastOf(throughput, cells)))),
     ]),
-    ...(more > 0 ? [paint("dim", `and ${more} more queues`)] : []),
+    ...(hiddenCount > 0 ? [paint("dim", `and ${hiddenCount} more queues`)] : []),
   ];
 }
 
-function lastOf(course: Course, count: number): Course {
-  return count === 0 ? [] : course.slice(-count);
+function lastOf(throughput: ThroughputSeries, count: number): ThroughputSeries {
+  return count === 0 ? [] : throughput.slice(-count);
 }
 
 /** As many events as fit, newest first. */
-function storyLines(happenings: readonly MeshHappening[], rows: number, columns: number): string[] {
+function recentEventLines(events: readonly MeshEvent[], rows: number, columns: number): string[] {
   const lines: string[] = [];
-  for (const happening of happenings.toReversed()) {
-    const told = happeningLines(happening, columns);
-    if (lines.length + told.length > rows) break;
-    lines.push(...told);
+  for (const event of events.toReversed()) {
+    const eventText = eventLines(event, columns);
+    if (lines.length + eventText.length > rows) break;
+    lines.push(...eventText);
   }
   const title = lines.length === 0 ? "no events in the last ten minutes" : "RECENT EVENTS";
   return [paint("dim", title), ...lines];
 }
 
 /** Formats an event with its time, wrapping long text. */
-export function happeningLines({ atMs, text }: MeshHappening, columns: number): string[] {
-  const [first = "", ...others] = wrapped(text, columns - TIME_COLUMNS);
+export function eventLines({ atMs, text }: MeshEvent, columns: number): string[] {
+  const [first = "", ...others] = wrapText(text, columns - TIME_COLUMNS);
   const time = paint("dim", clockTime(atMs));
   return [`${time}  ${first}`, ...others.map((line) => `${" ".repeat(TIME_COLUMNS)}${line}`)];
 }

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { z } from "zod";
 import { reasonLineOf } from "../exit.js";
 import type { GatewayClient } from "../connect/gateway-client.js";
-import { shownText } from "./mesh-sight.js";
+import { displayText } from "./mesh-sight.js";
 
 const POLL_MS = 2_000;
 /** The sparklines' window, in steps of 10 s. */
@@ -14,7 +14,7 @@ const MAX_QUEUES = 200;
 const queues = z.object({
   queues: z.array(
     z.object({
-      name: shownText,
+      name: displayText,
       paused: z.boolean(),
       /** Null while Redis is unavailable. */
       counts: z
@@ -32,57 +32,60 @@ const series = z.object({ completedPerSecond: z.array(z.number().nullable()) });
 const statistics = z.object({ all: series, queues: z.record(z.string(), series) });
 
 /** Tasks completed per second, oldest first. Null if unknown. */
-export type Course = readonly (number | null)[];
-export type QueueSight = Readonly<z.infer<typeof queues>["queues"][number]> & {
-  readonly course: Course;
+export type ThroughputSeries = readonly (number | null)[];
+export type QueueView = Readonly<z.infer<typeof queues>["queues"][number]> & {
+  readonly throughput: ThroughputSeries;
 };
 
 export class QueueFeed {
   readonly #gateway: GatewayClient;
-  readonly #onNews: () => void;
-  #queues: readonly QueueSight[] = [];
-  #course: Course = [];
+  readonly #onUpdate: () => void;
+  #queues: readonly QueueView[] = [];
+  #throughput: ThroughputSeries = [];
 
-  /** @param onNews called after each update */
-  constructor(gateway: GatewayClient, onNews: () => void) {
+  /** @param onUpdate called after each update */
+  constructor(gateway: GatewayClient, onUpdate: () => void) {
     this.#gateway = gateway;
-    this.#onNews = onNews;
+    this.#onUpdate = onUpdate;
   }
 
   /** Busiest first. */
-  get queues(): readonly QueueSight[] {
+  get queues(): readonly QueueView[] {
     return this.#queues;
   }
 
   /** Throughput across all queues. */
-  get course(): Course {
-    return this.#course;
+  get throughput(): ThroughputSeries {
+    return this.#throughput;
   }
 
   /** Polls until `signal` is aborted. A failed poll keeps the old data, which the overview marks as stale. */
   async follow(signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
-      await this.#ask().catch(reasonLineOf);
+      await this.#poll().catch(reasonLineOf);
       await sleep(POLL_MS, undefined, { signal }).catch(() => undefined);
     }
   }
 
-  async #ask(): Promise<void> {
-    const [listed, told] = await Promise.all([
+  async #poll(): Promise<void> {
+    const [queuesJson, statisticsJson] = await Promise.all([
       this.#gateway.call(`/queues?limit=${MAX_QUEUES}`),
       this.#gateway.call(`/statistics?window=${WINDOW}`),
     ]);
-    const { all, queues: courses } = statistics.parse(told);
-    this.#course = all.completedPerSecond;
+    const { all, queues: seriesByQueue } = statistics.parse(statisticsJson);
+    this.#throughput = all.completedPerSecond;
     this.#queues = queues
-      .parse(listed)
-      .queues.map((one) => ({ ...one, course: courses[one.name]?.completedPerSecond ?? [] }))
+      .parse(queuesJson)
+      .queues.map((one) => ({
+        ...one,
+        throughput: seriesByQueue[one.name]?.completedPerSecond ?? [],
+      }))
       .sort((a, b) => loadOf(b) - loadOf(a));
-    this.#onNews();
+    this.#onUpdate();
   }
 }
 
-function loadOf({ counts, course }: QueueSight): number {
+function loadOf({ counts, throughput }: QueueView): number {
   const { pending = 0, running = 0 } = counts ?? {};
-  return pending + running + (course.at(-1) ?? 0);
+  return pending + running + (throughput.at(-1) ?? 0);
 }

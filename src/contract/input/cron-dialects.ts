@@ -12,18 +12,22 @@ const WEEKDAY_NUMBER = /(?<![/#\d])\d+/g;
  * @throws RangeError with the cause if the stored syntax has no equivalent
  */
 export function translateCron(cron: string): string {
-  const given = fieldsOf(cron);
+  const inputFields = fieldsOf(cron);
   if (/^\s*(CRON_)?TZ=/.test(cron)) throw new RangeError("put the time zone in timezone");
-  if (given[0] === "@every") throw new RangeError('write @every as a step, such as "*/5 * * * *"');
-  if (given.length === 7 || (given.length === 6 && /^\d{4}/.test(given[5] ?? ""))) {
+  if (inputFields[0] === "@every")
+    throw new RangeError('write @every as a step, such as "*/5 * * * *"');
+  if (
+    inputFields.length === 7 ||
+    (inputFields.length === 6 && /^\d{4}/.test(inputFields[5] ?? ""))
+  ) {
     throw new RangeError("a year field is not supported");
   }
-  const fields = isEventBridge(given) ? fromEventBridge(given) : given;
+  const fields = isEventBridge(inputFields) ? fromEventBridge(inputFields) : inputFields;
   const maxima = FIELD_MAXIMA.slice(-fields.length);
   const translated = fields
     .map((field, at) => field.replace(/(?<=^|,)(\d+|[a-z]{3})\//gi, `$1-${maxima[at] ?? ""}/`))
     .join(" ");
-  return translated === given.join(" ") ? cron : translated;
+  return translated === inputFields.join(" ") ? cron : translated;
 }
 
 /** Explains how a stored schedule may differ from what its author meant. */
@@ -74,13 +78,13 @@ function cronWarning(cron: string): string | undefined {
 }
 
 function timeZoneWarning(timezone: string): string | undefined {
-  const remedy = "use a location such as Europe/London or America/New_York";
+  const hint = "use a location such as Europe/London or America/New_York";
   const [, sign, hours = ""] = /^Etc\/GMT([+-])([1-9]\d?)$/i.exec(timezone) ?? [];
   if (sign !== undefined) {
-    return `timezone ${timezone} means UTC${sign === "+" ? "-" : "+"}${hours}; ${remedy}`;
+    return `timezone ${timezone} means UTC${sign === "+" ? "-" : "+"}${hours}; ${hint}`;
   }
   if (!/^(?!UCT|GMT)[A-Z]{2}T$/i.test(timezone)) return undefined;
   // ICU accepts abbreviations with surprising meanings: BST is Bangladesh and AST is Alaska.
   const { timeZone } = new Intl.DateTimeFormat("en", { timeZone: timezone }).resolvedOptions();
-  return `timezone ${timezone} is an abbreviation and is read as ${timeZone}; ${remedy}`;
+  return `timezone ${timezone} is an abbreviation and is read as ${timeZone}; ${hint}`;
 }

@@ -5,7 +5,7 @@
 const FIRST_YEAR = 1970;
 const LAST_YEAR = 9_999;
 
-const FORM =
+const DATE_TIME_PATTERN =
   /^(?<year>\d{4})-(?<month>\d\d)-(?<day>\d\d)[Tt ](?<hour>\d\d):(?<minute>\d\d)(?::(?<second>\d\d)(?:\.(?<fraction>\d{1,18}))?)?(?<zone>[Zz]| UTC| ?(?<sign>[+-])(?<zoneHour>\d\d)(?::?(?<zoneMinute>\d\d))?)?$/;
 
 const EXAMPLE = "2030-01-31T12:00:00Z";
@@ -23,41 +23,41 @@ export type ParsedDateTime =
  * early. A leap second (23:59:60 UTC at the end of a month) maps to the following second.
  */
 export function parseDateTime(text: string): ParsedDateTime {
-  const parts = FORM.exec(text)?.groups;
+  const parts = DATE_TIME_PATTERN.exec(text)?.groups;
   if (parts === undefined) {
     if (/^\d{4}-\d\d-\d\d$/.test(text)) {
-      return refused(`has no time and no time zone: write ${text}T00:00Z for midnight UTC`);
+      return invalid(`has no time and no time zone: write ${text}T00:00Z for midnight UTC`);
     }
-    return refused(`must be an ISO 8601 time with a time zone such as ${EXAMPLE}`);
+    return invalid(`must be an ISO 8601 time with a time zone such as ${EXAMPLE}`);
   }
   if (parts["zone"] === undefined) {
-    return refused("has no time zone: add Z for UTC, or an offset such as +01:00");
+    return invalid("has no time zone: add Z for UTC, or an offset such as +01:00");
   }
   const part = (name: string): number => Number(parts[name] ?? 0);
   const [year, month, day] = [part("year"), part("month"), part("day")];
   const [hour, minute, second] = [part("hour"), part("minute"), part("second")];
-  if (year < FIRST_YEAR) return refused(`must not be before ${FIRST_YEAR}`);
+  if (year < FIRST_YEAR) return invalid(`must not be before ${FIRST_YEAR}`);
   const days = month >= 1 && month <= 12 ? new Date(Date.UTC(year, month, 0)).getUTCDate() : 0;
   if (day < 1 || day > days) {
-    return refused(`has a date that does not exist: ${text.slice(0, 10)}`);
+    return invalid(`has a date that does not exist: ${text.slice(0, 10)}`);
   }
-  if (hour > 23) return refused("has an hour past 23: midnight is 00:00 of the next day");
-  if (minute > 59 || second > 60) return refused("has a minute or second past 59");
+  if (hour > 23) return invalid("has an hour past 23: midnight is 00:00 of the next day");
+  if (minute > 59 || second > 60) return invalid("has a minute or second past 59");
   if (part("zoneHour") > 23 || part("zoneMinute") > 59) {
-    return refused("has an offset past 23:59: write it as hours and minutes, such as +01:00");
+    return invalid("has an offset past 23:59: write it as hours and minutes, such as +01:00");
   }
-  const aheadMinutes =
+  const offsetMinutes =
     (parts["sign"] === "-" ? -1 : 1) * (part("zoneHour") * 60 + part("zoneMinute"));
-  const wholeMs = Date.UTC(year, month - 1, day, hour, minute - aheadMinutes, second);
-  if (second === 60 && !isMonthBegin(wholeMs)) {
-    return refused(
+  const wholeMs = Date.UTC(year, month - 1, day, hour, minute - offsetMinutes, second);
+  if (second === 60 && !isStartOfMonth(wholeMs)) {
+    return invalid(
       "has an invalid leap second: only 23:59:60 UTC on the last day of a month is allowed",
     );
   }
   const atMs = wholeMs + Math.ceil(Number(`0.${parts["fraction"] ?? "0"}`) * 1_000);
-  if (atMs < 0) return refused(`must not be before ${FIRST_YEAR}`);
+  if (atMs < 0) return invalid(`must not be before ${FIRST_YEAR}`);
   if (new Date(atMs).getUTCFullYear() > LAST_YEAR) {
-    return refused(`must not be after ${LAST_YEAR}`);
+    return invalid(`must not be after ${LAST_YEAR}`);
   }
   return { kind: "time", atMs };
 }
@@ -86,14 +86,14 @@ export function parseInstant(value: string | number): ParsedDateTime {
   const atMs = timestampMs(Number(value));
   return Number.isInteger(atMs) && atMs >= 0 && atMs < Date.UTC(LAST_YEAR + 1, 0)
     ? { kind: "time", atMs }
-    : refused(INSTANT_RULE);
+    : invalid(INSTANT_RULE);
 }
 
-function isMonthBegin(atMs: number): boolean {
+function isStartOfMonth(atMs: number): boolean {
   const date = new Date(atMs);
   return date.getUTCDate() === 1 && atMs % 86_400_000 === 0;
 }
 
-function refused(reason: string): ParsedDateTime {
+function invalid(reason: string): ParsedDateTime {
   return { kind: "refused", reason };
 }

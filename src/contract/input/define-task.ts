@@ -18,7 +18,7 @@ import { DEFAULT_QUEUE, isName, NAME_RULE, isUlid } from "./identifiers.js";
 import { isPlain, PLAIN_RULE } from "./text-rule.js";
 import { SUBMISSION_LIMITS as LIMITS } from "./request-limits.js";
 import { timestampMs } from "./date-time.js";
-import { boundedTracestate } from "./tracestate.js";
+import { limitTracestate } from "./tracestate.js";
 import { type Payload, payloadText } from "../../wire/payload.js";
 
 export const DEFAULT_PRIORITY = 5;
@@ -109,7 +109,7 @@ export function defineTask(
     runAtMs,
     // The W3C standard requires dropping an invalid traceparent instead of rejecting the request.
     traceparent: request.traceparent.length > MAX_TRACEPARENT_LENGTH ? "" : request.traceparent,
-    tracestate: request.traceparent === "" ? undefined : boundedTracestate(request.tracestate),
+    tracestate: request.traceparent === "" ? undefined : limitTracestate(request.tracestate),
     deadlineMs,
     uniqueKey,
     after,
@@ -235,35 +235,39 @@ export function checkedKey(field: string, key: string): string {
 
 function checkedDeadline(deadlineMs: number | undefined, waitMs: number): number {
   if (deadlineMs === undefined) return 0;
-  const isBounded = deadlineMs >= 1 && deadlineMs <= LIMITS.aheadMs;
-  requireThat(isBounded, "deadlineMs", `must be 1 to ${LIMITS.aheadMs}`);
+  const isInRange = deadlineMs >= 1 && deadlineMs <= LIMITS.aheadMs;
+  requireThat(isInRange, "deadlineMs", `must be 1 to ${LIMITS.aheadMs}`);
   const rule = "must be later than the start time (delayMs, runAt)";
   requireThat(deadlineMs > waitMs, "deadlineMs", rule);
   return deadlineMs;
 }
 
 /** Returns the dependencies without duplicates. */
-function checkedAfter(asked: string[], id: string): string[] {
-  if (asked.length === 0) return asked;
-  requireThat(asked.length <= LIMITS.dependencies, "after", DEPENDENCIES_RULE);
-  const after = [...new Set(asked)];
+function checkedAfter(requested: string[], id: string): string[] {
+  if (requested.length === 0) return requested;
+  requireThat(requested.length <= LIMITS.dependencies, "after", DEPENDENCIES_RULE);
+  const after = [...new Set(requested)];
   for (const other of after) {
-    requireThat(isUlid(other), "after", `must contain task ids, and "${cut(other)}" is not one`);
+    requireThat(
+      isUlid(other),
+      "after",
+      `must contain task ids, and "${truncate(other)}" is not one`,
+    );
     requireThat(other !== id, "after", "must not name the task itself");
   }
   return after;
 }
 
 function dependencyFailure(
-  asked: OnDependencyFailure,
+  requested: OnDependencyFailure,
   after: readonly string[],
 ): OnDependencyFailure {
   if (after.length > 0) {
-    const isRun = asked === OnDependencyFailure.RUN;
+    const isRun = requested === OnDependencyFailure.RUN;
     return isRun ? OnDependencyFailure.RUN : OnDependencyFailure.CANCEL;
   }
   requireThat(
-    asked === OnDependencyFailure.UNSPECIFIED,
+    requested === OnDependencyFailure.UNSPECIFIED,
     "onDependencyFailure",
     "can only be used with after",
   );
@@ -271,7 +275,7 @@ function dependencyFailure(
 }
 
 /** Truncates client text for an error message. */
-function cut(text: string): string {
+function truncate(text: string): string {
   return text.length <= MAX_SHOWN_LENGTH ? text : `${text.slice(0, MAX_SHOWN_LENGTH)}…`;
 }
 
@@ -282,10 +286,10 @@ function checkedData(data: Payload, maxBytes: number): Payload {
   }
   const fault = jsonFaultOf(payloadText(data));
   if (fault !== undefined) {
-    const words = 'must be JSON text, such as "\\"hello\\"" or "{\\"ms\\":5}"';
+    const syntaxRule = 'must be JSON text, such as "\\"hello\\"" or "{\\"ms\\":5}"';
     const field = ["data", ...fault.path].join(".");
     requireThat(fault.key === undefined, `${field}.${fault.key ?? ""}`, "is a duplicate key");
-    requireThat(false, field, fault.isSyntax ? words : fault.problem);
+    requireThat(false, field, fault.isSyntax ? syntaxRule : fault.problem);
   }
   return data;
 }
@@ -305,29 +309,29 @@ function runAt(request: Pick<SubmitTaskRequest, "delayMs" | "runAtMs">, nowMs: n
   return Math.max(at, nowMs);
 }
 
-function checkedBackoff(asked: Backoff | undefined, fallback: Backoff): Backoff {
-  if (asked === undefined) return fallback;
-  const { jitter } = asked;
+function checkedBackoff(requested: Backoff | undefined, fallback: Backoff): Backoff {
+  if (requested === undefined) return fallback;
+  const { jitter } = requested;
   requireThat(jitter >= 0 && jitter <= 1, "backoff.jitter", "must be 0 to 1");
-  requireThat(asked.delayMs <= LIMITS.attemptMs, "backoff.delayMs", DURATION_RULE);
-  requireThat(asked.maxMs <= LIMITS.attemptMs, "backoff.maxMs", DURATION_RULE);
+  requireThat(requested.delayMs <= LIMITS.attemptMs, "backoff.delayMs", DURATION_RULE);
+  requireThat(requested.maxMs <= LIMITS.attemptMs, "backoff.maxMs", DURATION_RULE);
   return {
-    type: asked.type === BackoffType.FIXED ? BackoffType.FIXED : BackoffType.EXPONENTIAL,
-    delayMs: asked.delayMs,
-    maxMs: asked.maxMs === 0 ? Math.max(fallback.maxMs, asked.delayMs) : asked.maxMs,
+    type: requested.type === BackoffType.FIXED ? BackoffType.FIXED : BackoffType.EXPONENTIAL,
+    delayMs: requested.delayMs,
+    maxMs: requested.maxMs === 0 ? Math.max(fallback.maxMs, requested.delayMs) : requested.maxMs,
     jitter,
   };
 }
 
 function checkedMetadata(metadata: Readonly<Record<string, string>>): Record<string, string> {
   const entries = Object.entries(metadata);
-  const { metadata: most, metadataLength } = LIMITS;
-  requireThat(entries.length <= most, "metadata", METADATA_RULE);
+  const { metadata: maxKeys, metadataLength } = LIMITS;
+  requireThat(entries.length <= maxKeys, "metadata", METADATA_RULE);
   for (const [name, text] of entries) {
     requireThat(isName(name), "metadata", `has an invalid key: each key ${NAME_RULE}`);
     const field = `metadata.${name}`;
-    const isBounded = text.length > 0 && text.length <= metadataLength;
-    requireThat(isBounded, field, `must have 1 to ${metadataLength} characters`);
+    const isInRange = text.length > 0 && text.length <= metadataLength;
+    requireThat(isInRange, field, `must have 1 to ${metadataLength} characters`);
     requireThat(isPlain(text), field, PLAIN_RULE);
   }
   return metadata;

@@ -44,15 +44,15 @@ export function parseDurationMs(text: string, bareUnit: "ms" | "s"): number | un
   return totalMs === 0 ? 0 : Math.max(1, Math.round(totalMs));
 }
 
-const WRITTEN_UNITS = { d: 86_400_000, h: 3_600_000, m: 60_000, s: 1_000, ms: 1 };
+const OUTPUT_UNITS = { d: 86_400_000, h: 3_600_000, m: 60_000, s: 1_000, ms: 1 };
 
 /** Formats a positive duration without rounding, such as "1h30m". */
 export function exactDuration(ms: number): string {
-  let leftMs = ms;
+  let remainingMs = ms;
   let text = "";
-  for (const [unit, unitMs] of Object.entries(WRITTEN_UNITS)) {
-    if (leftMs >= unitMs) text += `${Math.floor(leftMs / unitMs)}${unit}`;
-    leftMs %= unitMs;
+  for (const [unit, unitMs] of Object.entries(OUTPUT_UNITS)) {
+    if (remainingMs >= unitMs) text += `${Math.floor(remainingMs / unitMs)}${unit}`;
+    remainingMs %= unitMs;
   }
   return text;
 }

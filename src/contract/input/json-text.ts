@@ -10,7 +10,7 @@ export const MAX_JSON_DEPTH = 100;
 const { parse } = JSON;
 
 /** Maximum number of path segments in an error. */
-const SHOWN_DEPTH = 10;
+const MAX_PATH_SEGMENTS = 10;
 
 /** A problem in a JSON text. */
 export interface JsonFault {
@@ -24,7 +24,7 @@ export interface JsonFault {
   readonly isSyntax: boolean;
 }
 
-export type JsonReading =
+export type JsonParseResult =
   | { readonly kind: "value"; readonly value: unknown }
   | { readonly kind: "fault"; readonly fault: JsonFault };
 
@@ -32,7 +32,7 @@ export type JsonReading =
  * Parses JSON, rejecting rounded integers and duplicate keys. Keys such as `__proto__` are ordinary keys.
  * `illFormedIn` separately checks that strings are well formed.
  */
-export function readJson(text: string, maxDepth: number): JsonReading {
+export function readJson(text: string, maxDepth: number): JsonParseResult {
   let value: unknown;
   try {
     // JSON.parse makes `__proto__` an own property; nothing assigns from parsed keys.
@@ -41,9 +41,9 @@ export function readJson(text: string, maxDepth: number): JsonReading {
     const problem = error instanceof SyntaxError ? error.message : "not JSON";
     return { kind: "fault", fault: { path: [], problem, isSyntax: true } };
   }
-  const seen: Seen = { maxDepth, keys: 0, hasLargeInteger: false };
+  const stats: WalkStats = { maxDepth, keys: 0, hasLargeInteger: false };
   const fault =
-    valueFault(value, 0, seen) ?? (isSuspect(text, seen) ? tokenFault(text) : undefined);
+    valueFault(value, 0, stats) ?? (needsTokenScan(text, stats) ? tokenFault(text) : undefined);
   return fault === undefined
     ? { kind: "value", value }
     : { kind: "fault", fault: { ...fault, isSyntax: false } };
@@ -51,16 +51,16 @@ export function readJson(text: string, maxDepth: number): JsonReading {
 
 /** Validates task data or a result. Returns undefined if it is valid. */
 export function jsonFaultOf(text: string): JsonFault | undefined {
-  const reading = readJson(text, MAX_JSON_DEPTH);
-  if (reading.kind === "fault") return reading.fault;
+  const result = readJson(text, MAX_JSON_DEPTH);
+  if (result.kind === "fault") return result.fault;
   // In well-formed text, only an escape can produce an unpaired surrogate.
   if (!text.includes("\\u") && text.isWellFormed()) return undefined;
-  const path = illFormedIn(reading.value);
+  const path = illFormedIn(result.value);
   return path === undefined ? undefined : { path, problem: WELL_FORMED_RULE, isSyntax: false };
 }
 
 /** Statistics collected while walking a value. */
-interface Seen {
+interface WalkStats {
   readonly maxDepth: number;
   keys: number;
   hasLargeInteger: boolean;
@@ -68,55 +68,55 @@ interface Seen {
 
 type ValueFault = Pick<JsonFault, "path" | "problem">;
 
-function valueFault(value: unknown, depth: number, seen: Seen): ValueFault | undefined {
-  if (typeof value === "number") return numberFault(value, seen);
+function valueFault(value: unknown, depth: number, stats: WalkStats): ValueFault | undefined {
+  if (typeof value === "number") return numberFault(value, stats);
   if (typeof value !== "object" || value === null) return undefined;
-  const { maxDepth } = seen;
+  const { maxDepth } = stats;
   if (depth === maxDepth) {
     return { path: [], problem: `is nested more than ${maxDepth} levels deep` };
   }
   if (Array.isArray(value)) {
     for (let at = 0; at < value.length; at += 1) {
-      const fault = valueFault(value[at], depth + 1, seen);
-      if (fault !== undefined) return within(String(at), fault, depth);
+      const fault = valueFault(value[at], depth + 1, stats);
+      if (fault !== undefined) return prependSegment(String(at), fault, depth);
     }
     return undefined;
   }
   const keys = Object.keys(value);
-  seen.keys += keys.length;
+  stats.keys += keys.length;
   for (const key of keys) {
-    const fault = valueFault((value as Record<string, unknown>)[key], depth + 1, seen);
-    if (fault !== undefined) return within(key, fault, depth);
+    const fault = valueFault((value as Record<string, unknown>)[key], depth + 1, stats);
+    if (fault !== undefined) return prependSegment(key, fault, depth);
   }
   return undefined;
 }
 
-/** Prepends a segment to the fault's path, up to `SHOWN_DEPTH` segments. */
-function within(step: string, fault: ValueFault, depth: number): ValueFault {
-  return depth >= SHOWN_DEPTH ? fault : { ...fault, path: [step, ...fault.path] };
+/** Prepends a segment to the fault's path, up to `MAX_PATH_SEGMENTS` segments. */
+function prependSegment(segment: string, fault: ValueFault, depth: number): ValueFault {
+  return depth >= MAX_PATH_SEGMENTS ? fault : { ...fault, path: [segment, ...fault.path] };
 }
 
-function numberFault(value: number, seen: Seen): ValueFault | undefined {
+function numberFault(value: number, stats: WalkStats): ValueFault | undefined {
   if (Number.isSafeInteger(value)) return undefined;
   // It would be serialized as null.
   if (!Number.isFinite(value)) {
     const problem = "is outside the supported number range (±1.8e308): send it as a string";
     return { path: [], problem };
   }
-  if (Number.isInteger(value)) seen.hasLargeInteger = true;
+  if (Number.isInteger(value)) stats.hasLargeInteger = true;
   return undefined;
 }
 
 const KEY_END = /"[ \t\r\n]*:/g;
 
 /** Whether the text may have a rounded integer or a duplicate key. Few texts need the token scan. */
-function isSuspect(text: string, { keys, hasLargeInteger }: Seen): boolean {
+function needsTokenScan(text: string, { keys, hasLargeInteger }: WalkStats): boolean {
   if (hasLargeInteger) return true;
   // This count is at least the number of keys, and higher if a key is duplicated.
-  let ends = 0;
+  let keyEndCount = 0;
   KEY_END.lastIndex = 0;
-  while (KEY_END.test(text)) ends += 1;
-  return ends !== keys;
+  while (KEY_END.test(text)) keyEndCount += 1;
+  return keyEndCount !== keys;
 }
 
 /** Captured at load, because handlers may replace it. */

@@ -9,7 +9,7 @@ export interface TokenFault {
 }
 
 /** An object or array that is not yet closed. */
-interface Open {
+interface OpenContainer {
   /** Undefined for an array. */
   readonly keys: Set<string> | undefined;
   awaitsKey: boolean;
@@ -22,8 +22,8 @@ const INTEGER = /^-?\d+$/;
 
 /** @param text must be valid JSON */
 export function tokenFault(text: string): TokenFault | undefined {
-  const open: Open[] = [];
-  const path = (): string[] => open.map(({ step }) => String(step));
+  const open: OpenContainer[] = [];
+  const path = (): string[] => open.map(({ step: segment }) => String(segment));
   for (let at = 0; at < text.length; at += 1) {
     const top = open.at(-1);
     const character = text.charAt(at);
@@ -39,11 +39,11 @@ export function tokenFault(text: string): TokenFault | undefined {
         open.pop();
         break;
       case ",":
-        if (top !== undefined) goOn(top);
+        if (top !== undefined) advance(top);
         break;
       case '"': {
         const end = endOfString(text, at);
-        if (top?.awaitsKey === true && isRepeated(top, text.slice(at, end))) {
+        if (top?.awaitsKey === true && recordKey(top, text.slice(at, end))) {
           return {
             path: path().slice(0, -1),
             key: String(top.step),
@@ -68,13 +68,13 @@ export function tokenFault(text: string): TokenFault | undefined {
   return undefined;
 }
 
-function goOn(open: Open): void {
+function advance(open: OpenContainer): void {
   if (typeof open.step === "number") open.step += 1;
   else open.awaitsKey = true;
 }
 
 /** Records the key, and returns true if it is a duplicate. */
-function isRepeated(object: Open, literal: string): boolean {
+function recordKey(object: OpenContainer, literal: string): boolean {
   const key = JSON.parse(literal) as string;
   const isKnown = object.keys?.has(key) === true;
   object.keys?.add(key);

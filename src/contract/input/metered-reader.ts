@@ -52,7 +52,7 @@ export class MeteredReader extends WireReader {
   #count(bytes: number): void {
     this.#bytes += bytes;
     if (this.#bytes <= MAX_DECODED_BYTES) return;
-    const bound = `${MAX_DECODED_BYTES / MIB} MiB`;
-    throw new TooManyRecords(`decoding it would use more than ${bound} of memory`);
+    const limit = `${MAX_DECODED_BYTES / MIB} MiB`;
+    throw new TooManyRecords(`decoding it would use more than ${limit} of memory`);
   }
 }

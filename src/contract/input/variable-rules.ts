@@ -33,7 +33,7 @@ export function checkSelectors(queue: string, selectors: readonly VariableSelect
 /** @throws QueueError "invalid_field" */
 export function checkWrite(write: VariableWrite): void {
   const { conditions, changes, notices } = write;
-  requireThat(itemsOf(write) <= items, "write", `must have at most ${items} items: split it`);
+  requireThat(itemCountOf(write) <= items, "write", `must have at most ${items} items: split it`);
   for (const condition of conditions) checkKey("write.conditions", condition, 1);
   for (const { taskId, key, value = "", ttlMs = 1 } of changes) {
     checkKey("write.changes", { taskId, key }, 1);
@@ -45,7 +45,7 @@ export function checkWrite(write: VariableWrite): void {
   requireThat(bytesOf(write) <= writeBytes, "write", `must have at most ${writeBytes} bytes`);
 }
 
-export function itemsOf({ conditions, changes, notices }: VariableWrite): number {
+export function itemCountOf({ conditions, changes, notices }: VariableWrite): number {
   return conditions.length + changes.length + notices.length;
 }
 

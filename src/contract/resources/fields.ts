@@ -128,7 +128,7 @@ export function table<Message, Unlisted extends keyof Message = never>(): TableO
   return (rows) => objectCodec<Message>(rows) as Codec<Message, never>;
 }
 
-const MAX_REMEMBERED_LENGTH = 64;
+const MAX_CACHED_LENGTH = 64;
 const NO_ITEMS: readonly never[] = [];
 
 function objectCodec<Message>(rows: Rows<Message>): Codec<Message, unknown> {
@@ -147,10 +147,10 @@ function objectCodec<Message>(rows: Rows<Message>): Codec<Message, unknown> {
   const required = fields.filter(({ codec }) => codec.shape.kind !== "optional");
   if (fields[0] !== required[0]) throw new Error("the first row of a table cannot be optional");
   // Copies of one object share its hidden class. Adding keys one by one would create a dictionary.
-  const blank = Object.fromEntries<unknown>(required.map(({ name }) => [name, null]));
+  const template = Object.fromEntries<unknown>(required.map(({ name }) => [name, null]));
 
   function value(message: Message): unknown {
-    const result = { ...blank };
+    const result = { ...template };
     for (const { name, read, codec } of fields) {
       const converted = codec.value(read ? read(message) : message[name as keyof Message]);
       if (converted !== undefined && converted !== null) result[name] = converted;
@@ -161,8 +161,8 @@ function objectCodec<Message>(rows: Rows<Message>): Codec<Message, unknown> {
   function json(message: Message): string {
     let result = "{";
     for (const { name, read, codec, key, last } of fields) {
-      const given = read ? read(message) : message[name as keyof Message];
-      const wire = Array.isArray(given) && given.length === 0 ? NO_ITEMS : given;
+      const fieldValue = read ? read(message) : message[name as keyof Message];
+      const wire = Array.isArray(fieldValue) && fieldValue.length === 0 ? NO_ITEMS : fieldValue;
       // Consecutive messages share most values, so each row caches the JSON of its last short, immutable value.
       if (wire === last.wire) {
         result += last.member;
@@ -170,10 +170,7 @@ function objectCodec<Message>(rows: Rows<Message>): Codec<Message, unknown> {
       }
       const converted = codec.json(wire);
       const member = converted === "" ? "" : key + converted;
-      if (
-        (typeof wire !== "object" || wire === NO_ITEMS) &&
-        member.length <= MAX_REMEMBERED_LENGTH
-      ) {
+      if ((typeof wire !== "object" || wire === NO_ITEMS) && member.length <= MAX_CACHED_LENGTH) {
         last.wire = wire;
         last.member = member;
       }
@@ -214,16 +211,16 @@ export function enumeration<Wire extends number, const Name extends string>(
 export function literal<const Value extends string | boolean>(
   ...values: Value[]
 ): Codec<Value, Value> {
-  return new Codec<Value, Value>({ kind: "literal", values }, values[0], same);
+  return new Codec<Value, Value>({ kind: "literal", values }, values[0], identity);
 }
 
 /** Returns a part of a response that every node fills in. Throws if it is missing. */
-export function present<T>(value: T | undefined): T {
+export function requirePresent<T>(value: T | undefined): T {
   if (value === undefined) throw new Error("the node returned an empty response");
   return value;
 }
 
-function same<T>(value: T): T {
+function identity<T>(value: T): T {
   return value;
 }
 
@@ -246,13 +243,13 @@ function timeJson(ms: number): string {
   return `"${lastMinute.prefix}${digits.slice(0, 2)}.${digits.slice(2)}Z"`;
 }
 
-export const text = new Codec<string, string>({ kind: "string" }, "…", same, quoted);
+export const text = new Codec<string, string>({ kind: "string" }, "…", identity, quoted);
 export const textOrNull = text.nullable("");
 export const texts = list(text);
-export const count = new Codec<number, number>({ kind: "count" }, 0, same, String);
-export const integer = new Codec<number, number>({ kind: "integer" }, 0, same, String);
-export const number = new Codec<number, number>({ kind: "number" }, 1, same);
-export const flag = new Codec<boolean, boolean>({ kind: "boolean" }, false, same);
+export const count = new Codec<number, number>({ kind: "count" }, 0, identity, String);
+export const integer = new Codec<number, number>({ kind: "integer" }, 0, identity, String);
+export const number = new Codec<number, number>({ kind: "number" }, 1, identity);
+export const flag = new Codec<boolean, boolean>({ kind: "boolean" }, false, identity);
 export const taskId = text.example("01JD3V7Z8Q4W2N6T5R9XKBMCFA");
 export const nodeId = text.example("n1");
 
@@ -260,7 +257,7 @@ type TextMap = Readonly<Record<string, string>>;
 export const textMap = new Codec<TextMap, TextMap>(
   { kind: "map", of: text.shape },
   {},
-  same,
+  identity,
   (map) => (Object.keys(map).length === 0 ? "{}" : JSON.stringify(map)),
 );
 

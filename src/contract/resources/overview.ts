@@ -145,7 +145,7 @@ export type EventKind =
   | "health";
 
 /** The description of an event. */
-export interface Telling {
+export interface EventDescription {
   readonly kind: EventKind;
   /** One plain sentence. */
   readonly text: string;
@@ -157,7 +157,7 @@ export interface Telling {
   readonly facts: Readonly<Record<string, unknown>>;
 }
 
-export interface Happening extends Telling {
+export interface OverviewEvent extends EventDescription {
   readonly id: string;
   /** When it happened, by this gateway's clock. */
   readonly atMs: number;
@@ -166,4 +166,4 @@ export interface Happening extends Telling {
 }
 
 /** An event before it is assigned an ID. */
-export type EventContent = Omit<Happening, "id">;
+export type EventContent = Omit<OverviewEvent, "id">;

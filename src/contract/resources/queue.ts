@@ -7,7 +7,7 @@ import type {
   RateLimit,
 } from "../../gen/mesh/v1/queue.js";
 import type { Queue, QueueTaskCounts } from "../../gen/mesh/v1/queue_service.js";
-import { count, flag, type JsonOf, present, table, text } from "./fields.js";
+import { count, flag, type JsonOf, requirePresent, table, text } from "./fields.js";
 
 export const COUNT_ROWS = {
   scheduled: count,
@@ -54,19 +54,19 @@ export const QUEUE = table<
   retention: RETENTION.describe("Absent if only the limits of the mesh apply.").optional(),
   counts: TASK_COUNTS.nullable().describe("Null while Redis is unavailable."),
 }).via((queue: Queue) => {
-  const controls = present(queue.controls);
+  const controls = requirePresent(queue.controls);
   return { ...queue, ...controls, ...(controls.limits ?? NO_LIMITS) };
 });
 
 export type QueueJson = JsonOf<typeof QUEUE>;
 
 type Nullable<Fields> = { readonly [Name in keyof Fields]?: Fields[Name] | null | undefined };
-type GivenRate = Pick<RateLimit, "count" | "perMs"> & Nullable<{ burst: number }>;
-type GivenLimits = Nullable<{
+type RateInput = Pick<RateLimit, "count" | "perMs"> & Nullable<{ burst: number }>;
+type LimitsInput = Nullable<{
   concurrency: number;
-  rate: GivenRate;
+  rate: RateInput;
   weight: number;
-  perKey: Nullable<{ concurrency: number; rate: GivenRate; ordered: boolean }>;
+  perKey: Nullable<{ concurrency: number; rate: RateInput; ordered: boolean }>;
   retention: Nullable<Record<keyof QueueRetention, number>>;
 }>;
 
@@ -77,7 +77,7 @@ export function wireLimits({
   weight,
   perKey,
   retention,
-}: GivenLimits): QueueLimits {
+}: LimitsInput): QueueLimits {
   const limits: QueueLimits = {
     concurrency: concurrency ?? 0,
     rate: wireRate(rate),
@@ -120,6 +120,6 @@ export function isRetentionOnly({
   return retention !== undefined && !setsOthers;
 }
 
-function wireRate(rate: GivenLimits["rate"]): RateLimit | undefined {
+function wireRate(rate: LimitsInput["rate"]): RateLimit | undefined {
   return rate ? { ...rate, burst: rate.burst ?? 0 } : undefined;
 }

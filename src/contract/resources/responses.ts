@@ -15,7 +15,7 @@ export type SchedulePage = Page<{ schedules: readonly ScheduleJson[] }>;
 export type ActionPage = Page<{ count: number }>;
 
 /** The dead letters that one call retried or dropped. */
-export interface TakenJson {
+export interface DeadLetterActionJson {
   readonly ids: readonly string[];
   readonly more: boolean;
   /** Absent or null before mesh version 4. */

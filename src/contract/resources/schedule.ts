@@ -7,7 +7,7 @@ import {
   flag,
   type JsonOf,
   literal,
-  present,
+  requirePresent,
   table,
   text,
   textOrNull,
@@ -28,7 +28,7 @@ export const SCHEDULE = table<
   endAt: time.nullable().from((schedule) => schedule.endAtMs),
   limit: count.nullable(),
   owner: textOrNull.describe("The application whose sync manages the schedule."),
-  task: TASK_TEMPLATE.from(({ task }) => present(task)),
+  task: TASK_TEMPLATE.from(({ task }) => requirePresent(task)),
   paused: flag,
   pausedByOperator: flag.describe(
     "Paused by the `pause` call, so a PUT that omits `paused` does not resume it.",
@@ -66,7 +66,7 @@ export const SCHEDULE = table<
     .describe("Present if the expression or time zone may not mean what was intended.")
     .optional()
     .from(({ cron, timezone }) => scheduleWarnings(cron, timezone)),
-}).via((state: ScheduleState) => ({ ...state, ...present(state.schedule) }));
+}).via((state: ScheduleState) => ({ ...state, ...requirePresent(state.schedule) }));
 
 export const SCHEDULE_SYNC = table<SyncSchedulesResponse>()({
   owner: text.example("billing"),

@@ -1,6 +1,6 @@
 // The public fields of the task statistics for the last hour.
 import type { GetStatisticsResponse, Quantiles, TaskSeries } from "../../gen/mesh/v1/statistics.js";
-import { Codec, count, type JsonOf, list, number, present, table } from "./fields.js";
+import { Codec, count, type JsonOf, list, number, requirePresent, table } from "./fields.js";
 
 type Steps = Pick<GetStatisticsResponse, "stepMs" | "currentMs">;
 
@@ -41,7 +41,7 @@ export const STATISTICS = table<GetStatisticsResponse>()({
   stepMs: count.example(10_000),
   fromMs: count.describe("When the first step began, in milliseconds since the epoch."),
   currentMs: count.describe("With `current`: how much of the last step has elapsed.").optional(),
-  all: SERIES.from((response) => ({ ...present(response.all), steps: response })),
+  all: SERIES.from((response) => ({ ...requirePresent(response.all), steps: response })),
   queues: SERIES_BY_NAME.from((response) => [response.queues, response]),
   types: SERIES_BY_NAME.from((response) => [response.types, response]),
 });

@@ -73,11 +73,15 @@ export const statusName: Readonly<Record<TaskStatus, TaskStatusWord>> = {
   [TaskStatus.UNRECOGNIZED]: "unknown",
 };
 
-const ENDS: readonly TaskStatus[] = [TaskStatus.COMPLETED, TaskStatus.DEAD, TaskStatus.CANCELLED];
+const TERMINAL_STATUSES: readonly TaskStatus[] = [
+  TaskStatus.COMPLETED,
+  TaskStatus.DEAD,
+  TaskStatus.CANCELLED,
+];
 
 /** Whether the status is terminal. Only a retry changes it. */
-export function isEnd(status: TaskStatus): boolean {
-  return ENDS.includes(status);
+export function isTerminal(status: TaskStatus): boolean {
+  return TERMINAL_STATUSES.includes(status);
 }
 
 /** The public name of each attempt outcome. */
@@ -384,17 +388,17 @@ export function pageEnd({ nextCursor, searched }: ListTasksResponse): string {
  * The tasks of a batch usually differ only in id, type, data and key, so the JSON of the other fields is
  * cached.
  */
-let lastNew: { readonly task: Task; readonly tail: string } | undefined;
+let cachedTail: { readonly task: Task; readonly tail: string } | undefined;
 
 /** A task as JSON text without the closing brace, so that the caller can append members. */
 export function openTaskJson(task: Task): string {
   if (!isNew(task)) return TASK.json(task).slice(0, -1);
-  if (lastNew === undefined || !isAlike(lastNew.task, task)) {
+  if (cachedTail === undefined || !hasSameTail(cachedTail.task, task)) {
     const withoutData = { ...task, data: "" };
     const tail = TASK.json(withoutData).slice(headJson(withoutData).length, -1);
-    lastNew = { task: withoutData, tail };
+    cachedTail = { task: withoutData, tail };
   }
-  return headJson(task) + lastNew.tail;
+  return headJson(task) + cachedTail.tail;
 }
 
 function headJson({ id, type, data, concurrencyKey }: Task): string {
@@ -402,7 +406,7 @@ function headJson({ id, type, data, concurrencyKey }: Task): string {
 }
 
 /**
- * Whether the task has none of the optional fields that rule out the cached JSON. Together with `isAlike`, this
+ * Whether the task has none of the optional fields that rule out the cached JSON. Together with `hasSameTail`, this
  * must cover every field; test/gateway/task-json.test.ts checks it.
  */
 function isNew(task: Task): boolean {
@@ -427,7 +431,7 @@ function isNew(task: Task): boolean {
   );
 }
 
-function isAlike(one: Task, other: Task): boolean {
+function hasSameTail(one: Task, other: Task): boolean {
   return (
     one.createdAtMs === other.createdAtMs &&
     one.runAtMs === other.runAtMs &&

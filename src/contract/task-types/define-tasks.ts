@@ -8,8 +8,8 @@ import { warnOfUnknownOptions } from "./warnings.js";
  * A task type. With schemas, the sender provides their input and the receiver gets their output.
  * Both sides validate.
  */
-export interface TaskType<Sent = unknown, Taken = Sent, Returned = unknown, Result = Returned> {
-  readonly data?: StandardSchema<Sent, Taken> | undefined;
+export interface TaskType<Sent = unknown, Received = Sent, Returned = unknown, Result = Returned> {
+  readonly data?: StandardSchema<Sent, Received> | undefined;
   readonly result?: StandardSchema<Returned, Result> | undefined;
   /** Options for submissions that do not set their own. `task()` fills this in. */
   readonly defaults?: TaskOptions | undefined;
@@ -24,7 +24,7 @@ export interface TaskSchemas {
 }
 
 /** The types inferred from schemas; `unknown` if a schema is omitted. */
-type TypeBy<Schemas extends TaskSchemas> = TaskType<
+type InferTaskType<Schemas extends TaskSchemas> = TaskType<
   Schemas["data"] extends StandardSchema ? InputOf<Schemas["data"]> : unknown,
   Schemas["data"] extends StandardSchema ? OutputOf<Schemas["data"]> : unknown,
   Schemas["result"] extends StandardSchema ? InputOf<Schemas["result"]> : unknown,
@@ -53,7 +53,7 @@ export function task<Data = unknown, Result = unknown>(
 /** Declares a task type that is also validated at run time, using any Standard Schema library. */
 export function task<const Schemas extends TaskSchemas & TaskOptions>(
   definition: Schemas,
-): TypeBy<Schemas>;
+): InferTaskType<Schemas>;
 export function task(definition: TaskSchemas & TaskOptions = {}): TaskType {
   warnOfUnknownOptions("task()", definition, ["data", "result", ...DEFAULTABLE]);
   const defaults = Object.entries(definition).filter(([name]) => DEFAULTABLE.includes(name));
@@ -76,16 +76,16 @@ export function defineTasks<const Types extends TaskTypes>(types: Types): Types 
   return types;
 }
 
-type Part<Schema, Side extends "input" | "output"> =
+type SchemaSide<Schema, Side extends "input" | "output"> =
   NonNullable<Schema> extends StandardSchema
     ? NonNullable<NonNullable<Schema>["~standard"]["types"]>[Side]
     : unknown;
 
 /** The data that a client submits. */
-export type DataOf<Type extends TaskType> = Part<Type["data"], "input">;
+export type DataOf<Type extends TaskType> = SchemaSide<Type["data"], "input">;
 /** The data that the handler receives. */
-export type HandledDataOf<Type extends TaskType> = Part<Type["data"], "output">;
+export type HandledDataOf<Type extends TaskType> = SchemaSide<Type["data"], "output">;
 /** The value that the handler returns. */
-export type ReturnedOf<Type extends TaskType> = Part<Type["result"], "input">;
+export type ReturnedOf<Type extends TaskType> = SchemaSide<Type["result"], "input">;
 /** The result that a client receives. */
-export type ResultOf<Type extends TaskType> = Part<Type["result"], "output">;
+export type ResultOf<Type extends TaskType> = SchemaSide<Type["result"], "output">;

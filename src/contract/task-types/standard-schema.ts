@@ -53,10 +53,12 @@ export async function checkValue<Output>(
   const verdict = await schema["~standard"].validate(value);
   if (verdict.issues === undefined) return { kind: "value", value: verdict.value };
   const [first = { message: "does not match its schema" }, ...others] = verdict.issues;
-  const more = others.length === 0 ? "" : ` (and ${others.length} more)`;
-  return { kind: "fault", path: pathOf(first), message: first.message + more };
+  const suffix = others.length === 0 ? "" : ` (and ${others.length} more)`;
+  return { kind: "fault", path: pathOf(first), message: first.message + suffix };
 }
 
 function pathOf({ path = [] }: SchemaIssue): string {
-  return path.map((step) => String(typeof step === "object" ? step.key : step)).join(".");
+  return path
+    .map((segment) => String(typeof segment === "object" ? segment.key : segment))
+    .join(".");
 }

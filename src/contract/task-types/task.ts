@@ -1,6 +1,6 @@
 // A task as the SDK returns it. The fields come from the tables; those listed here add documentation.
 import type { Task as WireTask } from "../../gen/mesh/v1/task.js";
-import { present, type ValueOf } from "../resources/fields.js";
+import { requirePresent, type ValueOf } from "../resources/fields.js";
 import { type ATTEMPT, TASK, type TaskStatusWord } from "../resources/task.js";
 
 /** The state of a task. A failed task that is waiting to retry is `scheduled`. */
@@ -37,5 +37,5 @@ export interface Task<Data = unknown, Result = unknown> extends ValueOf<typeof T
 export function taskFrom<Data = unknown, Result = unknown>(
   wire: WireTask | undefined,
 ): Task<Data, Result> {
-  return TASK.value(present(wire)) as Task<Data, Result>;
+  return TASK.value(requirePresent(wire)) as Task<Data, Result>;
 }

@@ -17,10 +17,10 @@ function warnOnce(code: string, message: string): void {
 
 export function warnOfUnknownOptions(
   caller: string,
-  given: object,
+  options: object,
   valid: readonly string[],
 ): void {
-  for (const name of Object.keys(given)) {
+  for (const name of Object.keys(options)) {
     if (valid.includes(name)) continue;
     warnOnce(
       "TASKMESH_UNKNOWN_OPTION",

@@ -21,9 +21,9 @@ export function formatSpan(ms: number): string {
 /** Formats a time as "03:12:08.412", in the browser's time zone. */
 export function formatClock(atMs: number): string {
   const at = new Date(atMs);
-  const two = (value: number): string => String(value).padStart(2, "0");
-  const seconds = `${two(at.getSeconds())}.${String(at.getMilliseconds()).padStart(3, "0")}`;
-  return `${two(at.getHours())}:${two(at.getMinutes())}:${seconds}`;
+  const twoDigits = (value: number): string => String(value).padStart(2, "0");
+  const seconds = `${twoDigits(at.getSeconds())}.${String(at.getMilliseconds()).padStart(3, "0")}`;
+  return `${twoDigits(at.getHours())}:${twoDigits(at.getMinutes())}:${seconds}`;
 }
 
 export interface AgeProps {
@@ -46,8 +46,8 @@ export function Age({ atMs, nowMs, ago }: AgeProps) {
 
 function copyExact(event: ClipboardEvent, exact: string): void {
   const selected = getSelection()?.toString().trim();
-  const isAllOfIt = selected === (event.currentTarget as HTMLElement).textContent;
-  if (!isAllOfIt || event.clipboardData === null) return;
+  const isFullySelected = selected === (event.currentTarget as HTMLElement).textContent;
+  if (!isFullySelected || event.clipboardData === null) return;
   event.clipboardData.setData("text/plain", exact);
   event.preventDefault();
 }

@@ -2,59 +2,59 @@
 // and reports the progress.
 import { signal } from "@preact/signals";
 import type { ActionPage } from "../../contract/resources/responses.js";
-import { askAgain } from "../state/responses.js";
+import { refetchAll } from "../state/responses.js";
 import { call, reasonOf, type TaskFilter } from "../state/calls.js";
-import { confirmed, type Question, tell, tellProblem } from "./confirm.js";
+import { requestConfirmation, type Confirmation, showNotice, showError } from "./confirm.js";
 import { formatNumber } from "./figure.js";
 
-export type ManyAction = "retry" | "cancel" | "delete" | "drop";
+export type BulkAction = "retry" | "cancel" | "delete" | "drop";
 
 /** The target tasks: either by ID, or all that match a filter. */
-export type Meant =
+export type BulkTarget =
   | { readonly ids: ReadonlySet<string>; readonly filter?: undefined }
   | { readonly filter: TaskFilter; readonly ids?: undefined };
 
-interface Words {
+interface ActionTexts {
   /** The verb of the confirmation title, as in "Retry 12 tasks?". */
   readonly verb: string;
-  readonly doing: string;
+  readonly progressLabel: string;
   /** The participle of the result notice, as in "12 tasks retried.". */
   readonly done: string;
   readonly consequence: string;
   /** Shown if the action applies to none of the tasks. */
-  readonly can: string;
+  readonly eligibility: string;
 }
 
-const WORDS: Readonly<Record<ManyAction, Words>> = {
+const ACTION_TEXTS: Readonly<Record<BulkAction, ActionTexts>> = {
   retry: {
     verb: "Retry",
-    doing: "Retrying",
+    progressLabel: "Retrying",
     done: "retried",
     consequence: "They restart from the first attempt with the same data.",
-    can: "Only dead and cancelled tasks can be retried.",
+    eligibility: "Only dead and cancelled tasks can be retried.",
   },
   cancel: {
     verb: "Cancel",
-    doing: "Cancelling",
+    progressLabel: "Cancelling",
     done: "cancelled",
     consequence:
       "Waiting tasks will not start, and running tasks are aborted. A cancelled task can be retried.",
-    can: "Only unfinished tasks can be cancelled.",
+    eligibility: "Only unfinished tasks can be cancelled.",
   },
   delete: {
     verb: "Delete",
-    doing: "Deleting",
+    progressLabel: "Deleting",
     done: "deleted",
     consequence:
       "They are permanently deleted with their data, results, steps and logs. This cannot be undone.",
-    can: "Only finished tasks that no other task needs can be deleted.",
+    eligibility: "Only finished tasks that no other task needs can be deleted.",
   },
   drop: {
     verb: "Drop",
-    doing: "Dropping",
+    progressLabel: "Dropping",
     done: "dropped",
     consequence: "They are permanently deleted with their data and errors. This cannot be undone.",
-    can: "Only dead tasks can be dropped.",
+    eligibility: "Only dead tasks can be dropped.",
   },
 };
 
@@ -63,54 +63,58 @@ const IDS_PER_CALL = 1_000;
 
 export interface Progress {
   /** The current phase, such as "Counting" or "Retrying". */
-  readonly doing: string;
+  readonly progressLabel: string;
   readonly count: number;
   readonly stop: () => void;
 }
 
 /** The bulk action in progress, if any. Only one runs at a time. */
-export const manyProgress = signal<Progress | undefined>(undefined);
+export const bulkProgress = signal<Progress | undefined>(undefined);
 
 /**
  * Runs the action and reports the outcome to the user. Resolves with the number of changed tasks, or 0 if the
  * user declines.
  */
-export async function changeMany(
-  action: ManyAction,
-  meant: Meant,
+export async function runBulkAction(
+  action: BulkAction,
+  target: BulkTarget,
   descendants?: true,
 ): Promise<number> {
-  if (manyProgress.peek() !== undefined) return 0;
-  const { doing, done, can } = WORDS[action];
+  if (bulkProgress.peek() !== undefined) return 0;
+  const { progressLabel, done, eligibility } = ACTION_TEXTS[action];
   try {
-    const counted = await walk("Counting", { action, dryRun: true }, meant);
+    const counted = await forEachPage("Counting", { action, dryRun: true }, target);
     if (counted.isStopped) return 0;
     if (counted.count === 0) {
-      tell(`There is nothing to ${action}. ${can}`);
+      showNotice(`There is nothing to ${action}. ${eligibility}`);
       return 0;
     }
-    if (!(await confirmed(questionFor(action, counted.count, meant, descendants)))) return 0;
-    const { count, problem } = await walk(doing, { action, descendants }, meant);
-    askAgain();
+    if (!(await requestConfirmation(confirmationFor(action, counted.count, target, descendants))))
+      return 0;
+    const { count, problem } = await forEachPage(progressLabel, { action, descendants }, target);
+    refetchAll();
     const outcome = `${tasksText(count)} ${done}`;
-    if (problem === undefined) tell(`${outcome}.`);
-    else tellProblem(new Error(`${outcome}, then: ${problem}`));
+    if (problem === undefined) showNotice(`${outcome}.`);
+    else showError(new Error(`${outcome}, then: ${problem}`));
     return count;
   } catch (error) {
-    tellProblem(error);
+    showError(error);
     return 0;
   }
 }
 
-function questionFor(
-  action: ManyAction,
+function confirmationFor(
+  action: BulkAction,
   count: number,
-  { ids }: Meant,
+  { ids }: BulkTarget,
   descendants?: true,
-): Question {
-  const { verb, consequence, can } = WORDS[action];
-  const others = (ids?.size ?? count) - count;
-  const rest = others === 0 ? "" : ` ${can} The other ${formatNumber(others)} are not affected.`;
+): Confirmation {
+  const { verb, consequence, eligibility } = ACTION_TEXTS[action];
+  const unaffected = (ids?.size ?? count) - count;
+  const rest =
+    unaffected === 0
+      ? ""
+      : ` ${eligibility} The other ${formatNumber(unaffected)} are not affected.`;
   return {
     title: `${verb} ${tasksText(count)}${descendants ? " and all descendants" : ""}?`,
     consequence: consequence + rest,
@@ -118,7 +122,7 @@ function questionFor(
   };
 }
 
-interface Walked {
+interface BulkResult {
   readonly count: number;
   readonly isStopped: boolean;
   /** The error that interrupted the action after some tasks were changed. */
@@ -129,41 +133,41 @@ interface Walked {
  * Pages through all target tasks.
  * @throws CallFailed if a call fails before any task has changed
  */
-async function walk(
-  doing: string,
-  asked: {
-    readonly action: ManyAction;
+async function forEachPage(
+  progressLabel: string,
+  request: {
+    readonly action: BulkAction;
     readonly dryRun?: true;
     readonly descendants?: true | undefined;
   },
-  meant: Meant,
-): Promise<Walked> {
+  target: BulkTarget,
+): Promise<BulkResult> {
   let count = 0;
   let isStopped = false;
   const stop = (): void => void (isStopped = true);
-  const goOn = (): boolean => !isStopped;
+  const shouldContinue = (): boolean => !isStopped;
   try {
-    for (const part of partsOf(meant)) {
+    for (const part of partsOf(target)) {
       let cursor: string | null = null;
       do {
-        manyProgress.value = { doing, count, stop };
-        const body = { ...asked, ...part, ...(cursor === null ? {} : { cursor }) };
+        bulkProgress.value = { progressLabel, count, stop };
+        const body = { ...request, ...part, ...(cursor === null ? {} : { cursor }) };
         const page: ActionPage = await call<ActionPage>("POST", "tasks/actions", body);
         count += page.count;
         cursor = page.nextCursor;
-      } while (cursor !== null && goOn());
-      if (!goOn()) break;
+      } while (cursor !== null && shouldContinue());
+      if (!shouldContinue()) break;
     }
     return { count, isStopped };
   } catch (error) {
-    if (count === 0 || asked.dryRun === true) throw error;
+    if (count === 0 || request.dryRun === true) throw error;
     return { count, isStopped, problem: reasonOf(error) };
   } finally {
-    manyProgress.value = undefined;
+    bulkProgress.value = undefined;
   }
 }
 
-function partsOf({ ids, filter }: Meant): readonly Readonly<Record<string, unknown>>[] {
+function partsOf({ ids, filter }: BulkTarget): readonly Readonly<Record<string, unknown>>[] {
   if (ids === undefined) return [{ filter }];
   const all = [...ids];
   const starts = Array.from({ length: Math.ceil(all.length / IDS_PER_CALL) }, (_, i) => i);

@@ -24,7 +24,7 @@ export interface ChartProps {
   /** The time of each value. */
   readonly timesMs: readonly number[];
   /** Minimum top of the scale, so that small values look small. */
-  readonly leastTop: number;
+  readonly minTop: number;
   /** Formats a value: "1.2 s". */
   readonly format: (value: number) => string;
 }
@@ -37,11 +37,12 @@ const MAX_BRIDGED_MS = 10_000;
 export function Chart(props: ChartProps) {
   const { title, lines, timesMs, format } = props;
   const figure = useRef<HTMLElement>(null);
-  const pointedAt = useSignal<number | null>(null);
-  usePlot(figure, props, (step) => (pointedAt.value = step));
-  const step = pointedAt.value ?? Math.max(0, (lines[0]?.values.length ?? 0) - 1);
+  const hoveredStep = useSignal<number | null>(null);
+  usePlot(figure, props, (step) => (hoveredStep.value = step));
+  const step = hoveredStep.value ?? Math.max(0, (lines[0]?.values.length ?? 0) - 1);
   const textOf = ({ values }: Line): string => {
-    const value = pointedAt.value === null ? values.findLast((one) => one !== null) : values[step];
+    const value =
+      hoveredStep.value === null ? values.findLast((one) => one !== null) : values[step];
     return value === null || value === undefined ? "–" : format(value);
   };
   return (
@@ -49,7 +50,7 @@ export function Chart(props: ChartProps) {
       <figcaption>
         <h3>{title}</h3>
         <time class="figure">
-          {pointedAt.value === null ? "" : formatClock(timesMs[step] ?? 0).slice(0, 8)}
+          {hoveredStep.value === null ? "" : formatClock(timesMs[step] ?? 0).slice(0, 8)}
         </time>
         <ul>
           {lines.map((line) => (
@@ -73,34 +74,34 @@ type Data = uPlot.AlignedData;
 function usePlot(
   figure: { readonly current: HTMLElement | null },
   props: ChartProps,
-  onPoint: (step: number | null) => void,
+  onHover: (step: number | null) => void,
 ): void {
   const plot = useRef<uPlot | null>(null);
-  const shown = useRef(props);
-  shown.current = props;
+  const currentProps = useRef(props);
+  currentProps.current = props;
   const names = props.lines.map(({ name }) => name).join();
   useEffect(() => {
-    const place = figure.current?.querySelector<HTMLElement>(".plot");
-    if (figure.current === null || place === null || place === undefined) return undefined;
-    const drawn = new uPlot(
-      optionsFor(figure.current, () => shown.current, onPoint),
-      dataOf(shown.current),
-      place,
+    const container = figure.current?.querySelector<HTMLElement>(".plot");
+    if (figure.current === null || container === null || container === undefined) return undefined;
+    const instance = new uPlot(
+      optionsFor(figure.current, () => currentProps.current, onHover),
+      dataOf(currentProps.current),
+      container,
     );
-    plot.current = drawn;
-    const resized = new ResizeObserver(() =>
-      drawn.setSize({ width: place.clientWidth, height: HEIGHT_PX }),
+    plot.current = instance;
+    const resizeObserver = new ResizeObserver(() =>
+      instance.setSize({ width: container.clientWidth, height: HEIGHT_PX }),
     );
-    resized.observe(place);
-    const redraw = (): void => drawn.redraw(false);
+    resizeObserver.observe(container);
+    const redraw = (): void => instance.redraw(false);
     const unsubscribe = theme.subscribe(redraw);
-    const system = matchMedia("(prefers-color-scheme: dark)");
-    system.addEventListener("change", redraw);
+    const darkModeQuery = matchMedia("(prefers-color-scheme: dark)");
+    darkModeQuery.addEventListener("change", redraw);
     return () => {
-      system.removeEventListener("change", redraw);
+      darkModeQuery.removeEventListener("change", redraw);
       unsubscribe();
-      resized.disconnect();
-      drawn.destroy();
+      resizeObserver.disconnect();
+      instance.destroy();
     };
   }, [names]);
   useEffect(() => plot.current?.setData(dataOf(props)), [props.lines, props.timesMs]);
@@ -108,11 +109,14 @@ function usePlot(
 
 /** uPlot's times are in seconds. */
 function dataOf({ lines, timesMs }: ChartProps): Data {
-  return [timesMs.map((ms) => ms / 1_000), ...lines.map(({ values }) => bridged(values, timesMs))];
+  return [
+    timesMs.map((ms) => ms / 1_000),
+    ...lines.map(({ values }) => bridgeGaps(values, timesMs)),
+  ];
 }
 
 /** uPlot breaks a line at null and continues it across undefined. */
-function bridged(
+function bridgeGaps(
   values: Line["values"],
   timesMs: readonly number[],
 ): (number | null | undefined)[] {
@@ -136,17 +140,17 @@ function isolatedPoints({ data }: uPlot, series: number): number[] {
 
 function optionsFor(
   figure: HTMLElement,
-  shown: () => ChartProps,
-  onPoint: (step: number | null) => void,
+  currentProps: () => ChartProps,
+  onHover: (step: number | null) => void,
 ): uPlot.Options {
   // A canvas cannot use CSS variables, so take the computed colours from the legend.
   const colourOf = (selector: string) => (): string => {
     const element = figure.querySelector(selector);
     return element === null ? "" : getComputedStyle(element).color;
   };
-  const quiet = colourOf("figcaption time");
+  const axisColour = colourOf("figcaption time");
   const axis: uPlot.Axis = {
-    stroke: quiet,
+    stroke: axisColour,
     font: `11px ${getComputedStyle(figure).fontFamily}`,
     ticks: { show: false },
     gap: 4,
@@ -162,7 +166,9 @@ function optionsFor(
       points: { size: 5 },
       y: false,
     },
-    scales: { y: { range: (_plot, _min, max) => [0, Math.max(shown().leastTop, max * 1.08)] } },
+    scales: {
+      y: { range: (_plot, _min, max) => [0, Math.max(currentProps().minTop, max * 1.08)] },
+    },
     axes: [
       {
         ...axis,
@@ -178,12 +184,12 @@ function optionsFor(
         size: AXIS_PX,
         space: 34,
         grid: { stroke: colourOf(".plot"), width: 1 },
-        values: (_plot, values) => values.map((value) => shown().format(value)),
+        values: (_plot, values) => values.map((value) => currentProps().format(value)),
       },
     ],
     series: [
       {},
-      ...shown().lines.map(({ dash }, at) => ({
+      ...currentProps().lines.map(({ dash }, at) => ({
         stroke: colourOf(`li:nth-child(${at + 1}) svg`),
         width: 1.5,
         points: {
@@ -195,6 +201,6 @@ function optionsFor(
         ...(dash === undefined ? {} : { dash: [...dash] }),
       })),
     ],
-    hooks: { setCursor: [({ cursor }) => onPoint(cursor.idx ?? null)] },
+    hooks: { setCursor: [({ cursor }) => onHover(cursor.idx ?? null)] },
   };
 }

@@ -1,10 +1,10 @@
 // Confirmation dialogs for actions that lose or interrupt work, and notices that report their outcome.
 import { signal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
-import { askAgain } from "../state/responses.js";
+import { refetchAll } from "../state/responses.js";
 import { reasonOf } from "../state/calls.js";
 
-export interface Question {
+export interface Confirmation {
   /** The dialog's title, such as "Drop 12 dead letters?". */
   readonly title: string;
   /** What will happen, and whether it can be undone. */
@@ -13,26 +13,26 @@ export interface Question {
   readonly action: string;
 }
 
-interface Asked extends Question {
-  readonly answer: (isConfirmed: boolean) => void;
+interface PendingConfirmation extends Confirmation {
+  readonly respond: (isConfirmed: boolean) => void;
 }
 
-const asked = signal<Asked | undefined>(undefined);
+const pendingConfirmation = signal<PendingConfirmation | undefined>(undefined);
 const notice = signal<{ readonly text: string; readonly isProblem: boolean } | undefined>(
   undefined,
 );
-let clearing: ReturnType<typeof setTimeout> | undefined;
+let noticeTimer: ReturnType<typeof setTimeout> | undefined;
 
 const NOTICE_MS = 6_000;
 
 /** Resolves to true if the user confirms, and to false otherwise. */
-export function confirmed(question: Question): Promise<boolean> {
-  asked.value?.answer(false);
+export function requestConfirmation(confirmation: Confirmation): Promise<boolean> {
+  pendingConfirmation.value?.respond(false);
   return new Promise((resolve) => {
-    asked.value = {
-      ...question,
-      answer: (isConfirmed) => {
-        asked.value = undefined;
+    pendingConfirmation.value = {
+      ...confirmation,
+      respond: (isConfirmed) => {
+        pendingConfirmation.value = undefined;
         resolve(isConfirmed);
       },
     };
@@ -40,25 +40,28 @@ export function confirmed(question: Question): Promise<boolean> {
 }
 
 /** Awaits `work` and shows a notice: `done(result)` on success, or else the error. */
-export async function doAndTell<T>(work: Promise<T>, done: (result: T) => string): Promise<void> {
+export async function runAndNotify<T>(
+  work: Promise<T>,
+  done: (result: T) => string,
+): Promise<void> {
   try {
-    tell(done(await work));
-    askAgain();
+    showNotice(done(await work));
+    refetchAll();
   } catch (error) {
-    tellProblem(error);
+    showError(error);
   }
 }
 
 /** Shows a notice that disappears automatically. */
-export function tell(text: string): void {
-  clearTimeout(clearing);
+export function showNotice(text: string): void {
+  clearTimeout(noticeTimer);
   notice.value = { text, isProblem: false };
-  clearing = setTimeout(() => (notice.value = undefined), NOTICE_MS);
+  noticeTimer = setTimeout(() => (notice.value = undefined), NOTICE_MS);
 }
 
 /** Shows an error notice that stays until it is closed. */
-export function tellProblem(error: unknown): void {
-  clearTimeout(clearing);
+export function showError(error: unknown): void {
+  clearTimeout(noticeTimer);
   notice.value = { text: reasonOf(error), isProblem: true };
 }
 
@@ -66,7 +69,9 @@ export function tellProblem(error: unknown): void {
 export function Dialogs() {
   return (
     <>
-      {asked.value === undefined ? null : <ConfirmDialog {...asked.value} />}
+      {pendingConfirmation.value === undefined ? null : (
+        <ConfirmDialog {...pendingConfirmation.value} />
+      )}
       <div
         class="notice"
         role="status"
@@ -82,18 +87,18 @@ export function Dialogs() {
   );
 }
 
-function ConfirmDialog({ title, consequence, action, answer }: Asked) {
+function ConfirmDialog({ title, consequence, action, respond }: PendingConfirmation) {
   const dialog = useRef<HTMLDialogElement>(null);
   useEffect(() => dialog.current?.showModal(), []);
   return (
-    <dialog ref={dialog} aria-labelledby="question" onClose={() => answer(false)}>
+    <dialog ref={dialog} aria-labelledby="question" onClose={() => respond(false)}>
       <h2 id="question">{title}</h2>
       <p>{consequence}</p>
       <div class="actions">
-        <button type="button" onClick={() => answer(false)}>
+        <button type="button" onClick={() => respond(false)}>
           Go back
         </button>
-        <button type="button" class="danger" onClick={() => answer(true)}>
+        <button type="button" class="danger" onClick={() => respond(true)}>
           {action}
         </button>
       </div>

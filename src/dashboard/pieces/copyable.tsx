@@ -1,7 +1,7 @@
 // An ID that is copied in full on click, even if it is shown shortened.
 import { useSignal } from "@preact/signals";
 
-const TOLD_MS = 1_200;
+const COPIED_NOTICE_MS = 1_200;
 
 export interface CopyableProps {
   readonly text: string;
@@ -18,7 +18,7 @@ export function Copyable({ text, short = text }: CopyableProps) {
     if (isSecureContext) await navigator.clipboard.writeText(text);
     else getSelection()?.selectAllChildren(event.currentTarget as HTMLElement);
     copied.value = isSecureContext ? text : null;
-    setTimeout(() => (copied.value = null), TOLD_MS);
+    setTimeout(() => (copied.value = null), COPIED_NOTICE_MS);
   };
   return (
     <button

@@ -1,7 +1,7 @@
 // A number that updates without shifting the layout. It has fixed-width, right-aligned digits and reserves its
 // likely width.
-const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
-const tenths = new Intl.NumberFormat("en", {
+const integerFormat = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
+const oneDecimalFormat = new Intl.NumberFormat("en", {
   minimumFractionDigits: 1,
   maximumFractionDigits: 1,
 });
@@ -9,8 +9,8 @@ const tenths = new Intl.NumberFormat("en", {
 /** Formats as "4,930" or "0.4". Only non-integers below ten get a decimal place. */
 export function formatNumber(value: number): string {
   return Number.isInteger(value) || Math.abs(value) >= 10
-    ? whole.format(value)
-    : tenths.format(value);
+    ? integerFormat.format(value)
+    : oneDecimalFormat.format(value);
 }
 
 export interface FigureProps {

@@ -2,11 +2,11 @@
 import type { RefObject } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 
-/** Returns a `ref` for an element that scrolls into view whenever `shown` changes. */
-export function useInSight(shown: string): RefObject<HTMLElement | null> {
+/** Returns a `ref` for an element that scrolls into view whenever `contentKey` changes. */
+export function useScrollIntoView(contentKey: string): RefObject<HTMLElement | null> {
   const element = useRef<HTMLElement>(null);
   useEffect(() => {
     element.current?.scrollIntoView({ block: "nearest" });
-  }, [shown]);
+  }, [contentKey]);
   return element;
 }

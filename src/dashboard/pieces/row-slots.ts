@@ -3,14 +3,14 @@
 
 /**
  * Returns an element slot for each row. A row keeps its slot while it is rendered.
- * @param before the slots of the currently rendered rows, by key
+ * @param previous the slots of the currently rendered rows, by key
  */
 export function slotsOf(
-  before: ReadonlyMap<string, number>,
+  previous: ReadonlyMap<string, number>,
   keys: readonly string[],
 ): readonly number[] {
-  const kept = new Set(keys.map((key) => before.get(key)));
-  const free = [...before.values()].filter((slot) => !kept.has(slot));
-  let unused = Math.max(-1, ...before.values()) + 1;
-  return keys.map((key) => before.get(key) ?? free.shift() ?? unused++);
+  const usedSlots = new Set(keys.map((key) => previous.get(key)));
+  const free = [...previous.values()].filter((slot) => !usedSlots.has(slot));
+  let nextSlot = Math.max(-1, ...previous.values()) + 1;
+  return keys.map((key) => previous.get(key) ?? free.shift() ?? nextSlot++);
 }

@@ -21,7 +21,7 @@ const MARKS = {
 export type MarkName = keyof typeof MARKS;
 
 /** Maps the gateway's state names to marks. */
-const OF_STATE: Readonly<Record<string, MarkName>> = {
+const MARK_BY_STATE: Readonly<Record<string, MarkName>> = {
   pending: "waiting",
   completed: "done",
   timed_out: "failed",
@@ -44,7 +44,7 @@ const OF_STATE: Readonly<Record<string, MarkName>> = {
 
 /** Returns the mark for a state or role name from the gateway. */
 export function markOf(state: string): MarkName {
-  return OF_STATE[state] ?? (state in MARKS ? (state as MarkName) : "lost");
+  return MARK_BY_STATE[state] ?? (state in MARKS ? (state as MarkName) : "lost");
 }
 
 export function toneOf(state: string): string {

@@ -9,13 +9,13 @@ import { slotsOf } from "./row-slots.js";
 export interface Column<Row> {
   readonly title: string;
   /** The title is for screen readers only. */
-  readonly isTitleUnseen?: boolean;
+  readonly isTitleHidden?: boolean;
   /** A CSS grid track: "8ch", "minmax(12ch, 1fr)". The width does not depend on the content. */
   readonly width: string;
   /** Right-aligns the column, for numbers. */
   readonly align?: "end";
   /** Hidden on phone-sized screens. */
-  readonly isExtra?: boolean;
+  readonly isHiddenOnPhone?: boolean;
   readonly cell: (row: Row) => ComponentChildren;
 }
 
@@ -33,7 +33,7 @@ export interface TableProps<Row> {
    * Called with the rendered range (`end` is exclusive), so that the caller can load more rows or refresh
    * these.
    */
-  readonly onSeen?: (first: number, end: number) => void;
+  readonly onRangeRendered?: (first: number, end: number) => void;
   /** An `Empty` element to show if there are no rows. */
   readonly empty: ComponentChildren;
 }
@@ -41,11 +41,11 @@ export interface TableProps<Row> {
 /** Must match `--row` in styles/pieces.css. */
 const ROW_PX = 32;
 /** Extra rows rendered above and below the viewport, so that fast scrolling shows no gap. */
-const SPARE_ROWS = 12;
+const OVERSCAN_ROWS = 12;
 
-export function Table<Row>(newest: TableProps<Row>) {
-  const { value: props, hold } = useHeldWhilePressed(newest);
-  const { label, rows, keyOf, selected, onSeen, empty } = props;
+export function Table<Row>(latest: TableProps<Row>) {
+  const { value: props, freeze } = useFrozenWhilePressed(latest);
+  const { label, rows, keyOf, selected, onRangeRendered, empty } = props;
   const id = useId();
   const grid = useRef<HTMLDivElement>(null);
   const activeKey = useSignal<string | null>(null);
@@ -61,14 +61,14 @@ export function Table<Row>(newest: TableProps<Row>) {
     if (grid.current !== null) observer.observe(grid.current);
     return () => observer.disconnect();
   }, [rows.length === 0]);
-  const first = Math.max(0, Math.floor(view.value.top / ROW_PX) - SPARE_ROWS);
+  const first = Math.max(0, Math.floor(view.value.top / ROW_PX) - OVERSCAN_ROWS);
   const end = Math.min(
     rows.length,
-    Math.ceil((view.value.top + view.value.height) / ROW_PX) + SPARE_ROWS,
+    Math.ceil((view.value.top + view.value.height) / ROW_PX) + OVERSCAN_ROWS,
   );
-  useEffect(() => onSeen?.(first, end), [first, end, rows.length]);
-  const drawn = rows.slice(first, end);
-  const slots = useRowSlots(drawn.map(keyOf));
+  useEffect(() => onRangeRendered?.(first, end), [first, end, rows.length]);
+  const renderedRows = rows.slice(first, end);
+  const slots = useRowSlots(renderedRows.map(keyOf));
   const activeAt = rows.findIndex((row) => keyOf(row) === activeKey.value);
   const moveTo = (at: number): void => {
     const row = rows[Math.max(0, Math.min(rows.length - 1, at))];
@@ -76,7 +76,7 @@ export function Table<Row>(newest: TableProps<Row>) {
     activeKey.value = keyOf(row);
     scrollIntoView(grid.current, rows.indexOf(row));
   };
-  const columns = [...boxColumns(props, activeAt, activeKey), ...props.columns];
+  const columns = [...checkboxColumns(props, activeAt, activeKey), ...props.columns];
   if (rows.length === 0) return <>{empty}</>;
   return (
     <div
@@ -104,9 +104,9 @@ export function Table<Row>(newest: TableProps<Row>) {
         role="rowgroup"
         class="rows"
         style={{ height: `${rows.length * ROW_PX}px` }}
-        onPointerDown={hold}
+        onPointerDown={freeze}
       >
-        {drawn.map((row, offset) => {
+        {renderedRows.map((row, offset) => {
           const at = first + offset;
           const key = keyOf(row);
           return (
@@ -135,14 +135,14 @@ export function Table<Row>(newest: TableProps<Row>) {
 }
 
 function useRowSlots(keys: readonly string[]): readonly number[] {
-  const before = useRef<ReadonlyMap<string, number>>(new Map());
-  const slots = slotsOf(before.current, keys);
-  before.current = new Map(keys.map((key, at) => [key, slots[at] ?? 0]));
+  const previous = useRef<ReadonlyMap<string, number>>(new Map());
+  const slots = slotsOf(previous.current, keys);
+  previous.current = new Map(keys.map((key, at) => [key, slots[at] ?? 0]));
   return slots;
 }
 
 /** The checkbox column, if rows are selectable. Shift-click selects from the active row to the clicked one. */
-function boxColumns<Row>(
+function checkboxColumns<Row>(
   { rows, keyOf, selected, onSelect }: TableProps<Row>,
   activeAt: number,
   activeKey: Signal<string | null>,
@@ -151,13 +151,13 @@ function boxColumns<Row>(
   const select = (row: Row, isRange: boolean): void => {
     const at = rows.indexOf(row);
     const range = rows.slice(Math.min(activeAt, at), Math.max(activeAt, at) + 1).map(keyOf);
-    const isOne = !isRange || activeAt === -1;
-    onSelect?.(isOne ? toggled(selected, keyOf(row)) : new Set([...selected, ...range]));
+    const isSingleRow = !isRange || activeAt === -1;
+    onSelect?.(isSingleRow ? toggled(selected, keyOf(row)) : new Set([...selected, ...range]));
     activeKey.value = keyOf(row);
   };
-  const box: Column<Row> = {
+  const checkboxColumn: Column<Row> = {
     title: "Selected",
-    isTitleUnseen: true,
+    isTitleHidden: true,
     width: "1.1rem",
     cell: (row) => (
       <input
@@ -172,7 +172,7 @@ function boxColumns<Row>(
       />
     ),
   };
-  return [box];
+  return [checkboxColumn];
 }
 
 function Head<Row>({ columns }: { readonly columns: readonly Column<Row>[] }) {
@@ -180,7 +180,7 @@ function Head<Row>({ columns }: { readonly columns: readonly Column<Row>[] }) {
     <div role="row" class="row head" aria-rowindex={1}>
       {columns.map((column) => (
         <div role="columnheader" class={cellClass(column)} key={column.title}>
-          <span class={column.isTitleUnseen === true ? "unseen" : undefined}>{column.title}</span>
+          <span class={column.isTitleHidden === true ? "unseen" : undefined}>{column.title}</span>
         </div>
       ))}
     </div>
@@ -251,36 +251,36 @@ function tracksOf<Row>(columns: readonly Column<Row>[]): Record<string, string> 
     shown.map(({ width }) => width).join(" ");
   return {
     "--tracks": tracks(columns),
-    "--tracks-narrow": tracks(columns.filter(({ isExtra }) => isExtra !== true)),
+    "--tracks-narrow": tracks(columns.filter(({ isHiddenOnPhone }) => isHiddenOnPhone !== true)),
   };
 }
 
-function cellClass<Row>({ align, isExtra }: Column<Row>): string {
-  return `cell${align === "end" ? " end" : ""}${isExtra === true ? " extra" : ""}`;
+function cellClass<Row>({ align, isHiddenOnPhone }: Column<Row>): string {
+  return `cell${align === "end" ? " end" : ""}${isHiddenOnPhone === true ? " extra" : ""}`;
 }
 
 // Freezes a value while the pointer is down, so that the click target cannot change under it.
 
-export interface Held<Value> {
+export interface FrozenValue<Value> {
   /** The latest value, or the value from when the pointer went down. */
   readonly value: Value;
   /** For `onPointerDown`. */
-  readonly hold: () => void;
+  readonly freeze: () => void;
 }
 
-function useHeldWhilePressed<Value>(newest: Value): Held<Value> {
-  const held = useSignal<{ readonly value: Value } | null>(null);
-  const hold = (): void => {
-    held.value = { value: newest };
-    const done = new AbortController();
+function useFrozenWhilePressed<Value>(latest: Value): FrozenValue<Value> {
+  const frozen = useSignal<{ readonly value: Value } | null>(null);
+  const freeze = (): void => {
+    frozen.value = { value: latest };
+    const abortController = new AbortController();
     const release = (): void => {
-      done.abort();
+      abortController.abort();
       // Release after the click event that follows.
-      setTimeout(() => (held.value = null));
+      setTimeout(() => (frozen.value = null));
     };
     for (const type of ["pointerup", "pointercancel", "blur"]) {
-      addEventListener(type, release, { signal: done.signal });
+      addEventListener(type, release, { signal: abortController.signal });
     }
   };
-  return { value: held.value === null ? newest : held.value.value, hold };
+  return { value: frozen.value === null ? latest : frozen.value.value, freeze };
 }

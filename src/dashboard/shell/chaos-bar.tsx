@@ -1,12 +1,12 @@
 // A bar above every view that lists the active injected faults, with a button that heals them all.
 import type { Frame, FrameLink } from "../../contract/resources/overview.js";
-import type { Moment } from "../state/history.js";
-import { doAndTell } from "../pieces/confirm.js";
+import type { Snapshot } from "../state/history.js";
+import { runAndNotify } from "../pieces/confirm.js";
 import { call } from "../state/calls.js";
 import { canDo } from "../state/session.js";
 
-export function ChaosBar({ moment }: { readonly moment: Moment }) {
-  const { frame } = moment;
+export function ChaosBar({ snapshot }: { readonly snapshot: Snapshot }) {
+  const { frame } = snapshot;
   const faults = faultsOf(frame);
   if (faults.length === 0) return null;
   const [first = "", second, ...others] = faults;
@@ -18,10 +18,10 @@ export function ChaosBar({ moment }: { readonly moment: Moment }) {
         {second === undefined ? "" : `, ${second}`}
         {more}
       </p>
-      {canDo(moment, "admin") ? (
+      {canDo(snapshot, "admin") ? (
         <button
           type="button"
-          onClick={() => void doAndTell(call("DELETE", "chaos"), () => "All faults removed.")}
+          onClick={() => void runAndNotify(call("DELETE", "chaos"), () => "All faults removed.")}
         >
           Heal all
         </button>
@@ -32,16 +32,16 @@ export function ChaosBar({ moment }: { readonly moment: Moment }) {
 
 function faultsOf({ nodes, links }: Frame): readonly string[] {
   const impaired = links.filter((link) => link.impaired !== null);
-  const isBoth = (link: FrameLink): boolean =>
+  const isBidirectional = (link: FrameLink): boolean =>
     impaired.some(({ from, to }) => from === link.to && to === link.from);
-  const ofLinks = impaired.flatMap((link) => {
-    const both = isBoth(link);
-    if (both && link.from > link.to) return [];
-    const what = link.impaired?.cut === true ? "cut" : "impaired";
-    return [`${link.from} ${both ? "–" : "→"} ${link.to} ${what}`];
+  const linkFaults = impaired.flatMap((link) => {
+    const bidirectional = isBidirectional(link);
+    if (bidirectional && link.from > link.to) return [];
+    const faultName = link.impaired?.cut === true ? "cut" : "impaired";
+    return [`${link.from} ${bidirectional ? "–" : "→"} ${link.to} ${faultName}`];
   });
-  const ofNodes = nodes
+  const nodeFaults = nodes
     .filter(({ state }) => state === "frozen" || state === "stopped")
     .map(({ id, state }) => `${id} ${state}`);
-  return [...ofNodes, ...ofLinks];
+  return [...nodeFaults, ...linkFaults];
 }

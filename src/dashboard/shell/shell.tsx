@@ -3,15 +3,15 @@
 import { signal } from "@preact/signals";
 import type { FunctionComponent } from "preact";
 import { useEffect, useRef, useErrorBoundary } from "preact/hooks";
-import type { Moment } from "../state/history.js";
-import { Dialogs, tellProblem } from "../pieces/confirm.js";
+import type { Snapshot } from "../state/history.js";
+import { Dialogs, showError } from "../pieces/confirm.js";
 import { Empty } from "../pieces/empty.js";
 import { useTypedText } from "../pieces/typed-text.js";
 import { reasonOf } from "../state/calls.js";
 import { activeKeys, type KeyBinding, useKeys } from "../state/keys.js";
 import { currentRoute, goTo, setParams, hrefOf } from "../state/route.js";
 import { loggedInAs, logOut } from "../state/session.js";
-import { shownMoment } from "../state/store.js";
+import { shownSnapshot } from "../state/store.js";
 import { nextTheme, theme } from "../state/theme.js";
 import { DeadLetters } from "../views/dead-letters/dead-letters.js";
 import { HealthView } from "../views/health/health.js";
@@ -27,7 +27,7 @@ import { TopLine } from "./top-line.js";
 // The views, in navigation order. To add one, add a line here and a file in views/.
 
 export interface ViewProps {
-  readonly moment: Moment;
+  readonly snapshot: Snapshot;
 }
 
 export interface View {
@@ -36,25 +36,25 @@ export interface View {
   readonly title: string;
   /** The key that opens the view after `g`. */
   readonly key: string;
-  readonly draw: FunctionComponent<ViewProps>;
+  readonly component: FunctionComponent<ViewProps>;
 }
 
 const VIEWS: readonly View[] = [
-  { name: "mesh", title: "Mesh", key: "m", draw: MeshView },
-  { name: "tasks", title: "Tasks", key: "t", draw: Tasks },
-  { name: "queues", title: "Queues", key: "q", draw: Queues },
-  { name: "schedules", title: "Schedules", key: "s", draw: Schedules },
-  { name: "workers", title: "Workers", key: "w", draw: Workers },
-  { name: "dead-letters", title: "Dead letters", key: "d", draw: DeadLetters },
-  { name: "health", title: "Health", key: "h", draw: HealthView },
+  { name: "mesh", title: "Mesh", key: "m", component: MeshView },
+  { name: "tasks", title: "Tasks", key: "t", component: Tasks },
+  { name: "queues", title: "Queues", key: "q", component: Queues },
+  { name: "schedules", title: "Schedules", key: "s", component: Schedules },
+  { name: "workers", title: "Workers", key: "w", component: Workers },
+  { name: "dead-letters", title: "Dead letters", key: "d", component: DeadLetters },
+  { name: "health", title: "Health", key: "h", component: HealthView },
 ];
 
 // The task search field, which `/` focuses from any view.
 
-const FIELD = "search";
+const SEARCH_FIELD_ID = "search";
 
 function focusSearch(): void {
-  const field = document.getElementById(FIELD);
+  const field = document.getElementById(SEARCH_FIELD_ID);
   if (field instanceof HTMLInputElement) field.select();
 }
 
@@ -64,7 +64,7 @@ function Search() {
   const field = useTypedText(isInList ? (params["q"] ?? "") : "");
   const search = (event: SubmitEvent): void => {
     event.preventDefault();
-    const input = (event.currentTarget as HTMLFormElement).elements.namedItem(FIELD);
+    const input = (event.currentTarget as HTMLFormElement).elements.namedItem(SEARCH_FIELD_ID);
     const text = input instanceof HTMLInputElement ? input.value.trim() : "";
     const q = text === "" ? null : text;
     // In the task list, the search is added to the other filters.
@@ -74,7 +74,7 @@ function Search() {
   return (
     <form role="search" onSubmit={search}>
       <input
-        id={FIELD}
+        id={SEARCH_FIELD_ID}
         type="search"
         aria-label="Search tasks"
         placeholder="Search tasks: /"
@@ -89,10 +89,10 @@ function Search() {
 
 const isOpen = signal(false);
 
-const IN_TABLES = [
-  { keys: "↑ ↓", does: "move in a table" },
-  { keys: "Enter", does: "open the row" },
-  { keys: "x", does: "select the row" },
+const TABLE_SHORTCUTS = [
+  { keys: "↑ ↓", description: "move in a table" },
+  { keys: "Enter", description: "open the row" },
+  { keys: "x", description: "select the row" },
 ] as const;
 
 function openKeyList(): void {
@@ -110,14 +110,14 @@ function KeyDialog() {
     <dialog ref={dialog} aria-labelledby="keys" onClose={() => (isOpen.value = false)}>
       <h2 id="keys">Keyboard shortcuts</h2>
       <dl class="keys">
-        {[...activeKeys(), ...IN_TABLES].map(({ keys, does }) => (
-          <div key={keys + does}>
+        {[...activeKeys(), ...TABLE_SHORTCUTS].map(({ keys, description }) => (
+          <div key={keys + description}>
             <dt>
               {keys.split(" ").map((key) => (
                 <kbd key={key}>{key}</kbd>
               ))}
             </dt>
-            <dd>{does}</dd>
+            <dd>{description}</dd>
           </div>
         ))}
       </dl>
@@ -131,28 +131,30 @@ function KeyDialog() {
 const KEYS: readonly KeyBinding[] = [
   ...VIEWS.map(({ name, title, key }) => ({
     keys: `g ${key}`,
-    does: `go to ${title}`,
+    description: `go to ${title}`,
     run: () => goTo(name),
   })),
-  { keys: "/", does: "search tasks", run: focusSearch },
-  { keys: "?", does: "show this list", run: openKeyList },
+  { keys: "/", description: "search tasks", run: focusSearch },
+  { keys: "?", description: "show this list", run: openKeyList },
 ];
 
 export function Shell() {
   useKeys(KEYS);
-  const moment = shownMoment.value;
+  const snapshot = shownSnapshot.value;
   return (
     <>
       <a class="skip" href="#main" onClick={focusMain}>
         Skip to content
       </a>
-      <TopLine moment={moment} />
+      <TopLine snapshot={snapshot} />
       <Navigation />
-      {moment === undefined ? null : <ChaosBar moment={moment} />}
+      {snapshot === undefined ? null : <ChaosBar snapshot={snapshot} />}
       <main id="main" tabIndex={-1}>
-        {moment === undefined ? null : <CurrentView key={currentRoute().view} moment={moment} />}
+        {snapshot === undefined ? null : (
+          <CurrentView key={currentRoute().view} snapshot={snapshot} />
+        )}
       </main>
-      {moment === undefined ? null : <Timeline moment={moment} />}
+      {snapshot === undefined ? null : <Timeline snapshot={snapshot} />}
       <Dialogs />
       <KeyList />
     </>
@@ -179,7 +181,7 @@ function Navigation() {
         ?
       </button>
       {name === null ? null : (
-        <button type="button" class="quiet" onClick={() => void logOut().catch(tellProblem)}>
+        <button type="button" class="quiet" onClick={() => void logOut().catch(showError)}>
           {name}
           <span class="unseen">, logged in</span>: log out
         </button>
@@ -188,7 +190,7 @@ function Navigation() {
   );
 }
 
-function CurrentView({ moment }: { readonly moment: Moment }) {
+function CurrentView({ snapshot }: { readonly snapshot: Snapshot }) {
   const { view } = currentRoute();
   const [error, tryAgain] = useErrorBoundary() as [unknown, () => void];
   if (error !== undefined) {
@@ -201,11 +203,11 @@ function CurrentView({ moment }: { readonly moment: Moment }) {
       </Empty>
     );
   }
-  const Draw = VIEWS.find(({ name }) => name === view)?.draw;
-  return Draw === undefined ? (
+  const ViewComponent = VIEWS.find(({ name }) => name === view)?.component;
+  return ViewComponent === undefined ? (
     <Empty>There is no view “{view}”. Choose one from the navigation bar.</Empty>
   ) : (
-    <Draw moment={moment} />
+    <ViewComponent snapshot={snapshot} />
   );
 }
 

@@ -1,39 +1,39 @@
 // The timeline below every view. It shows the leaders and events of the last ten minutes, and navigates to any
 // time in them.
-import type { Happening } from "../../contract/resources/overview.js";
+import type { OverviewEvent } from "../../contract/resources/overview.js";
 import { formatClock } from "../pieces/age.js";
-import { doAndTell } from "../pieces/confirm.js";
-import { firstAfter, KEPT_MS, type History, type Moment } from "../state/history.js";
+import { runAndNotify } from "../pieces/confirm.js";
+import { firstAfter, RETENTION_MS, type History, type Snapshot } from "../state/history.js";
 import { type KeyBinding, useKeys } from "../state/keys.js";
-import { lookAt, play, playheadMs, type Speed, speed, SPEEDS } from "../state/playback.js";
+import { seekTo, play, playheadMs, type Speed, speed, SPEEDS } from "../state/playback.js";
 import { readRecording, saveRecording } from "../state/recording.js";
-import { endMs, openRecording, shownHistory, shownMoment } from "../state/store.js";
+import { endMs, openRecording, shownHistory, shownSnapshot } from "../state/store.js";
 
 const KEYS: readonly KeyBinding[] = [
-  { keys: ",", does: "previous event", run: () => step(-1) },
-  { keys: ".", does: "next event", run: () => step(1) },
-  { keys: "p", does: "pause or play", run: toggle },
-  { keys: "l", does: "back to now", run: () => lookAt(null) },
+  { keys: ",", description: "previous event", run: () => step(-1) },
+  { keys: ".", description: "next event", run: () => step(1) },
+  { keys: "p", description: "pause or play", run: togglePlayback },
+  { keys: "l", description: "back to now", run: () => seekTo(null) },
 ];
 
 /** Minimum span of the timeline, for a mesh that has just started. */
-const LEAST_MS = 60_000;
+const MIN_SPAN_MS = 60_000;
 
-export function Timeline({ moment }: { readonly moment: Moment }) {
+export function Timeline({ snapshot }: { readonly snapshot: Snapshot }) {
   useKeys(KEYS);
   const { isRecording } = shownHistory.value;
-  const isPlaying = playheadMs.value !== null || !moment.isPast;
+  const isPlaying = playheadMs.value !== null || !snapshot.isPast;
   return (
     <footer class="timeline" aria-label="Timeline">
       <div class="steps">
-        <button type="button" onClick={() => step(-1)} disabled={next(-1) === undefined}>
+        <button type="button" onClick={() => step(-1)} disabled={adjacentEvent(-1) === undefined}>
           <span aria-hidden="true">◀</span>
           <span class="word"> Step back</span>
         </button>
-        <button type="button" class="play" onClick={toggle}>
+        <button type="button" class="play" onClick={togglePlayback}>
           {isPlaying ? "Pause view" : "Play"}
         </button>
-        <button type="button" onClick={() => step(1)} disabled={next(1) === undefined}>
+        <button type="button" onClick={() => step(1)} disabled={adjacentEvent(1) === undefined}>
           <span class="word">Step forward </span>
           <span aria-hidden="true">▶</span>
         </button>
@@ -65,30 +65,36 @@ export function Timeline({ moment }: { readonly moment: Moment }) {
         ) : (
           <label class="quiet file">
             Open recording
-            <input type="file" accept=".json" onChange={(event) => open(event.currentTarget)} />
+            <input type="file" accept=".json" onChange={(event) => openFile(event.currentTarget)} />
           </label>
         )}
       </div>
-      <Track moment={moment} />
+      <Track snapshot={snapshot} />
     </footer>
   );
 }
 
-function Track({ moment }: { readonly moment: Moment }) {
+function Track({ snapshot }: { readonly snapshot: Snapshot }) {
   const { history } = shownHistory.value;
   const toMs = endMs.value;
-  const fromMs = Math.max(toMs - KEPT_MS, Math.min(history.oldest?.atMs ?? 0, toMs - LEAST_MS));
+  const fromMs = Math.max(
+    toMs - RETENTION_MS,
+    Math.min(history.oldest?.atMs ?? 0, toMs - MIN_SPAN_MS),
+  );
   const lengthMs = toMs - fromMs;
-  const placeOf = (atMs: number): string =>
+  const positionOf = (atMs: number): string =>
     `${Math.max(0, Math.min(100, ((atMs - fromMs) / lengthMs) * 100)).toFixed(2)}%`;
   return (
     <div class="track">
       <div class="reigns" aria-hidden="true">
-        {leaderships(history, fromMs, toMs).map(({ leaderId, term, beginMs, endsMs }) => (
+        {leaderships(history, fromMs, toMs).map(({ leaderId, term, beginMs, finishMs }) => (
           <span
             key={beginMs}
             data-led={leaderId !== null}
-            style={{ left: placeOf(beginMs), width: `${((endsMs - beginMs) / lengthMs) * 100}%` }}
+            style={{
+              left: positionOf(beginMs),
+              width: `${((finishMs - beginMs) / lengthMs) * 100}%`,
+            }}
           >
             {leaderId === null ? "" : `${leaderId} · term ${term}`}
           </span>
@@ -97,65 +103,69 @@ function Track({ moment }: { readonly moment: Moment }) {
       <input
         type="range"
         aria-label="Displayed time"
-        aria-valuetext={moment.isPast ? formatClock(moment.nowMs) : "now"}
+        aria-valuetext={snapshot.isPast ? formatClock(snapshot.nowMs) : "now"}
         min={fromMs}
         max={toMs}
         step={1_000}
-        value={moment.nowMs}
+        value={snapshot.nowMs}
         onInput={({ currentTarget }) => {
           const atMs = Number(currentTarget.value);
-          lookAt(toMs - atMs < 1_000 ? null : atMs);
+          seekTo(toMs - atMs < 1_000 ? null : atMs);
         }}
       />
       <div class="marks" aria-hidden="true">
-        {marksOf(history.happenings, fromMs).map(({ atMs, tone, shape, text }) => (
+        {marksOf(history.events, fromMs).map(({ atMs, tone, shape, text }) => (
           <button
             key={atMs}
             type="button"
             tabIndex={-1}
             class={`tone-${tone}`}
-            style={{ left: placeOf(atMs) }}
+            style={{ left: positionOf(atMs) }}
             title={`${formatClock(atMs)}  ${text}`}
-            onClick={() => lookAt(atMs)}
+            onClick={() => seekTo(atMs)}
           >
             {shape}
           </button>
         ))}
       </div>
-      <span class="playhead" style={{ left: placeOf(moment.nowMs) }} data-past={moment.isPast} />
+      <span
+        class="playhead"
+        style={{ left: positionOf(snapshot.nowMs) }}
+        data-past={snapshot.isPast}
+      />
     </div>
   );
 }
 
 /** The event before or after the displayed time. */
-function next(direction: 1 | -1): Happening | undefined {
+function adjacentEvent(direction: 1 | -1): OverviewEvent | undefined {
   const { history } = shownHistory.value;
-  const moment = shownMoment.value;
-  if (moment === undefined) return undefined;
-  const after = firstAfter(history.happenings, moment.nowMs);
-  if (direction === 1) return moment.isPast ? history.happenings[after] : undefined;
-  const isAtOne = moment.isPast && history.happenings[after - 1]?.atMs === moment.nowMs;
-  return history.happenings[after - (isAtOne ? 2 : 1)];
+  const snapshot = shownSnapshot.value;
+  if (snapshot === undefined) return undefined;
+  const after = firstAfter(history.events, snapshot.nowMs);
+  if (direction === 1) return snapshot.isPast ? history.events[after] : undefined;
+  const isAtEvent = snapshot.isPast && history.events[after - 1]?.atMs === snapshot.nowMs;
+  return history.events[after - (isAtEvent ? 2 : 1)];
 }
 
 function step(direction: 1 | -1): void {
-  const happening = next(direction);
-  if (happening !== undefined) lookAt(happening.atMs);
+  const event = adjacentEvent(direction);
+  if (event !== undefined) seekTo(event.atMs);
 }
 
-function toggle(): void {
-  const moment = shownMoment.peek();
-  if (moment === undefined) return;
-  if (playheadMs.peek() === null && moment.isPast) play(moment.nowMs, () => endMs.peek());
-  else lookAt(moment.nowMs);
+function togglePlayback(): void {
+  const snapshot = shownSnapshot.peek();
+  if (snapshot === undefined) return;
+  if (playheadMs.peek() === null && snapshot.isPast) play(snapshot.nowMs, () => endMs.peek());
+  else seekTo(snapshot.nowMs);
 }
 
-function open(input: HTMLInputElement): void {
+function openFile(input: HTMLInputElement): void {
   const [file] = input.files ?? [];
   input.value = "";
   if (file === undefined) return;
   const opened = readRecording(file).then(openRecording);
-  void doAndTell(opened, () => `Viewing ${file.name} (read-only).`);
+  void runAndNotify(opened, () => `Viewing ${file.name} (read-only).`);
 }
 
 // The timeline's content: leadership spans and notable events.
@@ -164,7 +174,7 @@ export interface Leadership {
   readonly leaderId: string | null;
   readonly term: number;
   readonly beginMs: number;
-  readonly endsMs: number;
+  readonly finishMs: number;
 }
 
 /** Contiguous spans of leadership. `leaderId` is null while there is no leader. */
@@ -173,13 +183,13 @@ function leaderships(history: History, fromMs: number, toMs: number): readonly L
   for (const { atMs, leaderId, term } of history.frames()) {
     const last = spans.at(-1);
     if (last !== undefined && last.leaderId === leaderId && last.term === term) continue;
-    if (last !== undefined) spans[spans.length - 1] = { ...last, endsMs: atMs };
-    spans.push({ leaderId, term, beginMs: Math.max(atMs, fromMs), endsMs: toMs });
+    if (last !== undefined) spans[spans.length - 1] = { ...last, finishMs: atMs };
+    spans.push({ leaderId, term, beginMs: Math.max(atMs, fromMs), finishMs: toMs });
   }
-  return spans.filter(({ beginMs, endsMs }) => endsMs > beginMs);
+  return spans.filter(({ beginMs, finishMs }) => finishMs > beginMs);
 }
 
-interface Look {
+interface MarkStyle {
   readonly tone: string;
   readonly shape: string;
   /** If several marks overlap, the one with the highest weight is shown. */
@@ -187,7 +197,7 @@ interface Look {
 }
 
 /** Votes and leases have no mark, because every election has them. They appear in the event list. */
-const LOOKS: Readonly<Record<string, Look>> = {
+const MARK_STYLES: Readonly<Record<string, MarkStyle>> = {
   leader: { tone: "ink", shape: "●", weight: 5 },
   process: { tone: "dead", shape: "▲", weight: 4 },
   link: { tone: "lost", shape: "✕", weight: 3 },
@@ -199,23 +209,23 @@ const LOOKS: Readonly<Record<string, Look>> = {
 };
 
 /** Minimum spacing of marks, which allows about 100 on the timeline. */
-const APART_MS = 6_000;
+const MIN_MARK_SPACING_MS = 6_000;
 
-export interface TimelineMark extends Look {
+export interface TimelineMark extends MarkStyle {
   readonly atMs: number;
   readonly text: string;
 }
 
-function marksOf(happenings: readonly Happening[], fromMs: number): readonly TimelineMark[] {
+function marksOf(events: readonly OverviewEvent[], fromMs: number): readonly TimelineMark[] {
   const marks: TimelineMark[] = [];
-  for (const { kind, atMs, text } of happenings) {
-    const look = LOOKS[kind];
-    if (look === undefined || atMs < fromMs) continue;
+  for (const { kind, atMs, text } of events) {
+    const style = MARK_STYLES[kind];
+    if (style === undefined || atMs < fromMs) continue;
     const last = marks.at(-1);
-    const isApart = last === undefined || atMs - last.atMs >= APART_MS;
-    if (!isApart && look.weight <= last.weight) continue;
-    if (!isApart) marks.pop();
-    marks.push({ ...look, atMs, text });
+    const isSpacedOut = last === undefined || atMs - last.atMs >= MIN_MARK_SPACING_MS;
+    if (!isSpacedOut && style.weight <= last.weight) continue;
+    if (!isSpacedOut) marks.pop();
+    marks.push({ ...style, atMs, text });
   }
   return marks;
 }

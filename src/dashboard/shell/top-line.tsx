@@ -1,21 +1,21 @@
 // The status line above every view. It shows the mesh's health and the displayed time, and warns if the data is
 // stale.
 import type { Frame } from "../../contract/resources/overview.js";
-import type { Moment } from "../state/history.js";
+import type { Snapshot } from "../state/history.js";
 import { formatClock, formatDuration } from "../pieces/age.js";
 import { Figure } from "../pieces/figure.js";
 import { StateMark } from "../pieces/state-mark.js";
-import { lookAt } from "../state/playback.js";
+import { seekTo } from "../state/playback.js";
 import { hrefOf } from "../state/route.js";
 import { freshness } from "../state/store.js";
 
-export function TopLine({ moment }: { readonly moment: Moment | undefined }) {
+export function TopLine({ snapshot }: { readonly snapshot: Snapshot | undefined }) {
   return (
     <header class="top-line">
       <a class="brand" href={hrefOf("mesh")}>
         taskmesh
       </a>
-      {moment === undefined ? (
+      {snapshot === undefined ? (
         <span class="verdict">
           {freshness.value.isConnected
             ? "Connecting to the gateway…"
@@ -23,22 +23,24 @@ export function TopLine({ moment }: { readonly moment: Moment | undefined }) {
         </span>
       ) : (
         <>
-          <a class="verdict" href={hrefOf("health")} data-status={moment.frame.health.status}>
-            <StateMark state={moment.frame.health.status}>{verdictOf(moment.frame)}</StateMark>
+          <a class="verdict" href={hrefOf("health")} data-status={snapshot.frame.health.status}>
+            <StateMark state={snapshot.frame.health.status}>
+              {healthSummaryOf(snapshot.frame)}
+            </StateMark>
           </a>
           <dl class="pulse">
             <dt>leader</dt>
-            <dd>{moment.frame.leaderId ?? "none"}</dd>
+            <dd>{snapshot.frame.leaderId ?? "none"}</dd>
             <dt>term</dt>
             <dd>
-              <Figure value={moment.frame.term} />
+              <Figure value={snapshot.frame.term} />
             </dd>
             <dt>completed</dt>
             <dd>
-              <Figure value={moment.frame.rates.completedPerSecond} unit="/s" width={5} />
+              <Figure value={snapshot.frame.rates.completedPerSecond} unit="/s" width={5} />
             </dd>
           </dl>
-          <WhichMoment moment={moment} />
+          <TimeIndicator snapshot={snapshot} />
         </>
       )}
     </header>
@@ -46,26 +48,26 @@ export function TopLine({ moment }: { readonly moment: Moment | undefined }) {
 }
 
 /** "Healthy", or the first problem and the number of others. */
-export function verdictOf({ health }: Frame): string {
+export function healthSummaryOf({ health }: Frame): string {
   const [first, ...others] = health.reasons;
   if (first === undefined) return health.status === "healthy" ? "Healthy" : health.status;
   return others.length === 0 ? first.message : `${first.message}, and ${others.length} more`;
 }
 
-function WhichMoment({ moment }: { readonly moment: Moment }) {
+function TimeIndicator({ snapshot }: { readonly snapshot: Snapshot }) {
   const { isConnected, silentForMs } = freshness.value;
-  if (moment.isPast) {
+  if (snapshot.isPast) {
     return (
-      <button type="button" class="when past" onClick={() => lookAt(null)}>
-        as of {formatClock(moment.nowMs)} · back to now
+      <button type="button" class="when past" onClick={() => seekTo(null)}>
+        as of {formatClock(snapshot.nowMs)} · back to now
       </button>
     );
   }
   if (silentForMs !== null || !isConnected) {
-    const since = formatDuration(moment.nowMs - moment.frame.atMs);
+    const age = formatDuration(snapshot.nowMs - snapshot.frame.atMs);
     return (
       <span class="when old" role="status">
-        stale: last updated {since} ago, reconnecting
+        stale: last updated {age} ago, reconnecting
       </span>
     );
   }

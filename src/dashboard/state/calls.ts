@@ -2,7 +2,7 @@
 import type { ProblemJson } from "../../contract/resources/responses.js";
 
 /** A window event, dispatched when the caller is not or no longer authenticated. */
-export const REJECTED = "taskmesh-refused";
+export const UNAUTHENTICATED_EVENT = "taskmesh-refused";
 
 /** The gateway rejected the call or was unreachable. `message` is user-facing. */
 export class CallFailed extends Error {
@@ -30,7 +30,7 @@ export async function call<T>(
   // A browser may resend a request after a broken connection. The key makes it take effect once.
   if (method !== "GET") headers["idempotency-key"] = randomKey();
   if (body !== undefined) headers["content-type"] = "application/json";
-  const answer = await fetch(path, {
+  const response = await fetch(path, {
     method,
     headers,
     ...(body === undefined ? {} : { body: JSON.stringify(body) }),
@@ -39,11 +39,11 @@ export async function call<T>(
     if (signal?.aborted === true) throw error;
     throw new CallFailed("The gateway is not responding.", null);
   });
-  const text = await answer.text();
-  if (answer.ok) return (text === "" ? undefined : JSON.parse(text)) as T;
-  if (answer.status === 401) dispatchEvent(new Event(REJECTED));
+  const text = await response.text();
+  if (response.ok) return (text === "" ? undefined : JSON.parse(text)) as T;
+  if (response.status === 401) dispatchEvent(new Event(UNAUTHENTICATED_EVENT));
   const problem = problemOf(text);
-  const message = problem.detail ?? problem.title ?? `The gateway returned ${answer.status}.`;
+  const message = problem.detail ?? problem.title ?? `The gateway returned ${response.status}.`;
   throw new CallFailed(message, problem.code ?? null);
 }
 

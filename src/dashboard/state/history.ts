@@ -1,36 +1,41 @@
 // Keeps the last ten minutes of the mesh's state in the browser. It is limited by age and size, so memory does
 // not grow however long the page stays open.
-import type { Frame, FrameLink, FrameNode, Happening } from "../../contract/resources/overview.js";
+import type {
+  Frame,
+  FrameLink,
+  FrameNode,
+  OverviewEvent,
+} from "../../contract/resources/overview.js";
 
 /** The input of a view: the mesh's state at one time, and the events up to then. */
-export interface Moment {
+export interface Snapshot {
   readonly frame: Frame;
   /** Oldest first. */
-  readonly happenings: readonly Happening[];
+  readonly happenings: readonly OverviewEvent[];
   /** By the gateway's clock. */
   readonly nowMs: number;
   readonly isPast: boolean;
 }
 
-export const KEPT_MS = 600_000;
-const MAX_NODE_EVENTS = 5_000;
+export const RETENTION_MS = 600_000;
+const MAX_EVENTS = 5_000;
 /** Total JSON length of all frames. A frame of a 60-node mesh has about 100 KB. */
 const MAX_FRAME_CHARS = 24_000_000;
 /** Offset between simultaneous events, so that a time identifies one event. */
-const APART_MS = 0.01;
+const TIME_RESOLUTION_MS = 0.01;
 
 /** Events closer together than this belong to one burst, such as an election. */
-const FLURRY_GAP_MS = 1_000;
-const MAX_FLURRY_MS = 5_000;
-const CLOCKS_DIFFER_MS = 300;
+const BURST_GAP_MS = 1_000;
+const MAX_BURST_MS = 5_000;
+const CLOCK_SKEW_MS = 300;
 
 /** A history that can be shared as a file. */
 export interface Recording {
   readonly frames: readonly Frame[];
-  readonly happenings: readonly Happening[];
+  readonly happenings: readonly OverviewEvent[];
 }
 
-interface KeptFrame {
+interface StoredFrame {
   readonly atMs: number;
   readonly frame: Frame;
   readonly chars: number;
@@ -38,21 +43,21 @@ interface KeptFrame {
 
 export class History {
   /** Both are sorted by time. */
-  #frames: KeptFrame[] = [];
-  #happenings: Happening[] = [];
+  #frames: StoredFrame[] = [];
+  #events: OverviewEvent[] = [];
   #chars = 0;
   /**
    * The ID prefix of the current gateway, its last accepted sequence number, and the time up to which the
    * previous gateway had reported.
    */
-  #gateway = "";
-  #number = 0;
+  #gatewayId = "";
+  #lastSequence = 0;
   #knownUntilMs = Number.NEGATIVE_INFINITY;
 
-  static of({ frames, happenings }: Recording): History {
+  static of({ frames, happenings: events }: Recording): History {
     const history = new History();
     history.#frames = frames.map((frame) => ({ atMs: frame.atMs, frame, chars: 0 }));
-    history.#happenings = [...happenings];
+    history.#events = [...events];
     return history;
   }
 
@@ -65,8 +70,8 @@ export class History {
   }
 
   /** Oldest first. */
-  get happenings(): readonly Happening[] {
-    return this.#happenings;
+  get events(): readonly OverviewEvent[] {
+    return this.#events;
   }
 
   /** Adds a frame unless it is a duplicate. `chars` is the length of its JSON. */
@@ -74,26 +79,26 @@ export class History {
     if (!this.#isNew(frame)) return;
     const { atMs } = frame;
     // The gateway's clock was set back, so discard everything with a later time.
-    if (atMs <= (this.newest?.atMs ?? 0)) this.#forgetFrom(atMs);
+    if (atMs <= (this.newest?.atMs ?? 0)) this.#discardFrom(atMs);
     this.#frames.push({ atMs, frame, chars });
     this.#chars += chars;
-    const recent = firstAfter(this.#frames, atMs - KEPT_MS);
-    for (const dropped of this.#frames.splice(0, recent)) this.#chars -= dropped.chars;
+    const expiredCount = firstAfter(this.#frames, atMs - RETENTION_MS);
+    for (const dropped of this.#frames.splice(0, expiredCount)) this.#chars -= dropped.chars;
     while (this.#chars > MAX_FRAME_CHARS && this.#frames.length > 1) {
       this.#chars -= this.#frames.shift()?.chars ?? 0;
     }
   }
 
   /** Adds an event unless it is a duplicate. */
-  addEvent(happening: Happening): void {
-    if (!this.#isNew(happening)) return;
-    let atMs = addressable(happening.atMs);
-    while (this.#happenings[firstAfter(this.#happenings, atMs) - 1]?.atMs === atMs) {
-      atMs = addressable(atMs + APART_MS);
+  addEvent(event: OverviewEvent): void {
+    if (!this.#isNew(event)) return;
+    let atMs = roundToResolution(event.atMs);
+    while (this.#events[firstAfter(this.#events, atMs) - 1]?.atMs === atMs) {
+      atMs = roundToResolution(atMs + TIME_RESOLUTION_MS);
     }
-    this.#happenings.splice(firstAfter(this.#happenings, atMs), 0, { ...happening, atMs });
-    const recent = firstAfter(this.#happenings, atMs - KEPT_MS);
-    this.#happenings.splice(0, Math.max(recent, this.#happenings.length - MAX_NODE_EVENTS));
+    this.#events.splice(firstAfter(this.#events, atMs), 0, { ...event, atMs });
+    const expiredCount = firstAfter(this.#events, atMs - RETENTION_MS);
+    this.#events.splice(0, Math.max(expiredCount, this.#events.length - MAX_EVENTS));
   }
 
   /**
@@ -103,28 +108,28 @@ export class History {
   frameAt(atMs: number): Frame | undefined {
     const [oldest] = this.#frames;
     if (oldest === undefined || atMs < oldest.atMs) return oldest?.frame;
-    const until = firstAfter(this.#happenings, atMs);
-    const baseMs = this.#quietBefore(until, atMs);
+    const eventCount = firstAfter(this.#events, atMs);
+    const baseMs = this.#timeBeforeBurst(eventCount, atMs);
     const base = this.#frames[firstAfter(this.#frames, baseMs) - 1] ?? oldest;
     // A burst that began before the oldest frame is replayed onto that frame in full.
     const fromMs = Math.min(base.atMs, baseMs);
-    return replay(base.frame, this.#happenings.slice(firstAfter(this.#happenings, fromMs), until));
+    return replay(base.frame, this.#events.slice(firstAfter(this.#events, fromMs), eventCount));
   }
 
   // Events are timed by the nodes' clocks and frames by the gateway's, so a frame may already reflect an event
   // with a slightly later time. A burst of events is therefore replayed onto a frame from before it.
-  #quietBefore(until: number, atMs: number): number {
+  #timeBeforeBurst(eventCount: number, atMs: number): number {
     let quietMs = atMs;
-    for (const { atMs: beforeMs } of this.#happenings.slice(0, until).reverse()) {
-      if (quietMs - beforeMs > FLURRY_GAP_MS || atMs - beforeMs > MAX_FLURRY_MS) break;
-      quietMs = beforeMs - CLOCKS_DIFFER_MS;
+    for (const { atMs: beforeMs } of this.#events.slice(0, eventCount).reverse()) {
+      if (quietMs - beforeMs > BURST_GAP_MS || atMs - beforeMs > MAX_BURST_MS) break;
+      quietMs = beforeMs - CLOCK_SKEW_MS;
     }
     return quietMs;
   }
 
   /** The events up to `atMs`, oldest first. */
-  happeningsUntil(atMs: number): readonly Happening[] {
-    return this.#happenings.slice(0, firstAfter(this.#happenings, atMs));
+  eventsUntil(atMs: number): readonly OverviewEvent[] {
+    return this.#events.slice(0, firstAfter(this.#events, atMs));
   }
 
   /** All frames, oldest first. */
@@ -134,29 +139,29 @@ export class History {
 
   // IDs have the form "gateway-number" and increase within a gateway. A different gateway resends the last
   // minutes under its own IDs.
-  #isNew({ id, atMs }: Frame | Happening): boolean {
-    const [gateway = "", number = ""] = id.split("-");
-    if (gateway !== this.#gateway) {
-      this.#gateway = gateway;
-      this.#number = 0;
+  #isNew({ id, atMs }: Frame | OverviewEvent): boolean {
+    const [gatewayId = "", lastSequence = ""] = id.split("-");
+    if (gatewayId !== this.#gatewayId) {
+      this.#gatewayId = gatewayId;
+      this.#lastSequence = 0;
       this.#knownUntilMs = this.newest?.atMs ?? Number.NEGATIVE_INFINITY;
     }
-    if (Number(number) <= this.#number) return false;
-    this.#number = Number(number);
-    const isToldAgain = atMs <= this.#knownUntilMs && atMs > this.#knownUntilMs - KEPT_MS;
-    return !isToldAgain;
+    if (Number(lastSequence) <= this.#lastSequence) return false;
+    this.#lastSequence = Number(lastSequence);
+    const isResent = atMs <= this.#knownUntilMs && atMs > this.#knownUntilMs - RETENTION_MS;
+    return !isResent;
   }
 
-  #forgetFrom(atMs: number): void {
-    const frames = this.#frames.splice(firstAfter(this.#frames, atMs - APART_MS));
+  #discardFrom(atMs: number): void {
+    const frames = this.#frames.splice(firstAfter(this.#frames, atMs - TIME_RESOLUTION_MS));
     for (const { chars } of frames) this.#chars -= chars;
-    this.#happenings.splice(firstAfter(this.#happenings, atMs));
+    this.#events.splice(firstAfter(this.#events, atMs));
   }
 }
 
 /** Rounds a time to the precision used in the URL. */
-export function addressable(atMs: number): number {
-  return Math.round(atMs / APART_MS) / (1 / APART_MS);
+export function roundToResolution(atMs: number): number {
+  return Math.round(atMs / TIME_RESOLUTION_MS) / (1 / TIME_RESOLUTION_MS);
 }
 
 /** Index of the first item later than `atMs`, in a list sorted by time. */
@@ -176,44 +181,47 @@ export function firstAfter(items: readonly { readonly atMs: number }[], atMs: nu
 // are replayed onto the previous frame to give each step its own state.
 
 /** A placeholder until the next frame reports the real lease. */
-const FRESH_LEASE_MS = 1_000;
+const PLACEHOLDER_LEASE_MS = 1_000;
 
 /** Applies the events to `frame`, oldest first. */
-function replay(frame: Frame, happenings: readonly Happening[]): Frame {
-  return happenings.reduce(afterOne, frame);
+function replay(frame: Frame, events: readonly OverviewEvent[]): Frame {
+  return events.reduce(applyEvent, frame);
 }
 
-function afterOne(frame: Frame, happening: Happening): Frame {
-  const { nodeId, kind, facts } = happening;
-  const term = happening.term ?? frame.term;
-  const nodeBecomes = (change: Partial<FrameNode>, id = nodeId): readonly FrameNode[] =>
+function applyEvent(frame: Frame, event: OverviewEvent): Frame {
+  const { nodeId, kind, facts } = event;
+  const term = event.term ?? frame.term;
+  const withNodeChange = (change: Partial<FrameNode>, id = nodeId): readonly FrameNode[] =>
     frame.nodes.map((node) => (node.id === id ? { ...node, ...change } : node));
   switch (kind) {
     case "pre-vote":
-      return { ...frame, nodes: nodeBecomes({ role: "pre-candidate" }) };
+      return { ...frame, nodes: withNodeChange({ role: "pre-candidate" }) };
     case "campaign":
       return {
         ...frame,
         term,
         leaderId: term > frame.term ? null : frame.leaderId,
-        nodes: nodeBecomes({ role: "candidate", term, votedFor: nodeId }),
+        nodes: withNodeChange({ role: "candidate", term, votedFor: nodeId }),
       };
     case "vote":
       return facts["isGiven"] === true && facts["onTrial"] !== true
-        ? { ...frame, nodes: nodeBecomes({ term, votedFor: textOf(facts["candidate"]) }) }
+        ? { ...frame, nodes: withNodeChange({ term, votedFor: textOf(facts["candidate"]) }) }
         : frame;
     case "leader":
-      return { ...frame, term, leaderId: nodeId, nodes: nodeBecomes({ role: "leader", term }) };
+      return { ...frame, term, leaderId: nodeId, nodes: withNodeChange({ role: "leader", term }) };
     case "step-down": {
       const leaderId = frame.leaderId === nodeId ? null : frame.leaderId;
-      return { ...frame, leaderId, nodes: nodeBecomes({ role: "follower" }) };
+      return { ...frame, leaderId, nodes: withNodeChange({ role: "follower" }) };
     }
     case "lease-gained":
-      return { ...frame, nodes: nodeBecomes({ state: "active", leaseLeftMs: FRESH_LEASE_MS }) };
+      return {
+        ...frame,
+        nodes: withNodeChange({ state: "active", leaseLeftMs: PLACEHOLDER_LEASE_MS }),
+      };
     case "lease-lost":
-      return { ...frame, nodes: nodeBecomes({ leaseLeftMs: 0 }) };
+      return { ...frame, nodes: withNodeChange({ leaseLeftMs: 0 }) };
     case "process":
-      return { ...frame, nodes: nodeBecomes(processAfter(facts["kind"])) };
+      return { ...frame, nodes: withNodeChange(processAfter(facts["kind"])) };
     case "health":
       return { ...frame, health: healthAfter(facts) };
     case "redis":
@@ -225,7 +233,7 @@ function afterOne(frame: Frame, happening: Happening): Frame {
   }
 }
 
-function healthAfter(facts: Happening["facts"]): Frame["health"] {
+function healthAfter(facts: OverviewEvent["facts"]): Frame["health"] {
   const { status, reason } = facts;
   const reasons = typeof reason === "string" ? [{ code: "", message: reason }] : [];
   return { status: status as Frame["health"]["status"], reasons };
@@ -245,7 +253,10 @@ function processAfter(kind: unknown): Partial<FrameNode> {
   }
 }
 
-function linksAfter(links: readonly FrameLink[], facts: Happening["facts"]): readonly FrameLink[] {
+function linksAfter(
+  links: readonly FrameLink[],
+  facts: OverviewEvent["facts"],
+): readonly FrameLink[] {
   const { from, to, both, cut } = facts;
   const [delayMs, jitterMs, loss] = [facts["delayMs"], facts["jitterMs"], facts["loss"]].map(
     Number,
@@ -257,11 +268,13 @@ function linksAfter(links: readonly FrameLink[], facts: Happening["facts"]): rea
     loss: loss ?? 0,
     healsInMs: null,
   };
-  const isWhole = cut !== true && (delayMs ?? 0) + (jitterMs ?? 0) + (loss ?? 0) === 0;
+  const isHealthy = cut !== true && (delayMs ?? 0) + (jitterMs ?? 0) + (loss ?? 0) === 0;
   return links.map((link) => {
-    const isIt = link.from === from && link.to === to;
-    const isItsWayBack = both === true && link.from === to && link.to === from;
-    return isIt || isItsWayBack ? { ...link, impaired: isWhole ? null : impairment } : link;
+    const isSameLink = link.from === from && link.to === to;
+    const isReverseLink = both === true && link.from === to && link.to === from;
+    return isSameLink || isReverseLink
+      ? { ...link, impaired: isHealthy ? null : impairment }
+      : link;
   });
 }
 

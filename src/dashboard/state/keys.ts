@@ -6,15 +6,15 @@ export interface KeyBinding {
   /** A `KeyboardEvent.key` value, or a sequence of two: "g m". */
   readonly keys: string;
   /** The description in the shortcut list: "go to Mesh". */
-  readonly does: string;
+  readonly description: string;
   readonly run: () => void;
 }
 
 /** Maximum delay between the two keys of a sequence. */
-const FOLLOW_MS = 1_200;
+const SEQUENCE_TIMEOUT_MS = 1_200;
 
 const groups = signal<readonly (readonly KeyBinding[])[]>([]);
-let first: { readonly key: string; readonly atMs: number } | undefined;
+let previousKey: { readonly key: string; readonly atMs: number } | undefined;
 
 /** All active shortcuts, in registration order. */
 export function activeKeys(): readonly KeyBinding[] {
@@ -37,12 +37,14 @@ export function useKeys(bindings: readonly KeyBinding[]): void {
 document.addEventListener("keydown", (event) => {
   if (event.defaultPrevented || event.ctrlKey || event.metaKey || event.altKey) return;
   if (isTyping(event.target) || document.querySelector("dialog[open]") !== null) return;
-  const isSecond = first !== undefined && event.timeStamp - first.atMs < FOLLOW_MS;
-  const two = isSecond ? `${first?.key ?? ""} ${event.key}` : undefined;
-  const all = groups.peek().flat();
+  const continuesSequence =
+    previousKey !== undefined && event.timeStamp - previousKey.atMs < SEQUENCE_TIMEOUT_MS;
+  const sequence = continuesSequence ? `${previousKey?.key ?? ""} ${event.key}` : undefined;
+  const bindings = groups.peek().flat();
   const binding =
-    all.find(({ keys }) => keys === two) ?? all.findLast(({ keys }) => keys === event.key);
-  first = binding === undefined ? { key: event.key, atMs: event.timeStamp } : undefined;
+    bindings.find(({ keys }) => keys === sequence) ??
+    bindings.findLast(({ keys }) => keys === event.key);
+  previousKey = binding === undefined ? { key: event.key, atMs: event.timeStamp } : undefined;
   if (binding === undefined) return;
   event.preventDefault();
   binding.run();

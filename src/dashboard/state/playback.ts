@@ -1,7 +1,7 @@
 // Time navigation: pausing, stepping between events, and playing at a chosen speed until the present.
 import { signal } from "@preact/signals";
-import { addressable } from "./history.js";
-import { chosenMoment, setParams } from "./route.js";
+import { roundToResolution } from "./history.js";
+import { selectedTimeMs, setParams } from "./route.js";
 
 export const SPEEDS = [0.25, 1, 4] as const;
 export type Speed = (typeof SPEEDS)[number];
@@ -18,8 +18,8 @@ export const playheadMs = signal<number | null>(null);
 let timer: ReturnType<typeof setInterval> | undefined;
 
 /** The displayed time in ms since the epoch, or null for the live view. */
-export function lookedAtMs(): number | null {
-  return playheadMs.value ?? chosenMoment();
+export function displayedTimeMs(): number | null {
+  return playheadMs.value ?? selectedTimeMs();
 }
 
 /** Plays from `fromMs` until it reaches `endMs()`. */
@@ -32,13 +32,13 @@ export function play(fromMs: number, endMs: () => number): void {
     const next = (playheadMs.peek() ?? fromMs) + (nowMs - lastMs) * speed.peek();
     lastMs = nowMs;
     if (next < endMs()) playheadMs.value = next;
-    else lookAt(null);
+    else seekTo(null);
   }, STEP_MS);
 }
 
 /** Pauses at the given time. Null returns to the live view. */
-export function lookAt(atMs: number | null): void {
+export function seekTo(atMs: number | null): void {
   clearInterval(timer);
   playheadMs.value = null;
-  setParams({ at: atMs === null ? null : String(addressable(atMs)) });
+  setParams({ at: atMs === null ? null : String(roundToResolution(atMs)) });
 }

@@ -1,5 +1,5 @@
 // Saves the last ten minutes to a file, and loads such a file in another dashboard.
-import type { Frame, Happening } from "../../contract/resources/overview.js";
+import type { Frame, OverviewEvent } from "../../contract/resources/overview.js";
 import type { History, Recording } from "./history.js";
 
 const KIND = "taskmesh recording";
@@ -8,7 +8,7 @@ const MAX_BYTES = 100_000_000;
 
 /** Downloads the history as a file. */
 export function saveRecording(history: History): void {
-  const happenings = history.happenings;
+  const happenings = history.events;
   const content = JSON.stringify({
     kind: KIND,
     version: VERSION,
@@ -29,19 +29,19 @@ export function saveRecording(history: History): void {
  */
 export async function readRecording(file: File): Promise<Recording> {
   if (file.size > MAX_BYTES) throw new Error(`${file.name} is too large to be a recording.`);
-  const content = parsed(await file.text());
+  const content = parseObject(await file.text());
   if (content?.["kind"] !== KIND) throw new Error(`${file.name} is not a taskmesh recording.`);
   if (content["version"] !== VERSION) {
     throw new Error(`${file.name} was saved by a different dashboard version.`);
   }
   const { frames, happenings } = content;
-  if (!isListOf(frames, isFrame) || !isListOf(happenings, isHappening)) {
+  if (!isListOf(frames, isFrame) || !isListOf(happenings, isEvent)) {
     throw new Error(`${file.name} is corrupt.`);
   }
   return { frames, happenings };
 }
 
-function parsed(text: string): Record<string, unknown> | undefined {
+function parseObject(text: string): Record<string, unknown> | undefined {
   try {
     const content: unknown = JSON.parse(text);
     return isRecord(content) ? content : undefined;
@@ -53,18 +53,20 @@ function parsed(text: string): Record<string, unknown> | undefined {
 const isRecord = (value: unknown): value is Record<string, unknown> =>
   typeof value === "object" && value !== null;
 
-function isListOf<T>(value: unknown, isOne: (item: unknown) => item is T): value is readonly T[] {
-  return Array.isArray(value) && value.every(isOne);
+function isListOf<T>(value: unknown, isItem: (item: unknown) => item is T): value is readonly T[] {
+  return Array.isArray(value) && value.every(isItem);
 }
 
 // Checks only what rendering needs in order not to throw.
 function isFrame(value: unknown): value is Frame {
   if (!isRecord(value) || typeof value["atMs"] !== "number") return false;
   const { nodes, links, health, redis, rates, chaos } = value;
-  const areNodes = isListOf(nodes, isRecord) && nodes.every(({ log }) => isRecord(log));
-  return areNodes && isListOf(links, isRecord) && [health, redis, rates, chaos].every(isRecord);
+  const hasValidNodes = isListOf(nodes, isRecord) && nodes.every(({ log }) => isRecord(log));
+  return (
+    hasValidNodes && isListOf(links, isRecord) && [health, redis, rates, chaos].every(isRecord)
+  );
 }
 
-function isHappening(value: unknown): value is Happening {
+function isEvent(value: unknown): value is OverviewEvent {
   return isRecord(value) && typeof value["atMs"] === "number" && isRecord(value["facts"]);
 }

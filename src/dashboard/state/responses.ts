@@ -6,11 +6,11 @@ import { call, CallFailed, reasonOf } from "./calls.js";
 import { newestFrame, pastMs } from "./store.js";
 
 /** Default minimum interval between calls for the same path. */
-const PAUSE_MS = 1_000;
+const MIN_INTERVAL_MS = 1_000;
 /** Total JSON length of all cached responses. */
 const MAX_CHARS = 16_000_000;
 
-interface KeptResponse {
+interface CachedResponse {
   readonly path: string;
   readonly atMs: number;
   readonly data: unknown;
@@ -18,13 +18,13 @@ interface KeptResponse {
 }
 
 /** Error codes after which an earlier response must not be shown as current. */
-const GONE: readonly (string | null)[] = ["not_found", "gone"];
+const NOT_FOUND_CODES: readonly (string | null)[] = ["not_found", "gone"];
 
-const changes = signal(0);
-const kept: KeptResponse[] = [];
-let keptChars = 0;
+const changeCount = signal(0);
+const cache: CachedResponse[] = [];
+let cachedChars = 0;
 
-export interface Answer<T> {
+export interface ResponseState<T> {
   /**
    * Undefined before the first response, after the resource is deleted, and for a past time with no cached
    * response.
@@ -36,7 +36,7 @@ export interface Answer<T> {
 
 export interface ResponseOptions {
   /** Minimum interval between calls. Raise it for responses that are expensive or rarely change. */
-  readonly pauseMs?: number;
+  readonly minIntervalMs?: number;
   /**
    * The latest response also covers earlier times. It is returned for any displayed time, and the view selects
    * the relevant part.
@@ -49,96 +49,103 @@ export interface ResponseOptions {
  * @param path without a leading slash; null makes no call
  * @param options read once
  */
-export function useResponse<T>(path: string | null, options: ResponseOptions = {}): Answer<T> {
-  const answer = useSignal<KeptResponse | undefined>(undefined);
+export function useResponse<T>(
+  path: string | null,
+  options: ResponseOptions = {},
+): ResponseState<T> {
+  const response = useSignal<CachedResponse | undefined>(undefined);
   const problem = useSignal<string | null>(null);
-  const wanted = useSignal(path);
+  const currentPath = useSignal(path);
   useEffect(() => {
-    wanted.value = path;
+    currentPath.value = path;
   }, [path]);
   useSignalEffect(() => {
-    const asked = (changes.value, wanted.value);
-    const momentMs = options.coversPast === true ? null : pastMs.value;
-    answer.value = asked === null ? undefined : newestResponse(asked, momentMs);
-    if (asked === null || momentMs !== null) return undefined;
-    return keepFresh(asked, options, {
+    const requestedPath = (changeCount.value, currentPath.value);
+    const viewedAtMs = options.coversPast === true ? null : pastMs.value;
+    response.value = requestedPath === null ? undefined : newestResponse(requestedPath, viewedAtMs);
+    if (requestedPath === null || viewedAtMs !== null) return undefined;
+    return keepFresh(requestedPath, options, {
       onResponse: (one) => {
-        answer.value = one;
+        response.value = one;
         problem.value = null;
       },
-      onProblem: (error) => {
-        if (error instanceof CallFailed && GONE.includes(error.code)) answer.value = undefined;
+      onError: (error) => {
+        if (error instanceof CallFailed && NOT_FOUND_CODES.includes(error.code))
+          response.value = undefined;
         problem.value = reasonOf(error);
       },
     });
   });
-  const isCurrent = answer.value?.path === path;
-  return { data: isCurrent ? (answer.value?.data as T) : undefined, problem: problem.value };
+  const isCurrent = response.value?.path === path;
+  return { data: isCurrent ? (response.value?.data as T) : undefined, problem: problem.value };
 }
 
 /** Refetches everything on display, after this page has made a change. */
-export function askAgain(): void {
-  changes.value += 1;
+export function refetchAll(): void {
+  changeCount.value += 1;
 }
 
 interface ResponseListener {
-  readonly onResponse: (answer: KeptResponse) => void;
-  readonly onProblem: (error: unknown) => void;
+  readonly onResponse: (response: CachedResponse) => void;
+  readonly onError: (error: unknown) => void;
 }
 
 /** Fetches now and after each new frame. Returns a function that stops it. */
 function keepFresh(
   path: string,
-  { pauseMs = PAUSE_MS, coversPast = false }: ResponseOptions,
-  { onResponse, onProblem }: ResponseListener,
+  { minIntervalMs = MIN_INTERVAL_MS, coversPast = false }: ResponseOptions,
+  { onResponse, onError }: ResponseListener,
 ): () => void {
-  const ended = new AbortController();
-  const isEnded = (): boolean => ended.signal.aborted;
-  let isAsking = false;
-  let askedFor: string | undefined;
-  const ask = async (): Promise<void> => {
+  const abortController = new AbortController();
+  const isStopped = (): boolean => abortController.signal.aborted;
+  let isFetching = false;
+  let fetchedFrameId: string | undefined;
+  const refresh = async (): Promise<void> => {
     const frame = newestFrame.peek();
-    if (isAsking || isEnded() || (askedFor !== undefined && askedFor === frame?.id)) return;
-    isAsking = true;
-    askedFor = frame?.id ?? "";
+    if (isFetching || isStopped() || (fetchedFrameId !== undefined && fetchedFrameId === frame?.id))
+      return;
+    isFetching = true;
+    fetchedFrameId = frame?.id ?? "";
     try {
-      const data = await call("GET", path, undefined, ended.signal);
-      if (coversPast) forgetResponse(path);
-      onResponse(keepResponse(path, data, frame?.atMs));
+      const data = await call("GET", path, undefined, abortController.signal);
+      if (coversPast) evictResponse(path);
+      onResponse(cacheResponse(path, data, frame?.atMs));
     } catch (error) {
-      if (!isEnded()) onProblem(error);
+      if (!isStopped()) onError(error);
     }
     setTimeout(() => {
-      isAsking = false;
-      void ask();
-    }, pauseMs);
+      isFetching = false;
+      void refresh();
+    }, minIntervalMs);
   };
-  void ask();
-  const unsubscribe = newestFrame.subscribe(() => void ask());
+  void refresh();
+  const unsubscribe = newestFrame.subscribe(() => void refresh());
   return () => {
     unsubscribe();
-    ended.abort();
+    abortController.abort();
   };
 }
 
 /** Caches a response that was fetched elsewhere, so that `useResponse` can return it for a past time. */
-export function keepResponse(
+export function cacheResponse(
   path: string,
   data: unknown,
   atMs = newestFrame.peek()?.atMs ?? Date.now(),
-): KeptResponse {
-  const answer = { path, atMs, data, chars: JSON.stringify(data).length };
-  kept.push(answer);
-  keptChars += answer.chars;
-  while (keptChars > MAX_CHARS && kept.length > 1) keptChars -= kept.shift()?.chars ?? 0;
-  return answer;
+): CachedResponse {
+  const response = { path, atMs, data, chars: JSON.stringify(data).length };
+  cache.push(response);
+  cachedChars += response.chars;
+  while (cachedChars > MAX_CHARS && cache.length > 1) cachedChars -= cache.shift()?.chars ?? 0;
+  return response;
 }
 
-function forgetResponse(path: string): void {
-  const at = kept.findIndex((one) => one.path === path);
-  if (at >= 0) keptChars -= kept.splice(at, 1)[0]?.chars ?? 0;
+function evictResponse(path: string): void {
+  const at = cache.findIndex((one) => one.path === path);
+  if (at >= 0) cachedChars -= cache.splice(at, 1)[0]?.chars ?? 0;
 }
 
-function newestResponse(path: string, momentMs: number | null): KeptResponse | undefined {
-  return kept.findLast((one) => one.path === path && (momentMs === null || one.atMs <= momentMs));
+function newestResponse(path: string, viewedAtMs: number | null): CachedResponse | undefined {
+  return cache.findLast(
+    (one) => one.path === path && (viewedAtMs === null || one.atMs <= viewedAtMs),
+  );
 }

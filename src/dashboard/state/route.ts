@@ -11,8 +11,8 @@ export interface Route {
   readonly params: Readonly<Record<string, string>>;
 }
 
-const FIRST_VIEW = "mesh";
-const MOMENT = "at";
+const DEFAULT_VIEW = "mesh";
+const TIME_PARAM = "at";
 
 const current = signal(parseRoute(location.hash));
 
@@ -24,8 +24,8 @@ export function currentRoute(): Route {
 }
 
 /** The time in the URL in ms since the epoch, or null for the live view. */
-export function chosenMoment(): number | null {
-  const atMs = Number(current.value.params[MOMENT] ?? Number.NaN);
+export function selectedTimeMs(): number | null {
+  const atMs = Number(current.value.params[TIME_PARAM] ?? Number.NaN);
   return Number.isFinite(atMs) ? atMs : null;
 }
 
@@ -35,17 +35,17 @@ export function hrefOf(
   id: string | null = null,
   params: Readonly<Record<string, string | null>> = {},
 ): string {
-  const at = current.value.params[MOMENT];
+  const at = current.value.params[TIME_PARAM];
   return formatRoute({
     view,
     id,
-    params: withoutNulls(at === undefined ? params : { [MOMENT]: at, ...params }),
+    params: withoutNulls(at === undefined ? params : { [TIME_PARAM]: at, ...params }),
   });
 }
 
 /** Navigates to a route, like a click on its `hrefOf` link. */
-export function goTo(...place: Parameters<typeof hrefOf>): void {
-  location.hash = hrefOf(...place);
+export function goTo(...target: Parameters<typeof hrefOf>): void {
+  location.hash = hrefOf(...target);
 }
 
 /**
@@ -53,18 +53,18 @@ export function goTo(...place: Parameters<typeof hrefOf>): void {
  * filter would otherwise flood the browser history.
  */
 export function setParams(params: Readonly<Record<string, string | null>>): void {
-  const { view, id, params: before } = current.value;
-  const next = { view, id, params: withoutNulls({ ...before, ...params }) };
+  const { view, id, params: previous } = current.value;
+  const next = { view, id, params: withoutNulls({ ...previous, ...params }) };
   history.replaceState(null, "", formatRoute(next));
   current.value = next;
 }
 
 function parseRoute(hash: string): Route {
   const [path = "", query = ""] = hash.replace(/^#\/?/, "").split("?", 2);
-  const [view = "", ...rest] = path.split("/").map(decoded);
+  const [view = "", ...rest] = path.split("/").map(safeDecode);
   const id = rest.join("/");
   return {
-    view: view === "" ? FIRST_VIEW : view,
+    view: view === "" ? DEFAULT_VIEW : view,
     id: id === "" ? null : id,
     params: Object.fromEntries(new URLSearchParams(query)),
   };
@@ -77,13 +77,13 @@ function formatRoute({ view, id, params }: Route): string {
 }
 
 function withoutNulls(params: Readonly<Record<string, string | null>>): Record<string, string> {
-  const kept = Object.entries(params).filter(
+  const entries = Object.entries(params).filter(
     (entry): entry is [string, string] => entry[1] !== null,
   );
-  return Object.fromEntries(kept);
+  return Object.fromEntries(entries);
 }
 
-function decoded(part: string): string {
+function safeDecode(part: string): string {
   try {
     return decodeURIComponent(part);
   } catch {

@@ -1,8 +1,8 @@
 // Tracks who is logged in and their rights. The page hides actions that they may not take, but the gateway
 // enforces access.
 import { signal } from "@preact/signals";
-import type { Moment } from "./history.js";
-import { call, REJECTED } from "./calls.js";
+import type { Snapshot } from "./history.js";
+import { call, UNAUTHENTICATED_EVENT } from "./calls.js";
 
 export type Right = "read" | "submit" | "operate" | "admin";
 
@@ -19,15 +19,15 @@ const session = signal<Session | undefined>(undefined);
 /**
  * Loads the session. If the gateway does not respond, the page continues and shows the usual outage message.
  */
-export async function lookWhoIsThere(): Promise<void> {
+export async function loadSession(): Promise<void> {
   session.value = await call<Session>("GET", "session").catch(() => undefined);
   // A session can end while the page is open, by expiry or because its token was revoked.
-  addEventListener(REJECTED, () => void leaveWhereEnded());
+  addEventListener(UNAUTHENTICATED_EVENT, () => void reloadIfSessionExpired());
 }
 
 /** Whether the user must log in before the page can show anything. */
 export function isLoginNeeded(): boolean {
-  return session.value?.takesToken === true && !mayDo("read");
+  return session.value?.takesToken === true && !hasRight("read");
 }
 
 /**
@@ -51,20 +51,20 @@ export function loggedInAs(): string | null {
 }
 
 /** @param queue if omitted, the right in any queue suffices */
-export function mayDo(right: Right, queue?: string): boolean {
+export function hasRight(right: Right, queue?: string): boolean {
   if (session.value === undefined) return true;
-  const found = session.value.may.find((one) => one.right === right);
-  if (found === undefined) return false;
-  return found.queues === null || queue === undefined || found.queues.includes(queue);
+  const grant = session.value.may.find((one) => one.right === right);
+  if (grant === undefined) return false;
+  return grant.queues === null || queue === undefined || grant.queues.includes(queue);
 }
 
 /** Whether an action is available. It is not when viewing the past or on a read-only page. */
-export function canDo({ frame, isPast }: Moment, right: Right, queue?: string): boolean {
-  return !isPast && !frame.readOnly && mayDo(right, queue);
+export function canDo({ frame, isPast }: Snapshot, right: Right, queue?: string): boolean {
+  return !isPast && !frame.readOnly && hasRight(right, queue);
 }
 
-async function leaveWhereEnded(): Promise<void> {
+async function reloadIfSessionExpired(): Promise<void> {
   if (loggedInAs() === null) return;
-  const now = await call<Session>("GET", "session").catch(() => session.peek());
-  if (now?.takesToken === true && now.may.length === 0) location.reload();
+  const latest = await call<Session>("GET", "session").catch(() => session.peek());
+  if (latest?.takesToken === true && latest.may.length === 0) location.reload();
 }

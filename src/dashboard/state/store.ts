@@ -1,13 +1,13 @@
 // The dashboard's store. Stream updates enter the history immediately and are rendered at most once per
-// animation frame. Views are functions of `shownMoment`.
+// animation frame. Views are functions of `shownSnapshot`.
 import { computed, signal } from "@preact/signals";
-import type { Frame, Happening } from "../../contract/resources/overview.js";
-import { REJECTED } from "./calls.js";
-import { History, type Recording, type Moment } from "./history.js";
-import { lookAt, lookedAtMs } from "./playback.js";
+import type { Frame, OverviewEvent } from "../../contract/resources/overview.js";
+import { UNAUTHENTICATED_EVENT } from "./calls.js";
+import { History, type Recording, type Snapshot } from "./history.js";
+import { seekTo, displayedTimeMs } from "./playback.js";
 
 /** The gateway sends an update at least every 5 s. */
-const OLD_AFTER_MS = 12_000;
+const STALE_AFTER_MS = 12_000;
 
 const live = new History();
 /** An open recording replaces the live mesh. */
@@ -17,23 +17,26 @@ const version = signal(0);
 const isConnected = signal(true);
 const browserNowMs = signal(Date.now());
 /** How far the gateway's clock is ahead of the browser's. The fastest frame gives the best estimate. */
-let aheadMs: number | undefined;
-let isDrawing = false;
+let clockOffsetMs: number | undefined;
+let isDrawScheduled = false;
 
 /** Connects to the stream. Called once. */
 export function startStore(): void {
   openFeed("overview", {
     onFrame: (frame, chars) => {
-      const seemsAheadMs = frame.atMs - Date.now();
+      const observedOffsetMs = frame.atMs - Date.now();
       // An offset far below the estimate means that one of the clocks was adjusted.
-      const isSet = aheadMs !== undefined && seemsAheadMs < aheadMs - OLD_AFTER_MS;
-      aheadMs = isSet ? seemsAheadMs : Math.max(aheadMs ?? seemsAheadMs, seemsAheadMs);
+      const wasClockAdjusted =
+        clockOffsetMs !== undefined && observedOffsetMs < clockOffsetMs - STALE_AFTER_MS;
+      clockOffsetMs = wasClockAdjusted
+        ? observedOffsetMs
+        : Math.max(clockOffsetMs ?? observedOffsetMs, observedOffsetMs);
       live.addFrame(frame, chars);
-      drawSoon();
+      scheduleDraw();
     },
-    onHappening: (happening) => {
-      live.addEvent(happening);
-      drawSoon();
+    onEvent: (meshEvent) => {
+      live.addEvent(meshEvent);
+      scheduleDraw();
     },
     onConnected: (connected) => {
       isConnected.value = connected;
@@ -42,11 +45,11 @@ export function startStore(): void {
   setInterval(() => (browserNowMs.value = Date.now()), 1_000);
 }
 
-function drawSoon(): void {
-  if (isDrawing) return;
-  isDrawing = true;
+function scheduleDraw(): void {
+  if (isDrawScheduled) return;
+  isDrawScheduled = true;
   requestAnimationFrame(() => {
-    isDrawing = false;
+    isDrawScheduled = false;
     browserNowMs.value = Date.now();
     version.value += 1;
   });
@@ -58,7 +61,7 @@ export const shownHistory = computed(() => ({
   isRecording: recording.value !== undefined,
 }));
 
-const liveNowMs = computed(() => browserNowMs.value + (version.value, aheadMs ?? 0));
+const liveNowMs = computed(() => browserNowMs.value + (version.value, clockOffsetMs ?? 0));
 
 /** The current time by the gateway's clock, or the end of the open recording. */
 export const endMs = computed(() =>
@@ -69,29 +72,29 @@ export const endMs = computed(() =>
 export const newestFrame = computed<Frame | undefined>(() => (version.value, live.newest));
 
 /** The displayed snapshot: of the present, or of a selected time in the past. */
-export const shownMoment = computed<Moment | undefined>(() => {
+export const shownSnapshot = computed<Snapshot | undefined>(() => {
   const { history, isRecording } = shownHistory.value;
-  const lookedAt = lookedAtMs();
-  const isPast = lookedAt !== null || isRecording;
+  const selectedMs = displayedTimeMs();
+  const isPast = selectedMs !== null || isRecording;
   const nowMs = Math.max(
     history.oldest?.atMs ?? 0,
-    Math.min(lookedAt ?? Number.POSITIVE_INFINITY, endMs.value),
+    Math.min(selectedMs ?? Number.POSITIVE_INFINITY, endMs.value),
   );
   const frame = isPast ? history.frameAt(nowMs) : history.newest;
   if (frame === undefined) return undefined;
-  const happenings = isPast ? history.happeningsUntil(nowMs) : history.happenings;
+  const happenings = isPast ? history.eventsUntil(nowMs) : history.events;
   return { frame, happenings, nowMs, isPast };
 });
 
 /** The displayed time, or null in the live view. */
 export const pastMs = computed(() =>
-  shownMoment.value?.isPast === true ? shownMoment.value.nowMs : null,
+  shownSnapshot.value?.isPast === true ? shownSnapshot.value.nowMs : null,
 );
 
 /** Opens a recording. Undefined returns to the live mesh. */
 export function openRecording(opened: Recording | undefined): void {
   recording.value = opened && History.of(opened);
-  lookAt(null);
+  seekTo(null);
 }
 
 export interface Freshness {
@@ -105,7 +108,7 @@ export const freshness = computed<Freshness>(() => {
   const silentForMs = liveNowMs.value - (newestFrame.value?.atMs ?? liveNowMs.value);
   return {
     isConnected: isConnected.value,
-    silentForMs: silentForMs > OLD_AFTER_MS ? silentForMs : null,
+    silentForMs: silentForMs > STALE_AFTER_MS ? silentForMs : null,
   };
 });
 
@@ -118,7 +121,7 @@ const REOPEN_MS = 2_000;
 export interface FeedListener {
   /** `chars` is the length of the frame's JSON. */
   readonly onFrame: (frame: Frame, chars: number) => void;
-  readonly onHappening: (happening: Happening) => void;
+  readonly onEvent: (meshEvent: OverviewEvent) => void;
   readonly onConnected: (isConnected: boolean) => void;
 }
 
@@ -135,13 +138,13 @@ function openFeed(url: string, listener: FeedListener): void {
     });
     source.addEventListener("happening", (event: MessageEvent<string>) => {
       lastId = event.lastEventId;
-      listener.onHappening(JSON.parse(event.data) as Happening);
+      listener.onEvent(JSON.parse(event.data) as OverviewEvent);
     });
     source.addEventListener("error", () => {
       listener.onConnected(false);
       if (source.readyState !== EventSource.CLOSED) return;
       // The session may have ended, which EventSource cannot report.
-      dispatchEvent(new Event(REJECTED));
+      dispatchEvent(new Event(UNAUTHENTICATED_EVENT));
       setTimeout(open, REOPEN_MS);
     });
   };

@@ -3,10 +3,10 @@ import { signal } from "@preact/signals";
 
 export type Theme = "system" | "light" | "dark";
 
-const KEY = "taskmesh.theme";
+const STORAGE_KEY = "taskmesh.theme";
 const ORDER: readonly Theme[] = ["system", "light", "dark"];
 
-export const theme = signal<Theme>(remembered());
+export const theme = signal<Theme>(storedTheme());
 apply(theme.value);
 
 /** Cycles through system, light and dark. */
@@ -14,7 +14,7 @@ export function nextTheme(): void {
   theme.value = ORDER[(ORDER.indexOf(theme.value) + 1) % ORDER.length] ?? "system";
   apply(theme.value);
   try {
-    localStorage.setItem(KEY, theme.value);
+    localStorage.setItem(STORAGE_KEY, theme.value);
   } catch {
     // Without storage, the choice lasts until the page is closed.
   }
@@ -24,9 +24,9 @@ function apply(chosen: Theme): void {
   document.documentElement.dataset["theme"] = chosen;
 }
 
-function remembered(): Theme {
+function storedTheme(): Theme {
   try {
-    const stored = localStorage.getItem(KEY);
+    const stored = localStorage.getItem(STORAGE_KEY);
     return ORDER.find((one) => one === stored) ?? "system";
   } catch {
     return "system";

@@ -3,14 +3,14 @@
 // submissions.
 import type { FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
 import { WeightedSemaphore } from "../../platform/collections/weighted-semaphore.js";
-import { BodyPool, type BodyPace, MeteredBody, tooMany } from "./body-pool.js";
+import { BodyPool, type BodyTiming, MeteredBody, bodyMemoryExhausted } from "./body-pool.js";
 
 /** A body with a larger Content-Length is charged as it arrives. */
 const SMALL_BODY_BYTES = 16_384;
 /** Fraction of the budget reserved for small bodies. */
 const SMALL_SHARE = 1 / 8;
 
-export interface BodyBudget extends BodyPace {
+export interface BodyBudget extends BodyTiming {
   /** Total for all bodies. A single larger body, or the oldest of those that fill the budget, may exceed it. */
   readonly maxBytes: number;
 }
@@ -19,44 +19,49 @@ export interface BodyBudget extends BodyPace {
  * Applies the budget to every request with a body. A request gets 503 if it waits too long for memory, and 408
  * if it holds memory and arrives too slowly. The memory is released when the response is sent.
  */
-export function limitBodies(app: FastifyInstance, { maxBytes, ...pace }: BodyBudget): void {
-  const small = new WeightedSemaphore(Math.max(SMALL_BODY_BYTES, maxBytes * SMALL_SHARE));
+export function limitBodies(app: FastifyInstance, { maxBytes, ...timing }: BodyBudget): void {
+  const smallBodies = new WeightedSemaphore(Math.max(SMALL_BODY_BYTES, maxBytes * SMALL_SHARE));
   const pool = new BodyPool(maxBytes * (1 - SMALL_SHARE));
   const releases = new WeakMap<FastifyRequest, () => void>();
-  const hold = (request: FastifyRequest, reply: FastifyReply, release: () => void): void => {
-    const once = (): void => {
+  const holdUntilResponse = (
+    request: FastifyRequest,
+    reply: FastifyReply,
+    release: () => void,
+  ): void => {
+    const releaseOnce = (): void => {
       if (releases.delete(request)) release();
     };
-    releases.set(request, once);
-    if (reply.raw.destroyed) once();
-    else reply.raw.once("close", once);
+    releases.set(request, releaseOnce);
+    if (reply.raw.destroyed) releaseOnce();
+    else reply.raw.once("close", releaseOnce);
   };
   app.addHook("preParsing", (request, reply, payload, done) => {
-    if (announcedBytes(request) <= SMALL_BODY_BYTES) {
+    if (declaredBytes(request) <= SMALL_BODY_BYTES) {
       done(null, payload);
       return;
     }
     const charge = pool.open();
-    hold(request, reply, () => charge.release());
-    const body = new MeteredBody(charge, pace);
-    letFlow(request, body, reply);
+    holdUntilResponse(request, reply, () => charge.release());
+    const body = new MeteredBody(charge, timing);
+    handleInterruptions(request, body, reply);
     done(null, payload.pipe(body));
   });
   app.addHook("preValidation", (request, reply, done) => {
-    const bytes = announcedBytes(request);
+    const bytes = declaredBytes(request);
     if (bytes === 0 || bytes > SMALL_BODY_BYTES) {
       done();
       return;
     }
-    const take = (): void => hold(request, reply, () => small.release(bytes));
-    if (small.tryAcquire(bytes)) {
-      take();
+    const holdSmallShare = (): void =>
+      holdUntilResponse(request, reply, () => smallBodies.release(bytes));
+    if (smallBodies.tryAcquire(bytes)) {
+      holdSmallShare();
       done();
       return;
     }
-    void small.acquire(bytes, pace.waitMs).then((granted) => {
-      if (granted) take();
-      done(granted ? undefined : tooMany());
+    void smallBodies.acquire(bytes, timing.waitMs).then((granted) => {
+      if (granted) holdSmallShare();
+      done(granted ? undefined : bodyMemoryExhausted());
     });
   });
   app.addHook("onSend", (request, _reply, payload, done) => {
@@ -66,18 +71,22 @@ export function limitBodies(app: FastifyInstance, { maxBytes, ...pace }: BodyBud
 }
 
 /** A body of unknown length counts as large. */
-function announcedBytes({ headers }: FastifyRequest): number {
+function declaredBytes({ headers }: FastifyRequest): number {
   if (headers["transfer-encoding"] !== undefined) return Infinity;
   return Number(headers["content-length"] ?? 0);
 }
 
 /** Destroys the metered body if the request closes before it is complete. */
-function letFlow({ raw }: FastifyRequest, body: MeteredBody, reply: FastifyReply): void {
-  const broken = (): void => {
+function handleInterruptions(
+  { raw }: FastifyRequest,
+  body: MeteredBody,
+  reply: FastifyReply,
+): void {
+  const onRequestClose = (): void => {
     if (!raw.complete) body.destroy(new Error("the client disconnected"));
   };
-  raw.once("close", broken);
-  body.once("close", () => raw.off("close", broken));
+  raw.once("close", onRequestClose);
+  body.once("close", () => raw.off("close", onRequestClose));
   body.once("error", () => {
     // Discard the rest of the body. The connection cannot be reused.
     raw.unpipe(body);

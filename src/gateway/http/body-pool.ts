@@ -19,23 +19,23 @@ class BodyCharge {
 
   /**
    * Requests more memory. At most one call may be pending.
-   * @param answer called immediately or later; false if the wait exceeds `waitMs`
+   * @param callback called immediately or later; false if the wait exceeds `waitMs`
    */
-  add(bytes: number, waitMs: number, answer: (granted: boolean) => void): void {
+  add(bytes: number, waitMs: number, callback: (granted: boolean) => void): void {
     // Discard data that arrives after the response.
     if (this.#isReleased) {
-      answer(false);
+      callback(false);
       return;
     }
-    this.#pool.draw(this, bytes, waitMs, (granted) => {
+    this.#pool.acquire(this, bytes, waitMs, (granted) => {
       if (granted) this.#bytes += bytes;
-      answer(granted);
+      callback(granted);
     });
   }
 
   /** Marks the body as fully received. */
-  whole(): void {
-    this.#pool.noteWhole(this);
+  markComplete(): void {
+    this.#pool.recordComplete(this);
   }
 
   /** Releases the memory. Idempotent. */
@@ -46,9 +46,9 @@ class BodyCharge {
   }
 }
 
-interface Waiting {
+interface Waiter {
   readonly bytes: number;
-  readonly answer: (granted: boolean) => void;
+  readonly callback: (granted: boolean) => void;
 }
 
 /**
@@ -61,10 +61,10 @@ export class BodyPool {
   /**
    * Bytes of complete bodies whose requests are being handled. They are released regardless of other bodies.
    */
-  #wholeBytes = 0;
+  #completeBytes = 0;
   /** Bodies that are still arriving, oldest first. */
-  readonly #coming = new Set<BodyCharge>();
-  readonly #waiting = new Map<BodyCharge, Waiting>();
+  readonly #arriving = new Set<BodyCharge>();
+  readonly #waiter = new Map<BodyCharge, Waiter>();
 
   constructor(sizeBytes: number) {
     this.#sizeBytes = sizeBytes;
@@ -73,59 +73,59 @@ export class BodyPool {
   /** Opens a charge for a new body. */
   open(): BodyCharge {
     const charge = new BodyCharge(this);
-    this.#coming.add(charge);
+    this.#arriving.add(charge);
     return charge;
   }
 
-  draw(
+  acquire(
     charge: BodyCharge,
     bytes: number,
     waitMs: number,
-    answer: (granted: boolean) => void,
+    callback: (granted: boolean) => void,
   ): void {
-    if (this.#admits(charge, bytes)) {
+    if (this.#canAdmit(charge, bytes)) {
       this.#heldBytes += bytes;
-      answer(true);
+      callback(true);
       return;
     }
     const timer = setTimeout(() => {
-      this.#waiting.delete(charge);
-      answer(false);
+      this.#waiter.delete(charge);
+      callback(false);
     }, waitMs);
     const settle = (granted: boolean): void => {
       clearTimeout(timer);
-      answer(granted);
+      callback(granted);
     };
-    this.#waiting.set(charge, { bytes, answer: settle });
+    this.#waiter.set(charge, { bytes, callback: settle });
   }
 
-  noteWhole(charge: BodyCharge): void {
-    if (!this.#coming.delete(charge)) return;
-    this.#wholeBytes += charge.bytes;
-    this.#admit();
+  recordComplete(charge: BodyCharge): void {
+    if (!this.#arriving.delete(charge)) return;
+    this.#completeBytes += charge.bytes;
+    this.#admitWaiters();
   }
 
   release(charge: BodyCharge): void {
-    if (!this.#coming.delete(charge)) this.#wholeBytes -= charge.bytes;
+    if (!this.#arriving.delete(charge)) this.#completeBytes -= charge.bytes;
     this.#heldBytes -= charge.bytes;
-    const waiting = this.#waiting.get(charge);
-    this.#waiting.delete(charge);
-    waiting?.answer(false);
-    this.#admit();
+    const waiter = this.#waiter.get(charge);
+    this.#waiter.delete(charge);
+    waiter?.callback(false);
+    this.#admitWaiters();
   }
 
-  #admits(charge: BodyCharge, bytes: number): boolean {
+  #canAdmit(charge: BodyCharge, bytes: number): boolean {
     if (this.#heldBytes + bytes <= this.#sizeBytes) return true;
-    const [eldest] = this.#coming;
-    return charge === eldest && this.#wholeBytes === 0;
+    const [oldest] = this.#arriving;
+    return charge === oldest && this.#completeBytes === 0;
   }
 
-  #admit(): void {
-    for (const [charge, { bytes, answer }] of this.#waiting) {
-      if (!this.#admits(charge, bytes)) continue;
-      this.#waiting.delete(charge);
+  #admitWaiters(): void {
+    for (const [charge, { bytes, callback }] of this.#waiter) {
+      if (!this.#canAdmit(charge, bytes)) continue;
+      this.#waiter.delete(charge);
       this.#heldBytes += bytes;
-      answer(true);
+      callback(true);
     }
   }
 }
@@ -133,19 +133,19 @@ export class BodyPool {
 // An incoming body is read only as fast as memory allows, and is aborted if it holds memory and arrives too
 // slowly.
 
-export interface BodyPace {
+export interface BodyTiming {
   /** How long a body waits for memory before it is rejected. */
   readonly waitMs: number;
   /** The minimum rate applies once a body holds more than this. */
-  readonly patientBytes: number;
-  /** The minimum bytes per `lookMs`. */
-  readonly leastBytes: number;
-  readonly lookMs: number;
+  readonly graceBytes: number;
+  /** The minimum bytes per `checkIntervalMs`. */
+  readonly minBytesPerCheck: number;
+  readonly checkIntervalMs: number;
 }
 
 export class MeteredBody extends Transform {
   readonly #charge: BodyCharge;
-  readonly #pace: BodyPace;
+  readonly #timing: BodyTiming;
   readonly #timer: NodeJS.Timeout;
   #arrivedBytes = 0;
   #isWaiting = false;
@@ -154,25 +154,25 @@ export class MeteredBody extends Transform {
    */
   #hasWaited = false;
 
-  constructor(charge: BodyCharge, pace: BodyPace) {
+  constructor(charge: BodyCharge, timing: BodyTiming) {
     super();
     this.#charge = charge;
-    this.#pace = pace;
-    this.#timer = setInterval(() => this.#look(), pace.lookMs);
+    this.#timing = timing;
+    this.#timer = setInterval(() => this.#checkRate(), timing.checkIntervalMs);
   }
 
   override _transform(chunk: Buffer, _encoding: BufferEncoding, done: TransformCallback): void {
     this.#arrivedBytes += chunk.byteLength;
     this.#isWaiting = true;
-    this.#charge.add(chunk.byteLength, this.#pace.waitMs, (granted) => {
+    this.#charge.add(chunk.byteLength, this.#timing.waitMs, (granted) => {
       this.#isWaiting = false;
       if (granted) done(null, chunk);
-      else done(tooMany());
+      else done(bodyMemoryExhausted());
     });
   }
 
   override _flush(done: TransformCallback): void {
-    this.#charge.whole();
+    this.#charge.markComplete();
     done();
   }
 
@@ -181,20 +181,20 @@ export class MeteredBody extends Transform {
     done(error);
   }
 
-  #look(): void {
-    const { patientBytes, leastBytes, lookMs } = this.#pace;
-    const isSlow = this.#charge.bytes > patientBytes && this.#arrivedBytes < leastBytes;
-    const isExcused = this.#isWaiting || this.#hasWaited || this.writableEnded;
+  #checkRate(): void {
+    const { graceBytes, minBytesPerCheck, checkIntervalMs } = this.#timing;
+    const isSlow = this.#charge.bytes > graceBytes && this.#arrivedBytes < minBytesPerCheck;
+    const isExempt = this.#isWaiting || this.#hasWaited || this.writableEnded;
     this.#hasWaited = this.#isWaiting;
     this.#arrivedBytes = 0;
-    if (!isSlow || isExcused) return;
-    const detail = `the body is arriving too slowly: after ${patientBytes} bytes, the minimum is ${leastBytes} bytes every ${lookMs} ms`;
+    if (!isSlow || isExempt) return;
+    const detail = `the body is arriving too slowly: after ${graceBytes} bytes, the minimum is ${minBytesPerCheck} bytes every ${checkIntervalMs} ms`;
     this.destroy(new HttpProblem(408, "malformed_request", detail));
   }
 }
 
 /** The error for a body that did not get memory in time. */
-export function tooMany(): HttpProblem {
+export function bodyMemoryExhausted(): HttpProblem {
   const detail = "the gateway's memory limit for request bodies has been reached";
   return new HttpProblem(503, "overloaded", detail, { retryAfterMs: 1_000 });
 }

@@ -2,19 +2,19 @@
 // route without a declared right prevents the gateway from starting.
 import type { FastifyInstance, FastifyRequest } from "fastify";
 import { type AuditLog, isAudited } from "../../security/access/audit-log.js";
-import type { CallRates } from "../../security/access/rate-limits.js";
-import { bearerIn, callerBy } from "../../security/access/callers.js";
-import { callerAt } from "../../security/access/connection.js";
+import type { CallRateLimiter } from "../../security/access/rate-limits.js";
+import { bearerTokenOf, authenticate } from "../../security/access/callers.js";
+import { principalOfSocket } from "../../security/access/connection.js";
 import { httpRight } from "../../contract/operations.js";
 import type { KnownTokens } from "../../security/access/known-tokens.js";
 import { ANYBODY, nameOf, type Principal, rejectionOf } from "../../security/access/principal.js";
-import { StandingCalls } from "../../security/access/standing-calls.js";
+import { LongRunningCalls } from "../../security/access/standing-calls.js";
 import { HttpProblem } from "./problem.js";
-import { pageOf, type SessionCookie } from "./session-cookie.js";
+import { classifyOrigin, type SessionCookie } from "./session-cookie.js";
 import { pathPrefix } from "./public-address.js";
 
 const STATUS = { unauthenticated: 401, forbidden: 403, rate_limited: 429 } as const;
-const UNSHOWN: Principal = {
+const MISSING_TOKEN: Principal = {
   kind: "stranger",
   reason: "this call requires a token, but none was sent",
 };
@@ -27,7 +27,7 @@ export interface GateOptions {
   /** Default: no token is required. */
   readonly tokens?: KnownTokens | undefined;
   /** Default: no rate limit. */
-  readonly rates?: CallRates | undefined;
+  readonly rates?: CallRateLimiter | undefined;
   /** Records who changed what. Default: no audit log. */
   readonly audit?: AuditLog | undefined;
   readonly cookie: SessionCookie;
@@ -41,16 +41,16 @@ export function callerOf(request: FastifyRequest): Principal {
 }
 
 /** Sets the caller of a request that authenticates later, such as a login. */
-export function knowCaller(request: FastifyRequest, caller: Principal): void {
+export function setCaller(request: FastifyRequest, caller: Principal): void {
   callers.set(request, caller);
 }
 
 /** Rejects unauthorized calls. Call it before adding any route. */
 export function gateCalls(app: FastifyInstance, options: GateOptions): void {
   const { tokens, rates, audit } = options;
-  const identify = identifying(options);
-  const standing = tokens && new StandingCalls(tokens);
-  if (audit !== undefined) writeDown(app, audit);
+  const identify = createIdentifier(options);
+  const openCalls = tokens && new LongRunningCalls(tokens);
+  if (audit !== undefined) auditCalls(app, audit);
   app.addHook("onRoute", ({ method, url }) => {
     for (const one of [method].flat()) httpRight(one, url);
   });
@@ -62,15 +62,15 @@ export function gateCalls(app: FastifyInstance, options: GateOptions): void {
       return;
     }
     const right = httpRight(request.method, url);
-    const decide = (): void => {
+    const authorize = (): void => {
       const principal = identify(request, () => request.ip);
-      const refusal = rejectionOf(principal, right);
+      const rejection = rejectionOf(principal, right);
       callers.set(request, principal);
-      if (refusal !== undefined) {
+      if (rejection !== undefined) {
         if (tokens !== undefined) reply.header("www-authenticate", 'Bearer realm="taskmesh"');
         // The client's CA may become trusted soon, which takes effect only on a new connection.
         else if (principal.kind === "stranger") reply.header("connection", "close");
-        const { code, message, retryAfterMs } = refusal;
+        const { code, message, retryAfterMs } = rejection;
         done(new HttpProblem(STATUS[code], code, message, { retryAfterMs }));
         return;
       }
@@ -80,22 +80,22 @@ export function gateCalls(app: FastifyInstance, options: GateOptions): void {
         done(new HttpProblem(429, "rate_limited", detail, { retryAfterMs }));
         return;
       }
-      if (standing !== undefined && principal.kind === "granted") {
-        const isLetIn = (): boolean => rejectionOf(identify(request), right) === undefined;
-        const leave = standing.add(isLetIn, () => reply.raw.destroy());
-        reply.raw.once("close", leave);
+      if (openCalls !== undefined && principal.kind === "granted") {
+        const isAuthorized = (): boolean => rejectionOf(identify(request), right) === undefined;
+        const unregister = openCalls.add(isAuthorized, () => reply.raw.destroy());
+        reply.raw.once("close", unregister);
       }
       done();
     };
-    const shown = bearerIn(request.headers.authorization) ?? options.cookie.of(request);
-    const judging = tokens?.judge(shown);
-    if (judging === undefined) decide();
-    else void judging.then(decide);
+    const credential = bearerTokenOf(request.headers.authorization) ?? options.cookie.of(request);
+    const verification = tokens?.verifyJwt(credential);
+    if (verification === undefined) authorize();
+    else void verification.then(authorize);
   });
 }
 
 /** Audits every mutating call, including rejected ones, after its response. */
-function writeDown(app: FastifyInstance, audit: AuditLog): void {
+function auditCalls(app: FastifyInstance, audit: AuditLog): void {
   app.addHook("onResponse", (request, reply, done) => {
     const { url: route = "" } = request.routeOptions;
     const isLogin = route === "/session" && request.method !== "GET";
@@ -118,26 +118,27 @@ function writeDown(app: FastifyInstance, audit: AuditLog): void {
 }
 
 /** Identifies the caller by its token, its session cookie, or its connection's certificate. */
-function identifying({ mesh, certified, tokens, cookie }: GateOptions) {
-  const known = new WeakMap<object, Principal>();
-  const holderAt = (socket: object): Principal => {
-    const principal = known.get(socket) ?? callerAt(socket, mesh);
-    known.set(socket, principal);
+function createIdentifier({ mesh, certified, tokens, cookie }: GateOptions) {
+  const principalsBySocket = new WeakMap<object, Principal>();
+  const certificateOwnerOf = (socket: object): Principal => {
+    const principal = principalsBySocket.get(socket) ?? principalOfSocket(socket, mesh);
+    principalsBySocket.set(socket, principal);
     return principal;
   };
   return (request: FastifyRequest, address?: () => string): Principal => {
     const { authorization } = request.headers;
-    const holder = certified ? holderAt(request.raw.socket) : undefined;
-    if (tokens === undefined) return holder ?? ANYBODY;
+    const certificateOwner = certified ? certificateOwnerOf(request.raw.socket) : undefined;
+    if (tokens === undefined) return certificateOwner ?? ANYBODY;
     const session = authorization === undefined ? cookie.of(request) : undefined;
-    if (session === undefined) return callerBy(holder ?? UNSHOWN, authorization, tokens, address);
+    if (session === undefined)
+      return authenticate(certificateOwner ?? MISSING_TOKEN, authorization, tokens, address);
     // CSRF protection: any page can make a browser send the cookie. Reads are safe, because that page cannot
     // see the response.
     const isRead = request.method === "GET" || request.method === "HEAD";
-    if (isRead || pageOf(request) === "own") {
+    if (isRead || classifyOrigin(request) === "own") {
       return address === undefined
-        ? tokens.holderOfSession(session)
-        : tokens.holderOfSessionAt(address, session);
+        ? tokens.principalOfSession(session)
+        : tokens.authenticateSession(address, session);
     }
     return {
       kind: "stranger",

@@ -46,12 +46,12 @@ function changeFrame(change: WatchTasksResponse): string {
     workerId: change.workerId === "" ? null : change.workerId,
     at: new Date(change.atMs).toISOString(),
     index: change.index,
-    ended: change.ended && endView(change.ended),
+    ended: change.ended && finishedAttemptJson(change.ended),
   });
   return `id: ${change.index}-${change.position}\nevent: task\ndata: ${data}\n\n`;
 }
 
-function endView({ attempt, outcome, error }: EndedAttempt): object {
+function finishedAttemptJson({ attempt, outcome, error }: EndedAttempt): object {
   return { attempt, outcome: outcomeName[outcome], error: error === "" ? null : error };
 }
 
@@ -74,14 +74,14 @@ const HEADERS = {
 export class EventWriter {
   readonly #response: ServerResponse;
   readonly #heartbeat: NodeJS.Timeout;
-  #newest: string | undefined;
+  #pendingFrame: string | undefined;
 
   /** Starts the response. */
   constructor(response: ServerResponse) {
     this.#response = response;
     response.writeHead(200, HEADERS);
     response.write(openingFrame());
-    response.on("drain", () => this.#writeNewest());
+    response.on("drain", () => this.#flushPending());
     this.#heartbeat = setInterval(() => {
       // Heartbeats respect backpressure, as events do.
       if (!response.writableNeedDrain) response.write(heartbeatFrame());
@@ -95,19 +95,19 @@ export class EventWriter {
 
   /** Writes the frame when the socket can take it. Until then, a newer frame replaces it. */
   offer(frame: string): void {
-    this.#newest = frame;
-    if (!this.#response.writableNeedDrain) this.#writeNewest();
+    this.#pendingFrame = frame;
+    if (!this.#response.writableNeedDrain) this.#flushPending();
   }
 
   /** Ends the response and drops any pending frame. */
   end(): void {
     clearInterval(this.#heartbeat);
-    this.#newest = undefined;
+    this.#pendingFrame = undefined;
     this.#response.end();
   }
 
-  #writeNewest(): void {
-    if (this.#newest !== undefined) this.#response.write(this.#newest);
-    this.#newest = undefined;
+  #flushPending(): void {
+    if (this.#pendingFrame !== undefined) this.#response.write(this.#pendingFrame);
+    this.#pendingFrame = undefined;
   }
 }

@@ -2,7 +2,7 @@
 import type { FastifyInstance } from "fastify";
 import {
   addCertificateMetric,
-  doubling,
+  exponentialBuckets,
   Metrics,
   processMetricsText,
   watchProcess,
@@ -13,15 +13,15 @@ const NO_ROUTE = "other";
 
 /**
  * Measures the responses of `app`, and returns a function that renders the metrics in Prometheus text format.
- * @param certificateEndsAtMs milliseconds since the epoch; undefined without TLS
+ * @param certificateExpiresAtMs milliseconds since the epoch; undefined without TLS
  */
 export function measureRequests(
   app: FastifyInstance,
-  certificateEndsAtMs: () => number | undefined,
+  certificateExpiresAtMs: () => number | undefined,
 ): () => Promise<string> {
   const metrics = new Metrics();
-  addCertificateMetric(metrics, certificateEndsAtMs);
-  const answered = metrics.counter({
+  addCertificateMetric(metrics, certificateExpiresAtMs);
+  const responses = metrics.counter({
     name: "taskmesh_http_requests_total",
     help: "HTTP responses, by status code.",
     labels: ["method", "route", "code"],
@@ -32,13 +32,13 @@ export function measureRequests(
       help: "Time from request headers to response, including long polling.",
       labels: ["method", "route"],
     },
-    doubling(0.001, 14),
+    exponentialBuckets(0.001, 14),
   );
   watchProcess();
   app.addHook("onResponse", (request, reply, done) => {
     const { url: route = NO_ROUTE } = request.routeOptions;
     const { method } = request;
-    answered.inc({ method, route, code: String(reply.statusCode) });
+    responses.inc({ method, route, code: String(reply.statusCode) });
     duration.observe({ method, route }, reply.elapsedTime / 1_000);
     done();
   });

@@ -24,20 +24,20 @@ export function operationOf(request: FastifyRequest): Operation {
   const [path = ""] = request.url.split("?");
   const caller = callerOf(request);
   // Keys are scoped to the caller, so that one caller cannot get another's result.
-  const whose = caller.kind === "granted" ? [caller.name] : [];
+  const callerScope = caller.kind === "granted" ? [caller.name] : [];
   return {
-    id: digest(["key", key, request.method, path, ...whose]),
+    id: digest(["key", key, request.method, path, ...callerScope]),
     expiresAtMs: Date.now() + KEY_WINDOW_MS,
     fingerprint: digest([request.query, request.body ?? null]),
   };
 }
 
 function digest(value: unknown): string {
-  return createHash("sha256").update(JSON.stringify(value, inOrder)).digest("base64url");
+  return createHash("sha256").update(JSON.stringify(value, sortKeys)).digest("base64url");
 }
 
 /** Sorts object keys, so that field order does not affect the fingerprint. */
-function inOrder(_key: string, value: unknown): unknown {
+function sortKeys(_key: string, value: unknown): unknown {
   if (typeof value !== "object" || value === null || Array.isArray(value)) return value;
   return Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)));
 }
@@ -52,16 +52,16 @@ const HEADER = "Idempotency-Key";
  * @throws HttpProblem 422
  */
 export function idempotencyKeyOf(request: FastifyRequest): string | undefined {
-  const given = request.headers["idempotency-key"];
-  if (given === undefined) return undefined;
+  const headerValue = request.headers["idempotency-key"];
+  if (headerValue === undefined) return undefined;
   // `headers` joins repeated headers, which would turn two keys into "a, b".
   const { rawHeaders } = request.raw;
   const names = rawHeaders.filter((_text, at) => at % 2 === 0);
   const count = names.filter((name) => name.toLowerCase() === HEADER.toLowerCase()).length;
-  if (typeof given !== "string" || count > 1) {
+  if (typeof headerValue !== "string" || count > 1) {
     throw invalidKey("must be sent only once");
   }
-  const key = headerText(given);
+  const key = headerText(headerValue);
   if (key === undefined) {
     throw invalidKey("is not valid UTF-8: encode it as UTF-8, or set idempotencyKey in the body");
   }
@@ -82,22 +82,22 @@ function invalidKey(message: string) {
 /** Beyond this many, the oldest calls are evicted. */
 const MAX_CALLS = 1_000;
 
-interface Answered {
+interface CachedCall {
   readonly fingerprint: string;
   /** By the monotonic clock. */
   readonly expiresAtMs: number;
   readonly answer: Promise<unknown>;
 }
 
-export class AnsweredCalls {
-  readonly #calls = new Map<string, Answered>();
+export class IdempotentCalls {
+  readonly #calls = new Map<string, CachedCall>();
 
   /**
-   * Runs `act`, or returns its earlier result. A failed call runs again.
+   * Runs `action`, or returns its earlier result. A failed call runs again.
    * @throws HttpProblem 422 if the key is invalid or was used with another body
    */
-  async once<T>(request: FastifyRequest, act: () => Promise<T>): Promise<T> {
-    if (idempotencyKeyOf(request) === undefined) return act();
+  async once<T>(request: FastifyRequest, action: () => Promise<T>): Promise<T> {
+    if (idempotencyKeyOf(request) === undefined) return action();
     const { id, fingerprint } = operationOf(request);
     const known = this.#calls.get(id);
     if (known !== undefined && known.expiresAtMs > performance.now()) {
@@ -105,16 +105,16 @@ export class AnsweredCalls {
       const detail = "this Idempotency-Key was already used with a different body: use another key";
       throw new HttpProblem(422, "key_reused", detail);
     }
-    const answer = act();
+    const result = action();
     const expiresAtMs = performance.now() + KEY_WINDOW_MS;
     this.#calls.delete(id);
-    this.#calls.set(id, { fingerprint, expiresAtMs, answer });
+    this.#calls.set(id, { fingerprint, expiresAtMs, answer: result });
     const [oldest] = this.#calls.keys();
     if (this.#calls.size > MAX_CALLS && oldest !== undefined) this.#calls.delete(oldest);
     try {
-      return await answer;
+      return await result;
     } catch (error) {
-      if (this.#calls.get(id)?.answer === answer) this.#calls.delete(id);
+      if (this.#calls.get(id)?.answer === result) this.#calls.delete(id);
       throw error;
     }
   }

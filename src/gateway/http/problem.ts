@@ -35,8 +35,8 @@ export class HttpProblem extends Error {
 /** Combines field errors into one problem that names the first and lists all. */
 export function invalidFields(errors: readonly FieldError[]): HttpProblem {
   const first = errors[0] ?? { field: "", message: "invalid" };
-  const more = errors.length > 1 ? ` (and ${errors.length - 1} more)` : "";
-  const detail = `${first.field === "" ? "the body" : first.field}: ${first.message}${more}`;
+  const suffix = errors.length > 1 ? ` (and ${errors.length - 1} more)` : "";
+  const detail = `${first.field === "" ? "the body" : first.field}: ${first.message}${suffix}`;
   return new HttpProblem(422, "invalid_field", detail, { field: first.field, errors });
 }
 

@@ -12,7 +12,7 @@ const UTF8 = new TextDecoder();
  * @param bodyLimit in bytes; defaults to the server's limit
  * @param parse an error that it throws becomes the response
  */
-export function takeBodies(
+export function addBodyParser(
   app: FastifyInstance,
   mediaTypes: string[],
   parse: (text: string) => unknown,
@@ -68,11 +68,11 @@ const LEVELS_AROUND_DATA = 4;
  */
 export function parseJson(text: string, index?: number): unknown {
   const outer = index === undefined ? [] : [index];
-  const reading = readJson(text, MAX_JSON_DEPTH + LEVELS_AROUND_DATA - outer.length);
-  if (reading.kind === "value") return reading.value;
-  const { path, problem, isSyntax } = reading.fault;
-  const where = [...outer, ...path].join(".") || "the body";
+  const result = readJson(text, MAX_JSON_DEPTH + LEVELS_AROUND_DATA - outer.length);
+  if (result.kind === "value") return result.value;
+  const { path, problem, isSyntax } = result.fault;
+  const location = [...outer, ...path].join(".") || "the body";
   const item = index === undefined ? "" : `item ${index}: `;
-  const detail = isSyntax ? `the body is not JSON: ${item}${problem}` : `${where} ${problem}`;
+  const detail = isSyntax ? `the body is not JSON: ${item}${problem}` : `${location} ${problem}`;
   throw new HttpProblem(400, "malformed_json", detail);
 }

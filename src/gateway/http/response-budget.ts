@@ -6,7 +6,7 @@ import type { FastifyInstance } from "fastify";
 
 /** A smaller response fits in the socket buffer, or holds no more memory than the connection itself. */
 const LARGE_RESPONSE_BYTES = 65_536;
-const PIECE_BYTES = 65_536;
+const CHUNK_BYTES = 65_536;
 
 export interface ResponseBudget {
   /** Total for all large responses in flight. Beyond it, the oldest is aborted. */
@@ -17,21 +17,21 @@ export interface ResponseBudget {
   readonly stallMs: number;
 }
 
-interface Answer {
+interface PendingResponse {
   readonly bytes: number;
   readonly sinceMs: number;
-  readonly cutOff: () => void;
+  readonly abort: () => void;
 }
 
 /** Closes the connections of clients that do not read their responses. */
 export function limitResponses(app: FastifyInstance, budget: ResponseBudget): void {
-  const answers = new Set<Answer>();
+  const pendingResponses = new Set<PendingResponse>();
   let heldBytes = 0;
-  const makeRoom = (): void => {
-    const oldEnoughMs = performance.now() - budget.waitLimitMs;
-    for (const { sinceMs, cutOff } of answers) {
-      if (heldBytes <= budget.maxBytes || sinceMs > oldEnoughMs) return;
-      cutOff();
+  const evictOldest = (): void => {
+    const evictableBeforeMs = performance.now() - budget.waitLimitMs;
+    for (const { sinceMs, abort } of pendingResponses) {
+      if (heldBytes <= budget.maxBytes || sinceMs > evictableBeforeMs) return;
+      abort();
     }
   };
   app.addHook("onSend", (_request, reply, payload, done) => {
@@ -42,34 +42,34 @@ export function limitResponses(app: FastifyInstance, budget: ResponseBudget): vo
     }
     const bytes = Buffer.from(payload as string | Buffer);
     const response = reply.raw;
-    const answer = {
+    const pending = {
       bytes: bytes.byteLength,
       sinceMs: performance.now(),
-      cutOff: () => {
-        gone();
+      abort: () => {
+        release();
         response.destroy();
       },
     };
-    const gone = (): void => {
-      if (answers.delete(answer)) heldBytes -= answer.bytes;
+    const release = (): void => {
+      if (pendingResponses.delete(pending)) heldBytes -= pending.bytes;
     };
-    answers.add(answer);
-    heldBytes += answer.bytes;
-    response.once("close", gone);
-    makeRoom();
+    pendingResponses.add(pending);
+    heldBytes += pending.bytes;
+    response.once("close", release);
+    evictOldest();
     reply.header("content-length", bytes.byteLength);
-    done(null, new TakenInPieces(bytes, response, budget.stallMs));
+    done(null, new ChunkedResponse(bytes, response, budget.stallMs));
   });
 }
 
 /** Streams a response in chunks, each after the previous one is consumed. */
-class TakenInPieces extends Readable {
+class ChunkedResponse extends Readable {
   readonly #bytes: Buffer;
   readonly #timer: NodeJS.Timeout;
-  #at = 0;
+  #offset = 0;
 
   constructor(bytes: Buffer, response: ServerResponse, stallMs: number) {
-    super({ highWaterMark: PIECE_BYTES });
+    super({ highWaterMark: CHUNK_BYTES });
     this.#bytes = bytes;
     this.#timer = setTimeout(() => response.destroy(), stallMs);
     response.once("close", () => clearTimeout(this.#timer));
@@ -77,8 +77,8 @@ class TakenInPieces extends Readable {
 
   override _read(): void {
     this.#timer.refresh();
-    const piece = this.#bytes.subarray(this.#at, this.#at + PIECE_BYTES);
-    this.#at += piece.byteLength;
-    this.push(piece.byteLength === 0 ? null : piece);
+    const chunk = this.#bytes.subarray(this.#offset, this.#offset + CHUNK_BYTES);
+    this.#offset += chunk.byteLength;
+    this.push(chunk.byteLength === 0 ? null : chunk);
   }
 }

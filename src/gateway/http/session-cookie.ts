@@ -23,13 +23,13 @@ export class SessionCookie {
 
   /**
    * The Set-Cookie value.
-   * @param lastingMs 0 removes the cookie
+   * @param maxAgeMs 0 removes the cookie
    */
-  header(session: string, lastingMs: number): string {
+  header(session: string, maxAgeMs: number): string {
     return stringifySetCookie({
       name: this.#name,
       value: session,
-      maxAge: Math.max(0, Math.floor(lastingMs / 1_000)),
+      maxAge: Math.max(0, Math.floor(maxAgeMs / 1_000)),
       path: "/",
       httpOnly: true,
       sameSite: "strict",
@@ -42,7 +42,9 @@ export class SessionCookie {
  * Classifies a request's origin from headers that browsers set and pages cannot forge. Other clients send
  * neither header.
  */
-export function pageOf({ headers }: Pick<FastifyRequest, "headers">): "own" | "foreign" | "untold" {
+export function classifyOrigin({
+  headers,
+}: Pick<FastifyRequest, "headers">): "own" | "foreign" | "untold" {
   const { origin, host, "sec-fetch-site": site } = headers;
   if (site !== undefined) return site === "same-origin" ? "own" : "foreign";
   if (origin === undefined) return "untold";

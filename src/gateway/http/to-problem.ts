@@ -52,7 +52,7 @@ function fromFramework(
 ): HttpProblem | undefined {
   switch (code) {
     case "FST_ERR_CTP_BODY_TOO_LARGE":
-      return new HttpProblem(413, "body_too_large", tooLarge(bodyLimit));
+      return new HttpProblem(413, "body_too_large", tooLargeMessage(bodyLimit));
     case "FST_ERR_MAX_PARAM_LENGTH":
       return new HttpProblem(414, "malformed_request", "an id or a name in the path is too long");
     case "FST_ERR_CTP_INVALID_MEDIA_TYPE":
@@ -81,9 +81,9 @@ function fromFramework(
   }
 }
 
-function tooLarge(bodyLimit: number | undefined): string {
-  const bound = bodyLimit === undefined ? "" : `: ${bodyLimit} bytes at most`;
-  return `the body is too large${bound}; reduce it, or submit the tasks separately`;
+function tooLargeMessage(bodyLimit: number | undefined): string {
+  const limitText = bodyLimit === undefined ? "" : `: ${bodyLimit} bytes at most`;
+  return `the body is too large${limitText}; reduce it, or submit the tasks separately`;
 }
 
 // Responds to malformed HTTP that never reaches a route. Only the socket is available, and it is closed after

@@ -90,9 +90,9 @@ export function fieldMessage(issue: z.core.$ZodRawIssue): string | undefined {
       return issue.input === undefined ? `required field; expected ${noun}` : `must be ${noun}`;
     }
     case "too_small":
-      return bound(issue.origin, Number(issue.minimum), "at least");
+      return limitMessage(issue.origin, Number(issue.minimum), "at least");
     case "too_big":
-      return bound(issue.origin, Number(issue.maximum), "at most");
+      return limitMessage(issue.origin, Number(issue.maximum), "at most");
     case "invalid_value":
       return `must be one of ${issue.values.map(String).join(", ")}`;
     case "unrecognized_keys":
@@ -102,7 +102,7 @@ export function fieldMessage(issue: z.core.$ZodRawIssue): string | undefined {
   }
 }
 
-function bound(origin: string, limit: number, side: "at least" | "at most"): string {
+function limitMessage(origin: string, limit: number, side: "at least" | "at most"): string {
   switch (origin) {
     case "string":
       return side === "at least" && limit === 1
@@ -129,21 +129,21 @@ function isObjectSchema(schema: unknown): schema is { readonly shape: object } {
 
 // Calls without parameters reject any that are sent, and name them in the error, instead of ignoring them.
 
-const nothing = z.strictObject({});
+const emptyObject = z.strictObject({});
 
 /**
  * A hook for calls without a query string.
  * @throws HttpProblem 422
  */
-export function takesNoQuery(request: FastifyRequest, _reply: unknown, done: () => void): void {
+export function requireNoQuery(request: FastifyRequest, _reply: unknown, done: () => void): void {
   // Fast path: the query is almost always empty.
   const isEmpty = Object.keys(request.query ?? {}).length === 0;
-  if (!isEmpty) validated(nothing, request.query);
+  if (!isEmpty) validated(emptyObject, request.query);
   done();
 }
 
 /**
- * Like `takesNoQuery`, for submissions, on which callers often try `wait`.
+ * Like `requireNoQuery`, for submissions, on which callers often try `wait`.
  * @throws HttpProblem 422
  */
 export function rejectSubmissionQuery(
@@ -156,24 +156,24 @@ export function rejectSubmissionQuery(
       "wait: nothing was submitted; submit without it, then call GET /tasks/{id}?wait=10s";
     throw new HttpProblem(422, "invalid_field", detail, { field: "wait" });
   }
-  takesNoQuery(request, reply, done);
+  requireNoQuery(request, reply, done);
 }
 
 /**
  * A hook for calls with neither a query string nor a body.
  * @throws HttpProblem 422
  */
-export function takesNothing(request: FastifyRequest, reply: unknown, done: () => void): void {
-  validated(nothing, request.body ?? {});
-  takesNoQuery(request, reply, done);
+export function requireNoInput(request: FastifyRequest, reply: unknown, done: () => void): void {
+  validated(emptyObject, request.body ?? {});
+  requireNoQuery(request, reply, done);
 }
 
 /**
  * A hook for calls that take a query and no body.
  * @throws HttpProblem 422
  */
-export function takesNoBody(request: FastifyRequest, _reply: unknown, done: () => void): void {
-  validated(nothing, request.body ?? {});
+export function requireNoBody(request: FastifyRequest, _reply: unknown, done: () => void): void {
+  validated(emptyObject, request.body ?? {});
   done();
 }
 
@@ -184,15 +184,15 @@ export function takesNoBody(request: FastifyRequest, _reply: unknown, done: () =
  * Runs on every request.
  * @throws HttpProblem 422 naming the field
  */
-export function requireQueryText(request: FastifyRequest, _reply: unknown, done: () => void): void {
+export function requireUtf8Query(request: FastifyRequest, _reply: unknown, done: () => void): void {
   const { url = "" } = request.raw;
   const start = url.indexOf("?");
   if (start >= 0 && !isDecodable(url)) {
-    const broken = url
+    const invalidPair = url
       .slice(start + 1)
       .split("&")
       .find((pair) => !isDecodable(pair));
-    const name = broken?.split("=")[0] ?? "";
+    const name = invalidPair?.split("=")[0] ?? "";
     const field = isDecodable(name) ? decodeURIComponent(name) : name;
     throw invalidFields([{ field, message: "must be percent-encoded UTF-8" }]);
   }

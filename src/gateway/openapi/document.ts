@@ -17,20 +17,20 @@ import { STEP_LIMITS } from "../../contract/input/request-limits.js";
 const JSON_TYPE = "application/json";
 const PROBLEM_TYPE = "application/problem+json";
 
-const ABOUT =
+const API_DESCRIPTION =
   "Submit tasks and manage the mesh. All bodies are UTF-8 JSON. Unknown fields and " +
   "parameters are rejected with an error that names them. Responses may gain new fields, so " +
   "ignore any that you do not recognize.\n\nCalls that change state accept an " +
   "`Idempotency-Key` header. Repeating a call with the same key within 10 minutes returns " +
   "the original response and has no further effect. Every 503 includes `Retry-After`.";
 
-const BY_TOKEN = {
+const TOKEN_SCHEME = {
   type: "http",
   scheme: "bearer",
   description: "A token created by `taskmesh tokens add`, if authentication is enabled.",
 } as const;
 
-const KEY =
+const IDEMPOTENCY_KEY_DESCRIPTION =
   "Repeating the call with the same key returns the original response and has no further effect.";
 
 /** Schemas that get a name in generated clients. The others are inlined. */
@@ -50,16 +50,16 @@ const COMPONENTS: Readonly<Record<string, z.ZodType>> = {
 /** Path parameters, by the prefix of the route. */
 const PARAMS: Readonly<Record<string, z.ZodObject>> = {
   "/tasks/:id/events/:name": z.object({
-    id: responses.anId,
+    id: responses.taskIdSchema,
     name: z
       .string()
       .min(1)
       .max(STEP_LIMITS.nameLength)
       .meta({ examples: ["approval"] }),
   }),
-  "/tasks/:id": z.object({ id: responses.anId }),
-  "/workers/:id": z.object({ id: responses.aNode }),
-  "/chaos/nodes/:id": z.object({ id: responses.aNode }),
+  "/tasks/:id": z.object({ id: responses.taskIdSchema }),
+  "/workers/:id": z.object({ id: responses.nodeIdSchema }),
+  "/chaos/nodes/:id": z.object({ id: responses.nodeIdSchema }),
   "/queues/:name": z.object({ name: name.meta({ examples: ["mail"] }) }),
   "/schedules/:name": z.object({ name: scheduleName.meta({ examples: ["nightly"] }) }),
 };
@@ -110,12 +110,12 @@ export async function openApi(): Promise<object> {
     convertConstToEnum: false,
     openapi: {
       openapi: "3.1.1",
-      info: { title: "taskmesh", version: VERSION, description: ABOUT },
+      info: { title: "taskmesh", version: VERSION, description: API_DESCRIPTION },
       servers: [{ url: "/" }],
       tags: SECTIONS.map(({ title, description }) => ({ name: title, description })),
       components: {
         schemas: schemas.components as Record<string, object>,
-        securitySchemes: { token: BY_TOKEN },
+        securitySchemes: { token: TOKEN_SCHEME },
       },
       // The empty alternative is for a mesh without tokens.
       security: [{ token: [] }, {}],
@@ -141,7 +141,10 @@ export async function openApi(): Promise<object> {
 
 function routeSchema(call: DescribedCall, schemas: JsonSchemas): FastifySchema {
   const { id, tag, summary, description = "", params, query, changes } = call;
-  const headers = Object.entries({ ...(changes && { "Idempotency-Key": KEY }), ...call.headers });
+  const headers = Object.entries({
+    ...(changes && { "Idempotency-Key": IDEMPOTENCY_KEY_DESCRIPTION }),
+    ...call.headers,
+  });
   return {
     operationId: id,
     tags: [tag],
@@ -192,11 +195,13 @@ function problemsOf(codes: readonly ErrorCode[], schemas: JsonSchemas): Record<s
   const statuses = new Set(codes.map((code) => ERRORS[code].status));
   return Object.fromEntries(
     [...statuses].map((status) => {
-      const some = codes.filter((code) => ERRORS[code].status === status);
+      const statusCodes = codes.filter((code) => ERRORS[code].status === status);
       const schema = {
-        allOf: [schemas.of(responses.problem), { properties: { code: { enum: some } } }],
+        allOf: [schemas.of(responses.problem), { properties: { code: { enum: statusCodes } } }],
       };
-      const description = some.map((code) => `\`${code}\`: ${ERRORS[code].when}`).join("\n\n");
+      const description = statusCodes
+        .map((code) => `\`${code}\`: ${ERRORS[code].when}`)
+        .join("\n\n");
       return [status, { description, content: { [PROBLEM_TYPE]: { schema } } }];
     }),
   );

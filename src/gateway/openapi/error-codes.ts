@@ -68,7 +68,7 @@ export const ERRORS = {
 
 export type ErrorCode = keyof typeof ERRORS;
 
-const OF_ALL: readonly ErrorCode[] = [
+const COMMON_ERRORS: readonly ErrorCode[] = [
   "malformed_request",
   "unauthenticated",
   "forbidden",
@@ -77,14 +77,14 @@ const OF_ALL: readonly ErrorCode[] = [
   "internal",
 ];
 /** For every method except GET, because those may have a body. */
-const OF_WRITES: readonly ErrorCode[] = [
+const WRITE_ERRORS: readonly ErrorCode[] = [
   "read_only",
   "malformed_json",
   "body_too_large",
   "unsupported_media_type",
   "overloaded",
 ];
-const OF_THE_MESH: readonly ErrorCode[] = [
+const MESH_ERRORS: readonly ErrorCode[] = [
   "no_leader",
   "wrong_node",
   "no_node",
@@ -92,7 +92,7 @@ const OF_THE_MESH: readonly ErrorCode[] = [
   "redis_unavailable",
   "stopping",
 ];
-const OF_CHANGES: readonly ErrorCode[] = ["key_reused", "outcome_unknown", "expired"];
+const MUTATION_ERRORS: readonly ErrorCode[] = ["key_reused", "outcome_unknown", "expired"];
 
 /** Every error code that a call can return, sorted by status. */
 export function errorsOf(
@@ -105,10 +105,10 @@ export function errorsOf(
 ): readonly ErrorCode[] {
   const all = new Set([
     ...errors,
-    ...OF_ALL,
-    ...(method === "GET" ? [] : OF_WRITES),
-    ...(local === true ? [] : OF_THE_MESH),
-    ...(changes === true ? OF_CHANGES : []),
+    ...COMMON_ERRORS,
+    ...(method === "GET" ? [] : WRITE_ERRORS),
+    ...(local === true ? [] : MESH_ERRORS),
+    ...(changes === true ? MUTATION_ERRORS : []),
   ]);
   return [...all].sort((a, b) => ERRORS[a].status - ERRORS[b].status);
 }

@@ -24,16 +24,16 @@ export function jsonSchemas(
 ): JsonSchemas {
   const registry = z.registry<{ id: string }>();
   for (const [id, schema] of Object.entries(named)) registry.add(schema, { id });
-  let unnamed = 0;
+  let unnamedCount = 0;
   for (const schema of others) {
-    if (!registry.has(schema)) registry.add(schema, { id: `${UNNAMED}${unnamed++}` });
+    if (!registry.has(schema)) registry.add(schema, { id: `${UNNAMED}${unnamedCount++}` });
   }
   const { schemas } = z.toJSONSchema(registry, {
     io: "input",
     uri: (id) => `${REFERENCE}${id}`,
-    override: ({ jsonSchema }) => tidy(jsonSchema),
+    override: ({ jsonSchema }) => removeRedundantConstraints(jsonSchema),
   });
-  const all = new Map(Object.entries(schemas).map(([id, schema]) => [id, withoutAddress(schema)]));
+  const all = new Map(Object.entries(schemas).map(([id, schema]) => [id, withoutIds(schema)]));
   return {
     components: Object.fromEntries([...all].filter(([id]) => !id.startsWith(UNNAMED))),
     of(schema) {
@@ -46,14 +46,14 @@ export function jsonSchemas(
 }
 
 /** The name of the referenced component. Undefined if the schema is not a reference. */
-function referredName(schema: JsonSchema): string | undefined {
+function referencedName(schema: JsonSchema): string | undefined {
   return schema.$ref?.startsWith(REFERENCE) === true
     ? schema.$ref.slice(REFERENCE.length)
     : undefined;
 }
 
 /** An embedded schema must not have its own `$schema` or `$id`. */
-function withoutAddress(schema: JsonSchema): JsonSchema {
+function withoutIds(schema: JsonSchema): JsonSchema {
   const rest = { ...schema };
   delete rest.$schema;
   delete rest.$id;
@@ -61,7 +61,7 @@ function withoutAddress(schema: JsonSchema): JsonSchema {
 }
 
 /** Removes constraints that tell the reader nothing. */
-function tidy(schema: JsonSchema): void {
+function removeRedundantConstraints(schema: JsonSchema): void {
   // Every integer has these limits.
   if (schema.minimum === Number.MIN_SAFE_INTEGER) delete schema.minimum;
   if (schema.maximum === Number.MAX_SAFE_INTEGER) delete schema.maximum;
@@ -82,10 +82,10 @@ export function exampleOf(
 ): unknown {
   const inner = (part: JsonSchema["items"]): unknown =>
     typeof part === "object" && !Array.isArray(part) ? exampleOf(part, components) : null;
-  const [given] = schema.examples ?? [];
-  if (given !== undefined) return given;
-  const referred = components[referredName(schema) ?? ""];
-  if (referred !== undefined) return inner(referred);
+  const [example] = schema.examples ?? [];
+  if (example !== undefined) return example;
+  const referenced = components[referencedName(schema) ?? ""];
+  if (referenced !== undefined) return inner(referenced);
   const [first] = schema.anyOf ?? schema.enum ?? [];
   if (schema.anyOf !== undefined) return inner(first as JsonSchema);
   if (first !== undefined) return first;

@@ -1,16 +1,16 @@
 // The response schema of GET /overview: a snapshot of the mesh and its recent events.
 import { z } from "zod";
-import type { Frame, Happening } from "../../contract/resources/overview.js";
-import { address, aNode, count, taskCounts } from "../../contract/resources/schemas.js";
+import type { Frame, OverviewEvent } from "../../contract/resources/overview.js";
+import { address, nodeIdSchema, count, taskCounts } from "../../contract/resources/schemas.js";
 
 const node = z.object({
-  id: aNode,
+  id: nodeIdSchema,
   address,
   role: z.enum(["leader", "follower", "candidate", "pre-candidate", "learner", "unknown"]),
   state: z.enum(["active", "draining", "drained", "lost", "silent", "frozen", "stopped"]),
   silentForMs: z.number().describe("Time since this gateway last heard from the node.").nullable(),
   term: count,
-  votedFor: aNode.nullable(),
+  votedFor: nodeIdSchema.nullable(),
   heardLeaderMsAgo: z.number().nullable(),
   leaseLeftMs: z.number().nullable(),
   log: z
@@ -34,8 +34,8 @@ const node = z.object({
 });
 
 const link = z.object({
-  from: aNode,
-  to: aNode.meta({ examples: ["n2"] }),
+  from: nodeIdSchema,
+  to: nodeIdSchema.meta({ examples: ["n2"] }),
   rttMs: z.number().describe("Round-trip time.").nullable(),
   state: z.enum(["up", "down", "unknown"]),
   impaired: z
@@ -59,7 +59,7 @@ const worker = z.object({
   heldTypes: z
     .array(z.string())
     .meta({ description: "Types that it cannot start now.", examples: [[]] }),
-  attachedBy: aNode.nullable(),
+  attachedBy: nodeIdSchema.nullable(),
   running: count,
   concurrency: count,
   completed: count,
@@ -83,7 +83,7 @@ const frame = z.object({
     })
     .meta({ examples: [{ status: "healthy", reasons: [] }] }),
   term: count,
-  leaderId: aNode.nullable(),
+  leaderId: nodeIdSchema.nullable(),
   nodes: z.array(node),
   workers: z.array(worker).describe("External workers."),
   links: z.array(link),
@@ -106,7 +106,7 @@ const frame = z.object({
   readOnly: z.boolean(),
 }) satisfies z.ZodType<Frame>;
 
-const happening = z
+const event = z
   .object({
     id,
     atMs,
@@ -150,6 +150,6 @@ const happening = z
         facts: {},
       },
     ],
-  }) satisfies z.ZodType<Happening>;
+  }) satisfies z.ZodType<OverviewEvent>;
 
-export const overview = z.object({ frame, happenings: z.array(happening) });
+export const overview = z.object({ frame, happenings: z.array(event) });

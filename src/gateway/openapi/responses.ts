@@ -2,8 +2,8 @@
 // validate what it sends.
 import { z } from "zod";
 import {
-  anId,
-  aNode,
+  taskIdSchema,
+  nodeIdSchema,
   count,
   leader,
   redisState,
@@ -23,7 +23,7 @@ export const schedule = schemaOf(SCHEDULE);
 export const scheduleSync = schemaOf(SCHEDULE_SYNC);
 export const workers = schemaOf(WORKERS);
 export const cluster = schemaOf(CLUSTER);
-export const verified = schemaOf(VERIFICATION);
+export const verification = schemaOf(VERIFICATION);
 export const statistics = schemaOf(STATISTICS);
 
 export const health = z.object({
@@ -38,23 +38,25 @@ export const health = z.object({
 export const taskResults = schemaOf(TASK_RESULTS);
 export const group = schemaOf(DEAD_LETTER_GROUP);
 
-export const taken = {
-  ids: z.array(anId).describe("Dead tasks affected by the call."),
+export const deadLetterActionFields = {
+  ids: z.array(taskIdSchema).describe("Dead tasks affected by the call."),
   more: z.boolean().describe("More tasks may match; repeat the call with `nextCursor`."),
   nextCursor: z.string().nullable().describe("Null on the last page, and before mesh version 4."),
 };
 
-const unreachable = z.array(z.object({ id: aNode, reason: z.string() })).meta({ examples: [[]] });
-export const reach = z.object({
-  at: z.array(aNode).describe("Peers that applied the change."),
+const unreachable = z
+  .array(z.object({ id: nodeIdSchema, reason: z.string() }))
+  .meta({ examples: [[]] });
+export const linkChange = z.object({
+  at: z.array(nodeIdSchema).describe("Peers that applied the change."),
   unreachable: unreachable.describe("Peers that could not be reached."),
 });
 
 export const links = z.object({
   links: z.array(
     z.object({
-      from: aNode,
-      to: aNode.meta({ examples: ["n2"] }),
+      from: nodeIdSchema,
+      to: nodeIdSchema.meta({ examples: ["n2"] }),
       cut: z.boolean(),
       delayMs: count,
       jitterMs: count,
@@ -63,7 +65,7 @@ export const links = z.object({
       bandwidthBytesPerSecond: count,
       forMs: count,
       healsInMs: count.describe("0 if the link does not heal automatically."),
-      at: z.array(aNode).describe("Peers that have the rule."),
+      at: z.array(nodeIdSchema).describe("Peers that have the rule."),
     }),
   ),
   unreachable,

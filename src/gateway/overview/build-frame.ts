@@ -4,7 +4,7 @@ import { WORKER } from "../../contract/resources/cluster.js";
 import { NodeRole, type Worker, WorkerState } from "../../gen/mesh/v1/cluster_service.js";
 import { type NodeStanding, RaftRole } from "../../gen/mesh/v1/node_watch.js";
 import { alignLogs } from "./align-logs.js";
-import { judge } from "./health.js";
+import { assessHealth } from "./health.js";
 import type { HeldState } from "../process-control.js";
 import type {
   Frame,
@@ -16,14 +16,14 @@ import type {
   NodeState,
   Rates,
 } from "../../contract/resources/overview.js";
-import type { Surveyed } from "./survey.js";
+import type { SurveyResult } from "./survey.js";
 
 /** The gateway's view of one node. */
 export interface FollowedNode {
   readonly id: string;
   readonly address: string;
   /** Undefined if the node has never reported. */
-  readonly standing: NodeStanding | undefined;
+  readonly nodeStatus: NodeStanding | undefined;
   readonly silentForMs: number | undefined;
   /** The process fault injected through this gateway, if any. */
   readonly held: HeldState | undefined;
@@ -32,9 +32,9 @@ export interface FollowedNode {
 export interface FrameParts {
   readonly atMs: number;
   readonly nodes: readonly FollowedNode[];
-  readonly survey: Surveyed;
+  readonly survey: SurveyResult;
   /** The latest successful responses, used if those in `survey` are missing. */
-  readonly known: Surveyed;
+  readonly lastKnown: SurveyResult;
   readonly rates: Rates;
   /** This gateway's link rules. */
   readonly rules: readonly ActiveLinkRule[];
@@ -65,9 +65,9 @@ const BY_NAME = new Intl.Collator("en", { numeric: true });
 const NO_LOG = { first: 0, last: 0, durable: 0, commit: 0, applied: 0, snapshot: 0 };
 
 export function buildFrame(parts: FrameParts): FrameContent {
-  const { atMs, survey, known, nodes, rates, chaos } = parts;
-  const { cluster } = known;
-  const workers = new Map((known.leader?.workers ?? []).map((worker) => [worker.id, worker]));
+  const { atMs, survey, lastKnown, nodes, rates, chaos } = parts;
+  const { cluster } = lastKnown;
+  const workers = new Map((lastKnown.leader?.workers ?? []).map((worker) => [worker.id, worker]));
   const isListed = (one: string): boolean =>
     cluster === undefined ||
     workers.has(one) ||
@@ -78,7 +78,7 @@ export function buildFrame(parts: FrameParts): FrameContent {
   const { term, leaderId } = leadershipOf(shown);
   // Take the leader from the nodes' live reports, because the survey is slightly older.
   const surveyed = survey.cluster && { ...survey.cluster, leaderId: leaderId ?? "" };
-  const { status, findings } = judge({
+  const { status, findings } = assessHealth({
     cluster: surveyed,
     leader: survey.leader,
     registryError: parts.registryError,
@@ -86,7 +86,7 @@ export function buildFrame(parts: FrameParts): FrameContent {
   });
   const { connected = false, error = "" } = survey.cluster?.redis ?? {};
   const sampled = shown.map((node) => nodeOf(node, workers.get(node.id), leaderId === node.id));
-  const leaderLinks = shown.find(({ id }) => id === leaderId)?.standing?.links ?? [];
+  const leaderLinks = shown.find(({ id }) => id === leaderId)?.nodeStatus?.links ?? [];
   const voters =
     cluster?.members.filter(({ voter }) => voter) ??
     sampled.filter(({ role }) => role !== "learner");
@@ -112,7 +112,7 @@ export function buildFrame(parts: FrameParts): FrameContent {
       error: error === "" ? null : error,
     },
     rates,
-    counts: countsOf(known),
+    counts: countsOf(lastKnown),
     chaos,
     readOnly: parts.readOnly,
   };
@@ -123,15 +123,16 @@ export function buildFrame(parts: FrameParts): FrameContent {
  * reporting, the term is the last one known.
  */
 export function leadershipOf(
-  nodes: readonly Pick<FollowedNode, "standing" | "silentForMs">[],
+  nodes: readonly Pick<FollowedNode, "nodeStatus" | "silentForMs">[],
 ): Pick<Frame, "term" | "leaderId"> {
-  const heard = nodes.flatMap(({ standing, silentForMs }) =>
-    standing === undefined || silentForMs !== undefined ? [] : [standing],
+  const reporting = nodes.flatMap(({ nodeStatus, silentForMs }) =>
+    nodeStatus === undefined || silentForMs !== undefined ? [] : [nodeStatus],
   );
-  const known = heard.length > 0 ? heard : nodes.flatMap(({ standing }) => standing ?? []);
-  const term = Math.max(0, ...known.map((one) => one.term));
-  const told = heard.find((one) => one.term === term && one.leaderId !== "");
-  return { term, leaderId: told?.leaderId ?? null };
+  const lastKnown =
+    reporting.length > 0 ? reporting : nodes.flatMap(({ nodeStatus }) => nodeStatus ?? []);
+  const term = Math.max(0, ...lastKnown.map((one) => one.term));
+  const withLeader = reporting.find((one) => one.term === term && one.leaderId !== "");
+  return { term, leaderId: withLeader?.leaderId ?? null };
 }
 
 function workerOf(worker: Worker): FrameWorker {
@@ -154,60 +155,62 @@ function workerOf(worker: Worker): FrameWorker {
 }
 
 function nodeOf(
-  { id, address, standing, silentForMs, held }: FollowedNode,
+  { id, address, nodeStatus, silentForMs, held }: FollowedNode,
   worker: Worker | undefined,
-  leads: boolean,
+  isLeader: boolean,
 ): FrameNode {
-  const role = ROLES[standing?.role ?? RaftRole.UNSPECIFIED];
+  const role = ROLES[nodeStatus?.role ?? RaftRole.UNSPECIFIED];
   const state = worker === undefined ? undefined : STATES[worker.state];
   return {
     id,
     address,
     // For a silent node, only the other nodes' reports show whether it is the leader.
-    role: silentForMs === undefined ? role : leads ? "leader" : "unknown",
+    role: silentForMs === undefined ? role : isLeader ? "leader" : "unknown",
     state: held ?? (silentForMs === undefined ? (state ?? "active") : "silent"),
     silentForMs: silentForMs ?? null,
-    term: standing?.term ?? 0,
-    votedFor: standing === undefined || standing.votedFor === "" ? null : standing.votedFor,
-    heardLeaderMsAgo: standing?.heardLeaderMsAgo ?? null,
-    leaseLeftMs: standing?.leaseLeftMs ?? null,
-    log: { ...(standing?.log ?? NO_LOG) },
-    running: standing?.running ?? 0,
-    concurrency: standing?.concurrency ?? worker?.concurrency ?? 0,
-    completed: standing?.completed ?? 0,
-    failed: standing?.failed ?? 0,
+    term: nodeStatus?.term ?? 0,
+    votedFor: nodeStatus === undefined || nodeStatus.votedFor === "" ? null : nodeStatus.votedFor,
+    heardLeaderMsAgo: nodeStatus?.heardLeaderMsAgo ?? null,
+    leaseLeftMs: nodeStatus?.leaseLeftMs ?? null,
+    log: { ...(nodeStatus?.log ?? NO_LOG) },
+    running: nodeStatus?.running ?? 0,
+    concurrency: nodeStatus?.concurrency ?? worker?.concurrency ?? 0,
+    completed: nodeStatus?.completed ?? 0,
+    failed: nodeStatus?.failed ?? 0,
     clockAheadMs: worker?.clockAheadMs ?? null,
-    stalls: standing?.stalls ?? 0,
-    pid: standing?.pid ?? null,
-    labels: standing?.labels ?? [],
+    stalls: nodeStatus?.stalls ?? 0,
+    pid: nodeStatus?.pid ?? null,
+    labels: nodeStatus?.labels ?? [],
   };
 }
 
 /** Both directions between all voters, the other links that nodes report, and all impaired links. */
-function linksOf({ rules, known }: FrameParts, nodes: readonly FollowedNode[]): FrameLink[] {
+function linksOf({ rules, lastKnown }: FrameParts, nodes: readonly FollowedNode[]): FrameLink[] {
   const links = new Map<string, FrameLink>();
   const put = (link: FrameLink): void => void links.set(`${link.from} ${link.to}`, link);
-  const blank = { rttMs: null, state: "unknown", impaired: null } as const;
+  const unknownLink = { rttMs: null, state: "unknown", impaired: null } as const;
   const shown = new Set(nodes.map(({ id }) => id));
-  const voters = (known.cluster?.members ?? []).filter(({ id, voter }) => voter && shown.has(id));
+  const voters = (lastKnown.cluster?.members ?? []).filter(
+    ({ id, voter }) => voter && shown.has(id),
+  );
   for (const { id: from } of voters) {
-    for (const { id: to } of voters) if (from !== to) put({ from, to, ...blank });
+    for (const { id: to } of voters) if (from !== to) put({ from, to, ...unknownLink });
   }
-  for (const { id: from, standing, silentForMs } of nodes) {
+  for (const { id: from, nodeStatus, silentForMs } of nodes) {
     if (silentForMs !== undefined) continue;
-    for (const { to, connected, roundTripMs = null } of standing?.links ?? []) {
+    for (const { to, connected, roundTripMs = null } of nodeStatus?.links ?? []) {
       const state = connected ? "up" : "down";
       if (shown.has(to)) put({ from, to, rttMs: rounded(roundTripMs), state, impaired: null });
     }
   }
-  const heard = nodes.filter(({ silentForMs }) => silentForMs === undefined);
-  const ofNodes = heard.flatMap(({ standing }) => standing?.rules ?? []);
-  for (const { rule, healsInMs } of [...ofNodes, ...rules]) {
+  const reporting = nodes.filter(({ silentForMs }) => silentForMs === undefined);
+  const nodeRules = reporting.flatMap(({ nodeStatus }) => nodeStatus?.rules ?? []);
+  for (const { rule, healsInMs } of [...nodeRules, ...rules]) {
     if (rule === undefined) continue;
     const { from, to, cut, delayMs, jitterMs, loss } = rule;
-    const link = links.get(`${from} ${to}`) ?? { from, to, ...blank };
-    const heals = healsInMs === 0 ? null : healsInMs;
-    const impaired = { cut, delayMs, jitterMs, loss, healsInMs: heals };
+    const link = links.get(`${from} ${to}`) ?? { from, to, ...unknownLink };
+    const healDelayMs = healsInMs === 0 ? null : healsInMs;
+    const impaired = { cut, delayMs, jitterMs, loss, healsInMs: healDelayMs };
     put({ ...link, state: cut ? "down" : link.state, impaired });
   }
   return [...links.values()];
@@ -215,7 +218,7 @@ function linksOf({ rules, known }: FrameParts, nodes: readonly FollowedNode[]): 
 
 const rounded = (ms: number | null): number | null => ms && Math.round(ms * 100) / 100;
 
-function countsOf({ cluster }: Surveyed): Frame["counts"] {
+function countsOf({ cluster }: SurveyResult): Frame["counts"] {
   if (cluster?.counts === undefined) return null;
   const { scheduled, pending, running, completed, dead, cancelled } = cluster.counts;
   return { scheduled, pending, running, completed, dead, cancelled };

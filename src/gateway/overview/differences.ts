@@ -17,47 +17,47 @@ export type Finding =
   /** An injected process fault. */
   | { readonly kind: "frozen" | "thawed" | "killed"; readonly id: string };
 
-export function differences(before: FrameContent, now: FrameContent): readonly Finding[] {
-  const old = new Map(before.nodes.map((node) => [node.id, node]));
-  const ofNodes = now.nodes.flatMap((node) => {
-    const known = old.get(node.id);
-    return known === undefined ? [] : ofNode(known, node);
+export function differences(before: FrameContent, current: FrameContent): readonly Finding[] {
+  const previousNodes = new Map(before.nodes.map((node) => [node.id, node]));
+  const nodeFindings = current.nodes.flatMap((node) => {
+    const previous = previousNodes.get(node.id);
+    return previous === undefined ? [] : nodeDifferences(previous, node);
   });
-  return [...ofNodes, ...ofMesh(before, now)];
+  return [...nodeFindings, ...meshDifferences(before, current)];
 }
 
-function ofNode(before: FrameNode, now: FrameNode): Finding[] {
-  const { id, pid, state } = now;
-  const found: Finding[] = [];
+function nodeDifferences(before: FrameNode, current: FrameNode): Finding[] {
+  const { id, pid, state } = current;
+  const findings: Finding[] = [];
   // A node that has never reported cannot have gone silent.
   if (before.pid === null) return [];
   const isHeld = state === "frozen" || state === "stopped";
   if (state !== before.state) {
-    if (isHeld) found.push({ kind: state === "frozen" ? "frozen" : "killed", id });
-    else if (before.state === "frozen") found.push({ kind: "thawed", id });
+    if (isHeld) findings.push({ kind: state === "frozen" ? "frozen" : "killed", id });
+    else if (before.state === "frozen") findings.push({ kind: "thawed", id });
   }
-  if (before.silentForMs === null && now.silentForMs !== null && !isHeld) {
-    found.push({ kind: "silent", id });
+  if (before.silentForMs === null && current.silentForMs !== null && !isHeld) {
+    findings.push({ kind: "silent", id });
   }
-  const isNew = pid !== null && pid !== before.pid;
-  if (before.silentForMs !== null && now.silentForMs === null && !isNew) {
-    found.push({ kind: "heard", id, afterMs: before.silentForMs });
+  const isNewProcess = pid !== null && pid !== before.pid;
+  if (before.silentForMs !== null && current.silentForMs === null && !isNewProcess) {
+    findings.push({ kind: "heard", id, afterMs: before.silentForMs });
   }
-  if (isNew) found.push({ kind: "started", id, pid });
+  if (isNewProcess) findings.push({ kind: "started", id, pid });
   if (state !== before.state && (state === "draining" || state === "drained")) {
-    found.push({ kind: "leaving", id, isDone: state === "drained" });
+    findings.push({ kind: "leaving", id, isDone: state === "drained" });
   }
-  return found;
+  return findings;
 }
 
-function ofMesh(before: FrameContent, { redis, health }: FrameContent): Finding[] {
-  const found: Finding[] = [];
+function meshDifferences(before: FrameContent, { redis, health }: FrameContent): Finding[] {
+  const findings: Finding[] = [];
   if (redis.connected !== before.redis.connected) {
-    found.push({ kind: "redis", connected: redis.connected });
+    findings.push({ kind: "redis", connected: redis.connected });
   }
   const { status, reasons } = health;
   if (status !== before.health.status) {
-    found.push({ kind: "health", status, reason: reasons[0]?.message });
+    findings.push({ kind: "health", status, reason: reasons[0]?.message });
   }
-  return found;
+  return findings;
 }

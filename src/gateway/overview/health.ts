@@ -38,7 +38,7 @@ export interface HealthFinding {
   readonly message: string;
 }
 
-export interface Judgement {
+export interface HealthAssessment {
   readonly status: HealthStatus;
   /** Most severe first. */
   readonly findings: readonly HealthFinding[];
@@ -47,11 +47,11 @@ export interface Judgement {
 /**
  * Unhealthy means that tasks cannot be submitted. Degraded means that something is wrong but work continues.
  */
-export function judge(input: HealthInput): Judgement {
-  const { cluster, leader, registryError, certificateTrouble } = input;
+export function assessHealth(input: HealthInput): HealthAssessment {
+  const { cluster, leader, registryError, certificateTrouble: certificateProblem } = input;
   const fatal: HealthFinding[] = [];
   const minor: HealthFinding[] = [];
-  const degraded = (code: HealthFinding["code"], message: string): void => {
+  const addDegraded = (code: HealthFinding["code"], message: string): void => {
     minor.push({ code, message });
   };
   if (cluster === undefined) {
@@ -62,40 +62,40 @@ export function judge(input: HealthInput): Judgement {
     }
     const { connected = false, error = "" } = cluster.redis ?? {};
     if (!connected) {
-      degraded("redis-unreachable", withReason("the nodes cannot reach Redis", error));
+      addDegraded("redis-unreachable", withReason("the nodes cannot reach Redis", error));
     } else if (error !== "") {
-      degraded(
+      addDegraded(
         "redis-behind",
         error.includes("(OOM)") ? error : `Redis is behind the log: ${error}`,
       );
     }
     for (const one of cluster.contradictions) {
-      degraded("contradiction", `the log is inconsistent: ${one}`);
+      addDegraded("contradiction", `the log is inconsistent: ${one}`);
     }
     for (const { id, reachable } of cluster.members) {
       if (!reachable && id !== cluster.nodeId) {
-        degraded("node-unreachable", `node ${id} is not reachable`);
+        addDegraded("node-unreachable", `node ${id} is not reachable`);
       }
     }
   }
   if (registryError !== undefined) {
     const message = withReason("the gateway cannot reach Redis", registryError);
-    degraded("gateway-redis-unreachable", message);
+    addDegraded("gateway-redis-unreachable", message);
   }
   const workers = leader?.workers;
-  for (const reason of leader?.logTime?.reasons ?? []) degraded("clock", reason);
-  for (const { id, role, handlerTrouble, certificateTrouble: trouble } of workers ?? []) {
+  for (const reason of leader?.logTime?.reasons ?? []) addDegraded("clock", reason);
+  for (const { id, role, handlerTrouble, certificateTrouble: nodeProblem } of workers ?? []) {
     const kind = role === NodeRole.EXTERNAL ? "worker" : "node";
-    if (handlerTrouble !== "") degraded("handlers", `${kind} ${id}: ${handlerTrouble}`);
-    if (trouble !== "") degraded("certificate", `node ${id}: ${trouble}`);
+    if (handlerTrouble !== "") addDegraded("handlers", `${kind} ${id}: ${handlerTrouble}`);
+    if (nodeProblem !== "") addDegraded("certificate", `node ${id}: ${nodeProblem}`);
   }
-  if (certificateTrouble !== undefined) {
-    degraded("certificate", `the gateway: ${certificateTrouble}`);
+  if (certificateProblem !== undefined) {
+    addDegraded("certificate", `the gateway: ${certificateProblem}`);
   }
   if (workers === undefined) {
     if (fatal.length === 0)
-      degraded("workers-unknown", "the leader did not return its list of workers");
-  } else if (countActive(workers) === 0) degraded("no-worker", "no worker is accepting tasks");
+      addDegraded("workers-unknown", "the leader did not return its list of workers");
+  } else if (countActive(workers) === 0) addDegraded("no-worker", "no worker is accepting tasks");
   const status = fatal.length > 0 ? "unhealthy" : minor.length > 0 ? "degraded" : "healthy";
   return { status, findings: [...fatal, ...minor] };
 }
@@ -103,7 +103,7 @@ export function judge(input: HealthInput): Judgement {
 /** The response of `GET /health`. */
 export function healthReport(input: HealthInput): HealthReport {
   const { cluster, leader, registryError } = input;
-  const { status, findings } = judge(input);
+  const { status, findings } = assessHealth(input);
   const workers = leader?.workers;
   return {
     status,
@@ -123,6 +123,6 @@ function countActive(workers: readonly Worker[]): number {
     .length;
 }
 
-function withReason(what: string, reason: string): string {
-  return reason === "" ? what : `${what}: ${reason}`;
+function withReason(message: string, reason: string): string {
+  return reason === "" ? message : `${message}: ${reason}`;
 }

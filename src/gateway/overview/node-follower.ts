@@ -1,23 +1,23 @@
 // Follows one node's status stream for as long as the node is known. If the stream breaks, it resumes after the
 // last event.
 import { setTimeout as pause } from "node:timers/promises";
-import { type ClientPool, isConnected } from "../../rpc/transport/client-pool.js";
+import { type ClientPool, waitForConnection } from "../../rpc/transport/client-pool.js";
 import type {
   NodeHappening,
   NodeStanding,
   WatchNodeResponse,
 } from "../../gen/mesh/v1/node_watch.js";
 import { messagesOf } from "../../rpc/calls/responses.js";
-import { CONNECT_MS } from "../../rpc/calls/fixed-limits.js";
+import { CONNECT_TIMEOUT_MS } from "../../rpc/calls/fixed-limits.js";
 
 /** Delay before reconnecting. */
 const RETRY_MS = 500;
 /** A node sends a heartbeat at least once a second. */
 const SILENT_AFTER_MS = 2_500;
 /** A smaller clock offset is ignored, because it includes network latency. */
-const SAME_CLOCK_MS = 20;
+const MIN_CLOCK_OFFSET_MS = 20;
 /** A larger change in the offset means that a clock was adjusted or a process stalled. */
-const CLOCK_SET_MS = 5_000;
+const CLOCK_JUMP_MS = 5_000;
 
 export interface ReceivedEvent {
   readonly nodeId: string;
@@ -31,22 +31,22 @@ export interface NodeFollowerOptions {
   readonly address: string;
   readonly pool: ClientPool;
   /** Called for each status update, with the events since the previous one. */
-  readonly onHeard: (happenings: readonly ReceivedEvent[]) => void;
+  readonly onUpdate: (events: readonly ReceivedEvent[]) => void;
 }
 
 export class NodeFollower {
   readonly #options: NodeFollowerOptions;
   readonly #stopping = new AbortController();
   /** The node's latest status. */
-  standing: NodeStanding | undefined;
+  nodeStatus: NodeStanding | undefined;
   /** Identifies the node process that sent `standing`. */
   process = 0;
   #sequence = 0;
   /** Monotonic. */
-  #heardAtMs = performance.now();
+  #receivedAtMs = performance.now();
   #isConnected = true;
   /** An upper bound on how far this clock is ahead of the node's, because it includes latency. */
-  #aheadMs = Number.POSITIVE_INFINITY;
+  #clockOffsetMs = Number.POSITIVE_INFINITY;
 
   constructor(options: NodeFollowerOptions) {
     this.#options = options;
@@ -59,7 +59,7 @@ export class NodeFollower {
 
   /** How long the node has been silent. Undefined while it is reporting. */
   silentForMs(): number | undefined {
-    const silentMs = performance.now() - this.#heardAtMs;
+    const silentMs = performance.now() - this.#receivedAtMs;
     return this.#isConnected && silentMs < SILENT_AFTER_MS ? undefined : Math.round(silentMs);
   }
 
@@ -78,38 +78,47 @@ export class NodeFollower {
   async #follow(signal: AbortSignal): Promise<void> {
     const { pool, address } = this.#options;
     const peer = pool.at(address);
-    if (!(await isConnected(peer, Date.now() + CONNECT_MS))) return;
+    if (!(await waitForConnection(peer, Date.now() + CONNECT_TIMEOUT_MS))) return;
     const call = peer.cluster.watchNode({ process: this.process, after: this.#sequence });
     const cancel = (): void => call.cancel();
     signal.addEventListener("abort", cancel, { once: true });
     if (signal.aborted) cancel();
     try {
-      for await (const answer of messagesOf(call)) this.#heard(answer);
+      for await (const response of messagesOf(call)) this.#handleResponse(response);
     } finally {
       signal.removeEventListener("abort", cancel);
       call.cancel();
     }
   }
 
-  #heard({ process, standing, happenings, nowMs }: WatchNodeResponse): void {
-    const { id: nodeId, onHeard } = this.#options;
+  #handleResponse({
+    process,
+    standing: nodeStatus,
+    happenings: events,
+    nowMs,
+  }: WatchNodeResponse): void {
+    const { id: nodeId, onUpdate } = this.#options;
     // Another node may have taken the address.
-    if (standing !== undefined && standing.id !== nodeId) {
+    if (nodeStatus !== undefined && nodeStatus.id !== nodeId) {
       throw new Error(`${this.address} is not ${nodeId}`);
     }
-    this.#heardAtMs = performance.now();
+    this.#receivedAtMs = performance.now();
     this.#isConnected = true;
-    const aheadMs = Date.now() - nowMs;
-    const isNew = process !== this.process;
+    const clockOffsetMs = Date.now() - nowMs;
+    const isNewProcess = process !== this.process;
     // A new process restarts its sequence numbers.
-    if (isNew) this.#sequence = 0;
-    const isSet = isNew || Math.abs(aheadMs - this.#aheadMs) > CLOCK_SET_MS;
-    this.#aheadMs = isSet ? aheadMs : Math.min(this.#aheadMs, aheadMs);
+    if (isNewProcess) this.#sequence = 0;
+    const shouldResetOffset =
+      isNewProcess || Math.abs(clockOffsetMs - this.#clockOffsetMs) > CLOCK_JUMP_MS;
+    this.#clockOffsetMs = shouldResetOffset
+      ? clockOffsetMs
+      : Math.min(this.#clockOffsetMs, clockOffsetMs);
     this.process = process;
-    if (standing === undefined) return;
-    this.standing = standing;
-    this.#sequence = happenings.at(-1)?.sequence ?? this.#sequence;
-    const laterMs = Math.abs(this.#aheadMs) < SAME_CLOCK_MS ? 0 : this.#aheadMs;
-    onHeard(happenings.map((one) => ({ nodeId, happening: one, atMs: one.atMs + laterMs })));
+    if (nodeStatus === undefined) return;
+    this.nodeStatus = nodeStatus;
+    this.#sequence = events.at(-1)?.sequence ?? this.#sequence;
+    const correctionMs =
+      Math.abs(this.#clockOffsetMs) < MIN_CLOCK_OFFSET_MS ? 0 : this.#clockOffsetMs;
+    onUpdate(events.map((one) => ({ nodeId, happening: one, atMs: one.atMs + correctionMs })));
   }
 }

@@ -8,34 +8,34 @@ import {
   VoteRefusal,
 } from "../../gen/mesh/v1/node_watch.js";
 import type { Finding } from "./differences.js";
-import type { Telling } from "../../contract/resources/overview.js";
+import type { EventDescription } from "../../contract/resources/overview.js";
 
 /** Describes an event that a node reported. Undefined for a kind from a newer version. */
-export function nodeTelling(
+export function describeNodeEvent(
   nodeId: string,
   { term, kind }: Pick<NodeHappening, "term" | "kind">,
-): Telling | undefined {
-  const facts: Telling["facts"] = { ...kind?.value };
+): EventDescription | undefined {
+  const facts: EventDescription["facts"] = { ...kind?.value };
   switch (kind?.$case) {
     case "preVote": {
       const { silentMs, leaderGone } = kind.value;
-      const heard =
+      const silence =
         silentMs === undefined ? "has no leader" : `has not heard from a leader for ${silentMs} ms`;
-      const why = leaderGone ? "detects that the leader exited" : heard;
-      const text = `${nodeId} ${why} and starts a pre-vote`;
+      const reason = leaderGone ? "detects that the leader exited" : silence;
+      const text = `${nodeId} ${reason} and starts a pre-vote`;
       return { kind: "pre-vote", text, concept: "pre-vote", section: "§9.6", facts };
     }
     case "campaign": {
       const { takeover, supporters } = kind.value;
       const others = supporters.filter((id) => id !== nodeId);
       const support = others.length === 0 ? "" : `, after pre-votes from ${listOf(others)}`;
-      const why = takeover ? ", as part of a leadership transfer" : support;
-      const text = `${nodeId} starts an election for term ${term}${why}`;
+      const reason = takeover ? ", as part of a leadership transfer" : support;
+      const text = `${nodeId} starts an election for term ${term}${reason}`;
       const section = takeover ? "§3.10" : "§3.4";
       return { kind: "campaign", text, concept: "consensus", section, facts };
     }
     case "vote":
-      return voteTelling(nodeId, term, kind.value);
+      return describeVote(nodeId, term, kind.value);
     case "elected": {
       const { votes, voters } = kind.value;
       const text = `${nodeId} won term ${term} with ${votes.length} of ${voters} votes and is the leader`;
@@ -43,10 +43,10 @@ export function nodeTelling(
     }
     case "steppedDown": {
       const { newerTerm } = kind.value;
-      const isQuorum = newerTerm === 0;
-      const why = isQuorum ? "it cannot reach a majority" : `term ${newerTerm} has begun`;
-      const text = `${nodeId} steps down: ${why}`;
-      const section = isQuorum ? "§6.2" : "§3.3";
+      const hasLostQuorum = newerTerm === 0;
+      const reason = hasLostQuorum ? "it cannot reach a majority" : `term ${newerTerm} has begun`;
+      const text = `${nodeId} steps down: ${reason}`;
+      const section = hasLostQuorum ? "§6.2" : "§3.3";
       return { kind: "step-down", text, concept: "consensus", section, facts };
     }
     case "transfer": {
@@ -59,13 +59,13 @@ export function nodeTelling(
     }
     case "leaseLost": {
       const { running } = kind.value;
-      const stops =
+      const consequence =
         running === 0 ? "and cannot start tasks" : `and aborts its ${count(running, "task")}`;
-      const text = `${nodeId} lost its lease ${stops}`;
+      const text = `${nodeId} lost its lease ${consequence}`;
       return { kind: "lease-lost", text, concept: "lease", section: null, facts };
     }
     case "memberChanged":
-      return memberTelling(kind.value.id, kind.value.change);
+      return describeMemberChange(kind.value.id, kind.value.change);
     case "snapshotHeld": {
       const { index, received } = kind.value;
       const text = received
@@ -74,14 +74,14 @@ export function nodeTelling(
       return { kind: "snapshot", text, concept: "snapshots", section: "§5.1", facts };
     }
     case "linkChanged":
-      return kind.value.rule && linkTelling(kind.value.rule);
+      return kind.value.rule && describeLinkChange(kind.value.rule);
     case undefined:
       return undefined;
   }
 }
 
 /** Describes a link rule that was set or removed. */
-export function linkTelling(rule: LinkRule, isBoth = false): Telling {
+export function describeLinkChange(rule: LinkRule, isBidirectional = false): EventDescription {
   const { from, to, cut, delayMs, jitterMs, loss, duplicate, bandwidthBytesPerSecond } = rule;
   const parts = [
     ...(delayMs + jitterMs > 0
@@ -96,8 +96,8 @@ export function linkTelling(rule: LinkRule, isBoth = false): Telling {
     : parts.length === 0
       ? "is restored"
       : `${listOf(parts)} (injected fault)`;
-  const link = isBoth ? `between ${from} and ${to}` : `from ${from} to ${to}`;
-  const facts = { from, to, both: isBoth, cut, delayMs, jitterMs, loss };
+  const link = isBidirectional ? `between ${from} and ${to}` : `from ${from} to ${to}`;
+  const facts = { from, to, both: isBidirectional, cut, delayMs, jitterMs, loss };
   return {
     kind: "link",
     text: `The link ${link} ${state}`,
@@ -108,7 +108,7 @@ export function linkTelling(rule: LinkRule, isBoth = false): Telling {
 }
 
 /** Describes a change that the gateway found by comparing two frames. */
-export function findingTelling(finding: Finding): Telling {
+export function describeFinding(finding: Finding): EventDescription {
   switch (finding.kind) {
     case "silent": {
       const text = `${finding.id} is not responding; unless it crashed, it keeps its tasks while its lease lasts`;
@@ -150,15 +150,15 @@ export function findingTelling(finding: Finding): Telling {
   }
 }
 
-function voteTelling(nodeId: string, term: number, vote: Vote): Telling {
-  const { candidate, onTrial, refusal } = vote;
-  const isGiven = refusal === VoteRefusal.UNSPECIFIED;
-  const facts = { candidate, onTrial, isGiven };
-  const vow = onTrial
+function describeVote(nodeId: string, term: number, vote: Vote): EventDescription {
+  const { candidate, onTrial, refusal: rejection } = vote;
+  const isGiven = rejection === VoteRefusal.UNSPECIFIED;
+  const facts = { candidate, onTrial, isRequested: isGiven };
+  const decision = onTrial
     ? `would ${isGiven ? "" : "not "}vote for ${candidate}`
     : `${isGiven ? "votes" : "does not vote"} for ${candidate} in term ${term}`;
-  const { why, section } = REJECTIONS[refusal] ?? { why: "", section: "§3.4" };
-  const text = `${nodeId} ${vow}${why}`;
+  const { why: reason, section } = REJECTIONS[rejection] ?? { why: "", section: "§3.4" };
+  const text = `${nodeId} ${decision}${reason}`;
   const concept = onTrial ? "pre-vote" : "consensus";
   return { kind: "vote", text, concept, section: isGiven && onTrial ? "§9.6" : section, facts };
 }
@@ -176,28 +176,28 @@ const REJECTIONS: Readonly<Partial<Record<VoteRefusal, { why: string; section: s
   [VoteRefusal.KNOWN_TERM]: { why: ": it is in that term already", section: "§9.6" },
 };
 
-function memberTelling(id: string, change: MemberChange): Telling | undefined {
+function describeMemberChange(id: string, change: MemberChange): EventDescription | undefined {
   const facts = { id };
-  const told = { concept: "membership", section: "§4.3", facts } as const;
+  const common = { concept: "membership", section: "§4.3", facts } as const;
   switch (change) {
     case MemberChange.ADDED_LEARNER:
       return {
         kind: "member-added",
         text: `${id} joins as a non-voting learner`,
-        ...told,
+        ...common,
       };
     case MemberChange.ADDED_VOTER:
-      return { kind: "member-added", text: `${id} joins as a voter`, ...told };
+      return { kind: "member-added", text: `${id} joins as a voter`, ...common };
     case MemberChange.PROMOTED:
-      return { kind: "promoted", text: `${id} has caught up and is promoted to voter`, ...told };
+      return { kind: "promoted", text: `${id} has caught up and is promoted to voter`, ...common };
     case MemberChange.DEMOTED:
       return {
         kind: "member-removed",
         text: `${id} is demoted to learner`,
-        ...told,
+        ...common,
       };
     case MemberChange.REMOVED:
-      return { kind: "member-removed", text: `${id} was removed from the mesh`, ...told };
+      return { kind: "member-removed", text: `${id} was removed from the mesh`, ...common };
     case MemberChange.UNSPECIFIED:
     case MemberChange.UNRECOGNIZED:
       return undefined;
@@ -208,7 +208,7 @@ function listOf(ids: readonly string[]): string {
   return ids.length < 2 ? ids.join("") : `${ids.slice(0, -1).join(", ")} and ${ids.at(-1) ?? ""}`;
 }
 
-const count = (number: number, what: string): string =>
-  number === 1 ? `one ${what}` : `${number} ${what}s`;
+const count = (number: number, noun: string): string =>
+  number === 1 ? `one ${noun}` : `${number} ${noun}s`;
 const percent = (share: number): string => `${Number((share * 100).toPrecision(3))}%`;
 const seconds = (ms: number): string => `${(ms / 1_000).toFixed(1)} s`;

@@ -5,11 +5,11 @@ import type { Mesh } from "../mesh.js";
 import { orUndefined } from "../../rpc/calls/mesh-refusal.js";
 
 /** Interval between surveys while the mesh is busy. */
-const BUSY_MS = 1_000;
+const BUSY_INTERVAL_MS = 1_000;
 /** Interval between surveys while the mesh is idle. */
-const IDLE_MS = 5_000;
+const IDLE_INTERVAL_MS = 5_000;
 
-export interface Surveyed {
+export interface SurveyResult {
   /** Undefined if no node responded. */
   readonly cluster: GetClusterResponse | undefined;
   /** Undefined if no leader responded. */
@@ -18,43 +18,44 @@ export interface Surveyed {
 
 export class Survey {
   readonly #mesh: Pick<Mesh, "cluster" | "workers">;
-  #latest: Surveyed | undefined;
+  #latest: SurveyResult | undefined;
   /** The last successful responses, kept for when no node responds. */
   #lastCluster: GetClusterResponse | undefined;
   #lastLeader: ListWorkersResponse | undefined;
-  #begunAtMs = Number.NEGATIVE_INFINITY;
-  #seen = "";
-  #isUnderWay = false;
+  #startedAtMs = Number.NEGATIVE_INFINITY;
+  #lastFingerprint = "";
+  #isInFlight = false;
 
   constructor(mesh: Pick<Mesh, "cluster" | "workers">) {
     this.#mesh = mesh;
   }
 
   /** Undefined until the first survey finishes. */
-  get latest(): Surveyed | undefined {
+  get latest(): SurveyResult | undefined {
     return this.#latest;
   }
 
   /** The last successful responses, however old. */
-  get known(): Surveyed {
+  get lastKnown(): SurveyResult {
     return { cluster: this.#lastCluster, leader: this.#lastLeader };
   }
 
   /**
    * Starts a survey if one is due.
-   * @param sign differs from the previous call's if something may have changed
+   * @param fingerprint differs from the previous call's if something may have changed
    */
-  maybeBegin(sign: string): void {
-    const passedMs = performance.now() - this.#begunAtMs;
-    const isDue = passedMs >= (sign === this.#seen ? IDLE_MS : BUSY_MS);
-    if (this.#isUnderWay || !isDue) return;
-    this.#isUnderWay = true;
-    this.#begunAtMs = performance.now();
-    this.#seen = sign;
-    void this.#ask().finally(() => (this.#isUnderWay = false));
+  startIfDue(fingerprint: string): void {
+    const elapsedMs = performance.now() - this.#startedAtMs;
+    const isDue =
+      elapsedMs >= (fingerprint === this.#lastFingerprint ? IDLE_INTERVAL_MS : BUSY_INTERVAL_MS);
+    if (this.#isInFlight || !isDue) return;
+    this.#isInFlight = true;
+    this.#startedAtMs = performance.now();
+    this.#lastFingerprint = fingerprint;
+    void this.#poll().finally(() => (this.#isInFlight = false));
   }
 
-  async #ask(): Promise<void> {
+  async #poll(): Promise<void> {
     const [cluster, leader] = await Promise.all([
       orUndefined(this.#mesh.cluster("short")),
       orUndefined(this.#mesh.workers("short")),

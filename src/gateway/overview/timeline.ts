@@ -4,19 +4,19 @@ import type { LinkRule } from "../../gen/mesh/v1/chaos_service.js";
 import type {
   Frame,
   FrameContent,
-  Happening,
+  OverviewEvent,
   EventContent,
 } from "../../contract/resources/overview.js";
 import type { ReceivedEvent } from "./node-follower.js";
-import { linkTelling, nodeTelling } from "./sentences.js";
+import { describeLinkChange, describeNodeEvent } from "./sentences.js";
 
-const KEPT_MS = 600_000;
-const MAX_NODE_EVENTS = 2_000;
+const RETENTION_MS = 600_000;
+const MAX_EVENTS = 2_000;
 /** Frames that differ only in counters are retained this far apart. Live clients get all of them. */
-const FRAMES_APART_MS = 2_000;
+const RETAINED_FRAME_INTERVAL_MS = 2_000;
 const MAX_FRAMES = 1_000;
 /** Maximum text per write, because unread text is buffered separately for each reader. */
-const MAX_TEXT = 65_536;
+const MAX_WRITE_LENGTH = 65_536;
 /** The format of overview IDs. */
 export const OVERVIEW_ID = /^([0-9a-z]{1,12})-(\d{1,15})$/;
 
@@ -26,7 +26,7 @@ type Entry = {
   /** The serialized server-sent event. */
   readonly text: string;
 } & (
-  | { readonly kind: "happening"; readonly happening: Happening }
+  | { readonly kind: "happening"; readonly happening: OverviewEvent }
   /** A frame is always retained if its `shape` differs from the previous one's. */
   | { readonly kind: "frame"; readonly shape: string }
 );
@@ -36,8 +36,8 @@ export class Timeline {
   readonly #epoch = Date.now().toString(36);
   readonly #readers = new Set<() => void>();
   #entries: Entry[] = [];
-  #number = 0;
-  #happenings = 0;
+  #sequence = 0;
+  #eventCount = 0;
   #frame: Frame | undefined;
 
   /** The latest frame. Undefined before the first. */
@@ -47,33 +47,39 @@ export class Timeline {
 
   /** Adds a frame and assigns its ID. */
   addFrame(content: FrameContent, shape: string): void {
-    const { number, id } = this.#next();
+    const { number: sequence, id } = this.#next();
     const frame = { id, ...content };
     const [last, beforeLast] = [this.#lastFrame(0), this.#lastFrame(1)];
-    const isKept =
+    const shouldRetainLast =
       last === undefined ||
       beforeLast === undefined ||
       last.shape !== beforeLast.shape ||
       last.shape !== shape ||
       // The difference is negative if the clock was set back.
-      Math.abs(last.atMs - beforeLast.atMs) >= FRAMES_APART_MS;
-    if (!isKept) this.#entries.splice(this.#entries.lastIndexOf(last), 1);
+      Math.abs(last.atMs - beforeLast.atMs) >= RETAINED_FRAME_INTERVAL_MS;
+    if (!shouldRetainLast) this.#entries.splice(this.#entries.lastIndexOf(last), 1);
     this.#frame = frame;
-    this.#add({ kind: "frame", number, atMs: frame.atMs, shape, text: eventText("frame", frame) });
+    this.#add({
+      kind: "frame",
+      number: sequence,
+      atMs: frame.atMs,
+      shape,
+      text: eventText("frame", frame),
+    });
   }
 
   /** Adds an event and assigns its ID. */
   addEvent(content: EventContent): void {
-    const { number, id } = this.#next();
-    const happening = { id, ...content };
-    const text = eventText("happening", happening);
-    this.#happenings += 1;
-    this.#add({ kind: "happening", number, atMs: happening.atMs, happening, text });
+    const { number: sequence, id } = this.#next();
+    const event = { id, ...content };
+    const text = eventText("happening", event);
+    this.#eventCount += 1;
+    this.#add({ kind: "happening", number: sequence, atMs: event.atMs, happening: event, text });
   }
 
   /** The retained events after `id`, or all of them. */
-  happeningsAfter(id: string | undefined): readonly Happening[] {
-    const after = this.#numberOf(id);
+  eventsAfter(id: string | undefined): readonly OverviewEvent[] {
+    const after = this.#sequenceOf(id);
     return this.#entries.flatMap((entry) =>
       entry.kind === "happening" && entry.number > after ? [entry.happening] : [],
     );
@@ -84,66 +90,66 @@ export class Timeline {
    * frames that newer ones have replaced.
    */
   async *follow(id: string | undefined, signal: AbortSignal): AsyncIterable<string> {
-    let after = this.#numberOf(id);
+    let after = this.#sequenceOf(id);
     while (!signal.aborted) {
       let text = "";
       for (const entry of this.#entriesAfter(after)) {
         text += entry.text;
         after = entry.number;
-        if (text.length >= MAX_TEXT) break;
+        if (text.length >= MAX_WRITE_LENGTH) break;
       }
-      if (text === "") await this.#changed(signal);
+      if (text === "") await this.#waitForEntry(signal);
       else yield text;
     }
   }
 
   #next(): { readonly number: number; readonly id: string } {
-    this.#number += 1;
-    return { number: this.#number, id: `${this.#epoch}-${this.#number}` };
+    this.#sequence += 1;
+    return { number: this.#sequence, id: `${this.#epoch}-${this.#sequence}` };
   }
 
   /** An ID from another gateway or an earlier process counts as 0. */
-  #numberOf(id: string | undefined): number {
-    const [, epoch, number] = OVERVIEW_ID.exec(id ?? "") ?? [];
-    return epoch === this.#epoch ? Number(number) : 0;
+  #sequenceOf(id: string | undefined): number {
+    const [, epoch, sequence] = OVERVIEW_ID.exec(id ?? "") ?? [];
+    return epoch === this.#epoch ? Number(sequence) : 0;
   }
 
   #add(entry: Entry): void {
     this.#entries.push(entry);
-    this.#forgetOld();
+    this.#evictOld();
     for (const wake of this.#readers) wake();
   }
 
-  #forgetOld(): void {
-    const oldestMs = Date.now() - KEPT_MS;
+  #evictOld(): void {
+    const oldestMs = Date.now() - RETENTION_MS;
     for (;;) {
       const [first] = this.#entries;
-      const isOver =
-        this.#happenings > MAX_NODE_EVENTS || this.#entries.length > MAX_NODE_EVENTS + MAX_FRAMES;
+      const isOverLimit =
+        this.#eventCount > MAX_EVENTS || this.#entries.length > MAX_EVENTS + MAX_FRAMES;
       if (first === undefined || this.#entries.length === 1) return;
-      if (!isOver && first.atMs >= oldestMs) return;
-      if (first.kind === "happening") this.#happenings -= 1;
+      if (!isOverLimit && first.atMs >= oldestMs) return;
+      if (first.kind === "happening") this.#eventCount -= 1;
       this.#entries.shift();
     }
   }
 
-  #entriesAfter(number: number): readonly Entry[] {
-    const first = this.#entries.findLastIndex((entry) => entry.number <= number);
+  #entriesAfter(sequence: number): readonly Entry[] {
+    const first = this.#entries.findLastIndex((entry) => entry.number <= sequence);
     return this.#entries.slice(first + 1);
   }
 
-  #lastFrame(before: 0 | 1): Extract<Entry, { kind: "frame" }> | undefined {
-    let left: number = before;
+  #lastFrame(skipCount: 0 | 1): Extract<Entry, { kind: "frame" }> | undefined {
+    let remaining: number = skipCount;
     for (let at = this.#entries.length - 1; at >= 0; at -= 1) {
       const entry = this.#entries[at];
       if (entry?.kind !== "frame") continue;
-      if (left === 0) return entry;
-      left -= 1;
+      if (remaining === 0) return entry;
+      remaining -= 1;
     }
     return undefined;
   }
 
-  #changed(signal: AbortSignal): Promise<void> {
+  #waitForEntry(signal: AbortSignal): Promise<void> {
     return new Promise((resolve) => {
       const wake = (): void => {
         this.#readers.delete(wake);
@@ -156,36 +162,36 @@ export class Timeline {
   }
 }
 
-function eventText(kind: "frame" | "happening", content: Frame | Happening): string {
+function eventText(kind: "frame" | "happening", content: Frame | OverviewEvent): string {
   return `id: ${content.id}\nevent: ${kind}\ndata: ${JSON.stringify(content)}\n\n`;
 }
 
 // Buffers events from several nodes until they can be ordered, because each node reports with a delay.
 
 /** How long events are buffered. By then, every connected node has reported its earlier events. */
-const SETTLE_MS = 600;
+const REORDER_DELAY_MS = 600;
 
-interface Waiting {
+interface BufferedEvent {
   readonly heardAtMs: number;
   readonly content: EventContent;
   /** Set if a link was impaired or healed. */
   readonly rule: LinkRule | undefined;
 }
 
-export class Unsettled {
-  #waiting: Waiting[] = [];
+export class ReorderBuffer {
+  #buffered: BufferedEvent[] = [];
 
   get isEmpty(): boolean {
-    return this.#waiting.length === 0;
+    return this.#buffered.length === 0;
   }
 
   /** Adds an event that a node reported. */
-  hear({ nodeId, happening, atMs }: ReceivedEvent): void {
-    const { term, kind } = happening;
-    const telling = nodeTelling(nodeId, happening);
-    if (telling === undefined) return;
+  addNodeEvent({ nodeId, happening: event, atMs }: ReceivedEvent): void {
+    const { term, kind } = event;
+    const description = describeNodeEvent(nodeId, event);
+    if (description === undefined) return;
     const rule = kind?.$case === "linkChanged" ? kind.value.rule : undefined;
-    this.#add({ atMs, nodeId: rule === undefined ? nodeId : null, term, ...telling }, rule);
+    this.#add({ atMs, nodeId: rule === undefined ? nodeId : null, term, ...description }, rule);
   }
 
   /** Adds an event that the gateway detected. */
@@ -194,36 +200,41 @@ export class Unsettled {
   }
 
   /** Removes and returns, in order, the events that no earlier event can still precede. */
-  take(nowMs = performance.now()): readonly EventContent[] {
-    const settled = this.#waiting.filter(({ heardAtMs }) => heardAtMs <= nowMs - SETTLE_MS);
+  takeReady(nowMs = performance.now()): readonly EventContent[] {
+    const settled = this.#buffered.filter(
+      ({ heardAtMs: receivedAtMs }) => receivedAtMs <= nowMs - REORDER_DELAY_MS,
+    );
     if (settled.length === 0) return [];
     const untilMs = Math.max(...settled.map(({ content }) => content.atMs));
-    const taken = this.#waiting.filter(({ content }) => content.atMs <= untilMs);
-    this.#waiting = this.#waiting.filter(({ content }) => content.atMs > untilMs);
-    taken.sort((a, b) => a.content.atMs - b.content.atMs);
-    return joinedLinks(taken).map(({ content }) => content);
+    const ready = this.#buffered.filter(({ content }) => content.atMs <= untilMs);
+    this.#buffered = this.#buffered.filter(({ content }) => content.atMs > untilMs);
+    ready.sort((a, b) => a.content.atMs - b.content.atMs);
+    return mergeLinkEvents(ready).map(({ content }) => content);
   }
 
   #add(content: EventContent, rule: LinkRule | undefined): void {
-    this.#waiting.push({ heardAtMs: performance.now(), content, rule });
+    this.#buffered.push({ heardAtMs: performance.now(), content, rule });
   }
 }
 
 /** Merges identical changes to both directions of a link into one event. */
-function joinedLinks(all: readonly Waiting[]): readonly Waiting[] {
-  const joined = new Set<Waiting>();
-  return all.flatMap((one) => {
+function mergeLinkEvents(events: readonly BufferedEvent[]): readonly BufferedEvent[] {
+  const merged = new Set<BufferedEvent>();
+  return events.flatMap((one) => {
     const { rule, content } = one;
     if (rule === undefined) return [one];
-    if (joined.has(one)) return [];
-    const back = all.find((other) => !joined.has(other) && isWayBack(rule, other.rule));
-    if (back === undefined) return [one];
-    joined.add(back);
-    return [{ ...one, content: { ...content, ...linkTelling(rule, true) } }];
+    if (merged.has(one)) return [];
+    const reverse = events.find((other) => !merged.has(other) && isReverseOf(rule, other.rule));
+    if (reverse === undefined) return [one];
+    merged.add(reverse);
+    return [{ ...one, content: { ...content, ...describeLinkChange(rule, true) } }];
   });
 }
 
-function isWayBack(rule: LinkRule, other: LinkRule | undefined): boolean {
+function isReverseOf(rule: LinkRule, other: LinkRule | undefined): boolean {
   if (other === undefined || other.from !== rule.to || other.to !== rule.from) return false;
-  return linkTelling({ ...other, from: rule.from, to: rule.to }).text === linkTelling(rule).text;
+  return (
+    describeLinkChange({ ...other, from: rule.from, to: rule.to }).text ===
+    describeLinkChange(rule).text
+  );
 }

@@ -7,12 +7,12 @@ import { MeshRefusal, unavailable } from "../../rpc/calls/mesh-refusal.js";
 import {
   type LinkPair,
   type LinkControl,
-  type LinkReach,
+  type LinkChangeResult,
   UnknownPeer,
 } from "../../rpc/links/link-control.js";
-import { outerFieldOf } from "../../rpc/links/link-rule-codec.js";
+import { apiFieldOf } from "../../rpc/links/link-rule-codec.js";
 import {
-  isHarmless,
+  isNoOp,
   type LinkRule,
   MAX_BYTES_PER_SECOND,
   MAX_DELAY_MS,
@@ -22,10 +22,10 @@ import {
   InvalidLinkRule,
 } from "../../rpc/links/link-rule.js";
 import { CHAOS_DISABLED } from "../../rpc/links/link-table.js";
-import { AnsweredCalls } from "../http/idempotency.js";
+import { IdempotentCalls } from "../http/idempotency.js";
 import { invalidFields, HttpProblem } from "../http/problem.js";
 import { requireBody } from "../http/request-body.js";
-import { validated, takesNoQuery } from "../http/validated.js";
+import { validated, requireNoQuery } from "../http/validated.js";
 import {
   type ProcessAction,
   NOT_SUPERVISED,
@@ -39,7 +39,7 @@ import { routeOf, type Section } from "./endpoint.js";
 
 const peer = z.string().regex(PEER_NAME, 'must be the id of a node, "gateway" or "redis"');
 const share = z.number().min(0).max(1).default(0);
-const upTo = (max: number) => z.int().min(0).max(max).default(0);
+const intUpTo = (max: number) => z.int().min(0).max(max).default(0);
 
 /** The body of PUT /chaos/links. */
 const linkBody = z.strictObject({
@@ -47,19 +47,21 @@ const linkBody = z.strictObject({
   to: peer,
   both: z.boolean().default(false).describe("Apply the rule in both directions."),
   cut: z.boolean().default(false).describe("Silently drop all traffic."),
-  delayMs: upTo(MAX_DELAY_MS).describe("Delay added to all traffic."),
-  jitterMs: upTo(MAX_JITTER_MS).describe("Maximum additional random delay."),
+  delayMs: intUpTo(MAX_DELAY_MS).describe("Delay added to all traffic."),
+  jitterMs: intUpTo(MAX_JITTER_MS).describe("Maximum additional random delay."),
   loss: share.describe("Fraction of Raft messages to drop; other traffic is delayed instead."),
   duplicate: share.describe("Fraction of Raft messages to deliver twice."),
-  bandwidthBytesPerSecond: upTo(MAX_BYTES_PER_SECOND).describe("0 means unlimited."),
-  forMs: upTo(MAX_RULE_MS).describe("Time until the link heals automatically; 0 means never."),
+  bandwidthBytesPerSecond: intUpTo(MAX_BYTES_PER_SECOND).describe("0 means unlimited."),
+  forMs: intUpTo(MAX_RULE_MS).describe("Time until the link heals automatically; 0 means never."),
 });
 
 /** The body of POST /chaos/nodes/{id}. */
 const processBody = z
   .strictObject({
     action: z.enum(["freeze", "resume", "kill", "restart"]),
-    forMs: upTo(MAX_RULE_MS).describe("Time until a `freeze` or `kill` is undone; 0 means never."),
+    forMs: intUpTo(MAX_RULE_MS).describe(
+      "Time until a `freeze` or `kill` is undone; 0 means never.",
+    ),
   })
   .refine(({ action, forMs }) => forMs === 0 || action === "freeze" || action === "kill", {
     path: ["forMs"],
@@ -81,18 +83,21 @@ const pairQuery = z.strictObject({ from: peer, to: peer, both: flag.default(fals
 
 /** @throws HttpProblem 422 naming every invalid field */
 function linkRuleFrom(body: unknown): { readonly rule: LinkRule; readonly both: boolean } {
-  const { both, loss, duplicate, bandwidthBytesPerSecond, ...same } = validated(linkBody, body);
+  const { both, loss, duplicate, bandwidthBytesPerSecond, ...unchangedFields } = validated(
+    linkBody,
+    body,
+  );
   const rule = {
-    ...same,
+    ...unchangedFields,
     lossRate: loss,
     duplicateRate: duplicate,
     bytesPerSecond: bandwidthBytesPerSecond,
   };
-  if (isHarmless(rule)) {
-    const remedy =
+  if (isNoOp(rule)) {
+    const hint =
       "specify a fault: cut, delayMs, jitterMs, loss, duplicate or bandwidthBytesPerSecond; " +
       "DELETE /chaos/links heals the link";
-    throw invalidFields([{ field: "cut", message: remedy }]);
+    throw invalidFields([{ field: "cut", message: hint }]);
   }
   return { rule, both };
 }
@@ -107,7 +112,7 @@ function linkPairFrom(query: unknown): LinkPair | undefined {
 }
 
 /** How long to wait for released nodes to respond. */
-const RELEASED_RESPONSE_MS = 5_000;
+const RELEASED_NODE_TIMEOUT_MS = 5_000;
 const RELEASED_RETRY_MS = 250;
 
 export const chaosSection = {
@@ -138,15 +143,15 @@ export const chaosSection = {
           "Slow and lossy": { from: "n1", to: "n2", delayMs: 200, jitterMs: 50, loss: 0.1 },
         },
       },
-      response: ({ reach }) => reach,
+      response: ({ linkChange }) => linkChange,
       errors: ["chaos_disabled"],
       handle: async ({ request, context }) => {
         const links = requireChaos(context);
         requireBody(request.body, "a JSON object");
         const { rule, both } = linkRuleFrom(request.body);
-        const set = (): Promise<LinkReach> => links.set(rule, both);
+        const set = (): Promise<LinkChangeResult> => links.set(rule, both);
         try {
-          return reached(
+          return requireApplied(
             await set().catch(async (error: unknown) => {
               if (!(error instanceof UnknownPeer)) throw error;
               // A gateway that has just started must first learn the members from the leader.
@@ -162,10 +167,10 @@ export const chaosSection = {
     healLinks: {
       summary: "Heal one link, or all",
       query: pairQuery.partial(),
-      response: ({ reach }) => reach,
+      response: ({ linkChange }) => linkChange,
       errors: ["chaos_disabled"],
       handle: async ({ request, context }) =>
-        reached(await requireChaos(context).heal(linkPairFrom(request.query))),
+        requireApplied(await requireChaos(context).heal(linkPairFrom(request.query))),
     },
     controlNode: {
       summary: "Freeze, kill or restart a node",
@@ -178,7 +183,8 @@ export const chaosSection = {
           "Resume it": { action: "resume" },
         },
       },
-      response: ({ aNode }) => z.object({ id: aNode, action: processBody.shape.action }),
+      response: ({ nodeIdSchema }) =>
+        z.object({ id: nodeIdSchema, action: processBody.shape.action }),
       errors: [
         "chaos_disabled",
         "not_supervised",
@@ -191,9 +197,9 @@ export const chaosSection = {
     },
     healAll: {
       summary: "Heal every link and every node",
-      response: ({ aNode, reach }) =>
-        reach.extend({
-          released: z.array(aNode).describe("Nodes that were frozen or killed."),
+      response: ({ nodeIdSchema, linkChange }) =>
+        linkChange.extend({
+          released: z.array(nodeIdSchema).describe("Nodes that were frozen or killed."),
         }),
       errors: ["chaos_disabled", "not_ready"],
       handle: async ({ context }) => {
@@ -203,7 +209,7 @@ export const chaosSection = {
         // Release first, because a frozen node cannot receive the heal request. Links are healed even if this
         // fails.
         const released = (await releasing?.catch(() => undefined)) ?? [];
-        const healed = reached(await healedWith(released, links));
+        const healed = requireApplied(await healAfterRelease(released, links));
         await releasing;
         return { ...healed, released };
       },
@@ -214,10 +220,10 @@ export const chaosSection = {
 /** Adds `controlNode`, which caches its responses by idempotency key. */
 export function controlNodeRoute(app: FastifyInstance, context: RouteContext): void {
   const { processes } = context;
-  const calls = new AnsweredCalls();
+  const calls = new IdempotentCalls();
   app.post<{ Params: { id: string } }>(
     routeOf("controlNode").url,
-    { preHandler: takesNoQuery },
+    { preHandler: requireNoQuery },
     async (request) => {
       requireChaos(context);
       if (processes === undefined) throw new HttpProblem(409, "not_supervised", NOT_SUPERVISED);
@@ -225,7 +231,7 @@ export function controlNodeRoute(app: FastifyInstance, context: RouteContext): v
       const { action, forMs } = processActionFrom(request.body);
       const { id } = request.params;
       return calls.once(request, async () => {
-        await rejectedAsProblem(processes.act(id, action, forMs), id);
+        await rejectedAsProblem(processes.perform(id, action, forMs), id);
         return { id, action };
       });
     },
@@ -238,31 +244,38 @@ function requireChaos({ chaos }: RouteContext): LinkControl {
 }
 
 /** Heals every link. It waits for nodes that were just released, because they still have their rules. */
-async function healedWith(released: readonly string[], links: LinkControl): Promise<LinkReach> {
-  const untilMs = performance.now() + RELEASED_RESPONSE_MS;
+async function healAfterRelease(
+  released: readonly string[],
+  links: LinkControl,
+): Promise<LinkChangeResult> {
+  const deadlineMs = performance.now() + RELEASED_NODE_TIMEOUT_MS;
   for (;;) {
     const reach = await links.heal();
-    const isAwaited = reach.unreachable.some(({ id }) => released.includes(id));
-    if (!isAwaited || performance.now() >= untilMs) return reach;
+    const isWaitingForNode = reach.unreachable.some(({ id }) => released.includes(id));
+    if (!isWaitingForNode || performance.now() >= deadlineMs) return reach;
     await pause(RELEASED_RETRY_MS);
   }
 }
 
 /** Returns the peers that applied the change, and throws if none did. */
-function reached({ at, unreachable, refused }: LinkReach): Record<string, unknown> {
+function requireApplied({
+  at,
+  unreachable,
+  refused: rejection,
+}: LinkChangeResult): Record<string, unknown> {
   if (at.length > 0) return { at, unreachable };
-  if (refused !== undefined) throw new MeshRefusal(refused);
+  if (rejection !== undefined) throw new MeshRefusal(rejection);
   const reasons = unreachable.map(({ id, reason }) => `${id}: ${reason}`).join("; ");
   throw unavailable("no_node", `neither end of the link could be reached (${reasons})`);
 }
 
 function asProblem(error: InvalidLinkRule): HttpProblem {
-  return invalidFields([{ field: outerFieldOf(error), message: error.reason }]);
+  return invalidFields([{ field: apiFieldOf(error), message: error.reason }]);
 }
 
-async function rejectedAsProblem<T>(done: Promise<T>, id: string): Promise<T> {
+async function rejectedAsProblem<T>(operation: Promise<T>, id: string): Promise<T> {
   try {
-    return await done;
+    return await operation;
   } catch (error) {
     throw error instanceof ProcessRefusal ? REJECTIONS[error.reason](id) : error;
   }

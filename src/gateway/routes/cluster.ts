@@ -7,7 +7,7 @@ import { operationOf } from "../http/idempotency.js";
 import { healthReport } from "../overview/health.js";
 import { orUndefined } from "../../rpc/calls/mesh-refusal.js";
 import { HttpProblem } from "../http/problem.js";
-import { present } from "../../rpc/calls/responses.js";
+import { requirePresent } from "../../rpc/calls/responses.js";
 import type { Section } from "./endpoint.js";
 
 const RETRY_AFTER_MS = 1_000;
@@ -32,7 +32,7 @@ export const clusterSection = {
       errors: ["not_found", "last_worker"],
       handle: async ({ rpc, params }) => {
         const { worker } = await rpc({ id: params.id });
-        return WORKER.value(present(worker));
+        return WORKER.value(requirePresent(worker));
       },
     },
     getCluster: {
@@ -47,7 +47,8 @@ export const clusterSection = {
         optional: true,
         examples: { "To the most up-to-date follower": {}, "To a node": { to: "n3" } },
       },
-      response: ({ aNode, count }) => z.object({ leader: z.object({ id: aNode, term: count }) }),
+      response: ({ nodeIdSchema, count }) =>
+        z.object({ leader: z.object({ id: nodeIdSchema, term: count }) }),
       handle: async ({ mesh, request }) => {
         const { to } = validated(transferBody, request.body ?? {});
         const { leaderId, term } = await mesh.transfer(to ?? "", operationOf(request));
@@ -57,7 +58,7 @@ export const clusterSection = {
     verify: {
       summary: "Verify Redis against the log",
       description: "Reads every task without pausing the mesh.",
-      response: ({ verified }) => verified,
+      response: ({ verification }) => verification,
       handle: async ({ rpc, reply, context: { stopping } }) => {
         const { signal, done } = clientSignal(reply, stopping);
         try {
@@ -85,7 +86,7 @@ export const clusterSection = {
           cluster,
           leader,
           registryError: directory.redisError,
-          certificateTrouble: certificates?.trouble ?? access?.trouble,
+          certificateTrouble: certificates?.problem ?? access?.trouble,
         });
         if (report.status === "unhealthy") reply.code(503).header("retry-after", "1");
         return report;

@@ -8,7 +8,7 @@ import { z } from "zod";
 import { routeOf, type Section } from "./endpoint.js";
 
 /** The path is the same from src and from dist. */
-const BUILT = fileURLToPath(new URL("../../../dist/dashboard", import.meta.url));
+const BUILD_DIRECTORY = fileURLToPath(new URL("../../../dist/dashboard", import.meta.url));
 
 /**
  * The page may load only its own files and call only its own gateway. Inline scripts and styles are forbidden.
@@ -62,7 +62,7 @@ export const referenceSection = {
 /** Adds `GET /` and `/assets/…`. Asset names include a content hash, so browsers can cache them permanently. */
 export function dashboardRoutes(app: FastifyInstance, methods: MethodTable): void {
   app.register(fastifyStatic, {
-    root: `${BUILT}/assets`,
+    root: `${BUILD_DIRECTORY}/assets`,
     prefix: "/assets/",
     // Compressed at build time.
     preCompressed: true,
@@ -75,7 +75,9 @@ export function dashboardRoutes(app: FastifyInstance, methods: MethodTable): voi
     const isBrowser = request.headers.accept?.includes("text/html") === true;
     if (!isBrowser) return { name: "taskmesh", calls: methods.calls() };
     // Always revalidated, because it names the assets of its build.
-    const kept = { maxAge: 0, immutable: false };
-    return reply.header("content-security-policy", POLICY).sendFile("index.html", BUILT, kept);
+    const cacheOptions = { maxAge: 0, immutable: false };
+    return reply
+      .header("content-security-policy", POLICY)
+      .sendFile("index.html", BUILD_DIRECTORY, cacheOptions);
   });
 }

@@ -53,9 +53,11 @@ const deadLetterQuery = z.strictObject({
  */
 function selectionFrom(body: unknown, query?: unknown): DeadLetterSelection {
   const inQuery = query !== undefined && (body === undefined || body === null);
-  const asked = inQuery ? validated(deadLetterQuery, query) : validated(deadLetterBody, body ?? {});
-  const { ids: chosen = [], type = "", queue = "", limit = 0 } = asked;
-  return { ids: chosen, type, queue, limit, cursor: asked.cursor ?? undefined };
+  const parsed = inQuery
+    ? validated(deadLetterQuery, query)
+    : validated(deadLetterBody, body ?? {});
+  const { ids: selectedIds = [], type = "", queue = "", limit = 0 } = parsed;
+  return { ids: selectedIds, type, queue, limit, cursor: parsed.cursor ?? undefined };
 }
 
 export const deadLetterSection = {
@@ -101,7 +103,8 @@ export const deadLetterSection = {
         schema: deadLetterBody,
         examples: { "From one queue": { queue: "mail" }, "From any queue": { limit: 1_000 } },
       },
-      response: ({ count, taken }) => z.object({ retried: count, ...taken }),
+      response: ({ count, deadLetterActionFields }) =>
+        z.object({ retried: count, ...deadLetterActionFields }),
       errors: ["invalid_cursor", "not_upgraded"],
       preHandler: [],
       handle: async ({ rpc, request }) => {
@@ -122,7 +125,8 @@ export const deadLetterSection = {
         optional: true,
         examples: { "Ten of one type": { type: "process", limit: 10 } },
       },
-      response: ({ count, taken }) => z.object({ dropped: count, ...taken }),
+      response: ({ count, deadLetterActionFields }) =>
+        z.object({ dropped: count, ...deadLetterActionFields }),
       errors: ["invalid_cursor", "not_upgraded"],
       handle: async ({ rpc, request }) => {
         const {

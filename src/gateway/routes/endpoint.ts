@@ -9,7 +9,7 @@ import {
   type UnaryName,
 } from "../../contract/operations.js";
 import type { CallLimits } from "../../rpc/calls/mesh-caller.js";
-import { takesNoQuery, takesNothing } from "../http/validated.js";
+import { requireNoQuery, requireNoInput } from "../http/validated.js";
 import type { CallerMesh } from "../mesh.js";
 import type { ErrorCode } from "../openapi/error-codes.js";
 import type * as responses from "../openapi/responses.js";
@@ -95,7 +95,7 @@ export function addEndpoint<Name extends RoutedName>(
   const { handle, query, body, preHandler }: Endpoint<Name> = endpoint;
   if (handle === "manual") return;
   const changes = "changes" in OPERATIONS[name];
-  const rejectUndeclared = body === undefined ? takesNothing : takesNoQuery;
+  const rejectUndeclared = body === undefined ? requireNoInput : requireNoQuery;
   app.route({
     ...routeOf(name),
     preHandler: preHandler ?? (query === undefined ? rejectUndeclared : []),

@@ -57,23 +57,23 @@ export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
   // A HEAD request would never finish.
   app.get(routeOf("watchEvents").url, { exposeHeadRoute: false }, async (request, reply) => {
     const { watch, only } = eventsRequestFrom(request.query);
-    const from = lastSeen(request) ?? watch.from;
+    const from = resumePositionOf(request) ?? watch.from;
     if (clients >= maxClients) {
       const detail = `this gateway has reached its limit of ${maxClients} event stream clients`;
       throw new HttpProblem(503, "overloaded", detail, { retryAfterMs: 5_000 });
     }
     clients += 1;
     const { signal, done } = clientSignal(reply, stopping);
-    const own = meshOf(request);
+    const callerMesh = meshOf(request);
     const steps =
       only === "cluster"
         ? undefined
-        : own.watch({ ...watch, from }, signal)[Symbol.asyncIterator]();
+        : callerMesh.watch({ ...watch, from }, signal)[Symbol.asyncIterator]();
     let unsubscribe: (() => void) | undefined;
     try {
       // If the watch is rejected before the stream starts, respond with a problem like any other call.
       const first = await steps?.next();
-      if (first?.done === true) throw stopped();
+      if (first?.done === true) throw stoppingProblem();
       reply.hijack();
       const writer = new EventWriter(reply.raw);
       if (only !== "task") {
@@ -90,7 +90,7 @@ export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
 }
 
 /** The resume position of a reconnecting client. It overrides the query, which is from the first connection. */
-function lastSeen(request: FastifyRequest): WatchPosition | undefined {
+function resumePositionOf(request: FastifyRequest): WatchPosition | undefined {
   const header = request.headers["last-event-id"];
   if (typeof header !== "string" || header === "") return undefined;
   const position = positionAfter(header);
@@ -122,7 +122,7 @@ async function stream(
   }
 }
 
-function stopped(): HttpProblem {
+function stoppingProblem(): HttpProblem {
   const options = { retryAfterMs: 1_000 };
   return new HttpProblem(503, "stopping", "the gateway is stopping; use another one", options);
 }

@@ -33,8 +33,10 @@ export const measurementSection = {
       description: "For `http_sd_configs` of Prometheus.",
       local: true,
       errors: ["not_ready"],
-      response: ({ address, aNode }) =>
-        z.array(z.object({ targets: z.array(address), labels: z.object({ instance: aNode }) })),
+      response: ({ address, nodeIdSchema }) =>
+        z.array(
+          z.object({ targets: z.array(address), labels: z.object({ instance: nodeIdSchema }) }),
+        ),
       handle: "manual",
     },
   },

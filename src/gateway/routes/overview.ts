@@ -31,11 +31,11 @@ export function overviewRoutes(app: FastifyInstance, context: RouteContext): voi
   // A HEAD request would never finish.
   app.get(routeOf("watchOverview").url, { exposeHeadRoute: false }, async (request, reply) => {
     const { since } = validated(overviewQuery, request.query);
-    const after = lastSeen(request) ?? since;
+    const after = lastEventIdOf(request) ?? since;
     const { timeline } = overview;
     if (wantsJson(request)) {
-      if (timeline.frame === undefined) throw notYet();
-      return { frame: timeline.frame, happenings: timeline.happeningsAfter(after) };
+      if (timeline.frame === undefined) throw notReadyProblem();
+      return { frame: timeline.frame, happenings: timeline.eventsAfter(after) };
     }
     if (clients >= maxClients) {
       const detail = `this gateway has reached its limit of ${maxClients} overview clients`;
@@ -59,7 +59,7 @@ export function overviewRoutes(app: FastifyInstance, context: RouteContext): voi
 }
 
 /** The resume position of a reconnecting client. It overrides the query, which is from the first connection. */
-function lastSeen(request: FastifyRequest): string | undefined {
+function lastEventIdOf(request: FastifyRequest): string | undefined {
   const header = request.headers["last-event-id"];
   if (typeof header !== "string" || header === "") return undefined;
   if (OVERVIEW_ID.test(header)) return header;
@@ -71,7 +71,7 @@ function wantsJson({ headers }: FastifyRequest): boolean {
   return accept.includes("application/json") && !accept.includes("text/event-stream");
 }
 
-function notYet(): HttpProblem {
+function notReadyProblem(): HttpProblem {
   const detail = "this gateway has not collected an overview yet";
   return new HttpProblem(503, "not_ready", detail, { retryAfterMs: 1_000 });
 }

@@ -6,7 +6,7 @@ import { requireBody } from "../http/request-body.js";
 import { invalidFields } from "../http/problem.js";
 import { z } from "zod";
 import type { QueuePage, SchemaKeys } from "../../contract/resources/responses.js";
-import { present } from "../../rpc/calls/responses.js";
+import { requirePresent } from "../../rpc/calls/responses.js";
 import type { Section } from "./endpoint.js";
 
 export const queueSection = {
@@ -29,7 +29,7 @@ export const queueSection = {
       response: ({ queue }) => queue,
       handle: async ({ rpc, params }) => {
         const { queue } = await rpc({ name: params.name });
-        return QUEUE.value(present(queue));
+        return QUEUE.value(requirePresent(queue));
       },
     },
     limitQueue: {
@@ -55,13 +55,13 @@ export const queueSection = {
         const { paused, ...limits } = limitsFrom(name, request.body);
         if (paused !== undefined) {
           const { queue } = await mesh.call("getQueue", { name });
-          if (paused !== present(queue).controls?.paused) {
+          if (paused !== requirePresent(queue).controls?.paused) {
             const message = `cannot be changed here: use POST /queues/${name}/${paused ? "pause" : "resume"}`;
             throw invalidFields([{ field: "paused", message }]);
           }
         }
         const { queue } = await rpc(limits);
-        return QUEUE.value(present(queue));
+        return QUEUE.value(requirePresent(queue));
       },
     },
     pauseQueue: {
@@ -70,7 +70,7 @@ export const queueSection = {
       response: ({ queue }) => queue,
       handle: async ({ rpc, params }) => {
         const { queue } = await rpc({ name: params.name });
-        return QUEUE.value(present(queue));
+        return QUEUE.value(requirePresent(queue));
       },
     },
     resumeQueue: {
@@ -78,7 +78,7 @@ export const queueSection = {
       response: ({ queue }) => queue,
       handle: async ({ rpc, params }) => {
         const { queue } = await rpc({ name: params.name });
-        return QUEUE.value(present(queue));
+        return QUEUE.value(requirePresent(queue));
       },
     },
   },

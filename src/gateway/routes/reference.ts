@@ -3,7 +3,7 @@ import { readFile } from "node:fs/promises";
 import type { FastifyInstance } from "fastify";
 import { ERRORS } from "../openapi/error-codes.js";
 import { fieldList, html } from "../openapi/page/html.js";
-import { takesNothing } from "../http/validated.js";
+import { requireNoInput } from "../http/validated.js";
 import { sendJson } from "./context.js";
 import { pathPrefix, publicAddress, VARY_BY_ADDRESS } from "../http/public-address.js";
 
@@ -23,13 +23,13 @@ export function referenceRoutes(app: FastifyInstance): void {
     return { text: grpcPage(), headers: pageHeaders(STYLE_POLICY) };
   });
 
-  app.get("/openapi.json", { preHandler: takesNothing }, async (request, reply) => {
+  app.get("/openapi.json", { preHandler: requireNoInput }, async (request, reply) => {
     const servers = [{ url: pathPrefix(request) || "/" }];
     reply.header("vary", VARY_BY_ADDRESS);
     return sendJson(reply, JSON.stringify({ ...(await document()), servers }));
   });
 
-  app.get("/docs", { preHandler: takesNothing }, async (request, reply) => {
+  app.get("/docs", { preHandler: requireNoInput }, async (request, reply) => {
     const errors = Object.entries(ERRORS).map(([name, { status, when }]) => ({
       name,
       type: html`${status}`,
@@ -41,7 +41,7 @@ export function referenceRoutes(app: FastifyInstance): void {
     return reply.headers(pageHeaders(HTTP_POLICY)).header("vary", VARY_BY_ADDRESS).send(text);
   });
 
-  app.get("/docs/grpc", { preHandler: takesNothing }, async (_request, reply) => {
+  app.get("/docs/grpc", { preHandler: requireNoInput }, async (_request, reply) => {
     const { text, headers } = await grpc();
     return reply.headers(headers).send(text);
   });
@@ -54,7 +54,7 @@ function pageHeaders(allowed: string): Record<string, string> {
   };
 }
 
-function once<T>(make: () => T): () => T {
-  let made: { readonly value: T } | undefined;
-  return () => (made ??= { value: make() }).value;
+function once<T>(create: () => T): () => T {
+  let cached: { readonly value: T } | undefined;
+  return () => (cached ??= { value: create() }).value;
 }

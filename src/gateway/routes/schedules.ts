@@ -1,5 +1,5 @@
 // /schedules: tasks that are submitted by a cron expression or an interval.
-import { present } from "../../rpc/calls/responses.js";
+import { requirePresent } from "../../rpc/calls/responses.js";
 import { validated } from "../http/validated.js";
 import { taskJson } from "../../contract/resources/task.js";
 import { requireBody } from "../http/request-body.js";
@@ -41,7 +41,7 @@ export const scheduleSection = {
       errors: ["not_found"],
       handle: async ({ rpc, params, reply }) => {
         const { schedule } = await rpc({ name: params.name });
-        return sendJson(reply, SCHEDULE.json(present(schedule)));
+        return sendJson(reply, SCHEDULE.json(requirePresent(schedule)));
       },
     },
     putSchedule: {
@@ -69,7 +69,7 @@ export const scheduleSection = {
         const { schedule, created } = await rpc(
           scheduleFrom(name, request.body, config.retries.backoff),
         );
-        const body = SCHEDULE.json(present(schedule));
+        const body = SCHEDULE.json(requirePresent(schedule));
         reply
           .code(created ? 201 : 200)
           .header("location", `${pathPrefix(request)}/schedules/${name}`);
@@ -83,7 +83,7 @@ export const scheduleSection = {
       errors: ["not_found", "not_upgraded"],
       handle: async ({ rpc, params, reply }) => {
         const { schedule } = await rpc({ name: params.name });
-        return sendJson(reply, SCHEDULE.json(present(schedule)));
+        return sendJson(reply, SCHEDULE.json(requirePresent(schedule)));
       },
     },
     resumeSchedule: {
@@ -93,7 +93,7 @@ export const scheduleSection = {
       errors: ["not_found", "not_upgraded"],
       handle: async ({ rpc, params, reply }) => {
         const { schedule } = await rpc({ name: params.name });
-        return sendJson(reply, SCHEDULE.json(present(schedule)));
+        return sendJson(reply, SCHEDULE.json(requirePresent(schedule)));
       },
     },
     runSchedule: {
@@ -108,7 +108,7 @@ export const scheduleSection = {
       errors: ["not_found", "gone", "not_upgraded"],
       handle: async ({ rpc, params, request, reply }) => {
         const response = await rpc({ name: params.name });
-        const task = present(response.task);
+        const task = requirePresent(response.task);
         reply.code(response.created ? 201 : 200);
         reply.header("location", `${pathPrefix(request)}/tasks/${task.id}`);
         return sendJson(reply, taskJson(task));
@@ -144,7 +144,7 @@ export const scheduleSection = {
       errors: ["not_found"],
       handle: async ({ rpc, params, reply }) => {
         const { schedule } = await rpc({ name: params.name });
-        return sendJson(reply, SCHEDULE.json(present(schedule)));
+        return sendJson(reply, SCHEDULE.json(requirePresent(schedule)));
       },
     },
   },

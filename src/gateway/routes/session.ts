@@ -1,14 +1,14 @@
 // /session: dashboard login with a token, logout, and the caller's permissions.
 import type { FastifyInstance } from "fastify";
 import { z } from "zod";
-import type { Reach, Right } from "../../security/access/grants.js";
+import type { QueueScope, Right } from "../../security/access/grants.js";
 import type { KnownTokens } from "../../security/access/known-tokens.js";
-import { nameOf, type Principal, reachBy } from "../../security/access/principal.js";
-import { callerOf, knowCaller } from "../http/call-gate.js";
-import { takesNoQuery, takesNothing, validated } from "../http/validated.js";
+import { nameOf, type Principal, scopeOfPrincipal } from "../../security/access/principal.js";
+import { callerOf, setCaller } from "../http/call-gate.js";
+import { requireNoQuery, requireNoInput, validated } from "../http/validated.js";
 import { HttpProblem } from "../http/problem.js";
 import { requireBody } from "../http/request-body.js";
-import { pageOf, type SessionCookie } from "../http/session-cookie.js";
+import { classifyOrigin, type SessionCookie } from "../http/session-cookie.js";
 import { routeOf, type Section } from "./endpoint.js";
 
 /** Longer than any token. */
@@ -56,49 +56,49 @@ export const sessionSection = {
   },
 } satisfies Section;
 
-export interface SessionParts {
+export interface SessionOptions {
   /** Undefined if no login is required. */
   readonly tokens: KnownTokens | undefined;
   readonly cookie: SessionCookie;
-  readonly lastingMs: number;
+  readonly lifetimeMs: number;
 }
 
-export function sessionRoutes(app: FastifyInstance, parts: SessionParts): void {
-  const { tokens, cookie, lastingMs } = parts;
+export function sessionRoutes(app: FastifyInstance, options: SessionOptions): void {
+  const { tokens, cookie, lifetimeMs } = options;
 
-  app.get(routeOf("getSession").url, { preHandler: takesNothing }, (request, reply) => {
+  app.get(routeOf("getSession").url, { preHandler: requireNoInput }, (request, reply) => {
     reply.header("cache-control", "no-store");
     return viewOf(callerOf(request), tokens !== undefined);
   });
 
-  app.post(routeOf("logIn").url, { preHandler: takesNoQuery }, async (request, reply) => {
+  app.post(routeOf("logIn").url, { preHandler: requireNoQuery }, async (request, reply) => {
     requireBody(request.body, "a JSON object");
     const { token } = validated(loginBody, request.body);
-    if (pageOf(request) === "foreign") {
+    if (classifyOrigin(request) === "foreign") {
       throw new HttpProblem(403, "forbidden", "login is allowed only from the gateway's own pages");
     }
     // Authentication is disabled.
     if (tokens === undefined) return viewOf(callerOf(request), false);
-    await tokens.judge(token.trim());
-    const holder = tokens.holderAt(() => request.ip, token.trim());
-    if (holder.kind === "stranger" && holder.retryAfterMs !== undefined) {
-      const { reason, retryAfterMs } = holder;
+    await tokens.verifyJwt(token.trim());
+    const principal = tokens.authenticateToken(() => request.ip, token.trim());
+    if (principal.kind === "stranger" && principal.retryAfterMs !== undefined) {
+      const { reason, retryAfterMs } = principal;
       throw new HttpProblem(429, "rate_limited", reason, { retryAfterMs });
     }
-    const begun = tokens.begin(token.trim(), lastingMs);
-    if (begun === undefined) {
+    const session = tokens.startSession(token.trim(), lifetimeMs);
+    if (session === undefined) {
       throw new HttpProblem(401, "unauthenticated", "this token is unknown or has expired");
     }
-    if (begun.text.length > MAX_COOKIE_LENGTH) {
+    if (session.text.length > MAX_COOKIE_LENGTH) {
       const detail = `a token of more than ${MAX_COOKIE_LENGTH} characters does not fit in a browser cookie`;
       throw new HttpProblem(422, "invalid_field", detail, { field: "token" });
     }
-    knowCaller(request, begun.principal);
-    reply.header("set-cookie", cookie.header(begun.text, begun.untilMs - Date.now()));
-    return viewOf(begun.principal, true);
+    setCaller(request, session.principal);
+    reply.header("set-cookie", cookie.header(session.text, session.untilMs - Date.now()));
+    return viewOf(session.principal, true);
   });
 
-  app.delete(routeOf("logOut").url, { preHandler: takesNothing }, (request, reply) => {
+  app.delete(routeOf("logOut").url, { preHandler: requireNoInput }, (request, reply) => {
     reply.header("set-cookie", cookie.header("", 0));
     if (tokens === undefined) return viewOf(callerOf(request), false);
     return { name: null, takesToken: true, may: [] };
@@ -108,12 +108,12 @@ export function sessionRoutes(app: FastifyInstance, parts: SessionParts): void {
 /** The caller's name and rights, from which the dashboard decides what to offer. */
 function viewOf(principal: Principal, takesToken: boolean) {
   const may = RIGHTS.flatMap((right) => {
-    const reach = reachBy(principal, right);
-    return reach === undefined ? [] : [{ right, queues: queuesIn(reach) }];
+    const scope = scopeOfPrincipal(principal, right);
+    return scope === undefined ? [] : [{ right, queues: queuesIn(scope) }];
   });
   return { name: principal.kind === "granted" ? nameOf(principal) : null, takesToken, may };
 }
 
-function queuesIn(reach: Reach): readonly string[] | null {
-  return reach === "all" ? null : [...reach];
+function queuesIn(scope: QueueScope): readonly string[] | null {
+  return scope === "all" ? null : [...scope];
 }

@@ -7,7 +7,7 @@ import { type BatchBody, type BatchItem, batchItems } from "../http/batch-body.j
 import { rejectSubmissionQuery } from "../http/validated.js";
 import type { CallerMesh } from "../mesh.js";
 import { HttpProblem, problemBody } from "../http/problem.js";
-import { requireBody, takeBodies } from "../http/request-body.js";
+import { requireBody, addBodyParser } from "../http/request-body.js";
 import { isUnavailable, type RouteContext, sendJson } from "./context.js";
 import { submissionContext } from "../submissions/submission-context.js";
 import { submissionFrom, type SubmissionContext } from "../submissions/submission-schema.js";
@@ -31,7 +31,7 @@ interface Invalid {
   readonly json: string;
 }
 
-type ReadItem = { readonly kind: "asked"; readonly submission: SubmitTaskRequest } | Invalid;
+type ParsedItem = { readonly kind: "asked"; readonly submission: SubmitTaskRequest } | Invalid;
 type ItemResult = { readonly kind: "task"; readonly json: string } | Rejected | Invalid;
 
 /** Adds `POST /tasks/batch`, which takes a JSON array or NDJSON. */
@@ -41,14 +41,14 @@ export function taskBatchRoutes(app: FastifyInstance, context: RouteContext): vo
 
   // Only this route accepts NDJSON.
   app.register((scope, _options, registered) => {
-    takeBodies(
+    addBodyParser(
       scope,
       ["application/x-ndjson", "application/ndjson", "application/jsonl"],
       (text): BatchBody => ({ format: "ndjson", text }),
       batchBodyBytes,
     );
     scope.removeContentTypeParser("application/json");
-    takeBodies(
+    addBodyParser(
       scope,
       ["application/json"],
       (text): BatchBody | undefined => (text === "" ? undefined : { format: "json", text }),
@@ -83,12 +83,12 @@ async function submitItems(
   mesh: Pick<CallerMesh, "submitAll" | "submitBulk">,
   isSmall: boolean,
 ): Promise<readonly ItemResult[]> {
-  let read: readonly ReadItem[] = [];
-  const readAll = async (): Promise<SubmitTaskRequest[]> => {
-    read = await mapInTurns(items, (item) => readItem(item, shared));
+  let read: readonly ParsedItem[] = [];
+  const parseAll = async (): Promise<SubmitTaskRequest[]> => {
+    read = await mapInTurns(items, (item) => parseItem(item, shared));
     return read.flatMap((item) => (item.kind === "asked" ? item.submission : []));
   };
-  const outcomes = await (isSmall ? mesh.submitAll(await readAll()) : mesh.submitBulk(readAll));
+  const outcomes = await (isSmall ? mesh.submitAll(await parseAll()) : mesh.submitBulk(parseAll));
   const remaining = outcomes.values();
   return mapInTurns(read, (item) =>
     item.kind === "invalid" ? item : resultOf(item.submission, remaining.next().value),
@@ -97,16 +97,16 @@ async function submitItems(
 
 function resultOf(submission: SubmitTaskRequest, outcome: SubmitOutcome | undefined): ItemResult {
   if (outcome?.$case !== "submitted") return { kind: "error", error: outcome?.error };
-  return readable(() => ({ kind: "task", json: submittedJson(outcome.value, submission) }));
+  return catchAsItemError(() => ({ kind: "task", json: submittedJson(outcome.value, submission) }));
 }
 
-async function mapInTurns<From, To>(all: Iterable<From>, map: (one: From) => To): Promise<To[]> {
+async function mapInTurns<From, To>(items: Iterable<From>, map: (item: From) => To): Promise<To[]> {
   const mapped: To[] = [];
-  for (const one of all) if (mapped.push(map(one)) % ITEMS_PER_TURN === 0) await nextTurn();
+  for (const item of items) if (mapped.push(map(item)) % ITEMS_PER_TURN === 0) await nextTurn();
   return mapped;
 }
 
-function readItem(item: BatchItem, shared: SubmissionContext): ReadItem {
+function parseItem(item: BatchItem, shared: SubmissionContext): ParsedItem {
   if (item.kind === "problem") return { kind: "invalid", json: errorJson(item.problem) };
   try {
     return { kind: "asked", submission: submissionFrom(item.value, shared) };
@@ -116,7 +116,7 @@ function readItem(item: BatchItem, shared: SubmissionContext): ReadItem {
 }
 
 /** Confines an error to its own item. */
-function readable<T>(read: () => T): T | Rejected {
+function catchAsItemError<T>(read: () => T): T | Rejected {
   try {
     return read();
   } catch (error) {
@@ -127,8 +127,10 @@ function readable<T>(read: () => T): T | Rejected {
 /** If no item was accepted and the mesh was unavailable, fail the whole call so that the client retries it. */
 function rejectIfNothingAccepted(results: readonly ItemResult[]): void {
   if (results.some(({ kind }) => kind === "task")) return;
-  const missed = results.find((result) => result.kind === "error" && isUnavailable(result.error));
-  if (missed?.kind === "error") throw missed.error;
+  const unavailable = results.find(
+    (result) => result.kind === "error" && isUnavailable(result.error),
+  );
+  if (unavailable?.kind === "error") throw unavailable.error;
 }
 
 /** Concatenates, because `join` would make another copy of everything. */

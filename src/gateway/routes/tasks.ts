@@ -1,8 +1,14 @@
 // /tasks: submit, inspect, edit, cancel, retry and delete tasks, singly or in bulk.
 import { clientSignal } from "../http/client-gone.js";
 import { HttpProblem, invalidFields } from "../http/problem.js";
-import { TASK_LOG, TASK_RESULTS, pageEnd, taskJson, isEnd } from "../../contract/resources/task.js";
-import { rejectSubmissionQuery, takesNoBody, validated } from "../http/validated.js";
+import {
+  TASK_LOG,
+  TASK_RESULTS,
+  pageEnd,
+  taskJson,
+  isTerminal,
+} from "../../contract/resources/task.js";
+import { rejectSubmissionQuery, requireNoBody, validated } from "../http/validated.js";
 import {
   getRequestFrom,
   logsRequestFrom,
@@ -32,7 +38,7 @@ import { TaskRelation } from "../../gen/mesh/v1/task_family.js";
 import { TaskAction } from "../../gen/mesh/v1/task_selection.js";
 import { DESCENDANTS_RULE } from "../../contract/input/bulk-actions.js";
 import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
-import { present } from "../../rpc/calls/responses.js";
+import { requirePresent } from "../../rpc/calls/responses.js";
 import type { Call, Section } from "./endpoint.js";
 import { STEP_PAGE } from "../../contract/resources/step.js";
 
@@ -154,10 +160,10 @@ export const taskSection = {
           "Retry them": { action: "retry", filter: { error: "timeout" } },
         },
       },
-      response: ({ anId, count, nextCursor, searched }) =>
+      response: ({ taskIdSchema, count, nextCursor, searched }) =>
         z.object({
           count,
-          ids: z.array(anId).describe("Absent for a `dryRun`.").optional(),
+          ids: z.array(taskIdSchema).describe("Absent for a `dryRun`.").optional(),
           nextCursor,
           searched: searched.optional(),
         }),
@@ -175,11 +181,12 @@ export const taskSection = {
         const { signal, done } = clientSignal(reply, stopping);
         try {
           const task = await mesh.get(read.request, signal);
-          const goesOn = read.next !== undefined && !isEnd(task.status);
-          if (goesOn) reply.header("link", `<${pathPrefix(request)}${read.next}>; rel="next"`);
+          const shouldContinueWait = read.next !== undefined && !isTerminal(task.status);
+          if (shouldContinueWait)
+            reply.header("link", `<${pathPrefix(request)}${read.next}>; rel="next"`);
           return await sendJson(reply, taskJson(task));
         } catch (error) {
-          throw signal.aborted ? givenUp() : error;
+          throw signal.aborted ? stoppingProblem() : error;
         } finally {
           done();
         }
@@ -263,13 +270,13 @@ export const taskSection = {
       handle: async ({ rpc, params, request, reply }) => {
         requireBody(request.body, "a JSON object");
         const { task } = await rpc(editFrom(taskIdFrom(params.id), request.body));
-        return sendJson(reply, taskJson(present(task)));
+        return sendJson(reply, taskJson(requirePresent(task)));
       },
     },
     deleteTask: {
       summary: "Delete a finished task",
       description: "Removes the task from Redis with its data, result, steps and logs.",
-      response: ({ anId }) => z.object({ id: anId }),
+      response: ({ taskIdSchema }) => z.object({ id: taskIdSchema }),
       errors: ["not_found", "not_deletable", "not_upgraded"],
       handle: async ({ rpc, params }) => {
         const id = taskIdFrom(params.id);
@@ -283,12 +290,12 @@ export const taskSection = {
       response: ({ task }) => task,
       errors: ["not_found", "already_ended", "not_upgraded"],
       query: cancelQuery,
-      preHandler: takesNoBody,
+      preHandler: requireNoBody,
       handle: async ({ rpc, params, request, reply }) => {
         const descendants =
           validated(cancelQuery, request.query).descendants === "true" || undefined;
         const { task } = await rpc({ id: taskIdFrom(params.id), descendants });
-        return sendJson(reply, taskJson(present(task)));
+        return sendJson(reply, taskJson(requirePresent(task)));
       },
     },
     retryTask: {
@@ -297,11 +304,11 @@ export const taskSection = {
       response: ({ task }) => task,
       errors: ["not_found", "not_retryable", "not_upgraded"],
       query: retryQuery,
-      preHandler: takesNoBody,
+      preHandler: requireNoBody,
       handle: async ({ rpc, params, request, reply }) => {
         const dependents = validated(retryQuery, request.query).dependents === "true" || undefined;
         const { task } = await rpc({ id: taskIdFrom(params.id), dependents });
-        return sendJson(reply, taskJson(present(task)));
+        return sendJson(reply, taskJson(requirePresent(task)));
       },
     },
   },
@@ -309,19 +316,19 @@ export const taskSection = {
 
 async function changeTasks({ rpc, mesh, request }: Call<"changeTasks">): Promise<object> {
   requireBody(request.body, "a JSON object");
-  const asked = validated(taskActionBody, request.body);
-  const { ids, descendants, limit = 0 } = asked;
-  const cursor = asked.cursor ?? "";
-  if (ids === undefined && asked.filter === undefined) {
+  const parsed = validated(taskActionBody, request.body);
+  const { ids, descendants, limit = 0 } = parsed;
+  const cursor = parsed.cursor ?? "";
+  if (ids === undefined && parsed.filter === undefined) {
     const message = "send ids or a filter; {} matches every task";
     throw invalidFields([{ field: "filter", message }]);
   }
-  if (descendants === true && asked.action !== "cancel") {
+  if (descendants === true && parsed.action !== "cancel") {
     throw invalidFields([{ field: "descendants", message: DESCENDANTS_RULE }]);
   }
-  const action = actionByName[asked.action];
-  const filter = filterOf(asked.filter ?? {}, ids);
-  if (asked.dryRun === true) {
+  const action = actionByName[parsed.action];
+  const filter = filterOf(parsed.filter ?? {}, ids);
+  if (parsed.dryRun === true) {
     const { count, nextCursor, searched } = await mesh.call("countTasks", {
       action,
       filter,
@@ -335,7 +342,7 @@ async function changeTasks({ rpc, mesh, request }: Call<"changeTasks">): Promise
 }
 
 /** The client sees this only if the gateway is stopping. Otherwise it has already disconnected. */
-function givenUp(): HttpProblem {
+function stoppingProblem(): HttpProblem {
   const options = { retryAfterMs: 1_000 };
   return new HttpProblem(503, "stopping", "the gateway is stopping; use another one", options);
 }

@@ -13,7 +13,7 @@ import { DURATION_RULE, parseDurationMs } from "../../contract/input/duration.js
 
 const HOUR_MS = 3_600_000;
 
-const CURSOR = "`nextCursor` from the previous page.";
+const CURSOR_DESCRIPTION = "`nextCursor` from the previous page.";
 
 /** An integer in a query string, from `min` to `max`. */
 function wholeNumber(min: number, max?: number): z.ZodType<number> {
@@ -42,13 +42,13 @@ export const workerId = z.string().regex(WORKER_ID, WORKER_ID_RULE);
 /** Pagination parameters. */
 export const pageQuery = {
   limit: pageLimit.optional(),
-  cursor: z.string().min(1).max(1_024).describe(CURSOR).optional(),
+  cursor: z.string().min(1).max(1_024).describe(CURSOR_DESCRIPTION).optional(),
 };
 
 /** Pagination for resources that are listed by name. */
 export const namedPageQuery = z.strictObject({
   limit: pageLimit.optional(),
-  cursor: name.describe(CURSOR).optional(),
+  cursor: name.describe(CURSOR_DESCRIPTION).optional(),
 });
 
 export const statisticsQuery = z.strictObject({
@@ -165,7 +165,7 @@ export function statisticsRequestFrom(query: unknown): GetStatisticsRequest {
   };
 }
 
-export interface AwaitedRead {
+export interface LongPollRequest {
   readonly request: GetTaskRequest;
   /** The URL that continues the wait, if the requested wait exceeds the limit for one read. */
   readonly next: string | undefined;
@@ -175,15 +175,18 @@ export interface AwaitedRead {
  * @param maxWaitMs maximum wait of one read
  * @throws HttpProblem 422
  */
-export function getRequestFrom(id: string, query: unknown, maxWaitMs: number): AwaitedRead {
+export function getRequestFrom(id: string, query: unknown, maxWaitMs: number): LongPollRequest {
   const { wait, consistency, minIndex = 0 } = validated(getQuery, query);
-  const askedMs = wait === undefined ? 0 : checkedMs("wait", wait, SUBMISSION_LIMITS.attemptMs);
-  const waitMs = Math.min(askedMs, maxWaitMs);
+  const requestedMs = wait === undefined ? 0 : checkedMs("wait", wait, SUBMISSION_LIMITS.attemptMs);
+  const waitMs = Math.min(requestedMs, maxWaitMs);
   const linearizable = consistency === "linearizable";
-  const more = linearizable ? "&consistency=linearizable" : "";
+  const consistencyParam = linearizable ? "&consistency=linearizable" : "";
   return {
     request: { id, waitMs, linearizable, minIndex },
-    next: askedMs > waitMs ? `/tasks/${id}?wait=${askedMs - waitMs}ms${more}` : undefined,
+    next:
+      requestedMs > waitMs
+        ? `/tasks/${id}?wait=${requestedMs - waitMs}ms${consistencyParam}`
+        : undefined,
   };
 }
 

@@ -17,7 +17,7 @@ import { invalidFields } from "../http/problem.js";
 import { ignoredField, repeatedName, requireSameName, validated } from "../http/validated.js";
 import { namedPageQuery } from "./query-schema.js";
 
-const KEPT = "A PUT that omits it keeps the current value; `null` removes it.";
+const OMITTED_FIELD_NOTE = "A PUT that omits it keeps the current value; `null` removes it.";
 
 export const scheduleName = z.string().regex(SCHEDULE_NAME, SCHEDULE_NAME_RULE);
 
@@ -45,13 +45,13 @@ export const schedule = z.strictObject({
     .max(MAX.timezoneLength)
     .describe('IANA name such as `Europe/Berlin`. Default `"UTC"`.')
     .nullish(),
-  startAt: instant.describe(`No occurrence is before this time. ${KEPT}`).nullish(),
-  endAt: instant.describe(`No occurrence is after this time. ${KEPT}`).nullish(),
+  startAt: instant.describe(`No occurrence is before this time. ${OMITTED_FIELD_NOTE}`).nullish(),
+  endAt: instant.describe(`No occurrence is after this time. ${OMITTED_FIELD_NOTE}`).nullish(),
   limit: z
     .int()
     .min(1)
     .max(MAX.occurrences)
-    .describe(`Maximum number of occurrences, including skipped ones. ${KEPT}`)
+    .describe(`Maximum number of occurrences, including skipped ones. ${OMITTED_FIELD_NOTE}`)
     .nullish(),
   task: taskTemplate.extend({
     after: z

@@ -21,8 +21,8 @@ function listOf<T>(value: z.ZodType<T>, split = splitList) {
   const list = z.array(value).min(1).max(SEARCH_LIMITS.values);
   return z
     .unknown()
-    .transform((given, context) => {
-      const values = typeof given === "string" ? split(given) : given;
+    .transform((input, context) => {
+      const values = typeof input === "string" ? split(input) : input;
       const parsed = list.safeParse(values, { error: fieldMessage });
       if (parsed.success) return parsed.data;
       for (const { message } of parsed.error.issues) context.addIssue({ code: "custom", message });
@@ -33,8 +33,10 @@ function listOf<T>(value: z.ZodType<T>, split = splitList) {
 
 /** A type may contain commas, so the whole text also counts as one type. */
 const types = listOf(type, (text) => {
-  const isOne = !text.includes(",") || text.length > SUBMISSION_LIMITS.typeLength;
-  return isOne ? text.split(",") : [...new Set([text, ...text.split(","), ...splitList(text)])];
+  const isUnambiguous = !text.includes(",") || text.length > SUBMISSION_LIMITS.typeLength;
+  return isUnambiguous
+    ? text.split(",")
+    : [...new Set([text, ...text.split(","), ...splitList(text)])];
 });
 
 const date = z.string().transform((text, context) => {
@@ -99,37 +101,37 @@ export function deadLettersRequestFrom(query: unknown): ListTasksRequest {
  * @throws HttpProblem 422
  */
 export function groupsRequestFrom(query: unknown) {
-  const { cursor = "", ...asked } = validated(groupsQuery, query);
-  return { filter: filterOf(asked), cursor };
+  const { cursor = "", ...parsed } = validated(groupsQuery, query);
+  return { filter: filterOf(parsed), cursor };
 }
 
-function listRequestOf(asked: z.output<typeof listQuery>): ListTasksRequest {
-  const { limit = 0, cursor = "" } = asked;
-  const filter = filterOf(asked);
-  const order = asked.order === "oldest" ? TaskOrder.OLDEST : TaskOrder.NEWEST;
+function listRequestOf(parsed: z.output<typeof listQuery>): ListTasksRequest {
+  const { limit = 0, cursor = "" } = parsed;
+  const filter = filterOf(parsed);
+  const order = parsed.order === "oldest" ? TaskOrder.OLDEST : TaskOrder.NEWEST;
   return { status: TaskStatus.UNSPECIFIED, type: "", queue: "", limit, cursor, filter, order };
 }
 
 /** @param ids restricts the filter to these tasks; empty means any */
 export function filterOf(
-  asked: z.output<typeof filterBody>,
+  parsed: z.output<typeof filterBody>,
   ids: readonly string[] = [],
 ): TaskFilter {
   return {
-    statuses: (asked.status ?? []).map((word) => statusByName[word]),
-    types: asked.type ?? [],
-    queues: asked.queue ?? [],
-    workerIds: asked.worker ?? [],
-    concurrencyKey: asked.concurrencyKey,
-    uniqueKey: asked.uniqueKey,
-    debounceKey: asked.debounceKey,
-    idempotencyKey: asked.idempotencyKey,
-    parent: asked.parent,
-    fromMs: asked.from,
-    toMs: asked.to,
-    text: asked.q ?? "",
-    error: asked.error ?? "",
-    errorGroup: asked.group ?? "",
+    statuses: (parsed.status ?? []).map((word) => statusByName[word]),
+    types: parsed.type ?? [],
+    queues: parsed.queue ?? [],
+    workerIds: parsed.worker ?? [],
+    concurrencyKey: parsed.concurrencyKey,
+    uniqueKey: parsed.uniqueKey,
+    debounceKey: parsed.debounceKey,
+    idempotencyKey: parsed.idempotencyKey,
+    parent: parsed.parent,
+    fromMs: parsed.from,
+    toMs: parsed.to,
+    text: parsed.q ?? "",
+    error: parsed.error ?? "",
+    errorGroup: parsed.group ?? "",
     ids: [...ids],
   };
 }

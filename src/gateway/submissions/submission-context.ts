@@ -4,7 +4,7 @@ import { parseTraceparent } from "../../platform/tracing/trace-context.js";
 import type { RouteContext } from "../routes/context.js";
 import { idempotencyKeyOf } from "../http/idempotency.js";
 import type { SubmissionContext } from "./submission-schema.js";
-import { boundedTracestate } from "../../contract/input/tracestate.js";
+import { limitTracestate } from "../../contract/input/tracestate.js";
 
 /** @throws HttpProblem 422 for an invalid Idempotency-Key */
 export function submissionContext(
@@ -15,7 +15,7 @@ export function submissionContext(
     backoff: config.retries.backoff,
     idempotencyKey: idempotencyKeyOf(request),
     traceparent: traceparent(request),
-    tracestate: boundedTracestate(request.headers["tracestate"]?.toString()),
+    tracestate: limitTracestate(request.headers["tracestate"]?.toString()),
   };
 }
 

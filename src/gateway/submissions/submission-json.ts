@@ -1,6 +1,6 @@
 // Builds the response to a submission: the task and its durability receipt.
 import { differences, keyConflict } from "../../contract/resources/duplicates.js";
-import { present } from "../../rpc/calls/responses.js";
+import { requirePresent } from "../../rpc/calls/responses.js";
 import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
 import { openTaskJson } from "../../contract/resources/task.js";
 
@@ -10,15 +10,15 @@ import { openTaskJson } from "../../contract/resources/task.js";
  * level.
  */
 export function submittedJson(
-  { task: given, created, index }: SubmitTaskResponse,
-  asked: SubmitTaskRequest,
+  { task: returnedTask, created, index }: SubmitTaskResponse,
+  request: SubmitTaskRequest,
 ): string {
-  const task = present(given);
-  const differs = created ? [] : differences(task, asked);
-  const warning = (created ? undefined : keyConflict(task, asked)) ?? runAtWarning(asked);
-  const differing = differs.length === 0 ? "" : `,"differs":${JSON.stringify(differs)}`;
+  const task = requirePresent(returnedTask);
+  const differs = created ? [] : differences(task, request);
+  const warning = (created ? undefined : keyConflict(task, request)) ?? runAtWarning(request);
+  const differsJson = differs.length === 0 ? "" : `,"differs":${JSON.stringify(differs)}`;
   const warnings = warning === undefined ? "" : `,"warnings":${JSON.stringify([warning])}`;
-  return `${openTaskJson(task)},"durability":{"level":"quorum","index":${index}}${differing}${warnings}}`;
+  return `${openTaskJson(task)},"durability":{"level":"quorum","index":${index}}${differsJson}${warnings}}`;
 }
 
 /** September 2001. Dates written as digits (20300131, 203001311200) and delays (60000) are below it. */

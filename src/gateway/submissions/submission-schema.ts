@@ -98,7 +98,7 @@ export const taskTemplate = z.strictObject({
     .nullish(),
   metadata: z
     .record(name, plainText(MAX.metadataLength))
-    .refine((given) => Object.keys(given).length <= MAX.metadata, METADATA_RULE)
+    .refine((entries) => Object.keys(entries).length <= MAX.metadata, METADATA_RULE)
     .describe("String key-value pairs stored with the task and searchable with `q`.")
     .nullish(),
   uniqueKey: plainText(MAX.keyLength)
@@ -194,7 +194,7 @@ export interface SubmissionContext {
 }
 
 /** The start of JSON.stringify's escape for an unpaired surrogate, which task data must not contain. */
-const HALF_CHARACTER = "\\ud";
+const SURROGATE_ESCAPE = "\\ud";
 
 /**
  * Converts a submission to the wire format, without an ID.
@@ -203,7 +203,7 @@ const HALF_CHARACTER = "\\ud";
 export function submissionFrom(body: unknown, context: SubmissionContext): SubmitTaskRequest {
   if (isPlainSubmission(body)) {
     const request = requestOf(body, context);
-    if (!request.data.includes(HALF_CHARACTER)) return request;
+    if (!request.data.includes(SURROGATE_ESCAPE)) return request;
   }
   return requestOf(validated(submission, body), context);
 }
@@ -222,17 +222,17 @@ export function requestOf(value: Submission, context: SubmissionContext): Submit
 }
 
 function backoffOf(
-  asked: NonNullable<Submission["backoff"]>,
+  requested: NonNullable<Submission["backoff"]>,
   defaults: Config["retries"]["backoff"],
 ): NonNullable<SubmitTaskRequest["backoff"]> {
-  const type = asked.type ?? defaults.type;
-  const delayMs = asked.delayMs ?? defaults.delayMs;
+  const type = requested.type ?? defaults.type;
+  const delayMs = requested.delayMs ?? defaults.delayMs;
   return {
     type: type === "fixed" ? BackoffType.FIXED : BackoffType.EXPONENTIAL,
     delayMs,
     // If the first delay exceeds the default maximum, raise the maximum instead of shortening the delay.
-    maxMs: asked.maxMs ?? Math.max(defaults.maxMs, delayMs),
-    jitter: asked.jitter ?? defaults.jitter,
+    maxMs: requested.maxMs ?? Math.max(defaults.maxMs, delayMs),
+    jitter: requested.jitter ?? defaults.jitter,
   };
 }
 
@@ -251,7 +251,7 @@ const integer =
   (value) =>
     Number.isSafeInteger(value) && Number(value) >= min && Number(value) <= max;
 
-const isLevel = integer(0, MAX.priority);
+const isPriorityNumber = integer(0, MAX.priority);
 
 /** Each check must be at least as strict as the schema's rule. */
 const CHECKS: ReadonlyMap<string, Check> = new Map([
@@ -261,7 +261,7 @@ const CHECKS: ReadonlyMap<string, Check> = new Map([
   [
     "priority",
     (value) =>
-      typeof value === "string" ? Object.hasOwn(PRIORITY_BY_WORD, value) : isLevel(value),
+      typeof value === "string" ? Object.hasOwn(PRIORITY_BY_WORD, value) : isPriorityNumber(value),
   ],
   ["maxAttempts", integer(1, MAX.attempts)],
   ["timeoutMs", integer(0, MAX.attemptMs)],

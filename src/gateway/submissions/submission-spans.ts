@@ -24,16 +24,16 @@ export class SubmissionSpans {
   }
 
   /** Wraps `submit` to create a span for each traced task. */
-  submitting(submit: Submit): Submit {
+  wrapSubmit(submit: Submit): Submit {
     return (submission, signal) => {
       const { item, span } = beginSend(this.#tracing, submission);
       const send = (): ReturnType<Submit> => submit(item, signal);
-      return span === undefined ? send() : submitWithin(span, item, send);
+      return span === undefined ? send() : submitInSpan(span, item, send);
     };
   }
 
   /** Wraps `send` to add a span for the call to the trace of each task that it carries. */
-  calling(send: SendBatch): SendBatch {
+  wrapSend(send: SendBatch): SendBatch {
     return async (items, sender) => {
       const spans: Span[] = [];
       for (const item of items) {
@@ -57,7 +57,7 @@ export class SubmissionSpans {
   }
 }
 
-async function submitWithin(
+async function submitInSpan(
   span: Span,
   item: Parameters<Submit>[0],
   send: () => ReturnType<Submit>,

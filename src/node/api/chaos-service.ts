@@ -2,13 +2,13 @@
 import { checkPeer, InvalidLinkRule, noImpairment } from "../../rpc/links/link-rule.js";
 import { CHAOS_DISABLED } from "../../rpc/links/link-table.js";
 import { QueueError } from "../../contract/errors.js";
-import type { LinkControl, LinkPair, LinkReach } from "../../rpc/links/link-control.js";
-import { invalidRule, ownRule, wireRule } from "../../rpc/links/link-rule-codec.js";
+import type { LinkControl, LinkPair, LinkChangeResult } from "../../rpc/links/link-control.js";
+import { invalidRule, internalRule, wireRule } from "../../rpc/links/link-rule-codec.js";
 import type { Handlers } from "./handlers.js";
 
 /** @param control undefined if chaos is disabled, in which case every call is rejected */
-export function chaosHandlers(control: LinkControl | undefined, self: string): Handlers<"chaos"> {
-  const allowed = async <T>(use: (control: LinkControl) => Promise<T> | T): Promise<T> => {
+export function chaosHandlers(control: LinkControl | undefined, nodeId: string): Handlers<"chaos"> {
+  const withControl = async <T>(use: (control: LinkControl) => Promise<T> | T): Promise<T> => {
     if (control === undefined) throw new QueueError("chaos_disabled", CHAOS_DISABLED);
     try {
       return await use(control);
@@ -18,29 +18,29 @@ export function chaosHandlers(control: LinkControl | undefined, self: string): H
   };
   return {
     setLink: ({ rule = wireRule(noImpairment("", "")), both, hereOnly }) =>
-      allowed(async (links) => {
-        if (!hereOnly) return responseOf(await links.set(ownRule(rule), both));
-        links.setHere(ownRule(rule), both);
-        return { at: [self], unreachable: [] };
+      withControl(async (links) => {
+        if (!hereOnly) return responseOf(await links.set(internalRule(rule), both));
+        links.setLocal(internalRule(rule), both);
+        return { at: [nodeId], unreachable: [] };
       }),
-    listLinks: () => allowed((links) => ({ links: links.rulesHere() })),
+    listLinks: () => withControl((links) => ({ links: links.localRules() })),
     healLinks: ({ hereOnly, ...pair }) =>
-      allowed(async (links) => {
-        const selected = selectedBy(pair);
+      withControl(async (links) => {
+        const selected = selectedPair(pair);
         if (!hereOnly) return responseOf(await links.heal(selected));
-        links.healHere(selected);
-        return { at: [self], unreachable: [] };
+        links.healLocal(selected);
+        return { at: [nodeId], unreachable: [] };
       }),
   };
 }
 
-function selectedBy({ from, to, both }: LinkPair): LinkPair | undefined {
+function selectedPair({ from, to, both }: LinkPair): LinkPair | undefined {
   if (from === "" && to === "") return undefined;
   checkPeer("from", from);
   checkPeer("to", to);
   return { from, to, both };
 }
 
-function responseOf({ at, unreachable }: LinkReach) {
+function responseOf({ at, unreachable }: LinkChangeResult) {
   return { at, unreachable };
 }

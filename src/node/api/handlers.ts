@@ -133,7 +133,7 @@ export interface ClusterReads {
 /** A node's reports about itself. */
 export interface SelfReads {
   /** Streams the node's state and events, now and on each change, until `signal` is aborted. */
-  watch(known: WatchNodeRequest, signal: AbortSignal): AsyncIterable<WatchNodeResponse>;
+  watch(request: WatchNodeRequest, signal: AbortSignal): AsyncIterable<WatchNodeResponse>;
 }
 
 /** Leader-only operations. Only the leader knows every worker. */
@@ -163,13 +163,13 @@ export function taskHandlers(
   leader: LeaderTaskOperations,
   reads: TaskReads,
   submissions: Submissions,
-  traced?: TracedSubmissions,
+  tracing?: TracedSubmissions,
 ): Handlers<"tasks"> {
   const one: SubmitOne = (request, context) => submissions.one(request, context);
   const many: SubmitMany = (request, context) => submissions.many(request, context);
   return {
-    submitTask: traced?.one(one) ?? one,
-    submitTasks: traced?.many(many) ?? many,
+    submitTask: tracing?.one(one) ?? one,
+    submitTasks: tracing?.many(many) ?? many,
     getTask: async (request, { signal }) => ({ task: await reads.get(request, signal) }),
     listTasks: (request) => reads.list(request),
     listTaskLogs: (request) => reads.logs(request),

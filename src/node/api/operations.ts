@@ -16,16 +16,16 @@ import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { TaskFilter } from "../../gen/mesh/v1/task_selection.js";
 import { WeightedSemaphore } from "../../platform/collections/weighted-semaphore.js";
 import { DEFAULT_CALL_TIMEOUT_MS } from "../../rpc/transport/fixed-limits.js";
-import type { ServedService } from "../../rpc/transport/caller-identity.js";
-import type { EdgeLog } from "../../rpc/transport/status.js";
-import { identified, newOperation } from "../../rpc/transport/operation-id.js";
+import type { ServiceBinding } from "../../rpc/transport/caller-identity.js";
+import type { TransportLogger } from "../../rpc/transport/status.js";
+import { withOperation, newOperation } from "../../rpc/transport/operation-id.js";
 import { type PeerStub, stubOf } from "../../rpc/transport/unary-client.js";
 import type { Forwarder } from "./forwarding/forwarding.js";
 import { MESH_RULES } from "./scoping/mesh-rules.js";
-import { type FindTask, NarrowCaller, type ScopeRules } from "./scoping/caller.js";
+import { type FindTask, ScopedCaller, type ScopeRules } from "./scoping/caller.js";
 import { TASK_RULES } from "./scoping/task-rules.js";
 import { serializedOnce } from "./server/once-per-object.js";
-import { reachIn } from "./server/caller-reach.js";
+import { callerScopeOf } from "./server/caller-reach.js";
 import { carrierHandler } from "./server/carried-calls.js";
 import { streamHandler } from "./server/stream-call.js";
 import {
@@ -52,9 +52,13 @@ interface Request {
 type Method = MethodDefinition<Request, unknown>;
 type Unary = (request: Request, context: CallContext) => unknown;
 type Stream = (request: Request, signal: AbortSignal) => AsyncIterable<unknown>;
-type Ask = (name: UnaryName, request: Request) => Promise<unknown>;
-type UnaryRule = (request: Request, caller: NarrowCaller, ask: Ask) => Promise<unknown>;
-type StreamRule = (message: unknown, caller: NarrowCaller) => unknown;
+type CallOperation = (name: UnaryName, request: Request) => Promise<unknown>;
+type UnaryRule = (
+  request: Request,
+  caller: ScopedCaller,
+  callOperation: CallOperation,
+) => Promise<unknown>;
+type StreamRule = (message: unknown, caller: ScopedCaller) => unknown;
 
 const CUSTOM_RULES: Partial<Record<RpcName, unknown>> = {
   ...TASK_RULES,
@@ -68,7 +72,7 @@ const DEFINITIONS: Readonly<Record<ServiceName, ServiceDefinition>> = {
 };
 
 /** The operations under flow control. */
-const CARRIED = new Set(Object.values<RpcRow>(RPCS).map(({ carries }) => carries));
+const FLOW_CONTROLLED = new Set(Object.values<RpcRow>(RPCS).map(({ carries }) => carries));
 const MAX_SENDER_LENGTH = 64;
 /**
  * The limit on concurrent scans. More would only interleave, and delay everything else on the node and in
@@ -79,7 +83,7 @@ const MAX_SCANS = 8;
  * The fraction of its timeout that a call may wait for a scan slot. The rest is for the work, or for the
  * rejection to arrive.
  */
-const SCAN_WAIT_SHARE = 0.75;
+const SCAN_WAIT_FRACTION = 0.75;
 
 const NEVER_ABORTED = new AbortController().signal;
 
@@ -87,14 +91,14 @@ export interface OperationParts {
   readonly forwarder: Forwarder;
   /** Finds the queue of a task, for scoping. */
   readonly reads: Pick<TaskReads, "get">;
-  readonly log: EdgeLog;
+  readonly log: TransportLogger;
 }
 
 export function serveOperations<Service extends ServiceName>(
   service: Service,
   handlers: Handlers<Service>,
   { forwarder, reads, log }: OperationParts,
-): ServedService {
+): ServiceBinding {
   const definition: ServiceDefinition = DEFINITIONS[service];
   const findTask: FindTask = (id) =>
     reads.get({ id, waitMs: 0, linearizable: false, minIndex: 0 }, NEVER_ABORTED);
@@ -105,20 +109,20 @@ export function serveOperations<Service extends ServiceName>(
     const method = definition[name] as Method;
     const handler = Reflect.get(handlers, name) as Unary;
     const { runsOn, requiresId, scans }: RpcRow = RPCS[name];
-    const limited = scans === true ? takingTurns(handler, scanSlots) : handler;
-    const routed = runsOn === "leader" ? onLeader(name, method, limited, forwarder) : limited;
-    unscoped[name] = requiresId === true ? requiringId(routed) : routed;
+    const limited = scans === true ? withScanLimit(handler, scanSlots) : handler;
+    const routed = runsOn === "leader" ? routeToLeader(name, method, limited, forwarder) : limited;
+    unscoped[name] = requiresId === true ? withRequiredId(routed) : routed;
     const rule = scopeRule(name, method);
-    const hasSender = CARRIED.has(name);
-    return (given, context) => {
-      const request = hasSender ? withSender(given, context) : given;
-      const reach = reachIn(context.metadata);
-      if (rule === undefined || reach === undefined)
+    const hasSender = FLOW_CONTROLLED.has(name);
+    return (received, context) => {
+      const request = hasSender ? withSender(received, context) : received;
+      const scope = callerScopeOf(context.metadata);
+      if (rule === undefined || scope === undefined)
         return Promise.resolve(unscoped[name](request, context));
-      const caller = new NarrowCaller(reach, findTask);
-      const ask: Ask = async (other, scoped) =>
-        await unscoped[other](caller.asHisOwn(scoped) as Request, context);
-      return rule(request, caller, ask).then((response) => caller.shown(response));
+      const caller = new ScopedCaller(scope, findTask);
+      const callOperation: CallOperation = async (operationName, scoped) =>
+        await unscoped[operationName](caller.scopeOperationId(scoped) as Request, context);
+      return rule(request, caller, callOperation).then((response) => caller.redact(response));
     };
   }
 
@@ -126,9 +130,9 @@ export function serveOperations<Service extends ServiceName>(
     const rule = CUSTOM_RULES[name] as StreamRule | undefined;
     return streamHandler((request: Request, signal, metadata) => {
       const messages = handler(request, signal);
-      const reach = reachIn(metadata);
-      if (rule === undefined || reach === undefined) return messages;
-      return scopedStream(messages, rule, new NarrowCaller(reach, findTask));
+      const scope = callerScopeOf(metadata);
+      if (rule === undefined || scope === undefined) return messages;
+      return scopedStream(messages, rule, new ScopedCaller(scope, findTask));
     }, log);
   }
 
@@ -154,12 +158,12 @@ function withSender(request: Request, { peer }: CallContext): Request {
   return { ...request, sender };
 }
 
-function takingTurns(handler: Unary, slots: WeightedSemaphore): Unary {
+function withScanLimit(handler: Unary, slots: WeightedSemaphore): Unary {
   return async (request, context) => {
     if (
       !(await slots.acquire(
         1,
-        Math.min(timeLeftMs(context), DEFAULT_CALL_TIMEOUT_MS) * SCAN_WAIT_SHARE,
+        Math.min(timeLeftMs(context), DEFAULT_CALL_TIMEOUT_MS) * SCAN_WAIT_FRACTION,
       ))
     ) {
       throw new QueueError("overloaded", "too many searches are waiting", { retryAfterMs: 1_000 });
@@ -173,7 +177,7 @@ function takingTurns(handler: Unary, slots: WeightedSemaphore): Unary {
   };
 }
 
-function requiringId(handler: Unary): Unary {
+function withRequiredId(handler: Unary): Unary {
   return (request, context) => {
     if (request.id === "") throw new QueueError("invalid_field", "id is required", { field: "id" });
     return handler(request, context);
@@ -181,22 +185,28 @@ function requiringId(handler: Unary): Unary {
 }
 
 /** Runs the handler if this node leads, and forwards the call otherwise. */
-function onLeader(name: UnaryName, method: Method, handler: Unary, forwarder: Forwarder): Unary {
+function routeToLeader(
+  name: UnaryName,
+  method: Method,
+  handler: Unary,
+  forwarder: Forwarder,
+): Unary {
   const { changes, idempotentWrite }: RpcRow = RPCS[name];
   const repeat = idempotentWrite === true ? "same" : "none";
   const stub: PeerStub<Request, unknown> = stubOf(name);
   return (request, context) => {
-    const local = async (own: Request): Promise<unknown> => await handler(own, context);
+    const local = async (localRequest: Request): Promise<unknown> =>
+      await handler(localRequest, context);
     if (changes !== true) return forwarder.run({ request, repeat, local, stub }, context);
     // A change needs an operation ID before it is forwarded, so that resending it is safe.
     const run = (operation: Operation): Promise<unknown> =>
       forwarder.run(
-        { request: identified(request, operation, method), repeat: "same", local, stub },
+        { request: withOperation(request, operation, method), repeat: "same", local, stub },
         context,
       );
     if (request.operation !== undefined) return run(request.operation);
     const id = randomUUID();
-    return forwarder.inLogTime((nowMs) => run(newOperation(nowMs, id)));
+    return forwarder.withLogTime((nowMs) => run(newOperation(nowMs, id)));
   };
 }
 
@@ -207,21 +217,21 @@ function scopeRule(name: UnaryName, method: Method): UnaryRule | undefined {
     case "custom":
       return CUSTOM_RULES[name] as UnaryRule;
     case "queue":
-      return async (request, caller, ask) => {
+      return async (request, caller, callOperation) => {
         caller.requireQueue(request.name, "name");
-        return ask(name, request);
+        return callOperation(name, request);
       };
     case "task":
-      return async (request, caller, ask) => {
+      return async (request, caller, callOperation) => {
         if (request.id !== "") await caller.requireTask(request.id);
-        return ask(name, request);
+        return callOperation(name, request);
       };
     case "filter":
-      return async (request, caller, ask) => {
+      return async (request, caller, callOperation) => {
         const filter = caller.filter(request.filter);
         // None of the caller's queues match, so the response is the empty message.
         if (filter === undefined) return method.responseDeserialize(Buffer.alloc(0));
-        return ask(name, { ...request, filter });
+        return callOperation(name, { ...request, filter });
       };
   }
 }
@@ -229,7 +239,7 @@ function scopeRule(name: UnaryName, method: Method): UnaryRule | undefined {
 async function* scopedStream(
   messages: AsyncIterable<unknown>,
   rule: StreamRule,
-  caller: NarrowCaller,
+  caller: ScopedCaller,
 ): AsyncIterable<unknown> {
   for await (const message of messages) {
     const visible = rule(message, caller);

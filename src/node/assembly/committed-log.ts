@@ -25,7 +25,7 @@ function readCommitted(
   const to = Math.min(from + maxEntries, machine.appliedIndex + 1);
   const entries: CommittedEntry[] = [];
   for (let index = from; index < to; index += 1) {
-    const entry = machine.recent(index);
+    const entry = machine.recentEntry(index);
     if (entry === undefined) break;
     entries.push(entry);
   }

@@ -26,7 +26,7 @@ export class NodeFailure extends Error {
 
 /** Converts an expected error to a NodeFailure, and returns any other unchanged. */
 export function asNodeFailure(error: unknown): unknown {
-  const expected =
+  const isExpected =
     error instanceof PortTaken ||
     error instanceof BindFailed ||
     error instanceof MeshMismatch ||
@@ -41,13 +41,13 @@ export function asNodeFailure(error: unknown): unknown {
     error instanceof StorageFailure ||
     error instanceof CertificateError ||
     error instanceof UserModuleError;
-  return expected ? new NodeFailure(error.message, { cause: error }) : error;
+  return isExpected ? new NodeFailure(error.message, { cause: error }) : error;
 }
 
 /**
  * Exits the process, because the node must not respond any more. Its supervisor decides whether to restart it.
  */
-export function endProcess(error: unknown): void {
+export function exitProcess(error: unknown): void {
   setImmediate(() => {
     throw asNodeFailure(error);
   });

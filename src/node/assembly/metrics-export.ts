@@ -2,7 +2,7 @@
 import { statfs } from "node:fs/promises";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Socket } from "node:net";
-import { callerAt } from "../../security/access/connection.js";
+import { principalOfSocket } from "../../security/access/connection.js";
 import { rejectionOf } from "../../security/access/principal.js";
 import { BindFailed, PortTaken } from "../../rpc/transport/errors.js";
 import { joinHostPort } from "../../contract/input/host-port.js";
@@ -26,7 +26,7 @@ import type { StallWatch } from "../../worker/agent/stall-watch.js";
 import { VERSION } from "../../platform/config/version.js";
 
 /** Timeout for reading task counts from Redis. Prometheus itself waits for 10 s. */
-const DEPTHS_MS = 2_000;
+const DEPTHS_TIMEOUT_MS = 2_000;
 
 export interface MetricSources {
   readonly statistics: NodeStatistics;
@@ -45,19 +45,20 @@ export async function exportMetrics(
 ): Promise<MetricsServer | undefined> {
   const { config, instruments, writer, certificates, logger } = parts;
   if (instruments === undefined) return undefined;
-  const text = textOf(parts, instruments.metrics, consensus, sources);
+  const text = createRenderer(parts, instruments.metrics, consensus, sources);
   const { host, port = 0 } = config.metrics;
   const onError = (error: unknown): void =>
     logger.error({ err: error }, "failed to collect metrics");
-  const secured = certificates && {
+  const tlsOptions = certificates && {
     context: () => secureContextOptions(certificates.current),
     onChange: (listener: () => void) => certificates.onChange(listener),
-    refusal: (socket: Socket) => rejectionOf(callerAt(socket, config.mesh), "read")?.message,
+    rejection: (socket: Socket) =>
+      rejectionOf(principalOfSocket(socket, config.mesh), "read")?.message,
   };
-  const asked = { host, port, text, onError, certificates: secured };
-  const server = await serveMetrics(asked).catch((error: unknown) => {
-    const isTaken = error instanceof Error && "code" in error && error.code === "EADDRINUSE";
-    throw isTaken ? new PortTaken(host, port, error) : new BindFailed(host, port, error);
+  const serverOptions = { host, port, text, onError, certificates: tlsOptions };
+  const server = await serveMetrics(serverOptions).catch((error: unknown) => {
+    const isPortTaken = error instanceof Error && "code" in error && error.code === "EADDRINUSE";
+    throw isPortTaken ? new PortTaken(host, port, error) : new BindFailed(host, port, error);
   });
   logger.info({ address: joinHostPort(host, server.port) }, "metrics are at /metrics");
   // If Redis is unavailable, the heartbeat writes it later.
@@ -68,8 +69,8 @@ export async function exportMetrics(
 }
 
 /** Connects every metric to its source, and returns a function that renders them. */
-function textOf(
-  { config, id, storage, redis, writer, certificates, links: own }: NodeParts,
+function createRenderer(
+  { config, id, storage, redis, writer, certificates, links: ownLinks }: NodeParts,
   metrics: Metrics,
   consensus: Consensus,
   { statistics, agent, stalls }: MetricSources,
@@ -79,7 +80,7 @@ function textOf(
   let depths: TaskDepths | undefined;
   let freeBytes: number | undefined;
   // A leader that has just stalled may have been replaced.
-  const leads = (): boolean => leadership.leader !== undefined && !sessions.isDoubted;
+  const isLeader = (): boolean => leadership.leader !== undefined && !sessions.isUnconfirmed;
   addTaskMetrics(metrics, {
     statistics: statistics.tasks,
     depths: () => depths,
@@ -92,35 +93,37 @@ function textOf(
     nodeId: id,
     version: VERSION,
     slots: { all: config.worker.concurrency, used: () => agent.executor.assignments().length },
-    workers: () => (leads() ? troubledWorkers(consensus) : undefined),
+    workers: () => (isLeader() ? countUnhealthyWorkers(consensus) : undefined),
     holdsLease: () => agent.leaseLeftMs !== undefined,
     stalls: () => stalls.counts().stalls,
     links: () =>
       links.status().map(({ to, connected }) => ({
         connected,
-        impaired: own?.isImpaired(to) ?? false,
+        impaired: ownLinks?.isImpaired(to) ?? false,
       })),
     redis: {
       isConnected: () => redis.state.connected,
       // The registry heartbeat is the only write on an idle mesh.
       isWriteFailing: () =>
-        writer.refusal !== undefined ||
+        writer.registrationError !== undefined ||
         (leadership.leader?.redisState.kind ?? "in-sync") !== "in-sync",
       lag: () =>
-        leads() ? lagBehind(storage, machine.appliedIndex, redis.appliedWatch.applied) : undefined,
+        isLeader()
+          ? lagBehind(storage, machine.appliedIndex, redis.appliedWatch.applied)
+          : undefined,
     },
   });
   watchProcess();
   return async () => {
     [depths, freeBytes] = await Promise.all([
-      leads() ? depthsOf(statistics) : undefined,
+      isLeader() ? readDepths(statistics) : undefined,
       freeBytesAt(config.nodes.dataDir),
     ]);
     return `${await metrics.text()}\n${await processMetricsText()}`;
   };
 }
 
-function troubledWorkers({
+function countUnhealthyWorkers({
   leadership,
   machine: { table },
 }: Consensus): ReturnType<NodeMetricsParts["workers"]> {
@@ -136,16 +139,16 @@ function troubledWorkers({
 }
 
 /** Undefined if Redis is unavailable, fails or hangs. The other metrics are still reported. */
-async function depthsOf({ depths }: NodeStatistics): Promise<TaskDepths | undefined> {
-  const given = new AbortController();
-  const timeUp = pause(DEPTHS_MS, undefined, { signal: given.signal });
+async function readDepths({ depths }: NodeStatistics): Promise<TaskDepths | undefined> {
+  const controller = new AbortController();
+  const timeout = pause(DEPTHS_TIMEOUT_MS, undefined, { signal: controller.signal });
   try {
-    return await Promise.race([depths.read(), timeUp]);
+    return await Promise.race([depths.read(), timeout]);
   } catch {
     return undefined;
   } finally {
-    timeUp.catch(() => undefined);
-    given.abort();
+    timeout.catch(() => undefined);
+    controller.abort();
   }
 }
 

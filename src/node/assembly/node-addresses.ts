@@ -22,14 +22,14 @@ export class NodeAddresses {
   }
 
   /** A node's host:port, if it is known. */
-  of(id: string): string | undefined {
+  addressOf(id: string): string | undefined {
     const { registry, raft } = this.#options;
-    const registered = this.#registered(id);
+    const registeredAddress = this.#registeredAddress(id);
     const member = memberAddress(raft(), id);
     // While Redis is unavailable, introductions and the membership still reflect new addresses.
     return registry.redisReachable
-      ? (registered ?? member)
-      : (this.#introductions.get(id) ?? member ?? registered);
+      ? (registeredAddress ?? member)
+      : (this.#introductions.get(id) ?? member ?? registeredAddress);
   }
 
   /** The ID of the node at an address, if it is known. */
@@ -42,11 +42,11 @@ export class NodeAddresses {
   all(): ReadonlyMap<string, string> {
     const { registry, raft } = this.#options;
     const ids = [...members(raft()), ...registry.records()].map(({ id }): string => id);
-    return new Map([...new Set(ids)].map((id) => [id, this.of(id) ?? ""]));
+    return new Map([...new Set(ids)].map((id) => [id, this.addressOf(id) ?? ""]));
   }
 
   /** Records a peer's address. @returns whether it is a member whose incarnation has not been replaced */
-  introduced(peer: Introduction): boolean {
+  recordIntroduction(peer: Introduction): boolean {
     const { incarnations, raft } = this.#options;
     // Only members are recorded, which limits the size of the map.
     const isMember = memberAddress(raft(), peer.nodeId) !== undefined;
@@ -55,7 +55,7 @@ export class NodeAddresses {
     return true;
   }
 
-  #registered(id: string): string | undefined {
+  #registeredAddress(id: string): string | undefined {
     const { registry, meshId, incarnations } = this.#options;
     const record = registry.get(id);
     if (record === undefined) return undefined;

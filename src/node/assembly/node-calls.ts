@@ -14,8 +14,8 @@ import { queueHandlers } from "../leadership/leader-queues.js";
 import { scheduleHandlers } from "../leadership/leader-schedules.js";
 import { variableHandlers } from "../leadership/leader-variables.js";
 import { LogAudit, type LogAuditParts } from "../leadership/log-audit.js";
-import { TaskWhy } from "../leadership/why/task-why.js";
-import type { MembershipKeeper } from "../membership/membership-keeper.js";
+import { TaskExplainer } from "../leadership/why/task-why.js";
+import type { MembershipManager } from "../membership/membership-keeper.js";
 import { ClusterView } from "../reads/cluster-view.js";
 import type { SelfWatch } from "../reads/self/self-watch.js";
 import { TaskEvents } from "../reads/task-events.js";
@@ -52,7 +52,7 @@ export function createHealth(
 }
 
 export function createReads(
-  { config, redis, seals }: NodeParts,
+  { config, redis, keyring: seals }: NodeParts,
   { raft, machine, logTime }: Consensus,
   feed: TaskFeed,
 ): { readonly events: TaskEvents; readonly reads: NodeTaskReads } {
@@ -72,7 +72,7 @@ export function createReads(
     redisConnected: () => redis.state.connected,
     feed,
     events,
-    seals,
+    keyring: seals,
     maxWaitMs: config.limits.waitMs,
     now: () => logTime.clock.now(),
   });
@@ -80,7 +80,7 @@ export function createReads(
 }
 
 /** Builds the cluster view, which is refreshed whenever the mesh changes. */
-export function viewOf(
+export function createClusterView(
   parts: NodeParts,
   consensus: Consensus,
   statistics: NodeStatistics,
@@ -100,26 +100,26 @@ export function viewOf(
     isImpaired: (peer) => parts.links?.isImpaired(peer) ?? false,
     workers: new WorkerView({ raft, leadership, machine, addressOf, clockAheadMs }),
     redis,
-    registryRejection: () => writer.refusal,
+    registryRejection: () => writer.registrationError,
     reader: redis.reader,
     statistics,
     appliedWatch: redis.appliedWatch,
     addressOf,
   });
-  const look = (): void => cluster.changes.look();
-  leadership.onChange(look);
-  raft.onMembership(look);
-  registry.watch.onChange(look);
-  redis.onChange(look);
+  const refresh = (): void => cluster.changes.notify();
+  leadership.onChange(refresh);
+  raft.onMembership(refresh);
+  registry.watch.onChange(refresh);
+  redis.onChange(refresh);
   return cluster;
 }
 
 interface ServedParts {
   readonly reads: NodeTaskReads;
   readonly cluster: ClusterView;
-  readonly self: SelfWatch;
+  readonly selfWatch: SelfWatch;
   readonly health: NodeHealth;
-  readonly keeper: MembershipKeeper;
+  readonly membershipManager: MembershipManager;
   readonly agent: WorkerAgent;
   readonly externalWorkers: ExternalWorkers;
 }
@@ -127,7 +127,7 @@ interface ServedParts {
 export function serveCalls(
   parts: NodeParts,
   consensus: Consensus,
-  { keeper, agent, health, ...served }: ServedParts,
+  { membershipManager, agent, health, ...served }: ServedParts,
 ): Promise<NodeServer> {
   const { config, id, port, meshId, redis, links, certificates, access, instruments, logger } =
     parts;
@@ -143,10 +143,10 @@ export function serveCalls(
     appliedWatch,
     workers,
     logTime: () => logTime.clock.state(),
-    keeper,
+    membershipManager,
     audit: createAudit(parts, consensus),
     taskWhy: createTaskWhy(parts, consensus, served.reads),
-    onAcknowledged: (durationMs) => instruments?.acknowledged(durationMs),
+    onAcknowledged: (durationMs) => instruments?.recordSubmitLatency(durationMs),
   });
   return serveNode({
     now: () => logTime.clock.now(),
@@ -159,25 +159,25 @@ export function serveCalls(
     supersedes: parts.storage.identity?.supersedes ?? [],
     peerCredentials,
     raft,
-    leadership: leadership,
+    leadership,
     operations,
     admissions: operations,
-    introduced: consensus.introduced,
+    onIntroduction: consensus.onIntroduction,
     incarnations,
     clock: (peer, reading) => {
-      if (!incarnations.isReplaced(peer)) logTime.exchange.received(peer.nodeId, reading);
+      if (!incarnations.isReplaced(peer)) logTime.exchange.receive(peer.nodeId, reading);
     },
-    schedules: scheduleHandlers(leadership, parts.seals),
+    schedules: scheduleHandlers(leadership, parts.keyring),
     queues: createQueueHandlers(parts, consensus, served.reads),
     ...served,
     health: health.service,
-    onCall: instruments && ((path, code) => instruments.called(path, code)),
+    onCall: instruments && ((path, code) => instruments.recordCall(path, code)),
     sessions,
     presence: createPresenceService(parts, consensus, agent),
     respondToProbe: (request) => respondToProbe(parts, consensus, agent, request),
     addressOf: consensus.addressOf,
     certificates,
-    gate: gateOf(parts),
+    gate: callGateOptions(parts),
     chaos:
       links &&
       new LinkControl({
@@ -185,7 +185,7 @@ export function serveCalls(
         credentials: access.channel(),
       }),
     logger,
-    traced: parts.spans?.calls,
+    tracing: parts.spans?.calls,
   });
 }
 
@@ -194,7 +194,7 @@ function createQueueHandlers(
   { leadership, machine, logTime }: Consensus,
   reads: NodeTaskReads,
 ): Handlers<"queues"> {
-  const acknowledged = (): Promise<number> => reads.acknowledged();
+  const acknowledged = (): Promise<number> => reads.waitForAcknowledged();
   const now = (): number => logTime.clock.now();
   return {
     ...queueHandlers({ leadership, machine, reader: redis.queues, acknowledged, now }),
@@ -210,7 +210,7 @@ function createQueueHandlers(
 }
 
 /** Undefined if there is neither authentication nor an audit log. */
-function gateOf({ config, access, certificates }: NodeParts): CallGateOptions | undefined {
+function callGateOptions({ config, access, certificates }: NodeParts): CallGateOptions | undefined {
   const { tokens, rates, audit } = access;
   const certified = certificates !== undefined;
   if (tokens === undefined && audit === undefined && !certified) return undefined;
@@ -227,7 +227,7 @@ function createAudit(parts: NodeParts, { machine, raft }: Consensus): Audit {
     appliedEntry: () => redis.applier.appliedEntry(),
     termAt: (index) => storage.term(logIndex(index)),
     commitIndex: () => raft.status().commit,
-    redisAudit: (shows, onFinding) => redis.audit(shows, onFinding),
+    redisAudit: (minIndex, onFinding) => redis.audit(minIndex, onFinding),
     logAudit: createLogAudit(parts, machine),
   });
 }
@@ -236,8 +236,8 @@ function createTaskWhy(
   { id, redis, storage }: NodeParts,
   { leadership, raft, machine }: Consensus,
   reads: NodeTaskReads,
-): TaskWhy {
-  return new TaskWhy({
+): TaskExplainer {
+  return new TaskExplainer({
     nodeId: id,
     leadership,
     raft,
@@ -255,12 +255,13 @@ async function respondToProbe(
   { description: { startedAtMs } }: NodeParts,
   { raft }: Consensus,
   agent: WorkerAgent,
-  { revocation, startedAtMs: meant }: ProbeRequest,
+  { revocation, startedAtMs: targetStartedAtMs }: ProbeRequest,
 ): Promise<ProbeResponse> {
-  const isMeant = meant === 0 || meant === startedAtMs;
-  const obeys = isMeant && revocation !== undefined && revocation.term >= raft.softState.term;
-  const reports = obeys ? [...(await agent.revoked(revocation.index))] : [];
-  return { reached: true, revoked: obeys, startedAtMs, reports };
+  const isTarget = targetStartedAtMs === 0 || targetStartedAtMs === startedAtMs;
+  const shouldRevoke =
+    isTarget && revocation !== undefined && revocation.term >= raft.softState.term;
+  const reports = shouldRevoke ? [...(await agent.revoked(revocation.index))] : [];
+  return { reached: true, revoked: shouldRevoke, startedAtMs, reports };
 }
 
 // Derives the grpc.health.v1.Health status of each service from the node's condition.
@@ -277,29 +278,31 @@ export interface NodeCondition {
 }
 
 /** Whether each service can currently do its job. */
-export function servingOf(condition: NodeCondition): Readonly<Record<HealthServiceName, boolean>> {
+export function servingStatusOf(
+  condition: NodeCondition,
+): Readonly<Record<HealthServiceName, boolean>> {
   const { leadership } = condition;
-  const answers = condition.isUp && !condition.isStopping;
-  const hasLeader = answers && leadership !== "unknown";
-  const takesClients = hasLeader && !condition.isDraining;
+  const isServing = condition.isUp && !condition.isStopping;
+  const hasLeader = isServing && leadership !== "unknown";
+  const acceptsClients = hasLeader && !condition.isDraining;
   return {
-    "": takesClients,
-    "mesh.v1.TaskService": takesClients,
-    "mesh.v1.ScheduleService": takesClients,
-    "mesh.v1.QueueService": takesClients,
-    "mesh.v1.ExternalWorkerService": takesClients,
+    "": acceptsClients,
+    "mesh.v1.TaskService": acceptsClients,
+    "mesh.v1.ScheduleService": acceptsClients,
+    "mesh.v1.QueueService": acceptsClients,
+    "mesh.v1.ExternalWorkerService": acceptsClients,
     // Also serves without a leader, which is when operators need it most.
-    "mesh.v1.ClusterService": answers,
-    "mesh.v1.ChaosService": answers && condition.mayImpairLinks,
+    "mesh.v1.ClusterService": isServing,
+    "mesh.v1.ChaosService": isServing && condition.mayImpairLinks,
     "mesh.v1.MembershipService": hasLeader,
     // Workers attach only to the leader.
-    "mesh.v1.WorkerService": answers && leadership === "self",
-    "mesh.v1.LivenessService": answers,
-    "mesh.v1.PresenceService": answers,
-    "raft.v1.RaftService": answers,
-    "grpc.health.v1.Health": answers,
-    "grpc.reflection.v1.ServerReflection": answers,
-    "grpc.reflection.v1alpha.ServerReflection": answers,
+    "mesh.v1.WorkerService": isServing && leadership === "self",
+    "mesh.v1.LivenessService": isServing,
+    "mesh.v1.PresenceService": isServing,
+    "raft.v1.RaftService": isServing,
+    "grpc.health.v1.Health": isServing,
+    "grpc.reflection.v1.ServerReflection": isServing,
+    "grpc.reflection.v1alpha.ServerReflection": isServing,
   };
 }
 
@@ -312,8 +315,8 @@ class NodeHealth {
   }
 
   /** Re-evaluates the condition, and notifies watchers of any change. */
-  review(): void {
-    for (const [name, serving] of Object.entries(servingOf(this.#condition()))) {
+  update(): void {
+    for (const [name, serving] of Object.entries(servingStatusOf(this.#condition()))) {
       this.service.setServing(name as HealthServiceName, serving);
     }
   }

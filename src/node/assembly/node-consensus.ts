@@ -17,12 +17,12 @@ import { probe } from "../api/peers/liveness-service.js";
 import { LeaderSessions } from "../leadership/leader-sessions.js";
 import { leaderSettings } from "../leadership/leader-settings.js";
 import { LeadershipTracker } from "../leadership/leadership-tracker.js";
-import { wary } from "../leadership/rolled-back-log.js";
+import { withRollbackCheck } from "../leadership/rolled-back-log.js";
 import { SettingsMirror } from "../leadership/settings-mirror.js";
-import { VersionKeeper } from "../leadership/version-keeper.js";
+import { VersionActivator } from "../leadership/version-keeper.js";
 import { WorkerProbes } from "../leadership/worker-probes.js";
 import { Incarnations } from "../membership/incarnations.js";
-import { MembershipKeeper } from "../membership/membership-keeper.js";
+import { MembershipManager } from "../membership/membership-keeper.js";
 import {
   QueueSnapshots,
   takeRequestedSnapshots,
@@ -31,18 +31,18 @@ import {
 import { CommitNotices } from "../transport/commit-notices.js";
 import { PeerLinks } from "../transport/peer-links.js";
 import { committedLog } from "./committed-log.js";
-import { endProcess } from "./errors.js";
+import { exitProcess } from "./errors.js";
 import { NodeAddresses } from "./node-addresses.js";
 import { createLogTime, type NodeLogTime } from "./node-log-time.js";
 import type { NodeParts } from "./node-parts.js";
-import type { OwnAccount } from "./own-account.js";
+import type { EventReporter } from "./own-account.js";
 import { members, voters } from "./raft-members.js";
 
 /**
  * Peers elect a new leader after one election timeout, so a leader treats its role as unconfirmed after a stall
  * of half that time.
  */
-const DOUBTS_PER_ELECTION_TIMEOUT = 2;
+const STALL_THRESHOLD_DIVISOR = 2;
 
 export interface Consensus {
   readonly raft: RaftNode;
@@ -54,7 +54,7 @@ export interface Consensus {
   /** A node's announced address, or else the one in the membership. */
   readonly addressOf: (id: string) => string | undefined;
   /** Called when a peer announces its address. */
-  readonly introduced: (peer: Introduction) => void;
+  readonly onIntroduction: (peer: Introduction) => void;
   /** Announces this node's address to the members, if it knows no leader. */
   readonly introduce: () => void;
   /** Address by id of every node that is registered or a member. */
@@ -70,11 +70,11 @@ export interface Consensus {
 /** Observers that must exist before Raft does. */
 interface Watchers {
   readonly stalls: StallWatch;
-  readonly account: OwnAccount;
+  readonly reporter: EventReporter;
 }
 
 /** Assembles Raft, the state machine and the leader components, without starting them. */
-export function createConsensus(parts: NodeParts, { stalls, account }: Watchers): Consensus {
+export function createConsensus(parts: NodeParts, { stalls, reporter }: Watchers): Consensus {
   const { config, meshId, registry, logger, links: own } = parts;
   const { storage, redis } = parts;
   const channel = parts.access.channel();
@@ -89,7 +89,7 @@ export function createConsensus(parts: NodeParts, { stalls, account }: Watchers)
     registry: registry.watch,
     raft: () => raft,
   });
-  const addressOf = (id: string): string | undefined => addresses.of(id);
+  const addressOf = (id: string): string | undefined => addresses.addressOf(id);
   const nameOf = (address: string): string | undefined => addresses.nameAt(address);
   const self = { nodeId: parts.id, incarnation: storage.identity?.incarnation ?? 0 };
   const caller = { mesh: config.mesh, meshId: () => meshId, node: self };
@@ -106,20 +106,22 @@ export function createConsensus(parts: NodeParts, { stalls, account }: Watchers)
   const notices = new CommitNotices(links);
   const raft: RaftNode = createRaft(parts, machine, {
     transport: notices,
-    onRaftEvents: account.raftDid,
+    onRaftEvents: reporter.recordRaftEvents,
     onQuorumOverdue: () => sessions.quorumOverdue(),
   });
   takeRequestedSnapshots(machine, raft);
-  incarnations.follow(raft.status().membership);
-  raft.onMembership((membership) => incarnations.follow(membership));
+  incarnations.update(raft.status().membership);
+  raft.onMembership((membership) => incarnations.update(membership));
   const sessions: LeaderSessions = new LeaderSessions({
     term: () => raft.softState.term,
     lastIndex: () => raft.lastIndex,
     confirmLeadership: () => raft.readIndex(),
     onHello: () => versions.check(),
-    lookForStall: () => stalls.look(),
+    checkForStall: () => stalls.check(),
   });
-  stalls.onStall(electionMs(parts) / DOUBTS_PER_ELECTION_TIMEOUT, () => sessions.doubt());
+  stalls.onStall(electionTimeoutMs(parts) / STALL_THRESHOLD_DIVISOR, () =>
+    sessions.markUnconfirmed(),
+  );
   const leadership: LeadershipTracker = new LeadershipTracker({
     raft,
     sessions,
@@ -127,7 +129,7 @@ export function createConsensus(parts: NodeParts, { stalls, account }: Watchers)
     logger,
     emptyCommand: () => CommandBatch.encode({ atMs: now(), commands: [] }).finish(),
     open: (startIndex, onLost) => {
-      logTime.clock.begin();
+      logTime.clock.startLeading();
       return openLeader(
         parts,
         { raft, machine, sessions, notices, settings, now },
@@ -137,10 +139,10 @@ export function createConsensus(parts: NodeParts, { stalls, account }: Watchers)
     },
   });
   leadership.onChange(() => {
-    if (leadership.leader === undefined) logTime.clock.end();
+    if (leadership.leader === undefined) logTime.clock.stopLeading();
   });
   const settings: SettingsMirror = mirrorSettings(parts, machine, leadership);
-  const versions = new VersionKeeper({
+  const versions = new VersionActivator({
     raft,
     leader: () => leadership.leader,
     version: machine.version,
@@ -148,20 +150,20 @@ export function createConsensus(parts: NodeParts, { stalls, account }: Watchers)
   });
   raft.onMembership(() => versions.check());
   const peerCredentials = own?.credentials("calls", nameOf, channel) ?? channel;
-  const introduced = (peer: Introduction): void => {
-    if (addresses.introduced(peer)) links.heardFrom(peer.nodeId);
+  const onIntroduction = (peer: Introduction): void => {
+    if (addresses.recordIntroduction(peer)) links.retryNow(peer.nodeId);
   };
   const introduce = (): void => {
     if (raft.softState.leader === undefined) links.introduce(members(raft).map(({ id }) => id));
   };
   return {
     ...{ raft, machine, links, notices, sessions, leadership, addressOf, peerCredentials },
-    ...{ logTime, introduced, introduce, caller, incarnations },
+    ...{ logTime, onIntroduction, introduce, caller, incarnations },
     knownNodes: () => addresses.all(),
   };
 }
 
-type LinkSurroundings = Pick<Consensus, "caller" | "incarnations" | "addressOf" | "logTime"> & {
+type LinkDependencies = Pick<Consensus, "caller" | "incarnations" | "addressOf" | "logTime"> & {
   readonly self: Omit<Introduction, "address">;
   readonly credentials: ChannelCredentials | undefined;
   readonly raft: () => RaftNode;
@@ -169,7 +171,7 @@ type LinkSurroundings = Pick<Consensus, "caller" | "incarnations" | "addressOf" 
 
 function createLinks(
   { id, meshId, description, links: own }: NodeParts,
-  { caller, self, incarnations, addressOf, logTime, credentials, raft }: LinkSurroundings,
+  { caller, self, incarnations, addressOf, logTime, credentials, raft }: LinkDependencies,
 ): PeerLinks {
   return new PeerLinks({
     meshId,
@@ -179,11 +181,12 @@ function createLinks(
     self: { ...self, address: description.address },
     addressOf,
     onUnreachable: (peer) => raft().reportUnreachable(nodeId(peer)),
-    onGone: (peer) => raft().reportGone(nodeId(peer)),
-    onSuperseded: (found) => endProcess(new MeshMismatch(id, meshId, found, true)),
+    onGone: (peer) => raft().reportExited(nodeId(peer)),
+    onSuperseded: (supersedingMeshId) =>
+      exitProcess(new MeshMismatch(id, meshId, supersedingMeshId, true)),
     credentials,
-    surviving: own && ((peer, messages) => own.surviving(peer, messages)),
-    clockFor: (peer) => logTime.exchange.toSend(peer),
+    surviving: own && ((peer, messages) => own.applyLossAndDuplication(peer, messages)),
+    clockFor: (peer) => logTime.exchange.nextReading(peer),
     loopDelayMs: () => raft().loopDelayMs,
   });
 }
@@ -195,22 +198,22 @@ function mirrorSettings(
 ): SettingsMirror {
   const settings = new SettingsMirror({
     settings: () => machine.settings(),
-    leads: () => leadership.leader !== undefined,
-    keep: (all) => redis.settings.keep(all),
+    isLeader: () => leadership.leader !== undefined,
+    store: (all) => redis.settings.retain(all),
   });
   machine.onApplied(({ changesSettings }) => {
-    if (changesSettings) settings.changed();
+    if (changesSettings) settings.scheduleWrite();
   });
-  leadership.onChange(() => settings.changed());
-  redis.onConnected(() => settings.changed());
+  leadership.onChange(() => settings.scheduleWrite());
+  redis.onConnected(() => settings.scheduleWrite());
   return settings;
 }
 
-export function createKeeper(
+export function createMembershipManager(
   { config, meshId, registry, logger }: NodeParts,
   { raft, leadership, machine, links }: Consensus,
-): MembershipKeeper {
-  return new MembershipKeeper({
+): MembershipManager {
+  return new MembershipManager({
     meshId,
     raft,
     registry: registry.watch,
@@ -236,7 +239,7 @@ export function createProbes(
     longLeaseMs: longLeaseMs(config.worker),
     slackMs: () => raft.slackMs,
     // A leader that has just stalled sees every worker as silent.
-    leader: () => (sessions.isDoubted ? undefined : leadership.leader),
+    leader: () => (sessions.isUnconfirmed ? undefined : leadership.leader),
     term: () => raft.softState.term,
     lastIndex: () => raft.lastIndex,
     probe: (address, request, timeoutMs) => probe(clients, address, request, timeoutMs),
@@ -246,14 +249,14 @@ export function createProbes(
   });
 }
 
-type LeaderSurroundings = Pick<Consensus, "raft" | "machine" | "sessions" | "notices"> & {
+type LeaderDependencies = Pick<Consensus, "raft" | "machine" | "sessions" | "notices"> & {
   readonly settings: SettingsMirror;
   readonly now: () => number;
 };
 
 function openLeader(
-  { config, clocks, storage, redis, instruments, logger, seals, spans }: NodeParts,
-  { raft, machine, sessions, notices, settings, now }: LeaderSurroundings,
+  { config, clocks, storage, redis, instruments, logger, keyring: seals, spans }: NodeParts,
+  { raft, machine, sessions, notices, settings, now }: LeaderDependencies,
   startIndex: number,
   onLost: (reason: string) => void,
 ): QueueLeader {
@@ -262,8 +265,8 @@ function openLeader(
     termAt: (index: number) => storage.term(logIndex(index)),
     confirmLeadership: () => raft.readIndex(),
   };
-  const own = wary(redis.applier, ownLog, endProcess);
-  const applier = spans?.watched(own) ?? own;
+  const own = withRollbackCheck(redis.applier, ownLog, exitProcess);
+  const applier = spans?.withSpans(own) ?? own;
   /** The nodes that run or relay the tasks that an entry assigns. */
   const assigneesOf = ({ commands }: CommandBatch): string[] =>
     commands.flatMap(({ kind }) => {
@@ -279,7 +282,7 @@ function openLeader(
       propose: (data, batch) => {
         // The leader has already batched this turn's commands.
         const proposal = raft.propose(data, true);
-        instruments?.proposed(proposal);
+        instruments?.trackProposal(proposal);
         if (proposal.kind === "accepted") {
           const { index, term } = proposal;
           machine.proposed({ index, term, batch });
@@ -290,18 +293,18 @@ function openLeader(
       },
     },
     committedLog: committedLog(storage, machine),
-    applier: instruments?.timing(applier) ?? applier,
+    applier: instruments?.withTiming(applier) ?? applier,
     snapshots: new RedisRestore({
       storage,
       restorer: redis.restorer,
       applier: redis.applier,
       leaderTerm: () => raft.softState.term,
-      onRestored: () => settings.changed(),
+      onRestored: () => settings.scheduleWrite(),
       logger,
     }),
     reader: redis.reader,
-    keepProgress: (all) => redis.progress.keep(all),
-    keepLines: (all) => redis.logWriter.keep(all),
+    storeProgress: (all) => redis.progress.retain(all),
+    storeLogLines: (all) => redis.logWriter.retain(all),
     table: machine.table,
     schedules: machine.schedules,
     queues: machine.queues,
@@ -315,12 +318,12 @@ function openLeader(
     now,
     monotonicMs: () => clocks.monotonicMs(),
     slackMs: () => raft.slackMs,
-    mayRelease: () => !sessions.isDoubted,
-    traceOf: spans && ((task) => spans.scheduled(task)),
-    onStep: spans && ((step) => spans.stepStored(step)),
+    mayReleaseTasks: () => !sessions.isUnconfirmed,
+    traceOf: spans && ((task) => spans.traceScheduled(task)),
+    onStep: spans && ((step) => spans.recordStep(step)),
     version: () => machine.version.active,
     random: Math.random,
-    seals,
+    keyring: seals,
     toRejection: (error) => ({ outcome: { $case: "refused", value: problemFrom(error) } }),
     logger,
     onLost,
@@ -328,7 +331,7 @@ function openLeader(
   return leader;
 }
 
-function electionMs({ config }: NodeParts): number {
+function electionTimeoutMs({ config }: NodeParts): number {
   return config.raft.electionTicks * config.raft.tickMs;
 }
 
@@ -360,6 +363,6 @@ function createRaft(
     },
     ...(spans && { onPersisted: (index) => spans.persisted(index) }),
     onSnapshotFailed: (error) => logger.warn({ err: error }, "snapshot failed; will retry"),
-    onFatal: endProcess,
+    onFatal: exitProcess,
   });
 }

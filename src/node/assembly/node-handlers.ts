@@ -14,7 +14,7 @@ import { keepaliveIntervalMs } from "../../worker/agent/lease.js";
 import { HostSupervisor } from "../../worker/supervision/host-supervisor.js";
 import { ThreadPool } from "../../worker/threads/thread-pool.js";
 
-const MIN_BEAT_MS = 50;
+const MIN_HEARTBEAT_MS = 50;
 
 /**
  * Starts the handler host if the config names a module. Its types are known when this resolves.
@@ -32,7 +32,7 @@ export async function startHost(
     isolation: worker.isolation,
     userModule: worker.handlers,
     heapMb: nodes.heapMb,
-    beatMs: Math.max(MIN_BEAT_MS, Math.floor(keepaliveIntervalMs(shortLeaseMs(worker)))),
+    heartbeatMs: Math.max(MIN_HEARTBEAT_MS, Math.floor(keepaliveIntervalMs(shortLeaseMs(worker)))),
     maxBlockMs: worker.maxBlockMs,
     abortGraceMs: worker.threads.abortGraceMs,
     tracing,
@@ -41,13 +41,16 @@ export async function startHost(
 }
 
 /** The built-in types and the user's types, which change when the host reloads its module. */
-export function registryOf({ worker }: Config, host: HostSupervisor | undefined): HandlerRegistry {
+export function createRegistry(
+  { worker }: Config,
+  host: HostSupervisor | undefined,
+): HandlerRegistry {
   const userTypes = (): ReadonlyMap<string, RegisteredType> =>
     new Map(
       host?.types.map(({ name, thread }) => [name, { place: thread ? "thread" : "host" }] as const),
     );
   const registry = createHandlerRegistry(userTypes(), worker);
-  host?.onRenewed(() => registry.replaceUserTypes(userTypes()));
+  host?.reloadListeners(() => registry.replaceUserTypes(userTypes()));
   return registry;
 }
 
@@ -71,11 +74,11 @@ export function createThreads(
 export function hostHello(
   host: HostSupervisor | undefined,
 ): Pick<WorkerHello, "heldTypes" | "handlerTrouble" | "blockingTypes"> {
-  const { isHeld = false, trouble = "", blockingTypes = [] } = host?.status() ?? {};
+  const { isUnavailable: isHeld = false, problem = "", blockingTypes = [] } = host?.status() ?? {};
   const hosted = (host?.types ?? []).filter(({ thread }) => !thread).map(({ name }) => name);
   return {
     heldTypes: isHeld ? hosted : [],
-    handlerTrouble: trouble,
+    handlerTrouble: problem,
     blockingTypes: [...blockingTypes],
   };
 }

@@ -1,5 +1,5 @@
 // Connects a node's log clock to its log, the other voters' clocks and the leadership.
-import { LogClock, type ClockEvent, duration } from "../../queue/log-time/log-clock.js";
+import { LogClock, type ClockEvent, formatDuration } from "../../queue/log-time/log-clock.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
 import type { Member } from "../../raft/index.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
@@ -21,28 +21,28 @@ export function createLogTime(
     nodeId: id,
     clocks,
     voters: () => members.voters().map(({ id }) => id),
-    tell: (event) => tell(logger, event),
+    onEvent: (event) => logClockEvent(logger, event),
   });
-  const applied = (): void => clock.applied(machine.lastAtMs);
-  machine.onApplied(applied);
-  machine.onRestored(applied);
+  const onApplied = (): void => clock.recordTimestamp(machine.lastAtMs);
+  machine.onApplied(onApplied);
+  machine.onRestored(onApplied);
   const exchange = new ClockExchange({
     clocks,
     random: Math.random,
-    isMember: (nodeId) => members.all().some(({ id: known }) => known === nodeId),
+    isMember: (nodeId) => members.all().some(({ id: memberId }) => memberId === nodeId),
     onSample: (nodeId, sample) => {
-      clock.heard(nodeId, sample);
-      instruments?.answered(nodeId, sample.roundTripMs);
+      clock.recordPeerSample(nodeId, sample);
+      instruments?.recordRoundTrip(nodeId, sample.roundTripMs);
     },
   });
   return { clock, exchange };
 }
 
-function tell(logger: Logger, event: ClockEvent): void {
+function logClockEvent(logger: Logger, event: ClockEvent): void {
   switch (event.kind) {
     case "refused": {
-      const { byMs, heldMs } = event;
-      const text = `the clocks jumped by ${duration(byMs)}: log time will follow only if the change persists`;
+      const { byMs, requiredMs: heldMs } = event;
+      const text = `the clocks jumped by ${formatDuration(byMs)}: log time will follow only if the change persists`;
       logger.warn({ byMs: Math.round(byMs), heldMs }, text);
       return;
     }
@@ -50,13 +50,16 @@ function tell(logger: Logger, event: ClockEvent): void {
       const byMs = Math.round(event.byMs);
       // Normal after the mesh has been shut down.
       if (byMs > 0)
-        logger.info({ byMs }, `log time resumes ${duration(byMs)} after the last entry`);
-      else logger.warn({ byMs }, `log time is ${duration(byMs)} ahead of real time`);
+        logger.info({ byMs }, `log time resumes ${formatDuration(byMs)} after the last entry`);
+      else logger.warn({ byMs }, `log time is ${formatDuration(byMs)} ahead of real time`);
       return;
     }
     case "followed": {
       const byMs = Math.round(event.byMs);
-      logger.warn({ byMs }, `the clock jump of ${duration(byMs)} persisted: adjusting log time`);
+      logger.warn(
+        { byMs },
+        `the clock jump of ${formatDuration(byMs)} persisted: adjusting log time`,
+      );
       return;
     }
     case "astray": {

@@ -5,11 +5,11 @@ import type { NodeRecord } from "../../platform/discovery/records.js";
 import type { RegistryWriter } from "../../platform/discovery/registry-writer.js";
 import type { Registry } from "../../platform/discovery/registry.js";
 import { isWildcard, joinHostPort } from "../../contract/input/host-port.js";
-import type { OwnLinks } from "../../rpc/links/own-links.js";
+import type { LocalLinks } from "../../rpc/links/own-links.js";
 import type { Clocks } from "../../queue/log-time/clocks.js";
 import type { RaftStorage } from "../../raft/index.js";
 import type { NodeKeys } from "../../security/encryption/node-keys.js";
-import type { Seals } from "../../security/encryption/seals.js";
+import type { Keyring } from "../../security/encryption/seals.js";
 import type { Instruments } from "../metrics/instruments.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
 import type { CertificateWatch } from "../../security/tls/certificate-watch.js";
@@ -33,7 +33,7 @@ export interface NodeParts {
   readonly registry: Registry;
   readonly writer: RegistryWriter;
   /** Set if link fault injection is enabled. */
-  readonly links: OwnLinks | undefined;
+  readonly links: LocalLinks | undefined;
   readonly clocks: Clocks;
   /** Set if tracing is on. */
   readonly spans: NodeSpans | undefined;
@@ -44,7 +44,7 @@ export interface NodeParts {
   readonly access: ProcessAccess;
   /** Encryption keys for the input and output of handlers. */
   readonly keys: NodeKeys;
-  readonly seals: Seals;
+  readonly keyring: Keyring;
   readonly logger: Logger;
 }
 

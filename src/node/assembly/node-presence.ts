@@ -1,5 +1,5 @@
 // Wires up a node's three roles in crash detection: witness, worker and, while it leads, detector.
-import { introducing } from "../../rpc/transport/caller-identity.js";
+import { identityInterceptor } from "../../rpc/transport/caller-identity.js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
 import { inquire, PresenceService } from "../api/workers/presence-service.js";
 import type { QueueLeader } from "../../queue/leader/leader.js";
@@ -21,11 +21,11 @@ export function createPresenceService(
   agent: WorkerAgent,
 ): PresenceService {
   // A different advertised port belongs to a proxy in front of this node.
-  const isPortOwn = (config.nodes.advertise.port ?? port) === port;
-  const own = advertisedAddress(config, port);
-  const aliases = own.startsWith("127.0.0.1:") ? [`localhost:${port}`] : [];
+  const isPortDirect = (config.nodes.advertise.port ?? port) === port;
+  const ownAddress = advertisedAddress(config, port);
+  const aliases = ownAddress.startsWith("127.0.0.1:") ? [`localhost:${port}`] : [];
   return new PresenceService({
-    directAddresses: isPortOwn ? [own, ...aliases] : [],
+    directAddresses: isPortDirect ? [ownAddress, ...aliases] : [],
     witness: new Witness(() => performance.now()),
     vouches: () => agent.leaseAgeMs < WITNESS_CONTACT_MS,
     maxSilenceMs: HEALTHY_MS,
@@ -43,11 +43,11 @@ export function startCrashDetection(
   if (!config.worker.fastTakeover) return () => undefined;
   const memberIds = (): string[] => members(raft).map((member) => member.id);
   const monotonicMs = (): number => clocks.monotonicMs();
-  const hold = (): PresenceStreams =>
+  const openStreams = (): PresenceStreams =>
     new PresenceStreams({
       workerId: id,
       addresses: () => memberIds().flatMap((peer) => (peer === id ? [] : (addressOf(peer) ?? []))),
-      dial: grpcDialer(peerCredentials, [introducing(caller)]),
+      dial: grpcDialer(peerCredentials, [identityInterceptor(caller)]),
       monotonicMs,
       onUncovered: () => agent.disconnected(),
     });
@@ -56,7 +56,7 @@ export function startCrashDetection(
     caller,
     maxPeers: MAX_CONNECTIONS,
   });
-  const detect = (leader: QueueLeader): CrashDetector =>
+  const createDetector = (leader: QueueLeader): CrashDetector =>
     new CrashDetector({
       workers: leader.workers,
       owners: () => machine.table.nodes(),
@@ -68,7 +68,7 @@ export function startCrashDetection(
           : inquire(clients.at(address), workerIds, timeoutMs);
       },
       onCrashed: (workerId) => {
-        if (!sessions.isDoubted) leader.attempts.releaseCrashed(workerId);
+        if (!sessions.isUnconfirmed) leader.attempts.releaseCrashed(workerId);
       },
       monotonicMs,
     });
@@ -76,10 +76,10 @@ export function startCrashDetection(
   let detector: CrashDetector | undefined;
   const unsubscribe = leadership.onChange(() => {
     // Before there is a leader this node has no tasks, and its peers may not be listening.
-    if (leadership.leadership().kind !== "unknown") streams ??= hold();
+    if (leadership.leadership().kind !== "unknown") streams ??= openStreams();
     detector?.stop();
     clients.close();
-    detector = leadership.leader && detect(leadership.leader);
+    detector = leadership.leader && createDetector(leadership.leader);
   });
   return () => {
     unsubscribe();

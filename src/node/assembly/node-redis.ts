@@ -6,7 +6,7 @@ import type { Config } from "../../platform/config/schema.js";
 import type { RedisConnectorClass } from "../../rpc/links/redis-connector.js";
 import { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
 import type { QueueOwner } from "../../queue/redis/apply/applied-value.js";
-import { whyUnusable, RedisApplier } from "../../queue/redis/apply/applier.js";
+import { unusableReason, RedisApplier } from "../../queue/redis/apply/applier.js";
 import { type AuditFinding, RedisAudit } from "../../queue/redis/audit.js";
 import type { RedisDumpOptions } from "../../queue/redis/dump.js";
 import { EventReader } from "../../queue/redis/event-reader.js";
@@ -23,7 +23,11 @@ import { QueueReader } from "../../queue/redis/queue-reader.js";
 import { TaskReader } from "../../queue/redis/reader.js";
 import { RedisRestorer } from "../../queue/redis/restorer.js";
 import { VariableReader } from "../../queue/redis/variable-reader.js";
-import { deniedAccess, deniedChannel, describeDenial } from "../../platform/redis/access.js";
+import {
+  checkCommandAccess,
+  checkChannelAccess,
+  describeDenial,
+} from "../../platform/redis/access.js";
 import { warningOf } from "../../platform/redis/inspection.js";
 import {
   combinedState,
@@ -31,7 +35,7 @@ import {
   type RedisConnectionOptions,
   type RedisConnectionState,
 } from "../../platform/redis/connection.js";
-import type { Seals } from "../../security/encryption/seals.js";
+import type { Keyring } from "../../security/encryption/seals.js";
 import type { RedisEndpoint } from "../../platform/redis/endpoint.js";
 
 /** How long one read of definitions waits for Redis to apply their assignment. */
@@ -43,7 +47,7 @@ export interface NodeRedisOptions {
   readonly endpoint: RedisEndpoint;
   readonly connector?: RedisConnectorClass | undefined;
   /** By default, encrypted values stay encrypted. */
-  readonly seals?: Seals | undefined;
+  readonly keyring?: Keyring | undefined;
 }
 
 export class NodeRedis {
@@ -70,30 +74,30 @@ export class NodeRedis {
   #owner: QueueOwner | undefined;
 
   /** Connects in the background, because a node with Raft state can start without Redis. */
-  constructor({ config, nodeId, endpoint, connector, seals }: NodeRedisOptions) {
+  constructor({ config, nodeId, endpoint, connector, keyring }: NodeRedisOptions) {
     const { commandTimeoutMs } = config.redis;
     const keys = new RedisKeys(config.mesh);
-    const shared = { endpoint, commandTimeoutMs, connector, keyPrefix: keys.prefix };
+    const sharedOptions = { endpoint, commandTimeoutMs, connector, keyPrefix: keys.prefix };
     const connect = (role: string, check?: RedisConnectionOptions["check"]): RedisConnection => {
       const name = `taskmesh-${nodeId}-${role}`;
-      return new RedisConnection({ ...shared, name, check });
+      return new RedisConnection({ ...sharedOptions, name, check });
     };
     this.#keys = keys;
     const owner = (): QueueOwner | undefined => this.#owner;
-    const unusable = (redis: Redis) => whyUnusable(redis, keys, owner());
-    this.#reader = connect("reader", unusable);
+    const checkUsable = (redis: Redis) => unusableReason(redis, keys, owner());
+    this.#reader = connect("reader", checkUsable);
     this.#writer = connect("writer", async (redis) => {
-      return describeDenial(await deniedAccess(redis, keys.prefix)) ?? unusable(redis);
+      return describeDenial(await checkCommandAccess(redis, keys.prefix)) ?? checkUsable(redis);
     });
     this.#subscriber = connect("subscriber", async (redis) =>
-      describeDenial(await deniedChannel(redis, keys.appliedChannel)),
+      describeDenial(await checkChannelAccess(redis, keys.appliedChannel)),
     );
     this.#subscriber.followShardOf(this.#reader);
-    const reading = { redis: this.#reader.client, keys, seals };
-    this.reader = new TaskReader(reading);
-    this.operations = new OperationReader(reading);
+    const readerOptions = { redis: this.#reader.client, keys, keyring };
+    this.reader = new TaskReader(readerOptions);
+    this.operations = new OperationReader(readerOptions);
     this.queues = new QueueReader(this.#reader.client, keys);
-    this.variables = new VariableReader(reading);
+    this.variables = new VariableReader(readerOptions);
     this.applier = new RedisApplier({
       redis: this.#writer.client,
       keys,
@@ -101,17 +105,17 @@ export class NodeRedis {
       owner,
     });
     this.restorer = new RedisRestorer(this.#writer.client, keys, owner);
-    this.progress = new ProgressWriter(this.#writer.client, keys, seals);
-    this.logWriter = new LogWriter(this.#writer.client, keys, seals);
+    this.progress = new ProgressWriter(this.#writer.client, keys, keyring);
+    this.logWriter = new LogWriter(this.#writer.client, keys, keyring);
     this.settings = new SettingsWriter(this.#writer.client, keys);
-    this.logReader = new LogReader(reading);
+    this.logReader = new LogReader(readerOptions);
     this.dump = { redis: this.#reader.client, keys };
-    this.eventReader = new EventReader(reading);
+    this.eventReader = new EventReader(readerOptions);
     this.eventTail = new EventTail({
       connect: () => connect("events"),
       commandTimeoutMs,
       keys,
-      seals,
+      keyring,
     });
     this.appliedWatch = new AppliedIndexWatch({
       reader: this.#reader,
@@ -121,7 +125,7 @@ export class NodeRedis {
   }
 
   /** From now on, rejects reads and writes if the keys hold another mesh's queue. */
-  belongsTo(owner: QueueOwner): void {
+  setOwner(owner: QueueOwner): void {
     this.#owner = owner;
   }
 
@@ -136,24 +140,29 @@ export class NodeRedis {
     const { reader, appliedWatch } = this;
     if (minIndex === 0) return reader.getDefinitions(ids);
     await appliedWatch.waitFor(minIndex, DEFINITION_WAIT_MS);
-    const found = await reader.reflecting(minIndex, () => reader.getDefinitions(ids));
+    const found = await reader.readAtIndex(minIndex, () => reader.getDefinitions(ids));
     // Large data takes a second read, before which Redis may have been wiped.
-    return reader.reflecting(minIndex, () => Promise.resolve(found));
+    return reader.readAtIndex(minIndex, () => Promise.resolve(found));
   }
 
   /** Creates a consistency audit of Redis, which must reflect the log up to `shows`. */
-  audit(shows: number, onFinding: (finding: AuditFinding) => void): RedisAudit {
-    return new RedisAudit({ redis: this.#reader.client, keys: this.#keys, shows, onFinding });
+  audit(minIndex: number, onFinding: (finding: AuditFinding) => void): RedisAudit {
+    return new RedisAudit({
+      redis: this.#reader.client,
+      keys: this.#keys,
+      shows: minIndex,
+      onFinding,
+    });
   }
 
   /** The combined state of the permanent connections. It is disconnected if any of them is. */
   get state(): RedisConnectionState {
-    return combinedState(this.#always());
+    return combinedState(this.#permanentConnections());
   }
 
   /** Calls `listener` when a connection is lost or restored. */
   onChange(listener: () => void): void {
-    for (const connection of this.#always()) connection.onChange(listener);
+    for (const connection of this.#permanentConnections()) connection.onChange(listener);
   }
 
   /** Calls `listener` when the leader's write connection is established. */
@@ -175,10 +184,10 @@ export class NodeRedis {
   close(): void {
     this.appliedWatch.close();
     this.eventTail.close();
-    for (const connection of this.#always()) connection.close();
+    for (const connection of this.#permanentConnections()) connection.close();
   }
 
-  #always(): readonly RedisConnection[] {
+  #permanentConnections(): readonly RedisConnection[] {
     return [this.#reader, this.#writer, this.#subscriber];
   }
 }

@@ -8,12 +8,12 @@ import { members } from "./raft-members.js";
 
 /** Creates the backend to which the node's server passes worker streams. */
 export function createExternalWorkers(
-  { config, id, meshId, port, redis, seals, spans, logger }: NodeParts,
+  { config, id, meshId, port, redis, keyring, spans, logger }: NodeParts,
   { machine, raft, leadership, sessions, addressOf, peerCredentials, caller }: Consensus,
 ): ExternalWorkers {
   const address = advertisedAddress(config, port);
   return new ExternalWorkers({
-    ...{ nodeId: id, address, meshId, machine, seals, logger },
+    ...{ nodeId: id, address, meshId, machine, keyring, logger },
     leaseMs: shortLeaseMs(config.worker),
     longLeaseMs: longLeaseMs(config.worker),
     isOrdered: (queue) => machine.queues.isOrdered(queue),
@@ -23,7 +23,7 @@ export function createExternalWorkers(
     ],
     fetchDefinitions: async (ids, minIndex) => {
       const found = await redis.definitions(ids, minIndex);
-      spans?.found(found.values());
+      spans?.trackTasks(found.values());
       return found;
     },
     link: (agent, hello) =>

@@ -5,11 +5,22 @@ import { detachedContext } from "../api/forwarding/forwarding.js";
 import { TaskFeed } from "../reads/task-feed.js";
 import type { ExternalWorkers } from "../relay/external-workers.js";
 import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
-import { createHealth, createReads, type NodeStage, serveCalls, viewOf } from "./node-calls.js";
-import { isSealed } from "../../security/encryption/sealed-text.js";
+import {
+  createHealth,
+  createReads,
+  type NodeStage,
+  serveCalls,
+  createClusterView,
+} from "./node-calls.js";
+import { isEncrypted } from "../../security/encryption/sealed-text.js";
 import { createSelfWatch } from "./event-log-wiring.js";
-import { type Consensus, createConsensus, createKeeper, createProbes } from "./node-consensus.js";
-import { endProcess } from "./errors.js";
+import {
+  type Consensus,
+  createConsensus,
+  createMembershipManager,
+  createProbes,
+} from "./node-consensus.js";
+import { exitProcess } from "./errors.js";
 import { exportMetrics } from "./metrics-export.js";
 import {
   type NodeDrain,
@@ -23,15 +34,15 @@ import { startCrashDetection } from "./node-presence.js";
 import type { NodeServer } from "./node-server.js";
 import { createStatistics } from "./node-statistics.js";
 import { createExternalWorkers } from "./node-relay.js";
-import { openAccount } from "./own-account.js";
-import { heirOf } from "./own-name.js";
+import { createEventReporter } from "./own-account.js";
+import { takeoverFailure } from "./own-name.js";
 
 /** Grace period for calls in flight when the node stops. */
 const CLOSE_GRACE_MS = 1_000;
 /** Timeout for transferring leadership on shutdown. There may be no node to take it. */
-const HAND_OVER_MS = 1_000;
+const TRANSFER_TIMEOUT_MS = 1_000;
 /** A node that has moved announces its address periodically until a leader finds it. */
-const INTRODUCE_MS = 1_000;
+const INTRODUCE_INTERVAL_MS = 1_000;
 
 export interface RunningNode {
   /** host:port of its gRPC server. */
@@ -45,7 +56,7 @@ export interface RunningNode {
    * Reloads the `worker.handlers` module. Running tasks continue with the code that they started with.
    * @throws UserModuleError if it fails to load, in which case the node keeps its current code
    */
-  renewHandlers(): Promise<void>;
+  reloadHandlers(): Promise<void>;
   /** Finishes or hands back running tasks, then shuts down. */
   stop(): Promise<void>;
 }
@@ -53,12 +64,12 @@ export interface RunningNode {
 /** Starts the components, and resolves when the node is serving. */
 export async function runNode(parts: NodeParts): Promise<RunningNode> {
   const { config, logger, redis, registry } = parts;
-  const stalls = createStallWatch(parts, () => link.helloChanged());
-  const account = openAccount(parts, () => consensus.raft);
-  const consensus: Consensus = createConsensus(parts, { stalls, account });
+  const stalls = createStallWatch(parts, () => link.resendHello());
+  const reporter = createEventReporter(parts, () => consensus.raft);
+  const consensus: Consensus = createConsensus(parts, { stalls, reporter });
   const { raft, leadership, machine } = consensus;
   const feed = new TaskFeed();
-  const agent = createAgent(parts, machine, stalls, account.leaseChanged, {
+  const agent = createAgent(parts, machine, stalls, reporter.recordLeaseChange, {
     get: (request, signal) => reads.get(request, signal),
     recordSteps: (request) => server.recordSteps(request),
     sendEvent: (request) => server.sendEvent(request),
@@ -67,7 +78,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
     submit: (item, signal) =>
       server.submissions.one(item, { ...detachedContext(Infinity), signal }),
   });
-  const keeper = createKeeper(parts, consensus);
+  const membershipManager = createMembershipManager(parts, consensus);
   const stage: NodeStage = { up: false, draining: false, stopping: false };
   const link = createLeaderLink(parts, consensus, agent, () => ({
     draining: stage.draining,
@@ -75,27 +86,27 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   }));
   const drain = createDrain(parts, consensus, agent, () => {
     stage.draining = true;
-    health.review();
-    link.helloChanged();
+    health.update();
+    link.resendHello();
   });
   const externalWorkers = createExternalWorkers(parts, consensus);
   const health = createHealth(parts, consensus, stage);
-  const leaderMayDiffer = (): void => {
-    health.review();
+  const onPossibleLeaderChange = (): void => {
+    health.update();
     link.follow();
     externalWorkers.follow();
   };
-  leadership.onChange(leaderMayDiffer);
-  leadership.onChange(() => keeper.check());
-  registry.watch.onChange(leaderMayDiffer);
-  raft.onMembership(leaderMayDiffer);
+  leadership.onChange(onPossibleLeaderChange);
+  leadership.onChange(() => membershipManager.check());
+  registry.watch.onChange(onPossibleLeaderChange);
+  raft.onMembership(onPossibleLeaderChange);
   redis.onConnected(() => leadership.leader?.redisConnected());
   followLog(parts, consensus, { agent, externalWorkers, feed, drain });
   const { events, reads } = createReads(parts, consensus, feed);
   const statistics = createStatistics(parts, consensus);
-  const cluster = viewOf(parts, consensus, statistics);
-  const self = createSelfWatch(parts, consensus, { agent, stalls, account });
-  const served = { reads, cluster, self, health, keeper, agent, externalWorkers };
+  const cluster = createClusterView(parts, consensus, statistics);
+  const selfWatch = createSelfWatch(parts, consensus, { agent, stalls, reporter });
+  const served = { reads, cluster, selfWatch, health, membershipManager, agent, externalWorkers };
   const server = await serveCalls(parts, consensus, served);
   const metrics = await exportMetrics(parts, consensus, { statistics, agent, stalls }).catch(
     async (error: unknown) => {
@@ -105,39 +116,39 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   );
   const probes = createProbes(parts, consensus, server.clients);
   const stopCrashDetection = startCrashDetection(parts, consensus, agent);
-  guardName(parts, stage);
+  exitOnTakeover(parts, stage);
   raft.start();
   stage.up = true;
-  health.review();
+  health.update();
   // Announce immediately too, because peers may be backing off from the previous process.
   consensus.introduce();
-  const introducing = setInterval(consensus.introduce, INTRODUCE_MS);
+  const introduceTimer = setInterval(consensus.introduce, INTRODUCE_INTERVAL_MS);
   agent.start();
   stalls.start();
   logger.info({ address: server.address, mesh: config.mesh }, "node is up");
   let stopping: Promise<void> | undefined;
   const stop = async (): Promise<void> => {
     stage.draining = stage.stopping = true;
-    health.review();
+    health.update();
     events.close();
     cluster.changes.close();
-    self.close();
+    selfWatch.close();
     externalWorkers.stop();
-    link.helloChanged();
+    link.resendHello();
     await agent.stop(config.worker.stopGraceMs);
     link.stop();
-    keeper.stop();
+    membershipManager.stop();
     probes.stop();
     stopCrashDetection();
-    clearInterval(introducing);
+    clearInterval(introduceTimer);
     statistics.stop();
     await metrics?.close();
     stalls.stop();
-    await handOver(consensus);
-    await leave(parts, consensus, server);
+    await transferLeadership(consensus);
+    await shutDown(parts, consensus, server);
   };
-  const renewHandlers = async (): Promise<void> => parts.host?.renew();
-  return { address: server.address, raft, renewHandlers, stop: () => (stopping ??= stop()) };
+  const reloadHandlers = async (): Promise<void> => parts.host?.reload();
+  return { address: server.address, raft, reloadHandlers, stop: () => (stopping ??= stop()) };
 }
 
 interface LogFollowers {
@@ -157,50 +168,52 @@ function followLog(
     leadership.entryApplied(entry);
     agent.entryApplied(entry);
     externalWorkers.entryApplied(entry);
-    feed.applied(entry);
+    feed.onApplied(entry);
     drain.check();
     spans?.applied(entry, leadership.leader !== undefined);
   });
   leadership.onChange(() => {
-    if (leadership.leader === undefined) spans?.deposed();
+    if (leadership.leader === undefined) spans?.steppedDown();
   });
-  const bornWith = storage.snapshot()?.index;
-  const bornAtIndex = storage.lastIndex();
+  const startupSnapshotIndex = storage.snapshot()?.index;
+  const startupIndex = storage.lastIndex();
   machine.onApplied(({ index, term, changes }) => {
-    if (index <= bornAtIndex || keys.sealing === undefined) return;
+    if (index <= startupIndex || keys.activeKey === undefined) return;
     const submitted = changes.find((change) => change.kind === "submitted");
-    keys.saw(term, submitted && isSealed(submitted.task.data));
+    keys.observeEntry(term, submitted && isEncrypted(submitted.task.data));
   });
   machine.onRestored(({ index }, tableIndex) => {
-    agent.restored(index === bornWith ? Math.max(bornAtIndex, tableIndex) : bornAtIndex);
-    externalWorkers.restored(Math.max(index, tableIndex));
-    feed.restored(Math.max(index, tableIndex));
+    agent.restored(
+      index === startupSnapshotIndex ? Math.max(startupIndex, tableIndex) : startupIndex,
+    );
+    externalWorkers.onRestored(Math.max(index, tableIndex));
+    feed.onRestored(Math.max(index, tableIndex));
     drain.check();
   });
 }
 
 /** Exits the process if its mesh is superseded or another process takes over its name. */
-function guardName({ writer, access }: NodeParts, stage: NodeStage): void {
-  writer.onSuperseded(endProcess);
+function exitOnTakeover({ writer, access }: NodeParts, stage: NodeStage): void {
+  writer.onSuperseded(exitProcess);
   writer.onRival((rival) => {
-    void heirOf(writer.record, rival, access.channel()).then((failure) => {
-      if (failure !== undefined && !stage.stopping) endProcess(failure);
+    void takeoverFailure(writer.record, rival, access.channel()).then((failure) => {
+      if (failure !== undefined && !stage.stopping) exitProcess(failure);
     });
   });
 }
 
 /** Transfers leadership on shutdown, so that the others need not wait for an election timeout. */
-async function handOver({ raft }: Consensus): Promise<void> {
+async function transferLeadership({ raft }: Consensus): Promise<void> {
   if (raft.softState.role !== "leader") return;
   const transfer = raft.transferLeadership().catch(() => undefined);
   let timer: NodeJS.Timeout | undefined;
-  const timeout = new Promise((resolve) => (timer = setTimeout(resolve, HAND_OVER_MS)));
+  const timeout = new Promise((resolve) => (timer = setTimeout(resolve, TRANSFER_TIMEOUT_MS)));
   await Promise.race([transfer, timeout]);
   clearTimeout(timer);
 }
 
 /** After the worker has stopped, shuts down the rest, from the externally visible parts to storage. */
-async function leave(
+async function shutDown(
   { writer, registry, redis, storage, spans, certificates, access, keys }: NodeParts,
   { leadership, raft, links, notices }: Consensus,
   server: NodeServer,

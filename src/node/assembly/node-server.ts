@@ -6,7 +6,7 @@ import { type CallListener, createGrpcServer, type GrpcServer } from "../api/ser
 import {
   type Caller,
   type CallingNode,
-  forReceiver,
+  withReceiverCheck,
   type Receiver,
 } from "../../rpc/transport/caller-identity.js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
@@ -52,7 +52,7 @@ import type { LeaderOperations } from "../leadership/leader-operations.js";
 import type { LeaderSessions } from "../leadership/leader-sessions.js";
 import type { LeadershipTracker } from "../leadership/leadership-tracker.js";
 import type { Incarnations } from "../membership/incarnations.js";
-import { receivedExchange } from "../transport/raft-codec.js";
+import { decodeAndValidateExchange } from "../transport/raft-codec.js";
 import { serveOperations } from "../api/operations.js";
 import type { RecordStepsRequest, RecordStepsResponse } from "../../gen/mesh/v1/task_service.js";
 import { DEFAULT_CALL_TIMEOUT_MS } from "../../rpc/transport/fixed-limits.js";
@@ -76,14 +76,14 @@ export interface NodeServerOptions {
   readonly queues: Handlers<"queues">;
   readonly admissions: LeaderAdmissions;
   /** Called when a peer announces its address. */
-  readonly introduced: (peer: Introduction) => void;
+  readonly onIntroduction: (peer: Introduction) => void;
   /** The current incarnation of each member. */
   readonly incarnations: Incarnations;
   /** Called when a peer reports its clock. */
   readonly clock: (peer: Introduction, reading: ClockReading) => void;
   readonly reads: TaskReads;
   readonly cluster: ClusterReads;
-  readonly self: SelfReads;
+  readonly selfWatch: SelfReads;
   readonly sessions: LeaderSessions;
   readonly externalWorkers: ExternalWorkerBackend;
   readonly presence: PresenceService;
@@ -105,7 +105,7 @@ export interface NodeServerOptions {
   /** For forwarded calls. Default: no TLS. */
   readonly peerCredentials: ChannelCredentials | undefined;
   /** Set if tracing is on. */
-  readonly traced: TracedSubmissions | undefined;
+  readonly tracing: TracedSubmissions | undefined;
 }
 
 export interface NodeServer extends GrpcServer {
@@ -119,15 +119,19 @@ export interface NodeServer extends GrpcServer {
 
 /** Listens; throws PortTaken or BindFailed. */
 export async function serveNode(options: NodeServerOptions): Promise<NodeServer> {
-  const { operations, reads, leadership, traced, logger: log } = options;
+  const { operations, reads, leadership, tracing, logger: log } = options;
   const { admissions, caller, chaos, incarnations } = options;
   const clients = new ClientPool({ credentials: options.peerCredentials, caller });
   const forwarder = new Forwarder({ leadership, clients, now: options.now });
   const submissions = new SubmissionForwarder(operations, forwarder);
   const parts = { forwarder, reads, log };
   const services = [
-    serveOperations("tasks", taskHandlers(operations, reads, submissions, traced), parts),
-    serveOperations("cluster", clusterHandlers(operations, options.cluster, options.self), parts),
+    serveOperations("tasks", taskHandlers(operations, reads, submissions, tracing), parts),
+    serveOperations(
+      "cluster",
+      clusterHandlers(operations, options.cluster, options.selfWatch),
+      parts,
+    ),
     serveOperations("schedules", options.schedules, parts),
     serveOperations("queues", options.queues, parts),
     serveOperations("chaos", chaosHandlers(chaos, options.id), parts),
@@ -145,7 +149,7 @@ export async function serveNode(options: NodeServerOptions): Promise<NodeServer>
       implementation: createLivenessService({
         meshId: options.meshId,
         nodeId: options.id,
-        answer: options.respondToProbe,
+        reply: options.respondToProbe,
         addressOf: options.addressOf,
         clients,
         log,
@@ -153,16 +157,18 @@ export async function serveNode(options: NodeServerOptions): Promise<NodeServer>
     },
     createWorkerAttachService({ leadership, sessions: options.sessions, log }),
     createExternalWorkerService({ workers: options.externalWorkers, log }),
-    options.presence.served(),
+    options.presence.toService(),
     {
       definition: RaftServiceService,
       implementation: createRaftService({
         meshId: () => options.meshId,
-        introduced: options.introduced,
+        introduced: options.onIntroduction,
         clock: options.clock,
-        loopDelay: (peer, delayMs) => options.raft.reportLoopDelay(nodeId(peer.nodeId), delayMs),
+        onLoopDelay: (peer, delayMs) => options.raft.reportLoopDelay(nodeId(peer.nodeId), delayMs),
         receive: (messages, sender) => {
-          options.raft.receive(incarnations.counting(sender, receivedExchange(messages)));
+          options.raft.receive(
+            incarnations.filterMessages(sender, decodeAndValidateExchange(messages)),
+          );
         },
         log,
       }),
@@ -173,7 +179,7 @@ export async function serveNode(options: NodeServerOptions): Promise<NodeServer>
   const server = await createGrpcServer({
     host: options.host,
     port: options.port,
-    services: services.map((service) => forReceiver(service, receiver, log)),
+    services: services.map((service) => withReceiverCheck(service, receiver, log)),
     extend: [(grpc) => options.health.addToServer(grpc)],
     onCall: options.onCall,
     certificates: options.certificates,
@@ -203,7 +209,7 @@ function stepCalls(
         {
           request,
           repeat: "same",
-          local: (own) => operations.recordSteps(own, DEFAULT_CALL_TIMEOUT_MS),
+          local: (localRequest) => operations.recordSteps(localRequest, DEFAULT_CALL_TIMEOUT_MS),
           stub: stubOf("recordSteps"),
         },
         detachedContext(Infinity),
@@ -213,7 +219,7 @@ function stepCalls(
         {
           request,
           repeat: "same",
-          local: (own) => operations.sendEvent(own),
+          local: (localRequest) => operations.sendEvent(localRequest),
           stub: stubOf("sendEvent"),
         },
         detachedContext(Infinity),

@@ -1,7 +1,7 @@
 // Wires up a node's task statistics, which are counted from the applied log and sampled once per step.
 import { setTimeout as pause } from "node:timers/promises";
 import type { GetStatisticsRequest, GetStatisticsResponse } from "../../gen/mesh/v1/statistics.js";
-import { isUnserved } from "../../queue/redis/errors.js";
+import { isRedisFailure } from "../../queue/redis/errors.js";
 import { FINE_STEP_MS, STEP_MS } from "../../queue/statistics/task-series.js";
 import { type TaskDepths, TaskStatistics } from "../../queue/statistics/task-statistics.js";
 import { TaskDepthReader } from "../reads/task-depths.js";
@@ -9,11 +9,11 @@ import type { Consensus } from "./node-consensus.js";
 import type { NodeParts } from "./node-parts.js";
 
 /** If Redis takes longer, the step in progress is returned without fresh task counts. */
-const CURRENT_DEPTHS_MS = 500;
+const CURRENT_DEPTHS_TIMEOUT_MS = 500;
 /** Counting reads every queue, so beyond 10 queues it happens less than once a second. */
-const COUNT_PAUSE_PER_QUEUE_MS = 90;
+const COUNT_INTERVAL_PER_QUEUE_MS = 90;
 /** Short enough that every coarse step gets a count. */
-const MAX_COUNT_PAUSE_MS = STEP_MS - FINE_STEP_MS;
+const MAX_COUNT_INTERVAL_MS = STEP_MS - FINE_STEP_MS;
 
 export interface NodeStatistics {
   readonly tasks: TaskStatistics;
@@ -41,10 +41,10 @@ export function createStatistics(
     if (role === "leader") ledTerms.add(term);
   });
   machine.onApplied(({ changes, term }) => {
-    for (const led of ledTerms) if (led < term) ledTerms.delete(led);
-    tasks.applied(changes, machine.lastAtMs, ledTerms.has(term));
+    for (const ledTerm of ledTerms) if (ledTerm < term) ledTerms.delete(ledTerm);
+    tasks.recordApplied(changes, machine.lastAtMs, ledTerms.has(term));
   });
-  machine.onRestored(() => tasks.skippedTo(machine.lastAtMs));
+  machine.onRestored(() => tasks.skipTo(machine.lastAtMs));
   const replayDeadlineMs = performance.now() + STEP_MS;
   let isReplayed = false;
   let countAtMs = 0;
@@ -56,42 +56,42 @@ export function createStatistics(
     if (!isReplayed) return;
     tasks.sample(undefined, now());
     if (startMs < countAtMs) return;
-    countAtMs = startMs + MAX_COUNT_PAUSE_MS;
+    countAtMs = startMs + MAX_COUNT_INTERVAL_MS;
     try {
       const counted = await depths.read();
       tasks.sample(counted, now());
-      countAtMs = Math.min(countAtMs, startMs + counted.queues.size * COUNT_PAUSE_PER_QUEUE_MS);
+      countAtMs = Math.min(countAtMs, startMs + counted.queues.size * COUNT_INTERVAL_PER_QUEUE_MS);
     } catch (error) {
       // The sample is left empty.
-      if (!isUnserved(error)) logger.error({ err: error }, "failed to count tasks");
+      if (!isRedisFailure(error)) logger.error({ err: error }, "failed to count tasks");
     }
   };
   /** Shared by concurrent requests. */
-  let reading: Promise<TaskDepths | undefined> | undefined;
+  let pendingRead: Promise<TaskDepths | undefined> | undefined;
   const read: NodeStatistics["read"] = async (request) => {
     if (request.current !== true) return tasks.read(request);
     // The periodic sample logs unexpected errors.
-    reading ??= depths
+    pendingRead ??= depths
       .read()
       .catch(() => undefined)
-      .finally(() => (reading = undefined));
+      .finally(() => (pendingRead = undefined));
     const fresh = await Promise.race([
-      reading,
-      pause(CURRENT_DEPTHS_MS, undefined, { ref: false }),
+      pendingRead,
+      pause(CURRENT_DEPTHS_TIMEOUT_MS, undefined, { ref: false }),
     ]);
     return tasks.readCurrent(request, fresh, now());
   };
   let timer: NodeJS.Timeout | undefined;
-  let stopped = false;
-  const next = (): void => {
-    if (stopped) return;
+  let isStopped = false;
+  const scheduleSample = (): void => {
+    if (isStopped) return;
     // Sample in the middle of a step, when the previous step's entries have been applied.
-    const inMs = FINE_STEP_MS - ((now() + FINE_STEP_MS / 2) % FINE_STEP_MS);
-    timer = setTimeout(() => void sample().then(next), inMs);
+    const delayMs = FINE_STEP_MS - ((now() + FINE_STEP_MS / 2) % FINE_STEP_MS);
+    timer = setTimeout(() => void sample().then(scheduleSample), delayMs);
   };
-  next();
+  scheduleSample();
   const stop = (): void => {
-    stopped = true;
+    isStopped = true;
     clearTimeout(timer);
   };
   return { tasks, depths, read, stop };

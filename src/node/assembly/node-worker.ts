@@ -6,33 +6,33 @@ import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
 import { type Logger, logField } from "../../platform/telemetry/logger.js";
 import type { DrainTable } from "../../queue/state/drain-table.js";
-import { SPOKEN_VERSION } from "../../queue/state/mesh-version.js";
+import { SUPPORTED_VERSION } from "../../queue/state/mesh-version.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
 import { HandlerCalls, type MeshAccess } from "../../worker/agent/handler-calls.js";
 import { StallWatch } from "../../worker/agent/stall-watch.js";
 import { WorkerAgent } from "../../worker/agent/worker-agent.js";
 import type { TaskAssignment } from "../../worker/attempts/attempt.js";
 import { Executor, type FailedResult } from "../../worker/attempts/executor.js";
-import { NOWHERE } from "../../worker/attempts/handler-place.js";
+import { NULL_PLACE } from "../../worker/attempts/handler-place.js";
 import type { LogLine } from "../../worker/attempts/log-line.js";
 import { LeaderLink } from "../relay/leader-link.js";
 import type { Consensus } from "./node-consensus.js";
 import { createThreads, hostHello } from "./node-handlers.js";
 import type { NodeParts } from "./node-parts.js";
-import type { OwnAccount } from "./own-account.js";
+import type { EventReporter } from "./own-account.js";
 import { MAX_PREFETCH } from "../../contract/worker-protocol.js";
 
 export function createAgent(
   parts: NodeParts,
   machine: QueueMachine,
   stalls: StallWatch,
-  onLeaseChange: OwnAccount["leaseChanged"],
+  onLeaseChange: EventReporter["recordLeaseChange"],
   access: MeshAccess,
 ): WorkerAgent {
   const calls = new HandlerCalls(access);
   const { config, id, handlers, host, storage, redis, clocks, spans } = parts;
   const threads = createThreads(config, spans && { mesh: config.mesh, instance: id });
-  host?.onRenewed(() => threads.renew());
+  host?.reloadListeners(() => threads.reload());
   const loggerOf = (assignment: TaskAssignment): Logger =>
     spans === undefined ? parts.logger : spans.loggerOf(parts.logger, assignment);
   const agent = new WorkerAgent({
@@ -42,34 +42,34 @@ export function createAgent(
     definitions: machine.definitions,
     hasOrderedKey: (running, definition) =>
       hasOrderedKey(running, definition, (queue) => machine.queues.isOrdered(queue)),
-    bornAtIndex: storage.lastIndex(),
-    executor: (report, progress, mayStart, keepLine) =>
+    startupIndex: storage.lastIndex(),
+    executor: (report, progress, mayStart, storeLine) =>
       new Executor({
         slots: config.worker.concurrency,
         handlers,
-        places: { thread: threads, host: host ?? NOWHERE },
+        places: { thread: threads, host: host ?? NULL_PLACE },
         nowMs: () => clocks.wallMs(),
         report,
         mayStart,
-        ask: (assignment, request, signal) => calls.answer(assignment, request, signal),
+        ask: (assignment, request, signal) => calls.handle(assignment, request, signal),
         failed: (assignment, result) => writeFailure(loggerOf(assignment), assignment, result),
         progress: (taskId, fence, percent = 0, data) => progress({ taskId, fence, percent, data }),
         line: (assignment, line) => {
           writeLine(loggerOf(assignment), assignment, line);
-          keepLine(assignment.taskId, assignment.fence, storedLine(assignment, line));
+          storeLine(assignment.taskId, assignment.fence, storedLine(assignment, line));
         },
       }),
     wake: (taskId, fence, signal) => calls.wake(taskId, fence, signal),
     fetchDefinitions: async (ids, minIndex) => {
       const found = await redis.definitions(ids, minIndex);
-      spans?.found(found.values());
+      spans?.trackTasks(found.values());
       return found;
     },
-    seals: parts.seals,
+    keyring: parts.keyring,
     monotonicMs: () => performance.now(),
-    onLease: (leftMs) => host?.granted(leftMs),
+    onLease: (remainingMs) => host?.setLease(remainingMs),
     onLeaseChange,
-    lookForStall: () => stalls.look(),
+    checkForStall: () => stalls.check(),
     logger: parts.logger,
   });
   stalls.onStall(longLeaseMs(config.worker), () => agent.stalled());
@@ -109,24 +109,24 @@ export function createLeaderLink(
       },
       meshId,
       ...hostHello(host),
-      certificateTrouble: certificates?.trouble ?? access.trouble ?? keys.trouble ?? "",
+      certificateTrouble: certificates?.problem ?? access.trouble ?? keys.problem ?? "",
       leaseMs: longLeaseMs(config.worker),
       prefetch: MAX_PREFETCH,
-      speaks: SPOKEN_VERSION,
+      speaks: SUPPORTED_VERSION,
       attachedBy: "",
       attachment: 0,
       queues: [],
       ...state(),
     }),
   });
-  host?.onStatus(() => link.helloChanged());
-  host?.onRenewed(() => {
-    link.helloChanged();
+  host?.statusListeners(() => link.resendHello());
+  host?.reloadListeners(() => {
+    link.resendHello();
     // If Redis is unavailable, the heartbeat writes them later.
     writer.update({ types: handlers.types }).catch(() => undefined);
   });
-  certificates?.onTrouble(() => link.helloChanged());
-  keys.onTrouble(() => link.helloChanged());
+  certificates?.onTrouble(() => link.resendHello());
+  keys.onProblem(() => link.resendHello());
   return link;
 }
 
@@ -148,7 +148,7 @@ export function createDrain(
       });
     },
     yieldLeadership: () => raft.yieldLeadership(),
-    endWork: () => agent.drain(config.worker.drainGraceMs),
+    drainTasks: () => agent.drain(config.worker.drainGraceMs),
     logger,
   });
 }
@@ -158,8 +158,8 @@ export function createStallWatch({ config, logger }: NodeParts, announce: () => 
   const leaseMs = longLeaseMs(config.worker);
   return new StallWatch({
     monotonicMs: () => performance.now(),
-    countedMs: shortLeaseMs(config.worker),
-    onCounted: (stallMs) => {
+    thresholdMs: shortLeaseMs(config.worker),
+    onThresholdExceeded: (stallMs) => {
       const fields = { stallMs: Math.round(stallMs), leaseMs };
       logger.warn(fields, "the event loop stalled");
       announce();
@@ -212,19 +212,19 @@ export interface NodeDrainOptions {
   readonly nodeId: string;
   /** This process's start time. A drain of an earlier process does not apply to it. */
   readonly startedAtMs: number;
-  readonly drains: Pick<DrainTable, "holds">;
+  readonly drains: Pick<DrainTable, "isDrained">;
   /** Notifies the leader and the registry. */
   readonly announce: () => void;
   /** Makes the node prefer to be a follower. */
   readonly yieldLeadership: () => void;
   /** Finishes or hands back running tasks. */
-  readonly endWork: () => Promise<void>;
+  readonly drainTasks: () => Promise<void>;
   readonly logger: Logger;
 }
 
 export class NodeDrain {
   readonly #options: NodeDrainOptions;
-  #begun = false;
+  #hasStarted = false;
 
   constructor(options: NodeDrainOptions) {
     this.#options = options;
@@ -233,11 +233,11 @@ export class NodeDrain {
   /** Call after an entry is applied or a snapshot is restored. */
   check(): void {
     const { nodeId, startedAtMs, drains, logger } = this.#options;
-    if (this.#begun || !drains.holds(nodeId, startedAtMs)) return;
-    this.#begun = true;
+    if (this.#hasStarted || !drains.isDrained(nodeId, startedAtMs)) return;
+    this.#hasStarted = true;
     logger.info("this node is drained: it accepts no new tasks");
     this.#options.yieldLeadership();
     this.#options.announce();
-    void this.#options.endWork().then(() => logger.info("no running tasks remain on this node"));
+    void this.#options.drainTasks().then(() => logger.info("no running tasks remain on this node"));
   }
 }

@@ -11,13 +11,13 @@ import type { Config } from "../../platform/config/schema.js";
 import type { OwnMesh } from "../../platform/discovery/registry-writer.js";
 import { Registry } from "../../platform/discovery/registry.js";
 import { linkTable, type LinkTable } from "../../rpc/links/link-table.js";
-import { OwnLinks } from "../../rpc/links/own-links.js";
+import { LocalLinks } from "../../rpc/links/own-links.js";
 import { type Clocks, PROCESS_CLOCKS } from "../../queue/log-time/clocks.js";
 import {
   isRecoveryIncomplete,
   openRaftStorage,
   type RaftStorage,
-  remainsOf,
+  summarizeStorage,
 } from "../../raft/index.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
 import { openTracing } from "../../platform/tracing/open-tracing.js";
@@ -30,20 +30,20 @@ import {
 } from "../../platform/redis/endpoint.js";
 import { inspectRedis } from "../../platform/redis/inspection.js";
 import { NodeKeys } from "../../security/encryption/node-keys.js";
-import { Seals } from "../../security/encryption/seals.js";
+import { Keyring } from "../../security/encryption/seals.js";
 import { watchCertificates } from "../../security/tls/certificate-watch.js";
 import { advertisedAddress } from "./node-parts.js";
 import { asNodeFailure, NodeFailure } from "./errors.js";
 import { Instruments } from "../metrics/instruments.js";
-import { belongToMesh, type BootstrapOptions } from "../membership/cluster-bootstrap.js";
-import { registryOf, startHost } from "./node-handlers.js";
+import { ensureMembership, type BootstrapOptions } from "../membership/cluster-bootstrap.js";
+import { createRegistry, startHost } from "./node-handlers.js";
 import { NodeRedis } from "./node-redis.js";
-import { type OwnName, requireOwnName } from "./own-name.js";
+import { type NodeIdentity, requireNameUnused } from "./own-name.js";
 import { runNode, type RunningNode } from "./node-runtime.js";
 import type { NodeSpans } from "../tracing/node-spans.js";
 import { VERSION } from "../../platform/config/version.js";
 
-const NO_REDIS =
+const NO_REDIS_MESSAGE =
   "a node requires Redis: set redis.url or redis.sentinels in the config, or REDIS_URL";
 
 export type { RunningNode } from "./node-runtime.js";
@@ -84,35 +84,35 @@ async function assemble(
   const { config, id, port, logger } = options;
   const address = advertisedAddress(config, port);
   const endpoint = endpointOf(config);
-  if (endpoint === undefined) throw new NodeFailure(NO_REDIS);
+  if (endpoint === undefined) throw new NodeFailure(NO_REDIS_MESSAGE);
   const certificates = watchCertificates(config, { role: "node", id }, logger);
   if (certificates !== undefined) cleanups.push(() => certificates.close());
   const access = await openAccess({ name: `node-${id}`, config, certificates, log: logger });
   cleanups.push(() => access.close());
   const keys = new NodeKeys({ file: config.encryption.keysFile, log: logger });
   cleanups.push(() => keys.close());
-  const seals = new Seals(keys);
+  const keyring = new Keyring(keys);
   const subject = { mesh: config.mesh, instance: id };
   const tracing = await openTracing(subject, logger);
   if (tracing !== undefined) cleanups.push(() => tracing.close());
   const host = await startHost(config, tracing && subject, logger);
   if (host !== undefined) cleanups.push(() => host.close());
-  const handlers = registryOf(config, host);
+  const handlers = createRegistry(config, host);
   const dir = join(config.nodes.dataDir, "nodes", id);
   const instruments = config.metrics.enabled ? new Instruments() : undefined;
   const storage = await openRaftStorage({
     dir,
     segmentBytes: config.raft.segmentBytes,
-    onSync: instruments && ((durationMs, bytes) => instruments.synced(durationMs, bytes)),
+    onSync: instruments && ((durationMs, bytes) => instruments.recordSync(durationMs, bytes)),
   });
   cleanups.push(() => storage.close());
-  requireOwnFolder(dir, storage, id, config.mesh);
-  const links = ownLinks(options);
+  requireOwnDataDir(dir, storage, id, config.mesh);
+  const links = createOwnLinks(options);
   const connector = links?.redisConnector();
-  if (storage.identity === undefined) await requireUsable(endpoint, config);
-  const redis = new NodeRedis({ config, nodeId: id, endpoint, connector, seals });
+  if (storage.identity === undefined) await requireUsableRedis(endpoint, config);
+  const redis = new NodeRedis({ config, nodeId: id, endpoint, connector, keyring });
   cleanups.push(() => redis.close());
-  if (storage.identity !== undefined) redis.belongsTo(storage.identity);
+  if (storage.identity !== undefined) redis.setOwner(storage.identity);
   redis.onWarning((warning) => logger.warn(warning));
   const registry = new Registry({
     mesh: config.mesh,
@@ -131,21 +131,21 @@ async function assemble(
     pid: process.pid,
     startedAtMs: Date.now(),
   };
-  const writer = registry.writer({ ...description, draining: false }, ownMesh(storage));
+  const writer = registry.writer({ ...description, draining: false }, ownMeshOf(storage));
   cleanups.push(() => writer.stop());
   await registry.start();
-  const turn = { address, registry, storage, channel: access.channel() };
-  const endTurn = await takeName(options, turn, cleanups);
+  const nameParts = { address, registry, storage, channel: access.channel() };
+  const releaseStartLock = await claimName(options, nameParts, cleanups);
   await writer.start();
-  const meshId = await found(options, {
+  const meshId = await bootstrapOrJoin(options, {
     ...{ address, registry, writer, storage, links, access },
   });
-  redis.belongsTo(storage.identity ?? { meshId, supersedes: [] });
+  redis.setOwner(storage.identity ?? { meshId, supersedes: [] });
   const node = await runNode({
     ...{ config, id, port, logger },
     links,
     certificates,
-    ...{ access, keys, seals },
+    ...{ access, keys, keyring },
     description,
     meshId,
     handlers,
@@ -158,7 +158,7 @@ async function assemble(
     spans: tracing && (await openSpans(tracing, id, storage)),
     instruments,
   });
-  await endTurn();
+  await releaseStartLock();
   return node;
 }
 
@@ -166,7 +166,7 @@ interface NameParts {
   readonly address: string;
   readonly registry: Registry;
   readonly storage: RaftStorage;
-  readonly channel: OwnName["channel"];
+  readonly channel: NodeIdentity["channel"];
 }
 
 /**
@@ -174,7 +174,7 @@ interface NameParts {
  * this process serves under it.
  * @throws NodeFailure, NameTaken
  */
-async function takeName(
+async function claimName(
   options: StartNodeOptions,
   { address, registry, storage, channel }: NameParts,
   cleanups: (() => Promise<void> | void)[],
@@ -183,8 +183,11 @@ async function takeName(
   const starter = `${hostname()}, ${address}`;
   const needsRedis = storage.identity === undefined;
   const { signal = new AbortController().signal } = options;
-  const endTurn = await registry.startTurn({ nodeId: id, starter, needsRedis }, signal);
-  cleanups.push(endTurn);
+  const releaseStartLock = await registry.acquireStartupLock(
+    { nodeId: id, starter, needsRedis },
+    signal,
+  );
+  cleanups.push(releaseStartLock);
   const registered = registry.watch.get(id);
   const { formation } = registry.watch;
   const { voters, learners } = storage.membership;
@@ -192,21 +195,21 @@ async function takeName(
   const knownMesh = storage.identity?.meshId ?? registered?.meshId ?? formation?.meshId;
   const hasMoved = registered !== undefined && registered.host !== hostname();
   const ownName = { id, address, meshId: knownMesh, hasMoved, channel };
-  await requireOwnName(ownName, [
+  await requireNameUnused(ownName, [
     registered?.address,
     ...initialMembers.filter((member) => member.id === id).map((member) => member.address),
   ]);
-  return endTurn;
+  return releaseStartLock;
 }
 
 /** Loads OpenTelemetry only if it is used. */
 async function openSpans(tracing: Tracing, id: string, log: RaftStorage): Promise<NodeSpans> {
   const module = await import("../tracing/node-spans.js");
-  return new module.NodeSpans(tracing, { nodeId: id, bornAtIndex: log.lastIndex() });
+  return new module.NodeSpans(tracing, { nodeId: id, startupIndex: log.lastIndex() });
 }
 
 /** Under another name, a node would vote and respond as a member that the mesh does not know. */
-function requireOwnFolder(dir: string, storage: RaftStorage, id: string, mesh: string): void {
+function requireOwnDataDir(dir: string, storage: RaftStorage, id: string, mesh: string): void {
   const { identity } = storage;
   if (identity === undefined) return;
   const { serverId, meshName = mesh } = identity;
@@ -232,7 +235,7 @@ function requireOwnFolder(dir: string, storage: RaftStorage, id: string, mesh: s
  * A node without a log needs Redis to find the others. It waits for an unavailable Redis, but fails if Redis is
  * misconfigured.
  */
-async function requireUsable(endpoint: RedisEndpoint, config: Config): Promise<void> {
+async function requireUsableRedis(endpoint: RedisEndpoint, config: Config): Promise<void> {
   const { commandTimeoutMs } = config.redis;
   const finding = await inspectRedis(endpoint, commandTimeoutMs, keyPrefix(config.mesh));
   if (finding.kind !== "unusable") return;
@@ -241,10 +244,10 @@ async function requireUsable(endpoint: RedisEndpoint, config: Config): Promise<v
 }
 
 /** Bootstraps or joins the mesh if the node has no log yet. Returns the mesh ID. */
-async function found(
+async function bootstrapOrJoin(
   { config, id, logger, signal = new AbortController().signal }: StartNodeOptions,
   parts: Pick<BootstrapOptions, "address" | "registry" | "writer" | "storage"> & {
-    readonly links: OwnLinks | undefined;
+    readonly links: LocalLinks | undefined;
     readonly access: ProcessAccess;
   },
 ): Promise<string> {
@@ -258,23 +261,24 @@ async function found(
   try {
     const { mesh } = config;
     const { count: expect, voters } = config.nodes;
-    return await belongToMesh({ ...parts, id, mesh, expect, voters, clients, logger, signal });
+    return await ensureMembership({ ...parts, id, mesh, expect, voters, clients, logger, signal });
   } finally {
     clients.close();
   }
 }
 
-function ownLinks({ config, id, links }: StartNodeOptions): OwnLinks | undefined {
+function createOwnLinks({ config, id, links }: StartNodeOptions): LocalLinks | undefined {
   const table = links ?? linkTable(config.chaos);
-  return table === undefined ? undefined : new OwnLinks(table, id);
+  return table === undefined ? undefined : new LocalLinks(table, id);
 }
 
-function ownMesh(storage: RaftStorage): OwnMesh | undefined {
+function ownMeshOf(storage: RaftStorage): OwnMesh | undefined {
   const { identity } = storage;
   if (identity === undefined) return undefined;
   const { meshId, supersedes, incarnation } = identity;
   // The initial members of a lost mesh are not members of the one that replaced it.
-  const membership = supersedes.length > 0 ? remainsOf(storage).membership : storage.membership;
+  const membership =
+    supersedes.length > 0 ? summarizeStorage(storage).membership : storage.membership;
   const members = [...membership.voters, ...membership.learners];
   return {
     ...{ meshId, supersedes, incarnation },

@@ -3,11 +3,11 @@
 // as that node.
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
-import { responders } from "../api/peers/sighting.js";
+import { identifyListener } from "../api/peers/sighting.js";
 import type { NodeRecord } from "../../platform/discovery/records.js";
 import { NodeFailure } from "./errors.js";
 
-export interface OwnName {
+export interface NodeIdentity {
   readonly id: string;
   /** Undefined if neither the disk nor the registry has one. No other process can then be this node. */
   readonly meshId: string | undefined;
@@ -24,21 +24,22 @@ export interface OwnName {
 
 /**
  * Checks that no other process responds as this node.
- * @param places the node's last known addresses, as host:port
+ * @param addresses the node's last known addresses, as host:port
  * @throws NodeFailure
  */
-export async function requireOwnName(
-  { id, meshId, address, hasMoved = false, channel }: OwnName,
-  places: readonly (string | undefined)[],
+export async function requireNameUnused(
+  { id, meshId, address, hasMoved = false, channel }: NodeIdentity,
+  addresses: readonly (string | undefined)[],
 ): Promise<void> {
   const clients = new ClientPool({ credentials: channel });
   try {
-    for (const place of new Set(places)) {
-      if (place === undefined || (place === address && !hasMoved)) continue;
-      const seen = await responders(clients, place);
-      if (seen.kind !== "node" || seen.nodeId !== id || seen.meshId !== meshId) continue;
+    for (const knownAddress of new Set(addresses)) {
+      if (knownAddress === undefined || (knownAddress === address && !hasMoved)) continue;
+      const listener = await identifyListener(clients, knownAddress);
+      if (listener.kind !== "node" || listener.nodeId !== id || listener.meshId !== meshId)
+        continue;
       throw new NodeFailure(
-        `another process is running as ${id} at ${place}: stop it, or use a different ID; ` +
+        `another process is running as ${id} at ${knownAddress}: stop it, or use a different ID; ` +
           "to run a separate mesh, use a different mesh name or Redis",
       );
     }
@@ -47,32 +48,32 @@ export async function requireOwnName(
   }
 }
 
-type Registered = Pick<NodeRecord, "id" | "meshId" | "address" | "startedAtMs">;
+type Registration = Pick<NodeRecord, "id" | "meshId" | "address" | "startedAtMs">;
 
 /**
  * Returns the error with which this process must exit, if a later one has registered under its name. Both can
  * be alive only if the first was frozen or partitioned when the second checked. The mesh has then continued
  * with the second.
  */
-export async function heirOf(
-  own: Registered,
-  rival: Registered,
+export async function takeoverFailure(
+  own: Registration,
+  other: Registration,
   channel?: ChannelCredentials,
 ): Promise<NodeFailure | undefined> {
   // Both processes run this check, so they must agree on the order.
   const isLater =
-    rival.startedAtMs === own.startedAtMs
-      ? rival.address > own.address
-      : rival.startedAtMs > own.startedAtMs;
-  if (!isLater || rival.address === own.address) return undefined;
+    other.startedAtMs === own.startedAtMs
+      ? other.address > own.address
+      : other.startedAtMs > own.startedAtMs;
+  if (!isLater || other.address === own.address) return undefined;
   const clients = new ClientPool({ credentials: channel });
   try {
-    const seen = await responders(clients, rival.address);
-    if (seen.kind !== "node" || seen.nodeId !== own.id || seen.meshId !== own.meshId) {
+    const listener = await identifyListener(clients, other.address);
+    if (listener.kind !== "node" || listener.nodeId !== own.id || listener.meshId !== own.meshId) {
       return undefined;
     }
     return new NodeFailure(
-      `exiting because another process started as ${own.id} at ${rival.address} while ` +
+      `exiting because another process started as ${own.id} at ${other.address} while ` +
         "this one was unresponsive. Give each node its own ID and data directory",
     );
   } finally {

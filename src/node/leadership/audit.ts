@@ -5,15 +5,15 @@ import type { RunningTask } from "../../contract/worker-protocol.js";
 import { QueueError } from "../../contract/errors.js";
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
 import { CountingLost } from "../../queue/redis/errors.js";
-import type { AuditFinding, RedisAudit, StoredRun } from "../../queue/redis/audit.js";
+import type { AuditFinding, RedisAudit, StoredRunningTask } from "../../queue/redis/audit.js";
 import { SnapshotReplaced } from "../../raft/index.js";
 import type { LogAudit } from "./log-audit.js";
-import { unavailable } from "../reads/task-reads.js";
+import { asUnavailable } from "../reads/task-reads.js";
 
 /** Contradictions beyond this limit are only counted. */
-const MAX_TOLD = 100;
+const MAX_REPORTED = 100;
 /** How long to wait for Redis to catch up with the table. */
-const IN_STEP_MS = 10_000;
+const CATCH_UP_TIMEOUT_MS = 10_000;
 const RETRY_AFTER_MS = 5_000;
 
 export interface AuditParts {
@@ -26,13 +26,13 @@ export interface AuditParts {
   readonly termAt: (index: number) => number | undefined;
   readonly commitIndex: () => number;
   readonly logAudit: Pick<LogAudit, "run">;
-  /** Creates an audit of Redis, which must reflect the log up to at least `shows`. */
-  readonly redisAudit: (shows: number, onFinding: (finding: AuditFinding) => void) => RedisAudit;
+  /** Creates an audit of Redis, which must reflect the log up to at least `minIndex`. */
+  readonly redisAudit: (minIndex: number, onFinding: (finding: AuditFinding) => void) => RedisAudit;
 }
 
 export class Audit {
   readonly #parts: AuditParts;
-  #underWay = false;
+  #isRunning = false;
 
   constructor(parts: AuditParts) {
     this.#parts = parts;
@@ -40,23 +40,23 @@ export class Audit {
 
   /** @throws QueueError "overloaded" while another audit is in progress, "redis_unavailable" */
   async run(signal: AbortSignal): Promise<VerifyResponse> {
-    if (this.#underWay) {
+    if (this.#isRunning) {
       throw new QueueError("overloaded", "another audit is in progress", {
         retryAfterMs: RETRY_AFTER_MS,
       });
     }
-    this.#underWay = true;
+    this.#isRunning = true;
     try {
       return await this.#run(signal);
     } catch (error) {
-      const message = interruption(error);
-      if (message === undefined) throw unavailable(error);
+      const message = interruptionMessage(error);
+      if (message === undefined) throw asUnavailable(error);
       throw new QueueError("redis_unavailable", message, {
         retryAfterMs: RETRY_AFTER_MS,
         cause: error,
       });
     } finally {
-      this.#underWay = false;
+      this.#isRunning = false;
     }
   }
 
@@ -64,14 +64,15 @@ export class Audit {
     const startedMs = performance.now();
     const contradictions: AuditFinding[] = [];
     let count = 0;
-    const tell = (finding: AuditFinding): void => {
+    const report = (finding: AuditFinding): void => {
       count += 1;
-      if (contradictions.length < MAX_TOLD) contradictions.push(finding);
+      if (contradictions.length < MAX_REPORTED) contradictions.push(finding);
     };
     const tableIndex = this.#parts.appliedIndex();
-    const owned = new Map<string, RunningTask>();
-    for (const running of this.#parts.table.all()) owned.set(running.assignment.taskId, running);
-    if (!(await this.#parts.appliedWatch.waitFor(tableIndex, IN_STEP_MS))) {
+    const assigned = new Map<string, RunningTask>();
+    for (const running of this.#parts.table.tasks())
+      assigned.set(running.assignment.taskId, running);
+    if (!(await this.#parts.appliedWatch.waitFor(tableIndex, CATCH_UP_TIMEOUT_MS))) {
       throw new QueueError(
         "redis_unavailable",
         "Redis is not in sync with the log: verify it later",
@@ -80,23 +81,24 @@ export class Audit {
         },
       );
     }
-    const audit = this.#parts.redisAudit(tableIndex, tell);
-    const { tasks, running } = await audit.walk(signal);
+    const audit = this.#parts.redisAudit(tableIndex, report);
+    const { tasks, running } = await audit.checkAll(signal);
     await audit.counts(signal);
-    await this.#parts.logAudit.run(tableIndex, tell, signal);
+    await this.#parts.logAudit.run(tableIndex, report, signal);
     // An attempt that started or ended after the table was read is not a contradiction.
     for (const run of running) {
       if (run.changedIndex > tableIndex) continue;
-      const owner = owned.get(run.taskId);
+      const owner = assigned.get(run.taskId);
       if (owner === undefined)
-        tell({ taskId: run.taskId, text: `${runText(run)}, without an owner` });
-      else if (!isSame(owner, run)) tell({ taskId: run.taskId, text: difference(owner, run) });
+        report({ taskId: run.taskId, text: `${runText(run)}, without an owner` });
+      else if (!isSameAttempt(owner, run))
+        report({ taskId: run.taskId, text: differenceText(owner, run) });
     }
-    await this.#lookAtOwned(owned, tableIndex, tell);
-    const redisIndex = await this.#lookAtLog(tell);
+    await this.#checkAssigned(assigned, tableIndex, report);
+    const redisIndex = await this.#checkAppliedEntry(report);
     return {
       tasks,
-      assignments: owned.size,
+      assignments: assigned.size,
       tableIndex,
       redisIndex,
       contradictions: contradictions.map((finding) => ({ ...finding })),
@@ -106,53 +108,53 @@ export class Audit {
   }
 
   /** Checks that each task in the table is also running in Redis, unless a later entry ended the attempt. */
-  async #lookAtOwned(
-    owned: ReadonlyMap<string, RunningTask>,
+  async #checkAssigned(
+    assigned: ReadonlyMap<string, RunningTask>,
     tableIndex: number,
-    tell: (finding: AuditFinding) => void,
+    report: (finding: AuditFinding) => void,
   ): Promise<void> {
-    const stored = new Map<string, StoredRun>();
+    const stored = new Map<string, StoredRunningTask>();
     // The walk has already reported any findings about their sets.
     const audit = this.#parts.redisAudit(tableIndex, () => undefined);
-    for (const run of await audit.look("", [...owned.keys()])) stored.set(run.taskId, run);
-    for (const [taskId, owner] of owned) {
+    for (const run of await audit.checkTasks("", [...assigned.keys()])) stored.set(run.taskId, run);
+    for (const [taskId, owner] of assigned) {
       const run = stored.get(taskId);
       if (run !== undefined && run.fence >= owner.fence) continue;
       // If Redis shows the attempt as ended, so must the table, which is never behind Redis.
       if (this.#parts.table.get(taskId)?.fence !== owner.fence) continue;
-      const text = run === undefined ? "is not running in Redis" : difference(owner, run);
-      tell({ taskId, text: `is run by ${owner.nodeId} (fence ${owner.fence}), and ${text}` });
+      const text = run === undefined ? "is not running in Redis" : differenceText(owner, run);
+      report({ taskId, text: `is run by ${owner.nodeId} (fence ${owner.fence}), and ${text}` });
     }
   }
 
-  async #lookAtLog(tell: (finding: AuditFinding) => void): Promise<number> {
+  async #checkAppliedEntry(report: (finding: AuditFinding) => void): Promise<number> {
     const { index, term } = await this.#parts.appliedEntry();
-    const own = this.#parts.termAt(index);
+    const logTerm = this.#parts.termAt(index);
     if (index > this.#parts.commitIndex()) {
-      tell({ taskId: "", text: `Redis has applied entry ${index}, which is not committed` });
-    } else if (own !== undefined && own !== term) {
-      const text = `Redis has applied entry ${index} with term ${term}, but the log has term ${own}`;
-      tell({ taskId: "", text });
+      report({ taskId: "", text: `Redis has applied entry ${index}, which is not committed` });
+    } else if (logTerm !== undefined && logTerm !== term) {
+      const text = `Redis has applied entry ${index} with term ${term}, but the log has term ${logTerm}`;
+      report({ taskId: "", text });
     }
     return index;
   }
 }
 
-function interruption(error: unknown): string | undefined {
+function interruptionMessage(error: unknown): string | undefined {
   if (error instanceof CountingLost) {
     return "Redis lost writes while its tasks were counted: verify it later";
   }
   return error instanceof SnapshotReplaced ? `${error.message}: verify it later` : undefined;
 }
 
-function isSame(owner: RunningTask, run: StoredRun): boolean {
+function isSameAttempt(owner: RunningTask, run: StoredRunningTask): boolean {
   return owner.nodeId === run.nodeId && owner.fence === run.fence;
 }
 
-function runText({ nodeId, fence }: StoredRun): string {
+function runText({ nodeId, fence }: StoredRunningTask): string {
   return `runs on ${nodeId} (fence ${fence}) in Redis`;
 }
 
-function difference(owner: RunningTask, run: StoredRun): string {
+function differenceText(owner: RunningTask, run: StoredRunningTask): string {
   return `${runText(run)}, on ${owner.nodeId} (fence ${owner.fence}) in the assignment table`;
 }

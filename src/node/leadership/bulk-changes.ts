@@ -20,13 +20,13 @@ import { decodeDeletePass, nextDeleteCursor } from "../../queue/redis/search/del
 import type { IdPage } from "../../queue/redis/search/task-list.js";
 import type { RaftNode } from "../../raft/index.js";
 import { type ChangeableTasks, changeableBy, taskFilterOf } from "../reads/task-filter.js";
-import { refusal } from "../reads/task-reads.js";
+import { toApiError } from "../reads/task-reads.js";
 import type { FamilyChanges } from "./family-changes.js";
 import type { LeadershipTracker } from "./leadership-tracker.js";
 import type { TaskChanges } from "./task-changes.js";
 
 /** Time limit for the search. The tasks found by then are changed. */
-const SEARCH_MS = 1_000;
+const SEARCH_TIMEOUT_MS = 1_000;
 
 export interface BulkChangesOptions {
   readonly raft: Pick<RaftNode, "status">;
@@ -54,18 +54,21 @@ export class BulkChanges {
     const { action, filter, operation, descendants = false } = request;
     const { leadership, changes, family, version } = this.#options;
     const { operations, recall } = leadership.requireLeader();
-    const wanted = changeableBy(action, taskFilterOf(filter));
+    const changeable = changeableBy(action, taskFilterOf(filter));
     const limit = request.limit === 0 ? SEARCH_LIMITS.ids : request.limit;
     requireThat(limit <= SEARCH_LIMITS.ids, "limit", `must be at most ${SEARCH_LIMITS.ids}`);
     requireThat(!descendants || action === TaskAction.CANCEL, "descendants", DESCENDANTS_RULE);
     if (descendants && version() < BULK_SINCE) throw bulkNotSupported("descendants");
     if (action === TaskAction.DELETE) {
       if (version() < TASK_CONTROL_SINCE) throw notUpgraded("action", TASK_CONTROL_SINCE);
-      await changes.settled();
+      await changes.waitUntilSettled();
     }
     const pass = action === TaskAction.DELETE ? decodeDeletePass(request.cursor) : undefined;
     const { cursor } = pass ?? request;
-    const { ids: found, nextCursor = "" } = await this.#find({ ...request, limit, cursor }, wanted);
+    const { ids: found, nextCursor = "" } = await this.#find(
+      { ...request, limit, cursor },
+      changeable,
+    );
     const successors = await changes.successorsOf(action === TaskAction.RETRY ? found : []);
     const ids = found.filter((id) => !successors.has(id));
     // The next cursor is stored with the operation, so that a repeated call gets the same one.
@@ -74,10 +77,10 @@ export class BulkChanges {
       descendants ? ids : [],
       "",
       request.within?.queues,
-      () => operations.run(operation, commandOf(request, ids, wanted, changes), note),
+      () => operations.run(operation, commandOf(request, ids, changeable, changes), note),
     );
     const { changed } = await changes.responseTo(known);
-    if (action === TaskAction.CANCEL) await recall.ofCancelled(changed, known.index);
+    if (action === TaskAction.CANCEL) await recall.awaitCancelled(changed, known.index);
     if (descendants) await family.cancelDescendants(changed, request);
     const [next = "", selected] = Buffer.from(known.note).toString().split(" ");
     const page = { selected: Number(selected), deleted: changed.length, nextCursor: next };
@@ -92,9 +95,9 @@ export class BulkChanges {
     // too.
     if (!operations.isNew(operation)) return { ids: [], nextCursor: undefined };
     const nowMs = Math.floor(operations.nowMs());
-    await changes.reflected(raft.status().commit, "Redis does not have all tasks yet");
+    await changes.waitUntilApplied(raft.status().commit, "Redis does not have all tasks yet");
     try {
-      const page = { limit, waitLimitMs: SEARCH_MS };
+      const page = { limit, waitLimitMs: SEARCH_TIMEOUT_MS };
       // The next page may reach an older leader, which reads only the cursor of a listing.
       if (version() < BULK_SINCE) {
         return await reader.listIds({ ...filter, ...page, cursor: cursor || undefined });
@@ -110,7 +113,7 @@ export class BulkChanges {
         isOrdered: (queue) => queues.get(queue).limits?.perKey?.ordered === true,
       });
     } catch (error) {
-      throw refusal(error);
+      throw toApiError(error);
     }
   }
 }

@@ -12,14 +12,14 @@ import type { IndexedTask } from "../../queue/redis/search/sequence-index.js";
 import { familyNotSupported, uniqueKeyOf } from "../../queue/state/definition-rules.js";
 import { FAMILY_SINCE } from "../../queue/state/mesh-version.js";
 import type { RaftNode } from "../../raft/index.js";
-import { unavailable } from "../reads/task-reads.js";
+import { asUnavailable } from "../reads/task-reads.js";
 import type { TaskChanges, TaskChangesOptions } from "./task-changes.js";
 
 const TASKS_PER_ENTRY = SEARCH_LIMITS.ids;
 /** Branches that are cancelled concurrently share log entries. */
 const BRANCHES_IN_FLIGHT = 32;
 /** How long to let a failure propagate before searching for its dependents again. */
-const SETTLE_PAUSE_MS = 50;
+const SETTLE_DELAY_MS = 50;
 
 export interface FamilyChangesOptions extends TaskChangesOptions {
   readonly raft: Pick<RaftNode, "status">;
@@ -53,13 +53,13 @@ export class FamilyChanges {
   /** Retries the task itself last, so that nothing runs early and a repeated call can still find the rest. */
   retry(request: RetryTaskRequest): Promise<Task> {
     const { leadership, changes } = this.#options;
-    return this.#once("dependents", request.operation, async () => {
+    return this.#deduplicate("dependents", request.operation, async () => {
       const { operations } = leadership.requireLeader();
       const { ids, readAt } = await this.#plan(request);
       for (let from = 0; from < ids.length; from += TASKS_PER_ENTRY) {
-        const part = ids.slice(from, from + TASKS_PER_ENTRY);
-        await operations.runPart(
-          changes.retryCommand(part, false, { descendantsReadAt: readAt, keepsDelays: true }),
+        const chunk = ids.slice(from, from + TASKS_PER_ENTRY);
+        await operations.runSubOperation(
+          changes.retryCommand(chunk, false, { descendantsReadAt: readAt, keepsDelays: true }),
         );
       }
       return changes.retry(request, readAt);
@@ -70,18 +70,22 @@ export class FamilyChanges {
   cancel(request: CancelTaskRequest): Promise<Task> {
     const { reader, changes, leadership } = this.#options;
     const { id, operation, within } = request;
-    return this.#once("descendants", operation, async () => {
+    return this.#deduplicate("descendants", operation, async () => {
       const isNew = leadership.requireLeader().operations.isNew(operation);
-      const before = await this.withFirstDescendants(isNew ? [id] : [], id, within?.queues, () =>
-        changes.cancel(request).catch(async (error: unknown) => {
-          const hasEnded = error instanceof QueueError && error.code === "already_ended";
-          const task = hasEnded ? await this.#read(() => reader.getTask(id)) : undefined;
-          if (task === undefined) throw error;
-          return task;
-        }),
+      const cancelledTask = await this.withFirstDescendants(
+        isNew ? [id] : [],
+        id,
+        within?.queues,
+        () =>
+          changes.cancel(request).catch(async (error: unknown) => {
+            const hasFinished = error instanceof QueueError && error.code === "already_ended";
+            const task = hasFinished ? await this.#read(() => reader.getTask(id)) : undefined;
+            if (task === undefined) throw error;
+            return task;
+          }),
       );
-      await this.#cancelBelow(id, parentsAmong(await this.#states([id])), within?.queues);
-      return (await this.#read(() => reader.getTask(id))) ?? before;
+      await this.#cancelSubtree(id, parentsAmong(await this.#readStates([id])), within?.queues);
+      return (await this.#read(() => reader.getTask(id))) ?? cancelledTask;
     });
   }
 
@@ -97,13 +101,14 @@ export class FamilyChanges {
     cancel: () => Promise<T>,
   ): Promise<T> {
     const { operations, recall } = this.#options.leadership.requireLeader();
-    const taskIds = ids.length === 0 ? [] : await this.#firstOpen(ids, root !== "", queues);
+    const taskIds =
+      ids.length === 0 ? [] : await this.#firstOpenDescendants(ids, root !== "", queues);
     if (taskIds.length === 0) return cancel();
     const [result] = await Promise.all([
       cancel(),
       operations
-        .runPart({ $case: "cancel", value: { taskIds, root } })
-        .then(({ known }) => recall.ofCancelled(taskIds, known.index)),
+        .runSubOperation({ $case: "cancel", value: { taskIds, root } })
+        .then(({ known }) => recall.awaitCancelled(taskIds, known.index)),
     ]);
     return result;
   }
@@ -113,26 +118,27 @@ export class FamilyChanges {
     ids: readonly string[],
     { operation, within }: ChangeTasksRequest,
   ): Promise<void> {
-    return this.#once("descendants", operation, async () => {
-      const states = await this.#states(ids);
+    return this.#deduplicate("descendants", operation, async () => {
+      const readStates = await this.#readStates(ids);
       const branches = new Map<string, IndexedTask[]>();
-      for (const parent of parentsAmong(states)) {
-        const { closedBy, parent: above = "" } = states.get(parent.id)?.options ?? {};
+      for (const parent of parentsAmong(readStates)) {
+        const { closedBy, parent: after = "" } = readStates.get(parent.id)?.options ?? {};
         // A task without `closedBy` has been retried since. One whose parent is also in the page is reached
         // through that parent.
-        if (closedBy === undefined || states.get(above)?.options.closedBy === closedBy) continue;
+        if (closedBy === undefined || readStates.get(after)?.options.closedBy === closedBy)
+          continue;
         branches.set(closedBy, [...(branches.get(closedBy) ?? []), parent]);
       }
-      for (const rest = [...branches]; rest.length > 0;) {
-        const some = rest.splice(0, BRANCHES_IN_FLIGHT);
+      for (const remaining = [...branches]; remaining.length > 0;) {
+        const chunk = remaining.splice(0, BRANCHES_IN_FLIGHT);
         await Promise.all(
-          some.map(([root, parents]) => this.#cancelBelow(root, parents, within?.queues)),
+          chunk.map(([root, parents]) => this.#cancelSubtree(root, parents, within?.queues)),
         );
       }
     });
   }
 
-  async #once<T>(
+  async #deduplicate<T>(
     field: string,
     operation: Operation | undefined,
     change: () => Promise<T>,
@@ -151,23 +157,23 @@ export class FamilyChanges {
     const { leadership, reader, raft } = this.#options;
     while (leadership.requireLeader().operations.isNew(operation)) {
       const readAt = raft.status().commit;
-      const root = (await this.#states([id])).get(id);
+      const root = (await this.#readStates([id])).get(id);
       if (root === undefined || !(await this.#isRetryable(root))) break;
-      const below = await this.#cancelledBelow(id, root, within?.queues);
-      const causes = [id, ...below.ids, ...below.intact];
+      const descendants = await this.#cancelledDescendants(id, root, within?.queues);
+      const causes = [id, ...descendants.ids, ...descendants.intact];
       const dependents = await this.#read((index) =>
         reader.family.cancelledBy(causes, root.sequence, index, within?.queues),
       );
-      if (below.isSettled && dependents.isComplete) {
-        return { ids: [...dependents.ids.toReversed(), ...below.ids], readAt };
+      if (descendants.isSettled && dependents.isComplete) {
+        return { ids: [...dependents.ids.toReversed(), ...descendants.ids], readAt };
       }
-      await sleep(SETTLE_PAUSE_MS);
+      await sleep(SETTLE_DELAY_MS);
     }
     return { ids: [] };
   }
 
   /** The descendants that were cancelled together with the task. */
-  async #cancelledBelow(
+  async #cancelledDescendants(
     id: string,
     root: RunState,
     queues: readonly string[] | undefined,
@@ -201,7 +207,7 @@ export class FamilyChanges {
     const uniqueKey = uniqueKeyOf(definitionOf(state));
     return (
       uniqueKey === "" ||
-      (await this.#read(() => this.#options.reader.holders([uniqueKey]))).size === 0
+      (await this.#read(() => this.#options.reader.uniqueKeyOwners([uniqueKey]))).size === 0
     );
   }
 
@@ -210,16 +216,16 @@ export class FamilyChanges {
    * @param hasRoot whether the cancel command names a root. If not, a task inherits its parent's root, which
    *   only an open parent passes on.
    */
-  async #firstOpen(
+  async #firstOpenDescendants(
     ids: readonly string[],
     hasRoot: boolean,
     queues: readonly string[] | undefined,
   ): Promise<string[]> {
     const found: [string, RunState][] = [];
-    const tops = await this.#states(ids);
-    const parents = parentsAmong(tops);
+    const roots = await this.#readStates(ids);
+    const parents = parentsAmong(roots);
     for await (const children of this.#childPages(parents, queues)) {
-      const page = children.filter(([id, state]) => !tops.has(id) && (hasRoot || isOpen(state)));
+      const page = children.filter(([id, state]) => !roots.has(id) && (hasRoot || isOpen(state)));
       found.push(...page);
       if (found.length >= TASKS_PER_ENTRY) break;
       parents.push(...parentsAmong(page));
@@ -228,31 +234,31 @@ export class FamilyChanges {
     return first.flatMap(([child, state]) => (isOpen(state) ? [child] : []));
   }
 
-  async #cancelBelow(
+  async #cancelSubtree(
     root: string,
-    tops: readonly IndexedTask[],
+    roots: readonly IndexedTask[],
     queues: readonly string[] | undefined,
   ): Promise<void> {
     const { operations, recall } = this.#options.leadership.requireLeader();
-    let parents = tops;
+    let parents = roots;
     while (parents.length > 0) {
       const next: IndexedTask[] = [];
       const open: string[] = [];
-      const closeSome = async (): Promise<void> => {
+      const cancelChunk = async (): Promise<void> => {
         const taskIds = open.splice(0, TASKS_PER_ENTRY);
-        const { known } = await operations.runPart({
+        const { known } = await operations.runSubOperation({
           $case: "cancel",
           value: { taskIds, root },
         });
-        await recall.ofCancelled(taskIds, known.index);
-        next.push(...parentsAmong(await this.#states(taskIds)));
+        await recall.awaitCancelled(taskIds, known.index);
+        next.push(...parentsAmong(await this.#readStates(taskIds)));
       };
       for await (const page of this.#childPages(parents, queues)) {
         next.push(...parentsAmong(page.filter(([, state]) => !isOpen(state))));
         open.push(...page.flatMap(([child, state]) => (isOpen(state) ? [child] : [])));
-        if (open.length >= TASKS_PER_ENTRY) await closeSome();
+        if (open.length >= TASKS_PER_ENTRY) await cancelChunk();
       }
-      if (open.length > 0) await closeSome();
+      if (open.length > 0) await cancelChunk();
       parents = next;
     }
   }
@@ -267,19 +273,19 @@ export class FamilyChanges {
   ): AsyncIterable<[string, RunState][]> {
     const { family } = this.#options.reader;
     for (const { id, sequence } of parents) {
-      for (let above = sequence, isLast = false; !isLast;) {
-        const { tasks, exhausted } = await this.#read(() =>
-          family.children(id, above, TASKS_PER_ENTRY),
+      for (let after = sequence, isLast = false; !isLast;) {
+        const { tasks, isExhausted: exhausted } = await this.#read(() =>
+          family.children(id, after, TASKS_PER_ENTRY),
         );
-        const states = await this.#states(tasks.map((task) => task.id));
-        yield [...states].filter(([, { queue }]) => queues?.includes(queue) !== false);
-        above = tasks.at(-1)?.sequence ?? above;
+        const readStates = await this.#readStates(tasks.map((task) => task.id));
+        yield [...readStates].filter(([, { queue }]) => queues?.includes(queue) !== false);
+        after = tasks.at(-1)?.sequence ?? after;
         isLast = exhausted;
       }
     }
   }
 
-  #states(ids: readonly string[]): Promise<ReadonlyMap<string, RunState>> {
+  #readStates(ids: readonly string[]): Promise<ReadonlyMap<string, RunState>> {
     return this.#read(() => this.#options.reader.getStates(ids));
   }
 
@@ -287,20 +293,20 @@ export class FamilyChanges {
   async #read<T>(read: (index: number) => Promise<T>): Promise<T> {
     const { raft, changes, reader } = this.#options;
     const { commit } = raft.status();
-    await changes.reflected(
+    await changes.waitUntilApplied(
       commit,
       "Redis is behind the log: repeat the call to finish the change",
     );
     try {
-      return await reader.reflecting(commit, () => read(commit));
+      return await reader.readAtIndex(commit, () => read(commit));
     } catch (error) {
-      throw unavailable(error);
+      throw asUnavailable(error);
     }
   }
 }
 
-function parentsAmong(states: Iterable<readonly [string, RunState]>): IndexedTask[] {
-  return [...states].flatMap(([id, { sequence, options }]) =>
+function parentsAmong(readStates: Iterable<readonly [string, RunState]>): IndexedTask[] {
+  return [...readStates].flatMap(([id, { sequence, options }]) =>
     options.children === undefined ? [] : [{ id, sequence }],
   );
 }

@@ -37,14 +37,14 @@ import {
 } from "../../raft/index.js";
 import type { LeaderAdmissions } from "../api/peers/membership-service.js";
 import type { LeaderClusterOperations, LeaderTaskOperations } from "../api/handlers.js";
-import type { MembershipKeeper } from "../membership/membership-keeper.js";
+import type { MembershipManager } from "../membership/membership-keeper.js";
 import type { WorkerView } from "../reads/worker-view.js";
 import type { Audit } from "./audit.js";
 import { BulkChanges } from "./bulk-changes.js";
 import { FamilyChanges } from "./family-changes.js";
 import type { LeadershipTracker } from "./leadership-tracker.js";
 import { TaskChanges } from "./task-changes.js";
-import type { TaskWhy } from "./why/task-why.js";
+import type { TaskExplainer } from "./why/task-why.js";
 import type { SendEventRequest, SendEventResponse } from "../../gen/mesh/v1/steps.js";
 import { problemFrom } from "../../rpc/transport/status.js";
 
@@ -61,9 +61,9 @@ export interface LeaderOperationsOptions {
   readonly version: () => number;
   /** Undefined while this node does not lead. */
   readonly logTime: () => LogTimeState | undefined;
-  readonly keeper: MembershipKeeper;
+  readonly membershipManager: MembershipManager;
   readonly audit: Audit;
-  readonly taskWhy: TaskWhy;
+  readonly taskWhy: TaskExplainer;
   /** Called with the latency of each submit call. */
   readonly onAcknowledged: (durationMs: number) => void;
 }
@@ -127,7 +127,7 @@ export class LeaderOperations
 
   /** @throws QueueError "not_leader", "not_found", or "redis_unavailable" if only Redis knows the task */
   why(request: WhyTaskRequest, signal: AbortSignal): Promise<WhyTaskResponse> {
-    return this.#options.taskWhy.answer(request, signal);
+    return this.#options.taskWhy.explain(request, signal);
   }
 
   async recordSteps(request: RecordStepsRequest, timeoutMs: number): Promise<RecordStepsResponse> {
@@ -149,8 +149,8 @@ export class LeaderOperations
   workers(): Promise<ListWorkersResponse> {
     const { leadership, workers, logTime } = this.#options;
     leadership.requireLeader();
-    const all = [...workers.list(), ...workers.external()];
-    return Promise.resolve({ workers: all, logTime: logTimeMessage(logTime()) });
+    const allWorkers = [...workers.list(), ...workers.external()];
+    return Promise.resolve({ workers: allWorkers, logTime: logTimeMessage(logTime()) });
   }
 
   /**
@@ -168,9 +168,9 @@ export class LeaderOperations
       { $case: "transfer", value: { to } },
       leader,
     );
-    if (isFirst) this.#transfer = this.#handOver(to);
-    const moved = await this.#transfer;
-    if (moved !== undefined) return moved;
+    if (isFirst) this.#transfer = this.#transferLeadership(to);
+    const transferred = await this.#transfer;
+    if (transferred !== undefined) return transferred;
     const { leader: leaderId = "", term } = this.#options.raft.softState;
     if (to === "" ? leaderId !== String(Buffer.from(known.note)) : leaderId === to) {
       return { leaderId, term };
@@ -179,7 +179,7 @@ export class LeaderOperations
     throw new QueueError("no_leader", message, { retryAfterMs: RETRY_AFTER_MS });
   }
 
-  async #handOver(to: string): Promise<TransferLeadershipResponse> {
+  async #transferLeadership(to: string): Promise<TransferLeadershipResponse> {
     try {
       const leaderId = await this.#options.raft.transferLeadership(
         to === "" ? undefined : nodeId(to),
@@ -204,11 +204,11 @@ export class LeaderOperations
     const find = (): Worker | undefined =>
       [...workers.list(), ...workers.external()].find((known) => known.id === id);
     const worker = find();
-    const refusal = this.#drainRejection(id, worker, workers.list());
-    if (refusal !== undefined) await leader.operations.reject(operation, refusal);
-    else await leader.drain(operation, id, workers.processOf(id));
+    const rejection = this.#drainRejection(id, worker, workers.list());
+    if (rejection !== undefined) await leader.operations.reject(operation, rejection);
+    else await leader.drain(operation, id, workers.startedAtMsOf(id));
     const drained = find() ?? worker;
-    if (drained === undefined) throw noWorker(id);
+    if (drained === undefined) throw workerNotFound(id);
     return drained;
   }
 
@@ -217,9 +217,9 @@ export class LeaderOperations
     worker: Worker | undefined,
     nodes: readonly Worker[],
   ): QueueError | undefined {
-    if (worker === undefined) return noWorker(id);
+    if (worker === undefined) return workerNotFound(id);
     if (worker.role === NodeRole.EXTERNAL) return undefined;
-    if (this.#options.workers.isToLeave(id)) return undefined;
+    if (this.#options.workers.hasCommittedDrain(id)) return undefined;
     if (nodes.some((other) => other.id !== id && other.state === WorkerState.ACTIVE))
       return undefined;
     return new QueueError(
@@ -241,19 +241,19 @@ export class LeaderOperations
    * Admits a node, or returns the reason why not.
    * @throws QueueError "not_leader"
    */
-  async join({ nodeId: id, ...asked }: JoinMeshRequest): Promise<JoinMeshResponse> {
+  async join({ nodeId: id, ...applicant }: JoinMeshRequest): Promise<JoinMeshResponse> {
     this.#options.leadership.requireLeader();
-    return this.#options.keeper.join({ id, ...asked });
+    return this.#options.membershipManager.join({ id, ...applicant });
   }
 }
 
-function noWorker(id: string): QueueError {
+function workerNotFound(id: string): QueueError {
   return new QueueError("not_found", `there is no worker ${id}`, { field: "id" });
 }
 
 function logTimeMessage(state: LogTimeState | undefined): LogTime | undefined {
   if (state === undefined) return undefined;
-  const { nowMs, aheadMs, refusedJumps } = state;
+  const { nowMs, aheadMs, rejectedJumpCount: refusedJumps } = state;
   return { nowMs, aheadMs, refusedJumps, reasons: logTimeReasons(state) };
 }
 
@@ -276,16 +276,16 @@ function transferRejection(reason: string, to: string): QueueError {
         },
       );
     case "already-leader":
-      return invalid(`${to} is already the leader: choose another voter`);
+      return invalidTarget(`${to} is already the leader: choose another voter`);
     case "not-a-voter":
-      return invalid(`${JSON.stringify(to)} is not a voter: choose one listed by GetCluster`);
+      return invalidTarget(`${JSON.stringify(to)} is not a voter: choose one listed by GetCluster`);
     case "no-other-voter":
-      return invalid("there is no other voter that could lead");
+      return invalidTarget("there is no other voter that could lead");
     default:
-      return invalid(`cannot transfer leadership: ${reason}`);
+      return invalidTarget(`cannot transfer leadership: ${reason}`);
   }
 }
 
-function invalid(message: string): QueueError {
+function invalidTarget(message: string): QueueError {
   return new QueueError("invalid_field", `to: ${message}`, { field: "to" });
 }

@@ -11,15 +11,15 @@ import type {
   Queue,
 } from "../../gen/mesh/v1/queue_service.js";
 import { QueueError, requireThat } from "../../contract/errors.js";
-import { isUnserved } from "../../queue/redis/errors.js";
+import { isRedisFailure } from "../../queue/redis/errors.js";
 import type { QueueReader } from "../../queue/redis/queue-reader.js";
-import { unavailable } from "../reads/task-reads.js";
+import { asUnavailable } from "../reads/task-reads.js";
 import type { LeadershipTracker } from "./leadership-tracker.js";
 import type { VariableHandlers } from "./leader-variables.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
 
-const MAX_LISTED = 1_000;
-const DEFAULT_LISTED = 100;
+const MAX_PAGE_SIZE = 1_000;
+const DEFAULT_PAGE_SIZE = 100;
 
 export interface MeshQueuesOptions {
   readonly leadership: LeadershipTracker;
@@ -60,17 +60,17 @@ class LeaderQueues {
   async list(request: ListQueuesRequest): Promise<ListQueuesResponse> {
     const { leadership, machine } = this.#options;
     const { queues } = leadership.requireLeader();
-    if (request.limit > MAX_LISTED) {
-      const message = `limit must be at most ${MAX_LISTED}`;
+    if (request.limit > MAX_PAGE_SIZE) {
+      const message = `limit must be at most ${MAX_PAGE_SIZE}`;
       throw new QueueError("invalid_field", message, { field: "limit" });
     }
-    const limit = request.limit === 0 ? DEFAULT_LISTED : request.limit;
-    const seen = await this.#seen(request.after, limit + 1);
+    const limit = request.limit === 0 ? DEFAULT_PAGE_SIZE : request.limit;
+    const namesInRedis = await this.#namesInRedis(request.after, limit + 1);
     const configured = [...machine.queues.names()].filter((name) => name > request.after);
-    const names = [...new Set([...seen, ...configured])].sort().slice(0, limit + 1);
-    const shown = names.slice(0, limit);
-    const listed = await this.#shown(shown.map((name) => queues.get(name)));
-    return { queues: listed, nextAfter: names.length > limit ? (shown.at(-1) ?? "") : "" };
+    const names = [...new Set([...namesInRedis, ...configured])].sort().slice(0, limit + 1);
+    const pageNames = names.slice(0, limit);
+    const page = await this.#pageNames(pageNames.map((name) => queues.get(name)));
+    return { queues: page, nextAfter: names.length > limit ? (pageNames.at(-1) ?? "") : "" };
   }
 
   /**
@@ -79,38 +79,38 @@ class LeaderQueues {
    */
   async get(name: string): Promise<Queue> {
     requireThat(isName(name), "name", NAME_RULE);
-    return this.#one(this.#options.leadership.requireLeader().queues.get(name));
+    return this.#queueWithCounts(this.#options.leadership.requireLeader().queues.get(name));
   }
 
   /** @throws QueueError "not_leader", "invalid_field", "too_many_items", "overloaded" */
   async limit({ name, limits, operation }: LimitQueueRequest): Promise<Queue> {
     const { queues, recall } = this.#options.leadership.requireLeader();
-    const controls = await queues.limit(operation, name, limits);
-    await recall.ofQueue(name);
-    return this.#one(controls);
+    const controls = await queues.setLimits(operation, name, limits);
+    await recall.recallQueue(name);
+    return this.#queueWithCounts(controls);
   }
 
   /** @throws QueueError "not_leader", "invalid_field", "too_many_items", "overloaded" */
   async pause({ name, operation }: PauseQueueRequest, paused: boolean): Promise<Queue> {
     const { queues, recall } = this.#options.leadership.requireLeader();
     const controls = await queues.pause(operation, name, paused);
-    await recall.ofQueue(name);
-    return this.#one(controls);
+    await recall.recallQueue(name);
+    return this.#queueWithCounts(controls);
   }
 
-  async #one(controls: Controls): Promise<Queue> {
-    const [queue] = await this.#shown([controls]);
+  async #queueWithCounts(controls: Controls): Promise<Queue> {
+    const [queue] = await this.#pageNames([controls]);
     return queue ?? { controls, counts: undefined };
   }
 
   /** Omits the counts while Redis is unavailable. */
-  async #shown(all: readonly Controls[]): Promise<Queue[]> {
+  async #pageNames(allControls: readonly Controls[]): Promise<Queue[]> {
     const { reader, machine } = this.#options;
     const running = new Map<string, number>();
     /** The priorities of each queue's prefetched tasks. */
     const prefetched = new Map<string, number[]>();
     const waiting = machine.table.waiting();
-    for (const task of machine.table.all()) {
+    for (const task of machine.table.tasks()) {
       const { queue, priority } = task.assignment;
       if (waiting.has(task)) {
         const priorities = prefetched.get(queue) ?? [];
@@ -120,20 +120,23 @@ class LeaderQueues {
         running.set(queue, (running.get(queue) ?? 0) + 1);
       }
     }
-    const stored = await reader.counts(all.map(({ name }) => name)).catch((error: unknown) => {
-      if (!isUnserved(error)) throw error;
-      return [];
-    });
-    return all.map((controls, at) => {
-      const counts = stored[at];
-      const ahead = prefetched.get(controls.name) ?? [];
+    const stored = await reader
+      .counts(allControls.map(({ name }) => name))
+      .catch((error: unknown) => {
+        if (!isRedisFailure(error)) throw error;
+        return [];
+      });
+    return allControls.map((controls, index) => {
+      const counts = stored[index];
+      const prefetchedPriorities = prefetched.get(controls.name) ?? [];
       return {
         controls,
         counts: counts && {
           ...counts,
-          pending: counts.pending + ahead.length,
+          pending: counts.pending + prefetchedPriorities.length,
           pendingByPriority: counts.pendingByPriority.map(
-            (count, priority) => count + ahead.filter((one) => one === priority).length,
+            (count, priority) =>
+              count + prefetchedPriorities.filter((one) => one === priority).length,
           ),
           running: running.get(controls.name) ?? 0,
         },
@@ -141,11 +144,11 @@ class LeaderQueues {
     });
   }
 
-  async #seen(after: string, limit: number): Promise<readonly string[]> {
+  async #namesInRedis(after: string, limit: number): Promise<readonly string[]> {
     try {
       return await this.#options.reader.names(after, limit);
     } catch (error) {
-      throw unavailable(error);
+      throw asUnavailable(error);
     }
   }
 }

@@ -1,6 +1,6 @@
 // The leader's side of the worker streams. It passes sessions to the current term's leader, and responds to
 // each keepalive with a lease.
-import { requireSuccessor } from "../api/workers/worker-succession.js";
+import { requireMayTakeOver } from "../api/workers/worker-succession.js";
 import type { WorkerSession, WorkerSessions } from "../api/workers/worker-attach-service.js";
 import type {
   LeaseGrant,
@@ -21,12 +21,12 @@ export interface LeaderSessionsOptions {
   readonly confirmLeadership: () => Promise<unknown>;
   /** Called when a worker attaches or updates its hello. */
   readonly onHello?: () => void;
-  /** Calls `doubt()` immediately if the event loop has just stalled. */
-  readonly lookForStall?: () => void;
+  /** Calls `markUnconfirmed()` immediately if the event loop has just stalled. */
+  readonly checkForStall?: () => void;
 }
 
 /** A keepalive and the lease that it was granted. */
-interface Granted {
+interface Grant {
   readonly keepalive: WorkerKeepalive;
   readonly lease: Pick<LeaseGrant, "leaseMs" | "term" | "index">;
   readonly permitMs: number | undefined;
@@ -37,13 +37,13 @@ export class LeaderSessions implements WorkerSessions {
   /** The newest session of each worker. Bounded by the nodes and the workers that they relay. */
   readonly #sessions = new Map<string, WorkerSession>();
   /** The latest grant of each session in this term. */
-  #granted = new WeakMap<WorkerSession, Granted>();
+  #grants = new WeakMap<WorkerSession, Grant>();
   #leader: QueueLeader | undefined;
   /** Keepalives that are deferred while leadership is unconfirmed. Undefined while it is confirmed. */
-  #unanswered: Map<WorkerSession, WorkerKeepalive> | undefined;
-  #doubts = 0;
+  #deferredKeepalives: Map<WorkerSession, WorkerKeepalive> | undefined;
+  #unconfirmedEpoch = 0;
   /** The epoch for which a quorum check is in flight. Each stall starts a new epoch. */
-  #confirming: number | undefined;
+  #confirmingEpoch: number | undefined;
 
   constructor(options: LeaderSessionsOptions) {
     this.#options = options;
@@ -52,9 +52,9 @@ export class LeaderSessions implements WorkerSessions {
   /** Call with the leader when a term as leader begins, and with undefined when it ends. */
   serve(leader: QueueLeader | undefined): void {
     this.#leader = leader;
-    this.#unanswered = undefined;
-    this.#confirming = undefined;
-    this.#granted = new WeakMap();
+    this.#deferredKeepalives = undefined;
+    this.#confirmingEpoch = undefined;
+    this.#grants = new WeakMap();
     if (leader === undefined) return;
     // A recall begins while an entry is being applied, and this node's own worker would respond synchronously.
     leader.recall.onBegin((workerId) => queueMicrotask(() => this.#announceRecall(workerId)));
@@ -69,13 +69,13 @@ export class LeaderSessions implements WorkerSessions {
    *   that it moved; "forbidden" if the caller may not take over the session
    */
   attached(session: WorkerSession): void {
-    const before = this.#sessions.get(session.nodeId);
-    if (before !== undefined && before.hello.attachment > session.hello.attachment) {
+    const previous = this.#sessions.get(session.nodeId);
+    if (previous !== undefined && previous.hello.attachment > session.hello.attachment) {
       const message = "the worker reconnected on a newer stream";
       throw new QueueError("superseded", message);
     }
-    if (before !== undefined) requireSuccessor(session.hello, before.hello.queues);
-    before?.close("the node reconnected");
+    if (previous !== undefined) requireMayTakeOver(session.hello, previous.hello.queues);
+    previous?.close("the node reconnected");
     this.#sessions.set(session.nodeId, session);
     this.#leader?.attach(session.hello);
     this.#options.onHello?.();
@@ -90,35 +90,35 @@ export class LeaderSessions implements WorkerSessions {
 
   /** Grants a lease. After a stall, the grant waits until a quorum confirms that this node still leads. */
   keepalive(session: WorkerSession, keepalive: WorkerKeepalive): void {
-    this.#options.lookForStall?.();
+    this.#options.checkForStall?.();
     const leader = this.#leader;
     if (leader === undefined || !this.#isCurrent(session)) return;
     const { nodeId } = session;
     const { recalledIndex = 0, permit } = keepalive;
-    leader.recall.confirmed(nodeId, recalledIndex);
-    leader.holds.confirmed(nodeId, recalledIndex, permit?.runningTaskIds ?? []);
-    if (this.#unanswered !== undefined) {
-      this.#unanswered.set(session, keepalive);
+    leader.recall.handleConfirmation(nodeId, recalledIndex);
+    leader.holds.handleConfirmation(nodeId, recalledIndex, permit?.runningTaskIds ?? []);
+    if (this.#deferredKeepalives !== undefined) {
+      this.#deferredKeepalives.set(session, keepalive);
       void this.#confirm(leader);
       return;
     }
     const { term, lastIndex } = this.#options;
-    const lease = { leaseMs: leader.granted(nodeId), term: term(), index: lastIndex() };
-    const granted = { keepalive, lease, permitMs: leader.recall.grant(nodeId, permit) };
-    this.#granted.set(session, granted);
-    this.#send(session, granted);
+    const lease = { leaseMs: leader.grantLease(nodeId), term: term(), index: lastIndex() };
+    const grants = { keepalive, lease, permitMs: leader.recall.grant(nodeId, permit) };
+    this.#grants.set(session, grants);
+    this.#send(session, grants);
   }
 
   /** Repeats the worker's latest grant with the new recall. That extends neither its lease nor its permit. */
   #announceRecall(workerId: string): void {
     const session = this.#sessions.get(workerId);
-    const granted = session && this.#granted.get(session);
-    if (session !== undefined && granted?.permitMs !== undefined) this.#send(session, granted);
+    const grants = session && this.#grants.get(session);
+    if (session !== undefined && grants?.permitMs !== undefined) this.#send(session, grants);
   }
 
-  #send(session: WorkerSession, { keepalive, lease, permitMs }: Granted): void {
+  #send(session: WorkerSession, { keepalive, lease, permitMs }: Grant): void {
     const { sequence, recalledIndex = 0 } = keepalive;
-    const terms = this.#leader?.recall.terms(session.nodeId, permitMs, recalledIndex);
+    const terms = this.#leader?.recall.permitTerms(session.nodeId, permitMs, recalledIndex);
     session.sendLease(sequence, { ...lease, ...terms });
   }
 
@@ -126,41 +126,41 @@ export class LeaderSessions implements WorkerSessions {
    * Call when this process has stalled. Check-quorum stalled with it, so another node may be the leader. Until
    * a quorum confirms leadership, no lease is granted and no node is considered lost.
    */
-  doubt(): void {
+  markUnconfirmed(): void {
     if (this.#leader === undefined) return;
-    this.#doubts += 1;
-    this.#unanswered ??= new Map();
+    this.#unconfirmedEpoch += 1;
+    this.#deferredKeepalives ??= new Map();
     void this.#confirm(this.#leader);
   }
 
   /** Call when check-quorum has failed, and only the timeout slack keeps this node from stepping down. */
   quorumOverdue(): void {
-    if (this.#unanswered === undefined) this.doubt();
+    if (this.#deferredKeepalives === undefined) this.markUnconfirmed();
   }
 
   /**
    * Whether another node may have been elected during a stall, and no quorum has confirmed leadership since.
    */
-  get isDoubted(): boolean {
-    this.#options.lookForStall?.();
-    return this.#unanswered !== undefined;
+  get isUnconfirmed(): boolean {
+    this.#options.checkForStall?.();
+    return this.#deferredKeepalives !== undefined;
   }
 
   /** Confirms leadership with a quorum. If none responds, the next keepalive tries again. */
   async #confirm(leader: QueueLeader): Promise<void> {
-    const doubts = this.#doubts;
-    if (this.#confirming === doubts) return;
-    this.#confirming = doubts;
-    const confirmed = await this.#options.confirmLeadership().then(
+    const unconfirmedEpoch = this.#unconfirmedEpoch;
+    if (this.#confirmingEpoch === unconfirmedEpoch) return;
+    this.#confirmingEpoch = unconfirmedEpoch;
+    const isConfirmed = await this.#options.confirmLeadership().then(
       () => true,
       () => false,
     );
-    if (this.#confirming !== doubts) return;
-    this.#confirming = undefined;
-    if (!confirmed || this.#leader !== leader) return;
-    const unanswered = this.#unanswered ?? [];
-    this.#unanswered = undefined;
-    for (const [session, keepalive] of unanswered) this.keepalive(session, keepalive);
+    if (this.#confirmingEpoch !== unconfirmedEpoch) return;
+    this.#confirmingEpoch = undefined;
+    if (!isConfirmed || this.#leader !== leader) return;
+    const deferredKeepalives = this.#deferredKeepalives ?? [];
+    this.#deferredKeepalives = undefined;
+    for (const [session, keepalive] of deferredKeepalives) this.keepalive(session, keepalive);
   }
 
   /** Proposes the outcome of each reported attempt, unless the log already has it. */
@@ -170,12 +170,12 @@ export class LeaderSessions implements WorkerSessions {
 
   /** Progress is stored for readers, but never written to the Raft log. */
   progress(session: WorkerSession, progress: readonly TaskProgress[]): void {
-    this.#leader?.attempts.progress(session.nodeId, progress);
+    this.#leader?.attempts.recordProgress(session.nodeId, progress);
   }
 
   /** Handler log lines are stored in Redis, but never written to the Raft log. */
   lines(session: WorkerSession, logs: readonly TaskLog[]): void {
-    this.#leader?.attempts.lines(session.nodeId, logs);
+    this.#leader?.attempts.recordLogLines(session.nodeId, logs);
   }
 
   /** The worker's stream ended. Its lease is still valid, so its tasks are not reassigned yet. */

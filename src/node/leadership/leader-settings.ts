@@ -24,7 +24,9 @@ export function leaderSettings(config: Config): LeaderSettings {
     retention,
     agingMs: queue.agingMs,
     balancer: balancerSettings(balancer),
-    queues: new Map(Object.entries(queues).map(([name, given]) => [name, wireLimits(given)])),
+    queues: new Map(
+      Object.entries(queues).map(([name, queueConfig]) => [name, wireLimits(queueConfig)]),
+    ),
     maxUnappliedBytes: limits.unappliedBytes,
     defaults: {
       maxAttempts: retries.maxAttempts,
@@ -41,17 +43,17 @@ export function leaderSettings(config: Config): LeaderSettings {
 
 function balancerSettings({ policy, weights, affinity }: Config["balancer"]): BalancerSettings {
   const labelsByType = new Map<string, string[]>();
-  for (const [type, label] of affinity.map(parted)) {
+  for (const [type, label] of affinity.map(splitPair)) {
     const labels = labelsByType.get(type);
     if (labels === undefined) labelsByType.set(type, [label]);
     else labels.push(label);
   }
-  const weightByName = new Map(weights.map(parted).map(([name, text]) => [name, Number(text)]));
+  const weightByName = new Map(weights.map(splitPair).map(([name, text]) => [name, Number(text)]));
   return { policy, weights: weightByName, affinity: labelsByType };
 }
 
 /** Splits NAME=VALUE at the last equals sign, which a task type may contain but a value may not. */
-function parted(text: string): [name: string, value: string] {
-  const at = text.lastIndexOf("=");
-  return [text.slice(0, at), text.slice(at + 1)];
+function splitPair(text: string): [name: string, value: string] {
+  const index = text.lastIndexOf("=");
+  return [text.slice(0, index), text.slice(index + 1)];
 }

@@ -9,17 +9,17 @@ import {
   VariableWrite,
 } from "../../gen/mesh/v1/variable.js";
 import type { VariableWriter } from "../../queue/leader/variable-writer.js";
-import { isUnserved } from "../../queue/redis/errors.js";
+import { isRedisFailure } from "../../queue/redis/errors.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
 import type { VariableReader } from "../../queue/redis/variable-reader.js";
 import type { Handlers } from "../api/handlers.js";
-import { unavailable } from "../reads/task-reads.js";
+import { asUnavailable } from "../reads/task-reads.js";
 
 const NO_WRITE = VariableWrite.decode(new Uint8Array());
 
 export interface VariableHandlersOptions {
   readonly leadership: { requireLeader(): { readonly variables: VariableWriter } };
-  readonly reader: Pick<TaskReader, "reflecting">;
+  readonly reader: Pick<TaskReader, "readAtIndex">;
   readonly variables: Pick<VariableReader, "read">;
   /** Resolves with a log index that includes every acknowledged write, once Redis has applied it. */
   readonly acknowledged: () => Promise<number>;
@@ -42,7 +42,7 @@ export function variableHandlers(options: VariableHandlersOptions): VariableHand
   async function read(request: ReadVariablesRequest, index: number): Promise<VariablePage[]> {
     const { name, selectors } = request;
     if (selectors.length === 0) return [];
-    return reader.reflecting(index, () => variables.read(name, selectors, now()));
+    return reader.readAtIndex(index, () => variables.read(name, selectors, now()));
   }
 
   return {
@@ -51,7 +51,7 @@ export function variableHandlers(options: VariableHandlersOptions): VariableHand
       try {
         return { pages: await read(request, await acknowledged()) };
       } catch (error) {
-        throw unavailable(error);
+        throw asUnavailable(error);
       }
     },
     writeVariables: async (request) => {
@@ -61,7 +61,8 @@ export function variableHandlers(options: VariableHandlersOptions): VariableHand
       try {
         return { outcome, pages: await read(request, index) };
       } catch (error) {
-        if (outcome !== VariableOutcome.WRITTEN || !isUnserved(error)) throw unavailable(error);
+        if (outcome !== VariableOutcome.WRITTEN || !isRedisFailure(error))
+          throw asUnavailable(error);
         // "redis_unavailable" would tell the caller that nothing was written.
         const message = "the write took effect, but Redis failed during the read after it";
         throw new QueueError("outcome_unknown", message, { retryAfterMs: 200, cause: error });

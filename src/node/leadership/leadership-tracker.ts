@@ -27,7 +27,7 @@ export class LeadershipTracker implements LeadershipView {
   readonly #listeners = new Set<() => void>();
   #leader: QueueLeader | undefined;
   #closing: Promise<void> = Promise.resolve();
-  #stopped = false;
+  #isStopped = false;
 
   constructor(options: LeadershipOptions) {
     this.#options = options;
@@ -71,14 +71,14 @@ export class LeadershipTracker implements LeadershipView {
       this.#leader.committed(changes);
       return;
     }
-    const { role, term: current } = this.#options.raft.softState;
+    const { role, term: currentTerm } = this.#options.raft.softState;
     // At the first entry of this term, all earlier entries are applied, so the tables are complete.
-    if (role === "leader" && term === current) this.#open(index);
+    if (role === "leader" && term === currentTerm) this.#open(index);
   }
 
   /** Closes the leader, if there is one. Resolves once its last write to Redis has finished. */
   async stop(): Promise<void> {
-    this.#stopped = true;
+    this.#isStopped = true;
     this.#close();
     await this.#closing;
   }
@@ -86,14 +86,14 @@ export class LeadershipTracker implements LeadershipView {
   #softStateChanged({ role, leader, term }: SoftState): void {
     this.#options.logger.info({ term, leaderId: leader, role }, "raft role");
     this.#close();
-    this.#tell();
+    this.#notify();
   }
 
   #open(startIndex: number): void {
-    if (this.#stopped) return;
+    if (this.#isStopped) return;
     const term = this.#options.raft.softState.term;
     const isCurrent = (): boolean =>
-      !this.#stopped &&
+      !this.#isStopped &&
       this.#leader === undefined &&
       this.#options.raft.softState.role === "leader" &&
       this.#options.raft.softState.term === term;
@@ -101,28 +101,28 @@ export class LeadershipTracker implements LeadershipView {
     void this.#closing.then(() => {
       if (!isCurrent()) return;
       const leader = this.#options.open(startIndex, (reason) => {
-        if (this.#leader === leader) this.#lost(reason);
+        if (this.#leader === leader) this.#restart(reason);
       });
       this.#leader = leader;
       leader.start();
       this.#options.sessions.serve(leader);
       this.#options.logger.info({ term, logIndex: startIndex }, "leading the mesh");
-      this.#tell();
+      this.#notify();
     });
   }
 
   /** The leader's view of the log is no longer reliable. A new one is opened at the next entry. */
-  #lost(reason: string): void {
+  #restart(reason: string): void {
     this.#options.logger.warn({ reason }, "restarting the leader's scheduler");
     this.#close();
-    this.#tell();
+    this.#notify();
     this.#proposeBarrier();
   }
 
   /** Proposes an empty command. Once it is applied, so is everything before it. */
   #proposeBarrier(): void {
     const { raft } = this.#options;
-    if (this.#stopped || this.#leader !== undefined || raft.softState.role !== "leader") return;
+    if (this.#isStopped || this.#leader !== undefined || raft.softState.role !== "leader") return;
     const barrier = raft.propose(this.#options.emptyCommand());
     if (barrier.kind === "accepted") barrier.committed.catch(() => undefined);
     else setTimeout(() => this.#proposeBarrier(), BARRIER_RETRY_MS).unref();
@@ -138,7 +138,7 @@ export class LeadershipTracker implements LeadershipView {
     });
   }
 
-  #tell(): void {
+  #notify(): void {
     for (const listener of this.#listeners) listener();
   }
 }

@@ -17,8 +17,8 @@ import {
 import { logIndex, SnapshotReplaced } from "../../raft/index.js";
 
 /** Tasks per lookup. */
-const TASKS_AT_A_TIME = 200;
-const ENTRIES_AT_A_TIME = 64;
+const TASKS_PER_LOOKUP = 200;
+const ENTRIES_PER_READ = 64;
 /** Missing tasks may have finished. The log is reread for each batch of this size. */
 const MAX_MISSING = 20_000;
 /** The audit restarts if a new snapshot compacts the log while it is being read. */
@@ -30,13 +30,13 @@ export interface LogAuditParts {
   readonly snapshot: (
     signal: AbortSignal,
   ) => { readonly index: number; readonly content: AsyncIterable<DumpPiece> } | undefined;
-  readonly reader: Pick<TaskReader, "existing" | "idempotent" | "reflecting">;
+  readonly reader: Pick<TaskReader, "existing" | "idempotent" | "readAtIndex">;
   /** Log time of the newest applied entry, in milliseconds since the epoch. Idempotency keys expire by it. */
   readonly logTimeMs: () => number;
 }
 
 /** A task that must be in Redis unless it has finished. */
-interface Expected {
+interface ExpectedTask {
   readonly id: string;
   /** The idempotency key that it was submitted with, which another task may hold. */
   readonly key: string;
@@ -51,18 +51,18 @@ export class LogAudit {
   }
 
   /**
-   * @param shows the index up to which the log is checked; Redis must reflect it
+   * @param throughIndex the index up to which the log is checked; Redis must reflect it
    * @throws RedisUnavailable; SnapshotReplaced if snapshots are taken faster than they can be read
    */
   async run(
-    shows: number,
-    tell: (finding: AuditFinding) => void,
+    throughIndex: number,
+    report: (finding: AuditFinding) => void,
     signal: AbortSignal,
   ): Promise<void> {
     for (let attempt = 1; ; attempt += 1) {
       try {
-        for (const id of await this.#lost(shows, signal)) {
-          tell({ taskId: id, text: "is unfinished according to the log, but not in Redis" });
+        for (const id of await this.#findLost(throughIndex, signal)) {
+          report({ taskId: id, text: "is unfinished according to the log, but not in Redis" });
         }
         return;
       } catch (error) {
@@ -71,29 +71,31 @@ export class LogAudit {
     }
   }
 
-  async #lost(shows: number, signal: AbortSignal): Promise<readonly string[]> {
+  async #findLost(throughIndex: number, signal: AbortSignal): Promise<readonly string[]> {
     const snapshot = this.#parts.snapshot(signal);
     const from = (snapshot?.index ?? 0) + 1;
-    const lost: string[] = [];
-    let missing: Expected[] = [];
-    const settle = async (): Promise<void> => {
-      lost.push(...(await this.#unended(missing, from, signal)));
-      missing = [];
+    const findLost: string[] = [];
+    let findMissing: ExpectedTask[] = [];
+    const checkMissing = async (): Promise<void> => {
+      findLost.push(...(await this.#findUnfinished(findMissing, from, signal)));
+      findMissing = [];
     };
-    for await (const some of inGroups(this.#expected(snapshot?.content, from, shows, signal))) {
-      missing.push(...(await this.#missing(some, shows)));
-      if (missing.length >= MAX_MISSING) await settle();
+    for await (const chunk of inChunks(
+      this.#expectedTasks(snapshot?.content, from, throughIndex, signal),
+    )) {
+      findMissing.push(...(await this.#findMissing(chunk, throughIndex)));
+      if (findMissing.length >= MAX_MISSING) await checkMissing();
     }
-    if (missing.length > 0) await settle();
-    return lost;
+    if (findMissing.length > 0) await checkMissing();
+    return findLost;
   }
 
-  async *#expected(
+  async *#expectedTasks(
     content: AsyncIterable<DumpPiece> | undefined,
     from: number,
-    shows: number,
+    throughIndex: number,
     signal: AbortSignal,
-  ): AsyncIterable<Expected> {
+  ): AsyncIterable<ExpectedTask> {
     for await (const piece of content ?? []) {
       if (piece.kind !== "tasks") continue;
       for (const { id, state } of piece.tasks) {
@@ -102,7 +104,7 @@ export class LogAudit {
         if (isUnfinished(status) && options.waitsFor.length === 0) yield { id, key: "", atMs: 0 };
       }
     }
-    for await (const { batch } of this.#entries(from, shows, signal)) {
+    for await (const { batch } of this.#entries(from, throughIndex, signal)) {
       for (const { kind } of batch?.commands ?? []) {
         if (kind?.$case !== "submit") continue;
         for (const task of kind.value.tasks) {
@@ -116,49 +118,52 @@ export class LogAudit {
     }
   }
 
-  async #missing(some: readonly Expected[], shows: number): Promise<readonly Expected[]> {
+  async #findMissing(
+    chunk: readonly ExpectedTask[],
+    throughIndex: number,
+  ): Promise<readonly ExpectedTask[]> {
     const { reader, logTimeMs } = this.#parts;
-    const ids = some.map(({ id }) => id);
-    const there = await reader.reflecting(shows, () => reader.existing(ids));
-    const absent = some.filter(({ id }) => !there.has(id));
+    const ids = chunk.map(({ id }) => id);
+    const existing = await reader.readAtIndex(throughIndex, () => reader.existing(ids));
+    const absent = chunk.filter(({ id }) => !existing.has(id));
     const keys = absent.flatMap(({ key }) => (key === "" ? [] : [key]));
     if (keys.length === 0) return absent;
-    const holders = await reader.idempotent(keys, 0);
+    const keyOwners = await reader.idempotent(keys, 0);
     return absent.filter(({ id, key, atMs }) => {
       if (key === "") return true;
-      const holder = holders.get(key);
+      const keyOwner = keyOwners.get(key);
       // Once the key's window has expired, it is unknown whether another task held it.
-      return holder === undefined ? logTimeMs() < atMs + IDEMPOTENCY_WINDOW_MS : holder === id;
+      return keyOwner === undefined ? logTimeMs() < atMs + IDEMPOTENCY_WINDOW_MS : keyOwner === id;
     });
   }
 
   /** The missing tasks that no entry has finished. A finished task may have been removed since. */
-  async #unended(
-    missing: readonly Expected[],
+  async #findUnfinished(
+    findMissing: readonly ExpectedTask[],
     from: number,
     signal: AbortSignal,
   ): Promise<ReadonlySet<string>> {
-    const left = new Set(missing.map(({ id }) => id));
+    const unfinished = new Set(findMissing.map(({ id }) => id));
     for await (const { batch } of this.#entries(from, this.#parts.log.appliedIndex(), signal)) {
       for (const { kind: outer } of batch?.commands ?? []) {
         const kind = outer?.$case === "operate" ? outer.value.command?.kind : outer;
         switch (kind?.$case) {
           case "finish":
             for (const { taskId, outcome } of kind.value.outcomes) {
-              if (outcome?.$case !== "retry") left.delete(taskId);
+              if (outcome?.$case !== "retry") unfinished.delete(taskId);
             }
             break;
           case "cancel":
           case "overdue":
           case "drop":
-            for (const id of kind.value.taskIds) left.delete(id);
+            for (const id of kind.value.taskIds) unfinished.delete(id);
             break;
           default:
             break;
         }
       }
     }
-    return left;
+    return unfinished;
   }
 
   async *#entries(from: number, to: number, signal: AbortSignal): AsyncIterable<CommittedEntry> {
@@ -166,9 +171,9 @@ export class LogAudit {
     for (let next = from; next <= to;) {
       signal.throwIfAborted();
       if (next < log.firstIndex()) throw new SnapshotReplaced(logIndex(from - 1));
-      const some = log.read(next, Math.min(ENTRIES_AT_A_TIME, to - next + 1));
-      yield* some;
-      next += Math.max(1, some.length);
+      const chunk = log.read(next, Math.min(ENTRIES_PER_READ, to - next + 1));
+      yield* chunk;
+      next += Math.max(1, chunk.length);
       await turn();
     }
   }
@@ -178,11 +183,13 @@ function isUnfinished(status: TaskStatus): boolean {
   return [TaskStatus.SCHEDULED, TaskStatus.PENDING, TaskStatus.RUNNING].includes(status);
 }
 
-async function* inGroups(all: AsyncIterable<Expected>): AsyncIterable<readonly Expected[]> {
-  let group: Expected[] = [];
-  for await (const one of all) {
-    group.push(one);
-    if (group.length < TASKS_AT_A_TIME) continue;
+async function* inChunks(
+  tasks: AsyncIterable<ExpectedTask>,
+): AsyncIterable<readonly ExpectedTask[]> {
+  let group: ExpectedTask[] = [];
+  for await (const task of tasks) {
+    group.push(task);
+    if (group.length < TASKS_PER_LOOKUP) continue;
     yield group;
     group = [];
   }

@@ -29,35 +29,35 @@ export interface LeaderLog {
 /**
  * Wraps a new leader's applier so that it reports Redis's applied index only after checking that the log has
  * that entry.
- * @param onFound called on a rollback, after which the node must not respond any more
+ * @param onRollback called on a rollback, after which the node must not respond any more
  */
-export function wary(
+export function withRollbackCheck(
   applier: Applier & { appliedEntry(): Promise<RedisPosition> },
   { lastIndex, termAt, confirmLeadership }: LeaderLog,
-  onFound: (error: LogRolledBack) => void,
+  onRollback: (error: LogRolledBack) => void,
 ): Applier {
-  let isKnown = false;
-  const look = async (): Promise<void> => {
-    const redis = await applier.appliedEntry();
-    const hasIt = (): boolean =>
-      redis.index <= lastIndex() && (termAt(redis.index) ?? redis.term) === redis.term;
-    if (!hasIt()) {
+  let isChecked = false;
+  const checkLog = async (): Promise<void> => {
+    const position = await applier.appliedEntry();
+    const hasEntry = (): boolean =>
+      position.index <= lastIndex() && (termAt(position.index) ?? position.term) === position.term;
+    if (!hasEntry()) {
       // A deposed leader also lacks the entries that its successor committed.
       await confirmLeadership();
-      if (!hasIt()) {
-        const error = new LogRolledBack(redis, lastIndex());
-        onFound(error);
+      if (!hasEntry()) {
+        const error = new LogRolledBack(position, lastIndex());
+        onRollback(error);
         throw error;
       }
     }
-    isKnown = true;
+    isChecked = true;
   };
   return {
-    prove: () => applier.prove(),
+    checkPermissions: () => applier.checkPermissions(),
     apply: (entries) => applier.apply(entries),
     appliedIndex: async () => {
       const index = await applier.appliedIndex();
-      if (!isKnown && index >= 0) await look();
+      if (!isChecked && index >= 0) await checkLog();
       return index;
     },
   };

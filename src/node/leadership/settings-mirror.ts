@@ -12,8 +12,8 @@ const BYTES_PER_SECOND = 64 * 1024;
 
 export interface SettingsMirrorParts {
   readonly settings: () => Settings;
-  readonly leads: () => boolean;
-  readonly keep: (settings: Settings) => void;
+  readonly isLeader: () => boolean;
+  readonly store: (settings: Settings) => void;
 }
 
 export class SettingsMirror {
@@ -26,16 +26,16 @@ export class SettingsMirror {
   }
 
   /** Call when a setting has changed, or when the copy in Redis is unknown: after an election or a restore. */
-  changed(): void {
-    if (this.#timer !== undefined || !this.#parts.leads()) return;
+  scheduleWrite(): void {
+    if (this.#timer !== undefined || !this.#parts.isLeader()) return;
     this.#timer = setTimeout(() => this.#write(), this.#intervalMs).unref();
   }
 
   #write(): void {
     this.#timer = undefined;
-    if (!this.#parts.leads()) return;
+    if (!this.#parts.isLeader()) return;
     const settings = this.#parts.settings();
     this.#intervalMs = MIN_INTERVAL_MS + (settings.tables.length / BYTES_PER_SECOND) * 1_000;
-    this.#parts.keep(settings);
+    this.#parts.store(settings);
   }
 }

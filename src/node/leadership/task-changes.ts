@@ -15,24 +15,24 @@ import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js
 import type { OperationResponse, OperationReader } from "../../queue/redis/operation-reader.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
 import { notUpgraded } from "../../contract/input/mesh-versions.js";
-import { isEnd } from "../../contract/resources/task.js";
+import { isTerminal } from "../../contract/resources/task.js";
 import { definitionOf, type RunState } from "../../queue/redis/records/run-state.js";
-import { FIELD, givenPlace } from "../../security/encryption/sealed-text.js";
+import { FIELD, inputContext } from "../../security/encryption/sealed-text.js";
 import { FAMILY_SINCE, TASK_CONTROL_SINCE } from "../../queue/state/mesh-version.js";
 import type { KnownOperation } from "../../queue/state/operation-table.js";
-import { unavailable } from "../reads/task-reads.js";
+import { asUnavailable } from "../reads/task-reads.js";
 import type { LeadershipTracker } from "./leadership-tracker.js";
 
 /**
  * Timeout for Redis to apply a change. The caller's deadline is only slightly longer, and it should still get a
  * response.
  */
-const APPLY_MS = 3_000;
+const APPLY_TIMEOUT_MS = 3_000;
 const RETRY_AFTER_MS = 1_000;
 /** How long a deletion waits for tasks that have just finished to release their relatives. */
-const SETTLE_MS = 500;
+const SETTLE_TIMEOUT_MS = 500;
 const SETTLE_POLL_MS = 20;
-const FAILED: readonly TaskStatus[] = [TaskStatus.DEAD, TaskStatus.CANCELLED];
+const FAILED_STATUSES: readonly TaskStatus[] = [TaskStatus.DEAD, TaskStatus.CANCELLED];
 
 export interface TaskChangesOptions {
   readonly raft: Pick<RaftNode, "status">;
@@ -59,11 +59,11 @@ export class TaskChanges {
     const { operations, recall } = this.#options.leadership.requireLeader();
     const value = { taskIds: [id], root: descendants === true ? id : undefined };
     const { known } = await operations.run(operation, { $case: "cancel", value });
-    await recall.ofCancelled([id], known.index);
-    const { task, before } = await this.responseTo(known);
+    await recall.awaitCancelled([id], known.index);
+    const { task, previousStatus } = await this.responseTo(known);
     if (task !== undefined) return task;
-    if (before === TaskStatus.UNSPECIFIED) throw notFound(id);
-    const status = statusText(before);
+    if (previousStatus === TaskStatus.UNSPECIFIED) throw notFound(id);
+    const status = statusText(previousStatus);
     throw new QueueError("already_ended", `task ${id} is ${status} and cannot be cancelled`);
   }
 
@@ -73,16 +73,17 @@ export class TaskChanges {
     const successor = (await this.successorsOf([id])).get(id);
     const { known } = await (successor === undefined
       ? operations.run(operation, this.retryCommand([id], false, { descendantsReadAt }))
-      : operations.reject(operation, superseded(id, successor)));
-    const { task, before, holder } = await this.responseTo(known);
+      : operations.reject(operation, supersededError(id, successor)));
+    const { task, previousStatus, uniqueKeyOwner: keyOwner } = await this.responseTo(known);
     if (task !== undefined) return task;
-    if (before === TaskStatus.UNSPECIFIED) throw notFound(id);
-    if (before !== TaskStatus.DEAD && before !== TaskStatus.CANCELLED) {
-      const status = statusText(before);
+    if (previousStatus === TaskStatus.UNSPECIFIED) throw notFound(id);
+    if (previousStatus !== TaskStatus.DEAD && previousStatus !== TaskStatus.CANCELLED) {
+      const status = statusText(previousStatus);
       const message = `only a dead or cancelled task can be retried, and ${id} is ${status}`;
       throw new QueueError("not_retryable", message);
     }
-    const other = holder === undefined ? "another unfinished task" : `unfinished task ${holder}`;
+    const other =
+      keyOwner === undefined ? "another unfinished task" : `unfinished task ${keyOwner}`;
     const state = await this.#stateOf(id);
     const field = state && definitionOf(state).debounce ? "debounce" : "uniqueKey";
     const key = field === "debounce" ? "debounce key" : field;
@@ -97,25 +98,25 @@ export class TaskChanges {
     this.#requireVersion("editTask");
     const values = submissions.defineEdit(request);
     const state = await this.#stateOf(id);
-    const dataOwner = state && givenPlace(definitionOf(state), FIELD.data).owner;
-    const refusal = state && pastDeadline(state, request, values.runAtMs);
-    const { known } = await (dataOwner === undefined || refusal !== undefined
-      ? operations.reject(operation, refusal ?? notFound(id))
+    const dataOwner = state && inputContext(definitionOf(state), FIELD.data).owner;
+    const rejection = state && pastDeadlineError(state, request, values.runAtMs);
+    const { known } = await (dataOwner === undefined || rejection !== undefined
+      ? operations.reject(operation, rejection ?? notFound(id))
       : operations.run(operation, {
           $case: "edit",
           value: { taskIds: [id], ...values, dataOwner },
         }));
-    const { task, before } = await this.responseTo(known);
+    const { task, previousStatus } = await this.responseTo(known);
     if (task !== undefined) return task;
-    if (before === TaskStatus.UNSPECIFIED) throw notFound(id);
-    if (isEnd(before)) {
+    if (previousStatus === TaskStatus.UNSPECIFIED) throw notFound(id);
+    if (isTerminal(previousStatus)) {
       throw new QueueError(
         "already_ended",
-        `task ${id} is ${statusText(before)} and cannot be edited`,
+        `task ${id} is ${statusText(previousStatus)} and cannot be edited`,
       );
     }
     const message =
-      before === TaskStatus.RUNNING
+      previousStatus === TaskStatus.RUNNING
         ? `task ${id} is running and cannot be edited: cancel it and submit another`
         : `task ${id} is suspended until a sleep, event or child wakes it: omit delayMs and runAt`;
     throw new QueueError("not_editable", message);
@@ -125,15 +126,15 @@ export class TaskChanges {
   async delete({ id, operation }: DeleteTaskRequest): Promise<void> {
     const { operations } = this.#options.leadership.requireLeader();
     this.#requireVersion("deleteTask");
-    await this.settled();
+    await this.waitUntilSettled();
     const value = { taskIds: [id], anyFinished: true };
     const { known } = await operations.run(operation, { $case: "drop", value });
-    const { changed, before } = await this.responseTo(known);
+    const { changed, previousStatus } = await this.responseTo(known);
     if (changed.length > 0) return;
-    if (before === TaskStatus.UNSPECIFIED) throw notFound(id);
-    const message = isEnd(before)
+    if (previousStatus === TaskStatus.UNSPECIFIED) throw notFound(id);
+    const message = isTerminal(previousStatus)
       ? `task ${id} is still needed by its parent, a child or a dependent task: let that finish, or cancel and delete it first`
-      : `task ${id} is ${statusText(before)}: cancel it first, or let it finish`;
+      : `task ${id} is ${statusText(previousStatus)}: cancel it first, or let it finish`;
     throw new QueueError("not_deletable", message);
   }
 
@@ -148,7 +149,7 @@ export class TaskChanges {
     await this.#read(async (reader) => {
       const lookups = Array.from(await reader.getStates(ids), async ([id, state]) => {
         const { debounce, queue, type } = definitionOf(state);
-        if (debounce === undefined || !FAILED.includes(state.status)) return;
+        if (debounce === undefined || !FAILED_STATUSES.includes(state.status)) return;
         const { ids: newest } = await reader.listIds({
           debounceKey: debounce.key,
           queues: [queue],
@@ -167,8 +168,8 @@ export class TaskChanges {
   }
 
   /** Waits briefly until finished tasks have released the relatives that they no longer need. */
-  async settled(): Promise<void> {
-    const untilMs = performance.now() + SETTLE_MS;
+  async waitUntilSettled(): Promise<void> {
+    const untilMs = performance.now() + SETTLE_TIMEOUT_MS;
     while ((await this.#read((reader) => reader.isSettling())) && performance.now() < untilMs) {
       await sleep(SETTLE_POLL_MS);
     }
@@ -186,11 +187,11 @@ export class TaskChanges {
   async #read<T>(read: (reader: TaskReader) => Promise<T>): Promise<T> {
     const { raft, reader } = this.#options;
     const { commit } = raft.status();
-    await this.reflected(commit, "nothing was changed, because Redis is unavailable");
+    await this.waitUntilApplied(commit, "nothing was changed, because Redis is unavailable");
     return reader
-      .reflecting(commit, () => read(reader))
+      .readAtIndex(commit, () => read(reader))
       .catch((error: unknown) => {
-        throw unavailable(error);
+        throw asUnavailable(error);
       });
   }
 
@@ -207,12 +208,15 @@ export class TaskChanges {
    * Waits until Redis has applied the entry at `index`. @throws QueueError "redis_unavailable" with the given
    * message
    */
-  async reflected(index: number, otherwise: string): Promise<void> {
+  async waitUntilApplied(index: number, timeoutMessage: string): Promise<void> {
     if (
-      await this.#options.appliedWatch.waitFor(index, APPLY_MS + (this.#options.slackMs?.() ?? 0))
+      await this.#options.appliedWatch.waitFor(
+        index,
+        APPLY_TIMEOUT_MS + (this.#options.slackMs?.() ?? 0),
+      )
     )
       return;
-    throw new QueueError("redis_unavailable", otherwise, { retryAfterMs: RETRY_AFTER_MS });
+    throw new QueueError("redis_unavailable", timeoutMessage, { retryAfterMs: RETRY_AFTER_MS });
   }
 
   /**
@@ -221,12 +225,12 @@ export class TaskChanges {
    */
   async responseTo({ id, index }: KnownOperation): Promise<OperationResponse> {
     const { reader, operationReader } = this.#options;
-    await this.reflected(index, "the change will be applied when Redis is available again");
+    await this.waitUntilApplied(index, "the change will be applied when Redis is available again");
     try {
-      const answer = await reader.reflecting(index, () => operationReader.responseOf(id));
-      if (answer !== undefined) return answer;
+      const response = await reader.readAtIndex(index, () => operationReader.responseOf(id));
+      if (response !== undefined) return response;
     } catch (error) {
-      throw unavailable(error);
+      throw asUnavailable(error);
     }
     throw new QueueError(
       "outcome_unknown",
@@ -239,17 +243,17 @@ function notFound(id: string): QueueError {
   return new QueueError("not_found", `there is no task ${id}`, { field: "id" });
 }
 
-function superseded(id: string, successor: string): QueueError {
+function supersededError(id: string, successor: string): QueueError {
   const message = `task ${successor} has completed with newer data for the debounce key of ${id}: submit a new task`;
   return new QueueError("not_retryable", message, { field: "debounce" });
 }
 
-function pastDeadline(
+function pastDeadlineError(
   { status, options: { deadlineAtMs } }: RunState,
   { delayMs }: EditTaskRequest,
   runAtMs = 0,
 ): QueueError | undefined {
-  if (deadlineAtMs === 0 || runAtMs < deadlineAtMs || isEnd(status)) return undefined;
+  if (deadlineAtMs === 0 || runAtMs < deadlineAtMs || isTerminal(status)) return undefined;
   const field = delayMs === undefined ? "runAt" : "delayMs";
   const message = `${field} must start the task before its deadline, ${new Date(deadlineAtMs).toISOString()}: choose an earlier time, or submit another task`;
   return new QueueError("invalid_field", message, { field });

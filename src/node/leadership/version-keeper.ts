@@ -1,11 +1,15 @@
 // While this node leads, activates a later mesh version once every member supports it. The activation is a log
 // entry, so all nodes switch at the same index and later leaders know of it.
 import type { QueueLeader } from "../../queue/leader/leader.js";
-import { FIRST_VERSION, type MeshVersion, SPOKEN_VERSION } from "../../queue/state/mesh-version.js";
+import {
+  FIRST_VERSION,
+  type MeshVersion,
+  SUPPORTED_VERSION,
+} from "../../queue/state/mesh-version.js";
 import type { RaftStatus } from "../../raft/index.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
 
-export interface VersionKeeperOptions {
+export interface VersionActivatorOptions {
   readonly raft: { status(): Pick<RaftStatus, "membership"> };
   /** Undefined while this node does not lead. */
   readonly leader: () => Pick<QueueLeader, "workers" | "command"> | undefined;
@@ -13,11 +17,11 @@ export interface VersionKeeperOptions {
   readonly logger: Logger;
 }
 
-export class VersionKeeper {
-  readonly #options: VersionKeeperOptions;
+export class VersionActivator {
+  readonly #options: VersionActivatorOptions;
   #isProposing = false;
 
-  constructor(options: VersionKeeperOptions) {
+  constructor(options: VersionActivatorOptions) {
     this.#options = options;
   }
 
@@ -42,11 +46,11 @@ export class VersionKeeper {
   /** The latest version that every member supports. A disconnected member may be of any release. */
   #commonVersion({ workers }: Pick<QueueLeader, "workers">): number {
     const { voters, outgoing, learners } = this.#options.raft.status().membership;
-    let common = SPOKEN_VERSION;
+    let common = SUPPORTED_VERSION;
     for (const { id } of [...voters, ...outgoing, ...learners]) {
       const worker = workers.get(id);
-      const speaks = worker?.connected === true ? worker.hello.speaks : FIRST_VERSION;
-      common = Math.min(common, Math.max(FIRST_VERSION, speaks));
+      const supportedVersion = worker?.connected === true ? worker.hello.speaks : FIRST_VERSION;
+      common = Math.min(common, Math.max(FIRST_VERSION, supportedVersion));
     }
     return common;
   }

@@ -17,22 +17,22 @@ import type { Logger } from "../../platform/telemetry/logger.js";
 const SUSPECT_AFTER = 0.7;
 const REVOKE_AFTER = 0.85;
 /** Probe timeouts as fractions of the lease, for direct and relayed probes. */
-const DIRECT_WAIT_LIMIT = 0.15;
-const RELAYED_WAIT_LIMIT = 0.4;
+const DIRECT_TIMEOUT = 0.15;
+const RELAYED_TIMEOUT = 0.4;
 /** Minimum interval between checks, as a fraction of the lease. */
-const LOOK_EVERY = 0.05;
+const MIN_CHECK_INTERVAL = 0.05;
 /** Number of peers that probe a node that the leader cannot reach. */
 const RELAYS = 3;
 /** Maximum number of nodes probed concurrently. */
-const MAX_AT_A_TIME = 16;
+const MAX_CONCURRENT_PROBES = 16;
 /** Probe interval for a node that is considered lost. */
-const LOST_EVERY_MS = 1_000;
+const LOST_PROBE_INTERVAL_MS = 1_000;
 
 /** The part of the leader that probing needs. */
 export interface ProbingLeader {
   readonly workers: Pick<WorkerDirectory, "all" | "get" | "setReachability" | "isLost">;
   readonly attempts: {
-    revoked(nodeId: string, index: number, reports: readonly TaskReport[]): number;
+    handleRevocation(nodeId: string, index: number, reports: readonly TaskReport[]): number;
   };
 }
 
@@ -67,12 +67,12 @@ export class WorkerProbes {
   readonly #options: WorkerProbesOptions;
   #timer: NodeJS.Timeout | undefined;
   /** Nodes with a probe in flight. */
-  readonly #busy = new Set<string>();
+  readonly #probing = new Set<string>();
   readonly #notBeforeMs = new Map<string, number>();
 
   constructor(options: WorkerProbesOptions) {
     this.#options = options;
-    this.#lookLater();
+    this.#scheduleCheck();
   }
 
   /** Stops probing. Responses in flight are still handled. */
@@ -81,42 +81,42 @@ export class WorkerProbes {
   }
 
   /** Probes every node that has been silent for too long. */
-  look(): void {
+  check(): void {
     const leader = this.#options.leader();
     if (leader === undefined) {
       this.#notBeforeMs.clear();
       return;
     }
     for (const worker of leader.workers.all()) {
-      if (this.#busy.size >= MAX_AT_A_TIME) return;
+      if (this.#probing.size >= MAX_CONCURRENT_PROBES) return;
       if (!this.#isDue(worker)) continue;
-      this.#busy.add(worker.id);
-      void this.#examine(leader, worker).finally(() => {
-        this.#busy.delete(worker.id);
+      this.#probing.add(worker.id);
+      void this.#probeWorker(leader, worker).finally(() => {
+        this.#probing.delete(worker.id);
         const { leaseMs, monotonicMs } = this.#options;
         const isLost = leader.workers.isLost(worker.id, monotonicMs());
-        const waitMs = isLost ? LOST_EVERY_MS : DIRECT_WAIT_LIMIT * leaseMs;
+        const waitMs = isLost ? LOST_PROBE_INTERVAL_MS : DIRECT_TIMEOUT * leaseMs;
         this.#notBeforeMs.set(worker.id, monotonicMs() + waitMs);
       });
     }
   }
 
-  #lookLater(): void {
+  #scheduleCheck(): void {
     this.#timer = setTimeout(() => {
-      this.look();
-      this.#lookLater();
-    }, this.#quietShare() * this.#options.leaseMs);
+      this.check();
+      this.#scheduleCheck();
+    }, this.#nextCheckShare() * this.#options.leaseMs);
   }
 
   /** The fraction of the lease before any node can become due for a probe. */
-  #quietShare(): number {
+  #nextCheckShare(): number {
     // If this node becomes the leader meanwhile, silence is counted from that moment.
     let share = SUSPECT_AFTER / 2;
     for (const worker of this.#options.leader()?.workers.all() ?? []) {
       if (this.#isProbed(worker))
-        share = Math.min(share, this.#suspectAfter() - this.#silentFor(worker));
+        share = Math.min(share, this.#suspectAfter() - this.#silenceInLeases(worker));
     }
-    return Math.max(LOOK_EVERY, share);
+    return Math.max(MIN_CHECK_INTERVAL, share);
   }
 
   /** An external worker has no port to probe. Its lease expires, or it attaches through another node. */
@@ -125,8 +125,8 @@ export class WorkerProbes {
   }
 
   #isDue(worker: AttachedWorker): boolean {
-    if (!this.#isProbed(worker) || this.#busy.has(worker.id)) return false;
-    if (this.#silentFor(worker) < this.#suspectAfter()) {
+    if (!this.#isProbed(worker) || this.#probing.has(worker.id)) return false;
+    if (this.#silenceInLeases(worker) < this.#suspectAfter()) {
       this.#notBeforeMs.delete(worker.id);
       return false;
     }
@@ -140,28 +140,29 @@ export class WorkerProbes {
   }
 
   /** Time since the last grant, as a multiple of the lease. */
-  #silentFor({ lastGrantMs }: AttachedWorker): number {
+  #silenceInLeases({ lastGrantMs }: AttachedWorker): number {
     return (this.#options.monotonicMs() - lastGrantMs) / this.#options.leaseMs;
   }
 
-  async #examine(leader: ProbingLeader, worker: AttachedWorker): Promise<void> {
+  async #probeWorker(leader: ProbingLeader, worker: AttachedWorker): Promise<void> {
     const { leaseMs, probe } = this.#options;
     const { lastGrantMs } = worker;
     const direct = this.#request(worker, true);
-    const waitLimitMs = DIRECT_WAIT_LIMIT * leaseMs;
-    const answer = await probe(worker.hello.address, direct, waitLimitMs);
+    const timeoutMs = DIRECT_TIMEOUT * leaseMs;
+    const reply = await probe(worker.hello.address, direct, timeoutMs);
     if (worker.lastGrantMs !== lastGrantMs) return;
-    if (answer.reached) {
-      this.#conclude(leader, worker, direct, answer, "direct");
+    if (reply.reached) {
+      this.#handleResponse(leader, worker, direct, reply, "direct");
       return;
     }
     const relayed = this.#request(worker, false);
-    const answers = this.#relays(leader, worker).map(({ hello }) =>
-      probe(hello.address, relayed, RELAYED_WAIT_LIMIT * leaseMs),
+    const responses = this.#relays(leader, worker).map(({ hello }) =>
+      probe(hello.address, relayed, RELAYED_TIMEOUT * leaseMs),
     );
-    const reached = await firstReached(answers);
+    const reached = await firstReached(responses);
     // Tasks that it has released stay released, even if it has sent a keepalive meanwhile.
-    if (reached !== undefined) this.#conclude(leader, worker, relayed, reached, "through-peers");
+    if (reached !== undefined)
+      this.#handleResponse(leader, worker, relayed, reached, "through-peers");
     else if (worker.lastGrantMs === lastGrantMs) leader.workers.setReachability(worker.id, "none");
   }
 
@@ -169,24 +170,26 @@ export class WorkerProbes {
   #request(worker: AttachedWorker, direct: boolean): ProbeRequest {
     const { meshId, term, lastIndex, leaseMs, longLeaseMs = leaseMs } = this.#options;
     const beforeLastShortLease = longLeaseMs / leaseMs - 1;
-    const mayRenew = this.#silentFor(worker) < beforeLastShortLease + (direct ? REVOKE_AFTER : 0);
+    const mayRenew =
+      this.#silenceInLeases(worker) < beforeLastShortLease + (direct ? REVOKE_AFTER : 0);
     const revocation = mayRenew ? undefined : { term: term(), index: lastIndex() };
     const { startedAtMs } = worker.hello;
     return { meshId, nodeId: worker.id, direct, revocation, startedAtMs };
   }
 
   #relays(leader: ProbingLeader, silent: AttachedWorker): AttachedWorker[] {
-    const heard = [...leader.workers.all()].filter(
-      (one) => this.#isProbed(one) && one.id !== silent.id && this.#silentFor(one) < SUSPECT_AFTER,
+    const responsive = [...leader.workers.all()].filter(
+      (one) =>
+        this.#isProbed(one) && one.id !== silent.id && this.#silenceInLeases(one) < SUSPECT_AFTER,
     );
     const chosen: AttachedWorker[] = [];
-    while (chosen.length < RELAYS && heard.length > 0) {
-      chosen.push(...heard.splice(Math.floor(this.#options.random() * heard.length), 1));
+    while (chosen.length < RELAYS && responsive.length > 0) {
+      chosen.push(...responsive.splice(Math.floor(this.#options.random() * responsive.length), 1));
     }
     return chosen;
   }
 
-  #conclude(
+  #handleResponse(
     leader: ProbingLeader,
     worker: AttachedWorker,
     { revocation }: ProbeRequest,
@@ -196,7 +199,7 @@ export class WorkerProbes {
     leader.workers.setReachability(worker.id, reachability);
     // A response from another process with the same name proves nothing about the previous process.
     if (!revoked || revocation === undefined || startedAtMs !== worker.hello.startedAtMs) return;
-    const tasks = leader.attempts.revoked(worker.id, revocation.index, reports);
+    const tasks = leader.attempts.handleRevocation(worker.id, revocation.index, reports);
     if (tasks === 0) return;
     const fields = { worker: worker.id, tasks, reachability };
     this.#options.logger.warn(fields, "unreachable worker released its tasks on request");
@@ -205,13 +208,13 @@ export class WorkerProbes {
 
 /** The first response that reached the node, or undefined if no peer reaches it. */
 function firstReached(
-  answers: readonly Promise<ProbeResponse>[],
+  responses: readonly Promise<ProbeResponse>[],
 ): Promise<ProbeResponse | undefined> {
   return Promise.any(
-    answers.map(async (answer) => {
-      const one = await answer;
-      if (!one.reached) throw new Error("not reached");
-      return one;
+    responses.map(async (reply) => {
+      const candidate = await reply;
+      if (!candidate.reached) throw new Error("not reached");
+      return candidate;
     }),
   ).catch(() => undefined);
 }

@@ -7,7 +7,7 @@ import type { RegistryView } from "../../platform/discovery/registry-watch.js";
 import type { RegistryWriter } from "../../platform/discovery/registry-writer.js";
 import type { Registry } from "../../platform/discovery/registry.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
-import { SPOKEN_VERSION } from "../../queue/state/mesh-version.js";
+import { SUPPORTED_VERSION } from "../../queue/state/mesh-version.js";
 import { emptyMembership, type Membership, nodeId, type RaftStorage } from "../../raft/index.js";
 import { reasonOf } from "../../rpc/transport/call-outcome.js";
 import type { ClientPool } from "../../rpc/transport/client-pool.js";
@@ -39,10 +39,10 @@ export interface BootstrapOptions {
 const RETRY_MS = 250;
 
 /** Returns the mesh ID. The storage has an identity afterwards. */
-export async function belongToMesh(options: BootstrapOptions): Promise<string> {
+export async function ensureMembership(options: BootstrapOptions): Promise<string> {
   const { storage, registry, writer, id, mesh, expect, voters, signal } = options;
   if (storage.identity !== undefined) {
-    if (isFresh(storage)) await becomeKnown(options, storage.identity.meshId);
+    if (isFresh(storage)) await registerInitialMember(options, storage.identity.meshId);
     return storage.identity.meshId;
   }
   const outcome = await registry.form({ nodeId: id, expect, voters }, signal);
@@ -60,11 +60,11 @@ export async function belongToMesh(options: BootstrapOptions): Promise<string> {
     }
     // Join first, so that it cannot vote before the mesh has removed any previous member with its name.
     incarnation = await joinMesh({ ...options, meshId, registry: registry.watch });
-    if (incarnation === undefined) return belongToMesh(options);
+    if (incarnation === undefined) return ensureMembership(options);
   }
   const identity = { serverId: nodeId(id), meshId, meshName: mesh, incarnation };
   await storage.initialise(identity, membership);
-  if (outcome.kind === "founder") await becomeKnown(options, meshId);
+  if (outcome.kind === "founder") await registerInitialMember(options, meshId);
   else await writer.adopt({ meshId, members, incarnation });
   return meshId;
 }
@@ -79,7 +79,7 @@ function isFresh(storage: RaftStorage): boolean {
  * An initial member must register before it votes. Otherwise, if it later lost its data directory, it would
  * bootstrap again and vote as its former self.
  */
-async function becomeKnown(options: BootstrapOptions, meshId: string): Promise<void> {
+async function registerInitialMember(options: BootstrapOptions, meshId: string): Promise<void> {
   const { storage, writer, logger, signal } = options;
   const members = [...storage.membership.voters, ...storage.membership.learners];
   if (await writer.adopt({ meshId, members })) return;
@@ -104,8 +104,8 @@ function bootstrapMembership(members: readonly MemberAddress[], voters: number):
 // Joins a node without a log to the mesh. It asks the nodes that it can find in turn until the leader admits
 // it, and takes no part in Raft before that.
 
-const CALL_MS = 5_000;
-const LOG_EVERY_MS = 5_000;
+const CALL_TIMEOUT_MS = 5_000;
+const LOG_INTERVAL_MS = 5_000;
 
 export interface JoinMeshOptions {
   readonly id: string;
@@ -124,18 +124,18 @@ export interface JoinMeshOptions {
  */
 async function joinMesh(options: JoinMeshOptions): Promise<number | undefined> {
   const { id, address, meshId, registry, logger, signal } = options;
-  const request = { nodeId: id, address, meshId, process: ulid(), speaks: SPOKEN_VERSION };
-  let saidAtMs = -Infinity;
+  const request = { nodeId: id, address, meshId, process: ulid(), speaks: SUPPORTED_VERSION };
+  let loggedAtMs = -Infinity;
   while ((registry.formation?.meshId ?? meshId) === meshId) {
-    let reason = whyNobody(options);
-    for (const member of membersOf(options)) {
+    let reason = noMemberReason(options);
+    for (const member of memberAddresses(options)) {
       signal.throwIfAborted();
-      const answer = await ask(options.clients, member, request);
-      if (answer.admitted) return answer.incarnation;
-      reason = `${member}: ${answer.reason}`;
+      const result = await requestJoin(options.clients, member, request);
+      if (result.admitted) return result.incarnation;
+      reason = `${member}: ${result.reason}`;
     }
-    if (performance.now() - saidAtMs > LOG_EVERY_MS) {
-      saidAtMs = performance.now();
+    if (performance.now() - loggedAtMs > LOG_INTERVAL_MS) {
+      loggedAtMs = performance.now();
       logger.warn({ reason }, "waiting to be admitted to the mesh");
     }
     await sleep(RETRY_MS, undefined, { signal }).catch(() => signal.throwIfAborted());
@@ -144,13 +144,13 @@ async function joinMesh(options: JoinMeshOptions): Promise<number | undefined> {
 }
 
 /** Explains why no member can be found, which may be permanent. */
-function whyNobody({ meshId, registry }: JoinMeshOptions): string {
+function noMemberReason({ meshId, registry }: JoinMeshOptions): string {
   const members = registry.formation?.members ?? [];
-  const isBackEmpty = ({ id }: { readonly id: string }): boolean => {
+  const hasRestartedEmpty = ({ id }: { readonly id: string }): boolean => {
     const record = registry.records().find((one) => one.id === id);
     return record !== undefined && record.meshId === undefined;
   };
-  const isLost = members.length > 0 && members.every(isBackEmpty);
+  const isLost = members.length > 0 && members.every(hasRestartedEmpty);
   if (!isLost) return "no member of the mesh can be found";
   return (
     `every member of mesh ${meshId} (${members.map(({ id }) => id).join(", ")}) has an ` +
@@ -159,21 +159,23 @@ function whyNobody({ meshId, registry }: JoinMeshOptions): string {
   );
 }
 
-function membersOf({ id, address, meshId, registry }: JoinMeshOptions): readonly string[] {
-  const living = registry.records().filter((record) => record.meshId === meshId);
+function memberAddresses({ id, address, meshId, registry }: JoinMeshOptions): readonly string[] {
+  const registered = registry.records().filter((record) => record.meshId === meshId);
   const initialMembers = registry.formation?.meshId === meshId ? registry.formation.members : [];
-  const others = [...living, ...initialMembers].filter((member) => member.id !== id);
-  return [...new Set(others.map((member) => member.address))].filter((each) => each !== address);
+  const others = [...registered, ...initialMembers].filter((member) => member.id !== id);
+  return [...new Set(others.map((member) => member.address))].filter(
+    (candidate) => candidate !== address,
+  );
 }
 
-async function ask(
+async function requestJoin(
   clients: ClientPool,
   member: string,
   request: JoinMeshRequest,
 ): Promise<JoinMeshResponse> {
   const { membership } = clients.at(member);
-  const bounds = { deadlineMs: Date.now() + CALL_MS };
-  const answer = await callUnary(membership.joinMesh.bind(membership), request, bounds);
-  if (answer.error === null) return answer.response;
-  return { admitted: false, reason: reasonOf(answer.error), incarnation: 0 };
+  const callOptions = { deadlineMs: Date.now() + CALL_TIMEOUT_MS };
+  const result = await callUnary(membership.joinMesh.bind(membership), request, callOptions);
+  if (result.error === null) return result.response;
+  return { admitted: false, reason: reasonOf(result.error), incarnation: 0 };
 }

@@ -4,7 +4,7 @@
 import type { CallingNode } from "../../rpc/transport/caller-identity.js";
 import type { Membership, Message } from "../../raft/index.js";
 
-const IS_OF_LEADERS: Readonly<Record<Message["kind"], boolean>> = {
+const IS_LEADER_MESSAGE: Readonly<Record<Message["kind"], boolean>> = {
   "vote-request": false,
   "vote-response": false,
   "catch-up-request": false,
@@ -24,7 +24,7 @@ export class Incarnations {
   #byId: ReadonlyMap<string, number> = new Map();
 
   /** Updates the incarnations from the current configuration. */
-  follow({ voters, outgoing, learners }: Membership): void {
+  update({ voters, outgoing, learners }: Membership): void {
     const members = [...outgoing, ...voters, ...learners];
     this.#byId = new Map(members.map(({ id, incarnation = 0 }) => [id, incarnation]));
   }
@@ -44,8 +44,11 @@ export class Incarnations {
    * because it lacks what its name has acknowledged since. Leader messages still pass: if it leads, this node
    * is the one whose membership is out of date.
    */
-  counting(sender: CallingNode | undefined, messages: readonly Message[]): readonly Message[] {
+  filterMessages(
+    sender: CallingNode | undefined,
+    messages: readonly Message[],
+  ): readonly Message[] {
     if (sender === undefined || !this.isReplaced(sender)) return messages;
-    return messages.filter(({ kind }) => IS_OF_LEADERS[kind]);
+    return messages.filter(({ kind }) => IS_LEADER_MESSAGE[kind]);
   }
 }

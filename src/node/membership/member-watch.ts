@@ -16,24 +16,29 @@ export interface MemberState {
   readonly caughtUp: boolean;
 }
 
-interface Track {
+interface Follower {
   /** Whether it has ever responded. */
-  answered: boolean;
+  hasResponded: boolean;
   /** Time since its last response, or since tracking began. */
   sinceResponseMs: number;
   aliveForMs: number;
   /** The round ends at this index, the leader's last when the round began. */
   roundEnd: number;
-  roundTookMs: number;
+  roundElapsedMs: number;
   caughtUp: boolean;
 }
 
-const UNKNOWN: MemberState = { alive: false, aliveForMs: 0, silentForMs: 0, caughtUp: false };
+const UNKNOWN: MemberState = {
+  alive: false,
+  aliveForMs: 0,
+  silentForMs: 0,
+  caughtUp: false,
+};
 
 /** Use a new instance for each term of leadership. */
 export class MemberWatch {
   readonly #options: MemberWatchOptions;
-  readonly #tracks = new Map<string, Track>();
+  readonly #followers = new Map<string, Follower>();
 
   constructor(options: MemberWatchOptions) {
     this.#options = options;
@@ -41,46 +46,51 @@ export class MemberWatch {
 
   /** @param elapsedMs time since the last call, excluding stalls of this process */
   observe({ peers, lastIndex }: Pick<RaftStatus, "peers" | "lastIndex">, elapsedMs: number): void {
-    const known = new Set<string>(peers.map(({ id }) => id));
-    for (const id of this.#tracks.keys()) if (!known.has(id)) this.#tracks.delete(id);
+    const peerIds = new Set<string>(peers.map(({ id }) => id));
+    for (const id of this.#followers.keys()) if (!peerIds.has(id)) this.#followers.delete(id);
     for (const { id, match, recentActive } of peers) {
-      const track = this.#tracks.get(id) ?? newTrack(lastIndex);
-      this.#tracks.set(id, track);
-      track.answered ||= recentActive;
-      track.sinceResponseMs = recentActive ? 0 : track.sinceResponseMs + elapsedMs;
-      track.aliveForMs = this.#isAlive(track) ? track.aliveForMs + elapsedMs : 0;
-      track.roundTookMs += elapsedMs;
-      if (match >= track.roundEnd) {
-        track.caughtUp = track.roundTookMs <= this.#options.roundMs;
-        track.roundEnd = lastIndex;
-        track.roundTookMs = 0;
-      } else if (track.roundTookMs > this.#options.roundMs) {
-        track.caughtUp = false;
+      const follower = this.#followers.get(id) ?? newFollower(lastIndex);
+      this.#followers.set(id, follower);
+      follower.hasResponded ||= recentActive;
+      follower.sinceResponseMs = recentActive ? 0 : follower.sinceResponseMs + elapsedMs;
+      follower.aliveForMs = this.#isAlive(follower) ? follower.aliveForMs + elapsedMs : 0;
+      follower.roundElapsedMs += elapsedMs;
+      if (match >= follower.roundEnd) {
+        follower.caughtUp = follower.roundElapsedMs <= this.#options.roundMs;
+        follower.roundEnd = lastIndex;
+        follower.roundElapsedMs = 0;
+      } else if (follower.roundElapsedMs > this.#options.roundMs) {
+        follower.caughtUp = false;
       }
     }
   }
 
   /** A member that was never seen is reported as not alive. */
   stateOf(id: string): MemberState {
-    const track = this.#tracks.get(id);
-    if (track === undefined) return UNKNOWN;
-    const { sinceResponseMs, aliveForMs, caughtUp } = track;
-    const alive = this.#isAlive(track);
-    return { alive, aliveForMs, silentForMs: alive ? 0 : sinceResponseMs, caughtUp };
+    const follower = this.#followers.get(id);
+    if (follower === undefined) return UNKNOWN;
+    const { sinceResponseMs, aliveForMs, caughtUp } = follower;
+    const alive = this.#isAlive(follower);
+    return {
+      alive,
+      aliveForMs,
+      silentForMs: alive ? 0 : sinceResponseMs,
+      caughtUp,
+    };
   }
 
-  #isAlive({ answered, sinceResponseMs }: Track): boolean {
-    return answered && sinceResponseMs <= this.#options.aliveWithinMs;
+  #isAlive({ hasResponded, sinceResponseMs }: Follower): boolean {
+    return hasResponded && sinceResponseMs <= this.#options.aliveWithinMs;
   }
 }
 
-function newTrack(lastIndex: number): Track {
+function newFollower(lastIndex: number): Follower {
   return {
-    answered: false,
+    hasResponded: false,
     sinceResponseMs: 0,
     aliveForMs: 0,
     roundEnd: lastIndex,
-    roundTookMs: 0,
+    roundElapsedMs: 0,
     caughtUp: false,
   };
 }

@@ -15,15 +15,15 @@ import {
   type RaftStatus,
 } from "../../raft/index.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
-import { type Joining, JoinRequests } from "./join-requests.js";
+import { type JoinRequest, JoinRequests } from "./join-requests.js";
 import { type MemberState, MemberWatch } from "./member-watch.js";
 import {
-  type MemberSight,
+  type MemberView,
   type MembershipRules,
-  type MembershipSight,
+  type MembershipView,
   type MembershipStep,
   planMembership,
-  type Stranger,
+  type NonMember,
 } from "./membership-plan.js";
 
 /** Election timeouts without a response after which a member is silent. */
@@ -31,13 +31,18 @@ const SILENT_TIMEOUTS = 2;
 /** Election timeouts for which a member must have been responsive before a change relies on it. */
 const STEADY_TIMEOUTS = 4;
 /** Checks per election timeout. A follower's activity flag is reset after each timeout. */
-const LOOKS_PER_TIMEOUT = 4;
+const POLLS_PER_TIMEOUT = 4;
 /** A longer gap between checks is a stall of this process, and does not count as silence. */
-const MAX_LOOKS_MISSED = 2;
+const MAX_MISSED_POLLS = 2;
 
-const ITSELF: MemberState = { alive: true, aliveForMs: Infinity, silentForMs: 0, caughtUp: true };
+const LEADER_STATE: MemberState = {
+  alive: true,
+  aliveForMs: Infinity,
+  silentForMs: 0,
+  caughtUp: true,
+};
 
-export interface MembershipKeeperOptions {
+export interface MembershipManagerOptions {
   readonly meshId: string;
   readonly raft: RaftNode;
   readonly registry: RegistryView;
@@ -53,20 +58,20 @@ export interface MembershipKeeperOptions {
   readonly logger: Logger;
 }
 
-export class MembershipKeeper {
-  readonly #options: MembershipKeeperOptions;
+export class MembershipManager {
+  readonly #options: MembershipManagerOptions;
   readonly #stopWatching: () => void;
   readonly #timer: NodeJS.Timeout;
-  readonly #lookMs: number;
+  readonly #pollIntervalMs: number;
   readonly #joins = new JoinRequests();
   #watch: { readonly term: number; readonly members: MemberWatch } | undefined;
-  #lookedAtMs = performance.now();
-  #busy = false;
+  #polledAtMs = performance.now();
+  #isChanging = false;
 
-  constructor(options: MembershipKeeperOptions) {
+  constructor(options: MembershipManagerOptions) {
     this.#options = options;
-    this.#lookMs = options.electionMs / LOOKS_PER_TIMEOUT;
-    this.#timer = setInterval(() => this.#look(), this.#lookMs);
+    this.#pollIntervalMs = options.electionMs / POLLS_PER_TIMEOUT;
+    this.#timer = setInterval(() => this.#poll(), this.#pollIntervalMs);
     this.#stopWatching = options.registry.onChange(() => this.check());
   }
 
@@ -74,7 +79,7 @@ export class MembershipKeeper {
    * Admits a process without a log, first removing any member with the same name. Resolves when it is a
    * learner, or after a timeout with the obstacle.
    */
-  async join(request: Joining & { readonly speaks: number }): Promise<JoinMeshResponse> {
+  async join(request: JoinRequest & { readonly speaks: number }): Promise<JoinMeshResponse> {
     const { version, raft } = this.#options;
     const speaks = Math.max(FIRST_VERSION, request.speaks);
     if (speaks < version.active) {
@@ -83,9 +88,9 @@ export class MembershipKeeper {
         `${speaks}: upgrade the node`;
       return { admitted: false, reason, incarnation: 0 };
     }
-    const answer = this.#joins.ask(request, () => this.#obstacle(request.id));
+    const admission = this.#joins.add(request, () => this.#obstacle(request.id));
     this.check();
-    const reason = await answer;
+    const reason = await admission;
     const admitted = raft.status().membership.learners.find(({ id }) => id === nodeId(request.id));
     return reason === undefined && admitted !== undefined
       ? { admitted: true, reason: "", incarnation: admitted.incarnation ?? 0 }
@@ -98,17 +103,17 @@ export class MembershipKeeper {
 
   /** Call when the registry, the leader or the drains may have changed. */
   check(): void {
-    if (this.#busy) return;
-    const sight = this.#sight();
-    if (sight === undefined) return;
+    if (this.#isChanging) return;
+    const view = this.#view();
+    if (view === undefined) return;
     const { rules, electionMs } = this.#options;
     const steadyMs = STEADY_TIMEOUTS * electionMs;
-    const step = planMembership(sight, { ...rules, steadyMs });
+    const step = planMembership(view, { ...rules, steadyMs });
     if (step === undefined) return;
-    this.#busy = true;
-    void this.#take(step).then((taken) => {
-      this.#busy = false;
-      if (taken) this.check();
+    this.#isChanging = true;
+    void this.#applyStep(step).then((isApplied) => {
+      this.#isChanging = false;
+      if (isApplied) this.check();
     });
   }
 
@@ -119,20 +124,20 @@ export class MembershipKeeper {
     this.#joins.close();
   }
 
-  #look(): void {
+  #poll(): void {
     const nowMs = performance.now();
-    const elapsedMs = Math.min(nowMs - this.#lookedAtMs, MAX_LOOKS_MISSED * this.#lookMs);
-    this.#lookedAtMs = nowMs;
+    const elapsedMs = Math.min(nowMs - this.#polledAtMs, MAX_MISSED_POLLS * this.#pollIntervalMs);
+    this.#polledAtMs = nowMs;
     const status = this.#options.raft.status();
     if (status.role !== "leader") {
       this.#watch = undefined;
       return;
     }
-    this.#members(status.term).observe(status, elapsedMs);
+    this.#memberWatch(status.term).observe(status, elapsedMs);
     this.check();
   }
 
-  #members(term: number): MemberWatch {
+  #memberWatch(term: number): MemberWatch {
     const { electionMs } = this.#options;
     if (this.#watch?.term !== term) {
       const watch = { aliveWithinMs: SILENT_TIMEOUTS * electionMs, roundMs: electionMs };
@@ -142,7 +147,7 @@ export class MembershipKeeper {
   }
 
   /** Undefined if this node is not an open leader, or the last change is still in progress. */
-  #sight(): MembershipSight | undefined {
+  #view(): MembershipView | undefined {
     const { raft, meshId, registry, drains } = this.#options;
     // An open leader has applied everything committed before its term, including drains.
     if (this.#options.workers() === undefined) return undefined;
@@ -151,67 +156,67 @@ export class MembershipKeeper {
     if (status.role !== "leader" || outgoing.length > 0 || status.membershipIndex > status.commit) {
       return undefined;
     }
-    const members = [
-      ...voters.map((member) => this.#memberSight(member, true, status)),
-      ...learners.map((member) => this.#memberSight(member, false, status)),
+    const memberWatch = [
+      ...voters.map((member) => this.#memberView(member, true, status)),
+      ...learners.map((member) => this.#memberView(member, false, status)),
     ];
-    const known = new Set(members.map(({ id }) => id));
-    const strangers = new Map<string, Stranger>();
+    const memberIds = new Set(memberWatch.map(({ id }) => id));
+    const nonMembers = new Map<string, NonMember>();
     for (const record of registry.records()) {
       const { id, address, incarnation = 0 } = record;
-      if (record.meshId !== meshId || drains.holds(id, record.startedAtMs)) continue;
-      strangers.set(id, { id, address, incarnation });
+      if (record.meshId !== meshId || drains.isDrained(id, record.startedAtMs)) continue;
+      nonMembers.set(id, { id, address, incarnation });
     }
     // The membership index increases with each change, so it distinguishes a new log from earlier ones with the
     // same name.
     const incarnation = status.membershipIndex;
     for (const { id, address } of this.#joins.all()) {
-      strangers.set(id, { id, address, incarnation });
+      nonMembers.set(id, { id, address, incarnation });
     }
     return {
       leaderId: status.id,
-      members,
-      strangers: [...strangers.values()].filter(({ id }) => !known.has(id)),
+      members: memberWatch,
+      nonMembers: [...nonMembers.values()].filter(({ id }) => !memberIds.has(id)),
     };
   }
 
-  #memberSight(
+  #memberView(
     { id, address, incarnation = 0 }: Member,
     voter: boolean,
     status: RaftStatus,
-  ): MemberSight {
+  ): MemberView {
     const { registry, meshId, drains } = this.#options;
     const record = registry.get(id);
     const registered = record?.meshId === meshId && (record.incarnation ?? 0) >= incarnation;
     const worker = this.#options.workers()?.get(id);
     const hello = worker?.connected === true ? worker.hello : undefined;
-    const process = hello?.startedAtMs ?? (registered ? record.startedAtMs : undefined);
+    const startedAtMs = hello?.startedAtMs ?? (registered ? record.startedAtMs : undefined);
     const isReadable = registered && registry.redisReachable;
     return {
       id,
       address,
       incarnation,
       voter,
-      ...(id === status.id ? ITSELF : this.#stateOf(id, status.term)),
-      draining: drains.holds(id, process),
+      ...(id === status.id ? LEADER_STATE : this.#stateOf(id, status.term)),
+      draining: drains.isDrained(id, startedAtMs),
       registered,
-      saysAddress: hello?.address ?? (isReadable ? record.address : undefined),
+      announcedAddress: hello?.address ?? (isReadable ? record.address : undefined),
       lostState: this.#joins.has(id),
     };
   }
 
   /** A broken connection reveals an exited process sooner than silence does. */
   #stateOf(id: string, term: number): MemberState {
-    const state = this.#members(term).stateOf(id);
+    const state = this.#memberWatch(term).stateOf(id);
     return { ...state, alive: state.alive && this.#options.isConnected(id) };
   }
 
-  async #take({ reason, ids, changes }: MembershipStep): Promise<boolean> {
+  async #applyStep({ reason, ids, changes }: MembershipStep): Promise<boolean> {
     const { raft, logger } = this.#options;
     try {
       const logIndex = await raft.changeMembership(changes);
       logger.info({ reason, members: ids, logIndex }, "the membership changed");
-      if (reason === "joined") for (const id of ids) this.#joins.admitted(id);
+      if (reason === "joined") for (const id of ids) this.#joins.markAdmitted(id);
       return true;
     } catch (error) {
       // Rejected, or lost with the leadership. The next check retries, on this node or the new leader.
@@ -228,10 +233,10 @@ export class MembershipKeeper {
   /** Why a process under this name cannot join yet. */
   #obstacle(id: string): string {
     const { membership, role, term } = this.#options.raft.status();
-    const has = (members: readonly { readonly id: string }[]): boolean =>
-      members.some((member) => member.id === nodeId(id));
+    const includesId = (memberWatch: readonly { readonly id: string }[]): boolean =>
+      memberWatch.some((member) => member.id === nodeId(id));
     if (role !== "leader") return "the contacted node is no longer the leader";
-    if (!has(membership.voters) && !has(membership.learners)) {
+    if (!includesId(membership.voters) && !includesId(membership.learners)) {
       return "its admission is not committed yet";
     }
     return this.#stateOf(id, term).alive

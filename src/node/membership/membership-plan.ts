@@ -3,7 +3,7 @@
 import { type Member, type MemberChange, memberOf, type NodeId, nodeId } from "../../raft/index.js";
 
 /** A member as the leader sees it. */
-export interface MemberSight {
+export interface MemberView {
   readonly id: string;
   /** The address in the membership. */
   readonly address: string;
@@ -23,7 +23,7 @@ export interface MemberSight {
   /** Its process is in the registry. */
   readonly registered: boolean;
   /** The address that it announces, if any. */
-  readonly saysAddress: string | undefined;
+  readonly announcedAddress: string | undefined;
   /**
    * A process with an empty log is asking to join under this name, so the member's persistent state is lost.
    */
@@ -31,17 +31,17 @@ export interface MemberSight {
 }
 
 /** A node of the mesh that is not a member and is not drained. */
-export interface Stranger {
+export interface NonMember {
   readonly id: string;
   readonly address: string;
   /** Its log's incarnation, or a new one if it has no log yet. */
   readonly incarnation: number;
 }
 
-export interface MembershipSight {
+export interface MembershipView {
   readonly leaderId: string;
-  readonly members: readonly MemberSight[];
-  readonly strangers: readonly Stranger[];
+  readonly members: readonly MemberView[];
+  readonly nonMembers: readonly NonMember[];
 }
 
 export interface MembershipRules {
@@ -72,45 +72,46 @@ export interface MembershipStep {
 
 /** The next step, or undefined if no change is needed or none is safe. */
 export function planMembership(
-  sight: MembershipSight,
+  view: MembershipView,
   rules: MembershipRules,
 ): MembershipStep | undefined {
-  const plan = new Plan(sight, rules);
+  const plan = new Plan(view, rules);
   // First restore connectivity, then fault tolerance.
   return (
-    plan.readdress() ??
-    plan.replaceForgetful() ??
+    plan.updateAddresses() ??
+    plan.replaceWiped() ??
     plan.admit() ??
     plan.replaceDead() ??
     plan.retireDrained() ??
     plan.promote() ??
     plan.demoteSurplus() ??
-    plan.removeGone()
+    plan.removeDeparted()
   );
 }
 
 class Plan {
-  readonly #sight: MembershipSight;
+  readonly #view: MembershipView;
   readonly #rules: MembershipRules;
-  readonly #voters: readonly MemberSight[];
-  readonly #learners: readonly MemberSight[];
+  readonly #voters: readonly MemberView[];
+  readonly #learners: readonly MemberView[];
 
-  constructor(sight: MembershipSight, rules: MembershipRules) {
-    this.#sight = sight;
+  constructor(view: MembershipView, rules: MembershipRules) {
+    this.#view = view;
     this.#rules = rules;
-    this.#voters = sight.members.filter(({ voter }) => voter);
-    this.#learners = sight.members.filter(({ voter }) => !voter);
+    this.#voters = view.members.filter(({ voter }) => voter);
+    this.#learners = view.members.filter(({ voter }) => !voter);
   }
 
-  readdress(): MembershipStep | undefined {
-    const moved = this.#sight.members.filter(
-      ({ address, saysAddress }) => saysAddress !== undefined && saysAddress !== address,
+  updateAddresses(): MembershipStep | undefined {
+    const moved = this.#view.members.filter(
+      ({ address, announcedAddress }) =>
+        announcedAddress !== undefined && announcedAddress !== address,
     );
     return step(
       "address-changed",
-      moved.map(({ saysAddress, ...sight }) => ({
-        kind: sight.voter ? "add-voter" : "add-learner",
-        member: asMember({ ...sight, address: saysAddress ?? sight.address }),
+      moved.map(({ announcedAddress, ...view }) => ({
+        kind: view.voter ? "add-voter" : "add-learner",
+        member: asMember({ ...view, address: announcedAddress ?? view.address }),
       })),
     );
   }
@@ -119,18 +120,18 @@ class Plan {
    * A voter that has lost its log must be removed before it rejoins. With an empty log, it would vote for
    * servers that lack entries it once acknowledged. Its old process may still be responding.
    */
-  replaceForgetful(): MembershipStep | undefined {
-    const forgetful = this.#sight.members.find(({ lostState, alive }) => lostState && !alive);
-    if (forgetful === undefined) return undefined;
-    return this.#replace("state-lost", forgetful, remove(forgetful));
+  replaceWiped(): MembershipStep | undefined {
+    const wiped = this.#view.members.find(({ lostState, alive }) => lostState && !alive);
+    if (wiped === undefined) return undefined;
+    return this.#replace("state-lost", wiped, remove(wiped));
   }
 
   admit(): MembershipStep | undefined {
     return step(
       "joined",
-      this.#sight.strangers.map((stranger) => ({
+      this.#view.nonMembers.map((nonMember) => ({
         kind: "add-learner",
-        member: asMember(stranger),
+        member: asMember(nonMember),
       })),
     );
   }
@@ -153,13 +154,13 @@ class Plan {
    * until an upcoming learner can replace it, to preserve fault tolerance.
    */
   retireDrained(): MembershipStep | undefined {
-    const isEnough = this.#voters.length > this.#rules.voters;
-    if (!isEnough && this.#promotable().length === 0 && this.#isSuccessorOnItsWay()) {
+    const hasSpareVoter = this.#voters.length > this.#rules.voters;
+    if (!hasSpareVoter && this.#promotable().length === 0 && this.#isSuccessorExpected()) {
       return undefined;
     }
     for (const drained of this.#voters) {
       // The leader transfers leadership first, and its successor demotes it.
-      if (!drained.draining || drained.id === this.#sight.leaderId) continue;
+      if (!drained.draining || drained.id === this.#view.leaderId) continue;
       const retired = this.#replace("drained", drained, demotion(drained));
       if (retired !== undefined) return retired;
     }
@@ -179,33 +180,34 @@ class Plan {
     const staying = this.#voters.filter(({ draining }) => !draining);
     if (staying.length <= this.#rules.voters) return undefined;
     const [surplus] = staying
-      .filter(({ id }) => id !== this.#sight.leaderId)
+      .filter(({ id }) => id !== this.#view.leaderId)
       .sort((a, b) => Number(a.alive) - Number(b.alive) || (a.id < b.id ? 1 : -1));
     return surplus === undefined ? undefined : this.#ifSafe("voters-surplus", [demotion(surplus)]);
   }
 
-  removeGone(): MembershipStep | undefined {
-    const gone = this.#learners.filter(
+  removeDeparted(): MembershipStep | undefined {
+    const departed = this.#learners.filter(
       ({ alive, draining, registered, silentForMs }) =>
         !registered && !alive && (draining || silentForMs >= this.#rules.removeLearnerAfterMs),
     );
-    return step("learner-gone", gone.map(remove));
+    return step("learner-gone", departed.map(remove));
   }
 
   /** Removes or demotes a member. If too few voters would remain, promotes a learner in the same step. */
   #replace(
     reason: MembershipReason,
-    leaving: MemberSight,
-    leave: MemberChange,
+    leaving: MemberView,
+    removal: MemberChange,
   ): MembershipStep | undefined {
     const [successor] = this.#promotable();
-    const enough = this.#voters.length > this.#rules.voters;
-    if (!leaving.voter || successor === undefined || enough) return this.#ifSafe(reason, [leave]);
-    return this.#ifSafe(reason, [leave, promotion(successor)]);
+    const hasSpareVoter = this.#voters.length > this.#rules.voters;
+    if (!leaving.voter || successor === undefined || hasSpareVoter)
+      return this.#ifSafe(reason, [removal]);
+    return this.#ifSafe(reason, [removal, promotion(successor)]);
   }
 
   /** The learners that may be promoted, longest responsive first. */
-  #promotable(): readonly MemberSight[] {
+  #promotable(): readonly MemberView[] {
     return this.#learners
       .filter(
         (learner) =>
@@ -215,7 +217,7 @@ class Plan {
   }
 
   /** Includes a learner that a new leader has not heard from yet. */
-  #isSuccessorOnItsWay(): boolean {
+  #isSuccessorExpected(): boolean {
     return this.#learners.some(
       ({ silentForMs, draining, lostState }) =>
         silentForMs < this.#rules.replaceVoterAfterMs && !draining && !lostState,
@@ -228,16 +230,18 @@ class Plan {
    */
   #ifSafe(reason: MembershipReason, changes: readonly MemberChange[]): MembershipStep | undefined {
     const steady = new Set(
-      this.#sight.members.flatMap((member) => (this.#isSteady(member) ? [member.id] : [])),
+      this.#view.members.flatMap((member) => (this.#isSteady(member) ? [member.id] : [])),
     );
     const before = this.#voters.map(({ id }) => id);
     const after = votersAfter(before, changes);
-    const carries = (voters: readonly string[]): boolean =>
+    const hasSteadyMajority = (voters: readonly string[]): boolean =>
       2 * voters.filter((id) => steady.has(id)).length > voters.length;
-    return carries(before) && carries(after) ? step(reason, changes) : undefined;
+    return hasSteadyMajority(before) && hasSteadyMajority(after)
+      ? step(reason, changes)
+      : undefined;
   }
 
-  #isSteady({ alive, aliveForMs }: MemberSight): boolean {
+  #isSteady({ alive, aliveForMs }: MemberView): boolean {
     return alive && aliveForMs >= this.#rules.steadyMs;
   }
 }
@@ -268,18 +272,18 @@ function idOf(change: MemberChange): NodeId {
   return change.kind === "remove" ? change.id : change.member.id;
 }
 
-const remove = ({ id }: MemberSight): MemberChange => ({ kind: "remove", id: nodeId(id) });
+const remove = ({ id }: MemberView): MemberChange => ({ kind: "remove", id: nodeId(id) });
 
-const promotion = (learner: MemberSight): MemberChange => ({
+const promotion = (learner: MemberView): MemberChange => ({
   kind: "add-voter",
   member: asMember(learner),
 });
 
-const demotion = (voter: MemberSight): MemberChange => ({
+const demotion = (voter: MemberView): MemberChange => ({
   kind: "add-learner",
   member: asMember(voter),
 });
 
-function asMember({ id, address, incarnation }: Stranger): Member {
+function asMember({ id, address, incarnation }: NonMember): Member {
   return memberOf(nodeId(id), address, incarnation);
 }

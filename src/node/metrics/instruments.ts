@@ -2,7 +2,7 @@
 import type { Applier } from "../../queue/leader/redis-sync.js";
 import { OTHER } from "../../queue/statistics/tally-table.js";
 import type { Proposal } from "../../raft/index.js";
-import { doubling, Metrics } from "../../platform/telemetry/metrics.js";
+import { exponentialBuckets, Metrics } from "../../platform/telemetry/metrics.js";
 
 /** Peers beyond this limit are labelled `other`. */
 const MAX_PEERS = 50;
@@ -15,21 +15,21 @@ export class Instruments {
       name: "taskmesh_raft_fsync_seconds",
       help: "Time to sync a log append to disk.",
     },
-    doubling(0.001, 14),
+    exponentialBuckets(0.001, 14),
   );
   readonly #append = this.metrics.histogram(
     {
       name: "taskmesh_raft_append_bytes",
       help: "Bytes written per log sync, which can cover several entries.",
     },
-    doubling(KIB / 4, 16),
+    exponentialBuckets(KIB / 4, 16),
   );
   readonly #commit = this.metrics.histogram(
     {
       name: "taskmesh_raft_commit_seconds",
       help: "Time from proposing an entry to applying it on the leader.",
     },
-    doubling(0.001, 14),
+    exponentialBuckets(0.001, 14),
   );
   readonly #roundTrip = this.metrics.histogram(
     {
@@ -37,21 +37,21 @@ export class Instruments {
       help: "Round-trip time of Raft messages, sampled about once a second.",
       labels: ["peer"],
     },
-    doubling(0.0001, 16),
+    exponentialBuckets(0.0001, 16),
   );
   readonly #submission = this.metrics.histogram(
     {
       name: "taskmesh_submit_seconds",
       help: "Time for the leader to acknowledge a submit call.",
     },
-    doubling(0.001, 14),
+    exponentialBuckets(0.001, 14),
   );
   readonly #redisApply = this.metrics.histogram(
     {
       name: "taskmesh_redis_apply_seconds",
       help: "How long Redis took to apply a batch of committed entries.",
     },
-    doubling(0.001, 14),
+    exponentialBuckets(0.001, 14),
   );
   readonly #calls = this.metrics.counter({
     name: "taskmesh_grpc_calls_total",
@@ -88,31 +88,31 @@ export class Instruments {
   }
 
   /** Records a log sync. */
-  synced(durationMs: number, sizeBytes: number): void {
+  recordSync(durationMs: number, sizeBytes: number): void {
     this.#fsync.observe(durationMs / 1_000);
     this.#append.observe(sizeBytes);
   }
 
   /** Records a round trip to a peer. */
-  answered(peer: string, roundTripMs: number): void {
+  recordRoundTrip(peer: string, roundTripMs: number): void {
     if (this.#peers.size < MAX_PEERS) this.#peers.add(peer);
     const label = this.#peers.has(peer) ? peer : OTHER;
     this.#roundTrip.observe({ peer: label }, Math.max(0, roundTripMs) / 1_000);
   }
 
   /** Records the latency of a submit call. */
-  acknowledged(durationMs: number): void {
+  recordSubmitLatency(durationMs: number): void {
     this.#submission.observe(durationMs / 1_000);
   }
 
   /** @param path the gRPC path: /package.Service/Method */
-  called(path: string, code: string): void {
+  recordCall(path: string, code: string): void {
     const [, service = "", method = ""] = path.split("/");
     this.#calls.inc({ service, method, code });
   }
 
   /** Tracks a proposal of this leader until it commits or fails. */
-  proposed(proposal: Proposal): void {
+  trackProposal(proposal: Proposal): void {
     if (proposal.kind === "refused") {
       this.#failed += 1;
       return;
@@ -133,10 +133,10 @@ export class Instruments {
   }
 
   /** Wraps the applier to time each batch that Redis applies. */
-  timing(applier: Applier): Applier {
+  withTiming(applier: Applier): Applier {
     return {
       appliedIndex: () => applier.appliedIndex(),
-      prove: () => applier.prove(),
+      checkPermissions: () => applier.checkPermissions(),
       apply: async (entries) => {
         const startedAtMs = performance.now();
         const outcomes = await applier.apply(entries);

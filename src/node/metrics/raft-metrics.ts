@@ -40,10 +40,10 @@ export function addRaftMetrics(metrics: Metrics, parts: RaftMetricsParts): void 
 
 function addLeadership(metrics: Metrics, raft: RaftMetricsParts["raft"]): void {
   let changes = 0;
-  let known = raft.softState.leader;
+  let lastLeader = raft.softState.leader;
   raft.onSoftState(({ leader }) => {
-    if (leader !== undefined && leader !== known) changes += 1;
-    known = leader;
+    if (leader !== undefined && leader !== lastLeader) changes += 1;
+    lastLeader = leader;
   });
   metrics.gauge(
     { name: "taskmesh_raft_has_leader", help: "1 if this node knows a leader, otherwise 0." },

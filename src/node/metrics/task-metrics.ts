@@ -28,7 +28,7 @@ const HELP: Readonly<Record<Outcome, string>> = {
 const STATES = ["pending", "running", "scheduled", "dead"] as const;
 
 export interface TaskMetricsParts {
-  readonly statistics: Pick<TaskStatistics, "led">;
+  readonly statistics: Pick<TaskStatistics, "leaderTotals">;
   /** The counts for this scrape. Undefined if this node does not lead or Redis is unavailable. */
   readonly depths: () => TaskDepths | undefined;
   /** Whether a live node handles the type. */
@@ -47,20 +47,20 @@ export function addTaskMetrics(metrics: Metrics, parts: TaskMetricsParts): void 
         labels: ["queue", "type"],
       },
       function* () {
-        for (const { queue, type, tally } of statistics.led()) {
+        for (const { queue, type, tally } of statistics.leaderTotals()) {
           yield [{ queue, type }, tally.counts[outcome]];
         }
       },
     );
   }
   const series = function* (
-    of: (tally: TaskTally) => Durations,
+    durationsOf: (tally: TaskTally) => Durations,
   ): Iterable<BucketedSeries<"queue" | "type">> {
-    for (const { queue, type, tally } of statistics.led()) {
-      const durations = of(tally);
+    for (const { queue, type, tally } of statistics.leaderTotals()) {
+      const durations = durationsOf(tally);
       yield {
         labels: { queue, type },
-        upTo: (bound) => durations.upTo(Math.round(Math.log2(bound * 1_000))),
+        countUpTo: (bound) => durations.countUpTo(Math.round(Math.log2(bound * 1_000))),
         count: durations.count,
         sum: durations.sumMs / 1_000,
       };

@@ -16,9 +16,9 @@ const ROUND_MS = 100;
  * A member that misses a round restarts the grace period, and the evidence may expire before that ends. A round
  * therefore waits for as long as a stalled member's evidence is valid.
  */
-const WORKER_INQUIRY_MS = HEALTHY_MS;
+const WORKER_INQUIRY_TIMEOUT_MS = HEALTHY_MS;
 /** A node's closed port is proof without the other members, so they must not delay the round. */
-const NODE_INQUIRY_MS = 1_000;
+const NODE_INQUIRY_TIMEOUT_MS = 1_000;
 
 /** One way to prove that a worker no longer runs its tasks (decision 22). */
 interface Proof {
@@ -71,7 +71,7 @@ export class CrashDetector {
   /** Members that responded in the previous round. */
   #responders: readonly string[] = [];
   readonly #timer: NodeJS.Timeout;
-  #isAsking = false;
+  #isQuerying = false;
   #isStopped = false;
 
   constructor(options: CrashDetectorOptions) {
@@ -85,45 +85,47 @@ export class CrashDetector {
   }
 
   #tick(): void {
-    if (this.#isAsking) return;
+    if (this.#isQuerying) return;
     const { owners, workers } = this.#options;
     const suspects = [...owners()].filter((id) => workers.get(id)?.connected !== true);
     if (suspects.length === 0) this.#absentSinceMs.clear();
-    else void this.#round(suspects);
+    else void this.#runRound(suspects);
   }
 
-  async #round(suspects: string[]): Promise<void> {
+  async #runRound(suspects: string[]): Promise<void> {
     const { workers, members, inquire, onCrashed, monotonicMs } = this.#options;
     const startMs = monotonicMs();
-    const asked = members().filter((id) => workers.silentForMs(id, startMs) < IGNORE_WITNESS_MS);
-    const timeoutMs = suspects.every(isExternalWorker) ? WORKER_INQUIRY_MS : NODE_INQUIRY_MS;
-    this.#isAsking = true;
+    const queried = members().filter((id) => workers.silentForMs(id, startMs) < IGNORE_WITNESS_MS);
+    const timeoutMs = suspects.every(isExternalWorker)
+      ? WORKER_INQUIRY_TIMEOUT_MS
+      : NODE_INQUIRY_TIMEOUT_MS;
+    this.#isQuerying = true;
     const results = new Map(
       await Promise.all(
-        asked.map(async (id) => [id, await inquire(id, suspects, timeoutMs)] as const),
+        queried.map(async (id) => [id, await inquire(id, suspects, timeoutMs)] as const),
       ),
     );
-    this.#isAsking = false;
+    this.#isQuerying = false;
     if (this.#isStopped) return;
     const endMs = monotonicMs();
-    const before = this.#absentSinceMs;
+    const previous = this.#absentSinceMs;
     this.#absentSinceMs = new Map();
-    const responders = asked.filter((id) => results.get(id)?.kind === "answered");
+    const responders = queried.filter((id) => results.get(id)?.kind === "answered");
     const hasLostWitness = this.#responders.some((id) => !responders.includes(id));
     this.#responders = responders;
     for (const id of suspects) {
       const lastAttachedMs = workers.get(id)?.lastGrantMs ?? -Infinity;
       let isCrashed = false;
       for (const proof of isExternalWorker(id) ? WORKER_PROOFS : NODE_PROOFS) {
-        const absentForMs = absenceOf(id, proof, results);
+        const absentForMs = absenceMsOf(id, proof, results);
         if (absentForMs === undefined) continue;
         const key = `${proof.evidence} ${id}`;
         // A member that stopped responding cannot report whether the worker was connected to it since the
         // previous round.
-        if (hasLostWitness && !proof.byPort) before.delete(key);
+        if (hasLostWitness && !proof.byPort) previous.delete(key);
         // The responses are not simultaneous. The worker is known to be absent at every member only from the
         // end of one round to the start of a later one.
-        const sinceMs = Math.max(before.get(key) ?? endMs, endMs - absentForMs, lastAttachedMs);
+        const sinceMs = Math.max(previous.get(key) ?? endMs, endMs - absentForMs, lastAttachedMs);
         this.#absentSinceMs.set(key, sinceMs);
         isCrashed ||= startMs - sinceMs >= proof.graceMs;
       }
@@ -133,13 +135,13 @@ export class CrashDetector {
 }
 
 /** Time since the worker's last stream closed; undefined unless the results point to a crash. */
-function absenceOf(
+function absenceMsOf(
   workerId: string,
   { evidence, byPort }: Proof,
   results: ReadonlyMap<string, InquiryResult>,
 ): number | undefined {
-  const own = results.get(workerId)?.kind;
-  if (byPort ? own !== "not-listening" : own === "answered") return undefined;
+  const ownResult = results.get(workerId)?.kind;
+  if (byPort ? ownResult !== "not-listening" : ownResult === "answered") return undefined;
   let isClosed = false;
   let absentForMs = Infinity;
   for (const [member, result] of results) {

@@ -8,14 +8,14 @@ import {
   HEALTHY_MS,
   LONG_GRACE,
   SHORT_GRACE,
-  VOUCH_MS,
-  WITNESSES,
+  ATTESTATION_MS,
+  WITNESS_COUNT,
 } from "../../worker/presence/timing.js";
 
 const MAX_WORKERS = 20_000;
 const MAX_STREAMS_PER_WORKER = 64;
 
-interface Sighting {
+interface StreamRecord {
   readonly stream: object;
   readonly slot: number;
   readonly isProxied: boolean;
@@ -33,31 +33,31 @@ interface Sighting {
 export class Witness implements PresenceWitness {
   readonly #monotonicMs: () => number;
   /** Workers in the order of their last ping, and their streams in the order of their first. */
-  readonly #workers = new Map<string, Sighting[]>();
+  readonly #workers = new Map<string, StreamRecord[]>();
 
   constructor(monotonicMs: () => number) {
     this.#monotonicMs = monotonicMs;
   }
 
-  pinged({ workerId, slot, address }: HoldRequest, stream: object, isProxied = false): void {
-    requireThat(slot < WITNESSES, "slot", `must be 0 to ${WITNESSES - 1}`);
+  onPing({ workerId, slot, address }: HoldRequest, stream: object, isProxied = false): void {
+    requireThat(slot < WITNESS_COUNT, "slot", `must be 0 to ${WITNESS_COUNT - 1}`);
     const nowMs = this.#monotonicMs();
-    this.#forgetBefore(nowMs - VOUCH_MS);
+    this.#evictBefore(nowMs - ATTESTATION_MS);
     if (this.#workers.size >= MAX_WORKERS && !this.#workers.has(workerId)) {
       throw new QueueError("overloaded", `this node witnesses ${MAX_WORKERS} workers: try another`);
     }
-    let sightings = (this.#workers.get(workerId) ?? []).filter(
-      ({ pingedAtMs }) => nowMs - pingedAtMs < VOUCH_MS,
+    let records = (this.#workers.get(workerId) ?? []).filter(
+      ({ pingedAtMs }) => nowMs - pingedAtMs < ATTESTATION_MS,
     );
-    const position = sightings.findIndex((one) => one.stream === stream);
-    const known = sightings[position];
-    if (known !== undefined) {
-      known.confirmedAtMs = known.pingedAtMs;
-      known.pingedAtMs = nowMs;
+    const position = records.findIndex((other) => other.stream === stream);
+    const existing = records[position];
+    if (existing !== undefined) {
+      existing.confirmedAtMs = existing.pingedAtMs;
+      existing.pingedAtMs = nowMs;
       // Only a second ping replaces earlier streams: a first one may be a late arrival on an abandoned stream.
-      sightings = sightings.filter((one, at) => at >= position || one.slot !== slot);
-    } else if (sightings.length < MAX_STREAMS_PER_WORKER) {
-      sightings.push({
+      records = records.filter((other, index) => index >= position || other.slot !== slot);
+    } else if (records.length < MAX_STREAMS_PER_WORKER) {
+      records.push({
         stream,
         slot,
         isProxied,
@@ -67,18 +67,17 @@ export class Witness implements PresenceWitness {
         closedAtMs: undefined,
       });
     } else {
-      const message = `the worker opened ${MAX_STREAMS_PER_WORKER} presence streams within ${VOUCH_MS} ms: reconnect with backoff`;
+      const message = `the worker opened ${MAX_STREAMS_PER_WORKER} presence streams within ${ATTESTATION_MS} ms: reconnect with backoff`;
       throw new QueueError("overloaded", message);
     }
     this.#workers.delete(workerId);
-    this.#workers.set(workerId, sightings);
+    this.#workers.set(workerId, records);
   }
 
   closed({ workerId }: HoldRequest, stream: object): void {
-    const sighting = this.#workers.get(workerId)?.find((one) => one.stream === stream);
+    const record = this.#workers.get(workerId)?.find((other) => other.stream === stream);
     const nowMs = this.#monotonicMs();
-    if (sighting !== undefined && nowMs - sighting.pingedAtMs <= HEALTHY_MS)
-      sighting.closedAtMs = nowMs;
+    if (record !== undefined && nowMs - record.pingedAtMs <= HEALTHY_MS) record.closedAtMs = nowMs;
   }
 
   testify(workerId: string): Testimony | undefined {
@@ -86,25 +85,25 @@ export class Witness implements PresenceWitness {
     let closed = false;
     let closedWithLongGrace = false;
     let absentForMs = Infinity;
-    for (const sighting of this.#workers.get(workerId) ?? []) {
-      if (sighting.closedAtMs === undefined) {
-        if (nowMs - sighting.pingedAtMs >= VOUCH_MS) continue;
+    for (const record of this.#workers.get(workerId) ?? []) {
+      if (record.closedAtMs === undefined) {
+        if (nowMs - record.pingedAtMs >= ATTESTATION_MS) continue;
         return { workerId, present: true, closed: false, absentForMs: 0 };
       }
-      const agoMs = Math.floor(nowMs - sighting.closedAtMs);
-      const isEvidence = ({ testimonyMs, exposureMs }: Grace): boolean =>
-        agoMs < testimonyMs && nowMs - sighting.confirmedAtMs < exposureMs;
-      closed ||= !sighting.isProxied && isEvidence(SHORT_GRACE);
-      closedWithLongGrace ||= sighting.hasLongGrace && isEvidence(LONG_GRACE);
+      const agoMs = Math.floor(nowMs - record.closedAtMs);
+      const isEvidence = ({ reportMs: testimonyMs, exposureMs }: Grace): boolean =>
+        agoMs < testimonyMs && nowMs - record.confirmedAtMs < exposureMs;
+      closed ||= !record.isProxied && isEvidence(SHORT_GRACE);
+      closedWithLongGrace ||= record.hasLongGrace && isEvidence(LONG_GRACE);
       absentForMs = Math.min(absentForMs, agoMs);
     }
-    if (absentForMs >= LONG_GRACE.testimonyMs) return undefined;
+    if (absentForMs >= LONG_GRACE.reportMs) return undefined;
     return { workerId, present: false, closed, closedWithLongGrace, absentForMs };
   }
 
-  #forgetBefore(atMs: number): void {
-    for (const [workerId, sightings] of this.#workers) {
-      for (const { pingedAtMs } of sightings) if (pingedAtMs > atMs) return;
+  #evictBefore(atMs: number): void {
+    for (const [workerId, records] of this.#workers) {
+      for (const { pingedAtMs } of records) if (pingedAtMs > atMs) return;
       this.#workers.delete(workerId);
     }
   }

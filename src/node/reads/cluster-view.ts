@@ -12,7 +12,7 @@ import type { GetStatisticsRequest, GetStatisticsResponse } from "../../gen/mesh
 import type { RedisConnectionState } from "../../platform/redis/connection.js";
 import type { QueueLeader } from "../../queue/leader/leader.js";
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
-import { isUnserved } from "../../queue/redis/errors.js";
+import { isRedisFailure } from "../../queue/redis/errors.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
 import type { Member, RaftNode, RaftStatus } from "../../raft/index.js";
@@ -44,7 +44,7 @@ export interface ClusterViewOptions {
 
 export class ClusterView implements ClusterReads {
   readonly #options: ClusterViewOptions;
-  /** Notifies watchers. Call its `look` after any change. */
+  /** Notifies watchers. Call its `notify` after any change. */
   readonly changes = new ClusterWatch(() => this.#state());
 
   constructor(options: ClusterViewOptions) {
@@ -63,7 +63,7 @@ export class ClusterView implements ClusterReads {
     return {
       meshName,
       meshId,
-      ...this.#standing(),
+      ...this.#summary(),
       lastIndex: status.lastIndex,
       commitIndex: status.commit,
       appliedIndex: status.applied,
@@ -71,8 +71,7 @@ export class ClusterView implements ClusterReads {
       members: this.#members(status),
       links: this.#links(),
       counts,
-      contradictions:
-        machine.table.contradiction === undefined ? [] : [machine.table.contradiction],
+      contradictions: machine.table.conflict === undefined ? [] : [machine.table.conflict],
       version: machine.version.active,
       slackMs: Math.round(raft.slackMs) || undefined,
       balancerPolicy: this.#options.balancerPolicy,
@@ -99,11 +98,11 @@ export class ClusterView implements ClusterReads {
       role,
       state: isLeader ? state : WorkerState.UNSPECIFIED,
     }));
-    return { ...this.#standing(), members };
+    return { ...this.#summary(), members };
   }
 
   /** The leader and the state of Redis. */
-  #standing() {
+  #summary() {
     const { nodeId, raft, redis, addressOf } = this.#options;
     const { term, leader: leaderId = "" } = raft.softState;
     const { connected, error } = redis.state;
@@ -150,7 +149,7 @@ export class ClusterView implements ClusterReads {
         })),
       };
     } catch (error) {
-      if (!isUnserved(error)) throw error;
+      if (!isRedisFailure(error)) throw error;
       return undefined;
     }
   }
@@ -172,16 +171,16 @@ export class ClusterView implements ClusterReads {
 
   #member({ id, address }: Member, voter: boolean, status: RaftStatus): ClusterMember {
     const { nodeId, links, workers, addressOf, leadership } = this.#options;
-    const peer = status.peers.find((known) => known.id === id);
-    const own = id === nodeId;
+    const peer = status.peers.find((candidate) => candidate.id === id);
+    const isSelf = id === nodeId;
     return {
       id,
       address: addressOf(id) ?? address,
       role: workers.roleOf(id),
       voter,
-      matchIndex: own ? status.lastIndex : (peer?.match ?? 0),
+      matchIndex: isSelf ? status.lastIndex : (peer?.match ?? 0),
       reachable: isReachable({
-        isSelf: own,
+        isSelf,
         recentActive: peer?.recentActive,
         isConnected: links.isConnected(id),
         worker: leadership.leader?.workers.get(id),
@@ -206,13 +205,13 @@ export class ClusterView implements ClusterReads {
 // backlog of older ones.
 
 /** Poll interval while there are watchers, for changes that raise no event, such as a node going silent. */
-const LOOK_MS = 200;
+const POLL_INTERVAL_MS = 200;
 
 class ClusterWatch {
   readonly #state: () => WatchClusterResponse;
-  readonly #wake = new Set<() => void>();
+  readonly #waiters = new Set<() => void>();
   #timer: NodeJS.Timeout | undefined;
-  #closed = false;
+  #isClosed = false;
 
   /** @param state returns the current state */
   constructor(state: () => WatchClusterResponse) {
@@ -220,50 +219,50 @@ class ClusterWatch {
   }
 
   /** Call when the state may have changed. */
-  look(): void {
-    for (const wake of this.#wake) wake();
+  notify(): void {
+    for (const waiters of this.#waiters) waiters();
   }
 
   /** Yields the current state and each change, until `signal` is aborted. */
   async *watch(signal: AbortSignal): AsyncIterable<WatchClusterResponse> {
-    let told: Uint8Array = new Uint8Array();
-    while (!signal.aborted && !this.#closed) {
+    let lastSent: Uint8Array = new Uint8Array();
+    while (!signal.aborted && !this.#isClosed) {
       const state = this.#state();
       const encoded = WatchClusterResponse.encode(state).finish();
-      const isNews = Buffer.compare(encoded, told) !== 0;
-      told = encoded;
-      if (isNews) yield state;
-      else await this.#changed(signal);
+      const hasChanged = Buffer.compare(encoded, lastSent) !== 0;
+      lastSent = encoded;
+      if (hasChanged) yield state;
+      else await this.#waitForChange(signal);
     }
   }
 
   /** Ends every watch. */
   close(): void {
-    this.#closed = true;
-    this.look();
+    this.#isClosed = true;
+    this.notify();
   }
 
-  #changed(signal: AbortSignal): Promise<void> {
+  #waitForChange(signal: AbortSignal): Promise<void> {
     return new Promise((resolve) => {
-      const wake = (): void => {
-        this.#wake.delete(wake);
-        signal.removeEventListener("abort", wake);
-        if (this.#wake.size === 0) {
+      const waiters = (): void => {
+        this.#waiters.delete(waiters);
+        signal.removeEventListener("abort", waiters);
+        if (this.#waiters.size === 0) {
           clearInterval(this.#timer);
           this.#timer = undefined;
         }
         resolve();
       };
-      this.#wake.add(wake);
-      signal.addEventListener("abort", wake, { once: true });
-      this.#timer ??= setInterval(() => this.look(), LOOK_MS);
+      this.#waiters.add(waiters);
+      signal.addEventListener("abort", waiters, { once: true });
+      this.#timer ??= setInterval(() => this.notify(), POLL_INTERVAL_MS);
     });
   }
 }
 
 // Decides whether a member is reachable, as a pure function of what this node knows.
 
-export interface MemberSigns {
+export interface ReachabilityInputs {
   readonly isSelf: boolean;
   /**
    * Whether the member has responded since the last check-quorum. Each check resets it, so false is
@@ -277,7 +276,12 @@ export interface MemberSigns {
 }
 
 /** A member is reported unreachable only on positive evidence. */
-export function isReachable({ isSelf, recentActive, isConnected, worker }: MemberSigns): boolean {
+export function isReachable({
+  isSelf,
+  recentActive,
+  isConnected,
+  worker,
+}: ReachabilityInputs): boolean {
   if (isSelf || recentActive === true) return true;
   const isLost = worker !== undefined && (!worker.connected || worker.silent);
   return isConnected && !isLost;

@@ -16,7 +16,7 @@ const HEAD_TASKS = 8;
 export interface DepthsOptions {
   readonly reader: Pick<TaskReader, "counts" | "pendingQueues" | "pendingHead">;
   readonly queues: Pick<QueueReader, "counts">;
-  readonly table: Pick<AssignmentTable, "all" | "waiting">;
+  readonly table: Pick<AssignmentTable, "tasks" | "waiting">;
   /** Whether the queue already has its own series. */
   readonly hasQueue: (name: string) => boolean;
   /** The last log index that Redis is known to reflect. */
@@ -28,7 +28,7 @@ export interface DepthsOptions {
 }
 
 /** Counts from Redis as of a log index. */
-interface Stored {
+interface StoredDepths {
   readonly index: number;
   readonly all: StoredDepth;
   readonly queues: ReadonlyMap<string, StoredDepth>;
@@ -52,7 +52,7 @@ interface Head {
 
 export class TaskDepthReader {
   readonly #options: DepthsOptions;
-  #stored: Stored | undefined;
+  #stored: StoredDepths | undefined;
 
   constructor(options: DepthsOptions) {
     this.#options = options;
@@ -71,7 +71,7 @@ export class TaskDepthReader {
     let total = 0;
     const waiting = table.waiting();
     const waitingByQueue = new Map<string, number>();
-    for (const task of table.all()) {
+    for (const task of table.tasks()) {
       const { assignment } = task;
       const queue = queues.has(assignment.queue) ? assignment.queue : OTHER;
       if (waiting.has(task)) {
@@ -83,53 +83,58 @@ export class TaskDepthReader {
       runningByType.set(assignment.type, (runningByType.get(assignment.type) ?? 0) + 1);
     }
     const nowMs = now();
-    const depthOf = (stored: StoredDepth, runs: number, prefetched = 0): TaskDepth => {
+    const depthOf = (stored: StoredDepth, runningCount: number, prefetched = 0): TaskDepth => {
       const { oldestMs, ...counts } = stored;
       const oldestWaitingMs = oldestMs === undefined ? 0 : Math.max(0, nowMs - oldestMs);
-      return { ...counts, pending: counts.pending + prefetched, running: runs, oldestWaitingMs };
+      return {
+        ...counts,
+        pending: counts.pending + prefetched,
+        running: runningCount,
+        oldestWaitingMs,
+      };
     };
     return {
       all: depthOf(all, total, waiting.size),
       queues: new Map(
-        [...queues].map(([name, one]) => [
+        [...queues].map(([name, depth]) => [
           name,
-          depthOf(one, runningByQueue.get(name) ?? 0, waitingByQueue.get(name)),
+          depthOf(depth, runningByQueue.get(name) ?? 0, waitingByQueue.get(name)),
         ]),
       ),
       runningByType,
     };
   }
 
-  async #read(): Promise<Omit<Stored, "index">> {
+  async #read(): Promise<Omit<StoredDepths, "index">> {
     const { reader, queues, hasQueue } = this.#options;
     const [total, lanes] = await Promise.all([reader.counts(), reader.pendingQueues()]);
     // With too many queues, prefer those that already have a series, then those with the most pending tasks.
-    const isNamed = ({ name }: { readonly name: string }): number => Number(hasQueue(name));
-    const isTold = ({ name }: { readonly name: string }): boolean =>
+    const seriesRank = ({ name }: { readonly name: string }): number => Number(hasQueue(name));
+    const isReportable = ({ name }: { readonly name: string }): boolean =>
       name !== OTHER || total.queues.length <= MAX_QUEUES;
     const names = total.queues
-      .filter(isTold)
-      .sort((a, b) => isNamed(b) - isNamed(a) || b.pending - a.pending)
+      .filter(isReportable)
+      .sort((a, b) => seriesRank(b) - seriesRank(a) || b.pending - a.pending)
       .slice(0, MAX_QUEUES)
       .map(({ name }) => name);
-    const told = new Set(names);
+    const reported = new Set(names);
     const [counts, heads] = await Promise.all([
       queues.counts(names),
-      this.#heads(lanes.filter(({ queue }) => told.has(queue))),
+      this.#heads(lanes.filter(({ queue }) => reported.has(queue))),
     ]);
     const stored = new Map(
-      counts.map(({ scheduled, pending, dead }, at): [string, StoredDepth] => {
-        const name = names[at] ?? OTHER;
+      counts.map(({ scheduled, pending, dead }, position): [string, StoredDepth] => {
+        const name = names[position] ?? OTHER;
         const head = heads.get(name);
         const headTypes = [...(head?.types ?? [])];
         return [name, { scheduled, pending, dead, oldestMs: head?.oldestMs, headTypes }];
       }),
     );
     const { scheduled, pending, dead } = total;
-    const since = Array.from(heads.values(), ({ oldestMs }) => oldestMs);
-    const oldestMs = since.length === 0 ? undefined : Math.min(...since);
+    const oldestTimes = Array.from(heads.values(), ({ oldestMs }) => oldestMs);
+    const oldestMs = oldestTimes.length === 0 ? undefined : Math.min(...oldestTimes);
     const all = { scheduled, pending, dead, oldestMs, headTypes: [] };
-    if (total.queues.length > names.length) stored.set(OTHER, rest(all, [...stored.values()]));
+    if (total.queues.length > names.length) stored.set(OTHER, remainder(all, [...stored.values()]));
     return { all, queues: stored };
   }
 
@@ -150,16 +155,16 @@ export class TaskDepthReader {
 }
 
 /** The totals minus the queues that are reported by name. */
-function rest(all: StoredDepth, named: readonly StoredDepth[]): StoredDepth {
-  const less = (of: (depth: StoredDepth) => number): number =>
+function remainder(all: StoredDepth, named: readonly StoredDepth[]): StoredDepth {
+  const subtractNamed = (countOf: (depth: StoredDepth) => number): number =>
     Math.max(
       0,
-      named.reduce((left, depth) => left - of(depth), of(all)),
+      named.reduce((remaining, depth) => remaining - countOf(depth), countOf(all)),
     );
   return {
-    scheduled: less(({ scheduled }) => scheduled),
-    pending: less(({ pending }) => pending),
-    dead: less(({ dead }) => dead),
+    scheduled: subtractNamed(({ scheduled }) => scheduled),
+    pending: subtractNamed(({ pending }) => pending),
+    dead: subtractNamed(({ dead }) => dead),
     oldestMs: undefined,
     headTypes: [],
   };

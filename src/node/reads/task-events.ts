@@ -3,7 +3,7 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { QueueError } from "../../contract/errors.js";
 import { type WatchTasksRequest, WatchTasksResponse } from "../../gen/mesh/v1/task_service.js";
-import { isUnserved } from "../../queue/redis/errors.js";
+import { isRedisFailure } from "../../queue/redis/errors.js";
 import {
   EventsGone,
   type EventReader,
@@ -34,7 +34,7 @@ const RETRY_MS = 250;
 const CHANGES_PER_TURN = 2_000;
 
 export interface TaskEventsOptions {
-  readonly tail: Pick<EventTail, "open" | "from" | "changed">;
+  readonly tail: Pick<EventTail, "open" | "from" | "waitForRecord">;
   readonly reader: Pick<EventReader, "read" | "oldestIndex">;
   /** Index of the last entry that this node has applied. */
   readonly appliedIndex: () => number;
@@ -45,8 +45,8 @@ export interface TaskEventsOptions {
 export class TaskEvents {
   readonly #options: TaskEventsOptions;
   readonly #closing = new AbortController();
-  readonly #turns = new TurnBudget(CHANGES_PER_TURN);
-  #watches = 0;
+  readonly #turnBudget = new TurnBudget(CHANGES_PER_TURN);
+  #watchCount = 0;
 
   constructor(options: TaskEventsOptions) {
     this.#options = options;
@@ -63,20 +63,20 @@ export class TaskEvents {
       });
     }
     requireQueueName(request.queue);
-    if (this.#watches >= MAX_WATCHES) {
+    if (this.#watchCount >= MAX_WATCHES) {
       throw new QueueError("overloaded", `the limit of ${MAX_WATCHES} watches has been reached`, {
         retryAfterMs: 1_000,
       });
     }
-    const ended = AbortSignal.any([signal, this.#closing.signal]);
-    const leave = this.#options.tail.open();
-    this.#watches += 1;
+    const stopSignal = AbortSignal.any([signal, this.#closing.signal]);
+    const closeTail = this.#options.tail.open();
+    this.#watchCount += 1;
     try {
-      const from = await this.#begin(request);
-      yield* this.#follow(request, from, ended);
+      const from = await this.#startPosition(request);
+      yield* this.#follow(request, from, stopSignal);
     } finally {
-      this.#watches -= 1;
-      leave();
+      this.#watchCount -= 1;
+      closeTail();
     }
   }
 
@@ -85,16 +85,16 @@ export class TaskEvents {
     this.#closing.abort();
   }
 
-  async #begin({ fromIndex, fromPosition }: WatchTasksRequest): Promise<EventPosition> {
+  async #startPosition({ fromIndex, fromPosition }: WatchTasksRequest): Promise<EventPosition> {
     // If this node is behind, the watch starts earlier, so it reports extra changes but misses none.
     if (fromIndex === undefined) return { index: this.#options.appliedIndex() + 1, position: 0 };
     const from = { index: Math.max(1, fromIndex), position: fromPosition };
-    await this.#checkIsOfThisLog(from);
+    await this.#requireInThisLog(from);
     return from;
   }
 
   /** An index beyond the end of the log came from another log, so waiting for it is pointless. */
-  async #checkIsOfThisLog({ index }: EventPosition): Promise<void> {
+  async #requireInThisLog({ index }: EventPosition): Promise<void> {
     const { readIndex, reader } = this.#options;
     try {
       if (index <= (await readIndex()) + 1) return;
@@ -103,49 +103,53 @@ export class TaskEvents {
       if (error instanceof NoLeader) return;
       throw error;
     }
-    throw gone(`the log has not reached entry ${index}`, await reader.oldestIndex());
+    throw eventsGoneError(`the log has not reached entry ${index}`, await reader.oldestIndex());
   }
 
   async *#follow(
     request: WatchTasksRequest,
     from: EventPosition,
-    ended: AbortSignal,
+    stopSignal: AbortSignal,
   ): AsyncIterable<WatchTasksResponse> {
     const matches = filterOf(request);
     const pages = new EventPages(this.#options.reader);
     let next = from;
     /** The position last reported to the watcher, and when. */
-    let told: EventPosition | undefined;
-    let toldAtMs = Number.NEGATIVE_INFINITY;
-    while (!ended.aborted) {
-      const { records, retryMs } = await this.#read(next, told === undefined, pages);
-      if (told === undefined) {
+    let reported: EventPosition | undefined;
+    let reportedAtMs = Number.NEGATIVE_INFINITY;
+    while (!stopSignal.aborted) {
+      const { recordsPerRead, retryMs } = await this.#read(next, reported === undefined, pages);
+      if (reported === undefined) {
         if (request.batched) yield progressMessage(next);
-        told = next;
-        toldAtMs = performance.now();
+        reported = next;
+        reportedAtMs = performance.now();
       }
-      for (const record of records) {
+      for (const record of recordsPerRead) {
         const start = next;
         next = record.next;
         const changes = record.changes.filter(
           (change) => !isBefore(change, start) && matches(change),
         );
-        const isDue = performance.now() - toldAtMs >= PROGRESS_MS;
-        await this.#turns.take(1 + changes.length);
+        const isDue = performance.now() - reportedAtMs >= PROGRESS_MS;
+        await this.#turnBudget.take(1 + changes.length);
         if (changes.length === 0 && !isDue) continue;
         if (request.batched) yield batchMessage(record, changes);
         else yield* changes;
-        told = next;
-        toldAtMs = performance.now();
-        if (isAborted(ended)) return;
+        reported = next;
+        reportedAtMs = performance.now();
+        if (isAborted(stopSignal)) return;
       }
-      if (records.length > 0) continue;
-      if (request.batched && isBefore(told, next) && performance.now() - toldAtMs >= PROGRESS_MS) {
+      if (recordsPerRead.length > 0) continue;
+      if (
+        request.batched &&
+        isBefore(reported, next) &&
+        performance.now() - reportedAtMs >= PROGRESS_MS
+      ) {
         yield progressMessage(next);
-        told = next;
-        toldAtMs = performance.now();
+        reported = next;
+        reportedAtMs = performance.now();
       }
-      await this.#options.tail.changed(retryMs, ended);
+      await this.#options.tail.waitForRecord(retryMs, stopSignal);
     }
   }
 
@@ -154,23 +158,23 @@ export class TaskEvents {
     from: EventPosition,
     isFirst: boolean,
     pages: EventPages,
-  ): Promise<{ readonly records: readonly EventRecord[]; readonly retryMs: number }> {
+  ): Promise<{ readonly recordsPerRead: readonly EventRecord[]; readonly retryMs: number }> {
     const { tail } = this.#options;
     const live = isFirst ? undefined : tail.from(from);
-    if (live !== undefined) return { records: live, retryMs: PROGRESS_MS };
+    if (live !== undefined) return { recordsPerRead: live, retryMs: PROGRESS_MS };
     // Charge a whole turn, because this page is read and decoded for one watch only.
-    await this.#turns.take(CHANGES_PER_TURN);
+    await this.#turnBudget.take(CHANGES_PER_TURN);
     try {
-      return { records: await pages.from(from), retryMs: RETRY_MS };
+      return { recordsPerRead: await pages.from(from), retryMs: RETRY_MS };
     } catch (error) {
-      if (error instanceof EventsGone) throw gone(error.message, error.oldestIndex);
-      if (!isUnserved(error)) throw error;
-      return { records: [], retryMs: RETRY_MS };
+      if (error instanceof EventsGone) throw eventsGoneError(error.message, error.oldestIndex);
+      if (!isRedisFailure(error)) throw error;
+      return { recordsPerRead: [], retryMs: RETRY_MS };
     }
   }
 }
 
-function gone(message: string, oldestIndex: number): QueueError {
+function eventsGoneError(message: string, oldestIndex: number): QueueError {
   return new QueueError("events_gone", message, { field: "from_index", oldestIndex });
 }
 
@@ -180,9 +184,9 @@ function filterOf({
   queue,
   notices = false,
 }: WatchTasksRequest): (change: TaskChange) => boolean {
-  const wanted = new Set(ids);
+  const watchedIds = new Set(ids);
   const isSelected = (change: TaskChange): boolean =>
-    (wanted.size === 0 || wanted.has(change.id)) && (type === "" || change.type === type);
+    (watchedIds.size === 0 || watchedIds.has(change.id)) && (type === "" || change.type === type);
   return (change) =>
     (change.notice === undefined ? isSelected(change) : notices) &&
     (queue === "" || change.queue === queue);
@@ -192,12 +196,14 @@ function filterOf({
 
 const NO_CHANGE = WatchTasksResponse.decode(new Uint8Array());
 
-const wholeRecord = oncePerObject(({ next, changes }: EventRecord) => message(next, [...changes]));
+const fullRecordMessage = oncePerObject(({ next, changes }: EventRecord) =>
+  message(next, [...changes]),
+);
 
 /** A message with the given changes of a record. */
 function batchMessage(record: EventRecord, changes: TaskChange[]): WatchTasksResponse {
-  const isWhole = changes.length === record.changes.length;
-  return isWhole ? wholeRecord(record) : message(record.next, changes);
+  const isFullRecord = changes.length === record.changes.length;
+  return isFullRecord ? fullRecordMessage(record) : message(record.next, changes);
 }
 
 /** A message with only the watch's position. */
@@ -216,7 +222,7 @@ const CHANGES_PER_PAGE = 256;
 
 class EventPages {
   readonly #reader: Pick<EventReader, "read">;
-  #records = MIN_RECORDS_PER_READ;
+  #recordsPerRead = MIN_RECORDS_PER_READ;
 
   constructor(reader: Pick<EventReader, "read">) {
     this.#reader = reader;
@@ -226,12 +232,15 @@ class EventPages {
    * The records from a position on, as `EventReader.read`.
    * @throws EventsGone, RedisUnavailable
    */
-  async from(place: EventPosition): Promise<readonly EventRecord[]> {
-    const page = await this.#reader.read(place, this.#records);
+  async from(position: EventPosition): Promise<readonly EventRecord[]> {
+    const page = await this.#reader.read(position, this.#recordsPerRead);
     const changes = page.reduce((sum, record) => sum + record.changes.length, 0);
     // A record has from one to about a hundred changes. Assume that the next ones are the size of these.
-    const fitting = Math.floor((CHANGES_PER_PAGE * page.length) / Math.max(1, changes));
-    this.#records = Math.min(MAX_RECORDS_PER_READ, Math.max(MIN_RECORDS_PER_READ, fitting));
+    const recordsPerPage = Math.floor((CHANGES_PER_PAGE * page.length) / Math.max(1, changes));
+    this.#recordsPerRead = Math.min(
+      MAX_RECORDS_PER_READ,
+      Math.max(MIN_RECORDS_PER_READ, recordsPerPage),
+    );
     return page;
   }
 }
@@ -241,27 +250,27 @@ class EventPages {
 
 class TurnBudget {
   readonly #perTurn: number;
-  #left: number;
-  #renewed: Promise<void> | undefined;
+  #remaining: number;
+  #pendingRefill: Promise<void> | undefined;
 
   /** @param perTurn the budget of one turn, in the caller's units */
   constructor(perTurn: number) {
     this.#perTurn = perTurn;
-    this.#left = perTurn;
+    this.#remaining = perTurn;
   }
 
   /** Resolves in the first turn with budget left. The work may exceed what is left. */
   async take(work: number): Promise<void> {
-    while (this.#left <= 0) await this.#renewal();
-    this.#left -= work;
-    void this.#renewal();
+    while (this.#remaining <= 0) await this.#refill();
+    this.#remaining -= work;
+    void this.#refill();
   }
 
-  #renewal(): Promise<void> {
-    this.#renewed ??= nextTurn().then(() => {
-      this.#left = this.#perTurn;
-      this.#renewed = undefined;
+  #refill(): Promise<void> {
+    this.#pendingRefill ??= nextTurn().then(() => {
+      this.#remaining = this.#perTurn;
+      this.#pendingRefill = undefined;
     });
-    return this.#renewed;
+    return this.#pendingRefill;
   }
 }

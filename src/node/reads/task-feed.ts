@@ -6,7 +6,7 @@ import type { AppliedEntry } from "../../queue/state/queue-machine.js";
 
 const MAX_WAITERS = 20_000;
 
-type Ended = (index: number) => void;
+type Waiter = (index: number) => void;
 
 export interface TaskWatch {
   /**
@@ -15,24 +15,24 @@ export interface TaskWatch {
    */
   readonly ended: Promise<number | undefined>;
   /** Declares that the task has no dependencies, so Settle commands cannot affect it. */
-  dependsOnNone(): void;
+  markIndependent(): void;
   /** Cancels the watch. */
   stop(): void;
 }
 
 export class TaskFeed {
-  readonly #waiters = new Map<string, Set<Ended>>();
+  readonly #waiters = new Map<string, Set<Waiter>>();
   /** Waiters whose task may have dependencies. The log does not record which such tasks a Settle finishes. */
-  readonly #dependent = new Set<Ended>();
-  #waiting = 0;
+  readonly #dependent = new Set<Waiter>();
+  #waiterCount = 0;
 
   /** Notifies the waiters of the tasks that an applied entry finished. */
-  applied({ index, changes }: AppliedEntry): void {
-    if (this.#waiting === 0) return;
+  onApplied({ index, changes }: AppliedEntry): void {
+    if (this.#waiterCount === 0) return;
     for (const change of changes) {
-      if (change.kind === "settled") this.#settled(index);
-      const id = endedBy(change);
-      if (id !== undefined) this.#end(id, index);
+      if (change.kind === "settled") this.#notifyDependent(index);
+      const id = finishedTaskId(change);
+      if (id !== undefined) this.#notify(id, index);
     }
   }
 
@@ -40,7 +40,7 @@ export class TaskFeed {
    * A snapshot replaced the entries up to `index`. Any task may have finished in them, so all waiters are
    * notified.
    */
-  restored(index: number): void {
+  onRestored(index: number): void {
     for (const waiters of [...this.#waiters.values()])
       for (const ended of [...waiters]) ended(index);
   }
@@ -50,58 +50,58 @@ export class TaskFeed {
    * before reading the task, so that the entry is not missed.
    */
   watch(id: string, timeoutMs: number, signal: AbortSignal): TaskWatch {
-    if (this.#waiting >= MAX_WAITERS) {
+    if (this.#waiterCount >= MAX_WAITERS) {
       throw new QueueError("overloaded", `${MAX_WAITERS} calls are already waiting`, {
         retryAfterMs: 1_000,
       });
     }
-    let dependsOnNone = (): void => undefined;
+    let markIndependent = (): void => undefined;
     let stop = (): void => undefined;
     const ended = new Promise<number | undefined>((resolve) => {
       const settle = (index: number | undefined): void => {
         clearTimeout(timer);
-        signal.removeEventListener("abort", giveUp);
+        signal.removeEventListener("abort", cancel);
         this.#remove(id, settle);
         resolve(index);
       };
-      const giveUp = (): void => settle(undefined);
-      const timer = setTimeout(giveUp, timeoutMs);
-      signal.addEventListener("abort", giveUp, { once: true });
+      const cancel = (): void => settle(undefined);
+      const timer = setTimeout(cancel, timeoutMs);
+      signal.addEventListener("abort", cancel, { once: true });
       this.#add(id, settle);
-      stop = giveUp;
-      dependsOnNone = () => void this.#dependent.delete(settle);
-      if (signal.aborted) giveUp();
+      stop = cancel;
+      markIndependent = () => void this.#dependent.delete(settle);
+      if (signal.aborted) cancel();
     });
-    return { ended, dependsOnNone, stop };
+    return { ended, markIndependent, stop };
   }
 
-  #add(id: string, ended: Ended): void {
+  #add(id: string, ended: Waiter): void {
     const waiters = this.#waiters.get(id);
     if (waiters === undefined) this.#waiters.set(id, new Set([ended]));
     else waiters.add(ended);
     this.#dependent.add(ended);
-    this.#waiting += 1;
+    this.#waiterCount += 1;
   }
 
-  #remove(id: string, ended: Ended): void {
+  #remove(id: string, ended: Waiter): void {
     const waiters = this.#waiters.get(id);
     if (waiters?.delete(ended) !== true) return;
     this.#dependent.delete(ended);
-    this.#waiting -= 1;
+    this.#waiterCount -= 1;
     if (waiters.size === 0) this.#waiters.delete(id);
   }
 
-  #settled(index: number): void {
+  #notifyDependent(index: number): void {
     for (const ended of [...this.#dependent]) ended(index);
   }
 
-  #end(id: string, index: number): void {
+  #notify(id: string, index: number): void {
     for (const ended of [...(this.#waiters.get(id) ?? [])]) ended(index);
   }
 }
 
 /** The ID of the task that a change finishes, if any. */
-function endedBy(change: QueueChange): string | undefined {
+function finishedTaskId(change: QueueChange): string | undefined {
   switch (change.kind) {
     case "finished":
       return change.finish.outcome?.$case === "retry" ? undefined : change.finish.taskId;

@@ -22,18 +22,18 @@ export function listFilterOf({ filter, status, type, queue }: ListTasksRequest):
   const { statuses = [], types = [], queues = [] } = filter ?? {};
   return taskFilterOf({
     ...(filter ?? NO_FILTER),
-    statuses: [...statuses, status].filter(isGiven),
-    types: [...types, type].filter(isGiven),
-    queues: [...queues, queue].filter(isGiven),
+    statuses: [...statuses, status].filter(isSet),
+    types: [...types, type].filter(isSet),
+    queues: [...queues, queue].filter(isSet),
   });
 }
 
 /** @throws QueueError "invalid_field" */
-export function taskFilterOf(asked: AskedFilter | undefined): TaskFilter {
-  const { statuses, types, queues, workerIds, ids, text, error, ...rest } = asked ?? NO_FILTER;
+export function taskFilterOf(requested: AskedFilter | undefined): TaskFilter {
+  const { statuses, types, queues, workerIds, ids, text, error, ...rest } = requested ?? NO_FILTER;
   statuses.forEach(requireKnownStatus);
   queues.forEach(requireQueueName);
-  const { values, textLength, ids: mostIds } = SEARCH_LIMITS;
+  const { values, textLength, ids: maxIds } = SEARCH_LIMITS;
   const { typeLength } = SUBMISSION_LIMITS;
   for (const [field, list] of Object.entries({
     status: statuses,
@@ -43,7 +43,7 @@ export function taskFilterOf(asked: AskedFilter | undefined): TaskFilter {
   })) {
     requireThat(list.length <= values, field, `must be at most ${values} values`);
   }
-  requireThat(ids.length <= mostIds, "ids", `must be at most ${mostIds}`);
+  requireThat(ids.length <= maxIds, "ids", `must be at most ${maxIds}`);
   requireThat(
     rest.parent === undefined || isUlid(rest.parent),
     "parent",
@@ -92,7 +92,7 @@ export function orderOf(order: TaskOrder): Order {
 }
 
 /** Empty text and UNSPECIFIED mean that the field is not set. */
-function isGiven(value: string | TaskStatus): boolean {
+function isSet(value: string | TaskStatus): boolean {
   return value !== "" && value !== TaskStatus.UNSPECIFIED;
 }
 
@@ -111,17 +111,21 @@ export type ChangeableTasks = TaskFilter & { readonly statuses: readonly TaskSta
 
 /** @throws QueueError "invalid_field" */
 export function changeableBy(action: TaskAction, filter: TaskFilter): ChangeableTasks {
-  const able = statusesOf(action);
+  const applicable = statusesOf(action);
   const { statuses = [], ids = [] } = filter;
   if (statuses.length === 0) {
     // Cancelled tasks were stopped deliberately, so they are retried only if selected explicitly.
-    const isNamed = ids.length > 0 || action !== TaskAction.RETRY;
-    return { ...filter, statuses: isNamed ? able : [DEAD] };
+    const isExplicit = ids.length > 0 || action !== TaskAction.RETRY;
+    return { ...filter, statuses: isExplicit ? applicable : [DEAD] };
   }
-  const both = able.filter((status) => statuses.includes(status));
-  const names = able.map((status) => TaskStatus[status].toLowerCase()).join(", ");
-  requireThat(both.length > 0, "status", `matches no status that this action applies to: ${names}`);
-  return { ...filter, statuses: both };
+  const selected = applicable.filter((status) => statuses.includes(status));
+  const names = applicable.map((status) => TaskStatus[status].toLowerCase()).join(", ");
+  requireThat(
+    selected.length > 0,
+    "status",
+    `matches no status that this action applies to: ${names}`,
+  );
+  return { ...filter, statuses: selected };
 }
 
 function statusesOf(action: TaskAction): readonly TaskStatus[] {
@@ -141,7 +145,6 @@ function statusesOf(action: TaskAction): readonly TaskStatus[] {
   requireThat(false, "action", "must be one of mesh.v1.TaskAction: retry, cancel, drop or delete");
   return [];
 }
-
 
 /**
  * Validates the queue name in a request.

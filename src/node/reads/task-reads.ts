@@ -30,27 +30,32 @@ import type {
   ListTaskLogsRequest,
   ListTaskLogsResponse,
 } from "../../gen/mesh/v1/task_log.js";
-import { attemptEnded, QueueError, requireThat } from "../../contract/errors.js";
+import { attemptFinishedError, QueueError, requireThat } from "../../contract/errors.js";
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
-import { InvalidCursor, isUnserved, RedisBehind, RedisRefused } from "../../queue/redis/errors.js";
+import {
+  InvalidCursor,
+  isRedisFailure,
+  RedisBehind,
+  RedisRefused,
+} from "../../queue/redis/errors.js";
 import type { LogReader } from "../../queue/redis/log-reader.js";
-import { namesKey } from "../../queue/redis/search/task-filter.js";
+import { filtersByKey } from "../../queue/redis/search/task-filter.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
-import { openedTask } from "../../security/encryption/opened.js";
-import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
+import { decryptTask } from "../../security/encryption/opened.js";
+import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/seals.js";
 import { taskFromLog } from "../../queue/task/task-from-log.js";
 import { NodeStopped, NoLeader, type RaftNode } from "../../raft/index.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
-import { AwaitedEnd } from "./awaited-end.js";
+import { FinishWaiter } from "./awaited-end.js";
 import type { TaskEvents } from "./task-events.js";
 import { changeableBy, listFilterOf, orderOf, taskFilterOf } from "./task-filter.js";
 import type { TaskFeed } from "./task-feed.js";
 import type { ListTaskStepsRequest, ListTaskStepsResponse } from "../../gen/mesh/v1/steps.js";
 
-const DEFAULT_PAGE = 50;
-const MAX_PAGE = 1_000;
+const DEFAULT_PAGE_SIZE = 50;
+const MAX_PAGE_SIZE = 1_000;
 /** Time limit for counting, after which a partial count is returned. */
-const COUNT_MS = 500;
+const COUNT_TIMEOUT_MS = 500;
 /** How long a read waits for Redis to catch up. The caller's deadline is only slightly longer. */
 const FRESHNESS_MS = 1_500;
 /** The catch-up timeout for a list, which limits its delay under continuous writes. */
@@ -66,29 +71,30 @@ export interface TaskReadsOptions {
   readonly machine: Pick<QueueMachine, "appliedIndex" | "definitions" | "table">;
   readonly reader: Pick<
     TaskReader,
-    "reflecting" | "getTask" | "getSteps" | "list" | "count" | "deadLetterGroups"
+    "readAtIndex" | "getTask" | "getSteps" | "list" | "count" | "deadLetterGroups"
   > & { readonly family: Pick<TaskReader["family"], "results"> };
   readonly logs: Pick<LogReader, "read">;
   readonly logWriter: Pick<LogWriter, "append">;
-  readonly appliedWatch: Pick<AppliedIndexWatch, "applied" | "furthest" | "waitFor">;
+  readonly appliedWatch: Pick<AppliedIndexWatch, "applied" | "highestIndex" | "waitFor">;
   readonly redisConnected: () => boolean;
   readonly feed: Pick<TaskFeed, "watch">;
   readonly events: Pick<TaskEvents, "watch">;
   /** By default, encrypted values stay encrypted. */
-  readonly seals?: Seals | undefined;
+  readonly keyring?: Keyring | undefined;
   readonly maxWaitMs: number;
   readonly now: () => number;
 }
 
 export class NodeTaskReads implements TaskReads {
   readonly #options: TaskReadsOptions;
-  readonly #awaitedEnd: AwaitedEnd;
+  readonly #finishWaiter: FinishWaiter;
 
   constructor(options: TaskReadsOptions) {
     this.#options = options;
-    this.#awaitedEnd = new AwaitedEnd({
+    this.#finishWaiter = new FinishWaiter({
       ...options,
-      find: (id, shows, untilMs, signal) => this.#find(id, shows, untilMs + FRESHNESS_MS, signal),
+      find: (id, requiredIndex, untilMs, signal) =>
+        this.#find(id, requiredIndex, untilMs + FRESHNESS_MS, signal),
     });
   }
 
@@ -104,12 +110,12 @@ export class NodeTaskReads implements TaskReads {
       });
     }
     const readIndex = request.linearizable ? await this.#readIndex() : 0;
-    const shows = Math.max(readIndex, request.minIndex);
+    const requiredIndex = Math.max(readIndex, request.minIndex);
     if (request.waitMs === 0) {
-      return this.#find(request.id, shows, performance.now() + FRESHNESS_MS);
+      return this.#find(request.id, requiredIndex, performance.now() + FRESHNESS_MS);
     }
     const untilMs = performance.now() + request.waitMs;
-    return this.#awaitedEnd.of(request.id, shows, untilMs, signal);
+    return this.#finishWaiter.wait(request.id, requiredIndex, untilMs, signal);
   }
 
   /**
@@ -117,11 +123,11 @@ export class NodeTaskReads implements TaskReads {
    * @throws QueueError "invalid_field", "invalid_cursor", "redis_unavailable"
    */
   async list(request: ListTasksRequest): Promise<ListTasksResponse> {
-    const limit = pageLimit(request.limit, DEFAULT_PAGE);
+    const limit = pageLimit(request.limit, DEFAULT_PAGE_SIZE);
     const query = { ...listFilterOf(request), limit, order: orderOf(request.order) };
-    if (request.linearizable === true) await this.acknowledged();
+    if (request.linearizable === true) await this.waitForAcknowledged();
     // A lookup by key stands in for a read by ID, which also finds a task that was just submitted.
-    else if (namesKey(query)) await this.#catchUp();
+    else if (filtersByKey(query)) await this.#catchUp();
     const { tasks, nextCursor, searched } = await this.#search((reader) =>
       reader.list({ ...query, cursor: cursorOf(request) }),
     );
@@ -139,7 +145,7 @@ export class NodeTaskReads implements TaskReads {
       reader.count({
         ...filter,
         cursor: listCursorOf(request.cursor) || undefined,
-        waitLimitMs: COUNT_MS,
+        waitLimitMs: COUNT_TIMEOUT_MS,
       }),
     );
     return { count, nextCursor: nextCursor ?? "", searched };
@@ -152,7 +158,11 @@ export class NodeTaskReads implements TaskReads {
   async deadLetterGroups(request: GroupDeadLettersRequest): Promise<GroupDeadLettersResponse> {
     const filter = taskFilterOf(request.filter);
     const { groups, nextCursor, searched } = await this.#search((reader) =>
-      reader.deadLetterGroups({ ...filter, cursor: cursorOf(request), waitLimitMs: COUNT_MS }),
+      reader.deadLetterGroups({
+        ...filter,
+        cursor: cursorOf(request),
+        waitLimitMs: COUNT_TIMEOUT_MS,
+      }),
     );
     return { groups: [...groups], nextCursor: nextCursor ?? "", searched };
   }
@@ -163,7 +173,7 @@ export class NodeTaskReads implements TaskReads {
    */
   async logs(request: ListTaskLogsRequest): Promise<ListTaskLogsResponse> {
     const { id, attempt, cursor } = request;
-    const limit = pageLimit(request.limit, MAX_PAGE);
+    const limit = pageLimit(request.limit, MAX_PAGE_SIZE);
     await this.#find(id, 0, performance.now() + FRESHNESS_MS);
     try {
       return await this.#options.logs.read(id, {
@@ -172,15 +182,15 @@ export class NodeTaskReads implements TaskReads {
         cursor,
       });
     } catch (error) {
-      throw refusal(error);
+      throw toApiError(error);
     }
   }
 
   /** @throws QueueError "not_found", "invalid_field", "redis_unavailable" */
   async appendLog({ id, messages, keep }: AppendTaskLogRequest): Promise<AppendTaskLogResponse> {
     const { logWriter, now } = this.#options;
-    const isFew = messages.length <= MAX_APPENDED_LINES;
-    requireThat(isFew, "messages", `must have at most ${MAX_APPENDED_LINES} items`);
+    const isWithinLimit = messages.length <= MAX_APPENDED_LINES;
+    requireThat(isWithinLimit, "messages", `must have at most ${MAX_APPENDED_LINES} items`);
     const areShort = messages.every(({ length }) => length <= MAX_APPENDED_LENGTH);
     requireThat(areShort, "messages", `must have at most ${MAX_APPENDED_LENGTH} characters each`);
     const { attempts } = await this.#find(id, 0, performance.now() + FRESHNESS_MS);
@@ -189,7 +199,7 @@ export class NodeTaskReads implements TaskReads {
       const lines = messages.map((message) => ({ ...line, message }));
       return { count: await logWriter.append(id, lines, keep) };
     } catch (error) {
-      throw unavailable(error);
+      throw asUnavailable(error);
     }
   }
 
@@ -202,14 +212,14 @@ export class NodeTaskReads implements TaskReads {
     const { reader, appliedWatch, machine } = this.#options;
     const running = machine.table.get(id);
     const isReplay = running?.fence === fence && running.assignment.resumed === true;
-    const shows = isReplay ? fence : await this.#readIndex();
-    await appliedWatch.waitFor(shows, FRESHNESS_MS);
+    const requiredIndex = isReplay ? fence : await this.#readIndex();
+    await appliedWatch.waitFor(requiredIndex, FRESHNESS_MS);
     const stored = await reader
-      .reflecting(shows, () => reader.getSteps(id, cursor))
+      .readAtIndex(requiredIndex, () => reader.getSteps(id, cursor))
       .catch((error: unknown) => {
-        throw refusal(error);
+        throw toApiError(error);
       });
-    if (fence !== 0 && stored?.runningFence !== fence) throw attemptEnded(id, fence);
+    if (fence !== 0 && stored?.runningFence !== fence) throw attemptFinishedError(id, fence);
     if (stored === undefined)
       throw new QueueError("not_found", `there is no task ${id}`, { field: "id" });
     if (fence !== 0) return { ...stored.page, suspendedFence: stored.suspendedFence };
@@ -225,16 +235,16 @@ export class NodeTaskReads implements TaskReads {
     const { id, relation, minIndex } = request;
     const isKnown = relation !== TaskRelation.UNRECOGNIZED && relation in TaskRelation;
     requireThat(isKnown, "relation", `${relation} is not a valid mesh.v1.TaskRelation`);
-    const query = { ...request, limit: pageLimit(request.limit, MAX_PAGE) };
-    const read = async (shows: number): Promise<ListTaskResultsResponse | undefined> => {
+    const query = { ...request, limit: pageLimit(request.limit, MAX_PAGE_SIZE) };
+    const read = async (requiredIndex: number): Promise<ListTaskResultsResponse | undefined> => {
       const { appliedWatch, reader } = this.#options;
-      await appliedWatch.waitFor(shows, FRESHNESS_MS);
+      await appliedWatch.waitFor(requiredIndex, FRESHNESS_MS);
       try {
-        const page = await reader.reflecting(shows, () => reader.family.results(query));
+        const page = await reader.readAtIndex(requiredIndex, () => reader.family.results(query));
         // A page takes several reads. If Redis was wiped between them, results would seem to be gone.
-        return await reader.reflecting(shows, () => Promise.resolve(page));
+        return await reader.readAtIndex(requiredIndex, () => Promise.resolve(page));
       } catch (error) {
-        throw refusal(error);
+        throw toApiError(error);
       }
     };
     const page =
@@ -256,13 +266,13 @@ export class NodeTaskReads implements TaskReads {
    * Waits until Redis has everything that was acknowledged, and returns that log index.
    * @throws QueueError "no_leader", "redis_unavailable"
    */
-  async acknowledged(): Promise<number> {
+  async waitForAcknowledged(): Promise<number> {
     const index = await this.#readIndex();
     await this.#awaitApplied(index);
     return index;
   }
 
-  /** Like `acknowledged`, but does not wait if no leader can be reached. @throws QueueError "redis_unavailable" */
+  /** Like `waitForAcknowledged`, but does not wait if no leader can be reached. @throws QueueError "redis_unavailable" */
   async #catchUp(): Promise<void> {
     await this.#awaitApplied(await this.#readIndex().catch(() => 0));
   }
@@ -270,7 +280,7 @@ export class NodeTaskReads implements TaskReads {
   async #awaitApplied(index: number): Promise<void> {
     const { appliedWatch } = this.#options;
     if (!(await appliedWatch.waitFor(index, FRESHNESS_MS))) {
-      throw unavailable(new RedisBehind(appliedWatch.applied, index));
+      throw asUnavailable(new RedisBehind(appliedWatch.applied, index));
     }
   }
 
@@ -284,33 +294,38 @@ export class NodeTaskReads implements TaskReads {
   async #search<T>(read: (reader: TaskReadsOptions["reader"]) => Promise<T>): Promise<T> {
     const { reader, appliedWatch, machine } = this.#options;
     await appliedWatch.waitFor(machine.appliedIndex, LIST_FRESHNESS_MS);
-    const shows = Math.min(appliedWatch.furthest, machine.appliedIndex);
+    const requiredIndex = Math.min(appliedWatch.highestIndex, machine.appliedIndex);
     try {
-      return await reader.reflecting(shows, () => read(reader));
+      return await reader.readAtIndex(requiredIndex, () => read(reader));
     } catch (error) {
-      throw refusal(error);
+      throw toApiError(error);
     }
   }
 
   /**
    * Finds a task. Before reporting that it does not exist, reads again as of everything committed.
    *
-   * @param byMs the deadline for waiting for Redis, on the monotonic clock
+   * @param deadlineMs the deadline for waiting for Redis, on the monotonic clock
    * @param signal aborted when the caller cancels
    */
-  async #find(id: string, shows: number, byMs: number, signal?: AbortSignal): Promise<Task> {
+  async #find(
+    id: string,
+    requiredIndex: number,
+    deadlineMs: number,
+    signal?: AbortSignal,
+  ): Promise<Task> {
     const { redisConnected } = this.#options;
-    const running = redisConnected() ? undefined : this.#fromLog(id, shows);
+    const running = redisConnected() ? undefined : this.#fromLog(id, requiredIndex);
     if (running !== undefined) return running;
     try {
-      const task = await this.#read(id, shows, byMs, signal);
+      const task = await this.#read(id, requiredIndex, deadlineMs, signal);
       if (task !== undefined) return task;
-      const again = await this.#read(id, await this.#readIndex(), byMs, signal);
-      if (again !== undefined) return again;
+      const reread = await this.#read(id, await this.#readIndex(), deadlineMs, signal);
+      if (reread !== undefined) return reread;
     } catch (error) {
-      const known = isUnserved(error) ? this.#fromLog(id, shows) : undefined;
-      if (known !== undefined) return known;
-      throw unavailable(error);
+      const fromLog = isRedisFailure(error) ? this.#fromLog(id, requiredIndex) : undefined;
+      if (fromLog !== undefined) return fromLog;
+      throw asUnavailable(error);
     }
     throw new QueueError("not_found", `there is no task ${id}`, { field: "id" });
   }
@@ -321,33 +336,33 @@ export class NodeTaskReads implements TaskReads {
    */
   async #read(
     id: string,
-    shows: number,
-    byMs: number,
+    requiredIndex: number,
+    deadlineMs: number,
     signal?: AbortSignal,
   ): Promise<Task | undefined> {
     const { appliedWatch, reader } = this.#options;
-    const leftMs = Math.max(0, byMs - performance.now());
-    if (!(await appliedWatch.waitFor(shows, leftMs, signal))) {
-      throw new RedisBehind(appliedWatch.applied, shows);
+    const remainingMs = Math.max(0, deadlineMs - performance.now());
+    if (!(await appliedWatch.waitFor(requiredIndex, remainingMs, signal))) {
+      throw new RedisBehind(appliedWatch.applied, requiredIndex);
     }
     for (;;) {
       try {
-        return await reader.reflecting(shows, () => reader.getTask(id));
+        return await reader.readAtIndex(requiredIndex, () => reader.getTask(id));
       } catch (error) {
-        const isOver = signal?.aborted === true || performance.now() > byMs;
-        if (!(error instanceof RedisBehind) || isOver) throw error;
+        const isExpired = signal?.aborted === true || performance.now() > deadlineMs;
+        if (!(error instanceof RedisBehind) || isExpired) throw error;
         await sleep(BEHIND_RETRY_MS);
       }
     }
   }
 
-  #fromLog(id: string, shows: number): Task | undefined {
-    const { machine, now, seals = NO_SEALS } = this.#options;
-    if (machine.appliedIndex < shows) return undefined;
+  #fromLog(id: string, requiredIndex: number): Task | undefined {
+    const { machine, now, keyring = EMPTY_KEYRING } = this.#options;
+    if (machine.appliedIndex < requiredIndex) return undefined;
     const definition = machine.definitions.current(id);
     const running = machine.table.get(id);
     if (definition === undefined) return undefined;
-    return openedTask(taskFromLog(definition, running, now()), seals);
+    return decryptTask(taskFromLog(definition, running, now()), keyring);
   }
 
   async #readIndex(): Promise<number> {
@@ -367,20 +382,20 @@ function cursorOf({ cursor }: { readonly cursor: string }): string | undefined {
   return cursor === "" ? undefined : cursor;
 }
 
-function pageLimit(asked: number, ifNone: number): number {
-  if (asked <= MAX_PAGE) return asked === 0 ? ifNone : asked;
-  throw new QueueError("invalid_field", `limit must be 1 to ${MAX_PAGE}`, { field: "limit" });
+function pageLimit(requested: number, defaultLimit: number): number {
+  if (requested <= MAX_PAGE_SIZE) return requested === 0 ? defaultLimit : requested;
+  throw new QueueError("invalid_field", `limit must be 1 to ${MAX_PAGE_SIZE}`, { field: "limit" });
 }
 
 /** Converts an error from reading a page into an API error. */
-export function refusal(error: unknown): unknown {
-  if (!(error instanceof InvalidCursor)) return unavailable(error);
+export function toApiError(error: unknown): unknown {
+  if (!(error instanceof InvalidCursor)) return asUnavailable(error);
   return new QueueError("invalid_cursor", error.message, { field: "cursor" });
 }
 
 /** Converts a Redis failure into "redis_unavailable", and returns other errors unchanged. */
-export function unavailable(error: unknown): unknown {
-  if (!isUnserved(error)) return error;
+export function asUnavailable(error: unknown): unknown {
+  if (!isRedisFailure(error)) return error;
   const message =
     error instanceof RedisBehind
       ? `Redis reflects entry ${error.applied} of the log and has not reached ${error.expected} yet`

@@ -71,11 +71,11 @@ export class WorkerView {
       ...machine.statistics.of(id),
       labels: hello?.labels ?? [],
       types: hello?.types ?? [],
-      lastSeenMs: attached === undefined ? 0 : wallMs(attached.lastGrantMs),
+      lastSeenMs: attached === undefined ? 0 : toWallMs(attached.lastGrantMs),
       host: hello?.host ?? "",
       pid: hello?.pid ?? 0,
       version: hello?.version ?? "",
-      relativeServiceTime: attached?.pace.overall ?? 1,
+      relativeServiceTime: attached?.serviceTimes.overall ?? 1,
       stalls: hello?.stalls ?? 0,
       longestStallMs: hello?.longestStallMs ?? 0,
       heldTypes: hello?.heldTypes ?? [],
@@ -93,10 +93,10 @@ export class WorkerView {
 
   #stateOf(id: string, attached: AttachedWorker | undefined): WorkerState {
     const { raft, leadership, machine } = this.#options;
-    if (this.isToLeave(id)) {
+    if (this.hasCommittedDrain(id)) {
       const { voters, outgoing } = raft.status().membership;
-      const votes = [...voters, ...outgoing].some((member) => member.id === id);
-      const isDone = !votes && machine.table.countOfNode(id) === 0;
+      const isVoter = [...voters, ...outgoing].some((member) => member.id === id);
+      const isDone = !isVoter && machine.table.countOfNode(id) === 0;
       return isDone ? WorkerState.DRAINED : WorkerState.DRAINING;
     }
     // A frozen node keeps its connection but sends no keepalives: that is "silent".
@@ -106,13 +106,13 @@ export class WorkerView {
   }
 
   /** Whether a drain of the node has been committed. */
-  isToLeave(id: string): boolean {
+  hasCommittedDrain(id: string): boolean {
     const { leadership, machine } = this.#options;
-    return machine.drains.holds(id, leadership.leader?.workers.get(id)?.hello.startedAtMs);
+    return machine.drains.isDrained(id, leadership.leader?.workers.get(id)?.hello.startedAtMs);
   }
 
   /** The start time of the process with this ID, or 0 if none is known. */
-  processOf(id: string): number {
+  startedAtMsOf(id: string): number {
     return this.#options.leadership.leader?.workers.get(id)?.hello.startedAtMs ?? 0;
   }
 
@@ -127,6 +127,6 @@ export class WorkerView {
 }
 
 /** Converts the leader's monotonic time to wall clock time. */
-function wallMs(monotonicMs: number): number {
+function toWallMs(monotonicMs: number): number {
   return Math.round(Date.now() - (performance.now() - monotonicMs));
 }

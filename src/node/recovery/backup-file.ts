@@ -37,33 +37,33 @@ export async function packBackup(
   await rename(path.join(folder, IDENTITY), path.join(folder, PACKED_IDENTITY));
   await writeFile(path.join(folder, MANIFEST), `${JSON.stringify(manifest, undefined, 2)}\n`);
   const names = (await readdir(folder)).filter((name) => name !== MANIFEST).sort();
-  const aside = `${file}.part`;
+  const tempFile = `${file}.part`;
   try {
-    await tar.create({ gzip: true, cwd: folder, file: aside, portable: true, mode: 0o600 }, [
+    await tar.create({ gzip: true, cwd: folder, file: tempFile, portable: true, mode: 0o600 }, [
       MANIFEST,
       ...names,
     ]);
-    await syncFile(aside);
-    await rename(aside, file);
+    await syncFile(tempFile);
+    await rename(tempFile, file);
   } catch (error) {
-    await rm(aside, { force: true });
+    await rm(tempFile, { force: true });
     throw error;
   }
 }
 
 /** @throws RecoveryRefused if the file is not a backup, or has a later format */
 export async function readManifest(file: string): Promise<BackupManifest> {
-  const found: Promise<string>[] = [];
+  const manifests: Promise<string>[] = [];
   try {
     await tar.list({
       file,
       strict: true,
       onReadEntry: (entry) => {
-        if (entry.path === MANIFEST) found.push(entry.concat().then(String));
+        if (entry.path === MANIFEST) manifests.push(entry.concat().then(String));
         else entry.resume();
       },
     });
-    const [text = ""] = await Promise.all(found);
+    const [text = ""] = await Promise.all(manifests);
     return parseManifest(file, text);
   } catch (cause) {
     if (cause instanceof RecoveryRefused) throw cause;

@@ -3,15 +3,15 @@
 // verified by opening and reading it in full.
 import { copyFile, link, mkdir, mkdtemp, readdir, rm } from "node:fs/promises";
 import path from "node:path";
-import { LogCorrupt, openRaftStorage, remainsOf, StateLost } from "../../raft/index.js";
+import { LogCorrupt, openRaftStorage, summarizeStorage, StateLost } from "../../raft/index.js";
 import { BACKUP_FORMAT, type BackupManifest, packBackup } from "./backup-file.js";
 import { RecoveryRefused, rejectionFrom } from "./errors.js";
 
 /** A copy made while files were added or removed may be inconsistent, and is then retried. */
 const MAX_TRIES = 5;
 /** The files that hold a node's state. The others belong to the running process. */
-const STATE = /^(identity|log-\d+|snapshot-\d+-\d+)$/;
-const SNAPSHOT = /^snapshot-/;
+const STATE_FILE = /^(identity|log-\d+|snapshot-\d+-\d+)$/;
+const SNAPSHOT_FILE = /^snapshot-/;
 
 export interface BackupOptions {
   /** Data folder of the node. */
@@ -31,9 +31,9 @@ export interface BackupOptions {
  */
 export async function backUp(options: BackupOptions): Promise<BackupManifest> {
   const { folder, file } = options;
-  const where = path.dirname(path.resolve(file));
-  const staging = await mkdtemp(path.join(where, ".backup-")).catch((error: unknown) => {
-    throw rejectionFrom(error, `cannot write to ${where}`);
+  const outputDir = path.dirname(path.resolve(file));
+  const staging = await mkdtemp(path.join(outputDir, ".backup-")).catch((error: unknown) => {
+    throw rejectionFrom(error, `cannot write to ${outputDir}`);
   });
   try {
     let failure: unknown;
@@ -41,11 +41,11 @@ export async function backUp(options: BackupOptions): Promise<BackupManifest> {
       const copy = path.join(staging, String(tries));
       try {
         await copyFolder(folder, copy);
-        const manifest = await describe(copy, options);
+        const manifest = await buildManifest(copy, options);
         await packBackup(copy, file, manifest);
         return manifest;
       } catch (error) {
-        if (!mayBeCuredByAnother(error)) throw rejectionFrom(error, `${file} was not written`);
+        if (!isRetryable(error)) throw rejectionFrom(error, `${file} was not written`);
         failure = error;
       }
       await rm(copy, { recursive: true, force: true });
@@ -62,27 +62,27 @@ export async function backUp(options: BackupOptions): Promise<BackupManifest> {
 
 async function copyFolder(from: string, to: string): Promise<void> {
   await mkdir(to);
-  const logFirst = (name: string): number => (SNAPSHOT.test(name) ? 1 : 0);
+  const copyOrder = (name: string): number => (SNAPSHOT_FILE.test(name) ? 1 : 0);
   const names = await readdir(from).catch((cause: unknown) => {
     throw new RecoveryRefused(`${from} cannot be read: no node data found`, { cause });
   });
-  for (const name of names.sort((a, b) => logFirst(a) - logFirst(b))) {
-    if (!STATE.test(name)) continue;
+  for (const name of names.sort((a, b) => copyOrder(a) - copyOrder(b))) {
+    if (!STATE_FILE.test(name)) continue;
     const [source, target] = [path.join(from, name), path.join(to, name)];
     // Snapshots are immutable, so a hard link is enough.
-    if (SNAPSHOT.test(name)) await link(source, target).catch(() => copyFile(source, target));
+    if (SNAPSHOT_FILE.test(name)) await link(source, target).catch(() => copyFile(source, target));
     else await copyFile(source, target);
   }
 }
 
-async function describe(folder: string, options: BackupOptions): Promise<BackupManifest> {
+async function buildManifest(folder: string, options: BackupOptions): Promise<BackupManifest> {
   const storage = await openRaftStorage({ dir: folder });
   try {
     const { identity } = storage;
     if (identity === undefined) {
       throw new RecoveryRefused(`${options.folder} contains no node state`);
     }
-    const { lastIndex, commit, snapshotIndex } = remainsOf(storage);
+    const { lastIndex, commit, snapshotIndex } = summarizeStorage(storage);
     return {
       format: BACKUP_FORMAT,
       mesh: options.mesh,
@@ -100,7 +100,7 @@ async function describe(folder: string, options: BackupOptions): Promise<BackupM
 }
 
 /** A retry can succeed if files were removed or the log was truncated during the copy. */
-function mayBeCuredByAnother(error: unknown): boolean {
+function isRetryable(error: unknown): boolean {
   if (error instanceof LogCorrupt || error instanceof StateLost) return true;
   return error instanceof Error && "code" in error && error.code === "ENOENT";
 }

@@ -1,7 +1,7 @@
 // Reads the data directories of nodes, and writes the recovered one.
 import { readdir, mkdir, mkdtemp, open, rename, rm } from "node:fs/promises";
 import path from "node:path";
-import { identityIn, type Membership, type StorageIdentity } from "../../raft/index.js";
+import { peekIdentity, type Membership, type StorageIdentity } from "../../raft/index.js";
 import { RecoveryRefused, rejectionFrom } from "./errors.js";
 
 // Inspects sibling data directories, such as those of `taskmesh up`, which may make a recovery unnecessary.
@@ -12,18 +12,18 @@ export interface Disk {
   readonly identity: StorageIdentity | undefined;
 }
 
-/** The non-empty directories under `nodes`, sorted by name. */
-export async function disksIn(nodes: string): Promise<readonly Disk[]> {
-  const names = await readdir(nodes).catch(() => []);
+/** The non-empty directories under `nodesDir`, sorted by name. */
+export async function disksIn(nodesDir: string): Promise<readonly Disk[]> {
+  const names = await readdir(nodesDir).catch(() => []);
   const disks = await Promise.all(
     // A recovery's staging directories start with a dot.
     names
       .filter((name) => !name.startsWith("."))
       .sort()
       .map(async (id): Promise<readonly Disk[]> => {
-        const folder = path.join(nodes, id);
+        const folder = path.join(nodesDir, id);
         if ((await readdir(folder).catch(() => [])).length === 0) return [];
-        return [{ id, identity: await identityIn(folder).catch(() => undefined) }];
+        return [{ id, identity: await peekIdentity(folder).catch(() => undefined) }];
       }),
   );
   return disks.flat();
@@ -42,15 +42,15 @@ export function objectionOf(
       "it, or move its data away first if that was a mistake"
     );
   }
-  const here = new Set(
+  const presentIds = new Set(
     disks.filter(({ identity }) => identity?.meshId === meshId).map(({ id }) => id),
   );
-  const isMajority = (all: Membership["voters"]): boolean =>
-    all.filter(({ id }) => here.has(id)).length > all.length / 2;
-  const isWhole = isMajority(voters) && (outgoing.length === 0 || isMajority(outgoing));
-  if (voters.length < 2 || !isWhole) return undefined;
+  const isMajority = (members: Membership["voters"]): boolean =>
+    members.filter(({ id }) => presentIds.has(id)).length > members.length / 2;
+  const hasQuorum = isMajority(voters) && (outgoing.length === 0 || isMajority(outgoing));
+  if (voters.length < 2 || !hasQuorum) return undefined;
   return (
-    `the disks of ${[...here].join(" and ")} are here, a majority of the voters: start ` +
+    `the disks of ${[...presentIds].join(" and ")} are here, a majority of the voters: start ` +
     "them to avoid data loss. Move away any that are unreadable"
   );
 }
@@ -59,7 +59,7 @@ export function objectionOf(
 // node started from a partial one could vote with an older state than it had acknowledged. It could also
 // bootstrap an empty mesh and overwrite Redis, the last copy of the queue.
 
-export class NewFolder {
+export class StagedFolder {
   private constructor(
     /** The final location. */
     readonly folder: string,
@@ -68,12 +68,12 @@ export class NewFolder {
   ) {}
 
   /** @throws RecoveryRefused if the directory is not empty, or cannot be written */
-  static async begin(folder: string): Promise<NewFolder> {
+  static async begin(folder: string): Promise<StagedFolder> {
     await requireEmpty(folder);
     try {
       await mkdir(path.dirname(folder), { recursive: true });
       // A unique name, because another recovery may be in progress.
-      return new NewFolder(folder, await mkdtemp(asideOf(folder)));
+      return new StagedFolder(folder, await mkdtemp(stagingPrefixOf(folder)));
     } catch (error) {
       throw rejectionFrom(error, `cannot write to ${path.dirname(folder)}`);
     }
@@ -83,27 +83,28 @@ export class NewFolder {
    * Moves the directory into place durably, and removes the leftovers of killed recoveries.
    * @throws RecoveryRefused if the destination is no longer empty
    */
-  async place(): Promise<void> {
+  async commit(): Promise<void> {
     for (const name of await readdir(this.aside)) await sync(path.join(this.aside, name));
     await sync(this.aside);
     await requireEmpty(this.folder);
     await rename(this.aside, this.folder);
-    const nodes = path.dirname(this.folder);
-    await sync(nodes);
-    for (const name of await readdir(nodes)) {
-      const left = path.join(nodes, name);
-      if (left.startsWith(asideOf(this.folder))) await rm(left, { recursive: true, force: true });
+    const nodesDir = path.dirname(this.folder);
+    await sync(nodesDir);
+    for (const name of await readdir(nodesDir)) {
+      const leftover = path.join(nodesDir, name);
+      if (leftover.startsWith(stagingPrefixOf(this.folder)))
+        await rm(leftover, { recursive: true, force: true });
     }
   }
 
-  /** Does nothing after `place`. */
+  /** Does nothing after `commit`. */
   async discard(): Promise<void> {
     await rm(this.aside, { recursive: true, force: true });
   }
 }
 
 /** The path prefix of staging directories. A node's name cannot start with a dot. */
-function asideOf(folder: string): string {
+function stagingPrefixOf(folder: string): string {
   return path.join(path.dirname(folder), `.${path.basename(folder)}.recovering-`);
 }
 

@@ -12,9 +12,9 @@ export class RecoveryRefused extends Error {
 }
 
 /** Wraps a file system error with the action that failed, and returns other errors unchanged. */
-export function rejectionFrom(error: unknown, what: string): unknown {
+export function rejectionFrom(error: unknown, action: string): unknown {
   if (!(error instanceof Error) || !("syscall" in error)) return error;
   const isFull = "code" in error && (error.code === "ENOSPC" || error.code === "EDQUOT");
   const remedy = isFull ? "; free some space, or choose another location" : "";
-  return new RecoveryRefused(`${what}: ${error.message}${remedy}`, { cause: error });
+  return new RecoveryRefused(`${action}: ${error.message}${remedy}`, { cause: error });
 }

@@ -33,8 +33,8 @@ export function recoveredIndex(
 ): number {
   const elapsedMs = Math.max(0, Math.ceil(nowMs - last.atMs));
   const peakMs = Math.min(elapsedMs, PEAK_MS);
-  const written = peakMs * PEAK_ENTRIES_PER_MS + (elapsedMs - peakMs) * AVERAGE_ENTRIES_PER_MS;
-  const estimate = last.index + written + MIN_JUMP;
+  const maxWritten = peakMs * PEAK_ENTRIES_PER_MS + (elapsedMs - peakMs) * AVERAGE_ENTRIES_PER_MS;
+  const estimate = last.index + maxWritten + MIN_JUMP;
   const index = knownIndex < estimate ? estimate : knownIndex + MIN_JUMP;
   if (index <= MAX_RECOVERED_INDEX) return index;
   throw new RecoveryRefused(

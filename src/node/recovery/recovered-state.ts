@@ -16,11 +16,11 @@ import {
 } from "../../queue/state/snapshot-format.js";
 import {
   type Entry,
-  type FoundState,
+  type BootstrapSnapshot,
   type LogIndex,
   logIndex,
   type RaftStorage,
-  remainsOf,
+  summarizeStorage,
   SnapshotContent,
 } from "../../raft/index.js";
 import { type JumpEvidence, recoveredIndex } from "./index-jump.js";
@@ -28,12 +28,12 @@ import { type JumpEvidence, recoveredIndex } from "./index-jump.js";
 const ENTRY_FRAME_BYTES = 1024 * 1024;
 const RELEASES_PER_ENTRY = 1_000;
 /** Stored with each interrupted attempt. */
-const RECOVERED = "the mesh was recovered";
+const RECOVERY_CAUSE = "the mesh was recovered";
 /** A start time that no worker reports. */
 const NO_PROCESS = -1;
 
 /** What remains of the lost mesh. Its content is read twice. */
-export interface Salvage {
+export interface SurvivingState {
   /** The last entry. Its time is needed only if the snapshot and the entries do not give it. */
   readonly last: { readonly index: number; readonly term: number; readonly atMs?: number };
   readonly snapshot: { readonly index: LogIndex; read(): AsyncIterable<Uint8Array> } | undefined;
@@ -42,8 +42,8 @@ export interface Salvage {
 }
 
 /** Includes the entries that the node does not know to be committed. */
-export function salvageOf(storage: RaftStorage): Salvage {
-  const { snapshotIndex, lastIndex, lastTerm } = remainsOf(storage);
+export function survivingStateOf(storage: RaftStorage): SurvivingState {
+  const { snapshotIndex, lastIndex, lastTerm } = summarizeStorage(storage);
   const meta = storage.snapshot();
   return {
     last: { index: lastIndex, term: lastTerm },
@@ -62,16 +62,19 @@ export function salvageOf(storage: RaftStorage): Salvage {
 }
 
 /** @throws RecoveryRefused, SnapshotUnreadable, VersionTooNew, LogCorrupt */
-export async function recoveredState(from: Salvage, evidence: JumpEvidence): Promise<FoundState> {
-  const machine = await tablesOf(from);
+export async function recoveredState(
+  source: SurvivingState,
+  evidence: JumpEvidence,
+): Promise<BootstrapSnapshot> {
+  const machine = await replayTables(source);
   // A log without commands has no time.
-  const atMs = from.last.atMs ?? (machine.lastAtMs || evidence.nowMs);
-  const index = recoveredIndex({ index: from.last.index, atMs }, evidence);
-  return { index, term: from.last.term, content: contentOf(from, machine, index) };
+  const atMs = source.last.atMs ?? (machine.lastAtMs || evidence.nowMs);
+  const index = recoveredIndex({ index: source.last.index, atMs }, evidence);
+  return { index, term: source.last.term, content: contentOf(source, machine, index) };
 }
 
 /** The replicated tables after the last entry, with nothing assigned to any worker. */
-async function tablesOf({ snapshot, entries }: Salvage): Promise<QueueMachine> {
+async function replayTables({ snapshot, entries }: SurvivingState): Promise<QueueMachine> {
   const machine = new QueueMachine();
   if (snapshot !== undefined) await machine.restore(snapshot, snapshot.read());
   for (const page of entries()) machine.apply(page);
@@ -85,14 +88,14 @@ async function tablesOf({ snapshot, entries }: Salvage): Promise<QueueMachine> {
 }
 
 async function* contentOf(
-  from: Salvage,
+  source: SurvivingState,
   machine: QueueMachine,
   index: number,
 ): AsyncGenerator<Uint8Array, void, void> {
   const { lastAtMs, frames: tables } = machine.tableImage();
   const running = new RunningFences();
-  for await (const frame of framesOf(from)) {
-    running.follow(frame);
+  for await (const frame of framesOf(source)) {
+    running.observe(frame);
     if (frame.$case === "header") {
       const value = { ...frame.value, format: RECOVERED_FORMAT, tableIndex: index, lastAtMs };
       yield encodeFrame({ $case: "header", value: { ...value, recoveredIndex: index } });
@@ -105,7 +108,7 @@ async function* contentOf(
 }
 
 /** The surviving snapshot, or an empty one, followed by the surviving entries. */
-async function* framesOf({ snapshot, entries }: Salvage): AsyncGenerator<Frame, void, void> {
+async function* framesOf({ snapshot, entries }: SurvivingState): AsyncGenerator<Frame, void, void> {
   if (snapshot === undefined) {
     const layout = { format: RECOVERED_FORMAT, stateLayout: STATE_LAYOUT };
     yield { $case: "header", value: { ...layout, redisIndex: 0, tableIndex: 0, lastAtMs: 0 } };
@@ -127,7 +130,7 @@ async function* framesOf({ snapshot, entries }: Salvage): AsyncGenerator<Frame, 
 class RunningFences {
   readonly #byTask = new Map<string, number>();
 
-  follow({ $case, value }: Frame): void {
+  observe({ $case, value }: Frame): void {
     if ($case === "tasks") {
       for (const { id, state } of value.tasks) {
         const { status, fence } = decodeRunState(state);
@@ -140,17 +143,21 @@ class RunningFences {
 
   /** At least one entry, ending at `lastIndex`. A hand-back counts neither as an attempt nor as a loss. */
   releases(lastIndex: number, atMs: number): SnapshotEntries {
-    const handBack = { reason: AttemptOutcome.HANDED_BACK, cause: RECOVERED, runAtMs: 0 };
-    const all = Array.from(this.#byTask, ([taskId, fence]) => ({ taskId, fence, ...handBack }));
+    const handBack = { reason: AttemptOutcome.HANDED_BACK, cause: RECOVERY_CAUSE, runAtMs: 0 };
+    const remaining = Array.from(this.#byTask, ([taskId, fence]) => ({
+      taskId,
+      fence,
+      ...handBack,
+    }));
     const batches: Buffer[] = [];
     do {
-      const value = { releases: all.splice(0, RELEASES_PER_ENTRY) };
+      const value = { releases: remaining.splice(0, RELEASES_PER_ENTRY) };
       const batch = CommandBatch.encode({
         atMs,
         commands: [{ kind: { $case: "release", value } }],
       });
       batches.push(Buffer.from(batch.finish()));
-    } while (all.length > 0);
+    } while (remaining.length > 0);
     return { firstIndex: lastIndex - batches.length + 1, batches };
   }
 
@@ -159,8 +166,8 @@ class RunningFences {
       if (kind?.$case === "assign") {
         for (const { taskId } of kind.value.assignments) this.#byTask.set(taskId, index);
       } else if (kind?.$case === "finish" || kind?.$case === "release") {
-        const ended = kind.$case === "finish" ? kind.value.outcomes : kind.value.releases;
-        for (const { taskId, fence } of ended) {
+        const endings = kind.$case === "finish" ? kind.value.outcomes : kind.value.releases;
+        for (const { taskId, fence } of endings) {
           if (this.#byTask.get(taskId) === fence) this.#byTask.delete(taskId);
         }
       }

@@ -7,24 +7,24 @@ import type { ChannelCredentials } from "@grpc/grpc-js";
 import { ulid } from "ulid";
 import { RedisKeys } from "../../queue/redis/keys.js";
 import {
-  foundFromState,
+  bootstrapFromSnapshot,
   nodeId,
   openRaftStorage,
-  refound,
-  type Remains,
-  remainsOf,
+  forceNewCluster,
+  type PersistedStateSummary,
+  summarizeStorage,
 } from "../../raft/index.js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
-import { responders } from "../api/peers/sighting.js";
+import { identifyListener } from "../api/peers/sighting.js";
 import { type BackupManifest, readManifest, unpackBackup } from "./backup-file.js";
-import { disksIn, objectionOf, NewFolder } from "./disks.js";
+import { disksIn, objectionOf, StagedFolder } from "./disks.js";
 import { RecoveryRefused, rejectionFrom } from "./errors.js";
-import { recoveredState, salvageOf } from "./recovered-state.js";
+import { recoveredState, survivingStateOf } from "./recovered-state.js";
 import {
   connectRedis,
   type RedisEvidence,
-  redisEvidence,
-  type RedisPlace,
+  readRedisEvidence,
+  type RedisTarget,
 } from "./redis-evidence.js";
 import { snapshotFromRedis } from "./redis-snapshot.js";
 
@@ -34,9 +34,9 @@ export interface SurvivorPlan {
   readonly meshId: string;
   /** Undefined if the directory does not record it. */
   readonly meshName: string | undefined;
-  readonly remains: Remains;
+  readonly remains: PersistedStateSummary;
   /** The other members of its configuration, and whether they are alive. */
-  readonly others: readonly (MemberSighting & { readonly isVoter: boolean })[];
+  readonly others: readonly (ProbedMember & { readonly isVoter: boolean })[];
   /** Why the sibling disks rule out a recovery, if they do. */
   readonly objection: string | undefined;
   /** Undefined if Redis could not be read, in which case `redisError` has the reason. */
@@ -46,28 +46,28 @@ export interface SurvivorPlan {
 
 /**
  * Reports what a survivor's disk holds and what it is known to lack. Changes nothing.
- * @param place undefined if no Redis is configured
+ * @param target undefined if no Redis is configured
  * @param channel for calls to the other members; default: no TLS
  * @throws RecoveryRefused, DataFolderLocked while a node runs on the folder, LogCorrupt
  */
 export async function planFromSurvivor(
   folder: string,
-  place: RedisPlace | undefined,
+  target: RedisTarget | undefined,
   channel?: ChannelCredentials,
 ): Promise<SurvivorPlan> {
-  const { identity, remains } = await read(folder);
+  const { identity, remains } = await readDataDir(folder);
   const { serverId, meshId, meshName } = identity;
   const { voters, outgoing, learners } = remains.membership;
   const isOther = ({ id }: { readonly id: string }): boolean => id !== serverId;
   const voting = [...voters, ...outgoing].filter(isOther);
-  const look = (some: typeof voting) => lookFor(some, meshId, channel);
+  const probe = (members: typeof voting) => probeMembers(members, meshId, channel);
   const others = [
-    ...(await look(voting)).map((one) => ({ ...one, isVoter: true })),
-    ...(await look(learners.filter(isOther))).map((one) => ({ ...one, isVoter: false })),
+    ...(await probe(voting)).map((one) => ({ ...one, isVoter: true })),
+    ...(await probe(learners.filter(isOther))).map((one) => ({ ...one, isVoter: false })),
   ];
-  const asked = await askRedis(place, remains.lastIndex);
+  const redisResult = await queryRedis(target, remains.lastIndex);
   const objection = objectionOf(await disksIn(path.dirname(folder)), meshId, remains.membership);
-  return { folder, nodeId: serverId, meshId, meshName, remains, others, objection, ...asked };
+  return { folder, nodeId: serverId, meshId, meshName, remains, others, objection, ...redisResult };
 }
 
 /** Why a plan must not be carried out, or undefined if it is safe. */
@@ -102,7 +102,7 @@ export interface RecoveryOptions {
   readonly aboveFence?: number | undefined;
 }
 
-export interface Recovered {
+export interface RecoveryResult {
   readonly meshId: string;
   /** The new log starts after this index. */
   readonly recoveredIndex: number;
@@ -118,14 +118,14 @@ export async function recoverFromSurvivor(
   { folder, redis }: Pick<SurvivorPlan, "folder" | "redis">,
   meshName: string,
   { nowMs, aboveFence = 0 }: RecoveryOptions,
-): Promise<Recovered> {
+): Promise<RecoveryResult> {
   const storage = await openRaftStorage({ dir: folder });
   try {
     const knownIndex = Math.max(aboveFence, redis?.index ?? 0);
-    const state = await recoveredState(salvageOf(storage), { nowMs, knownIndex });
+    const state = await recoveredState(survivingStateOf(storage), { nowMs, knownIndex });
     const meshId = ulid();
     const supersedes = successorsOf(storage.identity?.meshId ?? "", redis);
-    await refound(storage, { meshId, meshName, supersedes }, state);
+    await forceNewCluster(storage, { meshId, meshName, supersedes }, state);
     return { meshId, recoveredIndex: state.index };
   } catch (error) {
     throw rejectionFrom(error, `recovery of ${folder} failed and must be run again`);
@@ -140,22 +140,22 @@ export async function recoverFromSurvivor(
  * backup.
  * @throws RecoveryRefused
  */
-export async function unpackAside(
+export async function unpackToStaging(
   file: string,
-  foldersOfNodes: string,
-): Promise<{ readonly manifest: BackupManifest; readonly made: NewFolder }> {
+  nodesDir: string,
+): Promise<{ readonly manifest: BackupManifest; readonly staged: StagedFolder }> {
   const manifest = await readManifest(file);
-  const made = await NewFolder.begin(path.join(foldersOfNodes, manifest.nodeId));
+  const staged = await StagedFolder.begin(path.join(nodesDir, manifest.nodeId));
   try {
-    await unpackBackup(file, made.aside);
-    return { manifest, made };
+    await unpackBackup(file, staged.aside);
+    return { manifest, staged };
   } catch (error) {
-    await made.discard();
+    await staged.discard();
     throw error;
   }
 }
 
-export interface RecoveredFromRedis extends Recovered {
+export interface RedisRecoveryResult extends RecoveryResult {
   /** The last entry that Redis had applied. */
   readonly index: number;
   readonly tasks: number;
@@ -164,7 +164,7 @@ export interface RecoveredFromRedis extends Recovered {
 }
 
 export interface RedisRecoveryOptions extends RecoveryOptions {
-  readonly place: RedisPlace;
+  readonly target: RedisTarget;
   /** The directory for the node's state. It must be empty or absent. */
   readonly folder: string;
   readonly nodeId: string;
@@ -175,38 +175,40 @@ export interface RedisRecoveryOptions extends RecoveryOptions {
 }
 
 /** @throws RecoveryRefused, RedisUnavailable, StorageFailure */
-export async function recoverFromRedis(options: RedisRecoveryOptions): Promise<RecoveredFromRedis> {
-  const { place, folder, address, nowMs, aboveFence = 0 } = options;
-  const evidence = await redisEvidence(place, 0);
+export async function recoverFromRedis(
+  options: RedisRecoveryOptions,
+): Promise<RedisRecoveryResult> {
+  const { target, folder, address, nowMs, aboveFence = 0 } = options;
+  const evidence = await readRedisEvidence(target, 0);
   if (evidence.index <= 0) {
     throw new RecoveryRefused(
       evidence.index === 0
-        ? `Redis has no data for a mesh named ${place.mesh}`
+        ? `Redis has no data for a mesh named ${target.mesh}`
         : "Redis is only partially restored and cannot be used for recovery",
     );
   }
-  await requireNobody(evidence, options.channel);
+  await requireNoLiveNode(evidence, options.channel);
   await requireNoDisk(path.dirname(folder));
-  const made = await NewFolder.begin(folder);
-  const content = `${made.aside}.content`;
-  const redis = await connectRedis(place);
+  const staged = await StagedFolder.begin(folder);
+  const contentFile = `${staged.aside}.content`;
+  const redis = await connectRedis(target);
   try {
-    const source = { redis, keys: new RedisKeys(place.mesh) };
-    const found = await snapshotFromRedis(source, content, nowMs);
-    const state = await recoveredState(found, { nowMs, knownIndex: aboveFence });
+    const source = { redis, keys: new RedisKeys(target.mesh) };
+    const snapshot = await snapshotFromRedis(source, contentFile, nowMs);
+    const state = await recoveredState(snapshot, { nowMs, knownIndex: aboveFence });
     const meshId = ulid();
-    const storage = await openRaftStorage({ dir: made.aside });
+    const storage = await openRaftStorage({ dir: staged.aside });
     try {
       const known = [...evidence.supersedes, evidence.meshId, evidence.queueMeshId].filter(
         (one) => one !== undefined,
       );
-      const mesh = { meshId, meshName: place.mesh, supersedes: [...new Set(known)] };
-      await foundFromState(storage, { id: nodeId(options.nodeId), address }, mesh, state);
+      const mesh = { meshId, meshName: target.mesh, supersedes: [...new Set(known)] };
+      await bootstrapFromSnapshot(storage, { id: nodeId(options.nodeId), address }, mesh, state);
     } finally {
       await storage.close();
     }
-    await made.place();
-    const { last, tasks, running, settingsIndex } = found;
+    await staged.commit();
+    const { last, tasks, running, settingsIndex } = snapshot;
     return {
       meshId,
       recoveredIndex: state.index,
@@ -219,13 +221,13 @@ export async function recoverFromRedis(options: RedisRecoveryOptions): Promise<R
     throw rejectionFrom(error, `${folder} could not be created`);
   } finally {
     redis.disconnect();
-    await rm(content, { force: true });
-    await made.discard();
+    await rm(contentFile, { force: true });
+    await staged.discard();
   }
 }
 
 /** Rejects if a node with a disk may be alive, whether or not it can reach Redis. */
-async function requireNobody(
+async function requireNoLiveNode(
   { registered, members, meshId = "" }: RedisEvidence,
   channel: ChannelCredentials | undefined,
 ): Promise<void> {
@@ -236,7 +238,7 @@ async function requireNobody(
         "disk, or retry in 10 s",
     );
   }
-  const alive = (await lookFor(members, meshId, channel)).find(({ isAlive }) => isAlive);
+  const alive = (await probeMembers(members, meshId, channel)).find(({ isAlive }) => isAlive);
   if (alive === undefined) return;
   throw new RecoveryRefused(
     `${alive.id} at ${alive.address} ${alive.told}: recover from its disk, or stop it first`,
@@ -244,18 +246,18 @@ async function requireNobody(
 }
 
 /** Rejects if any disk survives, because it has acknowledged entries that may not have reached Redis. */
-async function requireNoDisk(nodes: string): Promise<void> {
-  const survivors = (await disksIn(nodes)).map(({ id }) => id);
+async function requireNoDisk(nodesDir: string): Promise<void> {
+  const survivors = (await disksIn(nodesDir)).map(({ id }) => id);
   if (survivors.length === 0) return;
   throw new RecoveryRefused(
-    `${nodes} has the disk of ${survivors.join(", ")}: if they are a majority of the ` +
+    `${nodesDir} has the disk of ${survivors.join(", ")}: if they are a majority of the ` +
       "voters, start the mesh to avoid data loss; otherwise recover from one of them " +
       `("taskmesh recover --id ${survivors[0] ?? ""}"), or move them away if they are ` +
       "unreadable",
   );
 }
 
-async function read(folder: string) {
+async function readDataDir(folder: string) {
   if ((await readdir(folder).catch(() => [])).length === 0) {
     throw new RecoveryRefused(`${folder} contains no node state: there is nothing to recover`);
   }
@@ -265,19 +267,19 @@ async function read(folder: string) {
     if (identity === undefined) {
       throw new RecoveryRefused(`${folder} contains no node state: there is nothing to recover`);
     }
-    return { identity, remains: remainsOf(storage) };
+    return { identity, remains: summarizeStorage(storage) };
   } finally {
     await storage.close();
   }
 }
 
-async function askRedis(
-  place: RedisPlace | undefined,
+async function queryRedis(
+  target: RedisTarget | undefined,
   lastIndex: number,
 ): Promise<Pick<SurvivorPlan, "redis" | "redisError">> {
-  if (place === undefined) return { redis: undefined, redisError: "none is configured" };
+  if (target === undefined) return { redis: undefined, redisError: "none is configured" };
   try {
-    return { redis: await redisEvidence(place, lastIndex), redisError: undefined };
+    return { redis: await readRedisEvidence(target, lastIndex), redisError: undefined };
   } catch (error) {
     const redisError = error instanceof Error ? error.message : String(error);
     return { redis: undefined, redisError };
@@ -292,7 +294,7 @@ interface MemberAddress {
   readonly address: string;
 }
 
-export interface MemberSighting extends MemberAddress {
+export interface ProbedMember extends MemberAddress {
   /** A clause for messages, such as "does not respond". */
   readonly told: string;
   /** Also true for an unidentified process, which may be the stalled member. */
@@ -304,11 +306,11 @@ export interface MemberSighting extends MemberAddress {
  * @param credentials default: no TLS
  * @param meshId a node of another mesh at the address does not count
  */
-async function lookFor(
+async function probeMembers(
   members: readonly MemberAddress[],
   meshId: string,
   credentials?: ChannelCredentials,
-): Promise<readonly MemberSighting[]> {
+): Promise<readonly ProbedMember[]> {
   const clients = new ClientPool({ maxPeers: members.length, credentials });
   try {
     return await Promise.all(members.map((member) => look(clients, member, meshId)));
@@ -321,20 +323,20 @@ async function look(
   clients: ClientPool,
   { id, address }: MemberAddress,
   meshId: string,
-): Promise<MemberSighting> {
-  const seen = await responders(clients, address);
-  switch (seen.kind) {
+): Promise<ProbedMember> {
+  const listener = await identifyListener(clients, address);
+  switch (listener.kind) {
     case "nobody":
       return { id, address, told: "does not respond", isAlive: false };
     case "silent":
       return {
         ...{ id, address, isAlive: true },
-        told: `has an unidentified process at its address (${seen.reason})`,
+        told: `has an unidentified process at its address (${listener.reason})`,
       };
     case "node":
       return {
-        ...{ id, address, isAlive: seen.meshId === meshId && seen.nodeId === id },
-        told: `is running as ${seen.nodeId} of mesh ${seen.meshId}`,
+        ...{ id, address, isAlive: listener.meshId === meshId && listener.nodeId === id },
+        told: `is running as ${listener.nodeId} of mesh ${listener.meshId}`,
       };
   }
 }

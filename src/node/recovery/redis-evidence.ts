@@ -32,7 +32,7 @@ export interface RedisEvidence {
   readonly registered: readonly { readonly id: string; readonly meshId: string | undefined }[];
 }
 
-export interface RedisPlace {
+export interface RedisTarget {
   readonly endpoint: RedisEndpoint;
   readonly mesh: string;
   readonly timeoutMs: number;
@@ -42,7 +42,7 @@ export interface RedisPlace {
 /**
  * A connection for one CLI command. It fails immediately if Redis is unavailable, and the caller must close it.
  */
-export async function connectRedis({ endpoint, mesh, timeoutMs }: RedisPlace): Promise<Redis> {
+export async function connectRedis({ endpoint, mesh, timeoutMs }: RedisTarget): Promise<Redis> {
   const redis = createClient(endpoint, timeoutMs, {
     lazyConnect: true,
     maxRetriesPerRequest: 0,
@@ -61,26 +61,29 @@ export async function connectRedis({ endpoint, mesh, timeoutMs }: RedisPlace): P
 }
 
 /** @throws RedisUnavailable */
-export async function redisEvidence(place: RedisPlace, lastIndex: number): Promise<RedisEvidence> {
-  const redis = await connectRedis(place);
+export async function readRedisEvidence(
+  target: RedisTarget,
+  lastIndex: number,
+): Promise<RedisEvidence> {
+  const redis = await connectRedis(target);
   try {
-    const keys = new RedisKeys(place.mesh);
+    const keys = new RedisKeys(target.mesh);
     const { index, term, meshId } = await callRedis(() => readAppliedEntry(redis, keys));
-    const past = taskSequence(lastIndex + 1, 0);
+    const firstLostSequence = taskSequence(lastIndex + 1, 0);
     const [count, ids] = await callRedis(() =>
       Promise.all([
-        redis.zcount(keys.all, past, "+inf"),
-        redis.zrangebyscore(keys.all, past, "+inf", "LIMIT", 0, MAX_NAMED),
+        redis.zcount(keys.all, firstLostSequence, "+inf"),
+        redis.zrangebyscore(keys.all, firstLostSequence, "+inf", "LIMIT", 0, MAX_NAMED),
       ]),
     );
     const tasksPast = { count, ids };
-    return { index, term, tasksPast, queueMeshId: meshId, ...(await registered(place)) };
+    return { index, term, tasksPast, queueMeshId: meshId, ...(await registered(target)) };
   } finally {
     redis.disconnect();
   }
 }
 
-async function registered({ endpoint, mesh, timeoutMs, logger }: RedisPlace) {
+async function registered({ endpoint, mesh, timeoutMs, logger }: RedisTarget) {
   const registry = new Registry({
     mesh,
     redis: { endpoint, commandTimeoutMs: timeoutMs },

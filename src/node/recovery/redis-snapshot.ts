@@ -10,9 +10,9 @@ import { readSettings } from "../../queue/redis/apply/background-writes.js";
 import { encodeFrame, SNAPSHOT_FORMAT, STATE_LAYOUT } from "../../queue/state/snapshot-format.js";
 import { logIndex } from "../../raft/index.js";
 import { RecoveryRefused } from "./errors.js";
-import type { Salvage } from "./recovered-state.js";
+import type { SurvivingState } from "./recovered-state.js";
 
-export interface RedisSnapshot extends Salvage {
+export interface RedisSnapshot extends SurvivingState {
   /** The log index of the stored settings, if there are any. */
   readonly settingsIndex: number | undefined;
   readonly tasks: number;
@@ -21,41 +21,41 @@ export interface RedisSnapshot extends Salvage {
 
 /**
  * Reads all of the mesh's data in Redis. Every node must be stopped, so that nothing writes meanwhile.
- * @param aside a temporary file for the data, which may not fit in memory
+ * @param tempFile a temporary file for the data, which may not fit in memory
  * @throws RecoveryRefused, RedisUnavailable, DumpLost
  */
 export async function snapshotFromRedis(
   { redis, keys }: { readonly redis: Redis; readonly keys: RedisKeys },
-  aside: string,
+  tempFile: string,
   nowMs: number,
 ): Promise<RedisSnapshot> {
   // A node or a recovery may have been killed during a dump.
-  await RedisDump.endAbandoned({ redis, keys });
+  await RedisDump.removeAbandoned({ redis, keys });
   const dump = await RedisDump.begin({ redis, keys });
   if (dump === undefined) {
     throw new RecoveryRefused("Redis is only partially restored and cannot be used for recovery");
   }
-  const seen = { tasks: 0, keys: 0, running: 0, lastAtMs: 0 };
-  const body = createWriteStream(aside, { mode: 0o600 });
+  const totals = { tasks: 0, keys: 0, running: 0, lastAtMs: 0 };
+  const body = createWriteStream(tempFile, { mode: 0o600 });
   await pipeline(async function* () {
     for await (const piece of dump.pieces()) {
       if (piece.kind === "keys") {
-        seen.keys += piece.keys.length;
-        const all = piece.keys.map((key) => ({ ...key }));
-        yield encodeFrame({ $case: "keys", value: { keys: all } });
+        totals.keys += piece.keys.length;
+        const copiedKeys = piece.keys.map((key) => ({ ...key }));
+        yield encodeFrame({ $case: "keys", value: { keys: copiedKeys } });
         continue;
       }
-      seen.tasks += piece.tasks.length;
+      totals.tasks += piece.tasks.length;
       for (const task of piece.tasks) {
         const run = decodeRunState(task.state);
         const { createdAtMs } = definitionOf(run);
-        seen.lastAtMs = Math.max(seen.lastAtMs, createdAtMs, run.startedAtMs, run.finishedAtMs);
-        if (run.status === TaskStatus.RUNNING) seen.running += 1;
+        totals.lastAtMs = Math.max(totals.lastAtMs, createdAtMs, run.startedAtMs, run.finishedAtMs);
+        if (run.status === TaskStatus.RUNNING) totals.running += 1;
       }
       const tasks = piece.tasks.map((task) => ({ ...task }));
       yield encodeFrame({ $case: "tasks", value: { tasks } });
     }
-    yield encodeFrame({ $case: "end", value: { tasks: seen.tasks, keys: seen.keys } });
+    yield encodeFrame({ $case: "end", value: { tasks: totals.tasks, keys: totals.keys } });
   }, body);
   const settings = await readSettings(redis, keys);
   const { index, term } = dump;
@@ -66,20 +66,20 @@ export async function snapshotFromRedis(
       stateLayout: STATE_LAYOUT,
       redisIndex: index,
       tableIndex: index,
-      lastAtMs: Math.max(seen.lastAtMs, nowMs),
+      lastAtMs: Math.max(totals.lastAtMs, nowMs),
     },
   });
   async function* read(): AsyncGenerator<Uint8Array, void, void> {
     yield* [header, settings?.tables ?? new Uint8Array()];
-    yield* createReadStream(aside) as AsyncIterable<Buffer>;
+    yield* createReadStream(tempFile) as AsyncIterable<Buffer>;
   }
   return {
     // The last change of a task is no later than the last entry.
-    last: { index, term, atMs: seen.lastAtMs || nowMs },
+    last: { index, term, atMs: totals.lastAtMs || nowMs },
     snapshot: { index: logIndex(index), read },
     entries: () => [],
     settingsIndex: settings?.index,
-    tasks: seen.tasks,
-    running: seen.running,
+    tasks: totals.tasks,
+    running: totals.running,
   };
 }

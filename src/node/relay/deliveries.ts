@@ -5,30 +5,30 @@ import { withHandlerFields } from "../../contract/resources/submission.js";
 import type { TaskToRun } from "../../gen/mesh/v1/external_worker_service.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { hasOrderedKey, type RunningTask } from "../../contract/worker-protocol.js";
-import { openedDefinition } from "../../security/encryption/opened.js";
-import { CannotOpen, NO_SEALS, type Seals } from "../../security/encryption/seals.js";
+import { decryptDefinition } from "../../security/encryption/opened.js";
+import { DecryptionError, EMPTY_KEYRING, type Keyring } from "../../security/encryption/seals.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
 import { DefinitionQueue, type DefinitionSources } from "../../worker/agent/definition-queue.js";
 
 /** Maximum characters per message. gRPC's default limit is 4 MiB. */
-const MESSAGE_LENGTH = 524_288;
+const MAX_MESSAGE_LENGTH = 524_288;
 /** The limit starts here on each stream and doubles, so that a proxy's limit lets some tasks through. */
 const FIRST_MESSAGE_LENGTH = 32_768;
 /** Maximum tasks in one message, because their metadata and dependencies also take space. */
-const MESSAGE_TASKS = 200;
+const MAX_TASKS_PER_MESSAGE = 200;
 
 export interface DeliveriesOptions extends DefinitionSources {
   /** Whether a write is pending. `flush` is called when it finishes. */
   readonly mustWait: () => boolean;
   readonly send: (tasks: TaskToRun[]) => void;
   /** Called for an attempt that cannot be decrypted, and so is not sent. */
-  readonly refuse: (running: RunningTask, reason: CannotOpen) => void;
+  readonly reject: (running: RunningTask, reason: DecryptionError) => void;
   /** Called for a prefetched task that could not be sent in time. */
-  readonly giveBack: (running: RunningTask) => void;
+  readonly handBack: (running: RunningTask) => void;
   /** Whether the queue runs the tasks of each key in order. Default: none does. */
   readonly isOrdered?: ((queue: string) => boolean) | undefined;
   /** Default: definitions are not encrypted. */
-  readonly seals?: Seals | undefined;
+  readonly keyring?: Keyring | undefined;
   readonly logger: Pick<Logger, "debug" | "info">;
 }
 
@@ -46,11 +46,11 @@ export class Deliveries extends DefinitionQueue {
     if (this.size === 0 || this.#options.mustWait()) return;
     const batch: TaskToRun[] = [];
     let length = 0;
-    this.drain((running, known) => {
-      length += bulkBytes(known);
-      if (batch.length > 0 && (length > this.#maxLength || batch.length >= MESSAGE_TASKS))
+    this.drain((running, stored) => {
+      length += bulkBytes(stored);
+      if (batch.length > 0 && (length > this.#maxLength || batch.length >= MAX_TASKS_PER_MESSAGE))
         return false;
-      const definition = this.#opened(running, known);
+      const definition = this.#decrypt(running, stored);
       if (definition !== undefined)
         batch.push(
           taskToRun(
@@ -61,7 +61,7 @@ export class Deliveries extends DefinitionQueue {
         );
       return true;
     });
-    this.#maxLength = Math.min(MESSAGE_LENGTH, 2 * this.#maxLength);
+    this.#maxLength = Math.min(MAX_MESSAGE_LENGTH, 2 * this.#maxLength);
     if (batch.length > 0) this.#options.send(batch);
   }
 
@@ -70,13 +70,13 @@ export class Deliveries extends DefinitionQueue {
     this.clear();
   }
 
-  #opened(running: RunningTask, definition: TaskDefinition): TaskDefinition | undefined {
-    const { seals = NO_SEALS, refuse } = this.#options;
+  #decrypt(running: RunningTask, definition: TaskDefinition): TaskDefinition | undefined {
+    const { keyring = EMPTY_KEYRING, reject } = this.#options;
     try {
-      return openedDefinition(definition, seals);
+      return decryptDefinition(definition, keyring);
     } catch (error) {
-      if (!(error instanceof CannotOpen)) throw error;
-      refuse(running, error);
+      if (!(error instanceof DecryptionError)) throw error;
+      reject(running, error);
       return undefined;
     }
   }

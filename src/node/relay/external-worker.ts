@@ -26,11 +26,19 @@ import type {
   WorkerHello,
 } from "../../gen/mesh/v1/worker_service.js";
 import type { AssignmentTable } from "../../queue/state/assignment-table.js";
-import { ReportOutbox, unopenedReport, handBackReport } from "../../worker/agent/outboxes.js";
-import { clampedPercent, ignoredProgress, progressFault } from "../../worker/attempts/progress.js";
+import {
+  ReportOutbox,
+  decryptionFailureReport,
+  handBackReport,
+} from "../../worker/agent/outboxes.js";
+import {
+  clampPercent,
+  ignoredProgressWarning,
+  progressProblem,
+} from "../../worker/attempts/progress.js";
 import type { LeaderLink, LinkChannel, LinkedAgent } from "./leader-link.js";
 import { Deliveries, type DeliveriesOptions } from "./deliveries.js";
-import { LineGate, boundedReport } from "./worker-words.js";
+import { LineLimiter, sanitizeReport } from "./worker-words.js";
 
 export type EndingChange = Extract<QueueChange, { readonly running: RunningTask | undefined }>;
 
@@ -47,7 +55,7 @@ const ANNOUNCED_BYTES = 32_768;
 
 export interface ExternalWorkerOptions extends Omit<
   DeliveriesOptions,
-  "mustWait" | "send" | "refuse" | "giveBack"
+  "mustWait" | "send" | "reject" | "handBack"
 > {
   readonly id: string;
   readonly hello: ExternalWorkerHello;
@@ -59,24 +67,24 @@ export interface ExternalWorkerOptions extends Omit<
   /** Converts the worker's hello for the leader. */
   readonly describe: (hello: ExternalWorkerHello) => WorkerHello;
   readonly welcome: () => WorkerWelcome;
-  readonly onEnded: () => void;
+  readonly onExit: () => void;
 }
 
 /** The link to the current leader. */
-export type WorkerLink = Pick<LeaderLink, "follow" | "helloChanged" | "stop">;
+export type WorkerLink = Pick<LeaderLink, "follow" | "resendHello" | "stop">;
 
 export class ExternalWorker implements WorkerRelay, LinkedAgent {
   readonly attachment: number;
   readonly #options: Omit<ExternalWorkerOptions, "hello">;
   readonly #seenIndex: number;
   readonly #deliveries: Deliveries;
-  readonly #lines = new LineGate();
+  readonly #lineLimiter = new LineLimiter();
   /** Attempts that were not sent, because this node could not decrypt them or deliver them in time. */
-  readonly #refused = new ReportOutbox((reports) => this.#channel?.reports(reports));
+  readonly #unsentReports = new ReportOutbox((reports) => this.#channel?.reports(reports));
   readonly #link: WorkerLink;
   /** Fences, by task, of the attempts that the worker was sent or holds from an earlier stream. */
-  readonly #held: Map<string, number>;
-  readonly #silence: NodeJS.Timeout;
+  readonly #heldFences: Map<string, number>;
+  readonly #silenceTimer: NodeJS.Timeout;
   #hello: ExternalWorkerHello;
   /**
    * Attempt endings that are not sent yet. Bounded by the worker's slots, because new attempts wait behind
@@ -87,7 +95,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
   #changedIndex = 0;
   #channel: LinkChannel | undefined;
   /** The newest lease that arrived while a write was pending. */
-  #lateLease: LeaseGrant | undefined;
+  #pendingLease: LeaseGrant | undefined;
   #isCaughtUp = false;
   #isWelcomed = false;
 
@@ -97,21 +105,23 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
     this.attachment = hello.attachment;
     this.#seenIndex = hello.seenIndex;
     this.#hello = { ...hello, held: [] };
-    this.#held = new Map(hello.held.map(({ taskId, fence }) => [taskId, fence]));
-    this.#silence = setTimeout(() => this.close(silent()), MAX_SILENCE_MS);
+    this.#heldFences = new Map(hello.held.map(({ taskId, fence }) => [taskId, fence]));
+    this.#silenceTimer = setTimeout(() => this.close(silenceError()), MAX_SILENCE_MS);
     this.#deliveries = new Deliveries({
       ...options,
       mustWait: () => connection.isSending,
       send: (tasks) => {
         // The new tasks may include another attempt of a task that has just ended.
         this.#sendEndings();
-        for (const { taskId, fence } of tasks) this.#held.set(taskId, fence);
+        for (const { taskId, fence } of tasks) this.#heldFences.set(taskId, fence);
         const bytes = tasks.reduce((sum, task) => sum + bulkBytes(task), 0);
         if (bytes >= ANNOUNCED_BYTES) connection.send({ $case: "incomingBytes", value: bytes });
         connection.send({ $case: "assignments", value: { tasks } });
       },
-      refuse: (running, reason) => this.#refused.add(unopenedReport(running, reason)),
-      giveBack: (running) => this.#refused.add(handBackReport(running, UNSTARTED)),
+      reject: (runningAttempt, reason) =>
+        this.#unsentReports.add(decryptionFailureReport(runningAttempt, reason)),
+      handBack: (runningAttempt) =>
+        this.#unsentReports.add(handBackReport(runningAttempt, UNSTARTED)),
     });
     this.#link = options.link(this, () => options.describe(this.#hello));
   }
@@ -130,7 +140,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
    * Starts serving the worker if the tables, as of `index`, are not older than what it has seen. Older tables
    * would make it rerun finished attempts. It is welcomed once there is a leader.
    */
-  caughtUp(index: number): boolean {
+  startIfCaughtUp(index: number): boolean {
     if (index < this.#seenIndex) return false;
     this.#isCaughtUp = true;
     this.#link.follow();
@@ -140,32 +150,32 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
   /** Reconciles the worker's attempts with the whole table, for example after a snapshot is restored. */
   reconcile(index: number): void {
     if (!this.#isWelcomed) return;
-    for (const [taskId, fence] of this.#held) {
-      if (this.#running(taskId, fence) === undefined) {
-        this.#ended(taskId, fence, AttemptEndingCause.UNSPECIFIED);
+    for (const [taskId, fence] of this.#heldFences) {
+      if (this.#runningAttempt(taskId, fence) === undefined) {
+        this.#queueEnding(taskId, fence, AttemptEndingCause.UNSPECIFIED);
       }
     }
     this.#deliveries.clear();
-    this.#refused.keepOnly(() => false);
-    for (const running of this.#options.table.ofNode(this.#options.id)) {
-      if (!this.#held.has(running.assignment.taskId)) this.#deliver(running);
+    this.#unsentReports.retainOnly(() => false);
+    for (const runningAttempt of this.#options.table.ofNode(this.#options.id)) {
+      if (!this.#heldFences.has(runningAttempt.assignment.taskId)) this.#deliver(runningAttempt);
     }
     this.flush(index);
   }
 
   /** The log has assigned or ended one of the worker's attempts. Call `flush` afterwards. */
-  changed(change: EndingChange, running: RunningTask): void {
+  onChange(change: EndingChange, runningAttempt: RunningTask): void {
     if (!this.#isWelcomed) return;
     if (change.kind === "assigned") {
-      this.#deliver(running);
+      this.#deliver(runningAttempt);
       return;
     }
-    if (this.#deliveries.drop(running)) return;
-    if (this.#refused.has(running.assignment.taskId)) {
-      this.#refused.acknowledge(change);
+    if (this.#deliveries.drop(runningAttempt)) return;
+    if (this.#unsentReports.has(runningAttempt.assignment.taskId)) {
+      this.#unsentReports.acknowledge(change);
       return;
     }
-    this.#ended(running.assignment.taskId, running.fence, CAUSES[change.kind]);
+    this.#queueEnding(runningAttempt.assignment.taskId, runningAttempt.fence, CAUSES[change.kind]);
   }
 
   /**
@@ -183,10 +193,10 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
   }
 
   received(message: FromWorker): void {
-    this.#silence.refresh();
+    this.#silenceTimer.refresh();
     if (message.$case === "hello") {
       this.#hello = { ...message.value, held: [] };
-      this.#link.helloChanged();
+      this.#link.resendHello();
       return;
     }
     const channel = this.#channel;
@@ -194,35 +204,35 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
     if (channel === undefined) return;
     switch (message.$case) {
       case "keepalive":
-        channel.keepalive(message.value);
+        channel.sendKeepalive(message.value);
         break;
       case "reports": {
-        const ours = message.value.reports.filter((one) => this.#isOurs(one));
-        if (ours.length > 0) channel.reports(ours.map(boundedReport));
+        const ownReports = message.value.reports.filter((one) => this.#isOwnAttempt(one));
+        if (ownReports.length > 0) channel.reports(ownReports.map(sanitizeReport));
         break;
       }
       case "progress":
-        this.#progress(channel, message.value.tasks);
+        this.#forwardProgress(channel, message.value.tasks);
         break;
       case "logs":
-        this.#logs(channel, message.value.tasks);
+        this.#forwardLogs(channel, message.value.tasks);
         break;
     }
     if (channel.isFull) this.#options.connection.pause();
   }
 
   written(): void {
-    const lease = this.#lateLease;
-    this.#lateLease = undefined;
+    const lease = this.#pendingLease;
+    this.#pendingLease = undefined;
     if (lease !== undefined) this.leaseGranted(lease);
     this.#sendChanges();
   }
 
-  ended(): void {
-    clearTimeout(this.#silence);
+  onStreamEnd(): void {
+    clearTimeout(this.#silenceTimer);
     this.#link.stop();
     this.#deliveries.stop();
-    this.#options.onEnded();
+    this.#options.onExit();
   }
 
   /**
@@ -234,13 +244,13 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
     const { connection, welcome, appliedIndex } = this.#options;
     connection.send({ $case: "welcome", value: welcome() });
     connection.resume();
-    this.#refused.resend();
+    this.#unsentReports.resend();
     if (this.#isWelcomed) return;
     this.#isWelcomed = true;
     this.reconcile(appliedIndex());
   }
 
-  leaderReads(): void {
+  onDrain(): void {
     this.#options.connection.resume();
   }
 
@@ -253,7 +263,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
   /** While a write is pending, only the newest lease is kept, and it is sent before anything else. */
   leaseGranted(lease: LeaseGrant): void {
     const { connection } = this.#options;
-    if (connection.isSending) this.#lateLease = lease;
+    if (connection.isSending) this.#pendingLease = lease;
     else connection.send({ $case: "lease", value: lease });
   }
 
@@ -271,58 +281,60 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
     this.#options.connection.send({ $case: "endings", value });
   }
 
-  #progress(channel: LinkChannel, all: readonly TaskProgress[]): void {
+  #forwardProgress(channel: LinkChannel, updates: readonly TaskProgress[]): void {
     const valid: TaskProgress[] = [];
-    for (const one of all.filter((progress) => this.#isOurs(progress))) {
-      const { taskId, fence, percent, data } = one;
-      const fault = progressFault(percent, data);
-      if (fault === undefined) {
-        valid.push({ ...one, percent: clampedPercent(percent) });
+    for (const update of updates.filter((forwardProgress) => this.#isOwnAttempt(forwardProgress))) {
+      const { taskId, fence, percent, data } = update;
+      const problem = progressProblem(percent, data);
+      if (problem === undefined) {
+        valid.push({ ...update, percent: clampPercent(percent) });
       } else {
-        const message = ignoredProgress(fault);
+        const message = ignoredProgressWarning(problem);
         const line = { atMs: Date.now(), attempt: 0, level: "warn", message, fields: "" };
-        this.#logs(channel, [{ taskId, fence, lines: [line] }]);
+        this.#forwardLogs(channel, [{ taskId, fence, lines: [line] }]);
       }
     }
     if (valid.length > 0) channel.progress(valid);
   }
 
-  #logs(channel: LinkChannel, logs: readonly TaskLog[]): void {
-    const told = logs.flatMap((log) => {
-      const running = this.#running(log.taskId, log.fence);
-      return running === undefined ? [] : this.#lines.pass(log, running.assignment.attempt);
+  #forwardLogs(channel: LinkChannel, forwardLogs: readonly TaskLog[]): void {
+    const allowed = forwardLogs.flatMap((log) => {
+      const runningAttempt = this.#runningAttempt(log.taskId, log.fence);
+      return runningAttempt === undefined
+        ? []
+        : this.#lineLimiter.filter(log, runningAttempt.assignment.attempt);
     });
-    if (told.length > 0) channel.logs(told);
+    if (allowed.length > 0) channel.logs(allowed);
   }
 
-  #deliver(running: RunningTask): void {
-    if (!this.#options.connection.reaches(running.assignment.queue)) return;
+  #deliver(runningAttempt: RunningTask): void {
+    if (!this.#options.connection.canServe(runningAttempt.assignment.queue)) return;
     // A prefetched task must not overtake tasks that are being handed back to the queue.
-    if (isPrefetched(running) && this.#refused.size > 0)
-      this.#refused.add(handBackReport(running, UNSTARTED));
-    else this.#deliveries.add(running);
+    if (isPrefetched(runningAttempt) && this.#unsentReports.size > 0)
+      this.#unsentReports.add(handBackReport(runningAttempt, UNSTARTED));
+    else this.#deliveries.add(runningAttempt);
   }
 
-  #isOurs({ taskId, fence }: { readonly taskId: string; readonly fence: number }): boolean {
-    return this.#running(taskId, fence) !== undefined;
+  #isOwnAttempt({ taskId, fence }: { readonly taskId: string; readonly fence: number }): boolean {
+    return this.#runningAttempt(taskId, fence) !== undefined;
   }
 
   /** The attempt, if it belongs to this worker and is still running. */
-  #running(taskId: string, fence: number): RunningTask | undefined {
-    const running = this.#options.table.get(taskId);
+  #runningAttempt(taskId: string, fence: number): RunningTask | undefined {
+    const runningAttempt = this.#options.table.get(taskId);
     const { id, connection } = this.#options;
-    if (running?.nodeId !== id || running.fence !== fence) return undefined;
-    return connection.reaches(running.assignment.queue) ? running : undefined;
+    if (runningAttempt?.nodeId !== id || runningAttempt.fence !== fence) return undefined;
+    return connection.canServe(runningAttempt.assignment.queue) ? runningAttempt : undefined;
   }
 
-  #ended(taskId: string, fence: number, cause: AttemptEndingCause): void {
-    if (this.#held.get(taskId) === fence) this.#held.delete(taskId);
-    this.#lines.ended(taskId);
+  #queueEnding(taskId: string, fence: number, cause: AttemptEndingCause): void {
+    if (this.#heldFences.get(taskId) === fence) this.#heldFences.delete(taskId);
+    this.#lineLimiter.release(taskId);
     this.#endings.push({ taskId, fence, cause });
   }
 }
 
-function silent(): QueueError {
+function silenceError(): QueueError {
   const message = `the worker has been silent for ${MAX_SILENCE_MS / 1_000} s`;
   return new QueueError("no_leader", message, { retryAfterMs: 0 });
 }

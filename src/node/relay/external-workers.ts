@@ -3,7 +3,7 @@ import type {
   ExternalWorkerBackend,
   WorkerConnection,
 } from "../api/workers/external-worker-service.js";
-import { notItsOwn, requireSuccessor } from "../api/workers/worker-succession.js";
+import { foreignSessionError, requireMayTakeOver } from "../api/workers/worker-succession.js";
 import type {
   ExternalWorkerHello,
   WorkerWelcome,
@@ -21,7 +21,7 @@ const RETRY_AFTER_MS = 1_000;
 
 export interface ExternalWorkersOptions extends Pick<
   ExternalWorkerOptions,
-  "fetchDefinitions" | "seals" | "isOrdered" | "link" | "logger"
+  "fetchDefinitions" | "keyring" | "isOrdered" | "link" | "logger"
 > {
   readonly nodeId: string;
   /** host:port of this node. */
@@ -42,7 +42,7 @@ export class ExternalWorkers implements ExternalWorkerBackend {
   readonly #workers = new Map<string, ExternalWorker>();
   /** Workers that have seen more of the log than this node has applied. */
   readonly #ahead = new Set<ExternalWorker>();
-  #stopped = false;
+  #isStopped = false;
 
   constructor(options: ExternalWorkersOptions) {
     this.#options = options;
@@ -50,30 +50,31 @@ export class ExternalWorkers implements ExternalWorkerBackend {
 
   /** @throws QueueError "no_leader", "overloaded", "superseded", "forbidden" */
   connected(hello: ExternalWorkerHello, connection: WorkerConnection): ExternalWorker {
-    if (this.#stopped) throw stopping();
+    if (this.#isStopped) throw stoppingError();
     const id = externalWorkerId(hello.name, hello.session);
-    const before = this.#workers.get(id);
-    if (before !== undefined) requireSuccessor(hello, before.queues);
+    const previous = this.#workers.get(id);
+    if (previous !== undefined) requireMayTakeOver(hello, previous.queues);
     const running = [...this.#options.machine.table.ofNode(id)];
-    if (!running.every(({ assignment }) => connection.reaches(assignment.queue))) throw notItsOwn();
-    if (before !== undefined && before.attachment >= hello.attachment) throw superseded();
-    if (before === undefined && this.#workers.size >= MAX_EXTERNAL_WORKERS) {
+    if (!running.every(({ assignment }) => connection.canServe(assignment.queue)))
+      throw foreignSessionError();
+    if (previous !== undefined && previous.attachment >= hello.attachment) throw supersededError();
+    if (previous === undefined && this.#workers.size >= MAX_EXTERNAL_WORKERS) {
       const message = `this node has reached its limit of ${MAX_EXTERNAL_WORKERS} external workers: try another one`;
       throw new QueueError("overloaded", message, { retryAfterMs: RETRY_AFTER_MS });
     }
-    before?.close(superseded());
-    const { machine, fetchDefinitions, seals, link, logger } = this.#options;
+    previous?.close(supersededError());
+    const { machine, fetchDefinitions, keyring, link, logger } = this.#options;
     const leaseMs = hello.longLeaseMs === 0 ? this.#options.longLeaseMs : hello.longLeaseMs;
     const worker = new ExternalWorker({
-      ...{ id, connection, fetchDefinitions, seals, link, logger },
+      ...{ id, connection, fetchDefinitions, keyring, link, logger },
       isOrdered: this.#options.isOrdered,
-      hello: this.#ofThisMesh(hello),
+      hello: this.#withoutForeignIndex(hello),
       table: machine.table,
       appliedIndex: () => machine.appliedIndex,
       definitions: machine.definitions,
       describe: (newest) => ({ ...this.#describe(id, hello.attachment, newest), leaseMs }),
       welcome: () => this.#welcome(id, leaseMs),
-      onEnded: () => {
+      onExit: () => {
         if (this.#workers.get(id) === worker) this.#workers.delete(id);
         this.#ahead.delete(worker);
         logger.info({ worker: id }, "external worker detached");
@@ -81,29 +82,29 @@ export class ExternalWorkers implements ExternalWorkerBackend {
     });
     this.#workers.set(id, worker);
     logger.info({ worker: id, concurrency: hello.slots }, "external worker attached");
-    if (!worker.caughtUp(machine.appliedIndex)) this.#ahead.add(worker);
+    if (!worker.startIfCaughtUp(machine.appliedIndex)) this.#ahead.add(worker);
     return worker;
   }
 
   /** Passes an applied entry's changes to the affected workers. */
   entryApplied({ index, changes }: AppliedEntry): void {
     if (this.#workers.size === 0) return;
-    const touched = new Set<ExternalWorker>();
+    const affected = new Set<ExternalWorker>();
     for (const change of changes) {
       const running = "running" in change ? change.running : undefined;
       const worker = running && this.#workers.get(running.nodeId);
       if (running === undefined || worker === undefined || !("running" in change)) continue;
-      worker.changed(change, running);
-      touched.add(worker);
+      worker.onChange(change, running);
+      affected.add(worker);
     }
-    for (const worker of touched) worker.flush(index);
-    this.#welcomeThrough(index);
+    for (const worker of affected) worker.flush(index);
+    this.#startCaughtUpWorkers(index);
   }
 
   /** Call after a snapshot has replaced the tables, as of `index`. */
-  restored(index: number): void {
+  onRestored(index: number): void {
     for (const worker of this.#workers.values()) worker.reconcile(index);
-    this.#welcomeThrough(index);
+    this.#startCaughtUpWorkers(index);
   }
 
   /** Call when the leader may have changed. */
@@ -113,16 +114,16 @@ export class ExternalWorkers implements ExternalWorkerBackend {
 
   /** Sends every worker to another node, and accepts no more. */
   stop(): void {
-    this.#stopped = true;
-    for (const worker of [...this.#workers.values()]) worker.close(stopping());
+    this.#isStopped = true;
+    for (const worker of [...this.#workers.values()]) worker.close(stoppingError());
   }
 
-  #welcomeThrough(index: number): void {
-    for (const worker of this.#ahead) if (worker.caughtUp(index)) this.#ahead.delete(worker);
+  #startCaughtUpWorkers(index: number): void {
+    for (const worker of this.#ahead) if (worker.startIfCaughtUp(index)) this.#ahead.delete(worker);
   }
 
   /** An index that the session saw in an earlier mesh at this address belongs to another log. */
-  #ofThisMesh(hello: ExternalWorkerHello): ExternalWorkerHello {
+  #withoutForeignIndex(hello: ExternalWorkerHello): ExternalWorkerHello {
     const isForeign = hello.meshId !== "" && hello.meshId !== this.#options.meshId;
     return isForeign ? { ...hello, seenIndex: 0 } : hello;
   }
@@ -177,13 +178,13 @@ export class ExternalWorkers implements ExternalWorkerBackend {
   }
 }
 
-function stopping(): QueueError {
+function stoppingError(): QueueError {
   return new QueueError("no_leader", "this node is stopping: connect to another one", {
     retryAfterMs: 0,
   });
 }
 
-function superseded(): QueueError {
+function supersededError(): QueueError {
   const message = "this stream was replaced by a newer one in the same session";
   return new QueueError("superseded", message);
 }

@@ -10,7 +10,7 @@ import {
   type WorkerHello,
   WorkerServiceClient,
 } from "../../gen/mesh/v1/worker_service.js";
-import { type Caller, introducedTo } from "../../rpc/transport/caller-identity.js";
+import { type Caller, identityInterceptors } from "../../rpc/transport/caller-identity.js";
 import { NODE_CHANNEL_OPTIONS } from "../../rpc/transport/channel-options.js";
 import type { Leadership } from "../api/handlers.js";
 import {
@@ -24,7 +24,7 @@ import type { LeaderChannel } from "../../worker/agent/worker-agent.js";
 const RECONNECT_MS = 100;
 
 export interface LinkChannel extends LeaderChannel {
-  /** Whether the leader is reading too slowly. The agent's `leaderReads` is called once it catches up. */
+  /** Whether the leader is reading too slowly. The agent's `onDrain` is called once it catches up. */
   readonly isFull: boolean;
 }
 
@@ -32,7 +32,7 @@ export interface LinkChannel extends LeaderChannel {
 export interface LinkedAgent {
   attached(channel: LinkChannel): void;
   /** Called when the channel accepts writes again. */
-  leaderReads?(): void;
+  onDrain?(): void;
   /** A lease that was granted over the channel remains valid. */
   detached(channel: LinkChannel): void;
   leaseGranted(lease: LeaseGrant): void;
@@ -66,18 +66,18 @@ interface ConnectionListener {
   ended(): void;
 }
 
-interface Tie {
+interface Attachment {
   readonly leader: string;
   readonly channel: LinkChannel;
-  sayHello(hello: WorkerHello): void;
-  cut(): void;
+  sendHello(hello: WorkerHello): void;
+  close(): void;
 }
 
 export class LeaderLink {
   readonly #options: LeaderLinkOptions;
-  #tie: Tie | undefined;
-  #retry: NodeJS.Timeout | undefined;
-  #stopped = false;
+  #attachment: Attachment | undefined;
+  #retryTimer: NodeJS.Timeout | undefined;
+  #isStopped = false;
 
   constructor(options: LeaderLinkOptions) {
     this.#options = options;
@@ -85,47 +85,47 @@ export class LeaderLink {
 
   /** Call when the leader may have changed. */
   follow(): void {
-    if (this.#stopped) return;
+    if (this.#isStopped) return;
     const leadership = this.#options.leadership();
     const leader = leaderKey(leadership);
-    if (this.#tie !== undefined && this.#tie.leader === leader) return;
-    this.#cut();
+    if (this.#attachment !== undefined && this.#attachment.leader === leader) return;
+    this.#close();
     if (leadership.kind === "unknown") return;
-    const tie = this.#tieTo(leader, leadership);
-    this.#tie = tie;
-    this.#options.agent.attached(tie.channel);
+    const attachment = this.#attachTo(leader, leadership);
+    this.#attachment = attachment;
+    this.#options.agent.attached(attachment.channel);
   }
 
   /** Sends the updated hello to the leader. */
-  helloChanged(): void {
-    this.#tie?.sayHello(this.#options.hello());
+  resendHello(): void {
+    this.#attachment?.sendHello(this.#options.hello());
   }
 
   /** Closes the stream to the leader permanently. */
   stop(): void {
-    this.#stopped = true;
-    this.#cut();
+    this.#isStopped = true;
+    this.#close();
   }
 
-  #cut(): void {
-    clearTimeout(this.#retry);
-    const tie = this.#tie;
-    this.#tie = undefined;
-    if (tie === undefined) return;
-    this.#options.agent.detached(tie.channel);
-    tie.cut();
+  #close(): void {
+    clearTimeout(this.#retryTimer);
+    const attachment = this.#attachment;
+    this.#attachment = undefined;
+    if (attachment === undefined) return;
+    this.#options.agent.detached(attachment.channel);
+    attachment.close();
   }
 
-  #tieTo(leader: string, target: Exclude<Leadership, { kind: "unknown" }>): Tie {
+  #attachTo(leader: string, target: Exclude<Leadership, { kind: "unknown" }>): Attachment {
     const { agent, sessions } = this.#options;
-    const isCurrent = (): boolean => this.#tie?.channel === channel;
+    const isCurrent = (): boolean => this.#attachment?.channel === channel;
     const listener: ConnectionListener = {
       leaseGranted: (lease) => agent.leaseGranted(lease),
       drained: () => {
-        if (isCurrent()) agent.leaderReads?.();
+        if (isCurrent()) agent.onDrain?.();
       },
       ended: () => {
-        if (isCurrent()) this.#breakAndRetry();
+        if (isCurrent()) this.#disconnectAndRetry();
       },
     };
     const connection =
@@ -137,7 +137,7 @@ export class LeaderLink {
       get isFull() {
         return connection.isFull();
       },
-      keepalive: (value) => send({ $case: "keepalive", value }),
+      sendKeepalive: (value) => send({ $case: "keepalive", value }),
       progress: (tasks) => send({ $case: "progress", value: { tasks: [...tasks] } }),
       logs: (tasks) => send({ $case: "logs", value: { tasks: [...tasks] } }),
       reports: (reports) => {
@@ -150,15 +150,15 @@ export class LeaderLink {
     return {
       leader,
       channel,
-      sayHello: (hello) => send({ $case: "hello", value: hello }),
-      cut: () => connection.close(),
+      sendHello: (hello) => send({ $case: "hello", value: hello }),
+      close: () => connection.close(),
     };
   }
 
-  #breakAndRetry(): void {
-    this.#cut();
-    if (this.#stopped) return;
-    this.#retry = setTimeout(() => this.follow(), RECONNECT_MS);
+  #disconnectAndRetry(): void {
+    this.#close();
+    if (this.#isStopped) return;
+    this.#retryTimer = setTimeout(() => this.follow(), RECONNECT_MS);
   }
 }
 
@@ -167,11 +167,11 @@ function connectByStream(
   { id, address }: { readonly id: string; readonly address: string },
   listener: ConnectionListener,
 ): Connection {
-  const secured = options.credentials ?? credentials.createInsecure();
-  const client = new WorkerServiceClient(address, secured, {
+  const channelCredentials = options.credentials ?? credentials.createInsecure();
+  const client = new WorkerServiceClient(address, channelCredentials, {
     ...NODE_CHANNEL_OPTIONS,
     "grpc.use_local_subchannel_pool": options.sharesConnection === true ? 0 : 1,
-    interceptors: introducedTo(options.caller, id),
+    interceptors: identityInterceptors(options.caller, id),
   });
   const stream = client.attach();
   stream.on("data", ({ kind }: AttachResponse) => {
@@ -197,38 +197,38 @@ function connectByStream(
 function connectLocally(sessions: WorkerSessions, listener: ConnectionListener): Connection {
   let session: WorkerSession | undefined;
   let isOpen = true;
-  const later = (action: () => void): void =>
+  const defer = (action: () => void): void =>
     queueMicrotask(() => {
       if (isOpen) action();
     });
-  const end = (): void => {
+  const disconnect = (): void => {
     isOpen = false;
     if (session !== undefined) sessions.detached(session);
     listener.ended();
   };
   const attach = (hello: WorkerHello): void => {
-    const opened: WorkerSession = {
+    const newSession: WorkerSession = {
       nodeId: hello.nodeId,
       hello,
-      sendLease: (sequence, lease) => later(() => listener.leaseGranted({ sequence, ...lease })),
-      close: () => later(end),
+      sendLease: (sequence, lease) => defer(() => listener.leaseGranted({ sequence, ...lease })),
+      close: () => defer(disconnect),
     };
     try {
-      sessions.attached(opened);
-      session = opened;
+      sessions.attached(newSession);
+      session = newSession;
     } catch (error) {
       if (!(error instanceof QueueError)) throw error;
-      end();
+      disconnect();
     }
   };
   return {
     isFull: () => false,
     send: (message) =>
-      later(() => {
+      defer(() => {
         if (session !== undefined) deliverToSession(sessions, session, message);
         else if (message.$case === "hello") attach(message.value);
       }),
-    close: () => later(end),
+    close: () => defer(disconnect),
   };
 }
 

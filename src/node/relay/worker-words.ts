@@ -8,12 +8,12 @@ import type { TaskFailure, TaskReport, TaskLog } from "../../gen/mesh/v1/worker_
 import {
   type LogLevel,
   MAX_LINE_LENGTH,
-  LineAllowance,
+  LogRateLimiter,
   LINES_PER_SECOND,
 } from "../../worker/attempts/log-line.js";
 import {
-  boundedCause,
-  cutText,
+  truncateCause,
+  truncateText,
   DEFAULT_MAX_RESULT_BYTES,
   failure,
   MAX_ERROR_MESSAGE_LENGTH,
@@ -28,11 +28,11 @@ const LEVELS: ReadonlySet<string> = new Set<LogLevel>(["debug", "info", "warn", 
 const MAX_CLOCK_ERROR_MS = 86_400_000;
 
 /** Truncates a report to the limits of the log. An invalid result becomes a non-retryable failure. */
-export function boundedReport(report: TaskReport): TaskReport {
-  return { ...report, outcome: boundedOutcome(report.outcome) };
+export function sanitizeReport(report: TaskReport): TaskReport {
+  return { ...report, outcome: sanitizeOutcome(report.outcome) };
 }
 
-function boundedOutcome(outcome: TaskReport["outcome"]): TaskReport["outcome"] {
+function sanitizeOutcome(outcome: TaskReport["outcome"]): TaskReport["outcome"] {
   switch (outcome?.$case) {
     case undefined: {
       const message = "the worker reported an unknown outcome";
@@ -44,48 +44,48 @@ function boundedOutcome(outcome: TaskReport["outcome"]): TaskReport["outcome"] {
       return { $case: "failure", value: checked.failure };
     }
     case "failure":
-      return { $case: "failure", value: boundedFailure(outcome.value) };
+      return { $case: "failure", value: sanitizeFailure(outcome.value) };
     // The leader validates it.
     case "suspended":
       return outcome;
     case "handedBack":
     case "lost":
-      return { ...outcome, value: cutText(outcome.value, MAX_ERROR_MESSAGE_LENGTH) };
+      return { ...outcome, value: truncateText(outcome.value, MAX_ERROR_MESSAGE_LENGTH) };
   }
 }
 
-function boundedFailure({ error, retryAfterMs, ...rest }: TaskFailure): TaskFailure {
+function sanitizeFailure({ error, retryAfterMs, ...rest }: TaskFailure): TaskFailure {
   const { name = "", message = "", stack = "", details } = error ?? {};
-  const bounded = {
+  const sanitized = {
     ...rest,
     error: {
-      name: cutText(name || "Error", MAX_ERROR_NAME_LENGTH),
-      message: cutText(message, MAX_ERROR_MESSAGE_LENGTH),
-      stack: cutText(stack, MAX_ERROR_STACK_LENGTH),
-      details: details && boundedDetails(details),
+      name: truncateText(name || "Error", MAX_ERROR_NAME_LENGTH),
+      message: truncateText(message, MAX_ERROR_MESSAGE_LENGTH),
+      stack: truncateText(stack, MAX_ERROR_STACK_LENGTH),
+      details: details && sanitizeDetails(details),
     },
   };
-  if (retryAfterMs === undefined) return bounded;
-  return { ...bounded, retryAfterMs: Math.min(retryAfterMs, SUBMISSION_LIMITS.attemptMs) };
+  if (retryAfterMs === undefined) return sanitized;
+  return { ...sanitized, retryAfterMs: Math.min(retryAfterMs, SUBMISSION_LIMITS.attemptMs) };
 }
 
 /** A cause is at most one level below the previous one, so readers can rely on its depth. */
-function boundedDetails({ code, causes }: ErrorDetails): ErrorDetails {
+function sanitizeDetails({ code, causes }: ErrorDetails): ErrorDetails {
   let depth = 0;
   return {
-    code: cutText(code, MAX_ERROR_NAME_LENGTH),
+    code: truncateText(code, MAX_ERROR_NAME_LENGTH),
     causes: causes.slice(0, MAX_WRAPPED_ERRORS).map((cause) => {
       depth = Math.max(1, Math.min(cause.depth, depth + 1));
-      return boundedCause({ ...cause, depth });
+      return truncateCause({ ...cause, depth });
     }),
   };
 }
 
 /** @param attempt the attempt number from the log */
-function boundedLine(line: TaskLogLine, attempt: number, nowMs: number): TaskLogLine {
-  const message = cutText(line.message, MAX_LINE_LENGTH);
+function sanitizeLine(line: TaskLogLine, attempt: number, nowMs: number): TaskLogLine {
+  const message = truncateText(line.message, MAX_LINE_LENGTH);
   const { fields } = line;
-  const fits =
+  const hasValidFields =
     fields.startsWith("{") &&
     message.length + fields.length <= MAX_LINE_LENGTH &&
     jsonFaultOf(fields) === undefined;
@@ -94,37 +94,37 @@ function boundedLine(line: TaskLogLine, attempt: number, nowMs: number): TaskLog
     attempt,
     level: LEVELS.has(line.level) ? line.level : "info",
     message,
-    fields: fits ? fields : "",
+    fields: hasValidFields ? fields : "",
   };
 }
 
 // Rate-limits the log lines of an external worker's tasks, as a node does for its own.
 
-export class LineGate {
+export class LineLimiter {
   /** By task. Bounded by the worker's slots, because each is removed when its attempt ends. */
-  readonly #allowances = new Map<string, LineAllowance>();
+  readonly #allowances = new Map<string, LogRateLimiter>();
 
   /** Returns the allowed lines, truncated to their limits. An extra line reports how many were dropped. */
-  pass({ taskId, fence, lines }: TaskLog, attempt: number): TaskLog {
-    const allowance = this.#allowances.get(taskId) ?? new LineAllowance();
+  filter({ taskId, fence, lines }: TaskLog, attempt: number): TaskLog {
+    const allowance = this.#allowances.get(taskId) ?? new LogRateLimiter();
     this.#allowances.set(taskId, allowance);
     const nowMs = Date.now();
     const passed: TaskLogLine[] = [];
     for (const line of lines) {
       if (!allowance.take(nowMs)) continue;
-      const heldBack = allowance.takeHeldBack();
-      if (heldBack > 0) passed.push(leftOut(heldBack, attempt, nowMs));
-      passed.push(boundedLine(line, attempt, nowMs));
+      const dropped = allowance.takeDroppedCount();
+      if (dropped > 0) passed.push(droppedLinesNotice(dropped, attempt, nowMs));
+      passed.push(sanitizeLine(line, attempt, nowMs));
     }
     return { taskId, fence, lines: passed };
   }
 
-  ended(taskId: string): void {
+  release(taskId: string): void {
     this.#allowances.delete(taskId);
   }
 }
 
-function leftOut(count: number, attempt: number, atMs: number): TaskLogLine {
+function droppedLinesNotice(count: number, attempt: number, atMs: number): TaskLogLine {
   const message = `${count} lines dropped: a task may write ${LINES_PER_SECOND} per second`;
   return { atMs, attempt, level: "warn", message, fields: "" };
 }

@@ -43,8 +43,8 @@ const BUSY_RETRY = { firstMs: 250, halvesAfterMs: 15_000, minMs: 10 };
  */
 const MAX_BEHIND_MS = 10_000;
 const BEHIND_POLL_MS = 20;
-const REQUESTED_TRIES = 30;
-const REQUESTED_PAUSE_MS = 500;
+const MAX_REQUESTED_TRIES = 30;
+const REQUESTED_DELAY_MS = 500;
 
 export interface QueueSnapshotsOptions {
   readonly dump: RedisDumpOptions;
@@ -67,17 +67,17 @@ export class QueueSnapshots implements SnapshotSource {
     if (dump === undefined) return undefined;
     try {
       const newest = this.#options.storage.snapshot()?.index ?? 0;
-      if (dump.index > newest && (await isReached(machine, dump.index, signal))) {
+      if (dump.index > newest && (await waitForIndex(machine, dump.index, signal))) {
         if (this.#options.storage.term(logIndex(dump.index)) === dump.term) {
           const content = contentOf(dump, machine.tableImage(), machine.recoveredIndex);
           return { index: logIndex(dump.index), content };
         }
       }
     } catch (error) {
-      await dump.end().catch(ignoreOutage);
+      await dump.finish().catch(ignoreOutage);
       throw error;
     }
-    await dump.end();
+    await dump.finish();
     return undefined;
   }
 
@@ -93,8 +93,8 @@ export class QueueSnapshots implements SnapshotSource {
       const dump = await RedisDump.begin({ ...this.#options.dump, hasTtl });
       if (dump !== undefined) return dump;
       const { firstMs, halvesAfterMs, minMs } = BUSY_RETRY;
-      const pauseMs = firstMs / 2 ** ((performance.now() - startMs) / halvesAfterMs);
-      await sleep(Math.max(minMs, pauseMs), undefined, { signal }).catch(() => undefined);
+      const delayMs = firstMs / 2 ** ((performance.now() - startMs) / halvesAfterMs);
+      await sleep(Math.max(minMs, delayMs), undefined, { signal }).catch(() => undefined);
     }
     return undefined;
   }
@@ -110,9 +110,9 @@ export function takeRequestedSnapshots(
     raft.snapshotIndex > 0 && raft.snapshotIndex < machine.snapshotNeededAt;
   const take = async (): Promise<void> => {
     isTaking = true;
-    for (let tries = 0; tries < REQUESTED_TRIES && isNeeded(); tries += 1) {
+    for (let tries = 0; tries < MAX_REQUESTED_TRIES && isNeeded(); tries += 1) {
       // Redis must apply the entry first.
-      await sleep(REQUESTED_PAUSE_MS, undefined, { ref: false });
+      await sleep(REQUESTED_DELAY_MS, undefined, { ref: false });
       await raft.takeSnapshot().catch(() => undefined);
     }
     isTaking = false;
@@ -129,7 +129,7 @@ async function* contentOf(
 ): AsyncGenerator<Uint8Array, void, void> {
   let tasks = 0;
   let keys = 0;
-  let isRead = false;
+  let isFullyRead = false;
   try {
     yield encodeFrame({
       $case: "header",
@@ -147,7 +147,7 @@ async function* contentOf(
     for await (const piece of dump.pieces()) {
       if (piece.kind === "tasks") {
         tasks += piece.tasks.length;
-        yield encodeFrame({ $case: "tasks", value: { tasks: piece.tasks.map(copied) } });
+        yield encodeFrame({ $case: "tasks", value: { tasks: piece.tasks.map(shallowCopy) } });
       } else {
         keys += piece.keys.length;
         yield encodeFrame({
@@ -156,18 +156,18 @@ async function* contentOf(
         });
       }
     }
-    isRead = true;
+    isFullyRead = true;
     yield encodeFrame({ $case: "end", value: { tasks, keys } });
   } finally {
-    if (!isRead) await dump.end().catch(ignoreOutage);
+    if (!isFullyRead) await dump.finish().catch(ignoreOutage);
   }
 }
 
-function copied<T extends object>(value: Readonly<T>): T {
+function shallowCopy<T extends object>(value: Readonly<T>): T {
   return { ...value };
 }
 
-async function isReached(
+async function waitForIndex(
   machine: QueueMachine,
   index: number,
   signal: AbortSignal,
@@ -209,24 +209,24 @@ export class RedisRestore implements SnapshotRestorer {
 
   /**
    * Replaces the contents of Redis with the newest snapshot.
-   * @param found the applied index in Redis; negative after an incomplete restore
+   * @param redisIndex the applied index in Redis; negative after an incomplete restore
    * @throws RestoreInterrupted if Redis changed meanwhile, RedisUnavailable
    */
-  async restore(found: number, signal: AbortSignal): Promise<void> {
+  async restore(redisIndex: number, signal: AbortSignal): Promise<void> {
     const { storage, restorer, leaderTerm, onRestored, logger } = this.#options;
     const meta = storage.snapshot();
     const startMs = performance.now();
     const index = meta?.index ?? 0;
-    logger.warn({ snapshotIndex: index, redisIndex: found }, "restoring Redis from a snapshot");
-    const options = { found, leaderTerm: leaderTerm(), signal };
+    logger.warn({ snapshotIndex: index, redisIndex }, "restoring Redis from a snapshot");
+    const options = { foundIndex: redisIndex, leaderTerm: leaderTerm(), signal };
     try {
       // Without a snapshot the log is complete, so Redis starts empty.
       if (meta === undefined) await restorer.restore({ index, term: 0, content: [] }, options);
       else await this.#load(meta, options);
     } catch (error) {
-      const isOvertaken =
+      const isInterrupted =
         error instanceof SnapshotReplaced || error instanceof AppliedIndexMismatch;
-      throw isOvertaken ? new RestoreInterrupted(error.message, { cause: error }) : error;
+      throw isInterrupted ? new RestoreInterrupted(error.message, { cause: error }) : error;
     }
     onRestored();
     const tookMs = Math.round(performance.now() - startMs);

@@ -5,7 +5,7 @@ import { type Link, type Span, SpanKind, SpanStatusCode, TraceFlags } from "@ope
 import type { Finish, Release } from "../../gen/mesh/v1/command.js";
 import { AttemptOutcome, type TaskError } from "../../gen/mesh/v1/task.js";
 import type { QueueChange, RunningTask } from "../../contract/worker-protocol.js";
-import { isSealed } from "../../security/encryption/sealed-text.js";
+import { isEncrypted } from "../../security/encryption/sealed-text.js";
 import {
   messagingAttributes,
   spanAttribute,
@@ -25,7 +25,7 @@ interface AttemptEnd {
   /** Undefined if it succeeded. */
   readonly error?: TaskError | undefined;
   /** Whether the leader records the span, because the node that ran it may be gone. */
-  readonly toldByLeader: boolean;
+  readonly isRecordedByLeader: boolean;
 }
 
 /** The error of an attempt that the leader ended because too many nodes were lost running the task. */
@@ -42,24 +42,28 @@ export class AttemptSpans {
     this.#tasks = tasks;
   }
 
-  /** Handles a task change from the log. @param leads whether this node leads */
-  changed(change: QueueChange, leads: boolean): void {
+  /** Handles a task change from the log. @param isLeader whether this node leads */
+  onChange(change: QueueChange, isLeader: boolean): void {
     switch (change.kind) {
       case "submitted":
-        this.#tasks.learn(change.task);
+        this.#tasks.track(change.task);
         break;
       case "finished":
-        this.#ended(change.running, leads, () => endOfFinish(change.finish));
-        if (change.finish.outcome?.$case === "completed") this.#tasks.forget(change.finish.taskId);
+        this.#onAttemptEnd(change.running, isLeader, () => endOfFinish(change.finish));
+        if (change.finish.outcome?.$case === "completed") this.#tasks.untrack(change.finish.taskId);
         break;
       case "released":
         if (change.release.unstarted === true) break;
-        this.#ended(change.running, leads, () => endOfRelease(change.running, change.release));
+        this.#onAttemptEnd(change.running, isLeader, () =>
+          endOfRelease(change.running, change.release),
+        );
         break;
       case "cancelled":
       case "overdue":
-        this.#ended(change.running, leads, (running) => endByOrder(running, change.kind));
-        if (change.kind === "cancelled") this.#tasks.forget(change.taskId);
+        this.#onAttemptEnd(change.running, isLeader, (running) =>
+          endOfInterruption(running, change.kind),
+        );
+        if (change.kind === "cancelled") this.#tasks.untrack(change.taskId);
         break;
       case "assigned":
       case "retried":
@@ -69,7 +73,7 @@ export class AttemptSpans {
   }
 
   /** Records a step under the span of its attempt. The span of a wait marks only its start. */
-  stepStored({ taskId, fence, kind, name, durationMs }: StepWrite): void {
+  recordStep({ taskId, fence, kind, name, durationMs }: StepWrite): void {
     const task = this.#tasks.get(taskId);
     const attempt = task && attemptContext(task.traceparent, taskId, fence);
     if (task === undefined || attempt === undefined || name.startsWith(RESERVED_STEP_PREFIX))
@@ -87,17 +91,17 @@ export class AttemptSpans {
     this.#tracing.tracer.startSpan(`${verb} ${name}`, { startTime, attributes }, parent).end(nowMs);
   }
 
-  #ended(
+  #onAttemptEnd(
     running: RunningTask | undefined,
-    leads: boolean,
+    isLeader: boolean,
     endOf: (running: RunningTask) => AttemptEnd,
   ): void {
     const task = running && this.#tasks.get(running.assignment.taskId);
     if (running === undefined || task === undefined) return;
     const end = endOf(running);
-    const isOurs = running.nodeId === this.#nodeId;
-    const isLeaders = end.toldByLeader || isExternalWorker(running.nodeId);
-    if (isLeaders ? leads : isOurs) this.#record(running, task, end);
+    const ranHere = running.nodeId === this.#nodeId;
+    const isLeaderSpan = end.isRecordedByLeader || isExternalWorker(running.nodeId);
+    if (isLeaderSpan ? isLeader : ranHere) this.#record(running, task, end);
     task.previousFence = running.fence;
   }
 
@@ -106,7 +110,7 @@ export class AttemptSpans {
     const { taskId } = assignment;
     const context = attemptContext(task.traceparent, taskId, fence);
     if (context === undefined) return;
-    this.#tracing.chooseId(context.spanId);
+    this.#tracing.setNextSpanId(context.spanId);
     const span = this.#tracing.tracer.startSpan(
       `process ${task.queue}`,
       {
@@ -125,7 +129,7 @@ export class AttemptSpans {
       },
       contextOf(task, "remote"),
     );
-    if (end.error !== undefined) fail(span, end.error, end.endedAtMs);
+    if (end.error !== undefined) markFailed(span, end.error, end.endedAtMs);
     span.end(Math.max(end.startedAtMs, end.endedAtMs));
   }
 }
@@ -139,10 +143,10 @@ function linksOf({ traceparent, previousFence }: TracedTask, taskId: string): Li
   return [{ context, attributes: { [spanAttribute.link]: "previous attempt" } }];
 }
 
-function fail(span: Span, { name, message, stack }: TaskError, atMs: number): void {
+function markFailed(span: Span, { name, message, stack }: TaskError, atMs: number): void {
   span.setAttribute(spanAttribute.errorType, name);
   // An error that is encrypted at rest must not be exported to the trace backend.
-  if (isSealed(message) || isSealed(stack)) {
+  if (isEncrypted(message) || isEncrypted(stack)) {
     span.setStatus({ code: SpanStatusCode.ERROR });
     return;
   }
@@ -153,12 +157,17 @@ function fail(span: Span, { name, message, stack }: TaskError, atMs: number): vo
 function endOfFinish({ outcome, startedAtMs, finishedAtMs: endedAtMs }: Finish): AttemptEnd {
   const times = { startedAtMs, endedAtMs };
   if (outcome === undefined || outcome.$case === "completed") {
-    return { ...times, outcome: "completed", toldByLeader: false };
+    return { ...times, outcome: "completed", isRecordedByLeader: false };
   }
   const { error, timedOut } = outcome.value;
-  const toldByLeader = error?.name === NODE_LOST;
-  const how = toldByLeader ? "lost" : timedOut ? "timed_out" : "failed";
-  return { ...times, outcome: how, error: error ?? errorOf(how, ""), toldByLeader };
+  const isRecordedByLeader = error?.name === NODE_LOST;
+  const outcomeName = isRecordedByLeader ? "lost" : timedOut ? "timed_out" : "failed";
+  return {
+    ...times,
+    outcome: outcomeName,
+    error: error ?? errorOf(outcomeName, ""),
+    isRecordedByLeader,
+  };
 }
 
 function endOfRelease({ assignedAtMs }: RunningTask, { reason, cause }: Release): AttemptEnd {
@@ -166,13 +175,16 @@ function endOfRelease({ assignedAtMs }: RunningTask, { reason, cause }: Release)
   const outcome = isLost ? "lost" : reason === AttemptOutcome.LAPSED ? "lapsed" : "handed_back";
   const times = { startedAtMs: assignedAtMs, endedAtMs: Date.now() };
   if (reason === AttemptOutcome.SUSPENDED)
-    return { ...times, outcome: "suspended", toldByLeader: false };
-  return { ...times, outcome, error: errorOf(outcome, cause), toldByLeader: isLost };
+    return { ...times, outcome: "suspended", isRecordedByLeader: false };
+  return { ...times, outcome, error: errorOf(outcome, cause), isRecordedByLeader: isLost };
 }
 
-function endByOrder({ assignedAtMs }: RunningTask, outcome: "cancelled" | "overdue"): AttemptEnd {
+function endOfInterruption(
+  { assignedAtMs }: RunningTask,
+  outcome: "cancelled" | "overdue",
+): AttemptEnd {
   const times = { startedAtMs: assignedAtMs, endedAtMs: Date.now() };
-  return { ...times, outcome, error: errorOf(outcome, ""), toldByLeader: false };
+  return { ...times, outcome, error: errorOf(outcome, ""), isRecordedByLeader: false };
 }
 
 function errorOf(name: string, message: string): TaskError {

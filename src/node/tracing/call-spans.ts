@@ -1,7 +1,7 @@
 // Creates spans for gRPC submissions: one per call, with a child per task, as the gateway does for HTTP. The
 // trace context comes from the metadata, unless a task has its own.
 import { ROOT_CONTEXT, type Span, SpanKind } from "@opentelemetry/api";
-import { isOfMesh } from "../../rpc/transport/caller-identity.js";
+import { isMeshCaller } from "../../rpc/transport/caller-identity.js";
 import type { TracedSubmissions } from "../api/handlers.js";
 import type { CallContext, UnaryMethod } from "../api/server/unary-call.js";
 import type {
@@ -30,7 +30,7 @@ export class CallSpans implements TracedSubmissions {
     submit: UnaryMethod<SubmitTaskRequest, SubmitTaskResponse>,
   ): UnaryMethod<SubmitTaskRequest, SubmitTaskResponse> {
     return (request, context) =>
-      this.#within("SubmitTask", context, async (carrier) => {
+      this.#withSpan("SubmitTask", context, async (carrier) => {
         const { item, span } = beginSend(this.#tracing, withTrace(request, carrier));
         if (span === undefined) return submit(item, context);
         try {
@@ -49,19 +49,19 @@ export class CallSpans implements TracedSubmissions {
     submit: UnaryMethod<SubmitTasksRequest, SubmitTasksResponse>,
   ): UnaryMethod<SubmitTasksRequest, SubmitTasksResponse> {
     return (request, context) =>
-      this.#within("SubmitTasks", context, async (carrier) => {
-        const begun = request.items.map((item) =>
+      this.#withSpan("SubmitTasks", context, async (carrier) => {
+        const sends = request.items.map((item) =>
           beginSend(this.#tracing, withTrace(item, carrier)),
         );
-        const items = begun.map(({ item }) => item);
+        const items = sends.map(({ item }) => item);
         const fail = (error: unknown): never => {
-          for (const { item, span } of begun) if (span) failSend(span, item, errorTypeOf(error));
+          for (const { item, span } of sends) if (span) failSend(span, item, errorTypeOf(error));
           throw error;
         };
         // The spans need the full tasks.
         const response = await submit({ ...request, items, brief: false }, context).catch(fail);
-        for (const [at, { item, span }] of begun.entries()) {
-          const outcome = response.results[at]?.outcome;
+        for (const [index, { item, span }] of sends.entries()) {
+          const outcome = response.results[index]?.outcome;
           if (span === undefined) continue;
           if (outcome?.$case === "submitted") endSend(span, outcome.value);
           else failSend(span, item, outcome?.$case === "refused" ? outcome.value.code : "unknown");
@@ -76,26 +76,29 @@ export class CallSpans implements TracedSubmissions {
    *
    * @param call receives the span's context
    */
-  #within<Response>(
+  #withSpan<Response>(
     method: string,
     { metadata }: CallContext,
     call: (carrier: TraceCarrier) => Promise<Response>,
   ): Promise<Response> | undefined {
-    if (isOfMesh(metadata)) return undefined;
-    const [given] = metadata.get("traceparent");
+    if (isMeshCaller(metadata)) return undefined;
+    const [traceparentHeader] = metadata.get("traceparent");
     const tracestate = metadata.get("tracestate").join(",");
-    const outer = contextOf({ traceparent: String(given ?? ""), tracestate }, "remote");
+    const parentContext = contextOf(
+      { traceparent: String(traceparentHeader ?? ""), tracestate },
+      "remote",
+    );
     const name = `${SERVICE}/${method}`;
     const options = { kind: SpanKind.SERVER, attributes: rpcAttributes(name) };
-    const span = this.#tracing.tracer.startSpan(name, options, outer);
-    if (!span.isRecording() && outer === ROOT_CONTEXT) return undefined;
-    return ended(span, call(carrierOf(span.spanContext())));
+    const span = this.#tracing.tracer.startSpan(name, options, parentContext);
+    if (!span.isRecording() && parentContext === ROOT_CONTEXT) return undefined;
+    return endSpanAfter(span, call(carrierOf(span.spanContext())));
   }
 }
 
-async function ended<Response>(span: Span, answer: Promise<Response>): Promise<Response> {
+async function endSpanAfter<Response>(span: Span, pending: Promise<Response>): Promise<Response> {
   try {
-    const response = await answer;
+    const response = await pending;
     span.setAttribute(spanAttribute.rpcStatus, "OK").end();
     return response;
   } catch (error) {

@@ -20,7 +20,7 @@ export interface ProposedEntry {
 }
 
 /** The spans of an entry in one trace. */
-interface Part {
+interface TraceSpans {
   readonly parent: Context;
   readonly attributes: Attributes;
   readonly commit: Span;
@@ -35,10 +35,10 @@ interface TracedCommands {
 
 interface Entry {
   readonly term: number;
-  readonly parts: readonly Part[];
+  readonly traces: readonly TraceSpans[];
   isPersisted: boolean;
   isCommitted: boolean;
-  isShown: boolean;
+  isInRedis: boolean;
 }
 
 export class EntrySpans {
@@ -55,26 +55,26 @@ export class EntrySpans {
   /** Call when this leader has proposed an entry. */
   proposed({ index, term, batch }: ProposedEntry): void {
     const commands = new Map<string, TracedCommands>();
-    for (const command of batch.commands) this.#note(command, commands);
+    for (const command of batch.commands) this.#collectCommand(command, commands);
     if (commands.size === 0 || this.#entries.size >= MAX_ENTRIES) return;
-    const parts: Part[] = [];
+    const traces: TraceSpans[] = [];
     for (const { task, names } of commands.values()) {
-      if (parts.length === MAX_TRACES_PER_ENTRY) break;
-      parts.push(this.#begin(index, term, task, names));
+      if (traces.length === MAX_TRACES_PER_ENTRY) break;
+      traces.push(this.#begin(index, term, task, names));
     }
-    const stage = { isPersisted: false, isCommitted: false, isShown: false };
-    this.#entries.set(index, { term, parts, ...stage });
+    const stage = { isPersisted: false, isCommitted: false, isInRedis: false };
+    this.#entries.set(index, { term, traces, ...stage });
   }
 
   /** Call when the leader's log is on disk up to `index`. */
   persisted(index: number): void {
-    for (const [at, entry] of this.#entries) {
-      if (at > index) return;
+    for (const [entryIndex, entry] of this.#entries) {
+      if (entryIndex > index) return;
       if (entry.isPersisted) continue;
       entry.isPersisted = true;
-      for (const { persist } of entry.parts) persist.end();
+      for (const { persist } of entry.traces) persist.end();
       // A majority and Redis may be faster than the leader's own disk.
-      if (entry.isShown) this.#entries.delete(at);
+      if (entry.isInRedis) this.#entries.delete(entryIndex);
     }
   }
 
@@ -83,20 +83,20 @@ export class EntrySpans {
     const entry = this.#entries.size === 0 ? undefined : this.#entries.get(index);
     if (entry?.term !== term) return;
     entry.isCommitted = true;
-    for (const part of entry.parts) {
-      part.commit.end();
-      part.apply = this.#start("redis apply", part);
+    for (const trace of entry.traces) {
+      trace.commit.end();
+      trace.apply = this.#start("redis apply", trace);
     }
   }
 
   /** Call when Redis has applied the log up to `index`. */
-  shown(index: number): void {
-    for (const [at, entry] of this.#entries) {
-      if (at > index) return;
-      if (entry.isShown) continue;
-      entry.isShown = true;
-      for (const { apply } of entry.parts) apply?.end();
-      if (entry.isPersisted) this.#entries.delete(at);
+  appliedToRedis(index: number): void {
+    for (const [entryIndex, entry] of this.#entries) {
+      if (entryIndex > index) return;
+      if (entry.isInRedis) continue;
+      entry.isInRedis = true;
+      for (const { apply } of entry.traces) apply?.end();
+      if (entry.isPersisted) this.#entries.delete(entryIndex);
     }
   }
 
@@ -104,28 +104,28 @@ export class EntrySpans {
    * Call when this node steps down. Uncommitted entries are marked as failed, because their outcome is unknown
    * here.
    */
-  deposed(): void {
-    for (const { parts, isCommitted } of this.#entries.values()) {
+  steppedDown(): void {
+    for (const { traces, isCommitted } of this.#entries.values()) {
       if (isCommitted) continue;
-      for (const { commit } of parts) failSpan(commit, "leadership_lost");
+      for (const { commit } of traces) failSpan(commit, "leadership_lost");
     }
     this.#entries.clear();
   }
 
   /** Collects the names of the commands that affect traced tasks, by trace. */
-  #note({ kind }: Command, found: Map<string, TracedCommands>): void {
+  #collectCommand({ kind }: Command, byTrace: Map<string, TracedCommands>): void {
     const add = (taskId: string): void => {
       const task = this.#tasks.get(taskId);
       if (task === undefined || kind === undefined) return;
-      const names = found.get(task.traceparent)?.names;
-      if (names === undefined) found.set(task.traceparent, { task, names: [kind.$case] });
+      const names = byTrace.get(task.traceparent)?.names;
+      if (names === undefined) byTrace.set(task.traceparent, { task, names: [kind.$case] });
       else if (names.at(-1) !== kind.$case) names.push(kind.$case);
     };
     switch (kind?.$case) {
       case "submit":
         for (const task of kind.value.tasks) {
           // The leader may assign the task before its submission is committed.
-          this.#tasks.learn(task);
+          this.#tasks.track(task);
           add(task.id);
         }
         break;
@@ -143,18 +143,23 @@ export class EntrySpans {
     }
   }
 
-  #begin(index: number, term: number, task: TracedTask, names: readonly string[]): Part {
+  #begin(index: number, term: number, task: TracedTask, names: readonly string[]): TraceSpans {
     const attributes = {
       [spanAttribute.index]: index,
       [spanAttribute.term]: term,
       [spanAttribute.commands]: [...names],
     };
-    const place = { parent: contextOf(task, "remote"), attributes };
-    const commit = this.#start("raft commit", place);
-    return { ...place, commit, persist: this.#start("raft persist", place), apply: undefined };
+    const spanOptions = { parent: contextOf(task, "remote"), attributes };
+    const commit = this.#start("raft commit", spanOptions);
+    return {
+      ...spanOptions,
+      commit,
+      persist: this.#start("raft persist", spanOptions),
+      apply: undefined,
+    };
   }
 
-  #start(name: string, { parent, attributes }: Pick<Part, "parent" | "attributes">): Span {
+  #start(name: string, { parent, attributes }: Pick<TraceSpans, "parent" | "attributes">): Span {
     return this.#tracing.tracer.startSpan(name, { attributes }, parent);
   }
 }

@@ -4,7 +4,7 @@ import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { Applier } from "../../queue/leader/redis-sync.js";
 import type { AppliedEntry } from "../../queue/state/queue-machine.js";
 import { logField, type Logger } from "../../platform/telemetry/logger.js";
-import { sendScheduled } from "../../platform/tracing/send-spans.js";
+import { traceScheduledSend } from "../../platform/tracing/send-spans.js";
 import { attemptContext, isSampled } from "../../platform/tracing/trace-context.js";
 import type { Tracing } from "../../platform/tracing/tracing.js";
 import type { TaskAssignment } from "../../worker/attempts/attempt.js";
@@ -19,20 +19,20 @@ type TracedAttempt = Pick<TaskAssignment, "traceparent" | "taskId" | "fence">;
 export interface NodeSpansOptions {
   readonly nodeId: string;
   /** The last entry on disk when this process started. Spans up to it were already recorded. */
-  readonly bornAtIndex: number;
+  readonly startupIndex: number;
 }
 
 export class NodeSpans {
   readonly calls: CallSpans;
   readonly #tracing: Tracing;
-  readonly #bornAtIndex: number;
+  readonly #startupIndex: number;
   readonly #tasks = new TracedTasks();
   readonly #attempts: AttemptSpans;
   readonly #entries: EntrySpans;
 
-  constructor(tracing: Tracing, { nodeId, bornAtIndex }: NodeSpansOptions) {
+  constructor(tracing: Tracing, { nodeId, startupIndex }: NodeSpansOptions) {
     this.#tracing = tracing;
-    this.#bornAtIndex = bornAtIndex;
+    this.#startupIndex = startupIndex;
     this.calls = new CallSpans(tracing);
     this.#attempts = new AttemptSpans(tracing, nodeId, this.#tasks);
     this.#entries = new EntrySpans(tracing, this.#tasks);
@@ -48,46 +48,46 @@ export class NodeSpans {
     this.#entries.persisted(index);
   }
 
-  /** Call when an entry is applied on this node. @param leads whether this node leads */
-  applied({ index, term, changes }: AppliedEntry, leads: boolean): void {
+  /** Call when an entry is applied on this node. @param isLeader whether this node leads */
+  applied({ index, term, changes }: AppliedEntry, isLeader: boolean): void {
     this.#entries.committed(index, term);
-    const isNew = index > this.#bornAtIndex;
+    const isNew = index > this.#startupIndex;
     for (const change of changes) {
-      if (isNew || change.kind === "submitted") this.#attempts.changed(change, leads);
+      if (isNew || change.kind === "submitted") this.#attempts.onChange(change, isLeader);
     }
   }
 
   /** Wraps the applier so that it ends the `redis apply` spans. */
-  watched(applier: Applier): Applier {
+  withSpans(applier: Applier): Applier {
     return {
       appliedIndex: () => applier.appliedIndex(),
-      prove: () => applier.prove(),
+      checkPermissions: () => applier.checkPermissions(),
       apply: async (entries) => {
         const outcomes = await applier.apply(entries);
-        this.#entries.shown(entries.at(-1)?.index ?? 0);
+        this.#entries.appliedToRedis(entries.at(-1)?.index ?? 0);
         return outcomes;
       },
     };
   }
 
   /** Traces a schedule's submission. Returns its traceparent, which is empty if it is not traced. */
-  scheduled(task: TaskDefinition): string {
-    return sendScheduled(this.#tracing, task);
+  traceScheduled(task: TaskDefinition): string {
+    return traceScheduledSend(this.#tracing, task);
   }
 
   /** Call when this leader has stored a step. */
-  stepStored(step: StepWrite): void {
-    this.#attempts.stepStored(step);
+  recordStep(step: StepWrite): void {
+    this.#attempts.recordStep(step);
   }
 
   /** Call when this node steps down. */
-  deposed(): void {
-    this.#entries.deposed();
+  steppedDown(): void {
+    this.#entries.steppedDown();
   }
 
   /** Registers tasks that were read from Redis, whose submission may be long past. */
-  found(tasks: Iterable<TaskDefinition>): void {
-    for (const task of tasks) this.#tasks.learn(task);
+  trackTasks(tasks: Iterable<TaskDefinition>): void {
+    for (const task of tasks) this.#tasks.track(task);
   }
 
   /** Adds the attempt's trace and span IDs to a logger, if its task is traced. */

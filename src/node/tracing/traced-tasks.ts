@@ -21,7 +21,7 @@ export class TracedTasks {
   }
 
   /** Ignores tasks that are not traced. */
-  learn({ id, traceparent, tracestate, type, queue }: TaskDefinition): void {
+  track({ id, traceparent, tracestate, type, queue }: TaskDefinition): void {
     if (!isSampled(traceparent) || this.#byId.has(id)) return;
     this.#byId.set(id, { traceparent, tracestate, type, queue, previousFence: 0 });
     if (this.#byId.size <= MAX_TASKS) return;
@@ -29,7 +29,7 @@ export class TracedTasks {
     if (oldest !== undefined) this.#byId.delete(oldest);
   }
 
-  forget(id: string): void {
+  untrack(id: string): void {
     if (this.#byId.size > 0) this.#byId.delete(id);
   }
 }

@@ -5,20 +5,20 @@ import type { Clocks } from "../../queue/log-time/clocks.js";
 import type { ClockSample } from "../../queue/log-time/real-time.js";
 
 /** How often a peer's clock is sampled. */
-const ASK_EVERY_MS = 1_000;
+const SAMPLE_INTERVAL_MS = 1_000;
 /** An older round-trip measurement is stale. */
-const ROUND_TRIP_FRESH_MS = 3 * ASK_EVERY_MS;
+const ROUND_TRIP_FRESH_MS = 3 * SAMPLE_INTERVAL_MS;
 /** Outstanding stamps per peer. Older ones are discarded. */
 const MAX_OUTSTANDING = 16;
 /** Stamps start at a random value in this range, so that they differ from those of the previous process. */
-const STAMPS = 2 ** 48;
+const STAMP_RANGE = 2 ** 48;
 
 interface Peer {
   /** Send times by stamp, oldest first. */
   readonly sent: Map<number, number>;
-  askedAtMs: number;
+  stampedAtMs: number;
   /** The peer's newest stamp, not sent back yet. */
-  owed: { readonly stamp: number; readonly atMs: number } | undefined;
+  pendingEcho: { readonly stamp: number; readonly atMs: number } | undefined;
   /** The latest measurement, and when it was taken. */
   roundTrip: { readonly ms: number; readonly atMs: number } | undefined;
 }
@@ -39,33 +39,33 @@ export class ClockExchange {
 
   constructor(parts: ClockExchangeParts) {
     this.#parts = parts;
-    this.#stamp = Math.floor(parts.random() * STAMPS);
+    this.#stamp = Math.floor(parts.random() * STAMP_RANGE);
   }
 
   /** The reading to attach to the next messages to a peer, if one is due. */
-  toSend(peerId: string): ClockReading | undefined {
+  nextReading(peerId: string): ClockReading | undefined {
     const { clocks } = this.#parts;
     const nowMs = clocks.monotonicMs();
     const peer = this.#peer(peerId);
-    const isDue = nowMs - peer.askedAtMs >= ASK_EVERY_MS;
-    const { owed } = peer;
-    if (!isDue && owed === undefined) return undefined;
-    peer.owed = undefined;
+    const isDue = nowMs - peer.stampedAtMs >= SAMPLE_INTERVAL_MS;
+    const { pendingEcho } = peer;
+    if (!isDue && pendingEcho === undefined) return undefined;
+    peer.pendingEcho = undefined;
     return {
       wallMs: Math.round(clocks.wallMs()),
-      stamp: isDue ? this.#ask(peer, nowMs) : 0,
-      echo: owed?.stamp ?? 0,
-      echoHeldMs: owed === undefined ? 0 : nowMs - owed.atMs,
+      stamp: isDue ? this.#issueStamp(peer, nowMs) : 0,
+      echo: pendingEcho?.stamp ?? 0,
+      echoHeldMs: pendingEcho === undefined ? 0 : nowMs - pendingEcho.atMs,
     };
   }
 
   /** Handles a peer's clock reading. */
-  received(peerId: string, { wallMs, stamp, echo, echoHeldMs }: ClockReading): void {
+  receive(peerId: string, { wallMs, stamp, echo, echoHeldMs }: ClockReading): void {
     const { clocks, isMember, onSample } = this.#parts;
     if (!isMember(peerId)) return;
     const nowMs = clocks.monotonicMs();
     const peer = this.#peer(peerId);
-    if (stamp !== 0) peer.owed = { stamp, atMs: nowMs };
+    if (stamp !== 0) peer.pendingEcho = { stamp, atMs: nowMs };
     const sentAtMs = peer.sent.get(echo);
     if (sentAtMs === undefined) return;
     peer.sent.delete(echo);
@@ -82,9 +82,9 @@ export class ClockExchange {
     return ageMs <= ROUND_TRIP_FRESH_MS ? Math.max(0, roundTrip.ms) : undefined;
   }
 
-  #ask(peer: Peer, nowMs: number): number {
+  #issueStamp(peer: Peer, nowMs: number): number {
     this.#stamp += 1;
-    peer.askedAtMs = nowMs;
+    peer.stampedAtMs = nowMs;
     peer.sent.set(this.#stamp, nowMs);
     for (const oldest of peer.sent.keys()) {
       if (peer.sent.size <= MAX_OUTSTANDING) break;
@@ -96,7 +96,12 @@ export class ClockExchange {
   #peer(id: string): Peer {
     let peer = this.#peers.get(id);
     if (peer === undefined) {
-      peer = { sent: new Map(), askedAtMs: -Infinity, owed: undefined, roundTrip: undefined };
+      peer = {
+        sent: new Map(),
+        stampedAtMs: -Infinity,
+        pendingEcho: undefined,
+        roundTrip: undefined,
+      };
       this.#peers.set(id, peer);
     }
     return peer;

@@ -4,7 +4,7 @@ import { DEFER_MS } from "../../queue/state/deferral.js";
 import type { Message, RaftTransport } from "../../raft/index.js";
 
 /** More than the entries that a leader has in flight. */
-const REMEMBERED_ENTRIES = 32;
+const MAX_DEFERRABLE_ENTRIES = 32;
 
 export class CommitNotices implements RaftTransport {
   readonly #links: RaftTransport;
@@ -13,7 +13,7 @@ export class CommitNotices implements RaftTransport {
   /** The commit index that each peer was last sent in an append. */
   readonly #announced = new Map<string, number>();
   /** The newest notice for each peer. */
-  readonly #held = new Map<string, Message>();
+  readonly #deferred = new Map<string, Message>();
   #timer: NodeJS.Timeout | undefined;
 
   constructor(links: RaftTransport) {
@@ -24,15 +24,15 @@ export class CommitNotices implements RaftTransport {
   mayDefer(index: number, assignees: readonly string[]): void {
     this.#deferrable.set(index, assignees);
     for (const oldest of this.#deferrable.keys()) {
-      if (this.#deferrable.size <= REMEMBERED_ENTRIES) break;
+      if (this.#deferrable.size <= MAX_DEFERRABLE_ENTRIES) break;
       this.#deferrable.delete(oldest);
     }
   }
 
   send(messages: readonly Message[]): void {
-    const now = messages.filter((message) => !this.#hold(message));
-    if (now.length > 0) this.#links.send(now);
-    if (this.#held.size > 0) {
+    const immediate = messages.filter((message) => !this.#tryDefer(message));
+    if (immediate.length > 0) this.#links.send(immediate);
+    if (this.#deferred.size > 0) {
       this.#timer ??= setTimeout(() => this.#flush(), DEFER_MS);
     } else {
       this.stop();
@@ -44,14 +44,14 @@ export class CommitNotices implements RaftTransport {
     this.#timer = undefined;
   }
 
-  #hold(message: Message): boolean {
+  #tryDefer(message: Message): boolean {
     if (message.kind !== "append-request") return false;
     const { to, entries, leaderCommit } = message;
     if (entries.length === 0 && this.#canWait(to, leaderCommit)) {
-      this.#held.set(to, message);
+      this.#deferred.set(to, message);
       return true;
     }
-    this.#held.delete(to);
+    this.#deferred.delete(to);
     this.#announced.set(to, leaderCommit);
     return false;
   }
@@ -66,11 +66,11 @@ export class CommitNotices implements RaftTransport {
 
   #flush(): void {
     this.#timer = undefined;
-    const held = [...this.#held.values()];
-    this.#held.clear();
-    for (const message of held) {
+    const deferred = [...this.#deferred.values()];
+    this.#deferred.clear();
+    for (const message of deferred) {
       if (message.kind === "append-request") this.#announced.set(message.to, message.leaderCommit);
     }
-    this.#links.send(held);
+    this.#links.send(deferred);
   }
 }

@@ -1,7 +1,11 @@
 // Sends Raft messages to other nodes, on one long-lived stream per peer. Links support fault injection. A
 // message that cannot be sent immediately is dropped, and Raft resends it.
 import { type ChannelCredentials, type ClientDuplexStream, credentials } from "@grpc/grpc-js";
-import { type Caller, introducedTo, successorIn } from "../../rpc/transport/caller-identity.js";
+import {
+  type Caller,
+  identityInterceptors,
+  successorOf,
+} from "../../rpc/transport/caller-identity.js";
 import { NODE_CHANNEL_OPTIONS } from "../../rpc/transport/channel-options.js";
 import {
   type ClockReading,
@@ -20,7 +24,7 @@ const MAX_QUEUED_BYTES = 32 * 1024 * 1024;
 const RECONNECT_MIN_MS = 50;
 const RECONNECT_MAX_MS = 1_000;
 /** gRPC keeps only the text of the system error. */
-const NOBODY_LISTENS = "ECONNREFUSED";
+const CONNECTION_REFUSED = "ECONNREFUSED";
 
 export interface PeerLinksOptions {
   readonly meshId: string;
@@ -81,7 +85,7 @@ export class PeerLinks {
   }
 
   /** The peer has just contacted this node, so reconnect to it without waiting for the backoff. */
-  heardFrom(peer: string): void {
+  retryNow(peer: string): void {
     this.#links.get(peer)?.retryNow();
   }
 
@@ -125,22 +129,22 @@ class PeerLink {
    * it.
    */
   #queue = { bytes: 0 };
-  #sent = 0;
+  #outgoing = 0;
   #dropped = 0;
   /** Failures since the link was last stable. */
   #failures = 0;
   #connectedAtMs = 0;
   #notBeforeMs = 0;
-  #reconnect: NodeJS.Timeout | undefined;
+  #reconnectTimer: NodeJS.Timeout | undefined;
 
   constructor(peer: string, options: PeerLinksOptions) {
     this.#peer = peer;
     this.#options = options;
   }
 
-  send(sent: readonly Message[]): void {
-    const messages = this.#options.surviving?.(this.#peer, sent) ?? sent;
-    if (messages !== sent) this.#drop(Math.max(0, sent.length - messages.length));
+  send(outgoing: readonly Message[]): void {
+    const messages = this.#options.surviving?.(this.#peer, outgoing) ?? outgoing;
+    if (messages !== outgoing) this.#drop(Math.max(0, outgoing.length - messages.length));
     if (messages.length === 0) return;
     const stream = this.#open();
     if (stream === undefined || this.#queue.bytes > MAX_QUEUED_BYTES) {
@@ -154,7 +158,7 @@ class PeerLink {
     const bytes = sizeOf(messages);
     const queue = this.#queue;
     queue.bytes += bytes;
-    this.#sent += messages.length;
+    this.#outgoing += messages.length;
     stream.write(request, () => {
       queue.bytes -= bytes;
     });
@@ -172,7 +176,7 @@ class PeerLink {
   retryNow(): void {
     if (this.#stream !== undefined) return;
     // Use a new client, because one that has failed keeps its own backoff.
-    this.#readdress(this.#address);
+    this.#resetAddress(this.#address);
     this.#open();
   }
 
@@ -180,13 +184,13 @@ class PeerLink {
     return {
       to: this.#peer,
       connected: this.#connected,
-      sentMessages: this.#sent,
+      sentMessages: this.#outgoing,
       droppedMessages: this.#dropped,
     };
   }
 
   close(): void {
-    clearTimeout(this.#reconnect);
+    clearTimeout(this.#reconnectTimer);
     this.#stream?.cancel();
     this.#client?.close();
     this.#stream = undefined;
@@ -202,7 +206,7 @@ class PeerLink {
 
   #open(): ClientDuplexStream<ExchangeRequest, ExchangeResponse> | undefined {
     const address = this.#options.addressOf(this.#peer);
-    if (address !== this.#address) this.#readdress(address);
+    if (address !== this.#address) this.#resetAddress(address);
     if (this.#stream !== undefined) return this.#stream;
     if (address === undefined || performance.now() < this.#notBeforeMs) return undefined;
     const { caller, incarnationOf = () => 0 } = this.#options;
@@ -213,7 +217,7 @@ class PeerLink {
         ...NODE_CHANNEL_OPTIONS,
         "grpc.initial_reconnect_backoff_ms": RECONNECT_MIN_MS,
         [EXPECTED_NODE]: this.#peer,
-        interceptors: introducedTo(caller, this.#peer, () => incarnationOf(this.#peer)),
+        interceptors: identityInterceptors(caller, this.#peer, () => incarnationOf(this.#peer)),
       },
     );
     const stream = this.#client.exchange();
@@ -226,18 +230,18 @@ class PeerLink {
     stream.on("data", () => undefined);
     stream.on("error", (error) => {
       if (!isCurrent()) return;
-      this.#broken(error.message.includes(NOBODY_LISTENS));
-      const successor = successorIn(error);
+      this.#onBroken(error.message.includes(CONNECTION_REFUSED));
+      const successor = successorOf(error);
       if (successor !== undefined) this.#options.onSuperseded?.(successor);
     });
     stream.on("end", () => {
-      if (isCurrent()) this.#broken(false);
+      if (isCurrent()) this.#onBroken(false);
     });
     this.#stream = stream;
     return stream;
   }
 
-  #broken(isGone: boolean): void {
+  #onBroken(isNotListening: boolean): void {
     const nowMs = performance.now();
     if (this.#connected && nowMs - this.#connectedAtMs >= RECONNECT_MAX_MS) this.#failures = 0;
     this.#stream = undefined;
@@ -246,17 +250,17 @@ class PeerLink {
     const waitMs = backoffMs(this.#failures);
     this.#failures += 1;
     this.#notBeforeMs = nowMs + waitMs;
-    clearTimeout(this.#reconnect);
+    clearTimeout(this.#reconnectTimer);
     // Reconnect even with nothing to send. This is how a follower detects that its leader is gone.
-    this.#reconnect = setTimeout(() => {
+    this.#reconnectTimer = setTimeout(() => {
       this.#notBeforeMs = 0;
       this.#open();
     }, waitMs).unref();
     this.#options.onUnreachable(this.#peer);
-    if (isGone) this.#options.onGone(this.#peer);
+    if (isNotListening) this.#options.onGone(this.#peer);
   }
 
-  #readdress(address: string | undefined): void {
+  #resetAddress(address: string | undefined): void {
     this.#address = address;
     this.close();
     this.#connected = false;

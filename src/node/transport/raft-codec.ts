@@ -10,7 +10,7 @@ import type {
   SnapshotResponse,
 } from "../../gen/raft/v1/raft.js";
 import {
-  flawOf,
+  validateMessage,
   logIndex,
   type Message,
   nodeId,
@@ -52,20 +52,20 @@ export function decodeExchange(messages: readonly RaftMessage[]): readonly Messa
  * Decodes and validates a peer's messages.
  * @throws MalformedRaftMessage
  */
-export function receivedExchange(messages: readonly RaftMessage[]): readonly Message[] {
+export function decodeAndValidateExchange(messages: readonly RaftMessage[]): readonly Message[] {
   const received = decodeExchange(messages);
   for (const message of received) {
-    const flaw = flawOf(message);
-    if (flaw !== undefined) {
-      throw new MalformedRaftMessage(`a ${message.kind} of ${message.from} has ${flaw}`);
+    const problem = validateMessage(message);
+    if (problem !== undefined) {
+      throw new MalformedRaftMessage(`a ${message.kind} of ${message.from} has ${problem}`);
     }
   }
   return received;
 }
 
 export function encodeMessage(message: Message): RaftMessage {
-  const { from, to, term: ofTerm, admittedAt = 0 } = message;
-  return { from, to, term: ofTerm, admittedAt, kind: encodeKind(message) };
+  const { from, to, term: termNumber, admittedAt = 0 } = message;
+  return { from, to, term: termNumber, admittedAt, kind: encodeKind(message) };
 }
 
 type WireKind = NonNullable<RaftMessage["kind"]>;
@@ -250,8 +250,8 @@ function decodeSnapshotResult({ result }: SnapshotResponse): SnapshotResult {
 
 /** Encodes the snapshot metadata that is sent with each chunk. */
 function encodeSnapshotMeta(meta: SnapshotMeta): WireSnapshotMeta {
-  const { index, term: ofTerm, membership, sizeBytes, checksum } = meta;
-  return { index, term: ofTerm, membership: encodeMembership(membership), sizeBytes, checksum };
+  const { index, term: termNumber, membership, sizeBytes, checksum } = meta;
+  return { index, term: termNumber, membership: encodeMembership(membership), sizeBytes, checksum };
 }
 
 /** @throws MalformedRaftMessage */

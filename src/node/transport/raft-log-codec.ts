@@ -50,8 +50,8 @@ export function decodeAppendRequest(request: AppendRequest) {
 }
 
 function decodeEntries(prevLogIndex: number, entries: readonly WireEntry[]): readonly Entry[] {
-  return entries.map((entry, at) => ({
-    index: logIndex(prevLogIndex + 1 + at),
+  return entries.map((entry, offset) => ({
+    index: logIndex(prevLogIndex + 1 + offset),
     term: term(entry.term),
     kind: decodeEntryKind(entry.kind),
     data: entry.data,

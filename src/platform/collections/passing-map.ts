@@ -1,7 +1,7 @@
 // A map for high churn: thousands of entries per second, but few at a time.
 
 /** Minimum number of removals between moves to a new Map. */
-const LEAST_REMOVALS = 128;
+const MIN_REMOVALS = 128;
 
 /**
  * V8 gives a Map a new table whenever the old one fills with removed entries, and the old table points to the
@@ -9,7 +9,7 @@ const LEAST_REMOVALS = 128;
  * full GC. Each young object is then copied twice instead of being freed. This class breaks the chain by
  * regularly moving the entries to a new Map.
  */
-export class PassingMap<Key, Value> {
+export class HighChurnMap<Key, Value> {
   #entries = new Map<Key, Value>();
   /** Removals since the last move. */
   #removals = 0;
@@ -34,7 +34,7 @@ export class PassingMap<Key, Value> {
   delete(key: Key): boolean {
     if (!this.#entries.delete(key)) return false;
     this.#removals += 1;
-    if (this.#removals >= LEAST_REMOVALS && this.#removals > this.#entries.size) {
+    if (this.#removals >= MIN_REMOVALS && this.#removals > this.#entries.size) {
       this.#removals = 0;
       // Deferred, because a caller may be iterating.
       queueMicrotask(() => {

@@ -1,14 +1,14 @@
 // A weighted FIFO semaphore. The one in async-mutex takes time proportional to its size on release: 0.2 s for
 // 64 Mi units.
 
-interface Waiting {
+interface Waiter {
   readonly weight: number;
   readonly admit: () => void;
 }
 
 export class WeightedSemaphore {
   #free: number;
-  readonly #waiting = new Set<Waiting>();
+  readonly #waiter = new Set<Waiter>();
 
   /** @param size maximum total weight held at a time */
   constructor(size: number) {
@@ -17,7 +17,7 @@ export class WeightedSemaphore {
 
   /** Acquires the weight if it is available and nobody is waiting. */
   tryAcquire(weight: number): boolean {
-    if (this.#waiting.size > 0 || weight > this.#free) return false;
+    if (this.#waiter.size > 0 || weight > this.#free) return false;
     this.#free -= weight;
     return true;
   }
@@ -29,7 +29,7 @@ export class WeightedSemaphore {
   acquire(weight: number, waitMs: number): Promise<boolean> {
     if (this.tryAcquire(weight)) return Promise.resolve(true);
     return new Promise((resolve) => {
-      const waiting = {
+      const waiter = {
         weight,
         admit: () => {
           clearTimeout(timer);
@@ -37,12 +37,12 @@ export class WeightedSemaphore {
         },
       };
       const timer = setTimeout(() => {
-        this.#waiting.delete(waiting);
+        this.#waiter.delete(waiter);
         resolve(false);
         // Later waiters may have a smaller weight.
         this.#admit();
       }, waitMs);
-      this.#waiting.add(waiting);
+      this.#waiter.add(waiter);
     });
   }
 
@@ -52,11 +52,11 @@ export class WeightedSemaphore {
   }
 
   #admit(): void {
-    for (const waiting of this.#waiting) {
-      if (waiting.weight > this.#free) return;
-      this.#waiting.delete(waiting);
-      this.#free -= waiting.weight;
-      waiting.admit();
+    for (const waiter of this.#waiter) {
+      if (waiter.weight > this.#free) return;
+      this.#waiter.delete(waiter);
+      this.#free -= waiter.weight;
+      waiter.admit();
     }
   }
 }

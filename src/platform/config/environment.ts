@@ -87,13 +87,17 @@ export function readEnvironment(
   const known = variables();
   const links = serviceLinks(env);
   const overrides: Override[] = [];
-  const garbled: ConfigFault[] = [];
+  const encodingFaults: ConfigFault[] = [];
   for (const [variable, leaf] of known) {
     const text = env[variable];
     if (text === undefined || text === "" || links.has(variable)) continue;
     if (variable === "TASKMESH_NODES" && isAddressList(text)) continue;
     if (mayBeGarbled(text)) {
-      garbled.push({ source: variable, problem: "is not valid UTF-8", remedy: "set it in UTF-8" });
+      encodingFaults.push({
+        source: variable,
+        problem: "is not valid UTF-8",
+        remedy: "set it in UTF-8",
+      });
     }
     overrides.push({ variable, path: leaf.path, value: valueOf(leaf, text) });
   }
@@ -102,23 +106,23 @@ export function readEnvironment(
     .filter((variable) => variable.startsWith(PREFIX) && !names.includes(variable))
     .filter((variable) => !links.has(variable))
     .map((variable): ConfigFault => {
-      const meant = suggestVariable(variable, names);
+      const intended = suggestVariable(variable, names);
       return {
         source: variable,
         problem: "unknown variable",
         remedy:
-          meant === undefined
+          intended === undefined
             ? "unset it (see docs/reference/settings.md for valid names)"
-            : `did you mean ${meant}?`,
+            : `did you mean ${intended}?`,
       };
     });
-  if (!allowsUnknown) return { overrides, faults: [...garbled, ...unknown], warnings: [] };
+  if (!allowsUnknown) return { overrides, faults: [...encodingFaults, ...unknown], warnings: [] };
   // Compared without the prefix, which would make any two short names look alike.
   const suffixes = names.map((name) => name.replace(PREFIX, ""));
   const warnings = unknown.filter(
     ({ source }) => nearest(source.replace(PREFIX, ""), suffixes) !== undefined,
   );
-  return { overrides, faults: garbled, warnings };
+  return { overrides, faults: encodingFaults, warnings };
 }
 
 // Text of the wrong type is passed on unchanged, so that the schema rejects it and names the variable.
@@ -142,8 +146,8 @@ function valueOf(leaf: ConfigLeaf, text: string): unknown {
         return text;
       }
     case "string": {
-      const meant = LOG_LEVEL_ALIASES.get(word) ?? word.replaceAll("_", "-");
-      return leaf.choices.find((choice) => [word, meant].includes(choice.toLowerCase())) ?? text;
+      const intended = LOG_LEVEL_ALIASES.get(word) ?? word.replaceAll("_", "-");
+      return leaf.choices.find((choice) => [word, intended].includes(choice.toLowerCase())) ?? text;
     }
   }
 }
@@ -183,9 +187,9 @@ function suggestVariable(variable: string, names: readonly string[]): string | u
   const suffixes = names
     .filter((name) => name.startsWith(PREFIX))
     .map((name) => name.slice(PREFIX.length));
-  const meant =
+  const intended =
     suffixes.find((name) => name === `GATEWAY_${suffix}`) ??
     nearest(suffix, suffixes) ??
     suffixes.find((name) => name.endsWith(`_${suffix}`));
-  return meant === undefined ? undefined : PREFIX + meant;
+  return intended === undefined ? undefined : PREFIX + intended;
 }

@@ -25,7 +25,7 @@ export function explainIssue(
   return [
     {
       source: sourceOf(path),
-      value: shown(path, valueAt(input, path)),
+      value: formatValue(path, valueAt(input, path)),
       problem: problemOf(issue),
       remedy: remedyOf(path),
     },
@@ -37,11 +37,14 @@ function unknownKey(
   known: readonly string[],
   sourceOf: SourceOf,
 ): ConfigFault {
-  const meant = nearest(path.at(-1) ?? "", known);
+  const suggestion = nearest(path.at(-1) ?? "", known);
   return {
     source: sourceOf(path),
     problem: "unknown key",
-    remedy: meant === undefined ? `valid keys: ${known.join(", ")}` : `did you mean "${meant}"?`,
+    remedy:
+      suggestion === undefined
+        ? `valid keys: ${known.join(", ")}`
+        : `did you mean "${suggestion}"?`,
   };
 }
 
@@ -64,8 +67,9 @@ function remedyOf(path: readonly string[]): string {
   // A list item uses the description of its list.
   const leaf = leafAt(path) ?? leafAt(path.filter((part) => !/^\d+$/.test(part)));
   if (leaf === undefined) return `expected an object with the keys ${keysOf(path).join(", ")}`;
-  const words = leaf.description === undefined ? "" : ` (${leaf.description.replace(/\.$/, "")})`;
-  return `expected ${leaf.accepts}${words}`;
+  const descriptionSuffix =
+    leaf.description === undefined ? "" : ` (${leaf.description.replace(/\.$/, "")})`;
+  return `expected ${leaf.accepts}${descriptionSuffix}`;
 }
 
 function valueAt(input: unknown, path: readonly string[]): unknown {
@@ -76,7 +80,7 @@ function valueAt(input: unknown, path: readonly string[]): unknown {
   return value;
 }
 
-const SHOWN_LENGTH = 60;
+const MAX_SHOWN_LENGTH = 60;
 
 /** The name of a file that holds a secret is not itself secret. */
 const SECRET = /(password|secret|token)(?!.*File$)/i;
@@ -86,7 +90,7 @@ function isSecret(path: readonly string[]): boolean {
 }
 
 /** Masks secrets and URL passwords, so that the value is safe to print or log. */
-export function shownValue(path: readonly string[], value: unknown): unknown {
+export function maskedValue(path: readonly string[], value: unknown): unknown {
   if (value === undefined) return undefined;
   if (isSecret(path) && typeof value !== "boolean") {
     return Array.isArray(value) ? value.map(() => "***") : "***";
@@ -94,10 +98,10 @@ export function shownValue(path: readonly string[], value: unknown): unknown {
   return path.at(-1) === "url" && typeof value === "string" ? maskPassword(value) : value;
 }
 
-function shown(path: readonly string[], value: unknown): string {
+function formatValue(path: readonly string[], value: unknown): string {
   if (isSecret(path)) return "***";
-  const masked = value === undefined ? "nothing" : JSON.stringify(shownValue(path, value));
-  return masked.length > SHOWN_LENGTH ? `${masked.slice(0, SHOWN_LENGTH)}…` : masked;
+  const masked = value === undefined ? "nothing" : JSON.stringify(maskedValue(path, value));
+  return masked.length > MAX_SHOWN_LENGTH ? `${masked.slice(0, MAX_SHOWN_LENGTH)}…` : masked;
 }
 
 /** Hides the password of a URL: `redis://user:***@host`. */

@@ -27,7 +27,7 @@ export class JsonSyntaxError extends Error {
 }
 
 const MAX_DEPTH = 32;
-const KEY = 'a key in double quotes, or "}"';
+const EXPECTED_KEY = 'a key in double quotes, or "}"';
 
 /** An object or array whose closing bracket has not been read yet. */
 interface Container {
@@ -55,7 +55,7 @@ export function parseJson(source: string): JsonSource {
     if (!positions.has(name)) positions.set(name, { line: line + 1, column: column + 1 });
   };
   const expectItem = (): void => {
-    expected = open.at(-1)?.closer === "}" ? KEY : "a value";
+    expected = open.at(-1)?.closer === "}" ? EXPECTED_KEY : "a value";
   };
   const expectSeparator = (): void => {
     const closer = open.at(-1)?.closer;
@@ -108,6 +108,6 @@ function errorMessage(code: string, expected: string | undefined, rest: string):
   if (code === "UnexpectedEndOfNumber") return "incomplete number";
   if (rest.startsWith('"') && !code.endsWith("Expected"))
     return "unterminated string or invalid escape";
-  if (expected === KEY) return `expected ${KEY}`;
+  if (expected === EXPECTED_KEY) return `expected ${EXPECTED_KEY}`;
   return `expected ${expected}, found ${/^[A-Za-z_]+/.exec(rest)?.[0] ?? rest.charAt(0)}`;
 }

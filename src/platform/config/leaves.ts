@@ -53,7 +53,7 @@ function collect(node: z.core.JSONSchema._JSONSchema, path: readonly string[]): 
     );
   }
   const choices = node.enum?.map(String) ?? [];
-  const leaf = { path, type: leafType(node.type), accepts: acceptsWords(node), choices };
+  const leaf = { path, type: leafType(node.type), accepts: describeValidValues(node), choices };
   return [node.description === undefined ? leaf : { ...leaf, description: node.description }];
 }
 
@@ -72,7 +72,7 @@ function leafType(type: z.core.JSONSchema.BaseSchema["type"]): ConfigLeaf["type"
   }
 }
 
-function acceptsWords(node: z.core.JSONSchema.BaseSchema): string {
+function describeValidValues(node: z.core.JSONSchema.BaseSchema): string {
   const { minimum, maximum } = node;
   const range =
     minimum === undefined || maximum === undefined ? "" : ` from ${minimum} to ${maximum}`;

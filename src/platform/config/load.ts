@@ -8,7 +8,7 @@ import { type Environment, type Override, readEnvironment } from "./environment.
 import { ConfigError, faultLine } from "./errors.js";
 import { explainIssue } from "./explain.js";
 import { JsonSyntaxError, parseJson, type Position } from "./json-source.js";
-import { type Config, configSchema, unfinishedConfigSchema } from "./schema.js";
+import { type Config, configSchema, incompleteConfigSchema } from "./schema.js";
 
 /** Name of the config file. */
 export const CONFIG_FILE = "cluster.config.json";
@@ -25,7 +25,7 @@ export interface LoadOptions {
   /** Package directory, the last place searched for a file. Default: this package's. */
   readonly packageRoot?: string;
   /** Skips cross-section validation, for commands that create the missing settings. Default: false. */
-  readonly isUnfinished?: boolean;
+  readonly isIncomplete?: boolean;
   /** Whether unknown TASKMESH_ variables are ignored instead of rejected. Default: false. */
   readonly allowsUnknownVariables?: boolean;
   /** Receives problems that do not prevent loading. */
@@ -48,7 +48,7 @@ export interface ValueSource {
 }
 
 /** Settings that hold a file or directory path. */
-const PATHS = [
+const PATH_SETTINGS = [
   ["nodes", "dataDir"],
   ["worker", "handlers"],
   ["tls", "folder"],
@@ -92,13 +92,13 @@ export function loadConfig(options: LoadOptions = {}): LoadedConfig {
   } = readEnvironment(env, options.allowsUnknownVariables);
   const overrides = [...variables, ...(options.flags ?? [])];
   const merged = overrides.reduce(withOverride, content.value);
-  const schema = options.isUnfinished === true ? unfinishedConfigSchema : configSchema;
+  const schema = options.isIncomplete === true ? incompleteConfigSchema : configSchema;
   const parsed = schema.safeParse(merged);
   const sourceOf = sources(content, overrides, cwd);
-  const refused = parsed.success
+  const schemaFaults = parsed.success
     ? []
     : parsed.error.issues.flatMap((issue) => explainIssue(issue, merged, sourceOf));
-  if (!parsed.success || faults.length > 0) throw new ConfigError([...refused, ...faults]);
+  if (!parsed.success || faults.length > 0) throw new ConfigError([...schemaFaults, ...faults]);
   const config = withAbsolutePaths(parsed.data, content, overrides, cwd);
   const isDefaultData =
     userFile === undefined && overrideOf(["nodes", "dataDir"], overrides) === undefined;
@@ -115,9 +115,9 @@ export function loadConfig(options: LoadOptions = {}): LoadedConfig {
 }
 
 function findUserFile(options: LoadOptions, env: Environment, cwd: string): string | undefined {
-  const named =
+  const explicitFile =
     options.file ?? (env["TASKMESH_CONFIG"] === "" ? undefined : env["TASKMESH_CONFIG"]);
-  return named === undefined ? configFileIn(cwd) : path.resolve(cwd, named);
+  return explicitFile === undefined ? configFileIn(cwd) : path.resolve(cwd, explicitFile);
 }
 
 function configFileIn(directory: string): string | undefined {
@@ -178,8 +178,8 @@ function sources(content: FileContent, overrides: readonly Override[], cwd: stri
     if (override !== undefined) return override.variable;
     const key = keys.join(".");
     if (content.file === undefined) return key;
-    const file = fromHere(content.file, cwd);
-    return `${placeInFile(file, content.positions.get(key))} ${key}`.trimEnd();
+    const file = displayPath(content.file, cwd);
+    return `${formatLocation(file, content.positions.get(key))} ${key}`.trimEnd();
   };
 }
 
@@ -192,7 +192,7 @@ function valueSources(content: FileContent, overrides: readonly Override[], cwd:
     }
     const position = content.positions.get(keys.join("."));
     if (content.file === undefined || position === undefined) return { kind: "default" };
-    return { kind: "file", place: placeInFile(fromHere(content.file, cwd), position) };
+    return { kind: "file", place: formatLocation(displayPath(content.file, cwd), position) };
   };
 }
 
@@ -202,12 +202,12 @@ function overrideOf(keys: readonly string[], overrides: readonly Override[]): Ov
   );
 }
 
-function fromHere(file: string, cwd: string): string {
+function displayPath(file: string, cwd: string): string {
   const place = path.relative(cwd, file);
   return place.startsWith("..") ? file : place;
 }
 
-function placeInFile(file: string, position: Position | undefined): string {
+function formatLocation(file: string, position: Position | undefined): string {
   return position === undefined ? file : `${file}:${position.line}:${position.column}`;
 }
 
@@ -222,14 +222,14 @@ function withAbsolutePaths(
     const fromEnvironment = overrides.some((override) => override.path.join(".") === key);
     return path.resolve(fromEnvironment ? cwd : fileFolder, value);
   };
-  return PATHS.reduce<Config>((known, keys) => {
+  return PATH_SETTINGS.reduce<Config>((result, keys) => {
     const value = keys.reduce<unknown>(
       (part, key) =>
         typeof part === "object" && part !== null ? Reflect.get(part, key) : undefined,
-      known,
+      result,
     );
-    if (typeof value !== "string") return known;
-    return setAt(known, keys, absolute(keys.join("."), value)) as Config;
+    if (typeof value !== "string") return result;
+    return setAt(result, keys, absolute(keys.join("."), value)) as Config;
   }, config);
 }
 

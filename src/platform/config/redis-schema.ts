@@ -3,7 +3,7 @@ import { z } from "zod";
 import { parseHostPort } from "../../contract/input/host-port.js";
 import { host, milliseconds, port } from "./value-types.js";
 
-const SENTINEL = 'must be "host:port" or {"host": …, "port": …}, an IPv6 address in brackets';
+const SENTINEL_RULE = 'must be "host:port" or {"host": …, "port": …}, an IPv6 address in brackets';
 
 const URL_RULE =
   "must be redis://[user:password@]host[:port][/database], with a port up to 65535 and " +
@@ -12,7 +12,7 @@ const URL_RULE =
 const HIGHEST_DATABASE = 65_535;
 
 /** Whether the URL's path and `db` parameter are each empty or a valid database number. */
-function namesDatabase(url: string): boolean {
+function hasValidDatabase(url: string): boolean {
   if (!URL.canParse(url)) return true;
   const { pathname, searchParams } = new URL(url);
   const numbers = [pathname.replace(/^\//, ""), searchParams.get("db") ?? ""];
@@ -25,10 +25,10 @@ function isDatabase(text: string): boolean {
 
 const sentinel = z.union(
   [
-    z.string().refine((text) => parseHostPort(text) !== undefined, SENTINEL),
+    z.string().refine((text) => parseHostPort(text) !== undefined, SENTINEL_RULE),
     z.strictObject({ host, port: port.default(26_379) }),
   ],
-  { error: SENTINEL },
+  { error: SENTINEL_RULE },
 );
 
 export const redis = z
@@ -38,7 +38,7 @@ export const redis = z
       .regex(/^rediss?:\/\//, { error: "must start with redis:// or rediss://", abort: true })
       .refine((url) => URL.canParse(url), URL_RULE)
       .refine(
-        namesDatabase,
+        hasValidDatabase,
         `must end with a database number from 0 to ${HIGHEST_DATABASE}, or omit it`,
       )
       .optional()

@@ -4,11 +4,11 @@ import { z } from "zod";
 import { isWildcard } from "../../contract/input/host-port.js";
 import {
   encryption,
-  unsealableBodies,
+  checkEncryptedBodySize,
   access,
-  missingTokens,
-  unprovenMesh,
-  exposureOf,
+  checkTokensFile,
+  checkMeshCredentials,
+  checkExposure,
   tls,
 } from "./security-schema.js";
 import { gateway } from "./gateway-schema.js";
@@ -17,10 +17,10 @@ import { redis } from "./redis-schema.js";
 import { heapMb, host, milliseconds, name, port } from "./value-types.js";
 import { worker } from "./worker-schema.js";
 
-const NODE_ID =
+const NODE_ID_RULE =
   "must be 1 to 63 characters from a-z, A-Z, 0-9, ., _ and -, starting with a letter " +
   "or a digit";
-const WILDCARD = "is a wildcard address, which peers cannot connect to";
+const WILDCARD_PROBLEM = "is a wildcard address, which peers cannot connect to";
 
 const nodes = z
   .strictObject({
@@ -56,7 +56,7 @@ const nodes = z
       .describe("Remove a learner after it has been unreachable for this long."),
     id: z
       .string()
-      .regex(/^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/, NODE_ID)
+      .regex(/^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/, NODE_ID_RULE)
       .optional()
       .describe("Node ID for `taskmesh node` if --id is omitted."),
     host: host
@@ -73,7 +73,7 @@ const nodes = z
     advertise: z
       .strictObject({
         host: host
-          .refine((value) => !isWildcard(value), WILDCARD)
+          .refine((value) => !isWildcard(value), WILDCARD_PROBLEM)
           .optional()
           .describe(
             "Host name or address that peers connect to, if different from the listen address. " +
@@ -99,7 +99,7 @@ const nodes = z
   })
   .refine((value) => !isWildcard(value.host) || value.advertise.host !== undefined, {
     path: ["host"],
-    error: `${WILDCARD}: set nodes.advertise.host, too`,
+    error: `${WILDCARD_PROBLEM}: set nodes.advertise.host, too`,
   })
   .prefault({});
 
@@ -272,7 +272,7 @@ const metrics = z
   .describe("Prometheus metrics for nodes. The gateway serves its own metrics on its HTTP port.");
 
 /** Validates each section independently, without cross-section rules. Rejects unknown keys. */
-export const unfinishedConfigSchema = z.strictObject({
+export const incompleteConfigSchema = z.strictObject({
   $schema: z.string().optional(),
   mesh: name.default("taskmesh").describe("Mesh name, used in the prefix of its Redis keys."),
   redis,
@@ -297,12 +297,12 @@ export const unfinishedConfigSchema = z.strictObject({
 });
 
 /** The full schema, including cross-section rules. */
-export const configSchema = unfinishedConfigSchema.superRefine((config, context) => {
+export const configSchema = incompleteConfigSchema.superRefine((config, context) => {
   for (const [path, message] of [
-    [["tls", "insecure"], exposureOf(config)],
-    [["access", "meshTokenFile"], unprovenMesh(config)],
-    [["access", "tokensFile"], missingTokens(config)],
-    [["limits", "bodyBytes"], unsealableBodies(config)],
+    [["tls", "insecure"], checkExposure(config)],
+    [["access", "meshTokenFile"], checkMeshCredentials(config)],
+    [["access", "tokensFile"], checkTokensFile(config)],
+    [["limits", "bodyBytes"], checkEncryptedBodySize(config)],
   ] as const) {
     if (message !== undefined) context.addIssue({ code: "custom", path: [...path], message });
   }

@@ -32,7 +32,7 @@ export const tls = z
   })
   .prefault({});
 
-interface Listening {
+interface ListenSettings {
   readonly tls: z.infer<typeof tls>;
   readonly nodes: { readonly host: string };
   readonly gateway: { readonly host: string; readonly certificate?: string | undefined };
@@ -40,7 +40,7 @@ interface Listening {
 }
 
 /** Returns an error for `tls.insecure` if a server would listen on a non-loopback address without TLS. */
-export function exposureOf(config: Listening): string | undefined {
+export function checkExposure(config: ListenSettings): string | undefined {
   if (config.tls.folder !== undefined || config.tls.insecure) return undefined;
   const { nodes, gateway, metrics } = config;
   const hosts = {
@@ -50,9 +50,9 @@ export function exposureOf(config: Listening): string | undefined {
   };
   const exposed = Object.entries(hosts).filter(([, host]) => !isLoopback(host));
   if (exposed.length === 0) return undefined;
-  const where = exposed.map(([setting, host]) => `${setting} ${host}`).join(", ");
+  const exposedHosts = exposed.map(([setting, host]) => `${setting} ${host}`).join(", ");
   return (
-    `${where} would be exposed to the network without TLS: set tls.folder (create it ` +
+    `${exposedHosts} would be exposed to the network without TLS: set tls.folder (create it ` +
     'with "taskmesh certs init"), or enable this setting'
   );
 }
@@ -160,26 +160,28 @@ export const access = z
   .prefault({});
 
 /** Returns an error for `access.tokensFile` if an identity provider would be the only way to authenticate. */
-export function missingTokens({ access: { jwt: signed, tokensFile } }: Access): string | undefined {
-  if (signed === undefined || tokensFile !== undefined) return undefined;
+export function checkTokensFile({
+  access: { jwt: jwtSettings, tokensFile },
+}: AccessSettings): string | undefined {
+  if (jwtSettings === undefined || tokensFile !== undefined) return undefined;
   return (
     "is required with access.jwt, to provide a fallback token if the identity provider " +
     "is unavailable"
   );
 }
 
-interface Access {
+interface AccessSettings {
   readonly access: z.infer<typeof access>;
   readonly tls: { readonly folder?: string | undefined };
 }
 
 /** Returns an error for `access.meshTokenFile` if mesh processes could not authenticate to each other. */
-export function unprovenMesh({
+export function checkMeshCredentials({
   access: { tokensFile, meshTokenFile },
   tls,
-}: Access): string | undefined {
-  const isProven = tls.folder !== undefined || meshTokenFile !== undefined;
-  if (tokensFile === undefined || isProven) return undefined;
+}: AccessSettings): string | undefined {
+  const hasMeshCredentials = tls.folder !== undefined || meshTokenFile !== undefined;
+  if (tokensFile === undefined || hasMeshCredentials) return undefined;
   return (
     "is required with access.tokensFile unless TLS is enabled (tls.folder): create one " +
     'with "taskmesh tokens add mesh --role mesh --to <file>"'
@@ -206,11 +208,12 @@ export const encryption = z
   .prefault({});
 
 /** Returns an error for `limits.bodyBytes` if encrypted task data could be too large to send between nodes. */
-export function unsealableBodies(config: {
+export function checkEncryptedBodySize(config: {
   readonly encryption: z.infer<typeof encryption>;
   readonly limits: { readonly bodyBytes: number };
 }): string | undefined {
-  const { encryption: own, limits } = config;
-  if (own.keysFile === undefined || limits.bodyBytes <= MAX_BODY_BYTES) return undefined;
+  const { encryption: encryptionSettings, limits } = config;
+  if (encryptionSettings.keysFile === undefined || limits.bodyBytes <= MAX_BODY_BYTES)
+    return undefined;
   return `must be at most ${MAX_BODY_BYTES} when encryption is enabled (encryption.keysFile)`;
 }

@@ -45,10 +45,10 @@ export class NodeReplaced extends Error {
 export class NameTaken extends Error {
   override readonly name = "NameTaken";
 
-  /** @param starter host and address of the other process */
-  constructor(id: string, starter: string) {
+  /** @param otherProcess host and address of the other process */
+  constructor(id: string, otherProcess: string) {
     super(
-      `another process is starting as ${id} (${starter}): stop it, or use a different ` +
+      `another process is starting as ${id} (${otherProcess}): stop it, or use a different ` +
         "ID; to run a separate mesh, use a different mesh name or Redis",
     );
   }

@@ -61,23 +61,24 @@ export async function joinFormation(
   for (;;) {
     signal.throwIfAborted();
     // Subscribe first, so that a change between the reply and the wait is not missed.
-    const wake = new Wake(options.watch, signal);
+    const waiter = new ChangeWaiter(options.watch, signal);
     try {
-      const reply = await attempt(options, meshId);
+      const reply = await tryForm(options, meshId);
       if (reply?.kind === "formed") {
         const formation = decodeFormation(reply.formation);
-        if (formation !== undefined) return outcome(options.nodeId, formation, reply.seenWithState);
+        if (formation !== undefined)
+          return outcomeOf(options.nodeId, formation, reply.seenWithState);
         options.logger.warn("registry: the formation record cannot be read, waiting for a new one");
       }
-      log.say(reply);
-      await wake.after(pauseMs(reply));
+      log.report(reply);
+      await waiter.wait(retryDelayMs(reply));
     } finally {
-      wake.cancel();
+      waiter.cancel();
     }
   }
 }
 
-async function attempt(
+async function tryForm(
   { scripts, nodeId, expect, voters, settleMs, logger }: FormationOptions,
   meshId: string,
 ): Promise<FormReply | undefined> {
@@ -89,61 +90,61 @@ async function attempt(
   }
 }
 
-function outcome(nodeId: string, formation: Formation, seenWithState: boolean): FormationOutcome {
+function outcomeOf(nodeId: string, formation: Formation, seenWithState: boolean): FormationOutcome {
   const { meshId, members, voters = members.length, rewritten } = formation;
-  const founds = !rewritten && members.some((member) => member.id === nodeId);
-  if (founds && !seenWithState) return { kind: "founder", meshId, members, voters };
+  const isInitialMember = !rewritten && members.some((member) => member.id === nodeId);
+  if (isInitialMember && !seenWithState) return { kind: "founder", meshId, members, voters };
   return { kind: "joiner", meshId, members, stateLost: seenWithState };
 }
 
-function pauseMs(reply: FormReply | undefined): number {
+function retryDelayMs(reply: FormReply | undefined): number {
   if (reply === undefined) return REDIS_RETRY_MS;
-  return reply.kind === "settling" ? Math.min(reply.leftMs, POLL_MS) : POLL_MS;
+  return reply.kind === "settling" ? Math.min(reply.remainingMs, POLL_MS) : POLL_MS;
 }
 
 /** A wait that finishes on the first registry change, on abort or on timeout. */
-class Wake {
+class ChangeWaiter {
   readonly #signal: AbortSignal;
   readonly #woken: Promise<void>;
   readonly #unwatch: () => void;
-  #wake: () => void = () => undefined;
+  #waiter: () => void = () => undefined;
   #timer: NodeJS.Timeout | undefined;
 
   constructor(watch: RegistryView, signal: AbortSignal) {
     this.#signal = signal;
-    this.#woken = new Promise((resolve) => (this.#wake = resolve));
-    this.#unwatch = watch.onChange(this.#wake);
-    signal.addEventListener("abort", this.#wake, { once: true });
+    this.#woken = new Promise((resolve) => (this.#waiter = resolve));
+    this.#unwatch = watch.onChange(this.#waiter);
+    signal.addEventListener("abort", this.#waiter, { once: true });
   }
 
-  async after(ms: number): Promise<void> {
-    this.#timer = setTimeout(this.#wake, ms);
+  async wait(ms: number): Promise<void> {
+    this.#timer = setTimeout(this.#waiter, ms);
     await this.#woken;
   }
 
   cancel(): void {
     clearTimeout(this.#timer);
     this.#unwatch();
-    this.#signal.removeEventListener("abort", this.#wake);
+    this.#signal.removeEventListener("abort", this.#waiter);
   }
 }
 
 /** Logs the reason for waiting periodically, and immediately when it changes. */
 class WaitingLog {
   readonly #options: FormationOptions;
-  #last = "";
-  #lastAt = -Infinity;
+  #lastMessage = "";
+  #lastLoggedAtMs = -Infinity;
 
   constructor(options: FormationOptions) {
     this.#options = options;
   }
 
-  say(reply: FormReply | undefined): void {
+  report(reply: FormReply | undefined): void {
     const text = this.#describe(reply);
     const now = performance.now();
-    if (text === this.#last && now - this.#lastAt < LOG_EVERY_MS) return;
-    this.#last = text;
-    this.#lastAt = now;
+    if (text === this.#lastMessage && now - this.#lastLoggedAtMs < LOG_EVERY_MS) return;
+    this.#lastMessage = text;
+    this.#lastLoggedAtMs = now;
     this.#options.logger.info(text);
   }
 

@@ -32,7 +32,7 @@ export class RegistryKeys {
   }
 
   /** String with expiry: the process that is starting with this node ID. */
-  turn(id: string): string {
+  startLock(id: string): string {
     return `${this.prefix}turn:${id}`;
   }
 }
@@ -51,7 +51,7 @@ export function registryKeyKinds(mesh: string) {
     { key: keys.stateful, type: "set", holds: "ids of the nodes that were seen with Raft state" },
     { key: keys.since, type: "string", holds: "time of the first bootstrap attempt, in ms" },
     {
-      key: keys.turn("<id>"),
+      key: keys.startLock("<id>"),
       type: "string",
       holds: "the process starting with this node ID; expires",
     },

@@ -68,7 +68,7 @@ export interface FormArguments {
 export type FormReply =
   | { readonly kind: "formed"; readonly formation: string; readonly seenWithState: boolean }
   | { readonly kind: "waiting"; readonly registered: number }
-  | { readonly kind: "settling"; readonly leftMs: number }
+  | { readonly kind: "settling"; readonly remainingMs: number }
   | { readonly kind: "living"; readonly nodeId: string };
 
 /** Each method makes one round trip and rejects if Redis is unavailable. */
@@ -90,15 +90,15 @@ export class RegistryScripts {
       args.incarnation,
     );
     const [kind, found, before] = parse(heartbeatReply, reply);
-    const present = (text: string): string | undefined => (text === "" ? undefined : text);
-    return { kind, found: present(found), before: present(before) };
+    const emptyToUndefined = (text: string): string | undefined => (text === "" ? undefined : text);
+    return { kind, found: emptyToUndefined(found), before: emptyToUndefined(before) };
   }
 
   /**
    * Extends the TTL of a node's record, whichever process wrote it. Returns the stored node and formation
    * records.
    */
-  async prolong(
+  async renew(
     id: string,
     ttlMs: number,
   ): Promise<{ readonly record: string | null; readonly formation: string | null }> {
@@ -116,9 +116,9 @@ export class RegistryScripts {
    * Acquires or extends the startup lock for a node ID, or releases it if `ttlMs` is 0. Returns the resulting
    * holder.
    */
-  async turn(id: string, starter: string, ttlMs: number): Promise<string> {
-    const key = this.#keys.turn(id);
-    return parse(turnReply, await this.#run(turnSource, [key], starter, ttlMs));
+  async turn(id: string, starterId: string, ttlMs: number): Promise<string> {
+    const key = this.#keys.startLock(id);
+    return parse(turnReply, await this.#run(turnSource, [key], starterId, ttlMs));
   }
 
   async read(): Promise<RegistryContent> {
@@ -146,7 +146,7 @@ export class RegistryScripts {
       case "waiting":
         return { kind: "waiting", registered: reply[1] };
       case "settling":
-        return { kind: "settling", leftMs: reply[1] };
+        return { kind: "settling", remainingMs: reply[1] };
       case "living":
         return { kind: "living", nodeId: reply[1] };
     }

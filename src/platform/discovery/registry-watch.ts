@@ -66,9 +66,10 @@ export class RegistryWatch implements RegistryView {
   #skipped = new Map<string, string>();
   readonly #listeners = new Set<RegistryListener>();
   readonly #refreshes = new SingleFlight(() => this.#readOnce());
-  readonly #onDue = (): void => this.#refreshInBackground();
+  readonly #onTimer = (): void => this.#refreshInBackground();
   readonly #unwatch: (() => void)[] = [];
-  readonly #onMessage = (_channel: string, message: string): void => this.#heard(message);
+  readonly #onMessage = (_channel: string, message: string): void =>
+    this.#handleNotification(message);
   #timer: NodeJS.Timeout | undefined;
   #graceTimer: NodeJS.Timeout | undefined;
   #stopped = false;
@@ -114,7 +115,7 @@ export class RegistryWatch implements RegistryView {
       }),
     );
     subscriber.client.on("message", this.#onMessage);
-    this.#timer = setInterval(this.#onDue, refreshMs);
+    this.#timer = setInterval(this.#onTimer, refreshMs);
     if (subscriber.state.connected) this.#subscribeInBackground();
     await this.refresh();
   }
@@ -150,7 +151,7 @@ export class RegistryWatch implements RegistryView {
     );
   }
 
-  #heard(message: string): void {
+  #handleNotification(message: string): void {
     const notification = decodeNotification(message);
     if (notification === undefined) return;
     if (notification.kind === "left") this.#departed.add(notification.id);
@@ -162,7 +163,7 @@ export class RegistryWatch implements RegistryView {
     try {
       const content = await this.#options.scripts.read();
       this.#failure = undefined;
-      this.#take(content);
+      this.#applyContent(content);
     } catch (error) {
       const { error: reason } = this.#options.redis.state;
       this.#failure = reason ?? (error instanceof Error ? error.message : String(error));
@@ -170,7 +171,7 @@ export class RegistryWatch implements RegistryView {
     }
   }
 
-  #take(content: RegistryContent): void {
+  #applyContent(content: RegistryContent): void {
     const found = this.#decode(content.records);
     const added: NodeRecord[] = [];
     const updated: NodeRecord[] = [];
@@ -180,17 +181,17 @@ export class RegistryWatch implements RegistryView {
       if (before === undefined) added.push(record);
       else if (encodeNodeRecord(before) !== encodeNodeRecord(record)) updated.push(record);
     }
-    const removed = this.#settleMissing(found);
+    const removed = this.#expireMissing(found);
     this.#departed.clear();
     this.#known = found;
-    const formed = this.#takeFormation(content.formation);
-    if (added.length + updated.length + removed.length > 0 || formed) {
+    const formationChanged = this.#applyFormation(content.formation);
+    if (added.length + updated.length + removed.length > 0 || formationChanged) {
       this.#emit({ added, updated, removed, formation: this.#knownFormation });
     }
   }
 
   /** Returns the records to remove. Missing records still within the grace period are put back into `found`. */
-  #settleMissing(found: Map<string, NodeRecord>): NodeRecord[] {
+  #expireMissing(found: Map<string, NodeRecord>): NodeRecord[] {
     const now = performance.now();
     const { missingGraceMs } = this.#options;
     const removed: NodeRecord[] = [];
@@ -206,7 +207,7 @@ export class RegistryWatch implements RegistryView {
       }
     }
     clearTimeout(this.#graceTimer);
-    if (this.#missingSince.size > 0) this.#graceTimer = setTimeout(this.#onDue, missingGraceMs);
+    if (this.#missingSince.size > 0) this.#graceTimer = setTimeout(this.#onTimer, missingGraceMs);
     return removed;
   }
 
@@ -214,7 +215,7 @@ export class RegistryWatch implements RegistryView {
    * Returns whether the formation record changed. If it is missing, the cached one is kept because the mesh
    * still exists.
    */
-  #takeFormation(text: string | undefined): boolean {
+  #applyFormation(text: string | undefined): boolean {
     const formation = text === undefined ? undefined : decodeFormation(text);
     if (formation === undefined) return false;
     const changed = JSON.stringify(formation) !== JSON.stringify(this.#knownFormation);

@@ -19,7 +19,7 @@ import { SingleFlight } from "./single-flight.js";
  * One in this many heartbeats does a full write. The others renew the TTL and check that the node and formation
  * records are unchanged.
  */
-const BEATS_PER_WRITE = 5;
+const HEARTBEATS_PER_WRITE = 5;
 
 /** The mesh that a node's Raft state belongs to. */
 export interface OwnMesh {
@@ -50,20 +50,20 @@ export class RegistryWriter {
   readonly #options: RegistryWriterOptions;
   #current: NodeRecord;
   #mesh: OwnMesh | undefined;
-  readonly #beats = new SingleFlight(() => this.#beat());
-  readonly #onDue = (): void => this.#beatInBackground();
+  readonly #heartbeats = new SingleFlight(() => this.#heartbeat());
+  readonly #onTimer = (): void => this.#heartbeatInBackground();
   #onSuperseded: (error: MeshMismatch) => void = () => undefined;
   #onRival: (rival: NodeRecord) => void = () => undefined;
   #unwatch: () => void = () => undefined;
-  #refused: string | undefined;
+  #lastErrorReply: string | undefined;
   /** The mesh ID in the last successful registration. */
-  #knownMesh: string | undefined;
+  #registeredMeshId: string | undefined;
   /** The registry's content after the last accepted write. */
   #written: { readonly record: string; readonly formation: string | undefined } | undefined;
-  #looks = 0;
+  #heartbeatsSinceWrite = 0;
   #timer: NodeJS.Timeout | undefined;
   /** Why registration was rejected. */
-  #refusal: MeshMismatch | NodeReplaced | undefined;
+  #registrationError: MeshMismatch | NodeReplaced | undefined;
   #stopped = false;
 
   constructor(options: RegistryWriterOptions) {
@@ -79,8 +79,8 @@ export class RegistryWriter {
   }
 
   /** The error that Redis replied to the last heartbeat, for example because it is full. */
-  get refusal(): string | undefined {
-    return this.#refused;
+  get registrationError(): string | undefined {
+    return this.#lastErrorReply;
   }
 
   /**
@@ -91,9 +91,9 @@ export class RegistryWriter {
    */
   async start(): Promise<void> {
     this.#unwatch = this.#options.redis.onChange(({ connected }) => {
-      if (connected) this.#beatInBackground();
+      if (connected) this.#heartbeatInBackground();
     });
-    this.#timer = setInterval(this.#onDue, this.#options.heartbeatMs);
+    this.#timer = setInterval(this.#onTimer, this.#options.heartbeatMs);
     await this.#write();
   }
 
@@ -111,7 +111,7 @@ export class RegistryWriter {
   async adopt(mesh: OwnMesh): Promise<boolean> {
     this.setMesh(mesh);
     await this.#write();
-    return this.#knownMesh === mesh.meshId;
+    return this.#registeredMeshId === mesh.meshId;
   }
 
   /**
@@ -120,7 +120,7 @@ export class RegistryWriter {
    */
   onSuperseded(listener: (error: MeshMismatch) => void): void {
     this.#onSuperseded = listener;
-    if (isSuperseded(this.#refusal)) listener(this.#refusal);
+    if (isSuperseded(this.#registrationError)) listener(this.#registrationError);
   }
 
   /** Calls the listener whenever this node overwrites another process's record. */
@@ -142,7 +142,7 @@ export class RegistryWriter {
     clearInterval(this.#timer);
     this.#unwatch();
     // A heartbeat in flight would restore the record.
-    await this.#beats.run();
+    await this.#heartbeats.run();
     try {
       await this.#options.scripts.unregister(this.#current.id, encodeNodeRecord(this.#current));
     } catch (error) {
@@ -154,22 +154,22 @@ export class RegistryWriter {
   }
 
   async #write(): Promise<void> {
-    await this.#beats.run();
-    if (this.#refusal !== undefined) throw this.#refusal;
+    await this.#heartbeats.run();
+    if (this.#registrationError !== undefined) throw this.#registrationError;
   }
 
-  #beatInBackground(): void {
-    // `#beat` handles its own failures.
-    void this.#beats.run();
+  #heartbeatInBackground(): void {
+    // `#heartbeat` handles its own failures.
+    void this.#heartbeats.run();
   }
 
-  async #beat(): Promise<void> {
+  async #heartbeat(): Promise<void> {
     if (this.#stopped) return;
     const mesh = this.#mesh;
     const current = this.#current;
     const record = encodeNodeRecord(current);
     try {
-      if (await this.#stands(record)) return;
+      if (await this.#tryRenew(record)) return;
       this.#written = undefined;
       const reply = await this.#options.scripts.heartbeat({
         id: current.id,
@@ -180,37 +180,38 @@ export class RegistryWriter {
         supersedes: mesh?.supersedes ?? [],
         incarnation: current.incarnation ?? 0,
       });
-      this.#refused = undefined;
+      this.#lastErrorReply = undefined;
       if (reply.kind === "registered") {
-        this.#knownMesh = mesh?.meshId;
+        this.#registeredMeshId = mesh?.meshId;
         this.#written = { record, formation: reply.found };
-        this.#looks = 0;
+        this.#heartbeatsSinceWrite = 0;
       }
-      this.#note(this.#rejectionOf(reply, mesh));
+      this.#recordRegistrationError(this.#rejectionOf(reply, mesh));
       const before = decodeNodeRecord(reply.before ?? "");
-      if (before !== undefined && !isOfOneProcess(before, current)) this.#onRival(before);
+      if (before !== undefined && !isSameProcess(before, current)) this.#onRival(before);
     } catch (error) {
-      this.#noteFailure(error);
+      this.#recordFailure(error);
     }
   }
 
   /** Renews the record. Returns false if a full write may be needed. */
-  async #stands(record: string): Promise<boolean> {
+  async #tryRenew(record: string): Promise<boolean> {
     const written = this.#written;
-    if (written?.record !== record || ++this.#looks >= BEATS_PER_WRITE) return false;
+    if (written?.record !== record || ++this.#heartbeatsSinceWrite >= HEARTBEATS_PER_WRITE)
+      return false;
     const { id } = this.#current;
-    const found = await this.#options.scripts.prolong(id, this.#options.ttlMs);
+    const found = await this.#options.scripts.renew(id, this.#options.ttlMs);
     return found.record === record && (found.formation ?? undefined) === written.formation;
   }
 
-  #noteFailure(error: unknown): void {
-    const before = this.#refused;
-    this.#refused = errorReplyOf(error);
-    if (this.#refused === undefined || this.#refused === before) {
+  #recordFailure(error: unknown): void {
+    const before = this.#lastErrorReply;
+    this.#lastErrorReply = errorReplyOf(error);
+    if (this.#lastErrorReply === undefined || this.#lastErrorReply === before) {
       this.#options.logger.debug({ err: error }, "registry: heartbeat failed");
     } else {
       this.#options.logger.warn(
-        { reason: this.#refused },
+        { reason: this.#lastErrorReply },
         "registry: Redis rejected the heartbeat",
       );
     }
@@ -228,20 +229,23 @@ export class RegistryWriter {
     return new MeshMismatch(id, mesh.meshId, formation?.meshId ?? "(unreadable)", isSuperseded);
   }
 
-  #note(refusal: MeshMismatch | NodeReplaced | undefined): void {
-    const before = this.#refusal;
-    this.#refusal = refusal;
-    if (refusal === undefined || refusal.message === before?.message) return;
-    this.#options.logger.error({ reason: refusal.message }, "registry: registration failed");
-    if (isSuperseded(refusal)) this.#onSuperseded(refusal);
+  #recordRegistrationError(registrationError: MeshMismatch | NodeReplaced | undefined): void {
+    const before = this.#registrationError;
+    this.#registrationError = registrationError;
+    if (registrationError === undefined || registrationError.message === before?.message) return;
+    this.#options.logger.error(
+      { reason: registrationError.message },
+      "registry: registration failed",
+    );
+    if (isSuperseded(registrationError)) this.#onSuperseded(registrationError);
   }
 }
 
-function isSuperseded(refusal: Error | undefined): refusal is MeshMismatch {
-  return refusal instanceof MeshMismatch && refusal.isSuperseded;
+function isSuperseded(registrationError: Error | undefined): registrationError is MeshMismatch {
+  return registrationError instanceof MeshMismatch && registrationError.isSuperseded;
 }
 
-function isOfOneProcess(one: NodeRecord, other: NodeRecord): boolean {
+function isSameProcess(one: NodeRecord, other: NodeRecord): boolean {
   return one.host === other.host && one.pid === other.pid && one.startedAtMs === other.startedAtMs;
 }
 

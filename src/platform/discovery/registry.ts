@@ -80,7 +80,7 @@ export class Registry {
 
   /** Starts the watch. Resolves after the first read attempt. */
   async start(): Promise<void> {
-    await this.#connected();
+    await this.#waitForFirstAttempt();
     await this.watch.start();
   }
 
@@ -113,15 +113,18 @@ export class Registry {
    * holder's writes.
    * @param needsRedis whether the node has no log yet
    */
-  async startTurn(
+  async acquireStartupLock(
     { nodeId, starter, needsRedis }: StartOptions,
     signal: AbortSignal,
   ): Promise<() => Promise<void>> {
     const { logger, ttlMs = TTL_MS } = this.#options;
     const scripts = this.#scripts;
-    const end = await startTurn({ scripts, nodeId, starter, needsRedis, ttlMs, logger }, signal);
+    const release = await acquireStartupLock(
+      { scripts, nodeId, starter, needsRedis, ttlMs, logger },
+      signal,
+    );
     await this.watch.refresh();
-    return end;
+    return release;
   }
 
   /** See joinFormation. The watch and the node's writer must have been started. */
@@ -153,7 +156,7 @@ export class Registry {
   }
 
   /** Resolves on connection or on the first failure, so that callers do not block on Redis. */
-  async #connected(): Promise<void> {
+  async #waitForFirstAttempt(): Promise<void> {
     if (this.#redis.state.connected) return;
     await new Promise<void>((resolve) => {
       const stop = this.#redis.onChange(() => {
@@ -169,9 +172,9 @@ export class Registry {
 
 const RETRY_MS = 250;
 /** Number of renewals per TTL. */
-const RENEWALS = 5;
+const RENEWALS_PER_TTL = 5;
 
-export interface StartTurnOptions {
+export interface StartupLockOptions {
   readonly scripts: Pick<RegistryScripts, "turn">;
   readonly nodeId: string;
   /** Identifies this process among others that are starting. Stable across restarts. */
@@ -187,33 +190,33 @@ export interface StartTurnOptions {
  * node or has stopped.
  * @throws NameTaken if another process keeps renewing the lock, for example while it waits to bootstrap a mesh
  */
-export async function startTurn(
-  options: StartTurnOptions,
+export async function acquireStartupLock(
+  options: StartupLockOptions,
   signal: AbortSignal,
 ): Promise<() => Promise<void>> {
   const { scripts, nodeId, starter, ttlMs, needsRedis, logger } = options;
-  let first: { readonly holder: string; readonly atMs: number } | undefined;
-  let said = "";
+  let firstSeen: { readonly holder: string; readonly atMs: number } | undefined;
+  let lastMessage = "";
   for (;;) {
     signal.throwIfAborted();
     const holder = await scripts.turn(nodeId, starter, ttlMs).catch(() => undefined);
     if (holder === starter || (holder === undefined && !needsRedis)) break;
-    if (holder !== first?.holder) first = undefined;
-    if (holder !== undefined) first ??= { holder, atMs: performance.now() };
+    if (holder !== firstSeen?.holder) firstSeen = undefined;
+    if (holder !== undefined) firstSeen ??= { holder, atMs: performance.now() };
     // An unrenewed lock would have expired by now.
-    if (first !== undefined && performance.now() - first.atMs > ttlMs + RETRY_MS) {
-      throw new NameTaken(nodeId, first.holder);
+    if (firstSeen !== undefined && performance.now() - firstSeen.atMs > ttlMs + RETRY_MS) {
+      throw new NameTaken(nodeId, firstSeen.holder);
     }
     const text =
       holder === undefined
         ? "waiting for Redis, to find the other nodes"
         : `waiting for another process that is starting as ${nodeId} (${holder})`;
-    if (text !== said) logger.info(text);
-    said = text;
+    if (text !== lastMessage) logger.info(text);
+    lastMessage = text;
     await sleep(RETRY_MS, undefined, { signal }).catch(() => undefined);
   }
   const extend = (): unknown => scripts.turn(nodeId, starter, ttlMs).catch(() => undefined);
-  const timer = setInterval(extend, ttlMs / RENEWALS);
+  const timer = setInterval(extend, ttlMs / RENEWALS_PER_TTL);
   return async () => {
     clearInterval(timer);
     await scripts.turn(nodeId, starter, 0).catch(() => undefined);

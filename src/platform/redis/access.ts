@@ -36,12 +36,15 @@ export function describeDenial(denial: Denial | undefined): string | undefined {
  * @returns undefined if everything is allowed
  * @throws connection errors and unrelated error replies, such as BUSY
  */
-export async function deniedAccess(redis: Redis, prefix: string): Promise<Denial | undefined> {
+export async function checkCommandAccess(
+  redis: Redis,
+  prefix: string,
+): Promise<Denial | undefined> {
   try {
     const denied = (await redis.eval(source, 1, prefix)) as string[];
-    const undeclared = denied.find((why) => UNDECLARED_KEY.test(why));
+    const undeclared = denied.find((reason) => UNDECLARED_KEY.test(reason));
     if (undeclared !== undefined) return { reason: undeclared, remedy: UNDECLARED_KEY_REMEDY };
-    if (denied.length > 0) return { reason: inWords(denied), remedy: ACCESS_REMEDY };
+    if (denied.length > 0) return { reason: describeDeniedCommands(denied), remedy: ACCESS_REMEDY };
     await redis.evalsha(digest, 1, prefix);
     return undefined;
   } catch (error) {
@@ -50,7 +53,10 @@ export async function deniedAccess(redis: Redis, prefix: string): Promise<Denial
 }
 
 /** Checks that the user may subscribe to a channel. Leaves the connection in subscriber mode. */
-export async function deniedChannel(redis: Redis, channel: string): Promise<Denial | undefined> {
+export async function checkChannelAccess(
+  redis: Redis,
+  channel: string,
+): Promise<Denial | undefined> {
   try {
     await redis.subscribe(channel);
     return undefined;
@@ -72,7 +78,7 @@ function denialOf(error: unknown): Denial {
 }
 
 /** @param denied alternating command names and reasons */
-function inWords(denied: readonly string[]): string {
+function describeDeniedCommands(denied: readonly string[]): string {
   const commands = denied.filter((_, at) => at % 2 === 0);
   const more = commands.length > MAX_NAMED ? ` and ${commands.length - MAX_NAMED} more` : "";
   return `NOPERM its user may not call ${commands.slice(0, MAX_NAMED).join(", ")}${more}`;

@@ -23,7 +23,7 @@ export function createClient(
   timeoutMs: number,
   options: ClientOptions,
 ): Redis {
-  const bounded: ClientOptions = {
+  const clientOptions: ClientOptions = {
     protocol: 2,
     connectTimeout: timeoutMs,
     commandTimeout: timeoutMs,
@@ -34,8 +34,8 @@ export function createClient(
   };
   const redis =
     "url" in endpoint
-      ? clientOfUrl(endpoint.url, bounded)
-      : new Redis({ ...groupOptions(endpoint, timeoutMs), ...bounded });
+      ? clientOfUrl(endpoint.url, clientOptions)
+      : new Redis({ ...groupOptions(endpoint, timeoutMs), ...clientOptions });
   // ioredis would continue in database 0, which may hold another mesh. The error is emitted before the client
   // is ready.
   redis.on("error", (error: Error) => {
@@ -123,14 +123,14 @@ function groupOptions(group: SentinelGroup, timeoutMs: number): ClientOptions {
 
 /** ioredis copies these options for each connection, so the getters reload the files. */
 function tlsOptions({ ca, certificate, key }: RedisTlsFiles): ConnectionOptions {
-  const content = (file: string | undefined): object =>
+  const fileProperty = (file: string | undefined): object =>
     file === undefined ? {} : { enumerable: true, get: () => readFileSync(file) };
   return Object.defineProperties(
     {},
     Object.fromEntries(
       Object.entries({ ca, cert: certificate, key })
         .filter(([, file]) => file !== undefined)
-        .map(([name, file]) => [name, content(file)]),
+        .map(([name, file]) => [name, fileProperty(file)]),
     ),
   );
 }

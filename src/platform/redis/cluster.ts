@@ -90,7 +90,7 @@ export function isClusterDown(error: unknown): boolean {
 /** The server named by a MOVED reply, in which an IPv6 address has no brackets. */
 export function movedTo(client: Redis, error: unknown): HostPort | undefined {
   const match = /^MOVED \d+ (.*):(\d+)$/.exec(errorReplyOf(error) ?? "");
-  return match === null ? undefined : announced(client, match[1], Number(match[2]));
+  return match === null ? undefined : announcedAddress(client, match[1], Number(match[2]));
 }
 
 /** Returns the error reply, if any, to a read in the slot of `prefix`. */
@@ -108,12 +108,12 @@ async function probeSlot(client: Redis, prefix: string): Promise<Error | undefin
 export async function clusterNodes(client: Redis): Promise<readonly HostPort[]> {
   const byId = new Map<string, HostPort>();
   for (const [, , ...nodes] of await client.cluster("SLOTS")) {
-    for (const [host, port, id] of nodes) byId.set(id, announced(client, host, port));
+    for (const [host, port, id] of nodes) byId.set(id, announcedAddress(client, host, port));
   }
   return [...byId.values()];
 }
 
 /** A node that announces no host is reached through the host that the client already uses. */
-function announced(client: Redis, host: string | null | undefined, port: number): HostPort {
+function announcedAddress(client: Redis, host: string | null | undefined, port: number): HostPort {
   return { host: host || addressOf(client).host, port };
 }

@@ -60,12 +60,12 @@ export class RedisConnection {
   readonly #router: ShardRouter | undefined;
   #current: RedisConnectionState = { connected: false, error: undefined };
   readonly #listeners = new Set<(state: RedisConnectionState) => void>();
-  readonly #probe: NodeJS.Timeout;
+  readonly #probeTimer: NodeJS.Timeout;
   /** Bytes received as of the last probe. */
   #bytesRead = 0;
-  #retry: NodeJS.Timeout | undefined;
+  #reconnectTimer: NodeJS.Timeout | undefined;
   /** Number of connections made so far. */
-  #connections = 0;
+  #connectionCount = 0;
   #closed = false;
 
   constructor(options: RedisConnectionOptions) {
@@ -75,14 +75,14 @@ export class RedisConnection {
     if ("url" in endpoint && keyPrefix !== undefined) {
       this.#router = new ShardRouter(this.client, keyPrefix);
     }
-    this.client.on("connect", () => this.#asksWhetherItLoads());
+    this.client.on("connect", () => this.#reportIfLoading());
     this.client.on("ready", () => void this.#check());
-    this.client.on("close", () => this.#become({ connected: false, error: this.#current.error }));
+    this.client.on("close", () => this.#setState({ connected: false, error: this.#current.error }));
     // Without a listener, a socket error would crash the process.
-    this.client.on("error", (error: Error) => this.#noteError(error));
-    this.client.on("end", () => this.#tryAgain());
-    this.#probe = setInterval(
-      () => this.#isAlive(),
+    this.client.on("error", (error: Error) => this.#recordError(error));
+    this.client.on("end", () => this.#scheduleReconnect());
+    this.#probeTimer = setInterval(
+      () => this.#pingIfIdle(),
       options.probeEveryMs ?? PROBE_EVERY_MS,
     ).unref();
   }
@@ -108,17 +108,17 @@ export class RedisConnection {
    */
   followShardOf(other: RedisConnection): void {
     other.onChange(({ connected }) => {
-      const own = addressOf(this.client);
+      const ownAddress = addressOf(this.client);
       const target = addressOf(other.client);
-      const hasMoved = own.host !== target.host || own.port !== target.port;
+      const hasMoved = ownAddress.host !== target.host || ownAddress.port !== target.port;
       if (connected && hasMoved) this.#router?.redirect(target);
     });
   }
 
   /** Closes the connection permanently. Commands in flight fail. */
   close(): void {
-    clearInterval(this.#probe);
-    clearTimeout(this.#retry);
+    clearInterval(this.#probeTimer);
+    clearTimeout(this.#reconnectTimer);
     this.#listeners.clear();
     this.#closed = true;
     this.client.disconnect();
@@ -126,9 +126,9 @@ export class RedisConnection {
 
   async #check(): Promise<void> {
     const { check } = this.#options;
-    const connection = ++this.#connections;
+    const connection = ++this.#connectionCount;
     const isCurrent = (): boolean =>
-      connection === this.#connections &&
+      connection === this.#connectionCount &&
       this.client.status === "ready" &&
       this.#router?.isRedirecting !== true;
     let reason = await this.#router?.locate().catch(() => undefined);
@@ -136,27 +136,27 @@ export class RedisConnection {
     // An error in the check does not show that the server is unusable. Later commands will surface it.
     reason ??= await check?.(this.client).catch(() => undefined);
     if (!isCurrent()) return;
-    this.#become({ connected: reason === undefined, error: reason });
-    // `#tryAgain` reconnects.
+    this.#setState({ connected: reason === undefined, error: reason });
+    // `#scheduleReconnect` reconnects.
     if (reason !== undefined) this.client.disconnect();
   }
 
-  #noteError(error: Error): void {
+  #recordError(error: Error): void {
     // This error is a side effect of the disconnection and would hide its cause.
     if (NOT_WRITABLE.test(error.message)) return;
-    this.#become({ connected: this.#current.connected, error: textOf(error) });
+    this.#setState({ connected: this.#current.connected, error: textOf(error) });
   }
 
-  #become(next: RedisConnectionState): void {
+  #setState(next: RedisConnectionState): void {
     const before = this.#current;
     if (this.#closed || (next.connected === before.connected && next.error === before.error))
       return;
     this.#current = next;
-    this.#tell(before);
+    this.#logStateChange(before);
     for (const listener of [...this.#listeners]) listener(next);
   }
 
-  #tell(before: RedisConnectionState): void {
+  #logStateChange(before: RedisConnectionState): void {
     const { name, logger } = this.#options;
     const { connected, error } = this.#current;
     if (connected && before.error !== undefined) logger?.info(`${name}: Redis is back`);
@@ -169,18 +169,18 @@ export class RedisConnection {
    * Pings an idle connection. A hung server or dead machine leaves sockets open, so a subscriber would
    * otherwise wait forever. An unanswered ping triggers the socket timeout.
    */
-  #isAlive(): void {
+  #pingIfIdle(): void {
     if (this.client.status !== "ready") return;
     const isIdle = this.client.stream.bytesRead === this.#bytesRead;
-    this.#lookAtIt();
+    this.#recordBytesRead();
     if (!isIdle) return;
     this.client.ping().then(
-      () => this.#lookAtIt(),
+      () => this.#recordBytesRead(),
       () => undefined,
     );
   }
 
-  #lookAtIt(): void {
+  #recordBytesRead(): void {
     this.#bytesRead = this.client.stream.bytesRead;
   }
 
@@ -188,20 +188,20 @@ export class RedisConnection {
    * ioredis stops reconnecting if its connector fails, for example when a failover is announced while it is
    * asking the sentinels for the primary.
    */
-  #tryAgain(): void {
+  #scheduleReconnect(): void {
     if (this.#closed) return;
-    clearTimeout(this.#retry);
-    this.#retry = setTimeout(() => {
+    clearTimeout(this.#reconnectTimer);
+    this.#reconnectTimer = setTimeout(() => {
       this.client.connect().catch(() => undefined);
     }, RECONNECT_MAX_MS);
   }
 
   /** Reports a loading server, because ioredis waits for it silently. */
-  #asksWhetherItLoads(): void {
+  #reportIfLoading(): void {
     this.client.info("persistence").then(
       (text) => {
         if (this.#current.connected || !/^loading:1/m.test(text)) return;
-        this.#become({ connected: false, error: "LOADING Redis is loading its data" });
+        this.#setState({ connected: false, error: "LOADING Redis is loading its data" });
       },
       () => undefined,
     );
@@ -232,7 +232,7 @@ export class RedisConnection {
         // A primary that is cut off from its cluster replies CLUSTERDOWN; another node may have the slot.
         const isCutOff = this.#current.connected && isClusterDown(error);
         if (!isCutOff && !READ_ONLY.test(error.message)) return false;
-        this.#noteError(error);
+        this.#recordError(error);
         return !this.client.stream.writableEnded;
       },
     };
@@ -240,8 +240,8 @@ export class RedisConnection {
 }
 
 /** Returns the state of the first unhealthy connection, or a healthy state if there is none. */
-export function combinedState(connections: readonly RedisConnection[]): RedisConnectionState {
-  const states = connections.map(({ state }) => state);
+export function combinedState(connectionCount: readonly RedisConnection[]): RedisConnectionState {
+  const states = connectionCount.map(({ state }) => state);
   return (
     states.find(({ connected }) => !connected) ??
     states.find(({ error }) => error !== undefined) ?? { connected: true, error: undefined }

@@ -55,7 +55,7 @@ export function endpointOf({ redis }: Pick<Config, "redis">): RedisEndpoint | un
 }
 
 /** Formats the endpoint for display, without its password. */
-export function placeOf(endpoint: RedisEndpoint): string {
+export function formatEndpoint(endpoint: RedisEndpoint): string {
   if ("url" in endpoint) return maskPassword(endpoint.url);
   const sentinels = endpoint.sentinels.map(({ host, port }) => joinHostPort(host, port));
   return `${endpoint.name} (sentinels ${sentinels.join(", ")})`;
@@ -63,13 +63,14 @@ export function placeOf(endpoint: RedisEndpoint): string {
 
 /** Formats the endpoint as the subject of a sentence. */
 export function describeEndpoint(endpoint: RedisEndpoint): string {
-  return `Redis ${"url" in endpoint ? "at" : "of the group"} ${placeOf(endpoint)}`;
+  return `Redis ${"url" in endpoint ? "at" : "of the group"} ${formatEndpoint(endpoint)}`;
 }
 
 function hostPort(sentinel: string | HostPort): HostPort {
   if (typeof sentinel !== "string") return sentinel;
   const parsed = parseHostPort(sentinel);
-  if (parsed === undefined) throw new Error(`${sentinel} is not a valid sentinel address but passed config validation`);
+  if (parsed === undefined)
+    throw new Error(`${sentinel} is not a valid sentinel address but passed config validation`);
   return parsed;
 }
 

@@ -1,7 +1,7 @@
 // Preflight check of a Redis server: whether it is reachable and usable, and whether it could evict data.
 import type { Redis } from "ioredis";
 import { joinHostPort } from "../../contract/input/host-port.js";
-import { ACCESS_REMEDY, deniedAccess, deniedChannel } from "./access.js";
+import { ACCESS_REMEDY, checkCommandAccess, checkChannelAccess } from "./access.js";
 import { createClient } from "./client.js";
 import { connectToShard, isCluster } from "./cluster.js";
 import type { RedisEndpoint } from "./endpoint.js";
@@ -28,7 +28,7 @@ const OLDEST_VERSION = { major: 6, minor: 2 } as const;
 const VERSION_REMEDY = `taskmesh needs Redis ${OLDEST_VERSION.major}.${OLDEST_VERSION.minor} or newer, or Valkey`;
 
 /** Error codes that retrying cannot fix. */
-const LASTING: ReadonlyMap<string, string> = new Map([
+const PERMANENT_ERROR_REMEDIES: ReadonlyMap<string, string> = new Map([
   ["WRONGPASS", PASSWORD_REMEDY],
   ["NOAUTH", PASSWORD_REMEDY],
   ["NOPERM", ACCESS_REMEDY],
@@ -53,19 +53,20 @@ export async function inspectRedis(
     enableReadyCheck: false,
   });
   // ioredis reports connection failures in more detail through events than through the thrown error.
-  let told: Error | undefined;
-  redis.on("sentinelError", (error: Error) => (told = error));
-  redis.on("error", (error: Error) => (told ??= error));
+  let emittedError: Error | undefined;
+  redis.on("sentinelError", (error: Error) => (emittedError = error));
+  redis.on("error", (error: Error) => (emittedError ??= error));
   try {
     await redis.connect();
     if (prefix !== undefined) await connectToShard(redis, prefix);
     const finding = findingOf(await redis.info());
     if (finding.kind !== "usable" || prefix === undefined) return finding;
     const channel = `${prefix}access:channel`;
-    const denial = (await deniedAccess(redis, prefix)) ?? (await deniedChannel(redis, channel));
+    const denial =
+      (await checkCommandAccess(redis, prefix)) ?? (await checkChannelAccess(redis, channel));
     return denial === undefined ? finding : { kind: "unusable", ...denial };
   } catch (error) {
-    return failureOf(isErrorReply(error) ? error : (told ?? error));
+    return failureOf(isErrorReply(error) ? error : (emittedError ?? error));
   } finally {
     redis.disconnect();
   }
@@ -78,8 +79,10 @@ export async function inspectRedis(
 export async function warningOf(redis: Redis): Promise<string | undefined> {
   try {
     const info = await redis.info();
-    const old = oldVersion(info);
-    return old === undefined ? evictionWarning(info) : `this is ${old}: ${VERSION_REMEDY}`;
+    const outdatedVersion = oldVersion(info);
+    return outdatedVersion === undefined
+      ? evictionWarning(info)
+      : `this is ${outdatedVersion}: ${VERSION_REMEDY}`;
   } catch {
     return undefined;
   }
@@ -87,9 +90,9 @@ export async function warningOf(redis: Redis): Promise<string | undefined> {
 
 function findingOf(info: string): RedisFinding {
   if (/^loading:1/m.test(info)) return { kind: "away", reason: "it is loading its data" };
-  const old = oldVersion(info);
-  if (old !== undefined) {
-    return { kind: "unusable", reason: `it is ${old}`, remedy: VERSION_REMEDY };
+  const outdatedVersion = oldVersion(info);
+  if (outdatedVersion !== undefined) {
+    return { kind: "unusable", reason: `it is ${outdatedVersion}`, remedy: VERSION_REMEDY };
   }
   if (!isCluster(info) && /^role:slave/m.test(info) && !/^slave_read_only:0/m.test(info)) {
     const host = /^master_host:(\S+)/m.exec(info)?.[1] ?? "?";
@@ -117,7 +120,7 @@ function failureOf(error: unknown): RedisFinding {
     return { kind: "unusable", reason: selectFailure, remedy: DATABASE_REMEDY };
   }
   if (isErrorReply(error)) {
-    const remedy = LASTING.get(errorCode(error));
+    const remedy = PERMANENT_ERROR_REMEDIES.get(errorCode(error));
     if (remedy !== undefined) return { kind: "unusable", reason: error.message, remedy };
   }
   if ("code" in error && typeof error.code === "string") {

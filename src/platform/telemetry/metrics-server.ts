@@ -15,7 +15,7 @@ import { Metrics } from "./metrics.js";
 /** Enough for Prometheus and occasional manual requests. */
 const MAX_CONNECTIONS = 32;
 /** Timeout for receiving a request and for sending a response. */
-const WAIT_LIMIT_MS = 10_000;
+const HTTP_TIMEOUT_MS = 10_000;
 
 export interface MetricsServerOptions {
   readonly host: string;
@@ -34,7 +34,7 @@ export interface MetricsCertificates {
   readonly context: () => SecureContextOptions;
   readonly onChange: (listener: () => void) => void;
   /** Returns why the client may not read metrics, or undefined if it may. */
-  readonly refusal: (socket: Socket) => string | undefined;
+  readonly rejection: (socket: Socket) => string | undefined;
 }
 
 export interface MetricsServer {
@@ -46,37 +46,37 @@ export interface MetricsServer {
 /** Starts listening. Rejects with the system error on failure. */
 export async function serveMetrics(options: MetricsServerOptions): Promise<MetricsServer> {
   const { host, port, text, onError, certificates } = options;
-  let underWay: Promise<string> | undefined;
+  let inFlight: Promise<string> | undefined;
   // Concurrent scrapes share one collection.
-  const shared = (): Promise<string> =>
-    (underWay ??= text().finally(() => {
-      underWay = undefined;
+  const collectShared = (): Promise<string> =>
+    (inFlight ??= text().finally(() => {
+      inFlight = undefined;
     }));
-  const server = listening(certificates, (request, response) => {
-    answer(request, response, shared).catch((error: unknown) => {
+  const server = createMetricsServer(certificates, (request, response) => {
+    respond(request, response, collectShared).catch((error: unknown) => {
       onError(error);
       response.writeHead(500).end("cannot collect metrics; see the log\n");
     });
   });
   server.maxConnections = MAX_CONNECTIONS;
-  server.timeout = WAIT_LIMIT_MS;
+  server.timeout = HTTP_TIMEOUT_MS;
   server.listen(port, host);
   await once(server, "listening");
-  return { port: (server.address() as AddressInfo).port, close: () => closed(server) };
+  return { port: (server.address() as AddressInfo).port, close: () => closeServer(server) };
 }
 
-function listening(
+function createMetricsServer(
   certificates: MetricsCertificates | undefined,
   serve: RequestListener,
 ): Server | SecureServer {
-  const patience = { requestTimeout: WAIT_LIMIT_MS, headersTimeout: WAIT_LIMIT_MS };
-  if (certificates === undefined) return createServer(patience, serve);
-  const { context, onChange, refusal } = certificates;
-  const asking = { requestCert: true, rejectUnauthorized: false };
+  const timeouts = { requestTimeout: HTTP_TIMEOUT_MS, headersTimeout: HTTP_TIMEOUT_MS };
+  if (certificates === undefined) return createServer(timeouts, serve);
+  const { context, onChange, rejection } = certificates;
+  const clientCertOptions = { requestCert: true, rejectUnauthorized: false };
   const server = createSecureServer(
-    { ...patience, ...context(), ...asking },
+    { ...timeouts, ...context(), ...clientCertOptions },
     (request, response) => {
-      const reason = refusal(request.socket);
+      const reason = rejection(request.socket);
       if (reason === undefined) serve(request, response);
       else response.writeHead(401).end(`${reason}\n`);
     },
@@ -85,7 +85,7 @@ function listening(
   return server;
 }
 
-async function answer(
+async function respond(
   { method = "", url = "" }: IncomingMessage,
   response: ServerResponse,
   text: () => Promise<string>,
@@ -101,7 +101,7 @@ async function answer(
   }
 }
 
-async function closed(server: Server | SecureServer): Promise<void> {
+async function closeServer(server: Server | SecureServer): Promise<void> {
   server.close();
   server.closeAllConnections();
   await once(server, "close");

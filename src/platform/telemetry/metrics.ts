@@ -17,7 +17,7 @@ import {
 export interface BucketedSeries<Label extends string> {
   readonly labels: Readonly<Record<Label, string>>;
   /** Number of observations less than or equal to `bound`. */
-  readonly upTo: (bound: number) => number;
+  readonly countUpTo: (bound: number) => number;
   readonly count: number;
   readonly sum: number;
 }
@@ -49,10 +49,15 @@ class BucketedHistogram<Label extends string> extends Histogram<Label> {
     return Promise.resolve({ name, help, type: "histogram", values, aggregator: "sum" });
   }
 
-  #values({ labels, upTo, count, sum }: BucketedSeries<Label>): readonly ExportedValue[] {
+  #values({
+    labels,
+    countUpTo: upTo,
+    count,
+    sum,
+  }: BucketedSeries<Label>): readonly ExportedValue[] {
     const { name, buckets = [] } = this.#configuration;
-    const valueOf = (suffix: string, value: number, own = {}): ExportedValue => ({
-      ...{ metricName: `${name}_${suffix}`, labels: own, sharedLabels: labels, value },
+    const valueOf = (suffix: string, value: number, ownLabels = {}): ExportedValue => ({
+      ...{ metricName: `${name}_${suffix}`, labels: ownLabels, sharedLabels: labels, value },
     });
     return [
       ...buckets.map((bound) => valueOf("bucket", upTo(bound), { le: bound })),
@@ -173,7 +178,7 @@ export class Metrics {
 }
 
 /** Returns `count` bucket bounds, each twice the previous one. */
-export function doubling(first: number, count: number): readonly number[] {
+export function exponentialBuckets(first: number, count: number): readonly number[] {
   // Rounded to keep floating-point noise out of the labels.
   return Array.from({ length: count }, (_, at) => Number((first * 2 ** at).toPrecision(12)));
 }
@@ -183,7 +188,7 @@ export function doubling(first: number, count: number): readonly number[] {
 /** Sampling interval for event loop lag. Each sample costs one loop iteration. */
 const LAG_SAMPLE_MS = 50;
 /** Gauges named like counters, which the Prometheus linter rejects. Each has a per-type equivalent. */
-const MISNAMED = [
+const MISNAMED_GAUGES = [
   "nodejs_active_handles_total",
   "nodejs_active_requests_total",
   "nodejs_active_resources_total",
@@ -205,21 +210,24 @@ function processRegistry(): Registry {
   if (registry !== undefined) return registry;
   registry = new Registry();
   collectDefaultMetrics({ register: registry, eventLoopMonitoringPrecision: LAG_SAMPLE_MS });
-  for (const name of MISNAMED) registry.removeSingleMetric(name);
+  for (const name of MISNAMED_GAUGES) registry.removeSingleMetric(name);
   return registry;
 }
 
 // Remaining certificate lifetime, for both nodes and gateways.
 
-/** @param endsAtMs returns the expiry in milliseconds since the epoch, or undefined without TLS */
-export function addCertificateMetric(metrics: Metrics, endsAtMs: () => number | undefined): void {
+/** @param expiresAtMs returns the expiry in milliseconds since the epoch, or undefined without TLS */
+export function addCertificateMetric(
+  metrics: Metrics,
+  expiresAtMs: () => number | undefined,
+): void {
   metrics.gauge(
     {
       name: "taskmesh_certificate_remaining_seconds",
       help: "Time until this process's certificate or its CA expires.",
     },
     () => {
-      const atMs = endsAtMs();
+      const atMs = expiresAtMs();
       return atMs === undefined ? undefined : Math.round((atMs - Date.now()) / 1_000);
     },
   );

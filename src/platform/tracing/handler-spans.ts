@@ -31,13 +31,13 @@ export interface HandlerSpans {
  * SDK it registered is reused.
  */
 export async function openHandlerSpans(subject: TracingSubject): Promise<HandlerSpans> {
-  const sending = await registerSdk(subject);
+  const exporter = await registerSdk(subject);
   const tracer = trace.getTracer("taskmesh");
   const around = (attempt: TracedAttempt, run: () => unknown): unknown => {
     if (attempt.traceparent === "") return run();
     const parent = attemptContext(attempt.traceparent, attempt.taskId, attempt.fence);
     if (parent === undefined) return run();
-    const outer = contextOf(
+    const parentContext = contextOf(
       { traceparent: formatTraceparent(parent), tracestate: attempt.tracestate },
       "remote",
     );
@@ -47,13 +47,13 @@ export async function openHandlerSpans(subject: TracingSubject): Promise<Handler
       [spanAttribute.fence]: attempt.fence,
       [spanAttribute.nodeId]: subject.instance,
     };
-    const span = tracer.startSpan(`handle ${attempt.type}`, { attributes }, outer);
-    return context.with(trace.setSpan(outer, span), () => ended(span, run));
+    const span = tracer.startSpan(`handle ${attempt.type}`, { attributes }, parentContext);
+    return context.with(trace.setSpan(parentContext, span), () => runInSpan(span, run));
   };
-  return { around, ...sending };
+  return { around, ...exporter };
 }
 
-async function ended(span: Span, run: () => unknown): Promise<unknown> {
+async function runInSpan(span: Span, run: () => unknown): Promise<unknown> {
   try {
     return await run();
   } catch (error) {

@@ -6,7 +6,7 @@ import type { Tracing, TracingSubject } from "./tracing.js";
 type Environment = Readonly<Record<string, string | undefined>>;
 
 /** Tracing is on if an OTLP exporter or endpoint is configured and no variable disables it. */
-export function isTracingOn(env: Environment): boolean {
+export function isTracingEnabled(env: Environment): boolean {
   if (env["OTEL_SDK_DISABLED"]?.trim().toLowerCase() === "true") return false;
   const exporter = env["OTEL_TRACES_EXPORTER"]?.trim() ?? "";
   if (exporter !== "") return exporter.split(",").some((name) => name.trim() === "otlp");
@@ -19,7 +19,7 @@ export async function openTracing(
   subject: TracingSubject,
   logger: Pick<Logger, "warn">,
 ): Promise<Tracing | undefined> {
-  if (!isTracingOn(process.env)) return undefined;
+  if (!isTracingEnabled(process.env)) return undefined;
   const { openSdk } = await import("./sdk.js");
   return openSdk(subject, logger);
 }

@@ -7,7 +7,7 @@ import {
   type SpanContext,
   trace,
 } from "@opentelemetry/api";
-import { boundedTracestate } from "../../contract/input/tracestate.js";
+import { limitTracestate } from "../../contract/input/tracestate.js";
 import { formatTraceparent, parseTraceparent, type TraceCarrier } from "./trace-context.js";
 
 /** The context in which to start child spans, or the root context if traceparent is invalid. */
@@ -18,7 +18,7 @@ export function contextOf(
   const parent = parseTraceparent(traceparent);
   if (parent === undefined) return ROOT_CONTEXT;
   // createTraceState would discard an overlong value entirely.
-  const state = boundedTracestate(tracestate);
+  const state = limitTracestate(tracestate);
   return trace.setSpanContext(ROOT_CONTEXT, {
     ...parent,
     isRemote: origin === "remote",

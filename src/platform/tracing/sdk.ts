@@ -24,8 +24,8 @@ import type { Logger } from "../telemetry/logger.js";
 import type { Tracing, TracingSubject } from "./tracing.js";
 
 /** An unresponsive collector must not delay process exit. */
-const CLOSE_MS = 1_000;
-const COMPLAINT_MS = 60_000;
+const CLOSE_TIMEOUT_MS = 1_000;
+const WARNING_INTERVAL_MS = 60_000;
 const SCOPE = "taskmesh";
 
 /** Sets up the SDK for a node or gateway process. */
@@ -33,13 +33,13 @@ export async function openSdk(
   subject: TracingSubject,
   logger: Pick<Logger, "warn">,
 ): Promise<Tracing> {
-  complainTo(logger);
-  const ids = new ChosenIds();
+  forwardDiagnostics(logger);
+  const ids = new PresetIdGenerator();
   const provider = await createProvider(subject, { idGenerator: ids });
   return {
     tracer: provider.getTracer(SCOPE),
-    chooseId: (spanId) => ids.choose(spanId),
-    close: () => closeWithin(provider, CLOSE_MS),
+    setNextSpanId: (spanId) => ids.setNextSpanId(spanId),
+    close: () => closeWithin(provider, CLOSE_TIMEOUT_MS),
   };
 }
 
@@ -57,7 +57,7 @@ export async function registerSdk(
   provider.register();
   return {
     flush: () => void provider.forceFlush().catch(() => undefined),
-    close: () => closeWithin(provider, CLOSE_MS),
+    close: () => closeWithin(provider, CLOSE_TIMEOUT_MS),
   };
 }
 
@@ -91,23 +91,23 @@ async function createExporter(env: NodeJS.ProcessEnv): Promise<SpanExporter> {
 
 /** OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES take precedence. */
 function resourceOf({ mesh, instance }: TracingSubject): Resource {
-  const own = resourceFromAttributes({
+  const custom = resourceFromAttributes({
     "service.name": SCOPE,
     "service.namespace": mesh,
     "service.instance.id": instance,
   });
   return defaultResource()
-    .merge(own)
+    .merge(custom)
     .merge(detectResources({ detectors: [envDetector] }));
 }
 
 /** Generates random IDs, except for attempt spans. */
-class ChosenIds implements IdGenerator {
+class PresetIdGenerator implements IdGenerator {
   readonly #random = new RandomIdGenerator();
-  #chosen: string | undefined;
+  #nextSpanId: string | undefined;
 
-  choose(spanId: string): void {
-    this.#chosen = spanId;
+  setNextSpanId(spanId: string): void {
+    this.#nextSpanId = spanId;
   }
 
   generateTraceId(): string {
@@ -115,9 +115,9 @@ class ChosenIds implements IdGenerator {
   }
 
   generateSpanId(): string {
-    const chosen = this.#chosen;
-    this.#chosen = undefined;
-    return chosen ?? this.#random.generateSpanId();
+    const nextSpanId = this.#nextSpanId;
+    this.#nextSpanId = undefined;
+    return nextSpanId ?? this.#random.generateSpanId();
   }
 }
 
@@ -126,10 +126,10 @@ class ChosenIds implements IdGenerator {
  * attempt.
  */
 class DetachedProcessor extends BatchSpanProcessor {
-  readonly #outside = AsyncLocalStorage.snapshot();
+  readonly #runDetached = AsyncLocalStorage.snapshot();
 
   override onEnd(span: ReadableSpan): void {
-    this.#outside(() => super.onEnd(span));
+    this.#runDetached(() => super.onEnd(span));
   }
 }
 
@@ -137,23 +137,24 @@ class DetachedProcessor extends BatchSpanProcessor {
  * Logs SDK problems, such as invalid variables, dropped spans or an unresponsive collector. Each message is
  * logged at most once a minute.
  */
-function complainTo(logger: Pick<Logger, "warn">): void {
-  const said = new Set<string>();
-  const complain = (reason: string): void => {
-    if (said.has(reason)) return;
-    if (said.size === 0) setTimeout(() => said.clear(), COMPLAINT_MS).unref();
-    said.add(reason);
+function forwardDiagnostics(logger: Pick<Logger, "warn">): void {
+  const loggedReasons = new Set<string>();
+  const warnOnce = (reason: string): void => {
+    if (loggedReasons.has(reason)) return;
+    if (loggedReasons.size === 0)
+      setTimeout(() => loggedReasons.clear(), WARNING_INTERVAL_MS).unref();
+    loggedReasons.add(reason);
     logger.warn({ reason }, "OpenTelemetry reported a problem");
   };
   const ignore = (): void => undefined;
-  const own = { error: complain, warn: complain, info: ignore, debug: ignore, verbose: ignore };
-  diag.setLogger(own, { logLevel: DiagLogLevel.WARN, suppressOverrideMessage: true });
+  const custom = { error: warnOnce, warn: warnOnce, info: ignore, debug: ignore, verbose: ignore };
+  diag.setLogger(custom, { logLevel: DiagLogLevel.WARN, suppressOverrideMessage: true });
 }
 
-async function closeWithin(provider: NodeTracerProvider, boundMs: number): Promise<void> {
+async function closeWithin(provider: NodeTracerProvider, timeoutMs: number): Promise<void> {
   let timer: NodeJS.Timeout | undefined;
-  const bound = new Promise<void>((resolve) => (timer = setTimeout(resolve, boundMs)));
+  const timeout = new Promise<void>((resolve) => (timer = setTimeout(resolve, timeoutMs)));
   // Export failures have already been logged.
-  await Promise.race([provider.shutdown().catch(() => undefined), bound]);
+  await Promise.race([provider.shutdown().catch(() => undefined), timeout]);
   clearTimeout(timer);
 }

@@ -8,7 +8,7 @@ import { formatTraceparent } from "./trace-context.js";
 import { carrierOf, contextOf } from "./propagation.js";
 
 /** Signals that a caller has aborted. An AbortSignal or a cheaper equivalent. */
-export interface GivenUp extends Pick<AbortSignal, "aborted" | "reason"> {
+export interface CallerSignal extends Pick<AbortSignal, "aborted" | "reason"> {
   /** Reports the delivery stage of the caller's items. */
   reached?(stage: DeliveryStage): void;
 }
@@ -17,11 +17,14 @@ export interface GivenUp extends Pick<AbortSignal, "aborted" | "reason"> {
 export type DeliveryStage = "waiting" | "connecting" | "sent" | "returned";
 
 /** Submits one task. If the caller aborts first, the task is not sent unless it is already in flight. */
-export type Submit = (item: SubmitTaskRequest, caller?: GivenUp) => Promise<SubmitTaskResponse>;
+export type Submit = (
+  item: SubmitTaskRequest,
+  caller?: CallerSignal,
+) => Promise<SubmitTaskResponse>;
 
 type SentTask = Pick<TaskDefinition, "id" | "type" | "queue">;
 
-export interface BegunSend {
+export interface StartedSend {
   /** The submission, with the trace context that its task will carry. */
   readonly item: SubmitTaskRequest;
   /** Undefined if the task is not traced. */
@@ -29,7 +32,7 @@ export interface BegunSend {
 }
 
 /** Starts the span under the client's trace context, if it sent one. */
-export function beginSend({ tracer }: Tracing, item: SubmitTaskRequest): BegunSend {
+export function beginSend({ tracer }: Tracing, item: SubmitTaskRequest): StartedSend {
   const parent = contextOf(item, "remote");
   const span = tracer.startSpan("send", { kind: SpanKind.PRODUCER }, parent);
   if (span.isRecording()) {
@@ -42,21 +45,21 @@ export function beginSend({ tracer }: Tracing, item: SubmitTaskRequest): BegunSe
 
 /** Ends the span of an accepted submission. */
 export function endSend(span: Span, { task, created }: SubmitTaskResponse): void {
-  if (task !== undefined) nameTask(span, task);
+  if (task !== undefined) setTaskAttributes(span, task);
   span.setAttribute(spanAttribute.created, created);
   span.end();
 }
 
 /** Records a schedule's submission. Returns the task's traceparent, which is empty if it is not traced. */
-export function sendScheduled({ tracer }: Tracing, task: SentTask): string {
+export function traceScheduledSend({ tracer }: Tracing, task: SentTask): string {
   const span = tracer.startSpan("send", { kind: SpanKind.PRODUCER }, ROOT_CONTEXT);
   if (!span.isRecording()) return "";
-  nameTask(span, task);
+  setTaskAttributes(span, task);
   span.end();
   return formatTraceparent(span.spanContext());
 }
 
-function nameTask(span: Span, { id, type, queue }: SentTask): void {
+function setTaskAttributes(span: Span, { id, type, queue }: SentTask): void {
   span.updateName(`send ${queue}`);
   span.setAttributes({
     ...messagingAttributes("send", queue),

@@ -3,8 +3,8 @@
 import { createHash } from "node:crypto";
 
 const TRACEPARENT = /^00-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-([0-9a-f]{2})$/;
-const LENGTH = 55;
-const SAMPLED = 1;
+const TRACEPARENT_LENGTH = 55;
+const SAMPLED_FLAG = 1;
 const SPAN_ID_LENGTH = 16;
 
 /** Identifies a parent span. OpenTelemetry's `SpanContext` satisfies it. */
@@ -34,8 +34,8 @@ export function formatTraceparent({ traceId, spanId, traceFlags }: TraceContext)
 /** Whether a task's trace is sampled. Called for every task, so it returns early for untraced ones. */
 export function isSampled(traceparent: string): boolean {
   return (
-    traceparent.length === LENGTH &&
-    (Number.parseInt(traceparent.slice(-2), 16) & SAMPLED) === SAMPLED
+    traceparent.length === TRACEPARENT_LENGTH &&
+    (Number.parseInt(traceparent.slice(-2), 16) & SAMPLED_FLAG) === SAMPLED_FLAG
   );
 }
 

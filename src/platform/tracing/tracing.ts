@@ -12,7 +12,7 @@ export interface TracingSubject {
 export interface Tracing {
   readonly tracer: Tracer;
   /** Sets the ID of the next span to start. */
-  readonly chooseId: (spanId: string) => void;
+  readonly setNextSpanId: (spanId: string) => void;
   /** Exports pending spans, waiting up to a second. Spans that end later are lost. */
   readonly close: () => Promise<void>;
 }

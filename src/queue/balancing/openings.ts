@@ -3,37 +3,37 @@
 import type { Line } from "../pending/line.js";
 import {
   type Candidate,
-  fits,
+  canRunTask,
   type BalancerPolicy,
-  type Need,
-  type Opening,
+  type TaskRequirements,
+  type SlotOffer,
   type Selection,
-  takesQueue,
+  servesQueue,
 } from "./policy.js";
 
-interface Choice {
+interface CandidateGroup {
   readonly type: string;
   /** Offers that may have a free slot. Full ones are removed lazily. */
-  readonly openings: Opening[];
+  readonly offers: SlotOffer[];
   selection: Selection | undefined;
 }
 
-class Openings {
-  readonly #openings: readonly Opening[];
+class OfferPool {
+  readonly #offers: readonly SlotOffer[];
   readonly #policy: BalancerPolicy;
   /** Groups that require no labels, by type. */
-  readonly #byType = new Map<string, Choice>();
+  readonly #byType = new Map<string, CandidateGroup>();
   /** Groups that require labels, by type and labels. Many lines may share one group. */
-  readonly #byNeed = new Map<string, Choice>();
-  /** A cache of `#byNeed`, keyed by array identity. Each line passes the same array every time. */
-  readonly #byList = new Map<Line["requires"], Choice>();
+  readonly #byRequirements = new Map<string, CandidateGroup>();
+  /** A cache of `#byRequirements`, keyed by array identity. Each line passes the same array every time. */
+  readonly #byLabelArray = new Map<Line["requires"], CandidateGroup>();
   #freeSlots = 0;
 
-  /** @param openings each with a free slot */
-  constructor(openings: readonly Opening[], policy: BalancerPolicy) {
-    this.#openings = openings;
+  /** @param offers each with a free slot */
+  constructor(offers: readonly SlotOffer[], policy: BalancerPolicy) {
+    this.#offers = offers;
     this.#policy = policy;
-    for (const { freeSlots } of openings) this.#freeSlots += freeSlots;
+    for (const { freeSlots } of offers) this.#freeSlots += freeSlots;
   }
 
   /** Total free slots left in this turn. */
@@ -42,72 +42,73 @@ class Openings {
   }
 
   /** Whether a node with a free slot can run such a task. */
-  has(need: Need): boolean {
-    return hasFree(this.#choiceFor(need));
+  has(requirements: TaskRequirements): boolean {
+    return hasFreeSlot(this.#groupFor(requirements));
   }
 
   /** Takes a slot for a task. Requires `has(need)`. */
-  take(need: Need): Candidate {
-    const choice = this.#choiceFor(need);
-    choice.selection ??= this.#policy.select(
-      need,
-      choice.openings.filter(({ freeSlots }) => freeSlots > 0),
+  take(requirements: TaskRequirements): Candidate {
+    const group = this.#groupFor(requirements);
+    group.selection ??= this.#policy.select(
+      requirements,
+      group.offers.filter(({ freeSlots }) => freeSlots > 0),
     );
-    const opening = choice.selection.next();
-    opening.freeSlots -= 1;
+    const offer = group.selection.next();
+    offer.freeSlots -= 1;
     this.#freeSlots -= 1;
-    return opening.worker;
+    return offer.worker;
   }
 
-  #choiceFor(need: Need): Choice {
-    const { type, requires } = need;
+  #groupFor(requirements: TaskRequirements): CandidateGroup {
+    const { type, requires } = requirements;
     if (requires.length === 0) {
-      let choice = this.#byType.get(type);
-      if (choice === undefined) this.#byType.set(type, (choice = this.#choice(need)));
-      return choice;
+      let group = this.#byType.get(type);
+      if (group === undefined) this.#byType.set(type, (group = this.#group(requirements)));
+      return group;
     }
-    const known = this.#byList.get(requires);
+    const known = this.#byLabelArray.get(requires);
     if (known?.type === type) return known;
     const key = JSON.stringify([type, ...requires]);
-    let choice = this.#byNeed.get(key);
-    if (choice === undefined) this.#byNeed.set(key, (choice = this.#choice(need)));
-    this.#byList.set(requires, choice);
-    return choice;
+    let createGroup = this.#byRequirements.get(key);
+    if (createGroup === undefined)
+      this.#byRequirements.set(key, (createGroup = this.#group(requirements)));
+    this.#byLabelArray.set(requires, createGroup);
+    return createGroup;
   }
 
-  #choice({ type, requires }: Need): Choice {
-    const openings = this.#openings.filter(({ worker }) => fits(worker, type, requires));
-    return { type, openings, selection: undefined };
+  #group({ type, requires }: TaskRequirements): CandidateGroup {
+    const offers = this.#offers.filter(({ worker }) => canRunTask(worker, type, requires));
+    return { type, offers, selection: undefined };
   }
 }
 
-function hasFree({ openings }: Choice): boolean {
-  while (openings.at(-1)?.freeSlots === 0) openings.pop();
-  return openings.length > 0;
+function hasFreeSlot({ offers }: CandidateGroup): boolean {
+  while (offers.at(-1)?.freeSlots === 0) offers.pop();
+  return offers.length > 0;
 }
 
 // Workers may serve only some queues, so a turn's free slots are also grouped by queue.
 
 /** The requirements of a task, together with its queue. */
-export interface QueuedNeed extends Need {
+export interface QueuedRequirements extends TaskRequirements {
   readonly queue: string;
 }
 
-export class QueueOpenings {
-  readonly #openings: readonly Opening[];
+export class QueueOfferPools {
+  readonly #offers: readonly SlotOffer[];
   readonly #policy: BalancerPolicy;
   /** Used for all queues if every worker serves every queue. */
-  readonly #shared: Openings | undefined;
-  readonly #byQueue = new Map<string, Openings>();
+  readonly #shared: OfferPool | undefined;
+  readonly #byQueue = new Map<string, OfferPool>();
   #freeSlots = 0;
 
-  /** @param openings each with a free slot */
-  constructor(openings: readonly Opening[], policy: BalancerPolicy) {
-    this.#openings = openings;
+  /** @param offers each with a free slot */
+  constructor(offers: readonly SlotOffer[], policy: BalancerPolicy) {
+    this.#offers = offers;
     this.#policy = policy;
-    const isShared = openings.every(({ worker }) => worker.hello.queues.length === 0);
-    if (isShared) this.#shared = new Openings(openings, policy);
-    for (const { freeSlots } of openings) this.#freeSlots += freeSlots;
+    const isShared = offers.every(({ worker }) => worker.hello.queues.length === 0);
+    if (isShared) this.#shared = new OfferPool(offers, policy);
+    for (const { freeSlots } of offers) this.#freeSlots += freeSlots;
   }
 
   /** Total free slots left in this turn. */
@@ -116,32 +117,32 @@ export class QueueOpenings {
   }
 
   /** Whether a worker with a free slot can run such a task. */
-  has(need: QueuedNeed): boolean {
-    return this.#of(need.queue).has(need);
+  has(requirements: QueuedRequirements): boolean {
+    return this.#poolFor(requirements.queue).has(requirements);
   }
 
   /** Takes a slot for a task. Requires `has(need)`. */
-  take(need: QueuedNeed): ReturnType<Openings["take"]> {
+  take(requirements: QueuedRequirements): ReturnType<OfferPool["take"]> {
     this.#freeSlots -= 1;
-    return this.#of(need.queue).take(need);
+    return this.#poolFor(requirements.queue).take(requirements);
   }
 
   /** Takes a slot from a worker that the caller has chosen, if the slot is among this turn's free slots. */
   takeFrom(worker: Candidate): void {
-    const opening = this.#openings.find((one) => one.worker === worker);
-    if (opening === undefined || opening.freeSlots === 0) return;
-    opening.freeSlots -= 1;
+    const offer = this.#offers.find((one) => one.worker === worker);
+    if (offer === undefined || offer.freeSlots === 0) return;
+    offer.freeSlots -= 1;
     this.#freeSlots -= 1;
   }
 
-  #of(queue: string): Openings {
+  #poolFor(queue: string): OfferPool {
     if (this.#shared !== undefined) return this.#shared;
-    let openings = this.#byQueue.get(queue);
-    if (openings === undefined) {
-      const taking = this.#openings.filter(({ worker }) => takesQueue(worker, queue));
-      openings = new Openings(taking, this.#policy);
-      this.#byQueue.set(queue, openings);
+    let offers = this.#byQueue.get(queue);
+    if (offers === undefined) {
+      const serving = this.#offers.filter(({ worker }) => servesQueue(worker, queue));
+      offers = new OfferPool(serving, this.#policy);
+      this.#byQueue.set(queue, offers);
     }
-    return openings;
+    return offers;
   }
 }

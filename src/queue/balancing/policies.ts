@@ -1,13 +1,20 @@
 // The built-in load balancing policies.
 import { FairShare } from "../controls/queue-gates.js";
 import {
-  bySlots,
+  rankBySlots,
   LoadSelection,
   shareOfSlots,
-  Contestant,
-  standingBySlots,
+  RankedNode,
+  rankingBySlots,
 } from "./load-selection.js";
-import type { BalancerPolicy, PolicyName, Need, Opening, Selection, Candidate } from "./policy.js";
+import type {
+  BalancerPolicy,
+  PolicyName,
+  TaskRequirements,
+  SlotOffer,
+  Selection,
+  Candidate,
+} from "./policy.js";
 
 // Settings that select and configure a policy.
 
@@ -42,12 +49,12 @@ export function createPolicy(settings: BalancerSettings, random: () => number): 
 export class LeastLoadedPolicy implements BalancerPolicy {
   readonly name = "least-loaded";
   readonly shareOf = shareOfSlots;
-  readonly #turns = new FairShare();
+  readonly #roundRobin = new FairShare();
 
-  select({ type }: Need, openings: readonly Opening[]): Selection {
+  select({ type }: TaskRequirements, offers: readonly SlotOffer[]): Selection {
     return new LoadSelection(
-      openings.map((opening) => bySlots(opening, type)),
-      this.#turns,
+      offers.map((offer) => rankBySlots(offer, type)),
+      this.#roundRobin,
     );
   }
 }
@@ -57,32 +64,32 @@ export class LeastLoadedPolicy implements BalancerPolicy {
 class WeightedPolicy implements BalancerPolicy {
   readonly #weights: ReadonlyMap<string, number>;
   readonly name = "weighted";
-  readonly #turns = new FairShare();
+  readonly #roundRobin = new FairShare();
 
   /** @param weights positive weights by node ID or label */
   constructor(weights: ReadonlyMap<string, number>) {
     this.#weights = weights;
   }
 
-  select({ type }: Need, openings: readonly Opening[]): Selection {
-    const contestants = openings.map((opening) => {
-      const weight = this.#weightOf(opening.worker);
-      return new Contestant(opening, type, { rank: 0, capacity: weight, turns: weight });
+  select({ type }: TaskRequirements, offers: readonly SlotOffer[]): Selection {
+    const nodes = offers.map((offer) => {
+      const weight = this.#weightOf(offer.worker);
+      return new RankedNode(offer, type, { rank: 0, capacity: weight, tieBreakWeight: weight });
     });
-    return new LoadSelection(contestants, this.#turns);
+    return new LoadSelection(nodes, this.#roundRobin);
   }
 
   /** Based on the node's weight and speed. */
   shareOf(worker: Candidate): number {
-    return this.#weightOf(worker) / worker.pace.overall;
+    return this.#weightOf(worker) / worker.serviceTimes.overall;
   }
 
   /** The node's own weight, or else the highest weight among its labels, or else 1. */
   #weightOf({ id, hello }: Candidate): number {
-    const own = this.#weights.get(id);
-    if (own !== undefined) return own;
-    const ofLabels = hello.labels.flatMap((label) => this.#weights.get(label) ?? []);
-    return ofLabels.length === 0 ? 1 : Math.max(...ofLabels);
+    const nodeWeight = this.#weights.get(id);
+    if (nodeWeight !== undefined) return nodeWeight;
+    const labelWeights = hello.labels.flatMap((label) => this.#weights.get(label) ?? []);
+    return labelWeights.length === 0 ? 1 : Math.max(...labelWeights);
   }
 }
 
@@ -99,9 +106,9 @@ class PowerOfTwoChoicesPolicy implements BalancerPolicy {
     this.#random = random;
   }
 
-  select({ type }: Need, openings: readonly Opening[]): Selection {
+  select({ type }: TaskRequirements, offers: readonly SlotOffer[]): Selection {
     return new TwoChoices(
-      openings.map((opening) => bySlots(opening, type)),
+      offers.map((offer) => rankBySlots(offer, type)),
       this.#random,
     );
   }
@@ -109,49 +116,49 @@ class PowerOfTwoChoicesPolicy implements BalancerPolicy {
 
 class TwoChoices implements Selection {
   readonly #random: () => number;
-  readonly #open: Contestant[];
+  readonly #candidates: RankedNode[];
 
-  constructor(contestants: Contestant[], random: () => number) {
+  constructor(nodes: RankedNode[], random: () => number) {
     this.#random = random;
-    this.#open = contestants;
+    this.#candidates = nodes;
   }
 
-  next(): Opening {
+  next(): SlotOffer {
     const first = this.#draw(undefined);
     if (first === undefined) throw new Error("no opening has a free slot");
     const second = this.#draw(first);
-    return second !== undefined && second.loadNow() < first.loadNow()
+    return second !== undefined && second.currentLoad() < first.currentLoad()
       ? second.opening
       : first.opening;
   }
 
   /** Draws a random node with a free slot, other than `except`. Full nodes are removed when drawn. */
-  #draw(except: Contestant | undefined): Contestant | undefined {
+  #draw(except: RankedNode | undefined): RankedNode | undefined {
     for (;;) {
       // `except` is the last element, so it is outside the range drawn from.
-      const count = this.#open.length - (except === undefined ? 0 : 1);
+      const count = this.#candidates.length - (except === undefined ? 0 : 1);
       if (count === 0) return undefined;
       const at = Math.floor(this.#random() * count);
-      const drawn = this.#open[at];
+      const drawn = this.#candidates[at];
       if (drawn === undefined) throw new Error("random numbers must be in [0, 1)");
       const isFree = drawn.opening.freeSlots > 0;
       if (isFree && except !== undefined) return drawn;
-      const last = this.#open.length - 1;
+      const last = this.#candidates.length - 1;
       if (isFree) {
         this.#swap(at, last);
         return drawn;
       }
       this.#swap(at, count - 1);
       this.#swap(count - 1, last);
-      this.#open.pop();
+      this.#candidates.pop();
     }
   }
 
   #swap(at: number, other: number): void {
-    const [one, two] = [this.#open[at], this.#open[other]];
-    if (one === undefined || two === undefined) return;
-    this.#open[at] = two;
-    this.#open[other] = one;
+    const [first, second] = [this.#candidates[at], this.#candidates[other]];
+    if (first === undefined || second === undefined) return;
+    this.#candidates[at] = second;
+    this.#candidates[other] = first;
   }
 }
 
@@ -160,24 +167,24 @@ class TwoChoices implements Selection {
 // task never waits for a better node.
 
 /** Larger than any label count, so a type's preferred nodes rank ahead of all others. */
-const NOT_AFFINE = 1_000;
+const NON_PREFERRED_PENALTY = 1_000;
 
 class LabelAwarePolicy implements BalancerPolicy {
   readonly #affinity: ReadonlyMap<string, readonly string[]>;
   readonly name = "label-aware";
-  readonly #turns = new FairShare();
+  readonly #roundRobin = new FairShare();
 
   /** @param affinity preferred node labels by task type */
   constructor(affinity: ReadonlyMap<string, readonly string[]>) {
     this.#affinity = affinity;
   }
 
-  select(need: Need, openings: readonly Opening[]): Selection {
-    const contestants = openings.map((opening) => {
-      const standing = standingBySlots(opening, this.#rankOf(opening, need));
-      return new Contestant(opening, need.type, standing);
+  select(requirements: TaskRequirements, offers: readonly SlotOffer[]): Selection {
+    const nodes = offers.map((offer) => {
+      const ranking = rankingBySlots(offer, this.#rankOf(offer, requirements));
+      return new RankedNode(offer, requirements.type, ranking);
     });
-    return new LoadSelection(contestants, this.#turns);
+    return new LoadSelection(nodes, this.#roundRobin);
   }
 
   /** Shares are not enforced, because this policy deliberately gives less work to a node that it keeps free. */
@@ -185,11 +192,14 @@ class LabelAwarePolicy implements BalancerPolicy {
     return undefined;
   }
 
-  #rankOf({ worker }: Opening, { type, requires }: Need): number {
-    const wanted = this.#affinity.get(type) ?? [];
+  #rankOf({ worker }: SlotOffer, { type, requires }: TaskRequirements): number {
+    const preferredLabels = this.#affinity.get(type) ?? [];
     const { labels } = worker.hello;
-    const others = labels.filter((label) => !requires.includes(label) && !wanted.includes(label));
-    const isAffine = wanted.length === 0 || wanted.some((label) => labels.includes(label));
-    return others.length + (isAffine ? 0 : NOT_AFFINE);
+    const extraLabels = labels.filter(
+      (label) => !requires.includes(label) && !preferredLabels.includes(label),
+    );
+    const isPreferred =
+      preferredLabels.length === 0 || preferredLabels.some((label) => labels.includes(label));
+    return extraLabels.length + (isPreferred ? 0 : NON_PREFERRED_PENALTY);
   }
 }

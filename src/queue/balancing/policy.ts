@@ -2,7 +2,7 @@
 // by slots, types and labels.
 import { FALLBACK_TYPE } from "../../contract/worker-protocol.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
-import type { NodePace } from "./service-times.js";
+import type { NodeServiceTimes } from "./service-times.js";
 
 export const POLICY_NAMES = [
   "least-loaded",
@@ -13,14 +13,14 @@ export const POLICY_NAMES = [
 export type PolicyName = (typeof POLICY_NAMES)[number];
 
 /** The free slots that a worker offers in this scheduling turn. Invariant: 0 <= freeSlots. */
-export interface Opening {
+export interface SlotOffer {
   readonly worker: Candidate;
   /** Slots that are left in this turn. */
   freeSlots: number;
 }
 
 /** A task's type and required labels. Tasks with the same requirements can run on the same nodes. */
-export interface Need {
+export interface TaskRequirements {
   readonly type: string;
   readonly requires: readonly string[];
 }
@@ -31,14 +31,14 @@ export interface Selection {
    * Returns the node for the next task. The caller must occupy the slot before calling again, and may call only
    * while an offer has a free slot.
    */
-  next(): Opening;
+  next(): SlotOffer;
 }
 
 export interface BalancerPolicy {
   readonly name: PolicyName;
 
-  /** @param openings nodes that can run these tasks, each with a free slot; at least one */
-  select(need: Need, openings: readonly Opening[]): Selection;
+  /** @param offers nodes that can run these tasks, each with a free slot; at least one */
+  select(requirements: TaskRequirements, offers: readonly SlotOffer[]): Selection;
 
   /**
    * A node's relative share of the mesh's work, above 0. If attempts are short, a node that is ahead of its
@@ -63,29 +63,33 @@ export interface Candidate {
   /** Running tasks, including uncommitted assignments. */
   readonly running: number;
   /** Service time per type, relative to the other nodes. */
-  readonly pace: NodePace;
+  readonly serviceTimes: NodeServiceTimes;
 }
 
 /** Whether a worker serves the queue. Nodes serve all queues. */
-export function takesQueue({ hello }: Pick<Candidate, "hello">, queue: string): boolean {
+export function servesQueue({ hello }: Pick<Candidate, "hello">, queue: string): boolean {
   return hello.queues.length === 0 || hello.queues.includes(queue);
 }
 
-type Handling = Pick<Candidate, "hello" | "isFallbackFor">;
+type HandlerInfo = Pick<Candidate, "hello" | "isFallbackFor">;
 
 /** Whether a worker has a handler for the type. */
-export function hasHandler({ hello, isFallbackFor }: Handling, type: string): boolean {
+export function hasHandler({ hello, isFallbackFor }: HandlerInfo, type: string): boolean {
   return hello.types.includes(type) || isFallbackFor?.(type) === true;
 }
 
 /** Whether the handler that would run the type cannot start tasks now. */
-export function isHeld({ types, heldTypes }: CandidateHello, type: string): boolean {
+export function isTypeOnHold({ types, heldTypes }: CandidateHello, type: string): boolean {
   return heldTypes.length > 0 && heldTypes.includes(types.includes(type) ? type : FALLBACK_TYPE);
 }
 
 /** Whether a node can currently run a task with this type and these requirements, ignoring free slots. */
-export function fits(worker: Handling, type: string, requires: readonly string[]): boolean {
+export function canRunTask(
+  worker: HandlerInfo,
+  type: string,
+  requires: readonly string[],
+): boolean {
   const { hello } = worker;
-  if (!hasHandler(worker, type) || isHeld(hello, type)) return false;
+  if (!hasHandler(worker, type) || isTypeOnHold(hello, type)) return false;
   return requires.every((label) => hello.labels.includes(label));
 }

@@ -25,7 +25,7 @@ interface Mean {
 }
 
 /** One node's service times. */
-export class NodePace {
+export class NodeServiceTimes {
   readonly #means = new Map<string, Mean>();
   #overall = 1;
 
@@ -47,7 +47,7 @@ export class NodePace {
    * Records a finished attempt.
    * @returns whether the type's mean may have changed
    */
-  took(type: string, durationMs: number, completed: boolean): boolean {
+  record(type: string, durationMs: number, completed: boolean): boolean {
     let mean = this.#means.get(type);
     // A fast failure reveals nothing about the node's speed, but a slow one does.
     if (!completed && (mean === undefined || durationMs <= mean.ms)) return false;
@@ -69,49 +69,49 @@ export class NodePace {
   }
 
   /** Updates the type's slowness by comparing its mean with the median node's. */
-  compare(type: string, middleMs: number): void {
+  compare(type: string, medianMs: number): void {
     const mean = this.#means.get(type);
     if (mean === undefined) return;
-    mean.slowness = stepped((mean.ms + NOISE_MS) / (middleMs + NOISE_MS));
+    mean.slowness = quantize((mean.ms + NOISE_MS) / (medianMs + NOISE_MS));
   }
 
   /** Recomputes `overall`. */
-  sumUp(): void {
-    let logarithms = 0;
-    let known = 0;
+  updateOverall(): void {
+    let logSum = 0;
+    let typeCount = 0;
     for (const { attempts, slowness } of this.#means.values()) {
       if (attempts < MIN_ATTEMPTS) continue;
-      logarithms += Math.log2(slowness);
-      known += 1;
+      logSum += Math.log2(slowness);
+      typeCount += 1;
     }
-    this.#overall = known === 0 ? 1 : 2 ** (logarithms / known);
+    this.#overall = typeCount === 0 ? 1 : 2 ** (logSum / typeCount);
   }
 }
 
 /** Compares the nodes' service times for the types that have new samples. */
 export class ServiceTimes {
-  readonly #changed = new Set<string>();
+  readonly #changedTypes = new Set<string>();
 
   /** Records a finished attempt. */
-  took(pace: NodePace, type: string, durationMs: number, completed: boolean): void {
-    if (pace.took(type, durationMs, completed)) this.#changed.add(type);
+  record(node: NodeServiceTimes, type: string, durationMs: number, completed: boolean): void {
+    if (node.record(type, durationMs, completed)) this.#changedTypes.add(type);
   }
 
   /** Recomputes each node's slowness. Called periodically, so that assignments need no comparison. */
-  compare(paces: readonly NodePace[]): void {
-    if (this.#changed.size === 0) return;
-    for (const type of this.#changed) {
-      const means = paces.flatMap((pace) => pace.meanMs(type) ?? []).sort((a, b) => a - b);
+  compare(nodes: readonly NodeServiceTimes[]): void {
+    if (this.#changedTypes.size === 0) return;
+    for (const type of this.#changedTypes) {
+      const means = nodes.flatMap((node) => node.meanMs(type) ?? []).sort((a, b) => a - b);
       // Use the lower median, so that the faster of two nodes is the baseline.
-      const middleMs = means[(means.length - 1) >>> 1];
-      if (middleMs !== undefined) for (const pace of paces) pace.compare(type, middleMs);
+      const medianMs = means[(means.length - 1) >>> 1];
+      if (medianMs !== undefined) for (const node of nodes) node.compare(type, medianMs);
     }
-    this.#changed.clear();
-    for (const pace of paces) pace.sumUp();
+    this.#changedTypes.clear();
+    for (const node of nodes) node.updateOverall();
   }
 }
 
-function stepped(ratio: number): number {
+function quantize(ratio: number): number {
   const steps = Math.trunc(STEPS_PER_DOUBLING * Math.log2(ratio));
   return 2 ** (Math.max(-MAX_STEPS, Math.min(MAX_STEPS, steps)) / STEPS_PER_DOUBLING);
 }

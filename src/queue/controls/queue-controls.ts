@@ -18,7 +18,7 @@ import {
 } from "../../gen/mesh/v1/queue.js";
 import { notUpgraded } from "../../contract/input/mesh-versions.js";
 import { hasRetention, isRetentionOnly } from "../../contract/resources/queue.js";
-import { KEYS_SINCE, SPOKEN_VERSION, TASK_CONTROL_SINCE } from "../state/mesh-version.js";
+import { KEYS_SINCE, SUPPORTED_VERSION, TASK_CONTROL_SINCE } from "../state/mesh-version.js";
 import { checkedRetention } from "../../contract/input/define-task.js";
 import {
   DEFAULT_WEIGHT,
@@ -31,21 +31,24 @@ import {
 /** The default burst covers this much time at the rate limit, because the log is written in batches. */
 const BURST_MS = 100;
 /** Maximum changes waiting for the log. */
-const MAX_CHANGES_UNDER_WAY = 256;
+const MAX_CHANGES_IN_FLIGHT = 256;
 const RETRY_AFTER_MS = 1_000;
 
 /** The part of `Operations` that queue controls use. */
 export interface QueueOperations {
   /** Resolves once the command is applied. A repeated call gets the first call's response. */
-  run(operation: Operation | undefined, kind: NonNullable<Command["kind"]>): Promise<Operated>;
+  run(
+    operation: Operation | undefined,
+    kind: NonNullable<Command["kind"]>,
+  ): Promise<OperationResult>;
   /**
    * Like `run`, but records a rejection.
    * @throws the error
    */
-  reject(operation: Operation | undefined, error: QueueError): Promise<Operated>;
+  reject(operation: Operation | undefined, error: QueueError): Promise<OperationResult>;
 }
 
-interface Operated {
+interface OperationResult {
   readonly known: { readonly answer: Uint8Array };
 }
 
@@ -53,12 +56,12 @@ export class QueueControls {
   readonly #table: QueueTable;
   readonly #operations: QueueOperations;
   readonly #version: () => number;
-  #underWay = 0;
+  #inFlight = 0;
 
   constructor(
     table: QueueTable,
     operations: QueueOperations,
-    version = (): number => SPOKEN_VERSION,
+    version = (): number => SUPPORTED_VERSION,
   ) {
     this.#version = version;
     this.#table = table;
@@ -78,7 +81,7 @@ export class QueueControls {
    *
    * @throws QueueError "invalid_field", "too_many_items", "overloaded", "not_upgraded"
    */
-  limit(
+  setLimits(
     operation: Operation | undefined,
     name: string,
     limits: QueueLimits | undefined,
@@ -90,13 +93,13 @@ export class QueueControls {
       throw notUpgraded("retention", TASK_CONTROL_SINCE);
     }
     const resolved = resolvedLimits(limits);
-    const keepsOthers = limits !== undefined && isRetentionOnly(limits);
+    const changesRetentionOnly = limits !== undefined && isRetentionOnly(limits);
     // An older mesh version has no retention setting to remove.
     const partial = this.#version() < TASK_CONTROL_SINCE ? undefined : { ...resolved, weight: 0 };
     return this.#configure(operation, {
       name,
       paused: undefined,
-      limits: keepsOthers ? partial : resolved,
+      limits: changesRetentionOnly ? partial : resolved,
       configured: undefined,
     });
   }
@@ -112,27 +115,29 @@ export class QueueControls {
   ): Promise<Controls> {
     const { name } = value;
     requireThat(isName(name), "name", NAME_RULE);
-    if (this.#underWay >= MAX_CHANGES_UNDER_WAY) {
+    if (this.#inFlight >= MAX_CHANGES_IN_FLIGHT) {
       const message = "too many queue changes are in flight";
       throw new QueueError("overloaded", message, { retryAfterMs: RETRY_AFTER_MS });
     }
     if (this.#table.get(name) === undefined && this.#table.size >= MAX_CONFIGURED_QUEUES) {
-      return answered(await this.#operations.reject(operation, full()));
+      return decodeControls(await this.#operations.reject(operation, tableFullError()));
     }
-    this.#underWay += 1;
+    this.#inFlight += 1;
     try {
-      return answered(await this.#operations.run(operation, { $case: "configureQueue", value }));
+      return decodeControls(
+        await this.#operations.run(operation, { $case: "configureQueue", value }),
+      );
     } finally {
-      this.#underWay -= 1;
+      this.#inFlight -= 1;
     }
   }
 }
 
-function answered({ known }: Operated): Controls {
+function decodeControls({ known }: OperationResult): Controls {
   return Controls.decode(known.answer);
 }
 
-function full(): QueueError {
+function tableFullError(): QueueError {
   const message = `the limit of ${MAX_CONFIGURED_QUEUES} configured queues has been reached: resume some, or remove their limits`;
   return new QueueError("too_many_items", message, { field: "name" });
 }
@@ -144,14 +149,14 @@ function full(): QueueError {
 function resolvedLimits(limits: QueueLimits = NO_LIMITS): QueueLimits {
   const { concurrency, rate } = limits;
   const weight = limits.weight === 0 ? DEFAULT_WEIGHT : limits.weight;
-  const isBounded = concurrency <= MAX.concurrency;
-  requireThat(isBounded, "concurrency", `must be at most ${MAX.concurrency}`);
+  const isWithinLimit = concurrency <= MAX.concurrency;
+  requireThat(isWithinLimit, "concurrency", `must be at most ${MAX.concurrency}`);
   requireThat(weight <= MAX.weight, "weight", `must be 1 to ${MAX.weight}`);
   const perKey = limits.perKey && resolvedPerKey(limits.perKey);
   const retention = checkedRetention(limits.retention);
   for (const field of ["completedCount", "deadCount"] as const) {
-    const isWithin = (retention?.[field] ?? 0) <= MAX.retainedTasks;
-    requireThat(isWithin, `retention.${field}`, `must be at most ${MAX.retainedTasks}`);
+    const isCountWithinLimit = (retention?.[field] ?? 0) <= MAX.retainedTasks;
+    requireThat(isCountWithinLimit, `retention.${field}`, `must be at most ${MAX.retainedTasks}`);
   }
   return { concurrency, rate: rate && resolvedRate(rate, "rate"), weight, perKey, retention };
 }
@@ -175,21 +180,21 @@ function resolvedRate({ count, perMs, burst }: RateLimit, field: string): RateLi
     `must be 1 to ${MAX.ratePerMs}`,
   );
   requireThat(burst <= MAX.rateCount, `${field}.burst`, `must be 1 to ${MAX.rateCount}`);
-  const ownBurst = Math.min(MAX.rateCount, Math.max(1, Math.floor((count * BURST_MS) / perMs)));
-  return { count, perMs, burst: burst === 0 ? ownBurst : burst };
+  const defaultBurst = Math.min(MAX.rateCount, Math.max(1, Math.floor((count * BURST_MS) / perMs)));
+  return { count, perMs, burst: burst === 0 ? defaultBurst : burst };
 }
 
 // Queue limits from the configuration are written to the log only when the configuration changes. Until then,
 // limits set at run time stay in effect, even across leader changes.
 
 /** Marks a queue that was removed from the configuration. */
-const NOTHING: QueueLimits = { ...NO_LIMITS, weight: 0 };
+const UNCONFIGURED: QueueLimits = { ...NO_LIMITS, weight: 0 };
 
 /** Returns the commands that bring the queue table in line with the configuration. */
 export function configuredChanges(
   table: Pick<QueueTable, "get" | "all">,
   configuration: ReadonlyMap<string, QueueLimits>,
-  version: number = SPOKEN_VERSION,
+  version: number = SUPPORTED_VERSION,
 ): readonly ConfigureQueueCommand[] {
   const changes: ConfigureQueueCommand[] = [];
   for (const [name, given] of configuration) {
@@ -200,11 +205,11 @@ export function configuredChanges(
       perKey: usesKeys ? given.perKey : undefined,
       retention: usesRetention ? given.retention : undefined,
     });
-    const before = table.get(name)?.configured;
-    if (before !== undefined && isEqualLimits(before, limits)) continue;
+    const previous = table.get(name)?.configured;
+    if (previous !== undefined && isEqualLimits(previous, limits)) continue;
     // Keep a rule that was set only at run time.
-    const perKey = limits.perKey ?? (before?.perKey && NO_KEY_LIMITS);
-    const retention = limits.retention ?? (before?.retention && {});
+    const perKey = limits.perKey ?? (previous?.perKey && NO_KEY_LIMITS);
+    const retention = limits.retention ?? (previous?.retention && {});
     changes.push({
       name,
       paused: undefined,
@@ -215,13 +220,13 @@ export function configuredChanges(
   for (const { name, limits = NO_LIMITS, configured } of table.all()) {
     if (configured === undefined || configuration.has(name)) continue;
     // Keep limits that were changed at run time.
-    const isOwn = isEqualLimits(limits, configured);
+    const isUnchanged = isEqualLimits(limits, configured);
     const emptyRules = {
       perKey: configured.perKey && NO_KEY_LIMITS,
       retention: configured.retention && {},
     };
-    const left = isOwn ? { ...NO_LIMITS, ...emptyRules } : undefined;
-    changes.push({ name, paused: undefined, limits: left, configured: NOTHING });
+    const remainingLimits = isUnchanged ? { ...NO_LIMITS, ...emptyRules } : undefined;
+    changes.push({ name, paused: undefined, limits: remainingLimits, configured: UNCONFIGURED });
   }
   return changes;
 }

@@ -18,7 +18,7 @@ export interface AdmissionParts {
   readonly log: Pick<MeteredLog, "unappliedBytes">;
   readonly memory: Pick<MemoryMonitor, "fullReason">;
   readonly proposer: Pick<EntryProposer, "waitingOperations">;
-  readonly speculativeState: Pick<SpeculativeState, "operationsUnderWay">;
+  readonly speculativeState: Pick<SpeculativeState, "operationsInFlight">;
   /** The idempotency table, which remembers calls until they expire. */
   readonly operations: Pick<OperationTable, "size" | "sizeBytes">;
   /** Maximum size of the committed work waiting for Redis. */
@@ -53,7 +53,7 @@ export class Admission {
    */
   admitOperation(): void {
     const { proposer, speculativeState, operations } = this.#parts;
-    const inFlight = proposer.waitingOperations + speculativeState.operationsUnderWay;
+    const inFlight = proposer.waitingOperations + speculativeState.operationsInFlight;
     if (inFlight >= MAX_OPERATIONS_IN_FLIGHT) {
       throw overloaded(`${inFlight} client changes are in flight`);
     }

@@ -1,7 +1,7 @@
 // Routes a resumed task back to the worker that suspended it, which can then continue the run instead of
 // replaying it. If its wake event resumed the task, it waits briefly for a slot on that worker. It waits
 // outside the pending set, so it blocks no other task. Queue limits apply afterwards as usual.
-import { fits, takesQueue } from "../balancing/policy.js";
+import { canRunTask, servesQueue } from "../balancing/policy.js";
 import type { PendingSet } from "../pending/pending-set.js";
 import {
   isWoken,
@@ -23,11 +23,11 @@ export interface AffinityParts {
   readonly workers: WorkerDirectory;
   readonly pending: Pick<PendingSet, "add">;
   readonly speculativeState: Pick<SpeculativeState, "isTaken">;
-  readonly promotions: Pick<PromotionClock, "expect">;
+  readonly promotions: Pick<PromotionClock, "schedule">;
   readonly now: () => number;
 }
 
-interface HeldTask {
+interface WaitingTask {
   readonly task: PendingTask;
   readonly suspension: ResumableSuspension;
   readonly untilMs: number;
@@ -36,7 +36,7 @@ interface HeldTask {
 export class Affinity {
   readonly #parts: AffinityParts;
   /** Waiting tasks by worker ID, oldest first. */
-  readonly #waiting = new Map<string, Set<HeldTask>>();
+  readonly #entry = new Map<string, Set<WaitingTask>>();
   #waitingCount = 0;
 
   constructor(parts: AffinityParts) {
@@ -49,8 +49,8 @@ export class Affinity {
     const process = resumed && suspensions.get(id)?.process;
     const worker = process && workers.get(process.workerId);
     if (worker === undefined || worker.hello.startedAtMs !== process?.startedAtMs) return undefined;
-    const canRun = takesQueue(worker, queue) && fits(worker, type, requires);
-    return canRun && workers.takesWork(worker) ? worker : undefined;
+    const canRun = servesQueue(worker, queue) && canRunTask(worker, type, requires);
+    return canRun && workers.acceptsWork(worker) ? worker : undefined;
   }
 
   /** Holds a newly pending task if it should wait for its worker. Returns whether the task is held. */
@@ -59,20 +59,17 @@ export class Affinity {
     if (suspension === undefined || !isWoken(suspension)) return false;
     const worker = this.workerOf(task);
     if (worker === undefined || this.#waitingCount >= MAX_WAITING) return false;
-    const waiting = { task, suspension, untilMs: this.#parts.now() + AFFINITY_WAIT_MS };
-    this.#waiting.set(
-      worker.id,
-      (this.#waiting.get(worker.id) ?? new Set<HeldTask>()).add(waiting),
-    );
+    const entry = { task, suspension, untilMs: this.#parts.now() + AFFINITY_WAIT_MS };
+    this.#entry.set(worker.id, (this.#entry.get(worker.id) ?? new Set<WaitingTask>()).add(entry));
     this.#waitingCount += 1;
     return true;
   }
 
   /** Drops the tasks that a client operation has changed. Redis reports those that are still pending. */
   dropTaken(): void {
-    for (const all of this.#waiting.values()) {
-      for (const waiting of all) {
-        if (this.#parts.speculativeState.isTaken(waiting.task.id) && all.delete(waiting))
+    for (const waitingTasks of this.#entry.values()) {
+      for (const entry of waitingTasks) {
+        if (this.#parts.speculativeState.isTaken(entry.task.id) && waitingTasks.delete(entry))
           this.#waitingCount -= 1;
       }
     }
@@ -83,26 +80,26 @@ export class Affinity {
    */
   release(index: number, atMs: number): void {
     const { suspensions, speculativeState, pending, promotions } = this.#parts;
-    for (const [workerId, all] of this.#waiting) {
-      let released = 0;
-      for (const waiting of all) {
-        const { task, suspension, untilMs } = waiting;
+    for (const [workerId, waitingTasks] of this.#entry) {
+      let releasedCount = 0;
+      for (const entry of waitingTasks) {
+        const { task, suspension, untilMs } = entry;
         // The task may have been cancelled, or a backlog read may already have loaded it.
         if (suspensions.get(task.id) === suspension && !speculativeState.isTaken(task.id)) {
           const worker = this.workerOf(task);
           const isBusy =
-            worker !== undefined && worker.running + released >= worker.hello.concurrency;
+            worker !== undefined && worker.running + releasedCount >= worker.hello.concurrency;
           if (isBusy && atMs < untilMs) break;
-          released += 1;
+          releasedCount += 1;
           pending.add(task, index);
           // The pending set may wait for Redis to reach `index`. Requesting a promotion ensures that this entry
           // is proposed.
-          promotions.expect(atMs);
+          promotions.schedule(atMs);
         }
-        all.delete(waiting);
+        waitingTasks.delete(entry);
         this.#waitingCount -= 1;
       }
-      if (all.size === 0) this.#waiting.delete(workerId);
+      if (waitingTasks.size === 0) this.#entry.delete(workerId);
     }
   }
 }

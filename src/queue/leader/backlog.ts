@@ -27,8 +27,8 @@ const ROUND_TRIP_COST = 100;
 const UNSERVED_CHECK_MS = 500;
 
 export interface BacklogReader {
-  /** Runs `read`. Throws RedisUnavailable if Redis does not reflect the log up to `index`. */
-  reflecting<T>(index: number, read: () => Promise<T>): Promise<T>;
+  /** Runs `refillLine`. Throws RedisUnavailable if Redis does not reflect the log up to `index`. */
+  readAtIndex<T>(index: number, refillLine: () => Promise<T>): Promise<T>;
   /**
    * Returns the next page of line names. If the backlog index is incomplete, builds part of it and returns
    * "indexing".
@@ -48,7 +48,7 @@ export interface BacklogParts {
   readonly readLimit?: number | undefined;
 }
 
-interface Listing {
+interface LineListing {
   after: string;
   skipped: number;
 }
@@ -59,8 +59,8 @@ export class Backlog {
   /** Ordered keys whose head may have changed. Bounded by the entries of one batch. */
   readonly #headsToCheck = new Map<string, QueueKey>();
   /** The lines left in the current pass, with the most urgent last. A pass can span batches. */
-  #pass: Line[] = [];
-  #listing: Listing | undefined;
+  #linesInPass: Line[] = [];
+  #listing: LineListing | undefined;
   #nextListingMs = Infinity;
   #nextDropMs = 0;
   #isLoaded = false;
@@ -113,13 +113,14 @@ export class Backlog {
     this.#maintainLines(now());
     if (this.#headsToCheck.size > 0) await this.#readHeads(redisIndex);
     for (let cost = 0; cost < READ_BUDGET || !hasUnappliedEntries();) {
-      if (this.#listing !== undefined) cost += await this.#list(this.#listing, redisIndex);
-      if (this.#pass.length === 0) this.#pass = pending.linesToRead(now());
-      const line = this.#pass.pop();
-      if (line !== undefined) cost += await this.#read(line, redisIndex);
+      if (this.#listing !== undefined) cost += await this.#listLines(this.#listing, redisIndex);
+      if (this.#linesInPass.length === 0) this.#linesInPass = pending.linesToRead(now());
+      const line = this.#linesInPass.pop();
+      if (line !== undefined) cost += await this.#refillLine(line, redisIndex);
       else if (this.#listing === undefined) return;
       // Fill free slots now, without waiting for the rest of the read-ahead.
-      if (this.#pass.length === 0 && cost >= this.#readLimit) this.#parts.proposalTrigger.request();
+      if (this.#linesInPass.length === 0 && cost >= this.#readLimit)
+        this.#parts.proposalTrigger.request();
     }
   }
 
@@ -128,7 +129,7 @@ export class Backlog {
     if (nowMs >= this.#nextDropMs) {
       this.#nextDropMs = nowMs + UNSERVED_CHECK_MS;
       if (pending.dropUnserved()) {
-        this.#pass = [];
+        this.#linesInPass = [];
         if (this.#nextListingMs === Infinity) this.#nextListingMs = nowMs + UNSERVED_CHECK_MS;
       }
     }
@@ -140,9 +141,9 @@ export class Backlog {
   }
 
   /** Lists one page of lines, and returns its cost. */
-  async #list(listing: Listing, redisIndex: number): Promise<number> {
+  async #listLines(listing: LineListing, redisIndex: number): Promise<number> {
     const { pending, reader, now } = this.#parts;
-    const names = await reader.reflecting(redisIndex, () =>
+    const names = await reader.readAtIndex(redisIndex, () =>
       reader.pendingLines(listing.after, this.#readLimit),
     );
     this.#isLoaded = true;
@@ -160,11 +161,11 @@ export class Backlog {
   }
 
   /** Refills one line, and returns the cost. */
-  async #read({ loader }: Line, redisIndex: number): Promise<number> {
+  async #refillLine({ loader }: Line, redisIndex: number): Promise<number> {
     const { reader, speculativeState, now } = this.#parts;
     if (!loader.needsRead(now())) return 0;
     const query = loader.planRead(this.#readLimit, now());
-    const page = await reader.reflecting(redisIndex, () => reader.readLine(query));
+    const page = await reader.readAtIndex(redisIndex, () => reader.readLine(query));
     loader.load(query, page, (id) => speculativeState.isTaken(id), now());
     const refilled = page.flows.reduce((sum, { tasks }) => sum + tasks.length, 0);
     return ROUND_TRIP_COST + refilled + page.scanned.length;
@@ -176,7 +177,7 @@ export class Backlog {
     this.#headsToCheck.clear();
     while (keys.length > 0) {
       const page = keys.splice(0, this.#readLimit);
-      const heads = await reader.reflecting(redisIndex, () => reader.keyHeads(page));
+      const heads = await reader.readAtIndex(redisIndex, () => reader.keyHeads(page));
       for (const { task, isPending } of heads) {
         if (isPending && !speculativeState.isTaken(task.id))
           pending.addHead(pendingFromRedis(task));

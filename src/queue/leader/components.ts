@@ -67,7 +67,7 @@ export function createScheduler(parts: ResolvedLeaderParts, propose: () => void)
   const proposalTrigger = new CoalescingTrigger(propose);
 
   const workers = new WorkerDirectory(settings.leaseMs, monotonicMs(), settings.handoverMs, drains);
-  const gates = new QueueGates(queues, table.all());
+  const gates = new QueueGates(queues, table.tasks());
   const pending = new PendingSet({
     limits: parts.pendingLimits,
     gate: gates,
@@ -126,7 +126,7 @@ export function createScheduler(parts: ResolvedLeaderParts, propose: () => void)
     placements,
     now,
     version,
-    seals: parts.seals,
+    keyring: parts.keyring,
     onLost: parts.onLost,
   });
   return {
@@ -184,8 +184,8 @@ export function createRedisPipeline(
   const deadlines = new DeadlineMonitor({
     now,
     stored: (nowMs, limit, redisIndex) =>
-      reader.reflecting(redisIndex, () => reader.deadlines(nowMs, limit)),
-    running: () => table.all(),
+      reader.readAtIndex(redisIndex, () => reader.deadlines(nowMs, limit)),
+    running: () => table.tasks(),
     propose: (taskIds) => proposer.command({ $case: "overdue", value: { taskIds } }),
   });
   const dependencies = new DependencyResolver({ reader, proposer, promotions });
@@ -292,7 +292,7 @@ export function createRequestHandlers(
     now,
     version,
     defaults: settings.defaults,
-    seals: parts.seals,
+    keyring: parts.keyring,
     recoveredIndex: parts.recoveredIndex,
     toRejection: parts.toRejection,
   });
@@ -358,8 +358,8 @@ export function createSupervisor(
     version,
     random,
     logger,
-    keepProgress: parts.keepProgress,
-    keepLines: parts.keepLines,
+    storeProgress: parts.storeProgress,
+    storeLogLines: parts.storeLogLines,
   });
   const recall = new TaskRecall({
     table,
@@ -396,6 +396,6 @@ export function createWaitReasons(
     now,
     isInMemory: (id) => pending.get(id) !== undefined,
     claimedAt: (id) => speculativeState.claimedAt(id),
-    redis: () => ({ state: progress.state, isRead: backlog.isLoaded }),
+    redis: () => ({ state: progress.state, isBacklogLoaded: backlog.isLoaded }),
   });
 }

@@ -3,7 +3,7 @@
 // require Redis.
 import type { StoredDeadlines } from "../redis/reader.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
-import { waitUntilMs } from "../log-time/clocks.js";
+import { timerDelayMs } from "../log-time/clocks.js";
 import { deadlineAtMs } from "../state/definition-rules.js";
 import type { ProposedTasks } from "./entry-proposer.js";
 
@@ -142,7 +142,7 @@ export class DeadlineMonitor {
   #arm(): void {
     clearTimeout(this.#timer);
     if (this.#stopped || this.#nextMs === Infinity) return;
-    const waitMs = waitUntilMs(this.#nextMs, this.#parts.now(), MIN_WAIT_MS);
+    const waitMs = timerDelayMs(this.#nextMs, this.#parts.now(), MIN_WAIT_MS);
     this.#timer = setTimeout(() => void this.#check(), waitMs);
   }
 }

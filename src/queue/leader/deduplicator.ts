@@ -1,7 +1,7 @@
 // Detects duplicate submissions. It checks those in flight, then the recent log, and then Redis if necessary.
 import type { Task, TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { QueueError } from "../../contract/errors.js";
-import { isUnserved } from "../redis/errors.js";
+import { isRedisFailure } from "../redis/errors.js";
 import type { DefinitionCache } from "../state/definition-cache.js";
 import { idempotencyKeyOf, mayMatchExisting, uniqueKeyOf } from "../state/definition-rules.js";
 import type { EntryProposer } from "./entry-proposer.js";
@@ -9,9 +9,9 @@ import type { SpeculativeState } from "./speculative-state.js";
 
 export interface SubmissionReader {
   /** Runs `read`. Throws RedisUnavailable if Redis does not reflect the log up to `index`. */
-  reflecting<T>(index: number, read: () => Promise<T>): Promise<T>;
+  readAtIndex<T>(index: number, read: () => Promise<T>): Promise<T>;
   /** The unfinished task that holds each unique key. */
-  holders(uniqueKeys: readonly string[]): Promise<ReadonlyMap<string, string>>;
+  uniqueKeyOwners(uniqueKeys: readonly string[]): Promise<ReadonlyMap<string, string>>;
   /** For each submission ID, the newest task with the same unique key, finished or not. */
   newestWithKey(tasks: readonly TaskDefinition[]): Promise<ReadonlyMap<string, string>>;
   getTask(id: string): Promise<Task | undefined>;
@@ -64,7 +64,7 @@ export interface LookupResult {
   readonly stored: ReadonlySet<string> | undefined;
   /** Task IDs by idempotency key. Undefined if Redis was needed and did not respond. */
   readonly keys: ReadonlyMap<string, string> | undefined;
-  readonly holders: ReadonlyMap<string, string> | undefined;
+  readonly uniqueKeyOwners: ReadonlyMap<string, string> | undefined;
   /** The matching task by submission ID, for submissions whose unique key also matches finished tasks. */
   readonly retained: ReadonlyMap<string, string> | undefined;
   /** Whether each task in `after` exists; undefined if Redis was needed and did not respond. */
@@ -77,7 +77,7 @@ const COMMITTED = Promise.resolve(undefined);
 const EMPTY_LOOKUP: LookupResult = {
   stored: new Set(),
   keys: new Map(),
-  holders: new Map(),
+  uniqueKeyOwners: new Map(),
   retained: new Map(),
   dependencies: new Map(),
 };
@@ -96,7 +96,7 @@ export class Deduplicator {
   }
 
   /** Registers a task that is being proposed. */
-  begin(definition: TaskDefinition, committed: Promise<CommitResult>): void {
+  register(definition: TaskDefinition, committed: Promise<CommitResult>): void {
     const { id } = definition;
     const idempotencyKey = idempotencyKeyOf(definition);
     const task = { id, definition, committed };
@@ -105,7 +105,7 @@ export class Deduplicator {
   }
 
   /** Unregisters a task once its proposal is committed or lost. */
-  end(definition: TaskDefinition): void {
+  unregister(definition: TaskDefinition): void {
     this.#inFlightById.delete(definition.id);
     this.#inFlightByKey.delete(idempotencyKeyOf(definition));
   }
@@ -114,8 +114,11 @@ export class Deduplicator {
    * Waits for Redis to catch up if the submissions need it. Otherwise they would be rejected at the start of
    * every term.
    */
-  ready(definitions: readonly TaskDefinition[], resend: boolean): Promise<void> | undefined {
-    return resend || definitions.some(refersToOtherTasks)
+  waitForRedis(
+    definitions: readonly TaskDefinition[],
+    isResend: boolean,
+  ): Promise<void> | undefined {
+    return isResend || definitions.some(refersToOtherTasks)
       ? this.#parts.progress.caughtUp()
       : undefined;
   }
@@ -128,17 +131,17 @@ export class Deduplicator {
    */
   async lookUp(
     definitions: readonly TaskDefinition[],
-    resend: boolean,
+    isResend: boolean,
     matchingFinished: readonly TaskDefinition[] = [],
   ): Promise<LookupResult> {
-    if (!resend && !definitions.some(refersToOtherTasks)) return EMPTY_LOOKUP;
+    if (!isResend && !definitions.some(refersToOtherTasks)) return EMPTY_LOOKUP;
     const unknown = definitions.filter((definition) => this.findRecent(definition) === undefined);
-    const distinct = (of: (definition: TaskDefinition) => readonly string[]): readonly string[] => [
-      ...new Set(unknown.flatMap(of).filter((text) => text !== "")),
-    ];
+    const distinct = (
+      keysOf: (definition: TaskDefinition) => readonly string[],
+    ): readonly string[] => [...new Set(unknown.flatMap(keysOf).filter((text) => text !== ""))];
     const { reader, now } = this.#parts;
-    const [stored, keys, holders, retained, dependencies] = await Promise.all([
-      resend && unknown.length > 0 ? this.#storedIds(unknown) : new Set<string>(),
+    const [stored, keys, uniqueKeyOwners, retained, dependencies] = await Promise.all([
+      isResend && unknown.length > 0 ? this.#storedIds(unknown) : new Set<string>(),
       this.#readIfAny(
         distinct((task) => [idempotencyKeyOf(task)]),
         new Map<string, string>(),
@@ -147,21 +150,23 @@ export class Deduplicator {
       this.#readIfAny(
         distinct((task) => [uniqueKeyOf(task)]),
         new Map<string, string>(),
-        (keys) => reader.holders(keys),
+        (keys) => reader.uniqueKeyOwners(keys),
       ),
       this.#readIfAny(matchingFinished, new Map<string, string>(), (tasks) =>
         reader.newestWithKey(tasks),
       ),
-      this.#existing(distinct(({ after }) => after)),
+      this.#checkDependencies(distinct(({ after }) => after)),
     ]);
-    return { stored, keys, holders, retained, dependencies };
+    return { stored, keys, uniqueKeyOwners, retained, dependencies };
   }
 
   /**
    * Checks which dependencies exist. The recent log does not show whether retention has removed a task, so
    * Redis is queried too.
    */
-  async #existing(ids: readonly string[]): Promise<ReadonlyMap<string, boolean> | undefined> {
+  async #checkDependencies(
+    ids: readonly string[],
+  ): Promise<ReadonlyMap<string, boolean> | undefined> {
     const { reader, speculativeState, progress, proposer } = this.#parts;
     const exists = new Map(ids.map((id) => [id, true]));
     const unconfirmed = ids.filter(
@@ -197,7 +202,7 @@ export class Deduplicator {
     const { id } = submitted;
     const idempotencyKey = idempotencyKeyOf(submitted);
     const { definitions, speculativeState, now } = this.#parts;
-    const byKey = idempotencyKey === "" ? undefined : definitions.ofKey(idempotencyKey, now());
+    const byKey = idempotencyKey === "" ? undefined : definitions.getByKey(idempotencyKey, now());
     const definition = definitions.get(id) ?? byKey;
     // Only Redis knows whether a submission with a unique or debounce key created a task.
     if (definition !== undefined && !mayMatchExisting(definition)) {
@@ -211,7 +216,7 @@ export class Deduplicator {
   /** Returns the task that a submission duplicates, or undefined if it is new. */
   find(
     definition: TaskDefinition,
-    { stored, keys, holders, retained }: LookupResult,
+    { stored, keys, uniqueKeyOwners, retained }: LookupResult,
   ): ExistingTask | undefined {
     const recent = this.findRecent(definition);
     if (recent !== undefined) return recent;
@@ -220,11 +225,11 @@ export class Deduplicator {
     if (storedId !== undefined) {
       return { id: storedId, definition: undefined, committed: COMMITTED, isStored: true };
     }
-    const holder = holders?.get(uniqueKeyOf(definition)) ?? retained?.get(id);
+    const ownerId = uniqueKeyOwners?.get(uniqueKeyOf(definition)) ?? retained?.get(id);
     // An adoption changes the parent, so the submission must enter the log.
-    if (holder === undefined || (definition.adoptsDuplicate === true && holder !== id))
+    if (ownerId === undefined || (definition.adoptsDuplicate === true && ownerId !== id))
       return undefined;
-    return { id: holder, definition: undefined, committed: COMMITTED };
+    return { id: ownerId, definition: undefined, committed: COMMITTED };
   }
 
   /**
@@ -235,7 +240,7 @@ export class Deduplicator {
    */
   rejectionOf(
     { idempotencyKey, uniqueKey, debounce, after, parent, joinsParent }: TaskDefinition,
-    { stored, keys, holders, retained, dependencies }: LookupResult,
+    { stored, keys, uniqueKeyOwners, retained, dependencies }: LookupResult,
     earlierIds: ReadonlySet<string>,
   ): QueueError | undefined {
     // A parent may resubmit its children much later. The cache is sure to have them only if it still has the
@@ -245,18 +250,18 @@ export class Deduplicator {
       joinsParent === true &&
       this.#parts.definitions.get(parent) === undefined
     ) {
-      return redisRequired("look up the children of the parent");
+      return redisRequiredError("look up the children of the parent");
     }
-    if (keys === undefined && idempotencyKey !== "") return redisRequired("look up the key");
-    if ((holders === undefined || retained === undefined) && uniqueKey !== "")
-      return redisRequired("look up the uniqueKey");
+    if (keys === undefined && idempotencyKey !== "") return redisRequiredError("look up the key");
+    if ((uniqueKeyOwners === undefined || retained === undefined) && uniqueKey !== "")
+      return redisRequiredError("look up the uniqueKey");
     if (debounce !== undefined && !this.#isReadable())
-      return redisRequired("look up the debounce key");
+      return redisRequiredError("look up the debounce key");
     const unknown = after.find(
       (id) => !earlierIds.has(id) && !(dependencies?.get(id) ?? this.#certainlyExists(id)),
     );
     if (unknown === undefined) return undefined;
-    if (dependencies === undefined) return redisRequired("look up the tasks in after");
+    if (dependencies === undefined) return redisRequiredError("look up the tasks in after");
     return new QueueError(
       "invalid_field",
       `after refers to task ${unknown}, which does not exist or was removed: omit it`,
@@ -269,7 +274,7 @@ export class Deduplicator {
       this.#parts.progress.readableIndex();
       return true;
     } catch (error) {
-      if (!isUnserved(error)) throw error;
+      if (!isRedisFailure(error)) throw error;
       return false;
     }
   }
@@ -309,9 +314,9 @@ export class Deduplicator {
   async #read<T>(read: () => Promise<T>): Promise<T | undefined> {
     const { reader, progress } = this.#parts;
     try {
-      return await reader.reflecting(progress.readableIndex(), read);
+      return await reader.readAtIndex(progress.readableIndex(), read);
     } catch (error) {
-      if (!isUnserved(error)) throw error;
+      if (!isRedisFailure(error)) throw error;
       return undefined;
     }
   }
@@ -322,7 +327,7 @@ function refersToOtherTasks(task: TaskDefinition): boolean {
   return task.idempotencyKey !== "" || mayMatchExisting(task) || task.after.length > 0;
 }
 
-function redisRequired(what: string): QueueError {
+function redisRequiredError(what: string): QueueError {
   return new QueueError("redis_unavailable", `Redis is needed to ${what}`, {
     retryAfterMs: 1_000,
   });

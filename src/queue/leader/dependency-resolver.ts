@@ -11,7 +11,7 @@ const MAX_SETTLED_PER_ENTRY = 500;
 
 export interface DependencyReader {
   /** Runs `read`. Rejects if Redis does not reflect the log up to `index`. */
-  reflecting<T>(index: number, read: () => Promise<T>): Promise<T>;
+  readAtIndex<T>(index: number, read: () => Promise<T>): Promise<T>;
   /** Whether any finished task still has dependents waiting for it. */
   isSettling(): Promise<boolean>;
   nextScheduledAtMs(): Promise<number | undefined>;
@@ -20,7 +20,7 @@ export interface DependencyReader {
 export interface DependencyResolverParts {
   readonly reader: DependencyReader;
   readonly proposer: Pick<EntryProposer, "command">;
-  readonly promotions: Pick<PromotionClock, "expect">;
+  readonly promotions: Pick<PromotionClock, "schedule">;
 }
 
 export class DependencyResolver {
@@ -72,7 +72,7 @@ export class DependencyResolver {
     clearTimeout(this.#retryTimer);
     try {
       const nextMs = await this.#read((reader) => reader.nextScheduledAtMs());
-      if (nextMs !== undefined && !this.#stopped) this.#parts.promotions.expect(nextMs);
+      if (nextMs !== undefined && !this.#stopped) this.#parts.promotions.schedule(nextMs);
     } catch {
       if (this.#stopped) return;
       this.#retryTimer = setTimeout(() => void this.#readNextDueTime(), RETRY_AFTER_MS);
@@ -81,7 +81,7 @@ export class DependencyResolver {
 
   #read<T>(read: (reader: DependencyReader) => Promise<T>): Promise<T> {
     const { reader } = this.#parts;
-    return reader.reflecting(this.#redisIndex, () => read(reader));
+    return reader.readAtIndex(this.#redisIndex, () => read(reader));
   }
 
   #proposeSettle(): void {

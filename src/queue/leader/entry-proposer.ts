@@ -11,11 +11,11 @@ import type {
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { BalancerPolicy } from "../balancing/policy.js";
 import { QueueAlarm } from "../controls/queue-gates.js";
-import { noLongerLeading, QueueError } from "../../contract/errors.js";
+import { notLeaderError, QueueError } from "../../contract/errors.js";
 import type { PendingSet } from "../pending/pending-set.js";
 import type { Fire } from "../schedules/schedule-clock.js";
-import { sealedBatch } from "../../security/encryption/sealed-commands.js";
-import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
+import { encryptBatch } from "../../security/encryption/sealed-commands.js";
+import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/seals.js";
 import type { Placements } from "../why/placements.js";
 import type { Affinity } from "./affinity.js";
 import type { CoalescingTrigger } from "./coalescing-trigger.js";
@@ -27,7 +27,7 @@ import type { WorkerDirectory } from "./worker-directory.js";
 import type { PrefetchCredit } from "./prefetch-credit.js";
 import { isDeferrable } from "../state/deferral.js";
 import { encodeBatch } from "../state/entry-codec.js";
-import { SPOKEN_VERSION } from "../state/mesh-version.js";
+import { SUPPORTED_VERSION } from "../state/mesh-version.js";
 import type { StepWrite } from "../../gen/mesh/v1/steps.js";
 
 /** Maximum uncommitted entries. Work that arrives in the meantime joins the next entry. */
@@ -44,7 +44,7 @@ const MIN_SUBMITS_IN_FLIGHT = 100;
  */
 const THROTTLED_ENTRIES_AFTER_FINISH = 16;
 /** How long results are delayed: the time for a nearby client to receive a response and submit again. */
-const NEXT_SUBMISSION_MS = 3;
+const RESULT_DELAY_MS = 3;
 const MAX_ASSIGNMENTS_PER_ENTRY = 1_000;
 const MAX_PROMOTIONS_PER_ENTRY = 1_000;
 
@@ -76,7 +76,7 @@ export interface EntryProposerParts {
   /** Records why each task was assigned to its node. */
   readonly placements: Placements;
   /** Encrypts task data and results. Default: no encryption. */
-  readonly seals?: Seals | undefined;
+  readonly keyring?: Keyring | undefined;
   /** The active mesh version. Default: the latest. */
   readonly version?: (() => number) | undefined;
   /** Its callback must call `propose`. */
@@ -101,7 +101,7 @@ export interface ProposedEntry extends ProposedTasks {
 export class EntryProposer {
   readonly #parts: EntryProposerParts;
   readonly #outgoing = new OutgoingCommands();
-  readonly #alarm: QueueAlarm;
+  readonly #rateLimitAlarm: QueueAlarm;
   #inFlight = 0;
   #submitsInFlight = 0;
   /** Entries proposed since an attempt last finished. */
@@ -118,7 +118,7 @@ export class EntryProposer {
 
   constructor(parts: EntryProposerParts) {
     this.#parts = parts;
-    this.#alarm = new QueueAlarm(() => parts.proposalTrigger.request());
+    this.#rateLimitAlarm = new QueueAlarm(() => parts.proposalTrigger.request());
   }
 
   get isClosed(): boolean {
@@ -137,7 +137,7 @@ export class EntryProposer {
 
   /** Resolves with the log index at which the tasks were committed. */
   submit(tasks: readonly TaskDefinition[]): Promise<number> {
-    const committed = this.#add(() => this.#outgoing.submit(tasks));
+    const committed = this.#enqueue(() => this.#outgoing.submit(tasks));
     if (tasks.some(({ after }) => after.length > 0))
       this.#lastDependentSubmit = committed.catch(() => 0);
     return committed;
@@ -168,17 +168,17 @@ export class EntryProposer {
 
   /** Resolves with the index by which all of the steps were committed. */
   recordSteps(steps: readonly StepWrite[]): Promise<number> {
-    return this.#add(() => this.#outgoing.recordSteps(steps));
+    return this.#enqueue(() => this.#outgoing.recordSteps(steps));
   }
 
   /** Resolves with the index of the committed command. The operation table holds its outcome. */
   operate(operate: OperateCommand): Promise<number> {
-    return this.#add(() => this.#outgoing.operate(operate));
+    return this.#enqueue(() => this.#outgoing.operate(operate));
   }
 
   /** Proposes a command that needs no special handling here. Resolves with its committed index. */
   command(kind: NonNullable<Command["kind"]>): Promise<number> {
-    return this.#add(() => this.#outgoing.other({ kind }));
+    return this.#enqueue(() => this.#outgoing.other({ kind }));
   }
 
   /** Submits schedule occurrences. Each is recorded in the same entry that submits its task. */
@@ -195,7 +195,7 @@ export class EntryProposer {
 
   /** Finishes an attempt. Returns false if its fence is stale or its end is already proposed. */
   finish(finish: Finish): boolean {
-    if (this.#closed || !this.#parts.speculativeState.finishing(finish)) return false;
+    if (this.#closed || !this.#parts.speculativeState.recordFinish(finish)) return false;
     this.#outgoing.finish(finish);
     this.#entriesSinceFinish = 0;
     this.#parts.proposalTrigger.request();
@@ -204,7 +204,7 @@ export class EntryProposer {
 
   /** Releases a task from its node. Returns false if its fence is stale or its end is already proposed. */
   release(release: Release): boolean {
-    if (this.#closed || !this.#parts.speculativeState.releasing(release)) return false;
+    if (this.#closed || !this.#parts.speculativeState.recordRelease(release)) return false;
     this.#outgoing.release(release);
     this.#parts.proposalTrigger.request();
     return true;
@@ -227,17 +227,17 @@ export class EntryProposer {
     const taken = this.#outgoing.take(this.#submitLimit());
     const outgoing = {
       ...taken,
-      submits: taken.submits.map((task) => speculativeState.placed(task)),
+      submits: taken.submits.map((task) => speculativeState.withPlacement(task)),
     };
     const commands = commandsOf(outgoing);
-    speculativeState.entryMade(outgoing, index, atMs);
+    speculativeState.recordEntry(outgoing, index, atMs);
     if (outgoing.operations.length > 0) this.#parts.affinity?.dropTaken();
     this.#parts.affinity?.release(index, atMs);
     commands.push(...this.#promote(index, atMs), ...this.#assign(index, atMs));
     if (commands.length === 0) return undefined;
     const batch = { atMs, commands };
     this.#append(index, batch, outgoing);
-    if (!this.#outgoing.empty) proposalTrigger.request();
+    if (!this.#outgoing.isEmpty) proposalTrigger.request();
     return {
       index,
       tasks: outgoing.submits,
@@ -249,7 +249,7 @@ export class EntryProposer {
   close(error: unknown): void {
     if (this.#closed) return;
     this.#closed = true;
-    this.#alarm.stop();
+    this.#rateLimitAlarm.stop();
     this.#endResultWait("none");
     this.#outgoing.rejectAll(error);
   }
@@ -269,7 +269,7 @@ export class EntryProposer {
       this.#resultWait = setTimeout(() => {
         this.#endResultWait("over");
         proposalTrigger.request();
-      }, NEXT_SUBMISSION_MS);
+      }, RESULT_DELAY_MS);
     }
     return this.#resultWait !== "none";
   }
@@ -286,8 +286,8 @@ export class EntryProposer {
     return Math.max(0, Math.max(MIN_SUBMITS_IN_FLIGHT, limit) - this.#submitsInFlight);
   }
 
-  #add(enqueue: () => Promise<number>): Promise<number> {
-    if (this.#closed) return Promise.reject(noLongerLeading());
+  #enqueue(enqueue: () => Promise<number>): Promise<number> {
+    if (this.#closed) return Promise.reject(notLeaderError());
     const index = enqueue();
     this.#parts.proposalTrigger.request();
     return index;
@@ -295,8 +295,8 @@ export class EntryProposer {
 
   #promote(index: number, atMs: number): Command[] {
     const { promotions, speculativeState } = this.#parts;
-    if (!promotions.take(atMs)) return [];
-    speculativeState.promotionMade(index);
+    if (!promotions.tryBegin(atMs)) return [];
+    speculativeState.recordPromotion(index);
     return [{ kind: { $case: "promote", value: { limit: MAX_PROMOTIONS_PER_ENTRY } } }];
   }
 
@@ -309,9 +309,9 @@ export class EntryProposer {
     const { credit, affinity } = this.#parts;
     const match = matchTasks(pending, workers, policy, limit, atMs, credit, affinity);
     const { assigns, overdue } = match;
-    this.#alarm.set(match.opensAtMs, now());
+    this.#rateLimitAlarm.set(match.opensAtMs, now());
     if (assigns.length > 0) placements.record(index, atMs, policy.name, match);
-    speculativeState.assignmentsMade(assigns, overdue, index);
+    speculativeState.recordAssignments(assigns, overdue, index);
     const commands: Command[] = assigns.map((value) => ({ kind: { $case: "assign", value } }));
     if (overdue.length > 0) {
       commands.push({ kind: { $case: "overdue", value: { taskIds: [...overdue] } } });
@@ -320,9 +320,12 @@ export class EntryProposer {
     return commands;
   }
 
-  #append(index: number, plain: CommandBatch, { waiting, submits }: Outgoing): void {
-    const { log, seals = NO_SEALS, version } = this.#parts;
-    const { data, batch } = encodeBatch(sealedBatch(plain, seals), version?.() ?? SPOKEN_VERSION);
+  #append(index: number, plaintext: CommandBatch, { waiting, submits }: Outgoing): void {
+    const { log, keyring = EMPTY_KEYRING, version } = this.#parts;
+    const { data, batch } = encodeBatch(
+      encryptBatch(plaintext, keyring),
+      version?.() ?? SUPPORTED_VERSION,
+    );
     const proposal = log.propose(data, batch);
     if (proposal.kind === "refused" || proposal.index !== index) {
       const reason = proposal.kind === "refused" ? proposal.reason : "the log moved";

@@ -1,7 +1,7 @@
 // Flow control for submissions and steps. The leader processes a limited window of them at a time, sized from
 // the measured commit delay. Heartbeats, leases and reports bypass the window, so they never wait behind more
 // than one window of work. See docs/internals/decisions/0029-flow-control.md.
-import { noLongerLeading, QueueError } from "../../contract/errors.js";
+import { notLeaderError, QueueError } from "../../contract/errors.js";
 import { CoalescingTrigger } from "./coalescing-trigger.js";
 
 const KIB = 1_024;
@@ -33,7 +33,7 @@ export interface FlowControlCall {
 }
 
 /** Returns a slice's share of the window. Call it exactly once. */
-export type Release = () => void;
+export type ReleaseSlice = () => void;
 
 export interface FlowControllerParts {
   readonly monotonicMs: () => number;
@@ -47,8 +47,8 @@ interface Slice {
    * Shared by the slices of a call. The deadline is Infinity once one has started, so a call never times out
    * partway.
    */
-  readonly call: { startByMs: number };
-  readonly resolve: (release: Release) => void;
+  readonly call: { startDeadlineMs: number };
+  readonly resolve: (release: ReleaseSlice) => void;
   readonly reject: (error: QueueError) => void;
 }
 
@@ -67,7 +67,7 @@ export class FlowController {
   readonly #nextIteration = new CoalescingTrigger(() => {
     this.#iterationBytes = 0;
     this.#mustYield = false;
-    this.#start();
+    this.#startWaiting();
   });
   /** Committed slices that keep their share of the window until Redis catches up, oldest first. */
   readonly #held: { readonly sender: Sender; readonly bytes: number; readonly untilMs: number }[] =
@@ -103,8 +103,8 @@ export class FlowController {
   enqueue(
     { sender: id = "", timeoutMs = Infinity }: FlowControlCall,
     sliceBytes: readonly number[],
-  ): Promise<Release>[] {
-    if (this.#isClosed) throw noLongerLeading();
+  ): Promise<ReleaseSlice>[] {
+    if (this.#isClosed) throw notLeaderError();
     if (this.#waitingBytes >= MAX_WAITING_BYTES) {
       throw new QueueError(
         "overloaded",
@@ -116,14 +116,14 @@ export class FlowController {
     const sender = this.#senders.get(id) ?? { id, waiting: [], inFlightBytes: 0 };
     this.#senders.set(id, sender);
     this.#roundRobin.add(sender);
-    const call = { startByMs: this.#parts.monotonicMs() + timeoutMs };
+    const call = { startDeadlineMs: this.#parts.monotonicMs() + timeoutMs };
     const starts = sliceBytes.map((bytes) => {
       this.#waitingBytes += bytes;
-      return new Promise<Release>((resolve, reject) => {
+      return new Promise<ReleaseSlice>((resolve, reject) => {
         sender.waiting.push({ bytes, call, resolve, reject });
       });
     });
-    this.#start();
+    this.#startWaiting();
     return starts;
   }
 
@@ -132,12 +132,12 @@ export class FlowController {
    * leave unused. It is doubled, so that the sender's next call arrives before the window empties.
    */
   creditBytes(id = ""): number {
-    const own = this.#senders.get(id);
-    const others = this.#senders.size - (own === undefined ? 0 : 1);
-    const unusedBytes = this.#windowBytes - this.#inFlightBytes + (own?.inFlightBytes ?? 0);
-    const shareBytes = this.#windowBytes / (others + 1);
+    const sender = this.#senders.get(id);
+    const otherSenders = this.#senders.size - (sender === undefined ? 0 : 1);
+    const unusedBytes = this.#windowBytes - this.#inFlightBytes + (sender?.inFlightBytes ?? 0);
+    const shareBytes = this.#windowBytes / (otherSenders + 1);
     const isContended =
-      this.#roundRobin.size > (own !== undefined && this.#roundRobin.has(own) ? 1 : 0);
+      this.#roundRobin.size > (sender !== undefined && this.#roundRobin.has(sender) ? 1 : 0);
     const bytes = isContended ? shareBytes : Math.max(shareBytes, unusedBytes);
     return Math.max(MIN_CREDIT_BYTES, Math.round(2 * bytes));
   }
@@ -145,7 +145,7 @@ export class FlowController {
   /** Rejects the calls that have timed out, and releases the held slices that have expired. */
   sweep(): void {
     const nowMs = this.#parts.monotonicMs();
-    this.#reject(({ call }) => call.startByMs < nowMs, timedOut);
+    this.#reject(({ call }) => call.startDeadlineMs < nowMs, timeoutError);
     this.releaseHeld();
   }
 
@@ -157,19 +157,22 @@ export class FlowController {
     if (this.#held.length === 0) return;
     const isBehind = this.#parts.redisLagMs() > REDIS_LAG_MS;
     const nowMs = isBehind ? this.#parts.monotonicMs() : Infinity;
-    const kept = this.#held.findIndex(({ untilMs }) => untilMs > nowMs);
-    for (const { sender, bytes } of this.#held.splice(0, kept < 0 ? Infinity : kept)) {
+    const releaseCount = this.#held.findIndex(({ untilMs }) => untilMs > nowMs);
+    for (const { sender, bytes } of this.#held.splice(
+      0,
+      releaseCount < 0 ? Infinity : releaseCount,
+    )) {
       sender.inFlightBytes -= bytes;
       this.#inFlightBytes -= bytes;
       this.#removeIfIdle(sender);
     }
-    this.#start();
+    this.#startWaiting();
   }
 
   close(): void {
     this.#isClosed = true;
     this.#nextIteration.stop();
-    this.#reject(() => true, noLongerLeading);
+    this.#reject(() => true, notLeaderError);
   }
 
   #reject(matches: (slice: Slice) => boolean, errorOf: () => QueueError): void {
@@ -186,7 +189,7 @@ export class FlowController {
     }
   }
 
-  #start(): void {
+  #startWaiting(): void {
     // A sender that is added again is visited again, after the others.
     for (const sender of this.#roundRobin) {
       if (this.#inFlightBytes >= this.#windowBytes) return;
@@ -201,12 +204,12 @@ export class FlowController {
   #startSlice(sender: Sender, { bytes, call, resolve, reject }: Slice): void {
     const startedAtMs = this.#parts.monotonicMs();
     this.#waitingBytes -= bytes;
-    if (call.startByMs < startedAtMs) {
-      reject(timedOut());
+    if (call.startDeadlineMs < startedAtMs) {
+      reject(timeoutError());
       this.#removeIfIdle(sender);
       return;
     }
-    call.startByMs = Infinity;
+    call.startDeadlineMs = Infinity;
     const isAlone = this.#inFlightBytes === 0;
     sender.inFlightBytes += bytes;
     this.#inFlightBytes += bytes;
@@ -243,7 +246,7 @@ export class FlowController {
   }
 }
 
-function timedOut(): QueueError {
+function timeoutError(): QueueError {
   const message = "not accepted: the call timed out while it waited behind earlier ones";
   return new QueueError("overloaded", message, RETRY);
 }

@@ -54,7 +54,11 @@ export class KeyHolds {
    * Releases the holds of handlers that have returned. Of the tasks recalled up to `recalledIndex`, the worker
    * is still running only `runningTaskIds`.
    */
-  confirmed(workerId: string, recalledIndex: number, runningTaskIds: readonly string[]): void {
+  handleConfirmation(
+    workerId: string,
+    recalledIndex: number,
+    runningTaskIds: readonly string[],
+  ): void {
     for (const [running, hold] of this.#holds) {
       if (running.nodeId !== workerId || recalledIndex < hold.index) continue;
       if (!runningTaskIds.includes(running.assignment.taskId)) this.#release(running, hold);

@@ -1,6 +1,6 @@
 // Decides which task types are accepted: those that a live worker handles or that are recorded in the log.
 // After an election or a disconnect, workers get a grace period to attach before any other type is rejected.
-import { noLongerLeading } from "../../contract/errors.js";
+import { notLeaderError } from "../../contract/errors.js";
 import { DEFAULT_QUEUE, isExternalWorker } from "../../contract/input/identifiers.js";
 import { nearest } from "../../contract/input/nearest.js";
 import type { DeclaredType } from "../../gen/mesh/v1/command.js";
@@ -54,7 +54,7 @@ interface Catalog {
 export class KnownTypes {
   readonly #parts: KnownTypesParts;
   /** Calls waiting for more workers to attach. */
-  readonly #waiting = new Set<() => void>();
+  readonly #waiters = new Set<() => void>();
   /** The time of the last detach, or the start of the term. */
   #stableSinceMs: number;
   #closed = false;
@@ -88,13 +88,13 @@ export class KnownTypes {
   }
 
   /** Retries the waiting calls, because the new worker may handle their types. */
-  attached(): void {
+  onWorkerAttached(): void {
     this.#catalog = undefined;
     this.#wake();
   }
 
   /** Restarts the grace period, because the worker may attach again soon. */
-  detached(): void {
+  onWorkerDetached(): void {
     this.#stableSinceMs = this.#parts.monotonicMs();
   }
 
@@ -113,7 +113,7 @@ export class KnownTypes {
     const isAccepted = ({ type, queue = "", acceptsUnknownType }: TypedSubmission): boolean =>
       acceptsUnknownType === true || this.accepts(type, queue || DEFAULT_QUEUE);
     while (!items.every(isAccepted)) {
-      if (this.#closed) throw noLongerLeading();
+      if (this.#closed) throw notLeaderError();
       const remainingMs = this.#stableSinceMs + ATTACH_GRACE_MS - monotonicMs();
       if (remainingMs <= 0) return;
       await this.#nextAttach(remainingMs);
@@ -132,18 +132,18 @@ export class KnownTypes {
   }
 
   #wake(): void {
-    for (const done of this.#waiting) done();
+    for (const done of this.#waiters) done();
   }
 
   #nextAttach(timeoutMs: number): Promise<void> {
     return new Promise((resolve) => {
       const done = (): void => {
         clearTimeout(timer);
-        this.#waiting.delete(done);
+        this.#waiters.delete(done);
         resolve();
       };
       const timer = setTimeout(done, timeoutMs);
-      this.#waiting.add(done);
+      this.#waiters.add(done);
     });
   }
 }
@@ -187,8 +187,9 @@ export class TypeRecorder {
     const external = isExternalWorker(nodeId);
     // Repeating a declaration only postpones eviction, which is not worth an entry in a small table.
     const shouldRefresh = this.#parts.table.size > MAX_REMEMBERED_TYPES / 2;
-    const served = queues.length === 0 ? [undefined] : queues;
-    const fallbacks = fallback === undefined ? [] : served.map((queue) => fallbackRecord(queue));
+    const servedQueues = queues.length === 0 ? [undefined] : queues;
+    const fallbacks =
+      fallback === undefined ? [] : servedQueues.map((queue) => fallbackRecord(queue));
     for (const name of [...types, ...fallbacks]) {
       if (examples?.types.includes(name) === true) continue;
       const isKnown = external ? this.isExternal(name) : this.has(name);

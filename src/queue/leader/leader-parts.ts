@@ -19,12 +19,12 @@ import type { AttemptLines, AttemptProgress } from "../redis/apply/background-wr
 import type { Applier, CommittedLog, SnapshotRestorer } from "./redis-sync.js";
 import type { LossRules } from "../task/attempt-ending.js";
 import type { RetentionReader, RetentionSettings } from "./retention.js";
-import { SPOKEN_VERSION } from "../state/mesh-version.js";
+import { SUPPORTED_VERSION } from "../state/mesh-version.js";
 import { ResumableSuspensions } from "../state/resumable-suspensions.js";
 import type { ScheduleTable } from "../state/schedule-table.js";
 import type { SubmissionDefaults } from "../../contract/input/define-task.js";
 import type { SubmissionReader } from "./deduplicator.js";
-import type { Seals } from "../../security/encryption/seals.js";
+import type { Keyring } from "../../security/encryption/seals.js";
 import type { StepWrite } from "../../gen/mesh/v1/steps.js";
 
 export interface LeaderSettings {
@@ -99,7 +99,7 @@ export interface LeaderParts {
   /** Added to liveness timeouts while the nodes are short of CPU time. Default: none. */
   readonly slackMs?: (() => number) | undefined;
   /** Encrypts task data and results. Default: no encryption. */
-  readonly seals?: Seals | undefined;
+  readonly keyring?: Keyring | undefined;
   /** Limits on the pending tasks in memory. Tests use smaller ones. */
   readonly pendingLimits?: PendingLimits;
   /** Maximum tasks read from Redis at a time. */
@@ -108,16 +108,16 @@ export interface LeaderParts {
    * Returns false while this node may no longer be the leader, so no worker may be declared lost. Default:
    * always true.
    */
-  readonly mayRelease?: () => boolean;
+  readonly mayReleaseTasks?: () => boolean;
   /** The active mesh version. Default: the latest. */
   readonly version?: () => number;
   readonly random: () => number;
   /** Converts an error into the result that the client receives. */
   readonly toRejection: (error: unknown) => SubmitTaskResult;
   /** Stores the progress of running tasks. Default: it is discarded. */
-  readonly keepProgress?: (all: readonly AttemptProgress[]) => void;
+  readonly storeProgress?: (updates: readonly AttemptProgress[]) => void;
   /** Stores the log lines of handlers. Default: they are discarded. */
-  readonly keepLines?: (all: readonly AttemptLines[]) => void;
+  readonly storeLogLines?: (updates: readonly AttemptLines[]) => void;
   /** W3C traceparent of a task that a schedule submits. Default: none. */
   readonly traceOf?: ((task: TaskDefinition) => string) | undefined;
   /** Called when a step has been stored for the first time. */
@@ -138,7 +138,7 @@ export function withDefaults(parts: LeaderParts): ResolvedLeaderParts {
   return {
     ...parts,
     monotonicMs: parts.monotonicMs ?? (() => performance.now()),
-    version: parts.version ?? (() => SPOKEN_VERSION),
+    version: parts.version ?? (() => SUPPORTED_VERSION),
     suspensions: parts.suspensions ?? new ResumableSuspensions(parts.table),
   };
 }

@@ -6,7 +6,7 @@
 // 4. The Redis pipeline applies it to Redis, which reports the outcome (`#handleOutcome`).
 //
 // components.ts defines these four groups and shows what each component depends on.
-import { noLongerLeading } from "../../contract/errors.js";
+import { notLeaderError } from "../../contract/errors.js";
 import { isExternalWorker } from "../../contract/input/identifiers.js";
 import type { QueueChange } from "../../contract/worker-protocol.js";
 import type { Command } from "../../gen/mesh/v1/command.js";
@@ -33,7 +33,7 @@ import type { SyncState } from "./redis-sync.js";
 import type { AttachedWorker } from "./worker-directory.js";
 
 /** Interval of the periodic checks, such as for expired leases. */
-const SWEEP_MS = 100;
+const SWEEP_INTERVAL_MS = 100;
 
 export type { LeaderLogger, LeaderParts, LeaderReader, LeaderSettings } from "./leader-parts.js";
 
@@ -101,7 +101,7 @@ export class QueueLeader {
     this.#redis.retention.start();
     this.schedules.start();
     this.#proposeConfiguredLimits();
-    this.#sweepTimer = setInterval(() => this.#sweep(), SWEEP_MS);
+    this.#sweepTimer = setInterval(() => this.#sweep(), SWEEP_INTERVAL_MS);
   }
 
   // The path of an entry
@@ -161,7 +161,7 @@ export class QueueLeader {
     this.#recordShutdown(worker);
     typeRecorder?.record(hello);
     this.workers.retireExamples((type) => typeRecorder?.isExternal(type) === true);
-    types.attached();
+    types.onWorkerAttached();
     proposalTrigger.request();
     return worker;
   }
@@ -174,16 +174,16 @@ export class QueueLeader {
     const { drains, version } = this.#parts;
     if (!draining || running === 0 || !isExternalWorker(nodeId)) return;
     const { startedAtMs } = hello;
-    if (version() < SHUTDOWNS_SINCE || drains?.holds(nodeId, startedAtMs)) return;
+    if (version() < SHUTDOWNS_SINCE || drains?.isDrained(nodeId, startedAtMs)) return;
     // A failure is harmless, because the worker repeats its hello to the next leader.
     this.command({ $case: "drainNode", value: { nodeId, startedAtMs } }).catch(() => undefined);
   }
 
   /** Renews the worker's lease, and returns its length. */
-  granted(nodeId: string): number {
+  grantLease(nodeId: string): number {
     const leaseMs = this.attempts.grantableLeaseMs(nodeId);
     if (this.workers.get(nodeId)?.leased !== true) this.#scheduler.proposalTrigger.request();
-    this.workers.granted(nodeId, this.#parts.monotonicMs(), leaseMs);
+    this.workers.recordGrant(nodeId, this.#parts.monotonicMs(), leaseMs);
     return leaseMs;
   }
 
@@ -207,7 +207,7 @@ export class QueueLeader {
     // Record the worker's types again, because they may have been evicted while it was connected.
     if (worker !== undefined) typeRecorder?.record(worker.hello);
     this.workers.detach(nodeId);
-    types.detached();
+    types.onWorkerDetached();
   }
 
   // Redis
@@ -236,7 +236,7 @@ export class QueueLeader {
   }
 
   #releaseExpiredLeases(): void {
-    const { mayRelease, monotonicMs, slackMs } = this.#parts;
+    const { mayReleaseTasks: mayRelease, monotonicMs, slackMs } = this.#parts;
     if (mayRelease?.() === false) return;
     this.attempts.releaseLost(monotonicMs(), slackMs?.());
     this.#scheduler.proposalTrigger.request();
@@ -275,7 +275,7 @@ export class QueueLeader {
     this.recall.close();
     this.#redis.progress.close();
     this.flowControl.close();
-    this.#scheduler.proposer.close(noLongerLeading());
+    this.#scheduler.proposer.close(notLeaderError());
     await this.#redis.sync.stop();
   }
 }

@@ -1,7 +1,12 @@
 // Matches pending tasks to free slots. The caller proposes the resulting assignments.
 import type { AssignCommand, Assignment } from "../../gen/mesh/v1/command.js";
-import { QueueOpenings, type QueuedNeed } from "../balancing/openings.js";
-import { type BalancerPolicy, type Opening, fits, takesQueue } from "../balancing/policy.js";
+import { QueueOfferPools, type QueuedRequirements } from "../balancing/openings.js";
+import {
+  type BalancerPolicy,
+  type SlotOffer,
+  canRunTask,
+  servesQueue,
+} from "../balancing/policy.js";
 import type { PendingSet } from "../pending/pending-set.js";
 import type { PendingTask } from "../task/pending-task.js";
 import type { Affinity } from "./affinity.js";
@@ -12,14 +17,14 @@ import type { PrefetchCredit } from "./prefetch-credit.js";
 export interface MatchResult {
   readonly assigns: readonly AssignCommand[];
   /** The candidate nodes and their remaining slots. */
-  readonly openings: readonly Opening[];
+  readonly offers: readonly SlotOffer[];
   /** When a rate-limited queue may start its next task. Infinity if none is waiting. */
   readonly opensAtMs: number;
   /** Tasks that were next in line but past their deadline. They are no longer pending. */
   readonly overdue: readonly string[];
 }
 
-const NO_MATCHES: MatchResult = { assigns: [], openings: [], opensAtMs: Infinity, overdue: [] };
+const NO_MATCHES: MatchResult = { assigns: [], offers: [], opensAtMs: Infinity, overdue: [] };
 
 /**
  * Assigns up to `limit` tasks, the most urgent first. The policy picks a node for each from those that have a
@@ -44,27 +49,31 @@ export function matchTasks(
   let opensAtMs = Infinity;
   let remaining = limit;
 
-  const fill = (open: readonly Opening[], limitCredit?: (task: PendingTask) => void): void => {
-    if (open.length === 0) return;
-    const openings = new QueueOpenings(open, policy);
-    const runnable = (need: QueuedNeed): boolean => openings.has(need);
+  const fill = (
+    available: readonly SlotOffer[],
+    limitCredit?: (task: PendingTask) => void,
+  ): void => {
+    if (available.length === 0) return;
+    const offers = new QueueOfferPools(available, policy);
+    const isRunnable = (requirements: QueuedRequirements): boolean => offers.has(requirements);
     const accept =
       limitCredit &&
       ((task: PendingTask): boolean => {
         limitCredit(task);
-        return runnable(task);
+        return isRunnable(task);
       });
     const round = pending.startRound(atMs);
-    for (; remaining > 0 && openings.freeSlots > 0; remaining -= 1) {
-      const task = round.take(runnable, accept);
+    for (; remaining > 0 && offers.freeSlots > 0; remaining -= 1) {
+      const task = round.take(isRunnable, accept);
       if (task === undefined) break;
       const preferred = affinity?.workerOf(task);
-      const isFree = preferred !== undefined && preferred.running < preferred.hello.concurrency;
-      if (isFree) openings.takeFrom(preferred);
-      const { id, hello, running } = isFree ? preferred : openings.take(task);
+      const isPreferredFree =
+        preferred !== undefined && preferred.running < preferred.hello.concurrency;
+      if (isPreferredFree) offers.takeFrom(preferred);
+      const { id, hello, running } = isPreferredFree ? preferred : offers.take(task);
       const assignment = assignmentOf(task);
       if (running >= hello.concurrency) assignment.behindSlots = hello.concurrency;
-      workers.occupied(id, 1);
+      workers.adjustRunning(id, 1);
       const assignments = byNode.get(id);
       if (assignments === undefined) byNode.set(id, [assignment]);
       else assignments.push(assignment);
@@ -73,16 +82,16 @@ export function matchTasks(
     opensAtMs = Math.min(opensAtMs, round.opensAtMs);
   };
 
-  const openings = workers.openings(policy);
+  const openings = workers.offers(policy);
   fill(openings);
   // A round that finds overdue tasks may stop before every free slot is filled.
   if (credit?.isEnabled === true && pending.size > 0 && overdue.length === 0) {
-    const prefetchOpenings = workers.openings(policy, (worker) => credit.of(worker, atMs));
-    fill(prefetchOpenings, creditLimiter(prefetchOpenings, credit, atMs));
+    const prefetchOffers = workers.offers(policy, (worker) => credit.creditOf(worker, atMs));
+    fill(prefetchOffers, creditLimiter(prefetchOffers, credit, atMs));
   }
   for (const nodeId of byNode.keys()) {
     const worker = workers.get(nodeId);
-    const isListed = openings.some((opening) => opening.worker === worker);
+    const isListed = openings.some((offer) => offer.worker === worker);
     if (worker !== undefined && !isListed) openings.push({ worker, freeSlots: 0 });
   }
   const assigns = [...byNode].map(([nodeId, assignments]) => ({
@@ -90,7 +99,7 @@ export function matchTasks(
     assignments,
     leaseMs: workers.requestedLeaseMs(nodeId),
   }));
-  return { assigns, openings, opensAtMs, overdue };
+  return { assigns, offers: openings, opensAtMs, overdue };
 }
 
 /**
@@ -98,7 +107,7 @@ export function matchTasks(
  * workers that can run it get no more tasks. Prefetching past it would keep their slots full and starve it.
  */
 function creditLimiter(
-  openings: readonly Opening[],
+  offers: readonly SlotOffer[],
   credit: PrefetchCredit,
   atMs: number,
 ): (task: PendingTask) => void {
@@ -107,17 +116,18 @@ function creditLimiter(
     const isAllowed = credit.allows(task, atMs);
     if (isAllowed && previous !== undefined && hasSameRequirements(task, previous)) return;
     previous = task;
-    for (const opening of openings) {
-      const { worker, freeSlots } = opening;
-      if (!takesQueue(worker, task.queue) || !fits(worker, task.type, task.requires)) continue;
-      opening.freeSlots = isAllowed
+    for (const offer of offers) {
+      const { worker, freeSlots } = offer;
+      if (!servesQueue(worker, task.queue) || !canRunTask(worker, task.type, task.requires))
+        continue;
+      offer.freeSlots = isAllowed
         ? Math.min(freeSlots, credit.capacityFor(worker, task.type, atMs))
         : 0;
     }
   };
 }
 
-function hasSameRequirements(a: QueuedNeed, b: QueuedNeed): boolean {
+function hasSameRequirements(a: QueuedRequirements, b: QueuedRequirements): boolean {
   if (a.type !== b.type || a.queue !== b.queue || a.requires.length !== b.requires.length)
     return false;
   return a.requires.every((label, at) => label === b.requires[at]);

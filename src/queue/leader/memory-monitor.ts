@@ -3,7 +3,7 @@
 import type { RedisMemory } from "../redis/memory.js";
 import type { MeteredLog } from "./metered-log.js";
 
-const REFRESH_MS = 1_000;
+const REFRESH_INTERVAL_MS = 1_000;
 /**
  * Also refresh after this many applied bytes, because a burst of large tasks can fill Redis between two timed
  * readings.
@@ -52,7 +52,7 @@ export class MemoryMonitor {
   }
 
   start(): void {
-    this.#timer = setInterval(() => void this.#refresh(), REFRESH_MS);
+    this.#timer = setInterval(() => void this.#refresh(), REFRESH_INTERVAL_MS);
     void this.#refresh();
   }
 

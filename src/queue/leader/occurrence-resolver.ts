@@ -2,7 +2,7 @@
 // reads the result and writes it to the log, which updates the schedule table on every node. Until then the
 // table lists the occurrence as unresolved, so the next leader can resolve it.
 import type { Command } from "../../gen/mesh/v1/command.js";
-import { isUnserved } from "../redis/errors.js";
+import { isRedisFailure } from "../redis/errors.js";
 import type { ScheduleTable } from "../state/schedule-table.js";
 
 /** Limits the size of one log entry. */
@@ -11,7 +11,7 @@ const MAX_RESOLUTIONS_PER_COMMAND = 500;
 export interface OccurrenceResolverParts {
   readonly table: Pick<ScheduleTable, "withUnresolved">;
   readonly reader: {
-    reflecting<T>(index: number, read: () => Promise<T>): Promise<T>;
+    readAtIndex<T>(index: number, read: () => Promise<T>): Promise<T>;
     existing(ids: readonly string[]): Promise<ReadonlySet<string>>;
   };
   readonly proposer: {
@@ -52,15 +52,15 @@ export class OccurrenceResolver {
     for (let from = 0; from < applied.length; from += MAX_RESOLUTIONS_PER_COMMAND) {
       const page = applied.slice(from, from + MAX_RESOLUTIONS_PER_COMMAND);
       const ids = page.map(({ taskId }) => taskId);
-      const created = await reader.reflecting(redisIndex, () => reader.existing(ids));
+      const created = await reader.readAtIndex(redisIndex, () => reader.existing(ids));
       const resolutions = page.map((one) => ({ ...one, skipped: !created.has(one.taskId) }));
-      const forget = (): void => {
+      const untrack = (): void => {
         for (const id of ids) this.#inFlight.delete(id);
       };
       // A proposal fails only when the term ends.
       const committed = proposer
         .command({ $case: "resolveOccurrences", value: { resolutions } })
-        .then(forget, forget);
+        .then(untrack, untrack);
       for (const id of ids) this.#inFlight.set(id, committed);
     }
   }
@@ -73,7 +73,7 @@ export class OccurrenceResolver {
     try {
       await this.resolve(index);
     } catch (error) {
-      if (!isUnserved(error)) throw error;
+      if (!isRedisFailure(error)) throw error;
     }
     await Promise.all(this.#inFlight.values());
   }

@@ -5,7 +5,12 @@ import type { Command } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import { Problem } from "../../gen/mesh/v1/task_service.js";
 import { isOperationId, OPERATION_ID_RULE } from "../../contract/input/identifiers.js";
-import { expired, QueueError, type QueueErrorCode, requireThat } from "../../contract/errors.js";
+import {
+  expiredError,
+  QueueError,
+  type QueueErrorCode,
+  requireThat,
+} from "../../contract/errors.js";
 import {
   type KnownOperation,
   MAX_OPERATION_LIFETIME_MS,
@@ -14,7 +19,7 @@ import {
 import type { Admission } from "./admission.js";
 import type { EntryProposer } from "./entry-proposer.js";
 
-const PART_LIFETIME_MS = 60_000;
+const SUB_OPERATION_LIFETIME_MS = 60_000;
 const MAX_FINGERPRINT_LENGTH = 64;
 
 export interface OperationsParts {
@@ -82,13 +87,13 @@ export class Operations {
     const nowMs = this.#parts.now();
     const { id, expiresAtMs } = validate(operation, nowMs);
     if ((this.#parts.table.get(id)?.untilMs ?? 0) > nowMs) return false;
-    if (expiresAtMs <= nowMs) throw expired(expiresAtMs, nowMs);
+    if (expiresAtMs <= nowMs) throw expiredError(expiresAtMs, nowMs);
     return true;
   }
 
   /** Runs one command of a multi-command call as a separate operation. */
-  runPart(kind: NonNullable<Command["kind"]>): Promise<OperationResult> {
-    const expiresAtMs = this.#parts.now() + PART_LIFETIME_MS;
+  runSubOperation(kind: NonNullable<Command["kind"]>): Promise<OperationResult> {
+    const expiresAtMs = this.#parts.now() + SUB_OPERATION_LIFETIME_MS;
     return this.run({ id: randomUUID(), expiresAtMs, fingerprint: "" }, kind);
   }
 
@@ -103,7 +108,7 @@ export class Operations {
     const bytes = Buffer.from(note);
     const index = await proposer.operate({ operation: validated, command, note: bytes });
     const known = table.get(validated.id);
-    if (known === undefined) throw expired(validated.expiresAtMs, now());
+    if (known === undefined) throw expiredError(validated.expiresAtMs, now());
     if (known.fingerprint !== validated.fingerprint) {
       const message =
         "this Idempotency-Key or operation.id was already used for a different request: use another one";
@@ -119,9 +124,9 @@ function validate(operation: Operation | undefined, nowMs: number): Operation {
   if (operation === undefined) throw new Error("unreachable: the operation is missing");
   const { id, expiresAtMs, fingerprint } = operation;
   requireThat(isOperationId(id), "operation.id", OPERATION_ID_RULE);
-  const isShort = fingerprint.length <= MAX_FINGERPRINT_LENGTH;
-  const shortRule = `must have at most ${MAX_FINGERPRINT_LENGTH} characters`;
-  requireThat(isShort, "operation.fingerprint", shortRule);
+  const isValidLength = fingerprint.length <= MAX_FINGERPRINT_LENGTH;
+  const lengthRule = `must have at most ${MAX_FINGERPRINT_LENGTH} characters`;
+  requireThat(isValidLength, "operation.fingerprint", lengthRule);
   const hasExpiry = expiresAtMs > 0;
   requireThat(
     hasExpiry,

@@ -23,7 +23,7 @@ const MAX_OPERATIONS = 2_000;
 /** Schedule occurrences. */
 const MAX_FIRES = 500;
 /** Other commands. Their producers limit their size. */
-const MAX_OTHERS = 16;
+const MAX_OTHER_COMMANDS = 16;
 const MAX_TEXT_LENGTH = 512 * 1024;
 /** Total length of the results and errors that may wait for an entry before assignment pauses. */
 const MAX_WAITING_RESULT_LENGTH = 2 * MAX_TEXT_LENGTH;
@@ -57,7 +57,7 @@ export class OutgoingCommands {
   /** Bounded by the schedule clock. */
   #fires: Fire[] = [];
 
-  get empty(): boolean {
+  get isEmpty(): boolean {
     return this.#finishes.length === 0 && this.#isEmptyExceptFinishes;
   }
 
@@ -138,7 +138,7 @@ export class OutgoingCommands {
     const steps = this.#steps.take(MAX_STEPS, MAX_TEXT_LENGTH, stepLength);
     const fires = this.#takeFires();
     const operations = this.#takeOperations();
-    const others = this.#others.splice(0, MAX_OTHERS);
+    const others = this.#others.splice(0, MAX_OTHER_COMMANDS);
     return {
       submits: [...submitted.items, ...fires.map(({ task }) => task)],
       steps: steps.items,

@@ -15,14 +15,14 @@ import type { AttachedWorker } from "./worker-directory.js";
  * The amount of work to keep queued at a worker. It is half of the wait limit, so that jitter rarely causes a
  * task to be handed back.
  */
-const QUEUED_MS = PREFETCH_WAIT_MS / 2;
+const TARGET_QUEUED_MS = PREFETCH_WAIT_MS / 2;
 /** A type that takes longer on average is not prefetched. */
 const MAX_RUN_MS = 40;
 /** A slower commit is a stall, which does not predict the next round trip. */
 const MAX_COMMIT_MS = 200;
 const COMMIT_WEIGHT = 0.1;
 /** A worker is assumed to sustain this multiple of its observed rate, so that its credit can grow. */
-const GROWTH = 1.5;
+const GROWTH_FACTOR = 1.5;
 /** Extra credit per recent completion, and its limit. Without it, a ramp-up takes a dozen round trips. */
 const RAMP_FACTOR = 8;
 const MAX_RAMP = 64;
@@ -66,8 +66,8 @@ export class PrefetchCredit {
   }
 
   /** How many tasks the worker may hold beyond its slots. */
-  of(worker: AttachedWorker, nowMs: number): number {
-    const { count } = this.#decayed(worker, nowMs);
+  creditOf(worker: AttachedWorker, nowMs: number): number {
+    const { count } = this.#decayedCompletions(worker, nowMs);
     const earned = Math.round(count + Math.min(RAMP_FACTOR * count, MAX_RAMP));
     return Math.min(earned, worker.hello.prefetch ?? 0, MAX_PREFETCH);
   }
@@ -77,14 +77,14 @@ export class PrefetchCredit {
    * samples on this worker.
    */
   capacityFor(worker: Candidate, type: string, nowMs: number): number {
-    const runMs = worker.pace.meanMs(type) ?? Infinity;
+    const runMs = worker.serviceTimes.meanMs(type) ?? Infinity;
     if (runMs > MAX_RUN_MS) return 0;
     // Too short to measure: only the earned credit applies.
     if (runMs < 1) return Infinity;
     const horizonMs = this.#horizonMs;
     // Synchronous handlers share one thread, so they finish far fewer tasks than their slots suggest.
-    const observedPerMs = this.#decayed(worker, nowMs).count / horizonMs;
-    const perMs = Math.min(worker.hello.concurrency / runMs, GROWTH * observedPerMs);
+    const observedPerMs = this.#decayedCompletions(worker, nowMs).count / horizonMs;
+    const perMs = Math.min(worker.hello.concurrency / runMs, GROWTH_FACTOR * observedPerMs);
     return Math.max(0, Math.ceil(perMs * (horizonMs + runMs)) - worker.running);
   }
 
@@ -95,8 +95,8 @@ export class PrefetchCredit {
     return this.#parts.gates.allowsPrefetch(queue);
   }
 
-  finished(worker: Candidate, nowMs: number): void {
-    this.#decayed(worker, nowMs).count += 1;
+  recordCompletion(worker: Candidate, nowMs: number): void {
+    this.#decayedCompletions(worker, nowMs).count += 1;
   }
 
   /** Resets the credit of a worker that handed back a task. */
@@ -108,7 +108,7 @@ export class PrefetchCredit {
    * Excludes a task from prefetch. Call it when the release is proposed, because the same entry may assign the
    * task again.
    */
-  suspect(taskId: string): void {
+  markSuspect(taskId: string): void {
     this.#suspects.set(taskId, true);
     if (this.#suspects.size > MAX_SUSPECTS) this.#suspects.takeOldest();
   }
@@ -116,15 +116,15 @@ export class PrefetchCredit {
   committed(changes: readonly QueueChange[]): void {
     const assigned = changes.findLast((change) => change.kind === "assigned");
     if (assigned === undefined) return;
-    const tookMs = Math.min(MAX_COMMIT_MS, this.#parts.now() - assigned.running.assignedAtMs);
-    this.#commitMs += COMMIT_WEIGHT * (tookMs - this.#commitMs);
+    const elapsedMs = Math.min(MAX_COMMIT_MS, this.#parts.now() - assigned.running.assignedAtMs);
+    this.#commitMs += COMMIT_WEIGHT * (elapsedMs - this.#commitMs);
   }
 
   get #horizonMs(): number {
-    return this.#commitMs + QUEUED_MS;
+    return this.#commitMs + TARGET_QUEUED_MS;
   }
 
-  #decayed(worker: Candidate, nowMs: number): Completions {
+  #decayedCompletions(worker: Candidate, nowMs: number): Completions {
     let completions = this.#completions.get(worker);
     if (completions === undefined) {
       completions = { count: 0, atMs: nowMs };

@@ -1,6 +1,6 @@
 // Tracks when the next scheduled task is due, so that the leader need not poll. The leader proposes a promotion
 // at that time, and repeats it while more tasks are due.
-import { waitUntilMs } from "../log-time/clocks.js";
+import { timerDelayMs } from "../log-time/clocks.js";
 
 export class PromotionClock {
   readonly #now: () => number;
@@ -20,14 +20,14 @@ export class PromotionClock {
   }
 
   /** Records that a task is due at `runAtMs`. */
-  expect(runAtMs: number): void {
+  schedule(runAtMs: number): void {
     if (this.#nextMs !== undefined && this.#nextMs <= runAtMs) return;
     this.#nextMs = runAtMs;
     this.#arm();
   }
 
-  /** Whether to propose a promotion now. Returns true only once until `promoted` is called. */
-  take(nowMs: number): boolean {
+  /** Whether to propose a promotion now. Returns true only once until `complete` is called. */
+  tryBegin(nowMs: number): boolean {
     if (this.#isInFlight || this.#nextMs === undefined || this.#nextMs > nowMs) return false;
     this.#isInFlight = true;
     this.#nextMs = undefined;
@@ -39,13 +39,13 @@ export class PromotionClock {
    *
    * @param nextMs when the next scheduled task is due, according to Redis
    */
-  promoted(nextMs: number | undefined): void {
+  complete(nextMs: number | undefined): void {
     this.#isInFlight = false;
-    if (nextMs !== undefined) this.expect(nextMs);
+    if (nextMs !== undefined) this.schedule(nextMs);
     this.#arm();
   }
 
-  /** Stops permanently. Later calls of `expect` start no timer. */
+  /** Stops permanently. Later calls of `schedule` start no timer. */
   stop(): void {
     this.#stopped = true;
     clearTimeout(this.#timer);
@@ -61,7 +61,7 @@ export class PromotionClock {
         if (this.#nextMs !== undefined && this.#nextMs > this.#now()) this.#arm();
         else this.#onDue();
       },
-      waitUntilMs(this.#nextMs, this.#now()),
+      timerDelayMs(this.#nextMs, this.#now()),
     );
   }
 }

@@ -77,7 +77,7 @@ export class RedisProgress implements RedisSyncEvents {
   #closed = false;
   #caughtUp: Promise<void> | undefined;
   /** Resolves `caughtUp` for the rest of the term. */
-  #endCatchUp = (): void => {
+  #finishCatchUp = (): void => {
     this.#caughtUp = Promise.resolve();
   };
 
@@ -127,7 +127,7 @@ export class RedisProgress implements RedisSyncEvents {
   caughtUp(): Promise<void> {
     return (this.#caughtUp ??= new Promise((resolve) => {
       const timer = setTimeout(resolve, APPLY_TIMEOUT_MS);
-      this.#endCatchUp = () => {
+      this.#finishCatchUp = () => {
         clearTimeout(timer);
         resolve();
       };
@@ -137,7 +137,7 @@ export class RedisProgress implements RedisSyncEvents {
   /** Stops reading Redis, and resolves pending `reached` calls with false. */
   close(): void {
     this.#closed = true;
-    this.#endCatchUp();
+    this.#finishCatchUp();
     for (const { settle } of this.#waiters) settle(false);
   }
 
@@ -147,7 +147,7 @@ export class RedisProgress implements RedisSyncEvents {
     this.#state = state;
     if (state.kind !== "in-sync") {
       backlog.invalidate();
-      this.#endCatchUp();
+      this.#finishCatchUp();
     }
     if (state.kind === kind) return;
     if (state.kind === "in-sync") logger.info({}, "Redis is in sync with the log");
@@ -190,20 +190,20 @@ export class RedisProgress implements RedisSyncEvents {
       this.#closed || committedLog.appliedIndex() > redisIndex;
     await backlog.refill(redisIndex, hasUnappliedEntries);
     if (isFirstRead) {
-      this.#endCatchUp();
+      this.#finishCatchUp();
       deadlines.refresh();
       await dependencies.reload();
     }
     if (hasPromoted || isFirstRead) {
-      const nextMs = await reader.reflecting(redisIndex, () => reader.nextScheduledAtMs());
-      promotions.promoted(nextMs);
+      const nextMs = await reader.readAtIndex(redisIndex, () => reader.nextScheduledAtMs());
+      promotions.complete(nextMs);
     }
   }
 
   #handleOutcomes(redisIndex: number, outcomes: readonly ApplyOutcome[]): void {
-    const trustedBefore = this.#trustedFrom;
+    const previousTrustedFrom = this.#trustedFrom;
     for (const outcome of outcomes) {
-      if (outcome.index > trustedBefore) this.#handleOutcome(outcome);
+      if (outcome.index > previousTrustedFrom) this.#handleOutcome(outcome);
       this.#trustedFrom = Math.max(this.#trustedFrom, outcome.index);
     }
     this.#trustedFrom = Math.max(this.#trustedFrom, redisIndex);
@@ -216,7 +216,7 @@ export class RedisProgress implements RedisSyncEvents {
     uniqueKeyOutcomes.handleOutcome(outcome);
     this.#parts.dependencies.handleOutcome(outcome);
     this.#parts.onOutcome?.(outcome);
-    if (outcome.wakeAtMs !== undefined) this.#parts.promotions.expect(outcome.wakeAtMs);
+    if (outcome.wakeAtMs !== undefined) this.#parts.promotions.schedule(outcome.wakeAtMs);
     for (const key of outcome.releasedKeys) this.#parts.backlog.checkHead(key);
     // An entry's operations apply in order, so one may cancel a task that an earlier one retried.
     const isCancelled = ({ id }: { readonly id: string }): boolean =>

@@ -8,8 +8,8 @@ import {
   RedisRefused,
   RedisUnavailable,
   RestoreInterrupted,
-  ForeignQueue,
-  LaterLayout,
+  ForeignMeshData,
+  UnsupportedLayout,
 } from "../redis/errors.js";
 import type { CommittedEntry } from "../state/committed-entry.js";
 import { DEFER_MS } from "../state/deferral.js";
@@ -35,7 +35,7 @@ export interface Applier {
   /** Negative if Redis is partially updated and must be restored. */
   appliedIndex(): Promise<number>;
   /** Checks permissions. Rejects with RedisRefused if Redis denies a command that a script needs. */
-  prove(): Promise<void>;
+  checkPermissions(): Promise<void>;
   apply(entries: readonly CommittedEntry[]): Promise<readonly ApplyOutcome[]>;
 }
 
@@ -175,7 +175,7 @@ export class RedisSync {
       return;
     }
     this.#redisIndex = lastIndex;
-    this.#detector.reached(lastIndex);
+    this.#detector.recordApplied(lastIndex);
     await this.#reportProgress("written", outcomes);
   }
 
@@ -187,9 +187,9 @@ export class RedisSync {
       return await this.#applier.apply(entries);
     } catch (error) {
       if (error instanceof RedisRefused && this.#snapshots !== undefined) {
-        this.#detector.rejected(error, lastIndex);
+        this.#detector.recordRejection(error, lastIndex);
         // The permission check throws an error that lists every denied command.
-        if (error.code === "NOPERM") await this.#applier.prove();
+        if (error.code === "NOPERM") await this.#applier.checkPermissions();
       }
       throw error;
     }
@@ -206,20 +206,23 @@ export class RedisSync {
     const reason = `${divergence ?? `Redis is ${state}`}: it is restored from the snapshot of entry ${index}`;
     this.#events.onState({ kind: "waiting", reason });
     // Check permissions first. Otherwise every restore would fail partway through.
-    await this.#applier.prove();
-    this.#detector.restoring(this.#log.appliedIndex());
+    await this.#applier.checkPermissions();
+    this.#detector.recordRestoreStart(this.#log.appliedIndex());
     if (backoffMs > 0) await this.#waitForRetry(backoffMs);
     if (this.#stopped) return;
     this.#redisIndex = undefined;
     await this.#snapshots.restore(found, this.#stopping.signal);
-    this.#detector.restored();
+    this.#detector.recordRestoreEnd();
   }
 
-  async #reportProgress(how: "read" | "written", outcomes: readonly ApplyOutcome[]): Promise<void> {
+  async #reportProgress(
+    cause: "read" | "written",
+    outcomes: readonly ApplyOutcome[],
+  ): Promise<void> {
     this.#isReadRequested = false;
     // A readable Redis may still reject writes, and a writable one may be far behind.
-    const behind = this.#log.appliedIndex() - (this.#redisIndex ?? 0);
-    if (behind <= (how === "read" ? 0 : MAX_ENTRIES_PER_READ)) {
+    const lagEntries = this.#log.appliedIndex() - (this.#redisIndex ?? 0);
+    if (lagEntries <= (cause === "read" ? 0 : MAX_ENTRIES_PER_READ)) {
       this.#events.onState({ kind: "in-sync" });
     }
     if (await this.#events.onProgress(this.#redisIndex ?? 0, outcomes)) return;
@@ -281,13 +284,13 @@ export class RedisSync {
   #waitForWork(): Promise<"woken" | "idle"> {
     if (this.#stopped) return Promise.resolve("woken");
     return new Promise((resolve) => {
-      const end = (how: "woken" | "idle"): void => {
+      const finish = (cause: "woken" | "idle"): void => {
         clearTimeout(timer);
         this.#wake = undefined;
-        resolve(how);
+        resolve(cause);
       };
-      const timer = setTimeout(() => end("idle"), IDLE_POLL_MS);
-      this.#wake = () => end("woken");
+      const timer = setTimeout(() => finish("idle"), IDLE_POLL_MS);
+      this.#wake = () => finish("woken");
     });
   }
 
@@ -316,7 +319,7 @@ export class DivergenceDetector {
   /** Contradictions up to this index are ignored. If they survive a restore, they come from the log itself. */
   #lastContradictionIndex = 0;
   /** Restores since Redis last advanced past the entry that required one. */
-  #restores = 0;
+  #restoreCount = 0;
   #suspectThroughIndex = 0;
 
   /** Why Redis must be restored, or undefined if it is trusted. */
@@ -326,17 +329,17 @@ export class DivergenceDetector {
 
   /** Backoff before the next restore, so that a recurring problem does not keep Redis busy. */
   get backoffMs(): number {
-    if (this.#restores === 0) return 0;
-    return Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** Math.min(this.#restores - 1, 10));
+    if (this.#restoreCount === 0) return 0;
+    return Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** Math.min(this.#restoreCount - 1, 10));
   }
 
   /**
    * Records a rejected call. A denied command does not imply divergence, because a script that had already written leaves
    * its own marker.
    */
-  rejected(error: RedisRefused, throughIndex: number): void {
+  recordRejection(error: RedisRefused, throughIndex: number): void {
     this.#suspectThroughIndex = Math.max(this.#suspectThroughIndex, throughIndex);
-    if (error instanceof ForeignQueue || error instanceof LaterLayout) return;
+    if (error instanceof ForeignMeshData || error instanceof UnsupportedLayout) return;
     if (error.code === "NOPERM") return;
     this.#divergence = error.message;
   }
@@ -359,18 +362,18 @@ export class DivergenceDetector {
    * Records the start of a restore.
    * @param throughIndex the last index of the log
    */
-  restoring(throughIndex: number): void {
-    if (this.#restores === 0)
+  recordRestoreStart(throughIndex: number): void {
+    if (this.#restoreCount === 0)
       this.#suspectThroughIndex = Math.max(this.#suspectThroughIndex, throughIndex);
-    this.#restores += 1;
+    this.#restoreCount += 1;
   }
 
-  restored(): void {
+  recordRestoreEnd(): void {
     this.#divergence = undefined;
   }
 
   /** Records that Redis has applied the log up to `index`. */
-  reached(index: number): void {
-    if (index >= this.#suspectThroughIndex) this.#restores = 0;
+  recordApplied(index: number): void {
+    if (index >= this.#suspectThroughIndex) this.#restoreCount = 0;
   }
 }

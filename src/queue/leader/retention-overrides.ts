@@ -5,7 +5,7 @@ import type { ExpireRule } from "../../gen/mesh/v1/command.js";
 import type { QueueControls } from "../../gen/mesh/v1/queue.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import { retentionSuffix } from "../redis/keys.js";
-import type { EndedTasks } from "../redis/reader.js";
+import type { FinishedTaskSet } from "../redis/reader.js";
 
 /** The time that a waiting client has to read a result. It exceeds the pauses between a client's reads. */
 export const READ_GRACE_MS = 2_000;
@@ -24,10 +24,10 @@ export class RetentionOverrides {
   /** Oldest first, and all within the grace period. */
   #samples: Sample[] = [];
   /** The newest sample from before the grace period. */
-  #visible: Sample | undefined;
+  #lastVisibleSample: Sample | undefined;
   /** For each set that got a rule since the last tick, its oldest score at that time. */
-  readonly #tried = new Map<string, number>();
-  /** Whether the last `review` found tasks with their own age limit. */
+  readonly #lastRuleScores = new Map<string, number>();
+  /** Whether the last `planRemovals` found tasks with their own age limit. */
   hasOwnAges = false;
 
   constructor(queues: () => Iterable<QueueControls>) {
@@ -41,31 +41,31 @@ export class RetentionOverrides {
   tick(atMs: number, index: number): void {
     if (index > 0) this.#samples.push({ atMs, index });
     while ((this.#samples[0]?.atMs ?? Infinity) <= atMs - READ_GRACE_MS)
-      this.#visible = this.#samples.shift();
-    this.#tried.clear();
+      this.#lastVisibleSample = this.#samples.shift();
+    this.#lastRuleScores.clear();
   }
 
   /** Restarts the grace period after an outage, because clients may not have been able to read the results. */
-  interrupted(): void {
+  resetSamples(): void {
     this.#samples = [];
-    this.#visible = undefined;
+    this.#lastVisibleSample = undefined;
   }
 
-  countingQueues(): string[] {
+  queuesWithCountLimit(): string[] {
     return [...this.#queues()].flatMap(({ name, limits }) =>
       (limits?.retention?.completedCount ?? limits?.retention?.deadCount) === undefined ? [] : name,
     );
   }
 
   /** The rules to propose now, and the earliest time at which another can be needed. */
-  review(
-    sets: readonly EndedTasks[],
+  planRemovals(
+    sets: readonly FinishedTaskSet[],
     meshLimits: MeshLimits,
   ): { rules: ExpireRule[]; nextDueMs: number } {
     const retentions = new Map(
       Array.from(this.#queues(), ({ name, limits }) => [name, limits?.retention]),
     );
-    const visible = this.#visible;
+    const lastVisibleSample = this.#lastVisibleSample;
     const rules: ExpireRule[] = [];
     let nextDueMs = Infinity;
     this.hasOwnAges = sets.some(({ ownAge }) => ownAge);
@@ -75,17 +75,24 @@ export class RetentionOverrides {
       const countName = status === TaskStatus.COMPLETED ? "completedCount" : "deadCount";
       const { maxCount = Infinity, cutoffMs = 0 } =
         queue === undefined ? meshLimits(status) : { maxCount: retentions.get(queue)?.[countName] };
-      const isOver = count > maxCount || oldestMs < cutoffMs;
-      if (!isOver && queue !== undefined) continue;
-      nextDueMs = Math.min(nextDueMs, isOver ? 0 : oldestMs);
-      if (visible === undefined) continue;
-      const isDue = oldestMs < visible.atMs || (isOver && queue === undefined);
+      const isOverLimit = count > maxCount || oldestMs < cutoffMs;
+      if (!isOverLimit && queue !== undefined) continue;
+      nextDueMs = Math.min(nextDueMs, isOverLimit ? 0 : oldestMs);
+      if (lastVisibleSample === undefined) continue;
+      const isDue = oldestMs < lastVisibleSample.atMs || (isOverLimit && queue === undefined);
       // If a rule left the oldest task in place, repeating it before the next tick would remove nothing.
       const name = `${status}${retentionSuffix(set)}`;
-      if (!isDue || this.#tried.get(name) === oldestMs) continue;
-      this.#tried.set(name, oldestMs);
-      const endedBeforeMs = queue === undefined ? Math.max(visible.atMs, cutoffMs) : 0;
-      rules.push({ status, ownAge, queue, endedBeforeMs, maxCount, changedThrough: visible.index });
+      if (!isDue || this.#lastRuleScores.get(name) === oldestMs) continue;
+      this.#lastRuleScores.set(name, oldestMs);
+      const endedBeforeMs = queue === undefined ? Math.max(lastVisibleSample.atMs, cutoffMs) : 0;
+      rules.push({
+        status,
+        ownAge,
+        queue,
+        endedBeforeMs,
+        maxCount,
+        changedThrough: lastVisibleSample.index,
+      });
     }
     return { rules, nextDueMs };
   }

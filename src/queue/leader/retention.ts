@@ -6,8 +6,8 @@ import type { ExpireCommand, ExpireRule } from "../../gen/mesh/v1/command.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { ByteCutoff, Reclaimable, RedisMemory } from "../redis/memory.js";
 import type { RetentionSet } from "../redis/keys.js";
-import type { EndedTasks } from "../redis/reader.js";
-import { RECLAIM_SINCE, SPOKEN_VERSION } from "../state/mesh-version.js";
+import type { FinishedTaskSet } from "../redis/reader.js";
+import { RECLAIM_SINCE, SUPPORTED_VERSION } from "../state/mesh-version.js";
 import type { EntryProposer } from "./entry-proposer.js";
 import type { MemoryMonitor } from "./memory-monitor.js";
 import { RetentionOverrides } from "./retention-overrides.js";
@@ -35,7 +35,7 @@ const EVENTS_SHARE = 0.05;
 const EVENT_RECORD_BYTES = 4_096;
 const MIN_EVENT_RECORDS = 100;
 
-const FINISHED = [TaskStatus.COMPLETED, TaskStatus.DEAD, TaskStatus.CANCELLED] as const;
+const FINISHED_STATUSES = [TaskStatus.COMPLETED, TaskStatus.DEAD, TaskStatus.CANCELLED] as const;
 
 export interface RetentionLimits {
   readonly maxAgeMs: number;
@@ -52,9 +52,9 @@ export interface RetentionSettings {
 
 export interface RetentionReader {
   /** Runs `read`. Rejects if Redis does not reflect the log up to `index`. */
-  reflecting<T>(index: number, read: () => Promise<T>): Promise<T>;
+  readAtIndex<T>(index: number, read: () => Promise<T>): Promise<T>;
   /** Rejects while Redis is unavailable. */
-  ended(queues: readonly string[]): Promise<readonly EndedTasks[]>;
+  finishedSets(queues: readonly string[]): Promise<readonly FinishedTaskSet[]>;
   byteCutoff(status: TaskStatus, maxBytes: number, set: RetentionSet): Promise<ByteCutoff>;
   reclaimable(nowMs: number): Promise<Reclaimable>;
 }
@@ -91,7 +91,7 @@ export class Retention {
   #idleUntilMs = 0;
   #checkedIndex = -1;
   readonly #sizeLimits = [false, true].flatMap((ownAge) =>
-    FINISHED.map((status): SizeLimit => ({ status, ownAge })),
+    FINISHED_STATUSES.map((status): SizeLimit => ({ status, ownAge })),
   );
   readonly #overrides: RetentionOverrides;
   /** Infinity while a measurement is in flight. */
@@ -152,7 +152,7 @@ export class Retention {
     limit.measured = undefined;
     // Usually all of the data in Redis fits within the limit.
     if (this.#stopped || (memory.latest?.usedBytes ?? Infinity) <= maxBytes) return 0;
-    const cutoff = await reader.reflecting(index, () =>
+    const cutoff = await reader.readAtIndex(index, () =>
       reader.byteCutoff(status, maxBytes, { ownAge }),
     );
     limit.measured = { index, maxBytes };
@@ -170,37 +170,39 @@ export class Retention {
     if (this.#isChecking || this.#stopped || this.#proposedIndex > 0) return;
     const redisIndex = this.#redisIndex;
     const isIdle = redisIndex === this.#checkedIndex && this.#parts.now() < this.#idleUntilMs;
-    if (isIdle && keptShare(this.#parts.memory.latest) === undefined) return;
+    if (isIdle && retainedShare(this.#parts.memory.latest) === undefined) return;
     this.#isChecking = true;
     try {
       const { reader, proposer, settings } = this.#parts;
       const overrides = this.#overrides;
-      const reclaim = await this.#reclaim();
-      const sets = await reader.reflecting(redisIndex, () =>
-        reader.ended(overrides.countingQueues()),
+      const planReclaim = await this.#planReclaim();
+      const sets = await reader.readAtIndex(redisIndex, () =>
+        reader.finishedSets(overrides.queuesWithCountLimit()),
       );
-      const ended = sets.filter(({ ownAge, queue }) => ownAge !== true && queue === undefined);
+      const finishedSets = sets.filter(
+        ({ ownAge, queue }) => ownAge !== true && queue === undefined,
+      );
       const ownCutoffsMs = this.#cutoffsMs(true);
-      const overridden = overrides.review(sets, (status) => ({
+      const overridden = overrides.planRemovals(sets, (status) => ({
         maxCount: limitsOf(status, settings)?.maxCount ?? 0,
         cutoffMs: ownCutoffsMs.get(status) ?? -Infinity,
       }));
       const rules = [
-        ...rulesFor(ended, settings, this.#parts.now(), this.#cutoffsMs(false)),
+        ...rulesFor(finishedSets, settings, this.#parts.now(), this.#cutoffsMs(false)),
         ...overridden.rules,
       ];
-      if (rules.length === 0 && reclaim === undefined) {
+      if (rules.length === 0 && planReclaim === undefined) {
         this.#checkedIndex = redisIndex;
-        this.#idleUntilMs = Math.min(nextExpiryMs(ended, settings), overridden.nextDueMs);
+        this.#idleUntilMs = Math.min(nextExpiryMs(finishedSets, settings), overridden.nextDueMs);
         return;
       }
       if (this.#isStopped()) return;
-      const value = { rules, limit: MAX_EXPIRED_PER_ENTRY, ...reclaim };
+      const value = { rules, limit: MAX_EXPIRED_PER_ENTRY, ...planReclaim };
       const index = await proposer.expire(value);
       if (index > this.#redisIndex) this.#proposedIndex = index;
     } catch {
       // Redis is unavailable or the leader is closing. This leader or the next one will check again.
-      this.#overrides.interrupted();
+      this.#overrides.resetSamples();
     } finally {
       this.#isChecking = false;
     }
@@ -210,14 +212,14 @@ export class Retention {
    * Expired idempotency keys and old events are normally displaced by new ones. A full Redis gets no
    * new tasks, so they have to be removed explicitly. Undefined if there is nothing to remove.
    */
-  async #reclaim(): Promise<Pick<ExpireCommand, "keyLimit" | "maxEventRecords"> | undefined> {
+  async #planReclaim(): Promise<Pick<ExpireCommand, "keyLimit" | "maxEventRecords"> | undefined> {
     const { reader, memory, now, version } = this.#parts;
     const { latest } = memory;
-    if (latest === undefined || keptShare(latest) === undefined) return undefined;
-    if ((version?.() ?? SPOKEN_VERSION) < RECLAIM_SINCE) return undefined;
+    if (latest === undefined || retainedShare(latest) === undefined) return undefined;
+    if ((version?.() ?? SUPPORTED_VERSION) < RECLAIM_SINCE) return undefined;
     const { hasExpiredKeys, eventRecords } = await reader.reclaimable(now());
-    const fitting = Math.floor((EVENTS_SHARE * latest.maxBytes) / EVENT_RECORD_BYTES);
-    const maxEventRecords = Math.max(MIN_EVENT_RECORDS, fitting);
+    const recordsThatFit = Math.floor((EVENTS_SHARE * latest.maxBytes) / EVENT_RECORD_BYTES);
+    const maxEventRecords = Math.max(MIN_EVENT_RECORDS, recordsThatFit);
     // Trim only above twice the limit, so that each new event does not cause another log entry.
     if (!hasExpiredKeys && eventRecords <= 2 * maxEventRecords) return undefined;
     return { keyLimit: MAX_EXPIRED_PER_ENTRY, maxEventRecords };
@@ -239,25 +241,25 @@ export function byteLimit(
   if (configured !== undefined) return configured;
   if (status === TaskStatus.DEAD || memory === undefined) return Infinity;
   if (memory.maxBytes === Infinity) return DEFAULT_MAX_BYTES;
-  const share = keptShare(memory);
+  const share = retainedShare(memory);
   if (share === undefined) return Infinity;
   return Math.max(MIN_DEFAULT_BYTES, Math.floor(share * memory.maxBytes));
 }
 
 /** Undefined unless Redis is near its maxmemory. */
-function keptShare(memory: RedisMemory | undefined): number | undefined {
+function retainedShare(memory: RedisMemory | undefined): number | undefined {
   if (memory === undefined) return undefined;
   return PRESSURE_LEVELS.find(({ used }) => memory.usedBytes >= used * memory.maxBytes)?.kept;
 }
 
 /** Returns a removal rule for each status that exceeds its limits. */
 export function rulesFor(
-  ended: readonly EndedTasks[],
+  finishedSets: readonly FinishedTaskSet[],
   settings: RetentionSettings,
   nowMs: number,
   cutoffsMs: ReadonlyMap<TaskStatus, number>,
 ): ExpireRule[] {
-  return ended.flatMap(({ status, count, oldestMs }) => {
+  return finishedSets.flatMap(({ status, count, oldestMs }) => {
     const statusLimits = limitsOf(status, settings);
     if (statusLimits === undefined || oldestMs === undefined) return [];
     const endedBeforeMs = Math.max(
@@ -270,9 +272,12 @@ export function rulesFor(
 }
 
 /** The time at which the first finished task exceeds its age limit. */
-function nextExpiryMs(ended: readonly EndedTasks[], settings: RetentionSettings): number {
+function nextExpiryMs(
+  finishedSets: readonly FinishedTaskSet[],
+  settings: RetentionSettings,
+): number {
   return Math.min(
-    ...ended.map(({ status, oldestMs = Infinity }) => {
+    ...finishedSets.map(({ status, oldestMs = Infinity }) => {
       return oldestMs + (limitsOf(status, settings)?.maxAgeMs ?? Infinity);
     }),
   );

@@ -1,7 +1,7 @@
 // Ends running attempts when their worker reports a result or is lost.
 import type { TaskLog, TaskProgress, TaskReport } from "../../gen/mesh/v1/worker_service.js";
 import type { AssignmentTable } from "../state/assignment-table.js";
-import { LONG_LEASES_SINCE, SPOKEN_VERSION } from "../state/mesh-version.js";
+import { LONG_LEASES_SINCE, SUPPORTED_VERSION } from "../state/mesh-version.js";
 import type { LeaderLogger, LeaderSettings } from "./leader-parts.js";
 import type { EntryProposer } from "./entry-proposer.js";
 import type { AttemptLines, AttemptProgress } from "../redis/apply/background-writes.js";
@@ -16,11 +16,7 @@ import {
   type Loss,
   PROCESS_EXITED,
 } from "../task/attempt-ending.js";
-import {
-  LEASE_HAD_RUN_OUT,
-  isPrefetched,
-  type RunningTask,
-} from "../../contract/worker-protocol.js";
+import { LEASE_EXPIRED, isPrefetched, type RunningTask } from "../../contract/worker-protocol.js";
 import type { WorkerDirectory } from "./worker-directory.js";
 import type { PrefetchCredit } from "./prefetch-credit.js";
 
@@ -37,9 +33,9 @@ export interface RunningAttemptsParts {
   readonly now: () => number;
   readonly random: () => number;
   /** Stores the progress of running tasks. Default: it is discarded. */
-  readonly keepProgress?: ((all: readonly AttemptProgress[]) => void) | undefined;
+  readonly storeProgress?: ((updates: readonly AttemptProgress[]) => void) | undefined;
   /** Stores the log lines of handlers. Default: they are discarded. */
-  readonly keepLines?: ((all: readonly AttemptLines[]) => void) | undefined;
+  readonly storeLogLines?: ((updates: readonly AttemptLines[]) => void) | undefined;
   readonly logger: LeaderLogger;
 }
 
@@ -75,37 +71,37 @@ export class RunningAttempts {
       }
       const running = table.get(report.taskId);
       if (running?.nodeId !== nodeId || running.fence !== report.fence) continue;
-      workers.reported(nodeId, running.assignment.type, report);
+      workers.recordReport(nodeId, running.assignment.type, report);
       const ending = endingOf(running, report, rules);
       if (ending.kind === "release" && ending.release.suspension !== undefined) {
         ending.release.workerStartedAtMs = worker?.hello.startedAtMs;
       }
-      if (!this.#end(running, ending) || worker === undefined) continue;
+      if (!this.#endAttempt(running, ending) || worker === undefined) continue;
       if (ending.kind === "finish" || ending.release.suspension !== undefined)
-        credit?.finished(worker, rules.nowMs);
+        credit?.recordCompletion(worker, rules.nowMs);
       else credit?.revoke(worker);
     }
   }
 
   /** Stores the progress of running tasks, ignoring stale fences and other workers' tasks. */
-  progress(nodeId: string, all: readonly TaskProgress[]): void {
-    const current = this.#ownedBy(nodeId, all);
-    if (current.length > 0) this.#parts.keepProgress?.(current);
+  recordProgress(nodeId: string, updates: readonly TaskProgress[]): void {
+    const current = this.#filterOwned(nodeId, updates);
+    if (current.length > 0) this.#parts.storeProgress?.(current);
   }
 
-  /** Stores handlers' log lines, with the same checks as `progress`. */
-  lines(nodeId: string, all: readonly TaskLog[]): void {
-    const current = this.#ownedBy(nodeId, all);
-    if (current.length > 0) this.#parts.keepLines?.(current);
+  /** Stores handlers' log lines, with the same checks as `recordProgress`. */
+  recordLogLines(nodeId: string, updates: readonly TaskLog[]): void {
+    const current = this.#filterOwned(nodeId, updates);
+    if (current.length > 0) this.#parts.storeLogLines?.(current);
   }
 
-  #ownedBy<T extends { readonly taskId: string; readonly fence: number }>(
+  #filterOwned<T extends { readonly taskId: string; readonly fence: number }>(
     nodeId: string,
-    all: readonly T[],
+    updates: readonly T[],
   ): T[] {
     const { table, committedLog } = this.#parts;
     const appliedIndex = committedLog.appliedIndex();
-    return all.filter(({ taskId, fence }) => {
+    return updates.filter(({ taskId, fence }) => {
       // The worker may be ahead of this table, as with reports. No other worker can have that fence.
       if (fence > appliedIndex) return true;
       const running = table.get(taskId);
@@ -127,23 +123,23 @@ export class RunningAttempts {
    * @param reports results that the worker had not been able to deliver
    * @returns the number of tasks to be reassigned
    */
-  revoked(nodeId: string, index: number, reports: readonly TaskReport[]): number {
+  handleRevocation(nodeId: string, index: number, reports: readonly TaskReport[]): number {
     const { table, workers, proposer } = this.#parts;
-    workers.revoked(nodeId);
+    workers.recordRevocation(nodeId);
     this.report(nodeId, reports);
     const reportsById = new Map(
       reports.map(({ taskId, fence, outcome }) => [taskId, { fence, outcome }]),
     );
-    let tasks = 0;
+    let taskCount = 0;
     for (const running of [...table.ofNode(nodeId)]) {
       const { fence } = running;
       if (fence > index) continue;
       const report = reportsById.get(running.assignment.taskId);
       const isReported = report?.fence === fence;
       if (isReported && report.outcome?.$case !== "handedBack") continue;
-      if (isReported || proposer.release(endingOfRevocation(running).release)) tasks += 1;
+      if (isReported || proposer.release(endingOfRevocation(running).release)) taskCount += 1;
     }
-    return tasks;
+    return taskCount;
   }
 
   /** The lease that the worker requested, but never longer than a later leader would wait. */
@@ -161,7 +157,7 @@ export class RunningAttempts {
   }
 
   get #recordsLeases(): boolean {
-    return (this.#parts.version?.() ?? SPOKEN_VERSION) >= LONG_LEASES_SINCE;
+    return (this.#parts.version?.() ?? SUPPORTED_VERSION) >= LONG_LEASES_SINCE;
   }
 
   /**
@@ -175,12 +171,12 @@ export class RunningAttempts {
   /** Releases the tasks of workers whose lease has certainly expired. */
   releaseLost(nowMs: number, slackMs = 0): void {
     const { table, workers } = this.#parts;
-    workers.review();
+    workers.updateStatistics();
     // Do this first, so that released tasks are not reassigned to a silent worker.
     workers.markSilent(nowMs, slackMs);
     for (const nodeId of [...table.nodes()]) {
       if ((this.#leaseRemainingMs(nodeId, nowMs) ?? 0) < 0) {
-        this.#releaseAll(nodeId, workers.lossOf(nodeId), LEASE_HAD_RUN_OUT);
+        this.#releaseAll(nodeId, workers.lossOf(nodeId), LEASE_EXPIRED);
       }
     }
   }
@@ -208,23 +204,26 @@ export class RunningAttempts {
   #releaseAll(nodeId: string, loss: Loss, cause: string): void {
     const { table, workers, logger } = this.#parts;
     const rules = this.#rules();
-    const isLeaving = workers.isLeaving(nodeId);
-    const tasks = [...table.ofNode(nodeId)].filter((running) =>
-      this.#end(
+    const isLeaving = workers.isShuttingDown(nodeId);
+    const taskCount = [...table.ofNode(nodeId)].filter((running) =>
+      this.#endAttempt(
         running,
         isLeaving ? endingOfShutdown(running) : endingOfWorkerLoss(running, loss, rules, cause),
       ),
     ).length;
-    if (tasks === 0) return;
-    logger.warn({ worker: nodeId, tasks, loss, cause }, "worker lost: reassigning its tasks");
+    if (taskCount === 0) return;
+    logger.warn(
+      { worker: nodeId, tasks: taskCount, loss, cause },
+      "worker lost: reassigning its tasks",
+    );
   }
 
-  #end(running: RunningTask, ending: Ending): boolean {
+  #endAttempt(running: RunningTask, ending: Ending): boolean {
     const { proposer, credit } = this.#parts;
     if (ending.kind === "finish") return proposer.finish(ending.finish);
     const { release } = ending;
     const isInterrupted = release.unstarted !== true && release.suspension === undefined;
-    if (isPrefetched(running) && isInterrupted) credit?.suspect(release.taskId);
+    if (isPrefetched(running) && isInterrupted) credit?.markSuspect(release.taskId);
     return proposer.release(release);
   }
 

@@ -46,11 +46,14 @@ export class SpeculativeState {
   /** The deadlines of the tasks in `#claimed` that have one. */
   readonly #claimedDeadlines = new Map<string, number>();
   /** Proposed operations that Redis has not applied yet. Bounded by Admission. */
-  readonly #operating = new Map<string, { readonly untilMs: number; readonly index: number }>();
+  readonly #proposedOperations = new Map<
+    string,
+    { readonly untilMs: number; readonly index: number }
+  >();
   /** Proposed cancellations that Redis has not applied yet. Bounded by the operations. */
-  readonly #cancelling = new Map<string, { readonly index: number; isRetried?: true }>();
+  readonly #proposedCancels = new Map<string, { readonly index: number; isRetried?: true }>();
   /** Proposed edits, until Redis reports the edited tasks. Bounded by the operations. */
-  readonly #editing = new Map<string, number>();
+  readonly #proposedEdits = new Map<string, number>();
   /** Index of the promotion that Redis has not applied yet. */
   #promotionIndex: number | undefined;
 
@@ -59,8 +62,8 @@ export class SpeculativeState {
   }
 
   /** The number of proposed operations that Redis has not applied yet. */
-  get operationsUnderWay(): number {
-    return this.#operating.size;
+  get operationsInFlight(): number {
+    return this.#proposedOperations.size;
   }
 
   /** The number of running tasks, including those whose end is proposed. */
@@ -87,8 +90,8 @@ export class SpeculativeState {
   isTaken(id: string): boolean {
     return (
       this.#claimed.has(id) ||
-      this.#cancelling.has(id) ||
-      this.#editing.has(id) ||
+      this.#proposedCancels.has(id) ||
+      this.#proposedEdits.has(id) ||
       this.#parts.table.get(id) !== undefined
     );
   }
@@ -100,15 +103,15 @@ export class SpeculativeState {
 
   /** Whether the last action of the entry at `index` on this task is to cancel it. */
   isCancelledBy(id: string, index: number): boolean {
-    const cancellation = this.#cancelling.get(id);
+    const cancellation = this.#proposedCancels.get(id);
     return cancellation?.index === index && cancellation.isRetried !== true;
   }
 
   /** Whether the task is running, or an entry after `index` assigns, cancels or edits it. */
   isTakenSince(id: string, index: number): boolean {
     const claimedAt = this.#claimed.get(id) ?? 0;
-    const cancelledAt = this.#cancelling.get(id)?.index ?? 0;
-    const editedAt = this.#editing.get(id) ?? 0;
+    const cancelledAt = this.#proposedCancels.get(id)?.index ?? 0;
+    const editedAt = this.#proposedEdits.get(id) ?? 0;
     return (
       Math.max(claimedAt, cancelledAt, editedAt) > index || this.#parts.table.get(id) !== undefined
     );
@@ -117,25 +120,27 @@ export class SpeculativeState {
   /**
    * Records a proposed finish. Returns false if the fence is stale or the attempt's end is already proposed.
    */
-  finishing(finish: Finish): boolean {
-    if (!this.#end(endedByReport(this.#parts.table, finish))) return false;
+  recordFinish(finish: Finish): boolean {
+    if (!this.#endAttempt(endedByReport(this.#parts.table, finish))) return false;
     const { outcome } = finish;
-    if (outcome?.$case === "retry") this.#parts.promotions.expect(outcome.value.runAtMs);
+    if (outcome?.$case === "retry") this.#parts.promotions.schedule(outcome.value.runAtMs);
     return true;
   }
 
-  /** Records a proposed release, with the same checks as `finishing`. */
-  releasing(release: Release): boolean {
-    return this.#end(endedByReport(this.#parts.table, release));
+  /** Records a proposed release, with the same checks as `recordFinish`. */
+  recordRelease(release: Release): boolean {
+    return this.#endAttempt(endedByReport(this.#parts.table, release));
   }
 
   /** Returns the task with the details about its queue and parent that Redis needs to apply the next entry. */
-  placed(submitted: TaskDefinition): TaskDefinition {
+  withPlacement(submitted: TaskDefinition): TaskDefinition {
     const task = withQueueRetention(submitted, this.#parts.gates.retentionOf(submitted.queue));
     if (task.joinsParent !== true) return task;
     const parent = this.#parts.table.get(task.parent)?.assignment;
     const late =
-      parent === undefined || this.#ending.has(task.parent) || this.#cancelling.has(task.parent);
+      parent === undefined ||
+      this.#ending.has(task.parent) ||
+      this.#proposedCancels.has(task.parent);
     const ordered = this.#isOrdered(task);
     const parentOrdered = !late && this.#isOrdered(parent);
     return late || ordered || parentOrdered
@@ -148,10 +153,10 @@ export class SpeculativeState {
   }
 
   /** Applies the commands of the entry being proposed at `index`. */
-  entryMade(outgoing: Outgoing, index: number, atMs: number): void {
+  recordEntry(outgoing: Outgoing, index: number, atMs: number): void {
     const { pending, promotions } = this.#parts;
     outgoing.submits.forEach((task, position) => {
-      if (task.runAtMs > atMs) promotions.expect(task.runAtMs);
+      if (task.runAtMs > atMs) promotions.schedule(task.runAtMs);
       else if (!dependsOnOthers(task))
         pending.add(pendingFromDefinition(task, taskSequence(index, position)), index);
     });
@@ -167,17 +172,17 @@ export class SpeculativeState {
   }
 
   /** Records that the entry at `index` promotes due tasks. */
-  promotionMade(index: number): void {
+  recordPromotion(index: number): void {
     this.#promotionIndex = index;
   }
 
   /** Records the entry's assignments, and the tasks that it ends as overdue. */
-  assignmentsMade(
+  recordAssignments(
     assigns: readonly AssignCommand[],
     overdue: readonly string[],
     index: number,
   ): void {
-    for (const id of overdue) this.#cancelling.set(id, { index });
+    for (const id of overdue) this.#proposedCancels.set(id, { index });
     for (const { assignments } of assigns) {
       for (const { taskId, deadlineAtMs } of assignments) {
         if (deadlineAtMs > 0) this.#claimedDeadlines.set(taskId, deadlineAtMs);
@@ -219,17 +224,19 @@ export class SpeculativeState {
    * @returns whether that included a promotion, in which case the caller should read the next due time
    */
   redisReached(index: number): boolean {
-    for (const [id, at] of this.#claimed) {
-      if (at > index) break;
+    for (const [id, entryIndex] of this.#claimed) {
+      if (entryIndex > index) break;
       this.#claimed.delete(id);
       this.#claimedDeadlines.delete(id);
     }
-    for (const [id, one] of this.#operating) {
-      if (one.index > index) break;
-      this.#operating.delete(id);
+    for (const [id, proposal] of this.#proposedOperations) {
+      if (proposal.index > index) break;
+      this.#proposedOperations.delete(id);
     }
-    for (const [id, one] of this.#cancelling) if (one.index <= index) this.#cancelling.delete(id);
-    for (const [id, at] of this.#editing) if (at <= index) this.#editing.delete(id);
+    for (const [id, proposal] of this.#proposedCancels)
+      if (proposal.index <= index) this.#proposedCancels.delete(id);
+    for (const [id, entryIndex] of this.#proposedEdits)
+      if (entryIndex <= index) this.#proposedEdits.delete(id);
     if (this.#promotionIndex === undefined || this.#promotionIndex > index) return false;
     this.#promotionIndex = undefined;
     return true;
@@ -241,9 +248,9 @@ export class SpeculativeState {
     if (running === undefined) return;
     const { taskId, fence, reason, runAtMs } = release;
     // A cancellation in flight ends this attempt first, which makes the release a no-op.
-    const cancelledAt = this.#cancelling.get(taskId)?.index ?? 0;
+    const cancelledAt = this.#proposedCancels.get(taskId)?.index ?? 0;
     if (cancelledAt > fence && cancelledAt < index) return;
-    if (runAtMs > atMs) promotions.expect(runAtMs);
+    if (runAtMs > atMs) promotions.schedule(runAtMs);
     else pending.add(pendingFromRelease(running, reason), index);
   }
 
@@ -256,14 +263,14 @@ export class SpeculativeState {
       for (const id of kind.value.taskIds) this.#applyCancel(id, index);
     } else if (kind?.$case === "edit") {
       for (const id of kind.value.taskIds) {
-        this.#editing.set(id, index);
+        this.#proposedEdits.set(id, index);
         pending.remove(id);
       }
     } else if (kind?.$case === "retry") {
       // A retry can follow a cancellation in the same entry. The cancellation still ends the running attempt,
       // and Redis reports the retried task.
       for (const id of kind.value.taskIds) {
-        const cancellation = this.#cancelling.get(id);
+        const cancellation = this.#proposedCancels.get(id);
         if (cancellation?.index === index) cancellation.isRetried = true;
       }
     } else if (kind?.$case === "configureQueue") {
@@ -276,12 +283,12 @@ export class SpeculativeState {
 
   #takesEffect(operation: Operation, index: number, atMs: number): boolean {
     const { id, expiresAtMs } = operation;
-    const proposed = this.#operating.get(id);
+    const proposed = this.#proposedOperations.get(id);
     const isKnown = proposed !== undefined && proposed.untilMs > atMs;
     const untilMs = Math.max(expiresAtMs, isKnown ? proposed.untilMs : 0);
-    this.#operating.delete(id);
+    this.#proposedOperations.delete(id);
     // An expired operation is harmless to record, because its `untilMs` is not after `atMs`.
-    this.#operating.set(id, { untilMs, index });
+    this.#proposedOperations.set(id, { untilMs, index });
     return !isKnown && this.#parts.operations.admits(operation, atMs);
   }
 
@@ -290,9 +297,9 @@ export class SpeculativeState {
     const running = endedByCancel(table, id);
     if (running !== undefined && !this.#ending.has(id)) {
       holds?.begin(running);
-      this.#end(running);
+      this.#endAttempt(running);
     }
-    this.#cancelling.set(id, { index });
+    this.#proposedCancels.set(id, { index });
     // This same entry may submit or release the task, and the cancellation applies after that.
     pending.remove(id);
   }
@@ -301,7 +308,7 @@ export class SpeculativeState {
   #applyOverdue(id: string, index: number, atMs: number): void {
     const deadlineAtMs = this.#deadlineOf(id);
     if (deadlineAtMs !== undefined && !isOverdue({ deadlineAtMs }, atMs)) return;
-    this.#cancelling.set(id, { index });
+    this.#proposedCancels.set(id, { index });
     this.#parts.pending.remove(id);
   }
 
@@ -310,12 +317,12 @@ export class SpeculativeState {
     const { table, pending } = this.#parts;
     const task = table.get(id)?.assignment ?? pending.get(id);
     if (task !== undefined) return task.deadlineAtMs;
-    if (!this.#claimed.has(id) || this.#editing.has(id)) return undefined;
+    if (!this.#claimed.has(id) || this.#proposedEdits.has(id)) return undefined;
     return this.#claimedDeadlines.get(id) ?? 0;
   }
 
   /** Returns false if there is no attempt to end, or its end is already proposed. */
-  #end(running: RunningTask | undefined): boolean {
+  #endAttempt(running: RunningTask | undefined): boolean {
     if (running === undefined || this.#ending.has(running.assignment.taskId)) return false;
     this.#ending.add(running.assignment.taskId);
     this.#freeSlot(running);
@@ -324,9 +331,9 @@ export class SpeculativeState {
 
   /** Frees the task's slot on its node, in its queue and for its key. */
   #freeSlot({ nodeId, assignment }: RunningTask): void {
-    this.#parts.workers.occupied(nodeId, -1);
+    this.#parts.workers.adjustRunning(nodeId, -1);
     const { queue, concurrencyKey } = assignment;
-    if (this.#parts.gates.ended(queue, concurrencyKey)) {
+    if (this.#parts.gates.recordEnd(queue, concurrencyKey)) {
       this.#parts.pending.unblock(queue, keyOf(assignment));
     }
   }

@@ -1,7 +1,7 @@
 // Commits steps and events. Only Redis knows a task's earlier steps, so a write is normally acknowledged when
 // Redis has applied its entry and returned a verdict. If the leader has seen every step of a task, it can check
 // the limits itself and acknowledges at the commit.
-import { attemptEnded, QueueError } from "../../contract/errors.js";
+import { attemptFinishedError, QueueError } from "../../contract/errors.js";
 import {
   ITEM_CREDIT_BYTES,
   RESERVED_STEP_PREFIX,
@@ -17,7 +17,7 @@ import {
 } from "../../gen/mesh/v1/steps.js";
 import type { RecordStepsRequest } from "../../gen/mesh/v1/task_service.js";
 import type { ApplyOutcome, StepVerdict } from "../redis/apply/apply-outcome.js";
-import { RESERVED_STEPS_SINCE, SPOKEN_VERSION, STEPS_SINCE } from "../state/mesh-version.js";
+import { RESERVED_STEPS_SINCE, SUPPORTED_VERSION, STEPS_SINCE } from "../state/mesh-version.js";
 import {
   checkNameAndValue,
   checkStep,
@@ -111,7 +111,7 @@ export class StepRecorder {
     const release = await flowControl.enqueue({ sender, timeoutMs }, [creditBytesOf(steps)])[0];
     try {
       const writes = steps.map((step) => this.#withBudget(step));
-      const rejections = writes.map((step) => this.#rejection(step, queues));
+      const rejections = writes.map((step) => this.#rejectionBeforeCommit(step, queues));
       await this.#commit(writes.filter((_, at) => rejections[at] === undefined));
       return writes.map((step, at) => rejections[at] ?? this.#rejectionAfterCommit(step));
     } finally {
@@ -144,7 +144,7 @@ export class StepRecorder {
           `task ${id} is completed or cancelled, so it accepts no events`,
         );
       case "over-limit":
-        throw overLimit(
+        throw overLimitError(
           name,
           `${events} events and ${eventBytes} bytes of their values: send fewer or smaller events`,
         );
@@ -164,9 +164,9 @@ export class StepRecorder {
   handleOutcome({ index, stepVerdicts }: ApplyOutcome): void {
     this.#proposed.get(index)?.forEach((step, at) => this.#verdicts.set(step, stepVerdicts?.[at]));
     // Outcomes arrive in log order, so an earlier entry without one will never get it.
-    for (const earlier of this.#proposed.keys()) {
-      if (earlier > index) break;
-      this.#proposed.delete(earlier);
+    for (const proposedIndex of this.#proposed.keys()) {
+      if (proposedIndex > index) break;
+      this.#proposed.delete(proposedIndex);
     }
   }
 
@@ -182,14 +182,14 @@ export class StepRecorder {
 
   /** The budget is recorded in the log, so that entries from before the upgrade keep their meaning. */
   #withBudget(step: StepWrite): StepWrite {
-    const isSupported = (this.#parts.version?.() ?? SPOKEN_VERSION) >= RESERVED_STEPS_SINCE;
+    const isSupported = (this.#parts.version?.() ?? SUPPORTED_VERSION) >= RESERVED_STEPS_SINCE;
     const reserved = (isSupported && step.name.startsWith(RESERVED_STEP_PREFIX)) || undefined;
     return step.reserved === reserved ? step : { ...step, reserved };
   }
 
   #requireReady(): void {
     const { version, progress } = this.#parts;
-    if ((version?.() ?? SPOKEN_VERSION) < STEPS_SINCE) {
+    if ((version?.() ?? SUPPORTED_VERSION) < STEPS_SINCE) {
       throw new QueueError("not_upgraded", STEPS_NOT_SUPPORTED, RETRY);
     }
     // Without Redis no verdict would arrive, and every resend would add to the log.
@@ -202,13 +202,13 @@ export class StepRecorder {
     }
   }
 
-  #rejection(step: StepWrite, queues: readonly string[]): QueueError | undefined {
+  #rejectionBeforeCommit(step: StepWrite, queues: readonly string[]): QueueError | undefined {
     const running = this.#parts.table.get(step.taskId);
     if (
       running?.fence !== step.fence ||
       (queues.length > 0 && !queues.includes(running.assignment.queue))
     ) {
-      return attemptEnded(step.taskId.slice(0, TASK_ID_LENGTH), step.fence);
+      return attemptFinishedError(step.taskId.slice(0, TASK_ID_LENGTH), step.fence);
     }
     try {
       checkStep(step);
@@ -222,7 +222,7 @@ export class StepRecorder {
   async #commit(steps: readonly StepWrite[]): Promise<void> {
     if (steps.length === 0) return;
     const { proposer, progress, table, onStep } = this.#parts;
-    const isWithinLimits = steps.map((step) => this.#charge(step)).every(Boolean);
+    const isWithinLimits = steps.map((step) => this.#countTowardLimits(step)).every(Boolean);
     const lastIndex = await proposer.recordSteps(steps);
     // An attempt that is still running was running when its step was applied.
     const isStored =
@@ -233,7 +233,7 @@ export class StepRecorder {
   }
 
   /** Counts a step, and returns whether its task is certain to stay within the limits. */
-  #charge(step: StepWrite): boolean {
+  #countTowardLimits(step: StepWrite): boolean {
     const { taskId, fence, name, value } = step;
     const running = this.#parts.table.get(taskId);
     // An earlier attempt or an earlier leader may have stored more.
@@ -254,10 +254,10 @@ export class StepRecorder {
     const verdict = this.#verdictOf(step);
     if (verdict === "stored") this.#parts.onStep?.(step);
     if (verdict === "stored" || verdict === "repeated") return undefined;
-    if (verdict !== "over-limit") return attemptEnded(step.taskId, step.fence);
+    if (verdict !== "over-limit") return attemptFinishedError(step.taskId, step.fence);
     const { steps, stepBytes } = BUDGETS[budgetOf(step)];
     const limit = `${steps} ${step.reserved === true ? "internal " : ""}steps and ${stepBytes} bytes of results`;
-    return overLimit(step.name, `${limit}: move work into child tasks, or return less`);
+    return overLimitError(step.name, `${limit}: move work into child tasks, or return less`);
   }
 
   #verdictOf(step: StepWrite): StepVerdict {
@@ -283,7 +283,7 @@ function taskNotFound(id: string): QueueError {
   return new QueueError("not_found", `there is no task ${id}`, { field: "id" });
 }
 
-function overLimit(name: string, limit: string): QueueError {
+function overLimitError(name: string, limit: string): QueueError {
   return new QueueError(
     "too_many_items",
     `${JSON.stringify(name)} was not stored, because a task is limited to ${limit}`,

@@ -2,13 +2,13 @@
 import { QueueError } from "../../contract/errors.js";
 import type { Task, TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskResult } from "../../gen/mesh/v1/task_service.js";
-import { openedTask } from "../../security/encryption/opened.js";
-import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
-import { isUnserved } from "../redis/errors.js";
+import { decryptTask } from "../../security/encryption/opened.js";
+import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/seals.js";
+import { isRedisFailure } from "../redis/errors.js";
 import type { AssignmentTable } from "../state/assignment-table.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import type { DefinitionCache } from "../state/definition-cache.js";
-import { isAlike, taskFromLog } from "../task/task-from-log.js";
+import { hasSameSharedFields, taskFromLog } from "../task/task-from-log.js";
 import type {
   ExistingTask,
   CommitResult,
@@ -23,10 +23,10 @@ export interface SubmissionResponsesParts {
   readonly committedLog: { appliedIndex(): number };
   readonly table: AssignmentTable;
   readonly definitions: DefinitionCache;
-  readonly reader: Pick<SubmissionReader, "reflecting" | "getTask">;
+  readonly reader: Pick<SubmissionReader, "readAtIndex" | "getTask">;
   readonly progress: ReadableRedis;
   readonly now: () => number;
-  readonly seals?: Seals | undefined;
+  readonly keyring?: Keyring | undefined;
 }
 
 export class SubmissionResponses {
@@ -113,7 +113,7 @@ export class SubmissionResponses {
     const stored = await this.#readAfterCatchUp(existing);
     // A task's record is written before its key and removed only after it finishes, so a missing record means
     // that the task was removed.
-    if (stored === undefined && (existing.isStored || definitions.hasEnded(existing.id))) {
+    if (stored === undefined && (existing.isStored || definitions.hasFinished(existing.id))) {
       throw new QueueError(
         "gone",
         `this was already submitted as task ${existing.id}, which has finished and been removed; use another key to run it again`,
@@ -122,7 +122,7 @@ export class SubmissionResponses {
     }
     const fromLog = existing.definition && this.#fromLog(existing.definition);
     const task = stored === "unavailable" || stored === undefined ? fromLog : stored;
-    if (task === undefined || (stored === "unavailable" && definitions.hasEnded(existing.id))) {
+    if (task === undefined || (stored === "unavailable" && definitions.hasFinished(existing.id))) {
       throw new QueueError("redis_unavailable", "the task exists but is not visible in Redis", {
         retryAfterMs: RETRY_AFTER_MS,
       });
@@ -131,8 +131,8 @@ export class SubmissionResponses {
   }
 
   #fromLog(definition: TaskDefinition): Task {
-    const { table, now, seals = NO_SEALS } = this.#parts;
-    return openedTask(taskFromLog(definition, table.get(definition.id), now()), seals);
+    const { table, now, keyring = EMPTY_KEYRING } = this.#parts;
+    return decryptTask(taskFromLog(definition, table.get(definition.id), now()), keyring);
   }
 
   /**
@@ -141,7 +141,7 @@ export class SubmissionResponses {
   async #readAfterCatchUp({ id, isStored }: Pick<ExistingTask, "id" | "isStored">) {
     const { definitions, progress, committedLog } = this.#parts;
     const stored = await this.#read(id);
-    if (stored !== undefined || isStored === true || !definitions.hasEnded(id)) return stored;
+    if (stored !== undefined || isStored === true || !definitions.hasFinished(id)) return stored;
     const isReached = await progress.reached(committedLog.appliedIndex());
     return isReached ? this.#read(id) : "unavailable";
   }
@@ -149,9 +149,9 @@ export class SubmissionResponses {
   async #read(id: string): Promise<Task | undefined | "unavailable"> {
     const { reader, progress } = this.#parts;
     try {
-      return await reader.reflecting(progress.readableIndex(), () => reader.getTask(id));
+      return await reader.readAtIndex(progress.readableIndex(), () => reader.getTask(id));
     } catch (error) {
-      if (!isUnserved(error)) throw error;
+      if (!isRedisFailure(error)) throw error;
       return "unavailable";
     }
   }
@@ -195,7 +195,7 @@ export class SimilarTasks {
     position: number,
   ): SubmitTaskResult | undefined {
     for (const group of this.#groups) {
-      if (isSameAssignment(group.running, running) && isAlike(group.first, task))
+      if (isSameAssignment(group.running, running) && hasSameSharedFields(group.first, task))
         return group.response;
     }
     if (this.#groups.length < MAX_GROUPS) {
@@ -209,11 +209,11 @@ export class SimilarTasks {
 /**
  * Compares assignments. Tasks assigned as they are submitted share an entry, but may run on different nodes.
  */
-function isSameAssignment(one: RunningTask | undefined, other: RunningTask | undefined): boolean {
+function isSameAssignment(a: RunningTask | undefined, b: RunningTask | undefined): boolean {
   return (
-    one?.fence === other?.fence &&
-    one?.nodeId === other?.nodeId &&
-    one?.assignedAtMs === other?.assignedAtMs &&
-    one?.assignment.attempt === other?.assignment.attempt
+    a?.fence === b?.fence &&
+    a?.nodeId === b?.nodeId &&
+    a?.assignedAtMs === b?.assignedAtMs &&
+    a?.assignment.attempt === b?.assignment.attempt
   );
 }

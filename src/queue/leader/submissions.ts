@@ -9,11 +9,11 @@ import type {
   SubmitTaskResult,
   SubmitTasksRequest,
 } from "../../gen/mesh/v1/task_service.js";
-import { attemptEnded, expired, QueueError } from "../../contract/errors.js";
+import { attemptFinishedError, expiredError, QueueError } from "../../contract/errors.js";
 import { bulkBytes, ITEM_CREDIT_BYTES } from "../../contract/input/request-limits.js";
-import { isUnserved } from "../redis/errors.js";
-import { asSpoken, mayMatchExisting, uniqueKeyOf } from "../state/definition-rules.js";
-import { SPOKEN_VERSION } from "../state/mesh-version.js";
+import { isRedisFailure } from "../redis/errors.js";
+import { adaptToMeshVersion, mayMatchExisting, uniqueKeyOf } from "../state/definition-rules.js";
+import { SUPPORTED_VERSION } from "../state/mesh-version.js";
 import {
   defineEdit,
   defineTask,
@@ -21,7 +21,7 @@ import {
 } from "../../contract/input/define-task.js";
 import type { Admission } from "./admission.js";
 import type { EntryProposer } from "./entry-proposer.js";
-import { type FlowController, type Release } from "./flow-controller.js";
+import { type FlowController, type ReleaseSlice } from "./flow-controller.js";
 import {
   type ExistingTask,
   Deduplicator,
@@ -79,7 +79,7 @@ interface Call {
 /** A placeholder until the item has a result. */
 const NO_RESULT: SubmitTaskResult = { outcome: undefined };
 
-const INTERRUPTIONS: ReadonlySet<string> = new Set([
+const INTERRUPTION_CODES: ReadonlySet<string> = new Set([
   "outcome_unknown",
   "not_leader",
   "no_leader",
@@ -117,11 +117,11 @@ export class Submissions {
     } catch (error) {
       // "not_leader" would claim that no slice was committed.
       const isPartial = slices.length > 1 && call.acceptedIds.size > 0 && proposer.isClosed;
-      throw isPartial ? leadershipLost() : error;
+      throw isPartial ? leadershipLostError() : error;
     }
     // Fail the whole call, because clients resend a failed call in full and in order, but never resend a
     // rejected item.
-    if (proposer.isClosed && results.some(isInterrupted)) throw leadershipLost();
+    if (proposer.isClosed && results.some(isInterrupted)) throw leadershipLostError();
     return results;
   }
 
@@ -130,18 +130,22 @@ export class Submissions {
     this.#parts.admission.admitSubmission();
     const request = { items: [], resend: false };
     const call: Call = { request, results: [], acceptedIds: new Set(), proposed: undefined };
-    await this.#deduplicator.ready([definition], false);
-    const found = await this.#deduplicator.lookUp([definition], false);
+    await this.#deduplicator.waitForRedis([definition], false);
+    const lookup = await this.#deduplicator.lookUp([definition], false);
     const accepted = this.#deduplicate(
       [{ position: 0, definition, existing: undefined }],
-      found,
+      lookup,
       call,
     );
     await this.#respondToAll(accepted, await this.#proposeNew(accepted).proposed, call);
     return call.results[0] ?? NO_RESULT;
   }
 
-  async #submitSlice(call: Call, slice: Slice, start: Promise<Release> | undefined): Promise<void> {
+  async #submitSlice(
+    call: Call,
+    slice: Slice,
+    start: Promise<ReleaseSlice> | undefined,
+  ): Promise<void> {
     const { resend } = call.request;
     const previous = call.proposed;
     let markProposed = (): void => undefined;
@@ -150,25 +154,25 @@ export class Submissions {
     try {
       const items = this.#defineAll(call, slice);
       const definitions = items.map(({ definition }) => definition);
-      await this.#deduplicator.ready(definitions, resend);
+      await this.#deduplicator.waitForRedis(definitions, resend);
       const matchingFinished = items
         .filter(({ position }) => call.request.items[position]?.matchesFinished === true)
         .map(({ definition }) => definition);
       const { proposer } = this.#parts;
       const hasDependencies = definitions.some(({ after }) => after.length > 0);
-      let found: LookupResult;
-      let expiry: unknown;
+      let lookup: LookupResult;
+      let lastExpiry: unknown;
       do {
         // Retention may remove a dependency after it was looked up.
-        expiry = proposer.lastExpiry;
-        found = await this.#deduplicator.lookUp(definitions, resend, matchingFinished);
+        lastExpiry = proposer.lastExpiry;
+        lookup = await this.#deduplicator.lookUp(definitions, resend, matchingFinished);
         await previous;
-      } while (hasDependencies && expiry !== proposer.lastExpiry);
+      } while (hasDependencies && lastExpiry !== proposer.lastExpiry);
       // Do not await between here and the proposal, so that no other submission can interleave.
-      const accepted = this.#deduplicate(items, found, call);
-      const fresh = this.#proposeNew(accepted);
+      const accepted = this.#deduplicate(items, lookup, call);
+      const newTasks = this.#proposeNew(accepted);
       markProposed();
-      const commit = await fresh.proposed;
+      const commit = await newTasks.proposed;
       await this.#respondToAll(accepted, commit, call);
     } finally {
       markProposed();
@@ -191,22 +195,23 @@ export class Submissions {
   }
 
   async #respondToAll(items: readonly Item[], commit: CommitResult, call: Call): Promise<void> {
-    const others: Promise<void>[] = [];
+    const duplicateResponses: Promise<void>[] = [];
     const brief =
       call.request.brief === true ? new SimilarTasks(call.request.withoutData) : undefined;
     for (const item of items) {
       const created =
         item.existing === undefined ? this.#responses.forCreated(item, commit, brief) : undefined;
-      if (created === undefined) others.push(this.#respondToDuplicate(item, commit, call));
+      if (created === undefined)
+        duplicateResponses.push(this.#respondToDuplicate(item, commit, call));
       else call.results[item.position] = created;
     }
-    if (others.length > 0) await Promise.all(others);
+    if (duplicateResponses.length > 0) await Promise.all(duplicateResponses);
   }
 
   /** Rejects an expired request, because the state needed to deduplicate it may be gone. */
   #rejectExpired({ expiresAtMs }: SubmitTasksRequest): void {
     if (expiresAtMs !== undefined && expiresAtMs <= this.#parts.now()) {
-      throw expired(expiresAtMs, this.#parts.now());
+      throw expiredError(expiresAtMs, this.#parts.now());
     }
   }
 
@@ -230,7 +235,7 @@ export class Submissions {
     const definition = defineTask(submitted, id, nowMs, defaults);
     // A child from before a recovery could depend on steps, or belong to a parent, that the recovery discarded.
     const { parentFence = Infinity } = submitted;
-    if (parentFence <= recoveredIndex) throw attemptEnded(definition.parent, parentFence);
+    if (parentFence <= recoveredIndex) throw attemptFinishedError(definition.parent, parentFence);
     if (
       submitted.acceptsUnknownType !== true &&
       !types.accepts(definition.type, definition.queue)
@@ -239,12 +244,12 @@ export class Submissions {
         field: "type",
       });
     }
-    const version = this.#parts.version?.() ?? SPOKEN_VERSION;
+    const version = this.#parts.version?.() ?? SUPPORTED_VERSION;
     // An older leader does not index finished tasks by key.
     if (submitted.matchesFinished === true && version < TASK_CONTROL_SINCE) {
       throw notUpgraded("matchesFinished", TASK_CONTROL_SINCE);
     }
-    return asSpoken(definition, version);
+    return adaptToMeshVersion(definition, version);
   }
 
   /**
@@ -252,15 +257,15 @@ export class Submissions {
    *
    * @returns the items that were not rejected
    */
-  #deduplicate(items: readonly Item[], found: LookupResult, call: Call): Item[] {
+  #deduplicate(items: readonly Item[], lookup: LookupResult, call: Call): Item[] {
     const deduplicator = this.#deduplicator;
     const { results, acceptedIds: earlierIds } = call;
     return items.filter((item) => {
       const { definition } = item;
-      item.existing = deduplicator.find(definition, found);
+      item.existing = deduplicator.find(definition, lookup);
       const rejection =
         item.existing === undefined
-          ? deduplicator.rejectionOf(definition, found, earlierIds)
+          ? deduplicator.rejectionOf(definition, lookup, earlierIds)
           : undefined;
       if (rejection === undefined) earlierIds.add(definition.id);
       else results[item.position] = this.#parts.toRejection(rejection);
@@ -270,7 +275,7 @@ export class Submissions {
 
   /** Proposes the new items. An ID or key that repeats within a request counts once. */
   #proposeNew(items: readonly Item[]): { readonly proposed: Promise<CommitResult> } {
-    const fresh: TaskDefinition[] = [];
+    const newTasks: TaskDefinition[] = [];
     let settle: (outcome: Promise<CommitResult>) => void = () => undefined;
     const committed = new Promise<CommitResult>((resolve) => (settle = resolve));
     // Avoid an unhandled rejection if no duplicate waits for this promise.
@@ -279,11 +284,11 @@ export class Submissions {
       const { definition } = item;
       item.existing ??= this.#deduplicator.findInFlight(definition);
       if (item.existing !== undefined) continue;
-      fresh.push(definition);
-      this.#deduplicator.begin(definition, committed);
+      newTasks.push(definition);
+      this.#deduplicator.register(definition, committed);
     }
-    const proposed = this.#propose(fresh).finally(() => {
-      for (const definition of fresh) this.#deduplicator.end(definition);
+    const proposed = this.#propose(newTasks).finally(() => {
+      for (const definition of newTasks) this.#deduplicator.unregister(definition);
     });
     settle(proposed);
     return { proposed };
@@ -315,15 +320,15 @@ export class Submissions {
     const { id, adoptsDuplicate, debounce } = task;
     const uniqueKey = uniqueKeyOf(task);
     const { reader } = this.#parts;
-    const stored = await reader.reflecting(index, () => reader.existing([id]));
+    const stored = await reader.readAtIndex(index, () => reader.existing([id]));
     if (stored.has(id)) return id;
     // The key's current owner may not be the task that was adopted or merged into. A resend reports the right
     // one.
     if (adoptsDuplicate === true || debounce !== undefined) throw outcomeUnknown();
-    const holders = await reader.reflecting(index, () => reader.holders([uniqueKey]));
-    const holder = holders.get(uniqueKey);
-    if (holder === undefined) throw outcomeUnknown();
-    return holder;
+    const owners = await reader.readAtIndex(index, () => reader.uniqueKeyOwners([uniqueKey]));
+    const ownerId = owners.get(uniqueKey);
+    if (ownerId === undefined) throw outcomeUnknown();
+    return ownerId;
   }
 
   /** Responds to an item that resolved, or may have resolved, to another task. */
@@ -356,17 +361,17 @@ function slicesOf(items: readonly SubmitTaskRequest[], sliceBytes: number): Slic
   return slices;
 }
 
-function leadershipLost(): QueueError {
+function leadershipLostError(): QueueError {
   return new QueueError("outcome_unknown", "leadership was lost during the call");
 }
 
 /** Whether the end of the term could have caused this result. */
 function isInterrupted({ outcome }: SubmitTaskResult): boolean {
-  return outcome?.$case === "refused" && INTERRUPTIONS.has(outcome.value.code);
+  return outcome?.$case === "refused" && INTERRUPTION_CODES.has(outcome.value.code);
 }
 
 function asQueueError(error: unknown): QueueError {
-  if (isUnserved(error)) return outcomeUnknown();
+  if (isRedisFailure(error)) return outcomeUnknown();
   if (error instanceof QueueError) return error;
   throw error;
 }

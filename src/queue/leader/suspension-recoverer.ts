@@ -29,7 +29,7 @@ interface Liveness {
   /** When the process was last known to be alive. */
   aliveAtMs: number;
   /** When this leader first found the process missing. */
-  missedAtMs: number | undefined;
+  missingSinceMs: number | undefined;
   /** Whether the process has exited and none of its provisional suspensions is left to wake. */
   isRecovered: boolean;
 }
@@ -50,14 +50,14 @@ export class SuspensionRecoverer {
     const due: ResumableSuspension[] = [];
     for (const process of suspensions.processes()) {
       const liveness = this.#livenessOf(process);
-      if (!this.#isGone(process, liveness, nowMs) || liveness.isRecovered || this.#isWaking)
+      if (!this.#hasExited(process, liveness, nowMs) || liveness.isRecovered || this.#isWaking)
         continue;
-      const before = due.length;
-      for (const suspension of process.unwoken) {
+      const dueBefore = due.length;
+      for (const suspension of process.awaitingWake) {
         if (due.length >= STEP_LIMITS.stepsPerCall) break;
         if (suspension.atMs + PROVISIONAL_MS >= liveness.aliveAtMs) due.push(suspension);
       }
-      liveness.isRecovered = due.length === before && due.length < STEP_LIMITS.stepsPerCall;
+      liveness.isRecovered = due.length === dueBefore && due.length < STEP_LIMITS.stepsPerCall;
     }
     if (due.length === 0) return;
     this.#isWaking = true;
@@ -80,22 +80,22 @@ export class SuspensionRecoverer {
     if (liveness === undefined) {
       // The process may have disappeared just before the previous leader's term ended.
       const aliveAtMs = this.#parts.previousTermEndMs - REATTACH_MS;
-      liveness = { aliveAtMs, missedAtMs: undefined, isRecovered: false };
+      liveness = { aliveAtMs, missingSinceMs: undefined, isRecovered: false };
       this.#liveness.set(process, liveness);
     }
     return liveness;
   }
 
-  #isGone({ workerId, startedAtMs }: WorkerProcess, liveness: Liveness, nowMs: number): boolean {
+  #hasExited({ workerId, startedAtMs }: WorkerProcess, liveness: Liveness, nowMs: number): boolean {
     const worker = this.#parts.workers.get(workerId);
     if (worker?.connected === true && !worker.silent) {
       if (worker.hello.startedAtMs !== startedAtMs) return true;
       liveness.aliveAtMs = nowMs;
-      liveness.missedAtMs = undefined;
+      liveness.missingSinceMs = undefined;
       liveness.isRecovered = false;
       return false;
     }
-    liveness.missedAtMs ??= nowMs;
-    return nowMs - liveness.missedAtMs >= REATTACH_MS + (this.#parts.slackMs?.() ?? 0);
+    liveness.missingSinceMs ??= nowMs;
+    return nowMs - liveness.missingSinceMs >= REATTACH_MS + (this.#parts.slackMs?.() ?? 0);
   }
 }

@@ -23,7 +23,7 @@ import { LEASE_MARGIN, type WorkerDirectory } from "./worker-directory.js";
 const PERMIT_EXPIRY_MS = PERMIT_MS * (1 + LEASE_MARGIN);
 
 export interface TaskRecallParts {
-  readonly table: Pick<AssignmentTable, "all" | "ofNode">;
+  readonly table: Pick<AssignmentTable, "tasks" | "ofNode">;
   /** The committed state of the queues. */
   readonly queues: Pick<QueueTable, "isPaused">;
   readonly gates: Pick<QueueGates, "isUnrestricted">;
@@ -50,7 +50,7 @@ interface Recall {
 export class TaskRecall {
   readonly #parts: TaskRecallParts;
   /** Recalls in progress. Each lasts no longer than a permit. */
-  readonly #open = new Set<Recall>();
+  readonly #activeRecalls = new Set<Recall>();
   /** Covers whatever an earlier leader was recalling. */
   readonly #inherited: Recall;
   #index: number;
@@ -68,7 +68,7 @@ export class TaskRecall {
       expiresAtMs,
       waiters: [],
     };
-    this.#open.add(this.#inherited);
+    this.#activeRecalls.add(this.#inherited);
   }
 
   /** The current recall index, which is sent with every lease. */
@@ -99,7 +99,7 @@ export class TaskRecall {
   }
 
   /** The part of a lease grant that specifies which tasks may start. */
-  terms(
+  permitTerms(
     workerId: string,
     permitMs: number | undefined,
     recalledIndex: number,
@@ -120,14 +120,16 @@ export class TaskRecall {
    * Recalls the affected tasks after a change to the queue has committed, and waits for the recall.
    * @throws QueueError "outcome_unknown"
    */
-  async ofQueue(queue: string): Promise<void> {
+  async recallQueue(queue: string): Promise<void> {
     const { table, queues, gates } = this.#parts;
     const isPaused = queues.isPaused(queue);
     if (!isPaused && gates.isUnrestricted(queue)) return;
     // A new limit does not affect the tasks that already have a slot.
     const affects = (running: RunningTask): boolean =>
       isPaused ? this.#needsPermit(running) : isPrefetched(running);
-    const tasks = [...table.all()].filter((one) => one.assignment.queue === queue && affects(one));
+    const tasks = [...table.tasks()].filter(
+      (one) => one.assignment.queue === queue && affects(one),
+    );
     if (tasks.length > 0) await this.#wait(this.#begin(tasks));
   }
 
@@ -135,12 +137,12 @@ export class TaskRecall {
    * Waits for the recall of tasks that the entry at `index` has cancelled.
    * @throws QueueError "outcome_unknown"
    */
-  async ofCancelled(taskIds: readonly string[], index: number): Promise<void> {
+  async awaitCancelled(taskIds: readonly string[], index: number): Promise<void> {
     const affects = (recall: Recall): boolean =>
       recall === this.#inherited
         ? index <= this.#parts.startIndex
         : taskIds.some((id) => recall.taskIds.has(id));
-    await Promise.all([...this.#open].filter(affects).map((recall) => this.#wait(recall)));
+    await Promise.all([...this.#activeRecalls].filter(affects).map((recall) => this.#wait(recall)));
   }
 
   /** Cancelled and overdue tasks leave the table, so their recall must begin here. */
@@ -154,8 +156,8 @@ export class TaskRecall {
     if (tasks.length > 0) this.#begin(tasks);
   }
 
-  confirmed(workerId: string, index: number): void {
-    for (const recall of this.#open) {
+  handleConfirmation(workerId: string, index: number): void {
+    for (const recall of this.#activeRecalls) {
       const { unconfirmed } = recall;
       if (unconfirmed === undefined || index < recall.index) continue;
       unconfirmed.delete(workerId);
@@ -166,12 +168,14 @@ export class TaskRecall {
   /** Completes the recalls whose permits have expired. */
   sweep(): void {
     const nowMs = this.#parts.monotonicMs();
-    for (const recall of this.#open) if (nowMs >= recall.expiresAtMs) this.#complete(recall);
+    for (const recall of this.#activeRecalls)
+      if (nowMs >= recall.expiresAtMs) this.#complete(recall);
   }
 
   close(): void {
     this.#closed = true;
-    for (const { waiters } of this.#open) for (const { reject } of waiters) reject(interrupted());
+    for (const { waiters } of this.#activeRecalls)
+      for (const { reject } of waiters) reject(interruptedError());
   }
 
   /** A worker that has not requested a lease from this leader may hold a permit from the previous one. */
@@ -192,23 +196,23 @@ export class TaskRecall {
     }
     const taskIds = new Set(tasks.map(({ assignment }) => assignment.taskId));
     const recall: Recall = { index: this.#index, unconfirmed, taskIds, expiresAtMs, waiters: [] };
-    this.#open.add(recall);
+    this.#activeRecalls.add(recall);
     return recall;
   }
 
   #wait({ waiters }: Recall): Promise<void> {
-    if (this.#closed) return Promise.reject(interrupted());
+    if (this.#closed) return Promise.reject(interruptedError());
     return new Promise((resolve, reject) => {
       waiters.push({ resolve, reject });
     });
   }
 
   #complete(recall: Recall): void {
-    this.#open.delete(recall);
+    this.#activeRecalls.delete(recall);
     for (const { resolve } of recall.waiters) resolve();
   }
 }
 
-function interrupted(): QueueError {
+function interruptedError(): QueueError {
   return new QueueError("outcome_unknown", "leadership was lost while tasks were being recalled");
 }

@@ -7,7 +7,7 @@ import type { ApplyOutcome } from "../redis/apply/apply-outcome.js";
 const APPLY_TIMEOUT_MS = 2_000;
 const RETRY_AFTER_MS = 1_000;
 
-interface Tracked {
+interface TrackedSubmission {
   /** The existing task that the submission resolved to. */
   existingId: string | undefined;
   index: number;
@@ -30,7 +30,7 @@ export interface PendingOutcome {
 
 export class UniqueKeyOutcomes {
   /** Bounded by the submissions in flight. */
-  readonly #tracked = new Map<string, Tracked>();
+  readonly #tracked = new Map<string, TrackedSubmission>();
   #redisIndex = 0;
   #closed = false;
   readonly #slackMs: () => number;
@@ -45,7 +45,11 @@ export class UniqueKeyOutcomes {
 
   /** Call before proposing, so that no outcome is missed. */
   track(id: string): PendingOutcome {
-    const tracked: Tracked = { existingId: undefined, index: Infinity, settle: undefined };
+    const tracked: TrackedSubmission = {
+      existingId: undefined,
+      index: Infinity,
+      settle: undefined,
+    };
     this.#tracked.set(id, tracked);
     const drop = (): void => {
       if (this.#tracked.get(id) === tracked) this.#tracked.delete(id);
@@ -73,7 +77,7 @@ export class UniqueKeyOutcomes {
     for (const tracked of this.#tracked.values()) tracked.settle?.();
   }
 
-  async #wait(tracked: Tracked, index: number): Promise<string | undefined> {
+  async #wait(tracked: TrackedSubmission, index: number): Promise<string | undefined> {
     tracked.index = index;
     if (this.#redisIndex < index && !this.#closed) {
       await new Promise<void>((resolve) => {

@@ -3,7 +3,7 @@
 import { randomBytes } from "node:crypto";
 import { QueueError } from "../../contract/errors.js";
 import { ITEM_CREDIT_BYTES } from "../../contract/input/request-limits.js";
-import { bytesOf, checkWrite, itemsOf } from "../../contract/input/variable-rules.js";
+import { bytesOf, checkWrite, itemCountOf } from "../../contract/input/variable-rules.js";
 import type { QueueVariableWrite } from "../../gen/mesh/v1/command.js";
 import type { VariableOutcome, VariableWrite } from "../../gen/mesh/v1/variable.js";
 import type { ApplyOutcome } from "../redis/apply/apply-outcome.js";
@@ -36,11 +36,11 @@ export class VariableWriter {
   readonly #parts: VariableWriterParts;
   /** Distinguishes this leader's writes from those of earlier leaders, whose outcomes it may also receive. */
   readonly #idPrefix = randomBytes(6).toString("base64url");
-  #count = 0;
+  #writeCount = 0;
   /** By the ID of each write in flight. */
   readonly #outcomes = new Map<string, VariableOutcome | undefined>();
   /** The batch that has not been proposed yet and still accepts writes. */
-  #open: Batch | undefined;
+  #openBatch: Batch | undefined;
   #lastCommitted: Promise<unknown> = Promise.resolve();
 
   constructor(parts: VariableWriterParts) {
@@ -63,10 +63,12 @@ export class VariableWriter {
     admission.admitSteps();
     const bytes = ITEM_CREDIT_BYTES + bytesOf(write);
     const release = await flowControl.enqueue({}, [bytes])[0];
-    const id = `${this.#idPrefix}${(this.#count += 1).toString(36)}`;
+    const id = `${this.#idPrefix}${(this.#writeCount += 1).toString(36)}`;
     this.#outcomes.set(id, undefined);
     try {
-      const index = await this.#add({ id, queue, write }, itemsOf(write), bytes).finally(release);
+      const index = await this.#add({ id, queue, write }, itemCountOf(write), bytes).finally(
+        release,
+      );
       await progress.reached(index);
       const outcome = this.#outcomes.get(id);
       if (outcome !== undefined) return [outcome, index];
@@ -83,13 +85,13 @@ export class VariableWriter {
   }
 
   #add(write: QueueVariableWrite, items: number, bytes: number): Promise<number> {
-    const open = this.#open;
+    const openBatch = this.#openBatch;
     const fits =
-      open !== undefined &&
-      open.writes.length < MAX_WRITES &&
-      open.items + items <= MAX_ITEMS &&
-      open.bytes + bytes <= MAX_BYTES;
-    const batch = fits ? open : this.#begin();
+      openBatch !== undefined &&
+      openBatch.writes.length < MAX_WRITES &&
+      openBatch.items + items <= MAX_ITEMS &&
+      openBatch.bytes + bytes <= MAX_BYTES;
+    const batch = fits ? openBatch : this.#startBatch();
     batch.writes.push(write);
     batch.items += items;
     batch.bytes += bytes;
@@ -97,13 +99,13 @@ export class VariableWriter {
   }
 
   /** One command is in flight at a time. Writes that arrive meanwhile share the next. */
-  #begin(): Batch {
+  #startBatch(): Batch {
     const writes: QueueVariableWrite[] = [];
     const committed = this.#lastCommitted.then(() => {
-      if (this.#open?.writes === writes) this.#open = undefined;
+      if (this.#openBatch?.writes === writes) this.#openBatch = undefined;
       return this.#parts.proposer.command({ $case: "writeVariables", value: { writes } });
     });
     this.#lastCommitted = committed.catch(() => undefined);
-    return (this.#open = { writes, items: 0, bytes: 0, committed });
+    return (this.#openBatch = { writes, items: 0, bytes: 0, committed });
   }
 }

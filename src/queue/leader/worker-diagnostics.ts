@@ -1,6 +1,6 @@
 // Explains why a running task may not be making progress: its worker is unresponsive or stuck.
 import type { Reason } from "../../gen/mesh/v1/task_why.js";
-import { isHeld } from "../balancing/policy.js";
+import { isTypeOnHold } from "../balancing/policy.js";
 import { isRestarting } from "../why/node-reasons.js";
 import { reason } from "../why/reason.js";
 import type { RunningAttempts } from "./running-attempts.js";
@@ -14,7 +14,7 @@ export interface WorkerSources {
 }
 
 /** Describes any problem with the worker of a running task. */
-export function ownerReasons(id: string, type: string, sources: WorkerSources): Reason[] {
+export function workerWaitReasons(id: string, type: string, sources: WorkerSources): Reason[] {
   const remainingMs = sources.attempts.releaseInMs(id, sources.nowMs);
   if (remainingMs !== undefined) {
     const message =
@@ -23,6 +23,6 @@ export function ownerReasons(id: string, type: string, sources: WorkerSources): 
     return [reason("worker_silent", message)];
   }
   const hello = sources.workers.get(id)?.hello;
-  if (hello === undefined || !isHeld(hello, type) || isRestarting(hello)) return [];
+  if (hello === undefined || !isTypeOnHold(hello, type) || isRestarting(hello)) return [];
   return [reason("worker_stuck", `${id} is stuck: ${hello.handlerTrouble}`)];
 }

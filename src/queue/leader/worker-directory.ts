@@ -4,16 +4,16 @@ import { BUILTIN_TYPE_NAMES, isExternalWorker } from "../../contract/input/ident
 import { DrainTable } from "../state/drain-table.js";
 import {
   type Candidate,
-  fits,
+  canRunTask,
   hasHandler,
-  takesQueue,
+  servesQueue,
   type BalancerPolicy,
-  type Opening,
+  type SlotOffer,
 } from "../balancing/policy.js";
-import type { QueuedNeed } from "../balancing/openings.js";
-import { NodePace, ServiceTimes } from "../balancing/service-times.js";
+import type { QueuedRequirements } from "../balancing/openings.js";
+import { NodeServiceTimes, ServiceTimes } from "../balancing/service-times.js";
 import type { TaskReport, WorkerHello } from "../../gen/mesh/v1/worker_service.js";
-import type { NodeStanding } from "../why/node-reasons.js";
+import type { NodeAvailability } from "../why/node-reasons.js";
 import type { Loss } from "../task/attempt-ending.js";
 
 /** The leader waits this fraction longer than a lease, to allow for clock drift. */
@@ -27,8 +27,8 @@ const SHORT_ATTEMPT_MS = 50;
 const MIN_SLOT_SHARE = 0.5;
 /** Weight of the newest attempt in a node's mean duration. */
 const DURATION_WEIGHT = 0.05;
-/** Decay factor applied to recent assignments on each `review`. */
-const DECAY = 0.95;
+/** Decay factor applied to recent assignments on each `updateStatistics`. */
+const ASSIGNMENT_DECAY = 0.95;
 
 /** Who can reach a node with a probe: this leader, only other nodes, or nobody. */
 export type Reachability = "direct" | "through-peers" | "none";
@@ -62,14 +62,14 @@ export interface AttachedWorker extends Candidate {
   recentAssignments: number;
   /** Moving mean of how long attempts took. */
   meanAttemptMs: number;
-  reviewsSinceReport: number;
+  updatesSinceReport: number;
 }
 
 export class WorkerDirectory {
   readonly #leaseMs: number;
   readonly #termStartMs: number;
   readonly #handoverMs: number;
-  readonly #drains: Pick<DrainTable, "holds">;
+  readonly #drains: Pick<DrainTable, "isDrained">;
   readonly #workers = new Map<string, AttachedWorker>();
   readonly #serviceTimes = new ServiceTimes();
 
@@ -84,7 +84,7 @@ export class WorkerDirectory {
     leaseMs: number,
     termStartMs: number,
     handoverMs: number,
-    drains: Pick<DrainTable, "holds"> = new DrainTable(),
+    drains: Pick<DrainTable, "isDrained"> = new DrainTable(),
   ) {
     this.#leaseMs = leaseMs;
     this.#termStartMs = termStartMs;
@@ -102,20 +102,20 @@ export class WorkerDirectory {
 
   /** @param running the number of the node's tasks in the assignment table */
   attach(hello: WorkerHello, running: number, nowMs: number): AttachedWorker {
-    const known = this.#workers.get(hello.nodeId);
+    const existing = this.#workers.get(hello.nodeId);
     const draining = hello.draining && hello.paused !== true;
     const isFallbackFor = this.#fallbackOf(hello);
-    if (known !== undefined) {
-      known.hello = hello;
-      known.isFallbackFor = isFallbackFor;
-      known.connected = true;
-      known.leased = false;
-      known.overdue = false;
-      known.silent = false;
-      known.reachability = "direct";
-      known.draining = draining;
-      known.lastGrantMs = nowMs;
-      return known;
+    if (existing !== undefined) {
+      existing.hello = hello;
+      existing.isFallbackFor = isFallbackFor;
+      existing.connected = true;
+      existing.leased = false;
+      existing.overdue = false;
+      existing.silent = false;
+      existing.reachability = "direct";
+      existing.draining = draining;
+      existing.lastGrantMs = nowMs;
+      return existing;
     }
     const worker: AttachedWorker = {
       id: hello.nodeId,
@@ -133,8 +133,8 @@ export class WorkerDirectory {
       draining,
       recentAssignments: 0,
       meanAttemptMs: SHORT_ATTEMPT_MS,
-      reviewsSinceReport: 0,
-      pace: new NodePace(),
+      updatesSinceReport: 0,
+      serviceTimes: new NodeServiceTimes(),
     };
     this.#workers.set(hello.nodeId, worker);
     return worker;
@@ -167,7 +167,7 @@ export class WorkerDirectory {
     if (worker !== undefined) worker.connected = false;
   }
 
-  granted(id: string, nowMs: number, leaseMs = this.#leaseMs): void {
+  recordGrant(id: string, nowMs: number, leaseMs = this.#leaseMs): void {
     const worker = this.#workers.get(id);
     if (worker === undefined) return;
     worker.lastGrantMs = nowMs;
@@ -186,7 +186,7 @@ export class WorkerDirectory {
   }
 
   /** Records that the worker relinquished its lease. It gets no tasks until it has a new one. */
-  revoked(id: string): void {
+  recordRevocation(id: string): void {
     const worker = this.#workers.get(id);
     if (worker !== undefined) worker.leased = false;
   }
@@ -215,14 +215,14 @@ export class WorkerDirectory {
   }
 
   /** Whether the worker can be given tasks when it has a free slot. */
-  takesWork(worker: AttachedWorker): boolean {
+  acceptsWork(worker: AttachedWorker): boolean {
     const { connected, leased, overdue, reachability } = worker;
     const isReachable = connected && !overdue && reachability === "direct";
     return isReachable && leased && worker.hello.paused !== true && !this.isDraining(worker);
   }
 
   /** A one-word state for diagnostics. */
-  stateOf(worker: AttachedWorker): NodeStanding["state"] {
+  stateOf(worker: AttachedWorker): NodeAvailability["state"] {
     if (!worker.connected || worker.overdue) return "lost";
     if (this.isDraining(worker)) return "draining";
     if (worker.hello.paused === true) return "paused";
@@ -232,49 +232,49 @@ export class WorkerDirectory {
   /**
    * The nodes that accept work now, each with the slots that it may fill, plus its prefetch credit if given.
    */
-  openings(
+  offers(
     policy: Pick<BalancerPolicy, "shareOf">,
     creditOf?: (worker: AttachedWorker) => number,
-  ): Opening[] {
+  ): SlotOffer[] {
     const perShare = this.#recentPerShare(policy);
-    const openings: Opening[] = [];
+    const offers: SlotOffer[] = [];
     for (const worker of this.#workers.values()) {
-      if (!this.takesWork(worker)) continue;
+      if (!this.acceptsWork(worker)) continue;
       const credit = creditOf?.(worker);
       if (credit === 0) continue;
       const capacity = worker.hello.concurrency + (credit ?? 0);
-      const lead = leadOf(worker, policy.shareOf(worker), perShare);
-      const heldBack = Math.min(lead, capacity * (1 - MIN_SLOT_SHARE));
+      const excess = excessAssignments(worker, policy.shareOf(worker), perShare);
+      const heldBack = Math.min(excess, capacity * (1 - MIN_SLOT_SHARE));
       const freeSlots = Math.ceil(capacity - heldBack) - worker.running;
-      if (freeSlots > 0) openings.push({ worker, freeSlots });
+      if (freeSlots > 0) offers.push({ worker, freeSlots });
     }
-    return openings;
+    return offers;
   }
 
   /** The status of every node that attached in this term, used to explain why a task waits. */
-  standings(policy: Pick<BalancerPolicy, "shareOf">): NodeStanding[] {
-    const free = new Map(
-      this.openings(policy).map(({ worker, freeSlots }) => [worker.id, freeSlots]),
+  statuses(policy: Pick<BalancerPolicy, "shareOf">): NodeAvailability[] {
+    const freeSlotsById = new Map(
+      this.offers(policy).map(({ worker, freeSlots }) => [worker.id, freeSlots]),
     );
     return Array.from(this.#workers.values(), (worker) => ({
       node: worker,
       state: this.stateOf(worker),
-      takesWork: this.takesWork(worker),
-      freeSlots: free.get(worker.id) ?? 0,
+      acceptsWork: this.acceptsWork(worker),
+      freeSlots: freeSlotsById.get(worker.id) ?? 0,
     }));
   }
 
   /** Whether the worker takes no more work because it is stopping or being drained. */
   isDraining({ id, draining, hello }: AttachedWorker): boolean {
-    return draining || this.#drains.holds(id, hello.startedAtMs);
+    return draining || this.#drains.isDrained(id, hello.startedAtMs);
   }
 
   /** Whether the worker is shutting down, according to this leader or to the log. */
-  isLeaving(id: string): boolean {
+  isShuttingDown(id: string): boolean {
     const worker = this.#workers.get(id);
     if (worker !== undefined) return this.isDraining(worker);
     // A node keeps its ID when it restarts, so its record may be of an earlier process.
-    return isExternalWorker(id) && this.#drains.holds(id, undefined);
+    return isExternalWorker(id) && this.#drains.isDrained(id, undefined);
   }
 
   /** Recent assignments per unit of share, across the mesh. */
@@ -292,14 +292,14 @@ export class WorkerDirectory {
   }
 
   /** Records a finished attempt in the node's timing statistics. */
-  reported(id: string, type: string, { outcome, startedAtMs, finishedAtMs }: TaskReport): void {
+  recordReport(id: string, type: string, { outcome, startedAtMs, finishedAtMs }: TaskReport): void {
     const worker = this.#workers.get(id);
     if (worker === undefined || outcome?.$case === "handedBack") return;
-    worker.reviewsSinceReport = 0;
+    worker.updatesSinceReport = 0;
     const durationMs = Math.max(0, finishedAtMs - startedAtMs);
     worker.meanAttemptMs += DURATION_WEIGHT * (durationMs - worker.meanAttemptMs);
-    this.#serviceTimes.took(
-      worker.pace,
+    this.#serviceTimes.record(
+      worker.serviceTimes,
       type,
       durationMs,
       outcome?.$case === "result" || outcome?.$case === "suspended",
@@ -307,16 +307,16 @@ export class WorkerDirectory {
   }
 
   /** Decays recent assignments and compares service times. Call it at a fixed interval. */
-  review(): void {
+  updateStatistics(): void {
     for (const worker of this.#workers.values()) {
-      worker.recentAssignments *= DECAY;
-      worker.reviewsSinceReport += 1;
+      worker.recentAssignments *= ASSIGNMENT_DECAY;
+      worker.updatesSinceReport += 1;
     }
     const connected = [...this.#workers.values()].filter((worker) => worker.connected);
-    this.#serviceTimes.compare(connected.map(({ pace }) => pace));
+    this.#serviceTimes.compare(connected.map(({ serviceTimes }) => serviceTimes));
   }
 
-  occupied(id: string, change: 1 | -1): void {
+  adjustRunning(id: string, change: 1 | -1): void {
     const worker = this.#workers.get(id);
     if (worker === undefined) return;
     worker.running += change;
@@ -334,11 +334,11 @@ export class WorkerDirectory {
   }
 
   /** Whether a live worker could run such a task, given a free slot. */
-  serves({ queue, type, requires }: QueuedNeed): boolean {
+  serves({ queue, type, requires }: QueuedRequirements): boolean {
     for (const worker of this.#workers.values()) {
       const isLive = worker.connected && !worker.overdue && !this.isDraining(worker);
       if (worker.hello.paused === true) continue;
-      if (isLive && takesQueue(worker, queue) && fits(worker, type, requires)) return true;
+      if (isLive && servesQueue(worker, queue) && canRunTask(worker, type, requires)) return true;
     }
     return false;
   }
@@ -353,7 +353,7 @@ export class WorkerDirectory {
   handles(type: string, queue?: string): boolean {
     for (const worker of this.#workers.values()) {
       if (!worker.connected || !hasHandler(worker, type)) continue;
-      if (queue === undefined || worker.hello.types.includes(type) || takesQueue(worker, queue))
+      if (queue === undefined || worker.hello.types.includes(type) || servesQueue(worker, queue))
         return true;
     }
     return false;
@@ -392,9 +392,13 @@ export class WorkerDirectory {
  * attempts, the node nearest to the leader would run far more than the others, because its slots refill
  * soonest. Each excess task therefore holds back one slot.
  */
-function leadOf(worker: AttachedWorker, share: number | undefined, recentPerShare: number): number {
+function excessAssignments(
+  worker: AttachedWorker,
+  share: number | undefined,
+  recentPerShare: number,
+): number {
   if (share === undefined || worker.meanAttemptMs >= SHORT_ATTEMPT_MS) return 0;
   // The node finished nothing for a whole statistics interval, so its current attempts are not short.
-  if (worker.reviewsSinceReport > 1) return 0;
+  if (worker.updatesSinceReport > 1) return 0;
   return Math.max(0, worker.recentAssignments - share * recentPerShare);
 }

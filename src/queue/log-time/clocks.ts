@@ -23,8 +23,8 @@ const MAX_WAIT_MS = 10_000;
  * The timer delay for a point in log time. It is at most ten seconds, so the caller must check the clock again
  * when the timer fires.
  * @param atMs milliseconds since the epoch
- * @param leastMs the minimum delay
+ * @param minMs the minimum delay
  */
-export function waitUntilMs(atMs: number, nowMs: number, leastMs = 0): number {
-  return Math.min(Math.max(leastMs, atMs - nowMs), MAX_WAIT_MS);
+export function timerDelayMs(atMs: number, nowMs: number, minMs = 0): number {
+  return Math.min(Math.max(minMs, atMs - nowMs), MAX_WAIT_MS);
 }

@@ -6,7 +6,7 @@
 import type { Clocks } from "./clocks.js";
 import {
   type ClockSample,
-  middleOfMajority,
+  medianOfMajority,
   PeerClocks,
   MAX_STEP_MS,
   RealTime,
@@ -14,10 +14,10 @@ import {
 } from "./real-time.js";
 
 /** The minimum and maximum rates of log time while it slews toward real time. */
-export const SLOWEST = 0.8;
-export const FASTEST = 1.25;
+export const MIN_SLEW_RATE = 0.8;
+export const MAX_SLEW_RATE = 1.25;
 /** Interval between wall clock checks. In between, log time follows the monotonic clock. */
-const LOOK_MS = 50;
+const CHECK_INTERVAL_MS = 50;
 
 export interface LogClockParts {
   readonly nodeId: string;
@@ -25,7 +25,7 @@ export interface LogClockParts {
   /** The nodes whose clocks count, including this one. */
   readonly voters: () => readonly string[];
   /** Called once for each event. */
-  readonly tell: (event: ClockEvent) => void;
+  readonly onEvent: (event: ClockEvent) => void;
 }
 
 export type ClockEvent =
@@ -45,78 +45,78 @@ export interface LogTimeState {
   /** How far log time is ahead of the accepted real time. Negative if it is behind. */
   readonly aheadMs: number;
   /** The number of jumps that were not accepted immediately, since the process started. */
-  readonly refusedJumps: number;
+  readonly rejectedJumpCount: number;
   readonly rejectedJump: RejectedJump | undefined;
   /** How far ahead each outlier clock is, by node. */
-  readonly astray: ReadonlyMap<string, number>;
+  readonly outliers: ReadonlyMap<string, number>;
 }
 
-interface Term {
+interface LeaderTerm {
   logMs: number;
   /** The monotonic time that corresponds to `logMs`. */
   atMs: number;
-  lookedAtMs: number;
+  checkedAtMs: number;
 }
 
 export class LogClock {
   readonly #parts: LogClockParts;
   readonly #peers = new PeerClocks();
-  #stampMs = 0;
+  #timestampMs = 0;
   /** The monotonic time at which the latest timestamp was applied. */
-  #stampedAtMs: number;
+  #timestampAppliedAtMs: number;
   /** Undefined while this node does not lead. */
-  #term: Term | undefined;
+  #term: LeaderTerm | undefined;
   /** Created when this process first becomes the leader. */
   #realTime: RealTime | undefined;
-  #refusedJumps = 0;
+  #rejectedJumpCount = 0;
   /** Outlier clocks by node. Bounded by the number of voters. */
-  #astray: ReadonlyMap<string, number> = new Map();
+  #outliers: ReadonlyMap<string, number> = new Map();
 
   constructor(parts: LogClockParts) {
     this.#parts = parts;
-    this.#stampedAtMs = parts.clocks.monotonicMs();
+    this.#timestampAppliedAtMs = parts.clocks.monotonicMs();
   }
 
   /** Log time in whole milliseconds since the epoch. It never decreases while this node leads. */
   now(): number {
     const atMs = this.#parts.clocks.monotonicMs();
     const term = this.#term;
-    if (term === undefined) return Math.floor(this.#followedMs(atMs));
-    if (atMs - term.lookedAtMs >= LOOK_MS) this.#look(term, atMs);
+    if (term === undefined) return Math.floor(this.#followerNowMs(atMs));
+    if (atMs - term.checkedAtMs >= CHECK_INTERVAL_MS) this.#checkClocks(term, atMs);
     else advance(term, atMs, this.#realOffsetMs());
     return Math.floor(term.logMs);
   }
 
   /** Records the timestamp of an applied entry or snapshot. */
-  applied(stampMs: number): void {
-    if (stampMs <= this.#stampMs) return;
-    this.#stampMs = stampMs;
-    this.#stampedAtMs = this.#parts.clocks.monotonicMs();
+  recordTimestamp(timestampMs: number): void {
+    if (timestampMs <= this.#timestampMs) return;
+    this.#timestampMs = timestampMs;
+    this.#timestampAppliedAtMs = this.#parts.clocks.monotonicMs();
   }
 
   /** Call when this node becomes the leader and has applied all earlier entries. */
-  begin(): void {
+  startLeading(): void {
     const atMs = this.#parts.clocks.monotonicMs();
-    const logMs = this.#courseMs(atMs);
+    const logMs = this.#extrapolateMs(atMs);
     // A mesh without any timestamps starts from the wall clock.
-    const beginsMs = this.#stampMs === 0 ? this.#parts.clocks.wallMs() : logMs;
-    this.#realTime ??= new RealTime(beginsMs - atMs);
-    const term = { logMs, atMs, lookedAtMs: atMs };
+    const startMs = this.#timestampMs === 0 ? this.#parts.clocks.wallMs() : logMs;
+    this.#realTime ??= new RealTime(startMs - atMs);
+    const term = { logMs, atMs, checkedAtMs: atMs };
     this.#term = term;
-    this.#look(term, atMs);
+    this.#checkClocks(term, atMs);
     // This term has no timestamps yet, so step to an undisputed real time instead of slewing.
     if (this.#realTime.rejectedJump === undefined) this.#catchUp(term);
   }
 
   /** Call when this node stops leading. */
-  end(): void {
+  stopLeading(): void {
     this.#term = undefined;
-    this.#astray = new Map();
+    this.#outliers = new Map();
   }
 
   /** Records a clock sample from a peer. */
-  heard(peer: string, sample: ClockSample): void {
-    this.#peers.note(peer, sample, this.#parts.clocks.monotonicMs());
+  recordPeerSample(peer: string, sample: ClockSample): void {
+    this.#peers.record(peer, sample, this.#parts.clocks.monotonicMs());
   }
 
   /** Undefined if this node is not the leader. */
@@ -127,9 +127,9 @@ export class LogClock {
     return {
       nowMs,
       aheadMs: Math.round(term.logMs - term.atMs - this.#realOffsetMs()),
-      refusedJumps: this.#refusedJumps,
+      rejectedJumpCount: this.#rejectedJumpCount,
       rejectedJump: this.#realTime?.rejectedJump,
-      astray: this.#astray,
+      outliers: this.#outliers,
     };
   }
 
@@ -144,13 +144,13 @@ export class LogClock {
   }
 
   /** Log time on a follower. Falls back to the wall clock if nothing has been timestamped yet. */
-  #followedMs(atMs: number): number {
-    return this.#stampMs === 0 ? this.#parts.clocks.wallMs() : this.#courseMs(atMs);
+  #followerNowMs(atMs: number): number {
+    return this.#timestampMs === 0 ? this.#parts.clocks.wallMs() : this.#extrapolateMs(atMs);
   }
 
   /** Extrapolates from the latest timestamp, using only the monotonic clock. */
-  #courseMs(atMs: number): number {
-    return this.#stampMs + Math.max(0, atMs - this.#stampedAtMs);
+  #extrapolateMs(atMs: number): number {
+    return this.#timestampMs + Math.max(0, atMs - this.#timestampAppliedAtMs);
   }
 
   #realOffsetMs(): number {
@@ -163,62 +163,62 @@ export class LogClock {
     return this.#peers.offsetMs(nodeId, atMs);
   }
 
-  #look(term: Term, atMs: number): void {
-    const { clocks, voters, tell } = this.#parts;
+  #checkClocks(term: LeaderTerm, atMs: number): void {
+    const { clocks, voters, onEvent } = this.#parts;
     const ids = voters();
-    const known = new Map<string, number>();
+    const offsets = new Map<string, number>();
     for (const id of ids) {
       const offsetMs = this.#offsetMs(id, atMs);
-      if (offsetMs !== undefined) known.set(id, offsetMs);
+      if (offsetMs !== undefined) offsets.set(id, offsetMs);
     }
     advance(term, atMs, this.#realOffsetMs());
-    term.lookedAtMs = atMs;
-    const isAlone = ids.length === 1;
-    const change = this.#realTime?.look(atMs, {
-      ownMs: clocks.wallMs() - atMs,
-      majority: middleOfMajority([...known.values()], ids.length),
-      isAlone,
+    term.checkedAtMs = atMs;
+    const isSoleVoter = ids.length === 1;
+    const change = this.#realTime?.update(atMs, {
+      localOffsetMs: clocks.wallMs() - atMs,
+      majority: medianOfMajority([...offsets.values()], ids.length),
+      isSoleVoter,
     });
     if (change?.kind === "refused") {
-      this.#refusedJumps += 1;
-      tell({ kind: "refused", ...change.jump });
+      this.#rejectedJumpCount += 1;
+      onEvent({ kind: "refused", ...change.jump });
     } else if (change !== undefined && change.kind !== "none") {
       this.#catchUp(term);
-      if (Math.abs(change.byMs) > MAX_STEP_MS) tell(change);
+      if (Math.abs(change.byMs) > MAX_STEP_MS) onEvent(change);
     }
     // A single node has nothing to compare with, so only its jumps are reported.
-    if (!isAlone) this.#compare(known);
+    if (!isSoleVoter) this.#updateOutliers(offsets);
   }
 
   /** Reports clocks that have become outliers or have recovered. */
-  #compare(known: ReadonlyMap<string, number>): void {
-    const astray = new Map<string, number>();
-    for (const [nodeId, offsetMs] of known) {
+  #updateOutliers(offsets: ReadonlyMap<string, number>): void {
+    const outliers = new Map<string, number>();
+    for (const [nodeId, offsetMs] of offsets) {
       const aheadMs = Math.round(offsetMs - this.#realOffsetMs());
-      if (Math.abs(aheadMs) > MAX_STEP_MS) astray.set(nodeId, aheadMs);
+      if (Math.abs(aheadMs) > MAX_STEP_MS) outliers.set(nodeId, aheadMs);
     }
-    for (const [nodeId, aheadMs] of astray) {
-      if (!this.#astray.has(nodeId)) this.#parts.tell({ kind: "astray", nodeId, aheadMs });
+    for (const [nodeId, aheadMs] of outliers) {
+      if (!this.#outliers.has(nodeId)) this.#parts.onEvent({ kind: "astray", nodeId, aheadMs });
     }
-    for (const nodeId of this.#astray.keys()) {
-      if (known.has(nodeId) && !astray.has(nodeId)) {
-        this.#parts.tell({ kind: "right-again", nodeId });
+    for (const nodeId of this.#outliers.keys()) {
+      if (offsets.has(nodeId) && !outliers.has(nodeId)) {
+        this.#parts.onEvent({ kind: "right-again", nodeId });
       }
     }
-    this.#astray = astray;
+    this.#outliers = outliers;
   }
 
   /** Steps log time forward if it is behind real time. */
-  #catchUp(term: Term): void {
+  #catchUp(term: LeaderTerm): void {
     term.logMs = Math.max(term.logMs, term.atMs + this.#realOffsetMs());
   }
 }
 
 /** Advances log time to the monotonic time `atMs`, slewing toward real time. */
-function advance(term: Term, atMs: number, realOffsetMs: number): void {
-  const passedMs = Math.max(0, atMs - term.atMs);
-  const missingMs = atMs + realOffsetMs - term.logMs;
-  term.logMs += Math.min(Math.max(missingMs, passedMs * SLOWEST), passedMs * FASTEST);
+function advance(term: LeaderTerm, atMs: number, realOffsetMs: number): void {
+  const elapsedMs = Math.max(0, atMs - term.atMs);
+  const gapMs = atMs + realOffsetMs - term.logMs;
+  term.logMs += Math.min(Math.max(gapMs, elapsedMs * MIN_SLEW_RATE), elapsedMs * MAX_SLEW_RATE);
   term.atMs = Math.max(term.atMs, atMs);
 }
 
@@ -231,34 +231,34 @@ const UNITS: readonly (readonly [name: string, ms: number])[] = [
 ];
 
 /** Describes the current clock problems. Empty if there are none. */
-export function logTimeReasons({ aheadMs, rejectedJump, astray }: LogTimeState): string[] {
+export function logTimeReasons({ aheadMs, rejectedJump, outliers }: LogTimeState): string[] {
   const reasons: string[] = [];
   if (rejectedJump !== undefined) {
-    const { byMs, heldMs } = rejectedJump;
+    const { byMs, requiredMs } = rejectedJump;
     reasons.push(
-      `the clocks were set ${direction(byMs)} by ${duration(byMs)}; log time ignores the change unless it lasts for ${duration(heldMs)}`,
+      `the clocks were set ${direction(byMs)} by ${formatDuration(byMs)}; log time ignores the change unless it lasts for ${formatDuration(requiredMs)}`,
     );
   }
-  for (const [nodeId, byMs] of astray) {
-    const way = byMs > 0 ? "ahead" : "behind";
+  for (const [nodeId, byMs] of outliers) {
+    const side = byMs > 0 ? "ahead" : "behind";
     reasons.push(
-      `the clock of node ${nodeId} is ${duration(byMs)} ${way} and is being ignored: correct it`,
+      `the clock of node ${nodeId} is ${formatDuration(byMs)} ${side} and is being ignored: correct it`,
     );
   }
   if (aheadMs > MAX_STEP_MS) {
     reasons.push(
-      `log time is ${duration(aheadMs)} ahead of real time and runs slower until they match`,
+      `log time is ${formatDuration(aheadMs)} ahead of real time and runs slower until they match`,
     );
   }
   return reasons;
 }
 
 /** Formats a duration, such as "400 days", "3 minutes" or "59 seconds". */
-export function duration(ms: number): string {
-  const whole = Math.abs(ms);
+export function formatDuration(ms: number): string {
+  const absoluteMs = Math.abs(ms);
   // Use a unit only from two upward, because "90 seconds" is more precise than "1 minute".
-  const [name, unitMs] = UNITS.find(([, one]) => whole >= 2 * one) ?? ["seconds", 1_000];
-  return `${Math.round(whole / unitMs)} ${name}`;
+  const [name, unitMs] = UNITS.find(([, one]) => absoluteMs >= 2 * one) ?? ["seconds", 1_000];
+  return `${Math.round(absoluteMs / unitMs)} ${name}`;
 }
 
 function direction(byMs: number): string {

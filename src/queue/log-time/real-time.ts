@@ -7,25 +7,25 @@ export const MAX_STEP_MS = 60_000;
  * How long a jump must persist if a majority shows it. All nodes may have slept, or may share one machine's
  * clock.
  */
-export const AGREED_HELD_MS = 10_000;
+export const MAJORITY_JUMP_DELAY_MS = 10_000;
 /** How long a jump must persist if no majority can confirm it. */
-export const ALONE_HELD_MS = 60_000;
+export const UNCONFIRMED_JUMP_DELAY_MS = 60_000;
 
 /** The voters' clock offsets. */
 export interface ClockView {
   /** The offset of this node's clock. */
-  readonly ownMs: number;
+  readonly localOffsetMs: number;
   /** Undefined until a majority of the clocks is known. */
-  readonly majority: MiddleOffsets | undefined;
+  readonly majority: MedianOffsets | undefined;
   /** Whether this node is the only voter. */
-  readonly isAlone: boolean;
+  readonly isSoleVoter: boolean;
 }
 
 /** A jump that has not been accepted yet. */
 export interface RejectedJump {
   readonly byMs: number;
   /** How long it must persist to be accepted. */
-  readonly heldMs: number;
+  readonly requiredMs: number;
 }
 
 export type RealTimeChange =
@@ -43,9 +43,9 @@ export class RealTime {
   #pending: { readonly offsetMs: number; readonly sinceMs: number } | undefined;
   #jump: RejectedJump | undefined;
 
-  /** @param courseMs the initial offset, extrapolated from the log */
-  constructor(courseMs: number) {
-    this.#offsetMs = courseMs;
+  /** @param initialOffsetMs the initial offset, extrapolated from the log */
+  constructor(initialOffsetMs: number) {
+    this.#offsetMs = initialOffsetMs;
   }
 
   get offsetMs(): number {
@@ -57,33 +57,34 @@ export class RealTime {
   }
 
   /** @param nowMs monotonic time */
-  look(nowMs: number, { ownMs, majority, isAlone }: ClockView): RealTimeChange {
-    const { lowMs, highMs } = majority ?? { lowMs: ownMs, highMs: ownMs };
+  update(nowMs: number, { localOffsetMs, majority, isSoleVoter }: ClockView): RealTimeChange {
+    const { lowMs, highMs } = majority ?? { lowMs: localOffsetMs, highMs: localOffsetMs };
     // If the two middle clocks differ, an estimate that lies between them stays unchanged.
     const offsetMs = Math.min(Math.max(this.#offsetMs, lowMs), highMs);
     const byMs = offsetMs - this.#offsetMs;
     if (!this.#isConfirmed && majority !== undefined) {
       this.#isConfirmed = true;
-      this.#follow(offsetMs);
+      this.#accept(offsetMs);
       return { kind: "confirmed", byMs };
     }
     if (Math.abs(byMs) <= MAX_STEP_MS) {
-      this.#follow(offsetMs);
+      this.#accept(offsetMs);
       return { kind: "none" };
     }
-    const heldMs = majority === undefined || isAlone ? ALONE_HELD_MS : AGREED_HELD_MS;
-    const before = this.#pending;
-    this.#jump = { byMs, heldMs };
-    if (before === undefined || Math.abs(before.offsetMs - offsetMs) > MAX_STEP_MS) {
+    const requiredMs =
+      majority === undefined || isSoleVoter ? UNCONFIRMED_JUMP_DELAY_MS : MAJORITY_JUMP_DELAY_MS;
+    const pending = this.#pending;
+    this.#jump = { byMs, requiredMs };
+    if (pending === undefined || Math.abs(pending.offsetMs - offsetMs) > MAX_STEP_MS) {
       this.#pending = { offsetMs, sinceMs: nowMs };
       return { kind: "refused", jump: this.#jump };
     }
-    if (nowMs - before.sinceMs < heldMs) return { kind: "none" };
-    this.#follow(offsetMs);
+    if (nowMs - pending.sinceMs < requiredMs) return { kind: "none" };
+    this.#accept(offsetMs);
     return { kind: "followed", byMs };
   }
 
-  #follow(offsetMs: number): void {
+  #accept(offsetMs: number): void {
     this.#offsetMs = offsetMs;
     this.#pending = undefined;
     this.#jump = undefined;
@@ -94,9 +95,9 @@ export class RealTime {
 // ages.
 
 /** Older samples are discarded. */
-const FRESH_MS = 15_000;
+const MAX_SAMPLE_AGE_MS = 15_000;
 /** For this long, a sample is kept in preference to less precise ones that agree with it. */
-const BEST_MS = 5_000;
+const PREFER_PRECISE_MS = 5_000;
 /** A sample's error is up to half its round trip, so slower samples are discarded. */
 const MAX_ROUND_TRIP_MS = 20_000;
 
@@ -107,53 +108,57 @@ export interface ClockSample {
   readonly roundTripMs: number;
 }
 
-interface Measured {
+interface Measurement {
   readonly offsetMs: number;
   readonly roundTripMs: number;
   readonly atMs: number;
 }
 
 export class PeerClocks {
-  /** Bounded by the number of peers sampled within `FRESH_MS`. */
-  readonly #measured = new Map<string, Measured>();
+  /** Bounded by the number of peers sampled within `MAX_SAMPLE_AGE_MS`. */
+  readonly #measurements = new Map<string, Measurement>();
 
   /** @param nowMs the monotonic time at which the sample arrived */
-  note(peer: string, { wallMs, roundTripMs }: ClockSample, nowMs: number): void {
-    this.#forgetOld(nowMs);
+  record(peer: string, { wallMs, roundTripMs }: ClockSample, nowMs: number): void {
+    this.#evictExpired(nowMs);
     if (!(roundTripMs >= 0 && roundTripMs <= MAX_ROUND_TRIP_MS) || !Number.isFinite(wallMs)) return;
-    const known = this.#measured.get(peer);
+    const known = this.#measurements.get(peer);
     const offsetMs = wallMs + roundTripMs / 2 - nowMs;
-    if (known !== undefined && nowMs - known.atMs < BEST_MS && known.roundTripMs < roundTripMs) {
-      const doubtMs = (known.roundTripMs + roundTripMs) / 2;
-      if (Math.abs(known.offsetMs - offsetMs) <= doubtMs + 1) return;
+    if (
+      known !== undefined &&
+      nowMs - known.atMs < PREFER_PRECISE_MS &&
+      known.roundTripMs < roundTripMs
+    ) {
+      const uncertaintyMs = (known.roundTripMs + roundTripMs) / 2;
+      if (Math.abs(known.offsetMs - offsetMs) <= uncertaintyMs + 1) return;
     }
-    this.#measured.set(peer, { offsetMs, roundTripMs, atMs: nowMs });
+    this.#measurements.set(peer, { offsetMs, roundTripMs, atMs: nowMs });
   }
 
   /** Undefined if there is no recent sample. */
   offsetMs(peer: string, nowMs: number): number | undefined {
-    this.#forgetOld(nowMs);
-    return this.#measured.get(peer)?.offsetMs;
+    this.#evictExpired(nowMs);
+    return this.#measurements.get(peer)?.offsetMs;
   }
 
-  #forgetOld(nowMs: number): void {
-    for (const [peer, { atMs }] of this.#measured) {
-      if (nowMs - atMs > FRESH_MS) this.#measured.delete(peer);
+  #evictExpired(nowMs: number): void {
+    for (const [peer, { atMs }] of this.#measurements) {
+      if (nowMs - atMs > MAX_SAMPLE_AGE_MS) this.#measurements.delete(peer);
     }
   }
 }
 
 /** The two middle offsets. They are equal if the count is odd. */
-export interface MiddleOffsets {
+export interface MedianOffsets {
   readonly lowMs: number;
   readonly highMs: number;
 }
 
 /** The median of the known clocks. Undefined unless they are a majority of the voters. */
-export function middleOfMajority(
+export function medianOfMajority(
   known: readonly number[],
   voters: number,
-): MiddleOffsets | undefined {
+): MedianOffsets | undefined {
   if (known.length <= voters / 2) return undefined;
   const sorted = [...known].sort((a, b) => a - b);
   const lowMs = sorted[Math.floor((sorted.length - 1) / 2)];

@@ -54,7 +54,7 @@ export class LineLoader {
    * Schedules a scan for an evicted key. Its tasks are in Redis once the entry at `index` is applied, and may
    * run at `dueMs`.
    */
-  keyEvicted(index: number, dueMs = 0): void {
+  recordEviction(index: number, dueMs = 0): void {
     this.#scanDueMs = Math.min(this.#scanDueMs, dueMs);
     if (index > this.#context.redisIndex) this.#evictedIndex = Math.max(this.#evictedIndex, index);
   }
@@ -64,7 +64,7 @@ export class LineLoader {
   }
 
   /** Scans again after a change to the per-key limits, because any evicted key may now be runnable. */
-  limitsChanged(): void {
+  handleLimitChange(): void {
     if (this.hasEvictedKeys) this.requestScan();
     this.#scanPausedUntilMs = 0;
   }

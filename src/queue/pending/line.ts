@@ -70,13 +70,13 @@ export class Line implements LineId {
     this.#context.byId.set(task.id, task);
     if (cache.isOrdered(key)) {
       // Only Redis knows whether the task is the head of its key. See `redisReached`.
-      if (!cache.evict(task, index)) this.loader.keyEvicted(index);
+      if (!cache.evict(task, index)) this.loader.recordEviction(index);
       return;
     }
     const flow = cache.flows.get(key) ?? this.#admit(key);
     if (flow === undefined) {
       cache.evict(task, index);
-      this.loader.keyEvicted(index);
+      this.loader.recordEviction(index);
       return;
     }
     cache.insert(flow, task, index);
@@ -86,7 +86,7 @@ export class Line implements LineId {
   addHead(task: PendingTask): void {
     this.evictKey(keyOf(task));
     if (!this.#canAdmitKey) {
-      this.loader.keyEvicted(0);
+      this.loader.recordEviction(0);
       return;
     }
     const flow = this.#cache.open(keyOf(task), COMPLETE);
@@ -147,7 +147,7 @@ export class Line implements LineId {
   unblockAll(): void {
     this.#roundRobin.wake(Infinity);
     for (const flow of this.#cache.flows.values()) this.#roundRobin.unblock(flow);
-    this.loader.limitsChanged();
+    this.loader.handleLimitChange();
   }
 
   /** Evicts the key, unless its first task is older than `fromSequence`. */
@@ -158,7 +158,7 @@ export class Line implements LineId {
 
   evictAllKeys(): void {
     for (const flow of this.#cache.flows.values()) if (flow.key !== NO_KEY) this.#evictFlow(flow);
-    this.loader.keyEvicted(this.#newestIndex);
+    this.loader.recordEviction(this.#newestIndex);
   }
 
   /** Shrinks the cache to `capacity` tasks, by default the line's current share. */
@@ -213,6 +213,6 @@ export class Line implements LineId {
   #evictFlow(flow: Flow, untilMs = 0): void {
     this.#cache.truncate(flow, 0);
     this.#cache.close(flow);
-    this.loader.keyEvicted(flow.newestIndex, untilMs);
+    this.loader.recordEviction(flow.newestIndex, untilMs);
   }
 }

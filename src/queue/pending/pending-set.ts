@@ -41,12 +41,12 @@ export interface PendingSetOptions {
    */
   readonly agingMs?: number | undefined;
   /** Whether a live worker, busy or not, can run the tasks of a line. Default: always. */
-  readonly isServed?: ((line: LineId) => boolean) | undefined;
+  readonly isServed?: ((lineFor: LineId) => boolean) | undefined;
 }
 
 export class PendingSet {
   readonly #limits: PendingLimits;
-  readonly #isServed: (line: LineId) => boolean;
+  readonly #isServed: (lineFor: LineId) => boolean;
   readonly #context: LineContext;
   readonly #levels: PriorityLevels;
   readonly #lines = new Map<string, Line>();
@@ -66,8 +66,8 @@ export class PendingSet {
       byId: new Map(),
       lowWater: limits.lowWater,
       capacity: () => {
-        const sharing = Math.max(1, this.#lines.size - this.#paused.size);
-        return Math.max(limits.minLineCapacity, Math.floor(limits.maxTasks / sharing));
+        const activeLines = Math.max(1, this.#lines.size - this.#paused.size);
+        return Math.max(limits.minLineCapacity, Math.floor(limits.maxTasks / activeLines));
       },
       redisIndex: 0,
       lastTicket: 0,
@@ -101,9 +101,9 @@ export class PendingSet {
       this.isOrdered(queue)
     ) {
       // A manually retried task displaces a younger head.
-      for (const line of this.#levels.linesOf(queue)) line.evictKey(concurrencyKey, sequence);
+      for (const lineFor of this.#levels.linesOf(queue)) lineFor.evictKey(concurrencyKey, sequence);
     }
-    this.#line(task).add(task, index);
+    this.#lineFor(task).add(task, index);
     this.#trim();
   }
 
@@ -112,14 +112,15 @@ export class PendingSet {
     if (!this.isOrdered(task.queue) || this.get(task.id) !== undefined) return;
     // Evict any younger head. A child that was the head in its parent's place loses that place when the parent
     // does.
-    for (const line of this.#levels.linesOf(task.queue)) line.evictKey(keyOf(task), task.sequence);
-    this.#line(task).addHead(task);
+    for (const lineFor of this.#levels.linesOf(task.queue))
+      lineFor.evictKey(keyOf(task), task.sequence);
+    this.#lineFor(task).addHead(task);
   }
 
   /** Removes a task that is no longer pending. Returns it if it was in memory. */
   remove(id: string): PendingTask | undefined {
     const task = this.get(id);
-    if (task !== undefined) this.#take(this.#line(task), task);
+    if (task !== undefined) this.#take(this.#lineFor(task), task);
     return task;
   }
 
@@ -137,7 +138,7 @@ export class PendingSet {
 
   /** Unblocks a key that has dropped below its concurrency limit. */
   unblock(queue: string, key: string): void {
-    for (const line of this.#levels.linesOf(queue)) line.unblock(key);
+    for (const lineFor of this.#levels.linesOf(queue)) lineFor.unblock(key);
   }
 
   /** Call after the queue's controls have changed in the gate. */
@@ -145,22 +146,22 @@ export class PendingSet {
     const orderChanged = wasOrdered !== this.isOrdered(queue);
     // An ordered queue does not keep lines that contain no head.
     if (orderChanged && wasOrdered) this.needsListing = true;
-    for (const line of this.#levels.linesOf(queue)) {
-      if (orderChanged) line.evictAllKeys();
-      line.unblockAll();
+    for (const lineFor of this.#levels.linesOf(queue)) {
+      if (orderChanged) lineFor.evictAllKeys();
+      lineFor.unblockAll();
       if (this.#context.gate.isPaused(queue)) {
-        this.#paused.add(line);
-        line.trim();
-      } else this.#paused.delete(line);
+        this.#paused.add(lineFor);
+        lineFor.trim();
+      } else this.#paused.delete(lineFor);
     }
   }
 
   /** Reloads all lines, because Redis may have unknown tasks, as at the start of a term or after an outage. */
   reopen(): void {
     this.needsListing = true;
-    for (const line of this.#lines.values()) {
-      if (this.isOrdered(line.queue)) line.evictAllKeys();
-      line.isListed = false;
+    for (const lineFor of this.#lines.values()) {
+      if (this.isOrdered(lineFor.queue)) lineFor.evictAllKeys();
+      lineFor.isListed = false;
     }
   }
 
@@ -169,9 +170,9 @@ export class PendingSet {
     const id = parseLineName(name);
     const isWithinLimit = this.#lines.size < this.#limits.maxLines || this.#lines.has(name);
     if (!isWithinLimit && !this.#isServed(id)) return false;
-    const line = this.#line(id);
-    if (!line.isListed) line.reopen();
-    line.isListed = true;
+    const lineFor = this.#lineFor(id);
+    if (!lineFor.isListed) lineFor.reopen();
+    lineFor.isListed = true;
     return true;
   }
 
@@ -180,23 +181,23 @@ export class PendingSet {
    * during a read.
    */
   dropUnserved(): boolean {
-    const before = this.#lines.size;
-    for (const line of this.#lines.values()) {
+    const countBefore = this.#lines.size;
+    for (const lineFor of this.#lines.values()) {
       if (this.#lines.size <= this.#limits.maxLines) break;
-      if (!line.isApplied || this.#isServed(line)) continue;
-      line.trim(0);
-      this.#close(line);
+      if (!lineFor.isApplied || this.#isServed(lineFor)) continue;
+      lineFor.trim(0);
+      this.#close(lineFor);
     }
-    return this.#lines.size < before;
+    return this.#lines.size < countBefore;
   }
 
   /** Records that reads now reflect the log up to `index`. Must not be called during a read. */
   redisReached(index: number, checkHead: (task: PendingTask) => void): void {
     if (index <= this.#context.redisIndex) return;
     this.#context.redisIndex = index;
-    for (const line of this.#lines.values()) {
-      line.redisReached(checkHead);
-      if (line.isIdle) this.#close(line);
+    for (const lineFor of this.#lines.values()) {
+      lineFor.redisReached(checkHead);
+      if (lineFor.isIdle) this.#close(lineFor);
     }
     this.#trim();
   }
@@ -204,13 +205,14 @@ export class PendingSet {
   /** The lines that need a read, by ascending priority. */
   linesToRead(nowMs: number): Line[] {
     const lines: Line[] = [];
-    for (const line of this.#lines.values()) if (line.loader.needsRead(nowMs)) lines.push(line);
+    for (const lineFor of this.#lines.values())
+      if (lineFor.loader.needsRead(nowMs)) lines.push(lineFor);
     return lines.sort((a, b) => a.priority - b.priority);
   }
 
-  readonly #take = (line: Line, task: PendingTask): void => {
-    line.remove(task);
-    if (line.isIdle) this.#close(line);
+  readonly #take = (lineFor: Line, task: PendingTask): void => {
+    lineFor.remove(task);
+    if (lineFor.isIdle) this.#close(lineFor);
   };
 
   /** Trims the lines. Those that filled before other lines or keys appeared may exceed their share. */
@@ -218,29 +220,29 @@ export class PendingSet {
     this.#sizeAfterTrim = Math.min(this.#sizeAfterTrim, this.size);
     const { maxTasks } = this.#limits;
     if (this.size <= maxTasks + Math.max(maxTasks, this.#sizeAfterTrim)) return;
-    for (const line of this.#lines.values()) line.trim();
+    for (const lineFor of this.#lines.values()) lineFor.trim();
     this.#sizeAfterTrim = this.size;
   }
 
-  #line(id: LineId): Line {
+  #lineFor(id: LineId): Line {
     if (this.#lastLine !== undefined && isSameLine(this.#lastLine, id)) return this.#lastLine;
     const name = lineName(id);
-    let line = this.#lines.get(name);
-    if (line === undefined) {
-      line = new Line(name, id, this.#context);
-      this.#lines.set(name, line);
-      this.#levels.add(line);
-      if (this.#context.gate.isPaused(id.queue)) this.#paused.add(line);
+    let lineFor = this.#lines.get(name);
+    if (lineFor === undefined) {
+      lineFor = new Line(name, id, this.#context);
+      this.#lines.set(name, lineFor);
+      this.#levels.add(lineFor);
+      if (this.#context.gate.isPaused(id.queue)) this.#paused.add(lineFor);
     }
-    this.#lastLine = line;
-    return line;
+    this.#lastLine = lineFor;
+    return lineFor;
   }
 
-  #close(line: Line): void {
+  #close(lineFor: Line): void {
     this.#lastLine = undefined;
-    this.#lines.delete(line.name);
-    this.#paused.delete(line);
-    this.#levels.delete(line);
+    this.#lines.delete(lineFor.name);
+    this.#paused.delete(lineFor);
+    this.#levels.delete(lineFor);
   }
 }
 

@@ -18,7 +18,7 @@ const MAX_OVERDUE = 1_000;
 const AGED_START_INTERVAL = 10;
 
 /** Whether a node with a free slot can run the tasks of a line. */
-export type Runnable = (line: Pick<Line, "queue" | "type" | "requires">) => boolean;
+export type RunnablePredicate = (line: Pick<Line, "queue" | "type" | "requires">) => boolean;
 
 /** The lines of one priority. A task is "aged" once it has waited for `agingMs`. */
 interface PriorityLevel {
@@ -57,19 +57,19 @@ export class PriorityLevels {
   }
 
   linesOf(queue: string): Line[] {
-    const all: Line[] = [];
+    const lines: Line[] = [];
     for (const { byQueue } of this.#levels)
-      for (const line of byQueue.get(queue) ?? []) all.push(line);
-    return all;
+      for (const line of byQueue.get(queue) ?? []) lines.push(line);
+    return lines;
   }
 
   /** The levels that have lines, by ascending priority. */
-  occupied(): PriorityLevel[] {
+  nonEmptyLevels(): PriorityLevel[] {
     return this.#levels.filter(({ byQueue }) => byQueue.size > 0);
   }
 
   /** Which of the `aged` levels gets the next start, if any. */
-  agedWinner(aged: readonly PriorityLevel[]): PriorityLevel | undefined {
+  pickAgedLevel(aged: readonly PriorityLevel[]): PriorityLevel | undefined {
     if (aged.length === 0 || this.#bypassingStarts < AGED_START_INTERVAL - 1) return undefined;
     return aged.reduce((a, b) => (a.bypassed > b.bypassed ? a : b));
   }
@@ -121,7 +121,7 @@ export class SchedulingRound {
 
   constructor(parts: SchedulingRoundParts) {
     this.#parts = parts;
-    this.#levels = parts.levels.occupied();
+    this.#levels = parts.levels.nonEmptyLevels();
     this.#aged = parts.levels.agingMs > 0 ? this.#levels.slice(0, -1) : [];
   }
 
@@ -136,29 +136,32 @@ export class SchedulingRound {
   }
 
   /**
-   * Takes the task that should run next. A round only consumes slots, so a line that is not `runnable` must stay
+   * Takes the task that should run next. A round only consumes slots, so a line that is not `isRunnable` must stay
    * that way for the rest of the round.
    *
-   * @param accept may reject the next task, which stays pending. Its line must then stop being `runnable`.
+   * @param accept may reject the next task, which stays pending. Its line must then stop being `isRunnable`.
    */
-  take(runnable: Runnable, accept?: (task: PendingTask) => boolean): PendingTask | undefined {
+  take(
+    isRunnable: RunnablePredicate,
+    accept?: (task: PendingTask) => boolean,
+  ): PendingTask | undefined {
     for (let level = this.#levels.at(-1); level !== undefined; level = this.#levels.at(-1)) {
-      const choice = this.#choose(level, runnable);
+      const choice = this.#choose(level, isRunnable);
       if (choice === undefined) {
         this.#levels.pop();
         continue;
       }
-      const next = this.#chooseAged(level, runnable) ?? choice;
+      const next = this.#chooseAged(level, isRunnable) ?? choice;
       if (accept?.(next.task) !== false) return this.#start(next);
     }
     return undefined;
   }
 
-  #choose(level: PriorityLevel, runnable: Runnable): Choice | undefined {
+  #choose(level: PriorityLevel, isRunnable: RunnablePredicate): Choice | undefined {
     const candidates = (this.#candidates[level.priority] ??= candidatesOf(level));
     for (let next = candidates.first(); next !== undefined; next = candidates.first()) {
       if (this.#overdue.length >= MAX_OVERDUE) return undefined;
-      const choice = this.#isOpen(next.queue) ? this.#chooseIn(level, next, runnable) : undefined;
+      const choice = this.#isOpen(next.queue) ? this.#chooseIn(level, next, isRunnable) : undefined;
       if (choice === undefined) candidates.removeFirst();
       else if (isOverdue(choice.task, this.#parts.nowMs)) {
         this.#parts.take(choice.line, choice.task);
@@ -172,11 +175,11 @@ export class SchedulingRound {
   #chooseIn(
     level: PriorityLevel,
     candidate: QueueCandidate,
-    runnable: Runnable,
+    isRunnable: RunnablePredicate,
   ): Choice | undefined {
     let next: Flow | undefined;
     for (const line of candidate.lines) {
-      const flow = this.#nextFlow(line, runnable);
+      const flow = this.#nextFlow(line, isRunnable);
       if (flow === undefined) candidate.lines.delete(line);
       else if (next === undefined || flow.ticket < next.ticket) next = flow;
     }
@@ -191,29 +194,29 @@ export class SchedulingRound {
   }
 
   /** Aging picks only the priority. The usual order applies within it, so shares are not disturbed. */
-  #chooseAged(top: PriorityLevel, runnable: Runnable): Choice | undefined {
+  #chooseAged(top: PriorityLevel, isRunnable: RunnablePredicate): Choice | undefined {
     if (this.#aged.length === 0) return undefined;
     this.#aged = this.#aged.filter(
-      (level) => level.priority < top.priority && this.#hasAged(level, runnable),
+      (level) => level.priority < top.priority && this.#hasAged(level, isRunnable),
     );
-    const level = this.#parts.levels.agedWinner(this.#aged);
-    return level && this.#choose(level, runnable);
+    const level = this.#parts.levels.pickAgedLevel(this.#aged);
+    return level && this.#choose(level, isRunnable);
   }
 
-  #hasAged({ byQueue }: PriorityLevel, runnable: Runnable): boolean {
+  #hasAged({ byQueue }: PriorityLevel, isRunnable: RunnablePredicate): boolean {
     const agedAtMs = this.#parts.nowMs - this.#parts.levels.agingMs;
     for (const [queue, lines] of byQueue) {
       if (!this.#isOpen(queue)) continue;
       for (const line of lines) {
-        const task = this.#nextFlow(line, runnable)?.tasks.first();
+        const task = this.#nextFlow(line, isRunnable)?.tasks.first();
         if (task !== undefined && task.runAtMs <= agedAtMs) return true;
       }
     }
     return false;
   }
 
-  #nextFlow(line: Line, runnable: Runnable): Flow | undefined {
-    if (!runnable(line)) return undefined;
+  #nextFlow(line: Line, isRunnable: RunnablePredicate): Flow | undefined {
+    if (!isRunnable(line)) return undefined;
     const flow = line.nextFlow(this.#parts.nowMs);
     this.#opensAtMs = Math.min(this.#opensAtMs, line.wakesAtMs);
     return flow;
@@ -226,8 +229,8 @@ export class SchedulingRound {
     levels.countStart(level, this.#aged);
     // A key gets one turn, however many types it uses.
     for (const each of lines) each.endTurn(keyOf(task), each === line);
-    gate.started(queue, nowMs, task.concurrencyKey);
-    level.share.served(queue, gate.weightOf(queue));
+    gate.recordStart(queue, nowMs, task.concurrencyKey);
+    level.share.recordTurn(queue, gate.weightOf(queue));
     candidate.pass = level.share.passOf(queue);
     candidate.first = firstSequence(lines);
     this.#candidates[level.priority]?.fixFirst();

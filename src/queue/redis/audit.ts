@@ -20,7 +20,7 @@ export interface AuditFinding {
 }
 
 /** A task that Redis shows as running. */
-export interface StoredRun {
+export interface StoredRunningTask {
   readonly taskId: string;
   readonly nodeId: string;
   readonly fence: number;
@@ -47,33 +47,33 @@ export class RedisAudit {
   }
 
   /** Checks everything. Resolves with the task count and the running tasks. */
-  async walk(
+  async checkAll(
     signal: AbortSignal,
-  ): Promise<{ readonly tasks: number; readonly running: readonly StoredRun[] }> {
-    const running: StoredRun[] = [];
+  ): Promise<{ readonly tasks: number; readonly running: readonly StoredRunningTask[] }> {
+    const running: StoredRunningTask[] = [];
     let tasks = 0;
     for await (const ids of this.#taskIds(signal)) {
       tasks += ids.length;
-      running.push(...(await this.look("", ids)));
+      running.push(...(await this.checkTasks("", ids)));
     }
     for (const set of await this.#sets()) {
-      for await (const ids of this.#members(set, signal)) await this.look(set, ids);
+      for await (const ids of this.#members(set, signal)) await this.checkTasks(set, ids);
     }
     return { tasks, running };
   }
 
   /** Checks the given tasks. Resolves with those that are running. */
-  async look(set: string, ids: readonly string[]): Promise<StoredRun[]> {
-    const { redis, keys, onFinding, shows = 0 } = this.#options;
-    const running: StoredRun[] = [];
+  async checkTasks(set: string, ids: readonly string[]): Promise<StoredRunningTask[]> {
+    const { redis, keys, onFinding, shows: minIndex = 0 } = this.#options;
+    const running: StoredRunningTask[] = [];
     for (let start = 0; start < ids.length; start += STEP_TASKS) {
-      const some = ids.slice(start, start + STEP_TASKS);
-      const reply = await callRedis(() => auditScript.run(redis, keys.prefix, [set, ...some]));
+      const batch = ids.slice(start, start + STEP_TASKS);
+      const reply = await callRedis(() => auditScript.run(redis, keys.prefix, [set, ...batch]));
       const [applied, findings, runs] = reply as [Buffer, Buffer[], Buffer[]];
       const { index } = parseApplied(applied.toString("latin1"));
-      if (index < shows) throw new RedisBehind(index, shows);
-      for (const [taskId = "", text = ""] of groups(findings, 2)) onFinding({ taskId, text });
-      for (const [taskId = "", nodeId = "", fence, changed] of groups(runs, 4)) {
+      if (index < minIndex) throw new RedisBehind(index, minIndex);
+      for (const [taskId = "", text = ""] of chunk(findings, 2)) onFinding({ taskId, text });
+      for (const [taskId = "", nodeId = "", fence, changed] of chunk(runs, 4)) {
         running.push({ taskId, nodeId, fence: Number(fence), changedIndex: Number(changed) });
       }
     }
@@ -85,9 +85,9 @@ export class RedisAudit {
    * @throws CountingLost if Redis repeatedly loses writes during the count
    */
   async counts(signal: AbortSignal): Promise<void> {
-    for (const { queue, status, kept, actual } of await auditCounts(this.#options, signal)) {
+    for (const { queue, status, stored, actual } of await auditCounts(this.#options, signal)) {
       const state = TaskStatus[status].toLowerCase();
-      const text = `${kept} ${state} tasks are counted in the queue ${queue}, which has ${actual}`;
+      const text = `${stored} ${state} tasks are counted in the queue ${queue}, which has ${actual}`;
       this.#options.onFinding({ taskId: "", text });
     }
   }
@@ -112,11 +112,16 @@ export class RedisAudit {
   async #sets(): Promise<string[]> {
     const { redis, keys } = this.#options;
     const lanes = await callRedis(() => redis.zrange(keys.lanes, 0, "-1"));
-    const named = [keys.all, keys.due, keys.scheduled, keys.running, keys.completed, keys.dead];
-    const ended = [keys.cancelled, keys.endedCompleted, keys.endedDead, keys.endedCancelled];
+    const taskSets = [keys.all, keys.due, keys.scheduled, keys.running, keys.completed, keys.dead];
+    const retentionSets = [
+      keys.cancelled,
+      keys.endedCompleted,
+      keys.endedDead,
+      keys.endedCancelled,
+    ];
     const all = [
-      ...named,
-      ...ended,
+      ...taskSets,
+      ...retentionSets,
       keys.deadlines,
       keys.held,
       ...lanes.map((lane) => keys.lane(lane)),
@@ -139,7 +144,7 @@ export class RedisAudit {
   }
 }
 
-function groups(values: readonly Buffer[], size: number): string[][] {
+function chunk(values: readonly Buffer[], size: number): string[][] {
   const found: string[][] = [];
   for (let start = 0; start < values.length; start += size) {
     found.push(values.slice(start, start + size).map((value) => value.toString("utf8")));
@@ -175,11 +180,11 @@ export interface CountAuditOptions {
 }
 
 /** A stored count that differs from the actual number of tasks. */
-export interface WrongCount {
+export interface CountMismatch {
   readonly queue: string;
   readonly status: TaskStatus;
   /** The count stored in Redis. */
-  readonly kept: number;
+  readonly stored: number;
   /** The actual number of tasks. */
   readonly actual: number;
 }
@@ -191,22 +196,22 @@ export interface WrongCount {
 export async function auditCounts(
   options: CountAuditOptions,
   signal: AbortSignal,
-): Promise<readonly WrongCount[]> {
+): Promise<readonly CountMismatch[]> {
   for (let attempt = 1; ; attempt += 1) {
     try {
-      return await count(options, signal);
+      return await runCount(options, signal);
     } catch (error) {
       if (!(error instanceof CountingLost) || attempt === MAX_TRIES) throw error;
     }
   }
 }
 
-async function count(
+async function runCount(
   { redis, keys, countedPerStep = COUNT_STEP_TASKS }: CountAuditOptions,
   signal: AbortSignal,
-): Promise<readonly WrongCount[]> {
+): Promise<readonly CountMismatch[]> {
   const owner = randomUUID();
-  const wrong: WrongCount[] = [];
+  const mismatches: CountMismatch[] = [];
   const run = (script: RedisScript, args: readonly (string | number)[]): Promise<unknown> =>
     callRedis(() => script.run(redis, keys.prefix, args), COUNTING_LOST);
   await run(beginScript, [owner, LEASE_MS]);
@@ -214,18 +219,18 @@ async function count(
     signal.throwIfAborted();
     const reply = await run(nextScript, [owner, step, countedPerStep, STEP_QUEUES]);
     const [isDone, ...differences] = reply as [number, ...Buffer[]];
-    wrong.push(...wrongCounts(differences.map((value) => value.toString("utf8"))));
-    if (isDone === 1) return wrong;
+    mismatches.push(...parseMismatches(differences.map((value) => value.toString("utf8"))));
+    if (isDone === 1) return mismatches;
   }
 }
 
-function* wrongCounts(differences: readonly string[]): Iterable<WrongCount> {
+function* parseMismatches(differences: readonly string[]): Iterable<CountMismatch> {
   for (let at = 0; at < differences.length; at += 4) {
-    const [queue = "", status, kept, actual] = differences.slice(at, at + 4);
+    const [queue = "", status, stored, actual] = differences.slice(at, at + 4);
     yield {
       queue,
       status: storedStatus(Number(status)),
-      kept: Number(kept),
+      stored: Number(stored),
       actual: Number(actual),
     };
   }

@@ -36,9 +36,10 @@ export async function readDescendants(
 ): Promise<Relatives | undefined> {
   const position = cursor === "" ? START : Buffer.from(cursor, "base64url").toString("latin1");
   if (cursor !== "" && !POSITION.test(position)) throw new InvalidCursor();
-  const below = maxIndex === undefined ? "+inf" : String((maxIndex + 1) * MAX_TASKS_PER_ENTRY);
+  const sequenceLimit =
+    maxIndex === undefined ? "+inf" : String((maxIndex + 1) * MAX_TASKS_PER_ENTRY);
   const reply = await callRedis(() =>
-    script.run(redis, keys.prefix, [id, limit, below, ...position.split(" ")]),
+    script.run(redis, keys.prefix, [id, limit, sequenceLimit, ...position.split(" ")]),
   );
   if (reply === null) return undefined;
   if (!Array.isArray(reply)) {

@@ -14,8 +14,8 @@ const LEASE_MS = 30_000;
 const MAX_ITEMS_PER_PIECE = 512;
 const MAX_BYTES_PER_PIECE = 1024 * 1024;
 /** The pause after each piece, as a multiple of its read time, so that the mesh has priority. */
-const REST_FACTOR = 2;
-const MAX_REST_MS = 1_000;
+const PAUSE_FACTOR = 2;
+const MAX_PAUSE_MS = 1_000;
 /** Maximum size of the before-images that Redis keeps for a dump. Beyond it, the dump is lost. */
 const DEFAULT_MAX_IMAGE_BYTES = 64 * 1024 * 1024;
 
@@ -105,7 +105,7 @@ export class RedisDump {
    * expires.
    * @throws RedisUnavailable
    */
-  static async endAbandoned({ redis, keys }: RedisDumpOptions): Promise<void> {
+  static async removeAbandoned({ redis, keys }: RedisDumpOptions): Promise<void> {
     await callRedis(() => redis.unlink(keys.dump));
   }
 
@@ -121,20 +121,20 @@ export class RedisDump {
       const [kind, ...values] = (await call(this.#options, nextScript, args)) as Buffer[];
       this.#step += 1;
       if (kind?.toString("latin1") === "end") break;
-      const tookMs = performance.now() - startMs;
+      const elapsedMs = performance.now() - startMs;
       if (values.length === 0) continue;
       if (kind?.toString("latin1") === "keys") yield* keyPieces(values);
       else yield { kind: "tasks", tasks: tasksOf(values) };
-      await sleep(Math.min(MAX_REST_MS, REST_FACTOR * tookMs));
+      await sleep(Math.min(MAX_PAUSE_MS, PAUSE_FACTOR * elapsedMs));
     }
-    await this.end();
+    await this.finish();
   }
 
   /**
    * Frees the dump's state in Redis.
    * @throws RedisUnavailable
    */
-  async end(): Promise<void> {
+  async finish(): Promise<void> {
     await call(this.#options, endScript, [this.#owner]);
   }
 }

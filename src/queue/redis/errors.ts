@@ -14,7 +14,7 @@ export class RedisUnavailable extends Error {
   readonly outcomes: readonly ApplyOutcome[];
 
   constructor(cause: unknown, outcomes: readonly ApplyOutcome[] = []) {
-    super(`Redis is unavailable: ${textOf(cause)}`, { cause });
+    super(`Redis is unavailable: ${messageOf(cause)}`, { cause });
     this.outcomes = outcomes;
   }
 }
@@ -43,7 +43,7 @@ export class RedisRefused extends Error {
   readonly code: string;
 
   constructor(cause: unknown) {
-    super(`Redis rejected a call: ${textOf(cause)}`, { cause });
+    super(`Redis rejected a call: ${messageOf(cause)}`, { cause });
     this.code = cause instanceof Error ? errorCode(cause) : "";
   }
 }
@@ -52,27 +52,29 @@ export class RedisRefused extends Error {
  * Whether Redis was unavailable or rejected the read, for example after losing a permission. Callers continue
  * without the result.
  */
-export function isUnserved(error: unknown): error is RedisUnavailable | RedisRefused {
+export function isRedisFailure(error: unknown): error is RedisUnavailable | RedisRefused {
   return error instanceof RedisUnavailable || error instanceof RedisRefused;
 }
 
 /**
  * The keys hold the data of another mesh, or of an earlier mesh with the same name. The data is left untouched.
  */
-export class ForeignQueue extends RedisRefused {
+export class ForeignMeshData extends RedisRefused {
   constructor(readonly foundMeshId: string) {
-    const what = `this mesh's Redis keys hold the data of another mesh (${foundMeshId})`;
+    const problem = `this mesh's Redis keys hold the data of another mesh (${foundMeshId})`;
     super(
-      new Error(`${what}: use the Redis, database, mesh name and data folder that belong together`),
+      new Error(
+        `${problem}: use the Redis, database, mesh name and data folder that belong together`,
+      ),
     );
   }
 }
 
 /** A later release wrote the data in a layout that this one does not support. The data is left untouched. */
-export class LaterLayout extends RedisRefused {
+export class UnsupportedLayout extends RedisRefused {
   constructor(readonly layout: number) {
-    const what = `Redis holds the queue in layout ${layout}, but this release supports up to ${STATE_LAYOUT}`;
-    super(new Error(`${what}: start the release that wrote it, or a later one`));
+    const problem = `Redis holds the queue in layout ${layout}, but this release supports up to ${STATE_LAYOUT}`;
+    super(new Error(`${problem}: start the release that wrote it, or a later one`));
   }
 }
 
@@ -122,7 +124,7 @@ export class InvalidCursor extends Error {
 }
 
 /** Codes of transient errors: the server is starting, failing over, full or busy. */
-const PASSING_CODES = new Set([
+const TRANSIENT_CODES = new Set([
   "LOADING",
   "READONLY",
   "MASTERDOWN",
@@ -135,13 +137,13 @@ const PASSING_CODES = new Set([
 ]);
 
 /** The reply to a killed script. Redis allows killing a script only before its first write. */
-const KILLED = /Script killed by user/;
+const SCRIPT_KILLED_PATTERN = /Script killed by user/;
 
 /** Replies of a Redis Cluster while the keys of a slot are split between two shards. */
 const MIGRATING_CODES = new Set(["ASK", "TRYAGAIN"]);
-const MIGRATING = "the mesh's hash slot is being migrated to another shard";
+const MIGRATING_MESSAGE = "the mesh's hash slot is being migrated to another shard";
 
-const FULL = "it has reached its maxmemory and rejects writes: raise maxmemory (OOM)";
+const OOM_MESSAGE = "it has reached its maxmemory and rejects writes: raise maxmemory (OOM)";
 
 /** Converts any error from a Redis call into RedisUnavailable or RedisRefused, keeping the cause. */
 export function toRedisError(cause: unknown): RedisUnavailable | RedisRefused {
@@ -150,41 +152,48 @@ export function toRedisError(cause: unknown): RedisUnavailable | RedisRefused {
   if (cause instanceof Error) Reflect.deleteProperty(cause, "command");
   if (!isErrorReply(cause)) return new RedisUnavailable(cause);
   const code = errorCode(cause);
-  if (MIGRATING_CODES.has(code)) return new RedisUnavailable(new Error(MIGRATING, { cause }));
-  if (!PASSING_CODES.has(code) && !KILLED.test(cause.message)) return new RedisRefused(cause);
-  return new RedisUnavailable(code === "OOM" ? new Error(FULL, { cause }) : cause);
+  if (MIGRATING_CODES.has(code))
+    return new RedisUnavailable(new Error(MIGRATING_MESSAGE, { cause }));
+  if (!TRANSIENT_CODES.has(code) && !SCRIPT_KILLED_PATTERN.test(cause.message))
+    return new RedisRefused(cause);
+  return new RedisUnavailable(code === "OOM" ? new Error(OOM_MESSAGE, { cause }) : cause);
 }
 
 /** Maps a script's custom error code to an error. */
-export interface OwnReply {
+export interface ScriptErrorMapping {
   readonly code: string;
   readonly toError: (cause: Error) => Error;
 }
 
-/** Runs a call and converts its error into RedisUnavailable, RedisRefused or the error that `own` defines. */
-export async function callRedis<T>(call: () => Promise<T>, own?: OwnReply): Promise<T> {
+/** Runs a call and converts its error into RedisUnavailable, RedisRefused or the error that `mapping` defines. */
+export async function callRedis<T>(
+  call: () => Promise<T>,
+  mapping?: ScriptErrorMapping,
+): Promise<T> {
   try {
     return await call();
   } catch (error) {
-    if (isErrorReply(error) && errorCode(error) === own?.code) throw own.toError(error);
-    throw asUnusable(error) ?? toRedisError(error);
+    if (isErrorReply(error) && errorCode(error) === mapping?.code) throw mapping.toError(error);
+    throw asUnusableDataError(error) ?? toRedisError(error);
   }
 }
 
 /** Recognizes the errors that scripts return for another mesh's data or a later release's layout. */
-export function asUnusable(error: unknown): ForeignQueue | LaterLayout | undefined {
+export function asUnusableDataError(
+  error: unknown,
+): ForeignMeshData | UnsupportedLayout | undefined {
   if (!isErrorReply(error)) return undefined;
   const found = error.message.slice(error.message.indexOf(" ") + 1);
   switch (errorCode(error)) {
     case "FOREIGNMESH":
-      return new ForeignQueue(found);
+      return new ForeignMeshData(found);
     case "LATERLAYOUT":
-      return new LaterLayout(Number(found));
+      return new UnsupportedLayout(Number(found));
     default:
       return undefined;
   }
 }
 
-function textOf(cause: unknown): string {
+function messageOf(cause: unknown): string {
   return cause instanceof Error ? cause.message : String(cause);
 }

@@ -4,7 +4,7 @@ import type { TaskStatus } from "../../gen/mesh/v1/task.js";
 import { parseApplied } from "./apply/applied-value.js";
 import {
   decodeEventRecord,
-  followsOn,
+  continuesFrom,
   isBefore,
   oldestIndex,
   recordIdAt,
@@ -13,9 +13,9 @@ import {
   type TaskChange,
 } from "./records/event-record.js";
 import type { RedisKeys } from "./keys.js";
-import type { TaskReading } from "./task-store.js";
-import { openedMessage, openedNotice } from "../../security/encryption/opened.js";
-import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
+import type { TaskReaderOptions } from "./task-store.js";
+import { decryptMessage, decryptNotice } from "../../security/encryption/opened.js";
+import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/seals.js";
 import { callRedis } from "./errors.js";
 
 /** Maximum records per read. */
@@ -29,9 +29,9 @@ export class EventsGone extends Error {
   /** Index of the oldest entry from which the stream is complete. */
   readonly oldestIndex: number;
 
-  constructor(askedIndex: number, oldest: number) {
+  constructor(requestedIndex: number, oldest: number) {
     super(
-      `changes from entry ${askedIndex} are no longer retained; the oldest available is ${oldest}`,
+      `changes from entry ${requestedIndex} are no longer retained; the oldest available is ${oldest}`,
     );
     this.oldestIndex = oldest;
   }
@@ -40,12 +40,12 @@ export class EventsGone extends Error {
 export class EventReader {
   readonly #redis: Redis;
   readonly #keys: RedisKeys;
-  readonly #seals: Seals;
+  readonly #keyring: Keyring;
 
-  constructor({ redis, keys, seals = NO_SEALS }: TaskReading) {
+  constructor({ redis, keys, keyring = EMPTY_KEYRING }: TaskReaderOptions) {
     this.#redis = redis;
     this.#keys = keys;
-    this.#seals = seals;
+    this.#keyring = keyring;
   }
 
   /**
@@ -77,7 +77,7 @@ export class EventReader {
     const rows = await callRedis(() =>
       this.#redis.xrangeBuffer(this.#keys.events, index, index, "COUNT", MAX_RECORDS_PER_READ),
     );
-    const changes = rows.flatMap((row) => toRecord(row, this.#seals).changes);
+    const changes = rows.flatMap((row) => toRecord(row, this.#keyring).changes);
     return changes.findLast((change) => change.id === id)?.status;
   }
 
@@ -97,7 +97,7 @@ export class EventReader {
     const [row] = await callRedis(() =>
       this.#redis.xrangeBuffer(this.#keys.events, "-", "+", "COUNT", 1),
     );
-    return row === undefined ? lastIndex + 1 : oldestIndex(toRecord(row, this.#seals));
+    return row === undefined ? lastIndex + 1 : oldestIndex(toRecord(row, this.#keyring));
   }
 
   async #readOnce(from: EventPosition, maxRecords: number): Promise<readonly EventRecord[]> {
@@ -106,14 +106,14 @@ export class EventReader {
     const rows = await callRedis(() =>
       this.#redis.xrangeBuffer(this.#keys.events, recordIdAt(from), "+", "COUNT", maxRecords),
     );
-    const records = rows.map((row) => toRecord(row, this.#seals));
+    const records = rows.map((row) => toRecord(row, this.#keyring));
     const [first] = records;
     if (first === undefined) {
       if (lastIndex >= from.index) throw new EventsGone(from.index, lastIndex + 1);
       return [];
     }
-    if (!followsOn(first, from)) throw new EventsGone(from.index, oldestIndex(first));
-    return unbroken(records).filter(({ next }) => isBefore(from, next));
+    if (!continuesFrom(first, from)) throw new EventsGone(from.index, oldestIndex(first));
+    return contiguousPrefix(records).filter(({ next }) => isBefore(from, next));
   }
 }
 
@@ -121,27 +121,27 @@ export class EventReader {
  * Returns the records up to the first gap. A gap appears if Redis lost writes and was restored from a snapshot.
  * The next read reports it.
  */
-function unbroken(records: readonly EventRecord[]): readonly EventRecord[] {
+function contiguousPrefix(records: readonly EventRecord[]): readonly EventRecord[] {
   const end = records.findIndex((record, at) => {
-    const before = records[at - 1];
-    return before !== undefined && !followsOn(record, before.next);
+    const previous = records[at - 1];
+    return previous !== undefined && !continuesFrom(record, previous.next);
   });
   return end < 0 ? records : records.slice(0, end);
 }
 
 /** Decodes a row of XRANGE or XREAD. */
-export function toRecord([id, fields]: [Buffer, Buffer[]], seals: Seals): EventRecord {
+export function toRecord([id, fields]: [Buffer, Buffer[]], keyring: Keyring): EventRecord {
   const [, value, , attempts] = fields;
   if (value === undefined) throw new Error("an event stream record has no value");
   const record = decodeEventRecord(id.toString(), value, attempts);
   if (attempts === undefined && record.changes.every(({ notice }) => notice === undefined))
     return record;
-  return { ...record, changes: record.changes.map((change) => opened(change, seals)) };
+  return { ...record, changes: record.changes.map((change) => decryptChange(change, keyring)) };
 }
 
-function opened(change: TaskChange, seals: Seals): TaskChange {
+function decryptChange(change: TaskChange, keyring: Keyring): TaskChange {
   const { id, queue, ended, notice } = change;
-  if (notice !== undefined) return { ...change, notice: openedNotice(queue, notice, seals) };
+  if (notice !== undefined) return { ...change, notice: decryptNotice(queue, notice, keyring) };
   if (ended === undefined) return change;
-  return { ...change, ended: { ...ended, error: openedMessage(id, ended.error, seals) } };
+  return { ...change, ended: { ...ended, error: decryptMessage(id, ended.error, keyring) } };
 }

@@ -1,9 +1,9 @@
 // Tails the event stream on a dedicated connection while there are readers. All readers share one blocking
 // read.
-import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
+import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/seals.js";
 import type { RedisConnection } from "../../platform/redis/connection.js";
 import {
-  followsOn,
+  continuesFrom,
   isBefore,
   type EventPosition,
   type EventRecord,
@@ -16,7 +16,7 @@ const MAX_BLOCK_MS = 1_000;
 /** Maximum records per read. */
 const RECORDS_PER_READ = 256;
 /** Maximum buffered changes. A reader that is further behind reads from Redis. */
-const MAX_KEPT_CHANGES = 16_384;
+const MAX_BUFFERED_CHANGES = 16_384;
 /** A notice counts as one additional change per this many characters. */
 const NOTICE_LENGTH_PER_CHANGE = 256;
 /** Delay before retrying a failed read. */
@@ -30,20 +30,20 @@ export interface EventTailOptions {
   readonly commandTimeoutMs: number;
   readonly keys: RedisKeys;
   /** Default: encrypted values are not decrypted. */
-  readonly seals?: Seals | undefined;
+  readonly keyring?: Keyring | undefined;
 }
 
 /** Buffers the newest records of the stream while there are readers. */
 export class EventTail {
   readonly #options: EventTailOptions;
   readonly #listeners = new Set<() => void>();
-  #kept: EventRecord[] = [];
-  #keptChanges = 0;
+  #buffer: EventRecord[] = [];
+  #bufferedChanges = 0;
   /** The tail delivers everything from this position onward. Undefined until Redis has responded. */
   #next: EventPosition | undefined;
   #readers = 0;
   #connection: RedisConnection | undefined;
-  #linger: NodeJS.Timeout | undefined;
+  #lingerTimer: NodeJS.Timeout | undefined;
 
   constructor(options: EventTailOptions) {
     this.#options = options;
@@ -52,7 +52,7 @@ export class EventTail {
   /** Registers a reader and returns a function that unregisters it. The tail runs while any are registered. */
   open(): () => void {
     this.#readers += 1;
-    clearTimeout(this.#linger);
+    clearTimeout(this.#lingerTimer);
     if (this.#connection === undefined) {
       this.#connection = this.#options.connect();
       void this.#follow(this.#connection);
@@ -62,21 +62,22 @@ export class EventTail {
       if (!open) return;
       open = false;
       this.#readers -= 1;
-      if (this.#readers === 0) this.#linger = setTimeout(() => this.close(), LINGER_MS).unref();
+      if (this.#readers === 0)
+        this.#lingerTimer = setTimeout(() => this.close(), LINGER_MS).unref();
     };
   }
 
   /** The buffered records from `from` onward. Undefined if the buffer does not reach back that far. */
   from(from: EventPosition): readonly EventRecord[] | undefined {
     if (this.#next === undefined) return undefined;
-    const [first] = this.#kept;
+    const [first] = this.#buffer;
     if (first === undefined) return isBefore(from, this.#next) ? undefined : [];
-    if (!followsOn(first, from)) return undefined;
-    return this.#kept.slice(firstAfter(this.#kept, from));
+    if (!continuesFrom(first, from)) return undefined;
+    return this.#buffer.slice(firstAfter(this.#buffer, from));
   }
 
   /** Resolves at the next record, after `timeoutMs`, or when `signal` is aborted. */
-  changed(timeoutMs: number, signal: AbortSignal): Promise<void> {
+  waitForRecord(timeoutMs: number, signal: AbortSignal): Promise<void> {
     if (signal.aborted) return Promise.resolve();
     return new Promise((resolve) => {
       const done = (): void => {
@@ -93,11 +94,11 @@ export class EventTail {
 
   /** Stops reading immediately. */
   close(): void {
-    clearTimeout(this.#linger);
+    clearTimeout(this.#lingerTimer);
     this.#connection?.close();
     this.#connection = undefined;
-    this.#kept = [];
-    this.#keptChanges = 0;
+    this.#buffer = [];
+    this.#bufferedChanges = 0;
     this.#next = undefined;
   }
 
@@ -107,55 +108,55 @@ export class EventTail {
     let lastId: string | undefined;
     while (this.#connection === connection) {
       try {
-        lastId ??= await this.#begin(connection);
-        lastId = await this.#readOn(connection, lastId, blockMs);
+        lastId ??= await this.#seekToEnd(connection);
+        lastId = await this.#readNext(connection, lastId, blockMs);
       } catch {
         // Redis is unavailable or starting. The next read resumes at the last ID.
-        await pause(connection, RETRY_AFTER_MS);
+        await waitForReconnect(connection, RETRY_AFTER_MS);
       }
     }
   }
 
   /** Starts the tail after the stream's current last record. */
-  async #begin(connection: RedisConnection): Promise<string> {
-    const { keys, seals = NO_SEALS } = this.#options;
+  async #seekToEnd(connection: RedisConnection): Promise<string> {
+    const { keys, keyring = EMPTY_KEYRING } = this.#options;
     const [row] = await connection.client.xrevrangeBuffer(keys.events, "+", "-", "COUNT", 1);
     if (this.#connection !== connection) return "0-0";
-    const last = row === undefined ? undefined : toRecord(row, seals);
+    const last = row === undefined ? undefined : toRecord(row, keyring);
     this.#next = last?.next ?? { index: 1, position: 0 };
-    this.#tell();
+    this.#notifyListeners();
     return last === undefined ? "0-0" : `${last.index}-${last.position}`;
   }
 
-  async #readOn(connection: RedisConnection, lastId: string, blockMs: number): Promise<string> {
-    const { keys, seals = NO_SEALS } = this.#options;
+  async #readNext(connection: RedisConnection, lastId: string, blockMs: number): Promise<string> {
+    const { keys, keyring = EMPTY_KEYRING } = this.#options;
     const reply = await connection.client.xreadBuffer(
       ...(["COUNT", RECORDS_PER_READ, "BLOCK", blockMs, "STREAMS", keys.events, lastId] as const),
     );
     const [stream] = (reply ?? []) as [Buffer, [Buffer, Buffer[]][]][];
     if (stream === undefined || this.#connection !== connection) return lastId;
-    const records = stream[1].map((row) => toRecord(row, seals));
-    for (const record of records) this.#keep(record);
-    this.#tell();
+    const records = stream[1].map((row) => toRecord(row, keyring));
+    for (const record of records) this.#append(record);
+    this.#notifyListeners();
     const last = records.at(-1);
     return last === undefined ? lastId : `${last.index}-${last.position}`;
   }
 
-  #keep(record: EventRecord): void {
-    if (this.#next !== undefined && !followsOn(record, this.#next)) {
+  #append(record: EventRecord): void {
+    if (this.#next !== undefined && !continuesFrom(record, this.#next)) {
       // Redis trimmed the records in between. Readers that missed them find out when they read from Redis.
-      this.#kept = [];
-      this.#keptChanges = 0;
+      this.#buffer = [];
+      this.#bufferedChanges = 0;
     }
-    this.#kept.push(record);
-    this.#keptChanges += weightOf(record);
+    this.#buffer.push(record);
+    this.#bufferedChanges += weightOf(record);
     this.#next = record.next;
-    while (this.#keptChanges > MAX_KEPT_CHANGES && this.#kept.length > 1) {
-      this.#keptChanges -= weightOf(this.#kept.shift());
+    while (this.#bufferedChanges > MAX_BUFFERED_CHANGES && this.#buffer.length > 1) {
+      this.#bufferedChanges -= weightOf(this.#buffer.shift());
     }
   }
 
-  #tell(): void {
+  #notifyListeners(): void {
     for (const listener of [...this.#listeners]) listener();
   }
 }
@@ -182,7 +183,7 @@ function firstAfter(records: readonly EventRecord[], from: EventPosition): numbe
 }
 
 /** Waits for a reconnect or the timeout. */
-async function pause(connection: RedisConnection, timeoutMs: number): Promise<void> {
+async function waitForReconnect(connection: RedisConnection, timeoutMs: number): Promise<void> {
   await new Promise<void>((resolve) => {
     const stop = connection.onChange(({ connected }) => {
       if (connected) done();

@@ -6,14 +6,14 @@ import {
   type RelatedResult,
   TaskRelation,
 } from "../../gen/mesh/v1/task_family.js";
-import { openedTask } from "../../security/encryption/opened.js";
+import { decryptTask } from "../../security/encryption/opened.js";
 import { DESCENDANTS_SINCE } from "../state/mesh-version.js";
 import { readDescendants, type Relatives } from "./descendant-reader.js";
 import { callRedis } from "./errors.js";
 import { runPipeline } from "./pipeline.js";
 import { decodeRunState, definitionOf, type RunState } from "./records/run-state.js";
 import { taskView } from "./records/task-view.js";
-import { firstOf, type IndexedTask, type IndexStep } from "./search/sequence-index.js";
+import { readMerged, type IndexedTask, type IndexStep } from "./search/sequence-index.js";
 import { cursorOf, decodeCursor } from "./search/task-list.js";
 import type { TaskSearch, TaskSearchParts } from "./search/task-search.js";
 
@@ -41,7 +41,7 @@ export interface CancelledDependents {
   readonly isComplete: boolean;
 }
 
-interface Cancelled extends IndexedTask {
+interface CancelledTask extends IndexedTask {
   readonly isSettled: boolean;
 }
 
@@ -58,7 +58,7 @@ export class FamilyReader {
   /** The oldest children whose sequence is greater than `above`. */
   children(id: string, above: number, limit: number): Promise<IndexStep> {
     const { redis, keys } = this.#parts;
-    return firstOf(redis, [keys.children(id)], { above, below: Infinity }, "oldest", limit);
+    return readMerged(redis, [keys.children(id)], { above, below: Infinity }, "oldest", limit);
   }
 
   /**
@@ -73,7 +73,7 @@ export class FamilyReader {
         : await this.#directRelatives(query);
     if (relatives === undefined) return undefined;
     const { state, tasks, nextCursor, index } = relatives;
-    const rows = await this.#readWithin(
+    const rows = await this.#readWithinBytes(
       tasks.map(({ id }) => [keys.task(id), keys.result(id)]),
       MAX_PAGE_BYTES,
     );
@@ -100,7 +100,7 @@ export class FamilyReader {
     const step =
       relation === TaskRelation.DEPENDENCIES
         ? dependenciesOf(state, above, limit)
-        : await firstOf(
+        : await readMerged(
             redis,
             [keys.children(id), keys.adopted(id)],
             { above, below: Infinity },
@@ -111,7 +111,7 @@ export class FamilyReader {
       id: task.id,
       cursor: cursorOf(task.sequence) ?? "",
     }));
-    return { state, tasks, nextCursor: step.exhausted ? "" : (tasks.at(-1)?.cursor ?? "") };
+    return { state, tasks, nextCursor: step.isExhausted ? "" : (tasks.at(-1)?.cursor ?? "") };
   }
 
   /**
@@ -127,22 +127,26 @@ export class FamilyReader {
     index: number,
     queues: readonly string[] | undefined,
   ): Promise<CancelledDependents> {
-    const byCause = new Map<string, Cancelled[]>();
+    const byCause = new Map<string, CancelledTask[]>();
     const query = { statuses: [TaskStatus.CANCELLED], error: "DependencyFailed", after: above };
     await this.#search.run({ ...query, order: "oldest", waitLimitMs: Infinity }, (id, stored) => {
       const { error, options, changedIndex, queue, sequence } = decodeRunState(stored);
       if (queues?.includes(queue) === false) return true;
       const cause = FAILED_DEPENDENCY.exec(error?.message ?? "")?.[1] ?? "";
-      const others = byCause.get(cause) ?? [];
-      others.push({ id, sequence, isSettled: options.isAwaited !== true && changedIndex <= index });
-      byCause.set(cause, others);
+      const dependents = byCause.get(cause) ?? [];
+      dependents.push({
+        id,
+        sequence,
+        isSettled: options.isAwaited !== true && changedIndex <= index,
+      });
+      byCause.set(cause, dependents);
       return true;
     });
     const reached = new Set(roots);
     for (const stack = [...roots]; stack.length > 0 && byCause.size > 0;) {
       const causes = stack.splice(-IDS_PER_READ);
       const cancelled = causes.flatMap((id) => byCause.get(id) ?? []).map(({ id }) => id);
-      for (const id of [...cancelled, ...(await this.#waitingFor(causes))]) {
+      for (const id of [...cancelled, ...(await this.#dependentsOf(causes))]) {
         if (!reached.has(id)) stack.push(id);
         reached.add(id);
       }
@@ -156,7 +160,7 @@ export class FamilyReader {
     };
   }
 
-  async #waitingFor(ids: readonly string[]): Promise<string[]> {
+  async #dependentsOf(ids: readonly string[]): Promise<string[]> {
     const { redis, keys } = this.#parts;
     const sets = await runPipeline(redis, (pipeline) => {
       for (const key of ids.flatMap((id) => keys.dependents(id))) pipeline.zrange(key, 0, "-1");
@@ -165,7 +169,7 @@ export class FamilyReader {
   }
 
   /** Reads the values of the leading rows of keys, as many as fit in `maxBytes` but at least one row. */
-  async #readWithin(
+  async #readWithinBytes(
     rows: readonly (readonly string[])[],
     maxBytes: number,
   ): Promise<(Buffer | undefined)[][]> {
@@ -176,28 +180,36 @@ export class FamilyReader {
       for (const key of rows.flat()) pipeline.strlen(key);
     })) as number[];
     let bytes = 0;
-    const over = lengths.findIndex((length) => (bytes += length) > maxBytes);
-    const taken = over < 0 ? rows : rows.slice(0, Math.max(1, Math.floor(over / width)));
-    const values = await callRedis(() => redis.mgetBuffer(taken.flat()));
-    return taken.map((row, i) => row.map((_, column) => values[i * width + column] ?? undefined));
+    const overflowAt = lengths.findIndex((length) => (bytes += length) > maxBytes);
+    const rowsThatFit =
+      overflowAt < 0 ? rows : rows.slice(0, Math.max(1, Math.floor(overflowAt / width)));
+    const values = await callRedis(() => redis.mgetBuffer(rowsThatFit.flat()));
+    return rowsThatFit.map((row, i) =>
+      row.map((_, column) => values[i * width + column] ?? undefined),
+    );
   }
 
-  #resultOf(id: string, stored: Buffer | undefined, large: Buffer | undefined): RelatedResult {
-    if (stored === undefined) return goneResult(id);
+  #resultOf(
+    id: string,
+    stored: Buffer | undefined,
+    separateResult: Buffer | undefined,
+  ): RelatedResult {
+    if (stored === undefined) return removedTaskResult(id);
     const state = decodeRunState(stored);
-    const text = state.result.kind === "inline" ? state.result.text : large?.toString("utf8");
+    const text =
+      state.result.kind === "inline" ? state.result.text : separateResult?.toString("utf8");
     const view = {
       ...taskView(state, definitionOf(state), text),
       data: "",
       metadata: {},
       history: [],
     };
-    const { type, queue, status, result, error, unopened } = openedTask(view, this.#parts.seals);
+    const { type, queue, status, result, error, unopened } = decryptTask(view, this.#parts.keyring);
     return { id, type, queue, status, result, error: error && { ...error, stack: "" }, unopened };
   }
 }
 
-export function goneResult(id: string): RelatedResult {
+export function removedTaskResult(id: string): RelatedResult {
   return { id, type: "", queue: "", status: TaskStatus.UNSPECIFIED };
 }
 
@@ -225,5 +237,5 @@ function dependenciesOf(state: RunState, above: number, limit: number): IndexSte
   const tasks = after
     .slice(start, start + limit)
     .map((id, i): IndexedTask => ({ id, sequence: start + i }));
-  return { tasks, exhausted: start + limit >= after.length };
+  return { tasks, isExhausted: start + limit >= after.length };
 }

@@ -11,7 +11,7 @@ export interface KeyKind {
 /** Every kind of key that the queue has in Redis, in documentation order. */
 export function queueKeyKinds(mesh: string): readonly KeyKind[] {
   const keys = new RedisKeys(mesh);
-  const own = (name: string): string => `${keys.prefix}${name}`;
+  const prefixed = (name: string): string => `${keys.prefix}${name}`;
   return [
     kind(
       keys.applied,
@@ -27,21 +27,11 @@ export function queueKeyKinds(mesh: string): readonly KeyKind[] {
     kind(keys.result("<id>"), "string", "large task result, as JSON"),
     kind(keys.progress("<id>"), "string", "fence and progress of the running attempt"),
     kind(keys.log("<id>"), "stream", "log lines of a task, limited in size"),
-    kind(own("steps:<id>"), "hash", "steps, waits and events of a task"),
+    kind(prefixed("steps:<id>"), "hash", "steps, waits and events of a task"),
     kind(keys.all, "zset", "every task, by sequence: the order of the log"),
     kind(keys.lanes, "zset", "lanes that hold a pending task"),
     kind(keys.lane("<priority>:<queue>"), "zset", "pending tasks of a lane, by sequence"),
-    kind(
-      own("backlog"),
-      "zset",
-      "pending tasks by lane, type, labels, concurrency key and sequence",
-    ),
-    kind(own("backlog:applied"), "string", "the last log index that the backlog index reflects"),
-    kind(
-      own("backlog:rebuild"),
-      "hash",
-      "progress of rebuilding the backlog index after an upgrade",
-    ),
+    ...backlogKeyKinds(prefixed),
     kind(
       keys.keyOrder,
       "zset",
@@ -57,12 +47,12 @@ export function queueKeyKinds(mesh: string): readonly KeyKind[] {
     kind(keys.endedDead, "zset", "dead letters by finish time"),
     kind(keys.endedCancelled, "zset", "cancelled tasks by finish time"),
     kind(
-      own("ended:<status>:own"),
+      prefixed("ended:<status>:own"),
       "zset",
       "finished tasks that have their own age limit, by expiry",
     ),
     kind(
-      own("ended:<status>:queue:<queue>"),
+      prefixed("ended:<status>:queue:<queue>"),
       "zset",
       "finished tasks of a queue that limits their number",
     ),
@@ -75,13 +65,17 @@ export function queueKeyKinds(mesh: string): readonly KeyKind[] {
       "expiry and task of an idempotency key, the result of an operation, or a variable",
     ),
     kind(keys.idempotentUntil, "zset", "idempotency keys by expiry time"),
-    kind(own("variables"), "zset", "keys of the variables of queues and tasks"),
+    kind(prefixed("variables"), "zset", "keys of the variables of queues and tasks"),
     kind(keys.unique("<key>"), "string", "the unfinished task that has a unique key"),
-    kind(own("debouncing:<key>"), "zset", "unfinished tasks of a debounce key, by sequence"),
-    kind(own("keyed:<kind>:<key>"), "zset", "all tasks with a unique or debounce key, by sequence"),
-    kind(own("dependents:<id>"), "zset", "tasks that depend on a task, by sequence"),
+    kind(prefixed("debouncing:<key>"), "zset", "unfinished tasks of a debounce key, by sequence"),
     kind(
-      own("dependents:<id>:failure"),
+      prefixed("keyed:<kind>:<key>"),
+      "zset",
+      "all tasks with a unique or debounce key, by sequence",
+    ),
+    kind(prefixed("dependents:<id>"), "zset", "tasks that depend on a task, by sequence"),
+    kind(
+      prefixed("dependents:<id>:failure"),
       "zset",
       "dependents with over 100 dependencies that only its failure affects",
     ),
@@ -95,19 +89,39 @@ export function queueKeyKinds(mesh: string): readonly KeyKind[] {
     kind(keys.settings, "hash", "mesh settings, for recovery if all disks are lost"),
     kind(keys.appliedChannel, "channel", "publishes the applied index after each batch"),
     kind(keys.restoring, "hash", "a snapshot that is being loaded; nothing is applied meanwhile"),
-    ...temporaryKeyKinds(own),
+    ...temporaryKeyKinds(prefixed),
+  ];
+}
+
+function backlogKeyKinds(prefixed: (name: string) => string): KeyKind[] {
+  return [
+    kind(
+      prefixed("backlog"),
+      "zset",
+      "pending tasks by lane, type, labels, concurrency key and sequence",
+    ),
+    kind(
+      prefixed("backlog:applied"),
+      "string",
+      "the last log index that the backlog index reflects",
+    ),
+    kind(
+      prefixed("backlog:rebuild"),
+      "hash",
+      "progress of rebuilding the backlog index after an upgrade",
+    ),
   ];
 }
 
 /** The keys that exist only during an audit or a snapshot. */
-function temporaryKeyKinds(own: (name: string) => string): KeyKind[] {
+function temporaryKeyKinds(prefixed: (name: string) => string): KeyKind[] {
   return [
-    kind(own("counting"), "hash", "progress of a task count audit"),
-    kind(own("counting:tasks"), "hash", "the audit's counts, by status and queue"),
-    kind(own("dump"), "hash", "a snapshot that is being read"),
-    kind(own("dump:images"), "list", "task states at the start of the snapshot"),
-    kind(own("dump:data"), "hash", "data of tasks removed since the snapshot started"),
-    kind(own("dump:keys"), "hash", "idempotency keys at the start of the snapshot"),
+    kind(prefixed("counting"), "hash", "progress of a task count audit"),
+    kind(prefixed("counting:tasks"), "hash", "the audit's counts, by status and queue"),
+    kind(prefixed("dump"), "hash", "a snapshot that is being read"),
+    kind(prefixed("dump:images"), "list", "task states at the start of the snapshot"),
+    kind(prefixed("dump:data"), "hash", "data of tasks removed since the snapshot started"),
+    kind(prefixed("dump:keys"), "hash", "idempotency keys at the start of the snapshot"),
   ];
 }
 

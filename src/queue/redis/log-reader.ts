@@ -1,11 +1,11 @@
 // Reads the task logs that log.lua writes.
 import type { Redis } from "ioredis";
 import { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
-import { openedLine } from "../../security/encryption/opened.js";
-import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
+import { decryptLine } from "../../security/encryption/opened.js";
+import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/seals.js";
 import { callRedis, InvalidCursor } from "./errors.js";
 import type { RedisKeys } from "./keys.js";
-import type { TaskReading } from "./task-store.js";
+import type { TaskReaderOptions } from "./task-store.js";
 
 export interface LogQuery {
   /** Undefined for all attempts. */
@@ -25,12 +25,12 @@ export interface LogPage {
 export class LogReader {
   readonly #redis: Redis;
   readonly #keys: RedisKeys;
-  readonly #seals: Seals;
+  readonly #keyring: Keyring;
 
-  constructor({ redis, keys, seals = NO_SEALS }: TaskReading) {
+  constructor({ redis, keys, keyring = EMPTY_KEYRING }: TaskReaderOptions) {
     this.#redis = redis;
     this.#keys = keys;
-    this.#seals = seals;
+    this.#keyring = keyring;
   }
 
   /**
@@ -48,12 +48,12 @@ export class LogReader {
     );
     const found = entries.flatMap(([id, [, stored]]) => {
       const line = stored === undefined ? undefined : TaskLogLine.decode(stored);
-      const isAsked = line !== undefined && (attempt === undefined || line.attempt === attempt);
-      return isAsked ? [{ id: id.toString("latin1"), line }] : [];
+      const isRequested = line !== undefined && (attempt === undefined || line.attempt === attempt);
+      return isRequested ? [{ id: id.toString("latin1"), line }] : [];
     });
     const page = found.slice(0, limit);
     return {
-      lines: page.map(({ line }) => openedLine(taskId, line, this.#seals)),
+      lines: page.map(({ line }) => decryptLine(taskId, line, this.#keyring)),
       nextCursor: found.length > limit ? (page.at(-1)?.id ?? "") : "",
     };
   }

@@ -11,21 +11,21 @@ import {
   readPacked,
   readPackedSequence,
 } from "./records/message-pack.js";
-import { NO_SEALS } from "../../security/encryption/seals.js";
+import { EMPTY_KEYRING } from "../../security/encryption/seals.js";
 import { decodeRunState } from "./records/run-state.js";
 import { storedStatus } from "./records/stored-enums.js";
-import { type TaskReading, TaskStore } from "./task-store.js";
+import { type TaskReaderOptions, TaskStore } from "./task-store.js";
 
 /** An operation's effect on the tasks that it names. */
 export interface OperationResponse {
   /** The IDs of the changed tasks. */
   readonly changed: readonly string[];
   /** The first task's previous status, or UNSPECIFIED if it did not exist. */
-  readonly before: TaskStatus;
+  readonly previousStatus: TaskStatus;
   /** The task just after the operation, if it was the only task and was changed. */
   readonly task: Task | undefined;
   /** The task that holds the same unique key, if that prevented the change. */
-  readonly holder: string | undefined;
+  readonly uniqueKeyOwner: string | undefined;
 }
 
 export class OperationReader {
@@ -33,10 +33,10 @@ export class OperationReader {
   readonly #keys: RedisKeys;
   readonly #store: TaskStore;
 
-  constructor({ redis, keys, seals = NO_SEALS }: TaskReading) {
+  constructor({ redis, keys, keyring = EMPTY_KEYRING }: TaskReaderOptions) {
     this.#redis = redis;
     this.#keys = keys;
-    this.#store = new TaskStore(redis, keys, seals);
+    this.#store = new TaskStore(redis, keys, keyring);
   }
 
   /**
@@ -48,12 +48,12 @@ export class OperationReader {
     const value = await callRedis(() => this.#redis.getBuffer(key));
     if (value === null) return undefined;
     const [, packed] = readPackedSequence(value);
-    const [changed, before, state, holder] = asArray(readPacked(asBytes(packed)));
+    const [changed, previousStatus, state, uniqueKeyOwner] = asArray(readPacked(asBytes(packed)));
     return {
       changed: asArray(changed).map(asText),
-      before: storedStatus(asNumber(before)),
+      previousStatus: storedStatus(asNumber(previousStatus)),
       task: await this.#taskOf(asBytes(state)),
-      holder: asText(holder) === "" ? undefined : asText(holder),
+      uniqueKeyOwner: asText(uniqueKeyOwner) === "" ? undefined : asText(uniqueKeyOwner),
     };
   }
 

@@ -38,18 +38,18 @@ export class QueueReader {
    * if the task is not pending.
    */
   async tasksAhead(id: string, queue: string, priority: number): Promise<number | undefined> {
-    const [rank, ...above] = (await runPipeline(this.#redis, (pipeline) => {
+    const [rank, ...higherLaneSizes] = (await runPipeline(this.#redis, (pipeline) => {
       pipeline.zrank(this.#keys.lane(laneName(queue, priority)), id);
       for (let higher = priority + 1; higher <= MAX_PRIORITY; higher += 1) {
         pipeline.zcard(this.#keys.lane(laneName(queue, higher)));
       }
     })) as [number | null, ...number[]];
-    return rank === null ? undefined : above.reduce((sum, size) => sum + size, rank);
+    return rank === null ? undefined : higherLaneSizes.reduce((sum, size) => sum + size, rank);
   }
 
   /** Returns the counts in the order of `names`. */
   async counts(names: readonly string[]): Promise<readonly StoredQueueCounts[]> {
-    const perQueue = MAX_PRIORITY + 2;
+    const repliesPerQueue = MAX_PRIORITY + 2;
     const replies = await runPipeline(this.#redis, (pipeline) => {
       for (const name of names) {
         pipeline.zrange(this.#keys.counts(name), 0, "-1", "WITHSCORES");
@@ -59,26 +59,26 @@ export class QueueReader {
       }
     });
     return names.map((_, at) => {
-      const [counted, ...lanes] = replies.slice(at * perQueue, (at + 1) * perQueue) as [
-        string[],
-        ...number[],
-      ];
+      const [statusScores, ...lanes] = replies.slice(
+        at * repliesPerQueue,
+        (at + 1) * repliesPerQueue,
+      ) as [string[], ...number[]];
       return {
-        scheduled: count(counted, TaskStatus.SCHEDULED),
+        scheduled: countOf(statusScores, TaskStatus.SCHEDULED),
         pending: lanes.reduce((sum, size) => sum + size, 0),
         pendingByPriority: lanes,
-        completed: count(counted, TaskStatus.COMPLETED),
-        dead: count(counted, TaskStatus.DEAD),
-        cancelled: count(counted, TaskStatus.CANCELLED),
+        completed: countOf(statusScores, TaskStatus.COMPLETED),
+        dead: countOf(statusScores, TaskStatus.DEAD),
+        cancelled: countOf(statusScores, TaskStatus.CANCELLED),
       };
     });
   }
 }
 
 /** Reads one count from a reply of alternating statuses and scores. */
-function count(counted: readonly string[], status: TaskStatus): number {
-  for (let at = 0; at < counted.length; at += 2) {
-    if (counted[at] === String(status)) return Number(counted[at + 1]);
+function countOf(statusScores: readonly string[], status: TaskStatus): number {
+  for (let at = 0; at < statusScores.length; at += 2) {
+    if (statusScores[at] === String(status)) return Number(statusScores[at + 1]);
   }
   return 0;
 }

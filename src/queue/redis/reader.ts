@@ -2,9 +2,9 @@
 import type { Redis } from "ioredis";
 import type { TaskCounts } from "../../gen/mesh/v1/cluster_service.js";
 import { type Task, type TaskDefinition, TaskStatus } from "../../gen/mesh/v1/task.js";
-import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
+import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/seals.js";
 import { uniqueKeyOf } from "../state/definition-rules.js";
-import { isEnd } from "../task/attempt-ending.js";
+import { isTerminal } from "../task/attempt-ending.js";
 import { readAppliedEntry } from "./apply/applier.js";
 import type { KeyHead, LinePage, LineQuery, QueueKey } from "../task/backlog-query.js";
 import type { StoredPendingTask } from "../task/pending-task.js";
@@ -48,7 +48,7 @@ import {
 import { BulkSelector } from "./search/bulk-selector.js";
 import { type GroupPage, type GroupQuery, groupDeadLetters } from "./search/dead-letter-groups.js";
 import { TaskSearch } from "./search/task-search.js";
-import { type TaskReading, TaskStore } from "./task-store.js";
+import { type TaskReaderOptions, TaskStore } from "./task-store.js";
 import { pendingTask } from "./records/task-view.js";
 import { callRedis, RedisBehind } from "./errors.js";
 import { readSteps, type StoredSteps } from "./step-reader.js";
@@ -91,7 +91,7 @@ export interface StoredDeadlines {
 }
 
 /** The number of tasks that finished with a status, and the oldest finish time. */
-export interface EndedTasks extends RetentionSet {
+export interface FinishedTaskSet extends RetentionSet {
   readonly status: TaskStatus;
   readonly count: number;
   /** The lowest score of the set, in milliseconds since the epoch; undefined if it is empty. */
@@ -106,16 +106,16 @@ export class TaskReader {
   readonly #keys: RedisKeys;
   readonly #store: TaskStore;
   readonly #search: TaskSearch;
-  readonly #seals: Seals;
+  readonly #keyring: Keyring;
 
-  constructor({ redis, keys, seals = NO_SEALS }: TaskReading) {
+  constructor({ redis, keys, keyring = EMPTY_KEYRING }: TaskReaderOptions) {
     this.#redis = redis;
     this.#keys = keys;
-    this.#seals = seals;
-    this.#store = new TaskStore(redis, keys, seals);
-    this.#search = new TaskSearch({ redis, keys, seals, store: this.#store });
-    this.family = new FamilyReader({ redis, keys, seals, store: this.#store }, this.#search);
-    this.bulk = new BulkSelector({ redis, keys, seals, store: this.#store }, this.#search);
+    this.#keyring = keyring;
+    this.#store = new TaskStore(redis, keys, keyring);
+    this.#search = new TaskSearch({ redis, keys, keyring, store: this.#store });
+    this.family = new FamilyReader({ redis, keys, keyring, store: this.#store }, this.#search);
+    this.bulk = new BulkSelector({ redis, keys, keyring, store: this.#store }, this.#search);
   }
 
   /**
@@ -123,9 +123,9 @@ export class TaskReader {
    * connection may still use the old primary while another has written to the new one.
    * @throws RedisBehind
    */
-  async reflecting<T>(index: number, read: () => Promise<T>): Promise<T> {
+  async readAtIndex<T>(index: number, read: () => Promise<T>): Promise<T> {
     // Send both together on one connection, so that the same server handles them.
-    const [, found] = await Promise.all([this.#assertReflects(index), read()]);
+    const [, found] = await Promise.all([this.#assertApplied(index), read()]);
     return found;
   }
 
@@ -151,7 +151,7 @@ export class TaskReader {
    * @throws InvalidCursor
    */
   async getSteps(id: string, cursor: string): Promise<StoredSteps | undefined> {
-    return readSteps({ redis: this.#redis, keys: this.#keys, seals: this.#seals }, id, cursor);
+    return readSteps({ redis: this.#redis, keys: this.#keys, keyring: this.#keyring }, id, cursor);
   }
 
   /**
@@ -183,7 +183,7 @@ export class TaskReader {
    * @throws InvalidCursor
    */
   async deadLetterGroups(query: GroupQuery): Promise<GroupPage> {
-    return groupDeadLetters(this.#search, this.#seals, query);
+    return groupDeadLetters(this.#search, this.#keyring, query);
   }
 
   /** Returns states in the order of `ids`, omitting unknown ones. */
@@ -263,11 +263,11 @@ export class TaskReader {
       ...[number, number, number, number, number],
       string[],
     ];
-    const pendingOf = new Map(queues.map((name) => [name, 0]));
+    const pendingByQueue = new Map(queues.map((name) => [name, 0]));
     let pending = 0;
     for (const lane of lanes) {
       pending += lane.pending;
-      pendingOf.set(lane.queue, (pendingOf.get(lane.queue) ?? 0) + lane.pending);
+      pendingByQueue.set(lane.queue, (pendingByQueue.get(lane.queue) ?? 0) + lane.pending);
     }
     return {
       scheduled,
@@ -276,7 +276,7 @@ export class TaskReader {
       completed,
       dead,
       cancelled,
-      queues: [...pendingOf].map(([name, count]) => ({ name, pending: count, paused: false })),
+      queues: [...pendingByQueue].map(([name, count]) => ({ name, pending: count, paused: false })),
     };
   }
 
@@ -309,9 +309,9 @@ export class TaskReader {
   }
 
   /** The unfinished task that holds each unique key. */
-  async holders(uniqueKeys: readonly string[]): Promise<ReadonlyMap<string, string>> {
-    const holders = new Map<string, string>();
-    if (uniqueKeys.length === 0) return holders;
+  async uniqueKeyOwners(uniqueKeys: readonly string[]): Promise<ReadonlyMap<string, string>> {
+    const uniqueKeyOwners = new Map<string, string>();
+    if (uniqueKeys.length === 0) return uniqueKeyOwners;
     const ids = await callRedis(() =>
       this.#redis.mget(uniqueKeys.map((key) => this.#keys.unique(key))),
     );
@@ -319,9 +319,9 @@ export class TaskReader {
     uniqueKeys.forEach((key, i) => {
       const id = ids[i] ?? "";
       const status = states.get(id)?.status;
-      if (status !== undefined && !isEnd(status)) holders.set(key, id);
+      if (status !== undefined && !isTerminal(status)) uniqueKeyOwners.set(key, id);
     });
-    return holders;
+    return uniqueKeyOwners;
   }
 
   /** For each submission ID, the newest task with the same unique key, finished or not. */
@@ -339,14 +339,14 @@ export class TaskReader {
         }
       })) as readonly string[][];
       const states = await this.getStates([...new Set(candidates.flat())]);
-      const keyOf = new Map(
+      const keyById = new Map(
         [...states].map(([id, state]) => [id, uniqueKeyOf(definitionOf(state))]),
       );
       missing = missing.filter((task, at) => {
         const key = uniqueKeyOf(task);
-        const holder = candidates[at]?.find((id) => keyOf.get(id) === key);
-        if (holder !== undefined) newest.set(task.id, holder);
-        return holder === undefined && candidates[at]?.length === depth;
+        const ownerId = candidates[at]?.find((id) => keyById.get(id) === key);
+        if (ownerId !== undefined) newest.set(task.id, ownerId);
+        return ownerId === undefined && candidates[at]?.length === depth;
       });
     }
     return newest;
@@ -357,7 +357,7 @@ export class TaskReader {
    * and the others only if they have members.
    * @param queues the queues that limit their number of finished tasks
    */
-  async ended(queues: readonly string[] = []): Promise<readonly EndedTasks[]> {
+  async finishedSets(queues: readonly string[] = []): Promise<readonly FinishedTaskSet[]> {
     const { endedCompleted, endedDead, endedCancelled } = this.#keys;
     const kinds: RetentionSet[] = [{}, { ownAge: true }, ...queues.map((queue) => ({ queue }))];
     const sets = kinds.flatMap((kind) =>
@@ -424,7 +424,7 @@ export class TaskReader {
     return callRedis(() => script.run(this.#redis, this.#keys.prefix, args));
   }
 
-  async #assertReflects(index: number): Promise<void> {
+  async #assertApplied(index: number): Promise<void> {
     if (index === 0) return;
     const applied = await this.appliedIndex();
     if (applied >= index) return;

@@ -35,7 +35,7 @@ export interface RestoreSource {
 
 export interface RestoreOptions {
   /** The applied index that was found in Redis. See `RedisApplier.appliedIndex`. */
-  readonly found: number;
+  readonly foundIndex: number;
   /** The leader's term. A leader of an earlier term cannot disturb this restore. */
   readonly leaderTerm: number;
   /** Aborts the restore. The next leader detects that it is unfinished. */
@@ -62,27 +62,27 @@ export class RedisRestorer {
    * Resolves when Redis reflects the log up to the snapshot. An interrupted restore leaves a marker, so that it
    * is restarted.
    * @throws RestoreInterrupted, RedisUnavailable, RedisRefused, and any error from the content
-   * @throws ForeignQueue if the keys hold another mesh's data
-   * @throws LaterLayout if a later release wrote the data
+   * @throws ForeignMeshData if the keys hold another mesh's data
+   * @throws UnsupportedLayout if a later release wrote the data
    */
   async restore(source: RestoreSource, options: RestoreOptions): Promise<void> {
-    const { found, leaderTerm, signal } = options;
+    const { foundIndex, leaderTerm, signal } = options;
     const token = randomUUID();
     const mesh = ownerArgument(this.#owner());
     await this.#call(beginScript, [
       token,
       leaderTerm,
       source.index,
-      found,
+      foundIndex,
       mesh,
       Number(source.hasCompletedTasks === true),
     ]);
     let step = 0;
-    const next = (script: RedisScript, args: readonly (string | number | Buffer)[]) => {
+    const runStep = (script: RedisScript, args: readonly (string | number | Buffer)[]) => {
       signal.throwIfAborted();
       return this.#call(script, [token, step++, ...args]);
     };
-    while ((await next(clearScript, [MAX_ITEMS_PER_CALL])) !== 0);
+    while ((await runStep(clearScript, [MAX_ITEMS_PER_CALL])) !== 0);
     for await (const piece of source.content) {
       if (piece.kind === "tasks") {
         const args = piece.tasks.flatMap(({ id, state, data, steps }) => [
@@ -91,15 +91,15 @@ export class RedisRestorer {
           data,
           steps ?? "",
         ]);
-        await next(tasksScript, args);
+        await runStep(tasksScript, args);
       } else {
-        await next(
+        await runStep(
           keysScript,
           piece.keys.flatMap(({ key, value }) => [key, value]),
         );
       }
     }
-    await next(endScript, [source.index, source.term, mesh]);
+    await runStep(endScript, [source.index, source.term, mesh]);
   }
 
   /**

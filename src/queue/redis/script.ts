@@ -40,11 +40,11 @@ export class RedisScript {
 
 function readScript(file: string, included: Set<string>): string {
   const source = readFileSync(new URL(`./scripts/${file}`, import.meta.url), "utf8");
-  return source.replace(INCLUDE, (_line, how: string, name: string) => {
+  return source.replace(INCLUDE, (_line, directive: string, name: string) => {
     if (included.has(name)) return "";
     included.add(name);
     const text = readScript(`lib/${name}`, included);
-    return how === "enclose" ? `do\n${text}end\n` : text;
+    return directive === "enclose" ? `do\n${text}end\n` : text;
   });
 }
 
@@ -63,7 +63,10 @@ const DECLARATION = new RegExp(
  * Matches uses of a constant. Comments and strings are skipped, and a name after a dot or before "=" is a
  * field.
  */
-const USE = new RegExp(String.raw`--.*|"(?:[^"\\]|\\.)*"|(?<![.\w])${NAME}\b(?! *=(?!=))`, "g");
+const CONSTANT_USE = new RegExp(
+  String.raw`--.*|"(?:[^"\\]|\\.)*"|(?<![.\w])${NAME}\b(?! *=(?!=))`,
+  "g",
+);
 
 /**
  * Replaces a script's constants with their values.
@@ -71,13 +74,16 @@ const USE = new RegExp(String.raw`--.*|"(?:[^"\\]|\\.)*"|(?<![.\w])${NAME}\b(?! 
  */
 export function inlineConstants(source: string): string {
   const values = new Map<string, string>();
-  const rest = source.replace(DECLARATION, (_all, names: string, literals: string) => {
-    const found = literals.match(new RegExp(LITERAL, "g")) ?? [];
-    for (const [at, name] of names.split(", ").entries()) {
-      if (values.has(name)) throw new Error(`a script declares the constant ${name} twice`);
-      values.set(name, found[at] ?? "nil");
-    }
-    return "";
-  });
-  return rest.replace(USE, (found) => values.get(found) ?? found);
+  const withoutDeclarations = source.replace(
+    DECLARATION,
+    (_all, names: string, literals: string) => {
+      const found = literals.match(new RegExp(LITERAL, "g")) ?? [];
+      for (const [at, name] of names.split(", ").entries()) {
+        if (values.has(name)) throw new Error(`a script declares the constant ${name} twice`);
+        values.set(name, found[at] ?? "nil");
+      }
+      return "";
+    },
+  );
+  return withoutDeclarations.replace(CONSTANT_USE, (found) => values.get(found) ?? found);
 }

@@ -5,12 +5,12 @@ import {
   StepKind,
   StepStatus,
 } from "../../gen/mesh/v1/steps.js";
-import { openedSteps } from "../../security/encryption/opened.js";
-import { NO_SEALS } from "../../security/encryption/seals.js";
+import { decryptSteps } from "../../security/encryption/opened.js";
+import { EMPTY_KEYRING } from "../../security/encryption/seals.js";
 import { callRedis, InvalidCursor } from "./errors.js";
 import { asArray, asNumber, asText, type Packed, readPacked } from "./records/message-pack.js";
 import { RedisScript } from "./script.js";
-import type { TaskReading } from "./task-store.js";
+import type { TaskReaderOptions } from "./task-store.js";
 
 const PAGE_STEPS = 1_000;
 /** A page may exceed this by one value, and still fits in a 4 MiB gRPC message. */
@@ -42,7 +42,7 @@ interface StepRecord {
  * @throws InvalidCursor, RedisUnavailable
  */
 export async function readSteps(
-  { redis, keys, seals = NO_SEALS }: TaskReading,
+  { redis, keys, keyring = EMPTY_KEYRING }: TaskReaderOptions,
   id: string,
   cursor: string,
 ): Promise<StoredSteps | undefined> {
@@ -63,7 +63,7 @@ export async function readSteps(
   return {
     runningFence: asNumber(fence),
     suspendedFence: asNumber(suspendedFence),
-    page: { ...openedSteps(id, steps, seals), nextCursor },
+    page: { ...decryptSteps(id, steps, keyring), nextCursor },
   };
 }
 

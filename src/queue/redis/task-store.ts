@@ -1,8 +1,8 @@
 // Reads the stored parts of tasks by ID: states, definitions with their data, and whole tasks.
 import type { Redis } from "ioredis";
 import { OnDependencyFailure, type Task, type TaskDefinition } from "../../gen/mesh/v1/task.js";
-import { openedTask } from "../../security/encryption/opened.js";
-import type { Seals } from "../../security/encryption/seals.js";
+import { decryptTask } from "../../security/encryption/opened.js";
+import type { Keyring } from "../../security/encryption/seals.js";
 import type { RedisKeys } from "./keys.js";
 import {
   decodeRunState,
@@ -19,28 +19,28 @@ const MAX_KEYS_PER_READ = 1_000;
 /** Maximum data that `firstData` reads in one call. */
 const MAX_DATA_BYTES = 2 * 1024 * 1024;
 
-type Extent = "whole" | "without-stacks";
+type DetailLevel = "whole" | "without-stacks";
 
 /** Progress by task ID, as progress.lua stores it. */
 type StoredProgress = ReadonlyMap<string, Buffer | null | undefined>;
 
 /** The dependencies needed to read tasks. */
-export interface TaskReading {
+export interface TaskReaderOptions {
   readonly redis: Redis;
   readonly keys: RedisKeys;
   /** By default, encrypted values stay encrypted. */
-  readonly seals?: Seals | undefined;
+  readonly keyring?: Keyring | undefined;
 }
 
 export class TaskStore {
   readonly #redis: Redis;
   readonly #keys: RedisKeys;
-  readonly #seals: Seals;
+  readonly #keyring: Keyring;
 
-  constructor(redis: Redis, keys: RedisKeys, seals: Seals) {
+  constructor(redis: Redis, keys: RedisKeys, keyring: Keyring) {
     this.#redis = redis;
     this.#keys = keys;
-    this.#seals = seals;
+    this.#keyring = keyring;
   }
 
   /** The stored states, with null for unknown IDs. */
@@ -61,23 +61,23 @@ export class TaskStore {
       bytes += lengths[count] as number;
       count += 1;
     }
-    const first = ids.slice(0, count);
-    const values = await this.#read(first.map((id) => this.#keys.data(id)));
-    return new Map(first.map((id, i) => [id, values[i]?.toString("utf8") ?? ""]));
+    const leadingIds = ids.slice(0, count);
+    const values = await this.#read(leadingIds.map((id) => this.#keys.data(id)));
+    return new Map(leadingIds.map((id, i) => [id, values[i]?.toString("utf8") ?? ""]));
   }
 
   /** States by ID, in the requested order. Unknown IDs are omitted. */
   async states(ids: readonly string[]): Promise<Map<string, RunState>> {
-    return statesIn(ids, await this.stored(ids));
+    return decodeStates(ids, await this.stored(ids));
   }
 
   /** Definitions with their data. Omits those whose data is missing, for example because Redis was flushed. */
   async definitions(states: ReadonlyMap<string, RunState>): Promise<Map<string, TaskDefinition>> {
     const definitions = new Map<string, TaskDefinition>();
     for (const [id, state] of states) definitions.set(id, definitionOf(state));
-    const apart = [...definitions.values()].filter(({ data }) => data === "");
-    const values = await this.#read(apart.map(({ id }) => this.#keys.data(id)));
-    apart.forEach((definition, i) => {
+    const storedSeparately = [...definitions.values()].filter(({ data }) => data === "");
+    const values = await this.#read(storedSeparately.map(({ id }) => this.#keys.data(id)));
+    storedSeparately.forEach((definition, i) => {
       const data = values[i]?.toString("utf8");
       if (data === undefined) definitions.delete(definition.id);
       else definitions.set(definition.id, { ...definition, data });
@@ -90,8 +90,8 @@ export class TaskStore {
     states: ReadonlyMap<string, RunState>,
   ): Promise<Map<string, TaskDefinition>> {
     const stored = Array.from(states.values(), (state) => definitionOf(state));
-    const apart = stored.filter(({ data }) => data.length === 0).map(({ id }) => id);
-    const read = apart.length === 0 ? undefined : await this.firstData(apart);
+    const storedSeparately = stored.filter(({ data }) => data.length === 0).map(({ id }) => id);
+    const read = storedSeparately.length === 0 ? undefined : await this.firstData(storedSeparately);
     const definitions = new Map<string, TaskDefinition>();
     for (const definition of stored) {
       const data = definition.data.length > 0 ? definition.data : read?.get(definition.id);
@@ -111,12 +111,12 @@ export class TaskStore {
     ];
     const values = await this.#read(keys);
     const progress = new Map(ids.map((id, i) => [id, values[ids.length + i]]));
-    return this.#assemble(statesIn(ids, values), progress, "whole");
+    return this.#assemble(decodeStates(ids, values), progress, "whole");
   }
 
   /** Whole tasks in the order of `states`, optionally without the stack traces of their attempts. */
-  tasks(states: ReadonlyMap<string, RunState>, extent: Extent = "whole"): Promise<Task[]> {
-    return this.#assemble(states, this.#progress(states), extent);
+  tasks(states: ReadonlyMap<string, RunState>, detail: DetailLevel = "whole"): Promise<Task[]> {
+    return this.#assemble(states, this.#progress(states), detail);
   }
 
   async #progress(states: ReadonlyMap<string, RunState>): Promise<StoredProgress> {
@@ -128,30 +128,31 @@ export class TaskStore {
   async #assemble(
     states: ReadonlyMap<string, RunState>,
     progress: StoredProgress | Promise<StoredProgress>,
-    extent: Extent,
+    detail: DetailLevel,
   ): Promise<Task[]> {
-    const apart = [...states].filter(([, { result }]) => result.kind === "elsewhere");
-    const [definitions, reached, values] = await Promise.all([
+    const storedSeparately = [...states].filter(([, { result }]) => result.kind === "elsewhere");
+    const [definitions, progressById, values] = await Promise.all([
       this.definitions(states),
       progress,
-      this.#read(apart.map(([id]) => this.#keys.result(id))),
+      this.#read(storedSeparately.map(([id]) => this.#keys.result(id))),
     ]);
-    const results = new Map(apart.map(([id], i) => [id, values[i]?.toString("utf8")]));
+    const results = new Map(storedSeparately.map(([id], i) => [id, values[i]?.toString("utf8")]));
     const tasks: Task[] = [];
     for (const [id, state] of states) {
       const definition = definitions.get(id);
       const result = state.result.kind === "inline" ? state.result.text : results.get(id);
       if (definition !== undefined) {
         const view = taskView(state, definition, result);
-        if (view.waitsFor.length > MAX_EXACT_WAITS) view.waitsFor = await this.#stillAwaited(view);
-        const task = { ...view, ...progressOf(reached.get(id), state.fence) };
-        tasks.push(openedTask(extent === "whole" ? task : withoutStacks(task), this.#seals));
+        if (view.waitsFor.length > MAX_EXACT_WAITS)
+          view.waitsFor = await this.#unfinishedDependencies(view);
+        const task = { ...view, ...progressOf(progressById.get(id), state.fence) };
+        tasks.push(decryptTask(detail === "whole" ? task : withoutStacks(task), this.#keyring));
       }
     }
     return tasks;
   }
 
-  async #stillAwaited({ waitsFor, onDependencyFailure }: Task): Promise<string[]> {
+  async #unfinishedDependencies({ waitsFor, onDependencyFailure }: Task): Promise<string[]> {
     const { completed, dead, cancelled } = this.#keys;
     const sets =
       onDependencyFailure === OnDependencyFailure.RUN ? [completed, dead, cancelled] : [completed];
@@ -166,15 +167,15 @@ export class TaskStore {
   async #read(keys: readonly string[]): Promise<(Buffer | null)[]> {
     const values: (Buffer | null)[] = [];
     for (let start = 0; start < keys.length; start += MAX_KEYS_PER_READ) {
-      const some = keys.slice(start, start + MAX_KEYS_PER_READ);
-      values.push(...(await callRedis(() => this.#redis.mgetBuffer(some))));
+      const batch = keys.slice(start, start + MAX_KEYS_PER_READ);
+      values.push(...(await callRedis(() => this.#redis.mgetBuffer(batch))));
     }
     return values;
   }
 }
 
 /** @param values starts with the stored states, in the order of `ids` */
-function statesIn(
+function decodeStates(
   ids: readonly string[],
   values: readonly (Buffer | null)[],
 ): Map<string, RunState> {

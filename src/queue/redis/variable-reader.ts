@@ -1,13 +1,13 @@
 // Reads the variables of a queue, as variable-commands.lua stores them.
 import type { Redis } from "ioredis";
 import type { Variable, VariablePage, VariableSelector } from "../../gen/mesh/v1/variable.js";
-import { variablePlace } from "../../security/encryption/sealed-text.js";
-import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
+import { variableContext } from "../../security/encryption/sealed-text.js";
+import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/seals.js";
 import { callRedis } from "./errors.js";
 import { NEVER_EXPIRES_MS, type RedisKeys, variableKey } from "./keys.js";
 import { asArray, asNumber, asText, readPackedSequence } from "./records/message-pack.js";
 import { RedisScript } from "./script.js";
-import type { TaskReading } from "./task-store.js";
+import type { TaskReaderOptions } from "./task-store.js";
 
 const MAX_RESPONSE_BYTES = 2 * 1_048_576;
 
@@ -18,18 +18,18 @@ type StoredPage = readonly [count: number, last: Buffer, ...entries: Buffer[]];
 export class VariableReader {
   readonly #redis: Redis;
   readonly #keys: RedisKeys;
-  readonly #seals: Seals;
+  readonly #keyring: Keyring;
 
-  constructor({ redis, keys, seals = NO_SEALS }: TaskReading) {
+  constructor({ redis, keys, keyring = EMPTY_KEYRING }: TaskReaderOptions) {
     this.#redis = redis;
     this.#keys = keys;
-    this.#seals = seals;
+    this.#keyring = keyring;
   }
 
   /**
    * Returns one page per selector, for as many leading selectors as fit in a response. Variables that have
    * expired by `nowMs` are omitted.
-   * @throws RedisUnavailable, CannotOpen
+   * @throws RedisUnavailable, DecryptionError
    */
   async read(
     queue: string,
@@ -61,7 +61,7 @@ export class VariableReader {
       const key = keyOf(storedKey);
       variables.push({
         key,
-        value: this.#seals.open(asText(text), variablePlace(queue, taskId, key)),
+        value: this.#keyring.decrypt(asText(text), variableContext(queue, taskId, key)),
         revision: asNumber(revision),
         ttlMs: untilMs === NEVER_EXPIRES_MS ? undefined : Math.ceil(untilMs - nowMs),
       });

@@ -12,7 +12,7 @@ export const TIME_ZONE_RULE = "must be an IANA time zone such as Europe/Berlin, 
 
 const MODE = "5-or-6-parts";
 /** Longer than any repeated or skipped hour or day, and contains at most one offset change. */
-const LOOK_MS = 26 * 3_600_000;
+const SEARCH_WINDOW_MS = 26 * 3_600_000;
 /** A longer gap is a skipped calendar day, not DST, and its occurrences are not made up. */
 const MAX_GAP_MS = 3 * 3_600_000;
 
@@ -34,8 +34,8 @@ export function nextOccurrence(
   timezone: string,
   afterMs: number,
 ): number | undefined {
-  const zone = checkedZone(timezone);
-  return firstSince(expression(cron), zone, afterMs + 1);
+  const zone = parseTimeZone(timezone);
+  return firstOccurrenceFrom(parseExpression(cron), zone, afterMs + 1);
 }
 
 /**
@@ -54,36 +54,36 @@ export function cronToStore(cron: string, current: string | undefined): string {
 }
 
 /** The first occurrence at or after `fromMs`. Searches from one offset change to the next. */
-function firstSince(cron: Expression, zone: TimeZone, fromMs: number): number | undefined {
+function firstOccurrenceFrom(cron: Expression, zone: TimeZone, fromMs: number): number | undefined {
   let sinceMs = fromMs;
   for (;;) {
     const offsetMs = zone.offsetMs(sinceMs);
-    const wallMs = cron.first(Math.max(sinceMs + offsetMs, toldUntilMs(cron, zone, sinceMs)));
+    const wallMs = cron.first(Math.max(sinceMs + offsetMs, repeatedUntilMs(cron, zone, sinceMs)));
     if (wallMs === undefined) return undefined;
     const atMs = wallMs - offsetMs;
-    const change = zone.changeWithin(sinceMs, Math.min(atMs, sinceMs + LOOK_MS));
+    const change = zone.changeWithin(sinceMs, Math.min(atMs, sinceMs + SEARCH_WINDOW_MS));
     if (change !== undefined) {
       const gapMs = change.afterMs - change.beforeMs;
       const isInGap = wallMs < change.atMs + change.afterMs;
       if (isInGap && gapMs <= MAX_GAP_MS && cron.hasFixedHours) return change.atMs;
       sinceMs = change.atMs;
-    } else if (atMs <= sinceMs + LOOK_MS) {
+    } else if (atMs <= sinceMs + SEARCH_WINDOW_MS) {
       return atMs;
     } else {
-      sinceMs = atMs - LOOK_MS;
+      sinceMs = atMs - SEARCH_WINDOW_MS;
     }
   }
 }
 
 /** If the clock was recently set back, the wall time that it had reached. Earlier times must not fire again. */
-function toldUntilMs(cron: Expression, zone: TimeZone, sinceMs: number): number {
+function repeatedUntilMs(cron: Expression, zone: TimeZone, sinceMs: number): number {
   if (!cron.hasFixedHours) return -Infinity;
-  const change = zone.changeWithin(sinceMs - LOOK_MS, sinceMs);
+  const change = zone.changeWithin(sinceMs - SEARCH_WINDOW_MS, sinceMs);
   if (change === undefined || change.afterMs > change.beforeMs) return -Infinity;
   return change.atMs + change.beforeMs;
 }
 
-function checkedZone(timezone: string): TimeZone {
+function parseTimeZone(timezone: string): TimeZone {
   try {
     if (timezone.length > SCHEDULE_LIMITS.timezoneLength) throw new RangeError("it is too long");
     return timeZone(timezone);
@@ -95,16 +95,16 @@ function checkedZone(timezone: string): TimeZone {
   }
 }
 
-function expression(cron: string): Expression {
+function parseExpression(cron: string): Expression {
   try {
     if (cron.length > SCHEDULE_LIMITS.cronLength) throw new RangeError("it is too long");
     // The library would also accept a date, as a single run.
     if (cron.includes(":")) throw new RangeError("it contains a time of day");
     const { hour } = new CronPattern(cron, undefined, { mode: MODE });
-    const runs = new Cron(cron, { utcOffset: 0, paused: true, mode: MODE });
+    const evaluator = new Cron(cron, { utcOffset: 0, paused: true, mode: MODE });
     return {
       hasFixedHours: hour.some((matches) => matches === 0),
-      first: (wallMs) => runs.nextRun(new Date(wallMs - 1))?.getTime(),
+      first: (wallMs) => evaluator.nextRun(new Date(wallMs - 1))?.getTime(),
     };
   } catch (cause) {
     throw invalidCron(cause);

@@ -35,7 +35,7 @@ export interface PutContext {
 /** @throws QueueError "invalid_field" */
 export function definePut(request: PutScheduleRequest, context: PutContext): PutScheduleCommand {
   const { current, nowMs, version } = context;
-  const schedule = merged(request, context);
+  const schedule = mergeWithCurrent(request, context);
   checkTiming(schedule, current?.schedule);
   const keepsNext =
     version >= INTERVALS_SINCE &&
@@ -47,36 +47,39 @@ export function definePut(request: PutScheduleRequest, context: PutContext): Put
   const next = mayFireNow ? firstOccurrence : occurrenceAfter;
   const nextAtMs = schedule.paused ? undefined : next({ ...schedule, originMs }, nowMs);
   if (nextAtMs === undefined && schedule.cron !== "") {
-    const fires = nextOccurrence(schedule.cron, schedule.timezone, nowMs) !== undefined;
-    requireThat(fires, "cron", "never fires");
+    const everFires = nextOccurrence(schedule.cron, schedule.timezone, nowMs) !== undefined;
+    requireThat(everFires, "cron", "never fires");
   }
   return { schedule, nextAtMs, originMs, keepsNext: keepsNext || undefined };
 }
 
 /** The requested schedule, with the current values of the fields that an older client cannot send. */
-function merged(request: PutScheduleRequest, { template, current, owner }: PutContext): Schedule {
+function mergeWithCurrent(
+  request: PutScheduleRequest,
+  { template, current, owner }: PutContext,
+): Schedule {
   const { name, cron, timezone, clear } = request;
-  const before = current?.schedule;
-  const everyMs = request.everyMs ?? (cron === "" ? before?.everyMs : undefined);
+  const previous = current?.schedule;
+  const everyMs = request.everyMs ?? (cron === "" ? previous?.everyMs : undefined);
   requireThat(cron !== "" || everyMs !== undefined, "cron", "is missing: set cron or everyMs");
   requireThat(cron === "" || everyMs === undefined, "everyMs", "cannot be combined with cron");
-  const keptTask = clear?.taskOptions === true ? undefined : before?.task;
+  const previousTask = clear?.taskOptions === true ? undefined : previous?.task;
   return {
     name,
-    cron: cron === "" ? "" : cronToStore(cron, before?.cron),
+    cron: cron === "" ? "" : cronToStore(cron, previous?.cron),
     everyMs,
     timezone: timezone === "" ? "UTC" : timezone,
-    startAtMs: request.startAtMs ?? (clear?.startAt === true ? undefined : before?.startAtMs),
-    endAtMs: request.endAtMs ?? (clear?.endAt === true ? undefined : before?.endAtMs),
-    limit: request.limit ?? (clear?.limit === true ? undefined : before?.limit),
+    startAtMs: request.startAtMs ?? (clear?.startAt === true ? undefined : previous?.startAtMs),
+    endAtMs: request.endAtMs ?? (clear?.endAt === true ? undefined : previous?.endAtMs),
+    limit: request.limit ?? (clear?.limit === true ? undefined : previous?.limit),
     task: {
       ...template,
-      retention: template.retention ?? keptTask?.retention,
-      keyScope: request.task?.keyScope === undefined ? keptTask?.keyScope : template.keyScope,
+      retention: template.retention ?? previousTask?.retention,
+      keyScope: request.task?.keyScope === undefined ? previousTask?.keyScope : template.keyScope,
     },
     paused: request.paused || (request.resume !== true && current?.pausedByOperator === true),
     misfire: request.misfire === MisfirePolicy.SKIP ? MisfirePolicy.SKIP : MisfirePolicy.ONCE,
-    owner: owner ?? before?.owner,
+    owner: owner ?? previous?.owner,
   };
 }
 
@@ -84,7 +87,7 @@ function merged(request: PutScheduleRequest, { template, current, owner }: PutCo
  * Accepts an end time in the past, because an application that declares the schedule must still be able to
  * start.
  */
-function checkTiming(schedule: Schedule, before: Schedule | undefined): void {
+function checkTiming(schedule: Schedule, previous: Schedule | undefined): void {
   const { minEveryMs, maxEveryMs, occurrences } = SCHEDULE_LIMITS;
   const {
     timezone,
@@ -95,7 +98,7 @@ function checkTiming(schedule: Schedule, before: Schedule | undefined): void {
   } = schedule;
   const isInRange = everyMs >= minEveryMs && everyMs <= maxEveryMs;
   requireThat(isInRange, "everyMs", `must be ${minEveryMs} to ${maxEveryMs} (ten years)`);
-  const isKnownZone = timezone === "UTC" || timezone === before?.timezone;
+  const isKnownZone = timezone === "UTC" || timezone === previous?.timezone;
   requireThat(isKnownZone || isNativeZone(timezone), "timezone", TIME_ZONE_RULE);
   for (const [field, atMs] of Object.entries({ startAt: startAtMs, endAt: endAtMs })) {
     requireThat(atMs >= 0 && atMs <= LATEST_MS, field, "must be in the years 1970 to 9999");
@@ -128,8 +131,15 @@ export async function defineTemplate(
   const unsupported = "is not supported in a schedule";
   requireThat(debounce === undefined, "task.debounce", `${unsupported}: use uniqueKey`);
   requireThat(request.matchesFinished !== true, "task.matchesFinished", `${unsupported}: omit it`);
-  const own = { id: id !== "", delayMs: delayMs !== undefined, runAt: runAtMs !== undefined };
-  for (const [field, isSet] of Object.entries({ ...own, idempotencyKey: idempotencyKey !== "" })) {
+  const perOccurrence = {
+    id: id !== "",
+    delayMs: delayMs !== undefined,
+    runAt: runAtMs !== undefined,
+  };
+  for (const [field, isSet] of Object.entries({
+    ...perOccurrence,
+    idempotencyKey: idempotencyKey !== "",
+  })) {
     requireThat(!isSet, `task.${field}`, "cannot be set: each occurrence has its own");
   }
   const afterRule = `${unsupported}: every occurrence would depend on the same tasks`;

@@ -17,7 +17,7 @@ import { definePut, defineTemplate, type TaskTemplates } from "./define-schedule
 const SLICE_MS = 5;
 const CLEAR_ALL = { startAt: true, endAt: true, limit: true, taskOptions: true };
 
-export interface Declared {
+export interface DeclaredSchedule {
   readonly put: PutScheduleRequest;
   readonly template: TaskDefinition;
 }
@@ -32,17 +32,17 @@ export interface SyncContext {
  * Runs the checks that do not depend on the existing schedules. @throws QueueError "invalid_field",
  * "unknown_type"
  */
-export async function declaredBy(
+export async function validateSyncRequest(
   request: SyncSchedulesRequest,
   templates: TaskTemplates,
-): Promise<Declared[]> {
+): Promise<DeclaredSchedule[]> {
   const { owner, schedules } = request;
   const { synced, syncBytes } = SCHEDULE_LIMITS;
   requireThat(SCHEDULE_NAME.test(owner), "owner", SCHEDULE_NAME_RULE);
-  const fits =
+  const isWithinLimits =
     schedules.length <= synced && SyncSchedulesRequest.encode(request).finish().length <= syncBytes;
   const sizeRule = `must have at most ${synced} entries and ${syncBytes} bytes: divide them between owners`;
-  requireThat(fits, "schedules", sizeRule);
+  requireThat(isWithinLimits, "schedules", sizeRule);
   const names = new Set<string>();
   for (const { name } of schedules) {
     const nameRule = `has the invalid name ${JSON.stringify(name.slice(0, 80))}: each name ${SCHEDULE_NAME_RULE}`;
@@ -50,11 +50,11 @@ export async function declaredBy(
     requireThat(!names.has(name), `schedules.${name}`, "is listed twice");
     names.add(name);
   }
-  return inSlices(schedules, async (put) => {
+  return mapInSlices(schedules, async (put) => {
     try {
       return { put, template: await defineTemplate(put.task, templates) };
     } catch (error) {
-      throw inSchedule(put.name, error);
+      throw withScheduleName(put.name, error);
     }
   });
 }
@@ -64,18 +64,20 @@ export function staleNames(request: SyncSchedulesRequest, table: ScheduleTable):
   const listed = new Set(request.schedules.map(({ name }) => name));
   return [...table.all()]
     .map(({ schedule }) => schedule)
-    .filter((one) => one.owner === request.owner && !listed.has(one.name) && isWithin(request, one))
+    .filter(
+      (one) => one.owner === request.owner && !listed.has(one.name) && isInScope(request, one),
+    )
     .map(({ name }) => name);
 }
 
 /** @throws QueueError "invalid_field", "forbidden" */
 export async function defineSync(
   request: SyncSchedulesRequest,
-  declared: readonly Declared[],
+  declared: readonly DeclaredSchedule[],
   { table, nowMs, version }: SyncContext,
 ): Promise<SyncSchedulesCommand> {
   const { owner } = request;
-  const puts = await inSlices(declared, ({ put, template }) => {
+  const puts = await mapInSlices(declared, ({ put, template }) => {
     const current = table.get(put.name);
     if (current !== undefined) requireReplaceable(request, current.schedule);
     try {
@@ -83,13 +85,13 @@ export async function defineSync(
       requireThat(hasTiming, "cron", "is missing: set cron or everyMs");
       return definePut({ ...put, clear: CLEAR_ALL }, { template, current, nowMs, version, owner });
     } catch (error) {
-      throw inSchedule(put.name, error);
+      throw withScheduleName(put.name, error);
     }
   });
   return { owner, puts, deletedNames: staleNames(request, table) };
 }
 
-async function inSlices<Item, Result>(
+async function mapInSlices<Item, Result>(
   items: readonly Item[],
   convert: (item: Item) => Result | Promise<Result>,
 ): Promise<Result[]> {
@@ -107,7 +109,7 @@ async function inSlices<Item, Result>(
 function requireReplaceable(request: SyncSchedulesRequest, existing: Schedule): void {
   const { name, owner } = existing;
   const field = `schedules.${name}`;
-  if (!isWithin(request, existing)) {
+  if (!isInScope(request, existing)) {
     const message = `the name ${name} is taken by a schedule of another queue: choose another one`;
     throw new QueueError("forbidden", message, { field });
   }
@@ -116,11 +118,11 @@ function requireReplaceable(request: SyncSchedulesRequest, existing: Schedule): 
   requireThat(owner === request.owner || request.takeOver, field, rule);
 }
 
-function isWithin({ within }: SyncSchedulesRequest, { task }: Schedule): boolean {
+function isInScope({ within }: SyncSchedulesRequest, { task }: Schedule): boolean {
   return within?.queues.includes(task?.queue ?? "") ?? true;
 }
 
-function inSchedule(name: string, error: unknown): unknown {
+function withScheduleName(name: string, error: unknown): unknown {
   if (!(error instanceof QueueError) || error.field === undefined) return error;
   const field = `schedules.${name}.${error.field}`;
   return new QueueError(error.code, `schedule ${name}: ${error.message}`, { field, cause: error });

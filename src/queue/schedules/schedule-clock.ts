@@ -4,7 +4,7 @@ import { ulid } from "ulid";
 import type { FireScheduleCommand } from "../../gen/mesh/v1/command.js";
 import { MisfirePolicy } from "../../gen/mesh/v1/schedule.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
-import { waitUntilMs } from "../log-time/clocks.js";
+import { timerDelayMs } from "../log-time/clocks.js";
 import type { ScheduleRecord, ScheduleTable } from "../state/schedule-table.js";
 import { MISFIRE_GRACE_MS, occurrenceAfter, remainingOf, timingOf } from "./timing.js";
 
@@ -35,7 +35,7 @@ export interface ScheduleClockParts {
 }
 
 /** When a schedule is next due, including uncommitted proposals. Infinity means never. */
-interface Due {
+interface DueSchedule {
   readonly record: ScheduleRecord;
   atMs: number;
   /** Occurrences that the limit still allows. */
@@ -44,11 +44,11 @@ interface Due {
 
 export class ScheduleClock {
   readonly #parts: ScheduleClockParts;
-  readonly #due = new Map<string, Due>();
+  readonly #due = new Map<string, DueSchedule>();
   /** The speculative state of schedules that have a change in flight. */
-  readonly #held = new Map<string, Due>();
+  readonly #held = new Map<string, DueSchedule>();
   #timer: NodeJS.Timeout | undefined;
-  #running = false;
+  #isRunning = false;
 
   constructor(parts: ScheduleClockParts) {
     this.#parts = parts;
@@ -56,17 +56,17 @@ export class ScheduleClock {
 
   /** Starts submitting occurrences, beginning with those that came due while there was no leader. */
   start(): void {
-    this.#running = true;
-    for (const record of this.#parts.table.all()) this.#expect(record);
-    this.#turn();
+    this.#isRunning = true;
+    for (const record of this.#parts.table.all()) this.#track(record);
+    this.#tick();
   }
 
   stop(): void {
-    this.#running = false;
+    this.#isRunning = false;
     clearTimeout(this.#timer);
   }
 
-  /** Suspends a schedule while a change to it is in flight, until `changed` is called. */
+  /** Suspends a schedule while a change to it is in flight, until `onChanged` is called. */
   hold(name: string): void {
     const due = this.#due.get(name);
     if (due === undefined) return;
@@ -75,10 +75,10 @@ export class ScheduleClock {
   }
 
   /** Call once the change has been applied or has failed. */
-  changed(...names: readonly string[]): void {
-    if (!this.#running) return;
+  onChanged(...names: readonly string[]): void {
+    if (!this.#isRunning) return;
     for (const name of names) this.#release(name);
-    this.#arm();
+    this.#armTimer();
   }
 
   #release(name: string): void {
@@ -89,26 +89,26 @@ export class ScheduleClock {
     if (record !== undefined) {
       // If the schedule is unchanged, keep the speculative state, which includes unapplied proposals.
       if (held?.record.revision === record.revision) this.#due.set(name, held);
-      else this.#expect(record);
+      else this.#track(record);
     }
   }
 
-  #expect(record: ScheduleRecord): void {
+  #track(record: ScheduleRecord): void {
     const { schedule, nextAtMs } = record;
     if (!schedule.paused && nextAtMs !== undefined) {
       this.#due.set(schedule.name, { record, atMs: nextAtMs, remaining: remainingOf(record) });
     }
   }
 
-  #turn(): void {
+  #tick(): void {
     const nowMs = this.#parts.now();
-    const room = MAX_WAITING_FIRES - this.#parts.waiting();
+    const capacity = MAX_WAITING_FIRES - this.#parts.waiting();
     const fires: Fire[] = [];
     const countsSkips = this.#parts.countsSkips();
     for (const due of this.#due.values()) {
       if (this.#isBlocked(due, nowMs)) continue;
-      while (due.atMs <= nowMs && fires.length < Math.min(room, MAX_FIRES_PER_TURN)) {
-        const { fire, nextAtMs } = occurrence(due, nowMs, countsSkips);
+      while (due.atMs <= nowMs && fires.length < Math.min(capacity, MAX_FIRES_PER_TURN)) {
+        const { fire, nextAtMs } = planOccurrence(due, nowMs, countsSkips);
         if (fire !== undefined) {
           fires.push(fire);
           due.remaining -= 1;
@@ -117,42 +117,42 @@ export class ScheduleClock {
       }
     }
     if (fires.length > 0) this.#parts.fire(fires);
-    this.#arm();
+    this.#armTimer();
   }
 
-  #arm(): void {
+  #armTimer(): void {
     clearTimeout(this.#timer);
-    if (!this.#running) return;
+    if (!this.#isRunning) return;
     let atMs = Infinity;
     const nowMs = this.#parts.now();
     for (const due of this.#due.values()) {
       atMs = Math.min(atMs, this.#isBlocked(due, nowMs) ? nowMs + BACK_PRESSURE_MS : due.atMs);
     }
     if (atMs === Infinity) return;
-    const leastMs = this.#parts.waiting() >= MAX_WAITING_FIRES ? BACK_PRESSURE_MS : 0;
-    this.#timer = setTimeout(() => this.#turn(), waitUntilMs(atMs, nowMs, leastMs));
+    const minDelayMs = this.#parts.waiting() >= MAX_WAITING_FIRES ? BACK_PRESSURE_MS : 0;
+    this.#timer = setTimeout(() => this.#tick(), timerDelayMs(atMs, nowMs, minDelayMs));
   }
 
   /** Whether the schedule is due, but must wait for its earlier occurrences to be resolved. */
-  #isBlocked({ record, atMs }: Due, nowMs: number): boolean {
+  #isBlocked({ record, atMs }: DueSchedule, nowMs: number): boolean {
     if (atMs > nowMs) return false;
     return (this.#parts.table.get(record.schedule.name)?.unresolved.length ?? 0) >= MAX_UNRESOLVED;
   }
 }
 
 /** Decides whether the occurrence at `atMs` fires, and computes the next one. */
-function occurrence(
-  { record, atMs, remaining }: Due,
+function planOccurrence(
+  { record, atMs, remaining }: DueSchedule,
   nowMs: number,
   countsSkips: boolean,
 ): { readonly fire: Fire | undefined; readonly nextAtMs: number | undefined } {
   const { schedule, revision } = record;
   const { name, task: template, misfire } = schedule;
-  const youngMs = nowMs - MISFIRE_GRACE_MS;
-  const isOld = atMs < youngMs;
+  const graceFromMs = nowMs - MISFIRE_GRACE_MS;
+  const isMisfire = atMs < graceFromMs;
   // All occurrences missed before the last minute are coalesced into one.
-  const followingMs = occurrenceAfter(timingOf(record), isOld ? youngMs - 1 : atMs);
-  if (template === undefined || (isOld && misfire === MisfirePolicy.SKIP)) {
+  const followingMs = occurrenceAfter(timingOf(record), isMisfire ? graceFromMs - 1 : atMs);
+  if (template === undefined || (isMisfire && misfire === MisfirePolicy.SKIP)) {
     return { fire: undefined, nextAtMs: followingMs };
   }
   const nextAtMs = remaining > 1 ? followingMs : undefined;

@@ -29,16 +29,16 @@ import {
 } from "../../contract/input/schedule-rules.js";
 import { SCHEDULE_PAUSE_SINCE, SCHEDULE_SKIPS_SINCE } from "../state/mesh-version.js";
 import { definePut, defineTemplate, type TaskTemplates } from "./define-schedule.js";
-import { declaredBy, defineSync, staleNames } from "./define-sync.js";
+import { validateSyncRequest, defineSync, staleNames } from "./define-sync.js";
 import { type Fire, ScheduleClock } from "./schedule-clock.js";
 import { MAX_SCHEDULES, type ScheduleTable } from "../state/schedule-table.js";
 import { scheduleWarnings } from "../../contract/input/cron-dialects.js";
 import { MISFIRE_GRACE_MS, occurrenceAfter, remainingOf, timingOf } from "./timing.js";
 
-const MAX_LISTED = 1_000;
-const DEFAULT_LISTED = 100;
+const MAX_PAGE_SIZE = 1_000;
+const DEFAULT_PAGE_SIZE = 100;
 /** Limit on schedule changes waiting for the log. */
-const MAX_CHANGES_UNDER_WAY = 256;
+const MAX_CHANGES_IN_FLIGHT = 256;
 const RETRY_AFTER_MS = 1_000;
 
 /** The part of the leader's proposer that schedules use. */
@@ -54,16 +54,19 @@ export interface ScheduleProposer {
 /** The leader's operations, as schedules use them. */
 export interface ScheduleOperations {
   /** Resolves once the command is applied to the table. A resend gets the original response. */
-  run(operation: Operation | undefined, kind: NonNullable<Command["kind"]>): Promise<Operated>;
+  run(
+    operation: Operation | undefined,
+    kind: NonNullable<Command["kind"]>,
+  ): Promise<OperationOutcome>;
   /** Like `run`, but records that the call was rejected. @throws the error */
-  reject(operation: Operation | undefined, error: QueueError): Promise<Operated>;
+  reject(operation: Operation | undefined, error: QueueError): Promise<OperationOutcome>;
   /**
    * Whether no earlier send of the operation has taken effect. @throws QueueError "invalid_field", "expired"
    */
   isNew(operation: Operation | undefined): boolean;
 }
 
-interface Operated {
+interface OperationOutcome {
   readonly known: { readonly answer: Uint8Array };
 }
 
@@ -97,7 +100,7 @@ export class Schedules {
     this.#clock = new ScheduleClock({
       ...{ table, now },
       fire: (fires) =>
-        proposer.fire(fires.map((fire) => ({ ...fire, task: traced(fire.task, traceOf) }))),
+        proposer.fire(fires.map((fire) => ({ ...fire, task: withTrace(fire.task, traceOf) }))),
       waiting: () => proposer.waitingFires,
       countsSkips: () => version() >= SCHEDULE_SKIPS_SINCE,
     });
@@ -120,12 +123,12 @@ export class Schedules {
     requireName(name);
     this.#requireVersion(intervalFieldOf(request));
     const { table, operations, templates, now, version } = this.#parts;
-    const operated = await this.#refusing(operation, async () => {
+    const outcome = await this.#runOrReject(operation, async () => {
       const template = await defineTemplate(request.task, templates);
       // The command is built after earlier changes have finished, so that it reflects them.
       return () =>
-        this.#inTurn([name], () =>
-          this.#refusing(operation, () => {
+        this.#serialize([name], () =>
+          this.#runOrReject(operation, () => {
             const context = {
               template,
               current: table.get(name),
@@ -137,10 +140,10 @@ export class Schedules {
           }),
         );
     });
-    const { schedule: state, created } = PutScheduleResponse.decode(operated.known.answer);
-    if (state?.schedule === undefined) throw tooMany("name");
+    const { schedule: state, created } = PutScheduleResponse.decode(outcome.known.answer);
+    if (state?.schedule === undefined) throw tooManySchedules("name");
     const warning = warningsOf(state.schedule).join("\n") || undefined;
-    return { schedule: this.#shown(state), created, warning };
+    return { schedule: this.#toPublicState(state), created, warning };
   }
 
   /**
@@ -152,10 +155,10 @@ export class Schedules {
     const { owner, operation } = request;
     const { table, operations, templates, now, version } = this.#parts;
     const listed = request.schedules.map(({ name }) => name);
-    const operated = await this.#refusing(operation, async () => {
-      const declared = await declaredBy(request, templates);
-      const apply = (): Promise<Operated> =>
-        this.#refusing(operation, async () => {
+    const outcome = await this.#runOrReject(operation, async () => {
+      const declared = await validateSyncRequest(request, templates);
+      const apply = (): Promise<OperationOutcome> =>
+        this.#runOrReject(operation, async () => {
           // A resend that was queued behind the original request only needs the original's result.
           requireThat(operations.isNew(operation), "operation.id", "was already used");
           const value = await defineSync(request, declared, {
@@ -167,12 +170,12 @@ export class Schedules {
         });
       // Only a sync gives an owner new schedules, so the stale names are stable while its syncs are serialized.
       return () =>
-        this.#inTurn([`owner ${owner}`], () =>
-          this.#inTurn([...listed, ...staleNames(request, table)], apply),
+        this.#serialize([`owner ${owner}`], () =>
+          this.#serialize([...listed, ...staleNames(request, table)], apply),
         );
     });
-    const response = SyncSchedulesResponse.decode(operated.known.answer);
-    if (response.owner === "") throw tooMany("schedules");
+    const response = SyncSchedulesResponse.decode(outcome.known.answer);
+    if (response.owner === "") throw tooManySchedules("schedules");
     const warnings = listed.flatMap((name) =>
       warningsOf(table.get(name)?.schedule).map((warning) => `${name}: ${warning}`),
     );
@@ -202,7 +205,7 @@ export class Schedules {
       ...{ id: ulid(nowMs), schedule: name, createdAtMs: nowMs, runAtMs: nowMs },
       idempotencyKey: `schedule-run:${digest}`,
     };
-    return templates.submitDefined(traced(task, traceOf));
+    return templates.submitDefined(withTrace(task, traceOf));
   }
 
   /** Pauses or resumes a schedule for an operator. @throws QueueError "not_found", "not_upgraded" */
@@ -218,14 +221,14 @@ export class Schedules {
         `upgrade and start every node, or put the schedule with paused set to ${paused}`;
       throw new QueueError("not_upgraded", message, { retryAfterMs: RETRY_AFTER_MS });
     }
-    return this.#inTurn([name], async () => {
+    return this.#serialize([name], async () => {
       const resumed = paused ? undefined : table.get(name);
       const nextAtMs = resumed && occurrenceAfter(timingOf(resumed), now());
       const command = { $case: "pauseSchedule", value: { name, paused, nextAtMs } } as const;
       const { known } = await operations.run(operation, command);
       const { schedule } = PauseScheduleResponse.decode(known.answer);
       if (schedule === undefined) throw notFound(name);
-      return this.#shown(schedule);
+      return this.#toPublicState(schedule);
     });
   }
 
@@ -233,22 +236,22 @@ export class Schedules {
   get(name: string): ScheduleState {
     const record = this.#parts.table.get(name);
     if (record === undefined) throw notFound(name);
-    return this.#shown(record);
+    return this.#toPublicState(record);
   }
 
   /** A page of schedules, by name. @throws QueueError "invalid_field" */
   list({ limit, after }: ListSchedulesRequest): ListSchedulesResponse {
-    if (limit > MAX_LISTED) {
-      const message = `limit must be at most ${MAX_LISTED}`;
+    if (limit > MAX_PAGE_SIZE) {
+      const message = `limit must be at most ${MAX_PAGE_SIZE}`;
       throw new QueueError("invalid_field", message, { field: "limit" });
     }
     const all = this.#parts.table.toSnapshot().filter(({ schedule }) => nameOf(schedule) > after);
     all.sort((a, b) => (nameOf(a.schedule) < nameOf(b.schedule) ? -1 : 1));
     const schedules = all
-      .slice(0, limit === 0 ? DEFAULT_LISTED : limit)
-      .map((one) => this.#shown(one));
-    const isWhole = schedules.length === all.length;
-    return { schedules, nextAfter: isWhole ? "" : nameOf(schedules.at(-1)?.schedule) };
+      .slice(0, limit === 0 ? DEFAULT_PAGE_SIZE : limit)
+      .map((one) => this.#toPublicState(one));
+    const isLastPage = schedules.length === all.length;
+    return { schedules, nextAfter: isLastPage ? "" : nameOf(schedules.at(-1)?.schedule) };
   }
 
   /**
@@ -258,7 +261,7 @@ export class Schedules {
    * @throws QueueError "not_found"
    */
   delete({ name, operation }: DeleteScheduleRequest): Promise<ScheduleState> {
-    return this.#inTurn([name], async () => {
+    return this.#serialize([name], async () => {
       const { table, operations, proposer, occurrences } = this.#parts;
       proposer.dropFires(name);
       const { schedule: current, unresolved = [] } = table.get(name) ?? {};
@@ -267,12 +270,12 @@ export class Schedules {
       const { known } = await operations.run(operation, command);
       const { schedule } = DeleteScheduleResponse.decode(known.answer);
       if (schedule === undefined) throw notFound(name);
-      return this.#shown(schedule);
+      return this.#toPublicState(schedule);
     });
   }
 
   /** The state as callers see it. */
-  #shown(state: ScheduleState): ScheduleState {
+  #toPublicState(state: ScheduleState): ScheduleState {
     const { schedule } = state;
     if (schedule === undefined) return state;
     const record = { ...state, schedule };
@@ -299,27 +302,27 @@ export class Schedules {
    * Runs the action that `prepare` returns. If `prepare` throws, the rejection is written to the log so that
    * resends get the same response.
    */
-  async #refusing(
+  async #runOrReject(
     operation: Operation | undefined,
     prepare: () => Action | Promise<Action>,
-  ): Promise<Operated> {
-    let act: Action;
+  ): Promise<OperationOutcome> {
+    let action: Action;
     try {
-      act = await prepare();
+      action = await prepare();
     } catch (error) {
       if (!(error instanceof QueueError) || error.code === "not_leader") throw error;
       return this.#parts.operations.reject(operation, error);
     }
-    return act();
+    return action();
   }
 
   /** Serializes the changes of a schedule, and keeps it from firing meanwhile. */
-  #inTurn<T>(names: readonly string[], change: () => Promise<T>): Promise<T> {
+  #serialize<T>(names: readonly string[], change: () => Promise<T>): Promise<T> {
     const changes = this.#changes;
     // A sync has an entry for each of its names, but counts as one change.
     if (
-      changes.size >= MAX_CHANGES_UNDER_WAY &&
-      new Set(changes.values()).size >= MAX_CHANGES_UNDER_WAY
+      changes.size >= MAX_CHANGES_IN_FLIGHT &&
+      new Set(changes.values()).size >= MAX_CHANGES_IN_FLIGHT
     ) {
       const message = "too many schedule changes are in flight";
       throw new QueueError("overloaded", message, { retryAfterMs: RETRY_AFTER_MS });
@@ -329,19 +332,19 @@ export class Schedules {
       this.#clock.hold(name);
       changes.set(name, done);
     }
-    const settled = (): void => {
+    const onSettled = (): void => {
       const released = names.filter((name) => changes.get(name) === done);
       for (const name of released) changes.delete(name);
-      this.#clock.changed(...released);
+      this.#clock.onChanged(...released);
     };
-    done.then(settled, settled);
+    done.then(onSettled, onSettled);
     return done;
   }
 }
 
-type Action = () => Promise<Operated>;
+type Action = () => Promise<OperationOutcome>;
 
-function traced(task: TaskDefinition, traceOf: SchedulesParts["traceOf"]): TaskDefinition {
+function withTrace(task: TaskDefinition, traceOf: SchedulesParts["traceOf"]): TaskDefinition {
   return traceOf ? { ...task, traceparent: traceOf(task), tracestate: undefined } : task;
 }
 
@@ -353,7 +356,7 @@ function requireName(name: string): void {
   requireThat(SCHEDULE_NAME.test(name), "name", SCHEDULE_NAME_RULE);
 }
 
-function tooMany(field: string): QueueError {
+function tooManySchedules(field: string): QueueError {
   const message = `the limit of ${MAX_SCHEDULES} schedules has been reached: delete some`;
   return new QueueError("too_many_items", message, { field });
 }

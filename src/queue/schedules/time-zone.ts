@@ -2,7 +2,7 @@
 import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
 
 /** Formatters are cached, because creating one costs about a hundred times as much as using it. */
-const MAX_KEPT_ZONES = 256;
+const MAX_CACHED_ZONES = 256;
 
 /** A change of a zone's UTC offset. */
 export interface ZoneChange {
@@ -12,15 +12,15 @@ export interface ZoneChange {
   readonly afterMs: number;
 }
 
-const kept = new OldestFirstMap<string, TimeZone>();
+const cache = new OldestFirstMap<string, TimeZone>();
 
 /** The zone with an IANA name. @throws RangeError if the name is unknown */
 export function timeZone(name: string): TimeZone {
-  const known = kept.get(name);
-  if (known !== undefined) return known;
+  const cached = cache.get(name);
+  if (cached !== undefined) return cached;
   const zone = new TimeZone(name);
-  kept.set(name, zone);
-  if (kept.size > MAX_KEPT_ZONES) kept.takeOldest();
+  cache.set(name, zone);
+  if (cache.size > MAX_CACHED_ZONES) cache.takeOldest();
   return zone;
 }
 
@@ -57,12 +57,12 @@ export class TimeZone {
   offsetMs(atMs: number): number {
     const parts = new Map(this.#format.formatToParts(atMs).map(({ type, value }) => [type, value]));
     const part = (type: Intl.DateTimeFormatPartTypes): number => Number(parts.get(type));
-    const wholeMs = Math.floor(atMs / 1_000) * 1_000;
-    const shown = Date.UTC(
+    const truncatedMs = Math.floor(atMs / 1_000) * 1_000;
+    const wallMs = Date.UTC(
       ...([part("year"), part("month") - 1, part("day")] as const),
       ...([part("hour"), part("minute"), part("second")] as const),
     );
-    return shown - wholeMs + this.#fixedOffsetMs;
+    return wallMs - truncatedMs + this.#fixedOffsetMs;
   }
 
   /** The change after `fromMs`, up to `toMs`. The interval must be short enough to contain at most one. */
@@ -70,12 +70,12 @@ export class TimeZone {
     const beforeMs = this.offsetMs(fromMs);
     const afterMs = this.offsetMs(toMs);
     if (beforeMs === afterMs) return undefined;
-    let [old, changed] = [Math.floor(fromMs / 1_000), Math.ceil(toMs / 1_000)];
-    while (changed - old > 1) {
-      const middle = Math.floor((old + changed) / 2);
-      if (this.offsetMs(middle * 1_000) === beforeMs) old = middle;
-      else changed = middle;
+    let [lowSeconds, highSeconds] = [Math.floor(fromMs / 1_000), Math.ceil(toMs / 1_000)];
+    while (highSeconds - lowSeconds > 1) {
+      const middle = Math.floor((lowSeconds + highSeconds) / 2);
+      if (this.offsetMs(middle * 1_000) === beforeMs) lowSeconds = middle;
+      else highSeconds = middle;
     }
-    return { atMs: changed * 1_000, beforeMs, afterMs };
+    return { atMs: highSeconds * 1_000, beforeMs, afterMs };
   }
 }

@@ -4,17 +4,17 @@
 import type { CommandBatch } from "../../gen/mesh/v1/command.js";
 import type { RunningTask, QueueChange } from "../../contract/worker-protocol.js";
 import { endedByCancel, endedByDeadline, endedByReport, newAttempt } from "./assignment-rules.js";
-import { SPOKEN_VERSION } from "./mesh-version.js";
+import { SUPPORTED_VERSION } from "./mesh-version.js";
 
 export class AssignmentTable {
   readonly #byTask = new Map<string, RunningTask>();
   readonly #byNode = new Map<string, Map<string, RunningTask>>();
 
-  #contradiction: string | undefined;
+  #conflict: string | undefined;
 
   /** Describes the last conflicting assignment in the log, if any. */
-  get contradiction(): string | undefined {
-    return this.#contradiction;
+  get conflict(): string | undefined {
+    return this.#conflict;
   }
 
   get size(): number {
@@ -56,12 +56,12 @@ export class AssignmentTable {
     return this.#byNode.keys();
   }
 
-  all(): Iterable<RunningTask> {
+  tasks(): Iterable<RunningTask> {
     return this.#byTask.values();
   }
 
   /** Applies the commands of the entry at `index`. Deterministic: it reads no clock. */
-  apply(index: number, batch: CommandBatch, version = SPOKEN_VERSION): readonly QueueChange[] {
+  apply(index: number, batch: CommandBatch, version = SUPPORTED_VERSION): readonly QueueChange[] {
     const changes: QueueChange[] = [];
     for (const { kind } of batch.commands) {
       if (kind === undefined) continue;
@@ -139,10 +139,10 @@ export class AssignmentTable {
   }
 
   /** Replaces the table with the contents of a snapshot. */
-  restore(all: Iterable<RunningTask>): void {
+  restore(tasks: Iterable<RunningTask>): void {
     this.#byTask.clear();
     this.#byNode.clear();
-    for (const running of all) this.#insert(running);
+    for (const running of tasks) this.#insert(running);
   }
 
   /**
@@ -151,11 +151,11 @@ export class AssignmentTable {
    */
   #insert(running: RunningTask): boolean {
     const { taskId } = running.assignment;
-    const before = this.#byTask.get(taskId);
-    if (before !== undefined) {
-      this.#contradiction =
+    const existing = this.#byTask.get(taskId);
+    if (existing !== undefined) {
+      this.#conflict =
         `task ${taskId} was assigned at ${running.fence} to ${running.nodeId} while its ` +
-        `assignment of ${before.fence} to ${before.nodeId} stands`;
+        `assignment of ${existing.fence} to ${existing.nodeId} stands`;
       return false;
     }
     this.#byTask.set(taskId, running);

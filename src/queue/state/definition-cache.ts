@@ -14,7 +14,7 @@ const NAME_OVERHEAD_BYTES = 200;
 /** Encoded size of the newest submissions, which stay decoded because they are about to be assigned. */
 const MAX_DECODED_BYTES = 64 * 1024;
 
-interface Held {
+interface CachedTask {
   readonly id: string;
   readonly idempotencyKey: string;
   /** The encoded submission, and the offset of the length-prefixed definition in it. */
@@ -22,21 +22,21 @@ interface Held {
   readonly start: number;
   decoded: TaskDefinition | undefined;
   /** Set when the task finishes, to the number of removals so far. */
-  endedAfterRemovals: number | undefined;
+  removalsAtFinish: number | undefined;
   isEdited?: true;
 }
 
 /** Tasks that were submitted together are evicted together. */
 interface Submission {
-  readonly tasks: readonly Held[];
+  readonly tasks: readonly CachedTask[];
   readonly encodedBytes: number;
   readonly weightBytes: number;
 }
 
 export class DefinitionCache {
   readonly #maxBytes: number;
-  readonly #byId = new Map<string, Held>();
-  readonly #byKey = new Map<string, Held>();
+  readonly #byId = new Map<string, CachedTask>();
+  readonly #byKey = new Map<string, CachedTask>();
   readonly #submissions = new OldestFirstMap<number, Submission>();
   readonly #decoded = new OldestFirstMap<number, Submission>();
   #count = 0;
@@ -50,40 +50,40 @@ export class DefinitionCache {
   }
 
   get(id: string): TaskDefinition | undefined {
-    const held = this.#byId.get(id);
-    return held && definitionOf(held);
+    const cached = this.#byId.get(id);
+    return cached && definitionOf(cached);
   }
 
   /** The task submitted with an idempotency key, until the key's window expires. */
-  ofKey(key: string, nowMs: number): TaskDefinition | undefined {
-    const held = this.#byKey.get(key);
-    if (held === undefined) return undefined;
-    const definition = definitionOf(held);
+  getByKey(key: string, nowMs: number): TaskDefinition | undefined {
+    const cached = this.#byKey.get(key);
+    if (cached === undefined) return undefined;
+    const definition = definitionOf(cached);
     return definition.createdAtMs + IDEMPOTENCY_WINDOW_MS > nowMs ? definition : undefined;
   }
 
   /** Whether the task is cached and has finished. It may have been retried since. */
-  hasEnded(id: string): boolean {
-    return this.#byId.get(id)?.endedAfterRemovals !== undefined;
+  hasFinished(id: string): boolean {
+    return this.#byId.get(id)?.removalsAtFinish !== undefined;
   }
 
   /** The definition, unless the task has finished or Redis may have changed it. */
   current(id: string): TaskDefinition | undefined {
-    const held = this.#byId.get(id);
-    if (held === undefined || held.isEdited === true || held.endedAfterRemovals !== undefined)
+    const cached = this.#byId.get(id);
+    if (cached === undefined || cached.isEdited === true || cached.removalsAtFinish !== undefined)
       return undefined;
-    const definition = definitionOf(held);
+    const definition = definitionOf(cached);
     return definition.debounce === undefined ? definition : undefined;
   }
 
   markEdited(id: string): void {
-    const held = this.#byId.get(id);
-    if (held !== undefined) held.isEdited = true;
+    const cached = this.#byId.get(id);
+    if (cached !== undefined) cached.isEdited = true;
   }
 
   /** Whether any tasks have been removed since this one finished. Only Redis knows which. */
   mayBeRemoved(id: string): boolean {
-    return (this.#byId.get(id)?.endedAfterRemovals ?? Infinity) < this.#removals;
+    return (this.#byId.get(id)?.removalsAtFinish ?? Infinity) < this.#removals;
   }
 
   /** Records a command that removes finished tasks. */
@@ -92,9 +92,9 @@ export class DefinitionCache {
   }
 
   /** Records that the task has finished. Does nothing if it is not cached. */
-  markEnded(id: string): void {
-    const held = this.#byId.get(id);
-    if (held !== undefined) held.endedAfterRemovals ??= this.#removals;
+  markFinished(id: string): void {
+    const cached = this.#byId.get(id);
+    if (cached !== undefined) cached.removalsAtFinish ??= this.#removals;
   }
 
   /**
@@ -106,22 +106,22 @@ export class DefinitionCache {
     tasks: readonly TaskDefinition[],
     encoded: Uint8Array = SubmitCommand.encode({ tasks: [...tasks] }).finish(),
   ): void {
-    const submission = this.#hold(tasks, encoded);
+    const submission = this.#cacheTasks(tasks, encoded);
     if (submission.tasks.length === 0) return;
     this.#count += 1;
     this.#submissions.set(this.#count, submission);
     this.#sizeBytes += submission.weightBytes;
-    while (this.#sizeBytes > this.#maxBytes) this.#forgetOldest();
+    while (this.#sizeBytes > this.#maxBytes) this.#evictOldest();
     this.#decoded.set(this.#count, submission);
     this.#decodedBytes += submission.encodedBytes;
-    while (this.#decodedBytes > MAX_DECODED_BYTES) this.#leaveEncoded();
+    while (this.#decodedBytes > MAX_DECODED_BYTES) this.#dropOldestDecoded();
   }
 
-  #hold(tasks: readonly TaskDefinition[], command: Uint8Array): Submission {
+  #cacheTasks(tasks: readonly TaskDefinition[], command: Uint8Array): Submission {
     const encoded = pinsLargerBuffer(command) ? new Uint8Array(command) : command;
     const reader = new WireReader(encoded);
-    const all: Held[] = [];
-    let names = 0;
+    const cachedTasks: CachedTask[] = [];
+    let nameCount = 0;
     for (const task of tasks) {
       reader.uint32();
       const start = reader.pos;
@@ -132,39 +132,39 @@ export class DefinitionCache {
       if (this.#byId.has(id)) continue;
       // A payload view refers to the whole entry, which may be much larger than `encoded`.
       const decoded = typeof task.data === "string" ? task : undefined;
-      const held = { id, idempotencyKey, encoded, start, decoded, endedAfterRemovals: undefined };
-      this.#byId.set(id, held);
-      if (idempotencyKey !== "") this.#byKey.set(idempotencyKey, held);
-      names += idempotencyKey === "" ? 1 : 2;
-      all.push(held);
+      const cached = { id, idempotencyKey, encoded, start, decoded, removalsAtFinish: undefined };
+      this.#byId.set(id, cached);
+      if (idempotencyKey !== "") this.#byKey.set(idempotencyKey, cached);
+      nameCount += idempotencyKey === "" ? 1 : 2;
+      cachedTasks.push(cached);
     }
     const encodedBytes = encoded.buffer.byteLength;
-    const weightBytes = SUBMISSION_OVERHEAD_BYTES + names * NAME_OVERHEAD_BYTES + encodedBytes;
-    return { tasks: all, encodedBytes, weightBytes };
+    const weightBytes = SUBMISSION_OVERHEAD_BYTES + nameCount * NAME_OVERHEAD_BYTES + encodedBytes;
+    return { tasks: cachedTasks, encodedBytes, weightBytes };
   }
 
-  #forgetOldest(): void {
+  #evictOldest(): void {
     const oldest = this.#submissions.takeOldest();
     if (oldest === undefined) return;
     this.#sizeBytes -= oldest.weightBytes;
-    for (const held of oldest.tasks) {
-      this.#byId.delete(held.id);
-      const { idempotencyKey } = held;
-      if (idempotencyKey !== "" && this.#byKey.get(idempotencyKey) === held) {
+    for (const cached of oldest.tasks) {
+      this.#byId.delete(cached.id);
+      const { idempotencyKey } = cached;
+      if (idempotencyKey !== "" && this.#byKey.get(idempotencyKey) === cached) {
         this.#byKey.delete(idempotencyKey);
       }
     }
   }
 
-  #leaveEncoded(): void {
+  #dropOldestDecoded(): void {
     const oldest = this.#decoded.takeOldest();
     if (oldest === undefined) return;
     this.#decodedBytes -= oldest.encodedBytes;
-    for (const held of oldest.tasks) held.decoded = undefined;
+    for (const cached of oldest.tasks) cached.decoded = undefined;
   }
 }
 
-function definitionOf({ decoded, encoded, start }: Held): TaskDefinition {
+function definitionOf({ decoded, encoded, start }: CachedTask): TaskDefinition {
   if (decoded !== undefined) return decoded;
   const reader = new WireReader(encoded).sharingPayloads();
   reader.pos = start;

@@ -67,7 +67,7 @@ export function idempotencyKeyOf(task: TaskDefinition): string {
  * @param version the active mesh version
  * @throws QueueError "not_upgraded"
  */
-export function asSpoken(definition: TaskDefinition, version: number): TaskDefinition {
+export function adaptToMeshVersion(definition: TaskDefinition, version: number): TaskDefinition {
   if (version < TASK_CONTROL_SINCE) {
     for (const field of ["debounce", "retention", "keyScope"] as const) {
       if (definition[field] !== undefined) throw notUpgraded(field, TASK_CONTROL_SINCE);
@@ -83,7 +83,7 @@ export function asSpoken(definition: TaskDefinition, version: number): TaskDefin
         `after with more than ${MAX_DEPENDENCIES_BEFORE_FAMILY} tasks`,
       );
     }
-    return asSpoken(
+    return adaptToMeshVersion(
       {
         ...definition,
         holdsDependencies: undefined,

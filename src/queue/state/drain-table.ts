@@ -21,7 +21,7 @@ export class DrainTable {
   /** Applies the commands of an entry. Deterministic: it reads no clock. */
   apply(batch: CommandBatch): void {
     for (const { kind } of batch.commands) {
-      if (kind?.$case === "drainNode") this.#keep({ ...kind.value, atMs: batch.atMs });
+      if (kind?.$case === "drainNode") this.#insert({ ...kind.value, atMs: batch.atMs });
     }
   }
 
@@ -31,7 +31,7 @@ export class DrainTable {
    *
    * @param startedAtMs as the process reports it, or undefined if none has reported since
    */
-  holds(nodeId: string, startedAtMs: number | undefined): boolean {
+  isDrained(nodeId: string, startedAtMs: number | undefined): boolean {
     const record = this.#byNode.get(nodeId);
     if (record === undefined) return false;
     if (startedAtMs === undefined) return true;
@@ -52,10 +52,10 @@ export class DrainTable {
   /** Replaces the table with the contents of a snapshot. */
   restore(records: readonly DrainRecord[]): void {
     this.#byNode.clear();
-    for (const record of records) this.#keep(record);
+    for (const record of records) this.#insert(record);
   }
 
-  #keep(record: DrainRecord): void {
+  #insert(record: DrainRecord): void {
     this.#byNode.delete(record.nodeId);
     this.#byNode.set(record.nodeId, record);
     if (this.#byNode.size <= MAX_DRAINS) return;

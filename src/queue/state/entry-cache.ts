@@ -10,14 +10,14 @@ import type { CommittedEntry } from "./committed-entry.js";
 /** Estimated size of an entry without its commands. */
 const ENTRY_OVERHEAD_BYTES = 256;
 
-interface Decoded {
+interface CachedEntry {
   readonly entry: CommittedEntry;
   readonly bytes: number;
 }
 
 export class DecodedEntries {
   readonly #maxBytes: number;
-  readonly #entries = new OldestFirstMap<number, Decoded>();
+  readonly #entries = new OldestFirstMap<number, CachedEntry>();
   #bytes = 0;
 
   /**

@@ -26,7 +26,7 @@ export interface EncodedBatch {
 /** @param version the active mesh version */
 export function encodeBatch(batch: CommandBatch, version: number): EncodedBatch {
   const commands =
-    version >= COMPACT_ASSIGNMENTS_SINCE ? batch.commands.map(compacted) : batch.commands;
+    version >= COMPACT_ASSIGNMENTS_SINCE ? batch.commands.map(compactAssignments) : batch.commands;
   const data = CommandBatch.encode({ ...batch, commands }).finish();
   return { data, batch: batch.commands.some(hasPayloadViews) ? decodeBatch(data) : batch };
 }
@@ -38,7 +38,7 @@ export function decodeBatch(data: Uint8Array): CommandBatch {
     if (kind?.$case !== "assign") continue;
     let previous: SharedFields = OMITTED;
     for (const assignment of kind.value.assignments) {
-      if (assignment.likePrevious === true) copyShared(previous, assignment);
+      if (assignment.likePrevious === true) copySharedFields(previous, assignment);
       assignment.likePrevious = undefined;
       previous = assignment;
     }
@@ -50,21 +50,21 @@ function hasPayloadViews({ kind }: Command): boolean {
   return kind?.$case === "submit" && kind.value.tasks.some(({ data }) => typeof data !== "string");
 }
 
-function compacted(command: Command): Command {
+function compactAssignments(command: Command): Command {
   if (command.kind?.$case !== "assign") return command;
   const { value } = command.kind;
-  const assignments = value.assignments.map((assignment, at, all) => {
-    const previous = at === 0 ? undefined : all[at - 1];
-    if (previous === undefined || !hasSameShared(previous, assignment)) return assignment;
+  const assignments = value.assignments.map((assignment, index, all) => {
+    const previous = index === 0 ? undefined : all[index - 1];
+    if (previous === undefined || !hasSameSharedFields(previous, assignment)) return assignment;
     const compact = { ...assignment };
     compact.likePrevious = true;
-    copyShared(OMITTED, compact);
+    copySharedFields(OMITTED, compact);
     return compact;
   });
   return { kind: { $case: "assign", value: { ...value, assignments } } };
 }
 
-function copyShared(from: SharedFields, to: SharedFields): void {
+function copySharedFields(from: SharedFields, to: SharedFields): void {
   to.type = from.type;
   to.queue = from.queue;
   to.priority = from.priority;
@@ -74,7 +74,7 @@ function copyShared(from: SharedFields, to: SharedFields): void {
   to.requires = from.requires;
 }
 
-function hasSameShared(a: SharedFields, b: SharedFields): boolean {
+function hasSameSharedFields(a: SharedFields, b: SharedFields): boolean {
   return (
     a.type === b.type &&
     a.queue === b.queue &&
@@ -83,7 +83,7 @@ function hasSameShared(a: SharedFields, b: SharedFields): boolean {
     isSameBackoff(a.backoff, b.backoff) &&
     a.timeoutMs === b.timeoutMs &&
     a.requires.length === b.requires.length &&
-    a.requires.every((label, at) => label === b.requires[at])
+    a.requires.every((label, index) => label === b.requires[index])
   );
 }
 

@@ -34,7 +34,7 @@ export function afterStart({ count, perMs }: RateLimit, state: RateState, atMs: 
  * The state after the limit changes at `atMs`. Used allowance stays used, but a queue never waits longer than
  * if it had just spent its whole burst.
  */
-export function underLimit(
+export function afterLimitChange(
   { count, perMs, burst }: RateLimit,
   { wholeMs, parts }: RateState,
   atMs: number,

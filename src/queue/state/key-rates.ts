@@ -2,7 +2,7 @@
 // change. A key whose allowance has refilled is equivalent to an unknown key, and is removed.
 import type { RateLimit } from "../../gen/mesh/v1/queue.js";
 import type { KeyRatesRecord } from "../../gen/mesh/v1/snapshot.js";
-import { afterStart, nextStartMs, type RateState, underLimit, UNUSED_RATE } from "./gcra.js";
+import { afterStart, nextStartMs, type RateState, afterLimitChange, UNUSED_RATE } from "./gcra.js";
 
 /**
  * The limit across all queues. Further keys wait for capacity, because evicting a key would break its rate
@@ -27,29 +27,29 @@ export class KeyRates {
   nextStartMs(queue: string, key: string, rate: RateLimit): number {
     const state = this.#byQueue.get(queue)?.get(key);
     if (state !== undefined) return nextStartMs(rate, state);
-    return this.hasRoomFor(queue, key) ? 0 : this.#sweepAtMs;
+    return this.hasCapacityFor(queue, key) ? 0 : this.#sweepAtMs;
   }
 
-  hasRoomFor(queue: string, key: string): boolean {
+  hasCapacityFor(queue: string, key: string): boolean {
     if (this.#size < MAX_RATED_KEYS) return true;
     const keys = this.#byQueue.get(queue);
     return keys === undefined || keys.size < RESERVED_KEYS_PER_QUEUE || keys.has(key);
   }
 
-  started(queue: string, key: string, rate: RateLimit, atMs: number): void {
+  recordStart(queue: string, key: string, rate: RateLimit, atMs: number): void {
     this.sweep(atMs);
     const state = this.#byQueue.get(queue)?.get(key) ?? UNUSED_RATE;
     this.#set(queue, key, afterStart(rate, state, atMs));
   }
 
   /** Applies the queue's new per-key rate, or its removal, from `atMs` on. */
-  rateChanged(queue: string, rate: RateLimit | undefined, atMs: number): void {
+  changeRate(queue: string, rate: RateLimit | undefined, atMs: number): void {
     const keys = this.#byQueue.get(queue);
     if (keys === undefined) return;
     if (rate === undefined) {
       this.#size -= keys.size;
       this.#byQueue.delete(queue);
-    } else for (const [key, state] of keys) keys.set(key, underLimit(rate, state, atMs));
+    } else for (const [key, state] of keys) keys.set(key, afterLimitChange(rate, state, atMs));
   }
 
   /** Removes refilled keys, at most once per interval. */
@@ -68,12 +68,12 @@ export class KeyRates {
   toSnapshot(): KeyRatesRecord[] {
     const records: KeyRatesRecord[] = [];
     for (const [queue, states] of this.#byQueue) {
-      const all = Array.from(states, ([key, { wholeMs, parts }]) => ({ key, wholeMs, parts }));
-      for (let at = 0; at < all.length; at += KEYS_PER_RECORD) {
+      const entries = Array.from(states, ([key, { wholeMs, parts }]) => ({ key, wholeMs, parts }));
+      for (let offset = 0; offset < entries.length; offset += KEYS_PER_RECORD) {
         records.push({
           queue,
           sweepAtMs: this.#sweepAtMs,
-          keys: all.slice(at, at + KEYS_PER_RECORD),
+          keys: entries.slice(offset, offset + KEYS_PER_RECORD),
         });
       }
     }

@@ -7,7 +7,7 @@ import type { CommandBatch } from "../../gen/mesh/v1/command.js";
  * The latest version that this release supports. Increment it for any change to the log, snapshots, Redis or
  * the wire format that an older release would misread, and gate the change on `MeshVersion.active`.
  */
-export const SPOKEN_VERSION = 4;
+export const SUPPORTED_VERSION = 4;
 /** The version of a mesh that has activated none, and of a node that reports none. */
 export const FIRST_VERSION = 1;
 /** From this version on, task definitions have a parent and metadata. */
@@ -59,10 +59,10 @@ export class VersionTooNew extends Error {
   override readonly name = "VersionTooNew";
   readonly exitLine: string;
 
-  constructor(what: string, version: number | undefined) {
+  constructor(source: string, version: number | undefined) {
     const found = version === undefined ? "a later version" : `version ${version}`;
     const exitLine =
-      `${what} uses ${found}, but this release supports up to version ${SPOKEN_VERSION}: start the release that wrote it, or ` +
+      `${source} uses ${found}, but this release supports up to version ${SUPPORTED_VERSION}: start the release that wrote it, or ` +
       "a later one, on this data folder";
     super(exitLine);
     this.exitLine = exitLine;
@@ -70,8 +70,8 @@ export class VersionTooNew extends Error {
 }
 
 /** Returns the version if it is supported. @throws VersionTooNew */
-export function understood(version: number, where: string): number {
-  if (version > SPOKEN_VERSION) throw new VersionTooNew(where, version);
+export function requireSupported(version: number, source: string): number {
+  if (version > SUPPORTED_VERSION) throw new VersionTooNew(source, version);
   return version;
 }
 
@@ -96,7 +96,7 @@ export class MeshVersion {
         throw new VersionTooNew(`entry ${index} of the log`, undefined);
       }
       if (kind.$case !== "activateVersion") continue;
-      const version = understood(kind.value.version, `entry ${index} of the log`);
+      const version = requireSupported(kind.value.version, `entry ${index} of the log`);
       this.#active = Math.max(this.#active, version);
     }
   }

@@ -31,19 +31,21 @@ export function* stepsOf(
     yield { batch, operationId: undefined };
     return;
   }
-  let plain: Command[] = [];
+  let plainCommands: Command[] = [];
   for (const command of commands) {
     if (command.kind?.$case !== "operate") {
-      plain.push(command);
+      plainCommands.push(command);
       continue;
     }
-    if (plain.length > 0) yield { batch: { atMs, commands: plain }, operationId: undefined };
-    plain = [];
+    if (plainCommands.length > 0)
+      yield { batch: { atMs, commands: plainCommands }, operationId: undefined };
+    plainCommands = [];
     const operate = command.kind.value;
     if (!begin(operate) || operate.command === undefined) continue;
     yield { batch: { atMs, commands: [operate.command] }, operationId: operate.operation?.id };
   }
-  if (plain.length > 0) yield { batch: { atMs, commands: plain }, operationId: undefined };
+  if (plainCommands.length > 0)
+    yield { batch: { atMs, commands: plainCommands }, operationId: undefined };
 }
 
 // Computes the response to an operation from the replicated tables. It is fixed when the operation takes
@@ -67,8 +69,8 @@ export function pendingResponse(
   switch (kind?.$case) {
     case "configureQueue": {
       const { name } = kind.value;
-      const nothing = { name, paused: false, limits: NO_LIMITS, configured: undefined };
-      return () => QueueControls.encode(queues.get(name) ?? nothing).finish();
+      const defaultControls = { name, paused: false, limits: NO_LIMITS, configured: undefined };
+      return () => QueueControls.encode(queues.get(name) ?? defaultControls).finish();
     }
     case "putSchedule": {
       const name = kind.value.schedule?.name ?? "";
@@ -80,7 +82,7 @@ export function pendingResponse(
       return () => PauseScheduleResponse.encode({ schedule: schedules.get(name) }).finish();
     }
     case "syncSchedules":
-      return pendingSync(schedules, kind.value);
+      return pendingSyncResponse(schedules, kind.value);
     case "deleteSchedule": {
       const schedule = schedules.get(kind.value.name);
       return () => DeleteScheduleResponse.encode({ schedule }).finish();
@@ -91,8 +93,11 @@ export function pendingResponse(
 }
 
 /** The response is empty if the sync would exceed the table's capacity. */
-function pendingSync(schedules: ScheduleTable, command: SyncSchedulesCommand): () => Uint8Array {
-  if (!schedules.hasRoomFor(command)) return () => new Uint8Array();
+function pendingSyncResponse(
+  schedules: ScheduleTable,
+  command: SyncSchedulesCommand,
+): () => Uint8Array {
+  if (!schedules.hasCapacityFor(command)) return () => new Uint8Array();
   const names = command.puts.map(({ schedule }) => schedule?.name ?? "").sort();
   const before = new Map(names.map((name) => [name, schedules.get(name)]));
   const created = names.filter((name) => before.get(name) === undefined);

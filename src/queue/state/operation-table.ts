@@ -16,7 +16,7 @@ const RECORD_OVERHEAD_BYTES = 200;
 /** Records that expire in the same interval are evicted together. */
 const BUCKET_MS = 10_000;
 
-const NOTHING = Buffer.alloc(0);
+const EMPTY_RESPONSE = Buffer.alloc(0);
 
 export type KnownOperation = Readonly<OperationRecord>;
 
@@ -25,7 +25,7 @@ export class OperationTable {
   /** IDs by eviction bucket. An ID whose expiry was extended is also in a later bucket. */
   readonly #byExpiry = new Map<number, string[]>();
   #sizeBytes = 0;
-  #forgottenThrough = 0;
+  #evictedThrough = 0;
 
   get size(): number {
     return this.#byId.size;
@@ -52,11 +52,19 @@ export class OperationTable {
    */
   begin({ operation, command, note }: OperateCommand, index: number, atMs: number): boolean {
     if (operation === undefined) return false;
-    this.#forget(atMs);
+    this.#evictExpired(atMs);
     const { id, expiresAtMs, fingerprint } = operation;
     if (this.admits(operation, atMs)) {
-      const refused = command === undefined;
-      this.#put({ id, untilMs: expiresAtMs, fingerprint, index, answer: NOTHING, note, refused });
+      const isRejected = command === undefined;
+      this.#put({
+        id,
+        untilMs: expiresAtMs,
+        fingerprint,
+        index,
+        answer: EMPTY_RESPONSE,
+        note,
+        refused: isRejected,
+      });
       return true;
     }
     const known = this.#byId.get(id);
@@ -67,7 +75,7 @@ export class OperationTable {
   }
 
   /** Stores the response to an operation that took effect. */
-  answered(id: string, answer: Uint8Array): void {
+  recordResponse(id: string, answer: Uint8Array): void {
     const known = this.#byId.get(id);
     if (known !== undefined) this.#put({ ...known, answer: Buffer.from(answer) });
   }
@@ -81,32 +89,32 @@ export class OperationTable {
     this.#byId.clear();
     this.#byExpiry.clear();
     this.#sizeBytes = 0;
-    this.#forgottenThrough = 0;
+    this.#evictedThrough = 0;
     for (const record of records) this.#put(record);
   }
 
   #put(record: KnownOperation): void {
-    const before = this.#byId.get(record.id);
+    const previous = this.#byId.get(record.id);
     this.#byId.set(record.id, record);
-    this.#sizeBytes += weightBytes(record) - (before === undefined ? 0 : weightBytes(before));
-    if (before?.untilMs === record.untilMs) return;
+    this.#sizeBytes += weightBytes(record) - (previous === undefined ? 0 : weightBytes(previous));
+    if (previous?.untilMs === record.untilMs) return;
     const bucket = bucketOf(record.untilMs);
     const ids = this.#byExpiry.get(bucket);
     if (ids === undefined) this.#byExpiry.set(bucket, [record.id]);
     else ids.push(record.id);
   }
 
-  #forget(atMs: number): void {
+  #evictExpired(atMs: number): void {
     // Some records in the current bucket have not expired yet.
-    const through = bucketOf(atMs) - 1;
-    if (through <= this.#forgottenThrough) return;
-    this.#forgottenThrough = through;
+    const lastExpiredBucket = bucketOf(atMs) - 1;
+    if (lastExpiredBucket <= this.#evictedThrough) return;
+    this.#evictedThrough = lastExpiredBucket;
     for (const [bucket, ids] of this.#byExpiry) {
-      if (bucket > through) continue;
+      if (bucket > lastExpiredBucket) continue;
       this.#byExpiry.delete(bucket);
       for (const id of ids) {
         const known = this.#byId.get(id);
-        if (known === undefined || bucketOf(known.untilMs) > through) continue;
+        if (known === undefined || bucketOf(known.untilMs) > lastExpiredBucket) continue;
         this.#byId.delete(id);
         this.#sizeBytes -= weightBytes(known);
       }

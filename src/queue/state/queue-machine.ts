@@ -63,7 +63,7 @@ export interface SnapshotSource {
 
 export class QueueMachine implements StateMachine {
   readonly #source: SnapshotSource | undefined;
-  readonly #onContradiction: (text: string) => void;
+  readonly #onConflict: (text: string) => void;
   readonly table = new AssignmentTable();
   readonly suspensions = new ResumableSuspensions(this.table);
   readonly schedules = new ScheduleTable();
@@ -78,7 +78,7 @@ export class QueueMachine implements StateMachine {
   readonly #restoreListeners = new Set<(meta: SnapshotIndex, tableIndex: number) => void>();
   /** After a restore, the tables already reflect the entries up to this index. */
   #tableIndex = 0;
-  readonly #recent = new DecodedEntries(MAX_DECODED_BYTES);
+  readonly #recentEntry = new DecodedEntries(MAX_DECODED_BYTES);
   readonly #proposed = new ProposedEntries();
   readonly #listeners = new Set<(entry: AppliedEntry) => void>();
   #appliedIndex = 0;
@@ -88,11 +88,11 @@ export class QueueMachine implements StateMachine {
 
   /**
    * @param source if omitted, no snapshots are taken
-   * @param onContradiction called when a conflicting assignment in the log is ignored
+   * @param onConflict called when a conflicting assignment in the log is ignored
    */
-  constructor(source?: SnapshotSource, onContradiction: (text: string) => void = () => undefined) {
+  constructor(source?: SnapshotSource, onConflict: (text: string) => void = () => undefined) {
     this.#source = source;
-    this.#onContradiction = onContradiction;
+    this.#onConflict = onConflict;
   }
 
   get appliedIndex(): number {
@@ -131,11 +131,11 @@ export class QueueMachine implements StateMachine {
     for (const entry of entries) {
       const proposed = this.#proposed.take(entry);
       const committed = proposed ?? committedEntry(entry);
-      const changes = this.#change(committed, entry.data);
+      const changes = this.#applyEntry(committed, entry.data);
       this.#appliedIndex = entry.index;
       this.#lastAtMs = Math.max(this.#lastAtMs, committed.batch?.atMs ?? 0);
-      if (proposed !== undefined) this.#recent.push(proposed, entry.data.length);
-      for (const change of changes) this.#follow(change);
+      if (proposed !== undefined) this.#recentEntry.push(proposed, entry.data.length);
+      for (const applyEntry of changes) this.#markIfFinished(applyEntry);
       if (committed.batch?.commands.some(removesTasks) === true) this.definitions.markRemoval();
       this.statistics.count(changes);
       if (committed.batch?.commands.some(outdatesSnapshots) === true)
@@ -187,7 +187,7 @@ export class QueueMachine implements StateMachine {
   async restore(meta: SnapshotIndex, content: AsyncIterable<Uint8Array>): Promise<void> {
     const { header, restore } = await readTables(content, this.#tables);
     restore();
-    this.#recent.clear();
+    this.#recentEntry.clear();
     this.#proposed.clear();
     this.#appliedIndex = meta.index;
     this.#tableIndex = header.tableIndex;
@@ -198,12 +198,12 @@ export class QueueMachine implements StateMachine {
   }
 
   /** The entry, if this node proposed it and applied it recently. */
-  recent(index: number): CommittedEntry | undefined {
-    return this.#recent.get(index);
+  recentEntry(index: number): CommittedEntry | undefined {
+    return this.#recentEntry.get(index);
   }
 
   /** Applies the entry to the tables, unless a restored snapshot already includes it. */
-  #change({ index, batch }: CommittedEntry, data: Uint8Array): readonly QueueChange[] {
+  #applyEntry({ index, batch }: CommittedEntry, data: Uint8Array): readonly QueueChange[] {
     if (batch === undefined) return [];
     const submissions = encodedSubmissions(data);
     if (index <= this.#tableIndex) {
@@ -211,34 +211,33 @@ export class QueueMachine implements StateMachine {
       const tookEffect = ({ operation }: OperateCommand): boolean =>
         this.operations.get(operation?.id ?? "")?.index === index;
       for (const step of stepsOf(batch, tookEffect)) {
-        this.#learn(step, submissions);
-        this.#recall(step.batch);
+        this.#cacheDefinitions(step, submissions);
+        this.#markFinishedTasks(step.batch);
       }
       return [];
     }
     this.version.apply(index, batch);
-    const before = this.table.contradiction;
+    const previousConflict = this.table.conflict;
     const changes: QueueChange[] = [];
     const begin = (operate: OperateCommand): boolean =>
       this.operations.begin(operate, index, batch.atMs);
     for (const step of stepsOf(batch, begin)) {
-      this.#learn(step, submissions);
+      this.#cacheDefinitions(step, submissions);
       changes.push(...this.#applyStep(index, step));
     }
-    const { contradiction } = this.table;
-    if (contradiction !== undefined && contradiction !== before)
-      this.#onContradiction(contradiction);
+    const { conflict } = this.table;
+    if (conflict !== undefined && conflict !== previousConflict) this.#onConflict(conflict);
     return changes;
   }
 
   #applyStep(index: number, { batch, operationId }: Step): readonly QueueChange[] {
-    const answer = operationId === undefined ? undefined : pendingResponse(this, batch);
+    const buildResponse = operationId === undefined ? undefined : pendingResponse(this, batch);
     this.schedules.apply(index, batch);
     this.drains.apply(batch);
     this.queues.apply(batch);
     this.types.apply(batch);
-    if (operationId !== undefined && answer !== undefined) {
-      this.operations.answered(operationId, answer());
+    if (operationId !== undefined && buildResponse !== undefined) {
+      this.operations.recordResponse(operationId, buildResponse());
     }
     const changes = this.table.apply(index, batch, this.version.active);
     this.suspensions.apply(batch, changes, this.version.active);
@@ -249,7 +248,7 @@ export class QueueMachine implements StateMachine {
    * Updates the definition cache for the step's submissions and edits.
    * @param submissions the entry's remaining encoded submissions
    */
-  #learn({ batch, operationId }: Step, submissions: Uint8Array[]): void {
+  #cacheDefinitions({ batch, operationId }: Step, submissions: Uint8Array[]): void {
     for (const { kind } of batch.commands) {
       if (kind?.$case === "edit")
         for (const id of kind.value.taskIds) this.definitions.markEdited(id);
@@ -263,28 +262,28 @@ export class QueueMachine implements StateMachine {
    * For an entry that the restored tables already include, records only which tasks finished, in case they are
    * resubmitted.
    */
-  #recall({ commands }: CommandBatch): void {
+  #markFinishedTasks({ commands }: CommandBatch): void {
     for (const { kind } of commands) {
       if (kind?.$case === "finish") {
         for (const { taskId, outcome } of kind.value.outcomes) {
-          if (outcome?.$case !== "retry") this.definitions.markEnded(taskId);
+          if (outcome?.$case !== "retry") this.definitions.markFinished(taskId);
         }
       } else if (kind?.$case === "cancel" || kind?.$case === "overdue") {
-        for (const taskId of kind.value.taskIds) this.definitions.markEnded(taskId);
+        for (const taskId of kind.value.taskIds) this.definitions.markFinished(taskId);
       }
     }
   }
 
-  #follow(change: QueueChange): void {
-    switch (change.kind) {
+  #markIfFinished(applyEntry: QueueChange): void {
+    switch (applyEntry.kind) {
       case "finished":
-        if (change.finish.outcome?.$case !== "retry") {
-          this.definitions.markEnded(change.finish.taskId);
+        if (applyEntry.finish.outcome?.$case !== "retry") {
+          this.definitions.markFinished(applyEntry.finish.taskId);
         }
         break;
       case "cancelled":
       case "overdue":
-        this.definitions.markEnded(change.taskId);
+        this.definitions.markFinished(applyEntry.taskId);
         break;
       // Only Redis knows whether a retry takes effect: a completed task is not retried.
       case "retried":

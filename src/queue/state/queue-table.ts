@@ -9,7 +9,7 @@ import type {
   QueueRecord,
   RateLimit,
 } from "../../gen/mesh/v1/queue.js";
-import { afterStart, nextStartMs, type RateState, underLimit, UNUSED_RATE } from "./gcra.js";
+import { afterStart, nextStartMs, type RateState, afterLimitChange, UNUSED_RATE } from "./gcra.js";
 import { KeyRates } from "./key-rates.js";
 
 /** Beyond this limit, the leader rejects settings for a new queue, and applying them has no effect. */
@@ -23,7 +23,7 @@ interface Entry {
 }
 
 /** Clients that predate per-key limits or retention omit them, so only an empty rule removes them. */
-function changedLimits(before: QueueLimits, change: QueueLimits | undefined): QueueLimits {
+function mergeLimits(before: QueueLimits, change: QueueLimits | undefined): QueueLimits {
   if (change === undefined) return before;
   const perKey = change.perKey ?? before.perKey;
   const retention = change.retention ?? before.retention;
@@ -39,7 +39,7 @@ export class QueueTable {
   readonly keyRates = new KeyRates();
   readonly #byName = new Map<string, Entry>();
   /** Number of queues with a rate limit. If there are none, assignments need not be inspected. */
-  #rated = 0;
+  #rateLimitedCount = 0;
 
   get size(): number {
     return this.#byName.size;
@@ -83,9 +83,9 @@ export class QueueTable {
   apply(batch: CommandBatch): void {
     for (const { kind } of batch.commands) {
       if (kind?.$case === "configureQueue") this.configure(kind.value, batch.atMs);
-      else if (kind?.$case === "assign" && this.#rated > 0) {
+      else if (kind?.$case === "assign" && this.#rateLimitedCount > 0) {
         for (const { queue, concurrencyKey } of kind.value.assignments) {
-          this.started(queue, batch.atMs, concurrencyKey);
+          this.recordStart(queue, batch.atMs, concurrencyKey);
         }
       }
     }
@@ -98,26 +98,30 @@ export class QueueTable {
     const after = {
       name,
       paused: paused ?? before?.controls.paused ?? false,
-      limits: changedLimits(before?.controls.limits ?? NO_LIMITS, limits),
+      limits: mergeLimits(before?.controls.limits ?? NO_LIMITS, limits),
       configured:
         configured?.weight === 0 ? undefined : (configured ?? before?.controls.configured),
     };
     const { rate, perKey } = after.limits;
     if (!isEqualRate(perKey?.rate, before?.controls.limits.perKey?.rate)) {
-      this.keyRates.rateChanged(name, perKey?.rate, atMs);
+      this.keyRates.changeRate(name, perKey?.rate, atMs);
     }
-    const used = before?.rate ?? UNUSED_RATE;
+    const previousRate = before?.rate ?? UNUSED_RATE;
     const isSameRate = isEqualRate(rate, before?.controls.limits.rate);
-    this.#put(after, rate === undefined || isSameRate ? used : underLimit(rate, used, atMs));
+    this.#put(
+      after,
+      rate === undefined || isSameRate ? previousRate : afterLimitChange(rate, previousRate, atMs),
+    );
   }
 
   /** Charges a task start to the rate limits of its queue and key. */
-  started(name: string, atMs: number, key?: string): void {
+  recordStart(name: string, atMs: number, key?: string): void {
     const entry = this.#byName.get(name);
     const rate = entry?.controls.limits.rate;
     if (entry !== undefined && rate !== undefined) entry.rate = afterStart(rate, entry.rate, atMs);
     const keyRate = entry?.controls.limits.perKey?.rate;
-    if (key !== undefined && keyRate !== undefined) this.keyRates.started(name, key, keyRate, atMs);
+    if (key !== undefined && keyRate !== undefined)
+      this.keyRates.recordStart(name, key, keyRate, atMs);
   }
 
   toSnapshot(): QueueRecord[] {
@@ -131,7 +135,7 @@ export class QueueTable {
   /** Replaces the table with the contents of a snapshot. */
   restore(records: readonly QueueRecord[]): void {
     this.#byName.clear();
-    this.#rated = 0;
+    this.#rateLimitedCount = 0;
     for (const { controls, rateWholeMs, rateParts } of records) {
       if (controls === undefined) continue;
       const limits = controls.limits ?? NO_LIMITS;
@@ -141,15 +145,15 @@ export class QueueTable {
 
   #put(controls: Entry["controls"], rate: RateState): void {
     const before = this.#byName.get(controls.name);
-    if (before !== undefined && hasRate(before.controls.limits)) this.#rated -= 1;
+    if (before !== undefined && hasRate(before.controls.limits)) this.#rateLimitedCount -= 1;
     const { paused, limits, configured } = controls;
     if (!paused && configured === undefined && isEqualLimits(limits, NO_LIMITS)) {
       this.#byName.delete(controls.name);
       return;
     }
-    if (hasRate(limits)) this.#rated += 1;
-    const kept = controls.limits.rate === undefined ? UNUSED_RATE : rate;
-    this.#byName.set(controls.name, { controls, rate: kept });
+    if (hasRate(limits)) this.#rateLimitedCount += 1;
+    const rateState = controls.limits.rate === undefined ? UNUSED_RATE : rate;
+    this.#byName.set(controls.name, { controls, rate: rateState });
   }
 }
 

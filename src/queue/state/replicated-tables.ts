@@ -17,7 +17,7 @@ import type { RunningTask } from "../../contract/worker-protocol.js";
 import type { OperationTable } from "./operation-table.js";
 import type { QueueTable } from "./queue-table.js";
 import type { DrainTable } from "./drain-table.js";
-import { type MeshVersion, understood } from "./mesh-version.js";
+import { type MeshVersion, requireSupported } from "./mesh-version.js";
 import type { ResumableSuspensions } from "./resumable-suspensions.js";
 import type { ScheduleTable } from "./schedule-table.js";
 import type { TypeTable } from "./type-table.js";
@@ -39,13 +39,13 @@ export interface ReplicatedTable {
   readonly read: (records: readonly Uint8Array[]) => () => void;
 }
 
-function reading<T>(
+function tableReader<T>(
   codec: { decode(record: Uint8Array): T },
-  restore: (all: readonly T[]) => void,
+  restore: (decoded: readonly T[]) => void,
 ): ReplicatedTable["read"] {
   return (records) => {
-    const all = records.map((one) => codec.decode(one));
-    return () => restore(all);
+    const decoded = records.map((one) => codec.decode(one));
+    return () => restore(decoded);
   };
 }
 
@@ -70,48 +70,48 @@ export function replicatedTables(tables: {
       isSetting: true,
       records: () =>
         version.toSnapshot().map((active) => VersionRecord.encode({ active }).finish()),
-      read: reading(
-        { decode: (one) => understood(VersionRecord.decode(one).active, "the snapshot") },
-        (all) => version.restore(all),
+      read: tableReader(
+        { decode: (one) => requireSupported(VersionRecord.decode(one).active, "the snapshot") },
+        (decoded) => version.restore(decoded),
       ),
     },
     {
       name: "assignments",
       isSetting: false,
       records: () => table.toSnapshot().map((one) => RunningRecord.encode(one).finish()),
-      read: reading({ decode: runningTask }, (all) => table.restore(all)),
+      read: tableReader({ decode: decodeRunningTask }, (decoded) => table.restore(decoded)),
     },
     {
       name: "schedules",
       isSetting: true,
       records: () => schedules.toSnapshot().map((one) => ScheduleState.encode(one).finish()),
-      read: reading(ScheduleState, (all) => schedules.restore(all)),
+      read: tableReader(ScheduleState, (decoded) => schedules.restore(decoded)),
     },
     {
       name: "drains",
       isSetting: true,
       records: () => drains.toSnapshot().map((one) => DrainedNode.encode(one).finish()),
-      read: reading(DrainedNode, (all) => drains.restore(all)),
+      read: tableReader(DrainedNode, (decoded) => drains.restore(decoded)),
     },
     {
       name: "queues",
       isSetting: true,
       records: () => queues.toSnapshot().map((one) => QueueRecord.encode(one).finish()),
-      read: reading(QueueRecord, (all) => queues.restore(all)),
+      read: tableReader(QueueRecord, (decoded) => queues.restore(decoded)),
     },
     {
       // Empty before TYPES_SINCE. An empty table writes no frame, so older nodes never see its name.
       name: "types",
       isSetting: true,
       records: () => types.toSnapshot().map((one) => DeclaredType.encode(one).finish()),
-      read: reading(DeclaredType, (all) => types.restore(all)),
+      read: tableReader(DeclaredType, (decoded) => types.restore(decoded)),
     },
     {
       // Empty before KEYS_SINCE.
       name: "key-rates",
       isSetting: false,
       records: () => queues.keyRates.toSnapshot().map((one) => KeyRatesRecord.encode(one).finish()),
-      read: reading(KeyRatesRecord, (all) => queues.keyRates.restore(all)),
+      read: tableReader(KeyRatesRecord, (decoded) => queues.keyRates.restore(decoded)),
     },
     {
       // Empty before SUSPENSION_SNAPSHOTS_SINCE.
@@ -121,31 +121,31 @@ export function replicatedTables(tables: {
         tables.suspensions
           .toSnapshot(tables.lastAtMs)
           .map((one) => SuspensionRecord.encode(one).finish()),
-      read: reading(SuspensionRecord, (all) => tables.suspensions.restore(all)),
+      read: tableReader(SuspensionRecord, (decoded) => tables.suspensions.restore(decoded)),
     },
     {
       name: "operations",
       isSetting: false,
       records: () => operations.toSnapshot().map((one) => OperationRecord.encode(one).finish()),
-      read: reading(OperationRecord, (all) => operations.restore(all)),
+      read: tableReader(OperationRecord, (decoded) => operations.restore(decoded)),
     },
     {
       name: "statistics",
       isSetting: false,
       records: () =>
-        [...statistics.all()].map(([nodeId, stats]) =>
+        [...statistics.entries()].map(([nodeId, stats]) =>
           NodeStatistics.encode({ nodeId, ...stats }).finish(),
         ),
-      read: reading(NodeStatistics, (all) =>
+      read: tableReader(NodeStatistics, (decoded) =>
         statistics.restore(
-          all.map(({ nodeId, completed, failed }) => [nodeId, { completed, failed }]),
+          decoded.map(({ nodeId, completed, failed }) => [nodeId, { completed, failed }]),
         ),
       ),
     },
   ];
 }
 
-function runningTask(record: Uint8Array): RunningTask {
+function decodeRunningTask(record: Uint8Array): RunningTask {
   const { assignment, ...rest } = RunningRecord.decode(record);
   if (assignment === undefined) throw new Error("a running task has no assignment");
   return { ...rest, assignment };

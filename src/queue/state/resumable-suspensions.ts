@@ -19,7 +19,7 @@ export interface WorkerProcess {
   /** As in the worker's hello; 0 if the leader did not know it. */
   readonly startedAtMs: number;
   /** Its suspensions whose wake event has not been sent, oldest first. */
-  readonly unwoken: Set<ResumableSuspension>;
+  readonly awaitingWake: Set<ResumableSuspension>;
 }
 
 export interface ResumableSuspension {
@@ -32,7 +32,7 @@ export interface ResumableSuspension {
 }
 
 export function isWoken(suspension: ResumableSuspension): boolean {
-  return !suspension.process.unwoken.has(suspension);
+  return !suspension.process.awaitingWake.has(suspension);
 }
 
 export class ResumableSuspensions {
@@ -61,7 +61,8 @@ export class ResumableSuspensions {
   /** @param changes what the batch did to the assignment table */
   apply({ atMs, commands }: CommandBatch, changes: readonly QueueChange[], version: number): void {
     for (const change of changes) {
-      if (change.kind === "released") this.#released(change.running, change.release, atMs, version);
+      if (change.kind === "released")
+        this.#onReleased(change.running, change.release, atMs, version);
       else if (this.#byTask.size === 0) continue;
       else if (change.kind === "assigned") this.#remove(change.running.assignment.taskId);
       else if (change.kind === "cancelled" || change.kind === "overdue")
@@ -70,7 +71,7 @@ export class ResumableSuspensions {
     for (const { kind } of commands) {
       if (kind?.$case !== "recordSteps") continue;
       for (const { taskId, fence, name } of kind.value.steps) {
-        if (fence === 0) this.#eventSent(taskId, name);
+        if (fence === 0) this.#onEventSent(taskId, name);
       }
     }
   }
@@ -94,7 +95,7 @@ export class ResumableSuspensions {
     for (const record of records) this.#add(record, true);
   }
 
-  #released(running: RunningTask, release: Release, atMs: number, version: number): void {
+  #onReleased(running: RunningTask, release: Release, atMs: number, version: number): void {
     const { taskId, fence, suspension, workerStartedAtMs = 0 } = release;
     if (suspension?.events.includes(wakeEventOf(fence)) !== true) return;
     const record = { taskId, fence, atMs, workerId: running.nodeId, workerStartedAtMs };
@@ -102,7 +103,7 @@ export class ResumableSuspensions {
     if (this.#wokenEarly.has(running)) this.#markWoken(added);
   }
 
-  #eventSent(taskId: string, name: string): void {
+  #onEventSent(taskId: string, name: string): void {
     const suspension = this.#byTask.get(taskId);
     if (suspension !== undefined && name === wakeEventOf(suspension.fence))
       this.#markWoken(suspension);
@@ -117,10 +118,10 @@ export class ResumableSuspensions {
     const process: WorkerProcess = this.#processes.get(key) ?? {
       workerId,
       startedAtMs,
-      unwoken: new Set(),
+      awaitingWake: new Set(),
     };
     const suspension = { taskId, fence, atMs, process, isSaved };
-    process.unwoken.add(suspension);
+    process.awaitingWake.add(suspension);
     this.#processes.set(key, process);
     this.#byTask.set(taskId, suspension);
     return suspension;
@@ -141,8 +142,8 @@ export class ResumableSuspensions {
   }
 
   #markWoken(suspension: ResumableSuspension): void {
-    const { workerId, startedAtMs, unwoken } = suspension.process;
-    if (unwoken.delete(suspension) && unwoken.size === 0) {
+    const { workerId, startedAtMs, awaitingWake } = suspension.process;
+    if (awaitingWake.delete(suspension) && awaitingWake.size === 0) {
       this.#processes.delete(processKey(workerId, startedAtMs));
     }
   }

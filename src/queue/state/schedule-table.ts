@@ -54,7 +54,7 @@ export class ScheduleTable {
     return [...this.#unresolved].flatMap((name) => this.#byName.get(name) ?? []);
   }
 
-  hasRoomFor({ puts, deletedNames }: SyncSchedulesCommand): boolean {
+  hasCapacityFor({ puts, deletedNames }: SyncSchedulesCommand): boolean {
     const added = puts.filter(({ schedule }) => !this.#byName.has(schedule?.name ?? ""));
     const deleted = deletedNames.filter((name) => this.#byName.has(name));
     return this.size + added.length - deleted.length <= MAX_SCHEDULES;
@@ -68,7 +68,7 @@ export class ScheduleTable {
           this.#put(index, batch.atMs, kind.value);
           break;
         case "syncSchedules":
-          if (!this.hasRoomFor(kind.value)) break;
+          if (!this.hasCapacityFor(kind.value)) break;
           for (const name of kind.value.deletedNames) this.#delete(name);
           for (const put of kind.value.puts) this.#put(index, batch.atMs, put);
           break;
@@ -76,7 +76,7 @@ export class ScheduleTable {
           this.#delete(kind.value.name);
           break;
         case "fireSchedule":
-          this.#fired(index, kind.value);
+          this.#recordFire(index, kind.value);
           break;
         case "pauseSchedule":
           this.#pause(index, batch.atMs, kind.value);
@@ -122,35 +122,36 @@ export class ScheduleTable {
   #put(index: number, atMs: number, command: PutScheduleCommand): void {
     const { schedule, originMs, keepsNext } = command;
     if (schedule === undefined) return;
-    const before = this.#byName.get(schedule.name);
+    const previous = this.#byName.get(schedule.name);
     // An identical definition leaves the occurrences unchanged.
-    if (before !== undefined && isSame(before.schedule, schedule)) return;
-    if (before === undefined && this.#byName.size >= MAX_SCHEDULES) return;
+    if (previous !== undefined && isSameSchedule(previous.schedule, schedule)) return;
+    if (previous === undefined && this.#byName.size >= MAX_SCHEDULES) return;
     // A payload view would keep its log entry in memory for as long as the schedule exists.
     const task = schedule.task && { ...schedule.task, data: payloadText(schedule.task.data) };
-    const pendingMs = keepsNext === true && !schedule.paused ? before?.nextAtMs : undefined;
+    const pendingMs = keepsNext === true && !schedule.paused ? previous?.nextAtMs : undefined;
     // A new start time resets the count toward the limit.
-    const used = before?.schedule.startAtMs === schedule.startAtMs ? before?.towardLimit : 0;
+    const usedCount =
+      previous?.schedule.startAtMs === schedule.startAtMs ? previous?.towardLimit : 0;
     this.#set({
-      ...(before ?? NEVER_FIRED),
+      ...(previous ?? NEVER_FIRED),
       schedule: { ...schedule, task },
       revision: index,
-      createdAtMs: before?.createdAtMs ?? atMs,
+      createdAtMs: previous?.createdAtMs ?? atMs,
       updatedAtMs: atMs,
       nextAtMs: pendingMs ?? command.nextAtMs,
       originMs,
-      towardLimit: schedule.limit === undefined ? undefined : (used ?? 0),
-      pausedByOperator: schedule.paused && before?.pausedByOperator === true,
+      towardLimit: schedule.limit === undefined ? undefined : (usedCount ?? 0),
+      pausedByOperator: schedule.paused && previous?.pausedByOperator === true,
     });
   }
 
   #pause(index: number, atMs: number, { name, paused, nextAtMs }: PauseScheduleCommand): void {
-    const before = this.#byName.get(name);
-    if (before === undefined) return;
-    if (before.schedule.paused === paused && before.pausedByOperator === paused) return;
+    const previous = this.#byName.get(name);
+    if (previous === undefined) return;
+    if (previous.schedule.paused === paused && previous.pausedByOperator === paused) return;
     this.#set({
-      ...before,
-      schedule: { ...before.schedule, paused },
+      ...previous,
+      schedule: { ...previous.schedule, paused },
       revision: index,
       updatedAtMs: atMs,
       nextAtMs,
@@ -158,25 +159,25 @@ export class ScheduleTable {
     });
   }
 
-  #fired(index: number, command: FireScheduleCommand): void {
+  #recordFire(index: number, command: FireScheduleCommand): void {
     const { name, revision, firedAtMs, taskId, nextAtMs } = command;
-    const before = this.#byName.get(name);
-    if (before?.revision !== revision) return;
+    const previous = this.#byName.get(name);
+    if (previous?.revision !== revision) return;
     const occurrence = { taskId, firedAtMs, index };
     const record =
       command.unresolved === true
-        ? { ...before, unresolved: [...before.unresolved, occurrence] }
-        : counted(before, occurrence, false);
-    const towardLimit = before.towardLimit === undefined ? undefined : before.towardLimit + 1;
+        ? { ...previous, unresolved: [...previous.unresolved, occurrence] }
+        : countOccurrence(previous, occurrence, false);
+    const towardLimit = previous.towardLimit === undefined ? undefined : previous.towardLimit + 1;
     this.#set({ ...record, nextAtMs, towardLimit });
   }
 
   #resolve({ schedule, taskId, skipped }: OccurrenceResolution): void {
-    const before = this.#byName.get(schedule);
-    const occurrence = before?.unresolved.find((one) => one.taskId === taskId);
-    if (before === undefined || occurrence === undefined) return;
-    const unresolved = before.unresolved.filter((one) => one !== occurrence);
-    this.#set(counted({ ...before, unresolved }, occurrence, skipped));
+    const previous = this.#byName.get(schedule);
+    const occurrence = previous?.unresolved.find((one) => one.taskId === taskId);
+    if (previous === undefined || occurrence === undefined) return;
+    const unresolved = previous.unresolved.filter((one) => one !== occurrence);
+    this.#set(countOccurrence({ ...previous, unresolved }, occurrence, skipped));
   }
 }
 
@@ -184,18 +185,18 @@ export class ScheduleTable {
  * Adds an occurrence to the schedule's counts. If the unique key was removed meanwhile, a later occurrence may
  * have been counted first.
  */
-function counted(
-  before: ScheduleRecord,
+function countOccurrence(
+  previous: ScheduleRecord,
   { taskId, firedAtMs }: UnresolvedOccurrence,
   isSkipped: boolean,
 ): ScheduleRecord {
-  const lastFiredAtMs = Math.max(before.lastFiredAtMs ?? 0, firedAtMs);
-  const record = { ...before, fired: before.fired + 1, lastFiredAtMs };
-  if (isSkipped) return { ...record, skipped: before.skipped + 1, lastSkippedAtMs: firedAtMs };
-  if (firedAtMs < (before.lastTaskAtMs ?? 0)) return record;
+  const lastFiredAtMs = Math.max(previous.lastFiredAtMs ?? 0, firedAtMs);
+  const record = { ...previous, fired: previous.fired + 1, lastFiredAtMs };
+  if (isSkipped) return { ...record, skipped: previous.skipped + 1, lastSkippedAtMs: firedAtMs };
+  if (firedAtMs < (previous.lastTaskAtMs ?? 0)) return record;
   return { ...record, lastTaskId: taskId, lastTaskAtMs: firedAtMs };
 }
 
-function isSame(a: Schedule, b: Schedule): boolean {
+function isSameSchedule(a: Schedule, b: Schedule): boolean {
   return Buffer.compare(Schedule.encode(a).finish(), Schedule.encode(b).finish()) === 0;
 }

@@ -50,18 +50,18 @@ export function encodeFrame(content: SnapshotContent): Uint8Array {
 
 /** Splits a table into frames of limited size. */
 export function* tableFrames(name: string, records: Iterable<Uint8Array>): Generator<Uint8Array> {
-  let some: Buffer[] = [];
+  let batch: Buffer[] = [];
   let bytes = 0;
-  const frame = (): Uint8Array => encodeFrame({ $case: "table", value: { name, records: some } });
+  const frame = (): Uint8Array => encodeFrame({ $case: "table", value: { name, records: batch } });
   for (const record of records) {
-    some.push(Buffer.from(record));
+    batch.push(Buffer.from(record));
     bytes += record.length;
     if (bytes < TABLE_FRAME_BYTES) continue;
     yield frame();
-    some = [];
+    batch = [];
     bytes = 0;
   }
-  if (some.length > 0) yield frame();
+  if (batch.length > 0) yield frame();
 }
 
 /**
@@ -72,7 +72,7 @@ export async function* readFrames(
   chunks: AsyncIterable<Uint8Array>,
 ): AsyncGenerator<SnapshotContent, void, void> {
   let isFirst = true;
-  for await (const body of bodies(chunks)) {
+  for await (const body of frameBodies(chunks)) {
     const { content } = decodeFrame(body);
     if (content === undefined) throw new SnapshotUnreadable("a frame of an unknown kind");
     if (isFirst) checkHeader(content);
@@ -135,8 +135,8 @@ export function entriesOf(
   { firstIndex, batches }: SnapshotEntries,
   term: number,
 ): CommittedEntry[] {
-  return batches.map((data, at) => ({
-    index: firstIndex + at,
+  return batches.map((data, offset) => ({
+    index: firstIndex + offset,
     term,
     batch: data.length === 0 ? undefined : decodeBatch(data),
   }));
@@ -162,34 +162,34 @@ function decodeFrame(body: Buffer): SnapshotFrame {
   try {
     return SnapshotFrame.decode(new MeteredReader(body));
   } catch (cause) {
-    const why = cause instanceof Error ? cause.message : "it is malformed";
-    throw new SnapshotUnreadable(`a frame cannot be read: ${why}`, { cause });
+    const reason = cause instanceof Error ? cause.message : "it is malformed";
+    throw new SnapshotUnreadable(`a frame cannot be read: ${reason}`, { cause });
   }
 }
 
 /** Reassembles length-prefixed frame bodies from chunks of any size. */
-async function* bodies(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Buffer, void, void> {
+async function* frameBodies(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Buffer, void, void> {
   let parts: Uint8Array[] = [];
-  let gathered = 0;
-  let needed = LENGTH_BYTES;
+  let bufferedBytes = 0;
+  let neededBytes = LENGTH_BYTES;
   for await (const chunk of chunks) {
     parts.push(chunk);
-    gathered += chunk.length;
-    if (gathered < needed) continue;
+    bufferedBytes += chunk.length;
+    if (bufferedBytes < neededBytes) continue;
     let bytes = Buffer.concat(parts);
     while (bytes.length >= LENGTH_BYTES) {
       const length = bytes.readUInt32BE();
       if (length > MAX_FRAME_BYTES) throw new SnapshotUnreadable(`a frame of ${length} bytes`);
-      needed = LENGTH_BYTES + length;
-      if (bytes.length < needed) break;
-      yield bytes.subarray(LENGTH_BYTES, needed);
-      bytes = bytes.subarray(needed);
-      needed = LENGTH_BYTES;
+      neededBytes = LENGTH_BYTES + length;
+      if (bytes.length < neededBytes) break;
+      yield bytes.subarray(LENGTH_BYTES, neededBytes);
+      bytes = bytes.subarray(neededBytes);
+      neededBytes = LENGTH_BYTES;
     }
     parts = [bytes];
-    gathered = bytes.length;
+    bufferedBytes = bytes.length;
   }
-  if (gathered > 0) throw new SnapshotUnreadable("it ends within a frame");
+  if (bufferedBytes > 0) throw new SnapshotUnreadable("it ends within a frame");
 }
 
 // All tables are decoded before any is replaced, so that a rejected snapshot leaves the state unchanged.
@@ -214,11 +214,11 @@ export async function readTables(
     if ($case === "header") {
       header = value;
     } else if ($case === "table") {
-      const known = records.get(value.name);
-      if (known === undefined) {
+      const tableRecords = records.get(value.name);
+      if (tableRecords === undefined) {
         throw new VersionTooNew(`the table ${value.name} of the snapshot`, undefined);
       }
-      for (const record of value.records) known.push(record);
+      for (const record of value.records) tableRecords.push(record);
     } else if (header !== undefined) {
       const restores = tables.map((table) => readTable(table, records.get(table.name) ?? []));
       return { header, restore: () => restores.forEach((restore) => restore()) };

@@ -20,15 +20,15 @@ export class WorkerStatistics {
     return this.#byNode.get(nodeId) ?? { completed: 0, failed: 0 };
   }
 
-  all(): Iterable<readonly [nodeId: string, stats: Readonly<WorkerStats>]> {
+  entries(): Iterable<readonly [nodeId: string, stats: Readonly<WorkerStats>]> {
     return this.#byNode;
   }
 
   /** Replaces the counts with the contents of a snapshot. */
-  restore(all: Iterable<readonly [nodeId: string, stats: Readonly<WorkerStats>]>): void {
+  restore(entries: Iterable<readonly [nodeId: string, stats: Readonly<WorkerStats>]>): void {
     this.#byNode.clear();
     this.#external.clear();
-    for (const [nodeId, stats] of all) this.#add(nodeId, { ...stats });
+    for (const [nodeId, stats] of entries) this.#add(nodeId, { ...stats });
   }
 
   /** Counts the attempts that an entry finished. */

@@ -24,7 +24,7 @@ interface Row extends TaskLabels {
   /** Counts since the last collection. */
   readonly recent: TaskTally;
   /** Collected totals for the terms in which this node led. */
-  readonly led: TaskTally;
+  readonly leaderTotals: TaskTally;
   /** Log time of the latest count. */
   atMs: number;
 }
@@ -48,47 +48,48 @@ export class TallyTable {
   }
 
   /**
-   * Passes the counts since the last collection to `take`, and resets them.
-   * @param isOwn whether they are from a term in which this node led, and so add to its totals
+   * Passes the counts since the last collection to `onTally`, and resets them.
+   * @param wasLeader whether they are from a term in which this node led, and so add to its totals
    */
-  collect(isOwn: boolean, take: (labels: TaskLabels, tally: TaskTally) => void): void {
-    for (const row of this.#all()) {
+  collect(wasLeader: boolean, onTally: (labels: TaskLabels, tally: TaskTally) => void): void {
+    for (const row of this.#allRows()) {
       if (row.recent.isEmpty) continue;
-      take(row, row.recent);
-      if (isOwn) row.led.addAll(row.recent);
+      onTally(row, row.recent);
+      if (wasLeader) row.leaderTotals.addAll(row.recent);
       row.recent.clear();
     }
   }
 
   /** This node's totals. All are 0 if it has never led. */
-  *led(): Iterable<TaskLabels & { readonly tally: TaskTally }> {
-    for (const { queue, type, led } of this.#all()) yield { queue, type, tally: led };
+  *leaderTotals(): Iterable<TaskLabels & { readonly tally: TaskTally }> {
+    for (const { queue, type, leaderTotals } of this.#allRows())
+      yield { queue, type, tally: leaderTotals };
   }
 
   #count(change: QueueChange): void {
     const started = startedBy(change);
     if (started !== undefined) {
-      const { counts, waiting } = this.#of(started.assignment);
+      const { counts, waiting } = this.#tallyOf(started.assignment);
       const atMs = change.kind === "finished" ? change.finish.startedAtMs : started.assignedAtMs;
       counts.started += 1;
       waiting.add(atMs - started.assignment.runAtMs);
     }
     switch (change.kind) {
       case "submitted":
-        this.#of(change.task).counts.submitted += 1;
+        this.#tallyOf(change.task).counts.submitted += 1;
         break;
       case "finished":
-        this.#countEnd(change);
+        this.#countFinish(change);
         break;
       case "released": {
-        const { counts } = this.#of(change.running.assignment);
+        const { counts } = this.#tallyOf(change.running.assignment);
         if (change.release.reason === AttemptOutcome.LOST) counts.lost += 1;
         else if (change.release.reason === AttemptOutcome.LAPSED) counts.lapsed += 1;
         break;
       }
       case "overdue": {
         const labels = change.running?.assignment ?? this.#labelsOf(change.taskId);
-        this.#of(labels ?? { queue: OTHER, type: OTHER }).counts.dead += 1;
+        this.#tallyOf(labels ?? { queue: OTHER, type: OTHER }).counts.dead += 1;
         break;
       }
       case "assigned":
@@ -99,8 +100,8 @@ export class TallyTable {
     }
   }
 
-  #countEnd({ running, finish }: Extract<QueueChange, { readonly kind: "finished" }>): void {
-    const tally = this.#of(running.assignment);
+  #countFinish({ running, finish }: Extract<QueueChange, { readonly kind: "finished" }>): void {
+    const tally = this.#tallyOf(running.assignment);
     tally.running.add(finish.finishedAtMs - finish.startedAtMs);
     if (finish.outcome?.$case === "completed") {
       tally.counts.completed += 1;
@@ -110,43 +111,49 @@ export class TallyTable {
     tally.counts[finish.outcome?.$case === "retry" ? "retried" : "dead"] += 1;
   }
 
-  #of(labels: TaskLabels): TaskTally {
-    const row = this.#rows.get(labels.queue)?.get(labels.type) ?? this.#rowOf(labels);
+  #tallyOf(labels: TaskLabels): TaskTally {
+    const row = this.#rows.get(labels.queue)?.get(labels.type) ?? this.#addRow(labels);
     row.atMs = this.#atMs;
     return row.recent;
   }
 
   /** The row for a queue or type that is new or beyond the limit. */
-  #rowOf(labels: TaskLabels): Row {
-    if (this.#rows.size >= MAX_QUEUES || this.#size >= MAX_ROWS) this.#forgetIdle();
-    const isKnown = this.#rows.has(labels.queue) || this.#rows.size < MAX_QUEUES;
-    const queue = isKnown ? labels.queue : OTHER;
-    const ofQueue = this.#rows.get(queue) ?? new Map<string, Row>();
-    this.#rows.set(queue, ofQueue);
+  #addRow(labels: TaskLabels): Row {
+    if (this.#rows.size >= MAX_QUEUES || this.#size >= MAX_ROWS) this.#evictIdle();
+    const hasOwnLabel = this.#rows.has(labels.queue) || this.#rows.size < MAX_QUEUES;
+    const queue = hasOwnLabel ? labels.queue : OTHER;
+    const rowsByType = this.#rows.get(queue) ?? new Map<string, Row>();
+    this.#rows.set(queue, rowsByType);
     const type = this.#size < MAX_ROWS ? labels.type : OTHER;
-    const known = ofQueue.get(type);
+    const known = rowsByType.get(type);
     if (known !== undefined) return known;
-    const row = { queue, type, recent: new TaskTally(), led: new TaskTally(), atMs: this.#atMs };
-    ofQueue.set(type, row);
+    const row = {
+      queue,
+      type,
+      recent: new TaskTally(),
+      leaderTotals: new TaskTally(),
+      atMs: this.#atMs,
+    };
+    rowsByType.set(type, row);
     this.#size += 1;
     return row;
   }
 
-  #forgetIdle(): void {
+  #evictIdle(): void {
     // Throttled, because every task of an unknown queue gets here while the table is full.
     if (this.#atMs < this.#nextSweepMs) return;
     this.#nextSweepMs = this.#atMs + SWEEP_MS;
-    for (const [queue, ofQueue] of this.#rows) {
-      for (const [type, { atMs, recent }] of ofQueue) {
+    for (const [queue, rowsByType] of this.#rows) {
+      for (const [type, { atMs, recent }] of rowsByType) {
         if (atMs > this.#atMs - IDLE_MS || !recent.isEmpty) continue;
-        ofQueue.delete(type);
+        rowsByType.delete(type);
         this.#size -= 1;
       }
-      if (ofQueue.size === 0) this.#rows.delete(queue);
+      if (rowsByType.size === 0) this.#rows.delete(queue);
     }
   }
 
-  *#all(): Iterable<Row> {
-    for (const ofQueue of this.#rows.values()) yield* ofQueue.values();
+  *#allRows(): Iterable<Row> {
+    for (const rowsByType of this.#rows.values()) yield* rowsByType.values();
   }
 }

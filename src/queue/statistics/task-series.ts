@@ -30,7 +30,10 @@ class Column {
 
   /** @param to exclusive */
   read(from: number, to: number): number[] {
-    return Array.from({ length: to - from }, (_, at) => this.#values[(from + at) % STEPS] ?? NaN);
+    return Array.from(
+      { length: to - from },
+      (_, offset) => this.#values[(from + offset) % STEPS] ?? NaN,
+    );
   }
 }
 

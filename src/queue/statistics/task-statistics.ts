@@ -22,7 +22,7 @@ export interface TaskDepths {
   readonly runningByType: ReadonlyMap<string, number>;
 }
 
-interface Kept {
+interface TrackedSeries {
   readonly series: Series;
   /** Counts of the step in progress. */
   readonly open: TaskTally;
@@ -30,7 +30,7 @@ interface Kept {
   lastStep: number;
 }
 
-const NOTHING = new TaskTally();
+const EMPTY_TALLY = new TaskTally();
 
 export class TaskStatistics {
   readonly #table: TallyTable;
@@ -38,7 +38,7 @@ export class TaskStatistics {
   readonly #fine = new History(FINE_STEP_MS, () => this.#collect());
   readonly #histories = [this.#coarse, this.#fine];
   /** Whether the table's uncollected counts are from terms in which this node led. */
-  #isOwn = false;
+  #wasLeader = false;
 
   /** @param labelsOf returns the labels of a task that is not running, if they are still known */
   constructor(labelsOf: (taskId: string) => TaskLabels | undefined) {
@@ -48,20 +48,20 @@ export class TaskStatistics {
   /**
    * Counts the changes of an applied entry.
    * @param atMs log time of the newest entry
-   * @param isOwn whether this node proposed it as leader, so that no other node includes it in its totals
+   * @param wasLeader whether this node proposed it as leader, so that no other node includes it in its totals
    */
-  applied(changes: readonly QueueChange[], atMs: number, isOwn = false): void {
+  recordApplied(changes: readonly QueueChange[], atMs: number, wasLeader = false): void {
     if (atMs > 0) for (const history of this.#histories) history.advanceTo(atMs);
-    if (isOwn !== this.#isOwn) {
+    if (wasLeader !== this.#wasLeader) {
       this.#collect();
-      this.#isOwn = isOwn;
+      this.#wasLeader = wasLeader;
     }
     this.#table.count(changes, atMs);
   }
 
   /** Skips to `atMs` after a snapshot has replaced this node's state. The steps in between are unknown. */
-  skippedTo(atMs: number): void {
-    for (const history of this.#histories) history.skippedTo(atMs);
+  skipTo(atMs: number): void {
+    for (const history of this.#histories) history.skipTo(atMs);
   }
 
   /** Advances to `nowMs` and records the task counts, if there are any. */
@@ -75,9 +75,9 @@ export class TaskStatistics {
   }
 
   /** Totals for the terms in which this node led. Summed over all nodes, they count each task once. */
-  led(): Iterable<TaskLabels & { readonly tally: TaskTally }> {
+  leaderTotals(): Iterable<TaskLabels & { readonly tally: TaskTally }> {
     this.#collect();
-    return this.#table.led();
+    return this.#table.leaderTotals();
   }
 
   /** The finished steps, oldest first. */
@@ -99,7 +99,7 @@ export class TaskStatistics {
   }
 
   #collect(): void {
-    this.#table.collect(this.#isOwn, (labels, tally) => {
+    this.#table.collect(this.#wasLeader, (labels, tally) => {
       for (const history of this.#histories) history.add(labels, tally);
     });
   }
@@ -107,13 +107,13 @@ export class TaskStatistics {
 
 /** All series at one resolution. */
 class History {
-  readonly #all: Kept = { series: new Series(), open: new TaskTally(), lastStep: 0 };
-  readonly #queues = new Map<string, Kept>();
-  readonly #types = new Map<string, Kept>();
+  readonly #all: TrackedSeries = { series: new Series(), open: new TaskTally(), lastStep: 0 };
+  readonly #queues = new Map<string, TrackedSeries>();
+  readonly #types = new Map<string, TrackedSeries>();
   /** The step in progress, counted from the epoch. Undefined until an entry is applied. */
   #step: number | undefined;
   /** The data has no gaps from this step on. */
-  #wholeFrom = 0;
+  #completeFrom = 0;
   readonly #stepMs: number;
   /** Brings the open step up to date, through `add`. */
   readonly #collect: () => void;
@@ -124,24 +124,24 @@ class History {
   }
 
   advanceTo(atMs: number): void {
-    this.#reach(this.#stepOf(atMs));
+    this.#advanceToStep(this.#stepOf(atMs));
   }
 
-  skippedTo(atMs: number): void {
+  skipTo(atMs: number): void {
     if (this.#step === undefined) return;
     const step = Math.max(this.#stepOf(atMs), this.#step);
     this.#collect();
-    for (const kept of this.#kept()) {
-      for (const missed of lastSteps(this.#step, step)) kept.series.close(missed, undefined);
-      kept.open.clear();
+    for (const tracked of this.#tracked()) {
+      for (const missed of lastSteps(this.#step, step)) tracked.series.close(missed, undefined);
+      tracked.open.clear();
     }
     this.#step = step;
-    this.#wholeFrom = step;
+    this.#completeFrom = step;
   }
 
   sample(depths: TaskDepths | undefined, nowMs: number): void {
     if (this.#step === undefined) return;
-    this.#reach(this.#stepOf(nowMs));
+    this.#advanceToStep(this.#stepOf(nowMs));
     if (depths !== undefined) this.#record(depths, this.#step);
   }
 
@@ -150,8 +150,8 @@ class History {
     for (const [name, depth] of depths.queues) {
       const { pending = 0, running = 0, scheduled = 0 } = depth;
       const isIdle = pending + running + scheduled === 0;
-      const kept = isIdle ? this.#queues.get(name) : this.#keptOf(this.#queues, name, MAX_QUEUES);
-      kept?.series.sample(step, depth);
+      const tracked = isIdle ? this.#queues.get(name) : this.#track(this.#queues, name, MAX_QUEUES);
+      tracked?.series.sample(step, depth);
     }
     const running = new Map<string, number>();
     for (const [type, count] of depths.runningByType) {
@@ -180,7 +180,7 @@ class History {
     if (step === undefined) return this.read(request);
     this.#collect();
     if (depths !== undefined) this.#record(depths, step);
-    for (const { series, open } of this.#kept()) series.close(step, open);
+    for (const { series, open } of this.#tracked()) series.close(step, open);
     return {
       ...this.#readUpTo(step + 1, request),
       currentMs: Math.max(0, Math.round(nowMs - step * this.#stepMs)),
@@ -190,9 +190,13 @@ class History {
   #readUpTo(to: number, { windowMs, queue, type }: GetStatisticsRequest): GetStatisticsResponse {
     const steps = windowMs === 0 ? STEPS - 1 : Math.ceil(windowMs / this.#stepMs);
     const from = Math.max(0, to - Math.min(steps, STEPS - 1));
-    const select = (all: Map<string, Kept>, only: string, others: string): TaskSeries[] =>
+    const select = (
+      all: Map<string, TrackedSeries>,
+      selectedName: string,
+      otherFilter: string,
+    ): TaskSeries[] =>
       [...all]
-        .filter(([name]) => (only === "" ? others === "" : name === only))
+        .filter(([name]) => (selectedName === "" ? otherFilter === "" : name === selectedName))
         .map(([name, { series }]) => series.read(name, from, to));
     return {
       stepMs: this.#stepMs,
@@ -204,20 +208,21 @@ class History {
   }
 
   /** Closes the steps before this one. */
-  #reach(step: number): void {
-    const before = this.#step;
-    if (before === undefined) {
+  #advanceToStep(step: number): void {
+    const previous = this.#step;
+    if (previous === undefined) {
       this.#step = step;
-      this.#wholeFrom = step;
+      this.#completeFrom = step;
     }
-    if (before === undefined || step <= before) return;
+    if (previous === undefined || step <= previous) return;
     this.#collect();
-    for (const kept of this.#kept()) {
-      kept.series.close(before, kept.open);
-      kept.open.clear();
+    for (const tracked of this.#tracked()) {
+      tracked.series.close(previous, tracked.open);
+      tracked.open.clear();
       // Nothing was committed in between.
-      for (const quiet of lastSteps(before + 1, step)) kept.series.close(quiet, NOTHING);
-      for (const next of lastSteps(before + 1, step + 1)) kept.series.sample(next, {});
+      for (const idleStep of lastSteps(previous + 1, step))
+        tracked.series.close(idleStep, EMPTY_TALLY);
+      for (const next of lastSteps(previous + 1, step + 1)) tracked.series.sample(next, {});
     }
     this.#step = step;
     for (const all of [this.#queues, this.#types]) {
@@ -227,29 +232,30 @@ class History {
 
   add({ queue, type }: TaskLabels, tally: TaskTally): void {
     this.#all.open.addAll(tally);
-    this.#keptOf(this.#queues, queue, MAX_QUEUES).open.addAll(tally);
-    this.#keptOf(this.#types, type, MAX_TYPES).open.addAll(tally);
+    this.#track(this.#queues, queue, MAX_QUEUES).open.addAll(tally);
+    this.#track(this.#types, type, MAX_TYPES).open.addAll(tally);
   }
 
   #stepOf(atMs: number): number {
     return Math.floor(atMs / this.#stepMs);
   }
 
-  #keptOf(all: Map<string, Kept>, name: string, most: number): Kept {
+  #track(all: Map<string, TrackedSeries>, name: string, maxSize: number): TrackedSeries {
     const step = this.#step ?? 0;
-    const own = all.has(name) || all.size < most ? name : OTHER;
-    let kept = all.get(own);
-    if (kept === undefined) {
-      kept = { series: new Series(), open: new TaskTally(), lastStep: step };
+    const label = all.has(name) || all.size < maxSize ? name : OTHER;
+    let tracked = all.get(label);
+    if (tracked === undefined) {
+      tracked = { series: new Series(), open: new TaskTally(), lastStep: step };
       // The new series had no activity in the earlier steps.
-      for (const quiet of lastSteps(this.#wholeFrom, step)) kept.series.close(quiet, NOTHING);
-      all.set(own, kept);
+      for (const idleStep of lastSteps(this.#completeFrom, step))
+        tracked.series.close(idleStep, EMPTY_TALLY);
+      all.set(label, tracked);
     }
-    kept.lastStep = step;
-    return kept;
+    tracked.lastStep = step;
+    return tracked;
   }
 
-  *#kept(): Iterable<Kept> {
+  *#tracked(): Iterable<TrackedSeries> {
     yield this.#all;
     yield* this.#queues.values();
     yield* this.#types.values();

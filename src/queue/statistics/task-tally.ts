@@ -47,14 +47,14 @@ function noCounts(): Record<Outcome, number> {
 // A logarithmic histogram of durations, with eight buckets per doubling. Quantiles are accurate to 5% at any
 // scale, and powers of two are exact bucket bounds.
 
-const PER_DOUBLING = 8;
+const BUCKETS_PER_DOUBLING = 8;
 /** Up to 2^31 ms (25 days). Longer durations are clamped. */
 const DOUBLINGS = 31;
-const COUNTERS = PER_DOUBLING * DOUBLINGS + 1;
+const BUCKETS = BUCKETS_PER_DOUBLING * DOUBLINGS + 1;
 
 export class Durations {
   /** Bucket `i` counts durations above 2^((i − 1) / 8) ms and up to 2^(i / 8) ms. */
-  readonly #counts = new Float64Array(COUNTERS);
+  readonly #counts = new Float64Array(BUCKETS);
   #count = 0;
   #sumMs = 0;
 
@@ -68,16 +68,17 @@ export class Durations {
 
   /** @param ms a negative value counts as 0 */
   add(ms: number): void {
-    const at = ms <= 1 ? 0 : Math.min(Math.ceil(Math.log2(ms) * PER_DOUBLING), COUNTERS - 1);
-    this.#counts[at] = (this.#counts[at] ?? 0) + 1;
+    const bucket =
+      ms <= 1 ? 0 : Math.min(Math.ceil(Math.log2(ms) * BUCKETS_PER_DOUBLING), BUCKETS - 1);
+    this.#counts[bucket] = (this.#counts[bucket] ?? 0) + 1;
     this.#count += 1;
     this.#sumMs += Math.max(0, ms);
   }
 
   addAll(other: Durations): void {
     if (other.#count === 0) return;
-    for (const [at, count] of other.#counts.entries()) {
-      if (count > 0) this.#counts[at] = (this.#counts[at] ?? 0) + count;
+    for (const [bucket, count] of other.#counts.entries()) {
+      if (count > 0) this.#counts[bucket] = (this.#counts[bucket] ?? 0) + count;
     }
     this.#count += other.#count;
     this.#sumMs += other.#sumMs;
@@ -96,16 +97,16 @@ export class Durations {
    */
   quantileMs(q: number): number {
     if (this.#count === 0) return NaN;
-    let left = Math.ceil(this.#count * q);
-    const at = this.#counts.findIndex((count) => (left -= count) <= 0);
+    let remaining = Math.ceil(this.#count * q);
+    const bucket = this.#counts.findIndex((count) => (remaining -= count) <= 0);
     // The midpoint of the bucket.
-    return Math.round(2 ** ((at - 0.5) / PER_DOUBLING));
+    return Math.round(2 ** ((bucket - 0.5) / BUCKETS_PER_DOUBLING));
   }
 
   /** How many took at most 2^`power` ms. */
-  upTo(power: number): number {
+  countUpTo(power: number): number {
     let sum = 0;
-    for (const count of this.#counts.subarray(0, power * PER_DOUBLING + 1)) sum += count;
+    for (const count of this.#counts.subarray(0, power * BUCKETS_PER_DOUBLING + 1)) sum += count;
     return sum;
   }
 }

@@ -20,11 +20,11 @@ import {
 } from "../../contract/worker-protocol.js";
 import {
   ERROR_DETAILS_SINCE,
-  SPOKEN_VERSION,
+  SUPPORTED_VERSION,
   START_PERMITS_SINCE,
   STEPS_SINCE,
 } from "../state/mesh-version.js";
-import { STEPS_NOT_SUPPORTED, suspensionFault } from "./step-rules.js";
+import { STEPS_NOT_SUPPORTED, suspensionProblem } from "./step-rules.js";
 import type { Suspension } from "../../gen/mesh/v1/steps.js";
 
 /** Why the leader releases tasks before the lease has expired. */
@@ -91,7 +91,7 @@ export function endingOf(running: RunningTask, report: TaskReport, rules: Ending
       return endingOfLoss(running, "gone", rules, outcome.value);
     case "failure": {
       const { retryable, timedOut, retryAfterMs } = outcome.value;
-      const error = storable(outcome.value.error, rules);
+      const error = storableError(outcome.value.error, rules);
       const { attempt, maxAttempts, backoff } = running.assignment;
       if (!retryable || attempt >= maxAttempts || backoff === undefined) {
         return finish(running, report, rules, { $case: "dead", value: { error, timedOut } });
@@ -104,14 +104,14 @@ export function endingOf(running: RunningTask, report: TaskReport, rules: Ending
   }
 }
 
-function storable(
+function storableError(
   error: TaskError | undefined,
-  { version = SPOKEN_VERSION }: EndingRules,
+  { version = SUPPORTED_VERSION }: EndingRules,
 ): TaskError | undefined {
   return version >= ERROR_DETAILS_SINCE ? error : error && { ...error, details: undefined };
 }
 
-function isReturnable(running: RunningTask, { version = SPOKEN_VERSION }: EndingRules): boolean {
+function isReturnable(running: RunningTask, { version = SUPPORTED_VERSION }: EndingRules): boolean {
   return isPrefetched(running) || version >= START_PERMITS_SINCE;
 }
 
@@ -121,8 +121,8 @@ function endingOfSuspension(
   suspension: Suspension,
   rules: EndingRules,
 ): Ending {
-  const { version = SPOKEN_VERSION } = rules;
-  const message = suspensionFault(suspension, version);
+  const { version = SUPPORTED_VERSION } = rules;
+  const message = suspensionProblem(suspension, version);
   if (message !== undefined) {
     const error = { name: "SuspensionRejected", message, stack: "" };
     return finish(running, report, rules, { $case: "dead", value: { error, timedOut: false } });
@@ -210,19 +210,19 @@ function finish(
   { nowMs }: EndingRules,
   outcome: NonNullable<Finish["outcome"]>,
 ): Ending {
-  const longestMs = Math.max(0, nowMs - assignedAtMs);
-  const tookMs = within(0, reported.finishedAtMs - reported.startedAtMs, longestMs);
-  const finishedAtMs = within(
-    assignedAtMs + tookMs,
+  const maxDurationMs = Math.max(0, nowMs - assignedAtMs);
+  const durationMs = clamp(0, reported.finishedAtMs - reported.startedAtMs, maxDurationMs);
+  const finishedAtMs = clamp(
+    assignedAtMs + durationMs,
     reported.finishedAtMs,
-    assignedAtMs + longestMs,
+    assignedAtMs + maxDurationMs,
   );
-  const startedAtMs = finishedAtMs - tookMs;
+  const startedAtMs = finishedAtMs - durationMs;
   return { kind: "finish", finish: { taskId, fence, startedAtMs, finishedAtMs, outcome } };
 }
 
-function within(least: number, value: number, most: number): number {
-  return Math.min(Math.max(least, value), most);
+function clamp(min: number, value: number, max: number): number {
+  return Math.min(Math.max(min, value), max);
 }
 
 function release(
@@ -256,9 +256,9 @@ const MAX_DOUBLINGS = 40;
 export function retryDelayMs(backoff: Backoff, attempt: number, random: () => number): number {
   const { type, delayMs, maxMs, jitter } = backoff;
   const factor = type === BackoffType.FIXED ? 1 : 2 ** Math.min(attempt - 1, MAX_DOUBLINGS);
-  const longest = Math.min(delayMs * factor * (1 + jitter), maxMs);
-  const shortest = Math.max(Math.min(delayMs, maxMs), longest / (1 + jitter));
-  return Math.round(shortest + (longest - shortest) * random());
+  const upperMs = Math.min(delayMs * factor * (1 + jitter), maxMs);
+  const lowerMs = Math.max(Math.min(delayMs, maxMs), upperMs / (1 + jitter));
+  return Math.round(lowerMs + (upperMs - lowerMs) * random());
 }
 
 /**
@@ -276,9 +276,8 @@ function lossDelayMs(
   return Math.min(delayMs * 2 ** Math.min(losses - 2, MAX_DOUBLINGS), maxDelayMs);
 }
 
-
 /** Whether the status is terminal. */
-export function isEnd(status: TaskStatus): boolean {
+export function isTerminal(status: TaskStatus): boolean {
   return (
     status === TaskStatus.COMPLETED || status === TaskStatus.DEAD || status === TaskStatus.CANCELLED
   );

@@ -54,7 +54,7 @@ export function isWakeEvent(name: string): boolean {
 }
 
 /** Why a suspension is invalid, if it is. */
-export function suspensionFault(
+export function suspensionProblem(
   { sleeps, events, children, descendants, snoozeMs }: Suspension,
   version: number,
 ): string | undefined {
@@ -77,10 +77,10 @@ export function suspensionFault(
 function isStepName(name: string): boolean {
   // A character can take two UTF-16 units.
   const { nameLength } = STEP_LIMITS;
-  const fits =
+  const isWithinLimit =
     name.length <= nameLength ||
     (name.length <= 2 * nameLength && Array.from(name).length <= nameLength);
-  return name !== "" && fits && isPlain(name);
+  return name !== "" && isWithinLimit && isPlain(name);
 }
 
 function invalidValue(name: string, problem: string): QueueError {

@@ -72,31 +72,31 @@ export function taskFromLog(
 }
 
 function waitingStatus(definition: TaskDefinition, nowMs: number): TaskStatus {
-  const waits = definition.after.length > 0 || definition.runAtMs > nowMs;
-  return waits ? TaskStatus.SCHEDULED : TaskStatus.PENDING;
+  const isWaiting = definition.after.length > 0 || definition.runAtMs > nowMs;
+  return isWaiting ? TaskStatus.SCHEDULED : TaskStatus.PENDING;
 }
 
 /**
  * Whether two new tasks differ only in fields that the caller restores from its own request (see
  * `SubmitTaskResult.like`). A new field may join that list only if released clients cannot set it.
  */
-export function isAlike(one: TaskDefinition, other: TaskDefinition): boolean {
+export function hasSameSharedFields(first: TaskDefinition, second: TaskDefinition): boolean {
   return (
-    one.createdAtMs === other.createdAtMs &&
-    one.runAtMs === other.runAtMs &&
-    one.deadlineMs === other.deadlineMs &&
-    one.queue === other.queue &&
-    one.priority === other.priority &&
-    one.maxAttempts === other.maxAttempts &&
-    one.timeoutMs === other.timeoutMs &&
-    one.parent === other.parent &&
-    one.after.length === 0 &&
-    other.after.length === 0 &&
-    one.keyScope === other.keyScope &&
-    one.debounce === other.debounce &&
-    one.retention?.completedMs === other.retention?.completedMs &&
-    one.retention?.deadMs === other.retention?.deadMs &&
+    first.createdAtMs === second.createdAtMs &&
+    first.runAtMs === second.runAtMs &&
+    first.deadlineMs === second.deadlineMs &&
+    first.queue === second.queue &&
+    first.priority === second.priority &&
+    first.maxAttempts === second.maxAttempts &&
+    first.timeoutMs === second.timeoutMs &&
+    first.parent === second.parent &&
+    first.after.length === 0 &&
+    second.after.length === 0 &&
+    first.keyScope === second.keyScope &&
+    first.debounce === second.debounce &&
+    first.retention?.completedMs === second.retention?.completedMs &&
+    first.retention?.deadMs === second.retention?.deadMs &&
     // All default backoffs share one object. A caller that sets its own gets full tasks in the response.
-    one.backoff === other.backoff
+    first.backoff === second.backoff
   );
 }

@@ -1,7 +1,7 @@
 // Records what the leader saw when it made assignments, to explain why a task runs on its node. Keeps one small
 // record in memory for each recent entry of the current term.
 import type { AssignCommand } from "../../gen/mesh/v1/command.js";
-import type { CandidateHello, Opening, PolicyName } from "../balancing/policy.js";
+import type { CandidateHello, SlotOffer, PolicyName } from "../balancing/policy.js";
 import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
 
 /** Maximum number of entries kept. */
@@ -10,7 +10,7 @@ export const MAX_PLACEMENTS = 1_000;
 export const MAX_CONSIDERED = 20_000;
 
 /** A node that had a free slot at the time of the assignment. */
-export interface Considered {
+export interface ConsideredWorker {
   readonly id: string;
   readonly hello: CandidateHello;
   readonly running: number;
@@ -27,13 +27,13 @@ export interface Placement {
   /** Number of tasks assigned. */
   readonly assigned: number;
   /** The nodes that had a free slot before the first assignment. */
-  readonly considered: readonly Considered[];
+  readonly considered: readonly ConsideredWorker[];
 }
 
 /** One command per node that got work, and the nodes with their remaining slots. */
-interface Decided {
+interface PlacementDecision {
   readonly assigns: readonly AssignCommand[];
-  readonly openings: readonly Opening[];
+  readonly offers: readonly SlotOffer[];
 }
 
 export class Placements {
@@ -48,22 +48,29 @@ export class Placements {
   }
 
   /** Records the assignments of the entry at `index`, made at `atMs`. */
-  record(index: number, atMs: number, policy: PolicyName, { assigns, openings }: Decided): void {
-    const taken = new Map(assigns.map(({ nodeId, assignments }) => [nodeId, assignments.length]));
-    const considered = openings.map(({ worker, freeSlots }) => {
-      const { id, hello, running, pace } = worker;
-      const given = taken.get(id) ?? 0;
+  record(
+    index: number,
+    atMs: number,
+    policy: PolicyName,
+    { assigns, offers }: PlacementDecision,
+  ): void {
+    const assignedByNode = new Map(
+      assigns.map(({ nodeId, assignments }) => [nodeId, assignments.length]),
+    );
+    const considered = offers.map(({ worker, freeSlots }) => {
+      const { id, hello, running, serviceTimes: pace } = worker;
+      const assignedToNode = assignedByNode.get(id) ?? 0;
       // Prefetched tasks occupy no slot.
-      const busy = Math.min(running - given, hello.concurrency);
+      const busySlots = Math.min(running - assignedToNode, hello.concurrency);
       return {
         id,
         hello,
-        running: busy,
-        freeSlots: Math.min(freeSlots + given, hello.concurrency - busy),
+        running: busySlots,
+        freeSlots: Math.min(freeSlots + assignedToNode, hello.concurrency - busySlots),
         relativeServiceTime: pace.overall,
       };
     });
-    const assigned = [...taken.values()].reduce((sum, count) => sum + count, 0);
+    const assigned = [...assignedByNode.values()].reduce((sum, count) => sum + count, 0);
     this.#byIndex.set(index, { index, atMs, policy, assigned, considered });
     this.#considered += considered.length;
     while (this.#byIndex.size > 1 && this.#isFull()) {
@@ -72,7 +79,7 @@ export class Placements {
   }
 
   /** Undefined if the entry is from an earlier leader or has been evicted. */
-  of(fence: number): Placement | undefined {
+  get(fence: number): Placement | undefined {
     return this.#byIndex.get(fence);
   }
 

@@ -23,10 +23,10 @@ export function reason(code: string, message: string, details: Partial<Reason> =
 }
 
 /** Joins the first few items with commas, followed by the number of remaining ones. */
-export function listed<T>(all: readonly T[], told: (one: T) => string): string {
-  const named = all.slice(0, MAX_NAMED).map(told).join(", ");
-  const more = all.length - MAX_NAMED;
-  return more > 0 ? `${named} and ${more} more` : named;
+export function listText<T>(items: readonly T[], format: (one: T) => string): string {
+  const named = items.slice(0, MAX_NAMED).map(format).join(", ");
+  const remaining = items.length - MAX_NAMED;
+  return remaining > 0 ? `${named} and ${remaining} more` : named;
 }
 
 /** Formats milliseconds since the epoch for display. */

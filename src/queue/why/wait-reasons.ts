@@ -5,33 +5,33 @@ import { AttemptOutcome, type Task, TaskStatus } from "../../gen/mesh/v1/task.js
 import type { BalancerPolicy } from "../balancing/policy.js";
 import type { QueueGates } from "../controls/queue-gates.js";
 import { MAX_RATED_KEYS } from "../state/key-rates.js";
-import { nodeReasons, type NodeStanding } from "./node-reasons.js";
-import { listed, reason, timeText } from "./reason.js";
+import { nodeReasons, type NodeAvailability } from "./node-reasons.js";
+import { listText, reason, timeText } from "./reason.js";
 
-type StandingsPolicy = Pick<BalancerPolicy, "shareOf">;
+type SharePolicy = Pick<BalancerPolicy, "shareOf">;
 
 /** Whether Redis is keeping up with the log. */
-export interface RedisStanding {
+export interface RedisSyncState {
   readonly state:
     { readonly kind: "in-sync" } | { readonly kind: "waiting" | "stuck"; readonly reason: string };
   /** Whether the backlog in Redis has been scanned in this term. */
-  readonly isRead: boolean;
+  readonly isBacklogLoaded: boolean;
 }
 
 export interface WaitReasonsParts {
-  readonly gates: Pick<QueueGates, "standingOf" | "keyStandingOf" | "isOrdered">;
-  readonly workers: { standings(policy: StandingsPolicy): readonly NodeStanding[] };
-  readonly policy: StandingsPolicy;
+  readonly gates: Pick<QueueGates, "usageOf" | "keyUsageOf" | "isOrdered">;
+  readonly workers: { statuses(policy: SharePolicy): readonly NodeAvailability[] };
+  readonly policy: SharePolicy;
   /** Whether the task is pending in the leader's memory, so that it can be assigned without Redis. */
   readonly isInMemory: (id: string) => boolean;
   /** The index of the proposed entry that assigns the task. */
   readonly claimedAt: (id: string) => number | undefined;
-  readonly redis: () => RedisStanding;
+  readonly redis: () => RedisSyncState;
   readonly now: () => number;
 }
 
 /** State that does not depend on the leader's proposals. */
-export interface Standing {
+export interface WaitContext {
   /** Last entry that is committed and applied here. */
   readonly appliedIndex: number;
   /** Last entry that Redis reflects. */
@@ -42,7 +42,7 @@ export interface Standing {
   readonly keyHeadId?: string | undefined;
 }
 
-type Waiting = Pick<
+type WaitingTask = Pick<
   Task,
   | "id"
   | "type"
@@ -65,41 +65,43 @@ export class WaitReasons {
   }
 
   /** Returns at least one reason for a pending or scheduled task. */
-  of(task: Waiting, standing: Standing): Reason[] {
-    if (task.status === TaskStatus.SCHEDULED) return this.#ofScheduled(task, standing);
+  of(task: WaitingTask, context: WaitContext): Reason[] {
+    if (task.status === TaskStatus.SCHEDULED) return this.#scheduledReasons(task, context);
     const claimedAt = this.#parts.claimedAt(task.id);
-    if (claimedAt !== undefined) return [beingAssigned(claimedAt, standing.appliedIndex)];
+    if (claimedAt !== undefined) return [beingAssignedReason(claimedAt, context.appliedIndex)];
     const reasons = [
       ...this.#queueReasons(task.queue),
-      ...this.#keyReasons(task, standing),
-      ...nodeReasons(this.#parts.workers.standings(this.#parts.policy), task),
-      ...this.#redisReasons(task.id, standing),
+      ...this.#keyReasons(task, context),
+      ...nodeReasons(this.#parts.workers.statuses(this.#parts.policy), task),
+      ...this.#redisReasons(task.id, context),
     ];
     // Tasks ahead of it do not necessarily block it, because they may need other nodes.
     return [
-      ...(reasons.length > 0 ? reasons : [NEXT]),
-      ...aheadReasons(task.queue, standing.ahead),
+      ...(reasons.length > 0 ? reasons : [NEXT_IN_LINE]),
+      ...aheadReasons(task.queue, context.ahead),
     ];
   }
 
-  #ofScheduled(task: Waiting, standing: Standing): Reason[] {
+  #scheduledReasons(task: WaitingTask, context: WaitContext): Reason[] {
     const reasons: Reason[] = [];
     if (task.waitsFor.length > 0) {
-      const message = `it is waiting for ${listed(task.waitsFor, (id) => id)} to finish`;
+      const message = `it is waiting for ${listText(task.waitsFor, (id) => id)} to finish`;
       reasons.push(reason("waiting_for_tasks", message, { taskIds: [...task.waitsFor] }));
     }
     const nowMs = this.#parts.now();
     if (task.suspension !== undefined)
       reasons.push(...suspensionReasons(task.suspension, task.children, nowMs));
-    else if (task.runAtMs > nowMs) reasons.push(notDue(task));
+    else if (task.runAtMs > nowMs) reasons.push(notDueReason(task));
     if (reasons.length > 0) return reasons;
-    const behind = this.#redisReasons(task.id, standing);
+    const redisReasons = this.#redisReasons(task.id, context);
     const message = "it is due and is about to become pending";
-    return behind.length > 0 ? behind : [reason("due", message, { atMs: task.runAtMs })];
+    return redisReasons.length > 0
+      ? redisReasons
+      : [reason("due", message, { atMs: task.runAtMs })];
   }
 
   #queueReasons(queue: string): Reason[] {
-    const { paused, running, concurrency, nextStartMs } = this.#parts.gates.standingOf(queue);
+    const { paused, running, concurrency, nextStartMs } = this.#parts.gates.usageOf(queue);
     const reasons: Reason[] = [];
     if (paused) reasons.push(reason("queue_paused", `its queue ${queue} is paused`));
     if (concurrency > 0 && running >= concurrency) {
@@ -115,14 +117,18 @@ export class WaitReasons {
     return reasons;
   }
 
-  #keyReasons({ id, queue, concurrencyKey: key }: Waiting, { keyHeadId = id }: Standing): Reason[] {
+  #keyReasons(
+    { id, queue, concurrencyKey: key }: WaitingTask,
+    { keyHeadId = id }: WaitContext,
+  ): Reason[] {
     if (key === undefined) return [];
     const { gates, now } = this.#parts;
-    const { running, concurrency, nextStartMs, isWaitingForRoom } = gates.keyStandingOf(
-      queue,
-      key,
-      now(),
-    );
+    const {
+      running,
+      concurrency,
+      nextStartMs,
+      isRateTableFull: isWaitingForRoom,
+    } = gates.keyUsageOf(queue, key, now());
     const reasons: Reason[] = [];
     if (gates.isOrdered(queue) && keyHeadId !== id) {
       const message = `its key ${key} is ordered, and the earlier task ${keyHeadId} has not finished`;
@@ -141,20 +147,20 @@ export class WaitReasons {
   }
 
   /** Only tasks that are not in memory wait for Redis. */
-  #redisReasons(id: string, { redisIndex, appliedIndex }: Standing): Reason[] {
+  #redisReasons(id: string, { redisIndex, appliedIndex }: WaitContext): Reason[] {
     if (this.#parts.isInMemory(id)) return [];
-    const { state, isRead } = this.#parts.redis();
-    const isBehind = state.kind !== "in-sync" || !isRead || redisIndex < appliedIndex;
+    const { state, isBacklogLoaded } = this.#parts.redis();
+    const isBehind = state.kind !== "in-sync" || !isBacklogLoaded || redisIndex < appliedIndex;
     if (!isBehind) return [];
-    const why = state.kind === "in-sync" ? "" : ` (${state.reason})`;
-    const message = `it must be loaded from Redis, which is behind the log${why}: Redis has applied entry ${redisIndex} of ${appliedIndex}`;
+    const detail = state.kind === "in-sync" ? "" : ` (${state.reason})`;
+    const message = `it must be loaded from Redis, which is behind the log${detail}: Redis has applied entry ${redisIndex} of ${appliedIndex}`;
     return [reason("redis_behind", message, { count: redisIndex, limit: appliedIndex })];
   }
 }
 
-const NEXT = reason("next", "nothing is blocking it: it is about to be assigned");
+const NEXT_IN_LINE = reason("next", "nothing is blocking it: it is about to be assigned");
 
-function beingAssigned(index: number, appliedIndex: number): Reason {
+function beingAssignedReason(index: number, appliedIndex: number): Reason {
   const message =
     index > appliedIndex
       ? `entry ${index} assigns it and is waiting to be committed`
@@ -177,16 +183,16 @@ function suspensionReasons(
 ): Reason[] {
   if (atMs !== undefined && atMs <= nowMs) return [];
   // With parallel waits, this is the earliest of their timers.
-  const wakes = atMs === undefined ? "" : ` and resumes by ${timeText(atMs)}`;
+  const resumeText = atMs === undefined ? "" : ` and resumes by ${timeText(atMs)}`;
   const quoted = (names: readonly string[]): string =>
-    listed(names, (name) => JSON.stringify(name));
+    listText(names, (name) => JSON.stringify(name));
   const reasons: Reason[] = [];
   if (events.length > 0) {
-    const message = `it is waiting for the event${events.length === 1 ? "" : "s"} ${quoted(events)}${wakes}`;
+    const message = `it is waiting for the event${events.length === 1 ? "" : "s"} ${quoted(events)}${resumeText}`;
     reasons.push(reason("waiting_for_event", message, { atMs }));
   }
   if (sleeps.length > 0) {
-    reasons.push(reason("sleeping", `it is sleeping in ${quoted(sleeps)}${wakes}`, { atMs }));
+    reasons.push(reason("sleeping", `it is sleeping in ${quoted(sleeps)}${resumeText}`, { atMs }));
   }
   if (children && counts !== undefined) {
     const { total, completed, dead, cancelled } = counts;
@@ -203,20 +209,22 @@ function suspensionReasons(
           ];
     reasons.push(reason(code, message, { count, limit: total }));
   }
-  return reasons.length > 0 ? reasons : [reason("snoozed", `it was snoozed${wakes}`, { atMs })];
+  return reasons.length > 0
+    ? reasons
+    : [reason("snoozed", `it was snoozed${resumeText}`, { atMs })];
 }
 
 /** Attempt outcomes that may be followed by a backoff. */
-const BACKS_OFF: ReadonlySet<AttemptOutcome> = new Set([
+const OUTCOMES_WITH_BACKOFF: ReadonlySet<AttemptOutcome> = new Set([
   AttemptOutcome.FAILED,
   AttemptOutcome.TIMED_OUT,
   AttemptOutcome.LOST,
   AttemptOutcome.LAPSED,
 ]);
 
-function notDue({ runAtMs, history, schedule }: Waiting): Reason {
+function notDueReason({ runAtMs, history, schedule }: WaitingTask): Reason {
   const last = history.at(-1);
-  if (last !== undefined && BACKS_OFF.has(last.outcome)) {
+  if (last !== undefined && OUTCOMES_WITH_BACKOFF.has(last.outcome)) {
     const message = `attempt ${last.attempt} did not complete, and its backoff lasts until ${timeText(runAtMs)}`;
     return reason("retry_backoff", message, { atMs: runAtMs, index: last.endedIndex });
   }

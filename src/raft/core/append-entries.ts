@@ -1,7 +1,7 @@
 // The follower's side of AppendEntries (§3.5). It runs the consistency check, truncates conflicting entries and
 // acknowledges new entries once they are on disk.
 import { invariant } from "./errors.js";
-import { hearFromLeader } from "./leader-contact.js";
+import { recordLeaderContact } from "./leader-contact.js";
 import { logIndex } from "./types.js";
 import type { AppendRequest, AppendResponse } from "./message.js";
 import type { RaftState, Sender } from "./state.js";
@@ -37,29 +37,30 @@ export function checkConsistency(log: FollowerLog, request: Append): number | "r
 }
 
 export function handleAppendRequest(state: RaftState, message: AppendRequest): void {
-  hearFromLeader(state, message.from);
+  recordLeaderContact(state, message.from);
   // A snapshot is about to replace the log. The leader will resend these entries.
   if (state.receiving.installing !== undefined) return;
   const { log } = state;
-  checkForm(message);
-  checkCommitted(state, message);
+  assertWellFormed(message);
+  assertMatchesCommitted(state, message);
   const { prevLogIndex, entries } = message;
-  const lastNew = logIndex(prevLogIndex + entries.length);
-  if (lastNew <= log.commit) {
+  const lastNewIndex = logIndex(prevLogIndex + entries.length);
+  if (lastNewIndex <= log.commit) {
     acknowledge(state, message, log.commit);
     return;
   }
-  const present = checkConsistency(log, message);
-  if (present === "reject") {
+  const existingCount = checkConsistency(log, message);
+  if (existingCount === "reject") {
     reject(state, message);
     return;
   }
-  if (present < entries.length) replaceFrom(state, entries.slice(present));
-  const isCommitNews = log.commitTo(logIndex(Math.min(message.leaderCommit, lastNew)));
+  if (existingCount < entries.length) replaceFrom(state, entries.slice(existingCount));
+  const didCommitAdvance = log.commitTo(logIndex(Math.min(message.leaderCommit, lastNewIndex)));
   // Skip the duplicate acknowledgement. If the first was lost, the leader retries with the same commit index,
   // and that request gets a response.
-  if (isCommitNews && entries.length === 0 && wasAcknowledged(state, message, lastNew)) return;
-  acknowledge(state, message, lastNew);
+  if (didCommitAdvance && entries.length === 0 && wasAcknowledged(state, message, lastNewIndex))
+    return;
+  acknowledge(state, message, lastNewIndex);
 }
 
 function wasAcknowledged(
@@ -67,8 +68,8 @@ function wasAcknowledged(
   { admittedAt }: Sender,
   index: LogIndex,
 ): boolean {
-  const isToSame = acknowledged.term === term && acknowledged.admittedAt === admittedAt;
-  return isToSame && index <= acknowledged.index;
+  const isSameRecipient = acknowledged.term === term && acknowledged.admittedAt === admittedAt;
+  return isSameRecipient && index <= acknowledged.index;
 }
 
 /**
@@ -87,26 +88,34 @@ export function replaceFrom(state: RaftState, entries: readonly Entry[]): void {
   if (memberships.append(entries)) outbox.membershipChanged = true;
 }
 
-type Form = Pick<AppendRequest, "prevLogIndex" | "prevLogTerm" | "entries" | "term">;
+type EntrySequence = Pick<AppendRequest, "prevLogIndex" | "prevLogTerm" | "entries" | "term">;
 
 /** Throws unless the entries are contiguous and their terms are ordered and at most the sender's term. */
-export function checkForm({ prevLogIndex, prevLogTerm, entries, term }: Form): void {
+export function assertWellFormed({
+  prevLogIndex,
+  prevLogTerm,
+  entries,
+  term,
+}: EntrySequence): void {
   let lastTerm = prevLogTerm;
   for (const [position, entry] of entries.entries()) {
-    invariant(entry.index === prevLogIndex + 1 + position, "the entries of an append are not contiguous");
+    invariant(
+      entry.index === prevLogIndex + 1 + position,
+      "the entries of an append are not contiguous",
+    );
     invariant(entry.term >= lastTerm && entry.term <= term, "an append's terms are out of order");
     lastTerm = entry.term;
   }
 }
 
 /** A leader has every committed entry (§3.6.3), so a conflict with one is a safety violation. */
-function checkCommitted(state: RaftState, message: AppendRequest): void {
+function assertMatchesCommitted(state: RaftState, message: AppendRequest): void {
   const { log } = state;
   const check = (index: LogIndex, term: number) => {
     if (index > log.commit) return;
-    const own = log.term(index);
+    const localTerm = log.term(index);
     invariant(
-      own === undefined || own === term,
+      localTerm === undefined || localTerm === term,
       `append of ${message.from} conflicts with the committed entry ${index}`,
     );
   };
@@ -132,7 +141,10 @@ function reject(state: RaftState, message: AppendRequest): void {
     log.commit,
   );
   const hintTerm = log.term(hintIndex);
-  invariant(hintTerm !== undefined, "the hint is at or after the commit index, so it must be in the log");
+  invariant(
+    hintTerm !== undefined,
+    "the hint is at or after the commit index, so it must be in the log",
+  );
   respond(state, message, { success: false, rejectedIndex: prevLogIndex, hintIndex, hintTerm });
 }
 

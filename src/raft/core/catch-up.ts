@@ -6,14 +6,14 @@
 // is always more up to date than the one it replaces, so no committed entry is lost (§3.6.1). Adopted entries
 // do not count toward a commit and are not acknowledged to any leader. docs/internals/raft.md has the full
 // argument.
-import { checkForm, replaceFrom } from "./append-entries.js";
+import { assertWellFormed, replaceFrom } from "./append-entries.js";
 import { invariant } from "./errors.js";
-import { standsByLeader } from "./leader-contact.js";
+import { hasActiveLeader } from "./leader-contact.js";
 import { entryBytes } from "./log-tail.js";
 import { becomeFollower, resetElectionTimer } from "./roles.js";
 import { logIndex, term as asTerm } from "./types.js";
 import type { CatchUpRequest, CatchUpResponse } from "./message.js";
-import type { CatchUpAsking, RaftState } from "./state.js";
+import type { CatchUpFetching, RaftState } from "./state.js";
 import type { Entry, LogIndex, NodeId, Term } from "./types.js";
 
 /**
@@ -23,7 +23,7 @@ export function mayOfferLog(state: RaftState): boolean {
   return (
     state.config.catchUp &&
     state.leader === undefined &&
-    !standsByLeader(state) &&
+    !hasActiveLeader(state) &&
     state.receiving.installing === undefined
   );
 }
@@ -39,11 +39,11 @@ export function handleCatchUpRequest(state: RaftState, message: CatchUpRequest):
     term: state.term,
     prevLogIndex,
     prevLogTerm,
-    result: resultAfter(state, prevLogIndex, prevLogTerm),
+    result: buildCatchUpResult(state, prevLogIndex, prevLogTerm),
   });
 }
 
-function resultAfter(
+function buildCatchUpResult(
   { log, config }: RaftState,
   prevIndex: LogIndex,
   prevTerm: Term,
@@ -65,49 +65,49 @@ function resultAfter(
 /**
  * Records that a voter rejected a vote or pre-vote because its log is more up to date, and offered that log.
  */
-export function noteOfferedLog(state: RaftState, voter: NodeId): void {
+export function handleLogOffer(state: RaftState, voter: NodeId): void {
   const { config, catchUp, log } = state;
   if (!config.catchUp || catchUp?.kind === "writing") return;
   if (catchUp === undefined) {
-    askFrom(state, voter, [], log.lastIndex, log.lastTerm);
+    startFetch(state, voter, [], log.lastIndex, log.lastTerm);
   } else if (catchUp.voter !== voter && !catchUp.others.includes(voter)) {
     catchUp.others.push(voter);
   }
 }
 
 /** Requests the entries after `baseIndex` from a voter. */
-function askFrom(
+function startFetch(
   state: RaftState,
   voter: NodeId,
-  others: NodeId[],
+  otherVoters: NodeId[],
   baseIndex: LogIndex,
   baseTerm: Term,
 ): void {
-  const catchUp: CatchUpAsking = {
+  const catchUp: CatchUpFetching = {
     kind: "asking",
     voter,
-    others,
+    others: otherVoters,
     baseIndex,
     baseTerm,
-    gathered: [],
-    gatheredBytes: 0,
+    buffered: [],
+    bufferedBytes: 0,
   };
   state.catchUp = catchUp;
-  askForMore(state, catchUp);
+  sendCatchUpRequest(state, catchUp);
 }
 
-function askForMore(state: RaftState, catchUp: CatchUpAsking): void {
+function sendCatchUpRequest(state: RaftState, catchUp: CatchUpFetching): void {
   state.outbox.send({
     kind: "catch-up-request",
     from: state.id,
     to: catchUp.voter,
     term: state.term,
-    ...awaitedPosition(catchUp),
+    ...nextFetchPosition(catchUp),
   });
 }
 
-function awaitedPosition({ gathered, baseIndex, baseTerm }: CatchUpAsking) {
-  const last = gathered.at(-1);
+function nextFetchPosition({ buffered, baseIndex, baseTerm }: CatchUpFetching) {
+  const last = buffered.at(-1);
   return { prevLogIndex: last?.index ?? baseIndex, prevLogTerm: last?.term ?? baseTerm };
 }
 
@@ -118,19 +118,19 @@ export function handleCatchUpResponse(state: RaftState, message: CatchUpResponse
   const { catchUp } = state;
   if (catchUp?.kind !== "asking" || catchUp.voter !== message.from) return;
   if (state.role === "leader" || state.leader !== undefined) return;
-  const { prevLogIndex, prevLogTerm } = awaitedPosition(catchUp);
+  const { prevLogIndex, prevLogTerm } = nextFetchPosition(catchUp);
   if (message.prevLogIndex !== prevLogIndex || message.prevLogTerm !== prevLogTerm) return;
   const { result } = message;
   switch (result.kind) {
     case "entries":
-      checkForm({ prevLogIndex, prevLogTerm, entries: result.entries, term: message.term });
-      gather(state, catchUp, result.entries);
+      assertWellFormed({ prevLogIndex, prevLogTerm, entries: result.entries, term: message.term });
+      bufferEntries(state, catchUp, result.entries);
       return;
     case "conflict":
-      backUp(state, catchUp, result.hintIndex, result.hintTerm);
+      backtrack(state, catchUp, result.hintIndex, result.hintTerm);
       return;
     case "compacted":
-      askNextVoter(state, catchUp);
+      tryNextVoter(state, catchUp);
       return;
   }
 }
@@ -139,21 +139,25 @@ export function handleCatchUpResponse(state: RaftState, message: CatchUpResponse
  * Buffers the received entries, and adopts them once they are more up to date than the local log. That can take
  * several responses, for example if the local log ends in a later term than the first entries received.
  */
-function gather(state: RaftState, catchUp: CatchUpAsking, entries: readonly Entry[]): void {
-  catchUp.gathered.push(...entries);
-  catchUp.gatheredBytes += entries.reduce((sum, entry) => sum + entryBytes(entry), 0);
-  const last = catchUp.gathered.at(-1);
+function bufferEntries(
+  state: RaftState,
+  catchUp: CatchUpFetching,
+  entries: readonly Entry[],
+): void {
+  catchUp.buffered.push(...entries);
+  catchUp.bufferedBytes += entries.reduce((sum, entry) => sum + entryBytes(entry), 0);
+  const last = catchUp.buffered.at(-1);
   if (entries.length === 0 || last === undefined) {
     // The voter has no more entries. It has truncated its log since the rejection, or the request was a
     // duplicate.
-    askNextVoter(state, catchUp);
+    tryNextVoter(state, catchUp);
   } else if (isMoreUpToDate(state, last)) {
-    adopt(state, catchUp, last);
-  } else if (catchUp.gatheredBytes < state.config.maxCatchUpBytes) {
+    adoptEntries(state, catchUp, last);
+  } else if (catchUp.bufferedBytes < state.config.maxCatchUpBytes) {
     state.electionElapsed = 0;
-    askForMore(state, catchUp);
+    sendCatchUpRequest(state, catchUp);
   } else {
-    askNextVoter(state, catchUp);
+    tryNextVoter(state, catchUp);
   }
 }
 
@@ -167,24 +171,31 @@ function isMoreUpToDate({ log }: RaftState, last: Entry): boolean {
  * If any entry is truncated, the term is incremented. Otherwise the old term's leader could rely on an earlier
  * acknowledgement and mark the replaced entries committed in a heartbeat.
  */
-function adopt(state: RaftState, { gathered, baseIndex, baseTerm }: CatchUpAsking, last: Entry) {
+function adoptEntries(
+  state: RaftState,
+  { buffered, baseIndex, baseTerm }: CatchUpFetching,
+  last: Entry,
+) {
   const { log, receiving } = state;
-  invariant(receiving.installing === undefined, "the log must not change while a snapshot is being installed");
+  invariant(
+    receiving.installing === undefined,
+    "the log must not change while a snapshot is being installed",
+  );
   invariant(log.matches(baseIndex, baseTerm), "the log has changed while it was to catch up");
-  const news = gathered.filter(({ index, term }) => !log.matches(index, term));
-  const [first] = news;
+  const newEntries = buffered.filter(({ index, term }) => !log.matches(index, term));
+  const [first] = newEntries;
   invariant(first !== undefined, "the adopted log has no new entries");
-  const isDropping = first.index <= log.lastIndex;
-  becomeFollower(state, isDropping ? asTerm(state.term + 1) : state.term, undefined);
+  const isTruncating = first.index <= log.lastIndex;
+  becomeFollower(state, isTruncating ? asTerm(state.term + 1) : state.term, undefined);
   resetElectionTimer(state);
-  replaceFrom(state, news);
+  replaceFrom(state, newEntries);
   state.catchUp = { kind: "writing", through: last.index };
 }
 
 /** Searches further back for a matching entry, as a leader does (§3.5). */
-function backUp(
+function backtrack(
   state: RaftState,
-  catchUp: CatchUpAsking,
+  catchUp: CatchUpFetching,
   hintIndex: LogIndex,
   hintTerm: Term,
 ): void {
@@ -193,19 +204,19 @@ function backUp(
   // Every more up-to-date log contains the committed entries, so stop at the commit index.
   const base = log.lastIndexWithTermAtMost(from, hintTerm, log.commit);
   const baseTerm = log.term(base);
-  if (catchUp.gathered.length > 0 || base >= catchUp.baseIndex || baseTerm === undefined) {
-    askNextVoter(state, catchUp);
+  if (catchUp.buffered.length > 0 || base >= catchUp.baseIndex || baseTerm === undefined) {
+    tryNextVoter(state, catchUp);
   } else {
-    askFrom(state, catchUp.voter, catchUp.others, base, baseTerm);
+    startFetch(state, catchUp.voter, catchUp.others, base, baseTerm);
   }
 }
 
 /** Abandons the current voter and tries the next one, if any. */
-function askNextVoter(state: RaftState, { others }: CatchUpAsking): void {
-  const [next, ...rest] = others;
+function tryNextVoter(state: RaftState, { others: otherVoters }: CatchUpFetching): void {
+  const [next, ...rest] = otherVoters;
   const { log } = state;
   if (next === undefined) state.catchUp = undefined;
-  else askFrom(state, next, rest, log.lastIndex, log.lastTerm);
+  else startFetch(state, next, rest, log.lastIndex, log.lastTerm);
 }
 
 /** Returns true, once, when the adopted entries are on disk and the server can campaign again. */

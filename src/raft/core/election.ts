@@ -1,6 +1,6 @@
 // Leader election (§3.4) and pre-vote (§9.6): campaigning, voting and counting votes.
-import { mayOfferLog, noteOfferedLog } from "./catch-up.js";
-import { standsByLeader } from "./leader-contact.js";
+import { mayOfferLog, handleLogOffer } from "./catch-up.js";
+import { hasActiveLeader } from "./leader-contact.js";
 import { voterIds } from "./membership.js";
 import { quorumVote } from "./quorum/joint.js";
 import {
@@ -11,7 +11,7 @@ import {
   grantVote,
 } from "./roles.js";
 import { isPromotable } from "./state.js";
-import type { VoteRefusal } from "./raft-event.js";
+import type { VoteRejection } from "./raft-event.js";
 import type { VoteRequest, VoteResponse } from "./message.js";
 import type { RaftState } from "./state.js";
 import type { LogIndex, NodeId, Term } from "./types.js";
@@ -86,13 +86,15 @@ function requestVotes(
 
 /** Campaigns at the leader's request (§3.10), bypassing pre-vote and leader stickiness. */
 export function handleTimeoutNow(state: RaftState): void {
-  const isWaiting = state.role === "follower" || state.role === "pre-candidate";
-  if (isWaiting && isPromotable(state)) campaign(state, true);
+  const canCampaign = state.role === "follower" || state.role === "pre-candidate";
+  if (canCampaign && isPromotable(state)) campaign(state, true);
 }
 
 /** Whether the candidate's log is at least as up to date as the voter's (§3.6.1). */
-function isUpToDate({ lastLogIndex, lastLogTerm }: Candidacy, own: LogEnd): boolean {
-  return lastLogTerm === own.lastTerm ? lastLogIndex >= own.lastIndex : lastLogTerm > own.lastTerm;
+function isUpToDate({ lastLogIndex, lastLogTerm }: Candidacy, voterLog: LogEnd): boolean {
+  return lastLogTerm === voterLog.lastTerm
+    ? lastLogIndex >= voterLog.lastIndex
+    : lastLogTerm > voterLog.lastTerm;
 }
 
 /**
@@ -102,8 +104,8 @@ function isUpToDate({ lastLogIndex, lastLogTerm }: Candidacy, own: LogEnd): bool
  * term's leader casts no new vote. No vote goes to a candidate whose log is less up to date.
  */
 export function shouldGrantVote(voter: Voter, request: Candidacy): boolean {
-  const isFree = voter.vote === undefined && voter.leader === undefined;
-  return isUpToDate(request, voter.log) && (voter.vote === request.from || isFree);
+  const hasVoteAvailable = voter.vote === undefined && voter.leader === undefined;
+  return isUpToDate(request, voter.log) && (voter.vote === request.from || hasVoteAvailable);
 }
 
 /**
@@ -127,12 +129,13 @@ export function shouldGrantPreVote(
  * be newer (§4.1).
  */
 export function handleVoteRequest(state: RaftState, message: VoteRequest): void {
-  const isComplete = isUpToDate(message, state.log);
-  const offersLog = !isComplete && mayOfferLog(state);
-  const note = (granted: boolean): void => noteVote(state, message, { granted, isComplete });
+  const isLogUpToDate = isUpToDate(message, state.log);
+  const offersLog = !isLogUpToDate && mayOfferLog(state);
+  const emitEvent = (granted: boolean): void =>
+    emitVoteEvent(state, message, { granted, isLogUpToDate });
   if (message.preVote) {
-    const granted = shouldGrantPreVote(state, message, standsByLeader(state));
-    note(granted);
+    const granted = shouldGrantPreVote(state, message, hasActiveLeader(state));
+    emitEvent(granted);
     state.outbox.send({
       kind: "vote-response",
       from: state.id,
@@ -145,7 +148,7 @@ export function handleVoteRequest(state: RaftState, message: VoteRequest): void 
     return;
   }
   const granted = shouldGrantVote(state, message);
-  note(granted);
+  emitEvent(granted);
   if (granted) grantVote(state, message.from);
   const response: VoteResponse = {
     kind: "vote-response",
@@ -163,27 +166,27 @@ export function handleVoteRequest(state: RaftState, message: VoteRequest): void 
 /**
  * Emits a vote event. Call it before granting the vote, because it derives the rejection reason from the state.
  */
-function noteVote(
+function emitVoteEvent(
   state: RaftState,
-  { from: candidate, term, preVote: onTrial }: VoteRequest,
-  { granted, isComplete }: { readonly granted: boolean; readonly isComplete: boolean },
+  { from: candidate, term, preVote: isPreVote }: VoteRequest,
+  { granted, isLogUpToDate }: { readonly granted: boolean; readonly isLogUpToDate: boolean },
 ): void {
-  const refusal = (): VoteRefusal => {
-    if (onTrial ? standsByLeader(state) : state.leader !== undefined) return "hears-leader";
-    if (!isComplete) return "log-behind";
-    return onTrial ? "known-term" : "voted";
+  const rejection = (): VoteRejection => {
+    if (isPreVote ? hasActiveLeader(state) : state.leader !== undefined) return "hears-leader";
+    if (!isLogUpToDate) return "log-behind";
+    return isPreVote ? "known-term" : "voted";
   };
-  const told = { candidate, onTrial, refusal: granted ? undefined : refusal() };
-  state.outbox.happenings.push({ kind: "vote", term, ...told });
+  const details = { candidate, onTrial: isPreVote, refusal: granted ? undefined : rejection() };
+  state.outbox.events.push({ kind: "vote", term, ...details });
 }
 
 export function handleVoteResponse(state: RaftState, message: VoteResponse): void {
-  const awaited = message.preVote ? "pre-candidate" : "candidate";
-  if (state.role !== awaited) return;
+  const expectedRole = message.preVote ? "pre-candidate" : "candidate";
+  if (state.role !== expectedRole) return;
   if (message.granted && message.term !== state.campaign?.term) return;
   // A candidate that passed the pre-vote is likely to win without catching up.
   if (message.offersLog && (message.preVote || !state.config.preVote)) {
-    noteOfferedLog(state, message.from);
+    handleLogOffer(state, message.from);
   }
   recordVote(state, message.from, message.granted);
 }

@@ -29,6 +29,6 @@ export class LogWentBack extends InvariantViolation {
 }
 
 /** Throws an {@link InvariantViolation} unless `condition` holds. Also enabled in production. */
-export function invariant(condition: boolean, what: string): asserts condition {
-  if (!condition) throw new InvariantViolation(what);
+export function invariant(condition: boolean, message: string): asserts condition {
+  if (!condition) throw new InvariantViolation(message);
 }

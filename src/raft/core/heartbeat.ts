@@ -1,11 +1,11 @@
 // Heartbeats and their responses (§3.4). They prevent elections, carry the commit index and read rounds, and
 // detect lost appends.
 import { invariant, LogWentBack } from "./errors.js";
-import { hearFromLeader } from "./leader-contact.js";
+import { recordLeaderContact } from "./leader-contact.js";
 import { progressOf } from "./leader-log.js";
 import { sendLossProbe } from "./replication.js";
 import { logIndex } from "./types.js";
-import { willingness } from "./willingness.js";
+import { effectivePriority } from "./willingness.js";
 import type { Heartbeat, HeartbeatResponse } from "./message.js";
 import type { RaftState } from "./state.js";
 
@@ -28,7 +28,7 @@ export function broadcastHeartbeat(state: RaftState): void {
 }
 
 export function handleHeartbeat(state: RaftState, message: Heartbeat): void {
-  hearFromLeader(state, message.from);
+  recordLeaderContact(state, message.from);
   const { lastIndex } = state.log;
   if (message.commit > lastIndex) throw new LogWentBack(message.commit, lastIndex);
   state.log.commitTo(message.commit);
@@ -39,7 +39,7 @@ export function handleHeartbeat(state: RaftState, message: Heartbeat): void {
     term: state.term,
     admittedAt: message.admittedAt,
     readRound: message.readRound,
-    leadershipPriority: willingness(state),
+    leadershipPriority: effectivePriority(state),
   });
 }
 

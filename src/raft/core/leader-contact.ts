@@ -1,11 +1,11 @@
 // Tracks a follower's contact with its leader, and implements leader stickiness (§4.2.3).
 import { invariant } from "./errors.js";
-import { becomeFollower, hastenElections, resetElectionTimer } from "./roles.js";
+import { becomeFollower, startFastElections, resetElectionTimer } from "./roles.js";
 import type { RaftState } from "./state.js";
 import type { NodeId } from "./types.js";
 
 /** Records a message from `leader`, the leader of the current term. */
-export function hearFromLeader(state: RaftState, leader: NodeId): void {
+export function recordLeaderContact(state: RaftState, leader: NodeId): void {
   invariant(state.role !== "leader", `two leaders in term ${state.term}: ${state.id}, ${leader}`);
   invariant(
     state.leader === undefined || state.leader === leader,
@@ -13,9 +13,9 @@ export function hearFromLeader(state: RaftState, leader: NodeId): void {
   );
   if (state.role !== "follower" || state.leader === undefined) {
     becomeFollower(state, state.term, leader);
-  } else if (state.hastenedElections > 0) {
+  } else if (state.fastElectionsLeft > 0) {
     // The leader was reported to have exited, but it is alive.
-    state.hastenedElections = 0;
+    state.fastElectionsLeft = 0;
     resetElectionTimer(state);
   }
   state.electionElapsed = 0;
@@ -27,7 +27,7 @@ export function hearFromLeader(state: RaftState, leader: NodeId): void {
  * timeout. If so, it does not let a removed or partitioned server disrupt the cluster. A leader without a
  * quorum steps down and stops sending heartbeats, so stickiness soon expires.
  */
-export function standsByLeader(state: RaftState): boolean {
+export function hasActiveLeader(state: RaftState): boolean {
   if (!state.config.checkQuorum && !state.config.preVote) return false;
   const timeoutTicks = state.config.electionTicks + state.slackTicks;
   return state.role === "leader" || state.leaderContactElapsed < timeoutTicks;
@@ -41,9 +41,9 @@ export function standsByLeader(state: RaftState): boolean {
  * both directions are broken, servers that still hear the leader reject the pre-vote. Without pre-vote the
  * campaign would depose the leader, so the report is ignored.
  */
-export function noteGone(state: RaftState, peer: NodeId): void {
+export function handlePeerExit(state: RaftState, peer: NodeId): void {
   if (!state.config.preVote || state.role !== "follower" || state.leader !== peer) return;
-  if (state.hastenedElections > 0) return;
+  if (state.fastElectionsLeft > 0) return;
   state.leaderContactElapsed = Infinity;
-  hastenElections(state);
+  startFastElections(state);
 }

@@ -15,9 +15,9 @@ export function appendAsLeader(
 ): readonly Entry[] {
   const { leadership, log } = state;
   invariant(leadership !== undefined, "only a leader can append its own entries");
-  const first = log.lastIndex + 1;
+  const firstIndex = log.lastIndex + 1;
   const entries = data.map((bytes, position) => ({
-    index: logIndex(first + position),
+    index: logIndex(firstIndex + position),
     term: state.term,
     kind,
     data: bytes,
@@ -26,7 +26,7 @@ export function appendAsLeader(
   leadership.replicationDue = true;
   if (kind === "membership" && state.memberships.append(entries)) {
     state.outbox.membershipChanged = true;
-    followMembership(state, leadership);
+    syncPeersWithMembership(state, leadership);
   }
   return entries;
 }
@@ -39,21 +39,21 @@ export function trackMembers(state: RaftState, leadership: Leadership): void {
 }
 
 /** Starts tracking added members and marks removed ones as departing. */
-function followMembership(state: RaftState, leadership: Leadership): void {
+function syncPeersWithMembership(state: RaftState, leadership: Leadership): void {
   const { index, membership } = state.memberships.current;
   const ids = memberIds(membership);
   for (const id of ids) {
     if (id === state.id) continue;
-    const known = leadership.peers.get(id);
+    const existing = leadership.peers.get(id);
     // A member that was removed and added again may have lost its log, so its progress is reset.
-    const isNew = known === undefined || known.departsAt !== undefined;
+    const isNew = existing === undefined || existing.removalIndex !== undefined;
     if (!isNew) continue;
     const progress = newProgress(state, index);
-    progress.isNewcomer = true;
+    progress.isNewlyAdded = true;
     leadership.peers.set(id, progress);
   }
   for (const [id, progress] of leadership.peers) {
-    if (!ids.has(id)) progress.departsAt ??= index;
+    if (!ids.has(id)) progress.removalIndex ??= index;
   }
 }
 

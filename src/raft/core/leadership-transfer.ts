@@ -1,29 +1,32 @@
 // Leadership transfer (§3.10). The leader brings the target up to date, then sends it TimeoutNow. Proposals are
 // rejected during the transfer, which lasts at most one election timeout.
 import { isJoint } from "./membership.js";
-import { willingness } from "./willingness.js";
+import { effectivePriority } from "./willingness.js";
 import type { Progress } from "./progress.js";
 import type { Rejected, TransferRejection, TransferResult } from "./results.js";
 import type { Leadership, RaftState } from "./state.js";
 import type { NodeId } from "./types.js";
 
 /** Starts a transfer. The default target is the most up-to-date voter. */
-export function transferLeadership(state: RaftState, named: NodeId | undefined): TransferResult {
+export function transferLeadership(
+  state: RaftState,
+  requested: NodeId | undefined,
+): TransferResult {
   const { leadership } = state;
-  const refuse = (reason: TransferRejection): Rejected<TransferRejection> => ({
+  const reject = (reason: TransferRejection): Rejected<TransferRejection> => ({
     kind: "refused",
     reason,
     leader: state.leader,
   });
-  if (leadership === undefined) return refuse("not-leader");
-  if (leadership.transfer !== undefined) return refuse("already-transferring");
-  if (named === state.id) return refuse("already-leader");
-  const to = named ?? furthestVoter(state, leadership);
-  if (to === undefined) return refuse("no-other-voter");
-  if (!isFutureVoter(state, to)) return refuse("not-a-voter");
+  if (leadership === undefined) return reject("not-leader");
+  if (leadership.transfer !== undefined) return reject("already-transferring");
+  if (requested === state.id) return reject("already-leader");
+  const to = requested ?? mostUpToDateVoter(state, leadership);
+  if (to === undefined) return reject("no-other-voter");
+  if (!isFutureVoter(state, to)) return reject("not-a-voter");
   leadership.transfer = { to, elapsed: 0, timeoutNowSent: false };
   leadership.replicationDue = true;
-  state.outbox.happenings.push({ kind: "transfer", term: state.term, to });
+  state.outbox.events.push({ kind: "transfer", term: state.term, to });
   maybeSendTimeoutNow(state);
   return { kind: "started", to };
 }
@@ -54,7 +57,7 @@ export function tickTransfer(state: RaftState): void {
  * Transfers leadership to a higher-priority voter that has all committed entries. The caller has just heard
  * from a quorum.
  */
-export function maybeHandOver(state: RaftState): void {
+export function maybeTransferToHigherPriority(state: RaftState): void {
   const { leadership, log, memberships } = state;
   if (leadership === undefined || leadership.transfer !== undefined) return;
   const { index, membership } = memberships.current;
@@ -66,22 +69,22 @@ export function maybeHandOver(state: RaftState): void {
       progress.state === "replicate" &&
       progress.match >= log.commit &&
       isFutureVoter(state, id);
-    const bar = best?.progress.leadershipPriority ?? willingness(state);
-    if (isReady && progress.leadershipPriority > bar) best = { id, progress };
+    const priorityToBeat = best?.progress.leadershipPriority ?? effectivePriority(state);
+    if (isReady && progress.leadershipPriority > priorityToBeat) best = { id, progress };
   }
   if (best !== undefined) transferLeadership(state, best.id);
 }
 
-function furthestVoter(state: RaftState, leadership: Leadership): NodeId | undefined {
+function mostUpToDateVoter(state: RaftState, leadership: Leadership): NodeId | undefined {
   let best: { readonly id: NodeId; readonly progress: Progress } | undefined;
   for (const [id, progress] of leadership.peers) {
     if (!isFutureVoter(state, id)) continue;
-    if (best === undefined || isBetter(progress, best.progress)) best = { id, progress };
+    if (best === undefined || isBetterTarget(progress, best.progress)) best = { id, progress };
   }
   return best?.id;
 }
 
-function isBetter(a: Progress, b: Progress): boolean {
+function isBetterTarget(a: Progress, b: Progress): boolean {
   return a.recentActive === b.recentActive ? a.match > b.match : a.recentActive;
 }
 

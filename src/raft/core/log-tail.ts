@@ -7,7 +7,7 @@ import type { Entry, LogIndex, Term } from "./types.js";
 /** Approximate size of an entry excluding its data, on the wire and in memory. */
 const ENTRY_OVERHEAD_BYTES = 32;
 /** Minimum number of dropped slots before the array is compacted. */
-const COMPACT_SLOTS = 1024;
+const MIN_SLOTS_TO_COMPACT = 1024;
 /** Fills a dropped slot so that its entry can be garbage collected before the array is compacted. */
 const DROPPED: Entry = { index: logIndex(0), term: term(0), kind: "noop", data: new Uint8Array() };
 
@@ -27,9 +27,9 @@ export function limitBytes(entries: readonly Entry[], maxBytes: number): readonl
 }
 
 export class LogTail {
-  /** The slot of the entry at `firstIndex` is `#dead`. Earlier slots have been dropped. */
+  /** The slot of the entry at `firstIndex` is `#head`. Earlier slots have been dropped. */
   #slots: Entry[] = [];
-  #dead = 0;
+  #head = 0;
   #firstIndex: LogIndex;
   #bytes = 0;
 
@@ -44,7 +44,7 @@ export class LogTail {
 
   /** firstIndex - 1 if the tail is empty. */
   get lastIndex(): LogIndex {
-    return logIndex(this.#firstIndex + this.#slots.length - this.#dead - 1);
+    return logIndex(this.#firstIndex + this.#slots.length - this.#head - 1);
   }
 
   get bytes(): number {
@@ -97,27 +97,27 @@ export class LogTail {
 
   /** Drops the oldest entry. */
   dropFirst(): void {
-    const entry = this.#slots[this.#dead];
+    const entry = this.#slots[this.#head];
     invariant(entry !== undefined, "nothing to drop from the tail");
     this.#bytes -= entryBytes(entry);
-    this.#slots[this.#dead] = DROPPED;
-    this.#dead += 1;
+    this.#slots[this.#head] = DROPPED;
+    this.#head += 1;
     this.#firstIndex = logIndex(this.#firstIndex + 1);
-    if (this.#dead >= COMPACT_SLOTS && this.#dead * 2 >= this.#slots.length) {
-      this.#slots = this.#slots.slice(this.#dead);
-      this.#dead = 0;
+    if (this.#head >= MIN_SLOTS_TO_COMPACT && this.#head * 2 >= this.#slots.length) {
+      this.#slots = this.#slots.slice(this.#head);
+      this.#head = 0;
     }
   }
 
   /** Empties the tail. The next entry gets `nextIndex`. */
   reset(nextIndex: LogIndex): void {
     this.#slots = [];
-    this.#dead = 0;
+    this.#head = 0;
     this.#bytes = 0;
     this.#firstIndex = nextIndex;
   }
 
   #slot(index: LogIndex): number {
-    return index - this.#firstIndex + this.#dead;
+    return index - this.#firstIndex + this.#head;
   }
 }

@@ -2,7 +2,7 @@
 // and the leader leaves the joint configuration as soon as it commits.
 import { invariant } from "./errors.js";
 import { appendAsLeader } from "./leader-log.js";
-import { encodeMembership, has, isJoint, isVoter } from "./membership.js";
+import { encodeMembership, hasMember, isJoint, isVoter } from "./membership.js";
 import { maybeConfirmReads } from "./read-index.js";
 import { becomeFollower } from "./roles.js";
 import type {
@@ -20,20 +20,20 @@ export function proposeMembership(
   changes: readonly MemberChange[],
 ): ProposeMembershipResult {
   const { leadership, log, memberships } = state;
-  const refuse = (reason: MembershipRejection): Rejected<MembershipRejection> => ({
+  const reject = (reason: MembershipRejection): Rejected<MembershipRejection> => ({
     kind: "refused",
     reason,
     leader: state.leader,
   });
-  if (leadership === undefined) return refuse("not-leader");
-  if (leadership.transfer !== undefined) return refuse("transferring");
+  if (leadership === undefined) return reject("not-leader");
+  if (leadership.transfer !== undefined) return reject("transferring");
   // Otherwise an uncommitted change from a previous leader could reappear and overlap with this one.
-  if (log.commit < leadership.termStart) return refuse("term-not-committed");
+  if (log.commit < leadership.termStart) return reject("term-not-committed");
   const { index, membership } = memberships.current;
-  if (index > log.commit || isJoint(membership)) return refuse("change-in-progress");
+  if (index > log.commit || isJoint(membership)) return reject("change-in-progress");
   const changed = changeMembership(membership, changes);
-  if (typeof changed === "string") return refuse(changed);
-  const entry = enter(state, changed);
+  if (typeof changed === "string") return reject(changed);
+  const entry = appendMembership(state, changed);
   return { kind: "accepted", index: entry.index, term: entry.term };
 }
 
@@ -44,11 +44,11 @@ export function changeMembership(
 ): Membership | "unknown-member" | "duplicate-member" | "no-voters" | "no-change" {
   const voters = byId(from.voters);
   const learners = byId(from.learners);
-  const named = new Set<NodeId>();
+  const seenIds = new Set<NodeId>();
   for (const change of changes) {
     const id = change.kind === "remove" ? change.id : change.member.id;
-    if (named.has(id)) return "duplicate-member";
-    named.add(id);
+    if (seenIds.has(id)) return "duplicate-member";
+    seenIds.add(id);
     switch (change.kind) {
       case "add-voter":
         learners.delete(id);
@@ -75,8 +75,8 @@ export function changeMembership(
   return {
     voters: newVoters,
     outgoing: from.voters,
-    learners: newLearners.filter(({ id }) => !has(from.voters, id)),
-    learnersNext: newLearners.filter(({ id }) => has(from.voters, id)),
+    learners: newLearners.filter(({ id }) => !hasMember(from.voters, id)),
+    learnersNext: newLearners.filter(({ id }) => hasMember(from.voters, id)),
   };
 }
 
@@ -98,9 +98,9 @@ export function maybeAdvanceMembership(state: RaftState): void {
   const { index, membership } = state.memberships.current;
   if (index > state.log.commit) return;
   if (isJoint(membership)) {
-    enter(state, leaveJoint(membership));
+    appendMembership(state, leaveJoint(membership));
   } else if (!isVoter(membership, state.id)) {
-    stepDownRemoved(state);
+    stepDownAfterRemoval(state);
   }
 }
 
@@ -108,7 +108,7 @@ export function maybeAdvanceMembership(state: RaftState): void {
  * Appends a configuration, which takes effect immediately. The quorum changes, so pending reads are checked
  * again.
  */
-function enter(state: RaftState, membership: Membership): Entry {
+function appendMembership(state: RaftState, membership: Membership): Entry {
   const [entry] = appendAsLeader(state, "membership", [encodeMembership(membership)]);
   invariant(entry !== undefined, "the configuration entry was not appended");
   maybeConfirmReads(state);
@@ -119,7 +119,7 @@ function enter(state: RaftState, membership: Membership): Entry {
  * Steps down once the leader's removal has committed (§4.2.2). It sends TimeoutNow to an up-to-date voter,
  * which campaigns immediately.
  */
-function stepDownRemoved(state: RaftState): void {
+function stepDownAfterRemoval(state: RaftState): void {
   const { leadership, log, memberships } = state;
   invariant(leadership !== undefined, "only a leader steps down");
   const successor = memberships.current.membership.voters.find(
@@ -140,11 +140,12 @@ export function tickDeparted(state: RaftState): void {
   const { leadership, log, config } = state;
   if (leadership === undefined) return;
   for (const [id, progress] of leadership.peers) {
-    const { departsAt } = progress;
+    const { removalIndex: departsAt } = progress;
     if (departsAt === undefined || departsAt > log.commit) continue;
-    progress.departedTicks += 1;
-    const isTold = progress.match >= departsAt && progress.sentCommit >= departsAt;
-    if (isTold || progress.departedTicks >= 2 * config.electionTicks) leadership.peers.delete(id);
+    progress.ticksSinceRemoval += 1;
+    const knowsOfRemoval = progress.match >= departsAt && progress.sentCommit >= departsAt;
+    if (knowsOfRemoval || progress.ticksSinceRemoval >= 2 * config.electionTicks)
+      leadership.peers.delete(id);
   }
 }
 

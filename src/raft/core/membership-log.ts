@@ -22,7 +22,7 @@ export class MembershipLog {
   #records: MembershipRecord[];
 
   constructor(base: Membership, index: LogIndex) {
-    this.#records = [record(index, base)];
+    this.#records = [toRecord(index, base)];
   }
 
   /** Loads the configurations in the log, starting from the snapshot's or the bootstrap configuration. */
@@ -67,7 +67,7 @@ export class MembershipLog {
     for (const entry of entries) {
       if (entry.kind !== "membership") continue;
       invariant(entry.index > this.current.index, "configurations must be appended in log order");
-      this.#records.push(record(entry.index, decodeMembership(entry.data)));
+      this.#records.push(toRecord(entry.index, decodeMembership(entry.data)));
       found = true;
     }
     return found;
@@ -87,11 +87,11 @@ export class MembershipLog {
   }
 
   restore(meta: SnapshotMeta): void {
-    this.#records = [record(meta.index, meta.membership)];
+    this.#records = [toRecord(meta.index, meta.membership)];
   }
 }
 
-function record(index: LogIndex, membership: Membership): MembershipRecord {
+function toRecord(index: LogIndex, membership: Membership): MembershipRecord {
   const incoming = membership.voters.map(({ id }) => id);
   const outgoing = membership.outgoing.map(({ id }) => id);
   return { index, membership, quorum: { incoming, outgoing } };

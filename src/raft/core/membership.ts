@@ -18,7 +18,7 @@ export function isJoint(membership: Membership): boolean {
 
 /** Whether `id` is an incoming or outgoing voter. */
 export function isVoter(membership: Membership, id: NodeId): boolean {
-  return has(membership.voters, id) || has(membership.outgoing, id);
+  return hasMember(membership.voters, id) || hasMember(membership.outgoing, id);
 }
 
 /** The IDs of all servers that receive the log. */
@@ -35,7 +35,7 @@ export function voterIds(membership: Membership): ReadonlySet<NodeId> {
   return new Set([...membership.voters, ...membership.outgoing].map((member) => member.id));
 }
 
-export function has(members: readonly Member[], id: NodeId): boolean {
+export function hasMember(members: readonly Member[], id: NodeId): boolean {
   return members.some((member) => member.id === id);
 }
 
@@ -48,17 +48,17 @@ const ENCODING_VERSION = 1;
 
 /** Encodes a configuration as deterministic JSON for a membership entry. */
 export function encodeMembership(membership: Membership): Uint8Array {
-  const lists = (members: readonly Member[]) =>
+  const encodeMembers = (members: readonly Member[]) =>
     members.map(({ id, address, incarnation = 0 }) =>
       incarnation === 0 ? [id, address] : [id, address, incarnation],
     );
   return new TextEncoder().encode(
     JSON.stringify({
       version: ENCODING_VERSION,
-      voters: lists(membership.voters),
-      outgoing: lists(membership.outgoing),
-      learners: lists(membership.learners),
-      learnersNext: lists(membership.learnersNext),
+      voters: encodeMembers(membership.voters),
+      outgoing: encodeMembers(membership.outgoing),
+      learners: encodeMembers(membership.learners),
+      learnersNext: encodeMembers(membership.learnersNext),
     }),
   );
 }

@@ -10,53 +10,58 @@ import type { Entry, LogIndex, Membership, Term } from "./types.js";
  * Maximum term or index. It leaves enough headroom that incrementing never exceeds the safe integer range in
  * practice.
  */
-const MAX_COUNT = 2 ** 48;
+const MAX_COUNTER = 2 ** 48;
 const MAX_CHECKSUM = 2 ** 32 - 1;
 
 /** Returns the reason why a message is malformed, or undefined if a correct server could have sent it. */
-export function flawOf(message: Message): string | undefined {
+export function validateMessage(message: Message): string | undefined {
   const { term, admittedAt = 0 } = message;
-  if (!isCount(term)) return `term ${term}`;
-  if (!isCount(admittedAt)) return `admitted at ${admittedAt}`;
+  if (!isValidCounter(term)) return `term ${term}`;
+  if (!isValidCounter(admittedAt)) return `admitted at ${admittedAt}`;
   switch (message.kind) {
     case "vote-request":
-      return flawOfPlace(message.lastLogIndex, message.lastLogTerm, term);
+      return validatePosition(message.lastLogIndex, message.lastLogTerm, term);
     case "catch-up-request":
-      return flawOfPlace(message.prevLogIndex, message.prevLogTerm, term);
+      return validatePosition(message.prevLogIndex, message.prevLogTerm, term);
     case "append-request":
-      if (!isCount(message.leaderCommit)) return `commit ${message.leaderCommit}`;
-      return flawOfEntries(message, message.entries, term);
+      if (!isValidCounter(message.leaderCommit)) return `commit ${message.leaderCommit}`;
+      return validateEntries(message, message.entries, term);
     case "catch-up-response": {
       const { result } = message;
-      if (result.kind === "entries") return flawOfEntries(message, result.entries, term);
+      if (result.kind === "entries") return validateEntries(message, result.entries, term);
       return result.kind === "conflict"
-        ? flawOfPlace(result.hintIndex, result.hintTerm, term)
+        ? validatePosition(result.hintIndex, result.hintTerm, term)
         : undefined;
     }
     case "append-response": {
       const { result } = message;
-      if (result.success) return isCount(result.matchIndex) ? undefined : "match index";
-      if (!isCount(result.rejectedIndex)) return `rejected index ${result.rejectedIndex}`;
-      return flawOfPlace(result.hintIndex, result.hintTerm, term);
+      if (result.success) return isValidCounter(result.matchIndex) ? undefined : "match index";
+      if (!isValidCounter(result.rejectedIndex)) return `rejected index ${result.rejectedIndex}`;
+      return validatePosition(result.hintIndex, result.hintTerm, term);
     }
     case "heartbeat":
-      return isCount(message.commit) && isCount(message.readRound) ? undefined : "commit or round";
+      return isValidCounter(message.commit) && isValidCounter(message.readRound)
+        ? undefined
+        : "commit or round";
     case "heartbeat-response": {
       const { readRound, leadershipPriority } = message;
-      return isCount(readRound) && leadershipPriority <= MAX_LEADERSHIP_PRIORITY
+      return isValidCounter(readRound) && leadershipPriority <= MAX_LEADERSHIP_PRIORITY
         ? undefined
         : `round ${readRound} or priority ${leadershipPriority}`;
     }
     case "snapshot-chunk":
-      return flawOfChunk(message);
+      return validateChunk(message);
     case "snapshot-response": {
       const { index, result } = message;
-      if (!isCount(index)) return `index ${index}`;
-      if (result.kind === "progress") return isSize(result.nextOffset) ? undefined : "next offset";
-      return result.kind === "installed" && !isCount(result.matchIndex) ? "match index" : undefined;
+      if (!isValidCounter(index)) return `index ${index}`;
+      if (result.kind === "progress")
+        return isValidSize(result.nextOffset) ? undefined : "next offset";
+      return result.kind === "installed" && !isValidCounter(result.matchIndex)
+        ? "match index"
+        : undefined;
     }
     case "read-index-response":
-      return isCount(message.readIndex ?? 0) ? undefined : `read index ${message.readIndex}`;
+      return isValidCounter(message.readIndex ?? 0) ? undefined : `read index ${message.readIndex}`;
     case "vote-response":
     case "timeout-now":
     case "read-index-request":
@@ -65,32 +70,33 @@ export function flawOf(message: Message): string | undefined {
 }
 
 /** Validates a log position: an entry, or index 0 with term 0. */
-function flawOfPlace(index: LogIndex, entryTerm: Term, term: Term): string | undefined {
-  const isPlace = isCount(index) && entryTerm >= 0 && entryTerm <= term;
-  return isPlace && (index === 0) === (entryTerm === 0)
+function validatePosition(index: LogIndex, entryTerm: Term, term: Term): string | undefined {
+  const isInRange = isValidCounter(index) && entryTerm >= 0 && entryTerm <= term;
+  return isInRange && (index === 0) === (entryTerm === 0)
     ? undefined
     : `entry ${index} of term ${entryTerm}, said in term ${term}`;
 }
 
-function flawOfEntries(
+function validateEntries(
   { prevLogIndex, prevLogTerm }: { readonly prevLogIndex: LogIndex; readonly prevLogTerm: Term },
   entries: readonly Entry[],
   term: Term,
 ): string | undefined {
-  if (!isCount(prevLogIndex + entries.length)) return `${entries.length} after ${prevLogIndex}`;
-  let before = prevLogTerm;
+  if (!isValidCounter(prevLogIndex + entries.length))
+    return `${entries.length} after ${prevLogIndex}`;
+  let previousTerm = prevLogTerm;
   for (const entry of entries) {
-    if (entry.term < Math.max(before, 1) || entry.term > term) {
-      return `an entry of term ${entry.term} after one of ${before}, in term ${term}`;
+    if (entry.term < Math.max(previousTerm, 1) || entry.term > term) {
+      return `an entry of term ${entry.term} after one of ${previousTerm}, in term ${term}`;
     }
-    before = entry.term;
-    const flaw = flawOfData(entry);
-    if (flaw !== undefined) return flaw;
+    previousTerm = entry.term;
+    const problem = validateEntryData(entry);
+    if (problem !== undefined) return problem;
   }
-  return flawOfPlace(prevLogIndex, prevLogTerm, term);
+  return validatePosition(prevLogIndex, prevLogTerm, term);
 }
 
-function flawOfData({ kind, data }: Entry): string | undefined {
+function validateEntryData({ kind, data }: Entry): string | undefined {
   switch (kind) {
     case "command":
       return undefined;
@@ -98,7 +104,7 @@ function flawOfData({ kind, data }: Entry): string | undefined {
       return data.length === 0 ? undefined : "a noop with data";
     case "membership":
       try {
-        return flawOfMembership(decodeMembership(data));
+        return validateMembership(decodeMembership(data));
       } catch (error) {
         if (error instanceof InvariantViolation) return error.message;
         throw error;
@@ -106,7 +112,7 @@ function flawOfData({ kind, data }: Entry): string | undefined {
   }
 }
 
-function flawOfMembership(membership: Membership): string | undefined {
+function validateMembership(membership: Membership): string | undefined {
   const { voters, outgoing, learners } = membership;
   if (voters.length === 0) return "a configuration without voters";
   const lists = [voters, outgoing, learners].map((list) => list.map(({ id }) => id));
@@ -115,22 +121,27 @@ function flawOfMembership(membership: Membership): string | undefined {
     : "a configuration that names a member twice, or none";
 }
 
-function flawOfChunk({ meta, offset, data, done, term }: SnapshotChunk): string | undefined {
+function validateChunk({ meta, offset, data, done, term }: SnapshotChunk): string | undefined {
   const { index, sizeBytes, checksum, membership } = meta;
   if (index === 0 || meta.term === 0) return "a snapshot of nothing";
   const end = offset + data.byteLength;
-  if (!isSize(offset) || !isSize(sizeBytes) || end > sizeBytes || done !== (end === sizeBytes)) {
+  if (
+    !isValidSize(offset) ||
+    !isValidSize(sizeBytes) ||
+    end > sizeBytes ||
+    done !== (end === sizeBytes)
+  ) {
     return `bytes ${offset} to ${end} of ${sizeBytes}, ${done ? "the last" : "not the last"}`;
   }
   if (!(checksum >= 0 && checksum <= MAX_CHECKSUM)) return `checksum ${checksum}`;
-  return flawOfPlace(index, meta.term, term) ?? flawOfMembership(membership);
+  return validatePosition(index, meta.term, term) ?? validateMembership(membership);
 }
 
 /** Whether `value` is a valid term or index. */
-export function isCount(value: number): boolean {
-  return Number.isInteger(value) && value >= 0 && value <= MAX_COUNT;
+export function isValidCounter(value: number): boolean {
+  return Number.isInteger(value) && value >= 0 && value <= MAX_COUNTER;
 }
 
-function isSize(value: number): boolean {
+function isValidSize(value: number): boolean {
   return Number.isSafeInteger(value) && value >= 0;
 }

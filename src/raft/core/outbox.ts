@@ -15,7 +15,7 @@ export class Outbox {
   restore: SnapshotMeta | undefined;
   membershipChanged = false;
   /** Events are included in the next batch but do not trigger one. */
-  happenings: RaftEvent[] = [];
+  events: RaftEvent[] = [];
 
   send(message: Message): void {
     this.messages.push(message);
@@ -24,7 +24,7 @@ export class Outbox {
   sendAfterWrite(message: Message): void {
     const last = this.messagesAfter.at(-1);
     // Coalesce acknowledgements in one batch, because the highest match index implies the others.
-    if (last !== undefined && isAck(message) && isAck(last) && sameWay(last, message)) {
+    if (last !== undefined && isAck(message) && isAck(last) && isSameRecipient(last, message)) {
       if (message.result.matchIndex >= last.result.matchIndex) this.messagesAfter.pop();
       else return;
     }
@@ -38,6 +38,6 @@ function isAck(message: Message): message is Acknowledgement {
   return message.kind === "append-response" && message.result.success;
 }
 
-function sameWay(a: Message, b: Message): boolean {
+function isSameRecipient(a: Message, b: Message): boolean {
   return a.to === b.to && a.term === b.term && a.admittedAt === b.admittedAt;
 }

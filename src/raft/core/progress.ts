@@ -17,9 +17,9 @@ export interface SnapshotTransfer {
   /** Bytes that the follower is known to have; 0 <= offset <= meta.sizeBytes. */
   offset: number;
   /** End offset of the chunk in flight. Undefined if the next chunk can be sent. */
-  awaitedEnd: number | undefined;
+  inflightEnd: number | undefined;
   /** Ticks since that chunk was sent. */
-  awaitedTicks: number;
+  inflightTicks: number;
 }
 
 export class Progress {
@@ -31,7 +31,7 @@ export class Progress {
   /** Whether the follower responded in the current check-quorum period. */
   recentActive = false;
   /** Whether the follower was added in the current check-quorum period, and so has had no time to respond. */
-  isNewcomer = false;
+  isNewlyAdded = false;
   /** Whether a probe is in flight. No other is sent until an append or heartbeat response arrives. */
   probeSent = false;
   readonly inflight: InflightWindow;
@@ -49,8 +49,8 @@ export class Progress {
    * Index of the configuration that removed this follower. It no longer counts toward a quorum, but receives
    * the log until it can learn that its removal committed, or until a timeout.
    */
-  departsAt: LogIndex | undefined;
-  departedTicks = 0;
+  removalIndex: LogIndex | undefined;
+  ticksSinceRemoval = 0;
 
   /** `admittedAt` is undefined for a server that was a member when the term began. See message.ts. */
   constructor(
@@ -74,7 +74,7 @@ export class Progress {
 
   becomeSnapshot(meta: SnapshotMeta): void {
     this.#reset("snapshot", logIndex(Math.max(this.match, meta.index) + 1));
-    this.snapshot = { meta, offset: 0, awaitedEnd: undefined, awaitedTicks: 0 };
+    this.snapshot = { meta, offset: 0, inflightEnd: undefined, inflightTicks: 0 };
   }
 
   #reset(state: ProgressState, next: LogIndex): void {
@@ -99,7 +99,7 @@ export class Progress {
   }
 
   /** Records that entries up to `lastIndex` were sent. `bytes` is 0 for an empty append. */
-  noteSent(lastIndex: LogIndex, bytes: number, leaderCommit: LogIndex): void {
+  recordSent(lastIndex: LogIndex, bytes: number, leaderCommit: LogIndex): void {
     this.sentCommit = logIndex(Math.max(this.sentCommit, Math.min(leaderCommit, lastIndex)));
     if (this.state === "probe") {
       this.probeSent = true;
@@ -125,7 +125,7 @@ export class Progress {
    * Handles a rejected append by moving `next` back. `lastPossibleMatch` is derived from the follower's hint.
    * Returns false if the rejection is stale.
    */
-  maybeBackUp(rejectedIndex: LogIndex, lastPossibleMatch: LogIndex): boolean {
+  maybeBacktrack(rejectedIndex: LogIndex, lastPossibleMatch: LogIndex): boolean {
     switch (this.state) {
       case "replicate":
         // A rejection at or below `match` was superseded by a later acknowledgement.

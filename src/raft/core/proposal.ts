@@ -9,18 +9,18 @@ import type { RaftState } from "./state.js";
 export function propose(state: RaftState, data: readonly Uint8Array[]): ProposeResult {
   const { leadership, config } = state;
   invariant(data.length > 0, "nothing was proposed");
-  const refuse = (reason: ProposalRejection): Rejected<ProposalRejection> => ({
+  const reject = (reason: ProposalRejection): Rejected<ProposalRejection> => ({
     kind: "refused",
     reason,
     leader: state.leader,
   });
-  if (leadership === undefined) return refuse("not-leader");
-  if (leadership.transfer !== undefined) return refuse("transferring");
+  if (leadership === undefined) return reject("not-leader");
+  if (leadership.transfer !== undefined) return reject("transferring");
   const { uncommitted } = leadership;
   const bytes = data.reduce((sum, each) => sum + each.byteLength, 0);
   // Accept an oversized batch if nothing else is uncommitted. Otherwise it could never be proposed.
   if (uncommitted.bytes > 0 && uncommitted.bytes + bytes > config.maxUncommittedBytes) {
-    return refuse("too-many-uncommitted");
+    return reject("too-many-uncommitted");
   }
   const entries = appendAsLeader(state, "command", data);
   const first = entries[0];

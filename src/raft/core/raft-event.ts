@@ -1,7 +1,7 @@
 // Events that explain a server's actions, for observability. The protocol does not depend on them.
 import type { LogIndex, NodeId, Term } from "./types.js";
 
-export type VoteRefusal =
+export type VoteRejection =
   /** The voter is the leader or recently heard from one (§4.2.3). */
   | "hears-leader"
   /** The voter's log is more up to date (§3.6.1). */
@@ -20,14 +20,14 @@ export type RaftEvent =
       /** The transport reported that the leader exited, so the election timeout was shortened. */
       readonly leaderGone: boolean;
       /** Ticks since the last contact with a leader. Undefined if there was none or the leader has exited. */
-      readonly silentTicks: number | undefined;
+      readonly ticksSinceLeaderContact: number | undefined;
     }
   /** The server started a new term and requested votes (§3.4). */
   | {
       readonly kind: "campaign";
       readonly term: Term;
       /** Whether the election is part of a leadership transfer (§3.10). */
-      readonly isTakeover: boolean;
+      readonly isTransfer: boolean;
       /** The servers that granted the pre-vote. */
       readonly supporters: readonly NodeId[];
     }
@@ -37,7 +37,7 @@ export type RaftEvent =
       readonly candidate: NodeId;
       readonly onTrial: boolean;
       /** Undefined if the vote was granted. */
-      readonly refusal: VoteRefusal | undefined;
+      readonly refusal: VoteRejection | undefined;
     }
   | { readonly kind: "elected"; readonly term: Term; readonly votes: readonly NodeId[] }
   | {

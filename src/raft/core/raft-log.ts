@@ -9,7 +9,7 @@ import type { Entry, LogIndex, SnapshotMeta, Term } from "./types.js";
 /** Maximum size of the persisted entries kept in memory until they are applied. */
 const MAX_CACHED_BYTES = 8 * 1024 * 1024;
 
-interface WriteUnderWay {
+interface InflightWrite {
   readonly sequence: number;
   /** The log is durable up to this index once the write finishes. Truncation lowers it. */
   lastIndex: LogIndex;
@@ -19,7 +19,7 @@ interface WriteUnderWay {
 export class RaftLog {
   readonly #reader: LogReader;
   readonly #tail: LogTail;
-  readonly #writes: WriteUnderWay[] = [];
+  readonly #inflightWrites: InflightWrite[] = [];
   /** The next entry to include in a write. persisted < nextToWrite <= lastIndex + 1. */
   #nextToWrite: LogIndex;
   #persisted: LogIndex;
@@ -29,7 +29,7 @@ export class RaftLog {
   /** Term of the last entry. Cached because the disk drops its entries while it installs a snapshot. */
   #lastTerm: Term;
   /** Batches delivered but not yet applied, oldest first. */
-  readonly #batches: { readonly lastIndex: LogIndex; readonly bytes: number }[] = [];
+  readonly #applyingBatches: { readonly lastIndex: LogIndex; readonly bytes: number }[] = [];
   #applyingBytes = 0;
 
   constructor(reader: LogReader, commit: LogIndex, applied: LogIndex) {
@@ -112,8 +112,8 @@ export class RaftLog {
    */
   lastIndexWithTermAtMost(from: LogIndex, maxTerm: Term, floor: LogIndex): LogIndex {
     for (let index = from; index > floor; index = logIndex(index - 1)) {
-      const here = this.term(index);
-      if (here === undefined || here <= maxTerm) return index;
+      const entryTerm = this.term(index);
+      if (entryTerm === undefined || entryTerm <= maxTerm) return index;
     }
     return floor;
   }
@@ -126,16 +126,17 @@ export class RaftLog {
   /** Drops the entries from `index` onward because they conflict with the leader's (§3.5). */
   truncateFrom(index: LogIndex): void {
     invariant(index > this.#commit, `committed entry ${index} would be dropped`);
-    const before = logIndex(index - 1);
-    const lastTerm = this.term(before);
+    const lastRetainedIndex = logIndex(index - 1);
+    const lastTerm = this.term(lastRetainedIndex);
     invariant(lastTerm !== undefined, "what is kept ends with an entry that is known");
     this.#lastTerm = lastTerm;
     if (index <= this.#tail.firstIndex) this.#tail.reset(index);
     else this.#tail.truncateFrom(index);
-    this.#persisted = min(this.#persisted, before);
+    this.#persisted = min(this.#persisted, lastRetainedIndex);
     this.#nextToWrite = min(this.#nextToWrite, index);
     // Writes in flight contain the old entries, so they must not mark the replacements as persisted.
-    for (const write of this.#writes) write.lastIndex = min(write.lastIndex, before);
+    for (const write of this.#inflightWrites)
+      write.lastIndex = min(write.lastIndex, lastRetainedIndex);
   }
 
   hasUnwritten(): boolean {
@@ -146,13 +147,13 @@ export class RaftLog {
   takeUnwritten(sequence: number): readonly Entry[] {
     const entries = this.#tail.slice(this.#nextToWrite, logIndex(this.lastIndex + 1));
     this.#nextToWrite = logIndex(this.lastIndex + 1);
-    this.#writes.push({ sequence, lastIndex: this.lastIndex });
+    this.#inflightWrites.push({ sequence, lastIndex: this.lastIndex });
     return entries;
   }
 
   /** Records that a write has finished. */
-  notePersisted(sequence: number): void {
-    const write = this.#writes.shift();
+  markPersisted(sequence: number): void {
+    const write = this.#inflightWrites.shift();
     invariant(write?.sequence === sequence, `write ${sequence} was not the next to finish`);
     this.#persisted = logIndex(Math.max(this.#persisted, write.lastIndex));
     this.#trim();
@@ -186,24 +187,27 @@ export class RaftLog {
     const to = logIndex(Math.min(this.#commit, this.#persisted) + 1);
     const entries = this.entries(from, to, maxApplyingBytes - this.#applyingBytes);
     const last = entries.at(-1);
-    invariant(last !== undefined && entries[0]?.index === from, "unapplied entries have been compacted");
+    invariant(
+      last !== undefined && entries[0]?.index === from,
+      "unapplied entries have been compacted",
+    );
     const bytes = entries.reduce((sum, entry) => sum + entryBytes(entry), 0);
-    this.#batches.push({ lastIndex: last.index, bytes });
+    this.#applyingBatches.push({ lastIndex: last.index, bytes });
     this.#applyingBytes += bytes;
     this.#applying = last.index;
     this.#trim();
     return entries;
   }
 
-  noteApplied(index: LogIndex): void {
+  markApplied(index: LogIndex): void {
     invariant(index <= this.#applying, `applied ${index} was never handed out`);
     invariant(index >= this.#applied, "the applied index must not decrease");
     this.#applied = index;
-    let batch = this.#batches[0];
+    let batch = this.#applyingBatches[0];
     while (batch !== undefined && batch.lastIndex <= index) {
       this.#applyingBytes -= batch.bytes;
-      this.#batches.shift();
-      batch = this.#batches[0];
+      this.#applyingBatches.shift();
+      batch = this.#applyingBatches[0];
     }
   }
 
@@ -216,7 +220,7 @@ export class RaftLog {
     this.#persisted = meta.index;
     this.#commit = meta.index;
     this.#applying = meta.index;
-    for (const write of this.#writes) write.lastIndex = meta.index;
+    for (const write of this.#inflightWrites) write.lastIndex = meta.index;
   }
 
   #trim(): void {

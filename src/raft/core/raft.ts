@@ -2,7 +2,7 @@
 // clock.
 import { maybeCampaign } from "./election.js";
 import { invariant } from "./errors.js";
-import { noteGone } from "./leader-contact.js";
+import { handlePeerExit } from "./leader-contact.js";
 import { transferLeadership } from "./leadership-transfer.js";
 import { proposeMembership } from "./membership-change.js";
 import { MembershipLog } from "./membership-log.js";
@@ -10,7 +10,7 @@ import { MAX_LEADERSHIP_PRIORITY, resolveOptions } from "./options.js";
 import { Outbox } from "./outbox.js";
 import { propose } from "./proposal.js";
 import { RaftLog } from "./raft-log.js";
-import { hasReady, notePersisted, takeReady } from "./ready-batch.js";
+import { hasReady, handlePersisted, takeReady } from "./ready-batch.js";
 import { requestRead } from "./read-index.js";
 import { reportUnreachable } from "./replication.js";
 import { resetElectionTimer } from "./roles.js";
@@ -32,8 +32,8 @@ import type { RaftState } from "./state.js";
 import type { LogIndex, Membership, NodeId } from "./types.js";
 
 /** IDs of forwarded reads start at a random multiple of this span, chosen to fit in 53 bits. */
-const READ_NUMBER_SPAN = 2 ** 32;
-const READ_NUMBER_STARTS = 2 ** 20;
+const READ_ID_SPAN = 2 ** 32;
+const READ_ID_SPAN_COUNT = 2 ** 20;
 
 /**
  * One Raft server. Any method may be called at any time, and `hasReady` then reports whether there is work. Do
@@ -47,7 +47,10 @@ export class RaftCore {
     const config = resolveOptions(options);
     const { hardState } = config;
     const log = new RaftLog(config.log, hardState.commit, config.applied);
-    invariant(hardState.term >= log.lastTerm, "the log on disk has a higher term than the hard state");
+    invariant(
+      hardState.term >= log.lastTerm,
+      "the log on disk has a higher term than the hard state",
+    );
     this.#state = {
       config,
       id: config.id,
@@ -58,7 +61,7 @@ export class RaftCore {
         nextSequence: 1,
         written: hardState,
         writes: [],
-        standingTicks: 0,
+        stalledTicks: 0,
         lastSoftState: { role: "follower", leader: undefined, term: hardState.term },
       },
       term: hardState.term,
@@ -67,11 +70,11 @@ export class RaftCore {
       leader: undefined,
       electionElapsed: 0,
       electionTimeout: 0,
-      hastenedElections: 0,
+      fastElectionsLeft: 0,
       slackTicks: 0,
       leaderContactElapsed: Infinity,
       leadershipPriority: config.leadershipPriority,
-      takeover: { failures: 0, declinesForTicks: 0 },
+      transferBackoff: { failures: 0, remainingTicks: 0 },
       acknowledged: { term: hardState.term, admittedAt: undefined, index: logIndex(0) },
       campaign: undefined,
       catchUp: undefined,
@@ -79,7 +82,7 @@ export class RaftCore {
       forwardedReads: {
         // IDs start at random so that a response from before a restart cannot match a new read.
         pending: new Map(),
-        nextNumber: Math.floor(config.random() * READ_NUMBER_STARTS) * READ_NUMBER_SPAN,
+        nextId: Math.floor(config.random() * READ_ID_SPAN_COUNT) * READ_ID_SPAN,
       },
       receiving: { partial: undefined, installing: undefined },
     };
@@ -87,11 +90,11 @@ export class RaftCore {
   }
 
   /**
-   * Advances the logical clock. `passed` is more than 1 if the caller was delayed. Only check-quorum counts the
+   * Advances the logical clock. `elapsedTicks` is more than 1 if the caller was delayed. Only check-quorum counts the
    * missed ticks. Other timers ignore them, so that queued messages are read before an election starts.
    */
-  tick(passed = 1): void {
-    tick(this.#state, passed);
+  tick(elapsedTicks = 1): void {
+    tick(this.#state, elapsedTicks);
   }
 
   /**
@@ -133,8 +136,8 @@ export class RaftCore {
   }
 
   /** Reports that nothing listens at a peer's address, so its process has probably exited. */
-  reportGone(peer: NodeId): void {
-    noteGone(this.#state, peer);
+  reportExited(peer: NodeId): void {
+    handlePeerExit(this.#state, peer);
   }
 
   /** Sets the leadership priority, 0 to 10. See `RaftCoreOptions.leadershipPriority`. */
@@ -168,7 +171,7 @@ export class RaftCore {
 
   /** Reports that this write and all earlier ones are durable. */
   persisted(sequence: number): void {
-    notePersisted(this.#state, sequence, false);
+    handlePersisted(this.#state, sequence, false);
   }
 
   /**
@@ -176,12 +179,12 @@ export class RaftCore {
    * and the rest of the write is durable.
    */
   persistedButSnapshotCorrupt(sequence: number): void {
-    notePersisted(this.#state, sequence, true);
+    handlePersisted(this.#state, sequence, true);
   }
 
   /** Reports that entries up to `index` are applied. After a `restore`, pass the snapshot's index. */
   applied(index: LogIndex): void {
-    this.#state.log.noteApplied(index);
+    this.#state.log.markApplied(index);
   }
 
   /** Whether this server is the leader and is not transferring leadership. */

@@ -42,15 +42,15 @@ export function requestRead(state: RaftState, requestId: number): void {
   ) {
     state.outbox.reads.push({ requestId, readIndex: undefined });
   } else {
-    const number = state.forwardedReads.nextNumber;
-    state.forwardedReads.nextNumber += 1;
-    state.forwardedReads.pending.set(number, { requestId, elapsed: 0 });
+    const forwardedId = state.forwardedReads.nextId;
+    state.forwardedReads.nextId += 1;
+    state.forwardedReads.pending.set(forwardedId, { requestId, elapsed: 0 });
     state.outbox.send({
       kind: "read-index-request",
       from: state.id,
       to: state.leader,
       term: state.term,
-      requestId: number,
+      requestId: forwardedId,
     });
   }
 }
@@ -82,10 +82,10 @@ export function handleReadIndexResponse(state: RaftState, message: ReadIndexResp
 /** Fails forwarded reads that get no response within an election timeout. */
 export function tickForwardedReads(state: RaftState): void {
   const { pending } = state.forwardedReads;
-  for (const [number, read] of pending) {
+  for (const [forwardedId, read] of pending) {
     read.elapsed += 1;
     if (read.elapsed < state.config.electionTicks) continue;
-    pending.delete(number);
+    pending.delete(forwardedId);
     state.outbox.reads.push({ requestId: read.requestId, readIndex: undefined });
   }
 }

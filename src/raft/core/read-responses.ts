@@ -24,7 +24,7 @@ export function respondToRead(
 }
 
 /** Fails all pending reads when the leader steps down. */
-export function giveUpReads(state: RaftState): void {
+export function failPendingReads(state: RaftState): void {
   const reads = state.leadership?.reads;
   if (reads === undefined) return;
   for (const round of reads.rounds) {
@@ -34,7 +34,7 @@ export function giveUpReads(state: RaftState): void {
 }
 
 /** Fails the reads that were forwarded to a leader that this server no longer follows. */
-export function giveUpForwardedReads(state: RaftState): void {
+export function failForwardedReads(state: RaftState): void {
   for (const { requestId } of state.forwardedReads.pending.values()) {
     state.outbox.reads.push({ requestId, readIndex: undefined });
   }

@@ -47,28 +47,32 @@ export function takeReady(state: RaftState): Ready {
     committed: hasCommitted ? log.takeCommitted(state.config.maxApplyingBytes) : [],
     reads: outbox.reads,
     restore: outbox.restore,
-    happenings: outbox.happenings,
+    events: outbox.events,
   };
   outbox.messages = [];
   outbox.reads = [];
-  outbox.happenings = [];
+  outbox.events = [];
   outbox.restore = undefined;
   outbox.membershipChanged = false;
   return ready;
 }
 
-/** Handles a finished write. `snapshotCorrupt` means that the snapshot it completed was rejected. */
-export function notePersisted(state: RaftState, sequence: number, snapshotCorrupt: boolean): void {
+/** Handles a finished write. `isSnapshotCorrupt` means that the snapshot it completed was rejected. */
+export function handlePersisted(
+  state: RaftState,
+  sequence: number,
+  isSnapshotCorrupt: boolean,
+): void {
   const { disk, log, memberships } = state;
   const write = disk.writes.shift();
   invariant(write?.sequence === sequence, `write ${sequence} was not the next to finish`);
-  disk.standingTicks = 0;
-  log.notePersisted(sequence);
-  if (write.installs !== undefined) {
-    if (snapshotCorrupt) abandonInstall(state);
+  disk.stalledTicks = 0;
+  log.markPersisted(sequence);
+  if (write.completedSnapshot !== undefined) {
+    if (isSnapshotCorrupt) abandonInstall(state);
     else finishInstall(state);
   } else {
-    invariant(!snapshotCorrupt, `write ${sequence} did not complete a snapshot`);
+    invariant(!isSnapshotCorrupt, `write ${sequence} did not complete a snapshot`);
   }
   if (write.term === state.term && write.vote === state.id) countOwnVote(state);
   if (finishCatchUp(state)) maybeCampaign(state);
@@ -124,7 +128,7 @@ function takeWrite(state: RaftState): Write | undefined {
   const entries = log.takeUnwritten(sequence);
   const { term, vote } = state;
   const installs = chunk?.done === true ? chunk.meta : undefined;
-  disk.writes.push({ sequence, term, vote, installs });
+  disk.writes.push({ sequence, term, vote, completedSnapshot: installs });
   const { messagesAfter } = outbox;
   outbox.messagesAfter = [];
   return {

@@ -56,7 +56,7 @@ export interface Ready {
    */
   readonly restore: SnapshotMeta | undefined;
   /** Events for observability. */
-  readonly happenings: readonly RaftEvent[];
+  readonly events: readonly RaftEvent[];
 }
 
 export interface Write {

@@ -11,17 +11,22 @@ import type { RaftState } from "./state.js";
 import type { Entry, LogIndex, NodeId } from "./types.js";
 
 /**
- * Sends pending appends to every peer, as far as flow control allows. `holdCommits` defers appends that would
+ * Sends pending appends to every peer, as far as flow control allows. `deferCommitOnly` defers appends that would
  * carry only a new commit index, so that it can travel with the next entries.
  */
-export function maybeReplicate(state: RaftState, holdCommits: boolean): void {
+export function maybeReplicate(state: RaftState, deferCommitOnly: boolean): void {
   const { leadership } = state;
   if (leadership?.replicationDue !== true) return;
-  leadership.replicationDue = holdCommits;
-  for (const [id, progress] of leadership.peers) replicateTo(state, id, progress, holdCommits);
+  leadership.replicationDue = deferCommitOnly;
+  for (const [id, progress] of leadership.peers) replicateTo(state, id, progress, deferCommitOnly);
 }
 
-function replicateTo(state: RaftState, id: NodeId, progress: Progress, holdCommits: boolean): void {
+function replicateTo(
+  state: RaftState,
+  id: NodeId,
+  progress: Progress,
+  deferCommitOnly: boolean,
+): void {
   const { log, config } = state;
   while (!progress.isPaused()) {
     const end = logIndex(log.lastIndex + 1);
@@ -31,10 +36,10 @@ function replicateTo(state: RaftState, id: NodeId, progress: Progress, holdCommi
       maybeSendSnapshot(state, id, progress);
       return;
     }
-    const isNews = entries.length > 0 || (!holdCommits && log.commit > progress.sentCommit);
-    if (progress.state === "replicate" && !isNews) return;
+    const hasUpdate = entries.length > 0 || (!deferCommitOnly && log.commit > progress.sentCommit);
+    if (progress.state === "replicate" && !hasUpdate) return;
     sendAppend(state, id, progress, entries);
-    noteSent(state, progress, entries);
+    recordSent(state, progress, entries);
     // One empty append is enough to carry the commit index.
     if (entries.length === 0) return;
   }
@@ -73,10 +78,10 @@ function sendAppend(
   });
 }
 
-function noteSent(state: RaftState, progress: Progress, entries: readonly Entry[]): void {
+function recordSent(state: RaftState, progress: Progress, entries: readonly Entry[]): void {
   const bytes = entries.reduce((sum, entry) => sum + entryBytes(entry), 0);
   const lastIndex = logIndex(progress.next - 1 + entries.length);
-  progress.noteSent(lastIndex, bytes, state.log.commit);
+  progress.recordSent(lastIndex, bytes, state.log.commit);
 }
 
 /** Returns true if the follower's match index advanced, so the caller should try to commit. */
@@ -87,18 +92,18 @@ export function handleAppendResponse(state: RaftState, message: AppendResponse):
   const { result } = message;
   progress.recentActive = true;
   leadership.replicationDue = true;
-  if (result.success) return noteMatch(state, progress, result.matchIndex);
+  if (result.success) return updateMatch(state, progress, result.matchIndex);
   const lastPossibleMatch = log.lastIndexWithTermAtMost(
     min(result.hintIndex, log.lastIndex),
     result.hintTerm,
     progress.match,
   );
-  progress.maybeBackUp(result.rejectedIndex, lastPossibleMatch);
+  progress.maybeBacktrack(result.rejectedIndex, lastPossibleMatch);
   return false;
 }
 
 /** Records that the follower's log matches up to `match`. Returns whether its match index advanced. */
-export function noteMatch(state: RaftState, progress: Progress, match: LogIndex): boolean {
+export function updateMatch(state: RaftState, progress: Progress, match: LogIndex): boolean {
   const { log } = state;
   invariant(match <= log.lastIndex, `match ${match} is past the leader's log ${log.lastIndex}`);
   const advanced = progress.maybeAdvance(match);

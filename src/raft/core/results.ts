@@ -76,7 +76,7 @@ export interface RaftStatus {
    * Ticks since the last contact with a leader. Undefined on the leader, before any contact, or if the leader
    * has exited.
    */
-  readonly silentTicks: number | undefined;
+  readonly ticksSinceLeaderContact: number | undefined;
   readonly commit: LogIndex;
   readonly applied: LogIndex;
   readonly lastIndex: LogIndex;

@@ -1,13 +1,13 @@
 // The follower's side of InstallSnapshot (chapter 5). It accepts chunks in order and reports the next offset.
 // The snapshot replaces the log once it is durable and verified.
 import { invariant } from "./errors.js";
-import { hearFromLeader } from "./leader-contact.js";
+import { recordLeaderContact } from "./leader-contact.js";
 import type { SnapshotChunk, SnapshotResponse } from "./message.js";
 import type { RaftState, Sender } from "./state.js";
 import type { SnapshotMeta } from "./types.js";
 
 export function handleSnapshotChunk(state: RaftState, message: SnapshotChunk): void {
-  hearFromLeader(state, message.from);
+  recordLeaderContact(state, message.from);
   const { meta, offset, data, done } = message;
   const { log, outbox, receiving } = state;
   if (receiving.installing !== undefined) return;
@@ -18,9 +18,11 @@ export function handleSnapshotChunk(state: RaftState, message: SnapshotChunk): v
     respond(state, message, meta, { kind: "installed", matchIndex: log.commit });
     return;
   }
-  const expected = isSame(receiving.partial?.meta, meta) ? (receiving.partial?.nextOffset ?? 0) : 0;
-  if (offset !== expected) {
-    respond(state, message, meta, { kind: "progress", nextOffset: expected });
+  const expectedOffset = isSameSnapshot(receiving.partial?.meta, meta)
+    ? (receiving.partial?.nextOffset ?? 0)
+    : 0;
+  if (offset !== expectedOffset) {
+    respond(state, message, meta, { kind: "progress", nextOffset: expectedOffset });
     return;
   }
   // The previous chunk has not been passed to the driver yet. The leader will resend this one.
@@ -48,7 +50,7 @@ export function finishInstall(state: RaftState): void {
   state.outbox.membershipChanged = true;
   state.outbox.restore = meta;
   const { index } = meta;
-  state.outbox.happenings.push({ kind: "snapshot", term: state.term, index, received: true });
+  state.outbox.events.push({ kind: "snapshot", term: state.term, index, received: true });
   respond(state, sender, meta, { kind: "installed", matchIndex: meta.index });
 }
 
@@ -77,7 +79,7 @@ function respond(
   });
 }
 
-function isSame(a: SnapshotMeta | undefined, b: SnapshotMeta): boolean {
+function isSameSnapshot(a: SnapshotMeta | undefined, b: SnapshotMeta): boolean {
   return (
     a?.index === b.index &&
     a.term === b.term &&

@@ -8,9 +8,9 @@ import type { LogIndex, NodeId } from "./types.js";
 
 /** Sends the next chunk unless one is in flight. Starts a transfer if necessary. */
 export function maybeSendSnapshot(state: RaftState, id: NodeId, progress: Progress): void {
-  if (progress.snapshot === undefined && !maybeStart(state, progress)) return;
+  if (progress.snapshot === undefined && !maybeStartTransfer(state, progress)) return;
   const transfer = progress.snapshot;
-  if (transfer === undefined || transfer.awaitedEnd !== undefined) return;
+  if (transfer === undefined || transfer.inflightEnd !== undefined) return;
   const { meta, offset } = transfer;
   const data = state.log.snapshotChunk(meta, offset, state.config.snapshotChunkBytes);
   const end = offset + (data?.byteLength ?? 0);
@@ -19,8 +19,8 @@ export function maybeSendSnapshot(state: RaftState, id: NodeId, progress: Progre
     progress.becomeProbe();
     return;
   }
-  transfer.awaitedEnd = end;
-  transfer.awaitedTicks = 0;
+  transfer.inflightEnd = end;
+  transfer.inflightTicks = 0;
   state.outbox.send({
     kind: "snapshot-chunk",
     from: state.id,
@@ -34,7 +34,7 @@ export function maybeSendSnapshot(state: RaftState, id: NodeId, progress: Progre
   });
 }
 
-function maybeStart(state: RaftState, progress: Progress): boolean {
+function maybeStartTransfer(state: RaftState, progress: Progress): boolean {
   const meta = state.log.snapshot();
   // A transfer to an unresponsive follower would only delay the replacement of an old snapshot.
   if (meta === undefined || !progress.recentActive) return false;
@@ -56,28 +56,28 @@ export function handleSnapshotResponse(
   if (result.kind === "installed") return { progress, match: result.matchIndex };
   const transfer = progress.snapshot;
   if (transfer?.meta.index !== message.index) return undefined;
-  if (result.kind === "corrupt") startAgainLater(transfer);
-  else if (result.nextOffset === transfer.awaitedEnd) goOnAt(transfer, result.nextOffset);
+  if (result.kind === "corrupt") restartAfterTimeout(transfer);
+  else if (result.nextOffset === transfer.inflightEnd) resumeAt(transfer, result.nextOffset);
   else if (result.nextOffset !== transfer.offset) {
     // The follower is at an unexpected offset. It restarted, or already had part of the snapshot.
-    goOnAt(transfer, Math.min(result.nextOffset, transfer.meta.sizeBytes));
+    resumeAt(transfer, Math.min(result.nextOffset, transfer.meta.sizeBytes));
   }
   return undefined;
 }
 
-function goOnAt(transfer: SnapshotTransfer, offset: number): void {
+function resumeAt(transfer: SnapshotTransfer, offset: number): void {
   transfer.offset = offset;
-  transfer.awaitedEnd = undefined;
+  transfer.inflightEnd = undefined;
 }
 
 /**
  * Restarts the transfer after a timeout. If the leader's own copy is corrupt, an immediate retry would resend
  * it in a tight loop.
  */
-function startAgainLater(transfer: SnapshotTransfer): void {
+function restartAfterTimeout(transfer: SnapshotTransfer): void {
   transfer.offset = 0;
-  transfer.awaitedEnd = 0;
-  transfer.awaitedTicks = 0;
+  transfer.inflightEnd = 0;
+  transfer.inflightTicks = 0;
 }
 
 /** Resends a chunk that got no response within an election timeout. */
@@ -85,10 +85,10 @@ export function tickSnapshots(state: RaftState): void {
   const { leadership } = state;
   if (leadership === undefined) return;
   for (const { snapshot } of leadership.peers.values()) {
-    if (snapshot?.awaitedEnd === undefined) continue;
-    snapshot.awaitedTicks += 1;
-    if (snapshot.awaitedTicks < state.config.electionTicks) continue;
-    snapshot.awaitedEnd = undefined;
+    if (snapshot?.inflightEnd === undefined) continue;
+    snapshot.inflightTicks += 1;
+    if (snapshot.inflightTicks < state.config.electionTicks) continue;
+    snapshot.inflightEnd = undefined;
     leadership.replicationDue = true;
   }
 }

@@ -36,14 +36,14 @@ export interface RaftState {
    * Remaining elections that use the short timeout. Set when the leader exits, and cleared on contact with a
    * leader.
    */
-  hastenedElections: number;
+  fastElectionsLeft: number;
   /** Extends the election and check-quorum timeouts while servers are short of CPU time. */
   slackTicks: number;
   /** Ticks since the last contact with a leader. Infinity before the first contact (§4.2.3). */
   leaderContactElapsed: number;
   leadershipPriority: number;
   /** Backoff after leadership transfers to this server have failed. See effective-priority.ts. */
-  readonly takeover: { failures: number; declinesForTicks: number };
+  readonly transferBackoff: { failures: number; remainingTicks: number };
   /** The highest index acknowledged to the leader, with the term and `admittedAt` of that acknowledgement. */
   acknowledged: {
     readonly term: Term;
@@ -72,10 +72,10 @@ export interface DiskState {
     readonly term: Term;
     readonly vote: NodeId | undefined;
     /** The snapshot whose last chunk is in this write. */
-    readonly installs: SnapshotMeta | undefined;
+    readonly completedSnapshot: SnapshotMeta | undefined;
   }[];
   /** Ticks with a write in flight since the last write finished. */
-  standingTicks: number;
+  stalledTicks: number;
   lastSoftState: SoftState;
 }
 
@@ -84,26 +84,26 @@ export interface Campaign {
   readonly term: Term;
   readonly votes: Map<NodeId, boolean>;
   /** Whether the election is part of a leadership transfer (§3.10). */
-  readonly isTakeover: boolean;
+  readonly isTransfer: boolean;
 }
 
 /** The state of fetching entries from a voter that rejected this server. See catch-up.ts. */
 export type CatchUp =
-  | CatchUpAsking
+  | CatchUpFetching
   /** The entries are adopted but not yet durable up to `through`. */
   | { readonly kind: "writing"; readonly through: LogIndex };
 
-export interface CatchUpAsking {
+export interface CatchUpFetching {
   readonly kind: "asking";
   readonly voter: NodeId;
   /** Other voters that offered their logs, to try if `voter` cannot supply the entries. */
   readonly others: NodeId[];
-  /** The local entry that `gathered` follows. commit <= baseIndex <= lastIndex. */
+  /** The local entry that `buffered` follows. commit <= baseIndex <= lastIndex. */
   readonly baseIndex: LogIndex;
   readonly baseTerm: Term;
   /** Entries received so far, which are not yet more up to date than the local log. */
-  readonly gathered: Entry[];
-  gatheredBytes: number;
+  readonly buffered: Entry[];
+  bufferedBytes: number;
 }
 
 export interface Leadership {
@@ -157,7 +157,7 @@ export interface ReadRounds {
 export interface ForwardedReads {
   /** Keyed by the ID sent to the leader. `elapsed` is in ticks. */
   readonly pending: Map<number, { readonly requestId: number; elapsed: number }>;
-  nextNumber: number;
+  nextId: number;
 }
 
 /** The recipient of a response, and the `admittedAt` to echo. */
@@ -174,7 +174,10 @@ export interface SnapshotReception {
  * Ticks since the last contact with a leader. Undefined on the leader, before any contact, or if the leader has
  * exited.
  */
-export function silentTicks({ role, leaderContactElapsed }: RaftState): number | undefined {
+export function ticksSinceLeaderContact({
+  role,
+  leaderContactElapsed,
+}: RaftState): number | undefined {
   return role !== "leader" && Number.isFinite(leaderContactElapsed)
     ? leaderContactElapsed
     : undefined;

@@ -1,6 +1,6 @@
 // Reports the core's status for metrics, the dashboard and tests.
 import type { PeerStatus, RaftStatus } from "./results.js";
-import { type RaftState, silentTicks } from "./state.js";
+import { type RaftState, ticksSinceLeaderContact } from "./state.js";
 
 export function statusOf(state: RaftState): RaftStatus {
   const { log, leadership, memberships } = state;
@@ -10,7 +10,7 @@ export function statusOf(state: RaftState): RaftStatus {
     term: state.term,
     vote: state.vote,
     leader: state.leader,
-    silentTicks: silentTicks(state),
+    ticksSinceLeaderContact: ticksSinceLeaderContact(state),
     commit: log.commit,
     applied: log.applied,
     lastIndex: log.lastIndex,

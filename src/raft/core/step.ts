@@ -4,25 +4,25 @@ import { handleCatchUpRequest, handleCatchUpResponse } from "./catch-up.js";
 import { maybeCommit } from "./commit.js";
 import { handleTimeoutNow, handleVoteRequest, handleVoteResponse } from "./election.js";
 import { handleHeartbeat, handleHeartbeatResponse } from "./heartbeat.js";
-import { standsByLeader } from "./leader-contact.js";
+import { hasActiveLeader } from "./leader-contact.js";
 import { maybeSendTimeoutNow } from "./leadership-transfer.js";
 import {
   handleReadIndexRequest,
   handleReadIndexResponse,
   maybeConfirmReads,
 } from "./read-index.js";
-import { handleAppendResponse, noteMatch } from "./replication.js";
+import { handleAppendResponse, updateMatch } from "./replication.js";
 import { becomeFollower } from "./roles.js";
 import { handleSnapshotChunk } from "./snapshot-receiving.js";
 import { handleSnapshotResponse } from "./snapshot-sending.js";
-import { willingness } from "./willingness.js";
+import { effectivePriority } from "./willingness.js";
 import type { Message, SnapshotResponse } from "./message.js";
 import type { RaftState } from "./state.js";
 
 /** Handles one message. Throws `InvariantViolation` for one that a correct cluster never sends. */
 export function stepMessage(state: RaftState, message: Message): void {
   if (message.to !== state.id || message.from === state.id) return;
-  if (message.term > state.term && !admitsTerm(state, message)) return;
+  if (message.term > state.term && !handleHigherTerm(state, message)) return;
   if (message.term < state.term) {
     respondToStale(state, message);
     return;
@@ -34,17 +34,17 @@ export function stepMessage(state: RaftState, message: Message): void {
  * Handles a message with a higher term, and returns whether to process it. The server adopts the term, except
  * from a pre-vote or from a request that would disrupt a live leader.
  */
-function admitsTerm(state: RaftState, message: Message): boolean {
+function handleHigherTerm(state: RaftState, message: Message): boolean {
   switch (message.kind) {
     case "vote-request":
       if (message.preVote) return true;
-      if (!message.transfer && standsByLeader(state)) return false;
+      if (!message.transfer && hasActiveLeader(state)) return false;
       break;
     case "vote-response":
       if (message.preVote && message.granted) return true;
       break;
     case "catch-up-request":
-      if (standsByLeader(state)) return false;
+      if (hasActiveLeader(state)) return false;
       break;
     case "append-request":
     case "heartbeat":
@@ -78,7 +78,7 @@ function respondToStale(state: RaftState, message: Message): void {
         ...envelope,
         kind: "heartbeat-response",
         readRound: 0,
-        leadershipPriority: willingness(state),
+        leadershipPriority: effectivePriority(state),
       });
       return;
     case "vote-request":
@@ -131,7 +131,7 @@ function dispatch(state: RaftState, message: Message): void {
       handleAppendRequest(state, message);
       return;
     case "append-response":
-      if (handleAppendResponse(state, message)) noteAdvance(state);
+      if (handleAppendResponse(state, message)) onMatchAdvanced(state);
       return;
     case "heartbeat":
       handleHeartbeat(state, message);
@@ -144,7 +144,7 @@ function dispatch(state: RaftState, message: Message): void {
       handleSnapshotChunk(state, message);
       return;
     case "snapshot-response":
-      noteSnapshotResponse(state, message);
+      stepSnapshotResponse(state, message);
       return;
     case "timeout-now":
       handleTimeoutNow(state);
@@ -158,18 +158,18 @@ function dispatch(state: RaftState, message: Message): void {
   }
 }
 
-function noteSnapshotResponse(state: RaftState, message: SnapshotResponse): void {
+function stepSnapshotResponse(state: RaftState, message: SnapshotResponse): void {
   const installed = handleSnapshotResponse(state, message);
   if (installed === undefined) return;
   const { progress, match } = installed;
-  const advanced = noteMatch(state, progress, match);
+  const advanced = updateMatch(state, progress, match);
   // The log was compacted past this snapshot in the meantime, so the follower needs a newer one.
   if (progress.state === "snapshot") progress.becomeProbe();
-  if (advanced) noteAdvance(state);
+  if (advanced) onMatchAdvanced(state);
 }
 
 /** Runs after a follower's match index advances. */
-function noteAdvance(state: RaftState): void {
+function onMatchAdvanced(state: RaftState): void {
   maybeCommit(state);
   maybeSendTimeoutNow(state);
 }

@@ -1,25 +1,25 @@
 // Timer-driven work: election timeouts, heartbeats and check-quorum.
 import { maybeCampaign } from "./election.js";
 import { broadcastHeartbeat } from "./heartbeat.js";
-import { maybeHandOver, tickTransfer } from "./leadership-transfer.js";
+import { maybeTransferToHigherPriority, tickTransfer } from "./leadership-transfer.js";
 import { tickDeparted } from "./membership-change.js";
 import { quorumVote } from "./quorum/joint.js";
 import { tickForwardedReads } from "./read-index.js";
 import { becomeFollower } from "./roles.js";
 import { tickSnapshots } from "./snapshot-sending.js";
-import { tickWillingness } from "./willingness.js";
+import { tickEffectivePriority } from "./willingness.js";
 import type { Leadership, RaftState } from "./state.js";
 
 const SLACK_PER_HEARTBEAT = 4;
 
 /**
- * Advances the timers. `passed` is the number of ticks since the last call, more than 1 if the call is late.
+ * Advances the timers. `elapsedTicks` is the number of ticks since the last call, more than 1 if the call is late.
  */
-export function tick(state: RaftState, passed: number): void {
-  tickWillingness(state);
+export function tick(state: RaftState, elapsedTicks: number): void {
+  tickEffectivePriority(state);
   const { leadership } = state;
   if (leadership === undefined) tickFollower(state);
-  else tickLeader(state, leadership, passed);
+  else tickLeader(state, leadership, elapsedTicks);
 }
 
 function tickFollower(state: RaftState): void {
@@ -32,10 +32,10 @@ function tickFollower(state: RaftState): void {
   if (state.electionElapsed >= state.electionTimeout + slackTicks) maybeCampaign(state);
 }
 
-function tickLeader(state: RaftState, leadership: Leadership, passed: number): void {
+function tickLeader(state: RaftState, leadership: Leadership, elapsedTicks: number): void {
   state.leaderContactElapsed += 1;
   // Count at most half a period per call, so that queued responses are read before the next check.
-  leadership.quorumElapsed += Math.min(passed, state.config.electionTicks / 2);
+  leadership.quorumElapsed += Math.min(elapsedTicks, state.config.electionTicks / 2);
   if (leadership.quorumElapsed >= state.config.electionTicks) {
     if (hasQuorum(state, leadership)) {
       startQuorumPeriod(state, leadership);
@@ -58,17 +58,17 @@ function tickLeader(state: RaftState, leadership: Leadership, passed: number): v
  * timeout, because followers may have no slack.
  */
 function heartbeatInterval({ config, slackTicks }: RaftState): number {
-  const stretched = Math.min(slackTicks / SLACK_PER_HEARTBEAT, config.electionTicks / 2);
-  return Math.max(config.heartbeatTicks, Math.floor(stretched));
+  const extendedTicks = Math.min(slackTicks / SLACK_PER_HEARTBEAT, config.electionTicks / 2);
+  return Math.max(config.heartbeatTicks, Math.floor(extendedTicks));
 }
 
 function startQuorumPeriod(state: RaftState, leadership: Leadership): void {
   leadership.quorumElapsed = 0;
   leadership.quorumOverdueTicks = 0;
-  maybeHandOver(state);
+  maybeTransferToHigherPriority(state);
   for (const progress of leadership.peers.values()) {
     progress.recentActive = false;
-    progress.isNewcomer = false;
+    progress.isNewlyAdded = false;
   }
 }
 
@@ -77,7 +77,7 @@ function hasQuorum(state: RaftState, { peers }: Leadership): boolean {
   if (!state.config.checkQuorum) return true;
   const active = quorumVote(state.memberships.current.quorum, (id) => {
     const progress = peers.get(id);
-    return id === state.id || progress?.recentActive === true || progress?.isNewcomer === true;
+    return id === state.id || progress?.recentActive === true || progress?.isNewlyAdded === true;
   });
   return active === "won";
 }

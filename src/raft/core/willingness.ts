@@ -10,38 +10,39 @@ import type { RaftState } from "./state.js";
  * Initial backoff after a failed transfer, in election timeouts. It doubles with each failure, and outlasts
  * failed transfers to six other servers.
  */
-const FIRST_DECLINE_TIMEOUTS = 64;
+const INITIAL_BACKOFF_TIMEOUTS = 64;
 const MAX_DOUBLINGS = 4;
 /** A disk counts as stalled after this many election timeouts without a finished write. */
-const STANDING_TIMEOUTS = 2;
+const DISK_STALL_TIMEOUTS = 2;
 
 /**
  * The effective priority. Followers report it in heartbeat responses, and the leader compares it with its own.
  */
-export function willingness(state: RaftState): number {
-  const isDeclining = state.takeover.declinesForTicks > 0 || isDiskStanding(state);
-  return isDeclining ? 0 : state.leadershipPriority;
+export function effectivePriority(state: RaftState): number {
+  const shouldAvoidLeading = state.transferBackoff.remainingTicks > 0 || isDiskStalled(state);
+  return shouldAvoidLeading ? 0 : state.leadershipPriority;
 }
 
-function isDiskStanding({ disk, config, slackTicks }: RaftState): boolean {
-  return disk.standingTicks >= STANDING_TIMEOUTS * config.electionTicks + slackTicks;
+function isDiskStalled({ disk, config, slackTicks }: RaftState): boolean {
+  return disk.stalledTicks >= DISK_STALL_TIMEOUTS * config.electionTicks + slackTicks;
 }
 
 /** Starts the backoff if the failed campaign was part of a leadership transfer. */
-export function noteCampaignFailed({ campaign, takeover, config }: RaftState): void {
-  if (campaign?.isTakeover !== true) return;
-  const timeouts = FIRST_DECLINE_TIMEOUTS * 2 ** Math.min(takeover.failures, MAX_DOUBLINGS);
-  takeover.declinesForTicks = timeouts * config.electionTicks;
-  takeover.failures += 1;
+export function recordFailedCampaign({ campaign, transferBackoff, config }: RaftState): void {
+  if (campaign?.isTransfer !== true) return;
+  const timeouts =
+    INITIAL_BACKOFF_TIMEOUTS * 2 ** Math.min(transferBackoff.failures, MAX_DOUBLINGS);
+  transferBackoff.remainingTicks = timeouts * config.electionTicks;
+  transferBackoff.failures += 1;
 }
 
 /** Clears the backoff, because winning shows that this server can reach a majority. */
-export function noteElected({ takeover }: RaftState): void {
-  takeover.failures = 0;
-  takeover.declinesForTicks = 0;
+export function resetTransferBackoff({ transferBackoff }: RaftState): void {
+  transferBackoff.failures = 0;
+  transferBackoff.remainingTicks = 0;
 }
 
-export function tickWillingness({ takeover, disk }: RaftState): void {
-  if (takeover.declinesForTicks > 0) takeover.declinesForTicks -= 1;
-  if (disk.writes.length > 0) disk.standingTicks += 1;
+export function tickEffectivePriority({ transferBackoff, disk }: RaftState): void {
+  if (transferBackoff.remainingTicks > 0) transferBackoff.remainingTicks -= 1;
+  if (disk.writes.length > 0) disk.stalledTicks += 1;
 }

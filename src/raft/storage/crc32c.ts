@@ -35,8 +35,8 @@ function buildTables(): Int32Array {
     built[byte] = crc;
   }
   for (let at = 256; at < built.length; at += 1) {
-    const before = built[at - 256] ?? 0;
-    built[at] = (before >>> 8) ^ (built[before & 0xff] ?? 0);
+    const previous = built[at - 256] ?? 0;
+    built[at] = (previous >>> 8) ^ (built[previous & 0xff] ?? 0);
   }
   return built;
 }

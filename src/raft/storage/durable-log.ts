@@ -29,7 +29,7 @@ export interface DurableLog extends LogReader {
    * `content` throws, in which case nothing changes.
    */
   saveSnapshot(
-    subject: Omit<SnapshotMeta, "sizeBytes" | "checksum">,
+    position: Omit<SnapshotMeta, "sizeBytes" | "checksum">,
     content: AsyncIterable<Uint8Array>,
   ): Promise<SnapshotMeta>;
   /**

@@ -1,7 +1,7 @@
 // Maps log indexes to positions on disk. It uses typed arrays, so a million entries take tens of megabytes and
 // create no garbage.
 
-export interface EntryPlace {
+export interface EntryLocation {
   readonly term: number;
   /** Sequence number of the segment. */
   readonly segment: number;
@@ -39,7 +39,7 @@ export class EntryIndex {
     return this.#has(index) ? this.#terms[this.#slot(index)] : undefined;
   }
 
-  at(index: number): EntryPlace | undefined {
+  at(index: number): EntryLocation | undefined {
     if (!this.#has(index)) return undefined;
     const slot = this.#slot(index);
     return {
@@ -61,11 +61,11 @@ export class EntryIndex {
   /** Puts an entry at `index`, dropping any existing entries from there onward. */
   put(index: number, term: number, segment: number, offset: number, lengthBytes: number): void {
     if (index < this.#firstIndex || index > this.lastIndex + 1) {
-      const held = `${this.#firstIndex}..${this.lastIndex}`;
-      throw new RangeError(`entry ${index} does not continue ${held}`);
+      const range = `${this.#firstIndex}..${this.lastIndex}`;
+      throw new RangeError(`entry ${index} does not continue ${range}`);
     }
     this.#count = index - this.#firstIndex;
-    if (this.#head + this.#count === this.#terms.length) this.#makeRoom();
+    if (this.#head + this.#count === this.#terms.length) this.#grow();
     const slot = this.#head + this.#count;
     this.#terms[slot] = term;
     this.#segments[slot] = segment;
@@ -102,7 +102,7 @@ export class EntryIndex {
   }
 
   /** Moves the entries to the front of new arrays with capacity for twice as many. */
-  #makeRoom(): void {
+  #grow(): void {
     const capacity = Math.max(INITIAL_CAPACITY, 2 * this.#count);
     const [from, to] = [this.#head, this.#head + this.#count];
     const terms = new Float64Array(capacity);

@@ -28,9 +28,9 @@ export interface FileSystem {
   rename(from: string, to: string): Promise<void>;
   remove(file: string): Promise<void>;
   /** Creates the directory and any missing parents, durably. */
-  createFolder(dir: string): Promise<void>;
+  createDirectory(dir: string): Promise<void>;
   /** Resolves when the directory's creations, renames and removals are durable. */
-  syncFolder(dir: string): Promise<void>;
+  syncDirectory(dir: string): Promise<void>;
 }
 
 const FLAGS = { read: "r", edit: "r+", create: "w+" } as const satisfies Record<OpenMode, string>;
@@ -48,18 +48,18 @@ export const nodeFileSystem: FileSystem = {
   list: async (dir) => (await readdir(dir)).sort(),
   rename,
   remove: unlink,
-  createFolder: async (dir) => {
-    const first = await mkdir(dir, { recursive: true });
-    if (first === undefined) return;
-    const top = path.dirname(first);
+  createDirectory: async (dir) => {
+    const firstCreated = await mkdir(dir, { recursive: true });
+    if (firstCreated === undefined) return;
+    const existingAncestor = path.dirname(firstCreated);
     let parent = path.dirname(path.resolve(dir));
-    while (parent !== top && parent !== path.dirname(parent)) {
-      await syncFolder(parent);
+    while (parent !== existingAncestor && parent !== path.dirname(parent)) {
+      await syncDirectory(parent);
       parent = path.dirname(parent);
     }
-    await syncFolder(parent);
+    await syncDirectory(parent);
   },
-  syncFolder,
+  syncDirectory,
 };
 
 /**
@@ -68,7 +68,7 @@ export const nodeFileSystem: FileSystem = {
  */
 const MAX_DIRECT_WRITE_BYTES = 64 * 1024;
 
-async function syncFolder(dir: string): Promise<void> {
+async function syncDirectory(dir: string): Promise<void> {
   // Windows cannot open directories, and its file systems journal directory changes.
   if (process.platform === "win32") return;
   const handle = await open(dir, "r");
@@ -90,11 +90,12 @@ class NodeFile implements OpenFile {
 
   async write(bytes: Uint8Array, position: number): Promise<void> {
     const isDirect = bytes.byteLength <= MAX_DIRECT_WRITE_BYTES;
-    for (let done = 0; done < bytes.byteLength;) {
-      const left = bytes.byteLength - done;
-      done += isDirect
-        ? writeSync(this.#handle.fd, bytes, done, left, position + done)
-        : (await this.#handle.write(bytes, done, left, position + done)).bytesWritten;
+    for (let transferred = 0; transferred < bytes.byteLength;) {
+      const remaining = bytes.byteLength - transferred;
+      transferred += isDirect
+        ? writeSync(this.#handle.fd, bytes, transferred, remaining, position + transferred)
+        : (await this.#handle.write(bytes, transferred, remaining, position + transferred))
+            .bytesWritten;
     }
   }
 
@@ -107,25 +108,36 @@ class NodeFile implements OpenFile {
   }
 
   async read(into: Uint8Array, position: number): Promise<number> {
-    let done = 0;
-    while (done < into.byteLength) {
-      const left = into.byteLength - done;
-      const { bytesRead } = await this.#handle.read(into, done, left, position + done);
+    let transferred = 0;
+    while (transferred < into.byteLength) {
+      const remaining = into.byteLength - transferred;
+      const { bytesRead } = await this.#handle.read(
+        into,
+        transferred,
+        remaining,
+        position + transferred,
+      );
       if (bytesRead === 0) break;
-      done += bytesRead;
+      transferred += bytesRead;
     }
-    return done;
+    return transferred;
   }
 
   readSync(into: Uint8Array, position: number): number {
-    let done = 0;
-    while (done < into.byteLength) {
-      const left = into.byteLength - done;
-      const bytesRead = readSync(this.#handle.fd, into, done, left, position + done);
+    let transferred = 0;
+    while (transferred < into.byteLength) {
+      const remaining = into.byteLength - transferred;
+      const bytesRead = readSync(
+        this.#handle.fd,
+        into,
+        transferred,
+        remaining,
+        position + transferred,
+      );
       if (bytesRead === 0) break;
-      done += bytesRead;
+      transferred += bytesRead;
     }
-    return done;
+    return transferred;
   }
 
   close(): Promise<void> {
@@ -133,7 +145,7 @@ class NodeFile implements OpenFile {
   }
 }
 
-export async function readWhole(files: FileSystem, file: string): Promise<Buffer> {
+export async function readEntireFile(files: FileSystem, file: string): Promise<Buffer> {
   const handle: OpenFile = await files.open(file, "read");
   try {
     const bytes = Buffer.allocUnsafe(handle.sizeBytes);

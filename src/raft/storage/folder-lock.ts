@@ -3,7 +3,7 @@ import { DirectoryLock, lockDirectory, type LockFormat } from "../../lock/direct
 import { describePid } from "../../lock/holder.mjs";
 import { DataFolderLocked, DataFolderLost } from "./errors.js";
 
-export type FolderLock = DirectoryLock;
+export type DataDirectoryLock = DirectoryLock;
 
 const FORMAT: LockFormat = { kernelFile: "lock", prefix: "lock-", idBytes: 8, suffix: "" };
 
@@ -11,11 +11,14 @@ const FORMAT: LockFormat = { kernelFile: "lock", prefix: "lock-", idBytes: 8, su
  * The lock reports its loss with DataFolderLost.
  * @throws DataFolderLocked
  */
-export async function lockFolder(dir: string, useKernelLock?: boolean): Promise<FolderLock> {
+export async function lockDataDirectory(
+  dir: string,
+  useKernelLock?: boolean,
+): Promise<DataDirectoryLock> {
   const lostError = (): Error => new DataFolderLost(dir);
   const outcome = await lockDirectory({ dir, format: FORMAT, lostError, useKernelLock });
   if (outcome instanceof DirectoryLock) return outcome;
   const { pid, holder } = outcome;
-  const who = holder === undefined ? "another process" : `process ${describePid(holder)}`;
-  throw new DataFolderLocked(dir, pid, who);
+  const owner = holder === undefined ? "another process" : `process ${describePid(holder)}`;
+  throw new DataFolderLocked(dir, pid, owner);
 }

@@ -4,7 +4,7 @@ import { recoverLog } from "./log-recovery.js";
 import { SegmentedLog } from "./segmented-log.js";
 import type { SnapshotStore } from "./snapshot-store.js";
 
-export interface Foundation {
+export interface StorageContext {
   readonly dir: string;
   readonly files: FileSystem;
   readonly segmentBytes: number;
@@ -13,12 +13,12 @@ export interface Foundation {
 
 /** @throws LogCorrupt */
 export async function openLog(
-  foundation: Foundation,
+  context: StorageContext,
   snapshots: SnapshotStore,
 ): Promise<SegmentedLog> {
-  const { files, dir } = foundation;
+  const { files, dir } = context;
   const { meta } = snapshots;
-  const log = new SegmentedLog(foundation, await recoverLog(files, dir, meta?.index ?? 0));
+  const log = new SegmentedLog(context, await recoverLog(files, dir, meta?.index ?? 0));
   // The server crashed after it installed a snapshot but before it reset the log (figure 5.3, rules 6 to 8).
   if (meta !== undefined && log.term(meta.index) !== meta.term) {
     try {

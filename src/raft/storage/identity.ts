@@ -9,7 +9,7 @@ import {
 } from "../core/index.js";
 import { crc32c } from "./crc32c.js";
 import { errorCode, LogCorrupt } from "./errors.js";
-import { type FileSystem, nodeFileSystem, readWhole } from "./file-system.js";
+import { type FileSystem, nodeFileSystem, readEntireFile } from "./file-system.js";
 
 export interface StorageIdentity {
   readonly serverId: string;
@@ -39,7 +39,7 @@ const MAX_SUPERSEDED = 16;
  * Reads a directory's identity, even while its server runs. Undefined if it has none.
  * @throws LogCorrupt
  */
-export async function identityIn(dir: string): Promise<StorageIdentity | undefined> {
+export async function peekIdentity(dir: string): Promise<StorageIdentity | undefined> {
   return (await readIdentity(nodeFileSystem, dir))?.identity;
 }
 
@@ -51,7 +51,7 @@ export async function readIdentity(
   const file = path.join(dir, FILE);
   let text: string;
   try {
-    text = (await readWhole(files, file)).toString("utf8");
+    text = (await readEntireFile(files, file)).toString("utf8");
   } catch (error) {
     if (errorCode(error) === "ENOENT") return undefined;
     throw error;
@@ -64,8 +64,8 @@ export async function readIdentity(
   const { version, serverId, meshId, createdAtMs, membership, supersedes = [] } = fields;
   const { meshName, incarnation, beginsAtTerm } = fields;
   if (version !== FORMAT_VERSION) {
-    const what = `format version ${String(version)}, this program reads ${FORMAT_VERSION}`;
-    throw new LogCorrupt(file, 0, what);
+    const reason = `format version ${String(version)}, this program reads ${FORMAT_VERSION}`;
+    throw new LogCorrupt(file, 0, reason);
   }
   if (
     typeof serverId !== "string" ||
@@ -80,9 +80,9 @@ export async function readIdentity(
     throw new LogCorrupt(file, 0, "the identity lacks a field");
   }
   try {
-    const meshes = { meshId, meshName, supersedes: supersedes.map(String), beginsAtTerm };
+    const meshFields = { meshId, meshName, supersedes: supersedes.map(String), beginsAtTerm };
     return {
-      identity: { serverId, incarnation, createdAtMs, ...meshes },
+      identity: { serverId, incarnation, createdAtMs, ...meshFields },
       membership: decodeMembership(Buffer.from(membership)),
     };
   } catch (error) {
@@ -104,16 +104,16 @@ export async function writeIdentity(
     membership: Buffer.from(encodeMembership(membership)).toString("utf8"),
   });
   const file = path.join(dir, FILE);
-  const aside = `${file}.part`;
-  const handle = await files.open(aside, "create");
+  const tempFile = `${file}.part`;
+  const handle = await files.open(tempFile, "create");
   try {
     await handle.write(Buffer.from(`${json}\n${checksumOf(json)}\n`), 0);
     await handle.sync();
   } finally {
     await handle.close();
   }
-  await files.rename(aside, file);
-  await files.syncFolder(dir);
+  await files.rename(tempFile, file);
+  await files.syncDirectory(dir);
 }
 
 function checksumOf(json: string): string {

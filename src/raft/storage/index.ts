@@ -9,6 +9,6 @@ export {
 } from "./errors.js";
 export type { FileSystem, OpenFile, OpenMode } from "./file-system.js";
 export { nodeFileSystem } from "./file-system.js";
-export { identityIn, type StorageIdentity } from "./identity.js";
+export { peekIdentity, type StorageIdentity } from "./identity.js";
 export { openRaftStorage, type RaftStorageOptions } from "./open-storage.js";
-export { RaftStorage, type SnapshotSubject } from "./storage.js";
+export { RaftStorage, type SnapshotPosition } from "./storage.js";

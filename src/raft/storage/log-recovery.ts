@@ -4,7 +4,7 @@ import type { HardState } from "../core/index.js";
 import { logIndex, term } from "../core/index.js";
 import { EntryIndex } from "./entry-index.js";
 import { LogCorrupt, StateLost } from "./errors.js";
-import { type FileSystem, readWhole } from "./file-system.js";
+import { type FileSystem, readEntireFile } from "./file-system.js";
 import {
   entryIndexAt,
   entryTermAt,
@@ -28,7 +28,7 @@ import type { RecoveredLog } from "./segmented-log.js";
 
 export const NO_HARD_STATE: HardState = { term: term(0), vote: undefined, commit: logIndex(0) };
 
-interface Found {
+interface ScannedSegment {
   readonly path: string;
   readonly header: SegmentHeader;
   readonly bytes: Buffer;
@@ -50,7 +50,7 @@ const FIRST_SEQUENCE = 1;
 
 /** Durably creates the first segment of a new log. */
 export async function createLog(files: FileSystem, dir: string): Promise<void> {
-  const header = { sequence: FIRST_SEQUENCE, firstIndex: 1, termBefore: 0, startsAnew: true };
+  const header = { sequence: FIRST_SEQUENCE, firstIndex: 1, termBefore: 0, restartsLog: true };
   const bytes = Buffer.alloc(NEW_LOG_BYTES);
   putSegmentHeader(bytes, header);
   putHardState(bytes, SEGMENT_HEADER_BYTES, NO_HARD_STATE, 0, true);
@@ -61,7 +61,7 @@ export async function createLog(files: FileSystem, dir: string): Promise<void> {
   } finally {
     await file.close();
   }
-  await files.syncFolder(dir);
+  await files.syncDirectory(dir);
 }
 
 /** Whether the log is missing or has never been appended to. */
@@ -99,13 +99,13 @@ export async function recoverLog(
   };
   for (const [position, sequence] of sequences.entries()) {
     const path = segmentPath(dir, sequence);
-    const found = await readSegment(files, path, position === sequences.length - 1);
-    if (found === undefined) {
+    const scanned = await readSegment(files, path, position === sequences.length - 1);
+    if (scanned === undefined) {
       // Nothing in this segment was acknowledged, so it is safe to remove.
       await files.remove(path);
-      await files.syncFolder(dir);
+      await files.syncDirectory(dir);
     } else {
-      replaySegment(replay, found, sequence, snapshotIndex);
+      replaySegment(replay, scanned, sequence, snapshotIndex);
     }
   }
   const { index, hardState, headers, tail } = replay;
@@ -113,8 +113,8 @@ export async function recoverLog(
   if (last === undefined) throw new StateLost(dir, "the files of the log (log-*) are missing");
   if (replay.gap !== undefined) throw replay.gap;
   if (hardState.commit > Math.max(index.lastIndex, snapshotIndex)) {
-    const what = `the log ends at ${index.lastIndex}, but ${hardState.commit} was committed`;
-    throw new LogCorrupt(segmentPath(dir, last.sequence), tail.end, what);
+    const reason = `the log ends at ${index.lastIndex}, but ${hardState.commit} was committed`;
+    throw new LogCorrupt(segmentPath(dir, last.sequence), tail.end, reason);
   }
   const segments = await openSegments(files, dir, headers);
   const file = segments.at(-1)?.file;
@@ -138,26 +138,26 @@ async function readSegment(
   files: FileSystem,
   path: string,
   isLast: boolean,
-): Promise<Found | undefined> {
-  const bytes = await readWhole(files, path);
+): Promise<ScannedSegment | undefined> {
+  const bytes = await readEntireFile(files, path);
   const header = readSegmentHeader(bytes);
   if (header.kind !== "segment") {
     if (isLast && header.kind === "broken" && !hasSecondBatch(bytes)) return undefined;
-    throw new LogCorrupt(path, 0, header.what);
+    throw new LogCorrupt(path, 0, header.reason);
   }
   const scan = scanRecords(bytes);
-  const { brokenAt, hasDurableAfter, end } = scan;
+  const { invalidAt: brokenAt, hasDurableAfter, end } = scan;
   if (brokenAt !== undefined && (!isLast || hasDurableAfter)) {
     throw new LogCorrupt(path, brokenAt, "a record does not match its checksum");
   }
-  const isCutShort = end < bytes.byteLength || scan.nextBatch === 0;
-  if (!isLast && isCutShort) throw new LogCorrupt(path, end, "the file is truncated");
+  const isTruncated = end < bytes.byteLength || scan.nextBatch === 0;
+  if (!isLast && isTruncated) throw new LogCorrupt(path, end, "the file is truncated");
   return scan.nextBatch === 0 ? undefined : { path, header, bytes, scan };
 }
 
 function replaySegment(
   replay: Replay,
-  { path, header, bytes, scan }: Found,
+  { path, header, bytes, scan }: ScannedSegment,
   sequence: number,
   snapshotIndex: number,
 ): void {
@@ -165,13 +165,13 @@ function replaySegment(
   if (header.sequence !== sequence) {
     throw new LogCorrupt(path, 0, `this is the file of segment ${header.sequence}, renamed`);
   }
-  const before = headers.at(-1)?.sequence;
-  if (before !== undefined && sequence !== before + 1) {
-    throw new LogCorrupt(path, 0, `segment ${before + 1} before it is missing`);
+  const previousSequence = headers.at(-1)?.sequence;
+  if (previousSequence !== undefined && sequence !== previousSequence + 1) {
+    throw new LogCorrupt(path, 0, `segment ${previousSequence + 1} before it is missing`);
   }
   // Earlier segments are obsolete. A snapshot or this segment's first entries replaced them.
-  const isBeginning = header.startsAnew || header.firstIndex < index.firstIndex;
-  if (before === undefined || isBeginning) {
+  const restartsLog = header.restartsLog || header.firstIndex < index.firstIndex;
+  if (previousSequence === undefined || restartsLog) {
     // Not yet an error. If a later segment restarts the log, this one is only left over from a crash.
     const isGap = header.firstIndex > snapshotIndex + 1;
     const missing = `entries ${snapshotIndex + 1} to ${header.firstIndex - 1} are missing`;
@@ -185,12 +185,16 @@ function replaySegment(
       replay.hardState = hardStateOf(bytes, record);
       continue;
     }
-    const at = entryIndexAt(bytes, record.offset);
-    if (at < header.firstIndex || at < index.firstIndex || at > index.lastIndex + 1) {
-      throw new LogCorrupt(path, record.offset, `entry ${at} does not continue the log`);
+    const entryIndex = entryIndexAt(bytes, record.offset);
+    if (
+      entryIndex < header.firstIndex ||
+      entryIndex < index.firstIndex ||
+      entryIndex > index.lastIndex + 1
+    ) {
+      throw new LogCorrupt(path, record.offset, `entry ${entryIndex} does not continue the log`);
     }
     const length = record.end - record.offset;
-    index.put(at, entryTermAt(bytes, record.offset), sequence, record.offset, length);
+    index.put(entryIndex, entryTermAt(bytes, record.offset), sequence, record.offset, length);
   }
   headers.push(header);
   replay.tail = { end: scan.end, sizeBytes: bytes.byteLength, nextBatch: scan.nextBatch };

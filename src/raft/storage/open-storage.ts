@@ -3,8 +3,8 @@ import path from "node:path";
 import { invariant } from "../core/errors.js";
 import { errorCode, StateLost, StorageFailure } from "./errors.js";
 import { type FileSystem, nodeFileSystem, type OpenFile } from "./file-system.js";
-import { type FolderLock, lockFolder } from "./folder-lock.js";
-import { type Foundation, openLog } from "./foundation.js";
+import { type DataDirectoryLock, lockDataDirectory } from "./folder-lock.js";
+import { type StorageContext, openLog } from "./foundation.js";
 import { readIdentity } from "./identity.js";
 import { isLogUnused } from "./log-recovery.js";
 import { sequenceOf } from "./segment.js";
@@ -41,19 +41,19 @@ export async function openRaftStorage(options: RaftStorageOptions): Promise<Raft
   const { dir, segmentBytes = DEFAULT_SEGMENT_BYTES } = options;
   const { files = nodeFileSystem, cacheBytes = DEFAULT_CACHE_BYTES, onSync } = options;
   invariant(segmentBytes > 0 && segmentBytes <= MAX_SEGMENT_BYTES, "segmentBytes is out of range");
-  let lock: FolderLock | undefined;
+  let lock: DataDirectoryLock | undefined;
   let snapshots: SnapshotStore | undefined;
   try {
-    await files.createFolder(dir);
-    lock = await lockFolder(dir, options.useKernelLock);
+    await files.createDirectory(dir);
+    lock = await lockDataDirectory(dir, options.useKernelLock);
     const locked = lockedFiles(files, lock);
     const timed = onSync === undefined ? locked : timedFiles(locked, onSync);
-    const foundation = { dir, files: timed, segmentBytes, cacheBytes };
-    const stored = await readIdentity(foundation.files, dir);
-    snapshots = await SnapshotStore.open(foundation.files, dir);
-    const contents = stored && { stored, log: await openLog(foundation, snapshots) };
-    if (contents === undefined) await checkWithoutIdentity(foundation, snapshots);
-    return new RaftStorage(foundation, lock, snapshots, contents);
+    const context = { dir, files: timed, segmentBytes, cacheBytes };
+    const stored = await readIdentity(context.files, dir);
+    snapshots = await SnapshotStore.open(context.files, dir);
+    const contents = stored && { stored, log: await openLog(context, snapshots) };
+    if (contents === undefined) await assertUninitialized(context, snapshots);
+    return new RaftStorage(context, lock, snapshots, contents);
   } catch (error) {
     await snapshots?.close();
     lock?.abandon();
@@ -62,8 +62,8 @@ export async function openRaftStorage(options: RaftStorageOptions): Promise<Raft
 }
 
 /** Initialization writes the identity last, so a directory without one can hold at most an unused log. */
-async function checkWithoutIdentity(
-  { files, dir }: Foundation,
+async function assertUninitialized(
+  { files, dir }: StorageContext,
   snapshots: SnapshotStore,
 ): Promise<void> {
   if (snapshots.meta !== undefined || !(await isLogUnused(files, dir))) {
@@ -74,22 +74,22 @@ async function checkWithoutIdentity(
 // Wraps the file system to verify the directory lock before each change and after each sync.
 
 /** Once the lock is lost, everything except reads rejects with DataFolderLost. */
-function lockedFiles(files: FileSystem, lock: FolderLock): FileSystem {
-  const held = async <Result>(change: () => Promise<Result>): Promise<Result> => {
-    const doubt = lock.check();
-    if (doubt !== undefined) await doubt;
+function lockedFiles(files: FileSystem, lock: DataDirectoryLock): FileSystem {
+  const withLock = async <Result>(change: () => Promise<Result>): Promise<Result> => {
+    const pendingCheck = lock.check();
+    if (pendingCheck !== undefined) await pendingCheck;
     return change();
   };
   const lockedFile = (file: OpenFile): OpenFile => ({
     sizeBytes: file.sizeBytes,
-    write: (bytes, position) => held(() => file.write(bytes, position)),
+    write: (bytes, position) => withLock(() => file.write(bytes, position)),
     sync: async () => {
-      await held(() => file.sync());
+      await withLock(() => file.sync());
       // Do not acknowledge a write unless the lock was held until it finished.
-      const doubt = lock.checkTime();
-      if (doubt !== undefined) await doubt;
+      const pendingCheck = lock.checkTime();
+      if (pendingCheck !== undefined) await pendingCheck;
     },
-    truncate: (sizeBytes) => held(() => file.truncate(sizeBytes)),
+    truncate: (sizeBytes) => withLock(() => file.truncate(sizeBytes)),
     read: (into, position) => file.read(into, position),
     readSync: (into, position) => file.readSync(into, position),
     close: () => file.close(),
@@ -97,12 +97,12 @@ function lockedFiles(files: FileSystem, lock: FolderLock): FileSystem {
   return {
     open: async (file, mode) => {
       const open = (): Promise<OpenFile> => files.open(file, mode);
-      return lockedFile(await (mode === "create" ? held(open) : open()));
+      return lockedFile(await (mode === "create" ? withLock(open) : open()));
     },
-    rename: (from, to) => held(() => files.rename(from, to)),
-    remove: (file) => held(() => files.remove(file)),
-    createFolder: (dir) => held(() => files.createFolder(dir)),
-    syncFolder: (dir) => held(() => files.syncFolder(dir)),
+    rename: (from, to) => withLock(() => files.rename(from, to)),
+    remove: (file) => withLock(() => files.remove(file)),
+    createDirectory: (dir) => withLock(() => files.createDirectory(dir)),
+    syncDirectory: (dir) => withLock(() => files.syncDirectory(dir)),
     list: (dir) => files.list(dir),
   };
 }

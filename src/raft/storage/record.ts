@@ -22,9 +22,9 @@ const LENGTH_AT = 4;
 const BATCH_AT = 8;
 const KIND_AT = 12;
 const FLAGS_AT = 13;
-const MARK_AT = 14;
+const MARKER_AT = 14;
 /** Makes it cheap to search for the next record after a damaged one. */
-const MARK = 0x7a52;
+const MARKER = 0x7a52;
 const FLAG_BATCH_END = 1;
 const TWO_TO_32 = 0x1_0000_0000;
 
@@ -37,7 +37,7 @@ const ENTRY_KINDS: ReadonlyMap<number, EntryKind> = new Map([
 ]);
 
 /** A record with a valid checksum. */
-export interface RecordHead {
+export interface RecordHeader {
   readonly offset: number;
   /** Offset of the next record. */
   readonly end: number;
@@ -61,9 +61,9 @@ export function hardStateRecordBytes(state: HardState): number {
 }
 
 /** The total size of the writes on disk. */
-export function sizeOf(steps: readonly LogRecords[]): number {
+export function sizeOf(writes: readonly LogRecords[]): number {
   let size = 0;
-  for (const { hardState, entries } of steps) {
+  for (const { hardState, entries } of writes) {
     if (hardState !== undefined) size += hardStateRecordBytes(hardState);
     for (const entry of entries) size += entryRecordBytes(entry.data.byteLength);
   }
@@ -83,7 +83,7 @@ export function putEntry(
   putUint64(into, body + 8, entry.term);
   into.set(entry.data, body + ENTRY_HEADER_BYTES);
   const end = body + ENTRY_HEADER_BYTES + entry.data.byteLength;
-  seal(into, at, end, batch, KINDS[entry.kind], isBatchEnd);
+  putRecordHeader(into, at, end, batch, KINDS[entry.kind], isBatchEnd);
   return end;
 }
 
@@ -101,11 +101,11 @@ export function putHardState(
   into.writeUInt8(state.vote === undefined ? 0 : 1, body + 16);
   const voteAt = body + HARD_STATE_HEADER_BYTES;
   const end = voteAt + into.write(state.vote ?? "", voteAt, "utf8");
-  seal(into, at, end, batch, HARD_STATE, isBatchEnd);
+  putRecordHeader(into, at, end, batch, HARD_STATE, isBatchEnd);
   return end;
 }
 
-function seal(
+function putRecordHeader(
   into: Buffer,
   at: number,
   end: number,
@@ -117,15 +117,15 @@ function seal(
   into.writeUInt32LE(batch, at + BATCH_AT);
   into.writeUInt8(kind, at + KIND_AT);
   into.writeUInt8(isBatchEnd ? FLAG_BATCH_END : 0, at + FLAGS_AT);
-  into.writeUInt16LE(MARK, at + MARK_AT);
+  into.writeUInt16LE(MARKER, at + MARKER_AT);
   into.writeUInt32LE(crc32c(into, 0, at + LENGTH_AT, end), at);
 }
 
 /** Reads the record at `offset`. Undefined if it is incomplete or invalid. */
-export function readRecord(bytes: Buffer, offset: number): RecordHead | undefined {
+export function readRecord(bytes: Buffer, offset: number): RecordHeader | undefined {
   const body = offset + RECORD_HEADER_BYTES;
   if (body > bytes.byteLength) return undefined;
-  if (bytes.readUInt16LE(offset + MARK_AT) !== MARK) return undefined;
+  if (bytes.readUInt16LE(offset + MARKER_AT) !== MARKER) return undefined;
   const end = body + bytes.readUInt32LE(offset + LENGTH_AT);
   if (end > bytes.byteLength) return undefined;
   const kind = bytes.readUInt8(offset + KIND_AT);
@@ -147,7 +147,7 @@ export function entryTermAt(bytes: Buffer, offset: number): number {
 }
 
 /** Decodes the entry in a validated record. Its data shares memory with `bytes`. */
-export function entryOf(bytes: Buffer, { offset, end }: RecordHead): Entry {
+export function entryOf(bytes: Buffer, { offset, end }: RecordHeader): Entry {
   return {
     index: logIndex(entryIndexAt(bytes, offset)),
     term: term(entryTermAt(bytes, offset)),
@@ -156,7 +156,7 @@ export function entryOf(bytes: Buffer, { offset, end }: RecordHead): Entry {
   };
 }
 
-export function hardStateOf(bytes: Buffer, { offset, end }: RecordHead): HardState {
+export function hardStateOf(bytes: Buffer, { offset, end }: RecordHeader): HardState {
   const body = offset + RECORD_HEADER_BYTES;
   const vote = nodeId(bytes.toString("utf8", body + HARD_STATE_HEADER_BYTES, end));
   return {

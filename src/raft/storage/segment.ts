@@ -2,7 +2,7 @@
 import path from "node:path";
 import { crc32c } from "./crc32c.js";
 import type { OpenFile } from "./file-system.js";
-import { putUint64, readRecord, readUint64, type RecordHead } from "./record.js";
+import { putUint64, readRecord, readUint64, type RecordHeader } from "./record.js";
 
 export const SEGMENT_HEADER_BYTES = 48;
 
@@ -14,8 +14,8 @@ const SEQUENCE_AT = 16;
 const FIRST_INDEX_AT = 24;
 const TERM_BEFORE_AT = 32;
 const CRC_AT = 44;
-const FLAG_ANEW = 1;
-const NAME = /^log-(\d{12})$/;
+const FLAG_RESTARTS_LOG = 1;
+const NAME_PATTERN = /^log-(\d{12})$/;
 
 export interface SegmentHeader {
   /** Increases by 1 with each segment. */
@@ -25,7 +25,7 @@ export interface SegmentHeader {
   /** Term of the entry at firstIndex - 1, or 0 if there is none. */
   readonly termBefore: number;
   /** Whether the log restarts here because a snapshot replaced all earlier segments. */
-  readonly startsAnew: boolean;
+  readonly restartsLog: boolean;
 }
 
 export interface Segment extends SegmentHeader {
@@ -39,7 +39,7 @@ export function segmentPath(dir: string, sequence: number): string {
 
 /** Parses a segment's file name. Undefined for any other name. */
 export function sequenceOf(name: string): number | undefined {
-  const digits = NAME.exec(name)?.[1];
+  const digits = NAME_PATTERN.exec(name)?.[1];
   return digits === undefined ? undefined : Number(digits);
 }
 
@@ -47,7 +47,7 @@ export function putSegmentHeader(into: Buffer, header: SegmentHeader): void {
   into.fill(0, 0, SEGMENT_HEADER_BYTES);
   MAGIC.copy(into);
   into.writeUInt32LE(FORMAT_VERSION, VERSION_AT);
-  into.writeUInt32LE(header.startsAnew ? FLAG_ANEW : 0, FLAGS_AT);
+  into.writeUInt32LE(header.restartsLog ? FLAG_RESTARTS_LOG : 0, FLAGS_AT);
   putUint64(into, SEQUENCE_AT, header.sequence);
   putUint64(into, FIRST_INDEX_AT, header.firstIndex);
   putUint64(into, TERM_BEFORE_AT, header.termBefore);
@@ -55,70 +55,71 @@ export function putSegmentHeader(into: Buffer, header: SegmentHeader): void {
 }
 
 /** A "broken" header may be a torn write. A "foreign" header is intact but has an unsupported format. */
-export type ReadHeader =
+export type HeaderReadResult =
   | ({ readonly kind: "segment" } & SegmentHeader)
-  | { readonly kind: "broken" | "foreign"; readonly what: string };
+  | { readonly kind: "broken" | "foreign"; readonly reason: string };
 
-export function readSegmentHeader(bytes: Buffer): ReadHeader {
+export function readSegmentHeader(bytes: Buffer): HeaderReadResult {
   if (bytes.byteLength < SEGMENT_HEADER_BYTES) {
-    return { kind: "broken", what: "the header is truncated" };
+    return { kind: "broken", reason: "the header is truncated" };
   }
   if (crc32c(bytes, 0, 0, CRC_AT) !== bytes.readUInt32LE(CRC_AT)) {
-    return { kind: "broken", what: "the header does not match its checksum" };
+    return { kind: "broken", reason: "the header does not match its checksum" };
   }
   if (!bytes.subarray(0, MAGIC.byteLength).equals(MAGIC)) {
-    return { kind: "foreign", what: "not a segment of a log" };
+    return { kind: "foreign", reason: "not a segment of a log" };
   }
   const version = bytes.readUInt32LE(VERSION_AT);
   if (version !== FORMAT_VERSION) {
-    const what = `format version ${version}, this program reads ${FORMAT_VERSION}`;
-    return { kind: "foreign", what };
+    const reason = `format version ${version}, this program reads ${FORMAT_VERSION}`;
+    return { kind: "foreign", reason };
   }
   return {
     kind: "segment",
     sequence: readUint64(bytes, SEQUENCE_AT),
     firstIndex: readUint64(bytes, FIRST_INDEX_AT),
     termBefore: readUint64(bytes, TERM_BEFORE_AT),
-    startsAnew: (bytes.readUInt32LE(FLAGS_AT) & FLAG_ANEW) !== 0,
+    restartsLog: (bytes.readUInt32LE(FLAGS_AT) & FLAG_RESTARTS_LOG) !== 0,
   };
 }
 
 export interface Scan {
   /** The records of complete batches, in order. */
-  readonly records: readonly RecordHead[];
+  readonly records: readonly RecordHeader[];
   /** End offset of the last complete batch. Equals the file size if nothing follows it. */
   readonly end: number;
   /** Number of the next batch. */
   readonly nextBatch: number;
   /** Offset of the first invalid record, if any. */
-  readonly brokenAt: number | undefined;
+  readonly invalidAt: number | undefined;
   /** Whether a later batch follows the invalid record, which proves that the record had been synced. */
   readonly hasDurableAfter: boolean;
 }
 
 /** Reads the records after a segment's header, up to the first invalid one. */
 export function scanRecords(bytes: Buffer): Scan {
-  const records: RecordHead[] = [];
+  const records: RecordHeader[] = [];
   let at = SEGMENT_HEADER_BYTES;
-  let whole = { end: at, records: 0, nextBatch: 0 };
+  let lastComplete = { end: at, records: 0, nextBatch: 0 };
   while (at < bytes.byteLength) {
     const record = readRecord(bytes, at);
     // A record with an unexpected batch number is invalid.
-    if (record?.batch !== whole.nextBatch) break;
+    if (record?.batch !== lastComplete.nextBatch) break;
     records.push(record);
     at = record.end;
     if (record.isBatchEnd) {
-      whole = { end: at, records: records.length, nextBatch: record.batch + 1 };
+      lastComplete = { end: at, records: records.length, nextBatch: record.batch + 1 };
     }
   }
-  const brokenAt = at < bytes.byteLength ? at : undefined;
-  records.length = whole.records;
+  const invalidAt = at < bytes.byteLength ? at : undefined;
+  records.length = lastComplete.records;
   return {
     records,
-    end: whole.end,
-    nextBatch: whole.nextBatch,
-    brokenAt,
-    hasDurableAfter: brokenAt !== undefined && hasLaterBatch(bytes, brokenAt, whole.nextBatch),
+    end: lastComplete.end,
+    nextBatch: lastComplete.nextBatch,
+    invalidAt,
+    hasDurableAfter:
+      invalidAt !== undefined && hasLaterBatch(bytes, invalidAt, lastComplete.nextBatch),
   };
 }
 

@@ -2,7 +2,7 @@
 // become readable after the sync. An entry at or before the last index implies a truncation.
 import type { Entry, HardState } from "../core/index.js";
 import { invariant } from "../core/errors.js";
-import type { EntryIndex, EntryPlace } from "./entry-index.js";
+import type { EntryIndex, EntryLocation } from "./entry-index.js";
 import { LogCorrupt } from "./errors.js";
 import type { FileSystem } from "./file-system.js";
 import {
@@ -45,7 +45,7 @@ export interface RecoveredLog {
 /** Batches up to this size share one buffer. */
 const SCRATCH_BYTES = 1024 * 1024;
 /** The largest gap between two entries that a single read may span. */
-const MAX_READ_SLACK_BYTES = 64 * 1024;
+const MAX_READ_GAP_BYTES = 64 * 1024;
 
 export class SegmentedLog {
   readonly #options: SegmentedLogOptions;
@@ -116,32 +116,34 @@ export class SegmentedLog {
 
   /** Makes the batch durable with one write and one sync. */
   async append(batch: readonly LogRecords[]): Promise<void> {
-    const steps = batch.filter((step) => step.hardState !== undefined || step.entries.length > 0);
-    if (steps.length === 0) return;
-    const lowest = this.#checkOrder(steps);
-    const size = sizeOf(steps);
+    const writes = batch.filter(
+      (write) => write.hardState !== undefined || write.entries.length > 0,
+    );
+    if (writes.length === 0) return;
+    const lowestIndex = this.#checkOrder(writes);
+    const size = sizeOf(writes);
     const active = this.#active();
     const isFull =
       this.#end > SEGMENT_HEADER_BYTES && this.#end + size > this.#options.segmentBytes;
     // A segment holds no index below its firstIndex, so a truncation before that starts a new segment.
-    if (!isFull && lowest >= active.firstIndex) {
-      const bytes = this.#encode(0, size, steps, this.#nextBatch);
+    if (!isFull && lowestIndex >= active.firstIndex) {
+      const bytes = this.#encode(0, size, writes, this.#nextBatch);
       await active.file.write(bytes, this.#end);
       await active.file.sync();
-      this.#publish(active, this.#end, steps);
+      this.#publish(active, this.#end, writes);
       this.#end += size;
       this.#nextBatch += 1;
       return;
     }
-    const firstIndex = Math.min(lowest, this.lastIndex + 1);
+    const firstIndex = Math.min(lowestIndex, this.lastIndex + 1);
     const termBefore = this.#index.term(firstIndex - 1);
     invariant(termBefore !== undefined, `the term of entry ${firstIndex - 1} is not known`);
-    await this.#roll({ firstIndex, termBefore, startsAnew: false }, steps);
+    await this.#roll({ firstIndex, termBefore, restartsLog: false }, writes);
   }
 
   /** Discards the log and restarts it after a snapshot. */
   async reset(snapshotIndex: number, snapshotTerm: number): Promise<void> {
-    const start = { firstIndex: snapshotIndex + 1, termBefore: snapshotTerm, startsAnew: true };
+    const start = { firstIndex: snapshotIndex + 1, termBefore: snapshotTerm, restartsLog: true };
     await this.#roll(start, []);
     this.#index.reset(start.firstIndex, snapshotTerm);
     this.#recent.clear();
@@ -169,28 +171,31 @@ export class SegmentedLog {
   }
 
   /** Returns the lowest index in the batch, or Infinity. Throws for a batch that leaves a gap. */
-  #checkOrder(steps: readonly LogRecords[]): number {
-    let lowest = Infinity;
+  #checkOrder(writes: readonly LogRecords[]): number {
+    let lowestIndex = Infinity;
     let last = this.lastIndex;
-    for (const { entries } of steps) {
+    for (const { entries } of writes) {
       for (const [place, { index }] of entries.entries()) {
-        const isContinued = place === 0 ? index <= last + 1 : index === last + 1;
-        invariant(isContinued, `entry ${index} would leave a gap after ${last}`);
+        const isContiguous = place === 0 ? index <= last + 1 : index === last + 1;
+        invariant(isContiguous, `entry ${index} would leave a gap after ${last}`);
         last = index;
       }
-      lowest = Math.min(lowest, entries[0]?.index ?? Infinity);
+      lowestIndex = Math.min(lowestIndex, entries[0]?.index ?? Infinity);
     }
-    invariant(lowest >= this.firstIndex, `entry ${lowest} is compacted and cannot be replaced`);
-    return lowest;
+    invariant(
+      lowestIndex >= this.firstIndex,
+      `entry ${lowestIndex} is compacted and cannot be replaced`,
+    );
+    return lowestIndex;
   }
 
   /** Encodes a batch, leaving `reserved` bytes in front for a header. */
-  #encode(reserved: number, size: number, steps: readonly LogRecords[], batch: number): Buffer {
+  #encode(reserved: number, size: number, writes: readonly LogRecords[], batch: number): Buffer {
     const total = reserved + size;
     const into = total <= SCRATCH_BYTES ? this.#scratch : Buffer.allocUnsafeSlow(total);
     let at = reserved;
-    for (const [place, { hardState, entries }] of steps.entries()) {
-      const isLast = place === steps.length - 1;
+    for (const [place, { hardState, entries }] of writes.entries()) {
+      const isLast = place === writes.length - 1;
       if (hardState !== undefined) {
         at = putHardState(into, at, hardState, batch, isLast && entries.length === 0);
       }
@@ -203,10 +208,13 @@ export class SegmentedLog {
   }
 
   /** Starts a new segment with the hard state and a batch. The segment is valid only once both are complete. */
-  async #roll(start: Omit<SegmentHeader, "sequence">, steps: readonly LogRecords[]): Promise<void> {
+  async #roll(
+    start: Omit<SegmentHeader, "sequence">,
+    writes: readonly LogRecords[],
+  ): Promise<void> {
     const { dir, files } = this.#options;
     const header = { ...start, sequence: this.#active().sequence + 1 };
-    const batch = [{ hardState: this.#hardState, entries: [] }, ...steps];
+    const batch = [{ hardState: this.#hardState, entries: [] }, ...writes];
     const size = sizeOf(batch);
     const bytes = this.#encode(SEGMENT_HEADER_BYTES, size, batch, 0);
     putSegmentHeader(bytes, header);
@@ -215,7 +223,7 @@ export class SegmentedLog {
     try {
       await file.write(bytes, 0);
       await file.sync();
-      await files.syncFolder(dir);
+      await files.syncDirectory(dir);
     } catch (error) {
       await file.close();
       throw error;
@@ -231,9 +239,9 @@ export class SegmentedLog {
   }
 
   /** Makes a durable batch visible to readers. */
-  #publish(segment: Segment, start: number, steps: readonly LogRecords[]): void {
+  #publish(segment: Segment, start: number, writes: readonly LogRecords[]): void {
     let at = start;
-    for (const { hardState, entries } of steps) {
+    for (const { hardState, entries } of writes) {
       if (hardState !== undefined) {
         this.#hardState = hardState;
         at += hardStateRecordBytes(hardState);
@@ -256,7 +264,7 @@ export class SegmentedLog {
       for (const segment of dropped) {
         await files.remove(segment.path);
         // Sync each removal, because a gap between segments would look like corruption on the next open.
-        await files.syncFolder(dir);
+        await files.syncDirectory(dir);
       }
     });
     await this.#removal;
@@ -266,14 +274,14 @@ export class SegmentedLog {
   #readRun(from: number, to: number, maxBytes: number): Entry[] {
     const first = this.#index.at(from);
     if (first === undefined) return [];
-    const places: EntryPlace[] = [first];
+    const locations: EntryLocation[] = [first];
     let end = first.offset + first.lengthBytes;
     for (let index = from + 1; index < to; index += 1) {
       const place = this.#index.at(index);
       if (place?.segment !== first.segment || place.offset < end) break;
-      const isNear = place.offset - end <= MAX_READ_SLACK_BYTES;
+      const isNear = place.offset - end <= MAX_READ_GAP_BYTES;
       if (!isNear || place.offset + place.lengthBytes - first.offset > maxBytes) break;
-      places.push(place);
+      locations.push(place);
       end = place.offset + place.lengthBytes;
     }
     const segment = this.#bySequence.get(first.segment);
@@ -281,7 +289,7 @@ export class SegmentedLog {
     const bytes = Buffer.allocUnsafeSlow(end - first.offset);
     const length = segment.file.readSync(bytes, first.offset);
     const read = bytes.subarray(0, length);
-    return places.map((place, position) => {
+    return locations.map((place, position) => {
       const record = readRecord(read, place.offset - first.offset);
       if (record === undefined || entryIndexAt(read, record.offset) !== from + position) {
         throw new LogCorrupt(segment.path, place.offset, `entry ${from + position} is not there`);

@@ -10,14 +10,14 @@ import {
   type SnapshotMeta,
   term,
 } from "../core/index.js";
-import { isCount } from "../core/message-form.js";
+import { isValidCounter } from "../core/message-form.js";
 import { crc32c } from "./crc32c.js";
 import { LogCorrupt } from "./errors.js";
 import type { FileSystem, OpenFile } from "./file-system.js";
 
 const TRAILER_BYTES = 16;
 const MAGIC = Buffer.from("RAFTSNP\n", "latin1");
-const NAME = /^snapshot-(\d{16})-(\d+)$/;
+const NAME_PATTERN = /^snapshot-(\d{16})-(\d+)$/;
 /** Maximum size of one disk read. */
 export const READ_BYTES = 1024 * 1024;
 /** The description lists the members, at a few hundred bytes each. */
@@ -35,7 +35,7 @@ export function snapshotPath(dir: string, meta: Pick<SnapshotMeta, "index" | "te
 
 /** Parses the index from a snapshot's file name. Undefined for any other name. */
 export function snapshotIndexOf(name: string): number | undefined {
-  const digits = NAME.exec(name)?.[1];
+  const digits = NAME_PATTERN.exec(name)?.[1];
   return digits === undefined ? undefined : Number(digits);
 }
 
@@ -73,26 +73,27 @@ export async function openSnapshot(files: FileSystem, filePath: string): Promise
 
 async function readDescription(file: OpenFile, filePath: string): Promise<SnapshotMeta> {
   const trailerAt = file.sizeBytes - TRAILER_BYTES;
-  const damaged = (what: string) => new LogCorrupt(filePath, Math.max(trailerAt, 0), what);
-  if (trailerAt < 0) throw damaged("the snapshot is truncated");
+  const corruptionError = (reason: string) =>
+    new LogCorrupt(filePath, Math.max(trailerAt, 0), reason);
+  if (trailerAt < 0) throw corruptionError("the snapshot is truncated");
   const trailer = Buffer.alloc(TRAILER_BYTES);
   await file.read(trailer, trailerAt);
   const descriptionBytes = trailer.readUInt32LE(0);
   const descriptionAt = trailerAt - descriptionBytes;
   if (!trailer.subarray(8).equals(MAGIC) || descriptionAt < 0) {
-    throw damaged("the snapshot has no trailer");
+    throw corruptionError("the snapshot has no trailer");
   }
   if (descriptionBytes > MAX_DESCRIPTION_BYTES) {
-    throw damaged(`the snapshot has a description of ${descriptionBytes} bytes`);
+    throw corruptionError(`the snapshot has a description of ${descriptionBytes} bytes`);
   }
   const description = Buffer.alloc(descriptionBytes);
   await file.read(description, descriptionAt);
   if (crc32c(description) !== trailer.readUInt32LE(4)) {
-    throw damaged("the snapshot's description does not match its checksum");
+    throw corruptionError("the snapshot's description does not match its checksum");
   }
   const meta = metaOf(description);
   if (meta?.sizeBytes !== descriptionAt) {
-    throw damaged("the snapshot's description does not fit the file");
+    throw corruptionError("the snapshot's description does not fit the file");
   }
   return meta;
 }
@@ -112,8 +113,8 @@ function metaOf(description: Buffer): SnapshotMeta | undefined {
     }
     if (typeof membership !== "string") return undefined;
     const members = decodeMembership(Buffer.from(membership));
-    const place = { index: logIndex(index), term: term(snapshotTerm) };
-    return { ...place, membership: members, sizeBytes, checksum };
+    const position = { index: logIndex(index), term: term(snapshotTerm) };
+    return { ...position, membership: members, sizeBytes, checksum };
   } catch (error) {
     if (error instanceof SyntaxError || error instanceof InvariantViolation) return undefined;
     throw error;
@@ -122,7 +123,7 @@ function metaOf(description: Buffer): SnapshotMeta | undefined {
 
 /** Applies the limit for terms and indexes, which is large enough for sizes too. */
 function isNumber(value: unknown): value is number {
-  return typeof value === "number" && isCount(value);
+  return typeof value === "number" && isValidCounter(value);
 }
 
 async function checksumOf(file: OpenFile, sizeBytes: number): Promise<number> {

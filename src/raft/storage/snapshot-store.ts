@@ -24,7 +24,7 @@ interface Draft {
 }
 
 const INCOMING_FILE = "snapshot-incoming.part";
-const OWN_FILE = "snapshot-own.part";
+const LOCAL_FILE = "snapshot-own.part";
 
 export class SnapshotStore {
   readonly #files: FileSystem;
@@ -44,7 +44,7 @@ export class SnapshotStore {
   static async open(files: FileSystem, dir: string): Promise<SnapshotStore> {
     const store = new SnapshotStore(files, dir);
     await removeIfPresent(files, path.join(dir, INCOMING_FILE));
-    await removeIfPresent(files, path.join(dir, OWN_FILE));
+    await removeIfPresent(files, path.join(dir, LOCAL_FILE));
     const names = (await files.list(dir)).filter((name) => snapshotIndexOf(name) !== undefined);
     const newest = names.at(-1);
     if (newest === undefined) return store;
@@ -73,14 +73,14 @@ export class SnapshotStore {
   async putChunk({ meta, offset, data }: SnapshotChunk): Promise<void> {
     if (offset === 0) {
       await this.#discardIncoming();
-      this.#incoming = await this.#begin(INCOMING_FILE);
+      this.#incoming = await this.#createDraft(INCOMING_FILE);
     }
     const draft = this.#incoming;
     invariant(
       draft?.sizeBytes === offset,
       `a chunk of snapshot ${meta.index} starts at ${offset}, but ${draft?.sizeBytes ?? 0} bytes are stored`,
     );
-    await extend(draft, data);
+    await appendToDraft(draft, data);
   }
 
   /** Makes the received chunks the current snapshot. Returns false if they do not match `meta`. */
@@ -100,14 +100,14 @@ export class SnapshotStore {
    * Writes a local snapshot to a temporary file. `finish` makes it current. If `content` throws, this rejects
    * and leaves the storage unchanged.
    */
-  async draw(content: AsyncIterable<Uint8Array>): Promise<OwnSnapshot> {
-    const draft = await this.#begin(OWN_FILE);
+  async writeLocal(content: AsyncIterable<Uint8Array>): Promise<LocalSnapshot> {
+    const draft = await this.#createDraft(LOCAL_FILE);
     const discard = async () => {
       await draft.file.close();
       await this.#files.remove(draft.path);
     };
     try {
-      for await (const bytes of content) await extend(draft, bytes);
+      for await (const bytes of content) await appendToDraft(draft, bytes);
     } catch (error) {
       await discard();
       throw error;
@@ -115,9 +115,9 @@ export class SnapshotStore {
     return {
       discard,
       finish: async (meta) => {
-        const whole = { ...meta, sizeBytes: draft.sizeBytes, checksum: draft.checksum };
-        await this.#publish(draft, whole);
-        return whole;
+        const completeMeta = { ...meta, sizeBytes: draft.sizeBytes, checksum: draft.checksum };
+        await this.#publish(draft, completeMeta);
+        return completeMeta;
       },
     };
   }
@@ -129,7 +129,7 @@ export class SnapshotStore {
     this.#current = undefined;
   }
 
-  async #begin(name: string): Promise<Draft> {
+  async #createDraft(name: string): Promise<Draft> {
     const file = path.join(this.#dir, name);
     return { path: file, file: await this.#files.open(file, "create"), sizeBytes: 0, checksum: 0 };
   }
@@ -150,26 +150,26 @@ export class SnapshotStore {
       await writeDescription(draft.file, meta);
       await draft.file.sync();
       await files.rename(draft.path, target);
-      await files.syncFolder(dir);
+      await files.syncDirectory(dir);
     } catch (error) {
       await draft.file.close();
       throw error;
     }
-    const before = this.#current;
+    const previous = this.#current;
     this.#current = { path: target, file: draft.file, meta };
-    if (before === undefined) return;
-    await before.file.close();
-    if (before.path !== target) await files.remove(before.path);
+    if (previous === undefined) return;
+    await previous.file.close();
+    if (previous.path !== target) await files.remove(previous.path);
   }
 }
 
 /** A local snapshot that is fully written but not yet current. */
-export interface OwnSnapshot {
+export interface LocalSnapshot {
   finish(meta: Omit<SnapshotMeta, "sizeBytes" | "checksum">): Promise<SnapshotMeta>;
   discard(): Promise<void>;
 }
 
-async function extend(draft: Draft, bytes: Uint8Array): Promise<void> {
+async function appendToDraft(draft: Draft, bytes: Uint8Array): Promise<void> {
   await draft.file.write(bytes, draft.sizeBytes);
   draft.checksum = crc32c(bytes, draft.checksum);
   draft.sizeBytes += bytes.byteLength;

@@ -15,8 +15,8 @@ import {
 } from "../core/index.js";
 import type { DurableLog, WriteOutcome } from "./durable-log.js";
 import { DataFolderLost, LogCorrupt, StorageClosed, StorageFailure } from "./errors.js";
-import type { FolderLock } from "./folder-lock.js";
-import { type Foundation, openLog } from "./foundation.js";
+import type { DataDirectoryLock } from "./folder-lock.js";
+import { type StorageContext, openLog } from "./foundation.js";
 import { type StorageIdentity, type StoredIdentity, writeIdentity } from "./identity.js";
 import { createLog, NO_HARD_STATE } from "./log-recovery.js";
 import type { LogRecords } from "./record.js";
@@ -25,7 +25,7 @@ import { READ_BYTES } from "./snapshot-file.js";
 import type { SnapshotStore } from "./snapshot-store.js";
 
 /** A snapshot's metadata, without the size and checksum that are derived from its content. */
-export type SnapshotSubject = Omit<SnapshotMeta, "sizeBytes" | "checksum">;
+export type SnapshotPosition = Omit<SnapshotMeta, "sizeBytes" | "checksum">;
 
 interface Contents {
   readonly stored: StoredIdentity;
@@ -33,25 +33,25 @@ interface Contents {
 }
 
 export class RaftStorage implements DurableLog {
-  readonly #foundation: Foundation;
-  readonly #lock: FolderLock;
+  readonly #context: StorageContext;
+  readonly #lock: DataDirectoryLock;
   readonly #snapshots: SnapshotStore;
   #contents: Contents | undefined;
   /** Set after a disk failure or `close()`. Every later write rejects with it. */
-  #refusal: StorageFailure | StorageClosed | undefined;
+  #terminalError: StorageFailure | StorageClosed | undefined;
   /** Serializes the replacement of snapshots. */
   #publishing: Promise<unknown> = Promise.resolve();
-  readonly #underWay = new Set<Promise<unknown>>();
+  readonly #inFlight = new Set<Promise<unknown>>();
   #isSaving = false;
 
   /** Use `openRaftStorage`. */
   constructor(
-    foundation: Foundation,
-    lock: FolderLock,
+    context: StorageContext,
+    lock: DataDirectoryLock,
     snapshots: SnapshotStore,
     contents: Contents | undefined,
   ) {
-    this.#foundation = foundation;
+    this.#context = context;
     this.#lock = lock;
     this.#snapshots = snapshots;
     this.#contents = contents;
@@ -85,7 +85,7 @@ export class RaftStorage implements DurableLog {
     membership: Membership,
   ): Promise<void> {
     invariant(this.#contents === undefined, "the data directory is already initialized");
-    const { dir, files } = this.#foundation;
+    const { dir, files } = this.#context;
     const stored = {
       identity: { createdAtMs: Date.now(), supersedes: [], ...identity },
       membership,
@@ -93,7 +93,7 @@ export class RaftStorage implements DurableLog {
     await this.#guarded(async () => {
       await createLog(files, dir);
       await writeIdentity(files, dir, stored);
-      this.#contents = { stored, log: await openLog(this.#foundation, this.#snapshots) };
+      this.#contents = { stored, log: await openLog(this.#context, this.#snapshots) };
     });
   }
 
@@ -107,17 +107,17 @@ export class RaftStorage implements DurableLog {
     {
       meshId,
       meshName,
-      supersedes: others = [],
+      supersedes: alsoSuperseded = [],
     }: Pick<StorageIdentity, "meshId" | "meshName"> & Partial<Pick<StorageIdentity, "supersedes">>,
     beginsAtTerm: Term,
   ): Promise<void> {
     const contents = this.#contents;
     invariant(contents !== undefined, "the data folder is not initialised");
     const { identity, membership } = contents.stored;
-    const supersedes = [...new Set([...identity.supersedes, identity.meshId, ...others])];
+    const supersedes = [...new Set([...identity.supersedes, identity.meshId, ...alsoSuperseded])];
     const mesh = { meshId, meshName: meshName ?? identity.meshName, supersedes, beginsAtTerm };
     const stored = { identity: { ...identity, ...mesh }, membership };
-    const { dir, files } = this.#foundation;
+    const { dir, files } = this.#context;
     await this.#guarded(() => writeIdentity(files, dir, stored));
     this.#contents = { ...contents, stored };
   }
@@ -205,39 +205,42 @@ export class RaftStorage implements DurableLog {
    * @throws StorageFailure, StorageClosed
    */
   async saveSnapshot(
-    subject: SnapshotSubject,
+    position: SnapshotPosition,
     content: AsyncIterable<Uint8Array>,
   ): Promise<SnapshotMeta> {
     invariant(!this.#isSaving, "one snapshot is saved at a time");
     this.#isSaving = true;
     try {
       // An error from the state machine's content is not a disk failure.
-      let isForeign = false;
-      const watched = async function* (this: RaftStorage): AsyncIterable<Uint8Array> {
+      let isContentError = false;
+      const guardedContent = async function* (this: RaftStorage): AsyncIterable<Uint8Array> {
         try {
           for await (const bytes of content) {
-            if (this.#refusal !== undefined) throw this.#refusal;
+            if (this.#terminalError !== undefined) throw this.#terminalError;
             yield bytes;
           }
         } catch (error) {
-          isForeign = true;
+          isContentError = true;
           throw error;
         }
       };
       const draft = await this.#guarded(
-        () => this.#snapshots.draw(watched.call(this)),
-        () => isForeign,
+        () => this.#snapshots.writeLocal(guardedContent.call(this)),
+        () => isContentError,
       );
       return await this.#guarded(() =>
-        this.#oneAtATime(async () => {
+        this.#serialize(async () => {
           const current = this.#snapshots.meta;
-          if (current !== undefined && current.index >= subject.index) {
+          if (current !== undefined && current.index >= position.index) {
             await draft.discard();
             return current;
           }
-          const here = this.#log.term(subject.index);
-          invariant(here === subject.term, `a snapshot at ${subject.index}, which the log lacks`);
-          return draft.finish(subject);
+          const logTerm = this.#log.term(position.index);
+          invariant(
+            logTerm === position.term,
+            `a snapshot at ${position.index}, which the log lacks`,
+          );
+          return draft.finish(position);
         }),
       );
     } finally {
@@ -247,9 +250,9 @@ export class RaftStorage implements DurableLog {
 
   /** Waits for operations in flight, closes the files and releases the directory lock. */
   async close(): Promise<void> {
-    if (this.#refusal instanceof StorageClosed) return;
-    this.#refusal = new StorageClosed(this.#foundation.dir);
-    await Promise.allSettled(this.#underWay);
+    if (this.#terminalError instanceof StorageClosed) return;
+    this.#terminalError = new StorageClosed(this.#context.dir);
+    await Promise.allSettled(this.#inFlight);
     try {
       await this.#contents?.log.close();
       await this.#snapshots.close();
@@ -264,14 +267,14 @@ export class RaftStorage implements DurableLog {
   }
 
   #install(meta: SnapshotMeta): Promise<WriteOutcome> {
-    return this.#oneAtATime(async () => {
+    return this.#serialize(async () => {
       if (!(await this.#snapshots.install(meta))) return "snapshot-corrupt";
       if (this.#log.term(meta.index) !== meta.term) await this.#log.reset(meta.index, meta.term);
       return "durable";
     });
   }
 
-  #oneAtATime<Result>(work: () => Promise<Result>): Promise<Result> {
+  #serialize<Result>(work: () => Promise<Result>): Promise<Result> {
     const result = this.#publishing.then(work, work);
     this.#publishing = result.catch(() => undefined);
     return result;
@@ -281,21 +284,21 @@ export class RaftStorage implements DurableLog {
     work: () => Promise<Result>,
     isHarmless: () => boolean = () => false,
   ): Promise<Result> {
-    if (this.#refusal !== undefined) throw this.#refusal;
+    if (this.#terminalError !== undefined) throw this.#terminalError;
     const result = work();
-    this.#underWay.add(result);
+    this.#inFlight.add(result);
     try {
       return await result;
     } catch (error) {
       if (isHarmless()) throw error;
       if (error instanceof DataFolderLost) throw error;
       // After any other error, the state of the disk is unknown.
-      const failure = new StorageFailure(this.#foundation.dir, error);
-      this.#refusal ??= failure;
+      const failure = new StorageFailure(this.#context.dir, error);
+      this.#terminalError ??= failure;
       const isBug = error instanceof InvariantViolation || error instanceof RangeError;
       throw isBug || error instanceof LogCorrupt ? error : failure;
     } finally {
-      this.#underWay.delete(result);
+      this.#inFlight.delete(result);
     }
   }
 }

@@ -3,8 +3,8 @@
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { ITEM_CREDIT_BYTES } from "../../contract/input/request-limits.js";
-import type { GivenUp } from "../../platform/tracing/send-spans.js";
-import { BODY_TOO_LARGE, isOfTheMoment } from "../transport/call-outcome.js";
+import type { CallerSignal } from "../../platform/tracing/send-spans.js";
+import { BODY_TOO_LARGE, isTransient } from "../transport/call-outcome.js";
 import { CREDIT_WAIT_MS } from "./fixed-limits.js";
 import { MeshRefusal, unavailable } from "./mesh-refusal.js";
 
@@ -49,11 +49,11 @@ interface Group<Item, Outcome> {
   readonly items: readonly Item[];
   readonly dataBytes: readonly number[];
   readonly outcomes: (Outcome | Failed)[];
-  readonly caller: GivenUp | undefined;
+  readonly caller: CallerSignal | undefined;
   readonly addedAtMs: number;
   readonly resolve: (outcomes: readonly (Outcome | Failed)[]) => void;
   /** Number of items that have left the queue, and of those that have an outcome. */
-  taken: number;
+  dequeued: number;
   settled: number;
   next: Group<Item, Outcome> | undefined;
 }
@@ -80,10 +80,10 @@ export class Batcher<Item, Outcome> {
   #callsInFlight = 0;
   #isScheduled = false;
   /** Whether the latest call had to leave items for the next one. */
-  #leftMore = false;
+  #lastCallLeftItems = false;
   /** The latest rate limit error that delayed a call. */
   #rateLimit: { readonly error: MeshRefusal; readonly atMs: number } | undefined;
-  #onRoom: (() => void) | undefined;
+  #onCapacity: (() => void) | undefined;
 
   constructor(options: BatcherOptions<Item, Outcome>) {
     this.#options = options;
@@ -93,7 +93,7 @@ export class Batcher<Item, Outcome> {
    * Resolves with an outcome for each item, in order, and never rejects.
    * @param caller if it is aborted, items that are still waiting fail with its reason
    */
-  add(items: readonly Item[], caller?: GivenUp): Promise<readonly (Outcome | Failed)[]> {
+  add(items: readonly Item[], caller?: CallerSignal): Promise<readonly (Outcome | Failed)[]> {
     if (items.length === 0) return Promise.resolve([]);
     if (
       this.#waitingItems >= MAX_WAITING_ITEMS ||
@@ -113,7 +113,7 @@ export class Batcher<Item, Outcome> {
         caller,
         addedAtMs: performance.now(),
         resolve,
-        taken: 0,
+        dequeued: 0,
         settled: 0,
         next: undefined,
       };
@@ -128,8 +128,8 @@ export class Batcher<Item, Outcome> {
   }
 
   /** Resolves when the waiting items fit into the credit. Only one caller may wait at a time. */
-  async hasRoom(): Promise<void> {
-    if (!this.#fitsCredit()) await new Promise<void>((resolve) => (this.#onRoom = resolve));
+  async waitForCapacity(): Promise<void> {
+    if (!this.#fitsCredit()) await new Promise<void>((resolve) => (this.#onCapacity = resolve));
   }
 
   #fitsCredit(): boolean {
@@ -149,36 +149,36 @@ export class Batcher<Item, Outcome> {
   #flush(): void {
     const { maxCallsInFlight = MAX_CALLS_IN_FLIGHT } = this.#options;
     while (this.#callsInFlight < maxCallsInFlight && this.#inFlightBytes < this.#creditBytes) {
-      const call = this.#take();
+      const call = this.#buildCall();
       if (call.items.length === 0) break;
-      const leavesMore = this.#first !== undefined;
-      void this.#send(call, this.#leftMore || leavesMore);
-      this.#leftMore = leavesMore;
+      const leavesItems = this.#first !== undefined;
+      void this.#send(call, this.#lastCallLeftItems || leavesItems);
+      this.#lastCallLeftItems = leavesItems;
     }
-    if (this.#onRoom === undefined || !this.#fitsCredit()) return;
-    this.#onRoom();
-    this.#onRoom = undefined;
+    if (this.#onCapacity === undefined || !this.#fitsCredit()) return;
+    this.#onCapacity();
+    this.#onCapacity = undefined;
   }
 
   /** A call takes at most half of the credit, so that the next one can be sent before its response. */
-  #take(): Call<Item, Outcome> {
+  #buildCall(): Call<Item, Outcome> {
     const { keyOf, maxWaitMs = Infinity } = this.#options;
     const maxBytes = Math.min(this.#maxCallBytes, this.#creditBytes / 2);
     const call: Call<Item, Outcome> = { items: [], parts: [], keys: [], bytes: 0 };
     const expiredBeforeMs = performance.now() - maxWaitMs;
     const { error, atMs = -Infinity } = this.#rateLimit ?? {};
-    let expiry = atMs > expiredBeforeMs ? error : undefined;
+    let expiryError = atMs > expiredBeforeMs ? error : undefined;
     for (let group = this.#first; group !== undefined; group = this.#first) {
       if (group.caller?.aborted === true) {
-        this.#failFirst(group, group.caller.reason);
+        this.#failFirstGroup(group, group.caller.reason);
         continue;
       }
-      if (group.taken === 0 && group.addedAtMs < expiredBeforeMs) {
+      if (group.dequeued === 0 && group.addedAtMs < expiredBeforeMs) {
         const message = `not accepted: waited ${maxWaitMs} ms for the overloaded mesh`;
-        this.#failFirst(group, (expiry ??= unavailable("overloaded", message)));
+        this.#failFirstGroup(group, (expiryError ??= unavailable("overloaded", message)));
         continue;
       }
-      const part = { group, from: group.taken, to: group.taken };
+      const part = { group, from: group.dequeued, to: group.dequeued };
       for (; part.to < group.items.length; part.to += 1) {
         const item = group.items[part.to] as Item;
         const bytes = ITEM_CREDIT_BYTES + (group.dataBytes[part.to] ?? 0);
@@ -206,7 +206,7 @@ export class Batcher<Item, Outcome> {
     for (const key of keys) this.#keysInFlight.add(key);
     let outcomes: readonly (Outcome | Failed)[];
     try {
-      outcomes = await this.#sendFitting(items, isSplit);
+      outcomes = await this.#sendOrSplit(items, isSplit);
     } catch (error) {
       outcomes = items.map(() => ({ $case: "failed", error }));
       this.#failWaiting(error, sentAtMs);
@@ -226,7 +226,7 @@ export class Batcher<Item, Outcome> {
   }
 
   /** Sends the items in halves, one after the other, if a proxy rejects them as too large. */
-  async #sendFitting(items: Item[], isSplit: boolean): Promise<readonly (Outcome | Failed)[]> {
+  async #sendOrSplit(items: Item[], isSplit: boolean): Promise<readonly (Outcome | Failed)[]> {
     const { send, dataBytesOf } = this.#options;
     try {
       const response = await (isSplit ? this.#sendPaced(items) : send(items, this.#sender));
@@ -243,8 +243,8 @@ export class Batcher<Item, Outcome> {
       if (items.length === 1) return [{ $case: "failed", error }];
     }
     const [first, second] = [items.slice(0, items.length >> 1), items.slice(items.length >> 1)];
-    const accepted = await this.#sendFitting(first, true);
-    const rest = await this.#sendFitting(second, true).catch((error: unknown) =>
+    const accepted = await this.#sendOrSplit(first, true);
+    const rest = await this.#sendOrSplit(second, true).catch((error: unknown) =>
       second.map((): Failed => ({ $case: "failed", error })),
     );
     return [...accepted, ...rest];
@@ -252,14 +252,14 @@ export class Batcher<Item, Outcome> {
 
   /** Waits out rate limits. They count calls, and the caller did not choose to split its write into several. */
   async #sendPaced(items: Item[]): Promise<BatchResponse<Outcome>> {
-    const untilMs = performance.now() + CREDIT_WAIT_MS;
+    const deadlineMs = performance.now() + CREDIT_WAIT_MS;
     for (;;) {
       try {
         return await this.#options.send(items, this.#sender);
       } catch (error) {
         if (!(error instanceof MeshRefusal) || error.problem.code !== "rate_limited") throw error;
         const { retryAfterMs } = error.problem;
-        if (performance.now() + retryAfterMs > untilMs) throw error;
+        if (performance.now() + retryAfterMs > deadlineMs) throw error;
         this.#rateLimit = { error, atMs: performance.now() };
         await sleep(retryAfterMs);
       }
@@ -268,29 +268,29 @@ export class Batcher<Item, Outcome> {
 
   /** Fails the items that waited through all the retries of a failed call, because they would fail too. */
   #failWaiting(cause: unknown, addedByMs: number): void {
-    if (!(cause instanceof MeshRefusal) || !isOfTheMoment(cause.problem)) return;
+    if (!(cause instanceof MeshRefusal) || !isTransient(cause.problem)) return;
     const error =
       cause.problem.code === "outcome_unknown"
         ? unavailable("no_leader", "not accepted: the leader did not respond to an earlier call")
         : cause;
     while (this.#first !== undefined && this.#first.addedAtMs <= addedByMs) {
-      this.#failFirst(this.#first, error);
+      this.#failFirstGroup(this.#first, error);
     }
     this.#schedule();
   }
 
-  #failFirst(group: Group<Item, Outcome>, error: unknown): void {
-    const { taken, items, outcomes } = group;
+  #failFirstGroup(group: Group<Item, Outcome>, error: unknown): void {
+    const { dequeued, items, outcomes } = group;
     this.#dequeue(group, items.length);
-    for (let at = taken; at < items.length; at += 1) outcomes[at] = { $case: "failed", error };
-    settle(group, items.length - taken);
+    for (let at = dequeued; at < items.length; at += 1) outcomes[at] = { $case: "failed", error };
+    settle(group, items.length - dequeued);
   }
 
   /** Removes the items of the first group up to, but not including, `to`. */
   #dequeue(group: Group<Item, Outcome>, to: number): void {
-    for (; group.taken < to; group.taken += 1) {
+    for (; group.dequeued < to; group.dequeued += 1) {
       this.#waitingItems -= 1;
-      this.#waitingDataBytes -= group.dataBytes[group.taken] ?? 0;
+      this.#waitingDataBytes -= group.dataBytes[group.dequeued] ?? 0;
     }
     if (to < group.items.length) return;
     this.#first = group.next;

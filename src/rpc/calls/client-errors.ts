@@ -92,8 +92,8 @@ export class TaskFailedError extends TaskmeshError {
     const { id, type, error } = task;
     const isDead = task.status === "dead";
     const reason = error === null ? "" : `: ${error.name}: ${error.message}`;
-    const end = isDead ? `is dead${reason}` : "was cancelled";
-    super(isDead ? "dead" : "cancelled", `task ${id} (${type}) ${end}`);
+    const outcome = isDead ? `is dead${reason}` : "was cancelled";
+    super(isDead ? "dead" : "cancelled", `task ${id} (${type}) ${outcome}`);
   }
 }
 
@@ -111,12 +111,12 @@ const isErrorCode = (code: string): code is ErrorCode => Object.hasOwn(REMEDIES,
 export function errorFrom(error: unknown): unknown {
   if (!(error instanceof MeshRefusal)) return error;
   const { code, message, field, httpStatus, retryAfterMs } = error.problem;
-  const known = isErrorCode(code) ? code : "internal";
+  const knownCode = isErrorCode(code) ? code : "internal";
   const details = {
     field: field === "" ? undefined : field,
     retryAfterMs: retryAfterMs === 0 ? undefined : retryAfterMs,
     cause: error,
   };
-  if (httpStatus < 500 && httpStatus !== 429) return new RefusedError(known, message, details);
-  return new UnavailableError(known, message, details);
+  if (httpStatus < 500 && httpStatus !== 429) return new RefusedError(knownCode, message, details);
+  return new UnavailableError(knownCode, message, details);
 }

@@ -1,23 +1,23 @@
 // Watches cluster state while there are listeners, preferably at the leader. All clients of a gateway share one
 // watch.
 import { setTimeout as pause } from "node:timers/promises";
-import { type ClientPool, isConnected } from "../transport/client-pool.js";
+import { type ClientPool, waitForConnection } from "../transport/client-pool.js";
 import { isAborted } from "../transport/is-aborted.js";
 import type { WatchClusterResponse } from "../../gen/mesh/v1/cluster_service.js";
 import { messagesOf } from "./responses.js";
 import type { LeaderTracker } from "./leader-tracker.js";
-import { CONNECT_MS, WATCH_RETRY_MS } from "./fixed-limits.js";
+import { CONNECT_TIMEOUT_MS, WATCH_RETRY_MS } from "./fixed-limits.js";
 import type { Peers } from "./peers.js";
 
 export type ClusterListener = (state: WatchClusterResponse) => void;
 
-export class ClusterFollower {
+export class ClusterWatcher {
   readonly #pool: ClientPool;
   readonly #peers: Peers;
   readonly #leaders: LeaderTracker;
   readonly #listeners = new Set<ClusterListener>();
   #latest: WatchClusterResponse | undefined;
-  #watching: AbortController | undefined;
+  #watchAbort: AbortController | undefined;
 
   constructor(pool: ClientPool, peers: Peers, leaders: LeaderTracker) {
     this.#pool = pool;
@@ -32,23 +32,23 @@ export class ClusterFollower {
   subscribe(listener: ClusterListener): () => void {
     this.#listeners.add(listener);
     if (this.#latest !== undefined) listener(this.#latest);
-    if (this.#watching === undefined) {
-      this.#watching = new AbortController();
-      void this.#follow(this.#watching.signal);
+    if (this.#watchAbort === undefined) {
+      this.#watchAbort = new AbortController();
+      void this.#follow(this.#watchAbort.signal);
     }
     return () => {
       this.#listeners.delete(listener);
       if (this.#listeners.size > 0) return;
-      this.#watching?.abort();
-      this.#watching = undefined;
+      this.#watchAbort?.abort();
+      this.#watchAbort = undefined;
       this.#latest = undefined;
     };
   }
 
   async #follow(signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
-      if (this.#leaders.leader === undefined) await this.#leaders.look();
-      const address = this.#leaders.leader ?? this.#peers.inTurn()[0];
+      if (this.#leaders.leader === undefined) await this.#leaders.lookUp();
+      const address = this.#leaders.leader ?? this.#peers.roundRobin()[0];
       if (address !== undefined) await this.#followAt(address, signal);
       await pause(WATCH_RETRY_MS, undefined, { signal }).catch(() => undefined);
     }
@@ -57,8 +57,8 @@ export class ClusterFollower {
   /** Follows one node until its stream ends or it reports a different leader. */
   async #followAt(address: string, signal: AbortSignal): Promise<void> {
     const peer = this.#pool.at(address);
-    if (!(await isConnected(peer, Date.now() + CONNECT_MS)) || isAborted(signal)) {
-      this.#leaders.doubt(address);
+    if (!(await waitForConnection(peer, Date.now() + CONNECT_TIMEOUT_MS)) || isAborted(signal)) {
+      this.#leaders.invalidate(address);
       return;
     }
     const call = peer.cluster.watchCluster({});
@@ -67,19 +67,19 @@ export class ClusterFollower {
     try {
       for await (const state of messagesOf(call)) {
         if (isAborted(signal)) return;
-        this.#tell(state);
+        this.#publish(state);
         this.#leaders.learn(state);
         if (this.#leaders.leader !== undefined && this.#leaders.leader !== address) return;
       }
     } catch {
-      this.#leaders.doubt(address);
+      this.#leaders.invalidate(address);
     } finally {
       signal.removeEventListener("abort", cancel);
       call.cancel();
     }
   }
 
-  #tell(state: WatchClusterResponse): void {
+  #publish(state: WatchClusterResponse): void {
     this.#latest = state;
     for (const listener of this.#listeners) listener(state);
   }

@@ -7,15 +7,15 @@ export const MAX_READS_IN_FLIGHT = 128;
 export const MAX_SCANS_IN_FLIGHT = 16;
 
 /** Timeout of a submission's first attempt if the mesh has no streams. It doubles with each attempt. */
-export const SUBMIT_TRY_MS = 1_500;
+export const SUBMIT_ATTEMPT_TIMEOUT_MS = 1_500;
 /** Timeout of an attempt of any other call. */
-export const CALL_TRY_MS = 2_000;
+export const CALL_ATTEMPT_TIMEOUT_MS = 2_000;
 /** Maximum timeout of a retry. */
-export const MAX_TRY_MS = 10_000;
+export const MAX_ATTEMPT_TIMEOUT_MS = 10_000;
 /** How much longer than its `wait` a read attempt may take. */
 export const WAIT_SLACK_MS = 2_000;
 /** Time to connect to a node before trying another. */
-export const CONNECT_MS = 500;
+export const CONNECT_TIMEOUT_MS = 500;
 /**
  * Ping interval while calls to a node are in flight. Calls at a stalled node fail over after this interval plus
  * the ping timeout.
@@ -36,9 +36,9 @@ export const LEADER_REFRESH_MS = 2_000;
 /** Leader lookup interval while a streamed call awaits its response. */
 export const SLOW_CALL_MS = 750;
 /** Timeout of one leader lookup. */
-export const LEADER_LOOK_MS = 500;
+export const LEADER_LOOKUP_TIMEOUT_MS = 500;
 /** Number of nodes queried in one lookup. */
-export const LEADER_LOOK_PEERS = 5;
+export const LEADER_LOOKUP_PEERS = 5;
 /** How long reads avoid an unresponsive node, if another is available. */
 export const AVOID_MS = 2_000;
 /** Maximum number of remembered addresses. */
@@ -46,7 +46,7 @@ export const MAX_PEERS = 64;
 
 /** How long a health check looks for a leader. */
 export const HEALTH_RETRY_MS = 500;
-export const HEALTH_TRY_MS = 1_000;
+export const HEALTH_ATTEMPT_TIMEOUT_MS = 1_000;
 /** Retry-After if the node specified none. */
 export const DEFAULT_RETRY_AFTER_MS = 1_000;
 /** Number of submissions whose log index is remembered for read-your-writes consistency. */

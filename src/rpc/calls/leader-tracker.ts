@@ -1,13 +1,13 @@
 // Tracks the leader. Queries the nodes when the leader is unknown, after a failed call, and periodically.
 import type { GetClusterRequest, GetClusterResponse } from "../../gen/mesh/v1/cluster_service.js";
-import { isOutOfReach } from "../transport/call-outcome.js";
+import { isUnreachable } from "../transport/call-outcome.js";
 import type { ClientPool } from "../transport/client-pool.js";
 import { type PeerStub, tryPeer } from "../transport/unary-client.js";
 import {
-  CALL_TRY_MS,
-  CONNECT_MS,
-  LEADER_LOOK_MS,
-  LEADER_LOOK_PEERS,
+  CALL_ATTEMPT_TIMEOUT_MS,
+  CONNECT_TIMEOUT_MS,
+  LEADER_LOOKUP_TIMEOUT_MS,
+  LEADER_LOOKUP_PEERS,
   LEADER_REFRESH_MS,
   SLOW_CALL_MS,
 } from "./fixed-limits.js";
@@ -22,13 +22,13 @@ export class LeaderTracker {
   #address: string | undefined;
   /** The term in which `address` was leader. Responses from earlier terms are stale. */
   #term = 0;
-  /** The term of the last reported leader. Unlike `#term`, it is not reset by `doubt`. */
+  /** The term of the last reported leader. Unlike `#term`, it is not reset by `invalidate`. */
   #lastTerm: number | undefined;
   readonly #listeners = new Set<() => void>();
   #meshId: string | undefined;
   #version = 0;
   #slackMs = 0;
-  #looking: Promise<void> | undefined;
+  #pendingLookup: Promise<void> | undefined;
   #timer: NodeJS.Timeout | undefined;
 
   constructor(pool: ClientPool, peers: Peers) {
@@ -40,7 +40,7 @@ export class LeaderTracker {
   start(): void {
     // Do not keep an idle client's process alive.
     this.#timer ??= setInterval(() => this.#refresh(), LEADER_REFRESH_MS).unref();
-    void this.look();
+    void this.lookUp();
   }
 
   /** Stops periodic lookups and keeps the cached state. */
@@ -69,7 +69,7 @@ export class LeaderTracker {
   }
 
   /** Forgets the leader if it is at `address`, after a call to it failed. */
-  doubt(address: string): void {
+  invalidate(address: string): void {
     if (this.#address !== address) return;
     this.#address = undefined;
     // A re-bootstrapped mesh restarts its terms.
@@ -89,9 +89,9 @@ export class LeaderTracker {
     if (cluster.leaderAddress === "" || cluster.term < this.#term) return;
     this.#term = cluster.term;
     this.#address = cluster.leaderAddress;
-    const isNew = cluster.term > (this.#lastTerm ?? Infinity);
+    const isNewLeader = cluster.term > (this.#lastTerm ?? Infinity);
     this.#lastTerm = cluster.term;
-    if (isNew) for (const listener of [...this.#listeners]) listener();
+    if (isNewLeader) for (const listener of [...this.#listeners]) listener();
   }
 
   /**
@@ -99,7 +99,7 @@ export class LeaderTracker {
    * @returns the function that stops watching
    */
   onNewLeader(listener: () => void): () => void {
-    const timer = setInterval(() => void this.look(), SLOW_CALL_MS + this.#slackMs).unref();
+    const timer = setInterval(() => void this.lookUp(), SLOW_CALL_MS + this.#slackMs).unref();
     this.#listeners.add(listener);
     return () => {
       clearInterval(timer);
@@ -108,24 +108,24 @@ export class LeaderTracker {
   }
 
   /** Queries the nodes. Resolves when one reports a leader or all have responded. */
-  look(): Promise<void> {
-    this.#looking ??= this.#ask().finally(() => (this.#looking = undefined));
-    return this.#looking;
+  lookUp(): Promise<void> {
+    this.#pendingLookup ??= this.#queryNodes().finally(() => (this.#pendingLookup = undefined));
+    return this.#pendingLookup;
   }
 
   /** Queries only one node while a leader is known. Prefers the leader if it was unreachable. */
   #refresh(): void {
     const isLeaderLost = this.#address !== undefined && this.#peers.hasFailed(this.#address);
-    const address = isLeaderLost ? this.#address : this.#peers.inTurn()[0];
-    if (this.#address === undefined || address === undefined) void this.look();
-    else this.#askNode(address).catch(() => this.look());
+    const address = isLeaderLost ? this.#address : this.#peers.roundRobin()[0];
+    if (this.#address === undefined || address === undefined) void this.lookUp();
+    else this.#queryNode(address).catch(() => this.lookUp());
   }
 
-  async #ask(): Promise<void> {
-    const candidates = this.#peers.reachableFirst(undefined).slice(0, LEADER_LOOK_PEERS);
+  async #queryNodes(): Promise<void> {
+    const candidates = this.#peers.reachableFirst(undefined).slice(0, LEADER_LOOKUP_PEERS);
     // No node knows a leader: `leader` stays unset.
-    await Promise.any(candidates.map((address) => this.#askNode(address))).catch(() =>
-      this.#peers.missLeader(),
+    await Promise.any(candidates.map((address) => this.#queryNode(address))).catch(() =>
+      this.#peers.onLeaderNotFound(),
     );
   }
 
@@ -133,16 +133,19 @@ export class LeaderTracker {
    * Rejects unless the node reports a leader in time. A late response is still used, so that `slackMs` is
    * updated.
    */
-  #askNode(address: string): Promise<void> {
+  #queryNode(address: string): Promise<void> {
     const node = { peer: this.#pool.at(address), address };
-    const timeoutMs = LEADER_LOOK_MS + this.#slackMs;
-    const bounds = { connectMs: CONNECT_MS + this.#slackMs, timeoutMs: timeoutMs + CALL_TRY_MS };
+    const timeoutMs = LEADER_LOOKUP_TIMEOUT_MS + this.#slackMs;
+    const limits = {
+      connectMs: CONNECT_TIMEOUT_MS + this.#slackMs,
+      timeoutMs: timeoutMs + CALL_ATTEMPT_TIMEOUT_MS,
+    };
     return new Promise((resolve, reject) => {
       const fail = (): void => reject(new Error(`${address} named no leader`));
       const timer = setTimeout(fail, timeoutMs);
-      void tryPeer(node, getCluster, { withoutCounts: true }, bounds).then((outcome) => {
+      void tryPeer(node, getCluster, { withoutCounts: true }, limits).then((outcome) => {
         clearTimeout(timer);
-        this.#peers.noteReach(address, !isOutOfReach(outcome));
+        this.#peers.recordReachability(address, !isUnreachable(outcome));
         if (outcome.kind === "answered") this.learn(outcome.response);
         if (outcome.kind === "answered" && outcome.response.leaderAddress !== "") resolve();
         else fail();

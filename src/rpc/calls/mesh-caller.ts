@@ -4,7 +4,7 @@ import type { PeerClients, PeerPool } from "../transport/client-pool.js";
 import {
   type CallFailure,
   type CallOutcome,
-  isOutOfReach,
+  isUnreachable,
   reasonOf,
   type RepeatEffect,
 } from "../transport/call-outcome.js";
@@ -13,7 +13,11 @@ import { SLOWEST_BYTES_PER_MS } from "../transport/fixed-limits.js";
 import { type PeerStub, stubOf, tryPeer } from "../transport/unary-client.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { LeaderTracker } from "./leader-tracker.js";
-import { CALL_TRY_MS, CONNECT_MS, MAX_TRY_MS } from "./fixed-limits.js";
+import {
+  CALL_ATTEMPT_TIMEOUT_MS,
+  CONNECT_TIMEOUT_MS,
+  MAX_ATTEMPT_TIMEOUT_MS,
+} from "./fixed-limits.js";
 import { MeshRefusal, notAccepted, unavailable } from "./mesh-refusal.js";
 import type { Peers } from "./peers.js";
 import { type Attempts, retryCall } from "./retry.js";
@@ -50,7 +54,7 @@ export interface MeshOperation<Request, Response> extends CallLimits {
   /** Which node may serve the call. Default: the leader. */
   readonly target?: "leader" | "any";
   readonly repeat: RepeatEffect;
-  /** Timeout of the first attempt. It doubles with each retry. Default: `CALL_TRY_MS`. */
+  /** Timeout of the first attempt. It doubles with each retry. Default: `CALL_ATTEMPT_TIMEOUT_MS`. */
   readonly tryMs?: number;
 }
 
@@ -58,16 +62,16 @@ export interface MeshOperation<Request, Response> extends CallLimits {
 export type CallOverrides<Request, Response> = CallLimits &
   Pick<MeshOperation<Request, Response>, "target" | "tryMs" | "stream" | "requestBytes">;
 
-interface Progress {
+interface CallProgress {
   sentBefore: boolean;
   /** The last attempt was interrupted, perhaps because a proxy limits the size of a stream. */
-  wasCut: boolean;
+  wasInterrupted: boolean;
 }
 
 /**
  * The time allowed for a response that has begun to arrive. It is enough for a full page of 8 MiB at 1 Mbit/s.
  */
-const DOWNLOAD_MS = 70_000;
+const DOWNLOAD_TIMEOUT_MS = 70_000;
 
 const NO_NODE_KNOWN: CallFailure = { kind: "not-done", problem: undefined, error: undefined };
 
@@ -103,18 +107,18 @@ export class MeshCaller {
     request: RequestOf<Name>,
     overrides?: CallOverrides<RequestOf<Name>, ResponseOf<Name>>,
   ): Promise<ResponseOf<Name>> {
-    const { runsOn, changes, tryMs = CALL_TRY_MS }: RpcRow = RPCS[name];
+    const { runsOn, changes, tryMs = CALL_ATTEMPT_TIMEOUT_MS }: RpcRow = RPCS[name];
     const target = runsOn === "any" ? "any" : "leader";
     const options = { stub: stubOf(name), target, tryMs, ...overrides } as const;
     const repeat = "idempotentWrite" in RPCS[name] ? "same" : "none";
     if (changes !== true) return this.call({ ...options, request: () => request, repeat });
     const { operation } = request as { readonly operation?: Operation };
     return this.inLogTime((logTimeOf) => {
-      const dated = {
+      const requestInLogTime = {
         ...request,
         operation: operation && { ...operation, expiresAtMs: logTimeOf(operation.expiresAtMs) },
       };
-      return this.call({ ...options, request: () => dated, repeat: "same" });
+      return this.call({ ...options, request: () => requestInLogTime, repeat: "same" });
     });
   }
 
@@ -122,8 +126,8 @@ export class MeshCaller {
    * Sends a request that has an expiry, and resends it once if the expiry is rejected.
    * @param send receives a function that converts local time to log time
    */
-  async inLogTime<T>(send: (logTimeOf: (ownMs: number) => number) => Promise<T>): Promise<T> {
-    const logTimeOf = (ownMs: number): number => ownMs + this.#logTimeAheadMs;
+  async inLogTime<T>(send: (logTimeOf: (localMs: number) => number) => Promise<T>): Promise<T> {
+    const logTimeOf = (localMs: number): number => localMs + this.#logTimeAheadMs;
     try {
       return await send(logTimeOf);
     } catch (error) {
@@ -140,7 +144,7 @@ export class MeshCaller {
    */
   async call<Request, Response>(operation: MeshOperation<Request, Response>): Promise<Response> {
     const { repeat, signal, retryForMs = this.#retryForMs } = operation;
-    const progress = { sentBefore: false, wasCut: false };
+    const progress = { sentBefore: false, wasInterrupted: false };
     const outcome = await retryCall({
       repeat,
       // Slack lengthens each attempt, and one attempt at an unresponsive node must not use up the retry time.
@@ -166,8 +170,8 @@ export class MeshCaller {
         throw unavailable("outcome_unknown", message, outcome.error);
       }
       case "gave-up": {
-        const refusal = gaveUp(outcome.last, this.#peers.lookupFailure);
-        throw repeat === "none" ? refusal : notAccepted(refusal);
+        const rejection = retriesExhaustedError(outcome.last, this.#peers.lookupFailure);
+        throw repeat === "none" ? rejection : notAccepted(rejection);
       }
     }
   }
@@ -175,11 +179,11 @@ export class MeshCaller {
   async #attempt<Request, Response>(
     operation: MeshOperation<Request, Response>,
     attempts: Attempts,
-    progress: Progress,
+    progress: CallProgress,
   ): Promise<CallOutcome<Response>> {
     const { target = "leader", signal } = operation;
     if (this.#leaders.leader === undefined && (target === "leader" || attempts.count > 0)) {
-      await this.#leaders.look();
+      await this.#leaders.lookUp();
     }
     const { stub, timeoutMs } = this.#transport(operation, attempts, progress);
     const onDelivery = operation.repeat === "none" ? undefined : operation.onDelivery;
@@ -192,19 +196,24 @@ export class MeshCaller {
     for (const address of this.#candidates(target)) {
       const node = { peer: this.#pool.at(address), address };
       const { slackMs } = this.#leaders;
-      const bounds = { connectMs: CONNECT_MS + slackMs, timeoutMs: timeoutMs + slackMs, signal };
-      const outcome = await tryPeer(node, send, undefined, bounds);
-      if (outcome.kind === "not-done" && !isOutOfReach(outcome)) onDelivery?.("returned");
-      this.#peers.noteReach(address, !isOutOfReach(outcome));
+      const limits = {
+        connectMs: CONNECT_TIMEOUT_MS + slackMs,
+        timeoutMs: timeoutMs + slackMs,
+        signal,
+      };
+      const outcome = await tryPeer(node, send, undefined, limits);
+      if (outcome.kind === "not-done" && !isUnreachable(outcome)) onDelivery?.("returned");
+      this.#peers.recordReachability(address, !isUnreachable(outcome));
       if (outcome.kind === "answered" || outcome.kind === "refused") return outcome;
       last = outcome;
-      this.#leaders.doubt(address);
+      this.#leaders.invalidate(address);
       this.#peers.avoid(address);
       // A node that is unreachable or belongs to another mesh did nothing, so the next one is tried
       // immediately. Other failures wait for the backoff and a new search for the leader.
-      if (isElsewhere(outcome)) continue;
+      if (isWrongOrUnreachableNode(outcome)) continue;
       progress.sentBefore = true;
-      progress.wasCut = outcome.kind === "lost" && reasonOf(outcome.error) !== SILENT_STREAM;
+      progress.wasInterrupted =
+        outcome.kind === "lost" && reasonOf(outcome.error) !== SILENT_STREAM;
       break;
     }
     return last;
@@ -216,23 +225,36 @@ export class MeshCaller {
    */
   #transport<Request, Response>(
     operation: MeshOperation<Request, Response>,
-    { count, leftMs }: Attempts,
-    { wasCut }: Progress,
+    { count, remainingMs: leftMs }: Attempts,
+    { wasInterrupted }: CallProgress,
   ): { readonly stub: PeerStub<Request, Response>; readonly timeoutMs: number } {
-    const { stub, stream, target, repeat, tryMs = CALL_TRY_MS, requestBytes = 0 } = operation;
+    const {
+      stub,
+      stream,
+      target,
+      repeat,
+      tryMs = CALL_ATTEMPT_TIMEOUT_MS,
+      requestBytes = 0,
+    } = operation;
     const { slackMs, version } = this.#leaders;
     const uploadMs = Math.round(requestBytes / SLOWEST_BYTES_PER_MS);
     if (stream === undefined || version < CALL_STREAMS_SINCE) {
-      const timeoutMs = Math.max(tryMs, Math.min(tryMs * 2 ** count, leftMs, MAX_TRY_MS));
+      const timeoutMs = Math.max(
+        tryMs,
+        Math.min(tryMs * 2 ** count, leftMs, MAX_ATTEMPT_TIMEOUT_MS),
+      );
       return target === "any" && repeat === "none"
-        ? { stub: beginningWithin(timeoutMs + slackMs, stub), timeoutMs: timeoutMs + DOWNLOAD_MS }
+        ? {
+            stub: withFirstByteTimeout(timeoutMs + slackMs, stub),
+            timeoutMs: timeoutMs + DOWNLOAD_TIMEOUT_MS,
+          }
         : { stub, timeoutMs: timeoutMs + uploadMs };
     }
-    const untilNewLeader: PeerStub<Request, Response> =
+    const cancelOnNewLeader: PeerStub<Request, Response> =
       (peer) => (request, metadata, options, callback) => {
         stream(peer).slackMs = slackMs;
         // A unary call has a stream to itself.
-        const send = wasCut ? stub(peer) : stream(peer).call;
+        const send = wasInterrupted ? stub(peer) : stream(peer).call;
         const call = send(request, metadata, options, (error, response) => {
           stopWatching();
           callback(error, response);
@@ -241,7 +263,7 @@ export class MeshCaller {
         return call;
       };
     const timeoutMs = Math.max(tryMs, leftMs) + RESPONSE_GRACE_MS + uploadMs;
-    return { stub: untilNewLeader, timeoutMs };
+    return { stub: cancelOnNewLeader, timeoutMs };
   }
 
   #candidates(target: "leader" | "any"): readonly string[] {
@@ -255,7 +277,7 @@ export class MeshCaller {
  * Cancels a unary call unless its response starts to arrive in time. A large response may then take longer on a
  * slow link.
  */
-function beginningWithin<Request, Response>(
+function withFirstByteTimeout<Request, Response>(
   timeoutMs: number,
   stub: PeerStub<Request, Response>,
 ): PeerStub<Request, Response> {
@@ -270,18 +292,18 @@ function beginningWithin<Request, Response>(
   };
 }
 
-function isElsewhere(outcome: CallFailure): boolean {
+function isWrongOrUnreachableNode(outcome: CallFailure): boolean {
   const isWrongNode = outcome.kind === "not-done" && outcome.problem?.code === "wrong_node";
-  return isWrongNode || isOutOfReach(outcome);
+  return isWrongNode || isUnreachable(outcome);
 }
 
-function gaveUp(last: CallFailure, lookupFailure: string | undefined): MeshRefusal {
+function retriesExhaustedError(last: CallFailure, lookupFailure: string | undefined): MeshRefusal {
   if (last.kind === "not-done" && last.problem !== undefined) {
     const { code, message } = last.problem;
     if (code === "wrong_node") return unavailable(code, message, last.error);
     return unavailable("no_leader", "no leader with a quorum was found in time", last.error);
   }
-  const what = last.kind === "lost" ? "responded" : "could be reached";
+  const verb = last.kind === "lost" ? "responded" : "could be reached";
   const lookup = lookupFailure === undefined ? "" : ` (${lookupFailure})`;
-  return unavailable("no_node", `no node of the mesh ${what} in time${lookup}`, last.error);
+  return unavailable("no_node", `no node of the mesh ${verb} in time${lookup}`, last.error);
 }

@@ -17,27 +17,27 @@ import type {
   SubmitTaskRequest,
   SubmitTaskResponse,
 } from "../../gen/mesh/v1/task_service.js";
-import type { GivenUp, Submit } from "../../platform/tracing/send-spans.js";
+import type { CallerSignal, Submit } from "../../platform/tracing/send-spans.js";
 import { WeightedSemaphore } from "../../platform/collections/weighted-semaphore.js";
 import type { LeaderTracker } from "./leader-tracker.js";
 import {
-  CALL_TRY_MS,
+  CALL_ATTEMPT_TIMEOUT_MS,
   CREDIT_WAIT_MS,
   HEALTH_RETRY_MS,
-  HEALTH_TRY_MS,
+  HEALTH_ATTEMPT_TIMEOUT_MS,
   MAX_READS_IN_FLIGHT,
   MAX_SCANS_IN_FLIGHT,
   WAIT_SLACK_MS,
 } from "./fixed-limits.js";
 import { type CallLimits, MeshCaller } from "./mesh-caller.js";
-import { checkingVersions, requirementOf } from "./version-support.js";
+import { withVersionCheck, requirementOf } from "./version-support.js";
 import { MeshRefusal, notAccepted, unavailable } from "./mesh-refusal.js";
 import { problemFrom } from "../transport/status.js";
 import type { Peers } from "./peers.js";
-import { present } from "./responses.js";
+import { requirePresent } from "./responses.js";
 import { batchSender, SubmissionBatcher, type SubmissionTracing } from "./submission-batcher.js";
 import type { RecentSubmissions } from "./recent-submissions.js";
-import { eachBy, type SubmitAll, type SubmitOutcome } from "./submission-outcome.js";
+import { submitIndividually, type SubmitAll, type SubmitOutcome } from "./submission-outcome.js";
 import { type WatchRequest, type WatchStep, TaskWatch } from "./task-watch.js";
 import {
   type RequestOf,
@@ -48,10 +48,10 @@ import {
 } from "../../contract/operations.js";
 
 /** "short" is for health checks, which report a missing leader instead of waiting for one. */
-export type Patience = "normal" | "short";
+export type TimeoutProfile = "normal" | "short";
 
 /** State shared by all callers. */
-export interface MeshParts {
+export interface MeshCallsDeps {
   readonly pool: PeerPool;
   readonly peers: Peers;
   readonly leaders: LeaderTracker;
@@ -66,11 +66,11 @@ export interface MeshParts {
 interface Lane {
   readonly submit: Submit;
   readonly submitAll: SubmitAll;
-  readonly hasRoom: () => Promise<void>;
+  readonly waitForCapacity: () => Promise<void>;
 }
 
 export class MeshCalls {
-  readonly #parts: MeshParts;
+  readonly #deps: MeshCallsDeps;
   readonly #caller: MeshCaller;
   readonly #taskWatch: TaskWatch;
   readonly #newId = taskIds();
@@ -78,13 +78,13 @@ export class MeshCalls {
   readonly #interactive: Lane;
   readonly #bulk: Lane;
   /** Admits large batches one at a time, as the leader accepts the earlier ones. */
-  readonly #bulkTurn = new WeightedSemaphore(1);
+  readonly #bulkAdmission = new WeightedSemaphore(1);
   readonly #readSlots = new WeightedSemaphore(MAX_READS_IN_FLIGHT);
   readonly #scanSlots = new WeightedSemaphore(MAX_SCANS_IN_FLIGHT);
 
-  constructor(parts: MeshParts) {
-    const { pool, peers, leaders, retryForMs } = parts;
-    this.#parts = parts;
+  constructor(deps: MeshCallsDeps) {
+    const { pool, peers, leaders, retryForMs } = deps;
+    this.#deps = deps;
     this.#caller = new MeshCaller(pool, peers, leaders, retryForMs);
     this.#interactive = this.#openLane(Math.max(CREDIT_WAIT_MS, retryForMs));
     this.#bulk = this.#openLane(Infinity);
@@ -92,18 +92,18 @@ export class MeshCalls {
   }
 
   #openLane(maxWaitMs: number): Lane {
-    const { recent, spans } = this.#parts;
-    const send = checkingVersions(batchSender(this.#caller), (version) => this.#supports(version));
-    const batcher = new SubmissionBatcher(spans?.calling(send) ?? send, { maxWaitMs });
+    const { recent, spans } = this.#deps;
+    const send = withVersionCheck(batchSender(this.#caller), (version) => this.#supports(version));
+    const batcher = new SubmissionBatcher(spans?.wrapSend(send) ?? send, { maxWaitMs });
     const submit: Submit = (item, signal) => batcher.submit(item, signal);
-    const traced = spans?.submitting(submit);
-    const submitAll = recent.rememberingAll(
-      traced === undefined ? (items) => batcher.add(items) : eachBy(traced),
+    const traced = spans?.wrapSubmit(submit);
+    const submitAll = recent.wrapSubmitAll(
+      traced === undefined ? (items) => batcher.add(items) : submitIndividually(traced),
     );
     return {
-      submit: recent.remembering(traced ?? submit),
-      submitAll: (items) => submitAll(items.map((item) => this.#named(item))),
-      hasRoom: () => batcher.hasRoom(),
+      submit: recent.wrapSubmit(traced ?? submit),
+      submitAll: (items) => submitAll(items.map((item) => this.#withId(item))),
+      waitForCapacity: () => batcher.waitForCapacity(),
     };
   }
 
@@ -123,15 +123,15 @@ export class MeshCalls {
     const invoke = (): Promise<ResponseOf<Name>> => this.#caller.invoke(name, request, limits);
     const { right, scans }: RpcRow = RPCS[name];
     if (right !== "read") return invoke();
-    return this.#inTurn(scans === true ? this.#scanSlots : this.#readSlots, limits, invoke);
+    return this.#withSlot(scans === true ? this.#scanSlots : this.#readSlots, limits, invoke);
   }
 
   /**
    * Runs a read once a slot is free. While it waits, it costs the mesh nothing and its timeout has not started.
    */
-  async #inTurn<T>(
+  async #withSlot<T>(
     slots: WeightedSemaphore,
-    { retryForMs = this.#parts.retryForMs, signal }: CallLimits = {},
+    { retryForMs = this.#deps.retryForMs, signal }: CallLimits = {},
     read: () => Promise<T>,
   ): Promise<T> {
     if (!(await slots.acquire(1, Math.max(CREDIT_WAIT_MS, retryForMs)))) {
@@ -146,7 +146,7 @@ export class MeshCalls {
   }
 
   async #supports(version: number, limits?: CallLimits): Promise<boolean> {
-    const { leaders } = this.#parts;
+    const { leaders } = this.#deps;
     if (leaders.version >= version) return true;
     const cluster = await this.#caller
       .invoke("getCluster", { withoutCounts: true }, limits)
@@ -162,8 +162,8 @@ export class MeshCalls {
    * @param signal withdraws the task if it is still waiting to be sent
    * @throws MeshRefusal with the item's own error, "overloaded", "no_leader" or "outcome_unknown"
    */
-  submit(item: SubmitTaskRequest, signal?: GivenUp): Promise<SubmitTaskResponse> {
-    return this.#interactive.submit(this.#named(item), signal);
+  submit(item: SubmitTaskRequest, signal?: CallerSignal): Promise<SubmitTaskResponse> {
+    return this.#interactive.submit(this.#withId(item), signal);
   }
 
   /** Submits a few tasks and returns an outcome for each. */
@@ -179,7 +179,7 @@ export class MeshCalls {
   async submitBulk(
     read: () => Promise<readonly SubmitTaskRequest[]>,
   ): Promise<readonly SubmitOutcome[]> {
-    if (!(await this.#bulkTurn.acquire(1, CREDIT_WAIT_MS))) {
+    if (!(await this.#bulkAdmission.acquire(1, CREDIT_WAIT_MS))) {
       const message = `not accepted: waited ${CREDIT_WAIT_MS} ms for the overloaded mesh`;
       throw unavailable("overloaded", message);
     }
@@ -187,7 +187,7 @@ export class MeshCalls {
     try {
       outcomes = this.#bulk.submitAll(await read());
     } finally {
-      void this.#bulk.hasRoom().then(() => this.#bulkTurn.release(1));
+      void this.#bulk.waitForCapacity().then(() => this.#bulkAdmission.release(1));
     }
     return outcomes;
   }
@@ -200,7 +200,7 @@ export class MeshCalls {
     });
   }
 
-  #named(item: SubmitTaskRequest): SubmitTaskRequest {
+  #withId(item: SubmitTaskRequest): SubmitTaskRequest {
     return { ...item, id: item.id || this.#newId() };
   }
 
@@ -211,20 +211,20 @@ export class MeshCalls {
   async get(
     request: GetTaskRequest,
     signal: AbortSignal,
-    retryForMs = this.#parts.retryForMs,
+    retryForMs = this.#deps.retryForMs,
   ): Promise<Task> {
-    const endsAtMs = performance.now() + request.waitMs;
+    const deadlineMs = performance.now() + request.waitMs;
     const read = (): Promise<GetTaskResponse> =>
       this.#caller.call({
         stub: stubOf("getTask"),
         request: () => ({
           ...request,
-          minIndex: Math.max(request.minIndex, this.#parts.recent.indexOf(request.id)),
-          waitMs: request.waitMs && Math.max(0, Math.ceil(endsAtMs - performance.now())),
+          minIndex: Math.max(request.minIndex, this.#deps.recent.indexOf(request.id)),
+          waitMs: request.waitMs && Math.max(0, Math.ceil(deadlineMs - performance.now())),
         }),
         target: request.linearizable ? "leader" : "any",
         repeat: "none",
-        tryMs: request.waitMs + (request.waitMs === 0 ? CALL_TRY_MS : WAIT_SLACK_MS),
+        tryMs: request.waitMs + (request.waitMs === 0 ? CALL_ATTEMPT_TIMEOUT_MS : WAIT_SLACK_MS),
         retryForMs: request.waitMs + retryForMs,
         signal,
       });
@@ -232,8 +232,8 @@ export class MeshCalls {
     const limits = { retryForMs, signal };
     const { task } = await (request.waitMs > 0
       ? read()
-      : this.#inTurn(this.#readSlots, limits, read));
-    return present(task);
+      : this.#withSlot(this.#readSlots, limits, read));
+    return requirePresent(task);
   }
 
   /**
@@ -241,28 +241,28 @@ export class MeshCalls {
    * unavailable.
    */
   watch(request: WatchRequest, signal: AbortSignal): AsyncIterable<WatchStep> {
-    return this.#taskWatch.follow(request, { signal, retryForMs: this.#parts.retryForMs });
+    return this.#taskWatch.follow(request, { signal, retryForMs: this.#deps.retryForMs });
   }
 
   /**
    * Returns the leader's view of the workers, and the log time.
    * @throws MeshRefusal
    */
-  workers(patience: Patience = "normal"): Promise<ListWorkersResponse> {
-    return this.#caller.invoke("listWorkers", {}, this.#boundsOf(patience));
+  workers(profile: TimeoutProfile = "normal"): Promise<ListWorkersResponse> {
+    return this.#caller.invoke("listWorkers", {}, this.#limitsOf(profile));
   }
 
   /**
    * Returns the leader's view of the mesh.
    * @throws MeshRefusal
    */
-  async cluster(patience: Patience = "normal"): Promise<GetClusterResponse> {
+  async cluster(profile: TimeoutProfile = "normal"): Promise<GetClusterResponse> {
     const cluster = await this.#caller.invoke(
       "getCluster",
       { withoutCounts: false },
-      this.#boundsOf(patience),
+      this.#limitsOf(profile),
     );
-    this.#parts.leaders.learn(cluster);
+    this.#deps.leaders.learn(cluster);
     return cluster;
   }
 
@@ -270,13 +270,13 @@ export class MeshCalls {
    * Fetches the membership from any node.
    * @throws MeshRefusal
    */
-  async meet(limits: CallLimits = {}): Promise<void> {
+  async fetchMembers(limits: CallLimits = {}): Promise<void> {
     const cluster = await this.#caller.invoke(
       "getCluster",
       { withoutCounts: true },
       { target: "any", ...limits },
     );
-    this.#parts.leaders.learn(cluster);
+    this.#deps.leaders.learn(cluster);
   }
 
   /**
@@ -285,13 +285,16 @@ export class MeshCalls {
    */
   async transfer(to: string, operation: Operation): Promise<TransferLeadershipResponse> {
     const response = await this.#caller.invoke("transferLeadership", { to, operation });
-    void this.#parts.leaders.look();
+    void this.#deps.leaders.lookUp();
     return response;
   }
 
-  #boundsOf(patience: Patience): { readonly tryMs?: number; readonly retryForMs?: number } {
-    return patience === "short"
-      ? { tryMs: HEALTH_TRY_MS, retryForMs: Math.min(HEALTH_RETRY_MS, this.#parts.retryForMs) }
+  #limitsOf(profile: TimeoutProfile): { readonly tryMs?: number; readonly retryForMs?: number } {
+    return profile === "short"
+      ? {
+          tryMs: HEALTH_ATTEMPT_TIMEOUT_MS,
+          retryForMs: Math.min(HEALTH_RETRY_MS, this.#deps.retryForMs),
+        }
       : {};
   }
 }

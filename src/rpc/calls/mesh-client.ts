@@ -1,11 +1,11 @@
 // A process's gRPC client for the mesh. Combines the connections, known nodes, leader tracking and calls.
 import type { Caller } from "../transport/caller-identity.js";
 import { ClientPool, type ClientPoolOptions } from "../transport/client-pool.js";
-import type { OwnLinks } from "../links/own-links.js";
-import { type ClusterListener, ClusterFollower } from "./cluster-follower.js";
+import type { LocalLinks } from "../links/own-links.js";
+import { type ClusterListener, ClusterWatcher } from "./cluster-follower.js";
 import { NODE_PING_MS } from "./fixed-limits.js";
 import { LeaderTracker } from "./leader-tracker.js";
-import { MeshCalls, type MeshParts } from "./mesh-calls.js";
+import { MeshCalls, type MeshCallsDeps } from "./mesh-calls.js";
 import { type NodeDirectory, Peers } from "./peers.js";
 import { RecentSubmissions } from "./recent-submissions.js";
 import type { SubmissionTracing } from "./submission-batcher.js";
@@ -17,7 +17,7 @@ export interface MeshClientOptions {
   /** How long a call looks for a node that can serve it. */
   readonly retryForMs: number;
   /** Injected link faults, if fault injection is enabled. */
-  readonly links?: OwnLinks | undefined;
+  readonly links?: LocalLinks | undefined;
   /** Set if submissions are traced. */
   readonly spans?: SubmissionTracing | undefined;
   /**
@@ -27,19 +27,19 @@ export interface MeshClientOptions {
   readonly channel?: ClientPoolOptions["credentials"];
 }
 
-interface OwnParts extends MeshParts {
+interface MeshClientDeps extends MeshCallsDeps {
   readonly pool: ClientPool;
 }
 
 export class MeshClient extends MeshCalls {
-  readonly #parts: OwnParts;
-  readonly #clusterWatch: ClusterFollower;
+  readonly #deps: MeshClientDeps;
+  readonly #clusterWatch: ClusterWatcher;
 
   constructor(options: MeshClientOptions) {
-    const parts = partsOf(options);
-    super(parts);
-    this.#parts = parts;
-    this.#clusterWatch = new ClusterFollower(parts.pool, parts.peers, parts.leaders);
+    const deps = createDeps(options);
+    super(deps);
+    this.#deps = deps;
+    this.#clusterWatch = new ClusterWatcher(deps.pool, deps.peers, deps.leaders);
   }
 
   /**
@@ -47,28 +47,28 @@ export class MeshClient extends MeshCalls {
    * @param caller as formatted by `callerText`
    */
   callingFor(caller: string): MeshCalls {
-    return new MeshCalls({ ...this.#parts, pool: this.#parts.pool.callingFor(caller) });
+    return new MeshCalls({ ...this.#deps, pool: this.#deps.pool.callingFor(caller) });
   }
 
   /** The address of every known node, by ID. */
   nodes(): ReadonlyMap<string, string> {
-    return this.#parts.peers.byId();
+    return this.#deps.peers.byId();
   }
 
   /** The ID of the node at an address, if known. */
   nameOf(address: string): string | undefined {
-    return this.#parts.peers.nameOf(address);
+    return this.#deps.peers.nameOf(address);
   }
 
   /** Starts tracking the leader. */
   start(): void {
-    this.#parts.leaders.start();
+    this.#deps.leaders.start();
   }
 
   /** Closes the connections. Calls in flight run to completion. */
   stop(): void {
-    this.#parts.leaders.stop();
-    this.#parts.pool.close();
+    this.#deps.leaders.stop();
+    this.#deps.pool.close();
   }
 
   /**
@@ -80,7 +80,13 @@ export class MeshClient extends MeshCalls {
   }
 }
 
-function partsOf({ directory, caller, links, channel, ...shared }: MeshClientOptions): OwnParts {
+function createDeps({
+  directory,
+  caller,
+  links,
+  channel,
+  ...shared
+}: MeshClientOptions): MeshClientDeps {
   const peers = new Peers(directory);
   const credentials =
     typeof channel === "function"

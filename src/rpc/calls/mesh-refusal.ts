@@ -27,9 +27,9 @@ export function notAccepted({ problem, cause }: MeshRefusal): MeshRefusal {
 }
 
 /** Resolves to undefined if the mesh rejects the call or does not respond. */
-export async function orUndefined<T>(answer: Promise<T>): Promise<T | undefined> {
+export async function orUndefined<T>(response: Promise<T>): Promise<T | undefined> {
   try {
-    return await answer;
+    return await response;
   } catch (error) {
     if (error instanceof MeshRefusal) return undefined;
     throw error;

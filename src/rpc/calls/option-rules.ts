@@ -7,13 +7,13 @@ export type Rule = readonly [holds: (value: unknown) => boolean, words: string];
 /** One rule per option. */
 export type Rules<Options> = Readonly<Record<keyof Options, Rule>>;
 
-const HIGHEST_WHOLE = 4_294_967_295;
+const MAX_UINT32 = 4_294_967_295;
 
-export function isWhole(value: unknown): boolean {
-  return Number.isInteger(value) && Number(value) >= 0 && Number(value) <= HIGHEST_WHOLE;
+export function isUint32(value: unknown): boolean {
+  return Number.isInteger(value) && Number(value) >= 0 && Number(value) <= MAX_UINT32;
 }
 
-export function isText(value: unknown): value is string {
+export function isString(value: unknown): value is string {
   return typeof value === "string";
 }
 
@@ -27,29 +27,29 @@ export function isObject(value: unknown): value is object {
 }
 
 /** Returns a predicate for objects that have a non-null value for each name. */
-export function hasEach(...names: readonly string[]): (value: unknown) => boolean {
+export function hasAll(...names: readonly string[]): (value: unknown) => boolean {
   return (value) =>
     isObject(value) && names.every((name) => (Reflect.get(value, name) ?? null) !== null);
 }
 
 /** Returns a predicate for strings that are keys of the given object. */
-export function isOneOf(words: object): (value: unknown) => boolean {
-  return (value) => isText(value) && Object.hasOwn(words, value);
+export function isOneOf(expected: object): (value: unknown) => boolean {
+  return (value) => isString(value) && Object.hasOwn(expected, value);
 }
 
-export const WHOLE: Rule = [isWhole, "must be a non-negative whole number"];
+export const UINT32: Rule = [isUint32, "must be a non-negative whole number"];
 export const DURATION: Rule = [
   (value) => Number.isSafeInteger(value) && Number(value) >= 0,
   "must be a non-negative whole number of milliseconds",
 ];
-export const TEXT: Rule = [isText, "must be a string"];
+export const STRING: Rule = [isString, "must be a string"];
 /** Encoding replaces unpaired surrogates, which would merge distinct keys before a node sees them. */
 export const KEY: Rule = [
-  (value) => isText(value) && value.isWellFormed(),
+  (value) => isString(value) && value.isWellFormed(),
   "must be a string of well-formed Unicode",
 ];
-export const TEXTS: Rule = [
-  (value) => Array.isArray(value) && value.every(isText),
+export const STRINGS: Rule = [
+  (value) => Array.isArray(value) && value.every(isString),
   "must be an array of strings",
 ];
 export const FUNCTIONS: Rule = [
@@ -62,9 +62,13 @@ export const FLAG: Rule = [(value) => typeof value === "boolean", "must be true 
  * @param path path of the options object, with a trailing dot, or empty at the top level
  * @throws RefusedError "invalid_field" for an invalid value or an unknown option
  */
-export function holdTo(rules: Readonly<Record<string, Rule>>, given: unknown, path = ""): void {
-  if (!isObject(given)) throw invalidField(path.slice(0, -1) || "options", "must be an object");
-  for (const [name, value] of Object.entries(given)) {
+export function validateOptions(
+  rules: Readonly<Record<string, Rule>>,
+  options: unknown,
+  path = "",
+): void {
+  if (!isObject(options)) throw invalidField(path.slice(0, -1) || "options", "must be an object");
+  for (const [name, value] of Object.entries(options)) {
     const rule = Object.hasOwn(rules, name) ? rules[name] : undefined;
     if (rule === undefined) {
       throw invalidField(
@@ -72,33 +76,33 @@ export function holdTo(rules: Readonly<Record<string, Rule>>, given: unknown, pa
         `is not a valid option; valid options: ${Object.keys(rules).join(", ")}`,
       );
     }
-    const [holds, words] = rule;
-    if (value !== undefined && !holds(value)) throw invalidField(path + name, words);
+    const [isValid, expected] = rule;
+    if (value !== undefined && !isValid(value)) throw invalidField(path + name, expected);
   }
 }
 
 /** @throws RefusedError "invalid_field" if a required option is missing */
-export function requireEach<Options extends object>(
+export function requireOptions<Options extends object>(
   rules: Rules<Options>,
-  given: Options,
+  options: Options,
   ...names: readonly (keyof Options & string)[]
 ): void {
-  const missing = names.find((name) => given[name] === undefined);
+  const missing = names.find((name) => options[name] === undefined);
   if (missing !== undefined) throw invalidField(missing, rules[missing][1]);
 }
 
 /** @throws RefusedError "invalid_field" */
-export function requireText(field: string, value: unknown): void {
-  if (!isText(value)) throw invalidField(field, "must be a string");
+export function requireString(field: string, value: unknown): void {
+  if (!isString(value)) throw invalidField(field, "must be a string");
 }
 
 type WithoutNulls<Options> = { [Name in keyof Options]: Exclude<Options[Name], null> };
 
-/** Treats null options as omitted. Anything but an object is returned for `holdTo` to reject. */
-export function withoutNulls<Options>(given: Options): WithoutNulls<Options> {
-  if (!isObject(given) || !Object.values(given).includes(null))
-    return given as WithoutNulls<Options>;
-  const entries = Object.entries(given as Record<string, unknown>).map(([name, value]) => [
+/** Treats null options as omitted. Anything but an object is returned for `validateOptions` to reject. */
+export function withoutNulls<Options>(options: Options): WithoutNulls<Options> {
+  if (!isObject(options) || !Object.values(options).includes(null))
+    return options as WithoutNulls<Options>;
+  const entries = Object.entries(options as Record<string, unknown>).map(([name, value]) => [
     name,
     value ?? undefined,
   ]);

@@ -14,42 +14,42 @@ export interface NodeDirectory {
   /** The mesh's initial members, if known. */
   readonly formation: { readonly members: readonly NodeAddress[] } | undefined;
   /** Called if no known node reports a leader, because there may be new nodes. */
-  lookAgain?(): void;
+  refresh?(): void;
   /** Why the latest lookup found no nodes. */
   readonly failure?: string | undefined;
 }
 
 /** In order of preference. "lost" means that the address was reachable earlier. */
-const REACHES = ["reachable", "untried", "lost", "never"] as const;
-type Reach = (typeof REACHES)[number];
+const REACHABILITY_ORDER = ["reachable", "untried", "lost", "never"] as const;
+type Reachability = (typeof REACHABILITY_ORDER)[number];
 
 export class Peers {
   readonly #directory: NodeDirectory;
   /** The members that a node last reported, as address by ID. */
   #members = new Map<string, string>();
   /** Round-robin offset, which spreads calls across nodes. */
-  #turn = 0;
+  #offset = 0;
 
   /** The node used for reads until it fails. Sticking to one keeps connections few and warm. */
-  #reader: string | undefined;
+  #readAddress: string | undefined;
   /** Addresses that recently failed, with the time when each may be retried. */
   readonly #avoided = new Map<string, number>();
 
   /** Addresses that have been tried, most recent last. */
-  readonly #reach = new Map<string, Reach>();
+  readonly #reachability = new Map<string, Reachability>();
 
   constructor(directory: NodeDirectory) {
     this.#directory = directory;
   }
 
   /** Returns every known address once, starting at a different one each time. */
-  inTurn(): readonly string[] {
+  roundRobin(): readonly string[] {
     const known = new Set(this.#directory.records().map(({ address }) => address));
     for (const address of this.#members.values()) known.add(address);
     for (const { address } of this.#directory.formation?.members ?? []) known.add(address);
     const addresses = [...known].slice(0, MAX_PEERS);
-    this.#turn = addresses.length === 0 ? 0 : (this.#turn + 1) % addresses.length;
-    return [...addresses.slice(this.#turn), ...addresses.slice(0, this.#turn)];
+    this.#offset = addresses.length === 0 ? 0 : (this.#offset + 1) % addresses.length;
+    return [...addresses.slice(this.#offset), ...addresses.slice(0, this.#offset)];
   }
 
   /** The address of every known node, by ID. The directory takes precedence. */
@@ -73,18 +73,19 @@ export class Peers {
 
   /** Picks a node for reads. Prefers a responsive node other than the leader, which is the busiest. */
   forReads(leader: string | undefined): string | undefined {
-    if (this.#reader === undefined || this.#reader === leader) {
-      const known = this.inTurn();
-      const answering = known.filter((address) => !this.#isAvoided(address));
-      this.#reader = answering.find((address) => address !== leader) ?? answering[0] ?? known[0];
+    if (this.#readAddress === undefined || this.#readAddress === leader) {
+      const known = this.roundRobin();
+      const responsive = known.filter((address) => !this.#isAvoided(address));
+      this.#readAddress =
+        responsive.find((address) => address !== leader) ?? responsive[0] ?? known[0];
     }
-    return this.#reader;
+    return this.#readAddress;
   }
 
   /** Temporarily directs reads away from an address. */
   avoid(address: string): void {
     this.#avoided.set(address, performance.now() + AVOID_MS);
-    if (this.#reader === address) this.#reader = undefined;
+    if (this.#readAddress === address) this.#readAddress = undefined;
   }
 
   /**
@@ -92,10 +93,11 @@ export class Peers {
    * node that can be reached forwards to the leader. `first` keeps its place unless it has failed.
    */
   reachableFirst(first: string | undefined): readonly string[] {
-    const others = this.inTurn().filter((address) => address !== first);
+    const others = this.roundRobin().filter((address) => address !== first);
     const rankOf = (address: string): number => {
-      const reach = this.#reach.get(address) ?? (address === first ? "reachable" : "untried");
-      return REACHES.indexOf(reach);
+      const reachability =
+        this.#reachability.get(address) ?? (address === first ? "reachable" : "untried");
+      return REACHABILITY_ORDER.indexOf(reachability);
     };
     return (first === undefined ? others : [first, ...others]).toSorted(
       (a, b) => rankOf(a) - rankOf(b),
@@ -103,18 +105,18 @@ export class Peers {
   }
 
   hasFailed(address: string): boolean {
-    return (this.#reach.get(address) ?? "reachable") !== "reachable";
+    return (this.#reachability.get(address) ?? "reachable") !== "reachable";
   }
 
   /** Calls do not retry an address that has failed while another works. The leader tracker does. */
-  noteReach(address: string, isReached: boolean): void {
-    const before = this.#reach.get(address) ?? "never";
-    this.#reach.delete(address);
-    if (isReached) this.#reach.set(address, "reachable");
-    else this.#reach.set(address, before === "never" ? "never" : "lost");
-    for (const oldest of this.#reach.keys()) {
-      if (this.#reach.size <= 2 * MAX_PEERS) break;
-      this.#reach.delete(oldest);
+  recordReachability(address: string, isReached: boolean): void {
+    const before = this.#reachability.get(address) ?? "never";
+    this.#reachability.delete(address);
+    if (isReached) this.#reachability.set(address, "reachable");
+    else this.#reachability.set(address, before === "never" ? "never" : "lost");
+    for (const oldest of this.#reachability.keys()) {
+      if (this.#reachability.size <= 2 * MAX_PEERS) break;
+      this.#reachability.delete(oldest);
     }
   }
 
@@ -131,8 +133,8 @@ export class Peers {
   }
 
   /** Called if no known node reports a leader. */
-  missLeader(): void {
-    this.#directory.lookAgain?.();
+  onLeaderNotFound(): void {
+    this.#directory.refresh?.();
   }
 
   /** Remembers the members that a node reported. */

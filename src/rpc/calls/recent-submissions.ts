@@ -10,29 +10,29 @@ import type { SubmitAll } from "./submission-outcome.js";
 export class RecentSubmissions {
   #newer = new Map<string, number>();
   #older = new Map<string, number>();
-  readonly #currentMesh: () => string | undefined;
+  readonly #currentMeshId: () => string | undefined;
   /** The mesh that these indexes belong to. Undefined until a mesh is known. */
-  #mesh: string | undefined;
+  #meshId: string | undefined;
 
-  /** @param currentMesh returns the ID of the current mesh, or undefined if it is unknown */
-  constructor(currentMesh: () => string | undefined) {
-    this.#currentMesh = currentMesh;
+  /** @param currentMeshId returns the ID of the current mesh, or undefined if it is unknown */
+  constructor(currentMeshId: () => string | undefined) {
+    this.#currentMeshId = currentMeshId;
   }
 
   /** Wraps `submit` to remember accepted submissions. */
-  remembering(submit: Submit): Submit {
+  wrapSubmit(submit: Submit): Submit {
     return async (item, signal) => {
-      const sentTo = this.#currentMesh();
+      const sentTo = this.#currentMeshId();
       const response = await submit(item, signal);
       this.#add([response], sentTo);
       return response;
     };
   }
 
-  /** Like `remembering`, for batches. */
-  rememberingAll(submitAll: SubmitAll): SubmitAll {
+  /** Like `wrapSubmit`, for batches. */
+  wrapSubmitAll(submitAll: SubmitAll): SubmitAll {
     return async (items) => {
-      const sentTo = this.#currentMesh();
+      const sentTo = this.#currentMeshId();
       const outcomes = await submitAll(items);
       this.#add(
         outcomes.flatMap((outcome) => (outcome.$case === "submitted" ? outcome.value : [])),
@@ -49,7 +49,7 @@ export class RecentSubmissions {
    */
   #add(accepted: readonly SubmitTaskResponse[], sentTo: string | undefined): void {
     this.#forgetOtherMesh();
-    if (sentTo !== undefined && sentTo !== this.#mesh) return;
+    if (sentTo !== undefined && sentTo !== this.#meshId) return;
     for (const { task, index } of accepted) {
       if (task !== undefined) this.#newer.set(task.id, index);
       if (this.#newer.size < MAX_RECENT_SUBMISSIONS / 2) continue;
@@ -65,12 +65,12 @@ export class RecentSubmissions {
   }
 
   #forgetOtherMesh(): void {
-    const current = this.#currentMesh();
-    if (current === undefined || current === this.#mesh) return;
-    if (this.#mesh !== undefined) {
+    const current = this.#currentMeshId();
+    if (current === undefined || current === this.#meshId) return;
+    if (this.#meshId !== undefined) {
       this.#newer.clear();
       this.#older.clear();
     }
-    this.#mesh = current;
+    this.#meshId = current;
   }
 }

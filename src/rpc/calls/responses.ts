@@ -1,7 +1,7 @@
 // Helpers for reading node responses.
 import type { ClientReadableStream } from "@grpc/grpc-js";
 
-export { present } from "../../contract/resources/fields.js";
+export { requirePresent } from "../../contract/resources/fields.js";
 
 /** Returns a stream as a typed iterable, because its own iterator is untyped. */
 export function messagesOf<T>(call: ClientReadableStream<T>): AsyncIterable<T> {

@@ -4,7 +4,7 @@ import pRetry from "p-retry";
 import {
   type CallFailure,
   type CallOutcome,
-  isOfTheMoment,
+  isTransient,
   type RepeatEffect,
 } from "../transport/call-outcome.js";
 import { BACKOFF_MAX_MS, BACKOFF_MIN_MS } from "./fixed-limits.js";
@@ -14,7 +14,7 @@ export interface Attempts {
   readonly count: number;
   readonly lostResponses: number;
   /** The time in which further attempts may begin, in milliseconds. */
-  readonly leftMs: number;
+  readonly remainingMs: number;
 }
 
 export interface RetriedCall<Response> {
@@ -40,33 +40,33 @@ export type RetryOutcome<Response> =
   | { readonly kind: "gave-up"; readonly last: CallFailure };
 
 /** Makes p-retry try again. */
-const AGAIN = new Error("the call must be retried");
+const RETRY = new Error("the call must be retried");
 
 /** Rejects only with what `attempt` throws, or with the reason of the signal. */
 export async function retryCall<Response>(
   call: RetriedCall<Response>,
 ): Promise<RetryOutcome<Response>> {
   const { repeat, retryForMs, maxResends, isFinal, signal } = call;
-  let endsAtMs = performance.now() + retryForMs();
+  let deadlineMs = performance.now() + retryForMs();
   let count = 0;
   let lostResponses = 0;
 
   const attempt = async (): Promise<RetryOutcome<Response> | undefined> => {
-    const leftMs = endsAtMs - performance.now();
-    const outcome = await call.attempt({ count, lostResponses, leftMs });
+    const remainingMs = deadlineMs - performance.now();
+    const outcome = await call.attempt({ count, lostResponses, remainingMs });
     if (outcome.kind === "answered") return outcome;
     count += 1;
     if (outcome.kind === "lost") {
       lostResponses += 1;
-      if (maxResends !== undefined) endsAtMs = performance.now() + retryForMs();
+      if (maxResends !== undefined) deadlineMs = performance.now() + retryForMs();
     }
     const mayHaveChanged = lostResponses > 0 && repeat !== "none";
     const unknown = { kind: "unknown", error: outcome.error } as const;
     if (outcome.kind === "refused") {
-      return mayHaveChanged && isOfTheMoment(outcome.problem) ? unknown : outcome;
+      return mayHaveChanged && isTransient(outcome.problem) ? unknown : outcome;
     }
     const mayContinue =
-      performance.now() < endsAtMs &&
+      performance.now() < deadlineMs &&
       lostResponses <= (maxResends ?? Infinity) &&
       isFinal?.(outcome) !== true;
     if (mayContinue) return undefined;
@@ -76,18 +76,18 @@ export async function retryCall<Response>(
   // The first attempt is made directly, so that a call that succeeds pays nothing for p-retry.
   const first = await attempt();
   if (first !== undefined) return first;
-  const again = async (): Promise<RetryOutcome<Response>> => {
+  const attemptOrThrow = async (): Promise<RetryOutcome<Response>> => {
     const outcome = await attempt();
-    if (outcome === undefined) throw AGAIN;
+    if (outcome === undefined) throw RETRY;
     return outcome;
   };
-  return pRetry(again, {
+  return pRetry(attemptOrThrow, {
     retries: Infinity,
     minTimeout: BACKOFF_MIN_MS,
     maxTimeout: BACKOFF_MAX_MS,
     factor: 2,
     randomize: true,
-    shouldRetry: ({ error }) => error === AGAIN,
+    shouldRetry: ({ error }) => error === RETRY,
     ...(signal === undefined ? {} : { signal }),
   });
 }

@@ -6,11 +6,11 @@ import type {
   SubmitTaskResponse,
   SubmitTasksResponse,
 } from "../../gen/mesh/v1/task_service.js";
-import type { GivenUp, Submit } from "../../platform/tracing/send-spans.js";
+import type { CallerSignal, Submit } from "../../platform/tracing/send-spans.js";
 import { OPERATION_LIFETIME_MS } from "../transport/operation-id.js";
 import { stubOf } from "../transport/unary-client.js";
 import { Batcher, type BatcherOptions } from "./batcher.js";
-import { SUBMIT_TRY_MS } from "./fixed-limits.js";
+import { SUBMIT_ATTEMPT_TIMEOUT_MS } from "./fixed-limits.js";
 import type { MeshCaller } from "./mesh-caller.js";
 import { unavailable } from "./mesh-refusal.js";
 import { mergeResults } from "./partial-batch.js";
@@ -24,14 +24,14 @@ export type SendBatch = (
 
 /** Traces submissions, and the calls that carry them. */
 export interface SubmissionTracing {
-  submitting(submit: Submit): Submit;
-  calling(send: SendBatch): SendBatch;
+  wrapSubmit(submit: Submit): Submit;
+  wrapSend(send: SendBatch): SendBatch;
 }
 
 /** The callers that track the delivery of their item. */
-const trackers = new WeakMap<SubmitTaskRequest, GivenUp>();
+const deliveryTrackers = new WeakMap<SubmitTaskRequest, CallerSignal>();
 
-const { problem: WITHDRAWN } = unavailable(
+const { problem: WITHDRAWN_PROBLEM } = unavailable(
   "no_node",
   "not accepted: the caller gave up before it was sent",
 );
@@ -52,8 +52,8 @@ export class SubmissionBatcher extends Batcher<SubmitTaskRequest, SubmitOutcome>
   }
 
   /** Rejects with the item's own problem or that of its call, or with the reason of `caller`. */
-  async submit(item: SubmitTaskRequest, caller?: GivenUp): Promise<SubmitTaskResponse> {
-    if (caller?.reached !== undefined) trackers.set(item, caller);
+  async submit(item: SubmitTaskRequest, caller?: CallerSignal): Promise<SubmitTaskResponse> {
+    if (caller?.reached !== undefined) deliveryTrackers.set(item, caller);
     const [outcome] = await this.add([item], caller);
     if (outcome?.$case === "submitted") return outcome.value;
     throw outcome?.error;
@@ -76,35 +76,38 @@ function encodedBytesOf(item: SubmitTaskRequest): number {
  */
 export function batchSender(caller: Pick<MeshCaller, "call" | "inLogTime">): SendBatch {
   const stub = stubOf("submitTasks");
-  return async (all, sender) => {
-    const endsAtMs = Date.now() + OPERATION_LIFETIME_MS;
+  return async (allItems, sender) => {
+    const localExpiryMs = Date.now() + OPERATION_LIFETIME_MS;
     // An earlier attempt of the parent's handler may have submitted the same task.
-    const mayBeKnown = all.some(({ parent }) => parent !== "");
-    let items = all;
+    const mayAlreadyExist = allItems.some(({ parent }) => parent !== "");
+    let items = allItems;
     let deliveries = 0;
     const response = await caller.inLogTime((logTimeOf) => {
-      const expiresAtMs = logTimeOf(endsAtMs);
+      const expiresAtMs = logTimeOf(localExpiryMs);
       return caller.call({
         stub,
         stream: (peer) => peer.submissions,
         request: (sentBefore) => {
-          if (deliveries === 0) items = items.filter((item) => !trackers.get(item)?.aborted);
+          if (deliveries === 0)
+            items = items.filter((item) => !deliveryTrackers.get(item)?.aborted);
           if (items.length === 0) throw new Error("every caller has aborted");
-          const resend = sentBefore || mayBeKnown;
+          const resend = sentBefore || mayAlreadyExist;
           return { items, resend, expiresAtMs, brief: true, withoutData: true, sender };
         },
         onDelivery: (stage) => {
           deliveries += stage === "sent" ? 1 : -1;
-          for (const item of items) trackers.get(item)?.reached?.(stage);
+          for (const item of items) deliveryTrackers.get(item)?.reached?.(stage);
         },
         repeat: "same",
-        tryMs: SUBMIT_TRY_MS,
-        requestBytes: all.reduce((sum, { data }) => sum + data.length, 0),
+        tryMs: SUBMIT_ATTEMPT_TIMEOUT_MS,
+        requestBytes: allItems.reduce((sum, { data }) => sum + data.length, 0),
       });
     });
-    if (items.length === all.length) return response;
-    const positions = items.map((item) => all.indexOf(item));
-    const unsent = all.map(() => ({ outcome: { $case: "refused", value: WITHDRAWN } }) as const);
+    if (items.length === allItems.length) return response;
+    const positions = items.map((item) => allItems.indexOf(item));
+    const unsent = allItems.map(
+      () => ({ outcome: { $case: "refused", value: WITHDRAWN_PROBLEM } }) as const,
+    );
     return { ...response, results: mergeResults(unsent, positions, response.results) };
   };
 }

@@ -22,29 +22,37 @@ export function outcomeOf(
   switch (outcome?.$case) {
     case "submitted": {
       const { value } = outcome;
-      if (!mayBeOf(item, value)) return senseless("a task that was not submitted");
+      if (!matchesSubmission(item, value)) return invalidResponse("a task that was not submitted");
       if (value.created && value.task?.data === "")
         value.task.data = payloadText(item.data) || "null";
       // A task with the ID chosen here is new to the client, even if a resend found it already there.
-      const isKnown = value.created || value.task?.id !== item.id;
-      return isKnown ? outcome : { $case: "submitted", value: { ...value, created: true } };
+      const needsNoCorrection = value.created || value.task?.id !== item.id;
+      return needsNoCorrection
+        ? outcome
+        : { $case: "submitted", value: { ...value, created: true } };
     }
     case "refused":
       return { $case: "failed", error: new MeshRefusal(outcome.value) };
     case "like": {
       const other = outcome.value < at ? results[outcome.value]?.outcome : undefined;
-      const value = other?.$case === "submitted" ? likeTask(other.value, item) : undefined;
+      const value =
+        other?.$case === "submitted" ? expandAbbreviatedTask(other.value, item) : undefined;
       return value === undefined
-        ? senseless(`a reference to result ${outcome.value}, which is not an earlier new task`)
+        ? invalidResponse(
+            `a reference to result ${outcome.value}, which is not an earlier new task`,
+          )
         : { $case: "submitted", value };
     }
     case undefined:
-      return senseless("no result");
+      return invalidResponse("no result");
   }
 }
 
 /** Only a submission with a key can resolve to an existing task with a different ID. */
-function mayBeOf(item: SubmitTaskRequest, { task, created }: SubmitTaskResponse): boolean {
+function matchesSubmission(
+  item: SubmitTaskRequest,
+  { task, created }: SubmitTaskResponse,
+): boolean {
   if (task === undefined) return false;
   const hasKey = item.idempotencyKey !== "" || item.uniqueKey !== "" || item.debounce !== undefined;
   return task.id === item.id || (!created && hasKey);
@@ -54,7 +62,7 @@ function mayBeOf(item: SubmitTaskRequest, { task, created }: SubmitTaskResponse)
  * Reconstructs a new task that the leader abbreviated as a reference to an earlier result (`like`). The fields
  * that differ come from the request.
  */
-function likeTask(
+function expandAbbreviatedTask(
   { task, created, index }: SubmitTaskResponse,
   {
     id,
@@ -86,8 +94,8 @@ function likeTask(
 }
 
 /** The task may exist anyway. Resubmitting with the same ID or key creates no duplicate. */
-function senseless(what: string): SubmitOutcome {
-  const message = `the node responded to a submission with ${what}: it may or may not have been accepted`;
+function invalidResponse(description: string): SubmitOutcome {
+  const message = `the node responded to a submission with ${description}: it may or may not have been accepted`;
   return { $case: "failed", error: unavailable("outcome_unknown", message) };
 }
 
@@ -101,13 +109,13 @@ export type SubmitOutcome =
 export type SubmitAll = (items: readonly SubmitTaskRequest[]) => Promise<readonly SubmitOutcome[]>;
 
 /** Builds a SubmitAll that submits items individually, for when each needs its own processing. */
-export function eachBy(submit: Submit): SubmitAll {
-  const one = async (item: SubmitTaskRequest): Promise<SubmitOutcome> => {
+export function submitIndividually(submit: Submit): SubmitAll {
+  const submitOne = async (item: SubmitTaskRequest): Promise<SubmitOutcome> => {
     try {
       return { $case: "submitted", value: await submit(item) };
     } catch (error) {
       return { $case: "failed", error };
     }
   };
-  return (items) => Promise.all(items.map(one));
+  return (items) => Promise.all(items.map(submitOne));
 }

@@ -23,18 +23,18 @@ import { warnOfJsonLoss } from "../../contract/task-types/warnings.js";
 import { invalidField } from "./client-errors.js";
 import {
   DURATION,
-  hasEach,
-  holdTo,
+  hasAll,
+  validateOptions,
   isObject,
   isOneOf,
-  requireText,
-  isText,
-  isWhole,
+  requireString,
+  isString,
+  isUint32,
   KEY,
   type Rules,
-  TEXT,
-  TEXTS,
-  WHOLE,
+  STRING,
+  STRINGS,
+  UINT32,
   withoutNulls,
 } from "./option-rules.js";
 import { carrierOf } from "../../platform/tracing/propagation.js";
@@ -42,18 +42,18 @@ import { carrierOf } from "../../platform/tracing/propagation.js";
 const BACKOFF_TYPES = { exponential: BackoffType.EXPONENTIAL, fixed: BackoffType.FIXED } as const;
 
 export const SUBMIT_RULES: Rules<SubmitOptions> = {
-  queue: TEXT,
+  queue: STRING,
   priority: [
-    (value) => isWhole(value) || (isText(value) && isOneOf(PRIORITY_BY_WORD)(value)),
+    (value) => isUint32(value) || (isString(value) && isOneOf(PRIORITY_BY_WORD)(value)),
     'must be "high", "normal", "low" or a whole number from 0 to 9',
   ],
-  maxAttempts: WHOLE,
+  maxAttempts: UINT32,
   backoff: [
-    hasEach("delayMs"),
+    hasAll("delayMs"),
     'must be an object with delayMs, such as { type: "fixed", delayMs: 1000 }',
   ],
-  timeoutMs: WHOLE,
-  requires: TEXTS,
+  timeoutMs: UINT32,
+  requires: STRINGS,
   deadlineMs: DURATION,
   delayMs: DURATION,
   runAt: [
@@ -64,19 +64,19 @@ export const SUBMIT_RULES: Rules<SubmitOptions> = {
   uniqueKey: KEY,
   keyScope: [isOneOf(KEY_SCOPES), 'must be "mesh", "queue" or "type"'],
   debounce: [
-    hasEach("key", "delayMs"),
+    hasAll("key", "delayMs"),
     'must be an object with key and delayMs, such as { key: "document-17", delayMs: 2000 }',
   ],
   retention: [isObject, "must be an object, such as { completedMs: 60000 }"],
   concurrencyKey: KEY,
   metadata: [
-    (value) => isObject(value) && Object.values(value).every(isText),
+    (value) => isObject(value) && Object.values(value).every(isString),
     'must be an object of strings, such as { order: "1042" }',
   ],
-  after: TEXTS,
+  after: STRINGS,
   onDependencyFailure: [isOneOf(DEPENDENCY_POLICIES), 'must be "cancel" or "run"'],
-  traceparent: TEXT,
-  tracestate: TEXT,
+  traceparent: STRING,
+  tracestate: STRING,
 };
 
 const DEBOUNCE_RULES: Rules<Debounce> = { key: KEY, delayMs: DURATION, maxDelayMs: DURATION };
@@ -84,8 +84,8 @@ const RETENTION_RULES: Rules<Retention> = { completedMs: DURATION, deadMs: DURAT
 
 const BACKOFF_RULES: Rules<Backoff> = {
   type: [isOneOf(BACKOFF_TYPES), 'must be "exponential" or "fixed"'],
-  delayMs: WHOLE,
-  maxMs: WHOLE,
+  delayMs: UINT32,
+  maxMs: UINT32,
   jitter: [(value) => typeof value === "number", "must be a number from 0 to 1"],
 };
 
@@ -93,15 +93,21 @@ const BACKOFF_RULES: Rules<Backoff> = {
  * Builds the wire request for one submission, without an ID.
  * @throws RefusedError "invalid_field"
  */
-export function submissionOf(type: string, data: string, given: SubmitOptions): SubmitTaskRequest {
-  requireText("type", type);
-  const options = withoutNulls(given);
-  holdTo(SUBMIT_RULES, options);
+export function submissionOf(
+  type: string,
+  data: string,
+  rawOptions: SubmitOptions,
+): SubmitTaskRequest {
+  requireString("type", type);
+  const options = withoutNulls(rawOptions);
+  validateOptions(SUBMIT_RULES, options);
   warnOfJsonLoss(type, "metadata", options.metadata);
   const backoff = options.backoff && withoutNulls(options.backoff);
-  if (backoff !== undefined) holdTo(BACKOFF_RULES, backoff, "backoff.");
-  if (options.debounce) holdTo(DEBOUNCE_RULES, withoutNulls(options.debounce), "debounce.");
-  if (options.retention) holdTo(RETENTION_RULES, withoutNulls(options.retention), "retention.");
+  if (backoff !== undefined) validateOptions(BACKOFF_RULES, backoff, "backoff.");
+  if (options.debounce)
+    validateOptions(DEBOUNCE_RULES, withoutNulls(options.debounce), "debounce.");
+  if (options.retention)
+    validateOptions(RETENTION_RULES, withoutNulls(options.retention), "retention.");
   const carrier: TraceCarrier =
     options.traceparent === undefined ? activeTrace() : { traceparent: options.traceparent };
   return submitRequest(options, {
@@ -124,7 +130,7 @@ export function submissionOf(type: string, data: string, given: SubmitOptions): 
  * Serializes task data as JSON and validates it against its schema in the form that the worker will read.
  * @throws RefusedError "invalid_field" with the path in the data
  */
-export async function dataTextOf(
+export async function serializeTaskData(
   name: string,
   data: unknown,
   type: TaskType | undefined,

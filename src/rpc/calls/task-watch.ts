@@ -1,13 +1,13 @@
 // Watches task changes through any available node. After a node fails, the watch resumes at another after the
 // last delivered change, so none is missed or repeated.
 import { setTimeout as pause } from "node:timers/promises";
-import { isConnected, type PeerPool } from "../transport/client-pool.js";
+import { waitForConnection, type PeerPool } from "../transport/client-pool.js";
 import { oldestIndexOf, problemOf } from "../transport/status.js";
 import { isAborted } from "../transport/is-aborted.js";
 import type { WatchTasksResponse } from "../../gen/mesh/v1/task_service.js";
 import { messagesOf } from "./responses.js";
 import type { LeaderTracker } from "./leader-tracker.js";
-import { CONNECT_MS, WATCH_RETRY_MS } from "./fixed-limits.js";
+import { CONNECT_TIMEOUT_MS, WATCH_RETRY_MS } from "./fixed-limits.js";
 import { MeshRefusal, unavailable } from "./mesh-refusal.js";
 import type { Peers } from "./peers.js";
 
@@ -55,13 +55,13 @@ export type WatchStep =
   /** The requested changes are no longer retained. The watch continues at `next`. */
   | { readonly kind: "reset"; readonly next: WatchPosition };
 
-export interface WatchBounds {
+export interface WatchLimits {
   readonly signal: AbortSignal;
   /** How long to look for a node initially, in milliseconds. */
   readonly retryForMs: number;
 }
 
-type Ended =
+type StreamEnd =
   | { readonly kind: "lost"; readonly address: string; readonly error: unknown }
   | { readonly kind: "gone"; readonly oldestIndex: number };
 
@@ -81,25 +81,25 @@ export class TaskWatch {
    */
   async *follow(
     request: WatchRequest,
-    { signal, retryForMs }: WatchBounds,
+    { signal, retryForMs }: WatchLimits,
   ): AsyncIterable<WatchStep> {
     let { from } = request;
-    let isServed = false;
-    const giveUpAtMs = performance.now() + retryForMs;
+    let hasStarted = false;
+    const deadlineMs = performance.now() + retryForMs;
     while (!signal.aborted) {
-      const watch = this.#oneNode({ ...request, from }, signal);
+      const watch = this.#watchOneNode({ ...request, from }, signal);
       for (;;) {
         const { done, value } = await watch.next();
         if (!done) {
-          isServed = true;
+          hasStarted = true;
           from = value.next;
           yield value;
           continue;
         }
         if (value.kind === "lost") {
           this.#peers.avoid(value.address);
-          this.#leaders.doubt(value.address);
-          if (!isServed && performance.now() >= giveUpAtMs) {
+          this.#leaders.invalidate(value.address);
+          if (!hasStarted && performance.now() >= deadlineMs) {
             throw unavailable(
               "no_node",
               "no node of the mesh could be reached in time",
@@ -109,7 +109,7 @@ export class TaskWatch {
           await pause(WATCH_RETRY_MS, undefined, { signal }).catch(() => undefined);
         } else {
           from = { index: value.oldestIndex, position: 0 };
-          isServed = true;
+          hasStarted = true;
           yield { kind: "reset", next: from };
         }
         break;
@@ -118,18 +118,18 @@ export class TaskWatch {
   }
 
   /** Yields the changes from one node and returns why its stream ended. */
-  async *#oneNode(
+  async *#watchOneNode(
     request: WatchRequest,
     signal: AbortSignal,
-  ): AsyncGenerator<Extract<WatchStep, { kind: "changes" }>, Ended> {
-    if (this.#leaders.leader === undefined) await this.#leaders.look();
+  ): AsyncGenerator<Extract<WatchStep, { kind: "changes" }>, StreamEnd> {
+    if (this.#leaders.leader === undefined) await this.#leaders.lookUp();
     const address = this.#peers.forReads(this.#leaders.leader);
-    if (address === undefined) return lost("", new Error("no node is known"));
+    if (address === undefined) return connectionLost("", new Error("no node is known"));
     const peer = this.#pool.at(address);
-    if (!(await isConnected(peer, Date.now() + CONNECT_MS))) {
-      return lost(address, new Error(`no connection to ${address}`));
+    if (!(await waitForConnection(peer, Date.now() + CONNECT_TIMEOUT_MS))) {
+      return connectionLost(address, new Error(`no connection to ${address}`));
     }
-    if (signal.aborted) return lost(address, signal.reason);
+    if (signal.aborted) return connectionLost(address, signal.reason);
     const call = peer.tasks.watchTasks({
       ids: [...request.ids],
       type: request.type,
@@ -146,14 +146,14 @@ export class TaskWatch {
         const { changes, index, position } = message;
         yield { kind: "changes", changes, next: { index, position } };
       }
-      return lost(address, new Error("the node ended the watch"));
+      return connectionLost(address, new Error("the node ended the watch"));
     } catch (error) {
       const oldestIndex = oldestIndexOf(error);
       if (oldestIndex !== undefined) return { kind: "gone", oldestIndex };
       const problem = problemOf(error);
-      const isOwnFault = problem !== undefined && problem.httpStatus < 500;
-      if (isOwnFault && !isAborted(signal)) throw new MeshRefusal(problem, error);
-      return lost(address, error);
+      const isClientError = problem !== undefined && problem.httpStatus < 500;
+      if (isClientError && !isAborted(signal)) throw new MeshRefusal(problem, error);
+      return connectionLost(address, error);
     } finally {
       signal.removeEventListener("abort", cancel);
       call.cancel();
@@ -161,6 +161,6 @@ export class TaskWatch {
   }
 }
 
-function lost(address: string, error: unknown): Ended {
+function connectionLost(address: string, error: unknown): StreamEnd {
   return { kind: "lost", address, error };
 }

@@ -44,8 +44,8 @@ export function requirementOf(name: UnaryName, request: object): Requirement | u
     request;
   if (TASK_CONTROL_CALLS.has(name)) return [name, TASK_CONTROL_SINCE];
   if (name === "runSchedule" || name === "syncSchedules") return [name, INTERVALS_SINCE];
-  const ofSchedule = name === "putSchedule" ? intervalFieldOf(request) : undefined;
-  if (ofSchedule !== undefined) return [ofSchedule, INTERVALS_SINCE];
+  const scheduleField = name === "putSchedule" ? intervalFieldOf(request) : undefined;
+  if (scheduleField !== undefined) return [scheduleField, INTERVALS_SINCE];
   if (action === TaskAction.DELETE) return ["action", TASK_CONTROL_SINCE];
   for (const key of ["uniqueKey", "debounceKey", "idempotencyKey"] as const) {
     if (filter?.[key] !== undefined) return [key, TASK_CONTROL_SINCE];
@@ -54,8 +54,8 @@ export function requirementOf(name: UnaryName, request: object): Requirement | u
   if (descendants === true)
     return ["descendants", name === "changeTasks" ? BULK_SINCE : KEYS_SINCE];
   if ((selection?.cursor ?? "") !== "") return ["cursor", BULK_SINCE];
-  const ofTask = task && submissionRequirement(task);
-  if (ofTask !== undefined) return [`task.${ofTask[0]}`, ofTask[1]];
+  const taskRequirement = task && submissionRequirement(task);
+  if (taskRequirement !== undefined) return [`task.${taskRequirement[0]}`, taskRequirement[1]];
   if (dependents === true) return ["dependents", KEYS_SINCE];
   if (filter?.parent !== undefined) return ["parent", KEYS_SINCE];
   if (filter?.concurrencyKey !== undefined) return ["concurrencyKey", KEYS_SINCE];
@@ -71,17 +71,17 @@ function submissionRequirement(item: SubmitTaskRequest): Requirement | undefined
 }
 
 /** Rejects the items of a batch that the mesh does not support, and sends the others. */
-export function checkingVersions(
+export function withVersionCheck(
   send: SendBatch,
   supports: (version: number) => Promise<boolean>,
 ): SendBatch {
   return async (items, sender) => {
-    const highest = items.reduce(
-      (most, item) => Math.max(most, submissionRequirement(item)?.[1] ?? 0),
+    const highestVersion = items.reduce(
+      (max, item) => Math.max(max, submissionRequirement(item)?.[1] ?? 0),
       0,
     );
-    if (highest === 0 || (await supports(highest))) return send(items, sender);
-    const supportsKeys = highest > KEYS_SINCE && (await supports(KEYS_SINCE));
+    if (highestVersion === 0 || (await supports(highestVersion))) return send(items, sender);
+    const supportsKeys = highestVersion > KEYS_SINCE && (await supports(KEYS_SINCE));
     const supported: SubmitTaskRequest[] = [];
     const positions: number[] = [];
     const results = items.map((item, position): SubmitTaskResult => {

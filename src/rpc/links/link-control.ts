@@ -13,8 +13,12 @@ import {
 import type { LinkTable } from "../links/link-table.js";
 import { reasonOf } from "../transport/call-outcome.js";
 import { ClientPool } from "../transport/client-pool.js";
-import { LINK_CALL_MS, LINK_CONNECT_MS, MAX_LINK_PEERS } from "../transport/fixed-limits.js";
-import { mergedRules, type SpreadRule, wireActiveRule, wireRule } from "./link-rule-codec.js";
+import {
+  LINK_CALL_TIMEOUT_MS,
+  LINK_CONNECT_TIMEOUT_MS,
+  MAX_LINK_PEERS,
+} from "../transport/fixed-limits.js";
+import { mergedRules, type MergedRule, wireActiveRule, wireRule } from "./link-rule-codec.js";
 import { type PeerStub, tryPeer } from "../transport/unary-client.js";
 
 export interface LinkControlOptions {
@@ -37,7 +41,7 @@ export interface LinkPair {
   readonly both: boolean;
 }
 
-export interface LinkReach {
+export interface LinkChangeResult {
   /** Peers that applied the change. */
   readonly at: string[];
   readonly unreachable: UnreachablePeer[];
@@ -46,11 +50,11 @@ export interface LinkReach {
 }
 
 export interface LinkList {
-  readonly links: readonly SpreadRule[];
+  readonly links: readonly MergedRule[];
   readonly unreachable: readonly UnreachablePeer[];
 }
 
-type Told<T> =
+type PeerResult<T> =
   | { readonly kind: "answered"; readonly id: string; readonly response: T }
   | {
       readonly kind: "failed";
@@ -62,12 +66,12 @@ type Told<T> =
 export class LinkControl {
   readonly #options: LinkControlOptions;
   /** Connections that bypass fault injection. */
-  readonly #direct: ClientPool;
+  readonly #directPool: ClientPool;
 
   constructor(options: LinkControlOptions) {
     this.#options = options;
     const { credentials } = options;
-    this.#direct = new ClientPool({ maxPeers: MAX_LINK_PEERS, credentials });
+    this.#directPool = new ClientPool({ maxPeers: MAX_LINK_PEERS, credentials });
   }
 
   /**
@@ -75,23 +79,27 @@ export class LinkControl {
    * @throws InvalidLinkRule if a value is out of range
    * @throws UnknownPeer
    */
-  async set(rule: LinkRule, both: boolean): Promise<LinkReach> {
+  async set(rule: LinkRule, both: boolean): Promise<LinkChangeResult> {
     checkLinkRule(rule);
     this.#checkKnown("from", rule.from);
     this.#checkKnown("to", rule.to);
     const ends = endsOf(rule);
     const request = { rule: wireRule(rule), both, hereOnly: true };
-    const told = await this.#tell(ends, (peer) => peer.chaos.setLink.bind(peer.chaos), request);
-    if (!ends.includes(this.#options.self)) return reachOf(told);
-    this.setHere(rule, both);
-    return reachOf(told, this.#options.self);
+    const results = await this.#callPeers(
+      ends,
+      (peer) => peer.chaos.setLink.bind(peer.chaos),
+      request,
+    );
+    if (!ends.includes(this.#options.self)) return summarizeResults(results);
+    this.setLocal(rule, both);
+    return summarizeResults(results, this.#options.self);
   }
 
   /**
    * Applies a rule in this process only.
    * @throws InvalidLinkRule if the rule is invalid or this peer is not an end of the link
    */
-  setHere(rule: LinkRule, both: boolean): void {
+  setLocal(rule: LinkRule, both: boolean): void {
     const { self, table } = this.#options;
     checkLinkRule(rule);
     if (rule.from !== self && rule.to !== self) {
@@ -105,17 +113,21 @@ export class LinkControl {
   }
 
   /** Heals one link, or all, at every peer that may have a rule for it. */
-  async heal(pair?: LinkPair): Promise<LinkReach> {
+  async heal(pair?: LinkPair): Promise<LinkChangeResult> {
     const { self, nodes } = this.#options;
     const ends = pair === undefined ? [...nodes().keys(), self] : endsOf(pair);
     const request = { from: "", to: "", both: false, ...pair, hereOnly: true };
-    const told = await this.#tell(ends, (peer) => peer.chaos.healLinks.bind(peer.chaos), request);
-    this.healHere(pair);
-    return reachOf(told, ends.includes(self) ? self : undefined);
+    const results = await this.#callPeers(
+      ends,
+      (peer) => peer.chaos.healLinks.bind(peer.chaos),
+      request,
+    );
+    this.healLocal(pair);
+    return summarizeResults(results, ends.includes(self) ? self : undefined);
   }
 
   /** Removes the rules of one pair, or all rules, in this process. */
-  healHere(pair?: LinkPair): void {
+  healLocal(pair?: LinkPair): void {
     const { table } = this.#options;
     if (pair === undefined) {
       table.heal();
@@ -127,7 +139,7 @@ export class LinkControl {
   }
 
   /** The active rules in this process. */
-  rulesHere(): ActiveLinkRule[] {
+  localRules(): ActiveLinkRule[] {
     return this.#options.table.rules().map(wireActiveRule);
   }
 
@@ -135,17 +147,17 @@ export class LinkControl {
   async list(): Promise<LinkList> {
     const { self, nodes } = this.#options;
     const ids = [...nodes().keys()];
-    const told = await this.#tell(ids, (peer) => peer.chaos.listLinks.bind(peer.chaos), {});
-    const rules = told.map((one) =>
+    const results = await this.#callPeers(ids, (peer) => peer.chaos.listLinks.bind(peer.chaos), {});
+    const rules = results.map((one) =>
       one.kind === "answered" ? { id: one.id, links: one.response.links } : { id: "", links: [] },
     );
-    const links = mergedRules([...rules, { id: self, links: this.rulesHere() }]);
-    return { links, unreachable: reachOf(told).unreachable };
+    const links = mergedRules([...rules, { id: self, links: this.localRules() }]);
+    return { links, unreachable: summarizeResults(results).unreachable };
   }
 
   /** Closes its own connections. Rules stay active. */
   close(): void {
-    this.#direct.close();
+    this.#directPool.close();
   }
 
   /** A rule for an unknown peer would be stored but have no effect. */
@@ -164,27 +176,27 @@ export class LinkControl {
   }
 
   /** Calls each of these nodes except this one. One failure does not affect the other calls. */
-  #tell<Request, Response>(
+  #callPeers<Request, Response>(
     ids: readonly string[],
     stub: PeerStub<Request, Response>,
     request: Request,
-  ): Promise<Told<Response>[]> {
+  ): Promise<PeerResult<Response>[]> {
     const others = ids.filter((id) => id !== this.#options.self && id !== GATEWAY_PEER);
-    return Promise.all(others.map((id) => this.#tellOne(id, stub, request)));
+    return Promise.all(others.map((id) => this.#callPeer(id, stub, request)));
   }
 
-  async #tellOne<Request, Response>(
+  async #callPeer<Request, Response>(
     id: string,
     stub: PeerStub<Request, Response>,
     request: Request,
-  ): Promise<Told<Response>> {
+  ): Promise<PeerResult<Response>> {
     const address = this.#options.nodes().get(id);
     if (address === undefined) {
       return { kind: "failed", id, reason: "its address is not known", problem: undefined };
     }
-    const node = { peer: this.#direct.at(address), address };
-    const bounds = { connectMs: LINK_CONNECT_MS, timeoutMs: LINK_CALL_MS };
-    const outcome = await tryPeer(node, stub, request, bounds);
+    const node = { peer: this.#directPool.at(address), address };
+    const limits = { connectMs: LINK_CONNECT_TIMEOUT_MS, timeoutMs: LINK_CALL_TIMEOUT_MS };
+    const outcome = await tryPeer(node, stub, request, limits);
     switch (outcome.kind) {
       case "answered":
         return { kind: "answered", id, response: outcome.response };
@@ -203,15 +215,18 @@ function endsOf({ from, to }: Pick<LinkRule, "from" | "to">): readonly string[] 
   return ends.includes(GATEWAY_PEER) ? [GATEWAY_PEER] : ends.filter((peer) => peer !== REDIS_PEER);
 }
 
-function reachOf(told: readonly Told<unknown>[], self?: string): LinkReach {
+function summarizeResults(
+  results: readonly PeerResult<unknown>[],
+  self?: string,
+): LinkChangeResult {
   const at: string[] = self === undefined ? [] : [self];
   const unreachable: UnreachablePeer[] = [];
   let refused: Problem | undefined;
-  for (const one of told) {
-    if (one.kind === "answered") at.push(one.id);
+  for (const result of results) {
+    if (result.kind === "answered") at.push(result.id);
     else {
-      unreachable.push({ id: one.id, reason: one.reason });
-      refused ??= one.problem;
+      unreachable.push({ id: result.id, reason: result.reason });
+      refused ??= result.problem;
     }
   }
   return { at: at.sort(), unreachable, refused };

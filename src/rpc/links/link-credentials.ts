@@ -29,32 +29,32 @@ export class LinkCredentials extends ChannelCredentials {
   override _createSecureConnector(...[target, ...rest]: ConnectorArguments): Connector {
     const inner = this.#inner._createSecureConnector(target, ...rest);
     const endsTo = (): LinkEnds => this.#endsTo(target.path);
-    let giveUp: (() => void) | undefined;
+    let abortHandshake: (() => void) | undefined;
     let destroyed = false;
     return {
       // Runs before the TCP connect. On a cut link, the connection is neither made nor refused.
       waitForReady: async () => {
         await new Promise<void>((resolve, reject) => {
-          giveUp = () => reject(new Error("the channel was closed"));
+          abortHandshake = () => reject(new Error("the channel was closed"));
           handshake(endsTo(), resolve);
         });
         await inner.waitForReady();
       },
       connect: (raw) => {
         if (destroyed) return Promise.reject(new Error("the channel was closed"));
-        return inner.connect(asSocket(LinkedSocket.over(raw, endsTo())));
+        return inner.connect(asSocket(LinkedSocket.wrap(raw, endsTo())));
       },
       getCallCredentials: () => inner.getCallCredentials(),
       destroy: () => {
         destroyed = true;
-        giveUp?.();
+        abortHandshake?.();
         inner.destroy();
       },
     };
   }
 }
 
-function handshake({ outbound, inbound, retransmits }: LinkEnds, made: () => void): void {
-  const back = new LinkGate(inbound, retransmits);
-  new LinkGate(outbound, retransmits).send(0, () => back.send(0, made));
+function handshake({ outbound, inbound, retransmits }: LinkEnds, onConnected: () => void): void {
+  const inboundGate = new LinkGate(inbound, retransmits);
+  new LinkGate(outbound, retransmits).send(0, () => inboundGate.send(0, onConnected));
 }

@@ -26,7 +26,7 @@ export class LinkDirection {
   }
 
   /** Whether traffic passes unimpaired. */
-  get isFree(): boolean {
+  get isUnimpaired(): boolean {
     return this.#rule === undefined;
   }
 
@@ -35,16 +35,16 @@ export class LinkDirection {
   }
 
   /** Sets or clears the rule and notifies the watchers. */
-  become(rule: LinkRule | undefined): void {
+  setRule(rule: LinkRule | undefined): void {
     this.#rule = rule;
     this.#busyUntilMs = 0;
-    for (const tell of [...this.#watchers]) tell();
+    for (const listener of [...this.#watchers]) listener();
   }
 
-  /** Calls `tell` after each rule change. Returns a function that unsubscribes. */
-  onChange(tell: () => void): () => void {
-    this.#watchers.add(tell);
-    return () => this.#watchers.delete(tell);
+  /** Calls `listener` after each rule change. Returns a function that unsubscribes. */
+  onChange(listener: () => void): () => void {
+    this.#watchers.add(listener);
+    return () => this.#watchers.delete(listener);
   }
 
   /**
@@ -56,30 +56,30 @@ export class LinkDirection {
     if (rule === undefined) return nowMs;
     let atMs = nowMs;
     if (rule.bytesPerSecond > 0) {
-      const takesMs = (bytes * 1_000) / rule.bytesPerSecond;
-      this.#busyUntilMs = Math.max(nowMs, this.#busyUntilMs) + takesMs;
+      const transmitMs = (bytes * 1_000) / rule.bytesPerSecond;
+      this.#busyUntilMs = Math.max(nowMs, this.#busyUntilMs) + transmitMs;
       atMs = this.#busyUntilMs;
     }
     atMs += rule.delayMs;
     if (rule.jitterMs > 0) atMs += rule.jitterMs * this.#random();
     if (!retransmits) return atMs;
-    for (let tries = 0; tries < MAX_RETRANSMITS && this.#loses(rule); tries += 1) {
+    for (let tries = 0; tries < MAX_RETRANSMITS && this.#shouldDrop(rule); tries += 1) {
       atMs += RETRANSMIT_MS * 2 ** tries;
     }
     return atMs;
   }
 
   /** Applies loss and duplication to messages. Returns the same array if the rule has neither. */
-  surviving<T>(messages: readonly T[]): readonly T[] {
+  applyLossAndDuplication<T>(messages: readonly T[]): readonly T[] {
     const rule = this.#rule;
     if (rule === undefined || (rule.lossRate === 0 && rule.duplicateRate === 0)) return messages;
     return messages.flatMap((message) => {
-      if (this.#loses(rule)) return [];
+      if (this.#shouldDrop(rule)) return [];
       return this.#random() < rule.duplicateRate ? [message, message] : [message];
     });
   }
 
-  #loses(rule: LinkRule): boolean {
+  #shouldDrop(rule: LinkRule): boolean {
     return rule.lossRate > 0 && this.#random() < rule.lossRate;
   }
 }

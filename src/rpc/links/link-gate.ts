@@ -2,7 +2,7 @@
 // order. Nothing is delivered while the link is cut.
 import type { LinkDirection } from "./link-direction.js";
 
-interface Parcel {
+interface Packet {
   readonly bytes: number;
   readonly dueMs: number;
   readonly deliver: () => void;
@@ -10,7 +10,7 @@ interface Parcel {
 
 export class LinkGate {
   readonly #retransmits: boolean;
-  #waiting: Parcel[] = [];
+  #waiting: Packet[] = [];
   #heldBytes = 0;
   #timer: NodeJS.Timeout | undefined;
   #stopWatching: (() => void) | undefined;
@@ -31,7 +31,7 @@ export class LinkGate {
 
   /** Whether data sent now is delivered before `send` returns. */
   get isOpen(): boolean {
-    return this.#waiting.length === 0 && this.link.isFree;
+    return this.#waiting.length === 0 && this.link.isUnimpaired;
   }
 
   /** Calls `deliver` when the bytes arrive, synchronously if the gate is open. */
@@ -41,9 +41,9 @@ export class LinkGate {
       return;
     }
     const nowMs = performance.now();
-    const afterMs = this.#waiting.at(-1)?.dueMs ?? 0;
+    const previousDueMs = this.#waiting.at(-1)?.dueMs ?? 0;
     const arrivalMs = this.link.arrivalMs(bytes, nowMs, this.#retransmits);
-    this.#waiting.push({ bytes, dueMs: Math.max(afterMs, arrivalMs), deliver });
+    this.#waiting.push({ bytes, dueMs: Math.max(previousDueMs, arrivalMs), deliver });
     this.#heldBytes += bytes;
     this.#stopWatching ??= this.link.onChange(() => this.#release());
     this.#release();
@@ -53,7 +53,7 @@ export class LinkGate {
   clear(): void {
     this.#waiting = [];
     this.#heldBytes = 0;
-    this.#rest();
+    this.#stopWaiting();
   }
 
   #release(): void {
@@ -61,24 +61,24 @@ export class LinkGate {
     if (this.#releasing) return;
     this.#releasing = true;
     for (let head = this.#waiting[0]; head !== undefined; head = this.#waiting[0]) {
-      if (!this.#mayLeave(head)) break;
+      if (!this.#isDeliverable(head)) break;
       this.#waiting.shift();
       this.#heldBytes -= head.bytes;
       head.deliver();
     }
     this.#releasing = false;
-    this.#arm();
+    this.#armTimer();
   }
 
   /** A healed link releases everything immediately. */
-  #mayLeave({ dueMs }: Parcel): boolean {
-    return this.link.isFree || (!this.link.isCut && dueMs <= performance.now());
+  #isDeliverable({ dueMs }: Packet): boolean {
+    return this.link.isUnimpaired || (!this.link.isCut && dueMs <= performance.now());
   }
 
-  #arm(): void {
+  #armTimer(): void {
     const [head] = this.#waiting;
     if (head === undefined) {
-      this.#rest();
+      this.#stopWaiting();
       return;
     }
     clearTimeout(this.#timer);
@@ -87,7 +87,7 @@ export class LinkGate {
     this.#timer = setTimeout(() => this.#release(), waitMs).unref();
   }
 
-  #rest(): void {
+  #stopWaiting(): void {
     clearTimeout(this.#timer);
     this.#stopWatching?.();
     this.#stopWatching = undefined;

@@ -8,16 +8,16 @@ import type {
 import { QueueError } from "../../contract/errors.js";
 
 /** Fields whose API names differ from their internal names. */
-const OUTER_NAMES: Partial<Record<keyof OwnRule, keyof LinkRule>> = {
+const API_FIELD_NAMES: Partial<Record<keyof OwnRule, keyof LinkRule>> = {
   lossRate: "loss",
   duplicateRate: "duplicate",
   bytesPerSecond: "bandwidthBytesPerSecond",
 };
 
 export function wireRule(rule: OwnRule): LinkRule {
-  const { lossRate, duplicateRate, bytesPerSecond, ...same } = rule;
+  const { lossRate, duplicateRate, bytesPerSecond, ...rest } = rule;
   return {
-    ...same,
+    ...rest,
     loss: lossRate,
     duplicate: duplicateRate,
     bandwidthBytesPerSecond: bytesPerSecond,
@@ -25,10 +25,10 @@ export function wireRule(rule: OwnRule): LinkRule {
 }
 
 /** Converts a wire rule to the internal format, without validating it. */
-export function ownRule(rule: LinkRule): OwnRule {
-  const { loss, duplicate, bandwidthBytesPerSecond, ...same } = rule;
+export function internalRule(rule: LinkRule): OwnRule {
+  const { loss, duplicate, bandwidthBytesPerSecond, ...rest } = rule;
   return {
-    ...same,
+    ...rest,
     lossRate: loss,
     duplicateRate: duplicate,
     bytesPerSecond: bandwidthBytesPerSecond,
@@ -41,18 +41,18 @@ export function wireActiveRule({ healsInMs, ...rule }: OwnActiveRule): ActiveLin
 }
 
 /** The API name of the invalid field. */
-export function outerFieldOf({ field }: InvalidLinkRule): string {
-  return OUTER_NAMES[field] ?? field;
+export function apiFieldOf({ field }: InvalidLinkRule): string {
+  return API_FIELD_NAMES[field] ?? field;
 }
 
 /** Converts an invalid rule to the "invalid_field" error that clients see. */
 export function invalidRule(error: InvalidLinkRule): QueueError {
-  const field = outerFieldOf(error);
+  const field = apiFieldOf(error);
   return new QueueError("invalid_field", `${field}: ${error.reason}`, { field, cause: error });
 }
 
 /** A rule, the peers at which it is active, and its longest remaining time among them. */
-export interface SpreadRule extends LinkRule {
+export interface MergedRule extends LinkRule {
   readonly healsInMs: number;
   readonly at: readonly string[];
 }
@@ -60,8 +60,8 @@ export interface SpreadRule extends LinkRule {
 /** Merges the rules of several peers, listing identical rules once. */
 export function mergedRules(
   peers: readonly { readonly id: string; readonly links: readonly ActiveLinkRule[] }[],
-): SpreadRule[] {
-  const byRule = new Map<string, SpreadRule>();
+): MergedRule[] {
+  const byRule = new Map<string, MergedRule>();
   for (const { id, links } of peers) {
     for (const { rule, healsInMs } of links) {
       if (rule === undefined) continue;
@@ -74,6 +74,6 @@ export function mergedRules(
       });
     }
   }
-  const place = ({ from, to }: SpreadRule): string => `${from} ${to}`;
-  return [...byRule.values()].sort((a, b) => (place(a) < place(b) ? -1 : 1));
+  const sortKey = ({ from, to }: MergedRule): string => `${from} ${to}`;
+  return [...byRule.values()].sort((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1));
 }

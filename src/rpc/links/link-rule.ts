@@ -86,7 +86,7 @@ export function checkLinkRule(rule: LinkRule): void {
 }
 
 /** Whether the rule has no effect. */
-export function isHarmless(rule: LinkRule): boolean {
+export function isNoOp(rule: LinkRule): boolean {
   const { cut, delayMs, jitterMs, lossRate, duplicateRate, bytesPerSecond } = rule;
   return !cut && delayMs + jitterMs + lossRate + duplicateRate + bytesPerSecond === 0;
 }

@@ -5,7 +5,7 @@ import {
   type ActiveLinkRule,
   checkLinkRule,
   InvalidLinkRule,
-  isHarmless,
+  isNoOp,
   type LinkRule,
   MAX_DIRECTIONS,
   MAX_RULES,
@@ -26,7 +26,7 @@ export interface ChaosConfig {
 
 export class LinkTable {
   readonly #directions = new Map<string, LinkDirection>();
-  readonly #rules = new Map<string, { readonly rule: LinkRule; readonly end: RuleEnd }>();
+  readonly #rules = new Map<string, { readonly rule: LinkRule; readonly end: RuleExpiry }>();
 
   readonly #listeners = new Set<(rule: LinkRule) => void>();
 
@@ -71,15 +71,15 @@ export class LinkTable {
     }
     this.#drop(key);
     const direction = this.direction(rule.from, rule.to);
-    if (isHarmless(rule)) {
-      direction.become(undefined);
-      this.#tell(rule);
+    if (isNoOp(rule)) {
+      direction.setRule(undefined);
+      this.#notify(rule);
       return;
     }
-    const end = ruleEnd(rule.forMs, () => this.heal({ from: rule.from, to: rule.to }));
-    this.#rules.set(key, { rule, end });
-    direction.become(rule);
-    this.#tell(rule);
+    const expiry = scheduleExpiry(rule.forMs, () => this.heal({ from: rule.from, to: rule.to }));
+    this.#rules.set(key, { rule, end: expiry });
+    direction.setRule(rule);
+    this.#notify(rule);
   }
 
   /** Removes the rules of the selected links and returns their number. */
@@ -88,8 +88,8 @@ export class LinkTable {
     for (const [key, { rule }] of [...this.#rules]) {
       if ((from ?? rule.from) !== rule.from || (to ?? rule.to) !== rule.to) continue;
       this.#drop(key);
-      this.direction(rule.from, rule.to).become(undefined);
-      this.#tell(noImpairment(rule.from, rule.to));
+      this.direction(rule.from, rule.to).setRule(undefined);
+      this.#notify(noImpairment(rule.from, rule.to));
       healed += 1;
     }
     return healed;
@@ -99,10 +99,10 @@ export class LinkTable {
   rules(): readonly ActiveLinkRule[] {
     return [...this.#rules]
       .sort(([a], [b]) => (a < b ? -1 : 1))
-      .map(([, { rule, end }]) => ({ ...rule, healsInMs: end.leftMs() }));
+      .map(([, { rule, end: expiry }]) => ({ ...rule, healsInMs: expiry.remainingMs() }));
   }
 
-  #tell(rule: LinkRule): void {
+  #notify(rule: LinkRule): void {
     for (const listener of this.#listeners) listener(rule);
   }
 
@@ -122,17 +122,17 @@ export function linkTable(chaos: ChaosConfig): LinkTable | undefined {
   return chaos.enabled ? new LinkTable(chaos.seed) : undefined;
 }
 
-interface RuleEnd {
-  readonly leftMs: () => number;
+interface RuleExpiry {
+  readonly remainingMs: () => number;
   readonly cancel: () => void;
 }
 
-function ruleEnd(forMs: number, heal: () => void): RuleEnd {
-  if (forMs === 0) return { leftMs: () => 0, cancel: () => undefined };
-  const endsAtMs = performance.now() + forMs;
+function scheduleExpiry(forMs: number, heal: () => void): RuleExpiry {
+  if (forMs === 0) return { remainingMs: () => 0, cancel: () => undefined };
+  const expiresAtMs = performance.now() + forMs;
   const timer = setTimeout(heal, forMs).unref();
   return {
-    leftMs: () => Math.max(1, Math.ceil(endsAtMs - performance.now())),
+    remainingMs: () => Math.max(1, Math.ceil(expiresAtMs - performance.now())),
     cancel: () => clearTimeout(timer),
   };
 }

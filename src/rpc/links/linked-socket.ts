@@ -40,10 +40,10 @@ export class LinkedSocket extends Duplex {
   }
 
   /** Wraps an established connection. */
-  static over(raw: Socket, ends: LinkEnds): LinkedSocket {
+  static wrap(raw: Socket, ends: LinkEnds): LinkedSocket {
     const socket = new LinkedSocket(ends);
     socket.#attach(raw);
-    socket.#connected();
+    socket.#markConnected();
     return socket;
   }
 
@@ -54,7 +54,7 @@ export class LinkedSocket extends Duplex {
       if (socket.destroyed) return;
       const raw = open();
       socket.#attach(raw);
-      raw.once("connect", () => socket.#connected());
+      raw.once("connect", () => socket.#markConnected());
     });
     return socket;
   }
@@ -126,21 +126,21 @@ export class LinkedSocket extends Duplex {
     this.setTimeout(0);
     this.#whenConnected = [];
     this.#in.clear();
-    this.#leave();
+    this.#closeRaw();
     done(error);
   }
 
   /** Simulates SYN and SYN-ACK, so a cut in either direction prevents the connection. */
-  #handshake(made: () => void): void {
-    this.#out.send(0, () => this.#in.send(0, made));
+  #handshake(onConnected: () => void): void {
+    this.#out.send(0, () => this.#in.send(0, onConnected));
   }
 
-  #connected(): void {
+  #markConnected(): void {
     this.connecting = false;
     this.emit("connect");
     const waiting = this.#whenConnected;
     this.#whenConnected = [];
-    for (const go of waiting) go();
+    for (const callback of waiting) callback();
   }
 
   #onceConnected(use: (raw: Socket) => void): void {
@@ -152,7 +152,7 @@ export class LinkedSocket extends Duplex {
 
   #attach(raw: Socket): void {
     this.#raw = raw;
-    raw.on("data", (chunk: Buffer) => this.#received(raw, chunk));
+    raw.on("data", (chunk: Buffer) => this.#handleData(raw, chunk));
     raw.on("end", () => {
       this.#ended = true;
       this.#in.send(0, () => this.push(null));
@@ -166,10 +166,10 @@ export class LinkedSocket extends Duplex {
     });
   }
 
-  #received(raw: Socket, chunk: Buffer): void {
+  #handleData(raw: Socket, chunk: Buffer): void {
     if (this.destroyed) return;
     this.#in.send(chunk.length, () => {
-      this.#touch();
+      this.#resetIdleTimer();
       this.bytesRead += chunk.length;
       if (!this.push(chunk)) raw.pause();
       else if (raw.isPaused() && this.#in.heldBytes <= RECEIVE_BUFFER_BYTES) raw.resume();
@@ -181,18 +181,18 @@ export class LinkedSocket extends Duplex {
     const bytes = chunks.reduce((sum, chunk) => sum + chunk.length, 0);
     this.bytesWritten += bytes;
     this.#onceConnected((raw) => {
-      this.#touch();
+      this.#resetIdleTimer();
       if (this.#out.isOpen) {
         writeAll(raw, chunks, done);
         return;
       }
-      let told = false;
-      const tell: Done = (error) => {
-        if (!told) done(error);
-        told = true;
+      let isDone = false;
+      const doneOnce: Done = (error) => {
+        if (!isDone) done(error);
+        isDone = true;
       };
-      this.#out.send(bytes, () => writeAll(raw, chunks, tell));
-      if (this.#out.heldBytes <= SEND_BUFFER_BYTES) tell();
+      this.#out.send(bytes, () => writeAll(raw, chunks, doneOnce));
+      if (this.#out.heldBytes <= SEND_BUFFER_BYTES) doneOnce();
     });
   }
 
@@ -200,7 +200,7 @@ export class LinkedSocket extends Duplex {
    * Closes the underlying connection. If the link is cut, the peer notices only after it heals. It then gets a
    * reset, as from a host that has forgotten the connection.
    */
-  #leave(): void {
+  #closeRaw(): void {
     const raw = this.#raw;
     if (raw === undefined || raw.destroyed || this.#out.isOpen) {
       this.#out.clear();
@@ -215,7 +215,7 @@ export class LinkedSocket extends Duplex {
     } else this.#out.send(0, () => raw.destroy());
   }
 
-  #touch(): void {
+  #resetIdleTimer(): void {
     this.#idle?.timer.refresh();
   }
 }
@@ -225,11 +225,11 @@ export class LinkedSocket extends Duplex {
  * here.
  */
 export function asSocket(stream: LinkedSocket): Socket {
-  if (!servesAsSocket(stream)) throw new TypeError("a linked socket lacks a method of a socket");
+  if (!isSocketLike(stream)) throw new TypeError("a linked socket lacks a method of a socket");
   return stream;
 }
 
-function servesAsSocket(stream: Duplex): stream is Socket {
+function isSocketLike(stream: Duplex): stream is Socket {
   return "setNoDelay" in stream && "setKeepAlive" in stream && "setTimeout" in stream;
 }
 

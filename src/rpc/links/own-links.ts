@@ -7,7 +7,7 @@ import type { LinkEnds } from "./linked-socket.js";
 import { redisConnector, type RedisConnectorClass } from "./redis-connector.js";
 
 /** Maximum remembered addresses. Nodes that move leave stale ones behind. */
-const MAX_REMEMBERED = 1_024;
+const MAX_CACHED_NAMES = 1_024;
 
 /**
  * "messages" is Raft traffic, in which whole messages are dropped or duplicated. "calls" is all other traffic,
@@ -15,7 +15,7 @@ const MAX_REMEMBERED = 1_024;
  */
 export type Traffic = "messages" | "calls";
 
-export class OwnLinks {
+export class LocalLinks {
   /** Remembers the peer at each address after the registry forgets it. */
   readonly #names = new Map<string, string>();
 
@@ -45,12 +45,12 @@ export class OwnLinks {
 
   /** Whether traffic to a peer is impaired. */
   isImpaired(to: string): boolean {
-    return !this.table.direction(this.self, to).isFree;
+    return !this.table.direction(this.self, to).isUnimpaired;
   }
 
   /** Applies loss and duplication to messages for a peer. Returns the same array if the rule has neither. */
-  surviving<T>(to: string, messages: readonly T[]): readonly T[] {
-    return this.table.direction(this.self, to).surviving(messages);
+  applyLossAndDuplication<T>(to: string, messages: readonly T[]): readonly T[] {
+    return this.table.direction(this.self, to).applyLossAndDuplication(messages);
   }
 
   #endsTo(peer: string, traffic: Traffic): LinkEnds {
@@ -64,7 +64,7 @@ export class OwnLinks {
   #nameOf(address: string, nameOf: (address: string) => string | undefined): string {
     const name = nameOf(address);
     if (name === undefined) return this.#names.get(address) ?? address;
-    if (this.#names.size < MAX_REMEMBERED) this.#names.set(address, name);
+    if (this.#names.size < MAX_CACHED_NAMES) this.#names.set(address, name);
     return name;
   }
 }

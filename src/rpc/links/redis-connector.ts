@@ -26,11 +26,13 @@ export function redisConnector(ends: LinkEnds): RedisConnectorClass {
     readonly #sentinels: SentinelConnector | undefined;
 
     constructor(target: unknown) {
-      const known = target as RedisTarget;
-      super(known.disconnectTimeout);
-      this.#target = known;
-      const { sentinels } = known;
-      this.#sentinels = sentinels ? new SentinelConnector({ ...known, sentinels }) : undefined;
+      const redisTarget = target as RedisTarget;
+      super(redisTarget.disconnectTimeout);
+      this.#target = redisTarget;
+      const { sentinels } = redisTarget;
+      this.#sentinels = sentinels
+        ? new SentinelConnector({ ...redisTarget, sentinels })
+        : undefined;
     }
 
     override async connect(emitter: Emitter): Promise<Socket> {
@@ -52,19 +54,19 @@ export function redisConnector(ends: LinkEnds): RedisConnectorClass {
 
     async #dial(emitter: Emitter): Promise<Socket> {
       if (this.#sentinels !== undefined) {
-        const found = await this.#sentinels.connect(emitter);
-        const linked = LinkedSocket.dial(() => found, ends);
+        const primarySocket = await this.#sentinels.connect(emitter);
+        const linked = LinkedSocket.dial(() => primarySocket, ends);
         // With TLS, ioredis waits for this event instead of "connect".
-        found.once("secureConnect", () => linked.emit("secureConnect"));
+        primarySocket.once("secureConnect", () => linked.emit("secureConnect"));
         return asSocket(linked);
       }
       const { tls, host = "localhost", port = 6_379, family = 0 } = this.#target;
       const linked = LinkedSocket.dial(() => connectTcp({ host, port, family }), ends);
-      return tls === undefined ? asSocket(linked) : secured(linked, host, tls);
+      return tls === undefined ? asSocket(linked) : wrapInTls(linked, host, tls);
     }
   };
 }
 
-function secured(linked: LinkedSocket, host: string, tls: ConnectionOptions): Socket {
+function wrapInTls(linked: LinkedSocket, host: string, tls: ConnectionOptions): Socket {
   return connectTls({ host, ...tls, socket: linked });
 }

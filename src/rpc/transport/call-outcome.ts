@@ -32,7 +32,12 @@ export function failureOf(error: unknown): CallFailure {
     const message = `a proxy rejected the request as too large (HTTP 413); ${PROXY_LIMIT_HINT}`;
     return {
       kind: "refused",
-      problem: { ...unexpected(error), code: BODY_TOO_LARGE, message, httpStatus: 413 },
+      problem: {
+        ...unexpectedStatusProblem(error),
+        code: BODY_TOO_LARGE,
+        message,
+        httpStatus: 413,
+      },
       error,
     };
   }
@@ -56,7 +61,7 @@ export function failureOf(error: unknown): CallFailure {
       };
     }
     default:
-      return { kind: "refused", problem: unexpected(error), error };
+      return { kind: "refused", problem: unexpectedStatusProblem(error), error };
   }
 }
 
@@ -64,12 +69,12 @@ export function failureOf(error: unknown): CallFailure {
  * Whether a rejection is transient, such as "overloaded". A transient rejection says nothing about an earlier
  * attempt whose response was lost. An invalid request would have been rejected then too.
  */
-export function isOfTheMoment({ httpStatus }: Problem): boolean {
+export function isTransient({ httpStatus }: Problem): boolean {
   return httpStatus >= 500 || httpStatus === 429;
 }
 
 /** Whether no connection could be made. */
-export function isOutOfReach(outcome: CallOutcome<unknown>): boolean {
+export function isUnreachable(outcome: CallOutcome<unknown>): boolean {
   return outcome.kind === "not-done" && outcome.problem === undefined;
 }
 
@@ -102,7 +107,7 @@ function rejectionOf(problem: Problem, error: unknown): CallFailure {
 }
 
 /** A status that no node of this version sends. Its text goes to the log, not to the client. */
-function unexpected(error: ServiceError): Problem {
+function unexpectedStatusProblem(error: ServiceError): Problem {
   const message = `the node returned gRPC status ${status[error.code]}`;
   return {
     code: INTERNAL_CODE,

@@ -35,13 +35,13 @@ export type UnaryStub<Request, Response> = (
   callback: (error: ServiceError | null, response: Response) => void,
 ) => Pick<ClientUnaryCall, "cancel">;
 
-export interface CarriedRequest<Request> {
+export interface StreamedRequest<Request> {
   readonly id: number;
   readonly request: Request | undefined;
   readonly timeoutMs: number;
 }
 
-export interface CarriedResponse<Response> {
+export interface StreamedResponse<Response> {
   readonly id: number;
   readonly outcome:
     | { readonly $case: "response"; readonly value: Response }
@@ -49,35 +49,35 @@ export interface CarriedResponse<Response> {
     | undefined;
 }
 
-type Carrier<Request, Response> = Pick<
-  MethodDefinition<CarriedRequest<Request>, CarriedResponse<Response>>,
+type StreamMethod<Request, Response> = Pick<
+  MethodDefinition<StreamedRequest<Request>, StreamedResponse<Response>>,
   "path" | "requestSerialize" | "responseDeserialize"
 >;
 type Settle<Response> = (error: ServiceError | null, response?: Response) => void;
 
 export class CallStream<Request, Response> {
   readonly #client: Client;
-  readonly #method: Carrier<Request, Response>;
+  readonly #method: StreamMethod<Request, Response>;
   #stream: OpenStream<Response> | undefined;
   #lastId = 0;
   /** Added to the wait for a heartbeat while the nodes are short of CPU time. */
   slackMs = 0;
 
-  constructor(client: Client, method: Carrier<Request, Response>) {
+  constructor(client: Client, method: StreamMethod<Request, Response>) {
     this.#client = client;
     this.#method = method;
   }
 
   /** Works like a generated unary method, but has no metadata of its own and needs a deadline. */
   readonly call: UnaryStub<Request, Response> = (request, _metadata, { deadline }, callback) => {
-    const leftMs = Number(deadline) - Date.now();
+    const remainingMs = Number(deadline) - Date.now();
     const id = (this.#lastId = (this.#lastId % 2 ** 31) + 1);
-    const timeoutMs = Math.max(1, Math.round(leftMs - RESPONSE_GRACE_MS));
+    const timeoutMs = Math.max(1, Math.round(remainingMs - RESPONSE_GRACE_MS));
     const message = this.#method.requestSerialize({ id, request, timeoutMs });
     const stream = this.#streamFor(message.length);
     const timer = setTimeout(() => {
       stream.abandon(id, status.DEADLINE_EXCEEDED, "Deadline exceeded");
-    }, leftMs);
+    }, remainingMs);
     stream.send(id, message, (error, response) => {
       clearTimeout(timer);
       callback(error, response as Response);
@@ -94,31 +94,31 @@ export class CallStream<Request, Response> {
     if (this.#stream?.accepts(bytes) === true) return this.#stream;
     this.close();
     const { path, responseDeserialize } = this.#method;
-    const asIs = (message: Buffer): Buffer => message;
-    const call = this.#client.makeBidiStreamRequest(path, asIs, responseDeserialize);
+    const passThrough = (message: Buffer): Buffer => message;
+    const call = this.#client.makeBidiStreamRequest(path, passThrough, responseDeserialize);
     return (this.#stream = new OpenStream(call, () => this.slackMs));
   }
 }
 
 class OpenStream<Response> {
-  readonly #call: ClientDuplexStream<Buffer, CarriedResponse<Response>>;
+  readonly #call: ClientDuplexStream<Buffer, StreamedResponse<Response>>;
   readonly #pending = new Map<number, Settle<Response>>();
   readonly #openedAtMs = performance.now();
-  readonly #idle = setTimeout(() => this.retire(), IDLE_MS).unref();
+  readonly #idleTimer = setTimeout(() => this.retire(), IDLE_MS).unref();
   #sentBytes = 0;
   /** Bytes sent since the last time that no call was pending. */
   #pendingBytes = 0;
   #silentMs = 0;
   #isRetired = false;
 
-  constructor(call: ClientDuplexStream<Buffer, CarriedResponse<Response>>, slackMs: () => number) {
+  constructor(call: ClientDuplexStream<Buffer, StreamedResponse<Response>>, slackMs: () => number) {
     this.#call = call;
     // Counts ticks instead of elapsed time, to exclude stalls of this process.
-    const watch = setInterval(() => this.#checkSilence(slackMs()), HEARTBEAT_MS).unref();
-    call.on("status", () => clearInterval(watch));
+    const silenceTimer = setInterval(() => this.#checkSilence(slackMs()), HEARTBEAT_MS).unref();
+    call.on("status", () => clearInterval(silenceTimer));
     let wasAccepted = false;
     call.on("metadata", () => (wasAccepted = true));
-    call.on("data", ({ id, outcome }: CarriedResponse<Response>) => {
+    call.on("data", ({ id, outcome }: StreamedResponse<Response>) => {
       this.#silentMs = 0;
       if (outcome?.$case === "response") this.#settle(id, null, outcome.value);
       else if (outcome !== undefined) this.#settle(id, errorOf(statusOf(outcome.value)));
@@ -127,13 +127,14 @@ class OpenStream<Response> {
       // A rejection of a stream that was already in use says nothing about the calls on it. Neither
       // does a proxy's HTTP status, which may be for the last of them.
       const isFromProxy = error.details.includes("HTTP status code");
-      if (isFromProxy) this.#failAll(lost("a proxy ended the stream"));
-      else this.#failAll(wasAccepted ? lost(error.details) : error);
+      if (isFromProxy) this.#failAll(unavailableError("a proxy ended the stream"));
+      else this.#failAll(wasAccepted ? unavailableError(error.details) : error);
     });
     call.on("end", () => {
       // An error that ends the stream is emitted in the same turn, and takes precedence.
       this.#isRetired = true;
-      if (this.#pending.size > 0) setImmediate(() => this.#failAll(lost("the stream ended")));
+      if (this.#pending.size > 0)
+        setImmediate(() => this.#failAll(unavailableError("the stream ended")));
     });
   }
 
@@ -149,7 +150,7 @@ class OpenStream<Response> {
     this.#pendingBytes = message.length + (this.#pending.size === 0 ? 0 : this.#pendingBytes);
     this.#pending.set(id, settle);
     this.#sentBytes += message.length;
-    this.#idle.refresh();
+    this.#idleTimer.refresh();
     this.#call.write(message);
   }
 
@@ -165,7 +166,7 @@ class OpenStream<Response> {
   retire(): void {
     if (this.#isRetired) return;
     this.#isRetired = true;
-    clearTimeout(this.#idle);
+    clearTimeout(this.#idleTimer);
     this.#call.end();
   }
 
@@ -173,7 +174,7 @@ class OpenStream<Response> {
     this.#silentMs += HEARTBEAT_MS;
     const uploadMs = this.#pendingBytes / SLOWEST_BYTES_PER_MS;
     if (this.#silentMs <= MISSED_HEARTBEATS * HEARTBEAT_MS + slackMs + uploadMs) return;
-    this.#failAll(lost(SILENT_STREAM));
+    this.#failAll(unavailableError(SILENT_STREAM));
     this.#call.cancel();
   }
 
@@ -185,12 +186,12 @@ class OpenStream<Response> {
 
   #failAll(error: ServiceError): void {
     this.#isRetired = true;
-    clearTimeout(this.#idle);
+    clearTimeout(this.#idleTimer);
     for (const id of this.#pending.keys()) this.#settle(id, error);
   }
 }
 
-function lost(details: string): ServiceError {
+function unavailableError(details: string): ServiceError {
   return errorOf({ code: status.UNAVAILABLE, details, metadata: new Metadata() });
 }
 

@@ -10,7 +10,7 @@ import {
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
 import { QueueError } from "../../contract/errors.js";
-import { type EdgeLog, isServiceError, problemFrom, statusOf } from "./status.js";
+import { type TransportLogger, isServiceError, problemFrom, statusOf } from "./status.js";
 
 const MESH_KEY = "taskmesh-mesh";
 const MESH_ID_KEY = "taskmesh-mesh-id";
@@ -57,7 +57,7 @@ export interface Receiver {
  * @param receiver the intended node, if known
  * @param incarnation returns the intended incarnation for each call. Default: any.
  */
-export function introducing(
+export function identityInterceptor(
   caller: Caller,
   receiver?: string,
   incarnation?: () => number,
@@ -82,7 +82,7 @@ export function introducing(
 }
 
 /** Whether the call is from a gateway or node rather than a client. */
-export function isOfMesh(metadata: Metadata): boolean {
+export function isMeshCaller(metadata: Metadata): boolean {
   return metadata.get(MESH_KEY).length > 0;
 }
 
@@ -91,51 +91,51 @@ export function claimedSender(metadata: Metadata): string | undefined {
   return senderOf(metadata)?.nodeId;
 }
 
-/** Like `introducing`, but returns a list, which is empty without a caller. */
-export function introducedTo(
+/** Like `identityInterceptor`, but returns a list, which is empty without a caller. */
+export function identityInterceptors(
   caller: Caller | undefined,
   receiver: string | undefined,
   incarnation?: () => number,
 ): Interceptor[] {
-  return caller === undefined ? [] : [introducing(caller, receiver, incarnation)];
+  return caller === undefined ? [] : [identityInterceptor(caller, receiver, incarnation)];
 }
 
 /** The mesh that replaced the caller's, if the call was rejected for that reason. */
-export function successorIn(error: unknown): string | undefined {
+export function successorOf(error: unknown): string | undefined {
   if (!isServiceError(error)) return undefined;
   const [value] = error.metadata.get(SUCCESSOR_KEY);
-  return typeof value === "string" ? decoded(value) : undefined;
+  return typeof value === "string" ? decodeOrRaw(value) : undefined;
 }
 
 /** Wraps a service to reject calls that are not meant for `receiver`. */
-export function forReceiver(
-  service: ServedService,
+export function withReceiverCheck(
+  service: ServiceBinding,
   receiver: Receiver,
-  log: EdgeLog,
-): ServedService {
+  log: TransportLogger,
+): ServiceBinding {
   const logged = new Set<string>();
   const rejectionOf = (call: Call): StatusObject | undefined => {
-    const reason = misdirected(call.metadata, receiver);
+    const reason = misdirectionReason(call.metadata, receiver);
     if (reason === undefined) return undefined;
     if (logged.size >= MAX_LOGGED) logged.clear();
     if (!logged.has(reason))
       log.warn({ peer: call.getPeer(), reason }, "rejected a call meant for another node or mesh");
     logged.add(reason);
-    const refusal = statusOf(problemFrom(new QueueError("wrong_node", reason)));
-    if (isOfLostMesh(call.metadata, receiver)) {
-      refusal.metadata.set(SUCCESSOR_KEY, encodeURIComponent(receiver.meshId));
+    const rejection = statusOf(problemFrom(new QueueError("wrong_node", reason)));
+    if (isFromSupersededMesh(call.metadata, receiver)) {
+      rejection.metadata.set(SUCCESSOR_KEY, encodeURIComponent(receiver.meshId));
     }
-    return refusal;
+    return rejection;
   };
   const implementation = Object.fromEntries(
     Object.entries(service.implementation).map(([name, handler]) => {
       const inner = handler as unknown as Handler;
-      const guarded: Handler = (call, answer) => {
-        const refusal = rejectionOf(call);
-        if (refusal === undefined) inner(call, answer);
+      const guarded: Handler = (call, callback) => {
+        const rejection = rejectionOf(call);
+        if (rejection === undefined) inner(call, callback);
         // A stream has no callback.
-        else if (answer === undefined) call.emit("error", refusal);
-        else answer(refusal);
+        else if (callback === undefined) call.emit("error", rejection);
+        else callback(rejection);
       };
       return [name, guarded];
     }),
@@ -149,50 +149,51 @@ interface Call {
   emit(event: "error", status: StatusObject): boolean;
 }
 
-type Handler = (call: Call, answer?: (status: StatusObject) => void) => void;
+type Handler = (call: Call, callback?: (status: StatusObject) => void) => void;
 
 /** Returns why a call is not for this node. Undefined if it is, or if it names no receiver. */
-function misdirected(metadata: Metadata, receiver: Receiver): string | undefined {
+function misdirectionReason(metadata: Metadata, receiver: Receiver): string | undefined {
   const { mesh, meshId, nodeId } = receiver;
-  const isAnother = (key: string, own: string): string | undefined => {
+  const mismatchedValue = (key: string, expected: string): string | undefined => {
     const [value] = metadata.get(key);
-    if (typeof value !== "string" || value === encodeURIComponent(own)) return undefined;
-    return decoded(value);
+    if (typeof value !== "string" || value === encodeURIComponent(expected)) return undefined;
+    return decodeOrRaw(value);
   };
-  const otherMesh = isAnother(MESH_KEY, mesh);
+  const otherMesh = mismatchedValue(MESH_KEY, mesh);
   if (otherMesh !== undefined) {
     return `node ${nodeId} belongs to mesh ${mesh}, but the caller belongs to mesh ${otherMesh}`;
   }
-  const otherId = isAnother(MESH_ID_KEY, meshId);
+  const otherId = mismatchedValue(MESH_ID_KEY, meshId);
   if (otherId !== undefined) {
     return `node ${nodeId} belongs to mesh ${mesh} with id ${meshId}, but the caller's mesh id is ${otherId}`;
   }
-  const otherNode = isAnother(RECEIVER_KEY, nodeId);
+  const otherNode = mismatchedValue(RECEIVER_KEY, nodeId);
   if (otherNode !== undefined) return `this is node ${nodeId}, but the call was for ${otherNode}`;
-  const [meant] = metadata.get(RECEIVER_INCARNATION_KEY);
-  if (Number(meant) > receiver.incarnation) return replaced(nodeId, "this node");
+  const [intendedIncarnation] = metadata.get(RECEIVER_INCARNATION_KEY);
+  if (Number(intendedIncarnation) > receiver.incarnation)
+    return replacedMessage(nodeId, "this node");
   const sender = senderOf(metadata);
   if (sender === undefined || !receiver.isReplaced(sender)) return undefined;
-  return replaced(sender.nodeId, "the caller");
+  return replacedMessage(sender.nodeId, "the caller");
 }
 
-function replaced(id: string, who: string): string {
-  return `another ${id} has replaced ${who} in the mesh: stop ${who}, or empty its data folder so that it can rejoin`;
+function replacedMessage(id: string, subject: string): string {
+  return `another ${id} has replaced ${subject} in the mesh: stop ${subject}, or empty its data folder so that it can rejoin`;
 }
 
 function senderOf(metadata: Metadata): CallingNode | undefined {
   const [value] = metadata.get(SENDER_KEY);
   if (typeof value !== "string") return undefined;
   const [id = "", incarnation] = value.split(" ");
-  return { nodeId: decoded(id), incarnation: Number(incarnation) };
+  return { nodeId: decodeOrRaw(id), incarnation: Number(incarnation) };
 }
 
-function isOfLostMesh(metadata: Metadata, { supersedes }: Receiver): boolean {
+function isFromSupersededMesh(metadata: Metadata, { supersedes }: Receiver): boolean {
   const [value] = metadata.get(MESH_ID_KEY);
-  return typeof value === "string" && supersedes.includes(decoded(value));
+  return typeof value === "string" && supersedes.includes(decodeOrRaw(value));
 }
 
-function decoded(value: string): string {
+function decodeOrRaw(value: string): string {
   try {
     return decodeURIComponent(value);
   } catch {
@@ -207,7 +208,7 @@ export const CALLER_KEY = "taskmesh-caller";
  * Creates an interceptor that marks a gateway's calls with its client's identity.
  * @param caller as formatted by `callerText`
  */
-export function callingFor(caller: string): Interceptor {
+export function onBehalfOf(caller: string): Interceptor {
   return (options, nextCall) =>
     new InterceptingCall(nextCall(options), {
       start: (metadata, listener, next) => {
@@ -217,7 +218,7 @@ export function callingFor(caller: string): Interceptor {
     });
 }
 
-export interface ServedService {
+export interface ServiceBinding {
   readonly definition: ServiceDefinition;
   readonly implementation: UntypedServiceImplementation;
 }

@@ -25,7 +25,7 @@ import {
   TaskServiceService,
 } from "../../gen/mesh/v1/task_service.js";
 import { CallStream } from "./call-stream.js";
-import { callingFor, type Caller, introducing } from "./caller-identity.js";
+import { onBehalfOf, type Caller, identityInterceptor } from "./caller-identity.js";
 import { NODE_CHANNEL_OPTIONS } from "./channel-options.js";
 
 /** Only leaders are called, so all pooled peers but one are former leaders. */
@@ -63,13 +63,13 @@ export interface PeerPool {
 }
 
 /** The lifetime of a channel that is opened after its pool was closed. */
-const LATE_CHANNEL_MS = 10_000;
+const LATE_CHANNEL_LIFETIME_MS = 10_000;
 
 export class ClientPool implements PeerPool {
   readonly #maxPeers: number;
   /** Least recently used first. */
   readonly #peers = new Map<string, PeerClients>();
-  readonly #given: ClientPoolOptions["credentials"];
+  readonly #credentialsOption: ClientPoolOptions["credentials"];
   readonly #insecure = credentials.createInsecure();
   readonly #interceptors: Interceptor[];
   readonly #channelOptions: Partial<ClientOptions>;
@@ -82,9 +82,9 @@ export class ClientPool implements PeerPool {
       ...(pingEveryMs === undefined ? {} : { "grpc.keepalive_time_ms": pingEveryMs }),
     };
     this.#maxPeers = options.maxPeers ?? MAX_POOLED_PEERS;
-    this.#given = options.credentials;
-    const introductions = caller === undefined ? [] : [introducing(caller)];
-    this.#interceptors = [takingResponsesAtOnce, ...introductions];
+    this.#credentialsOption = options.credentials;
+    const identity = caller === undefined ? [] : [identityInterceptor(caller)];
+    this.#interceptors = [completeOnResponse, ...identity];
   }
 
   /**
@@ -92,7 +92,7 @@ export class ClientPool implements PeerPool {
    * limit, the least recently used peer is closed.
    */
   at(address: string): PeerClients {
-    const peer = this.#peers.get(address) ?? this.#open(address);
+    const peer = this.#peers.get(address) ?? this.#channelOwner(address);
     this.#peers.delete(address);
     this.#peers.set(address, peer);
     for (const [oldest, unused] of this.#peers) {
@@ -108,14 +108,15 @@ export class ClientPool implements PeerPool {
    * @param caller as formatted by `callerText`
    */
   callingFor(caller: string): PeerPool {
-    const interceptors = [...this.#interceptors, callingFor(caller)];
-    const known = new WeakMap<PeerClients, PeerClients>();
+    const interceptors = [...this.#interceptors, onBehalfOf(caller)];
+    const cache = new WeakMap<PeerClients, PeerClients>();
     return {
       at: (address) => {
         const peer = this.at(address);
-        const own = known.get(peer) ?? this.#clientsOver(address, peer.tasks, interceptors);
-        known.set(peer, own);
-        return own;
+        const callerClients =
+          cache.get(peer) ?? this.#createClients(address, peer.tasks, interceptors);
+        cache.set(peer, callerClients);
+        return callerClients;
       },
     };
   }
@@ -128,22 +129,30 @@ export class ClientPool implements PeerPool {
   }
 
   get #credentials(): ChannelCredentials {
-    return (typeof this.#given === "function" ? this.#given() : this.#given) ?? this.#insecure;
+    return (
+      (typeof this.#credentialsOption === "function"
+        ? this.#credentialsOption()
+        : this.#credentialsOption) ?? this.#insecure
+    );
   }
 
-  #open(address: string): PeerClients {
+  #channelOwner(address: string): PeerClients {
     // A call that was in flight may still try another node. Its channel would otherwise reconnect forever.
-    if (this.#isClosed) setTimeout(() => this.close(), LATE_CHANNEL_MS).unref();
+    if (this.#isClosed) setTimeout(() => this.close(), LATE_CHANNEL_LIFETIME_MS).unref();
     const interceptors = this.#interceptors;
     const tasks = new TaskServiceClient(address, this.#credentials, {
       ...this.#channelOptions,
       interceptors,
     });
-    return { ...this.#clientsOver(address, tasks, interceptors), tasks };
+    return { ...this.#createClients(address, tasks, interceptors), tasks };
   }
 
-  #clientsOver(address: string, open: TaskServiceClient, interceptors: Interceptor[]): PeerClients {
-    const shared = { channelOverride: open.getChannel(), interceptors };
+  #createClients(
+    address: string,
+    channelOwner: TaskServiceClient,
+    interceptors: Interceptor[],
+  ): PeerClients {
+    const shared = { channelOverride: channelOwner.getChannel(), interceptors };
     const tasks = new TaskServiceClient(address, this.#credentials, shared);
     const cluster = new ClusterServiceClient(address, this.#credentials, shared);
     const schedules = new ScheduleServiceClient(address, this.#credentials, shared);
@@ -171,7 +180,7 @@ function closePeer({ tasks, submissions, steps }: PeerClients): void {
  * Resolves to true once the peer is connected, or false if it cannot be reached by `deadlineMs`. Call it before
  * sending, so that a connection failure proves that the call did not arrive.
  */
-export async function isConnected(
+export async function waitForConnection(
   peer: { readonly tasks: Pick<TaskServiceClient, "getChannel"> },
   deadlineMs: number,
 ): Promise<boolean> {
@@ -207,15 +216,15 @@ export async function isConnected(
  * Completes a unary call as soon as its response arrives. The status follows in a separate packet, several
  * event loop iterations later. It adds nothing, because a node responds only after doing the work.
  */
-const takingResponsesAtOnce: Interceptor = (options, nextCall) => {
+const completeOnResponse: Interceptor = (options, nextCall) => {
   const call = nextCall(options);
   if (options.method_definition.responseStream) return new InterceptingCall(call);
   return new InterceptingCall(call, {
     start: (metadata, listener, next) => {
       next(metadata, {
         // Null means that no response arrived.
-        onReceiveMessage: (message: unknown, goOn) => {
-          goOn(message);
+        onReceiveMessage: (message: unknown, forward) => {
+          forward(message);
           if (message === null) return;
           // The real status arrives later and is ignored.
           listener.onReceiveStatus({ code: status.OK, details: "OK", metadata: new Metadata() });

@@ -6,9 +6,9 @@ import { Http2SubchannelConnector } from "@grpc/grpc-js/build/src/transport.js";
 import { FLOW_WINDOW_BYTES, SLOWEST_BYTES_PER_MS } from "./fixed-limits.js";
 
 /** A client closes the connection if a ping is unanswered and nothing else arrives for this long. */
-const SILENCE_MS = 2_000;
+const SILENCE_TIMEOUT_MS = 2_000;
 /** A server that is receiving a request sends something this often. */
-const RECEIPT_MS = 500;
+const UPLOAD_ACK_INTERVAL_MS = 500;
 /** The ping timeout for grpc-js, which closes the connection after this time even if other data arrives. */
 export const PING_TIMEOUT_MS = 120_000;
 
@@ -42,14 +42,14 @@ function closeIfSilent(session: Http2Session, socket: Socket): void {
     let { bytesRead } = socket;
     let silentMs = 0;
     const check = (): void => {
-      silentMs = socket.bytesRead === bytesRead ? silentMs + SILENCE_MS : 0;
+      silentMs = socket.bytesRead === bytesRead ? silentMs + SILENCE_TIMEOUT_MS : 0;
       ({ bytesRead } = socket);
       // Node.js reads nothing while a write waits for room in the socket.
       const sendingBytes = Math.min(FLOW_WINDOW_BYTES, socket.bytesWritten - deliveredBytes);
       if (silentMs > sendingBytes / SLOWEST_BYTES_PER_MS) socket.destroy();
     };
     // After a stall of this process, read the socket before concluding that the peer is silent.
-    const timer = setInterval(() => setImmediate(check), SILENCE_MS).unref();
+    const timer = setInterval(() => setImmediate(check), SILENCE_TIMEOUT_MS).unref();
     return ping((...result) => {
       clearInterval(timer);
       deliveredBytes = bytesWritten;
@@ -70,6 +70,6 @@ export function acknowledgeUploads(session: Http2Session, windowBytes: number): 
     const isUploading = bytesRead - last.bytesRead > 1_024 && bytesWritten === last.bytesWritten;
     last = { bytesRead, bytesWritten, windowBytes: last.windowBytes + (isUploading ? 1 : 0) };
     if (isUploading) session.setLocalWindowSize(last.windowBytes);
-  }, RECEIPT_MS).unref();
+  }, UPLOAD_ACK_INTERVAL_MS).unref();
   session.once("close", () => clearInterval(timer));
 }

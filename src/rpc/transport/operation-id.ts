@@ -14,7 +14,7 @@ export function newOperation(nowMs: number, id: string = randomUUID()): Operatio
 }
 
 /** The parts of a method used to fingerprint a request, which detects reuse of an operation ID. */
-export interface Asked<Request> {
+export interface FingerprintedMethod<Request> {
   /** The method's path, as in the .proto file. */
   readonly path: string;
   readonly requestSerialize: (request: Request) => Buffer;
@@ -24,10 +24,10 @@ export interface Asked<Request> {
  * Attaches an operation to a request. A missing fingerprint is derived from the method and the whole request,
  * identically on every node.
  */
-export function identified<Request extends { readonly operation?: Operation | undefined }>(
+export function withOperation<Request extends { readonly operation?: Operation | undefined }>(
   request: Request,
   operation: Operation,
-  { path, requestSerialize }: Asked<Request>,
+  { path, requestSerialize }: FingerprintedMethod<Request>,
 ): Request {
   if (operation.fingerprint !== "") return { ...request, operation };
   const content = requestSerialize({ ...request, operation: undefined });

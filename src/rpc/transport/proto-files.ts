@@ -35,23 +35,28 @@ export function commentsOf(file: DescFile): ReadonlyMap<Documented | DescFile, s
     [file, "2"],
     ...file.services.flatMap((service, at) => [
       [service, `6,${at}`] as const,
-      ...service.methods.map((method, of) => [method, `6,${at},2,${of}`] as const),
+      ...service.methods.map(
+        (method, methodIndex) => [method, `6,${at},2,${methodIndex}`] as const,
+      ),
     ]),
-    ...file.messages.flatMap((message, at) => inMessage(message, `4,${at}`)),
-    ...file.enums.flatMap((one, at) => inEnum(one, `5,${at}`)),
+    ...file.messages.flatMap((message, at) => messagePaths(message, `4,${at}`)),
+    ...file.enums.flatMap((one, at) => enumPaths(one, `5,${at}`)),
   ];
-  return new Map(declared.map(([one, path]) => [one, byPath.get(path) ?? ""]));
+  return new Map(declared.map(([descriptor, path]) => [descriptor, byPath.get(path) ?? ""]));
 }
 
-function inMessage(message: DescMessage, path: string): (readonly [Documented, string])[] {
+function messagePaths(message: DescMessage, path: string): (readonly [Documented, string])[] {
   return [
     [message, path],
     ...message.fields.map((field, at) => [field, `${path},2,${at}`] as const),
-    ...message.nestedMessages.flatMap((nested, at) => inMessage(nested, `${path},3,${at}`)),
-    ...message.nestedEnums.flatMap((nested, at) => inEnum(nested, `${path},4,${at}`)),
+    ...message.nestedMessages.flatMap((nested, at) => messagePaths(nested, `${path},3,${at}`)),
+    ...message.nestedEnums.flatMap((nested, at) => enumPaths(nested, `${path},4,${at}`)),
   ];
 }
 
-function inEnum(one: DescEnum, path: string): (readonly [Documented, string])[] {
-  return [[one, path], ...one.values.map((value, at) => [value, `${path},2,${at}`] as const)];
+function enumPaths(descriptor: DescEnum, path: string): (readonly [Documented, string])[] {
+  return [
+    [descriptor, path],
+    ...descriptor.values.map((value, at) => [value, `${path},2,${at}`] as const),
+  ];
 }

@@ -18,7 +18,7 @@ interface Mapping {
   readonly http: number;
 }
 
-const CATALOGUE: Readonly<Record<QueueErrorCode, Mapping>> = {
+const STATUS_BY_CODE: Readonly<Record<QueueErrorCode, Mapping>> = {
   invalid_field: { grpc: status.INVALID_ARGUMENT, http: 422 },
   invalid_cursor: { grpc: status.INVALID_ARGUMENT, http: 422 },
   too_many_items: { grpc: status.INVALID_ARGUMENT, http: 422 },
@@ -51,7 +51,8 @@ const CATALOGUE: Readonly<Record<QueueErrorCode, Mapping>> = {
 
 const INTERNAL: Mapping = { grpc: status.INTERNAL, http: 500 };
 
-const isQueueErrorCode = (code: string): code is QueueErrorCode => Object.hasOwn(CATALOGUE, code);
+const isQueueErrorCode = (code: string): code is QueueErrorCode =>
+  Object.hasOwn(STATUS_BY_CODE, code);
 
 /** Converts any error to a Problem. Hides the details unless it is a QueueError. */
 export function problemFrom(error: unknown): Problem {
@@ -69,7 +70,7 @@ export function problemFrom(error: unknown): Problem {
     code: error.code,
     message: headerText(error.message),
     field: error.field ?? "",
-    httpStatus: CATALOGUE[error.code].http,
+    httpStatus: STATUS_BY_CODE[error.code].http,
     retryAfterMs: Math.max(0, Math.ceil(error.retryAfterMs ?? 0)),
     logTimeMs: error.logTimeMs ?? 0,
   };
@@ -91,7 +92,7 @@ export function queueErrorFrom(problem: Problem): QueueError | undefined {
 }
 
 /** The status of a call that threw `error`. Logs errors whose details are hidden from the caller. */
-export function statusFrom(error: unknown, log: EdgeLog, method: string): StatusObject {
+export function statusFrom(error: unknown, log: TransportLogger, method: string): StatusObject {
   const problem = problemFrom(error);
   if (!(error instanceof QueueError)) log.error({ err: error, method }, "a call failed");
   const status = statusOf(problem);
@@ -105,7 +106,7 @@ export function statusFrom(error: unknown, log: EdgeLog, method: string): Status
 export function statusOf(problem: Problem): StatusObject {
   const metadata = new Metadata();
   metadata.set(PROBLEM_METADATA_KEY, Buffer.from(Problem.encode(problem).finish()));
-  const mapping = isQueueErrorCode(problem.code) ? CATALOGUE[problem.code] : INTERNAL;
+  const mapping = isQueueErrorCode(problem.code) ? STATUS_BY_CODE[problem.code] : INTERNAL;
   return { code: mapping.grpc, details: problem.message, metadata };
 }
 
@@ -122,11 +123,11 @@ export function isServiceError(error: unknown): error is ServiceError {
 
 /** The Problem that a node attached to its status. Undefined if the node did not respond. */
 export function problemOf(error: unknown): Problem | undefined {
-  return isServiceError(error) ? problemIn(error.metadata) : undefined;
+  return isServiceError(error) ? problemFromMetadata(error.metadata) : undefined;
 }
 
 /** The Problem in the metadata of a status. */
-export function problemIn(metadata: Metadata): Problem | undefined {
+export function problemFromMetadata(metadata: Metadata): Problem | undefined {
   const [encoded] = metadata.get(PROBLEM_METADATA_KEY);
   if (!(encoded instanceof Buffer)) return undefined;
   try {
@@ -147,7 +148,7 @@ export function oldestIndexOf(error: unknown): number | undefined {
 
 // The logging interface of the gRPC transport. A pino logger satisfies it.
 
-export interface EdgeLog {
+export interface TransportLogger {
   error(fields: object, message: string): void;
   warn(fields: object, message: string): void;
   debug(fields: object, message: string): void;

@@ -3,7 +3,7 @@ import { Metadata, type ServiceError } from "@grpc/grpc-js";
 
 import { type CallOutcome, failureOf } from "./call-outcome.js";
 import type { UnaryStub } from "./call-stream.js";
-import { isConnected, type PeerClients } from "./client-pool.js";
+import { waitForConnection, type PeerClients } from "./client-pool.js";
 import {
   type RequestOf,
   type ResponseOf,
@@ -33,10 +33,10 @@ export function stubOf<Name extends UnaryName>(
   };
 }
 
-export type Answer<Response> =
+export type UnaryResult<Response> =
   { readonly error: null; readonly response: Response } | { readonly error: ServiceError };
 
-export interface CallBounds {
+export interface UnaryCallOptions {
   /** Milliseconds since the epoch. */
   readonly deadlineMs: number;
   /** Cancels the call when it is aborted. */
@@ -48,8 +48,8 @@ export interface CallBounds {
 export function callUnary<Request, Response>(
   stub: UnaryStub<Request, Response>,
   request: Request,
-  { deadlineMs, signal, metadata = new Metadata() }: CallBounds,
-): Promise<Answer<Response>> {
+  { deadlineMs, signal, metadata = new Metadata() }: UnaryCallOptions,
+): Promise<UnaryResult<Response>> {
   return new Promise((resolve) => {
     const call = stub(request, metadata, { deadline: deadlineMs }, (error, response) => {
       signal?.removeEventListener("abort", cancel);
@@ -63,7 +63,7 @@ export function callUnary<Request, Response>(
   });
 }
 
-export interface TryBounds {
+export interface AttemptLimits {
   /** Connect timeout, capped at `timeoutMs`. */
   readonly connectMs: number;
   /** Response timeout, counted from when the connection is ready. */
@@ -79,17 +79,17 @@ export async function tryPeer<Request, Response>(
   { peer, address }: { readonly peer: PeerClients; readonly address: string },
   stub: PeerStub<Request, Response>,
   request: Request,
-  { connectMs, timeoutMs, signal }: TryBounds,
+  { connectMs, timeoutMs, signal }: AttemptLimits,
 ): Promise<CallOutcome<Response>> {
-  const connected = await isConnected(peer, Date.now() + Math.min(connectMs, timeoutMs));
+  const connected = await waitForConnection(peer, Date.now() + Math.min(connectMs, timeoutMs));
   signal?.throwIfAborted();
   if (!connected) {
     const error = new Error(`no connection to ${address}`);
     return { kind: "not-done", problem: undefined, error };
   }
-  const bounds = { deadlineMs: Date.now() + timeoutMs, signal };
-  const answer = await callUnary(stub(peer), request, bounds);
-  if (answer.error === null) return { kind: "answered", response: answer.response };
+  const options = { deadlineMs: Date.now() + timeoutMs, signal };
+  const result = await callUnary(stub(peer), request, options);
+  if (result.error === null) return { kind: "answered", response: result.response };
   signal?.throwIfAborted();
-  return failureOf(answer.error);
+  return failureOf(result.error);
 }

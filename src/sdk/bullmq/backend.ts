@@ -22,7 +22,7 @@ import type {
 import { WorkerState } from "../../gen/mesh/v1/cluster_service.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
 import { Consumer, type Fetched } from "./consumer.js";
-import { holderOf, releaseId } from "./deduplication.js";
+import { ownerJobIdOf, releaseId } from "./deduplication.js";
 import { childrenOf, countChildren, dependenciesOf, type Outcome } from "./dependencies.js";
 import { connectionClosed, unsupported } from "./errors.js";
 import { EventReader } from "./event-reader.js";
@@ -54,9 +54,9 @@ type Result<Name extends keyof IQueueBackend> = IQueueBackend[Name] extends (
 ) => infer Returned
   ? Returned
   : never;
-type Keep = boolean | number | KeepJobs;
+type KeepOption = boolean | number | KeepJobs;
 
-function inRange<Item>(items: readonly Item[], start: number, end: number): Item[] {
+function sliceRange<Item>(items: readonly Item[], start: number, end: number): Item[] {
   return items.slice(start, end === -1 ? undefined : end + 1);
 }
 
@@ -82,7 +82,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     this.#queue = queue;
     this.#options = options;
     this.#role = role;
-    this.#release = role === "sibling" ? undefined : queue.session.use();
+    this.#release = role === "sibling" ? undefined : queue.session.acquire();
   }
 
   // Connection and names
@@ -108,7 +108,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     this.#queue.listeners.add(this.#listener);
     const { lastEventId } = this.#options as QueueEventsOptions;
     this.#events ??= new EventReader(this.#queue, lastEventId, this.#emitError);
-    this.#queue.expectOpening(this.#events.ready());
+    this.#queue.trackWatch(this.#events.ready());
     return Promise.resolve();
   }
 
@@ -153,12 +153,12 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   }
 
   addFlow(entries: Parameters<IQueueBackend["addFlow"]>[0]): Result<"addFlow"> {
-    return this.#run((own) =>
+    return this.#run((flowQueue) =>
       addFlows(
         entries.map(({ jobData: job, prefix, queueName, ...node }) => ({
           ...node,
           job,
-          queue: own.sibling(queueName, prefix),
+          queue: flowQueue.sibling(queueName, prefix),
         })),
       ),
     );
@@ -196,7 +196,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   moveToCompleted(
     job: MinimalJob,
     value: unknown,
-    keep: Keep,
+    keep: KeepOption,
     token: string,
     fetchNext: boolean,
   ): Result<"moveToCompleted"> {
@@ -208,7 +208,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   moveToFailed(
     job: MinimalJob,
     failedReason: string,
-    keep: Keep,
+    keep: KeepOption,
     token: string,
     fetchNext: boolean,
     fields?: FailureFields,
@@ -228,7 +228,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     const fields = options.skipAttempt === true ? undefined : (options.fieldsToUpdate ?? {});
     const attempt = await this.#attempt(jobId, token, "moveToDelayed");
     await this.#run(() => attempt.requeue(timestamp + delay - Date.now(), fields));
-    return (await this.#nextAfter(attempt, token ?? "", options.fetchNext === true)) ?? [];
+    return (await this.#fetchNextAfter(attempt, token ?? "", options.fetchNext === true)) ?? [];
   }
 
   async retryJob(
@@ -246,7 +246,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     const attempt = await this.#attempt(jobId, token, "moveJobFromActiveToWait");
     return this.#run(async ({ variables }) => {
       const waitMs = Math.max(0, await windowTtlMs(variables, undefined));
-      if (waitMs > 0) this.#consumer?.holdBack();
+      if (waitMs > 0) this.#consumer?.pauseIntake();
       await attempt.requeue(0, undefined);
       return waitMs;
     });
@@ -272,9 +272,9 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
    */
   extendLock(jobId: string, token: string, duration: number): Promise<number> {
     const held = this.#queue.held.get(jobId);
-    const isOwn = held?.token === token && held.isHeld();
-    if (isOwn) held.lockedUntilMs = monotonicMs() + duration;
-    return Promise.resolve(Number(isOwn));
+    const ownsLock = held?.token === token && held.isHeld();
+    if (ownsLock) held.lockedUntilMs = monotonicMs() + duration;
+    return Promise.resolve(Number(ownsLock));
   }
 
   async extendLocks(jobIds: string[], tokens: string[], duration: number): Promise<string[]> {
@@ -386,11 +386,11 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   // Deduplication
 
   getDeduplicationJobId(id: string): Promise<string | null> {
-    return this.#run((queue) => holderOf(queue, id));
+    return this.#run((queue) => ownerJobIdOf(queue, id));
   }
 
   async removeDeduplicationKey(id: string, jobId: string): Promise<number> {
-    return Number(await this.#run((queue) => releaseId(queue, id, (holder) => holder === jobId)));
+    return Number(await this.#run((queue) => releaseId(queue, id, (ownerId) => ownerId === jobId)));
   }
 
   async deleteDeduplicationKey(id: string): Promise<number> {
@@ -408,7 +408,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     jobOptions: JobsOptions,
   ): Promise<[string, number]> {
     return this.#run((queue) =>
-      queue.inTurn(schedulers.schedulerKey(id), () =>
+      queue.roundRobin(schedulers.schedulerKey(id), () =>
         schedulers.upsertScheduler(queue, { id, data, template, repeat }, nextMillis, jobOptions),
       ),
     );
@@ -429,7 +429,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   /** Returns 0 if the scheduler existed. */
   async removeJobScheduler(id: string): Promise<number> {
     const existed = await this.#run((queue) =>
-      queue.inTurn(schedulers.schedulerKey(id), () => schedulers.removeScheduler(queue, id)),
+      queue.roundRobin(schedulers.schedulerKey(id), () => schedulers.removeScheduler(queue, id)),
     );
     return Number(!existed);
   }
@@ -451,7 +451,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
 
   async getJobSchedulersRange(start: number, end: number, asc: boolean): Promise<string[]> {
     const all = await this.#run(schedulers.listSchedulers);
-    return inRange(asc ? all : all.reverse(), start, end).flatMap(({ id, nextAtMs }) => [
+    return sliceRange(asc ? all : all.reverse(), start, end).flatMap(({ id, nextAtMs }) => [
       id,
       String(nextAtMs),
     ]);
@@ -491,7 +491,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
 
   async getJobLogs(jobId: string, start: number, end: number, asc: boolean): Result<"getJobLogs"> {
     const lines = await this.#run((queue) => updates.readLog(queue, jobId));
-    return { count: lines.length, logs: inRange(asc ? lines : lines.reverse(), start, end) };
+    return { count: lines.length, logs: sliceRange(asc ? lines : lines.reverse(), start, end) };
   }
 
   getCounts(types: JobType[], delayedBefore?: number): Promise<number[]> {
@@ -523,24 +523,24 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   }
 
   getDependencyCounts(jobId: string, types: string[]): Promise<number[]> {
-    return this.#ofParent(jobId, (queue, taskId) =>
+    return this.#withParentTask(jobId, (queue, taskId) =>
       countChildren(queue, taskId, types as Outcome[]),
     );
   }
 
   getDependencies(jobId: string, options: DependenciesOpts): Result<"getDependencies"> {
-    return this.#ofParent(jobId, (queue, taskId) => dependenciesOf(queue, taskId, options));
+    return this.#withParentTask(jobId, (queue, taskId) => dependenciesOf(queue, taskId, options));
   }
 
   async getProcessedChildrenValues(jobId: string): Promise<Record<string, string>> {
-    const children = await this.#ofParent(jobId, (queue, taskId) =>
+    const children = await this.#withParentTask(jobId, (queue, taskId) =>
       childrenOf(queue, taskId, "processed"),
     );
     return Object.fromEntries(children.map(([key, value]) => [key, JSON.stringify(value)]));
   }
 
   async getIgnoredChildrenFailures(jobId: string): Promise<Record<string, string>> {
-    const children = await this.#ofParent(jobId, (queue, taskId) =>
+    const children = await this.#withParentTask(jobId, (queue, taskId) =>
       childrenOf(queue, taskId, "ignored"),
     );
     return Object.fromEntries(children) as Record<string, string>;
@@ -550,11 +550,11 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   paginate(key: string, { start, end }: { start: number; end: number }): Result<"paginate"> {
     const [, jobId = "", kind] =
       /^(.*):(processed|dependencies)$/s.exec(key.slice(this.qualifiedName.length + 1)) ?? [];
-    return this.#ofParent(jobId, async (queue, taskId) => {
+    return this.#withParentTask(jobId, async (queue, taskId) => {
       if (kind === undefined)
         throw unsupported(`paginating ${key}`, "use getJobs or getDependencies");
       const children = await childrenOf(queue, taskId, kind === "processed" ? kind : "unprocessed");
-      const page = inRange(children, start, end);
+      const page = sliceRange(children, start, end);
       const jobs = page.map(([child]) => {
         const { prefix, queueName, id } = queue.parseJobKey(child);
         return findJob(queue.sibling(queueName, prefix), id);
@@ -671,7 +671,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     }
   }
 
-  #ofParent<T>(
+  #withParentTask<T>(
     jobId: string,
     read: (queue: MeshQueue, taskId: string | undefined) => Promise<T>,
   ): Promise<T> {
@@ -696,14 +696,14 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     const attempt = await this.#attempt(job.id ?? "", token, "moveToFinished");
     const finishedOn = Date.now();
     await this.#run(() => finish(attempt));
-    return { finishedOn, result: await this.#nextAfter(attempt, token, fetchNext) };
+    return { finishedOn, result: await this.#fetchNextAfter(attempt, token, fetchNext) };
   }
 
   /**
    * Fetches the next job if the caller requested one. Skipped for BullMQ's worker loop, which makes its own
    * fetch if this returns nothing.
    */
-  async #nextAfter(
+  async #fetchNextAfter(
     attempt: Transitions,
     token: string,
     fetchNext: boolean,

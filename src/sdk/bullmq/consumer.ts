@@ -31,17 +31,17 @@ const MIN_LEASE_MS = 5_000;
 /**
  * How long a fetch waits for a pending task to arrive, and how often it checks that the queue still has one.
  */
-const FETCH_MS = 2_000;
+const FETCH_TIMEOUT_MS = 2_000;
 const RECHECK_MS = 50;
 /** How long a fetch waits for a task that may have been assigned to this worker already. */
-const IN_FLIGHT_MS = { automatic: 50, manual: 250 };
+const IN_FLIGHT_WAIT_MS = { automatic: 50, manual: 250 };
 const MAX_DASHBOARD_PROGRESS = 2_048;
 const MAX_STALLED_IDS = 1_000;
 
 /** The job, its ID, how long the limiter blocks, and when the next delayed job is due. */
 export type Fetched = [JobJson | null, string, number, number];
 
-const NOTHING: Fetched = [null, "", 0, 0];
+const NO_JOB: Fetched = [null, "", 0, 0];
 
 export class Consumer {
   /** Follows the worker's `concurrency`, which BullMQ does not pass to its backend when it changes. */
@@ -104,7 +104,7 @@ export class Consumer {
   async fetch(token: string): Promise<Fetched> {
     if (this.#skipsFetch) {
       this.#skipsFetch = false;
-      return NOTHING;
+      return NO_JOB;
     }
     this.#isAutomatic = AUTOMATIC_TOKEN.test(token);
     this.#intake.prefetches = this.#isAutomatic && this.#limiter === undefined;
@@ -112,10 +112,10 @@ export class Consumer {
     if (hasArrived) this.#openSlots();
     const attempt = hasArrived
       ? this.#intake.start()
-      : await this.#intake.pulling(() => this.#pull());
+      : await this.#intake.whilePulling(() => this.#pull());
     if (typeof attempt === "number") return [null, "", attempt, 0];
-    if (attempt === undefined) return NOTHING;
-    const held = this.#hold(attempt, token);
+    if (attempt === undefined) return NO_JOB;
+    const held = this.#trackJob(attempt, token);
     const { envelope } = held.job;
     const submission = this.#queue.submitting.get(attempt.assignment.taskId);
     // Applications rely on `add` returning before a worker of the same process starts the job.
@@ -125,7 +125,7 @@ export class Consumer {
       envelope.hasChanges === true ||
       envelope.hasChildren === true
     )
-      await this.#read(held);
+      await this.#loadStoredState(held);
     if (!held.isHeld()) return this.fetch(token);
     const job = jobJsonOf(held.job);
     if (this.options.name !== undefined) job.processedBy = this.options.name;
@@ -136,14 +136,14 @@ export class Consumer {
   async waitForJob(timeoutMs: number): Promise<boolean> {
     const interruptions = this.#interruptions;
     this.#openSlots();
-    await this.#intake.pulling(() => this.#intake.arrival(timeoutMs));
+    await this.#intake.whilePulling(() => this.#intake.waitForTask(timeoutMs));
     // BullMQ fetches after every wait, even if it interrupted the wait in order to pause or close.
     this.#skipsFetch = interruptions !== this.#interruptions;
     return this.#intake.hasTask;
   }
 
   /** Takes no jobs until the next fetch, because BullMQ is about to wait for the limiter. */
-  holdBack(): void {
+  pauseIntake(): void {
     this.#intake.pause();
   }
 
@@ -169,7 +169,7 @@ export class Consumer {
     clearInterval(this.#lockCheck);
     this.interrupt();
     for (const held of this.#held)
-      this.#stall(held, "the worker was closed while the job was active");
+      this.#markStalled(held, "the worker was closed while the job was active");
     await this.#intake.close();
   }
 
@@ -198,33 +198,34 @@ export class Consumer {
   /** A fetch that returns nothing emits "drained", so it must first find out that no job is waiting. */
   async #awaitTask(isInterrupted: () => boolean): Promise<void> {
     const intake = this.#intake;
-    const isOver = (): boolean => intake.hasTask || isInterrupted();
-    while (!intake.isAttached && !isOver()) await intake.arrival(FETCH_MS, intake.attached);
-    const untilMs = monotonicMs() + FETCH_MS;
-    while (!isOver() && monotonicMs() < untilMs) {
-      if (this.#hasBacklog) await intake.arrival(RECHECK_MS);
-      if (isOver()) return;
+    const isDone = (): boolean => intake.hasTask || isInterrupted();
+    while (!intake.isAttached && !isDone())
+      await intake.waitForTask(FETCH_TIMEOUT_MS, intake.attached);
+    const deadlineMs = monotonicMs() + FETCH_TIMEOUT_MS;
+    while (!isDone() && monotonicMs() < deadlineMs) {
+      if (this.#hasBacklog) await intake.waitForTask(RECHECK_MS);
+      if (isDone()) return;
       let running = 0;
       const status = this.#queue.lastAdded.then(() => this.#queue.status());
       const check = status.then(({ counts, controls }) => {
         const { concurrency = 0, rate } = controls?.limits ?? {};
         running = counts?.running ?? 0;
-        const isOpen =
+        const canStartJobs =
           controls?.paused !== true &&
           rate === undefined &&
           (concurrency === 0 || running < concurrency);
-        this.#hasBacklog = isOpen && (counts?.pending ?? 0) > 0;
+        this.#hasBacklog = canStartJobs && (counts?.pending ?? 0) > 0;
       });
-      await intake.arrival(FETCH_MS, check);
-      if (isOver() || this.#hasBacklog) continue;
+      await intake.waitForTask(FETCH_TIMEOUT_MS, check);
+      if (isDone() || this.#hasBacklog) continue;
       // BullMQ starts the jobs that it has fetched only after this returns.
       if (running > this.#held.size && !(this.#isAutomatic && this.#held.size > 0))
-        await intake.arrival(IN_FLIGHT_MS[this.#isAutomatic ? "automatic" : "manual"]);
+        await intake.waitForTask(IN_FLIGHT_WAIT_MS[this.#isAutomatic ? "automatic" : "manual"]);
       return;
     }
   }
 
-  #hold(attempt: Attempt, token: string): HeldJob {
+  #trackJob(attempt: Attempt, token: string): HeldJob {
     const { assignment } = attempt;
     const { taskId: id, fence, dataJson, createdAtMs = Date.now() } = assignment;
     const task = {
@@ -246,7 +247,7 @@ export class Consumer {
       lockedUntilMs: monotonicMs() + (this.options.lockDuration ?? 0),
       isHeld: attempt.isHeld,
       finish: (result, isAwaited) => {
-        this.#forget(held);
+        this.#untrackJob(held);
         return attempt.finish(result, isAwaited);
       },
       showProgress: (value) => {
@@ -257,20 +258,20 @@ export class Consumer {
           attempt.progress(undefined, text);
       },
     };
-    for (const other of this.#held) if (!other.isHeld()) this.#forget(other);
+    for (const other of this.#held) if (!other.isHeld()) this.#untrackJob(other);
     this.#held.add(held);
     this.#queue.held.set(job.envelope.id, held);
     return held;
   }
 
-  #forget(held: HeldJob): void {
+  #untrackJob(held: HeldJob): void {
     const { id } = held.job.envelope;
     this.#held.delete(held);
     if (this.#queue.held.get(id) === held) this.#queue.held.delete(id);
   }
 
   /** Reads what earlier attempts and other clients have stored with the job. */
-  async #read(held: HeldJob): Promise<void> {
+  async #loadStoredState(held: HeldJob): Promise<void> {
     const { taskId, fence } = held.assignment;
     try {
       const task = await this.#queue.task(taskId);
@@ -295,11 +296,11 @@ export class Consumer {
   #checkLocks(): void {
     const expired = [...this.#held].filter(({ lockedUntilMs }) => lockedUntilMs < monotonicMs());
     for (const held of expired)
-      if (this.#expired.has(held)) this.#stall(held, "the job's lock expired");
+      if (this.#expired.has(held)) this.#markStalled(held, "the job's lock expired");
     this.#expired = new Set(expired);
   }
 
-  #stall(held: HeldJob, reason: string): void {
-    this.#queue.expect(held.finish({ kind: "given-back", reason, lost: true }, true));
+  #markStalled(held: HeldJob, reason: string): void {
+    this.#queue.trackWrite(held.finish({ kind: "given-back", reason, lost: true }, true));
   }
 }

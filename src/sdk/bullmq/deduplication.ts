@@ -11,10 +11,10 @@ import type { Draft } from "./submission.js";
 import { removeTasks } from "./task-removal.js";
 import { memberKey, type Stored } from "./variables.js";
 
-const DEDUPLICATION = "deduplication/";
+const CLAIM_PREFIX = "deduplication/";
 
 /** How long the task of another producer's claim may take to appear. */
-const CLAIM_MS = 5_000;
+const CLAIM_TIMEOUT_MS = 5_000;
 const POLL_MS = 20;
 
 interface Claim {
@@ -28,7 +28,7 @@ interface Claim {
 
 type Send = (draft: Draft) => Promise<Task | undefined>;
 
-const claimKey = (id: string): string => memberKey(DEDUPLICATION, keyOf(id));
+const claimKey = (id: string): string => memberKey(CLAIM_PREFIX, keyOf(id));
 
 /**
  * Returns the new job, or the existing job that it duplicates. Calls with the same deduplication ID are
@@ -36,16 +36,16 @@ const claimKey = (id: string): string => memberKey(DEDUPLICATION, keyOf(id));
  */
 export function addDeduplicated(queue: MeshQueue, draft: Draft, send: Send): Promise<Claim> {
   const key = claimKey(draft.envelope.opts.deduplication?.id ?? "");
-  return queue.inTurn(key, () => new Addition(queue, draft, send, key).run());
+  return queue.roundRobin(key, () => new DeduplicatedAdd(queue, draft, send, key).run());
 }
 
-class Addition {
+class DeduplicatedAdd {
   readonly #queue: MeshQueue;
   readonly #draft: Draft;
   readonly #send: Send;
   readonly #key: string;
   readonly #options: NonNullable<Draft["envelope"]["opts"]["deduplication"]>;
-  readonly #own: Claim;
+  readonly #ownClaim: Claim;
   readonly #ttlMs: number | undefined;
 
   constructor(queue: MeshQueue, draft: Draft, send: Send, key: string) {
@@ -54,7 +54,7 @@ class Addition {
     this.#send = send;
     this.#key = key;
     this.#options = draft.envelope.opts.deduplication ?? { id: "" };
-    this.#own = { id: draft.envelope.id, taskId: draft.request.id };
+    this.#ownClaim = { id: draft.envelope.id, taskId: draft.request.id };
     const { ttl = 0, keepLastIfActive = false } = this.#options;
     this.#ttlMs = ttl > 0 && !keepLastIfActive ? ttl : undefined;
   }
@@ -66,59 +66,67 @@ class Addition {
     let missing: { readonly taskId: string; readonly sinceMs: number } | undefined;
     for (;;) {
       // Finding this job's own claim means that the write was sent twice.
-      const other = stored?.value.taskId === this.#own.taskId ? undefined : stored;
-      const holder = other && (await queue.task(other.value.taskId));
-      if (other !== undefined && holder === undefined && other.value.isSubmitted !== true) {
-        if (missing?.taskId !== other.value.taskId)
-          missing = { taskId: other.value.taskId, sinceMs: monotonicMs() };
-        if (monotonicMs() - missing.sinceMs < CLAIM_MS) {
+      const otherClaim = stored?.value.taskId === this.#ownClaim.taskId ? undefined : stored;
+      const owner = otherClaim && (await queue.task(otherClaim.value.taskId));
+      if (
+        otherClaim !== undefined &&
+        owner === undefined &&
+        otherClaim.value.isSubmitted !== true
+      ) {
+        if (missing?.taskId !== otherClaim.value.taskId)
+          missing = { taskId: otherClaim.value.taskId, sinceMs: monotonicMs() };
+        if (monotonicMs() - missing.sinceMs < CLAIM_TIMEOUT_MS) {
           await sleep(POLL_MS);
           stored = await queue.variables.get({ key });
           continue;
         }
       }
       const result =
-        other !== undefined && isLive(other, holder)
-          ? await this.#deduplicate(other, holder)
-          : await this.#claim(stored, this.#own, false);
+        otherClaim !== undefined && isLive(otherClaim, owner)
+          ? await this.#deduplicate(otherClaim, owner)
+          : await this.#claim(stored, this.#ownClaim, false);
       if ("taskId" in result) return result;
       stored = result.current;
     }
   }
 
-  async #deduplicate(stored: Stored<Claim>, holder: Task | undefined): Promise<Claim | Conflict> {
+  async #deduplicate(stored: Stored<Claim>, owner: Task | undefined): Promise<Claim | Conflict> {
     const { replace = false, extend = false, keepLastIfActive = false } = this.#options;
-    const isFollower = holder !== undefined && holder.waitsFor.length > 0;
+    const isFollower = owner !== undefined && owner.waitsFor.length > 0;
     if (
-      holder !== undefined &&
+      owner !== undefined &&
       keepLastIfActive &&
-      (isFollower || holder.status === TaskStatus.RUNNING)
+      (isFollower || owner.status === TaskStatus.RUNNING)
     ) {
       const { id, taskId } = (isFollower && stored.value.follows) || stored.value;
-      const result = await this.#claim(stored, { ...this.#own, follows: { id, taskId } }, false);
+      const result = await this.#claim(
+        stored,
+        { ...this.#ownClaim, follows: { id, taskId } },
+        false,
+      );
       if (!("taskId" in result)) return result;
-      if (isFollower) await removeTasks(this.#queue, [holder]);
-      return this.#announce({ id, taskId }, this.#own.id);
+      if (isFollower) await removeTasks(this.#queue, [owner]);
+      return this.#publishDeduplicated({ id, taskId }, this.#ownClaim.id);
     }
     if (
-      holder !== undefined &&
+      owner !== undefined &&
       replace &&
-      holder.status === TaskStatus.SCHEDULED &&
-      stateOf(holder) === "delayed"
+      owner.status === TaskStatus.SCHEDULED &&
+      stateOf(owner) === "delayed"
     ) {
-      const result = await this.#claim(stored, this.#own, !extend);
+      const result = await this.#claim(stored, this.#ownClaim, !extend);
       if (!("taskId" in result)) return result;
       const { id } = stored.value;
-      if ((await removeTasks(this.#queue, [holder])).size > 0)
+      if ((await removeTasks(this.#queue, [owner])).size > 0)
         await this.#queue.variables.publish({ event: "removed", jobId: id, prev: "delayed" });
-      return this.#announce(result, id);
+      return this.#publishDeduplicated(result, id);
     }
     if (extend && !replace && this.#ttlMs !== undefined) {
       const change = { value: { ...stored.value, isSubmitted: true }, ttlMs: this.#ttlMs };
       const { isWritten, current } = await this.#queue.variables.replace(this.#key, stored, change);
       if (!isWritten) return { current };
     }
-    return this.#announce(stored.value, this.#own.id);
+    return this.#publishDeduplicated(stored.value, this.#ownClaim.id);
   }
 
   /** Submits the job if the variable is still as it was read. */
@@ -136,7 +144,7 @@ class Addition {
       ...ttl,
     });
     if (!isWritten) return { current };
-    const replaceOwn = async (value: Claim | undefined): Promise<void> => {
+    const replaceOwnClaim = async (value: Claim | undefined): Promise<void> => {
       if (current?.value.taskId !== claim.taskId) return;
       await queue.variables.replace(key, current, { value, ...ttl, keepsTtl: true });
     };
@@ -145,19 +153,19 @@ class Addition {
       onDependencyFailure: OnDependencyFailure.RUN,
     };
     const existing = await this.#send({ ...draft, request: { ...draft.request, ...after } });
-    if (existing !== undefined) await replaceOwn(stored?.value);
-    else if (this.#ttlMs !== undefined) await replaceOwn({ ...claim, isSubmitted: true });
+    if (existing !== undefined) await replaceOwnClaim(stored?.value);
+    else if (this.#ttlMs !== undefined) await replaceOwnClaim({ ...claim, isSubmitted: true });
     return { id: claim.id, taskId: existing?.id ?? claim.taskId };
   }
 
-  async #announce(kept: Claim, droppedId: string): Promise<Claim> {
+  async #publishDeduplicated(retained: Claim, droppedId: string): Promise<Claim> {
     await this.#queue.variables.publish({
       event: "deduplicated",
-      jobId: kept.id,
+      jobId: retained.id,
       deduplicationId: this.#options.id,
       deduplicatedJobId: droppedId,
     });
-    return kept;
+    return retained;
   }
 }
 
@@ -166,17 +174,17 @@ interface Conflict {
 }
 
 /** A claim lasts for its TTL, or without one until its job finishes. */
-function isLive({ value, ttlMs }: Stored<Claim>, holder: Task | undefined): boolean {
-  if (holder === undefined) return value.isSubmitted === true;
-  return ttlMs !== undefined || !(isFinished(holder) || holder.status === TaskStatus.CANCELLED);
+function isLive({ value, ttlMs }: Stored<Claim>, owner: Task | undefined): boolean {
+  if (owner === undefined) return value.isSubmitted === true;
+  return ttlMs !== undefined || !(isFinished(owner) || owner.status === TaskStatus.CANCELLED);
 }
 
-export async function holderOf(queue: MeshQueue, id: string): Promise<string | null> {
-  await queue.settled();
+export async function ownerJobIdOf(queue: MeshQueue, id: string): Promise<string | null> {
+  await queue.waitForPendingWrites();
   const stored = await queue.variables.get<Claim>({ key: claimKey(id) });
-  const holder = stored && (await queue.task(stored.value.taskId));
-  if (stored === undefined || !isLive(stored, holder)) return null;
-  const isFollower = holder !== undefined && holder.waitsFor.length > 0;
+  const owner = stored && (await queue.task(stored.value.taskId));
+  if (stored === undefined || !isLive(stored, owner)) return null;
+  const isFollower = owner !== undefined && owner.waitsFor.length > 0;
   return ((isFollower && stored.value.follows) || stored.value).id;
 }
 
@@ -207,5 +215,5 @@ export async function releaseIdOf(
 ): Promise<void> {
   const id = envelope.opts.deduplication?.id;
   if (id === undefined) return;
-  await releaseId(queue, id, (holder, hasTtl) => holder === envelope.id && (isRemoval || !hasTtl));
+  await releaseId(queue, id, (owner, hasTtl) => owner === envelope.id && (isRemoval || !hasTtl));
 }

@@ -35,13 +35,13 @@ export const OUTCOMES = {
 export type Outcome = keyof typeof OUTCOMES;
 
 /** The prefix of the queue variables that mark waiting parents, so that they can be counted and checked. */
-export const WAITING = "waiting/";
+export const WAITING_PREFIX = "waiting/";
 
 const CHILDREN_PER_WRITE = 500;
-const REMOVAL_MS = 2_000;
-const DEFAULT_PAGE = 20;
+const REMOVAL_GRACE_MS = 2_000;
+const DEFAULT_PAGE_SIZE = 20;
 /** How many parents one sweep checks, and how many children of each. */
-const SWEPT = 20;
+const SWEEP_LIMIT = 20;
 
 /** The value of an unprocessed child. */
 interface Child {
@@ -59,30 +59,30 @@ export async function findParent(
   { id = "", queueKey }: ParentKeys,
   taskId: string | undefined,
 ): Promise<Parent | Error> {
-  const own = queueOf(queue, { queueKey });
-  const held = own.held.get(id);
+  const parentQueue = queueOf(queue, { queueKey });
+  const held = parentQueue.held.get(id);
   if (held !== undefined) held.hasChildren = true;
-  const known = taskId ?? held?.job.task.id;
-  if (known !== undefined) return { id, queueKey, taskId: known };
-  const job = await findJob(own, id);
+  const knownTaskId = taskId ?? held?.job.task.id;
+  if (knownTaskId !== undefined) return { id, queueKey, taskId: knownTaskId };
+  const job = await findJob(parentQueue, id);
   if (job === undefined) return missingParent(`${queueKey}:${id}`, "addJob");
   // The parent's worker checks for children only if the job is marked as having variables.
-  await changeJob(own, job, "addJob", {});
+  await changeJob(parentQueue, job, "addJob", {});
   return { id, queueKey, taskId: job.task.id };
 }
 
 /** Registers new jobs with their parents, before they are submitted. */
 export async function addDependencies(queue: MeshQueue, drafts: readonly Draft[]): Promise<void> {
-  const families = new Map<string, { readonly parent: Parent; readonly ids: string[] }>();
+  const childrenByParent = new Map<string, { readonly parent: Parent; readonly ids: string[] }>();
   for (const { envelope } of drafts) {
     const { parent, id } = envelope;
     if (parent === undefined) continue;
-    const family = families.get(parent.taskId) ?? { parent, ids: [] };
-    family.ids.push(id);
-    families.set(parent.taskId, family);
+    const group = childrenByParent.get(parent.taskId) ?? { parent, ids: [] };
+    group.ids.push(id);
+    childrenByParent.set(parent.taskId, group);
   }
   const register = async ({ parent, ids }: { parent: Parent; ids: string[] }): Promise<void> => {
-    const own = queueOf(queue, parent);
+    const parentQueue = queueOf(queue, parent);
     const { taskId } = parent;
     for (let from = 0; from < ids.length; from += CHILDREN_PER_WRITE) {
       const changes = ids.slice(from, from + CHILDREN_PER_WRITE).map((id) => ({
@@ -90,18 +90,19 @@ export async function addDependencies(queue: MeshQueue, drafts: readonly Draft[]
         key: childKey("unprocessed", queue.jobKey(id)),
         value: { queue: queue.qualifiedName, id } satisfies Child,
       }));
-      const { isWritten } = await own.variables.write({ changes });
-      if (!isWritten) throw missingParent(own.jobKey(parent.id), "addJob");
+      const { isWritten } = await parentQueue.variables.write({ changes });
+      if (!isWritten) throw missingParent(parentQueue.jobKey(parent.id), "addJob");
     }
-    if (own.held.has(parent.id)) return;
-    const task = await own.task(taskId);
-    if (task !== undefined && stateOf(task) === "waiting-children") await markWaiting(own, taskId);
+    if (parentQueue.held.has(parent.id)) return;
+    const task = await parentQueue.task(taskId);
+    if (task !== undefined && stateOf(task) === "waiting-children")
+      await markWaiting(parentQueue, taskId);
   };
-  await Promise.all([...families.values()].map(register));
+  await Promise.all([...childrenByParent.values()].map(register));
 }
 
 export async function markWaiting(queue: MeshQueue, taskId: string): Promise<void> {
-  await queue.variables.write({ changes: [{ key: WAITING + taskId, value: true }] });
+  await queue.variables.write({ changes: [{ key: WAITING_PREFIX + taskId, value: true }] });
 }
 
 /**
@@ -184,33 +185,35 @@ async function resolveChild(
   job: AnyJob,
   parent: Parent,
   outcome: readonly [Outcome, unknown] | undefined,
-  more: NonNullable<Write["changes"]> = [],
+  extraChanges: NonNullable<Write["changes"]> = [],
 ): Promise<Release | undefined> {
-  const own = queueOf(queue, parent);
-  const { left } = await removeUnprocessed(
-    own,
+  const parentQueue = queueOf(queue, parent);
+  const { left: remaining } = await removeUnprocessed(
+    parentQueue,
     parent,
     queue.jobKey(job.envelope.id),
     outcome,
-    more,
+    extraChanges,
   );
-  return left === 0 || more.length > 0 ? () => releaseIfReady(own, parent.taskId) : undefined;
+  return remaining === 0 || extraChanges.length > 0
+    ? () => releaseIfReady(parentQueue, parent.taskId)
+    : undefined;
 }
 
 async function removeUnprocessed(
-  own: MeshQueue,
+  parentQueue: MeshQueue,
   { taskId }: Parent,
   jobKey: string,
   outcome?: readonly [Outcome, unknown],
-  more: NonNullable<Write["changes"]> = [],
+  extraChanges: NonNullable<Write["changes"]> = [],
 ): Promise<{ readonly wasUnprocessed: boolean; readonly left: number }> {
   const unprocessed = { taskId, key: childKey("unprocessed", jobKey) };
   const stored =
     outcome === undefined ? [] : [{ taskId, key: childKey(outcome[0], jobKey), value: outcome[1] }];
-  const { isWritten, pages } = await own.variables.write(
+  const { isWritten, pages } = await parentQueue.variables.write(
     {
       conditions: [unprocessed],
-      changes: [{ ...unprocessed, value: undefined }, ...stored, ...more],
+      changes: [{ ...unprocessed, value: undefined }, ...stored, ...extraChanges],
     },
     { taskId, key: OUTCOMES.unprocessed, limit: 0 },
   );
@@ -227,13 +230,15 @@ export async function detachChild(
 ): Promise<{ readonly queue: MeshQueue; readonly taskId: string } | boolean> {
   const parent = parentOf(job);
   if (parent === undefined) return false;
-  const own = queueOf(queue, parent);
-  const { wasUnprocessed, left } = await removeUnprocessed(
-    own,
+  const parentQueue = queueOf(queue, parent);
+  const { wasUnprocessed, left: remaining } = await removeUnprocessed(
+    parentQueue,
     parent,
     queue.jobKey(job.envelope.id),
   );
-  return wasUnprocessed && left === 0 ? { queue: own, taskId: parent.taskId } : wasUnprocessed;
+  return wasUnprocessed && remaining === 0
+    ? { queue: parentQueue, taskId: parent.taskId }
+    : wasUnprocessed;
 }
 
 /** Makes a parent wait again for a finished child that is being retried. */
@@ -257,13 +262,13 @@ export async function releaseIfReady(queue: MeshQueue, taskId: string): Promise<
   const task = await queue.task(taskId);
   if (task?.status === TaskStatus.RUNNING) return;
   if (task?.status === TaskStatus.SCHEDULED) {
-    const [[{ changes, envelope }], [left]] = (await Promise.all([
+    const [[{ changes, envelope }], [remaining]] = (await Promise.all([
       jobsOf(queue, [task]),
       queue.variables.count({ taskId, key: OUTCOMES.unprocessed }),
     ])) as [[StoredJob], number[]];
     const isWaiting = stateOf(task) === "waiting-children";
     const isFailing = changes.failure !== undefined;
-    if (isWaiting && left !== 0 && !isFailing && changes.continues !== true) return;
+    if (isWaiting && remaining !== 0 && !isFailing && changes.continues !== true) return;
     const delayMs = isFailing || task.fence > 0 ? 0 : checkedDelay(envelope.opts.delay ?? 0);
     if (isWaiting || isFailing) await editTask(queue, taskId, { delayMs });
     if (isWaiting && delayMs > 0)
@@ -273,10 +278,11 @@ export async function releaseIfReady(queue: MeshQueue, taskId: string): Promise<
         delay: Date.now() + delayMs,
       });
   }
-  await queue.variables.delete([{ key: WAITING + taskId }]);
+  await queue.variables.delete([{ key: WAITING_PREFIX + taskId }]);
   // The parent may have run and started to wait again before the variable was deleted.
-  const now = await queue.task(taskId);
-  if (now !== undefined && stateOf(now) === "waiting-children") await markWaiting(queue, taskId);
+  const latestTask = await queue.task(taskId);
+  if (latestTask !== undefined && stateOf(latestTask) === "waiting-children")
+    await markWaiting(queue, taskId);
 }
 
 /**
@@ -287,10 +293,13 @@ export async function sweepParents(
   queue: MeshQueue,
   after: string | undefined,
 ): Promise<string | undefined> {
-  const [page] = await queue.variables.read([{ key: WAITING, limit: SWEPT, after }]);
+  const [page] = await queue.variables.read([{ key: WAITING_PREFIX, limit: SWEEP_LIMIT, after }]);
   for (const { key } of page?.variables ?? []) {
-    const taskId = key.slice(WAITING.length);
-    const children = await queue.variables.all<Child>({ taskId, key: OUTCOMES.unprocessed }, SWEPT);
+    const taskId = key.slice(WAITING_PREFIX.length);
+    const children = await queue.variables.list<Child>(
+      { taskId, key: OUTCOMES.unprocessed },
+      SWEEP_LIMIT,
+    );
     await Promise.all(children.map(({ value }) => resolveFinished(queue, value)));
     await releaseIfReady(queue, taskId);
   }
@@ -303,7 +312,7 @@ async function resolveFinished(from: MeshQueue, child: Child): Promise<void> {
   const task = await newestTask(queue, child.id);
   const [job] = task === undefined ? [] : await jobsOf(queue, [task]);
   // A removal also cancels the task, but deletes it right afterwards.
-  const cancelledBeforeMs = queue.session.clock.meshTimeOf(Date.now() - REMOVAL_MS);
+  const cancelledBeforeMs = queue.session.clock.meshTimeOf(Date.now() - REMOVAL_GRACE_MS);
   if (job?.task.status === TaskStatus.CANCELLED && (job.task.finishedAtMs ?? 0) < cancelledBeforeMs)
     await childFailed(queue, job, "the job was cancelled", true);
   if (job?.task.status === TaskStatus.COMPLETED)
@@ -336,11 +345,11 @@ export async function childrenOf(
   queue: MeshQueue,
   taskId: string | undefined,
   outcome: Outcome,
-  most = Infinity,
+  limit = Infinity,
 ): Promise<[string, unknown][]> {
   if (taskId === undefined) return [];
   const prefix = OUTCOMES[outcome];
-  const children = await queue.variables.all({ taskId, key: prefix }, most);
+  const children = await queue.variables.list({ taskId, key: prefix }, limit);
   return children.map(({ key, value }) => [memberOf(prefix, key), value]);
 }
 
@@ -353,15 +362,15 @@ export async function dependenciesOf(
   options: DependenciesOpts,
 ): Promise<Dependencies> {
   const outcomes = Object.keys(OUTCOMES) as Outcome[];
-  const asked = outcomes.filter((outcome) => options[outcome] !== undefined);
+  const requested = outcomes.filter((outcome) => options[outcome] !== undefined);
   const read = async (outcome: Outcome): Promise<[string, unknown][]> => {
-    const { cursor = 0, count = asked.length === 0 ? Infinity : DEFAULT_PAGE } =
+    const { cursor = 0, count = requested.length === 0 ? Infinity : DEFAULT_PAGE_SIZE } =
       options[outcome] ?? {};
     const children = await childrenOf(queue, taskId, outcome, cursor + count + 1);
     const page = children.slice(cursor, cursor + count);
     const hasValues = outcome === "processed" || outcome === "ignored";
     const value = hasValues ? Object.fromEntries(page) : page.map(([key]) => key);
-    if (asked.length === 0) return [[outcome, value]];
+    if (requested.length === 0) return [[outcome, value]];
     const cursorField = `next${outcome.charAt(0).toUpperCase()}${outcome.slice(1)}Cursor`;
     return [
       [outcome, value],
@@ -369,6 +378,6 @@ export async function dependenciesOf(
     ];
   };
   return Object.fromEntries(
-    (await Promise.all((asked.length === 0 ? outcomes : asked).map(read))).flat(),
+    (await Promise.all((requested.length === 0 ? outcomes : requested).map(read))).flat(),
   );
 }

@@ -1,42 +1,51 @@
 // The errors of BullMQ's backends. Applications match on their codes and messages, so both are the same here.
 
-function coded(code: number, message: string): Error {
+function errorWithCode(code: number, message: string): Error {
   return Object.assign(new Error(message), { code });
 }
 
 export const missingJob = (id: string, command: string): Error =>
-  coded(-1, `Missing key for job ${id}. ${command}`);
+  errorWithCode(-1, `Missing key for job ${id}. ${command}`);
 
 export const missingLock = (id: string, command: string): Error =>
-  coded(-2, `Missing lock for job ${id}. ${command}`);
+  errorWithCode(-2, `Missing lock for job ${id}. ${command}`);
 
 export const notInState = (id: string, state: string, command: string): Error =>
-  coded(-3, `Job ${id} is not in the ${state} state. ${command}`);
+  errorWithCode(-3, `Job ${id} is not in the ${state} state. ${command}`);
 
 export const pendingChildren = (id: string, command: string): Error =>
-  coded(-4, `Job ${id} has pending dependencies. ${command}`);
+  errorWithCode(-4, `Job ${id} has pending dependencies. ${command}`);
 
 export const missingParent = (parentKey: string, command: string): Error =>
-  coded(-5, `Missing key for parent job ${parentKey}. ${command}`);
+  errorWithCode(-5, `Missing key for parent job ${parentKey}. ${command}`);
 
 export const lockMismatch = (id: string, command: string): Error =>
-  coded(-6, `Lock mismatch for job ${id}. Cmd ${command} from active`);
+  errorWithCode(-6, `Lock mismatch for job ${id}. Cmd ${command} from active`);
 
 export const otherParent = (parentKey: string): Error =>
-  coded(-7, `The parent job ${parentKey} cannot be replaced. addJob`);
+  errorWithCode(-7, `The parent job ${parentKey} cannot be replaced. addJob`);
 
 export const ownedByScheduler = (id: string): Error =>
-  coded(-8, `Job ${id} belongs to a job scheduler and cannot be removed directly. removeJob`);
+  errorWithCode(
+    -8,
+    `Job ${id} belongs to a job scheduler and cannot be removed directly. removeJob`,
+  );
 
 /** BullMQ recognizes an `UnrecoverableError` by its name. */
 export const failedChildren = (id: string, command: string): Error =>
   Object.assign(
-    coded(-9, `Cannot complete job ${id} because it has at least one failed child. ${command}`),
+    errorWithCode(
+      -9,
+      `Cannot complete job ${id} because it has at least one failed child. ${command}`,
+    ),
     { name: "UnrecoverableError" },
   );
 
 export const iterationExists = (): Error =>
-  coded(-10, "Cannot create job scheduler iteration - job ID already exists. addJobScheduler");
+  errorWithCode(
+    -10,
+    "Cannot create job scheduler iteration - job ID already exists. addJobScheduler",
+  );
 
 export const connectionClosed = (): Error => new Error("Connection is closed.");
 

@@ -14,11 +14,11 @@ import type { Notice } from "./variables.js";
 export type StreamEntry = [string, string[]];
 
 /** Maximum number of unfinished jobs whose last state is remembered. */
-const MAX_KNOWN = 100_000;
+const MAX_TRACKED_JOBS = 100_000;
 /** Maximum number of changes whose jobs are looked up together. */
 const MAX_BATCH = 1_000;
 
-interface Known {
+interface TrackedJob {
   readonly jobId: string;
   readonly state: string;
 }
@@ -27,14 +27,14 @@ export class EventReader {
   readonly #queue: MeshQueue;
   readonly #onError: (error: Error) => void;
   readonly #closing = new AbortController();
-  readonly #known = new Map<string, Known>();
+  readonly #trackedJobs = new Map<string, TrackedJob>();
   readonly #changes: Change[] = [];
   #steps: AsyncIterator<WatchStep> | undefined;
-  #next: Promise<void> | undefined;
+  #pendingReceive: Promise<void> | undefined;
   #lastEventId: string | undefined;
   #isEstablished = false;
   /** Whether a job has finished since the queue was last reported as drained. */
-  #hasWorked = false;
+  #hasFinishedJobs = false;
 
   /** @param lastEventId default: only new events */
   constructor(queue: MeshQueue, lastEventId: string | undefined, onError: (error: Error) => void) {
@@ -70,8 +70,8 @@ export class EventReader {
 
   /** Receives the next message of the watch, and more while a lookup is in flight. */
   #receive(): Promise<void> {
-    return (this.#next ??= this.#step().finally(() => {
-      this.#next = undefined;
+    return (this.#pendingReceive ??= this.#step().finally(() => {
+      this.#pendingReceive = undefined;
       const { length } = this.#changes;
       if (length > 0 && length < MAX_BATCH && this.#steps !== undefined && !this.#isClosed())
         this.#receive().catch(() => undefined);
@@ -81,9 +81,9 @@ export class EventReader {
   async #step(): Promise<void> {
     try {
       const isFirst = !this.#isEstablished;
-      const next = await (this.#steps ??= this.#watch()).next();
-      if (next.done === true) return;
-      const { value } = next;
+      const pendingReceive = await (this.#steps ??= this.#watch()).next();
+      if (pendingReceive.done === true) return;
+      const { value } = pendingReceive;
       this.#isEstablished = true;
       if (value.kind === "changes") this.#changes.push(...value.changes);
       else if (!isFirst)
@@ -124,8 +124,8 @@ export class EventReader {
     const isLatest = this.#changes
       .slice(changes.length)
       .every(({ notice }) => notice !== undefined);
-    if (last !== undefined && this.#hasWorked && isEmpty && isLatest) {
-      this.#hasWorked = false;
+    if (last !== undefined && this.#hasFinishedJobs && isEmpty && isLatest) {
+      this.#hasFinishedJobs = false;
       entries.push(entryOf(last, { event: "drained" }));
     }
     if (last !== undefined) this.#lastEventId = `${last.index}-${last.position}`;
@@ -135,7 +135,7 @@ export class EventReader {
   #needsJob({ id, status, notice }: Change): boolean {
     if (notice !== undefined || status === TaskStatus.CANCELLED) return false;
     return !(
-      this.#known.has(id) &&
+      this.#trackedJobs.has(id) &&
       (status === TaskStatus.RUNNING || status === TaskStatus.PENDING)
     );
   }
@@ -144,11 +144,11 @@ export class EventReader {
   #eventsOf(change: Change, job: StoredJob | undefined): Notice[] {
     const { id, status, notice } = change;
     if (notice !== undefined) return noticeOf(notice);
-    const known = this.#known.get(id);
-    this.#known.delete(id);
-    const jobId = known?.jobId ?? job?.envelope.id ?? this.#queue.taskIds.jobIdOf(id);
+    const trackedJobs = this.#trackedJobs.get(id);
+    this.#trackedJobs.delete(id);
+    const jobId = trackedJobs?.jobId ?? job?.envelope.id ?? this.#queue.taskIds.jobIdOf(id);
     if (status === TaskStatus.COMPLETED || status === TaskStatus.DEAD) {
-      this.#hasWorked = true;
+      this.#hasFinishedJobs = true;
       if (job !== undefined) return finalEvents(change, job);
       this.#onError(
         new Error(
@@ -159,10 +159,11 @@ export class EventReader {
     }
     // The backend that removes a job publishes the "removed" event itself.
     if (status === TaskStatus.CANCELLED || jobId === undefined) return [];
-    const events = eventsBeforeEnd(change, jobId, known?.state, job);
+    const events = nonFinalEvents(change, jobId, trackedJobs?.state, job);
     const { event: state = "waiting" } = events.findLast(({ event }) => event !== "stalled") ?? {};
-    this.#known.set(id, { jobId, state: String(state) });
-    if (this.#known.size > MAX_KNOWN) this.#known.delete(this.#known.keys().next().value ?? "");
+    this.#trackedJobs.set(id, { jobId, state: String(state) });
+    if (this.#trackedJobs.size > MAX_TRACKED_JOBS)
+      this.#trackedJobs.delete(this.#trackedJobs.keys().next().value ?? "");
     return events;
   }
 }
@@ -196,7 +197,7 @@ function finalEvents({ status, ended }: Change, job: StoredJob): Notice[] {
 }
 
 /** @param prev the job's state before the change, if this reader has seen it */
-function eventsBeforeEnd(
+function nonFinalEvents(
   change: Change,
   jobId: string,
   prev: string | undefined,
@@ -211,13 +212,13 @@ function eventsBeforeEnd(
       { event: "stalled", jobId },
     ];
   if (ended !== undefined) {
-    const { next, dueAtMs = change.atMs } = job?.changes.attempts ?? {};
-    if (status === TaskStatus.PENDING || next === undefined)
+    const { next: pendingReceive, dueAtMs = change.atMs } = job?.changes.attempts ?? {};
+    if (status === TaskStatus.PENDING || pendingReceive === undefined)
       return [{ ...waiting, prev: "active" }];
     return [
-      next === "delayed"
-        ? { event: next, jobId, delay: dueAtMs }
-        : { event: next, jobId, prev: "active" },
+      pendingReceive === "delayed"
+        ? { event: pendingReceive, jobId, delay: dueAtMs }
+        : { event: pendingReceive, jobId, prev: "active" },
     ];
   }
   const { name = "", opts = {}, timestamp = 0, hasChildren } = job?.envelope ?? {};

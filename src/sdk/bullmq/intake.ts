@@ -11,7 +11,7 @@ import {
 } from "../../gen/mesh/v1/external_worker_service.js";
 import { VERSION } from "../../platform/config/version.js";
 import type { TaskAssignment } from "../../worker/attempts/attempt.js";
-import { type AttemptResult, givenBack } from "../../worker/attempts/outcome.js";
+import { type AttemptResult, handedBack } from "../../worker/attempts/outcome.js";
 import { startTimer } from "../../worker/attempts/real-time.js";
 import { isLate } from "../../worker/attempts/start-limit.js";
 import { AttemptRunner } from "../../worker/host/attempt-runner.js";
@@ -24,7 +24,7 @@ import { MeshWorker } from "../worker/thread/mesh-worker.js";
 import type { MeshQueue } from "./mesh-queue.js";
 
 /** A task that nobody pulls for this long returns to its queue. */
-const UNCLAIMED_MS = 100;
+const UNCLAIMED_TIMEOUT_MS = 100;
 const SESSION_BYTES = 8;
 
 export interface IntakeOptions {
@@ -43,7 +43,7 @@ export interface Attempt {
 interface Report {
   readonly fence: number;
   readonly isAwaited: boolean;
-  readonly expects: AttemptEndingCause;
+  readonly expectedCause: AttemptEndingCause;
   readonly resolve: (isAccepted: boolean) => void;
 }
 
@@ -57,7 +57,7 @@ export class Intake {
   readonly #lease = new LeaseCell();
   readonly #application = new ApplicationPlace((batch) => this.#receive(batch), this.#cell);
   readonly #outbox = new BatchSender<AttemptEvent>((events) => {
-    for (const event of events) this.#application.take(event);
+    for (const event of events) this.#application.handle(event);
   });
   readonly #runner = new AttemptRunner({
     outbox: this.#outbox,
@@ -74,8 +74,8 @@ export class Intake {
   #awaitedReports = 0;
   #isAttached = false;
   #isClosed = false;
-  #pullers = 0;
-  #starts = 0;
+  #activePulls = 0;
+  #startCount = 0;
   #stopIdleTimer: (() => void) | undefined;
   #onAttached: () => void = () => undefined;
 
@@ -90,7 +90,7 @@ export class Intake {
   }
 
   get hasTask(): boolean {
-    return this.#next() !== undefined;
+    return this.#nextStartable() !== undefined;
   }
 
   /** Takes tasks until `close`, with this many slots. */
@@ -104,21 +104,21 @@ export class Intake {
   /** Takes no more tasks, and returns those that have not started. */
   pause(): void {
     this.#setCapacity({ ...this.#capacity, isPaused: true });
-    for (const [number] of [...this.#runner.waiting]) this.#runner.giveBack(number, UNSTARTED);
+    for (const [number] of [...this.#runner.waiting]) this.#runner.handBack(number, UNSTARTED);
   }
 
   /** Keeps arriving tasks from being returned as unclaimed while `pull` runs. */
-  async pulling<T>(pull: () => Promise<T>): Promise<T> {
-    this.#pullers += 1;
+  async whilePulling<T>(pull: () => Promise<T>): Promise<T> {
+    this.#activePulls += 1;
     try {
       return await pull();
     } finally {
-      this.#pullers -= 1;
+      this.#activePulls -= 1;
     }
   }
 
   /** Resolves when a task can start, after `timeoutMs`, when `until` settles, or on `interrupt`. */
-  arrival(timeoutMs: number, until?: Promise<unknown>): Promise<void> {
+  waitForTask(timeoutMs: number, until?: Promise<unknown>): Promise<void> {
     if (this.#isClosed || this.hasTask) return Promise.resolve();
     return new Promise((resolve) => {
       const done = (): void => {
@@ -138,7 +138,7 @@ export class Intake {
 
   /** Starts the oldest task, if one may start. */
   start(): Attempt | undefined {
-    for (let assign = this.#next(); assign !== undefined; assign = this.#next()) {
+    for (let assign = this.#nextStartable(); assign !== undefined; assign = this.#nextStartable()) {
       let settle: (result: AttemptResult) => void = () => undefined;
       const result = new Promise<AttemptResult>((resolve) => (settle = resolve));
       if (this.#runner.start(assign, () => result)) return this.#attemptOf(assign, settle);
@@ -162,7 +162,7 @@ export class Intake {
   }
 
   async #open(queue: MeshQueue): Promise<void> {
-    const { secured, directory } = await queue.session.reach();
+    const { secured, directory } = await queue.session.prepareConnection();
     if (this.#isClosed) return;
     const prefetches = (): boolean => this.prefetches;
     this.#worker = new MeshWorker({
@@ -183,7 +183,7 @@ export class Intake {
       session: randomBytes(SESSION_BYTES).toString("hex"),
       version: VERSION,
       application: this.#application,
-      onEnded: (attempts) => this.#ended(attempts),
+      onExit: (attempts) => this.#handleEndedAttempts(attempts),
       isReportAwaited: () => this.#awaitedReports > 0,
     });
     this.#worker.start();
@@ -200,7 +200,7 @@ export class Intake {
     for (const message of batch) {
       switch (message.kind) {
         case "ping":
-          this.#application.take({ kind: "pong" });
+          this.#application.handle({ kind: "pong" });
           break;
         case "attached":
           this.#isAttached = true;
@@ -217,16 +217,16 @@ export class Intake {
         case "stopped":
           break;
         default:
-          this.#runner.take(message);
+          this.#runner.handle(message);
           if (message.kind === "assign" && this.#capacity.isPaused)
-            this.#runner.giveBack(message.number, UNSTARTED);
+            this.#runner.handBack(message.number, UNSTARTED);
       }
     }
     if (this.hasTask) this.interrupt();
     this.#watchUnclaimed();
   }
 
-  #next(): Assign | undefined {
+  #nextStartable(): Assign | undefined {
     for (const [number, assign] of this.#runner.waiting) {
       const { assignment } = assign;
       if (isLate(assignment) && number > this.#cell.prefetchedThrough)
@@ -245,14 +245,14 @@ export class Intake {
    */
   #watchUnclaimed(): void {
     if (this.#stopIdleTimer !== undefined || this.#runner.waiting.size === 0) return;
-    const starts = this.#starts;
-    this.#stopIdleTimer = startTimer(UNCLAIMED_MS, () => {
+    const startCount = this.#startCount;
+    this.#stopIdleTimer = startTimer(UNCLAIMED_TIMEOUT_MS, () => {
       this.#stopIdleTimer = undefined;
       // Prefetched tasks have their own time limit.
       const hasSlot = [...this.#runner.waiting].some(
         ([, { assignment }]) => assignment.startByMs === undefined,
       );
-      if (hasSlot && starts === this.#starts && this.#pullers === 0) this.pause();
+      if (hasSlot && startCount === this.#startCount && this.#activePulls === 0) this.pause();
       else if (hasSlot) this.#watchUnclaimed();
     });
   }
@@ -260,10 +260,10 @@ export class Intake {
   #attemptOf({ number, assignment }: Assign, settle: (result: AttemptResult) => void): Attempt {
     const { taskId, fence } = assignment;
     let isHeld = true;
-    this.#starts += 1;
-    this.#runner.running.get(number)?.onGiven((reason) => {
+    this.#startCount += 1;
+    this.#runner.running.get(number)?.onRequested((reason) => {
       isHeld = false;
-      settle(givenBack(reason));
+      settle(handedBack(reason));
     });
     const finish = (result: AttemptResult, isAwaited: boolean): Promise<boolean> => {
       if (!isHeld) return Promise.resolve(false);
@@ -271,9 +271,9 @@ export class Intake {
       settle(result);
       this.#awaitedReports += Number(isAwaited);
       const isFinal = result.kind === "result" || result.kind === "failure";
-      const expects = isFinal ? AttemptEndingCause.REPORTED : AttemptEndingCause.RELEASED;
+      const expectedCause = isFinal ? AttemptEndingCause.REPORTED : AttemptEndingCause.RELEASED;
       return new Promise((resolve) =>
-        this.#reports.set(taskId, { fence, isAwaited, expects, resolve }),
+        this.#reports.set(taskId, { fence, isAwaited, expectedCause, resolve }),
       );
     };
     return {
@@ -284,14 +284,14 @@ export class Intake {
     };
   }
 
-  #ended(attempts: readonly AttemptEnding[]): void {
+  #handleEndedAttempts(attempts: readonly AttemptEnding[]): void {
     for (const { taskId, fence, cause } of attempts) {
       const report = this.#reports.get(taskId);
       if (report?.fence !== fence) continue;
       this.#reports.delete(taskId);
       this.#awaitedReports -= Number(report.isAwaited);
       // After a reconnection, a node may not know why an attempt ended.
-      report.resolve(cause === report.expects || cause === AttemptEndingCause.UNSPECIFIED);
+      report.resolve(cause === report.expectedCause || cause === AttemptEndingCause.UNSPECIFIED);
     }
   }
 }

@@ -13,14 +13,14 @@ import { taskRetentionOf } from "./queue-settings.js";
 
 const DAY_MS = 86_400_000;
 /** A waiting parent is scheduled this far ahead. It is rescheduled when its last child is resolved. */
-export const HOLD_MS = 3_650 * DAY_MS;
+export const PARENT_DELAY_MS = 3_650 * DAY_MS;
 /** A longer delay could not be distinguished from that of a waiting parent. */
-const MAX_DELAY_MS = HOLD_MS - 365 * DAY_MS;
+const MAX_DELAY_MS = PARENT_DELAY_MS - 365 * DAY_MS;
 /** The default worker name. */
 export const UNNAMED_WORKER = "bullmq";
 
-const RESULT_AS_TEXT = '{"bullmq:json":';
-const NO_SUBMISSION = SubmitTaskRequest.decode(new Uint8Array());
+const TEXT_RESULT_PREFIX = '{"bullmq:json":';
+const EMPTY_SUBMISSION = SubmitTaskRequest.decode(new Uint8Array());
 
 export interface Parent extends ParentKeys {
   readonly id: string;
@@ -124,14 +124,14 @@ export function decodeEnvelope(
 
 /** Stores a result as a string if the mesh would reject its JSON, for the same reason as the data. */
 export function encodeResult(json: string): string {
-  const isPlain = !json.startsWith(RESULT_AS_TEXT) && jsonFaultOf(json) === undefined;
-  return isPlain ? json : `${RESULT_AS_TEXT}${JSON.stringify(json)}}`;
+  const isPlain = !json.startsWith(TEXT_RESULT_PREFIX) && jsonFaultOf(json) === undefined;
+  return isPlain ? json : `${TEXT_RESULT_PREFIX}${JSON.stringify(json)}}`;
 }
 
 /** JSON text. */
 export function resultOf({ result = "null" }: Pick<Task, "result">): string {
-  if (!result.startsWith(RESULT_AS_TEXT)) return result;
-  return JSON.parse(result.slice(RESULT_AS_TEXT.length, -1)) as string;
+  if (!result.startsWith(TEXT_RESULT_PREFIX)) return result;
+  return JSON.parse(result.slice(TEXT_RESULT_PREFIX.length, -1)) as string;
 }
 
 export function jobKeyOf(jobId: string): string {
@@ -174,24 +174,26 @@ export interface Placement {
 export function submissionOf(
   envelope: Envelope,
   data: string,
-  place: Placement,
+  placement: Placement,
 ): SubmitTaskRequest {
   const { opts } = envelope;
   return {
-    ...NO_SUBMISSION,
-    id: place.taskId,
-    type: taskTypeOf(place.meshQueue),
-    queue: place.meshQueue,
+    ...EMPTY_SUBMISSION,
+    id: placement.taskId,
+    type: taskTypeOf(placement.meshQueue),
+    queue: placement.meshQueue,
     data: encodeEnvelope(envelope, data),
-    priority: place.priority,
-    ...(envelope.hasChildren === true ? { delayMs: HOLD_MS } : { runAtMs: place.runAtMs }),
+    priority: placement.priority,
+    ...(envelope.hasChildren === true
+      ? { delayMs: PARENT_DELAY_MS }
+      : { runAtMs: placement.runAtMs }),
     maxAttempts: Math.min(
       Math.max(1, Math.ceil(opts.attempts ?? 1) || 1),
       SUBMISSION_LIMITS.attempts,
     ),
-    retention: taskRetentionOf(opts, place.queueRetention),
+    retention: taskRetentionOf(opts, placement.queueRetention),
     acceptsUnknownType: true,
-    ...(place.isKeyed && {
+    ...(placement.isKeyed && {
       uniqueKey: jobKeyOf(envelope.id),
       keyScope: KeyScope.QUEUE,
       matchesFinished: true,

@@ -10,7 +10,7 @@ const MAX_BLOCK = 100_000;
 /**
  * A block expires after this time, because a mesh that is restored or replaced may hand out its numbers again.
  */
-const BLOCK_MS = 10_000;
+const BLOCK_TTL_MS = 10_000;
 
 export class JobNumbers {
   readonly #variables: Variables;
@@ -18,45 +18,45 @@ export class JobNumbers {
   #counter: Stored<number> | undefined;
   #used = 0;
   #reserved = 0;
-  #size = MIN_BLOCK;
+  #blockSize = MIN_BLOCK;
   #expiresAtMs = 0;
-  #lastTake: Promise<unknown> = Promise.resolve();
+  #lastAllocation: Promise<unknown> = Promise.resolve();
 
   constructor(variables: Variables) {
     this.#variables = variables;
   }
 
   /** Returns the first of `count` consecutive numbers. Calls are served in order. */
-  take(count: number): Promise<number> {
-    const first = this.#lastTake.then(async () => {
+  allocate(count: number): Promise<number> {
+    const first = this.#lastAllocation.then(async () => {
       const isFresh = monotonicMs() < this.#expiresAtMs;
       if (!isFresh || this.#used + count > this.#reserved) await this.#reserve(count, isFresh);
       this.#used += count;
       return this.#used - count + 1;
     });
-    this.#lastTake = first.catch(() => undefined);
+    this.#lastAllocation = first.catch(() => undefined);
     return first;
   }
 
   async #reserve(count: number, isBusy: boolean): Promise<void> {
-    this.#size = isBusy ? Math.min(4 * this.#size, MAX_BLOCK) : MIN_BLOCK;
+    this.#blockSize = isBusy ? Math.min(4 * this.#blockSize, MAX_BLOCK) : MIN_BLOCK;
     // The rest of the block is still this process's, unless the counter has changed.
-    let after = this.#counter?.value === this.#reserved ? this.#used : undefined;
+    let lastUsed = this.#counter?.value === this.#reserved ? this.#used : undefined;
     for (;;) {
-      after ??= Math.max(this.#counter?.value ?? 0, this.#reserved);
-      const value = Math.max(after + Math.max(count, this.#size), this.#reserved);
+      lastUsed ??= Math.max(this.#counter?.value ?? 0, this.#reserved);
+      const value = Math.max(lastUsed + Math.max(count, this.#blockSize), this.#reserved);
       const startedAtMs = monotonicMs();
       const { isWritten, current } = await this.#variables.replace(COUNTER_KEY, this.#counter, {
         value,
       });
       this.#counter = current;
       if (isWritten) {
-        this.#used = after;
+        this.#used = lastUsed;
         this.#reserved = value;
-        this.#expiresAtMs = startedAtMs + BLOCK_MS;
+        this.#expiresAtMs = startedAtMs + BLOCK_TTL_MS;
         return;
       }
-      after = undefined;
+      lastUsed = undefined;
     }
   }
 }

@@ -9,7 +9,7 @@ import {
   type Outcome,
   OUTCOMES,
   releaseIfReady,
-  WAITING,
+  WAITING_PREFIX,
 } from "./dependencies.js";
 import { ownedByScheduler } from "./errors.js";
 import { isFinished, stateOf, type StoredJob } from "./job-format.js";
@@ -20,7 +20,7 @@ import type { MeshQueue } from "./mesh-queue.js";
 import { isNextIteration } from "./schedulers.js";
 import { changeTasks, removeTasks } from "./task-removal.js";
 
-interface Located {
+interface LocatedJob {
   readonly queue: MeshQueue;
   readonly job: StoredJob;
 }
@@ -40,7 +40,7 @@ export async function removeJob(
   const isActive = ({ task }: StoredJob): boolean => task.status === TaskStatus.RUNNING;
   if (isActive(job) || descendants.some((one) => isActive(one.job))) return false;
   if ((await remove(queue, [job], false)).length === 0) return false;
-  await announce(queue, [job]);
+  await publishRemoved(queue, [job]);
   await removeAll(descendants);
   return true;
 }
@@ -57,40 +57,40 @@ export async function removeUnprocessedChildren(queue: MeshQueue, jobId: string)
 
 /** Parents come before their children. */
 async function descendantsOf(
-  { queue, job }: Located,
+  { queue, job }: LocatedJob,
   outcomes: readonly Outcome[],
-): Promise<Located[]> {
+): Promise<LocatedJob[]> {
   const children = await Promise.all(
     outcomes.map((outcome) => childrenOf(queue, job.task.id, outcome)),
   );
   const branches = children.flat().map(async ([key]) => {
     const { prefix, queueName, id } = queue.parseJobKey(key);
-    const own = queue.sibling(queueName, prefix);
-    const child = await findJob(own, id);
+    const childQueue = queue.sibling(queueName, prefix);
+    const child = await findJob(childQueue, id);
     if (child === undefined) return [];
     return [
-      { queue: own, job: child },
-      ...(await descendantsOf({ queue: own, job: child }, outcomes)),
+      { queue: childQueue, job: child },
+      ...(await descendantsOf({ queue: childQueue, job: child }, outcomes)),
     ];
   });
   return (await Promise.all(branches)).flat();
 }
 
-async function removeAll(all: readonly Located[]): Promise<void> {
+async function removeAll(locatedJobs: readonly LocatedJob[]): Promise<void> {
   const byQueue = new Map<MeshQueue, StoredJob[]>();
-  for (const { queue, job } of all)
+  for (const { queue, job } of locatedJobs)
     if (byQueue.get(queue)?.push(job) === undefined) byQueue.set(queue, [job]);
   // Remove all tasks first. Otherwise a parent could start because its children were removed.
   const removals = [...byQueue].map(
-    async ([queue, jobs]) => [queue, await removeOnly(queue, jobs)] as const,
+    async ([queue, jobs]) => [queue, await removeJobTasks(queue, jobs)] as const,
   );
   for (const [queue, jobs] of await Promise.all(removals)) {
-    await forget(queue, jobs, false);
-    await announce(queue, jobs);
+    await removeReferences(queue, jobs, false);
+    await publishRemoved(queue, jobs);
   }
 }
 
-async function announce(queue: MeshQueue, jobs: readonly StoredJob[]): Promise<void> {
+async function publishRemoved(queue: MeshQueue, jobs: readonly StoredJob[]): Promise<void> {
   const publish = ({ task, envelope }: StoredJob): Promise<void> => {
     const state = stateOf(task);
     return queue.variables.publish({
@@ -111,12 +111,12 @@ async function remove(
   jobs: readonly StoredJob[],
   removesParents: boolean,
 ): Promise<StoredJob[]> {
-  const removed = await removeOnly(queue, jobs);
-  await forget(queue, removed, removesParents);
+  const removed = await removeJobTasks(queue, jobs);
+  await removeReferences(queue, removed, removesParents);
   return removed;
 }
 
-async function removeOnly(queue: MeshQueue, jobs: readonly StoredJob[]): Promise<StoredJob[]> {
+async function removeJobTasks(queue: MeshQueue, jobs: readonly StoredJob[]): Promise<StoredJob[]> {
   const ids = await removeTasks(
     queue,
     jobs.map(({ task }) => task),
@@ -124,14 +124,14 @@ async function removeOnly(queue: MeshQueue, jobs: readonly StoredJob[]): Promise
   return jobs.filter(({ task }) => ids.has(task.id));
 }
 
-async function forget(
+async function removeReferences(
   queue: MeshQueue,
   jobs: readonly StoredJob[],
   removesParents: boolean,
 ): Promise<void> {
   const parents = jobs.filter(({ task }) => stateOf(task) === "waiting-children");
-  await queue.variables.delete(parents.map(({ task }) => ({ key: WAITING + task.id })));
-  const forgetOne = async (job: StoredJob): Promise<void> => {
+  await queue.variables.delete(parents.map(({ task }) => ({ key: WAITING_PREFIX + task.id })));
+  const removeReferencesOf = async (job: StoredJob): Promise<void> => {
     await releaseIdOf(queue, job, !isFinished(job.task));
     const parent = await detachChild(queue, job);
     if (typeof parent === "boolean") return;
@@ -141,7 +141,7 @@ async function forget(
       await remove(queue, await jobsOf(queue, [task]), true);
     else await releaseIfReady(parent.queue, parent.taskId);
   };
-  await Promise.all(jobs.map(forgetOne));
+  await Promise.all(jobs.map(removeReferencesOf));
 }
 
 /**
@@ -159,12 +159,16 @@ export async function removeInState(
   if (state === "active") return ids;
   const meshUntilMs = await queue.meshTimeOf(untilMs);
   for await (const tasks of pagesInState(queue, state)) {
-    const old = (await jobsOf(queue, tasks)).filter(({ task, envelope }) => {
+    const oldEnough = (await jobsOf(queue, tasks)).filter(({ task, envelope }) => {
       const changedAtMs = task.finishedAtMs ?? task.startedAtMs;
       return changedAtMs === undefined ? envelope.timestamp <= untilMs : changedAtMs <= meshUntilMs;
     });
-    const areScheduled = await Promise.all(old.map((job) => isNextIteration(queue, job)));
-    const jobs = old.filter((_, at) => areScheduled[at] === false).slice(0, limit - ids.length);
+    const areNextIterations = await Promise.all(
+      oldEnough.map((job) => isNextIteration(queue, job)),
+    );
+    const jobs = oldEnough
+      .filter((_, at) => areNextIterations[at] === false)
+      .slice(0, limit - ids.length);
     for (const { envelope } of await remove(queue, jobs, true)) ids.push(envelope.id);
     if (ids.length >= limit) break;
   }
@@ -172,7 +176,7 @@ export async function removeInState(
 }
 
 export async function obliterate(queue: MeshQueue, force: boolean): Promise<void> {
-  await queue.settled();
+  await queue.waitForPendingWrites();
   if (!force && ((await queue.status()).counts?.running ?? 0) > 0)
     throw new Error("Cannot obliterate queue with active jobs");
   // Parents in other queues must not wait for these jobs.

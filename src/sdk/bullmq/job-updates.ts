@@ -46,7 +46,7 @@ async function update(
   // Processors often do not await this, and the next call must not overtake it.
   const written = held.lastWrite.then(() => queue.variables.write(write));
   held.lastWrite = written.catch(() => undefined);
-  queue.expect(written);
+  queue.trackWrite(written);
   if (!(await written).isWritten) throw missingJob(jobId, command);
 }
 
@@ -81,7 +81,7 @@ export async function appendLog(
     queue.session.call("appendTaskLog", { id, messages, keep }),
   );
   if (held !== undefined) held.lastWrite = appended.catch(() => undefined);
-  queue.expect(appended);
+  queue.trackWrite(appended);
   try {
     return (await appended).count;
   } catch (error) {
@@ -216,10 +216,16 @@ async function resubmit(
   job: StoredJob,
   attempts: ReturnType<typeof attemptsOf>,
 ): Promise<boolean> {
-  const { changes, envelope: old } = job;
-  const priority = changes.priority ?? old.opts.priority ?? 0;
-  const opts = { ...old.opts, priority, delay: 0 };
-  const envelope = { ...old, opts, attempts, parent: parentOf(job), hasChildren: undefined };
+  const { changes, envelope: oldEnvelope } = job;
+  const priority = changes.priority ?? oldEnvelope.opts.priority ?? 0;
+  const opts = { ...oldEnvelope.opts, priority, delay: 0 };
+  const envelope = {
+    ...oldEnvelope,
+    opts,
+    attempts,
+    parent: parentOf(job),
+    hasChildren: undefined,
+  };
   const data = "data" in changes ? JSON.stringify(changes.data) : job.data;
   const draft = draftOf(queue, envelope, data, await queue.settings.retentionFor([opts]));
   const existing = await submitDraft(queue, {

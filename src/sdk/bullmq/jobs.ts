@@ -19,7 +19,7 @@ import type { MeshQueue } from "./mesh-queue.js";
 import { hasCode } from "./session.js";
 import type { Notice, Write } from "./variables.js";
 
-const CHANGES = "job/";
+const CHANGES_PREFIX = "job/";
 
 export async function findTask(queue: MeshQueue, jobId: string): Promise<Task | undefined> {
   const task = await newestTask(queue, jobId);
@@ -28,7 +28,7 @@ export async function findTask(queue: MeshQueue, jobId: string): Promise<Task | 
 
 /** Includes a task whose job has been removed. */
 export async function newestTask(queue: MeshQueue, jobId: string): Promise<Task | undefined> {
-  await queue.settled();
+  await queue.waitForPendingWrites();
   const taskId = queue.taskIds.taskIdOf(jobId);
   return (
     (taskId === undefined ? undefined : await queue.task(taskId)) ??
@@ -83,11 +83,11 @@ export async function jobsOf(queue: MeshQueue, tasks: readonly Task[]): Promise<
       task.fence > 0 || envelope.hasChanges === true || envelope.hasChildren === true,
   );
   const pages = await queue.variables.read(
-    changed.map(({ task }) => ({ taskId: task.id, key: CHANGES })),
+    changed.map(({ task }) => ({ taskId: task.id, key: CHANGES_PREFIX })),
   );
   for (const [at, { changes }] of changed.entries()) {
     for (const { key, value } of pages[at]?.variables ?? [])
-      Reflect.set(changes, key.slice(CHANGES.length), value);
+      Reflect.set(changes, key.slice(CHANGES_PREFIX.length), value);
   }
   return jobs;
 }
@@ -99,7 +99,11 @@ export function variableChanges(
   taskId: string,
   changes: NewChanges,
 ): NonNullable<Write["changes"]> {
-  return Object.entries(changes).map(([field, value]) => ({ taskId, key: CHANGES + field, value }));
+  return Object.entries(changes).map(([field, value]) => ({
+    taskId,
+    key: CHANGES_PREFIX + field,
+    value,
+  }));
 }
 
 type TaskEdit = Pick<EditTaskRequest, "priority" | "delayMs" | "runAtMs">;

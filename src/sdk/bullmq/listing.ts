@@ -3,7 +3,7 @@ import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import type { Queue } from "../../gen/mesh/v1/queue_service.js";
 import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import { TaskOrder } from "../../gen/mesh/v1/task_selection.js";
-import { WAITING } from "./dependencies.js";
+import { WAITING_PREFIX } from "./dependencies.js";
 import { isRemoved, meshPriorityOf, stateOf } from "./job-format.js";
 import type { MeshQueue } from "./mesh-queue.js";
 
@@ -29,12 +29,12 @@ const LISTINGS: Readonly<Record<string, Listing | undefined>> = {
   failed: { status: TaskStatus.DEAD, rank: ({ finishedAtMs = 0 }) => finishedAtMs },
 };
 
-const canonical = (type: string): string => (type === "wait" ? "waiting" : type);
+const canonicalState = (type: string): string => (type === "wait" ? "waiting" : type);
 
 async function countsOf(
   queue: MeshQueue,
 ): Promise<Required<Queue>["counts"] & Pick<Queue, "controls">> {
-  await queue.settled();
+  await queue.waitForPendingWrites();
   const { counts, controls } = await queue.status();
   if (counts === undefined)
     throw new Error("the jobs cannot be counted while the mesh's Redis is unavailable");
@@ -43,16 +43,16 @@ async function countsOf(
 
 /** A type that BullMQ 6 no longer uses, such as "paused", has no jobs. */
 export async function countJobs(queue: MeshQueue, types: readonly string[]): Promise<number[]> {
-  await queue.settled();
+  await queue.waitForPendingWrites();
   const has = (...names: string[]): boolean => names.some((name) => types.includes(name));
   const [counts, [parents = 0], removed] = await Promise.all([
     countsOf(queue),
-    has("delayed", "waiting-children") ? queue.variables.count({ key: WAITING }) : [],
+    has("delayed", "waiting-children") ? queue.variables.count({ key: WAITING_PREFIX }) : [],
     has("completed", "failed") ? queue.tasks(queue.recentlyRemoved()) : [],
   ]);
   const retention = counts.controls?.limits?.retention;
-  const finished = (count: number, status: TaskStatus, most = Infinity): number =>
-    Math.min(most, Math.max(0, count - removed.filter((task) => task.status === status).length));
+  const finishedCount = (count: number, status: TaskStatus, max = Infinity): number =>
+    Math.min(max, Math.max(0, count - removed.filter((task) => task.status === status).length));
   const waiting = counts.pendingByPriority[MAX_PRIORITY] ?? 0;
   const byType: Record<string, number | undefined> = {
     waiting,
@@ -60,10 +60,10 @@ export async function countJobs(queue: MeshQueue, types: readonly string[]): Pro
     delayed: Math.max(0, counts.scheduled - parents),
     "waiting-children": Math.min(parents, counts.scheduled),
     active: counts.running,
-    completed: finished(counts.completed, TaskStatus.COMPLETED, retention?.completedCount),
-    failed: finished(counts.dead, TaskStatus.DEAD, retention?.deadCount),
+    completed: finishedCount(counts.completed, TaskStatus.COMPLETED, retention?.completedCount),
+    failed: finishedCount(counts.dead, TaskStatus.DEAD, retention?.deadCount),
   };
-  return types.map((type) => byType[canonical(type)] ?? 0);
+  return types.map((type) => byType[canonicalState(type)] ?? 0);
 }
 
 /** Priorities that share a level are counted together. */
@@ -94,10 +94,10 @@ export async function* pagesInState(
   order: TaskOrder = TaskOrder.OLDEST,
   pageSize = PAGE_TASKS,
 ): AsyncGenerator<Task[]> {
-  const state = canonical(type);
+  const state = canonicalState(type);
   const status = LISTINGS[state]?.status;
   if (status === undefined) return;
-  await queue.settled();
+  await queue.waitForPendingWrites();
   for await (const tasks of queue.pages({ statuses: [status] }, pageSize, order))
     yield tasks.filter(
       (task) => stateOf(task) === state && !isRemoved(task) && !queue.isRemoved(task.id),
@@ -112,7 +112,7 @@ export async function rangeOf(
   isAscending: boolean,
 ): Promise<Task[]> {
   const [count = 0] = await countJobs(queue, [type]);
-  const { status, rank } = LISTINGS[canonical(type)] ?? {};
+  const { status, rank } = LISTINGS[canonicalState(type)] ?? {};
   const isFinished = status === TaskStatus.COMPLETED || status === TaskStatus.DEAD;
   if (count === 0) return [];
   const readsAll = start < 0 || end < 0 || (rank !== undefined && count <= MAX_SORTED);

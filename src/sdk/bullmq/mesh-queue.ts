@@ -12,12 +12,12 @@ import { QueueSettings } from "./queue-settings.js";
 import { hasCode, type Session } from "./session.js";
 import { Variables } from "./variables.js";
 
-const EVERY_TASK = TaskFilter.decode(new Uint8Array());
-const LISTING = ListTasksRequest.decode(new Uint8Array());
+const EMPTY_FILTER = TaskFilter.decode(new Uint8Array());
+const EMPTY_LIST_REQUEST = ListTasksRequest.decode(new Uint8Array());
 /** A read stops waiting for this process's writes after this long. The mesh is then unavailable anyway. */
-const SETTLE_MS = 10_000;
+const PENDING_WRITES_TIMEOUT_MS = 10_000;
 /** The mesh removes a task at least 2 s after it finishes, and normally within this time. */
-const REMOVAL_MS = 10_000;
+const REMOVAL_WINDOW_MS = 10_000;
 const MAX_REMOVED = 1_000;
 
 const QUEUES = new WeakMap<Session, Map<string, MeshQueue>>();
@@ -44,11 +44,11 @@ export class MeshQueue {
    */
   readonly submitting = new Map<string, Promise<unknown>>();
   /** Resolves once the watches of this process are established. */
-  opened: Promise<void> = Promise.resolve();
-  /** The latest call of `inTurn` that is in flight, by its key. */
-  readonly #turns = new Map<string, Promise<unknown>>();
+  watchesReady: Promise<void> = Promise.resolve();
+  /** The latest call of `roundRobin` that is in flight, by its key. */
+  readonly #lastCallByKey = new Map<string, Promise<unknown>>();
   #nextTurn: Promise<unknown> | undefined;
-  readonly #unsettled = new Set<Promise<unknown>>();
+  readonly #pendingWrites = new Set<Promise<unknown>>();
   /** Finish times, by task ID, of the jobs that BullMQ considers removed but the mesh may still retain. */
   readonly #removed = new Map<string, number>();
 
@@ -101,7 +101,7 @@ export class MeshQueue {
    * Tracks a submission until its caller has the response. The response passes through several promises, so
    * this waits for the next event loop turn.
    */
-  expectReturn(taskId: string, submission: Promise<unknown>): void {
+  trackSubmission(taskId: string, submission: Promise<unknown>): void {
     const afterTurn = async (): Promise<void> => {
       await (this.#nextTurn ??= nextTurn().then(() => (this.#nextTurn = undefined)));
       this.submitting.delete(taskId);
@@ -110,31 +110,34 @@ export class MeshQueue {
   }
 
   /** Runs the changes of one variable in the order of the calls, as one connection to Redis would. */
-  inTurn<T>(key: string, change: () => Promise<T>): Promise<T> {
-    const result = (this.#turns.get(key) ?? Promise.resolve()).then(change, change);
-    const forget = (): boolean => this.#turns.get(key) === result && this.#turns.delete(key);
-    this.#turns.set(key, result);
+  roundRobin<T>(key: string, change: () => Promise<T>): Promise<T> {
+    const result = (this.#lastCallByKey.get(key) ?? Promise.resolve()).then(change, change);
+    const forget = (): boolean =>
+      this.#lastCallByKey.get(key) === result && this.#lastCallByKey.delete(key);
+    this.#lastCallByKey.set(key, result);
     result.then(forget, forget);
     return result;
   }
 
   /** Makes later reads in this process wait for a write that its caller does not wait for. */
-  expect(write: Promise<unknown>): void {
-    const done = (): boolean => this.#unsettled.delete(write);
-    this.#unsettled.add(write);
+  trackWrite(write: Promise<unknown>): void {
+    const done = (): boolean => this.#pendingWrites.delete(write);
+    this.#pendingWrites.add(write);
     write.then(done, done);
   }
 
   /** Makes later additions wait for a watch, so that a new `QueueEvents` misses none of their events. */
-  expectOpening(watch: Promise<void>): void {
-    this.opened = Promise.allSettled([this.opened, watch]).then(() => undefined);
+  trackWatch(watch: Promise<void>): void {
+    this.watchesReady = Promise.allSettled([this.watchesReady, watch]).then(() => undefined);
   }
 
-  async settled(): Promise<void> {
-    if (this.#unsettled.size === 0) return;
+  async waitForPendingWrites(): Promise<void> {
+    if (this.#pendingWrites.size === 0) return;
     const stop = new AbortController();
-    const timeout = sleep(SETTLE_MS, undefined, { signal: stop.signal }).catch(() => undefined);
-    await Promise.race([Promise.allSettled(this.#unsettled), timeout]);
+    const timeout = sleep(PENDING_WRITES_TIMEOUT_MS, undefined, { signal: stop.signal }).catch(
+      () => undefined,
+    );
+    await Promise.race([Promise.allSettled(this.#pendingWrites), timeout]);
     stop.abort();
   }
 
@@ -152,7 +155,7 @@ export class MeshQueue {
   }
 
   recentlyRemoved(): string[] {
-    const sinceMs = monotonicMs() - REMOVAL_MS;
+    const sinceMs = monotonicMs() - REMOVAL_WINDOW_MS;
     return [...this.#removed].flatMap(([id, atMs]) => (atMs > sinceMs ? id : []));
   }
 
@@ -179,7 +182,7 @@ export class MeshQueue {
   }
 
   filter(fields: Partial<TaskFilter>): TaskFilter {
-    return { ...EVERY_TASK, queues: [this.meshName], types: [this.taskType], ...fields };
+    return { ...EMPTY_FILTER, queues: [this.meshName], types: [this.taskType], ...fields };
   }
 
   /** Pages of the queue's tasks, in the order of submission. */
@@ -188,7 +191,13 @@ export class MeshQueue {
     limit: number,
     order: TaskOrder = TaskOrder.OLDEST,
   ): AsyncGenerator<readonly Task[]> {
-    const request = { ...LISTING, filter: this.filter(fields), limit, order, linearizable: true };
+    const request = {
+      ...EMPTY_LIST_REQUEST,
+      filter: this.filter(fields),
+      limit,
+      order,
+      linearizable: true,
+    };
     let cursor = "";
     do {
       const page = await this.session.call("listTasks", { ...request, cursor });

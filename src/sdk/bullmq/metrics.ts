@@ -20,14 +20,19 @@ const keyOf = (outcome: Outcome): string => `metrics/${outcome}`;
 function withJob(series: Series | undefined, atMs: number, maxMinutes: number): Series {
   if (series === undefined) return { count: 1, sinceMs: atMs, countBefore: 0, minutes: [] };
   const { count, sinceMs, countBefore, minutes } = series;
-  const passed = Math.min(
+  const elapsedMinutes = Math.min(
     Math.floor(atMs / MINUTE_MS) - Math.floor(sinceMs / MINUTE_MS),
     maxMinutes,
   );
-  if (passed <= 0) return { ...series, count: count + 1 };
-  const idle = Array.from({ length: passed - 1 }, () => 0);
-  const all = [...idle, count - countBefore, ...minutes];
-  return { count: count + 1, sinceMs: atMs, countBefore: count, minutes: all.slice(0, maxMinutes) };
+  if (elapsedMinutes <= 0) return { ...series, count: count + 1 };
+  const idleMinutes = Array.from({ length: elapsedMinutes - 1 }, () => 0);
+  const allMinutes = [...idleMinutes, count - countBefore, ...minutes];
+  return {
+    count: count + 1,
+    sinceMs: atMs,
+    countBefore: count,
+    minutes: allMinutes.slice(0, maxMinutes),
+  };
 }
 
 /** Jobs that finish while a write is in flight share the next one. */
@@ -76,7 +81,7 @@ export async function readMetrics(
   start: number,
   end: number,
 ): Promise<[string[], string[], number]> {
-  await queue.settled();
+  await queue.waitForPendingWrites();
   const series = (await queue.variables.get<Series>({ key: keyOf(outcome) }))?.value;
   if (series === undefined) return [[], [], 0];
   const { count, sinceMs, countBefore, minutes } = series;

@@ -10,7 +10,7 @@ const MAX_KEY_LENGTH = 200;
 /** Crockford's base 32, as in a ULID. */
 const DIGITS = "0123456789ABCDEFGHJKMNPQRSTVWXYZ";
 const NUMBER_LENGTH = 10;
-const STEM_LENGTH = 16;
+const QUEUE_PREFIX_LENGTH = 16;
 
 function digestOf(text: string): Buffer {
   return createHash("sha256").update(JSON.stringify(text)).digest();
@@ -48,13 +48,13 @@ export function keyOf(id: string): string {
  * from the queue, followed by the number.
  */
 export class NumberedTaskIds {
-  readonly #stem: string;
+  readonly #queuePrefix: string;
 
   constructor(meshQueue: string) {
-    const digits = [...digestOf(meshQueue).subarray(1, STEM_LENGTH)].map(
+    const digits = [...digestOf(meshQueue).subarray(1, QUEUE_PREFIX_LENGTH)].map(
       (byte) => DIGITS[byte % 32],
     );
-    this.#stem = `0${digits.join("")}`;
+    this.#queuePrefix = `0${digits.join("")}`;
   }
 
   /** Undefined if the job ID is not a valid job number. */
@@ -62,14 +62,16 @@ export class NumberedTaskIds {
     if (!/^[1-9]\d{0,14}$/.test(jobId)) return undefined;
     const digits = Number(jobId).toString(32).padStart(NUMBER_LENGTH, "0");
     return (
-      this.#stem + digits.replace(/[a-v]/g, (digit) => DIGITS[Number.parseInt(digit, 32)] ?? "")
+      this.#queuePrefix +
+      digits.replace(/[a-v]/g, (digit) => DIGITS[Number.parseInt(digit, 32)] ?? "")
     );
   }
 
   jobIdOf(taskId: string): string | undefined {
-    if (!taskId.startsWith(this.#stem)) return undefined;
+    if (!taskId.startsWith(this.#queuePrefix)) return undefined;
     let number = 0;
-    for (const digit of taskId.slice(STEM_LENGTH)) number = number * 32 + DIGITS.indexOf(digit);
+    for (const digit of taskId.slice(QUEUE_PREFIX_LENGTH))
+      number = number * 32 + DIGITS.indexOf(digit);
     return String(number);
   }
 }

@@ -13,7 +13,7 @@ export interface NewJob {
   readonly parentKeyOpts?: ParentKeyOpts | undefined;
 }
 
-interface Added {
+interface AddedJob {
   readonly id: string;
   readonly taskId: string;
 }
@@ -23,7 +23,7 @@ export type Send = (draft: Draft) => Promise<Task | undefined>;
 
 /** Returns the IDs of the jobs. For a duplicate, it returns the ID of the existing job. */
 export async function addJobs(queue: MeshQueue, jobs: readonly NewJob[]): Promise<string[]> {
-  const added = Promise.all(start(queue, jobs, new Map()));
+  const added = Promise.all(startAdding(queue, jobs, new Map()));
   queue.lastAdded = added.catch(() => undefined);
   return (await added).map(({ id }) => id);
 }
@@ -37,12 +37,12 @@ export async function addFlows(
 ): Promise<[Error | null, string | number][]> {
   for (const { queue, job } of nodes) checkJob(queue, job);
   const keyOf = ({ queue, jobId }: (typeof nodes)[number]): string => queue.jobKey(jobId ?? "");
-  const results = new Map<NewJob, Added | Error>();
+  const results = new Map<NewJob, AddedJob | Error>();
   const taskIds = new Map<string, string>();
   const errors = new Map<string | undefined, Error>();
   for (let rest = nodes; rest.length > 0; rest = rest.filter((node) => !results.has(node))) {
-    const unadded = new Set(rest.map(keyOf));
-    const level = rest.filter(({ job }) => !unadded.has(job.parentKey ?? ""));
+    const pendingKeys = new Set(rest.map(keyOf));
+    const level = rest.filter(({ job }) => !pendingKeys.has(job.parentKey ?? ""));
     // A job that names itself or a descendant as its parent fails the parent lookup.
     const byQueue = new Map<MeshQueue, (typeof nodes)[number][]>();
     for (const node of level.length > 0 ? level : rest) {
@@ -52,9 +52,9 @@ export async function addFlows(
         errors.set(keyOf(node), error);
       } else if (byQueue.get(node.queue)?.push(node) === undefined) byQueue.set(node.queue, [node]);
     }
-    const additions = [...byQueue].flatMap(([queue, own]) =>
-      start(queue, own, taskIds).map(async (addition, at) => {
-        const node = own[at] as (typeof nodes)[number];
+    const additions = [...byQueue].flatMap(([queue, toAdd]) =>
+      startAdding(queue, toAdd, taskIds).map(async (addition, at) => {
+        const node = toAdd[at] as (typeof nodes)[number];
         const result = await addition.catch((error: unknown) => error as Error);
         results.set(node, result);
         if (result instanceof Error) errors.set(keyOf(node), result);
@@ -69,17 +69,17 @@ export async function addFlows(
   );
   if (failure !== undefined) throw failure;
   return nodes.map((node) => {
-    const result = results.get(node) as Added | Error;
+    const result = results.get(node) as AddedJob | Error;
     return result instanceof Error ? [result, 0] : [null, result.id];
   });
 }
 
 /** @param parents the task IDs of parents that are known, by job key */
-function start(
+function startAdding(
   queue: MeshQueue,
   jobs: readonly NewJob[],
   parents: ReadonlyMap<string, string>,
-): Promise<Added>[] {
+): Promise<AddedJob>[] {
   for (const { job } of jobs) checkJob(queue, job);
   const drafts = draftAll(queue, jobs, parents);
   return jobs.map((_, at) => {
@@ -93,16 +93,16 @@ function start(
       return existing;
     };
     return drafts
-      .then((all) => add(queue, all[at] as Draft | Error, send))
+      .then((allDrafts) => addDraft(queue, allDrafts[at] as Draft | Error, send))
       .finally(() => void previous.then(markSent));
   });
 }
 
-async function add(queue: MeshQueue, draft: Draft | Error, send: Send): Promise<Added> {
+async function addDraft(queue: MeshQueue, draft: Draft | Error, send: Send): Promise<AddedJob> {
   if (draft instanceof Error) throw draft;
   const { id, opts, parent } = draft.envelope;
-  const sendOnce: Send = async (own) => {
-    const existing = await send(own);
+  const sendOnce: Send = async (toAdd) => {
+    const existing = await send(toAdd);
     if (existing === undefined) return undefined;
     if (parent !== undefined) await adoptChild(queue, existing, parent);
     await queue.variables.publish({ event: "duplicated", jobId: id });
@@ -116,27 +116,27 @@ async function add(queue: MeshQueue, draft: Draft | Error, send: Send): Promise<
 async function draftAll(
   queue: MeshQueue,
   jobs: readonly NewJob[],
-  known: ReadonlyMap<string, string>,
+  knownParents: ReadonlyMap<string, string>,
 ): Promise<(Draft | Error)[]> {
-  const unnamed = jobs.filter(({ jobId }) => !jobId).length;
+  const unnamedCount = jobs.filter(({ jobId }) => !jobId).length;
   const lookups = new Map<string, Promise<Parent | Error>>();
   const parentOf = async ({
     job: { parent, parentKey = "" },
   }: NewJob): Promise<Parent | Error | undefined> => {
     if (parent === undefined) return undefined;
-    const lookup = lookups.get(parentKey) ?? findParent(queue, parent, known.get(parentKey));
+    const lookup = lookups.get(parentKey) ?? findParent(queue, parent, knownParents.get(parentKey));
     lookups.set(parentKey, lookup);
     const found = await lookup;
     return found instanceof Error ? found : { ...parent, id: found.id, taskId: found.taskId };
   };
   const hasParents = jobs.some(({ job }) => job.parent !== undefined);
-  const [first, retention, parents] = await Promise.all([
-    unnamed > 0 ? queue.numbers.take(unnamed) : 0,
+  const [firstNumber, retention, parents] = await Promise.all([
+    unnamedCount > 0 ? queue.numbers.allocate(unnamedCount) : 0,
     queue.settings.retentionFor(jobs.map(({ job }) => job.opts)),
     hasParents ? Promise.all(jobs.map(parentOf)) : [],
-    queue.opened,
+    queue.watchesReady,
   ]);
-  let number = first - 1;
+  let number = firstNumber - 1;
   const drafts = jobs.map(({ job, jobId, parentKeyOpts }, at) => {
     const parent = parents[at];
     if (parent instanceof Error) return parent;

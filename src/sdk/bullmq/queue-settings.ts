@@ -3,7 +3,7 @@ import type { JobsOptions } from "bullmq";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import { type QueueControls, QueueLimits, type QueueRetention } from "../../gen/mesh/v1/queue.js";
 import type { TaskRetention } from "../../gen/mesh/v1/task.js";
-import { present } from "../../rpc/calls/responses.js";
+import { requirePresent } from "../../rpc/calls/responses.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
 import { unsupported } from "./errors.js";
 import type { Session } from "./session.js";
@@ -18,12 +18,12 @@ const RETENTION_CACHE_MS = 30_000;
 const LOCAL_FIELDS = new Set(["version", "opts.maxLenEvents"]);
 const LIMIT_FIELDS = new Set(["concurrency", "max", "duration"]);
 
-interface Keep {
+interface KeepRule {
   readonly count?: number | undefined;
   readonly ageMs?: number | undefined;
 }
 
-function keepOf(option: KeepOptions["removeOnComplete"]): Keep {
+function keepOf(option: KeepOptions["removeOnComplete"]): KeepRule {
   if (option === true) return { count: 0 };
   const { count, age }: { count?: number; age?: number } =
     typeof option === "number" ? { count: option } : option || {};
@@ -40,7 +40,7 @@ export function removesImmediately(option: KeepOptions["removeOnComplete"]): boo
 export class QueueSettings {
   readonly #session: Session;
   readonly #name: string;
-  readonly #local: Meta = {};
+  readonly #localMeta: Meta = {};
   #retention: Promise<QueueRetention> | undefined;
   #retentionAtMs = 0;
   /** The lowest retention counts that the jobs of this process have requested. */
@@ -54,7 +54,7 @@ export class QueueSettings {
   async meta(): Promise<Meta> {
     const { paused, limits: { concurrency, rate } = NO_LIMITS } = await this.#controls();
     return {
-      ...this.#local,
+      ...this.#localMeta,
       ...(paused && { paused: "1" }),
       ...(concurrency > 0 && { concurrency: String(concurrency) }),
       ...(rate && { max: String(rate.count), duration: String(rate.perMs) }),
@@ -65,15 +65,19 @@ export class QueueSettings {
   async setMeta(values: Readonly<Record<string, string | number | undefined>>): Promise<void> {
     const changes: Record<string, number> = {};
     for (const [field, value] of Object.entries(values)) {
-      if (LOCAL_FIELDS.has(field)) this.#local[field] = String(value);
+      if (LOCAL_FIELDS.has(field)) this.#localMeta[field] = String(value);
       else if (LIMIT_FIELDS.has(field)) changes[field] = Number(value ?? 0);
       else throw unsupported(`the queue field ${field}`, "store it in your own database");
     }
     if (Object.keys(changes).length === 0) return;
-    const { limits: old = NO_LIMITS } = await this.#controls();
-    const { concurrency = old.concurrency, max, duration = 0 } = changes;
-    const rate = max === undefined ? old.rate : { count: max, perMs: duration, burst: 0 };
-    await this.#limit({ concurrency, rate: max === 0 ? undefined : rate, weight: old.weight });
+    const { limits: oldLimits = NO_LIMITS } = await this.#controls();
+    const { concurrency = oldLimits.concurrency, max, duration = 0 } = changes;
+    const rate = max === undefined ? oldLimits.rate : { count: max, perMs: duration, burst: 0 };
+    await this.#setLimits({
+      concurrency,
+      rate: max === 0 ? undefined : rate,
+      weight: oldLimits.weight,
+    });
   }
 
   async setPaused(isPaused: boolean): Promise<void> {
@@ -83,8 +87,8 @@ export class QueueSettings {
   async reset(): Promise<void> {
     this.#counts = {};
     this.#retention = undefined;
-    await this.#limit({ ...NO_LIMITS, retention: {} });
-    await this.#limit(NO_LIMITS);
+    await this.#setLimits({ ...NO_LIMITS, retention: {} });
+    await this.#setLimits(NO_LIMITS);
     await this.setPaused(false);
   }
 
@@ -95,12 +99,12 @@ export class QueueSettings {
   retentionFor(jobs: readonly KeepOptions[]): Promise<QueueRetention> {
     const before = this.#counts;
     for (const { removeOnComplete, removeOnFail } of jobs) {
-      this.#lower("completedCount", keepOf(removeOnComplete).count);
-      this.#lower("deadCount", keepOf(removeOnFail).count);
+      this.#lowerCount("completedCount", keepOf(removeOnComplete).count);
+      this.#lowerCount("deadCount", keepOf(removeOnFail).count);
     }
     const isCurrent =
       before === this.#counts && monotonicMs() - this.#retentionAtMs < RETENTION_CACHE_MS;
-    return (isCurrent && this.#retention) || this.#require(this.#counts);
+    return (isCurrent && this.#retention) || this.#ensureRetention(this.#counts);
   }
 
   /** A worker's rules apply to the jobs that are added afterwards. */
@@ -112,21 +116,22 @@ export class QueueSettings {
       deadCount: dead.count,
       deadMs: dead.ageMs,
     }).filter(([, value]) => value !== undefined);
-    if (rules.length > 0) await this.#require({ ...Object.fromEntries(rules), ...this.#counts });
+    if (rules.length > 0)
+      await this.#ensureRetention({ ...Object.fromEntries(rules), ...this.#counts });
   }
 
-  #lower(field: "completedCount" | "deadCount", count: number | undefined): void {
+  #lowerCount(field: "completedCount" | "deadCount", count: number | undefined): void {
     if (count !== undefined && count > 0 && count < (this.#counts[field] ?? Infinity))
       this.#counts = { ...this.#counts, [field]: count };
   }
 
-  #require(wanted: QueueRetention): Promise<QueueRetention> {
+  #ensureRetention(wanted: QueueRetention): Promise<QueueRetention> {
     const update = async (): Promise<QueueRetention> => {
       const current = (await this.#controls()).limits?.retention ?? {};
       const fields = Object.keys(wanted) as (keyof QueueRetention)[];
       if (fields.every((field) => current[field] === wanted[field])) return current;
       const retention = { ...current, ...wanted };
-      await this.#limit({ ...NO_LIMITS, retention });
+      await this.#setLimits({ ...NO_LIMITS, retention });
       return retention;
     };
     const retention = (this.#retention ?? Promise.resolve()).then(update, update);
@@ -136,20 +141,23 @@ export class QueueSettings {
   }
 
   async #controls(): Promise<QueueControls> {
-    return present((await this.#session.getQueue(this.#name, false)).controls);
+    return requirePresent((await this.#session.getQueue(this.#name, false)).controls);
   }
 
-  async #limit(limits: QueueLimits): Promise<void> {
+  async #setLimits(limits: QueueLimits): Promise<void> {
     await this.#session.change("limitQueue", { name: this.#name, limits });
   }
 }
 
 /** BullMQ keeps a finished job until it is removed, so the mesh's default ages do not apply. */
-export function taskRetentionOf(options: KeepOptions, ofQueue: QueueRetention): TaskRetention {
-  const ageOf = (keep: Keep, queueAgeMs: number | undefined): number =>
+export function taskRetentionOf(
+  options: KeepOptions,
+  queueRetention: QueueRetention,
+): TaskRetention {
+  const ageOf = (keep: KeepRule, queueAgeMs: number | undefined): number =>
     keep.count === 0 ? 0 : Math.ceil(keep.ageMs ?? queueAgeMs ?? SUBMISSION_LIMITS.aheadMs);
   return {
-    completedMs: ageOf(keepOf(options.removeOnComplete), ofQueue.completedMs),
-    deadMs: ageOf(keepOf(options.removeOnFail), ofQueue.deadMs),
+    completedMs: ageOf(keepOf(options.removeOnComplete), queueRetention.completedMs),
+    deadMs: ageOf(keepOf(options.removeOnFail), queueRetention.deadMs),
   };
 }

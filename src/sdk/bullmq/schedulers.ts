@@ -11,7 +11,7 @@ import { checkJob, type Draft, draftOf, submitDraft } from "./submission.js";
 import { removeTasks } from "./task-removal.js";
 import { memberKey, type Stored } from "./variables.js";
 
-const SCHEDULERS = "scheduler/";
+const SCHEDULER_PREFIX = "scheduler/";
 
 export interface Scheduler {
   readonly id: string;
@@ -25,7 +25,7 @@ export interface Scheduler {
   readonly producerId?: string | undefined;
 }
 
-export const schedulerKey = (id: string): string => memberKey(SCHEDULERS, keyOf(id));
+export const schedulerKey = (id: string): string => memberKey(SCHEDULER_PREFIX, keyOf(id));
 const iterationId = (id: string, atMs: number): string => `repeat:${id}:${atMs}`;
 
 function isWaiting(task: Task | undefined): task is Task {
@@ -60,12 +60,12 @@ export function findScheduler(
 
 /** Returns the schedulers, sorted by the time of their next jobs. */
 export async function listSchedulers(queue: MeshQueue): Promise<Scheduler[]> {
-  const all = await queue.variables.all<Scheduler>({ key: SCHEDULERS });
+  const all = await queue.variables.list<Scheduler>({ key: SCHEDULER_PREFIX });
   return all.map(({ value }) => value).sort((a, b) => a.nextAtMs - b.nextAtMs);
 }
 
 export async function countSchedulers(queue: MeshQueue): Promise<number> {
-  return (await queue.variables.count({ key: SCHEDULERS }))[0] ?? 0;
+  return (await queue.variables.count({ key: SCHEDULER_PREFIX }))[0] ?? 0;
 }
 
 /** Whether the job is its scheduler's next iteration. Removing that job would stop the scheduler. */
@@ -84,19 +84,19 @@ export async function isNextIteration(
  */
 export async function upsertScheduler(
   queue: MeshQueue,
-  given: Pick<Scheduler, "id" | "repeat" | "data" | "template">,
+  definition: Pick<Scheduler, "id" | "repeat" | "data" | "template">,
   patternAtMs: number,
   jobOptions: JobsOptions,
 ): Promise<[string, number]> {
   checkJob(queue, { opts: jobOptions });
-  const { id, repeat } = given;
+  const { id, repeat } = definition;
   const { every } = repeat;
   for (let stored = await findScheduler(queue, id); ;) {
-    const old = stored?.value;
-    const nextAtMs = await nextTimeOf(queue, given, old, patternAtMs);
+    const oldScheduler = stored?.value;
+    const nextAtMs = await nextTimeOf(queue, definition, oldScheduler, patternAtMs);
     const offset = every ? repeat.offset || nextAtMs % every : 0;
-    const iteration = old?.iteration ?? 1;
-    const scheduler = { ...given, repeat: { ...repeat, offset }, iteration, nextAtMs };
+    const iteration = oldScheduler?.iteration ?? 1;
+    const scheduler = { ...definition, repeat: { ...repeat, offset }, iteration, nextAtMs };
     const { isWritten, current } = await queue.variables.replace(schedulerKey(id), stored, {
       value: scheduler,
     });
@@ -104,7 +104,8 @@ export async function upsertScheduler(
     if (!isWritten) continue;
     const draft = await iterationOf(queue, scheduler, jobOptions);
     await addIteration(queue, scheduler, draft);
-    if (old !== undefined && old.nextAtMs !== nextAtMs) await removeIteration(queue, old);
+    if (oldScheduler !== undefined && oldScheduler.nextAtMs !== nextAtMs)
+      await removeIteration(queue, oldScheduler);
     return [draft.envelope.id, draft.envelope.opts.delay ?? 0];
   }
 }
@@ -112,19 +113,20 @@ export async function upsertScheduler(
 async function nextTimeOf(
   queue: MeshQueue,
   { id, repeat }: Pick<Scheduler, "id" | "repeat">,
-  old: Scheduler | undefined,
+  oldScheduler: Scheduler | undefined,
   patternAtMs: number,
 ): Promise<number> {
   const { every } = repeat;
-  const previous = old && (await findTask(queue, iterationId(id, old.nextAtMs)));
+  const previous = oldScheduler && (await findTask(queue, iterationId(id, oldScheduler.nextAtMs)));
   // A missing job is about to be submitted by the replica that wrote the variable.
-  const unstartedAtMs = previous === undefined || isWaiting(previous) ? old?.nextAtMs : undefined;
+  const unstartedAtMs =
+    previous === undefined || isWaiting(previous) ? oldScheduler?.nextAtMs : undefined;
   let atMs = patternAtMs;
   if (every) {
-    const isUnchanged = old?.repeat.every === every;
+    const isUnchanged = oldScheduler?.repeat.every === every;
     atMs = Math.floor(
       isUnchanged
-        ? (unstartedAtMs ?? nextInterval(old, Date.now()))
+        ? (unstartedAtMs ?? nextInterval(oldScheduler, Date.now()))
         : firstInterval(repeat, Date.now()),
     );
   }
@@ -132,7 +134,7 @@ async function nextTimeOf(
     const task = await findTask(queue, iterationId(id, atMs));
     if (task === undefined) break;
     // Another replica has just created the scheduler, and the write will fail.
-    if ((await findScheduler(queue, id))?.value.nextAtMs !== old?.nextAtMs) break;
+    if ((await findScheduler(queue, id))?.value.nextAtMs !== oldScheduler?.nextAtMs) break;
     if (every) atMs += every;
     // That occurrence was promoted and has started, so keep the one after it.
     else if (unstartedAtMs !== undefined) atMs = unstartedAtMs;
@@ -175,10 +177,12 @@ export async function advanceScheduler(
 ): Promise<string | null> {
   let stored = await findScheduler(queue, id);
   while (stored !== undefined && producerId === iterationId(id, stored.value.nextAtMs)) {
-    const old = stored.value;
-    const nextAtMs = old.repeat.every ? nextInterval(old, Date.now()) : patternAtMs;
-    if (nextAtMs === old.nextAtMs) return null;
-    const value = { ...old, nextAtMs, iteration: old.iteration + 1, producerId };
+    const oldScheduler = stored.value;
+    const nextAtMs = oldScheduler.repeat.every
+      ? nextInterval(oldScheduler, Date.now())
+      : patternAtMs;
+    if (nextAtMs === oldScheduler.nextAtMs) return null;
+    const value = { ...oldScheduler, nextAtMs, iteration: oldScheduler.iteration + 1, producerId };
     stored = (await queue.variables.replace(schedulerKey(id), stored, { value })).current;
   }
   // The check also passes when the producing job runs again, in case its first worker failed before adding the

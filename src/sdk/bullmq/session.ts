@@ -3,18 +3,18 @@ import type { RequestOf, ResponseOf, UnaryName } from "../../contract/operations
 import type { Queue } from "../../gen/mesh/v1/queue_service.js";
 import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
 import { WeightedSemaphore } from "../../platform/collections/weighted-semaphore.js";
-import { present } from "../../rpc/calls/responses.js";
+import { requirePresent } from "../../rpc/calls/responses.js";
 import { errorFrom, TaskmeshError } from "../../rpc/calls/client-errors.js";
-import { holdTo, type Rule } from "../../rpc/calls/option-rules.js";
+import { validateOptions, type Rule } from "../../rpc/calls/option-rules.js";
 import type { WatchRequest, WatchStep } from "../../rpc/calls/task-watch.js";
 import { newOperation } from "../../rpc/transport/operation-id.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
 import type { Connection } from "../client/client.js";
-import { lazyConnection, prepare, type Prepared } from "../client/connect.js";
+import { lazyConnection, prepareConnection, type PreparedConnection } from "../client/connect.js";
 import { MAX_TIMEOUT_MS } from "../client/fixed-limits.js";
-import { checkPlace, type MeshPlace } from "../client/mesh-place.js";
+import { checkLocation, type MeshPlace } from "../client/mesh-place.js";
 import { CALL_RULES } from "../client/open-calls.js";
-import { PROOF_RULES, type Proofs } from "../client/secured.js";
+import { CREDENTIAL_RULES, type Proofs } from "../client/secured.js";
 import { connectionClosed } from "./errors.js";
 import { MeshClock } from "./mesh-clock.js";
 
@@ -37,13 +37,13 @@ const RULES = {
   registry: ANY,
   priority: [(value) => typeof value === "function", "must be a function that returns 1 to 9"],
   timeoutMs: CALL_RULES.timeoutMs,
-  ...PROOF_RULES,
+  ...CREDENTIAL_RULES,
 } satisfies Record<string, Rule>;
 
 /** @throws RefusedError "invalid_field" */
 export function checkOptions(options: BackendOptions): void {
-  holdTo(RULES, options);
-  checkPlace(options);
+  validateOptions(RULES, options);
+  checkLocation(options);
 }
 
 export function hasCode(error: unknown, ...codes: readonly string[]): error is TaskmeshError {
@@ -61,10 +61,10 @@ export class Session {
   readonly #connection: Connection;
   readonly #callSlots = new WeightedSemaphore(MAX_CALLS);
   readonly #inFlight = new Set<Promise<unknown>>();
-  #users = 0;
+  #refCount = 0;
   #isClosed = false;
   #ready: Promise<void> | undefined;
-  #prepared: Promise<Prepared> | undefined;
+  #prepared: Promise<PreparedConnection> | undefined;
 
   constructor(options: BackendOptions) {
     this.options = options;
@@ -79,12 +79,13 @@ export class Session {
    * Takes a reference to the connection, and returns the function that releases it. Releasing the last one
    * closes the connection.
    */
-  use(): () => Promise<void> {
-    this.#users += 1;
+  acquire(): () => Promise<void> {
+    this.#refCount += 1;
     return async () => {
-      this.#users -= 1;
-      while (this.#users === 0 && this.#inFlight.size > 0) await Promise.allSettled(this.#inFlight);
-      if (this.#users > 0 || this.#isClosed) return;
+      this.#refCount -= 1;
+      while (this.#refCount === 0 && this.#inFlight.size > 0)
+        await Promise.allSettled(this.#inFlight);
+      if (this.#refCount > 0 || this.#isClosed) return;
       this.#isClosed = true;
       this.#connection.stop();
       (await this.#prepared?.catch(() => undefined))?.secured.close();
@@ -101,7 +102,7 @@ export class Session {
 
   /** Resolves once a node has responded. After a failure, the next call tries again. */
   ready(): Promise<void> {
-    return (this.#ready ??= this.#run(() => this.#connection.mesh.meet()).catch(
+    return (this.#ready ??= this.#run(() => this.#connection.mesh.fetchMembers()).catch(
       (error: unknown) => {
         this.#ready = undefined;
         throw error;
@@ -110,8 +111,8 @@ export class Session {
   }
 
   /** The nodes and credentials for the streams of workers. */
-  reach(): Promise<Prepared> {
-    return (this.#prepared ??= prepare(this.options));
+  prepareConnection(): Promise<PreparedConnection> {
+    return (this.#prepared ??= prepareConnection(this.options));
   }
 
   async call<Name extends CallName>(
@@ -132,7 +133,7 @@ export class Session {
     const sentAtMs = monotonicMs();
     const { queue, nowMs } = await this.call("getQueue", { name, linearizable });
     if (nowMs !== undefined) this.clock.observe(nowMs, sentAtMs);
-    return present(queue);
+    return requirePresent(queue);
   }
 
   /** Makes a call that takes effect once, however often it is sent. */

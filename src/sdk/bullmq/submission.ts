@@ -62,7 +62,7 @@ export function draftOf(
  */
 export function submitDraft(queue: MeshQueue, draft: Draft): Promise<Task | undefined> {
   const existing = submit(queue, draft);
-  queue.expectReturn(draft.request.id, existing);
+  queue.trackSubmission(draft.request.id, existing);
   return existing;
 }
 
@@ -76,8 +76,8 @@ async function submit(queue: MeshQueue, draft: Draft): Promise<Task | undefined>
     const { task, created } = await send(request.matchesFinished);
     if (created || task === undefined) return undefined;
     const { completedCount, deadCount } = queueRetention;
-    const keptCount = task.status === TaskStatus.COMPLETED ? completedCount : deadCount;
-    if (!isRemoved(task) && !(isFinished(task) && keptCount === 0)) return task;
+    const retainedCount = task.status === TaskStatus.COMPLETED ? completedCount : deadCount;
+    if (!isRemoved(task) && !(isFinished(task) && retainedCount === 0)) return task;
   } catch (error) {
     if (hasCode(error, "outcome_unknown"))
       error.message =

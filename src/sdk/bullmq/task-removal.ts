@@ -26,14 +26,14 @@ export async function changeTasks(
 export async function removeTasks(queue: MeshQueue, tasks: readonly Task[]): Promise<Set<string>> {
   const removed = new Set<string>();
   for (let from = 0; from < tasks.length; from += SEARCH_LIMITS.ids) {
-    const some = tasks.slice(from, from + SEARCH_LIMITS.ids);
-    const waiting = some.filter((task) => !isFinished(task)).map(({ id }) => id);
+    const batch = tasks.slice(from, from + SEARCH_LIMITS.ids);
+    const waiting = batch.filter((task) => !isFinished(task)).map(({ id }) => id);
     const statuses = [TaskStatus.SCHEDULED, TaskStatus.PENDING];
     const cancelled =
       waiting.length === 0
         ? []
         : await changeTasks(queue, TaskAction.CANCEL, { ids: waiting, statuses });
-    const ids = [...cancelled, ...some.filter(isFinished).map(({ id }) => id)];
+    const ids = [...cancelled, ...batch.filter(isFinished).map(({ id }) => id)];
     const deleted = ids.length === 0 ? [] : await changeTasks(queue, TaskAction.DELETE, { ids });
     for (const id of [...cancelled, ...deleted]) removed.add(id);
   }

@@ -30,7 +30,7 @@ import {
   attemptsOf,
   checkedDelay,
   encodeResult,
-  HOLD_MS,
+  PARENT_DELAY_MS,
   parentOf,
 } from "./job-format.js";
 import { findTask, type NewChanges, variableChanges } from "./jobs.js";
@@ -111,7 +111,7 @@ export class Transitions {
         `the result of job ${id} exceeds ${DEFAULT_MAX_RESULT_BYTES} bytes: store it elsewhere and return a reference`,
       );
     if (held.hasChildren) {
-      const [unprocessed = 0, failed = 0] = await this.#persistently(() =>
+      const [unprocessed = 0, failed = 0] = await this.#retryWhileHeld(() =>
         countChildren(queue, job.task.id, ["unprocessed", "failed"]),
       );
       if (unprocessed > 0 && job.changes.continues !== true)
@@ -120,16 +120,16 @@ export class Transitions {
     }
     const hasParent = parentOf(job) !== undefined;
     const release = hasParent
-      ? await this.#persistently(() => childCompleted(queue, job, json))
+      ? await this.#retryWhileHeld(() => childCompleted(queue, job, json))
       : undefined;
     const isRemoved = removesImmediately(keep ?? consumer?.options.removeOnComplete);
     // The job's ID is free once the job is removed, and a listener may rely on that.
     const freesId = opts.deduplication !== undefined || (isRemoved && opts.jobId !== undefined);
     const isAwaited = !held.isAutomatic || freesId || release !== undefined;
     const finished = this.#finish({ kind: "result", json: stored }, isAwaited, isRemoved, release);
-    this.#count(consumer, "completed");
+    this.#recordMetric(consumer, "completed");
     if (isAwaited || consumer === undefined) await finished;
-    else queue.expect(finished.catch(consumer.onError));
+    else queue.trackWrite(finished.catch(consumer.onError));
   }
 
   async fail(
@@ -138,20 +138,20 @@ export class Transitions {
     consumer: Consumer | undefined,
   ): Promise<void> {
     const { job } = this.#held;
-    await this.#store(fields, { failure: undefined });
+    await this.#storeCounters(fields, { failure: undefined });
     const isRemoved = removesImmediately(keep ?? consumer?.options.removeOnFail);
-    const release = await this.#persistently(() =>
+    const release = await this.#retryWhileHeld(() =>
       childFailed(this.#queue, job, fields.failedReason ?? "", isRemoved),
     );
     await this.#finish(failureOf(fields, undefined), true, isRemoved, release);
-    this.#count(consumer, "failed");
+    this.#recordMetric(consumer, "failed");
   }
 
   /** @param fields the details of a failure, or undefined if the attempt does not count */
   async requeue(delayMs: number, fields: FailureFields | undefined): Promise<void> {
     const snoozeMs = checkedDelay(delayMs);
     const due = snoozeMs > 0 ? ({ next: "delayed", dueAtMs: Date.now() + snoozeMs } as const) : {};
-    await this.#store(fields, { delay: snoozeMs }, due);
+    await this.#storeCounters(fields, { delay: snoozeMs }, due);
     const { taskId, attempt, maxAttempts } = this.#held.assignment;
     // A suspension has no limit on attempts or their delay, but the dashboard shows no error for it.
     const isRetry =
@@ -178,16 +178,16 @@ export class Transitions {
     if (unprocessed === 0) return false;
     if (child !== undefined && !(await isUnprocessed(queue, task.id, `${child.queue}:${child.id}`)))
       return false;
-    await this.#store(undefined, { continues: undefined }, { next: "waiting-children" });
-    await this.#persistently(() => markWaiting(queue, task.id));
-    await this.#report(suspensionOf(HOLD_MS), true);
+    await this.#storeCounters(undefined, { continues: undefined }, { next: "waiting-children" });
+    await this.#retryWhileHeld(() => markWaiting(queue, task.id));
+    await this.#report(suspensionOf(PARENT_DELAY_MS), true);
     // The last child may have finished while this job was still active.
-    await releaseIfReady(queue, task.id).catch(unlessTemporary);
+    await releaseIfReady(queue, task.id).catch(rethrowUnlessTemporary);
     return true;
   }
 
   /** The counters are stored before the report, so the next attempt always finds them. */
-  async #store(
+  async #storeCounters(
     fields: FailureFields | undefined,
     changes: NewChanges,
     { next, dueAtMs }: Pick<Attempts, "next" | "dueAtMs"> = {},
@@ -202,7 +202,7 @@ export class Transitions {
     };
     const attempts = { ...before, ...failure, fence: assignment.fence, next, dueAtMs };
     const write = { changes: variableChanges(assignment.taskId, { ...changes, attempts }) };
-    const { isWritten } = await this.#persistently(() => this.#queue.variables.write(write));
+    const { isWritten } = await this.#retryWhileHeld(() => this.#queue.variables.write(write));
     if (!isWritten) throw missingJob(job.envelope.id, this.#command);
   }
 
@@ -217,7 +217,9 @@ export class Transitions {
     if (isRemoved) this.#queue.markRemoved(job.task.id);
     // Neither call is needed for correctness: a finished job holds no deduplication ID, and the sweep
     // reschedules the parent.
-    await Promise.all([releaseIdOf(this.#queue, job, false), release?.()]).catch(unlessTemporary);
+    await Promise.all([releaseIdOf(this.#queue, job, false), release?.()]).catch(
+      rethrowUnlessTemporary,
+    );
   }
 
   async #report(result: AttemptResult, isAwaited: boolean): Promise<void> {
@@ -225,20 +227,20 @@ export class Transitions {
       throw missingLock(this.#held.job.envelope.id, this.#command);
   }
 
-  #count(consumer: Consumer | undefined, outcome: "completed" | "failed"): void {
+  #recordMetric(consumer: Consumer | undefined, outcome: "completed" | "failed"): void {
     const counted = consumer?.metrics?.[outcome].record(Date.now());
     if (counted !== undefined)
-      this.#queue.expect(this.#queue.session.track(counted).catch(consumer?.onError));
+      this.#queue.trackWrite(this.#queue.session.track(counted).catch(consumer?.onError));
   }
 
   /** An outage must not fail a job that has been processed, so this retries for as long as the job is held. */
-  async #persistently<T>(call: () => Promise<T>): Promise<T> {
+  async #retryWhileHeld<T>(call: () => Promise<T>): Promise<T> {
     for (;;) {
       if (!this.#held.isHeld()) throw missingLock(this.#held.job.envelope.id, this.#command);
       try {
         return await call();
       } catch (error) {
-        unlessTemporary(error);
+        rethrowUnlessTemporary(error);
         // BullMQ has stopped renewing the lock.
         this.#held.lockedUntilMs = Infinity;
         await sleep(RETRY_MS);
@@ -247,7 +249,7 @@ export class Transitions {
   }
 }
 
-function unlessTemporary(error: unknown): void {
+function rethrowUnlessTemporary(error: unknown): void {
   if (!(error instanceof UnavailableError)) throw error;
 }
 

@@ -9,7 +9,7 @@ import {
 import type { Session } from "./session.js";
 
 /** Names a variable of the queue, or one that is deleted with a task. */
-export interface Name {
+export interface VariableName {
   readonly key: string;
   readonly taskId?: string;
 }
@@ -28,7 +28,7 @@ export interface Page<Value> {
 }
 
 /** A key that is empty or ends in "/" selects every variable that starts with it. */
-export interface Selector extends Name {
+export interface Selector extends VariableName {
   /** Default: a full page. With 0, the variables are only counted. */
   readonly limit?: number;
   readonly after?: string | undefined;
@@ -39,9 +39,9 @@ export type Notice = Readonly<Record<string, string | number>>;
 
 export interface Write {
   /** Without a revision the variable must exist, and with 0 it must not. */
-  readonly conditions?: readonly (Name & { readonly revision?: number })[];
+  readonly conditions?: readonly (VariableName & { readonly revision?: number })[];
   /** An undefined value deletes the variable. */
-  readonly changes?: readonly (Name & {
+  readonly changes?: readonly (VariableName & {
     readonly value: unknown;
     readonly ttlMs?: number | undefined;
     readonly keepsTtl?: boolean;
@@ -49,7 +49,7 @@ export interface Write {
   readonly notices?: readonly Notice[];
 }
 
-export interface Written<Value> {
+export interface WriteResult<Value> {
   readonly isWritten: boolean;
   readonly pages: readonly Page<Value>[];
 }
@@ -63,7 +63,7 @@ export class Variables {
     this.#name = meshQueue;
   }
 
-  async get<Value>({ key, taskId = "" }: Name): Promise<Stored<Value> | undefined> {
+  async get<Value>({ key, taskId = "" }: VariableName): Promise<Stored<Value> | undefined> {
     const selectors = [{ key, taskId, isPrefix: false, after: "", limit: 0 }];
     const { pages } = await this.#session.call("readVariables", { name: this.#name, selectors });
     return pages.map(pageOf<Value>)[0]?.variables[0];
@@ -73,39 +73,39 @@ export class Variables {
   async read<Value>(selectors: readonly Selector[]): Promise<Page<Value>[]> {
     const pages: Page<Value>[] = [];
     while (pages.length < selectors.length) {
-      const some = selectors.slice(pages.length, pages.length + VARIABLE_LIMITS.items);
-      const request = { name: this.#name, selectors: some.map(selectorOf) };
+      const batch = selectors.slice(pages.length, pages.length + VARIABLE_LIMITS.items);
+      const request = { name: this.#name, selectors: batch.map(selectorOf) };
       const response = await this.#session.call("readVariables", request);
       pages.push(...response.pages.map(pageOf<Value>));
     }
     return pages;
   }
 
-  async count(...prefixes: readonly Name[]): Promise<number[]> {
+  async count(...prefixes: readonly VariableName[]): Promise<number[]> {
     const pages = await this.read(prefixes.map((prefix) => ({ ...prefix, limit: 0 })));
     return pages.map(({ count }) => count);
   }
 
-  /** The variables with a prefix, in the order of their keys. Reading stops once there are `most`. */
-  async all<Value>(prefix: Selector, most = Infinity): Promise<Stored<Value>[]> {
+  /** The variables with a prefix, in the order of their keys. Reading stops once there are `maxCount`. */
+  async list<Value>(prefix: Selector, maxCount = Infinity): Promise<Stored<Value>[]> {
     const found: Stored<Value>[] = [];
     let { after } = prefix;
     do {
-      const limit = Math.min(most - found.length, VARIABLE_LIMITS.items);
+      const limit = Math.min(maxCount - found.length, VARIABLE_LIMITS.items);
       const [page] = await this.read<Value>([{ ...prefix, after, limit }]);
       found.push(...(page?.variables ?? []));
       after = page?.nextAfter;
-    } while (after !== undefined && found.length < most);
+    } while (after !== undefined && found.length < maxCount);
     return found;
   }
 
   /** The keys of all variables of the queue itself. */
   async keys(): Promise<string[]> {
-    return (await this.all({ key: "" })).map(({ key }) => key);
+    return (await this.list({ key: "" })).map(({ key }) => key);
   }
 
   /** @param selectors read after the write, whether or not it took effect */
-  async write<Value>(write: Write, ...selectors: readonly Selector[]): Promise<Written<Value>> {
+  async write<Value>(write: Write, ...selectors: readonly Selector[]): Promise<WriteResult<Value>> {
     const { conditions = [], changes = [], notices = [] } = write;
     const { outcome, pages } = await this.#session.call("writeVariables", {
       name: this.#name,
@@ -134,10 +134,10 @@ export class Variables {
     return { isWritten, current: pages[0]?.variables[0] };
   }
 
-  async delete(names: readonly Name[]): Promise<void> {
+  async delete(names: readonly VariableName[]): Promise<void> {
     for (let from = 0; from < names.length; from += VARIABLE_LIMITS.items) {
-      const some = names.slice(from, from + VARIABLE_LIMITS.items);
-      await this.write({ changes: some.map((name) => ({ ...name, value: undefined })) });
+      const batch = names.slice(from, from + VARIABLE_LIMITS.items);
+      await this.write({ changes: batch.map((name) => ({ ...name, value: undefined })) });
     }
   }
 

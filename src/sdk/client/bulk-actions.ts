@@ -2,7 +2,7 @@
 import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
 import type { TaskAction } from "../../gen/mesh/v1/task_selection.js";
 import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";
-import { FLAG, holdTo, isObject, TEXTS } from "../../rpc/calls/option-rules.js";
+import { FLAG, validateOptions, isObject, STRINGS } from "../../rpc/calls/option-rules.js";
 import { newOperation } from "../../rpc/transport/operation-id.js";
 import { CALL_RULES, type CallOptions, type OpenCalls } from "./open-calls.js";
 import { requireSelectors, selectionOf, type TaskFilter } from "./task-filter.js";
@@ -32,15 +32,15 @@ export async function changeTasks(
 ): Promise<number> {
   if (isObject(selection) && Array.isArray(selection.ids) && selection.ids.length === 0) return 0;
   requireSelectors(selection);
-  holdTo({ dryRun: FLAG, descendants: FLAG, ...CALL_RULES }, options);
+  validateOptions({ dryRun: FLAG, descendants: FLAG, ...CALL_RULES }, options);
   const { ids = [], ...fields } = selection;
-  holdTo({ ids: TEXTS }, { ids });
+  validateOptions({ ids: STRINGS }, { ids });
   const { dryRun, descendants, ...call } = options;
   const selected = selectionOf(fields).filter;
-  const distinct = [...new Set(ids)];
+  const remainingIds = [...new Set(ids)];
   let total = 0;
   do {
-    const filter = { ...selected, ids: distinct.splice(0, SEARCH_LIMITS.ids) };
+    const filter = { ...selected, ids: remainingIds.splice(0, SEARCH_LIMITS.ids) };
     let cursor = "";
     do {
       const request = { action, filter, cursor };
@@ -57,6 +57,6 @@ export async function changeTasks(
       total += page.count;
       cursor = page.nextCursor;
     } while (cursor !== "");
-  } while (distinct.length > 0);
+  } while (remainingIds.length > 0);
   return total;
 }

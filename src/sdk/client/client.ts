@@ -23,7 +23,7 @@ import type {
   TaskTypes,
 } from "../../contract/task-types/index.js";
 import { withDefaults } from "../../contract/task-types/define-tasks.js";
-import { endOf, TaskHandle } from "./task-handle.js";
+import { waitForFinish, TaskHandle } from "./task-handle.js";
 import {
   errorFrom,
   invalidField,
@@ -33,31 +33,36 @@ import {
   UnavailableError,
 } from "../../rpc/calls/client-errors.js";
 import { Delivery } from "./delivery.js";
-import { MAX_SUBMITTED_TOGETHER, PAGE_ITEMS } from "./fixed-limits.js";
+import { MAX_SUBMIT_BATCH, PAGE_ITEMS } from "./fixed-limits.js";
 import { CALL_RULES, type CallOptions, type OpenCall, type OpenCalls } from "./open-calls.js";
 import {
   FLAG,
-  holdTo,
+  validateOptions,
   KEY,
   isArray,
   isObject,
-  requireText,
+  requireString,
   type Rules,
   withoutNulls,
 } from "../../rpc/calls/option-rules.js";
 import { itemsOf } from "./pages.js";
 import { Queues } from "./queues.js";
 import { Schedules } from "./schedules.js";
-import { dataTextOf, jsonOf, submissionOf, SUBMIT_RULES } from "../../rpc/calls/submission.js";
+import {
+  serializeTaskData,
+  jsonOf,
+  submissionOf,
+  SUBMIT_RULES,
+} from "../../rpc/calls/submission.js";
 import { type Task, taskFrom } from "../../contract/task-types/task.js";
 import { TaskChanges, type WatchFilter } from "./task-changes.js";
-import { KeyOrder, type Turn } from "./key-order.js";
+import { KeyOrder, type KeyTicket } from "./key-order.js";
 import { requireSelectors, selectionOf, type TaskFilter } from "./task-filter.js";
-import { present } from "../../rpc/calls/responses.js";
+import { requirePresent } from "../../rpc/calls/responses.js";
 
 type NameOf<Types extends TaskTypes> = keyof Types & string;
 
-const LATE_SUBMISSION = "the task may or may not have been accepted";
+const SUBMISSION_TIMEOUT_DETAIL = "the task may or may not have been accepted";
 
 /** One task in a `submitMany` call. */
 export type Submission<Types extends TaskTypes> = {
@@ -161,13 +166,13 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     options: SubmitOptions = {},
     call: CallOptions = {},
   ): Promise<TaskHandle<ResultOf<Types[Name]>>> {
-    const turn = this.#takeTurn(type, options);
+    const turn = this.#reserveKeyOrder(type, options);
     let delivery: Delivery | undefined;
     try {
       return await this.#calls.run(
         call,
-        (open) => this.#send(type, data, options, (delivery = new Delivery(open)), turn),
-        LATE_SUBMISSION,
+        (openCall) => this.#send(type, data, options, (delivery = new Delivery(openCall)), turn),
+        SUBMISSION_TIMEOUT_DETAIL,
       );
     } catch (error) {
       throw delivery?.unsentError(error) ?? error;
@@ -189,10 +194,10 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     if (!isArray(tasks)) throw invalidField("tasks", "must be an array");
     const outcomes: SubmissionOutcome[] = [];
     const failedKeys = new Set<string | undefined>();
-    for (let from = 0; from < tasks.length; from += MAX_SUBMITTED_TOGETHER) {
-      const together = tasks.slice(from, from + MAX_SUBMITTED_TOGETHER);
-      const settled = await this.#submitTogether(together, call, failedKeys);
-      for (const [at, task] of together.entries()) {
+    for (let from = 0; from < tasks.length; from += MAX_SUBMIT_BATCH) {
+      const batch = tasks.slice(from, from + MAX_SUBMIT_BATCH);
+      const settled = await this.#submitBatch(batch, call, failedKeys);
+      for (const [at, task] of batch.entries()) {
         if (!(settled[at]?.error instanceof UnavailableError) || !isObject(task)) continue;
         failedKeys.add(this.#keyOf(task.type, task));
       }
@@ -204,7 +209,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
 
   /** Returns a handle for an existing task without contacting the mesh. */
   handle<Name extends NameOf<Types>>(type: Name, id: string): TaskHandle<ResultOf<Types[Name]>> {
-    requireText("id", id);
+    requireString("id", id);
     return new TaskHandle(id, false, (call) => this.#resultOf(type, id, call));
   }
 
@@ -214,7 +219,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
    * @throws RefusedError "not_found"
    */
   async get(id: string, call: CallOptions = {}): Promise<Task> {
-    requireText("id", id);
+    requireString("id", id);
     const request = { id, waitMs: 0, linearizable: false, minIndex: 0 };
     return taskFrom(
       await this.#calls.run(call, ({ limits }) =>
@@ -236,7 +241,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
    * @throws RefusedError "not_found"; UnavailableError "timed_out"
    */
   async wait(id: string, call: CallOptions = {}): Promise<Task> {
-    return taskFrom(await this.#endOf(id, call));
+    return taskFrom(await this.#waitForFinish(id, call));
   }
 
   /**
@@ -245,13 +250,13 @@ export class Client<Types extends TaskTypes = TaskTypes> {
    * @throws RefusedError "already_ended"
    */
   async cancel(id: string, { descendants, ...call }: CancelOptions = {}): Promise<Task> {
-    holdTo({ descendants: FLAG, ...CALL_RULES }, { descendants, ...call });
-    requireText("id", id);
+    validateOptions({ descendants: FLAG, ...CALL_RULES }, { descendants, ...call });
+    requireString("id", id);
     const operation = newOperation(Date.now());
     const { task } = await this.#calls.run(call, ({ limits }) =>
       this.#mesh.call("cancelTask", { id, operation, descendants }, limits),
     );
-    return taskFrom(present(task));
+    return taskFrom(requirePresent(task));
   }
 
   /**
@@ -260,13 +265,13 @@ export class Client<Types extends TaskTypes = TaskTypes> {
    * @throws RefusedError "not_retryable"
    */
   async retry(id: string, { dependents, ...call }: RetryOptions = {}): Promise<Task> {
-    holdTo({ dependents: FLAG, ...CALL_RULES }, { dependents, ...call });
-    requireText("id", id);
+    validateOptions({ dependents: FLAG, ...CALL_RULES }, { dependents, ...call });
+    requireString("id", id);
     const operation = newOperation(Date.now());
     const { task } = await this.#calls.run(call, ({ limits }) =>
       this.#mesh.call("retryTask", { id, operation, dependents }, limits),
     );
-    return taskFrom(present(task));
+    return taskFrom(requirePresent(task));
   }
 
   /**
@@ -275,7 +280,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
    * @throws RefusedError "not_found", "not_editable", "already_ended"
    */
   async edit(id: string, changes: TaskEdit, call: CallOptions = {}): Promise<Task> {
-    requireText("id", id);
+    requireString("id", id);
     const { priority, delayMs, runAt } = checkedEdit(changes);
     const request = {
       id,
@@ -288,7 +293,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     const { task } = await this.#calls.run(call, ({ limits }) =>
       this.#mesh.call("editTask", request, limits),
     );
-    const edited = taskFrom(present(task));
+    const edited = taskFrom(requirePresent(task));
     warnOfJsonLoss(edited.type, "data", changes.data);
     return edited;
   }
@@ -299,7 +304,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
    * @throws RefusedError "not_found", "not_deletable"
    */
   async delete(id: string, call: CallOptions = {}): Promise<void> {
-    requireText("id", id);
+    requireString("id", id);
     const request = { id, operation: newOperation(Date.now()) };
     await this.#calls.run(call, ({ limits }) => this.#mesh.call("deleteTask", request, limits));
   }
@@ -335,9 +340,9 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     value: unknown = null,
     call: CallOptions = {},
   ): Promise<{ readonly created: boolean }> {
-    requireText("id", id);
-    requireText("name", name);
-    holdTo({ name: KEY }, { name });
+    requireString("id", id);
+    requireString("name", name);
+    validateOptions({ name: KEY }, { name });
     const request = { id, name, value: jsonOf(value, "value") };
     warnOfJsonLoss(name, "value", value, "event");
     const { created } = await this.#calls.run(call, ({ limits }) =>
@@ -352,7 +357,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
    * @throws RefusedError "not_found"
    */
   async steps(id: string, call: CallOptions = {}): Promise<Step[]> {
-    requireText("id", id);
+    requireString("id", id);
     const steps: Step[] = [];
     const stored = itemsOf(async (cursor) => {
       const page = await this.#calls.run(call, ({ limits }) =>
@@ -370,13 +375,13 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   }
 
   #list(filter: TaskFilter, limit: number, call: CallOptions): AsyncIterable<Task> {
-    const asked = {
+    const request = {
       ...selectionOf(filter),
       ...{ status: WireStatus.UNSPECIFIED, type: "", queue: "", limit },
     };
     return itemsOf(async (cursor) => {
       const page = await this.#calls.run(call, ({ limits }) =>
-        this.#mesh.call("listTasks", { ...asked, cursor }, limits),
+        this.#mesh.call("listTasks", { ...request, cursor }, limits),
       );
       return { items: page.tasks.map((task) => taskFrom(task)), next: page.nextCursor };
     });
@@ -385,8 +390,8 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   /** Streams task changes, once each and in order, until the loop exits or the signal aborts. */
   watch(filter: WatchFilter = {}, { signal }: Pick<CallOptions, "signal"> = {}): TaskChanges {
     const { closing } = this.#calls;
-    const end = signal === undefined ? closing : AbortSignal.any([signal, closing]);
-    return new TaskChanges(this.#mesh, filter, end);
+    const abortSignal = signal === undefined ? closing : AbortSignal.any([signal, closing]);
+    return new TaskChanges(this.#mesh, filter, abortSignal);
   }
 
   /**
@@ -408,11 +413,11 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     return new TaskHandle(id, false, result, differences(task, request));
   }
 
-  #takeTurn(type: string, options: SubmitOptions): Turn | undefined {
+  #reserveKeyOrder(type: string, options: SubmitOptions): KeyTicket | undefined {
     const mayReorder = this.#types !== undefined || this.#middleware.length > 0;
     if (!mayReorder || !isObject(options)) return undefined;
     const key = this.#keyOf(type, options) ?? options.debounce?.key;
-    return typeof key === "string" ? this.#keyOrder.take(key) : undefined;
+    return typeof key === "string" ? this.#keyOrder.reserve(key) : undefined;
   }
 
   #keyOf(type: string, options: SubmitOptions): string | undefined {
@@ -422,11 +427,11 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   #send(
     type: string,
     data: unknown,
-    given: SubmitOptions,
+    rawInput: SubmitOptions,
     delivery: Delivery,
-    turn: Turn | undefined,
+    turn: KeyTicket | undefined,
   ): Promise<TaskHandle> {
-    const task = { type, data, options: withDefaults(this.#types?.[type], given) };
+    const task = { type, data, options: withDefaults(this.#types?.[type], rawInput) };
     return this.#middleware.length === 0
       ? this.#transmit(task, delivery, turn)
       : this.#intercept(0, task, delivery, turn);
@@ -436,7 +441,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     index: number,
     task: OutgoingTask,
     delivery: Delivery,
-    turn: Turn | undefined,
+    turn: KeyTicket | undefined,
   ): Promise<TaskHandle> {
     const middleware = this.#middleware[index];
     if (middleware === undefined) {
@@ -454,9 +459,13 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   async #transmit(
     { type, data, options }: OutgoingTask,
     delivery: Delivery,
-    turn: Turn | undefined,
+    turn: KeyTicket | undefined,
   ): Promise<TaskHandle> {
-    const request = submissionOf(type, await dataTextOf(type, data, this.#types?.[type]), options);
+    const request = submissionOf(
+      type,
+      await serializeTaskData(type, data, this.#types?.[type]),
+      options,
+    );
     if (turn !== undefined) await turn.ready;
     const response = this.#mesh.submit(request, delivery);
     turn?.release();
@@ -464,7 +473,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   }
 
   /** The tasks share one timer. Those acknowledged before it expires keep their handles. */
-  async #submitTogether(
+  async #submitBatch(
     tasks: readonly Submission<Types>[],
     call: CallOptions,
     failedKeys: ReadonlySet<string | undefined>,
@@ -472,22 +481,23 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     const deliveries: Delivery[] = [];
     const settled = tasks.map((): SubmissionOutcome | undefined => undefined);
     const turns = tasks.map((task) =>
-      isObject(task) ? this.#takeTurn(task.type, task) : undefined,
+      isObject(task) ? this.#reserveKeyOrder(task.type, task) : undefined,
     );
     const submitOne = async (
       task: Submission<Types>,
       at: number,
-      open: OpenCall,
+      openCall: OpenCall,
     ): Promise<SubmissionOutcome> => {
       try {
         if (!isObject(task)) throw invalidField("task", "must be an object with type and data");
         const { type, data, ...options } = task;
-        if (failedKeys.has(this.#keyOf(type, options))) return (settled[at] = behindFailedTask());
-        const delivery = (deliveries[at] = new Delivery(open));
+        if (failedKeys.has(this.#keyOf(type, options)))
+          return (settled[at] = skippedAfterKeyFailure());
+        const delivery = (deliveries[at] = new Delivery(openCall));
         const handle = await this.#send(type, data, options, delivery, turns[at]);
         return (settled[at] = { handle });
       } catch (error) {
-        const isIntercepted = this.#middleware.length > 0 && !open.aborted;
+        const isIntercepted = this.#middleware.length > 0 && !openCall.aborted;
         return (settled[at] = isIntercepted ? interceptedOutcome(error) : failedOutcome(error));
       } finally {
         turns[at]?.release();
@@ -496,8 +506,8 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     try {
       return await this.#calls.run(
         call,
-        (open) => Promise.all(tasks.map((task, at) => submitOne(task, at, open))),
-        LATE_SUBMISSION,
+        (openCall) => Promise.all(tasks.map((task, at) => submitOne(task, at, openCall))),
+        SUBMISSION_TIMEOUT_DETAIL,
       );
     } catch (error) {
       for (const turn of turns) turn?.release();
@@ -509,10 +519,14 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     }
   }
 
-  async #endOf(id: string, call: CallOptions): Promise<WireTask> {
-    requireText("id", id);
-    const late = `task ${id} has not finished and is unaffected`;
-    return this.#calls.wait(call, ({ limits }) => endOf(this.#mesh, id, limits), late);
+  async #waitForFinish(id: string, call: CallOptions): Promise<WireTask> {
+    requireString("id", id);
+    const timeoutDetail = `task ${id} has not finished and is unaffected`;
+    return this.#calls.wait(
+      call,
+      ({ limits }) => waitForFinish(this.#mesh, id, limits),
+      timeoutDetail,
+    );
   }
 
   async #resultOf<Name extends NameOf<Types>>(
@@ -520,7 +534,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     id: string,
     call: CallOptions,
   ): Promise<ResultOf<Types[Name]>> {
-    const task = await this.#endOf(id, call);
+    const task = await this.#waitForFinish(id, call);
     if (task.status !== WireStatus.COMPLETED) throw new TaskFailedError(taskFrom(task));
     if (task.unopened !== undefined) {
       const message = `task ${id} completed, but its result cannot be read: ${task.unopened}`;
@@ -540,9 +554,9 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   }
 }
 
-function checkedEdit(given: TaskEdit): TaskEdit {
-  const changes = withoutNulls(given);
-  holdTo(EDIT_RULES, changes);
+function checkedEdit(rawInput: TaskEdit): TaskEdit {
+  const changes = withoutNulls(rawInput);
+  validateOptions(EDIT_RULES, changes);
   return changes;
 }
 
@@ -553,7 +567,7 @@ function failedOutcome(thrown: unknown): SubmissionOutcome {
   throw error;
 }
 
-function behindFailedTask(): SubmissionOutcome {
+function skippedAfterKeyFailure(): SubmissionOutcome {
   const message = "not accepted: an earlier task with the same concurrencyKey failed temporarily";
   return { error: new UnavailableError("overloaded", message) };
 }

@@ -7,11 +7,16 @@ import type { TaskTypes } from "../../contract/task-types/index.js";
 import { Client, type ClientMiddleware, type Connection } from "./client.js";
 import { UnavailableError } from "../../rpc/calls/client-errors.js";
 import { DEFAULT_TIMEOUT_MS } from "./fixed-limits.js";
-import { FoundNodes } from "./found-nodes.js";
-import { checkPlace, directoryOf, type MeshPlace } from "./mesh-place.js";
+import { DiscoveredNodes } from "./found-nodes.js";
+import { checkLocation, directoryOf, type MeshPlace } from "./mesh-place.js";
 import { type CallOptions, OpenCalls, retryTimeOf } from "./open-calls.js";
-import { FUNCTIONS, holdTo, type Rule } from "../../rpc/calls/option-rules.js";
-import { PROOF_RULES, type Proofs, type Secured, securedBy } from "./secured.js";
+import { FUNCTIONS, validateOptions, type Rule } from "../../rpc/calls/option-rules.js";
+import {
+  CREDENTIAL_RULES,
+  type Proofs,
+  type LoadedCredentials,
+  loadCredentials,
+} from "./secured.js";
 
 export type ConnectOptions<Types extends TaskTypes = TaskTypes> = MeshPlace &
   Proofs & {
@@ -32,7 +37,7 @@ const RULES = {
   tasks: ANY,
   middleware: FUNCTIONS,
   timeoutMs: ANY,
-  ...PROOF_RULES,
+  ...CREDENTIAL_RULES,
 };
 
 /**
@@ -44,21 +49,25 @@ export async function connect<const Types extends TaskTypes = TaskTypes>(
   options: ConnectOptions<Types>,
   call: CallOptions = {},
 ): Promise<Client<Types>> {
-  holdTo(RULES, options);
+  validateOptions(RULES, options);
   const { tasks, middleware, timeoutMs = DEFAULT_TIMEOUT_MS, tls } = options;
   const calls = new OpenCalls(timeoutMs);
-  const { secured, directory } = await prepare(options);
-  const { channel } = secured;
+  const { secured: credentials, directory } = await prepareConnection(options);
+  const { channel } = credentials;
   const mesh = new MeshClient({ directory, retryForMs: retryTimeOf(timeoutMs), channel });
   const stop = (): void => {
     mesh.stop();
-    secured.close();
+    credentials.close();
   };
   try {
-    await calls.run(call, ({ limits }) => meet(mesh, directory, limits), "no node responded");
+    await calls.run(
+      call,
+      ({ limits }) => discoverMesh(mesh, directory, limits),
+      "no node responded",
+    );
   } catch (error) {
     stop();
-    throw whyNone(error, directory, tls !== undefined);
+    throw connectErrorOf(error, directory, tls !== undefined);
   }
   mesh.start();
   return new Client({ mesh, calls, stop }, tasks, middleware);
@@ -73,8 +82,8 @@ export async function connect<const Types extends TaskTypes = TaskTypes>(
 export function createClient<const Types extends TaskTypes = TaskTypes>(
   options: ConnectOptions<Types>,
 ): Client<Types> {
-  holdTo(RULES, options);
-  checkPlace(options);
+  validateOptions(RULES, options);
+  checkLocation(options);
   return new Client(lazyConnection(options), options.tasks, options.middleware);
 }
 
@@ -84,18 +93,18 @@ export function lazyConnection(
 ): Connection {
   const { timeoutMs = DEFAULT_TIMEOUT_MS } = options;
   const calls = new OpenCalls(timeoutMs);
-  let prepared: Prepared | undefined;
+  let prepared: PreparedConnection | undefined;
   let isStopped = false;
   // The client's first call triggers node discovery, which runs this function. Lookups never overlap.
-  const directory = new FoundNodes(async () => {
-    prepared ??= await prepare(options).catch((error: unknown) => {
+  const directory = new DiscoveredNodes(async () => {
+    prepared ??= await prepareConnection(options).catch((error: unknown) => {
       calls.fail(error);
       throw error;
     });
     if (isStopped) prepared.secured.close();
     else mesh.start();
     const source = prepared.directory;
-    if (source instanceof FoundNodes) await source.look();
+    if (source instanceof DiscoveredNodes) await source.lookUp();
     if (source.failure !== undefined) throw new Error(source.failure);
     return source.records();
   });
@@ -112,31 +121,35 @@ export function lazyConnection(
   return { mesh, calls, stop };
 }
 
-export interface Prepared {
-  readonly secured: Secured;
+export interface PreparedConnection {
+  readonly secured: LoadedCredentials;
   readonly directory: NodeDirectory;
 }
 
 /** Loads the credentials and sets up discovery, without using the network. */
-export async function prepare(options: MeshPlace & Proofs): Promise<Prepared> {
-  const secured = await securedBy(options);
+export async function prepareConnection(options: MeshPlace & Proofs): Promise<PreparedConnection> {
+  const credentials = await loadCredentials(options);
   try {
-    return { secured, directory: await directoryOf(options, secured.fetch) };
+    return { secured: credentials, directory: await directoryOf(options, credentials.fetch) };
   } catch (error) {
-    secured.close();
+    credentials.close();
     throw error;
   }
 }
 
-async function meet(mesh: MeshClient, directory: NodeDirectory, limits: CallLimits): Promise<void> {
-  if (directory instanceof FoundNodes) await directory.look();
-  await mesh.meet(limits);
+async function discoverMesh(
+  mesh: MeshClient,
+  directory: NodeDirectory,
+  limits: CallLimits,
+): Promise<void> {
+  if (directory instanceof DiscoveredNodes) await directory.lookUp();
+  await mesh.fetchMembers(limits);
 }
 
 /**
  * Turns a connection failure into a "no_node" error that says whether discovery failed or no node responded.
  */
-function whyNone(error: unknown, directory: NodeDirectory, hasTls: boolean): unknown {
+function connectErrorOf(error: unknown, directory: NodeDirectory, hasTls: boolean): unknown {
   if (!(error instanceof UnavailableError)) return error;
   const { failure } = directory;
   if (failure === undefined && error.code !== "timed_out" && error.code !== "no_node") return error;

@@ -1,16 +1,16 @@
 // Tracks whether a submission has left the client, so that a timeout can report whether it may have been
 // accepted.
-import type { DeliveryStage, GivenUp } from "../../platform/tracing/send-spans.js";
+import type { DeliveryStage, CallerSignal } from "../../platform/tracing/send-spans.js";
 import { UnavailableError } from "../../rpc/calls/client-errors.js";
 import { DEFAULT_RETRY_AFTER_MS } from "../../rpc/calls/fixed-limits.js";
 
-export class Delivery implements GivenUp {
-  readonly #call: GivenUp;
+export class Delivery implements CallerSignal {
+  readonly #call: CallerSignal;
   #stage: Exclude<DeliveryStage, "sent"> | "preparing" = "preparing";
   /** Attempts that may have been accepted. Middleware can submit a task more than once. */
   #deliveries = 0;
 
-  constructor(call: GivenUp) {
+  constructor(call: CallerSignal) {
     this.#call = call;
   }
 
@@ -32,14 +32,14 @@ export class Delivery implements GivenUp {
   unsentError(error: unknown): UnavailableError | undefined {
     const isTimeout = error instanceof UnavailableError && error.code === "timed_out";
     if (!isTimeout || this.#deliveries > 0) return undefined;
-    const [code, when] = UNSENT[this.#stage];
+    const [code, when] = UNSENT_ERRORS[this.#stage];
     return new UnavailableError(code, `not accepted: the call timed out ${when}`, {
       retryAfterMs: DEFAULT_RETRY_AFTER_MS,
     });
   }
 }
 
-const UNSENT = {
+const UNSENT_ERRORS = {
   preparing: ["timed_out", "before the task was sent"],
   waiting: ["overloaded", "while the task waited behind earlier ones"],
   connecting: ["no_node", "before a node could be reached"],

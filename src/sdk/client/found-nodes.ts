@@ -1,19 +1,19 @@
 // Caches discovered node addresses. Looks them up initially, and again if no known node responds.
 import type { NodeDirectory } from "../../rpc/calls/peers.js";
-import { LOOKUP_PAUSE_MS } from "./fixed-limits.js";
+import { MIN_LOOKUP_INTERVAL_MS } from "./fixed-limits.js";
 
 type NodeAddresses = ReturnType<NodeDirectory["records"]>;
 
 /** Performs one lookup. Rejects with the reason if it finds no nodes. */
 export type FindNodes = () => Promise<NodeAddresses>;
 
-export class FoundNodes implements NodeDirectory {
+export class DiscoveredNodes implements NodeDirectory {
   readonly formation = undefined;
   readonly #find: FindNodes;
-  #known: NodeAddresses = [];
+  #addresses: NodeAddresses = [];
   #failure: string | undefined;
-  #looking: Promise<void> | undefined;
-  #nextAtMs = 0;
+  #pendingLookup: Promise<void> | undefined;
+  #nextLookupAtMs = 0;
 
   constructor(find: FindNodes) {
     this.#find = find;
@@ -26,25 +26,25 @@ export class FoundNodes implements NodeDirectory {
 
   /** The addresses from the last successful lookup. */
   records(): NodeAddresses {
-    return this.#known;
+    return this.#addresses;
   }
 
-  lookAgain(): void {
-    if (performance.now() >= this.#nextAtMs) void this.look();
+  refresh(): void {
+    if (performance.now() >= this.#nextLookupAtMs) void this.lookUp();
   }
 
   /** Starts a lookup or joins the one in flight. If it finds no nodes, `failure` has the reason. */
-  look(): Promise<void> {
-    this.#looking ??= this.#lookOnce().finally(() => {
-      this.#looking = undefined;
-      this.#nextAtMs = performance.now() + LOOKUP_PAUSE_MS;
+  lookUp(): Promise<void> {
+    this.#pendingLookup ??= this.#lookUpOnce().finally(() => {
+      this.#pendingLookup = undefined;
+      this.#nextLookupAtMs = performance.now() + MIN_LOOKUP_INTERVAL_MS;
     });
-    return this.#looking;
+    return this.#pendingLookup;
   }
 
-  async #lookOnce(): Promise<void> {
+  async #lookUpOnce(): Promise<void> {
     try {
-      this.#known = await this.#find();
+      this.#addresses = await this.#find();
       this.#failure = undefined;
     } catch (error) {
       this.#failure = error instanceof Error ? error.message : String(error);

@@ -2,11 +2,11 @@
 import { z } from "zod";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
 import { invalidField } from "../../rpc/calls/client-errors.js";
-import { LOOKUP_MS } from "./fixed-limits.js";
+import { LOOKUP_TIMEOUT_MS } from "./fixed-limits.js";
 import type { FindNodes } from "./found-nodes.js";
 
 /** The fields used from `GET /cluster`. */
-const cluster = z.object({
+const clusterSchema = z.object({
   members: z.array(z.object({ id: z.string(), address: z.string() })).min(1),
 });
 
@@ -19,19 +19,19 @@ export function gatewayLookup(url: unknown, send: Fetch): FindNodes {
   if (typeof url !== "string" || !/^https?:\/\//.test(url) || !URL.canParse(url)) {
     throw invalidField("gateway", 'must be the URL of a gateway, such as "http://localhost:5000"');
   }
-  const asked = new URL("cluster", url.endsWith("/") ? url : `${url}/`);
+  const clusterUrl = new URL("cluster", url.endsWith("/") ? url : `${url}/`);
   return async () => {
-    const response = await send(asked.href, { signal: AbortSignal.timeout(LOOKUP_MS) }).catch(
-      (error: unknown) => {
-        throw new Error(`${asked.origin} cannot be reached`, { cause: error });
-      },
-    );
+    const response = await send(clusterUrl.href, {
+      signal: AbortSignal.timeout(LOOKUP_TIMEOUT_MS),
+    }).catch((error: unknown) => {
+      throw new Error(`${clusterUrl.origin} cannot be reached`, { cause: error });
+    });
     if (!response.ok) {
       await response.body?.cancel();
-      throw new Error(`${asked.origin} returned status ${response.status}`);
+      throw new Error(`${clusterUrl.origin} returned status ${response.status}`);
     }
-    const answer = cluster.safeParse(await response.json().catch(() => undefined));
-    if (answer.success) return answer.data.members;
-    throw new Error(`${asked.href} is not a taskmesh gateway`);
+    const parsed = clusterSchema.safeParse(await response.json().catch(() => undefined));
+    if (parsed.success) return parsed.data.members;
+    throw new Error(`${clusterUrl.href} is not a taskmesh gateway`);
   };
 }

@@ -1,7 +1,7 @@
 // Keeps the submissions of a concurrency key in call order while their data is validated, which is
 // asynchronous and takes longer for some task types than for others.
 
-export interface Turn {
+export interface KeyTicket {
   /** Resolves once every earlier submission of the key has been released. */
   readonly ready: Promise<void> | undefined;
   /** Call this when the submission is queued for sending or has failed. Repeated calls do nothing. */
@@ -11,7 +11,7 @@ export interface Turn {
 export class KeyOrder {
   readonly #lastByKey = new Map<string, Promise<void>>();
 
-  take(key: string): Turn {
+  reserve(key: string): KeyTicket {
     const ready = this.#lastByKey.get(key);
     let release = (): void => undefined;
     const released = new Promise<void>((resolve) => (release = resolve));

@@ -3,7 +3,7 @@ import type { NodeDirectory } from "../../rpc/calls/peers.js";
 import { parseHostPort } from "../../contract/input/host-port.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
 import { invalidField } from "../../rpc/calls/client-errors.js";
-import { FoundNodes } from "./found-nodes.js";
+import { DiscoveredNodes } from "./found-nodes.js";
 import type { RegistryPlace } from "./registry-lookup.js";
 
 /** How to discover the nodes. Calls always go directly to the nodes. */
@@ -29,22 +29,22 @@ export type MeshPlace =
 
 /**
  * Creates the source of node addresses. Each discovery method's modules are loaded on demand.
- * @param send provides the fetch function for a gateway. Default: one without credentials.
+ * @param getFetch provides the fetch function for a gateway. Default: one without credentials.
  * @throws RefusedError "invalid_field"
  */
 export async function directoryOf(
-  place: MeshPlace,
-  send: () => Promise<Fetch> = () => Promise.resolve(fetch),
+  location: MeshPlace,
+  getFetch: () => Promise<Fetch> = () => Promise.resolve(fetch),
 ): Promise<NodeDirectory> {
-  const { nodes, gateway, registry } = place;
-  checkPlace(place);
+  const { nodes, gateway, registry } = location;
+  checkLocation(location);
   if (gateway !== undefined) {
     const { gatewayLookup } = await import("./gateway-lookup.js");
-    return new FoundNodes(gatewayLookup(gateway, await send()));
+    return new DiscoveredNodes(gatewayLookup(gateway, await getFetch()));
   }
   if (registry !== undefined) {
     const { registryLookup } = await import("./registry-lookup.js");
-    return new FoundNodes(registryLookup(registry));
+    return new DiscoveredNodes(registryLookup(registry));
   }
   const seeds = addressesOf(nodes).map((address) => ({ id: address, address }));
   return { records: () => seeds, formation: undefined };
@@ -54,9 +54,9 @@ export async function directoryOf(
  * Runs the checks that need no on-demand module.
  * @throws RefusedError "invalid_field"
  */
-export function checkPlace({ nodes, gateway, registry }: MeshPlace): void {
-  const given = [nodes, gateway, registry].filter((way) => way !== undefined);
-  if (given.length > 1) {
+export function checkLocation({ nodes, gateway, registry }: MeshPlace): void {
+  const provided = [nodes, gateway, registry].filter((option) => option !== undefined);
+  if (provided.length > 1) {
     throw invalidField("nodes", "must be used alone: set only one of nodes, gateway and registry");
   }
   if (gateway === undefined && registry === undefined) addressesOf(nodes);
@@ -64,12 +64,12 @@ export function checkPlace({ nodes, gateway, registry }: MeshPlace): void {
 
 function addressesOf(nodes: unknown): readonly string[] {
   const addresses: readonly unknown[] = Array.isArray(nodes) ? nodes : [nodes];
-  const known = addresses.filter(
+  const validAddresses = addresses.filter(
     (address): address is string =>
       typeof address === "string" && parseHostPort(address) !== undefined,
   );
-  if (addresses.length > 0 && known.length === addresses.length) return known;
-  const given = JSON.stringify(nodes) as string | undefined;
-  const rule = `must be host:port of a node, such as "127.0.0.1:50051", or a list of them; it is ${given ?? "missing"}`;
+  if (addresses.length > 0 && validAddresses.length === addresses.length) return validAddresses;
+  const provided = JSON.stringify(nodes) as string | undefined;
+  const rule = `must be host:port of a node, such as "127.0.0.1:50051", or a list of them; it is ${provided ?? "missing"}`;
   throw invalidField("nodes", rule);
 }

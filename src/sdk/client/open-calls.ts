@@ -3,8 +3,8 @@
 import type { CallLimits } from "../../rpc/calls/mesh-caller.js";
 import { errorFrom, TaskmeshError, UnavailableError } from "../../rpc/calls/client-errors.js";
 import { DEFAULT_RETRY_AFTER_MS } from "../../rpc/calls/fixed-limits.js";
-import { LAST_TRY_MS, MAX_OPEN_CALLS, MAX_TIMEOUT_MS } from "./fixed-limits.js";
-import { holdTo, type Rules } from "../../rpc/calls/option-rules.js";
+import { LAST_ATTEMPT_MS, MAX_OPEN_CALLS, MAX_TIMEOUT_MS } from "./fixed-limits.js";
+import { validateOptions, type Rules } from "../../rpc/calls/option-rules.js";
 
 /** Options for a single call. */
 export interface CallOptions {
@@ -25,31 +25,45 @@ export const CALL_RULES: Rules<CallOptions> = {
 export class OpenCalls {
   readonly #defaultTimeoutMs: number;
   /** Calls that always have a timeout. */
-  readonly #bounded = new Set<OpenCall>();
+  readonly #timedCalls = new Set<OpenCall>();
   /** Calls that may wait indefinitely. */
-  readonly #waiting = new Set<OpenCall>();
+  readonly #waitingCalls = new Set<OpenCall>();
   readonly #closing = new AbortController();
   readonly #signals = new SharedSignals();
   #onIdle: (() => void) | undefined;
 
   /** @throws RefusedError "invalid_field" */
   constructor(defaultTimeoutMs: number) {
-    holdTo(CALL_RULES, { timeoutMs: defaultTimeoutMs });
+    validateOptions(CALL_RULES, { timeoutMs: defaultTimeoutMs });
     this.#defaultTimeoutMs = defaultTimeoutMs;
   }
 
   /**
    * Runs a call with a timeout.
-   * @param late explains a timeout; default: whether a write may have taken effect
+   * @param timeoutDetail explains a timeout; default: whether a write may have taken effect
    * @throws TaskmeshError, or the reason of the caller's signal
    */
-  run<T>(options: CallOptions, call: (open: OpenCall) => Promise<T>, late?: string): Promise<T> {
-    return this.#within(options, this.#defaultTimeoutMs, this.#bounded, call, late);
+  run<T>(
+    options: CallOptions,
+    call: (openCall: OpenCall) => Promise<T>,
+    timeoutDetail?: string,
+  ): Promise<T> {
+    return this.#runWithTimeout(
+      options,
+      this.#defaultTimeoutMs,
+      this.#timedCalls,
+      call,
+      timeoutDetail,
+    );
   }
 
   /** Like `run`, but with no default timeout. */
-  wait<T>(options: CallOptions, call: (open: OpenCall) => Promise<T>, late: string): Promise<T> {
-    return this.#within(options, undefined, this.#waiting, call, late);
+  wait<T>(
+    options: CallOptions,
+    call: (openCall: OpenCall) => Promise<T>,
+    timeoutDetail: string,
+  ): Promise<T> {
+    return this.#runWithTimeout(options, undefined, this.#waitingCalls, call, timeoutDetail);
   }
 
   /** Aborted when the client closes, with the error that its calls then fail with. */
@@ -60,28 +74,28 @@ export class OpenCalls {
   /** Rejects new calls, aborts waiting calls, and resolves once the others have finished. */
   async close(): Promise<void> {
     this.#closing.abort(new TaskmeshError("closed", "the client is closed"));
-    for (const call of this.#waiting) call.abort(this.#closing.signal.reason);
-    if (this.#bounded.size > 0) await new Promise<void>((resolve) => (this.#onIdle = resolve));
+    for (const call of this.#waitingCalls) call.abort(this.#closing.signal.reason);
+    if (this.#timedCalls.size > 0) await new Promise<void>((resolve) => (this.#onIdle = resolve));
   }
 
   /** Fails all current and future calls with `error`. */
   fail(error: unknown): void {
     this.#closing.abort(error);
-    for (const call of [...this.#bounded, ...this.#waiting]) call.abort(error);
+    for (const call of [...this.#timedCalls, ...this.#waitingCalls]) call.abort(error);
   }
 
-  async #within<T>(
+  async #runWithTimeout<T>(
     options: CallOptions,
     defaultMs: number | undefined,
     group: Set<OpenCall>,
-    call: (open: OpenCall) => Promise<T>,
-    late: string | undefined,
+    call: (openCall: OpenCall) => Promise<T>,
+    timeoutDetail: string | undefined,
   ): Promise<T> {
-    holdTo(CALL_RULES, options);
+    validateOptions(CALL_RULES, options);
     const { signal, timeoutMs = defaultMs } = options;
     this.#closing.signal.throwIfAborted();
     signal?.throwIfAborted();
-    if (this.#bounded.size + this.#waiting.size >= MAX_OPEN_CALLS) {
+    if (this.#timedCalls.size + this.#waitingCalls.size >= MAX_OPEN_CALLS) {
       throw new UnavailableError(
         "overloaded",
         `this client already has ${MAX_OPEN_CALLS} calls in flight`,
@@ -89,39 +103,45 @@ export class OpenCalls {
       );
     }
     const retryForMs = retryTimeOf(timeoutMs ?? this.#defaultTimeoutMs);
-    let end = (): void => undefined;
+    let cleanUp = (): void => undefined;
     try {
       return await new Promise<T>((resolve, reject) => {
-        const open = new OpenCall(retryForMs, reject);
-        group.add(open);
-        if (signal !== undefined) this.#signals.join(signal, open);
+        const openCall = new OpenCall(retryForMs, reject);
+        group.add(openCall);
+        if (signal !== undefined) this.#signals.join(signal, openCall);
         const timer =
           timeoutMs === undefined
             ? undefined
-            : setTimeout(() => open.abort(timedOut(timeoutMs, late ?? open.effect)), timeoutMs);
-        end = () => {
+            : setTimeout(
+                () =>
+                  openCall.abort(
+                    timeoutError(timeoutMs, timeoutDetail ?? openCall.effectDescription),
+                  ),
+                timeoutMs,
+              );
+        cleanUp = () => {
           clearTimeout(timer);
-          if (signal !== undefined) this.#signals.leave(signal, open);
-          group.delete(open);
-          if (this.#bounded.size === 0) this.#onIdle?.();
+          if (signal !== undefined) this.#signals.leave(signal, openCall);
+          group.delete(openCall);
+          if (this.#timedCalls.size === 0) this.#onIdle?.();
         };
-        call(open).then(resolve, reject);
+        call(openCall).then(resolve, reject);
       });
     } catch (error) {
       throw errorFrom(error);
     } finally {
-      end();
+      cleanUp();
     }
   }
 }
 
 /** How long new attempts may start, in milliseconds. Leaves the last attempt time to complete. */
 export function retryTimeOf(timeoutMs: number): number {
-  return timeoutMs - Math.min(LAST_TRY_MS, timeoutMs / 2);
+  return timeoutMs - Math.min(LAST_ATTEMPT_MS, timeoutMs / 2);
 }
 
-function timedOut(timeoutMs: number, late: string): UnavailableError {
-  return new UnavailableError("timed_out", `no response within ${timeoutMs} ms: ${late}`);
+function timeoutError(timeoutMs: number, timeoutDetail: string): UnavailableError {
+  return new UnavailableError("timed_out", `no response within ${timeoutMs} ms: ${timeoutDetail}`);
 }
 
 // One call in flight, which can be aborted. It creates an AbortSignal only on demand. A submission needs none,
@@ -162,7 +182,7 @@ export class OpenCall {
   }
 
   /** What is known about the writes that were made with `limits`. */
-  get effect(): string {
+  get effectDescription(): string {
     return this.#deliveries > 0
       ? "the call may or may not have taken effect"
       : "this request was not accepted and changed nothing";
@@ -180,13 +200,13 @@ export class OpenCall {
 // Keeps one listener on a signal that many calls share, such as that of an application request. Removing
 // thousands of listeners is slow, and Node.js warns above ten.
 
-interface Shared {
+interface SharedSignal {
   readonly calls: Set<OpenCall>;
   readonly listener: () => void;
 }
 
 export class SharedSignals {
-  readonly #shared = new Map<AbortSignal, Shared>();
+  readonly #shared = new Map<AbortSignal, SharedSignal>();
 
   /** Aborts `call` when `signal` aborts, with the same reason. */
   join(signal: AbortSignal, call: OpenCall): void {

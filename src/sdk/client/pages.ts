@@ -8,12 +8,12 @@ export interface Page<Item> {
 
 /** Yields every item in order. Pages are fetched on demand. */
 export async function* itemsOf<Item>(
-  fetchPage: (from: string) => Promise<Page<Item>>,
+  fetchPage: (cursor: string) => Promise<Page<Item>>,
 ): AsyncGenerator<Item, void, void> {
-  let from = "";
+  let cursor = "";
   do {
-    const page = await fetchPage(from);
+    const page = await fetchPage(cursor);
     yield* page.items;
-    from = page.next;
-  } while (from !== "");
+    cursor = page.next;
+  } while (cursor !== "");
 }

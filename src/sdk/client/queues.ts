@@ -10,19 +10,19 @@ import type { CallOptions, OpenCalls } from "./open-calls.js";
 import {
   DURATION,
   FLAG,
-  hasEach,
-  holdTo,
+  hasAll,
+  validateOptions,
   isArray,
   isObject,
-  isWhole,
-  requireText,
+  isUint32,
+  requireString,
   type Rule,
   type Rules,
-  WHOLE,
+  UINT32,
   withoutNulls,
 } from "../../rpc/calls/option-rules.js";
 import { itemsOf } from "./pages.js";
-import { present } from "../../rpc/calls/responses.js";
+import { requirePresent } from "../../rpc/calls/responses.js";
 
 /** Queue settings. Omitted limits are unlimited, and the default weight is 1. */
 export interface QueueLimits {
@@ -76,31 +76,35 @@ export type QueueCounts = Readonly<
   Record<"scheduled" | "pending" | "running" | "completed" | "dead" | "cancelled", number>
 >;
 
-const RATE: Rules<NonNullable<QueueLimits["rate"]>> = { count: WHOLE, perMs: WHOLE, burst: WHOLE };
+const RATE_RULES: Rules<NonNullable<QueueLimits["rate"]>> = {
+  count: UINT32,
+  perMs: UINT32,
+  burst: UINT32,
+};
 const REMOVABLE: Rule = [
   (value) => isObject(value) && !isArray(value),
   "must be an object, or null to remove it",
 ];
-const LIMITS: Rules<QueueLimits> = {
-  concurrency: WHOLE,
-  rate: [hasEach("count", "perMs"), "must be an object with count and perMs"],
-  weight: WHOLE,
+const LIMIT_RULES: Rules<QueueLimits> = {
+  concurrency: UINT32,
+  rate: [hasAll("count", "perMs"), "must be an object with count and perMs"],
+  weight: UINT32,
   perKey: REMOVABLE,
   retention: REMOVABLE,
 };
-const RETENTION: Rules<QueueRetention> = {
+const RETENTION_RULES: Rules<QueueRetention> = {
   completedMs: DURATION,
   deadMs: DURATION,
-  completedCount: WHOLE,
-  deadCount: WHOLE,
+  completedCount: UINT32,
+  deadCount: UINT32,
 };
-const PER_KEY: Rules<PerKeyLimits> = {
+const PER_KEY_RULES: Rules<PerKeyLimits> = {
   // On the wire, 0 means unlimited.
   concurrency: [
-    (value) => isWhole(value) && value !== 0,
+    (value) => isUint32(value) && value !== 0,
     "must be a whole number of at least 1, or omitted for no limit",
   ],
-  rate: LIMITS.rate,
+  rate: LIMIT_RULES.rate,
   ordered: FLAG,
 };
 
@@ -118,19 +122,19 @@ export class Queues {
   list(options: CallOptions = {}): AsyncIterable<Queue> {
     return itemsOf(async (after) => {
       const page = { limit: PAGE_ITEMS, after };
-      const answer = await this.#calls.run(options, ({ limits }) =>
+      const response = await this.#calls.run(options, ({ limits }) =>
         this.#mesh.call("listQueues", page, limits),
       );
-      return { items: answer.queues.map(QUEUE.value), next: answer.nextAfter };
+      return { items: response.queues.map(QUEUE.value), next: response.nextAfter };
     });
   }
 
   async get(name: string, options: CallOptions = {}): Promise<Queue> {
-    requireText("name", name);
+    requireString("name", name);
     const { queue } = await this.#calls.run(options, ({ limits }) =>
       this.#mesh.call("getQueue", { name }, limits),
     );
-    return QUEUE.value(present(queue));
+    return QUEUE.value(requirePresent(queue));
   }
 
   /**
@@ -138,15 +142,15 @@ export class Queues {
    * `{ retention }` alone changes nothing else.
    */
   async limit(name: string, limits: QueueLimits, options: CallOptions = {}): Promise<Queue> {
-    holdTo(LIMITS, withoutNulls(limits));
+    validateOptions(LIMIT_RULES, withoutNulls(limits));
     const { rate, perKey, retention } = limits;
-    if (retention) holdTo(RETENTION, withoutNulls(retention), "retention.");
-    if (rate) holdTo(RATE, withoutNulls(rate), "rate.");
-    if (perKey) holdTo(PER_KEY, withoutNulls(perKey), "perKey.");
-    if (perKey?.rate) holdTo(RATE, withoutNulls(perKey.rate), "perKey.rate.");
-    const asked = wireLimits(limits);
+    if (retention) validateOptions(RETENTION_RULES, withoutNulls(retention), "retention.");
+    if (rate) validateOptions(RATE_RULES, withoutNulls(rate), "rate.");
+    if (perKey) validateOptions(PER_KEY_RULES, withoutNulls(perKey), "perKey.");
+    if (perKey?.rate) validateOptions(RATE_RULES, withoutNulls(perKey.rate), "perKey.rate.");
+    const requestedLimits = wireLimits(limits);
     return this.#change(name, options, (operation, limits) =>
-      this.#mesh.call("limitQueue", { name, limits: asked, operation }, limits),
+      this.#mesh.call("limitQueue", { name, limits: requestedLimits, operation }, limits),
     );
   }
 
@@ -172,9 +176,9 @@ export class Queues {
       limits: CallLimits,
     ) => Promise<{ readonly queue?: WireQueue | undefined }>,
   ): Promise<Queue> {
-    requireText("name", name);
+    requireString("name", name);
     const operation = newOperation(Date.now());
     const { queue } = await this.#calls.run(options, ({ limits }) => change(operation, limits));
-    return QUEUE.value(present(queue));
+    return QUEUE.value(requirePresent(queue));
   }
 }

@@ -3,11 +3,11 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { redis as redisSection } from "../../platform/config/redis-schema.js";
 import { Registry } from "../../platform/discovery/registry.js";
-import { endpointOf, placeOf } from "../../platform/redis/endpoint.js";
+import { endpointOf, formatEndpoint } from "../../platform/redis/endpoint.js";
 import { invalidField } from "../../rpc/calls/client-errors.js";
-import { LOOKUP_MS } from "./fixed-limits.js";
+import { LOOKUP_TIMEOUT_MS } from "./fixed-limits.js";
 import type { FindNodes } from "./found-nodes.js";
-import { requireText } from "../../rpc/calls/option-rules.js";
+import { requireString } from "../../rpc/calls/option-rules.js";
 
 const DEFAULT_MESH = "taskmesh";
 
@@ -28,10 +28,11 @@ export interface RegistryPlace {
 }
 
 /** @throws RefusedError "invalid_field" */
-export function registryLookup(place: string | RegistryPlace): FindNodes {
-  const { mesh = DEFAULT_MESH, ...given } = typeof place === "string" ? { url: place } : place;
-  requireText("registry.mesh", mesh);
-  const section = redisSection.safeParse(given);
+export function registryLookup(location: string | RegistryPlace): FindNodes {
+  const { mesh = DEFAULT_MESH, ...redisOptions } =
+    typeof location === "string" ? { url: location } : location;
+  requireString("registry.mesh", mesh);
+  const section = redisSection.safeParse(redisOptions);
   if (!section.success) {
     const [issue] = section.error.issues;
     const path = ["registry", ...(issue?.path ?? [])].join(".");
@@ -41,20 +42,20 @@ export function registryLookup(place: string | RegistryPlace): FindNodes {
   if (endpoint === undefined) throw invalidField("registry", "must have url or sentinels");
   const ignore = (): void => undefined;
   const logger = { debug: ignore, info: ignore, warn: ignore, error: ignore };
-  const redis = { endpoint, commandTimeoutMs: LOOKUP_MS };
+  const redis = { endpoint, commandTimeoutMs: LOOKUP_TIMEOUT_MS };
   return async () => {
     const registry = new Registry({ mesh, redis, logger });
     try {
-      await Promise.race([registry.start(), pause(LOOKUP_MS, undefined, { ref: false })]);
+      await Promise.race([registry.start(), pause(LOOKUP_TIMEOUT_MS, undefined, { ref: false })]);
       const { watch } = registry;
       const nodes = new Map((watch.formation?.members ?? []).map((node) => [node.id, node]));
       for (const node of watch.records()) nodes.set(node.id, node);
       if (nodes.size > 0) return [...nodes.values()];
-      const where = `the registry at ${placeOf(endpoint)}`;
+      const registryName = `the registry at ${formatEndpoint(endpoint)}`;
       throw new Error(
         watch.redisReachable
-          ? `${where} has no nodes of a mesh called ${mesh}`
-          : `${where} cannot be read: ${watch.redisError ?? "no response"}`,
+          ? `${registryName} has no nodes of a mesh called ${mesh}`
+          : `${registryName} cannot be read: ${watch.redisError ?? "no response"}`,
       );
     } finally {
       registry.close();

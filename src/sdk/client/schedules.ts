@@ -1,6 +1,6 @@
 // The client API for schedules, which submit tasks on a cron expression or an interval.
 import { newOperation } from "../../rpc/transport/operation-id.js";
-import { present } from "../../rpc/calls/responses.js";
+import { requirePresent } from "../../rpc/calls/responses.js";
 import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";
 import { MisfirePolicy, type ScheduleState } from "../../gen/mesh/v1/schedule.js";
 import type { PutScheduleRequest } from "../../gen/mesh/v1/schedule_service.js";
@@ -13,19 +13,19 @@ import { CALL_RULES, type CallOptions, type OpenCalls } from "./open-calls.js";
 import {
   DURATION,
   FLAG,
-  hasEach,
-  holdTo,
+  hasAll,
+  validateOptions,
   isOneOf,
-  requireEach,
-  requireText,
+  requireOptions,
+  requireString,
   type Rules,
-  TEXT,
+  STRING,
   isObject,
-  WHOLE,
+  UINT32,
   withoutNulls,
 } from "../../rpc/calls/option-rules.js";
 import { itemsOf } from "./pages.js";
-import { dataTextOf, submissionOf, SUBMIT_RULES } from "../../rpc/calls/submission.js";
+import { serializeTaskData, submissionOf, SUBMIT_RULES } from "../../rpc/calls/submission.js";
 import type { ValueOf } from "../../contract/resources/fields.js";
 import type { TASK_TEMPLATE } from "../../contract/resources/task.js";
 import { invalidField, RefusedError } from "../../rpc/calls/client-errors.js";
@@ -108,7 +108,7 @@ export interface SyncResult {
 
 type ResultOfTask = (type: string, id: string, options: CallOptions) => Promise<unknown>;
 
-const READ_ONLY: ReadonlySet<string> = new Set<keyof Schedule>([
+const READ_ONLY_FIELDS: ReadonlySet<string> = new Set<keyof Schedule>([
   "name",
   "owner",
   "pausedByOperator",
@@ -128,13 +128,13 @@ const READ_ONLY: ReadonlySet<string> = new Set<keyof Schedule>([
 const MISFIRES = { once: MisfirePolicy.ONCE, skip: MisfirePolicy.SKIP } as const;
 
 const RULES: Rules<ScheduleOptions<TaskTypes>> = {
-  cron: TEXT,
+  cron: STRING,
   everyMs: DURATION,
   startAt: SUBMIT_RULES.runAt,
   endAt: SUBMIT_RULES.runAt,
-  limit: WHOLE,
-  timezone: TEXT,
-  task: [hasEach("type"), "must be an object with type and data"],
+  limit: UINT32,
+  timezone: STRING,
+  task: [hasAll("type"), "must be an object with type and data"],
   paused: FLAG,
   misfire: [isOneOf(MISFIRES), 'must be "once" or "skip"'],
 };
@@ -156,20 +156,20 @@ export class Schedules<Types extends TaskTypes> {
   /** Creates or replaces a schedule. */
   async put(
     name: string,
-    given: ScheduleOptions<Types> | Schedule,
+    definition: ScheduleOptions<Types> | Schedule,
     options: CallOptions = {},
   ): Promise<Schedule> {
-    requireText("name", name);
+    requireString("name", name);
     const request = {
-      ...(await this.#putRequest(name, given)),
+      ...(await this.#putRequest(name, definition)),
       operation: newOperation(Date.now()),
     };
-    const answer = await this.#calls.run(options, ({ limits }) =>
+    const response = await this.#calls.run(options, ({ limits }) =>
       this.#mesh.call("putSchedule", request, limits),
     );
-    if (answer.warning !== undefined)
-      process.emitWarning(`schedule ${name}: ${answer.warning}`, "TaskmeshWarning");
-    return scheduleFrom(present(answer.schedule));
+    if (response.warning !== undefined)
+      process.emitWarning(`schedule ${name}: ${response.warning}`, "TaskmeshWarning");
+    return scheduleFrom(requirePresent(response.schedule));
   }
 
   /**
@@ -182,20 +182,25 @@ export class Schedules<Types extends TaskTypes> {
     schedules: Readonly<Record<string, ScheduleOptions<Types> | Schedule>>,
     { takeOver = false, ...options }: SyncOptions = {},
   ): Promise<SyncResult> {
-    requireText("owner", owner);
-    holdTo({ takeOver: FLAG, ...CALL_RULES }, { takeOver, ...options });
+    requireString("owner", owner);
+    validateOptions({ takeOver: FLAG, ...CALL_RULES }, { takeOver, ...options });
     // Object.entries of a Map is empty, which would delete every schedule.
     if (!isObject(schedules) || Symbol.iterator in schedules) {
       throw invalidField("schedules", "must be a plain object of schedules by name");
     }
-    const puts = await Promise.all(
-      Object.entries(schedules).map(([name, given]) =>
-        this.#putRequest(name, given).catch((error: unknown) => {
-          throw inSchedule(name, error);
+    const putRequests = await Promise.all(
+      Object.entries(schedules).map(([name, definition]) =>
+        this.#putRequest(name, definition).catch((error: unknown) => {
+          throw withSchedulePath(name, error);
         }),
       ),
     );
-    const request = { owner, schedules: puts, takeOver, operation: newOperation(Date.now()) };
+    const request = {
+      owner,
+      schedules: putRequests,
+      takeOver,
+      operation: newOperation(Date.now()),
+    };
     const { created, updated, deleted, warnings } = await this.#calls.run(options, ({ limits }) =>
       this.#mesh.call("syncSchedules", request, limits),
     );
@@ -210,32 +215,32 @@ export class Schedules<Types extends TaskTypes> {
    * @throws RefusedError "not_found" if the schedule does not exist
    */
   async run(name: string, options: CallOptions = {}): Promise<TaskHandle> {
-    requireText("name", name);
+    requireString("name", name);
     const request = { name, operation: newOperation(Date.now()) };
     const { task, created } = await this.#calls.run(options, ({ limits }) =>
       this.#mesh.call("runSchedule", request, limits),
     );
-    const { id, type } = present(task);
+    const { id, type } = requirePresent(task);
     return new TaskHandle(id, created, (call) => this.#resultOf(type, id, call));
   }
 
   /** @throws RefusedError "not_found" if the schedule does not exist */
   async get(name: string, options: CallOptions = {}): Promise<Schedule> {
-    requireText("name", name);
+    requireString("name", name);
     const { schedule } = await this.#calls.run(options, ({ limits }) =>
       this.#mesh.call("getSchedule", { name }, limits),
     );
-    return scheduleFrom(present(schedule));
+    return scheduleFrom(requirePresent(schedule));
   }
 
   /** Lists all schedules, sorted by name. */
   list(options: CallOptions = {}): AsyncIterable<Schedule> {
     return itemsOf(async (after) => {
       const page = { limit: PAGE_ITEMS, after };
-      const answer = await this.#calls.run(options, ({ limits }) =>
+      const response = await this.#calls.run(options, ({ limits }) =>
         this.#mesh.call("listSchedules", page, limits),
       );
-      return { items: answer.schedules.map(scheduleFrom), next: answer.nextAfter };
+      return { items: response.schedules.map(scheduleFrom), next: response.nextAfter };
     });
   }
 
@@ -266,22 +271,22 @@ export class Schedules<Types extends TaskTypes> {
     return this.#change("deleteSchedule", name, options);
   }
 
-  async #putRequest(name: string, given: unknown): Promise<PutScheduleRequest> {
-    const schedule = settingsOf(name, given);
-    holdTo(RULES, schedule);
+  async #putRequest(name: string, definition: unknown): Promise<PutScheduleRequest> {
+    const schedule = settingsOf(name, definition);
+    validateOptions(RULES, schedule);
     const { cron = "", everyMs, timezone = "", paused, misfire = "once" } = schedule;
     if (cron === "" && everyMs === undefined) {
       throw invalidField("cron", "is missing: set cron or everyMs");
     }
-    requireEach(RULES, schedule, "task");
+    requireOptions(RULES, schedule, "task");
     if ("payloadHidden" in schedule.task) {
       throw invalidField(
         "task.payloadHidden",
         "means that data and metadata were hidden from you: supply them and remove this field",
       );
     }
-    const { type, data, ...others } = schedule.task;
-    const text = await dataTextOf(type, data, this.#types?.[type]);
+    const { type, data, ...taskOptions } = schedule.task;
+    const text = await serializeTaskData(type, data, this.#types?.[type]);
     return {
       name,
       cron,
@@ -291,7 +296,7 @@ export class Schedules<Types extends TaskTypes> {
       endAtMs: schedule.endAt?.getTime(),
       limit: schedule.limit,
       task: submissionOf(type, text, {
-        ...withDefaults(this.#types?.[type], others),
+        ...withDefaults(this.#types?.[type], taskOptions),
         traceparent: "",
       }),
       paused: paused ?? false,
@@ -306,27 +311,27 @@ export class Schedules<Types extends TaskTypes> {
     name: string,
     options: CallOptions,
   ): Promise<Schedule> {
-    requireText("name", name);
+    requireString("name", name);
     const request = { name, operation: newOperation(Date.now()) };
     const { schedule } = await this.#calls.run(options, ({ limits }) =>
       this.#mesh.call(rpc, request, limits),
     );
-    return scheduleFrom(present(schedule));
+    return scheduleFrom(requirePresent(schedule));
   }
 }
 
 /** Drops the read-only fields, so that the result of `get` can be passed to `put`. */
-function settingsOf(name: string, given: unknown): ScheduleOptions<TaskTypes> {
-  if (!isObject(given)) throw invalidField("options", "must be an object");
-  if ("name" in given && given.name !== name)
+function settingsOf(name: string, definition: unknown): ScheduleOptions<TaskTypes> {
+  if (!isObject(definition)) throw invalidField("options", "must be an object");
+  if ("name" in definition && definition.name !== name)
     throw invalidField("name", "must match the first argument, or be omitted");
   const settings: unknown = Object.fromEntries(
-    Object.entries(given).filter(([field]) => !READ_ONLY.has(field)),
+    Object.entries(definition).filter(([field]) => !READ_ONLY_FIELDS.has(field)),
   );
   return withoutNulls(settings as ScheduleOptions<TaskTypes>);
 }
 
-function inSchedule(name: string, error: unknown): unknown {
+function withSchedulePath(name: string, error: unknown): unknown {
   if (!(error instanceof RefusedError) || error.field === undefined) return error;
   const reason = error.message.replace(`${error.field} `, "");
   return invalidField(`schedules.${name}.${error.field}`, reason, error);

@@ -1,17 +1,17 @@
 // Builds an application's credentials from a certificate, a token or both. The required modules are loaded on
 // demand.
 import type { ChannelCredentials } from "@grpc/grpc-js";
-import type { CertificatePlace } from "../../security/tls/application-certificate.js";
+import type { CertificateSource } from "../../security/tls/application-certificate.js";
 import type { CertificateWatch } from "../../security/tls/certificate-watch.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
 import { invalidField } from "../../rpc/calls/client-errors.js";
 import {
   FLAG,
-  holdTo,
-  isText,
-  requireEach,
+  validateOptions,
+  isString,
+  requireOptions,
   type Rule,
-  TEXT,
+  STRING,
 } from "../../rpc/calls/option-rules.js";
 
 /** A token, or a token file that is reloaded when it changes. */
@@ -23,7 +23,7 @@ export interface Proofs {
    * The TLS certificate directory, or the PEM files `{ca, certificate, key}`. Files are reloaded
    * when they change.
    */
-  readonly tls?: CertificatePlace | undefined;
+  readonly tls?: CertificateSource | undefined;
   /** A token created by `taskmesh tokens add`, or the `{file}` that contains it. */
   readonly token?: TokenPlace | undefined;
   /** Allows sending the token to other machines in plaintext, without TLS. Default: false. */
@@ -32,11 +32,11 @@ export interface Proofs {
 
 /** These options are validated by the code that reads them. */
 const ANY: Rule = [() => true, ""];
-export const PROOF_RULES = { tls: ANY, token: ANY, insecure: FLAG };
+export const CREDENTIAL_RULES = { tls: ANY, token: ANY, insecure: FLAG };
 
 const TOKEN = /^[\x21-\x7e]{1,8192}$/;
 
-export interface Secured {
+export interface LoadedCredentials {
   /** Default: no TLS. */
   readonly channel: ChannelCredentials | undefined;
   /** For calls to a gateway. */
@@ -46,21 +46,25 @@ export interface Secured {
 }
 
 /** @throws RefusedError "invalid_field" */
-export async function securedBy({ tls, token, insecure }: Proofs): Promise<Secured> {
-  const certificates = tls === undefined ? undefined : await certificatesIn(tls);
-  const shown = token === undefined ? undefined : await tokenIn(token);
-  const send = async (): Promise<Fetch> => {
-    const plain = certificates === undefined ? fetch : await fetchBy(certificates);
-    if (shown === undefined) return plain;
+export async function loadCredentials({
+  tls,
+  token,
+  insecure,
+}: Proofs): Promise<LoadedCredentials> {
+  const certificates = tls === undefined ? undefined : await loadCertificates(tls);
+  const tokenSource = token === undefined ? undefined : await loadToken(token);
+  const getFetch = async (): Promise<Fetch> => {
+    const baseFetch = certificates === undefined ? fetch : await tlsFetchOf(certificates);
+    if (tokenSource === undefined) return baseFetch;
     const { withTokenHeader } = await import("../../security/access/token-header.js");
-    return withTokenHeader(plain, () => Promise.resolve(shown.current()), insecure);
+    return withTokenHeader(baseFetch, () => Promise.resolve(tokenSource.current()), insecure);
   };
   return {
-    channel: await channelOf(certificates, shown?.current, insecure),
-    fetch: send,
+    channel: await channelOf(certificates, tokenSource?.current, insecure),
+    fetch: getFetch,
     close: () => {
       certificates?.close();
-      shown?.close();
+      tokenSource?.close();
     },
   };
 }
@@ -71,23 +75,24 @@ async function channelOf(
   insecure: boolean | undefined,
 ): Promise<ChannelCredentials | undefined> {
   if (certificates === undefined && token === undefined) return undefined;
-  const { nodeChannel } = await import("../../security/tls/grpc-credentials.js");
+  const { nodeChannelCredentials: nodeChannel } =
+    await import("../../security/tls/grpc-credentials.js");
   const channel = nodeChannel(certificates);
   if (token === undefined) return channel;
   const { withToken } = await import("../../security/access/token-credentials.js");
   return withToken(channel, { token, insecure });
 }
 
-async function fetchBy(certificates: CertificateWatch): Promise<Fetch> {
+async function tlsFetchOf(certificates: CertificateWatch): Promise<Fetch> {
   const { gatewayFetch } = await import("../../security/tls/gateway-fetch.js");
   return gatewayFetch(() => certificates.current, certificates.mesh);
 }
 
-async function certificatesIn(tls: CertificatePlace): Promise<CertificateWatch> {
-  if (!isText(tls)) {
-    const files = { ca: TEXT, certificate: TEXT, key: TEXT };
-    holdTo(files, tls, "tls.");
-    requireEach(files, tls, "ca", "certificate", "key");
+async function loadCertificates(tls: CertificateSource): Promise<CertificateWatch> {
+  if (!isString(tls)) {
+    const files = { ca: STRING, certificate: STRING, key: STRING };
+    validateOptions(files, tls, "tls.");
+    requireOptions(files, tls, "ca", "certificate", "key");
   }
   const { watchApplicationCertificate } =
     await import("../../security/tls/application-certificate.js");
@@ -98,24 +103,24 @@ async function certificatesIn(tls: CertificatePlace): Promise<CertificateWatch> 
   }
 }
 
-interface ShownToken {
+interface TokenSource {
   readonly current: () => string;
   readonly close: () => void;
 }
 
-async function tokenIn(place: TokenPlace): Promise<ShownToken> {
-  if (isText(place)) {
-    if (!TOKEN.test(place))
+async function loadToken(source: TokenPlace): Promise<TokenSource> {
+  if (isString(source)) {
+    if (!TOKEN.test(source))
       throw invalidField("token", "is not a valid token: pass it exactly as it was printed");
-    return { current: () => place, close: () => undefined };
+    return { current: () => source, close: () => undefined };
   }
-  const rules = { file: TEXT };
-  holdTo(rules, place, "token.");
-  requireEach(rules, place, "file");
+  const rules = { file: STRING };
+  validateOptions(rules, source, "token.");
+  requireOptions(rules, source, "file");
   const { readToken } = await import("../../security/access/token-file.js");
   const { WatchedFile } = await import("../../security/access/secret-files.js");
   try {
-    const watched = new WatchedFile({ file: place.file, read: readToken });
+    const watched = new WatchedFile({ file: source.file, read: readToken });
     return { current: () => watched.current, close: () => watched.close() };
   } catch (error) {
     throw invalidField("token", error instanceof Error ? error.message : String(error), error);

@@ -5,7 +5,7 @@ import { positionAfter, type WatchRequest, type WatchStep } from "../../rpc/call
 import { type AttemptOutcomeWord, outcomeName, statusName } from "../../contract/resources/task.js";
 import type { WatchTasksResponse } from "../../gen/mesh/v1/task_service.js";
 import { errorFrom, invalidField, UnavailableError } from "../../rpc/calls/client-errors.js";
-import { holdTo, type Rules, TEXT, TEXTS } from "../../rpc/calls/option-rules.js";
+import { validateOptions, type Rules, STRING, STRINGS } from "../../rpc/calls/option-rules.js";
 import type { TaskStatus } from "../../contract/task-types/task.js";
 
 /** Selects the changes to watch. Default: all. */
@@ -41,10 +41,10 @@ export interface EndedAttempt {
 
 /** A stream of changes to read with `for await`. Exiting the loop closes it. */
 export class TaskChanges implements AsyncIterable<TaskChange> {
-  readonly #ending = new AbortController();
+  readonly #abortController = new AbortController();
   readonly #signal: AbortSignal;
   readonly #steps: AsyncIterator<WatchStep>;
-  #first: Promise<IteratorResult<WatchStep>> | undefined;
+  #firstStep: Promise<IteratorResult<WatchStep>> | undefined;
 
   /**
    * @internal
@@ -52,7 +52,7 @@ export class TaskChanges implements AsyncIterable<TaskChange> {
    * @throws RefusedError "invalid_field"
    */
   constructor(mesh: Pick<MeshClient, "watch">, filter: WatchFilter, signal: AbortSignal) {
-    this.#signal = AbortSignal.any([signal, this.#ending.signal]);
+    this.#signal = AbortSignal.any([signal, this.#abortController.signal]);
     this.#steps = mesh.watch(requestOf(filter), this.#signal)[Symbol.asyncIterator]();
   }
 
@@ -62,9 +62,9 @@ export class TaskChanges implements AsyncIterable<TaskChange> {
    * @throws TaskmeshError if no node can serve the watch
    */
   async ready(): Promise<void> {
-    this.#first ??= this.#steps.next();
+    this.#firstStep ??= this.#steps.next();
     try {
-      await this.#first;
+      await this.#firstStep;
     } catch (error) {
       throw errorFrom(error);
     }
@@ -74,12 +74,12 @@ export class TaskChanges implements AsyncIterable<TaskChange> {
   async *[Symbol.asyncIterator](): AsyncGenerator<TaskChange, void, void> {
     try {
       await this.ready();
-      let step = await this.#first;
+      let step = await this.#firstStep;
       while (step?.done === false) {
         const { value } = step;
         if (value.kind === "reset") {
-          const what = "the watch missed changes that are no longer retained";
-          throw new UnavailableError("events_gone", what);
+          const message = "the watch missed changes that are no longer retained";
+          throw new UnavailableError("events_gone", message);
         }
         for (const change of value.changes) yield changeFrom(change);
         step = await this.#steps.next();
@@ -88,16 +88,21 @@ export class TaskChanges implements AsyncIterable<TaskChange> {
     } catch (error) {
       throw errorFrom(error);
     } finally {
-      this.#ending.abort();
+      this.#abortController.abort();
       await this.#steps.return?.();
     }
   }
 }
 
-const RULES: Rules<WatchFilter> = { ids: TEXTS, type: TEXT, queue: TEXT, lastEventId: TEXT };
+const RULES: Rules<WatchFilter> = {
+  ids: STRINGS,
+  type: STRING,
+  queue: STRING,
+  lastEventId: STRING,
+};
 
 function requestOf(filter: WatchFilter): WatchRequest {
-  holdTo(RULES, filter);
+  validateOptions(RULES, filter);
   const { ids = [], type = "", queue = "", lastEventId } = filter;
   const from = lastEventId === undefined ? undefined : positionAfter(lastEventId);
   if (lastEventId !== undefined && from === undefined) {

@@ -3,14 +3,14 @@ import { invalidField } from "../../rpc/calls/client-errors.js";
 import { statusByName } from "../../contract/resources/task.js";
 import { type TaskFilter as WireFilter, TaskOrder } from "../../gen/mesh/v1/task_selection.js";
 import {
-  holdTo,
+  validateOptions,
   isObject,
   isOneOf,
-  isText,
+  isString,
   type Rule,
   KEY,
   type Rules,
-  TEXT,
+  STRING,
   withoutNulls,
 } from "../../rpc/calls/option-rules.js";
 
@@ -46,16 +46,19 @@ export interface TaskFilter {
 
 const ORDERS = { newest: TaskOrder.NEWEST, oldest: TaskOrder.OLDEST } as const;
 
-const isEach = (holds: (value: unknown) => boolean) => (value: unknown) =>
-  listOf(value).every(holds);
-const NAMES: Rule = [isEach(isText), "must be a string or an array of strings"];
+const allMatch = (predicate: (value: unknown) => boolean) => (value: unknown) =>
+  listOf(value).every(predicate);
+const NAMES: Rule = [allMatch(isString), "must be a string or an array of strings"];
 const TIME: Rule = [
   (value) => value instanceof Date && Number.isFinite(value.getTime()),
   "must be a valid Date",
 ];
 
 const RULES: Rules<TaskFilter> = {
-  status: [isEach(isOneOf(statusByName)), `must be one of ${Object.keys(statusByName).join(", ")}`],
+  status: [
+    allMatch(isOneOf(statusByName)),
+    `must be one of ${Object.keys(statusByName).join(", ")}`,
+  ],
   type: NAMES,
   queue: NAMES,
   worker: NAMES,
@@ -63,11 +66,11 @@ const RULES: Rules<TaskFilter> = {
   uniqueKey: KEY,
   debounceKey: KEY,
   idempotencyKey: KEY,
-  parent: TEXT,
+  parent: STRING,
   from: TIME,
   to: TIME,
-  text: TEXT,
-  error: TEXT,
+  text: STRING,
+  error: STRING,
   order: [isOneOf(ORDERS), 'must be "newest" or "oldest"'],
 };
 
@@ -75,12 +78,12 @@ const RULES: Rules<TaskFilter> = {
  * Converts a filter to its wire format.
  * @throws RefusedError "invalid_field"
  */
-export function selectionOf(given: TaskFilter): {
+export function selectionOf(input: TaskFilter): {
   readonly filter: WireFilter;
   readonly order: TaskOrder;
 } {
-  const filter = withoutNulls(given);
-  holdTo(RULES, filter);
+  const filter = withoutNulls(input);
+  validateOptions(RULES, filter);
   return {
     filter: {
       statuses: listOf(filter.status).map((word) => statusByName[word]),
@@ -123,7 +126,7 @@ export function requireSelectors(filter: object): void {
     throw invalidField("filter", "is empty: give at least one field, such as a queue or a status");
 }
 
-function listOf<Value>(given: OneOrMore<Value> | undefined): Value[] {
-  if (given === undefined) return [];
-  return Array.isArray(given) ? [...(given as readonly Value[])] : [given as Value];
+function listOf<Value>(input: OneOrMore<Value> | undefined): Value[] {
+  if (input === undefined) return [];
+  return Array.isArray(input) ? [...(input as readonly Value[])] : [input as Value];
 }

@@ -4,8 +4,8 @@ import { setTimeout as pause } from "node:timers/promises";
 import type { Task } from "../../gen/mesh/v1/task.js";
 import type { MeshClient } from "../../rpc/calls/mesh-client.js";
 import { MeshRefusal } from "../../rpc/calls/mesh-refusal.js";
-import { isEnd } from "../../contract/resources/task.js";
-import { AWAIT_MS, POLL_MS } from "./fixed-limits.js";
+import { isTerminal } from "../../contract/resources/task.js";
+import { LONG_POLL_MS, POLL_MS } from "./fixed-limits.js";
 import type { CallOptions, OpenCall } from "./open-calls.js";
 
 /** Waits for the result of a task. */
@@ -42,30 +42,30 @@ export class TaskHandle<Result = unknown> {
 }
 
 /** If the nodes do not allow a wait this long, the client polls instead. */
-const LEAST_WAIT_MS = 1_000;
+const MIN_WAIT_MS = 1_000;
 
 /**
  * Waits for a task to finish and returns it. Retries across node failures and other temporary errors.
  * @throws MeshRefusal "not_found" or another permanent error, or the reason of the signal
  */
-export async function endOf(
+export async function waitForFinish(
   mesh: Pick<MeshClient, "get">,
   id: string,
   { signal, retryForMs }: OpenCall["limits"],
 ): Promise<Task> {
-  let waitMs = AWAIT_MS;
+  let waitMs = LONG_POLL_MS;
   for (;;) {
     const request = { id, waitMs, linearizable: false, minIndex: 0 };
     try {
       const task = await mesh.get(request, signal, retryForMs);
-      if (isEnd(task.status)) return task;
+      if (isTerminal(task.status)) return task;
       if (waitMs > 0) continue;
     } catch (error) {
       if (!(error instanceof MeshRefusal)) throw error;
       const { field, httpStatus } = error.problem;
       if (field === "wait") {
         // The wait exceeds the nodes' `limits.waitMs`.
-        waitMs = waitMs > LEAST_WAIT_MS ? Math.floor(waitMs / 2) : 0;
+        waitMs = waitMs > MIN_WAIT_MS ? Math.floor(waitMs / 2) : 0;
         continue;
       }
       if (httpStatus < 500) throw error;

@@ -5,12 +5,12 @@ import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { RefusedError } from "../../rpc/calls/client-errors.js";
 import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";
 import { MeshRefusal } from "../../rpc/calls/mesh-refusal.js";
-import { isOfTheMoment } from "../../rpc/transport/call-outcome.js";
+import { isTransient } from "../../rpc/transport/call-outcome.js";
 import { submissionOfRow } from "./row-submission.js";
 import type { BatchTransaction, Blocker, Row, Verdict } from "./table.js";
 
 /** No round starts after this long, so that a long line does not keep the transaction open. */
-const BATCH_MS = 1_000;
+const MAX_BATCH_MS = 1_000;
 /** The mesh keeps an idempotency key for 24 hours. An older row is first looked up by its ID. */
 const KEY_TRUSTED_MS = 23 * 3_600_000;
 const RELAYED: Verdict = { status: "relayed" };
@@ -60,12 +60,12 @@ export class Batch {
    * fails temporarily. Each round therefore sends at most one row of each line.
    */
   async submit(table: Pick<BatchTransaction, "blockers">): Promise<void> {
-    const needed = new Set(this.#items.flatMap(needsOf));
-    const blockers = await table.blockers(this.#rows, [...needed]);
+    const awaitedLines = new Set(this.#items.flatMap(linesAwaitedBy));
+    const blockers = await table.blockers(this.#rows, [...awaitedLines]);
     for (const { line, seq } of blockers) this.#blocked.set(line, BigInt(seq));
     await this.#releaseUnorderedKeys(blockers);
-    await this.#skipSubmittedLongAgo();
-    const endsAtMs = performance.now() + BATCH_MS;
+    await this.#skipAlreadyRelayed();
+    const deadlineMs = performance.now() + MAX_BATCH_MS;
     while (this.#failure === undefined && this.#items.length > 0) {
       const round = this.#takeRound();
       const outcomes = await this.#mesh.submitAll(round.map(({ request }) => request));
@@ -74,7 +74,7 @@ export class Batch {
         if (outcome?.$case === "submitted") this.verdicts.set(item.row, RELAYED);
         else this.#fail(item, outcome?.error);
       }
-      if (performance.now() >= endsAtMs) return;
+      if (performance.now() >= deadlineMs) return;
     }
   }
 
@@ -112,11 +112,11 @@ export class Batch {
     }
   }
 
-  async #skipSubmittedLongAgo(): Promise<void> {
-    const old = this.#items.filter(({ row }) => row.ageMs >= KEY_TRUSTED_MS);
-    if (old.length === 0 || this.#failure !== undefined) return;
+  async #skipAlreadyRelayed(): Promise<void> {
+    const oldItems = this.#items.filter(({ row }) => row.ageMs >= KEY_TRUSTED_MS);
+    if (oldItems.length === 0 || this.#failure !== undefined) return;
     await Promise.all(
-      old.map(async (item) => {
+      oldItems.map(async (item) => {
         const request = { id: item.row.id, waitMs: 0, linearizable: true, minIndex: 0 };
         try {
           await this.#mesh.get(request, NEVER_ABORTED);
@@ -133,18 +133,18 @@ export class Batch {
   #takeRound(): Item[] {
     const round: Item[] = [];
     const later: Item[] = [];
-    const taken = new Set<string>();
+    const usedLines = new Set<string>();
     for (const item of this.#items) {
-      const needs = needsOf(item);
-      const blocker = needs
+      const awaitedLines = linesAwaitedBy(item);
+      const blocker = awaitedLines
         .map((line) => this.#blocked.get(line))
         .find((seq) => seq !== undefined && seq < BigInt(item.row.seq));
       if (blocker !== undefined) {
-        this.#hold(item, `waits for the row with seq ${blocker}`);
+        this.#markWaiting(item, `waits for the row with seq ${blocker}`);
         continue;
       }
-      (needs.some((line) => taken.has(line)) ? later : round).push(item);
-      for (const line of holdsOf(item)) taken.add(line);
+      (awaitedLines.some((line) => usedLines.has(line)) ? later : round).push(item);
+      for (const line of linesBlockedBy(item)) usedLines.add(line);
     }
     this.#items = later;
     return round;
@@ -163,23 +163,23 @@ export class Batch {
       this.verdicts.set(item.row, { status: "rejected", error: reason });
     // A deploy can make the row valid without changing it, by adding a worker or a permission or by raising the
     // mesh version.
-    else this.#hold(item, reason);
+    else this.#markWaiting(item, reason);
   }
 
-  #hold(item: Item, error: string): void {
+  #markWaiting(item: Item, error: string): void {
     this.verdicts.set(item.row, { status: "waiting", error });
     const seq = BigInt(item.row.seq);
-    for (const line of holdsOf(item)) {
+    for (const line of linesBlockedBy(item)) {
       if (seq <= (this.#blocked.get(line) ?? seq)) this.#blocked.set(line, seq);
     }
   }
 }
 
-function needsOf({ lines, request }: Item): readonly string[] {
+function linesAwaitedBy({ lines, request }: Item): readonly string[] {
   return [...lines, ...request.after];
 }
 
-function holdsOf({ lines, row }: Item): readonly string[] {
+function linesBlockedBy({ lines, row }: Item): readonly string[] {
   return [...lines, row.id];
 }
 
@@ -191,7 +191,7 @@ function isTemporary(error: unknown): boolean {
   if (!(error instanceof MeshRefusal)) return true;
   const { code } = error.problem;
   if (code === "not_upgraded" || code === "internal") return false;
-  return code === "unauthenticated" || isOfTheMoment(error.problem);
+  return code === "unauthenticated" || isTransient(error.problem);
 }
 
 function codeOf(error: unknown): string | undefined {

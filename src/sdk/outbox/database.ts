@@ -3,10 +3,10 @@ import type { Client } from "pg";
 import { invalidField } from "../../rpc/calls/client-errors.js";
 import { LOCKS, OUTBOX_SQL } from "./schema.js";
 
-const CONNECT_MS = 10_000;
+const CONNECT_TIMEOUT_MS = 10_000;
 /** Longer than the server's statement timeout, so it only ends a query whose response was lost. */
-const QUERY_MS = 30_000;
-const CLOSE_MS = 1_000;
+const QUERY_TIMEOUT_MS = 30_000;
+const CLOSE_TIMEOUT_MS = 1_000;
 const UNDEFINED_TABLE = "42P01";
 
 /**
@@ -39,8 +39,8 @@ export class Database {
     const client = new this.#driver({
       connectionString: this.#url,
       fallback_application_name: "taskmesh-outbox",
-      connectionTimeoutMillis: CONNECT_MS,
-      query_timeout: QUERY_MS,
+      connectionTimeoutMillis: CONNECT_TIMEOUT_MS,
+      query_timeout: QUERY_TIMEOUT_MS,
       keepAlive: true,
     });
     client.on("error", onLost);
@@ -71,7 +71,7 @@ export class Database {
 
 /** Rolls back any open transaction. It does not wait for a server that has stopped responding. */
 export async function disconnect(client: Client): Promise<void> {
-  const timer = setTimeout(() => client.connection.stream.destroy(), CLOSE_MS);
+  const timer = setTimeout(() => client.connection.stream.destroy(), CLOSE_TIMEOUT_MS);
   await client.end();
   clearTimeout(timer);
 }
@@ -81,8 +81,8 @@ export function reasonOf(error: unknown): string {
   // A refused connection to a name with several addresses has no message of its own.
   if (error instanceof AggregateError) return error.errors.map(reasonOf).join("; ");
   if (!(error instanceof Error)) return String(error);
-  const isMissing = "code" in error && error.code === UNDEFINED_TABLE;
-  return isMissing ? `${error.message}; run taskmesh outbox init` : error.message;
+  const isTableMissing = "code" in error && error.code === UNDEFINED_TABLE;
+  return isTableMissing ? `${error.message}; run taskmesh outbox init` : error.message;
 }
 
 async function loadDriver(): Promise<typeof Client> {

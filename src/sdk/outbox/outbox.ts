@@ -6,8 +6,8 @@ import type { DataOf, SubmitOptions, TaskTypes } from "../../contract/task-types
 import { BackoffType } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { invalidField, RefusedError } from "../../rpc/calls/client-errors.js";
-import { holdTo, isArray, isObject } from "../../rpc/calls/option-rules.js";
-import { dataTextOf, submissionOf } from "../../rpc/calls/submission.js";
+import { validateOptions, isArray, isObject } from "../../rpc/calls/option-rules.js";
+import { serializeTaskData, submissionOf } from "../../rpc/calls/submission.js";
 import { taskIds } from "../../rpc/transport/task-ids.js";
 import type { Submission } from "../client/client.js";
 
@@ -39,7 +39,7 @@ export interface Outbox<Types extends TaskTypes = TaskTypes> {
 }
 
 /** Placeholder defaults for validation. The real defaults and the size limit are settings of the mesh. */
-const ANY_MESH: SubmissionDefaults = {
+const PLACEHOLDER_DEFAULTS: SubmissionDefaults = {
   maxAttempts: 1,
   backoff: { type: BackoffType.FIXED, delayMs: 1, maxMs: 1, jitter: 0 },
   maxDataBytes: Infinity,
@@ -54,13 +54,13 @@ FROM json_to_recordset($1::text::json) AS task (id text, type text, data text, o
 export function createOutbox<const Types extends TaskTypes = TaskTypes>(
   options: OutboxOptions<Types> = {},
 ): Outbox<Types> {
-  holdTo({ tasks: [isObject, "must be the result of defineTasks()"] }, options);
+  validateOptions({ tasks: [isObject, "must be the result of defineTasks()"] }, options);
   const newId = taskIds();
 
-  async function rowOf(type: string, value: unknown, given: SubmitOptions) {
+  async function rowOf(type: string, value: unknown, submitOptions: SubmitOptions) {
     const declared = options.tasks?.[type];
-    const resolved = withDefaults(declared, given);
-    const data = await dataTextOf(type, value, declared);
+    const resolved = withDefaults(declared, submitOptions);
+    const data = await serializeTaskData(type, value, declared);
     const request = submissionOf(type, data, resolved);
     const id = newId();
     validate(request, id);
@@ -70,8 +70,8 @@ export function createOutbox<const Types extends TaskTypes = TaskTypes>(
   }
 
   return {
-    async submit(transaction, type, data, given = {}) {
-      const row = await rowOf(type, data, given);
+    async submit(transaction, type, data, submitOptions = {}) {
+      const row = await rowOf(type, data, submitOptions);
       await insert(transaction, [row]);
       return row.id;
     },
@@ -79,7 +79,8 @@ export function createOutbox<const Types extends TaskTypes = TaskTypes>(
       if (!isArray(tasks) || !tasks.every(isObject))
         throw invalidField("tasks", "must be an array of objects with type and data");
       const rows = [];
-      for (const { type, data, ...given } of tasks) rows.push(await rowOf(type, data, given));
+      for (const { type, data, ...submitOptions } of tasks)
+        rows.push(await rowOf(type, data, submitOptions));
       await insert(transaction, rows);
       return rows.map(({ id }) => id);
     },
@@ -89,7 +90,7 @@ export function createOutbox<const Types extends TaskTypes = TaskTypes>(
 /** Applies the mesh's rules now, because the relay would reject the row only after the commit. */
 function validate(request: SubmitTaskRequest, id: string): void {
   try {
-    defineTask(request, id, Date.now(), ANY_MESH);
+    defineTask(request, id, Date.now(), PLACEHOLDER_DEFAULTS);
   } catch (error) {
     if (!(error instanceof QueueError)) throw error;
     throw new RefusedError("invalid_field", error.message, { field: error.field });

@@ -15,10 +15,10 @@ const FIRST_POLL_MS = 5;
 const POLL_GROWTH = 3;
 const RETRY_MS = { min: 100, max: 2_000 } as const;
 /** The delay after a pass over the waiting rows grows with the time that the pass took. */
-const SWEEP_PAUSE = { minMs: 1_000, maxMs: 30_000, factor: 10 } as const;
+const SWEEP_DELAY = { minMs: 1_000, maxMs: 30_000, factor: 10 } as const;
 const FIRST_SEQ = "0";
 
-export interface RelayParts {
+export interface RelayDeps {
   readonly database: Database;
   readonly mesh: RelayMesh;
   readonly pollMs: number;
@@ -42,31 +42,31 @@ interface Sweep {
 }
 
 export class RunningRelay {
-  readonly #parts: RelayParts;
+  readonly #deps: RelayDeps;
   readonly #stopped: Promise<void>;
   #client: Client | undefined;
   #sweep: Sweep = { startsAtMs: 0, fromSeq: FIRST_SEQ, workMs: 0 };
   #relayed = 0;
   #isStopping = false;
   #isNotified = false;
-  #doubtsMesh = false;
-  #pause: { readonly end: () => void; readonly isIdle: boolean } | undefined;
+  #mustProbeMesh = false;
+  #currentSleep: { readonly interrupt: () => void; readonly isIdle: boolean } | undefined;
   /** The failure that was logged last, until a batch succeeds. */
   #failure: string | undefined;
 
-  constructor(parts: RelayParts) {
-    this.#parts = parts;
+  constructor(deps: RelayDeps) {
+    this.#deps = deps;
     this.#stopped = this.#run();
   }
 
   async metrics(): Promise<string> {
-    const backlog = await this.#parts.database.withConnection(readBacklog).catch(() => undefined);
+    const backlog = await this.#deps.database.withConnection(readBacklog).catch(() => undefined);
     return metricsText(backlog, this.#relayed);
   }
 
   stop(): Promise<void> {
     this.#isStopping = true;
-    this.#pause?.end();
+    this.#currentSleep?.interrupt();
     return this.#stopped;
   }
 
@@ -78,28 +78,30 @@ export class RunningRelay {
         if (this.#takeNotification()) idleMs = FIRST_POLL_MS;
         const isBusy = await this.#step();
         failures = 0;
-        this.#report(undefined);
+        this.#reportFailure(undefined);
         if (isBusy) {
           idleMs = FIRST_POLL_MS;
         } else if (!this.#isNotified) {
-          await this.#sleep(Math.min(idleMs, this.#parts.pollMs), true);
+          await this.#sleep(Math.min(idleMs, this.#deps.pollMs), true);
           idleMs = Math.min(idleMs * POLL_GROWTH, POLL_MS.max);
         }
       } catch (error) {
-        const isMesh = (this.#doubtsMesh = error instanceof MeshFailure);
-        this.#report(`${isMesh ? "the mesh" : "PostgreSQL"} failed: ${reasonOf(error)}`);
-        if (!isMesh) await this.#disconnect();
+        const isMeshFailure = (this.#mustProbeMesh = error instanceof MeshFailure);
+        this.#reportFailure(
+          `${isMeshFailure ? "the mesh" : "PostgreSQL"} failed: ${reasonOf(error)}`,
+        );
+        if (!isMeshFailure) await this.#disconnect();
         failures += 1;
         await this.#sleep(Math.min(RETRY_MS.min * 2 ** (failures - 1), RETRY_MS.max), false);
       }
     }
     await this.#disconnect();
-    this.#parts.closeMesh();
+    this.#deps.closeMesh();
   }
 
   /** Returns whether there may be more to do immediately. */
   async #step(): Promise<boolean> {
-    if (this.#doubtsMesh) await this.#reachMesh();
+    if (this.#mustProbeMesh) await this.#probeMesh();
     const client = await this.#connect();
     // No position is kept for new rows, so a transaction that commits late cannot be skipped.
     const ready = await this.#relayBatch(client, "ready", FIRST_SEQ);
@@ -115,9 +117,9 @@ export class RunningRelay {
       sweep.workMs += performance.now() - startedAtMs;
       return true;
     }
-    const { minMs, maxMs, factor } = SWEEP_PAUSE;
-    const pauseMs = Math.min(Math.max(sweep.workMs * factor, minMs), maxMs);
-    this.#sweep = { startsAtMs: performance.now() + pauseMs, fromSeq: FIRST_SEQ, workMs: 0 };
+    const { minMs, maxMs, factor } = SWEEP_DELAY;
+    const delayMs = Math.min(Math.max(sweep.workMs * factor, minMs), maxMs);
+    this.#sweep = { startsAtMs: performance.now() + delayMs, fromSeq: FIRST_SEQ, workMs: 0 };
     return hadRows;
   }
 
@@ -125,7 +127,7 @@ export class RunningRelay {
     const transaction = await BatchTransaction.begin(client);
     if (transaction === undefined) return { kind: "locked" };
     const rows = await transaction.read(status, fromSeq);
-    const batch = new Batch(this.#parts.mesh, rows);
+    const batch = new Batch(this.#deps.mesh, rows);
     await batch.submit(transaction);
     await transaction.commit(batch.verdicts);
     this.#record(batch, status);
@@ -138,35 +140,35 @@ export class RunningRelay {
 
   /** Counts the delivered rows, and logs one line for each kind of row that was newly set aside. */
   #record({ verdicts }: Batch, previous: RowStatus): void {
-    const kept = new Map<string, { row: Row; error: string; rows: number }>();
+    const setAside = new Map<string, { row: Row; error: string; rows: number }>();
     for (const [row, verdict] of verdicts) {
       if (verdict.status === "relayed") this.#relayed += 1;
       else if (verdict.status !== previous) {
-        const first = kept.get(verdict.status) ?? { row, error: verdict.error, rows: 0 };
-        kept.set(verdict.status, { ...first, rows: first.rows + 1 });
+        const first = setAside.get(verdict.status) ?? { row, error: verdict.error, rows: 0 };
+        setAside.set(verdict.status, { ...first, rows: first.rows + 1 });
       }
     }
-    for (const [status, { row, error, rows }] of kept) {
+    for (const [status, { row, error, rows }] of setAside) {
       this.#log("warn", `rows of taskmesh_outbox are ${status}`, { rows, firstId: row.id, error });
     }
   }
 
   /** A relay that is cut off from the mesh must not keep taking the lock from those that are not. */
-  async #reachMesh(): Promise<void> {
-    await this.#parts.mesh.call("getCluster", { withoutCounts: true }).catch((cause: unknown) => {
+  async #probeMesh(): Promise<void> {
+    await this.#deps.mesh.call("getCluster", { withoutCounts: true }).catch((cause: unknown) => {
       throw new MeshFailure(reasonOf(cause), { cause });
     });
-    this.#doubtsMesh = false;
+    this.#mustProbeMesh = false;
   }
 
   async #connect(): Promise<Client> {
     if (this.#client !== undefined) return this.#client;
     const wake = (): void => {
       this.#isNotified = true;
-      if (this.#pause?.isIdle === true) this.#pause.end();
+      if (this.#currentSleep?.isIdle === true) this.#currentSleep.interrupt();
     };
-    const client = (this.#client = await this.#parts.database.connect(wake));
-    if (this.#parts.listen) await client.on("notification", wake).query(`LISTEN ${CHANNEL}`);
+    const client = (this.#client = await this.#deps.database.connect(wake));
+    if (this.#deps.listen) await client.on("notification", wake).query(`LISTEN ${CHANNEL}`);
     return client;
   }
 
@@ -186,16 +188,16 @@ export class RunningRelay {
   async #sleep(ms: number, isIdle: boolean): Promise<void> {
     if (this.#isStopping) return;
     let timer: NodeJS.Timeout | undefined;
-    await new Promise<void>((end) => {
-      timer = setTimeout(end, ms);
-      this.#pause = { end, isIdle };
+    await new Promise<void>((interrupt) => {
+      timer = setTimeout(interrupt, ms);
+      this.#currentSleep = { interrupt, isIdle };
     });
     clearTimeout(timer);
-    this.#pause = undefined;
+    this.#currentSleep = undefined;
   }
 
   /** Logs a failure when it begins or changes, instead of on every retry. */
-  #report(failure: string | undefined): void {
+  #reportFailure(failure: string | undefined): void {
     if (failure === this.#failure) return;
     this.#failure = failure;
     if (failure === undefined) this.#log("info", "the relay has recovered");
@@ -204,7 +206,7 @@ export class RunningRelay {
 
   #log(level: "info" | "warn", message: string, fields = {}): void {
     try {
-      this.#parts.log({ level, message, fields });
+      this.#deps.log({ level, message, fields });
     } catch {
       // A broken logger must not stop the relay.
     }

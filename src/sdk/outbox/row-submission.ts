@@ -26,11 +26,11 @@ export function submissionOfRow(row: Row): SubmitTaskRequest {
 }
 
 function optionsOf({ options }: Row): SubmitOptions {
-  const given: unknown = JSON.parse(options) ?? {};
-  if (!isObject(given)) throw invalidField("options", "must be a JSON object");
-  const { runAt, traceparent } = given as { runAt?: unknown; traceparent?: string | null };
+  const storedOptions: unknown = JSON.parse(options) ?? {};
+  if (!isObject(storedOptions)) throw invalidField("options", "must be a JSON object");
+  const { runAt, traceparent } = storedOptions as { runAt?: unknown; traceparent?: string | null };
   // Without a traceparent, the task would join whatever span was active when the relay started.
-  return { ...given, runAt: dateOf(runAt), traceparent: traceparent ?? "" };
+  return { ...storedOptions, runAt: dateOf(runAt), traceparent: traceparent ?? "" };
 }
 
 function dateOf(runAt: unknown): Date | undefined {

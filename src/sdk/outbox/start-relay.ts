@@ -1,10 +1,16 @@
 // Starts a relay inside an application's process.
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import { MeshClient } from "../../rpc/calls/mesh-client.js";
-import { FLAG, holdTo, isWhole, type Rule, type Rules } from "../../rpc/calls/option-rules.js";
+import {
+  FLAG,
+  validateOptions,
+  isUint32,
+  type Rule,
+  type Rules,
+} from "../../rpc/calls/option-rules.js";
 import type { NodeDirectory } from "../../rpc/calls/peers.js";
 import { directoryOf, type MeshPlace } from "../client/mesh-place.js";
-import { PROOF_RULES, type Proofs, securedBy } from "../client/secured.js";
+import { CREDENTIAL_RULES, type Proofs, loadCredentials } from "../client/secured.js";
 import type { WorkerLog } from "../worker/worker-options.js";
 import { Database } from "./database.js";
 import { MESH_RETRY_MS, POLL_MS, RunningRelay } from "./relay.js";
@@ -36,10 +42,10 @@ const RULES: Rules<RelayOptions> = {
   nodes: ANY,
   gateway: ANY,
   registry: ANY,
-  ...PROOF_RULES,
+  ...CREDENTIAL_RULES,
   databaseUrl: ANY,
   pollMs: [
-    (value) => isWhole(value) && Number(value) >= POLL_MS.min && Number(value) <= POLL_MS.max,
+    (value) => isUint32(value) && Number(value) >= POLL_MS.min && Number(value) <= POLL_MS.max,
     `must be a whole number from ${POLL_MS.min} to ${POLL_MS.max}`,
   ],
   listen: FLAG,
@@ -53,19 +59,19 @@ const RULES: Rules<RelayOptions> = {
  * @throws RefusedError "invalid_field"; Error if `pg` is not installed
  */
 export async function startRelay(options: RelayOptions): Promise<Relay> {
-  holdTo(RULES, options);
+  validateOptions(RULES, options);
   const { databaseUrl, pollMs = POLL_MS.default, listen = true, log = writeLine } = options;
   const database = await Database.at(databaseUrl);
-  const secured = await securedBy(options);
+  const credentials = await loadCredentials(options);
   try {
-    const mesh = relayClient(await directoryOf(options, secured.fetch), secured.channel);
+    const mesh = relayClient(await directoryOf(options, credentials.fetch), credentials.channel);
     const closeMesh = (): void => {
       mesh.stop();
-      secured.close();
+      credentials.close();
     };
     return new RunningRelay({ database, mesh, pollMs, listen, log, closeMesh });
   } catch (error) {
-    secured.close();
+    credentials.close();
     throw error;
   }
 }
@@ -78,6 +84,6 @@ export function relayClient(directory: NodeDirectory, channel?: ChannelCredentia
 }
 
 const writeLine: WorkerLog = ({ message, fields }) => {
-  const more = Object.keys(fields).length === 0 ? "" : ` ${JSON.stringify(fields)}`;
-  process.stderr.write(`taskmesh outbox: ${message}${more}\n`);
+  const suffix = Object.keys(fields).length === 0 ? "" : ` ${JSON.stringify(fields)}`;
+  process.stderr.write(`taskmesh outbox: ${message}${suffix}\n`);
 };

@@ -78,7 +78,7 @@ GROUP BY line`;
 
 const DELETE = "DELETE FROM taskmesh_outbox WHERE seq = ANY ($1::bigint[])";
 
-const KEEP = `UPDATE taskmesh_outbox stored SET status = kept.status, error = kept.error
+const UPDATE_STATUS = `UPDATE taskmesh_outbox stored SET status = kept.status, error = kept.error
 FROM unnest($1::bigint[], $2::text[], $3::text[]) kept (seq, status, error)
 WHERE stored.seq = ANY ($1::bigint[]) AND stored.seq = kept.seq
   AND (stored.status, stored.error) IS DISTINCT FROM (kept.status, kept.error)`;
@@ -117,28 +117,31 @@ export class BatchTransaction {
 
   async commit(verdicts: ReadonlyMap<Row, Verdict>): Promise<void> {
     const relayed: string[] = [];
-    const kept = { seqs: [] as string[], statuses: [] as string[], errors: [] as string[] };
+    const retained = { seqs: [] as string[], statuses: [] as string[], errors: [] as string[] };
     for (const [{ seq }, verdict] of verdicts) {
       if (verdict.status === "relayed") {
         relayed.push(seq);
         continue;
       }
-      kept.seqs.push(seq);
-      kept.statuses.push(verdict.status);
-      kept.errors.push(storable(verdict.error));
+      retained.seqs.push(seq);
+      retained.statuses.push(verdict.status);
+      retained.errors.push(escapeForStorage(verdict.error));
     }
     if (relayed.length > 0) await this.#client.query(DELETE, [relayed]);
-    if (kept.seqs.length > 0)
-      await this.#client.query(KEEP, [kept.seqs, kept.statuses, kept.errors]);
+    if (retained.seqs.length > 0)
+      await this.#client.query(UPDATE_STATUS, [retained.seqs, retained.statuses, retained.errors]);
     await this.#client.query("COMMIT");
   }
 }
 
 /** An error can quote a character that the database cannot store, which would fail the batch forever. */
-function storable(error: string): string {
+function escapeForStorage(error: string): string {
   return error
     .slice(0, MAX_ERROR_LENGTH)
-    .replace(/[^ -~]/g, (other) => `\\u${other.charCodeAt(0).toString(16).padStart(4, "0")}`);
+    .replace(
+      /[^ -~]/g,
+      (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`,
+    );
 }
 
 export async function readBacklog(client: Client): Promise<Backlog> {

@@ -4,7 +4,7 @@ import { createRequire } from "node:module";
 import path from "node:path";
 import { createInterface } from "node:readline";
 import type { TaskTypes } from "../../contract/task-types/index.js";
-import { holdTo, type Rules, TEXT, TEXTS } from "../../rpc/calls/option-rules.js";
+import { validateOptions, type Rules, STRING, STRINGS } from "../../rpc/calls/option-rules.js";
 import type { Client } from "../client/client.js";
 import { connect, type ConnectOptions } from "../client/connect.js";
 import type { MeshPlace } from "../client/mesh-place.js";
@@ -22,7 +22,7 @@ export interface TestMeshOptions {
   readonly command?: readonly string[] | undefined;
 }
 
-const RULES: Rules<TestMeshOptions> = { config: TEXT, command: TEXTS };
+const RULES: Rules<TestMeshOptions> = { config: STRING, command: STRINGS };
 
 export interface TestMesh {
   /** The node's address, for `connect` and `createWorker`. */
@@ -54,7 +54,7 @@ interface Addresses {
  * @throws Error if the server is not installed or does not start
  */
 export async function startTestMesh(options: TestMeshOptions = {}): Promise<TestMesh> {
-  holdTo(RULES, options);
+  validateOptions(RULES, options);
   const [program = SERVER_COMMAND, ...args] = options.command ?? installedServer();
   const config = options.config === undefined ? [] : ["--config", options.config];
   const server = spawn(program, [...args, "up", "--temporary", ...config]);

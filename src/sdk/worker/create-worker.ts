@@ -4,7 +4,7 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import type { TaskTypes } from "../../contract/task-types/index.js";
 import type { TaskHandler } from "../../worker/attempts/handler.js";
 import type { SuspendedRun } from "../../worker/attempts/wake-listener.js";
-import { checkedHandlers } from "./handlers.js";
+import { wrapHandlers } from "./handlers.js";
 import {
   type Concurrency,
   type Lane,
@@ -18,7 +18,7 @@ import { MeshLink } from "./mesh-link.js";
 import type { Capacity } from "./messages.js";
 
 /** Delay before a failed thread is restarted. */
-const RESTART_MS = 1_000;
+const RESTART_DELAY_MS = 1_000;
 const SIGNALS = ["SIGTERM", "SIGINT"] as const;
 
 /** A worker that runs tasks of a mesh in this process. */
@@ -65,7 +65,7 @@ export interface Worker {
 export function createWorker<Types extends TaskTypes = TaskTypes>(
   options: WorkerOptions<Types>,
 ): Worker {
-  const handlers = checkedHandlers(options.handlers, options.tasks);
+  const handlers = wrapHandlers(options.handlers, options.tasks);
   const resolved = resolveOptions(options);
   const lanesFor = (concurrency: Concurrency | undefined): readonly Lane[] =>
     lanesOf(concurrency, [...handlers.keys()], resolved.queues);
@@ -131,12 +131,12 @@ class WorkerGroup implements Worker {
     if (slots.size !== this.#workers.length || !this.#workers.every(({ key }) => slots.has(key))) {
       throw new TypeError("concurrency must name the same types or queues as in createWorker()");
     }
-    for (const worker of this.#workers) worker.change({ slots: slots.get(worker.key) });
+    for (const worker of this.#workers) worker.updateCapacity({ slots: slots.get(worker.key) });
   }
 
   #setPaused(isPaused: boolean): void {
     this.#isPaused = isPaused;
-    for (const worker of this.#workers) worker.change({ isPaused });
+    for (const worker of this.#workers) worker.updateCapacity({ isPaused });
   }
 }
 
@@ -145,7 +145,7 @@ class LaneWorker {
   readonly #handlers: ReadonlyMap<string, TaskHandler>;
   readonly key: string;
   #lane: Lane & Capacity;
-  readonly #onSignal = (signal: NodeJS.Signals): void => void this.#stopBy(signal);
+  readonly #onSignal = (signal: NodeJS.Signals): void => void this.#stopOnSignal(signal);
   /** Suspended runs outlive the connection thread. Their wakes wait here for its replacement. */
   readonly #unsentWakes: SuspendedRun[] = [];
   #link: MeshLink | undefined;
@@ -154,7 +154,7 @@ class LaneWorker {
   #started: Promise<void> | undefined;
   #settleStart: { resolve(): void; reject(error: Error): void } | undefined;
   #stopped: Promise<void> | undefined;
-  #restart: NodeJS.Timeout | undefined;
+  #restartTimer: NodeJS.Timeout | undefined;
 
   constructor(options: ResolvedOptions, handlers: ReadonlyMap<string, TaskHandler>, lane: Lane) {
     this.#options = options;
@@ -163,7 +163,7 @@ class LaneWorker {
     this.#lane = { ...lane, isPaused: false };
   }
 
-  change({
+  updateCapacity({
     slots = this.#lane.slots,
     isPaused = this.#lane.isPaused,
   }: {
@@ -206,16 +206,16 @@ class LaneWorker {
           this.#sendWakes();
           this.#settleStart?.resolve();
         },
-        refused: (message) => this.#giveUp(new Error(`the mesh rejected the worker: ${message}`)),
-        failed: (error) => this.#threadFailed(error),
-        wokeLate: (run) => {
+        rejected: (message) => this.#abort(new Error(`the mesh rejected the worker: ${message}`)),
+        failed: (error) => this.#handleThreadFailure(error),
+        wakeAfterExit: (run) => {
           if (this.#stopped !== undefined) return;
           this.#unsentWakes.push(run);
           this.#sendWakes();
         },
       });
     } catch (error) {
-      this.#threadFailed(error);
+      this.#handleThreadFailure(error);
     }
   }
 
@@ -224,31 +224,32 @@ class LaneWorker {
   }
 
   /** Restarts the thread only if it has worked before; otherwise `start()` could wait forever. */
-  #threadFailed(cause: unknown): void {
+  #handleThreadFailure(cause: unknown): void {
     this.#isAttached = false;
     if (this.#id === undefined) {
-      this.#giveUp(new Error(`the worker's thread could not start: ${String(cause)}`, { cause }));
+      this.#abort(new Error(`the worker's thread could not start: ${String(cause)}`, { cause }));
       return;
     }
     const message = `the worker's thread exited and is restarting: ${String(cause)}`;
     this.#options.log({ level: "error", message, fields: {} });
-    if (this.#stopped === undefined) this.#restart = setTimeout(() => this.#open(), RESTART_MS);
+    if (this.#stopped === undefined)
+      this.#restartTimer = setTimeout(() => this.#open(), RESTART_DELAY_MS);
   }
 
-  #giveUp(error: Error): void {
+  #abort(error: Error): void {
     this.#settleStart?.reject(error);
     void this.stop();
     this.#options.log({ level: "error", message: error.message, fields: {} });
   }
 
   async #stop(): Promise<void> {
-    clearTimeout(this.#restart);
+    clearTimeout(this.#restartTimer);
     await this.#link?.stop(this.#options.stopGraceMs);
     for (const signal of SIGNALS) process.off(signal, this.#onSignal);
     this.#settleStart?.resolve();
   }
 
-  async #stopBy(signal: NodeJS.Signals): Promise<void> {
+  async #stopOnSignal(signal: NodeJS.Signals): Promise<void> {
     await this.stop();
     // Re-raise the signal for its default action, now that the worker has stopped.
     if (process.listenerCount(signal) === 0) process.kill(process.pid, signal);

@@ -70,7 +70,7 @@ export interface SubmittedChild {
   readonly options: ChildOptions;
 }
 
-const TASK: Omit<HandledTask, "data" | "attempt"> = {
+const FAKE_TASK: Omit<HandledTask, "data" | "attempt"> = {
   id: "test",
   type: "test",
   queue: "default",
@@ -94,13 +94,13 @@ export function fakeContext({
   const progressed: number[] = [];
   const progressData: unknown[] = [];
   const lines: FakeLine[] = [];
-  const at =
+  const logAt =
     (level: LogLevel) =>
     (message: string, fields: Readonly<Record<string, unknown>> = {}): void =>
       void lines.push({ level, message, fields });
   const store = new MemorySteps(stored.steps ?? {}, stored.events ?? {}, controller.signal);
-  const family = new FakeChildren(children, descendants);
-  const runs = new SimulatedRuns(store, TASK.type, () => family.beginRun());
+  const fakeChildren = new FakeChildren(children, descendants);
+  const runs = new SimulatedRuns(store, FAKE_TASK.type, () => fakeChildren.beginRun());
   const context: FakeContext = {
     ...{
       attempt,
@@ -109,7 +109,7 @@ export function fakeContext({
       progressed,
       progressData,
       lines,
-      submitted: family.submitted,
+      submitted: fakeChildren.submitted,
     },
     isLastAttempt: attempt >= maxAttempts,
     isSuspended: false,
@@ -118,19 +118,19 @@ export function fakeContext({
     signal: controller.signal,
     progress: (value) => {
       const progress = progressOf(value);
-      if (progress.kind === "invalid") at("warn")(progress.warning);
+      if (progress.kind === "invalid") logAt("warn")(progress.warning);
       else if (progress.data !== undefined) progressData.push(JSON.parse(progress.data));
       if (typeof value === "number") progressed.push(value);
     },
-    log: { debug: at("debug"), info: at("info"), warn: at("warn"), error: at("error") },
+    log: { debug: logAt("debug"), info: logAt("info"), warn: logAt("warn"), error: logAt("error") },
     retryAfter: (ms, message) => {
       throw new RetryAfterError(ms, message);
     },
     submit: (type, data = null, options = {}) => {
-      const child = { type, data: throughJson(data), options };
+      const child = { type, data: jsonRoundTrip(data), options };
       const { steps } = runs;
       return steps.request(`submit "${type}"`, () => {
-        const id = family.submit(child, steps.run.functions.scope?.name, steps.run.isProbe);
+        const id = fakeChildren.submit(child, steps.run.functions.scope?.name, steps.run.isProbe);
         return () => Promise.resolve({ id });
       });
     },
@@ -142,7 +142,7 @@ export function fakeContext({
           id,
           status,
           result,
-          type: TASK.type,
+          type: FAKE_TASK.type,
           error: null,
         })),
       ),
@@ -151,11 +151,11 @@ export function fakeContext({
     sleep: (name, ms) => runs.steps.sleep(name, ms),
     waitForEvent: (name: string, options?: EventOptions) => runs.steps.waitForEvent(name, options),
     waitForChildren: (options) =>
-      runs.steps.waitForChildren(options, (all) => family.wait(runs.steps.run.log, all)),
+      runs.steps.waitForChildren(options, (all) => fakeChildren.wait(runs.steps.run.log, all)),
     snooze: (ms) => runs.steps.snooze(ms),
   };
   runners.set(context, (code) => {
-    family.beginAttempt();
+    fakeChildren.beginAttempt();
     return runs.attempt(code);
   });
   return context;
@@ -173,7 +173,7 @@ class FakeChildren {
   readonly #ids = new Map<string, string>();
   #replayedIds = new Map<string, string>();
   readonly #positions = new Map<string, number>();
-  #waits = 0;
+  #waitCount = 0;
 
   constructor(
     outcomes: readonly Partial<TaskResult>[],
@@ -190,7 +190,7 @@ class FakeChildren {
   beginRun(): void {
     this.#replayedIds = new Map(this.#ids);
     this.#positions.clear();
-    this.#waits = 0;
+    this.#waitCount = 0;
   }
 
   /** Returns the child's ID. */
@@ -209,15 +209,18 @@ class FakeChildren {
 
   /** As in a mesh, a replay does not see the children submitted after the wait. */
   wait(log: StepLog, descendants: boolean): ChildrenWait<FinishedChildren> {
-    const name = `children:${(this.#waits += 1)}`;
+    const name = `children:${(this.#waitCount += 1)}`;
     const check = async (): Promise<Positioned<FinishedChildren>> => {
       const marker = log.findMarker(name);
       const types = [...this.#types.values()].slice(0, Number(marker?.value ?? Infinity));
       const position = marker?.position ?? (await log.appendMarker(name, String(types.length)));
-      const further = descendants ? resultsOf("descendant", [], this.#descendants) : [];
+      const furtherDescendants = descendants ? resultsOf("descendant", [], this.#descendants) : [];
       return {
         position,
-        value: finished([...resultsOf("child", types, this.#outcomes), ...further]),
+        value: summarizeChildren([
+          ...resultsOf("child", types, this.#outcomes),
+          ...furtherDescendants,
+        ]),
       };
     };
     return { check, isPassed: () => log.findMarker(name) !== undefined };
@@ -232,7 +235,7 @@ function resultsOf(
   const total = Math.max(types.length, outcomes.length);
   return Array.from({ length: total }, (_, index): TaskResult => ({
     id: `${idPrefix}-${index + 1}`,
-    type: types[index] ?? TASK.type,
+    type: types[index] ?? FAKE_TASK.type,
     status: "completed",
     result: null,
     error: null,
@@ -240,7 +243,7 @@ function resultsOf(
   }));
 }
 
-function finished(all: readonly TaskResult[]): FinishedChildren {
+function summarizeChildren(all: readonly TaskResult[]): FinishedChildren {
   const count = (status: TaskResult["status"]): number =>
     all.filter((child) => child.status === status).length;
   return {
@@ -268,14 +271,14 @@ export async function runHandler<Data, Returned>(
   data: Data,
   context: HandlerContext = fakeContext(),
 ): Promise<Returned> {
-  const task = { ...TASK, attempt: context.attempt, createdAt: new Date() };
-  const run = (): unknown => handler({ ...task, data: throughJson(data) as Data }, context);
+  const task = { ...FAKE_TASK, attempt: context.attempt, createdAt: new Date() };
+  const run = (): unknown => handler({ ...task, data: jsonRoundTrip(data) as Data }, context);
   const returned = await (runners.get(context)?.(run) ?? run());
   const result = resultOf(returned, DEFAULT_MAX_RESULT_BYTES);
   if (result.kind === "result") return JSON.parse(result.json) as Returned;
   throw new TypeError(result.failure.error?.message);
 }
 
-function throughJson(value: unknown): unknown {
+function jsonRoundTrip(value: unknown): unknown {
   return JSON.parse(JSON.stringify(value ?? null));
 }

@@ -1,5 +1,5 @@
 // Starts the application's handlers in its own thread, as slots become free.
-import { PassingMap } from "../../platform/collections/passing-map.js";
+import { HighChurnMap } from "../../platform/collections/passing-map.js";
 import type { TaskHandler, WorkerMiddleware } from "../../worker/attempts/handler.js";
 import { AttemptRunner } from "../../worker/host/attempt-runner.js";
 import { BatchSender } from "../../worker/protocol/batch-sender.js";
@@ -7,7 +7,7 @@ import type { Assign, AttemptCommand, AttemptNumber } from "../../worker/protoco
 import type { SharedCell } from "../../worker/protocol/shared-cell.js";
 import type { Capacity, LeaseCell, FromApplication } from "./messages.js";
 import { isLate } from "../../worker/attempts/start-limit.js";
-import { FALLBACK_TYPE, LEASE_HAD_RUN_OUT, UNSTARTED } from "../../contract/worker-protocol.js";
+import { FALLBACK_TYPE, LEASE_EXPIRED, UNSTARTED } from "../../contract/worker-protocol.js";
 
 export interface HandlerRunnerOptions {
   readonly handlers: ReadonlyMap<string, TaskHandler>;
@@ -26,7 +26,7 @@ export class HandlerRunner {
   /** Aborted attempts whose handlers have not returned. The mesh counts their slots as free. */
   readonly #aborted = new Set<AttemptNumber>();
   /** Pending calls of `startNext`. Each has a slot reserved. */
-  #scheduled = 0;
+  #scheduledStarts = 0;
   #capacity: Capacity;
   /** The leader may still assign tasks to slots that no longer exist. */
   #hasShrunk = false;
@@ -38,7 +38,7 @@ export class HandlerRunner {
     const outbox = new BatchSender(options.send);
     this.#runner = new AttemptRunner({
       outbox,
-      createMap: () => new PassingMap(),
+      createMap: () => new HighChurnMap(),
       cell: options.cell,
       reportsTimes: true,
       onFinished: ({ number, assignment }) => {
@@ -51,10 +51,10 @@ export class HandlerRunner {
     });
   }
 
-  take(command: AttemptCommand): void {
+  handleCommand(command: AttemptCommand): void {
     const isRejected = command.kind === "assign" && !this.#accepts(command);
-    this.#runner.take(command);
-    if (isRejected) this.#runner.giveBack(command.number, UNSTARTED);
+    this.#runner.handle(command);
+    if (isRejected) this.#runner.handBack(command.number, UNSTARTED);
     if (command.kind === "cancel" && this.#runner.running.get(command.number))
       this.#aborted.add(command.number);
     this.resume();
@@ -66,7 +66,7 @@ export class HandlerRunner {
     this.#hasShrunk ||= shrinks;
     this.#capacity = capacity;
     if (shrinks || capacity.isPaused) {
-      for (const [number] of [...this.#runner.waiting]) this.#runner.giveBack(number, UNSTARTED);
+      for (const [number] of [...this.#runner.waiting]) this.#runner.handBack(number, UNSTARTED);
     }
     this.resume();
   }
@@ -86,17 +86,18 @@ export class HandlerRunner {
   resume(): void {
     const startable = Math.min(this.#runner.waiting.size, this.#freeSlots);
     // One callback each, so that a handler that finishes immediately settles before the next can block.
-    for (; this.#scheduled < startable; this.#scheduled += 1) setImmediate(() => this.#startNext());
+    for (; this.#scheduledStarts < startable; this.#scheduledStarts += 1)
+      setImmediate(() => this.#startNext());
   }
 
   /** The connection thread has exited, so the worker no longer owns its attempts. */
   abandon(): void {
     this.#runner.waiting.clear();
-    for (const [, order] of this.#runner.running) order.give("lease-lost");
+    for (const [, abortControl] of this.#runner.running) abortControl.request("lease-lost");
   }
 
   /** Resolves once every handler has returned, or after `maxMs`. */
-  async idle(maxMs: number): Promise<void> {
+  async waitUntilIdle(maxMs: number): Promise<void> {
     if (this.#runner.running.size === 0) return;
     await new Promise<void>((resolve) => {
       const timer = setTimeout(resolve, maxMs);
@@ -108,7 +109,7 @@ export class HandlerRunner {
   }
 
   #startNext(): void {
-    this.#scheduled -= 1;
+    this.#scheduledStarts -= 1;
     if (this.#freeSlots <= 0) return;
     for (const [number, assign] of this.#runner.waiting) {
       if (!this.#runner.mayStart) return;
@@ -127,7 +128,7 @@ export class HandlerRunner {
     // Earlier handlers in this turn may have blocked the thread for longer than the lease.
     if (handler !== undefined && lease.isHeld)
       return this.#runner.start(assign, (run) => run({ handler, middleware }));
-    this.#runner.giveBack(assign.number, startByMs === undefined ? LEASE_HAD_RUN_OUT : UNSTARTED);
+    this.#runner.handBack(assign.number, startByMs === undefined ? LEASE_EXPIRED : UNSTARTED);
     return false;
   }
 }

@@ -104,7 +104,7 @@ export interface FallbackHandler<Types extends TaskTypes> {
 }
 
 /** Wraps the handlers to validate data and results against the schemas of their types. */
-export function checkedHandlers<Types extends TaskTypes>(
+export function wrapHandlers<Types extends TaskTypes>(
   handlers: HandlersOf<Types>,
   tasks: Types | undefined,
 ): ReadonlyMap<string, TaskHandler> {
@@ -150,16 +150,17 @@ function withSchemas(handler: Handler, type: TaskTypes[string] | undefined): Tas
   const { data: dataSchema, result: resultSchema } = type ?? {};
   if (dataSchema === undefined && resultSchema === undefined) return handler;
   return async (task, context) => {
-    const data = dataSchema === undefined ? task.data : await held("data", dataSchema, task.data);
+    const data =
+      dataSchema === undefined ? task.data : await validate("data", dataSchema, task.data);
     const result = await handler({ ...task, data }, context);
     // Only validate here. The client that reads the result applies the schema's transforms.
-    if (resultSchema !== undefined) await held("result", resultSchema, result);
+    if (resultSchema !== undefined) await validate("result", resultSchema, result);
     return result;
   };
 }
 
 /** @throws NonRetryableError, because a retry would have the same data */
-async function held(
+async function validate(
   name: string,
   schema: Parameters<typeof checkValue>[0],
   value: unknown,

@@ -12,7 +12,7 @@ export class MemorySteps implements StepStore {
   readonly #records = new Map<string, StoredStep>();
   readonly #events: Values;
   #nowMs = 0;
-  #stuck: Error | undefined;
+  #endlessWaitError: Error | undefined;
 
   constructor(
     steps: Values,
@@ -37,9 +37,11 @@ export class MemorySteps implements StepStore {
   }
 
   list(): Promise<readonly StoredStep[]> {
-    const stuck = this.#stuck;
-    this.#stuck = undefined;
-    return stuck === undefined ? Promise.resolve(this.stored) : Promise.reject(stuck);
+    const endlessWaitError = this.#endlessWaitError;
+    this.#endlessWaitError = undefined;
+    return endlessWaitError === undefined
+      ? Promise.resolve(this.stored)
+      : Promise.reject(endlessWaitError);
   }
 
   record(step: NewStep): Promise<void> {
@@ -50,11 +52,11 @@ export class MemorySteps implements StepStore {
   /** Moves the clock to the end of the earliest of these waits. If none ends, the next `list` fails. */
   advance({ sleeps, events }: Pick<Suspension, "sleeps" | "events">): void {
     const endMs = Math.min(
-      ...sleeps.map((name) => this.#endOf(StepKind.SLEEP, name)),
-      ...events.map((name) => this.#endOf(StepKind.EVENT, name)),
+      ...sleeps.map((name) => this.#finishTimeOf(StepKind.SLEEP, name)),
+      ...events.map((name) => this.#finishTimeOf(StepKind.EVENT, name)),
     );
     if (endMs === Infinity) {
-      this.#stuck = new Error(
+      this.#endlessWaitError = new Error(
         `the handler would wait forever for event "${events[0]}"; add it to fakeContext({ events })`,
       );
     } else {
@@ -62,7 +64,7 @@ export class MemorySteps implements StepStore {
     }
   }
 
-  #endOf(kind: StepKind, name: string): number {
+  #finishTimeOf(kind: StepKind, name: string): number {
     return this.#records.get(`${kind} ${name}`)?.finishedAtMs ?? Infinity;
   }
 

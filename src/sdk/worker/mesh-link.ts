@@ -10,12 +10,12 @@ import {
   type Capacity,
   LeaseCell,
   type FromApplication,
-  type ThreadSetting,
+  type ThreadSettings,
   type ToApplication,
 } from "./messages.js";
 
 /** How long a shutdown waits for aborted handlers to clean up. Their tasks are already returned. */
-const CLEANUP_MS = 2_000;
+const CLEANUP_TIMEOUT_MS = 2_000;
 
 /**
  * The thread starts from source text, because a bundled application has no file to start it from.
@@ -49,11 +49,11 @@ export interface MeshLinkListener {
   /** The leader has registered the worker under this ID. */
   readonly attached: (workerId: string) => void;
   /** The mesh rejected the worker. */
-  readonly refused: (message: string) => void;
+  readonly rejected: (message: string) => void;
   /** The thread exited unexpectedly. Running attempts have been aborted. */
   readonly failed: (error: unknown) => void;
   /** A suspended run that this link started needs to be woken, but the thread has exited. */
-  readonly wokeLate: (run: SuspendedRun) => void;
+  readonly wakeAfterExit: (run: SuspendedRun) => void;
 }
 
 export class MeshLink {
@@ -63,8 +63,8 @@ export class MeshLink {
   readonly #thread: Thread;
   readonly #port: MessagePort;
   readonly #runner: HandlerRunner;
-  readonly #ended: Promise<void>;
-  #onEnded: () => void = () => undefined;
+  readonly #exitPromise: Promise<void>;
+  #resolveExit: () => void = () => undefined;
   #stopping = false;
   #hasExited = false;
 
@@ -79,7 +79,7 @@ export class MeshLink {
     const { place, proofs, name, labels, leaseMs, fastTakeover, prefetch } = options;
     const lease = this.#lease.buffer;
     const cell = new SharedCell();
-    const setting: ThreadSetting = {
+    const setting: ThreadSettings = {
       place,
       proofs,
       name,
@@ -109,13 +109,13 @@ export class MeshLink {
       cell,
       send: (batch) => this.#send(batch),
     });
-    this.#ended = new Promise((resolve) => (this.#onEnded = resolve));
+    this.#exitPromise = new Promise((resolve) => (this.#resolveExit = resolve));
     port1.on("message", (batch: readonly ToApplication[]) => {
-      for (const message of batch) this.#take(message);
+      for (const message of batch) this.#handleMessage(message);
     });
     let failure: unknown;
     this.#thread.on("error", (error: unknown) => (failure = error));
-    this.#thread.on("exit", (code) => this.#exited(failure ?? `exit code ${code}`));
+    this.#thread.on("exit", (code) => this.#handleExit(failure ?? `exit code ${code}`));
   }
 
   /**
@@ -126,9 +126,9 @@ export class MeshLink {
     if (!this.#stopping) this.#send([{ kind: "stop", graceMs }]);
     this.#stopping = true;
     // A step may be about to start, so drain now instead of waiting for the connection thread.
-    this.#runner.take({ kind: "drain" });
-    await this.#ended;
-    await this.#runner.idle(CLEANUP_MS);
+    this.#runner.handleCommand({ kind: "drain" });
+    await this.#exitPromise;
+    await this.#runner.waitUntilIdle(CLEANUP_TIMEOUT_MS);
   }
 
   setCapacity(capacity: Capacity): void {
@@ -145,13 +145,13 @@ export class MeshLink {
   #send(batch: readonly FromApplication[]): void {
     if (this.#hasExited) {
       for (const message of batch)
-        if (message.kind === "wake") this.#listener.wokeLate(message.run);
+        if (message.kind === "wake") this.#listener.wakeAfterExit(message.run);
     } else {
       this.#port.postMessage(batch);
     }
   }
 
-  #take(message: ToApplication): void {
+  #handleMessage(message: ToApplication): void {
     switch (message.kind) {
       case "ping":
         this.#send([{ kind: "pong" }]);
@@ -164,22 +164,22 @@ export class MeshLink {
         this.#options.log(message.line);
         break;
       case "refused":
-        this.#listener.refused(message.message);
+        this.#listener.rejected(message.message);
         break;
       case "stopped":
         void this.#thread.terminate();
         break;
       default:
-        this.#runner.take(message);
+        this.#runner.handleCommand(message);
     }
   }
 
-  #exited(failure: unknown): void {
+  #handleExit(failure: unknown): void {
     this.#hasExited = true;
     this.#port.close();
     this.#lease.set(0);
     this.#runner.abandon();
-    this.#onEnded();
+    this.#resolveExit();
     if (!this.#stopping) this.#listener.failed(failure);
   }
 }

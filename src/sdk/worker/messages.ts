@@ -36,7 +36,7 @@ export interface SaidLine {
 }
 
 /** Initial settings of the connection thread. */
-export interface ThreadSetting extends Capacity {
+export interface ThreadSettings extends Capacity {
   readonly place: MeshPlace;
   readonly proofs: Proofs;
   readonly name: string;
@@ -59,19 +59,19 @@ export interface ThreadSetting extends Capacity {
 
 export class LeaseCell {
   readonly buffer: SharedArrayBuffer;
-  readonly #untilMs: BigInt64Array;
+  readonly #expiresAtMs: BigInt64Array;
 
   constructor(buffer = new SharedArrayBuffer(BigInt64Array.BYTES_PER_ELEMENT)) {
     this.buffer = buffer;
-    this.#untilMs = new BigInt64Array(buffer);
+    this.#expiresAtMs = new BigInt64Array(buffer);
   }
 
   get isHeld(): boolean {
-    return machineMs() < Number(Atomics.load(this.#untilMs, 0));
+    return machineMs() < Number(Atomics.load(this.#expiresAtMs, 0));
   }
 
-  /** @param leftMs remaining lease time, or 0 if the lease is lost */
-  set(leftMs: number): void {
-    Atomics.store(this.#untilMs, 0, BigInt(Math.floor(machineMs() + leftMs)));
+  /** @param remainingMs remaining lease time, or 0 if the lease is lost */
+  set(remainingMs: number): void {
+    Atomics.store(this.#expiresAtMs, 0, BigInt(Math.floor(machineMs() + remainingMs)));
   }
 }

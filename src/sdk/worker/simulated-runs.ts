@@ -13,7 +13,7 @@ const NATIVE_POLL_MS = 5;
 /** Keeps code that outlives a suspended run out of the replay, which has the same context. */
 const currentRun = new AsyncLocalStorage<{ readonly store: MemorySteps; readonly steps: Steps }>();
 
-type RunEnd = Interruption | (Settled & { readonly kind: "settled"; readonly steps: Steps });
+type RunOutcome = Interruption | (Settled & { readonly kind: "settled"; readonly steps: Steps });
 
 export class SimulatedRuns {
   readonly #store: MemorySteps;
@@ -43,45 +43,45 @@ export class SimulatedRuns {
   /** Runs one attempt. */
   async attempt(code: () => unknown): Promise<unknown> {
     for (let paced: readonly number[] = []; ;) {
-      const end = await this.#run(code, { steps: await this.#store.list(), paced });
-      if (end.kind === "diverged") throw end.error;
-      if (end.kind === "settled") return this.#outcomeOf(end, code);
-      paced = end.kind === "restart" ? end.paced : [];
-      if (end.kind !== "suspended") continue;
-      if (!end.isResumable) throw new TaskSnoozed(end.suspension.snoozeMs ?? 0);
-      this.#store.advance(end.suspension);
+      const runOutcome = await this.#run(code, { steps: await this.#store.list(), paced });
+      if (runOutcome.kind === "diverged") throw runOutcome.error;
+      if (runOutcome.kind === "settled") return this.#outcomeOf(runOutcome, code);
+      paced = runOutcome.kind === "restart" ? runOutcome.paced : [];
+      if (runOutcome.kind !== "suspended") continue;
+      if (!runOutcome.isResumable) throw new TaskSnoozed(runOutcome.suspension.snoozeMs ?? 0);
+      this.#store.advance(runOutcome.suspension);
     }
   }
 
   async #outcomeOf(
-    end: Extract<RunEnd, { kind: "settled" }>,
+    runOutcome: Extract<RunOutcome, { kind: "settled" }>,
     code: () => unknown,
   ): Promise<unknown> {
-    if (!end.isThrown) return end.value;
-    await end.steps.run.voidIndependentErrors(async (plan) => {
+    if (!runOutcome.isThrown) return runOutcome.value;
+    await runOutcome.steps.run.voidIndependentErrors(async (plan) => {
       const probed = await this.#run(code, plan);
       return probed.kind === "probed" && probed.isIndependent;
     });
-    throw end.value;
+    throw runOutcome.value;
   }
 
-  #run(code: () => unknown, plan: ReplayPlan): Promise<RunEnd> {
+  #run(code: () => unknown, plan: ReplayPlan): Promise<RunOutcome> {
     const resources = activeResources();
     return new Promise((resolve) => {
-      let lives = 0;
+      let activityCount = 0;
       const onInterrupted = async (interruption: Interruption): Promise<void> => {
-        const before = lives;
-        const untilMs = monotonicMs() + NATIVE_WORK_MS;
+        const activityBefore = activityCount;
+        const deadlineMs = monotonicMs() + NATIVE_WORK_MS;
         const isResumable = interruption.kind === "suspended" && interruption.isResumable;
         await new Promise((settle) => setImmediate(settle));
         while (
           isResumable &&
-          lives === before &&
+          activityCount === activityBefore &&
           activeResources() > resources &&
-          monotonicMs() < untilMs
+          monotonicMs() < deadlineMs
         )
           await new Promise((settle) => startTimer(NATIVE_POLL_MS, () => setImmediate(settle)));
-        if (lives > before) {
+        if (activityCount > activityBefore) {
           steps.run.resume();
           return;
         }
@@ -91,12 +91,12 @@ export class SimulatedRuns {
       const steps = this.#createSteps(
         plan,
         (one) => void onInterrupted(one),
-        () => (lives += 1),
+        () => (activityCount += 1),
       );
       this.#latest = steps;
       this.#onRun();
       const finish = async (outcome: Settled): Promise<void> =>
-        resolve({ ...(await steps.finish(outcome, true)), kind: "settled", steps });
+        resolve({ ...(await steps.finishWait(outcome, true)), kind: "settled", steps });
       void new Promise((settle) =>
         settle(currentRun.run({ store: this.#store, steps }, code)),
       ).then(
@@ -109,10 +109,10 @@ export class SimulatedRuns {
   #createSteps(
     plan: ReplayPlan,
     onInterrupted: (interruption: Interruption) => void,
-    onLife: () => void = () => undefined,
+    onActivity: () => void = () => undefined,
   ): Steps {
     return new Steps({
-      ...{ store: this.#store, taskType: this.#taskType, plan, onInterrupted, onLife },
+      ...{ store: this.#store, taskType: this.#taskType, plan, onInterrupted, onActivity },
       startedAtMs: monotonicMs(),
       isSimulated: true,
       isDraining: () => false,

@@ -128,7 +128,7 @@ export function resolveOptions<Types extends TaskTypes>(
   requireOption(typeof prefetch === "boolean", "prefetch must be true or false");
   const [areFunctions, rule] = FUNCTIONS;
   requireOption(areFunctions(middleware), `middleware ${rule}`);
-  const place = placeOf(options);
+  const place = locationOf(options);
   const proofs = { tls, token, insecure };
   return {
     place,
@@ -147,21 +147,21 @@ export function resolveOptions<Types extends TaskTypes>(
 }
 
 /** Other errors are found during node lookup, and `start` rejects with them. */
-function placeOf({ nodes, gateway, registry }: MeshPlace): MeshPlace {
-  const given = [nodes, gateway, registry].filter((way) => way !== undefined);
-  requireOption(given.length < 2, "only one of nodes, gateway or registry is allowed");
-  requireOption(given.length === 1, "nodes, gateway or registry is required");
+function locationOf({ nodes, gateway, registry }: MeshPlace): MeshPlace {
+  const provided = [nodes, gateway, registry].filter((option) => option !== undefined);
+  requireOption(provided.length < 2, "only one of nodes, gateway or registry is allowed");
+  requireOption(provided.length === 1, "nodes, gateway or registry is required");
   if (gateway !== undefined) return { gateway };
   if (registry !== undefined) return { registry };
   const addresses: readonly unknown[] = Array.isArray(nodes) ? nodes : [nodes];
   const isAddress = (node: unknown): node is string =>
     typeof node === "string" && parseHostPort(node) !== undefined;
-  const known = addresses.filter(isAddress);
+  const validAddresses = addresses.filter(isAddress);
   requireOption(
-    known.length > 0 && known.length === addresses.length,
+    validAddresses.length > 0 && validAddresses.length === addresses.length,
     'nodes must be addresses of nodes, such as ["localhost:50051"]',
   );
-  return { nodes: known };
+  return { nodes: validAddresses };
 }
 
 /** A string from an environment variable must not be split into its characters. */
@@ -169,16 +169,16 @@ function listOf(names: string | readonly string[]): readonly string[] {
   return typeof names === "string" ? names.split(",").filter(Boolean) : names;
 }
 
-function requireOption(holds: boolean, rule: string): void {
-  if (!holds) throw new TypeError(rule);
+function requireOption(condition: boolean, rule: string): void {
+  if (!condition) throw new TypeError(rule);
 }
 
 function writeWarning({ level, message, fields }: SaidLine): void {
   if (level !== "warn" && level !== "error") return;
   const { stack, ...rest } = fields;
-  const more = Object.keys(rest).length === 0 ? "" : ` ${JSON.stringify(rest)}`;
+  const extra = Object.keys(rest).length === 0 ? "" : ` ${JSON.stringify(rest)}`;
   const trace = typeof stack === "string" && stack !== "" ? `\n${stack}` : "";
-  process.stderr.write(`taskmesh worker: ${message}${more}${trace}\n`);
+  process.stderr.write(`taskmesh worker: ${message}${extra}${trace}\n`);
 }
 
 // Each limit by type or by queue is a lane, which the leader sees as a separate worker with its own slots. The
@@ -223,7 +223,7 @@ export function lanesOf(
   types: readonly string[],
   queues: readonly string[],
 ): readonly Lane[] {
-  return limitsOf(concurrency, types, queues).map((lane) =>
+  return baseLanesOf(concurrency, types, queues).map((lane) =>
     lane.types.includes(FALLBACK_TYPE)
       ? { ...lane, fallbackExcept: types.filter((type) => !lane.types.includes(type)) }
       : lane,
@@ -235,7 +235,7 @@ export function laneKey({ types, queues }: Lane): string {
   return JSON.stringify([types, queues]);
 }
 
-function limitsOf(
+function baseLanesOf(
   concurrency: Concurrency,
   types: readonly string[],
   queues: readonly string[],
@@ -243,18 +243,18 @@ function limitsOf(
   if (typeof concurrency !== "object") {
     // JavaScript callers pass environment variables, which are strings and may be empty.
     const slots = Number(String(concurrency) || DEFAULT_CONCURRENCY);
-    return [{ types, queues, slots: checked("concurrency", slots) }];
+    return [{ types, queues, slots: checkSlots("concurrency", slots) }];
   }
   warnOfUnknownOptions("concurrency", concurrency, ["types", "others", "queues"]);
   const lanes =
     concurrency.queues === undefined
-      ? byType(concurrency, types, queues)
-      : byQueue(concurrency, types, queues);
+      ? lanesByType(concurrency, types, queues)
+      : lanesByQueue(concurrency, types, queues);
   if (lanes.length > 0 && lanes.length <= MAX_LANES) return lanes;
   throw new TypeError(`concurrency must name 1 to ${MAX_LANES} types or queues`);
 }
 
-function byType(
+function lanesByType(
   { types: limits = {}, others }: Extract<Concurrency, { readonly queues?: undefined }>,
   types: readonly string[],
   queues: readonly string[],
@@ -262,31 +262,31 @@ function byType(
   const lanes = Object.entries(limits).map(([type, slots]) => {
     const field = `concurrency.types.${type}`;
     if (!types.includes(type)) throw new TypeError(`${field} has no handler`);
-    return { types: [type], queues, slots: checked(field, slots) };
+    return { types: [type], queues, slots: checkSlots(field, slots) };
   });
   const rest = types.filter((type) => !Object.hasOwn(limits, type));
   if (rest.length === 0) return lanes;
-  const slots = checked("concurrency.others", others ?? DEFAULT_CONCURRENCY);
+  const slots = checkSlots("concurrency.others", others ?? DEFAULT_CONCURRENCY);
   return [...lanes, { types: rest, queues, slots }];
 }
 
-function byQueue(
-  { queues: limits, ...more }: Extract<Concurrency, { readonly queues: object }>,
+function lanesByQueue(
+  { queues: limits, ...extra }: Extract<Concurrency, { readonly queues: object }>,
   types: readonly string[],
   queues: readonly string[],
 ): readonly Lane[] {
   if (queues.length > 0) throw new TypeError("queues cannot be combined with concurrency.queues");
-  if (Object.keys(more).length > 0) {
+  if (Object.keys(extra).length > 0) {
     throw new TypeError(
       "concurrency can be set by type or by queue; use separate workers for both",
     );
   }
   return Object.entries(limits).map(([queue, slots]) => {
-    return { types, queues: [queue], slots: checked(`concurrency.queues.${queue}`, slots) };
+    return { types, queues: [queue], slots: checkSlots(`concurrency.queues.${queue}`, slots) };
   });
 }
 
-function checked(field: string, slots: number): number {
+function checkSlots(field: string, slots: number): number {
   if (Number.isInteger(slots) && slots >= 1 && slots <= MAX_WORKER_SLOTS) return slots;
   throw new TypeError(`${field} must be a whole number from 1 to ${MAX_WORKER_SLOTS}`);
 }

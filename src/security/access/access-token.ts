@@ -18,8 +18,8 @@ const ID_BYTES = 6;
 /** The fixed prefix lets secret scanners detect leaked tokens. */
 const TOKEN = /^taskmesh_([0-9a-f]{12})_([A-Za-z0-9_-]{43})$/;
 /** DER prefixes that precede the 32 bytes of an Ed25519 key (RFC 8410). */
-const PRIVATE_KEY_HEAD = Buffer.from("302e020100300506032b657004220420", "hex");
-const PUBLIC_KEY_HEAD = Buffer.from("302a300506032b6570032100", "hex");
+const PRIVATE_KEY_PREFIX = Buffer.from("302e020100300506032b657004220420", "hex");
+const PUBLIC_KEY_PREFIX = Buffer.from("302a300506032b6570032100", "hex");
 
 /** The stored form of a token. All fields except the ID are base64url. */
 export interface TokenRecord {
@@ -42,7 +42,7 @@ export function newToken(): NewToken {
   const salt = randomBytes(SALT_BYTES).toString("base64url");
   const hash = hashOf(salt, secret).toString("base64url");
   const spki = createPublicKey(sessionSigner(secret)).export({ format: "der", type: "spki" });
-  const sessionKey = spki.subarray(PUBLIC_KEY_HEAD.length).toString("base64url");
+  const sessionKey = spki.subarray(PUBLIC_KEY_PREFIX.length).toString("base64url");
   return { token: `taskmesh_${id}_${secret}`, record: { id, salt, hash, sessionKey } };
 }
 
@@ -52,11 +52,15 @@ export function tokenIdOf(token: string): string | undefined {
 }
 
 /** Whether a token matches a stored record, compared in constant time. */
-export function isTokenOf(token: string, { id, salt, hash }: TokenRecord): boolean {
-  const [, shownId, secret = ""] = TOKEN.exec(token) ?? [];
-  const kept = Buffer.from(hash, "base64url");
-  const shown = hashOf(salt, secret);
-  return shownId === id && kept.length === shown.length && timingSafeEqual(kept, shown);
+export function verifyToken(token: string, { id, salt, hash }: TokenRecord): boolean {
+  const [, presentedId, secret = ""] = TOKEN.exec(token) ?? [];
+  const storedHash = Buffer.from(hash, "base64url");
+  const presentedHash = hashOf(salt, secret);
+  return (
+    presentedId === id &&
+    storedHash.length === presentedHash.length &&
+    timingSafeEqual(storedHash, presentedHash)
+  );
 }
 
 /**
@@ -64,10 +68,10 @@ export function isTokenOf(token: string, { id, salt, hash }: TokenRecord): boole
  * expires or its token does.
  * @param untilMs milliseconds since the epoch
  */
-export function sessionFor(token: string, untilMs: number): string {
+export function createSession(token: string, untilMs: number): string {
   const [, id = "", secret = ""] = TOKEN.exec(token) ?? [];
-  const said = `${id}.${untilMs}`;
-  return `${said}.${sign(null, Buffer.from(said), sessionSigner(secret)).toString("base64url")}`;
+  const payload = `${id}.${untilMs}`;
+  return `${payload}.${sign(null, Buffer.from(payload), sessionSigner(secret)).toString("base64url")}`;
 }
 
 export interface Session {
@@ -83,13 +87,13 @@ export function parseSession(text: string): Session | undefined {
 }
 
 /** Whether a session was signed with the token of this record. Does not check expiry. */
-export function isSessionOf(text: string, { id, sessionKey }: TokenRecord): boolean {
-  const end = text.lastIndexOf(".");
+export function verifySession(text: string, { id, sessionKey }: TokenRecord): boolean {
+  const lastDot = text.lastIndexOf(".");
   if (parseSession(text)?.id !== id) return false;
-  const der = Buffer.concat([PUBLIC_KEY_HEAD, Buffer.from(sessionKey, "base64url")]);
+  const der = Buffer.concat([PUBLIC_KEY_PREFIX, Buffer.from(sessionKey, "base64url")]);
   const key = createPublicKey({ key: der, format: "der", type: "spki" });
-  const signature = Buffer.from(text.slice(end + 1), "base64url");
-  return verify(null, Buffer.from(text.slice(0, end)), key, signature);
+  const signature = Buffer.from(text.slice(lastDot + 1), "base64url");
+  return verify(null, Buffer.from(text.slice(0, lastDot)), key, signature);
 }
 
 function hashOf(salt: string, secret: string): Buffer {
@@ -98,6 +102,6 @@ function hashOf(salt: string, secret: string): Buffer {
 
 function sessionSigner(secret: string): KeyObject {
   const seed = createHmac("sha256", secret).update("taskmesh session").digest();
-  const key = Buffer.concat([PRIVATE_KEY_HEAD, seed]);
+  const key = Buffer.concat([PRIVATE_KEY_PREFIX, seed]);
   return createPrivateKey({ key, format: "der", type: "pkcs8" });
 }

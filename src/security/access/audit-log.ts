@@ -7,8 +7,8 @@ import { AccessError } from "./secret-files.js";
 import type { Right } from "./grants.js";
 
 /** Maximum bytes buffered for a slow disk. Further lines are dropped with a warning. */
-const MAX_WAITING_BYTES = 16 * 1_048_576;
-const TELL_LOSS_MS = 60_000;
+const MAX_BUFFERED_BYTES = 16 * 1_048_576;
+const LOSS_WARNING_INTERVAL_MS = 60_000;
 const MAX_TEXT_LENGTH = 512;
 
 export interface AuditedCall {
@@ -48,7 +48,7 @@ export class AuditLog {
   #sizeBytes: number;
   /** While true, lines still go to the previous file. */
   #isOpening = false;
-  #lossToldMs = Number.NEGATIVE_INFINITY;
+  #lossWarnedAtMs = Number.NEGATIVE_INFINITY;
 
   /** @throws AccessError if the file cannot be written */
   constructor(options: AuditLogOptions) {
@@ -67,23 +67,23 @@ export class AuditLog {
     this.#destination = pino.destination({
       dest: this.#file,
       sync: false,
-      maxLength: MAX_WAITING_BYTES,
+      maxLength: MAX_BUFFERED_BYTES,
       mode: 0o600,
     });
     this.#destination.on("ready", () => (this.#isOpening = false));
-    letExitEarly(this.#destination);
+    disableFlushUntilOpen(this.#destination);
     this.#destination.on("drop", () =>
-      this.#tellLoss("the disk cannot keep up with the request rate"),
+      this.#warnOfLoss("the disk cannot keep up with the request rate"),
     );
-    this.#destination.on("error", (error: Error) => this.#tellLoss(error.message));
+    this.#destination.on("error", (error: Error) => this.#warnOfLoss(error.message));
     const write = (line: string): void => this.#write(line);
     this.#lines = pino({ base: null, timestamp: stdTimeFunctions.isoTime }, { write });
   }
 
   write(call: AuditedCall): void {
     const { who, target, ...rest } = call;
-    const cut = (text: string): string => text.slice(0, MAX_TEXT_LENGTH);
-    this.#lines.info({ who: cut(who), target: cut(target), ...rest });
+    const truncate = (text: string): string => text.slice(0, MAX_TEXT_LENGTH);
+    this.#lines.info({ who: truncate(who), target: truncate(target), ...rest });
   }
 
   /** Flushes buffered lines and closes the file. */
@@ -113,14 +113,14 @@ export class AuditLog {
       this.#isOpening = true;
       this.#destination.reopen(this.#file);
     } catch (error) {
-      this.#tellLoss(error instanceof Error ? error.message : String(error));
+      this.#warnOfLoss(error instanceof Error ? error.message : String(error));
     }
   }
 
-  #tellLoss(reason: string): void {
+  #warnOfLoss(reason: string): void {
     const nowMs = performance.now();
-    if (nowMs - this.#lossToldMs < TELL_LOSS_MS) return;
-    this.#lossToldMs = nowMs;
+    if (nowMs - this.#lossWarnedAtMs < LOSS_WARNING_INTERVAL_MS) return;
+    this.#lossWarnedAtMs = nowMs;
     this.#options.log.warn(`entries were dropped from the audit log ${this.#file}: ${reason}`);
   }
 }
@@ -128,7 +128,7 @@ export class AuditLog {
 /**
  * Disables the flush on exit until the file is open. It would throw and hide the reason for a startup failure.
  */
-function letExitEarly(destination: ReturnType<typeof pino.destination>): void {
+function disableFlushUntilOpen(destination: ReturnType<typeof pino.destination>): void {
   const flush = destination.flushSync.bind(destination);
   destination.flushSync = () => undefined;
   destination.once("ready", () => (destination.flushSync = flush));

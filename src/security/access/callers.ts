@@ -1,15 +1,15 @@
 // Authenticates callers by token if tokens are configured, otherwise by certificate. A gateway that forwards a
 // call names its client, and is trusted as a mesh process.
-import { type Grant, grantsFault, ROLES } from "./grants.js";
+import { type Grant, grantsErrorOf, ROLES } from "./grants.js";
 import type { KnownTokens } from "./known-tokens.js";
-import { type GrantedPrincipal, type Principal, reachBy } from "./principal.js";
+import { type GrantedPrincipal, type Principal, scopeOfPrincipal } from "./principal.js";
 
 const BEARER = /^bearer +([^\s,]+) *$/i;
 const MAX_NAME_LENGTH = 256;
 const MAX_GRANTS = 100;
 
 /** Extracts the bearer token from an `authorization` header or metadata value. */
-export function bearerIn(authorization: string | undefined): string | undefined {
+export function bearerTokenOf(authorization: string | undefined): string | undefined {
   return authorization === undefined ? undefined : BEARER.exec(authorization)?.[1];
 }
 
@@ -20,7 +20,7 @@ export function bearerIn(authorization: string | undefined): string | undefined 
  * @param address the caller's address, used to rate-limit invalid tokens. Omit it to recheck a caller that was
  *   already admitted.
  */
-export function callerBy(
+export function authenticate(
   certified: Principal,
   authorization: string | undefined,
   tokens: KnownTokens | undefined,
@@ -28,23 +28,27 @@ export function callerBy(
 ): Principal {
   if (tokens === undefined) return certified;
   if (authorization !== undefined) {
-    const token = bearerIn(authorization);
+    const token = bearerTokenOf(authorization);
     if (token !== undefined) {
-      return address === undefined ? tokens.holderOf(token) : tokens.holderAt(address, token);
+      return address === undefined
+        ? tokens.principalOfToken(token)
+        : tokens.authenticateToken(address, token);
     }
     return { kind: "stranger", reason: 'authorization must be "Bearer" and a token' };
   }
   // A client certificate only permits the connection. The client's token determines its rights.
-  const isOwn = certified.kind === "certified" && certified.identity.role !== "client";
-  return isOwn
+  const isMeshProcess = certified.kind === "certified" && certified.identity.role !== "client";
+  return isMeshProcess
     ? certified
     : { kind: "stranger", reason: "authentication required: no token was provided" };
 }
 
 /** Encodes the caller that a gateway forwards a call for. The mesh role is never forwarded. */
 export function callerText({ name, grants }: GrantedPrincipal): string {
-  const handedOn = grants.map((grant) => (grant.role === "mesh" ? { role: "admin" } : grant));
-  return encodeURIComponent(JSON.stringify({ name, grants: handedOn }));
+  const forwardedGrants = grants.map((grant) =>
+    grant.role === "mesh" ? { role: "admin" } : grant,
+  );
+  return encodeURIComponent(JSON.stringify({ name, grants: forwardedGrants }));
 }
 
 /** Returns undefined if the text is not a valid caller. */
@@ -55,22 +59,22 @@ export function parseCaller(text: string): GrantedPrincipal | undefined {
     if (!Array.isArray(grants) || grants.length > MAX_GRANTS || !grants.every(isGrant)) {
       return undefined;
     }
-    return grantsFault(grants) === undefined ? { kind: "granted", name, grants } : undefined;
+    return grantsErrorOf(grants) === undefined ? { kind: "granted", name, grants } : undefined;
   } catch {
     return undefined;
   }
 }
 
 /** Whether the principal is trusted to make calls on behalf of others. */
-export function mayNameCallers(principal: Principal): boolean {
+export function mayForwardCalls(principal: Principal): boolean {
   const isGateway = principal.kind === "certified" && principal.identity.role === "gateway";
-  return isGateway || reachBy(principal, "mesh") !== undefined;
+  return isGateway || scopeOfPrincipal(principal, "mesh") !== undefined;
 }
 
 function isGrant(value: unknown): value is Grant {
   if (typeof value !== "object" || value === null || !("role" in value)) return false;
   const queues = "queues" in value ? value.queues : undefined;
-  const areTexts = Array.isArray(queues) && queues.every((queue) => typeof queue === "string");
+  const areStrings = Array.isArray(queues) && queues.every((queue) => typeof queue === "string");
   const isRole = value.role !== "mesh" && ROLES.some((role) => role === value.role);
-  return isRole && (queues === undefined || areTexts);
+  return isRole && (queues === undefined || areStrings);
 }

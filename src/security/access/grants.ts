@@ -18,9 +18,9 @@ export interface Grant {
 }
 
 /** The queues that a caller may access. */
-export type Reach = "all" | ReadonlySet<string>;
+export type QueueScope = "all" | ReadonlySet<string>;
 
-const BY_ROLE: Readonly<Record<Role, readonly Right[]>> = {
+const RIGHTS_BY_ROLE: Readonly<Record<Role, readonly Right[]>> = {
   submit: ["find", "submit"],
   read: ["find", "read"],
   operate: ["find", "read", "submit", "operate"],
@@ -38,16 +38,16 @@ export const HIDDEN_PAYLOAD = '"(hidden)"';
 export const MAX_GRANTED_QUEUES = SEARCH_LIMITS.values;
 
 /** The queues for which the grants give a right. Undefined if they do not give it. */
-export function reachOf(grants: readonly Grant[], right: Right): Reach | undefined {
-  const giving = grants.filter(({ role }) => BY_ROLE[role].includes(right));
-  if (giving.length === 0) return undefined;
-  const queues = giving.map((grant) => grant.queues);
+export function scopeOf(grants: readonly Grant[], right: Right): QueueScope | undefined {
+  const matchingGrants = grants.filter(({ role }) => RIGHTS_BY_ROLE[role].includes(right));
+  if (matchingGrants.length === 0) return undefined;
+  const queues = matchingGrants.map((grant) => grant.queues);
   if (queues.includes(undefined)) return "all";
   return new Set(queues.flatMap((names) => names ?? []));
 }
 
 /** Returns why the grants are invalid, as a phrase that follows their name. Undefined if they are valid. */
-export function grantsFault(grants: readonly Grant[]): string | undefined {
+export function grantsErrorOf(grants: readonly Grant[]): string | undefined {
   if (grants.length === 0) return "must grant at least one role";
   for (const { role, queues } of grants) {
     if (queues === undefined) continue;
@@ -55,12 +55,13 @@ export function grantsFault(grants: readonly Grant[]): string | undefined {
       return `cannot scope ${role} to queues: it applies to the whole mesh`;
     }
     if (queues.length === 0) return `lists no queue after ${role}`;
-    const odd = queues.find((queue) => !isName(queue));
-    if (odd !== undefined) return `names the queue ${JSON.stringify(odd)}, which ${NAME_RULE}`;
+    const invalidName = queues.find((queue) => !isName(queue));
+    if (invalidName !== undefined)
+      return `names the queue ${JSON.stringify(invalidName)}, which ${NAME_RULE}`;
   }
-  const all = new Set(grants.flatMap(({ queues }) => queues ?? []));
-  if (all.size <= MAX_GRANTED_QUEUES) return undefined;
-  return `lists ${all.size} queues: the maximum is ${MAX_GRANTED_QUEUES}`;
+  const allQueues = new Set(grants.flatMap(({ queues }) => queues ?? []));
+  if (allQueues.size <= MAX_GRANTED_QUEUES) return undefined;
+  return `lists ${allQueues.size} queues: the maximum is ${MAX_GRANTED_QUEUES}`;
 }
 
 /** Parses `submit` or `submit:mail,reports`. Undefined if the role is unknown. */

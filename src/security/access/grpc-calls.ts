@@ -14,7 +14,7 @@ import { type RpcName, RPCS, SERVICES } from "../../contract/operations.js";
 type Service = Readonly<Record<string, { readonly path: string }>>;
 
 /** One row for each method of the service: path and right. */
-function rights<S extends Service>(
+function rightsByPath<S extends Service>(
   service: S,
   rows: Readonly<Record<keyof S, Right>>,
 ): readonly (readonly [string, Right])[] {
@@ -27,13 +27,13 @@ export const GRPC_RIGHTS: ReadonlyMap<string, Right> = new Map([
     Object.entries(service).map(([name, { path }]) => [path, RPCS[name as RpcName].right] as const),
   ),
   // A worker receives task data and reports outcomes.
-  ...rights(ExternalWorkerServiceService, { work: "operate" }),
-  ...rights(PresenceServiceService, { hold: "operate", inquire: "mesh" }),
-  ...rights(RaftServiceService, { exchange: "mesh" }),
-  ...rights(MembershipServiceService, { joinMesh: "mesh" }),
-  ...rights(LivenessServiceService, { probe: "mesh" }),
-  ...rights(WorkerServiceService, { attach: "mesh" }),
-  ...rights(HealthService, { check: "public", watch: "public", list: "public" }),
-  ...rights(ServerReflectionService, { serverReflectionInfo: "read" }),
-  ...rights(AlphaReflection, { serverReflectionInfo: "read" }),
+  ...rightsByPath(ExternalWorkerServiceService, { work: "operate" }),
+  ...rightsByPath(PresenceServiceService, { hold: "operate", inquire: "mesh" }),
+  ...rightsByPath(RaftServiceService, { exchange: "mesh" }),
+  ...rightsByPath(MembershipServiceService, { joinMesh: "mesh" }),
+  ...rightsByPath(LivenessServiceService, { probe: "mesh" }),
+  ...rightsByPath(WorkerServiceService, { attach: "mesh" }),
+  ...rightsByPath(HealthService, { check: "public", watch: "public", list: "public" }),
+  ...rightsByPath(ServerReflectionService, { serverReflectionInfo: "read" }),
+  ...rightsByPath(AlphaReflection, { serverReflectionInfo: "read" }),
 ]);

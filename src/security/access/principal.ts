@@ -1,8 +1,13 @@
 // Defines authenticated callers and their rights. The gRPC and HTTP servers check every call here. See
 // contract/operations.ts for the right that each call requires.
 import type { X509Certificate } from "node:crypto";
-import { type CertifiedIdentity, identityOf, identityWords, makingWords } from "../tls/identity.js";
-import { type Grant, type Reach, reachOf, type Right } from "./grants.js";
+import {
+  type CertifiedIdentity,
+  identityOf,
+  describeIdentity,
+  creationHint,
+} from "../tls/identity.js";
+import { type Grant, type QueueScope, scopeOf, type Right } from "./grants.js";
 
 /** A caller that presented a token, or that a gateway forwarded a call for. */
 export interface GrantedPrincipal {
@@ -25,7 +30,7 @@ export type Principal =
       readonly retryAfterMs?: number;
     };
 
-type Stranger = Extract<Principal, { readonly kind: "stranger" }>;
+type UnauthenticatedPrincipal = Extract<Principal, { readonly kind: "stranger" }>;
 
 export interface AccessRejection {
   readonly code: "unauthenticated" | "forbidden" | "rate_limited";
@@ -36,56 +41,61 @@ export interface AccessRejection {
 export const ANYBODY: Principal = { kind: "anybody" };
 
 /** The grants for each certificate role. */
-const BY_CERTIFICATE: Readonly<Record<CertifiedIdentity["role"], readonly Grant[]>> = {
+const GRANTS_BY_CERTIFICATE_ROLE: Readonly<Record<CertifiedIdentity["role"], readonly Grant[]>> = {
   node: [{ role: "mesh" }],
   gateway: [{ role: "admin" }],
   client: [{ role: "admin" }],
 };
 
 /** The identity that an error message suggests to a caller that has none. */
-const CLIENT = { role: "client", name: "client" } as const;
+const DEFAULT_CLIENT_IDENTITY = { role: "client", name: "client" } as const;
 
 /**
  * Returns the principal for a certificate.
  * @param certificate a certificate from a trusted CA, if any
  * @param mesh name of the mesh being called
- * @param doubt why a presented certificate is invalid
+ * @param verificationError why a presented certificate is invalid
  */
 export function principalOf(
   certificate: Pick<X509Certificate, "subjectAltName"> | undefined,
   mesh: string,
-  doubt?: string,
+  verificationError?: string,
 ): Principal {
   const identity = certificate && identityOf(certificate);
   if (identity?.mesh === mesh) return { kind: "certified", identity };
-  const { role, name } = identity ?? CLIENT;
-  const remedy = makingWords({ mesh, role, name });
-  const why = certificate === undefined ? unshownWords(doubt) : foreignWords(identity);
+  const { role, name } = identity ?? DEFAULT_CLIENT_IDENTITY;
+  const remedy = creationHint({ mesh, role, name });
+  const problem =
+    certificate === undefined
+      ? describeMissingCertificate(verificationError)
+      : describeForeignCertificate(identity);
   return {
     kind: "stranger",
-    reason: `this call requires a mesh certificate, but ${why}: ${remedy}`,
+    reason: `this call requires a mesh certificate, but ${problem}: ${remedy}`,
   };
 }
 
-function unshownWords(doubt: string | undefined): string {
-  return doubt === undefined ? "none was provided" : `the one provided is invalid (${doubt})`;
+function describeMissingCertificate(verificationError: string | undefined): string {
+  return verificationError === undefined
+    ? "none was provided"
+    : `the one provided is invalid (${verificationError})`;
 }
 
-function foreignWords(identity: CertifiedIdentity | undefined): string {
+function describeForeignCertificate(identity: CertifiedIdentity | undefined): string {
   if (identity === undefined) return "the one provided has no mesh identity";
-  return `the one provided belongs to ${identityWords(identity)}`;
+  return `the one provided belongs to ${describeIdentity(identity)}`;
 }
 
 /** The queues for which a principal has a right. Undefined if it lacks the right. */
-export function reachBy(principal: Principal, right: Right): Reach | undefined {
+export function scopeOfPrincipal(principal: Principal, right: Right): QueueScope | undefined {
   if (right === "public") return "all";
   switch (principal.kind) {
     case "anybody":
       return "all";
     case "certified":
-      return reachOf(BY_CERTIFICATE[principal.identity.role], right);
+      return scopeOf(GRANTS_BY_CERTIFICATE_ROLE[principal.identity.role], right);
     case "granted":
-      return reachOf(principal.grants, right);
+      return scopeOf(principal.grants, right);
     case "stranger":
       return undefined;
   }
@@ -93,12 +103,12 @@ export function reachBy(principal: Principal, right: Right): Reach | undefined {
 
 /** The rejection for a principal that lacks `right`. Undefined if it has the right. */
 export function rejectionOf(principal: Principal, right: Right): AccessRejection | undefined {
-  if (reachBy(principal, right) !== undefined) return undefined;
+  if (scopeOfPrincipal(principal, right) !== undefined) return undefined;
   switch (principal.kind) {
     case "stranger":
-      return strangerRejection(principal);
+      return unauthenticatedRejection(principal);
     case "granted":
-      return { code: "forbidden", message: lacking(principal, right) };
+      return { code: "forbidden", message: missingRoleMessage(principal, right) };
     default:
       return {
         code: "forbidden",
@@ -107,12 +117,15 @@ export function rejectionOf(principal: Principal, right: Right): AccessRejection
   }
 }
 
-function strangerRejection({ reason, retryAfterMs }: Stranger): AccessRejection {
+function unauthenticatedRejection({
+  reason,
+  retryAfterMs,
+}: UnauthenticatedPrincipal): AccessRejection {
   if (retryAfterMs === undefined) return { code: "unauthenticated", message: reason };
   return { code: "rate_limited", message: reason, retryAfterMs };
 }
 
-function lacking({ name, grants }: GrantedPrincipal, right: Right): string {
+function missingRoleMessage({ name, grants }: GrantedPrincipal, right: Right): string {
   const roles = grants.map(({ role }) => role).join(" and ");
   return `this call requires the role ${right}, but ${name} has ${roles}`;
 }
@@ -123,7 +136,7 @@ export function nameOf(principal: Principal): string {
     case "anybody":
       return "anybody";
     case "certified":
-      return identityWords(principal.identity);
+      return describeIdentity(principal.identity);
     case "granted":
       return principal.name;
     case "stranger":

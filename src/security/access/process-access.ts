@@ -2,12 +2,12 @@
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import type { Config } from "../../platform/config/schema.js";
 import type { CertificateWatch } from "../tls/certificate-watch.js";
-import { nodeChannel } from "../tls/grpc-credentials.js";
+import { nodeChannelCredentials } from "../tls/grpc-credentials.js";
 import { AuditLog } from "./audit-log.js";
-import { CallRates } from "./rate-limits.js";
+import { CallRateLimiter } from "./rate-limits.js";
 import { KnownTokens } from "./known-tokens.js";
 import { withToken } from "./token-credentials.js";
-import type { SignedTokens } from "./signed-tokens.js";
+import type { JwtVerifier } from "./signed-tokens.js";
 import { readToken } from "./token-file.js";
 import { type FileLog, WatchedFile } from "./secret-files.js";
 
@@ -26,17 +26,17 @@ export async function openAccess(options: AccessOptions): Promise<ProcessAccess>
   const { jwt } = config.access;
   if (jwt === undefined) return new ProcessAccess(options, undefined);
   // Loaded on demand.
-  const { SignedTokens } = await import("./signed-tokens.js");
-  return new ProcessAccess(options, new SignedTokens(jwt, log));
+  const { JwtVerifier } = await import("./signed-tokens.js");
+  return new ProcessAccess(options, new JwtVerifier(jwt, log));
 }
 
 export class ProcessAccess {
   /** Undefined if token authentication is off. */
   readonly tokens: KnownTokens | undefined;
-  readonly rates: CallRates;
+  readonly rates: CallRateLimiter;
   /** Undefined if auditing is off. */
   readonly audit: AuditLog | undefined;
-  readonly #ownToken: WatchedFile<string> | undefined;
+  readonly #meshToken: WatchedFile<string> | undefined;
   readonly #certificates: CertificateWatch | undefined;
   readonly #insecure: boolean;
 
@@ -44,40 +44,37 @@ export class ProcessAccess {
    * @param signed set if an identity provider's tokens are accepted
    * @throws AccessError
    */
-  constructor(
-    { name, config, certificates, log }: AccessOptions,
-    signed: SignedTokens | undefined,
-  ) {
+  constructor({ name, config, certificates, log }: AccessOptions, signed: JwtVerifier | undefined) {
     const { tokensFile: file, meshTokenFile, auditFolder: folder } = config.access;
     const { auditFileBytes: maxBytes, auditFiles: files, callsPerSecond } = config.access;
     this.#certificates = certificates;
     this.#insecure = config.tls.insecure;
     if (meshTokenFile !== undefined && certificates === undefined) {
-      this.#ownToken = new WatchedFile({ file: meshTokenFile, read: readToken, log });
+      this.#meshToken = new WatchedFile({ file: meshTokenFile, read: readToken, log });
     }
     this.tokens = file === undefined ? undefined : new KnownTokens({ file, signed, log });
-    this.rates = new CallRates(callsPerSecond);
+    this.rates = new CallRateLimiter(callsPerSecond);
     this.audit =
       folder === undefined ? undefined : new AuditLog({ folder, name, maxBytes, files, log });
   }
 
   /** The current problem with the files, if any. */
   get trouble(): string | undefined {
-    return this.tokens?.trouble ?? this.#ownToken?.trouble;
+    return this.tokens?.problem ?? this.#meshToken?.problem;
   }
 
   /** Creates credentials for one channel to a node. Undefined if there are none to present. */
   channel(): ChannelCredentials | undefined {
-    const secured = nodeChannel(this.#certificates);
-    const own = this.#ownToken;
-    if (own === undefined) return secured;
-    return withToken(secured, { token: () => own.current, insecure: this.#insecure });
+    const tlsCredentials = nodeChannelCredentials(this.#certificates);
+    const meshToken = this.#meshToken;
+    if (meshToken === undefined) return tlsCredentials;
+    return withToken(tlsCredentials, { token: () => meshToken.current, insecure: this.#insecure });
   }
 
   /** Stops watching the files and closes the audit log. */
   close(): void {
     this.tokens?.close();
-    this.#ownToken?.close();
+    this.#meshToken?.close();
     this.audit?.close();
   }
 }

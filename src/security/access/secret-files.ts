@@ -5,7 +5,7 @@ import { statSync, closeSync, fsyncSync, openSync, renameSync, rmSync, writeSync
 // use, so no caller is rejected while the file is being replaced.
 
 /** Polls because Kubernetes replaces secrets through symlinks, which file system watches miss. */
-const LOOK_MS = 5_000;
+const POLL_INTERVAL_MS = 5_000;
 
 /** The logging interface of this module. A pino logger satisfies it. */
 export interface FileLog {
@@ -19,7 +19,7 @@ export interface WatchedFileOptions<T> {
   readonly read: (file: string) => T;
   readonly log?: FileLog | undefined;
   /** Poll interval. Default: 5,000. */
-  readonly lookMs?: number | undefined;
+  readonly checkIntervalMs?: number | undefined;
 }
 
 export class WatchedFile<T> {
@@ -28,20 +28,23 @@ export class WatchedFile<T> {
   readonly #listeners = new Set<() => void>();
   #current: T;
   /** Fingerprint of the file when `current` was read. */
-  #sign: string;
+  #fingerprint: string;
   /**
    * The error from the last poll. It is reported only if it repeats, because the file may have been partly
    * written.
    */
-  #doubt: string | undefined;
-  #trouble: string | undefined;
+  #lastError: string | undefined;
+  #problem: string | undefined;
 
   /** @throws AccessError if the file cannot be used */
   constructor(options: WatchedFileOptions<T>) {
     this.#options = options;
-    this.#sign = signOf(options.file);
+    this.#fingerprint = fingerprintOf(options.file);
     this.#current = options.read(options.file);
-    this.#timer = setInterval(() => this.look(), options.lookMs ?? LOOK_MS).unref();
+    this.#timer = setInterval(
+      () => this.poll(),
+      options.checkIntervalMs ?? POLL_INTERVAL_MS,
+    ).unref();
   }
 
   get current(): T {
@@ -49,35 +52,35 @@ export class WatchedFile<T> {
   }
 
   /** A problem that an operator must fix, if any. */
-  get trouble(): string | undefined {
-    return this.#trouble;
+  get problem(): string | undefined {
+    return this.#problem;
   }
 
   /** Calls `listener` after each poll, even if nothing changed, so that it can check for expiry. */
-  onLook(listener: () => void): void {
+  onPoll(listener: () => void): void {
     this.#listeners.add(listener);
   }
 
   /** Reloads the file immediately if it has changed. */
-  look(): void {
+  poll(): void {
     const { file, read, log } = this.#options;
-    const sign = signOf(file);
-    if (sign === this.#sign) {
-      this.#doubt = this.#trouble = undefined;
+    const fingerprint = fingerprintOf(file);
+    if (fingerprint === this.#fingerprint) {
+      this.#lastError = this.#problem = undefined;
     } else {
       try {
         this.#current = read(file);
-        this.#sign = sign;
-        this.#doubt = this.#trouble = undefined;
+        this.#fingerprint = fingerprint;
+        this.#lastError = this.#problem = undefined;
         log?.info(`reloaded ${file}`);
       } catch (error) {
         if (!(error instanceof AccessError)) throw error;
-        const trouble = `${error.message}; the previous version is still in use`;
-        const isNews = this.#doubt === error.message && this.#trouble !== trouble;
-        this.#doubt = error.message;
-        if (isNews) {
-          this.#trouble = trouble;
-          log?.warn(trouble);
+        const problem = `${error.message}; the previous version is still in use`;
+        const shouldReport = this.#lastError === error.message && this.#problem !== problem;
+        this.#lastError = error.message;
+        if (shouldReport) {
+          this.#problem = problem;
+          log?.warn(problem);
         }
       }
     }
@@ -91,9 +94,9 @@ export class WatchedFile<T> {
   }
 }
 
-function signOf(file: string): string {
-  const found = statSync(file, { bigint: true, throwIfNoEntry: false });
-  return found === undefined ? "none" : `${found.ino} ${found.size} ${found.mtimeNs}`;
+function fingerprintOf(file: string): string {
+  const stats = statSync(file, { bigint: true, throwIfNoEntry: false });
+  return stats === undefined ? "none" : `${stats.ino} ${stats.size} ${stats.mtimeNs}`;
 }
 
 /**
@@ -103,28 +106,28 @@ function signOf(file: string): string {
  * @throws AccessError, or whatever `content` throws
  */
 export function replaceFile(file: string, content: () => string): void {
-  const next = `${file}.new`;
-  let opened: number;
+  const tempFile = `${file}.new`;
+  let fd: number;
   try {
-    opened = openSync(next, "wx", 0o600);
+    fd = openSync(tempFile, "wx", 0o600);
   } catch (error) {
     const code = codeOf(error);
     throw new AccessError(
       code === "EEXIST"
-        ? `${next} exists: another command is changing ${file}; remove it if none is running`
-        : `${next} cannot be written (${code})`,
+        ? `${tempFile} exists: another command is changing ${file}; remove it if none is running`
+        : `${tempFile} cannot be written (${code})`,
     );
   }
   try {
-    writeSync(opened, content());
-    fsyncSync(opened);
+    writeSync(fd, content());
+    fsyncSync(fd);
   } catch (error) {
-    rmSync(next);
+    rmSync(tempFile);
     throw error;
   } finally {
-    closeSync(opened);
+    closeSync(fd);
   }
-  renameSync(next, file);
+  renameSync(tempFile, file);
 }
 
 export function isMissing(file: string): boolean {

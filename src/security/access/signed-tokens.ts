@@ -8,7 +8,7 @@ import {
   type JWTVerifyGetKey,
 } from "jose";
 import type { Config } from "../../platform/config/schema.js";
-import { type Grant, grantsFault, parseGrant } from "./grants.js";
+import { type Grant, grantsErrorOf, parseGrant } from "./grants.js";
 import type { Principal } from "./principal.js";
 import { AccessError, type FileLog, WatchedFile } from "./secret-files.js";
 import { readSmallFile } from "./token-file.js";
@@ -28,118 +28,119 @@ const MAX_KEYS_BYTES = 1_048_576;
 /** Allowed clock skew between the provider and this node. */
 const CLOCK_TOLERANCE_S = 30;
 /** Above this limit, the oldest results are evicted and verified again on next use. */
-const MAX_JUDGED = 10_000;
+const MAX_CACHED_RESULTS = 10_000;
 /** Rejections are cached only briefly, because keys may be fetched or rotated. */
-const REJECTED_FOR_MS = 5_000;
+const REJECTION_TTL_MS = 5_000;
 const MAX_NAME_LENGTH = 200;
 /** Interval at which the provider's keys are refetched and cached tokens are verified again. */
-const FETCHED_KEYS_LAST_MS = 600_000;
+const KEY_REFRESH_INTERVAL_MS = 600_000;
 
-interface Judged {
+interface VerificationResult {
   readonly principal: Principal;
   /** When the token expires, in milliseconds since the epoch. Infinity for a rejected token. */
-  readonly untilMs: number;
+  readonly expiresAtMs: number;
   /**
    * When to verify it again. Uses the monotonic clock, because a wrong wall clock may have caused the
    * rejection.
    */
-  readonly againAtMs: number;
+  readonly reverifyAtMs: number;
 }
 
 type KeySet = Parameters<typeof jwtVerify>[1];
 type Settings = NonNullable<Config["access"]["jwt"]>;
 
-export class SignedTokens {
+export class JwtVerifier {
   readonly #settings: Settings;
   readonly #keys: () => KeySet;
   readonly #file: WatchedFile<ReturnType<typeof createLocalJWKSet>> | undefined;
-  readonly #judged = new Map<string, Judged>();
-  readonly #refetch: NodeJS.Timeout | undefined;
+  readonly #results = new Map<string, VerificationResult>();
+  readonly #refreshTimer: NodeJS.Timeout | undefined;
 
   /** @throws AccessError if the key file cannot be used */
   constructor(
     settings: Settings,
     log: FileLog | undefined,
-    fetchedKeysLastMs = FETCHED_KEYS_LAST_MS,
+    keyRefreshIntervalMs = KEY_REFRESH_INTERVAL_MS,
   ) {
     this.#settings = settings;
     const { keysFile, keysUrl } = settings;
     if (keysFile === undefined) {
       const fetched = new FetchedKeys(keysUrl ?? "", log);
       this.#keys = () => fetched.find;
-      this.#refetch = setInterval(() => {
-        void fetched.refresh().then(() => this.#judgeAnew());
-      }, fetchedKeysLastMs).unref();
+      this.#refreshTimer = setInterval(() => {
+        void fetched.refresh().then(() => this.#reverifyAll());
+      }, keyRefreshIntervalMs).unref();
     } else {
-      const file = new WatchedFile({ file: keysFile, read: keysIn, log });
+      const file = new WatchedFile({ file: keysFile, read: loadKeySet, log });
       this.#file = file;
       this.#keys = () => file.current;
-      let judgedBy = file.current;
-      file.onLook(() => {
-        if (file.current === judgedBy) return;
-        judgedBy = file.current;
-        void this.#judgeAnew();
+      let lastKeys = file.current;
+      file.onPoll(() => {
+        if (file.current === lastKeys) return;
+        lastKeys = file.current;
+        void this.#reverifyAll();
       });
     }
   }
 
   /** Verifies a token and caches the result. Returns undefined if a valid result is already cached. */
-  judge(token: string, nowMs = Date.now()): Promise<void> | undefined {
-    if (holds(this.#judged.get(token), nowMs)) return undefined;
-    return this.#verify(token).then((judged) => {
-      this.#judged.delete(token);
-      this.#judged.set(
+  verify(token: string, nowMs = Date.now()): Promise<void> | undefined {
+    if (isFresh(this.#results.get(token), nowMs)) return undefined;
+    return this.#verifyUncached(token).then((results) => {
+      this.#results.delete(token);
+      this.#results.set(
         token,
-        judged ?? refused("cannot be verified: the identity provider's keys are unavailable"),
+        results ??
+          rejectedResult("cannot be verified: the identity provider's keys are unavailable"),
       );
-      const [oldest = ""] = this.#judged.keys();
-      if (this.#judged.size > MAX_JUDGED) this.#judged.delete(oldest);
+      const [oldest = ""] = this.#results.keys();
+      if (this.#results.size > MAX_CACHED_RESULTS) this.#results.delete(oldest);
     });
   }
 
-  /** Returns the principal of a token that `judge` has checked, or an unauthenticated one. */
-  holderOf(token: string, nowMs = Date.now()): Principal {
-    const judged = this.#judged.get(token);
-    if (judged !== undefined && judged.untilMs > nowMs) return judged.principal;
-    return stranger("has expired");
+  /** Returns the principal of a token that `verify` has checked, or an unauthenticated one. */
+  principalOfToken(token: string, nowMs = Date.now()): Principal {
+    const results = this.#results.get(token);
+    if (results !== undefined && results.expiresAtMs > nowMs) return results.principal;
+    return unauthenticated("has expired");
   }
 
   /** When a token expires, in milliseconds since the epoch. */
-  endOf(token: string): number {
-    return this.#judged.get(token)?.untilMs ?? 0;
+  expiryOf(token: string): number {
+    return this.#results.get(token)?.expiresAtMs ?? 0;
   }
 
   close(): void {
-    clearInterval(this.#refetch);
+    clearInterval(this.#refreshTimer);
     this.#file?.close();
   }
 
   /** Verifies cached tokens again, so that removing a key also revokes tokens accepted earlier. */
-  async #judgeAnew(): Promise<void> {
-    for (const [token, before] of this.#judged) {
-      if (!holds(before, Date.now())) {
-        this.#judged.delete(token);
+  async #reverifyAll(): Promise<void> {
+    for (const [token, before] of this.#results) {
+      if (!isFresh(before, Date.now())) {
+        this.#results.delete(token);
         continue;
       }
-      const judged = await this.#verify(token);
+      const results = await this.#verifyUncached(token);
       // If the keys are temporarily unavailable, keep the previous result.
-      if (judged !== undefined && this.#judged.has(token)) this.#judged.set(token, judged);
+      if (results !== undefined && this.#results.has(token)) this.#results.set(token, results);
     }
   }
 
   /** Undefined if the keys are unavailable. */
-  async #verify(token: string): Promise<Judged | undefined> {
+  async #verifyUncached(token: string): Promise<VerificationResult | undefined> {
     const { issuer, audience } = this.#settings;
     try {
       const { payload } = await jwtVerify(token, this.#keys(), {
         ...{ issuer, audience, algorithms: ALGORITHMS, clockTolerance: CLOCK_TOLERANCE_S },
         requiredClaims: ["sub", "exp"],
       });
-      const untilMs = (payload.exp ?? 0) * 1_000;
-      return { principal: this.#principalOf(payload), untilMs, againAtMs: Infinity };
+      const expiresAtMs = (payload.exp ?? 0) * 1_000;
+      return { principal: this.#principalOf(payload), expiresAtMs, reverifyAtMs: Infinity };
     } catch (error) {
       if (!(error instanceof errors.JOSEError)) return undefined;
-      return refused(`is invalid: ${error.message}`);
+      return rejectedResult(`is invalid: ${error.message}`);
     }
   }
 
@@ -148,27 +149,27 @@ export class SignedTokens {
     const { rolesClaim } = this.#settings;
     const claim = claimAt(payload, rolesClaim);
     if (claim === undefined)
-      return stranger(`has no claim "${rolesClaim}": check access.jwt.rolesClaim`);
-    const grants = this.#grantsIn(claim);
-    const fault = grantsFault(grants);
-    if (fault !== undefined) return stranger(`grants no role: its claim ${fault}`);
+      return unauthenticated(`has no claim "${rolesClaim}": check access.jwt.rolesClaim`);
+    const grants = this.#grantsOf(claim);
+    const problem = grantsErrorOf(grants);
+    if (problem !== undefined) return unauthenticated(`grants no role: its claim ${problem}`);
     // The prefix prevents confusion with a mesh token of the same name.
     return { kind: "granted", name: `jwt:${sub.slice(0, MAX_NAME_LENGTH)}`, grants };
   }
 
   /** Claim values are either roles, or are mapped to roles by the configuration. */
-  #grantsIn(said: unknown): readonly Grant[] {
+  #grantsOf(claim: unknown): readonly Grant[] {
     const { roles } = this.#settings;
-    const names = typeof said === "string" ? said.split(" ") : Array.isArray(said) ? said : [];
-    const known = new Map<unknown, string[]>();
-    for (const one of roles) {
-      const at = one.lastIndexOf("=");
-      const name = one.slice(0, at);
-      known.set(name, [...(known.get(name) ?? []), one.slice(at + 1)]);
+    const names = typeof claim === "string" ? claim.split(" ") : Array.isArray(claim) ? claim : [];
+    const grantsByValue = new Map<unknown, string[]>();
+    for (const mapping of roles) {
+      const at = mapping.lastIndexOf("=");
+      const name = mapping.slice(0, at);
+      grantsByValue.set(name, [...(grantsByValue.get(name) ?? []), mapping.slice(at + 1)]);
     }
     return (
       names
-        .flatMap((name) => (roles.length === 0 ? [String(name)] : (known.get(name) ?? [])))
+        .flatMap((name) => (roles.length === 0 ? [String(name)] : (grantsByValue.get(name) ?? [])))
         .flatMap((text) => parseGrant(text) ?? [])
         // Mesh processes authenticate with certificates or a mesh token instead.
         .filter(({ role }) => role !== "mesh")
@@ -176,7 +177,7 @@ export class SignedTokens {
   }
 }
 
-function keysIn(file: string): ReturnType<typeof createLocalJWKSet> {
+function loadKeySet(file: string): ReturnType<typeof createLocalJWKSet> {
   const text = readSmallFile(
     file,
     MAX_KEYS_BYTES,
@@ -203,18 +204,20 @@ function claimAt(value: unknown, path: string): unknown {
   return claims.get(path);
 }
 
-function refused(why: string): Judged {
-  const againAtMs = performance.now() + REJECTED_FOR_MS;
-  return { principal: stranger(why), untilMs: Infinity, againAtMs };
+function rejectedResult(reason: string): VerificationResult {
+  const reverifyAtMs = performance.now() + REJECTION_TTL_MS;
+  return { principal: unauthenticated(reason), expiresAtMs: Infinity, reverifyAtMs };
 }
 
 /** Whether a cached result is still valid. */
-function holds(judged: Judged | undefined, nowMs: number): boolean {
-  return judged !== undefined && judged.untilMs > nowMs && judged.againAtMs > performance.now();
+function isFresh(results: VerificationResult | undefined, nowMs: number): boolean {
+  return (
+    results !== undefined && results.expiresAtMs > nowMs && results.reverifyAtMs > performance.now()
+  );
 }
 
-function stranger(why: string): Principal {
-  return { kind: "stranger", reason: `the JWT ${why}` };
+function unauthenticated(reason: string): Principal {
+  return { kind: "stranger", reason: `the JWT ${reason}` };
 }
 
 // Caches an identity provider's JSON Web Key Set. jose's own cache follows the wall clock and stops serving keys

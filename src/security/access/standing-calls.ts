@@ -1,31 +1,31 @@
 // Terminates long-running calls, such as streams, once the caller's token is revoked or expires.
 import type { KnownTokens } from "./known-tokens.js";
 
-interface StandingCall {
-  readonly isLetIn: () => boolean;
-  readonly end: () => void;
+interface LongRunningCall {
+  readonly isAuthorized: () => boolean;
+  readonly terminate: () => void;
 }
 
-export class StandingCalls {
-  readonly #calls = new Set<StandingCall>();
+export class LongRunningCalls {
+  readonly #calls = new Set<LongRunningCall>();
 
-  constructor(tokens: Pick<KnownTokens, "onLook">) {
-    tokens.onLook(() => {
+  constructor(tokens: Pick<KnownTokens, "onPoll">) {
+    tokens.onPoll(() => {
       for (const call of this.#calls) {
-        if (call.isLetIn()) continue;
+        if (call.isAuthorized()) continue;
         this.#calls.delete(call);
-        call.end();
+        call.terminate();
       }
     });
   }
 
   /**
-   * @param isLetIn checked periodically
-   * @param end called once, when `isLetIn` returns false
+   * @param isAuthorized checked periodically
+   * @param terminate called once, when `isAuthorized` returns false
    * @returns a function to call when the call finishes
    */
-  add(isLetIn: () => boolean, end: () => void): () => void {
-    const call = { isLetIn, end };
+  add(isAuthorized: () => boolean, terminate: () => void): () => void {
+    const call = { isAuthorized, terminate };
     this.#calls.add(call);
     return () => void this.#calls.delete(call);
   }

@@ -27,17 +27,17 @@ export function withToken(
 
 class TokenChannelCredentials extends ChannelCredentials {
   readonly #inner: ChannelCredentials;
-  readonly #calls: CallCredentials;
-  readonly #maySendPlain: boolean;
+  readonly #callCredentials: CallCredentials;
+  readonly #maySendToRemote: boolean;
 
   constructor(inner: ChannelCredentials, { token, insecure = false }: TokenOptions) {
     super();
     this.#inner = inner;
-    this.#maySendPlain = insecure || inner._isSecure();
-    this.#calls = CallCredentials.createFromMetadataGenerator((_options, done) => {
+    this.#maySendToRemote = insecure || inner._isSecure();
+    this.#callCredentials = CallCredentials.createFromMetadataGenerator((_options, done) => {
       const metadata = new Metadata();
-      const shown = token();
-      if (shown !== undefined) metadata.set("authorization", `Bearer ${shown}`);
+      const currentToken = token();
+      if (currentToken !== undefined) metadata.set("authorization", `Bearer ${currentToken}`);
       done(null, metadata);
     });
   }
@@ -50,16 +50,21 @@ class TokenChannelCredentials extends ChannelCredentials {
     return this === other;
   }
 
-  override _createSecureConnector(...[target, options, calls]: ConnectorArguments): Connector {
-    const all = calls === undefined ? this.#calls : this.#calls.compose(calls);
-    const connector = this.#inner._createSecureConnector(target, options, all);
+  override _createSecureConnector(
+    ...[target, options, callCredentials]: ConnectorArguments
+  ): Connector {
+    const combined =
+      callCredentials === undefined
+        ? this.#callCredentials
+        : this.#callCredentials.compose(callCredentials);
+    const connector = this.#inner._createSecureConnector(target, options, combined);
     return {
       waitForReady: () => connector.waitForReady(),
       getCallCredentials: () => connector.getCallCredentials(),
       destroy: () => connector.destroy(),
       connect: (socket) => {
         const { remoteAddress = "" } = socket;
-        if (this.#maySendPlain || isLoopback(remoteAddress)) return connector.connect(socket);
+        if (this.#maySendToRemote || isLoopback(remoteAddress)) return connector.connect(socket);
         socket.destroy();
         return Promise.reject(new Error(`cannot send a token to ${remoteAddress} without TLS`));
       },

@@ -5,7 +5,7 @@ import { z } from "zod";
 import { parseDateTime } from "../../contract/input/date-time.js";
 import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
 import { AccessError, codeOf, isMissing, replaceFile } from "./secret-files.js";
-import { grantsFault, ROLES } from "./grants.js";
+import { grantsErrorOf, ROLES } from "./grants.js";
 
 /** Each token takes about 400 bytes. */
 const MAX_TOKENS = 10_000;
@@ -14,7 +14,7 @@ const MAX_TOKEN_BYTES = 8_192;
 const TOKEN = /^[\x21-\x7e]+$/;
 const MAX_FILE_BYTES = 16 * 1_048_576;
 
-const bytes = (count: number) =>
+const base64urlBytes = (count: number) =>
   z
     .string()
     .refine((text) => Buffer.from(text, "base64url").length === count, `must be ${count} bytes`);
@@ -43,30 +43,30 @@ const grant = z.strictObject({
   queues: z.array(z.string()).readonly().optional(),
 });
 
-const keptToken = z.strictObject({
+const storedToken = z.strictObject({
   name: z.string().refine(isName, NAME_RULE),
   id: z.string().regex(/^[0-9a-f]{12}$/, "must be 12 hexadecimal digits"),
-  salt: bytes(16),
-  hash: bytes(32),
-  sessionKey: bytes(32),
+  salt: base64urlBytes(16),
+  hash: base64urlBytes(32),
+  sessionKey: base64urlBytes(32),
   grants: z
     .array(grant)
     .readonly()
     .superRefine((grants, context) => {
-      const message = grantsFault(grants);
+      const message = grantsErrorOf(grants);
       if (message !== undefined) context.addIssue({ code: "custom", message });
     }),
   createdAt: timestamp,
   expiresAt: optionalTimestamp,
 });
 
-const tokenFile = z.strictObject({ tokens: z.array(keptToken).max(MAX_TOKENS) });
+const tokenFile = z.strictObject({ tokens: z.array(storedToken).max(MAX_TOKENS) });
 
 /** A stored token, with its name and grants. */
-export type KeptToken = Readonly<z.infer<typeof keptToken>>;
+export type StoredToken = Readonly<z.infer<typeof storedToken>>;
 
 /** @throws AccessError if the file is missing, unreadable or not in the format of `taskmesh tokens` */
-export function readTokenFile(file: string): readonly KeptToken[] {
+export function readTokenFile(file: string): readonly StoredToken[] {
   const text = readSmallFile(file, MAX_FILE_BYTES, 'create it with "taskmesh tokens add"');
   let content: unknown;
   try {
@@ -80,11 +80,11 @@ export function readTokenFile(file: string): readonly KeptToken[] {
     throw new AccessError(`${file}: ${issue?.path.join(".") ?? ""} ${issue?.message ?? ""}`);
   }
   for (const key of ["name", "id"] as const) {
-    const known = new Set<string>();
+    const seen = new Set<string>();
     for (const token of data.tokens) {
-      if (known.has(token[key]))
+      if (seen.has(token[key]))
         throw new AccessError(`${file} has a duplicate token ${token[key]}`);
-      known.add(token[key]);
+      seen.add(token[key]);
     }
   }
   return data.tokens;
@@ -124,9 +124,9 @@ export function readSmallFile(file: string, maxBytes: number, remedy: string): s
  * Updates the file atomically.
  * @throws AccessError, or whatever `change` throws
  */
-export function changeTokenFile(
+export function updateTokenFile(
   file: string,
-  change: (tokens: readonly KeptToken[]) => readonly KeptToken[],
+  change: (tokens: readonly StoredToken[]) => readonly StoredToken[],
 ): void {
   replaceFile(file, () => {
     const tokens = change(isMissing(file) ? [] : readTokenFile(file));

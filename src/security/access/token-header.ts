@@ -13,8 +13,8 @@ export function withTokenHeader(
   insecure = false,
 ): Fetch {
   return async (url, init = {}) => {
-    const shown = await token();
-    if (shown === undefined) return send(url, init);
+    const currentToken = await token();
+    if (currentToken === undefined) return send(url, init);
     const { protocol, hostname } = new URL(url instanceof Request ? url.url : url);
     if (protocol === "http:" && !insecure && !isLoopback(hostname)) {
       throw new AccessError(
@@ -22,7 +22,7 @@ export function withTokenHeader(
       );
     }
     const headers = new Headers(init.headers);
-    headers.set("authorization", `Bearer ${shown}`);
+    headers.set("authorization", `Bearer ${currentToken}`);
     return send(url, { ...init, headers: Object.fromEntries(headers) });
   };
 }

@@ -4,14 +4,14 @@ import { randomBytes } from "node:crypto";
 import { z } from "zod";
 import { AccessError, isMissing, replaceFile } from "../access/secret-files.js";
 import { optionalTimestamp, readSmallFile } from "../access/token-file.js";
-import type { SealingKey } from "./sealed-text.js";
+import type { EncryptionKey } from "./sealed-text.js";
 
 const MAX_KEYS = 100;
 const MAX_FILE_BYTES = 65_536;
 const SECRET_BYTES = 32;
 const ID_BYTES = 4;
 
-const keptKey = z.strictObject({
+const storedKey = z.strictObject({
   id: z.string().regex(/^[a-z0-9]{1,16}$/, "must be 1 to 16 characters from a-z and 0-9"),
   secret: z
     .base64()
@@ -22,13 +22,13 @@ const keptKey = z.strictObject({
   createdAt: optionalTimestamp,
 });
 
-const keyFile = z.strictObject({ keys: z.array(keptKey).min(1).max(MAX_KEYS) });
+const keyFile = z.strictObject({ keys: z.array(storedKey).min(1).max(MAX_KEYS) });
 
 /** A stored key. */
-export type KeptKey = Readonly<z.infer<typeof keptKey>>;
+export type StoredKey = Readonly<z.infer<typeof storedKey>>;
 
 /** @throws AccessError if the file is missing, unreadable or not in the format of `taskmesh keys` */
-export function readKeyFile(file: string): readonly KeptKey[] {
+export function readKeyFile(file: string): readonly StoredKey[] {
   const text = readSmallFile(file, MAX_FILE_BYTES, 'create it with "taskmesh keys new"');
   let content: unknown;
   try {
@@ -42,16 +42,16 @@ export function readKeyFile(file: string): readonly KeptKey[] {
     throw new AccessError(`${file}: ${issue?.path.join(".") ?? ""} ${issue?.message ?? ""}`);
   }
   const ids = data.keys.map(({ id }) => id);
-  const twice = ids.find((id, at) => ids.indexOf(id) !== at);
-  if (twice !== undefined) throw new AccessError(`${file} has a duplicate key ${twice}`);
+  const duplicate = ids.find((id, at) => ids.indexOf(id) !== at);
+  if (duplicate !== undefined) throw new AccessError(`${file} has a duplicate key ${duplicate}`);
   return data.keys;
 }
 
-export function sealingKeyOf({ id, secret }: KeptKey): SealingKey {
+export function encryptionKeyOf({ id, secret }: StoredKey): EncryptionKey {
   return { id, secret: Buffer.from(secret, "base64") };
 }
 
-export function newKey(nowMs: number): KeptKey {
+export function newKey(nowMs: number): StoredKey {
   return {
     id: randomBytes(ID_BYTES).toString("hex"),
     secret: randomBytes(SECRET_BYTES).toString("base64"),
@@ -63,9 +63,9 @@ export function newKey(nowMs: number): KeptKey {
  * Updates the file atomically.
  * @throws AccessError, or whatever `change` throws
  */
-export function changeKeyFile(
+export function updateKeyFile(
   file: string,
-  change: (keys: readonly KeptKey[]) => readonly KeptKey[],
+  change: (keys: readonly StoredKey[]) => readonly StoredKey[],
 ): void {
   replaceFile(file, () => {
     const keys = change(isMissing(file) ? [] : readKeyFile(file));

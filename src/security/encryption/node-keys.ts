@@ -1,13 +1,13 @@
 // Holds this node's current encryption keys and reports any that it lacks.
 import { type FileLog, WatchedFile } from "../access/secret-files.js";
-import { readKeyFile, sealingKeyOf } from "./key-file.js";
-import type { SealingKey } from "./sealed-text.js";
-import type { KeyRing } from "./seals.js";
+import { readKeyFile, encryptionKeyOf } from "./key-file.js";
+import type { EncryptionKey } from "./sealed-text.js";
+import type { KeyProvider } from "./seals.js";
 
 /** Minimum interval between file checks for an unknown key, which may have just been added. */
-const LOOK_AGAIN_MS = 500;
+const MIN_RELOAD_INTERVAL_MS = 500;
 /** Maximum number of missing keys, and of logged reasons, to remember. */
-const MAX_NOTED = 100;
+const MAX_REMEMBERED = 100;
 
 export interface NodeKeysOptions {
   /** `encryption.keysFile`. If undefined, this node encrypts nothing. */
@@ -15,67 +15,68 @@ export interface NodeKeysOptions {
   readonly log: FileLog;
 }
 
-export class NodeKeys implements KeyRing {
-  readonly #file: WatchedFile<ReadonlyMap<string, SealingKey>> | undefined;
+export class NodeKeys implements KeyProvider {
+  readonly #file: WatchedFile<ReadonlyMap<string, EncryptionKey>> | undefined;
   readonly #log: FileLog;
   readonly #missing = new Set<string>();
-  readonly #told = new Set<string>();
+  readonly #loggedReasons = new Set<string>();
   readonly #listeners = new Set<() => void>();
   /** The leader's term, if it stored the last submission unencrypted. */
-  #plainTerm: number | undefined;
-  #troubleTold: string | undefined;
-  #lookedAtMs = Number.NEGATIVE_INFINITY;
+  #plaintextTerm: number | undefined;
+  #reportedProblem: string | undefined;
+  #reloadedAtMs = Number.NEGATIVE_INFINITY;
 
   /** @throws AccessError if the file cannot be used */
   constructor({ file, log }: NodeKeysOptions) {
     this.#log = log;
-    this.#file = file === undefined ? undefined : new WatchedFile({ file, read: keysIn, log });
-    this.#file?.onLook(() => this.#tell());
+    this.#file = file === undefined ? undefined : new WatchedFile({ file, read: loadKeys, log });
+    this.#file?.onPoll(() => this.#notifyIfProblemChanged());
   }
 
-  get sealing(): SealingKey | undefined {
+  get activeKey(): EncryptionKey | undefined {
     return this.#file?.current.values().next().value;
   }
 
-  find(id: string): SealingKey | undefined {
-    const key = this.#file?.current.get(id) ?? this.#lookedFor(id);
-    if (key !== undefined || this.#missing.has(id) || this.#missing.size >= MAX_NOTED) return key;
+  find(id: string): EncryptionKey | undefined {
+    const key = this.#file?.current.get(id) ?? this.#reloadAndFind(id);
+    if (key !== undefined || this.#missing.has(id) || this.#missing.size >= MAX_REMEMBERED)
+      return key;
     this.#missing.add(id);
-    this.#tell();
+    this.#notifyIfProblemChanged();
     return undefined;
   }
 
   /** Logs each reason once. */
-  failed(reason: string): void {
-    if (this.#told.has(reason) || this.#told.size >= MAX_NOTED) return;
-    this.#told.add(reason);
+  reportFailure(reason: string): void {
+    if (this.#loggedReasons.has(reason) || this.#loggedReasons.size >= MAX_REMEMBERED) return;
+    this.#loggedReasons.add(reason);
     this.#log.warn(`cannot decrypt a task field: ${reason}`);
   }
 
   /**
    * Records an applied entry from the leader of `term`.
-   * @param isSealed whether its submitted task is encrypted, or undefined if it submits none
+   * @param isEncrypted whether its submitted task is encrypted, or undefined if it submits none
    */
-  saw(term: number, isSealed: boolean | undefined): void {
-    const isPlain = this.sealing !== undefined && isSealed === false;
-    if (isPlain) this.#plainTerm = term;
-    else if (isSealed === true || term !== this.#plainTerm) this.#plainTerm = undefined;
-    this.#tell();
+  observeEntry(term: number, isEncrypted: boolean | undefined): void {
+    const isPlaintext = this.activeKey !== undefined && isEncrypted === false;
+    if (isPlaintext) this.#plaintextTerm = term;
+    else if (isEncrypted === true || term !== this.#plaintextTerm) this.#plaintextTerm = undefined;
+    this.#notifyIfProblemChanged();
   }
 
   /** A problem that an operator must fix, if any. */
-  get trouble(): string | undefined {
+  get problem(): string | undefined {
     const missing = [...this.#missing].filter((id) => this.#file?.current.has(id) !== true);
     const remedy = "give every node the same encryption.keysFile";
     if (missing.length > 0) {
       return `some tasks are encrypted with ${missing.join(", ")}, which this node does not have: ${remedy}`;
     }
-    if (this.#plainTerm === undefined) return this.#file?.trouble;
+    if (this.#plaintextTerm === undefined) return this.#file?.problem;
     return `the leader has no keys and stores tasks unencrypted: ${remedy}`;
   }
 
-  /** Calls `listener` whenever `trouble` has changed. */
-  onTrouble(listener: () => void): void {
+  /** Calls `listener` whenever `problem` has changed. */
+  onProblem(listener: () => void): void {
     this.#listeners.add(listener);
   }
 
@@ -85,23 +86,24 @@ export class NodeKeys implements KeyRing {
     this.#listeners.clear();
   }
 
-  #lookedFor(id: string): SealingKey | undefined {
+  #reloadAndFind(id: string): EncryptionKey | undefined {
     const nowMs = performance.now();
-    if (this.#file === undefined || nowMs - this.#lookedAtMs < LOOK_AGAIN_MS) return undefined;
-    this.#lookedAtMs = nowMs;
-    this.#file.look();
+    if (this.#file === undefined || nowMs - this.#reloadedAtMs < MIN_RELOAD_INTERVAL_MS)
+      return undefined;
+    this.#reloadedAtMs = nowMs;
+    this.#file.poll();
     return this.#file.current.get(id);
   }
 
-  #tell(): void {
-    const { trouble } = this;
-    if (trouble === this.#troubleTold) return;
-    this.#troubleTold = trouble;
+  #notifyIfProblemChanged(): void {
+    const { problem } = this;
+    if (problem === this.#reportedProblem) return;
+    this.#reportedProblem = problem;
     for (const listener of this.#listeners) listener();
   }
 }
 
 /** Keeps the order of the file. */
-function keysIn(file: string): ReadonlyMap<string, SealingKey> {
-  return new Map(readKeyFile(file).map((kept) => [kept.id, sealingKeyOf(kept)]));
+function loadKeys(file: string): ReadonlyMap<string, EncryptionKey> {
+  return new Map(readKeyFile(file).map((stored) => [stored.id, encryptionKeyOf(stored)]));
 }

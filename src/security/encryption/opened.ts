@@ -7,104 +7,112 @@ import { mapErrorTexts } from "./error-texts.js";
 import {
   type DataOwner,
   FIELD,
-  givenPlace,
+  inputContext,
   metadataField,
-  noticePlace,
+  noticeContext,
   stepField,
-  taskPlace,
-  isSealed,
-  type Place,
+  taskContext,
+  isEncrypted,
+  type EncryptionContext,
 } from "./sealed-text.js";
-import { CannotOpen, type Seals } from "./seals.js";
+import { DecryptionError, type Keyring } from "./seals.js";
 import { type Payload, payloadText } from "../../wire/payload.js";
 import type { ListTaskStepsResponse, Step } from "../../gen/mesh/v1/steps.js";
 
-type Given = DataOwner & Pick<TaskDefinition, "data" | "metadata">;
-type Open = (text: string, place: Place) => string;
+type TaskInput = DataOwner & Pick<TaskDefinition, "data" | "metadata">;
+type Decrypt = (text: string, context: EncryptionContext) => string;
 
 /**
  * Decrypts a definition for its handler.
- * @throws CannotOpen
+ * @throws DecryptionError
  */
-export function openedDefinition(definition: TaskDefinition, seals: Seals): TaskDefinition {
-  const open: Open = (text, place) => seals.open(text, place);
-  return hasSealed(definition)
-    ? { ...definition, ...openedGiven(definition, open, open) }
+export function decryptDefinition(definition: TaskDefinition, keyring: Keyring): TaskDefinition {
+  const decrypt: Decrypt = (text, context) => keyring.decrypt(text, context);
+  return hasEncryptedInput(definition)
+    ? { ...definition, ...decryptInput(definition, decrypt, decrypt) }
     : definition;
 }
 
 /** Decrypts a task. If a field cannot be decrypted, `unopened` has the reason. */
-export function openedTask(task: Task, seals: Seals): Task {
+export function decryptTask(task: Task, keyring: Keyring): Task {
   const { id, result, progressData, error, history } = task;
   const texts = [result, progressData, error?.message, ...history.map((attempt) => attempt.error)];
-  const mayBeSealed =
-    error?.details !== undefined || texts.some((text) => text !== undefined && isSealed(text));
-  if (!hasSealed(task) && !mayBeSealed) return task;
-  const look = new Look(seals);
+  const mayBeEncrypted =
+    error?.details !== undefined || texts.some((text) => text !== undefined && isEncrypted(text));
+  if (!hasEncryptedInput(task) && !mayBeEncrypted) return task;
+  const decryptor = new LenientDecryptor(keyring);
   return {
     ...task,
-    ...openedGiven(task, look.json, look.words),
-    result: result === undefined ? undefined : look.json(result, taskPlace(id, FIELD.result)),
-    progressData: progressData && look.json(progressData, taskPlace(id, FIELD.progress)),
-    error: error && mapErrorTexts(id, error, look.words),
+    ...decryptInput(task, decryptor.json, decryptor.plainText),
+    result:
+      result === undefined ? undefined : decryptor.json(result, taskContext(id, FIELD.result)),
+    progressData: progressData && decryptor.json(progressData, taskContext(id, FIELD.progress)),
+    error: error && mapErrorTexts(id, error, decryptor.plainText),
     history: history.map((attempt) => ({
       ...attempt,
-      error: look.words(attempt.error, taskPlace(id, FIELD.message)),
-      stack: look.words(attempt.stack, taskPlace(id, FIELD.stack)),
+      error: decryptor.plainText(attempt.error, taskContext(id, FIELD.message)),
+      stack: decryptor.plainText(attempt.stack, taskContext(id, FIELD.stack)),
     })),
-    unopened: look.fault,
+    unopened: decryptor.failure,
   };
 }
 
-export function openedSteps(
+export function decryptSteps(
   id: string,
   stored: readonly Step[],
-  seals: Seals,
+  keyring: Keyring,
 ): Pick<ListTaskStepsResponse, "steps" | "unopened"> {
-  const look = new Look(seals);
+  const decryptor = new LenientDecryptor(keyring);
   const steps = stored.map((step) =>
     step.value === undefined
       ? step
-      : { ...step, value: look.json(step.value, taskPlace(id, stepField(step))) },
+      : { ...step, value: decryptor.json(step.value, taskContext(id, stepField(step))) },
   );
-  return { steps, unopened: look.fault };
+  return { steps, unopened: decryptor.failure };
 }
 
-export function openedError(id: string, error: TaskError, seals: Seals): TaskError {
-  return mapErrorTexts(id, error, new Look(seals).words);
+export function decryptError(id: string, error: TaskError, keyring: Keyring): TaskError {
+  return mapErrorTexts(id, error, new LenientDecryptor(keyring).plainText);
 }
 
 /** Decrypts an error message, which may be truncated. */
-export function openedMessage(id: string, message: string, seals: Seals): string {
-  return new Look(seals).words(message, taskPlace(id, FIELD.message));
+export function decryptMessage(id: string, message: string, keyring: Keyring): string {
+  return new LenientDecryptor(keyring).plainText(message, taskContext(id, FIELD.message));
 }
 
-export function openedNotice(queue: string, notice: string, seals: Seals): string {
-  return new Look(seals).words(notice, noticePlace(queue));
+export function decryptNotice(queue: string, notice: string, keyring: Keyring): string {
+  return new LenientDecryptor(keyring).plainText(notice, noticeContext(queue));
 }
 
 /** Decrypts a task's data and metadata for searching. */
-export function seenDefinition(definition: TaskDefinition, seals: Seals): TaskDefinition {
-  const { json, words } = new Look(seals);
-  return hasSealed(definition)
-    ? { ...definition, ...openedGiven(definition, json, words) }
+export function decryptDefinitionForSearch(
+  definition: TaskDefinition,
+  keyring: Keyring,
+): TaskDefinition {
+  const { json, plainText } = new LenientDecryptor(keyring);
+  return hasEncryptedInput(definition)
+    ? { ...definition, ...decryptInput(definition, json, plainText) }
     : definition;
 }
 
 /**
  * A template that cannot be decrypted is marked as hidden, so that clients do not write its placeholders back.
  */
-export function openedSchedule(state: ScheduleState, seals: Seals): ScheduleState {
+export function decryptSchedule(state: ScheduleState, keyring: Keyring): ScheduleState {
   const { schedule } = state;
   const { task } = schedule ?? {};
-  if (schedule === undefined || task === undefined || !hasSealed(task)) return state;
-  const look = new Look(seals);
-  const opened = openedGiven({ ...task, schedule: schedule.name }, look.json, look.words);
-  const payloadHidden = look.fault !== undefined || undefined;
-  return { ...state, schedule: { ...schedule, task: { ...task, ...opened, payloadHidden } } };
+  if (schedule === undefined || task === undefined || !hasEncryptedInput(task)) return state;
+  const decryptor = new LenientDecryptor(keyring);
+  const decrypted = decryptInput(
+    { ...task, schedule: schedule.name },
+    decryptor.json,
+    decryptor.plainText,
+  );
+  const payloadHidden = decryptor.failure !== undefined || undefined;
+  return { ...state, schedule: { ...schedule, task: { ...task, ...decrypted, payloadHidden } } };
 }
 
-/** Matches the messages of `CannotOpen`, as `Look` wraps them. */
+/** Matches the messages of `DecryptionError`, as `LenientDecryptor` wraps them. */
 const PLACEHOLDER =
   /^"?\((encrypted with the key \w+, which this node does not have: |\S+ of schedule \S+ was modified after it was encrypted )/;
 
@@ -113,64 +121,73 @@ export function isPlaceholder(value: Payload): boolean {
   return PLACEHOLDER.test(payloadText(value));
 }
 
-export function sealedProgress(taskId: string, data: string, seals: Seals): string {
-  return seals.seal(data, taskPlace(taskId, FIELD.progress));
+export function encryptProgress(taskId: string, data: string, keyring: Keyring): string {
+  return keyring.encrypt(data, taskContext(taskId, FIELD.progress));
 }
 
 /** Encrypts a handler's log line for storage. */
-export function sealedLine(taskId: string, line: TaskLogLine, seals: Seals): TaskLogLine {
+export function encryptLine(taskId: string, line: TaskLogLine, keyring: Keyring): TaskLogLine {
   return {
     ...line,
-    message: seals.sealWords(line.message, taskPlace(taskId, FIELD.line)),
-    fields: seals.seal(line.fields, taskPlace(taskId, FIELD.lineFields)),
+    message: keyring.encryptFreeText(line.message, taskContext(taskId, FIELD.line)),
+    fields: keyring.encrypt(line.fields, taskContext(taskId, FIELD.lineFields)),
   };
 }
 
-export function openedLine(taskId: string, line: TaskLogLine, seals: Seals): TaskLogLine {
-  const look = new Look(seals);
-  const message = look.words(line.message, taskPlace(taskId, FIELD.line));
-  const fields = look.words(line.fields, taskPlace(taskId, FIELD.lineFields));
-  return { ...line, message, fields: look.fault === undefined ? fields : "" };
+export function decryptLine(taskId: string, line: TaskLogLine, keyring: Keyring): TaskLogLine {
+  const decryptor = new LenientDecryptor(keyring);
+  const message = decryptor.plainText(line.message, taskContext(taskId, FIELD.line));
+  const fields = decryptor.plainText(line.fields, taskContext(taskId, FIELD.lineFields));
+  return { ...line, message, fields: decryptor.failure === undefined ? fields : "" };
 }
 
-function hasSealed({ data, metadata }: Given): boolean {
-  return isSealed(data) || Object.values(metadata).some(isSealed);
+function hasEncryptedInput({ data, metadata }: TaskInput): boolean {
+  return isEncrypted(data) || Object.values(metadata).some(isEncrypted);
 }
 
-function openedGiven(given: Given, json: Open, words: Open): Pick<Task, "data" | "metadata"> {
-  const metadata = Object.entries(given.metadata).map(([name, text]) => [
+function decryptInput(
+  input: TaskInput,
+  json: Decrypt,
+  plainText: Decrypt,
+): Pick<Task, "data" | "metadata"> {
+  const metadata = Object.entries(input.metadata).map(([name, text]) => [
     name,
-    words(text, givenPlace(given, metadataField(name))),
+    plainText(text, inputContext(input, metadataField(name))),
   ]);
   return {
-    data: json(payloadText(given.data), givenPlace(given, FIELD.data)),
+    data: json(payloadText(input.data), inputContext(input, FIELD.data)),
     metadata: Object.fromEntries(metadata) as Record<string, string>,
   };
 }
 
 /** Decrypts values for a reader, substituting a placeholder on failure. */
-class Look {
-  readonly #seals: Seals;
+class LenientDecryptor {
+  readonly #keyring: Keyring;
   /** The reason for the first decryption failure. */
-  fault: string | undefined;
+  failure: string | undefined;
 
-  constructor(seals: Seals) {
-    this.#seals = seals;
+  constructor(keyring: Keyring) {
+    this.#keyring = keyring;
   }
 
-  readonly words: Open = (text, place) => this.#open(text, place, (fault) => `(${fault})`);
+  readonly plainText: Decrypt = (text, context) =>
+    this.#decrypt(text, context, (failure) => `(${failure})`);
 
-  /** Like `words`, but the placeholder is valid JSON. */
-  readonly json: Open = (text, place) =>
-    this.#open(text, place, (fault) => JSON.stringify(`(${fault})`));
+  /** Like `plainText`, but the placeholder is valid JSON. */
+  readonly json: Decrypt = (text, context) =>
+    this.#decrypt(text, context, (failure) => JSON.stringify(`(${failure})`));
 
-  #open(text: string, place: Place, inItsPlace: (fault: string) => string): string {
+  #decrypt(
+    text: string,
+    context: EncryptionContext,
+    placeholderOf: (failure: string) => string,
+  ): string {
     try {
-      return this.#seals.open(text, place);
+      return this.#keyring.decrypt(text, context);
     } catch (error) {
-      if (!(error instanceof CannotOpen)) throw error;
-      this.fault ??= error.message;
-      return inItsPlace(error.message);
+      if (!(error instanceof DecryptionError)) throw error;
+      this.failure ??= error.message;
+      return placeholderOf(error.message);
     }
   }
 }

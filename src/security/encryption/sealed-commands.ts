@@ -14,46 +14,46 @@ import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { mapErrorTexts } from "./error-texts.js";
 import {
   FIELD,
-  givenPlace,
+  inputContext,
   metadataField,
-  noticePlace,
+  noticeContext,
   stepField,
-  taskPlace,
-  variablePlace,
+  taskContext,
+  variableContext,
 } from "./sealed-text.js";
-import type { Seals } from "./seals.js";
+import type { Keyring } from "./seals.js";
 import { payloadText } from "../../wire/payload.js";
 
-export function sealedBatch({ atMs, commands }: CommandBatch, seals: Seals): CommandBatch {
-  return { atMs, commands: commands.map(({ kind }) => ({ kind: sealedKind(kind, seals) })) };
+export function encryptBatch({ atMs, commands }: CommandBatch, keyring: Keyring): CommandBatch {
+  return { atMs, commands: commands.map(({ kind }) => ({ kind: encryptCommand(kind, keyring) })) };
 }
 
-function sealedKind(kind: Command["kind"], seals: Seals): Command["kind"] {
+function encryptCommand(kind: Command["kind"], keyring: Keyring): Command["kind"] {
   switch (kind?.$case) {
     case "submit": {
-      if (!seals.isOn) return kind;
-      const tasks = kind.value.tasks.map((task) => sealedDefinition(task, seals));
+      if (!keyring.isEnabled) return kind;
+      const tasks = kind.value.tasks.map((task) => encryptDefinition(task, keyring));
       return { $case: "submit", value: { tasks } };
     }
     case "finish": {
-      const outcomes = kind.value.outcomes.map((finish) => sealedFinish(finish, seals));
+      const outcomes = kind.value.outcomes.map((finish) => encryptFinish(finish, keyring));
       return { $case: "finish", value: { outcomes } };
     }
     case "release": {
-      const releases = kind.value.releases.map((release) => sealedRelease(release, seals));
+      const releases = kind.value.releases.map((release) => encryptRelease(release, keyring));
       return { $case: "release", value: { releases } };
     }
     case "recordSteps": {
-      if (!seals.isOn) return kind;
+      if (!keyring.isEnabled) return kind;
       const steps = kind.value.steps.map((step) => ({
         ...step,
-        value: seals.seal(step.value, taskPlace(step.taskId, stepField(step))),
+        value: keyring.encrypt(step.value, taskContext(step.taskId, stepField(step))),
       }));
       return { $case: "recordSteps", value: { steps } };
     }
     case "writeVariables": {
-      if (!seals.isOn) return kind;
-      const writes = kind.value.writes.map((write) => sealedWrite(write, seals));
+      if (!keyring.isEnabled) return kind;
+      const writes = kind.value.writes.map((write) => encryptWrite(write, keyring));
       return { $case: "writeVariables", value: { writes } };
     }
     case "edit": {
@@ -61,17 +61,17 @@ function sealedKind(kind: Command["kind"], seals: Seals): Command["kind"] {
       if (data === undefined) return kind;
       return {
         $case: "edit",
-        value: { ...kind.value, data: seals.seal(data, { owner, field: FIELD.data }) },
+        value: { ...kind.value, data: keyring.encrypt(data, { owner, field: FIELD.data }) },
       };
     }
     case "putSchedule":
-      return { $case: "putSchedule", value: sealedPut(kind.value, seals) };
+      return { $case: "putSchedule", value: encryptSchedulePut(kind.value, keyring) };
     case "syncSchedules": {
-      const puts = kind.value.puts.map((put) => sealedPut(put, seals));
+      const puts = kind.value.puts.map((put) => encryptSchedulePut(put, keyring));
       return { $case: "syncSchedules", value: { ...kind.value, puts } };
     }
     case "operate":
-      return { $case: "operate", value: sealedOperation(kind.value, seals) };
+      return { $case: "operate", value: encryptOperation(kind.value, keyring) };
     // Copied from Redis, so already encrypted.
     case "keep":
       return kind;
@@ -98,26 +98,29 @@ function sealedKind(kind: Command["kind"], seals: Seals): Command["kind"] {
   }
 }
 
-function sealedOperation(operate: OperateCommand, seals: Seals): OperateCommand {
+function encryptOperation(operate: OperateCommand, keyring: Keyring): OperateCommand {
   const { command } = operate;
   if (command === undefined) return operate;
-  return { ...operate, command: { kind: sealedKind(command.kind, seals) } };
+  return { ...operate, command: { kind: encryptCommand(command.kind, keyring) } };
 }
 
 /** Tasks from a schedule carry its template, which is already encrypted. */
-function sealedDefinition(task: TaskDefinition, seals: Seals): TaskDefinition {
+function encryptDefinition(task: TaskDefinition, keyring: Keyring): TaskDefinition {
   const metadata = Object.entries(task.metadata).map(([name, text]) => [
     name,
-    seals.seal(text, givenPlace(task, metadataField(name))),
+    keyring.encrypt(text, inputContext(task, metadataField(name))),
   ]);
   return {
     ...task,
-    data: seals.seal(payloadText(task.data), givenPlace(task, FIELD.data)),
+    data: keyring.encrypt(payloadText(task.data), inputContext(task, FIELD.data)),
     metadata: Object.fromEntries(metadata) as Record<string, string>,
   };
 }
 
-function sealedWrite({ id, queue, write }: QueueVariableWrite, seals: Seals): QueueVariableWrite {
+function encryptWrite(
+  { id, queue, write }: QueueVariableWrite,
+  keyring: Keyring,
+): QueueVariableWrite {
   const { conditions = [], changes = [], notices = [] } = write ?? {};
   return {
     id,
@@ -126,37 +129,40 @@ function sealedWrite({ id, queue, write }: QueueVariableWrite, seals: Seals): Qu
       conditions,
       changes: changes.map((change) => {
         const { taskId, key, value } = change;
-        return { ...change, value: value && seals.seal(value, variablePlace(queue, taskId, key)) };
+        return {
+          ...change,
+          value: value && keyring.encrypt(value, variableContext(queue, taskId, key)),
+        };
       }),
-      notices: notices.map((notice) => seals.seal(notice, noticePlace(queue))),
+      notices: notices.map((notice) => keyring.encrypt(notice, noticeContext(queue))),
     },
   };
 }
 
-function sealedPut(put: PutScheduleCommand, seals: Seals): PutScheduleCommand {
+function encryptSchedulePut(put: PutScheduleCommand, keyring: Keyring): PutScheduleCommand {
   const { schedule } = put;
-  if (schedule?.task === undefined || !seals.isOn) return put;
-  const sealed = sealedDefinition({ ...schedule.task, schedule: schedule.name }, seals);
+  if (schedule?.task === undefined || !keyring.isEnabled) return put;
+  const encrypted = encryptDefinition({ ...schedule.task, schedule: schedule.name }, keyring);
   return {
     ...put,
-    schedule: { ...schedule, task: { ...sealed, schedule: schedule.task.schedule } },
+    schedule: { ...schedule, task: { ...encrypted, schedule: schedule.task.schedule } },
   };
 }
 
-function sealedFinish(finish: Finish, seals: Seals): Finish {
+function encryptFinish(finish: Finish, keyring: Keyring): Finish {
   const { taskId, outcome } = finish;
   switch (outcome?.$case) {
     case "completed": {
-      if (!seals.isOn) return finish;
-      const value = seals.seal(outcome.value, taskPlace(taskId, FIELD.result));
+      if (!keyring.isEnabled) return finish;
+      const value = keyring.encrypt(outcome.value, taskContext(taskId, FIELD.result));
       return { ...finish, outcome: { $case: "completed", value } };
     }
     case "retry": {
-      const value = { ...outcome.value, ...sealedFailure(taskId, outcome.value, seals) };
+      const value = { ...outcome.value, ...encryptFailure(taskId, outcome.value, keyring) };
       return { ...finish, outcome: { $case: "retry", value } };
     }
     case "dead": {
-      const value = { ...outcome.value, ...sealedFailure(taskId, outcome.value, seals) };
+      const value = { ...outcome.value, ...encryptFailure(taskId, outcome.value, keyring) };
       return { ...finish, outcome: { $case: "dead", value } };
     }
     case undefined:
@@ -164,13 +170,14 @@ function sealedFinish(finish: Finish, seals: Seals): Finish {
   }
 }
 
-function sealedFailure(id: string, { error }: Dead, seals: Seals): Pick<Dead, "error"> {
+function encryptFailure(id: string, { error }: Dead, keyring: Keyring): Pick<Dead, "error"> {
   return {
-    error: error && mapErrorTexts(id, error, (text, place) => seals.sealWords(text, place)),
+    error:
+      error && mapErrorTexts(id, error, (text, context) => keyring.encryptFreeText(text, context)),
   };
 }
 
-function sealedRelease(release: Release, seals: Seals): Release {
-  const place = taskPlace(release.taskId, FIELD.message);
-  return { ...release, cause: seals.sealWords(release.cause, place) };
+function encryptRelease(release: Release, keyring: Keyring): Release {
+  const context = taskContext(release.taskId, FIELD.message);
+  return { ...release, cause: keyring.encryptFreeText(release.cause, context) };
 }

@@ -13,7 +13,7 @@ import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { Payload } from "../../wire/payload.js";
 
 /** The prefix of every encrypted string. */
-export const SEAL = "\u0002";
+export const CIPHERTEXT_PREFIX = "\u0002";
 const VERSION = "1";
 const CIPHER = "aes-256-gcm";
 const NONCE_BYTES = 12;
@@ -22,7 +22,7 @@ const TAG_BYTES = 16;
 const FIRST_PIECE_BYTES = 96;
 const PIECE_BYTES = 480;
 
-export interface SealingKey {
+export interface EncryptionKey {
   /** Lower-case letters and digits, at most 16. */
   readonly id: string;
   /** 32 random bytes. */
@@ -30,7 +30,7 @@ export interface SealingKey {
 }
 
 /** The owner and field that a ciphertext is bound to. It cannot be decrypted with any other context. */
-export interface Place {
+export interface EncryptionContext {
   /** Such as "task 01J…". */
   readonly owner: string;
   /** Such as "data". */
@@ -38,101 +38,121 @@ export interface Place {
 }
 
 /** Use "in-pieces" for text that may be truncated after encryption. */
-export type Extent = "whole" | "in-pieces";
+export type ChunkingMode = "whole" | "in-pieces";
 
 /** Thrown if a ciphertext fails authentication with the key that it names. */
-export class NotGenuine extends Error {
+export class CiphertextAuthError extends Error {
+  // Differs from the class name, because it can appear in logs.
   override readonly name = "NotGenuine";
 }
 
-export function isSealed(text: Payload): boolean {
-  return typeof text === "string" ? text.startsWith(SEAL) : text[0] === SEAL.charCodeAt(0);
+export function isEncrypted(text: Payload): boolean {
+  return typeof text === "string"
+    ? text.startsWith(CIPHERTEXT_PREFIX)
+    : text[0] === CIPHERTEXT_PREFIX.charCodeAt(0);
 }
 
 /** The ID of the key that a ciphertext names. */
-export function keyIdOf(sealed: string): string {
-  return sealed.split(".", 2)[1] ?? "";
+export function keyIdOf(ciphertext: string): string {
+  return ciphertext.split(".", 2)[1] ?? "";
 }
 
-export function sealText(text: string, key: SealingKey, place: Place, extent: Extent): string {
-  const keys = keysOf(key, place);
+export function encryptText(
+  text: string,
+  key: EncryptionKey,
+  context: EncryptionContext,
+  mode: ChunkingMode,
+): string {
+  const keys = deriveKeys(key, context);
   const bytes = Buffer.from(text);
-  let sealed = `${SEAL}${VERSION}.${key.id}`;
+  let ciphertext = `${CIPHERTEXT_PREFIX}${VERSION}.${key.id}`;
   let start = 0;
   for (let number = 0; number === 0 || start < bytes.length; number += 1) {
-    const end = extent === "whole" ? bytes.length : start + lengthOf(number);
+    const end = mode === "whole" ? bytes.length : start + pieceLength(number);
     const isLast = end >= bytes.length;
-    sealed += `.${sealPiece(bytes.subarray(start, end), keys, labelOf(place, number, isLast))}`;
+    ciphertext += `.${encryptPiece(bytes.subarray(start, end), keys, associatedDataOf(context, number, isLast))}`;
     start = end;
   }
-  return sealed;
+  return ciphertext;
 }
 
 /**
  * Decrypts a string, up to the cut if it was truncated.
- * @throws NotGenuine
+ * @throws CiphertextAuthError
  */
-export function openText(sealed: string, key: SealingKey, place: Place): string {
-  const keys = keysOf(key, place);
-  const [, , ...pieces] = sealed.split(".");
-  const opened: Buffer[] = [];
+export function decryptText(
+  ciphertext: string,
+  key: EncryptionKey,
+  context: EncryptionContext,
+): string {
+  const keys = deriveKeys(key, context);
+  const [, , ...pieces] = ciphertext.split(".");
+  const decrypted: Buffer[] = [];
   for (const [number, piece] of pieces.entries()) {
     const bytes = Buffer.from(piece, "base64url");
     const isLast = number === pieces.length - 1;
     const text =
-      (isLast ? openPiece(bytes, keys, labelOf(place, number, true)) : undefined) ??
-      openPiece(bytes, keys, labelOf(place, number, false));
-    if (text !== undefined) opened.push(text);
-    else if (!isLast) throw new NotGenuine();
+      (isLast ? decryptPiece(bytes, keys, associatedDataOf(context, number, true)) : undefined) ??
+      decryptPiece(bytes, keys, associatedDataOf(context, number, false));
+    if (text !== undefined) decrypted.push(text);
+    else if (!isLast) throw new CiphertextAuthError();
   }
-  if (opened.length === 0) throw new NotGenuine();
+  if (decrypted.length === 0) throw new CiphertextAuthError();
   // Pieces split at any byte, so a truncated text may end in a partial character.
-  return new StringDecoder("utf8").write(Buffer.concat(opened));
+  return new StringDecoder("utf8").write(Buffer.concat(decrypted));
 }
 
-interface PlaceKeys {
+interface DerivedKeys {
   readonly cipher: Buffer;
   readonly nonce: Buffer;
 }
 
 /** Derives separate keys for each owner, so that no key exceeds GCM's usage limit. */
-function keysOf({ secret }: SealingKey, { owner }: Place): PlaceKeys {
-  const both = createHmac("sha512", secret).update(`taskmesh ${VERSION} ${owner}`).digest();
-  return { cipher: both.subarray(0, 32), nonce: both.subarray(32) };
+function deriveKeys({ secret }: EncryptionKey, { owner }: EncryptionContext): DerivedKeys {
+  const keyMaterial = createHmac("sha512", secret).update(`taskmesh ${VERSION} ${owner}`).digest();
+  return { cipher: keyMaterial.subarray(0, 32), nonce: keyMaterial.subarray(32) };
 }
 
-function lengthOf(piece: number): number {
+function pieceLength(piece: number): number {
   return piece === 0 ? FIRST_PIECE_BYTES : PIECE_BYTES;
 }
 
-function labelOf({ owner, field }: Place, piece: number, isLast: boolean): Buffer {
+function associatedDataOf(
+  { owner, field }: EncryptionContext,
+  piece: number,
+  isLast: boolean,
+): Buffer {
   return Buffer.from(JSON.stringify([owner, field, piece, isLast]));
 }
 
-function sealPiece(text: Buffer, keys: PlaceKeys, label: Buffer): string {
+function encryptPiece(text: Buffer, keys: DerivedKeys, associatedData: Buffer): string {
   // The nonce is derived from the content, so different texts never share one, even if the random source is
   // faulty.
   const nonce = createHmac("sha256", keys.nonce)
-    .update(label)
+    .update(associatedData)
     .update(text)
     .digest()
     .subarray(0, NONCE_BYTES);
-  const cipher = createCipheriv(CIPHER, keys.cipher, nonce).setAAD(label);
-  const sealed = [nonce, cipher.update(text), cipher.final(), cipher.getAuthTag()];
-  return Buffer.concat(sealed).toString("base64url");
+  const cipher = createCipheriv(CIPHER, keys.cipher, nonce).setAAD(associatedData);
+  const ciphertext = [nonce, cipher.update(text), cipher.final(), cipher.getAuthTag()];
+  return Buffer.concat(ciphertext).toString("base64url");
 }
 
 /** Undefined unless the piece was encrypted with these keys and this associated data. */
-function openPiece(sealed: Buffer, keys: PlaceKeys, label: Buffer): Buffer | undefined {
-  if (sealed.length < NONCE_BYTES + TAG_BYTES) return undefined;
-  const tagAt = sealed.length - TAG_BYTES;
-  const opener = createDecipheriv(CIPHER, keys.cipher, sealed.subarray(0, NONCE_BYTES), {
+function decryptPiece(
+  ciphertext: Buffer,
+  keys: DerivedKeys,
+  associatedData: Buffer,
+): Buffer | undefined {
+  if (ciphertext.length < NONCE_BYTES + TAG_BYTES) return undefined;
+  const tagAt = ciphertext.length - TAG_BYTES;
+  const decipher = createDecipheriv(CIPHER, keys.cipher, ciphertext.subarray(0, NONCE_BYTES), {
     authTagLength: TAG_BYTES,
   });
-  opener.setAAD(label).setAuthTag(sealed.subarray(tagAt));
-  const text = opener.update(sealed.subarray(NONCE_BYTES, tagAt));
+  decipher.setAAD(associatedData).setAuthTag(ciphertext.subarray(tagAt));
+  const text = decipher.update(ciphertext.subarray(NONCE_BYTES, tagAt));
   try {
-    return Buffer.concat([text, opener.final()]);
+    return Buffer.concat([text, decipher.final()]);
   } catch {
     return undefined;
   }
@@ -147,26 +167,26 @@ export type DataOwner = Pick<TaskDefinition, "id" | "schedule" | "queue" | "type
  * The context of a task's input. Tasks from a schedule share the schedule's input, and a debounced task can
  * have the data of any submission with its key.
  */
-export function givenPlace(
+export function inputContext(
   { id, schedule, queue, type, debounce }: DataOwner,
   field: string,
-): Place {
+): EncryptionContext {
   if (debounce !== undefined)
     return { owner: `debounce ${JSON.stringify([queue, type, debounce.key])}`, field };
-  return schedule === "" ? taskPlace(id, field) : { owner: `schedule ${schedule}`, field };
+  return schedule === "" ? taskContext(id, field) : { owner: `schedule ${schedule}`, field };
 }
 
 /** The context of a task's output. */
-export function taskPlace(id: string, field: string): Place {
+export function taskContext(id: string, field: string): EncryptionContext {
   return { owner: `task ${id}`, field };
 }
 
 /** @param taskId empty for a variable of the queue */
-export function variablePlace(queue: string, taskId: string, key: string): Place {
+export function variableContext(queue: string, taskId: string, key: string): EncryptionContext {
   return { owner: `variable ${JSON.stringify([queue, taskId, key])}`, field: "value" };
 }
 
-export function noticePlace(queue: string): Place {
+export function noticeContext(queue: string): EncryptionContext {
   return { owner: `queue ${queue}`, field: "notice" };
 }
 

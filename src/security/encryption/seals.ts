@@ -1,85 +1,95 @@
 // Encrypts and decrypts strings with a node's keys, and explains decryption failures.
-import { isSealed, keyIdOf, NotGenuine, openText, SEAL, sealText } from "./sealed-text.js";
-import type { Place, SealingKey } from "./sealed-text.js";
+import {
+  isEncrypted,
+  keyIdOf,
+  CiphertextAuthError,
+  decryptText,
+  CIPHERTEXT_PREFIX,
+  encryptText,
+} from "./sealed-text.js";
+import type { EncryptionContext, EncryptionKey } from "./sealed-text.js";
 
 /** The keys of a node. */
-export interface KeyRing {
+export interface KeyProvider {
   /** The key that encrypts. If undefined, values are stored as plaintext. */
-  readonly sealing: SealingKey | undefined;
+  readonly activeKey: EncryptionKey | undefined;
   /** Undefined if the node lacks the key. */
-  find(id: string): SealingKey | undefined;
+  find(id: string): EncryptionKey | undefined;
   /** Called with the reason for a decryption failure. */
-  failed(reason: string): void;
+  reportFailure(reason: string): void;
 }
 
 /** Thrown if a value cannot be decrypted. The message gives the reason and the remedy. */
-export class CannotOpen extends Error {
+export class DecryptionError extends Error {
+  // Differs from the class name, because users see it in stored task errors.
   override readonly name = "CannotOpen";
 }
 
-export class Seals {
-  readonly #keys: KeyRing;
+export class Keyring {
+  readonly #keys: KeyProvider;
 
-  constructor(keys: KeyRing) {
+  constructor(keys: KeyProvider) {
     this.#keys = keys;
   }
 
   /** Whether new values are encrypted. */
-  get isOn(): boolean {
-    return this.#keys.sealing !== undefined;
+  get isEnabled(): boolean {
+    return this.#keys.activeKey !== undefined;
   }
 
   /**
    * Encrypts a value, unless it is already encrypted.
-   * @param text JSON text, or text without control characters. Use `sealWords` for any other.
+   * @param text JSON text, or text without control characters. Use `encryptFreeText` for any other.
    */
-  seal(text: string, place: Place): string {
-    const { sealing } = this.#keys;
-    if (sealing === undefined || text === "" || isSealed(text)) return text;
-    return sealText(text, sealing, place, "whole");
+  encrypt(text: string, context: EncryptionContext): string {
+    const { activeKey } = this.#keys;
+    if (activeKey === undefined || text === "" || isEncrypted(text)) return text;
+    return encryptText(text, activeKey, context, "whole");
   }
 
   /** Encrypts arbitrary text that may be truncated later. */
-  sealWords(text: string, place: Place): string {
-    const { sealing } = this.#keys;
+  encryptFreeText(text: string, context: EncryptionContext): string {
+    const { activeKey } = this.#keys;
     if (text === "") return text;
-    if (sealing !== undefined) return sealText(text, sealing, place, "in-pieces");
+    if (activeKey !== undefined) return encryptText(text, activeKey, context, "in-pieces");
     // Plaintext must not be mistaken for ciphertext.
-    return isSealed(text) ? text.replaceAll(SEAL, "") : text;
+    return isEncrypted(text) ? text.replaceAll(CIPHERTEXT_PREFIX, "") : text;
   }
 
   /**
    * Decrypts a value. Returns plaintext unchanged.
-   * @throws CannotOpen
+   * @throws DecryptionError
    */
-  open(text: string, place: Place): string {
-    if (!isSealed(text)) return text;
+  decrypt(text: string, context: EncryptionContext): string {
+    if (!isEncrypted(text)) return text;
     const id = keyIdOf(text);
     const key = this.#keys.find(id);
     if (key === undefined) {
       const remedy = "give every node the same encryption.keysFile";
-      throw this.#cannotOpen(
+      throw this.#decryptionError(
         `encrypted with the key ${id}, which this node does not have: ${remedy}`,
       );
     }
     try {
-      return openText(text, key, place);
+      return decryptText(text, key, context);
     } catch (error) {
-      if (!(error instanceof NotGenuine)) throw error;
-      const what = `${place.field} of ${place.owner}`;
-      throw this.#cannotOpen(`${what} was modified after it was encrypted with the key ${id}`);
+      if (!(error instanceof CiphertextAuthError)) throw error;
+      const subject = `${context.field} of ${context.owner}`;
+      throw this.#decryptionError(
+        `${subject} was modified after it was encrypted with the key ${id}`,
+      );
     }
   }
 
-  #cannotOpen(reason: string): CannotOpen {
-    this.#keys.failed(reason);
-    return new CannotOpen(reason);
+  #decryptionError(reason: string): DecryptionError {
+    this.#keys.reportFailure(reason);
+    return new DecryptionError(reason);
   }
 }
 
 /** For callers without keys. Encrypts nothing and cannot decrypt. */
-export const NO_SEALS = new Seals({
-  sealing: undefined,
+export const EMPTY_KEYRING = new Keyring({
+  activeKey: undefined,
   find: () => undefined,
-  failed: () => undefined,
+  reportFailure: () => undefined,
 });

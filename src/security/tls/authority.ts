@@ -18,13 +18,13 @@ import { randomBytes, webcrypto } from "node:crypto";
 import { isIP } from "node:net";
 import { type CertifiedIdentity, identityUri } from "./identity.js";
 
-const KEYS = { name: "ECDSA", namedCurve: "P-256" } as const;
-const SIGNATURE = { name: "ECDSA", hash: "SHA-256" } as const;
+const KEY_ALGORITHM = { name: "ECDSA", namedCurve: "P-256" } as const;
+const SIGNATURE_ALGORITHM = { name: "ECDSA", hash: "SHA-256" } as const;
 /** Certificates are backdated to allow for clocks that are behind the issuing machine's. */
-const EARLIER_MS = 3_600_000;
+const BACKDATE_MS = 3_600_000;
 const SERIAL_BYTES = 16;
 /** Digits of the serial number to include in a CA's name. */
-const NAMED_DIGITS = 8;
+const SERIAL_DIGITS_IN_NAME = 8;
 
 /** PEM-encoded. */
 export interface IssuedCertificate {
@@ -32,30 +32,33 @@ export interface IssuedCertificate {
   readonly key: string;
 }
 
-export interface Span {
+export interface ValidityPeriod {
   /** Milliseconds since the epoch. */
   readonly fromMs: number;
   readonly toMs: number;
 }
 
 /** A validity period that ends `days` from now. */
-export function daysFromNow(days: number): Span {
+export function daysFromNow(days: number): ValidityPeriod {
   const nowMs = Date.now();
-  return { fromMs: nowMs - EARLIER_MS, toMs: nowMs + days * 86_400_000 };
+  return { fromMs: nowMs - BACKDATE_MS, toMs: nowMs + days * 86_400_000 };
 }
 
 /**
  * Creates a CA with a unique name, because OpenSSL tries only one of two trusted CAs with the same name.
  * @param mesh the mesh name
  */
-export async function createAuthority(mesh: string, span: Span): Promise<IssuedCertificate> {
+export async function createAuthority(
+  mesh: string,
+  period: ValidityPeriod,
+): Promise<IssuedCertificate> {
   const keys = await newKeys();
   const serialNumber = newSerial();
   const certificate = await X509CertificateGenerator.createSelfSigned({
-    ...validity(span),
+    ...validity(period),
     serialNumber,
-    name: `CN=taskmesh ${mesh} CA ${serialNumber.slice(0, NAMED_DIGITS)}`,
-    signingAlgorithm: SIGNATURE,
+    name: `CN=taskmesh ${mesh} CA ${serialNumber.slice(0, SERIAL_DIGITS_IN_NAME)}`,
+    signingAlgorithm: SIGNATURE_ALGORITHM,
     keys,
     extensions: [
       new BasicConstraintsExtension(true, 0, true),
@@ -74,7 +77,7 @@ export async function issueCertificate(
   authority: IssuedCertificate,
   identity: CertifiedIdentity,
   hosts: readonly string[],
-  span: Span,
+  period: ValidityPeriod,
 ): Promise<IssuedCertificate> {
   const keys = await newKeys();
   const issuer = new X509Certificate(authority.certificate);
@@ -89,13 +92,13 @@ export async function issueCertificate(
     })),
   ];
   const certificate = await X509CertificateGenerator.create({
-    ...validity(span),
+    ...validity(period),
     serialNumber: newSerial(),
     subject: `CN=${identity.name}, OU=${identity.role}, O=${identity.mesh}`,
     issuer: issuer.subject,
-    signingKey: await privateKeyIn(authority.key),
+    signingKey: await importPrivateKey(authority.key),
     publicKey: keys.publicKey,
-    signingAlgorithm: SIGNATURE,
+    signingAlgorithm: SIGNATURE_ALGORITHM,
     extensions: [
       new BasicConstraintsExtension(false, undefined, true),
       new KeyUsagesExtension(KeyUsageFlags.digitalSignature, true),
@@ -110,7 +113,7 @@ export async function issueCertificate(
   return { certificate: pemOf(certificate), key: await pemOfKey(keys.privateKey) };
 }
 
-function validity({ fromMs, toMs }: Span) {
+function validity({ fromMs, toMs }: ValidityPeriod) {
   return { notBefore: new Date(fromMs), notAfter: new Date(toMs) };
 }
 
@@ -122,7 +125,7 @@ function newSerial(): string {
 }
 
 function newKeys(): Promise<webcrypto.CryptoKeyPair> {
-  return webcrypto.subtle.generateKey(KEYS, true, ["sign", "verify"]);
+  return webcrypto.subtle.generateKey(KEY_ALGORITHM, true, ["sign", "verify"]);
 }
 
 function pemOf(certificate: X509Certificate): string {
@@ -135,8 +138,8 @@ async function pemOfKey(key: webcrypto.CryptoKey): Promise<string> {
   return ["-----BEGIN PRIVATE KEY-----", ...lines, "-----END PRIVATE KEY-----", ""].join("\n");
 }
 
-function privateKeyIn(pem: string): Promise<webcrypto.CryptoKey> {
+function importPrivateKey(pem: string): Promise<webcrypto.CryptoKey> {
   const base64 = pem.replaceAll(/-----[^-]+-----|\s/g, "");
   const bytes = Buffer.from(base64, "base64");
-  return webcrypto.subtle.importKey("pkcs8", bytes, KEYS, false, ["sign"]);
+  return webcrypto.subtle.importKey("pkcs8", bytes, KEY_ALGORITHM, false, ["sign"]);
 }

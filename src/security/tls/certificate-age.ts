@@ -22,24 +22,24 @@ export function validityOf(certificate: Pick<X509Certificate, "validFrom" | "val
  * Returns a warning if a certificate is invalid now or expires soon, otherwise undefined.
  * @param subject such as "the certificate of n1"
  */
-export function ageTrouble(
+export function validityWarning(
   subject: string,
   { fromMs, toMs }: Validity,
   nowMs: number,
 ): string | undefined {
   if (nowMs < fromMs) {
-    return `${subject} is not valid before ${dateOf(fromMs)}, ${spanWords(fromMs - nowMs)} from now: check the system clock`;
+    return `${subject} is not valid before ${formatDate(fromMs)}, ${formatDuration(fromMs - nowMs)} from now: check the system clock`;
   }
-  const leftMs = toMs - nowMs;
-  if (leftMs <= 0) {
-    return `${subject} expired on ${dateOf(toMs)}, ${spanWords(-leftMs)} ago: renew it`;
+  const remainingMs = toMs - nowMs;
+  if (remainingMs <= 0) {
+    return `${subject} expired on ${formatDate(toMs)}, ${formatDuration(-remainingMs)} ago: renew it`;
   }
-  if (leftMs > Math.min(WARN_MS, (toMs - fromMs) * WARN_SHARE)) return undefined;
-  return `${subject} expires in ${spanWords(leftMs)}, on ${dateOf(toMs)}: renew it`;
+  if (remainingMs > Math.min(WARN_MS, (toMs - fromMs) * WARN_SHARE)) return undefined;
+  return `${subject} expires in ${formatDuration(remainingMs)}, on ${formatDate(toMs)}: renew it`;
 }
 
 /** Formats a duration, such as "12 days", "5 hours" or "1 minute". */
-export function spanWords(ms: number): string {
+export function formatDuration(ms: number): string {
   for (const [unitMs, unit] of [
     [DAY_MS, "day"],
     [HOUR_MS, "hour"],
@@ -51,6 +51,6 @@ export function spanWords(ms: number): string {
   return minutes === 1 ? "1 minute" : `${minutes} minutes`;
 }
 
-function dateOf(ms: number): string {
+function formatDate(ms: number): string {
   return new Date(ms).toISOString().replace(/:\d\d\.\d{3}Z$/, "Z");
 }

@@ -38,30 +38,30 @@ export interface Certificates extends KeyPair {
 }
 
 /** A process's role, and its ID if it is a node. */
-export type Holder =
+export type CertificateOwner =
   | { readonly role: "node"; readonly id: string }
   | { readonly role: "gateway" }
   | { readonly role: "client" };
 
-const CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
+const PEM_CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 /** Far larger than any CA bundle. */
 const MAX_FILE_BYTES = 4 * 1_048_576;
 
 /** The value of `{name}` in file names. */
-export function fileNameOf(holder: Holder): string {
-  return holder.role === "node" ? `node-${holder.id}` : holder.role;
+export function fileNameOf(owner: CertificateOwner): string {
+  return owner.role === "node" ? `node-${owner.id}` : owner.role;
 }
 
 /** The certificate files of a node, gateway or client. Undefined if TLS is not configured. */
 export function certificateFiles(
   { tls }: Pick<Config, "tls">,
-  holder: Holder,
+  owner: CertificateOwner,
 ): CertificateFiles | undefined {
   const { folder } = tls;
   if (folder === undefined) return undefined;
-  const place = (file: string): string =>
-    path.resolve(folder, file.replaceAll("{name}", fileNameOf(holder)));
-  return { ca: place(tls.ca), certificate: place(tls.certificate), key: place(tls.key) };
+  const pathOf = (file: string): string =>
+    path.resolve(folder, file.replaceAll("{name}", fileNameOf(owner)));
+  return { ca: pathOf(tls.ca), certificate: pathOf(tls.certificate), key: pathOf(tls.key) };
 }
 
 /**
@@ -70,13 +70,13 @@ export function certificateFiles(
  */
 export function readKeyPair({ certificate: file, key: keyFile }: KeyPairFiles): KeyPair {
   const certificate = readPem(file);
-  const [own, ...others] = certificatesIn(certificate, file);
+  const [leaf, ...intermediates] = parseCertificates(certificate, file);
   const key = readPem(keyFile);
-  if (!isKeyOf(key, keyFile, own)) {
+  if (!isKeyOf(key, keyFile, leaf)) {
     throw new CertificateError(`${keyFile} is not the key of ${file}: renew both together`);
   }
   const fingerprint = fingerprintOf(certificate, key);
-  return { file, fingerprint, certificate, key, chain: [own, ...others] };
+  return { file, fingerprint, certificate, key, chain: [leaf, ...intermediates] };
 }
 
 /**
@@ -86,7 +86,7 @@ export function readKeyPair({ certificate: file, key: keyFile }: KeyPairFiles): 
 export function readCertificates(files: CertificateFiles): Certificates {
   const pair = readKeyPair(files);
   const ca = readPem(files.ca);
-  const trusted = certificatesIn(ca, files.ca);
+  const trusted = parseCertificates(ca, files.ca);
   const authority = authorityOf(pair.chain, trusted);
   if (authority === undefined) {
     throw new CertificateError(
@@ -100,14 +100,16 @@ export function readCertificates(files: CertificateFiles): Certificates {
 
 /** Follows a certificate's chain to a trusted CA. */
 function authorityOf(
-  [first, ...others]: readonly X509Certificate[],
+  [first, ...intermediates]: readonly X509Certificate[],
   trusted: readonly X509Certificate[],
 ): X509Certificate | undefined {
   if (first === undefined) return undefined;
   const found = trusted.find((authority) => isIssuedBy(first, authority));
   if (found !== undefined) return found;
-  const [next] = others;
-  return next !== undefined && isIssuedBy(first, next) ? authorityOf(others, trusted) : undefined;
+  const [next] = intermediates;
+  return next !== undefined && isIssuedBy(first, next)
+    ? authorityOf(intermediates, trusted)
+    : undefined;
 }
 
 /** Maps certificates to the option names of Node.js. */
@@ -147,11 +149,14 @@ function readPem(file: string): Buffer {
 }
 
 /** @throws CertificateError if there is none */
-export function certificatesIn(pem: Buffer, file: string): [X509Certificate, ...X509Certificate[]] {
+export function parseCertificates(
+  pem: Buffer,
+  file: string,
+): [X509Certificate, ...X509Certificate[]] {
   try {
-    const found = pem.toString("latin1").match(CERTIFICATE) ?? [];
-    const [first, ...others] = found.map((text) => new X509Certificate(text));
-    if (first !== undefined) return [first, ...others];
+    const found = pem.toString("latin1").match(PEM_CERTIFICATE) ?? [];
+    const [first, ...intermediates] = found.map((text) => new X509Certificate(text));
+    if (first !== undefined) return [first, ...intermediates];
   } catch {
     // Reported below.
   }

@@ -9,8 +9,8 @@ import {
   type IssuedCertificate,
 } from "./authority.js";
 import { type Validity, validityOf } from "./certificate-age.js";
-import { certificatesIn, CertificateError } from "./certificate-files.js";
-import { type CertifiedIdentity, identityOf, namesIn } from "./identity.js";
+import { parseCertificates, CertificateError } from "./certificate-files.js";
+import { type CertifiedIdentity, identityOf, parseAltNames } from "./identity.js";
 
 const CA_FILE = "ca.crt";
 const CA_KEY_FILE = "ca.key";
@@ -18,7 +18,7 @@ const CA_KEY_FILE = "ca.key";
 const CA_DAYS = 3_650;
 const OWNER_ONLY = 0o600;
 
-export interface KeptCertificate {
+export interface StoredCertificate {
   /** File name without the directory. */
   readonly file: string;
   readonly identity: CertifiedIdentity;
@@ -46,7 +46,7 @@ export class CertificateFolder {
         `${this.folder} already has a CA: add another with "taskmesh certs renew --new-ca"`,
       );
     }
-    await this.#newAuthority("");
+    await this.#createAuthority("");
   }
 
   /**
@@ -59,7 +59,7 @@ export class CertificateFolder {
     days: number,
   ): Promise<string> {
     const issued = await issueCertificate(
-      this.#authority(),
+      this.#loadAuthority(),
       identity,
       [...new Set(hosts)],
       daysFromNow(days),
@@ -71,16 +71,16 @@ export class CertificateFolder {
   }
 
   /** Lists the mesh's certificates in the directory, except CAs. */
-  list(): readonly KeptCertificate[] {
-    const newest = new X509Certificate(this.#authority().certificate);
+  list(): readonly StoredCertificate[] {
+    const newest = new X509Certificate(this.#loadAuthority().certificate);
     return readdirSync(this.folder)
       .filter((file) => file.endsWith(".crt") && file !== CA_FILE)
       .sort()
       .flatMap((file) => {
-        const [certificate] = certificatesIn(this.#read(file), path.join(this.folder, file));
+        const [certificate] = parseCertificates(this.#read(file), path.join(this.folder, file));
         const identity = identityOf(certificate);
         if (identity === undefined || identity.mesh !== this.mesh) return [];
-        const hosts = namesIn(certificate.subjectAltName ?? "")
+        const hosts = parseAltNames(certificate.subjectAltName ?? "")
           .filter(({ kind }) => kind === "DNS" || kind === "IP Address")
           .map(({ value }) => value);
         const isOfNewestCa = certificate.verify(newest.publicKey);
@@ -99,8 +99,8 @@ export class CertificateFolder {
 
   /** Creates a new issuing CA. Earlier CAs stay trusted. */
   async addAuthority(): Promise<void> {
-    this.#authority();
-    await this.#newAuthority(this.#read(CA_FILE).toString("latin1"));
+    this.#loadAuthority();
+    await this.#createAuthority(this.#read(CA_FILE).toString("latin1"));
   }
 
   /**
@@ -108,25 +108,25 @@ export class CertificateFolder {
    * @throws CertificateError if an older CA issued any certificate in the directory
    */
   dropOldAuthorities(): void {
-    const old = this.list().filter(({ isOfNewestCa }) => !isOfNewestCa);
-    if (old.length > 0) {
-      const files = old.map(({ file }) => file).join(", ");
+    const outdated = this.list().filter(({ isOfNewestCa }) => !isOfNewestCa);
+    if (outdated.length > 0) {
+      const files = outdated.map(({ file }) => file).join(", ");
       throw new CertificateError(
         `${files}: issued by the CA being removed; run "taskmesh certs renew" first`,
       );
     }
-    this.#write(CA_FILE, this.#authority().certificate);
+    this.#write(CA_FILE, this.#loadAuthority().certificate);
   }
 
-  async #newAuthority(trustedBeside: string): Promise<void> {
+  async #createAuthority(otherTrustedPem: string): Promise<void> {
     const { certificate, key } = await createAuthority(this.mesh, daysFromNow(CA_DAYS));
     this.#write(CA_KEY_FILE, key);
-    this.#write(CA_FILE, certificate + trustedBeside);
+    this.#write(CA_FILE, certificate + otherTrustedPem);
   }
 
   /** The issuing CA, which is the first in the file. */
-  #authority(): IssuedCertificate {
-    const [certificate] = certificatesIn(this.#read(CA_FILE), path.join(this.folder, CA_FILE));
+  #loadAuthority(): IssuedCertificate {
+    const [certificate] = parseCertificates(this.#read(CA_FILE), path.join(this.folder, CA_FILE));
     const key = this.#read(CA_KEY_FILE);
     if (!certificate.checkPrivateKey(createPrivateKey(key))) {
       throw new CertificateError(`${CA_KEY_FILE} is not the key of the first CA in ${CA_FILE}`);
@@ -146,9 +146,9 @@ export class CertificateFolder {
 
   /** Replaces a file atomically. */
   #write(file: string, text: string): void {
-    const place = path.join(this.folder, file);
-    writeFileSync(`${place}.new`, text, { mode: file.endsWith(".key") ? OWNER_ONLY : 0o644 });
-    renameSync(`${place}.new`, place);
+    const target = path.join(this.folder, file);
+    writeFileSync(`${target}.new`, text, { mode: file.endsWith(".key") ? OWNER_ONLY : 0o644 });
+    renameSync(`${target}.new`, target);
   }
 }
 

@@ -3,27 +3,27 @@
 import type { X509Certificate } from "node:crypto";
 import { createSecureContext, type SecureContext } from "node:tls";
 import type { Config } from "../../platform/config/schema.js";
-import { ageTrouble, validityOf } from "./certificate-age.js";
+import { validityWarning, validityOf } from "./certificate-age.js";
 import {
   certificateFiles,
   type CertificateFiles,
   type Certificates,
-  type Holder,
+  type CertificateOwner,
   type KeyPair,
   readCertificates,
   CertificateError,
   isIssuedBy,
   quotedName,
 } from "./certificate-files.js";
-import { identityOf, identityWords, makingWords } from "./identity.js";
+import { identityOf, describeIdentity, creationHint } from "./identity.js";
 
 /**
  * Polls three small files, because Kubernetes replaces secrets through symlinks, which file system watches
  * miss.
  */
-const LOOK_MS = 5_000;
+const POLL_INTERVAL_MS = 5_000;
 /** Interval at which a persistent problem is logged again. */
-const REMIND_MS = 86_400_000;
+const REMINDER_INTERVAL_MS = 86_400_000;
 
 /** The logging interface of this module. A pino logger satisfies it. */
 export interface CertificateLog {
@@ -40,24 +40,24 @@ export interface WatchOptions<Pair extends KeyPair> {
   readonly read: () => Pair;
   readonly log?: CertificateLog | undefined;
   /** Poll interval. Default: 5,000. */
-  readonly lookMs?: number | undefined;
+  readonly checkIntervalMs?: number | undefined;
 }
 
 /** Watches a certificate, its key and any files that are read with them. */
 export class KeyPairWatch<Pair extends KeyPair = KeyPair> {
   readonly #options: WatchOptions<Pair>;
   readonly #listeners = new Set<() => void>();
-  readonly #troubleListeners = new Set<() => void>();
+  readonly #problemListeners = new Set<() => void>();
   readonly #timer: NodeJS.Timeout;
   #current: Pair;
   /** Why the current files were rejected. */
-  #rejected: string | undefined;
+  #rejectionReason: string | undefined;
   /**
    * The error from the last poll. It is reported only if it repeats, because files briefly mismatch while being
    * replaced.
    */
-  #doubt: string | undefined;
-  #told: { readonly text: string; readonly atMs: number } | undefined;
+  #lastError: string | undefined;
+  #lastReported: { readonly text: string; readonly atMs: number } | undefined;
 
   /**
    * Reads the files.
@@ -66,8 +66,11 @@ export class KeyPairWatch<Pair extends KeyPair = KeyPair> {
   constructor(options: WatchOptions<Pair>) {
     this.#options = options;
     this.#current = options.read();
-    this.#tellTrouble();
-    this.#timer = setInterval(() => this.look(), options.lookMs ?? LOOK_MS).unref();
+    this.#reportProblem();
+    this.#timer = setInterval(
+      () => this.poll(),
+      options.checkIntervalMs ?? POLL_INTERVAL_MS,
+    ).unref();
   }
 
   get current(): Pair {
@@ -81,13 +84,13 @@ export class KeyPairWatch<Pair extends KeyPair = KeyPair> {
   }
 
   /** A problem that an operator must fix, if any. */
-  get trouble(): string | undefined {
+  get problem(): string | undefined {
     const { file, chain, authority } = this.#current;
     const nowMs = Date.now();
     return (
-      this.#rejected ??
-      ageTrouble(`the certificate ${file}`, validityOf(chain[0]), nowMs) ??
-      (authority && ageTrouble(`the CA of ${file}`, validityOf(authority), nowMs))
+      this.#rejectionReason ??
+      validityWarning(`the certificate ${file}`, validityOf(chain[0]), nowMs) ??
+      (authority && validityWarning(`the CA of ${file}`, validityOf(authority), nowMs))
     );
   }
 
@@ -96,51 +99,51 @@ export class KeyPairWatch<Pair extends KeyPair = KeyPair> {
     this.#listeners.add(listener);
   }
 
-  /** Calls `listener` when `trouble` changes or clears. */
+  /** Calls `listener` when `problem` changes or clears. */
   onTrouble(listener: () => void): void {
-    this.#troubleListeners.add(listener);
+    this.#problemListeners.add(listener);
   }
 
   /** Reloads the files immediately. */
-  look(): void {
+  poll(): void {
     try {
       const next = this.#options.read();
-      this.#rejected = this.#doubt = undefined;
-      if (next.fingerprint !== this.#current.fingerprint) this.#take(next);
+      this.#rejectionReason = this.#lastError = undefined;
+      if (next.fingerprint !== this.#current.fingerprint) this.#replaceCurrent(next);
     } catch (error) {
       if (!(error instanceof CertificateError)) throw error;
-      if (this.#doubt === error.message) {
-        this.#rejected = `${error.message}; the previous certificate is still in use`;
+      if (this.#lastError === error.message) {
+        this.#rejectionReason = `${error.message}; the previous certificate is still in use`;
       }
-      this.#doubt = error.message;
+      this.#lastError = error.message;
     }
-    this.#tellTrouble();
+    this.#reportProblem();
   }
 
   /** Stops polling. */
   close(): void {
     clearInterval(this.#timer);
     this.#listeners.clear();
-    this.#troubleListeners.clear();
+    this.#problemListeners.clear();
   }
 
-  #take(next: Pair): void {
+  #replaceCurrent(next: Pair): void {
     this.#current = next;
     const until = new Date(this.expiresAtMs).toISOString();
     this.#options.log?.info(`reloaded ${next.file}, valid until ${until}`);
     for (const listener of [...this.#listeners]) listener();
   }
 
-  #tellTrouble(): void {
-    const { trouble } = this;
+  #reportProblem(): void {
+    const { problem } = this;
     const atMs = performance.now();
     // Ignore the remaining time, which changes between polls.
-    const text = trouble?.replaceAll(/\d+ (day|hour|minute)s?/g, "");
-    const isNews = text !== this.#told?.text;
-    if (!isNews && atMs - (this.#told?.atMs ?? atMs) < REMIND_MS) return;
-    this.#told = text === undefined ? undefined : { text, atMs };
-    if (trouble !== undefined) this.#options.log?.warn(trouble);
-    for (const listener of isNews ? this.#troubleListeners : []) listener();
+    const text = problem?.replaceAll(/\d+ (day|hour|minute)s?/g, "");
+    const hasChanged = text !== this.#lastReported?.text;
+    if (!hasChanged && atMs - (this.#lastReported?.atMs ?? atMs) < REMINDER_INTERVAL_MS) return;
+    this.#lastReported = text === undefined ? undefined : { text, atMs };
+    if (problem !== undefined) this.#options.log?.warn(problem);
+    for (const listener of hasChanged ? this.#problemListeners : []) listener();
   }
 }
 
@@ -148,7 +151,7 @@ export interface CertificateWatchOptions extends Omit<WatchOptions<Certificates>
   /** Name of the mesh. */
   readonly mesh: string;
   /** The identity that the certificate must have. */
-  readonly holder: Holder;
+  readonly owner: CertificateOwner;
   readonly files: CertificateFiles;
   /** Whether the process also accepts connections with this certificate. Default: false. */
   readonly isServer?: boolean;
@@ -157,7 +160,7 @@ export interface CertificateWatchOptions extends Omit<WatchOptions<Certificates>
 /** Watches a process's mesh certificate and trusted CAs. */
 export class CertificateWatch extends KeyPairWatch<Certificates> {
   readonly mesh: string;
-  #context: { readonly of: Certificates; readonly context: SecureContext } | undefined;
+  #context: { readonly certificates: Certificates; readonly context: SecureContext } | undefined;
 
   /** @throws CertificateError if the files cannot be used */
   constructor(options: CertificateWatchOptions) {
@@ -168,9 +171,9 @@ export class CertificateWatch extends KeyPairWatch<Certificates> {
   /** The TLS context for new outgoing connections. */
   get context(): SecureContext {
     const { current } = this;
-    if (this.#context?.of !== current) {
+    if (this.#context?.certificates !== current) {
       const { ca, certificate: cert, key } = current;
-      this.#context = { of: current, context: createSecureContext({ ca, cert, key }) };
+      this.#context = { certificates: current, context: createSecureContext({ ca, cert, key }) };
     }
     return this.#context.context;
   }
@@ -182,7 +185,7 @@ export class CertificateWatch extends KeyPairWatch<Certificates> {
  */
 function checkedReader({
   mesh,
-  holder,
+  owner,
   files,
   isServer = false,
   log,
@@ -190,11 +193,11 @@ function checkedReader({
   const usages: readonly KeyUsage[] = isServer ? ["serverAuth", "clientAuth"] : ["clientAuth"];
   let checkedFingerprint: string | undefined;
   return () => {
-    const certificates = readOwn(mesh, holder, files);
+    const certificates = readOwnCertificates(mesh, owner, files);
     if (certificates.fingerprint === checkedFingerprint) return certificates;
     const problem = handshakeProblem(certificates, files.ca, usages);
     if (problem !== undefined) {
-      if (holder.role !== "client") throw new CertificateError(problem);
+      if (owner.role !== "client") throw new CertificateError(problem);
       if (log === undefined) process.emitWarning(problem, "CertificateWarning");
       else log.warn(problem);
     }
@@ -203,24 +206,28 @@ function checkedReader({
   };
 }
 
-function readOwn(mesh: string, holder: Holder, files: CertificateFiles): Certificates {
+function readOwnCertificates(
+  mesh: string,
+  owner: CertificateOwner,
+  files: CertificateFiles,
+): Certificates {
   const certificates = readCertificates(files);
   const identity = identityOf(certificates.chain[0]);
-  const isOwn =
+  const matchesOwner =
     identity?.mesh === mesh &&
     // A client may also use a node's certificate.
-    (holder.role === "client" || identity.role === holder.role) &&
-    (holder.role !== "node" || identity.name === holder.id);
-  if (isOwn) return certificates;
-  const wanted = holder.role === "node" ? `node ${holder.id}` : `a ${holder.role}`;
-  const found = identity === undefined ? "an unknown identity" : identityWords(identity);
-  const remedy = makingWords({
+    (owner.role === "client" || identity.role === owner.role) &&
+    (owner.role !== "node" || identity.name === owner.id);
+  if (matchesOwner) return certificates;
+  const expected = owner.role === "node" ? `node ${owner.id}` : `a ${owner.role}`;
+  const found = identity === undefined ? "an unknown identity" : describeIdentity(identity);
+  const remedy = creationHint({
     mesh,
-    role: holder.role,
-    name: holder.role === "node" ? holder.id : holder.role,
+    role: owner.role,
+    name: owner.role === "node" ? owner.id : owner.role,
   });
   throw new CertificateError(
-    `${files.certificate} is the certificate of ${found}, not of ${wanted} of mesh ${mesh}: ${remedy}`,
+    `${files.certificate} is the certificate of ${found}, not of ${expected} of mesh ${mesh}: ${remedy}`,
   );
 }
 
@@ -230,14 +237,14 @@ function readOwn(mesh: string, holder: Holder, files: CertificateFiles): Certifi
  */
 export function watchCertificates(
   config: Pick<Config, "mesh" | "tls"> & Partial<Pick<Config, "gateway">>,
-  holder: Holder,
+  owner: CertificateOwner,
   log?: CertificateLog,
 ): CertificateWatch | undefined {
-  const files = certificateFiles(config, holder);
+  const files = certificateFiles(config, owner);
   const isServer =
-    holder.role === "node" ||
-    (holder.role === "gateway" && config.gateway?.certificate === undefined);
-  return files && new CertificateWatch({ mesh: config.mesh, holder, files, isServer, log });
+    owner.role === "node" ||
+    (owner.role === "gateway" && config.gateway?.certificate === undefined);
+  return files && new CertificateWatch({ mesh: config.mesh, owner, files, isServer, log });
 }
 
 // Finds the mistakes in a certificate chain that OpenSSL reports only during a handshake, and often only to the peer.
@@ -265,10 +272,10 @@ function handshakeProblem(
   }
   for (const usage of usages) {
     const { oid, purpose } = USAGES[usage];
-    const lacking = path.find((certificate) => !allows(certificate, oid));
-    if (lacking === undefined) continue;
+    const offender = path.find((certificate) => !allows(certificate, oid));
+    if (offender === undefined) continue;
     const subject =
-      lacking === chain[0] ? file : `the CA ${quotedName(lacking.subject)} of ${file}`;
+      offender === chain[0] ? file : `the CA ${quotedName(offender.subject)} of ${file}`;
     return `${subject} lacks the extended key usage ${usage}, which is needed to ${purpose}: reissue it with ${usages.join(" and ")}`;
   }
   return undefined;

@@ -14,24 +14,24 @@ export type Fetch = typeof fetch;
 export async function gatewayFetch(current: () => Certificates, mesh: string): Promise<Fetch> {
   // The built-in fetch accepts no certificates, so use undici, its standalone version.
   const { Agent, fetch: send } = await import("undici");
-  const check = (host: string, shown: PeerCertificate): Error | undefined => {
-    const identity = identityOf(new X509Certificate(shown.raw));
+  const check = (host: string, peerCertificate: PeerCertificate): Error | undefined => {
+    const identity = identityOf(new X509Certificate(peerCertificate.raw));
     const isGateway = identity?.role === "gateway" && identity.mesh === mesh;
-    return isGateway ? undefined : checkServerIdentity(host, shown);
+    return isGateway ? undefined : checkServerIdentity(host, peerCertificate);
   };
-  const open = (certificates: Certificates) => {
+  const createAgent = (certificates: Certificates) => {
     const connect = { secureContext: contextOf(certificates), checkServerIdentity: check };
     return { fingerprint: certificates.fingerprint, dispatcher: new Agent({ connect }) };
   };
-  let opened = open(current());
+  let agent = createAgent(current());
   const secured = (url: string, init: object = {}) => {
     const certificates = current();
-    if (certificates.fingerprint !== opened.fingerprint) {
+    if (certificates.fingerprint !== agent.fingerprint) {
       // Requests in flight finish first.
-      void opened.dispatcher.close();
-      opened = open(certificates);
+      void agent.dispatcher.close();
+      agent = createAgent(certificates);
     }
-    return send(url, { ...init, dispatcher: opened.dispatcher });
+    return send(url, { ...init, dispatcher: agent.dispatcher });
   };
   return secured as unknown as Fetch;
 }

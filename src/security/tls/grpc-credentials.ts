@@ -10,7 +10,7 @@ import { X509Certificate } from "node:crypto";
 import type { PeerCertificate } from "node:tls";
 import { secureContextOptions } from "./certificate-files.js";
 import type { CertificateWatch } from "./certificate-watch.js";
-import { identityOf, identityWords, makingWords } from "./identity.js";
+import { identityOf, describeIdentity, creationHint } from "./identity.js";
 
 /** Channel option: the ID of the only node accepted as the peer. Default: any node of the mesh. */
 export const EXPECTED_NODE = "taskmesh.expected_node";
@@ -38,20 +38,22 @@ export class NodeChannelCredentials extends ChannelCredentials {
   override _createSecureConnector(...[target, options, calls]: ConnectorArguments): Connector {
     const expected: unknown = options[EXPECTED_NODE];
     const checkServerIdentity = (_host: string, { raw }: PeerCertificate): Error | undefined =>
-      strangerError(raw, this.#certificates.mesh, expected);
+      peerIdentityError(raw, this.#certificates.mesh, expected);
     // An IP address is not a valid TLS server name.
-    const named = {
+    const optionsWithServerName = {
       ...options,
       "grpc.ssl_target_name_override": `node.${this.#certificates.mesh}`,
     };
-    const now = (): Connector => {
+    const currentConnector = (): Connector => {
       const { context } = this.#certificates;
-      const secured = ChannelCredentials.createFromSecureContext(context, { checkServerIdentity });
-      return secured._createSecureConnector(target, named, calls);
+      const tlsCredentials = ChannelCredentials.createFromSecureContext(context, {
+        checkServerIdentity,
+      });
+      return tlsCredentials._createSecureConnector(target, optionsWithServerName, calls);
     };
     const callCredentials: CallCredentials = calls ?? credentials.createEmpty();
     return {
-      connect: (socket) => now().connect(socket),
+      connect: (socket) => currentConnector().connect(socket),
       waitForReady: () => Promise.resolve(),
       getCallCredentials: () => callCredentials,
       destroy: () => undefined,
@@ -60,20 +62,20 @@ export class NodeChannelCredentials extends ChannelCredentials {
 }
 
 /** Credentials for channels to nodes. Undefined without TLS. */
-export function nodeChannel(
+export function nodeChannelCredentials(
   certificates: CertificateWatch | undefined,
 ): ChannelCredentials | undefined {
   return certificates && new NodeChannelCredentials(certificates);
 }
 
-function strangerError(raw: Buffer, mesh: string, expected: unknown): Error | undefined {
+function peerIdentityError(raw: Buffer, mesh: string, expected: unknown): Error | undefined {
   const identity = identityOf(new X509Certificate(raw));
   const isNode = identity?.mesh === mesh && identity.role === "node";
   if (isNode && (expected === undefined || identity.name === expected)) return undefined;
-  const found = identity === undefined ? "an unknown identity" : identityWords(identity);
+  const found = identity === undefined ? "an unknown identity" : describeIdentity(identity);
   const wanted = typeof expected === "string" ? `node ${expected}` : "a node";
   const name = typeof expected === "string" ? expected : (identity?.name ?? "<id>");
-  const remedy = makingWords({ mesh, role: "node", name });
+  const remedy = creationHint({ mesh, role: "node", name });
   return new Error(
     `the peer's certificate belongs to ${found}, not to ${wanted} of mesh ${mesh}: ${remedy}`,
   );

@@ -20,7 +20,7 @@ const SCHEME = "taskmesh://";
 const IDENTITY =
   /^taskmesh:\/\/([a-z0-9][a-z0-9-]{0,62})\/(node|gateway|client)\/([A-Za-z0-9][A-Za-z0-9._-]{0,62})$/;
 /** Matches one entry of a subjectAltName as Node.js formats it. Ambiguous values are JSON strings. */
-const LISTED_NAME = /(?:^|, )([A-Za-z][A-Za-z0-9 ]*):("(?:[^"\\]|\\.)*"|[^",]*)(?=, |$)/gy;
+const ALT_NAME = /(?:^|, )([A-Za-z][A-Za-z0-9 ]*):("(?:[^"\\]|\\.)*"|[^",]*)(?=, |$)/gy;
 
 /** `taskmesh://<mesh>/<role>/<name>` */
 export function identityUri({ mesh, role, name }: CertifiedIdentity): string {
@@ -28,44 +28,44 @@ export function identityUri({ mesh, role, name }: CertifiedIdentity): string {
 }
 
 /** As a phrase: "node n1 of mesh shop". */
-export function identityWords({ mesh, role, name }: CertifiedIdentity): string {
+export function describeIdentity({ mesh, role, name }: CertifiedIdentity): string {
   return `${role} ${name} of mesh ${mesh}`;
 }
 
 /** Returns instructions for creating the certificate, as a phrase to follow a colon. */
-export function makingWords({ mesh, role, name }: CertifiedIdentity): string {
+export function creationHint({ mesh, role, name }: CertifiedIdentity): string {
   // The name is omitted for gateways and optional for clients.
-  const who = role === "gateway" || name === role ? role : `${role} ${name}`;
-  return `create it with "taskmesh certs ${who} --config <file>", using a config with "mesh": "${mesh}"`;
+  const subject = role === "gateway" || name === role ? role : `${role} ${name}`;
+  return `create it with "taskmesh certs ${subject} --config <file>", using a config with "mesh": "${mesh}"`;
 }
 
 /** Undefined if the certificate has no mesh identity, or more than one. */
 export function identityOf(
   certificate: Pick<X509Certificate, "subjectAltName">,
 ): CertifiedIdentity | undefined {
-  const uris = namesIn(certificate.subjectAltName ?? "")
+  const uris = parseAltNames(certificate.subjectAltName ?? "")
     .filter(({ kind, value }) => kind === "URI" && value.startsWith(SCHEME))
     .map(({ value }) => value);
   const [uri = "", ...others] = uris;
   const [, mesh, role, name] = IDENTITY.exec(uri) ?? [];
-  const known = CERTIFICATE_ROLES.find((one) => one === role);
-  if (mesh === undefined || known === undefined || name === undefined || others.length > 0) {
+  const knownRole = CERTIFICATE_ROLES.find((one) => one === role);
+  if (mesh === undefined || knownRole === undefined || name === undefined || others.length > 0) {
     return undefined;
   }
-  return { mesh, role: known, name };
+  return { mesh, role: knownRole, name };
 }
 
-interface ListedName {
+interface AltName {
   readonly kind: string;
   readonly value: string;
 }
 
 /** Parses a subjectAltName. Returns no names if any part of it is ambiguous. */
-export function namesIn(text: string): readonly ListedName[] {
-  const names: ListedName[] = [];
+export function parseAltNames(text: string): readonly AltName[] {
+  const names: AltName[] = [];
   let length = 0;
-  for (const [listed, kind = "", value = ""] of text.matchAll(LISTED_NAME)) {
-    length += listed.length;
+  for (const [entry, kind = "", value = ""] of text.matchAll(ALT_NAME)) {
+    length += entry.length;
     names.push({ kind, value: value.startsWith('"') ? String(JSON.parse(value)) : value });
   }
   return length === text.length ? names : [];

@@ -1,6 +1,6 @@
 // Holds tasks that are assigned to this node but still wait for the lease or for their definition.
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
-import { type RunningTask, LEASE_HAD_RUN_OUT, UNSTARTED } from "../../contract/worker-protocol.js";
+import { type RunningTask, LEASE_EXPIRED, UNSTARTED } from "../../contract/worker-protocol.js";
 import { DefinitionQueue, type DefinitionSources } from "./definition-queue.js";
 
 export interface AwaitingTasksOptions extends DefinitionSources {
@@ -12,20 +12,20 @@ export interface AwaitingTasksOptions extends DefinitionSources {
 export class AwaitingTasks extends DefinitionQueue {
   readonly #options: AwaitingTasksOptions;
   /** Assignments up to this index may have been revoked while this node held no lease. */
-  #doubtedThrough = 0;
+  #staleThroughIndex = 0;
 
   constructor(options: AwaitingTasksOptions) {
     super({
       ...options,
       onReady: () => this.startAll(),
-      giveBack: (running) => options.handBack(running, UNSTARTED),
+      handBack: (running) => options.handBack(running, UNSTARTED),
     });
     this.#options = options;
   }
 
   /** Hands back tasks assigned up to `index` instead of starting them. */
-  doubtThrough(index: number): void {
-    this.#doubtedThrough = Math.max(this.#doubtedThrough, index);
+  markStaleThrough(index: number): void {
+    this.#staleThroughIndex = Math.max(this.#staleThroughIndex, index);
   }
 
   handBackAll(reason: string): void {
@@ -36,8 +36,8 @@ export class AwaitingTasks extends DefinitionQueue {
   startAll(): void {
     const { holdsLease, handBack, start } = this.#options;
     if (this.size === 0 || !holdsLease()) return;
-    for (const running of this.remove(({ fence }) => fence <= this.#doubtedThrough)) {
-      handBack(running, LEASE_HAD_RUN_OUT);
+    for (const running of this.remove(({ fence }) => fence <= this.#staleThroughIndex)) {
+      handBack(running, LEASE_EXPIRED);
     }
     this.drain((running, definition) => {
       start(running, definition);

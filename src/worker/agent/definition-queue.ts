@@ -5,9 +5,9 @@ import {
   type RunningTask,
 } from "../../contract/worker-protocol.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
-import { PassingMap } from "../../platform/collections/passing-map.js";
-import type { EdgeLog } from "../../rpc/transport/status.js";
-import { type StartLimited, StartLimitTimer } from "../attempts/start-limit.js";
+import { HighChurnMap } from "../../platform/collections/passing-map.js";
+import type { TransportLogger } from "../../rpc/transport/status.js";
+import { type HasStartDeadline, StartDeadlineTimer } from "../attempts/start-limit.js";
 import { machineMs } from "../attempts/machine-clock.js";
 
 /** Delay after a read that returned nothing. */
@@ -23,17 +23,17 @@ export interface DefinitionSources {
     ids: readonly string[],
     minIndex: number,
   ) => Promise<ReadonlyMap<string, TaskDefinition>>;
-  readonly logger: Pick<EdgeLog, "debug">;
+  readonly logger: Pick<TransportLogger, "debug">;
 }
 
 export interface DefinitionQueueOptions extends DefinitionSources {
   /** Signals that `drain` may make progress. */
   readonly onReady: () => void;
   /** Called with a prefetched task that has waited too long and was removed. */
-  readonly giveBack: (running: RunningTask) => void;
+  readonly handBack: (running: RunningTask) => void;
 }
 
-interface Queued extends StartLimited {
+interface QueuedTask extends HasStartDeadline {
   readonly running: RunningTask;
   fetched: TaskDefinition | undefined;
 }
@@ -41,12 +41,12 @@ interface Queued extends StartLimited {
 export class DefinitionQueue {
   readonly #options: DefinitionQueueOptions;
   /** Oldest first; limited by the worker's slots and prefetch credit. */
-  readonly #tasks = new PassingMap<string, Queued>();
-  readonly #limit = new StartLimitTimer(
+  readonly #tasks = new HighChurnMap<string, QueuedTask>();
+  readonly #startLimitTimer = new StartDeadlineTimer(
     () => this.#tasks.values(),
     () => this.#returnPrefetched(),
   );
-  #retry: NodeJS.Timeout | undefined;
+  #retryTimer: NodeJS.Timeout | undefined;
   /** A read is in flight, or waits to be retried. */
   #fetching = false;
   #stopped = false;
@@ -63,7 +63,7 @@ export class DefinitionQueue {
     const startByMs = isPrefetched(running) ? machineMs() + PREFETCH_WAIT_MS : undefined;
     const queued = { running, startByMs, fetched: undefined };
     this.#tasks.set(running.assignment.taskId, queued);
-    this.#limit.watch(queued);
+    this.#startLimitTimer.watch(queued);
   }
 
   /** Removes an attempt. Returns false if it is not queued. */
@@ -85,14 +85,14 @@ export class DefinitionQueue {
   /** Stops reading from Redis. */
   stop(): void {
     this.#stopped = true;
-    clearTimeout(this.#retry);
+    clearTimeout(this.#retryTimer);
   }
 
   /**
-   * Passes the tasks whose definitions are known to `take`, until it returns false. Then fetches the other
+   * Passes the tasks whose definitions are known to `consume`, until it returns false. Then fetches the other
    * definitions.
    */
-  drain(take: (running: RunningTask, definition: TaskDefinition) => boolean): void {
+  drain(consume: (running: RunningTask, definition: TaskDefinition) => boolean): void {
     const missing: string[] = [];
     let minIndex = 0;
     for (const [taskId, { running, fetched }] of this.#tasks) {
@@ -106,7 +106,7 @@ export class DefinitionQueue {
         missing.push(taskId);
         minIndex = Math.max(minIndex, index);
       } else if (!isBlocked) {
-        if (!take(running, definition)) return;
+        if (!consume(running, definition)) return;
         this.#tasks.delete(taskId);
       }
     }
@@ -137,11 +137,11 @@ export class DefinitionQueue {
       this.#options.onReady();
     };
     if (found.size > 0) resume();
-    else this.#retry = setTimeout(resume, FETCH_RETRY_MS);
+    else this.#retryTimer = setTimeout(resume, FETCH_RETRY_MS);
   }
 
   #returnPrefetched(): void {
-    for (const running of this.remove(isPrefetched)) this.#options.giveBack(running);
+    for (const running of this.remove(isPrefetched)) this.#options.handBack(running);
     this.#options.onReady();
   }
 }

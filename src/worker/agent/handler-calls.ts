@@ -16,11 +16,11 @@ import type {
   SubmitTaskResponse,
 } from "../../gen/mesh/v1/task_service.js";
 import { attemptContext, formatTraceparent } from "../../platform/tracing/trace-context.js";
-import { present } from "../../rpc/calls/responses.js";
+import { requirePresent } from "../../rpc/calls/responses.js";
 import { Batcher, type Failed } from "../../rpc/calls/batcher.js";
 import { MeshRefusal } from "../../rpc/calls/mesh-refusal.js";
 import { ERROR, statusName } from "../../contract/resources/task.js";
-import { isOfTheMoment } from "../../rpc/transport/call-outcome.js";
+import { isTransient } from "../../rpc/transport/call-outcome.js";
 import { INTERNAL_CODE, problemFrom } from "../../rpc/transport/status.js";
 import { RefusedError, invalidField } from "../../rpc/calls/client-errors.js";
 import { submissionOf } from "../../rpc/calls/submission.js";
@@ -28,9 +28,9 @@ import type { TaskAssignment } from "../attempts/attempt.js";
 import {
   type ChildRequest,
   type ExistingChild,
-  type MeshAnswer,
+  type MeshResponse,
   type MeshRequest,
-  NOT_ASKED_ANY_MORE,
+  ABORTED_RESPONSE,
   type RelatedPage,
   type RelatedRequest,
   shortDigest,
@@ -78,7 +78,7 @@ export interface MeshAccess {
   ): Promise<ResponseOf<"listTaskResults">>;
 }
 
-type AskingTask = Pick<
+type RequestingTask = Pick<
   TaskAssignment,
   "taskId" | "fence" | "traceparent" | "tracestate" | "after" | "concurrencyKey"
 >;
@@ -87,7 +87,7 @@ export class HandlerCalls {
   readonly #mesh: MeshAccess;
   readonly #steps: Batcher<StepWrite, undefined>;
   /** Log index of each attempt's newest child. A count that missed it would end a wait early. */
-  readonly #childIndexes = new WeakMap<AskingTask, number>();
+  readonly #childIndexes = new WeakMap<RequestingTask, number>();
 
   constructor(mesh: MeshAccess) {
     this.#mesh = mesh;
@@ -97,7 +97,7 @@ export class HandlerCalls {
         const { rejected, creditBytes } = await mesh.recordSteps({ steps, queues: [], sender });
         const outcomes = steps.map((): Failed | undefined => undefined);
         for (const { position, problem } of rejected) {
-          outcomes[position] = { $case: "failed", error: new MeshRefusal(present(problem)) };
+          outcomes[position] = { $case: "failed", error: new MeshRefusal(requirePresent(problem)) };
         }
         return { outcomes, creditBytes };
       },
@@ -108,14 +108,18 @@ export class HandlerCalls {
    * Never rejects.
    * @param signal aborted when the response is no longer needed
    */
-  async answer(task: AskingTask, asked: MeshRequest, signal: AbortSignal): Promise<MeshAnswer> {
+  async handle(
+    task: RequestingTask,
+    meshRequest: MeshRequest,
+    signal: AbortSignal,
+  ): Promise<MeshResponse> {
     // Each request in flight may add a listener to the signal. `MeshRequests` limits their number.
     setMaxListeners(0, signal);
     try {
-      return await this.#dispatch(task, asked, signal);
+      return await this.#dispatch(task, meshRequest, signal);
     } catch (error) {
-      if (signal.aborted) return NOT_ASKED_ANY_MORE;
-      if (!(error instanceof RefusedError)) return refused(problemIn(error));
+      if (signal.aborted) return ABORTED_RESPONSE;
+      if (!(error instanceof RefusedError)) return rejectionResponse(toProblem(error));
       const { code, message, field = "" } = error;
       return { kind: "refused", code, message, field, retryAfterMs: 0 };
     }
@@ -125,35 +129,44 @@ export class HandlerCalls {
   async wake(taskId: string, fence: number, signal: AbortSignal): Promise<void> {
     const event = { id: taskId, name: wakeEventOf(fence), value: "" };
     // A permanent rejection means that the task has finished or has been removed.
-    await retrying(signal, Infinity, () => this.#mesh.sendEvent(event)).catch(() => undefined);
+    await withRetries(signal, Infinity, () => this.#mesh.sendEvent(event)).catch(() => undefined);
   }
 
-  async #dispatch(task: AskingTask, asked: MeshRequest, signal: AbortSignal): Promise<MeshAnswer> {
-    switch (asked.kind) {
+  async #dispatch(
+    task: RequestingTask,
+    meshRequest: MeshRequest,
+    signal: AbortSignal,
+  ): Promise<MeshResponse> {
+    switch (meshRequest.kind) {
       case "submit":
-        return this.#submit(task, asked, signal);
+        return this.#submit(task, meshRequest, signal);
       case "existing": {
-        const ids = asked.children.map((child) => childId(task.taskId, asked.type, child));
-        const children = await Promise.all(ids.map((id) => this.#existing(task, id, signal)));
+        const ids = meshRequest.children.map((child) =>
+          childId(task.taskId, meshRequest.type, child),
+        );
+        const children = await Promise.all(ids.map((id) => this.#findChild(task, id, signal)));
         return { kind: "existing", children };
       }
       case "siblings":
-        return { kind: "siblings", children: await this.#siblings(task, asked.type, signal) };
+        return {
+          kind: "siblings",
+          children: await this.#listSiblings(task, meshRequest.type, signal),
+        };
       case "results":
-        return { kind: "results", results: await this.#results(task, signal) };
+        return { kind: "results", results: await this.#readResults(task, signal) };
       case "related":
-        return this.#related(task, asked, signal);
+        return this.#listRelated(task, meshRequest, signal);
       case "childCounts": {
-        const first = { relation: asked.relation, cursor: "" };
-        const { children, index, incomplete } = await this.#listResults(task, first, 1, signal);
+        const firstPage = { relation: meshRequest.relation, cursor: "" };
+        const { children, index, incomplete } = await this.#listResults(task, firstPage, 1, signal);
         return { kind: "childCounts", counts: children ?? NO_CHILDREN, index, incomplete };
       }
       case "steps":
-        return this.#storedSteps(task, signal);
+        return this.#listStoredSteps(task, signal);
       case "record": {
-        const step = { ...asked.step, taskId: task.taskId, fence: task.fence };
+        const step = { ...meshRequest.step, taskId: task.taskId, fence: task.fence };
         // Failing would repeat the step's work, so retry for as long as the attempt lasts.
-        await retrying(signal, Infinity, async () => {
+        await withRetries(signal, Infinity, async () => {
           const [failure] = await this.#steps.add([step]);
           if (failure !== undefined) throw failure.error;
         });
@@ -163,26 +176,30 @@ export class HandlerCalls {
   }
 
   /** The child's ID is deterministic, so resends create no duplicate. */
-  async #submit(parent: AskingTask, asked: ChildRequest, signal: AbortSignal): Promise<MeshAnswer> {
-    if (asked.exists === true)
-      return { kind: "submitted", id: childId(parent.taskId, asked.type, asked.child) };
-    const request = childOf(parent, asked);
-    const submitted = await unlessGone(signal, () => this.#mesh.submit(request, signal));
+  async #submit(
+    parent: RequestingTask,
+    meshRequest: ChildRequest,
+    signal: AbortSignal,
+  ): Promise<MeshResponse> {
+    if (meshRequest.exists === true)
+      return { kind: "submitted", id: childId(parent.taskId, meshRequest.type, meshRequest.child) };
+    const request = childSubmissionOf(parent, meshRequest);
+    const submitted = await unlessRemoved(signal, () => this.#mesh.submit(request, signal));
     this.#childIndexes.set(parent, Math.max(this.#minIndex(parent), submitted?.index ?? 0));
     // If the task has been removed, an earlier attempt submitted it and it finished long ago.
     return { kind: "submitted", id: submitted?.task?.id ?? request.id };
   }
 
-  async #existing(
-    parent: AskingTask,
+  async #findChild(
+    parent: RequestingTask,
     id: string,
     signal: AbortSignal,
   ): Promise<ExistingChild | null> {
     const request = { id, waitMs: 0, linearizable: false, minIndex: this.#minIndex(parent) };
-    const child = await unlessGone(signal, () => this.#mesh.get(request, signal)).catch(
+    const child = await unlessRemoved(signal, () => this.#mesh.get(request, signal)).catch(
       (error: unknown) => {
         // A token that may submit a child need not be allowed to read it.
-        if (problemIn(error).code !== "forbidden") throw error;
+        if (toProblem(error).code !== "forbidden") throw error;
       },
     );
     if (child === undefined || child.payloadHidden === true || child.unopened !== undefined)
@@ -190,33 +207,40 @@ export class HandlerCalls {
     return { digest: shortDigest(child.data), createdAtMs: child.createdAtMs };
   }
 
-  async #siblings(parent: AskingTask, type: string, signal: AbortSignal): Promise<Sibling[]> {
-    const siblings: Sibling[] = [];
+  async #listSiblings(
+    parent: RequestingTask,
+    type: string,
+    signal: AbortSignal,
+  ): Promise<Sibling[]> {
+    const listSiblings: Sibling[] = [];
     let cursor = "";
     do {
-      const next = { relation: "children", cursor } as const;
-      const page = await this.#listResults(parent, next, SIBLINGS_PER_PAGE, signal);
+      const nextPage = { relation: "children", cursor } as const;
+      const page = await this.#listResults(parent, nextPage, SIBLINGS_PER_PAGE, signal);
       const read = async ({ id }: { id: string }): Promise<void> => {
-        const child = await this.#existing(parent, id, signal);
-        if (child !== null) siblings.push({ id, digest: child.digest });
+        const child = await this.#findChild(parent, id, signal);
+        if (child !== null) listSiblings.push({ id, digest: child.digest });
       };
       await Promise.all(page.results.filter((child) => child.type === type).map(read));
       cursor = page.nextCursor;
-    } while (cursor !== "" && siblings.length < MAX_SIBLINGS);
-    return siblings;
+    } while (cursor !== "" && listSiblings.length < MAX_SIBLINGS);
+    return listSiblings;
   }
 
-  #minIndex(task: AskingTask): number {
+  #minIndex(task: RequestingTask): number {
     return this.#childIndexes.get(task) ?? task.fence;
   }
 
-  async #storedSteps({ taskId, fence }: AskingTask, signal: AbortSignal): Promise<MeshAnswer> {
+  async #listStoredSteps(
+    { taskId, fence }: RequestingTask,
+    signal: AbortSignal,
+  ): Promise<MeshResponse> {
     const steps: StoredStep[] = [];
     let cursor = "";
     let suspendedFence: number | undefined;
     do {
       const request = { id: taskId, fence, cursor };
-      const page = await retrying(signal, Infinity, () => this.#mesh.listSteps(request, signal));
+      const page = await withRetries(signal, Infinity, () => this.#mesh.listSteps(request, signal));
       requireReadable(`the steps of ${taskId}`, page);
       for (const step of page.steps) steps.push({ ...step, position: steps.length });
       ({ nextCursor: cursor, suspendedFence } = page);
@@ -224,26 +248,26 @@ export class HandlerCalls {
     return { kind: "steps", steps, suspendedFence };
   }
 
-  async #results(task: AskingTask, signal: AbortSignal): Promise<StoredResult[]> {
-    const results: StoredResult[] = [];
-    let leftBytes = MAX_RESULTS_BYTES;
+  async #readResults(task: RequestingTask, signal: AbortSignal): Promise<StoredResult[]> {
+    const readResults: StoredResult[] = [];
+    let remainingBytes = MAX_RESULTS_BYTES;
     for await (const { id, status, resultJson } of this.#dependencies(task, signal)) {
       const sizeBytes = Buffer.byteLength(resultJson);
-      const isLeftOut = sizeBytes > leftBytes;
-      if (!isLeftOut) leftBytes -= sizeBytes;
-      results.push({ id, status, isLeftOut, resultJson: isLeftOut ? "" : resultJson });
+      const isLeftOut = sizeBytes > remainingBytes;
+      if (!isLeftOut) remainingBytes -= sizeBytes;
+      readResults.push({ id, status, isLeftOut, resultJson: isLeftOut ? "" : resultJson });
     }
-    return results;
+    return readResults;
   }
 
   async *#dependencies(
-    task: AskingTask,
+    task: RequestingTask,
     signal: AbortSignal,
   ): AsyncGenerator<Omit<StoredResult, "isLeftOut">> {
     if (task.after.length <= MAX_SINGLE_READS) {
       for (const id of task.after) {
         const request = { id, waitMs: 0, linearizable: false, minIndex: task.fence };
-        const found = await unlessGone(signal, () => this.#mesh.get(request, signal));
+        const found = await unlessRemoved(signal, () => this.#mesh.get(request, signal));
         requireReadable(`the result of ${id}`, found ?? {});
         yield {
           id,
@@ -255,21 +279,21 @@ export class HandlerCalls {
     }
     let cursor = "";
     do {
-      const page = await this.#related(task, { relation: "dependencies", cursor }, signal);
+      const page = await this.#listRelated(task, { relation: "dependencies", cursor }, signal);
       yield* page.results;
       cursor = page.nextCursor;
     } while (cursor !== "");
   }
 
-  async #related(
-    task: AskingTask,
-    asked: Omit<RelatedRequest, "kind">,
+  async #listRelated(
+    task: RequestingTask,
+    meshRequest: Omit<RelatedRequest, "kind">,
     signal: AbortSignal,
   ): Promise<RelatedPage> {
-    const page = await this.#listResults(task, asked, 0, signal);
-    const results = page.results.map((related): RelatedPage["results"][number] => {
-      const { id, type, status, error, result = "" } = related;
-      requireReadable(`the result of ${id}`, related);
+    const page = await this.#listResults(task, meshRequest, 0, signal);
+    const readResults = page.results.map((listRelated): RelatedPage["results"][number] => {
+      const { id, type, status, error, result = "" } = listRelated;
+      requireReadable(`the result of ${id}`, listRelated);
       return {
         id,
         type,
@@ -278,12 +302,12 @@ export class HandlerCalls {
         resultJson: result,
       };
     });
-    return { kind: "related", results, nextCursor: page.nextCursor };
+    return { kind: "related", results: readResults, nextCursor: page.nextCursor };
   }
 
   /** @param limit 0 for a full page */
   #listResults(
-    task: AskingTask,
+    task: RequestingTask,
     { relation, cursor, maxIndex }: Omit<RelatedRequest, "kind">,
     limit: number,
     signal: AbortSignal,
@@ -296,7 +320,7 @@ export class HandlerCalls {
       maxIndex,
       minIndex: this.#minIndex(task),
     };
-    return retrying(signal, Infinity, () => this.#mesh.listResults(request, signal));
+    return withRetries(signal, Infinity, () => this.#mesh.listResults(request, signal));
   }
 }
 
@@ -311,28 +335,35 @@ function requireReadable(
     throw new RefusedError("forbidden", `reading ${subject} requires the operate role`);
 }
 
-/** Retries temporary failures for `forMs`. An internal error may be permanent, so it always has a limit. */
-async function retrying<T>(signal: AbortSignal, forMs: number, call: () => Promise<T>): Promise<T> {
-  const beganMs = performance.now();
+/** Retries temporary failures for `retryForMs`. An internal error may be permanent, so it always has a limit. */
+async function withRetries<T>(
+  signal: AbortSignal,
+  retryForMs: number,
+  call: () => Promise<T>,
+): Promise<T> {
+  const startedAtMs = performance.now();
   for (;;) {
     try {
       return await call();
     } catch (error) {
-      const problem = problemIn(error);
-      const limitMs = problem.code === INTERNAL_CODE ? RETRY_FOR_MS : forMs;
-      const isTemporary = isOfTheMoment(problem) && problem.code !== "not_upgraded";
-      if (!isTemporary || performance.now() - beganMs >= limitMs) throw error;
+      const problem = toProblem(error);
+      const limitMs = problem.code === INTERNAL_CODE ? RETRY_FOR_MS : retryForMs;
+      const isTemporary = isTransient(problem) && problem.code !== "not_upgraded";
+      if (!isTemporary || performance.now() - startedAtMs >= limitMs) throw error;
       await pause(Math.max(RETRY_MS, problem.retryAfterMs), undefined, { signal });
     }
   }
 }
 
 /** Retries `call`, and returns undefined if its task was removed. */
-async function unlessGone<T>(signal: AbortSignal, call: () => Promise<T>): Promise<T | undefined> {
+async function unlessRemoved<T>(
+  signal: AbortSignal,
+  call: () => Promise<T>,
+): Promise<T | undefined> {
   try {
-    return await retrying(signal, RETRY_FOR_MS, call);
+    return await withRetries(signal, RETRY_FOR_MS, call);
   } catch (error) {
-    const { code } = problemIn(error);
+    const { code } = toProblem(error);
     if (code === "gone" || code === "not_found") return undefined;
     throw error;
   }
@@ -346,7 +377,10 @@ function rejectNull(field: string, value: unknown): unknown {
 }
 
 /** @throws RefusedError "invalid_field" */
-function childOf(parent: AskingTask, { type, dataJson, optionsJson, child }: ChildRequest) {
+function childSubmissionOf(
+  parent: RequestingTask,
+  { type, dataJson, optionsJson, child }: ChildRequest,
+) {
   const { runAt, ...options } = JSON.parse(optionsJson, rejectNull) as SubmitOptions;
   const context = attemptContext(parent.traceparent, parent.taskId, parent.fence);
   const request = submissionOf(type, dataJson, {
@@ -360,11 +394,11 @@ function childOf(parent: AskingTask, { type, dataJson, optionsJson, child }: Chi
   return { ...request, id, parent: parent.taskId, parentFence: parent.fence };
 }
 
-function problemIn(error: unknown): Problem {
+function toProblem(error: unknown): Problem {
   return error instanceof MeshRefusal ? error.problem : problemFrom(error);
 }
 
-function refused({ code, message, field, retryAfterMs }: Problem): MeshAnswer {
+function rejectionResponse({ code, message, field, retryAfterMs }: Problem): MeshResponse {
   return { kind: "refused", code, message, field, retryAfterMs };
 }
 

@@ -29,7 +29,7 @@ export class WorkerLease {
   #renewedAtMs = Number.NEGATIVE_INFINITY;
 
   /** Records that a keepalive was sent. Each `sequence` is greater than all earlier ones. */
-  sent(sequence: number, nowMs: number): void {
+  recordSent(sequence: number, nowMs: number): void {
     this.#sentAtMs.set(sequence, nowMs);
     if (this.#sentAtMs.size > MAX_OUTSTANDING_KEEPALIVES) {
       const oldest = this.#sentAtMs.keys().next();
@@ -41,13 +41,13 @@ export class WorkerLease {
    * Records the leader's response to a keepalive. Returns false and changes nothing if this keepalive or
    * a later one was already granted, or if it was sent before `revoke()`.
    */
-  granted(sequence: number, leaseMs: number): boolean {
+  recordGrant(sequence: number, leaseMs: number): boolean {
     const sentAtMs = this.#sentAtMs.get(sequence);
     if (sentAtMs === undefined) return false;
     // Older keepalives can only grant less, so drop them too.
-    for (const known of this.#sentAtMs.keys()) {
-      if (known > sequence) break;
-      this.#sentAtMs.delete(known);
+    for (const outstanding of this.#sentAtMs.keys()) {
+      if (outstanding > sequence) break;
+      this.#sentAtMs.delete(outstanding);
     }
     this.#expiresAtMs = Math.max(this.#expiresAtMs, sentAtMs + leaseMs);
     this.#renewedAtMs = sentAtMs;
@@ -84,7 +84,7 @@ export interface TimedLeaseOptions {
   /** Monotonic, milliseconds. */
   readonly monotonicMs: () => number;
   /** Called when a keepalive is due. */
-  readonly onBeat: () => void;
+  readonly onKeepaliveDue: () => void;
   readonly onExpired: () => void;
   /** Called when the lease is gained or lost, before any other action. */
   readonly onChange: (isHeld: boolean) => void;
@@ -95,47 +95,47 @@ export class TimedLease {
   readonly #lease = new WorkerLease();
   #sequence = 0;
   #wasHeld = false;
-  #beatMs = 0;
-  #beat: NodeJS.Timeout | undefined;
+  #keepaliveIntervalMs = 0;
+  #keepaliveTimer: NodeJS.Timeout | undefined;
   /** Fires no later than the expiry. If it is early, it checks the clock and is rearmed. */
-  #expiry: NodeJS.Timeout | undefined;
+  #expiryTimer: NodeJS.Timeout | undefined;
 
   constructor(options: TimedLeaseOptions) {
     this.#options = options;
   }
 
   start(): void {
-    this.#pace(this.#options.leaseMs);
+    this.#scheduleKeepalives(this.#options.leaseMs);
   }
 
   stop(): void {
-    clearInterval(this.#beat);
-    this.#beat = undefined;
-    clearTimeout(this.#expiry);
+    clearInterval(this.#keepaliveTimer);
+    this.#keepaliveTimer = undefined;
+    clearTimeout(this.#expiryTimer);
   }
 
   /** Records a keepalive sent now and returns its sequence number. */
   nextKeepalive(): number {
     this.#sequence += 1;
-    this.#lease.sent(this.#sequence, this.#options.monotonicMs());
+    this.#lease.recordSent(this.#sequence, this.#options.monotonicMs());
     return this.#sequence;
   }
 
   /** Returns false if the response is to a stale keepalive. */
-  granted(sequence: number, leaseMs: number): boolean {
-    if (!this.#lease.granted(sequence, leaseMs)) return false;
-    if (this.#beat !== undefined) this.#pace(leaseMs);
-    this.#noteChange();
-    this.#arm();
+  recordGrant(sequence: number, leaseMs: number): boolean {
+    if (!this.#lease.recordGrant(sequence, leaseMs)) return false;
+    if (this.#keepaliveTimer !== undefined) this.#scheduleKeepalives(leaseMs);
+    this.#notifyIfChanged();
+    this.#armExpiryTimer();
     return true;
   }
 
   /** Gives up the lease immediately. */
   revoke(): void {
     this.#lease.revoke();
-    clearTimeout(this.#expiry);
-    this.#expiry = undefined;
-    this.#noteChange();
+    clearTimeout(this.#expiryTimer);
+    this.#expiryTimer = undefined;
+    this.#notifyIfChanged();
   }
 
   /**
@@ -143,8 +143,8 @@ export class TimedLease {
    * false.
    */
   check(): boolean {
-    const isHeld = this.#noteChange();
-    if (isHeld) this.#arm();
+    const isHeld = this.#notifyIfChanged();
+    if (isHeld) this.#armExpiryTimer();
     else this.#options.onExpired();
     return isHeld;
   }
@@ -154,7 +154,7 @@ export class TimedLease {
   }
 
   /** Remaining time in milliseconds. Zero or negative if the lease is not held. */
-  leftMs(): number {
+  remainingMs(): number {
     return this.#lease.expiresAtMs() - this.#options.monotonicMs();
   }
 
@@ -163,15 +163,15 @@ export class TimedLease {
     return this.#options.monotonicMs() - this.#lease.renewedAtMs();
   }
 
-  #pace(leaseMs: number): void {
-    const beatMs = keepaliveIntervalMs(leaseMs);
-    if (beatMs === this.#beatMs) return;
-    this.#beatMs = beatMs;
-    clearInterval(this.#beat);
-    this.#beat = setInterval(this.#options.onBeat, beatMs);
+  #scheduleKeepalives(leaseMs: number): void {
+    const intervalMs = keepaliveIntervalMs(leaseMs);
+    if (intervalMs === this.#keepaliveIntervalMs) return;
+    this.#keepaliveIntervalMs = intervalMs;
+    clearInterval(this.#keepaliveTimer);
+    this.#keepaliveTimer = setInterval(this.#options.onKeepaliveDue, intervalMs);
   }
 
-  #noteChange(): boolean {
+  #notifyIfChanged(): boolean {
     const isHeld = this.isHeld();
     if (isHeld !== this.#wasHeld) {
       this.#wasHeld = isHeld;
@@ -180,13 +180,13 @@ export class TimedLease {
     return isHeld;
   }
 
-  #arm(): void {
-    this.#expiry ??= setTimeout(
+  #armExpiryTimer(): void {
+    this.#expiryTimer ??= setTimeout(
       () => {
-        this.#expiry = undefined;
+        this.#expiryTimer = undefined;
         this.check();
       },
-      Math.max(0, this.leftMs()),
+      Math.max(0, this.remainingMs()),
     ).unref();
   }
 }

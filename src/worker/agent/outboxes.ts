@@ -2,11 +2,11 @@
 import { errorLength } from "../../contract/error-size.js";
 import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
 import type { TaskReport, TaskProgress, TaskLog } from "../../gen/mesh/v1/worker_service.js";
-import { PassingMap } from "../../platform/collections/passing-map.js";
+import { HighChurnMap } from "../../platform/collections/passing-map.js";
 import type { QueueChange, RunningTask } from "../../contract/worker-protocol.js";
 import { PROXY_LIMIT_HINT } from "../../rpc/transport/call-outcome.js";
 import { MAX_ATTACH_MESSAGE_BYTES } from "../../rpc/transport/fixed-limits.js";
-import type { CannotOpen } from "../../security/encryption/seals.js";
+import type { DecryptionError } from "../../security/encryption/seals.js";
 import { failure } from "../attempts/outcome.js";
 
 // ReportOutbox holds reports until the log acknowledges them by ending the attempt. Until then, they are resent
@@ -27,20 +27,20 @@ const MAX_RESETS = 4;
 export class ReportOutbox {
   readonly #send: (reports: readonly TaskReport[]) => void;
   readonly #isAborting: (report: TaskReport) => boolean;
-  readonly #reports = new PassingMap<string, TaskReport>();
+  readonly #reports = new HighChurnMap<string, TaskReport>();
   /** Reports that wait for an abort to reach a handler, oldest first. */
   #awaitingAbort: TaskReport[] = [];
   /** Unsent reports from this event loop iteration. A log replay ends many of them before they are sent. */
-  #fresh: TaskReport[] = [];
+  #unsent: TaskReport[] = [];
   /** Reports that wait for capacity in the send window, oldest first. */
-  readonly #held = new Set<TaskReport>();
+  readonly #waitingForWindow = new Set<TaskReport>();
   /** Reports that were sent within the window. */
   readonly #inFlight = new Set<TaskReport>();
   #inFlightLength = 0;
   /** Limits `#inFlightLength`, except that one report may always be sent. */
   #windowLength = MAX_UNACKNOWLEDGED_LENGTH;
   readonly #resets = new WeakMap<TaskReport, number>();
-  #linger: NodeJS.Timeout | undefined;
+  #lingerTimer: NodeJS.Timeout | undefined;
   #endOfTurn: NodeJS.Immediate | undefined;
   #onEmpty: (() => void) | undefined;
 
@@ -73,7 +73,7 @@ export class ReportOutbox {
   }
 
   /** Drops reports for attempts that no longer exist, for example after a snapshot restore. */
-  keepOnly(isCurrent: (taskId: string, fence: number) => boolean): void {
+  retainOnly(isCurrent: (taskId: string, fence: number) => boolean): void {
     for (const { taskId, fence } of this.#reports.values()) {
       if (!isCurrent(taskId, fence)) this.#remove(taskId);
     }
@@ -88,27 +88,27 @@ export class ReportOutbox {
   add(report: TaskReport, mayLinger = false): void {
     this.#remove(report.taskId);
     this.#reports.set(report.taskId, report);
-    this.#fresh.push(report);
-    if (mayLinger) this.#linger ??= setTimeout(() => this.#sendFresh(), LINGER_MS);
-    else this.#endOfTurn ??= setImmediate(() => this.#sendFresh());
+    this.#unsent.push(report);
+    if (mayLinger) this.#lingerTimer ??= setTimeout(() => this.#flushUnsent(), LINGER_MS);
+    else this.#endOfTurn ??= setImmediate(() => this.#flushUnsent());
   }
 
   /** Sends the reports that no longer have to wait for an abort. */
   abortDelivered(): void {
     if (this.#awaitingAbort.length === 0) return;
-    this.#fresh = [...this.#awaitingAbort, ...this.#fresh];
+    this.#unsent = [...this.#awaitingAbort, ...this.#unsent];
     this.#awaitingAbort = [];
-    this.#endOfTurn ??= setImmediate(() => this.#sendFresh());
+    this.#endOfTurn ??= setImmediate(() => this.#flushUnsent());
   }
 
-  #sendFresh(): void {
-    clearTimeout(this.#linger);
+  #flushUnsent(): void {
+    clearTimeout(this.#lingerTimer);
     clearImmediate(this.#endOfTurn);
-    this.#linger = undefined;
+    this.#lingerTimer = undefined;
     this.#endOfTurn = undefined;
-    const fresh = this.#fresh.filter((report) => this.#reports.get(report.taskId) === report);
-    this.#fresh = [];
-    this.#sendWithinLimit(fresh);
+    const unsent = this.#unsent.filter((report) => this.#reports.get(report.taskId) === report);
+    this.#unsent = [];
+    this.#sendWithinLimit(unsent);
   }
 
   #sendWithinLimit(reports: readonly TaskReport[]): void {
@@ -121,12 +121,12 @@ export class ReportOutbox {
         this.#awaitingAbort.push(report);
         isHandBackWaiting ||= isHandBack(report);
       } else if (isWindowOpen && lengthOf(report) < LARGE_REPORT_LENGTH) sent.push(report);
-      else if (!this.#inFlight.has(report)) this.#held.add(report);
+      else if (!this.#inFlight.has(report)) this.#waitingForWindow.add(report);
     }
-    for (const report of this.#held) {
+    for (const report of this.#waitingForWindow) {
       const length = this.#inFlightLength + lengthOf(report);
       if (this.#inFlight.size > 0 && length > this.#windowLength) break;
-      this.#held.delete(report);
+      this.#waitingForWindow.delete(report);
       this.#inFlight.add(report);
       this.#inFlightLength = length;
       sent.push(report);
@@ -138,11 +138,12 @@ export class ReportOutbox {
     const report = this.#reports.get(taskId);
     if (report === undefined) return;
     this.#reports.delete(taskId);
-    this.#held.delete(report);
+    this.#waitingForWindow.delete(report);
     if (!this.#inFlight.delete(report)) return;
     this.#inFlightLength -= lengthOf(report);
     this.#windowLength = Math.min(MAX_UNACKNOWLEDGED_LENGTH, this.#windowLength + lengthOf(report));
-    if (this.#held.size > 0) this.#endOfTurn ??= setImmediate(() => this.#sendFresh());
+    if (this.#waitingForWindow.size > 0)
+      this.#endOfTurn ??= setImmediate(() => this.#flushUnsent());
   }
 
   /**
@@ -162,7 +163,7 @@ export class ReportOutbox {
   /** Resends all reports to a newly attached leader, which may have none of them. */
   resend(): void {
     this.#awaitingAbort = [];
-    this.#held.clear();
+    this.#waitingForWindow.clear();
     this.#inFlight.clear();
     this.#inFlightLength = 0;
     this.#sendWithinLimit(this.all());
@@ -178,7 +179,7 @@ export class ReportOutbox {
   }
 
   /** Resolves when every report is acknowledged, or after `timeoutMs`. */
-  async settled(timeoutMs: number): Promise<void> {
+  async waitUntilAcknowledged(timeoutMs: number): Promise<void> {
     if (this.#reports.size === 0) return;
     await new Promise<void>((resolve) => {
       const timer = setTimeout(resolve, timeoutMs);
@@ -206,14 +207,14 @@ export function* reportMessages(
   let part: TaskReport[] = [];
   let bytes = OVERHEAD_BYTES;
   for (const report of reports) {
-    const more = OVERHEAD_BYTES + BYTES_PER_UNIT * lengthOf(report);
-    if (part.length > 0 && bytes + more > maxBytes) {
+    const reportBytes = OVERHEAD_BYTES + BYTES_PER_UNIT * lengthOf(report);
+    if (part.length > 0 && bytes + reportBytes > maxBytes) {
       yield part;
       part = [];
       bytes = OVERHEAD_BYTES;
     }
     part.push(report);
-    bytes += more;
+    bytes += reportBytes;
   }
   if (part.length > 0) yield part;
 }
@@ -264,9 +265,9 @@ export function handBackReport(
 // The report for an attempt whose input this node cannot decrypt. It is an ordinary retryable failure, because
 // another node may have the key. A task that becomes dead this way can be retried.
 
-export function unopenedReport(
+export function decryptionFailureReport(
   { assignment: { taskId }, fence, assignedAtMs }: RunningTask,
-  { name, message }: CannotOpen,
+  { name, message }: DecryptionError,
 ): TaskReport {
   const times = { startedAtMs: assignedAtMs, finishedAtMs: assignedAtMs };
   return {
@@ -288,7 +289,7 @@ const PROGRESS_BATCH_TASKS = 100;
 export class ProgressOutbox {
   readonly #send: (progress: readonly TaskProgress[]) => void;
   /** By task. Bounded by the number of slots, because only running tasks report. */
-  readonly #newest = new Map<string, TaskProgress>();
+  readonly #latest = new Map<string, TaskProgress>();
   #timer: NodeJS.Timeout | undefined;
 
   /** @param send sends progress to the leader, if one is attached */
@@ -298,7 +299,7 @@ export class ProgressOutbox {
 
   /** Keeps the newest progress of a task until the next batch. */
   add(progress: TaskProgress): void {
-    this.#newest.set(progress.taskId, progress);
+    this.#latest.set(progress.taskId, progress);
     this.#timer ??= setTimeout(() => this.flush(), PROGRESS_BATCH_MS);
   }
 
@@ -306,18 +307,18 @@ export class ProgressOutbox {
   flush(): void {
     clearTimeout(this.#timer);
     this.#timer = undefined;
-    if (this.#newest.size === 0) return;
-    const newest = [...this.#newest.values()];
-    this.#newest.clear();
-    for (let from = 0; from < newest.length; from += PROGRESS_BATCH_TASKS) {
-      this.#send(newest.slice(from, from + PROGRESS_BATCH_TASKS));
+    if (this.#latest.size === 0) return;
+    const latest = [...this.#latest.values()];
+    this.#latest.clear();
+    for (let from = 0; from < latest.length; from += PROGRESS_BATCH_TASKS) {
+      this.#send(latest.slice(from, from + PROGRESS_BATCH_TASKS));
     }
   }
 
   /** Drops pending progress. */
   stop(): void {
     clearTimeout(this.#timer);
-    this.#newest.clear();
+    this.#latest.clear();
   }
 }
 

@@ -5,15 +5,15 @@
  * The number of checks within the shortest stall threshold, which sets the measurement precision. With default
  * timings the interval equals a Raft tick, so one wakeup serves both.
  */
-const BEATS_PER_STALL = 6;
+const CHECKS_PER_STALL = 6;
 
 export interface StallWatchOptions {
   /** Monotonic, milliseconds. */
   readonly monotonicMs: () => number;
   /** Stalls longer than this are counted and reported. */
-  readonly countedMs: number;
+  readonly thresholdMs: number;
   /** Called for a counted stall, after the listeners. */
-  readonly onCounted: (stallMs: number) => void;
+  readonly onThresholdExceeded: (stallMs: number) => void;
 }
 
 export interface StallCounts {
@@ -23,11 +23,11 @@ export interface StallCounts {
 
 interface Listener {
   readonly longerThanMs: number;
-  readonly tell: (stallMs: number) => void;
+  readonly notify: (stallMs: number) => void;
 }
 
 /**
- * Measures the gaps between timer callbacks. Call `look` before acting on state that a stall may have
+ * Measures the gaps between timer callbacks. Call `check` before acting on state that a stall may have
  * invalidated, because other callbacks can run before the timer.
  */
 export class StallWatch {
@@ -35,25 +35,25 @@ export class StallWatch {
   readonly #listeners: Listener[] = [];
   #timer: NodeJS.Timeout | undefined;
   #shortestMs: number;
-  #beatAtMs = 0;
+  #checkedAtMs = 0;
   #stalls = 0;
   #longestMs = 0;
 
   constructor(options: StallWatchOptions) {
     this.#options = options;
-    this.#shortestMs = options.countedMs;
+    this.#shortestMs = options.thresholdMs;
   }
 
-  /** Adds a listener. Call it before `start`. Listeners run in order, before `look` returns. */
-  onStall(longerThanMs: number, tell: (stallMs: number) => void): void {
-    this.#listeners.push({ longerThanMs, tell });
+  /** Adds a listener. Call it before `start`. Listeners run in order, before `check` returns. */
+  onStall(longerThanMs: number, notify: (stallMs: number) => void): void {
+    this.#listeners.push({ longerThanMs, notify });
     this.#shortestMs = Math.min(this.#shortestMs, longerThanMs);
   }
 
   /** Starts checking for stalls, several times within the shortest threshold. */
   start(): void {
-    this.#beatAtMs = this.#options.monotonicMs();
-    this.#timer = setInterval(() => this.look(), this.#shortestMs / BEATS_PER_STALL);
+    this.#checkedAtMs = this.#options.monotonicMs();
+    this.#timer = setInterval(() => this.check(), this.#shortestMs / CHECKS_PER_STALL);
   }
 
   /** Stops checking and keeps the counts. */
@@ -63,18 +63,19 @@ export class StallWatch {
   }
 
   /** Reports a stall that has just ended, if there was one. */
-  look(): void {
+  check(): void {
     if (this.#timer === undefined) return;
     const nowMs = this.#options.monotonicMs();
-    const stallMs = nowMs - this.#beatAtMs;
-    this.#beatAtMs = nowMs;
+    const stallMs = nowMs - this.#checkedAtMs;
+    this.#checkedAtMs = nowMs;
     if (stallMs <= this.#shortestMs) return;
-    for (const { longerThanMs, tell } of this.#listeners) if (stallMs > longerThanMs) tell(stallMs);
-    const { countedMs, onCounted } = this.#options;
-    if (stallMs <= countedMs) return;
+    for (const { longerThanMs, notify } of this.#listeners)
+      if (stallMs > longerThanMs) notify(stallMs);
+    const { thresholdMs, onThresholdExceeded } = this.#options;
+    if (stallMs <= thresholdMs) return;
     this.#stalls += 1;
     this.#longestMs = Math.max(this.#longestMs, Math.round(stallMs));
-    onCounted(stallMs);
+    onThresholdExceeded(stallMs);
   }
 
   /** The number of stalls since the start, and the longest in milliseconds. */

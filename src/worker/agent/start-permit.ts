@@ -16,25 +16,25 @@ type PermitTerms = Pick<LeaseGrant, "recallIndex" | "permit">;
 
 /** Pure: all times are arguments, from one monotonic clock. */
 export class StartPermit {
-  #untilMs = Number.NEGATIVE_INFINITY;
+  #expiresAtMs = Number.NEGATIVE_INFINITY;
   /** False under an older leader, whose permits cover only prefetched tasks. */
   #coversAllTasks = false;
   #recallIndex = 0;
   /** The tasks up to the recall index that may still start. Undefined means all that were not prefetched. */
-  #kept: ReadonlySet<string> | undefined;
+  #keptTaskIds: ReadonlySet<string> | undefined;
   #lastRoundTripMs = 0;
   #neededMs = PERMIT_MS;
   #lastStartByMs = Number.NEGATIVE_INFINITY;
   /** The latest returned attempt whose release is not in the log yet. */
-  #returning: HeldAttempt | undefined;
+  #pendingReturn: HeldAttempt | undefined;
   /** Tasks assigned before this entry would overtake returned ones. */
   #returnedAtIndex = 0;
   #windowEndMs = Number.NEGATIVE_INFINITY;
   #windowLength = 0;
 
   /** No task may start from this time on. */
-  get untilMs(): number {
-    return this.#coversAllTasks ? this.#untilMs : Number.POSITIVE_INFINITY;
+  get expiresAtMs(): number {
+    return this.#coversAllTasks ? this.#expiresAtMs : Number.POSITIVE_INFINITY;
   }
 
   /** The duration to request. A permit that expired in transit would keep a distant worker idle. */
@@ -48,9 +48,9 @@ export class StartPermit {
   }
 
   /** @param sentAtMs when the granted keepalive was sent */
-  granted({ recallIndex, permit }: PermitTerms, sentAtMs: number, nowMs: number): void {
+  recordGrant({ recallIndex, permit }: PermitTerms, sentAtMs: number, nowMs: number): void {
     this.#coversAllTasks = permit !== undefined;
-    if (recallIndex !== undefined) this.#untilMs = sentAtMs + (permit?.permitMs ?? PERMIT_MS);
+    if (recallIndex !== undefined) this.#expiresAtMs = sentAtMs + (permit?.permitMs ?? PERMIT_MS);
     // Use the shorter of the last two round trips. A single slow one is a stall, and must not lengthen the wait
     // of a later pause or cancellation.
     const roundTripMs = Math.min(nowMs - sentAtMs, this.#lastRoundTripMs);
@@ -63,36 +63,36 @@ export class StartPermit {
   recall({ recallIndex = 0, permit }: PermitTerms): boolean {
     if (recallIndex <= this.#recallIndex) return false;
     this.#recallIndex = recallIndex;
-    this.#kept = permit && new Set(permit.keptTaskIds);
+    this.#keptTaskIds = permit && new Set(permit.keptTaskIds);
     return true;
   }
 
   isRecalled({ taskId, fence }: HeldAttempt): boolean {
-    return fence <= this.#recallIndex && this.#kept?.has(taskId) === false;
+    return fence <= this.#recallIndex && this.#keptTaskIds?.has(taskId) === false;
   }
 
   /** Returns the start limit of an arriving prefetched task, or undefined if it must be returned. */
   accept(fence: number, dataLength: number, nowMs: number): number | undefined {
-    if (nowMs >= this.#untilMs || fence <= this.#recallIndex) return undefined;
-    if (this.#returning !== undefined || fence < this.#returnedAtIndex) return undefined;
+    if (nowMs >= this.#expiresAtMs || fence <= this.#recallIndex) return undefined;
+    if (this.#pendingReturn !== undefined || fence < this.#returnedAtIndex) return undefined;
     if (nowMs >= this.#windowEndMs) {
       this.#windowEndMs = nowMs + PREFETCH_WAIT_MS;
       this.#windowLength = 0;
     }
     this.#windowLength += dataLength;
     if (this.#windowLength > MAX_PREFETCH_LENGTH) return undefined;
-    this.#lastStartByMs = Math.min(nowMs + PREFETCH_WAIT_MS, this.#untilMs);
+    this.#lastStartByMs = Math.min(nowMs + PREFETCH_WAIT_MS, this.#expiresAtMs);
     return this.#lastStartByMs;
   }
 
-  returned(attempt: HeldAttempt): void {
-    this.#returning = attempt;
+  recordReturned(attempt: HeldAttempt): void {
+    this.#pendingReturn = attempt;
   }
 
   /** The worker has seen the log up to `index`. */
-  logReached(index: number, isAssigned: (attempt: HeldAttempt) => boolean): void {
-    if (this.#returning === undefined || isAssigned(this.#returning)) return;
-    this.#returning = undefined;
+  observeLog(index: number, isAssigned: (attempt: HeldAttempt) => boolean): void {
+    if (this.#pendingReturn === undefined || isAssigned(this.#pendingReturn)) return;
+    this.#pendingReturn = undefined;
     this.#returnedAtIndex = index;
   }
 }

@@ -11,26 +11,26 @@ export type SendWake = (taskId: string, fence: number, signal: AbortSignal) => P
 export class WakeSender implements WakeListener {
   readonly #send: SendWake;
   readonly #stopped = new AbortController();
-  #isLeaving = false;
+  #isStopping = false;
 
   constructor(send: SendWake) {
     this.#send = send;
     setMaxListeners(0, this.#stopped.signal);
   }
 
-  woke({ taskId, fence }: SuspendedRun): void {
+  onWake({ taskId, fence }: SuspendedRun): void {
     const { signal } = this.#stopped;
     if (!signal.aborted) void this.#send(taskId, fence, signal);
   }
 
-  lost(runs: readonly SuspendedRun[]): void {
+  onLost(runs: readonly SuspendedRun[]): void {
     const remaining = runs.values();
     for (let lane = 0; lane < MAX_PARALLEL_REPLAYS; lane += 1) void this.#replay(remaining);
   }
 
   /** Called when the worker starts to stop. From then on, the leader replays the runs that the worker loses. */
-  leave(): void {
-    this.#isLeaving = true;
+  beginStop(): void {
+    this.#isStopping = true;
   }
 
   stop(): void {
@@ -39,7 +39,7 @@ export class WakeSender implements WakeListener {
 
   async #replay(runs: Iterable<SuspendedRun>): Promise<void> {
     for (const { taskId, fence } of runs) {
-      if (this.#isLeaving) return;
+      if (this.#isStopping) return;
       await this.#send(taskId, fence, this.#stopped.signal);
     }
   }

@@ -22,17 +22,17 @@ import {
   isPrefetched,
   UNSTARTED,
 } from "../../contract/worker-protocol.js";
-import type { EdgeLog } from "../../rpc/transport/status.js";
-import { openedDefinition } from "../../security/encryption/opened.js";
-import { CannotOpen, NO_SEALS, type Seals } from "../../security/encryption/seals.js";
-import type { Executor, TakenAway } from "../attempts/executor.js";
+import type { TransportLogger } from "../../rpc/transport/status.js";
+import { decryptDefinition } from "../../security/encryption/opened.js";
+import { DecryptionError, EMPTY_KEYRING, type Keyring } from "../../security/encryption/seals.js";
+import type { Executor, RevocationReason } from "../attempts/executor.js";
 import { AwaitingTasks } from "./awaiting-tasks.js";
 import { TimedLease } from "./lease.js";
 import {
   LogOutbox,
   ProgressOutbox,
   ReportOutbox,
-  unopenedReport,
+  decryptionFailureReport,
   handBackReport,
 } from "./outboxes.js";
 import { StartPermit } from "./start-permit.js";
@@ -40,7 +40,7 @@ import { type SendWake, WakeSender } from "./wake-sender.js";
 import { machineMs } from "../attempts/machine-clock.js";
 import { payloadText } from "../../wire/payload.js";
 
-const SETTLE_ON_STOP_MS = 3_000;
+const STOP_ACK_TIMEOUT_MS = 3_000;
 /** The abort reason that a handler gets when the log ends its attempt. */
 const ABORT_REASONS = {
   finished: "superseded",
@@ -76,8 +76,8 @@ export class WorkerAgent {
     });
     this.#lease = new TimedLease({
       ...options,
-      onBeat: () => this.#keepalive(),
-      onExpired: () => this.#giveUp(LEASE_LOST),
+      onKeepaliveDue: () => this.#sendKeepalive(),
+      onExpired: () => this.#abortAndHandBackAll(LEASE_LOST),
       onChange: (isHeld) => options.onLeaseChange?.(isHeld, this.executor.assignments().length),
     });
     this.#awaiting = new AwaitingTasks({
@@ -89,13 +89,13 @@ export class WorkerAgent {
     });
     this.executor = options.executor(
       (report) => {
-        this.#options.lookForStall?.();
+        this.#options.checkForStall?.();
         // The log may have released an attempt that finished after the lease was lost.
         if (this.#isAssigned(report)) this.#report(report);
       },
       (progress) => this.#progress.add(progress),
       () => {
-        this.#options.lookForStall?.();
+        this.#options.checkForStall?.();
         return this.#lease.check();
       },
       (taskId, fence, line) => this.#logs.add(taskId, fence, line),
@@ -118,10 +118,10 @@ export class WorkerAgent {
 
   /** Finishes or hands back running tasks, and waits for the log to acknowledge them. */
   async stop(graceMs: number): Promise<void> {
-    this.#wakes.leave();
+    this.#wakes.beginStop();
     await this.executor.stop(graceMs);
     this.#awaiting.handBackAll("the node is stopping");
-    await this.#outbox.settled(SETTLE_ON_STOP_MS);
+    await this.#outbox.waitUntilAcknowledged(STOP_ACK_TIMEOUT_MS);
     this.#wakes.stop();
     this.#awaiting.stop();
     this.#lease.stop();
@@ -131,7 +131,7 @@ export class WorkerAgent {
 
   /** Remaining lease time in milliseconds. Undefined if the lease is not held. */
   get leaseLeftMs(): number | undefined {
-    return this.#lease.isHeld() ? this.#lease.leftMs() : undefined;
+    return this.#lease.isHeld() ? this.#lease.remainingMs() : undefined;
   }
 
   /** Time since the lease was last renewed; Infinity before the first grant. */
@@ -142,14 +142,14 @@ export class WorkerAgent {
   /** Attaches to a leader. Requests the lease and resends what an earlier leader may have missed. */
   attached(channel: LeaderChannel): void {
     this.#channel = channel;
-    this.#keepalive();
+    this.#sendKeepalive();
     this.#logs.flush();
     this.#outbox.resend();
   }
 
   /** After a new hello, the leader assigns nothing until it has granted a lease again. */
   helloSent(): void {
-    this.#keepalive();
+    this.#sendKeepalive();
   }
 
   /** The worker has joined a mesh with a different log, so the indexes that it remembers are invalid. */
@@ -174,23 +174,23 @@ export class WorkerAgent {
    */
   leaseGranted(grant: LeaseGrant): void {
     const { sequence, leaseMs, index, recallIndex = 0 } = grant;
-    this.#options.lookForStall?.();
+    this.#options.checkForStall?.();
     const wasHeld = this.#lease.check();
     // Apply the recall before the permit is renewed, even if the grant is a duplicate.
     if (this.#permit.recall(grant)) void this.#recall(recallIndex);
-    if (!this.#lease.granted(sequence, leaseMs)) return;
+    if (!this.#lease.recordGrant(sequence, leaseMs)) return;
     const nowMs = machineMs();
-    this.#permit.granted(grant, nowMs - this.#lease.ageMs(), nowMs);
-    this.executor.permit(this.#permit.untilMs);
-    this.#options.onLease?.(this.#lease.leftMs());
-    if (!wasHeld) this.#awaiting.doubtThrough(index);
+    this.#permit.recordGrant(grant, nowMs - this.#lease.ageMs(), nowMs);
+    this.executor.permit(this.#permit.expiresAtMs);
+    this.#options.onLease?.(this.#lease.remainingMs());
+    if (!wasHeld) this.#awaiting.markStaleThrough(index);
     this.#awaiting.startAll();
   }
 
   /** The event loop stalled for longer than the lease, so earlier grants are invalid. */
   stalled(): void {
     this.#lease.revoke();
-    this.#giveUp(STALLED);
+    this.#abortAndHandBackAll(STALLED);
   }
 
   /**
@@ -199,7 +199,7 @@ export class WorkerAgent {
    */
   disconnected(): void {
     this.#lease.revoke();
-    this.#giveUp(DISCONNECTED);
+    this.#abortAndHandBackAll(DISCONNECTED);
   }
 
   /**
@@ -209,10 +209,10 @@ export class WorkerAgent {
    * @returns the reports of finished attempts that the log still shows as running
    */
   async revoked(index: number): Promise<readonly TaskReport[]> {
-    this.#options.lookForStall?.();
+    this.#options.checkForStall?.();
     this.#lease.revoke();
-    this.#awaiting.doubtThrough(index);
-    this.#giveUp(LEASE_REVOKED);
+    this.#awaiting.markStaleThrough(index);
+    this.#abortAndHandBackAll(LEASE_REVOKED);
     await this.executor.aborts.delivered();
     return this.#outbox.all();
   }
@@ -222,11 +222,12 @@ export class WorkerAgent {
    * are acknowledged or aborted.
    */
   entryApplied({ index, changes }: { index: number; changes: readonly QueueChange[] }): void {
-    this.#options.lookForStall?.();
+    this.#options.checkForStall?.();
     for (const change of changes) {
       switch (change.kind) {
         case "assigned":
-          if (change.running.nodeId === this.#options.nodeId) this.#assigned(change.running, index);
+          if (change.running.nodeId === this.#options.nodeId)
+            this.#handleAssigned(change.running, index);
           break;
         case "finished":
         case "released":
@@ -234,7 +235,7 @@ export class WorkerAgent {
         case "overdue":
           this.#outbox.acknowledge(change);
           if (change.running?.nodeId === this.#options.nodeId) {
-            this.#takenAway(change.running, ABORT_REASONS[change.kind]);
+            this.#abortAttempt(change.running, ABORT_REASONS[change.kind]);
           }
           break;
         case "submitted":
@@ -243,7 +244,7 @@ export class WorkerAgent {
           break;
       }
     }
-    this.#permit.logReached(index, (attempt) => this.#isAssigned(attempt));
+    this.#permit.observeLog(index, (attempt) => this.#isAssigned(attempt));
     this.#awaiting.startAll();
   }
 
@@ -251,45 +252,45 @@ export class WorkerAgent {
    * Reconciles with a restored snapshot. Aborts attempts that are no longer assigned to this node and queues
    * new ones, except those that an earlier process ran.
    *
-   * @param bornAtIndex assignments up to this index ran in an earlier process
+   * @param startupIndex assignments up to this index ran in an earlier process
    */
-  restored(bornAtIndex: number): void {
+  restored(startupIndex: number): void {
     const { table, nodeId } = this.#options;
-    const isOurs = (taskId: string, fence: number): boolean => {
+    const isAssignedHere = (taskId: string, fence: number): boolean => {
       const running = table.get(taskId);
       return running?.fence === fence && running.nodeId === nodeId;
     };
     const held = new Set<string>();
     for (const { taskId, fence } of this.executor.assignments()) {
-      if (isOurs(taskId, fence)) held.add(taskId);
+      if (isAssignedHere(taskId, fence)) held.add(taskId);
       else this.executor.abort(taskId, fence, "superseded");
     }
     this.#awaiting.clear();
-    this.#outbox.keepOnly(isOurs);
+    this.#outbox.retainOnly(isAssignedHere);
     for (const running of table.ofNode(nodeId)) {
       const { taskId } = running.assignment;
       if (held.has(taskId) || this.#outbox.has(taskId)) continue;
-      if (running.fence <= bornAtIndex) this.#handBack(running, RESTARTED);
+      if (running.fence <= startupIndex) this.#handBack(running, RESTARTED);
       else this.#awaiting.add(running);
     }
     this.#awaiting.startAll();
   }
 
-  #assigned(running: RunningTask, index: number): void {
-    if (index <= this.#options.bornAtIndex) this.#handBack(running, RESTARTED);
+  #handleAssigned(running: RunningTask, index: number): void {
+    if (index <= this.#options.startupIndex) this.#handBack(running, RESTARTED);
     else this.#awaiting.add(running);
   }
 
-  #takenAway(running: RunningTask, reason: TakenAway): void {
+  #abortAttempt(running: RunningTask, reason: RevocationReason): void {
     this.#awaiting.drop(running);
     this.executor.abort(running.assignment.taskId, running.fence, reason);
   }
 
-  #run(running: RunningTask, sealed: TaskDefinition): void {
+  #run(running: RunningTask, encrypted: TaskDefinition): void {
     const { assignment, fence } = running;
     let startByMs: number | undefined;
     if (isPrefetched(running))
-      startByMs = this.#permit.accept(fence, sealed.data.length, machineMs());
+      startByMs = this.#permit.accept(fence, encrypted.data.length, machineMs());
     const isReturned = isPrefetched(running)
       ? startByMs === undefined
       : this.#permit.isRecalled({ taskId: assignment.taskId, fence });
@@ -299,13 +300,13 @@ export class WorkerAgent {
     }
     let definition: TaskDefinition;
     try {
-      definition = openedDefinition(sealed, this.#options.seals ?? NO_SEALS);
+      definition = decryptDefinition(encrypted, this.#options.keyring ?? EMPTY_KEYRING);
     } catch (error) {
-      if (!(error instanceof CannotOpen)) throw error;
-      this.#outbox.add(unopenedReport(running, error));
+      if (!(error instanceof DecryptionError)) throw error;
+      this.#outbox.add(decryptionFailureReport(running, error));
       return;
     }
-    const toRun = withHandlerFields(definition, {
+    const taskAssignment = withHandlerFields(definition, {
       taskId: assignment.taskId,
       fence,
       type: definition.type,
@@ -321,7 +322,7 @@ export class WorkerAgent {
       startByMs,
       hasOrderedKey: this.#options.hasOrderedKey?.(running, definition),
     });
-    this.executor.run(toRun);
+    this.executor.run(taskAssignment);
   }
 
   /** Returns the recalled tasks that have not started, and confirms the index once none can start. */
@@ -335,23 +336,23 @@ export class WorkerAgent {
     }
     if (permit !== this.#permit || index <= this.#recalledIndex) return;
     this.#recalledIndex = index;
-    this.#keepalive();
+    this.#sendKeepalive();
   }
 
-  #keepalive(): void {
+  #sendKeepalive(): void {
     if (this.#channel === undefined) return;
     const runningTaskIds = this.executor
-      .unreturned()
+      .possiblyRunning()
       .filter((one) => one.concurrencyKey !== undefined && this.#permit.isRecalled(one))
       .map(({ taskId }) => taskId);
-    this.#channel.keepalive({
+    this.#channel.sendKeepalive({
       sequence: this.#lease.nextKeepalive(),
       recalledIndex: this.#recalledIndex,
       permit: { permitMs: this.#permit.neededMs, runningTaskIds },
     });
   }
 
-  #giveUp(reason: string): void {
+  #abortAndHandBackAll(reason: string): void {
     const held = this.executor.assignments();
     if (held.length === 0) return;
     this.#options.logger.warn(
@@ -380,7 +381,7 @@ export class WorkerAgent {
 
   #report(report: TaskReport): void {
     const isReturn = report.outcome?.$case === "handedBack" && report.outcome.value === UNSTARTED;
-    if (isReturn) this.#permit.returned(report);
+    if (isReturn) this.#permit.recordReturned(report);
     const isUrgent = isReturn || this.#options.isReportAwaited?.() === true;
     this.#outbox.add(report, !isUrgent && this.executor.hasBacklog);
   }
@@ -392,7 +393,7 @@ export class WorkerAgent {
 
 /** The connection to the current leader. */
 export interface LeaderChannel {
-  keepalive(keepalive: WorkerKeepalive): void;
+  sendKeepalive(sendKeepalive: WorkerKeepalive): void;
   reports(reports: readonly TaskReport[]): void;
   progress(progress: readonly TaskProgress[]): void;
   logs(logs: readonly TaskLog[]): void;
@@ -409,7 +410,7 @@ export interface WorkerAgentOptions {
   /** Whether a task has an ordered concurrency key. Default: no task has one. */
   readonly hasOrderedKey?: (running: RunningTask, definition: TaskDefinition) => boolean;
   /** The last log index on disk when this process started. Assignments up to it ran in an earlier process. */
-  readonly bornAtIndex: number;
+  readonly startupIndex: number;
   readonly executor: (
     report: (report: TaskReport) => void,
     progress: (progress: TaskProgress) => void,
@@ -419,18 +420,18 @@ export interface WorkerAgentOptions {
   /** Resumes the task of a suspended run. Default: nothing is sent. */
   readonly wake?: SendWake;
   /** Called on each grant with the remaining lease time in milliseconds. */
-  readonly onLease?: (leftMs: number) => void;
+  readonly onLease?: (remainingMs: number) => void;
   /** Called when the lease is gained or lost, with the number of running attempts. */
   readonly onLeaseChange?: (isHeld: boolean, running: number) => void;
   /** Whether a caller is waiting for a report to become durable, so that none may linger. Default: no. */
   readonly isReportAwaited?: (() => boolean) | undefined;
   /** Calls `stalled()` immediately if the event loop has just stalled. Default: no stall detection. */
-  readonly lookForStall?: () => void;
+  readonly checkForStall?: () => void;
   /** Fetches definitions that are not in the recent log. Throws while Redis is down. */
   readonly fetchDefinitions: DefinitionSources["fetchDefinitions"];
   /** Decrypts definitions. Default: they are assumed to be unencrypted. */
-  readonly seals?: Seals | undefined;
+  readonly keyring?: Keyring | undefined;
   /** Monotonic, milliseconds. */
   readonly monotonicMs: () => number;
-  readonly logger: Pick<EdgeLog, "debug" | "warn">;
+  readonly logger: Pick<TransportLogger, "debug" | "warn">;
 }

@@ -7,13 +7,13 @@ import {
   type StepOptions,
 } from "./handler.js";
 import {
-  LineAllowance,
+  LogRateLimiter,
   LINES_PER_SECOND,
   type LogLevel,
   type LogLine,
   logLine,
 } from "./log-line.js";
-import { own } from "./own-builtins.js";
+import { builtins } from "./own-builtins.js";
 import { type Progress, progressOf } from "./progress.js";
 import type { ReplayPlan } from "./replay.js";
 
@@ -27,13 +27,13 @@ export interface AttemptContextOptions extends RunAttempt {
 }
 
 /** Maximum number of lines that a suspended run buffers for the attempt that continues it. */
-const MAX_KEPT_LINES = 100;
+const MAX_BUFFERED_LINES = 100;
 
 /** Key of a context's signal getter. It is hidden, but reachable through proxies and prototypes. */
-const SEE_SIGNAL = Symbol("signal");
+const GET_SIGNAL = Symbol("signal");
 
-interface SeesSignal {
-  readonly [SEE_SIGNAL]: () => AbortSignal;
+interface HasSignalGetter {
+  readonly [GET_SIGNAL]: () => AbortSignal;
 }
 
 /** Captured because handlers may replace it. */
@@ -43,11 +43,11 @@ const { defineProperty } = Object;
  * All contexts share one accessor. V8 retains each distinct accessor, and everything it references, until the
  * next full garbage collection.
  */
-const SIGNAL = {
+const SIGNAL_DESCRIPTOR = {
   // Ignores properties that a handler has added to Object.prototype.
   __proto__: null,
-  get(this: SeesSignal): AbortSignal {
-    return this[SEE_SIGNAL]();
+  get(this: HasSignalGetter): AbortSignal {
+    return this[GET_SIGNAL]();
   },
   enumerable: true,
   configurable: true,
@@ -59,27 +59,27 @@ export class AttemptContext {
   readonly run: HandlerRun;
   #options: AttemptContextOptions;
   readonly #isProbe: boolean;
-  #keptLines: LogLine[] | undefined;
-  #allowance: LineAllowance | undefined;
-  #over = false;
+  #bufferedLines: LogLine[] | undefined;
+  #allowance: LogRateLimiter | undefined;
+  #isClosed = false;
   /** Monotonic, because the wall clock may change while the handler runs. */
   #progressAtMs = Number.NEGATIVE_INFINITY;
   /** The latest progress value, if it was throttled. */
-  #heldBack: Extract<Progress, { kind: "valid" }> | undefined;
+  #pendingProgress: Extract<Progress, { kind: "valid" }> | undefined;
   #hasWarnedOfProgress = false;
   #timer: NodeJS.Timeout | undefined;
 
-  /** @param onLife called when the suspended run shows activity and its task must be woken */
+  /** @param onActivity called when the suspended run shows activity and its task must be woken */
   constructor(
     options: AttemptContextOptions,
     plan?: ReplayPlan,
-    onLife?: (context: AttemptContext) => void,
+    onActivity?: (context: AttemptContext) => void,
   ) {
     this.#options = options;
     this.#isProbe = plan?.probe !== undefined;
     const run = (this.run = new HandlerRun(options, plan, {
       interrupted: ({ kind }) => Object.assign(this.context, { isSuspended: kind !== "diverged" }),
-      showedLife: () => onLife?.(this),
+      onActivity: () => onActivity?.(this),
     }));
     this.context = withSignal(() => run.signal, {
       fence: options.assignment.fence,
@@ -88,13 +88,13 @@ export class AttemptContext {
       isLastAttempt: options.assignment.attempt >= options.assignment.maxAttempts,
       isSuspended: false,
       log: {
-        debug: (message, fields) => this.#line("debug", message, fields),
-        info: (message, fields) => this.#line("info", message, fields),
-        warn: (message, fields) => this.#line("warn", message, fields),
-        error: (message, fields) => this.#line("error", message, fields),
+        debug: (message, fields) => this.#writeLine("debug", message, fields),
+        info: (message, fields) => this.#writeLine("info", message, fields),
+        warn: (message, fields) => this.#writeLine("warn", message, fields),
+        error: (message, fields) => this.#writeLine("error", message, fields),
       },
       progress: (value) => {
-        this.#progress(value);
+        this.#reportProgress(value);
       },
       retryAfter: (ms, message) => {
         throw new RetryAfterError(ms, message);
@@ -108,8 +108,11 @@ export class AttemptContext {
       results: () =>
         run.call("results", () => run.steps.request("results", () => () => run.mesh.results())),
       iterateResults: () => run.mesh.related("dependencies", options.assignment.after.length),
-      step: <Result>(name: string, step: (signal: AbortSignal) => Result, given?: StepOptions) =>
-        run.call(`step ${name}`, () => run.steps.step(name, step, given)),
+      step: <Result>(
+        name: string,
+        step: (signal: AbortSignal) => Result,
+        stepOptions?: StepOptions,
+      ) => run.call(`step ${name}`, () => run.steps.step(name, step, stepOptions)),
       sleep: (name, ms) => run.call(`sleep ${name}`, () => run.steps.sleep(name, ms)),
       waitForEvent: <Value>(name: string, wait?: EventOptions) =>
         run.call(`event ${name}`, () => run.steps.waitForEvent<Value>(name, wait)),
@@ -130,83 +133,87 @@ export class AttemptContext {
   async continueIn(options: AttemptContextOptions): Promise<boolean> {
     if (!(await this.run.continueIn(options))) return false;
     this.#options = options;
-    this.#over = false;
+    this.#isClosed = false;
     Object.assign(this.context, { fence: options.assignment.fence, isSuspended: false });
-    for (const line of this.#keptLines?.splice(0) ?? []) options.listener.line(line);
+    for (const writeLine of this.#bufferedLines?.splice(0) ?? []) options.listener.line(writeLine);
     return true;
   }
 
   /** Called when the handler has finished. Flushes throttled progress and the count of dropped lines. */
   close(): void {
     this.#stopTimer();
-    if (!this.#isOver()) {
-      this.#sayProgress();
-      this.#sayHeldBack();
+    if (!this.#isMuted()) {
+      this.#flushProgress();
+      this.#reportDroppedLines();
     }
-    this.#over = true;
+    this.#isClosed = true;
     this.run.close();
   }
 
-  #isOver(): boolean {
-    return this.#over || this.#isProbe || this.#options.order.isGiven;
+  #isMuted(): boolean {
+    return this.#isClosed || this.#isProbe || this.#options.order.isRequested;
   }
 
-  #line(level: LogLevel, message: string, fields: unknown): void {
-    if (this.#over && this.context.isSuspended && (this.#keptLines ??= []).length < MAX_KEPT_LINES)
-      this.#keptLines.push(logLine(this.#options.nowMs(), level, message, fields));
-    if (this.#isOver()) return;
+  #writeLine(level: LogLevel, message: string, fields: unknown): void {
+    if (
+      this.#isClosed &&
+      this.context.isSuspended &&
+      (this.#bufferedLines ??= []).length < MAX_BUFFERED_LINES
+    )
+      this.#bufferedLines.push(logLine(this.#options.nowMs(), level, message, fields));
+    if (this.#isMuted()) return;
     const nowMs = this.#options.nowMs();
-    this.#allowance ??= new LineAllowance();
+    this.#allowance ??= new LogRateLimiter();
     if (!this.#allowance.take(nowMs)) return;
-    this.#sayHeldBack();
+    this.#reportDroppedLines();
     this.#options.listener.line(logLine(nowMs, level, message, fields));
   }
 
-  #sayHeldBack(): void {
-    const count = this.#allowance?.takeHeldBack() ?? 0;
+  #reportDroppedLines(): void {
+    const count = this.#allowance?.takeDroppedCount() ?? 0;
     if (count === 0) return;
     const text = `${count} lines dropped: a task may write ${LINES_PER_SECOND} per second`;
     this.#options.listener.line(logLine(this.#options.nowMs(), "warn", text, undefined));
   }
 
-  #progress(value: unknown): void {
-    if (this.#isOver()) return;
-    const progress = progressOf(value);
-    if (progress.kind === "invalid") {
-      if (!this.#hasWarnedOfProgress) this.#line("warn", progress.warning, undefined);
+  #reportProgress(value: unknown): void {
+    if (this.#isMuted()) return;
+    const reportProgress = progressOf(value);
+    if (reportProgress.kind === "invalid") {
+      if (!this.#hasWarnedOfProgress) this.#writeLine("warn", reportProgress.warning, undefined);
       this.#hasWarnedOfProgress = true;
       return;
     }
-    this.#heldBack = progress;
-    const waitMs = this.#progressAtMs + PROGRESS_INTERVAL_MS - own.elapsedMs();
+    this.#pendingProgress = reportProgress;
+    const waitMs = this.#progressAtMs + PROGRESS_INTERVAL_MS - builtins.elapsedMs();
     if (waitMs <= 0) {
-      this.#sayProgress();
+      this.#flushProgress();
     } else {
-      this.#timer ??= own.setTimeout(() => {
-        if (!this.#isOver()) this.#sayProgress();
+      this.#timer ??= builtins.setTimeout(() => {
+        if (!this.#isMuted()) this.#flushProgress();
       }, waitMs);
     }
   }
 
   #stopTimer(): void {
-    if (this.#timer !== undefined) own.clearTimeout(this.#timer);
+    if (this.#timer !== undefined) builtins.clearTimeout(this.#timer);
     this.#timer = undefined;
   }
 
-  #sayProgress(): void {
+  #flushProgress(): void {
     this.#stopTimer();
-    if (this.#heldBack === undefined) return;
-    this.#options.listener.progress(this.#heldBack.percent, this.#heldBack.data);
-    this.#heldBack = undefined;
-    this.#progressAtMs = own.elapsedMs();
+    if (this.#pendingProgress === undefined) return;
+    this.#options.listener.progress(this.#pendingProgress.percent, this.#pendingProgress.data);
+    this.#pendingProgress = undefined;
+    this.#progressAtMs = builtins.elapsedMs();
   }
 }
 
 function withSignal(
-  seeSignal: () => AbortSignal,
-  others: Omit<HandlerContext, "signal">,
+  getSignal: () => AbortSignal,
+  members: Omit<HandlerContext, "signal">,
 ): HandlerContext {
-  const hidden = { __proto__: null, value: seeSignal };
-  defineProperty(others, SEE_SIGNAL, hidden);
-  return defineProperty(others, "signal", SIGNAL) as HandlerContext;
+  const hidden = { __proto__: null, value: getSignal };
+  defineProperty(members, GET_SIGNAL, hidden);
+  return defineProperty(members, "signal", SIGNAL_DESCRIPTOR) as HandlerContext;
 }

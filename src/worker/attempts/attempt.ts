@@ -7,14 +7,14 @@ import type { AbortReason } from "./handler.js";
 import type { RegisteredType } from "./handler-registry.js";
 import type { LogLine } from "./log-line.js";
 import { startTimeout } from "./long-timeout.js";
-import { type MeshAnswer, type MeshRequest, NOT_ASKED_ANY_MORE } from "./mesh-requests.js";
+import { type MeshResponse, type MeshRequest, ABORTED_RESPONSE } from "./mesh-requests.js";
 import { type AttemptResult, timeoutFailure } from "./outcome.js";
-import { own } from "./own-builtins.js";
+import { builtins } from "./own-builtins.js";
 import { StopOrder } from "./stop-order.js";
-import type { StartLimited } from "./start-limit.js";
+import type { HasStartDeadline } from "./start-limit.js";
 
 /** The data that a node needs to run an assigned task. */
-export interface TaskAssignment extends HandlerFields, StartLimited {
+export interface TaskAssignment extends HandlerFields, HasStartDeadline {
   readonly taskId: string;
   /** Log index of the assignment. */
   readonly fence: number;
@@ -43,7 +43,7 @@ export type AttemptTimes = Pick<TaskReport, "startedAtMs" | "finishedAtMs">;
 /** Another thread or process, in which an attempt may have to wait before it starts. */
 export interface AttemptHost {
   /** No attempt may start in the host from this time on, by the machine's monotonic clock. */
-  permit(untilMs: number): void;
+  permit(expiresAtMs: number): void;
   /** Hands the attempt back unless it has started. Resolves once it can no longer start. */
   recall(number: number): Promise<void>;
 }
@@ -57,12 +57,12 @@ export interface AttemptListener {
   /** The host has aborted the handler's signal. */
   aborted?(): void;
   /** When the handler actually ran. Reported by hosts in which attempts wait for a slot. */
-  ran?(startedAtMs: number, tookMs: number): void;
+  ran?(startedAtMs: number, durationMs: number): void;
   /** 0 to 100, JSON text or both; at most every 200 ms, and once more at the end. */
   progress(percent: number | undefined, data?: string): void;
   line(line: LogLine): void;
   /** Never rejects. */
-  ask(request: MeshRequest): Promise<MeshAnswer>;
+  sendRequest(request: MeshRequest): Promise<MeshResponse>;
 }
 
 /** What all attempts of an executor share. */
@@ -72,11 +72,11 @@ export interface AttemptOwner {
   readonly progress: (assignment: TaskAssignment, percent?: number, data?: string) => void;
   readonly line: (assignment: TaskAssignment, line: LogLine) => void;
   /** Performs a handler's mesh request until `signal` is aborted. Never rejects. */
-  readonly ask: (
+  readonly sendRequest: (
     assignment: TaskAssignment,
     request: MeshRequest,
     signal: AbortSignal,
-  ) => Promise<MeshAnswer>;
+  ) => Promise<MeshResponse>;
   readonly nowMs: () => number;
   readonly aborts: Pick<AbortsInFlight, "add" | "remove">;
   /** When the current permit to start attempts expires. */
@@ -95,13 +95,13 @@ export class Attempt implements AttemptListener {
   readonly taskType: RegisteredType;
   #startedAtMs: number;
   /** The start time on the monotonic clock. */
-  #beganMs = own.elapsedMs();
-  #measured: AttemptTimes | undefined;
+  #monotonicStartMs = builtins.elapsedMs();
+  #measuredTimes: AttemptTimes | undefined;
   readonly #owner: AttemptOwner;
   readonly #order = new StopOrder();
   #stopTimeout: (() => void) | undefined;
   /** Once true, the handler's events are ignored. */
-  #over = false;
+  #isDone = false;
   #hasLostLease = false;
   #host: AttemptHost | undefined;
   #number = 0;
@@ -120,9 +120,9 @@ export class Attempt implements AttemptListener {
    * the true duration, even if the wall clock changed.
    */
   get times(): AttemptTimes {
-    if (this.#measured !== undefined) return this.#measured;
-    const tookMs = Math.round(own.elapsedMs() - this.#beganMs);
-    return { startedAtMs: this.#startedAtMs, finishedAtMs: this.#startedAtMs + tookMs };
+    if (this.#measuredTimes !== undefined) return this.#measuredTimes;
+    const durationMs = Math.round(builtins.elapsedMs() - this.#monotonicStartMs);
+    return { startedAtMs: this.#startedAtMs, finishedAtMs: this.#startedAtMs + durationMs };
   }
 
   /** Runs the handler. If it is in this thread, its synchronous part runs before this returns. */
@@ -135,10 +135,10 @@ export class Attempt implements AttemptListener {
   /** Starts the timeout. */
   started(): void {
     const { timeoutMs } = this.assignment;
-    if (timeoutMs > 0 && !this.#over) {
+    if (timeoutMs > 0 && !this.#isDone) {
       this.#startedAtMs = this.#owner.nowMs();
-      this.#beganMs = own.elapsedMs();
-      this.#stopTimeout = startTimeout(timeoutMs, () => this.#timedOut());
+      this.#monotonicStartMs = builtins.elapsedMs();
+      this.#stopTimeout = startTimeout(timeoutMs, () => this.#handleTimeout());
     }
   }
 
@@ -157,8 +157,8 @@ export class Attempt implements AttemptListener {
     await this.#host?.recall(this.#number);
   }
 
-  ran(startedAtMs: number, tookMs: number): void {
-    this.#measured = { startedAtMs, finishedAtMs: startedAtMs + Math.round(tookMs) };
+  ran(startedAtMs: number, durationMs: number): void {
+    this.#measuredTimes = { startedAtMs, finishedAtMs: startedAtMs + Math.round(durationMs) };
   }
 
   /** Asks a handler in this thread to hand its task back before its next step. */
@@ -169,7 +169,7 @@ export class Attempt implements AttemptListener {
   /** Aborts the handler. */
   abort(reason: AbortReason): void {
     this.#takeHeldFailure();
-    if (!this.#end()) return;
+    if (!this.#markDone()) return;
     this.#hasLostLease = reason === "lease-lost";
     this.#stopHandler(reason);
   }
@@ -179,16 +179,16 @@ export class Attempt implements AttemptListener {
   }
 
   progress(percent: number | undefined, data?: string): void {
-    if (!this.#over) this.#owner.progress(this.assignment, percent, data);
+    if (!this.#isDone) this.#owner.progress(this.assignment, percent, data);
   }
 
   line(line: LogLine): void {
-    if (!this.#over) this.#owner.line(this.assignment, line);
+    if (!this.#isDone) this.#owner.line(this.assignment, line);
   }
 
-  ask(request: MeshRequest): Promise<MeshAnswer> {
-    if (this.#over) return Promise.resolve(NOT_ASKED_ANY_MORE);
-    return this.#owner.ask(this.assignment, request, this.#order.signal);
+  sendRequest(request: MeshRequest): Promise<MeshResponse> {
+    if (this.#isDone) return Promise.resolve(ABORTED_RESPONSE);
+    return this.#owner.sendRequest(this.assignment, request, this.#order.signal);
   }
 
   async #run(): Promise<void> {
@@ -201,15 +201,16 @@ export class Attempt implements AttemptListener {
   }
 
   #stopHandler(reason: AbortReason): void {
-    if (this.#host !== undefined && !this.#order.isGiven) this.#owner.aborts.add(this.assignment);
-    this.#order.give(reason);
+    if (this.#host !== undefined && !this.#order.isRequested)
+      this.#owner.aborts.add(this.assignment);
+    this.#order.request(reason);
   }
 
-  #timedOut(): void {
+  #handleTimeout(): void {
     const { timeoutMs, hasOrderedKey } = this.assignment;
     const result: AttemptResult = { kind: "failure", failure: timeoutFailure(timeoutMs) };
     if (hasOrderedKey !== true) this.#settle(result);
-    else if (this.#end()) {
+    else if (this.#markDone()) {
       // The task stays running in the log, which holds its key under any leader.
       this.#heldFailure = result;
       this.#stopTimeout = startTimeout(KEY_HOLD_MS, () => this.#reportHeldFailure());
@@ -230,13 +231,13 @@ export class Attempt implements AttemptListener {
   }
 
   #settle(result: AttemptResult): void {
-    if (this.#end()) this.#owner.onSettled(this, result);
+    if (this.#markDone()) this.#owner.onSettled(this, result);
   }
 
   /** Marks the attempt as done. Returns true for the first caller only. */
-  #end(): boolean {
-    if (this.#over) return false;
-    this.#over = true;
+  #markDone(): boolean {
+    if (this.#isDone) return false;
+    this.#isDone = true;
     this.#stopTimeout?.();
     return true;
   }

@@ -59,13 +59,13 @@ export const BUILTIN_TYPES: ReadonlyMap<string, TaskType> = new Map([
 function burn(sliceMs: number): { readonly tookMs: number; readonly rounds: number } {
   const startedMs = performance.now();
   let rounds = 0;
-  let tookMs: number;
+  let elapsedMs: number;
   do {
     for (let step = 0; step < 10_000; step += 1) Math.sqrt(step * rounds);
     rounds += 1;
-    tookMs = performance.now() - startedMs;
-  } while (tookMs < sliceMs);
-  return { tookMs, rounds };
+    elapsedMs = performance.now() - startedMs;
+  } while (elapsedMs < sliceMs);
+  return { tookMs: elapsedMs, rounds };
 }
 
 /** Reads a number from 0 to `max`; throws a NonRetryableError that names the field. */

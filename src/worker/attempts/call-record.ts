@@ -43,7 +43,7 @@ export interface CallMarker {
 }
 
 /** Keeps a marker below the size limit of a step. The next marker lists the rest. */
-const MAX_LISTED = 3_000;
+const MAX_LISTED_CALLS = 3_000;
 /** Limits the size of a marker. Only the latest arrivals are kept. */
 const MAX_ARRIVALS = 200;
 /** The labels of calls whose responses are not stored, and which a replay therefore cannot withhold. */
@@ -64,10 +64,10 @@ export class CallRecord {
   /** How often each label was called. A step is called again after it has failed. */
   readonly #counts = new Map<string, number>();
   /** For each step and wait whose outcome has reached the handler, the value of `deliveries` after it. */
-  readonly #deliveredAs = new Map<string, number>();
+  readonly #deliveryOrdinalOf = new Map<string, number>();
   #arrivals: [string, number][] = [];
-  #firstNumber: number | undefined;
-  #lastNumber: number | undefined;
+  #firstMarkerNumber: number | undefined;
+  #lastMarkerNumber: number | undefined;
   #written: Promise<unknown> | undefined;
 
   /** @param onWriteFailed determines how `written` settles after a failed write */
@@ -115,17 +115,17 @@ export class CallRecord {
   }
 
   /** Whether the handler has received another outcome since it made the call. */
-  isOvertaken({ after }: Call): boolean {
-    return this.deliveries > after;
+  isOvertaken({ after: deliveriesBefore }: Call): boolean {
+    return this.deliveries > deliveriesBefore;
   }
 
   /** The ordinal of the call's outcome among all that the handler has received, or Infinity. */
-  deliveredAs(key: string): number {
-    return this.#deliveredAs.get(key) ?? Infinity;
+  deliveryOrdinalOf(key: string): number {
+    return this.#deliveryOrdinalOf.get(key) ?? Infinity;
   }
 
   close(call: Call): void {
-    if (this.#openSteps.has(call)) this.#deliveredAs.set(call.key, this.deliveries + 1);
+    if (this.#openSteps.has(call)) this.#deliveryOrdinalOf.set(call.key, this.deliveries + 1);
     if (!this.discard(call)) return;
     this.deliveries += 1;
     if (!call.isLive) return;
@@ -139,15 +139,18 @@ export class CallRecord {
     return this.open.delete(call);
   }
 
-  isMade(key: string): boolean {
+  wasCalled(key: string): boolean {
     return Number.parseInt(key, 10) <= (this.#counts.get(labelOf(key)) ?? 0);
   }
 
   mark(call: Call): void {
-    this.#lastNumber ??= Math.max(0, ...Array.from(this.#log.markers("call:"), ([n]) => Number(n)));
+    this.#lastMarkerNumber ??= Math.max(
+      0,
+      ...Array.from(this.#log.markers("call:"), ([n]) => Number(n)),
+    );
     const listed: string[] = [];
     for (const other of this.#openSteps) {
-      if (listed.length >= MAX_LISTED) break;
+      if (listed.length >= MAX_LISTED_CALLS) break;
       if (other === call || !other.isLive || (other.isListed && !other.isSettling)) continue;
       other.isListed = true;
       listed.push(other.key);
@@ -155,13 +158,13 @@ export class CallRecord {
     const marker: CallMarker = {
       key: call.key,
       afterMs: Math.round(this.#elapsedMs()),
-      run: (this.#firstNumber ??= this.#lastNumber + 1),
+      run: (this.#firstMarkerNumber ??= this.#lastMarkerNumber + 1),
       arrivals: this.#arrivals,
       open: this.open.size > 1 ? listed : undefined,
     };
-    this.#lastNumber += 1;
+    this.#lastMarkerNumber += 1;
     this.#arrivals = [];
-    this.#written = this.#write(call, `call:${this.#lastNumber}`, marker);
+    this.#written = this.#write(call, `call:${this.#lastMarkerNumber}`, marker);
     // A sleep or wait does not await its marker, so prevent an unhandled rejection.
     this.#written.catch(() => undefined);
   }
@@ -171,13 +174,13 @@ export class CallRecord {
       await Promise.all([this.#written, this.#log.appendMarker(name, JSON.stringify(marker))]);
     } catch (error) {
       await this.#onWriteFailed(
-        error instanceof NonRetryableError ? recordFull(label, error) : (error as Error),
+        error instanceof NonRetryableError ? recordFullError(label, error) : (error as Error),
       );
     }
   }
 }
 
-function recordFull(label: string, cause: Error): Error {
+function recordFullError(label: string, cause: Error): Error {
   return new NonRetryableError(
     `the task has no room to record that it reached ${label}: ${cause.message}. ` +
       "Move loops that mix I/O with ctx.submit inside a step, or split the work into child tasks",

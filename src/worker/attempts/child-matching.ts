@@ -8,17 +8,17 @@ import { warnOfChangedChild } from "../../contract/task-types/warnings.js";
 import { type ExistingChild, shortDigest } from "./mesh-requests.js";
 
 /** If there are more children, all are identified by their position alone. */
-const MAX_READ = 10_000;
+const MAX_CHILDREN_READ = 10_000;
 /** Range of the number of children read in one batch. Reading stops when none of a batch exists. */
-const MIN_WINDOW = 4;
-const MAX_WINDOW = 64;
+const MIN_READ_BATCH = 4;
+const MAX_READ_BATCH = 64;
 
 export interface Submission {
   /** The call's position among the submissions of its type, starting at 1. */
   readonly position: number;
   readonly dataJson: string;
   /** The call's `uniqueKey` may have matched another task, which leaves no child at its position. */
-  readonly mayBeShared: boolean;
+  readonly mayBeDeduplicated: boolean;
   /** The number of outcomes that the handler had received when it made the call. */
   readonly after: number;
 }
@@ -55,7 +55,7 @@ interface Pending<Call> {
 export class ChildMatching<Call extends Submission> {
   readonly #type: string;
   readonly #evidence: Evidence<Call>;
-  readonly #first: number;
+  readonly #firstPosition: number;
   readonly #read: ReadChildren;
   readonly #existing = new Map<number, ExistingChild>();
   /** The positions of the existing children that no call has matched, by the digest of their data. */
@@ -68,16 +68,16 @@ export class ChildMatching<Call extends Submission> {
   readonly #moves: string[] = [];
   readonly #pending: Pending<Call>[] = [];
   /** The positions of calls that failed before they were placed. No other call may assume their children. */
-  readonly #failed: number[] = [];
+  readonly #failedPositions: number[] = [];
   #loaded: Promise<void> | undefined;
-  #last = 0;
-  #isTolerant = false;
+  #lastPosition = 0;
+  #toleratesContradictions = false;
   #isComplete = false;
 
-  /** @param first the position of its first call */
-  constructor(type: string, first: number, read: ReadChildren, evidence: Evidence<Call>) {
+  /** @param firstPosition the position of its first call */
+  constructor(type: string, firstPosition: number, read: ReadChildren, evidence: Evidence<Call>) {
     this.#type = type;
-    this.#first = first;
+    this.#firstPosition = firstPosition;
     this.#evidence = evidence;
     this.#read = read;
   }
@@ -91,23 +91,27 @@ export class ChildMatching<Call extends Submission> {
     } catch (error) {
       // These calls fail, and the next one reads again.
       this.#loaded = undefined;
-      for (const failed of this.#pending.splice(0)) this.#failed.push(failed.call.position);
+      for (const failedPositions of this.#pending.splice(0))
+        this.#failedPositions.push(failedPositions.call.position);
       throw error;
     }
-    for (const position of this.#failed.splice(0)) this.#take(position);
+    for (const position of this.#failedPositions.splice(0)) this.#claim(position);
     const batch = this.#pending.splice(0);
-    if (!this.#placeAll(batch)) for (const one of batch) one.placement = undefined;
+    if (!this.#placeAll(batch)) for (const entry of batch) entry.placement = undefined;
     return pending.placement;
   }
 
   async #load(): Promise<void> {
-    for (let next = this.#first, size = MIN_WINDOW; this.#existing.size <= MAX_READ;) {
+    for (
+      let next = this.#firstPosition, size = MIN_READ_BATCH;
+      this.#existing.size <= MAX_CHILDREN_READ;
+    ) {
       const children = await this.#read(Array.from({ length: size }, (_, at) => next + at));
       for (const [at, child] of children.entries()) if (child !== null) this.#add(next + at, child);
-      this.#isComplete = this.#last < next;
+      this.#isComplete = this.#lastPosition < next;
       if (this.#isComplete) return;
       next += size;
-      size = this.#last >= next - 1 ? Math.min(2 * size, MAX_WINDOW) : MIN_WINDOW;
+      size = this.#lastPosition >= next - 1 ? Math.min(2 * size, MAX_READ_BATCH) : MIN_READ_BATCH;
     }
   }
 
@@ -116,73 +120,75 @@ export class ChildMatching<Call extends Submission> {
     this.#unclaimed.add(position);
     const positions = this.#unmatched.get(child.digest) ?? new Set();
     this.#unmatched.set(child.digest, positions.add(position));
-    this.#last = Math.max(this.#last, position);
+    this.#lastPosition = Math.max(this.#lastPosition, position);
   }
 
   #placeAll(batch: readonly Pending<Call>[]): boolean {
     const unplaced = (): Pending<Call>[] => batch.filter((one) => one.placement === undefined);
-    for (const one of batch) one.placement = this.#inPlace(one);
-    for (const one of unplaced()) one.placement = this.#moved(one);
+    for (const entry of batch) entry.placement = this.#matchSamePosition(entry);
+    for (const entry of unplaced()) entry.placement = this.#matchOtherPosition(entry);
     const rest = unplaced();
-    for (const one of rest) one.placement = this.#withoutMatch(one.call);
-    if (batch.length === 0 || this.#isTolerant || !this.#isContradicted(rest)) return true;
-    this.#isTolerant = this.#evidence.tolerates(shortDigest(this.#moves.join()));
-    return this.#isTolerant;
+    for (const entry of rest) entry.placement = this.#placeUnmatched(entry.call);
+    if (batch.length === 0 || this.#toleratesContradictions || !this.#isContradicted(rest))
+      return true;
+    this.#toleratesContradictions = this.#evidence.tolerates(shortDigest(this.#moves.join()));
+    return this.#toleratesContradictions;
   }
 
-  #inPlace({ call: { position }, digest }: Pending<Call>): Placement<Call> | undefined {
+  #matchSamePosition({ call: { position }, digest }: Pending<Call>): Placement<Call> | undefined {
     if (!this.#isComplete) return { position, exists: this.#existing.has(position) };
     if (this.#taken.has(position)) return undefined;
     // A gap: the child was rejected, lost in a crash or removed, or its `uniqueKey` matched another task.
-    if (position < this.#last && !this.#existing.has(position)) return this.#take(position);
+    if (position < this.#lastPosition && !this.#existing.has(position))
+      return this.#claim(position);
     return this.#unmatched.get(digest)?.delete(position) === true
-      ? this.#take(position)
+      ? this.#claim(position)
       : undefined;
   }
 
-  #moved({ call, digest }: Pending<Call>): Placement<Call> | undefined {
+  #matchOtherPosition({ call, digest }: Pending<Call>): Placement<Call> | undefined {
     const positions = this.#unmatched.get(digest);
     const [position] = positions ?? [];
     if (position === undefined) return undefined;
     positions?.delete(position);
     this.#moves.push(`${call.position}>${position}`);
     const earlier = this.#assumed.get(position);
-    const placement = this.#take(position);
+    const placement = this.#claim(position);
     if (earlier === undefined) return placement;
-    const other = this.#withoutMatch(earlier);
+    const other = this.#placeUnmatched(earlier);
     if (other.exists) return placement;
     return { ...placement, displaced: { call: earlier, position: other.position } };
   }
 
   /** A child is new only if every existing one is accounted for, so that there are never too many. */
-  #withoutMatch(call: Call): Placement<Call> {
+  #placeUnmatched(call: Call): Placement<Call> {
     const [other] = this.#unclaimed;
     const assumed = this.#unclaimed.has(call.position) ? call.position : other;
     if (assumed !== undefined) {
       this.#assumed.set(assumed, call);
       warnOfChangedChild(this.#type);
-      return this.#take(assumed);
+      return this.#claim(assumed);
     }
-    let position = this.#taken.has(call.position) ? this.#last + 1 : call.position;
+    let position = this.#taken.has(call.position) ? this.#lastPosition + 1 : call.position;
     while (this.#taken.has(position)) position += 1;
-    return this.#take(position);
+    return this.#claim(position);
   }
 
-  #take(position: number): Placement<Call> {
+  #claim(position: number): Placement<Call> {
     this.#taken.add(position);
     this.#unclaimed.delete(position);
     return { position, exists: this.#existing.has(position) };
   }
 
-  #isContradicted(withoutMatch: readonly Pending<Call>[]): boolean {
+  #isContradicted(placeUnmatched: readonly Pending<Call>[]): boolean {
     if (this.#assumed.size === 0) return false;
     if (this.#moves.length > 0) return true;
-    const last = this.#existing.get(this.#last);
-    return withoutMatch.some(({ call, placement }) => {
+    const lastPosition = this.#existing.get(this.#lastPosition);
+    return placeUnmatched.some(({ call, placement }) => {
       const child = this.#existing.get(placement?.position ?? 0);
       if (child !== undefined) return this.#evidence.isLater(call, child);
-      if (call.mayBeShared || placement?.position !== this.#last + 1) return false;
-      return last !== undefined && this.#evidence.wasLast(last);
+      if (call.mayBeDeduplicated || placement?.position !== this.#lastPosition + 1) return false;
+      return lastPosition !== undefined && this.#evidence.wasLast(lastPosition);
     });
   }
 }

@@ -1,7 +1,7 @@
 // Identifies, submits and waits for the children of one run of a handler.
 import type { ChildOptions } from "../../contract/task-types/index.js";
 import { warnOfJsonLoss } from "../../contract/task-types/warnings.js";
-import { ChildEvidence, REJECTED_CHILD } from "./child-evidence.js";
+import { ChildEvidence, REJECTED_CHILD_MARKER } from "./child-evidence.js";
 import { ChildMatching, type Submission } from "./child-matching.js";
 import {
   AttemptAborted,
@@ -14,7 +14,7 @@ import {
 import { type ChildRequest, type MeshRequests, shortDigest } from "./mesh-requests.js";
 import { DEFAULT_MAX_RESULT_BYTES, jsonText } from "./outcome.js";
 import { monotonicMs, startTimer } from "./real-time.js";
-import { renamed, RenamedChildren } from "./renamed-children.js";
+import { renamedChildMessage, RenamedChildren } from "./renamed-children.js";
 import { maxWaitMs, ReplayDivergedError } from "./replay.js";
 import { never, type RunState } from "./run-state.js";
 import type { StepScope } from "./step-function.js";
@@ -56,7 +56,7 @@ interface ChildCall extends Submission {
 }
 
 /** Marks that a deploy removed a child before a finished wait, so the checkpoints' positions are wrong. */
-const REMOVED_CHILD = "removed-child";
+const REMOVED_CHILD_MARKER = "removed-child";
 /** The markers of unfinished waits must leave room for the rest of the record. */
 const MAX_MARKED_WAITS = 100;
 /** Maximum number of key digests in a checkpoint. More would not fit. */
@@ -67,7 +67,7 @@ const MAX_CHECKPOINT_KEYS = 50_000;
  */
 const MAX_DIGESTS = 10_000;
 const DIGEST_LENGTH = 4;
-const COUNTS = ["total", "completed", "dead", "cancelled"] as const;
+const COUNT_FIELDS = ["total", "completed", "dead", "cancelled"] as const;
 
 export class Children {
   readonly #mesh: MeshRequests;
@@ -92,7 +92,7 @@ export class Children {
   #digestCount = 0;
   /** False once a position may have no task of its own. */
   #arePositionsExact = true;
-  #waits = 0;
+  #waitCount = 0;
   /** Holds the submissions of steps until the next wait starts. */
   #hold: { readonly released: Promise<void>; readonly release: () => void } | undefined;
 
@@ -106,8 +106,8 @@ export class Children {
   prepare(type: string, data: unknown, options: ChildOptions = {}): () => Promise<ChildTask> {
     const { scope } = this.#run.functions;
     // Null means omitted. It is dropped here because JSON also turns NaN and invalid dates into null.
-    const given = Object.entries(options).filter(([, value]) => value !== null);
-    const { key, ...others }: ChildOptions = Object.fromEntries(given);
+    const definedOptions = Object.entries(options).filter(([, value]) => value !== null);
+    const { key, ...submitOptions }: ChildOptions = Object.fromEntries(definedOptions);
     if (typeof type !== "string") throw new TypeError("type must be a string");
     if (key !== undefined && typeof key !== "string") throw new TypeError("key must be a string");
     const wereExact = this.#arePositionsExact;
@@ -119,28 +119,35 @@ export class Children {
       type,
       child: key === undefined ? identityOf(scope, position) : `key ${key}`,
       dataJson: jsonText("data", data, DEFAULT_MAX_RESULT_BYTES),
-      optionsJson: jsonText("options", others, DEFAULT_MAX_RESULT_BYTES),
+      optionsJson: jsonText("options", submitOptions, DEFAULT_MAX_RESULT_BYTES),
     };
     this.#arePositionsExact =
-      wereExact && others.uniqueKey === undefined && !("idempotencyKey" in others);
+      wereExact && submitOptions.uniqueKey === undefined && !("idempotencyKey" in submitOptions);
     warnOfJsonLoss(type, "data", data);
-    const after = this.#run.calls.deliveries;
-    const mayBeShared = others.uniqueKey !== undefined;
+    const deliveriesBefore = this.#run.calls.deliveries;
+    const mayBeDeduplicated = submitOptions.uniqueKey !== undefined;
     const { dataJson } = request;
-    const call: ChildCall = { request, scope, position, after, dataJson, mayBeShared };
+    const call: ChildCall = {
+      request,
+      scope,
+      position,
+      after: deliveriesBefore,
+      dataJson,
+      mayBeDeduplicated,
+    };
     this.#hasChildSinceWait = true;
     if (scope !== undefined) return () => this.#sendFromStep(call);
     if (key === undefined) {
       if ((this.#digestCount += 1) > MAX_DIGESTS) this.#digests.clear();
       else this.#digests.set(type, (this.#digests.get(type) ?? "") + dataDigestOf(request));
     } else this.#keys.push(digestOf(request));
-    const wait = this.#waits + 1;
+    const wait = this.#waitCount + 1;
     return () => this.#track(this.#send(call, wait));
   }
 
   /** Starts a wait for the children so far, or for them and all their descendants. */
   wait(descendants: boolean): ChildrenWait<FinishedChildren> {
-    const number = (this.#waits += 1);
+    const number = (this.#waitCount += 1);
     const calls = { ...this.#positions.get(undefined) };
     const keys = this.#keys.length <= MAX_CHECKPOINT_KEYS ? this.#keys : undefined;
     this.#keys = [];
@@ -148,7 +155,7 @@ export class Children {
     this.#digests.clear();
     this.#hold?.release();
     this.#hold = undefined;
-    const isAlone = this.#run.calls.open.size === 0 && !this.#run.failures.hasUnstored;
+    const isOnlyOpenCall = this.#run.calls.open.size === 0 && !this.#run.failures.hasUnstoredError;
     const afterMs = Math.round(monotonicMs() - this.#run.options.startedAtMs);
     let needsMarker = this.#hasChildSinceWait && number <= MAX_MARKED_WAITS;
     this.#hasChildSinceWait = false;
@@ -157,7 +164,7 @@ export class Children {
       const stored = this.#checkpoint(number);
       if (stored === undefined && this.#run.isProbe) return undefined;
       if (stored !== undefined && this.#lacksChildren(stored.value, calls)) {
-        await this.#run.log.appendMarker(REMOVED_CHILD);
+        await this.#run.log.appendMarker(REMOVED_CHILD_MARKER);
         this.#run.restart();
         return never();
       }
@@ -167,22 +174,22 @@ export class Children {
       const { total, completed, dead, cancelled } = outcome;
       if (completed + dead + cancelled < total) {
         // The marker shows a replay which children came before this wait.
-        if (stored === undefined && needsMarker) await this.#mark(`waiting:${number}`);
+        if (stored === undefined && needsMarker) await this.#tryAppendMarker(`waiting:${number}`);
         needsMarker = false;
         return undefined;
       }
       if (stored !== undefined && outcome.revision === stored.value.revision)
-        return { value: this.#finished(outcome), position: stored.position };
+        return { value: this.#toFinishedChildren(outcome), position: stored.position };
       const checkpoint: Checkpoint = {
         ...outcome,
         keys,
         data: this.#arePositionsExact ? data : undefined,
-        aloneAfterMs: isAlone ? afterMs : undefined,
+        aloneAfterMs: isOnlyOpenCall ? afterMs : undefined,
         [this.#arePositionsExact ? "positions" : "calls"]: calls,
       };
-      const name = markerOf(number, outcome.revision);
+      const name = markerNameOf(number, outcome.revision);
       const position = await this.#run.log.appendMarker(name, JSON.stringify(checkpoint));
-      return { value: this.#finished(outcome), position };
+      return { value: this.#toFinishedChildren(outcome), position };
     };
     return { check, isPassed: () => this.#checkpoint(number) !== undefined };
   }
@@ -190,18 +197,18 @@ export class Children {
   /** Whether this run has taken the IDs of children from a checkpoint that covers more of them. */
   #lacksChildren({ positions = {} }: Checkpoint, calls: Positions): boolean {
     const { log, isProbe } = this.#run;
-    if (isProbe || log.findMarker(REMOVED_CHILD) !== undefined) return false;
+    if (isProbe || log.findMarker(REMOVED_CHILD_MARKER) !== undefined) return false;
     return Object.entries(calls).some(([type, count = 0]) => count < (positions[type] ?? 0));
   }
 
   /** Best effort. A missing marker only disables a check. */
-  async #mark(name: string): Promise<void> {
+  async #tryAppendMarker(name: string): Promise<void> {
     const { log, isProbe } = this.#run;
     if (isProbe || log.findMarker(name) !== undefined) return;
     await log.appendMarker(name).catch(() => undefined);
   }
 
-  #finished({ total, completed, dead, cancelled, tree }: Outcome): FinishedChildren {
+  #toFinishedChildren({ total, completed, dead, cancelled, tree }: Outcome): FinishedChildren {
     const results = (): AsyncIterable<TaskResult> =>
       this.#mesh.related(tree === undefined ? "children" : "descendants", total, tree?.index);
     // Not enumerable, so that a handler can return the counts as JSON.
@@ -211,11 +218,11 @@ export class Children {
   }
 
   async #count(descendants: boolean): Promise<Outcome> {
-    const [children, all] = await Promise.all([
+    const [children, descendantCounts] = await Promise.all([
       this.#mesh.childCounts("children"),
       descendants ? this.#mesh.childCounts("descendants") : undefined,
     ]);
-    const { counts, index, incomplete } = all ?? children;
+    const { counts, index, incomplete } = descendantCounts ?? children;
     if (incomplete !== undefined) throw new NonRetryableError(`ctx.waitForChildren: ${incomplete}`);
     return descendants ? { ...counts, tree: { index, children: children.counts.total } } : counts;
   }
@@ -229,7 +236,7 @@ export class Children {
     const hasActed = this.#run.log.steps.slice(position + 1).some(({ fence }) => fence !== 0);
     if (hasActed || this.#run.isProbe) return stored;
     const current = await this.#count(true);
-    const isSame = COUNTS.every((count) => current[count] === stored[count]);
+    const isSame = COUNT_FIELDS.every((count) => current[count] === stored[count]);
     if (isSame || current.tree?.children !== stored.tree.children) return stored;
     return { ...current, revision: (stored.revision ?? 0) + 1 };
   }
@@ -242,7 +249,7 @@ export class Children {
       return child;
     } catch (error) {
       this.#arePositionsExact = false;
-      if (!this.#hasRejection) void this.#mark(REJECTED_CHILD);
+      if (!this.#hasRejection) void this.#tryAppendMarker(REJECTED_CHILD_MARKER);
       this.#hasRejection = true;
       throw error;
     } finally {
@@ -251,7 +258,7 @@ export class Children {
   }
 
   async #sendFromStep(call: ChildCall): Promise<ChildTask> {
-    const hold = this.#holdForWait(call.request);
+    const hold = this.#holdUntilNextWait(call.request);
     // The submission is not tracked while it is held, because that would block an earlier wait.
     if (hold !== undefined) await hold;
     return this.#track(this.#submit(call));
@@ -262,11 +269,11 @@ export class Children {
    * without the step. If the step belongs to a parallel branch, this run also reaches the wait without it.
    * Otherwise a deploy has added the step, and the wait would not cover its child.
    */
-  #holdForWait(request: ChildRequest): Promise<void> | undefined {
+  #holdUntilNextWait(request: ChildRequest): Promise<void> | undefined {
     const run = this.#run;
     if (!run.isInStep) return undefined;
     if (this.#hold !== undefined) return this.#hold.released;
-    const checkpoint = this.#checkpoint(this.#waits + 1);
+    const checkpoint = this.#checkpoint(this.#waitCount + 1);
     const afterMs = checkpoint?.value.aloneAfterMs;
     if (checkpoint === undefined || afterMs === undefined) return undefined;
     if (run.failures.isRetriedBefore(checkpoint.position)) return undefined;
@@ -274,7 +281,7 @@ export class Children {
     let release = (): void => undefined;
     const released = new Promise<void>((resolve) => {
       const stopTimer = startTimer(maxWaitMs(afterMs), () => {
-        if (!run.suspender.hasFinished) void this.#diverge(addedBeforeWait(request));
+        if (!run.suspender.hasFinished) void this.#diverge(addedBeforeWaitMessage(request));
       });
       release = () => {
         stopTimer();
@@ -295,12 +302,12 @@ export class Children {
     // Once children of this type are being matched, every call must be matched to its child.
     const isMatched =
       this.#matchings.get(undefined)?.has(request.type) === true ||
-      log.findMarker(REMOVED_CHILD) !== undefined;
+      log.findMarker(REMOVED_CHILD_MARKER) !== undefined;
     if (isProbe || (isCovered && !isMatched)) return this.#submitAt(call, position, true);
     // With I/O in a parallel branch, the child may have come after the start of the wait.
     const isParallel = replay.wasOpen({ key: `${wait} waitForChildren` });
     if (!isParallel && this.#isNewBefore(wait, request, position))
-      return this.#diverge(addedBeforeWait(request));
+      return this.#diverge(addedBeforeWaitMessage(request));
     return this.#submit(call);
   }
 
@@ -308,7 +315,7 @@ export class Children {
     const matching = this.#matchingFor(call);
     if (matching === undefined) return this.#submitUnmatched(call);
     const placement = await matching.place(call);
-    if (placement === undefined || this.#run.isAbandoned) return abandoned(call);
+    if (placement === undefined || this.#run.isAbandoned) return abandonedResult(call);
     const { position, exists, displaced } = placement;
     if (position !== call.position) this.#arePositionsExact = false;
     if (displaced !== undefined) await this.#submitAt(displaced.call, displaced.position, false);
@@ -323,15 +330,15 @@ export class Children {
   }
 
   async #submitNew(call: ChildCall, position: number): Promise<ChildTask> {
-    if (!this.#mayBeRenamed(call) || !(await this.#renamed.hasTwin(call.request)))
+    if (!this.#mayBeRenamed(call) || !(await this.#renamed.hasDuplicate(call.request)))
       return this.#submitAt(call, position, false);
-    void this.#diverge(renamed(call.request));
-    return abandoned(call);
+    void this.#diverge(renamedChildMessage(call.request));
+    return abandonedResult(call);
   }
 
   /** A submission with a unique key may have resolved to another task, which no lookup by identity finds. */
   #mayBeRenamed(call: ChildCall): boolean {
-    return !call.mayBeShared && this.#renamed.isBehindRecord;
+    return !call.mayBeDeduplicated && this.#renamed.isBehindRecord;
   }
 
   #submitAt({ request, scope }: ChildCall, position: number, exists: boolean): Promise<ChildTask> {
@@ -388,8 +395,8 @@ export class Children {
     if (!this.#checkpoints.has(wait)) {
       const { log } = this.#run;
       let revision = 0;
-      while (log.findMarker(markerOf(wait, revision + 1)) !== undefined) revision += 1;
-      const { value, position = 0 } = log.findMarker(markerOf(wait, revision)) ?? {};
+      while (log.findMarker(markerNameOf(wait, revision + 1)) !== undefined) revision += 1;
+      const { value, position = 0 } = log.findMarker(markerNameOf(wait, revision)) ?? {};
       this.#checkpoints.set(
         wait,
         value === undefined ? undefined : { value: JSON.parse(value) as Checkpoint, position },
@@ -416,7 +423,7 @@ export class Children {
  * The result of a submission in an abandoned run. Such a run waits for the functions of its steps, so a call
  * inside a step must settle.
  */
-function abandoned({ scope }: ChildCall): Promise<never> {
+function abandonedResult({ scope }: ChildCall): Promise<never> {
   return scope === undefined ? never() : Promise.reject(new AttemptAborted("superseded"));
 }
 
@@ -437,7 +444,7 @@ function dataDigestOf({ dataJson }: ChildRequest): string {
   return shortDigest(dataJson).slice(0, DIGEST_LENGTH);
 }
 
-function markerOf(wait: number, revision = 0): string {
+function markerNameOf(wait: number, revision = 0): string {
   return revision === 0 ? `children:${wait}` : `children:${wait}:${revision}`;
 }
 
@@ -445,7 +452,7 @@ function digestOf({ type, child }: ChildRequest): string {
   return shortDigest(`${type} ${child}`);
 }
 
-function addedBeforeWait({ type }: ChildRequest): string {
+function addedBeforeWaitMessage({ type }: ChildRequest): string {
   return (
     `ctx.submit("${type}") adds a child before a waitForChildren that this task has already passed. ` +
     "Move the call after that wait, restore a wait that the deploy removed, or let such tasks finish on the earlier code"

@@ -11,7 +11,8 @@ import { handlerSteps } from "./recorded-starts.js";
 import type { StepLog, StoredStep } from "./step-log.js";
 import type { Turn } from "./turns.js";
 
-export const RESTORE_CODE = "Restore the earlier code, or cancel the task and submit it again";
+export const RESTORE_CODE_REMEDY =
+  "Restore the earlier code, or cancel the task and submit it again";
 
 /**
  * Longer runs are not replayed at their original pace, because every deploy that adds a step costs this delay
@@ -49,7 +50,7 @@ export function recordedCalls(log: StepLog): RecordedCall[] {
     .sort((a, b) => a.step.position - b.step.position);
 }
 
-export class Departures {
+export class DivergenceDetector {
   readonly #log: StepLog;
   readonly #calls: CallRecord;
   /** Recorded calls that the handler may not have repeated yet, by position. */
@@ -60,7 +61,7 @@ export class Departures {
   /** By fence, the start time of that run's first delivered step. */
   readonly #firstStartsMs = new Map<number, number>();
   /** A paced replay has diverged too, so the code has changed. */
-  #hasPaceFailed = false;
+  #hasPacedReplayFailed = false;
 
   /** @param paced the step positions up to which earlier runs are replayed at their original pace */
   constructor(log: StepLog, calls: CallRecord, paced: readonly number[]) {
@@ -76,28 +77,28 @@ export class Departures {
   /** Whether the record has a call after the outcome that this run has not made. */
   continuesAfter(turn: Turn): boolean {
     let last = this.#recorded.at(-1);
-    for (; last !== undefined && this.#isMade(last); last = this.#recorded.at(-1))
+    for (; last !== undefined && this.#wasCalled(last); last = this.#recorded.at(-1))
       this.#recorded.pop();
-    return last !== undefined && last.step.position > this.#forkOf(turn);
+    return last !== undefined && last.step.position > this.#forkPositionOf(turn);
   }
 
   /**
    * Explains why a new call after an outcome is probably on a different branch than the recorded one. Undefined
    * if it is not.
    */
-  wrongBranch(call: Call, after: Turn): string | undefined {
+  wrongBranchReason(call: Call, after: Turn): string | undefined {
     const expected = this.#expectedAfter(after);
     if (expected === undefined || call.label.includes(`"${RESERVED_STEP_PREFIX}`)) return undefined;
     const { label } = after.call;
-    const departure = `this replay reached ${call.label} instead of ${expected.label}`;
+    const divergence = `this replay reached ${call.label} instead of ${expected.label}`;
     const loss = after.loss?.();
-    if (loss !== undefined) return `${departure}, after an error of ${label} that ${loss}`;
-    const rival = this.#missingRival(label)?.label;
-    if (rival === undefined) return undefined;
-    return `${rival} ended before ${label} in an earlier run but is now missing, and ${departure}. ${RESTORE_CODE}`;
+    if (loss !== undefined) return `${divergence}, after an error of ${label} that ${loss}`;
+    const concurrentLabel = this.#missingConcurrentCall(label)?.label;
+    if (concurrentLabel === undefined) return undefined;
+    return `${concurrentLabel} ended before ${label} in an earlier run but is now missing, and ${divergence}. ${RESTORE_CODE_REMEDY}`;
   }
 
-  delivered(position: number): void {
+  recordDelivery(position: number): void {
     const step = this.#log.steps[position];
     if (step?.kind === StepKind.RUN && !this.#firstStartsMs.has(step.fence))
       this.#firstStartsMs.set(step.fence, step.startedAtMs);
@@ -110,9 +111,11 @@ export class Departures {
   positionToPace(after: Turn): number | undefined {
     const step = this.#expectedAfter(after)?.step;
     if (step === undefined) return undefined;
-    this.#hasPaceFailed ||= step.position <= (this.#paced.get(step.fence)?.to ?? -1);
-    const tookMs = step.startedAtMs - (this.#firstStartsMs.get(step.fence) ?? Infinity);
-    return !this.#hasPaceFailed && tookMs > 0 && tookMs <= MAX_PACED_MS ? step.position : undefined;
+    this.#hasPacedReplayFailed ||= step.position <= (this.#paced.get(step.fence)?.to ?? -1);
+    const elapsedMs = step.startedAtMs - (this.#firstStartsMs.get(step.fence) ?? Infinity);
+    return !this.#hasPacedReplayFailed && elapsedMs > 0 && elapsedMs <= MAX_PACED_MS
+      ? step.position
+      : undefined;
   }
 
   /** When the outcome at `position` is due, if its run is being paced; otherwise 0. */
@@ -126,28 +129,29 @@ export class Departures {
 
   #expectedAfter(turn: Turn): RecordedCall | undefined {
     if (!this.continuesAfter(turn)) return undefined;
-    const position = this.#forkOf(turn);
-    return this.#recorded.find((one) => one.step.position > position && !this.#isMade(one));
+    const position = this.#forkPositionOf(turn);
+    return this.#recorded.find((one) => one.step.position > position && !this.#wasCalled(one));
   }
 
   /** The position from which the earlier run continued. It did not wait for a step that lost a race. */
-  #forkOf({ call, position }: Turn): number {
+  #forkPositionOf({ call, position }: Turn): number {
     if (this.#byLabel.get(call.label)?.kind !== StepKind.RUN) return position;
-    return Math.min(position, this.#missingRival(call.label)?.step.position ?? Infinity);
+    return Math.min(position, this.#missingConcurrentCall(call.label)?.step.position ?? Infinity);
   }
 
   /** A recorded call that this run has not made, and that finished while the labelled call was in flight. */
-  #missingRival(label: string): RecordedCall | undefined {
-    const own = this.#byLabel.get(label);
-    if (own === undefined) return undefined;
+  #missingConcurrentCall(label: string): RecordedCall | undefined {
+    const labelledStep = this.#byLabel.get(label);
+    if (labelledStep === undefined) return undefined;
     return this.#recorded.find((one) => {
       const { finishedAtMs = Infinity } = one.step;
-      const isDuring = own.startedAtMs < finishedAtMs && finishedAtMs <= (own.finishedAtMs ?? 0);
-      return isDuring && !this.#isMade(one);
+      const finishedMeanwhile =
+        labelledStep.startedAtMs < finishedAtMs && finishedAtMs <= (labelledStep.finishedAtMs ?? 0);
+      return finishedMeanwhile && !this.#wasCalled(one);
     });
   }
 
-  #isMade({ label, count }: RecordedCall): boolean {
+  #wasCalled({ label, count }: RecordedCall): boolean {
     return (this.#calls.counts.get(label) ?? 0) >= count;
   }
 }

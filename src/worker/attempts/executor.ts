@@ -1,7 +1,7 @@
 // Runs this node's assigned tasks with limited concurrency and reports their outcomes. It knows nothing of
 // leases or leaders. Its caller decides when to abort.
 import type { TaskReport } from "../../gen/mesh/v1/worker_service.js";
-import { PassingMap } from "../../platform/collections/passing-map.js";
+import { HighChurnMap } from "../../platform/collections/passing-map.js";
 import { AbortsInFlight } from "./aborts-in-flight.js";
 import { Attempt, type AttemptOwner, type AttemptTimes, type TaskAssignment } from "./attempt.js";
 import type { HandlerPlace } from "./handler-place.js";
@@ -9,12 +9,12 @@ import type { RegisteredType, HandlerRegistry } from "./handler-registry.js";
 import type { AbortReason } from "./handler.js";
 import type { LogLine } from "./log-line.js";
 import { startTimeout } from "./long-timeout.js";
-import { NOT_ASKED_ANY_MORE, type MeshAnswer, type MeshRequest } from "./mesh-requests.js";
+import { ABORTED_RESPONSE, type MeshResponse, type MeshRequest } from "./mesh-requests.js";
 import { type AttemptResult, DEFAULT_MAX_RESULT_BYTES } from "./outcome.js";
 import { runHandler } from "./run-handler.js";
 import type { StopOrder } from "./stop-order.js";
 import { machineMs } from "./machine-clock.js";
-import { isLate, StartLimitTimer } from "./start-limit.js";
+import { isLate, StartDeadlineTimer } from "./start-limit.js";
 import type { WakeListener } from "./wake-listener.js";
 import { KEY_HOLD_MS, MAX_PREFETCH, UNSTARTED } from "../../contract/worker-protocol.js";
 
@@ -35,17 +35,17 @@ export class Executor {
   readonly #maxResultBytes: number;
   readonly #nowMs: () => number;
   readonly #owner: AttemptOwner;
-  readonly #running = new PassingMap<string, Attempt>();
+  readonly #running = new HighChurnMap<string, Attempt>();
   /** Aborted attempts whose handlers have not returned, with their abort times. Oldest first. */
   readonly #aborted = new Map<Attempt, number>();
   /** In arrival order. */
-  readonly #waiting = new PassingMap<string, TaskAssignment>();
-  readonly #startLimit = new StartLimitTimer(
+  readonly #waiting = new HighChurnMap<string, TaskAssignment>();
+  readonly #startLimit = new StartDeadlineTimer(
     () => this.#waiting.values(),
     () => this.#returnPrefetched(),
   );
   #slots: number;
-  readonly #wake = (taskId: string, fence: number): void => this.#wakes?.woke({ taskId, fence });
+  readonly #wake = (taskId: string, fence: number): void => this.#wakes?.onWake({ taskId, fence });
   #wakes: WakeListener | undefined;
   #permitUntilMs = Number.POSITIVE_INFINITY;
   #completed = 0;
@@ -54,7 +54,7 @@ export class Executor {
   #stopping: Promise<void> | undefined;
   #onIdle: (() => void) | undefined;
   /** Set while `stop` waits for handlers. */
-  #giveUpAfter: ((graceMs: number) => void) | undefined;
+  #abortAfter: ((graceMs: number) => void) | undefined;
 
   constructor(options: ExecutorOptions) {
     if (!Number.isInteger(options.slots) || options.slots < 1) {
@@ -64,23 +64,23 @@ export class Executor {
     this.#slots = options.slots;
     this.#maxResultBytes = options.maxResultBytes ?? DEFAULT_MAX_RESULT_BYTES;
     this.#nowMs = options.nowMs ?? Date.now;
-    const { progress, line, ask } = options;
+    const { progress, line, ask: handleRequest } = options;
     this.#owner = {
-      run: (attempt, order) => this.#runAttempt(attempt, order),
+      run: (attempt, stopOrder) => this.#runAttempt(attempt, stopOrder),
       progress: ({ taskId, fence }, percent, data) => progress?.(taskId, fence, percent, data),
-      line: (assignment, said) => line?.(assignment, said),
-      ask: (assignment, request, signal) =>
-        ask?.(assignment, request, signal) ?? Promise.resolve(NOT_ASKED_ANY_MORE),
+      line: (assignment, logLine) => line?.(assignment, logLine),
+      sendRequest: (assignment, request, signal) =>
+        handleRequest?.(assignment, request, signal) ?? Promise.resolve(ABORTED_RESPONSE),
       nowMs: this.#nowMs,
       aborts: this.aborts,
       permitUntilMs: () => this.#permitUntilMs,
       onReturned: (attempt) => this.#aborted.delete(attempt),
-      onSettled: (attempt, result) => this.#settled(attempt, result),
+      onSettled: (attempt, result) => this.#handleSettled(attempt, result),
     };
     for (const { events } of Object.values(options.places)) {
-      events.on("changed", () => this.#placeChanged());
-      events.on("woke", (run) => this.#wakes?.woke(run));
-      events.on("lost", (runs) => this.#wakes?.lost(runs));
+      events.on("changed", () => this.#handlePlaceChange());
+      events.on("woke", (run) => this.#wakes?.onWake(run));
+      events.on("lost", (runs) => this.#wakes?.onLost(runs));
     }
   }
 
@@ -107,14 +107,15 @@ export class Executor {
    */
   run(assignment: TaskAssignment): void {
     const { taskId, fence } = assignment;
-    const known = this.#running.get(taskId)?.assignment.fence ?? this.#waiting.get(taskId)?.fence;
-    if (known !== undefined) {
-      if (known >= fence) return;
-      this.abort(taskId, known, "superseded");
+    const knownFence =
+      this.#running.get(taskId)?.assignment.fence ?? this.#waiting.get(taskId)?.fence;
+    if (knownFence !== undefined) {
+      if (knownFence >= fence) return;
+      this.abort(taskId, knownFence, "superseded");
     }
-    const refusal = this.#refusal(assignment);
-    if (refusal !== undefined) {
-      this.#handBack(assignment, refusal);
+    const rejection = this.#rejection(assignment);
+    if (rejection !== undefined) {
+      this.#handBack(assignment, rejection);
       return;
     }
     this.#waiting.set(taskId, assignment);
@@ -123,7 +124,7 @@ export class Executor {
   }
 
   /** Aborts one task without reporting it. Returns false if it is not here with this fence. */
-  abort(taskId: string, fence: number, reason: TakenAway): boolean {
+  abort(taskId: string, fence: number, reason: RevocationReason): boolean {
     if (this.#waiting.get(taskId)?.fence === fence) {
       this.#waiting.delete(taskId);
       return true;
@@ -137,8 +138,8 @@ export class Executor {
   }
 
   /** No handler starts from this time on, in any place, until a later call. Tasks wait meanwhile. */
-  permit(untilMs: number): void {
-    this.#permitUntilMs = untilMs;
+  permit(expiresAtMs: number): void {
+    this.#permitUntilMs = expiresAtMs;
     for (const attempt of this.#running.values()) attempt.renewPermit();
     this.#schedule();
   }
@@ -156,16 +157,18 @@ export class Executor {
       this.#handBack(assignment, UNSTARTED);
     }
     // A host may not have received the abort yet.
-    const placed = this.#placed().filter(({ assignment }) => isRecalled(assignment));
-    await Promise.all(placed.map((attempt) => attempt.recall()));
+    const activeAttempts = this.#activeAttempts().filter(({ assignment }) =>
+      isRecalled(assignment),
+    );
+    await Promise.all(activeAttempts.map((attempt) => attempt.recall()));
   }
 
   /** The tasks whose handlers may be running, including those aborted in the last KEY_HOLD_MS. */
-  unreturned(): readonly TaskAssignment[] {
-    return this.#placed().map(({ assignment }) => assignment);
+  possiblyRunning(): readonly TaskAssignment[] {
+    return this.#activeAttempts().map(({ assignment }) => assignment);
   }
 
-  #placed(): Attempt[] {
+  #activeAttempts(): Attempt[] {
     for (const [attempt, atMs] of this.#aborted) {
       if (machineMs() - atMs < KEY_HOLD_MS) break;
       this.#aborted.delete(attempt);
@@ -174,7 +177,7 @@ export class Executor {
   }
 
   /** Aborts every task, for example when the lease is lost, and returns their number. */
-  abortAll(reason: TakenAway): number {
+  abortAll(reason: RevocationReason): number {
     const held = this.assignments();
     for (const { taskId, fence } of held) this.abort(taskId, fence, reason);
     return held.length;
@@ -187,7 +190,7 @@ export class Executor {
    */
   stop(graceMs: number): Promise<void> {
     if (this.#stopping === undefined) this.#stopping = this.#stop(graceMs);
-    else this.#giveUpAfter?.(graceMs);
+    else this.#abortAfter?.(graceMs);
     return this.#stopping;
   }
 
@@ -229,12 +232,12 @@ export class Executor {
   async #finishOrHandBack(graceMs: number): Promise<void> {
     const stopTimers: (() => void)[] = [];
     await new Promise<void>((resolve) => {
-      this.#giveUpAfter = (ms) => stopTimers.push(startTimeout(ms, resolve));
-      this.#giveUpAfter(graceMs);
+      this.#abortAfter = (ms) => stopTimers.push(startTimeout(ms, resolve));
+      this.#abortAfter(graceMs);
       this.#onIdle = resolve;
     });
     for (const stopTimer of stopTimers) stopTimer();
-    this.#giveUpAfter = undefined;
+    this.#abortAfter = undefined;
     this.#onIdle = undefined;
     for (const attempt of [...this.#running.values()]) {
       this.#release(attempt);
@@ -247,10 +250,10 @@ export class Executor {
     }
   }
 
-  #refusal(assignment: TaskAssignment): string | undefined {
+  #rejection(assignment: TaskAssignment): string | undefined {
     if (this.#stopping !== undefined) return "the node is stopping";
-    const refusal = this.#rejectionOfType(assignment.type);
-    if (refusal !== undefined) return refusal;
+    const rejection = this.#rejectionOfType(assignment.type);
+    if (rejection !== undefined) return rejection;
     const credit = assignment.startByMs === undefined ? 0 : MAX_PREFETCH;
     if (this.#waiting.size >= this.#slots * MAX_WAITING_PER_SLOT + credit) {
       return "the node has no free slot";
@@ -261,7 +264,7 @@ export class Executor {
   #rejectionOfType(type: string): string | undefined {
     const taskType = this.#options.handlers.get(type);
     if (taskType === undefined) return `the node has no handler for type ${JSON.stringify(type)}`;
-    return this.#placeOf(taskType)?.refusal;
+    return this.#placeOf(taskType)?.rejection;
   }
 
   #schedule(): void {
@@ -282,7 +285,7 @@ export class Executor {
         throw new Error(`no handler for ${assignment.type}: it was accepted without one`);
       }
       const place = this.#placeOf(taskType);
-      if (place?.hasFree === false || place?.mustWait?.(taskId) === true) continue;
+      if (place?.hasFreeSlot === false || place?.mustWait?.(taskId) === true) continue;
       if (isLate(assignment)) {
         this.#returnPrefetched();
         continue;
@@ -309,12 +312,12 @@ export class Executor {
    * Hands back tasks whose place is unavailable or whose handler was removed, so that another node can run
    * them.
    */
-  #placeChanged(): void {
+  #handlePlaceChange(): void {
     for (const [taskId, assignment] of this.#waiting) {
-      const refusal = this.#rejectionOfType(assignment.type);
-      if (refusal === undefined) continue;
+      const rejection = this.#rejectionOfType(assignment.type);
+      if (rejection === undefined) continue;
       this.#waiting.delete(taskId);
-      this.#handBack(assignment, refusal);
+      this.#handBack(assignment, rejection);
     }
     this.#schedule();
   }
@@ -325,20 +328,20 @@ export class Executor {
     attempt.start();
   }
 
-  #runAttempt(attempt: Attempt, order: StopOrder): Promise<AttemptResult> {
+  #runAttempt(attempt: Attempt, stopOrder: StopOrder): Promise<AttemptResult> {
     const { assignment, taskType } = attempt;
     const maxResultBytes = this.#maxResultBytes;
-    const placed = { assignment, maxResultBytes, order, listener: attempt };
-    if (taskType.place !== "node") return this.#options.places[taskType.place].run(placed);
+    const activeAttempts = { assignment, maxResultBytes, order: stopOrder, listener: attempt };
+    if (taskType.place !== "node") return this.#options.places[taskType.place].run(activeAttempts);
     return runHandler({
       handler: taskType.handler,
       nowMs: this.#nowMs,
       wake: this.#wake,
-      ...placed,
+      ...activeAttempts,
     });
   }
 
-  #settled(attempt: Attempt, result: AttemptResult): void {
+  #handleSettled(attempt: Attempt, result: AttemptResult): void {
     this.#release(attempt);
     if (result.kind === "result") this.#completed += 1;
     else if (result.kind === "given-back" && result.reason === UNSTARTED) this.#returnPrefetched();
@@ -386,7 +389,7 @@ function outcomeOf(result: AttemptResult): TaskReport["outcome"] {
 }
 
 /** Why the mesh revokes a task from this node. Only a result after a lost lease is still reported. */
-export type TakenAway = Extract<
+export type RevocationReason = Extract<
   AbortReason,
   "cancelled" | "deadline-exceeded" | "lease-lost" | "superseded"
 >;
@@ -421,7 +424,7 @@ export interface ExecutorOptions {
     assignment: TaskAssignment,
     request: MeshRequest,
     signal: AbortSignal,
-  ) => Promise<MeshAnswer>;
+  ) => Promise<MeshResponse>;
   /** Called for each attempt that failed or that its place handed back, before it is reported. */
   readonly failed?: (assignment: TaskAssignment, result: FailedResult) => void;
   /** Default 1 MiB. */

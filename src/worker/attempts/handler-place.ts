@@ -2,7 +2,7 @@
 // or the application's thread.
 import { EventEmitter } from "node:events";
 import type { AttemptListener, TaskAssignment } from "./attempt.js";
-import { type AttemptResult, givenBack } from "./outcome.js";
+import { type AttemptResult, handedBack } from "./outcome.js";
 import type { StopOrder } from "./stop-order.js";
 import type { SuspendedRun } from "./wake-listener.js";
 
@@ -16,7 +16,7 @@ export interface PlacedAttempt {
 }
 
 export class PlaceEvents extends EventEmitter<{
-  /** `hasFree` or `refusal` may have changed. */
+  /** `hasFreeSlot` or `rejection` may have changed. */
   changed: [];
   /** See `WakeListener`. */
   woke: [SuspendedRun];
@@ -26,11 +26,11 @@ export class PlaceEvents extends EventEmitter<{
 export interface HandlerPlace {
   readonly events: PlaceEvents;
   /** Whether another attempt may start now. Otherwise it waits, and others overtake it. */
-  readonly hasFree: boolean;
+  readonly hasFreeSlot: boolean;
   /** Whether the task must wait for the thread that holds its suspended run. Default: no. */
   mustWait?(taskId: string): boolean;
   /** Set while nothing can start here for some time. Waiting tasks are handed back with this reason. */
-  readonly refusal: string | undefined;
+  readonly rejection: string | undefined;
   /** Sets `StopOrder.isDraining` for its handlers, in whichever thread they run. */
   drain(): void;
   /** Never rejects. */
@@ -42,14 +42,14 @@ export interface HandlerPlace {
 const NO_CAPACITY = "the node has no capacity for the task";
 
 /** A place that runs no handlers. */
-export const NOWHERE: HandlerPlace = {
+export const NULL_PLACE: HandlerPlace = {
   // Executors share this place, and it must not collect their listeners.
   get events() {
     return new PlaceEvents();
   },
-  hasFree: false,
-  refusal: NO_CAPACITY,
+  hasFreeSlot: false,
+  rejection: NO_CAPACITY,
   drain: () => undefined,
-  run: () => Promise.resolve(givenBack(NO_CAPACITY)),
+  run: () => Promise.resolve(handedBack(NO_CAPACITY)),
   close: () => Promise.resolve(),
 };

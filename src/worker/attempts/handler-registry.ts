@@ -15,7 +15,7 @@ export interface HandlerRegistry {
   readonly types: readonly string[];
 }
 
-export interface RenewableRegistry extends HandlerRegistry {
+export interface ReloadableRegistry extends HandlerRegistry {
   /** Replaces the user's types. */
   replaceUserTypes(userTypes: ReadonlyMap<string, RegisteredType>): void;
 }
@@ -24,7 +24,7 @@ export interface RenewableRegistry extends HandlerRegistry {
 export function createHandlerRegistry(
   userTypes: ReadonlyMap<string, RegisteredType> = new Map(),
   { builtinTypes }: { readonly builtinTypes: boolean } = { builtinTypes: true },
-): RenewableRegistry {
+): ReloadableRegistry {
   const builtin = (builtinTypes ? [...BUILTIN_TYPES] : []).map(
     ([type, { handler, thread }]): [string, RegisteredType] => [
       type,
@@ -37,8 +37,8 @@ export function createHandlerRegistry(
     get types() {
       return [...taskTypes.keys()].sort();
     },
-    replaceUserTypes: (newer) => {
-      taskTypes = new Map([...builtin, ...newer]);
+    replaceUserTypes: (newUserTypes) => {
+      taskTypes = new Map([...builtin, ...newUserTypes]);
     },
   };
 }

@@ -24,7 +24,7 @@ export interface RunAttempt {
 export interface RunListener {
   interrupted(interruption: Interruption): void;
   /** The suspended run has made a call, returned or thrown. Called once for each suspension. */
-  showedLife(): void;
+  onActivity(): void;
 }
 
 /** A pending call of a middleware, or of the handler, which has the highest level. */
@@ -39,7 +39,7 @@ interface Frame {
  * Tracks whether a call comes from a middleware or from the handler, because they share one context. Used only
  * if there is middleware.
  */
-const levels = new AsyncLocalStorage<{ readonly run: HandlerRun; readonly level: number }>();
+const currentLevel = new AsyncLocalStorage<{ readonly run: HandlerRun; readonly level: number }>();
 
 export class HandlerRun {
   #attempt: RunAttempt;
@@ -47,7 +47,7 @@ export class HandlerRun {
    * The first attempt's stop order. The handler keeps this signal, and aborts of later attempts are forwarded
    * to it.
    */
-  readonly #order: StopOrder;
+  readonly #stopOrder: StopOrder;
   readonly #plan: ReplayPlan | undefined;
   readonly #listener: RunListener;
   readonly #startedAtMs = monotonicMs();
@@ -60,8 +60,8 @@ export class HandlerRun {
   /** The frame that was interrupted, until an attempt continues it. */
   #interrupted: Frame | undefined;
   #interruption: Interruption | undefined;
-  #hasShownLife = false;
-  #hasLeftSteps = false;
+  #hasReportedActivity = false;
+  #hasRunningSteps = false;
   /**
    * The results of the middleware's calls by label, and how many of those calls it has repeated in this
    * attempt.
@@ -71,7 +71,7 @@ export class HandlerRun {
 
   constructor(attempt: RunAttempt, plan: ReplayPlan | undefined, listener: RunListener) {
     this.#attempt = attempt;
-    this.#order = attempt.order;
+    this.#stopOrder = attempt.order;
     this.#plan = plan;
     this.#listener = listener;
   }
@@ -83,7 +83,7 @@ export class HandlerRun {
   get signal(): AbortSignal {
     // Reading the signal checks for a pending stop order.
     const { signal } = this.#attempt.order;
-    return this.#attempt.order === this.#order ? signal : this.#order.signal;
+    return this.#attempt.order === this.#stopOrder ? signal : this.#stopOrder.signal;
   }
 
   /** Undefined if the handler has not used steps. */
@@ -93,8 +93,8 @@ export class HandlerRun {
 
   get mesh(): MeshRequests {
     return (this.#lazyMesh ??= new MeshRequests(
-      this.#order,
-      (request) => this.#attempt.listener.ask(request),
+      this.#stopOrder,
+      (request) => this.#attempt.listener.sendRequest(request),
       this.#attempt.assignment.resumed === true,
       (request) => this.#lazySteps?.run.suspender.track(request) ?? request(),
     ));
@@ -114,9 +114,9 @@ export class HandlerRun {
         this.#listener.interrupted(interruption);
         this.#unwind();
       },
-      onLife: () => {
-        if (!this.#hasShownLife) this.#listener.showedLife();
-        this.#hasShownLife = true;
+      onActivity: () => {
+        if (!this.#hasReportedActivity) this.#listener.onActivity();
+        this.#hasReportedActivity = true;
       },
     }));
   }
@@ -132,34 +132,35 @@ export class HandlerRun {
       if (this.#interruption === undefined && this.#interrupted?.level === level) {
         this.#frame = Object.assign(this.#interrupted, { outer, resolve, reject });
         this.#interrupted = undefined;
-        this.#hasShownLife = false;
+        this.#hasReportedActivity = false;
         this.steps.run.resume();
         return;
       }
       this.#frame = { level, outer, resolve, reject };
-      const inLevel =
-        this.#handlerLevel === 0 ? code : () => levels.run({ run: this, level }, code);
-      void this.#follow(this.#frame, inLevel);
+      const runAtLevel =
+        this.#handlerLevel === 0 ? code : () => currentLevel.run({ run: this, level }, code);
+      void this.#runFrame(this.#frame, runAtLevel);
     });
   }
 
   /** Makes one of the handler context's calls, such as a step or a submission. */
-  call<Value>(label: string, make: () => Promise<Value>): Promise<Value> {
-    if (this.#handlerLevel === 0) return make();
+  call<Value>(label: string, makeCall: () => Promise<Value>): Promise<Value> {
+    if (this.#handlerLevel === 0) return makeCall();
     this.#awaited ??= new AwaitedCalls(() => this.#lazySteps?.run.suspender.check());
-    return this.#awaited.watch(this.#callOnce(label, make));
+    return this.#awaited.watch(this.#callOnce(label, makeCall));
   }
 
   /** Moves the suspended run to a new attempt. Returns false if the task has moved on without it. */
   async continueIn(attempt: RunAttempt): Promise<boolean> {
     const { fence, attempt: number } = this.#attempt.assignment;
-    if (attempt.assignment.attempt !== number || this.#order.isGiven) return false;
-    const answer = await attempt.listener.ask({ kind: "steps" });
-    if (answer.kind !== "steps" || (answer.suspendedFence ?? fence) !== fence) return false;
-    if (answer.steps.some((step) => step.fence > fence) || attempt.order.isGiven) return false;
+    if (attempt.assignment.attempt !== number || this.#stopOrder.isRequested) return false;
+    const response = await attempt.listener.sendRequest({ kind: "steps" });
+    if (response.kind !== "steps" || (response.suspendedFence ?? fence) !== fence) return false;
+    if (response.steps.some((step) => step.fence > fence) || attempt.order.isRequested)
+      return false;
     const { signal } = attempt.order;
     signal.addEventListener("abort", () =>
-      this.#order.give((signal.reason as AttemptAborted).reason),
+      this.#stopOrder.request((signal.reason as AttemptAborted).reason),
     );
     this.#attempt = attempt;
     this.#interruption = undefined;
@@ -172,7 +173,7 @@ export class HandlerRun {
   close(): void {
     if (this.#interruption?.kind === "suspended" && this.#interruption.isResumable) return;
     this.#lazySteps?.run.close();
-    if (this.#hasLeftSteps) this.#order.give("superseded");
+    if (this.#hasRunningSteps) this.#stopOrder.request("superseded");
   }
 
   get #handlerLevel(): number {
@@ -180,9 +181,9 @@ export class HandlerRun {
   }
 
   /** Middleware runs again in each attempt, and its repeated calls get their original results. */
-  #callOnce<Value>(label: string, make: () => Promise<Value>): Promise<Value> {
-    const caller = levels.getStore();
-    if (caller?.run !== this || caller.level === this.#handlerLevel) return make();
+  #callOnce<Value>(label: string, makeCall: () => Promise<Value>): Promise<Value> {
+    const caller = currentLevel.getStore();
+    if (caller?.run !== this || caller.level === this.#handlerLevel) return makeCall();
     const isOutside = caller.level < (this.#interrupted?.level ?? 0);
     if (isOutside && this.#interruption !== undefined) {
       this.#unwind();
@@ -195,12 +196,12 @@ export class HandlerRun {
     if (earlier !== undefined) return earlier as Promise<Value>;
     // The run is still suspended, and this call cannot wait for the handler's turn.
     if (isOutside) this.steps.run.resume();
-    const result = make();
+    const result = makeCall();
     calls.results.push(result);
     return result;
   }
 
-  async #follow(frame: Frame, code: () => unknown): Promise<void> {
+  async #runFrame(frame: Frame, code: () => unknown): Promise<void> {
     let outcome: Settled;
     try {
       outcome = { isThrown: false, value: await code() };
@@ -209,8 +210,11 @@ export class HandlerRun {
     }
     const isUnwinding = this.#interrupted !== undefined && frame !== this.#interrupted;
     if (this.#lazySteps !== undefined && !isUnwinding) {
-      const finished = await this.#lazySteps.finish(outcome, frame.level === this.#handlerLevel);
-      this.#hasLeftSteps ||= finished.hasLeftSteps;
+      const finished = await this.#lazySteps.finishWait(
+        outcome,
+        frame.level === this.#handlerLevel,
+      );
+      this.#hasRunningSteps ||= finished.hasRunningSteps;
       outcome = finished;
       this.#lazySteps.run.suspender.hasFinished = frame.level === 0;
     }

@@ -184,13 +184,13 @@ export type WorkerMiddleware = (
   next: () => Promise<unknown>,
 ) => unknown;
 
-type UnendedStatus = "scheduled" | "pending" | "running" | "failed" | "unknown";
+type UnfinishedStatus = "scheduled" | "pending" | "running" | "failed" | "unknown";
 
 /** The outcome of a dependency. */
 export interface AwaitedResult {
   readonly id: string;
   /** `gone` means that the task was removed. A task retried in the meantime may have any status. */
-  readonly status: "completed" | "dead" | "cancelled" | "gone" | UnendedStatus;
+  readonly status: "completed" | "dead" | "cancelled" | "gone" | UnfinishedStatus;
   /** Null if there is no result or it was omitted. */
   readonly result: unknown;
   /** True if the result was omitted to stay within the 4 MiB total. Fetch it with a client. */
@@ -254,16 +254,16 @@ export class MeshRequestError extends Error {
   /** Suggested retry delay in milliseconds; undefined if unknown or if retrying will not help. */
   readonly retryAfterMs: number | undefined;
 
-  constructor(refusal: {
+  constructor(rejection: {
     readonly code: string;
     readonly message: string;
     readonly field: string;
     readonly retryAfterMs: number;
   }) {
-    super(refusal.message);
-    this.code = refusal.code;
-    this.field = refusal.field === "" ? undefined : refusal.field;
-    this.retryAfterMs = refusal.retryAfterMs === 0 ? undefined : refusal.retryAfterMs;
+    super(rejection.message);
+    this.code = rejection.code;
+    this.field = rejection.field === "" ? undefined : rejection.field;
+    this.retryAfterMs = rejection.retryAfterMs === 0 ? undefined : rejection.retryAfterMs;
   }
 }
 

@@ -1,14 +1,14 @@
 // Builds size-limited `ctx.log` lines that can be sent between threads and nodes.
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import type { TaskLog } from "./handler.js";
-import { cutText, shortJsonOf } from "./outcome.js";
+import { truncateText, shortJsonOf } from "./outcome.js";
 
 export type LogLevel = keyof TaskLog;
 
 /** Maximum characters in a line's message and fields together. */
 export const MAX_LINE_LENGTH = 4_096;
 /** Maximum burst of lines per attempt. */
-export const LINES_AT_ONCE = 1_000;
+export const MAX_LINE_BURST = 1_000;
 /** Sustained limit on lines per second. */
 export const LINES_PER_SECOND = 200;
 
@@ -26,13 +26,13 @@ export interface LogLine {
  */
 export function logLine(atMs: number, level: LogLevel, message: unknown, fields: unknown): LogLine {
   const text = typeof message === "string" ? message : textOf(message);
-  const cut = cutText(text, MAX_LINE_LENGTH);
+  const truncated = truncateText(text, MAX_LINE_LENGTH);
   const json = typeof fields === "object" && fields !== null ? textOf(fields) : "";
   const fits =
     json.startsWith("{") &&
-    cut.length + json.length <= MAX_LINE_LENGTH &&
+    truncated.length + json.length <= MAX_LINE_LENGTH &&
     jsonFaultOf(json) === undefined;
-  return { atMs, level, message: cut, fieldsJson: fits ? json : "" };
+  return { atMs, level, message: truncated, fieldsJson: fits ? json : "" };
 }
 
 /** Runs user code such as toJSON, getters and toString, which may throw. */
@@ -47,20 +47,20 @@ function textOf(value: unknown): string {
 /**
  * A token bucket for a task's log lines, which counts the lines that it drops.
  *
- * Invariant: 0 <= tokens <= `LINES_AT_ONCE`.
+ * Invariant: 0 <= tokens <= `MAX_LINE_BURST`.
  */
-export class LineAllowance {
-  #tokens = LINES_AT_ONCE;
-  #filledAtMs = Number.NEGATIVE_INFINITY;
-  #heldBack = 0;
+export class LogRateLimiter {
+  #tokens = MAX_LINE_BURST;
+  #refilledAtMs = Number.NEGATIVE_INFINITY;
+  #droppedCount = 0;
 
   /** Whether one more line may be written. */
   take(nowMs: number): boolean {
-    const elapsedMs = Math.max(0, nowMs - this.#filledAtMs);
-    this.#filledAtMs = nowMs;
-    this.#tokens = Math.min(LINES_AT_ONCE, this.#tokens + (elapsedMs * LINES_PER_SECOND) / 1_000);
+    const elapsedMs = Math.max(0, nowMs - this.#refilledAtMs);
+    this.#refilledAtMs = nowMs;
+    this.#tokens = Math.min(MAX_LINE_BURST, this.#tokens + (elapsedMs * LINES_PER_SECOND) / 1_000);
     if (this.#tokens < 1) {
-      this.#heldBack += 1;
+      this.#droppedCount += 1;
       return false;
     }
     this.#tokens -= 1;
@@ -68,9 +68,9 @@ export class LineAllowance {
   }
 
   /** Returns and resets the number of dropped lines. */
-  takeHeldBack(): number {
-    const count = this.#heldBack;
-    this.#heldBack = 0;
+  takeDroppedCount(): number {
+    const count = this.#droppedCount;
+    this.#droppedCount = 0;
     return count;
   }
 }

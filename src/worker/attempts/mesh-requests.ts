@@ -20,13 +20,13 @@ export type MeshRequest =
   | { readonly kind: "siblings"; readonly type: string }
   | ResultsRequest
   | RelatedRequest
-  | { readonly kind: "childCounts"; readonly relation: Offspring }
+  | { readonly kind: "childCounts"; readonly relation: DescendantRelation }
   | { readonly kind: "steps" }
   | { readonly kind: "record"; readonly step: NewStep };
 
-export type Offspring = "children" | "descendants";
+export type DescendantRelation = "children" | "descendants";
 
-export interface OffspringCounts {
+export interface DescendantCounts {
   readonly counts: ChildCounts;
   /** For descendants: the log index at which they were counted. */
   readonly index?: number | undefined;
@@ -37,7 +37,7 @@ export interface OffspringCounts {
 /** Requests one page of results. */
 export interface RelatedRequest {
   readonly kind: "related";
-  readonly relation: Offspring | "dependencies";
+  readonly relation: DescendantRelation | "dependencies";
   readonly cursor: string;
   /** Omits the descendants that were submitted after this log index. */
   readonly maxIndex?: number | undefined;
@@ -95,14 +95,14 @@ export interface StoredResult extends Omit<AwaitedResult, "result"> {
 }
 
 /** Each request gets exactly one response. */
-export type MeshAnswer =
+export type MeshResponse =
   | { readonly kind: "submitted"; readonly id: string }
   /** Null for a child that does not exist, or whose data cannot be read. */
   | { readonly kind: "existing"; readonly children: readonly (ExistingChild | null)[] }
   | { readonly kind: "siblings"; readonly children: readonly Sibling[] }
   | { readonly kind: "results"; readonly results: readonly StoredResult[] }
   | RelatedPage
-  | ({ readonly kind: "childCounts" } & OffspringCounts)
+  | ({ readonly kind: "childCounts" } & DescendantCounts)
   | {
       readonly kind: "steps";
       readonly steps: readonly StoredStep[];
@@ -122,7 +122,7 @@ export type MeshAnswer =
     };
 
 /** The response to a request whose attempt has been aborted. */
-export const NOT_ASKED_ANY_MORE: MeshAnswer = {
+export const ABORTED_RESPONSE: MeshResponse = {
   kind: "refused",
   code: "superseded",
   message: "the attempt is over",
@@ -140,18 +140,18 @@ const MAX_IN_FLIGHT = 256;
 const MAX_IN_FLIGHT_LENGTH = 8 * 1_048_576;
 
 /** Keeps the run from being suspended while a request is in flight. */
-type Track = (request: () => Promise<MeshAnswer>) => Promise<MeshAnswer>;
+type TrackRequest = (request: () => Promise<MeshResponse>) => Promise<MeshResponse>;
 
 interface PendingRequest {
   readonly request: MeshRequest;
-  readonly resolve: (answer: MeshAnswer) => void;
+  readonly resolve: (response: MeshResponse) => void;
   next?: PendingRequest | undefined;
 }
 
 export class MeshRequests implements StepStore {
-  readonly #order: StopOrder;
-  readonly #ask: (request: MeshRequest) => Promise<MeshAnswer>;
-  readonly #track: Track;
+  readonly #stopOrder: StopOrder;
+  readonly #sendRequest: (request: MeshRequest) => Promise<MeshResponse>;
+  readonly #track: TrackRequest;
   readonly #inFlight = new Set<PendingRequest>();
   #inFlightLength = 0;
   /** The head and tail of the list of unsent requests. */
@@ -159,19 +159,19 @@ export class MeshRequests implements StepStore {
   #last: PendingRequest | undefined;
 
   constructor(
-    order: StopOrder,
-    ask: (request: MeshRequest) => Promise<MeshAnswer>,
+    stopOrder: StopOrder,
+    sendRequest: (request: MeshRequest) => Promise<MeshResponse>,
     readonly isResumed: boolean,
-    track: Track,
+    track: TrackRequest,
   ) {
-    this.#order = order;
-    this.#ask = ask;
+    this.#stopOrder = stopOrder;
+    this.#sendRequest = sendRequest;
     this.#track = track;
-    order.signal.addEventListener("abort", () => this.#abandon(), { once: true });
+    stopOrder.signal.addEventListener("abort", () => this.#abandon(), { once: true });
   }
 
   get signal(): AbortSignal {
-    return this.#order.signal;
+    return this.#stopOrder.signal;
   }
 
   async submit(request: ChildRequest): Promise<ChildTask> {
@@ -207,7 +207,7 @@ export class MeshRequests implements StepStore {
     }
   }
 
-  childCounts(relation: Offspring): Promise<OffspringCounts> {
+  childCounts(relation: DescendantRelation): Promise<DescendantCounts> {
     return this.#request("childCounts", { kind: "childCounts", relation });
   }
 
@@ -217,39 +217,39 @@ export class MeshRequests implements StepStore {
     maxIndex?: number,
   ): AsyncGenerator<TaskResult> {
     let cursor = "";
-    for (let left = limit; left > 0;) {
+    for (let remaining = limit; remaining > 0;) {
       const page = await this.#request("related", { kind: "related", relation, cursor, maxIndex });
-      for (const { resultJson, ...task } of page.results.slice(0, left)) {
+      for (const { resultJson, ...task } of page.results.slice(0, remaining)) {
         yield { ...task, result: resultJson === "" ? null : parse(resultJson) };
       }
       cursor = page.nextCursor;
-      left = cursor === "" ? 0 : left - page.results.length;
+      remaining = cursor === "" ? 0 : remaining - page.results.length;
     }
   }
 
   /** See `HandlerContext.results`. */
   async results(): Promise<readonly AwaitedResult[]> {
     const { results } = await this.#request("results", { kind: "results" });
-    return results.map(({ resultJson, ...known }) => ({
-      ...known,
+    return results.map(({ resultJson, ...fields }) => ({
+      ...fields,
       result: resultJson === "" ? null : parse(resultJson),
     }));
   }
 
-  async #request<Kind extends MeshAnswer["kind"]>(
+  async #request<Kind extends MeshResponse["kind"]>(
     kind: Kind,
     request: MeshRequest,
-  ): Promise<Extract<MeshAnswer, { readonly kind: Kind }>> {
-    const { signal } = this.#order;
+  ): Promise<Extract<MeshResponse, { readonly kind: Kind }>> {
+    const { signal } = this.#stopOrder;
     signal.throwIfAborted();
-    const answer = await this.#track(() => this.#enqueue(request));
+    const response = await this.#track(() => this.#enqueue(request));
     signal.throwIfAborted();
-    if (answer.kind === "refused") throw new MeshRequestError(answer);
-    if (isOf(kind, answer)) return answer;
-    throw new Error(`a request for ${kind} received a response of kind ${answer.kind}`);
+    if (response.kind === "refused") throw new MeshRequestError(response);
+    if (isResponseOfKind(kind, response)) return response;
+    throw new Error(`a request for ${kind} received a response of kind ${response.kind}`);
   }
 
-  #enqueue(request: MeshRequest): Promise<MeshAnswer> {
+  #enqueue(request: MeshRequest): Promise<MeshResponse> {
     return new Promise((resolve) => {
       const pending: PendingRequest = { request, resolve };
       if (this.#last === undefined) this.#first = pending;
@@ -278,15 +278,15 @@ export class MeshRequests implements StepStore {
     const length = lengthOf(pending.request);
     this.#inFlight.add(pending);
     this.#inFlightLength += length;
-    pending.resolve(await this.#ask(pending.request));
+    pending.resolve(await this.#sendRequest(pending.request));
     this.#inFlight.delete(pending);
     this.#inFlightLength -= length;
     this.#sendWaiting();
   }
 
   #abandon(): void {
-    for (const pending of this.#inFlight) pending.resolve(NOT_ASKED_ANY_MORE);
-    while (this.#first !== undefined) this.#shift()?.resolve(NOT_ASKED_ANY_MORE);
+    for (const pending of this.#inFlight) pending.resolve(ABORTED_RESPONSE);
+    while (this.#first !== undefined) this.#shift()?.resolve(ABORTED_RESPONSE);
   }
 }
 
@@ -295,42 +295,42 @@ function lengthOf(request: MeshRequest): number {
   return request.kind === "record" ? request.step.value.length : 0;
 }
 
-function isOf<Kind extends MeshAnswer["kind"]>(
+function isResponseOfKind<Kind extends MeshResponse["kind"]>(
   kind: Kind,
-  answer: MeshAnswer,
-): answer is Extract<MeshAnswer, { readonly kind: Kind }> {
-  return answer.kind === kind;
+  response: MeshResponse,
+): response is Extract<MeshResponse, { readonly kind: Kind }> {
+  return response.kind === kind;
 }
 
-// `OpenQuestions` tracks handler requests that await a response from another thread or process.
+// `PendingRequests` tracks handler requests that await a response from another thread or process.
 
 /** Identifies a request among those of one sender. */
-export type QuestionNumber = number;
+export type RequestId = number;
 
-type Waiting = Pick<Map<QuestionNumber, (answer: MeshAnswer) => void>, "get" | "set" | "delete">;
+type ResolverMap = Pick<Map<RequestId, (response: MeshResponse) => void>, "get" | "set" | "delete">;
 
-export class OpenQuestions {
-  readonly #waiting: Waiting;
-  #last: QuestionNumber = 0;
+export class PendingRequests {
+  readonly #resolvers: ResolverMap;
+  #last: RequestId = 0;
 
-  /** @param waiting an empty map. Pass one from another realm if handlers could modify Map. */
-  constructor(waiting: Waiting = new Map()) {
-    this.#waiting = waiting;
+  /** @param resolvers an empty map. Pass one from another realm if handlers could modify Map. */
+  constructor(resolvers: ResolverMap = new Map()) {
+    this.#resolvers = resolvers;
   }
 
   /** @param send sends the request with this ID */
-  ask(send: (question: QuestionNumber) => void): Promise<MeshAnswer> {
+  sendRequest(send: (requestId: RequestId) => void): Promise<MeshResponse> {
     this.#last += 1;
-    const question = this.#last;
+    const requestId = this.#last;
     return new Promise((resolve) => {
-      this.#waiting.set(question, resolve);
-      send(question);
+      this.#resolvers.set(requestId, resolve);
+      send(requestId);
     });
   }
 
-  answered(question: QuestionNumber, answer: MeshAnswer): void {
-    const resolve = this.#waiting.get(question);
-    this.#waiting.delete(question);
-    resolve?.(answer);
+  handleResponse(requestId: RequestId, response: MeshResponse): void {
+    const resolve = this.#resolvers.get(requestId);
+    this.#resolvers.delete(requestId);
+    resolve?.(response);
   }
 }

@@ -18,7 +18,7 @@ const POLL_MS = 1_000;
 /** The recheck interval for a wait that is due while the run is idle, in case the run becomes busy again. */
 const RECHECK_MS = 20;
 /** A long step log is slow to read, so polling takes at most this fraction of the time. */
-const POLL_SHARE = 0.05;
+const MAX_POLL_TIME_FRACTION = 0.05;
 
 export class OpenWaits {
   readonly #store: StepStore;
@@ -49,7 +49,7 @@ export class OpenWaits {
       this.#suspender.waits.add(wait);
       this.#suspender.isAboutToWait = true;
       this.#suspender.check();
-      this.#pollBy(wait.dueMs);
+      this.#schedulePoll(wait.dueMs);
     });
   }
 
@@ -62,8 +62,8 @@ export class OpenWaits {
     await Promise.all(
       Array.from(this.#checks, ([{ dueMs = Infinity }, check]) => check(find, dueMs <= startMs)),
     );
-    this.#intervalMs = Math.max(POLL_MS, (monotonicMs() - startMs) / POLL_SHARE);
-    for (const { dueMs } of this.#checks.keys()) this.#pollBy(dueMs);
+    this.#intervalMs = Math.max(POLL_MS, (monotonicMs() - startMs) / MAX_POLL_TIME_FRACTION);
+    for (const { dueMs } of this.#checks.keys()) this.#schedulePoll(dueMs);
   }
 
   /** Drops all waits. The handler has finished, so nothing depends on them. */
@@ -82,7 +82,7 @@ export class OpenWaits {
     return this.#checks.delete(wait);
   }
 
-  #pollBy(dueMs = Infinity): void {
+  #schedulePoll(dueMs = Infinity): void {
     const atMs = Math.min(dueMs, monotonicMs() + this.#intervalMs);
     if (this.#suspender.isSuspended || atMs >= (this.#timer?.atMs ?? Infinity)) return;
     this.stop();
@@ -94,12 +94,13 @@ export class OpenWaits {
     if (this.#suspender.isEnding) return;
     const waits = [...this.#checks.keys()];
     const nowMs = monotonicMs();
-    const keepsSlot = this.#suspender.isBusy || this.#suspender.isHeld;
+    const keepsSlot = this.#suspender.isBusy || this.#suspender.keepsSlot;
     // An idle run is about to be suspended, which a poll would only postpone.
-    const isWorthwhile = ({ dueMs = Infinity, sleeps, lingerMs }: WatchedWait<unknown>): boolean =>
+    const shouldPoll = ({ dueMs = Infinity, sleeps, lingerMs }: WatchedWait<unknown>): boolean =>
       keepsSlot ? sleeps === undefined || dueMs <= nowMs : lingerMs !== undefined && dueMs <= nowMs;
-    if (waits.some(isWorthwhile)) void this.poll();
+    if (waits.some(shouldPoll)) void this.poll();
     else
-      for (const { dueMs = Infinity } of waits) this.#pollBy(Math.max(dueMs, nowMs + RECHECK_MS));
+      for (const { dueMs = Infinity } of waits)
+        this.#schedulePoll(Math.max(dueMs, nowMs + RECHECK_MS));
   }
 }

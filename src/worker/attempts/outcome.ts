@@ -52,15 +52,16 @@ export function resultOf(value: unknown, maxResultBytes: number): ReturnedResult
   let json: string | undefined;
   try {
     if (isLongerThan(value, Math.max(maxResultBytes, DEFAULT_MAX_RESULT_BYTES))) {
-      return unusable(
+      return unusableResult(
         `the handler's result has too many bytes of JSON; the maximum is ${maxResultBytes}`,
       );
     }
     json = stringifyField("result", value === undefined ? null : value);
   } catch (error) {
-    return unusable(`the handler's result is not JSON: ${describeThrown(error)}`);
+    return unusableResult(`the handler's result is not JSON: ${describeThrown(error)}`);
   }
-  if (json === undefined) return unusable(`the handler's result is not JSON: a ${typeof value}`);
+  if (json === undefined)
+    return unusableResult(`the handler's result is not JSON: a ${typeof value}`);
   return resultOfJson(json, maxResultBytes);
 }
 
@@ -68,14 +69,14 @@ export function resultOf(value: unknown, maxResultBytes: number): ReturnedResult
 export function resultOfJson(json: string, maxResultBytes: number): ReturnedResult {
   const sizeBytes = Buffer.byteLength(json);
   if (sizeBytes > maxResultBytes) {
-    return unusable(
+    return unusableResult(
       `the handler's result has ${sizeBytes} bytes of JSON; the maximum is ${maxResultBytes}`,
     );
   }
   const fault = jsonFaultOf(json);
   if (fault !== undefined) {
     const value = ["result", ...fault.path].join(".");
-    return unusable(`the handler's ${value} ${fault.problem}`);
+    return unusableResult(`the handler's ${value} ${fault.problem}`);
   }
   return { kind: "result", json };
 }
@@ -86,9 +87,9 @@ export function resultOfJson(json: string, maxResultBytes: number): ReturnedResu
  */
 export function failureOf(thrown: unknown): TaskFailure & { readonly error: TaskError } {
   const error = detailedErrorOf(thrown);
-  const failed = { error, retryable: error.name !== "NonRetryableError", timedOut: false };
+  const baseFailure = { error, retryable: error.name !== "NonRetryableError", timedOut: false };
   const retryAfterMs = retryAfterOf(thrown);
-  return retryAfterMs === undefined ? failed : { ...failed, retryAfterMs };
+  return retryAfterMs === undefined ? baseFailure : { ...baseFailure, retryAfterMs };
 }
 
 /** The error's retry delay, clamped to the allowed range. Undefined if it has none. */
@@ -105,7 +106,7 @@ export function describeThrown(thrown: unknown): string {
 }
 
 /** The task returns to its queue without using an attempt or counting as lost. */
-export function givenBack(reason: string): AttemptResult {
+export function handedBack(reason: string): AttemptResult {
   return { kind: "given-back", reason, lost: false };
 }
 
@@ -144,7 +145,7 @@ export function shortJsonOf(value: unknown): string | undefined {
   return isLongerThan(value, DEFAULT_MAX_RESULT_BYTES) ? undefined : jsonOf(value);
 }
 
-function unusable(message: string): ReturnedResult {
+function unusableResult(message: string): ReturnedResult {
   return { kind: "failure", failure: failure("UnusableResult", message, false) };
 }
 
@@ -153,7 +154,7 @@ function detailedErrorOf(thrown: unknown): TaskError {
   const error = taskErrorOf(thrown);
   const details = detailsOf(thrown);
   if (details === undefined) return error;
-  const message = error.message || cutText(summaryOf(details), MAX_ERROR_MESSAGE_LENGTH);
+  const message = error.message || truncateText(summaryOf(details), MAX_ERROR_MESSAGE_LENGTH);
   return { ...error, message, details };
 }
 
@@ -179,30 +180,30 @@ function detailsOf(thrown: unknown): ErrorDetails | undefined {
       textOf(() => propertyOf(error, "name")) ||
       (isObject && isError(error) ? "Error" : "NonError");
     const message = textOf(() => (isObject ? propertyOf(error, "message") : scalarText(error)));
-    causes[causes.length] = boundedCause({ relation, depth, name, message, code: codeOf(error) });
+    causes[causes.length] = truncateCause({ relation, depth, name, message, code: codeOf(error) });
     addWrapped(error, depth + 1);
   };
   const addWrapped = (error: unknown, depth: number): void => {
     add(propertyOf(error, "cause"), ErrorRelation.CAUSE, depth);
     const members = propertyOf(error, "errors");
-    if (valueOf(() => Array.isArray(members)) !== true) return;
+    if (tryRead(() => Array.isArray(members)) !== true) return;
     for (let at = 0; at < MAX_WRAPPED_ERRORS; at += 1) {
       add(propertyOf(members, at), ErrorRelation.MEMBER, depth);
     }
   };
   addWrapped(thrown, 1);
-  const code = cutText(codeOf(thrown), MAX_ERROR_NAME_LENGTH);
+  const code = truncateText(codeOf(thrown), MAX_ERROR_NAME_LENGTH);
   return code === "" && causes.length === 0 ? undefined : { code, causes };
 }
 
 /** Applies the limits of a wrapped error. */
-export function boundedCause({ relation, depth, name, message, code }: ErrorCause): ErrorCause {
+export function truncateCause({ relation, depth, name, message, code }: ErrorCause): ErrorCause {
   return {
     relation,
     depth,
-    name: cutText(name, MAX_ERROR_NAME_LENGTH),
-    message: cutText(message, MAX_WRAPPED_MESSAGE_LENGTH),
-    code: cutText(code, MAX_ERROR_NAME_LENGTH),
+    name: truncateText(name, MAX_ERROR_NAME_LENGTH),
+    message: truncateText(message, MAX_WRAPPED_MESSAGE_LENGTH),
+    code: truncateText(code, MAX_ERROR_NAME_LENGTH),
   };
 }
 
@@ -217,28 +218,28 @@ function scalarText(value: unknown): string {
 /** Also reads getters, which may throw. */
 export function propertyOf(value: unknown, key: string | number): unknown {
   const isObject = typeof value === "object" && value !== null;
-  return isObject ? valueOf(() => Reflect.get(value, key)) : undefined;
+  return isObject ? tryRead(() => Reflect.get(value, key)) : undefined;
 }
 
 /** The name, message and stack as they were thrown. Never throws. */
 export function taskErrorOf(thrown: unknown): TaskError {
-  const own = namedParts(thrown);
-  if (own !== undefined) {
+  const named = nameAndMessageOf(thrown);
+  if (named !== undefined) {
     return {
-      name: cutText(own.name, MAX_ERROR_NAME_LENGTH),
-      message: cutText(own.message, MAX_ERROR_MESSAGE_LENGTH),
-      stack: cutText(stackOf(thrown), MAX_ERROR_STACK_LENGTH),
+      name: truncateText(named.name, MAX_ERROR_NAME_LENGTH),
+      message: truncateText(named.message, MAX_ERROR_MESSAGE_LENGTH),
+      stack: truncateText(stackOf(thrown), MAX_ERROR_STACK_LENGTH),
     };
   }
-  const text = valueOf(() =>
+  const text = tryRead(() =>
     typeof thrown === "object" && thrown !== null ? shortJsonOf(thrown) : String(thrown),
   );
   const message = typeof text === "string" ? text : `a value that cannot be read: ${typeof thrown}`;
-  return { name: "NonError", message: cutText(message, MAX_ERROR_MESSAGE_LENGTH), stack: "" };
+  return { name: "NonError", message: truncateText(message, MAX_ERROR_MESSAGE_LENGTH), stack: "" };
 }
 
 /** The name and message of an error, or of an object with a name. Undefined for anything else. */
-function namedParts(
+function nameAndMessageOf(
   thrown: unknown,
 ): { readonly name: string; readonly message: string } | undefined {
   if (typeof thrown !== "object" || thrown === null) return undefined;
@@ -267,24 +268,26 @@ function stackOf(thrown: unknown): string {
     if (stack === "") break;
     // Avoids push, map and join, which handlers may have replaced.
     stacks[stacks.length] = stack;
-    error = valueOf(() => Reflect.get(at, "cause"));
+    error = tryRead(() => Reflect.get(at, "cause"));
   }
   if (stacks.length > 0 && typeof error === "string") stacks[stacks.length] = error;
   // Truncate each stack to an equal share, so that the innermost cause, the most useful one, is kept.
-  const share = Math.floor(MAX_ERROR_STACK_LENGTH / Math.max(1, stacks.length)) - CAUSED_BY.length;
-  let told = "";
-  for (const stack of stacks) told += (told === "" ? "" : CAUSED_BY) + cutText(stack, share);
-  return told;
+  const maxStackLength =
+    Math.floor(MAX_ERROR_STACK_LENGTH / Math.max(1, stacks.length)) - CAUSED_BY.length;
+  let combined = "";
+  for (const stack of stacks)
+    combined += (combined === "" ? "" : CAUSED_BY) + truncateText(stack, maxStackLength);
+  return combined;
 }
 
 /** Runs user code such as getters, toString and toJSON, which may throw. */
 function textOf(read: () => unknown): string {
-  const value = valueOf(read);
+  const value = tryRead(read);
   return typeof value === "string" ? value : "";
 }
 
 /** Undefined if `read` throws. */
-export function valueOf(read: () => unknown): unknown {
+export function tryRead(read: () => unknown): unknown {
   try {
     return read();
   } catch {
@@ -293,11 +296,11 @@ export function valueOf(read: () => unknown): unknown {
 }
 
 /** Truncates a string and makes it well formed. */
-export function cutText(text: string, maxLength: number): string {
+export function truncateText(text: string, maxLength: number): string {
   if (text.length > MAX_READ_LENGTH) return `(a string of ${text.length} characters)`;
-  const cut = text.length <= maxLength ? text : `${text.slice(0, maxLength - 1)}…`;
+  const truncated = text.length <= maxLength ? text : `${text.slice(0, maxLength - 1)}…`;
   // Truncation may split a surrogate pair, and a handler may throw an unpaired surrogate.
-  return cut.toWellFormed();
+  return truncated.toWellFormed();
 }
 
 // Estimates a lower bound on a value's JSON length before serializing it. Serialization needs one contiguous
@@ -308,34 +311,36 @@ export function cutText(text: string, maxLength: number): string {
 const { keys } = Object;
 
 /** Minimum length of an element of a buffer or an array: a digit and a comma. */
-const ELEMENT_LENGTH = 2;
+const MIN_ELEMENT_LENGTH = 2;
 
 /** Whether the value's JSON is certain to exceed `maxLength`. Objects with `toJSON` are not inspected. */
 function isLongerThan(value: unknown, maxLength: number): boolean {
-  return rest(value, maxLength, 0) < 0;
+  return remainingAfter(value, maxLength, 0) < 0;
 }
 
-/** How many of `left` characters remain after the value. Negative if it does not fit. */
-function rest(value: unknown, left: number, depth: number): number {
-  if (typeof value === "string") return left - value.length;
-  if (typeof value !== "object" || value === null || depth > MAX_JSON_DEPTH) return left;
-  if (ArrayBuffer.isView(value)) return left - elementsOf(value) * ELEMENT_LENGTH;
-  if (Array.isArray(value)) return restOfList(value, left - value.length * ELEMENT_LENGTH, depth);
-  if (typeof Reflect.get(value, "toJSON") === "function") return left;
+/** How many of `budget` characters remain after the value. Negative if it does not fit. */
+function remainingAfter(value: unknown, budget: number, depth: number): number {
+  if (typeof value === "string") return budget - value.length;
+  if (typeof value !== "object" || value === null || depth > MAX_JSON_DEPTH) return budget;
+  if (ArrayBuffer.isView(value)) return budget - elementCountOf(value) * MIN_ELEMENT_LENGTH;
+  if (Array.isArray(value))
+    return remainingAfterList(value, budget - value.length * MIN_ELEMENT_LENGTH, depth);
+  if (typeof Reflect.get(value, "toJSON") === "function") return budget;
   const names = keys(value);
-  let now = left;
-  for (let at = 0; at < names.length && now >= 0; at += 1) {
-    now = rest(Reflect.get(value, names[at] ?? ""), now, depth + 1);
+  let remaining = budget;
+  for (let at = 0; at < names.length && remaining >= 0; at += 1) {
+    remaining = remainingAfter(Reflect.get(value, names[at] ?? ""), remaining, depth + 1);
   }
-  return now;
+  return remaining;
 }
 
-function restOfList(list: readonly unknown[], left: number, depth: number): number {
-  let now = left;
-  for (let at = 0; at < list.length && now >= 0; at += 1) now = rest(list[at], now, depth + 1);
-  return now;
+function remainingAfterList(list: readonly unknown[], budget: number, depth: number): number {
+  let remaining = budget;
+  for (let at = 0; at < list.length && remaining >= 0; at += 1)
+    remaining = remainingAfter(list[at], remaining, depth + 1);
+  return remaining;
 }
 
-function elementsOf(view: ArrayBufferView): number {
+function elementCountOf(view: ArrayBufferView): number {
   return "length" in view && typeof view.length === "number" ? view.length : 0;
 }

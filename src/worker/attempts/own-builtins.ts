@@ -14,8 +14,8 @@ interface Builtins {
   machineNs: () => bigint;
 }
 
-/** Delegates to the current globals until `keepBuiltins` is called. */
-export const own: Builtins = {
+/** Delegates to the current globals until `captureBuiltins` is called. */
+export const builtins: Builtins = {
   setTimeout: (run, delayMs) => setTimeout(run, delayMs),
   clearTimeout: (timer) => clearTimeout(timer),
   setImmediate: (run) => setImmediate(run),
@@ -26,12 +26,12 @@ export const own: Builtins = {
 };
 
 /** Captures the current built-ins. Call it before loading a user module. */
-export function keepBuiltins(): void {
-  own.setTimeout = setTimeout;
-  own.clearTimeout = clearTimeout;
-  own.setImmediate = setImmediate;
-  own.clearImmediate = clearImmediate;
-  own.elapsedMs = performance.now.bind(performance);
-  own.nowMs = Date.now;
-  own.machineNs = process.hrtime.bigint.bind(process.hrtime);
+export function captureBuiltins(): void {
+  builtins.setTimeout = setTimeout;
+  builtins.clearTimeout = clearTimeout;
+  builtins.setImmediate = setImmediate;
+  builtins.clearImmediate = clearImmediate;
+  builtins.elapsedMs = performance.now.bind(performance);
+  builtins.nowMs = Date.now;
+  builtins.machineNs = process.hrtime.bigint.bind(process.hrtime);
 }

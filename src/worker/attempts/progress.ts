@@ -15,7 +15,7 @@ export type Progress =
 export function progressOf(value: unknown): Progress {
   if (typeof value === "number") {
     if (Number.isNaN(value)) return invalid("it is NaN");
-    const percent = clampedPercent(value);
+    const percent = clampPercent(value);
     const isExact = percent === value || !Number.isFinite(value);
     return isExact ? { kind: "valid", percent } : { kind: "valid", percent, data: String(value) };
   }
@@ -26,12 +26,12 @@ export function progressOf(value: unknown): Progress {
     return invalid(`it is not JSON: ${describeThrown(error)}`);
   }
   if (data === undefined) return invalid(`its type is ${typeof value}`);
-  const fault = progressFault(undefined, data);
-  return fault === undefined ? { kind: "valid", data } : invalid(fault);
+  const problem = progressProblem(undefined, data);
+  return problem === undefined ? { kind: "valid", data } : invalid(problem);
 }
 
 /** Returns the reason why the mesh cannot store this progress, or undefined if it can. */
-export function progressFault(
+export function progressProblem(
   percent: number | undefined,
   data: string | undefined,
 ): string | undefined {
@@ -39,19 +39,19 @@ export function progressFault(
   if (data === undefined) return undefined;
   const bytes = Buffer.byteLength(data);
   if (bytes > MAX_PROGRESS_BYTES) return `it has ${bytes} bytes`;
-  const fault = jsonFaultOf(data);
-  return fault && `${["progress", ...fault.path].join(".")} ${fault.problem}`;
+  const problem = jsonFaultOf(data);
+  return problem && `${["progress", ...problem.path].join(".")} ${problem.problem}`;
 }
 
-export function clampedPercent(percent: number): number {
+export function clampPercent(percent: number): number {
   return Math.min(100, Math.max(0, percent));
 }
 
 /** Formats the warning for the task's log. */
-export function ignoredProgress(fault: string): string {
-  return `progress was ignored: ${fault}; pass a number, or JSON of at most ${MAX_PROGRESS_BYTES} bytes`;
+export function ignoredProgressWarning(problem: string): string {
+  return `progress was ignored: ${problem}; pass a number, or JSON of at most ${MAX_PROGRESS_BYTES} bytes`;
 }
 
-function invalid(fault: string): Progress {
-  return { kind: "invalid", warning: ignoredProgress(fault) };
+function invalid(problem: string): Progress {
+  return { kind: "invalid", warning: ignoredProgressWarning(problem) };
 }

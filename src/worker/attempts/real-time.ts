@@ -5,7 +5,7 @@ import timers from "node:timers";
 import { startTimeout, type Timers } from "./long-timeout.js";
 
 /** Longer timers are unreferenced, so that a suspended run does not keep a stopped worker's process alive. */
-const KEEPS_PROCESS_MS = 15_000;
+const MAX_REF_TIMER_MS = 15_000;
 
 const { setTimeout, clearTimeout } = timers;
 export const { setImmediate } = timers;
@@ -14,7 +14,7 @@ export const monotonicMs = performance.now.bind(performance);
 const REAL_TIMERS: Timers = {
   setTimeout: (fire, delayMs) => {
     const timer = setTimeout(fire, delayMs);
-    return delayMs > KEEPS_PROCESS_MS ? timer.unref() : timer;
+    return delayMs > MAX_REF_TIMER_MS ? timer.unref() : timer;
   },
   clearTimeout,
 };

@@ -28,7 +28,7 @@ export class RenamedChildren {
     if (!this.#mesh.isResumed) return false;
     const recorded = (this.#recorded ??= recordedCalls(this.#run.log));
     for (let last = recorded.at(-1); last !== undefined; last = recorded.at(-1)) {
-      if (!this.#run.calls.isMade(`${last.count} ${last.label}`)) return true;
+      if (!this.#run.calls.wasCalled(`${last.count} ${last.label}`)) return true;
       recorded.pop();
     }
     return false;
@@ -39,12 +39,12 @@ export class RenamedChildren {
   }
 
   /** Whether an existing child has the type and data of this new one, and belongs to no other call. */
-  async hasTwin({ type, dataJson }: ChildRequest): Promise<boolean> {
-    const twins = (await this.#existing(type)).get(shortDigest(dataJson)) ?? [];
+  async hasDuplicate({ type, dataJson }: ChildRequest): Promise<boolean> {
+    const duplicates = (await this.#existing(type)).get(shortDigest(dataJson)) ?? [];
     // A parallel branch may still claim the duplicate, or catch up with the record.
-    const untilMs = monotonicMs() + maxWaitMs(0);
-    while (this.isBehindRecord && twins.some((id) => !this.#claimed.has(id))) {
-      if (monotonicMs() >= untilMs) return true;
+    const deadlineMs = monotonicMs() + maxWaitMs(0);
+    while (this.isBehindRecord && duplicates.some((id) => !this.#claimed.has(id))) {
+      if (monotonicMs() >= deadlineMs) return true;
       await new Promise<void>((resolve) => startTimer(POLL_MS, resolve));
       this.#mesh.signal.throwIfAborted();
     }
@@ -73,7 +73,7 @@ export class RenamedChildren {
   }
 }
 
-export function renamed({ type }: ChildRequest): string {
+export function renamedChildMessage({ type }: ChildRequest): string {
   return (
     `ctx.submit("${type}") could run a child twice: an earlier run submitted the same data with another key, ` +
     "or inside or outside another step. If it is a second child, submit it after the first. " +

@@ -11,7 +11,7 @@
 //   unless it follows a lost race or an inexact copy of an error, or repeats a step that the earlier run did
 //   not retry.
 import { type Call, type CallMarker, type CallRecord, labelOf } from "./call-record.js";
-import { Departures, RESTORE_CODE } from "./departures.js";
+import { DivergenceDetector, RESTORE_CODE_REMEDY } from "./departures.js";
 import { startTimer } from "./real-time.js";
 import { RecordedStarts } from "./recorded-starts.js";
 import type { StepLog, StoredStep } from "./step-log.js";
@@ -51,7 +51,7 @@ interface Marker extends CallMarker {
 }
 
 /** A call that waits for the replay to catch up with its record. */
-interface Held {
+interface BlockedCall {
   readonly call: Call;
   /** The outcome that it followed. */
   readonly after: Turn | undefined;
@@ -60,7 +60,7 @@ interface Held {
 }
 
 /** Tolerance for timers and I/O that are slower than in the original run. */
-const SLOWDOWN = 1.5;
+const SLOWDOWN_FACTOR = 1.5;
 const JITTER_MS = 250;
 /** Extra time to withhold an outcome. The second value applies if it had lost a race. */
 const WITHHOLD_MS = 1_000;
@@ -68,7 +68,7 @@ const WITHHOLD_LOSER_MS = 10_000;
 
 /** How long a replay waits for a call that an earlier run made after `afterMs`, before it may diverge. */
 export function maxWaitMs(afterMs: number): number {
-  return afterMs * SLOWDOWN + WITHHOLD_LOSER_MS;
+  return afterMs * SLOWDOWN_FACTOR + WITHHOLD_LOSER_MS;
 }
 
 export class ReplayDivergedError extends Error {
@@ -86,22 +86,22 @@ export class Replay implements TurnPolicy {
   /** For each outcome: when it reached the handler, and the first marker that followed. */
   readonly #arrivals = new Map<string, { readonly afterMs: number; readonly marker: Marker }>();
   /** For each paced run, the position up to which it is paced. */
-  readonly #pacedTo = new Map<number, number>();
+  readonly #pacedPositionByRun = new Map<number, number>();
   /** For each run, the first marker before which an outcome has been delivered too early. */
-  readonly #rushedAt = new Map<number, number>();
+  readonly #firstEarlyDeliveryByRun = new Map<number, number>();
   /** For each call that a marker names, the position of the last marker that lists it as open, or -1. */
-  readonly #listedAt = new Map<string, number>();
+  readonly #lastOpenPositionByCall = new Map<string, number>();
   /** Calls that a deploy added in front of a marker. Their outcomes cannot wait for it. */
-  readonly #added = new Set<string>();
-  readonly #held: Held[] = [];
+  readonly #addedCalls = new Set<string>();
+  readonly #blockedCalls: BlockedCall[] = [];
   /** Calls of steps that have failed before. Unlike new work, they can wait for every marker. */
-  readonly #retries: Held[] = [];
-  #departures: Departures | undefined;
-  #latest: Turn | undefined;
+  readonly #retries: BlockedCall[] = [];
+  #departures: DivergenceDetector | undefined;
+  #latestTurn: Turn | undefined;
   /**
    * Markers of race winners that this run did not repeat. They are dropped once the handler rejoins its record.
    */
-  #missed: Marker[] = [];
+  #missedMarkers: Marker[] = [];
   /** A retried step can take another branch, so no marker after the first such step is binding. */
   #bindingUntil = Infinity;
   #stalledAtMs: number | undefined;
@@ -125,7 +125,7 @@ export class Replay implements TurnPolicy {
 
   /** Whether an unprompted call of the record has yet to be repeated. */
   get expectsCalls(): boolean {
-    return this.#next !== undefined;
+    return this.#nextMarker !== undefined;
   }
 
   /** Call it once the log is loaded. */
@@ -136,20 +136,21 @@ export class Replay implements TurnPolicy {
     for (const [number, { position, value = "", finishedAtMs: atMs = 0 }] of log.markers("call:")) {
       const gapMs = atMs - (log.steps[position - 1]?.finishedAtMs ?? -Infinity);
       const marker = { ...(JSON.parse(value) as CallMarker), number, position, gapMs };
-      this.#listedAt.set(marker.key, -1);
-      for (const key of marker.open ?? []) this.#listedAt.set(key, position);
+      this.#lastOpenPositionByCall.set(marker.key, -1);
+      for (const key of marker.open ?? []) this.#lastOpenPositionByCall.set(key, position);
       for (const [key, afterMs] of marker.arrivals) this.#arrivals.set(key, { afterMs, marker });
       if (log.findMarker(`skipped:${number}`) !== undefined) continue;
       this.#markers.push(marker);
-      if (this.#plan?.paced.includes(position) === true) this.#pacedTo.set(marker.run, position);
+      if (this.#plan?.paced.includes(position) === true)
+        this.#pacedPositionByRun.set(marker.run, position);
     }
     this.#markers.reverse();
     if (log.findMarker("skipped:starts") === undefined && this.#plan?.probe === undefined)
       this.#starts = new RecordedStarts(log, this.#calls);
     if (log.steps.length > 0 && this.#plan?.probe === undefined)
-      this.#departures = new Departures(log, this.#calls, this.#plan?.paced ?? []);
+      this.#departures = new DivergenceDetector(log, this.#calls, this.#plan?.paced ?? []);
     for (const [, { value = "" }] of log.markers("added:"))
-      this.#added.add(JSON.parse(value) as string);
+      this.#addedCalls.add(JSON.parse(value) as string);
     for (const [id] of log.markers("rethrown:")) {
       const position = log.findMarker(`failed:${id}`)?.position ?? Infinity;
       this.#bindingUntil = Math.min(this.#bindingUntil, position);
@@ -157,29 +158,31 @@ export class Replay implements TurnPolicy {
   }
 
   /** Whether a marker names the call. */
-  knows({ key }: Call): boolean {
-    return this.#listedAt.has(key);
+  hasMarkerFor({ key }: Call): boolean {
+    return this.#lastOpenPositionByCall.has(key);
   }
 
   /** Whether the call was open when the handler made an unprompted call. */
   wasOpen({ key }: Pick<Call, "key">): boolean {
-    return (this.#listedAt.get(key) ?? -1) >= 0;
+    return (this.#lastOpenPositionByCall.get(key) ?? -1) >= 0;
   }
 
   /** The handler has made a call that is stored at `position`. */
   rejoined(position: number): void {
-    if (this.#missed.length === 0) return;
-    for (const marker of this.#missed) if (marker.position < position) this.#forget(marker);
-    this.#missed = this.#missed.filter((marker) => marker.position >= position);
+    if (this.#missedMarkers.length === 0) return;
+    for (const marker of this.#missedMarkers)
+      if (marker.position < position) this.#markSkipped(marker);
+    this.#missedMarkers = this.#missedMarkers.filter((marker) => marker.position >= position);
   }
 
   /** Resolves when a call that is not in the record may take effect. */
   admit(call: Call): Promise<void> | undefined {
-    const after = this.#latest;
-    const isAtEnd = !this.expectsCalls && this.#missed.length === 0 && !this.#continuesAfter(after);
+    const after = this.#latestTurn;
+    const isAtEnd =
+      !this.expectsCalls && this.#missedMarkers.length === 0 && !this.#continuesAfter(after);
     if (this.#plan?.probe === undefined && isAtEnd) return undefined;
     return new Promise((release) => {
-      this.#held.push({ call, after, release: () => release() });
+      this.#blockedCalls.push({ call, after, release: () => release() });
       this.#listener.changed();
     });
   }
@@ -188,8 +191,8 @@ export class Replay implements TurnPolicy {
    * Handles another call of a step after its stored `error`. Resolves to true if the earlier run did not make
    * that call.
    */
-  hasGivenUp(call: Call, error: Turn): Promise<boolean> | false {
-    if (this.knows(call) || !this.#continuesAfter(error)) return false;
+  isUnrecordedRetry(call: Call, error: Turn): Promise<boolean> | false {
+    if (this.hasMarkerFor(call) || !this.#continuesAfter(error)) return false;
     return new Promise((release) => {
       this.#retries.push({ call, after: error, release });
       this.#listener.changed();
@@ -201,11 +204,11 @@ export class Replay implements TurnPolicy {
    * branch.
    */
   allows({ label }: Pick<Call, "label">): boolean {
-    const [missed] = this.#missed;
-    if (missed === undefined) return true;
+    const [missedMarkers] = this.#missedMarkers;
+    if (missedMarkers === undefined) return true;
     this.#diverge(
-      `an earlier run reached ${labelOf(missed.key)} while other steps were unfinished, but this replay ` +
-        `reached ${label} instead. ${RESTORE_CODE}`,
+      `an earlier run reached ${labelOf(missedMarkers.key)} while other steps were unfinished, but this replay ` +
+        `reached ${label} instead. ${RESTORE_CODE_REMEDY}`,
     );
     return false;
   }
@@ -215,10 +218,13 @@ export class Replay implements TurnPolicy {
    * marker for it, so a submission without one is new.
    */
   allowsAfterError(call: Call): boolean {
-    const after = this.#latest;
-    if (after?.loss?.() === undefined || this.#calls.deliveredAs(after.call.key) !== call.after)
+    const after = this.#latestTurn;
+    if (
+      after?.loss?.() === undefined ||
+      this.#calls.deliveryOrdinalOf(after.call.key) !== call.after
+    )
       return true;
-    const problem = this.#departures?.wrongBranch(call, after);
+    const problem = this.#departures?.wrongBranchReason(call, after);
     if (problem !== undefined) this.#diverge(problem);
     return problem === undefined;
   }
@@ -227,30 +233,36 @@ export class Replay implements TurnPolicy {
     const { call, position } = turn;
     if (this.#missingStartMs(turn) !== undefined) return true;
     if (this.#plan?.probe?.withheld.has(call.key) === true) return true;
-    if (this.#added.has(call.key)) return false;
-    const next = this.#next;
-    const gate = Math.max(position, this.#listedAt.get(call.key) ?? -1);
-    return (next !== undefined && next.position <= gate) || this.#dueMs(turn) > this.#elapsedMs();
+    if (this.#addedCalls.has(call.key)) return false;
+    const nextMarker = this.#nextMarker;
+    const gate = Math.max(position, this.#lastOpenPositionByCall.get(call.key) ?? -1);
+    return (
+      (nextMarker !== undefined && nextMarker.position <= gate) ||
+      this.#dueMs(turn) > this.#elapsedMs()
+    );
   }
 
   mayOvertake({ call }: Turn): boolean {
-    return this.#plan?.probe !== undefined || this.#added.has(call.key);
+    return this.#plan?.probe !== undefined || this.#addedCalls.has(call.key);
   }
 
   delivered(turn: Turn): void {
     const marker = this.#arrivals.get(turn.call.key)?.marker;
     if (marker !== undefined && turn.atMs !== undefined && this.#arrivalMs(turn) === 0) {
       const { run, position } = marker;
-      this.#rushedAt.set(run, Math.min(position, this.#rushedAt.get(run) ?? Infinity));
+      this.#firstEarlyDeliveryByRun.set(
+        run,
+        Math.min(position, this.#firstEarlyDeliveryByRun.get(run) ?? Infinity),
+      );
     }
-    this.#departures?.delivered(turn.position);
-    this.#latest = turn;
+    this.#departures?.recordDelivery(turn.position);
+    this.#latestTurn = turn;
     this.#stalledAtMs = undefined;
   }
 
-  quiet(withheld: readonly Turn[]): void {
+  onIdle(withheld: readonly Turn[]): void {
     this.stop();
-    const next = this.#next;
+    const nextMarker = this.#nextMarker;
     const probe = this.#plan?.probe;
     const dueMs = withheld.reduce((ms, turn) => {
       const due = this.#dueMs(turn);
@@ -258,16 +270,18 @@ export class Replay implements TurnPolicy {
     }, Infinity);
     const first = withheld.at(-1);
     const startMs = first && this.#missingStartMs(first);
-    const isGated = next !== undefined && next.position <= (first?.position ?? -1);
+    const isGated = nextMarker !== undefined && nextMarker.position <= (first?.position ?? -1);
     const [retry] = this.#retries;
-    if (probe !== undefined) this.#concludeProbe(probe, next);
-    else if (dueMs < Infinity) this.#at(dueMs, () => undefined);
-    else if (retry !== undefined && !this.#continuesAfter(retry.after)) this.#judgeRetry(retry, 0);
+    if (probe !== undefined) this.#concludeProbe(probe, nextMarker);
+    else if (dueMs < Infinity) this.#runAt(dueMs, () => undefined);
+    else if (retry !== undefined && !this.#continuesAfter(retry.after))
+      this.#resolveRetry(retry, 0);
     else if (startMs !== undefined && !isGated) this.#withholdForStart(startMs);
-    else if (retry !== undefined) this.#judgeRetry(retry, (next?.afterMs ?? 0) * SLOWDOWN);
-    else if (next === undefined) this.#release();
-    else if (this.#held.length > 0) this.#holdFor(next);
-    else if (withheld.length > 0) this.#withholdFor(next);
+    else if (retry !== undefined)
+      this.#resolveRetry(retry, (nextMarker?.afterMs ?? 0) * SLOWDOWN_FACTOR);
+    else if (nextMarker === undefined) this.#release();
+    else if (this.#blockedCalls.length > 0) this.#blockUntilMarker(nextMarker);
+    else if (withheld.length > 0) this.#withholdFor(nextMarker);
     else this.#stalledAtMs = undefined;
   }
 
@@ -278,19 +292,23 @@ export class Replay implements TurnPolicy {
     this.#listener.waits(undefined);
   }
 
-  get #next(): Marker | undefined {
-    for (let next = this.#markers.at(-1); next !== undefined; next = this.#markers.at(-1)) {
-      if (!this.#calls.isMade(next.key)) return next;
+  get #nextMarker(): Marker | undefined {
+    for (
+      let nextMarker = this.#markers.at(-1);
+      nextMarker !== undefined;
+      nextMarker = this.#markers.at(-1)
+    ) {
+      if (!this.#calls.wasCalled(nextMarker.key)) return nextMarker;
       this.#markers.pop();
       this.#stalledAtMs = undefined;
-      this.rejoined(next.position);
+      this.rejoined(nextMarker.position);
     }
     return undefined;
   }
 
   /** When a stored outcome is due, if its run is being paced; otherwise 0. */
   #dueMs(turn: Turn): number {
-    const arrivalMs = this.#next === undefined ? 0 : this.#arrivalMs(turn);
+    const arrivalMs = this.#nextMarker === undefined ? 0 : this.#arrivalMs(turn);
     return arrivalMs || (this.#departures?.dueMs(turn.position, this.#elapsedMs()) ?? 0);
   }
 
@@ -299,22 +317,23 @@ export class Replay implements TurnPolicy {
     const arrival = this.#arrivals.get(call.key);
     if (arrival === undefined || atMs === undefined) return 0;
     const { run, position } = arrival.marker;
-    return position <= (this.#pacedTo.get(run) ?? -1) ? arrival.afterMs : 0;
+    return position <= (this.#pacedPositionByRun.get(run) ?? -1) ? arrival.afterMs : 0;
   }
 
-  #holdFor(marker: Marker): void {
-    const earlier = this.#plan?.paced ?? [];
-    const hasRushed = (this.#rushedAt.get(marker.run) ?? Infinity) <= marker.position;
-    if (hasRushed && !earlier.includes(marker.position)) {
-      const paced = [...earlier, marker.position];
-      this.#at(this.#stalledFor(JITTER_MS), () => this.#listener.restart(paced));
+  #blockUntilMarker(marker: Marker): void {
+    const alreadyPaced = this.#plan?.paced ?? [];
+    const wasDeliveredEarly =
+      (this.#firstEarlyDeliveryByRun.get(marker.run) ?? Infinity) <= marker.position;
+    if (wasDeliveredEarly && !alreadyPaced.includes(marker.position)) {
+      const paced = [...alreadyPaced, marker.position];
+      this.#runAt(this.#stallDeadlineMs(JITTER_MS), () => this.#listener.restart(paced));
       return;
     }
-    const mayBeEarly = this.#held.some(({ call }) => call.isUnprompted);
-    this.#at(mayBeEarly ? marker.afterMs * SLOWDOWN + JITTER_MS : 0, () => {
-      for (const { call } of this.#held) {
-        this.#added.add(call.key);
-        this.#write(`added:${this.#added.size}`, JSON.stringify(call.key));
+    const mayBeEarly = this.#blockedCalls.some(({ call }) => call.isUnprompted);
+    this.#runAt(mayBeEarly ? marker.afterMs * SLOWDOWN_FACTOR + JITTER_MS : 0, () => {
+      for (const { call } of this.#blockedCalls) {
+        this.#addedCalls.add(call.key);
+        this.#writeMarker(`added:${this.#addedCalls.size}`, JSON.stringify(call.key));
       }
       this.#release();
     });
@@ -324,12 +343,12 @@ export class Replay implements TurnPolicy {
     const isBinding = marker.open !== undefined && marker.position < this.#bindingUntil;
     const expectedMs =
       marker.open === undefined ? Math.min(marker.gapMs, marker.afterMs) : marker.afterMs;
-    const waitMs = isBinding ? maxWaitMs(expectedMs) : expectedMs * SLOWDOWN + WITHHOLD_MS;
-    this.#at(this.#stalledFor(waitMs), () => {
+    const waitMs = isBinding ? maxWaitMs(expectedMs) : expectedMs * SLOWDOWN_FACTOR + WITHHOLD_MS;
+    this.#runAt(this.#stallDeadlineMs(waitMs), () => {
       this.#markers.pop();
       this.#stalledAtMs = undefined;
-      if (isBinding) this.#missed.push(marker);
-      else this.#forget(marker);
+      if (isBinding) this.#missedMarkers.push(marker);
+      else this.#markSkipped(marker);
     });
   }
 
@@ -340,47 +359,54 @@ export class Replay implements TurnPolicy {
   }
 
   #withholdForStart(afterMs: number): void {
-    this.#at(this.#stalledFor(Math.min(WITHHOLD_LOSER_MS, afterMs * SLOWDOWN + JITTER_MS)), () => {
-      this.#starts = undefined;
-      this.#stalledAtMs = undefined;
-      this.#write("skipped:starts");
-    });
+    this.#runAt(
+      this.#stallDeadlineMs(Math.min(WITHHOLD_LOSER_MS, afterMs * SLOWDOWN_FACTOR + JITTER_MS)),
+      () => {
+        this.#starts = undefined;
+        this.#stalledAtMs = undefined;
+        this.#writeMarker("skipped:starts");
+      },
+    );
   }
 
-  #concludeProbe({ counts }: Probe, next: Marker | undefined): void {
-    const made = this.#calls.counts;
-    if ([...counts].every(([label, count]) => (made.get(label) ?? 0) >= count)) {
+  #concludeProbe({ counts }: Probe, nextMarker: Marker | undefined): void {
+    const callCounts = this.#calls.counts;
+    if ([...counts].every(([label, count]) => (callCounts.get(label) ?? 0) >= count)) {
       this.#listener.probed(true);
       return;
     }
     const endMs = Math.max(
-      this.#stalledFor(JITTER_MS),
-      (next?.afterMs ?? 0) * SLOWDOWN + JITTER_MS,
+      this.#stallDeadlineMs(JITTER_MS),
+      (nextMarker?.afterMs ?? 0) * SLOWDOWN_FACTOR + JITTER_MS,
     );
-    this.#at(endMs, () => this.#listener.probed(false));
+    this.#runAt(endMs, () => this.#listener.probed(false));
   }
 
   #release(): void {
-    const [first] = this.#held;
+    const [first] = this.#blockedCalls;
     if (first === undefined || !this.allows(first.call)) return;
-    if (this.#held.some(({ after }) => this.#restartsPaced(after))) return;
-    const [problem] = this.#held.flatMap(
-      ({ call, after }) => (after && this.#departures?.wrongBranch(call, after)) ?? [],
+    if (this.#blockedCalls.some(({ after }) => this.#tryRestartPaced(after))) return;
+    const [problem] = this.#blockedCalls.flatMap(
+      ({ call, after }) => (after && this.#departures?.wrongBranchReason(call, after)) ?? [],
     );
-    if (problem === undefined) for (const { release } of this.#held.splice(0)) release(false);
-    else this.#at(this.#stalledFor(WITHHOLD_MS), () => this.#diverge(problem));
+    if (problem === undefined)
+      for (const { release } of this.#blockedCalls.splice(0)) release(false);
+    else this.#runAt(this.#stallDeadlineMs(WITHHOLD_MS), () => this.#diverge(problem));
   }
 
   /** @param notBeforeMs the time that a parallel branch may need to make the missing calls */
-  #judgeRetry(retry: Held, notBeforeMs: number): void {
+  #resolveRetry(retry: BlockedCall, notBeforeMs: number): void {
     const { after, release } = retry;
     const isDeparture = this.#continuesAfter(after);
     const conclude = (): void => {
-      if (this.#restartsPaced(after)) return;
+      if (this.#tryRestartPaced(after)) return;
       this.#retries.shift();
       release(isDeparture);
     };
-    this.#at(isDeparture ? Math.max(notBeforeMs, this.#stalledFor(WITHHOLD_MS)) : 0, conclude);
+    this.#runAt(
+      isDeparture ? Math.max(notBeforeMs, this.#stallDeadlineMs(WITHHOLD_MS)) : 0,
+      conclude,
+    );
   }
 
   #continuesAfter(turn: Turn | undefined): boolean {
@@ -388,7 +414,7 @@ export class Replay implements TurnPolicy {
   }
 
   /** The handler may depend on a clock, which does not advance if outcomes arrive immediately. */
-  #restartsPaced(after: Turn | undefined): boolean {
+  #tryRestartPaced(after: Turn | undefined): boolean {
     const position = after && this.#departures?.positionToPace(after);
     if (position === undefined) return false;
     this.#listener.restart([...(this.#plan?.paced ?? []), position]);
@@ -400,31 +426,31 @@ export class Replay implements TurnPolicy {
   }
 
   /** Records that later replays need not wait for this marker. */
-  #forget({ number }: Marker): void {
-    this.#write(`skipped:${number}`);
+  #markSkipped({ number }: Marker): void {
+    this.#writeMarker(`skipped:${number}`);
   }
 
   /** These markers only save time, so a failure to store one is harmless. */
-  #write(name: string, value?: string): void {
+  #writeMarker(name: string, value?: string): void {
     this.#log.appendMarker(name, value).catch(() => undefined);
   }
 
-  #stalledFor(ms: number): number {
+  #stallDeadlineMs(ms: number): number {
     return (this.#stalledAtMs ??= this.#elapsedMs()) + ms;
   }
 
   /**
-   * Calls `act` if `atMs` has passed. Otherwise `quiet` runs again at that time, or sooner if the handler
+   * Calls `action` if `atMs` has passed. Otherwise `onIdle` runs again at that time, or sooner if the handler
    * continues.
    */
-  #at(atMs: number, act: () => void): void {
-    const leftMs = atMs - this.#elapsedMs();
-    if (leftMs <= 0) {
-      act();
+  #runAt(atMs: number, action: () => void): void {
+    const remainingMs = atMs - this.#elapsedMs();
+    if (remainingMs <= 0) {
+      action();
       this.#listener.changed();
       return;
     }
-    this.#stopTimer = startTimer(leftMs, () => this.#listener.changed());
-    this.#listener.waits(leftMs);
+    this.#stopTimer = startTimer(remainingMs, () => this.#listener.changed());
+    this.#listener.waits(remainingMs);
   }
 }

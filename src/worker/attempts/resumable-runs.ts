@@ -24,8 +24,8 @@ export class ResumableRuns<Run extends object> {
   }
 
   /** Keeps a weak reference to a run, which is continued only if something else keeps it alive. */
-  note(taskId: string, fence: number, run: Run): void {
-    if (this.#runs.get(taskId)?.fence !== fence) this.#add(taskId, fence, weakly(run));
+  holdWeakly(taskId: string, fence: number, run: Run): void {
+    if (this.#runs.get(taskId)?.fence !== fence) this.#add(taskId, fence, weakGetter(run));
   }
 
   has(taskId: string): boolean {
@@ -50,7 +50,7 @@ export class ResumableRuns<Run extends object> {
   }
 }
 
-function weakly<Run extends object>(run: Run): () => Run | undefined {
+function weakGetter<Run extends object>(run: Run): () => Run | undefined {
   const reference = new WeakRef(run);
   return () => reference.deref();
 }

@@ -18,7 +18,7 @@ import {
   describeThrown,
   failure,
   failureOf,
-  givenBack,
+  handedBack,
   resultOf,
 } from "./outcome.js";
 import type { TaskAssignment } from "./attempt.js";
@@ -26,7 +26,7 @@ import type { PlacedAttempt } from "./handler-place.js";
 import type { ReplayPlan } from "./replay.js";
 import { ResumableRuns } from "./resumable-runs.js";
 import type { Interruption } from "./run-state.js";
-import { isLate, RETURNED } from "./start-limit.js";
+import { isLate, UNSTARTED_RESULT } from "./start-limit.js";
 
 /** Captured because handlers may replace JSON.parse. */
 const { parse } = JSON;
@@ -47,19 +47,19 @@ export interface RunHandlerOptions extends PlacedAttempt {
 export type AroundHandler = (assignment: TaskAssignment, run: () => unknown) => unknown;
 
 /** The failure to report for each error of `requireStorable`. */
-const unusable = new WeakMap<object, TaskFailure>();
+const unusableResultFailures = new WeakMap<object, TaskFailure>();
 
-const resumable = new ResumableRuns<AttemptContext>();
+const resumableRuns = new ResumableRuns<AttemptContext>();
 
 /** The outcome of an aborted attempt. */
-const WORTHLESS = givenBack("it was told to stop");
+const ABORTED_RESULT = handedBack("it was told to stop");
 
 /**
  * Runs one attempt. Its synchronous part runs before this returns. Never rejects. After a stop order, only a
  * successful result can be reported. See `StopOrder.voidsResult`.
  */
 export async function runHandler(options: RunHandlerOptions): Promise<AttemptResult> {
-  const { assignment, order, maxResultBytes } = options;
+  const { assignment, order: stopOrder, maxResultBytes } = options;
   const { taskId, type } = assignment;
   let data: unknown;
   try {
@@ -69,17 +69,17 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
   }
   // This is checked last, in the handler's thread, because a pause may have been acknowledged after the start
   // deadline.
-  if (isLate(assignment)) return RETURNED;
+  if (isLate(assignment)) return UNSTARTED_RESULT;
   // A replay would restart the native timers of such a task, so its runs continue in place if they can.
-  const hasNativeWork = assignment.resumed === true && resumable.has(taskId);
-  const suspended = hasNativeWork ? resumable.take(taskId) : undefined;
+  const hasNativeWork = assignment.resumed === true && resumableRuns.has(taskId);
+  const suspended = hasNativeWork ? resumableRuns.take(taskId) : undefined;
   let context =
     suspended !== undefined && (await suspended.continueIn(options))
       ? suspended
       : new AttemptContext(options, undefined, wake);
   try {
     // The task may have been cancelled during the wait above.
-    if (suspended !== undefined && order.isGiven) return WORTHLESS;
+    if (suspended !== undefined && stopOrder.isRequested) return ABORTED_RESULT;
     let value = await callHandler(options, data, context);
     while (context.run.interruption?.kind === "restart") {
       const plan = { steps: await context.run.mesh.list(), paced: context.run.interruption.paced };
@@ -88,12 +88,12 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
       value = await callHandler(options, parseData(assignment), context);
     }
     // Serializing runs the user's toJSON and takes time, so skip it if the result will be discarded.
-    if (order.voidsResult) return WORTHLESS;
+    if (stopOrder.voidsResult) return ABORTED_RESULT;
     const { interruption } = context.run;
     if (interruption?.kind === "diverged") throw interruption.error;
     if (interruption?.kind === "suspended") {
       if (hasNativeWork && interruption.isResumable)
-        resumable.note(taskId, assignment.fence, context);
+        resumableRuns.holdWeakly(taskId, assignment.fence, context);
       return { kind: "suspended", suspension: await suspensionOf(context, interruption) };
     }
     const result = resultOf(value, maxResultBytes);
@@ -101,14 +101,14 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
     return result;
   } catch (error) {
     // Throwing in response to an abort is not a task failure.
-    if (order.voidsResult) return WORTHLESS;
-    const failed = unusable.get(error as object) ?? failureOf(error);
+    if (stopOrder.voidsResult) return ABORTED_RESULT;
+    const taskFailure = unusableResultFailures.get(error as object) ?? failureOf(error);
     const run = context.run.usedSteps?.run;
-    if (run === undefined || run.isAbandoned) return { kind: "failure", failure: failed };
+    if (run === undefined || run.isAbandoned) return { kind: "failure", failure: taskFailure };
     await run.voidIndependentErrors((plan) => probe(options, plan)).catch(() => undefined);
     return {
       kind: "failure",
-      failure: run.failures.isFinal(error) ? { ...failed, retryable: false } : failed,
+      failure: run.failures.isFinal(error) ? { ...taskFailure, retryable: false } : taskFailure,
     };
   } finally {
     context.close();
@@ -117,7 +117,7 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
 
 function wake(context: AttemptContext): void {
   const { assignment, wake: send } = context.options;
-  resumable.hold(assignment.taskId, assignment.fence, context);
+  resumableRuns.hold(assignment.taskId, assignment.fence, context);
   send?.(assignment.taskId, assignment.fence);
 }
 
@@ -128,10 +128,11 @@ async function suspensionOf(
   const { fence, resumed } = options.assignment;
   if (isResumable) return { ...suspension, events: [...suspension.events, wakeEventOf(fence)] };
   // A snooze records nothing, so it is the only suspension that could reach a mesh without steps.
-  const answer = resumed === true ? undefined : await options.listener.ask({ kind: "steps" });
+  const response =
+    resumed === true ? undefined : await options.listener.sendRequest({ kind: "steps" });
   run.signal.throwIfAborted();
-  if (answer?.kind !== "refused") return suspension;
-  const cause = new MeshRequestError(answer);
+  if (response?.kind !== "refused") return suspension;
+  const cause = new MeshRequestError(response);
   throw new RetryAfterError(suspension.snoozeMs ?? 0, `ctx.snooze failed: ${String(cause)}`, {
     cause,
   });
@@ -152,7 +153,7 @@ function parseData({ dataJson }: TaskAssignment): unknown {
 }
 
 /** Handlers may replace globals. */
-const OwnDate = Date;
+const OriginalDate = Date;
 
 function callHandler(
   options: RunHandlerOptions,
@@ -161,7 +162,7 @@ function callHandler(
 ): Promise<unknown> {
   const { assignment, around } = options;
   const { taskId: id, type, attempt } = assignment;
-  const createdAt = new OwnDate(assignment.createdAtMs ?? options.nowMs());
+  const createdAt = new OriginalDate(assignment.createdAtMs ?? options.nowMs());
   const task = withHandlerFields(assignment, { id, type, data, attempt, createdAt });
   if (around === undefined) return runChain(options, task, context, 0);
   return Promise.resolve(around(assignment, () => runChain(options, task, context, 0)));
@@ -207,7 +208,7 @@ function requireStorable(result: unknown, maxResultBytes: number): void {
   const stored = resultOf(result, maxResultBytes);
   if (stored.kind === "result") return;
   const error = new NonRetryableError(stored.failure.error?.message);
-  unusable.set(error, stored.failure);
+  unusableResultFailures.set(error, stored.failure);
   // Not enumerable, so that error reporters do not upload it.
   throw Object.defineProperty(error, "result", { value: result });
 }

@@ -34,17 +34,17 @@ export interface RunOptions {
   readonly isDraining: () => boolean;
   readonly onInterrupted: (interruption: Interruption) => void;
   /** Called when the suspended run makes a call, returns or throws. */
-  readonly onLife: () => void;
+  readonly onActivity: () => void;
 }
 
 /** A replay that waits for the handler's own timers keeps its slot this long. */
 const REPLAY_LINGER_MS = 1_000;
 /** A waiting replay wakes its task itself. This is a fallback in case its worker has exited. */
-const REPLAY_BACKSTOP_MS = 10_000;
+const REPLAY_FALLBACK_MS = 10_000;
 /**
  * The time limit for all probes of a failed attempt. Errors that are still unresolved then count as handled.
  */
-const PROBES_MS = 10_000;
+const PROBES_TIMEOUT_MS = 10_000;
 
 const HANDLER_END = "the end of the handler";
 
@@ -59,7 +59,7 @@ export class RunState {
   readonly suspender: Suspender;
   readonly waits: OpenWaits;
   /** Unprompted calls that were made before the record could be delivered. */
-  readonly #premature = new WeakSet<Call>();
+  readonly #prematureCalls = new WeakSet<Call>();
   #replayWait: OpenWait | undefined;
   #isAbandoned = false;
 
@@ -82,7 +82,7 @@ export class RunState {
           this.waits.stop();
           options.onInterrupted({ kind: "suspended", suspension, isResumable });
         },
-        showedLife: options.onLife,
+        onActivity: options.onActivity,
       },
       options.isSimulated !== true,
       options.minLingerMs,
@@ -111,22 +111,22 @@ export class RunState {
   }
 
   /** Whether the run will finish with a snooze or be abandoned, regardless of what its handler does. */
-  get isCutShort(): boolean {
+  get isInterrupted(): boolean {
     return this.#isAbandoned || this.suspender.snoozeMs !== undefined;
   }
 
   /** Call it synchronously, when the handler makes a call. */
   begin(label: string): Call {
     const call = this.calls.begin(label, this.turns.enter());
-    if (!this.suspender.isEnding) this.failures.continued(this.turns.number);
-    if (call.isUnprompted && !this.log.isLoaded) this.#premature.add(call);
+    if (!this.suspender.isEnding) this.failures.recordCall(this.turns.number);
+    if (call.isUnprompted && !this.log.isLoaded) this.#prematureCalls.add(call);
     this.suspender.isAboutToWait = false;
     return call;
   }
 
   /** Resolves once the run has its task and its record. */
   async ready(): Promise<void> {
-    await this.suspender.awake();
+    await this.suspender.ensureResumed();
     await this.log.load();
     this.replay.read();
   }
@@ -137,19 +137,19 @@ export class RunState {
    */
   async admit(call: Call, isKnown: boolean): Promise<void> {
     call.isLive = true;
-    const isNew = !isKnown && !this.replay.knows(call);
-    if (this.isProbe || (isNew && this.#restartsFor(call))) return never();
+    const isNew = !isKnown && !this.replay.hasMarkerFor(call);
+    if (this.isProbe || (isNew && this.#restartIfPremature(call))) return never();
     if (isNew) await this.replay.admit(call);
     if (this.suspender.isEnding) return never();
-    if (call.isUnprompted && !this.replay.knows(call)) this.calls.mark(call);
+    if (call.isUnprompted && !this.replay.hasMarkerFor(call)) this.calls.mark(call);
   }
 
   /** Like `admit`, for a call that the record does not store, which a replay therefore cannot delay. */
   async admitRequest(call: Call): Promise<void> {
     if (this.isProbe) return;
     const followsError = this.failures.isFirstSinceError(call.label);
-    if (!this.replay.knows(call)) {
-      if (this.#restartsFor(call) || !this.replay.allows(call)) return never();
+    if (!this.replay.hasMarkerFor(call)) {
+      if (this.#restartIfPremature(call) || !this.replay.allows(call)) return never();
       if (followsError && !this.replay.allowsAfterError(call)) return never();
       // The call may be on a branch that a race or an error selected.
       if (followsError || this.calls.isContested(call)) this.calls.mark(call);
@@ -160,7 +160,7 @@ export class RunState {
   /** Resolves when the call's outcome may reach the handler. */
   async deliver(turn: Turn): Promise<void> {
     turn.call.isSettling = true;
-    await this.turns.take(turn);
+    await this.turns.waitForTurn(turn);
     if (this.#isAbandoned) return never();
     this.calls.close(turn.call);
     this.suspender.isAboutToWait = false;
@@ -182,7 +182,7 @@ export class RunState {
     const call = this.begin(HANDLER_END);
     this.calls.discard(call);
     await this.ready();
-    if (!this.isProbe && this.#restartsFor(call)) return never();
+    if (!this.isProbe && this.#restartIfPremature(call)) return never();
     await this.replay.admit(call);
   }
 
@@ -193,28 +193,30 @@ export class RunState {
    * @param probe calls the handler again, and returns whether it repeated all its calls
    */
   async voidIndependentErrors(probe: (plan: ReplayPlan) => Promise<boolean>): Promise<void> {
-    const { doubtful } = this.failures;
-    if (doubtful.length === 0) return;
-    const voided = `${RESERVED_STEP_PREFIX}rethrown:`;
+    const { unconfirmed } = this.failures;
+    if (unconfirmed.length === 0) return;
+    const rethrownPrefix = `${RESERVED_STEP_PREFIX}rethrown:`;
     const steps = (await this.options.store.list()).filter(
-      ({ name }) => !name.startsWith(voided) || this.log.find(StepKind.RUN, name) !== undefined,
+      ({ name }) =>
+        !name.startsWith(rethrownPrefix) || this.log.find(StepKind.RUN, name) !== undefined,
     );
     const counts = new Map([...this.calls.counts].filter(([label]) => label !== HANDLER_END));
-    const endsAtMs = monotonicMs() + PROBES_MS;
+    const deadlineMs = monotonicMs() + PROBES_TIMEOUT_MS;
     const areIndependent = (failures: readonly Failure[]): Promise<boolean> =>
       new Promise((resolve) => {
         const withheld = new Set(failures.map(({ call }) => call.key));
-        const stopTimer = startTimer(endsAtMs - monotonicMs(), () => resolve(false));
+        const stopTimer = startTimer(deadlineMs - monotonicMs(), () => resolve(false));
         void probe({ steps, paced: [], probe: { withheld, counts } })
           .then(resolve)
           .finally(stopTimer);
       });
     const independent =
-      doubtful.length > 1 && (await areIndependent(doubtful)) ? [...doubtful] : [];
-    for (const failure of independent.length > 0 ? [] : doubtful) {
-      if (monotonicMs() < endsAtMs && (await areIndependent([failure]))) independent.push(failure);
+      unconfirmed.length > 1 && (await areIndependent(unconfirmed)) ? [...unconfirmed] : [];
+    for (const failure of independent.length > 0 ? [] : unconfirmed) {
+      if (monotonicMs() < deadlineMs && (await areIndependent([failure])))
+        independent.push(failure);
     }
-    await this.failures.void(independent);
+    await this.failures.voidFailures(independent);
   }
 
   /** See `Suspender.drain`. */
@@ -244,19 +246,20 @@ export class RunState {
   }
 
   /** Whether the record has a call after `position` that this run has not made. */
-  hasUnreplayedAfter(position: number, isMade: (step: StoredStep) => boolean): boolean {
+  hasUnreplayedAfter(position: number, wasCalled: (step: StoredStep) => boolean): boolean {
     const steps = this.log.steps.slice(position + 1);
     return (
       this.replay.expectsCalls ||
       steps.some(
-        (step) => step.fence !== 0 && !step.name.startsWith(RESERVED_STEP_PREFIX) && !isMade(step),
+        (step) =>
+          step.fence !== 0 && !step.name.startsWith(RESERVED_STEP_PREFIX) && !wasCalled(step),
       )
     );
   }
 
   /** A native timer may have beaten a stored outcome only because the record took time to load. */
-  #restartsFor(call: Call): boolean {
-    if (!this.#premature.has(call) || this.log.steps.length === 0) return false;
+  #restartIfPremature(call: Call): boolean {
+    if (!this.#prematureCalls.has(call) || this.log.steps.length === 0) return false;
     void this.#abandon({ kind: "restart", paced: [] });
     return true;
   }
@@ -264,14 +267,14 @@ export class RunState {
   async #abandon(interruption: Interruption): Promise<void> {
     if (this.#isAbandoned) return;
     this.#isAbandoned = true;
-    await this.suspender.awake();
+    await this.suspender.ensureResumed();
     this.close();
     await this.drain(true);
     this.options.onInterrupted(interruption);
   }
 
   async #continueReplay(): Promise<void> {
-    await this.suspender.awake();
+    await this.suspender.ensureResumed();
     if (!this.#isAbandoned) this.turns.schedule();
   }
 
@@ -279,7 +282,7 @@ export class RunState {
     if (this.#replayWait !== undefined) this.suspender.waits.delete(this.#replayWait);
     this.#replayWait = undefined;
     if (ms === undefined || this.isProbe || this.options.isSimulated === true) return;
-    const snoozeMs = Math.ceil(ms) + REPLAY_BACKSTOP_MS;
+    const snoozeMs = Math.ceil(ms) + REPLAY_FALLBACK_MS;
     this.#replayWait = { snoozeMs, lingerMs: REPLAY_LINGER_MS };
     this.suspender.waits.add(this.#replayWait);
     this.suspender.check();

@@ -1,22 +1,22 @@
 // A prefetched task must start by a fixed time or go back to its queue, wherever it is waiting.
 import { UNSTARTED } from "../../contract/worker-protocol.js";
 import { machineMs } from "./machine-clock.js";
-import { givenBack } from "./outcome.js";
+import { handedBack } from "./outcome.js";
 
-export interface StartLimited {
+export interface HasStartDeadline {
   /** Set for prefetched tasks, on the machine's monotonic clock. */
   readonly startByMs?: number | undefined;
 }
 
-export const RETURNED = givenBack(UNSTARTED);
+export const UNSTARTED_RESULT = handedBack(UNSTARTED);
 
-export function isLate({ startByMs }: StartLimited): boolean {
+export function isLate({ startByMs }: HasStartDeadline): boolean {
   return startByMs !== undefined && machineMs() >= startByMs;
 }
 
 /** One timer for all the tasks that wait in one place. */
-export class StartLimitTimer {
-  readonly #waiting: () => Iterable<StartLimited>;
+export class StartDeadlineTimer {
+  readonly #waiting: () => Iterable<HasStartDeadline>;
   readonly #onLate: () => void;
   #timer: NodeJS.Timeout | undefined;
 
@@ -24,13 +24,13 @@ export class StartLimitTimer {
    * @param waiting the waiting tasks, oldest first
    * @param onLate must hand back all waiting prefetched tasks, or newer ones would overtake the late one
    */
-  constructor(waiting: () => Iterable<StartLimited>, onLate: () => void) {
+  constructor(waiting: () => Iterable<HasStartDeadline>, onLate: () => void) {
     this.#waiting = waiting;
     this.#onLate = onLate;
   }
 
   /** Call it when a task begins to wait. */
-  watch({ startByMs }: StartLimited): void {
+  watch({ startByMs }: HasStartDeadline): void {
     if (startByMs === undefined || this.#timer !== undefined) return;
     this.#timer = setTimeout(
       () => this.#check(),

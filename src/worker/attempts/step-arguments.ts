@@ -40,7 +40,7 @@ export function checkName(method: string, name: unknown): void {
     );
 }
 
-export function calledTwice(method: string, name: string): Error {
+export function calledTwiceError(method: string, name: string): Error {
   const remedy =
     method === "waitForEvent"
       ? "to wait repeatedly, call it once without a timeout and race that promise against ctx.sleep"
@@ -49,17 +49,17 @@ export function calledTwice(method: string, name: string): Error {
 }
 
 /** A negative duration counts as zero, because `deadline - Date.now()` is negative on replay. */
-export function checkedDuration(field: string, ms: unknown): number {
+export function validateDuration(field: string, ms: unknown): number {
   if (typeof ms === "number" && ms <= SUBMISSION_LIMITS.aheadMs) return Math.max(0, Math.ceil(ms));
   throw new NonRetryableError(`${field} must be a number of milliseconds, at most 10 years`);
 }
 
-export function checkedTimeout(options: EventOptions): number | undefined {
+export function validateTimeout(options: EventOptions): number | undefined {
   checkKeys("ctx.waitForEvent: options", options, ["timeoutMs"]);
   const timeoutMs = options.timeoutMs ?? Infinity;
   return timeoutMs === Infinity
     ? undefined
-    : checkedDuration("ctx.waitForEvent: timeoutMs", timeoutMs);
+    : validateDuration("ctx.waitForEvent: timeoutMs", timeoutMs);
 }
 
 /** Other keys are ignored, because `promise.then(ctx.waitForChildren)` passes any value. */
@@ -69,16 +69,16 @@ export function includesDescendants(options: ChildrenOptions | undefined): boole
   throw new NonRetryableError("ctx.waitForChildren: descendants must be true or false");
 }
 
-export function checkedPolicy(options: StepOptions): StepPolicy {
+export function validatePolicy(options: StepOptions): StepPolicy {
   checkKeys("ctx.step: options", options, ["timeoutMs", "maxAttempts", "backoff"]);
   const { timeoutMs, maxAttempts, backoff = {} } = options;
   checkKeys("ctx.step: backoff", backoff, Object.keys(DEFAULT_BACKOFF));
   const { type = DEFAULT_BACKOFF.type } = backoff;
-  const delayMs = checkedDuration(
+  const delayMs = validateDuration(
     "ctx.step: backoff.delayMs",
     backoff.delayMs ?? DEFAULT_BACKOFF.delayMs,
   );
-  const maxMs = checkedDuration(
+  const maxMs = validateDuration(
     "ctx.step: backoff.maxMs",
     backoff.maxMs ?? Math.max(delayMs, DEFAULT_BACKOFF.maxMs),
   );
@@ -122,6 +122,6 @@ export function serializeResult(name: string, value: unknown): string {
   throw new NonRetryableError(`step "${name}" cannot be stored: ${reason}`);
 }
 
-export function valueOf(json: string | undefined): unknown {
+export function parseResult(json: string | undefined): unknown {
   return json === undefined || json === "" ? undefined : parse(json);
 }

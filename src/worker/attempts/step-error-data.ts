@@ -8,29 +8,29 @@ const MAX_DEPTH = 5;
 /** The total limit for the objects and arrays of one error, in characters of JSON. */
 const MAX_NESTED_LENGTH = 4_096;
 /** Properties that are kept for any object, such as a `Response`. */
-export const CODES = ["code", "status", "statusCode"];
+export const CODE_KEYS = ["code", "status", "statusCode"];
 /** HTTP clients attach their credentials to errors under such names. */
-const PRIVATE =
+const SENSITIVE_KEY =
   /^(?:config|options|req|request)$|headers|^auth$|authorization|cookie|credential|passw|secret|token|api.?key/i;
 /** Marks an object that lacks some properties of its original. */
-const PARTIAL = "taskmesh:partial";
+const PARTIAL_KEY = "taskmesh:partial";
 /** The runtime and the SDK look these up on any value. */
-const PROBED = new Set(["then", "toJSON"]);
+const IMPLICITLY_READ_KEYS = new Set(["then", "toJSON"]);
 
-export class ErrorData {
-  #leftLength = MAX_NESTED_LENGTH;
+export class ErrorDataCopier {
+  #remainingLength = MAX_NESTED_LENGTH;
 
   /** Returns the storable copy of an error's property, or undefined if it is omitted. */
-  of(key: string, value: unknown): unknown {
+  copyProperty(key: string, value: unknown): unknown {
     return isSmallJson(value) ? value : (this.#copy(key, value, MAX_DEPTH) ?? codesOnly(value));
   }
 
   #copy(key: string, value: unknown, depth: number): unknown {
-    if (PRIVATE.test(key)) return undefined;
+    if (SENSITIVE_KEY.test(key)) return undefined;
     const isScalar = isSmallJson(value);
     const length = key.length + (isScalar ? JSON.stringify(value).length : 0) + 4;
-    if (length > this.#leftLength) return undefined;
-    this.#leftLength -= length;
+    if (length > this.#remainingLength) return undefined;
+    this.#remainingLength -= length;
     if (isScalar) return value;
     if (depth === 0 || typeof value !== "object" || value === null) return undefined;
     if (Array.isArray(value)) {
@@ -38,7 +38,7 @@ export class ErrorData {
       const items = Array.from(value, (item) => this.#copy("", item, depth - 1));
       return items.includes(undefined) ? undefined : items;
     }
-    if (!isPlain(value)) return codesOnly(value);
+    if (!isPlainObject(value)) return codesOnly(value);
     const keys = Object.keys(value).filter((one) => propertyOf(value, one) !== undefined);
     const entries = keys
       .slice(0, MAX_PROPERTIES)
@@ -47,7 +47,7 @@ export class ErrorData {
     const copy = Object.fromEntries(entries);
     return entries.length === keys.length
       ? copy
-      : { ...copy, ...codesOnly(value), [PARTIAL]: true };
+      : { ...copy, ...codesOnly(value), [PARTIAL_KEY]: true };
   }
 }
 
@@ -55,11 +55,11 @@ export class ErrorData {
 export function restoreData(stored: unknown, onMissing: () => void): unknown {
   if (typeof stored !== "object" || stored === null) return stored;
   if (Array.isArray(stored)) return stored.map((item) => restoreData(item, onMissing));
-  const entries = Object.entries(stored).filter(([key]) => key !== PARTIAL);
+  const entries = Object.entries(stored).filter(([key]) => key !== PARTIAL_KEY);
   const copy = Object.fromEntries(entries.map(([key, one]) => [key, restoreData(one, onMissing)]));
-  if (!(PARTIAL in stored)) return copy;
+  if (!(PARTIAL_KEY in stored)) return copy;
   const has = (target: object, key: string | symbol): boolean => {
-    if (typeof key === "string" && !(key in target) && !PROBED.has(key)) onMissing();
+    if (typeof key === "string" && !(key in target) && !IMPLICITLY_READ_KEYS.has(key)) onMissing();
     return key in target;
   };
   return new Proxy(copy, {
@@ -70,13 +70,13 @@ export function restoreData(stored: unknown, onMissing: () => void): unknown {
 }
 
 function codesOnly(value: unknown): object | undefined {
-  const all = CODES.map((key) => [key, propertyOf(value, key)] as const);
-  const codes = all.filter(([, code]) => isSmallJson(code));
-  return codes.length === 0 ? undefined : { ...Object.fromEntries(codes), [PARTIAL]: true };
+  const candidates = CODE_KEYS.map((key) => [key, propertyOf(value, key)] as const);
+  const codes = candidates.filter(([, code]) => isSmallJson(code));
+  return codes.length === 0 ? undefined : { ...Object.fromEntries(codes), [PARTIAL_KEY]: true };
 }
 
 /** Also true for an object of another realm, such as Jest's sandbox. */
-function isPlain(value: object): boolean {
+function isPlainObject(value: object): boolean {
   const prototype = Object.getPrototypeOf(value) as object | null;
   return prototype === null || Object.getPrototypeOf(prototype) === null;
 }

@@ -2,8 +2,8 @@
 import { NonRetryableError, RetryAfterError, StepTimeoutError } from "./handler.js";
 import { propertyOf, taskErrorOf } from "./outcome.js";
 import {
-  CODES,
-  ErrorData,
+  CODE_KEYS,
+  ErrorDataCopier,
   MAX_PROPERTIES,
   MAX_PROPERTY_LENGTH,
   restoreData,
@@ -11,14 +11,14 @@ import {
 
 const MAX_CAUSES = 3;
 /** The property that holds the name of the error's class. */
-const CLASS = "taskmesh:class";
-const CAUSE = "taskmesh:cause";
+const CLASS_KEY = "taskmesh:class";
+const CAUSE_KEY = "taskmesh:cause";
 /** The property that lists the properties that were not stored. */
-const OMITTED = "taskmesh:omitted";
+const OMITTED_KEY = "taskmesh:omitted";
 const MAX_OMITTED_LENGTH = 100;
 /** These are often not enumerable, or are getters of the class. */
-const HIDDEN = ["cause", "response"];
-const STANDARD = new Set(["name", "message", "stack"]);
+const NON_ENUMERABLE_KEYS = ["cause", "response"];
+const STANDARD_KEYS = new Set(["name", "message", "stack"]);
 
 export const LOST_CLASS =
   "has lost its class. For instanceof to work, throw an Error and pass its class to registerErrors";
@@ -28,17 +28,18 @@ const LOST_PROPERTY =
 type StoredError =
   | string
   | (Pick<Error, "name" | "message"> & {
-      [CLASS]?: string;
-      [CAUSE]?: StoredError;
-      [OMITTED]?: string[];
+      [CLASS_KEY]?: string;
+      [CAUSE_KEY]?: StoredError;
+      [OMITTED_KEY]?: string[];
     });
 
 export type ErrorClass = abstract new (...args: never[]) => Error;
 
 /** Shared by all copies of the SDK in this thread: a node and its handler module each load their own. */
 const REGISTRY = Symbol.for("taskmesh.errorClasses");
-const classes = ((globalThis as { [REGISTRY]?: Map<string, ErrorClass> })[REGISTRY] ??= new Map());
-const BUILT_IN = [
+const registeredClasses = ((globalThis as { [REGISTRY]?: Map<string, ErrorClass> })[REGISTRY] ??=
+  new Map());
+const BUILT_IN_CLASSES = [
   Error,
   TypeError,
   RangeError,
@@ -67,39 +68,48 @@ export function registerErrors(...errorClasses: readonly ErrorClass[]): void {
       throw new TypeError(
         "registerErrors takes named error classes, such as registerErrors(CardDeclined)",
       );
-    classes.set(errorClass.name, errorClass);
+    registeredClasses.set(errorClass.name, errorClass);
   }
 }
 
 /** Keeps the name, the message, small plain data, the codes in objects such as `response`, and causes. */
 export function serializeError(error: unknown): string {
-  return JSON.stringify(storedForm(error, MAX_CAUSES, new ErrorData()));
+  return JSON.stringify(toStoredError(error, MAX_CAUSES, new ErrorDataCopier()));
 }
 
-function storedForm(error: unknown, causes: number, data: ErrorData): StoredError {
+function toStoredError(
+  error: unknown,
+  remainingCauses: number,
+  data: ErrorDataCopier,
+): StoredError {
   const { name, message } = taskErrorOf(error);
   if (typeof error === "string") return message;
   const cause = propertyOf(error, "cause");
-  const hasCause = causes > 0 && cause instanceof Error;
-  const isOther = (key: string): boolean => !STANDARD.has(key) && !(hasCause && key === "cause");
-  const keys = new Set([...Object.keys(error ?? {}).slice(0, MAX_PROPERTIES), ...CODES, ...HIDDEN]);
+  const hasCause = remainingCauses > 0 && cause instanceof Error;
+  const isExtraKey = (key: string): boolean =>
+    !STANDARD_KEYS.has(key) && !(hasCause && key === "cause");
+  const keys = new Set([
+    ...Object.keys(error ?? {}).slice(0, MAX_PROPERTIES),
+    ...CODE_KEYS,
+    ...NON_ENUMERABLE_KEYS,
+  ]);
   const properties = new Map(
     [...keys]
-      .filter(isOther)
-      .map((key) => [key, data.of(key, propertyOf(error, key))] as const)
+      .filter(isExtraKey)
+      .map((key) => [key, data.copyProperty(key, propertyOf(error, key))] as const)
       .filter(([, value]) => value !== undefined),
   );
   const omitted = Object.getOwnPropertyNames(error ?? {})
-    .filter((key) => isOther(key) && !properties.has(key) && key.length <= MAX_OMITTED_LENGTH)
+    .filter((key) => isExtraKey(key) && !properties.has(key) && key.length <= MAX_OMITTED_LENGTH)
     .filter((key) => propertyOf(error, key) !== undefined)
     .slice(0, MAX_PROPERTIES);
   return {
     ...Object.fromEntries(properties),
     name,
     message,
-    [CLASS]: classNamesOf(error).join(),
-    ...(omitted.length > 0 && { [OMITTED]: omitted }),
-    ...(hasCause && { [CAUSE]: storedForm(cause, causes - 1, data) }),
+    [CLASS_KEY]: classNamesOf(error).join(),
+    ...(omitted.length > 0 && { [OMITTED_KEY]: omitted }),
+    ...(hasCause && { [CAUSE_KEY]: toStoredError(cause, remainingCauses - 1, data) }),
   };
 }
 
@@ -113,23 +123,23 @@ export interface RestoredError {
 
 export function restoreError(json: string): RestoredError {
   let loss: string | undefined;
-  const error = restored(JSON.parse(json) as StoredError, (found) => (loss = found));
+  const error = fromStoredError(JSON.parse(json) as StoredError, (found) => (loss = found));
   return { error, loss: () => loss };
 }
 
-function restored(stored: StoredError, onLoss: (loss: string) => void): unknown {
+function fromStoredError(stored: StoredError, onLoss: (loss: string) => void): unknown {
   if (typeof stored === "string") return stored;
   const {
-    [CLASS]: names = stored.name === "NonRetryableError" ? stored.name : "",
-    [CAUSE]: cause,
-    [OMITTED]: omitted = [],
-    ...own
+    [CLASS_KEY]: names = stored.name === "NonRetryableError" ? stored.name : "",
+    [CAUSE_KEY]: cause,
+    [OMITTED_KEY]: omitted = [],
+    ...ownProperties
   } = stored;
   const found = names
     .split(",")
     .map(
       (name): ErrorClass | undefined =>
-        classes.get(name) ?? BUILT_IN.find((one) => one.name === name),
+        registeredClasses.get(name) ?? BUILT_IN_CLASSES.find((one) => one.name === name),
     );
   if (found[0] === undefined) onLoss(LOST_CLASS);
   const error = new Error(stored.message);
@@ -145,22 +155,23 @@ function restored(stored: StoredError, onLoss: (loss: string) => void): unknown 
   const onMissing = (): undefined => {
     onLoss(LOST_PROPERTY);
   };
-  for (const [key, value] of Object.entries(own)) define(key, restoreData(value, onMissing));
+  for (const [key, value] of Object.entries(ownProperties))
+    define(key, restoreData(value, onMissing));
   for (const key of omitted) {
-    const set = (to: unknown): unknown => define(key, to);
+    const set = (newValue: unknown): unknown => define(key, newValue);
     Object.defineProperty(error, key, { get: onMissing, set, configurable: true });
   }
   if (cause !== undefined) {
     // Data missing from the cause matters only once the handler has read the cause.
     let causeLoss: string | undefined;
     let isRead = false;
-    const copy = restored(cause, (loss) => (isRead ? onLoss(loss) : (causeLoss = loss)));
+    const copy = fromStoredError(cause, (loss) => (isRead ? onLoss(loss) : (causeLoss = loss)));
     const get = (): unknown => {
       isRead = true;
       if (causeLoss !== undefined) onLoss(causeLoss);
       return copy;
     };
-    const set = (to: unknown): unknown => define("cause", to);
+    const set = (newValue: unknown): unknown => define("cause", newValue);
     Object.defineProperty(error, "cause", { get, set, enumerable: true, configurable: true });
   }
   return error;

@@ -25,7 +25,7 @@ export interface Failure {
   /** The turn in which the handler received it. */
   turn?: number;
   /** Whether the handler made a call in that turn, or in a later one. */
-  sequel?: "same-turn" | "later";
+  followedByCall?: "same-turn" | "later";
 }
 
 export class StepFailures {
@@ -35,15 +35,15 @@ export class StepFailures {
   /** By step, the stored failure that its latest call received. */
   readonly #replayed = new Map<string, Failure>();
   /** This run's failures that have not been voided. */
-  readonly #standing = new Set<Failure>();
+  readonly #activeFailures = new Set<Failure>();
   /** Failures that the handler has received since its last call. */
-  #recent: Failure[] = [];
+  #recentFailures: Failure[] = [];
   /** The last errors of steps that have used all their attempts, with the names of those steps. */
-  readonly #final = new Map<unknown, string>();
+  readonly #finalErrors = new Map<unknown, string>();
   /** The labels passed to `isFirstSinceError` since the handler last received an error. */
   #labelsSinceError: Set<string> | undefined;
   /** Whether the handler has received an error that is not in the record. */
-  hasUnstored = false;
+  hasUnstoredError = false;
 
   constructor(log: StepLog) {
     this.#log = log;
@@ -57,8 +57,8 @@ export class StepFailures {
   }
 
   /** Failures after which the handler made calls, but perhaps only in other branches. */
-  get doubtful(): readonly Failure[] {
-    return [...this.#standing].filter(({ sequel }) => sequel === "later");
+  get unconfirmed(): readonly Failure[] {
+    return [...this.#activeFailures].filter(({ followedByCall }) => followedByCall === "later");
   }
 
   /** Whether an earlier run called the step, even if its error has been voided. */
@@ -80,12 +80,12 @@ export class StepFailures {
         `failed:${idOf(step, (this.#counts.get(step) ?? 0) + 1)}`,
       );
       if (marker === undefined) return undefined;
-      const id = this.#takeId(step);
+      const id = this.#nextId(step);
       this.#replayed.delete(step);
       if (this.#log.findMarker(`rethrown:${id}`) !== undefined) continue;
       const { error, loss } = restoreError(marker.value ?? "{}");
       const { position, finishedAtMs: atMs } = marker;
-      const failure = this.#keep({ call, step, id, error, loss, position, atMs });
+      const failure = this.#track({ call, step, id, error, loss, position, atMs });
       this.#replayed.set(step, failure);
       return failure;
     }
@@ -103,46 +103,49 @@ export class StepFailures {
   }
 
   async store(call: Call, step: string, error: unknown, durationMs: number): Promise<Failure> {
-    const id = this.#takeId(step);
+    const id = this.#nextId(step);
     this.#replayed.delete(step);
     const position = await this.#log.appendMarker(
       `failed:${id}`,
       serializeError(error),
       durationMs,
     );
-    return this.#keep({ call, step, id, error, position });
+    return this.#track({ call, step, id, error, position });
   }
 
-  delivered(failure: Failure, turn: number): void {
+  markDelivered(failure: Failure, turn: number): void {
     failure.turn = turn;
     this.#labelsSinceError = new Set();
-    this.#recent.push(failure);
+    this.#recentFailures.push(failure);
   }
 
   /** Records that the handler made a call in `turn`. */
-  continued(turn: number): void {
-    if (this.#recent.length === 0) return;
-    for (const failure of this.#recent)
-      failure.sequel = failure.turn === turn ? "same-turn" : "later";
-    this.#recent = [];
+  recordCall(turn: number): void {
+    if (this.#recentFailures.length === 0) return;
+    for (const failure of this.#recentFailures)
+      failure.followedByCall = failure.turn === turn ? "same-turn" : "later";
+    this.#recentFailures = [];
   }
 
   /** Records that the step has no attempts left, so the task must not retry it. */
-  exhausted({ error, step }: Failure): void {
-    this.#final.set(error, step);
+  markExhausted({ error, step }: Failure): void {
+    this.#finalErrors.set(error, step);
   }
 
   isFinal(thrown: unknown): boolean {
-    return this.#final.size > 0 && [...sourcesOf(thrown)].some((error) => this.#final.has(error));
+    return (
+      this.#finalErrors.size > 0 &&
+      [...sourcesOf(thrown)].some((error) => this.#finalErrors.has(error))
+    );
   }
 
   /** Returns an error to report instead, if the handler caught a step's error before but not on replay. */
-  missedCatch(
+  missedCatchError(
     thrown: unknown,
     hasUnreplayedAfter: (position: number) => boolean,
   ): Error | undefined {
     const sources = sourcesOf(thrown);
-    const missed = this.#recent.find(({ error, loss, position }) => {
+    const missed = this.#recentFailures.find(({ error, loss, position }) => {
       const lost = loss?.();
       // Reading a missing property may itself have thrown.
       const isCause = lost === LOST_CLASS ? sources.has(error) : lost !== undefined;
@@ -162,28 +165,30 @@ export class StepFailures {
    */
   voidUnhandled(thrown: unknown): Promise<void> {
     const sources = sourcesOf(thrown);
-    const finalSteps = new Set([...sources].map((error) => this.#final.get(error)));
-    return this.void(
-      [...this.#standing].filter(
-        ({ error, step, sequel }) =>
-          sequel === undefined || sources.has(error) || finalSteps.has(step),
+    const finalSteps = new Set([...sources].map((error) => this.#finalErrors.get(error)));
+    return this.voidFailures(
+      [...this.#activeFailures].filter(
+        ({ error, step, followedByCall }) =>
+          followedByCall === undefined || sources.has(error) || finalSteps.has(step),
       ),
     );
   }
 
-  async void(failures: readonly Failure[]): Promise<void> {
-    for (const failure of failures) this.#standing.delete(failure);
-    this.#recent = this.#recent.filter((failure) => this.#standing.has(failure));
+  async voidFailures(failures: readonly Failure[]): Promise<void> {
+    for (const failure of failures) this.#activeFailures.delete(failure);
+    this.#recentFailures = this.#recentFailures.filter((failure) =>
+      this.#activeFailures.has(failure),
+    );
     // If a write fails, the next attempt replays the error and reaches this point again.
     await Promise.allSettled(failures.map(({ id }) => this.#log.appendMarker(`rethrown:${id}`)));
   }
 
-  #keep(failure: Failure): Failure {
-    this.#standing.add(failure);
+  #track(failure: Failure): Failure {
+    this.#activeFailures.add(failure);
     return failure;
   }
 
-  #takeId(step: string): string {
+  #nextId(step: string): string {
     const count = (this.#counts.get(step) ?? 0) + 1;
     this.#counts.set(step, count);
     return idOf(step, count);

@@ -58,12 +58,12 @@ export class StepFunctions {
 
   async #withSignal(name: string, run: StepFunction, { timeoutMs }: StepPolicy): Promise<unknown> {
     const controller = new AbortController();
-    const outer = this.#signal();
-    const follow = (): void => controller.abort(outer.reason);
+    const attemptSignal = this.#signal();
+    const forwardAbort = (): void => controller.abort(attemptSignal.reason);
     let stopTimer: (() => void) | undefined;
     this.#controllers.add(controller);
-    setMaxListeners(0, outer);
-    outer.addEventListener("abort", follow);
+    setMaxListeners(0, attemptSignal);
+    attemptSignal.addEventListener("abort", forwardAbort);
     try {
       return await new Promise((resolve, reject) => {
         if (timeoutMs !== undefined) {
@@ -79,7 +79,7 @@ export class StepFunctions {
       });
     } finally {
       stopTimer?.();
-      outer.removeEventListener("abort", follow);
+      attemptSignal.removeEventListener("abort", forwardAbort);
       this.#controllers.delete(controller);
     }
   }

@@ -33,13 +33,13 @@ export class StepLog {
   #byName: ReadonlyMap<string, StoredStep> = new Map();
   #loading: Promise<void> | undefined;
   #nextPosition = FIRST_NEW_POSITION;
-  #unsent: { readonly step: NewStep; readonly sinceMs: number }[] = [];
-  #lastGroup: Promise<readonly PromiseSettledResult<void>[]> = Promise.resolve([]);
+  #unsent: { readonly step: NewStep; readonly queuedAtMs: number }[] = [];
+  #lastBatch: Promise<readonly PromiseSettledResult<void>[]> = Promise.resolve([]);
 
   /** @param steps the stored steps, if they have already been read */
   constructor(store: StepStore, steps?: readonly StoredStep[]) {
     this.#store = store;
-    if (steps !== undefined || !store.isResumed) this.#keep(steps ?? []);
+    if (steps !== undefined || !store.isResumed) this.#setSteps(steps ?? []);
   }
 
   get isLoaded(): boolean {
@@ -75,10 +75,10 @@ export class StepLog {
 
   /** The markers whose names start with `prefix`, with the rest of each name. */
   *markers(prefix: string): Generator<readonly [string, StoredStep]> {
-    const start = RESERVED_STEP_PREFIX + prefix;
+    const fullPrefix = RESERVED_STEP_PREFIX + prefix;
     for (const step of this.steps) {
-      if (step.kind === StepKind.RUN && step.name.startsWith(start))
-        yield [step.name.slice(start.length), step];
+      if (step.kind === StepKind.RUN && step.name.startsWith(fullPrefix))
+        yield [step.name.slice(fullPrefix.length), step];
     }
   }
 
@@ -88,15 +88,15 @@ export class StepLog {
    */
   async append(step: NewStep): Promise<number> {
     const position = (this.#nextPosition += 1);
-    const index = this.#unsent.push({ step, sinceMs: monotonicMs() }) - 1;
+    const index = this.#unsent.push({ step, queuedAtMs: monotonicMs() }) - 1;
     if (index === 0) {
-      this.#lastGroup = this.#lastGroup.then(() =>
+      this.#lastBatch = this.#lastBatch.then(() =>
         Promise.allSettled(
-          this.#unsent.splice(0).map((one) => this.#record(one.step, one.sinceMs)),
+          this.#unsent.splice(0).map((one) => this.#record(one.step, one.queuedAtMs)),
         ),
       );
     }
-    const result = (await this.#lastGroup)[index];
+    const result = (await this.#lastBatch)[index];
     if (result?.status === "rejected") throw result.reason;
     return position;
   }
@@ -111,20 +111,20 @@ export class StepLog {
   }
 
   /** The mesh derives a step's start from its duration, so that must include the wait for earlier writes. */
-  #record(step: NewStep, sinceMs: number): Promise<void> {
+  #record(step: NewStep, queuedAtMs: number): Promise<void> {
     const { kind, durationMs = 0 } = step;
     if (kind !== StepKind.RUN || durationMs === 0) return this.#store.record(step);
     return this.#store.record({
       ...step,
-      durationMs: durationMs + Math.floor(monotonicMs() - sinceMs),
+      durationMs: durationMs + Math.floor(monotonicMs() - queuedAtMs),
     });
   }
 
   async #read(): Promise<void> {
-    if (!this.isLoaded) this.#keep(await this.#store.list());
+    if (!this.isLoaded) this.#setSteps(await this.#store.list());
   }
 
-  #keep(steps: readonly StoredStep[]): void {
+  #setSteps(steps: readonly StoredStep[]): void {
     this.#steps = [...steps];
     this.#byName = new Map(steps.map((step) => [keyOf(step), step]));
   }

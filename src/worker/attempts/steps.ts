@@ -19,15 +19,15 @@ import { monotonicMs } from "./real-time.js";
 import { ReplayDivergedError } from "./replay.js";
 import { type Interruption, never, type RunOptions, RunState } from "./run-state.js";
 import {
-  calledTwice,
-  checkedDuration,
-  checkedPolicy,
-  checkedTimeout,
+  calledTwiceError,
+  validateDuration,
+  validatePolicy,
+  validateTimeout,
   checkName,
   includesDescendants,
   serializeResult,
   type StepPolicy,
-  valueOf,
+  parseResult,
 } from "./step-arguments.js";
 import type { Failure } from "./step-failures.js";
 import type { StepFunction } from "./step-function.js";
@@ -64,7 +64,7 @@ export interface Settled {
 type Wait = Pick<StoredStep, "kind" | "name">;
 
 /** Finished waits that have no position yet sort after everything that has one, by finish time. */
-const UNPOSITIONED = 2 ** 32;
+const UNPOSITIONED_ORDER = 2 ** 32;
 /** The marker value for a wait that timed out during a run, before the mesh reported the timeout. */
 const TIMED_OUT = "true";
 /** A backoff up to this long keeps its slot. */
@@ -75,14 +75,16 @@ const MAX_REPEATS = 1_000;
 export class Steps {
   readonly run: RunState;
   readonly #usedNames = new Set<string>();
-  #nestings = 0;
+  #nestedCount = 0;
 
   constructor(options: RunOptions) {
-    const onInterrupted = (end: Interruption): void =>
+    const onInterrupted = (interruption: Interruption): void =>
       options.onInterrupted(
-        end.kind === "suspended" && end.suspension.children && this.#awaitsOnlyDescendants()
-          ? { ...end, suspension: { ...end.suspension, descendants: true } }
-          : end,
+        interruption.kind === "suspended" &&
+          interruption.suspension.children &&
+          this.#awaitsOnlyDescendants()
+          ? { ...interruption, suspension: { ...interruption.suspension, descendants: true } }
+          : interruption,
       );
     this.run = new RunState({ ...options, onInterrupted });
   }
@@ -102,13 +104,13 @@ export class Steps {
     if (typeof run !== "function")
       throw new NonRetryableError("ctx.step takes a name and a function");
     checkName("step", name);
-    const policy = options === undefined ? undefined : checkedPolicy(options);
-    const key = this.#claim("step", { kind: StepKind.RUN, name });
+    const policy = options === undefined ? undefined : validatePolicy(options);
+    const key = this.#claimName("step", { kind: StepKind.RUN, name });
     try {
       const json = await (this.run.isInStep
-        ? this.#nested(name, run, policy)
-        : this.#retrying(name, run, policy));
-      return valueOf(json) as AsJson<Awaited<Result>>;
+        ? this.#runNested(name, run, policy)
+        : this.#runWithRetries(name, run, policy));
+      return parseResult(json) as AsJson<Awaited<Result>>;
     } catch (error) {
       this.#usedNames.delete(key);
       // A snooze inside a step is not a failure of that step.
@@ -119,13 +121,13 @@ export class Steps {
 
   async sleep(name: string, ms: number): Promise<void> {
     const wait = this.#claimWait("sleep", StepKind.SLEEP, name);
-    await this.#wait(wait, checkedDuration("ctx.sleep: ms", ms));
+    await this.#wait(wait, validateDuration("ctx.sleep: ms", ms));
   }
 
   async waitForEvent<Value>(name: string, options: EventOptions = {}): Promise<Value | undefined> {
     const wait = this.#claimWait("waitForEvent", StepKind.EVENT, name);
-    const { status, value } = await this.#wait(wait, checkedTimeout(options));
-    return status === StepStatus.TIMED_OUT ? undefined : ((valueOf(value) ?? null) as Value);
+    const { status, value } = await this.#wait(wait, validateTimeout(options));
+    return status === StepStatus.TIMED_OUT ? undefined : ((parseResult(value) ?? null) as Value);
   }
 
   /** @param start is called synchronously, and determines the children that the wait covers */
@@ -139,12 +141,12 @@ export class Steps {
     if (run.suspender.isEnding) return never();
     const { check, isPassed } = start(descendants);
     const call = run.begin("waitForChildren");
-    const first: typeof check = () => {
+    const firstCheck: typeof check = () => {
       call.isLive = !isPassed();
       return check();
     };
     const { value, position } =
-      (await this.#inTurn(call, first)) ??
+      (await this.#sendInOrder(call, firstCheck)) ??
       (await this.#watch({ children: true, descendants, check }));
     await run.deliver({
       call,
@@ -156,7 +158,7 @@ export class Steps {
   }
 
   snooze(ms: number): never {
-    const error = new TaskSnoozed(this.#endAfter(checkedDuration("ctx.snooze: ms", ms)));
+    const error = new TaskSnoozed(this.#snoozeFor(validateDuration("ctx.snooze: ms", ms)));
     for (let { scope } = this.run.functions; scope !== undefined; scope = scope.parent)
       scope.snoozed = error;
     throw error;
@@ -169,11 +171,11 @@ export class Steps {
   async request<Value>(label: string, start: () => () => Promise<Value>): Promise<Value> {
     const { run } = this;
     if (run.isInStep) return start()();
-    if (run.isCutShort) return never();
+    if (run.isInterrupted) return never();
     const send = start();
     const call = run.begin(label);
     try {
-      return await this.#inTurn(call, send);
+      return await this.#sendInOrder(call, send);
     } finally {
       run.calls.close(call);
     }
@@ -184,32 +186,32 @@ export class Steps {
    * interrupted first. Never rejects.
    * @returns the outcome to report, and whether any step functions are still running
    */
-  async finish(
+  async finishWait(
     outcome: Settled,
     isHandler: boolean,
-  ): Promise<Settled & { readonly hasLeftSteps: boolean }> {
+  ): Promise<Settled & { readonly hasRunningSteps: boolean }> {
     const { run } = this;
     if (run.isAbandoned || run.isProbe) return never();
     if (run.suspender.snoozeMs === undefined) {
-      await run.suspender.awake();
+      await run.suspender.ensureResumed();
       try {
         if (isHandler && !outcome.isThrown) await run.admitResult();
       } catch (error) {
         // The attempt was aborted, or its step log cannot be read.
-        return this.finish({ isThrown: true, value: error }, isHandler);
+        return this.finishWait({ isThrown: true, value: error }, isHandler);
       }
     }
-    const hasLeftSteps = !(await run.drain(outcome.isThrown || run.isCutShort));
-    if (run.isCutShort) return never();
-    if (!outcome.isThrown) return { ...outcome, hasLeftSteps };
-    const missed = run.failures.missedCatch(outcome.value, (position) =>
+    const hasRunningSteps = !(await run.drain(outcome.isThrown || run.isInterrupted));
+    if (run.isInterrupted) return never();
+    if (!outcome.isThrown) return { ...outcome, hasRunningSteps };
+    const missedCatch = run.failures.missedCatchError(outcome.value, (position) =>
       run.hasUnreplayedAfter(position, (step) => this.#usedNames.has(keyOf(step))),
     );
-    if (missed === undefined) await run.failures.voidUnhandled(outcome.value);
-    return { isThrown: true, value: missed ?? outcome.value, hasLeftSteps };
+    if (missedCatch === undefined) await run.failures.voidUnhandled(outcome.value);
+    return { isThrown: true, value: missedCatch ?? outcome.value, hasRunningSteps };
   }
 
-  async #inTurn<Value>(call: Call, send: () => Promise<Value>): Promise<Value> {
+  async #sendInOrder<Value>(call: Call, send: () => Promise<Value>): Promise<Value> {
     const { run } = this;
     const value = await run.turns.request(async () => {
       await run.ready();
@@ -220,11 +222,11 @@ export class Steps {
   }
 
   /** Suspends the run without using an attempt, once its steps have committed. Returns the delay. */
-  #endAfter(ms: number): number {
+  #snoozeFor(ms: number): number {
     const { suspender, failures, isProbe } = this.run;
     if (isProbe) return ms;
     if (suspender.snoozeMs === undefined) {
-      void suspender.awake()?.then(() => this.#endAfter(ms));
+      void suspender.ensureResumed()?.then(() => this.#snoozeFor(ms));
       if (suspender.isSuspended) return ms;
       suspender.snoozeMs = ms;
       void suspender.track(() => failures.voidUnhandled(undefined));
@@ -233,18 +235,18 @@ export class Steps {
     return suspender.snoozeMs;
   }
 
-  async #retrying(
+  async #runWithRetries(
     name: string,
     run: StepFunction,
     policy: StepPolicy | undefined,
   ): Promise<string | undefined> {
-    for (let attempt = 1; ; attempt += 1) {
-      const outcome = await this.#attempt(name, run, policy);
+    for (let attemptStep = 1; ; attemptStep += 1) {
+      const outcome = await this.#attemptStep(name, run, policy);
       if (!("error" in outcome)) return outcome.value;
       if (policy?.maxAttempts === undefined) throw outcome.error;
-      const { retryable, retryAfterMs = policy.backoffMs(attempt) } = failureOf(outcome.error);
-      if (attempt >= policy.maxAttempts || !retryable || outcome.repeats !== undefined) {
-        this.run.failures.exhausted(outcome);
+      const { retryable, retryAfterMs = policy.backoffMs(attemptStep) } = failureOf(outcome.error);
+      if (attemptStep >= policy.maxAttempts || !retryable || outcome.repeats !== undefined) {
+        this.run.failures.markExhausted(outcome);
         throw outcome.error;
       }
       const backoff = {
@@ -256,7 +258,7 @@ export class Steps {
   }
 
   /** Returns the stored outcome of this call of the step, or runs its function and stores one. */
-  async #attempt(
+  async #attemptStep(
     name: string,
     fn: StepFunction,
     policy: StepPolicy | undefined,
@@ -270,7 +272,7 @@ export class Steps {
     const last = stored === undefined ? run.failures.lastReplayed(name) : undefined;
     const outcome =
       stored ??
-      (last && (await this.#repeated(call, last))) ??
+      (last && (await this.#repeatLastFailure(call, last))) ??
       (await this.#execute(call, name, fn, policy));
     const { position } = outcome;
     await run.deliver({
@@ -280,17 +282,20 @@ export class Steps {
       atMs: run.log.steps[position]?.finishedAtMs,
       loss: "error" in outcome ? outcome.loss : undefined,
     });
-    if ("error" in outcome) run.failures.delivered(outcome, run.turns.number);
+    if ("error" in outcome) run.failures.markDelivered(outcome, run.turns.number);
     return outcome;
   }
 
   /**
    * A retry helper may try more often in a replay. If the earlier run stopped retrying, the step fails again.
    */
-  async #repeated(call: Call, last: Failure): Promise<Failure | undefined> {
+  async #repeatLastFailure(call: Call, last: Failure): Promise<Failure | undefined> {
     const { run } = this;
     const { position, repeats = 0 } = last;
-    if (repeats === 0 && !(await run.replay.hasGivenUp(call, { call, order: position, position })))
+    if (
+      repeats === 0 &&
+      !(await run.replay.isUnrecordedRetry(call, { call, order: position, position }))
+    )
       return undefined;
     if (repeats < MAX_REPEATS) return run.failures.repeat(call, last);
     run.diverge(
@@ -309,12 +314,12 @@ export class Steps {
     policy: StepPolicy | undefined,
   ): Promise<Failure | Pick<StoredStep, "value" | "position">> {
     const { run } = this;
-    if (run.options.isDraining()) this.#endAfter(0);
+    if (run.options.isDraining()) this.#snoozeFor(0);
     await run.admit(call, run.failures.hasFailedBefore(name));
-    let beganMs = monotonicMs();
+    let startedAtMs = monotonicMs();
     try {
       await run.calls.written;
-      beganMs = monotonicMs();
+      startedAtMs = monotonicMs();
       const { value, durationMs } = await this.#callFunction(name, fn, policy);
       call.isSettling = true;
       return {
@@ -326,9 +331,9 @@ export class Steps {
       // The handler can no longer catch the error.
       if (run.suspender.isEnding) return never();
       call.isSettling = true;
-      const durationMs = Math.round(monotonicMs() - beganMs);
+      const durationMs = Math.round(monotonicMs() - startedAtMs);
       return await run.failures.store(call, name, error, durationMs).catch(() => {
-        run.failures.hasUnstored = true;
+        run.failures.hasUnstoredError = true;
         run.calls.close(call);
         throw error;
       });
@@ -336,7 +341,7 @@ export class Steps {
   }
 
   /** A nested step is skipped along with its outer step, so it needs no turn and its errors are not stored. */
-  async #nested(
+  async #runNested(
     name: string,
     fn: StepFunction,
     policy: StepPolicy | undefined,
@@ -349,17 +354,17 @@ export class Steps {
     if (scope !== undefined && scope.parent === undefined && scope.hasNested !== true) {
       scope.hasNested = true;
       // A replay must not expect the steps from here until the end of the outer one.
-      const marker = `nested:${(this.#nestings += 1)}:${log.steps.length}`;
+      const marker = `nested:${(this.#nestedCount += 1)}:${log.steps.length}`;
       log.appendMarker(marker, JSON.stringify(scope.name)).catch(() => undefined);
     }
-    for (let attempt = 1; ; attempt += 1) {
+    for (let attemptStep = 1; ; attemptStep += 1) {
       try {
         const { value, durationMs } = await this.#callFunction(name, fn, policy);
         await log.append({ kind: StepKind.RUN, name, value, durationMs });
         return value;
       } catch (error) {
-        const { retryable, retryAfterMs = policy?.backoffMs(attempt) } = failureOf(error);
-        if (attempt >= (policy?.maxAttempts ?? 1) || !retryable || error instanceof TaskSnoozed)
+        const { retryable, retryAfterMs = policy?.backoffMs(attemptStep) } = failureOf(error);
+        if (attemptStep >= (policy?.maxAttempts ?? 1) || !retryable || error instanceof TaskSnoozed)
           throw error;
         await pause(retryAfterMs, undefined, { signal: options.store.signal });
       }
@@ -372,12 +377,12 @@ export class Steps {
     policy: StepPolicy | undefined,
   ): Promise<{ readonly value: string; readonly durationMs: number }> {
     const { suspender, functions, options } = this.run;
-    const beganMs = monotonicMs();
+    const startedAtMs = monotonicMs();
     const result = await suspender.run(
       () => functions.run(name, fn, policy),
       policy?.timeoutMs !== undefined,
     );
-    const durationMs = Math.round(monotonicMs() - beganMs);
+    const durationMs = Math.round(monotonicMs() - startedAtMs);
     const value = serializeResult(name, result);
     warnOfJsonLoss(options.taskType, "step result", result);
     return { value, durationMs };
@@ -394,7 +399,7 @@ export class Steps {
     const call = run.begin(labelFor(wait));
     await run.ready();
     const stored = run.log.find(wait.kind, wait.name);
-    let leftMs = durationMs ?? Infinity;
+    let remainingMs = durationMs ?? Infinity;
     if (stored === undefined) {
       await run.admit(call, false);
       await run.log.append({ ...wait, value: "", durationMs });
@@ -402,23 +407,23 @@ export class Steps {
       // An event that arrived before its wait was not recorded by a run.
       if (stored.fence !== 0) run.replay.rejoined(stored.position);
       else if (call.isUnprompted && !run.isProbe) await run.admit(call, true);
-      const isOver =
+      const isFinished =
         stored.status !== StepStatus.WAITING ||
         run.log.findMarker(`order:${stored.position}`) !== undefined;
-      if (isOver) return this.#finish(call, stored, false);
+      if (isFinished) return this.#finishWait(call, stored, false);
       call.isLive = true;
-      leftMs = (stored.wakeAtMs ?? Infinity) - run.log.newestAtMs;
+      remainingMs = (stored.wakeAtMs ?? Infinity) - run.log.newestAtMs;
     }
     const step = await this.#watch({
       ...(isSleep ? { sleeps: [wait.name] } : { events: [wait.name] }),
-      dueMs: monotonicMs() + leftMs,
+      dueMs: monotonicMs() + remainingMs,
       lingerMs: keepsSlot ? SHORT_BACKOFF_MS + SHORT_BACKOFF_MS / 2 : undefined,
       check: async (find, isDue) => {
         const current = await find(wait);
         return isDue || current?.status !== StepStatus.WAITING ? current : undefined;
       },
     });
-    return this.#finish(call, step, true);
+    return this.#finishWait(call, step, true);
   }
 
   #watch<Outcome>(wait: WatchedWait<Outcome>): Promise<Outcome> {
@@ -426,7 +431,7 @@ export class Steps {
   }
 
   /** A wait's position is that of its start, so a marker records its end if other calls were in progress. */
-  async #finish(
+  async #finishWait(
     call: Call,
     step: StoredStep,
     isNew: boolean,
@@ -443,9 +448,9 @@ export class Steps {
       return outcome;
     }
     const isContested = isNew || call.isListed || run.replay.wasOpen(call);
-    const order = UNPOSITIONED + (step.finishedAtMs ?? step.wakeAtMs ?? 0);
+    const order = UNPOSITIONED_ORDER + (step.finishedAtMs ?? step.wakeAtMs ?? 0);
     const position = isContested ? Infinity : step.position;
-    await run.turns.take({
+    await run.turns.waitForTurn({
       call,
       order,
       position,
@@ -457,8 +462,12 @@ export class Steps {
       (isContested || call.isListed || run.calls.open.size > 1 || run.calls.isOvertaken(call))
     ) {
       call.isLive = call.isSettling = true;
-      const written = await run.log.appendMarker(name, hasTimedOut ? TIMED_OUT : "");
-      await run.deliver({ call, order: written, position: isContested ? written : position });
+      const markerPosition = await run.log.appendMarker(name, hasTimedOut ? TIMED_OUT : "");
+      await run.deliver({
+        call,
+        order: markerPosition,
+        position: isContested ? markerPosition : position,
+      });
     }
     run.calls.close(call);
     return outcome;
@@ -467,7 +476,7 @@ export class Steps {
   #claimWait(method: string, kind: StepKind, name: string): Wait {
     this.#requireBetweenSteps(method);
     checkName(method, name);
-    this.#claim(method, { kind, name });
+    this.#claimName(method, { kind, name });
     return { kind, name };
   }
 
@@ -479,9 +488,9 @@ export class Steps {
     );
   }
 
-  #claim(method: string, step: Wait): string {
+  #claimName(method: string, step: Wait): string {
     const key = keyOf(step);
-    if (this.#usedNames.has(key)) throw calledTwice(method, step.name);
+    if (this.#usedNames.has(key)) throw calledTwiceError(method, step.name);
     this.#usedNames.add(key);
     return key;
   }

@@ -5,22 +5,22 @@ import { type AbortReason, AttemptAborted } from "./handler.js";
 export class StopOrder {
   /** The worker is shutting down. The attempt may finish, but hands its task back before another step. */
   isDraining = false;
-  readonly #look: (() => void) | undefined;
+  readonly #poll: (() => void) | undefined;
   #reason: AbortReason | undefined;
   #controller: AbortController | undefined;
   #listener: ((reason: AbortReason) => void) | undefined;
 
   /**
-   * @param look called before each check, to deliver a pending stop request that a handler that never yields
+   * @param poll called before each check, to deliver a pending stop request that a handler that never yields
    *   would leave unread
    */
-  constructor(look?: () => void) {
-    this.#look = look;
+  constructor(poll?: () => void) {
+    this.#poll = poll;
   }
 
   /** Whether the attempt must stop. */
-  get isGiven(): boolean {
-    if (this.#reason === undefined) this.#look?.();
+  get isRequested(): boolean {
+    if (this.#reason === undefined) this.#poll?.();
     return this.#reason !== undefined;
   }
 
@@ -30,12 +30,12 @@ export class StopOrder {
    * meanwhile.
    */
   get voidsResult(): boolean {
-    return this.isGiven && (this.#reason !== "lease-lost" || this.#controller !== undefined);
+    return this.isRequested && (this.#reason !== "lease-lost" || this.#controller !== undefined);
   }
 
   /** Its reason is an `AttemptAborted`. */
   get signal(): AbortSignal {
-    if (this.#reason === undefined) this.#look?.();
+    if (this.#reason === undefined) this.#poll?.();
     if (this.#controller === undefined) {
       this.#controller = new AbortController();
       if (this.#reason !== undefined) this.#controller.abort(new AttemptAborted(this.#reason));
@@ -44,7 +44,7 @@ export class StopOrder {
   }
 
   /** Requests that the attempt stop. Only the first call has an effect. */
-  give(reason: AbortReason): void {
+  request(reason: AbortReason): void {
     if (this.#reason !== undefined) return;
     this.#reason = reason;
     this.#listener?.(reason);
@@ -52,7 +52,7 @@ export class StopOrder {
   }
 
   /** Sets the single listener, which is called when the stop is requested. */
-  onGiven(listener: (reason: AbortReason) => void): void {
+  onRequested(listener: (reason: AbortReason) => void): void {
     this.#listener = listener;
     if (this.#reason !== undefined) listener(this.#reason);
   }

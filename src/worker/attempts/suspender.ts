@@ -12,15 +12,15 @@ export interface OpenWait extends Partial<Suspension> {
 }
 
 export interface SuspenderListener {
-  suspended(suspension: Suspension, isResumable: boolean): void;
+  suspended(currentSuspension: Suspension, isResumable: boolean): void;
   /** Called when the suspended run makes a call, returns or throws. */
-  showedLife(): void;
+  onActivity(): void;
 }
 
 /** Resuming costs several commits, so a run that has just been busy keeps its slot for a moment. */
 const LINGER_MS = 250;
 /** How long a handler that has finished waits for the functions of its open steps. */
-const DRAIN_MS = 5_000;
+const DRAIN_TIMEOUT_MS = 5_000;
 
 export class Suspender {
   readonly waits = new Set<OpenWait>();
@@ -39,7 +39,7 @@ export class Suspender {
   #stopLinger: (() => void) | undefined;
   /** Set while the run is suspended. */
   #resumption: { readonly promise: Promise<void>; readonly resolve: () => void } | undefined;
-  #hasShownLife = false;
+  #wasActiveWhileSuspended = false;
   #isClosed = false;
   #isCheckScheduled = false;
 
@@ -65,17 +65,17 @@ export class Suspender {
   }
 
   /** Whether the run keeps its slot until its handler awaits a call. See awaited-calls.ts. */
-  get isHeld(): boolean {
+  get keepsSlot(): boolean {
     return !this.isEnding && this.minLingerMs() === Infinity;
   }
 
   /** Records that the handler is active. If the run is suspended, this resolves when it has been resumed. */
-  awake(): Promise<void> | undefined {
+  ensureResumed(): Promise<void> | undefined {
     this.#stopLinger?.();
     this.check();
     if (this.#resumption === undefined) return undefined;
-    this.#hasShownLife = true;
-    if (this.snoozeMs === undefined && !this.#isClosed) this.#listener.showedLife();
+    this.#wasActiveWhileSuspended = true;
+    if (this.snoozeMs === undefined && !this.#isClosed) this.#listener.onActivity();
     return this.#resumption.promise;
   }
 
@@ -86,7 +86,7 @@ export class Suspender {
 
   /** Postpones any suspension until a request to the mesh has settled. */
   async track<Value>(request: () => Promise<Value>): Promise<Value> {
-    if (this.isSuspended) await this.awake();
+    if (this.isSuspended) await this.ensureResumed();
     this.#inFlight += 1;
     try {
       return await request();
@@ -116,7 +116,7 @@ export class Suspender {
    */
   async drain(willRunAgain: boolean): Promise<boolean> {
     let isComplete = true;
-    const stopTimer = startTimer(DRAIN_MS, () => {
+    const stopTimer = startTimer(DRAIN_TIMEOUT_MS, () => {
       for (const token of this.#running) {
         if (willRunAgain && token.hasTimeout) continue;
         isComplete = false;
@@ -140,50 +140,50 @@ export class Suspender {
 
   /** Call it when the run may have become idle. */
   check(): void {
-    const mayEnd = this.waits.size > 0 || (this.snoozeMs ?? this.#onDrained) !== undefined;
-    if (!mayEnd || this.isBusy || this.#isCheckScheduled) return;
+    const maySuspend = this.waits.size > 0 || (this.snoozeMs ?? this.#onDrained) !== undefined;
+    if (!maySuspend || this.isBusy || this.#isCheckScheduled) return;
     this.#isCheckScheduled = true;
     // A parallel branch may start its next step in this turn of the event loop.
     setImmediate(() => {
       this.#isCheckScheduled = false;
-      this.#endIfIdle(this.#lingerMs);
+      this.#suspendIfIdle(this.#lingerMs);
     });
   }
 
   get #lingerMs(): number {
     if (this.isEnding || !this.mayLinger) return 0;
-    let ms = this.isAboutToWait && !this.#hasShownLife ? 0 : LINGER_MS;
+    let ms = this.isAboutToWait && !this.#wasActiveWhileSuspended ? 0 : LINGER_MS;
     for (const { lingerMs = 0 } of this.waits) ms = Math.max(ms, lingerMs);
     return Math.max(ms, this.minLingerMs());
   }
 
-  #endIfIdle(lingerMs: number): void {
+  #suspendIfIdle(lingerMs: number): void {
     this.#stopLinger?.();
     if (this.isBusy || this.isSuspended) return;
-    const suspension = this.#isClosed ? undefined : this.#suspension();
-    if (suspension !== undefined && this.isHeld) return;
-    if (suspension !== undefined && lingerMs > 0) {
-      this.#stopLinger = startTimer(lingerMs, () => this.#endIfIdle(0));
-    } else if (suspension !== undefined) {
+    const currentSuspension = this.#isClosed ? undefined : this.#currentSuspension();
+    if (currentSuspension !== undefined && this.keepsSlot) return;
+    if (currentSuspension !== undefined && lingerMs > 0) {
+      this.#stopLinger = startTimer(lingerMs, () => this.#suspendIfIdle(0));
+    } else if (currentSuspension !== undefined) {
       let resolve = (): void => undefined;
       this.#resumption = { promise: new Promise((settle) => (resolve = settle)), resolve };
-      this.#listener.suspended(suspension, this.snoozeMs === undefined);
+      this.#listener.suspended(currentSuspension, this.snoozeMs === undefined);
     }
     this.#onDrained?.();
   }
 
-  #suspension(): Suspension | undefined {
+  #currentSuspension(): Suspension | undefined {
     const { snoozeMs } = this;
     // Other waits must not cut a snooze short.
     if (snoozeMs !== undefined) return { sleeps: [], events: [], children: false, snoozeMs };
     const waits = [...this.waits];
     if (this.hasFinished || waits.length === 0) return undefined;
-    const timed = waits.find((wait) => wait.snoozeMs !== undefined);
+    const snoozeWait = waits.find((wait) => wait.snoozeMs !== undefined);
     return {
       sleeps: waits.flatMap((wait) => wait.sleeps ?? []),
       events: waits.flatMap((wait) => wait.events ?? []),
       children: waits.some((wait) => wait.children === true),
-      ...(timed && { snoozeMs: timed.snoozeMs }),
+      ...(snoozeWait && { snoozeMs: snoozeWait.snoozeMs }),
     };
   }
 }

@@ -29,7 +29,7 @@ export interface TurnPolicy {
   mayOvertake(turn: Turn): boolean;
   delivered(turn: Turn): void;
   /** Called when nothing more can be delivered and the handler's microtasks have run. */
-  quiet(withheld: readonly Turn[]): void;
+  onIdle(withheld: readonly Turn[]): void;
 }
 
 /**
@@ -86,7 +86,7 @@ export class Turns {
   }
 
   /** Resolves when the outcome may reach the handler. */
-  take(turn: Turn): Promise<void> {
+  waitForTurn(turn: Turn): Promise<void> {
     return new Promise((deliver) => {
       const index = this.#turns.findIndex(({ order }) => order <= turn.order);
       this.#turns.splice(index < 0 ? this.#turns.length : index, 0, { ...turn, deliver });
@@ -132,7 +132,7 @@ export class Turns {
         !this.#policy.isWithheld(turn),
     );
     const [turn] = index < 0 ? [] : this.#turns.splice(index, 1);
-    if (turn === undefined) this.#policy.quiet(this.#turns);
+    if (turn === undefined) this.#policy.onIdle(this.#turns);
     else this.#policy.delivered(turn);
     return turn?.deliver;
   }

@@ -5,7 +5,7 @@ import { resolve } from "node:path";
 import { pathToFileURL, fileURLToPath } from "node:url";
 import { isPlain, PLAIN_RULE } from "../../contract/input/text-rule.js";
 import { loadTypescriptFor } from "../typescript/load-typescript.js";
-import { syntaxFaultIn } from "../typescript/strip.js";
+import { findSyntaxError } from "../typescript/strip.js";
 import { UserModuleError, type UserModuleErrorCode } from "./errors.js";
 import type { TaskHandler, TaskType } from "./handler.js";
 import { describeThrown, failureOf } from "./outcome.js";
@@ -16,19 +16,19 @@ export const MAX_TYPE_NAME_LENGTH = 128;
  * Timeout for loading the module and settling its default export. It allows for a large application on an
  * overloaded machine.
  */
-export const LOAD_MS = 45_000;
+export const LOAD_TIMEOUT_MS = 45_000;
 
 /**
  * Loads the user's task types. A default export that is a promise is awaited.
  *
  * @param path the module's path. A relative path is resolved against the working directory, so callers first
  *   resolve it against the config file.
- * @param loadMs the timeout in milliseconds
+ * @param timeoutMs the timeout in milliseconds
  * @throws UserModuleError if the module is invalid
  */
 export async function loadUserTypes(
   path: string,
-  loadMs = LOAD_MS,
+  timeoutMs = LOAD_TIMEOUT_MS,
 ): Promise<ReadonlyMap<string, TaskType>> {
   const file = resolve(path);
   try {
@@ -36,7 +36,7 @@ export async function loadUserTypes(
   } catch (cause) {
     throw new UserModuleError("not_found", file, "there is no such file", { cause });
   }
-  return within(loadMs, file, async (at) => {
+  return withLoadTimeout(timeoutMs, file, async (setStage) => {
     const loaded = await importModule(file);
     if (!("default" in loaded)) {
       throw new UserModuleError(
@@ -45,47 +45,47 @@ export async function loadUserTypes(
         "has no default export: write `export default { type: handler }`",
       );
     }
-    at("its default export is a promise that has not settled");
-    return described(file, async () => typesOf(await loaded.default, file));
+    setStage("its default export is a promise that has not settled");
+    return wrapLoadErrors(file, async () => typesOf(await loaded.default, file));
   });
 }
 
-/** Rejects if `load` takes longer than `loadMs`. The error names the last stage that `load` reported. */
-async function within<Loaded>(
-  loadMs: number,
+/** Rejects if `load` takes longer than `timeoutMs`. The error names the last stage that `load` reported. */
+async function withLoadTimeout<Loaded>(
+  timeoutMs: number,
   file: string,
-  load: (at: (stage: string) => void) => Promise<Loaded>,
+  load: (setStage: (stage: string) => void) => Promise<Loaded>,
 ): Promise<Loaded> {
   let stage = "a top-level await has not settled";
   let timer: NodeJS.Timeout | undefined;
-  const late = new Promise<never>((_, reject) => {
+  const timeout = new Promise<never>((_, reject) => {
     timer = setTimeout(() => {
-      const reason = `${stage} after ${loadMs} ms: it must load within that time`;
+      const reason = `${stage} after ${timeoutMs} ms: it must load within that time`;
       reject(new UserModuleError("never_settles", file, reason));
-    }, loadMs);
+    }, timeoutMs);
   });
   try {
-    return await Promise.race([load((now) => (stage = now)), late]);
+    return await Promise.race([load((newStage) => (stage = newStage)), timeout]);
   } finally {
     clearTimeout(timer);
   }
 }
 
 function importModule(file: string): Promise<object> {
-  return described(file, async () => {
+  return wrapLoadErrors(file, async () => {
     await loadTypescriptFor(file);
     return (await import(pathToFileURL(file).href)) as object;
   });
 }
 
 /** Reports anything that the module's code throws as a load failure. */
-async function described<Loaded>(file: string, load: () => Promise<Loaded>): Promise<Loaded> {
+async function wrapLoadErrors<Loaded>(file: string, load: () => Promise<Loaded>): Promise<Loaded> {
   try {
     return await load();
   } catch (cause) {
     if (isUserModuleError(cause)) throw cause;
-    const place = await placeOfFault(cause, file);
-    const reason = `failed to load: ${describeThrown(cause)}${place}`;
+    const location = await errorLocationOf(cause, file);
+    const reason = `failed to load: ${describeThrown(cause)}${location}`;
     throw new UserModuleError("failed_to_load", file, reason, { cause });
   }
 }
@@ -128,25 +128,28 @@ function typesOf(exported: unknown, file: string): ReadonlyMap<string, TaskType>
 
 function typeOf(type: string, value: unknown, file: string): TaskType {
   if (typeof value === "function") return { handler: value as TaskHandler, thread: false };
-  const refuse = (code: UserModuleErrorCode, what: string): UserModuleError =>
-    new UserModuleError(code, file, `type ${JSON.stringify(type)}: ${what}`, { type });
+  const invalidType = (code: UserModuleErrorCode, problem: string): UserModuleError =>
+    new UserModuleError(code, file, `type ${JSON.stringify(type)}: ${problem}`, { type });
   if (typeof value !== "object" || value === null) {
-    const given = value === null ? "null" : typeof value;
-    throw refuse("not_a_function", `must be a function or {handler, thread}, not ${given}`);
+    const actualType = value === null ? "null" : typeof value;
+    throw invalidType(
+      "not_a_function",
+      `must be a function or {handler, thread}, not ${actualType}`,
+    );
   }
   const { handler, thread = false, middleware = [], ...others } = value as Record<string, unknown>;
   if (typeof handler !== "function") {
-    throw refuse("not_a_function", `handler must be a function, not ${typeof handler}`);
+    throw invalidType("not_a_function", `handler must be a function, not ${typeof handler}`);
   }
   if (typeof thread !== "boolean") {
-    throw refuse("bad_option", `thread must be true or false, not ${typeof thread}`);
+    throw invalidType("bad_option", `thread must be true or false, not ${typeof thread}`);
   }
   if (!Array.isArray(middleware) || middleware.some((one) => typeof one !== "function")) {
-    throw refuse("bad_option", "middleware must be an array of functions");
+    throw invalidType("bad_option", "middleware must be an array of functions");
   }
   const [unknownOption] = Object.keys(others);
   if (unknownOption !== undefined) {
-    throw refuse(
+    throw invalidType(
       "bad_option",
       `${JSON.stringify(unknownOption)} is unknown: valid options are handler, thread and middleware`,
     );
@@ -157,25 +160,25 @@ function typeOf(type: string, value: unknown, file: string): TaskType {
 // Locates a load-time error in the user's files.
 
 /** For a syntax error, the first line of the stack has the location. */
-const UNPARSED = /^(file:\/\/\S+|\/.+|[A-Za-z]:\\.+):(\d+)\n/;
-const FRAME = /^\s+at (?:.* \()?(file:\/\/[^\s)]+|\/[^)]+|[A-Za-z]:\\[^)]+):(\d+):\d+\)?$/gm;
+const SYNTAX_ERROR_LOCATION = /^(file:\/\/\S+|\/.+|[A-Za-z]:\\.+):(\d+)\n/;
+const STACK_FRAME = /^\s+at (?:.* \()?(file:\/\/[^\s)]+|\/[^)]+|[A-Za-z]:\\[^)]+):(\d+):\d+\)?$/gm;
 
 /**
  * Returns ` (path:line)`, or an empty string if the stack has no file outside node_modules.
  * @param module the absolute path of the loaded module
  */
-async function placeOfFault(thrown: unknown, module: string): Promise<string> {
+async function errorLocationOf(thrown: unknown, module: string): Promise<string> {
   const { name, stack } = failureOf(thrown).error;
-  const place = placeIn(stack);
-  if (place !== "" || name !== "SyntaxError") return place;
-  return placeIn(failureOf(await syntaxFaultIn(module)).error.stack);
+  const location = locationIn(stack);
+  if (location !== "" || name !== "SyntaxError") return location;
+  return locationIn(failureOf(await findSyntaxError(module)).error.stack);
 }
 
-function placeIn(stack: string): string {
-  const places = [UNPARSED.exec(stack), ...stack.matchAll(FRAME)];
-  const place = places.find((found) => found !== null && !found[0].includes("node_modules"));
-  if (place === undefined || place === null) return "";
-  const [, file = "", line = ""] = place;
+function locationIn(stack: string): string {
+  const locations = [SYNTAX_ERROR_LOCATION.exec(stack), ...stack.matchAll(STACK_FRAME)];
+  const location = locations.find((found) => found !== null && !found[0].includes("node_modules"));
+  if (location === undefined || location === null) return "";
+  const [, file = "", line = ""] = location;
   return ` (${pathOf(file)}:${line})`;
 }
 

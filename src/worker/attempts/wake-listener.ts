@@ -9,7 +9,7 @@ export interface SuspendedRun {
 
 export interface WakeListener {
   /** The run has made a call, returned or thrown, and waits for its task. */
-  woke(run: SuspendedRun): void;
+  onWake(run: SuspendedRun): void;
   /** The thread or process of these runs has exited soon after they were suspended. */
-  lost(runs: readonly SuspendedRun[]): void;
+  onLost(runs: readonly SuspendedRun[]): void;
 }

@@ -3,9 +3,9 @@
 import { UNSTARTED } from "../../contract/worker-protocol.js";
 import type { AbortReason, TaskHandler } from "../attempts/handler.js";
 import { machineMs } from "../attempts/machine-clock.js";
-import { OpenQuestions } from "../attempts/mesh-requests.js";
-import { type AttemptResult, failureOf, givenBack } from "../attempts/outcome.js";
-import { own } from "../attempts/own-builtins.js";
+import { PendingRequests } from "../attempts/mesh-requests.js";
+import { type AttemptResult, failureOf, handedBack } from "../attempts/outcome.js";
+import { builtins } from "../attempts/own-builtins.js";
 import { runHandler, type RunHandlerOptions } from "../attempts/run-handler.js";
 import { StopOrder } from "../attempts/stop-order.js";
 import type { BatchSender } from "../protocol/batch-sender.js";
@@ -24,7 +24,7 @@ export interface AttemptRunnerOptions {
   readonly outbox: Pick<BatchSender<AttemptEvent>, "add" | "flush">;
   /** Creates a map that handlers cannot modify, or that is faster than `Map`. */
   readonly createMap: <Value>() => NumberMap<Value>;
-  readonly questions?: OpenQuestions;
+  readonly pendingRequests?: PendingRequests;
   /** Lets the supervisor recall attempts that have not started. */
   readonly cell?: Pick<SharedCell, "claim" | "recallsSent"> | undefined;
   /** Reads pending commands synchronously, for handlers that never yield. Default: does nothing. */
@@ -53,43 +53,43 @@ export class AttemptRunner {
   /** Started and not reported, including aborted attempts whose handlers have not returned. */
   readonly running: NumberMap<StopOrder>;
   readonly #options: AttemptRunnerOptions;
-  readonly #questions: OpenQuestions;
+  readonly #pendingRequests: PendingRequests;
   #isDraining = false;
   #permitUntilMs = Number.POSITIVE_INFINITY;
-  #recallsRead = 0;
+  #recallsReceived = 0;
 
   constructor(options: AttemptRunnerOptions) {
     this.#options = options;
     this.waiting = options.createMap();
     this.running = options.createMap();
-    this.#questions = options.questions ?? new OpenQuestions();
+    this.#pendingRequests = options.pendingRequests ?? new PendingRequests();
   }
 
   /** Check it immediately before each start. If it is false, a later command makes it true again. */
   get mayStart(): boolean {
     const recallsSent = this.#options.cell?.recallsSent ?? 0;
-    return this.#recallsRead >= recallsSent && machineMs() < this.#permitUntilMs;
+    return this.#recallsReceived >= recallsSent && machineMs() < this.#permitUntilMs;
   }
 
-  take(command: AttemptCommand): void {
+  handle(command: AttemptCommand): void {
     switch (command.kind) {
       case "assign":
         this.waiting.set(command.number, command);
         break;
       case "cancel":
-        if (this.waiting.get(command.number)) this.giveBack(command.number, command.reason);
+        if (this.waiting.get(command.number)) this.handBack(command.number, command.reason);
         else this.#abort(command.number, command.reason);
         break;
       case "permit":
         this.#permitUntilMs = command.untilMs;
         break;
       case "recall":
-        this.#recallsRead += 1;
-        if (this.waiting.get(command.number)) this.giveBack(command.number, UNSTARTED);
+        this.#recallsReceived += 1;
+        if (this.waiting.get(command.number)) this.handBack(command.number, UNSTARTED);
         this.#options.outbox.add({ kind: "recalled" });
         break;
       case "answer":
-        this.#questions.answered(command.question, command.answer);
+        this.#pendingRequests.handleResponse(command.question, command.answer);
         break;
       case "drain":
         this.#isDraining = true;
@@ -109,48 +109,50 @@ export class AttemptRunner {
       outbox.add({ kind: "started", number });
       outbox.flush();
     }
-    const order = new StopOrder(readNow);
-    order.isDraining = this.#isDraining;
-    this.running.set(number, order);
-    void this.#follow(assign, order, execute);
+    const stopOrder = new StopOrder(readNow);
+    stopOrder.isDraining = this.#isDraining;
+    this.running.set(number, stopOrder);
+    void this.#runAndReport(assign, stopOrder, execute);
     return true;
   }
 
   /** Returns the attempt's task to its queue. If its handler is running, the outcome is ignored. */
-  giveBack(number: AttemptNumber, reason: string): void {
+  handBack(number: AttemptNumber, reason: string): void {
     if (!this.waiting.delete(number)) this.running.delete(number);
     const { outbox, reportsTimes = false } = this.#options;
-    const ran = reportsTimes ? { startedAtMs: own.nowMs(), tookMs: 0 } : undefined;
-    outbox.add({ kind: "report", number, result: givenBack(reason), ran });
+    const ran = reportsTimes ? { startedAtMs: builtins.nowMs(), tookMs: 0 } : undefined;
+    outbox.add({ kind: "report", number, result: handedBack(reason), ran });
   }
 
   #abort(number: AttemptNumber, reason: AbortReason): void {
-    const order = this.running.get(number);
-    if (order === undefined) return;
-    order.give(reason);
+    const stopOrder = this.running.get(number);
+    if (stopOrder === undefined) return;
+    stopOrder.request(reason);
     this.#options.outbox.add({ kind: "aborted", number });
   }
 
   /** It uses `await`, because handlers may replace `Promise.prototype.then`. */
-  async #follow(assign: Assign, order: StopOrder, execute: Execute): Promise<void> {
+  async #runAndReport(assign: Assign, stopOrder: StopOrder, execute: Execute): Promise<void> {
     const { outbox, reportsTimes = false, onFinished } = this.#options;
-    const startedAtMs = own.nowMs();
-    const beganMs = own.elapsedMs();
+    const startedAtMs = builtins.nowMs();
+    const startElapsedMs = builtins.elapsedMs();
     let result: AttemptResult;
     try {
-      result = await execute((options) => this.#run(assign, order, options));
+      result = await execute((options) => this.#run(assign, stopOrder, options));
     } catch (error) {
       result = { kind: "failure", failure: failureOf(error) };
     }
     if (!this.running.delete(assign.number)) return;
-    const ran = reportsTimes ? { startedAtMs, tookMs: own.elapsedMs() - beganMs } : undefined;
+    const ran = reportsTimes
+      ? { startedAtMs, tookMs: builtins.elapsedMs() - startElapsedMs }
+      : undefined;
     outbox.add({ kind: "report", number: assign.number, result, ran });
     onFinished?.(assign);
   }
 
   #run(
     { number, assignment, maxResultBytes }: Assign,
-    order: StopOrder,
+    stopOrder: StopOrder,
     { handler, middleware, around, onWake }: RunOptions,
   ): Promise<AttemptResult> {
     const { outbox } = this.#options;
@@ -159,14 +161,16 @@ export class AttemptRunner {
       middleware,
       around,
       assignment,
-      order,
+      order: stopOrder,
       maxResultBytes,
-      nowMs: own.nowMs,
+      nowMs: builtins.nowMs,
       listener: {
         progress: (percent, data) => outbox.add({ kind: "progress", number, percent, data }),
         line: (line) => outbox.add({ kind: "line", number, line }),
-        ask: (request) =>
-          this.#questions.ask((question) => outbox.add({ kind: "ask", number, question, request })),
+        sendRequest: (request) =>
+          this.#pendingRequests.sendRequest((requestId) =>
+            outbox.add({ kind: "ask", number, question: requestId, request }),
+          ),
       },
       wake: (taskId, fence) => {
         onWake?.();

@@ -1,12 +1,12 @@
 // Tracks which attempt's code is running across timers, promises and callbacks. This attributes an uncaught
 // error, a call to process.exit or a blocking loop to an attempt. It costs about 0.1 µs per callback.
 import { AsyncLocalStorage, createHook } from "node:async_hooks";
-import { own } from "../attempts/own-builtins.js";
+import { builtins } from "../attempts/own-builtins.js";
 import type { AttemptNumber } from "../protocol/messages.js";
 import type { SharedCell } from "../protocol/shared-cell.js";
 
 /** Code that blocks the event loop for longer than this is reported. */
-const NOTED_MS = 200;
+const BLOCKED_THRESHOLD_MS = 200;
 
 /** The attempt that a run belongs to. It changes when a suspended run is continued. */
 export interface RunOwner {
@@ -56,21 +56,21 @@ export class Attribution {
   #enter(number: AttemptNumber): void {
     this.#outer[this.#depth] = this.#current;
     this.#depth += 1;
-    if (this.#current === 0 && number !== 0) this.#enteredAtMs = own.elapsedMs();
-    this.#set(number);
+    if (this.#current === 0 && number !== 0) this.#enteredAtMs = builtins.elapsedMs();
+    this.#setCurrent(number);
   }
 
   #leave(): void {
-    const left = this.#current;
+    const exited = this.#current;
     if (this.#depth > 0) this.#depth -= 1;
     else this.#outer[0] = 0;
-    this.#set(this.#outer[this.#depth] ?? 0);
-    if (left === 0 || this.#current !== 0) return;
-    const forMs = own.elapsedMs() - this.#enteredAtMs;
-    if (forMs > NOTED_MS) this.#onBlocked(left, Math.round(forMs));
+    this.#setCurrent(this.#outer[this.#depth] ?? 0);
+    if (exited === 0 || this.#current !== 0) return;
+    const forMs = builtins.elapsedMs() - this.#enteredAtMs;
+    if (forMs > BLOCKED_THRESHOLD_MS) this.#onBlocked(exited, Math.round(forMs));
   }
 
-  #set(number: AttemptNumber): void {
+  #setCurrent(number: AttemptNumber): void {
     if (this.#current === number) return;
     this.#current = number;
     if (this.#cell !== undefined) this.#cell.current = number;

@@ -2,9 +2,9 @@
 import { runInNewContext } from "node:vm";
 import type { AbortReason, TaskType } from "../attempts/handler.js";
 import { startTimeout } from "../attempts/long-timeout.js";
-import { OpenQuestions } from "../attempts/mesh-requests.js";
+import { PendingRequests } from "../attempts/mesh-requests.js";
 import { failureOf } from "../attempts/outcome.js";
-import { own } from "../attempts/own-builtins.js";
+import { builtins } from "../attempts/own-builtins.js";
 import type { AroundHandler } from "../attempts/run-handler.js";
 import { BatchSender } from "../protocol/batch-sender.js";
 import type { Assign, AttemptNumber, FromHost, HostChannel, ToHost } from "../protocol/messages.js";
@@ -18,7 +18,7 @@ const START_SLICE_MS = 10;
 /** Beyond this number, output of the oldest runs is attributed to the attempt that suspended them. */
 const MAX_WOKEN_RUNS = 10_000;
 /** Why attempts are handed back when the lease has expired. */
-const NOT_ITS_OWN = "the handler host held no lease";
+const NO_LEASE_REASON = "the handler host held no lease";
 
 export interface HandlerHostOptions {
   readonly channel: HostChannel;
@@ -37,9 +37,9 @@ export class HandlerHost {
   readonly #lease: HostLease;
   readonly #runner: AttemptRunner;
   /** The owners of the runs that have woken their task, by task ID. */
-  readonly #woken = new OwnMap<string, RunOwner>();
-  #scheduled = false;
-  #stopping = false;
+  readonly #woken = new IsolatedMap<string, RunOwner>();
+  #isScheduled = false;
+  #isStopping = false;
 
   constructor(options: HandlerHostOptions) {
     this.#options = options;
@@ -54,8 +54,8 @@ export class HandlerHost {
         },
         flush: () => this.flush(),
       },
-      createMap: () => new OwnMap(),
-      questions: new OpenQuestions(new OwnMap()),
+      createMap: () => new IsolatedMap(),
+      pendingRequests: new PendingRequests(new IsolatedMap()),
       cell,
       readNow: () => channel.readNow(),
       onFinished: () => this.#maybeExit(),
@@ -65,15 +65,15 @@ export class HandlerHost {
     });
     this.#lease = new HostLease(
       () => channel.readNow(),
-      () => this.#abortAll("lease-lost", NOT_ITS_OWN),
+      () => this.#abortAll("lease-lost", NO_LEASE_REASON),
     );
     channel.onBatch((batch) => {
-      for (const message of batch) this.#take(message);
+      for (const message of batch) this.#handle(message);
     });
   }
 
   /** Sends a message with the next batch. */
-  say(message: FromHost): void {
+  send(message: FromHost): void {
     this.#outbox.add(message);
   }
 
@@ -83,7 +83,7 @@ export class HandlerHost {
   }
 
   /** Reports why the host is about to exit, after all pending messages. */
-  fall(how: string, thrown?: { readonly error: unknown }): void {
+  reportCrash(how: string, thrown?: { readonly error: unknown }): void {
     const error = thrown === undefined ? undefined : failureOf(thrown.error).error;
     this.#outbox.add({ kind: "fallen", number: this.current, how, error });
     this.#outbox.flush();
@@ -94,43 +94,43 @@ export class HandlerHost {
   }
 
   /** The node has exited, so the host no longer owns its attempts. */
-  orphaned(): void {
-    this.#abortAll("lease-lost", NOT_ITS_OWN);
+  onParentExit(): void {
+    this.#abortAll("lease-lost", NO_LEASE_REASON);
   }
 
-  #take(message: ToHost): void {
+  #handle(message: ToHost): void {
     switch (message.kind) {
       case "cancel":
         // The signal's listeners are the attempt's own code.
-        this.#attribution.run({ number: message.number }, () => this.#runner.take(message));
+        this.#attribution.run({ number: message.number }, () => this.#runner.handle(message));
         break;
       case "grant":
-        this.#lease.granted(message.untilMs);
+        this.#lease.extend(message.untilMs);
         this.#outbox.add({ kind: "acknowledged", sequence: message.sequence });
         break;
       case "ping":
         // A blocking handler that polls its signal reads messages too, so wait for a turn of the event loop.
-        own.setImmediate(() => {
+        builtins.setImmediate(() => {
           this.#outbox.add({ kind: "pong" });
           this.#outbox.flush();
         });
         break;
       case "stop":
-        this.#stopping = true;
+        this.#isStopping = true;
         this.#abortAll("stopping", "the node is stopping");
         this.#maybeExit();
         break;
       default:
-        this.#runner.take(message);
+        this.#runner.handle(message);
         this.#schedule();
     }
   }
 
   #schedule(): void {
-    if (this.#scheduled || this.#runner.waiting.size === 0 || !this.#runner.mayStart) return;
-    this.#scheduled = true;
-    own.setImmediate(() => {
-      this.#scheduled = false;
+    if (this.#isScheduled || this.#runner.waiting.size === 0 || !this.#runner.mayStart) return;
+    this.#isScheduled = true;
+    builtins.setImmediate(() => {
+      this.#isScheduled = false;
       this.#startWaiting();
       this.#schedule();
     });
@@ -139,13 +139,13 @@ export class HandlerHost {
   #startWaiting(): void {
     // The node assumes that attempts sent after an unacknowledged grant have not started.
     this.#outbox.flush();
-    const untilMs = own.elapsedMs() + START_SLICE_MS;
+    const untilMs = builtins.elapsedMs() + START_SLICE_MS;
     for (const [number, assign] of this.#runner.waiting) {
       if (!this.#runner.mayStart) return;
       if (this.#lease.isHeld) this.#start(assign);
-      else this.#runner.giveBack(number, NOT_ITS_OWN);
+      else this.#runner.handBack(number, NO_LEASE_REASON);
       // A finished attempt must not time out because the next handler delays its report.
-      if (assign.assignment.timeoutMs > 0 || own.elapsedMs() >= untilMs) return;
+      if (assign.assignment.timeoutMs > 0 || builtins.elapsedMs() >= untilMs) return;
     }
   }
 
@@ -153,7 +153,7 @@ export class HandlerHost {
     const { number, assignment } = assign;
     const taskType = this.#options.handlers.get(assignment.type);
     if (taskType === undefined) {
-      this.#runner.giveBack(
+      this.#runner.handBack(
         number,
         `the handler host has no type ${JSON.stringify(assignment.type)}`,
       );
@@ -165,12 +165,12 @@ export class HandlerHost {
       owner.number = number;
       const { handler, middleware } = taskType;
       const around = this.#options.around?.();
-      const onWake = (): void => this.#noteWoken(taskId, owner);
+      const onWake = (): void => this.#recordWoken(taskId, owner);
       return this.#attribution.run(owner, () => run({ handler, middleware, around, onWake }));
     });
   }
 
-  #noteWoken(taskId: string, owner: RunOwner): void {
+  #recordWoken(taskId: string, owner: RunOwner): void {
     this.#woken.set(taskId, owner);
     for (const oldest of this.#woken.keys()) {
       if (this.#woken.size <= MAX_WOKEN_RUNS) break;
@@ -178,17 +178,17 @@ export class HandlerHost {
     }
   }
 
-  #abortAll(reason: AbortReason, why: string): void {
-    for (const [number] of this.#runner.waiting) this.#runner.giveBack(number, why);
-    for (const [number, order] of this.#runner.running) {
-      this.#take({ kind: "cancel", number, reason });
+  #abortAll(reason: AbortReason, description: string): void {
+    for (const [number] of this.#runner.waiting) this.#runner.handBack(number, description);
+    for (const [number, stopOrder] of this.#runner.running) {
+      this.#handle({ kind: "cancel", number, reason });
       // A stop waits for the handlers. So does a lost lease, if the result may still count.
-      if (!this.#stopping && order.voidsResult) this.#runner.giveBack(number, why);
+      if (!this.#isStopping && stopOrder.voidsResult) this.#runner.handBack(number, description);
     }
   }
 
   #maybeExit(): void {
-    if (!this.#stopping || this.#runner.running.size > 0) return;
+    if (!this.#isStopping || this.#runner.running.size > 0) return;
     this.#outbox.flush();
     this.#options.exit();
   }
@@ -198,7 +198,7 @@ export class HandlerHost {
 // exits, the leader reassigns them.
 
 /** Turns of the event loop to wait for a grant that has arrived but has not been read. */
-const TURNS_TO_READ = 2;
+const GRANT_READ_TURNS = 2;
 
 class HostLease {
   readonly #readNow: () => void;
@@ -219,22 +219,22 @@ class HostLease {
     return machineMs() < this.#untilMs;
   }
 
-  granted(untilMs: number): void {
+  extend(untilMs: number): void {
     this.#untilMs = untilMs;
     this.#stopTimer?.();
     this.#stopTimer = undefined;
-    const leftMs = untilMs - machineMs();
-    if (leftMs === Number.POSITIVE_INFINITY) return;
-    this.#stopTimer = startTimeout(Math.max(0, Math.ceil(leftMs)), () => this.#expire(0));
+    const remainingMs = untilMs - machineMs();
+    if (remainingMs === Number.POSITIVE_INFINITY) return;
+    this.#stopTimer = startTimeout(Math.max(0, Math.ceil(remainingMs)), () => this.#expire(0));
   }
 
   #expire(turns: number): void {
     this.#readNow();
     if (this.isHeld) return;
-    if (turns < TURNS_TO_READ) own.setImmediate(() => this.#expire(turns + 1));
+    if (turns < GRANT_READ_TURNS) builtins.setImmediate(() => this.#expire(turns + 1));
     else this.#onLost();
   }
 }
 
 /** The `Map` of a separate realm, so that a handler that modifies `Map.prototype` cannot affect the host. */
-export const OwnMap = runInNewContext("Map") as MapConstructor;
+export const IsolatedMap = runInNewContext("Map") as MapConstructor;

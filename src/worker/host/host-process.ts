@@ -2,12 +2,12 @@
 import { Socket } from "node:net";
 import { tieToParent } from "../../platform/lifeline/lifeline.js";
 import { openMessagePipe } from "../protocol/message-pipe.js";
-import { HOST_PIPE_FD, type HostSetting, type ToHost } from "../protocol/messages.js";
+import { HOST_PIPE_FD, type HostSettings, type ToHost } from "../protocol/messages.js";
 import { runHost } from "./run-host.js";
 
 type Batch = readonly ToHost[];
 /** The argv index of the user module's path. The remaining settings follow as JSON. */
-const SETTING_AT = 2;
+const SETTINGS_ARGV_INDEX = 2;
 /** Time for abort listeners. It must be below NODE_GRACE_MS, after which the tasks are reassigned. */
 const ORPHAN_GRACE_MS = 150;
 
@@ -30,15 +30,15 @@ pipe.on("close", () => {
   exit(1);
 });
 
-const [userModule = "", more = "{}"] = process.argv.slice(SETTING_AT);
-const { tracing } = JSON.parse(more) as Pick<HostSetting, "tracing">;
-const setting: HostSetting = { userModule, cell: undefined, tracing };
-const host = await runHost(setting, {
+const [userModule = "", settingsJson = "{}"] = process.argv.slice(SETTINGS_ARGV_INDEX);
+const { tracing } = JSON.parse(settingsJson) as Pick<HostSettings, "tracing">;
+const settings: HostSettings = { userModule, cell: undefined, tracing };
+const host = await runHost(settings, {
   send,
-  onBatch: (taker) => {
-    listener = taker;
+  onBatch: (batchListener) => {
+    listener = batchListener;
   },
   // The pipe can only be read by the event loop.
   readNow: () => undefined,
 });
-onOrphaned = () => host?.orphaned();
+onOrphaned = () => host?.onParentExit();

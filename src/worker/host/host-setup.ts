@@ -6,19 +6,19 @@ import type { TracingSubject } from "../../platform/tracing/tracing.js";
 const MAX_NICENESS = 19;
 
 /** Leaves CPU time for the node's own thread, which renews leases and votes. */
-export function raiseNiceness(by: number): void {
+export function raiseNiceness(increment: number): void {
   // Only Linux has a priority for each thread. Elsewhere this would slow down the whole node.
-  if (process.platform === "linux") setPriority(Math.min(MAX_NICENESS, getPriority() + by));
+  if (process.platform === "linux") setPriority(Math.min(MAX_NICENESS, getPriority() + increment));
 }
 
-/** Calls `instead` in place of `process.kill` when a handler signals this process, its parent or its group. */
+/** Calls `onSignal` in place of `process.kill` when a handler signals this process, its parent or its group. */
 export function interceptOwnSignals(
-  instead: (pid: number, signal?: string | number) => never,
+  onSignal: (pid: number, signal?: string | number) => never,
 ): void {
   const kill = process.kill.bind(process);
   process.kill = (pid, signal) => {
     const isOwn = pid === process.pid || pid === process.ppid || pid === 0 || pid === -process.pid;
-    return signal === 0 || !isOwn ? kill(pid, signal) : instead(pid, signal);
+    return signal === 0 || !isOwn ? kill(pid, signal) : onSignal(pid, signal);
   };
 }
 

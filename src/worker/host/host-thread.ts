@@ -1,7 +1,7 @@
 // Entry point of a handler host that runs in a worker thread of its node.
-import type { HostSetting } from "../protocol/messages.js";
+import type { HostSettings } from "../protocol/messages.js";
 import { runHost } from "./run-host.js";
 import { takeThreadChannel } from "./thread-channel.js";
 
 const { setting, channel } = takeThreadChannel();
-await runHost(setting as HostSetting, channel);
+await runHost(setting as HostSettings, channel);

@@ -2,25 +2,25 @@
 import type { HandlerSpans } from "../../platform/tracing/handler-spans.js";
 import { UserModuleError } from "../attempts/errors.js";
 import type { TaskType } from "../attempts/handler.js";
-import { LineAllowance, LINES_PER_SECOND, MAX_LINE_LENGTH } from "../attempts/log-line.js";
-import { describeThrown, cutText, MAX_READ_LENGTH } from "../attempts/outcome.js";
-import { keepBuiltins } from "../attempts/own-builtins.js";
+import { LogRateLimiter, LINES_PER_SECOND, MAX_LINE_LENGTH } from "../attempts/log-line.js";
+import { describeThrown, truncateText, MAX_READ_LENGTH } from "../attempts/outcome.js";
+import { captureBuiltins } from "../attempts/own-builtins.js";
 import { loadUserTypes } from "../attempts/user-module.js";
-import type { HostChannel, HostedType, HostSetting } from "../protocol/messages.js";
+import type { HostChannel, HostedType, HostSettings } from "../protocol/messages.js";
 import { SharedCell } from "../protocol/shared-cell.js";
-import { HandlerHost, OwnMap } from "./handler-host.js";
+import { HandlerHost, IsolatedMap } from "./handler-host.js";
 import { interceptOwnSignals, loadHandlerSpans, raiseNiceness } from "./host-setup.js";
 
 const NICENESS = 5;
 
 /** @returns the host, once its module is loaded; undefined if loading failed */
 export async function runHost(
-  { userModule, cell, tracing }: HostSetting,
+  { userModule, cell, tracing }: HostSettings,
   channel: HostChannel,
 ): Promise<HandlerHost | undefined> {
   raiseNiceness(NICENESS);
-  keepBuiltins();
-  const types = new OwnMap<string, TaskType>();
+  captureBuiltins();
+  const types = new IsolatedMap<string, TaskType>();
   const exit = process.exit.bind(process);
   let spans: HandlerSpans | undefined;
   const host = new HandlerHost({
@@ -30,21 +30,21 @@ export async function runHost(
     exit: () => void (spans?.close() ?? Promise.resolve()).then(() => exit(0)),
     around: () => spans?.around,
   });
-  watchForTheEnd(host, exit);
+  interceptExit(host, exit);
   new OutputCapture((stream, text) => {
-    host.say({ kind: "printed", number: host.current, stream, text });
+    host.send({ kind: "printed", number: host.current, stream, text });
   });
   try {
     for (const [name, type] of await loadUserTypes(userModule)) types.set(name, type);
     spans = tracing && (await loadHandlerSpans(tracing));
   } catch (error) {
-    host.say(rejectionOf(error));
+    host.send(rejectionOf(error));
     host.flush();
     return undefined;
   }
   const hosted: HostedType[] = [];
   for (const [name, { thread }] of types) hosted[hosted.length] = { name, thread };
-  host.say({ kind: "hello", types: hosted });
+  host.send({ kind: "hello", types: hosted });
   return host;
 }
 
@@ -57,40 +57,40 @@ function rejectionOf(error: unknown) {
   return { kind: "refused", code: "failed_to_load", message, type: undefined } as const;
 }
 
-// `watchForTheEnd` intercepts whatever terminates the host, so that it first flushes pending messages and
+// `interceptExit` intercepts whatever terminates the host, so that it first flushes pending messages and
 // reports the responsible attempt.
 
 type Exit = (code?: number | string | null) => never;
 
 /** Call it before the user's module is loaded. */
-function watchForTheEnd(host: HandlerHost, exit: Exit): void {
-  const fallen = (error: unknown, origin: NodeJS.UncaughtExceptionOrigin): never => {
-    const how =
+function interceptExit(host: HandlerHost, exit: Exit): void {
+  const onUncaught = (error: unknown, origin: NodeJS.UncaughtExceptionOrigin): never => {
+    const cause =
       origin === "unhandledRejection"
         ? "caused an unhandled promise rejection"
         : "threw an uncaught exception";
-    host.fall(how, { error });
+    host.reportCrash(cause, { error });
     return exit(1);
   };
-  process.on("uncaughtException", fallen);
+  process.on("uncaughtException", onUncaught);
   const removeAllListeners = process.removeAllListeners.bind(process);
   process.removeAllListeners = (...events) => {
     removeAllListeners(...events);
-    if (!process.listeners("uncaughtException").includes(fallen)) {
-      process.on("uncaughtException", fallen);
+    if (!process.listeners("uncaughtException").includes(onUncaught)) {
+      process.on("uncaughtException", onUncaught);
     }
     return process;
   };
   process.exit = (code) => {
-    host.fall(`called process.exit(${code === undefined || code === null ? "" : code})`);
+    host.reportCrash(`called process.exit(${code === undefined || code === null ? "" : code})`);
     return exit(code);
   };
   process.abort = () => {
-    host.fall("called process.abort()");
+    host.reportCrash("called process.abort()");
     return exit(1);
   };
   interceptOwnSignals((pid, signal) => {
-    host.fall(`called process.kill(${pid}${signal === undefined ? "" : `, ${signal}`})`);
+    host.reportCrash(`called process.kill(${pid}${signal === undefined ? "" : `, ${signal}`})`);
     return exit(1);
   });
 }
@@ -101,21 +101,21 @@ function watchForTheEnd(host: HandlerHost, exit: Exit): void {
 type StreamName = "stdout" | "stderr";
 
 class OutputCapture {
-  readonly #tell: (stream: StreamName, text: string) => void;
-  readonly #allowance = new LineAllowance();
+  readonly #onLine: (stream: StreamName, text: string) => void;
+  readonly #rateLimiter = new LogRateLimiter();
   /** The incomplete last line of each stream. */
-  readonly #rest = { stdout: "", stderr: "" };
+  readonly #partialLines = { stdout: "", stderr: "" };
 
-  /** Replaces the stdout and stderr of this thread or process. `tell` is called for each line. */
-  constructor(tell: (stream: StreamName, text: string) => void) {
-    this.#tell = tell;
+  /** Replaces the stdout and stderr of this thread or process. `onLine` is called for each line. */
+  constructor(onLine: (stream: StreamName, text: string) => void) {
+    this.#onLine = onLine;
     for (const name of ["stdout", "stderr"] as const) {
       process[name].write = (
         chunk: string | Uint8Array,
         encoding?: BufferEncoding | Callback,
         callback?: Callback,
       ) => {
-        this.#take(name, typeof chunk === "string" ? chunk : Buffer.from(chunk).toString());
+        this.#handleChunk(name, typeof chunk === "string" ? chunk : Buffer.from(chunk).toString());
         const done = typeof encoding === "function" ? encoding : callback;
         if (done !== undefined) process.nextTick(done);
         return true;
@@ -123,22 +123,22 @@ class OutputCapture {
     }
   }
 
-  #take(stream: StreamName, chunk: string): void {
-    const lines = (this.#rest[stream] + cutText(chunk, MAX_READ_LENGTH)).split("\n");
-    const rest = lines.pop() ?? "";
+  #handleChunk(stream: StreamName, chunk: string): void {
+    const lines = (this.#partialLines[stream] + truncateText(chunk, MAX_READ_LENGTH)).split("\n");
+    const partialLines = lines.pop() ?? "";
     // An overlong line is reported in pieces.
-    if (rest.length > MAX_LINE_LENGTH) lines.push(rest);
-    this.#rest[stream] = rest.length > MAX_LINE_LENGTH ? "" : rest;
-    for (const line of lines) this.#line(stream, line);
+    if (partialLines.length > MAX_LINE_LENGTH) lines.push(partialLines);
+    this.#partialLines[stream] = partialLines.length > MAX_LINE_LENGTH ? "" : partialLines;
+    for (const emitLine of lines) this.#emitLine(stream, emitLine);
   }
 
-  #line(stream: StreamName, text: string): void {
-    if (text === "" || !this.#allowance.take(Date.now())) return;
-    const heldBack = this.#allowance.takeHeldBack();
-    if (heldBack > 0) {
-      this.#tell(stream, `${heldBack} lines dropped: the limit is ${LINES_PER_SECOND} per second`);
+  #emitLine(stream: StreamName, text: string): void {
+    if (text === "" || !this.#rateLimiter.take(Date.now())) return;
+    const dropped = this.#rateLimiter.takeDroppedCount();
+    if (dropped > 0) {
+      this.#onLine(stream, `${dropped} lines dropped: the limit is ${LINES_PER_SECOND} per second`);
     }
-    this.#tell(stream, text.slice(0, MAX_LINE_LENGTH));
+    this.#onLine(stream, text.slice(0, MAX_LINE_LENGTH));
   }
 }
 

@@ -6,17 +6,17 @@ type Batch = readonly ToHost[];
 
 /** Call it before handlers are loaded: it removes the port from `workerData`, which they can read. */
 export function takeThreadChannel(): { readonly channel: HostChannel; readonly setting: object } {
-  const given = workerData as { port?: MessagePort };
-  const { port, ...setting } = given;
-  delete given.port;
+  const data = workerData as { port?: MessagePort };
+  const { port, ...setting } = data;
+  delete data.port;
   if (port === undefined) throw new Error("this file is run by a thread of a node");
   const send = port.postMessage.bind(port);
   let listener: (batch: Batch) => void = () => undefined;
   port.on("message", (batch: Batch) => listener(batch));
   const channel: HostChannel = {
     send: (batch) => send(batch),
-    onBatch: (taker) => {
-      listener = taker;
+    onBatch: (batchListener) => {
+      listener = batchListener;
     },
     readNow: () => {
       for (;;) {

@@ -6,7 +6,7 @@ interface Exposure {
   readonly grace: Grace;
   /** The start of the current unbroken run of exposures with this grace period. */
   readonly sinceMs: number;
-  readonly untilMs: number;
+  readonly coveredUntilBySlot: number;
 }
 
 /**
@@ -15,26 +15,29 @@ interface Exposure {
  */
 export class Cover {
   /** The time until which each slot covers the worker. */
-  readonly #untilMs = new Map<number, number>();
+  readonly #coveredUntilBySlot = new Map<number, number>();
   /** The latest exposure for each address and grace period. */
   #exposures: readonly Exposure[] = [];
 
   /** Records that a witness attested to the worker's presence, in response to the ping sent at `sentAtMs`. */
-  vouched(slot: number, sentAtMs: number): void {
-    this.#untilMs.set(slot, sentAtMs + COVER_MS);
+  recordAttestation(slot: number, sentAtMs: number): void {
+    this.#coveredUntilBySlot.set(slot, sentAtMs + COVER_MS);
   }
 
-  ended(slot: number, nowMs: number): void {
-    this.#untilMs.set(slot, Math.min(nowMs, this.#untilMs.get(slot) ?? -Infinity));
+  recordStreamEnd(slot: number, nowMs: number): void {
+    this.#coveredUntilBySlot.set(
+      slot,
+      Math.min(nowMs, this.#coveredUntilBySlot.get(slot) ?? -Infinity),
+    );
   }
 
   /** Records that an established stream to `address` closed with a status other than OK. */
   expose(address: string, grace: Grace, nowMs: number): void {
-    const current = this.#current(nowMs);
-    const sinceMs = current.find((one) => one.grace === grace)?.sinceMs ?? nowMs;
+    const activeExposures = this.#activeExposures(nowMs);
+    const sinceMs = activeExposures.find((one) => one.grace === grace)?.sinceMs ?? nowMs;
     this.#exposures = [
-      ...current.filter((one) => one.address !== address || one.grace !== grace),
-      { address, grace, sinceMs, untilMs: nowMs + grace.exposureMs },
+      ...activeExposures.filter((one) => one.address !== address || one.grace !== grace),
+      { address, grace, sinceMs, coveredUntilBySlot: nowMs + grace.exposureMs },
     ];
   }
 
@@ -44,7 +47,7 @@ export class Cover {
   }
 
   isExposed(nowMs: number): boolean {
-    return this.#current(nowMs).length > 0;
+    return this.#activeExposures(nowMs).length > 0;
   }
 
   /** Whether the worker has lost its cover, but can still keep its tasks by reconnecting. */
@@ -53,16 +56,16 @@ export class Cover {
   }
 
   mustAbort(nowMs: number): boolean {
-    return this.#current(nowMs).some(
+    return this.#activeExposures(nowMs).some(
       ({ grace, sinceMs }) => nowMs - Math.max(sinceMs, this.#coveredUntilMs) >= grace.reconnectMs,
     );
   }
 
   get #coveredUntilMs(): number {
-    return Math.max(...this.#untilMs.values());
+    return Math.max(...this.#coveredUntilBySlot.values());
   }
 
-  #current(nowMs: number): readonly Exposure[] {
-    return this.#exposures.filter(({ untilMs }) => nowMs < untilMs);
+  #activeExposures(nowMs: number): readonly Exposure[] {
+    return this.#exposures.filter(({ coveredUntilBySlot }) => nowMs < coveredUntilBySlot);
   }
 }

@@ -14,18 +14,24 @@ import {
 import { NODE_CHANNEL_OPTIONS } from "../../rpc/transport/channel-options.js";
 import { isExternalWorker } from "../../contract/input/identifiers.js";
 import { Cover } from "./cover.js";
-import { LONG_GRACE, PING_EVERY_MS, SHORT_GRACE, VOUCH_MS, WITNESSES } from "./timing.js";
+import {
+  LONG_GRACE,
+  PING_INTERVAL_MS,
+  SHORT_GRACE,
+  ATTESTATION_MS,
+  WITNESS_COUNT,
+} from "./timing.js";
 
 const FIRST_RETRY_MS = 25;
 const MAX_RETRY_MS = 1_000;
 /** A longer backoff would sleep through the time that the worker has to reconnect. */
 const MAX_URGENT_RETRY_MS = 50;
-const CHECK_COVER_MS = 50;
+const COVER_CHECK_INTERVAL_MS = 50;
 /**
  * A load balancer may have picked a dead backend. The timeout doubles each time it expires, to allow for slow
  * links.
  */
-const FIRST_RESPONSE_MS = 1_000;
+const FIRST_RESPONSE_TIMEOUT_MS = 1_000;
 
 /** "refused": the machine rejected the connection. */
 export type StreamEnd = "ok" | "broken" | "refused";
@@ -36,8 +42,8 @@ export interface PresenceConnection {
 }
 
 export interface PresenceListener {
-  answered(response: HoldResponse): void;
-  ended(how: StreamEnd): void;
+  onResponse(response: HoldResponse): void;
+  onEnd(endReason: StreamEnd): void;
 }
 
 /** Opens a stream. The listener is never called synchronously. */
@@ -70,7 +76,7 @@ interface Slot {
 export class PresenceStreams {
   readonly #options: PresenceStreamsOptions;
   readonly #cover = new Cover();
-  readonly #slots = Array.from({ length: WITNESSES }, (_, number): Slot => ({
+  readonly #slots = Array.from({ length: WITNESS_COUNT }, (_, number): Slot => ({
     number,
     address: undefined,
     connection: undefined,
@@ -81,7 +87,7 @@ export class PresenceStreams {
   }));
   /** Addresses at which a stream has been established, and whether a proxy was in between. */
   readonly #isProxied = new Map<string, boolean>();
-  #check: NodeJS.Timeout | undefined;
+  #coverCheckTimer: NodeJS.Timeout | undefined;
 
   constructor(options: PresenceStreamsOptions) {
     this.#options = options;
@@ -90,7 +96,7 @@ export class PresenceStreams {
 
   /** This looks like a crash to the witnesses, so call it only when no task runs. */
   stop(): void {
-    clearTimeout(this.#check);
+    clearTimeout(this.#coverCheckTimer);
     for (const slot of this.#slots) close(slot);
   }
 
@@ -103,9 +109,9 @@ export class PresenceStreams {
     }
     let isEstablished = false;
     let sentAtMs = 0;
-    const end = (how: StreamEnd): void => {
+    const endStream = (endReason: StreamEnd): void => {
       close(slot);
-      this.#noteEnd(slot.number, address, isEstablished, how);
+      this.#recordEnd(slot.number, address, isEstablished, endReason);
       if (!isEstablished) {
         slot.failures += 1;
         slot.tried.add(address);
@@ -117,19 +123,21 @@ export class PresenceStreams {
     const ping = (): void => {
       sentAtMs = monotonicMs();
       connection.ping({ workerId, slot: slot.number, address });
-      // A close is not evidence of a crash before the second ping, or after a silence as long as `VOUCH_MS`.
-      const timeoutMs = isEstablished ? VOUCH_MS : FIRST_RESPONSE_MS * 2 ** slot.timeouts;
-      schedule(slot, Math.min(VOUCH_MS, timeoutMs), () => {
+      // A close is not evidence of a crash before the second ping, or after a silence as long as `ATTESTATION_MS`.
+      const timeoutMs = isEstablished
+        ? ATTESTATION_MS
+        : FIRST_RESPONSE_TIMEOUT_MS * 2 ** slot.timeouts;
+      schedule(slot, Math.min(ATTESTATION_MS, timeoutMs), () => {
         if (!isEstablished) slot.timeouts += 1;
-        end("ok");
+        endStream("ok");
       });
     };
     const connection = dial(address, {
-      answered: ({ vouches, proxied = false }) => {
+      onResponse: ({ vouches, proxied = false }) => {
         if (slot.connection !== connection) return;
-        if (vouches) this.#cover.vouched(slot.number, sentAtMs);
+        if (vouches) this.#cover.recordAttestation(slot.number, sentAtMs);
         if (isEstablished) {
-          schedule(slot, PING_EVERY_MS, ping);
+          schedule(slot, PING_INTERVAL_MS, ping);
           return;
         }
         isEstablished = true;
@@ -139,22 +147,22 @@ export class PresenceStreams {
         ping();
         onEstablished?.();
       },
-      ended: (how) => {
-        if (slot.connection === connection) end(how);
+      onEnd: (endReason) => {
+        if (slot.connection === connection) endStream(endReason);
       },
     });
     slot.connection = connection;
     ping();
   }
 
-  #noteEnd(slot: number, address: string, wasEstablished: boolean, how: StreamEnd): void {
+  #recordEnd(slot: number, address: string, wasEstablished: boolean, endReason: StreamEnd): void {
     const nowMs = this.#options.monotonicMs();
     const isNode = !isExternalWorker(this.#options.workerId);
     const isProxied = this.#isProxied.get(address) === true;
-    this.#cover.ended(slot, nowMs);
-    if (wasEstablished && how !== "ok") {
+    this.#cover.recordStreamEnd(slot, nowMs);
+    if (wasEstablished && endReason !== "ok") {
       this.#cover.expose(address, isNode || isProxied ? LONG_GRACE : SHORT_GRACE, nowMs);
-    } else if (how === "refused" && isNode && !isProxied) {
+    } else if (endReason === "refused" && isNode && !isProxied) {
       // The witness is dead and its observations are lost. This lets the last surviving node keep its tasks.
       this.#cover.withdraw(address);
     }
@@ -166,17 +174,17 @@ export class PresenceStreams {
    * uses. One slot always uses an address that has worked, because the others may be firewalled.
    */
   #nextAddress(slot: Slot): string | undefined {
-    const all = this.#options.addresses();
+    const addresses = this.#options.addresses();
     for (const known of this.#isProxied.keys()) {
-      if (!all.includes(known) && !this.#slots.some(({ address }) => address === known)) {
+      if (!addresses.includes(known) && !this.#slots.some(({ address }) => address === known)) {
         this.#isProxied.delete(known);
       }
     }
     const hasWorked = (address = ""): boolean => this.#isProxied.has(address);
     const taken = this.#slots.filter((other) => other !== slot).map(({ address }) => address);
-    const free = all.filter((address) => !taken.includes(address));
-    const mustStay = !taken.some(hasWorked) && free.some(hasWorked);
-    const candidates = mustStay ? free.filter(hasWorked) : free;
+    const free = addresses.filter((address) => !taken.includes(address));
+    const mustUseWorkingAddress = !taken.some(hasWorked) && free.some(hasWorked);
+    const candidates = mustUseWorkingAddress ? free.filter(hasWorked) : free;
     if (slot.failures === 0 && candidates.includes(slot.address ?? "")) return slot.address;
     if (candidates.every((address) => slot.tried.has(address))) slot.tried.clear();
     return candidates.find((address) => !slot.tried.has(address));
@@ -184,9 +192,9 @@ export class PresenceStreams {
 
   #checkCover(): void {
     const { onUncovered, monotonicMs } = this.#options;
-    clearTimeout(this.#check);
+    clearTimeout(this.#coverCheckTimer);
     if (!this.#cover.isExposed(monotonicMs())) return;
-    this.#check = setTimeout(() => this.#checkCover(), CHECK_COVER_MS);
+    this.#coverCheckTimer = setTimeout(() => this.#checkCover(), COVER_CHECK_INTERVAL_MS);
     if (this.#cover.mustAbort(monotonicMs())) onUncovered();
   }
 }
@@ -204,22 +212,22 @@ function close(slot: Slot): void {
 }
 
 export function grpcDialer(
-  secured: ChannelCredentials = credentials.createInsecure(),
+  channelCredentials: ChannelCredentials = credentials.createInsecure(),
   interceptors: Interceptor[] = [],
 ): DialWitness {
   return (address, listener) => {
-    const client = new PresenceServiceClient(address, secured, {
+    const client = new PresenceServiceClient(address, channelCredentials, {
       ...NODE_CHANNEL_OPTIONS,
       // An HTTP/2 ping timeout would close the connection to a node that is only silent.
       "grpc.keepalive_time_ms": -1,
       interceptors,
     });
     const stream = client.hold();
-    stream.on("data", (response: HoldResponse) => listener.answered(response));
+    stream.on("data", (response: HoldResponse) => listener.onResponse(response));
     stream.on("status", ({ code, details }: StatusObject) => {
-      if (code === status.OK) listener.ended("ok");
+      if (code === status.OK) listener.onEnd("ok");
       // gRPC keeps only the text of the system error.
-      else listener.ended(details.includes("ECONNREFUSED") ? "refused" : "broken");
+      else listener.onEnd(details.includes("ECONNREFUSED") ? "refused" : "broken");
     });
     // The status event that follows reports the error.
     stream.on("error", () => undefined);

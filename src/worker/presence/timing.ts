@@ -2,9 +2,9 @@
 // margin between what a worker assumes and what the mesh does (decision 22).
 
 /** The number of nodes to which a worker holds a presence stream. */
-export const WITNESSES = 3;
+export const WITNESS_COUNT = 3;
 
-export const PING_EVERY_MS = 1_000;
+export const PING_INTERVAL_MS = 1_000;
 /**
  * A stream that was silent for longer proves nothing by closing: a timeout may have closed it. This must
  * be less than the HTTP/2 ping timeout of the gRPC server.
@@ -14,13 +14,13 @@ export const HEALTHY_MS = 3_000;
 /** A worker relies on an open stream for this long after it sent a ping that the witness attested. */
 export const COVER_MS = 8_000;
 /** The witness reports the worker as present for this long, which exceeds `COVER_MS`. */
-export const VOUCH_MS = 10_000;
+export const ATTESTATION_MS = 10_000;
 
 /** How the worker and the leader act on a closed stream. */
 export interface Grace {
   /** A witness reports the close for at most this long, and never beyond the worker's exposure. */
-  readonly testimonyMs: number;
-  /** The worker expects that report for this long, which exceeds `testimonyMs`. */
+  readonly reportMs: number;
+  /** The worker expects that report for this long, which exceeds `reportMs`. */
   readonly exposureMs: number;
   /** An exposed worker that has had no cover for this long aborts its tasks. */
   readonly reconnectMs: number;
@@ -30,17 +30,17 @@ export interface Grace {
 
 /** For an external worker's direct stream. */
 export const SHORT_GRACE: Grace = {
-  testimonyMs: 5_000,
+  reportMs: 5_000,
   exposureMs: 6_000,
   reconnectMs: 600,
   releaseMs: 900,
 };
 /**
  * For a stream through a proxy, which may be restarting, and for a node's stream. `releaseMs` must not exceed
- * the `testimonyMs` of `SHORT_GRACE`: after that, older witnesses forget the cover that they gave.
+ * the `reportMs` of `SHORT_GRACE`: after that, older witnesses forget the cover that they gave.
  */
 export const LONG_GRACE: Grace = {
-  testimonyMs: 9_000,
+  reportMs: 9_000,
   exposureMs: 10_000,
   reconnectMs: 4_500,
   releaseMs: 5_000,

@@ -1,5 +1,5 @@
 // Batches the messages of one event loop turn, so that they cross the thread or process boundary together.
-import { own } from "../attempts/own-builtins.js";
+import { builtins } from "../attempts/own-builtins.js";
 
 /** If the event loop is blocked for longer than this, the next message flushes the batch. */
 const MAX_WAIT_MS = 20;
@@ -7,7 +7,7 @@ const MAX_WAIT_MS = 20;
 export class BatchSender<Message> {
   readonly #send: (batch: readonly Message[]) => void;
   #batch: Message[] = [];
-  #sinceMs = 0;
+  #batchStartedAtMs = 0;
   #scheduled: NodeJS.Immediate | undefined;
 
   constructor(send: (batch: readonly Message[]) => void) {
@@ -18,16 +18,16 @@ export class BatchSender<Message> {
     // Avoids `push`, which a handler may have replaced.
     this.#batch[this.#batch.length] = message;
     if (this.#scheduled === undefined) {
-      this.#sinceMs = own.elapsedMs();
-      this.#scheduled = own.setImmediate(() => this.flush());
-    } else if (own.elapsedMs() - this.#sinceMs > MAX_WAIT_MS) {
+      this.#batchStartedAtMs = builtins.elapsedMs();
+      this.#scheduled = builtins.setImmediate(() => this.flush());
+    } else if (builtins.elapsedMs() - this.#batchStartedAtMs > MAX_WAIT_MS) {
       this.flush();
     }
   }
 
   /** Sends the pending messages immediately. Call it before exiting, and before code that may never yield. */
   flush(): void {
-    own.clearImmediate(this.#scheduled);
+    builtins.clearImmediate(this.#scheduled);
     this.#scheduled = undefined;
     if (this.#batch.length === 0) return;
     const batch = this.#batch;

@@ -1,8 +1,8 @@
 // The supervising side of the host protocol. Tracks the attempts that one host was given and has not reported.
-import { PassingMap } from "../../platform/collections/passing-map.js";
+import { HighChurnMap } from "../../platform/collections/passing-map.js";
 import type { AttemptHost, AttemptListener, TaskAssignment } from "../attempts/attempt.js";
 import type { PlacedAttempt, PlaceEvents } from "../attempts/handler-place.js";
-import { NOT_ASKED_ANY_MORE } from "../attempts/mesh-requests.js";
+import { ABORTED_RESPONSE } from "../attempts/mesh-requests.js";
 import type { AttemptResult } from "../attempts/outcome.js";
 import type { AttemptCommand, AttemptEvent, AttemptNumber } from "./messages.js";
 import { isResumable, RecentSuspensions } from "./recent-suspensions.js";
@@ -17,7 +17,7 @@ export interface HostedAttempt {
 export class HostedAttempts implements AttemptHost {
   readonly events: PlaceEvents;
   /** Oldest first. */
-  readonly open = new PassingMap<AttemptNumber, HostedAttempt>();
+  readonly open = new HighChurnMap<AttemptNumber, HostedAttempt>();
   readonly #send: (command: AttemptCommand) => void;
   readonly #suspended = new RecentSuspensions();
   readonly #cell: SharedCell | undefined;
@@ -37,7 +37,12 @@ export class HostedAttempts implements AttemptHost {
     return this.#lastNumber;
   }
 
-  run({ assignment, maxResultBytes, order, listener }: PlacedAttempt): Promise<AttemptResult> {
+  run({
+    assignment,
+    maxResultBytes,
+    order: stopOrder,
+    listener,
+  }: PlacedAttempt): Promise<AttemptResult> {
     this.#lastNumber += 1;
     const number = this.#lastNumber;
     this.#suspended.delete(assignment.taskId);
@@ -45,7 +50,7 @@ export class HostedAttempts implements AttemptHost {
       this.open.set(number, { assignment, listener, settle });
       listener.hosted?.(this, number);
       this.#send({ kind: "assign", number, assignment, maxResultBytes });
-      order.onGiven((reason) => {
+      stopOrder.onRequested((reason) => {
         if (this.open.has(number)) this.#send({ kind: "cancel", number, reason });
       });
     });
@@ -72,7 +77,7 @@ export class HostedAttempts implements AttemptHost {
     this.#send({ kind: "drain" });
   }
 
-  take(event: AttemptEvent): void {
+  handle(event: AttemptEvent): void {
     if (event.kind === "wake") {
       this.events.emit("woke", event.run);
       return;
@@ -96,9 +101,12 @@ export class HostedAttempts implements AttemptHost {
         attempt?.listener.line(event.line);
         break;
       case "ask": {
-        const { question, request } = event;
-        const asked = attempt?.listener.ask(request) ?? Promise.resolve(NOT_ASKED_ANY_MORE);
-        void asked.then((answer) => this.#send({ kind: "answer", question, answer }));
+        const { question: requestId, request } = event;
+        const pendingResponse =
+          attempt?.listener.sendRequest(request) ?? Promise.resolve(ABORTED_RESPONSE);
+        void pendingResponse.then((response) =>
+          this.#send({ kind: "answer", question: requestId, answer: response }),
+        );
         break;
       }
       case "report":

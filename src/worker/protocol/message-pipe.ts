@@ -6,33 +6,33 @@ import { deserialize, serialize } from "node:v8";
 const LENGTH_BYTES = 4;
 
 /**
- * @param onGarbled called if the received bytes are not a valid message. Reading then stops.
+ * @param onCorrupt called if the received bytes are not a valid message. Reading then stops.
  * @returns the send function, which drops messages once the pipe is closed
  */
 export function openMessagePipe(
   socket: Socket,
   onMessage: (message: unknown) => void,
-  onGarbled: (error: unknown) => void,
+  onCorrupt: (error: unknown) => void,
 ): (message: unknown) => void {
-  let awaitedBytes: number | undefined;
-  const next = (): Buffer | undefined => {
-    awaitedBytes ??= (socket.read(LENGTH_BYTES) as Buffer | null)?.readUInt32LE();
-    if (awaitedBytes === undefined) return undefined;
-    const body = socket.read(awaitedBytes) as Buffer | null;
+  let frameBytes: number | undefined;
+  const readFrame = (): Buffer | undefined => {
+    frameBytes ??= (socket.read(LENGTH_BYTES) as Buffer | null)?.readUInt32LE();
+    if (frameBytes === undefined) return undefined;
+    const body = socket.read(frameBytes) as Buffer | null;
     if (body === null) return undefined;
-    awaitedBytes = undefined;
+    frameBytes = undefined;
     return body;
   };
   socket.on("readable", () => {
     for (;;) {
       let message: unknown;
       try {
-        const body = next();
+        const body = readFrame();
         if (body === undefined) return;
         message = deserialize(body);
       } catch (error) {
         socket.destroy();
-        onGarbled(error);
+        onCorrupt(error);
         return;
       }
       onMessage(message);

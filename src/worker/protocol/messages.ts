@@ -24,7 +24,7 @@ import type { TaskAssignment } from "../attempts/attempt.js";
 import type { UserModuleErrorCode } from "../attempts/errors.js";
 import type { AbortReason } from "../attempts/handler.js";
 import type { LogLine } from "../attempts/log-line.js";
-import type { MeshAnswer, MeshRequest, QuestionNumber } from "../attempts/mesh-requests.js";
+import type { MeshResponse, MeshRequest, RequestId } from "../attempts/mesh-requests.js";
 import type { AttemptResult } from "../attempts/outcome.js";
 import type { SuspendedRun } from "../attempts/wake-listener.js";
 
@@ -42,7 +42,7 @@ export interface Assign {
 export type AttemptCommand =
   | Assign
   | { readonly kind: "cancel"; readonly number: AttemptNumber; readonly reason: AbortReason }
-  | { readonly kind: "answer"; readonly question: QuestionNumber; readonly answer: MeshAnswer }
+  | { readonly kind: "answer"; readonly question: RequestId; readonly answer: MeshResponse }
   /**
    * The time until which attempts may start, on the machine's monotonic clock. Before the first permit, there
    * is no limit.
@@ -92,7 +92,7 @@ export type AttemptEvent =
   | {
       readonly kind: "ask";
       readonly number: AttemptNumber;
-      readonly question: QuestionNumber;
+      readonly question: RequestId;
       readonly request: MeshRequest;
     }
   | {
@@ -138,7 +138,7 @@ export type FromHost =
 export const HOST_PIPE_FD = 3;
 
 /** A host's startup settings. */
-export interface HostSetting {
+export interface HostSettings {
   /** Path of the user's module. */
   readonly userModule: string;
   /** Shared with the node if both are in the same process. See `shared-cell`. */
@@ -148,7 +148,7 @@ export interface HostSetting {
 }
 
 /** The startup settings of a thread that runs `thread: true` types. */
-export interface TypeThreadSetting extends Pick<HostSetting, "tracing" | "cell"> {
+export interface PoolThreadSettings extends Pick<HostSettings, "tracing" | "cell"> {
   /** Undefined if there are only built-in types. */
   readonly userModule: string | undefined;
 }

@@ -12,14 +12,14 @@ export class SharedCell {
   readonly buffer: SharedArrayBuffer;
   readonly #current: Int32Array;
   readonly #recallsSent: Int32Array;
-  readonly #decided: BigInt64Array;
+  readonly #decidedThrough: BigInt64Array;
   readonly #prefetched: BigInt64Array;
 
   constructor(buffer = new SharedArrayBuffer(3 * WORD_BYTES)) {
     this.buffer = buffer;
     this.#current = new Int32Array(buffer, 0, 1);
     this.#recallsSent = new Int32Array(buffer, Int32Array.BYTES_PER_ELEMENT, 1);
-    this.#decided = new BigInt64Array(buffer, WORD_BYTES, 1);
+    this.#decidedThrough = new BigInt64Array(buffer, WORD_BYTES, 1);
     this.#prefetched = new BigInt64Array(buffer, 2 * WORD_BYTES, 1);
   }
 
@@ -43,12 +43,14 @@ export class SharedCell {
 
   /** No attempt with a higher number has started. */
   get startedThrough(): AttemptNumber {
-    return Number(load(this.#decided, 0));
+    return Number(load(this.#decidedThrough, 0));
   }
 
   /** Takes the right to start an attempt. False if it was recalled. */
   claim(number: AttemptNumber, isPrefetched = false): boolean {
-    return (!isPrefetched || advance(this.#prefetched, number)) && advance(this.#decided, number);
+    return (
+      (!isPrefetched || advance(this.#prefetched, number)) && advance(this.#decidedThrough, number)
+    );
   }
 
   /** Prefetched attempts up to this one have started or were recalled. */
@@ -67,7 +69,7 @@ export class SharedCell {
    * @returns the number above which attempts were recalled
    */
   recall(last: AttemptNumber): AttemptNumber {
-    return Number(exchange(this.#decided, 0, toBigInt(last)));
+    return Number(exchange(this.#decidedThrough, 0, toBigInt(last)));
   }
 }
 

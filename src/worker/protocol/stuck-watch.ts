@@ -2,30 +2,31 @@
 // not started there.
 import type { TaskAssignment } from "../attempts/attempt.js";
 import type { PlacedAttempt, PlaceEvents } from "../attempts/handler-place.js";
-import { type AttemptResult, givenBack } from "../attempts/outcome.js";
+import { type AttemptResult, handedBack } from "../attempts/outcome.js";
 import { HostedAttempts } from "./hosted-attempts.js";
 import type { AttemptCommand, AttemptEvent, Ping, Pong } from "./messages.js";
 import type { SharedCell } from "./shared-cell.js";
-import { RETURNED, StartLimitTimer } from "../attempts/start-limit.js";
+import { UNSTARTED_RESULT, StartDeadlineTimer } from "../attempts/start-limit.js";
 
-const BEAT_MS = 250;
+const HEARTBEAT_MS = 250;
 /** Long enough for a major garbage collection or a briefly starved thread. */
 export const STUCK_AFTER_MS = 2_000;
 /** The limit of `ExternalWorkerHello.stuck`. */
 const MAX_CAUSE_LENGTH = 256;
 /** Why a task is handed back. It does not name the blocking task, which may belong to another tenant. */
-export const NOT_STARTED = "the task had not started, and the worker's event loop was blocked";
+export const BLOCKED_LOOP_REASON =
+  "the task had not started, and the worker's event loop was blocked";
 
 /** The attempts of a host whose handlers share one event loop. */
 export class WatchedAttempts extends HostedAttempts {
   readonly #send: (ping: Ping) => void;
   readonly #cell: SharedCell | undefined;
   readonly #onStuckChange: (() => void) | undefined;
-  readonly #timer = setInterval(() => this.#beat(), BEAT_MS).unref();
+  readonly #timer = setInterval(() => this.#heartbeat(), HEARTBEAT_MS).unref();
   /** Heartbeats since the unanswered ping. A freeze of the whole process adds one, however long it lasts. */
-  #missedBeats: number | undefined;
+  #missedHeartbeats: number | undefined;
   #cause: string | undefined;
-  readonly #startLimit = new StartLimitTimer(
+  readonly #startDeadlineTimer = new StartDeadlineTimer(
     () => this.#unclaimed(),
     () => this.returnPrefetched(),
   );
@@ -53,27 +54,27 @@ export class WatchedAttempts extends HostedAttempts {
 
   override run(attempt: PlacedAttempt): Promise<AttemptResult> {
     const result = super.run(attempt);
-    this.#startLimit.watch(attempt.assignment);
+    this.#startDeadlineTimer.watch(attempt.assignment);
     return result;
   }
 
-  override take(event: AttemptEvent | Pong): void {
+  override handle(event: AttemptEvent | Pong): void {
     if (event.kind === "pong") {
-      this.#missedBeats = undefined;
+      this.#missedHeartbeats = undefined;
       if (this.#cause !== undefined) this.#setCause(undefined);
     } else {
-      super.take(event);
+      super.handle(event);
     }
   }
 
   /** Hands back every prefetched attempt that has not started. */
   returnPrefetched(): void {
     if (this.#cell === undefined) return;
-    const keptThrough = this.#cell.recallPrefetched(this.lastNumber);
+    const startedThrough = this.#cell.recallPrefetched(this.lastNumber);
     for (const [number, { assignment, settle }] of this.open) {
-      if (number <= keptThrough || assignment.startByMs === undefined) continue;
+      if (number <= startedThrough || assignment.startByMs === undefined) continue;
       this.open.delete(number);
-      settle(RETURNED);
+      settle(UNSTARTED_RESULT);
     }
     // Wakes the handlers' thread, where other attempts may be waiting behind these.
     this.#send({ kind: "ping" });
@@ -89,23 +90,23 @@ export class WatchedAttempts extends HostedAttempts {
     for (const [number, { assignment }] of this.open) if (number > claimedThrough) yield assignment;
   }
 
-  #beat(): void {
-    if (this.#missedBeats !== undefined) {
-      this.#missedBeats += 1;
-      if (this.#missedBeats === STUCK_AFTER_MS / BEAT_MS) this.#declareStuck();
+  #heartbeat(): void {
+    if (this.#missedHeartbeats !== undefined) {
+      this.#missedHeartbeats += 1;
+      if (this.#missedHeartbeats === STUCK_AFTER_MS / HEARTBEAT_MS) this.#declareStuck();
     } else if (this.open.size > 0) {
-      this.#missedBeats = 0;
+      this.#missedHeartbeats = 0;
       this.#send({ kind: "ping" });
     }
   }
 
   #declareStuck(): void {
     this.returnPrefetched();
-    const keptThrough = this.#cell?.recall(this.lastNumber) ?? this.lastNumber;
-    const all = [...this.open];
+    const startedThrough = this.#cell?.recall(this.lastNumber) ?? this.lastNumber;
+    const openAttempts = [...this.open];
     // The most recently started handler is the likeliest cause.
-    const suspects = all
-      .filter(([number]) => number <= keptThrough)
+    const suspects = openAttempts
+      .filter(([number]) => number <= startedThrough)
       .map(([, { assignment }]) => `${assignment.type} (task ${assignment.taskId})`)
       .reverse();
     const running = suspects.length === 0 ? "" : ` while running ${suspects.join(", ")}`;
@@ -113,10 +114,12 @@ export class WatchedAttempts extends HostedAttempts {
     this.#setCause(
       cause.length > MAX_CAUSE_LENGTH ? `${cause.slice(0, MAX_CAUSE_LENGTH - 1)}…` : cause,
     );
-    for (const [number, { assignment, settle }] of all) {
-      if (number <= keptThrough) continue;
+    for (const [number, { assignment, settle }] of openAttempts) {
+      if (number <= startedThrough) continue;
       this.open.delete(number);
-      settle(assignment.startByMs === undefined ? givenBack(NOT_STARTED) : RETURNED);
+      settle(
+        assignment.startByMs === undefined ? handedBack(BLOCKED_LOOP_REASON) : UNSTARTED_RESULT,
+      );
     }
   }
 

@@ -7,13 +7,13 @@ import { holdLifeline } from "../../platform/lifeline/lifeline.js";
 import { openMessagePipe } from "../protocol/message-pipe.js";
 import {
   type FromHost,
-  type HostSetting,
+  type HostSettings,
   type ToHost,
   HOST_PIPE_FD,
 } from "../protocol/messages.js";
 
 /** How a host exited, as far as the system reports it. */
-export type HostEnd =
+export type HostExit =
   | { readonly kind: "exited"; readonly how: string; readonly code?: number }
   | { readonly kind: "out-of-memory" }
   | { readonly kind: "failed"; readonly error: unknown };
@@ -27,7 +27,7 @@ export interface HostCarrier {
 export interface CarrierListener {
   readonly batch: (batch: readonly FromHost[]) => void;
   /** Called once, after all of the host's messages. */
-  readonly end: (end: HostEnd) => void;
+  readonly end: (end: HostExit) => void;
 }
 
 // A host in a separate process, for code that may crash a process or needs one to itself.
@@ -40,7 +40,7 @@ const PROCESS_FILE = fileURLToPath(
 /** @param heapMb the limit of its JavaScript heap */
 export function processCarrier(
   heapMb: number,
-  { userModule, tracing }: HostSetting,
+  { userModule, tracing }: HostSettings,
   listener: CarrierListener,
 ): HostCarrier {
   const flags = process.execArgv.filter((flag) => !flag.startsWith("--inspect"));
@@ -49,11 +49,11 @@ export function processCarrier(
     stdio: ["ignore", "inherit", "inherit", "pipe", "pipe"],
   });
   holdLifeline(child);
-  let ended = false;
-  let garbled: HostEnd | undefined;
-  const end = (how: HostEnd): void => {
-    if (ended) return;
-    ended = true;
+  let hasExited = false;
+  let pipeFailure: HostExit | undefined;
+  const end = (how: HostExit): void => {
+    if (hasExited) return;
+    hasExited = true;
     listener.end(how);
   };
   const pipe = child.stdio[HOST_PIPE_FD] as Socket;
@@ -61,21 +61,21 @@ export function processCarrier(
     pipe,
     (batch) => listener.batch(batch as readonly FromHost[]),
     (cause) => {
-      const what = `something else wrote to file descriptor ${HOST_PIPE_FD}, its pipe to the node`;
-      garbled = { kind: "failed", error: new Error(what, { cause }) };
+      const message = `something else wrote to file descriptor ${HOST_PIPE_FD}, its pipe to the node`;
+      pipeFailure = { kind: "failed", error: new Error(message, { cause }) };
       child.kill("SIGKILL");
     },
   );
   child.on("error", (error) => end({ kind: "failed", error }));
   // Unlike "exit", "close" fires after the child's last message.
-  child.on("close", (code, signal) => end(garbled ?? endOf(code, signal)));
+  child.on("close", (code, signal) => end(pipeFailure ?? exitOf(code, signal)));
   return {
     send,
     terminate: () => void child.kill("SIGKILL"),
   };
 }
 
-function endOf(code: number | null, signal: NodeJS.Signals | null): HostEnd {
+function exitOf(code: number | null, signal: NodeJS.Signals | null): HostExit {
   if (signal === null) {
     return { kind: "exited", how: `its process exited with code ${code ?? "unknown"}` };
   }
@@ -92,27 +92,27 @@ const THREAD_FILE = new URL("../../../dist/worker/host/host-thread.js", import.m
 /** @param heapMb the limit of its heap; `--max-old-space-size` of the process overrides it */
 export function threadCarrier(
   heapMb: number,
-  setting: HostSetting,
+  settings: HostSettings,
   listener: CarrierListener,
 ): HostCarrier {
-  return openThread(THREAD_FILE, heapMb, setting, listener);
+  return openThread(THREAD_FILE, heapMb, settings, listener);
 }
 
-/** Starts a thread that runs `file`, which gets `setting` from `takeThreadChannel`. */
+/** Starts a thread that runs `file`, which gets `settings` from `takeThreadChannel`. */
 export function openThread(
   file: URL,
   heapMb: number,
-  setting: object,
+  settings: object,
   listener: CarrierListener,
 ): HostCarrier {
   // Use a private channel, because any code in the thread can use the thread's own port.
   const { port1: port, port2 } = new MessageChannel();
   const thread = new Worker(file, {
-    workerData: { ...setting, port: port2 },
+    workerData: { ...settings, port: port2 },
     transferList: [port2],
     resourceLimits: { maxOldGenerationSizeMb: heapMb },
   });
-  let failure: HostEnd | undefined;
+  let failure: HostExit | undefined;
   port.on("message", (batch: readonly FromHost[]) => listener.batch(batch));
   thread.on("error", (error: unknown) => {
     failure = isOutOfMemory(error) ? { kind: "out-of-memory" } : { kind: "failed", error };

@@ -9,27 +9,27 @@ import { BatchSender } from "../protocol/batch-sender.js";
 import type { AttemptNumber, FromHost, HostedType, ToHost } from "../protocol/messages.js";
 import { SharedCell } from "../protocol/shared-cell.js";
 import { WatchedAttempts } from "../protocol/stuck-watch.js";
-import { LOAD_MS } from "../attempts/user-module.js";
-import { type HostCarrier, type HostEnd, processCarrier, threadCarrier } from "./carrier.js";
+import { LOAD_TIMEOUT_MS } from "../attempts/user-module.js";
+import { type HostCarrier, type HostExit, processCarrier, threadCarrier } from "./carrier.js";
 import {
-  type Author,
-  EndedAttempts,
+  type TaskRef,
+  FinishedAttempts,
   type HostEvidence,
   type HostVerdict,
   verdictOf,
 } from "./host-verdict.js";
 
-/** The host enforces `LOAD_MS` itself, but cannot report a timeout if the module blocks its event loop. */
-const START_MS = LOAD_MS + 2_000;
+/** The host enforces `LOAD_TIMEOUT_MS` itself, but cannot report a timeout if the module blocks its event loop. */
+const START_TIMEOUT_MS = LOAD_TIMEOUT_MS + 2_000;
 /** The host gets no more attempts after this many missed heartbeats. */
-const SILENT_BEATS = 2;
+const MAX_MISSED_HEARTBEATS = 2;
 
-export interface HostLifeOptions {
+export interface HostInstanceOptions {
   readonly isolation: "thread" | "process";
   readonly userModule: string;
   readonly heapMb: number;
   /** The interval between heartbeats. */
-  readonly beatMs: number;
+  readonly heartbeatMs: number;
   /** A host that has not responded for this long is terminated. */
   readonly maxBlockMs: number;
   /** The same limit once an attempt has been aborted. Also the time that the host gets to exit. */
@@ -38,131 +38,131 @@ export interface HostLifeOptions {
   readonly tracing?: TracingSubject | undefined;
 }
 
-export interface HostLifeListener {
+export interface HostInstanceListener {
   readonly events: PlaceEvents;
   /** Called when the host's event loop has become stuck, or has recovered. */
   readonly stuckChanged: () => void;
-  readonly blocked: (by: Author, forMs: number) => void;
+  readonly blocked: (owner: TaskRef, forMs: number) => void;
   readonly printed: (assignment: TaskAssignment | undefined, stream: string, text: string) => void;
   /** Called once, after the host's attempts have been settled. */
-  readonly ended: (verdict: HostVerdict) => void;
+  readonly hasExited: (verdict: HostVerdict) => void;
 }
 
-export class HostLife {
+export class HostInstance {
   readonly attempts: WatchedAttempts;
-  readonly #options: HostLifeOptions;
-  readonly #listener: HostLifeListener;
+  readonly #options: HostInstanceOptions;
+  readonly #listener: HostInstanceListener;
   readonly #carrier: HostCarrier;
   readonly #outbox: BatchSender<ToHost>;
   readonly #cell: SharedCell | undefined;
-  readonly #before = new EndedAttempts();
+  readonly #finishedAttempts = new FinishedAttempts();
   /** Resolves with the module's types, or rejects with a UserModuleError. */
   readonly loaded: Promise<readonly HostedType[]>;
-  readonly #over: Promise<void>;
+  readonly #exited: Promise<void>;
   #settleLoad:
     { resolve(types: readonly HostedType[]): void; reject(error: Error): void } | undefined;
-  #beat: NodeJS.Timeout | undefined;
+  #heartbeat: NodeJS.Timeout | undefined;
   #stopStartTimer: () => void = () => undefined;
   #sequence = 0;
   #acknowledged = 0;
   /** Set after an abort: the grant whose acknowledgement proves that the host has received the abort. */
-  #mustHear: number | undefined;
+  #abortSequence: number | undefined;
   /** For each unacknowledged heartbeat, the last attempt that was assigned before it. */
   readonly #assignedBefore = new Map<number, AttemptNumber>();
   #untilMs: number;
   #sentUntilMs = Number.NaN;
   #ready = false;
-  #ended = false;
-  #onOver: () => void = () => undefined;
-  #fallen: HostEvidence["fallen"];
+  #hasExited = false;
+  #resolveExited: () => void = () => undefined;
+  #crashReport: HostEvidence["fallen"];
   #blocked: HostEvidence["blocked"];
 
   /** @param untilMs the lease's current expiry, on the machine's clock */
-  constructor(options: HostLifeOptions, untilMs: number, listener: HostLifeListener) {
+  constructor(options: HostInstanceOptions, untilMs: number, listener: HostInstanceListener) {
     this.#options = options;
     this.#listener = listener;
     this.#untilMs = untilMs;
     const { isolation, heapMb, userModule, tracing } = options;
-    const open = isolation === "thread" ? threadCarrier : processCarrier;
+    const openCarrier = isolation === "thread" ? threadCarrier : processCarrier;
     this.#cell = isolation === "thread" ? new SharedCell() : undefined;
     this.loaded = new Promise((resolve, reject) => {
       this.#settleLoad = { resolve, reject };
     });
-    this.#over = new Promise((resolve) => {
-      this.#onOver = resolve;
+    this.#exited = new Promise((resolve) => {
+      this.#resolveExited = resolve;
     });
-    this.#carrier = open(
+    this.#carrier = openCarrier(
       heapMb,
       { userModule, cell: this.#cell?.buffer, tracing },
       {
-        batch: (batch) => batch.forEach((message) => this.#take(message)),
-        end: (end) => this.#end(end),
+        batch: (batch) => batch.forEach((message) => this.#handle(message)),
+        end: (handleExit) => this.#handleExit(handleExit),
       },
     );
     this.#outbox = new BatchSender((batch) => this.#send(batch));
     const send = (command: ToHost): void => {
       this.#outbox.add(command);
-      if (command.kind === "cancel") this.#mustHear ??= this.#sequence + 1;
+      if (command.kind === "cancel") this.#abortSequence ??= this.#sequence + 1;
     };
     this.attempts = new WatchedAttempts(send, listener.events, this.#cell, listener.stuckChanged);
-    this.#stopStartTimer = startTimeout(START_MS, () => {
-      const reason = `it blocked the event loop for ${START_MS} ms while loading`;
-      this.#refuse(new UserModuleError("never_settles", userModule, reason));
+    this.#stopStartTimer = startTimeout(START_TIMEOUT_MS, () => {
+      const reason = `it blocked the event loop for ${START_TIMEOUT_MS} ms while loading`;
+      this.#failLoad(new UserModuleError("never_settles", userModule, reason));
       this.#carrier.terminate();
     });
   }
 
   /** Whether the host accepts attempts now. */
-  get isFree(): boolean {
-    return this.#ready && !this.#ended && this.#silentBeats < SILENT_BEATS;
+  get isUnimpaired(): boolean {
+    return this.#ready && !this.#hasExited && this.#missedHeartbeats < MAX_MISSED_HEARTBEATS;
   }
 
   get isReady(): boolean {
-    return this.#ready && !this.#ended;
+    return this.#ready && !this.#hasExited;
   }
 
   /**
    * Called when the node's lease is extended or ends.
    * @param untilMs the expiry, on the machine's clock
    */
-  granted(untilMs: number): void {
+  setLeaseExpiry(untilMs: number): void {
     this.#untilMs = untilMs;
     if (this.#ready) this.#grant();
   }
 
   /** Waits for the handlers, which must all have been aborted, and terminates the host. */
   async stop(): Promise<void> {
-    if (this.#ended) return;
+    if (this.#hasExited) return;
     this.#outbox.add({ kind: "stop" });
     const stopTimer = startTimeout(this.#options.abortGraceMs, () => this.#carrier.terminate());
     if (!this.#ready) this.#carrier.terminate();
-    await this.#over;
+    await this.#exited;
     stopTimer();
   }
 
-  get #silentBeats(): number {
+  get #missedHeartbeats(): number {
     return this.#sequence - this.#acknowledged;
   }
 
-  #take(message: FromHost): void {
+  #handle(message: FromHost): void {
     switch (message.kind) {
       case "hello":
-        this.#hello(message.types);
+        this.#handleHello(message.types);
         break;
       case "refused": {
         const { code, message: reason, type } = message;
-        const more = type === undefined ? {} : { type };
-        this.#refuse(new UserModuleError(code, this.#options.userModule, reason, more));
+        const errorOptions = type === undefined ? {} : { type };
+        this.#failLoad(new UserModuleError(code, this.#options.userModule, reason, errorOptions));
         this.#carrier.terminate();
         break;
       }
       case "acknowledged":
-        this.#heard(message.sequence);
+        this.#handleAcknowledgement(message.sequence);
         break;
       case "report": {
         const attempt = this.attempts.open.get(message.number);
-        if (attempt !== undefined) this.#before.add(message.number, attempt.assignment);
-        this.attempts.take(message);
+        if (attempt !== undefined) this.#finishedAttempts.add(message.number, attempt.assignment);
+        this.attempts.handle(message);
         break;
       }
       case "printed": {
@@ -176,53 +176,55 @@ export class HostLife {
         break;
       }
       case "fallen":
-        this.#fallen = message;
+        this.#crashReport = message;
         break;
       default:
-        this.attempts.take(message);
+        this.attempts.handle(message);
     }
   }
 
-  #hello(types: readonly HostedType[]): void {
+  #handleHello(types: readonly HostedType[]): void {
     this.#stopStartTimer();
     this.#ready = true;
     this.#settleLoad?.resolve(types);
     this.#grant();
-    this.#beat = setInterval(() => this.#listen(), this.#options.beatMs);
+    this.#heartbeat = setInterval(() => this.#listen(), this.#options.heartbeatMs);
     this.#listener.events.emit("changed");
   }
 
-  #refuse(error: UserModuleError): void {
+  #failLoad(error: UserModuleError): void {
     this.#stopStartTimer();
     this.#settleLoad?.reject(error);
   }
 
-  #heard(sequence: number): void {
-    const wasFree = this.isFree;
-    for (let beat = this.#acknowledged + 1; beat <= sequence; beat += 1) {
-      this.#assignedBefore.delete(beat);
+  #handleAcknowledgement(sequence: number): void {
+    const wasFree = this.isUnimpaired;
+    for (let heartbeat = this.#acknowledged + 1; heartbeat <= sequence; heartbeat += 1) {
+      this.#assignedBefore.delete(heartbeat);
     }
     this.#acknowledged = sequence;
-    if (this.#mustHear !== undefined && sequence >= this.#mustHear) this.#mustHear = undefined;
-    if (this.isFree !== wasFree) this.#listener.events.emit("changed");
+    if (this.#abortSequence !== undefined && sequence >= this.#abortSequence)
+      this.#abortSequence = undefined;
+    if (this.isUnimpaired !== wasFree) this.#listener.events.emit("changed");
   }
 
   /** Counts heartbeats instead of elapsed time, because a node that stalled has sent none meanwhile. */
   #listen(): void {
-    const { beatMs, maxBlockMs, abortGraceMs } = this.#options;
-    const silentMs = this.#silentBeats * beatMs;
-    const unheardBeats =
-      this.#mustHear === undefined ? 0 : Math.max(0, this.#sequence - this.#mustHear + 1);
-    const isUnheard = unheardBeats > 0 && unheardBeats * beatMs >= abortGraceMs;
-    if (silentMs >= maxBlockMs || isUnheard) {
-      this.#blocked ??= { number: this.#cell?.current, forMs: Math.max(silentMs, beatMs) };
+    const { heartbeatMs, maxBlockMs, abortGraceMs } = this.#options;
+    const silentMs = this.#missedHeartbeats * heartbeatMs;
+    const heartbeatsSinceAbort =
+      this.#abortSequence === undefined ? 0 : Math.max(0, this.#sequence - this.#abortSequence + 1);
+    const isAbortIgnored =
+      heartbeatsSinceAbort > 0 && heartbeatsSinceAbort * heartbeatMs >= abortGraceMs;
+    if (silentMs >= maxBlockMs || isAbortIgnored) {
+      this.#blocked ??= { number: this.#cell?.current, forMs: Math.max(silentMs, heartbeatMs) };
       this.#carrier.terminate();
       return;
     }
     this.#sequence += 1;
     this.#assignedBefore.set(this.#sequence, this.attempts.lastNumber);
     this.#grant();
-    if (this.#silentBeats === SILENT_BEATS) this.#listener.events.emit("changed");
+    if (this.#missedHeartbeats === MAX_MISSED_HEARTBEATS) this.#listener.events.emit("changed");
   }
 
   #grant(): void {
@@ -236,7 +238,7 @@ export class HostLife {
 
   /** Sends the newest grant first, so that the host holds the lease for the attempts in the batch. */
   #send(batch: readonly ToHost[]): void {
-    if (this.#ended) return;
+    if (this.#hasExited) return;
     const isOutdated = this.#sentUntilMs !== this.#untilMs;
     this.#carrier.send(isOutdated ? [this.#newestGrant(), ...batch] : batch);
   }
@@ -250,19 +252,19 @@ export class HostLife {
     return this.#assignedBefore.get(this.#acknowledged + 1) ?? this.attempts.lastNumber;
   }
 
-  #end(end: HostEnd): void {
-    this.#ended = true;
+  #handleExit(handleExit: HostExit): void {
+    this.#hasExited = true;
     this.#stopStartTimer();
-    clearInterval(this.#beat);
+    clearInterval(this.#heartbeat);
     this.attempts.stopWatching();
     const { heapMb, userModule } = this.#options;
     const verdict = verdictOf({
-      end,
-      fallen: this.#fallen,
+      end: handleExit,
+      fallen: this.#crashReport,
       blocked: this.#blocked,
       heapMb,
       attempts: new Map([...this.attempts.open].map(([number, one]) => [number, one.assignment])),
-      before: this.#before,
+      before: this.#finishedAttempts,
       startedThrough: this.#startedThrough,
     });
     if (this.#blocked !== undefined && verdict.culprit !== undefined) {
@@ -271,7 +273,7 @@ export class HostLife {
     const reason = `its handler host exited while loading it: ${verdict.why}`;
     this.#settleLoad?.reject(new UserModuleError("failed_to_load", userModule, reason));
     this.attempts.hostExited((number) => verdict.results.get(number), verdict.culprit?.taskId);
-    this.#onOver();
-    this.#listener.ended(verdict);
+    this.#resolveExited();
+    this.#listener.hasExited(verdict);
   }
 }

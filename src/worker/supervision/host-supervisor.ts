@@ -5,26 +5,26 @@ import { type HandlerPlace, type PlacedAttempt, PlaceEvents } from "../attempts/
 import type { AttemptResult } from "../attempts/outcome.js";
 import type { HostedType } from "../protocol/messages.js";
 import { machineMs } from "../attempts/machine-clock.js";
-import { NOT_STARTED } from "../protocol/stuck-watch.js";
-import { HostLife, type HostLifeListener, type HostLifeOptions } from "./host-life.js";
-import type { Author } from "./host-verdict.js";
+import { BLOCKED_LOOP_REASON } from "../protocol/stuck-watch.js";
+import { HostInstance, type HostInstanceListener, type HostInstanceOptions } from "./host-life.js";
+import type { TaskRef } from "./host-verdict.js";
 
 /** The restart delay after the second consecutive exit. It doubles with each further exit. */
-const FIRST_WAIT_MS = 500;
-const MAX_WAIT_MS = 30_000;
+const FIRST_RESTART_DELAY_MS = 500;
+const MAX_RESTART_DELAY_MS = 30_000;
 /** A host that has run for this long is no longer considered to be in a crash loop. */
-const STEADY_MS = 30_000;
+const STABLE_AFTER_MS = 30_000;
 
-export interface HostSupervisorOptions extends HostLifeOptions {
+export interface HostSupervisorOptions extends HostInstanceOptions {
   readonly logger: Pick<Logger, "info" | "warn">;
 }
 
 /** The host status that is reported to the mesh. */
 export interface HostStatus {
   /** Whether the host is currently unable to start attempts. */
-  readonly isHeld: boolean;
+  readonly isUnavailable: boolean;
   /** A description of the problem, or empty if there is none. */
-  readonly trouble: string;
+  readonly problem: string;
   readonly blockingTypes: readonly BlockingType[];
 }
 
@@ -32,23 +32,23 @@ export class HostSupervisor implements HandlerPlace {
   readonly events = new PlaceEvents();
   readonly #options: HostSupervisorOptions;
   readonly #blocking = new BlockingTypes();
-  readonly #onStatus = new Set<() => void>();
-  readonly #onRenewed = new Set<() => void>();
-  readonly #earlier = new EarlierHosts();
-  #life: HostLife;
+  readonly #statusListeners = new Set<() => void>();
+  readonly #reloadListeners = new Set<() => void>();
+  readonly #retiredHosts = new RetiredHosts();
+  #host: HostInstance;
   /** The replacement host, while it loads newer code. */
-  #next: HostLife | undefined;
+  #nextHost: HostInstance | undefined;
   #types: readonly HostedType[] = [];
   #untilMs = Number.POSITIVE_INFINITY;
-  #endsInARow = 0;
-  #trouble = "";
-  #waiting: NodeJS.Timeout | undefined;
-  #steady: NodeJS.Timeout | undefined;
+  #consecutiveExits = 0;
+  #problem = "";
+  #restartTimer: NodeJS.Timeout | undefined;
+  #stableTimer: NodeJS.Timeout | undefined;
   #closed = false;
 
   private constructor(options: HostSupervisorOptions) {
     this.#options = options;
-    this.#life = this.#newLife();
+    this.#host = this.#startHost();
   }
 
   /**
@@ -59,7 +59,7 @@ export class HostSupervisor implements HandlerPlace {
   static async start(options: HostSupervisorOptions): Promise<HostSupervisor> {
     const supervisor = new HostSupervisor(options);
     try {
-      supervisor.#types = await supervisor.#life.loaded;
+      supervisor.#types = await supervisor.#host.loaded;
     } catch (error) {
       await supervisor.close();
       throw error;
@@ -73,34 +73,34 @@ export class HostSupervisor implements HandlerPlace {
    *
    * @throws UserModuleError if the module does not load. The previous host then stays in use.
    */
-  async renew(): Promise<void> {
-    await this.#earlier.room((earlierHosts) => {
+  async reload(): Promise<void> {
+    await this.#retiredHosts.waitForCapacity((earlierHosts) => {
       const message =
         "the handler reload is waiting for an attempt that uses the oldest code to finish";
       this.#options.logger.warn({ earlierHosts }, message);
     });
     if (this.#closed) return;
-    const next = this.#newLife();
-    this.#next = next;
+    const nextHost = this.#startHost();
+    this.#nextHost = nextHost;
     try {
-      const types = await next.loaded;
-      clearTimeout(this.#waiting);
-      const before = this.#life;
-      this.#life = next;
+      const types = await nextHost.loaded;
+      clearTimeout(this.#restartTimer);
+      const previous = this.#host;
+      this.#host = nextHost;
       this.#types = types;
-      this.#earlier.add(before);
+      this.#retiredHosts.add(previous);
     } finally {
-      this.#next = undefined;
+      this.#nextHost = undefined;
     }
-    next.granted(this.#untilMs);
-    this.#isSteady();
-    for (const listener of this.#onRenewed) listener();
+    nextHost.setLeaseExpiry(this.#untilMs);
+    this.#markStable();
+    for (const listener of this.#reloadListeners) listener();
     this.events.emit("changed");
   }
 
   /** Calls `listener` after a reload, which may have changed the types. */
-  onRenewed(listener: () => void): void {
-    this.#onRenewed.add(listener);
+  reloadListeners(listener: () => void): void {
+    this.#reloadListeners.add(listener);
   }
 
   /** The types of the user's module. */
@@ -108,141 +108,142 @@ export class HostSupervisor implements HandlerPlace {
     return this.#types;
   }
 
-  get hasFree(): boolean {
-    return this.#life.isFree;
+  get hasFreeSlot(): boolean {
+    return this.#host.isUnimpaired;
   }
 
-  get refusal(): string | undefined {
-    if (this.#life.attempts.stuck !== undefined) return NOT_STARTED;
-    if (this.#life.isReady || this.#endsInARow < 2) return undefined;
+  get rejection(): string | undefined {
+    if (this.#host.attempts.stuck !== undefined) return BLOCKED_LOOP_REASON;
+    if (this.#host.isReady || this.#consecutiveExits < 2) return undefined;
     return "the node's handler host is restarting";
   }
 
   drain(): void {
-    this.#life.attempts.drain();
-    this.#earlier.drain();
+    this.#host.attempts.drain();
+    this.#retiredHosts.drain();
   }
 
   status(): HostStatus {
     return {
-      isHeld: this.refusal !== undefined,
-      trouble: this.#life.attempts.stuck ?? this.#trouble,
+      isUnavailable: this.rejection !== undefined,
+      problem: this.#host.attempts.stuck ?? this.#problem,
       blockingTypes: this.#blocking.list(),
     };
   }
 
   /** Calls `listener` when the status has changed. */
-  onStatus(listener: () => void): void {
-    this.#onStatus.add(listener);
+  statusListeners(listener: () => void): void {
+    this.#statusListeners.add(listener);
   }
 
   /**
    * Called when the node's lease is extended or ends.
-   * @param leftMs the remaining time in milliseconds
+   * @param remainingMs the remaining time in milliseconds
    */
-  granted(leftMs: number): void {
-    this.#untilMs = machineMs() + leftMs;
-    this.#life.granted(this.#untilMs);
-    this.#earlier.granted(this.#untilMs);
+  setLease(remainingMs: number): void {
+    this.#untilMs = machineMs() + remainingMs;
+    this.#host.setLeaseExpiry(this.#untilMs);
+    this.#retiredHosts.setLease(this.#untilMs);
   }
 
   async run(attempt: PlacedAttempt): Promise<AttemptResult> {
-    const life = this.#life;
-    this.#earlier.occupied(life, 1);
+    const host = this.#host;
+    this.#retiredHosts.adjustAttemptCount(host, 1);
     try {
-      return await life.attempts.run(attempt);
+      return await host.attempts.run(attempt);
     } finally {
-      this.#earlier.occupied(life, -1);
+      this.#retiredHosts.adjustAttemptCount(host, -1);
     }
   }
 
   async close(): Promise<void> {
     this.#closed = true;
-    clearTimeout(this.#waiting);
-    clearTimeout(this.#steady);
-    await Promise.all([this.#life.stop(), this.#next?.stop(), this.#earlier.close()]);
+    clearTimeout(this.#restartTimer);
+    clearTimeout(this.#stableTimer);
+    await Promise.all([this.#host.stop(), this.#nextHost?.stop(), this.#retiredHosts.close()]);
   }
 
-  #newLife(): HostLife {
-    const listener: HostLifeListener = {
+  #startHost(): HostInstance {
+    const listener: HostInstanceListener = {
       events: this.events,
       stuckChanged: () => {
-        if (life.attempts.stuck !== undefined) {
+        if (host.attempts.stuck !== undefined) {
           this.#options.logger.warn(
             {},
-            `the handler host takes no new tasks: ${life.attempts.stuck}`,
+            `the handler host takes no new tasks: ${host.attempts.stuck}`,
           );
         }
         this.#statusChanged();
       },
-      blocked: ({ type, taskId }, forMs) => this.#blockedBy(type, taskId, forMs),
+      blocked: ({ type, taskId }, forMs) => this.#recordBlocking(type, taskId, forMs),
       printed: (assignment, stream, text) => {
         const { taskId, type: taskType, attempt } = assignment ?? {};
         this.#options.logger.info({ taskId, taskType, attempt, stream }, text);
       },
-      ended: ({ why, culprit }) => {
-        if (!this.#closed && life === this.#life) this.#ended(why, culprit);
+      hasExited: ({ why, culprit }) => {
+        if (!this.#closed && host === this.#host) this.#handleExit(why, culprit);
       },
     };
-    const life = new HostLife(this.#options, this.#untilMs, listener);
+    const host = new HostInstance(this.#options, this.#untilMs, listener);
     // The host's exit also reports this failure.
-    life.loaded.catch(() => undefined);
-    return life;
+    host.loaded.catch(() => undefined);
+    return host;
   }
 
-  #blockedBy(type: string, taskId: string, forMs: number): void {
-    if (!this.#blocking.note(type, forMs, performance.now())) return;
+  #recordBlocking(type: string, taskId: string, forMs: number): void {
+    if (!this.#blocking.record(type, forMs, performance.now())) return;
     const fields = { taskType: type, taskId, durationMs: forMs };
     const message = "a handler blocked the event loop: set `thread: true` for its type";
     this.#options.logger.warn(fields, message);
     this.#statusChanged();
   }
 
-  #ended(why: string, culprit: Author | undefined): void {
-    clearTimeout(this.#steady);
-    this.#endsInARow += 1;
-    const ends = this.#endsInARow;
-    const waitMs = ends < 2 ? 0 : Math.min(MAX_WAIT_MS, FIRST_WAIT_MS * 2 ** (ends - 2));
-    if (ends > 1) {
-      this.#trouble = `the handler host has exited ${ends} times in a row, the last time because ${why}`;
+  #handleExit(why: string, culprit: TaskRef | undefined): void {
+    clearTimeout(this.#stableTimer);
+    this.#consecutiveExits += 1;
+    const exits = this.#consecutiveExits;
+    const waitMs =
+      exits < 2 ? 0 : Math.min(MAX_RESTART_DELAY_MS, FIRST_RESTART_DELAY_MS * 2 ** (exits - 2));
+    if (exits > 1) {
+      this.#problem = `the handler host has exited ${exits} times in a row, the last time because ${why}`;
     }
     const fields = { taskType: culprit?.type, taskId: culprit?.taskId, retryInMs: waitMs };
     this.#options.logger.warn(fields, `the handler host exited and is restarting: ${why}`);
-    this.#waiting = setTimeout(() => this.#restart(), waitMs);
+    this.#restartTimer = setTimeout(() => this.#restart(), waitMs);
     this.events.emit("changed");
     this.#statusChanged();
   }
 
   #restart(): void {
-    const life = this.#newLife();
-    this.#life = life;
-    life.loaded.then(
+    const host = this.#startHost();
+    this.#host = host;
+    host.loaded.then(
       (types) => {
-        if (this.#closed || life !== this.#life) return;
+        if (this.#closed || host !== this.#host) return;
         if (namesOf(types) !== namesOf(this.#types)) {
           const fields = { types: types.map(({ name }) => name) };
           const message = "the types in worker.handlers have changed: restart the node";
           this.#options.logger.warn(fields, message);
         }
-        this.#steady = setTimeout(() => this.#isSteady(), STEADY_MS);
+        this.#stableTimer = setTimeout(() => this.#markStable(), STABLE_AFTER_MS);
         this.#statusChanged();
       },
       (error: unknown) => {
-        if (life !== this.#life) return;
+        if (host !== this.#host) return;
         this.#options.logger.warn({ err: error }, "the handler host could not load the module");
       },
     );
   }
 
-  #isSteady(): void {
-    clearTimeout(this.#steady);
-    this.#endsInARow = 0;
-    this.#trouble = "";
+  #markStable(): void {
+    clearTimeout(this.#stableTimer);
+    this.#consecutiveExits = 0;
+    this.#problem = "";
     this.#statusChanged();
   }
 
   #statusChanged(): void {
-    for (const listener of this.#onStatus) listener();
+    for (const listener of this.#statusListeners) listener();
   }
 }
 
@@ -256,14 +257,14 @@ function namesOf(types: readonly HostedType[]): string {
 // Records which types block the shared thread, how often and for how long.
 
 /** The minimum interval between warnings about one type. */
-const WARN_EVERY_MS = 60_000;
+const WARN_INTERVAL_MS = 60_000;
 
 class BlockingTypes {
   /** Bounded by the types of the user's module. */
   readonly #types = new Map<string, { count: number; longestMs: number; warnedAtMs: number }>();
 
   /** @returns whether to log a warning. Warnings are rate-limited per type. */
-  note(type: string, forMs: number, nowMs: number): boolean {
+  record(type: string, forMs: number, nowMs: number): boolean {
     const known = this.#types.get(type) ?? {
       count: 0,
       longestMs: 0,
@@ -272,7 +273,7 @@ class BlockingTypes {
     this.#types.set(type, known);
     known.count += 1;
     known.longestMs = Math.max(known.longestMs, forMs);
-    if (nowMs - known.warnedAtMs < WARN_EVERY_MS) return false;
+    if (nowMs - known.warnedAtMs < WARN_INTERVAL_MS) return false;
     known.warnedAtMs = nowMs;
     return true;
   }
@@ -285,56 +286,56 @@ class BlockingTypes {
 // The hosts that a reload has replaced. Each keeps running until its attempts have finished.
 
 /** The maximum number of replaced hosts. Each has its own heap. */
-const MAX_EARLIER_HOSTS = 4;
+const MAX_RETIRED_HOSTS = 4;
 
-class EarlierHosts {
-  readonly #running = new Map<HostLife, number>();
-  readonly #earlier = new Set<HostLife>();
-  readonly #onEnded = new Set<() => void>();
+class RetiredHosts {
+  readonly #attemptCounts = new Map<HostInstance, number>();
+  readonly #retiredHosts = new Set<HostInstance>();
+  readonly #exitListeners = new Set<() => void>();
 
   /** Called when an attempt starts or finishes in the host. */
-  occupied(life: HostLife, change: 1 | -1): void {
-    const running = (this.#running.get(life) ?? 0) + change;
-    if (running === 0) this.#running.delete(life);
-    else this.#running.set(life, running);
-    if (running === 0 && this.#earlier.has(life)) void this.#end(life);
+  adjustAttemptCount(host: HostInstance, change: 1 | -1): void {
+    const attemptCounts = (this.#attemptCounts.get(host) ?? 0) + change;
+    if (attemptCounts === 0) this.#attemptCounts.delete(host);
+    else this.#attemptCounts.set(host, attemptCounts);
+    if (attemptCounts === 0 && this.#retiredHosts.has(host)) void this.#stopHost(host);
   }
 
   /** Retires a host that takes no more attempts. */
-  add(life: HostLife): void {
-    this.#earlier.add(life);
-    if (!this.#running.has(life)) void this.#end(life);
+  add(host: HostInstance): void {
+    this.#retiredHosts.add(host);
+    if (!this.#attemptCounts.has(host)) void this.#stopHost(host);
   }
 
   /**
    * Resolves when the number of replaced hosts is below the limit.
-   * @param wait called if this must wait for a host to exit
+   * @param onWait called if this must wait for a host to exit
    */
-  async room(wait: (count: number) => void): Promise<void> {
-    if (this.#earlier.size >= MAX_EARLIER_HOSTS) wait(this.#earlier.size);
-    while (this.#earlier.size >= MAX_EARLIER_HOSTS) {
-      await new Promise<void>((resolve) => this.#onEnded.add(resolve));
+  async waitForCapacity(onWait: (count: number) => void): Promise<void> {
+    if (this.#retiredHosts.size >= MAX_RETIRED_HOSTS) onWait(this.#retiredHosts.size);
+    while (this.#retiredHosts.size >= MAX_RETIRED_HOSTS) {
+      await new Promise<void>((resolve) => this.#exitListeners.add(resolve));
     }
   }
 
   /** Called when the node's lease is extended or ends. */
-  granted(untilMs: number): void {
-    for (const life of this.#earlier) life.granted(untilMs);
+  setLease(untilMs: number): void {
+    for (const host of this.#retiredHosts) host.setLeaseExpiry(untilMs);
   }
 
   drain(): void {
-    for (const life of this.#earlier) life.attempts.drain();
+    for (const host of this.#retiredHosts) host.attempts.drain();
   }
 
   /** Stops the hosts. Their handlers must all have been aborted. */
   async close(): Promise<void> {
-    await Promise.all(Array.from(this.#earlier, (life) => this.#end(life)));
+    await Promise.all(Array.from(this.#retiredHosts, (host) => this.#stopHost(host)));
   }
 
-  async #end(life: HostLife): Promise<void> {
-    await life.stop();
-    this.#earlier.delete(life);
-    for (const ended of this.#onEnded) ended();
-    this.#onEnded.clear();
+  async #stopHost(host: HostInstance): Promise<void> {
+    await host.stop();
+    this.#retiredHosts.delete(host);
+    for (const handleExit of this.#exitListeners) handleExit();
+    this.#exitListeners.clear();
   }
 }

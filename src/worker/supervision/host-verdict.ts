@@ -6,14 +6,14 @@ import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
 import type { TaskAssignment } from "../attempts/attempt.js";
 import { type AttemptResult, describeThrown } from "../attempts/outcome.js";
 import type { AttemptNumber } from "../protocol/messages.js";
-import type { HostEnd } from "./carrier.js";
+import type { HostExit } from "./carrier.js";
 
 /** The maximum number of types listed in a reason. */
 const MAX_NAMED_TYPES = 5;
 
 /** The evidence about a host's exit. */
 export interface HostEvidence {
-  readonly end: HostEnd;
+  readonly end: HostExit;
   /** The host's own report of why it was exiting. */
   readonly fallen:
     | {
@@ -36,7 +36,7 @@ export interface HostEvidence {
   /** The attempts that were assigned and not reported, by number. */
   readonly attempts: ReadonlyMap<AttemptNumber, TaskAssignment>;
   /** Recently finished attempts, whose callbacks may still be running. */
-  readonly before: Pick<EndedAttempts, "get">;
+  readonly before: Pick<FinishedAttempts, "get">;
   /** No attempt with a higher number had started. */
   readonly startedThrough: AttemptNumber;
 }
@@ -44,7 +44,7 @@ export interface HostEvidence {
 export interface HostVerdict {
   /** A description for logs and health reports. */
   readonly why: string;
-  readonly culprit: Author | undefined;
+  readonly culprit: TaskRef | undefined;
   readonly results: ReadonlyMap<AttemptNumber, AttemptResult>;
 }
 
@@ -54,7 +54,7 @@ interface Cause {
   /** The responsible attempt, or 0 if none is identified. */
   readonly number: AttemptNumber;
   /** Whether to blame the running attempt if there was only one. */
-  readonly blamesTheOnlyOne: boolean;
+  readonly blamesSoleAttempt: boolean;
   readonly error?: TaskError | undefined;
 }
 
@@ -63,11 +63,15 @@ export function verdictOf(evidence: HostEvidence): HostVerdict {
   const cause = causeOf(evidence);
   const started = [...attempts.keys()].filter((number) => number <= startedThrough);
   const [only = 0, ...others] = started;
-  const named = attempts.has(cause.number) ? cause.number : 0;
-  const culpritNumber = named === 0 && cause.blamesTheOnlyOne && others.length === 0 ? only : named;
+  const identified = attempts.has(cause.number) ? cause.number : 0;
+  const culpritNumber =
+    identified === 0 && cause.blamesSoleAttempt && others.length === 0 ? only : identified;
   const running = attempts.get(culpritNumber);
   const culprit = running ?? before.get(cause.number);
-  const why = running === undefined ? whyOfNone(cause, culprit) : `${nameOf(running)} ${cause.how}`;
+  const why =
+    running === undefined
+      ? reasonWithoutRunningCulprit(cause, culprit)
+      : `${nameOf(running)} ${cause.how}`;
   const results = new Map<AttemptNumber, AttemptResult>();
   for (const number of attempts.keys()) {
     if (number === culpritNumber && running !== undefined) {
@@ -87,23 +91,26 @@ export function verdictOf(evidence: HostEvidence): HostVerdict {
  * If the responsible attempt has already finished, there is no task error to carry the fix, so the description
  * includes it.
  */
-function whyOfNone({ how, remedy, error }: Cause, ended: Author | undefined): string {
-  if (ended === undefined) return how;
-  const said = error === undefined ? "" : `: ${error.message}`;
-  return `${nameOf(ended)} ${how} after its attempt finished${said}; ${remedy}`;
+function reasonWithoutRunningCulprit(
+  { how, remedy, error }: Cause,
+  finished: TaskRef | undefined,
+): string {
+  if (finished === undefined) return how;
+  const errorSuffix = error === undefined ? "" : `: ${error.message}`;
+  return `${nameOf(finished)} ${how} after its attempt finished${errorSuffix}; ${remedy}`;
 }
 
-function nameOf({ type, taskId }: Author): string {
+function nameOf({ type, taskId }: TaskRef): string {
   return `${type} (task ${taskId})`;
 }
 
 function causeOf({ end, fallen, blocked, heapMb }: HostEvidence): Cause {
   if (blocked !== undefined) {
     return {
-      how: `blocked its thread for ${grouped(blocked.forMs)} ms`,
+      how: `blocked its thread for ${formatThousands(blocked.forMs)} ms`,
       remedy: "give it `thread: true`",
       number: blocked.number ?? 0,
-      blamesTheOnlyOne: blocked.number === undefined,
+      blamesSoleAttempt: blocked.number === undefined,
     };
   }
   if (fallen !== undefined) {
@@ -112,7 +119,7 @@ function causeOf({ end, fallen, blocked, heapMb }: HostEvidence): Cause {
       error === undefined
         ? "return or throw instead"
         : "await or catch its asynchronous work, so that only its own attempt fails";
-    return { how, remedy, number, blamesTheOnlyOne: false, error };
+    return { how, remedy, number, blamesSoleAttempt: false, error };
   }
   switch (end.kind) {
     case "out-of-memory":
@@ -120,29 +127,29 @@ function causeOf({ end, fallen, blocked, heapMb }: HostEvidence): Cause {
         how: `filled the heap of its handler host, ${heapMb} MB`,
         remedy: "reduce its memory use, or raise nodes.heapMb",
         number: 0,
-        blamesTheOnlyOne: true,
+        blamesSoleAttempt: true,
       };
     case "exited":
       return {
         how: `terminated its handler host: ${end.how}`,
         remedy: "see the node's preceding log and output",
         number: 0,
-        blamesTheOnlyOne: true,
+        blamesSoleAttempt: true,
       };
     case "failed":
       return {
         how: `terminated its handler host: ${describeThrown(end.error)}`,
         remedy: "see the node's log",
         number: 0,
-        blamesTheOnlyOne: true,
+        blamesSoleAttempt: true,
       };
   }
 }
 
-function failureOfCulprit(culprit: Author, cause: Cause): AttemptResult {
+function failureOfCulprit(culprit: TaskRef, cause: Cause): AttemptResult {
   const { how, remedy, error } = cause;
-  const said = error === undefined ? "" : `: ${error.message}`;
-  const message = `${nameOf(culprit)} ${how}${said}; ${remedy}`;
+  const errorSuffix = error === undefined ? "" : `: ${error.message}`;
+  const message = `${nameOf(culprit)} ${how}${errorSuffix}; ${remedy}`;
   const name = error?.name ?? "HandlerHostEnded";
   return {
     kind: "failure",
@@ -159,31 +166,31 @@ function typesOf(
   attempts: ReadonlyMap<AttemptNumber, TaskAssignment>,
 ): string {
   const types = [...new Set(numbers.flatMap((number) => attempts.get(number)?.type ?? []))];
-  const more = types.length > MAX_NAMED_TYPES ? " and others" : "";
-  return `${types.slice(0, MAX_NAMED_TYPES).join(", ")}${more}`;
+  const suffix = types.length > MAX_NAMED_TYPES ? " and others" : "";
+  return `${types.slice(0, MAX_NAMED_TYPES).join(", ")}${suffix}`;
 }
 
 /** Formats a number with thousands separators. */
-function grouped(value: number): string {
+function formatThousands(value: number): string {
   return Math.round(value).toLocaleString("en-US");
 }
 
 // Remembers a host's recently finished attempts, because their timers and callbacks can still terminate it.
 
-const MAX_REMEMBERED = 1_000;
+const MAX_FINISHED_ATTEMPTS = 1_000;
 
 /** The task that some code belongs to. */
-export type Author = Pick<TaskAssignment, "type" | "taskId">;
+export type TaskRef = Pick<TaskAssignment, "type" | "taskId">;
 
-export class EndedAttempts {
-  readonly #byNumber = new OldestFirstMap<AttemptNumber, Author>();
+export class FinishedAttempts {
+  readonly #byNumber = new OldestFirstMap<AttemptNumber, TaskRef>();
 
-  get(number: AttemptNumber): Author | undefined {
+  get(number: AttemptNumber): TaskRef | undefined {
     return this.#byNumber.get(number);
   }
 
-  add(number: AttemptNumber, { type, taskId }: Author): void {
+  add(number: AttemptNumber, { type, taskId }: TaskRef): void {
     this.#byNumber.set(number, { type, taskId });
-    if (this.#byNumber.size > MAX_REMEMBERED) this.#byNumber.takeOldest();
+    if (this.#byNumber.size > MAX_FINISHED_ATTEMPTS) this.#byNumber.takeOldest();
   }
 }

@@ -8,17 +8,17 @@ import {
   describeThrown,
   failure,
   failureOf,
-  givenBack,
+  handedBack,
 } from "../attempts/outcome.js";
 import { HostedAttempts } from "../protocol/hosted-attempts.js";
-import type { AttemptEvent, FromHost, TypeThreadSetting } from "../protocol/messages.js";
+import type { AttemptEvent, FromHost, PoolThreadSettings } from "../protocol/messages.js";
 import { isResumable } from "../protocol/recent-suspensions.js";
 import { SharedCell } from "../protocol/shared-cell.js";
-import { type HostCarrier, type HostEnd, openThread } from "../supervision/carrier.js";
+import { type HostCarrier, type HostExit, openThread } from "../supervision/carrier.js";
 
 /** The compiled entry point, because threads cannot load TypeScript. */
 const THREAD_FILE = new URL("../../../dist/worker/threads/thread.js", import.meta.url);
-const IDLE_MS = 30_000;
+const IDLE_TIMEOUT_MS = 30_000;
 
 export interface PoolThreadOptions {
   /** How long an aborted handler may run before its thread is terminated. */
@@ -45,18 +45,18 @@ export class PoolThread {
   #hasSuspendedRuns = false;
   #hasStarted = false;
   /** Set if code that another attempt left behind is terminating the thread. */
-  #fallen: Extract<FromHost, { kind: "fallen" }> | undefined;
+  #crashReport: Extract<FromHost, { kind: "fallen" }> | undefined;
 
   /** @param onRetired called when the thread stops accepting attempts, possibly more than once */
   constructor(options: PoolThreadOptions, onRetired: () => void) {
     const { userModule, tracing, heapMb, abortGraceMs } = options;
     const cell = new SharedCell();
-    const setting: TypeThreadSetting = { userModule, tracing, cell: cell.buffer };
+    const settings: PoolThreadSettings = { userModule, tracing, cell: cell.buffer };
     this.#onRetired = onRetired;
     this.#exited = new Promise((resolve) => (this.#onExited = resolve));
-    this.#carrier = openThread(THREAD_FILE, heapMb, setting, {
-      batch: (batch) => batch.forEach((message) => this.#take(message)),
-      end: (end) => this.#end(end),
+    this.#carrier = openThread(THREAD_FILE, heapMb, settings, {
+      batch: (batch) => batch.forEach((message) => this.#handle(message)),
+      end: (handleExit) => this.#handleExit(handleExit),
     });
     this.#attempts = new HostedAttempts(
       (command) => {
@@ -74,7 +74,7 @@ export class PoolThread {
     const result = await this.#attempts.run(attempt);
     this.#stopTimer?.();
     this.#hasSuspendedRuns ||= isResumable(result, attempt.assignment.fence);
-    if (!this.#hasSuspendedRuns && !this.#isRetired) this.#terminateAfter(IDLE_MS);
+    if (!this.#hasSuspendedRuns && !this.#isRetired) this.#terminateAfter(IDLE_TIMEOUT_MS);
     return result;
   }
 
@@ -99,31 +99,31 @@ export class PoolThread {
     this.#onRetired();
   }
 
-  #take(message: FromHost): void {
+  #handle(message: FromHost): void {
     // The attempt's timeout has been running since it was given to the pool.
     if (message.kind === "started") this.#hasStarted = true;
-    else if (message.kind === "fallen") this.#fallen ??= message;
-    else this.#attempts.take(message as AttemptEvent);
+    else if (message.kind === "fallen") this.#crashReport ??= message;
+    else this.#attempts.handle(message as AttemptEvent);
   }
 
-  #end(end: HostEnd): void {
+  #handleExit(handleExit: HostExit): void {
     this.#retire();
-    this.#attempts.hostExited(() => this.#resultOf(end), this.#fallen?.taskId);
+    this.#attempts.hostExited(() => this.#resultOf(handleExit), this.#crashReport?.taskId);
     this.#onExited();
   }
 
-  #resultOf(end: HostEnd): AttemptResult {
-    if (this.#fallen !== undefined) return givenBack(this.#fallen.how);
-    if (this.#hasStarted || end.kind !== "failed")
-      return { kind: "failure", failure: failureOfEnd(end) };
-    const reason = `a thread exited before the handler was called: ${describeThrown(end.error)}`;
+  #resultOf(handleExit: HostExit): AttemptResult {
+    if (this.#crashReport !== undefined) return handedBack(this.#crashReport.how);
+    if (this.#hasStarted || handleExit.kind !== "failed")
+      return { kind: "failure", failure: failureOfExit(handleExit) };
+    const reason = `a thread exited before the handler was called: ${describeThrown(handleExit.error)}`;
     return { kind: "given-back", reason, lost: true };
   }
 }
 
 /** The exit of a thread fails one attempt, which may be retried. */
-function failureOfEnd(end: HostEnd): TaskFailure {
-  switch (end.kind) {
+function failureOfExit(handleExit: HostExit): TaskFailure {
+  switch (handleExit.kind) {
     case "out-of-memory":
       return failure(
         "ThreadEnded",
@@ -131,10 +131,10 @@ function failureOfEnd(end: HostEnd): TaskFailure {
         true,
       );
     case "exited": {
-      const message = `the handler terminated its thread: worker exited with code: ${end.code}`;
+      const message = `the handler terminated its thread: worker exited with code: ${handleExit.code}`;
       return failure("ThreadEnded", message, true);
     }
     case "failed":
-      return failureOf(end.error);
+      return failureOf(handleExit.error);
   }
 }

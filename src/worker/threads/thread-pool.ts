@@ -17,7 +17,7 @@ export interface ThreadPoolOptions extends PoolThreadOptions {
 /** Invariant: busy.size <= maxThreads, and a thread runs one attempt at a time. */
 export class ThreadPool implements HandlerPlace {
   readonly events = new PlaceEvents();
-  readonly refusal = undefined;
+  readonly rejection = undefined;
   readonly #options: ThreadPoolOptions;
   /** The threads that have the newest code. The others exit after their attempt. */
   readonly #current = new Set<PoolThread>();
@@ -29,7 +29,7 @@ export class ThreadPool implements HandlerPlace {
     this.#options = options;
   }
 
-  get hasFree(): boolean {
+  get hasFreeSlot(): boolean {
     return this.#busy.size < this.#options.maxThreads;
   }
 
@@ -47,7 +47,7 @@ export class ThreadPool implements HandlerPlace {
     const { taskId, fence } = attempt.assignment;
     let thread: PoolThread;
     try {
-      thread = this.#pinnedThread(taskId) ?? this.#idleThread() ?? this.#open();
+      thread = this.#pinnedThread(taskId) ?? this.#idleThread() ?? this.#startThread();
     } catch (error) {
       return { kind: "failure", failure: failureOf(error) };
     }
@@ -61,7 +61,7 @@ export class ThreadPool implements HandlerPlace {
   }
 
   /** Attempts that start from now on load the user's module again; the others keep their code. */
-  renew(): void {
+  reload(): void {
     for (const thread of this.#current) if (!this.#busy.has(thread)) void thread.terminate();
     this.#current.clear();
     this.events.emit("changed");
@@ -83,7 +83,7 @@ export class ThreadPool implements HandlerPlace {
     return undefined;
   }
 
-  #open(): PoolThread {
+  #startThread(): PoolThread {
     const thread: PoolThread = new PoolThread(this.#options, () => this.#current.delete(thread));
     thread.events.on("lost", (runs) => this.events.emit("lost", runs));
     thread.events.on("woke", (run) => {

@@ -5,24 +5,24 @@ import type { TaskAssignment } from "../attempts/attempt.js";
 import { BUILTIN_TYPES } from "../attempts/builtin-handlers.js";
 import type { TaskType } from "../attempts/handler.js";
 import { type AttemptResult, describeThrown } from "../attempts/outcome.js";
-import { keepBuiltins } from "../attempts/own-builtins.js";
+import { captureBuiltins } from "../attempts/own-builtins.js";
 import { loadUserTypes } from "../attempts/user-module.js";
 import { AttemptRunner, type RunOptions } from "../host/attempt-runner.js";
 import { interceptOwnSignals, loadHandlerSpans, raiseNiceness } from "../host/host-setup.js";
 import { takeThreadChannel } from "../host/thread-channel.js";
-import type { Assign, AttemptCommand, FromHost, TypeThreadSetting } from "../protocol/messages.js";
+import type { Assign, AttemptCommand, FromHost, PoolThreadSettings } from "../protocol/messages.js";
 import { SharedCell } from "../protocol/shared-cell.js";
 
 const NICENESS = 10;
 
-interface Code {
+interface LoadedHandler {
   readonly taskType: TaskType;
-  readonly traced: HandlerSpans | undefined;
+  readonly handlerSpans: HandlerSpans | undefined;
 }
 
 // This must run before the user's module is loaded.
 raiseNiceness(NICENESS);
-keepBuiltins();
+captureBuiltins();
 interceptOwnSignals((pid) => {
   throw new Error(
     `process.kill(${pid}) would signal the node: return or throw from the handler instead`,
@@ -30,7 +30,7 @@ interceptOwnSignals((pid) => {
 });
 
 const { channel, setting } = takeThreadChannel();
-const { userModule, tracing, cell } = setting as TypeThreadSetting;
+const { userModule, tracing, cell } = setting as PoolThreadSettings;
 /** Messages are not batched, because a handler here may never yield. */
 const send = (message: FromHost): void => channel.send([message]);
 const runner = new AttemptRunner({
@@ -42,26 +42,28 @@ const runner = new AttemptRunner({
 let types: Promise<ReadonlyMap<string, TaskType>> | undefined;
 let spans: Promise<HandlerSpans> | undefined;
 /** The waiting attempt, once its code has loaded or failed to. */
-let loaded: { readonly assign: Assign; readonly code: Promise<Code> } | undefined;
+let loaded: { readonly assign: Assign; readonly code: Promise<LoadedHandler> } | undefined;
 
 /** The attempt whose code is executing. Its callbacks may terminate the thread during a later attempt. */
-const author = new AsyncLocalStorage<TaskAssignment>();
+const currentAssignment = new AsyncLocalStorage<TaskAssignment>();
 let running: TaskAssignment | undefined;
-process.on("uncaughtExceptionMonitor", (error: unknown) => blameLeftover(describeThrown(error)));
-process.on("exit", (code) => blameLeftover(`it called process.exit(${code})`));
+process.on("uncaughtExceptionMonitor", (error: unknown) =>
+  reportLeftoverCrash(describeThrown(error)),
+);
+process.on("exit", (code) => reportLeftoverCrash(`it called process.exit(${code})`));
 
-function blameLeftover(cause: string): void {
-  const by = author.getStore();
-  if (by === undefined || by === running) return;
+function reportLeftoverCrash(cause: string): void {
+  const owner = currentAssignment.getStore();
+  if (owner === undefined || owner === running) return;
   // A continued run still executes in the context of the attempt that started it.
-  if (by.taskId === running?.taskId && by.attempt === running.attempt) return;
-  const how = `${by.type} (task ${by.taskId}) terminated the thread after its attempt finished: ${cause}`;
-  send({ kind: "fallen", number: 0, how, error: undefined, taskId: by.taskId });
+  if (owner.taskId === running?.taskId && owner.attempt === running.attempt) return;
+  const how = `${owner.type} (task ${owner.taskId}) terminated the thread after its attempt finished: ${cause}`;
+  send({ kind: "fallen", number: 0, how, error: undefined, taskId: owner.taskId });
 }
 
 channel.onBatch((batch) => {
   for (const command of batch as readonly AttemptCommand[]) {
-    runner.take(command);
+    runner.handle(command);
     if (command.kind === "assign") void prepare(command);
   }
   // A running handler may have triggered this read, but in that case no attempt is waiting.
@@ -92,7 +94,7 @@ function startIfPermitted(): void {
 }
 
 /** Rejects if the user's module does not load. */
-async function load(assignment: TaskAssignment): Promise<Code> {
+async function load(assignment: TaskAssignment): Promise<LoadedHandler> {
   types ??= loadTypes();
   const taskType = (await types).get(assignment.type);
   if (taskType === undefined) {
@@ -101,24 +103,27 @@ async function load(assignment: TaskAssignment): Promise<Code> {
     );
   }
   const isTraced = tracing !== undefined && assignment.traceparent !== "";
-  return { taskType, traced: isTraced ? await (spans ??= loadHandlerSpans(tracing)) : undefined };
+  return {
+    taskType,
+    handlerSpans: isTraced ? await (spans ??= loadHandlerSpans(tracing)) : undefined,
+  };
 }
 
 async function execute(
   assignment: TaskAssignment,
-  { taskType, traced }: Code,
+  { taskType, handlerSpans }: LoadedHandler,
   run: (options: RunOptions) => Promise<AttemptResult>,
 ): Promise<AttemptResult> {
   running = assignment;
-  const options = { ...taskType, around: traced?.around };
-  const result = await author.run(running, () => run(options));
+  const options = { ...taskType, around: handlerSpans?.around };
+  const result = await currentAssignment.run(running, () => run(options));
   running = undefined;
   // The next attempt may block this thread, or the pool may terminate it.
-  traced?.flush();
+  handlerSpans?.flush();
   return result;
 }
 
 async function loadTypes(): Promise<ReadonlyMap<string, TaskType>> {
-  const own = userModule === undefined ? [] : await loadUserTypes(userModule);
-  return new Map([...BUILTIN_TYPES, ...own]);
+  const userTypes = userModule === undefined ? [] : await loadUserTypes(userModule);
+  return new Map([...BUILTIN_TYPES, ...userTypes]);
 }

@@ -4,10 +4,10 @@ import { readFile } from "node:fs/promises";
 import { fileURLToPath, pathToFileURL } from "node:url";
 
 /** Matches any form of import by path. A false match in a comment is harmless. */
-const IMPORTED = /\b(?:from|import|require)\s*\(?\s*(["'])((?:\.{0,2}\/|file:)[^"'\n]+)\1/g;
+const IMPORT_PATTERN = /\b(?:from|import|require)\s*\(?\s*(["'])((?:\.{0,2}\/|file:)[^"'\n]+)\1/g;
 /** The suffixes that `require` lets a path omit. */
-const ENDINGS = ["", ".js", ".json", ".cjs", "/index.js"];
-const HAS_IMPORTS = /\.[cm]?[jt]s$/;
+const SUFFIXES = ["", ".js", ".json", ".cjs", "/index.js"];
+const SCRIPT_EXTENSION = /\.[cm]?[jt]s$/;
 const MAX_FILES = 10_000;
 
 /**
@@ -19,15 +19,15 @@ const MAX_FILES = 10_000;
  */
 export async function moduleFiles(file: string): Promise<ReadonlyMap<string, string>> {
   const texts = new Map<string, string>();
-  const open = [file];
-  for (let next = open.shift(); next !== undefined; next = open.shift()) {
+  const pending = [file];
+  for (let next = pending.shift(); next !== undefined; next = pending.shift()) {
     if (texts.has(next) || texts.size >= MAX_FILES) continue;
-    const text = await textOf(next);
+    const text = await tryReadFile(next);
     if (text === undefined) continue;
     texts.set(next, text);
-    if (!HAS_IMPORTS.test(next)) continue;
-    for (const [, , specifier = ""] of text.matchAll(IMPORTED)) {
-      open.push(...pathsOf(specifier, next));
+    if (!SCRIPT_EXTENSION.test(next)) continue;
+    for (const [, , specifier = ""] of text.matchAll(IMPORT_PATTERN)) {
+      pending.push(...pathsOf(specifier, next));
     }
   }
   return texts;
@@ -36,14 +36,14 @@ export async function moduleFiles(file: string): Promise<ReadonlyMap<string, str
 function pathsOf(specifier: string, importer: string): string[] {
   try {
     const path = fileURLToPath(new URL(specifier, pathToFileURL(importer)));
-    return path.includes("node_modules") ? [] : ENDINGS.map((ending) => `${path}${ending}`);
+    return path.includes("node_modules") ? [] : SUFFIXES.map((suffix) => `${path}${suffix}`);
   } catch {
     // The specifier is not a valid path. The import will report that.
     return [];
   }
 }
 
-async function textOf(file: string): Promise<string | undefined> {
+async function tryReadFile(file: string): Promise<string | undefined> {
   try {
     return await readFile(file, "utf8");
   } catch {

@@ -3,7 +3,7 @@
 import { moduleFiles } from "./module-files.js";
 
 /** The library throws this plain object instead of an Error. */
-interface Fault {
+interface TransformError {
   readonly message: string;
   readonly snippet?: string;
   readonly startLine?: number;
@@ -16,8 +16,8 @@ export async function strip(source: string, filename: string): Promise<string> {
   try {
     const { code } = await transform(source, { mode: "strip-only", filename });
     return code;
-  } catch (fault) {
-    const { message, snippet = "", startLine = 1 } = fault as Fault;
+  } catch (thrown) {
+    const { message, snippet = "", startLine = 1 } = thrown as TransformError;
     const error = new SyntaxError(message);
     error.stack = `${filename}:${startLine}\n${snippet}\n${error.stack ?? ""}`;
     throw error;
@@ -30,7 +30,7 @@ export async function strip(source: string, filename: string): Promise<string> {
  * @param file the module's absolute path
  * @returns the error of the first file that does not parse, or undefined if all of them parse
  */
-export async function syntaxFaultIn(file: string): Promise<unknown> {
+export async function findSyntaxError(file: string): Promise<unknown> {
   for (const [name, text] of await moduleFiles(file)) {
     if (name.endsWith(".json")) continue;
     try {

@@ -48,8 +48,8 @@ describe("host:port", () => {
     ["host:80", false],
     ["", false],
     ["a/b", false],
-  ])("accepts a host only without a port or brackets: %s", (text, is) => {
-    expect(isHost(text)).toBe(is);
+  ])("accepts a host only without a port or brackets: %s", (text, expected) => {
+    expect(isHost(text)).toBe(expected);
   });
 
   it.each(["0.0.0.0", "::", "0:0:0:0:0:0:0:0", "::0", "0", "::ffff:0.0.0.0"])(

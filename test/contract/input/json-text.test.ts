@@ -5,11 +5,11 @@ import { jsonFaultOf, MAX_JSON_DEPTH, readJson } from "../../../src/contract/inp
 const nested = (levels: number): string => `${"[".repeat(levels)}${"]".repeat(levels)}`;
 
 /** Prepends the start of the text as the test title. */
-const titled = <Rest extends readonly unknown[]>([text, ...rest]: readonly [string, ...Rest]) =>
+const withTitle = <Rest extends readonly unknown[]>([text, ...rest]: readonly [string, ...Rest]) =>
   [text.slice(0, 40), text, ...rest] as const;
 
 /** Returns the error as `path problem`. */
-function faultOf(text: string): string | undefined {
+function errorOf(text: string): string | undefined {
   const fault = jsonFaultOf(text);
   return fault && `${fault.path.join(".")} ${fault.problem}`.trim();
 }
@@ -34,9 +34,9 @@ describe("invalid JSON is rejected with the error's path", () => {
         [nested(MAX_JSON_DEPTH + 1), /is nested more than 100 levels deep$/],
         [nested(200_000), /is nested more than 100 levels deep$/],
       ] as const
-    ).map(titled),
-  )("%s", (_title, text, said) => {
-    expect(faultOf(text)).toMatch(said);
+    ).map(withTitle),
+  )("%s", (_title, text, expectedError) => {
+    expect(errorOf(text)).toMatch(expectedError);
   });
 
   it.each(["", "{", "[1,]", "nul", "'a'"])("invalid syntax: %s", (text) => {
@@ -60,15 +60,15 @@ describe("valid JSON is accepted unchanged", () => {
       '{"a":"\\"b\\":1,\\"b\\":2"}',
       '{"a\\"":1,"a":"\\\\"}',
       '[{},[],"","\\u0000",null,true,false,-0]',
-    ].map((text) => titled([text])),
+    ].map((text) => withTitle([text])),
   )("%s", (_title, text) => {
-    expect(faultOf(text)).toBeUndefined();
+    expect(errorOf(text)).toBeUndefined();
   });
 
   it("a `__proto__` key, as an ordinary key", () => {
-    const reading = readJson('{"__proto__":{"isAdmin":true}}', 10);
+    const parsed = readJson('{"__proto__":{"isAdmin":true}}', 10);
 
-    expect(reading.kind === "value" && JSON.stringify(reading.value)).toBe(
+    expect(parsed.kind === "value" && JSON.stringify(parsed.value)).toBe(
       '{"__proto__":{"isAdmin":true}}',
     );
     expect("isAdmin" in {}).toBe(false);
@@ -78,5 +78,5 @@ describe("valid JSON is accepted unchanged", () => {
 it("accepts any finite number written by JSON.stringify", () => {
   const numbers = [2 ** 53, 2 ** 60, 2 ** 64, 1e21, 1e300, 123456789012345680000, -(2 ** 63)];
 
-  expect(faultOf(JSON.stringify(numbers))).toBeUndefined();
+  expect(errorOf(JSON.stringify(numbers))).toBeUndefined();
 });

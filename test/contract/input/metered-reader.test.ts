@@ -16,12 +16,12 @@ const MESSAGE = "decoding it would use more than 256 MiB of memory";
 /** Encodes a length-delimited field. */
 function field(number: number, body: Uint8Array): Buffer {
   const tag = (number << 3) | 2;
-  const head = [tag, body.length].flatMap((value) => {
+  const header = [tag, body.length].flatMap((value) => {
     const bytes: number[] = [];
     for (; value > 127; value >>>= 7) bytes.push((value & 127) | 128);
     return [...bytes, value];
   });
-  return Buffer.concat([Buffer.from(head), body]);
+  return Buffer.concat([Buffer.from(header), body]);
 }
 
 /** Repeats a tiny field until the message is almost at the size limit. */
@@ -37,11 +37,14 @@ test.each([
   ["task dependencies", SubmitTasksRequest, () => field(1, flood(32, "ab"))],
   ["snapshot table records", SnapshotFrame, () => field(2, flood(2))],
   ["snapshot tasks", SnapshotFrame, () => field(3, flood(1))],
-])("a message full of tiny %s is rejected with an error that states the limit", (_what, type, bytes) => {
-  const read = () => type.decode(new MeteredReader(bytes()));
+])(
+  "a message full of tiny %s is rejected with an error that states the limit",
+  (_label, type, bytes) => {
+    const read = () => type.decode(new MeteredReader(bytes()));
 
-  expect(read).toThrow(new TooManyRecords(MESSAGE));
-});
+    expect(read).toThrow(new TooManyRecords(MESSAGE));
+  },
+);
 
 // Both maximums together would exceed the size limit of a message.
 test.each([
@@ -57,7 +60,7 @@ test.each([
     metadata: Object.fromEntries(names(metadata).map((name) => [name, name])),
   };
   const items = Array.from({ length }, () => item);
-  const bytes = SubmitTasksRequest.encode({ ...NOTHING, items }).finish();
+  const bytes = SubmitTasksRequest.encode({ ...EMPTY_REQUEST, items }).finish();
 
   expect(SubmitTasksRequest.decode(new MeteredReader(bytes)).items).toHaveLength(items.length);
 });
@@ -77,4 +80,4 @@ test("the largest configurable append is read, even with entries as small as a t
   expect(read?.kind?.value).toMatchObject({ entries: { length: entries.length } });
 });
 
-const NOTHING = SubmitTasksRequest.decode(new Uint8Array());
+const EMPTY_REQUEST = SubmitTasksRequest.decode(new Uint8Array());

@@ -45,11 +45,11 @@ describe("a value checked against its schema", () => {
   const schema = z.object({ to: z.array(z.object({ address: z.email() })) });
 
   test("is returned as the schema's output", async () => {
-    const given = { at: "2030-01-31T12:00:00Z" };
+    const input = { at: "2030-01-31T12:00:00Z" };
 
-    const checked = await checkValue(tasks.remind.data ?? z.never(), given);
+    const checked = await checkValue(tasks.remind.data ?? z.never(), input);
 
-    expect(checked).toEqual({ kind: "value", value: { at: new Date(given.at) } });
+    expect(checked).toEqual({ kind: "value", value: { at: new Date(input.at) } });
   });
 
   test("is rejected with the first error's path and the number of other errors", async () => {

@@ -6,10 +6,10 @@ import { fileURLToPath } from "node:url";
 import { ConfigError } from "../../../src/platform/config/errors.js";
 import { loadConfig } from "../../../src/platform/config/load.js";
 import { configSchema } from "../../../src/platform/config/schema.js";
-import { spoiled, spoiledText } from "../odd-values.js";
+import { corruptValue, corruptText } from "../odd-values.js";
 import { type FuzzTarget, mayReject, type OpenTarget } from "../target.js";
 
-const OWN_FILE = fileURLToPath(new URL("../../../cluster.config.json", import.meta.url));
+const SAMPLE_FILE = fileURLToPath(new URL("../../../cluster.config.json", import.meta.url));
 
 export const configFiles: FuzzTarget = {
   name: "config",
@@ -17,12 +17,14 @@ export const configFiles: FuzzTarget = {
   open: (): OpenTarget<string> => {
     const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-fuzz-"));
     const file = path.join(folder, "cluster.config.json");
-    const own = readFileSync(OWN_FILE, "utf8");
-    const whole: unknown = JSON.parse(JSON.stringify(configSchema.parse({})));
+    const sampleText = readFileSync(SAMPLE_FILE, "utf8");
+    const defaultConfig: unknown = JSON.parse(JSON.stringify(configSchema.parse({})));
     return {
-      make: (prng) => {
-        if (prng.chance(0.2)) return spoiledText(prng, own);
-        return JSON.stringify(spoiled(prng, prng.chance(0.3) ? spoiled(prng, whole) : whole));
+      generate: (prng) => {
+        if (prng.chance(0.2)) return corruptText(prng, sampleText);
+        return JSON.stringify(
+          corruptValue(prng, prng.chance(0.3) ? corruptValue(prng, defaultConfig) : defaultConfig),
+        );
       },
       attempt: (text) => {
         writeFileSync(file, text);

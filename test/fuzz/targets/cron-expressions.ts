@@ -2,8 +2,8 @@
 // time.
 import { QueueError } from "../../../src/contract/errors.js";
 import { nextOccurrence } from "../../../src/queue/schedules/cron.js";
-import { oddText, spoiledText } from "../odd-values.js";
-import { type FuzzTarget, mayReject, Nonsense, type OpenTarget } from "../target.js";
+import { edgeCaseText, corruptText } from "../odd-values.js";
+import { type FuzzTarget, mayReject, MishandledInput, type OpenTarget } from "../target.js";
 
 const EXPRESSIONS = [
   ...["* * * * *", "*/5 * * * *", "0 9 * * 1-5", "30 2 29 2 *", "0 0 L * *", "0 0 * * 5#2"],
@@ -22,19 +22,19 @@ export const cronExpressions: FuzzTarget = {
   name: "cron",
   about: "cron expressions and time zones of schedules",
   open: (): OpenTarget<Input> => ({
-    make: (prng) => {
+    generate: (prng) => {
       const cron = prng.pick(EXPRESSIONS) ?? "";
       const zone = prng.pick(ZONES) ?? "";
       return {
-        cron: prng.chance(0.7) ? spoiledText(prng, cron) : cron,
-        zone: prng.chance(0.1) ? oddText(prng) : zone,
+        cron: prng.chance(0.7) ? corruptText(prng, cron) : cron,
+        zone: prng.chance(0.1) ? edgeCaseText(prng) : zone,
         afterMs: prng.below(80) * YEAR_MS + prng.below(YEAR_MS),
       };
     },
     attempt: ({ cron, zone, afterMs }) => {
       const next = mayReject(() => nextOccurrence(cron, zone, afterMs), QueueError);
       if (next !== undefined && !(next > afterMs)) {
-        throw new Nonsense(`the next occurrence ${next} is not after ${afterMs}`);
+        throw new MishandledInput(`the next occurrence ${next} is not after ${afterMs}`);
       }
     },
   }),

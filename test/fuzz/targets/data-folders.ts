@@ -14,8 +14,8 @@ import {
   StorageFailure,
   term,
 } from "../../../src/raft/index.js";
-import { base64, spoiledBytes } from "../odd-values.js";
-import { type FuzzTarget, Nonsense, type OpenTarget } from "../target.js";
+import { base64, corruptBytes } from "../odd-values.js";
+import { type FuzzTarget, MishandledInput, type OpenTarget } from "../target.js";
 
 const ENTRIES = 40;
 const REJECTIONS = [LogCorrupt, StateLost, StorageFailure];
@@ -30,21 +30,26 @@ export const dataFolders: FuzzTarget = {
   about: "the files of a data directory",
   open: async (): Promise<OpenTarget<Input>> => {
     const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-fuzz-"));
-    const [sound, spoilt] = [path.join(folder, "sound"), path.join(folder, "spoilt")];
-    const written = await write(sound);
-    const files = readdirSync(sound).filter((name) => !name.startsWith("lock"));
+    const [intactDir, corruptDir] = [path.join(folder, "sound"), path.join(folder, "spoilt")];
+    const written = await writeLog(intactDir);
+    const files = readdirSync(intactDir).filter((name) => !name.startsWith("lock"));
     return {
-      make: (prng) => {
+      generate: (prng) => {
         const file = prng.pick(files) ?? "";
-        return { file, bytes: base64(spoiledBytes(prng, readFileSync(path.join(sound, file)))) };
+        return {
+          file,
+          bytes: base64(corruptBytes(prng, readFileSync(path.join(intactDir, file)))),
+        };
       },
       attempt: async ({ file, bytes }) => {
-        rmSync(spoilt, { recursive: true, force: true });
-        cpSync(sound, spoilt, { recursive: true });
-        writeFileSync(path.join(spoilt, file), Buffer.from(bytes, "base64"));
-        const found = await read(spoilt);
-        if (found !== undefined && !written.join().startsWith(found.join())) {
-          throw new Nonsense(`the ${found.length} recovered entries are not a prefix of the written log`);
+        rmSync(corruptDir, { recursive: true, force: true });
+        cpSync(intactDir, corruptDir, { recursive: true });
+        writeFileSync(path.join(corruptDir, file), Buffer.from(bytes, "base64"));
+        const recovered = await readLog(corruptDir);
+        if (recovered !== undefined && !written.join().startsWith(recovered.join())) {
+          throw new MishandledInput(
+            `the ${recovered.length} recovered entries are not a prefix of the written log`,
+          );
         }
       },
       close: () => {
@@ -55,7 +60,7 @@ export const dataFolders: FuzzTarget = {
   },
 };
 
-async function write(dir: string): Promise<readonly string[]> {
+async function writeLog(dir: string): Promise<readonly string[]> {
   const storage = await openRaftStorage({ dir });
   const voters = [{ id: nodeId("a"), address: "a:1" }];
   await storage.initialise({ serverId: "a", meshId: "mesh" }, { ...emptyMembership, voters });
@@ -72,7 +77,7 @@ async function write(dir: string): Promise<readonly string[]> {
   return texts;
 }
 
-async function read(dir: string): Promise<readonly string[] | undefined> {
+async function readLog(dir: string): Promise<readonly string[] | undefined> {
   let storage: RaftStorage;
   try {
     storage = await openRaftStorage({ dir });

@@ -4,18 +4,18 @@ import { Client, credentials, Metadata, type ServiceError, status } from "@grpc/
 import type { DescMethod } from "@bufbuild/protobuf";
 import { GRPC_RIGHTS } from "../../../src/security/access/grpc-calls.js";
 import { loadProtoFiles } from "../../../src/rpc/transport/proto-files.js";
-import { oddMessage } from "../odd-messages.js";
-import { base64, spoiledBytes } from "../odd-values.js";
-import { type FuzzTarget, Nonsense, type OpenTarget } from "../target.js";
+import { edgeCaseMessage } from "../odd-messages.js";
+import { base64, corruptBytes } from "../odd-values.js";
+import { type FuzzTarget, MishandledInput, type OpenTarget } from "../target.js";
 
-const GIVE_UP_MS = 1_000;
+const TIMEOUT_MS = 1_000;
 /**
  * Reconnect after this many cancelled streams. A node treats more than 1,000, plus 33 per second, as a flood
  * and closes the connection.
  */
-const STREAMS_OF_CONNECTION = 500;
+const STREAMS_PER_CONNECTION = 500;
 /** These would legitimately take down the single-node mesh under test. */
-const DEADLY = /Drain|SetLink/;
+const DISRUPTIVE_METHODS = /Drain|SetLink/;
 
 interface Input {
   readonly path: string;
@@ -42,23 +42,23 @@ export const grpcCalls: FuzzTarget = {
     );
     return {
       parallel: 16,
-      make: (prng) => {
+      generate: (prng) => {
         const [path, method] = prng.pick([...methods]) ?? [];
         if (path === undefined || method === undefined) throw new Error("there is no method");
-        const bytes = oddMessage(prng, method.input);
-        return { path, message: base64(prng.chance(0.1) ? spoiledBytes(prng, bytes) : bytes) };
+        const bytes = edgeCaseMessage(prng, method.input);
+        return { path, message: base64(prng.chance(0.1) ? corruptBytes(prng, bytes) : bytes) };
       },
       attempt: async ({ path, message }) => {
         const isStream = methods.get(path)?.methodKind === "server_streaming";
         if (isStream) streams += 1;
-        if (streams === STREAMS_OF_CONNECTION) {
+        if (streams === STREAMS_PER_CONNECTION) {
           streams = 0;
           client.close();
           client = connect();
         }
         const error = await call(client, path, Buffer.from(message, "base64"), isStream);
-        if (error === undefined || !isOurFault(error)) return;
-        throw new Nonsense(`${path}: ${status[error.code]} ${error.details}`);
+        if (error === undefined || !isServerFault(error)) return;
+        throw new MishandledInput(`${path}: ${status[error.code]} ${error.details}`);
       },
       close: async () => {
         client.close();
@@ -73,7 +73,7 @@ function pathOf({ parent, name }: DescMethod): string {
 }
 
 function isForClients(path: string): boolean {
-  return GRPC_RIGHTS.get(path) !== "mesh" && !DEADLY.test(path);
+  return GRPC_RIGHTS.get(path) !== "mesh" && !DISRUPTIVE_METHODS.test(path);
 }
 
 function hasRequestStream({ methodKind }: DescMethod): boolean {
@@ -81,7 +81,7 @@ function hasRequestStream({ methodKind }: DescMethod): boolean {
 }
 
 /** gRPC itself reports a request that it cannot decode as INTERNAL. */
-function isOurFault({ code, details }: ServiceError): boolean {
+function isServerFault({ code, details }: ServiceError): boolean {
   if (code === status.INTERNAL) return !details.startsWith("Error deserializing request");
   return code === status.UNKNOWN || code === status.DATA_LOSS || code === status.UNIMPLEMENTED;
 }
@@ -92,16 +92,16 @@ function call(
   bytes: Buffer,
   isStream: boolean,
 ): Promise<ServiceError | undefined> {
-  const same = (one: Buffer): Buffer => one;
-  const options = { deadline: Date.now() + GIVE_UP_MS };
+  const identity = (one: Buffer): Buffer => one;
+  const options = { deadline: Date.now() + TIMEOUT_MS };
   return new Promise((resolve) => {
     if (!isStream) {
-      client.makeUnaryRequest(path, same, same, bytes, new Metadata(), options, (error) => {
+      client.makeUnaryRequest(path, identity, identity, bytes, new Metadata(), options, (error) => {
         resolve(error ?? undefined);
       });
       return;
     }
-    const stream = client.makeServerStreamRequest(path, same, same, bytes, options);
+    const stream = client.makeServerStreamRequest(path, identity, identity, bytes, options);
     stream.on("metadata", () => setImmediate(() => stream.cancel()));
     stream.on("data", () => undefined);
     stream.on("error", resolve);

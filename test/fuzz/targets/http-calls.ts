@@ -6,15 +6,15 @@ import { openApi } from "../../../src/gateway/openapi/document.js";
 import type { OpenApi, Operation } from "../../gateway/openapi/open-api.js";
 import { PROBLEM_CONTENT_TYPE } from "../../../src/gateway/http/problem.js";
 import type { Prng } from "../../simulation/prng.js";
-import { base64, oddText, spoiled, spoiledBytes, spoiledText } from "../odd-values.js";
-import { type FuzzTarget, Nonsense, type OpenTarget } from "../target.js";
+import { base64, edgeCaseText, corruptValue, corruptBytes, corruptText } from "../odd-values.js";
+import { type FuzzTarget, MishandledInput, type OpenTarget } from "../target.js";
 
-const GIVE_UP_MS = 10_000;
-const SILENCE_MS = 100;
+const TIMEOUT_MS = 10_000;
+const IDLE_TIMEOUT_MS = 100;
 /** These would legitimately take down the single-node mesh under test. */
-const DEADLY = /drain|chaos/;
+const DISRUPTIVE_ROUTES = /drain|chaos/;
 /** These parameters make a call wait. */
-const PATIENT = ["wait", "timeout"];
+const BLOCKING_PARAMETERS = ["wait", "timeout"];
 
 interface Call {
   readonly method: string;
@@ -35,33 +35,36 @@ export const httpCalls: FuzzTarget = {
     const calls = Object.entries(((await openApi()) as OpenApi).paths).flatMap(([path, methods]) =>
       Object.entries(methods).map(([method, operation]) => ({ path, method, operation })),
     );
-    const harmless = calls.filter(({ path }) => !DEADLY.test(path));
+    const harmless = calls.filter(({ path }) => !DISRUPTIVE_ROUTES.test(path));
     return {
       parallel: 16,
-      make: (prng) => {
-        if (prng.chance(0.05)) return { raw: base64(spoiledBytes(prng, Buffer.from(PLAIN))) };
+      generate: (prng) => {
+        if (prng.chance(0.05))
+          return { raw: base64(corruptBytes(prng, Buffer.from(VALID_REQUEST))) };
         const { path, method, operation } = prng.pick(harmless) ?? { path: "/", method: "get" };
         return callOf(prng, method.toUpperCase(), path, operation);
       },
       attempt: (input) =>
         "raw" in input
-          ? speak(Number(port), Buffer.from(input.raw, "base64"))
+          ? sendRaw(Number(port), Buffer.from(input.raw, "base64"))
           : call(mesh.http.url, input),
       close: () => mesh.close(),
     };
   },
 };
 
-const PLAIN =
+const VALID_REQUEST =
   "POST /tasks HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n" +
   'Content-Length: 18\r\nExpect: 100-continue\r\n\r\n{"type":"process"}';
 
 function callOf(prng: Prng, method: string, pattern: string, operation?: Operation): Call {
   const { parameters = [], requestBody } = operation ?? {};
-  const text = (): string => encodeURIComponent(oddText(prng).toWellFormed().slice(0, 2_000));
+  const text = (): string => encodeURIComponent(edgeCaseText(prng).toWellFormed().slice(0, 2_000));
   const path = pattern.replace(/\{\w+\}/g, () => (prng.chance(0.5) ? ID : text()));
   const query = parameters
-    .filter((one) => one.in === "query" && !PATIENT.includes(one.name) && prng.chance(0.3))
+    .filter(
+      (one) => one.in === "query" && !BLOCKING_PARAMETERS.includes(one.name) && prng.chance(0.3),
+    )
     .map(({ name, example = 10 }) => {
       return `${name}=${prng.chance(0.5) ? encodeURIComponent(String(example)) : text()}`;
     });
@@ -74,30 +77,31 @@ function callOf(prng: Prng, method: string, pattern: string, operation?: Operati
   headers["content-type"] = prng.chance(0.95) ? "application/json" : text().slice(0, 50);
   const examples = Object.values(media.examples ?? {}).map(({ value }) => value);
   const example = media.example ?? prng.pick(examples);
-  const body = JSON.stringify(prng.chance(0.8) ? spoiled(prng, example) : example);
-  return { ...call, body: prng.chance(0.1) ? spoiledText(prng, body) : body };
+  const body = JSON.stringify(prng.chance(0.8) ? corruptValue(prng, example) : example);
+  return { ...call, body: prng.chance(0.1) ? corruptText(prng, body) : body };
 }
 
 const ID = "01JD3V7Z8Q4W2N6T5R9XKBMCFA";
 
 async function call(url: string, { method, path, headers, body }: Call): Promise<void> {
-  const signal = AbortSignal.timeout(GIVE_UP_MS);
-  const answer = await fetch(url + path, { method, headers, body: body ?? null, signal });
-  if (answer.headers.get("content-type")?.startsWith("text/event-stream") === true) {
-    await answer.body?.cancel();
+  const signal = AbortSignal.timeout(TIMEOUT_MS);
+  const response = await fetch(url + path, { method, headers, body: body ?? null, signal });
+  if (response.headers.get("content-type")?.startsWith("text/event-stream") === true) {
+    await response.body?.cancel();
     return;
   }
-  const text = await answer.text();
-  if (answer.status < 400) return;
-  const isProblem = answer.headers.get("content-type") === PROBLEM_CONTENT_TYPE;
-  if (answer.status === 500 || !isProblem) throw new Nonsense(`${answer.status}: ${text}`);
+  const text = await response.text();
+  if (response.status < 400) return;
+  const isProblem = response.headers.get("content-type") === PROBLEM_CONTENT_TYPE;
+  if (response.status === 500 || !isProblem)
+    throw new MishandledInput(`${response.status}: ${text}`);
 }
 
 /** The gateway may respond, disconnect or wait for more bytes. Later calls show that it is still alive. */
-async function speak(port: number, bytes: Uint8Array): Promise<void> {
+async function sendRaw(port: number, bytes: Uint8Array): Promise<void> {
   const socket = connect(port, "127.0.0.1");
   socket.on("error", () => undefined);
-  socket.setTimeout(SILENCE_MS, () => socket.destroy());
+  socket.setTimeout(IDLE_TIMEOUT_MS, () => socket.destroy());
   socket.on("data", () => socket.destroy());
   socket.write(bytes);
   await once(socket, "close");

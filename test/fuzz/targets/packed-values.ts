@@ -5,8 +5,8 @@ import {
   readPackedSequence,
   PackedWriter,
 } from "../../../src/queue/redis/records/message-pack.js";
-import { base64, oddNumber, oddText, spoiledBytes } from "../odd-values.js";
-import { type FuzzTarget, mayReject, Nonsense, type OpenTarget } from "../target.js";
+import { base64, edgeCaseNumber, edgeCaseText, corruptBytes } from "../odd-values.js";
+import { type FuzzTarget, mayReject, MishandledInput, type OpenTarget } from "../target.js";
 
 interface Input {
   readonly bytes: string;
@@ -18,24 +18,24 @@ export const packedValues: FuzzTarget = {
   name: "packed",
   about: "MessagePack between nodes and the scripts in Redis",
   open: (): OpenTarget<Input> => ({
-    make: (prng) => {
-      const text = oddText(prng);
-      const number = Math.trunc(Math.min(Math.max(oddNumber(prng), -(2 ** 31)), 2 ** 53 - 1));
+    generate: (prng) => {
+      const text = edgeCaseText(prng);
+      const number = Math.trunc(Math.min(Math.max(edgeCaseNumber(prng), -(2 ** 31)), 2 ** 53 - 1));
       const writer = new PackedWriter().array(4).text(text).number(number).boolean(true);
       const bytes = writer.array(2).text("").number(1).finish();
       if (prng.chance(0.2)) return { bytes: base64(bytes), text };
-      return { bytes: base64(spoiledBytes(prng, bytes)) };
+      return { bytes: base64(corruptBytes(prng, bytes)) };
     },
     attempt: ({ bytes, text }) => {
-      const read = mayReject(
+      const decoded = mayReject(
         () => readPackedSequence(Buffer.from(bytes, "base64")),
         MalformedPacked,
       );
       if (text === undefined) return;
-      const [list] = read ?? [];
-      const [found] = Array.isArray(list) ? (list as readonly Packed[]) : [];
-      if (!Buffer.isBuffer(found) || !found.equals(Buffer.from(text))) {
-        throw new Nonsense("what was written was not read");
+      const [list] = decoded ?? [];
+      const [decodedText] = Array.isArray(list) ? (list as readonly Packed[]) : [];
+      if (!Buffer.isBuffer(decodedText) || !decodedText.equals(Buffer.from(text))) {
+        throw new MishandledInput("what was written was not read");
       }
     },
   }),

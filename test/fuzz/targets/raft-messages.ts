@@ -2,7 +2,10 @@
 // which may stop only if a member violates a Raft invariant.
 import { ExchangeRequest } from "../../../src/gen/raft/v1/raft.js";
 import { MalformedRaftMessage } from "../../../src/rpc/transport/errors.js";
-import { encodeExchange, receivedExchange } from "../../../src/node/transport/raft-codec.js";
+import {
+  encodeExchange,
+  decodeAndValidateExchange,
+} from "../../../src/node/transport/raft-codec.js";
 import {
   emptyMembership,
   encodeMembership,
@@ -14,12 +17,12 @@ import {
   term,
 } from "../../../src/raft/core/index.js";
 import type { Prng } from "../../simulation/prng.js";
-import { A, B, C, elect, start, work } from "../../support/raft-lone-server.js";
-import { base64, oddNumber, spoiledBytes } from "../odd-values.js";
+import { A, B, C, elect, start, processAll } from "../../support/raft-lone-server.js";
+import { base64, edgeCaseNumber, corruptBytes } from "../odd-values.js";
 import type { FuzzTarget, OpenTarget } from "../target.js";
 
 /** These errors mean that a member has lost acknowledged state or belongs to another cluster. */
-const BROKEN_PROMISES =
+const PEER_VIOLATIONS =
   /two leaders in term|conflicts with the committed entry|acknowledged entries are lost|past the leader's log/;
 
 const LOG = [1, 1, 2, 4, 4];
@@ -36,27 +39,27 @@ export const raftMessages: FuzzTarget = {
   name: "raft",
   about: "Raft messages from a peer, from bytes into the core",
   open: (): OpenTarget<Input> => ({
-    make: (prng) => ({
+    generate: (prng) => ({
       leads: prng.chance(0.3),
       batches: Array.from({ length: 1 + prng.below(MAX_MESSAGES) }, () => {
         const { messages } = encodeExchange(MESH, [messageOf(prng)]);
-        const bytes = ExchangeRequest.encode({ ...NOTHING, messages }).finish();
-        return base64(prng.chance(0.5) ? spoiledBytes(prng, bytes) : bytes);
+        const bytes = ExchangeRequest.encode({ ...EMPTY_REQUEST, messages }).finish();
+        return base64(prng.chance(0.5) ? corruptBytes(prng, bytes) : bytes);
       }),
     }),
     attempt: ({ leads, batches }) => {
       const server = start(LOG, TERM);
       if (leads) elect(server);
       for (const batch of batches) {
-        const decoded = read(Buffer.from(batch, "base64"));
+        const decoded = tryDecode(Buffer.from(batch, "base64"));
         try {
-          for (const message of receivedExchange(decoded?.messages ?? [])) {
+          for (const message of decodeAndValidateExchange(decoded?.messages ?? [])) {
             server.core.step(message);
           }
-          work(server);
+          processAll(server);
         } catch (error) {
           if (error instanceof MalformedRaftMessage) continue;
-          if (error instanceof InvariantViolation && BROKEN_PROMISES.test(error.message)) return;
+          if (error instanceof InvariantViolation && PEER_VIOLATIONS.test(error.message)) return;
           throw error;
         }
       }
@@ -64,10 +67,10 @@ export const raftMessages: FuzzTarget = {
   }),
 };
 
-const NOTHING = { meshId: MESH, introduction: undefined, clock: undefined };
+const EMPTY_REQUEST = { meshId: MESH, introduction: undefined, clock: undefined };
 
 /** gRPC closes the stream if it cannot decode a message. */
-function read(bytes: Uint8Array): ExchangeRequest | undefined {
+function tryDecode(bytes: Uint8Array): ExchangeRequest | undefined {
   try {
     return ExchangeRequest.decode(bytes);
   } catch {
@@ -76,31 +79,43 @@ function read(bytes: Uint8Array): ExchangeRequest | undefined {
 }
 
 /** Returns a count that the wire format can represent. */
-function oddCount(prng: Prng): number {
-  return Math.min(Math.trunc(Math.abs(oddNumber(prng))), Number.MAX_SAFE_INTEGER);
+function edgeCaseCount(prng: Prng): number {
+  return Math.min(Math.trunc(Math.abs(edgeCaseNumber(prng))), Number.MAX_SAFE_INTEGER);
 }
 
 function messageOf(prng: Prng): Message {
-  const odd = prng.chance(0.1);
-  const number = (bound: number): number => (odd ? oddCount(prng) : prng.below(bound));
+  const usesEdgeCases = prng.chance(0.1);
+  const number = (limit: number): number =>
+    usesEdgeCases ? edgeCaseCount(prng) : prng.below(limit);
   const index = () => logIndex(number(9));
-  const aTerm = () => term(number(8));
+  const randomTerm = () => term(number(8));
   const membership = { ...emptyMembership, voters: [A, B, C].map((id) => ({ id, address: "" })) };
-  const entries = (after: number, since: number): readonly Entry[] =>
+  const entries = (prevIndex: number, baseTerm: number): readonly Entry[] =>
     Array.from({ length: prng.below(4) }, (_, at): Entry => {
       const kind = prng.pick(["command", "noop", "membership"] as const) ?? "noop";
       const data = kind === "membership" ? encodeMembership(membership) : new Uint8Array();
-      return { index: logIndex(after + 1 + at), term: term(since + prng.below(2)), kind, data };
+      return {
+        index: logIndex(prevIndex + 1 + at),
+        term: term(baseTerm + prng.below(2)),
+        kind,
+        data,
+      };
     });
   const envelope = {
     from: prng.pick([B, C, A, nodeId("stranger"), nodeId("")]) ?? B,
     to: prng.chance(0.95) ? A : C,
-    term: term(odd ? oddCount(prng) : TERM - 1 + prng.below(5)),
+    term: term(usesEdgeCases ? edgeCaseCount(prng) : TERM - 1 + prng.below(5)),
   };
-  const [prevLogIndex, prevLogTerm] = [index(), aTerm()];
+  const [prevLogIndex, prevLogTerm] = [index(), randomTerm()];
   const flag = (): boolean => prng.chance(0.5);
-  const meta = { index: index(), term: aTerm(), membership, sizeBytes: number(9), checksum: 7 };
-  const place = { prevLogIndex, prevLogTerm };
+  const meta = {
+    index: index(),
+    term: randomTerm(),
+    membership,
+    sizeBytes: number(9),
+    checksum: 7,
+  };
+  const position = { prevLogIndex, prevLogTerm };
   const options: readonly Message[] = [
     {
       ...envelope,
@@ -108,18 +123,18 @@ function messageOf(prng: Prng): Message {
       ...{ lastLogIndex: prevLogIndex, lastLogTerm: prevLogTerm },
     },
     { ...envelope, kind: "vote-response", preVote: flag(), granted: flag(), offersLog: flag() },
-    { ...envelope, ...place, kind: "catch-up-request" },
+    { ...envelope, ...position, kind: "catch-up-request" },
     {
       ...envelope,
-      ...place,
+      ...position,
       kind: "catch-up-response",
       result: flag()
         ? { kind: "entries", entries: entries(prevLogIndex, prevLogTerm) }
-        : { kind: "conflict", hintIndex: index(), hintTerm: aTerm() },
+        : { kind: "conflict", hintIndex: index(), hintTerm: randomTerm() },
     },
     {
       ...envelope,
-      ...place,
+      ...position,
       kind: "append-request",
       entries: entries(prevLogIndex, prevLogTerm),
       leaderCommit: index(),
@@ -129,7 +144,7 @@ function messageOf(prng: Prng): Message {
       kind: "append-response",
       result: flag()
         ? { success: true, matchIndex: index() }
-        : { success: false, rejectedIndex: index(), hintIndex: index(), hintTerm: aTerm() },
+        : { success: false, rejectedIndex: index(), hintIndex: index(), hintTerm: randomTerm() },
     },
     { ...envelope, kind: "heartbeat", commit: index(), readRound: number(3) },
     { ...envelope, kind: "heartbeat-response", readRound: number(3), leadershipPriority: 10 },

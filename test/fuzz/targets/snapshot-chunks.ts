@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import {
-  flawOf,
+  validateMessage,
   logIndex,
   type Message,
   type SnapshotMeta,
@@ -17,8 +17,8 @@ import { SnapshotStore } from "../../../src/raft/storage/snapshot-store.js";
 import type { Prng } from "../../simulation/prng.js";
 import { membershipOf } from "../../support/raft-scenario-cluster.js";
 import { A, B, C, type Server, start } from "../../support/raft-lone-server.js";
-import { oddNumber } from "../odd-values.js";
-import { type FuzzTarget, Nonsense, type OpenTarget } from "../target.js";
+import { edgeCaseNumber } from "../odd-values.js";
+import { type FuzzTarget, MishandledInput, type OpenTarget } from "../target.js";
 
 const TERM = 5;
 const LOG = [1, 1];
@@ -44,15 +44,15 @@ export const snapshotChunks: FuzzTarget = {
     const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-fuzz-"));
     let inputs = 0;
     return {
-      make: stepsOf,
+      generate: stepsOf,
       attempt: async (steps) => {
         const dir = path.join(folder, String((inputs += 1)));
-        await nodeFileSystem.createFolder(dir);
+        await nodeFileSystem.createDirectory(dir);
         const store = await SnapshotStore.open(nodeFileSystem, dir);
         let index: number | undefined;
         try {
           await receive(steps, store);
-          requireWhole(store);
+          assertComplete(store);
           index = store.meta?.index;
         } finally {
           await store.close();
@@ -60,7 +60,8 @@ export const snapshotChunks: FuzzTarget = {
         const reopened = await SnapshotStore.open(nodeFileSystem, dir);
         const { meta } = reopened;
         await reopened.close();
-        if (meta?.index !== index) throw new Nonsense("a different snapshot is installed after a restart");
+        if (meta?.index !== index)
+          throw new MishandledInput("a different snapshot is installed after a restart");
         rmSync(dir, { recursive: true });
       },
       close: () => {
@@ -78,7 +79,7 @@ function stepsOf(prng: Prng): readonly Step[] {
   while (steps.length < MAX_STEPS && !prng.chance(0.03)) {
     const length = CONTENTS[of]?.length ?? 0;
     const to = Math.min(length, from + prng.below(16));
-    steps.push({ of, from, to, lie: prng.chance(0.1) ? lieOf(prng) : {} });
+    steps.push({ of, from, to, lie: prng.chance(0.1) ? falsifiedFields(prng) : {} });
     if (prng.chance(0.7)) steps.push("write");
     from = to;
     if (prng.chance(0.15)) from = prng.below(length + 1);
@@ -87,8 +88,8 @@ function stepsOf(prng: Prng): readonly Step[] {
   return steps;
 }
 
-function lieOf(prng: Prng): Chunk["lie"] {
-  const number = prng.chance(0.5) ? prng.below(20) : oddNumber(prng);
+function falsifiedFields(prng: Prng): Chunk["lie"] {
+  const number = prng.chance(0.5) ? prng.below(20) : edgeCaseNumber(prng);
   return (
     prng.pick([
       { offset: number },
@@ -103,8 +104,8 @@ function lieOf(prng: Prng): Chunk["lie"] {
 function messageOf({ of, from, to, lie }: Chunk): Message {
   const content = Buffer.from(CONTENTS[of] ?? "");
   const { sizeBytes = content.length, checksum = crc32c(content) } = lie;
-  const place = { index: logIndex(LOG.length + 1 + of), term: term(2) };
-  const meta = { ...place, membership: membershipOf([A, B, C]), sizeBytes, checksum };
+  const position = { index: logIndex(LOG.length + 1 + of), term: term(2) };
+  const meta = { ...position, membership: membershipOf([A, B, C]), sizeBytes, checksum };
   const { offset = from, done = to === content.length } = lie;
   const envelope = { from: B, to: A, term: term(TERM), kind: "snapshot-chunk" } as const;
   return { ...envelope, meta, offset, data: content.subarray(from, to), done };
@@ -112,18 +113,18 @@ function messageOf({ of, from, to, lie }: Chunk): Message {
 
 async function receive(steps: readonly Step[], store: SnapshotStore): Promise<void> {
   const server = start(LOG, TERM);
-  const waiting: Write[] = [];
-  const goOn = (): void => {
+  const pendingWrites: Write[] = [];
+  const processReady = (): void => {
     while (server.core.hasReady()) {
       const { write, restore } = server.core.ready();
-      if (write !== undefined) waiting.push(write);
+      if (write !== undefined) pendingWrites.push(write);
       if (restore !== undefined) server.core.applied(restore.index);
     }
   };
   const writeNext = async (): Promise<void> => {
-    const write = waiting.shift();
-    if (write !== undefined) await carryOut(write, server, store);
-    goOn();
+    const write = pendingWrites.shift();
+    if (write !== undefined) await persistWrite(write, server, store);
+    processReady();
   };
   for (const step of steps) {
     if (step === "write") {
@@ -132,15 +133,20 @@ async function receive(steps: readonly Step[], store: SnapshotStore): Promise<vo
     }
     const message = messageOf(step);
     // Such a message is rejected before it reaches the core.
-    if (flawOf(message) !== undefined) continue;
+    if (validateMessage(message) !== undefined) continue;
     server.core.step(message);
-    goOn();
+    processReady();
   }
-  while (waiting.length > 0) await writeNext();
-  if (server.disk.snapshot()?.index !== store.meta?.index) throw new Nonsense("the simulated disk and the store hold different snapshots");
+  while (pendingWrites.length > 0) await writeNext();
+  if (server.disk.snapshot()?.index !== store.meta?.index)
+    throw new MishandledInput("the simulated disk and the store hold different snapshots");
 }
 
-async function carryOut(write: Write, { core, disk }: Server, store: SnapshotStore): Promise<void> {
+async function persistWrite(
+  write: Write,
+  { core, disk }: Server,
+  store: SnapshotStore,
+): Promise<void> {
   const { snapshotChunk: chunk, sequence } = write;
   if (chunk !== undefined) await store.putChunk(chunk);
   if (chunk?.done === true) disk.corruptNextSnapshot = !(await store.install(chunk.meta));
@@ -148,11 +154,12 @@ async function carryOut(write: Write, { core, disk }: Server, store: SnapshotSto
   else core.persistedButSnapshotCorrupt(sequence);
 }
 
-function requireWhole(store: SnapshotStore): void {
+function assertComplete(store: SnapshotStore): void {
   const { meta } = store;
   if (meta === undefined) return;
   const text = Buffer.from(contentOf(store, meta)).toString();
-  if (text !== CONTENTS[meta.index - LOG.length - 1]) throw new Nonsense(`it holds "${text}"`);
+  if (text !== CONTENTS[meta.index - LOG.length - 1])
+    throw new MishandledInput(`it holds "${text}"`);
 }
 
 function contentOf(store: SnapshotStore, meta: SnapshotMeta): Uint8Array {

@@ -15,9 +15,9 @@ import {
 } from "../../../src/queue/state/snapshot-format.js";
 import { emptyMembership, logIndex, term } from "../../../src/raft/index.js";
 import type { Prng } from "../../simulation/prng.js";
-import { oddMessage } from "../odd-messages.js";
-import { base64, oddNumber, spoiledBytes } from "../odd-values.js";
-import { type FuzzTarget, Nonsense, type OpenTarget } from "../target.js";
+import { edgeCaseMessage } from "../odd-messages.js";
+import { base64, edgeCaseNumber, corruptBytes } from "../odd-values.js";
+import { type FuzzTarget, MishandledInput, type OpenTarget } from "../target.js";
 
 const RECORDS = {
   version: "VersionRecord",
@@ -48,28 +48,30 @@ export const snapshotContents: FuzzTarget = {
     const types = new Map<string, DescMessage>();
     for (const one of loadProtoFiles()) if (one.kind === "message") types.set(one.name, one);
     return {
-      make: (prng) => {
-        const whole = Buffer.concat([...framesOf(prng, types)]);
-        const bytes = prng.chance(0.4) ? spoiledBytes(prng, whole) : whole;
+      generate: (prng) => {
+        const encoded = Buffer.concat([...framesOf(prng, types)]);
+        const bytes = prng.chance(0.4) ? corruptBytes(prng, encoded) : encoded;
         return { bytes: base64(bytes), pieceBytes: 1 + prng.below(4_096) };
       },
       attempt: async ({ bytes, pieceBytes }) => {
         const content = Buffer.from(bytes, "base64");
         const machine = new QueueMachine();
-        await machine.restore(META, pieces(SOUND, SOUND.length));
+        await machine.restore(META, pieces(VALID_SNAPSHOT, VALID_SNAPSHOT.length));
         const before = imageOf(machine);
-        const isTaken = await taken(machine.restore(META, pieces(content, pieceBytes)));
+        const isRestored = await isAccepted(machine.restore(META, pieces(content, pieceBytes)));
         const after = imageOf(machine);
-        if (!isTaken && after !== before) throw new Nonsense("a rejected snapshot changed the state");
-        await taken(readAll(redisContent(readFrames(pieces(content, pieceBytes)))));
+        if (!isRestored && after !== before)
+          throw new MishandledInput("a rejected snapshot changed the state");
+        await isAccepted(readAll(redisContent(readFrames(pieces(content, pieceBytes)))));
       },
     };
   },
 };
 
 function* framesOf(prng: Prng, types: ReadonlyMap<string, DescMessage>): Generator<Uint8Array> {
-  const odd = (usual: number): number => (prng.chance(0.05) ? uint32Of(oddNumber(prng)) : usual);
-  yield headerOf(odd(SNAPSHOT_FORMAT), odd(STATE_LAYOUT));
+  const maybeEdgeCase = (usual: number): number =>
+    prng.chance(0.05) ? uint32Of(edgeCaseNumber(prng)) : usual;
+  yield headerOf(maybeEdgeCase(SNAPSHOT_FORMAT), maybeEdgeCase(STATE_LAYOUT));
   for (const [table, name] of Object.entries(RECORDS)) {
     const type = types.get(name);
     if (type === undefined) throw new Error(`there is no message ${name}`);
@@ -77,12 +79,13 @@ function* framesOf(prng: Prng, types: ReadonlyMap<string, DescMessage>): Generat
     yield* tableFrames(
       table,
       Array.from({ length: count }, () => {
-        const record = oddMessage(prng, type);
-        return prng.chance(0.02) ? spoiledBytes(prng, record) : record;
+        const record = edgeCaseMessage(prng, type);
+        return prng.chance(0.02) ? corruptBytes(prng, record) : record;
       }),
     );
   }
-  if (prng.chance(0.95)) yield encodeFrame({ $case: "end", value: { tasks: odd(0), keys: 0 } });
+  if (prng.chance(0.95))
+    yield encodeFrame({ $case: "end", value: { tasks: maybeEdgeCase(0), keys: 0 } });
 }
 
 function headerOf(format: number, stateLayout: number): Uint8Array {
@@ -90,7 +93,7 @@ function headerOf(format: number, stateLayout: number): Uint8Array {
   return encodeFrame({ $case: "header", value: { format, stateLayout, ...indexes } });
 }
 
-const SOUND = Buffer.concat([
+const VALID_SNAPSHOT = Buffer.concat([
   headerOf(SNAPSHOT_FORMAT, STATE_LAYOUT),
   ...tableFrames("drains", [Buffer.from([0x0a, 0x02, 0x6e, 0x31])]),
   encodeFrame({ $case: "end", value: { tasks: 0, keys: 0 } }),
@@ -109,13 +112,13 @@ async function* pieces(bytes: Buffer, pieceBytes: number): AsyncGenerator<Uint8A
 
 /** Serializes everything that a later snapshot would contain. */
 function imageOf(machine: QueueMachine): string {
-  const { frames, ...places } = machine.tableImage();
+  const { frames, ...indexes } = machine.tableImage();
   const text = Buffer.concat([...frames]).toString("base64");
-  return JSON.stringify([places, machine.appliedIndex, text]);
+  return JSON.stringify([indexes, machine.appliedIndex, text]);
 }
 
 /** Returns false if the snapshot was rejected with an expected error. */
-async function taken(reading: Promise<void>): Promise<boolean> {
+async function isAccepted(reading: Promise<void>): Promise<boolean> {
   try {
     await reading;
     return true;
@@ -125,6 +128,6 @@ async function taken(reading: Promise<void>): Promise<boolean> {
   }
 }
 
-async function readAll(all: AsyncGenerator): Promise<void> {
-  while ((await all.next()).done !== true);
+async function readAll(generator: AsyncGenerator): Promise<void> {
+  while ((await generator.next()).done !== true);
 }

@@ -6,11 +6,11 @@ import { LogCorrupt } from "../../../src/raft/storage/errors.js";
 import { nodeFileSystem, type OpenFile } from "../../../src/raft/storage/file-system.js";
 import { openSnapshot, READ_BYTES } from "../../../src/raft/storage/snapshot-file.js";
 import type { Prng } from "../../simulation/prng.js";
-import { base64, spoiled, spoiledBytes, spoiledText } from "../odd-values.js";
-import { type FuzzTarget, Nonsense, type OpenTarget } from "../target.js";
+import { base64, corruptValue, corruptBytes, corruptText } from "../odd-values.js";
+import { type FuzzTarget, MishandledInput, type OpenTarget } from "../target.js";
 
 const CONTENT = Buffer.from("what the state machine has written");
-const MARK = Buffer.from("RAFTSNP\n", "latin1");
+const MAGIC = Buffer.from("RAFTSNP\n", "latin1");
 const DESCRIPTION = {
   ...{ index: logIndex(7), term: term(2), sizeBytes: CONTENT.length, checksum: crc32c(CONTENT) },
   membership: Buffer.from(encodeMembership(emptyMembership)).toString("utf8"),
@@ -28,18 +28,20 @@ export const snapshotFiles: FuzzTarget = {
   name: "snapshot",
   about: "the files of snapshots",
   open: (): OpenTarget<Input> => ({
-    make: (prng) => {
+    generate: (prng) => {
       const emptyBytes = prng.chance(0.3) ? (prng.pick(HUGE_BYTES) ?? 0) : 0;
-      const whole = fileOf(prng, descriptionOf(prng));
-      return { emptyBytes, bytes: base64(prng.chance(0.4) ? spoiledBytes(prng, whole) : whole) };
+      const intact = fileOf(prng, descriptionOf(prng));
+      return { emptyBytes, bytes: base64(prng.chance(0.4) ? corruptBytes(prng, intact) : intact) };
     },
     attempt: async ({ emptyBytes, bytes }) => {
       const file = sparseFile(emptyBytes, Buffer.from(bytes, "base64"));
       const files = { ...nodeFileSystem, open: () => Promise.resolve(file) };
       try {
         const { meta } = await openSnapshot(files, "snapshot");
-        if (meta.checksum !== DESCRIPTION.checksum) throw new Nonsense("the checksum differs from that of the written content");
-        if (!Number.isSafeInteger(meta.index + meta.term)) throw new Nonsense("the index or term is not a safe integer");
+        if (meta.checksum !== DESCRIPTION.checksum)
+          throw new MishandledInput("the checksum differs from that of the written content");
+        if (!Number.isSafeInteger(meta.index + meta.term))
+          throw new MishandledInput("the index or term is not a safe integer");
       } catch (error) {
         if (!(error instanceof LogCorrupt)) throw error;
       }
@@ -49,8 +51,8 @@ export const snapshotFiles: FuzzTarget = {
 
 function descriptionOf(prng: Prng): string {
   if (prng.chance(0.2)) return JSON.stringify(DESCRIPTION);
-  if (prng.chance(0.3)) return spoiledText(prng, JSON.stringify(DESCRIPTION));
-  return JSON.stringify(spoiled(prng, DESCRIPTION));
+  if (prng.chance(0.3)) return corruptText(prng, JSON.stringify(DESCRIPTION));
+  return JSON.stringify(corruptValue(prng, DESCRIPTION));
 }
 
 /** Builds a snapshot file, sometimes with a wrong description length. */
@@ -60,13 +62,14 @@ function fileOf(prng: Prng, text: string): Buffer {
   const length = prng.chance(0.2) ? prng.below(2 ** 32) : description.length;
   numbers.writeUInt32LE(length, 0);
   numbers.writeUInt32LE(crc32c(description), 4);
-  return Buffer.concat([CONTENT, description, numbers, MARK]);
+  return Buffer.concat([CONTENT, description, numbers, MAGIC]);
 }
 
 function sparseFile(emptyBytes: number, bytes: Buffer): OpenFile {
   const sizeBytes = emptyBytes + bytes.length;
   const readSync = (into: Uint8Array, position: number): number => {
-    if (into.length > READ_BYTES) throw new Nonsense(`${into.length} bytes are read at once`);
+    if (into.length > READ_BYTES)
+      throw new MishandledInput(`${into.length} bytes are read at once`);
     const length = Math.max(0, Math.min(into.length, sizeBytes - position));
     into.fill(0, 0, length);
     const from = Math.max(0, position - emptyBytes);
@@ -74,14 +77,14 @@ function sparseFile(emptyBytes: number, bytes: Buffer): OpenFile {
     into.set(part, length - part.length);
     return length;
   };
-  const refuse = (): never => {
-    throw new Nonsense("reading a snapshot modified its file");
+  const rejectWrite = (): never => {
+    throw new MishandledInput("reading a snapshot modified its file");
   };
   return {
     sizeBytes,
     readSync,
     read: (into, position) => Promise.resolve(readSync(into, position)),
     close: () => Promise.resolve(),
-    ...{ write: refuse, sync: refuse, truncate: refuse },
+    ...{ write: rejectWrite, sync: rejectWrite, truncate: rejectWrite },
   };
 }

@@ -10,7 +10,7 @@ export const describedCalls: ReadonlyMap<string, DescribedCall> = new Map(
   CALLS.map((call) => [`${call.method} ${call.path}`, call]),
 );
 
-export interface SeenResponse {
+export interface ObservedResponse {
   /** As `GET /` lists it. */
   readonly call: string;
   readonly status: number;
@@ -19,12 +19,12 @@ export interface SeenResponse {
 }
 
 /** Describes how a response differs from its documentation. Undefined if it matches. */
-export function differenceFrom({
+export function findMismatch({
   call,
   status,
   mediaType,
   text,
-}: SeenResponse): string | undefined {
+}: ObservedResponse): string | undefined {
   const described = describedCalls.get(call);
   if (described === undefined) return `${call} is not described: see src/gateway/routes`;
   if (mediaType === "application/problem+json") {
@@ -34,21 +34,23 @@ export function differenceFrom({
       (code) => code === body.code && ERRORS[code].status === status,
     );
     if (!isKnown) return `${call} does not document the error ${status} ${body.code}`;
-    return unlike(problem, body, call);
+    return findSchemaMismatch(problem, body, call);
   }
-  const { statuses = { 200: "" }, response: answer, text: other } = described;
+  const { statuses = { 200: "" }, response: responseSchema, text: textResponse } = described;
   if (!(status in statuses)) return `${call} does not document the status ${status}`;
-  if (mediaType === "application/json" && answer !== undefined) {
-    return unlike(answer, JSON.parse(text), call);
+  if (mediaType === "application/json" && responseSchema !== undefined) {
+    return findSchemaMismatch(responseSchema, JSON.parse(text), call);
   }
-  return other?.mediaType === mediaType ? undefined : `${call} does not document the media type ${mediaType}`;
+  return textResponse?.mediaType === mediaType
+    ? undefined
+    : `${call} does not document the media type ${mediaType}`;
 }
 
 /** An undocumented field is also a mismatch. */
-function unlike(schema: z.ZodType, value: unknown, call: string): string | undefined {
-  const read = schema.safeParse(value);
-  if (!read.success) return `${call} does not answer as described: ${read.error.message}`;
-  if (isDeepStrictEqual(read.data, value)) return undefined;
-  const described = JSON.stringify(read.data);
+function findSchemaMismatch(schema: z.ZodType, value: unknown, call: string): string | undefined {
+  const parsed = schema.safeParse(value);
+  if (!parsed.success) return `${call} does not answer as described: ${parsed.error.message}`;
+  if (isDeepStrictEqual(parsed.data, value)) return undefined;
+  const described = JSON.stringify(parsed.data);
   return `${call} answers with more than is described: ${JSON.stringify(value)} and not ${described}`;
 }

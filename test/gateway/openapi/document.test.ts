@@ -41,24 +41,26 @@ describe("the OpenAPI document", () => {
     const ajv = new Ajv2020({ strict: false, allErrors: true });
     addFormats.default(ajv);
     ajv.addSchema({ components: document.components }, "taskmesh");
-    const wrong = contentsOf(document).flatMap(({ schema, example, examples = {} }) => {
-      const given = Object.values(examples).map(({ value }) => value);
-      const all = [...(example === undefined ? [] : [example]), ...given];
+    const mismatches = contentsOf(document).flatMap(({ schema, example, examples = {} }) => {
+      const namedExamples = Object.values(examples).map(({ value }) => value);
+      const allExamples = [...(example === undefined ? [] : [example]), ...namedExamples];
       const text = JSON.stringify(schema).replaceAll('"#/', '"taskmesh#/');
-      return all.flatMap((value) => {
+      return allExamples.flatMap((value) => {
         const errors = ajv.validate(JSON.parse(text) as object, value) ? [] : ajv.errors;
-        const isLeftOut = JSON.stringify(value).includes("…");
-        return errors?.length === 0 && !isLeftOut ? [] : [{ value, errors }];
+        const isElided = JSON.stringify(value).includes("…");
+        return errors?.length === 0 && !isElided ? [] : [{ value, errors }];
       });
     });
 
     // This example shows an invalid item on purpose.
-    const onPurpose = [
+    const intentionallyInvalid = [
       { type: "process", data: 1 },
       { type: "process", priority: 99 },
     ];
     expect(
-      wrong.filter(({ value }) => JSON.stringify(value) !== JSON.stringify(onPurpose)),
+      mismatches.filter(
+        ({ value }) => JSON.stringify(value) !== JSON.stringify(intentionallyInvalid),
+      ),
     ).toEqual([]);
   });
 
@@ -68,12 +70,12 @@ describe("the OpenAPI document", () => {
       "utf8",
     );
     const rows = page.matchAll(/^\| (\d{3}) +\| ((?:`\w+`(?:, )?)+) +\|/gm);
-    const told = Array.from(rows, ([, status, codes = ""]) =>
+    const documented = Array.from(rows, ([, status, codes = ""]) =>
       Array.from(codes.matchAll(/\w+/g), ([code]) => `${status} ${code}`),
     );
     const described = Object.entries(ERRORS).map(([code, { status }]) => `${status} ${code}`);
 
-    expect(described.sort()).toEqual(told.flat().sort());
+    expect(described.sort()).toEqual(documented.flat().sort());
   });
 });
 

@@ -9,20 +9,20 @@ beforeAll(async () => {
 });
 afterAll(() => mesh.close());
 
-const read = async (path: string, host = "mesh.test:8080") =>
+const getPage = async (path: string, host = "mesh.test:8080") =>
   await mesh.app.inject({ url: path, headers: { host } });
 
-const found = (text: string, pattern: RegExp): string[] =>
+const captures = (text: string, pattern: RegExp): string[] =>
   Array.from(text.matchAll(pattern), ([, value = ""]) => value);
 
 describe.each(["/docs", "/docs/grpc"])("the page %s", (path) => {
   it("has no broken links", async () => {
-    const { body } = await read(path);
-    const ids = found(body, /\sid="([^"]+)"/g);
+    const { body } = await getPage(path);
+    const ids = captures(body, /\sid="([^"]+)"/g);
 
     expect(new Set(ids).size).toBe(ids.length);
-    expect(found(body, /href="#([^"]+)"/g).filter((id) => !ids.includes(id))).toEqual([]);
-    const links = found(body, /<a href="([^#"][^"]*)"/g);
+    expect(captures(body, /href="#([^"]+)"/g).filter((id) => !ids.includes(id))).toEqual([]);
+    const links = captures(body, /<a href="([^#"][^"]*)"/g);
     expect(links.map((link) => new URL(link, `http://mesh.test${path}`).pathname)).toEqual([
       "/docs",
       "/docs/grpc",
@@ -34,24 +34,24 @@ describe.each(["/docs", "/docs/grpc"])("the page %s", (path) => {
 
 describe("the HTTP reference", () => {
   it("shows commands for the host in the request", async () => {
-    expect((await read("/docs")).body).toContain("curl -s mesh.test:8080/tasks");
+    expect((await getPage("/docs")).body).toContain("curl -s mesh.test:8080/tasks");
   });
 
   it("does not echo an invalid host", async () => {
-    expect((await read("/docs", "a<b>&$'")).body).not.toContain("a<b>");
+    expect((await getPage("/docs", "a<b>&$'")).body).not.toContain("a<b>");
   });
 });
 
 describe("the gRPC reference", () => {
   it("has no script and loads nothing", async () => {
-    const { body, headers } = await read("/docs/grpc");
+    const { body, headers } = await getPage("/docs/grpc");
 
     expect(body).not.toMatch(/<script|<link|<img|\son\w+=|style=|@import|url\(/);
     expect(headers["content-security-policy"]).toMatch(/^default-src 'none'; style-src 'sha256-/);
   });
 
   it("lists every service and method with the comments from the .proto files", async () => {
-    const { body } = await read("/docs/grpc");
+    const { body } = await getPage("/docs/grpc");
     const services = [...loadProtoFiles().files].flatMap((file) => file.services);
     const names = services.flatMap(({ typeName, methods }) => [
       typeName,

@@ -53,17 +53,17 @@ async function runThread(solution: Solution, bundle: string): Promise<Verdict> {
   try {
     return await new Promise<Verdict>((resolve, reject) => {
       let isLoaded = false;
-      const neverReturns = (symptom: string): void =>
+      const failTermination = (symptom: string): void =>
         resolve(failure(property("termination"), `${symptom} Look for an infinite loop.`));
-      const timedOut = `One run took more than ${RUN_TIMEOUT_MS / 1_000} s.`;
-      timer = setTimeout(() => neverReturns(timedOut), RUN_TIMEOUT_MS);
+      const timeoutMessage = `One run took more than ${RUN_TIMEOUT_MS / 1_000} s.`;
+      timer = setTimeout(() => failTermination(timeoutMessage), RUN_TIMEOUT_MS);
       thread.on("message", (message: ThreadMessage) => {
         isLoaded = true;
         if (message.kind === "progress") timer?.refresh();
         else resolve(message);
       });
       thread.on("error", (error: NodeJS.ErrnoException) => {
-        if (error.code === "ERR_WORKER_OUT_OF_MEMORY") neverReturns("It ran out of memory.");
+        if (error.code === "ERR_WORKER_OUT_OF_MEMORY") failTermination("It ran out of memory.");
         else reject(isLoaded ? error : new CompileError(`While loading: ${String(error)}`));
       });
       thread.on("exit", () => resolve(failure(property("termination"), "It exited the process.")));

@@ -29,8 +29,8 @@ const FORMATS: Partial<Record<string, (...args: never[]) => string>> = {
     const sent = [previous, ...request.entries.slice(0, MAX_ENTRIES_SHOWN)];
     const [prev, ...entries] = sent.map(({ index, term }) => `${index}@${term}`);
     if (request.entries.length > MAX_ENTRIES_SHOWN) entries.push("...");
-    const own = sent.map(({ index }) => `${index}@${log.term(index) ?? "none"}`).join(" ");
-    return `log: commit=${log.commit} [${own}]; request: prev=${prev} [${entries.join(" ")}]`;
+    const localEntries = sent.map(({ index }) => `${index}@${log.term(index) ?? "none"}`).join(" ");
+    return `log: commit=${log.commit} [${localEntries}]; request: prev=${prev} [${entries.join(" ")}]`;
   },
   nextCommitIndex: (...[log, currentTerm, stored]: Parameters<typeof nextCommitIndex>) =>
     `commit=${log.commit} currentTerm=${currentTerm} stored=${stored}@${log.term(stored) ?? "none"}`,
@@ -43,8 +43,8 @@ const FORMATS: Partial<Record<string, (...args: never[]) => string>> = {
 
 /** Must run during the call: the arguments are live state. */
 export function describeCall({ name, args, actual, expected }: Mismatch): string {
-  const shown = FORMATS[name]?.(...(args as never[])) ?? args.map(show).join(", ");
-  return `${name}(${shown})\nreturned ${show(actual)}, expected ${show(expected)}`;
+  const formattedArgs = FORMATS[name]?.(...(args as never[])) ?? args.map(show).join(", ");
+  return `${name}(${formattedArgs})\nreturned ${show(actual)}, expected ${show(expected)}`;
 }
 
 function perVoter(voters: readonly NodeId[], valueOf: (id: NodeId) => unknown): string {

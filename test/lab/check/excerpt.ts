@@ -34,16 +34,25 @@ export function excerpt(
   relevant: RegExp,
   violation: string | undefined,
 ): string[] {
-  const kept = lines.filter(
+  const relevantLines = lines.filter(
     ({ kind, text }) => kind !== "event" || relevant.test(text) || FAULTS.test(text),
   );
   const isWrong = ({ kind }: TraceLine): boolean => kind === "wrong";
-  const at = violation === undefined ? kept.findIndex(isWrong) : kept.findLastIndex(isWrong);
-  const call = kept[at];
-  const named: readonly string[] = violation?.match(NODE_IDS) ?? [];
-  if (call === undefined) return about(kept, named).slice(-LINES_BEFORE_CALL).map(format);
-  const before = about(kept.slice(0, at), [call.node]).slice(-LINES_BEFORE_CALL);
-  const after = violation === undefined ? [] : about(kept.slice(at + 1), [call.node, ...named]);
+  const callIndex =
+    violation === undefined
+      ? relevantLines.findIndex(isWrong)
+      : relevantLines.findLastIndex(isWrong);
+  const call = relevantLines[callIndex];
+  const namedNodes: readonly string[] = violation?.match(NODE_IDS) ?? [];
+  if (call === undefined)
+    return linesInvolving(relevantLines, namedNodes).slice(-LINES_BEFORE_CALL).map(format);
+  const before = linesInvolving(relevantLines.slice(0, callIndex), [call.node]).slice(
+    -LINES_BEFORE_CALL,
+  );
+  const after =
+    violation === undefined
+      ? []
+      : linesInvolving(relevantLines.slice(callIndex + 1), [call.node, ...namedNodes]);
   return [
     ...[...before, call].map(format),
     ...(after.length > LINES_AT_END ? ["...".padStart(TIME_COLUMN)] : []),
@@ -52,7 +61,7 @@ export function excerpt(
 }
 
 /** Lines that involve one of the nodes, and all elections and crashes; every line if none is given. */
-function about(lines: readonly TraceLine[], nodes: readonly string[]): TraceLine[] {
+function linesInvolving(lines: readonly TraceLine[], nodes: readonly string[]): TraceLine[] {
   return lines.filter(({ kind, node, text }) => {
     if (kind === "wrong") return false;
     if (nodes.length === 0 || nodes.includes(node) || /^is leader|^crashes/.test(text)) return true;

@@ -19,22 +19,22 @@ const CONSOLE_METHODS = ["log", "info", "debug", "warn", "error"] as const;
  * @param file the learner's file, to locate exceptions
  * @param onProgress called before each run
  */
-export function judge(exercise: Exercise, file: string, onProgress: () => void): Verdict {
+export function runExercise(exercise: Exercise, file: string, onProgress: () => void): Verdict {
   const runs = SCENARIOS[exercise.scenario];
-  let firstWrong: Run | undefined;
+  let firstMismatch: Run | undefined;
   redirectConsole(() => undefined);
   for (const run of runs) {
     onProgress();
     probe.onMismatch = () => {
-      firstWrong ??= run;
+      firstMismatch ??= run;
     };
-    if (attempt(run) !== undefined) return explain(exercise, file, run);
+    if (tryRun(run) !== undefined) return explain(exercise, file, run);
   }
-  if (firstWrong !== undefined) return explain(exercise, file, firstWrong);
+  if (firstMismatch !== undefined) return explain(exercise, file, firstMismatch);
   return { kind: "passed", runs: runs.length, calls: probe.calls };
 }
 
-function attempt(run: Run, observer?: Observer): LearnerError | PropertyViolation | undefined {
+function tryRun(run: Run, observer?: Observer): LearnerError | PropertyViolation | undefined {
   try {
     run(observer);
     return undefined;
@@ -53,7 +53,7 @@ function explain({ relevant }: Exercise, file: string, run: Run): Failure {
     lines.push({ kind: "wrong", time: "", node, text: describeCall(mismatch) });
   };
   redirectConsole((...args) => lines.push({ kind: "log", time: "", node, text: format(...args) }));
-  const error = attempt(run, {
+  const error = tryRun(run, {
     onLine: (line) => {
       const event = parseEvent(line);
       if (event !== undefined) lines.push(event);

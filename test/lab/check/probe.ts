@@ -25,7 +25,7 @@ export function compareFunction(name: string, real: Callable, learner: Callable)
   return (...args) => {
     probe.calls += 1;
     const expected = real(...args);
-    const actual = guarded(name, () => learner(...args));
+    const actual = callLearnerCode(name, () => learner(...args));
     if (actual !== expected) probe.onMismatch({ name, args, actual, expected });
     return actual;
   };
@@ -36,7 +36,7 @@ export function compareClass(name: string, Real: Constructor, Learner: Construct
   const methods = Object.getOwnPropertyNames(Real.prototype).filter((key) => key !== "constructor");
   return function Compared(): Record<string, Callable> {
     const real = new Real();
-    const learner = guarded(name, () => new Learner());
+    const learner = callLearnerCode(name, () => new Learner());
     return Object.fromEntries(
       methods.map((key) => [key, compareFunction(key, method(real, key), method(learner, key))]),
     );
@@ -50,7 +50,7 @@ function method(instance: InstanceType<Constructor>, key: string): Callable {
   };
 }
 
-function guarded<Result>(name: string, call: () => Result): Result {
+function callLearnerCode<Result>(name: string, call: () => Result): Result {
   try {
     return call();
   } catch (cause) {

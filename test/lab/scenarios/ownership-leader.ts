@@ -40,10 +40,10 @@ export class SimLeader {
   }
 
   receive(from: string, packet: Packet): void {
-    this.#say(`got ${from} → ${LEADER} ${describePacket(packet)}`);
-    if (packet.kind === "result" || packet.kind === "release") this.#end(packet);
+    this.#trace(`got ${from} → ${LEADER} ${describePacket(packet)}`);
+    if (packet.kind === "result" || packet.kind === "release") this.#applyOutcome(packet);
     if (packet.kind !== "keepalive") return;
-    this.#directory.granted(from, this.#nowMs());
+    this.#directory.recordGrant(from, this.#nowMs());
     const leaseMs = this.#world.prng.chance(SHORT_GRANT_PROBABILITY) ? LEASE_MS / 2 : LEASE_MS;
     this.#world.send(LEADER, from, { kind: "grant", sequence: packet.sequence, leaseMs });
     if (this.#owner?.worker === from) {
@@ -52,19 +52,21 @@ export class SimLeader {
   }
 
   /** Takes the task from a lost worker, and assigns a task if none is running. */
-  review(): void {
+  checkWorkers(): void {
     const nowMs = this.#nowMs();
     const lost = this.#workers.filter(({ id }) => this.#directory.isLost(id, nowMs));
     for (const worker of lost) {
       if (worker.holdsLease()) {
         const silentMs = Math.round(this.#directory.silentForMs(worker.id, nowMs));
-        this.#say(`considers the lease of ${worker.id} expired`);
+        this.#trace(`considers the lease of ${worker.id} expired`);
         const detail = `${worker.id} still holds a ${LEASE_MS} ms lease ${silentMs} ms after the last grant`;
         throw new PropertyViolation("lease safety", detail);
       }
       if (this.#owner?.worker !== worker.id) continue;
-      this.#say(`takes ${this.#owner.taskId} fence=${this.#owner.fence} from silent ${worker.id}`);
-      this.#end({ ...this.#owner, kind: "release" });
+      this.#trace(
+        `takes ${this.#owner.taskId} fence=${this.#owner.fence} from silent ${worker.id}`,
+      );
+      this.#applyOutcome({ ...this.#owner, kind: "release" });
     }
     if (this.#owner !== undefined) return;
     const worker = this.#world.prng.pick(this.#workers.filter((one) => !lost.includes(one)));
@@ -76,10 +78,10 @@ export class SimLeader {
     const assignments = [{ ...Assignment.decode(DEFAULTS), taskId }];
     this.#apply({ $case: "assign", value: { nodeId: worker, assignments } });
     this.#owner = { taskId, fence: this.#index, worker };
-    this.#say(`assigns ${taskId} to ${worker} with fence=${this.#index}`);
+    this.#trace(`assigns ${taskId} to ${worker} with fence=${this.#index}`);
   }
 
-  #end({ kind, taskId, fence }: Outcome): void {
+  #applyOutcome({ kind, taskId, fence }: Outcome): void {
     const owner = this.#owner;
     const tookEffect = this.#apply(
       kind === "result"
@@ -89,13 +91,14 @@ export class SimLeader {
             value: { releases: [{ ...Release.decode(DEFAULTS), taskId, fence }] },
           },
     );
-    const what = `a ${kind} of ${taskId} with fence ${fence}`;
+    const description = `a ${kind} of ${taskId} with fence ${fence}`;
     if (owner?.fence !== fence) {
       if (!tookEffect) return;
-      const detail = `${what} ended the attempt of ${owner?.worker} with fence ${owner?.fence}`;
+      const detail = `${description} ended the attempt of ${owner?.worker} with fence ${owner?.fence}`;
       throw new PropertyViolation("fencing", detail);
     }
-    if (!tookEffect) throw new PropertyViolation("liveness", `${what} is current but was ignored`);
+    if (!tookEffect)
+      throw new PropertyViolation("liveness", `${description} is current but was ignored`);
     this.#owner = undefined;
     if (kind === "result") this.completed += 1;
   }
@@ -111,7 +114,7 @@ export class SimLeader {
     return this.#world.events.now / US_PER_MS;
   }
 
-  #say(text: string): void {
-    this.#world.trace.say(LEADER, () => text);
+  #trace(text: string): void {
+    this.#world.trace.log(LEADER, () => text);
   }
 }

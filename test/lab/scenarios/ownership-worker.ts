@@ -37,36 +37,36 @@ export class SimWorker {
   }
 
   /** Aborts the task if the lease has expired, and sends a keepalive. */
-  beat(): void {
+  heartbeat(): void {
     if (this.#world.events.now < this.#frozenUntilUs) return;
-    if (!this.holdsLease()) this.#end("release");
+    if (!this.holdsLease()) this.#finishAttempt("release");
     const nowMs = this.#nowMs();
     this.#sequence += 1;
-    this.#say(`sends keepalive #${this.#sequence} at ${nowMs} on its clock`);
-    this.#lease.sent(this.#sequence, nowMs);
+    this.#trace(`sends keepalive #${this.#sequence} at ${nowMs} on its clock`);
+    this.#lease.recordSent(this.#sequence, nowMs);
     this.#world.send(this.id, LEADER, { kind: "keepalive", sequence: this.#sequence });
   }
 
-  freeze(forUs: number): void {
-    this.#say(`freezes for ${Math.round(forUs / US_PER_MS)} ms`);
-    this.#frozenUntilUs = Math.max(this.#frozenUntilUs, this.#world.events.now + forUs);
+  freeze(durationUs: number): void {
+    this.#trace(`freezes for ${Math.round(durationUs / US_PER_MS)} ms`);
+    this.#frozenUntilUs = Math.max(this.#frozenUntilUs, this.#world.events.now + durationUs);
   }
 
   revoke(): void {
-    this.#whenAwake(() => {
-      this.#say("revokes its lease");
+    this.#whenUnfrozen(() => {
+      this.#trace("revokes its lease");
       this.#lease.revoke();
       this.#readLease();
-      this.#end("release");
+      this.#finishAttempt("release");
     });
   }
 
   receive(packet: Packet): void {
-    this.#whenAwake(() => {
-      this.#say(`got ${LEADER} → ${this.id} ${describePacket(packet)}`);
+    this.#whenUnfrozen(() => {
+      this.#trace(`got ${LEADER} → ${this.id} ${describePacket(packet)}`);
       if (packet.kind === "assign") this.#start(packet);
       if (packet.kind !== "grant") return;
-      this.#lease.granted(packet.sequence, packet.leaseMs);
+      this.#lease.recordGrant(packet.sequence, packet.leaseMs);
       this.#readLease();
     });
   }
@@ -78,13 +78,13 @@ export class SimWorker {
     if (attempt.fence <= (this.#running?.fence ?? last?.fence ?? 0) || !this.holdsLease()) return;
     this.#running = attempt;
     this.#world.events.after(this.#world.prng.exponential(MEAN_TASK_US), () => {
-      this.#whenAwake(() => {
-        if (this.#running === attempt) this.#end("result");
+      this.#whenUnfrozen(() => {
+        if (this.#running === attempt) this.#finishAttempt("result");
       });
     });
   }
 
-  #end(kind: Outcome["kind"]): void {
+  #finishAttempt(kind: Outcome["kind"]): void {
     if (this.#running === undefined) return;
     this.#lastOutcome = { ...this.#running, kind };
     this.#running = undefined;
@@ -98,10 +98,10 @@ export class SimWorker {
     if (Number.isFinite(expiresAtMs)) this.#lease.isHeld(expiresAtMs);
   }
 
-  #whenAwake(action: () => void): void {
+  #whenUnfrozen(action: () => void): void {
     const { events, onEnter } = this.#world;
     if (events.now < this.#frozenUntilUs) {
-      events.after(this.#frozenUntilUs - events.now, () => this.#whenAwake(action));
+      events.after(this.#frozenUntilUs - events.now, () => this.#whenUnfrozen(action));
       return;
     }
     onEnter(this.id);
@@ -112,7 +112,7 @@ export class SimWorker {
     return Math.floor((this.#world.events.now / US_PER_MS) * this.#clockRate);
   }
 
-  #say(text: string): void {
-    this.#world.trace.say(this.id, () => text);
+  #trace(text: string): void {
+    this.#world.trace.log(this.id, () => text);
   }
 }

@@ -11,11 +11,11 @@ import { SimWorker } from "./ownership-worker.js";
 import { LEADER, LEASE_MS, type Packet, type World } from "./ownership-world.js";
 import type { Run } from "./run.js";
 
-const FAULTS_FOR_US = 30 * US_PER_S;
-const HEALED_FOR_US = 20 * US_PER_S;
-const FAULT_EVERY_US = 2 * US_PER_S;
+const FAULT_PHASE_US = 30 * US_PER_S;
+const HEALED_PHASE_US = 20 * US_PER_S;
+const FAULT_INTERVAL_US = 2 * US_PER_S;
 const MAX_FAULT_MS = 3 * LEASE_MS;
-const REVIEW_EVERY_US = 50 * US_PER_MS;
+const CHECK_INTERVAL_US = 50 * US_PER_MS;
 
 const BAD_NETWORK: NetworkConditions = {
   ...HEALTHY_NETWORK,
@@ -42,20 +42,20 @@ export function ownershipRun(seed: number): Run {
     };
     const workers = ["w1", "w2"].map((id) => new SimWorker(id, world));
     const leader = new SimLeader(workers, world);
-    every(events, REVIEW_EVERY_US, () => leader.review());
+    every(events, CHECK_INTERVAL_US, () => leader.checkWorkers());
     for (const worker of workers) {
-      every(events, keepaliveIntervalMs(LEASE_MS) * US_PER_MS, () => worker.beat());
+      every(events, keepaliveIntervalMs(LEASE_MS) * US_PER_MS, () => worker.heartbeat());
     }
-    every(events, FAULT_EVERY_US, () => {
+    every(events, FAULT_INTERVAL_US, () => {
       const worker = prng.pick(workers);
-      if (worker !== undefined && events.now < FAULTS_FOR_US) injectFault(worker, network, world);
+      if (worker !== undefined && events.now < FAULT_PHASE_US) injectFault(worker, network, world);
     });
 
     network.conditions = BAD_NETWORK;
-    while (events.runNext(FAULTS_FOR_US));
+    while (events.runNext(FAULT_PHASE_US));
     network.conditions = HEALTHY_NETWORK;
     const completedBefore = leader.completed;
-    while (events.runNext(FAULTS_FOR_US + HEALED_FOR_US));
+    while (events.runNext(FAULT_PHASE_US + HEALED_PHASE_US));
     if (leader.completed === completedBefore) {
       throw new PropertyViolation("liveness", "no task completed on a healthy network");
     }
@@ -64,14 +64,14 @@ export function ownershipRun(seed: number): Run {
 
 function injectFault(worker: SimWorker, network: Network<Packet>, world: World): void {
   const { events, prng, trace } = world;
-  const forMs = prng.between(1, MAX_FAULT_MS);
+  const durationMs = prng.between(1, MAX_FAULT_MS);
   const fault = prng.pick(["freeze", "revoke", "cut-out", "cut-in"] as const);
-  if (fault === "freeze") worker.freeze(forMs * US_PER_MS);
+  if (fault === "freeze") worker.freeze(durationMs * US_PER_MS);
   else if (fault === "revoke") worker.revoke();
   else {
     const [from, to] = fault === "cut-out" ? [worker.id, LEADER] : [LEADER, worker.id];
-    trace.say("net", () => `the link from ${from} to ${to} fails for ${forMs} ms`);
-    events.after(forMs * US_PER_MS, network.cut(from, to));
+    trace.log("net", () => `the link from ${from} to ${to} fails for ${durationMs} ms`);
+    events.after(durationMs * US_PER_MS, network.cut(from, to));
   }
 }
 

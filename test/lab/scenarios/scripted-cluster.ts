@@ -13,7 +13,7 @@ import type { Observer } from "./run.js";
 
 /** Several election timeouts. */
 const SETTLE_US = 4 * US_PER_S;
-const PROGRESS_WITHIN_US = 60 * US_PER_S;
+const PROGRESS_TIMEOUT_US = 60 * US_PER_S;
 
 export interface ClusterOptions extends Partial<Swarm["core"]> {
   readonly nodes: number;
@@ -49,19 +49,19 @@ export class ScriptedCluster {
   cut(left: readonly SimNode[], right: readonly SimNode[]): () => void {
     const { network } = this.#cluster;
     const [leftIds, rightIds] = [left, right].map((group) => group.map(({ id }) => id).join(","));
-    this.#trace.say("net", () => `${leftIds} disconnected from ${rightIds}`);
+    this.#trace.log("net", () => `${leftIds} disconnected from ${rightIds}`);
     const repairs = left.flatMap((a) =>
       right.flatMap((b) => [network.cut(a.id, b.id), network.cut(b.id, a.id)]),
     );
     return () => {
-      this.#trace.say("net", () => `${leftIds} reconnected to ${rightIds}`);
+      this.#trace.log("net", () => `${leftIds} reconnected to ${rightIds}`);
       for (const repair of repairs) repair();
     };
   }
 
   /** Drops the messages in one direction only. */
   cutOneWay(from: SimNode, to: SimNode): () => void {
-    this.#trace.say("net", () => `the link from ${from.id} to ${to.id} fails`);
+    this.#trace.log("net", () => `the link from ${from.id} to ${to.id} fails`);
     return this.#cluster.network.cut(from.id, to.id);
   }
 
@@ -76,8 +76,8 @@ export class ScriptedCluster {
   }
 
   /** Runs until one of the nodes is elected. */
-  elect(among: readonly SimNode[] = this.nodes): SimNode {
-    return this.#runUntil("no leader was elected", () => among.find((node) => node.leads));
+  elect(candidates: readonly SimNode[] = this.nodes): SimNode {
+    return this.#runUntil("no leader was elected", () => candidates.find((node) => node.isLeader));
   }
 
   propose(leader: SimNode, count: number): void {
@@ -94,7 +94,7 @@ export class ScriptedCluster {
   }
 
   #runUntil<Found>(failure: string, find: () => Found | undefined): Found {
-    const deadline = this.#events.now + PROGRESS_WITHIN_US;
+    const deadline = this.#events.now + PROGRESS_TIMEOUT_US;
     do {
       const found = find();
       if (found !== undefined) return found;

@@ -40,7 +40,7 @@ function resendAfterCompaction(cluster: ScriptedCluster): void {
   const leader = cluster.elect();
   const [follower] = cluster.others(leader);
   if (follower === undefined) throw new Error("the script needs a follower");
-  leader.keepWholeLog();
+  leader.disableSnapshots();
   cluster.settle();
   const repair = cluster.cutOneWay(follower, leader);
   for (let count = 0; count < SEVERAL_ENTRIES; count += 1) {
@@ -80,7 +80,7 @@ function returningFollower(cluster: ScriptedCluster): void {
   const leader = cluster.elect();
   const follower = cluster.others(leader).slice(0, 1);
   const expectSameLeader = (): void => {
-    if (leader.leads) return;
+    if (leader.isLeader) return;
     const detail = `${leader.id} had a majority, but ${follower[0]?.id} forced it to step down`;
     throw new PropertyViolation("leader stability", detail);
   };

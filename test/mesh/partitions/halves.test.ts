@@ -1,29 +1,29 @@
 // Splits four nodes evenly, so that neither half is a majority.
 import { describe, expect } from "vitest";
-import { meshStories } from "../../support/mesh-stories.js";
+import { meshTests } from "../../support/mesh-stories.js";
 import { waitFor } from "../../support/wait-for.js";
 
-const story = meshStories({ nodes: 4, membership: { voters: 5 } });
+const meshTest = meshTests({ nodes: 4, membership: { voters: 5 } });
 
 describe("two halves of four nodes", () => {
-  story("acknowledge nothing, and continue together once they reconnect", async (mesh) => {
+  meshTest("acknowledge nothing, and continue together once they reconnect", async (mesh) => {
     const load = mesh.load();
-    await mesh.workGoesOn(5);
+    await mesh.waitForAcknowledgements(5);
 
     mesh.faults.partition(["n1", "n2"], ["n3", "n4"]);
     await waitFor("no node claims to be the leader", () =>
       [...mesh.nodes.keys()].every((id) => !mesh.claimsToLead(id)),
     );
-    const known = mesh.history.submissions.length;
+    const countBefore = mesh.history.submissions.length;
     await waitFor("every client has received a response", () => {
-      return mesh.history.submissions.length >= known + 6;
+      return mesh.history.submissions.length >= countBefore + 6;
     });
     // Requests that were in flight may have committed before the split. No later one may be acknowledged.
-    const answers = mesh.history.submissions.slice(known + 3).map(({ kind }) => kind);
-    expect(answers).not.toContain("acknowledged");
+    const outcomes = mesh.history.submissions.slice(countBefore + 3).map(({ kind }) => kind);
+    expect(outcomes).not.toContain("acknowledged");
 
     mesh.faults.heal();
-    await mesh.workGoesOn(10);
+    await mesh.waitForAcknowledgements(10);
     await load.stop();
   });
 });

@@ -1,31 +1,31 @@
 // Tests link failures that must not depose the leader. The election timeout is long, because a busy machine
 // could otherwise cause an election.
 import { describe, expect } from "vitest";
-import { meshStories } from "../../support/mesh-stories.js";
+import { meshTests } from "../../support/mesh-stories.js";
 import { waitFor } from "../../support/wait-for.js";
 
-const PATIENT = { electionTicks: 150 };
+const LONG_ELECTION_TIMEOUT = { electionTicks: 150 };
 
-const story = meshStories({ nodes: 3, raft: PATIENT });
+const meshTest = meshTests({ nodes: 3, raft: LONG_ELECTION_TIMEOUT });
 
 describe("a link that is cut one way", () => {
-  story("from a follower to the leader only reassigns the follower's tasks", async (mesh) => {
+  meshTest("from a follower to the leader only reassigns the follower's tasks", async (mesh) => {
     const leader = await mesh.leader();
     const follower = await mesh.follower();
     const term = mesh.termOf(leader);
     const load = mesh.load({ type: "hold", data: { ms: 50 } });
 
     mesh.faults.cutOneWay(follower, leader);
-    await mesh.countsAsLost(follower);
-    await mesh.workGoesOn(20);
+    await mesh.waitUntilLost(follower);
+    await mesh.waitForAcknowledgements(20);
 
-    expect([mesh.leaderNow(), mesh.termOf(leader)]).toEqual([leader, term]);
+    expect([mesh.currentLeader(), mesh.termOf(leader)]).toEqual([leader, term]);
     await load.stop();
   });
 });
 
 describe("a leader that is cut off only from Redis", () => {
-  story("remains leader, and updates Redis once it is reachable", async (mesh) => {
+  meshTest("remains leader, and updates Redis once it is reachable", async (mesh) => {
     const leader = await mesh.leader();
     const term = mesh.termOf(leader);
 
@@ -35,15 +35,16 @@ describe("a leader that is cut off only from Redis", () => {
       const starts = mesh.journal.starts();
       return tasks.every(({ id }) => starts.has(id));
     });
-    expect([mesh.leaderNow(), mesh.termOf(leader)]).toEqual([leader, term]);
+    expect([mesh.currentLeader(), mesh.termOf(leader)]).toEqual([leader, term]);
 
     mesh.faults.heal();
-    for (const { id } of tasks) expect((await mesh.http.ended(id)).status).toBe("completed");
+    for (const { id } of tasks)
+      expect((await mesh.http.waitUntilFinished(id)).status).toBe("completed");
   });
 });
 
 describe("a follower that can reach only Redis", () => {
-  story("gets no more tasks, and causes no election when it returns", async (mesh) => {
+  meshTest("gets no more tasks, and causes no election when it returns", async (mesh) => {
     const leader = await mesh.leader();
     const follower = await mesh.follower();
     const term = mesh.termOf(leader);
@@ -55,36 +56,40 @@ describe("a follower that can reach only Redis", () => {
     await waitFor("the follower has started a task", () => starts() > before);
 
     mesh.faults.isolate(follower, "redis");
-    await mesh.countsAsLost(follower);
-    const atLoss = starts();
-    await mesh.workGoesOn(20);
-    expect(starts()).toBe(atLoss);
+    await mesh.waitUntilLost(follower);
+    const startsWhenLost = starts();
+    await mesh.waitForAcknowledgements(20);
+    expect(starts()).toBe(startsWhenLost);
 
     mesh.faults.heal();
-    await mesh.whole(3);
-    await waitFor("the follower has started another task", () => starts() > atLoss);
-    expect([mesh.leaderNow(), mesh.termOf(leader)]).toEqual([leader, term]);
+    await mesh.ready(3);
+    await waitFor("the follower has started another task", () => starts() > startsWhenLost);
+    expect([mesh.currentLeader(), mesh.termOf(leader)]).toEqual([leader, term]);
     await load.stop();
   });
 });
 
 describe("two groups that are connected through only one node", () => {
-  const ofFive = meshStories({ nodes: 5, membership: { voters: 5 }, raft: PATIENT });
-  ofFive(
+  const fiveNodeTest = meshTests({
+    nodes: 5,
+    membership: { voters: 5 },
+    raft: LONG_ELECTION_TIMEOUT,
+  });
+  fiveNodeTest(
     "keep their leader, because a node that cannot reach it cannot depose it",
     async (mesh) => {
       const leader = await mesh.leader();
       const term = mesh.termOf(leader);
-      const [companion = "", bridge = "", ...beyond] = await mesh.followers();
+      const [companion = "", bridge = "", ...farSide] = await mesh.followers();
       const load = mesh.load();
 
-      mesh.faults.partition([leader, companion], beyond);
+      mesh.faults.partition([leader, companion], farSide);
       await waitFor("the nodes beyond the bridge have lost the leader", () =>
-        beyond.every((id) => mesh.nodes.get(id)?.raft.softState.leader === undefined),
+        farSide.every((id) => mesh.nodes.get(id)?.raft.softState.leader === undefined),
       );
-      await mesh.workGoesOn(20);
+      await mesh.waitForAcknowledgements(20);
 
-      expect([mesh.leaderNow(), mesh.termOf(leader)]).toEqual([leader, term]);
+      expect([mesh.currentLeader(), mesh.termOf(leader)]).toEqual([leader, term]);
       expect(mesh.nodes.get(bridge)?.raft.softState.leader).toBe(leader);
       await load.stop();
     },

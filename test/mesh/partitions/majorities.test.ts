@@ -1,16 +1,16 @@
 // Tests five nodes partitioned into a majority and a minority.
 import { describe, expect } from "vitest";
-import { meshStories } from "../../support/mesh-stories.js";
+import { meshTests } from "../../support/mesh-stories.js";
 import { waitFor } from "../../support/wait-for.js";
 
-const story = meshStories({ nodes: 5, membership: { voters: 5 } });
+const meshTest = meshTests({ nodes: 5, membership: { voters: 5 } });
 
 describe("a leader in the minority", () => {
-  story("is replaced by a node of the majority, which takes over its tasks", async (mesh) => {
-    const old = await mesh.leader();
+  meshTest("is replaced by a node of the majority, which takes over its tasks", async (mesh) => {
+    const oldLeader = await mesh.leader();
     const [companion = "", ...majority] = await mesh.followers();
-    const minority = [old, companion];
-    const held = await mesh.submitMany(20, { type: "hold", data: { ms: 1_000 } });
+    const minority = [oldLeader, companion];
+    const longTasks = await mesh.submitMany(20, { type: "hold", data: { ms: 1_000 } });
     await waitFor("both sides are running tasks", () => {
       const nodes = new Set(mesh.journal.lines().map(({ node }) => node));
       return minority.some((id) => nodes.has(id)) && majority.some((id) => nodes.has(id));
@@ -20,12 +20,13 @@ describe("a leader in the minority", () => {
     mesh.faults.partition(minority, majority);
 
     await mesh.leaderAmong(majority);
-    await mesh.workGoesOn(10);
-    await waitFor("the old leader has stepped down", () => !mesh.claimsToLead(old));
+    await mesh.waitForAcknowledgements(10);
+    await waitFor("the old leader has stepped down", () => !mesh.claimsToLead(oldLeader));
 
     mesh.faults.heal();
-    await mesh.everyoneFollows();
+    await mesh.waitForCommonLeader();
     await load.stop();
-    for (const { id } of held) expect((await mesh.http.ended(id)).status).toBe("completed");
+    for (const { id } of longTasks)
+      expect((await mesh.http.waitUntilFinished(id)).status).toBe("completed");
   });
 });

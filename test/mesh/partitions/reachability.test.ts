@@ -1,12 +1,12 @@
 // Tests nodes that the leader cannot reach. A node that peers can reach hands back its tasks on their request.
 // A fully isolated node keeps them until its lease expires.
 import { describe, expect } from "vitest";
-import { meshStories } from "../../support/mesh-stories.js";
+import { meshTests } from "../../support/mesh-stories.js";
 import type { TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";
 
 // Long enough for a busy machine to ask the peers before the lease expires, and to keep its leader.
-const story = meshStories({
+const meshTest = meshTests({
   nodes: 3,
   worker: { leaseMs: 3_000 },
   raft: { electionTicks: 150 },
@@ -19,16 +19,16 @@ const reachabilityOf = async (mesh: TestMesh, id: string): Promise<string | unde
 async function busyFollower(mesh: TestMesh) {
   const follower = await mesh.follower();
   // A follower without a lease would get none of the tasks.
-  await mesh.whole(3);
+  await mesh.ready(3);
   const tasks = await mesh.submitMany(9, { type: "hold", data: { ms: 6_000 } });
-  const its = await waitFor("the follower has started some of the tasks", () => {
+  const taskIds = await waitFor("the follower has started some of the tasks", () => {
     const ids = tasks.map(({ id }) => id);
     const lines = mesh.journal
       .lines()
       .filter(({ node, id }) => node === follower && ids.includes(id));
     return lines.length > 0 && lines.map(({ id }) => id);
   });
-  return { follower, its };
+  return { follower, its: taskIds };
 }
 
 /**
@@ -36,17 +36,17 @@ async function busyFollower(mesh: TestMesh) {
  * handed back if the node had only just regained its lease.
  */
 const outcomesFrom = async (mesh: TestMesh, node: string, id: string) => {
-  const { history } = await mesh.http.ended(id);
+  const { history } = await mesh.http.waitUntilFinished(id);
   const last = history.findLastIndex(({ workerId }) => workerId === node);
   return history.slice(last).map(({ outcome }) => outcome);
 };
 
 describe("a follower that is cut off only from the leader", () => {
-  story(
+  meshTest(
     "returns its tasks through a peer, and is reported as indirectly reachable until it reconnects",
     async (mesh) => {
       const leader = await mesh.leader();
-      const { follower, its } = await busyFollower(mesh);
+      const { follower, its: taskIds } = await busyFollower(mesh);
       expect(await reachabilityOf(mesh, follower)).toBe("direct");
 
       mesh.faults.cut(leader, follower);
@@ -58,13 +58,13 @@ describe("a follower that is cut off only from the leader", () => {
         mesh.journal.lines().filter(({ node, event }) => node === follower && event === "started")
           .length;
       const before = starts();
-      for (const id of its) {
+      for (const id of taskIds) {
         // The follower cannot have reported this to the leader directly.
         expect(await outcomesFrom(mesh, follower, id)).toEqual(["handed_back", "completed"]);
       }
       await mesh.submitMany(6, { type: "note" });
       expect(starts()).toBe(before);
-      expect(mesh.leaderNow()).toBe(leader);
+      expect(mesh.currentLeader()).toBe(leader);
 
       mesh.faults.heal();
       await waitFor("the follower is directly reachable again", async () => {
@@ -75,19 +75,22 @@ describe("a follower that is cut off only from the leader", () => {
 });
 
 describe("a fully isolated follower", () => {
-  story("keeps its tasks until its lease expires, because no node can revoke it", async (mesh) => {
-    const leader = await mesh.leader();
-    const { follower, its } = await busyFollower(mesh);
+  meshTest(
+    "keeps its tasks until its lease expires, because no node can revoke it",
+    async (mesh) => {
+      const leader = await mesh.leader();
+      const { follower, its: taskIds } = await busyFollower(mesh);
 
-    mesh.faults.isolate(follower);
+      mesh.faults.isolate(follower);
 
-    await waitFor("the follower is reported as unreachable", async () => {
-      return (await reachabilityOf(mesh, follower)) === "none";
-    });
-    for (const id of its) {
-      const [taken] = await outcomesFrom(mesh, follower, id);
-      expect(["lost", "lapsed"]).toContain(taken);
-    }
-    expect(mesh.leaderNow()).toBe(leader);
-  });
+      await waitFor("the follower is reported as unreachable", async () => {
+        return (await reachabilityOf(mesh, follower)) === "none";
+      });
+      for (const id of taskIds) {
+        const [firstOutcome] = await outcomesFrom(mesh, follower, id);
+        expect(["lost", "lapsed"]).toContain(firstOutcome);
+      }
+      expect(mesh.currentLeader()).toBe(leader);
+    },
+  );
 });

@@ -1,36 +1,36 @@
 // Tests one-way, flapping and slow links in a three-node mesh.
 import { ulid } from "ulid";
 import { describe, expect } from "vitest";
-import { meshStories } from "../../support/mesh-stories.js";
+import { meshTests } from "../../support/mesh-stories.js";
 import { waitFor } from "../../support/wait-for.js";
 
-const story = meshStories({ nodes: 3 });
+const meshTest = meshTests({ nodes: 3 });
 
 describe("a link that is cut one way", () => {
-  story("from the leader to both followers deposes the leader", async (mesh) => {
-    const old = await mesh.leader();
+  meshTest("from the leader to both followers deposes the leader", async (mesh) => {
+    const oldLeader = await mesh.leader();
     const followers = await mesh.followers();
     const load = mesh.load();
 
-    for (const follower of followers) mesh.faults.cutOneWay(old, follower);
+    for (const follower of followers) mesh.faults.cutOneWay(oldLeader, follower);
 
     await mesh.leaderAmong(followers);
-    await mesh.workGoesOn(10);
-    expect(mesh.claimsToLead(old)).toBe(false);
+    await mesh.waitForAcknowledgements(10);
+    expect(mesh.claimsToLead(oldLeader)).toBe(false);
     await load.stop();
   });
 });
 
 describe("a link that flaps", () => {
-  story("between the leader and a follower loses nothing", async (mesh) => {
+  meshTest("between the leader and a follower loses nothing", async (mesh) => {
     const leader = await mesh.leader();
     const follower = await mesh.follower();
     const load = mesh.load({ type: "hold", data: { ms: 20 } });
 
     for (const downMs of [50, 150, 300, 600, 100, 400]) {
       mesh.faults.impair(leader, follower, { cut: true, forMs: downMs });
-      await mesh.healedByItself();
-      await mesh.workGoesOn(3);
+      await mesh.waitForLinksToHeal();
+      await mesh.waitForAcknowledgements(3);
     }
 
     await load.stop();
@@ -38,7 +38,7 @@ describe("a link that flaps", () => {
 });
 
 describe("a link that delays, drops and duplicates messages", () => {
-  story("between all nodes loses nothing", async (mesh) => {
+  meshTest("between all nodes loses nothing", async (mesh) => {
     const load = mesh.load({ type: "hold", data: { ms: 20 } });
 
     for (const [a, b] of [
@@ -49,26 +49,26 @@ describe("a link that delays, drops and duplicates messages", () => {
       mesh.faults.impair(a, b, { delayMs: 5, jitterMs: 20, lossRate: 0.05, duplicateRate: 0.1 });
     }
 
-    await mesh.workGoesOn(40);
+    await mesh.waitForAcknowledgements(40);
     await load.stop();
   });
 });
 
 describe("a deposed leader that still reaches Redis and clients", () => {
-  story("acknowledges and writes nothing, and its tasks complete once", async (mesh) => {
-    const old = await mesh.leader();
+  meshTest("acknowledges and writes nothing, and its tasks complete once", async (mesh) => {
+    const oldLeader = await mesh.leader();
     const followers = await mesh.followers();
     const tasks = await mesh.submitMany(9, { type: "stubborn", data: { ms: 1_500 } });
-    const its = await waitFor("the leader has started some of the tasks", () => {
+    const oldLeaderTaskIds = await waitFor("the leader has started some of the tasks", () => {
       const lines = mesh.journal.lines().filter(({ node, id }) => {
-        return node === old && tasks.some((task) => task.id === id);
+        return node === oldLeader && tasks.some((task) => task.id === id);
       });
       return lines.length > 0 && lines.map(({ id }) => id);
     });
 
-    mesh.faults.partition([old], followers);
+    mesh.faults.partition([oldLeader], followers);
     const lateId = ulid();
-    const late = mesh.submitAt(old, { type: "note", id: lateId }, 4_000).then(
+    const late = mesh.submitAt(oldLeader, { type: "note", id: lateId }, 4_000).then(
       () => "acknowledged",
       () => "refused",
     );
@@ -76,15 +76,15 @@ describe("a deposed leader that still reaches Redis and clients", () => {
     await mesh.submitMany(10, { type: "note" });
 
     for (const { id } of tasks) {
-      const task = await mesh.http.ended(id);
+      const task = await mesh.http.waitUntilFinished(id);
       expect(task.status).toBe("completed");
-      if (!its.includes(id)) continue;
+      if (!oldLeaderTaskIds.includes(id)) continue;
       expect(followers).toContain(task.workerId);
       expect(task.history.map(({ outcome }) => outcome)).toEqual(["lost", "completed"]);
     }
     expect(await late).toBe("refused");
     mesh.faults.heal();
-    await mesh.everyoneFollows();
+    await mesh.waitForCommonLeader();
     expect((await mesh.http.call("GET", `/tasks/${lateId}`)).status).toBe(404);
   });
 });

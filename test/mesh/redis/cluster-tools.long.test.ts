@@ -28,20 +28,22 @@ const importFrom = (url: string, ...args: string[]) =>
   cli(["import", "bullmq", url, "--url", mesh.http.url, "--json", ...args]);
 
 async function meshConnections(): Promise<string[]> {
-  const lists = await Promise.all(cluster.servers.map((one) => one.ask((c) => c.client("LIST"))));
+  const lists = await Promise.all(
+    cluster.servers.map((one) => one.withClient((c) => c.client("LIST"))),
+  );
   const lines = lists.flatMap((list) => String(list).split("\n"));
   return lines.flatMap((line) => /^id=\d+ addr=\S+(?=.* name=taskmesh-)/.exec(line) ?? []).sort();
 }
 
 test("the default mesh maintains workers:active without reconnecting", async () => {
-  const isWritten = async (): Promise<void> => {
+  const expectRewritten = async (): Promise<void> => {
     await client.del("workers:active");
     await expect.poll(() => client.smembers("workers:active")).toEqual(["n1"]);
   };
-  await isWritten();
+  await expectRewritten();
   const before = await meshConnections();
 
-  await isWritten();
+  await expectRewritten();
 
   expect(before).not.toEqual([]);
   expect(await meshConnections()).toEqual(before);
@@ -95,7 +97,7 @@ test("import notices a worker whose named connection is on another shard", async
   const name = `{bull}:${Buffer.from("busy").toString("base64")}`;
 
   // {bull} is on shard 1.
-  const { stderr } = await cluster.primary(2).ask(async (worker) => {
+  const { stderr } = await cluster.primary(2).withClient(async (worker) => {
     await worker.client("SETNAME", name);
     return importFrom(cluster.primary(0).url, "--prefix", "{bull}", "--queue", "busy");
   });

@@ -10,18 +10,18 @@ import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 
 let cluster: RedisCluster;
 /** Starts on shard 0. Every fault is injected into this mesh. */
-let moving: TestMesh;
+let faultyMesh: TestMesh;
 /** Stays on shard 1. */
-let staying: TestMesh;
+let stableMesh: TestMesh;
 
 beforeAll(async () => {
   cluster = await RedisCluster.start();
   // Neither URL names the server that holds the mesh's keys.
-  moving = await startMesh({
+  faultyMesh = await startMesh({
     name: await cluster.meshNameOn(0),
     redis: { server: cluster.primary(2) },
   });
-  staying = await startMesh({
+  stableMesh = await startMesh({
     name: await cluster.meshNameOn(1),
     nodes: 1,
     redis: { server: cluster.replica(0) },
@@ -30,27 +30,27 @@ beforeAll(async () => {
 
 afterAll(async () => {
   try {
-    await Promise.all([moving.close(), staying.close()]);
+    await Promise.all([faultyMesh.close(), stableMesh.close()]);
   } finally {
     await cluster.stop();
   }
 }, 60_000);
 
 async function expectNoLossDuring(fault: () => Promise<void>): Promise<void> {
-  const meshes = [moving, staying];
+  const meshes = [faultyMesh, stableMesh];
   const loads = meshes.map((mesh) => mesh.load());
   try {
-    for (const mesh of meshes) await mesh.workGoesOn(30);
+    for (const mesh of meshes) await mesh.waitForAcknowledgements(30);
     await fault();
-    for (const mesh of meshes) await mesh.healthy();
-    for (const mesh of meshes) await mesh.workGoesOn(30);
+    for (const mesh of meshes) await mesh.waitUntilHealthy();
+    for (const mesh of meshes) await mesh.waitForAcknowledgements(30);
   } finally {
     await Promise.all(loads.map((load) => load.stop()));
   }
   for (const mesh of meshes) {
     expect(await mesh.violations()).toEqual([]);
     const { id } = await mesh.http.submit({ type: "note" });
-    expect(await mesh.http.ended(id)).toMatchObject({ status: "completed" });
+    expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ status: "completed" });
   }
 }
 
@@ -62,38 +62,38 @@ function shardsOf({ config }: TestMesh): Promise<boolean[]> {
 
 describe("Redis Cluster", { timeout: 120_000 }, () => {
   test("each mesh keeps its keys on its own shard", async () => {
-    expect(await shardsOf(moving)).toEqual([true, false, false]);
-    expect(await shardsOf(staying)).toEqual([false, true, false]);
+    expect(await shardsOf(faultyMesh)).toEqual([true, false, false]);
+    expect(await shardsOf(stableMesh)).toEqual([false, true, false]);
   });
 
   test("commands reach the right shard through any node", async () => {
-    const { mesh } = moving.config;
+    const { mesh } = faultyMesh.config;
     const keys = new RedisKeys(mesh);
     const logger = createLogger({ log: { level: "silent", format: "json" } });
     for (const { url } of cluster.servers) {
       expect(await inspectRedis({ url }, 10_000, keys.prefix)).toMatchObject({ kind: "usable" });
       const client = await connectRedis({ endpoint: { url }, mesh, timeoutMs: 10_000, logger });
       expect(await client.exists(keys.applied).finally(() => client.disconnect())).toBe(1);
-      await withRedis({ redis: url }, async (open) => {
-        expect(await open.redis.exists(new RedisKeys(open.mesh).applied)).toBe(0);
+      await withRedis({ redis: url }, async (connection) => {
+        expect(await connection.redis.exists(new RedisKeys(connection.mesh).applied)).toBe(0);
       });
     }
   });
 
   test("a slot migration under load loses nothing", async () => {
-    const { mesh } = moving.config;
+    const { mesh } = faultyMesh.config;
     await expectNoLossDuring(() =>
       cluster.migrate(mesh, cluster.primary(0), cluster.primary(2), async () => {
-        await moving.degraded(/slot is being migrated/);
-        await moving.workGoesOn(30);
-        await staying.healthy();
+        await faultyMesh.waitUntilDegraded(/slot is being migrated/);
+        await faultyMesh.waitForAcknowledgements(30);
+        await stableMesh.waitUntilHealthy();
       }),
     );
 
-    expect(await shardsOf(moving)).toEqual([false, false, true]);
+    expect(await shardsOf(faultyMesh)).toEqual([false, false, true]);
     // Subscribers have left too, so the old shard can be removed.
     await expect
-      .poll(() => cluster.primary(0).ask((client) => client.pubsub("CHANNELS")))
+      .poll(() => cluster.primary(0).withClient((client) => client.pubsub("CHANNELS")))
       .toEqual([]);
   });
 
@@ -104,17 +104,19 @@ describe("Redis Cluster", { timeout: 120_000 }, () => {
       await replica.set("masteruser", "nobody");
       await replica.set("masterauth", "wrong");
       await replica.set("cluster-replica-validity-factor", 0);
-      await primary.ask((client) => client.call("CLIENT", "KILL", "TYPE", "replica"));
-      const { id } = await moving.http.submit({ type: "note" });
-      await moving.http.ended(id);
-      await moving.workGoesOn(30);
-      expect(await replica.ask((client) => client.keys(`*${id}`))).toEqual([]);
+      await primary.withClient((client) => client.call("CLIENT", "KILL", "TYPE", "replica"));
+      const { id } = await faultyMesh.http.submit({ type: "note" });
+      await faultyMesh.http.waitUntilFinished(id);
+      await faultyMesh.waitForAcknowledgements(30);
+      expect(await replica.withClient((client) => client.keys(`*${id}`))).toEqual([]);
 
       await primary.kill();
-      await moving.degraded(/Redis/);
+      await faultyMesh.waitUntilDegraded(/Redis/);
       await replica.set("cluster-replica-no-failover", "no");
     });
 
-    expect(await replica.ask((client) => client.info("replication"))).toContain("role:master");
+    expect(await replica.withClient((client) => client.info("replication"))).toContain(
+      "role:master",
+    );
   });
 });

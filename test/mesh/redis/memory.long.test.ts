@@ -5,9 +5,12 @@ import { type MeshOptions, startMesh, type TestMesh } from "../../support/start-
 import { waitFor } from "../../support/wait-for.js";
 
 const MIB = 1_048_576;
-const LARGE = { type: "note", data: { text: "x".repeat(100_000) } };
+const LARGE_TASK = { type: "note", data: { text: "x".repeat(100_000) } };
 
-async function meshOn(maxmemory: string, options: MeshOptions = {}): Promise<TestMesh> {
+async function startMeshWithMaxmemory(
+  maxmemory: string,
+  options: MeshOptions = {},
+): Promise<TestMesh> {
   const server = await RedisServer.start({ args: ["--maxmemory", maxmemory] });
   const mesh = await startMesh({ nodes: 1, redis: { server }, ...options });
   onTestFinished(() => mesh.close());
@@ -15,10 +18,10 @@ async function meshOn(maxmemory: string, options: MeshOptions = {}): Promise<Tes
 }
 
 /** Submits large tasks until one is rejected because Redis is full, and returns the accepted ids. */
-async function fill(mesh: TestMesh): Promise<string[]> {
+async function fillRedis(mesh: TestMesh): Promise<string[]> {
   const ids: string[] = [];
   while (ids.length < 200) {
-    const { status, body } = await mesh.http.call<{ id: string }>("POST", "/tasks", LARGE);
+    const { status, body } = await mesh.http.call<{ id: string }>("POST", "/tasks", LARGE_TASK);
     if (status === 201) ids.push(body.id);
     else if (status === 503 && JSON.stringify(body).includes("raise maxmemory")) return ids;
   }
@@ -26,8 +29,8 @@ async function fill(mesh: TestMesh): Promise<string[]> {
 }
 
 async function expectRecovery(mesh: TestMesh): Promise<void> {
-  await mesh.healthy();
-  const { id } = await waitFor("a task is accepted", () => mesh.http.submit(LARGE));
+  await mesh.waitUntilHealthy();
+  const { id } = await waitFor("a task is accepted", () => mesh.http.submit(LARGE_TASK));
   await waitFor("the task has started", () => mesh.journal.starts().has(id));
   expect(await mesh.contradictions()).toEqual([]);
 }
@@ -37,13 +40,13 @@ describe("a full Redis", { timeout: 120_000 }, () => {
     ["default retention", {}],
     ["expiry by age alone", { completed: { maxAgeMs: 1_000, maxBytes: 1_000 * MIB } }],
   ])("runs its backlog and recovers with %s", async (_name, retention) => {
-    const mesh = await meshOn("16mb", { retention });
+    const mesh = await startMeshWithMaxmemory("16mb", { retention });
     await mesh.http.expectOk("POST", "/queues/default/pause");
-    const ids = await fill(mesh);
+    const ids = await fillRedis(mesh);
     expect(ids.length).toBeGreaterThan(50);
     // Well over the limit, whatever Redis frees in client buffers.
     await mesh.redis.set("maxmemory", "10mb");
-    await mesh.degraded(/maxmemory/);
+    await mesh.waitUntilDegraded(/maxmemory/);
 
     await mesh.stopNode("n1");
     await mesh.startNode("n1");
@@ -58,11 +61,13 @@ test(
   "retention.completed.maxBytes keeps the newest tasks that fit",
   { timeout: 120_000 },
   async () => {
-    const mesh = await meshOn("0", { retention: { completed: { maxBytes: 550_000 } } });
+    const mesh = await startMeshWithMaxmemory("0", {
+      retention: { completed: { maxBytes: 550_000 } },
+    });
     const ids: string[] = [];
     for (let i = 0; i < 12; i++) {
-      const { id } = await mesh.http.submit(LARGE);
-      await mesh.http.ended(id);
+      const { id } = await mesh.http.submit(LARGE_TASK);
+      await mesh.http.waitUntilFinished(id);
       ids.push(id);
     }
 

@@ -2,7 +2,7 @@
 // recover automatically without losing or repeating any.
 import { afterAll, expect } from "vitest";
 import { submitLoad } from "../../support/mesh-load.js";
-import { meshStories } from "../../support/mesh-stories.js";
+import { meshTests } from "../../support/mesh-stories.js";
 import { RedisProxy } from "../../support/redis-proxy.js";
 import { RedisServer, SLOW_LOADING } from "../../support/redis-server.js";
 import type { TestMesh } from "../../support/start-mesh.js";
@@ -10,20 +10,20 @@ import { waitFor } from "../../support/wait-for.js";
 
 const PASSWORD = "first";
 /** The number of tasks to acknowledge before, during and after a fault. */
-const MEANWHILE = 30;
+const TASKS_PER_PHASE = 30;
 
 let proxy: RedisProxy;
 afterAll(() => proxy.close());
 
-const story = meshStories(async () => {
+const meshTest = meshTests(async () => {
   const args = ["--enable-debug-command", "yes"];
   const server = await RedisServer.start({ appendOnly: true, password: PASSWORD, args });
   proxy = await RedisProxy.start(server);
   return { redis: { server, settings: { url: proxy.url, password: PASSWORD } } };
 });
 
-interface Trouble {
-  readonly begin: (redis: RedisServer) => unknown;
+interface RedisFault {
+  readonly inject: (redis: RedisServer) => unknown;
   /** The reason that /health reports. */
   readonly reason: RegExp;
   /** Ends the fault, unless it clears automatically. */
@@ -31,96 +31,102 @@ interface Trouble {
 }
 
 /** Injects the fault, with load running from before it starts until the mesh has recovered. */
-async function suffer(mesh: TestMesh, { begin, reason, end }: Trouble): Promise<void> {
-  const from = mesh.history.submissions.length;
+async function expectRecoveryFrom(
+  mesh: TestMesh,
+  { inject, reason, end: repair }: RedisFault,
+): Promise<void> {
+  const firstSubmission = mesh.history.submissions.length;
   const load = mesh.load();
-  await mesh.workGoesOn(MEANWHILE);
+  await mesh.waitForAcknowledgements(TASKS_PER_PHASE);
 
-  const begun = begin(mesh.redis);
-  await mesh.degraded(reason);
-  await mesh.workGoesOn(MEANWHILE);
-  await begun;
-  await end?.(mesh.redis);
-  await mesh.healthy();
+  const injected = inject(mesh.redis);
+  await mesh.waitUntilDegraded(reason);
+  await mesh.waitForAcknowledgements(TASKS_PER_PHASE);
+  await injected;
+  await repair?.(mesh.redis);
+  await mesh.waitUntilHealthy();
 
-  await mesh.workGoesOn(MEANWHILE);
+  await mesh.waitForAcknowledgements(TASKS_PER_PHASE);
   await load.stop();
-  const submissions = mesh.history.submissions.slice(from);
+  const submissions = mesh.history.submissions.slice(firstSubmission);
   expect(submissions.filter(({ kind }) => kind !== "acknowledged")).toEqual([]);
 }
 
-story("the Redis password is changed, and its clients are disconnected", (mesh) =>
-  suffer(mesh, {
-    begin: (redis) => redis.changePassword("second"),
+meshTest("the Redis password is changed, and its clients are disconnected", (mesh) =>
+  expectRecoveryFrom(mesh, {
+    inject: (redis) => redis.changePassword("second"),
     reason: /cannot reach Redis: WRONGPASS/,
     end: (redis) => redis.changePassword(PASSWORD),
   }),
 );
 
-story("Redis becomes a read-only replica", (mesh) =>
-  suffer(mesh, {
-    begin: (redis) => redis.ask((client) => client.replicaof("127.0.0.1", 1)),
+meshTest("Redis becomes a read-only replica", (mesh) =>
+  expectRecoveryFrom(mesh, {
+    inject: (redis) => redis.withClient((client) => client.replicaof("127.0.0.1", 1)),
     reason: /READONLY/,
-    end: (redis) => redis.ask((client) => client.replicaof("NO", "ONE")),
+    end: (redis) => redis.withClient((client) => client.replicaof("NO", "ONE")),
   }),
 );
 
-story("Redis rejects writes because it has too few replicas", (mesh) =>
-  suffer(mesh, {
-    begin: (redis) => redis.set("min-replicas-to-write", 1),
+meshTest("Redis rejects writes because it has too few replicas", (mesh) =>
+  expectRecoveryFrom(mesh, {
+    inject: (redis) => redis.set("min-replicas-to-write", 1),
     reason: /behind the log: .*NOREPLICAS/,
     end: (redis) => redis.set("min-replicas-to-write", 0),
   }),
 );
 
-story("Redis is blocked for 3 seconds", (mesh) =>
-  suffer(mesh, {
-    begin: (redis) => redis.ask((client) => client.call("DEBUG", "SLEEP", "3")),
+meshTest("Redis is blocked for 3 seconds", (mesh) =>
+  expectRecoveryFrom(mesh, {
+    inject: (redis) => redis.withClient((client) => client.call("DEBUG", "SLEEP", "3")),
     reason: /Redis/,
   }),
 );
 
-story("Redis is frozen", (mesh) =>
-  suffer(mesh, {
-    begin: (redis) => redis.freeze(),
+meshTest("Redis is frozen", (mesh) =>
+  expectRecoveryFrom(mesh, {
+    inject: (redis) => redis.freeze(),
     reason: /cannot reach Redis/,
     end: (redis) => redis.thaw(),
   }),
 );
 
-story("Redis is killed, restarts and takes time to load its data", async (mesh) => {
+meshTest("Redis is killed, restarts and takes time to load its data", async (mesh) => {
   await submitLoad(mesh.http, { count: 1_500, queue: "loading", type: "process" });
   await mesh.redis.compact();
-  await suffer(mesh, {
-    begin: (redis) => redis.restart(SLOW_LOADING),
+  await expectRecoveryFrom(mesh, {
+    inject: (redis) => redis.restart(SLOW_LOADING),
     reason: /cannot reach Redis: LOADING/,
   });
 });
 
-story("Redis is flushed repeatedly", async (mesh) => {
-  const from = mesh.history.submissions.length;
+meshTest("Redis is flushed repeatedly", async (mesh) => {
+  const firstSubmission = mesh.history.submissions.length;
   const load = mesh.load();
-  for (let time = 0; time < 3; time += 1) {
-    await mesh.workGoesOn(MEANWHILE);
+  for (let round = 0; round < 3; round += 1) {
+    await mesh.waitForAcknowledgements(TASKS_PER_PHASE);
     await mesh.wipeRedis();
   }
-  await mesh.workGoesOn(MEANWHILE);
-  await mesh.healthy();
+  await mesh.waitForAcknowledgements(TASKS_PER_PHASE);
+  await mesh.waitUntilHealthy();
   await load.stop();
-  const submissions = mesh.history.submissions.slice(from);
+  const submissions = mesh.history.submissions.slice(firstSubmission);
   expect(submissions.filter(({ kind }) => kind !== "acknowledged")).toEqual([]);
 });
 
-story("connections break after a script has run and before its response arrives", async (mesh) => {
-  const from = mesh.history.submissions.length;
-  const load = mesh.load();
-  for (let time = 1; time <= 10; time += 1) {
-    await mesh.workGoesOn(5);
-    proxy.loseResponses(2);
-    await waitFor("the proxy has dropped the responses", () => proxy.lost >= 2 * time);
-  }
-  await mesh.healthy();
-  await load.stop();
-  const submissions = mesh.history.submissions.slice(from);
-  expect(submissions.filter(({ kind }) => kind !== "acknowledged")).toEqual([]);
-});
+meshTest(
+  "connections break after a script has run and before its response arrives",
+  async (mesh) => {
+    const firstSubmission = mesh.history.submissions.length;
+    const load = mesh.load();
+    for (let round = 1; round <= 10; round += 1) {
+      await mesh.waitForAcknowledgements(5);
+      proxy.loseResponses(2);
+      await waitFor("the proxy has dropped the responses", () => proxy.lost >= 2 * round);
+    }
+    await mesh.waitUntilHealthy();
+    await load.stop();
+    const submissions = mesh.history.submissions.slice(firstSubmission);
+    expect(submissions.filter(({ kind }) => kind !== "acknowledged")).toEqual([]);
+  },
+);

@@ -15,9 +15,9 @@ import { afterTest, call, failureOf, startNode, type TestNode } from "./support.
 const HUGE_INDEX = Buffer.from([0x20, 255, 255, 255, 255, 255, 255, 255, 255, 255, 1]);
 const TRUNCATED = Buffer.from([0x0a, 200]);
 /** Field 1, the id, containing one byte that is not valid UTF-8. */
-const NO_UTF8 = Buffer.from([0x0a, 1, 0xff]);
+const INVALID_UTF8 = Buffer.from([0x0a, 1, 0xff]);
 /** A lone surrogate, as some encoders write it. */
-const HALF_PAIR = Buffer.from([0x0a, 3, 0xed, 0xa0, 0x80]);
+const LONE_SURROGATE = Buffer.from([0x0a, 3, 0xed, 0xa0, 0x80]);
 
 function rawClient(node: TestNode): Client {
   const client = new Client(node.address, credentials.createInsecure());
@@ -28,11 +28,11 @@ function rawClient(node: TestNode): Client {
   return client;
 }
 
-const same = (bytes: Buffer): Buffer => bytes;
+const identity = (bytes: Buffer): Buffer => bytes;
 
 function unary(node: TestNode, path: string, bytes: Buffer): Promise<ServiceError> {
   return new Promise((resolve, reject) => {
-    rawClient(node).makeUnaryRequest(path, same, same, bytes, (error) => {
+    rawClient(node).makeUnaryRequest(path, identity, identity, bytes, (error) => {
       if (error === null) reject(new Error("the call unexpectedly succeeded"));
       else resolve(error);
     });
@@ -43,15 +43,15 @@ describe("a request that cannot be decoded", () => {
   test.each([
     ["a number that is too large", HUGE_INDEX, "MAX_SAFE_INTEGER"],
     ["a truncated message", TRUNCATED, "the request cannot be read"],
-    ["text that is not valid UTF-8", NO_UTF8, "it contains a string that is not valid UTF-8"],
-    ["a lone surrogate", HALF_PAIR, "it contains a string that is not valid UTF-8"],
-  ])("is rejected with INVALID_ARGUMENT: %s", async (_what, bytes, said) => {
+    ["text that is not valid UTF-8", INVALID_UTF8, "it contains a string that is not valid UTF-8"],
+    ["a lone surrogate", LONE_SURROGATE, "it contains a string that is not valid UTF-8"],
+  ])("is rejected with INVALID_ARGUMENT: %s", async (_name, bytes, details) => {
     const node = await startNode();
 
     const error = await unary(node, TaskServiceService.getTask.path, bytes);
 
     expect(error.code).toBe(status.INVALID_ARGUMENT);
-    expect(error.details).toContain(said);
+    expect(error.details).toContain(details);
     expect(problemOf(error)).toMatchObject({ code: "invalid_field", httpStatus: 422 });
     expect(node.log.errors).toEqual([]);
   });
@@ -60,8 +60,8 @@ describe("a request that cannot be decoded", () => {
     const node = await startNode();
     const stream = rawClient(node).makeServerStreamRequest(
       TaskServiceService.watchTasks.path,
-      same,
-      same,
+      identity,
+      identity,
       HUGE_INDEX,
     );
 
@@ -97,10 +97,10 @@ test("an error that a method throws synchronously is returned as a normal status
   });
 
   const error = await failureOf(
-    call((request, _metadata, _options, answer) => {
+    call((request, _metadata, _options, callback) => {
       Reflect.apply(service.joinMesh, undefined, [
         { request, once: () => undefined, getDeadline: () => Infinity, getPath: () => "" },
-        answer,
+        callback,
       ]);
       return {} as never;
     }, JoinMeshRequest.decode(new Uint8Array())),

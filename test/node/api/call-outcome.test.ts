@@ -7,13 +7,13 @@ import { QueueError, type QueueErrorCode } from "../../../src/contract/errors.js
 import { RecordingLog } from "./support.js";
 
 /** A status without a Problem, as sent by gRPC itself, a proxy or an incompatible version. */
-function bare(code: status, metadata = new Metadata()): ServiceError {
+function bareStatus(code: status, metadata = new Metadata()): ServiceError {
   return Object.assign(new Error(status[code]), { code, details: status[code], metadata });
 }
 
-function ofNode(code: QueueErrorCode): ServiceError {
-  const told = statusFrom(new QueueError(code, "told so"), new RecordingLog(), "/a/B");
-  return Object.assign(new Error(told.details), told);
+function nodeError(code: QueueErrorCode): ServiceError {
+  const statusObject = statusFrom(new QueueError(code, "told so"), new RecordingLog(), "/a/B");
+  return Object.assign(new Error(statusObject.details), statusObject);
 }
 
 describe("a failed call", () => {
@@ -31,7 +31,7 @@ describe("a failed call", () => {
     [status.INVALID_ARGUMENT, "refused"],
     [status.RESOURCE_EXHAUSTED, "refused"],
   ])("with status %i and no Problem is classified as %s", (code, kind) => {
-    expect(failureOf(bare(code)).kind).toBe(kind);
+    expect(failureOf(bareStatus(code)).kind).toBe(kind);
   });
 
   test.each<[QueueErrorCode, string]>([
@@ -43,14 +43,14 @@ describe("a failed call", () => {
     ["already_ended", "refused"],
     ["invalid_field", "refused"],
   ])("is classified the same for remote and local errors: %s is %s", (code, kind) => {
-    expect(failureOf(ofNode(code)).kind).toBe(kind);
+    expect(failureOf(nodeError(code)).kind).toBe(kind);
     expect(failureOf(new QueueError(code, "told so")).kind).toBe(kind);
   });
 
   test("may have taken effect if its Problem cannot be decoded", () => {
     const metadata = new Metadata();
     metadata.set(PROBLEM_METADATA_KEY, Buffer.from([0xff]));
-    expect(failureOf(bare(status.ABORTED, metadata)).kind).toBe("lost");
+    expect(failureOf(bareStatus(status.ABORTED, metadata)).kind).toBe("lost");
   });
 
   test("with a local exception is masked as internal and not retried", () => {
@@ -60,8 +60,8 @@ describe("a failed call", () => {
   });
 
   test("is described by the node's message if there is one", () => {
-    expect(reasonOf(ofNode("not_found"))).toBe("told so");
-    expect(reasonOf(bare(status.UNAVAILABLE))).toBe("UNAVAILABLE");
+    expect(reasonOf(nodeError("not_found"))).toBe("told so");
+    expect(reasonOf(bareStatus(status.UNAVAILABLE))).toBe("UNAVAILABLE");
     expect(reasonOf(new Error("no connection"))).toBe("no connection");
   });
 });

@@ -30,15 +30,18 @@ async function startLeader() {
   const pool = new ClientPool();
   afterTest(() => pool.close());
   const peer = pool.at(node.address);
-  const opened = vi.spyOn(Client.prototype, "makeBidiStreamRequest");
-  afterTest(() => opened.mockRestore());
-  const submit = (item: Partial<SubmitTaskRequest> = {}, more: Partial<SubmitTasksRequest> = {}) =>
+  const openStreamSpy = vi.spyOn(Client.prototype, "makeBidiStreamRequest");
+  afterTest(() => openStreamSpy.mockRestore());
+  const submit = (
+    item: Partial<SubmitTaskRequest> = {},
+    overrides: Partial<SubmitTasksRequest> = {},
+  ) =>
     call(
       peer.submissions.call,
-      { items: [submissionOf(item)], resend: false, ...more },
+      { items: [submissionOf(item)], resend: false, ...overrides },
       { metadata: new Metadata(), deadline: Date.now() + 30_000 },
     );
-  return { node, submit, opened };
+  return { node, submit, opened: openStreamSpy };
 }
 
 /** A client of nodes that all report `mesh.leader` and `mesh.term`. */
@@ -58,12 +61,12 @@ async function connectTo(nodes: TestNode[], mesh: { leader: TestNode; term: numb
     retryForMs: 5_000,
   });
   afterTest(() => client.stop());
-  await client.meet();
+  await client.fetchMembers();
   return client;
 }
 
 test("a slow or rejected call does not affect the others on its stream", async () => {
-  const { node, submit, opened } = await startLeader();
+  const { node, submit, opened: openStreamSpy } = await startLeader();
   const accept = node.queue.submit.bind(node.queue);
   let finishSlow = (): void => undefined;
   node.queue.submit = async (request) => {
@@ -81,21 +84,21 @@ test("a slow or rejected call does not affect the others on its stream", async (
   expect(quick.results.map(typeOf)).toEqual(["quick"]);
   expect(problemOf(await rejected)?.code).toBe("overloaded");
   expect((await slow).results.map(typeOf)).toEqual(["slow"]);
-  expect(opened).toHaveBeenCalledOnce();
+  expect(openStreamSpy).toHaveBeenCalledOnce();
 });
 
 test("a stream is replaced before it reaches a proxy's 1 MiB limit", async () => {
-  const { submit, opened } = await startLeader();
+  const { submit, opened: openStreamSpy } = await startLeader();
   const data = JSON.stringify("x".repeat(400_000));
   const responses = await Promise.all(Array.from({ length: 6 }, () => submit({ data })));
   expect(responses.flatMap(({ results }) => results.map(typeOf))).toEqual(Array(6).fill("process"));
-  expect(opened).toHaveBeenCalledTimes(3);
+  expect(openStreamSpy).toHaveBeenCalledTimes(3);
 });
 
 test("every call gets a response, even beyond the node's concurrent read limit", async () => {
   const { node, submit } = await startLeader();
   await Promise.all(Array.from({ length: 200 }, () => submit()));
-  expect(node.queue.kept.size).toBe(200);
+  expect(node.queue.storedTasks.size).toBe(200);
 });
 
 test("the sender is the connection unless the call names one", async () => {
@@ -119,22 +122,22 @@ test("the leader's credit reaches a sender behind a follower", async () => {
 });
 
 test("a submission is not resent to a slow leader, but is to a new one", async () => {
-  const [old, next] = await Promise.all([startNode(), startNode()]);
-  for (const { leadership } of [old, next]) leadership.become({ kind: "self" });
-  const mesh = { leader: old, term: 1 };
-  const client = await connectTo([old, next], mesh);
-  const received = vi.fn<typeof old.queue.submit>(() => new Promise(() => undefined));
-  old.queue.submit = received;
-  const looks = vi.spyOn(next.queue, "cluster");
+  const [oldLeader, newLeader] = await Promise.all([startNode(), startNode()]);
+  for (const { leadership } of [oldLeader, newLeader]) leadership.become({ kind: "self" });
+  const mesh = { leader: oldLeader, term: 1 };
+  const client = await connectTo([oldLeader, newLeader], mesh);
+  const received = vi.fn<typeof oldLeader.queue.submit>(() => new Promise(() => undefined));
+  oldLeader.queue.submit = received;
+  const leaderLookups = vi.spyOn(newLeader.queue, "cluster");
 
   const submitted = client.submit(submissionOf());
   // Three leader lookups take longer than a unary call's first deadline.
-  await expect.poll(() => looks.mock.calls.length).toBeGreaterThanOrEqual(3);
-  Object.assign(mesh, { leader: next, term: 2 });
+  await expect.poll(() => leaderLookups.mock.calls.length).toBeGreaterThanOrEqual(3);
+  Object.assign(mesh, { leader: newLeader, term: 2 });
 
   const { task } = await submitted;
   expect(received).toHaveBeenCalledOnce();
-  expect(next.queue.submitCalls).toMatchObject([{ resend: true, items: [{ id: task?.id }] }]);
+  expect(newLeader.queue.submitCalls).toMatchObject([{ resend: true, items: [{ id: task?.id }] }]);
   expect(received.mock.calls[0]?.[0].items[0]?.id).toBe(task?.id);
 });
 

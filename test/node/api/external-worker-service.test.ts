@@ -12,17 +12,17 @@ import { afterTest, RecordingLog } from "./support.js";
 const MESSAGES = 50;
 
 test("a connection signals when all sent messages have been written", async () => {
-  const seen: boolean[] = [];
+  const sendingStates: boolean[] = [];
   const connected = (_: unknown, connection: WorkerConnection) => {
     for (let index = 1; index <= MESSAGES; index += 1) {
       connection.send({ $case: "endings", value: { index, attempts: [] } });
     }
-    seen.push(connection.isSending);
-    const nothing = (): void => undefined;
+    sendingStates.push(connection.isSending);
+    const noop = (): void => undefined;
     return {
-      received: nothing,
-      written: () => void seen.push(connection.isSending),
-      ended: nothing,
+      received: noop,
+      written: () => void sendingStates.push(connection.isSending),
+      onStreamEnd: noop,
     };
   };
   const service = createExternalWorkerService({ workers: { connected }, log: new RecordingLog() });
@@ -33,7 +33,10 @@ test("a connection signals when all sent messages have been written", async () =
 
   worker.hello({ types: ["process"] });
 
-  await waitFor("the connection has signalled that its messages are written", () => seen.length > 1);
-  expect(seen).toEqual([true, false]);
-  await waitFor("the worker has received every message", () => worker.heard.length === MESSAGES);
+  await waitFor(
+    "the connection has signalled that its messages are written",
+    () => sendingStates.length > 1,
+  );
+  expect(sendingStates).toEqual([true, false]);
+  await waitFor("the worker has received every message", () => worker.received.length === MESSAGES);
 });

@@ -8,11 +8,11 @@ import { detachedContext, Forwarder } from "../../../src/node/api/forwarding/for
 import { FORWARDED_METADATA_KEY } from "../../../src/node/api/forwarding/leader-try.js";
 import { problemOf } from "../../../src/rpc/transport/status.js";
 import type { SubmitTasksRequest } from "../../../src/gen/mesh/v1/task_service.js";
-import { expired, QueueError } from "../../../src/contract/errors.js";
+import { expiredError, QueueError } from "../../../src/contract/errors.js";
 import {
   afterTest,
   call,
-  DirectedLeadership,
+  FakeLeadership,
   failureOf,
   follow,
   startNode,
@@ -28,7 +28,7 @@ const forwarded = (hops: number): Metadata => {
 };
 
 function rejectExpired(expiresAtMs = 0): void {
-  if (expiresAtMs <= Date.now()) throw expired(expiresAtMs, Date.now());
+  if (expiresAtMs <= Date.now()) throw expiredError(expiresAtMs, Date.now());
 }
 
 async function startPair(options: { readonly leaderWaitMs?: number } = {}) {
@@ -50,8 +50,8 @@ describe("a follower", () => {
 
   test("forwards many single submissions in a few batches", async () => {
     const { leader, follower } = await startPair();
-    const answers = await Promise.all(Array.from({ length: 200 }, () => submit(follower)));
-    expect(new Set(answers.map(({ task }) => task?.id)).size).toBe(200);
+    const responses = await Promise.all(Array.from({ length: 200 }, () => submit(follower)));
+    expect(new Set(responses.map(({ task }) => task?.id)).size).toBe(200);
     expect(leader.queue.submitCalls.length).toBeLessThan(50);
   });
 
@@ -85,10 +85,10 @@ describe("a follower", () => {
     const [leader, follower] = await Promise.all([startNode(), startNode({ now: () => 0 })]);
     leader.leadership.become({ kind: "self" });
     follow(follower, leader);
-    const take = leader.queue.submit.bind(leader.queue);
+    const originalSubmit = leader.queue.submit.bind(leader.queue);
     leader.queue.submit = (request) => {
       rejectExpired(request.expiresAtMs);
-      return take(request);
+      return originalSubmit(request);
     };
     const cancelled: (string | undefined)[] = [];
     leader.queue.cancel = ({ id, operation }) => {
@@ -138,15 +138,15 @@ describe("a node with no known leader", () => {
   test("returns no_leader before the caller's deadline, even a short one", async () => {
     vi.useFakeTimers();
     afterTest(() => void vi.useRealTimers());
-    const leadership = new DirectedLeadership();
+    const leadership = new FakeLeadership();
     const forwarder = new Forwarder({ leadership, clients: new ClientPool() });
-    const refused = vi.fn();
+    const onRejected = vi.fn();
     const operation = { request: {}, repeat: "same", local: vi.fn(), stub: vi.fn() } as const;
-    void forwarder.run(operation, detachedContext(Date.now() + 1_000)).catch(refused);
+    void forwarder.run(operation, detachedContext(Date.now() + 1_000)).catch(onRejected);
 
     await vi.advanceTimersByTimeAsync(800);
 
-    expect(refused).toHaveBeenCalledWith(expect.objectContaining({ code: "no_leader" }));
+    expect(onRejected).toHaveBeenCalledWith(expect.objectContaining({ code: "no_leader" }));
   });
 
   test.each([-86_400_000, 3_600_000])(
@@ -154,21 +154,21 @@ describe("a node with no known leader", () => {
     async (byMs) => {
       vi.useFakeTimers();
       afterTest(() => void vi.useRealTimers());
-      const leadership = new DirectedLeadership();
+      const leadership = new FakeLeadership();
       const forwarder = new Forwarder({ leadership, clients: new ClientPool() });
       const notLeader = new QueueError("not_leader", "deposed");
       const local = vi.fn().mockRejectedValueOnce(notLeader).mockResolvedValue("done");
       const operation = { request: {}, repeat: "same", local, stub: vi.fn() } as const;
-      const ended = vi.fn();
+      const onSettled = vi.fn();
       leadership.become({ kind: "self" });
-      void forwarder.run(operation, detachedContext(Date.now() + 4_000)).then(ended, ended);
+      void forwarder.run(operation, detachedContext(Date.now() + 4_000)).then(onSettled, onSettled);
       leadership.become({ kind: "unknown" });
       vi.setSystemTime(Date.now() + byMs);
 
       await vi.advanceTimersByTimeAsync(1_900);
-      expect(ended).not.toHaveBeenCalled();
+      expect(onSettled).not.toHaveBeenCalled();
       await vi.advanceTimersByTimeAsync(200);
-      expect(ended).toHaveBeenCalledWith(expect.objectContaining({ code: "no_leader" }));
+      expect(onSettled).toHaveBeenCalledWith(expect.objectContaining({ code: "no_leader" }));
     },
   );
 
@@ -190,25 +190,33 @@ describe("a node with no known leader", () => {
 
 describe("forwarding during a leader change", () => {
   test("sends a call that the old leader rejected to the new one", async () => {
-    const [old, next, follower] = await Promise.all([startNode(), startNode(), startNode()]);
-    next.leadership.become({ kind: "self" });
-    follow(follower, old);
+    const [oldLeader, newLeader, follower] = await Promise.all([
+      startNode(),
+      startNode(),
+      startNode(),
+    ]);
+    newLeader.leadership.become({ kind: "self" });
+    follow(follower, oldLeader);
     // The old leader has been deposed, but its gRPC layer does not know yet.
-    old.leadership.become({ kind: "self" });
-    old.queue.submit = () => {
-      setImmediate(() => follow(follower, next));
+    oldLeader.leadership.become({ kind: "self" });
+    oldLeader.queue.submit = () => {
+      setImmediate(() => follow(follower, newLeader));
       return Promise.reject(new QueueError("not_leader", "deposed"));
     };
     const submitted = submit(follower);
     expect((await submitted).created).toBe(true);
-    expect(next.queue.kept.size).toBe(1);
+    expect(newLeader.queue.storedTasks.size).toBe(1);
   });
 
   test("reaches the leader through a better-informed node, within the hop limit", async () => {
-    const [leader, between, follower] = await Promise.all([startNode(), startNode(), startNode()]);
+    const [leader, intermediate, follower] = await Promise.all([
+      startNode(),
+      startNode(),
+      startNode(),
+    ]);
     leader.leadership.become({ kind: "self" });
-    follow(between, leader);
-    follow(follower, between);
+    follow(intermediate, leader);
+    follow(follower, intermediate);
     expect((await submit(follower)).created).toBe(true);
     expect(leader.queue.submitCalls).toHaveLength(1);
   });
@@ -226,43 +234,43 @@ describe("forwarding during a leader change", () => {
   });
 
   test("resends after a lost response without duplicating the task", async () => {
-    const { leader: old, follower } = await startPair();
-    const next = await startNode();
-    next.leadership.become({ kind: "self" });
-    old.queue.submit = (request: SubmitTasksRequest) => {
+    const { leader: oldLeader, follower } = await startPair();
+    const newLeader = await startNode();
+    newLeader.leadership.become({ kind: "self" });
+    oldLeader.queue.submit = (request: SubmitTasksRequest) => {
       // The old leader commits but never responds.
-      for (const item of request.items) next.queue.keep(item);
+      for (const item of request.items) newLeader.queue.storeTask(item);
       return new Promise(() => undefined);
     };
     const submitted = submit(follower);
-    await vi.waitFor(() => expect(next.queue.kept.size).toBe(1));
-    follow(follower, next);
+    await vi.waitFor(() => expect(newLeader.queue.storedTasks.size).toBe(1));
+    follow(follower, newLeader);
     expect((await submitted).created).toBe(true);
-    expect(next.queue.submitCalls.map(({ resend }) => resend)).toEqual([true]);
-    expect(next.queue.kept.size).toBe(1);
+    expect(newLeader.queue.submitCalls.map(({ resend }) => resend)).toEqual([true]);
+    expect(newLeader.queue.storedTasks.size).toBe(1);
   });
 
   test("resends after the leader is killed", async () => {
-    const { leader: old, follower } = await startPair();
-    const next = await startNode();
-    next.leadership.become({ kind: "self" });
-    old.queue.submit = () => {
-      void old.server.close(0);
+    const { leader: oldLeader, follower } = await startPair();
+    const newLeader = await startNode();
+    newLeader.leadership.become({ kind: "self" });
+    oldLeader.queue.submit = () => {
+      void oldLeader.server.close(0);
       return new Promise(() => undefined);
     };
     const submitted = submit(follower);
     // Whether it reconnects or the connection is refused, the follower waits for a leadership change.
     await vi.waitFor(() => expect(follower.leadership.listenerCount).toBeGreaterThan(0));
-    follow(follower, next);
+    follow(follower, newLeader);
     const { task } = await submitted;
-    expect([...next.queue.kept.keys()]).toEqual([task?.id]);
+    expect([...newLeader.queue.storedTasks.keys()]).toEqual([task?.id]);
   });
 
   test("resends a cancellation with the same operation id, so it applies at most once", async () => {
     const { leader, follower } = await startPair();
-    const asked: (string | undefined)[] = [];
+    const operationIds: (string | undefined)[] = [];
     leader.queue.cancel = ({ operation }) => {
-      asked.push(operation?.id);
+      operationIds.push(operation?.id);
       return Promise.reject(new QueueError("outcome_unknown", "lost leadership"));
     };
     const error = await failureOf(
@@ -270,9 +278,9 @@ describe("forwarding during a leader change", () => {
     );
     expect(error.code).toBe(status.ABORTED);
     expect(problemOf(error)).toMatchObject({ code: "outcome_unknown" });
-    expect(asked).toHaveLength(3);
-    expect(new Set(asked).size).toBe(1);
-    expect(asked[0]).not.toBe(undefined);
+    expect(operationIds).toHaveLength(3);
+    expect(new Set(operationIds).size).toBe(1);
+    expect(operationIds[0]).not.toBe(undefined);
   });
 
   test.each(["overloaded", "no_leader"] as const)(
@@ -307,9 +315,9 @@ describe("forwarding during a leader change", () => {
   test("retries a leader that is not ready yet, without waiting for a leadership change", async () => {
     const { leader, follower } = await startPair();
     let rejections = 0;
-    const take = leader.queue.submit.bind(leader.queue);
+    const originalSubmit = leader.queue.submit.bind(leader.queue);
     leader.queue.submit = () => {
-      leader.queue.submit = take;
+      leader.queue.submit = originalSubmit;
       rejections += 1;
       return Promise.reject(new QueueError("not_leader", "not yet"));
     };
@@ -320,33 +328,33 @@ describe("forwarding during a leader change", () => {
   });
 
   test("switches to the new leader while still connecting to the old one", async () => {
-    const [gone, next, follower] = await Promise.all([
+    const [unreachable, newLeader, follower] = await Promise.all([
       startNode(),
       startNode(),
       startNode({ leaderWaitMs: 60_000 }),
     ]);
-    next.leadership.become({ kind: "self" });
+    newLeader.leadership.become({ kind: "self" });
     // This server never completes the HTTP/2 handshake.
     const silent = createServer((socket) => afterTest(() => void socket.destroy()));
     afterTest(() => void silent.close());
     await once(silent.listen(0, "127.0.0.1"), "listening");
     const address = `127.0.0.1:${(silent.address() as AddressInfo).port}`;
-    follower.leadership.become({ kind: "other", id: gone.address, address });
+    follower.leadership.become({ kind: "other", id: unreachable.address, address });
     const submitted = submit(follower, {}, { deadline: Date.now() + 30_000 });
     await vi.waitFor(() => expect(follower.leadership.listenerCount).toBe(1));
-    follow(follower, next);
+    follow(follower, newLeader);
     expect((await submitted).created).toBe(true);
   });
 
   test("sends a deposed leader's own submissions to its successor", async () => {
-    const [old, next] = await Promise.all([startNode(), startNode()]);
-    old.leadership.become({ kind: "self" });
-    next.leadership.become({ kind: "self" });
-    old.queue.submit = () => {
-      follow(old, next);
+    const [oldLeader, newLeader] = await Promise.all([startNode(), startNode()]);
+    oldLeader.leadership.become({ kind: "self" });
+    newLeader.leadership.become({ kind: "self" });
+    oldLeader.queue.submit = () => {
+      follow(oldLeader, newLeader);
       return Promise.reject(new QueueError("not_leader", "deposed"));
     };
-    expect((await submit(old)).created).toBe(true);
-    expect(next.queue.submitCalls).toHaveLength(1);
+    expect((await submit(oldLeader)).created).toBe(true);
+    expect(newLeader.queue.submitCalls).toHaveLength(1);
   });
 });

@@ -1,11 +1,11 @@
 import { type ChannelInterface, connectivityState } from "@grpc/grpc-js";
 import { expect, test } from "vitest";
-import { isConnected } from "../../../src/rpc/transport/client-pool.js";
+import { waitForConnection } from "../../../src/rpc/transport/client-pool.js";
 
 const { IDLE, CONNECTING, READY, TRANSIENT_FAILURE, SHUTDOWN } = connectivityState;
 
 /** A peer whose channel goes through these states in order. The deadline expires in the last one. */
-function peerThatGoesThrough(...states: connectivityState[]) {
+function peerWithStates(...states: connectivityState[]) {
   let at = 0;
   const channel: Pick<ChannelInterface, "getConnectivityState" | "watchConnectivityState"> = {
     getConnectivityState: () => states[at] ?? SHUTDOWN,
@@ -30,8 +30,8 @@ test.each([
   ["connects after an earlier failure", [TRANSIENT_FAILURE, CONNECTING, READY], true, 2],
   ["does not connect in time", [IDLE, CONNECTING], false, 2],
   ["is closed", [SHUTDOWN], false, 0],
-])("a channel that %s", async (_what, states, connected, waits) => {
-  const peer = peerThatGoesThrough(...states);
-  expect(await isConnected(peer, DEADLINE_MS)).toBe(connected);
+])("a channel that %s", async (_name, states, connected, waits) => {
+  const peer = peerWithStates(...states);
+  expect(await waitForConnection(peer, DEADLINE_MS)).toBe(connected);
   expect(peer.waits()).toBe(waits);
 });

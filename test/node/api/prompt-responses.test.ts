@@ -18,13 +18,13 @@ afterEach(() => {
   server?.close();
 });
 
-/** Makes one call to a raw HTTP/2 server whose response `answers` writes. */
-async function nodeThat(answers: (stream: ServerHttp2Stream) => void) {
+/** Makes one call to a raw HTTP/2 server whose response `respond` writes. */
+async function callRawServer(respond: (stream: ServerHttp2Stream) => void) {
   const node = createServer();
   node.on("stream", (stream) => {
     stream.on("error", () => undefined).resume();
     stream.respond(HEADERS, { waitForTrailers: true });
-    answers(stream);
+    respond(stream);
   });
   await new Promise<void>((listening) => node.listen(0, "127.0.0.1", listening));
   server = node;
@@ -34,7 +34,7 @@ async function nodeThat(answers: (stream: ServerHttp2Stream) => void) {
   return callUnary(tasks.getTask.bind(tasks), request, { deadlineMs: Date.now() + DEADLINE_MS });
 }
 
-function answer(): Buffer {
+function responseFrame(): Buffer {
   const message = Buffer.from(GetTaskResponse.encode({ task: undefined }).finish());
   const head = Buffer.alloc(5);
   head.writeUInt32BE(message.byteLength, 1);
@@ -42,25 +42,25 @@ function answer(): Buffer {
 }
 
 test("a response is accepted even if its status never arrives", async () => {
-  const got = await nodeThat((stream) => stream.write(answer()));
+  const outcome = await callRawServer((stream) => stream.write(responseFrame()));
 
-  expect(got).toEqual({ error: null, response: { task: undefined } });
+  expect(outcome).toEqual({ error: null, response: { task: undefined } });
 });
 
 test("a failed call has no response and reports its status", async () => {
-  const got = await nodeThat((stream) => {
+  const outcome = await callRawServer((stream) => {
     stream.once("wantTrailers", () => {
       stream.sendTrailers({ "grpc-status": String(status.NOT_FOUND), "grpc-message": "none" });
     });
     stream.end();
   });
 
-  expect(got.error).toMatchObject({ code: status.NOT_FOUND, details: "none" });
-  expect(got.error?.metadata).toBeInstanceOf(Metadata);
+  expect(outcome.error).toMatchObject({ code: status.NOT_FOUND, details: "none" });
+  expect(outcome.error?.metadata).toBeInstanceOf(Metadata);
 });
 
 test("a call fails if the connection breaks before the response", async () => {
-  const got = await nodeThat((stream) => stream.session?.destroy());
+  const outcome = await callRawServer((stream) => stream.session?.destroy());
 
-  expect(got.error?.code).toBe(status.UNAVAILABLE);
+  expect(outcome.error?.code).toBe(status.UNAVAILABLE);
 });

@@ -16,31 +16,31 @@ import {
 import { afterTest, call, failureOf, startNode, type TestNode } from "./support.js";
 import type { UnaryStub } from "../../../src/rpc/transport/unary-client.js";
 
-type Question = ServerReflectionRequest["messageRequest"];
+type ReflectionQuery = ServerReflectionRequest["messageRequest"];
 
 /** Sends all requests on one stream. */
-async function ask(
+async function sendQueries(
   { address }: TestNode,
-  questions: readonly Question[],
+  queries: readonly ReflectionQuery[],
   Client: typeof ServerReflectionClient | typeof AlphaClient = ServerReflectionClient,
 ): Promise<ServerReflectionResponse["messageResponse"][]> {
   const client = new Client(address, credentials.createInsecure());
   afterTest(() => client.close());
   const stream = client.serverReflectionInfo();
-  for (const messageRequest of questions) stream.write({ host: "", messageRequest });
+  for (const messageRequest of queries) stream.write({ host: "", messageRequest });
   stream.end();
-  const answers: ServerReflectionResponse[] = [];
-  for await (const answer of stream as AsyncIterable<ServerReflectionResponse>) {
-    answers.push(answer);
+  const responses: ServerReflectionResponse[] = [];
+  for await (const response of stream as AsyncIterable<ServerReflectionResponse>) {
+    responses.push(response);
   }
-  return answers.map(({ messageResponse }) => messageResponse);
+  return responses.map(({ messageResponse }) => messageResponse);
 }
 
-const symbol = (value: string): Question => ({ $case: "fileContainingSymbol", value });
+const symbol = (value: string): ReflectionQuery => ({ $case: "fileContainingSymbol", value });
 
-function filesOf(answer: ServerReflectionResponse["messageResponse"]) {
-  if (answer?.$case !== "fileDescriptorResponse") throw new Error(JSON.stringify(answer));
-  return answer.value.fileDescriptorProto.map((each) =>
+function filesOf(response: ServerReflectionResponse["messageResponse"]) {
+  if (response?.$case !== "fileDescriptorResponse") throw new Error(JSON.stringify(response));
+  return response.value.fileDescriptorProto.map((each) =>
     fromBinary(FileDescriptorProtoSchema, each),
   );
 }
@@ -50,18 +50,22 @@ describe("server reflection", () => {
     ["v1", ServerReflectionClient],
     ["v1alpha", AlphaClient],
   ])("%s lists every service", async (_, Client) => {
-    const [answer] = await ask(await startNode(), [{ $case: "listServices", value: "*" }], Client);
+    const [response] = await sendQueries(
+      await startNode(),
+      [{ $case: "listServices", value: "*" }],
+      Client,
+    );
 
-    if (answer?.$case !== "listServicesResponse") throw new Error(JSON.stringify(answer));
-    const names = answer.value.service.map(({ name }) => name);
+    if (response?.$case !== "listServicesResponse") throw new Error(JSON.stringify(response));
+    const names = response.value.service.map(({ name }) => name);
     expect(names.sort()).toEqual(HEALTH_SERVICES.filter((name) => name !== "").sort());
   });
 
   test("describes a service well enough to call it", async () => {
     const node = await startNode();
     node.leadership.become({ kind: "self" });
-    const [answer] = await ask(node, [symbol("mesh.v1.TaskService")]);
-    const set = create(FileDescriptorSetSchema, { file: filesOf(answer) });
+    const [response] = await sendQueries(node, [symbol("mesh.v1.TaskService")]);
+    const set = create(FileDescriptorSetSchema, { file: filesOf(response) });
 
     const loaded = loadFileDescriptorSetFromBuffer(
       Buffer.from(toBinary(FileDescriptorSetSchema, set)),
@@ -86,17 +90,17 @@ describe("server reflection", () => {
     ["grpc.health.v1.HealthCheckResponse.ServingStatus", "grpc/health/v1/health.proto"],
     ["grpc.health.v1.HealthCheckResponse.SERVING", "grpc/health/v1/health.proto"],
   ])("finds %s in %s, with the file's dependencies", async (name, file) => {
-    const [answer] = await ask(await startNode(), [symbol(name)]);
+    const [response] = await sendQueries(await startNode(), [symbol(name)]);
 
-    const found = filesOf(answer);
-    const names = found.map((each) => each.name);
+    const files = filesOf(response);
+    const names = files.map((each) => each.name);
     expect(names[0]).toBe(file);
     expect(names).toHaveLength(new Set(names).size);
-    expect(names).toEqual(expect.arrayContaining(found.flatMap(({ dependency }) => dependency)));
+    expect(names).toEqual(expect.arrayContaining(files.flatMap(({ dependency }) => dependency)));
   });
 
   test("returns an error for an unknown name and keeps the stream open", async () => {
-    const unknown = await ask(await startNode(), [
+    const unknown = await sendQueries(await startNode(), [
       symbol("mesh.v1.Nothing"),
       { $case: "fileByFilename", value: "mesh/v1/nothing.proto" },
       {
@@ -109,8 +113,8 @@ describe("server reflection", () => {
       { $case: "allExtensionNumbersOfType", value: "mesh.v1.Task" },
     ]);
 
-    const codes = unknown.map((answer) =>
-      answer?.$case === "errorResponse" ? answer.value.errorCode : answer?.$case,
+    const codes = unknown.map((response) =>
+      response?.$case === "errorResponse" ? response.value.errorCode : response?.$case,
     );
     const { NOT_FOUND, INVALID_ARGUMENT } = status;
     expect(codes).toEqual([
@@ -127,6 +131,8 @@ describe("server reflection", () => {
   test("rejects an oversized request", async () => {
     const long = "x".repeat(MAX_REFLECTION_REQUEST_BYTES);
 
-    expect((await failureOf(ask(await startNode(), [symbol(long)]))).code).toBe(status.INTERNAL);
+    expect((await failureOf(sendQueries(await startNode(), [symbol(long)]))).code).toBe(
+      status.INTERNAL,
+    );
   });
 });

@@ -37,8 +37,8 @@ describe("createGrpcServer", () => {
   test("reports which port is in use", async () => {
     const node = await startNode();
     const { port } = node.server;
-    const again = createGrpcServer({ host: "127.0.0.1", port, services: [] });
-    const error = await again.catch((thrown: unknown) => thrown);
+    const secondServer = createGrpcServer({ host: "127.0.0.1", port, services: [] });
+    const error = await secondServer.catch((thrown: unknown) => thrown);
     expect(error).toBeInstanceOf(PortTaken);
     expect(error).toMatchObject({ host: "127.0.0.1", port });
     expect((error as Error).message).toBe(`127.0.0.1:${port} is in use by another process`);
@@ -52,18 +52,18 @@ describe("createGrpcServer", () => {
   test("lets an in-flight call finish before it closes", async () => {
     const node = await startNode();
     node.leadership.become({ kind: "self" });
-    let answer: (() => void) | undefined;
-    const keep = node.queue.submit.bind(node.queue);
+    let release: (() => void) | undefined;
+    const originalSubmit = node.queue.submit.bind(node.queue);
     node.queue.submit = async (request) => {
       await new Promise<void>((resolve) => {
-        answer = resolve;
+        release = resolve;
       });
-      return keep(request);
+      return originalSubmit(request);
     };
     const submitted = submit(node);
-    await vi.waitFor(() => expect(answer).toBeDefined());
+    await vi.waitFor(() => expect(release).toBeDefined());
     const closed = node.server.close(60_000);
-    answer?.();
+    release?.();
     expect((await submitted).created).toBe(true);
     await closed;
   });
@@ -71,13 +71,13 @@ describe("createGrpcServer", () => {
   test("terminates calls that outlast the grace period, and closes once", async () => {
     const node = await startNode();
     node.leadership.become({ kind: "self" });
-    let underWay = false;
+    let isInFlight = false;
     node.queue.submit = () => {
-      underWay = true;
+      isInFlight = true;
       return new Promise(() => undefined);
     };
     const submitted = failureOf(submit(node));
-    await vi.waitFor(() => expect(underWay).toBe(true));
+    await vi.waitFor(() => expect(isInFlight).toBe(true));
     const closed = node.server.close(20);
     expect(node.server.close(60_000)).toBe(closed);
     await closed;
@@ -106,16 +106,16 @@ describe("health", () => {
   test("Watch reports each change once", async () => {
     const node = await startNode();
     const seen: ServingStatus[] = [];
-    const watching = clientOf(node).watch({ service: "mesh.v1.TaskService" });
-    watching.on("error", () => undefined);
-    watching.on("data", ({ status }: HealthCheckResponse) => seen.push(status));
+    const watchStream = clientOf(node).watch({ service: "mesh.v1.TaskService" });
+    watchStream.on("error", () => undefined);
+    watchStream.on("data", ({ status }: HealthCheckResponse) => seen.push(status));
     await vi.waitFor(() => expect(seen).toHaveLength(1));
     node.health.setAllServing(true);
     node.health.setAllServing(true);
     node.health.setServing("mesh.v1.TaskService", false);
     const { NOT_SERVING, SERVING } = ServingStatus;
     await vi.waitFor(() => expect(seen).toEqual([NOT_SERVING, SERVING, NOT_SERVING]));
-    watching.cancel();
+    watchStream.cancel();
   });
 });
 
@@ -174,8 +174,8 @@ describe.skipIf(!hasGrpcurl)("a node's reflection service (needs grpcurl)", () =
     const node = await startNode();
     node.leadership.become({ kind: "self" });
     const data = '{"type":"process","data":"\\"hi\\"","priority":9}';
-    const answer = await grpcurl(node, ["-d", data], ["mesh.v1.TaskService/SubmitTask"]);
-    expect(JSON.parse(answer)).toMatchObject({
+    const release = await grpcurl(node, ["-d", data], ["mesh.v1.TaskService/SubmitTask"]);
+    expect(JSON.parse(release)).toMatchObject({
       task: { type: "process", data: '"hi"', status: "TASK_STATUS_PENDING" },
       created: true,
     });

@@ -34,9 +34,9 @@ const asServiceError = (from: ReturnType<typeof statusFrom>): Error =>
 describe("statuses", () => {
   test.each(CODES)("%s reaches the client with all its details", (code, grpc, http) => {
     const error = new QueueError(code, "why", { field: "a.b", retryAfterMs: 1_500, logTimeMs: 7 });
-    const answer = statusFrom(error, new RecordingLog(), "/m");
-    expect(answer.code).toBe(grpc);
-    const problem = problemOf(asServiceError(answer));
+    const statusObject = statusFrom(error, new RecordingLog(), "/m");
+    expect(statusObject.code).toBe(grpc);
+    const problem = problemOf(asServiceError(statusObject));
     expect(problem).toEqual({
       code,
       message: "why",
@@ -57,10 +57,13 @@ describe("statuses", () => {
   test("masks an unknown error and logs its cause", () => {
     const log = new RecordingLog();
     const cause = new Error("password=secret");
-    const answer = statusFrom(cause, log, "/mesh.v1.TaskService/GetTask");
-    expect(answer.code).toBe(status.INTERNAL);
-    expect(JSON.stringify(problemFrom(cause)) + answer.details).not.toContain("secret");
-    expect(problemOf(asServiceError(answer))).toMatchObject({ code: "internal", httpStatus: 500 });
+    const statusObject = statusFrom(cause, log, "/mesh.v1.TaskService/GetTask");
+    expect(statusObject.code).toBe(status.INTERNAL);
+    expect(JSON.stringify(problemFrom(cause)) + statusObject.details).not.toContain("secret");
+    expect(problemOf(asServiceError(statusObject))).toMatchObject({
+      code: "internal",
+      httpStatus: 500,
+    });
     expect(log.errors).toEqual([
       { fields: { err: cause, method: "/mesh.v1.TaskService/GetTask" }, message: "a call failed" },
     ]);

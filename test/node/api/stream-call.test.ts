@@ -2,26 +2,26 @@
 import { EventEmitter } from "node:events";
 import { Metadata, type ServerDuplexStream, type ServerWritableStream } from "@grpc/grpc-js";
 import { describe, expect, test, vi } from "vitest";
-import { answeringHandler, streamHandler } from "../../../src/node/api/server/stream-call.js";
+import { requestResponseHandler, streamHandler } from "../../../src/node/api/server/stream-call.js";
 import { RecordingLog } from "./support.js";
 
-/** The server side of a stream, whose writes complete only when the test calls `take`. */
-class HeldStream extends EventEmitter {
+/** The server side of a stream, whose writes complete only when the test calls `completeWrite`. */
+class ManualStream extends EventEmitter {
   readonly request = "from 1 on";
   readonly metadata = new Metadata();
   readonly written: number[] = [];
   cancelled = false;
   ended = false;
-  #taken: (() => void)[] = [];
+  #writeCallbacks: (() => void)[] = [];
 
   getDeadline = (): number => Infinity;
   getPath = (): string => "/a/stream";
   sendMetadata(): void {
     // Not observed.
   }
-  write(message: number, taken: () => void): boolean {
+  write(message: number, writeCallbacks: () => void): boolean {
     this.written.push(message);
-    this.#taken.push(taken);
+    this.#writeCallbacks.push(writeCallbacks);
     return true;
   }
   end(): void {
@@ -30,13 +30,13 @@ class HeldStream extends EventEmitter {
   pause(): void {
     // Messages arrive only when the test emits them.
   }
-  take(): void {
-    this.#taken.shift()?.();
+  completeWrite(): void {
+    this.#writeCallbacks.shift()?.();
   }
 }
 
-function serve(source: (signal: AbortSignal) => AsyncIterable<number>): HeldStream {
-  const stream = new HeldStream();
+function serve(source: (signal: AbortSignal) => AsyncIterable<number>): ManualStream {
+  const stream = new ManualStream();
   const handler = streamHandler<string, number>((_, signal) => source(signal), new RecordingLog());
   handler(stream as unknown as ServerWritableStream<string, number>);
   return stream;
@@ -44,44 +44,44 @@ function serve(source: (signal: AbortSignal) => AsyncIterable<number>): HeldStre
 
 describe("a stream", () => {
   test("pulls the next message only after the previous write completes", async () => {
-    let made = 0;
+    let produced = 0;
     const stream = serve(async function* () {
-      while (made < 3) yield await Promise.resolve((made += 1));
+      while (produced < 3) yield await Promise.resolve((produced += 1));
     });
     for (const count of [1, 2, 3]) {
       await vi.waitFor(() => expect(stream.written).toHaveLength(count));
-      expect(made).toBe(count);
-      stream.take();
+      expect(produced).toBe(count);
+      stream.completeWrite();
     }
     await vi.waitFor(() => expect(stream.ended).toBe(true));
     expect(stream.written).toEqual([1, 2, 3]);
   });
 
   test("closes its source when the watcher cancels without reading", async () => {
-    let left = false;
+    let isSourceClosed = false;
     const stream = serve(async function* () {
       try {
         for (;;) yield await Promise.resolve(1);
       } finally {
-        left = true;
+        isSourceClosed = true;
       }
     });
     await vi.waitFor(() => expect(stream.written).toHaveLength(1));
     stream.emit("cancelled");
-    await vi.waitFor(() => expect(left).toBe(true));
+    await vi.waitFor(() => expect(isSourceClosed).toBe(true));
     expect(stream.written).toHaveLength(1);
   });
 
   test("sends no response if the caller cancelled while it was being computed", async () => {
-    const stream = new HeldStream();
-    let answer: (message: number) => void = () => undefined;
-    const made = new Promise<number>((resolve) => (answer = resolve));
-    const handler = answeringHandler<number, number>(() => made, new RecordingLog());
+    const stream = new ManualStream();
+    let respond: (message: number) => void = () => undefined;
+    const produced = new Promise<number>((resolve) => (respond = resolve));
+    const handler = requestResponseHandler<number, number>(() => produced, new RecordingLog());
     handler(stream as unknown as ServerDuplexStream<number, number>);
     stream.emit("data", 1);
     stream.emit("cancelled");
-    answer(2);
-    await made;
+    respond(2);
+    await produced;
     await new Promise((resolve) => setImmediate(resolve));
     expect(stream.written).toEqual([]);
   });

@@ -27,17 +27,17 @@ import {
   RaftServiceService,
 } from "../../../src/gen/raft/v1/raft.js";
 import { QueueError } from "../../../src/contract/errors.js";
-import { afterTest, DirectedLeadership, RecordingLog } from "./support.js";
+import { afterTest, FakeLeadership, RecordingLog } from "./support.js";
 
 type WorkerStream = ClientDuplexStream<AttachRequest, AttachResponse>;
 
 class RecordingSessions implements WorkerSessions {
   readonly events: unknown[] = [];
   readonly open: WorkerSession[] = [];
-  refusal: QueueError | undefined;
+  rejection: QueueError | undefined;
 
   attached(session: WorkerSession): void {
-    if (this.refusal !== undefined) throw this.refusal;
+    if (this.rejection !== undefined) throw this.rejection;
     this.open.push(session);
     this.events.push(["attached", session.nodeId, session.hello.concurrency]);
   }
@@ -64,7 +64,7 @@ class RecordingSessions implements WorkerSessions {
 }
 
 async function startLeader(maxMessageBytes?: number) {
-  const leadership = new DirectedLeadership();
+  const leadership = new FakeLeadership();
   leadership.become({ kind: "self" });
   const sessions = new RecordingSessions();
   const log = new RecordingLog();
@@ -105,14 +105,14 @@ const reportsOf = (...taskIds: string[]): AttachRequest => ({
 });
 
 /** Resolves with the stream's error. Call it before sending anything. */
-function endOf(stream: { on(event: "error", listener: (error: ServiceError) => void): unknown }) {
+function errorOf(stream: { on(event: "error", listener: (error: ServiceError) => void): unknown }) {
   return new Promise<ServiceError>((resolve) => stream.on("error", resolve));
 }
 
 function attach(client: WorkerServiceClient): { stream: WorkerStream; end: Promise<ServiceError> } {
   const stream = client.attach();
   stream.on("data", () => undefined);
-  return { stream, end: endOf(stream) };
+  return { stream, end: errorOf(stream) };
 }
 
 describe("Attach", () => {
@@ -147,9 +147,9 @@ describe("Attach", () => {
   test("is rejected by a node that is not the leader", async () => {
     const { leadership, sessions, client } = await startLeader();
     leadership.become({ kind: "other", id: "n2", address: "127.0.0.1:1" });
-    const { stream, end } = attach(client);
+    const { stream, end: failure } = attach(client);
     stream.write(helloOf());
-    const error = await end;
+    const error = await failure;
     expect(error.code).toBe(status.FAILED_PRECONDITION);
     expect(problemOf(error)).toMatchObject({ code: "not_leader" });
     expect(sessions.events).toEqual([]);
@@ -157,25 +157,25 @@ describe("Attach", () => {
 
   test("ends when the node steps down, and leaks no listener", async () => {
     const { leadership, sessions, client } = await startLeader();
-    const { stream, end } = attach(client);
+    const { stream, end: failure } = attach(client);
     stream.write(helloOf());
     await vi.waitFor(() => expect(sessions.open).toHaveLength(1));
     leadership.become({ kind: "unknown" });
-    expect((await end).code).toBe(status.FAILED_PRECONDITION);
+    expect((await failure).code).toBe(status.FAILED_PRECONDITION);
     expect(sessions.events.at(-1)).toEqual(["detached", "n1"]);
     expect(leadership.listenerCount).toBe(0);
   });
 
   test("ends once when the session is closed, and sends no further lease", async () => {
     const { sessions, client } = await startLeader();
-    const { stream, end } = attach(client);
+    const { stream, end: failure } = attach(client);
     stream.write(helloOf());
     await vi.waitFor(() => expect(sessions.open).toHaveLength(1));
     const [session] = sessions.open;
     session?.close("drained");
     session?.close("again");
     session?.sendLease(1, { leaseMs: 600, term: 1, index: 1 });
-    expect((await end).details).toBe("drained");
+    expect((await failure).details).toBe("drained");
     expect(sessions.events.slice(1)).toEqual([["detached", "n1"]]);
   });
 
@@ -194,9 +194,9 @@ describe("Attach", () => {
     ["a hello of another node", [helloOf(), helloOf({ nodeId: "n2" })], ["attached", "detached"]],
   ])("is rejected on %s", async (_name, messages, events) => {
     const { sessions, client } = await startLeader();
-    const { stream, end } = attach(client);
+    const { stream, end: failure } = attach(client);
     for (const message of messages) stream.write(message);
-    const error = await end;
+    const error = await failure;
     expect(error.code).toBe(status.INVALID_ARGUMENT);
     expect(problemOf(error)).toMatchObject({ field: "hello.node_id" });
     expect(sessions.events.map((event) => (event as string[])[0])).toEqual(events);
@@ -204,22 +204,22 @@ describe("Attach", () => {
 
   test("creates no session if the receiver rejects it", async () => {
     const { sessions, client } = await startLeader();
-    sessions.refusal = new QueueError("overloaded", "too many workers");
-    const { stream, end } = attach(client);
+    sessions.rejection = new QueueError("overloaded", "too many workers");
+    const { stream, end: failure } = attach(client);
     stream.write(helloOf());
-    expect((await end).code).toBe(status.RESOURCE_EXHAUSTED);
+    expect((await failure).code).toBe(status.RESOURCE_EXHAUSTED);
     expect(sessions.events).toEqual([]);
   });
 
   test.each([
     ["that is configured", 1_000, 1_001],
     ["that applies by default", undefined, MAX_ATTACH_MESSAGE_BYTES + 1],
-  ])("ends on a message over the size limit %s", async (_which, maxMessageBytes, length) => {
+  ])("ends on a message over the size limit %s", async (_name, maxMessageBytes, length) => {
     const { sessions, client } = await startLeader(maxMessageBytes);
-    const { stream, end } = attach(client);
+    const { stream, end: failure } = attach(client);
     stream.write(helloOf());
     stream.write(reportsOf("x".repeat(length)));
-    expect((await end).code).toBe(status.INTERNAL);
+    expect((await failure).code).toBe(status.INTERNAL);
     await vi.waitFor(() =>
       expect(sessions.events.map((event) => (event as string[])[0])).toEqual([
         "attached",
@@ -278,9 +278,9 @@ describe("Exchange", () => {
   test("rejects a peer from another mesh and ignores its later batches", async () => {
     const seen: unknown[] = [];
     const stream = await startRaft((messages) => seen.push(messages));
-    const end = endOf(stream);
+    const failure = errorOf(stream);
     for (const meshId of ["mesh-b", "mesh-a"]) stream.write(batchOf(meshId));
-    expect((await end).code).toBe(status.FAILED_PRECONDITION);
+    expect((await failure).code).toBe(status.FAILED_PRECONDITION);
     expect(seen).toEqual([]);
   });
 
@@ -288,9 +288,9 @@ describe("Exchange", () => {
     const stream = await startRaft(() => {
       throw new Error("unknown peer");
     });
-    const end = endOf(stream);
+    const failure = errorOf(stream);
     stream.write(batchOf("mesh-a"));
-    const error = await end;
+    const error = await failure;
     expect(error.code).toBe(status.INVALID_ARGUMENT);
     expect(error.details).not.toContain("unknown peer");
   });

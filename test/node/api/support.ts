@@ -6,7 +6,7 @@ import { onTestFinished } from "vitest";
 
 import { NODE_CHANNEL_OPTIONS } from "../../../src/rpc/transport/channel-options.js";
 import { ClientPool } from "../../../src/rpc/transport/client-pool.js";
-import type { EdgeLog } from "../../../src/rpc/transport/status.js";
+import type { TransportLogger } from "../../../src/rpc/transport/status.js";
 import { Forwarder, type ForwarderOptions } from "../../../src/node/api/forwarding/forwarding.js";
 import type { UnaryStub } from "../../../src/rpc/transport/unary-client.js";
 import { HealthService } from "../../../src/node/api/server/health-service.js";
@@ -42,7 +42,7 @@ import { payloadText } from "../../../src/wire/payload.js";
 /** Registers a cleanup for the current test. Cleanups run in reverse order. */
 export const afterTest = (cleanup: () => Promise<void> | void): void => onTestFinished(cleanup);
 
-export class RecordingLog implements EdgeLog {
+export class RecordingLog implements TransportLogger {
   readonly errors: { readonly fields: object; readonly message: string }[] = [];
   error(fields: object, message: string): void {
     this.errors.push({ fields, message });
@@ -55,19 +55,19 @@ export class RecordingLog implements EdgeLog {
   }
 }
 
-export class DirectedLeadership implements LeadershipView {
-  #now: Leadership = { kind: "unknown" };
+export class FakeLeadership implements LeadershipView {
+  #current: Leadership = { kind: "unknown" };
   readonly #listeners = new Set<() => void>();
 
   leadership(): Leadership {
-    return this.#now;
+    return this.#current;
   }
   onChange(listener: () => void): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
   }
   become(leadership: Leadership): void {
-    this.#now = leadership;
+    this.#current = leadership;
     for (const listener of [...this.#listeners]) listener();
   }
   get listenerCount(): number {
@@ -81,7 +81,7 @@ export function taskOf(overrides: Partial<Task> = {}): Task {
 
 /** Keeps tasks in memory. Tests override the methods that they need to control. */
 export class FakeQueue implements LeaderTaskOperations, TaskReads, ClusterReads {
-  readonly kept = new Map<string, Task>();
+  readonly storedTasks = new Map<string, Task>();
   readonly submitCalls: SubmitTasksRequest[] = [];
   readonly calls: string[] = [];
 
@@ -92,29 +92,31 @@ export class FakeQueue implements LeaderTaskOperations, TaskReads, ClusterReads 
     if (this.leadership.leadership().kind !== "self") {
       return Promise.reject(new QueueError("not_leader", "this node does not lead"));
     }
-    return Promise.resolve(request.items.map((item) => this.keep(item)));
+    return Promise.resolve(request.items.map((item) => this.storeTask(item)));
   }
 
   creditBytes: LeaderTaskOperations["creditBytes"] = () => undefined;
 
-  keep(item: SubmitTaskRequest): SubmitTaskResult {
+  storeTask(item: SubmitTaskRequest): SubmitTaskResult {
     if (item.type === "refused") {
       const value = { code: "unknown_type", message: "no node", field: "type", httpStatus: 422 };
       return { outcome: { $case: "refused", value: { ...value, retryAfterMs: 0, logTimeMs: 0 } } };
     }
-    const created = !this.kept.has(item.id);
+    const created = !this.storedTasks.has(item.id);
     const task =
-      this.kept.get(item.id) ??
+      this.storedTasks.get(item.id) ??
       taskOf({ id: item.id, type: item.type, data: payloadText(item.data) });
-    this.kept.set(item.id, task);
-    return { outcome: { $case: "submitted", value: { task, created, index: this.kept.size } } };
+    this.storedTasks.set(item.id, task);
+    return {
+      outcome: { $case: "submitted", value: { task, created, index: this.storedTasks.size } },
+    };
   }
 
-  cancel: LeaderTaskOperations["cancel"] = ({ id }) => this.#once("cancel", id);
-  retry: LeaderTaskOperations["retry"] = ({ id }) => this.#once("retry", id);
-  edit: LeaderTaskOperations["edit"] = ({ id }) => this.#once("edit", id);
+  cancel: LeaderTaskOperations["cancel"] = ({ id }) => this.#recordCall("cancel", id);
+  retry: LeaderTaskOperations["retry"] = ({ id }) => this.#recordCall("retry", id);
+  edit: LeaderTaskOperations["edit"] = ({ id }) => this.#recordCall("edit", id);
   delete: LeaderTaskOperations["delete"] = ({ id }) =>
-    this.#once("delete", id).then(() => undefined);
+    this.#recordCall("delete", id).then(() => undefined);
 
   why: LeaderTaskOperations["why"] = ({ id }) => {
     this.calls.push(`why ${id}`);
@@ -122,19 +124,19 @@ export class FakeQueue implements LeaderTaskOperations, TaskReads, ClusterReads 
   };
 
   readonly bulk: BulkTaskOperations = {
-    change: ({ filter }) => this.#onceForAll("change", filter?.ids ?? []),
+    change: ({ filter }) => this.#recordBulkCall("change", filter?.ids ?? []),
   };
 
   get: TaskReads["get"] = ({ id }) => {
-    const task = this.kept.get(id);
+    const task = this.storedTasks.get(id);
     return task === undefined
       ? Promise.reject(new QueueError("not_found", `no task ${id}`))
       : Promise.resolve(task);
   };
   list: TaskReads["list"] = () =>
-    Promise.resolve({ tasks: [...this.kept.values()], nextCursor: "", searched: 0 });
+    Promise.resolve({ tasks: [...this.storedTasks.values()], nextCursor: "", searched: 0 });
   count: TaskReads["count"] = () =>
-    Promise.resolve({ count: this.kept.size, nextCursor: "", searched: 0 });
+    Promise.resolve({ count: this.storedTasks.size, nextCursor: "", searched: 0 });
   deadLetterGroups: TaskReads["deadLetterGroups"] = () =>
     Promise.resolve({ groups: [], nextCursor: "", searched: 0 });
   steps: TaskReads["steps"] = () => Promise.resolve({ steps: [], nextCursor: "" });
@@ -156,19 +158,19 @@ export class FakeQueue implements LeaderTaskOperations, TaskReads, ClusterReads 
   statistics: ClusterReads["statistics"] = () => GetStatisticsResponse.decode(new Uint8Array());
   cluster: ClusterReads["cluster"] = () => Promise.reject(new Error("the fake has no cluster"));
 
-  #onceForAll(call: string, ids: readonly string[]) {
+  #recordBulkCall(call: string, ids: readonly string[]) {
     this.calls.push(`${call} dead ${ids.join(" ")}`);
     return Promise.resolve({ ids: [...ids], more: false, nextCursor: "" });
   }
 
-  #once(call: string, id: string): Promise<Task> {
+  #recordCall(call: string, id: string): Promise<Task> {
     this.calls.push(`${call} ${id}`);
     return Promise.resolve(taskOf({ id }));
   }
 }
 
 export interface TestNode {
-  readonly leadership: DirectedLeadership;
+  readonly leadership: FakeLeadership;
   readonly queue: FakeQueue;
   readonly workers: LeaderClusterOperations;
   readonly log: RecordingLog;
@@ -182,7 +184,7 @@ export interface TestNode {
 export async function startNode(
   options: Pick<ForwarderOptions, "leaderWaitMs" | "now"> = {},
 ): Promise<TestNode> {
-  const leadership = new DirectedLeadership();
+  const leadership = new FakeLeadership();
   const queue = new FakeQueue(leadership);
   const log = new RecordingLog();
   const clients = new ClientPool();

@@ -30,7 +30,7 @@ const change = (id: string): WatchTasksResponse => ({
   ended: undefined,
   changes: [],
 });
-const everything = WatchTasksRequest.decode(new Uint8Array());
+const WATCH_ALL = WatchTasksRequest.decode(new Uint8Array());
 
 describe("TaskService on the leader", () => {
   test("assigns an id to a submission and returns the task", async () => {
@@ -45,10 +45,10 @@ describe("TaskService on the leader", () => {
     const leader = await startLeader();
     await submit(leader);
     const before = leader.queue.submitCalls.length;
-    const answers = await Promise.all(
+    const responses = await Promise.all(
       Array.from({ length: 200 }, (_, n) => submit(leader, { data: String(n) })),
     );
-    expect(answers.map(({ task }) => task?.data)).toEqual(
+    expect(responses.map(({ task }) => task?.data)).toEqual(
       Array.from({ length: 200 }, (_, n) => String(n)),
     );
     const calls = leader.queue.submitCalls.slice(before);
@@ -73,7 +73,7 @@ describe("TaskService on the leader", () => {
     expect(await submit(leader, { id })).toMatchObject({ created: true });
     expect(await submit(leader, { id })).toMatchObject({ created: false });
     expect(leader.queue.submitCalls.every(({ resend }) => resend)).toBe(true);
-    expect(leader.queue.kept.size).toBe(1);
+    expect(leader.queue.storedTasks.size).toBe(1);
   });
 
   test("returns one result per batch item, in order", async () => {
@@ -97,7 +97,7 @@ describe("TaskService on the leader", () => {
     );
     expect(error.code).toBe(status.INVALID_ARGUMENT);
     expect(problemOf(error)).toMatchObject({ code: "too_many_items", httpStatus: 422 });
-    expect(leader.queue.kept.size).toBe(0);
+    expect(leader.queue.storedTasks.size).toBe(0);
   });
 
   test("accepts a batch of several megabytes", async () => {
@@ -131,20 +131,20 @@ describe("TaskService on the leader", () => {
   test.each([
     ["disconnects", "cancel"],
     ["reaches its deadline", "deadline"],
-  ])("aborts a read whose caller %s", async (_name, how) => {
+  ])("aborts a read whose caller %s", async (_name, trigger) => {
     const leader = await startLeader();
     let signal: AbortSignal | undefined;
-    leader.queue.get = (_request, given) => {
-      signal = given;
+    leader.queue.get = (_request, readSignal) => {
+      signal = readSignal;
       return new Promise((_resolve, reject) => {
-        given.addEventListener("abort", () => reject(new Error("the read was aborted")));
+        readSignal.addEventListener("abort", () => reject(new Error("the read was aborted")));
       });
     };
     const request = { id: "x", waitMs: 60_000, linearizable: false, minIndex: 0 };
-    const deadline = Date.now() + (how === "deadline" ? 200 : 60_000);
+    const deadline = Date.now() + (trigger === "deadline" ? 200 : 60_000);
     const pending = leader.tasks.getTask(request, new Metadata(), { deadline }, () => undefined);
     await vi.waitFor(() => expect(signal).toBeDefined());
-    if (how === "cancel") pending.cancel();
+    if (trigger === "cancel") pending.cancel();
     await vi.waitFor(() => expect(signal?.aborted).toBe(true));
     expect(leader.log.errors).toEqual([]);
   });
@@ -166,7 +166,7 @@ describe("WatchTasks", () => {
     };
     const seen: string[] = [];
     for await (const { id } of node.tasks.watchTasks(
-      everything,
+      WATCH_ALL,
     ) as AsyncIterable<WatchTasksResponse>) {
       seen.push(id);
     }
@@ -175,17 +175,17 @@ describe("WatchTasks", () => {
 
   test("aborts its source when the watcher cancels", async () => {
     const node = await startNode();
-    let ended = false;
+    let isSourceAborted = false;
     node.queue.watch = async function* (_request, signal) {
       yield change("a");
       await new Promise((resolve) => signal.addEventListener("abort", resolve));
-      ended = true;
+      isSourceAborted = true;
     };
-    const watching = node.tasks.watchTasks(everything);
-    watching.on("error", () => undefined);
-    await new Promise((resolve) => watching.once("data", resolve));
-    watching.cancel();
-    await vi.waitFor(() => expect(ended).toBe(true));
+    const watchStream = node.tasks.watchTasks(WATCH_ALL);
+    watchStream.on("error", () => undefined);
+    await new Promise((resolve) => watchStream.once("data", resolve));
+    watchStream.cancel();
+    await vi.waitFor(() => expect(isSourceAborted).toBe(true));
   });
 
   test("applies backpressure for a slow watcher", async () => {
@@ -196,20 +196,20 @@ describe("WatchTasks", () => {
         yield await Promise.resolve({ ...change("x"), queue: "q".repeat(10_000) });
       }
     };
-    const watching = node.tasks.watchTasks(everything);
-    watching.on("error", () => undefined);
-    await new Promise((resolve) => watching.once("readable", resolve));
+    const watchStream = node.tasks.watchTasks(WATCH_ALL);
+    watchStream.on("error", () => undefined);
+    await new Promise((resolve) => watchStream.once("readable", resolve));
     let last = -1;
     await vi.waitFor(
       () => {
-        const same = produced === last;
+        const isStalled = produced === last;
         last = produced;
-        expect(same).toBe(true);
+        expect(isStalled).toBe(true);
       },
       { interval: 100 },
     );
     expect(produced).toBeLessThan(100);
-    watching.cancel();
+    watchStream.cancel();
   });
 
   test("ends with the status of the error that its source throws", async () => {
@@ -219,9 +219,9 @@ describe("WatchTasks", () => {
       yield await Promise.resolve(change("a"));
       throw new QueueError("redis_unavailable", "Redis is down");
     };
-    const watching = node.tasks.watchTasks(everything);
-    watching.resume();
-    const error = await new Promise((resolve) => watching.once("error", resolve));
+    const watchStream = node.tasks.watchTasks(WATCH_ALL);
+    watchStream.resume();
+    const error = await new Promise((resolve) => watchStream.once("error", resolve));
     expect(problemOf(error)).toMatchObject({ code: "redis_unavailable" });
   });
 });

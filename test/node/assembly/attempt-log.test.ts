@@ -18,7 +18,7 @@ describe("the node's log of a failed attempt", () => {
   test("is one line with the task, type, attempt, error and the stacks of its causes", () => {
     const error = new Error("no image", { cause: new RangeError("too short") });
 
-    const [[fields, message] = [], ...more] = warningsOf({
+    const [[fields, message] = [], ...rest] = warningsOf({
       kind: "failure",
       failure: failureOf(error),
     });
@@ -34,7 +34,7 @@ describe("the node's log of a failed attempt", () => {
         stack: expect.stringContaining("caused by: RangeError: too short") as unknown,
       },
     });
-    expect(more).toEqual([]);
+    expect(rest).toEqual([]);
   });
 
   test("gives the reason for a hand-back", () => {

@@ -4,7 +4,7 @@ import { credentials, status } from "@grpc/grpc-js";
 import { cp } from "node:fs/promises";
 import path from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { type Caller, introducedTo } from "../../../src/rpc/transport/caller-identity.js";
+import { type Caller, identityInterceptors } from "../../../src/rpc/transport/caller-identity.js";
 import { ClientPool } from "../../../src/rpc/transport/client-pool.js";
 import { problemOf } from "../../../src/rpc/transport/status.js";
 import { RegistryKeys } from "../../../src/platform/discovery/keys.js";
@@ -14,13 +14,13 @@ import { WorkerServiceClient } from "../../../src/gen/mesh/v1/worker_service.js"
 import { RaftServiceClient } from "../../../src/gen/raft/v1/raft.js";
 import { recoverFromSurvivor } from "../../../src/node/recovery/recovery.js";
 import { PeerLinks } from "../../../src/node/transport/peer-links.js";
-import { identityIn, openRaftStorage, term } from "../../../src/raft/index.js";
+import { peekIdentity, openRaftStorage, term } from "../../../src/raft/index.js";
 import { createLogger } from "../../../src/platform/telemetry/logger.js";
 import { freePorts } from "../../support/free-ports.js";
 import { TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";
 
-const OTHER: Caller = { mesh: "another", meshId: () => undefined };
+const OTHER_MESH_CALLER: Caller = { mesh: "another", meshId: () => undefined };
 
 let mesh: TestMesh;
 beforeAll(async () => {
@@ -28,7 +28,7 @@ beforeAll(async () => {
 }, 60_000);
 afterAll(() => mesh.close());
 
-const foldersOfNodes = (): string => path.join(mesh.config.nodes.dataDir, "nodes");
+const nodesFolder = (): string => path.join(mesh.config.nodes.dataDir, "nodes");
 
 function clusterAs(caller: Caller | undefined): Promise<GetClusterResponse> {
   const pool = new ClientPool({ caller });
@@ -43,7 +43,7 @@ function clusterAs(caller: Caller | undefined): Promise<GetClusterResponse> {
 }
 
 /** Resolves with the error that closes a stream. */
-function endOf(stream: NodeJS.EventEmitter): Promise<unknown> {
+function errorOf(stream: NodeJS.EventEmitter): Promise<unknown> {
   return new Promise((resolve) => {
     stream.on("data", () => undefined);
     stream.on("error", resolve);
@@ -51,7 +51,7 @@ function endOf(stream: NodeJS.EventEmitter): Promise<unknown> {
 }
 
 test("a data directory does not start under another node ID", async () => {
-  await cp(path.join(foldersOfNodes(), "n1"), path.join(foldersOfNodes(), "n2"), {
+  await cp(path.join(nodesFolder(), "n1"), path.join(nodesFolder(), "n2"), {
     recursive: true,
   });
 
@@ -78,10 +78,10 @@ test("a data directory does not start under another mesh name", async () => {
 });
 
 test("a call for another mesh is rejected with the node's identity, but one that names no mesh is accepted", async () => {
-  const refused: unknown = await clusterAs(OTHER).catch((error: unknown) => error);
+  const rejection: unknown = await clusterAs(OTHER_MESH_CALLER).catch((error: unknown) => error);
 
-  expect(refused).toMatchObject({ code: status.FAILED_PRECONDITION });
-  expect(problemOf(refused)).toMatchObject({
+  expect(rejection).toMatchObject({ code: status.FAILED_PRECONDITION });
+  expect(problemOf(rejection)).toMatchObject({
     code: "wrong_node",
     message: "node n1 belongs to mesh test, but the caller belongs to mesh another",
   });
@@ -89,11 +89,13 @@ test("a call for another mesh is rejected with the node's identity, but one that
 });
 
 test("a call for another mesh with the same name is rejected by mesh ID", async () => {
-  const namesake = { mesh: "test", meshId: () => "01ANOTHER" };
+  const sameName = { mesh: "test", meshId: () => "01ANOTHER" };
 
-  const refused: unknown = await clusterAs(namesake).catch((error: unknown) => error);
+  const rejection: unknown = await clusterAs(sameName).catch((error: unknown) => error);
 
-  expect(problemOf(refused)?.message).toMatch(/with id .*, but the caller's mesh id is 01ANOTHER/);
+  expect(problemOf(rejection)?.message).toMatch(
+    /with id .*, but the caller's mesh id is 01ANOTHER/,
+  );
 });
 
 const recover = (folder: string) =>
@@ -101,30 +103,30 @@ const recover = (folder: string) =>
 
 test("a node of a superseded mesh learns its successor's ID", async () => {
   await mesh.stopNode("n1");
-  const { meshId } = await recover(path.join(foldersOfNodes(), "n1"));
-  const storage = await identityIn(path.join(foldersOfNodes(), "n1"));
+  const { meshId } = await recover(path.join(nodesFolder(), "n1"));
+  const storage = await peekIdentity(path.join(nodesFolder(), "n1"));
   await mesh.startNode("n1");
-  const told: string[] = [];
-  const lost = storage?.supersedes[0] ?? "";
+  const successors: string[] = [];
+  const supersededId = storage?.supersedes[0] ?? "";
 
   const links = new PeerLinks({
-    meshId: lost,
-    caller: { mesh: "test", meshId: () => lost },
+    meshId: supersededId,
+    caller: { mesh: "test", meshId: () => supersededId },
     self: { nodeId: "n2", address: "127.0.0.1:1", incarnation: 0 },
     addressOf: () => mesh.addressOf("n1"),
     onUnreachable: () => undefined,
     onGone: () => undefined,
-    onSuperseded: (successor) => told.push(successor),
+    onSuperseded: (successor) => successors.push(successor),
   });
   links.introduce(["n1"]);
 
-  await waitFor("the successor's ID has been reported", () => told.includes(meshId));
+  await waitFor("the successor's ID has been reported", () => successors.includes(meshId));
   links.close();
 });
 
 test("a data directory does not start after an interrupted recovery", async () => {
   await mesh.stopNode("n1");
-  const dir = path.join(foldersOfNodes(), "n1");
+  const dir = path.join(nodesFolder(), "n1");
   const storage = await openRaftStorage({ dir });
   await storage.supersede({ meshId: "half-way" }, term(storage.hardState.term + 1));
   await storage.close();
@@ -135,22 +137,22 @@ test("a data directory does not start after an interrupted recovery", async () =
 
   await recover(dir);
   await mesh.startNode("n1");
-  await mesh.whole(1);
+  await mesh.ready(1);
 });
 
 test("Raft and worker streams for another mesh or node are rejected", async () => {
   const options = (caller: Caller, receiver: string) => ({
-    interceptors: introducedTo(caller, receiver),
+    interceptors: identityInterceptors(caller, receiver),
   });
-  const own: Caller = { mesh: "test", meshId: () => undefined };
-  const plain = credentials.createInsecure();
+  const sameMeshCaller: Caller = { mesh: "test", meshId: () => undefined };
+  const insecure = credentials.createInsecure();
   const address = mesh.addressOf("n1");
-  const raft = new RaftServiceClient(address, plain, options(OTHER, "n1"));
-  const worker = new WorkerServiceClient(address, plain, options(own, "n7"));
+  const raft = new RaftServiceClient(address, insecure, options(OTHER_MESH_CALLER, "n1"));
+  const worker = new WorkerServiceClient(address, insecure, options(sameMeshCaller, "n7"));
 
-  const ends = await Promise.all([endOf(raft.exchange()), endOf(worker.attach())]);
+  const errors = await Promise.all([errorOf(raft.exchange()), errorOf(worker.attach())]);
 
-  expect(ends.map((end) => problemOf(end)?.message)).toEqual([
+  expect(errors.map((error) => problemOf(error)?.message)).toEqual([
     "node n1 belongs to mesh test, but the caller belongs to mesh another",
     "this is node n1, but the call was for n7",
   ]);
@@ -163,20 +165,22 @@ test("a gateway reports that its addresses belong to another mesh's nodes", asyn
   const { config } = mesh;
   const members = [{ id: "n1", address: mesh.addressOf("n1") }];
   const formation = JSON.stringify({ meshId: "01ANOTHER", members });
-  await mesh.redis.ask((client) => client.set(new RegistryKeys("another").formation, formation));
+  await mesh.redis.withClient((client) =>
+    client.set(new RegistryKeys("another").formation, formation),
+  );
   const gateway = await startGateway({
     config: { ...config, mesh: "another", gateway: { ...config.gateway, port } },
     logger: createLogger({ log: { level: "silent", format: "json" } }),
   });
 
-  const answer = await fetch(`http://127.0.0.1:${port}/tasks`, {
+  const response = await fetch(`http://127.0.0.1:${port}/tasks`, {
     method: "POST",
     headers: { "content-type": "application/json" },
     body: JSON.stringify({ type: "process", data: "x" }),
   });
 
-  expect(answer.status).toBe(503);
-  expect(await answer.json()).toMatchObject({
+  expect(response.status).toBe(503);
+  expect(await response.json()).toMatchObject({
     code: "wrong_node",
     detail: "not accepted: node n1 belongs to mesh test, but the caller belongs to mesh another",
   });

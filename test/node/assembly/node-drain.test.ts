@@ -7,23 +7,23 @@ import { createLogger } from "../../../src/platform/telemetry/logger.js";
 const STARTED_MS = 1_000;
 
 function drainOf(drains: DrainTable) {
-  const did: string[] = [];
+  const actions: string[] = [];
   const drain = new NodeDrain({
     nodeId: "n1",
     startedAtMs: STARTED_MS,
     drains,
-    yieldLeadership: () => did.push("yield"),
-    announce: () => did.push("announce"),
-    endWork: () => {
-      did.push("end work");
+    yieldLeadership: () => actions.push("yield"),
+    announce: () => actions.push("announce"),
+    drainTasks: () => {
+      actions.push("end work");
       return Promise.resolve();
     },
     logger: createLogger({ log: { level: "silent", format: "json" } }),
   });
-  return { drain, did };
+  return { drain, did: actions };
 }
 
-const decide = (drains: DrainTable, nodeId: string, startedAtMs: number): void =>
+const commitDrain = (drains: DrainTable, nodeId: string, startedAtMs: number): void =>
   drains.apply({
     atMs: 2_000,
     commands: [{ kind: { $case: "drainNode", value: { nodeId, startedAtMs } } }],
@@ -32,25 +32,25 @@ const decide = (drains: DrainTable, nodeId: string, startedAtMs: number): void =
 describe("a draining node", () => {
   test("yields leadership, announces the drain and stops its work, exactly once", () => {
     const drains = new DrainTable();
-    const { drain, did } = drainOf(drains);
+    const { drain, did: actions } = drainOf(drains);
     drain.check();
-    expect(did).toEqual([]);
+    expect(actions).toEqual([]);
 
-    decide(drains, "n1", STARTED_MS);
+    commitDrain(drains, "n1", STARTED_MS);
     drain.check();
     drain.check();
 
-    expect(did).toEqual(["yield", "announce", "end work"]);
+    expect(actions).toEqual(["yield", "announce", "end work"]);
   });
 
   test("ignores a drain for another node or for an earlier process", () => {
     const drains = new DrainTable();
-    const { drain, did } = drainOf(drains);
+    const { drain, did: actions } = drainOf(drains);
 
-    decide(drains, "n2", STARTED_MS);
-    decide(drains, "n1", STARTED_MS - 500);
+    commitDrain(drains, "n2", STARTED_MS);
+    commitDrain(drains, "n1", STARTED_MS - 500);
     drain.check();
 
-    expect(did).toEqual([]);
+    expect(actions).toEqual([]);
   });
 });

@@ -7,13 +7,13 @@ import {
   HealthCheckResponse_ServingStatus as ServingStatus,
   HealthClient,
 } from "../../../src/gen/grpc/health/v1/health.js";
-import { type NodeCondition, servingOf } from "../../../src/node/assembly/node-calls.js";
-import { meshStories } from "../../support/mesh-stories.js";
+import { type NodeCondition, servingStatusOf } from "../../../src/node/assembly/node-calls.js";
+import { meshTests } from "../../support/mesh-stories.js";
 import type { TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";
 
 const { SERVING, NOT_SERVING } = ServingStatus;
-const FOR_CLIENTS = [
+const CLIENT_SERVICES = [
   "",
   "mesh.v1.TaskService",
   "mesh.v1.ScheduleService",
@@ -21,21 +21,21 @@ const FOR_CLIENTS = [
   "mesh.v1.ExternalWorkerService",
 ] as const;
 
-const well: NodeCondition = {
+const HEALTHY: NodeCondition = {
   isUp: true,
   isStopping: false,
   isDraining: false,
   leadership: "self",
   mayImpairLinks: true,
 };
-const down = (condition: Partial<NodeCondition>): string[] => {
-  const serving = servingOf({ ...well, ...condition });
+const notServing = (condition: Partial<NodeCondition>): string[] => {
+  const serving = servingStatusOf({ ...HEALTHY, ...condition });
   return HEALTH_SERVICES.filter((name) => !serving[name]);
 };
 
 describe("a node's services", () => {
   test("are all serving on the leader when chaos is enabled", () => {
-    expect(down({})).toEqual([]);
+    expect(notServing({})).toEqual([]);
   });
 
   test.each([
@@ -45,16 +45,16 @@ describe("a node's services", () => {
     [
       "without a leader",
       { leadership: "unknown" as const },
-      [...FOR_CLIENTS, "mesh.v1.MembershipService", "mesh.v1.WorkerService"],
+      [...CLIENT_SERVICES, "mesh.v1.MembershipService", "mesh.v1.WorkerService"],
     ],
-    ["that is draining", { isDraining: true }, [...FOR_CLIENTS]],
+    ["that is draining", { isDraining: true }, [...CLIENT_SERVICES]],
     ["whose links may not be impaired", { mayImpairLinks: false }, ["mesh.v1.ChaosService"]],
   ])("are not all serving on a node %s", (_, condition, names) => {
-    expect(new Set(down(condition))).toEqual(new Set(names));
+    expect(new Set(notServing(condition))).toEqual(new Set(names));
   });
 });
 
-const story = meshStories({ nodes: 3 });
+const meshTest = meshTests({ nodes: 3 });
 const clients: HealthClient[] = [];
 afterEach(() => {
   for (const client of clients.splice(0)) client.close();
@@ -64,55 +64,66 @@ afterEach(() => {
 function watch(mesh: TestMesh, id: string, service: string): ServingStatus[] {
   const client = new HealthClient(mesh.nodes.get(id)?.address ?? "", credentials.createInsecure());
   clients.push(client);
-  const seen: ServingStatus[] = [];
+  const statuses: ServingStatus[] = [];
   const stream = client.watch({ service });
   stream.on("error", () => undefined);
-  stream.on("data", ({ status }: HealthCheckResponse) => seen.push(status));
-  return seen;
+  stream.on("data", ({ status }: HealthCheckResponse) => statuses.push(status));
+  return statuses;
 }
 
 describe("a client that watches the health of a node", () => {
-  story("sees the loss and the return of the node's leader, while Raft continues", async (mesh) => {
-    const follower = await mesh.follower();
-    const tasks = watch(mesh, follower, "mesh.v1.TaskService");
-    const whole = watch(mesh, follower, "");
-    const raft = watch(mesh, follower, "raft.v1.RaftService");
-    const cluster = watch(mesh, follower, "mesh.v1.ClusterService");
-    await waitFor("every service has reported its status", () => [tasks, whole, raft, cluster].every((seen) => seen.length));
+  meshTest(
+    "sees the loss and the return of the node's leader, while Raft continues",
+    async (mesh) => {
+      const follower = await mesh.follower();
+      const tasks = watch(mesh, follower, "mesh.v1.TaskService");
+      const overall = watch(mesh, follower, "");
+      const raft = watch(mesh, follower, "raft.v1.RaftService");
+      const cluster = watch(mesh, follower, "mesh.v1.ClusterService");
+      await waitFor("every service has reported its status", () =>
+        [tasks, overall, raft, cluster].every((statuses) => statuses.length),
+      );
 
-    mesh.faults.isolate(follower);
-    await waitFor("the task service is not serving", () => tasks.at(-1) === NOT_SERVING);
-    expect(whole.at(-1)).toBe(NOT_SERVING);
+      mesh.faults.isolate(follower);
+      await waitFor("the task service is not serving", () => tasks.at(-1) === NOT_SERVING);
+      expect(overall.at(-1)).toBe(NOT_SERVING);
+      await mesh.submitMany(1, { type: "note" });
+      mesh.faults.heal();
+      await waitFor("the task service is serving again", () => tasks.length === 3);
+
+      expect(tasks).toEqual([SERVING, NOT_SERVING, SERVING]);
+      expect([raft, cluster]).toEqual([[SERVING], [SERVING]]);
+    },
+  );
+
+  meshTest("sees which node serves workers when leadership moves", async (mesh) => {
+    const oldLeader = await mesh.leader();
+    const [newLeader = ""] = await mesh.followers();
+    const oldStatuses = watch(mesh, oldLeader, "mesh.v1.WorkerService");
+    const newStatuses = watch(mesh, newLeader, "mesh.v1.WorkerService");
+    await waitFor(
+      "both nodes have reported their status",
+      () => oldStatuses.length + newStatuses.length === 2,
+    );
+
+    await mesh.http.expectOk("POST", "/cluster/transfer", { to: newLeader });
+    await waitFor("the new leader serves workers", () => newStatuses.at(-1) === SERVING);
     await mesh.submitMany(1, { type: "note" });
-    mesh.faults.heal();
-    await waitFor("the task service is serving again", () => tasks.length === 3);
 
-    expect(tasks).toEqual([SERVING, NOT_SERVING, SERVING]);
-    expect([raft, cluster]).toEqual([[SERVING], [SERVING]]);
-  });
-
-  story("sees which node serves workers when leadership moves", async (mesh) => {
-    const old = await mesh.leader();
-    const [next = ""] = await mesh.followers();
-    const atOld = watch(mesh, old, "mesh.v1.WorkerService");
-    const atNext = watch(mesh, next, "mesh.v1.WorkerService");
-    await waitFor("both nodes have reported their status", () => atOld.length + atNext.length === 2);
-
-    await mesh.http.expectOk("POST", "/cluster/transfer", { to: next });
-    await waitFor("the new leader serves workers", () => atNext.at(-1) === SERVING);
-    await mesh.submitMany(1, { type: "note" });
-
-    expect([atOld, atNext]).toEqual([
+    expect([oldStatuses, newStatuses]).toEqual([
       [SERVING, NOT_SERVING],
       [NOT_SERVING, SERVING],
     ]);
   });
 
-  story("sees that a draining node accepts no more clients", async (mesh) => {
+  meshTest("sees that a draining node accepts no more clients", async (mesh) => {
     const follower = await mesh.follower();
     const tasks = watch(mesh, follower, "mesh.v1.TaskService");
     const raft = watch(mesh, follower, "raft.v1.RaftService");
-    await waitFor("both services have reported their status", () => tasks.length + raft.length === 2);
+    await waitFor(
+      "both services have reported their status",
+      () => tasks.length + raft.length === 2,
+    );
 
     await mesh.http.expectOk("POST", `/workers/${follower}/drain`);
     await waitFor("the task service is not serving", () => tasks.at(-1) === NOT_SERVING);

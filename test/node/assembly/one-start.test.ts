@@ -26,19 +26,21 @@ afterEach(() => rmSync(folder, { recursive: true }));
  */
 async function startBoth(
   dataDirs: readonly [string, string],
-  more: Partial<Config> = {},
+  overrides: Partial<Config> = {},
 ): Promise<readonly string[]> {
   const starts = dataDirs.map((dataDir, at) =>
     mesh.startNode(
       "n1",
-      { ...more, nodes: { ...mesh.config.nodes, dataDir } },
+      { ...overrides, nodes: { ...mesh.config.nodes, dataDir } },
       { portOf: `n${at + 2}` },
     ),
   );
-  const ends = await Promise.allSettled(starts);
-  const refused = ends.flatMap((end) => (end.status === "rejected" ? [String(end.reason)] : []));
-  for (const end of ends) if (end.status === "fulfilled") await end.value.stop();
-  return refused;
+  const outcomes = await Promise.allSettled(starts);
+  const errors = outcomes.flatMap((outcome) =>
+    outcome.status === "rejected" ? [String(outcome.reason)] : [],
+  );
+  for (const outcome of outcomes) if (outcome.status === "fulfilled") await outcome.value.stop();
+  return errors;
 }
 
 test("only one of a data directory and its copy continues the log", async () => {

@@ -4,10 +4,10 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "vitest";
 import { ClientPool } from "../../../src/rpc/transport/client-pool.js";
-import { responders } from "../../../src/node/api/peers/sighting.js";
+import { identifyListener } from "../../../src/node/api/peers/sighting.js";
 import { Registry } from "../../../src/platform/discovery/registry.js";
 import { asNodeFailure, NodeFailure } from "../../../src/node/assembly/errors.js";
-import { heirOf, requireOwnName } from "../../../src/node/assembly/own-name.js";
+import { takeoverFailure, requireNameUnused } from "../../../src/node/assembly/own-name.js";
 import { LogWentBack } from "../../../src/raft/index.js";
 import { createLogger } from "../../../src/platform/telemetry/logger.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
@@ -24,10 +24,10 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(dataDir, { recursive: true }));
 
-const second = () =>
+const startDuplicate = () =>
   mesh.startNode("n2", { nodes: { ...mesh.config.nodes, dataDir } }, { portOf: "n5" });
 
-async function membersAreAsBefore(): Promise<void> {
+async function expectMembersUnchanged(): Promise<void> {
   const { members } = await mesh.http.cluster();
   expect(members.map(({ id, address, voter }) => ({ id, address, voter }))).toEqual(
     expect.arrayContaining(
@@ -37,19 +37,19 @@ async function membersAreAsBefore(): Promise<void> {
 }
 
 test("a node with an empty directory does not start under a live node's ID", async () => {
-  await expect(second()).rejects.toThrow(
+  await expect(startDuplicate()).rejects.toThrow(
     `another process is running as n2 at ${mesh.addressOf("n2")}: stop it`,
   );
-  await membersAreAsBefore();
+  await expectMembersUnchanged();
 });
 
 test("a node does not start on a copy of a live node's directory", async () => {
-  const own = path.join(mesh.config.nodes.dataDir, "nodes", "n2");
+  const original = path.join(mesh.config.nodes.dataDir, "nodes", "n2");
   const isState = (file: string): boolean => !path.basename(file).startsWith("lock");
-  cpSync(own, path.join(dataDir, "nodes", "n2"), { recursive: true, filter: isState });
+  cpSync(original, path.join(dataDir, "nodes", "n2"), { recursive: true, filter: isState });
 
-  await expect(second()).rejects.toThrow("another process is running as n2");
-  await membersAreAsBefore();
+  await expect(startDuplicate()).rejects.toThrow("another process is running as n2");
+  await expectMembersUnchanged();
 });
 
 test("a voter's messages are not redirected to an empty process that registers under its ID", async () => {
@@ -66,7 +66,10 @@ test("a voter's messages are not redirected to an empty process that registers u
   const address = "127.0.0.1:1";
   const writer = registry.writer({ ...record, address, startedAtMs: Date.now() }, undefined);
   await writer.start();
-  await waitFor("the registry shows the new address", () => registry.watch.get(voter)?.address === address);
+  await waitFor(
+    "the registry shows the new address",
+    () => registry.watch.get(voter)?.address === address,
+  );
 
   // The two remaining nodes need each other for a quorum.
   mesh.kill(other);
@@ -75,25 +78,25 @@ test("a voter's messages are not redirected to an empty process that registers u
   await writer.stop();
   registry.close();
   await mesh.restart(other);
-  await membersAreAsBefore();
+  await expectMembersUnchanged();
 }, 60_000);
 
 test("of two live processes with one ID, the one that started while the other was unresponsive wins", async () => {
   const [id = ""] = await mesh.followers();
   const address = mesh.addressOf(id);
   const clients = new ClientPool();
-  const seen = await responders(clients, address);
+  const responder = await identifyListener(clients, address);
   clients.close();
-  if (seen.kind !== "node") throw new Error(`${id} does not answer`);
-  const first = { id, meshId: seen.meshId, address: "127.0.0.1:1", startedAtMs: 1 };
+  if (responder.kind !== "node") throw new Error(`${id} does not answer`);
+  const first = { id, meshId: responder.meshId, address: "127.0.0.1:1", startedAtMs: 1 };
   const later = { ...first, address, startedAtMs: 2 };
 
-  expect((await heirOf(first, later))?.exitLine).toContain(
+  expect((await takeoverFailure(first, later))?.exitLine).toContain(
     `another process started as ${id} at ${address} while this one was unresponsive`,
   );
-  expect(await heirOf(later, first)).toBeUndefined();
+  expect(await takeoverFailure(later, first)).toBeUndefined();
   // A process that has exited or never responded leaves only its registry record.
-  expect(await heirOf(first, { ...later, address: "127.0.0.1:2" })).toBeUndefined();
+  expect(await takeoverFailure(first, { ...later, address: "127.0.0.1:2" })).toBeUndefined();
 });
 
 test("a node whose disk was rolled back exits with one line of advice", () => {
@@ -106,12 +109,16 @@ test("a node whose disk was rolled back exits with one line of advice", () => {
 test("a container that shares another's address detects it, but a restarted process is not blocked", async () => {
   const address = mesh.addressOf("n2");
   const clients = new ClientPool();
-  const seen = await responders(clients, address);
+  const responder = await identifyListener(clients, address);
   clients.close();
-  const own = { id: "n2", meshId: seen.kind === "node" ? seen.meshId : undefined, address };
+  const original = {
+    id: "n2",
+    meshId: responder.kind === "node" ? responder.meshId : undefined,
+    address,
+  };
 
-  await requireOwnName(own, [address]);
-  await expect(requireOwnName({ ...own, hasMoved: true }, [address])).rejects.toThrow(
+  await requireNameUnused(original, [address]);
+  await expect(requireNameUnused({ ...original, hasMoved: true }, [address])).rejects.toThrow(
     `another process is running as n2 at ${address}: stop it`,
   );
 });

@@ -12,15 +12,15 @@ function fakeLeader() {
   const leader = {
     attach: ({ nodeId }: { nodeId: string }) => calls.push(`attach ${nodeId}`),
     detach: (nodeId: string) => calls.push(`detach ${nodeId}`),
-    granted: (nodeId: string) => calls.push(`granted ${nodeId}`),
-    recall: { confirmed: ignore, onBegin: ignore, grant: ignore, terms: ignore },
-    holds: { confirmed: ignore },
+    grantLease: (nodeId: string) => calls.push(`granted ${nodeId}`),
+    recall: { handleConfirmation: ignore, onBegin: ignore, grant: ignore, permitTerms: ignore },
+    holds: { handleConfirmation: ignore },
     attempts: { report: (nodeId: string) => calls.push(`report ${nodeId}`) },
   } as unknown as QueueLeader;
   return { leader, calls };
 }
 
-function session(nodeId: string) {
+function fakeSession(nodeId: string) {
   const leases: number[] = [];
   const closed: string[] = [];
   const one: WorkerSession = {
@@ -32,7 +32,7 @@ function session(nodeId: string) {
   return { one, leases, closed };
 }
 
-function sessions(confirmLeadership: () => Promise<unknown> = () => Promise.resolve()) {
+function createSessions(confirmLeadership: () => Promise<unknown> = () => Promise.resolve()) {
   return new LeaderSessions({
     term: () => 3,
     lastIndex: () => 7,
@@ -42,15 +42,15 @@ function sessions(confirmLeadership: () => Promise<unknown> = () => Promise.reso
 
 describe("a leader's sessions", () => {
   test("grant a lease only while this node leads", () => {
-    const all = sessions();
-    const { one, leases } = session("n1");
-    all.attached(one);
-    all.keepalive(one, { sequence: 1 });
+    const leaderSessions = createSessions();
+    const { one, leases } = fakeSession("n1");
+    leaderSessions.attached(one);
+    leaderSessions.keepalive(one, { sequence: 1 });
     const { leader, calls } = fakeLeader();
-    all.serve(leader);
-    all.keepalive(one, { sequence: 2 });
-    all.serve(undefined);
-    all.keepalive(one, { sequence: 3 });
+    leaderSessions.serve(leader);
+    leaderSessions.keepalive(one, { sequence: 2 });
+    leaderSessions.serve(undefined);
+    leaderSessions.keepalive(one, { sequence: 3 });
 
     expect(leases).toEqual([2]);
     expect(calls).toEqual(["attach n1", "granted n1"]);
@@ -58,14 +58,16 @@ describe("a leader's sessions", () => {
 
   test("grant no lease while the quorum is overdue, until it confirms the leader", async () => {
     const confirmations: (() => void)[] = [];
-    const all = sessions(() => new Promise<void>((resolve) => confirmations.push(resolve)));
-    const { one, leases } = session("n1");
-    all.attached(one);
-    all.serve(fakeLeader().leader);
+    const leaderSessions = createSessions(
+      () => new Promise<void>((resolve) => confirmations.push(resolve)),
+    );
+    const { one, leases } = fakeSession("n1");
+    leaderSessions.attached(one);
+    leaderSessions.serve(fakeLeader().leader);
 
-    all.quorumOverdue();
-    all.quorumOverdue();
-    all.keepalive(one, { sequence: 1 });
+    leaderSessions.quorumOverdue();
+    leaderSessions.quorumOverdue();
+    leaderSessions.keepalive(one, { sequence: 1 });
     await turns();
     expect([leases, confirmations.length]).toEqual([[], 1]);
 
@@ -74,18 +76,18 @@ describe("a leader's sessions", () => {
   });
 
   test("close a node's older session, and ignore its keepalives and detach", () => {
-    const all = sessions();
+    const leaderSessions = createSessions();
     const { leader, calls } = fakeLeader();
-    all.serve(leader);
-    const old = session("n1");
-    const fresh = session("n1");
-    all.attached(old.one);
-    all.attached(fresh.one);
+    leaderSessions.serve(leader);
+    const old = fakeSession("n1");
+    const fresh = fakeSession("n1");
+    leaderSessions.attached(old.one);
+    leaderSessions.attached(fresh.one);
 
-    all.keepalive(old.one, { sequence: 1 });
-    all.hello(old.one, old.one.hello);
-    all.detached(old.one);
-    all.keepalive(fresh.one, { sequence: 2 });
+    leaderSessions.keepalive(old.one, { sequence: 1 });
+    leaderSessions.hello(old.one, old.one.hello);
+    leaderSessions.detached(old.one);
+    leaderSessions.keepalive(fresh.one, { sequence: 2 });
 
     expect(old.closed).toHaveLength(1);
     expect(old.leases).toEqual([]);
@@ -94,14 +96,14 @@ describe("a leader's sessions", () => {
   });
 
   test("accept a report from an older session, because the fence decides its validity", () => {
-    const all = sessions();
+    const leaderSessions = createSessions();
     const { leader, calls } = fakeLeader();
-    all.serve(leader);
-    const old = session("n1");
-    all.attached(old.one);
-    all.attached(session("n1").one);
+    leaderSessions.serve(leader);
+    const old = fakeSession("n1");
+    leaderSessions.attached(old.one);
+    leaderSessions.attached(fakeSession("n1").one);
 
-    all.reports(old.one, [taskReport("a", 1)]);
+    leaderSessions.reports(old.one, [taskReport("a", 1)]);
 
     expect(calls.at(-1)).toBe("report n1");
   });
@@ -109,77 +111,79 @@ describe("a leader's sessions", () => {
 
 describe("a leader's sessions after a stall", () => {
   /** A fake quorum whose responses the test controls. */
-  function quorum() {
-    const asked: { readonly yes: () => void; readonly no: () => void }[] = [];
+  function fakeQuorum() {
+    const requests: { readonly accept: () => void; readonly fail: () => void }[] = [];
     const confirm = (): Promise<void> =>
-      new Promise((resolve, reject) => asked.push({ yes: resolve, no: () => reject(new Error()) }));
-    return { asked, confirm };
+      new Promise((resolve, reject) =>
+        requests.push({ accept: resolve, fail: () => reject(new Error()) }),
+      );
+    return { asked: requests, confirm };
   }
 
   test("grant nothing until a quorum confirms leadership, and then grant the latest request", async () => {
-    const { asked, confirm } = quorum();
-    const all = sessions(confirm);
-    all.serve(fakeLeader().leader);
-    const { one, leases } = session("n1");
-    all.attached(one);
+    const { asked: requests, confirm } = fakeQuorum();
+    const leaderSessions = createSessions(confirm);
+    leaderSessions.serve(fakeLeader().leader);
+    const { one, leases } = fakeSession("n1");
+    leaderSessions.attached(one);
 
-    all.doubt();
-    all.keepalive(one, { sequence: 1 });
-    all.keepalive(one, { sequence: 2 });
-    expect([leases, all.isDoubted]).toEqual([[], true]);
-    asked[0]?.yes();
+    leaderSessions.markUnconfirmed();
+    leaderSessions.keepalive(one, { sequence: 1 });
+    leaderSessions.keepalive(one, { sequence: 2 });
+    expect([leases, leaderSessions.isUnconfirmed]).toEqual([[], true]);
+    requests[0]?.accept();
     await turns();
 
-    expect([leases, all.isDoubted, asked.length]).toEqual([[2], false, 1]);
+    expect([leases, leaderSessions.isUnconfirmed, requests.length]).toEqual([[2], false, 1]);
   });
 
   test("retry the confirmation on the next keepalive if no quorum responded", async () => {
-    const { asked, confirm } = quorum();
-    const all = sessions(confirm);
-    all.serve(fakeLeader().leader);
-    const { one, leases } = session("n1");
-    all.attached(one);
+    const { asked: requests, confirm } = fakeQuorum();
+    const leaderSessions = createSessions(confirm);
+    leaderSessions.serve(fakeLeader().leader);
+    const { one, leases } = fakeSession("n1");
+    leaderSessions.attached(one);
 
-    all.doubt();
-    asked[0]?.no();
+    leaderSessions.markUnconfirmed();
+    requests[0]?.fail();
     await turns();
-    all.keepalive(one, { sequence: 1 });
-    expect([leases, all.isDoubted]).toEqual([[], true]);
-    asked[1]?.yes();
+    leaderSessions.keepalive(one, { sequence: 1 });
+    expect([leases, leaderSessions.isUnconfirmed]).toEqual([[], true]);
+    requests[1]?.accept();
     await turns();
 
     expect(leases).toEqual([1]);
   });
 
   test("ignore a confirmation that was requested before another stall", async () => {
-    const { asked, confirm } = quorum();
-    const all = sessions(confirm);
-    all.serve(fakeLeader().leader);
-    const { one, leases } = session("n1");
-    all.attached(one);
-    all.doubt();
-    all.doubt();
-    all.keepalive(one, { sequence: 1 });
+    const { asked: requests, confirm } = fakeQuorum();
+    const leaderSessions = createSessions(confirm);
+    leaderSessions.serve(fakeLeader().leader);
+    const { one, leases } = fakeSession("n1");
+    leaderSessions.attached(one);
+    leaderSessions.markUnconfirmed();
+    leaderSessions.markUnconfirmed();
+    leaderSessions.keepalive(one, { sequence: 1 });
 
-    asked[0]?.yes();
+    requests[0]?.accept();
     await turns();
     expect(leases).toEqual([]);
-    asked[1]?.yes();
+    requests[1]?.accept();
     await turns();
 
     expect(leases).toEqual([1]);
   });
 
   test("need no confirmation in a new term", () => {
-    const all = sessions(() => new Promise(() => undefined));
-    all.serve(fakeLeader().leader);
-    const { one, leases } = session("n1");
-    all.attached(one);
-    all.doubt();
+    const leaderSessions = createSessions(() => new Promise(() => undefined));
+    leaderSessions.serve(fakeLeader().leader);
+    const { one, leases } = fakeSession("n1");
+    leaderSessions.attached(one);
+    leaderSessions.markUnconfirmed();
 
-    all.serve(undefined);
-    all.serve(fakeLeader().leader);
-    all.keepalive(one, { sequence: 1 });
+    leaderSessions.serve(undefined);
+    leaderSessions.serve(fakeLeader().leader);
+    leaderSessions.keepalive(one, { sequence: 1 });
 
     expect(leases).toEqual([1]);
   });

@@ -6,7 +6,7 @@ import { VariableOutcome, type VariableSelector } from "../../../src/gen/mesh/v1
 import { variableHandlers } from "../../../src/node/leadership/leader-variables.js";
 import { VariableWriter } from "../../../src/queue/leader/variable-writer.js";
 import { RedisUnavailable } from "../../../src/queue/redis/errors.js";
-import { checkingVersions } from "../../../src/rpc/calls/version-support.js";
+import { withVersionCheck } from "../../../src/rpc/calls/version-support.js";
 import { emptyOutcome } from "../../queue/redis/applied-log.js";
 import { submission } from "../../support/queue-fixtures.js";
 import { submissionsLeader } from "../../support/submissions-leader.js";
@@ -20,7 +20,7 @@ const CONTEXT = {
 };
 
 /** A leader that commits immediately, and whose Redis cannot be read. */
-function leader({ version = 4, confirms = true } = {}) {
+function fakeLeader({ version = 4, confirms = true } = {}) {
   const commands: WriteVariablesCommand[] = [];
   const variables: VariableWriter = new VariableWriter({
     flowControl: { enqueue: () => [] },
@@ -38,7 +38,7 @@ function leader({ version = 4, confirms = true } = {}) {
   });
   const handlers = variableHandlers({
     leadership: { requireLeader: () => ({ variables }) },
-    reader: { reflecting: (_index, read) => read() },
+    reader: { readAtIndex: (_index, read) => read() },
     variables: { read: () => Promise.reject(new RedisUnavailable("it is down")) },
     acknowledged: () => Promise.resolve(0),
     version: () => version,
@@ -76,7 +76,7 @@ describe("limits", () => {
     ["1,001 items", "write", { notices: times(1_000, ""), conditions: [{ key: "k" }] }],
     ["more than 1.25 MiB", "write", { notices: times(81, "x".repeat(16_384)) }],
   ])("a write with %s is rejected before it is logged", async (_, field, fields) => {
-    const { write, commands } = leader();
+    const { write, commands } = fakeLeader();
 
     await expect(write(fields)).rejects.toMatchObject({ code: "invalid_field", field });
     expect(commands).toEqual([]);
@@ -89,18 +89,18 @@ describe("limits", () => {
     ["selectors.after", { isPrefix: true, key: "a/", after: "b/" }],
     ["selectors.after", { isPrefix: true, after: "k".repeat(1_025) }],
   ])("a read with invalid %s is rejected", async (field, selector, count) => {
-    await expect(leader().read(selector, count)).rejects.toMatchObject({
+    await expect(fakeLeader().read(selector, count)).rejects.toMatchObject({
       code: "invalid_field",
       field,
     });
   });
 
   test("the queue must have a valid name", async () => {
-    await expect(leader().write({}, [], "a\u0005b")).rejects.toMatchObject({ field: "name" });
+    await expect(fakeLeader().write({}, [], "a\u0005b")).rejects.toMatchObject({ field: "name" });
   });
 
   test("small writes share a log entry, which holds a limited number of items", async () => {
-    const { write, commands } = leader();
+    const { write, commands } = fakeLeader();
 
     await Promise.all(times(100, { notices: [""] }).map((fields) => write(fields)));
     await Promise.all(times(5, { notices: times(1_000, "") }).map((fields) => write(fields)));
@@ -113,16 +113,18 @@ test("a write is outcome_unknown if Redis does not confirm it, or the read after
   const fields = { changes: [{ key: "k", value: "1" }] };
   const unknown = { code: "outcome_unknown" };
 
-  await expect(leader({ confirms: false }).write(fields)).rejects.toMatchObject(unknown);
-  await expect(leader().write(fields, [variableSelector({ key: "k" })])).rejects.toMatchObject(
+  await expect(fakeLeader({ confirms: false }).write(fields)).rejects.toMatchObject(unknown);
+  await expect(fakeLeader().write(fields, [variableSelector({ key: "k" })])).rejects.toMatchObject(
     unknown,
   );
-  await expect(leader().read({ key: "k" })).rejects.toMatchObject({ code: "redis_unavailable" });
+  await expect(fakeLeader().read({ key: "k" })).rejects.toMatchObject({
+    code: "redis_unavailable",
+  });
 });
 
 describe("a mesh of version 3", () => {
   test("rejects reads and writes of variables", async () => {
-    const { read, write, commands } = leader({ version: 3 });
+    const { read, write, commands } = fakeLeader({ version: 3 });
 
     await expect(read({ key: "k" })).rejects.toMatchObject({ code: "not_upgraded" });
     await expect(write({ notices: ["hello"] })).rejects.toMatchObject({ code: "not_upgraded" });
@@ -132,7 +134,7 @@ describe("a mesh of version 3", () => {
   test("rejects matchesFinished, in the client and in the leader", async () => {
     const items = [submission({ uniqueKey: "k", matchesFinished: true })];
     const value = { code: "not_upgraded", field: "matchesFinished" };
-    const send = checkingVersions(
+    const send = withVersionCheck(
       () => Promise.reject(new Error("the submission was unexpectedly sent")),
       (version) => Promise.resolve(version <= 3),
     );

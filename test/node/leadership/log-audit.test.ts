@@ -16,8 +16,8 @@ import {
 import { taskDefinition } from "../../support/queue-fixtures.js";
 
 /** Audits a log that submits one task against a Redis that does not have it. */
-async function found({
-  passedMs = 0,
+async function reportedIds({
+  passedMs: elapsedMs = 0,
   fields = { idempotencyKey: "key" } as Partial<TaskDefinition>,
   later = [] as Command[],
 }): Promise<readonly string[]> {
@@ -38,33 +38,35 @@ async function found({
     reader: {
       existing: () => Promise.resolve(new Set<string>()),
       idempotent: () => Promise.resolve(new Map<string, string>()),
-      reflecting: (_index, read) => read(),
+      readAtIndex: (_index, read) => read(),
     },
-    logTimeMs: () => atMs + passedMs,
+    logTimeMs: () => atMs + elapsedMs,
   });
   const ids: string[] = [];
-  const tell = ({ taskId = "" }: { readonly taskId?: string }): void => void ids.push(taskId);
-  await audit.run(1, tell, new AbortController().signal);
+  const report = ({ taskId = "" }: { readonly taskId?: string }): void => void ids.push(taskId);
+  await audit.run(1, report, new AbortController().signal);
   return ids;
 }
 
 test("a missing task is reported until its idempotency key expires in log time", async () => {
-  expect(await found({ passedMs: IDEMPOTENCY_WINDOW_MS - 1 })).toEqual(["copy"]);
-  expect(await found({ passedMs: IDEMPOTENCY_WINDOW_MS })).toEqual([]);
+  expect(await reportedIds({ passedMs: IDEMPOTENCY_WINDOW_MS - 1 })).toEqual(["copy"]);
+  expect(await reportedIds({ passedMs: IDEMPOTENCY_WINDOW_MS })).toEqual([]);
 });
 
 test("a removed task is not reported if a client's request had cancelled it", async () => {
   const command: Command = { kind: { $case: "cancel", value: { taskIds: ["copy"] } } };
   const value = { operation: undefined, command, note: Buffer.alloc(0) };
-  expect(await found({ fields: {} })).toEqual(["copy"]);
-  expect(await found({ fields: {}, later: [command] })).toEqual([]);
-  expect(await found({ fields: {}, later: [{ kind: { $case: "operate", value } }] })).toEqual([]);
+  expect(await reportedIds({ fields: {} })).toEqual(["copy"]);
+  expect(await reportedIds({ fields: {}, later: [command] })).toEqual([]);
+  expect(await reportedIds({ fields: {}, later: [{ kind: { $case: "operate", value } }] })).toEqual(
+    [],
+  );
 });
 
 test("a removed child is not reported if its parent's cancellation may have included it", async () => {
   const child = (late: boolean) => ({ parent: "p", placement: { late } }) as TaskDefinition;
-  expect(await found({ fields: child(false) })).toEqual(["copy"]);
-  expect(await found({ fields: child(true) })).toEqual([]);
+  expect(await reportedIds({ fields: child(false) })).toEqual(["copy"]);
+  expect(await reportedIds({ fields: child(true) })).toEqual([]);
 });
 
 test.each([

@@ -1,43 +1,49 @@
 // Tests rollback detection. A new leader that lacks entries applied to Redis exits, unless it was deposed or
 // has compacted them.
 import { expect, test } from "vitest";
-import { type LogRolledBack, wary } from "../../../src/node/leadership/rolled-back-log.js";
+import {
+  type LogRolledBack,
+  withRollbackCheck,
+} from "../../../src/node/leadership/rolled-back-log.js";
 import type { RedisPosition } from "../../../src/queue/redis/apply/applied-value.js";
 
 /** The log has entries 5 to 9 of term 2. Earlier entries were compacted. */
-function applierOn(redis: () => RedisPosition, leads = true) {
-  const found: LogRolledBack[] = [];
+function applierOn(redis: () => RedisPosition, isLeader = true) {
+  const rollbacks: LogRolledBack[] = [];
   const log = {
     lastIndex: () => 9,
     termAt: (index: number) => (index >= 5 && index <= 9 ? 2 : undefined),
-    confirmLeadership: () => (leads ? Promise.resolve() : Promise.reject(new Error("deposed"))),
+    confirmLeadership: () => (isLeader ? Promise.resolve() : Promise.reject(new Error("deposed"))),
   };
   const applier = {
     appliedIndex: () => Promise.resolve(redis().index),
     appliedEntry: () => Promise.resolve(redis()),
-    prove: () => Promise.resolve(),
+    checkPermissions: () => Promise.resolve(),
     apply: () => Promise.resolve([]),
   };
-  return { found, applier: wary(applier, log, (error) => found.push(error)) };
+  return {
+    found: rollbacks,
+    applier: withRollbackCheck(applier, log, (error) => rollbacks.push(error)),
+  };
 }
 
 test.each([
   ["an entry beyond the end of the log", { index: 10, term: 2 }],
   ["an entry with a different term than the log's", { index: 8, term: 1 }],
 ])("a rollback is detected if Redis reflects %s", async (_, redis) => {
-  const { applier, found } = applierOn(() => redis);
+  const { applier, found: rollbacks } = applierOn(() => redis);
 
   await expect(applier.appliedIndex()).rejects.toThrow(
     "the data folders were restored from older copies",
   );
-  expect(found).toHaveLength(1);
+  expect(rollbacks).toHaveLength(1);
 });
 
 test("a deposed leader reports no rollback", async () => {
-  const { applier, found } = applierOn(() => ({ index: 10, term: 3 }), false);
+  const { applier, found: rollbacks } = applierOn(() => ({ index: 10, term: 3 }), false);
 
   await expect(applier.appliedIndex()).rejects.toThrow("deposed");
-  expect(found).toEqual([]);
+  expect(rollbacks).toEqual([]);
 });
 
 test.each([
@@ -51,11 +57,11 @@ test.each([
 
 test("Redis is not checked again once it has matched the log", async () => {
   let redis = { index: 9, term: 2 };
-  const { applier, found } = applierOn(() => redis);
+  const { applier, found: rollbacks } = applierOn(() => redis);
   await applier.appliedIndex();
 
   redis = { index: 9, term: 999 };
 
   expect(await applier.appliedIndex()).toBe(9);
-  expect(found).toEqual([]);
+  expect(rollbacks).toEqual([]);
 });

@@ -9,10 +9,10 @@ import { taskReport, workerHello } from "../../support/queue-fixtures.js";
 
 const LEASE_MS = 1_000;
 const LAST_INDEX = 42;
-type Answer = (request: ProbeRequest) => ProbeResponse;
+type Responder = (request: ProbeRequest) => ProbeResponse;
 
-const dead: Answer = () => NOT_REACHED;
-const alive: Answer = ({ revocation }) => ({
+const dead: Responder = () => NOT_REACHED;
+const alive: Responder = ({ revocation }) => ({
   reached: true,
   revoked: revocation !== undefined,
   startedAtMs: 1,
@@ -20,20 +20,20 @@ const alive: Answer = ({ revocation }) => ({
 });
 
 /** A leader n1 with workers n2, n3 and n4. The test sets each address's response to probes. */
-function bench(options = {}) {
+function createHarness(options = {}) {
   const clock = { ms: 0 };
   const workers = new WorkerDirectory(LEASE_MS, 0, 0);
   for (const id of ["n1", "n2", "n3", "n4"]) {
     workers.attach(workerHello(id), 0, 0);
-    workers.granted(id, 0);
+    workers.recordGrant(id, 0);
   }
-  const answers = new Map<string, Answer>();
-  const asked: { readonly at: string; readonly request: ProbeRequest }[] = [];
-  const taken: { node: string; index: number; reports: readonly TaskReport[] }[] = [];
+  const responders = new Map<string, Responder>();
+  const sentProbes: { readonly at: string; readonly request: ProbeRequest }[] = [];
+  const reclaimed: { node: string; index: number; reports: readonly TaskReport[] }[] = [];
   const state = { leads: true };
   const attempts = {
-    revoked: (node: string, index: number, reports: readonly TaskReport[]) =>
-      taken.push({ node, index, reports }),
+    handleRevocation: (node: string, index: number, reports: readonly TaskReport[]) =>
+      reclaimed.push({ node, index, reports }),
   };
   const probes = new WorkerProbes({
     nodeId: "n1",
@@ -44,8 +44,8 @@ function bench(options = {}) {
     lastIndex: () => LAST_INDEX,
     probe: (address, request) => {
       const at = address.replace(":50051", "");
-      asked.push({ at, request });
-      return Promise.resolve((answers.get(at) ?? dead)(request));
+      sentProbes.push({ at, request });
+      return Promise.resolve((responders.get(at) ?? dead)(request));
     },
     monotonicMs: () => clock.ms,
     random: () => 0,
@@ -53,17 +53,28 @@ function bench(options = {}) {
     ...options,
   });
   /** Advances time, granting leases to every node except `silent`. */
-  const pass = async (ms: number, silent: string): Promise<void> => {
-    for (let passed = 0; passed < ms; passed += 10) {
+  const advance = async (ms: number, silent: string): Promise<void> => {
+    for (let elapsedMs = 0; elapsedMs < ms; elapsedMs += 10) {
       clock.ms += 10;
-      for (const id of ["n1", "n2", "n3", "n4"]) if (id !== silent) workers.granted(id, clock.ms);
+      for (const id of ["n1", "n2", "n3", "n4"])
+        if (id !== silent) workers.recordGrant(id, clock.ms);
       await vi.advanceTimersByTimeAsync(10);
     }
   };
   const reachability = (id: string) => workers.get(id)?.reachability;
   const takesWork = (id: string) =>
-    [...workers.all()].some((w) => w.id === id && workers.takesWork(w));
-  return { workers, answers, asked, taken, state, probes, pass, reachability, takesWork };
+    [...workers.all()].some((w) => w.id === id && workers.acceptsWork(w));
+  return {
+    workers,
+    answers: responders,
+    asked: sentProbes,
+    taken: reclaimed,
+    state,
+    probes,
+    pass: advance,
+    reachability,
+    acceptsWork: takesWork,
+  };
 }
 
 describe("a leader with a silent node", () => {
@@ -75,53 +86,71 @@ describe("a leader with a silent node", () => {
   });
 
   test("does not probe itself or nodes that renew their leases", async () => {
-    const { asked, pass } = bench();
-    await pass(3 * LEASE_MS, "n1");
-    expect(asked).toEqual([]);
+    const { asked: sentProbes, pass: advance } = createHarness();
+    await advance(3 * LEASE_MS, "n1");
+    expect(sentProbes).toEqual([]);
   });
 
   test("probes the node directly first, and revokes nothing if it responds", async () => {
-    const { answers, asked, taken, pass, reachability } = bench();
-    answers.set("n2", alive);
+    const {
+      answers: responders,
+      asked: sentProbes,
+      taken: reclaimed,
+      pass: advance,
+      reachability,
+    } = createHarness();
+    responders.set("n2", alive);
 
-    await pass(0.8 * LEASE_MS, "n2");
+    await advance(0.8 * LEASE_MS, "n2");
 
-    expect(asked[0]).toMatchObject({ at: "n2", request: { nodeId: "n2", direct: true } });
-    expect(asked.every(({ request }) => request.revocation === undefined)).toBe(true);
-    expect(taken).toEqual([]);
+    expect(sentProbes[0]).toMatchObject({ at: "n2", request: { nodeId: "n2", direct: true } });
+    expect(sentProbes.every(({ request }) => request.revocation === undefined)).toBe(true);
+    expect(reclaimed).toEqual([]);
     expect(reachability("n2")).toBe("direct");
   });
 
   test("revokes the tasks of a node that responds but does not renew its lease", async () => {
-    const { answers, taken, pass, workers } = bench();
-    answers.set("n2", (request) => ({ ...alive(request), reports: [taskReport("a", 1)] }));
+    const { answers: responders, taken: reclaimed, pass: advance, workers } = createHarness();
+    responders.set("n2", (request) => ({ ...alive(request), reports: [taskReport("a", 1)] }));
 
-    await pass(0.95 * LEASE_MS, "n2");
+    await advance(0.95 * LEASE_MS, "n2");
 
     expect(workers.isLost("n2", 0.95 * LEASE_MS)).toBe(false);
-    expect(taken[0]).toMatchObject({ node: "n2", index: LAST_INDEX });
-    expect(taken[0]?.reports.map(({ taskId }) => taskId)).toEqual(["a"]);
+    expect(reclaimed[0]).toMatchObject({ node: "n2", index: LAST_INDEX });
+    expect(reclaimed[0]?.reports.map(({ taskId }) => taskId)).toEqual(["a"]);
   });
 
   test.for([
     ["postpones the probe under a long lease", 30 * LEASE_MS, 0],
     ["does not postpone the probe beyond the lease", LEASE_MS, 1],
   ] as const)("a shortage of CPU time %s", async ([, longLeaseMs, revocations]) => {
-    const { answers, asked, taken, pass } = bench({ longLeaseMs, slackMs: () => LEASE_MS });
-    answers.set("n3", alive);
+    const {
+      answers: responders,
+      asked: sentProbes,
+      taken: reclaimed,
+      pass: advance,
+    } = createHarness({ longLeaseMs, slackMs: () => LEASE_MS });
+    responders.set("n3", alive);
 
-    await pass(0.8 * LEASE_MS, "n2");
+    await advance(0.8 * LEASE_MS, "n2");
 
-    expect([taken.length, asked.length > 0]).toEqual([revocations, revocations > 0]);
+    expect([reclaimed.length, sentProbes.length > 0]).toEqual([revocations, revocations > 0]);
   });
 
   test("probes through peers if the node does not respond, and reclaims the tasks that they revoke", async () => {
-    const { answers, asked, taken, pass, reachability, takesWork } = bench();
-    answers.set("n3", alive);
+    const {
+      answers: responders,
+      asked: sentProbes,
+      taken: reclaimed,
+      pass: advance,
+      reachability,
+      acceptsWork: takesWork,
+    } = createHarness();
+    responders.set("n3", alive);
 
-    await pass(0.8 * LEASE_MS, "n2");
+    await advance(0.8 * LEASE_MS, "n2");
 
-    const relayed = asked.filter(({ at }) => at !== "n2");
+    const relayed = sentProbes.filter(({ at }) => at !== "n2");
     expect(new Set(relayed.map(({ at }) => at))).toEqual(new Set(["n3", "n4"]));
     expect(relayed[0]?.request).toEqual({
       meshId: "mesh",
@@ -130,60 +159,70 @@ describe("a leader with a silent node", () => {
       revocation: { term: 3, index: LAST_INDEX },
       startedAtMs: 1,
     });
-    expect(taken[0]).toMatchObject({ node: "n2", index: LAST_INDEX });
+    expect(reclaimed[0]).toMatchObject({ node: "n2", index: LAST_INDEX });
     expect([reachability("n2"), takesWork("n2")]).toEqual(["through-peers", false]);
   });
 
   test("leaves an unreachable node's tasks to lease expiry", async () => {
-    const { taken, pass, reachability, takesWork } = bench();
+    const {
+      taken: reclaimed,
+      pass: advance,
+      reachability,
+      acceptsWork: takesWork,
+    } = createHarness();
 
-    await pass(3 * LEASE_MS, "n2");
+    await advance(3 * LEASE_MS, "n2");
 
-    expect(taken).toEqual([]);
+    expect(reclaimed).toEqual([]);
     expect([reachability("n2"), takesWork("n2")]).toEqual(["none", false]);
   });
 
   test("reclaims nothing if another process responds under the node's id", async () => {
-    const { answers, taken, pass } = bench();
-    answers.set("n2", (request) => ({ ...alive(request), startedAtMs: 2 }));
+    const { answers: responders, taken: reclaimed, pass: advance } = createHarness();
+    responders.set("n2", (request) => ({ ...alive(request), startedAtMs: 2 }));
 
-    await pass(3 * LEASE_MS, "n2");
+    await advance(3 * LEASE_MS, "n2");
 
-    expect(taken).toEqual([]);
+    expect(reclaimed).toEqual([]);
   });
 
   test("reclaims nothing if the node does not confirm the revocation", async () => {
-    const { answers, taken, pass } = bench();
-    answers.set("n2", (request) => ({ ...alive(request), revoked: false }));
+    const { answers: responders, taken: reclaimed, pass: advance } = createHarness();
+    responders.set("n2", (request) => ({ ...alive(request), revoked: false }));
 
-    await pass(3 * LEASE_MS, "n2");
+    await advance(3 * LEASE_MS, "n2");
 
-    expect(taken).toEqual([]);
+    expect(reclaimed).toEqual([]);
   });
 
   test("assigns work to the node again once it has a lease", async () => {
-    const { answers, pass, reachability, takesWork } = bench();
-    answers.set("n3", alive);
-    await pass(LEASE_MS, "n2");
+    const {
+      answers: responders,
+      pass: advance,
+      reachability,
+      acceptsWork: takesWork,
+    } = createHarness();
+    responders.set("n3", alive);
+    await advance(LEASE_MS, "n2");
     expect(takesWork("n2")).toBe(false);
 
-    await pass(100, "nobody");
+    await advance(100, "nobody");
 
     expect([reachability("n2"), takesWork("n2")]).toEqual(["direct", true]);
   });
 
   test("probes a lost node periodically, and stops after stepping down", async () => {
-    const { asked, state, pass } = bench();
-    await pass(2 * LEASE_MS, "n2");
-    const before = asked.length;
-    await pass(2_000, "n2");
+    const { asked: sentProbes, state, pass: advance } = createHarness();
+    await advance(2 * LEASE_MS, "n2");
+    const before = sentProbes.length;
+    await advance(2_000, "n2");
     // Each round probes the node and its two peers.
-    expect(asked.length - before).toBeLessThanOrEqual(9);
-    expect(asked.length).toBeGreaterThan(before);
+    expect(sentProbes.length - before).toBeLessThanOrEqual(9);
+    expect(sentProbes.length).toBeGreaterThan(before);
 
     state.leads = false;
-    const atEnd = asked.length;
-    await pass(3_000, "n2");
-    expect(asked.length).toBe(atEnd);
+    const countAtStepDown = sentProbes.length;
+    await advance(3_000, "n2");
+    expect(sentProbes.length).toBe(countAtStepDown);
   });
 });

@@ -9,7 +9,7 @@ import { ClientPool } from "../../../src/rpc/transport/client-pool.js";
 import type { FormOptions } from "../../../src/platform/discovery/registry.js";
 import { RegistryKeys } from "../../../src/platform/discovery/keys.js";
 import {
-  belongToMesh,
+  ensureMembership,
   type BootstrapOptions,
 } from "../../../src/node/membership/cluster-bootstrap.js";
 import {
@@ -19,7 +19,7 @@ import {
   type RaftStorage,
   term,
 } from "../../../src/raft/index.js";
-import { RegistryBench } from "../../platform/discovery/mesh-of-registries.js";
+import { RegistryHarness } from "../../platform/discovery/mesh-of-registries.js";
 import { RedisServer } from "../../support/redis-server.js";
 import { waitFor } from "../../support/wait-for.js";
 
@@ -27,57 +27,59 @@ const keys = new RegistryKeys("test");
 const SELF = { id: "n1", address: "127.0.0.1:50001" };
 
 let redis: RedisServer;
-let bench: RegistryBench;
+let harness: RegistryHarness;
 let folder: string;
 let clients: ClientPool;
-let said: string[];
+let logLines: string[];
 
 beforeEach(async () => {
-  said = [];
+  logLines = [];
   redis = await RedisServer.start();
-  bench = new RegistryBench(redis.url);
+  harness = new RegistryHarness(redis.url);
   folder = await mkdtemp(path.join(tmpdir(), "taskmesh-founding-"));
   clients = new ClientPool(undefined);
 });
 afterEach(async () => {
   clients.close();
-  await bench.close();
+  await harness.close();
   await redis.stop();
   await rm(folder, { recursive: true, force: true });
 });
 
 const isMarked = (): Promise<boolean> =>
-  redis.ask(async (client) => (await client.sismember(keys.stateful, SELF.id)) === 1);
+  redis.withClient(async (client) => (await client.sismember(keys.stateful, SELF.id)) === 1);
 
-const open = (): Promise<RaftStorage> => openRaftStorage({ dir: path.join(folder, "n1") });
+const openStorage = (): Promise<RaftStorage> => openRaftStorage({ dir: path.join(folder, "n1") });
 
 test("a node without a log reports that all members lost their data, and joins the mesh that supersedes theirs", async () => {
-  await bench.node("n2", { meshId: "lost", members: [SELF] }).then(({ writer }) => writer.stop());
-  const storage = await open();
+  await harness.node("n2", { meshId: "lost", members: [SELF] }).then(({ writer }) => writer.stop());
+  const storage = await openStorage();
   const stopping = new AbortController();
 
-  const belonging = belong(storage, undefined, stopping.signal);
-  await waitFor("the node has logged how to recover the lost data", () => said.some((line) => line.includes("--from-redis")));
-  const refounded = { meshId: "refounded", members: [{ id: "n2", address: "127.0.0.1:1" }] };
-  await bench.node("n2", { ...refounded, supersedes: ["lost"] });
+  const joining = startBootstrap(storage, undefined, stopping.signal);
+  await waitFor("the node has logged how to recover the lost data", () =>
+    logLines.some((line) => line.includes("--from-redis")),
+  );
+  const successor = { meshId: "refounded", members: [{ id: "n2", address: "127.0.0.1:1" }] };
+  await harness.node("n2", { ...successor, supersedes: ["lost"] });
 
   await waitFor("the node has tried to contact the new mesh", () =>
-    said.some((line) => line.includes("no connection") || line.includes("127.0.0.1:1")),
+    logLines.some((line) => line.includes("no connection") || line.includes("127.0.0.1:1")),
   );
   stopping.abort(new Error("enough"));
-  await expect(belonging).rejects.toThrow("enough");
+  await expect(joining).rejects.toThrow("enough");
   await storage.close();
 });
 
-/** Starts n1 with `storage` and returns its mesh id. `formed` runs right after the registry forms the mesh. */
-async function belong(
+/** Starts n1 with `storage` and returns its mesh id. `onFormed` runs right after the registry forms the mesh. */
+async function startBootstrap(
   storage: RaftStorage,
-  formed?: () => Promise<void>,
+  onFormed?: () => Promise<void>,
   signal = new AbortController().signal,
 ): Promise<string> {
   const { identity } = storage;
-  const own = identity && { meshId: identity.meshId, members: [SELF] };
-  const { registry, writer } = await bench.node("n1", own);
+  const ownMesh = identity && { meshId: identity.meshId, members: [SELF] };
+  const { registry, writer } = await harness.node("n1", ownMesh);
   const options: BootstrapOptions = {
     mesh: "test",
     ...SELF,
@@ -87,77 +89,80 @@ async function belong(
       watch: registry.watch,
       form: async (form: FormOptions) => {
         const outcome = await registry.form({ ...form, settleMs: 0 }, signal);
-        await formed?.();
+        await onFormed?.();
         return outcome;
       },
     },
     writer,
     storage,
     clients,
-    logger: pino({}, { write: (line: string) => void said.push(line) }),
+    logger: pino({}, { write: (line: string) => void logLines.push(line) }),
     signal,
   };
-  return belongToMesh(options);
+  return ensureMembership(options);
 }
 
 /** Bootstraps a mesh from n1, and kills Redis as soon as the mesh is formed. */
-const foundWithoutRedis = (storage: RaftStorage): Promise<string> =>
-  belong(storage, () => redis.kill());
+const bootstrapWithoutRedis = (storage: RaftStorage): Promise<string> =>
+  startBootstrap(storage, () => redis.kill());
 
 /** Stops the bootstrap while it waits for Redis, and returns the new mesh's id. */
-async function abandoned(storage: RaftStorage): Promise<string | undefined> {
+async function abortBootstrap(storage: RaftStorage): Promise<string | undefined> {
   const stopped = new AbortController();
-  const belongs = belong(storage, () => redis.kill(), stopped.signal);
+  const joined = startBootstrap(storage, () => redis.kill(), stopped.signal);
   await waitFor("the storage has an identity", () => storage.identity !== undefined);
   stopped.abort(new Error("stopped"));
-  await belongs.catch(() => undefined);
+  await joined.catch(() => undefined);
   await storage.close();
-  said = [];
+  logLines = [];
   return storage.identity?.meshId;
 }
 
 /** Returns which happened first: the node joined its mesh, or it logged that it is waiting for Redis. */
-const belongsOrWaits = (belongs: Promise<unknown>): Promise<string> =>
+const joinsOrWaits = (joined: Promise<unknown>): Promise<string> =>
   Promise.race([
-    belongs.then(() => "belongs"),
-    waitFor("the node has logged that it is waiting for Redis", () => said.some((line) => line.includes("waiting for Redis")) && "waits"),
+    joined.then(() => "belongs"),
+    waitFor(
+      "the node has logged that it is waiting for Redis",
+      () => logLines.some((line) => line.includes("waiting for Redis")) && "waits",
+    ),
   ]);
 
 test("a bootstrapping node waits until Redis has marked it as stateful", async () => {
-  const storage = await open();
-  const belongs = foundWithoutRedis(storage);
+  const storage = await openStorage();
+  const joined = bootstrapWithoutRedis(storage);
 
-  expect(await belongsOrWaits(belongs)).toBe("waits");
+  expect(await joinsOrWaits(joined)).toBe("waits");
   await redis.restart();
-  await belongs;
+  await joined;
 
   expect(await isMarked()).toBe(true);
   await storage.close();
 });
 
 test("a bootstrapping node that has not voted still waits after a restart", async () => {
-  const before = await open();
-  const meshId = await abandoned(before);
-  const storage = await open();
-  const belongs = belong(storage);
+  const before = await openStorage();
+  const meshId = await abortBootstrap(before);
+  const storage = await openStorage();
+  const joined = startBootstrap(storage);
 
-  expect(await belongsOrWaits(belongs)).toBe("waits");
+  expect(await joinsOrWaits(joined)).toBe("waits");
   await redis.restart();
 
-  expect(await belongs).toBe(meshId);
+  expect(await joined).toBe(meshId);
   expect(await isMarked()).toBe(true);
   await storage.close();
 });
 
 test("a node that has voted starts without Redis", async () => {
-  const storage = await open();
-  await belong(storage);
+  const storage = await openStorage();
+  await startBootstrap(storage);
   const hardState = { term: term(1), vote: nodeId("n1"), commit: logIndex(0) };
   await storage.write([
     { sequence: 1, hardState, entries: [], snapshotChunk: undefined, messagesAfter: [] },
   ]);
   await redis.kill();
 
-  expect(await belong(storage)).toBe(storage.identity?.meshId);
+  expect(await startBootstrap(storage)).toBe(storage.identity?.meshId);
   await storage.close();
 });

@@ -5,15 +5,15 @@ import { emptyMembership, logIndex, type Message, nodeId, term } from "../../../
 
 const envelope = { from: nodeId("n2"), to: nodeId("n1"), term: term(3) };
 const heartbeat = { readRound: 0, leadershipPriority: 0 };
-const answer: Message = { ...envelope, ...heartbeat, kind: "heartbeat-response" };
+const response: Message = { ...envelope, ...heartbeat, kind: "heartbeat-response" };
 const candidacy = { lastLogIndex: logIndex(9), lastLogTerm: term(2), transfer: false };
-const candidate: Message = { ...envelope, ...candidacy, kind: "vote-request", preVote: true };
-const leader: Message = { ...envelope, kind: "timeout-now" };
+const voteRequest: Message = { ...envelope, ...candidacy, kind: "vote-request", preVote: true };
+const leaderMessage: Message = { ...envelope, kind: "timeout-now" };
 
-function following(incarnation: number | undefined): Incarnations {
+function incarnationsWith(incarnation: number | undefined): Incarnations {
   const incarnations = new Incarnations();
   const voters = [{ id: nodeId("n2"), address: "n2:1", incarnation }];
-  incarnations.follow({ ...emptyMembership, voters });
+  incarnations.update({ ...emptyMembership, voters });
   return incarnations;
 }
 
@@ -22,12 +22,16 @@ test.each([
   ["from an incarnation that this node does not know yet", 7, 9],
   ["from an initial member", undefined, 0],
 ])("all messages are accepted if they are %s", (_, known, incarnation) => {
-  const messages = [answer, candidate, leader];
-  expect(following(known).counting({ nodeId: "n2", incarnation }, messages)).toBe(messages);
+  const messages = [response, voteRequest, leaderMessage];
+  expect(incarnationsWith(known).filterMessages({ nodeId: "n2", incarnation }, messages)).toBe(
+    messages,
+  );
 });
 
 test("a replaced incarnation's responses and vote requests are ignored", () => {
   const sender = { nodeId: "n2", incarnation: 0 };
-  expect(following(7).counting(sender, [answer, candidate, leader])).toEqual([leader]);
-  expect(following(7).isReplaced(sender)).toBe(true);
+  expect(
+    incarnationsWith(7).filterMessages(sender, [response, voteRequest, leaderMessage]),
+  ).toEqual([leaderMessage]);
+  expect(incarnationsWith(7).isReplaced(sender)).toBe(true);
 });

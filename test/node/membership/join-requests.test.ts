@@ -14,47 +14,47 @@ afterEach(() => vi.useRealTimers());
 
 describe("a process that asks to join", () => {
   test("is admitted once the membership change commits", async () => {
-    const answer = leader.ask(n4, obstacle);
+    const response = leader.add(n4, obstacle);
     expect(leader.all()).toMatchObject([n4]);
 
-    leader.admitted("n4");
+    leader.markAdmitted("n4");
 
-    expect(await answer).toBeUndefined();
+    expect(await response).toBeUndefined();
     expect(leader.has("n4")).toBe(false);
   });
 
   test("receives the obstacle after a timeout, and its request is dropped", async () => {
-    const answer = leader.ask(n4, obstacle);
+    const response = leader.add(n4, obstacle);
 
     await vi.advanceTimersByTimeAsync(2_001);
 
-    expect(await answer).toBe("a majority does not answer");
+    expect(await response).toBe("a majority does not answer");
     expect(leader.has("n4")).toBe(false);
-    leader.admitted("n4");
+    leader.markAdmitted("n4");
   });
 
   test("supersedes its earlier request when it asks again", async () => {
-    const first = leader.ask(n4, obstacle);
-    const second = leader.ask(n4, obstacle);
-    leader.admitted("n4");
+    const first = leader.add(n4, obstacle);
+    const second = leader.add(n4, obstacle);
+    leader.markAdmitted("n4");
 
     expect(await first).toBe("superseded by a newer request from the same process");
     expect(await second).toBeUndefined();
   });
 
   test("is rejected while another process with the same id is joining or was just admitted", async () => {
-    const first = leader.ask(n4, obstacle);
+    const first = leader.add(n4, obstacle);
     const rival = { ...n4, process: "b" };
-    expect(await leader.ask(rival, obstacle)).toBe("another process is joining as n4");
+    expect(await leader.add(rival, obstacle)).toBe("another process is joining as n4");
 
-    leader.admitted("n4");
+    leader.markAdmitted("n4");
     await first;
-    expect(await leader.ask(rival, obstacle)).toBe("another process is joining as n4");
+    expect(await leader.add(rival, obstacle)).toBe("another process is joining as n4");
 
     // The first process never came up, because its folder was wiped again.
     await vi.advanceTimersByTimeAsync(10_001);
-    const again = leader.ask(rival, obstacle);
-    leader.admitted("n4");
-    expect(await again).toBeUndefined();
+    const retried = leader.add(rival, obstacle);
+    leader.markAdmitted("n4");
+    expect(await retried).toBeUndefined();
   });
 });

@@ -1,5 +1,5 @@
 // Builds the leader's view of a member for tests. Members are healthy by default.
-import type { MemberSight, MembershipRules } from "../../../src/node/membership/membership-plan.js";
+import type { MemberView, MembershipRules } from "../../../src/node/membership/membership-plan.js";
 
 export const RULES: MembershipRules = {
   voters: 3,
@@ -10,7 +10,7 @@ export const RULES: MembershipRules = {
 
 export const LONG_MS = 3_600_000;
 
-function member(id: string, more: Partial<MemberSight> = {}): MemberSight {
+function member(id: string, overrides: Partial<MemberView> = {}): MemberView {
   return {
     id,
     address: `${id}:1`,
@@ -22,12 +22,13 @@ function member(id: string, more: Partial<MemberSight> = {}): MemberSight {
     caughtUp: true,
     draining: false,
     registered: true,
-    saysAddress: undefined,
+    announcedAddress: undefined,
     lostState: false,
-    ...more,
+    ...overrides,
   };
 }
 
-export const voter = (id: string, more: Partial<MemberSight> = {}): MemberSight => member(id, more);
-export const learner = (id: string, more: Partial<MemberSight> = {}): MemberSight =>
-  member(id, { voter: false, ...more });
+export const voter = (id: string, overrides: Partial<MemberView> = {}): MemberView =>
+  member(id, overrides);
+export const learner = (id: string, overrides: Partial<MemberView> = {}): MemberView =>
+  member(id, { voter: false, ...overrides });

@@ -2,8 +2,8 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import {
-  type MemberSight,
-  type MembershipSight,
+  type MemberView,
+  type MembershipView,
   planMembership,
   votersAfter,
 } from "../../../src/node/membership/membership-plan.js";
@@ -14,7 +14,7 @@ import { learner, RULES } from "./member-sights.js";
 describe("for any observed membership", () => {
   const flag = fc.boolean();
   const ms = fc.constantFrom(0, 500, 5_000, 31_000, 400_000);
-  const someMember = fc.record({
+  const anyMember = fc.record({
     voter: flag,
     alive: flag,
     span: ms,
@@ -24,44 +24,45 @@ describe("for any observed membership", () => {
     moved: flag,
     lostState: flag,
   });
-  const sights = fc
+  const views = fc
     .tuple(
-      fc.array(someMember, { minLength: 1, maxLength: 9 }),
+      fc.array(anyMember, { minLength: 1, maxLength: 9 }),
       fc.constantFrom(1, 3, 5, 7),
       fc.boolean(),
     )
-    .map(([drawn, voters, hasStranger]) => {
-      const members = drawn.map(({ span, moved, ...one }, at): MemberSight => {
-        const leads = at === 0;
-        const alive = leads || one.alive;
+    .map(([generated, voters, hasJoiner]) => {
+      const members = generated.map(({ span, moved, ...one }, at): MemberView => {
+        const isLeader = at === 0;
+        const alive = isLeader || one.alive;
         return {
           id: `n${at + 1}`,
           address: `n${at + 1}:1`,
           incarnation: 0,
           ...one,
-          voter: leads || one.voter,
+          voter: isLeader || one.voter,
           alive,
-          aliveForMs: leads ? Infinity : alive ? span : 0,
+          aliveForMs: isLeader ? Infinity : alive ? span : 0,
           silentForMs: alive ? 0 : span,
-          lostState: !leads && one.lostState,
-          saysAddress: moved ? "elsewhere:1" : undefined,
+          lostState: !isLeader && one.lostState,
+          announcedAddress: moved ? "elsewhere:1" : undefined,
         };
       });
-      const strangers = hasStranger ? [{ id: "n99", address: "n99:1", incarnation: 0 }] : [];
-      const sight: MembershipSight = { leaderId: "n1", members, strangers };
-      return { sight, rules: { ...RULES, voters } };
+      const strangers = hasJoiner ? [{ id: "n99", address: "n99:1", incarnation: 0 }] : [];
+      const view: MembershipView = { leaderId: "n1", members, nonMembers: strangers };
+      return { sight: view, rules: { ...RULES, voters } };
     });
 
   test("a voter change has a live majority before and after, and keeps the leader", () => {
     fc.assert(
-      fc.property(sights, ({ sight, rules }) => {
-        const step = planMembership(sight, rules);
+      fc.property(views, ({ sight: view, rules }) => {
+        const step = planMembership(view, rules);
         if (step === undefined) return;
-        const byId = new Map(sight.members.map((one) => [one.id, one]));
-        const before = sight.members.flatMap(({ id, voter: votes }) => (votes ? [id] : []));
+        const byId = new Map(view.members.map((one) => [one.id, one]));
+        const before = view.members.flatMap(({ id, voter: isVoter }) => (isVoter ? [id] : []));
         const after = votersAfter(before, step.changes);
-        const same = after.length === before.length && before.every((id) => after.includes(id));
-        if (same) return;
+        const isUnchanged =
+          after.length === before.length && before.every((id) => after.includes(id));
+        if (isUnchanged) return;
         const alive = (ids: readonly string[]) =>
           ids.filter((id) => {
             const one = byId.get(id);
@@ -91,17 +92,17 @@ describe("for any observed membership", () => {
 
   test("Raft accepts the planned change", () => {
     fc.assert(
-      fc.property(sights, ({ sight, rules }) => {
-        const step = planMembership(sight, rules);
+      fc.property(views, ({ sight: view, rules }) => {
+        const step = planMembership(view, rules);
         if (step === undefined) return;
-        const of = (votes: boolean) =>
-          sight.members
-            .filter((one) => one.voter === votes)
+        const membersWhere = (isVoter: boolean) =>
+          view.members
+            .filter((one) => one.voter === isVoter)
             .map(({ id, address }) => ({ id: nodeId(id), address }));
         const membership = {
-          voters: of(true),
+          voters: membersWhere(true),
           outgoing: [],
-          learners: of(false),
+          learners: membersWhere(false),
           learnersNext: [],
         };
         expect(typeof changeMembership(membership, step.changes)).not.toBe("string");
@@ -112,15 +113,15 @@ describe("for any observed membership", () => {
 
   test("applying the planned steps in sequence terminates", () => {
     fc.assert(
-      fc.property(sights, ({ sight, rules }) => {
-        let { members, strangers } = sight;
+      fc.property(views, ({ sight: view, rules }) => {
+        let { members, nonMembers: strangers } = view;
         for (let steps = 0; ; steps += 1) {
           expect(steps).toBeLessThan(40);
-          const step = planMembership({ leaderId: "n1", members, strangers }, rules);
+          const step = planMembership({ leaderId: "n1", members, nonMembers: strangers }, rules);
           if (step === undefined) return;
           const voters = new Set(
             votersAfter(
-              members.flatMap(({ id, voter: votes }) => (votes ? [id] : [])),
+              members.flatMap(({ id, voter: isVoter }) => (isVoter ? [id] : [])),
               step.changes,
             ),
           );

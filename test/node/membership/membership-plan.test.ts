@@ -1,10 +1,10 @@
 // Table-driven tests of the next membership change for each observed state.
 import { describe, expect, test } from "vitest";
 import {
-  type MemberSight,
+  type MemberView,
   type MembershipRules,
   planMembership,
-  type Stranger,
+  type NonMember,
 } from "../../../src/node/membership/membership-plan.js";
 import { learner, LONG_MS, RULES, voter } from "./member-sights.js";
 
@@ -13,12 +13,12 @@ const DRAINING = { draining: true } as const;
 const LOST = { ...DEAD, silentForMs: 5_000, lostState: true } as const;
 
 /** Formats the plan as "reason: +voter ~learner -removed", or "none". */
-function planned(
-  members: readonly MemberSight[],
-  strangers: readonly Stranger[] = [],
+function formatPlan(
+  members: readonly MemberView[],
+  joiners: readonly NonMember[] = [],
   rules: MembershipRules = RULES,
 ): string {
-  const step = planMembership({ leaderId: "n1", members, strangers }, rules);
+  const step = planMembership({ leaderId: "n1", members, nonMembers: joiners }, rules);
   if (step === undefined) return "none";
   const words = step.changes.map((change) => {
     if (change.kind === "remove") return `-${change.id}`;
@@ -29,16 +29,16 @@ function planned(
 
 describe("the next membership change", () => {
   const three = [voter("n1"), voter("n2"), voter("n3")];
-  const stranger = { id: "n9", address: "n9:1", incarnation: 0 };
+  const joiner = { id: "n9", address: "n9:1", incarnation: 0 };
   const cases: readonly [
     string,
     string,
-    readonly MemberSight[],
-    (readonly Stranger[])?,
+    readonly MemberView[],
+    (readonly NonMember[])?,
     MembershipRules?,
   ][] = [
     ["nothing where all is well", "none", three],
-    ["strangers become learners at once", "joined: ~n9", three, [stranger]],
+    ["strangers become learners at once", "joined: ~n9", three, [joiner]],
     [
       "a learner fills up the voters",
       "voters-missing: +n3",
@@ -184,7 +184,7 @@ describe("the next membership change", () => {
     [
       "a new address is put into the membership",
       "address-changed: +n2",
-      [voter("n1"), voter("n2", { saysAddress: "elsewhere:1" }), voter("n3")],
+      [voter("n1"), voter("n2", { announcedAddress: "elsewhere:1" }), voter("n3")],
     ],
     [
       "past the configured number a follower gives up its vote, a dead one first",
@@ -203,7 +203,7 @@ describe("the next membership change", () => {
     ],
   ];
 
-  test.each(cases)("%s", (_, expected, members, strangers, rules) => {
-    expect(planned(members, strangers, rules)).toBe(expected);
+  test.each(cases)("%s", (_, expected, members, joiners, rules) => {
+    expect(formatPlan(members, joiners, rules)).toBe(expected);
   });
 });

@@ -5,16 +5,16 @@ import { type SimulatedNode, SimulatedPresence } from "./simulated-presence.js";
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());
 
-const pass = (ms: number) => vi.advanceTimersByTimeAsync(ms);
+const advance = (ms: number) => vi.advanceTimersByTimeAsync(ms);
 
-async function started(
+async function startSimulation(
   delaysMs = [1, 5, 50],
   workerId?: string,
   setUp?: (node: SimulatedNode, at: number) => void,
 ) {
   vi.clearAllTimers();
   const mesh = new SimulatedPresence(delaysMs, workerId, setUp);
-  await pass(500);
+  await advance(500);
   return mesh;
 }
 
@@ -59,7 +59,7 @@ test.for([
       fc.subarray([0, 1, 2, 3]),
       fc.array(step, { minLength: 4, maxLength: 14 }),
       async (delaysMs, proxied, steps) => {
-        const mesh = await started(delaysMs, id, (node, at) => {
+        const mesh = await startSimulation(delaysMs, id, (node, at) => {
           node.isProxied = node.hasSidecar = proxied.includes(at);
         });
         for (const { fault, nodes, elects, waitMs } of steps) {
@@ -67,7 +67,7 @@ test.for([
             .filter((node, at) => nodes.includes(at) && node.id !== id)
             .forEach(FAULTS[fault]);
           if (elects) mesh.elect();
-          await pass(waitMs);
+          await advance(waitMs);
         }
         if (mesh.verdicts.length > 0) runsWithVerdict += 1;
         expect(unsafeVerdicts(mesh)).toEqual([]);
@@ -79,12 +79,12 @@ test.for([
 });
 
 test("a close that is noticed late causes no verdict before the worker aborts", async () => {
-  const mesh = await started([1, 1]);
+  const mesh = await startSimulation([1, 1]);
   FAULTS.lag(mesh.node("n1"));
   FAULTS.lockOut(mesh.node("n1"));
-  await pass(5_600);
+  await advance(5_600);
   FAULTS.stop(mesh.node("n2"));
-  await pass(5_000);
+  await advance(5_000);
 
   expect(unsafeVerdicts(mesh)).toEqual([]);
 });
@@ -93,17 +93,17 @@ test.for(["kill", "lockOut"] as const)(
   "presence that returns between two inquiries and ends with a %s restarts the grace period",
   async (fault) => {
     for (let offsetMs = 0; offsetMs < 100; offsetMs += 10) {
-      const mesh = await started([1, 1]);
+      const mesh = await startSimulation([1, 1]);
       const node = mesh.node("n2");
-      await pass(offsetMs);
+      await advance(offsetMs);
       FAULTS.lockOut(mesh.node("n1"));
       node.reset();
       node.blackhole();
-      await pass(550);
+      await advance(550);
       node.heal();
-      await pass(10);
+      await advance(10);
       FAULTS[fault](node);
-      await pass(2_000);
+      await advance(2_000);
 
       expect(mesh.verdicts).not.toEqual([]);
       expect(unsafeVerdicts(mesh)).toEqual([]);
@@ -114,11 +114,11 @@ test.for(["kill", "lockOut"] as const)(
 test.for([5, 14, 20, 31])(
   "a worker is safe if its last witness lost the leader %i s ago",
   async (seconds) => {
-    const mesh = await started([1, 1]);
+    const mesh = await startSimulation([1, 1]);
     FAULTS.cutFromLeader(mesh.node("n2"));
-    await pass(seconds * 1_000);
+    await advance(seconds * 1_000);
     FAULTS.lockOut(mesh.node("n1"));
-    await pass(6_000);
+    await advance(6_000);
 
     expect(unsafeVerdicts(mesh)).toEqual([]);
     expect(mesh.verdicts.length > 0).toBe(seconds > 30);
@@ -126,11 +126,11 @@ test.for([5, 14, 20, 31])(
 );
 
 test("a worker stops relying on a silent witness before that witness forgets it", async () => {
-  const mesh = await started([1, 1]);
+  const mesh = await startSimulation([1, 1]);
   mesh.node("n2").blackhole();
-  await pass(7_000);
+  await advance(7_000);
   FAULTS.lockOut(mesh.node("n1"));
-  await pass(6_000);
+  await advance(6_000);
 
   expect(mesh.verdicts).not.toEqual([]);
   expect(unsafeVerdicts(mesh)).toEqual([]);
@@ -143,59 +143,59 @@ test.for([
   ["kill", 2],
   ["lockOut", 2],
 ] as const)("%s of %i nodes for 20 s interrupts nothing", async ([fault, count]) => {
-  const mesh = await started();
+  const mesh = await startSimulation();
   mesh.nodes.slice(0, count).forEach(FAULTS[fault]);
-  await pass(20_000);
+  await advance(20_000);
   mesh.nodes.forEach(FAULTS.repair);
-  await pass(10_000);
+  await advance(10_000);
 
   expect([mesh.aborts, mesh.verdicts]).toEqual([[], []]);
 });
 
 test.for([100, 300, 500])("a lockout of %i ms interrupts nothing", async (ms) => {
-  const mesh = await started([1, 1, 1]);
+  const mesh = await startSimulation([1, 1, 1]);
   mesh.nodes.forEach(FAULTS.lockOut);
-  await pass(ms);
+  await advance(ms);
   mesh.nodes.forEach(FAULTS.repair);
-  await pass(10_000);
+  await advance(10_000);
 
   expect([mesh.aborts, mesh.verdicts]).toEqual([[], []]);
 });
 
 test("a slow inquiry does not count toward the grace period", async () => {
   for (let offsetMs = 0; offsetMs < 1_000; offsetMs += 100) {
-    const mesh = await started([1, 1]);
+    const mesh = await startSimulation([1, 1]);
     const [fast, slow] = [mesh.node("n1"), mesh.node("n2")];
     FAULTS.lockOut(fast);
-    await pass(7_000 + offsetMs);
+    await advance(7_000 + offsetMs);
     FAULTS.lockOut(slow);
-    await pass(450);
+    await advance(450);
     slow.delayMs = 450;
-    await pass(60);
+    await advance(60);
     FAULTS.repair(fast);
-    await pass(3_000);
+    await advance(3_000);
 
     expect(unsafeVerdicts(mesh)).toEqual([]);
   }
 });
 
 test("a lease granted between two inquiries restarts the grace period", async () => {
-  const mesh = await started([1, 1]);
+  const mesh = await startSimulation([1, 1]);
   mesh.nodes.forEach(FAULTS.lockOut);
-  await pass(850);
+  await advance(850);
   mesh.lastGrantMs = Date.now();
-  await pass(2_000);
+  await advance(2_000);
 
   expect(mesh.verdicts[0]).toBeGreaterThanOrEqual(mesh.lastGrantMs + 900);
 });
 
 test("repeated resets by a witness that has lost the leader do not postpone the abort", async () => {
-  const mesh = await started([1, 1]);
+  const mesh = await startSimulation([1, 1]);
   FAULTS.cutFromLeader(mesh.node("n2"));
-  await pass(31_000);
+  await advance(31_000);
   FAULTS.lockOut(mesh.node("n1"));
   for (let resets = 0; resets < 6; resets += 1) {
-    await pass(300);
+    await advance(300);
     mesh.node("n2").reset();
   }
 
@@ -203,22 +203,22 @@ test("repeated resets by a witness that has lost the leader do not postpone the 
   expect(unsafeVerdicts(mesh)).toEqual([]);
 });
 
-test.for([0, 1])("a crash is detected within 1.2 s with %i nodes down", async (down) => {
-  const mesh = await started([1, 1, 1]);
-  mesh.nodes.slice(0, down).forEach(FAULTS.kill);
+test.for([0, 1])("a crash is detected within 1.2 s with %i nodes down", async (downCount) => {
+  const mesh = await startSimulation([1, 1, 1]);
+  mesh.nodes.slice(0, downCount).forEach(FAULTS.kill);
   mesh.worker.stop();
-  await pass(1_200);
+  await advance(1_200);
 
   expect(mesh.verdicts).not.toEqual([]);
 });
 
 test("a node is dead within 600 ms only if its streams closed and its port rejects connections", async () => {
   const verdicts = async (closes: boolean, rejects: boolean, ms: number) => {
-    const mesh = await started([1, 1, 1], "n1");
+    const mesh = await startSimulation([1, 1, 1], "n1");
     if (closes) mesh.worker.stop();
     else mesh.nodes.forEach(FAULTS.blackhole);
     if (rejects) mesh.node("n1").stop(false);
-    await pass(ms);
+    await advance(ms);
     return mesh.verdicts.length;
   };
 
@@ -230,28 +230,28 @@ test("a node is dead within 600 ms only if its streams closed and its port rejec
 test.for([true, false])(
   "a killed node behind a sidecar (recognized: %s) is detected within 6 s",
   async (isProxied) => {
-    const mesh = await started([1, 1, 1], "n1", (node) =>
+    const mesh = await startSimulation([1, 1, 1], "n1", (node) =>
       Object.assign(node, { isProxied, hasSidecar: true }),
     );
     mesh.worker.stop();
     FAULTS.kill(mesh.node("n1"));
-    await pass(6_000);
+    await advance(6_000);
 
     expect(mesh.verdicts).not.toEqual([]);
   },
 );
 
 test("the last surviving node keeps its tasks", async () => {
-  const mesh = await started([1, 1, 1], "n1");
+  const mesh = await startSimulation([1, 1, 1], "n1");
   mesh.nodes.slice(1).forEach(FAULTS.kill);
-  await pass(20_000);
+  await advance(20_000);
 
   expect(mesh.aborts).toEqual([]);
 });
 
 describe("behind one balanced address", () => {
   const behindBalancer = () =>
-    started([20, 1, 1, 1], undefined, (node, at) =>
+    startSimulation([20, 1, 1, 1], undefined, (node, at) =>
       Object.assign(node, { isProxied: true, isFirewalled: at > 0 }),
     );
 
@@ -259,11 +259,11 @@ describe("behind one balanced address", () => {
     const mesh = await behindBalancer();
     for (let outages = 0; outages < 5; outages += 1) {
       FAULTS.lockOut(mesh.node("n1"));
-      await pass(ms);
+      await advance(ms);
       FAULTS.repair(mesh.node("n1"));
-      await pass(700);
+      await advance(700);
     }
-    await pass(15_000);
+    await advance(15_000);
 
     expect([mesh.aborts, mesh.verdicts]).toEqual([[], []]);
   });
@@ -273,9 +273,9 @@ describe("behind one balanced address", () => {
     const node = mesh.node("n1");
     node.isFirewalled = true;
     node.reset();
-    await pass(500);
+    await advance(500);
     node.isFirewalled = false;
-    await pass(15_000);
+    await advance(15_000);
 
     expect([mesh.aborts, mesh.verdicts]).toEqual([[], []]);
   });
@@ -283,7 +283,7 @@ describe("behind one balanced address", () => {
   test("a crash is detected within 6 s", async () => {
     const mesh = await behindBalancer();
     mesh.worker.stop();
-    await pass(6_000);
+    await advance(6_000);
 
     expect(mesh.verdicts).not.toEqual([]);
   });
@@ -291,9 +291,9 @@ describe("behind one balanced address", () => {
   test("a crash is detected although a member stalls during the grace period", async () => {
     const mesh = await behindBalancer();
     mesh.worker.stop();
-    await pass(4_000);
+    await advance(4_000);
     FAULTS.stall(mesh.node("n2"));
-    await pass(3_000);
+    await advance(3_000);
 
     expect(mesh.verdicts).not.toEqual([]);
   });

@@ -30,7 +30,7 @@ export class SimulatedNode {
   /** Inquiries wait until this time. */
   stalledUntilMs = 0;
   readonly #streams = new Set<(isOk: boolean) => void>();
-  #held: (() => void)[] | undefined;
+  #delayedDeliveries: (() => void)[] | undefined;
 
   constructor(
     readonly id: string,
@@ -43,19 +43,19 @@ export class SimulatedNode {
 
   /** Delays all traffic between the worker and this node until `heal`. */
   blackhole(): void {
-    this.#held ??= [];
+    this.#delayedDeliveries ??= [];
   }
 
   heal(): void {
-    const held = this.#held ?? [];
-    this.#held = undefined;
-    for (const deliver of held) this.#send(deliver);
+    const delayedDeliveries = this.#delayedDeliveries ?? [];
+    this.#delayedDeliveries = undefined;
+    for (const deliver of delayedDeliveries) this.#send(deliver);
   }
 
   /** Resets the streams at both ends, as the protocol assumes. */
   reset(isOk = false): void {
     this.heal();
-    for (const end of this.#streams) end(isOk);
+    for (const closeStream of this.#streams) closeStream(isOk);
   }
 
   stop(isGraceful: boolean): void {
@@ -72,47 +72,48 @@ export class SimulatedNode {
     const { isProxied } = this;
     const isRejected = this.witness === undefined && !this.hasSidecar;
     let lastPing: HoldRequest | undefined;
-    let silence: NodeJS.Timeout | undefined;
-    const end = (isOk: boolean) => {
-      if (!this.#streams.delete(end)) return;
-      clearTimeout(silence);
+    let silenceTimer: NodeJS.Timeout | undefined;
+    const closeStream = (isOk: boolean) => {
+      if (!this.#streams.delete(closeStream)) return;
+      clearTimeout(silenceTimer);
       const ping = isOk ? undefined : lastPing;
-      if (ping !== undefined) setTimeout(() => this.witness?.closed(ping, end), this.closeLagMs);
-      this.#send(() => listener.ended(isOk ? "ok" : isRejected ? "refused" : "broken"));
+      if (ping !== undefined)
+        setTimeout(() => this.witness?.closed(ping, closeStream), this.closeLagMs);
+      this.#send(() => listener.onEnd(isOk ? "ok" : isRejected ? "refused" : "broken"));
     };
-    this.#streams.add(end);
-    if (this.rejects || this.witness === undefined) end(false);
+    this.#streams.add(closeStream);
+    if (this.rejects || this.witness === undefined) closeStream(false);
     return {
       ping: (ping) =>
         this.#send(() => {
-          if (!this.#streams.has(end)) return;
+          if (!this.#streams.has(closeStream)) return;
           lastPing = ping;
-          this.witness?.pinged(ping, end, isProxied);
-          clearTimeout(silence);
-          silence = setTimeout(() => end(true), HEALTHY_MS);
+          this.witness?.onPing(ping, closeStream, isProxied);
+          clearTimeout(silenceTimer);
+          silenceTimer = setTimeout(() => closeStream(true), HEALTHY_MS);
           const vouches = this.silentForMs < WITNESS_CONTACT_MS;
-          this.#send(() => listener.answered({ vouches, proxied: isProxied }));
+          this.#send(() => listener.onResponse({ vouches, proxied: isProxied }));
         }),
-      close: () => this.#send(() => end(false)),
+      close: () => this.#send(() => closeStream(false)),
     };
   };
 
   async inquire(workerId: string, timeoutMs: number): Promise<InquiryResult> {
-    const travel = (ms = this.delayMs) => new Promise((resolve) => setTimeout(resolve, ms));
+    const waitForTransit = (ms = this.delayMs) => new Promise((resolve) => setTimeout(resolve, ms));
     const stallMs = Math.max(0, this.stalledUntilMs - now());
-    await travel(Math.min(timeoutMs, this.delayMs + stallMs));
+    await waitForTransit(Math.min(timeoutMs, this.delayMs + stallMs));
     if (stallMs > timeoutMs) return { kind: "unreachable" };
     if (this.cutFromLeaderAtMs !== undefined) return { kind: "unreachable" };
     if (this.witness === undefined)
       return { kind: this.hasSidecar ? "unreachable" : "not-listening" };
     const testimony = this.witness.testify(workerId);
-    await travel();
+    await waitForTransit();
     return { kind: "answered", testimonies: new Map(testimony ? [[workerId, testimony]] : []) };
   }
 
   #send(deliver: () => void): void {
-    if (this.#held === undefined) setTimeout(deliver, this.delayMs);
-    else this.#held.push(deliver);
+    if (this.#delayedDeliveries === undefined) setTimeout(deliver, this.delayMs);
+    else this.#delayedDeliveries.push(deliver);
   }
 }
 

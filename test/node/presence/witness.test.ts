@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { HEALTHY_MS, VOUCH_MS } from "../../../src/worker/presence/timing.js";
+import { HEALTHY_MS, ATTESTATION_MS } from "../../../src/worker/presence/timing.js";
 import { Witness } from "../../../src/node/presence/witness.js";
 
 const PING = { workerId: "worker~12345678", slot: 0 };
@@ -7,12 +7,12 @@ const PING = { workerId: "worker~12345678", slot: 0 };
 function setUp() {
   const clock = { nowMs: 0 };
   const witness = new Witness(() => clock.nowMs);
-  const open = (pings: number): object => {
+  const openStream = (pings: number): object => {
     const stream = {};
-    for (let sent = 0; sent < pings; sent += 1) witness.pinged(PING, stream);
+    for (let sent = 0; sent < pings; sent += 1) witness.onPing(PING, stream);
     return stream;
   };
-  return { clock, witness, open, testimony: () => witness.testify(PING.workerId) };
+  return { clock, witness, open: openStream, testimony: () => witness.testify(PING.workerId) };
 }
 
 test.for([
@@ -20,37 +20,40 @@ test.for([
   [2, HEALTHY_MS + 1, false],
   [1, 0, false],
 ] as const)("a close after %i pings and %i ms is evidence: %s", ([pings, silenceMs, closed]) => {
-  const { clock, witness, open, testimony } = setUp();
-  const stream = open(pings);
+  const { clock, witness, open: openStream, testimony } = setUp();
+  const stream = openStream(pings);
   clock.nowMs += silenceMs;
   witness.closed(PING, stream);
 
   expect(testimony()).toMatchObject({ closed });
 });
 
-test.for([0, 2])("a late ping on a stream abandoned after %i pings does not hide the next stream", (pings) => {
-  const { witness, open, testimony } = setUp();
-  const abandoned = open(pings);
-  open(2);
-  witness.pinged(PING, abandoned);
-  witness.closed(PING, abandoned);
+test.for([0, 2])(
+  "a late ping on a stream abandoned after %i pings does not hide the next stream",
+  (pings) => {
+    const { witness, open: openStream, testimony } = setUp();
+    const abandoned = openStream(pings);
+    openStream(2);
+    witness.onPing(PING, abandoned);
+    witness.closed(PING, abandoned);
 
-  expect(testimony()).toMatchObject({ present: true });
-});
+    expect(testimony()).toMatchObject({ present: true });
+  },
+);
 
 test("an abandoned stream does not hide a crash once its successor is established", () => {
-  const { witness, open, testimony } = setUp();
-  open(2);
-  witness.closed(PING, open(2));
+  const { witness, open: openStream, testimony } = setUp();
+  openStream(2);
+  witness.closed(PING, openStream(2));
 
   expect(testimony()).toMatchObject({ present: false, closed: true });
 });
 
 test("the streams remembered for a worker are limited, and expire", () => {
-  const { clock, open } = setUp();
-  for (let streams = 0; streams < 64; streams += 1) open(1);
-  expect(() => open(1)).toThrow("64 presence streams");
+  const { clock, open: openStream } = setUp();
+  for (let streams = 0; streams < 64; streams += 1) openStream(1);
+  expect(() => openStream(1)).toThrow("64 presence streams");
 
-  clock.nowMs += VOUCH_MS;
-  expect(() => open(1)).not.toThrow();
+  clock.nowMs += ATTESTATION_MS;
+  expect(() => openStream(1)).not.toThrow();
 });

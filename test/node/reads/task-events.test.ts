@@ -14,7 +14,7 @@ import {
 } from "../../../src/queue/redis/records/event-record.js";
 
 const CHANGES_PER_RECORD = 100;
-const EVERYTHING = { ...WatchTasksRequest.decode(new Uint8Array()), fromIndex: 1, batched: true };
+const WATCH_ALL = { ...WatchTasksRequest.decode(new Uint8Array()), fromIndex: 1, batched: true };
 
 function record(index: number): EventRecord {
   const changes = Array.from({ length: CHANGES_PER_RECORD }, (_, position) => ({
@@ -34,7 +34,7 @@ function nodeWith(records: number, inMemoryFrom: number) {
     tail: {
       open: () => () => undefined,
       from: (from) => (from.index < inMemoryFrom ? undefined : after(from)),
-      changed: (_timeoutMs, signal) =>
+      waitForRecord: (_timeoutMs, signal) =>
         new Promise((resolve) => signal.addEventListener("abort", () => resolve(), { once: true })),
     },
     reader: {
@@ -52,14 +52,14 @@ function nodeWith(records: number, inMemoryFrom: number) {
 }
 
 /** Collects a watcher's batches until it has received `records` of them. */
-async function told(
+async function collectBatches(
   events: TaskEvents,
   records: number,
   onBatch: (batch: WatchTasksResponse) => void = () => undefined,
 ): Promise<readonly WatchTasksResponse[]> {
   const stop = new AbortController();
   const batches: WatchTasksResponse[] = [];
-  for await (const batch of events.watch(EVERYTHING, stop.signal)) {
+  for await (const batch of events.watch(WATCH_ALL, stop.signal)) {
     if (batch.changes.length === 0) continue;
     onBatch(batch);
     batches.push(batch);
@@ -71,7 +71,7 @@ async function told(
 describe("task watchers", () => {
   test("share the messages of the records that are in memory", async () => {
     const { events, records } = nodeWith(5, 1);
-    const [one, other] = await Promise.all([told(events, 5), told(events, 5)]);
+    const [one, other] = await Promise.all([collectBatches(events, 5), collectBatches(events, 5)]);
     expect(one.map(({ changes }) => changes)).toEqual(records.map(({ changes }) => changes));
     // The first read comes from Redis.
     const shared = one.filter((batch, at) => batch === other[at]);
@@ -80,25 +80,27 @@ describe("task watchers", () => {
 
   test("together receive a limited number of changes per event loop turn", async () => {
     const { events } = nodeWith(60, 1);
-    let inThisTurn = 0;
-    let most = 0;
-    let watching = 50;
-    const watches = Array.from({ length: watching }, () =>
-      told(events, 60, ({ changes }) => (inThisTurn += changes.length)).then(() => (watching -= 1)),
+    let changesThisTurn = 0;
+    let maxPerTurn = 0;
+    let activeWatchers = 50;
+    const watches = Array.from({ length: activeWatchers }, () =>
+      collectBatches(events, 60, ({ changes }) => (changesThisTurn += changes.length)).then(
+        () => (activeWatchers -= 1),
+      ),
     );
-    while (watching > 0) {
-      most = Math.max(most, inThisTurn);
-      inThisTurn = 0;
+    while (activeWatchers > 0) {
+      maxPerTurn = Math.max(maxPerTurn, changesThisTurn);
+      changesThisTurn = 0;
       await nextTurn();
     }
     await Promise.all(watches);
-    expect(most).toBeGreaterThan(0);
-    expect(most).toBeLessThanOrEqual(2_000 + CHANGES_PER_RECORD);
+    expect(maxPerTurn).toBeGreaterThan(0);
+    expect(maxPerTurn).toBeLessThanOrEqual(2_000 + CHANGES_PER_RECORD);
   });
 
   test("read small pages from Redis while they are behind the in-memory records", async () => {
     const { events, pageSizes, records } = nodeWith(40, 1_000);
-    const batches = await told(events, 40);
+    const batches = await collectBatches(events, 40);
     expect(batches.flatMap(({ changes }) => changes)).toEqual(
       records.flatMap(({ changes }) => changes),
     );

@@ -18,17 +18,17 @@ const finished = (id: string, $case: "completed" | "retry"): QueueChange => ({
         : { $case, value: { error: undefined, timedOut: false, runAtMs: 5 } },
   },
 });
-const tell = (feed: TaskFeed, ...changes: QueueChange[]): void =>
-  feed.applied({ index: 7, term: 1, changes, changesSettings: false });
+const applyChanges = (feed: TaskFeed, ...changes: QueueChange[]): void =>
+  feed.onApplied({ index: 7, term: 1, changes, changesSettings: false });
 
 describe("a call that waits for a task", () => {
   test("resolves with the index that finished it, and ignores a retried attempt", async () => {
     const feed = new TaskFeed();
     const ended = feed.watch("a", 10_000, new AbortController().signal).ended;
 
-    tell(feed, finished("a", "retry"), finished("b", "completed"));
+    applyChanges(feed, finished("a", "retry"), finished("b", "completed"));
     expect(await stateOf(ended)).toBe("open");
-    tell(feed, finished("a", "completed"));
+    applyChanges(feed, finished("a", "completed"));
 
     expect(await ended).toBe(7);
   });
@@ -36,26 +36,26 @@ describe("a call that waits for a task", () => {
   test("wakes when dependencies are settled, unless the task has none", async () => {
     const feed = new TaskFeed();
     const dependent = feed.watch("a", 10_000, new AbortController().signal);
-    const plain = feed.watch("b", 10_000, new AbortController().signal);
-    plain.dependsOnNone();
+    const independent = feed.watch("b", 10_000, new AbortController().signal);
+    independent.markIndependent();
 
-    tell(feed, { kind: "settled" });
+    applyChanges(feed, { kind: "settled" });
 
     expect(await dependent.ended).toBe(7);
-    expect(await stateOf(plain.ended)).toBe("open");
-    tell(feed, { kind: "cancelled", taskId: "b", running: undefined });
-    expect(await plain.ended).toBe(7);
+    expect(await stateOf(independent.ended)).toBe("open");
+    applyChanges(feed, { kind: "cancelled", taskId: "b", running: undefined });
+    expect(await independent.ended).toBe(7);
   });
 
   test("wakes for every task when a snapshot is restored", async () => {
     const feed = new TaskFeed();
     const dependent = feed.watch("a", 10_000, new AbortController().signal);
-    const plain = feed.watch("b", 10_000, new AbortController().signal);
-    plain.dependsOnNone();
+    const independent = feed.watch("b", 10_000, new AbortController().signal);
+    independent.markIndependent();
 
-    feed.restored(40);
+    feed.onRestored(40);
 
-    expect(await Promise.all([dependent.ended, plain.ended])).toEqual([40, 40]);
+    expect(await Promise.all([dependent.ended, independent.ended])).toEqual([40, 40]);
   });
 
   test("times out", async () => {
@@ -64,13 +64,13 @@ describe("a call that waits for a task", () => {
 
   test("returns immediately if the caller aborts before or during the wait", async () => {
     const feed = new TaskFeed();
-    const gone = new AbortController();
-    gone.abort();
-    const leaving = new AbortController();
+    const abortedBefore = new AbortController();
+    abortedBefore.abort();
+    const abortedDuring = new AbortController();
 
-    const before = feed.watch("a", 60_000, gone.signal).ended;
-    const after = feed.watch("a", 60_000, leaving.signal).ended;
-    leaving.abort();
+    const before = feed.watch("a", 60_000, abortedBefore.signal).ended;
+    const after = feed.watch("a", 60_000, abortedDuring.signal).ended;
+    abortedDuring.abort();
 
     expect(await stateOf(before)).toBe("kept");
     expect(await stateOf(after)).toBe("kept");

@@ -26,14 +26,14 @@ withFreshRedis((_redis, fresh) => (log = fresh));
 
 /** Longer than any test. */
 const LONG_MS = 600_000;
-const NOTHING_ASKED = GetTaskRequest.decode(new Uint8Array());
+const EMPTY_REQUEST = GetTaskRequest.decode(new Uint8Array());
 
 const unused = (): never => {
   throw new Error("unexpected call");
 };
 
 const NO_READER = {
-  reflecting: unused,
+  readAtIndex: unused,
   getTask: unused,
   list: unused,
   count: unused,
@@ -59,11 +59,11 @@ interface Node {
 }
 
 /** Fakes the applied-index notifications of a Redis that lags behind the log. */
-class AppliedSoFar {
+class FakeAppliedWatch {
   #onReached: (() => void) | undefined;
-  readonly furthest: number;
+  readonly highestIndex: number;
   constructor(public applied: number) {
-    this.furthest = applied;
+    this.highestIndex = applied;
   }
 
   waitFor(index: number): Promise<boolean> {
@@ -73,7 +73,7 @@ class AppliedSoFar {
   isAwaited(): Promise<void> {
     return vi.waitFor(() => expect(this.#onReached).toBeDefined());
   }
-  hear(applied: number): void {
+  publish(applied: number): void {
     this.applied = applied;
     this.#onReached?.();
   }
@@ -84,7 +84,7 @@ function readsOf({
   connected = true,
   definitions = new DefinitionCache(1_000),
   applied = committed,
-  watch = { applied, furthest: applied, waitFor: (index) => Promise.resolve(index <= applied) },
+  watch = { applied, highestIndex: applied, waitFor: (index) => Promise.resolve(index <= applied) },
   reader = connected ? log.reader : NO_READER,
   table = new AssignmentTable(),
   feed = new TaskFeed(),
@@ -105,29 +105,29 @@ function readsOf({
   });
 }
 
-function read(asked: Partial<GetTaskRequest>, node: Node): Promise<Task> {
-  const request = { ...NOTHING_ASKED, id: "a", ...asked };
+function read(query: Partial<GetTaskRequest>, node: Node): Promise<Task> {
+  const request = { ...EMPTY_REQUEST, id: "a", ...query };
   return readsOf(node).get(request, new AbortController().signal);
 }
 
 test.each([{ minIndex: 3 }, { linearizable: true }])(
   "a read that must reflect an entry waits for the server that it reads from: %o",
-  async (asked) => {
+  async (query) => {
     await log.append(submit("a"));
 
-    const told = read(asked, { committed: 3 });
+    const result = read(query, { committed: 3 });
     await log.append(assign(["a"]));
     await log.append(finish(completed("a", 2)));
 
-    expect((await told).status).toBe(TaskStatus.COMPLETED);
+    expect((await result).status).toBe(TaskStatus.COMPLETED);
   },
 );
 
 test("a task that has not reached Redis yet is not reported as missing", async () => {
-  const told = read({}, { committed: 1 });
+  const result = read({}, { committed: 1 });
   await log.append(submit("a"));
 
-  expect((await told).status).toBe(TaskStatus.PENDING);
+  expect((await result).status).toBe(TaskStatus.PENDING);
 });
 
 test("a linearizable read at a node that is stopping can be retried elsewhere", async () => {
@@ -138,72 +138,75 @@ test("a linearizable read at a node that is stopping can be retried elsewhere", 
   });
 });
 
-const EVERY_TASK = ListTasksRequest.decode(new Uint8Array());
-const TO_CANCEL = { ...CountTasksRequest.decode(new Uint8Array()), action: TaskAction.CANCEL };
+const LIST_ALL = ListTasksRequest.decode(new Uint8Array());
+const COUNT_CANCELLABLE = {
+  ...CountTasksRequest.decode(new Uint8Array()),
+  action: TaskAction.CANCEL,
+};
 
 test.each([
-  ["page", async (reads: NodeTaskReads) => (await reads.list(EVERY_TASK)).tasks.length],
-  ["count", async (reads: NodeTaskReads) => (await reads.count(TO_CANCEL)).count],
+  ["page", async (reads: NodeTaskReads) => (await reads.list(LIST_ALL)).tasks.length],
+  ["count", async (reads: NodeTaskReads) => (await reads.count(COUNT_CANCELLABLE)).count],
 ])("a %s waits briefly for Redis to catch up with the log", async (_, tasksOf) => {
-  const watch = new AppliedSoFar(0);
-  const told = tasksOf(readsOf({ committed: 1, watch }));
+  const watch = new FakeAppliedWatch(0);
+  const result = tasksOf(readsOf({ committed: 1, watch }));
   await watch.isAwaited();
   await log.append(submit("a"));
-  watch.hear(1);
+  watch.publish(1);
 
-  expect(await told).toBe(1);
+  expect(await result).toBe(1);
 });
 
 test("a count that would omit acknowledged tasks is rejected", async () => {
   const reads = readsOf({ committed: 2, applied: 1 });
 
-  await expect(reads.count(TO_CANCEL)).rejects.toMatchObject({ code: "redis_unavailable" });
+  await expect(reads.count(COUNT_CANCELLABLE)).rejects.toMatchObject({ code: "redis_unavailable" });
 });
 
 describe("a wait for a task that has finished in the log but not in Redis", () => {
-  const ended = new DefinitionCache(1_000);
-  ended.add([definition("a")]);
-  ended.markEnded("a");
-  const waits = { waitMs: LONG_MS };
-  const settle = async (): Promise<void> => {
+  const finishedDefinitions = new DefinitionCache(1_000);
+  finishedDefinitions.add([definition("a")]);
+  finishedDefinitions.markFinished("a");
+  const longWait = { waitMs: LONG_MS };
+  const completeTask = async (): Promise<void> => {
     await log.append(assign(["a"]));
     await log.append(finish(completed("a", 2)));
   };
 
   test("returns once Redis has the result", async () => {
     await log.append(submit("a"));
-    const redis = new AppliedSoFar(1);
+    const redis = new FakeAppliedWatch(1);
 
-    const told = read(waits, { committed: 3, definitions: ended, watch: redis });
+    const result = read(longWait, { committed: 3, definitions: finishedDefinitions, watch: redis });
     await redis.isAwaited();
-    await settle();
-    redis.hear(3);
+    await completeTask();
+    redis.publish(3);
 
-    expect((await told).status).toBe(TaskStatus.COMPLETED);
+    expect((await result).status).toBe(TaskStatus.COMPLETED);
   });
 
   test("returns once Redis is available again", async () => {
     await log.append(submit("a"));
-    await settle();
+    await completeTask();
     let tries = 0;
     const reader: TaskReadsOptions["reader"] = {
       ...NO_READER,
       getTask: (id) => log.reader.getTask(id),
-      reflecting: (index, see) => {
+      readAtIndex: (index, readState) => {
         tries += 1;
         if (tries < 3) return Promise.reject(new RedisUnavailable(new Error("away")));
-        return log.reader.reflecting(index, see);
+        return log.reader.readAtIndex(index, readState);
       },
     };
 
-    const told = await read(waits, { committed: 3, definitions: ended, reader });
+    const result = await read(longWait, { committed: 3, definitions: finishedDefinitions, reader });
 
-    expect(told.status).toBe(TaskStatus.COMPLETED);
+    expect(result.status).toBe(TaskStatus.COMPLETED);
   });
 });
 
 describe("a wait for a running task", () => {
-  const END = 3;
+  const FINISH_INDEX = 3;
   let reads: number;
   let reader: TaskReadsOptions["reader"];
   let table: AssignmentTable;
@@ -212,7 +215,7 @@ describe("a wait for a running task", () => {
     reads = 0;
     reader = {
       ...NO_READER,
-      reflecting: (index, see) => log.reader.reflecting(index, see),
+      readAtIndex: (index, readState) => log.reader.readAtIndex(index, readState),
       getTask: (id) => {
         reads += 1;
         return log.reader.getTask(id);
@@ -226,42 +229,47 @@ describe("a wait for a running task", () => {
 
   test("reads Redis once, when the log finishes the task", async () => {
     const feed = new TaskFeed();
-    const watch = new AppliedSoFar(2);
-    const told = read({ waitMs: LONG_MS }, { committed: 2, watch, reader, table, feed });
-    const ends = finish(completed("a", 2));
-    await log.append(ends);
-    watch.hear(END);
-    const batch = { atMs: AT_MS, commands: [{ kind: ends }] };
-    const changes = table.apply(END, batch);
-    feed.applied({ index: END, term: 1, changes, changesSettings: false });
+    const watch = new FakeAppliedWatch(2);
+    const result = read({ waitMs: LONG_MS }, { committed: 2, watch, reader, table, feed });
+    const finishCommand = finish(completed("a", 2));
+    await log.append(finishCommand);
+    watch.publish(FINISH_INDEX);
+    const batch = { atMs: AT_MS, commands: [{ kind: finishCommand }] };
+    const changes = table.apply(FINISH_INDEX, batch);
+    feed.onApplied({ index: FINISH_INDEX, term: 1, changes, changesSettings: false });
 
-    expect((await told).status).toBe(TaskStatus.COMPLETED);
+    expect((await result).status).toBe(TaskStatus.COMPLETED);
     expect(reads).toBe(1);
   });
 
   test("reads the task from Redis if this node's log is behind", async () => {
     await log.append(finish(completed("a", 2)));
-    const told = await read({ waitMs: LONG_MS }, { committed: 2, applied: END, reader, table });
+    const result = await read(
+      { waitMs: LONG_MS },
+      { committed: 2, applied: FINISH_INDEX, reader, table },
+    );
 
-    expect(told.status).toBe(TaskStatus.COMPLETED);
+    expect(result.status).toBe(TaskStatus.COMPLETED);
   });
 });
 
 test("a cancelled call stops waiting for Redis", async () => {
   const caller = new AbortController();
-  const gone = new Promise<false>((resolve) =>
+  const aborted = new Promise<false>((resolve) =>
     caller.signal.addEventListener("abort", () => resolve(false)),
   );
   const waitFor = vi.fn<TaskReadsOptions["appliedWatch"]["waitFor"]>((_index, _ms, signal) =>
-    signal === caller.signal ? gone : Promise.reject(new Error("the wait did not receive the caller's signal")),
+    signal === caller.signal
+      ? aborted
+      : Promise.reject(new Error("the wait did not receive the caller's signal")),
   );
-  const watch = { applied: 1, furthest: 1, waitFor };
-  const asked = { ...NOTHING_ASKED, id: "a", waitMs: LONG_MS, minIndex: 9 };
+  const watch = { applied: 1, highestIndex: 1, waitFor };
+  const query = { ...EMPTY_REQUEST, id: "a", waitMs: LONG_MS, minIndex: 9 };
 
-  const told = readsOf({ committed: 1, watch }).get(asked, caller.signal);
+  const result = readsOf({ committed: 1, watch }).get(query, caller.signal);
   caller.abort();
 
-  await expect(told).rejects.toMatchObject({ code: "redis_unavailable" });
+  await expect(result).rejects.toMatchObject({ code: "redis_unavailable" });
   expect(waitFor).toHaveBeenCalled();
 });
 
@@ -271,34 +279,34 @@ describe("if Redis is unavailable or lagging", () => {
 
   test.each([{}, { minIndex: 2 }, { linearizable: true }])(
     "an unfinished task is read from the log: %o",
-    async (asked) => {
-      const told = await read(asked, { committed: 2, connected: false, definitions, applied: 0 });
+    async (query) => {
+      const result = await read(query, { committed: 2, connected: false, definitions, applied: 0 });
 
-      expect(told).toMatchObject({ id: "a", status: TaskStatus.PENDING });
+      expect(result).toMatchObject({ id: "a", status: TaskStatus.PENDING });
     },
   );
 
   test("an unfinished task is also read from the log if Redis only lags", async () => {
-    const told = await read({ minIndex: 2 }, { committed: 2, definitions, applied: 1 });
+    const result = await read({ minIndex: 2 }, { committed: 2, definitions, applied: 1 });
 
-    expect(told).toMatchObject({ id: "a", status: TaskStatus.PENDING });
+    expect(result).toMatchObject({ id: "a", status: TaskStatus.PENDING });
   });
 
   test("a list is rejected until a flushed Redis has been restored", async () => {
-    const watch = { applied: 0, furthest: 2, waitFor: () => Promise.resolve(false) };
+    const watch = { applied: 0, highestIndex: 2, waitFor: () => Promise.resolve(false) };
     const reads = readsOf({ committed: 3, watch });
     await log.append(submit("a"));
 
-    await expect(reads.list(EVERY_TASK)).rejects.toMatchObject({ code: "redis_unavailable" });
+    await expect(reads.list(LIST_ALL)).rejects.toMatchObject({ code: "redis_unavailable" });
 
     await log.append(submit("b"));
-    expect((await reads.list(EVERY_TASK)).tasks).toHaveLength(2);
+    expect((await reads.list(LIST_ALL)).tasks).toHaveLength(2);
   });
 
   test("a timeout reports the requested index and the index that Redis has reached", async () => {
-    const told = read({ minIndex: 99 }, { committed: 2, definitions });
+    const result = read({ minIndex: 99 }, { committed: 2, definitions });
 
-    await expect(told).rejects.toMatchObject({
+    await expect(result).rejects.toMatchObject({
       code: "redis_unavailable",
       message: "Redis reflects entry 2 of the log and has not reached 99 yet",
     });

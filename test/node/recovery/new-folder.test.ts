@@ -11,7 +11,7 @@ import {
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { disksIn, NewFolder } from "../../../src/node/recovery/disks.js";
+import { disksIn, StagedFolder } from "../../../src/node/recovery/disks.js";
 
 let nodes: string;
 let folder: string;
@@ -22,38 +22,38 @@ beforeEach(() => {
 afterEach(() => rmSync(nodes, { recursive: true }));
 
 test("an incomplete folder is invisible to nodes and does not block the next recovery", async () => {
-  const killed = await NewFolder.begin(folder);
+  const killed = await StagedFolder.begin(folder);
   writeFileSync(path.join(killed.aside, "identity"), "half");
   expect(existsSync(folder)).toBe(false);
   expect(await disksIn(nodes)).toEqual([]);
 
-  const made = await NewFolder.begin(folder);
-  expect(readdirSync(made.aside)).toEqual([]);
-  writeFileSync(path.join(made.aside, "identity"), "whole");
-  await made.place();
-  await made.discard();
+  const created = await StagedFolder.begin(folder);
+  expect(readdirSync(created.aside)).toEqual([]);
+  writeFileSync(path.join(created.aside, "identity"), "whole");
+  await created.commit();
+  await created.discard();
 
   expect(readFileSync(path.join(folder, "identity"), "utf8")).toBe("whole");
   expect(readdirSync(nodes)).toEqual(["n1"]);
 });
 
 test("only one of two concurrent recoveries places its folder, intact", async () => {
-  const [first, second] = [await NewFolder.begin(folder), await NewFolder.begin(folder)];
+  const [first, second] = [await StagedFolder.begin(folder), await StagedFolder.begin(folder)];
   writeFileSync(path.join(first.aside, "identity"), "first");
   writeFileSync(path.join(second.aside, "identity"), "second");
 
-  await first.place();
+  await first.commit();
 
-  await expect(second.place()).rejects.toThrow();
+  await expect(second.commit()).rejects.toThrow();
   expect(readFileSync(path.join(folder, "identity"), "utf8")).toBe("first");
 });
 
 test("a recovery never replaces an existing folder", async () => {
-  const made = await NewFolder.begin(folder);
+  const created = await StagedFolder.begin(folder);
   mkdirSync(folder);
   writeFileSync(path.join(folder, "identity"), "came meanwhile");
 
-  await expect(made.place()).rejects.toThrow("is not empty");
-  await expect(NewFolder.begin(folder)).rejects.toThrow("is not empty");
+  await expect(created.commit()).rejects.toThrow("is not empty");
+  await expect(StagedFolder.begin(folder)).rejects.toThrow("is not empty");
   expect(readFileSync(path.join(folder, "identity"), "utf8")).toBe("came meanwhile");
 });

@@ -15,8 +15,8 @@ function entry(index: number, kind: Command["kind"]): Entry {
 }
 
 test("after a recovery, no worker holds a running task or a suspended run", async () => {
-  const blank = Assignment.decode(new Uint8Array());
-  const assignments = ["running", "suspended"].map((taskId) => ({ ...blank, taskId }));
+  const emptyAssignment = Assignment.decode(new Uint8Array());
+  const assignments = ["running", "suspended"].map((taskId) => ({ ...emptyAssignment, taskId }));
   const release = {
     ...{ taskId: "suspended", fence: 2, reason: AttemptOutcome.SUSPENDED, cause: "", runAtMs: 0 },
     suspension: { sleeps: [], events: [wakeEventOf(2)], children: false },

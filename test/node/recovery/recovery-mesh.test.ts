@@ -11,12 +11,12 @@ import {
   planFromSurvivor,
   recoverFromRedis,
   recoverFromSurvivor,
-  unpackAside,
+  unpackToStaging,
 } from "../../../src/node/recovery/recovery.js";
 import { COMPACTING } from "../../support/compacting.js";
 import { EventClient } from "../../support/event-client.js";
 import { RawWorker } from "../../support/raw-worker.js";
-import { killAllNodes, recoverFolder, redisPlaceOf } from "../../support/recovery.js";
+import { killAllNodes, recoverFolder, redisTargetOf } from "../../support/recovery.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";
 
@@ -26,29 +26,29 @@ vi.setConfig({ testTimeout: 2 * WAIT_LIMIT_MS });
 let mesh: TestMesh;
 afterEach(() => mesh.close(), 60_000);
 
-const folders = (): string => path.join(mesh.config.nodes.dataDir, "nodes");
-const folderOf = (id: string): string => path.join(folders(), id);
+const nodesFolder = (): string => path.join(mesh.config.nodes.dataDir, "nodes");
+const folderOf = (id: string): string => path.join(nodesFolder(), id);
 
 /** Kills every node and deletes the disks of those in `lost`. */
-async function disaster(...lost: readonly string[]): Promise<void> {
+async function simulateDisaster(...lost: readonly string[]): Promise<void> {
   await killAllNodes(mesh, ["n1", "n2", "n3"]);
   for (const id of lost) await rm(folderOf(id), { recursive: true });
 }
 
-const planOf = (id: string) => planFromSurvivor(folderOf(id), redisPlaceOf(mesh));
+const planOf = (id: string) => planFromSurvivor(folderOf(id), redisTargetOf(mesh));
 
 async function statusesOf(ids: readonly string[]): Promise<string[]> {
   const tasks = await Promise.all(ids.map((id) => mesh.http.task(id)));
   return [...new Set(tasks.map(({ status }) => status))];
 }
 
-const LATER = { type: "note", delayMs: 3_600_000 };
+const DELAYED_TASK = { type: "note", delayMs: 3_600_000 };
 
 test("a mesh recovered from one survivor has every acknowledged task and can grow again", async () => {
   mesh = await startMesh();
-  const later = (await mesh.submitMany(5, LATER)).map(({ id }) => id);
+  const delayedIds = (await mesh.submitMany(5, DELAYED_TASK)).map(({ id }) => id);
   await mesh.http.expectOk("POST", "/queues/mail/pause");
-  await disaster("n1", "n3");
+  await simulateDisaster("n1", "n3");
 
   const plan = await planOf("n2");
   expect(plan.others.map(({ id, told }) => `${id} ${told}`)).toEqual([
@@ -61,10 +61,10 @@ test("a mesh recovered from one survivor has every acknowledged task and can gro
 
   await mesh.restart("n2");
   await Promise.all([mesh.restart("n1"), mesh.restart("n3")]);
-  await mesh.whole(3);
-  expect(await statusesOf(later)).toEqual(["scheduled"]);
+  await mesh.ready(3);
+  expect(await statusesOf(delayedIds)).toEqual(["scheduled"]);
   for (const { id } of await mesh.submitMany(20, { type: "note" })) {
-    const { status, fence } = await mesh.http.ended(id);
+    const { status, fence } = await mesh.http.waitUntilFinished(id);
     expect(status).toBe("completed");
     expect(fence).toBeGreaterThan(4e11);
   }
@@ -75,7 +75,7 @@ test("a mesh recovered from one survivor has every acknowledged task and can gro
 test("a survivor is not recovered while another voter is running", async () => {
   mesh = await startMesh();
   mesh.kill("n2");
-  await mesh.ended();
+  await mesh.waitForKilledNodes();
 
   const plan = await planOf("n2");
 
@@ -85,29 +85,29 @@ test("a survivor is not recovered while another voter is running", async () => {
 test("the plan lists the tasks that the survivor lacks, and Redis is reset to the survivor's state", async () => {
   mesh = await startMesh();
   await mesh.leaderAmong(["n1", "n2", "n3"]);
-  const behind = await mesh.follower();
-  const [kept] = await mesh.submitMany(1, LATER);
-  await waitFor(`${behind} has replicated the task`, async () => {
+  const lagging = await mesh.follower();
+  const [replicated] = await mesh.submitMany(1, DELAYED_TASK);
+  await waitFor(`${lagging} has replicated the task`, async () => {
     const { members } = await mesh.http.cluster();
     const indexes = members.map(({ matchIndex }) => matchIndex);
     return Math.min(...indexes) === Math.max(...indexes);
   });
-  mesh.faults.isolate(behind);
-  const lost = (await mesh.submitMany(3, LATER)).map(({ id }) => id);
+  mesh.faults.isolate(lagging);
+  const lost = (await mesh.submitMany(3, DELAYED_TASK)).map(({ id }) => id);
   await waitFor("Redis shows the new tasks", async () => (await statusesOf(lost)).length === 1);
-  await disaster(...["n1", "n2", "n3"].filter((id) => id !== behind));
+  await simulateDisaster(...["n1", "n2", "n3"].filter((id) => id !== lagging));
 
-  const plan = await planOf(behind);
+  const plan = await planOf(lagging);
   expect(plan.redis?.index).toBeGreaterThan(plan.remains.lastIndex);
   expect(plan.redis?.tasksPast.ids).toEqual(expect.arrayContaining(lost));
-  await recoverFolder(mesh, folderOf(behind));
+  await recoverFolder(mesh, folderOf(lagging));
 
   mesh.faults.heal();
-  await mesh.restart(behind);
-  await mesh.whole(1);
-  await mesh.healthy();
+  await mesh.restart(lagging);
+  await mesh.ready(1);
+  await mesh.waitUntilHealthy();
   await waitFor("Redis matches the survivor's state", async () => {
-    return (await statusesOf([kept?.id ?? ""]))[0] === "scheduled";
+    return (await statusesOf([replicated?.id ?? ""]))[0] === "scheduled";
   });
   // Read through the gateway that acknowledged them, which has not restarted.
   for (const id of lost) {
@@ -121,51 +121,53 @@ test("the plan lists the tasks that the survivor lacks, and Redis is reset to th
 test("a backup taken under load is restored completely, even without Redis data", async () => {
   mesh = await startMesh({ raft: COMPACTING });
   const load = mesh.load();
-  const later = (await mesh.submitMany(5, LATER)).map(({ id }) => id);
+  const delayedIds = (await mesh.submitMany(5, DELAYED_TASK)).map(({ id }) => id);
   const file = path.join(mesh.config.nodes.dataDir, "backup.tgz");
-  await mesh.workGoesOn(100);
+  await mesh.waitForAcknowledgements(100);
   const leader = await mesh.leader();
   for (let round = 0; round < 5; round += 1) {
     const now = (): Date => new Date();
     await backUp({ folder: folderOf(leader), file, mesh: "test", version: "0.0.0", now });
-    await mesh.workGoesOn(50);
+    await mesh.waitForAcknowledgements(50);
   }
   await load.stop();
-  await disaster("n1", "n2", "n3");
+  await simulateDisaster("n1", "n2", "n3");
   await mesh.wipeRedis();
 
-  const { manifest, made } = await unpackAside(file, folders());
+  const { manifest, staged: unpacked } = await unpackToStaging(file, nodesFolder());
   expect(existsSync(folderOf(leader))).toBe(false);
-  await recoverFolder(mesh, made.aside);
-  await made.place();
+  await recoverFolder(mesh, unpacked.aside);
+  await unpacked.commit();
 
   expect(manifest.nodeId).toBe(leader);
   await mesh.restart(leader);
-  await mesh.whole(1);
-  await waitFor("Redis is restored", async () => (await statusesOf(later))[0] === "scheduled");
+  await mesh.ready(1);
+  await waitFor("Redis is restored", async () => (await statusesOf(delayedIds))[0] === "scheduled");
   expect(await mesh.contradictions()).toEqual([]);
 });
 
 test("recovery from Redis alone restores tasks and settings, and reruns running tasks", async () => {
   mesh = await startMesh();
-  const later = (await mesh.submitMany(5, LATER)).map(({ id }) => id);
+  const delayedIds = (await mesh.submitMany(5, DELAYED_TASK)).map(({ id }) => id);
   const running = (await mesh.submitMany(3, { type: "hold", data: { ms: 300 } })).map(
     ({ id }) => id,
   );
-  const keptIndex = () =>
-    mesh.redis.ask(async (client) => Number(await client.hget("{tm:test}:settings", "index")));
-  await waitFor("Redis has the initial settings", async () => (await keptIndex()) > 0);
-  const before = await keptIndex();
+  const settingsIndex = () =>
+    mesh.redis.withClient(async (client) =>
+      Number(await client.hget("{tm:test}:settings", "index")),
+    );
+  await waitFor("Redis has the initial settings", async () => (await settingsIndex()) > 0);
+  const before = await settingsIndex();
   await mesh.http.expectOk("POST", "/queues/mail/pause");
-  await waitFor("Redis has the queue's pause", async () => (await keptIndex()) > before);
+  await waitFor("Redis has the queue's pause", async () => (await settingsIndex()) > before);
   await waitFor("Redis shows all scheduled tasks", async () => {
     const { scheduled } = await mesh.http.counts();
     return scheduled === 5;
   });
-  await disaster("n1", "n2", "n3");
+  await simulateDisaster("n1", "n2", "n3");
 
   const options = {
-    place: redisPlaceOf(mesh),
+    target: redisTargetOf(mesh),
     address: mesh.addressOf("n1"),
     folder: folderOf("n1"),
     nodeId: "n1",
@@ -178,9 +180,10 @@ test("recovery from Redis alone restores tasks and settings, and reruns running 
   await recoverFromRedis(options);
 
   await mesh.restart("n1");
-  await mesh.whole(1);
-  expect(await statusesOf(later)).toEqual(["scheduled"]);
-  for (const id of running) expect((await mesh.http.ended(id)).status).toBe("completed");
+  await mesh.ready(1);
+  expect(await statusesOf(delayedIds)).toEqual(["scheduled"]);
+  for (const id of running)
+    expect((await mesh.http.waitUntilFinished(id)).status).toBe("completed");
   expect(await mesh.http.expectOk("GET", "/queues/mail")).toMatchObject({ paused: true });
   expect(await mesh.contradictions()).toEqual([]);
 });
@@ -195,8 +198,10 @@ test("restoring a backup revokes a live worker's attempts, and never repeats a f
     const held = assigned.slice(-1).map(({ taskId, fence }) => ({ taskId, fence }));
     const worker = new RawWorker(mesh.addressOf("n1"), (task) => assigned.push(task));
     worker.hello({ types: ["outside"], held, attachment: workers.push(worker) });
-    worker.live();
-    await waitFor("the worker has a lease", () => worker.heard.some(({ $case }) => $case === "lease"));
+    worker.startKeepalives();
+    await waitFor("the worker has a lease", () =>
+      worker.received.some(({ $case }) => $case === "lease"),
+    );
     return worker;
   };
   await attach();
@@ -208,28 +213,31 @@ test("restoring a backup revokes a live worker's attempts, and never repeats a f
   const events = new EventClient(`${mesh.http.url}/events`);
   onTestFinished(() => events.close());
   await waitFor("the watcher is connected", () => events.isOpen);
-  const [lost] = await mesh.submitMany(1, LATER);
-  await waitFor("the watcher has seen a task that is not in the backup", () => events.told.length > 0);
+  const [lost] = await mesh.submitMany(1, DELAYED_TASK);
+  await waitFor(
+    "the watcher has seen a task that is not in the backup",
+    () => events.changes.length > 0,
+  );
 
   // The second restore finds the first one's mesh in Redis, and the third finds nothing.
   for (const losesRedis of [false, false, true]) {
-    const old = assigned.at(-1) as TaskToRun;
-    await disaster("n1");
+    const oldAttempt = assigned.at(-1) as TaskToRun;
+    await simulateDisaster("n1");
     if (losesRedis) await mesh.wipeRedis();
-    const { made } = await unpackAside(file, folders());
-    await recoverFolder(mesh, made.aside);
-    await made.place();
+    const { staged: unpacked } = await unpackToStaging(file, nodesFolder());
+    await recoverFolder(mesh, unpacked.aside);
+    await unpacked.commit();
     await mesh.restart("n1");
     const worker = await attach();
-    worker.report(old, { $case: "result", value: "1" });
+    worker.report(oldAttempt, { $case: "result", value: "1" });
 
-    await waitFor("the task is assigned again", () => assigned.at(-1) !== old);
+    await waitFor("the task is assigned again", () => assigned.at(-1) !== oldAttempt);
     expect(assigned.at(-1)).toMatchObject({ taskId: id, attempt: 1, resumed: true });
-    expect(assigned.at(-1)?.fence).toBeGreaterThan(old.fence);
-    expect(worker.heard.find(({ $case }) => $case === "endings")).toMatchObject({
-      value: { attempts: [{ taskId: id, fence: old.fence }] },
+    expect(assigned.at(-1)?.fence).toBeGreaterThan(oldAttempt.fence);
+    expect(worker.received.find(({ $case }) => $case === "endings")).toMatchObject({
+      value: { attempts: [{ taskId: id, fence: oldAttempt.fence }] },
     });
-    const child = mesh.submitAt("n1", { type: "note", parent: id, parentFence: old.fence });
+    const child = mesh.submitAt("n1", { type: "note", parent: id, parentFence: oldAttempt.fence });
     await expect(child).rejects.toThrow("no running attempt");
     await waitFor("the task is running", async () => (await statusesOf([id]))[0] === "running");
     expect((await mesh.http.task(id)).history).toMatchObject([{ outcome: "handed_back" }]);

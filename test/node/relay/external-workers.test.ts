@@ -16,24 +16,24 @@ const ID = `mailer~${SESSION}`;
 
 type Kind = ReturnType<typeof submit>;
 
-class Stream {
+class FakeStream {
   readonly sent: ToWorker[] = [];
   closedBy: QueueError | undefined;
   /** Delivers a message from the worker. */
-  say: (message: FromWorker) => void = () => undefined;
+  receive: (message: FromWorker) => void = () => undefined;
   /** Signals that all sent messages have been written. */
   written: () => void = () => undefined;
   isSending = false;
   isPaused = false;
   reached: readonly string[] | "all" = "all";
-  reaches = (queue: string): boolean => this.reached === "all" || this.reached.includes(queue);
+  canServe = (queue: string): boolean => this.reached === "all" || this.reached.includes(queue);
   pause = (): void => void (this.isPaused = true);
   resume = (): void => void (this.isPaused = false);
   send = (message: ToWorker): void => void this.sent.push(message);
   close = (reason: QueueError): void => void (this.closedBy = reason);
 
   /** Summarizes the sent messages: "a@2" for an assignment, "-a@2" for its end. */
-  get told(): string[] {
+  get delivered(): string[] {
     return this.sent.flatMap((message) => {
       if (message.$case === "assignments") {
         return message.value.tasks.map(({ taskId, fence }) => `${taskId}@${fence}`);
@@ -45,22 +45,22 @@ class Stream {
 }
 
 /** A fake link to the current leader. */
-class Leader {
-  readonly told: unknown[] = [];
+class FakeLeader {
+  readonly delivered: unknown[] = [];
   agent: LinkedAgent | undefined;
   isFull = false;
   #channel: LinkChannel | undefined;
 
   readonly link = (agent: LinkedAgent) => {
     this.agent = agent;
-    return { follow: () => this.elect(), helloChanged: () => undefined, stop: () => undefined };
+    return { follow: () => this.elect(), resendHello: () => undefined, stop: () => undefined };
   };
 
   elect(): void {
-    const told = (what: unknown): void => void this.told.push(what);
+    const delivered = (message: unknown): void => void this.delivered.push(message);
     const isFull = (): boolean => this.isFull;
     this.#channel ??= {
-      ...{ keepalive: told, reports: told, progress: told, logs: told },
+      ...{ sendKeepalive: delivered, reports: delivered, progress: delivered, logs: delivered },
       get isFull() {
         return isFull();
       },
@@ -68,14 +68,14 @@ class Leader {
     this.agent?.attached(this.#channel);
   }
 
-  fall(): void {
+  stepDown(): void {
     if (this.#channel !== undefined) this.agent?.detached(this.#channel);
     this.#channel = undefined;
   }
 }
 
-function node() {
-  const leader = new Leader();
+function setUpNode() {
+  const leader = new FakeLeader();
   const machine = new QueueMachine();
   const logger = { debug: () => undefined, info: () => undefined };
   const workers = new ExternalWorkers({
@@ -97,14 +97,14 @@ function node() {
   };
   const connect = (
     hello: Partial<ExternalWorkerHello> = {},
-    reached: Stream["reached"] = "all",
-  ): Stream => {
-    const stream = new Stream();
+    reached: FakeStream["reached"] = "all",
+  ): FakeStream => {
+    const stream = new FakeStream();
     stream.reached = reached;
-    const whole = { ...ExternalWorkerHello.decode(new Uint8Array()), attachment: 1, ...hello };
-    const own = { ...whole, name: "mailer", session: SESSION, slots: 4 };
-    const relay = workers.connected(own, stream);
-    stream.say = (message) => relay.received(message);
+    const baseHello = { ...ExternalWorkerHello.decode(new Uint8Array()), attachment: 1, ...hello };
+    const fullHello = { ...baseHello, name: "mailer", session: SESSION, slots: 4 };
+    const relay = workers.connected(fullHello, stream);
+    stream.receive = (message) => relay.received(message);
     stream.written = () => relay.written();
     return stream;
   };
@@ -113,7 +113,7 @@ function node() {
 
 describe("a node that relays for an external worker", () => {
   test("relays only that worker's assignments and endings", () => {
-    const { apply, connect } = node();
+    const { apply, connect } = setUpNode();
     const stream = connect();
 
     apply(submit("a", "b", "c"));
@@ -121,11 +121,11 @@ describe("a node that relays for an external worker", () => {
     apply(completed("a", fence));
     apply(cancel("b"), cancel("c"));
 
-    expect(stream.told).toEqual(["welcome", "a@2", "c@2", "-a@2", "-c@2"]);
+    expect(stream.delivered).toEqual(["welcome", "a@2", "c@2", "-a@2", "-c@2"]);
   });
 
   test("sends a worker that moved from another node exactly what it missed", () => {
-    const { apply, connect } = node();
+    const { apply, connect } = setUpNode();
     apply(submit("ended", "kept", "new"));
     const fence = apply(assign("ended", ID), assign("kept", ID));
     apply(completed("ended", fence), assign("new", ID));
@@ -133,24 +133,24 @@ describe("a node that relays for an external worker", () => {
     const held = ["ended", "kept"].map((taskId) => ({ taskId, fence }));
     const stream = connect({ attachment: 2, seenIndex: fence, held });
 
-    expect(stream.told).toEqual(["welcome", "-ended@2", "new@3"]);
+    expect(stream.delivered).toEqual(["welcome", "-ended@2", "new@3"]);
   });
 
   test("catches up before serving a worker that has seen a later index", () => {
-    const { apply, connect } = node();
+    const { apply, connect } = setUpNode();
     apply(submit("a"));
     const fence = apply(assign("a", ID));
 
     // Another node has already sent the worker entry 3, which ended the attempt.
     const stream = connect({ attachment: 2, seenIndex: 3 });
-    expect(stream.told).toEqual([]);
+    expect(stream.delivered).toEqual([]);
     apply(completed("a", fence));
 
-    expect(stream.told).toEqual(["welcome"]);
+    expect(stream.delivered).toEqual(["welcome"]);
   });
 
   test("coalesces the changes that were applied during a write", () => {
-    const { apply, connect } = node();
+    const { apply, connect } = setUpNode();
     const stream = connect();
     apply(submit("a", "b", "c"));
     const first = apply(assign("a", ID), assign("b", ID));
@@ -163,7 +163,7 @@ describe("a node that relays for an external worker", () => {
     stream.isSending = false;
     stream.written();
 
-    expect(stream.told).toEqual(["welcome", "a@2", "b@2", "-a@2", "-b@2", "c@4", "d@6"]);
+    expect(stream.delivered).toEqual(["welcome", "a@2", "b@2", "-a@2", "-b@2", "c@4", "d@6"]);
     expect(stream.sent.map(({ $case }) => $case)).toEqual([
       "welcome",
       "assignments",
@@ -174,7 +174,7 @@ describe("a node that relays for an external worker", () => {
   });
 
   test("sends an attempt's ending before the task's next assignment", () => {
-    const { apply, connect } = node();
+    const { apply, connect } = setUpNode();
     const stream = connect();
     apply(submit("a"));
     const first = apply(assign("a", ID));
@@ -185,25 +185,25 @@ describe("a node that relays for an external worker", () => {
     stream.isSending = false;
     stream.written();
 
-    expect(stream.told).toEqual(["welcome", "a@2", "-a@2", "a@4"]);
+    expect(stream.delivered).toEqual(["welcome", "a@2", "-a@2", "a@4"]);
   });
 
   test("holds tasks while the worker is not reading, and sends them all when it resumes", () => {
-    const { apply, connect } = node();
+    const { apply, connect } = setUpNode();
     const stream = connect();
     apply(submit("a"));
     stream.isSending = true;
     apply(assign("a", ID));
-    expect(stream.told).toEqual(["welcome"]);
+    expect(stream.delivered).toEqual(["welcome"]);
 
     stream.isSending = false;
     apply(submit("b"), assign("b", ID));
 
-    expect(stream.told).toEqual(["welcome", "a@2", "b@3"]);
+    expect(stream.delivered).toEqual(["welcome", "a@2", "b@3"]);
   });
 
   test("keeps only the newest lease while the worker is not reading, and sends it before any task", () => {
-    const { apply, connect, leader } = node();
+    const { apply, connect, leader } = setUpNode();
     const stream = connect();
     stream.isSending = true;
     apply(submit("a"));
@@ -216,52 +216,52 @@ describe("a node that relays for an external worker", () => {
     stream.written();
     stream.written();
 
-    expect(stream.told).toEqual(["welcome", "lease", "a@2"]);
+    expect(stream.delivered).toEqual(["welcome", "lease", "a@2"]);
     expect(stream.sent[1]?.value).toMatchObject({ sequence: 2 });
   });
 
   test("welcomes the worker again for each new leader, because earlier messages may be lost", () => {
-    const { apply, connect, leader } = node();
+    const { apply, connect, leader } = setUpNode();
     const stream = connect();
     apply(submit("a"));
     const fence = apply(assign("a", ID));
     const reports = [taskReport("a", fence)];
     const report: FromWorker = { $case: "reports", value: { reports } };
 
-    leader.fall();
-    stream.say(report);
-    expect(leader.told).toEqual([]);
+    leader.stepDown();
+    stream.receive(report);
+    expect(leader.delivered).toEqual([]);
     leader.elect();
-    stream.say(report);
+    stream.receive(report);
 
-    expect(stream.told).toEqual(["welcome", "a@2", "welcome"]);
-    expect(leader.told).toMatchObject([[{ taskId: "a", fence }]]);
+    expect(stream.delivered).toEqual(["welcome", "a@2", "welcome"]);
+    expect(leader.delivered).toMatchObject([[{ taskId: "a", fence }]]);
   });
 
   test("pauses the worker's stream while the link to the leader is full", () => {
-    const { connect, leader } = node();
+    const { connect, leader } = setUpNode();
     const stream = connect();
     leader.isFull = true;
 
-    stream.say({ $case: "keepalive", value: { sequence: 1 } });
+    stream.receive({ $case: "keepalive", value: { sequence: 1 } });
     expect(stream.isPaused).toBe(true);
-    leader.agent?.leaderReads?.();
+    leader.agent?.onDrain?.();
 
     expect(stream.isPaused).toBe(false);
   });
 
   test("discards the worker's state from another mesh", () => {
-    const { apply, connect } = node();
+    const { apply, connect } = setUpNode();
     apply(submit("a"));
     const held = [{ taskId: "of the other", fence: 80_000 }];
 
     const stream = connect({ attachment: 2, seenIndex: 90_000, held, meshId: "the other" });
 
-    expect(stream.told).toEqual(["welcome", "-of the other@80000"]);
+    expect(stream.delivered).toEqual(["welcome", "-of the other@80000"]);
   });
 
   test("drops the worker's messages about attempts that it does not own", () => {
-    const { apply, connect, leader } = node();
+    const { apply, connect, leader } = setUpNode();
     const stream = connect();
     apply(submit("its own", "another's"));
     const fence = apply(assign("its own", ID), assign("another's", "n2"));
@@ -274,45 +274,45 @@ describe("a node that relays for an external worker", () => {
 
     for (const one of foreign) {
       const reports = [taskReport(one.taskId, one.fence)];
-      stream.say({ $case: "reports", value: { reports } });
-      stream.say({ $case: "progress", value: { tasks: [{ ...one, percent: 50 }] } });
+      stream.receive({ $case: "reports", value: { reports } });
+      stream.receive({ $case: "progress", value: { tasks: [{ ...one, percent: 50 }] } });
       const lines = [{ atMs: 1, attempt: 1, level: "info", message: "forged", fields: "" }];
-      stream.say({ $case: "logs", value: { tasks: [{ ...one, lines }] } });
+      stream.receive({ $case: "logs", value: { tasks: [{ ...one, lines }] } });
     }
 
-    expect(leader.told).toEqual([]);
+    expect(leader.delivered).toEqual([]);
   });
 
   test("clamps progress, and replaces an invalid value with a warning", () => {
-    const { apply, connect, leader } = node();
+    const { apply, connect, leader } = setUpNode();
     const stream = connect();
     apply(submit("a"));
     const attempt = { taskId: "a", fence: apply(assign("a", ID)) };
 
     for (const value of [{ percent: 1e9 }, { percent: Number.NaN }, { percent: 0, data: "{" }]) {
-      stream.say({ $case: "progress", value: { tasks: [{ ...attempt, ...value }] } });
+      stream.receive({ $case: "progress", value: { tasks: [{ ...attempt, ...value }] } });
     }
 
-    const told = JSON.stringify(leader.told);
-    expect(told.match(/"percent":\w+|"data"/g)).toEqual(['"percent":100']);
-    expect(told.match(/progress was ignored/g)).toHaveLength(2);
+    const delivered = JSON.stringify(leader.delivered);
+    expect(delivered.match(/"percent":\w+|"data"/g)).toEqual(['"percent":100']);
+    expect(delivered.match(/progress was ignored/g)).toHaveLength(2);
   });
 
   test("neither sends nor accepts anything about tasks outside the token's queues", () => {
-    const { apply, connect, leader } = node();
+    const { apply, connect, leader } = setUpNode();
     const stream = connect({}, ["mail"]);
     apply(submit("a"));
     const fence = apply(assign("a", ID));
-    stream.say({ $case: "reports", value: { reports: [taskReport("a", fence)] } });
+    stream.receive({ $case: "reports", value: { reports: [taskReport("a", fence)] } });
 
-    expect(stream.told).toEqual(["welcome"]);
-    expect(leader.told).toEqual([]);
+    expect(stream.delivered).toEqual(["welcome"]);
+    expect(leader.delivered).toEqual([]);
     expect(() => connect({ attachment: 2 }, ["mail"])).toThrow(/start a new session/);
-    expect(connect({ attachment: 2 }).told).toEqual(["welcome", `a@${fence}`]);
+    expect(connect({ attachment: 2 }).delivered).toEqual(["welcome", `a@${fence}`]);
   });
 
   test("rejects a reattachment that serves fewer queues", () => {
-    const { connect } = node();
+    const { connect } = setUpNode();
     const first = connect({ queues: ["mail", "reports"] });
 
     expect(() => connect({ attachment: 2, queues: ["mail"] })).toThrow(/start a new session/);
@@ -322,7 +322,7 @@ describe("a node that relays for an external worker", () => {
   });
 
   test("serves only a session's latest stream", () => {
-    const { connect } = node();
+    const { connect } = setUpNode();
     const second = connect({ attachment: 2 });
 
     expect(() => connect({ attachment: 1 })).toThrow(/replaced by a newer one/);

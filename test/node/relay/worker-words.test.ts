@@ -1,13 +1,13 @@
 // Tests that input from an external worker is sanitized to the same limits as a node's own worker.
 import { expect, test } from "vitest";
-import { LineGate, boundedReport } from "../../../src/node/relay/worker-words.js";
+import { LineLimiter, sanitizeReport } from "../../../src/node/relay/worker-words.js";
 import { taskReport } from "../../support/queue-fixtures.js";
 
 const NOW_MS = Date.now();
 const line = { atMs: NOW_MS, attempt: 1, level: "info", message: "done", fields: "" };
 
 function outcomeOf(result: string) {
-  return boundedReport(taskReport("a", 7, { $case: "result", value: result })).outcome;
+  return sanitizeReport(taskReport("a", 7, { $case: "result", value: result })).outcome;
 }
 
 test("a valid JSON result is passed on unchanged", () => {
@@ -29,7 +29,7 @@ test.each([
 test("a report without an outcome fails the attempt", () => {
   const report = { ...taskReport("a", 7), outcome: undefined };
 
-  expect(boundedReport(report).outcome).toMatchObject({ value: { retryable: true } });
+  expect(sanitizeReport(report).outcome).toMatchObject({ value: { retryable: true } });
 });
 
 test("a failure's text and retry delay are clamped to their limits", () => {
@@ -37,7 +37,7 @@ test("a failure's text and retry delay are clamped to their limits", () => {
   const error = { name: text, message: text, stack: text };
   const value = { error, retryable: true, timedOut: false, retryAfterMs: 1e15 };
 
-  const { outcome } = boundedReport(taskReport("a", 7, { $case: "failure", value }));
+  const { outcome } = sanitizeReport(taskReport("a", 7, { $case: "failure", value }));
 
   if (outcome?.$case !== "failure") throw new Error("expected a failure");
   expect(JSON.stringify(outcome.value).length).toBeLessThan(13_000);
@@ -54,7 +54,7 @@ test("the causes of a failure are limited in number, length and depth", () => {
     timedOut: false,
   };
 
-  const { outcome } = boundedReport(taskReport("a", 7, { $case: "failure", value }));
+  const { outcome } = sanitizeReport(taskReport("a", 7, { $case: "failure", value }));
 
   if (outcome?.$case !== "failure") throw new Error("expected a failure");
   expect(JSON.stringify(outcome.value).length).toBeLessThan(14_000);
@@ -62,9 +62,15 @@ test("the causes of a failure are limited in number, length and depth", () => {
 });
 
 test("log lines get the log's attempt number, a plausible time and valid JSON fields", () => {
-  const odd = { atMs: -1e300, attempt: 99, level: "\u001b[31m", message: "hi", fields: "{oops" };
+  const invalidLine = {
+    atMs: -1e300,
+    attempt: 99,
+    level: "\u001b[31m",
+    message: "hi",
+    fields: "{oops",
+  };
 
-  const { lines } = new LineGate().pass({ taskId: "a", fence: 7, lines: [odd] }, 2);
+  const { lines } = new LineLimiter().filter({ taskId: "a", fence: 7, lines: [invalidLine] }, 2);
 
   expect(lines).toMatchObject([{ attempt: 2, level: "info", message: "hi", fields: "" }]);
   expect(lines[0]?.atMs).toBeGreaterThanOrEqual(NOW_MS);
@@ -73,7 +79,7 @@ test("log lines get the log's attempt number, a plausible time and valid JSON fi
 test("a task has the same log line limit as in a node", () => {
   const flood = Array.from({ length: 100_000 }, () => line);
 
-  const { lines } = new LineGate().pass({ taskId: "a", fence: 7, lines: flood }, 1);
+  const { lines } = new LineLimiter().filter({ taskId: "a", fence: 7, lines: flood }, 1);
 
   expect(lines).toHaveLength(1_000);
 });

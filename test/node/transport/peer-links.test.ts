@@ -7,7 +7,7 @@ import { createGrpcServer, type GrpcServer } from "../../../src/node/api/server/
 import { RaftServiceService } from "../../../src/gen/raft/v1/raft.js";
 import { LinkTable } from "../../../src/rpc/links/link-table.js";
 import { noImpairment } from "../../../src/rpc/links/link-rule.js";
-import { OwnLinks } from "../../../src/rpc/links/own-links.js";
+import { LocalLinks } from "../../../src/rpc/links/own-links.js";
 import { PeerLinks } from "../../../src/node/transport/peer-links.js";
 import { decodeExchange } from "../../../src/node/transport/raft-codec.js";
 import { type Message, nodeId, term } from "../../../src/raft/index.js";
@@ -15,20 +15,20 @@ import { waitFor } from "../../support/wait-for.js";
 
 const MESH = "mesh";
 const [SELF, PEER] = [nodeId("n1"), nodeId("n2")];
-const silent = { debug: () => undefined, warn: () => undefined, error: () => undefined };
+const silentLog = { debug: () => undefined, warn: () => undefined, error: () => undefined };
 const message: Message = { kind: "timeout-now", from: SELF, to: PEER, term: term(1) };
 
 let links: PeerLinks;
 let peer: GrpcServer;
 let table: LinkTable;
-let heard: Message[];
-let unreachable: number;
-let gone: number;
+let received: Message[];
+let unreachableCount: number;
+let goneCount: number;
 
 beforeEach(async () => {
-  heard = [];
-  unreachable = 0;
-  gone = 0;
+  received = [];
+  unreachableCount = 0;
+  goneCount = 0;
   table = new LinkTable(1);
   peer = await startPeer(0);
   const { address } = peer;
@@ -36,12 +36,12 @@ beforeEach(async () => {
     meshId: MESH,
     self: { nodeId: SELF, address: "127.0.0.1:1", incarnation: 0 },
     addressOf: () => address,
-    onUnreachable: () => (unreachable += 1),
-    onGone: () => (gone += 1),
-    credentials: new OwnLinks(table, SELF).credentials("messages", () => PEER),
+    onUnreachable: () => (unreachableCount += 1),
+    onGone: () => (goneCount += 1),
+    credentials: new LocalLinks(table, SELF).credentials("messages", () => PEER),
   });
   links.send([message]);
-  await waitFor("the link is connected", () => heard.length === 1 && links.isConnected(PEER));
+  await waitFor("the link is connected", () => received.length === 1 && links.isConnected(PEER));
 });
 afterEach(async () => {
   links.close();
@@ -52,8 +52,8 @@ afterEach(async () => {
 function startPeer(port: number, host = "127.0.0.1"): Promise<GrpcServer> {
   const implementation = createRaftService({
     meshId: () => MESH,
-    receive: (messages) => heard.push(...decodeExchange(messages)),
-    log: silent,
+    receive: (messages) => received.push(...decodeExchange(messages)),
+    log: silentLog,
   });
   return createGrpcServer({
     host,
@@ -65,31 +65,31 @@ function startPeer(port: number, host = "127.0.0.1"): Promise<GrpcServer> {
 test("a peer's exit is detected on an idle link", async () => {
   await peer.close(0);
 
-  await waitFor("the peer is declared gone", () => gone > 0);
-  expect(unreachable).toBeGreaterThan(0);
+  await waitFor("the peer is declared gone", () => goneCount > 0);
+  expect(unreachableCount).toBeGreaterThan(0);
   expect(links.isConnected(PEER)).toBe(false);
 });
 
 test("an idle link reconnects to a restarted peer", async () => {
   const { port } = peer;
   await peer.close(0);
-  await waitFor("the peer is declared gone twice", () => gone > 1);
+  await waitFor("the peer is declared gone twice", () => goneCount > 1);
 
   peer = await startPeer(port);
 
   await waitFor("the link has reconnected", () => links.isConnected(PEER));
   links.send([message]);
-  await waitFor("the second message has arrived", () => heard.length === 2);
+  await waitFor("the second message has arrived", () => received.length === 2);
 });
 
 test("a link reconnects when the peer's name resolves to a new address", async () => {
   const { port } = peer;
-  let behindName = "127.0.0.1";
+  let resolvedAddress = "127.0.0.1";
   const lookup = vi
     .spyOn(dns.promises, "lookup")
     .mockImplementation((() =>
       Promise.resolve([
-        { address: behindName, family: 4 },
+        { address: resolvedAddress, family: 4 },
       ])) as unknown as typeof dns.promises.lookup);
   const byName = new PeerLinks({
     meshId: MESH,
@@ -105,7 +105,7 @@ test("a link reconnects when the peer's name resolves to a new address", async (
     await waitFor("the link has disconnected", () => !byName.isConnected(PEER));
 
     peer = await startPeer(port, "127.0.0.2");
-    behindName = "127.0.0.2";
+    resolvedAddress = "127.0.0.2";
 
     await waitFor("the link has reconnected", () => byName.isConnected(PEER));
   } finally {
@@ -117,33 +117,33 @@ test("a link reconnects when the peer's name resolves to a new address", async (
 test("a peer is not declared gone while its port still accepts connections", async () => {
   const { port } = peer;
   await peer.close(0);
-  const ends = await acceptAndEnd(port);
+  const closingServer = await startClosingServer(port);
   try {
-    await waitFor("the link has tried to connect", () => ends.count >= 1);
-    const before = gone;
-    await waitFor("the link has tried to connect four times", () => ends.count >= 4);
-    expect(gone).toBe(before);
+    await waitFor("the link has tried to connect", () => closingServer.count >= 1);
+    const before = goneCount;
+    await waitFor("the link has tried to connect four times", () => closingServer.count >= 4);
+    expect(goneCount).toBe(before);
   } finally {
-    ends.server.close();
+    closingServer.server.close();
   }
 });
 
 test("a message from a peer triggers an immediate reconnect, despite the backoff", async () => {
   const { port } = peer;
   await peer.close(0);
-  const ends = await acceptAndEnd(port);
+  const closingServer = await startClosingServer(port);
   try {
-    await waitFor("the link has tried to connect four times", () => ends.count >= 4);
+    await waitFor("the link has tried to connect four times", () => closingServer.count >= 4);
     // Otherwise the link backs off for up to a second each time.
     for (let times = 0; times < 40; times += 1) {
-      const before = ends.count;
+      const before = closingServer.count;
       await waitFor("the link has tried to connect again", () => {
-        links.heardFrom(PEER);
-        return ends.count > before;
+        links.retryNow(PEER);
+        return closingServer.count > before;
       });
     }
   } finally {
-    ends.server.close();
+    closingServer.server.close();
   }
 }, 20_000);
 
@@ -160,27 +160,27 @@ test("a partition does not declare the peer gone, and messages arrive once it he
     addressOf: () => peer.address,
     onUnreachable: () => undefined,
     onGone: () => undefined,
-    credentials: new OwnLinks(table, other).credentials("messages", () => PEER),
+    credentials: new LocalLinks(table, other).credentials("messages", () => PEER),
   });
   onTestFinished(() => uncut.close());
   uncut.send([{ ...message, from: other }]);
-  await waitFor("the other link has delivered its message", () => heard.length > 1);
-  expect(heard.map(({ from }) => from)).toEqual([SELF, other]);
+  await waitFor("the other link has delivered its message", () => received.length > 1);
+  expect(received.map(({ from }) => from)).toEqual([SELF, other]);
 
   table.heal();
 
-  await waitFor("the delayed message arrives", () => heard.length === 3);
-  expect({ gone, unreachable }).toEqual({ gone: 0, unreachable: 0 });
+  await waitFor("the delayed message arrives", () => received.length === 3);
+  expect({ gone: goneCount, unreachable: unreachableCount }).toEqual({ gone: 0, unreachable: 0 });
 });
 
 /** Starts a server that accepts connections and closes each immediately. */
-async function acceptAndEnd(port: number): Promise<{ server: TcpServer; count: number }> {
+async function startClosingServer(port: number): Promise<{ server: TcpServer; count: number }> {
   const server = createServer((socket) => {
-    ends.count += 1;
+    closingServer.count += 1;
     socket.on("error", () => undefined);
     socket.destroy();
   });
-  const ends = { server, count: 0 };
+  const closingServer = { server, count: 0 };
   await new Promise<void>((resolve) => server.listen(port, "127.0.0.1", resolve));
-  return ends;
+  return closingServer;
 }

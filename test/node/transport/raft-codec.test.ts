@@ -30,9 +30,9 @@ const kind = <K extends Message["kind"]>(name: K) => fc.constant(name);
 
 /** A slice of a larger buffer, like the entries read from a segment. */
 const slicedBytes = someBytes.map((bytes) => {
-  const whole = new Uint8Array(bytes.length + 7);
-  whole.set(bytes, 3);
-  return whole.subarray(3, 3 + bytes.length);
+  const backing = new Uint8Array(bytes.length + 7);
+  backing.set(bytes, 3);
+  return backing.subarray(3, 3 + bytes.length);
 });
 
 const entryBodies = fc.array(
@@ -176,7 +176,7 @@ const byKind: { readonly [K in Message["kind"]]: fc.Arbitrary<Message> } = {
   }),
 };
 
-function overTheWire(messages: readonly Message[]): readonly Message[] {
+function roundTrip(messages: readonly Message[]): readonly Message[] {
   const bytes = ExchangeRequest.encode(encodeExchange("mesh", messages)).finish();
   return decodeExchange(ExchangeRequest.decode(bytes).messages);
 }
@@ -193,7 +193,7 @@ describe("a Raft message on the wire", () => {
   test.each(Object.entries(byKind))("a %s round-trips unchanged", (_kind, arbitrary) => {
     fc.assert(
       fc.property(arbitrary, (message) => {
-        expect(comparable(overTheWire([message]))).toStrictEqual(comparable([message]));
+        expect(comparable(roundTrip([message]))).toStrictEqual(comparable([message]));
       }),
     );
   });
@@ -201,7 +201,7 @@ describe("a Raft message on the wire", () => {
   test("messages in one exchange keep their order", () => {
     fc.assert(
       fc.property(fc.array(fc.oneof(...Object.values(byKind)), { maxLength: 8 }), (messages) => {
-        expect(comparable(overTheWire(messages))).toStrictEqual(comparable(messages));
+        expect(comparable(roundTrip(messages))).toStrictEqual(comparable(messages));
       }),
     );
   });

@@ -13,26 +13,26 @@ describe("OldestFirstMap", () => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 300 }), (steps) => {
         const map = new OldestFirstMap<number, number>();
-        const plain = new Map<number, number>();
-        steps.forEach((one, at) => {
-          if (one.kind === "set") {
-            map.set(one.key, at);
-            plain.set(one.key, at);
-          } else if (one.kind === "renew") {
-            map.renew(one.key, at);
-            plain.delete(one.key);
-            plain.set(one.key, at);
-          } else if (one.kind === "take") {
-            const [first] = plain;
+        const model = new Map<number, number>();
+        steps.forEach((operation, index) => {
+          if (operation.kind === "set") {
+            map.set(operation.key, index);
+            model.set(operation.key, index);
+          } else if (operation.kind === "renew") {
+            map.renew(operation.key, index);
+            model.delete(operation.key);
+            model.set(operation.key, index);
+          } else if (operation.kind === "take") {
+            const [first] = model;
             expect(map.takeOldest()).toBe(first?.[1]);
-            if (first !== undefined) plain.delete(first[0]);
+            if (first !== undefined) model.delete(first[0]);
           } else {
             map.clear();
-            plain.clear();
+            model.clear();
           }
-          expect(map.size).toBe(plain.size);
+          expect(map.size).toBe(model.size);
           for (let key = 0; key <= 20; key += 1) {
-            expect([map.has(key), map.get(key)]).toEqual([plain.has(key), plain.get(key)]);
+            expect([map.has(key), map.get(key)]).toEqual([model.has(key), model.get(key)]);
           }
         });
       }),

@@ -1,23 +1,23 @@
 import { expect, test } from "vitest";
-import { PassingMap } from "../../../src/platform/collections/passing-map.js";
+import { HighChurnMap } from "../../../src/platform/collections/passing-map.js";
 
 test("keeps its entries in insertion order under heavy churn", async () => {
-  const map = new PassingMap<string, number>();
-  const plain = new Map<string, number>();
-  for (let turn = 0; turn < 20; turn += 1) {
-    for (let at = turn * 100; at < turn * 100 + 100; at += 1) {
+  const map = new HighChurnMap<string, number>();
+  const model = new Map<string, number>();
+  for (let round = 0; round < 20; round += 1) {
+    for (let at = round * 100; at < round * 100 + 100; at += 1) {
       map.set(`${at}`, at);
-      plain.set(`${at}`, at);
-      expect(map.delete(`${at - 50}`)).toBe(plain.delete(`${at - 50}`));
+      model.set(`${at}`, at);
+      expect(map.delete(`${at - 50}`)).toBe(model.delete(`${at - 50}`));
     }
     await Promise.resolve();
-    expect([...map]).toEqual([...plain]);
+    expect([...map]).toEqual([...model]);
   }
   expect([map.size, map.has("1999"), map.get("1949")]).toEqual([50, true, undefined]);
 });
 
 test("supports deletion during iteration", () => {
-  const map = new PassingMap<number, number>();
+  const map = new HighChurnMap<number, number>();
   for (let at = 0; at < 1_000; at += 1) map.set(at, at);
 
   const seen: number[] = [];

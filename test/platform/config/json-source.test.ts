@@ -3,7 +3,7 @@ import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { JsonSyntaxError, parseJson } from "../../../src/platform/config/json-source.js";
 
-function faultOf(text: string): string {
+function syntaxErrorOf(text: string): string {
   try {
     parseJson(text);
   } catch (error) {
@@ -41,7 +41,7 @@ describe("parseJson", () => {
     fc.assert(
       fc.property(fc.array(fragment, { maxLength: 8 }), (parts) => {
         const text = parts.join("");
-        const accepted = faultOf(text) === "no fault";
+        const accepted = syntaxErrorOf(text) === "no fault";
         if (accepted) expect(() => JSON.parse(text) as unknown).not.toThrow();
       }),
       { numRuns: 2_000 },
@@ -72,7 +72,7 @@ describe("parseJson", () => {
     ["", "1:1 unexpected end of input"],
     ['{"a": "\\ud800"}', "1:7 the string contains an unpaired surrogate: send well-formed Unicode"],
     ["[".repeat(40), "1:34 nested deeper than 32"],
-  ])("reports the error in %j with its position", (text, fault) => {
-    expect(faultOf(text)).toBe(fault);
+  ])("reports the error in %j with its position", (text, expected) => {
+    expect(syntaxErrorOf(text)).toBe(expected);
   });
 });

@@ -8,7 +8,7 @@ import { maskPassword } from "../../../src/platform/config/explain.js";
 import { configLeaves } from "../../../src/platform/config/leaves.js";
 import { loadConfig, type LoadOptions } from "../../../src/platform/config/load.js";
 import { variableOf } from "../../../src/platform/config/environment.js";
-import { endpointOf, placeOf } from "../../../src/platform/redis/endpoint.js";
+import { endpointOf, formatEndpoint } from "../../../src/platform/redis/endpoint.js";
 
 let folder: string;
 beforeEach(() => {
@@ -16,7 +16,7 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
-function write(content: unknown, name = "cluster.config.json"): string {
+function writeConfig(content: unknown, name = "cluster.config.json"): string {
   const file = path.join(folder, name);
   mkdirSync(path.dirname(file), { recursive: true });
   writeFileSync(
@@ -29,7 +29,7 @@ function write(content: unknown, name = "cluster.config.json"): string {
 const load = (options: LoadOptions = {}) =>
   loadConfig({ env: {}, cwd: folder, packageRoot: path.join(folder, "no-package"), ...options });
 
-function faultsOf(options: LoadOptions = {}): string[] {
+function configErrorsOf(options: LoadOptions = {}): string[] {
   try {
     load(options);
   } catch (error) {
@@ -41,7 +41,7 @@ function faultsOf(options: LoadOptions = {}): string[] {
 
 describe("queue limits", () => {
   test("come from the file, or as JSON from the environment", () => {
-    write({ queues: { mail: { concurrency: 3 } } });
+    writeConfig({ queues: { mail: { concurrency: 3 } } });
 
     expect(load().config.queues).toEqual({ mail: { concurrency: 3, weight: 1 } });
     const env = { TASKMESH_QUEUES: '{"reports":{"weight":2}}' };
@@ -56,14 +56,14 @@ describe("queue limits", () => {
     ],
     [{ "no name": {} }, /queues.*must be 1 to 63 letters/],
   ])("are rejected with the field name if invalid: %j", (queues, expected) => {
-    write({ queues });
+    writeConfig({ queues });
 
-    expect(faultsOf()).toEqual([expect.stringMatching(expected)]);
+    expect(configErrorsOf()).toEqual([expect.stringMatching(expected)]);
   });
 });
 
 describe("Kubernetes service variables", () => {
-  const service = (name: string, port: string) => ({
+  const serviceVariables = (name: string, port: string) => ({
     [`${name}_SERVICE_HOST`]: "10.0.0.11",
     [`${name}_SERVICE_PORT`]: port,
     [`${name}_SERVICE_PORT_HTTP`]: port,
@@ -75,23 +75,28 @@ describe("Kubernetes service variables", () => {
   });
 
   test("are ignored without an error", () => {
-    const env = { ...service("TASKMESH_GATEWAY", "80"), ...service("TASKMESH", "50051") };
+    const env = {
+      ...serviceVariables("TASKMESH_GATEWAY", "80"),
+      ...serviceVariables("TASKMESH", "50051"),
+    };
 
     expect(load({ env }).config.gateway.port).toBe(5_000);
   });
 
   test("do not hide an explicit port or other errors", () => {
-    const env = { ...service("TASKMESH_GATEWAY", "80"), TASKMESH_GATEWAY_PORT: "6000" };
+    const env = { ...serviceVariables("TASKMESH_GATEWAY", "80"), TASKMESH_GATEWAY_PORT: "6000" };
 
     expect(load({ env }).config.gateway.port).toBe(6_000);
-    expect(faultsOf({ env: { ...env, TASKMESH_GATEWAY_PROT: "1" } })).toHaveLength(1);
-    expect(faultsOf({ env: { TASKMESH_GATEWAY_PORT: "tcp://10.0.0.11:80" } })).toHaveLength(1);
+    expect(configErrorsOf({ env: { ...env, TASKMESH_GATEWAY_PROT: "1" } })).toHaveLength(1);
+    expect(configErrorsOf({ env: { TASKMESH_GATEWAY_PORT: "tcp://10.0.0.11:80" } })).toHaveLength(
+      1,
+    );
   });
 });
 
 describe("balancer settings", () => {
   test("come from the file or the environment", () => {
-    write({ balancer: { policy: "weighted", weights: ["n1=3"] } });
+    writeConfig({ balancer: { policy: "weighted", weights: ["n1=3"] } });
     const env = {
       TASKMESH_BALANCER_POLICY: "label-aware",
       TASKMESH_BALANCER_AFFINITY: "a=gpu,b=ssd",
@@ -106,12 +111,12 @@ describe("balancer settings", () => {
   });
 
   test("are rejected with the field name if invalid", () => {
-    write({ balancer: { policy: "fastest", weights: ["n1=0"], affinity: ["gpu"] } });
+    writeConfig({ balancer: { policy: "fastest", weights: ["n1=0"], affinity: ["gpu"] } });
 
-    const faults = faultsOf().join("\n");
+    const errors = configErrorsOf().join("\n");
 
     for (const part of ["balancer.policy", "NODE=WEIGHT", "TYPE=LABEL"]) {
-      expect(faults).toContain(part);
+      expect(errors).toContain(part);
     }
   });
 });
@@ -126,8 +131,8 @@ describe("configuration sources", () => {
   });
 
   test("the working directory's file takes precedence over the package's", () => {
-    write({ mesh: "here" });
-    write({ mesh: "package" }, "package/cluster.config.json");
+    writeConfig({ mesh: "here" });
+    writeConfig({ mesh: "package" }, "package/cluster.config.json");
     const packageRoot = path.join(folder, "package");
 
     expect(load({ packageRoot }).config.mesh).toBe("here");
@@ -135,9 +140,9 @@ describe("configuration sources", () => {
   });
 
   test("an explicit file takes precedence, and the flag overrides the variable", () => {
-    write({ mesh: "found" });
-    write({ mesh: "flag" }, "flag.json");
-    write({ mesh: "variable" }, "variable.json");
+    writeConfig({ mesh: "found" });
+    writeConfig({ mesh: "flag" }, "flag.json");
+    writeConfig({ mesh: "variable" }, "variable.json");
     const env = { TASKMESH_CONFIG: "variable.json" };
 
     expect(load({ env }).config.mesh).toBe("variable");
@@ -145,7 +150,7 @@ describe("configuration sources", () => {
   });
 
   test("paths in the file are relative to the file, and paths in variables to the working directory", () => {
-    const file = write(
+    const file = writeConfig(
       { nodes: { dataDir: "data" }, worker: { handlers: "./tasks.mjs" } },
       "deep/mesh.json",
     );
@@ -159,7 +164,7 @@ describe("configuration sources", () => {
   });
 
   test("the environment overrides the file, and a flag overrides both", () => {
-    write({ nodes: { count: 5 } });
+    writeConfig({ nodes: { count: 5 } });
     const env = { TASKMESH_NODES: "7" };
     const flags = [{ variable: "--nodes", path: ["nodes", "count"], value: 9 }];
 
@@ -170,10 +175,10 @@ describe("configuration sources", () => {
 });
 
 describe("the default data directory", () => {
-  const INSTALLED = "node_modules/taskmesh";
+  const INSTALLED_PACKAGE = "node_modules/taskmesh";
 
   function loadFrom(packageDirectory: string, options: LoadOptions = {}) {
-    const file = write(
+    const file = writeConfig(
       { nodes: { dataDir: ".taskmesh" } },
       `${packageDirectory}/cluster.config.json`,
     );
@@ -187,40 +192,42 @@ describe("the default data directory", () => {
   }
 
   test("is in the working directory", () => {
-    expect(loadFrom(INSTALLED)).toEqual({ directory: ".taskmesh", warnings: [] });
+    expect(loadFrom(INSTALLED_PACKAGE)).toEqual({ directory: ".taskmesh", warnings: [] });
   });
 
   test("stays in the package if the only mesh is there, with a warning that shows how to move it", () => {
-    write("", `${INSTALLED}/.taskmesh/nodes/n1/log`);
+    writeConfig("", `${INSTALLED_PACKAGE}/.taskmesh/nodes/n1/log`);
 
-    expect(loadFrom(INSTALLED)).toEqual({
-      directory: `${INSTALLED}/.taskmesh`,
+    expect(loadFrom(INSTALLED_PACKAGE)).toEqual({
+      directory: `${INSTALLED_PACKAGE}/.taskmesh`,
       warnings: [expect.stringContaining("&& mv ")],
     });
-    expect(loadFrom(INSTALLED, { env: { TASKMESH_DATA: "own" } })).toEqual({
+    expect(loadFrom(INSTALLED_PACKAGE, { env: { TASKMESH_DATA: "own" } })).toEqual({
       directory: "own",
       warnings: [],
     });
   });
 
   test("is the working directory's if both hold a mesh, with a warning about the other", () => {
-    write("", `${INSTALLED}/.taskmesh/nodes/n1/log`);
-    write("", ".taskmesh/nodes/n1/log");
+    writeConfig("", `${INSTALLED_PACKAGE}/.taskmesh/nodes/n1/log`);
+    writeConfig("", ".taskmesh/nodes/n1/log");
 
-    expect(loadFrom(INSTALLED)).toEqual({
+    expect(loadFrom(INSTALLED_PACKAGE)).toEqual({
       directory: ".taskmesh",
       warnings: [expect.stringContaining("also holds a mesh")],
     });
   });
 
   test("of a checkout is still found from elsewhere", () => {
-    write("", "checkout/.taskmesh/nodes/n1/log");
+    writeConfig("", "checkout/.taskmesh/nodes/n1/log");
 
     expect(loadFrom("checkout")).toEqual({ directory: "checkout/.taskmesh", warnings: [] });
   });
 
   test("gets a warning if the package's config file is named explicitly", () => {
-    const { warnings } = loadFrom(INSTALLED, { file: `${INSTALLED}/cluster.config.json` });
+    const { warnings } = loadFrom(INSTALLED_PACKAGE, {
+      file: `${INSTALLED_PACKAGE}/cluster.config.json`,
+    });
 
     expect(warnings).toEqual([expect.stringContaining("inside node_modules")]);
   });
@@ -247,7 +254,7 @@ describe("environment variables", () => {
   test.each(["TASKMESH_CHAOS_ENABLED", "TASKMESH_LOG_LEVEL", "TASKMESH_NODES"])(
     "%s rejects an invalid value and quotes it as typed",
     (variable) => {
-      expect(faultsOf({ env: { [variable]: "Maybe" } })).toEqual([
+      expect(configErrorsOf({ env: { [variable]: "Maybe" } })).toEqual([
         expect.stringContaining(`${variable} = "Maybe"`),
       ]);
     },
@@ -292,7 +299,7 @@ describe("environment variables", () => {
     expect(numeric.length).toBeGreaterThan(20);
     for (const leaf of numeric) {
       const variable = variableOf(leaf.path);
-      expect(faultsOf({ env: { [variable]: "many" } })[0]).toContain(`${variable} = "many"`);
+      expect(configErrorsOf({ env: { [variable]: "many" } })[0]).toContain(`${variable} = "many"`);
     }
   });
 
@@ -304,10 +311,10 @@ describe("environment variables", () => {
   });
 
   test("an unknown name is rejected with a suggestion", () => {
-    expect(faultsOf({ env: { TASKMESH_PORT: "1" } })).toEqual([
+    expect(configErrorsOf({ env: { TASKMESH_PORT: "1" } })).toEqual([
       "TASKMESH_PORT: unknown variable; did you mean TASKMESH_GATEWAY_PORT?",
     ]);
-    expect(faultsOf({ env: { TASKMESH_GATWAY_PORT: "1" } })).toEqual([
+    expect(configErrorsOf({ env: { TASKMESH_GATWAY_PORT: "1" } })).toEqual([
       "TASKMESH_GATWAY_PORT: unknown variable; did you mean TASKMESH_GATEWAY_PORT?",
     ]);
   });
@@ -316,7 +323,7 @@ describe("environment variables", () => {
 describe("Redis Sentinel", () => {
   test("is configured in the file, with each sentinel as a string or an object", () => {
     const sentinels = ["10.0.0.1:26379", { host: "::1", port: 26_380 }, "[::2]:26381"];
-    write({ redis: { sentinels, name: "queue", password: "secret" } });
+    writeConfig({ redis: { sentinels, name: "queue", password: "secret" } });
 
     expect(endpointOf(load().config)).toEqual({
       sentinels: [
@@ -333,12 +340,12 @@ describe("Redis Sentinel", () => {
   test.each(["redis://host:99999", "redis://user:se/cret@host:99x"])(
     "an invalid Redis URL is reported with its variable and without its password: %s",
     (url) => {
-      const [fault, ...more] = faultsOf({ env: { REDIS_URL: url } });
+      const [error, ...otherErrors] = configErrorsOf({ env: { REDIS_URL: url } });
 
-      expect(fault).toContain("REDIS_URL = ");
-      expect(fault).toContain("must be redis://[user:password@]host[:port][/database]");
-      expect(fault).not.toContain("cret");
-      expect(more).toEqual([]);
+      expect(error).toContain("REDIS_URL = ");
+      expect(error).toContain("must be redis://[user:password@]host[:port][/database]");
+      expect(error).not.toContain("cret");
+      expect(otherErrors).toEqual([]);
     },
   );
 
@@ -352,29 +359,33 @@ describe("Redis Sentinel", () => {
     const endpoint = endpointOf(load({ env }).config);
 
     expect(endpoint).toMatchObject({ name: "mymaster", sentinelPassword: "other" });
-    expect(endpoint && placeOf(endpoint)).toBe("mymaster (sentinels a:1, b:2)");
+    expect(endpoint && formatEndpoint(endpoint)).toBe("mymaster (sentinels a:1, b:2)");
   });
 
   test("cannot be combined with a URL, and each sentinel needs a port", () => {
-    write({ redis: { url: "redis://a:1", sentinels: ["a:2"] } });
-    expect(faultsOf()[0]).toContain("cannot be combined with redis.url: set only one");
+    writeConfig({ redis: { url: "redis://a:1", sentinels: ["a:2"] } });
+    expect(configErrorsOf()[0]).toContain("cannot be combined with redis.url: set only one");
 
-    write({ redis: { sentinels: ["a"] } });
-    expect(faultsOf()[0]).toContain('must be "host:port" or {"host": …, "port": …}');
+    writeConfig({ redis: { sentinels: ["a"] } });
+    expect(configErrorsOf()[0]).toContain('must be "host:port" or {"host": …, "port": …}');
   });
 
   test("keeps its password out of messages", () => {
-    write({ redis: { password: ["secret"] } });
+    writeConfig({ redis: { password: ["secret"] } });
 
-    expect(faultsOf()[0]).toContain("redis.password = ***");
+    expect(configErrorsOf()[0]).toContain("redis.password = ***");
   });
 });
 
 describe("errors", () => {
   test("all are reported together, each on one line with its location, value, problem and fix", () => {
-    write({ gateway: { port: 99_999, hots: "x" }, log: { level: "loud" }, nodes: { count: 1.5 } });
+    writeConfig({
+      gateway: { port: 99_999, hots: "x" },
+      log: { level: "loud" },
+      nodes: { count: 1.5 },
+    });
 
-    expect(faultsOf({ env: { TASKMESH_WORKER_CONCURRENCY: "lots" } })).toEqual([
+    expect(configErrorsOf({ env: { TASKMESH_WORKER_CONCURRENCY: "lots" } })).toEqual([
       "cluster.config.json:10:5 nodes.count = 1.5: is not an integer; expected an integer from 1 to 50 (Number of nodes started by `taskmesh up`, or required to bootstrap a mesh from separately started nodes)",
       "cluster.config.json:3:5 gateway.port = 99999: is greater than 65535; expected an integer from 1 to 65535 (HTTP port of the gateway)",
       'cluster.config.json:4:5 gateway.hots: unknown key; did you mean "host"?',
@@ -384,9 +395,9 @@ describe("errors", () => {
   });
 
   test("malformed JSON is reported with its line and column", () => {
-    const file = write('{\n  "mesh": "a",\n}');
+    const file = writeConfig('{\n  "mesh": "a",\n}');
 
-    expect(faultsOf()).toEqual([
+    expect(configErrorsOf()).toEqual([
       `${file}:3:1: malformed JSON: expected a key in double quotes, or "}"; correct the syntax`,
     ]);
   });
@@ -396,28 +407,28 @@ describe("errors", () => {
     writeFileSync(file, Buffer.from('{"nodes":{"dataDir":"donn\u00e9es"}}', "latin1"));
     const garbled = Buffer.from("donn\u00e9es", "latin1").toString("utf8");
 
-    expect(faultsOf({ file })).toEqual([`${file}: is not valid UTF-8; save it in UTF-8`]);
-    expect(faultsOf({ env: { TASKMESH_DATA: garbled } })).toEqual([
+    expect(configErrorsOf({ file })).toEqual([`${file}: is not valid UTF-8; save it in UTF-8`]);
+    expect(configErrorsOf({ env: { TASKMESH_DATA: garbled } })).toEqual([
       "TASKMESH_DATA: is not valid UTF-8; set it in UTF-8",
     ]);
   });
 
   test("a missing explicit file is reported with its path", () => {
-    expect(faultsOf({ file: "none.json" })).toEqual([
+    expect(configErrorsOf({ file: "none.json" })).toEqual([
       `${path.join(folder, "none.json")}: no such file; specify an existing file with --config`,
     ]);
   });
 
   test("constraints between settings are enforced", () => {
-    write({ raft: { heartbeatTicks: 6, electionTicks: 12 } });
+    writeConfig({ raft: { heartbeatTicks: 6, electionTicks: 12 } });
 
-    expect(faultsOf()[0]).toContain("raft.electionTicks = 12: must be at least 3 times");
+    expect(configErrorsOf()[0]).toContain("raft.electionTicks = 12: must be at least 3 times");
   });
 
   test("a password never appears in a message", () => {
     const url = "http://user:secret@host:6379";
 
-    expect(faultsOf({ env: { REDIS_URL: url } }).join()).not.toContain("secret");
+    expect(configErrorsOf({ env: { REDIS_URL: url } }).join()).not.toContain("secret");
     expect(maskPassword("redis://user:se:cr/et@host")).toBe("redis://user:***@host");
     expect(maskPassword("redis://host:6379")).toBe("redis://host:6379");
   });

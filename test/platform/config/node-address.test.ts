@@ -4,7 +4,7 @@ import {
   advertisedPort,
   gatewayUrl,
   nodeAddress,
-  nodePlaces,
+  localNodes,
 } from "../../../src/cli/connect/places.js";
 import { loadConfig } from "../../../src/platform/config/load.js";
 import { configSchema } from "../../../src/platform/config/schema.js";
@@ -41,7 +41,7 @@ describe("a node's advertised address", () => {
 
   it("increments its port for each node that `up` starts", () => {
     const config = configSchema.parse({ nodes: { advertise: { port: 30_000 }, grpcPort: 100 } });
-    const ports = nodePlaces(config).map((place) => advertisedPort(config, place));
+    const ports = localNodes(config).map((placement) => advertisedPort(config, placement));
     expect(ports).toEqual([30_000, 30_001, 30_002]);
   });
 

@@ -3,80 +3,81 @@ import { beforeEach, expect, test } from "vitest";
 import { NameTaken } from "../../../src/platform/discovery/errors.js";
 import { RegistryKeys } from "../../../src/platform/discovery/keys.js";
 import { encodeNodeRecord } from "../../../src/platform/discovery/records.js";
-import { recordOf, registriesOnRedis } from "./mesh-of-registries.js";
+import { recordOf, useRegistryFixture } from "./mesh-of-registries.js";
 
 const keys = new RegistryKeys("test");
-const never = new AbortController().signal;
-const on = registriesOnRedis();
+const neverAborted = new AbortController().signal;
+const fixture = useRegistryFixture();
 
 beforeEach(async () => {
-  await on.redis.set("maxmemory-policy", "volatile-lru");
-  await on.redis.set("maxmemory", "1kb");
+  await fixture.redis.set("maxmemory-policy", "volatile-lru");
+  await fixture.redis.set("maxmemory", "1kb");
 });
 
 /** Returns the node ids that a newly started process would find. */
-async function found(): Promise<string[]> {
-  const registry = await on.bench.registry();
+async function discoveredIds(): Promise<string[]> {
+  const registry = await fixture.bench.registry();
   registry.close();
   return registry.watch.records().map(({ id }) => id);
 }
 
 test("nodes are found until they leave", async () => {
-  await on.bench.node("n1");
-  const { writer } = await on.bench.node("n2");
-  expect(await on.redis.ask((client) => client.exists(keys.node("n1")))).toBe(0);
+  await fixture.bench.node("n1");
+  const { writer } = await fixture.bench.node("n2");
+  expect(await fixture.redis.withClient((client) => client.exists(keys.node("n1")))).toBe(0);
   // An older release does this when it finds a record missing.
-  await on.redis.ask((client) => client.del(keys.index));
+  await fixture.redis.withClient((client) => client.del(keys.index));
 
-  expect(await found()).toEqual(["n1", "n2"]);
+  expect(await discoveredIds()).toEqual(["n1", "n2"]);
   await writer.stop();
-  expect(await found()).toEqual(["n1"]);
+  expect(await discoveredIds()).toEqual(["n1"]);
 });
 
 test("a crashed node expires and leaves no keys", async () => {
-  await on.bench.node("n1");
-  const { registry } = await on.bench.node("n2");
+  await fixture.bench.node("n1");
+  const { registry } = await fixture.bench.node("n2");
   registry.close();
 
-  await expect.poll(found).toEqual(["n1"]);
-  expect(await on.redis.ask((client) => client.keys("*n2"))).toEqual([]);
+  await expect.poll(discoveredIds).toEqual(["n1"]);
+  expect(await fixture.redis.withClient((client) => client.keys("*n2"))).toEqual([]);
 });
 
 test("nodes can bootstrap a mesh", async () => {
-  const { registry } = await on.bench.node("n1");
+  const { registry } = await fixture.bench.node("n1");
 
-  await registry.form({ nodeId: "n1", expect: 1, voters: 1, settleMs: 0 }, never);
+  await registry.form({ nodeId: "n1", expect: 1, voters: 1, settleMs: 0 }, neverAborted);
 
   await expect.poll(() => registry.watch.formation?.members).toMatchObject([{ id: "n1" }]);
 });
 
 test("only one process at a time starts under a name", async () => {
-  const registry = await on.bench.registry({ ttlMs: 1_000 });
+  const registry = await fixture.bench.registry({ ttlMs: 1_000 });
   const start = (starter: string) =>
-    registry.startTurn({ nodeId: "n1", starter, needsRedis: true }, never);
-  const end = await start("a");
+    registry.acquireStartupLock({ nodeId: "n1", starter, needsRedis: true }, neverAborted);
+  const release = await start("a");
 
-  await expect(start("b").finally(end)).rejects.toThrow(NameTaken);
+  await expect(start("b").finally(release)).rejects.toThrow(NameTaken);
 });
 
 test("workers:active stays, and expires after the last node has stopped", async () => {
-  const active = () => on.redis.ask((client) => client.smembers("workers:active"));
-  const registry = await on.bench.registry({ mesh: "taskmesh" });
+  const activeWorkers = () =>
+    fixture.redis.withClient((client) => client.smembers("workers:active"));
+  const registry = await fixture.bench.registry({ mesh: "taskmesh" });
   const writer = registry.writer(recordOf("n1"), undefined);
   await writer.start();
-  await expect.poll(active).toEqual(["n1"]);
+  await expect.poll(activeWorkers).toEqual(["n1"]);
 
   await writer.stop();
   registry.close();
 
-  await expect.poll(active).toEqual([]);
+  await expect.poll(activeWorkers).toEqual([]);
 });
 
 test("when Redis has free memory, a record has a TTL and the key that older releases read", async () => {
-  await on.redis.set("maxmemory", 0);
-  const { writer } = await on.bench.node("n1");
+  await fixture.redis.set("maxmemory", 0);
+  const { writer } = await fixture.bench.node("n1");
 
-  await on.redis.ask(async (client) => {
+  await fixture.redis.withClient(async (client) => {
     expect(await client.smembers(keys.index)).toEqual(["n1"]);
     expect(await client.get(keys.node("n1"))).toBe(encodeNodeRecord(writer.record));
     expect(await client.pttl(keys.node("n1"))).toBeGreaterThan(0);

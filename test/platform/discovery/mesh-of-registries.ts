@@ -6,7 +6,7 @@ import { Registry, type RegistryOptions } from "../../../src/platform/discovery/
 import type { OwnMesh, RegistryWriter } from "../../../src/platform/discovery/registry-writer.js";
 import { RedisServer } from "../../support/redis-server.js";
 
-export const silent = pino({ level: "silent" });
+export const silentLogger = pino({ level: "silent" });
 
 export function recordOf(id: string): Omit<NodeRecord, "meshId"> {
   return {
@@ -23,7 +23,7 @@ export function recordOf(id: string): Omit<NodeRecord, "meshId"> {
   };
 }
 
-export class RegistryBench {
+export class RegistryHarness {
   readonly #url: string;
   readonly #registries: Registry[] = [];
   readonly #writers: RegistryWriter[] = [];
@@ -36,7 +36,7 @@ export class RegistryBench {
     const registry = new Registry({
       mesh: "test",
       redis: { endpoint: { url: this.#url }, commandTimeoutMs: 1_000 },
-      logger: silent,
+      logger: silentLogger,
       ttlMs: 1_500,
       heartbeatMs: 200,
       refreshMs: 300,
@@ -63,24 +63,24 @@ export class RegistryBench {
 }
 
 /** Initialized before the file's first test. */
-export interface RegistriesOnRedis {
+export interface RegistryFixture {
   readonly redis: RedisServer;
   /** Belongs to the current test. */
-  readonly bench: RegistryBench;
+  readonly bench: RegistryHarness;
 }
 
 /** Starts one Redis for the test file, flushes it before each test and closes each test's registries. */
-export function registriesOnRedis(): RegistriesOnRedis {
-  const on: { redis?: RedisServer; bench?: RegistryBench } = {};
+export function useRegistryFixture(): RegistryFixture {
+  const fixture: { redis?: RedisServer; bench?: RegistryHarness } = {};
   beforeAll(async () => {
-    on.redis = await RedisServer.start();
+    fixture.redis = await RedisServer.start();
   });
-  afterAll(() => on.redis?.stop());
+  afterAll(() => fixture.redis?.stop());
   beforeEach(async () => {
-    const { redis } = on as RegistriesOnRedis;
+    const { redis } = fixture as RegistryFixture;
     await redis.flush();
-    on.bench = new RegistryBench(redis.url);
+    fixture.bench = new RegistryHarness(redis.url);
   });
-  afterEach(() => on.bench?.close());
-  return on as RegistriesOnRedis;
+  afterEach(() => fixture.bench?.close());
+  return fixture as RegistryFixture;
 }

@@ -3,13 +3,13 @@ import { describe, expect, it } from "vitest";
 import { RegistryKeys } from "../../../src/platform/discovery/keys.js";
 import { decodeNodeRecord, encodeNodeRecord } from "../../../src/platform/discovery/records.js";
 import type { RegistryChange } from "../../../src/platform/discovery/registry-watch.js";
-import { recordOf, registriesOnRedis } from "./mesh-of-registries.js";
+import { recordOf, useRegistryFixture } from "./mesh-of-registries.js";
 import { until } from "./until.js";
 
 const keys = new RegistryKeys("test");
 const ids = (records: readonly { readonly id: string }[]): string[] => records.map(({ id }) => id);
 
-const on = registriesOnRedis();
+const fixture = useRegistryFixture();
 
 describe("a node's record", () => {
   it("reads back as it was written", () => {
@@ -26,8 +26,8 @@ describe("a node's record", () => {
   );
 
   it("expires and leaves the index when its node crashes", async () => {
-    const { registry } = await on.bench.node("n1");
-    await on.redis.ask(async (client) => {
+    const { registry } = await fixture.bench.node("n1");
+    await fixture.redis.withClient(async (client) => {
       const record = encodeNodeRecord({ ...recordOf("n2"), meshId: undefined });
       await client.sadd(keys.index, "n2");
       await until(async () => {
@@ -38,37 +38,37 @@ describe("a node's record", () => {
 
     await until(() => registry.watch.get("n2") === undefined);
 
-    expect(await on.redis.ask((client) => client.smembers(keys.index))).toEqual(["n1"]);
+    expect(await fixture.redis.withClient((client) => client.smembers(keys.index))).toEqual(["n1"]);
     expect(ids(registry.watch.records())).toEqual(["n1"]);
   });
 });
 
 describe("two processes with the same id", () => {
   it("detect each other, and a process's own updates do not count as a rival", async () => {
-    const { writer: first } = await on.bench.node("n1");
-    const heard: number[] = [];
-    first.onRival(({ startedAtMs }) => heard.push(startedAtMs));
+    const { writer: first } = await fixture.bench.node("n1");
+    const rivalStartTimes: number[] = [];
+    first.onRival(({ startedAtMs }) => rivalStartTimes.push(startedAtMs));
     await first.update({ draining: true });
     await first.update({ draining: false });
-    expect(heard).toEqual([]);
+    expect(rivalStartTimes).toEqual([]);
 
-    const registry = await on.bench.registry();
+    const registry = await fixture.bench.registry();
     const startedAtMs = 1_800_000_000_000;
     const second = registry.writer({ ...recordOf("n1"), startedAtMs }, undefined);
     await second.start();
 
-    await until(() => heard.includes(startedAtMs));
+    await until(() => rivalStartTimes.includes(startedAtMs));
     await second.stop();
   });
 });
 
 describe("the watch", () => {
   it("reports nodes that register, change and leave, without waiting for the periodic refresh", async () => {
-    const registry = await on.bench.registry({ refreshMs: 60_000, missingGraceMs: 60_000 });
+    const registry = await fixture.bench.registry({ refreshMs: 60_000, missingGraceMs: 60_000 });
     const changes: RegistryChange[] = [];
     registry.watch.onChange((change) => changes.push(change));
 
-    const { writer } = await on.bench.node("n1");
+    const { writer } = await fixture.bench.node("n1");
     await until(() => changes.some((change) => change.added.some(({ id }) => id === "n1")));
     await writer.update({ draining: true });
     await until(() => changes.some((change) => change.updated.some(({ draining }) => draining)));
@@ -79,8 +79,8 @@ describe("the watch", () => {
   });
 
   it("skips a malformed record and keeps the others", async () => {
-    const { registry } = await on.bench.node("n1");
-    await on.redis.ask(async (client) => {
+    const { registry } = await fixture.bench.node("n1");
+    await fixture.redis.withClient(async (client) => {
       await client.set(keys.node("n9"), "{garbage");
       await client.sadd(keys.index, "n9");
     });
@@ -91,37 +91,37 @@ describe("the watch", () => {
   });
 
   it("keeps its records while Redis is down, and reports the outage", async () => {
-    const { registry } = await on.bench.node("n1");
-    await on.bench.node("n2");
+    const { registry } = await fixture.bench.node("n1");
+    await fixture.bench.node("n2");
     await until(() => registry.watch.records().length === 2);
 
-    await on.redis.kill();
+    await fixture.redis.kill();
     await until(() => !registry.watch.redisReachable);
     expect(await registry.watch.refresh()).toBe(false);
 
     expect(ids(registry.watch.records())).toEqual(["n1", "n2"]);
-    await on.redis.restart();
+    await fixture.redis.restart();
   });
 
   it("reports a stalled Redis as unreachable", async () => {
-    const registry = await on.bench.registry({
-      redis: { endpoint: { url: on.redis.url }, commandTimeoutMs: 100 },
+    const registry = await fixture.bench.registry({
+      redis: { endpoint: { url: fixture.redis.url }, commandTimeoutMs: 100 },
     });
     expect(registry.watch.redisReachable).toBe(true);
 
-    on.redis.freeze();
+    fixture.redis.freeze();
     await until(() => !registry.watch.redisReachable);
-    on.redis.thaw();
+    fixture.redis.thaw();
 
     await until(() => registry.watch.redisReachable);
   });
 
   it("starts while Redis is down and finds the nodes once it is up", async () => {
-    await on.redis.kill();
-    const { registry } = await on.bench.node("n1");
+    await fixture.redis.kill();
+    const { registry } = await fixture.bench.node("n1");
     expect(registry.watch.redisReachable).toBe(false);
 
-    await on.redis.restart();
+    await fixture.redis.restart();
     await until(() => registry.watch.get("n1") !== undefined);
 
     expect(registry.watch.redisReachable).toBe(true);
@@ -130,35 +130,35 @@ describe("the watch", () => {
 
 describe("a node that a newer incarnation has replaced", () => {
   const members = [{ id: "n1", address: "127.0.0.1:50001" }];
-  const joined = (incarnation: number) => ({ meshId: "m", members, incarnation });
+  const meshWithIncarnation = (incarnation: number) => ({ meshId: "m", members, incarnation });
 
   it("cannot register, and the error includes the replacement's address", async () => {
-    const { writer: before } = await on.bench.node("n2", joined(0));
-    await on.bench.node("n2", joined(7));
+    const { writer: oldWriter } = await fixture.bench.node("n2", meshWithIncarnation(0));
+    await fixture.bench.node("n2", meshWithIncarnation(7));
 
-    await expect(before.update({ address: "127.0.0.1:1" })).rejects.toThrow(
+    await expect(oldWriter.update({ address: "127.0.0.1:1" })).rejects.toThrow(
       "another n2 (127.0.0.1:50002) has joined the mesh since",
     );
-    const record = await on.redis.ask((client) => client.get(keys.node("n2")));
+    const record = await fixture.redis.withClient((client) => client.get(keys.node("n2")));
     expect(decodeNodeRecord(record ?? "")).toMatchObject({ incarnation: 7 });
   });
 });
 
 describe("a recovered mesh", () => {
   const lost = { meshId: "lost", members: [{ id: "n1", address: "127.0.0.1:50001" }] };
-  const refounded = { ...lost, meshId: "refounded", supersedes: ["lost"] };
+  const recovered = { ...lost, meshId: "refounded", supersedes: ["lost"] };
 
   it("supersedes the old mesh, whose nodes can no longer register", async () => {
-    const { writer: before } = await on.bench.node("n2", lost);
-    const told = new Promise<Error>((resolve) => before.onSuperseded(resolve));
-    await on.bench.node("n1", refounded);
+    const { writer: oldWriter } = await fixture.bench.node("n2", lost);
+    const superseded = new Promise<Error>((resolve) => oldWriter.onSuperseded(resolve));
+    await fixture.bench.node("n1", recovered);
 
     // A running node is notified too, because it may have been stalled during the recovery.
-    expect((await told).message).toContain(
+    expect((await superseded).message).toContain(
       'node n2 belongs to mesh lost, which "taskmesh recover" replaced',
     );
-    await expect(before.adopt(lost)).rejects.toThrow("replaced with mesh refounded");
-    const [formation, stateful] = await on.redis.ask((client) =>
+    await expect(oldWriter.adopt(lost)).rejects.toThrow("replaced with mesh refounded");
+    const [formation, stateful] = await fixture.redis.withClient((client) =>
       Promise.all([client.get(keys.formation), client.smembers(keys.stateful)]),
     );
     expect(JSON.parse(formation ?? "null")).toMatchObject({ meshId: "refounded", rewritten: true });
@@ -166,9 +166,9 @@ describe("a recovered mesh", () => {
   });
 
   it("does not supersede an unrelated mesh", async () => {
-    await on.bench.node("n2", { ...lost, meshId: "a third one" });
+    await fixture.bench.node("n2", { ...lost, meshId: "a third one" });
 
-    await expect(on.bench.node("n1", refounded)).rejects.toThrow(
+    await expect(fixture.bench.node("n1", recovered)).rejects.toThrow(
       "the registry holds mesh a third one",
     );
   });
@@ -179,20 +179,20 @@ describe("after Redis loses its data", () => {
 
   it.each(["restarted empty", "wiped"])(
     "(%s) the records and the formation are restored",
-    async (how) => {
-      const { registry } = await on.bench.node("n1", mesh);
-      await on.bench.node("n2", mesh);
+    async (dataLoss) => {
+      const { registry } = await fixture.bench.node("n1", mesh);
+      await fixture.bench.node("n2", mesh);
       await until(() => registry.watch.records().length === 2);
       const removed: string[] = [];
       registry.watch.onChange((change) => removed.push(...ids(change.removed)));
 
-      if (how === "wiped") await on.redis.flush();
-      else await on.redis.kill().then(() => on.redis.restart());
+      if (dataLoss === "wiped") await fixture.redis.flush();
+      else await fixture.redis.kill().then(() => fixture.redis.restart());
       await until(() =>
-        on.redis.ask((client) => client.scard(keys.index)).then((count) => count === 2),
+        fixture.redis.withClient((client) => client.scard(keys.index)).then((count) => count === 2),
       );
 
-      const formation = await on.redis.ask((client) => client.get(keys.formation));
+      const formation = await fixture.redis.withClient((client) => client.get(keys.formation));
       expect(JSON.parse(formation ?? "null")).toEqual({ ...mesh, rewritten: true });
       await registry.watch.refresh();
       expect(ids(registry.watch.records())).toEqual(["n1", "n2"]);

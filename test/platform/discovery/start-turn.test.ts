@@ -3,64 +3,64 @@
 import { describe, expect, it } from "vitest";
 import { NameTaken } from "../../../src/platform/discovery/errors.js";
 import { waitFor } from "../../support/wait-for.js";
-import { registriesOnRedis } from "./mesh-of-registries.js";
+import { useRegistryFixture } from "./mesh-of-registries.js";
 
-const never = new AbortController().signal;
-const on = registriesOnRedis();
+const neverAborted = new AbortController().signal;
+const fixture = useRegistryFixture();
 
-async function start(starter: string, needsRedis = true): Promise<() => Promise<void>> {
-  const registry = await on.bench.registry({ ttlMs: 500 });
-  return registry.startTurn({ nodeId: "n1", starter, needsRedis }, never);
+async function acquireLock(starter: string, needsRedis = true): Promise<() => Promise<void>> {
+  const registry = await fixture.bench.registry({ ttlMs: 500 });
+  return registry.acquireStartupLock({ nodeId: "n1", starter, needsRedis }, neverAborted);
 }
 
 describe("the start lock for a node id", () => {
   it("passes to the second process once the first releases it", async () => {
-    const end = await start("a");
+    const release = await acquireLock("a");
     let isFirstDone = false;
-    const second = start("b").then(() => isFirstDone);
+    const second = acquireLock("b").then(() => isFirstDone);
     await waitFor("the second process has tried to acquire the lock", async () => {
-      const stats = await on.redis.ask((client) => client.info("commandstats"));
+      const stats = await fixture.redis.withClient((client) => client.info("commandstats"));
       return Number(/cmdstat_eval:calls=(\d+)/.exec(stats)?.[1]) > 4;
     });
     isFirstDone = true;
-    await end();
+    await release();
 
     expect(await second).toBe(true);
   });
 
   it("is denied with the holder's identity if the first process keeps it", async () => {
-    const end = await start("a, 127.0.0.1:1");
+    const release = await acquireLock("a, 127.0.0.1:1");
 
-    const second = start("b");
+    const second = acquireLock("b");
 
     await expect(second).rejects.toThrow(NameTaken);
     await expect(second).rejects.toThrow(
       "another process is starting as n1 (a, 127.0.0.1:1): stop it",
     );
-    await end();
+    await release();
   });
 
   it("is acquired immediately by a restarted process, and by another soon after a crash", async () => {
-    const left = ["SET", "{tm:test}:registry:turn:n1", "a", "PX", 400] as const;
-    await on.redis.ask((client) => client.call(...left));
+    const setStaleLock = ["SET", "{tm:test}:registry:turn:n1", "a", "PX", 400] as const;
+    await fixture.redis.withClient((client) => client.call(...setStaleLock));
     await (
-      await start("a")
+      await acquireLock("a")
     )();
-    await on.redis.ask((client) => client.call(...left));
+    await fixture.redis.withClient((client) => client.call(...setStaleLock));
 
     await (
-      await start("b")
+      await acquireLock("b")
     )();
   });
 
   it("is skipped by a node with a log while Redis is unavailable", async () => {
-    await on.redis.kill();
+    await fixture.redis.kill();
     try {
       await (
-        await start("a", false)
+        await acquireLock("a", false)
       )();
     } finally {
-      await on.redis.restart();
+      await fixture.redis.restart();
     }
   });
 });

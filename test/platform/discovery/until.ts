@@ -1,15 +1,15 @@
 // Waits for a condition instead of a fixed time.
 import { setTimeout as pause } from "node:timers/promises";
 
-const STEP_MS = 10;
-const GIVE_UP_MS = 20_000;
+const POLL_INTERVAL_MS = 10;
+const TIMEOUT_MS = 20_000;
 
 /** Resolves once the condition holds, or throws after a timeout. */
 export async function until(condition: () => boolean | Promise<boolean>): Promise<void> {
-  const end = performance.now() + GIVE_UP_MS;
+  const deadline = performance.now() + TIMEOUT_MS;
   while (!(await condition())) {
-    if (performance.now() > end)
-      throw new Error(`condition not met within ${GIVE_UP_MS} ms: ${String(condition)}`);
-    await pause(STEP_MS);
+    if (performance.now() > deadline)
+      throw new Error(`condition not met within ${TIMEOUT_MS} ms: ${String(condition)}`);
+    await pause(POLL_INTERVAL_MS);
   }
 }

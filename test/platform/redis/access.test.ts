@@ -14,7 +14,7 @@ import { RedisServer } from "../../support/redis-server.js";
 const TIMEOUT_MS = 2_000;
 const PREFIX = "{tm:taskmesh}:";
 const SCRIPT_FOLDERS = ["src/queue/redis/scripts", "src/platform/discovery/scripts"];
-const ACCESS = readFileSync("src/platform/redis/scripts/access.lua", "utf8");
+const ACCESS_SCRIPT = readFileSync("src/platform/redis/scripts/access.lua", "utf8");
 
 let server: RedisServer;
 const cleanups: (() => void)[] = [];
@@ -27,7 +27,7 @@ afterEach(() => {
 afterAll(() => server.stop());
 
 async function userWith(...rules: string[]): Promise<string> {
-  await server.ask((redis) =>
+  await server.withClient((redis) =>
     redis.call("ACL", "SETUSER", "u", "reset", "on", "nopass", "~*", "&*", "+@all", ...rules),
   );
   return `redis://u:any@127.0.0.1:${server.port}`;
@@ -51,7 +51,7 @@ function nodeRedis(url: string): NodeRedis {
   return redis;
 }
 
-const away = (reason: string) => ({
+const disconnected = (reason: string) => ({
   connected: false,
   error: expect.stringContaining(reason) as unknown as string,
 });
@@ -71,13 +71,15 @@ describe("the commands in the access check", () => {
       for (const [, command = ""] of calls) called.add(command);
     }
     expect(called.size).toBeGreaterThan(30);
-    const tried = new Set([...ACCESS.matchAll(/\{ "([A-Z]+)"/g)].map(([, command]) => command));
-    expect([...called].filter((command) => !tried.has(command))).toEqual([]);
+    const checked = new Set(
+      [...ACCESS_SCRIPT.matchAll(/\{ "([A-Z]+)"/g)].map(([, command]) => command),
+    );
+    expect([...called].filter((command) => !checked.has(command))).toEqual([]);
   });
 
   it("leave no keys behind", async () => {
     expect(await inspect(await userWith())).toMatchObject({ kind: "usable" });
-    expect(await server.ask((redis) => redis.keys("*"))).toEqual([]);
+    expect(await server.withClient((redis) => redis.keys("*"))).toEqual([]);
   });
 });
 
@@ -93,12 +95,12 @@ describe("a user with restricted permissions", () => {
     ["resetchannels", /PUBLISH/],
     ["-info", /'info'/],
   ])("is reported with the missing permission: %s", async (rule, reason) => {
-    const finding = await inspect(await userWith(rule));
-    expect(finding).toMatchObject({
+    const result = await inspect(await userWith(rule));
+    expect(result).toMatchObject({
       kind: "unusable",
       remedy: "grant that user all commands on the mesh's keys and channels",
     });
-    expect("reason" in finding && finding.reason).toMatch(reason);
+    expect("reason" in result && result.reason).toMatch(reason);
   });
 
   it.each(["%R~*", "~other:*"])(
@@ -122,8 +124,8 @@ describe("a user with restricted permissions", () => {
     await expect.poll(() => redis.state).toMatchObject({ connected: true });
 
     await userWith("-@stream");
-    await server.ask((client) => client.call("CLIENT", "KILL", "USER", "u"));
-    await expect.poll(() => redis.state).toMatchObject(away("may not call XADD"));
+    await server.withClient((client) => client.call("CLIENT", "KILL", "USER", "u"));
+    await expect.poll(() => redis.state).toMatchObject(disconnected("may not call XADD"));
 
     await userWith();
     await expect.poll(() => redis.state).toMatchObject({ connected: true });
@@ -139,13 +141,15 @@ describe("a server that rejects undeclared script keys", () => {
       local redis = { pcall = function(command, key, ...)
         if key and key ~= KEYS[1] then ${onUndeclared} end
         return real.pcall(command)
-      end }\n${ACCESS}`;
+      end }\n${ACCESS_SCRIPT}`;
     const bulk = (text: string): string => `$${Buffer.byteLength(text)}\r\n${text}`;
     const proxy = createServer((client) => {
       const upstream = dial(server.port, "127.0.0.1").on("error", () => client.destroy());
       upstream.pipe(client);
       client
-        .on("data", (data) => upstream.write(String(data).replace(bulk(ACCESS), bulk(strict))))
+        .on("data", (data) =>
+          upstream.write(String(data).replace(bulk(ACCESS_SCRIPT), bulk(strict))),
+        )
         .on("error", () => undefined)
         .on("close", () => upstream.destroy());
     });
@@ -161,8 +165,8 @@ describe("a server that rejects undeclared script keys", () => {
   ])("is reported with the remedy: %s", async (onUndeclared) => {
     const url = await strictServer(onUndeclared);
 
-    const finding = await inspect(url);
-    expect(finding.kind === "unusable" && finding.remedy).toContain(REMEDY);
+    const result = await inspect(url);
+    expect(result.kind === "unusable" && result.remedy).toContain(REMEDY);
     const redis = nodeRedis(url);
     await expect.poll(() => redis.state.error).toContain(REMEDY);
   });
@@ -174,7 +178,7 @@ describe("a database", () => {
     await expect.poll(() => connection.state).toMatchObject({ connected: true });
     await connection.client.set("here", "yes");
 
-    await server.ask(async (client) => {
+    await server.withClient(async (client) => {
       expect(await client.exists("here")).toBe(0);
       await client.select(3);
       expect(await client.exists("here")).toBe(1);
@@ -190,11 +194,11 @@ describe("a database", () => {
     cleanups.push(() => clearInterval(writes));
 
     const reason = "database 99 cannot be selected: ERR DB index is out of range";
-    await expect.poll(() => connection.state).toMatchObject(away(reason));
-    const finding = await inspect(`${server.url}/99`);
-    expect(finding).toMatchObject({ kind: "unusable", reason });
-    expect("remedy" in finding && finding.remedy).toContain("redis.database");
-    expect(await server.ask((client) => client.exists("astray"))).toBe(0);
+    await expect.poll(() => connection.state).toMatchObject(disconnected(reason));
+    const result = await inspect(`${server.url}/99`);
+    expect(result).toMatchObject({ kind: "unusable", reason });
+    expect("remedy" in result && result.remedy).toContain("redis.database");
+    expect(await server.withClient((client) => client.exists("astray"))).toBe(0);
   });
 
   it("that the user may not select never falls back to database 0, even on reconnect", async () => {
@@ -203,8 +207,10 @@ describe("a database", () => {
     await expect.poll(() => connection.state).toMatchObject({ connected: true });
 
     await userWith("-select");
-    await server.ask((client) => client.call("CLIENT", "KILL", "USER", "u"));
-    await expect.poll(() => connection.state).toMatchObject(away("database 2 cannot be selected"));
+    await server.withClient((client) => client.call("CLIENT", "KILL", "USER", "u"));
+    await expect
+      .poll(() => connection.state)
+      .toMatchObject(disconnected("database 2 cannot be selected"));
 
     await userWith();
     await expect.poll(() => connection.state).toMatchObject({ connected: true });
@@ -227,13 +233,15 @@ describe("a database", () => {
 
 describe("keys that hold another mesh's queue", () => {
   it("are left untouched, and the reason is reported", async () => {
-    await server.ask((client) => client.set(`${PREFIX}applied`, "7 1 7 other-mesh"));
+    await server.withClient((client) => client.set(`${PREFIX}applied`, "7 1 7 other-mesh"));
     const redis = nodeRedis(server.url);
-    redis.belongsTo({ meshId: "this-mesh", supersedes: [] });
+    redis.setOwner({ meshId: "this-mesh", supersedes: [] });
 
-    await expect.poll(() => redis.state).toMatchObject(away("data of another mesh (other-mesh)"));
+    await expect
+      .poll(() => redis.state)
+      .toMatchObject(disconnected("data of another mesh (other-mesh)"));
 
-    await server.ask((client) => client.del(`${PREFIX}applied`));
+    await server.withClient((client) => client.del(`${PREFIX}applied`));
     await expect.poll(() => redis.state).toMatchObject({ connected: true });
   });
 });

@@ -30,8 +30,8 @@ describe("credentials", () => {
   let server: RedisServer;
   beforeAll(async () => {
     server = await RedisServer.start({ password: "root" });
-    await server.ask((client) => client.acl("SETUSER", "app", "on", ">p@ss", "+@all"));
-    await server.ask((client) => client.acl("SETUSER", "open", "on", "nopass", "+@all"));
+    await server.withClient((client) => client.acl("SETUSER", "app", "on", ">p@ss", "+@all"));
+    await server.withClient((client) => client.acl("SETUSER", "open", "on", "nopass", "+@all"));
   });
   afterAll(() => server.stop());
 
@@ -64,15 +64,15 @@ describe.each([
   afterAll(() => rmSync(certificates.folder, { recursive: true }));
 
   /** Starts a TLS server that records the SNI of each client that sends a command. */
-  async function listen(): Promise<{ port: number; names: unknown[] }> {
-    const names: unknown[] = [];
+  async function listen(): Promise<{ port: number; serverNames: unknown[] }> {
+    const serverNames: unknown[] = [];
     const identity = { cert: readFileSync(files.certificate), key: readFileSync(files.key) };
     const server = createServer(identity, (socket: TLSSocket) => {
-      socket.on("error", () => undefined).once("data", () => names.push(socket.servername));
+      socket.on("error", () => undefined).once("data", () => serverNames.push(socket.servername));
     });
     await once(server.listen(0, "127.0.0.1"), "listening");
     onTestFinished(() => void server.close());
-    return { port: (server.address() as AddressInfo).port, names };
+    return { port: (server.address() as AddressInfo).port, serverNames };
   }
 
   test.each([
@@ -81,14 +81,14 @@ describe.each([
     ["localhost", "127.0.0.1", "localhost"],
     ["cluster.invalid", "localhost", "localhost"],
   ])("a URL for %s that connects to %s sends SNI %s", async (urlHost, host, name) => {
-    const { port, names } = await listen();
+    const { port, serverNames } = await listen();
     const client = clientOf(
       { url: `rediss://${urlHost}:${port}`, tls: files },
       { ...options, lazyConnect: true },
     );
     setAddress(client, { host, port });
     client.connect().catch(() => undefined);
-    await expect.poll(() => names).toEqual([name]);
+    await expect.poll(() => serverNames).toEqual([name]);
   });
 
   test("a certificate for another host is rejected", async () => {
@@ -99,7 +99,7 @@ describe.each([
   });
 
   test("the client sends SNI to the primary that a sentinel reports", async () => {
-    const { port, names } = await listen();
+    const { port, serverNames } = await listen();
     const settings = [
       "resolve-hostnames yes",
       "announce-hostnames yes",
@@ -112,6 +112,6 @@ describe.each([
     onTestFinished(() => sentinel.stop());
     const sentinels = [{ host: "127.0.0.1", port: sentinel.port }];
     clientOf({ sentinels, name: "main", database: 0, tls: files }, options);
-    await expect.poll(() => names).toContain("localhost");
+    await expect.poll(() => serverNames).toContain("localhost");
   });
 });

@@ -22,7 +22,7 @@ afterEach(async () => {
   for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
 });
 
-async function serve(options: RedisServerOptions = {}): Promise<RedisServer> {
+async function startRedis(options: RedisServerOptions = {}): Promise<RedisServer> {
   const server = await RedisServer.start(options);
   cleanups.push(() => server.stop());
   return server;
@@ -30,138 +30,146 @@ async function serve(options: RedisServerOptions = {}): Promise<RedisServer> {
 
 function connect(
   endpoint: RedisEndpoint,
-  more: Partial<RedisConnectionOptions> = {},
+  overrides: Partial<RedisConnectionOptions> = {},
 ): RedisConnection {
-  const bounds = { commandTimeoutMs: TIMEOUT_MS, ...more };
-  const connection = new RedisConnection({ endpoint, name: "test", ...bounds });
+  const options = { commandTimeoutMs: TIMEOUT_MS, ...overrides };
+  const connection = new RedisConnection({ endpoint, name: "test", ...options });
   cleanups.push(() => connection.close());
   return connection;
 }
 
 /** Issues server and client certificates from one CA. */
-async function certify() {
+async function issueCertificates() {
   const certificates = await TestCertificates.create("test");
   cleanups.push(() => certificates.remove());
   const server = await certificates.issue({ role: "node", id: "redis" });
   return { server, client: await certificates.issue({ role: "client" }) };
 }
 
-function endpointTo(redis: Readonly<Record<string, unknown>>): RedisEndpoint {
+function endpointFor(redis: Readonly<Record<string, unknown>>): RedisEndpoint {
   const endpoint = endpointOf(configSchema.parse({ redis }));
   if (endpoint === undefined) throw new Error("the settings define no Redis endpoint");
   return endpoint;
 }
 
-async function comesToBe(connection: RedisConnection, state: Partial<RedisConnectionState>) {
+async function waitForState(connection: RedisConnection, state: Partial<RedisConnectionState>) {
   await expect.poll(() => connection.state, { timeout: 20_000 }).toMatchObject(state);
 }
 
-const away = (reason: string) => ({
+const disconnected = (reason: string) => ({
   connected: false,
   error: expect.stringContaining(reason) as unknown as string,
 });
-const well = { connected: true, error: undefined };
+const healthy = { connected: true, error: undefined };
 
 describe("a connection", () => {
   it("reports a wrong password, and connects once it is correct", async () => {
-    const server = await serve({ password: "secret" });
+    const server = await startRedis({ password: "secret" });
     const connection = connect({ url: server.url, password: "secret" });
-    await comesToBe(connection, well);
+    await waitForState(connection, healthy);
 
     await server.changePassword("other");
-    await comesToBe(connection, away("WRONGPASS"));
+    await waitForState(connection, disconnected("WRONGPASS"));
 
     await server.changePassword("secret");
-    await comesToBe(connection, well);
+    await waitForState(connection, healthy);
   });
 
   it("reports a missing password", async () => {
-    const server = await serve({ password: "secret" });
+    const server = await startRedis({ password: "secret" });
 
-    await comesToBe(connect({ url: server.url }), away("NOAUTH"));
+    await waitForState(connect({ url: server.url }), disconnected("NOAUTH"));
   });
 
   it("reports that Redis is loading, and connects when it finishes", async () => {
-    const server = await serve({ appendOnly: true });
-    await server.ask(async (client) => {
+    const server = await startRedis({ appendOnly: true });
+    await server.withClient(async (client) => {
       const pipeline = client.pipeline();
       for (let at = 0; at < 2_000; at += 1) pipeline.set(`key-${at}`, "x".repeat(100));
       await pipeline.exec();
     });
     await server.compact();
     const connection = connect({ url: server.url });
-    await comesToBe(connection, well);
+    await waitForState(connection, healthy);
 
     await server.restart(SLOW_LOADING);
 
-    await comesToBe(connection, away("loading"));
-    await comesToBe(connection, well);
+    await waitForState(connection, disconnected("loading"));
+    await waitForState(connection, healthy);
   });
 
   it("in subscriber mode disconnects from a hung server", async () => {
-    const server = await serve();
+    const server = await startRedis();
     const connection = connect({ url: server.url }, { probeEveryMs: 300 });
-    await comesToBe(connection, well);
+    await waitForState(connection, healthy);
     await connection.client.subscribe("news");
 
     server.freeze();
-    await comesToBe(connection, { connected: false });
+    await waitForState(connection, { connected: false });
 
     server.thaw();
-    await comesToBe(connection, well);
+    await waitForState(connection, healthy);
   });
 
   it("in subscriber mode stays connected to a healthy server", async () => {
-    const server = await serve();
+    const server = await startRedis();
     const connection = connect({ url: server.url }, { probeEveryMs: 300 });
-    await comesToBe(connection, well);
+    await waitForState(connection, healthy);
     await connection.client.subscribe("news");
     const changes: RedisConnectionState[] = [];
     connection.onChange((state) => changes.push(state));
 
-    const pingsSeen = () =>
-      server.ask(async (client) =>
+    const pingCount = () =>
+      server.withClient(async (client) =>
         Number(/cmdstat_ping:calls=(\d+)/.exec(await client.info("commandstats"))?.[1]),
       );
-    const before = await pingsSeen();
-    await waitFor("the connection has sent several pings", async () => (await pingsSeen()) >= before + 3);
+    const before = await pingCount();
+    await waitFor(
+      "the connection has sent several pings",
+      async () => (await pingCount()) >= before + 3,
+    );
 
     expect(changes).toEqual([]);
   });
 
   it("reports a write to a read-only replica", async () => {
-    const server = await serve({ args: ["--replicaof", "127.0.0.1", "1"] });
+    const server = await startRedis({ args: ["--replicaof", "127.0.0.1", "1"] });
     const connection = connect({ url: server.url });
-    await comesToBe(connection, well);
-    const told: RedisConnectionState[] = [];
-    connection.onChange((state) => told.push(state));
+    await waitForState(connection, healthy);
+    const reportedStates: RedisConnectionState[] = [];
+    connection.onChange((state) => reportedStates.push(state));
 
     await expect(connection.client.set("a", "b")).rejects.toThrow("READONLY");
 
-    await waitFor("the READONLY error is reported", () => told.some(({ error }) => error?.startsWith("READONLY")));
+    await waitFor("the READONLY error is reported", () =>
+      reportedStates.some(({ error }) => error?.startsWith("READONLY")),
+    );
   });
 });
 
 describe("a connection over TLS", () => {
   it("presents its certificate and trusts the configured CA", async () => {
-    const { server: tls, client } = await certify();
-    const { url } = await serve({ tls });
+    const { server: tls, client } = await issueCertificates();
+    const { url } = await startRedis({ tls });
 
-    await comesToBe(connect(endpointTo({ url, ...client })), well);
+    await waitForState(connect(endpointFor({ url, ...client })), healthy);
   });
 
   it("reports certificate errors, and connects once the files are fixed", async () => {
-    const { server: tls, client } = await certify();
-    const { url } = await serve({ tls });
-    const files = (await certify()).client;
-    const connection = connect(endpointTo({ url, ...files }));
+    const { server: tls, client } = await issueCertificates();
+    const { url } = await startRedis({ tls });
+    const files = (await issueCertificates()).client;
+    const connection = connect(endpointFor({ url, ...files }));
 
-    await comesToBe(connection, away("self-signed certificate in certificate chain"));
-    await comesToBe(connect(endpointTo({ url, ca: client.ca })), away("certificate required"));
+    await waitForState(connection, disconnected("self-signed certificate in certificate chain"));
+    await waitForState(
+      connect(endpointFor({ url, ca: client.ca })),
+      disconnected("certificate required"),
+    );
 
     for (const file of ["ca", "certificate", "key"] as const)
       copyFileSync(client[file], files[file]);
-    await comesToBe(connection, well);
+    await waitForState(connection, healthy);
   });
 });
 
@@ -169,41 +177,41 @@ describe("a connection through Sentinel", { timeout: 60_000 }, () => {
   it.each([
     ["hangs", "password"],
     ["is killed", "TLS"],
-  ])("fails over to the new primary when the old one %s, with %s", async (what, secured) => {
+  ])("fails over to the new primary when the old one %s, with %s", async (failure, security) => {
     const group = await RedisGroup.start(
-      secured === "TLS" ? { tls: (await certify()).server } : { password: "secret" },
+      security === "TLS" ? { tls: (await issueCertificates()).server } : { password: "secret" },
     );
     cleanups.push(() => group.stop());
-    const endpoint = endpointTo(group.settings);
-    const [writer, listener] = [connect(endpoint), connect(endpoint)];
-    await comesToBe(writer, well);
-    await comesToBe(listener, well);
-    await listener.client.subscribe("news");
+    const endpoint = endpointFor(group.settings);
+    const [writer, subscriber] = [connect(endpoint), connect(endpoint)];
+    await waitForState(writer, healthy);
+    await waitForState(subscriber, healthy);
+    await subscriber.client.subscribe("news");
     expect(await inspectRedis(endpoint, TIMEOUT_MS, "{tm:test}:")).toMatchObject({
       kind: "usable",
     });
 
-    if (what === "hangs") group.first.freeze();
+    if (failure === "hangs") group.first.freeze();
     else await group.first.kill();
-    await group.promoted();
+    await group.waitForPromotion();
 
     await waitFor("writes reach the new primary", async () => {
       await writer.client.set("a", "b");
-      return (await group.second.ask((client) => client.get("a"))) === "b";
+      return (await group.second.withClient((client) => client.get("a"))) === "b";
     });
     await waitFor("the subscriber has connected to the new primary", async () => {
-      const clients = await group.second.ask((client) => client.call("CLIENT", "LIST"));
+      const clients = await group.second.withClient((client) => client.call("CLIENT", "LIST"));
       return String(clients).split("name=test").length === 3;
     });
-    await comesToBe(listener, well);
+    await waitForState(subscriber, healthy);
   });
 
   it("reports the sentinels' error", async () => {
     const group = await RedisGroup.start();
     cleanups.push(() => group.stop());
-    const endpoint = endpointTo({ ...group.settings, name: "unknown" });
+    const endpoint = endpointFor({ ...group.settings, name: "unknown" });
 
     expect(await inspectRedis(endpoint, TIMEOUT_MS, "{tm:test}:")).toMatchObject({ kind: "away" });
-    await comesToBe(connect(endpoint), away("No such master"));
+    await waitForState(connect(endpoint), disconnected("No such master"));
   });
 });

@@ -9,15 +9,15 @@ import { RedisServer } from "../../support/redis-server.js";
 import { waitFor } from "../../support/wait-for.js";
 
 const TIMEOUT_MS = 2_000;
-const KEYS = keyPrefix("taskmesh");
-const EVICTS = "Redis has maxmemory-policy allkeys-lru: when full, it evicts tasks";
+const KEY_PREFIX = keyPrefix("taskmesh");
+const EVICTION_WARNING = "Redis has maxmemory-policy allkeys-lru: when full, it evicts tasks";
 
 let server: RedisServer | undefined;
-let stop: (() => void) | undefined;
+let stopFakeRedis: (() => void) | undefined;
 afterEach(async () => {
   await server?.stop();
   server = undefined;
-  stop?.();
+  stopFakeRedis?.();
 });
 
 const bulk = (text: string): string => `$${text.length}\r\n${text}\r\n`;
@@ -30,9 +30,9 @@ const RESPONSES: ReadonlyMap<string, string> = new Map([
 ]);
 
 /** Starts a fake Redis that reports `version`, and returns its port. */
-async function redisThatIs(version: string): Promise<number> {
+async function startFakeRedis(version: string): Promise<number> {
   const info = `# Server\r\nredis_version:${version}\r\nrole:master\r\nloading:0\r\n`;
-  const old = createServer((socket) => {
+  const fake = createServer((socket) => {
     socket
       .on("error", () => undefined)
       .on("data", (bytes) => {
@@ -41,19 +41,19 @@ async function redisThatIs(version: string): Promise<number> {
         }
       });
   });
-  await new Promise<void>((resolve) => old.listen(0, "127.0.0.1", resolve));
-  stop = () => old.close();
-  const address = old.address();
+  await new Promise<void>((resolve) => fake.listen(0, "127.0.0.1", resolve));
+  stopFakeRedis = () => fake.close();
+  const address = fake.address();
   return typeof address === "object" && address !== null ? address.port : 0;
 }
 
 it.each(["5.0.6", "6.0.16"])(
   "an old Redis is rejected with the required version: %s",
   async (version) => {
-    const port = await redisThatIs(version);
+    const port = await startFakeRedis(version);
 
     await expect(
-      requireRedis({ url: `redis://127.0.0.1:${port}` }, TIMEOUT_MS, KEYS, () => undefined),
+      requireRedis({ url: `redis://127.0.0.1:${port}` }, TIMEOUT_MS, KEY_PREFIX, () => undefined),
     ).rejects.toThrow(
       `cannot be used (it is Redis ${version}); taskmesh needs Redis 6.2 or newer, or Valkey`,
     );
@@ -61,25 +61,25 @@ it.each(["5.0.6", "6.0.16"])(
 );
 
 it.each(["6.2.0", "7.2.4", "10.0.1"])("a supported version is accepted: %s", async (version) => {
-  const port = await redisThatIs(version);
+  const port = await startFakeRedis(version);
 
-  await requireRedis({ url: `redis://127.0.0.1:${port}` }, TIMEOUT_MS, KEYS, () => undefined);
+  await requireRedis({ url: `redis://127.0.0.1:${port}` }, TIMEOUT_MS, KEY_PREFIX, () => undefined);
 });
 
 it.each([
   ["noeviction", []],
-  ["allkeys-lru", [expect.stringContaining(`WARNING: ${EVICTS}`)]],
+  ["allkeys-lru", [expect.stringContaining(`WARNING: ${EVICTION_WARNING}`)]],
   ["allkeys-random", [expect.stringContaining("it evicts tasks")]],
   ["volatile-lru", [expect.stringContaining("it evicts only keys with a TTL. Tasks are safe")]],
   ["volatile-ttl", [expect.stringContaining("it evicts only keys with a TTL. Tasks are safe")]],
 ])("up warns if Redis evicts keys: maxmemory-policy %s", async (policy, warnings) => {
   const started = await RedisServer.start({ args: ["--maxmemory-policy", policy] });
   server = started;
-  const said: string[] = [];
+  const logged: string[] = [];
 
-  await requireRedis({ url: started.url }, TIMEOUT_MS, KEYS, (line) => said.push(line));
+  await requireRedis({ url: started.url }, TIMEOUT_MS, KEY_PREFIX, (line) => logged.push(line));
 
-  expect(said).toEqual(warnings);
+  expect(logged).toEqual(warnings);
 });
 
 it("a node warns about an eviction policy that changed while Redis was down", async () => {
@@ -98,7 +98,9 @@ it("a node warns about an eviction policy that changed while Redis was down", as
 
     await started.restart(["--maxmemory-policy", "allkeys-lru"]);
 
-    await waitFor("the eviction warning is reported", () => warnings.some((one) => one.startsWith(EVICTS)));
+    await waitFor("the eviction warning is reported", () =>
+      warnings.some((one) => one.startsWith(EVICTION_WARNING)),
+    );
   } finally {
     redis.close();
   }

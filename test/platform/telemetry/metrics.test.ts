@@ -1,6 +1,6 @@
 // Tests the Prometheus exposition format and the metrics server.
 import { afterEach, describe, expect, test } from "vitest";
-import { doubling, Metrics } from "../../../src/platform/telemetry/metrics.js";
+import { exponentialBuckets, Metrics } from "../../../src/platform/telemetry/metrics.js";
 import {
   type MetricsServer,
   serveMetrics,
@@ -37,13 +37,13 @@ describe("metrics", () => {
 
   test("an externally counted histogram is exported like any other", async () => {
     const metrics = new Metrics();
-    const buckets = doubling(0.25, 3);
+    const buckets = exponentialBuckets(0.25, 3);
     const own = metrics.histogram({ name: "own", help: "Own.", labels: ["queue"] }, buckets);
     for (const value of [0.25, 0.3, 9]) own.observe({ queue: "mail" }, value);
     metrics.bucketed({ name: "other", help: "Own.", labels: ["queue"] }, buckets, () => [
       {
         ...{ labels: { queue: "mail" }, count: 3, sum: 9.55 },
-        upTo: (bound) => [0.25, 0.3, 9].filter((value) => value <= bound).length,
+        countUpTo: (bound) => [0.25, 0.3, 9].filter((value) => value <= bound).length,
       },
     ]);
 
@@ -55,7 +55,7 @@ describe("metrics", () => {
   });
 
   test("doubling bucket bounds have no floating-point noise", () => {
-    expect(doubling(0.0001, 16).slice(-3)).toEqual([0.8192, 1.6384, 3.2768]);
+    expect(exponentialBuckets(0.0001, 16).slice(-3)).toEqual([0.8192, 1.6384, 3.2768]);
   });
 });
 
@@ -71,11 +71,11 @@ describe("the metrics server", () => {
   test("serves GET /metrics and rejects other requests", async () => {
     const url = await start(() => Promise.resolve("a 1\n"));
 
-    const answer = await fetch(`${url}/metrics?name=a`);
+    const response = await fetch(`${url}/metrics?name=a`);
     const others = await Promise.all([fetch(url), fetch(`${url}/metrics`, { method: "POST" })]);
 
-    expect(answer.headers.get("content-type")).toBe("text/plain; version=0.0.4; charset=utf-8");
-    expect(await answer.text()).toBe("a 1\n");
+    expect(response.headers.get("content-type")).toBe("text/plain; version=0.0.4; charset=utf-8");
+    expect(await response.text()).toBe("a 1\n");
     expect(others.map(({ status }) => status)).toEqual([404, 405]);
   });
 
@@ -89,9 +89,9 @@ describe("the metrics server", () => {
 
     const broken = await fetch(`${url}/metrics`);
     isBroken = false;
-    const whole = await fetch(`${url}/metrics`);
+    const recovered = await fetch(`${url}/metrics`);
 
-    expect([broken.status, whole.status]).toEqual([500, 200]);
+    expect([broken.status, recovered.status]).toEqual([500, 200]);
     expect(errors).toHaveLength(1);
   });
 });

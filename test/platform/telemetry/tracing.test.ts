@@ -1,6 +1,6 @@
 // Tests when tracing is enabled and how a traceparent is parsed.
 import { describe, expect, test } from "vitest";
-import { isTracingOn } from "../../../src/platform/tracing/open-tracing.js";
+import { isTracingEnabled } from "../../../src/platform/tracing/open-tracing.js";
 import {
   attemptContext,
   formatTraceparent,
@@ -20,8 +20,8 @@ test.each([
   [{ OTEL_TRACES_EXPORTER: "otlp" }, true],
   [{ OTEL_EXPORTER_OTLP_ENDPOINT: ENDPOINT, OTEL_TRACES_EXPORTER: "none" }, false],
   [{ OTEL_EXPORTER_OTLP_ENDPOINT: ENDPOINT, OTEL_SDK_DISABLED: "true" }, false],
-])("with %j tracing is enabled: %s", (env, isOn) => {
-  expect(isTracingOn(env)).toBe(isOn);
+])("with %j tracing is enabled: %s", (env, isEnabled) => {
+  expect(isTracingEnabled(env)).toBe(isEnabled);
 });
 
 describe("a traceparent", () => {
@@ -51,8 +51,8 @@ describe("a traceparent", () => {
     [`00-${TRACE}-${SPAN}-00`, false],
     [`00-${TRACE}-${SPAN}-02`, false],
     ["", false],
-  ])("%j is sampled: %s", (text, isRecorded) => {
-    expect(isSampled(text)).toBe(isRecorded);
+  ])("%j is sampled: %s", (text, expected) => {
+    expect(isSampled(text)).toBe(expected);
   });
 });
 

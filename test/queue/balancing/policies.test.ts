@@ -7,13 +7,13 @@ import { createPolicy } from "../../../src/queue/balancing/policies.js";
 import {
   POLICY_NAMES,
   type Candidate,
-  fits,
-  takesQueue,
+  canRunTask,
+  servesQueue,
 } from "../../../src/queue/balancing/policy.js";
 import { PendingSet } from "../../../src/queue/pending/pending-set.js";
 import { matchTasks } from "../../../src/queue/leader/matching.js";
 import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
-import type { QueuedNeed } from "../../../src/queue/balancing/openings.js";
+import type { QueuedRequirements } from "../../../src/queue/balancing/openings.js";
 import { NOW_MS, pendingTask, taskReport, workerHello } from "../../support/queue-fixtures.js";
 
 const TYPES = ["process", "mail"];
@@ -51,8 +51,8 @@ const settings = fc.record({
   affinity: fc.constant(new Map([["mail", ["eu"]]])),
 });
 
-const takes = (worker: Candidate, { type, requires, queue }: QueuedNeed): boolean =>
-  takesQueue(worker, queue) && fits(worker, type, requires);
+const canRun = (worker: Candidate, { type, requires, queue }: QueuedRequirements): boolean =>
+  servesQueue(worker, queue) && canRunTask(worker, type, requires);
 
 test.each(POLICY_NAMES)("the config accepts %s", (policy) => {
   expect(configSchema.parse({ balancer: { policy } }).balancer.policy).toBe(policy);
@@ -66,27 +66,32 @@ describe.each(POLICY_NAMES)("under %s", (policyName) => {
         fc.array(turn, { minLength: 1, maxLength: 5 }),
         settings,
         fc.integer(),
-        (nodes, turns, more, seed) => {
-          const policy = createPolicy({ policy: policyName, ...more }, seededRandom(seed));
+        (nodes, turns, policySettings, seed) => {
+          const policy = createPolicy(
+            { policy: policyName, ...policySettings },
+            seededRandom(seed),
+          );
           const workers = new WorkerDirectory(1_000, 0, 0);
-          nodes.forEach(({ concurrency, labels, types, queues, standing, tookMs }, at) => {
-            const id = `n${at}`;
-            workers.attach(workerHello(id, { concurrency, labels, types, queues }), 0, 0);
-            if (standing !== "unleased") workers.granted(id, 0);
-            for (const ms of tookMs) {
-              const report = { ...taskReport("t", 1), finishedAtMs: NOW_MS + ms };
-              workers.reported(id, types[0] ?? "mail", report);
-            }
-            if (standing === "draining") workers.drain(id);
-            if (standing === "gone") workers.detach(id);
-          });
-          workers.review();
+          nodes.forEach(
+            ({ concurrency, labels, types, queues, standing: state, tookMs: durationsMs }, at) => {
+              const id = `n${at}`;
+              workers.attach(workerHello(id, { concurrency, labels, types, queues }), 0, 0);
+              if (state !== "unleased") workers.recordGrant(id, 0);
+              for (const ms of durationsMs) {
+                const report = { ...taskReport("t", 1), finishedAtMs: NOW_MS + ms };
+                workers.recordReport(id, types[0] ?? "mail", report);
+              }
+              if (state === "draining") workers.drain(id);
+              if (state === "gone") workers.detach(id);
+            },
+          );
+          workers.updateStatistics();
           const pending = new PendingSet();
-          const waiting = new Map<string, QueuedNeed>();
+          const waiting = new Map<string, QueuedRequirements>();
           const running: string[] = [];
           let index = 0;
           for (const { tasks, ended } of turns) {
-            for (const id of running.splice(0, ended)) workers.occupied(id, -1);
+            for (const id of running.splice(0, ended)) workers.adjustRunning(id, -1);
             for (const need of tasks) {
               index += 1;
               pending.add(pendingTask(`t${index}`, index, need), index);
@@ -99,18 +104,21 @@ describe.each(POLICY_NAMES)("under %s", (policyName) => {
               const worker = workers.get(nodeId);
               expect(nodes[Number(nodeId.slice(1))]?.standing).toBe("active");
               for (const { taskId, ...need } of assignments) {
-                expect(worker !== undefined && takes(worker, need)).toBe(true);
+                expect(worker !== undefined && canRun(worker, need)).toBe(true);
                 expect(waiting.delete(taskId)).toBe(true);
                 running.push(nodeId);
               }
             }
             for (const { id, hello } of workers.all()) {
-              const held = running.filter((one) => one === id).length;
-              expect(held).toBeLessThanOrEqual(hello.concurrency);
+              const assigned = running.filter((one) => one === id).length;
+              expect(assigned).toBeLessThanOrEqual(hello.concurrency);
             }
-            for (const { worker } of workers.openings(policy)) {
+            for (const { worker } of workers.offers(policy)) {
               for (const [id, need] of waiting) {
-                expect(takes(worker, need), `${id} is waiting although ${worker.id} has a free slot`).toBe(false);
+                expect(
+                  canRun(worker, need),
+                  `${id} is waiting although ${worker.id} has a free slot`,
+                ).toBe(false);
               }
             }
           }
@@ -121,51 +129,54 @@ describe.each(POLICY_NAMES)("under %s", (policyName) => {
 });
 
 describe("a node's relative slowness", () => {
-  function directory(tookMs: Readonly<Record<string, number>>, attempts: number): WorkerDirectory {
+  function directoryWith(
+    durationsMs: Readonly<Record<string, number>>,
+    attempts: number,
+  ): WorkerDirectory {
     const workers = new WorkerDirectory(1_000, 0, 0);
-    for (const [id, ms] of Object.entries(tookMs)) {
+    for (const [id, ms] of Object.entries(durationsMs)) {
       workers.attach(workerHello(id), 0, 0);
       for (let at = 0; at < attempts; at += 1) {
-        workers.reported(id, "process", { ...taskReport("t", 1), finishedAtMs: NOW_MS + ms });
+        workers.recordReport(id, "process", { ...taskReport("t", 1), finishedAtMs: NOW_MS + ms });
       }
     }
-    workers.review();
+    workers.updateStatistics();
     return workers;
   }
-  const paces = (workers: WorkerDirectory) =>
-    [...workers.all()].map(({ pace }) => Number(pace.slowness("process").toFixed(2)));
+  const slownessOf = (workers: WorkerDirectory) =>
+    [...workers.all()].map(({ serviceTimes: pace }) => Number(pace.slowness("process").toFixed(2)));
 
   test("is rounded to steps, so that noise has no effect", () => {
-    expect(paces(directory({ a: 100, b: 140, c: 80, d: 470, e: 60 }, 20))).toEqual([
+    expect(slownessOf(directoryWith({ a: 100, b: 140, c: 80, d: 470, e: 60 }, 20))).toEqual([
       1, 1, 1, 4, 0.71,
     ]);
   });
 
   test("is capped, so that a slow node still gets some tasks", () => {
-    expect(paces(directory({ a: 100, b: 100, c: 100_000 }, 20))).toEqual([1, 1, 8]);
+    expect(slownessOf(directoryWith({ a: 100, b: 100, c: 100_000 }, 20))).toEqual([1, 1, 8]);
   });
 
   test("is not inferred from a few attempts or a few milliseconds", () => {
-    expect(paces(directory({ a: 100, b: 400 }, 19))).toEqual([1, 1]);
-    expect(paces(directory({ a: 0, b: 0, c: 1 }, 50))).toEqual([1, 1, 1]);
+    expect(slownessOf(directoryWith({ a: 100, b: 400 }, 19))).toEqual([1, 1]);
+    expect(slownessOf(directoryWith({ a: 0, b: 0, c: 1 }, 50))).toEqual([1, 1, 1]);
   });
 
   test("is not improved by fast failures, but is worsened by slow ones", () => {
-    const workers = directory({ a: 100, b: 100, c: 100 }, 20);
+    const workers = directoryWith({ a: 100, b: 100, c: 100 }, 20);
     const failure = { error: undefined, retryable: true, timedOut: false };
     const failed = taskReport("t", 1, { $case: "failure", value: failure });
     for (let at = 0; at < 200; at += 1) {
-      workers.reported("b", "process", failed);
-      workers.reported("c", "process", { ...failed, finishedAtMs: NOW_MS + 470 });
+      workers.recordReport("b", "process", failed);
+      workers.recordReport("c", "process", { ...failed, finishedAtMs: NOW_MS + 470 });
     }
-    workers.review();
+    workers.updateStatistics();
 
-    expect(paces(workers)).toEqual([1, 1, 4]);
+    expect(slownessOf(workers)).toEqual([1, 1, 4]);
   });
 
   test("applies to types that the node has not run yet", () => {
-    const workers = directory({ a: 100, b: 100, c: 470 }, 20);
+    const workers = directoryWith({ a: 100, b: 100, c: 470 }, 20);
 
-    expect(workers.get("c")?.pace.slowness("mail")).toBe(4);
+    expect(workers.get("c")?.serviceTimes.slowness("mail")).toBe(4);
   });
 });

@@ -35,8 +35,8 @@ function row(
   nodes: readonly SimulatedNode[],
 ): string {
   const cells = nodes.map(({ id }) => {
-    const got = started.filter(({ nodeId }) => nodeId === id).length;
-    return ((100 * got) / started.length).toFixed(1).padStart(6);
+    const count = started.filter(({ nodeId }) => nodeId === id).length;
+    return ((100 * count) / started.length).toFixed(1).padStart(6);
   });
   return name.padEnd(8) + cells.join("");
 }
@@ -44,7 +44,7 @@ function row(
 function tableOf(policy: PolicyName, nodes = ONE_SLOW): string[] {
   return Object.entries(LOADS).map(([name, everyMs]) => {
     const spread = simulateSpread(policyOf(policy), nodes, { tasks: TASKS, everyMs });
-    for (const most of spread.most.values()) expect(most).toBeLessThanOrEqual(SLOTS);
+    for (const peak of spread.peakRunning.values()) expect(peak).toBeLessThanOrEqual(SLOTS);
     return row(name, spread.started, nodes);
   });
 }
@@ -92,9 +92,9 @@ test("label-aware keeps labelled nodes free for the tasks that need them", () =>
       seededRandom(1),
     );
     const { started } = simulateSpread(policy, nodes, load);
-    const asking = started.filter((task) => task.requires.length > 0);
-    const plain = started.filter((task) => task.requires.length === 0);
-    return [name, row("  plain", plain, nodes), row("  gpu", asking, nodes)];
+    const gpuTasks = started.filter((task) => task.requires.length > 0);
+    const plainTasks = started.filter((task) => task.requires.length === 0);
+    return [name, row("  plain", plainTasks, nodes), row("  gpu", gpuTasks, nodes)];
   });
   expect(table).toEqual([
     "least-loaded",
@@ -131,13 +131,17 @@ test("a node gets fewer tasks while it is slow, and its full share once it recov
     tasks: TASKS,
     everyMs: LOADS.half,
   });
-  const between = (fromMs: number, toMs: number) =>
+  const rowBetween = (fromMs: number, toMs: number) =>
     row(
       `${fromMs / 1_000}-${toMs / 1_000} s`,
       started.slice(fromMs / LOADS.half, toMs / LOADS.half),
       nodes,
     );
-  expect([between(10_000, 20_000), between(25_000, 40_000), between(50_000, 60_000)]).toEqual([
+  expect([
+    rowBetween(10_000, 20_000),
+    rowBetween(25_000, 40_000),
+    rowBetween(50_000, 60_000),
+  ]).toEqual([
     "10-20 s   20.4  20.4  19.1  20.2  19.9",
     "25-40 s   25.3  24.4  23.5  23.8   3.0",
     "50-60 s   20.3  20.3  19.4  20.1  19.9",

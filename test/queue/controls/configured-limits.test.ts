@@ -11,51 +11,51 @@ const limits = (concurrency: number): QueueLimits => ({ ...NO_LIMITS, concurrenc
  * Applies the configuration as a new leader does. Returns the number of changes and the concurrency of the
  * queue `mail`.
  */
-function follow(table: QueueTable, configuration: Readonly<Record<string, QueueLimits>>) {
+function applyConfig(table: QueueTable, configuration: Readonly<Record<string, QueueLimits>>) {
   const changes = configuredChanges(table, new Map(Object.entries(configuration)));
   for (const change of changes) table.configure(change, NOW_MS);
   return { changes: changes.length, concurrency: table.limitsOf("mail").concurrency };
 }
 
 /** Sets limits as PUT /queues/mail does. */
-const put = (table: QueueTable, given: QueueLimits) =>
+const put = (table: QueueTable, newLimits: QueueLimits) =>
   table.configure(
-    { name: "mail", paused: undefined, limits: given, configured: undefined },
+    { name: "mail", paused: undefined, limits: newLimits, configured: undefined },
     NOW_MS,
   );
 
 test("configured limits apply once, and a run-time change lasts until they change", () => {
   const table = new QueueTable();
-  expect(follow(table, { mail: limits(3) })).toEqual({ changes: 1, concurrency: 3 });
-  expect(follow(table, { mail: limits(3) })).toEqual({ changes: 0, concurrency: 3 });
+  expect(applyConfig(table, { mail: limits(3) })).toEqual({ changes: 1, concurrency: 3 });
+  expect(applyConfig(table, { mail: limits(3) })).toEqual({ changes: 0, concurrency: 3 });
 
   put(table, limits(9));
-  expect(follow(table, { mail: limits(3) })).toEqual({ changes: 0, concurrency: 9 });
+  expect(applyConfig(table, { mail: limits(3) })).toEqual({ changes: 0, concurrency: 9 });
 
-  expect(follow(table, { mail: limits(4) })).toEqual({ changes: 1, concurrency: 4 });
+  expect(applyConfig(table, { mail: limits(4) })).toEqual({ changes: 1, concurrency: 4 });
 });
 
 test("a limit removed at run time stays removed after a snapshot restore", () => {
   const table = new QueueTable();
-  follow(table, { mail: limits(3) });
+  applyConfig(table, { mail: limits(3) });
   put(table, NO_LIMITS);
 
   const restored = new QueueTable();
   restored.restore(table.toSnapshot());
 
-  expect(follow(restored, { mail: limits(3) })).toEqual({ changes: 0, concurrency: 0 });
+  expect(applyConfig(restored, { mail: limits(3) })).toEqual({ changes: 0, concurrency: 0 });
 });
 
 test("a queue removed from the configuration loses its limits, unless they were set at run time", () => {
   const table = new QueueTable();
-  follow(table, { mail: limits(3) });
-  expect(follow(table, {})).toEqual({ changes: 1, concurrency: 0 });
+  applyConfig(table, { mail: limits(3) });
+  expect(applyConfig(table, {})).toEqual({ changes: 1, concurrency: 0 });
   expect(table.size).toBe(0);
 
-  follow(table, { mail: limits(3) });
+  applyConfig(table, { mail: limits(3) });
   put(table, limits(9));
-  expect(follow(table, {})).toEqual({ changes: 1, concurrency: 9 });
-  expect(follow(table, {})).toEqual({ changes: 0, concurrency: 9 });
+  expect(applyConfig(table, {})).toEqual({ changes: 1, concurrency: 9 });
+  expect(applyConfig(table, {})).toEqual({ changes: 0, concurrency: 9 });
 });
 
 const perKey = { concurrency: 2, rate: undefined, ordered: false };
@@ -71,25 +71,27 @@ test("per-key limits wait for mesh version 3", () => {
     { run: () => expect.fail(), reject: () => expect.fail() },
     () => 2,
   );
-  expect(() => controls.limit(undefined, "mail", mail)).toThrow("perKey requires mesh version 3");
+  expect(() => controls.setLimits(undefined, "mail", mail)).toThrow(
+    "perKey requires mesh version 3",
+  );
 
-  follow(table, { mail });
+  applyConfig(table, { mail });
   expect(table.limitsOf("mail")).toEqual(mail);
-  expect(follow(table, { mail }).changes).toBe(0);
+  expect(applyConfig(table, { mail }).changes).toBe(0);
 });
 
 test.each<Record<string, QueueLimits>>([{ mail: limits(4) }, {}])(
   "the config %j removes only a configured per-key rule",
   (next) => {
     const configured = new QueueTable();
-    follow(configured, { mail: { ...limits(3), perKey } });
-    follow(configured, next);
+    applyConfig(configured, { mail: { ...limits(3), perKey } });
+    applyConfig(configured, next);
     expect(configured.limitsOf("mail").perKey).toBeUndefined();
 
     const atRunTime = new QueueTable();
-    follow(atRunTime, { mail: limits(3) });
+    applyConfig(atRunTime, { mail: limits(3) });
     put(atRunTime, { ...limits(3), perKey });
-    follow(atRunTime, next);
+    applyConfig(atRunTime, next);
     expect(atRunTime.limitsOf("mail").perKey).toEqual(perKey);
   },
 );

@@ -6,14 +6,14 @@ import type { QueueLimits } from "../../../src/gen/mesh/v1/queue.js";
 import { QueueGates } from "../../../src/queue/controls/queue-gates.js";
 import { NO_LIMITS } from "../../../src/queue/state/queue-table.js";
 import { PendingSet } from "../../../src/queue/pending/pending-set.js";
-import type { Runnable } from "../../../src/queue/pending/scheduling-round.js";
+import type { RunnablePredicate } from "../../../src/queue/pending/scheduling-round.js";
 import { lineName } from "../../../src/queue/task/backlog-query.js";
 import { NOW_MS, pendingTask, runningTask } from "../../support/queue-fixtures.js";
 
 const AGING_MS = 1_000;
 
 /** Pending tasks with configurable queues and a manual clock. */
-class Order {
+class QueueOrderHarness {
   readonly gates = new QueueGates();
   readonly pending = new PendingSet({ gate: this.gates, agingMs: AGING_MS });
   nowMs = NOW_MS;
@@ -30,8 +30,8 @@ class Order {
   add(queue: string, count = 1, priority = 5): void {
     for (let added = 0; added < count; added += 1) {
       this.#index += 1;
-      const place = { queue, priority, runAtMs: this.nowMs };
-      this.pending.add(pendingTask(`${queue}${this.#index}`, this.#index, place), this.#index);
+      const fields = { queue, priority, runAtMs: this.nowMs };
+      this.pending.add(pendingTask(`${queue}${this.#index}`, this.#index, fields), this.#index);
     }
   }
 
@@ -56,7 +56,7 @@ function counts(queues: readonly string[]): Record<string, number> {
 
 describe("queues at the same priority", () => {
   test("take turns, regardless of backlog size", () => {
-    const order = new Order();
+    const order = new QueueOrderHarness();
     order.add("huge", 10_000);
     order.add("small", 5);
 
@@ -66,7 +66,7 @@ describe("queues at the same priority", () => {
   });
 
   test("share by weight, within one turn and across turns", () => {
-    const order = new Order();
+    const order = new QueueOrderHarness();
     order.set("a", { weight: 5 });
     order.set("b", { weight: 3 });
     for (const queue of ["a", "b", "c"]) order.add(queue, 2_000);
@@ -77,7 +77,7 @@ describe("queues at the same priority", () => {
   });
 
   test("accumulate no credit while idle", () => {
-    const order = new Order();
+    const order = new QueueOrderHarness();
     order.add("busy", 1_000);
     order.start(500);
     order.add("late", 100);
@@ -86,7 +86,7 @@ describe("queues at the same priority", () => {
   });
 
   test("a queue that submits one task at a time gets no more than its share", () => {
-    const order = new Order();
+    const order = new QueueOrderHarness();
     order.add("steady", 100);
     const started: string[] = [];
     for (let round = 0; round < 50; round += 1) {
@@ -100,7 +100,7 @@ describe("queues at the same priority", () => {
 
 describe("priority", () => {
   test("takes precedence over queue weights", () => {
-    const order = new Order();
+    const order = new QueueOrderHarness();
     order.set("a", { weight: 100 });
     order.add("a", 3, 5);
     order.add("b", 3, 6);
@@ -109,7 +109,7 @@ describe("priority", () => {
   });
 
   test("is strict until a task has aged, and then yields one start in ten", () => {
-    const order = new Order();
+    const order = new QueueOrderHarness();
     order.add("lowest", 100, 0);
     order.add("low", 100, 3);
     order.add("high", 1_000, 9);
@@ -124,7 +124,7 @@ describe("priority", () => {
   });
 
   test("divides the aged share by weight, not by age", () => {
-    const order = new Order();
+    const order = new QueueOrderHarness();
     order.set("fresh", { weight: 3 });
     order.add("old", 100);
     order.nowMs += 60 * AGING_MS;
@@ -135,7 +135,7 @@ describe("priority", () => {
   });
 
   test("yields nothing to an aged task that no worker can run", () => {
-    const order = new Order();
+    const order = new QueueOrderHarness();
     order.pending.add(
       pendingTask("gpu", 1, { priority: 0, requires: ["gpu"], runAtMs: NOW_MS }),
       1,
@@ -145,17 +145,19 @@ describe("priority", () => {
     order.add("b", 20, 5);
 
     const turn = order.pending.startRound(order.nowMs);
-    const plain: Runnable = ({ requires }) => requires.length === 0;
+    const needsNoLabels: RunnablePredicate = ({ requires }) => requires.length === 0;
 
-    expect(counts(Array.from({ length: 20 }, () => turn.take(plain)?.queue ?? ""))).toEqual({
-      b: 20,
-    });
+    expect(counts(Array.from({ length: 20 }, () => turn.take(needsNoLabels)?.queue ?? ""))).toEqual(
+      {
+        b: 20,
+      },
+    );
   });
 });
 
 describe("a blocked queue", () => {
   test("is skipped while paused, and holds nothing in memory", () => {
-    const order = new Order();
+    const order = new QueueOrderHarness();
     order.add("held", 1_000, 9);
     order.set("held", {}, true);
     order.add("held", 1_000, 9);
@@ -169,7 +171,7 @@ describe("a blocked queue", () => {
   });
 
   test("is not read from Redis while it is paused", () => {
-    const order = new Order();
+    const order = new QueueOrderHarness();
     order.set("held", {}, true);
     order.pending.addListedLine(lineName(pendingTask("a", 1, { queue: "held" })));
 
@@ -177,13 +179,13 @@ describe("a blocked queue", () => {
   });
 
   test("is skipped at its concurrency limit until a task finishes", () => {
-    const order = new Order();
+    const order = new QueueOrderHarness();
     order.set("few", { concurrency: 2 });
     order.add("few", 10, 9);
     order.add("free", 3, 0);
 
     expect(order.start(4)).toEqual(["few", "few", "free", "free"]);
-    order.gates.ended("few");
+    order.gates.recordEnd("few");
     expect(order.start(4)).toEqual(["few", "free"]);
   });
 
@@ -200,12 +202,12 @@ describe("a blocked queue", () => {
     );
 
     expect(gates.opensAtMs("few")).toBe(Infinity);
-    gates.ended("few");
+    gates.recordEnd("few");
     expect(gates.opensAtMs("few")).toBe(0);
   });
 
   test("reports when its rate limit allows the next start", () => {
-    const order = new Order();
+    const order = new QueueOrderHarness();
     order.set("slow", { rate: { count: 1, perMs: 250, burst: 1 } });
     order.add("slow", 2);
     order.add("free", 1);
@@ -225,7 +227,7 @@ describe("for any settings and submissions", () => {
       rate: fc.constantFrom(undefined, { count: 2, perMs: 300, burst: 1 }),
       weight: fc.constantFrom(1, 4),
     });
-    const act = fc.record({
+    const action = fc.record({
       queue,
       limits,
       count: fc.nat(4),
@@ -233,13 +235,13 @@ describe("for any settings and submissions", () => {
       slots: fc.nat(3),
     });
     fc.assert(
-      fc.property(fc.array(act, { maxLength: 60 }), (acts) => {
-        const order = new Order();
-        let open = 0;
+      fc.property(fc.array(action, { maxLength: 60 }), (actions) => {
+        const order = new QueueOrderHarness();
+        let unstarted = 0;
         const running: string[] = [];
         const round = (slots: number): void => {
           const started = order.start(slots);
-          open -= started.length;
+          unstarted -= started.length;
           running.push(...started);
           for (const [name, count] of Object.entries(counts(running))) {
             const { concurrency = 0 } = set.get(name) ?? {};
@@ -250,25 +252,25 @@ describe("for any settings and submissions", () => {
           }
         };
         const set = new Map<string, QueueLimits>();
-        for (const { queue: name, limits: asked, count, priority, slots } of acts) {
+        for (const { queue: name, limits: requested, count, priority, slots } of actions) {
           if (slots === 0) {
-            order.set(name, asked);
-            set.set(name, asked);
+            order.set(name, requested);
+            set.set(name, requested);
           }
           order.add(name, count, priority);
-          open += count;
+          unstarted += count;
           round(slots);
-          const ended = running.shift();
-          if (ended !== undefined) order.gates.ended(ended);
+          const finished = running.shift();
+          if (finished !== undefined) order.gates.recordEnd(finished);
           order.nowMs += 50;
         }
         // As tasks finish and time passes, every task eventually starts.
-        for (let rounds = 0; rounds < 2_000 && open > 0; rounds += 1) {
-          for (const ended of running.splice(0)) order.gates.ended(ended);
+        for (let rounds = 0; rounds < 2_000 && unstarted > 0; rounds += 1) {
+          for (const finished of running.splice(0)) order.gates.recordEnd(finished);
           order.nowMs += 50;
           round(3);
         }
-        expect(open).toBe(0);
+        expect(unstarted).toBe(0);
       }),
       { numRuns: 200 },
     );

@@ -13,9 +13,9 @@ test("a clock jump past a deadline is detected within a minute", async () => {
   const deadlines = new DeadlineMonitor({
     now: () => Date.now(),
     stored: (nowMs) => {
-      const isOver = nowMs >= HOUR_MS && overdue.length === 0;
+      const isOverdue = nowMs >= HOUR_MS && overdue.length === 0;
       return Promise.resolve({
-        overdue: isOver ? ["a"] : [],
+        overdue: isOverdue ? ["a"] : [],
         nextMs: overdue.length === 0 ? HOUR_MS : undefined,
       });
     },

@@ -26,11 +26,11 @@ import {
 } from "../../support/queue-fixtures.js";
 
 /** A release of task "a", which entry 1 assigned. */
-const released = (reason: Release["reason"], runAtMs = 0): Release => {
+const releaseOf = (reason: Release["reason"], runAtMs = 0): Release => {
   return { taskId: "a", fence: 1, reason, cause: "", runAtMs };
 };
 
-function openProposer() {
+function createProposer() {
   const table = new AssignmentTable();
   const workers = new WorkerDirectory(1_000, 0, 500);
   const log = new ManualLog();
@@ -59,7 +59,7 @@ function openProposer() {
       speculativeState.runningOn(nodeId),
       0,
     );
-    workers.granted(nodeId, 0);
+    workers.recordGrant(nodeId, 0);
     return worker;
   };
   /** Commits the oldest pending proposal and returns its command kinds. */
@@ -78,13 +78,13 @@ function openProposer() {
 }
 
 /** Creates a proposer with the first attempt of task "a" running on "n1". */
-async function openRunning() {
-  const opened = openProposer();
-  opened.attach("n1");
-  void opened.proposer.submit([taskDefinition("a")]);
+async function createProposerWithRunningTask() {
+  const harness = createProposer();
+  harness.attach("n1");
+  void harness.proposer.submit([taskDefinition("a")]);
   await turns();
-  await opened.commit();
-  return opened;
+  await harness.commit();
+  return harness;
 }
 
 const completed = (taskId: string, fence: number) => ({
@@ -97,7 +97,7 @@ const completed = (taskId: string, fence: number) => ({
 
 describe("the proposer", () => {
   test("submits and assigns in one entry if a slot is free", async () => {
-    const { proposer, attach, commit, table } = openProposer();
+    const { proposer, attach, commit, table } = createProposer();
     attach("n1");
 
     const index = proposer.submit([taskDefinition("a")]);
@@ -109,7 +109,7 @@ describe("the proposer", () => {
   });
 
   test("never assigns a task that is cancelled in the same entry", async () => {
-    const { proposer, attach, commit, table } = openProposer();
+    const { proposer, attach, commit, table } = createProposer();
     attach("n1");
 
     void proposer.submit([taskDefinition("a")]);
@@ -121,23 +121,23 @@ describe("the proposer", () => {
   });
 
   test("reassigns a lost task immediately, unless its release has a delay", async () => {
-    const { proposer, commit, table } = await openRunning();
+    const { proposer, commit, table } = await createProposerWithRunningTask();
 
-    proposer.release(released(AttemptOutcome.LOST));
+    proposer.release(releaseOf(AttemptOutcome.LOST));
     await turns();
     expect(await commit()).toEqual(["release", "assign"]);
     expect(table.get("a")?.assignment.losses).toBe(1);
 
-    proposer.release({ ...released(AttemptOutcome.LOST, NOW_MS + 1), fence: 2 });
+    proposer.release({ ...releaseOf(AttemptOutcome.LOST, NOW_MS + 1), fence: 2 });
     await turns();
     expect(await commit()).toEqual(["release"]);
     expect(table.size).toBe(0);
   });
 
   test("never assigns a released task that is cancelled in the same entry", async () => {
-    const { proposer, commit, table } = await openRunning();
+    const { proposer, commit, table } = await createProposerWithRunningTask();
 
-    proposer.release(released(AttemptOutcome.HANDED_BACK));
+    proposer.release(releaseOf(AttemptOutcome.HANDED_BACK));
     void proposer.operate(cancellation("a"));
     await turns();
     await commit();
@@ -146,7 +146,7 @@ describe("the proposer", () => {
   });
 
   test("never assigns a task that is released after its cancellation was proposed", async () => {
-    const { proposer, attach, commit, table } = openProposer();
+    const { proposer, attach, commit, table } = createProposer();
     attach("n1");
     void proposer.submit([taskDefinition("a")]);
     await turns();
@@ -156,7 +156,7 @@ describe("the proposer", () => {
     await commit();
 
     // The task is released before the cancellation commits.
-    proposer.release(released(AttemptOutcome.LOST));
+    proposer.release(releaseOf(AttemptOutcome.LOST));
     await turns();
     await commit();
     await commit();
@@ -165,7 +165,7 @@ describe("the proposer", () => {
   });
 
   test("frees the slot once if a report races with an in-flight cancellation", async () => {
-    const { proposer, attach, commit, running } = openProposer();
+    const { proposer, attach, commit, running } = createProposer();
     attach("n1");
     void proposer.submit([taskDefinition("a")]);
     await turns();
@@ -184,7 +184,7 @@ describe("the proposer", () => {
   });
 
   test("counts slots correctly for a worker that attaches while its tasks are being released", async () => {
-    const { proposer, attach, commit, running, table } = openProposer();
+    const { proposer, attach, commit, running, table } = createProposer();
     table.apply(1, {
       atMs: NOW_MS,
       commands: [
@@ -217,7 +217,7 @@ describe("the proposer", () => {
       ],
     });
 
-    proposer.release(released(AttemptOutcome.LOST));
+    proposer.release(releaseOf(AttemptOutcome.LOST));
     attach("n1");
     await turns();
     await commit();
@@ -227,16 +227,16 @@ describe("the proposer", () => {
   });
 
   test("ends an attempt once, however often it is reported", async () => {
-    const { proposer } = await openRunning();
+    const { proposer } = await createProposerWithRunningTask();
 
     expect(proposer.finish(completed("a", 1))).toBe(true);
     expect(proposer.finish(completed("a", 1))).toBe(false);
-    expect(proposer.release(released(AttemptOutcome.LOST))).toBe(false);
+    expect(proposer.release(releaseOf(AttemptOutcome.LOST))).toBe(false);
     expect(proposer.finish(completed("a", 7))).toBe(false);
   });
 
   test("refills slots only once large results have reached the log", async () => {
-    const { proposer, attach, commit } = openProposer();
+    const { proposer, attach, commit } = createProposer();
     attach("n1", 4);
     void proposer.submit(Array.from({ length: 8 }, (_, at) => taskDefinition(`t${at}`)));
     await turns();
@@ -252,7 +252,7 @@ describe("the proposer", () => {
   });
 
   test("keeps an entry of failures with long stacks within the size limit", async () => {
-    const { proposer, attach, commit, log } = openProposer();
+    const { proposer, attach, commit, log } = createProposer();
     attach("n1", 500);
     void proposer.submit(Array.from({ length: 500 }, (_, at) => taskDefinition(`t${at}`)));
     await turns();
@@ -279,7 +279,7 @@ describe("a large submission", () => {
   };
 
   test("spans several entries, and resolves with the last one", async () => {
-    const { proposer, log, commit } = openProposer();
+    const { proposer, log, commit } = createProposer();
 
     const index = proposer.submit(tasks(4_500));
     const next = proposer.submit(tasks(10, "next"));
@@ -294,30 +294,30 @@ describe("a large submission", () => {
   });
 
   test("is proposed in small parts while tasks finish, so that their slots are not delayed", async () => {
-    const { proposer, log, commit } = await openRunning();
+    const { proposer, log, commit } = await createProposerWithRunningTask();
 
     const index = proposer.submit(tasks(250));
     proposer.finish(completed("a", 1));
     await turns();
 
     expect(log.proposed.map(submitted)).toEqual([100]);
-    for (const more of [100, 50]) {
+    for (const size of [100, 50]) {
       await commit();
       await turns();
-      expect(log.proposed.map(submitted)).toEqual([more]);
+      expect(log.proposed.map(submitted)).toEqual([size]);
     }
     await commit();
     expect(await index).toBe(4);
   });
 
   test("has an unknown outcome if leadership is lost after part of it was proposed", async () => {
-    const { proposer, log } = await openRunning();
+    const { proposer, log } = await createProposerWithRunningTask();
     proposer.finish(completed("a", 1));
 
     const partlyProposed = proposer.submit(tasks(150));
     const behind = proposer.submit(tasks(1, "behind"));
     await turns();
-    log.loseAll();
+    log.failAll();
 
     await expect(partlyProposed).rejects.toMatchObject({ code: "outcome_unknown" });
     await expect(behind).rejects.toMatchObject({ code: "not_leader" });
@@ -326,8 +326,8 @@ describe("a large submission", () => {
 
 describe("a proposer whose proposal fails", () => {
   test("closes when the log rejects it, failing every caller and calling onLost once", async () => {
-    const { proposer, log, lost } = openProposer();
-    log.refusal = "transferring";
+    const { proposer, log, lost } = createProposer();
+    log.rejection = "transferring";
 
     const submitted = proposer.submit([taskDefinition("a")]);
     const cancelled = proposer.operate(cancellation("b"));
@@ -341,14 +341,14 @@ describe("a proposer whose proposal fails", () => {
   });
 
   test("closes when in-flight entries are lost, and rejects the queued calls", async () => {
-    const { proposer, log, lost } = openProposer();
+    const { proposer, log, lost } = createProposer();
     const waiting: Promise<number>[] = [];
     for (let entry = 0; entry < 6; entry += 1) {
       waiting.push(proposer.submit([taskDefinition(`t${entry}`)]));
       await turns(1);
     }
 
-    log.loseAll();
+    log.failAll();
 
     const states = await Promise.all(waiting.map(stateOf));
     expect(states).toEqual(waiting.map(() => "broken"));
@@ -356,7 +356,7 @@ describe("a proposer whose proposal fails", () => {
   });
 
   test("proposes nothing more once it is closed", async () => {
-    const { proposer, log } = openProposer();
+    const { proposer, log } = createProposer();
     const waiting = proposer.submit([taskDefinition("a")]);
 
     proposer.close(new Error("over"));

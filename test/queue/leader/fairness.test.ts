@@ -28,11 +28,11 @@ async function submit(count: number, fields: Partial<SubmitTaskRequest> = {}): P
   return ids;
 }
 
-async function running(afterMs = 0): Promise<string[]> {
+async function runningTasks(afterMs = 0): Promise<string[]> {
   await mesh.quiesce();
-  await mesh.pass(afterMs);
+  await mesh.advance(afterMs);
   await mesh.quiesce();
-  return Array.from(mesh.table.all(), ({ assignment }) => assignment.taskId);
+  return Array.from(mesh.table.tasks(), ({ assignment }) => assignment.taskId);
 }
 
 /** Completes the task of a one-slot worker `count` times, and returns the tasks that start. */
@@ -41,7 +41,7 @@ async function nextStarts(count: number): Promise<string[]> {
   for (let n = 0; n < count; n += 1) {
     await mesh.quiesce();
     mesh.report(0);
-    started.push(...(await running()));
+    started.push(...(await runningTasks()));
   }
   return started;
 }
@@ -54,7 +54,7 @@ function limitKeys(rule: Partial<PerKeyLimits>): Promise<void> {
 
 async function loseLeaderAndRedis(): Promise<void> {
   await mesh.quiesce();
-  mesh.redis.forgetAfter(0);
+  mesh.redis.loseWritesAfter(0);
   await mesh.changeLeader(0);
   await mesh.quiesce();
 }
@@ -65,22 +65,22 @@ function failure(retryable: boolean): TaskReport["outcome"] {
 }
 
 function keyOf(id: string): string | undefined {
-  return mesh.truth.tasks.get(id)?.definition.concurrencyKey;
+  return mesh.model.tasks.get(id)?.definition.concurrencyKey;
 }
 
 describe("a backlog", () => {
   test.each([{ type: "slow" }, { requires: ["gpu"] }])(
     "of %j does not block other tasks after a leader change",
-    async (need) => {
-      mesh.abilities.set("busy", { types: ["slow", "process"], labels: ["gpu"] });
+    async (requirements) => {
+      mesh.capabilities.set("busy", { types: ["slow", "process"], labels: ["gpu"] });
       mesh.attach("busy", 1);
       mesh.attach("idle", 5);
-      await submit(50, need);
+      await submit(50, requirements);
       await loseLeaderAndRedis();
 
       const [id] = await submit(1);
 
-      expect(await running(200)).toContain(id);
+      expect(await runningTasks(200)).toContain(id);
     },
   );
 
@@ -88,8 +88,8 @@ describe("a backlog", () => {
     "that is an hour old gives the next slot to %j",
     async (fields) => {
       await submit(50);
-      mesh.clocks.pass(HOUR_MS);
-      await mesh.pass(0);
+      mesh.clocks.advance(HOUR_MS);
+      await mesh.advance(0);
       mesh.attach("n1", 1);
       await nextStarts(12);
 
@@ -102,16 +102,16 @@ describe("a backlog", () => {
   test("with more labels than the leader tracks runs when a worker arrives", async () => {
     for (let n = 0; n < 30; n += 1) await submit(1, { requires: [`host-${n}`] });
     const ids = await submit(2, { requires: ["last"] });
-    mesh.abilities.set("n1", { types: ["process"], labels: ["last"] });
+    mesh.capabilities.set("n1", { types: ["process"], labels: ["last"] });
     mesh.attach("n1");
 
-    expect(await running(1_100)).toEqual(ids);
+    expect(await runningTasks(1_100)).toEqual(ids);
   });
 });
 
 describe("keys", () => {
   test.each(["process", "other"])("take turns with a new key of type %s", async (type) => {
-    mesh.abilities.set("n1", { types: ["process", "other"], labels: [] });
+    mesh.capabilities.set("n1", { types: ["process", "other"], labels: [] });
     mesh.attach("n1", 1);
     await submit(50, { concurrencyKey: "big" });
     await loseLeaderAndRedis();
@@ -131,14 +131,14 @@ describe("keys", () => {
   });
 
   test("are not starved by a stream of ascending keys", async () => {
-    const old = await submit(3, { concurrencyKey: "a" });
+    const earlyIds = await submit(3, { concurrencyKey: "a" });
     for (let n = 100; n < 140; n += 1) {
       await submit(1, { concurrencyKey: `order-${n}` });
       if (n === 106) mesh.attach("n1", 1);
       await nextStarts(1);
     }
 
-    expect(old.map((id) => mesh.truth.tasks.get(id)?.attempts)).toEqual([1, 1, 1]);
+    expect(earlyIds.map((id) => mesh.model.tasks.get(id)?.attempts)).toEqual([1, 1, 1]);
   });
 
   test("keep their concurrency limit after losing the leader and Redis", async () => {
@@ -148,7 +148,7 @@ describe("keys", () => {
     await submit(5);
     await loseLeaderAndRedis();
 
-    expect(await running()).toHaveLength(8 * 2 + 5);
+    expect(await runningTasks()).toHaveLength(8 * 2 + 5);
     expect(await nextStarts(1)).toHaveLength(8 * 2 + 5);
   });
 
@@ -158,8 +158,8 @@ describe("keys", () => {
     for (let n = 0; n < 8; n += 1) await submit(5, { concurrencyKey: `k${n}` });
     await loseLeaderAndRedis();
 
-    expect(await running(400)).toHaveLength(8);
-    expect(await running(200)).toHaveLength(16);
+    expect(await runningTasks(400)).toHaveLength(8);
+    expect(await runningTasks(200)).toHaveLength(16);
   });
 });
 
@@ -170,13 +170,13 @@ describe("an ordered key", () => {
     const ids = [...(await submit(3, key)), ...(await submit(3, { ...key, priority: 9 }))];
     await limitKeys({ ordered: true });
     mesh.attach("n1", 5);
-    expect(await running()).toEqual([ids[0]]);
+    expect(await runningTasks()).toEqual([ids[0]]);
 
     mesh.report(0, failure(true));
     await loseLeaderAndRedis();
 
-    expect(await running()).toEqual([]);
-    expect(await running(2_000)).toEqual([ids[0]]);
+    expect(await runningTasks()).toEqual([]);
+    expect(await runningTasks(2_000)).toEqual([ids[0]]);
     expect(await nextStarts(5)).toEqual(ids.slice(1));
   });
 
@@ -185,12 +185,12 @@ describe("an ordered key", () => {
     mesh.attach("n1", 5);
     const [delayed = ""] = await submit(1, { ...key, delayMs: HOUR_MS });
     const [first, second] = await submit(2, key);
-    expect(await running(200)).toEqual([]);
+    expect(await runningTasks(200)).toEqual([]);
 
     mesh.cancel(delayed);
-    expect(await running()).toEqual([first]);
+    expect(await runningTasks()).toEqual([first]);
     mesh.report(0, failure(false));
-    expect(await running()).toEqual([second]);
+    expect(await runningTasks()).toEqual([second]);
   });
 
   test("gives a manually retried task its old place", async () => {
@@ -203,7 +203,7 @@ describe("an ordered key", () => {
     await mesh.quiesce();
     mesh.attach("n1", 5);
 
-    expect(await running()).toEqual([first]);
+    expect(await runningTasks()).toEqual([first]);
     expect(await nextStarts(2)).toEqual(later);
   });
 
@@ -213,6 +213,6 @@ describe("an ordered key", () => {
     const ids = await submit(10, key);
     await limitKeys({});
 
-    expect(await running()).toEqual(ids);
+    expect(await runningTasks()).toEqual(ids);
   });
 });

@@ -1,10 +1,10 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { describe, expect, test } from "vitest";
 import type { QueueError } from "../../../src/contract/errors.js";
-import { FlowController, type Release } from "../../../src/queue/leader/flow-controller.js";
+import { FlowController, type ReleaseSlice } from "../../../src/queue/leader/flow-controller.js";
 
 const KIB = 1_024;
-const SLICE = 128 * KIB;
+const SLICE_BYTES = 128 * KIB;
 
 type DelayOf = (slices: number) => number;
 
@@ -15,17 +15,17 @@ function setUp() {
     redisLagMs: () => clock.redisLagMs,
   });
   const started: string[] = [];
-  const running: Release[] = [];
+  const running: ReleaseSlice[] = [];
   const errors: string[] = [];
   const enqueue = (sender: string, sizes: number[], timeoutMs?: number) =>
     flowControl.enqueue({ sender, timeoutMs }, sizes).forEach(
-      (start, at) =>
+      (start, index) =>
         void start.then(
           (release) => {
-            started.push(`${sender}${at}`);
+            started.push(`${sender}${index}`);
             running.push(release);
           },
-          (error: unknown) => errors.push(`${sender}${at} ${(error as QueueError).code}`),
+          (error: unknown) => errors.push(`${sender}${index} ${(error as QueueError).code}`),
         ),
     );
   /** Lets the window fill, and then commits its contents after `delayOf(slices)`. */
@@ -43,7 +43,7 @@ function setUp() {
   const saturate = async (rounds: number, delayOf: DelayOf) => {
     let slices = 0;
     for (let round = 0; round < rounds; round += 1) {
-      enqueue("a", Array<number>(slices + 8).fill(SLICE));
+      enqueue("a", Array<number>(slices + 8).fill(SLICE_BYTES));
       slices = await roundTrip(delayOf);
     }
     return slices;
@@ -81,13 +81,13 @@ describe("the window", () => {
     const { clock, flowControl, saturate } = setUp();
     clock.redisLagMs = 2_000;
     await saturate(10, () => 1);
-    expect(flowControl.windowBytes).toBe(SLICE);
+    expect(flowControl.windowBytes).toBe(SLICE_BYTES);
   });
 
   test("does not advance until Redis has caught up", async () => {
     const { clock, flowControl, started, enqueue, roundTrip } = setUp();
     clock.redisLagMs = 2_000;
-    enqueue("a", [SLICE, SLICE]);
+    enqueue("a", [SLICE_BYTES, SLICE_BYTES]);
     await roundTrip(() => 1);
     await roundTrip(() => 1);
     expect(started).toEqual(["a0"]);
@@ -101,7 +101,7 @@ describe("the window", () => {
   test("advances once a second while Redis is stalled", async () => {
     const { clock, flowControl, started, enqueue, roundTrip } = setUp();
     clock.redisLagMs = 2_000;
-    enqueue("a", [SLICE, SLICE, SLICE]);
+    enqueue("a", [SLICE_BYTES, SLICE_BYTES, SLICE_BYTES]);
     await roundTrip(() => 1);
     clock.nowMs += 1_000;
     flowControl.sweep();
@@ -115,13 +115,13 @@ describe("the window", () => {
       enqueue("a", [KIB]);
       await roundTrip(() => 1);
     }
-    expect(flowControl.windowBytes).toBe(SLICE);
+    expect(flowControl.windowBytes).toBe(SLICE_BYTES);
   });
 });
 
 test("senders take turns, and each keeps its order", async () => {
   const { started, enqueue, roundTrip } = setUp();
-  enqueue("heavy", [SLICE, SLICE, SLICE, SLICE]);
+  enqueue("heavy", [SLICE_BYTES, SLICE_BYTES, SLICE_BYTES, SLICE_BYTES]);
   enqueue("light", [KIB]);
   while (started.length < 5) await roundTrip(() => 1_000);
   expect(started).toEqual(["heavy0", "heavy1", "light0", "heavy2", "heavy3"]);
@@ -129,15 +129,15 @@ test("senders take turns, and each keeps its order", async () => {
 
 test("senders that compete share the credit", () => {
   const { flowControl, enqueue } = setUp();
-  const alone = flowControl.creditBytes("a");
-  for (const sender of ["a", "b", "c", "d"]) enqueue(sender, [SLICE, SLICE]);
-  expect([alone, flowControl.creditBytes("a")]).toEqual([2 * SLICE, SLICE / 2]);
+  const creditAlone = flowControl.creditBytes("a");
+  for (const sender of ["a", "b", "c", "d"]) enqueue(sender, [SLICE_BYTES, SLICE_BYTES]);
+  expect([creditAlone, flowControl.creditBytes("a")]).toEqual([2 * SLICE_BYTES, SLICE_BYTES / 2]);
 });
 
 test("a call that times out is rejected entirely, unless it has started", async () => {
   const { flowControl, clock, started, errors, enqueue, roundTrip } = setUp();
-  enqueue("started", [SLICE, SLICE], 100);
-  enqueue("waiting", [SLICE, SLICE], 100);
+  enqueue("started", [SLICE_BYTES, SLICE_BYTES], 100);
+  enqueue("waiting", [SLICE_BYTES, SLICE_BYTES], 100);
   clock.nowMs = 101;
   flowControl.sweep();
   while (started.length < 2) await roundTrip(() => 1);
@@ -148,7 +148,7 @@ test("a call that times out is rejected entirely, unless it has started", async 
 
 test("calls are rejected once 64 MiB is waiting", () => {
   const { enqueue } = setUp();
-  enqueue("a", Array<number>(513).fill(SLICE));
+  enqueue("a", Array<number>(513).fill(SLICE_BYTES));
   expect(() => enqueue("b", [KIB])).toThrow(
     expect.objectContaining({ code: "overloaded", retryAfterMs: 1_000 }) as Error,
   );
@@ -156,7 +156,7 @@ test("calls are rejected once 64 MiB is waiting", () => {
 
 test("waiting calls fail when the term ends", async () => {
   const { flowControl, errors, enqueue } = setUp();
-  enqueue("a", [SLICE]);
+  enqueue("a", [SLICE_BYTES]);
   enqueue("b", [KIB]);
   flowControl.close();
   await expect.poll(() => errors).toEqual(["b0 not_leader"]);

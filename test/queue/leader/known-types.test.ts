@@ -16,7 +16,7 @@ beforeEach(() => {
 afterEach(() => vi.useRealTimers());
 
 /** Starts waiting for a type. `outcomeSoFar` returns the outcome so far. */
-function wait(type: string): { readonly outcomeSoFar: () => string } {
+function startWaiting(type: string): { readonly outcomeSoFar: () => string } {
   let outcomeSoFar = "waits";
   types.waitForWorkers([{ type }]).then(
     () => (outcomeSoFar = types.accepts(type) ? "taken" : "unknown"),
@@ -27,12 +27,12 @@ function wait(type: string): { readonly outcomeSoFar: () => string } {
 
 function attach(type: string): void {
   handled.add(type);
-  types.attached();
+  types.onWorkerAttached();
 }
 
 describe("a type that no node handles", () => {
   test("is awaited while nodes may still be attaching to a new leader", async () => {
-    const early = wait("mail");
+    const early = startWaiting("mail");
     await vi.advanceTimersByTimeAsync(1_000);
     expect(early.outcomeSoFar()).toBe("waits");
 
@@ -42,22 +42,22 @@ describe("a type that no node handles", () => {
   });
 
   test("is unknown once the wait limit has passed", async () => {
-    const early = wait("mail");
+    const early = startWaiting("mail");
     await vi.advanceTimersByTimeAsync(1_500);
     expect(early.outcomeSoFar()).toBe("unknown");
 
-    const late = wait("mail");
+    const late = startWaiting("mail");
     await vi.advanceTimersByTimeAsync(0);
     expect(late.outcomeSoFar()).toBe("unknown");
   });
 
   test("is awaited again after a node detaches", async () => {
     await vi.advanceTimersByTimeAsync(60_000);
-    types.detached();
-    const call = wait("mail");
+    types.onWorkerDetached();
+    const call = startWaiting("mail");
     await vi.advanceTimersByTimeAsync(1_000);
     expect(call.outcomeSoFar()).toBe("waits");
-    types.detached();
+    types.onWorkerDetached();
     await vi.advanceTimersByTimeAsync(1_000);
     expect(call.outcomeSoFar()).toBe("waits");
 
@@ -66,7 +66,7 @@ describe("a type that no node handles", () => {
   });
 
   test("is left to the next leader when the term ends", async () => {
-    const call = wait("mail");
+    const call = startWaiting("mail");
     types.close();
     await vi.advanceTimersByTimeAsync(0);
 

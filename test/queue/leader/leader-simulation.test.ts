@@ -13,7 +13,7 @@ import { QueueError } from "../../../src/contract/errors.js";
 import { DEFER_MS } from "../../../src/queue/state/deferral.js";
 import { submission, turns } from "../../support/queue-fixtures.js";
 import { LEASE_MS, QUEUES, SimulatedLeader } from "../../support/simulated-leader.js";
-import { ENDED } from "../../support/task-states.js";
+import { FINISHED } from "../../support/task-states.js";
 import { UNSTARTED } from "../../../src/contract/worker-protocol.js";
 
 const DAY_MS = 86_400_000;
@@ -33,7 +33,7 @@ const OUTCOMES = [
   { $case: "handedBack", value: UNSTARTED } as const,
 ];
 
-type Step = (leader: SimulatedLeader, next: () => string) => void | Promise<void>;
+type Step = (leader: SimulatedLeader, nextId: () => string) => void | Promise<void>;
 const at = fc.nat(50);
 
 const submit = fc
@@ -53,10 +53,10 @@ const submit = fc
     ),
     keys: fc.constantFrom(0, 0, 1, 2, 9),
   })
-  .map(({ count, need, keys, ...rest }): Step => (leader, next) => {
+  .map(({ count, need, keys, ...rest }): Step => (leader, nextId) => {
     for (let sent = 0; sent < count; sent += 1) {
       const concurrencyKey = keys === 0 ? undefined : `k${leader.requests.length % keys}`;
-      leader.submit(submission({ id: next(), concurrencyKey, ...need, ...rest }));
+      leader.submit(submission({ id: nextId(), concurrencyKey, ...need, ...rest }));
     }
   });
 const queue = fc.constantFrom(...QUEUES);
@@ -77,26 +77,26 @@ const limits = fc.record({
   ),
 });
 const resend = at.map((n): Step => (leader) => {
-  const again = leader.requests[n % Math.max(1, leader.requests.length)];
-  if (again !== undefined) leader.submit(again, true);
+  const request = leader.requests[n % Math.max(1, leader.requests.length)];
+  if (request !== undefined) leader.submit(request, true);
 });
-const ofTask = (act: (leader: SimulatedLeader, id: string) => void) =>
+const taskStep = (action: (leader: SimulatedLeader, id: string) => void) =>
   at.map((n): Step => (leader) => {
     const { id } = leader.requests[n % Math.max(1, leader.requests.length)] ?? {};
-    if (id !== undefined) act(leader, id);
+    if (id !== undefined) action(leader, id);
   });
 const report = fc.tuple(at, fc.constantFrom(...OUTCOMES)).map(
   ([n, outcome]): Step =>
     (leader) =>
       leader.report(n, outcome),
 );
-const steps = (weight: number, arbitrary: fc.Arbitrary<Step>) => ({ weight, arbitrary });
+const weighted = (weight: number, arbitrary: fc.Arbitrary<Step>) => ({ weight, arbitrary });
 const always = (step: Step) => fc.constant(step);
 const node = fc.constantFrom("n1", "n2");
 
 /** Workers finish a run of tasks, which earns them prefetch credit for the steps that follow. */
-const runBurst = queue.map((name): Step => async (leader, next) => {
-  for (let sent = 0; sent < 16; sent += 1) leader.submit(submission({ id: next(), queue: name }));
+const runBurst = queue.map((name): Step => async (leader, nextId) => {
+  for (let sent = 0; sent < 16; sent += 1) leader.submit(submission({ id: nextId(), queue: name }));
   for (let round = 0; round < 6; round += 1) {
     leader.report(0);
     leader.report(1);
@@ -106,15 +106,15 @@ const runBurst = queue.map((name): Step => async (leader, next) => {
 });
 
 const step = fc.oneof(
-  steps(2, runBurst),
-  steps(6, submit),
-  steps(1, resend),
-  steps(
+  weighted(2, runBurst),
+  weighted(6, submit),
+  weighted(1, resend),
+  weighted(
     2,
     always((leader) => leader.checkNoIdleSlot()),
   ),
-  steps(8, report),
-  steps(
+  weighted(8, report),
+  weighted(
     6,
     fc.integer({ min: 1, max: 4 }).map(
       (n): Step =>
@@ -122,7 +122,7 @@ const step = fc.oneof(
           leader.commit(n),
     ),
   ),
-  steps(
+  weighted(
     6,
     fc.integer({ min: 1, max: 5 }).map(
       (n): Step =>
@@ -130,15 +130,15 @@ const step = fc.oneof(
           turns(n),
     ),
   ),
-  steps(
+  weighted(
     2,
-    ofTask((leader, id) => leader.cancel(id)),
+    taskStep((leader, id) => leader.cancel(id)),
   ),
-  steps(
+  weighted(
     2,
-    ofTask((leader, id) => leader.retry(id)),
+    taskStep((leader, id) => leader.retry(id)),
   ),
-  steps(
+  weighted(
     2,
     at.map(
       (n): Step =>
@@ -146,7 +146,7 @@ const step = fc.oneof(
           leader.operateAgain(n),
     ),
   ),
-  steps(
+  weighted(
     2,
     fc.tuple(queue, limits).map(
       ([name, queueLimits]): Step =>
@@ -154,7 +154,7 @@ const step = fc.oneof(
           leader.limit(name, queueLimits),
     ),
   ),
-  steps(
+  weighted(
     2,
     fc.tuple(queue, fc.boolean()).map(
       ([name, paused]): Step =>
@@ -162,22 +162,22 @@ const step = fc.oneof(
           leader.pause(name, paused),
     ),
   ),
-  steps(
+  weighted(
     3,
     fc.constantFrom(20, 100, 300).map(
       (ms): Step =>
         (leader) =>
-          leader.pass(ms),
+          leader.advance(ms),
     ),
   ),
-  steps(
+  weighted(
     1,
     node.map((id): Step => async (leader) => {
       leader.detach(id);
-      await leader.pass(LEASE_MS * 2);
+      await leader.advance(LEASE_MS * 2);
     }),
   ),
-  steps(
+  weighted(
     1,
     node.map(
       (id): Step =>
@@ -185,58 +185,58 @@ const step = fc.oneof(
           leader.attach(id),
     ),
   ),
-  steps(
+  weighted(
     1,
     always((leader) => void (leader.redis.down = !leader.redis.down)),
   ),
-  steps(
+  weighted(
     1,
     always((leader) => void (leader.redis.responsesToLose = 1)),
   ),
-  steps(
+  weighted(
     1,
     fc.nat(6).map((n): Step => (leader) => {
-      leader.redis.forgetAfter(Math.max(0, leader.redis.index - n));
+      leader.redis.loseWritesAfter(Math.max(0, leader.redis.index - n));
     }),
   ),
-  steps(
+  weighted(
     1,
-    always((leader) => leader.redis.forgetAfter(0)),
+    always((leader) => leader.redis.loseWritesAfter(0)),
   ),
-  steps(
+  weighted(
     1,
     fc.nat(6).map((n): Step => ({ redis }) => {
       redis.readsAt = redis.readsAt === undefined ? Math.max(0, redis.index - n) : undefined;
     }),
   ),
-  steps(
+  weighted(
     2,
     fc.constantFrom(400 * DAY_MS, -400 * DAY_MS, -60_000, 500, -500).map(
       (byMs): Step =>
         (leader) =>
-          leader.setClock(byMs),
+          leader.stepClock(byMs),
     ),
   ),
-  steps(
+  weighted(
     1,
     fc.nat(3).map(
-      (kept): Step =>
+      (keptEntries): Step =>
         (leader) =>
-          leader.changeLeader(kept),
+          leader.changeLeader(keptEntries),
     ),
   ),
 );
 
-async function run(chosen: readonly Step[], prefetch: number): Promise<SimulatedLeader> {
+async function run(chosenSteps: readonly Step[], prefetch: number): Promise<SimulatedLeader> {
   const leader = new SimulatedLeader();
   leader.prefetch = prefetch;
   let used = 0;
-  const next = (): string => IDS[used++] ?? ulid();
-  leader.abilities.set("n1", { types: ["process", "slow"], labels: ["gpu"] });
+  const nextId = (): string => IDS[used++] ?? ulid();
+  leader.capabilities.set("n1", { types: ["process", "slow"], labels: ["gpu"] });
   leader.attach("n1");
   leader.attach("n2", 2, 3 * LEASE_MS);
-  for (const one of chosen) {
-    await one(leader, next);
+  for (const one of chosenSteps) {
+    await one(leader, nextId);
     leader.checkSlots();
   }
   await leader.checkNoIdleSlot();
@@ -258,16 +258,18 @@ describe("the queue leader", () => {
       fc.asyncProperty(
         fc.array(step, { minLength: 10, maxLength: 60, size: "max" }),
         fc.constantFrom(0, 3, 3),
-        async (chosen, prefetch) => {
+        async (chosenSteps, prefetch) => {
           // Discard timers left by a failed run.
           vi.clearAllTimers();
-          const leader = await run(chosen, prefetch);
+          const leader = await run(chosenSteps, prefetch);
           prefetched += leader.prefetched.length;
 
-          const unfinished = [...leader.truth.tasks].filter(([, { status }]) => !ENDED.has(status));
+          const unfinished = [...leader.model.tasks].filter(
+            ([, { status }]) => !FINISHED.has(status),
+          );
           expect(leader.wrong).toEqual([]);
           expect(unfinished.map(([id, { status }]) => `${id} ${status}`)).toEqual([]);
-          expect([...leader.acknowledged].filter((id) => !leader.truth.tasks.has(id))).toEqual([]);
+          expect([...leader.acknowledged].filter((id) => !leader.model.tasks.has(id))).toEqual([]);
           expect([...leader.leader.workers.all()].map(({ running }) => running)).toEqual([0, 0]);
           await leader.close();
         },
@@ -279,49 +281,49 @@ describe("the queue leader", () => {
 
   describe("elected while reads come from a lagging server", () => {
     /** Submits a task, and returns Redis's applied index before and after. */
-    async function withTask() {
+    async function leaderWithTask() {
       const leader = new SimulatedLeader();
-      const inStep = async () => {
-        while (leader.redis.index < leader.entries.length) await leader.pass(DEFER_MS);
+      const waitForRedis = async () => {
+        while (leader.redis.index < leader.entries.length) await leader.advance(DEFER_MS);
       };
-      await inStep();
+      await waitForRedis();
       const before = leader.redis.index;
       leader.submit(submission({ id: ulid(1) }));
       await turns(2);
       leader.commit();
-      await inStep();
+      await waitForRedis();
       return { leader, before, after: leader.redis.index };
     }
 
-    async function electedReadingAt(leader: SimulatedLeader, index: number): Promise<void> {
+    async function electWithReadsAt(leader: SimulatedLeader, index: number): Promise<void> {
       leader.redis.readsAt = index;
       await leader.changeLeader(0);
       leader.attach("n1");
       for (let round = 0; round < 5; round += 1) {
         await turns(5);
-        await leader.pass(20);
+        await leader.advance(20);
         leader.commit(10);
       }
     }
 
     test("runs a task that the server does not have yet", async () => {
-      const { leader, before } = await withTask();
+      const { leader, before } = await leaderWithTask();
 
-      await electedReadingAt(leader, before);
+      await electWithReadsAt(leader, before);
       await leader.settle();
 
-      expect([...leader.truth.tasks.values()].map(({ status }) => status)).toEqual([
+      expect([...leader.model.tasks.values()].map(({ status }) => status)).toEqual([
         TaskStatus.COMPLETED,
       ]);
       await leader.close();
     });
 
     test("does not rerun a finished task that the server still shows as pending", async () => {
-      const { leader, after } = await withTask();
+      const { leader, after } = await leaderWithTask();
       leader.attach("n1");
       await leader.settle();
 
-      await electedReadingAt(leader, after);
+      await electWithReadsAt(leader, after);
       await leader.settle();
 
       expect(leader.wrong).toEqual([]);

@@ -10,7 +10,7 @@ import { SimulatedLeader } from "../../support/simulated-leader.js";
 const ID = ulid(1);
 const cancel = (): NonNullable<Command["kind"]> => ({ $case: "cancel", value: { taskIds: [ID] } });
 
-const dead = {
+const permanentFailure = {
   $case: "failure",
   value: { error: { name: "E", message: "m", stack: "" }, retryable: false, timedOut: false },
 } as const;
@@ -20,11 +20,11 @@ async function commitAll(leader: SimulatedLeader): Promise<void> {
     await turns(3);
     leader.commit(10);
   }
-  await leader.pass(20);
+  await leader.advance(20);
 }
 
 /** Creates a task that stays pending because no node is attached. */
-async function waiting(): Promise<SimulatedLeader> {
+async function leaderWithPendingTask(): Promise<SimulatedLeader> {
   const leader = new SimulatedLeader();
   leader.submit(submission({ id: ID }));
   await commitAll(leader);
@@ -32,7 +32,7 @@ async function waiting(): Promise<SimulatedLeader> {
 }
 
 const statusOf = (leader: SimulatedLeader): TaskStatus | undefined =>
-  leader.truth.tasks.get(ID)?.status;
+  leader.model.tasks.get(ID)?.status;
 
 beforeEach(() => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval"] });
@@ -41,7 +41,7 @@ afterEach(() => vi.useRealTimers());
 
 describe("a duplicate call", () => {
   test("has no effect if an earlier leader applied it and the task has changed since", async () => {
-    const leader = await waiting();
+    const leader = await leaderWithPendingTask();
     const cancelled = leader.newOperation();
     leader.cancel(ID, cancelled);
     await commitAll(leader);
@@ -67,7 +67,7 @@ describe("a duplicate call", () => {
   });
 
   test("takes effect once if the copies share an entry or are in flight together", async () => {
-    const leader = await waiting();
+    const leader = await leaderWithPendingTask();
     const original = leader.newOperation();
 
     const first = leader.operate(cancel(), original);
@@ -83,7 +83,7 @@ describe("a duplicate call", () => {
   });
 
   test("does not cancel a task again that was retried and is running", async () => {
-    const leader = await waiting();
+    const leader = await leaderWithPendingTask();
     const original = leader.newOperation();
     leader.cancel(ID, original);
     await commitAll(leader);
@@ -102,7 +102,7 @@ describe("a duplicate call", () => {
   });
 
   test("does not evict a retried task from memory", async () => {
-    const leader = await waiting();
+    const leader = await leaderWithPendingTask();
     const original = leader.newOperation();
     leader.cancel(ID, original);
     await commitAll(leader);
@@ -119,17 +119,17 @@ describe("a duplicate call", () => {
   });
 
   test("retries only once, even if the task has died again", async () => {
-    const leader = await waiting();
+    const leader = await leaderWithPendingTask();
     leader.attach("n1");
     await commitAll(leader);
-    leader.report(0, dead);
+    leader.report(0, permanentFailure);
     await commitAll(leader);
     const original = leader.newOperation();
     leader.retry(ID, original);
     await commitAll(leader);
     await leader.changeLeader(0);
     await commitAll(leader);
-    leader.report(0, dead);
+    leader.report(0, permanentFailure);
     await commitAll(leader);
     expect(statusOf(leader)).toBe(TaskStatus.DEAD);
 
@@ -152,8 +152,8 @@ describe("calls from several clients in one entry", () => {
     ["cancel, retry", [cancel, retry], TaskStatus.RUNNING],
     ["retry, cancel, retry", [retry, cancel, retry], TaskStatus.RUNNING],
     ["cancel, retry, cancel", [cancel, retry, cancel], TaskStatus.CANCELLED],
-  ])("take effect in order: %s", async (_what, kinds, expected) => {
-    const leader = await waiting();
+  ])("take effect in order: %s", async (_label, kinds, expected) => {
+    const leader = await leaderWithPendingTask();
     if (kinds[0] === retry) leader.cancel(ID);
     await commitAll(leader);
     leader.attach("n1");
@@ -174,7 +174,7 @@ describe("calls from several clients in one entry", () => {
 
 describe("a late call", () => {
   test("has no effect once it has expired in log time", async () => {
-    const leader = await waiting();
+    const leader = await leaderWithPendingTask();
     const original = operation("late", leader.logNowMs);
 
     const response = leader.operate(cancel(), original);
@@ -189,22 +189,22 @@ describe("a late call", () => {
   test.each([
     ["too far in the future", 16 * 60_000, "ahead of log time"],
     ["missing", Number.NEGATIVE_INFINITY, "is missing"],
-  ])("is rejected if its expiry is %s", async (_what, aheadMs, said) => {
-    const leader = await waiting();
+  ])("is rejected if its expiry is %s", async (_label, aheadMs, message) => {
+    const leader = await leaderWithPendingTask();
     const expiresAtMs = Math.max(0, leader.logNowMs + aheadMs);
     const response = leader.operate(cancel(), operation("wrong", expiresAtMs));
 
     await expect(response).rejects.toMatchObject({
       code: "invalid_field",
       field: "operation.expiresAtMs",
-      message: expect.stringContaining(said) as unknown,
+      message: expect.stringContaining(message) as unknown,
     });
     await leader.close();
   });
 });
 
 test("a key reused with a different body is rejected", async () => {
-  const leader = await waiting();
+  const leader = await leaderWithPendingTask();
   const original = { ...leader.newOperation(), fingerprint: "one" };
   void leader.operate(cancel(), original);
   await commitAll(leader);
@@ -218,7 +218,7 @@ test("a key reused with a different body is rejected", async () => {
 });
 
 test("a duplicate of a rejected call is rejected too", async () => {
-  const leader = await waiting();
+  const leader = await leaderWithPendingTask();
   const original = leader.newOperation();
   const rejected = leader.leader.operations.reject(
     original,

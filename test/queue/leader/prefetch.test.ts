@@ -31,9 +31,12 @@ async function commit(): Promise<void> {
   }
 }
 
-async function submit(count: number, more: Partial<SubmitTaskRequest> = {}): Promise<string[]> {
+async function submit(
+  count: number,
+  overrides: Partial<SubmitTaskRequest> = {},
+): Promise<string[]> {
   const ids = Array.from({ length: count }, () => ulid());
-  for (const id of ids) mesh.submit(submission({ id, queue: "a", ...more }));
+  for (const id of ids) mesh.submit(submission({ id, queue: "a", ...overrides }));
   await commit();
   return ids;
 }
@@ -46,22 +49,25 @@ async function finish(count: number): Promise<void> {
 }
 
 /** Attaches a one-slot worker that finishes five tasks of a backlog. Returns the ids of the remaining tasks. */
-async function busyWorker(left = 15, more: Partial<SubmitTaskRequest> = {}): Promise<string[]> {
+async function busyWorker(
+  remaining = 15,
+  overrides: Partial<SubmitTaskRequest> = {},
+): Promise<string[]> {
   mesh.attach("n1", 1);
   await commit();
-  const ids = await submit(5 + left, more);
+  const ids = await submit(5 + remaining, overrides);
   await finish(5);
   return ids.slice(5);
 }
 
-const held = (nodeId = "n1"): string[] =>
+const assignedTo = (nodeId = "n1"): string[] =>
   Array.from(mesh.table.ofNode(nodeId), ({ assignment }) => assignment.taskId);
 
 describe("credit", () => {
   test("grows to the worker's maximum, and only one task counts as running", async () => {
     const ids = await busyWorker();
 
-    expect(held()).toEqual(ids.slice(0, 1 + CREDIT));
+    expect(assignedTo()).toEqual(ids.slice(0, 1 + CREDIT));
     expect(mesh.table.busySlotsOf("n1")).toBe(1);
   });
 
@@ -75,11 +81,11 @@ describe("credit", () => {
         mesh.limit("a", { concurrency: 0, weight: 1, rate: { count: 99, perMs: 1, burst: 99 } }),
     ],
     ["a close deadline", () => undefined, { deadlineMs: 1_000 }],
-  ])("is zero with %s", async (_, prepare, more) => {
+  ])("is zero with %s", async (_, prepare, overrides) => {
     prepare();
-    const ids = await busyWorker(15, more);
+    const ids = await busyWorker(15, overrides);
 
-    expect(held()).toEqual(ids.slice(0, 1));
+    expect(assignedTo()).toEqual(ids.slice(0, 1));
     expect(mesh.prefetched).toEqual([]);
   });
 
@@ -92,7 +98,7 @@ describe("credit", () => {
 
     await busyWorker();
 
-    expect(held()).toHaveLength(1);
+    expect(assignedTo()).toHaveLength(1);
   });
 
   test("is zero for a worker that finishes too few tasks to need all its slots", async () => {
@@ -102,7 +108,7 @@ describe("credit", () => {
 
     await finish(3);
 
-    expect(held()).toHaveLength(6);
+    expect(assignedTo()).toHaveLength(6);
   });
 
   test.each([
@@ -115,7 +121,7 @@ describe("credit", () => {
 
     const ids = await busyWorker(15, { concurrencyKey: "tenant" });
 
-    expect(held()).toEqual(ids.slice(0, count));
+    expect(assignedTo()).toEqual(ids.slice(0, count));
   });
 
   test("is used only after every free slot", async () => {
@@ -124,17 +130,17 @@ describe("credit", () => {
 
     const ids = await submit(3);
 
-    expect(held("n2")).toEqual(ids.slice(0, 2));
-    expect(held().at(-1)).toBe(ids[2]);
+    expect(assignedTo("n2")).toEqual(ids.slice(0, 2));
+    expect(assignedTo().at(-1)).toBe(ids[2]);
   });
 
   test("expires when the worker stops finishing tasks", async () => {
     await busyWorker(1);
-    await mesh.pass(500);
+    await mesh.advance(500);
 
     await submit(3);
 
-    expect(held()).toHaveLength(1);
+    expect(assignedTo()).toHaveLength(1);
   });
 
   test("goes to an urgent task first", async () => {
@@ -143,27 +149,27 @@ describe("credit", () => {
 
     await finish(1);
 
-    expect(held().at(-1)).toBe(urgent);
+    expect(assignedTo().at(-1)).toBe(urgent);
   });
 
   test.each([
     ["a long type", { type: "long" }],
     ["a type that has not been measured", { type: "new" }],
     ["a limited queue", { queue: "b" }],
-  ])("does not starve an urgent task of %s, which gets a real slot", async (_, more) => {
+  ])("does not starve an urgent task of %s, which gets a real slot", async (_, overrides) => {
     await busyWorker();
     mesh.limit("b", ONE_AT_A_TIME);
     const types = [...workerHello("n1").types, "long", "new"];
-    const { pace } = mesh.leader.attach(
+    const { serviceTimes: pace } = mesh.leader.attach(
       workerHello("n1", { concurrency: 1, prefetch: CREDIT, types }),
     );
-    while (pace.meanMs("long") === undefined) pace.took("long", 500, true);
+    while (pace.meanMs("long") === undefined) pace.record("long", 500, true);
     mesh.grant("n1");
-    const [urgent] = await submit(1, { priority: 9, ...more });
+    const [urgent] = await submit(1, { priority: 9, ...overrides });
 
     await finish(1 + CREDIT);
 
-    expect(held()[0]).toBe(urgent);
+    expect(assignedTo()[0]).toBe(urgent);
     expect(mesh.prefetched).not.toContain(urgent);
   });
 });
@@ -173,14 +179,16 @@ test("returned tasks keep their place, and count as neither attempts nor starts"
 
   for (const at of [1, 2, 3]) mesh.report(at, { $case: "handedBack", value: UNSTARTED });
   await commit();
-  expect(held()).toEqual(ids.slice(0, 1));
+  expect(assignedTo()).toEqual(ids.slice(0, 1));
   await finish(4);
 
   const table = new AssignmentTable();
   const changes = mesh.entries.flatMap(({ index, batch }) =>
     batch ? table.apply(index, batch) : [],
   );
-  const starts = changes.flatMap((change) => startedBy(change)?.assignment ?? []).slice(5);
+  const starts = changes
+    .flatMap((commitChange) => startedBy(commitChange)?.assignment ?? [])
+    .slice(5);
   expect(starts.map(({ taskId, attempt }) => [taskId, attempt])).toEqual(ids.map((id) => [id, 1]));
 });
 
@@ -200,24 +208,24 @@ test("a first crash does not count against prefetched tasks, but a second one do
   expect(await crash()).toEqual(Array(1 + CREDIT).fill(AttemptOutcome.HANDED_BACK));
   await finish(1);
 
-  expect(held()).toEqual([ids[1]]);
+  expect(assignedTo()).toEqual([ids[1]]);
   expect(await crash()).toEqual([AttemptOutcome.LOST]);
 });
 
-describe.each(["pause", "limit", "cancel"])("the recall after a %s", (call) => {
+describe.each(["pause", "limit", "cancel"])("the recall after a %s", (action) => {
   /** Commits the call. The returned function starts to wait for its recall at the current leader. */
-  async function change(): Promise<() => { outcome: string }> {
+  async function commitChange(): Promise<() => { outcome: string }> {
     const [, , id = ""] = await busyWorker();
-    await mesh.pass(2_000);
-    if (call === "pause") mesh.pause("a", true);
-    else if (call === "limit") mesh.limit("a", ONE_AT_A_TIME);
+    await mesh.advance(2_000);
+    if (action === "pause") mesh.pause("a", true);
+    else if (action === "limit") mesh.limit("a", ONE_AT_A_TIME);
     else mesh.cancel(id);
     await commit();
     const index = mesh.entries.length;
     return () => {
       const { recall } = mesh.leader;
       const state = { outcome: "waiting" };
-      (call === "cancel" ? recall.ofCancelled([id], index) : recall.ofQueue("a")).then(
+      (action === "cancel" ? recall.awaitCancelled([id], index) : recall.recallQueue("a")).then(
         () => (state.outcome = "complete"),
         () => (state.outcome = "interrupted"),
       );
@@ -226,40 +234,40 @@ describe.each(["pause", "limit", "cancel"])("the recall after a %s", (call) => {
   }
 
   test("completes when the worker confirms it", async () => {
-    const state = (await change())();
+    const state = (await commitChange())();
     const { recall } = mesh.leader;
 
-    recall.confirmed("n1", recall.index - 1);
-    recall.confirmed("n2", recall.index);
+    recall.handleConfirmation("n1", recall.index - 1);
+    recall.handleConfirmation("n2", recall.index);
     await turns(2);
     expect(state.outcome).toBe("waiting");
 
-    recall.confirmed("n1", recall.index);
+    recall.handleConfirmation("n1", recall.index);
     await turns(2);
     expect(state.outcome).toBe("complete");
   });
 
   test("outlasts the permit of a frozen worker", async () => {
-    const state = (await change())();
+    const state = (await commitChange())();
 
-    await mesh.pass(PERMIT_MS);
+    await mesh.advance(PERMIT_MS);
     expect(state.outcome).toBe("waiting");
-    await mesh.pass(PERMIT_MS / 2);
+    await mesh.advance(PERMIT_MS / 2);
     expect(state.outcome).toBe("complete");
   });
 
   test("outlasts the permits of the previous leader", async () => {
-    const wait = await change();
-    const first = wait();
-    const recalled = mesh.leader.recall.index;
+    const startWaiting = await commitChange();
+    const first = startWaiting();
+    const recallIndex = mesh.leader.recall.index;
 
     await mesh.changeLeader(0);
-    const second = wait();
+    const second = startWaiting();
 
-    await mesh.pass(1.5 * PERMIT_MS);
+    await mesh.advance(1.5 * PERMIT_MS);
     expect([first.outcome, second.outcome]).toEqual(["interrupted", "waiting"]);
-    expect(mesh.leader.recall.index).toBeGreaterThanOrEqual(recalled);
-    await mesh.pass(PERMIT_MS);
+    expect(mesh.leader.recall.index).toBeGreaterThanOrEqual(recallIndex);
+    await mesh.advance(PERMIT_MS);
     expect(second.outcome).toBe("complete");
   });
 });

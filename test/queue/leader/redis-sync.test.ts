@@ -39,7 +39,7 @@ class FaultyRedis {
     return this.#call(() => this.applied);
   }
 
-  async prove(): Promise<void> {
+  async checkPermissions(): Promise<void> {
     return this.#call(() => undefined);
   }
 
@@ -74,7 +74,7 @@ class FaultyRedis {
   }
 }
 
-function syncWith(
+function createSync(
   redis: FaultyRedis,
   lastIndex: number,
   firstIndex = 1,
@@ -107,12 +107,12 @@ function syncWith(
   return { sync, log, states, progress };
 }
 
-async function settled(done: () => boolean): Promise<void> {
-  for (let round = 0; round < 500 && !done(); round += 1) {
+async function advanceUntil(isDone: () => boolean): Promise<void> {
+  for (let round = 0; round < 500 && !isDone(); round += 1) {
     await turns(2);
     await vi.advanceTimersByTimeAsync(50);
   }
-  expect(done()).toBe(true);
+  expect(isDone()).toBe(true);
 }
 
 describe("RedisSync", () => {
@@ -125,12 +125,12 @@ describe("RedisSync", () => {
 
   test("is not in sync until Redis has nearly caught up with the log", async () => {
     const redis = new FaultyRedis();
-    const { sync, states } = syncWith(redis, 1_000);
+    const { sync, states } = createSync(redis, 1_000);
     const inSyncAt: number[] = [];
     states.push = (state) => (state.kind === "in-sync" ? inSyncAt.push(redis.applied) : 0);
 
     sync.start();
-    await settled(() => redis.applied === 1_000);
+    await advanceUntil(() => redis.applied === 1_000);
     await sync.stop();
 
     expect(Math.min(...inSyncAt)).toBeGreaterThan(700);
@@ -140,10 +140,10 @@ describe("RedisSync", () => {
   test("is not in sync while Redis serves reads but rejects every write", async () => {
     const redis = new FaultyRedis();
     redis.apply = () => Promise.reject(new RedisUnavailable(new Error("Redis is full")));
-    const { sync, states } = syncWith(redis, 3);
+    const { sync, states } = createSync(redis, 3);
 
     sync.start();
-    await settled(() => states.length >= 3);
+    await advanceUntil(() => states.length >= 3);
     await sync.stop();
 
     expect(new Set(states.map(({ kind }) => kind))).toEqual(new Set(["waiting"]));
@@ -161,13 +161,13 @@ describe("RedisSync", () => {
       fc.asyncProperty(fc.array(fault, { maxLength: 25 }), fc.nat(15), async (faults, length) => {
         const redis = new FaultyRedis();
         redis.faults = faults;
-        const { sync, log, states } = syncWith(redis, length);
+        const { sync, log, states } = createSync(redis, length);
 
         sync.start();
         await turns(3);
         log.last += 4;
         sync.wake();
-        await settled(() => redis.applied === log.last && states.at(-1)?.kind === "in-sync");
+        await advanceUntil(() => redis.applied === log.last && states.at(-1)?.kind === "in-sync");
         await sync.stop();
 
         expect(redis.violations).toEqual([]);
@@ -179,14 +179,14 @@ describe("RedisSync", () => {
 
   test("replays from the first entry after a flush, and reports the lag", async () => {
     const redis = new FaultyRedis();
-    const { sync, log, states, progress } = syncWith(redis, 6);
+    const { sync, log, states, progress } = createSync(redis, 6);
     sync.start();
-    await settled(() => redis.applied === 6);
+    await advanceUntil(() => redis.applied === 6);
 
     redis.faults = ["flushed"];
     log.last = 7;
     sync.wake();
-    await settled(() => redis.applied === 7);
+    await advanceUntil(() => redis.applied === 7);
     await sync.stop();
 
     expect(states.some(({ kind }) => kind === "waiting")).toBe(true);
@@ -198,7 +198,7 @@ describe("RedisSync", () => {
   test("backs off while Redis is down, regardless of new commits", async () => {
     const redis = new FaultyRedis();
     redis.faults = Array.from({ length: 100 }, () => "down" as const);
-    const { sync, log } = syncWith(redis, 1);
+    const { sync, log } = createSync(redis, 1);
     sync.start();
     await turns();
 
@@ -211,17 +211,17 @@ describe("RedisSync", () => {
 
     redis.faults = [];
     sync.retryNow();
-    await settled(() => redis.applied === log.last);
+    await advanceUntil(() => redis.applied === log.last);
     await sync.stop();
   });
 
   test("does not trust a Redis that is ahead of the log", async () => {
     const redis = new FaultyRedis();
     redis.applied = 1_000;
-    const { sync, states, progress } = syncWith(redis, 5);
+    const { sync, states, progress } = createSync(redis, 5);
 
     sync.start();
-    await settled(() => states.length > 2);
+    await advanceUntil(() => states.length > 2);
     await sync.stop();
 
     expect(progress).toEqual([]);
@@ -231,10 +231,10 @@ describe("RedisSync", () => {
   test("is stuck if the entries that Redis needs were compacted and there is no snapshot", async () => {
     const redis = new FaultyRedis();
     redis.applied = 3;
-    const { sync, states, progress } = syncWith(redis, 20, 10);
+    const { sync, states, progress } = createSync(redis, 20, 10);
 
     sync.start();
-    await settled(() => states.length > 0);
+    await advanceUntil(() => states.length > 0);
     await sync.stop();
 
     expect(states[0]?.kind).toBe("stuck");
@@ -244,16 +244,16 @@ describe("RedisSync", () => {
 
   test.each([0, 3, -1])(
     "restores from a snapshot and replays the rest if Redis is at compacted index %i",
-    async (found) => {
+    async (redisIndex) => {
       const redis = new FaultyRedis();
-      redis.applied = found;
-      const seen: number[] = [];
+      redis.applied = redisIndex;
+      const restoredFrom: number[] = [];
       const interrupted = new RestoreInterrupted("another leader restores");
       const outcomes = [interrupted, new RedisUnavailable(new Error("down")), undefined];
-      const { sync, states } = syncWith(redis, 20, 10, {
+      const { sync, states } = createSync(redis, 20, 10, {
         index: () => 9,
         restore: (index) => {
-          seen.push(index);
+          restoredFrom.push(index);
           const error = outcomes.shift();
           if (error !== undefined) return Promise.reject(error);
           redis.applied = 9;
@@ -262,10 +262,10 @@ describe("RedisSync", () => {
       });
 
       sync.start();
-      await settled(() => redis.applied === 20 && states.at(-1)?.kind === "in-sync");
+      await advanceUntil(() => redis.applied === 20 && states.at(-1)?.kind === "in-sync");
       await sync.stop();
 
-      expect(seen).toEqual([found, found, found]);
+      expect(restoredFrom).toEqual([redisIndex, redisIndex, redisIndex]);
       expect(redis.violations).toEqual([]);
     },
   );
@@ -273,10 +273,10 @@ describe("RedisSync", () => {
   test("reports an unexpected error and retries", async () => {
     const redis = new FaultyRedis();
     vi.spyOn(redis, "apply").mockRejectedValueOnce(new TypeError("x is not a function"));
-    const { sync, states } = syncWith(redis, 5);
+    const { sync, states } = createSync(redis, 5);
 
     sync.start();
-    await settled(() => redis.applied === 5 && states.at(-1)?.kind === "in-sync");
+    await advanceUntil(() => redis.applied === 5 && states.at(-1)?.kind === "in-sync");
     await sync.stop();
 
     const stuck = states.find(({ kind }) => kind === "stuck");
@@ -287,22 +287,22 @@ describe("RedisSync", () => {
 
   test("is stuck while Redis rejects calls, and then continues", async () => {
     const redis = new FaultyRedis();
-    const rejecting = vi
+    const appliedIndexSpy = vi
       .spyOn(redis, "appliedIndex")
       .mockRejectedValueOnce(new RedisRefused(new Error("NOPERM")));
-    const { sync, states } = syncWith(redis, 2);
+    const { sync, states } = createSync(redis, 2);
 
     sync.start();
-    await settled(() => redis.applied === 2);
+    await advanceUntil(() => redis.applied === 2);
     await sync.stop();
 
-    expect(rejecting).toHaveBeenCalledTimes(2);
+    expect(appliedIndexSpy).toHaveBeenCalledTimes(2);
     expect(states[0]?.kind).toBe("stuck");
   });
 
   test("stops after the in-flight call and makes no more", async () => {
     const redis = new FaultyRedis();
-    const { sync } = syncWith(redis, 30);
+    const { sync } = createSync(redis, 30);
     sync.start();
     await turns(2);
 

@@ -8,29 +8,30 @@ import { RunningAttempts } from "../../../src/queue/leader/running-attempts.js";
 import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
 import { runningTask, taskReport, workerHello } from "../../support/queue-fixtures.js";
 
-const INDEX = 10;
+const REVOCATION_INDEX = 10;
 
 /**
  * Creates a leader on which n1 runs "a", "b" and "late", and n2 runs "other". Only "late" was assigned after
- * `INDEX`.
+ * `REVOCATION_INDEX`.
  */
 function setUp() {
   const table = new AssignmentTable();
   table.restore([
     runningTask("a", 4),
-    runningTask("b", INDEX),
-    runningTask("late", INDEX + 1),
+    runningTask("b", REVOCATION_INDEX),
+    runningTask("late", REVOCATION_INDEX + 1),
     runningTask("other", 5, { nodeId: "n2" }),
   ]);
   const workers = new WorkerDirectory(1_000, 0, 0);
   for (const id of ["n1", "n2"]) {
     workers.attach(workerHello(id), 0, 0);
-    workers.granted(id, 0);
+    workers.recordGrant(id, 0);
   }
   const released: Release[] = [];
   const finished: Finish[] = [];
-  const ending = new Set<string>();
-  const once = (taskId: string): boolean => !ending.has(taskId) && ending.add(taskId).has(taskId);
+  const endedIds = new Set<string>();
+  const markEnded = (taskId: string): boolean =>
+    !endedIds.has(taskId) && endedIds.add(taskId).has(taskId);
   const attempts = new RunningAttempts({
     settings: {
       leaseMs: 1_000,
@@ -40,10 +41,10 @@ function setUp() {
     table,
     workers,
     proposer: {
-      release: (one) => once(one.taskId) && released.push(one) > 0,
-      finish: (one) => once(one.taskId) && finished.push(one) > 0,
+      release: (one) => markEnded(one.taskId) && released.push(one) > 0,
+      finish: (one) => markEnded(one.taskId) && finished.push(one) > 0,
     },
-    committedLog: { appliedIndex: () => INDEX + 1 },
+    committedLog: { appliedIndex: () => REVOCATION_INDEX + 1 },
     now: () => 1,
     random: () => 0,
     logger: { info: () => undefined, warn: () => undefined, error: () => undefined },
@@ -55,7 +56,7 @@ describe("a node whose lease is revoked", () => {
   test("hands back only the tasks assigned up to the revocation index", () => {
     const { attempts, released, workers } = setUp();
 
-    expect(attempts.revoked("n1", INDEX, [])).toBe(2);
+    expect(attempts.handleRevocation("n1", REVOCATION_INDEX, [])).toBe(2);
 
     expect(released).toEqual([
       {
@@ -67,19 +68,19 @@ describe("a node whose lease is revoked", () => {
       },
       {
         taskId: "b",
-        fence: INDEX,
+        fence: REVOCATION_INDEX,
         reason: AttemptOutcome.HANDED_BACK,
         cause: LEASE_REVOKED,
         runAtMs: 0,
       },
     ]);
-    expect([...workers.all()].map((worker) => workers.takesWork(worker))).toEqual([false, true]);
+    expect([...workers.all()].map((worker) => workers.acceptsWork(worker))).toEqual([false, true]);
   });
 
   test("keeps the results that it had not reported yet", () => {
     const { attempts, released, finished } = setUp();
 
-    expect(attempts.revoked("n1", INDEX, [taskReport("a", 4)])).toBe(1);
+    expect(attempts.handleRevocation("n1", REVOCATION_INDEX, [taskReport("a", 4)])).toBe(1);
 
     expect(finished.map(({ taskId }) => taskId)).toEqual(["a"]);
     expect(released.map(({ taskId }) => taskId)).toEqual(["b"]);
@@ -88,7 +89,7 @@ describe("a node whose lease is revoked", () => {
   test("hands back a task whose result has a stale fence", () => {
     const { attempts, released, finished } = setUp();
 
-    attempts.revoked("n1", INDEX, [taskReport("a", 3)]);
+    attempts.handleRevocation("n1", REVOCATION_INDEX, [taskReport("a", 3)]);
 
     expect(finished).toEqual([]);
     expect(released.map(({ taskId }) => taskId)).toEqual(["a", "b"]);

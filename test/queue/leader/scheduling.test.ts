@@ -12,30 +12,30 @@ import { NOW_MS, pendingTask, workerHello } from "../../support/queue-fixtures.j
 const LEASE_MS = 1_000;
 const HANDOVER_MS = 500;
 
-function nodes(...concurrencies: number[]): WorkerDirectory {
+function workersWithSlots(...concurrencies: number[]): WorkerDirectory {
   const workers = new WorkerDirectory(LEASE_MS, 0, HANDOVER_MS);
   concurrencies.forEach((concurrency, at) => {
     workers.attach(workerHello(`n${at + 1}`, { concurrency }), 0, 0);
-    workers.granted(`n${at + 1}`, 0);
+    workers.recordGrant(`n${at + 1}`, 0);
   });
   return workers;
 }
 
 /** Matches tasks at a fixed, arbitrary time. */
-function assign(...[pending, workers, policy, limit]: Shorter) {
+function assign(...[pending, workers, policy, limit]: AssignArgs) {
   return matchTasks(pending, workers, policy, limit, NOW_MS).assigns;
 }
-type Shorter = [PendingSet, WorkerDirectory, LeastLoadedPolicy, number];
+type AssignArgs = [PendingSet, WorkerDirectory, LeastLoadedPolicy, number];
 
 describe("the scheduler", () => {
   test.each([
     ["equal nodes", [10, 10, 10]],
     ["unequal nodes", [4, 8, 16]],
-  ])("spreads a light load over %s evenly, to within 20%", (_what, concurrencies) => {
-    const workers = nodes(...concurrencies);
+  ])("spreads a light load over %s evenly, to within 20%", (_label, concurrencies) => {
+    const workers = workersWithSlots(...concurrencies);
     const policy = new LeastLoadedPolicy();
     const pending = new PendingSet();
-    const got = new Map<string, number>();
+    const assignedCounts = new Map<string, number>();
     let index = 0;
     // Light load: a few tasks at a time, which finish before the next arrive.
     for (let round = 0; round < 600; round += 1) {
@@ -45,19 +45,19 @@ describe("the scheduler", () => {
         pending.add(pendingTask(`${round}.${position}`, index, { position }), index);
       }
       for (const { nodeId, assignments } of assign(pending, workers, policy, 1_000)) {
-        got.set(nodeId, (got.get(nodeId) ?? 0) + assignments.length);
-        assignments.forEach(() => workers.occupied(nodeId, -1));
+        assignedCounts.set(nodeId, (assignedCounts.get(nodeId) ?? 0) + assignments.length);
+        assignments.forEach(() => workers.adjustRunning(nodeId, -1));
       }
     }
 
-    const counts = [...got.values()];
+    const counts = [...assignedCounts.values()];
     expect(counts).toHaveLength(3);
     const mean = counts.reduce((sum, count) => sum + count, 0) / counts.length;
     for (const count of counts) expect(Math.abs(count - mean) / mean).toBeLessThanOrEqual(0.2);
   });
 
   test("fills every slot exactly once under full load", () => {
-    const workers = nodes(4, 8, 16);
+    const workers = workersWithSlots(4, 8, 16);
     const pending = new PendingSet();
     for (let at = 1; at <= 100; at += 1) pending.add(pendingTask(`t${at}`, at), at);
 
@@ -70,10 +70,10 @@ describe("the scheduler", () => {
   });
 
   test("assigns a task only to a node that has its type and all its labels", () => {
-    const workers = nodes(4);
+    const workers = workersWithSlots(4);
     workers.attach(workerHello("gpu", { labels: ["gpu", "eu"] }), 0, 0);
     workers.attach(workerHello("mail", { labels: ["gpu", "eu"], types: ["mail"] }), 0, 0);
-    for (const id of ["gpu", "mail"]) workers.granted(id, 0);
+    for (const id of ["gpu", "mail"]) workers.recordGrant(id, 0);
     const pending = new PendingSet();
     pending.add(pendingTask("a", 1, { requires: ["gpu", "eu"] }), 1);
     pending.add(pendingTask("b", 2, { requires: ["gpu", "us"] }), 2);
@@ -85,7 +85,7 @@ describe("the scheduler", () => {
   });
 
   test("assigns nothing to a drained or detached node", () => {
-    const workers = nodes(4, 4);
+    const workers = workersWithSlots(4, 4);
     workers.drain("n1");
     workers.detach("n2");
     const pending = new PendingSet();
@@ -97,18 +97,18 @@ describe("the scheduler", () => {
 
 describe("the leader's view of a node's lease", () => {
   test("expires a safety margin after the lease from the last grant", () => {
-    const workers = nodes(4);
-    workers.granted("n1", 5_000);
+    const workers = workersWithSlots(4);
+    workers.recordGrant("n1", 5_000);
 
     expect(workers.isLost("n1", 5_000 + LEASE_MS)).toBe(false);
     expect(workers.isLost("n1", 5_000 + LEASE_MS * 1.25 + 1)).toBe(true);
   });
 
   test("allows for the previous leader's grant if the node has not attached in this term", () => {
-    const workers = nodes();
-    const lastGrantOfTheOldLeader = HANDOVER_MS;
+    const workers = workersWithSlots();
+    const oldLeaderLastGrantMs = HANDOVER_MS;
 
-    expect(workers.isLost("unseen", lastGrantOfTheOldLeader + LEASE_MS)).toBe(false);
+    expect(workers.isLost("unseen", oldLeaderLastGrantMs + LEASE_MS)).toBe(false);
     expect(workers.isLost("unseen", HANDOVER_MS + LEASE_MS * 1.25 + 1)).toBe(true);
   });
 });
@@ -120,10 +120,10 @@ describe("the order of pending tasks of one kind", () => {
       sequence: fc.nat(40),
     });
     fc.assert(
-      fc.property(fc.array(step, { maxLength: 200 }), (taken) => {
+      fc.property(fc.array(step, { maxLength: 200 }), (steps) => {
         const fifo = new Fifo();
         let model: number[] = [];
-        for (const { act, sequence } of taken) {
+        for (const { act, sequence } of steps) {
           if (act === "insert") {
             const isNew = !model.includes(sequence);
             expect(fifo.insert(pendingTask(`t${sequence}`, 1, { sequence }))).toBe(isNew);
@@ -156,17 +156,17 @@ describe("the promotion timer", () => {
   test("fires at the earliest due time, and only once until the promotion is applied", () => {
     let timerCalls = 0;
     const clock = new PromotionClock(Date.now, () => (timerCalls += 1));
-    clock.expect(NOW_MS + 500);
-    clock.expect(NOW_MS + 100);
-    clock.expect(NOW_MS + 300);
+    clock.schedule(NOW_MS + 500);
+    clock.schedule(NOW_MS + 100);
+    clock.schedule(NOW_MS + 300);
 
     vi.advanceTimersByTime(99);
     expect(timerCalls).toBe(0);
     vi.advanceTimersByTime(1);
     expect(timerCalls).toBe(1);
-    expect(clock.take(Date.now())).toBe(true);
-    expect(clock.take(Date.now())).toBe(false);
-    clock.promoted(NOW_MS + 300);
+    expect(clock.tryBegin(Date.now())).toBe(true);
+    expect(clock.tryBegin(Date.now())).toBe(false);
+    clock.complete(NOW_MS + 300);
     vi.advanceTimersByTime(200);
     expect(timerCalls).toBe(2);
   });
@@ -174,7 +174,7 @@ describe("the promotion timer", () => {
   test("supports delays beyond the maximum of one timer", () => {
     let timerCalls = 0;
     const clock = new PromotionClock(Date.now, () => (timerCalls += 1));
-    clock.expect(NOW_MS + 2 ** 31 + 1_000);
+    clock.schedule(NOW_MS + 2 ** 31 + 1_000);
 
     vi.advanceTimersByTime(2 ** 31);
     expect(timerCalls).toBe(0);
@@ -184,10 +184,10 @@ describe("the promotion timer", () => {
 
   test("sets no timer once it is stopped", () => {
     const clock = new PromotionClock(Date.now, () => undefined);
-    clock.expect(NOW_MS + 500);
+    clock.schedule(NOW_MS + 500);
     clock.stop();
-    clock.expect(NOW_MS + 100);
-    clock.promoted(NOW_MS + 200);
+    clock.schedule(NOW_MS + 100);
+    clock.complete(NOW_MS + 200);
 
     expect(vi.getTimerCount()).toBe(0);
   });

@@ -21,7 +21,7 @@ function admission(fullReason?: string): Admission {
     log: { unappliedBytes: 0 },
     memory: { fullReason },
     proposer: { waitingOperations: 0 },
-    speculativeState: { operationsUnderWay: 0 },
+    speculativeState: { operationsInFlight: 0 },
     operations: { size: 0, sizeBytes: 0 },
     maxUnappliedBytes: 1,
   });

@@ -20,7 +20,7 @@ import {
   turns,
 } from "../../support/queue-fixtures.js";
 
-function leader() {
+function createFixture() {
   const proposed: string[] = [];
   const redis = {
     ids: new Set<string>(),
@@ -33,9 +33,9 @@ function leader() {
   };
   const inMemory = new Set<string>();
   const definitions = new DefinitionCache(1_000_000);
-  const open: (() => void)[] = [];
+  const pendingCommits: (() => void)[] = [];
   const applied = { index: 0 };
-  const failures: (() => void)[] = [];
+  const failProposals: (() => void)[] = [];
   let isClosed = false;
   const submissions = new Submissions({
     proposer: {
@@ -47,12 +47,12 @@ function leader() {
       submit: (tasks: readonly TaskDefinition[]) => {
         proposed.push(...tasks.map(({ id }) => id));
         return new Promise((resolve, reject) => {
-          open.push(() => {
+          pendingCommits.push(() => {
             definitions.add(tasks);
             applied.index = 7;
             resolve(7);
           });
-          failures.push(() => {
+          failProposals.push(() => {
             isClosed = true;
             reject(new QueueError("outcome_unknown", "lost"));
           });
@@ -66,9 +66,9 @@ function leader() {
     definitions,
     uniqueKeyOutcomes: new UniqueKeyOutcomes(),
     reader: {
-      holders: () => Promise.resolve(new Map()),
+      uniqueKeyOwners: () => Promise.resolve(new Map()),
       newestWithKey: () => Promise.resolve(new Map()),
-      reflecting: (_index, read) => read(),
+      readAtIndex: (_index, read) => read(),
       getTask: () => Promise.resolve(redis.task),
       existing: async (ids) => {
         await turns(1);
@@ -108,7 +108,7 @@ function leader() {
       .then((results) => results.map(({ outcome }) => receiptOf(outcome)));
   const commit = async (): Promise<void> => {
     await turns();
-    for (const one of open.splice(0)) one();
+    for (const one of pendingCommits.splice(0)) one();
     await turns();
   };
   return {
@@ -120,7 +120,7 @@ function leader() {
     proposed,
     redis,
     inMemory,
-    failures,
+    failures: failProposals,
     definitions,
   };
 }
@@ -139,7 +139,7 @@ const [A, B] = [ulid(1), ulid(2)];
 
 describe("a submission that is sent twice", () => {
   test("by an old parent is rejected while Redis is unavailable, so that no child runs again", async () => {
-    const { submit, redis, proposed } = leader();
+    const { submit, redis, proposed } = createFixture();
     redis.down = true;
 
     expect(await submit([submission({ id: B, parent: A })], true)).toEqual([
@@ -149,7 +149,7 @@ describe("a submission that is sent twice", () => {
   });
 
   test("concurrently is proposed once, and both callers get the same task", async () => {
-    const { submit, commit, proposed } = leader();
+    const { submit, commit, proposed } = createFixture();
     const calls = [submit([submission({ id: A })]), submit([submission({ id: A })])];
     await commit();
 
@@ -158,7 +158,7 @@ describe("a submission that is sent twice", () => {
   });
 
   test("in one request is proposed once, by id and by key", async () => {
-    const { submit, commit, proposed } = leader();
+    const { submit, commit, proposed } = createFixture();
     const call = submit([
       submission({ id: A, idempotencyKey: "k" }),
       submission({ id: A }),
@@ -171,7 +171,7 @@ describe("a submission that is sent twice", () => {
   });
 
   test("later is recognized, by id and by key", async () => {
-    const { submit, commit, proposed } = leader();
+    const { submit, commit, proposed } = createFixture();
     const first = submit([submission({ id: A, idempotencyKey: "k" })]);
     await commit();
     await first;
@@ -182,7 +182,7 @@ describe("a submission that is sent twice", () => {
   });
 
   test("returns an index at which the first one is committed", async () => {
-    const { receipts, commit, applied } = leader();
+    const { receipts, commit, applied } = createFixture();
     const calls = [
       receipts([submission({ id: A, idempotencyKey: "k" })]),
       receipts([submission({ id: B, idempotencyKey: "k" })]),
@@ -197,7 +197,7 @@ describe("a submission that is sent twice", () => {
   });
 
   test("to a leader with an empty cache is found in Redis, by key or as a resend", async () => {
-    const { submit, proposed, redis } = leader();
+    const { submit, proposed, redis } = createFixture();
     redis.ids.add(A);
     redis.keys.set("k", A);
 
@@ -207,7 +207,7 @@ describe("a submission that is sent twice", () => {
   });
 
   test("while it runs is never proposed, even with Redis down and its definition evicted", async () => {
-    const { submit, proposed, redis, inMemory } = leader();
+    const { submit, proposed, redis, inMemory } = createFixture();
     redis.down = true;
     inMemory.add(A);
 
@@ -217,19 +217,19 @@ describe("a submission that is sent twice", () => {
   });
 
   test("fails for every caller if the first one's outcome is unknown", async () => {
-    const { submit, failures } = leader();
+    const { submit, failures: failProposals } = createFixture();
     const first = submit([submission({ id: A })]);
     const second = submit([submission({ id: A })]);
     await turns();
 
-    for (const fail of failures) fail();
+    for (const fail of failProposals) fail();
 
     await expect(first).rejects.toMatchObject({ code: "outcome_unknown" });
     await expect(second).rejects.toMatchObject({ code: "outcome_unknown" });
   });
 
   test("to a new leader waits until its key can be looked up", async () => {
-    const { submit, commit, redis } = leader();
+    const { submit, commit, redis } = createFixture();
     redis.down = true;
     redis.caughtUp = turns().then(() => void (redis.down = false));
     const results = submit([submission({ id: A, idempotencyKey: "k" })], true);
@@ -242,10 +242,10 @@ describe("a submission that is sent twice", () => {
 });
 
 test("a resend gets its response from the log, even after its task has finished", async () => {
-  const { submissions, submit, commit, definitions } = leader();
+  const { submissions, submit, commit, definitions } = createFixture();
   const items = [submission({ id: A })];
   await Promise.all([submit(items), commit()]);
-  definitions.markEnded(A);
+  definitions.markFinished(A);
 
   const results = await submissions.submit({ items, resend: true, brief: true });
 
@@ -253,12 +253,12 @@ test("a resend gets its response from the log, even after its task has finished"
 });
 
 describe("a request with several items", () => {
-  const many = (count: number, from = 0) =>
+  const submissionsOf = (count: number, from = 0) =>
     Array.from({ length: count }, (_, at) => submission({ id: ulid(from + at + 1) }));
 
   test("is proposed in slices, in order and before the sender's next request", async () => {
-    const { submit, commit, proposed } = leader();
-    const [large, small] = [many(1_000), many(1, 1_000)];
+    const { submit, commit, proposed } = createFixture();
+    const [large, small] = [submissionsOf(1_000), submissionsOf(1, 1_000)];
     const calls = Promise.all([submit(large, true), submit(small, true)]);
 
     await turns();
@@ -271,15 +271,15 @@ describe("a request with several items", () => {
   });
 
   test("has an unknown outcome if the term ends between its slices", async () => {
-    const { submit, failures } = leader();
-    const call = submit(many(1_000));
+    const { submit, failures: failProposals } = createFixture();
+    const call = submit(submissionsOf(1_000));
     await turns();
-    failures[0]?.();
+    failProposals[0]?.();
     await expect(call).rejects.toMatchObject({ code: "outcome_unknown" });
   });
 
   test("accepts the valid items and rejects the invalid ones, in order", async () => {
-    const { submit, commit } = leader();
+    const { submit, commit } = createFixture();
     const call = submit([
       submission({ id: A, priority: 99 }),
       submission({ id: B }),
@@ -291,7 +291,7 @@ describe("a request with several items", () => {
   });
 
   test("rejects only the keyed items while Redis is unavailable", async () => {
-    const { submit, commit, redis, proposed } = leader();
+    const { submit, commit, redis, proposed } = createFixture();
     redis.down = true;
     const call = submit([submission({ id: A, idempotencyKey: "k" }), submission({ id: B })]);
     await commit();
@@ -302,39 +302,39 @@ describe("a request with several items", () => {
 });
 
 describe("a key whose task has finished in the log", () => {
-  async function ended() {
-    const fixture = leader();
+  async function fixtureWithFinishedTask() {
+    const fixture = createFixture();
     const first = fixture.submit([submission({ id: A, idempotencyKey: "k" })]);
     await fixture.commit();
     await first;
-    fixture.definitions.markEnded(A);
+    fixture.definitions.markFinished(A);
     return {
       ...fixture,
-      again: () => fixture.submit([submission({ id: B, idempotencyKey: "k" })]),
+      resubmit: () => fixture.submit([submission({ id: B, idempotencyKey: "k" })]),
     };
   }
 
   test("is not treated as removed before Redis has applied its submission", async () => {
-    const { redis, again } = await ended();
+    const { redis, resubmit } = await fixtureWithFinishedTask();
     redis.onReached = () => {
       redis.task = { ...taskFromLog(taskDefinition(A), undefined, NOW_MS) };
       return true;
     };
 
-    expect(await again()).toEqual([`known ${A}`]);
+    expect(await resubmit()).toEqual([`known ${A}`]);
   });
 
   test("is rejected as gone if Redis has caught up and does not have the task", async () => {
-    const { again } = await ended();
+    const { resubmit } = await fixtureWithFinishedTask();
 
-    expect(await again()).toEqual(["rejected gone"]);
+    expect(await resubmit()).toEqual(["rejected gone"]);
   });
 
   test("returns redis_unavailable if Redis does not catch up", async () => {
-    const { redis, again } = await ended();
+    const { redis, resubmit } = await fixtureWithFinishedTask();
     redis.onReached = () => false;
 
-    expect(await again()).toEqual(["rejected redis_unavailable"]);
+    expect(await resubmit()).toEqual(["rejected redis_unavailable"]);
   });
 });
 
@@ -342,9 +342,9 @@ test.each([
   [false, `created ${B}`],
   [true, "rejected redis_unavailable"],
 ])("a dependency that may be removed needs Redis (removal: %s)", async (hasRemoval, expected) => {
-  const { submit, commit, redis, definitions } = leader();
+  const { submit, commit, redis, definitions } = createFixture();
   definitions.add([taskDefinition(A)]);
-  definitions.markEnded(A);
+  definitions.markFinished(A);
   if (hasRemoval) definitions.markRemoval();
   redis.down = true;
 

@@ -12,13 +12,13 @@ import {
 } from "../../../src/queue/leader/suspension-recoverer.js";
 import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
 import { encodeBatch } from "../../../src/queue/state/entry-codec.js";
-import { SPOKEN_VERSION } from "../../../src/queue/state/mesh-version.js";
+import { SUPPORTED_VERSION } from "../../../src/queue/state/mesh-version.js";
 import { QueueMachine } from "../../../src/queue/state/queue-machine.js";
 import { replicatedTables } from "../../../src/queue/state/replicated-tables.js";
 import { PROVISIONAL_MS } from "../../../src/queue/state/resumable-suspensions.js";
 import { logIndex, term } from "../../../src/raft/index.js";
 
-const NOTHING = new Uint8Array();
+const EMPTY_BYTES = new Uint8Array();
 let machine: QueueMachine;
 let workers: WorkerDirectory;
 let recoverer: SuspensionRecoverer;
@@ -33,7 +33,7 @@ beforeEach(() => {
 
 function append(kind: NonNullable<Command["kind"]>): number {
   const index = logIndex(machine.appliedIndex + 1);
-  const { data } = encodeBatch({ atMs: nowMs, commands: [{ kind }] }, SPOKEN_VERSION);
+  const { data } = encodeBatch({ atMs: nowMs, commands: [{ kind }] }, SUPPORTED_VERSION);
   machine.apply([{ index, term: term(1), kind: "command", data }]);
   return index;
 }
@@ -67,11 +67,11 @@ function elect(): void {
 }
 
 function attach(startedAtMs: number): void {
-  workers.attach({ ...WorkerHello.decode(NOTHING), nodeId: "n1", startedAtMs }, 0, 0);
+  workers.attach({ ...WorkerHello.decode(EMPTY_BYTES), nodeId: "n1", startedAtMs }, 0, 0);
 }
 
 function assign(taskId: string): number {
-  const assignments = [{ ...Assignment.decode(NOTHING), taskId }];
+  const assignments = [{ ...Assignment.decode(EMPTY_BYTES), taskId }];
   return append({ $case: "assign", value: { nodeId: "n1", assignments } });
 }
 

@@ -13,8 +13,8 @@ beforeEach(async () => {
   mesh = new SimulatedLeader();
   mesh.attach("n1", 4);
   await mesh.quiesce();
-  await mesh.pass(2_000);
-  ask(PERMIT_MS);
+  await mesh.advance(2_000);
+  requestPermit(PERMIT_MS);
 });
 afterEach(async () => {
   await mesh.close();
@@ -22,13 +22,13 @@ afterEach(async () => {
   expect(mesh.wrong).toEqual([]);
 });
 
-function ask(permitMs: number): number | undefined {
+function requestPermit(permitMs: number): number | undefined {
   return mesh.leader.recall.grant("n1", { permitMs, runningTaskIds: [] });
 }
 
-async function submit(queue: string, more: Partial<SubmitTaskRequest> = {}): Promise<string> {
+async function submit(queue: string, overrides: Partial<SubmitTaskRequest> = {}): Promise<string> {
   const id = ulid();
-  mesh.submit(submission({ id, queue, ...more }));
+  mesh.submit(submission({ id, queue, ...overrides }));
   await mesh.quiesce();
   return id;
 }
@@ -37,7 +37,7 @@ async function pause(queue: string): Promise<{ isComplete: boolean }> {
   mesh.pause(queue, true);
   await mesh.quiesce();
   const state = { isComplete: false };
-  mesh.leader.recall.ofQueue(queue).then(
+  mesh.leader.recall.recallQueue(queue).then(
     () => (state.isComplete = true),
     () => undefined,
   );
@@ -48,7 +48,7 @@ async function pause(queue: string): Promise<{ isComplete: boolean }> {
 test("a recall keeps the tasks that it does not affect, even under a new leader", async () => {
   const [, cancelled, kept] = [await submit("a"), await submit("b"), await submit("b")];
   const keptIds = (confirmed = 0) =>
-    mesh.leader.recall.terms("n1", PERMIT_MS, confirmed).permit?.keptTaskIds;
+    mesh.leader.recall.permitTerms("n1", PERMIT_MS, confirmed).permit?.keptTaskIds;
 
   mesh.cancel(cancelled);
   await pause("a");
@@ -61,12 +61,12 @@ test("a recall keeps the tasks that it does not affect, even under a new leader"
 
 test("a pause outlasts the long permit of a silent worker, which has a maximum", async () => {
   await submit("a");
-  expect(ask(10 * MAX_PERMIT_MS)).toBe(MAX_PERMIT_MS);
+  expect(requestPermit(10 * MAX_PERMIT_MS)).toBe(MAX_PERMIT_MS);
   const state = await pause("a");
 
-  await mesh.pass(MAX_PERMIT_MS);
+  await mesh.advance(MAX_PERMIT_MS);
   expect(state.isComplete).toBe(false);
-  await mesh.pass(MAX_PERMIT_MS / 2);
+  await mesh.advance(MAX_PERMIT_MS / 2);
   expect(state.isComplete).toBe(true);
 });
 
@@ -80,7 +80,7 @@ test("a pause does not wait for a worker that requests no permit", async () => {
 describe.each(["cancel", "deadline"])("after a %s, an ordered key", (cause) => {
   const isRunning = (id: string): boolean => mesh.table.get(id) !== undefined;
 
-  async function endFirst(): Promise<[string, string]> {
+  async function endFirstAttempt(): Promise<[string, string]> {
     const perKey = { ordered: true, concurrency: 0, rate: undefined };
     mesh.limit("a", { concurrency: 0, rate: undefined, weight: 1, perKey });
     await mesh.quiesce();
@@ -88,37 +88,37 @@ describe.each(["cancel", "deadline"])("after a %s, an ordered key", (cause) => {
     const next = await submit("a", { concurrencyKey: "k" });
     expect([first, next].map(isRunning)).toEqual([true, false]);
     if (cause === "cancel") mesh.cancel(first);
-    await pass(cause === "cancel" ? 0 : 1_100);
+    await advance(cause === "cancel" ? 0 : 1_100);
     expect([first, next].map(isRunning)).toEqual([false, false]);
     return [first, next];
   }
 
-  async function pass(ms: number): Promise<void> {
-    await mesh.pass(ms);
+  async function advance(ms: number): Promise<void> {
+    await mesh.advance(ms);
     await mesh.quiesce();
   }
 
   test("is released when the worker reports that the handler has returned", async () => {
-    const [first, next] = await endFirst();
+    const [first, next] = await endFirstAttempt();
     const { holds, recall } = mesh.leader;
 
-    holds.confirmed("n1", recall.index - 1, []);
-    holds.confirmed("n1", recall.index, [first]);
-    holds.confirmed("n2", recall.index, []);
-    await pass(500);
+    holds.handleConfirmation("n1", recall.index - 1, []);
+    holds.handleConfirmation("n1", recall.index, [first]);
+    holds.handleConfirmation("n2", recall.index, []);
+    await advance(500);
     expect(isRunning(next)).toBe(false);
 
-    holds.confirmed("n1", recall.index, []);
-    await pass(0);
+    holds.handleConfirmation("n1", recall.index, []);
+    await advance(0);
     expect(isRunning(next)).toBe(true);
   });
 
   test("is released at the time limit if the handler never returns", async () => {
-    const [, next] = await endFirst();
+    const [, next] = await endFirstAttempt();
 
-    await pass(KEY_HOLD_MS - 1_500);
+    await advance(KEY_HOLD_MS - 1_500);
     expect(isRunning(next)).toBe(false);
-    await pass(1_500);
+    await advance(1_500);
     expect(isRunning(next)).toBe(true);
   });
 });

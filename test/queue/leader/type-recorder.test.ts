@@ -7,7 +7,7 @@ import { replicatedTables } from "../../../src/queue/state/replicated-tables.js"
 import { MAX_REMEMBERED_TYPES } from "../../../src/queue/state/type-table.js";
 import { workerHello } from "../../support/queue-fixtures.js";
 
-const EXTERNAL = "app~01234567";
+const EXTERNAL_WORKER_ID = "app~01234567";
 
 function recorderOf(
   { types: table }: QueueMachine,
@@ -29,7 +29,7 @@ test("types reach the log, the settings and snapshots only once the mesh version
   let version = TYPES_SINCE - 1;
   const recorder = recorderOf(machine, () => version);
 
-  recorder.record(workerHello(EXTERNAL, { types: ["email"] }));
+  recorder.record(workerHello(EXTERNAL_WORKER_ID, { types: ["email"] }));
   expect(recorder.has("email")).toBe(true);
   expect(settings()).not.toContain("types");
 
@@ -38,18 +38,18 @@ test("types reach the log, the settings and snapshots only once the mesh version
   expect(settings()).toContain("email");
   const restored = new QueueMachine();
   const records = replicatedTables(machine).map((table) => table.records());
-  replicatedTables(restored).forEach((table, at) => table.read(records[at] ?? [])());
+  replicatedTables(restored).forEach((table, index) => table.read(records[index] ?? [])());
   expect(restored.types.toSnapshot()).toEqual([{ name: "email", external: true }]);
 });
 
 test("the least recently declared type is evicted, unless it replaced an example", async () => {
   const machine = new QueueMachine();
   const recorder = recorderOf(machine);
-  const rest = Array.from({ length: MAX_REMEMBERED_TYPES - 1 }, (_, at) => `t${at}`);
-  recorder.record(workerHello(EXTERNAL, { types: ["process", ...rest] }));
+  const rest = Array.from({ length: MAX_REMEMBERED_TYPES - 1 }, (_, index) => `t${index}`);
+  recorder.record(workerHello(EXTERNAL_WORKER_ID, { types: ["process", ...rest] }));
   await expect.poll(() => machine.types.size).toBe(MAX_REMEMBERED_TYPES);
 
-  recorder.record(workerHello(EXTERNAL, { types: ["t0", "new"] }));
+  recorder.record(workerHello(EXTERNAL_WORKER_ID, { types: ["t0", "new"] }));
 
   expect(["process", "t0", "t1", "t2", "new"].filter((type) => !recorder.has(type))).toEqual([
     "t1",
@@ -63,7 +63,7 @@ test("an external worker disables the example, but not a node's own handler", ()
   for (const hello of [
     workerHello("examples", { types, examples: { types } }),
     workerHello("own", { types, examples: { types: [] } }),
-    workerHello(EXTERNAL, { types: ["process"] }),
+    workerHello(EXTERNAL_WORKER_ID, { types: ["process"] }),
   ]) {
     workers.attach(hello, 0, 0);
     recorder.record(hello);

@@ -29,7 +29,7 @@ const hello = {
 };
 
 function freeSlots(directory: WorkerDirectory): number {
-  const [opening] = directory.openings({ shareOf: () => 1 });
+  const [opening] = directory.offers({ shareOf: () => 1 });
   return opening?.freeSlots ?? 0;
 }
 
@@ -50,7 +50,7 @@ describe("a silent node with an open stream", () => {
   test("gets no work after its lease expires, until it is granted a new one", () => {
     const directory = new WorkerDirectory(LEASE_MS, 0, 0);
     const worker = directory.attach(hello, 0, 0);
-    directory.granted(worker.id, 0);
+    directory.recordGrant(worker.id, 0);
 
     directory.markSilent(LEASE_MS);
     expect(freeSlots(directory)).toBe(4);
@@ -60,7 +60,7 @@ describe("a silent node with an open stream", () => {
     directory.markSilent(lostAtMs);
     expect(freeSlots(directory)).toBe(0);
 
-    directory.granted("n1", lostAtMs + 1);
+    directory.recordGrant("n1", lostAtMs + 1);
     expect(freeSlots(directory)).toBe(4);
   });
 });

@@ -4,12 +4,12 @@ import { describe, expect, test } from "vitest";
 import { PendingSet } from "../../../src/queue/pending/pending-set.js";
 import { NOW_MS, pendingTask } from "../../support/queue-fixtures.js";
 
-const anything = (): boolean => true;
+const acceptAny = (): boolean => true;
 
 function drain(pending: PendingSet): string[] {
   const ids: string[] = [];
   const round = pending.startRound(NOW_MS);
-  for (let task = round.take(anything); task !== undefined; task = round.take(anything)) {
+  for (let task = round.take(acceptAny); task !== undefined; task = round.take(acceptAny)) {
     ids.push(task.id);
   }
   return ids;
@@ -42,14 +42,14 @@ describe("pending tasks", () => {
     pending.add(pendingTask("two labels", 1, { requires: ["x", "y"] }), 1);
     pending.add(pendingTask("one odd label", 2, { requires: ["x\ny"] }), 2);
     pending.add(pendingTask("odd type", 3, { type: "process\nx\ny" }), 3);
-    const asked: string[] = [];
+    const checked: string[] = [];
 
     pending.startRound(NOW_MS).take(({ type, requires }) => {
-      asked.push(JSON.stringify([type, ...requires]));
+      checked.push(JSON.stringify([type, ...requires]));
       return false;
     });
 
-    expect(asked).toEqual(['["process","x","y"]', '["process","x\\ny"]', '["process\\nx\\ny"]']);
+    expect(checked).toEqual(['["process","x","y"]', '["process","x\\ny"]', '["process\\nx\\ny"]']);
   });
 
   test("a task that is added again at another position is returned only once", () => {

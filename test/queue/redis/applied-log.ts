@@ -14,7 +14,7 @@ import type { CommittedEntry } from "../../../src/queue/state/committed-entry.js
 import { RedisKeys } from "../../../src/queue/redis/keys.js";
 import { TaskReader } from "../../../src/queue/redis/reader.js";
 
-export type Kind = NonNullable<Command["kind"]>;
+export type CommandKind = NonNullable<Command["kind"]>;
 
 /** The default timestamp of test entries. */
 export const AT_MS = 1_750_000_000_000;
@@ -40,16 +40,16 @@ export class AppliedLog {
    * Appends and applies one entry with these commands. Returns its outcome, which is empty if the script
    * reported nothing.
    */
-  async append(kinds: Kind | readonly Kind[], atMs = AT_MS): Promise<ApplyOutcome> {
-    const list = Array.isArray(kinds) ? (kinds as readonly Kind[]) : [kinds as Kind];
-    const made = entry(this.lastIndex + 1, list, atMs);
-    this.entries.push(made);
-    const [outcome] = await this.applier.apply([made]);
-    return outcome ?? emptyOutcome(made.index);
+  async append(kinds: CommandKind | readonly CommandKind[], atMs = AT_MS): Promise<ApplyOutcome> {
+    const list = Array.isArray(kinds) ? (kinds as readonly CommandKind[]) : [kinds as CommandKind];
+    const built = entry(this.lastIndex + 1, list, atMs);
+    this.entries.push(built);
+    const [outcome] = await this.applier.apply([built]);
+    return outcome ?? emptyOutcome(built.index);
   }
 }
 
-export function entry(index: number, kinds: readonly Kind[], atMs = AT_MS): CommittedEntry {
+export function entry(index: number, kinds: readonly CommandKind[], atMs = AT_MS): CommittedEntry {
   return { index, term: 1, batch: { atMs, commands: kinds.map((kind) => ({ kind })) } };
 }
 
@@ -95,12 +95,15 @@ export function definition(id: string, overrides: Partial<TaskDefinition> = {}):
 
 export const failure: TaskError = { name: "Error", message: "it broke", stack: "at work" };
 
-export function submit(...tasks: readonly (string | TaskDefinition)[]): Kind {
-  const made = tasks.map((task) => (typeof task === "string" ? definition(task) : task));
-  return { $case: "submit", value: { tasks: made } };
+export function submit(...tasks: readonly (string | TaskDefinition)[]): CommandKind {
+  const built = tasks.map((task) => (typeof task === "string" ? definition(task) : task));
+  return { $case: "submit", value: { tasks: built } };
 }
 
-export function assign(ids: readonly string[], { nodeId = "node-1", attempt = 1 } = {}): Kind {
+export function assign(
+  ids: readonly string[],
+  { nodeId = "node-1", attempt = 1 } = {},
+): CommandKind {
   const assignments = ids.map((taskId) => ({
     taskId,
     type: "process",
@@ -120,24 +123,24 @@ export function assign(ids: readonly string[], { nodeId = "node-1", attempt = 1 
   return { $case: "assign", value: { nodeId, assignments } };
 }
 
-export function finish(...outcomes: readonly Finish[]): Kind {
+export function finish(...outcomes: readonly Finish[]): CommandKind {
   return { $case: "finish", value: { outcomes: [...outcomes] } };
 }
 
 export function completed(taskId: string, fence: number, result = '"done"'): Finish {
-  return ended(taskId, fence, { $case: "completed", value: result });
+  return finishOf(taskId, fence, { $case: "completed", value: result });
 }
 
 export function failed(taskId: string, fence: number, runAtMs: number, timedOut = false): Finish {
-  return ended(taskId, fence, { $case: "retry", value: { error: failure, timedOut, runAtMs } });
+  return finishOf(taskId, fence, { $case: "retry", value: { error: failure, timedOut, runAtMs } });
 }
 
 export function dead(taskId: string, fence: number, message = failure.message): Finish {
   const error = { ...failure, message };
-  return ended(taskId, fence, { $case: "dead", value: { error, timedOut: false } });
+  return finishOf(taskId, fence, { $case: "dead", value: { error, timedOut: false } });
 }
 
-function ended(taskId: string, fence: number, outcome: Finish["outcome"]): Finish {
+function finishOf(taskId: string, fence: number, outcome: Finish["outcome"]): Finish {
   return { taskId, fence, startedAtMs: AT_MS + 1, finishedAtMs: AT_MS + 9, outcome };
 }
 
@@ -145,41 +148,41 @@ export function release(
   taskId: string,
   fence: number,
   { reason = AttemptOutcome.LOST, cause = "gone", runAtMs = 0 } = {},
-): Kind {
+): CommandKind {
   const releases = [{ taskId, fence, reason, cause, runAtMs }];
   return { $case: "release", value: { releases } };
 }
 
-export function cancel(...taskIds: readonly string[]): Kind {
+export function cancel(...taskIds: readonly string[]): CommandKind {
   return { $case: "cancel", value: { taskIds: [...taskIds] } };
 }
 
-export function retry(...taskIds: readonly string[]): Kind {
+export function retry(...taskIds: readonly string[]): CommandKind {
   return { $case: "retry", value: { taskIds: [...taskIds], onlyDead: false } };
 }
 
 /** Wraps the command in a client operation. */
-export function operate(id: string, expiresAtMs: number, kind: Kind): Kind {
+export function operate(id: string, expiresAtMs: number, kind: CommandKind): CommandKind {
   const operation = { id, expiresAtMs, fingerprint: "" };
   return { $case: "operate", value: { operation, command: { kind }, note: Buffer.alloc(0) } };
 }
 
-export function drop(...taskIds: readonly string[]): Kind {
+export function drop(...taskIds: readonly string[]): CommandKind {
   return { $case: "drop", value: { taskIds: [...taskIds] } };
 }
 
-export function expire(limit: number, ...rules: readonly ExpireRule[]): Kind {
+export function expire(limit: number, ...rules: readonly ExpireRule[]): CommandKind {
   return { $case: "expire", value: { limit, rules: [...rules] } };
 }
 
-export function overdue(...taskIds: readonly string[]): Kind {
+export function overdue(...taskIds: readonly string[]): CommandKind {
   return { $case: "overdue", value: { taskIds: [...taskIds] } };
 }
 
-export function settle(limit = 100): Kind {
+export function settle(limit = 100): CommandKind {
   return { $case: "settle", value: { limit } };
 }
 
-export function promote(limit: number): Kind {
+export function promote(limit: number): CommandKind {
   return { $case: "promote", value: { limit } };
 }

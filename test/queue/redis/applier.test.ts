@@ -48,9 +48,9 @@ describe("the applied index", () => {
   ])("rejects %s and changes nothing", async (_name, index) => {
     await log.append(submit("a"));
     const before = await redis.keys("*");
-    const refused = log.applier.apply([entry(index, [submit("b")])]);
-    await expect(refused).rejects.toThrow(AppliedIndexMismatch);
-    await expect(refused).rejects.toMatchObject({ applied: 1 });
+    const rejected = log.applier.apply([entry(index, [submit("b")])]);
+    await expect(rejected).rejects.toThrow(AppliedIndexMismatch);
+    await expect(rejected).rejects.toMatchObject({ applied: 1 });
     expect((await redis.keys("*")).sort()).toEqual(before.sort());
   });
 
@@ -93,12 +93,12 @@ describe("the applied index", () => {
 
 describe("submit", () => {
   it("makes a task pending if it is due", async () => {
-    const given = definition("a", { traceparent: "00-1" });
-    await log.append(submit(given));
-    const { traceparent, deadlineMs, ...shown } = given;
+    const submitted = definition("a", { traceparent: "00-1" });
+    await log.append(submit(submitted));
+    const { traceparent, deadlineMs, ...visibleFields } = submitted;
     expect([traceparent, deadlineMs]).toEqual(["00-1", 0]);
     expect(await task("a")).toEqual({
-      ...shown,
+      ...visibleFields,
       status: TaskStatus.PENDING,
       deadlineAtMs: undefined,
       waitsFor: [],
@@ -112,7 +112,7 @@ describe("submit", () => {
       progress: undefined,
       history: [],
     });
-    expect((await log.reader.getDefinitions(["a", "x"])).get("a")).toEqual(given);
+    expect((await log.reader.getDefinitions(["a", "x"])).get("a")).toEqual(submitted);
   });
 
   it("schedules a task with a future run time", async () => {

@@ -2,7 +2,11 @@
 import fc from "fast-check";
 import type { Redis } from "ioredis";
 import { describe, expect, it } from "vitest";
-import { type AuditFinding, RedisAudit, type StoredRun } from "../../../src/queue/redis/audit.js";
+import {
+  type AuditFinding,
+  RedisAudit,
+  type StoredRunningTask,
+} from "../../../src/queue/redis/audit.js";
 import { CountingLost, RedisBehind } from "../../../src/queue/redis/errors.js";
 import { RedisKeys } from "../../../src/queue/redis/keys.js";
 import {
@@ -28,37 +32,41 @@ withFreshRedis((freshRedis, freshLog) => {
 
 const keys = new RedisKeys("test");
 
-async function audit(): Promise<{ found: string[]; tasks: number; running: readonly StoredRun[] }> {
+async function audit(): Promise<{
+  found: string[];
+  tasks: number;
+  running: readonly StoredRunningTask[];
+}> {
   const findings: AuditFinding[] = [];
   const onFinding = (finding: AuditFinding): unknown => findings.push(finding);
   // Count one task per step, so that much can change between steps.
-  const walk = new RedisAudit({ redis, keys, onFinding, countedPerStep: 1 });
+  const auditor = new RedisAudit({ redis, keys, onFinding, countedPerStep: 1 });
   const { signal } = new AbortController();
-  const seen = await walk.walk(signal);
-  await walk.counts(signal);
-  return { found: findings.map(({ taskId, text }) => `${taskId} ${text}`), ...seen };
+  const summary = await auditor.checkAll(signal);
+  await auditor.counts(signal);
+  return { found: findings.map(({ taskId, text }) => `${taskId} ${text}`), ...summary };
 }
 
-const LARGE = JSON.stringify("x".repeat(2_000));
+const LARGE_RESULT = JSON.stringify("x".repeat(2_000));
 
 /** Creates a task in each state: p pending, s scheduled, r running, c completed, d dead, x cancelled. */
-const oneOfEach = (): Promise<unknown> =>
+const createTaskInEachState = (): Promise<unknown> =>
   log.append([
     submit("p", definition("s", { runAtMs: AT_MS + 1_000 }), "r", "c", "d", "x"),
     assign(["r", "c", "d"]),
-    finish(completed("c", 1, LARGE), dead("d", 1)),
+    finish(completed("c", 1, LARGE_RESULT), dead("d", 1)),
     cancel("x"),
   ]);
 
 describe("the audit", () => {
   it("rejects a Redis that is behind the required index", async () => {
-    await oneOfEach();
-    const walkOf = (shows: number) =>
-      new RedisAudit({ redis, keys, shows, onFinding: () => undefined }).walk(
+    await createTaskInEachState();
+    const auditAt = (requiredIndex: number) =>
+      new RedisAudit({ redis, keys, shows: requiredIndex, onFinding: () => undefined }).checkAll(
         new AbortController().signal,
       );
-    expect((await walkOf(1)).tasks).toBe(6);
-    await expect(walkOf(2)).rejects.toThrow(RedisBehind);
+    expect((await auditAt(1)).tasks).toBe(6);
+    await expect(auditAt(2)).rejects.toThrow(RedisBehind);
   });
 
   it("finds nothing after any log, and lists the running tasks", async () => {
@@ -91,11 +99,11 @@ describe("the audit", () => {
 
         const found: AuditFinding[] = [];
         const onFinding = (finding: AuditFinding): unknown => found.push(finding);
-        const walk = new RedisAudit({ redis, keys, onFinding, countedPerStep: 1 });
-        const counted = walk.counts(new AbortController().signal);
+        const auditor = new RedisAudit({ redis, keys, onFinding, countedPerStep: 1 });
+        const counting = auditor.counts(new AbortController().signal);
         // Each call runs between two steps of the count.
         for (const entry of entries.slice(start)) await fresh.applier.apply([entry]);
-        await counted;
+        await counting;
 
         expect(found).toEqual([]);
         expect(await redis.exists(`${keys.prefix}counting`, `${keys.prefix}counting:tasks`)).toBe(
@@ -107,8 +115,8 @@ describe("the audit", () => {
   });
 
   it("restarts a count whose progress is lost, and fails if that keeps happening", async () => {
-    await oneOfEach();
-    const countLosing = async (losses: number): Promise<void> => {
+    await createTaskInEachState();
+    const countWithLosses = async (losses: number): Promise<void> => {
       const client = redis.duplicate();
       const call = client.callBuffer.bind(client);
       Object.assign(client, {
@@ -119,20 +127,20 @@ describe("the audit", () => {
           return reply;
         },
       });
-      const walk = new RedisAudit({ redis: client, keys, onFinding: () => undefined });
-      await walk.counts(new AbortController().signal).finally(() => client.disconnect());
+      const auditor = new RedisAudit({ redis: client, keys, onFinding: () => undefined });
+      await auditor.counts(new AbortController().signal).finally(() => client.disconnect());
     };
 
-    await expect(countLosing(1)).resolves.toBeUndefined();
-    await expect(countLosing(9)).rejects.toThrow(CountingLost);
+    await expect(countWithLosses(1)).resolves.toBeUndefined();
+    await expect(countWithLosses(9)).rejects.toThrow(CountingLost);
   });
 
   it("treats a mesh name literally, not as a pattern", async () => {
-    const odd = new RedisKeys("a[b]*");
-    await redis.set(odd.task("t"), "no state of ours");
+    const patternKeys = new RedisKeys("a[b]*");
+    await redis.set(patternKeys.task("t"), "no state of ours");
     const other = new RedisAudit({ redis, keys: new RedisKeys("ab"), onFinding: () => undefined });
 
-    expect((await other.walk(new AbortController().signal)).tasks).toBe(0);
+    expect((await other.checkAll(new AbortController().signal)).tasks).toBe(0);
   });
 
   it.each<[string, (r: Redis) => Promise<unknown>, string]>([
@@ -199,7 +207,7 @@ describe("the audit", () => {
       "p was changed by entry 1, past the last one applied",
     ],
   ])("finds %s", async (_, tamper, expected) => {
-    await oneOfEach();
+    await createTaskInEachState();
     expect((await audit()).found).toEqual([]);
 
     await tamper(redis);

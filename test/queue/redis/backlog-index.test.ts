@@ -70,8 +70,8 @@ test("reads a key in submission order, across sequences of different lengths", a
 });
 
 test("scans keys that are prefixes of each other", async () => {
-  const long = "ü".repeat(100);
-  const keys = ["a", "a b", "a", long, undefined];
+  const longKey = "ü".repeat(100);
+  const keys = ["a", "a b", "a", longKey, undefined];
   await log.append(
     submit(...keys.map((concurrencyKey, n) => definition(`t${n}`, { concurrencyKey }))),
   );
@@ -79,9 +79,9 @@ test("scans keys that are prefixes of each other", async () => {
   expect(await scan(false)).toEqual([
     ["a", "t0", true],
     ["a b", "t1", false],
-    [long, "t3", false],
+    [longKey, "t3", false],
   ]);
-  expect(await scan(false, "a b")).toEqual([[long, "t3", false]]);
+  expect(await scan(false, "a b")).toEqual([[longKey, "t3", false]]);
 });
 
 test("scans each key once, however many tasks it has", async () => {
@@ -123,7 +123,7 @@ test("a head blocks its key until it finishes, and again when it is retried", as
 
 test.each(["missing", "outdated"])(
   "rebuilds an index that an older release left %s",
-  async (how) => {
+  async (indexState) => {
     const names = [`${log.keys.prefix}backlog`, `${log.keys.prefix}backlog:applied`];
     await log.append(submit("gone"));
     for (const name of names) await redis.copy(name, `${name}:old`);
@@ -132,7 +132,7 @@ test.each(["missing", "outdated"])(
       cancel("gone"),
     ]);
     for (const name of names)
-      await (how === "missing" ? redis.del(name) : redis.rename(`${name}:old`, name));
+      await (indexState === "missing" ? redis.del(name) : redis.rename(`${name}:old`, name));
     await log.append([]);
 
     expect(await log.reader.pendingLines("", 2)).toBe("indexing");

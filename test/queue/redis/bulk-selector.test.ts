@@ -31,9 +31,12 @@ const DEFAULT_LIMITS = { ...PLAN_LIMITS };
 afterEach(() => void Object.assign(PLAN_LIMITS, DEFAULT_LIMITS));
 
 const { SCHEDULED, PENDING, RUNNING, DEAD, CANCELLED } = TaskStatus;
-const IN_KEY = { queue: "ordered", concurrencyKey: "k" };
+const ORDERED_KEY = { queue: "ordered", concurrencyKey: "k" };
 const childOf = (parent: string) => ({ parent, joinsParent: true });
-const after = (id: string, onDependencyFailure: OnDependencyFailure = OnDependencyFailure.RUN) => ({
+const dependsOn = (
+  id: string,
+  onDependencyFailure: OnDependencyFailure = OnDependencyFailure.RUN,
+) => ({
   after: [id],
   onDependencyFailure,
   holdsDependencies: true,
@@ -53,7 +56,7 @@ async function awaitChildren(taskId: string): Promise<void> {
   });
 }
 
-function query(action: "cancel" | "retry", more: Partial<BulkQuery> = {}): BulkQuery {
+function query(action: "cancel" | "retry", overrides: Partial<BulkQuery> = {}): BulkQuery {
   const statuses = action === "cancel" ? [SCHEDULED, PENDING, RUNNING] : [DEAD, CANCELLED];
   return {
     action,
@@ -64,12 +67,12 @@ function query(action: "cancel" | "retry", more: Partial<BulkQuery> = {}): BulkQ
     nowMs: AT_MS,
     waitLimitMs: Infinity,
     isOrdered: (queue) => queue === "ordered",
-    ...more,
+    ...overrides,
   };
 }
 
 /** Applies every page, and returns the IDs in order. */
-async function applied(first: BulkQuery, reader = () => log.reader): Promise<string> {
+async function applyAllPages(first: BulkQuery, reader = () => log.reader): Promise<string> {
   const all: string[] = [];
   for (let cursor: string | undefined = first.cursor; cursor !== undefined;) {
     const { ids, nextCursor } = await reader().bulk.page({ ...first, cursor });
@@ -92,7 +95,7 @@ it.each(CONDITIONS)(
   "cancels waiters first, through tasks that do not match, with %s",
   async (_, tasks, reader) => {
     PLAN_LIMITS.tasks = tasks;
-    await submitAll({ root: IN_KEY, next: IN_KEY, dependent: after("root") });
+    await submitAll({ root: ORDERED_KEY, next: ORDERED_KEY, dependent: dependsOn("root") });
     await submitAll({
       middle: { ...childOf("root"), type: "other" },
       leaf: childOf("middle"),
@@ -102,7 +105,7 @@ it.each(CONDITIONS)(
     await submitAll({ sibling: { ...childOf("root"), placement, type: "other" } });
     await awaitChildren("middle");
 
-    expect(await applied(query("cancel"), reader)).toMatch(
+    expect(await applyAllPages(query("cancel"), reader)).toMatch(
       /^plain (next dependent|dependent next) root leaf$/,
     );
   },
@@ -110,49 +113,56 @@ it.each(CONDITIONS)(
 
 it("cancels the successors of a waiting parent, then the parent, then the children in its key", async () => {
   const placement = { late: false, ordered: true, parentOrdered: true };
-  const child = { ...IN_KEY, ...childOf("parent"), placement };
-  await submitAll({ parent: IN_KEY, next: IN_KEY, one: child, two: child });
+  const child = { ...ORDERED_KEY, ...childOf("parent"), placement };
+  await submitAll({ parent: ORDERED_KEY, next: ORDERED_KEY, one: child, two: child });
   await awaitChildren("parent");
 
-  expect(await applied(query("cancel"))).toBe("next parent two one");
+  expect(await applyAllPages(query("cancel"))).toBe("next parent two one");
 });
 
 it("cancels the running task of a key after an older one that was retried", async () => {
-  await submitAll({ retried: IN_KEY, running: IN_KEY, last: IN_KEY });
+  await submitAll({ retried: ORDERED_KEY, running: ORDERED_KEY, last: ORDERED_KEY });
   await log.append([cancel("retried"), assign(["running"]), retry("retried")]);
 
-  expect(await applied(query("cancel"))).toBe("last retried running");
+  expect(await applyAllPages(query("cancel"))).toBe("last retried running");
 });
 
 it("cancels a descendant's waiters before the ancestor that cancels it", async () => {
   await submitAll({ adopter: {}, root: {}, child: { ...childOf("root"), type: "other" } });
-  await submitAll({ waiter: { ...after("child"), ...childOf("adopter"), type: "other" } });
+  await submitAll({ waiter: { ...dependsOn("child"), ...childOf("adopter"), type: "other" } });
   await awaitChildren("adopter");
 
-  expect(await applied(query("cancel", { withDescendants: true }))).toBe("adopter root");
+  expect(await applyAllPages(query("cancel", { withDescendants: true }))).toBe("adopter root");
 });
 
 it.each(CONDITIONS)(
   "retries a key in order and children before their parent, with %s",
   async (_, tasks, reader) => {
     PLAN_LIMITS.tasks = tasks;
-    const child = { ...IN_KEY, ...childOf("a") };
-    await submitAll({ a: IN_KEY, b: IN_KEY, c: IN_KEY, a1: child, a2: child, last: after("c") });
+    const child = { ...ORDERED_KEY, ...childOf("a") };
+    await submitAll({
+      a: ORDERED_KEY,
+      b: ORDERED_KEY,
+      c: ORDERED_KEY,
+      a1: child,
+      a2: child,
+      last: dependsOn("c"),
+    });
     await log.append(cancel("a", "b", "c", "a1", "a2", "last"));
 
-    expect(await applied(query("retry"), reader)).toBe("a1 a2 a b c last");
+    expect(await applyAllPages(query("retry"), reader)).toBe("a1 a2 a b c last");
   },
 );
 
 it("retries a dependent that needs a success before its dependency", async () => {
-  await submitAll({ first: {}, second: after("first", OnDependencyFailure.CANCEL) });
+  await submitAll({ first: {}, second: dependsOn("first", OnDependencyFailure.CANCEL) });
   await log.append(cancel("first", "second"));
 
-  expect(await applied(query("retry"))).toBe("second first");
+  expect(await applyAllPages(query("retry"))).toBe("second first");
 });
 
 it("excludes tasks that failed after the first page, even if the plan is lost", async () => {
-  await submitAll({ a: IN_KEY, b: IN_KEY, running: {} });
+  await submitAll({ a: ORDERED_KEY, b: ORDERED_KEY, running: {} });
   await log.append(cancel("a", "b"));
   const first = query("retry");
   const { ids, nextCursor = "" } = await log.reader.bulk.page(first);
@@ -161,21 +171,21 @@ it("excludes tasks that failed after the first page, even if the plan is lost", 
   await log.append(finish(dead("a", log.lastIndex), dead("running", log.lastIndex)), AT_MS + 1);
 
   expect(ids).toEqual(["a"]);
-  expect(await applied(query("retry", { cursor: nextCursor }), newReader)).toBe("b");
+  expect(await applyAllPages(query("retry", { cursor: nextCursor }), newReader)).toBe("b");
 });
 
 it("does not follow a plan that was made for another filter", async () => {
-  await submitAll({ a: IN_KEY, b: IN_KEY });
+  await submitAll({ a: ORDERED_KEY, b: ORDERED_KEY });
   const { nextCursor = "" } = await log.reader.bulk.page(query("cancel"));
   const filter = { statuses: [PENDING], queues: ["mail"] };
 
   expect(nextCursor).not.toBe("");
-  expect(await applied(query("cancel", { filter, cursor: nextCursor }))).toBe("");
+  expect(await applyAllPages(query("cancel", { filter, cursor: nextCursor }))).toBe("");
 });
 
 it("continues from the cursor of an older release", async () => {
   await submitAll({ a: {}, b: {}, c: {} });
   const { nextCursor = "" } = await log.reader.listIds({ limit: 1 });
 
-  expect(await applied(query("cancel", { cursor: nextCursor }))).toBe("b a");
+  expect(await applyAllPages(query("cancel", { cursor: nextCursor }))).toBe("b a");
 });

@@ -7,12 +7,12 @@ import { RedisServer } from "../../support/redis-server.js";
 import { waitFor } from "../../support/wait-for.js";
 import { AppliedLog, entry, submit } from "./applied-log.js";
 
-const WAIT = { timeout: 20_000 };
+const POLL_OPTIONS = { timeout: 20_000 };
 /** Longer than any test runs, so effectively no timeout. */
 const FOREVER_MS = 60_000;
 
-async function connected(one: RedisConnection): Promise<void> {
-  await waitFor("Redis is connected", () => one.state.connected);
+async function connected(target: RedisConnection): Promise<void> {
+  await waitFor("Redis is connected", () => target.state.connected);
 }
 
 let server: RedisServer;
@@ -38,11 +38,11 @@ describe("a connection", () => {
   it("fails calls immediately while Redis is down, and recovers after its restart", async () => {
     await log.append(submit("a"));
     await server.kill();
-    await expect.poll(() => connection.state.connected, WAIT).toBe(false);
+    await expect.poll(() => connection.state.connected, POLL_OPTIONS).toBe(false);
     await expect(log.reader.getTask("a")).rejects.toThrow(RedisUnavailable);
     await expect(log.reader.counts()).rejects.toThrow(RedisUnavailable);
     await expect(log.applier.apply([entry(2, [submit("b")])])).rejects.toThrow(RedisUnavailable);
-    await expect.poll(() => connection.state.error, WAIT).toContain("ECONNREFUSED");
+    await expect.poll(() => connection.state.error, POLL_OPTIONS).toContain("ECONNREFUSED");
 
     await server.restart();
     await connected(connection);
@@ -55,9 +55,9 @@ describe("a connection", () => {
   it("fails calls to a frozen Redis without queueing them", async () => {
     server.freeze();
     await expect(log.reader.appliedIndex()).rejects.toThrow(RedisUnavailable);
-    await expect.poll(() => connection.state.connected, WAIT).toBe(false);
-    const many = Array.from({ length: 100 }, () => log.reader.appliedIndex());
-    const results = await Promise.allSettled(many);
+    await expect.poll(() => connection.state.connected, POLL_OPTIONS).toBe(false);
+    const calls = Array.from({ length: 100 }, () => log.reader.appliedIndex());
+    const results = await Promise.allSettled(calls);
     expect(results.every(({ status }) => status === "rejected")).toBe(true);
 
     server.thaw();
@@ -114,7 +114,7 @@ describe("AppliedIndexWatch", () => {
   it("resolves a wait once its index is applied", async () => {
     const second = watch.waitFor(2, FOREVER_MS);
     await log.append(submit("a"));
-    await expect.poll(() => watch.applied, WAIT).toBe(1);
+    await expect.poll(() => watch.applied, POLL_OPTIONS).toBe(1);
     await log.append(submit("b"));
     expect(await second).toBe(true);
     expect(await watch.waitFor(1, 0)).toBe(true);
@@ -141,7 +141,7 @@ describe("AppliedIndexWatch", () => {
 
   it("stays subscribed while idle for longer than the command timeout", async () => {
     await expect
-      .poll(() => connection.client.pubsub("NUMSUB", log.keys.appliedChannel), WAIT)
+      .poll(() => connection.client.pubsub("NUMSUB", log.keys.appliedChannel), POLL_OPTIONS)
       .toEqual([log.keys.appliedChannel, 1]);
     const changes: boolean[] = [];
     subscriber.onChange(({ connected }) => changes.push(connected));

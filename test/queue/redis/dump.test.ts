@@ -10,11 +10,11 @@ import { assign, completed, definition, expire, finish, submit } from "./applied
 import { randomLog } from "./random-log.js";
 import { type StoredContent, stateOf, withTwoRedis } from "./stored-content.js";
 
-const two = withTwoRedis();
-const fresh = (which: 0 | 1): ReturnType<typeof two> => two(which);
+const redisAt = withTwoRedis();
+const freshRedis = (server: 0 | 1): ReturnType<typeof redisAt> => redisAt(server);
 
 /** Reads a dump piece by piece, calling `between` before each piece. */
-async function read(dump: RedisDump, between: () => Promise<void>): Promise<StoredContent> {
+async function readDump(dump: RedisDump, between: () => Promise<void>): Promise<StoredContent> {
   const tasks = new Map<string, string>();
   const keys = new Map<string, string>();
   await between();
@@ -45,37 +45,41 @@ describe("a dump", () => {
         fc.nat(59),
         steps,
         fc.integer({ min: 1, max: 3 }),
-        async (log, at, places, maxItemsPerPiece) => {
-          const index = Math.min(at, log.length);
-          const one = await fresh(0);
-          await one.log.applier.apply(log.slice(0, index));
-          const other = await fresh(1);
-          await other.log.applier.apply(log.slice(0, index));
+        async (log, position, stepSizes, maxItemsPerPiece) => {
+          const index = Math.min(position, log.length);
+          const source = await freshRedis(0);
+          await source.log.applier.apply(log.slice(0, index));
+          const reference = await freshRedis(1);
+          await reference.log.applier.apply(log.slice(0, index));
 
-          const dump = await RedisDump.begin({ ...one, keys: one.log.keys, maxItemsPerPiece });
+          const dump = await RedisDump.begin({
+            ...source,
+            keys: source.log.keys,
+            maxItemsPerPiece,
+          });
           if (dump === undefined) throw new Error("the dump did not begin");
           let next = index;
           let turn = 0;
-          const found = await read(dump, async () => {
-            const count = places[turn++ % places.length] ?? 0;
+          const dumped = await readDump(dump, async () => {
+            const count = stepSizes[turn++ % stepSizes.length] ?? 0;
             const entries: readonly CommittedEntry[] = log.slice(next, next + count);
-            if (entries.length > 0) await one.log.applier.apply(entries);
+            if (entries.length > 0) await source.log.applier.apply(entries);
             next += entries.length;
           });
 
           expect(dump.index).toBe(index);
-          const expected = await stateOf(other);
+          const expected = await stateOf(reference);
           // A completed task that is removed meanwhile may be omitted.
-          const completedIds = await other.redis.zrange(other.log.keys.completed, 0, "-1");
-          const remaining = await one.log.reader.getStates(completedIds);
-          const atIndex = await other.log.reader.getStates(completedIds);
+          const completedIds = await reference.redis.zrange(reference.log.keys.completed, 0, "-1");
+          const remaining = await source.log.reader.getStates(completedIds);
+          const atIndex = await reference.log.reader.getStates(completedIds);
           const isRemoved = (id: string) =>
             remaining.get(id)?.sequence !== atIndex.get(id)?.sequence;
-          const kept = ({ tasks }: StoredContent) =>
+          const retained = ({ tasks }: StoredContent) =>
             [...tasks].filter(([id]) => !isRemoved(id)).sort();
-          expect(kept(found)).toEqual(kept(expected));
-          expect([...found.keys].sort()).toEqual([...expected.keys].sort());
-          expect(await leftovers(one.redis)).toEqual([]);
+          expect(retained(dumped)).toEqual(retained(expected));
+          expect([...dumped.keys].sort()).toEqual([...expected.keys].sort());
+          expect(await leftovers(source.redis)).toEqual([]);
         },
       ),
       { numRuns: 150 },
@@ -87,25 +91,25 @@ describe("a dump", () => {
     const orders = fc.shuffledSubarray(ids, { minLength: 24 });
     await fc.assert(
       fc.asyncProperty(orders, fc.integer({ min: 1, max: 5 }), async (order, maxItemsPerPiece) => {
-        const one = await fresh(0);
-        for (const id of ids) await one.log.append(submit(id));
-        const expected = await stateOf(one);
-        const dump = await RedisDump.begin({ ...one, keys: one.log.keys, maxItemsPerPiece });
+        const source = await freshRedis(0);
+        for (const id of ids) await source.log.append(submit(id));
+        const expected = await stateOf(source);
+        const dump = await RedisDump.begin({ ...source, keys: source.log.keys, maxItemsPerPiece });
         if (dump === undefined) throw new Error("the dump did not begin");
 
-        const found = await read(dump, async () => {
+        const dumped = await readDump(dump, async () => {
           const started = order.splice(0, maxItemsPerPiece);
-          if (started.length > 0) await one.log.append(assign(started));
+          if (started.length > 0) await source.log.append(assign(started));
         });
 
-        expect([...found.tasks].sort()).toEqual([...expected.tasks].sort());
+        expect([...dumped.tasks].sort()).toEqual([...expected.tasks].sort());
       }),
       { numRuns: 40 },
     );
   });
 
   it("has the data of a task that was finished and removed before it was read", async () => {
-    const { redis, log } = await fresh(0);
+    const { redis, log } = await freshRedis(0);
     const data = JSON.stringify("large".repeat(1_000));
     await log.append(submit(definition("gone", { data })));
     await log.append(assign(["gone"]));
@@ -114,14 +118,14 @@ describe("a dump", () => {
     await log.append(expire(10, { status: TaskStatus.COMPLETED, endedBeforeMs: 0, maxCount: 0 }));
     expect(await log.reader.getTask("gone")).toBeUndefined();
 
-    const found = dump && (await read(dump, () => Promise.resolve()));
+    const dumped = dump && (await readDump(dump, () => Promise.resolve()));
 
-    expect(found?.tasks.size).toBe(1);
-    expect(Buffer.from(found?.tasks.get("gone") ?? "", "hex").toString()).toContain(data);
+    expect(dumped?.tasks.size).toBe(1);
+    expect(Buffer.from(dumped?.tasks.get("gone") ?? "", "hex").toString()).toContain(data);
   });
 
   it("needs no memory for completed tasks that retention removes meanwhile", async () => {
-    const { redis, log } = await fresh(0);
+    const { redis, log } = await freshRedis(0);
     const data = JSON.stringify("large".repeat(1_000));
     await log.append([submit(definition("old", { data }), "new"), assign(["old", "new"])]);
     await log.append(finish(completed("old", 1)));
@@ -131,13 +135,13 @@ describe("a dump", () => {
     await log.append(finish(completed("later", index)));
     await log.append(expire(10, { status: TaskStatus.COMPLETED, endedBeforeMs: 0, maxCount: 1 }));
 
-    const found = dump && (await read(dump, () => Promise.resolve()));
+    const dumped = dump && (await readDump(dump, () => Promise.resolve()));
 
-    expect([...(found?.tasks.keys() ?? [])]).toEqual(["new"]);
+    expect([...(dumped?.tasks.keys() ?? [])]).toEqual(["new"]);
   });
 
   it.each([false, true])("is exclusive until its lease expires (TTL: %s)", async (hasTtl) => {
-    const { redis, log } = await fresh(0);
+    const { redis, log } = await freshRedis(0);
     await log.append(submit("a"));
     const abandoned = await RedisDump.begin({ redis, keys: log.keys, leaseMs: 40, hasTtl });
     expect(abandoned?.index).toBe(1);
@@ -146,12 +150,12 @@ describe("a dump", () => {
     let dump: RedisDump | undefined;
     while (dump === undefined) dump = await RedisDump.begin({ redis, keys: log.keys });
 
-    expect((await read(dump, () => Promise.resolve())).tasks.size).toBe(1);
+    expect((await readDump(dump, () => Promise.resolve())).tasks.size).toBe(1);
     await expect(abandoned?.pieces().next()).rejects.toThrow(DumpLost);
   });
 
   it("is removed by the next entry after its lease has expired", async () => {
-    const { redis, log } = await fresh(0);
+    const { redis, log } = await freshRedis(0);
     await log.append(submit("a"));
     await RedisDump.begin({ redis, keys: log.keys, leaseMs: 0 });
 
@@ -161,7 +165,7 @@ describe("a dump", () => {
   });
 
   it("has a TTL on every key if older releases need that", async () => {
-    const { redis, log } = await fresh(0);
+    const { redis, log } = await freshRedis(0);
     await log.append(submit("a"));
     await RedisDump.begin({ redis, keys: log.keys, hasTtl: true });
     await log.append(assign(["a"]));
@@ -171,7 +175,7 @@ describe("a dump", () => {
   });
 
   it("is abandoned and freed if concurrent changes exceed its memory limit", async () => {
-    const { redis, log } = await fresh(0);
+    const { redis, log } = await freshRedis(0);
     const ids = Array.from({ length: 200 }, (_, i) => `t${i}`);
     await log.append(submit(...ids));
     const dump = await RedisDump.begin({ redis, keys: log.keys, maxImageBytes: 10_000 });
@@ -185,13 +189,13 @@ describe("a dump", () => {
   it.each(["emptied", "evicted images", "a lost step"] as const)(
     "fails if Redis lost part of it: %s",
     async (loss) => {
-      const { redis, log } = await fresh(0);
+      const { redis, log } = await freshRedis(0);
       await log.append(submit("a", "b", "c"));
       const dump = await RedisDump.begin({ redis, keys: log.keys, maxItemsPerPiece: 1 });
       if (dump === undefined) throw new Error("the dump did not begin");
       await log.append(assign(["c"]));
 
-      const reading = read(dump, async () => {
+      const reading = readDump(dump, async () => {
         if (loss === "emptied") await redis.flushall();
         if (loss === "evicted images") await redis.del(`${log.keys.prefix}dump:images`);
         if (loss === "a lost step") await redis.hset(`${log.keys.prefix}dump`, "step", 0);

@@ -27,17 +27,17 @@ withFreshRedis((_, freshLog) => {
 });
 
 const { SCHEDULED, PENDING, COMPLETED, DEAD } = TaskStatus;
-const LARGE = JSON.stringify("x".repeat(2_000));
+const LARGE_DATA = JSON.stringify("x".repeat(2_000));
 const task = (id: string) => log.reader.getTask(id);
 
 describe("debounce", () => {
   /** Submits a debounced task, and returns the ID of the task that it created or merged into. */
-  async function update(id: string, data: string, afterMs: number, more = {}) {
+  async function submitDebounced(id: string, data: string, afterMs: number, overrides = {}) {
     const atMs = AT_MS + afterMs;
     const debounce = { key: "doc", delayMs: 100, maxDelayMs: 250 };
     const times = { createdAtMs: atMs, runAtMs: atMs + 100 };
     const { duplicates } = await log.append(
-      submit(definition(id, { data, debounce, ...times, ...more })),
+      submit(definition(id, { data, debounce, ...times, ...overrides })),
       atMs,
     );
     return duplicates[0]?.existingId ?? id;
@@ -48,41 +48,44 @@ describe("debounce", () => {
   }
 
   it("replaces the data and postpones the task, up to its maximum delay", async () => {
-    await update("a", "1", 0);
-    expect(await update("b", LARGE, 90)).toBe("a");
-    expect(await task("a")).toMatchObject({ data: LARGE, runAtMs: AT_MS + 190 });
-    await update("c", "3", 180);
+    await submitDebounced("a", "1", 0);
+    expect(await submitDebounced("b", LARGE_DATA, 90)).toBe("a");
+    expect(await task("a")).toMatchObject({ data: LARGE_DATA, runAtMs: AT_MS + 190 });
+    await submitDebounced("c", "3", 180);
     expect(await task("a")).toMatchObject({ data: "3", runAtMs: AT_MS + 250, status: SCHEDULED });
   });
 
   it("replaces the data of a pending task without postponing it", async () => {
-    await update("a", "1", 0);
+    await submitDebounced("a", "1", 0);
     const { promoted } = await log.append(promote(10), AT_MS + 100);
-    await update("b", "2", 110);
+    await submitDebounced("b", "2", 110);
     expect(promoted).toMatchObject([{ id: "a", mutable: true }]);
     expect(await task("a")).toMatchObject({ data: "2", status: PENDING });
   });
 
   it("keeps other queues and types separate", async () => {
-    await update("a", "1", 0);
-    expect(await update("b", "2", 0, { queue: "other" })).toBe("b");
-    expect(await update("c", "3", 0, { type: "other" })).toBe("c");
+    await submitDebounced("a", "1", 0);
+    expect(await submitDebounced("b", "2", 0, { queue: "other" })).toBe("b");
+    expect(await submitDebounced("c", "3", 0, { type: "other" })).toBe("c");
   });
 
   it("does not apply a resent submission over a later one", async () => {
-    await update("a", "1", 0);
-    await update("b", "2", 10);
-    await update("c", "3", 20);
-    expect([await update("a", "1", 30), await update("b", "2", 30)]).toEqual(["a", "a"]);
+    await submitDebounced("a", "1", 0);
+    await submitDebounced("b", "2", 10);
+    await submitDebounced("c", "3", 20);
+    expect([await submitDebounced("a", "1", 30), await submitDebounced("b", "2", 30)]).toEqual([
+      "a",
+      "a",
+    ]);
     expect(await task("a")).toMatchObject({ data: "3" });
   });
 
   it("runs one follow-up after a task that has started, even if that task fails", async () => {
-    await update("a", "1", 0);
+    await submitDebounced("a", "1", 0);
     const first = await start("a", 100);
-    expect(await update("b", "2", 110)).toBe("b");
+    expect(await submitDebounced("b", "2", 110)).toBe("b");
     await log.append(finish(failed("a", first, AT_MS + 500)), AT_MS + 120);
-    expect(await update("c", "3", 130)).toBe("b");
+    expect(await submitDebounced("c", "3", 130)).toBe("b");
     const second = await start("a", 500);
     expect(await task("b")).toMatchObject({ status: SCHEDULED, waitsFor: ["a"] });
 
@@ -95,11 +98,11 @@ describe("debounce", () => {
   });
 
   it("adds another follow-up if the first was cancelled", async () => {
-    await update("a", "1", 0);
+    await submitDebounced("a", "1", 0);
     await start("a", 100);
-    await update("b", "2", 110);
+    await submitDebounced("b", "2", 110);
     await log.append(cancel("b"), AT_MS + 120);
-    expect(await update("c", "3", 130)).toBe("c");
+    expect(await submitDebounced("c", "3", 130)).toBe("c");
     expect(await task("c")).toMatchObject({ waitsFor: ["a"] });
   });
 });
@@ -114,7 +117,7 @@ describe("an edit", () => {
     );
 
   it("moves a pending task to another priority, and keeps the rest of its definition", async () => {
-    await log.append(submit(definition("a", { data: LARGE, concurrencyKey: "k" })));
+    await log.append(submit(definition("a", { data: LARGE_DATA, concurrencyKey: "k" })));
     const before = await task("a");
 
     const { promoted } = await edit("a", { priority: 0, data: "1" });

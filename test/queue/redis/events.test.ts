@@ -34,7 +34,7 @@ withFreshRedis((client, applied) => {
 });
 
 const START: EventPosition = { index: 1, position: 0 };
-const short = ({ index, position, id, status, attempt }: TaskChange): string =>
+const summarize = ({ index, position, id, status, attempt }: TaskChange): string =>
   `${index}.${position} ${id} ${TaskStatus[status]} ${attempt}`;
 
 /** Reads every change from a position onwards, page by page. */
@@ -61,7 +61,7 @@ describe("the event stream", () => {
     await log.append([assign(["b", "later"], { attempt: 2 }), release("b", 5)], AT_MS + 61);
     await log.append([cancel("b", "later"), retry("b")], AT_MS + 62);
 
-    expect((await changesFrom(START)).map(short)).toEqual([
+    expect((await changesFrom(START)).map(summarize)).toEqual([
       "1.0 a PENDING 0",
       "1.1 b PENDING 0",
       "1.2 later SCHEDULED 0",
@@ -161,10 +161,10 @@ describe("the event stream", () => {
     }
 
     expect(await redis.xlen(log.keys.events)).toBeLessThanOrEqual(200);
-    const refused = await reader.read(START).catch((error: unknown) => error);
-    if (!(refused instanceof EventsGone)) throw new Error("the oldest events were not trimmed");
+    const rejection = await reader.read(START).catch((error: unknown) => error);
+    if (!(rejection instanceof EventsGone)) throw new Error("the oldest events were not trimmed");
     const oldest = await reader.oldestIndex();
-    expect(refused.oldestIndex).toBe(oldest);
+    expect(rejection.oldestIndex).toBe(oldest);
     const [first] = await changesFrom({ index: oldest, position: 0 });
     expect(first?.index).toBe(oldest);
     await expect(reader.read({ index: oldest - 1, position: 0 })).rejects.toThrow(EventsGone);
@@ -186,14 +186,17 @@ describe("the event stream", () => {
 
   it("does not duplicate a record if Redis kept the stream and lost the rest", async () => {
     await log.append(submit("a"));
-    const kept = await redis.dumpBuffer(log.keys.events);
+    const savedStream = await redis.dumpBuffer(log.keys.events);
     await redis.flushall();
-    await redis.restore(log.keys.events, 0, kept);
+    await redis.restore(log.keys.events, 0, savedStream);
 
     await log.applier.apply(log.entries);
     await log.append(assign(["a"]));
 
-    expect((await changesFrom(START)).map(short)).toEqual(["1.0 a PENDING 0", "2.0 a RUNNING 1"]);
+    expect((await changesFrom(START)).map(summarize)).toEqual([
+      "1.0 a PENDING 0",
+      "2.0 a RUNNING 1",
+    ]);
   });
 
   it("reports events from before a snapshot restore as gone", async () => {
@@ -205,7 +208,7 @@ describe("the event stream", () => {
     await expect(reader.read({ index: 5, position: 0 })).rejects.toMatchObject({ oldestIndex: 11 });
     await log.applier.apply([entry(11, [submit("b")])]);
     await expect(reader.read({ index: 5, position: 0 })).rejects.toMatchObject({ oldestIndex: 11 });
-    expect((await changesFrom({ index: 11, position: 0 })).map(short)).toEqual([
+    expect((await changesFrom({ index: 11, position: 0 })).map(summarize)).toEqual([
       "11.0 b PENDING 0",
     ]);
   });
@@ -218,7 +221,7 @@ describe("the event stream", () => {
 
     const [record, ...others] = await reader.read(START);
 
-    expect(record?.changes.map(short)).toEqual(["1.0 a PENDING 0"]);
+    expect(record?.changes.map(summarize)).toEqual(["1.0 a PENDING 0"]);
     expect(others).toEqual([]);
     const next = record?.next ?? START;
     await expect(reader.read(next)).rejects.toMatchObject({ oldestIndex: 11 });
@@ -226,12 +229,12 @@ describe("the event stream", () => {
 });
 
 describe("the tail of the stream", () => {
-  const open: EventTail[] = [];
+  const openTails: EventTail[] = [];
   afterEach(() => {
-    for (const tail of open.splice(0)) tail.close();
+    for (const tail of openTails.splice(0)) tail.close();
   });
 
-  function tailOf(): EventTail {
+  function createTail(): EventTail {
     const { host = "", port = 0 } = redis.options;
     const tail = new EventTail({
       keys: log.keys,
@@ -243,7 +246,7 @@ describe("the tail of the stream", () => {
           name: "tail",
         }),
     });
-    open.push(tail);
+    openTails.push(tail);
     return tail;
   }
   const idsFrom = (tail: EventTail, from: EventPosition) =>
@@ -251,7 +254,7 @@ describe("the tail of the stream", () => {
 
   it("has only the events added after it started", async () => {
     await log.append(submit("before"));
-    const tail = tailOf();
+    const tail = createTail();
     tail.open();
     const next = { index: 2, position: 0 };
     await vi.waitFor(() => expect(tail.from(next)).toEqual([]));
@@ -265,10 +268,10 @@ describe("the tail of the stream", () => {
   });
 
   it("wakes a waiting reader", async () => {
-    const tail = tailOf();
+    const tail = createTail();
     tail.open();
     await vi.waitFor(() => expect(tail.from(START)).toEqual([]));
-    const woken = tail.changed(60_000, new AbortController().signal);
+    const woken = tail.waitForRecord(60_000, new AbortController().signal);
 
     await log.append(submit("a"));
 
@@ -278,7 +281,7 @@ describe("the tail of the stream", () => {
 
   it("continues from its position after Redis is wiped and catches up", async () => {
     await log.append(submit("a"));
-    const tail = tailOf();
+    const tail = createTail();
     tail.open();
     const next = { index: 2, position: 0 };
     await vi.waitFor(() => expect(tail.from(next)).toEqual([]));
@@ -293,17 +296,17 @@ describe("the tail of the stream", () => {
   });
 
   it("keeps a connection only while there are readers", async () => {
-    const tails = async (): Promise<number> =>
+    const tailConnectionCount = async (): Promise<number> =>
       String(await redis.client("LIST")).split("name=tail").length - 1;
-    const tail = tailOf();
-    expect(await tails()).toBe(0);
+    const tail = createTail();
+    expect(await tailConnectionCount()).toBe(0);
 
     const first = tail.open();
     const second = tail.open();
-    await vi.waitFor(async () => expect(await tails()).toBe(1));
+    await vi.waitFor(async () => expect(await tailConnectionCount()).toBe(1));
     first();
     second();
 
-    await vi.waitFor(async () => expect(await tails()).toBe(0));
+    await vi.waitFor(async () => expect(await tailConnectionCount()).toBe(0));
   });
 });

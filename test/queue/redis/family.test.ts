@@ -14,7 +14,7 @@ import {
 import { type AuditFinding, RedisAudit } from "../../../src/queue/redis/audit.js";
 import { type DumpPiece, RedisDump } from "../../../src/queue/redis/dump.js";
 import { RedisRestorer } from "../../../src/queue/redis/restorer.js";
-import { isEnd } from "../../../src/queue/task/attempt-ending.js";
+import { isTerminal } from "../../../src/queue/task/attempt-ending.js";
 import {
   type AppliedLog,
   assign,
@@ -25,7 +25,7 @@ import {
   drop,
   expire,
   finish,
-  type Kind,
+  type CommandKind,
   retry as releasedRetry,
   settle,
   submit,
@@ -35,9 +35,9 @@ import { type LoggedRedis, withTwoRedis } from "./stored-content.js";
 
 const { SCHEDULED, PENDING, COMPLETED, DEAD, CANCELLED } = TaskStatus;
 const { CANCEL, RUN } = OnDependencyFailure;
-const fresh = withTwoRedis();
+const freshRedis = withTwoRedis();
 const signal = new AbortController().signal;
-const LARGE = JSON.stringify("x".repeat(600));
+const LARGE_RESULT = JSON.stringify("x".repeat(600));
 
 const dependent = (
   id: string,
@@ -52,11 +52,11 @@ const dependent = (
   });
 const child = (id: string, parent: string): TaskDefinition =>
   definition(id, { parent, joinsParent: true });
-const retry = (...taskIds: string[]): Kind => ({
+const retry = (...taskIds: string[]): CommandKind => ({
   $case: "retry",
   value: { taskIds, onlyDead: false, awaitsDependencies: true },
 });
-const operate = (id: string, kind: Kind): Kind => ({
+const operate = (id: string, kind: CommandKind): CommandKind => ({
   $case: "operate",
   value: {
     operation: { id, expiresAtMs: 4e12, fingerprint: "" },
@@ -64,20 +64,20 @@ const operate = (id: string, kind: Kind): Kind => ({
     note: Buffer.alloc(0),
   },
 });
-const close = (log: AppliedLog, root: string, ...others: string[]): Kind =>
+const cancelTree = (log: AppliedLog, root: string, ...others: string[]): CommandKind =>
   operate(`op${log.lastIndex}`, { $case: "cancel", value: { taskIds: [root, ...others], root } });
-const restore = (id: string, descendantsReadAt: number): Kind => ({
+const retryTree = (id: string, descendantsReadAt: number): CommandKind => ({
   $case: "retry",
   value: { taskIds: [id], onlyDead: false, awaitsDependencies: true, descendantsReadAt },
 });
 const LATE = { late: true, ordered: false, parentOrdered: false };
 const ORDERED = { late: false, ordered: true, parentOrdered: true };
-const expireAll = (limit = 1_000): Kind =>
+const expireAll = (limit = 1_000): CommandKind =>
   expire(
     limit,
     ...[COMPLETED, DEAD, CANCELLED].map((status) => ({ status, endedBeforeMs: 0, maxCount: 0 })),
   );
-const names = (count: number): string[] => Array.from({ length: count }, (_, i) => `t${i}`);
+const makeTaskIds = (count: number): string[] => Array.from({ length: count }, (_, i) => `t${i}`);
 const statusOf = async (log: AppliedLog, id: string): Promise<TaskStatus | undefined> =>
   (await log.reader.getStates([id])).get(id)?.status;
 
@@ -95,7 +95,7 @@ async function settleAll(log: AppliedLog): Promise<void> {
 }
 
 /** Rebuilds the second Redis from a snapshot of the first and from the entries that `meanwhile` appends. */
-async function rebuilt(
+async function rebuildFromSnapshot(
   { redis, log }: LoggedRedis,
   meanwhile?: () => Promise<unknown>,
   found = 0,
@@ -105,15 +105,15 @@ async function rebuilt(
   await meanwhile?.();
   const content: DumpPiece[] = [];
   for await (const piece of dump?.pieces() ?? []) content.push(piece);
-  const other = await fresh(1);
-  await other.log.applier.apply(log.entries.slice(0, found));
-  await new RedisRestorer(other.redis, log.keys).restore(
+  const restored = await freshRedis(1);
+  await restored.log.applier.apply(log.entries.slice(0, found));
+  await new RedisRestorer(restored.redis, log.keys).restore(
     { index, term: 1, content },
-    { found, leaderTerm: 1, signal },
+    { foundIndex: found, leaderTerm: 1, signal },
   );
-  await other.log.applier.apply(log.entries.slice(index));
-  other.log.entries.push(...log.entries);
-  return other;
+  await restored.log.applier.apply(log.entries.slice(index));
+  restored.log.entries.push(...log.entries);
+  return restored;
 }
 
 /** Reads all pages. */
@@ -132,9 +132,13 @@ async function descendantsOf(
   return all;
 }
 
-async function findings({ redis, log }: LoggedRedis): Promise<AuditFinding[]> {
+async function auditFindings({ redis, log }: LoggedRedis): Promise<AuditFinding[]> {
   const found: AuditFinding[] = [];
-  await new RedisAudit({ redis, keys: log.keys, onFinding: (one) => found.push(one) }).walk(signal);
+  await new RedisAudit({
+    redis,
+    keys: log.keys,
+    onFinding: (current) => found.push(current),
+  }).checkAll(signal);
   return found;
 }
 
@@ -163,7 +167,7 @@ async function contentOf({ redis, log }: LoggedRedis, ids: string[]): Promise<un
 it.each(["pay; ship", "ship; pay", "pay ship", "ship pay"])(
   "ships only after paying when retried as %s",
   async (calls) => {
-    const { log } = await fresh(0);
+    const { log } = await freshRedis(0);
     await log.append(submit("pay", dependent("ship", ["pay"])));
     await run(log, ["pay"]);
     for (const call of calls.split("; ")) await log.append([retry(...call.split(" ")), settle()]);
@@ -174,7 +178,7 @@ it.each(["pay; ship", "ship; pay", "pay ship", "ship pay"])(
 );
 
 it("replays the retries and removals of a released log unchanged", async () => {
-  const { log } = await fresh(0);
+  const { log } = await freshRedis(0);
   await log.append(submit("pay", definition("ship", { after: ["pay"], parent: "pay" })));
   await run(log, ["pay"]);
   await log.append([releasedRetry("ship"), expireAll()]);
@@ -182,24 +186,24 @@ it("replays the retries and removals of a released log unchanged", async () => {
 });
 
 it("keeps a needed result through retention and a wipe, and expires the others", async () => {
-  const one = await fresh(0);
-  await one.log.append(submit("a", "unrelated", dependent("b", ["a"])));
-  await run(one.log, ["a", "unrelated"], LARGE);
-  await one.log.append(expireAll(1));
-  expect(await statusOf(one.log, "unrelated")).toBeUndefined();
-  const { log } = await rebuilt(one);
-  expect((await taskOf(log, "a")).result).toBe(LARGE);
+  const current = await freshRedis(0);
+  await current.log.append(submit("a", "unrelated", dependent("b", ["a"])));
+  await run(current.log, ["a", "unrelated"], LARGE_RESULT);
+  await current.log.append(expireAll(1));
+  expect(await statusOf(current.log, "unrelated")).toBeUndefined();
+  const { log } = await rebuildFromSnapshot(current);
+  expect((await taskOf(log, "a")).result).toBe(LARGE_RESULT);
   await run(log, ["b"], "1");
   await log.append(expireAll());
   expect(await statusOf(log, "a")).toBeUndefined();
 });
 
 it("holds children while their parent can be retried, and releases them in steps", async () => {
-  const one = await fresh(0);
-  await one.log.append(submit("parent", ...names(7).map((id) => child(id, "parent"))));
-  await run(one.log, names(5), "1");
-  await run(one.log, ["t5", "parent"]);
-  const { log, redis } = await rebuilt(one);
+  const current = await freshRedis(0);
+  await current.log.append(submit("parent", ...makeTaskIds(7).map((id) => child(id, "parent"))));
+  await run(current.log, makeTaskIds(5), "1");
+  await run(current.log, ["t5", "parent"]);
+  const { log, redis } = await rebuildFromSnapshot(current);
   await log.append([cancel("t6"), retry("parent"), expireAll(), drop("t5")]);
   expect((await taskOf(log, "parent")).children).toEqual({
     total: 7,
@@ -209,18 +213,18 @@ it("holds children while their parent can be retried, and releases them in steps
   });
   await run(log, ["parent"], "1", 3);
   await log.append(expireAll());
-  expect(await redis.zrange(log.keys.all, 0, "-1")).toEqual(names(7).slice(3));
+  expect(await redis.zrange(log.keys.all, 0, "-1")).toEqual(makeTaskIds(7).slice(3));
 });
 
 it.each(["before", "after"])(
   "wakes a parent whose last child finishes %s the suspension",
   async (when) => {
-    const one = await fresh(0);
+    const current = await freshRedis(0);
     const keyed = [definition("parent"), child("a", "parent"), child("b", "parent")].map(
       (task) => ({ ...task, concurrencyKey: "k" }),
     );
-    await one.log.append([submit(...keyed), assign(["parent"])]);
-    await run(one.log, when === "before" ? ["a", "b"] : ["a"]);
+    await current.log.append([submit(...keyed), assign(["parent"])]);
+    await run(current.log, when === "before" ? ["a", "b"] : ["a"]);
     const suspension = { sleeps: [], events: [], children: true };
     const releases = [
       {
@@ -232,8 +236,8 @@ it.each(["before", "after"])(
         suspension,
       },
     ];
-    await one.log.append({ $case: "release", value: { releases } });
-    const { log } = await rebuilt(one);
+    await current.log.append({ $case: "release", value: { releases } });
+    const { log } = await rebuildFromSnapshot(current);
     const head = async (): Promise<string | undefined> =>
       (await log.reader.keyHeads([{ queue: "default", key: "k" }]))[0]?.task.id;
     expect([await statusOf(log, "parent"), await head()]).toEqual(
@@ -245,9 +249,9 @@ it.each(["before", "after"])(
 );
 
 it("cancels late children after a restore, and retries those that the leader has not read", async () => {
-  const one = await fresh(0);
-  await one.log.append([submit("parent"), close(one.log, "parent")]);
-  const { log } = await rebuilt(one);
+  const current = await freshRedis(0);
+  await current.log.append([submit("parent"), cancelTree(current.log, "parent")]);
+  const { log } = await rebuildFromSnapshot(current);
   await log.append(
     submit({ ...child("late", "parent"), placement: LATE }, child("unflagged", "parent")),
   );
@@ -255,34 +259,37 @@ it("cancels late children after a restore, and retries those that the leader has
     CANCELLED,
     PENDING,
   ]);
-  await log.append([restore("parent", 1), submit({ ...child("next", "parent"), placement: LATE })]);
+  await log.append([
+    retryTree("parent", 1),
+    submit({ ...child("next", "parent"), placement: LATE }),
+  ]);
   expect((await taskOf(log, "parent")).children).toMatchObject({ total: 3, cancelled: 0 });
 });
 
 it("keeps a result for a dead dependent until that is removed", async () => {
-  const one = await fresh(0);
-  await one.log.append(submit("a", dependent("b", ["a"]), dependent("c", ["b"])));
-  await run(one.log, ["a"], LARGE);
-  await run(one.log, ["b"]);
+  const current = await freshRedis(0);
+  await current.log.append(submit("a", dependent("b", ["a"]), dependent("c", ["b"])));
+  await run(current.log, ["a"], LARGE_RESULT);
+  await run(current.log, ["b"]);
   const expireCompleted = expire(10, { status: COMPLETED, endedBeforeMs: 0, maxCount: 0 });
-  await one.log.append(expireCompleted);
-  const { log } = await rebuilt(one);
-  expect((await taskOf(log, "a")).result).toBe(LARGE);
+  await current.log.append(expireCompleted);
+  const { log } = await rebuildFromSnapshot(current);
+  expect((await taskOf(log, "a")).result).toBe(LARGE_RESULT);
   await log.append([drop("b"), expireCompleted]);
   expect([...(await log.reader.existing(["a", "b", "c"]))]).toEqual(["c"]);
 });
 
 it("includes a completed dependency in a snapshot that races its submission", async () => {
-  const one = await fresh(0);
-  await one.log.append(submit("a", "b"));
-  await run(one.log, ["a", "b"], LARGE);
-  const other = await rebuilt(one, () =>
-    one.log.append(submit(dependent("x", ["a"]), dependent("y", ["b"]))),
+  const current = await freshRedis(0);
+  await current.log.append(submit("a", "b"));
+  await run(current.log, ["a", "b"], LARGE_RESULT);
+  const restored = await rebuildFromSnapshot(current, () =>
+    current.log.append(submit(dependent("x", ["a"]), dependent("y", ["b"]))),
   );
-  const { log } = other;
+  const { log } = restored;
   expect([await statusOf(log, "x"), await statusOf(log, "y")]).toEqual([PENDING, PENDING]);
-  expect((await taskOf(log, "a")).result).toBe(LARGE);
-  expect(await findings(other)).toEqual([]);
+  expect((await taskOf(log, "a")).result).toBe(LARGE_RESULT);
+  expect(await auditFindings(restored)).toEqual([]);
 });
 
 it.each<[string, Partial<TaskDefinition>, string]>([
@@ -291,20 +298,25 @@ it.each<[string, Partial<TaskDefinition>, string]>([
   ["has another ordered key", { concurrencyKey: "other" }, "next"],
   ["depends on an unrelated task", { after: ["next"], holdsDependencies: true }, "next"],
 ])("finds the head of an ordered key if a grandchild %s", async (_, fields, head) => {
-  const one = await fresh(0);
+  const current = await freshRedis(0);
   const keyed = { concurrencyKey: "k" };
-  await one.log.append(submit(definition("root", keyed), definition("next", keyed)));
+  await current.log.append(submit(definition("root", keyed), definition("next", keyed)));
   for (const task of [child("mid", "root"), child("leaf", "mid")]) {
     const suspension = { sleeps: [], events: [], children: true };
-    const attempt = { taskId: task.parent, fence: one.log.lastIndex + 1, cause: "", runAtMs: 0 };
+    const attempt = {
+      taskId: task.parent,
+      fence: current.log.lastIndex + 1,
+      cause: "",
+      runAtMs: 0,
+    };
     const releases = [{ ...attempt, reason: AttemptOutcome.SUSPENDED, suspension }];
-    await one.log.append([
+    await current.log.append([
       assign([task.parent]),
       submit({ ...task, ...keyed, placement: ORDERED, ...(task.id === "leaf" && fields) }),
       { $case: "release", value: { releases } },
     ]);
   }
-  for (const redis of [one, await rebuilt(one)]) {
+  for (const redis of [current, await rebuildFromSnapshot(current)]) {
     const { reader } = redis.log;
     expect(await reader.keyHeads([{ queue: "default", key: "k" }])).toMatchObject([
       { task: { id: head } },
@@ -317,14 +329,14 @@ it.each<[string, Partial<TaskDefinition>, string]>([
       scan: { afterKey: "", limit: 1 },
     });
     expect(scanned[0]?.tasks.map(({ id }) => id)).toEqual(head === "mid" ? [] : [head]);
-    expect(await findings(redis)).toEqual([]);
+    expect(await auditFindings(redis)).toEqual([]);
   }
 });
 
 it("ends a page of results at about 2 MiB", async () => {
-  const { log } = await fresh(0);
-  await log.append(submit(...names(3), dependent("sum", names(3))));
-  await run(log, names(3), JSON.stringify("x".repeat(1_000_000)));
+  const { log } = await freshRedis(0);
+  await log.append(submit(...makeTaskIds(3), dependent("sum", makeTaskIds(3))));
+  await run(log, makeTaskIds(3), JSON.stringify("x".repeat(1_000_000)));
   const query = { id: "sum", relation: TaskRelation.DEPENDENCIES, limit: 10 };
   const first = await log.reader.family.results({ ...query, cursor: "" });
   const second = await log.reader.family.results({ ...query, cursor: first?.nextCursor ?? "" });
@@ -333,8 +345,8 @@ it("ends a page of results at about 2 MiB", async () => {
 });
 
 it("rewrites a task with many dependencies only a few times", async () => {
-  const { log } = await fresh(0);
-  const ids = names(2_000);
+  const { log } = await freshRedis(0);
+  const ids = makeTaskIds(2_000);
   await log.append(submit(...ids, dependent("sum", ids)));
   const versions = new Set<number | undefined>();
   while (ids.length > 20) {
@@ -349,13 +361,15 @@ it("rewrites a task with many dependencies only a few times", async () => {
 });
 
 it("applies the failure policy of tasks with many dependencies after a restore", async () => {
-  const one = await fresh(0);
-  const ids = names(150);
-  await one.log.append(submit(...ids, dependent("strict", ids), dependent("lenient", ids, RUN)));
-  await run(one.log, ids.slice(0, 10), "1");
-  const other = await rebuilt(one);
-  expect(await contentOf(other, ids)).toEqual(await contentOf(one, ids));
-  const { log } = other;
+  const current = await freshRedis(0);
+  const ids = makeTaskIds(150);
+  await current.log.append(
+    submit(...ids, dependent("strict", ids), dependent("lenient", ids, RUN)),
+  );
+  await run(current.log, ids.slice(0, 10), "1");
+  const restored = await rebuildFromSnapshot(current);
+  expect(await contentOf(restored, ids)).toEqual(await contentOf(current, ids));
+  const { log } = restored;
   await run(log, ["t10"]);
   expect([await statusOf(log, "strict"), await statusOf(log, "lenient")]).toEqual([
     CANCELLED,
@@ -370,11 +384,11 @@ it("applies the failure policy of tasks with many dependencies after a restore",
   await log.append(retry("t10"));
   await run(log, ["t10"], "1");
   expect(await statusOf(log, "strict")).toBe(PENDING);
-  expect(await findings(other)).toEqual([]);
+  expect(await auditFindings(restored)).toEqual([]);
 });
 
-const IDS = names(6);
-const moves = fc.array(
+const IDS = makeTaskIds(6);
+const actions = fc.array(
   fc.record({
     kind: fc.constantFrom(
       "submit",
@@ -399,12 +413,12 @@ const moves = fc.array(
   }),
   { minLength: 20, maxLength: 60, size: "max" },
 );
-type Move = typeof moves extends fc.Arbitrary<(infer One)[]> ? One : never;
+type Action = typeof actions extends fc.Arbitrary<(infer Item)[]> ? Item : never;
 
-async function play(log: AppliedLog, move: Move, isVersion4: boolean): Promise<unknown> {
-  const { kind, id, parent, after, policy, uniqueKey } = move;
+async function applyAction(log: AppliedLog, action: Action, isVersion4: boolean): Promise<unknown> {
+  const { kind, id, parent, after, policy, uniqueKey } = action;
   if (kind === "complete" || kind === "die")
-    return run(log, [id], kind === "die" ? undefined : LARGE, 1);
+    return run(log, [id], kind === "die" ? undefined : LARGE_RESULT, 1);
   const existing = [...(await log.reader.existing(after))];
   const task = {
     ...dependent(id, existing, policy),
@@ -417,8 +431,8 @@ async function play(log: AppliedLog, move: Move, isVersion4: boolean): Promise<u
   const kinds = {
     submit: submit(task),
     cancel: cancel(id),
-    close: close(log, id, ...after),
-    restore: restore(id, 0),
+    close: cancelTree(log, id, ...after),
+    restore: retryTree(id, 0),
     retry: retry(id, ...after),
     settle: settle(2),
     expire: expireAll(),
@@ -433,20 +447,28 @@ async function expectCountsMatchListings(log: AppliedLog): Promise<void> {
     const { results, children } = await descendantsOf(log, id);
     const count = (wanted: TaskStatus): number =>
       results.filter((one) => one.status === wanted).length;
-    const { total = 0, completed: done = 0, dead: died = 0, cancelled = 0 } = children ?? {};
-    const isOver = results.every((one) => isEnd(one.status));
-    expect(done + died + cancelled === total).toBe(isOver);
-    if (isOver) expect([done, died, cancelled]).toEqual([COMPLETED, DEAD, CANCELLED].map(count));
+    const {
+      total = 0,
+      completed: completedCount = 0,
+      dead: deadCount = 0,
+      cancelled = 0,
+    } = children ?? {};
+    const allFinished = results.every((one) => isTerminal(one.status));
+    expect(completedCount + deadCount + cancelled === total).toBe(allFinished);
+    if (allFinished)
+      expect([completedCount, deadCount, cancelled]).toEqual(
+        [COMPLETED, DEAD, CANCELLED].map(count),
+      );
   }
 }
 
-async function expectNoLeak(one: LoggedRedis): Promise<void> {
-  expect(await findings(one)).toEqual([]);
-  await one.log.append(cancel(...IDS));
+async function expectNoLeak(current: LoggedRedis): Promise<void> {
+  expect(await auditFindings(current)).toEqual([]);
+  await current.log.append(cancel(...IDS));
   // Each round removes at least one generation.
-  for (const _ of IDS) await one.log.append([settle(), expireAll()]);
+  for (const _ of IDS) await current.log.append([settle(), expireAll()]);
   expect(
-    (await one.redis.keys("*")).filter((key) =>
+    (await current.redis.keys("*")).filter((key) =>
       /:(task:|children:|dependents:|adopted:|held|releasing|stale-branches|settling|key-order)/.test(
         key,
       ),
@@ -456,49 +478,63 @@ async function expectNoLeak(one: LoggedRedis): Promise<void> {
 
 it("gives the same state in one batch and after a restore, and holds nothing forever", async () => {
   await fc.assert(
-    fc.asyncProperty(moves, fc.nat(19), fc.boolean(), async (list, behind, isVersion4) => {
-      const one = await fresh(0);
-      const { log } = one;
-      for (const move of list) await play(log, move, isVersion4);
+    fc.asyncProperty(actions, fc.nat(19), fc.boolean(), async (list, laggingIndex, isVersion4) => {
+      const current = await freshRedis(0);
+      const { log } = current;
+      for (const action of list) await applyAction(log, action, isVersion4);
       if (isVersion4) await expectCountsMatchListings(log);
-      const batched = await fresh(1);
+      const batched = await freshRedis(1);
       await batched.log.applier.apply(log.entries);
-      expect(await contentOf(batched, IDS)).toEqual(await contentOf(one, IDS));
+      expect(await contentOf(batched, IDS)).toEqual(await contentOf(current, IDS));
 
-      const other = await rebuilt(one, () => log.append([cancel("t1"), settle(1)]), behind);
-      const unheld = await one.redis.zrange(log.keys.endedCompleted, 0, "-1");
+      const restored = await rebuildFromSnapshot(
+        current,
+        () => log.append([cancel("t1"), settle(1)]),
+        laggingIndex,
+      );
+      const unheld = await current.redis.zrange(log.keys.endedCompleted, 0, "-1");
       const needed = [...(await log.reader.existing(IDS))].filter((id) => !unheld.includes(id));
-      expect(await contentOf(other, needed)).toEqual(await contentOf(one, needed));
+      expect(await contentOf(restored, needed)).toEqual(await contentOf(current, needed));
 
       await settleAll(log);
       const tasks = await log.reader.getTasks(IDS);
       for (const { waitsFor, onDependencyFailure } of tasks) {
         for (const id of waitsFor) {
           const { status } = await taskOf(log, id);
-          expect(onDependencyFailure === RUN ? isEnd(status) : status === COMPLETED).toBe(false);
+          expect(onDependencyFailure === RUN ? isTerminal(status) : status === COMPLETED).toBe(
+            false,
+          );
         }
       }
-      await expectNoLeak(one);
-      await expectNoLeak(other);
+      await expectNoLeak(current);
+      await expectNoLeak(restored);
     }),
     { numRuns: 25, endOnFailure: true },
   );
 }, 120_000);
 
-const sharing = (id: string, parent: string): TaskDefinition => ({
+const sharedChild = (id: string, parent: string): TaskDefinition => ({
   ...child(id, parent),
   uniqueKey: "shared",
   adoptsDuplicate: true,
 });
 const childrenOf = (log: AppliedLog, id: string): Promise<unknown> =>
   log.reader.family.results({ id, relation: TaskRelation.CHILDREN, cursor: "", limit: 10 });
-const submitted = (...tasks: TaskDefinition[]): Kind => ({ $case: "submit", value: { tasks } });
+const submitted = (...tasks: TaskDefinition[]): CommandKind => ({
+  $case: "submit",
+  value: { tasks },
+});
 
 it("a second parent adopts the task that owns a unique key, and keeps it until that parent completes", async () => {
-  const first = await fresh(0);
+  const first = await freshRedis(0);
   await first.log.append([submit("p", "q"), assign(["p", "q"])]);
   await first.log.append(
-    submitted(sharing("a", "p"), sharing("b", "q"), sharing("c", "q"), child("own", "q")),
+    submitted(
+      sharedChild("a", "p"),
+      sharedChild("b", "q"),
+      sharedChild("c", "q"),
+      child("own", "q"),
+    ),
   );
   await run(first.log, ["own"], "1");
   const suspension = { sleeps: [], events: [], children: true };
@@ -516,18 +552,18 @@ it("a second parent adopts the task that owns a unique key, and keeps it until t
   await run(first.log, ["a"], "7");
   await first.log.append(expireAll());
 
-  const other = await rebuilt(first);
-  for (const { log } of [first, other]) {
+  const restored = await rebuildFromSnapshot(first);
+  for (const { log } of [first, restored]) {
     expect(await childrenOf(log, "q")).toMatchObject({
       children: { total: 2, completed: 2, dead: 0 },
       results: [{ id: "a", result: "7" }, { id: "own" }],
     });
     expect((await log.reader.getSteps("q", ""))?.page.steps).toEqual([]);
   }
-  const again = await first.log.append(submitted(sharing("c", "q")));
+  const again = await first.log.append(submitted(sharedChild("c", "q")));
   expect(again.duplicates).toEqual([{ id: "c", existingId: "a" }]);
-  await other.log.applier.apply(first.log.entries.slice(-1));
-  expect(await statusOf(other.log, "c")).toBeUndefined();
+  await restored.log.applier.apply(first.log.entries.slice(-1));
+  expect(await statusOf(restored.log, "c")).toBeUndefined();
   await run(first.log, ["q"], "0");
   await first.log.append(expireAll());
   expect(await statusOf(first.log, "a")).toBeUndefined();
@@ -535,12 +571,14 @@ it("a second parent adopts the task that owns a unique key, and keeps it until t
 });
 
 it("an ancestor, an own child and an entry without the flag add no adopted child", async () => {
-  const { log } = await fresh(0);
+  const { log } = await freshRedis(0);
   await log.append([submitted(definition("root", { uniqueKey: "shared" })), submit("other")]);
-  await log.append(submitted(child("mid", "root"), sharing("a", "mid"), sharing("b", "root")));
-  await log.append(submitted({ ...sharing("c", "other"), adoptsDuplicate: undefined }));
   await log.append(
-    submitted(...["d", "e"].map((id) => ({ ...sharing(id, "root"), uniqueKey: "own" }))),
+    submitted(child("mid", "root"), sharedChild("a", "mid"), sharedChild("b", "root")),
+  );
+  await log.append(submitted({ ...sharedChild("c", "other"), adoptsDuplicate: undefined }));
+  await log.append(
+    submitted(...["d", "e"].map((id) => ({ ...sharedChild(id, "root"), uniqueKey: "own" }))),
   );
   expect(await childrenOf(log, "root")).toMatchObject({
     children: { total: 2 },
@@ -552,9 +590,9 @@ it("an ancestor, an own child and an entry without the flag add no adopted child
 });
 
 it("a parent that completes before its adopted child can be removed", async () => {
-  const { log } = await fresh(0);
+  const { log } = await freshRedis(0);
   await log.append([submitted(definition("a", { uniqueKey: "shared" })), submit("p")]);
-  await log.append(submitted(sharing("b", "p")));
+  await log.append(submitted(sharedChild("b", "p")));
   await run(log, ["p"], "0");
   await log.append(expireAll());
   expect([await statusOf(log, "p"), await statusOf(log, "a")]).toEqual([undefined, PENDING]);
@@ -601,24 +639,24 @@ function paginate(log: AppliedLog, pages: string[]): Promise<unknown> {
 }
 
 it("waits for a chain of descendants through retention and a restore, and then releases it", async () => {
-  const one = await fresh(0);
-  const pages = names(1_000);
-  await one.log.append(submit("root", descendant("t0", "root")));
-  await paginate(one.log, pages.slice(0, 500));
-  await one.log.append([settle(), expireAll()]);
-  await suspendForDescendants(one.log, "root");
-  await paginate(one.log, pages.slice(499));
-  expect(await taskOf(one.log, "root")).toMatchObject({
+  const current = await freshRedis(0);
+  const pages = makeTaskIds(1_000);
+  await current.log.append(submit("root", descendant("t0", "root")));
+  await paginate(current.log, pages.slice(0, 500));
+  await current.log.append([settle(), expireAll()]);
+  await suspendForDescendants(current.log, "root");
+  await paginate(current.log, pages.slice(499));
+  expect(await taskOf(current.log, "root")).toMatchObject({
     status: SCHEDULED,
     suspension: { descendants: true },
   });
   // One entry updates only some of the ancestors, so the snapshot is taken midway.
-  await run(one.log, ["t999"], "999", 100);
-  expect(await statusOf(one.log, "root")).toBe(SCHEDULED);
+  await run(current.log, ["t999"], "999", 100);
+  expect(await statusOf(current.log, "root")).toBe(SCHEDULED);
 
-  const other = await rebuilt(one);
-  expect(await contentOf(other, pages)).toEqual(await contentOf(one, pages));
-  const { log } = other;
+  const restored = await rebuildFromSnapshot(current);
+  expect(await contentOf(restored, pages)).toEqual(await contentOf(current, pages));
+  const { log } = restored;
   await settleAll(log);
   expect(await statusOf(log, "root")).toBe(PENDING);
   const all = await descendantsOf(log, "root", 300);
@@ -627,13 +665,13 @@ it("waits for a chain of descendants through retention and a restore, and then r
   await run(log, ["root"], "0");
   await settleAll(log);
   await log.append(expireAll(2_000));
-  expect(await other.redis.keys("*:task:*")).toEqual([]);
+  expect(await restored.redis.keys("*:task:*")).toEqual([]);
 }, 60_000);
 
 it("reports no outdated counts after the retry of a deep descendant", async () => {
-  const { log } = await fresh(0);
+  const { log } = await freshRedis(0);
   await log.append(submit("root", descendant("t0", "root")));
-  await paginate(log, names(50));
+  await paginate(log, makeTaskIds(50));
   await run(log, ["t49"]);
   const { children, index } = await descendantsOf(log, "root", 100);
   expect(children).toMatchObject({ total: 50, dead: 1 });
@@ -647,11 +685,11 @@ it("reports no outdated counts after the retry of a deep descendant", async () =
   await run(log, ["t50"], "0");
   expect(await statusOf(log, "root")).toBe(PENDING);
   expect((await descendantsOf(log, "root", 100)).children).toMatchObject({ total: 51, dead: 0 });
-  expect(idsOf(await descendantsOf(log, "root", 100, index))).toEqual(names(50));
+  expect(idsOf(await descendantsOf(log, "root", 100, index))).toEqual(makeTaskIds(50));
 });
 
 it("lists a tree depth first, and counts each adopted branch once", async () => {
-  const { log } = await fresh(0);
+  const { log } = await freshRedis(0);
   const [outer, inner] = [{ uniqueKey: "outer" }, { uniqueKey: "inner" }];
   await log.append(
     submit(
@@ -680,45 +718,53 @@ it("lists a tree depth first, and counts each adopted branch once", async () => 
 });
 
 it("reports incomplete counts for children from before mesh version 4", async () => {
-  const { log } = await fresh(0);
+  const { log } = await freshRedis(0);
   await log.append(submit("root", child("old", "root"), descendant("new", "root")));
   expect((await descendantsOf(log, "root")).incomplete).toContain("mesh version 4");
 });
 
 /**
- * `holder` defines a task whose unique key is its ID. `adoption` defines a submission by which `parent` adopts
+ * `uniqueTask` defines a task whose unique key is its ID. `adoption` defines a submission by which `parent` adopts
  * it.
  */
-const holder = (id: string, fields: Partial<TaskDefinition> = {}): TaskDefinition =>
+const uniqueTask = (id: string, fields: Partial<TaskDefinition> = {}): TaskDefinition =>
   definition(id, { uniqueKey: id, ...fields });
 const adoption = (parent: string, id: string): TaskDefinition =>
   descendant(`${parent}-to-${id}`, parent, { uniqueKey: id });
 
-it.each<[string, Kind[]]>([
-  ["it has adopted the task", [submit(holder("a"), holder("z"), adoption("a", "z"))]],
+it.each<[string, CommandKind[]]>([
+  ["it has adopted the task", [submit(uniqueTask("a"), uniqueTask("z"), adoption("a", "z"))]],
   [
     "the cycle is longer",
-    [submit(holder("a"), holder("b"), holder("z"), adoption("a", "b"), adoption("b", "z"))],
+    [
+      submit(
+        uniqueTask("a"),
+        uniqueTask("b"),
+        uniqueTask("z"),
+        adoption("a", "b"),
+        adoption("b", "z"),
+      ),
+    ],
   ],
   [
     "it has adopted the task's parent",
-    [submit(holder("a"), holder("b"), adoption("a", "b"), descendant("z", "b"))],
+    [submit(uniqueTask("a"), uniqueTask("b"), adoption("a", "b"), descendant("z", "b"))],
   ],
   ["it depends on the task", [submit("z", { ...dependent("a", ["z"]), uniqueKey: "a" })]],
   [
     "its child depends on the task",
-    [submit("z", holder("a"), descendant("b", "a", { after: ["z"] }))],
+    [submit("z", uniqueTask("a"), descendant("b", "a", { after: ["z"] }))],
   ],
   [
     "it is an ancestor above a completed task",
     [
-      submit(holder("a"), descendant("b", "a"), descendant("z", "b")),
+      submit(uniqueTask("a"), descendant("b", "a"), descendant("z", "b")),
       assign(["b"]),
       finish(completed("b", 1, "0")),
     ],
   ],
 ])("a task does not adopt one that may wait for it because %s", async (_, commands) => {
-  const { log } = await fresh(0);
+  const { log } = await freshRedis(0);
   await log.append(commands);
 
   const { duplicates } = await log.append(submit(adoption("z", "a")));
@@ -730,12 +776,12 @@ it.each<[string, Kind[]]>([
 });
 
 it("adopts a task that shares an adopted child with the parent", async () => {
-  const { log } = await fresh(0);
+  const { log } = await freshRedis(0);
   await log.append(
     submit(
-      holder("a"),
-      holder("b"),
-      holder("c"),
+      uniqueTask("a"),
+      uniqueTask("b"),
+      uniqueTask("c"),
       adoption("a", "c"),
       adoption("b", "c"),
       adoption("a", "b"),
@@ -745,9 +791,9 @@ it("adopts a task that shares an adopted child with the parent", async () => {
 });
 
 it("reports incomplete counts to a parent that exceeds the limit on adopters", async () => {
-  const { log } = await fresh(0);
-  const parents = names(1_001);
-  await log.append(submit(holder("a"), ...parents, ...parents.map((id) => adoption(id, "a"))));
+  const { log } = await freshRedis(0);
+  const parents = makeTaskIds(1_001);
+  await log.append(submit(uniqueTask("a"), ...parents, ...parents.map((id) => adoption(id, "a"))));
   expect(await descendantsOf(log, "t999")).toMatchObject({ children: { total: 1 } });
   expect(await childrenOf(log, "t1000")).toHaveProperty(
     "incomplete",

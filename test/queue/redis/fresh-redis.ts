@@ -5,8 +5,8 @@ import type { Task } from "../../../src/gen/mesh/v1/task.js";
 import { RedisServer } from "../../support/redis-server.js";
 import { AppliedLog } from "./applied-log.js";
 
-/** Call at the top of a test file. `each` receives the client and a new log before every test. */
-export function withFreshRedis(each: (redis: Redis, log: AppliedLog) => void): void {
+/** Call at the top of a test file. `onEachTest` receives the client and a new log before every test. */
+export function withFreshRedis(onEachTest: (redis: Redis, log: AppliedLog) => void): void {
   let server: RedisServer;
   let redis: Redis;
   beforeAll(async () => {
@@ -19,7 +19,7 @@ export function withFreshRedis(each: (redis: Redis, log: AppliedLog) => void): v
   });
   beforeEach(async () => {
     await redis.flushall();
-    each(redis, new AppliedLog(redis, "test"));
+    onEachTest(redis, new AppliedLog(redis, "test"));
   });
 }
 

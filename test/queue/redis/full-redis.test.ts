@@ -54,7 +54,7 @@ describe("a full Redis", () => {
     const content: DumpPiece[] = [];
     for await (const piece of dump?.pieces() ?? []) content.push(piece);
     await redis.flushall();
-    const options = { found: 0, leaderTerm: 1, signal: new AbortController().signal };
+    const options = { foundIndex: 0, leaderTerm: 1, signal: new AbortController().signal };
     await new RedisRestorer(redis, log.keys).restore({ index: 1, term: 1, content }, options);
 
     expect(await taskOf(log, "a")).toMatchObject({ status: TaskStatus.PENDING });

@@ -3,48 +3,48 @@
 import fc from "fast-check";
 import { Redis } from "ioredis";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { NOT_WHOLE, parseApplied } from "../../../src/queue/redis/apply/applied-value.js";
+import { PARTIALLY_UPDATED, parseApplied } from "../../../src/queue/redis/apply/applied-value.js";
 import { type AuditFinding, RedisAudit, auditCounts } from "../../../src/queue/redis/audit.js";
 import { type DumpPiece, RedisDump } from "../../../src/queue/redis/dump.js";
 import {
   AppliedIndexMismatch,
   CountingLost,
-  ForeignQueue,
-  LaterLayout,
+  ForeignMeshData,
+  UnsupportedLayout,
   RedisRefused,
   toRedisError,
 } from "../../../src/queue/redis/errors.js";
-import { RedisApplier, whyUnusable } from "../../../src/queue/redis/apply/applier.js";
+import { RedisApplier, unusableReason } from "../../../src/queue/redis/apply/applier.js";
 import { STATE_LAYOUT } from "../../../src/queue/state/snapshot-format.js";
 import { RedisRestorer } from "../../../src/queue/redis/restorer.js";
 import { AppliedLog, assign, completed, definition, entry, finish, submit } from "./applied-log.js";
 import { randomLog } from "./random-log.js";
 import { type LoggedRedis, withTwoRedis } from "./stored-content.js";
 
-const never = new AbortController().signal;
+const neverAborted = new AbortController().signal;
 const USER = "worker";
 /** Every write command that the apply script uses. */
-const WRITES = [
+const WRITE_COMMANDS = [
   ...["set", "mset", "del", "unlink", "zadd", "zrem", "zincrby", "xadd", "publish"],
   ...["rpush", "hset", "hsetnx", "pexpire"],
 ];
 
-const fresh = withTwoRedis();
+const freshRedis = withTwoRedis();
 let client: Redis;
 /** The second Redis, connected as a user with restricted permissions. */
 let limited: LoggedRedis;
 let admin: Redis;
 
 beforeAll(async () => {
-  admin = (await fresh(1)).redis;
-  await allow("+@all");
+  admin = (await freshRedis(1)).redis;
+  await setAclRules("+@all");
   const { host = "", port = 0 } = admin.options;
   client = new Redis({ host, port, username: USER, password: "any" });
   limited = { redis: client, log: new AppliedLog(client, "test") };
 });
 afterAll(() => client.disconnect());
 
-async function allow(...rules: string[]): Promise<void> {
+async function setAclRules(...rules: string[]): Promise<void> {
   await admin.call("ACL", "SETUSER", USER, "on", "nopass", "~*", "&*", ...rules);
 }
 
@@ -52,9 +52,9 @@ async function allow(...rules: string[]): Promise<void> {
 async function content({ redis, log: { keys } }: LoggedRedis): Promise<Map<string, string>> {
   const names = (await redis.keys("*")).filter((key) => key !== keys.events).sort();
   const values = await Promise.all(names.map((key) => redis.dumpBuffer(key)));
-  const held = new Map(names.map((key, at) => [key, values[at]?.toString("hex") ?? ""]));
+  const dumped = new Map(names.map((key, at) => [key, values[at]?.toString("hex") ?? ""]));
   const [index, term] = ((await redis.get(keys.applied)) ?? "").split(" ");
-  return held.set(keys.applied, `${index} ${term}`);
+  return dumped.set(keys.applied, `${index} ${term}`);
 }
 
 async function snapshotOf({ redis, log }: LoggedRedis): Promise<DumpPiece[]> {
@@ -67,15 +67,19 @@ async function snapshotOf({ redis, log }: LoggedRedis): Promise<DumpPiece[]> {
 async function restoreTo(index: number, pieces: Iterable<DumpPiece>, found: number): Promise<void> {
   const restorer = new RedisRestorer(limited.redis, limited.log.keys);
   const source = { index, term: index === 0 ? 0 : 1, content: pieces };
-  await restorer.restore(source, { found, leaderTerm: 2, signal: never });
+  await restorer.restore(source, { foundIndex: found, leaderTerm: 2, signal: neverAborted });
 }
 
-async function contradictions(): Promise<AuditFinding[]> {
+async function auditFindings(): Promise<AuditFinding[]> {
   const found: AuditFinding[] = [];
   const { redis, log } = limited;
-  const audit = new RedisAudit({ redis, keys: log.keys, onFinding: (one) => found.push(one) });
-  await audit.walk(never);
-  await audit.counts(never);
+  const audit = new RedisAudit({
+    redis,
+    keys: log.keys,
+    onFinding: (reference) => found.push(reference),
+  });
+  await audit.checkAll(neverAborted);
+  await audit.counts(neverAborted);
   return found;
 }
 
@@ -90,73 +94,75 @@ const keyed = (id: string) => submit(definition(id, { idempotencyKey: `key of ${
 
 describe("a script that fails midway", () => {
   it("is repaired by a restore and replay, whichever command was denied", async () => {
-    let halfDone = 0;
-    const cases = [randomLog, fc.nat(20), fc.nat(20), fc.constantFrom(...WRITES)] as const;
+    let partialWrites = 0;
+    const cases = [randomLog, fc.nat(20), fc.nat(20), fc.constantFrom(...WRITE_COMMANDS)] as const;
     await fc.assert(
-      fc.asyncProperty(...cases, async (log, to, back, command) => {
-        const whole = Math.min(to, log.length);
-        const index = Math.min(back, whole);
-        const one = await fresh(0);
-        await one.log.applier.apply(log.slice(0, index));
-        const pieces = index === 0 ? [] : await snapshotOf(one);
-        await one.log.applier.apply(log.slice(index));
-        await fresh(1);
-        await limited.log.applier.apply(log.slice(0, whole));
+      fc.asyncProperty(...cases, async (log, faultIndex, snapshotIndex, command) => {
+        const appliedBeforeFault = Math.min(faultIndex, log.length);
+        const index = Math.min(snapshotIndex, appliedBeforeFault);
+        const reference = await freshRedis(0);
+        await reference.log.applier.apply(log.slice(0, index));
+        const pieces = index === 0 ? [] : await snapshotOf(reference);
+        await reference.log.applier.apply(log.slice(index));
+        await freshRedis(1);
+        await limited.log.applier.apply(log.slice(0, appliedBeforeFault));
 
-        await allow(`-${command}`);
-        await limited.log.applier.apply(log.slice(whole)).catch((error: unknown) => {
+        await setAclRules(`-${command}`);
+        await limited.log.applier.apply(log.slice(appliedBeforeFault)).catch((error: unknown) => {
           expect(error).toMatchObject({ name: "RedisRefused", code: "NOPERM" });
         });
-        await allow("+@all");
+        await setAclRules("+@all");
 
         const found = await limited.log.applier.appliedIndex();
-        if (found === NOT_WHOLE) {
-          halfDone += 1;
+        if (found === PARTIALLY_UPDATED) {
+          partialWrites += 1;
           await restoreTo(index, pieces, found);
         }
-        const from = found === NOT_WHOLE ? index : found;
+        const from = found === PARTIALLY_UPDATED ? index : found;
         await limited.log.applier.apply(log.slice(from));
-        expect(await content(limited)).toEqual(await content(one));
-        expect(await contradictions()).toEqual([]);
+        expect(await content(limited)).toEqual(await content(reference));
+        expect(await auditFindings()).toEqual([]);
       }),
       { numRuns: 150 },
     );
-    expect(halfDone).toBeGreaterThan(5);
+    expect(partialWrites).toBeGreaterThan(5);
   });
 
   it("blocks applies, dumps and counts until Redis is restored", async () => {
-    await fresh(1);
+    await freshRedis(1);
     await limited.log.applier.apply([entry(1, [keyed("a")])]);
-    await allow("-xadd");
-    const refused = limited.log.applier.apply([entry(2, [keyed("b")])]);
-    await expect(refused).rejects.toThrow(RedisRefused);
-    await allow("+@all");
+    await setAclRules("-xadd");
+    const rejected = limited.log.applier.apply([entry(2, [keyed("b")])]);
+    await expect(rejected).rejects.toThrow(RedisRefused);
+    await setAclRules("+@all");
 
-    const again = limited.log.applier.apply([entry(2, [keyed("b")])]);
-    await expect(again).rejects.toThrow(AppliedIndexMismatch);
-    await expect(again).rejects.toMatchObject({ applied: NOT_WHOLE });
+    const retried = limited.log.applier.apply([entry(2, [keyed("b")])]);
+    await expect(retried).rejects.toThrow(AppliedIndexMismatch);
+    await expect(retried).rejects.toMatchObject({ applied: PARTIALLY_UPDATED });
     expect(await snapshotOf(limited)).toEqual([]);
     const { redis, log } = limited;
-    await expect(auditCounts({ redis, keys: log.keys }, never)).rejects.toThrow(CountingLost);
+    await expect(auditCounts({ redis, keys: log.keys }, neverAborted)).rejects.toThrow(
+      CountingLost,
+    );
   });
 
   it("a restore that fails midway can be repeated and leaves no temporary keys", async () => {
-    const one = await fresh(0);
-    for (const id of ["a", "b"]) await one.log.append(keyed(id));
-    await one.log.append(assign(["a"]));
-    await one.log.append(finish(completed("a", 3)));
-    const pieces = await snapshotOf(one);
-    const expected = await content(one);
+    const reference = await freshRedis(0);
+    for (const id of ["a", "b"]) await reference.log.append(keyed(id));
+    await reference.log.append(assign(["a"]));
+    await reference.log.append(finish(completed("a", 3)));
+    const pieces = await snapshotOf(reference);
+    const expected = await content(reference);
     for (const command of ["mset", "zadd", "zincrby", "set"]) {
-      await fresh(1);
-      await limited.log.applier.apply(one.log.entries);
+      await freshRedis(1);
+      await limited.log.applier.apply(reference.log.entries);
       await admin.set(limited.log.keys.applied, "-1 0 4 -");
-      await allow(`-${command}`);
-      await expect(restoreTo(4, pieces, NOT_WHOLE)).rejects.toThrow(RedisRefused);
-      await allow("+@all");
+      await setAclRules(`-${command}`);
+      await expect(restoreTo(4, pieces, PARTIALLY_UPDATED)).rejects.toThrow(RedisRefused);
+      await setAclRules("+@all");
 
-      expect(await limited.log.applier.appliedIndex()).toBe(NOT_WHOLE);
-      await restoreTo(4, pieces, NOT_WHOLE);
+      expect(await limited.log.applier.appliedIndex()).toBe(PARTIALLY_UPDATED);
+      await restoreTo(4, pieces, PARTIALLY_UPDATED);
       expect(await content(limited)).toEqual(expected);
     }
   });
@@ -172,20 +178,20 @@ describe("a script that fails midway", () => {
     "queues",
     "counts:default",
   ])("a restore replaces a key of the wrong type: %s", async (name) => {
-    const one = await fresh(0);
-    for (const id of ["a", "b"]) await one.log.append(keyed(id));
-    const pieces = await snapshotOf(one);
-    await one.log.append(assign(["a"]));
-    const expected = await content(one);
-    await fresh(1);
-    await limited.log.applier.apply(one.log.entries.slice(0, 2));
+    const reference = await freshRedis(0);
+    for (const id of ["a", "b"]) await reference.log.append(keyed(id));
+    const pieces = await snapshotOf(reference);
+    await reference.log.append(assign(["a"]));
+    const expected = await content(reference);
+    await freshRedis(1);
+    await limited.log.applier.apply(reference.log.entries.slice(0, 2));
 
     await admin.del(limited.log.keys.prefix + name);
     await admin.rpush(limited.log.keys.prefix + name, "mine");
-    await limited.log.applier.apply(one.log.entries.slice(2)).catch(() => undefined);
+    await limited.log.applier.apply(reference.log.entries.slice(2)).catch(() => undefined);
 
     await restoreTo(2, pieces, await limited.log.applier.appliedIndex());
-    await limited.log.applier.apply(one.log.entries.slice(2));
+    await limited.log.applier.apply(reference.log.entries.slice(2));
     expect(await content(limited)).toEqual(expected);
   });
 
@@ -200,7 +206,7 @@ describe("a script that fails midway", () => {
 
 describe("a queue written by a later release", () => {
   it("is not read, written or overwritten, and the error says which release to start", async () => {
-    const { redis, log } = await fresh(0);
+    const { redis, log } = await freshRedis(0);
     await log.applier.apply([entry(1, [keyed("a")])]);
     const value = await redis.get(log.keys.applied);
     expect(parseApplied(value).layout).toBe(STATE_LAYOUT);
@@ -209,26 +215,26 @@ describe("a queue written by a later release", () => {
 
     const { applier, restorer } = ownedBy(redis, "first");
     const found = `layout ${STATE_LAYOUT + 1}, but this release supports up to ${STATE_LAYOUT}: start the release`;
-    await expect(applier.apply([entry(2, [keyed("b")])])).rejects.toThrow(LaterLayout);
+    await expect(applier.apply([entry(2, [keyed("b")])])).rejects.toThrow(UnsupportedLayout);
     const source = { index: 0, term: 0, content: [] };
-    const options = { found: 1, leaderTerm: 1, signal: never };
+    const options = { foundIndex: 1, leaderTerm: 1, signal: neverAborted };
     await expect(restorer.restore(source, options)).rejects.toThrow(found);
-    await expect(RedisDump.begin({ redis, keys: log.keys })).rejects.toThrow(LaterLayout);
-    expect(await whyUnusable(redis, log.keys, undefined)).toContain(found);
+    await expect(RedisDump.begin({ redis, keys: log.keys })).rejects.toThrow(UnsupportedLayout);
+    expect(await unusableReason(redis, log.keys, undefined)).toContain(found);
     expect(await redis.get(log.keys.applied)).toBe(later);
   });
 });
 
 describe("another mesh's queue under the same keys", () => {
   it("is not written or overwritten by a restore", async () => {
-    const { redis } = await fresh(0);
+    const { redis } = await freshRedis(0);
     const [first, second] = [ownedBy(redis, "first"), ownedBy(redis, "second")];
     await first.applier.apply([entry(1, [keyed("a")])]);
     const before = (await redis.keys("*")).sort();
 
-    await expect(second.applier.apply([entry(2, [keyed("b")])])).rejects.toThrow(ForeignQueue);
+    await expect(second.applier.apply([entry(2, [keyed("b")])])).rejects.toThrow(ForeignMeshData);
     const source = { index: 0, term: 0, content: [] };
-    const options = { found: 1, leaderTerm: 1, signal: never };
+    const options = { foundIndex: 1, leaderTerm: 1, signal: neverAborted };
     await expect(second.restorer.restore(source, options)).rejects.toThrow(
       "hold the data of another mesh (first)",
     );
@@ -238,11 +244,11 @@ describe("another mesh's queue under the same keys", () => {
   });
 
   it("is restored if this mesh supersedes it, because the logs may have diverged", async () => {
-    const one = await fresh(0);
-    await one.log.applier.apply([entry(1, [keyed("a")])]);
-    const pieces = await snapshotOf(one);
-    await one.log.applier.apply([entry(2, [keyed("c")])]);
-    const other = await fresh(1);
+    const reference = await freshRedis(0);
+    await reference.log.applier.apply([entry(1, [keyed("a")])]);
+    const pieces = await snapshotOf(reference);
+    await reference.log.applier.apply([entry(2, [keyed("c")])]);
+    const other = await freshRedis(1);
     await ownedBy(other.redis, "old").applier.apply([
       entry(1, [keyed("a")]),
       entry(2, [keyed("b")]),
@@ -251,17 +257,17 @@ describe("another mesh's queue under the same keys", () => {
 
     const { applier, restorer } = ownedBy(other.redis, "new", ["older", "old"]);
     const found = await applier.appliedIndex();
-    expect(found).toBe(NOT_WHOLE);
+    expect(found).toBe(PARTIALLY_UPDATED);
     await expect(applier.apply([entry(4, [keyed("d")])])).rejects.toMatchObject({
-      applied: NOT_WHOLE,
+      applied: PARTIALLY_UPDATED,
     });
     const source = { index: 1, term: 1, content: pieces };
-    await restorer.restore(source, { found, leaderTerm: 9, signal: never });
+    await restorer.restore(source, { foundIndex: found, leaderTerm: 9, signal: neverAborted });
     await applier.apply([entry(2, [keyed("c")])]);
 
-    expect(await content(other)).toEqual(await content(one));
+    expect(await content(other)).toEqual(await content(reference));
     await expect(ownedBy(other.redis, "old").applier.appliedIndex()).resolves.toBe(2);
     const late = ownedBy(other.redis, "old").applier.apply([entry(3, [assign(["a"])])]);
-    await expect(late).rejects.toThrow(ForeignQueue);
+    await expect(late).rejects.toThrow(ForeignMeshData);
   });
 });

@@ -17,7 +17,7 @@ withFreshRedis((_, freshLog) => {
 });
 
 /** Assigns the pending task and then loses its node. Returns the resulting delay, or "dead". */
-async function lose(loss: Loss): Promise<number | "dead"> {
+async function loseNode(loss: Loss): Promise<number | "dead"> {
   const [head] = await log.reader.pendingHead({ queue: "default", priority: 5, limit: 1 });
   if (head === undefined) throw new Error("nothing is pending");
   await log.append(assign([head.id]), nowMs);
@@ -36,9 +36,9 @@ async function lose(loss: Loss): Promise<number | "dead"> {
   return waitMs;
 }
 
-async function loseAll(loss: Loss, times: number): Promise<(number | "dead")[]> {
+async function loseNodeRepeatedly(loss: Loss, times: number): Promise<(number | "dead")[]> {
   const waits: (number | "dead")[] = [];
-  for (let at = 0; at < times; at += 1) waits.push(await lose(loss));
+  for (let at = 0; at < times; at += 1) waits.push(await loseNode(loss));
   return waits;
 }
 
@@ -46,7 +46,7 @@ describe("a task that repeatedly loses its node", () => {
   it("is dead after maxLosses, because it may be causing the crashes", async () => {
     await log.append(submit("poison"));
 
-    expect(await loseAll("gone", RULES.maxLosses)).toEqual([0, 100, "dead"]);
+    expect(await loseNodeRepeatedly("gone", RULES.maxLosses)).toEqual([0, 100, "dead"]);
 
     expect(await taskOf(log, "poison")).toMatchObject({
       status: TaskStatus.DEAD,
@@ -62,8 +62,8 @@ describe("a task that repeatedly loses its node", () => {
   it("is retried with increasing delays while leases only lapse", async () => {
     await log.append(submit("unlucky"));
 
-    expect(await loseAll("lapsed", 4)).toEqual([0, 100, 200, 250]);
-    expect(await loseAll("gone", 2)).toEqual([250, 250]);
+    expect(await loseNodeRepeatedly("lapsed", 4)).toEqual([0, 100, 200, 250]);
+    expect(await loseNodeRepeatedly("gone", 2)).toEqual([250, 250]);
 
     expect((await taskOf(log, "unlucky")).status).toBe(TaskStatus.PENDING);
   });
@@ -71,7 +71,7 @@ describe("a task that repeatedly loses its node", () => {
   it("is dead after maxLapses", async () => {
     await log.append(submit("blocker"));
 
-    expect((await loseAll("lapsed", RULES.maxLapses)).at(-1)).toBe("dead");
+    expect((await loseNodeRepeatedly("lapsed", RULES.maxLapses)).at(-1)).toBe("dead");
 
     expect((await taskOf(log, "blocker")).error?.message).toBe(
       "its worker's lease expired 5 times while it ran",
@@ -80,11 +80,11 @@ describe("a task that repeatedly loses its node", () => {
 
   it("has its counts reset by a retry", async () => {
     await log.append(submit("poison"));
-    await loseAll("gone", RULES.maxLosses);
+    await loseNodeRepeatedly("gone", RULES.maxLosses);
 
     await log.append(retry("poison"), nowMs);
 
-    expect(await loseAll("lapsed", 1)).toEqual([0]);
-    expect(await loseAll("gone", RULES.maxLosses)).toEqual([100, 200, "dead"]);
+    expect(await loseNodeRepeatedly("lapsed", 1)).toEqual([0]);
+    expect(await loseNodeRepeatedly("gone", RULES.maxLosses)).toEqual([100, 200, "dead"]);
   });
 });

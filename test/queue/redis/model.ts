@@ -1,5 +1,5 @@
 // A compact model of how commands change task states. Redis must agree with it.
-import type { Kind } from "./applied-log.js";
+import type { CommandKind } from "./applied-log.js";
 import type { ExpireCommand } from "../../../src/gen/mesh/v1/command.js";
 import {
   AttemptOutcome,
@@ -24,10 +24,10 @@ export interface ModelTask {
   deadlineAtMs: number;
   uniqueKey: string;
   waitsFor: string[];
-  cancels: boolean;
+  cancelsOnDependencyFailure: boolean;
 }
 
-const OPEN = [TaskStatus.SCHEDULED, TaskStatus.PENDING, TaskStatus.RUNNING];
+const LIVE_STATUSES = [TaskStatus.SCHEDULED, TaskStatus.PENDING, TaskStatus.RUNNING];
 
 /** Whether a scheduled task is due and waits for no dependency. */
 export function isDue({ runAtMs, waitsFor }: ModelTask, atMs: number): boolean {
@@ -45,7 +45,7 @@ export class TaskModel {
   readonly settling = new Map<string, boolean>();
   readonly #promoted: string[] = [];
   /** Every reported outcome, in order, as text. */
-  readonly told: string[] = [];
+  readonly reported: string[] = [];
 
   readonly #windowMs: number;
 
@@ -56,11 +56,11 @@ export class TaskModel {
   /** Reports the tasks that the entry made pending and that still are. */
   closeEntry(): void {
     for (const id of this.#promoted.splice(0)) {
-      if (this.tasks.get(id)?.status === TaskStatus.PENDING) this.told.push(`promote ${id}`);
+      if (this.tasks.get(id)?.status === TaskStatus.PENDING) this.reported.push(`promote ${id}`);
     }
   }
 
-  apply(index: number, atMs: number, kind: Kind): void {
+  apply(index: number, atMs: number, kind: CommandKind): void {
     switch (kind.$case) {
       case "putSchedule":
       case "deleteSchedule":
@@ -98,7 +98,7 @@ export class TaskModel {
           const task = this.tasks.get(taskId);
           const due = task?.status === TaskStatus.SCHEDULED && isDue(task, atMs);
           if (task === undefined || (task.status !== TaskStatus.PENDING && !due)) {
-            this.told.push(`contradiction ${taskId}`);
+            this.reported.push(`contradiction ${taskId}`);
             continue;
           }
           task.status = TaskStatus.RUNNING;
@@ -113,8 +113,8 @@ export class TaskModel {
           if (task === undefined) continue;
           task.ended += 1;
           task.endedAtMs = finishedAtMs;
-          if (outcome?.$case === "completed") this.#end(taskId, task, TaskStatus.COMPLETED);
-          if (outcome?.$case === "dead") this.#end(taskId, task, TaskStatus.DEAD);
+          if (outcome?.$case === "completed") this.#finish(taskId, task, TaskStatus.COMPLETED);
+          if (outcome?.$case === "dead") this.#finish(taskId, task, TaskStatus.DEAD);
           if (outcome?.$case === "retry") {
             task.status = TaskStatus.SCHEDULED;
             task.runAtMs = outcome.value.runAtMs;
@@ -161,11 +161,11 @@ export class TaskModel {
 
   #submit(definition: TaskDefinition, atMs: number): void {
     const { id, idempotencyKey: key, uniqueKey, runAtMs, after } = definition;
-    const held = key === "" ? undefined : this.#keys.get(key);
-    const kept = held !== undefined && held.untilMs > atMs ? held.id : undefined;
-    const existing = this.tasks.has(id) ? id : (kept ?? this.#holder(uniqueKey));
+    const keyEntry = key === "" ? undefined : this.#keys.get(key);
+    const idForKey = keyEntry !== undefined && keyEntry.untilMs > atMs ? keyEntry.id : undefined;
+    const existing = this.tasks.has(id) ? id : (idForKey ?? this.#uniqueKeyOwner(uniqueKey));
     if (existing !== undefined) {
-      this.told.push(`duplicate ${id} ${existing}`);
+      this.reported.push(`duplicate ${id} ${existing}`);
       return;
     }
     if (key !== "") this.#keys.set(key, { untilMs: atMs + this.#windowMs, id });
@@ -184,13 +184,13 @@ export class TaskModel {
       deadlineAtMs: deadlineAtMs(definition),
       uniqueKey,
       waitsFor,
-      cancels: definition.onDependencyFailure !== OnDependencyFailure.RUN,
+      cancelsOnDependencyFailure: definition.onDependencyFailure !== OnDependencyFailure.RUN,
     };
     this.tasks.set(id, task);
     const failed = after.some((other) => {
       return !this.#isLive(other) && this.tasks.get(other)?.status !== TaskStatus.COMPLETED;
     });
-    if (failed && task.cancels) this.#cancelDependent(id, task, atMs);
+    if (failed && task.cancelsOnDependencyFailure) this.#cancelDependent(id, task, atMs);
     else if (task.status === TaskStatus.PENDING && (uniqueKey !== "" || after.length > 0)) {
       this.#promoted.push(id);
     }
@@ -198,10 +198,10 @@ export class TaskModel {
 
   #isLive(id: string): boolean {
     const task = this.tasks.get(id);
-    return task !== undefined && OPEN.includes(task.status);
+    return task !== undefined && LIVE_STATUSES.includes(task.status);
   }
 
-  #holder(key: string): string | undefined {
+  #uniqueKeyOwner(key: string): string | undefined {
     if (key === "") return undefined;
     return [...this.tasks.keys()].find((id) => {
       return this.#isLive(id) && this.tasks.get(id)?.uniqueKey === key;
@@ -209,16 +209,16 @@ export class TaskModel {
   }
 
   /** Finishes a task. Its dependents are updated later, by a settle command. */
-  #end(id: string, task: ModelTask, status: TaskStatus): void {
+  #finish(id: string, task: ModelTask, status: TaskStatus): void {
     task.status = status;
     if (!this.#awaited.has(id)) return;
     this.settling.set(id, status === TaskStatus.COMPLETED);
-    this.told.push(`settling ${id}`);
+    this.reported.push(`settling ${id}`);
   }
 
   #cancelDependent(id: string, task: ModelTask, atMs: number): void {
     task.endedAtMs = atMs;
-    this.#end(id, task, TaskStatus.CANCELLED);
+    this.#finish(id, task, TaskStatus.CANCELLED);
   }
 
   #overdue(id: string, atMs: number): void {
@@ -228,23 +228,23 @@ export class TaskModel {
     if (this.#isLive(id) && deadline > 0 && deadline <= atMs) {
       if (task.status === TaskStatus.RUNNING) task.ended += 1;
       task.endedAtMs = atMs;
-      this.#end(id, task, TaskStatus.DEAD);
+      this.#finish(id, task, TaskStatus.DEAD);
     } else if (task.status === TaskStatus.PENDING) this.#promoted.push(id);
   }
 
   /** Settles failures first, then by id. Each task's dependents are processed in submission order. */
   #settle(limit: number, atMs: number): void {
-    for (let left = limit; left > 0;) {
-      const [head] = this.#inOrder();
+    for (let remaining = limit; remaining > 0;) {
+      const [head] = this.#settlingInOrder();
       if (head === undefined) return;
       const [awaited, completed] = head;
       const waiting = [...this.tasks].filter(([, task]) => {
         return task.status === TaskStatus.SCHEDULED && task.waitsFor.includes(awaited);
       });
-      const chosen = waiting.slice(0, left);
+      const chosen = waiting.slice(0, remaining);
       for (const [id, task] of chosen) {
         if (task.status !== TaskStatus.SCHEDULED) continue;
-        if (!completed && task.cancels) {
+        if (!completed && task.cancelsOnDependencyFailure) {
           this.#cancelDependent(id, task, atMs);
           continue;
         }
@@ -253,45 +253,45 @@ export class TaskModel {
         task.status = TaskStatus.PENDING;
         this.#promoted.push(id);
       }
-      if (chosen.length < left) {
+      if (chosen.length < remaining) {
         this.settling.delete(awaited);
         if (!this.#isLive(awaited)) this.#awaited.delete(awaited);
       }
-      left -= Math.max(1, chosen.length);
+      remaining -= Math.max(1, chosen.length);
     }
-    const [rest] = this.#inOrder();
-    if (rest !== undefined) this.told.push(`settling ${rest[0]}`);
+    const [rest] = this.#settlingInOrder();
+    if (rest !== undefined) this.reported.push(`settling ${rest[0]}`);
   }
 
-  #inOrder(): (readonly [string, boolean])[] {
+  #settlingInOrder(): (readonly [string, boolean])[] {
     return [...this.settling].sort(([a, x], [b, y]) => Number(x) - Number(y) || (a < b ? -1 : 1));
   }
 
   #running(id: string, fence: number): ModelTask | undefined {
     const task = this.tasks.get(id);
     if (task?.status === TaskStatus.RUNNING && task.fence === fence) return task;
-    this.told.push(`stale ${id}`);
+    this.reported.push(`stale ${id}`);
     return undefined;
   }
 
   #cancel(id: string, atMs: number): void {
     const task = this.tasks.get(id);
-    this.told.push(`cancel ${id} ${task?.status ?? TaskStatus.UNSPECIFIED}`);
+    this.reported.push(`cancel ${id} ${task?.status ?? TaskStatus.UNSPECIFIED}`);
     if (task === undefined) return;
     if (task.status === TaskStatus.RUNNING) task.ended += 1;
-    if (!OPEN.includes(task.status)) return;
+    if (!LIVE_STATUSES.includes(task.status)) return;
     task.endedAtMs = atMs;
-    this.#end(id, task, TaskStatus.CANCELLED);
+    this.#finish(id, task, TaskStatus.CANCELLED);
   }
 
   #retry(id: string, atMs: number, onlyDead: boolean): void {
     const task = this.tasks.get(id);
     const isCancelled = task?.status === TaskStatus.CANCELLED && !onlyDead;
     const retryable = task?.status === TaskStatus.DEAD || isCancelled;
-    const runs = retryable && this.#holder(task.uniqueKey) === undefined;
-    this.told.push(`retry ${id} ${runs ? "pending" : (task?.status ?? 0)}`);
-    if (!runs) return;
-    const fresh = {
+    const isRetried = retryable && this.#uniqueKeyOwner(task.uniqueKey) === undefined;
+    this.reported.push(`retry ${id} ${isRetried ? "pending" : (task?.status ?? 0)}`);
+    if (!isRetried) return;
+    const resetFields = {
       attempts: 0,
       losses: 0,
       lapses: 0,
@@ -299,7 +299,7 @@ export class TaskModel {
       deadlineAtMs: 0,
       waitsFor: [],
     };
-    Object.assign(task, { status: TaskStatus.PENDING, ...fresh });
+    Object.assign(task, { status: TaskStatus.PENDING, ...resetFields });
     this.settling.delete(id);
   }
 
@@ -309,15 +309,15 @@ export class TaskModel {
   }
 
   #expire({ rules, limit }: ExpireCommand): void {
-    let left = limit;
+    let remaining = limit;
     for (const { status, endedBeforeMs, maxCount } of rules) {
       const ended = [...this.tasks]
         .filter(([, task]) => task.status === status)
         .sort(([a, x], [b, y]) => x.endedAtMs - y.endedAtMs || (a < b ? -1 : 1));
       const due = ended.filter(([, { endedAtMs }]) => endedAtMs < endedBeforeMs).length;
-      const gone = ended.slice(0, Math.min(left, Math.max(due, ended.length - maxCount)));
-      for (const [id] of gone) if (!this.settling.has(id)) this.#remove(id);
-      left -= gone.length;
+      const removed = ended.slice(0, Math.min(remaining, Math.max(due, ended.length - maxCount)));
+      for (const [id] of removed) if (!this.settling.has(id)) this.#remove(id);
+      remaining -= removed.length;
     }
   }
 

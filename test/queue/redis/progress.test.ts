@@ -14,28 +14,36 @@ withFreshRedis((freshRedis, freshLog) => {
 });
 
 /** Writes the progress updates followed by a marker, and waits until the marker is stored. */
-async function keep(...all: readonly (readonly [string, number, number])[]): Promise<void> {
+async function writeProgress(
+  ...updates: readonly (readonly [string, number, number])[]
+): Promise<void> {
   const writer = new ProgressWriter(redis, log.keys);
   const fence = (await taskOf(log, "mark")).fence;
-  const mark = Math.random() * 100;
-  for (const [taskId, taskFence, percent] of [...all, ["mark", fence, mark] as const]) {
-    writer.keep([{ taskId, fence: taskFence, percent }]);
+  const markerPercent = Math.random() * 100;
+  for (const [taskId, taskFence, percent] of [
+    ...updates,
+    ["mark", fence, markerPercent] as const,
+  ]) {
+    writer.retain([{ taskId, fence: taskFence, percent }]);
   }
-  await waitFor("the marker is stored", async () => (await taskOf(log, "mark")).progress === mark);
+  await waitFor(
+    "the marker is stored",
+    async () => (await taskOf(log, "mark")).progress === markerPercent,
+  );
 }
 
 describe("progress", () => {
   it("shows a running attempt's latest value", async () => {
     await log.append([submit("a", "mark"), assign(["a", "mark"])]);
 
-    await keep(["a", 1, 10], ["a", 1, 62.5]);
+    await writeProgress(["a", 1, 10], ["a", 1, 62.5]);
 
     expect((await taskOf(log, "a")).progress).toBe(62.5);
   });
 
   it("can be written before Redis has applied the assignment", async () => {
     await log.append([submit("mark"), assign(["mark"])]);
-    await keep(["a", 2, 10]);
+    await writeProgress(["a", 2, 10]);
 
     await log.append([submit("a"), assign(["a"])]);
 
@@ -46,7 +54,7 @@ describe("progress", () => {
     await log.append([submit("a", "b", "mark"), assign(["a", "b", "mark"])]);
     await log.append(finish(dead("b", 1)));
 
-    await keep(["a", 7, 10], ["b", 1, 20], ["unknown", 1, 30]);
+    await writeProgress(["a", 7, 10], ["b", 1, 20], ["unknown", 1, 30]);
 
     expect((await taskOf(log, "a")).progress).toBeUndefined();
     expect((await taskOf(log, "b")).progress).toBe(20);
@@ -55,7 +63,7 @@ describe("progress", () => {
 
   it("is reset for the next attempt and removed with the task", async () => {
     await log.append([submit("a", "mark"), assign(["a", "mark"])]);
-    await keep(["a", 1, 50]);
+    await writeProgress(["a", 1, 50]);
     await log.append(finish(dead("a", 1)));
     expect((await taskOf(log, "a")).progress).toBe(50);
 

@@ -21,7 +21,7 @@ import {
   finish,
   operate,
   overdue,
-  type Kind,
+  type CommandKind,
   promote,
   release,
   retry,
@@ -62,8 +62,8 @@ const task = fc.record({
 type Recipe = (
   atMs: number,
   fenceOf: (id: string) => number,
-  note: (ids: readonly string[]) => void,
-) => Kind;
+  recordAssigned: (ids: readonly string[]) => void,
+) => CommandKind;
 
 const fenceError = fc.oneof({ weight: 5, arbitrary: fc.constant(0) }, fc.constantFrom(-1, 1));
 
@@ -87,9 +87,9 @@ const assignRecipe = fc
     attempt: fc.integer({ min: 1, max: 4 }),
     nodeId: fc.constantFrom("n1", "n2"),
   })
-  .map(({ chosen, ...rest }): Recipe => (_atMs, _fenceOf, note) => {
-    note(chosen);
-    return assign(chosen, rest);
+  .map(({ chosen: chosenIds, ...rest }): Recipe => (_atMs, _fenceOf, recordAssigned) => {
+    recordAssigned(chosenIds);
+    return assign(chosenIds, rest);
   });
 const finishRecipe = fc
   .array(fc.record({ id, fenceError, end: fc.nat(3), soonMs }), { minLength: 1, maxLength: 4 })
@@ -132,8 +132,11 @@ const expireRecipe = fc
     keyLimit: fc.nat(2),
   })
   .map(({ rules, limit, keyLimit }): Recipe => (atMs) => {
-    const made = rules.map(({ ageMs, ...rule }) => ({ ...rule, endedBeforeMs: atMs - ageMs }));
-    return { $case: "expire", value: { limit, rules: made, keyLimit } };
+    const builtRules = rules.map(({ ageMs, ...rule }) => ({
+      ...rule,
+      endedBeforeMs: atMs - ageMs,
+    }));
+    return { $case: "expire", value: { limit, rules: builtRules, keyLimit } };
   });
 
 /** Uses few operation ids, so that duplicates occur both before and after expiry. */
@@ -147,10 +150,10 @@ const operateRecipe = fc
     ),
     what: fc.nat(3),
   })
-  .map(({ operationId, lifetimeMs, chosen, what }): Recipe => (atMs) => {
-    const onlyDead: Kind = { $case: "retry", value: { taskIds: chosen, onlyDead: true } };
-    const kinds = [cancel(...chosen), retry(...chosen), onlyDead, drop(...chosen)];
-    return operate(operationId, atMs + lifetimeMs, kinds[what] ?? cancel(...chosen));
+  .map(({ operationId, lifetimeMs, chosen: chosenIds, what: commandIndex }): Recipe => (atMs) => {
+    const onlyDead: CommandKind = { $case: "retry", value: { taskIds: chosenIds, onlyDead: true } };
+    const kinds = [cancel(...chosenIds), retry(...chosenIds), onlyDead, drop(...chosenIds)];
+    return operate(operationId, atMs + lifetimeMs, kinds[commandIndex] ?? cancel(...chosenIds));
   });
 
 const recipe = fc.oneof(
@@ -159,9 +162,9 @@ const recipe = fc.oneof(
   {
     weight: 2,
     arbitrary: ids.map(
-      (chosen): Recipe =>
+      (chosenIds): Recipe =>
         () =>
-          overdue(...chosen),
+          overdue(...chosenIds),
     ),
   },
   {
@@ -175,9 +178,9 @@ const recipe = fc.oneof(
   {
     weight: 1,
     arbitrary: ids.map(
-      (chosen): Recipe =>
+      (chosenIds): Recipe =>
         () =>
-          drop(...chosen),
+          drop(...chosenIds),
     ),
   },
   { weight: 4, arbitrary: submitRecipe },
@@ -187,17 +190,17 @@ const recipe = fc.oneof(
   {
     weight: 1,
     arbitrary: ids.map(
-      (chosen): Recipe =>
+      (chosenIds): Recipe =>
         () =>
-          cancel(...chosen),
+          cancel(...chosenIds),
     ),
   },
   {
     weight: 2,
     arbitrary: ids.map(
-      (chosen): Recipe =>
+      (chosenIds): Recipe =>
         () =>
-          retry(...chosen),
+          retry(...chosenIds),
     ),
   },
   {
@@ -211,7 +214,7 @@ const recipe = fc.oneof(
 );
 
 const maybe = <T>(value: fc.Arbitrary<T>) => fc.option(value, { nil: undefined, freq: 2 });
-const someData = fc.constantFrom(
+const dataValue = fc.constantFrom(
   "1",
   "2",
   JSON.stringify("a".repeat(900)),
@@ -221,7 +224,7 @@ const someData = fc.constantFrom(
 const keyedSubmitRecipe = fc
   .record({
     task,
-    data: someData,
+    data: dataValue,
     debounce: maybe(
       fc.record({ key: fc.constantFrom("d1", "d2"), delayMs: soonMs, maxDelayMs: maybe(soonMs) }),
     ),
@@ -229,16 +232,20 @@ const keyedSubmitRecipe = fc
     keyScope: maybe(fc.constantFrom(KeyScope.QUEUE, KeyScope.TYPE)),
     countedByQueue: maybe(fc.constant(true)),
   })
-  .map(({ task: { delayMs, ...base }, ...more }): Recipe => (atMs) => {
-    const times = { createdAtMs: atMs, runAtMs: atMs + (more.debounce?.delayMs ?? delayMs) };
-    const alone = { after: [], uniqueKey: more.debounce ? "" : base.uniqueKey, queueRetention: {} };
-    return submit(definition(base.id, { ...base, ...more, ...times, ...alone }));
+  .map(({ task: { delayMs, ...base }, ...overrides }): Recipe => (atMs) => {
+    const times = { createdAtMs: atMs, runAtMs: atMs + (overrides.debounce?.delayMs ?? delayMs) };
+    const independent = {
+      after: [],
+      uniqueKey: overrides.debounce ? "" : base.uniqueKey,
+      queueRetention: {},
+    };
+    return submit(definition(base.id, { ...base, ...overrides, ...times, ...independent }));
   });
 
 const editRecipe = fc
   .record({
     id,
-    data: maybe(someData),
+    data: maybe(dataValue),
     priority: maybe(fc.nat(2)),
     delayMs: maybe(soonMs),
     key: fc.nat(),
@@ -293,7 +300,7 @@ function logOf(command: fc.Arbitrary<Recipe>): fc.Arbitrary<readonly CommittedEn
           make(
             atMs,
             (taskId) => fences.get(taskId) ?? 1,
-            (chosen) => chosen.forEach((taskId) => fences.set(taskId, index)),
+            (chosenIds) => chosenIds.forEach((taskId) => fences.set(taskId, index)),
           ),
         );
         return kinds.length === 0
@@ -303,15 +310,15 @@ function logOf(command: fc.Arbitrary<Recipe>): fc.Arbitrary<readonly CommittedEn
     });
 }
 
-/** Splits a log into pieces, cycling through the lengths in `places`. */
-export function cuts(
+/** Splits a log into pieces, cycling through the lengths in `lengths`. */
+export function splitLog(
   log: readonly CommittedEntry[],
-  places: readonly number[],
+  lengths: readonly number[],
 ): CommittedEntry[][] {
   const pieces: CommittedEntry[][] = [];
   let start = 0;
   for (let i = 0; start < log.length; i++) {
-    const length = places[i % Math.max(1, places.length)] ?? 1;
+    const length = lengths[i % Math.max(1, lengths.length)] ?? 1;
     pieces.push(log.slice(start, start + length));
     start += length;
   }

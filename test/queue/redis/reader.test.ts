@@ -27,7 +27,7 @@ withFreshRedis((freshRedis, freshLog) => {
 });
 
 /** Returns the ids on each page, following the cursor to the end. */
-async function pages(query: ListQuery): Promise<string[][]> {
+async function listPages(query: ListQuery): Promise<string[][]> {
   const found: string[][] = [];
   let cursor: string | undefined;
   do {
@@ -47,11 +47,11 @@ describe("list", () => {
   it("returns the newest first, in pages, with no empty last page", async () => {
     await log.append(submit("a", "b"));
     await log.append(submit("c", "d", "e", "f"));
-    expect(await pages({ limit: 4 })).toEqual([
+    expect(await listPages({ limit: 4 })).toEqual([
       ["f", "e", "d", "c"],
       ["b", "a"],
     ]);
-    expect(await pages({ limit: 3 })).toEqual([
+    expect(await listPages({ limit: 3 })).toEqual([
       ["f", "e", "d"],
       ["c", "b", "a"],
     ]);
@@ -65,7 +65,7 @@ describe("list", () => {
       finish(completed("c", 1), dead("d", 1)),
     ]);
     const ids = async (status: TaskStatus) =>
-      (await pages({ statuses: [status], limit: 10 })).flat();
+      (await listPages({ statuses: [status], limit: 10 })).flat();
     expect(await ids(TaskStatus.PENDING)).toEqual(["p2", "p1"]);
     expect(await ids(TaskStatus.RUNNING)).toEqual(["r"]);
     expect(await ids(TaskStatus.COMPLETED)).toEqual(["c"]);
@@ -73,39 +73,41 @@ describe("list", () => {
     expect(await ids(TaskStatus.CANCELLED)).toEqual(["x"]);
     expect(await ids(TaskStatus.SCHEDULED)).toEqual(["s"]);
     expect(await ids(TaskStatus.FAILED)).toEqual([]);
-    expect((await pages({ limit: 10 })).flat()).toHaveLength(7);
+    expect((await listPages({ limit: 10 })).flat()).toHaveLength(7);
   });
 
   it("merges pending tasks of many queues and priorities by age", async () => {
     await submitMany(60, (i) => ({ queue: `q${i % 7}`, priority: i % 10 }));
-    const all = (await pages({ statuses: [TaskStatus.PENDING], limit: 7 })).flat();
+    const all = (await listPages({ statuses: [TaskStatus.PENDING], limit: 7 })).flat();
     expect(all).toEqual(Array.from({ length: 60 }, (_, i) => `t${59 - i}`));
-    const one = (await pages({ statuses: [TaskStatus.PENDING], queues: ["q3"], limit: 2 })).flat();
-    expect(one).toEqual(["t59", "t52", "t45", "t38", "t31", "t24", "t17", "t10", "t3"]);
+    const singleQueue = (
+      await listPages({ statuses: [TaskStatus.PENDING], queues: ["q3"], limit: 2 })
+    ).flat();
+    expect(singleQueue).toEqual(["t59", "t52", "t45", "t38", "t31", "t24", "t17", "t10", "t3"]);
   });
 
   it("filters by type and queue", async () => {
     await submitMany(40, (i) => ({ type: i % 2 === 0 ? "even" : "odd", queue: `q${i % 4}` }));
-    const found = await pages({ types: ["even"], queues: ["q2"], limit: 4 });
+    const found = await listPages({ types: ["even"], queues: ["q2"], limit: 4 });
     expect(found).toEqual([
       ["t38", "t34", "t30", "t26"],
       ["t22", "t18", "t14", "t10"],
       ["t6", "t2"],
     ]);
-    expect((await pages({ types: ["none"], limit: 4 })).flat()).toEqual([]);
+    expect((await listPages({ types: ["none"], limit: 4 })).flat()).toEqual([]);
   });
 
   it("limits its search time, reports its progress and still reaches a rare task", async () => {
     await submitMany(150, (i) => ({ type: i === 3 ? "rare" : "common" }));
     const rare = { types: ["rare"], limit: 10, waitLimitMs: 0 };
-    expect(await pages(rare)).toEqual([[], [], ["t3"]]);
+    expect(await listPages(rare)).toEqual([[], [], ["t3"]]);
     expect(await log.reader.list(rare)).toMatchObject({ tasks: [], searched: 64 });
   });
 
   it("ends a page early if it would be too large", async () => {
     const data = JSON.stringify("x".repeat(3_000_000));
     for (const id of ["a", "b", "c"]) await log.append(submit(definition(id, { data })));
-    expect(await pages({ limit: 10 })).toEqual([["c", "b"], ["a"]]);
+    expect(await listPages({ limit: 10 })).toEqual([["c", "b"], ["a"]]);
   });
 
   it("neither repeats nor skips a task when others change between pages", async () => {
@@ -132,13 +134,13 @@ describe("a read that must reflect an entry", () => {
   it("fails on a server that has not applied it", async () => {
     await log.append(submit("a"));
     const read = () => log.reader.getTask("a");
-    expect((await log.reader.reflecting(1, read))?.id).toBe("a");
-    await expect(log.reader.reflecting(2, read)).rejects.toThrow(RedisBehind);
+    expect((await log.reader.readAtIndex(1, read))?.id).toBe("a");
+    await expect(log.reader.readAtIndex(2, read)).rejects.toThrow(RedisBehind);
     await redis.flushall();
-    await expect(log.reader.reflecting(1, read)).rejects.toThrow(
+    await expect(log.reader.readAtIndex(1, read)).rejects.toThrow(
       "reflects entry 0 and has not reached 1",
     );
-    expect(await log.reader.reflecting(0, read)).toBeUndefined();
+    expect(await log.reader.readAtIndex(0, read)).toBeUndefined();
   });
 });
 

@@ -26,8 +26,8 @@ withFreshRedis((freshRedis, freshLog) => {
   log = freshLog;
 });
 
-const LARGE = JSON.stringify("x".repeat(2_000));
-const ids = async (status: TaskStatus) =>
+const LARGE_VALUE = JSON.stringify("x".repeat(2_000));
+const idsWithStatus = async (status: TaskStatus) =>
   (await log.reader.list({ statuses: [status], limit: 100 })).tasks.map(({ id }) => id).sort();
 /** Returns the keys that end with the task's id. */
 const keysOf = async (id: string) =>
@@ -41,7 +41,7 @@ const rule = (status: TaskStatus, endedBeforeMs: number, maxCount = 1_000) => ({
 describe("drop", () => {
   it("removes only dead tasks, with all their keys", async () => {
     await log.append([
-      submit(definition("a", { data: LARGE }), "b", "c"),
+      submit(definition("a", { data: LARGE_VALUE }), "b", "c"),
       assign(["a", "b"]),
       finish(dead("a", 1), completed("b", 1)),
     ]);
@@ -50,7 +50,7 @@ describe("drop", () => {
 
     expect(await log.reader.getTask("a")).toBeUndefined();
     expect(await keysOf("a")).toEqual([]);
-    expect(await ids(TaskStatus.DEAD)).toEqual([]);
+    expect(await idsWithStatus(TaskStatus.DEAD)).toEqual([]);
     expect((await log.reader.list({ limit: 10 })).tasks.map(({ id }) => id)).toEqual(["c", "b"]);
     expect(await log.reader.counts()).toMatchObject({ dead: 0, completed: 1, pending: 1 });
   });
@@ -62,11 +62,11 @@ describe("drop", () => {
       drop("a"),
       expire(10, rule(TaskStatus.DEAD, 2 * AT_MS)),
     ]);
-    expect(await ids(TaskStatus.DEAD)).toEqual(["a"]);
+    expect(await idsWithStatus(TaskStatus.DEAD)).toEqual(["a"]);
 
     await log.append([settle(10), drop("a")]);
 
-    expect(await ids(TaskStatus.DEAD)).toEqual([]);
+    expect(await idsWithStatus(TaskStatus.DEAD)).toEqual([]);
     expect((await log.reader.getTask("b"))?.status).toBe(TaskStatus.CANCELLED);
   });
 
@@ -75,50 +75,50 @@ describe("drop", () => {
 
     await log.append([retry("a"), drop("a", "b"), submit("b")]);
 
-    expect(await ids(TaskStatus.PENDING)).toEqual(["a", "b"]);
+    expect(await idsWithStatus(TaskStatus.PENDING)).toEqual(["a", "b"]);
     expect(await log.reader.counts()).toMatchObject({ dead: 0, pending: 2 });
   });
 });
 
 describe("expire", () => {
-  const end = (id: string, fence: number, finishedAtMs: number) => ({
-    ...completed(id, fence, LARGE),
+  const completionAt = (id: string, fence: number, finishedAtMs: number) => ({
+    ...completed(id, fence, LARGE_VALUE),
     finishedAtMs,
   });
-  async function endedAt(...times: readonly number[]): Promise<void> {
+  async function completeTasksAt(...times: readonly number[]): Promise<void> {
     const names = times.map((_, i) => `t${i}`);
     await log.append([submit(...names), assign(names)]);
-    await log.append(finish(...times.map((ms, i) => end(`t${i}`, 1, AT_MS + ms))));
+    await log.append(finish(...times.map((ms, i) => completionAt(`t${i}`, 1, AT_MS + ms))));
   }
 
   it("removes tasks that finished before the cutoff, with their large results", async () => {
-    await endedAt(30, 10, 20);
+    await completeTasksAt(30, 10, 20);
 
     await log.append(expire(10, rule(TaskStatus.COMPLETED, AT_MS + 20)));
 
-    expect(await ids(TaskStatus.COMPLETED)).toEqual(["t0", "t2"]);
+    expect(await idsWithStatus(TaskStatus.COMPLETED)).toEqual(["t0", "t2"]);
     expect(await keysOf("t1")).toEqual([]);
   });
 
   it("removes the earliest finished tasks beyond maxCount", async () => {
-    await endedAt(30, 10, 20, 40);
+    await completeTasksAt(30, 10, 20, 40);
 
     await log.append(expire(10, rule(TaskStatus.COMPLETED, 0, 1)));
 
-    expect(await ids(TaskStatus.COMPLETED)).toEqual(["t3"]);
+    expect(await idsWithStatus(TaskStatus.COMPLETED)).toEqual(["t3"]);
   });
 
   it("removes at most its limit across all rules, and continues in the next command", async () => {
-    await endedAt(10, 20, 30);
+    await completeTasksAt(10, 20, 30);
     await log.append([submit("c"), cancel("c")]);
     const rules = [rule(TaskStatus.COMPLETED, AT_MS + 99), rule(TaskStatus.CANCELLED, AT_MS + 99)];
 
     await log.append(expire(2, ...rules));
-    expect(await ids(TaskStatus.COMPLETED)).toEqual(["t2"]);
+    expect(await idsWithStatus(TaskStatus.COMPLETED)).toEqual(["t2"]);
     await log.append(expire(2, ...rules));
 
     expect(await redis.keys("*:task:*")).toEqual([]);
-    expect(await log.reader.ended()).toEqual(
+    expect(await log.reader.finishedSets()).toEqual(
       [TaskStatus.COMPLETED, TaskStatus.DEAD, TaskStatus.CANCELLED].map((status) => ({
         status,
         count: 0,
@@ -131,14 +131,14 @@ describe("expire", () => {
     await log.append([submit("a", "b"), cancel("a")]);
     await log.append([retry("a"), expire(9, rule(TaskStatus.CANCELLED, AT_MS + 99))]);
 
-    expect(await ids(TaskStatus.PENDING)).toEqual(["a", "b"]);
+    expect(await idsWithStatus(TaskStatus.PENDING)).toEqual(["a", "b"]);
   });
 
   it("counts a task that was retried and cancelled in one entry only as cancelled", async () => {
     await log.append([submit("a"), assign(["a"]), finish(dead("a", 1))]);
     await log.append([retry("a"), cancel("a")]);
 
-    const ended = (await log.reader.ended()).map(({ status, count }) => [status, count]);
+    const ended = (await log.reader.finishedSets()).map(({ status, count }) => [status, count]);
     expect(ended).toContainEqual([TaskStatus.DEAD, 0]);
     expect(ended).toContainEqual([TaskStatus.CANCELLED, 1]);
   });
@@ -147,8 +147,8 @@ describe("expire", () => {
     await log.append([submit(definition("a", { idempotencyKey: "k" })), cancel("a")]);
     await log.append(expire(9, rule(TaskStatus.CANCELLED, AT_MS + 99)));
 
-    const again = await log.append(submit(definition("b", { idempotencyKey: "k" })));
+    const resubmitted = await log.append(submit(definition("b", { idempotencyKey: "k" })));
 
-    expect(again.duplicates).toEqual([{ id: "b", existingId: "a" }]);
+    expect(resubmitted.duplicates).toEqual([{ id: "b", existingId: "a" }]);
   });
 });

@@ -8,20 +8,20 @@ import { IDEMPOTENCY_WINDOW_MS } from "../../../src/queue/state/definition-rules
 import { RedisServer } from "../../support/redis-server.js";
 import { AppliedLog } from "./applied-log.js";
 import { TaskModel } from "./model.js";
-import { cuts, modelledLog, randomLog } from "./random-log.js";
+import { splitLog, modelledLog, randomLog } from "./random-log.js";
 
 /**
  * A small sorted set's encoding depends on its past size, which varies with batching. Forcing one encoding
  * makes equal sets byte-identical.
  */
-const ONE_LAYOUT = ["--zset-max-listpack-entries", "0"];
+const FIXED_ENCODING_ARGS = ["--zset-max-listpack-entries", "0"];
 
 const servers: RedisServer[] = [];
 const clients: Redis[] = [];
 
 beforeAll(async () => {
   for (let i = 0; i < 2; i++) {
-    const server = await RedisServer.start({ args: ONE_LAYOUT });
+    const server = await RedisServer.start({ args: FIXED_ENCODING_ARGS });
     servers.push(server);
     clients.push(new Redis(server.url));
   }
@@ -31,23 +31,23 @@ afterAll(async () => {
   for (const server of servers) await server.stop();
 });
 
-async function freshLog(which: number): Promise<AppliedLog> {
-  const client = clients[which];
+async function freshLog(serverIndex: number): Promise<AppliedLog> {
+  const client = clients[serverIndex];
   if (client === undefined) throw new Error("no such Redis");
   await client.flushall();
   return new AppliedLog(client, "test");
 }
 
 /** Returns every key with its serialized value. */
-async function dump(which: number): Promise<Map<string, string>> {
-  const client = clients[which];
+async function dump(serverIndex: number): Promise<Map<string, string>> {
+  const client = clients[serverIndex];
   if (client === undefined) throw new Error("no such Redis");
   const keys = (await client.keys("*")).sort();
   const values = await Promise.all(keys.map((key) => client.dumpBuffer(key)));
   return new Map(keys.map((key, i) => [key, values[i]?.toString("hex") ?? ""]));
 }
 
-function tell(outcomes: readonly ApplyOutcome[]): string[] {
+function describeOutcomes(outcomes: readonly ApplyOutcome[]): string[] {
   return outcomes
     .flatMap((outcome) => [
       ...outcome.duplicates.map((item) => `duplicate ${item.id} ${item.existingId}`),
@@ -64,11 +64,11 @@ function tell(outcomes: readonly ApplyOutcome[]): string[] {
 }
 
 describe("a random log", () => {
-  const pieces = fc.array(fc.integer({ min: 1, max: 20 }), { minLength: 1, maxLength: 8 });
+  const pieceLengths = fc.array(fc.integer({ min: 1, max: 20 }), { minLength: 1, maxLength: 8 });
 
   it("produces the same states and outcomes as the model", async () => {
     await fc.assert(
-      fc.asyncProperty(modelledLog, pieces, async (log, places) => {
+      fc.asyncProperty(modelledLog, pieceLengths, async (log, lengths) => {
         const model = new TaskModel(IDEMPOTENCY_WINDOW_MS);
         for (const { index, batch } of log) {
           for (const { kind } of batch?.commands ?? []) {
@@ -77,17 +77,26 @@ describe("a random log", () => {
           model.closeEntry();
         }
         const { applier, reader } = await freshLog(0);
-        const told: string[] = [];
-        for (const piece of cuts(log, places)) told.push(...tell(await applier.apply(piece)));
+        const reported: string[] = [];
+        for (const piece of splitLog(log, lengths))
+          reported.push(...describeOutcomes(await applier.apply(piece)));
 
-        expect(told.sort()).toEqual([...model.told].sort());
+        expect(reported.sort()).toEqual([...model.reported].sort());
         const ids = [...model.tasks.keys()];
         const tasks = await reader.getTasks(ids);
         for (const [i, id] of ids.entries()) {
           const known = model.tasks.get(id);
           if (known === undefined) throw new Error(`no task ${id} in the model`);
-          const { losses, lapses, ended, endedAtMs, deadlineAtMs, waitsFor, cancels, ...visible } =
-            known;
+          const {
+            losses,
+            lapses,
+            ended,
+            endedAtMs,
+            deadlineAtMs,
+            waitsFor,
+            cancelsOnDependencyFailure: cancels,
+            ...visible
+          } = known;
           expect(tasks[i]).toMatchObject({ id, ...visible });
           expect(tasks[i]?.deadlineAtMs).toBe(deadlineAtMs || undefined);
           const isScheduled = known.status === TaskStatus.SCHEDULED;
@@ -106,15 +115,16 @@ describe("a random log", () => {
 
   it("produces the same bytes however it is split into batches", async () => {
     await fc.assert(
-      fc.asyncProperty(randomLog, pieces, pieces, async (log, placesA, placesB) => {
-        const told: string[][] = [];
-        for (const [which, places] of [placesA, placesB].entries()) {
-          const { applier } = await freshLog(which);
+      fc.asyncProperty(randomLog, pieceLengths, pieceLengths, async (log, lengthsA, lengthsB) => {
+        const reported: string[][] = [];
+        for (const [serverIndex, lengths] of [lengthsA, lengthsB].entries()) {
+          const { applier } = await freshLog(serverIndex);
           const outcomes: ApplyOutcome[] = [];
-          for (const piece of cuts(log, places)) outcomes.push(...(await applier.apply(piece)));
-          told.push(outcomes.map((outcome) => JSON.stringify(outcome)));
+          for (const piece of splitLog(log, lengths))
+            outcomes.push(...(await applier.apply(piece)));
+          reported.push(outcomes.map((outcome) => JSON.stringify(outcome)));
         }
-        expect(told[1]).toEqual(told[0]);
+        expect(reported[1]).toEqual(reported[0]);
         expect(await dump(1)).toEqual(await dump(0));
       }),
       { numRuns: 60 },
@@ -171,13 +181,13 @@ async function expectSetsToAgree(reader: AppliedLog["reader"], model: TaskModel)
   const live = [...model.tasks].filter(([, { status }]) => {
     return [TaskStatus.SCHEDULED, TaskStatus.PENDING, TaskStatus.RUNNING].includes(status);
   });
-  const limited = live.filter(([, { deadlineAtMs }]) => deadlineAtMs > 0).map(([id]) => id);
+  const withDeadline = live.filter(([, { deadlineAtMs }]) => deadlineAtMs > 0).map(([id]) => id);
   const { overdue } = await reader.deadlines(Number.MAX_SAFE_INTEGER, 100);
-  expect([...overdue].sort()).toEqual(limited.sort());
-  const holders = live.flatMap(([id, { uniqueKey }]) =>
+  expect([...overdue].sort()).toEqual(withDeadline.sort());
+  const keyOwners = live.flatMap(([id, { uniqueKey }]) =>
     uniqueKey === "" ? [] : [[uniqueKey, id]],
   );
-  const found = await reader.holders(["u1", "u2"]);
-  expect([...found].sort()).toEqual(holders.sort());
+  const found = await reader.uniqueKeyOwners(["u1", "u2"]);
+  expect([...found].sort()).toEqual(keyOwners.sort());
   expect(await reader.isSettling()).toBe(model.settling.size > 0);
 }

@@ -4,7 +4,7 @@ import fc from "fast-check";
 import type { Redis } from "ioredis";
 import { describe, expect, it } from "vitest";
 import { TaskStatus } from "../../../src/gen/mesh/v1/task.js";
-import { NOT_WHOLE } from "../../../src/queue/redis/apply/applied-value.js";
+import { PARTIALLY_UPDATED } from "../../../src/queue/redis/apply/applied-value.js";
 import { type AuditFinding, RedisAudit } from "../../../src/queue/redis/audit.js";
 import { type DumpPiece, RedisDump } from "../../../src/queue/redis/dump.js";
 import { AppliedIndexMismatch, RestoreInterrupted } from "../../../src/queue/redis/errors.js";
@@ -27,8 +27,8 @@ import { taskOf } from "./fresh-redis.js";
 import { randomLog } from "./random-log.js";
 import { type LoggedRedis, stateOf, withTwoRedis } from "./stored-content.js";
 
-const fresh = withTwoRedis();
-const never = new AbortController().signal;
+const freshRedis = withTwoRedis();
+const neverAborted = new AbortController().signal;
 
 async function piecesOf({ redis, log }: LoggedRedis, maxItemsPerPiece = 2): Promise<DumpPiece[]> {
   const dump = await RedisDump.begin({ redis, keys: log.keys, maxItemsPerPiece });
@@ -40,22 +40,22 @@ async function piecesOf({ redis, log }: LoggedRedis, maxItemsPerPiece = 2): Prom
 function restore(
   { redis, log }: LoggedRedis,
   content: Iterable<DumpPiece> | AsyncIterable<DumpPiece>,
-  { index = 10, found = 0, leaderTerm = 5, hasCompletedTasks = false } = {},
+  { index = 10, foundIndex = 0, leaderTerm = 5, hasCompletedTasks = false } = {},
 ): Promise<void> {
   const source = { index, term: 1, content, hasCompletedTasks };
-  const options = { found, leaderTerm, signal: never };
+  const options = { foundIndex, leaderTerm, signal: neverAborted };
   return new RedisRestorer(redis, log.keys).restore(source, options);
 }
 
 /** Wraps a client so that script call number `call` fails, before or after it executes. */
-function breaking(redis: Redis, call: number, isDone: boolean): Redis {
+function failingAtCall(redis: Redis, call: number, failsAfterExecution: boolean): Redis {
   let calls = 0;
   return new Proxy(redis, {
     get(target, name) {
       if (name !== "callBuffer") return Reflect.get(target, name) as unknown;
       return async (...args: Parameters<Redis["callBuffer"]>): Promise<unknown> => {
         const breaks = calls++ === call;
-        if (breaks && !isDone) throw new Error("connection lost");
+        if (breaks && !failsAfterExecution) throw new Error("connection lost");
         const reply = await target.callBuffer(...args);
         if (breaks) throw new Error("connection lost");
         return reply;
@@ -65,23 +65,27 @@ function breaking(redis: Redis, call: number, isDone: boolean): Redis {
 }
 
 /** Returns the audit's findings. */
-async function contradictionsIn({ redis, log }: LoggedRedis): Promise<AuditFinding[]> {
+async function auditFindings({ redis, log }: LoggedRedis): Promise<AuditFinding[]> {
   const found: AuditFinding[] = [];
-  const audit = new RedisAudit({ redis, keys: log.keys, onFinding: (one) => found.push(one) });
-  await audit.walk(never);
-  await audit.counts(never);
+  const audit = new RedisAudit({
+    redis,
+    keys: log.keys,
+    onFinding: (original) => found.push(original),
+  });
+  await audit.checkAll(neverAborted);
+  await audit.counts(neverAborted);
   return found;
 }
 
-async function everyKey(redis: Redis): Promise<Map<string, string>> {
+async function dumpAllKeys(redis: Redis): Promise<Map<string, string>> {
   const keys = (await redis.keys("*")).sort();
   const values = await Promise.all(keys.map((key) => redis.dumpBuffer(key)));
   return new Map(keys.map((key, i) => [key, values[i]?.toString("hex") ?? ""]));
 }
 
 /** Appends ten entries that create tasks in various states, with large data and an idempotency key. */
-async function someTasks(one: LoggedRedis): Promise<void> {
-  const { log } = one;
+async function seedTasks(original: LoggedRedis): Promise<void> {
+  const { log } = original;
   const large = definition("large", { data: JSON.stringify("large".repeat(500)) });
   const keyed = definition("keyed", { idempotencyKey: "k" });
   await log.append(submit("a", "b", "c", "d", large, keyed));
@@ -93,7 +97,7 @@ async function someTasks(one: LoggedRedis): Promise<void> {
 
 describe("restoring Redis from a snapshot", () => {
   it("does not bring back a deleted task that a stale Redis still has", async () => {
-    const [current, stale] = [await fresh(0), await fresh(1)];
+    const [current, stale] = [await freshRedis(0), await freshRedis(1)];
     for (const { log } of [current, stale]) {
       await log.append([
         submit("a", "b"),
@@ -108,7 +112,11 @@ describe("restoring Redis from a snapshot", () => {
       }),
     );
 
-    await restore(stale, await piecesOf(current), { index: 2, found: 1, hasCompletedTasks: true });
+    await restore(stale, await piecesOf(current), {
+      index: 2,
+      foundIndex: 1,
+      hasCompletedTasks: true,
+    });
 
     expect([...(await stale.log.reader.existing(["a", "b"]))]).toEqual(["b"]);
   });
@@ -117,41 +125,42 @@ describe("restoring Redis from a snapshot", () => {
     await fc.assert(
       fc.asyncProperty(randomLog, fc.nat(59), fc.nat(59), async (log, to, from) => {
         const index = Math.min(to, log.length);
-        const behind = Math.min(from, index);
-        const one = await fresh(0);
-        await one.log.applier.apply(log.slice(0, index));
-        const content = await piecesOf(one);
-        const other = await fresh(1);
-        await other.log.applier.apply(log.slice(0, behind));
-        const endedBefore = await other.redis.zrange(other.log.keys.completed, 0, "-1");
+        const laggingIndex = Math.min(from, index);
+        const original = await freshRedis(0);
+        await original.log.applier.apply(log.slice(0, index));
+        const content = await piecesOf(original);
+        const target = await freshRedis(1);
+        await target.log.applier.apply(log.slice(0, laggingIndex));
+        const completedBefore = await target.redis.zrange(target.log.keys.completed, 0, "-1");
 
-        await restore(other, content, { index, found: behind });
+        await restore(target, content, { index, foundIndex: laggingIndex });
 
-        const [expected, found] = [await stateOf(one), await stateOf(other)];
+        const [expected, found] = [await stateOf(original), await stateOf(target)];
         const restored = [...found.tasks].filter(
-          ([id]) => expected.tasks.has(id) || !endedBefore.includes(id),
+          ([id]) => expected.tasks.has(id) || !completedBefore.includes(id),
         );
         expect(restored.sort()).toEqual([...expected.tasks].sort());
         expect([...found.keys].sort()).toEqual([...expected.keys].sort());
-        expect(await other.log.applier.appliedIndex()).toBe(index);
-        expect(await other.log.reader.nextScheduledAtMs()).toBe(
-          await one.log.reader.nextScheduledAtMs(),
+        expect(await target.log.applier.appliedIndex()).toBe(index);
+        expect(await target.log.reader.nextScheduledAtMs()).toBe(
+          await original.log.reader.nextScheduledAtMs(),
         );
-        expect(await other.log.reader.pendingQueues()).toEqual(
-          await one.log.reader.pendingQueues(),
+        expect(await target.log.reader.pendingQueues()).toEqual(
+          await original.log.reader.pendingQueues(),
         );
         // Completed tasks stay, unless they were since removed and resubmitted.
-        const kept = await other.redis.zrange(other.log.keys.completed, 0, "-1");
-        const others = (ids: readonly string[]) => ids.filter((id) => !expected.tasks.has(id));
-        expect(others(kept)).toEqual(others(endedBefore));
-        expect(await contradictionsIn(other)).toEqual([]);
+        const retained = await target.redis.zrange(target.log.keys.completed, 0, "-1");
+        const notInSnapshot = (ids: readonly string[]) =>
+          ids.filter((id) => !expected.tasks.has(id));
+        expect(notInSnapshot(retained)).toEqual(notInSnapshot(completedBefore));
+        expect(await auditFindings(target)).toEqual([]);
         for (const key of ["deadlines", "settling"] as const) {
-          const [there, restored] = await Promise.all(
-            [one, other].map(({ redis, log: { keys } }) =>
+          const [originalSet, restored] = await Promise.all(
+            [original, target].map(({ redis, log: { keys } }) =>
               redis.zrange(keys[key], 0, "-1", "WITHSCORES"),
             ),
           );
-          expect(restored).toEqual(there);
+          expect(restored).toEqual(originalSet);
         }
       }),
       { numRuns: 100 },
@@ -159,90 +168,94 @@ describe("restoring Redis from a snapshot", () => {
   });
 
   it("restores a completed task and its result if its dependent is not settled yet", async () => {
-    const one = await fresh(0);
+    const original = await freshRedis(0);
     const result = JSON.stringify("x".repeat(5_000));
-    await one.log.append(submit("first", definition("second", { after: ["first"] })));
-    await one.log.append(assign(["first"]));
-    await one.log.append(finish(completed("first", 2, result)));
-    const content = await piecesOf(one);
-    const other = await fresh(1);
+    await original.log.append(submit("first", definition("second", { after: ["first"] })));
+    await original.log.append(assign(["first"]));
+    await original.log.append(finish(completed("first", 2, result)));
+    const content = await piecesOf(original);
+    const target = await freshRedis(1);
 
-    await restore(other, content, { index: 3 });
+    await restore(target, content, { index: 3 });
 
-    expect((await taskOf(other.log, "first")).result).toBe(result);
-    expect(await other.redis.dumpBuffer(other.log.keys.task("first"))).toEqual(
-      await one.redis.dumpBuffer(one.log.keys.task("first")),
+    expect((await taskOf(target.log, "first")).result).toBe(result);
+    expect(await target.redis.dumpBuffer(target.log.keys.task("first"))).toEqual(
+      await original.redis.dumpBuffer(original.log.keys.task("first")),
     );
-    await other.log.applier.apply([entry(4, [settle()])]);
-    expect((await taskOf(other.log, "second")).status).toBe(TaskStatus.PENDING);
-    expect(await contradictionsIn(other)).toEqual([]);
+    await target.log.applier.apply([entry(4, [settle()])]);
+    expect((await taskOf(target.log, "second")).status).toBe(TaskStatus.PENDING);
+    expect(await auditFindings(target)).toEqual([]);
   });
 
   it("replaces a completed task with the same id, even in another queue", async () => {
-    const [one, other] = [await fresh(0), await fresh(1)];
+    const [original, target] = [await freshRedis(0), await freshRedis(1)];
     const first = [
       entry(1, [submit("again")]),
       entry(2, [assign(["again"])]),
       entry(3, [finish(completed("again", 2, JSON.stringify("x".repeat(5_000))))]),
     ];
-    await one.log.applier.apply(first);
-    await other.log.applier.apply(first);
-    const all = { status: TaskStatus.COMPLETED, endedBeforeMs: 9_000_000_000_000, maxCount: 0 };
+    await original.log.applier.apply(first);
+    await target.log.applier.apply(first);
+    const expireAllRule = {
+      status: TaskStatus.COMPLETED,
+      endedBeforeMs: 9_000_000_000_000,
+      maxCount: 0,
+    };
     const second = submit(definition("again", { queue: "mail" }));
-    await one.log.applier.apply([entry(4, [expire(9, all)]), entry(5, [second])]);
+    await original.log.applier.apply([entry(4, [expire(9, expireAllRule)]), entry(5, [second])]);
 
-    await restore(other, await piecesOf(one), { index: 5, found: 3 });
+    await restore(target, await piecesOf(original), { index: 5, foundIndex: 3 });
 
-    expect(await contradictionsIn(other)).toEqual([]);
-    expect((await taskOf(other.log, "again")).result).toBeUndefined();
-    const names = await new QueueReader(other.redis, other.log.keys).names("", 9);
+    expect(await auditFindings(target)).toEqual([]);
+    expect((await taskOf(target.log, "again")).result).toBeUndefined();
+    const names = await new QueueReader(target.redis, target.log.keys).names("", 9);
     expect(names).toEqual(["default", "mail"]);
   });
 
   it("lets later entries retry dead tasks and finish running attempts", async () => {
-    const one = await fresh(0);
-    await someTasks(one);
-    const content = await piecesOf(one);
-    const other = await fresh(1);
-    await restore(other, content);
+    const original = await freshRedis(0);
+    await seedTasks(original);
+    const content = await piecesOf(original);
+    const target = await freshRedis(1);
+    await restore(target, content);
     const rest = [
       entry(11, [retry("b"), finish(completed("c", 3))]),
       entry(12, [assign(["b", "large"])]),
     ];
 
-    for (const { log } of [one, other]) await log.applier.apply(rest);
+    for (const { log } of [original, target]) await log.applier.apply(rest);
 
-    expect([...(await stateOf(other)).tasks]).toEqual([...(await stateOf(one)).tasks]);
-    expect((await other.log.reader.getTask("c"))?.status).toBe(4);
-    expect((await other.log.reader.getTask("large"))?.data).toContain("largelarge");
+    expect([...(await stateOf(target)).tasks]).toEqual([...(await stateOf(original)).tasks]);
+    expect((await target.log.reader.getTask("c"))?.status).toBe(4);
+    expect((await target.log.reader.getTask("large"))?.data).toContain("largelarge");
   });
 
   it("can be repeated correctly after a failure at any step", { timeout: 60_000 }, async () => {
-    const one = await fresh(0);
-    await someTasks(one);
-    const content = await piecesOf(one);
-    const whole = await fresh(1);
-    await restore(whole, content);
-    const expected = await everyKey(whole.redis);
+    const original = await freshRedis(0);
+    await seedTasks(original);
+    const content = await piecesOf(original);
+    const uninterrupted = await freshRedis(1);
+    await restore(uninterrupted, content);
+    const expected = await dumpAllKeys(uninterrupted.redis);
 
     let breaks = 0;
     for (let call = 0; ; call++) {
-      for (const isDone of [false, true]) {
-        const other = await fresh(1);
-        const redis = breaking(other.redis, call, isDone);
-        const first = await restore({ ...other, redis }, content).catch((error: unknown) => error);
+      for (const failsAfterExecution of [false, true]) {
+        const target = await freshRedis(1);
+        const redis = failingAtCall(target.redis, call, failsAfterExecution);
+        const first = await restore({ ...target, redis }, content).catch((error: unknown) => error);
         if (first === undefined) {
           expect(breaks).toBeGreaterThan(20);
           return;
         }
         breaks += 1;
-        const found = await other.log.applier.appliedIndex();
-        if (found === NOT_WHOLE) {
-          const late = other.log.applier.apply([entry(1, [submit("x")])]);
-          await expect(late).rejects.toMatchObject({ applied: NOT_WHOLE });
+        const found = await target.log.applier.appliedIndex();
+        if (found === PARTIALLY_UPDATED) {
+          const late = target.log.applier.apply([entry(1, [submit("x")])]);
+          await expect(late).rejects.toMatchObject({ applied: PARTIALLY_UPDATED });
         }
-        if (found !== 10) await restore(other, content, { found });
-        expect(await everyKey(other.redis)).toEqual(expected);
+        if (found !== 10) await restore(target, content, { foundIndex: found });
+        expect(await dumpAllKeys(target.redis)).toEqual(expected);
       }
     }
   });
@@ -250,40 +263,41 @@ describe("restoring Redis from a snapshot", () => {
   it.each(["emptied", "lost its last step", "taken over by a later leader"] as const)(
     "is interrupted if Redis changed between steps: %s",
     async (change) => {
-      const one = await fresh(0);
-      await someTasks(one);
-      const content = await piecesOf(one);
-      const other = await fresh(1);
-      const disturbed = async function* (): AsyncGenerator<DumpPiece> {
-        for (const [at, piece] of content.entries()) {
-          if (at === 2 && change === "emptied") await other.redis.flushall();
-          if (at === 2 && change === "lost its last step") {
-            await other.redis.hincrby(other.log.keys.restoring, "step", -1);
+      const original = await freshRedis(0);
+      await seedTasks(original);
+      const content = await piecesOf(original);
+      const target = await freshRedis(1);
+      const interruptedContent = async function* (): AsyncGenerator<DumpPiece> {
+        for (const [position, piece] of content.entries()) {
+          if (position === 2 && change === "emptied") await target.redis.flushall();
+          if (position === 2 && change === "lost its last step") {
+            await target.redis.hincrby(target.log.keys.restoring, "step", -1);
           }
-          if (at === 2 && change === "taken over by a later leader") {
-            await restore(other, content, { found: NOT_WHOLE, leaderTerm: 6 });
+          if (position === 2 && change === "taken over by a later leader") {
+            await restore(target, content, { foundIndex: PARTIALLY_UPDATED, leaderTerm: 6 });
           }
           yield piece;
         }
       };
 
-      await expect(restore(other, disturbed())).rejects.toThrow(RestoreInterrupted);
+      await expect(restore(target, interruptedContent())).rejects.toThrow(RestoreInterrupted);
 
-      const found = await other.log.applier.appliedIndex();
-      if (change !== "taken over by a later leader") await restore(other, content, { found });
-      expect([...(await stateOf(other)).tasks]).toEqual([...(await stateOf(one)).tasks]);
+      const found = await target.log.applier.appliedIndex();
+      if (change !== "taken over by a later leader")
+        await restore(target, content, { foundIndex: found });
+      expect([...(await stateOf(target)).tasks]).toEqual([...(await stateOf(original)).tasks]);
     },
   );
 
   it("is rejected for a leader of an earlier term, or if entries were applied meanwhile", async () => {
-    const one = await fresh(0);
-    await someTasks(one);
-    const content = await piecesOf(one);
+    const original = await freshRedis(0);
+    await seedTasks(original);
+    const content = await piecesOf(original);
 
-    await expect(restore(one, content, { found: 3 })).rejects.toThrow(RestoreInterrupted);
-    await one.redis.hset(one.log.keys.restoring, "term", 7, "token", "other", "step", 0);
-    const late = restore(one, content, { found: NOT_WHOLE, leaderTerm: 6 });
+    await expect(restore(original, content, { foundIndex: 3 })).rejects.toThrow(RestoreInterrupted);
+    await original.redis.hset(original.log.keys.restoring, "term", 7, "token", "other", "step", 0);
+    const late = restore(original, content, { foundIndex: PARTIALLY_UPDATED, leaderTerm: 6 });
     await expect(late).rejects.toThrow(RestoreInterrupted);
-    await expect(one.log.applier.apply([entry(11, [])])).rejects.toThrow(AppliedIndexMismatch);
+    await expect(original.log.applier.apply([entry(11, [])])).rejects.toThrow(AppliedIndexMismatch);
   });
 });

@@ -5,7 +5,7 @@ import { inlineConstants, RedisScript } from "../../../src/queue/redis/script.js
 import { withFreshRedis } from "./fresh-redis.js";
 
 /** Lua allows 200 local variables per scope. This many must stay free for future additions. */
-const ROOM = 40;
+const SPARE_LOCALS = 40;
 
 let redis: Redis;
 withFreshRedis((client) => (redis = client));
@@ -16,8 +16,8 @@ async function sourceOf(file: string): Promise<string> {
   const server = {
     callBuffer: (command: string, [source]: string[]): Promise<null> => {
       if (command === "EVALSHA") {
-        const unknown = new Error("NOSCRIPT No matching script.");
-        return Promise.reject(Object.assign(unknown, { name: "ReplyError" }));
+        const noScript = new Error("NOSCRIPT No matching script.");
+        return Promise.reject(Object.assign(noScript, { name: "ReplyError" }));
       }
       sent.push(source ?? "");
       return Promise.resolve(null);
@@ -29,9 +29,12 @@ async function sourceOf(file: string): Promise<string> {
 
 it("the apply script has room for more local variables", async () => {
   const source = await sourceOf("apply.lua");
-  const more = Array.from({ length: ROOM }, (_, n) => `local more_${n} = ${n}\n`).join("");
+  const extraLocals = Array.from(
+    { length: SPARE_LOCALS },
+    (_, n) => `local more_${n} = ${n}\n`,
+  ).join("");
 
-  expect(await redis.script("LOAD", more + source)).toMatch(/^[0-9a-f]{40}$/);
+  expect(await redis.script("LOAD", extraLocals + source)).toMatch(/^[0-9a-f]{40}$/);
 });
 
 it("constants are inlined, while field names, strings and comments are unchanged", () => {

@@ -3,7 +3,7 @@ import type { Redis } from "ioredis";
 import { expect, test } from "vitest";
 import { AttemptOutcome, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import { decodeRunState } from "../../../src/queue/redis/records/run-state.js";
-import { StateHead } from "../../../src/queue/redis/records/state-head.js";
+import { StateView } from "../../../src/queue/redis/records/state-head.js";
 import { expandStateMacros } from "../../../src/queue/redis/state-macros.js";
 import {
   type AppliedLog,
@@ -104,8 +104,8 @@ test("decodeRunState reads every field of the fixed bytes", () => {
   });
 });
 
-test("StateHead reads fields in any order", () => {
-  const head = new StateHead(bytesOf(DEAD));
+test("StateView reads fields in any order", () => {
+  const head = new StateView(bytesOf(DEAD));
 
   expect(head.options.deadlineAtMs).toBe(AT_MS + 60_000);
   expect(head.error).toEqual(bytesOf({ error: DEAD.error }).subarray(2));

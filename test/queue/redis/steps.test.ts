@@ -13,8 +13,8 @@ import { AttemptOutcome, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import { type AuditFinding, RedisAudit } from "../../../src/queue/redis/audit.js";
 import { type DumpPiece, RedisDump } from "../../../src/queue/redis/dump.js";
 import { RedisRestorer } from "../../../src/queue/redis/restorer.js";
-import { SPOKEN_VERSION } from "../../../src/queue/state/mesh-version.js";
-import { suspensionFault } from "../../../src/queue/task/step-rules.js";
+import { SUPPORTED_VERSION } from "../../../src/queue/state/mesh-version.js";
+import { suspensionProblem } from "../../../src/queue/task/step-rules.js";
 import {
   type AppliedLog,
   assign,
@@ -24,7 +24,7 @@ import {
   dead,
   drop,
   finish,
-  type Kind,
+  type CommandKind,
   promote,
   release,
   retry,
@@ -40,23 +40,23 @@ withFreshRedis((freshRedis, freshLog) => {
 });
 const { signal } = new AbortController();
 
-function step(name: string, more: Partial<StepWrite> = {}): StepWrite {
-  return { taskId: "a", fence: 1, kind: StepKind.RUN, name, value: "1", ...more };
+function step(name: string, overrides: Partial<StepWrite> = {}): StepWrite {
+  return { taskId: "a", fence: 1, kind: StepKind.RUN, name, value: "1", ...overrides };
 }
 
-function event(name: string, more: Partial<StepWrite> = {}): StepWrite {
-  return step(name, { kind: StepKind.EVENT, fence: 0, ...more });
+function event(name: string, overrides: Partial<StepWrite> = {}): StepWrite {
+  return step(name, { kind: StepKind.EVENT, fence: 0, ...overrides });
 }
 
 function wait(name: string, durationMs?: number, kind = StepKind.EVENT): StepWrite {
   return step(name, { kind, value: "", durationMs });
 }
 
-function record(...steps: StepWrite[]): Kind {
+function record(...steps: StepWrite[]): CommandKind {
   return { $case: "recordSteps", value: { steps } };
 }
 
-function suspend(waits: Partial<Suspension>, fence = 1): Kind {
+function suspend(waits: Partial<Suspension>, fence = 1): CommandKind {
   const suspension = { sleeps: [], events: [], children: false, ...waits };
   const releases = [
     { taskId: "a", fence, reason: AttemptOutcome.SUSPENDED, cause: "", runAtMs: 0, suspension },
@@ -79,7 +79,9 @@ async function stepsOf(id: string, cursor = ""): Promise<Step[]> {
 
 async function audit(): Promise<AuditFinding[]> {
   const found: AuditFinding[] = [];
-  await new RedisAudit({ redis, keys: log.keys, onFinding: (one) => found.push(one) }).walk(signal);
+  await new RedisAudit({ redis, keys: log.keys, onFinding: (one) => found.push(one) }).checkAll(
+    signal,
+  );
   return found;
 }
 
@@ -177,7 +179,7 @@ test.each([
   ["event bytes", event, step, 8, STEP_LIMITS.eventBytes / 8],
 ])("the limit on %s rejects only the excess", async (_, write, other, count, bytes) => {
   await start("a");
-  const names = Array.from({ length: count }, (_item, at) => String(at));
+  const names = Array.from({ length: count }, (_item, i) => String(i));
   await log.append(
     record(...names.map((name) => write(name, { value: "1".repeat(bytes - name.length) }))),
   );
@@ -191,14 +193,14 @@ test.each([
 
 test("a snapshot holds the steps as of its index, whatever happens while it is read", async () => {
   const ids = ["a", "grows", "dropped"];
-  const everything = (): Promise<unknown> =>
+  const readState = (): Promise<unknown> =>
     Promise.all([log.reader.getTasks(ids), ...ids.map((id) => stepsOf(id))]);
   await start(...ids);
   const { index } = await log.append([
     record(...ids.map((taskId) => step("x", { taskId })), wait("ok")),
     suspend({ events: ["ok"] }),
   ]);
-  const before = await everything();
+  const before = await readState();
   const dump = await RedisDump.begin({ redis, keys: log.keys });
   await log.append([
     record(event("ok"), ...ids.map((taskId) => step("y", { taskId }))),
@@ -206,18 +208,18 @@ test("a snapshot holds the steps as of its index, whatever happens while it is r
     drop("dropped"),
   ]);
   expect(await redis.keys("*steps:dropped")).toEqual([]);
-  const after = await everything();
+  const after = await readState();
   const content: DumpPiece[] = [];
   if (dump !== undefined) for await (const piece of dump.pieces()) content.push(piece);
 
   await new RedisRestorer(redis, log.keys).restore(
     { index, term: 1, content },
-    { found: log.lastIndex, leaderTerm: 1, signal },
+    { foundIndex: log.lastIndex, leaderTerm: 1, signal },
   );
-  expect(await everything()).toEqual(before);
+  expect(await readState()).toEqual(before);
   expect(await audit()).toEqual([]);
   await log.applier.apply(log.entries.slice(index));
-  expect(await everything()).toEqual(after);
+  expect(await readState()).toEqual(after);
 });
 
 test("the audit reports a missing record", async () => {
@@ -236,17 +238,17 @@ test("a wake event resumes a task, but is not shown in its suspension", async ()
 
 test("a suspension for descendants requires mesh version 4", () => {
   const suspension = { sleeps: [], events: [], children: true, descendants: true };
-  expect(suspensionFault(suspension, 3)).toContain("requires mesh version 4");
-  expect(suspensionFault(suspension, 4)).toBeUndefined();
+  expect(suspensionProblem(suspension, 3)).toContain("requires mesh version 4");
+  expect(suspensionProblem(suspension, 4)).toBeUndefined();
 });
 
 test("one wake event does not count toward the limit on parallel waits", () => {
-  const sleeps = Array.from({ length: STEP_LIMITS.openWaits }, (_, at) => String(at));
-  const faultOf = (...events: string[]): unknown =>
-    suspensionFault({ sleeps, events, children: false }, SPOKEN_VERSION);
-  expect(faultOf(wakeEventOf(1))).toBeUndefined();
-  expect(faultOf(wakeEventOf(1), "ok")).toContain("not 1001");
-  expect(faultOf(wakeEventOf(1), wakeEventOf(2))).toContain("not 1001");
+  const sleeps = Array.from({ length: STEP_LIMITS.openWaits }, (_, i) => String(i));
+  const errorOf = (...events: string[]): unknown =>
+    suspensionProblem({ sleeps, events, children: false }, SUPPORTED_VERSION);
+  expect(errorOf(wakeEventOf(1))).toBeUndefined();
+  expect(errorOf(wakeEventOf(1), "ok")).toContain("not 1001");
+  expect(errorOf(wakeEventOf(1), wakeEventOf(2))).toContain("not 1001");
 });
 
 test("a listing has the fence of the previous run only if that run was suspended", async () => {
@@ -262,17 +264,17 @@ test("a listing has the fence of the previous run only if that run was suspended
 
 test("reserved records have their own budgets, even after a restore", async () => {
   const reserved = { reserved: true };
-  const filling = (name: string, bytes: number): string => "1".repeat(bytes - name.length);
+  const valueOfSize = (name: string, bytes: number): string => "1".repeat(bytes - name.length);
   await start("a");
   expect(
     await verdicts(
       step("taskmesh:a", {
         ...reserved,
-        value: filling("taskmesh:a", STEP_LIMITS.reservedStepBytes),
+        value: valueOfSize("taskmesh:a", STEP_LIMITS.reservedStepBytes),
       }),
       event("taskmesh:b", {
         ...reserved,
-        value: filling("taskmesh:b", STEP_LIMITS.reservedEventBytes),
+        value: valueOfSize("taskmesh:b", STEP_LIMITS.reservedEventBytes),
       }),
       step("x"),
       event("y"),
@@ -284,7 +286,7 @@ test("reserved records have their own budgets, even after a restore", async () =
   if (dump !== undefined) for await (const piece of dump.pieces()) content.push(piece);
   await new RedisRestorer(redis, log.keys).restore(
     { index, term: 1, content },
-    { found: index, leaderTerm: 1, signal },
+    { foundIndex: index, leaderTerm: 1, signal },
   );
 
   // Without the flag, as in an older log, the name counts against the user's limits.

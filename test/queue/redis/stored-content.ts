@@ -20,7 +20,7 @@ export interface LoggedRedis {
  * Call at the top of a test file. Starts two servers and returns a function that flushes and returns one of
  * them.
  */
-export function withTwoRedis(): (which: 0 | 1) => Promise<LoggedRedis> {
+export function withTwoRedis(): (serverIndex: 0 | 1) => Promise<LoggedRedis> {
   const servers: RedisServer[] = [];
   const clients: Redis[] = [];
   beforeAll(async () => {
@@ -36,8 +36,8 @@ export function withTwoRedis(): (which: 0 | 1) => Promise<LoggedRedis> {
     for (const client of clients) client.disconnect();
     for (const server of servers) await server.stop();
   });
-  return async (which) => {
-    const redis = clients[which];
+  return async (serverIndex) => {
+    const redis = clients[serverIndex];
     if (redis === undefined) throw new Error("no such Redis");
     await redis.flushall();
     return { redis, log: new AppliedLog(redis, "test") };
@@ -66,16 +66,16 @@ export async function stateOf({ redis, log }: LoggedRedis): Promise<StoredConten
 }
 
 /** The offset of a state's strings, and the widths of the length prefixes before its result. */
-const STRINGS_AT = 41;
+const STRINGS_OFFSET = 41;
 const LENGTHS_BEFORE_RESULT = [2, 4, 2, 4, 2];
 
 /** Returns the state in snapshot form, with a separately stored result inlined after its marker byte. */
 function withResult(state: Buffer, result: Buffer | null): Buffer {
   if (result === null) return state;
-  let at = STRINGS_AT;
-  for (const width of LENGTHS_BEFORE_RESULT) at += width + state.readUIntBE(at, width);
-  const behind = state.subarray(at + 4 + state.readUInt32BE(at));
+  let offset = STRINGS_OFFSET;
+  for (const width of LENGTHS_BEFORE_RESULT) offset += width + state.readUIntBE(offset, width);
+  const rest = state.subarray(offset + 4 + state.readUInt32BE(offset));
   const length = Buffer.alloc(4);
   length.writeUInt32BE(1 + result.length);
-  return Buffer.concat([state.subarray(0, at), length, Buffer.from([1]), result, behind]);
+  return Buffer.concat([state.subarray(0, offset), length, Buffer.from([1]), result, rest]);
 }

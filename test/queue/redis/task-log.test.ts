@@ -33,11 +33,14 @@ const messages = ({ lines }: LogPage): string[] => lines.map(({ message }) => me
 async function write(taskId: string, lines: readonly TaskLogLine[], fence = 0): Promise<void> {
   const before = await redis.xlen(log.keys.log("mark"));
   const writer = new LogWriter(redis, log.keys);
-  writer.keep([
+  writer.retain([
     { taskId, fence, lines },
     { taskId: "mark", fence, lines: [line("mark")] },
   ]);
-  await waitFor("the marker is stored", async () => (await redis.xlen(log.keys.log("mark"))) > before);
+  await waitFor(
+    "the marker is stored",
+    async () => (await redis.xlen(log.keys.log("mark"))) > before,
+  );
 }
 
 describe("a task's log", () => {
@@ -45,7 +48,7 @@ describe("a task's log", () => {
     await log.append([submit("a")]);
     const lines = Array.from({ length: 1_000 }, () => line("x".repeat(5_000)));
 
-    new LogWriter(redis, log.keys).keep([{ taskId: "a", fence: 1, lines }]);
+    new LogWriter(redis, log.keys).retain([{ taskId: "a", fence: 1, lines }]);
 
     await expect.poll(async () => (await read("a")).lines.length).toBeGreaterThan(0);
   });
@@ -83,9 +86,9 @@ describe("a task's log", () => {
       );
     }
 
-    const kept = messages(await read("a"));
+    const retained = messages(await read("a"));
 
-    expect([kept.length, kept[0], kept.at(-1)]).toEqual([1_000, "500", "1499"]);
+    expect([retained.length, retained[0], retained.at(-1)]).toEqual([1_000, "500", "1499"]);
   });
 
   it("keeps the newest 64 KiB", async () => {
@@ -94,10 +97,10 @@ describe("a task's log", () => {
     await write("a", lines.slice(0, 25));
     await write("a", lines.slice(25));
 
-    const kept = messages(await read("a"));
+    const retained = messages(await read("a"));
 
-    expect(kept.length).toBe(16);
-    expect(kept.at(-1)).toBe(lines.at(-1)?.message);
+    expect(retained.length).toBe(16);
+    expect(retained.at(-1)).toBe(lines.at(-1)?.message);
   });
 
   it("is removed with its task, and not written for a missing task", async () => {

@@ -19,9 +19,9 @@ let log: AppliedLog;
 withFreshRedis((_redis, fresh) => (log = fresh));
 
 const { PENDING, RUNNING, COMPLETED, DEAD, CANCELLED, SCHEDULED } = TaskStatus;
-const LARGE = "x".repeat(2_000);
+const LARGE_TEXT = "x".repeat(2_000);
 
-async function found(filter: TaskFilter, order?: "newest" | "oldest"): Promise<readonly string[]> {
+async function search(filter: TaskFilter, order?: "newest" | "oldest"): Promise<readonly string[]> {
   return (await log.reader.listIds({ ...filter, order, limit: 100 })).ids;
 }
 
@@ -29,12 +29,13 @@ describe("a search", () => {
   beforeEach(async () => {
     const tasks: Record<string, Partial<TaskDefinition>> = {
       mail: { type: "mail", queue: "post", data: '{"to":"Ann"}', idempotencyKey: "order-17" },
-      large: { data: JSON.stringify({ text: `${LARGE} Needle` }), uniqueKey: "report" },
+      large: { data: JSON.stringify({ text: `${LARGE_TEXT} Needle` }), uniqueKey: "report" },
       quoted: { data: JSON.stringify('say "hello"\\nto (all)') },
       other: { type: "mail", createdAtMs: AT_MS + 60_000 },
       mail2: { type: "mail", idempotencyKey: "order-175" },
     };
-    for (const [id, of] of Object.entries(tasks)) await log.append(submit(definition(id, of)));
+    for (const [id, fields] of Object.entries(tasks))
+      await log.append(submit(definition(id, fields)));
     await log.append(assign(["mail"], { nodeId: "n1" }));
     await log.append(assign(["large"], { nodeId: "n2" }));
     await log.append(finish(dead("mail", 6, "no route to host 10.0.0.7")));
@@ -66,8 +67,8 @@ describe("a search", () => {
       ["mail2"],
     ],
   ])("finds tasks by %s", async (_, filter, ids) => {
-    expect(await found(filter)).toEqual(ids);
-    expect(await found(filter, "oldest")).toEqual([...ids].reverse());
+    expect(await search(filter)).toEqual(ids);
+    expect(await search(filter, "oldest")).toEqual([...ids].reverse());
   });
 
   it("pages through a list of ids", async () => {
@@ -117,8 +118,8 @@ describe("a count", () => {
   });
 
   it("scans the tasks that no index distinguishes", async () => {
-    const some = await count({ queues: ["post"] }, [PENDING, SCHEDULED, RUNNING]);
-    expect(some).toEqual({ count: 3, nextCursor: undefined, searched: 2 });
+    const scanned = await count({ queues: ["post"] }, [PENDING, SCHEDULED, RUNNING]);
+    expect(scanned).toEqual({ count: 3, nextCursor: undefined, searched: 2 });
     expect(await count({ ids: ["a", "b", "x"] }, [PENDING])).toMatchObject({ count: 1 });
   });
 
@@ -165,8 +166,8 @@ describe("dead letters", () => {
 
   it("are found by their group", async () => {
     const { groups } = await log.reader.deadLetterGroups({ waitLimitMs: 1_000 });
-    expect(await found({ errorGroup: groups[0]?.id })).toEqual(["e", "b", "a"]);
-    expect(await found({ errorGroup: "none" })).toEqual([]);
+    expect(await search({ errorGroup: groups[0]?.id })).toEqual(["e", "b", "a"]);
+    expect(await search({ errorGroup: "none" })).toEqual([]);
   });
 });
 
@@ -176,7 +177,7 @@ it("a search by error does not scan completed tasks", async () => {
   await log.append(finish(completed("a", 2), dead("b", 2)));
   const page = await log.reader.list({ error: "broke", limit: 10 });
   expect([page.tasks.length, page.searched]).toEqual([1, 1]);
-  expect(await found({ statuses: [COMPLETED], error: "broke" })).toEqual([]);
+  expect(await search({ statuses: [COMPLETED], error: "broke" })).toEqual([]);
 });
 
 it.each([63, 64, 65, 320])("a page with a limit of %i has that many tasks", async (limit) => {

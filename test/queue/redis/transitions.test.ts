@@ -118,9 +118,9 @@ describe("finish", () => {
   it("keeps the last 20 attempts and truncates error text", async () => {
     const error = { name: "Error", message: "💥".repeat(5_000), stack: "s".repeat(50_000) };
     for (let attempt = 1; attempt <= 25; attempt++) {
-      const end = failed("a", log.lastIndex, AT_MS);
-      end.outcome = { $case: "retry", value: { error, timedOut: false, runAtMs: AT_MS } };
-      await log.append(finish(end));
+      const report = failed("a", log.lastIndex, AT_MS);
+      report.outcome = { $case: "retry", value: { error, timedOut: false, runAtMs: AT_MS } };
+      await log.append(finish(report));
       await log.append(assign(["a"], { attempt: attempt + 1 }));
     }
     const found = await task("a");
@@ -134,10 +134,10 @@ describe("finish", () => {
 
   /** Fails the current attempt with this stack and starts the next. Returns the size of the task's record. */
   async function failWith(stack: string): Promise<number> {
-    const end = failed("a", log.lastIndex, AT_MS);
+    const report = failed("a", log.lastIndex, AT_MS);
     const error = { ...failure, stack };
-    end.outcome = { $case: "retry", value: { error, timedOut: false, runAtMs: AT_MS } };
-    await log.append(finish(end));
+    report.outcome = { $case: "retry", value: { error, timedOut: false, runAtMs: AT_MS } };
+    await log.append(finish(report));
     await log.append(assign(["a"], { attempt: 2 }));
     return redis.strlen(log.keys.task("a"));
   }
@@ -148,23 +148,23 @@ describe("finish", () => {
     await log.append(release("a", log.lastIndex));
 
     const { history, error } = await task("a");
-    const kept = history.map(({ stack }) => stack);
-    expect(kept.slice(2)).toEqual([...stacks.slice(2), ""]);
-    expect(kept[0]).toBe(`aé${"✓".repeat(340)}`);
-    expect(kept[1]).toBe(`bé${"✓".repeat(340)}`);
+    const storedStacks = history.map(({ stack }) => stack);
+    expect(storedStacks.slice(2)).toEqual([...stacks.slice(2), ""]);
+    expect(storedStacks[0]).toBe(`aé${"✓".repeat(340)}`);
+    expect(storedStacks[1]).toBe(`bé${"✓".repeat(340)}`);
     expect(error?.stack).toBe(stacks[4]);
     expect((await log.reader.list({ limit: 1 })).tasks[0]?.history[2]?.stack).toBe("");
   });
 
   it("stores a repeated stack only once", async () => {
     const stack = "s".repeat(8_000);
-    const once = await failWith(stack);
+    const sizeAfterFirst = await failWith(stack);
     for (let i = 0; i < 9; i++) await failWith(stack);
 
     expect((await task("a")).history.map((attempt) => attempt.stack)).toEqual(
       Array(10).fill(stack),
     );
-    expect((await failWith(stack)) - once).toBeLessThan(1_000);
+    expect((await failWith(stack)) - sizeAfterFirst).toBeLessThan(1_000);
   });
 
   it("keeps the record bounded with long, distinct stacks", async () => {
@@ -209,8 +209,8 @@ describe("release", () => {
 
   it("applies a delay, and counts lapses separately from losses", async () => {
     await log.append([submit("a"), assign(["a"])]);
-    const waiting = { reason: AttemptOutcome.LAPSED, runAtMs: AT_MS + 50 };
-    await log.append(release("a", 1, waiting), AT_MS + 7);
+    const delayed = { reason: AttemptOutcome.LAPSED, runAtMs: AT_MS + 50 };
+    await log.append(release("a", 1, delayed), AT_MS + 7);
     expect(await task("a")).toMatchObject({
       status: TaskStatus.SCHEDULED,
       runAtMs: AT_MS + 50,
@@ -318,9 +318,14 @@ describe("retry", () => {
 
 describe("promote", () => {
   it("makes due tasks pending, the earliest first, up to its limit", async () => {
-    const at = (id: string, runAtMs: number) => definition(id, { runAtMs });
+    const scheduledAt = (id: string, runAtMs: number) => definition(id, { runAtMs });
     await log.append(
-      submit(at("c", AT_MS + 3), at("a", AT_MS + 1), at("b", AT_MS + 2), at("d", AT_MS + 99)),
+      submit(
+        scheduledAt("c", AT_MS + 3),
+        scheduledAt("a", AT_MS + 1),
+        scheduledAt("b", AT_MS + 2),
+        scheduledAt("d", AT_MS + 99),
+      ),
     );
     const first = await log.append(promote(2), AT_MS + 3);
     expect(first.promoted.map(({ id }) => id)).toEqual(["a", "b"]);

@@ -28,7 +28,7 @@ import {
   definition,
   expire,
   finish,
-  type Kind,
+  type CommandKind,
   operate,
   submit,
 } from "./applied-log.js";
@@ -42,38 +42,42 @@ const EXPIRE_COMPLETED = expire(100, {
   maxCount: 0,
 });
 
-const fresh = withTwoRedis();
-let one: LoggedRedis;
+const freshRedis = withTwoRedis();
+let current: LoggedRedis;
 beforeEach(async () => {
-  one = await fresh(0);
+  current = await freshRedis(0);
 });
 
-function writing(writes: readonly WriteFields[], queue = "default"): Kind {
+function writeCommand(writes: readonly WriteFields[], queue = "default"): CommandKind {
   const all = writes.map((fields, at) => ({ id: `w${at}`, queue, write: variableWrite(fields) }));
   return { $case: "writeVariables", value: { writes: all } };
 }
 
 async function write(fields: WriteFields, atMs = AT_MS): Promise<VariableOutcome | undefined> {
-  return (await one.log.append(writing([fields]), atMs)).variableWrites?.[0]?.[1];
+  return (await current.log.append(writeCommand([fields]), atMs)).variableWrites?.[0]?.[1];
 }
 
 function read(selectors: readonly VariableSelector[], nowMs = AT_MS): Promise<VariablePage[]> {
-  const reader = new VariableReader({ redis: one.redis, keys: one.log.keys });
+  const reader = new VariableReader({ redis: current.redis, keys: current.log.keys });
   return reader.read("default", selectors, nowMs);
 }
 
-async function values(taskId = "", nowMs = AT_MS): Promise<Record<string, string>> {
+async function readValues(taskId = "", nowMs = AT_MS): Promise<Record<string, string>> {
   const [page] = await read([everyVariable(taskId)], nowMs);
   return Object.fromEntries(page?.variables.map(({ key, value }) => [key, value]) ?? []);
 }
 
 async function submitCompleted(id: string): Promise<void> {
-  await one.log.append([submit(id), assign([id]), finish(completed(id, one.log.lastIndex + 1))]);
+  await current.log.append([
+    submit(id),
+    assign([id]),
+    finish(completed(id, current.log.lastIndex + 1)),
+  ]);
 }
 
 /** @param meanwhile runs after the dump has begun, and before any of it is read */
-async function dumped(meanwhile?: () => Promise<unknown>): Promise<DumpPiece[]> {
-  const dump = await RedisDump.begin({ redis: one.redis, keys: one.log.keys });
+async function takeDump(meanwhile?: () => Promise<unknown>): Promise<DumpPiece[]> {
+  const dump = await RedisDump.begin({ redis: current.redis, keys: current.log.keys });
   await meanwhile?.();
   const pieces: DumpPiece[] = [];
   for await (const piece of dump?.pieces() ?? []) pieces.push(piece);
@@ -81,18 +85,22 @@ async function dumped(meanwhile?: () => Promise<unknown>): Promise<DumpPiece[]> 
 }
 
 /** Loads a dump into the second Redis, and replays the log after it. */
-async function rebuilt(other: LoggedRedis, content: DumpPiece[], index: number): Promise<void> {
-  await new RedisRestorer(other.redis, other.log.keys).restore(
+async function restoreAndReplay(
+  target: LoggedRedis,
+  content: DumpPiece[],
+  index: number,
+): Promise<void> {
+  await new RedisRestorer(target.redis, target.log.keys).restore(
     { index, term: 1, content, hasCompletedTasks: true },
-    { found: other.log.lastIndex, leaderTerm: 1, signal: new AbortController().signal },
+    { foundIndex: target.log.lastIndex, leaderTerm: 1, signal: new AbortController().signal },
   );
-  await other.log.applier.apply(one.log.entries.slice(index));
+  await target.log.applier.apply(current.log.entries.slice(index));
 }
 
 describe("a write", () => {
   test("is atomic, and takes effect only if every condition holds", async () => {
     const create = { conditions: [{ key: "a", revision: 0 }], changes: [{ key: "a", value: "1" }] };
-    const { variableWrites } = await one.log.append(writing([create, create]));
+    const { variableWrites } = await current.log.append(writeCommand([create, create]));
     expect(variableWrites).toEqual([
       ["w0", WRITTEN],
       ["w1", CONDITION_FAILED],
@@ -103,29 +111,29 @@ describe("a write", () => {
     ]);
 
     const changes = [{ key: "a" }, { key: "b", value: "" }];
-    for (const broken of [{ key: "a", revision: revision + 1 }, { key: "missing" }]) {
-      expect(await write({ conditions: [{ key: "a" }, broken], changes })).toBe(CONDITION_FAILED);
+    for (const unmet of [{ key: "a", revision: revision + 1 }, { key: "missing" }]) {
+      expect(await write({ conditions: [{ key: "a" }, unmet], changes })).toBe(CONDITION_FAILED);
     }
-    expect(await values()).toEqual({ a: "1" });
+    expect(await readValues()).toEqual({ a: "1" });
     expect(await write({ conditions: [{ key: "a", revision }], changes })).toBe(WRITTEN);
-    expect(await values()).toEqual({ b: "" });
+    expect(await readValues()).toEqual({ b: "" });
   });
 
   test("is rejected if an owner is missing or in another queue", async () => {
-    await one.log.append(submit(definition("foreign", { queue: "other" })));
+    await current.log.append(submit(definition("foreign", { queue: "other" })));
     for (const taskId of ["missing", "foreign"]) {
       const changes = ["", taskId].map((owner) => ({ taskId: owner, key: "a", value: "1" }));
       expect(await write({ changes })).toBe(NO_TASK);
     }
-    expect(await values()).toEqual({});
+    expect(await readValues()).toEqual({});
   });
 
   test("publishes its notices in log order, and only if it takes effect", async () => {
-    await one.log.append([submit("a"), writing([{ notices: ["first", ""] }])]);
+    await current.log.append([submit("a"), writeCommand([{ notices: ["first", ""] }])]);
     await write({ conditions: [{ key: "missing" }], notices: ["never"] });
-    await one.log.append(cancel("a"));
+    await current.log.append(cancel("a"));
 
-    const reader = new EventReader({ redis: one.redis, keys: one.log.keys });
+    const reader = new EventReader({ redis: current.redis, keys: current.log.keys });
     const changes = (await reader.read({ index: 1, position: 0 })).flatMap((r) => r.changes);
     expect(changes.map(({ id, queue, notice }) => [id, queue, notice])).toEqual([
       ["a", "default", undefined],
@@ -142,21 +150,21 @@ test("a variable expires on time, and later writes reclaim its memory", async ()
 
   const [page] = await read([variableSelector({ key: "a" })], AT_MS + 99);
   expect(page?.variables).toMatchObject([{ value: "2", ttlMs: 1 }]);
-  expect(await values("", AT_MS + 100)).toEqual({});
+  expect(await readValues("", AT_MS + 100)).toEqual({});
   expect(await write({ conditions: [{ key: "a" }] }, AT_MS + 99)).toBe(WRITTEN);
   expect(await write({ conditions: [{ key: "a" }] }, AT_MS + 100)).toBe(CONDITION_FAILED);
 
   await write({ changes: [{ key: "b", value: "1" }] }, AT_MS + 100);
   expect(await read([everyVariable()])).toMatchObject([{ count: 1 }]);
-  expect((await stateOf(one)).keys.size).toBe(1);
+  expect((await stateOf(current)).keys.size).toBe(1);
 });
 
 describe("a read", () => {
   test("pages and counts by prefix, within one queue and one owner", async () => {
-    await one.log.append(submit("task"));
+    await current.log.append(submit("task"));
     const changes = ["a", "p/1", "p/2", "p/😀", "q"].map((key) => ({ key, value: key }));
     await write({ changes: [...changes, { taskId: "task", key: "p/owned", value: "1" }] });
-    await one.log.append(writing([{ changes }], "default2"));
+    await current.log.append(writeCommand([{ changes }], "default2"));
     const prefix = (key: string, fields: Partial<VariableSelector> = {}): VariableSelector =>
       variableSelector({ key, isPrefix: true, ...fields });
 
@@ -185,7 +193,7 @@ describe("a read", () => {
   });
 });
 
-test.each<[string, Kind]>([
+test.each<[string, CommandKind]>([
   [
     "deletion",
     operate("delete", AT_MS + 1, { $case: "drop", value: { taskIds: ["a"], anyFinished: true } }),
@@ -193,55 +201,55 @@ test.each<[string, Kind]>([
   ["retention", EXPIRE_COMPLETED],
 ])("%s removes the variables of a task, and no others", async (_, removal) => {
   await submitCompleted("a");
-  await one.log.append(submit("b"));
+  await current.log.append(submit("b"));
   await write({ changes: ["a", "b", ""].map((taskId) => ({ taskId, key: "k", value: "1" })) });
 
-  await one.log.append(removal);
+  await current.log.append(removal);
 
-  expect([await values("a"), await values("b"), await values()]).toEqual([
+  expect([await readValues("a"), await readValues("b"), await readValues()]).toEqual([
     {},
     { k: "1" },
     { k: "1" },
   ]);
-  expect(await one.redis.keys(one.log.keys.idempotent("\u0005*"))).toHaveLength(2);
+  expect(await current.redis.keys(current.log.keys.idempotent("\u0005*"))).toHaveLength(2);
 });
 
 describe("a snapshot", () => {
   test("replaces the variables of a stale Redis, with their revisions and expiries", async () => {
-    const stale = await fresh(1);
-    const first = writing([{ changes: [{ key: "deleted", value: "1" }] }]);
-    for (const { log } of [one, stale]) await log.append([submit("a"), first]);
-    const kept = { taskId: "a", key: "owned", value: "1", ttlMs: 500 };
-    await write({ changes: [{ key: "deleted" }, kept, { key: "changed", value: "1" }] });
+    const stale = await freshRedis(1);
+    const first = writeCommand([{ changes: [{ key: "deleted", value: "1" }] }]);
+    for (const { log } of [current, stale]) await log.append([submit("a"), first]);
+    const ownedVariable = { taskId: "a", key: "owned", value: "1", ttlMs: 500 };
+    await write({ changes: [{ key: "deleted" }, ownedVariable, { key: "changed", value: "1" }] });
     const conditions = [{ key: "changed", revision: 2 * 16_384 }];
     const change = () => write({ conditions, changes: [{ key: "changed", value: "2" }] });
 
-    await rebuilt(stale, await dumped(change), 2);
+    await restoreAndReplay(stale, await takeDump(change), 2);
 
-    expect(await stateOf(stale)).toEqual(await stateOf(one));
-    one = stale;
-    expect([await values(), await values("a")]).toEqual([{ changed: "2" }, { owned: "1" }]);
+    expect(await stateOf(stale)).toEqual(await stateOf(current));
+    current = stale;
+    expect([await readValues(), await readValues("a")]).toEqual([{ changed: "2" }, { owned: "1" }]);
     expect(await read([everyVariable()])).toMatchObject([{ count: 1 }]);
   });
 
   test("leaves no variable behind if its owner is removed during the dump", async () => {
     await submitCompleted("a");
     await write({ changes: [{ taskId: "a", key: "k", value: "1" }] });
-    const other = await fresh(1);
+    const target = await freshRedis(1);
 
-    await rebuilt(other, await dumped(() => one.log.append(EXPIRE_COMPLETED)), 2);
+    await restoreAndReplay(target, await takeDump(() => current.log.append(EXPIRE_COMPLETED)), 2);
 
-    expect(await stateOf(other)).toEqual({ tasks: new Map(), keys: new Map() });
+    expect(await stateOf(target)).toEqual({ tasks: new Map(), keys: new Map() });
   });
 
   test("has many small variables in a piece, but only one large one", async () => {
     const changes = Array.from({ length: 600 }, (_, at) => ({ key: `k${at}`, value: "1" }));
     await write({ changes });
     // The size of a scan varies with the hash seed of Redis.
-    expect((await dumped()).length).toBeLessThanOrEqual(3);
+    expect((await takeDump()).length).toBeLessThanOrEqual(3);
 
     for (const key of ["a", "b", "c"]) await write({ changes: [{ key, value: "x".repeat(MIB) }] });
-    const large = (await dumped()).map((piece) =>
+    const large = (await takeDump()).map((piece) =>
       piece.kind === "keys" ? piece.keys.filter(({ value }) => value.length > MIB).length : 0,
     );
     expect(large.filter((count) => count > 0)).toEqual([1, 1, 1]);
@@ -251,12 +259,15 @@ describe("a snapshot", () => {
 test("a unique key matches the newest task of its scope among those of many queues", async () => {
   const keyed = (id: string, queue: string) =>
     definition(id, { queue, uniqueKey: "k", keyScope: KeyScope.QUEUE });
-  for (const id of ["old", "new"]) await one.log.append([submit(keyed(id, "mail")), cancel(id)]);
-  await one.log.append(submit(...Array.from({ length: 250 }, (_, n) => keyed(`t${n}`, `q${n}`))));
+  for (const id of ["old", "new"])
+    await current.log.append([submit(keyed(id, "mail")), cancel(id)]);
+  await current.log.append(
+    submit(...Array.from({ length: 250 }, (_, n) => keyed(`t${n}`, `q${n}`))),
+  );
 
-  const asked = [keyed("x", "mail"), keyed("y", "q249"), keyed("z", "unused")];
+  const queries = [keyed("x", "mail"), keyed("y", "q249"), keyed("z", "unused")];
 
-  expect(Object.fromEntries(await one.log.reader.newestWithKey(asked))).toEqual({
+  expect(Object.fromEntries(await current.log.reader.newestWithKey(queries))).toEqual({
     x: "new",
     y: "t249",
   });
@@ -266,9 +277,9 @@ describe("appended log lines", () => {
   const append = (messages: readonly string[], keep?: number): Promise<number> => {
     const line = { atMs: AT_MS, attempt: 0, level: "info", fields: "" };
     const lines = messages.map((message) => ({ ...line, message }));
-    return new LogWriter(one.redis, one.log.keys).append("a", lines, keep);
+    return new LogWriter(current.redis, current.log.keys).append("a", lines, keep);
   };
-  beforeEach(() => one.log.append(submit("a")).then(() => undefined));
+  beforeEach(() => current.log.append(submit("a")).then(() => undefined));
 
   test("are trimmed to `keep`", async () => {
     expect(await append(["1", "2", "3"])).toBe(3);
@@ -284,10 +295,10 @@ describe("appended log lines", () => {
 });
 
 test("a node keeps only a few MiB of notices in memory", async () => {
-  const { host = "", port = 0 } = one.redis.options;
+  const { host = "", port = 0 } = current.redis.options;
   const endpoint = { url: `redis://${host}:${port}` };
   const connect = () => new RedisConnection({ endpoint, commandTimeoutMs: 10_000, name: "tail" });
-  const tail = new EventTail({ keys: one.log.keys, commandTimeoutMs: 10_000, connect });
+  const tail = new EventTail({ keys: current.log.keys, commandTimeoutMs: 10_000, connect });
   onTestFinished(() => tail.close());
   tail.open();
   await expect.poll(() => tail.from({ index: 1, position: 0 })).toEqual([]);
@@ -300,15 +311,17 @@ test("a node keeps only a few MiB of notices in memory", async () => {
 });
 
 test("only permitted Redis commands are used, on keys of the mesh's cluster slot", async () => {
-  await one.redis.config("RESETSTAT");
+  await current.redis.config("RESETSTAT");
   await write({ changes: [{ key: "{other}", value: "1" }], notices: ["hello"] });
   await read([everyVariable()]);
-  await one.log.reader.newestWithKey([definition("a", { uniqueKey: "k" })]);
+  await current.log.reader.newestWithKey([definition("a", { uniqueKey: "k" })]);
 
-  const stats = await one.redis.info("commandstats");
+  const stats = await current.redis.info("commandstats");
   const permitted = readFileSync("src/platform/redis/scripts/access.lua", "utf8").toLowerCase();
   const used = Array.from(stats.matchAll(/cmdstat_([a-z]+)/g), ([, name = ""]) => name);
-  const others = used.filter((name) => !permitted.includes(`{ "${name}"`));
-  expect(others.filter((name) => !/^(eval|evalsha|config|info)$/.test(name))).toEqual([]);
-  expect((await one.redis.keys("*")).filter((key) => !key.startsWith("{tm:test}:"))).toEqual([]);
+  const unlisted = used.filter((name) => !permitted.includes(`{ "${name}"`));
+  expect(unlisted.filter((name) => !/^(eval|evalsha|config|info)$/.test(name))).toEqual([]);
+  expect((await current.redis.keys("*")).filter((key) => !key.startsWith("{tm:test}:"))).toEqual(
+    [],
+  );
 });

@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { QueueError } from "../../../src/contract/errors.js";
 import { nextOccurrence } from "../../../src/queue/schedules/cron.js";
 
-const after = (cron: string, timezone: string, from: string, count = 1): string[] => {
+const occurrencesAfter = (cron: string, timezone: string, from: string, count = 1): string[] => {
   const found: string[] = [];
   let atMs: number | undefined = Date.parse(from);
   while (found.length < count && atMs !== undefined) {
@@ -17,7 +17,7 @@ const after = (cron: string, timezone: string, from: string, count = 1): string[
  * Each case has a cron expression, a time zone, a description, a start time and the next occurrences. Times are
  * in UTC.
  */
-const CHANGES: readonly [string, string, string, string, readonly string[]][] = [
+const CLOCK_CHANGE_CASES: readonly [string, string, string, string, readonly string[]][] = [
   // The clocks go from 2:00 to 3:00 on 2027-03-28, and from 3:00 back to 2:00 on 2026-10-25.
   [
     "30 2 * * *",
@@ -252,21 +252,21 @@ const CHANGES: readonly [string, string, string, string, readonly string[]][] = 
 
 describe("a cron expression", () => {
   test("is evaluated in its time zone", () => {
-    expect(after("0 9 * * *", "America/New_York", "2026-01-10T00:00:00Z")).toEqual([
+    expect(occurrencesAfter("0 9 * * *", "America/New_York", "2026-01-10T00:00:00Z")).toEqual([
       "2026-01-10T14:00:00.000Z",
     ]);
   });
 
   test("with six fields has seconds", () => {
-    expect(after("*/20 * * * * *", "UTC", "2026-01-10T00:00:01Z", 3)).toEqual([
+    expect(occurrencesAfter("*/20 * * * * *", "UTC", "2026-01-10T00:00:01Z", 3)).toEqual([
       "2026-01-10T00:00:20.000Z",
       "2026-01-10T00:00:40.000Z",
       "2026-01-10T00:01:00.000Z",
     ]);
   });
 
-  test.each(CHANGES)("%s in %s %s", (cron, timezone, _why, from, expected) => {
-    expect(after(cron, timezone, `${from}Z`, expected.length)).toEqual(
+  test.each(CLOCK_CHANGE_CASES)("%s in %s %s", (cron, timezone, _description, from, expected) => {
+    expect(occurrencesAfter(cron, timezone, `${from}Z`, expected.length)).toEqual(
       expected.map((time) => `${time}.000Z`),
     );
   });
@@ -282,10 +282,10 @@ describe("a cron expression", () => {
     const crons = ["*/15 2 * * *", "*/10 * * * *", "30 0,1,23 * * *", "5-35/10 */2 * * *"];
     for (const [zone, starts] of Object.entries(zones)) {
       for (const [cron, start] of crons.flatMap((one) => starts.map((at) => [one, at] as const))) {
-        const all = after(cron, zone, `${start}Z`, 90);
+        const all = occurrencesAfter(cron, zone, `${start}Z`, 90);
         const stepped = all.slice(0, -1).flatMap((one, at) => {
           const middle = (Date.parse(one) + Date.parse(all[at + 1] ?? "")) / 2;
-          return after(cron, zone, new Date(middle).toISOString());
+          return occurrencesAfter(cron, zone, new Date(middle).toISOString());
         });
         expect(stepped).toEqual(all.slice(1));
       }
@@ -293,7 +293,7 @@ describe("a cron expression", () => {
   });
 
   test("for a date that does not exist never fires", () => {
-    expect(after("0 0 31 2 *", "UTC", "2026-01-10T00:00:00Z")).toEqual([]);
+    expect(occurrencesAfter("0 0 31 2 *", "UTC", "2026-01-10T00:00:00Z")).toEqual([]);
   });
 
   test.each([
@@ -305,9 +305,9 @@ describe("a cron expression", () => {
     ["* * * * *", "Mars/Olympus", "timezone"],
     ["* * * * *", "", "timezone"],
   ])("%j in %j is rejected with the field's name", (cron, timezone, field) => {
-    const refused = (): unknown => nextOccurrence(cron, timezone, 0);
+    const evaluate = (): unknown => nextOccurrence(cron, timezone, 0);
 
-    expect(refused).toThrow(QueueError);
-    expect(refused).toThrow(expect.objectContaining({ code: "invalid_field", field }) as Error);
+    expect(evaluate).toThrow(QueueError);
+    expect(evaluate).toThrow(expect.objectContaining({ code: "invalid_field", field }) as Error);
   });
 });

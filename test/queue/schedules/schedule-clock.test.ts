@@ -12,11 +12,11 @@ import { commandsOf, OutgoingCommands } from "../../../src/queue/leader/outgoing
 import { ScheduleTable } from "../../../src/queue/state/schedule-table.js";
 import { taskDefinition } from "../../support/queue-fixtures.js";
 
-const START = Date.parse("2026-01-10T00:00:00Z");
+const START_MS = Date.parse("2026-01-10T00:00:00Z");
 const SECOND = 1_000;
 
 /** A log's schedule table and its successive leaders. */
-class Log {
+class ScheduleLog {
   readonly table = new ScheduleTable();
   readonly fires: Fire[] = [];
   waiting = 0;
@@ -25,7 +25,7 @@ class Log {
   #clock: ScheduleClock | undefined;
 
   put(schedule: Partial<Schedule>, nextAtMs: number | undefined): void {
-    const whole = {
+    const fullSchedule = {
       name: "s",
       cron: "* * * * * *",
       timezone: "UTC",
@@ -34,7 +34,7 @@ class Log {
       misfire: MisfirePolicy.ONCE,
       ...schedule,
     };
-    this.apply({ $case: "putSchedule", value: { schedule: whole, nextAtMs } });
+    this.apply({ $case: "putSchedule", value: { schedule: fullSchedule, nextAtMs } });
   }
 
   apply(kind: NonNullable<CommandBatch["commands"][number]["kind"]>): void {
@@ -66,61 +66,62 @@ class Log {
 
   /** The committed occurrences, in seconds from the start. */
   occurrences(name = "s"): number[] {
-    const own = this.fires.filter(({ command }) => command.name === name);
-    return own.map(({ command }) => (command.firedAtMs - START) / SECOND);
+    const matching = this.fires.filter(({ command }) => command.name === name);
+    return matching.map(({ command }) => (command.firedAtMs - START_MS) / SECOND);
   }
 }
 
-let log: Log;
+let log: ScheduleLog;
 beforeEach(() => {
-  vi.useFakeTimers({ now: START });
-  log = new Log();
+  vi.useFakeTimers({ now: START_MS });
+  log = new ScheduleLog();
 });
 afterEach(() => vi.useRealTimers());
 
-const pass = (seconds: number): Promise<unknown> => vi.advanceTimersByTimeAsync(seconds * SECOND);
+const advance = (seconds: number): Promise<unknown> =>
+  vi.advanceTimersByTimeAsync(seconds * SECOND);
 
 describe("the schedule clock", () => {
   test("stops at the limit while catching up on lost proposals", async () => {
-    log.put({ cron: "", everyMs: SECOND, limit: 4 }, START + SECOND);
-    log.elect(({ command }) => command.firedAtMs <= START + SECOND);
-    await pass(10);
+    log.put({ cron: "", everyMs: SECOND, limit: 4 }, START_MS + SECOND);
+    log.elect(({ command }) => command.firedAtMs <= START_MS + SECOND);
+    await advance(10);
 
     log.elect();
-    await pass(10);
+    await advance(10);
 
     expect(log.occurrences()).toEqual([1, 2, 3, 4]);
     expect(log.table.get("s")).toMatchObject({ towardLimit: 4, nextAtMs: undefined });
   });
 
   test("submits each occurrence at its time, as a task that names the schedule", async () => {
-    log.put({}, START + SECOND);
+    log.put({}, START_MS + SECOND);
     log.elect();
 
-    await pass(3);
+    await advance(3);
 
     expect(log.occurrences()).toEqual([1, 2, 3]);
     expect(log.fires[0]?.task).toMatchObject({
       schedule: "s",
-      createdAtMs: START + SECOND,
-      runAtMs: START + SECOND,
+      createdAtMs: START_MS + SECOND,
+      runAtMs: START_MS + SECOND,
     });
     expect(new Set(log.fires.map(({ task }) => task.id)).size).toBe(3);
     expect(log.table.get("s")).toMatchObject({
       fired: 3,
-      lastFiredAtMs: START + 3 * SECOND,
-      nextAtMs: START + 4 * SECOND,
+      lastFiredAtMs: START_MS + 3 * SECOND,
+      nextAtMs: START_MS + 4 * SECOND,
       lastTaskId: log.fires.at(-1)?.task.id,
     });
   });
 
   test("continues under a new leader without gaps or repeats", async () => {
-    log.put({}, START + SECOND);
-    log.elect(({ command }) => command.firedAtMs <= START + 2 * SECOND);
-    await pass(5);
+    log.put({}, START_MS + SECOND);
+    log.elect(({ command }) => command.firedAtMs <= START_MS + 2 * SECOND);
+    await advance(5);
 
     log.elect();
-    await pass(2);
+    await advance(2);
 
     expect(log.occurrences()).toEqual([1, 2, 3, 4, 5, 6, 7]);
   });
@@ -132,11 +133,11 @@ describe("the schedule clock", () => {
   ])(
     "handles missed occurrences according to the misfire policy (%s)",
     async (misfire, expected) => {
-      log.put({ misfire }, START + SECOND);
-      await pass(120);
+      log.put({ misfire }, START_MS + SECOND);
+      await advance(120);
 
       log.elect();
-      await pass(0);
+      await advance(0);
 
       expect(log.occurrences()).toEqual(expected);
     },
@@ -147,75 +148,75 @@ describe("the schedule clock", () => {
     log.put({ name: "over" }, undefined);
     log.elect();
 
-    await pass(10);
+    await advance(10);
 
     expect(log.fires).toEqual([]);
   });
 
   test("submits nothing for a schedule while a change to it is in flight", async () => {
-    log.put({}, START + SECOND);
-    log.put({ name: "other" }, START + SECOND);
+    log.put({}, START_MS + SECOND);
+    log.put({ name: "other" }, START_MS + SECOND);
     const clock = log.elect();
     clock.hold("s");
-    await pass(3);
+    await advance(3);
 
-    log.put({ cron: "*/10 * * * * *" }, START + 10 * SECOND);
-    clock.changed("s");
-    await pass(7);
+    log.put({ cron: "*/10 * * * * *" }, START_MS + 10 * SECOND);
+    clock.onChanged("s");
+    await advance(7);
 
     expect(log.occurrences()).toEqual([10]);
     expect(log.occurrences("other")).toEqual([1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
   });
 
   test("does not resubmit an occurrence after a change that has no effect", async () => {
-    log.put({}, START + SECOND);
+    log.put({}, START_MS + SECOND);
     const proposed: Fire[] = [];
     const clock = log.elect((fire) => {
       // Not applied yet.
       proposed.push(fire);
       return false;
     });
-    await pass(1);
+    await advance(1);
     for (let change = 0; change < 2; change += 1) {
       clock.hold("s");
-      clock.changed("s");
+      clock.onChanged("s");
     }
-    await pass(1);
+    await advance(1);
 
-    expect(proposed.map(({ command }) => (command.firedAtMs - START) / SECOND)).toEqual([1, 2]);
+    expect(proposed.map(({ command }) => (command.firedAtMs - START_MS) / SECOND)).toEqual([1, 2]);
   });
 
   test("ignores a fire command for an older revision", () => {
-    log.put({}, START + SECOND);
-    log.put({ cron: "*/5 * * * * *" }, START + 5 * SECOND);
+    log.put({}, START_MS + SECOND);
+    log.put({ cron: "*/5 * * * * *" }, START_MS + 5 * SECOND);
 
     log.apply({
       $case: "fireSchedule",
-      value: { name: "s", revision: 1, firedAtMs: START, taskId: "t", nextAtMs: START },
+      value: { name: "s", revision: 1, firedAtMs: START_MS, taskId: "t", nextAtMs: START_MS },
     });
 
-    expect(log.table.get("s")).toMatchObject({ fired: 0, nextAtMs: START + 5 * SECOND });
+    expect(log.table.get("s")).toMatchObject({ fired: 0, nextAtMs: START_MS + 5 * SECOND });
   });
 
   test("waits while the log is backed up, and then catches up", async () => {
-    log.put({}, START + SECOND);
+    log.put({}, START_MS + SECOND);
     log.waiting = 1_000;
     log.elect();
-    await pass(3);
+    await advance(3);
     expect(log.fires).toEqual([]);
 
     log.waiting = 0;
-    await pass(1);
+    await advance(1);
 
     expect(log.occurrences()).toEqual([1, 2, 3, 4]);
   });
 
   test("fires many schedules on time", async () => {
     const names = Array.from({ length: 500 }, (_, at) => `s${at}`);
-    for (const name of names) log.put({ name, cron: "0 * * * * *" }, START + 60 * SECOND);
+    for (const name of names) log.put({ name, cron: "0 * * * * *" }, START_MS + 60 * SECOND);
     log.elect();
 
-    await pass(61);
+    await advance(61);
 
     expect(new Set(log.fires.map(({ command }) => command.name)).size).toBe(500);
     expect(log.fires).toHaveLength(500);
@@ -231,9 +232,9 @@ describe("occurrences with a unique key", () => {
   }
 
   test("are counted once when they are resolved, even after a snapshot", async () => {
-    log.put({ task }, START + SECOND);
+    log.put({ task }, START_MS + SECOND);
     log.elect();
-    await pass(2);
+    await advance(2);
     expect(log.table.get("s")).toMatchObject({ fired: 0, lastTaskId: "" });
 
     log.table.restore(log.table.toSnapshot());
@@ -246,19 +247,19 @@ describe("occurrences with a unique key", () => {
       fired: 2,
       skipped: 1,
       lastTaskId: log.fires[0]?.task.id,
-      lastTaskAtMs: START + SECOND,
-      lastSkippedAtMs: START + 2 * SECOND,
+      lastTaskAtMs: START_MS + SECOND,
+      lastSkippedAtMs: START_MS + 2 * SECOND,
     });
     expect(log.table.withUnresolved()).toEqual([]);
   });
 
   test("do not replace a later task when they are resolved late", async () => {
-    log.put({ task }, START + SECOND);
+    log.put({ task }, START_MS + SECOND);
     log.elect();
-    await pass(1);
-    log.put({}, START + 2 * SECOND);
+    await advance(1);
+    log.put({}, START_MS + 2 * SECOND);
     log.elect();
-    await pass(1);
+    await advance(1);
 
     resolve(0, false);
 
@@ -266,39 +267,40 @@ describe("occurrences with a unique key", () => {
   });
 
   test("wait while too many are unresolved", async () => {
-    log.put({ task }, START + SECOND);
+    log.put({ task }, START_MS + SECOND);
     log.elect();
-    await pass(MAX_UNRESOLVED + 5);
+    await advance(MAX_UNRESOLVED + 5);
     expect(log.fires).toHaveLength(MAX_UNRESOLVED);
 
     resolve(0, false);
-    await pass(1);
+    await advance(1);
 
     expect(log.fires.length).toBeGreaterThan(MAX_UNRESOLVED);
   });
 
   test("are counted immediately while older nodes are members", async () => {
     log.countsSkips = false;
-    log.put({ task }, START + SECOND);
+    log.put({ task }, START_MS + SECOND);
     log.elect();
 
-    await pass(2);
+    await advance(2);
 
     expect(log.table.get("s")).toMatchObject({ fired: 2, skipped: 0, unresolved: [] });
   });
 });
 
 test("a change of a schedule follows its waiting occurrences in the log", async () => {
-  log.put({}, START + SECOND);
+  log.put({}, START_MS + SECOND);
   log.elect();
-  await pass(600);
+  await advance(600);
   const outgoing = new OutgoingCommands();
   outgoing.fire(log.fires);
   const kind = { $case: "pauseSchedule", value: { name: "s", paused: true } } as const;
   void outgoing.operate({ operation: undefined, command: { kind }, note: Buffer.alloc(0) });
 
   const kinds: (string | undefined)[] = [];
-  while (!outgoing.empty) kinds.push(...commandsOf(outgoing.take(1)).map((one) => one.kind?.$case));
+  while (!outgoing.isEmpty)
+    kinds.push(...commandsOf(outgoing.take(1)).map((one) => one.kind?.$case));
 
   expect(kinds.indexOf("operate")).toBe(kinds.length - 1);
 });

@@ -32,7 +32,7 @@ import {
   definition,
   failed,
   finish,
-  type Kind,
+  type CommandKind,
   overdue,
   promote,
   retry,
@@ -47,7 +47,7 @@ const FINISHES = ["completed", "failed", "dead"] as const;
 const RELEASES = ["lost", "lapsed", "delayed", "suspended"] as const;
 
 const taskId = fc.constantFrom(...IDS);
-const upTo = <T>(maxLength: number, item: fc.Arbitrary<T>) => fc.array(item, { maxLength });
+const arrayUpTo = <T>(maxLength: number, item: fc.Arbitrary<T>) => fc.array(item, { maxLength });
 /** `age` counts back through the task's committed assignments, so 0 is the latest fence. */
 const report = fc.record({
   taskId,
@@ -56,15 +56,15 @@ const report = fc.record({
 });
 const step = fc.record({
   elapsedMs: fc.constantFrom(0, 10, 20),
-  reports: upTo(3, report),
-  operations: upTo(
+  reports: arrayUpTo(3, report),
+  operations: arrayUpTo(
     2,
     fc.record({ taskId, kind: fc.constantFrom("cancel", "retry", "retry", "resend") }),
   ),
-  overdue: fc.oneof(fc.constant<string[]>([]), upTo(1, taskId)),
+  overdue: fc.oneof(fc.constant<string[]>([]), arrayUpTo(1, taskId)),
   assigns: fc.constantFrom(true, true, false),
   /** Tasks to assign a second time if they are running, as a faulty leader would. */
-  reassigned: upTo(1, taskId),
+  reassigned: arrayUpTo(1, taskId),
   /** How many entries stay uncommitted after this step. */
   inFlight: fc.constantFrom(0, 1, 1, 1, 3),
 });
@@ -127,7 +127,7 @@ class Harness {
     });
     for (const nodeId of NODES) {
       this.#workers.attach(workerHello(nodeId, { concurrency: 1, types: ["process"] }), 0, 0);
-      this.#workers.granted(nodeId, 0);
+      this.#workers.recordGrant(nodeId, 0);
     }
   }
 
@@ -143,17 +143,17 @@ class Harness {
     const operations = next.operations.flatMap((one) => this.#operation(one));
     const finishes: Finish[] = [];
     const releases: Release[] = [];
-    const rejected: Kind[] = [];
+    const rejected: CommandKind[] = [];
     for (const one of next.reports) {
       const value = this.#report(one);
       if ("outcome" in value) {
-        if (this.#speculative.finishing(value)) finishes.push(value);
+        if (this.#speculative.recordFinish(value)) finishes.push(value);
         else rejected.push(finish(value));
-      } else if (this.#speculative.releasing(value)) releases.push(value);
+      } else if (this.#speculative.recordRelease(value)) releases.push(value);
       else rejected.push({ $case: "release", value: { releases: [value] } });
     }
     // Only an entry in flight can end an attempt without the leader's knowledge.
-    const maxOvertaken = this.#inFlight.length > 0 ? finishes.length + releases.length : 0;
+    const maxSuperseded = this.#inFlight.length > 0 ? finishes.length + releases.length : 0;
     const others = next.overdue.map((id) => ({ kind: overdue(id) }));
     const kinds = this.#propose({ ...EMPTY, finishes, releases, operations, others });
     // A real leader drops rejected reports. Here they are logged to show that they would have had no effect.
@@ -166,7 +166,7 @@ class Harness {
     });
     const accepted = new Set([...finishes, ...releases]);
     expect(ended.filter((one) => !accepted.has(one))).toEqual([]);
-    expect(accepted.size - ended.length).toBeLessThanOrEqual(maxOvertaken);
+    expect(accepted.size - ended.length).toBeLessThanOrEqual(maxSuperseded);
     expect(outcome.stale).toHaveLength(next.reports.length - ended.length);
     expect(outcome.contradictions).toEqual([]);
 
@@ -207,20 +207,24 @@ class Harness {
     return this.#sent.slice(-1);
   }
 
-  #propose(outgoing: Outgoing): Kind[] {
-    this.#speculative.entryMade(outgoing, this.#log.lastIndex + 1, this.#nowMs);
+  #propose(outgoing: Outgoing): CommandKind[] {
+    this.#speculative.recordEntry(outgoing, this.#log.lastIndex + 1, this.#nowMs);
     return commandsOf(outgoing).flatMap(({ kind }) => kind ?? []);
   }
 
-  #assign(): Kind[] {
+  #assign(): CommandKind[] {
     const policy = new LeastLoadedPolicy();
     const decision = matchTasks(this.#pending, this.#workers, policy, IDS.length, this.#nowMs);
-    this.#speculative.assignmentsMade(decision.assigns, decision.overdue, this.#log.lastIndex + 1);
-    const assigns = decision.assigns.map((value): Kind => ({ $case: "assign", value }));
+    this.#speculative.recordAssignments(
+      decision.assigns,
+      decision.overdue,
+      this.#log.lastIndex + 1,
+    );
+    const assigns = decision.assigns.map((value): CommandKind => ({ $case: "assign", value }));
     return [...assigns, overdue(...decision.overdue)];
   }
 
-  async #append(kinds: Kind[]): Promise<{ changes: QueueChange[]; outcome: ApplyOutcome }> {
+  async #append(kinds: CommandKind[]): Promise<{ changes: QueueChange[]; outcome: ApplyOutcome }> {
     const outcome = await this.#log.append(kinds, this.#nowMs);
     const entry = this.#log.entries.at(-1) as CommittedEntry;
     this.#inFlight.push({ entry, outcome });

@@ -8,10 +8,10 @@ describe("decoded entries", () => {
   it("keep the newest within the byte limit", () => {
     const decoded = new DecodedEntries(10 * KIB);
     for (let index = 1; index <= 100; index += 1) decoded.push(entry(index), 3 * KIB);
-    const held = Array.from({ length: 100 }, (_, at) => at + 1).filter((index) =>
+    const retained = Array.from({ length: 100 }, (_, at) => at + 1).filter((index) =>
       decoded.get(index),
     );
-    expect(held).toEqual([98, 99, 100]);
+    expect(retained).toEqual([98, 99, 100]);
   });
 
   it("limit the number of empty entries too", () => {

@@ -9,44 +9,47 @@ import { NOW_MS, operation, runningTask, taskDefinition } from "../../support/qu
 const MIB = 1024 * 1024;
 
 /** More tasks than the cache keeps decoded. */
-const many = Array.from({ length: 3_000 }, (_, at) =>
+const manyTasks = Array.from({ length: 3_000 }, (_, at) =>
   taskDefinition(`täsk ${at}`, {
     data: JSON.stringify({ at, text: "ü".repeat(at % 200) }),
     idempotencyKey: at % 2 === 0 ? "" : `key ${at}`,
     metadata: { at: String(at) },
   }),
 );
-const groups = Array.from({ length: 100 }, (_, at) => many.slice(at * 30, at * 30 + 30));
+const groups = Array.from({ length: 100 }, (_, at) => manyTasks.slice(at * 30, at * 30 + 30));
 
 describe("the definition cache", () => {
   test("returns each task unchanged, by id and by key, regardless of age", () => {
     const cache = new DefinitionCache(100 * MIB);
     for (const tasks of groups) cache.add(tasks);
 
-    expect(many.map(({ id }) => cache.get(id))).toStrictEqual(many);
-    const keyed = many.filter(({ idempotencyKey }) => idempotencyKey !== "");
-    expect(keyed.map((task) => cache.ofKey(task.idempotencyKey, NOW_MS))).toStrictEqual(keyed);
+    expect(manyTasks.map(({ id }) => cache.get(id))).toStrictEqual(manyTasks);
+    const keyed = manyTasks.filter(({ idempotencyKey }) => idempotencyKey !== "");
+    expect(keyed.map((task) => cache.getByKey(task.idempotencyKey, NOW_MS))).toStrictEqual(keyed);
   });
 
   test("evicts whole submissions, oldest first, to stay within its limit", () => {
     const cache = new DefinitionCache(MIB);
     for (const tasks of groups) cache.add(tasks);
 
-    const held = groups.map((tasks) => tasks.filter(({ id }) => cache.get(id)).length);
-    const first = held.indexOf(30);
+    const cachedCounts = groups.map((tasks) => tasks.filter(({ id }) => cache.get(id)).length);
+    const first = cachedCounts.indexOf(30);
     expect(first).toBeGreaterThan(0);
-    expect(held).toEqual([...Array<number>(first).fill(0), ...Array<number>(100 - first).fill(30)]);
+    expect(cachedCounts).toEqual([
+      ...Array<number>(first).fill(0),
+      ...Array<number>(100 - first).fill(30),
+    ]);
     expect((100 - first) * 30).toBeLessThan(MIB / 400);
   });
 
   test("ignores a resubmitted task but adds a new one from the same submission", () => {
     const cache = new DefinitionCache(MIB);
     cache.add([taskDefinition("a", { data: "1" })]);
-    cache.markEnded("a");
+    cache.markFinished("a");
 
     cache.add([taskDefinition("a", { data: "2" }), taskDefinition("b", { data: "3" })]);
 
-    expect(["a", "b"].map((id) => [cache.get(id)?.data, cache.hasEnded(id)])).toEqual([
+    expect(["a", "b"].map((id) => [cache.get(id)?.data, cache.hasFinished(id)])).toEqual([
       ["1", true],
       ["3", false],
     ]);
@@ -81,6 +84,6 @@ describe("the definition cache", () => {
     machine.apply([{ index: logIndex(1), term: term(1), kind: "command", data }]);
     for (const tasks of groups.slice(3)) machine.definitions.add(tasks);
 
-    expect(many.map(({ id }) => machine.definitions.get(id))).toStrictEqual(many);
+    expect(manyTasks.map(({ id }) => machine.definitions.get(id))).toStrictEqual(manyTasks);
   });
 });

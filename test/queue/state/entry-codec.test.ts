@@ -9,10 +9,10 @@ import { QueueMachine } from "../../../src/queue/state/queue-machine.js";
 import { logIndex, term } from "../../../src/raft/index.js";
 import type { Payload } from "../../../src/wire/payload.js";
 
-const NONE = new Uint8Array();
+const EMPTY_BYTES = new Uint8Array();
 const backoff = { type: BackoffType.EXPONENTIAL, delayMs: 1_000, maxMs: 60_000, jitter: 0.2 };
-const USUAL: Assignment = {
-  ...Assignment.decode(NONE),
+const BASE_ASSIGNMENT: Assignment = {
+  ...Assignment.decode(EMPTY_BYTES),
   ...{ type: "send-email", queue: "default", priority: 5, maxAttempts: 3, backoff },
   ...{ taskId: "0".repeat(26), timeoutMs: 500, requires: ["gpu"], attempt: 1 },
 };
@@ -27,26 +27,28 @@ function batchOf(...kinds: Command["kind"][]): CommandBatch {
   return { atMs: 1, commands: kinds.map((kind) => ({ kind })) };
 }
 
-function assigning(assignments: Assignment[]): Command["kind"] {
+function assignCommand(assignments: Assignment[]): Command["kind"] {
   return { $case: "assign", value: { nodeId: "a", assignments } };
 }
 
 function taskOf(data: Payload): TaskDefinition {
-  return { ...TaskDefinition.decode(NONE), id: "t", queue: "q", data };
+  return { ...TaskDefinition.decode(EMPTY_BYTES), id: "t", queue: "q", data };
 }
 
-function submitting(data: Payload): Command["kind"] {
+function submitCommand(data: Payload): Command["kind"] {
   return { $case: "submit", value: { tasks: [taskOf(data)] } };
 }
 
 describe("assignments in the log", () => {
-  const alike = batchOf(assigning(Array.from({ length: 100 }, () => USUAL)));
+  const identicalAssignments = batchOf(
+    assignCommand(Array.from({ length: 100 }, () => BASE_ASSIGNMENT)),
+  );
 
   it("decode to what was encoded", () => {
     const variant = fc.oneof(fc.constant({}), fc.constantFrom(...VARIANTS));
     const command = fc
-      .array(variant.map((one) => Object.freeze({ ...USUAL, ...one })))
-      .map(assigning);
+      .array(variant.map((one) => Object.freeze({ ...BASE_ASSIGNMENT, ...one })))
+      .map(assignCommand);
     fc.assert(
       fc.property(fc.array(command), (commands) => {
         const batch = batchOf(...commands);
@@ -57,21 +59,23 @@ describe("assignments in the log", () => {
 
   it("carry shared fields once", () => {
     expect(
-      Buffer.from(encodeBatch(alike, 3).data)
+      Buffer.from(encodeBatch(identicalAssignments, 3).data)
         .toString()
         .match(/send-email/g),
     ).toHaveLength(1);
   });
 
   it("stay complete while older nodes read the log", () => {
-    expect(CommandBatch.decode(encodeBatch(alike, 2).data)).toEqual(alike);
+    expect(CommandBatch.decode(encodeBatch(identicalAssignments, 2).data)).toEqual(
+      identicalAssignments,
+    );
   });
 });
 
 describe("payload views", () => {
   const text = "1".repeat(2_000);
 
-  function applied(batch: CommandBatch): { machine: QueueMachine; data: Uint8Array } {
+  function applyBatch(batch: CommandBatch): { machine: QueueMachine; data: Uint8Array } {
     const machine = new QueueMachine();
     const { data, batch: decoded } = encodeBatch(batch, 3);
     machine.proposed({ index: 1, term: 1, batch: decoded });
@@ -80,8 +84,8 @@ describe("payload views", () => {
   }
 
   it("refer to the log entry, not to the request", () => {
-    const { machine, data } = applied(batchOf(submitting(Buffer.from(text))));
-    const kind = machine.recent(1)?.batch?.commands[0]?.kind;
+    const { machine, data } = applyBatch(batchOf(submitCommand(Buffer.from(text))));
+    const kind = machine.recentEntry(1)?.batch?.commands[0]?.kind;
     const recent = kind?.$case === "submit" ? kind.value.tasks[0] : undefined;
     for (const task of [recent, machine.definitions.get("t")]) {
       expect((task?.data as Buffer | undefined)?.buffer).toBe(data.buffer);
@@ -89,9 +93,9 @@ describe("payload views", () => {
   });
 
   it("do not keep a much larger entry alive", () => {
-    const schedule = { ...Schedule.decode(NONE), name: "s", task: taskOf(text) };
-    const { machine } = applied(
-      batchOf(submitting(Buffer.from(text)), { $case: "putSchedule", value: { schedule } }),
+    const schedule = { ...Schedule.decode(EMPTY_BYTES), name: "s", task: taskOf(text) };
+    const { machine } = applyBatch(
+      batchOf(submitCommand(Buffer.from(text)), { $case: "putSchedule", value: { schedule } }),
     );
     expect(machine.schedules.get("s")?.schedule.task?.data).toBe(text);
     const cached = machine.definitions.get("t")?.data as Buffer;
@@ -101,7 +105,7 @@ describe("payload views", () => {
 
   it.each(["a", "é", "€"])("of %s are stored in Redis like text", (character) => {
     const packed = (data: Payload): Buffer =>
-      encodeEntries([{ index: 1, term: 1, batch: batchOf(submitting(data)) }]).packed;
+      encodeEntries([{ index: 1, term: 1, batch: batchOf(submitCommand(data)) }]).packed;
     for (const data of [character.repeat(512), character.repeat(513)]) {
       expect(packed(Buffer.from(data))).toEqual(packed(data));
     }

@@ -6,16 +6,16 @@ import {
   afterStart,
   nextStartMs,
   type RateState,
-  underLimit,
+  afterLimitChange,
   UNUSED_RATE,
 } from "../../../src/queue/state/gcra.js";
 import { NOW_MS } from "../../support/queue-fixtures.js";
 
-/** Returns the start times of a queue that always has a backlog and is polled at `looksMs`. */
-function startsOf(limit: RateLimit, looksMs: readonly number[], from = UNUSED_RATE): number[] {
+/** Returns the start times of a queue that always has a backlog and is polled at `pollTimesMs`. */
+function startsOf(limit: RateLimit, pollTimesMs: readonly number[], from = UNUSED_RATE): number[] {
   const starts: number[] = [];
   let state: RateState = from;
-  for (const nowMs of looksMs) {
+  for (const nowMs of pollTimesMs) {
     while (nextStartMs(limit, state) <= nowMs) {
       starts.push(nowMs);
       state = afterStart(limit, state, nowMs);
@@ -36,15 +36,15 @@ const limits = fc.record({
 describe("a rate limit", () => {
   test.each([
     ["10 per second, with a burst of 1", { count: 10, perMs: 1_000, burst: 1 }, 10],
+    ["3 per 100 ms, which is a fractional interval", { count: 3, perMs: 100, burst: 1 }, 30],
     [
-      "3 per 100 ms, which is a fractional interval",
-      { count: 3, perMs: 100, burst: 1 },
-      30,
+      "2,000 per second, finer than the clock's resolution",
+      { count: 2_000, perMs: 1_000, burst: 200 },
+      2_199,
     ],
-    ["2,000 per second, finer than the clock's resolution", { count: 2_000, perMs: 1_000, burst: 200 }, 2_199],
     ["1 per hour", { count: 1, perMs: 3_600_000, burst: 1 }, 1],
     ["5 per second, with a burst of 5", { count: 5, perMs: 1_000, burst: 5 }, 9],
-  ])("allows the expected starts in its first second: %s", (_what, limit, expected) => {
+  ])("allows the expected starts in its first second: %s", (_label, limit, expected) => {
     const starts = startsOf(limit, milliseconds(NOW_MS, NOW_MS + 1_000));
 
     expect(Math.abs(starts.length - expected)).toBeLessThanOrEqual(1);
@@ -69,14 +69,14 @@ describe("a rate limit", () => {
           limit,
           steps.map((step) => (nowMs += step)),
         );
-        const isOver = (from: number, to: number): boolean => {
+        const exceedsLimit = (from: number, to: number): boolean => {
           const windowMs = (starts[to] ?? 0) - (starts[from] ?? 0);
           return to - from + 1 >= limit.burst + ((windowMs + 1) * limit.count) / limit.perMs;
         };
-        const over = starts.filter((_, to) =>
-          starts.some((__, from) => from <= to && to - from < 100 && isOver(from, to)),
+        const violations = starts.filter((_, to) =>
+          starts.some((__, from) => from <= to && to - from < 100 && exceedsLimit(from, to)),
         );
-        expect(over).toEqual([]);
+        expect(violations).toEqual([]);
       }),
     );
   });
@@ -101,7 +101,7 @@ describe("a rate limit", () => {
     const fast = { count: 10, perMs: 1_000, burst: 1 };
     const used = afterStart(slow, UNUSED_RATE, NOW_MS);
 
-    const next = nextStartMs(fast, underLimit(fast, used, NOW_MS + 5));
+    const next = nextStartMs(fast, afterLimitChange(fast, used, NOW_MS + 5));
 
     expect(next).toBe(NOW_MS + 105);
   });

@@ -9,9 +9,9 @@ const drain = (nodeId: string): CommandBatch => ({
   commands: [{ kind: { $case: "drainNode", value: { nodeId, startedAtMs: 0 } } }],
 });
 
-const entry = (index: number, ofTerm: number, batch: CommandBatch): Entry => ({
+const entry = (index: number, entryTerm: number, batch: CommandBatch): Entry => ({
   index: logIndex(index),
-  term: term(ofTerm),
+  term: term(entryTerm),
   kind: "command",
   data: CommandBatch.encode(batch).finish(),
 });
@@ -23,7 +23,7 @@ test("the machine applies the batch that was proposed, without decoding it", () 
 
   machine.apply([entry(1, 1, batch)]);
 
-  expect(machine.recent(1)?.batch).toBe(batch);
+  expect(machine.recentEntry(1)?.batch).toBe(batch);
   expect(machine.drains.get("n1")).toBeDefined();
 });
 

@@ -44,14 +44,14 @@ const assign = (id: string): Kind => ({
 describe("the queue's state machine", () => {
   test("reports every entry once and in order, including those without commands", () => {
     const machine = new QueueMachine();
-    const told: AppliedEntry[] = [];
-    const stop = machine.onApplied((applied) => told.push(applied));
+    const reported: AppliedEntry[] = [];
+    const stop = machine.onApplied((applied) => reported.push(applied));
 
     machine.apply([noop(1), entry(2, NOW_MS, submit("a"), assign("a"))]);
     stop();
     machine.apply([noop(3)]);
 
-    expect(told.map(({ index, changes }) => [index, changes.map(({ kind }) => kind)])).toEqual([
+    expect(reported.map(({ index, changes }) => [index, changes.map(({ kind }) => kind)])).toEqual([
       [1, []],
       [2, ["submitted", "assigned"]],
     ]);
@@ -73,12 +73,12 @@ describe("the queue's state machine", () => {
       entry(1, NOW_MS, submit("a")),
       entry(2, NOW_MS, { $case: "cancel", value: { taskIds: ["a"] } }),
     ]);
-    expect(machine.definitions.hasEnded("a")).toBe(true);
+    expect(machine.definitions.hasFinished("a")).toBe(true);
 
     machine.apply([
       entry(3, NOW_MS, { $case: "retry", value: { taskIds: ["a"], onlyDead: false } }),
     ]);
-    expect(machine.definitions.hasEnded("a")).toBe(true);
+    expect(machine.definitions.hasFinished("a")).toBe(true);
   });
 
   test.each<Kind>([
@@ -107,9 +107,9 @@ describe("the queue's state machine", () => {
     }
     machine.apply([entry(20_000, NOW_MS)]);
 
-    expect(machine.recent(1)).toBeUndefined();
-    expect(machine.recent(19_999)?.index).toBe(19_999);
-    expect(machine.recent(20_000)).toBeUndefined();
+    expect(machine.recentEntry(1)).toBeUndefined();
+    expect(machine.recentEntry(19_999)?.index).toBe(19_999);
+    expect(machine.recentEntry(20_000)).toBeUndefined();
   });
 
   test("matches the source after restoring a snapshot whose tables are ahead of its tasks", async () => {
@@ -120,23 +120,23 @@ describe("the queue's state machine", () => {
       entry(4, NOW_MS + 3, { $case: "cancel", value: { taskIds: ["a"] } }),
       entry(5, NOW_MS + 4, assign("c")),
     ];
-    const giver = new QueueMachine();
-    giver.apply(entries.slice(0, 4));
-    const image = giver.tableImage();
-    const taker = new QueueMachine();
-    const told: [number, number][] = [];
-    taker.onRestored(({ index }, tableIndex) => told.push([index, tableIndex]));
+    const source = new QueueMachine();
+    source.apply(entries.slice(0, 4));
+    const image = source.tableImage();
+    const target = new QueueMachine();
+    const reported: [number, number][] = [];
+    target.onRestored(({ index }, tableIndex) => reported.push([index, tableIndex]));
 
-    await taker.restore(snapshotMeta(2), snapshotOf(image, 2));
-    taker.apply(entries.slice(2));
-    giver.apply(entries.slice(4));
+    await target.restore(snapshotMeta(2), snapshotOf(image, 2));
+    target.apply(entries.slice(2));
+    source.apply(entries.slice(4));
 
-    expect(told).toEqual([[2, 4]]);
-    expect(taker.table.toSnapshot()).toEqual(giver.table.toSnapshot());
-    expect(taker.table.toSnapshot().map(({ fence }) => fence)).toEqual([3, 5]);
-    expect([taker.appliedIndex, taker.lastAtMs]).toEqual([5, NOW_MS + 4]);
-    expect(taker.table.contradiction).toBeUndefined();
-    expect(taker.tableImage().tableIndex).toBe(5);
+    expect(reported).toEqual([[2, 4]]);
+    expect(target.table.toSnapshot()).toEqual(source.table.toSnapshot());
+    expect(target.table.toSnapshot().map(({ fence }) => fence)).toEqual([3, 5]);
+    expect([target.appliedIndex, target.lastAtMs]).toEqual([5, NOW_MS + 4]);
+    expect(target.table.conflict).toBeUndefined();
+    expect(target.tableImage().tableIndex).toBe(5);
   });
 
   test.each<Kind>([
@@ -146,14 +146,14 @@ describe("the queue's state machine", () => {
     "marks a task as finished even if the snapshot's tables already reflect it ($$case)",
     async (end) => {
       const entries = [entry(1, NOW_MS, submit("a")), entry(2, NOW_MS, end)];
-      const giver = new QueueMachine();
-      giver.apply(entries);
-      const taker = new QueueMachine();
+      const source = new QueueMachine();
+      source.apply(entries);
+      const target = new QueueMachine();
 
-      await taker.restore(snapshotMeta(0), snapshotOf(giver.tableImage(), 0));
-      taker.apply(entries);
+      await target.restore(snapshotMeta(0), snapshotOf(source.tableImage(), 0));
+      target.apply(entries);
 
-      expect([giver, taker].map(({ definitions }) => definitions.hasEnded("a"))).toEqual([
+      expect([source, target].map(({ definitions }) => definitions.hasFinished("a"))).toEqual([
         true,
         true,
       ]);
@@ -164,17 +164,20 @@ describe("the queue's state machine", () => {
     const image = new QueueMachine().tableImage();
     const machine = new QueueMachine();
 
-    const other = machine.restore(snapshotMeta(2), snapshotOf(image, 2, RECOVERED_FORMAT + 1));
-    await expect(other).rejects.toThrow(VersionTooNew);
+    const unknownFormat = machine.restore(
+      snapshotMeta(2),
+      snapshotOf(image, 2, RECOVERED_FORMAT + 1),
+    );
+    await expect(unknownFormat).rejects.toThrow(VersionTooNew);
     const frames = [...tableFrames("of-tomorrow", [new Uint8Array([1])])];
-    const newer = machine.restore(snapshotMeta(2), snapshotOf({ ...image, frames }, 2));
-    await expect(newer).rejects.toThrow("of-tomorrow");
+    const unknownTable = machine.restore(snapshotMeta(2), snapshotOf({ ...image, frames }, 2));
+    await expect(unknownTable).rejects.toThrow("of-tomorrow");
   });
 
   test("is unchanged if a snapshot's last table is corrupt or its end is missing", async () => {
-    const giver = new QueueMachine();
-    giver.apply([entry(1, NOW_MS, submit("a"), assign("a"))]);
-    const image = giver.tableImage();
+    const source = new QueueMachine();
+    source.apply([entry(1, NOW_MS, submit("a"), assign("a"))]);
+    const image = source.tableImage();
     const machine = new QueueMachine();
     machine.apply([entry(1, NOW_MS, submit("b"), assign("b"))]);
     const before = Buffer.concat([...machine.tableImage().frames]);
@@ -184,8 +187,8 @@ describe("the queue's state machine", () => {
     await expect(damaged).rejects.toThrow(
       new SnapshotUnreadable("its table statistics cannot be read"),
     );
-    const cut = machine.restore(snapshotMeta(2), snapshotOf(image, 2, SNAPSHOT_FORMAT, []));
-    await expect(cut).rejects.toThrow(new SnapshotUnreadable("it ends within its tables"));
+    const truncated = machine.restore(snapshotMeta(2), snapshotOf(image, 2, SNAPSHOT_FORMAT, []));
+    await expect(truncated).rejects.toThrow(new SnapshotUnreadable("it ends within its tables"));
 
     expect(Buffer.concat([...machine.tableImage().frames])).toEqual(before);
     expect(machine.appliedIndex).toBe(1);

@@ -20,7 +20,7 @@ const entry = (...kinds: CommandBatch["commands"][number]["kind"][]): CommandBat
   atMs: NOW_MS,
   commands: kinds.map((kind) => ({ kind })),
 });
-const starts = (queue: string, count: number) =>
+const assignEntry = (queue: string, count: number) =>
   entry({
     $case: "assign",
     value: {
@@ -67,8 +67,8 @@ describe("the queue table", () => {
       }),
     );
 
-    table.apply(starts("mail", 3));
-    table.apply(starts("other", 5));
+    table.apply(assignEntry("mail", 3));
+    table.apply(assignEntry("other", 5));
 
     expect(table.nextStartMs("mail")).toBe(NOW_MS + 300);
     expect(table.nextStartMs("other")).toBe(0);
@@ -79,13 +79,13 @@ describe("the queue table", () => {
     const limits = { concurrency: 0, rate: { count: 3, perMs: 100, burst: 1 }, weight: 7 };
     table.configure(change("mail", { limits }), NOW_MS);
     table.configure(change("held", { paused: true }), NOW_MS);
-    table.apply(starts("mail", 2));
+    table.apply(assignEntry("mail", 2));
     const bytes = table.toSnapshot().map((record) => QueueRecord.encode(record).finish());
 
     const restored = new QueueTable();
     restored.configure(change("gone", { paused: true }), NOW_MS);
     restored.restore(bytes.map((record) => QueueRecord.decode(record)));
-    for (const one of [table, restored]) one.apply(starts("mail", 2));
+    for (const one of [table, restored]) one.apply(assignEntry("mail", 2));
 
     expect(restored.toSnapshot()).toEqual(table.toSnapshot());
     expect(restored.nextStartMs("mail")).toBe(NOW_MS + Math.ceil(400 / 3));

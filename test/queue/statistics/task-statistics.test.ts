@@ -17,9 +17,9 @@ const submitted = (queue = "default", type = "process"): QueueChange => ({
 });
 
 function running(waitedMs: number) {
-  const one = runningTask("a", 7);
-  const assignment = { ...one.assignment, runAtMs: one.assignedAtMs - waitedMs };
-  return { ...one, assignment };
+  const task = runningTask("a", 7);
+  const assignment = { ...task.assignment, runAtMs: task.assignedAtMs - waitedMs };
+  return { ...task, assignment };
 }
 
 function finished(ranMs: number, outcome: Finish["outcome"]): QueueChange {
@@ -29,16 +29,16 @@ function finished(ranMs: number, outcome: Finish["outcome"]): QueueChange {
 
 const completed = (ranMs: number) => finished(ranMs, { $case: "completed", value: "1" });
 
-function started(): TaskStatistics {
+function createStatistics(): TaskStatistics {
   const statistics = new TaskStatistics(() => undefined);
-  statistics.applied([], NOW_MS);
+  statistics.recordApplied([], NOW_MS);
   return statistics;
 }
 
 /** Sums the counts recorded while the node was the leader, over all queues and types. */
-function ledCounts(statistics: TaskStatistics): Record<string, number> {
+function leaderCounts(statistics: TaskStatistics): Record<string, number> {
   const sums: Record<string, number> = {};
-  for (const { tally } of statistics.led()) {
+  for (const { tally } of statistics.leaderTotals()) {
     for (const [outcome, count] of Object.entries(tally.counts)) {
       sums[outcome] = (sums[outcome] ?? 0) + count;
     }
@@ -48,12 +48,12 @@ function ledCounts(statistics: TaskStatistics): Record<string, number> {
 
 describe("task statistics", () => {
   test("report each step's counts once the step is over", () => {
-    const statistics = started();
-    statistics.applied([submitted(), submitted("mail", "send")], NOW_MS + 1);
-    statistics.applied([completed(5)], NOW_MS + STEP_MS);
+    const statistics = createStatistics();
+    statistics.recordApplied([submitted(), submitted("mail", "send")], NOW_MS + 1);
+    statistics.recordApplied([completed(5)], NOW_MS + STEP_MS);
 
     const during = statistics.read(ALL);
-    statistics.applied([], NOW_MS + 3 * STEP_MS);
+    statistics.recordApplied([], NOW_MS + 3 * STEP_MS);
     const after = statistics.read(ALL);
 
     expect(during.all?.submitted.at(-1)).toBe(2);
@@ -75,11 +75,11 @@ describe("task statistics", () => {
   });
 
   test("are unknown for time before the node followed the log or skipped by a snapshot", () => {
-    const statistics = started();
-    statistics.applied([submitted()], NOW_MS + STEP_MS);
-    statistics.skippedTo(NOW_MS + 3 * STEP_MS);
-    statistics.applied([submitted("late")], NOW_MS + 4 * STEP_MS);
-    statistics.applied([], NOW_MS + 5 * STEP_MS);
+    const statistics = createStatistics();
+    statistics.recordApplied([submitted()], NOW_MS + STEP_MS);
+    statistics.skipTo(NOW_MS + 3 * STEP_MS);
+    statistics.recordApplied([submitted("late")], NOW_MS + 4 * STEP_MS);
+    statistics.recordApplied([], NOW_MS + 5 * STEP_MS);
 
     const { all, queues } = statistics.read(ALL);
 
@@ -88,16 +88,17 @@ describe("task statistics", () => {
   });
 
   test("report wait and run times to within 5%", () => {
-    const statistics = started();
+    const statistics = createStatistics();
     const changes = Array.from({ length: 100 }, (_, at): QueueChange[] => [
       { kind: "assigned", running: running(at < 95 ? 20 : 3_000) },
       completed(at < 50 ? 1 : 700),
     ]);
-    statistics.applied(changes.flat(), NOW_MS + 1);
-    statistics.applied([], NOW_MS + STEP_MS);
+    statistics.recordApplied(changes.flat(), NOW_MS + 1);
+    statistics.recordApplied([], NOW_MS + STEP_MS);
 
     const { all } = statistics.read(ALL);
-    const error = (found: number | undefined, real: number) => Math.abs((found ?? 0) / real - 1);
+    const error = (actual: number | undefined, expected: number) =>
+      Math.abs((actual ?? 0) / expected - 1);
 
     expect(error(all?.waitingMs?.p50.at(-1), 20)).toBeLessThan(0.05);
     expect(error(all?.waitingMs?.p95.at(-1), 20)).toBeLessThan(0.05);
@@ -107,10 +108,10 @@ describe("task statistics", () => {
   });
 
   test("keep one hour and discard older data", () => {
-    const statistics = started();
-    statistics.applied([submitted("old")], NOW_MS + 1);
-    statistics.applied([submitted("new")], NOW_MS + 3_600_000);
-    statistics.applied([], NOW_MS + 3_600_000 + STEP_MS);
+    const statistics = createStatistics();
+    statistics.recordApplied([submitted("old")], NOW_MS + 1);
+    statistics.recordApplied([submitted("new")], NOW_MS + 3_600_000);
+    statistics.recordApplied([], NOW_MS + 3_600_000 + STEP_MS);
 
     const { all, queues } = statistics.read(ALL);
 
@@ -120,7 +121,7 @@ describe("task statistics", () => {
   });
 
   test("report sampled depths, and NaN for steps without a sample", () => {
-    const statistics = started();
+    const statistics = createStatistics();
     const depth = { pending: 4, running: 1, scheduled: 0, dead: 2, oldestWaitingMs: 30 };
     const depths = {
       all: depth,
@@ -128,7 +129,7 @@ describe("task statistics", () => {
       runningByType: new Map([["process", 1]]),
     };
     statistics.sample(depths, NOW_MS + STEP_MS / 2);
-    statistics.applied([], NOW_MS + 2 * STEP_MS);
+    statistics.recordApplied([], NOW_MS + 2 * STEP_MS);
 
     const { all, queues } = statistics.read({ ...ALL, queue: "mail" });
 
@@ -137,8 +138,8 @@ describe("task statistics", () => {
   });
 
   test("cover the requested window", () => {
-    const statistics = started();
-    statistics.applied([submitted()], NOW_MS + 9 * STEP_MS);
+    const statistics = createStatistics();
+    statistics.recordApplied([submitted()], NOW_MS + 9 * STEP_MS);
 
     const { all, fromMs } = statistics.read({ ...ALL, windowMs: 3 * STEP_MS });
 
@@ -147,30 +148,30 @@ describe("task statistics", () => {
   });
 
   test("track a limited number of queues, and evict one that is idle for an hour", () => {
-    const statistics = started();
+    const statistics = createStatistics();
     const names = Array.from({ length: MAX_QUEUES + 3 }, (_, at) => `q${at}`);
-    statistics.applied(
+    statistics.recordApplied(
       names.map((name) => submitted(name)),
       NOW_MS + 1,
       true,
     );
 
-    const labels = [...statistics.led()].map(({ queue }) => queue);
-    statistics.applied([], NOW_MS + STEP_MS);
+    const labels = [...statistics.leaderTotals()].map(({ queue }) => queue);
+    statistics.recordApplied([], NOW_MS + STEP_MS);
     const { queues } = statistics.read(ALL);
-    statistics.applied([submitted("later")], NOW_MS + 3_700_000, true);
+    statistics.recordApplied([submitted("later")], NOW_MS + 3_700_000, true);
 
     expect(labels).toEqual([...names.slice(0, MAX_QUEUES), OTHER]);
     expect(queues.at(-1)).toMatchObject({ name: OTHER });
     expect(queues.at(-1)?.submitted.at(-1)).toBe(3);
-    expect([...statistics.led()].map(({ queue }) => queue)).toEqual(["later"]);
+    expect([...statistics.leaderTotals()].map(({ queue }) => queue)).toEqual(["later"]);
   });
 });
 
 describe("a node's totals", () => {
   test("count only while it leads, so that all nodes' totals can be summed", () => {
-    const statistics = started();
-    statistics.applied([submitted()], NOW_MS);
+    const statistics = createStatistics();
+    statistics.recordApplied([submitted()], NOW_MS);
     const error = { name: "Error", message: "no", stack: "" };
     const loss = { taskId: "a", fence: 7, cause: "", runAtMs: 0 };
     const released = (reason: AttemptOutcome.LOST | AttemptOutcome.LAPSED): QueueChange => ({
@@ -178,7 +179,7 @@ describe("a node's totals", () => {
       running: running(0),
       release: { ...loss, reason },
     });
-    statistics.applied(
+    statistics.recordApplied(
       [
         submitted(),
         { kind: "assigned", running: running(0) },
@@ -192,9 +193,9 @@ describe("a node's totals", () => {
       NOW_MS,
       true,
     );
-    statistics.applied([submitted()], NOW_MS);
+    statistics.recordApplied([submitted()], NOW_MS);
 
-    expect(ledCounts(statistics)).toEqual({
+    expect(leaderCounts(statistics)).toEqual({
       ...{ submitted: 1, started: 1, completed: 1, failed: 2 },
       ...{ retried: 1, dead: 2, lost: 1, lapsed: 1 },
     });
@@ -202,23 +203,23 @@ describe("a node's totals", () => {
 });
 
 test("the step in progress can be read without counting anything twice", () => {
-  const statistics = started();
-  statistics.applied([submitted()], NOW_MS);
+  const statistics = createStatistics();
+  statistics.recordApplied([submitted()], NOW_MS);
   const depths = { all: { oldestWaitingMs: 40 }, queues: new Map(), runningByType: new Map() };
 
   const { all } = statistics.readCurrent(ALL, depths, NOW_MS);
-  statistics.applied([submitted()], NOW_MS);
-  statistics.applied([], NOW_MS + STEP_MS);
+  statistics.recordApplied([submitted()], NOW_MS);
+  statistics.recordApplied([], NOW_MS + STEP_MS);
 
   expect([all?.submitted.at(-1), all?.oldestWaitingMs.at(-1)]).toEqual([1, 40]);
   expect(statistics.read(ALL).all?.submitted.at(-1)).toBe(2);
 });
 
 test("fine steps show a backlog that drains within one coarse step", () => {
-  const statistics = started();
+  const statistics = createStatistics();
   for (const [second, pending] of [0, 640, 300, 6].entries()) {
     const atMs = NOW_MS + second * 1_000;
-    statistics.applied([submitted()], atMs);
+    statistics.recordApplied([submitted()], atMs);
     statistics.sample(
       { all: { pending }, queues: new Map(), runningByType: new Map() },
       atMs + 500,
@@ -230,7 +231,7 @@ test("fine steps show a backlog that drains within one coarse step", () => {
     undefined,
     NOW_MS + 3_700,
   );
-  statistics.applied([], NOW_MS + STEP_MS);
+  statistics.recordApplied([], NOW_MS + STEP_MS);
 
   expect(fine).toMatchObject({ stepMs: 1_000, fromMs: NOW_MS, currentMs: 700 });
   expect(fine.all).toMatchObject({ pending: [0, 640, 300, 6], submitted: [1, 1, 1, 1] });

@@ -98,33 +98,38 @@ describe("the retry delay", () => {
 
   test("is at least delayMs, and at most maxMs or the delay plus jitter", () => {
     fc.assert(
-      fc.property(backoff, fc.integer({ min: 1, max: 1_000 }), random, (asked, attempt, dice) => {
-        const factor = asked.type === BackoffType.FIXED ? 1 : 2 ** Math.min(attempt - 1, 40);
-        const wait = asked.delayMs * factor;
+      fc.property(
+        backoff,
+        fc.integer({ min: 1, max: 1_000 }),
+        random,
+        (policy, attempt, randomValue) => {
+          const factor = policy.type === BackoffType.FIXED ? 1 : 2 ** Math.min(attempt - 1, 40);
+          const baseDelayMs = policy.delayMs * factor;
 
-        const waitMs = retryDelayMs(asked, attempt, () => dice);
+          const waitMs = retryDelayMs(policy, attempt, () => randomValue);
 
-        expect(Number.isSafeInteger(waitMs)).toBe(true);
-        expect(waitMs).toBeLessThanOrEqual(asked.maxMs);
-        expect(waitMs).toBeLessThanOrEqual(Math.ceil(wait * (1 + asked.jitter)));
-        expect(waitMs).toBeGreaterThanOrEqual(Math.min(asked.delayMs, asked.maxMs));
-        if (wait * (1 + asked.jitter) <= asked.maxMs) {
-          expect(waitMs).toBeGreaterThanOrEqual(wait);
-        }
-      }),
+          expect(Number.isSafeInteger(waitMs)).toBe(true);
+          expect(waitMs).toBeLessThanOrEqual(policy.maxMs);
+          expect(waitMs).toBeLessThanOrEqual(Math.ceil(baseDelayMs * (1 + policy.jitter)));
+          expect(waitMs).toBeGreaterThanOrEqual(Math.min(policy.delayMs, policy.maxMs));
+          if (baseDelayMs * (1 + policy.jitter) <= policy.maxMs) {
+            expect(waitMs).toBeGreaterThanOrEqual(baseDelayMs);
+          }
+        },
+      ),
     );
   });
 
   test("is still jittered at maxMs, downwards", () => {
-    const asked = { ...BACKOFF, delayMs: 100, maxMs: 1_000, jitter: 1 };
-    const waits = [0, 0.5, 0.999].map((dice) => retryDelayMs(asked, 20, () => dice));
+    const policy = { ...BACKOFF, delayMs: 100, maxMs: 1_000, jitter: 1 };
+    const waits = [0, 0.5, 0.999].map((randomValue) => retryDelayMs(policy, 20, () => randomValue));
 
     expect(waits).toEqual([500, 750, 1_000]);
   });
 
   test("doubles with each attempt up to maxMs", () => {
-    const asked = { ...BACKOFF, jitter: 0, delayMs: 100, maxMs: 500 };
-    const waits = [1, 2, 3, 4, 1_000].map((attempt) => retryDelayMs(asked, attempt, () => 0));
+    const policy = { ...BACKOFF, jitter: 0, delayMs: 100, maxMs: 500 };
+    const waits = [1, 2, 3, 4, 1_000].map((attempt) => retryDelayMs(policy, attempt, () => 0));
 
     expect(waits).toEqual([100, 200, 400, 500, 500]);
   });
@@ -192,7 +197,7 @@ describe("the outcome of an attempt", () => {
       { ...taskReport("a", 7), outcome: undefined },
       "LOST",
     ],
-  ])("%s", (_what, running, report, expected) => {
+  ])("%s", (_label, running, report, expected) => {
     expect(outcomeOf(endingOf(running, report, rules))).toBe(expected);
   });
 
@@ -228,9 +233,9 @@ describe("the outcome of an attempt", () => {
   });
 
   test("an expired lease on a live process does not count as a node loss", () => {
-    const many = runningTask("a", 7, { losses: 2, lapses: 3 });
+    const oftenLost = runningTask("a", 7, { losses: 2, lapses: 3 });
 
-    expect(outcomeOf(endingOfLoss(many, "lapsed", rules, LEASE_LOST))).toBe("LAPSED");
+    expect(outcomeOf(endingOfLoss(oftenLost, "lapsed", rules, LEASE_LOST))).toBe("LAPSED");
     expect(
       outcomeOf(endingOfLoss(runningTask("a", 7, { lapses: 4 }), "lapsed", rules, LEASE_LOST)),
     ).toBe("dead");
@@ -264,15 +269,15 @@ describe("the definition cache", () => {
     }
 
     expect(cache.get("t0")).toBeUndefined();
-    expect(cache.ofKey("k0", NOW_MS)).toBeUndefined();
-    expect(cache.ofKey("k99", NOW_MS)?.id).toBe("t99");
+    expect(cache.getByKey("k0", NOW_MS)).toBeUndefined();
+    expect(cache.getByKey("k99", NOW_MS)?.id).toBe("t99");
   });
 
   test("keeps an idempotency key until its window expires", () => {
     const cache = new DefinitionCache(5_000);
     cache.add([taskDefinition("a", { idempotencyKey: "k" })]);
 
-    expect(cache.ofKey("k", NOW_MS + DAY_MS - 1)?.id).toBe("a");
-    expect(cache.ofKey("k", NOW_MS + DAY_MS)).toBeUndefined();
+    expect(cache.getByKey("k", NOW_MS + DAY_MS - 1)?.id).toBe("a");
+    expect(cache.getByKey("k", NOW_MS + DAY_MS)).toBeUndefined();
   });
 });

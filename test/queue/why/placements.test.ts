@@ -7,22 +7,22 @@ import { NOW_MS, runningTask, workerHello } from "../../support/queue-fixtures.j
 const POLICY = "least-loaded";
 
 /** A decision that assigns two tasks to n1 and leaves the given numbers of slots free. */
-function decided(...freeSlots: number[]) {
+function decisionWith(...freeSlots: number[]) {
   const workers = new WorkerDirectory(1_000, 0, 500);
-  const openings = freeSlots.map((slots, at) => ({
-    worker: workers.attach(workerHello(`n${at + 1}`), 2, 0),
+  const offers = freeSlots.map((slots, index) => ({
+    worker: workers.attach(workerHello(`n${index + 1}`), 2, 0),
     freeSlots: slots,
   }));
   const { assignment } = runningTask("a", 1);
-  return { assigns: [{ nodeId: "n1", assignments: [assignment, assignment] }], openings };
+  return { assigns: [{ nodeId: "n1", assignments: [assignment, assignment] }], offers };
 }
 
 describe("the leader's placements", () => {
   test("record an entry's time, task count and candidate nodes", () => {
     const placements = new Placements();
-    placements.record(7, NOW_MS, "weighted", decided(0, 1));
+    placements.record(7, NOW_MS, "weighted", decisionWith(0, 1));
 
-    expect(placements.of(7)).toMatchObject({
+    expect(placements.get(7)).toMatchObject({
       atMs: NOW_MS,
       policy: "weighted",
       assigned: 2,
@@ -32,25 +32,25 @@ describe("the leader's placements", () => {
         { id: "n2", running: 2, freeSlots: 1, relativeServiceTime: 1 },
       ],
     });
-    expect(placements.of(8)).toBeUndefined();
+    expect(placements.get(8)).toBeUndefined();
   });
 
   test("are kept for the newest entries only", () => {
     const placements = new Placements(3);
     for (let index = 1; index <= 5; index += 1)
-      placements.record(index, NOW_MS, POLICY, decided(1));
+      placements.record(index, NOW_MS, POLICY, decisionWith(1));
 
-    const known = [1, 2, 3, 4, 5].filter((index) => placements.of(index) !== undefined);
+    const known = [1, 2, 3, 4, 5].filter((index) => placements.get(index) !== undefined);
     expect(known).toEqual([3, 4, 5]);
   });
 
   test("cover fewer entries if there are many nodes, but at least one", () => {
     const placements = new Placements(100, 5);
-    placements.record(1, NOW_MS, POLICY, decided(1, 1, 1));
-    placements.record(2, NOW_MS, POLICY, decided(1, 1, 1));
-    expect([placements.of(1), placements.of(2)?.index]).toEqual([undefined, 2]);
+    placements.record(1, NOW_MS, POLICY, decisionWith(1, 1, 1));
+    placements.record(2, NOW_MS, POLICY, decisionWith(1, 1, 1));
+    expect([placements.get(1), placements.get(2)?.index]).toEqual([undefined, 2]);
 
-    placements.record(3, NOW_MS, POLICY, decided(1, 1, 1, 1, 1, 1));
-    expect([placements.of(2), placements.of(3)?.index]).toEqual([undefined, 3]);
+    placements.record(3, NOW_MS, POLICY, decisionWith(1, 1, 1, 1, 1, 1));
+    expect([placements.get(2), placements.get(3)?.index]).toEqual([undefined, 3]);
   });
 });

@@ -4,64 +4,70 @@ import { AttemptOutcome, Task, TaskStatus } from "../../../src/gen/mesh/v1/task.
 import { LeastLoadedPolicy } from "../../../src/queue/balancing/policies.js";
 import { QueueGates } from "../../../src/queue/controls/queue-gates.js";
 import type { SyncState } from "../../../src/queue/leader/redis-sync.js";
-import { WaitReasons, type Standing } from "../../../src/queue/why/wait-reasons.js";
+import { WaitReasons, type WaitContext } from "../../../src/queue/why/wait-reasons.js";
 import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
 import { NOW_MS, workerHello } from "../../support/queue-fixtures.js";
 
-const IN_STEP: Standing = { appliedIndex: 9, redisIndex: 9, ahead: 0 };
-const AWAY: SyncState = { kind: "waiting", reason: "connection refused" };
+const IN_SYNC: WaitContext = { appliedIndex: 9, redisIndex: 9, ahead: 0 };
+const REDIS_UNAVAILABLE: SyncState = { kind: "waiting", reason: "connection refused" };
 
-function leader() {
+function createFixture() {
   const gates = new QueueGates();
   const workers = new WorkerDirectory(1_000, 0, 500);
-  const seen = {
+  const view = {
     inMemory: true,
     claimedAt: undefined as number | undefined,
     state: { kind: "in-sync" } as SyncState,
-    isRead: true,
+    isBacklogLoaded: true,
   };
   const waitReasons = new WaitReasons({
     gates,
     workers,
     policy: new LeastLoadedPolicy(),
-    isInMemory: () => seen.inMemory,
-    claimedAt: () => seen.claimedAt,
-    redis: () => seen,
+    isInMemory: () => view.inMemory,
+    claimedAt: () => view.claimedAt,
+    redis: () => view,
     now: () => NOW_MS,
   });
-  const attach = (id: string, more: Parameters<typeof workerHello>[1] = {}, running = 0) => {
-    workers.attach(workerHello(id, more), running, 0);
-    workers.granted(id, 0);
+  const attach = (id: string, overrides: Parameters<typeof workerHello>[1] = {}, running = 0) => {
+    workers.attach(workerHello(id, overrides), running, 0);
+    workers.recordGrant(id, 0);
   };
-  const told = (task: Partial<Task> = {}, standing = IN_STEP) =>
-    waitReasons.of(waiting(task), standing);
-  const codes = (...about: Parameters<typeof told>) => told(...about).map(({ code }) => code);
-  const only = (task: Partial<Task> = {}, standing = IN_STEP) => {
-    const [first, ...others] = told(task, standing);
+  const reasonsOf = (task: Partial<Task> = {}, position = IN_SYNC) =>
+    waitReasons.of(waitingTask(task), position);
+  const codes = (...args: Parameters<typeof reasonsOf>) =>
+    reasonsOf(...args).map(({ code }) => code);
+  const onlyReason = (task: Partial<Task> = {}, position = IN_SYNC) => {
+    const [first, ...others] = reasonsOf(task, position);
     expect(others).toEqual([]);
     return first;
   };
-  return { gates, workers, seen, attach, told, codes, only };
+  return { gates, workers, seen: view, attach, told: reasonsOf, codes, only: onlyReason };
 }
 
-function waiting(more: Partial<Task>): Task {
+function waitingTask(overrides: Partial<Task>): Task {
   const blank = Task.decode(new Uint8Array());
-  const plain = { id: "a", type: "process", queue: "default", status: TaskStatus.PENDING };
-  return { ...blank, ...plain, runAtMs: NOW_MS, ...more };
+  const defaults = { id: "a", type: "process", queue: "default", status: TaskStatus.PENDING };
+  return { ...blank, ...defaults, runAtMs: NOW_MS, ...overrides };
 }
 
-const limits = (more: object) => ({ concurrency: 0, rate: undefined, weight: 1, ...more });
+const limits = (overrides: object) => ({
+  concurrency: 0,
+  rate: undefined,
+  weight: 1,
+  ...overrides,
+});
 
 describe("a pending task", () => {
   test("is next if nothing blocks it", () => {
-    const { attach, codes } = leader();
+    const { attach, codes } = createFixture();
     attach("n1");
 
     expect(codes()).toEqual(["next"]);
   });
 
   test("reports its queue's pause, concurrency limit and rate limit together", () => {
-    const { attach, gates, codes, only } = leader();
+    const { attach, gates, codes, only: onlyReason } = createFixture();
     attach("n1");
     const rate = { count: 1, perMs: 60_000, burst: 1 };
     gates.configure(
@@ -73,7 +79,7 @@ describe("a pending task", () => {
       },
       1,
     );
-    gates.started("default", NOW_MS);
+    gates.recordStart("default", NOW_MS);
 
     expect(codes()).toEqual(["queue_paused", "queue_concurrency", "queue_rate"]);
     expect(codes({ queue: "other" })).toEqual(["next"]);
@@ -81,23 +87,23 @@ describe("a pending task", () => {
       { name: "default", paused: false, limits: limits({ rate }), configured: undefined },
       1,
     );
-    expect(only()).toMatchObject({ code: "queue_rate", atMs: NOW_MS + 60_000 });
+    expect(onlyReason()).toMatchObject({ code: "queue_rate", atMs: NOW_MS + 60_000 });
     gates.configure(
       { name: "default", paused: false, limits: limits({ concurrency: 1 }), configured: undefined },
       1,
     );
-    expect(only()).toMatchObject({ code: "queue_concurrency", count: 1, limit: 1 });
+    expect(onlyReason()).toMatchObject({ code: "queue_concurrency", count: 1, limit: 1 });
   });
 
   test("reports that no active node handles its type, with the state of the inactive ones", () => {
-    const { attach, workers, only } = leader();
+    const { attach, workers, only: onlyReason } = createFixture();
     attach("n1");
     attach("n2", { types: ["mail"] });
     attach("n3", { types: ["mail"] });
     workers.drain("n2");
     workers.detach("n3");
 
-    expect(only({ type: "mail" })).toMatchObject({
+    expect(onlyReason({ type: "mail" })).toMatchObject({
       code: "no_node_with_type",
       message: 'no active worker handles the type "mail" (n2 is draining, n3 is lost)',
       nodes: [
@@ -108,17 +114,17 @@ describe("a pending task", () => {
   });
 
   test("reports which labels each node lacks", () => {
-    const { attach, only } = leader();
+    const { attach, only: onlyReason } = createFixture();
     attach("n1", { labels: ["eu"] });
     attach("n2", { labels: ["gpu"] });
 
-    expect(only({ requires: ["gpu", "arm"] })).toMatchObject({
+    expect(onlyReason({ requires: ["gpu", "arm"] })).toMatchObject({
       code: "no_node_with_labels",
       message: 'no active worker that handles "process" has the label arm',
       missingLabels: ["arm"],
     });
     // given each label is on some node, but no node has both
-    expect(only({ requires: ["gpu", "eu"] })).toMatchObject({
+    expect(onlyReason({ requires: ["gpu", "eu"] })).toMatchObject({
       code: "no_node_with_labels",
       message:
         'no active worker that handles "process" has all of its labels: n1 lacks gpu, n2 lacks eu',
@@ -131,11 +137,11 @@ describe("a pending task", () => {
   });
 
   test("reports that the eligible nodes are full, even if others have free slots", () => {
-    const { attach, only } = leader();
+    const { attach, only: onlyReason } = createFixture();
     attach("n1", { labels: ["gpu"], concurrency: 2 }, 2);
     attach("n2");
 
-    expect(only({ requires: ["gpu"] })).toMatchObject({
+    expect(onlyReason({ requires: ["gpu"] })).toMatchObject({
       code: "no_free_slot",
       message: "no eligible worker has a free slot: n1 (2 of 2 slots taken)",
       nodes: [{ id: "n1", running: 2, concurrency: 2, freeSlots: 0 }],
@@ -143,46 +149,46 @@ describe("a pending task", () => {
   });
 
   test("waits for Redis only if it is not in memory", () => {
-    const { attach, seen, codes, only } = leader();
+    const { attach, seen: view, codes, only: onlyReason } = createFixture();
     attach("n1");
-    seen.state = AWAY;
-    const behind = { ...IN_STEP, redisIndex: 4 };
+    view.state = REDIS_UNAVAILABLE;
+    const behind = { ...IN_SYNC, redisIndex: 4 };
     expect(codes({}, behind)).toEqual(["next"]);
 
-    seen.inMemory = false;
-    expect(only({}, behind)).toMatchObject({
+    view.inMemory = false;
+    expect(onlyReason({}, behind)).toMatchObject({
       code: "redis_behind",
       message:
         "it must be loaded from Redis, which is behind the log (connection refused): Redis has applied entry 4 of 9",
       count: 4,
       limit: 9,
     });
-    seen.state = { kind: "in-sync" };
+    view.state = { kind: "in-sync" };
     expect(codes({}, behind)).toEqual(["redis_behind"]);
     expect(codes()).toEqual(["next"]);
-    seen.isRead = false;
+    view.isBacklogLoaded = false;
     expect(codes()).toEqual(["redis_behind"]);
   });
 
   test("reports how many tasks are ahead of it", () => {
-    const { attach, gates, told, codes } = leader();
+    const { attach, gates, told: reasonsOf, codes } = createFixture();
     attach("n1");
-    const standing = { ...IN_STEP, ahead: 12 };
+    const position = { ...IN_SYNC, ahead: 12 };
 
-    expect(codes({}, standing)).toEqual(["next", "tasks_ahead"]);
+    expect(codes({}, position)).toEqual(["next", "tasks_ahead"]);
     gates.configure({ name: "default", paused: true, limits: undefined, configured: undefined }, 1);
-    expect(told({}, standing)).toMatchObject([
+    expect(reasonsOf({}, position)).toMatchObject([
       { code: "queue_paused" },
       { code: "tasks_ahead", count: 12 },
     ]);
   });
 
   test("that is being assigned reports only the index of that entry", () => {
-    const { gates, seen, only } = leader();
+    const { gates, seen: view, only: onlyReason } = createFixture();
     gates.configure({ name: "default", paused: true, limits: undefined, configured: undefined }, 1);
-    seen.claimedAt = 10;
+    view.claimedAt = 10;
 
-    expect(only()).toMatchObject({ code: "being_assigned", index: 10 });
+    expect(onlyReason()).toMatchObject({ code: "being_assigned", index: 10 });
   });
 });
 
@@ -190,21 +196,21 @@ describe("a scheduled task", () => {
   const scheduled = { status: TaskStatus.SCHEDULED };
 
   test("waits for its run time", () => {
-    const { only } = leader();
+    const { only: onlyReason } = createFixture();
 
-    expect(only({ ...scheduled, runAtMs: NOW_MS + 5 })).toMatchObject({
+    expect(onlyReason({ ...scheduled, runAtMs: NOW_MS + 5 })).toMatchObject({
       code: "delayed",
       atMs: NOW_MS + 5,
     });
   });
 
   test("waits for its backoff to pass", () => {
-    const { only } = leader();
+    const { only: onlyReason } = createFixture();
     const attempt = { attempt: 1, workerId: "n1", fence: 3, startedAtMs: 1, finishedAtMs: 2 };
     const outcome = AttemptOutcome.FAILED;
     const history = [{ ...attempt, outcome, error: "it broke", endedIndex: 4, stack: "" }];
 
-    expect(only({ ...scheduled, runAtMs: NOW_MS + 5, history })).toMatchObject({
+    expect(onlyReason({ ...scheduled, runAtMs: NOW_MS + 5, history })).toMatchObject({
       code: "retry_backoff",
       atMs: NOW_MS + 5,
       index: 4,
@@ -212,9 +218,9 @@ describe("a scheduled task", () => {
   });
 
   test("waits for both its dependencies and its run time", () => {
-    const { codes, only } = leader();
+    const { codes, only: onlyReason } = createFixture();
 
-    expect(only({ ...scheduled, waitsFor: ["b", "c"] })).toMatchObject({
+    expect(onlyReason({ ...scheduled, waitsFor: ["b", "c"] })).toMatchObject({
       code: "waiting_for_tasks",
       taskIds: ["b", "c"],
     });
@@ -225,11 +231,11 @@ describe("a scheduled task", () => {
   });
 
   test("that is due waits to be promoted, or for Redis", () => {
-    const { codes, seen } = leader();
-    seen.inMemory = false;
+    const { codes, seen: view } = createFixture();
+    view.inMemory = false;
     expect(codes(scheduled)).toEqual(["due"]);
 
-    seen.state = AWAY;
+    view.state = REDIS_UNAVAILABLE;
     expect(codes(scheduled)).toEqual(["redis_behind"]);
   });
 });
@@ -245,7 +251,7 @@ test.each([
   [{ wakeAtMs: NOW_MS + 1 }, { snoozed: /resumes by/ }],
   [{ sleeps: ["nap"], wakeAtMs: NOW_MS }, { due: /is due/ }],
 ])("a suspended task reports what it waits for: %j", (waits, expected) => {
-  const reasons = leader().told({
+  const reasons = createFixture().told({
     status: TaskStatus.SCHEDULED,
     suspension: { sleeps: [], events: [], children: false, ...waits },
     children: { total: 10, completed: 3, dead: 2, cancelled: 1 },

@@ -1,7 +1,7 @@
 // Tests that an acknowledgement covers only the entries known to match, and only in its own term.
 import { expect, it } from "vitest";
 import { logIndex, term } from "../../../src/raft/core/index.js";
-import { A, B, C, elect, start, work } from "../../support/raft-lone-server.js";
+import { A, B, C, elect, start, processAll } from "../../support/raft-lone-server.js";
 import type { Message, NodeId } from "../../../src/raft/core/index.js";
 
 const acknowledge = (from: NodeId, inTerm: number, index: number): Message => ({
@@ -17,7 +17,7 @@ it("a re-elected leader ignores an acknowledgement from an earlier term", () => 
   const server = start([], 0);
   elect(server);
   server.core.propose(Array.from({ length: 9 }, () => new Uint8Array(1)));
-  work(server);
+  processAll(server);
   expect(server.core.status()).toMatchObject({ role: "leader", term: 1, lastIndex: 10, commit: 0 });
   // and a leader of term 2 that truncates everything after 5
   server.core.step({
@@ -30,14 +30,14 @@ it("a re-elected leader ignores an acknowledgement from an earlier term", () => 
     entries: [{ index: logIndex(6), term: term(2), kind: "noop", data: new Uint8Array(0) }],
     leaderCommit: logIndex(0),
   });
-  work(server);
+  processAll(server);
   // when the first leader is re-elected in term 3, and B's term 1 acknowledgement of 10 arrives
   elect(server);
   server.core.propose(Array.from({ length: 3 }, () => new Uint8Array(1)));
-  work(server);
+  processAll(server);
   expect(server.core.status()).toMatchObject({ role: "leader", term: 3, lastIndex: 10 });
   server.core.step(acknowledge(B, 1, 10));
-  work(server);
+  processAll(server);
   // then B's match index stays 0, and nothing is committed
   const { commit, peers } = server.core.status();
   expect(commit).toBe(0);
@@ -62,7 +62,7 @@ it("a follower acknowledges the last matching entry, not the end of its log", ()
     leaderCommit: logIndex(0),
   });
   // then it acknowledges only up to that entry
-  expect(work(server)).toMatchObject([
+  expect(processAll(server)).toMatchObject([
     { kind: "append-response", result: { success: true, matchIndex: 3 } },
   ]);
 });
@@ -80,11 +80,11 @@ it("a follower acknowledges the same index again in a new term", () => {
     leaderCommit: logIndex(inTerm),
   });
   server.core.step(probe(B, 1));
-  work(server);
+  processAll(server);
   // when the next leader sends a probe that also advances the commit index
   server.core.step(probe(C, 2));
   // then the follower responds immediately
-  expect(work(server)).toMatchObject([
+  expect(processAll(server)).toMatchObject([
     { kind: "append-response", to: C, term: 2, result: { success: true, matchIndex: 3 } },
   ]);
 });

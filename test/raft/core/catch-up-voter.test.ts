@@ -1,7 +1,7 @@
 // Tests when a voter offers its log to a candidate that is behind, and what it sends.
 import { describe, expect, it } from "vitest";
 import { logIndex, term } from "../../../src/raft/core/index.js";
-import { A, B, C, start, work } from "../../support/raft-lone-server.js";
+import { A, B, C, start, processAll } from "../../support/raft-lone-server.js";
 import { membershipOf } from "../../support/raft-scenario-cluster.js";
 import type { Message } from "../../../src/raft/core/index.js";
 
@@ -40,7 +40,7 @@ describe("a voter", () => {
     const server = start([1, 2], TERM);
     server.core.step(preVote);
     server.core.step(request);
-    expect(work(server)).toMatchObject([
+    expect(processAll(server)).toMatchObject([
       { kind: "vote-response", granted: false, offersLog: true },
       { kind: "catch-up-response", to: B, result: { entries: [{ index: 2, term: 2 }] } },
     ]);
@@ -49,17 +49,17 @@ describe("a voter", () => {
   it("offers nothing to a candidate whose log is up to date", () => {
     const server = start([1], TERM);
     server.core.step({ ...preVote, term: term(TERM) });
-    expect(work(server)).toMatchObject([{ granted: false, offersLog: false }]);
+    expect(processAll(server)).toMatchObject([{ granted: false, offersLog: false }]);
   });
 
   it("neither offers nor sends its log while it knows a leader", () => {
     const server = start([1, 2], TERM);
     server.core.step(heartbeat);
-    work(server);
+    processAll(server);
     server.core.step(preVote);
     server.core.step(request);
     server.core.step({ ...request, term: term(TERM + 1) });
-    expect(work(server)).toMatchObject([{ kind: "vote-response", offersLog: false }]);
+    expect(processAll(server)).toMatchObject([{ kind: "vote-response", offersLog: false }]);
     expect(server.core.status()).toMatchObject({ term: TERM, leader: C });
   });
 
@@ -87,7 +87,7 @@ describe("a voter", () => {
     const server = start([1, 1, 3], TERM);
     server.core.step({ ...request, prevLogIndex: logIndex(7), prevLogTerm: term(2) });
     server.core.step({ ...request, prevLogIndex: logIndex(1), prevLogTerm: term(0) });
-    expect(work(server)).toMatchObject([
+    expect(processAll(server)).toMatchObject([
       { result: { kind: "conflict", hintIndex: 2, hintTerm: 1 } },
       { result: { kind: "conflict", hintIndex: 0, hintTerm: 0 } },
     ]);

@@ -22,7 +22,7 @@ function entry(index: number, entryTerm: number): Entry {
   };
 }
 
-function append(change: Partial<AppendRequest>): AppendRequest {
+function append(overrides: Partial<AppendRequest>): AppendRequest {
   return {
     kind: "append-request",
     from: B,
@@ -32,7 +32,7 @@ function append(change: Partial<AppendRequest>): AppendRequest {
     prevLogTerm: term(2),
     entries: [],
     leaderCommit: logIndex(0),
-    ...change,
+    ...overrides,
   };
 }
 

@@ -26,7 +26,7 @@ function start(commit: number, entries = 3): { core: RaftCore; disk: ScenarioDis
   return { core, disk };
 }
 
-const wholeSnapshot: Message = {
+const singleChunkSnapshot: Message = {
   kind: "snapshot-chunk",
   from: B,
   to: A,
@@ -45,7 +45,7 @@ const wholeSnapshot: Message = {
 
 /** Replaces the log on disk with the snapshot, without notifying the core. */
 function replaceOnDisk(core: RaftCore, disk: ScenarioDisk): Write {
-  core.step(wholeSnapshot);
+  core.step(singleChunkSnapshot);
   const { write } = core.ready();
   if (write === undefined) throw new Error("the snapshot is not written");
   disk.write(write);
@@ -95,7 +95,7 @@ it("does not campaign while its log is being replaced", () => {
 
 it("does not mark replaced entries as persisted when a later write completes", () => {
   const { core, disk } = start(0, 15);
-  const installs = replaceOnDisk(core, disk);
+  const snapshotWrite = replaceOnDisk(core, disk);
   // given a write of a new term that was issued while the log still ended at 15
   core.step({
     kind: "heartbeat",
@@ -107,7 +107,7 @@ it("does not mark replaced entries as persisted when a later write completes", (
   });
   const { write } = core.ready();
 
-  core.persisted(installs.sequence);
+  core.persisted(snapshotWrite.sequence);
   core.persisted(write?.sequence ?? 0);
 
   expect(core.status()).toMatchObject({ lastIndex: 10, persistedIndex: 10 });
@@ -125,7 +125,7 @@ it("writes the last snapshot chunk separately from entries", () => {
     entries: [{ index: logIndex(4), term: term(2), kind: "noop", data: new Uint8Array(0) }],
     leaderCommit: logIndex(0),
   });
-  core.step(wholeSnapshot);
+  core.step(singleChunkSnapshot);
 
   const writes = [core.ready().write, core.ready().write];
 

@@ -8,7 +8,7 @@ const IDS = ["1", "2", "3"].map(nodeId);
 const [FIRST = nodeId("1"), SECOND = nodeId("2"), THIRD = nodeId("3")] = IDS;
 const ELECTION_TICKS = 20;
 /** Ticks until a heartbeat is overdue, plus the random spread. */
-const HASTENED_TICKS = 4;
+const FAST_ELECTION_TICKS = 4;
 
 type Draws = Readonly<Record<string, readonly number[]>>;
 
@@ -16,19 +16,19 @@ type Draws = Readonly<Record<string, readonly number[]>>;
  * Creates a cluster led by the first server. Each server's random source then returns its `draws`, followed by
  * 0.5.
  */
-function ledByFirst(draws: Draws = {}, onDraw: (by: NodeId) => void = () => undefined) {
+function clusterLedByFirst(draws: Draws = {}, onDraw: (drawnBy: NodeId) => void = () => undefined) {
   const cluster = new ScenarioCluster();
-  const left = new Map<NodeId, number[]>();
+  const remainingDraws = new Map<NodeId, number[]>();
   for (const id of IDS) {
     const random = () => {
       onDraw(id);
-      return left.get(id)?.shift() ?? 0.5;
+      return remainingDraws.get(id)?.shift() ?? 0.5;
     };
     cluster.addNode(id, membershipOf(IDS), { electionTicks: ELECTION_TICKS, random });
   }
   cluster.core(FIRST).campaign();
   cluster.stabilize(IDS);
-  for (const id of IDS) left.set(id, [...(draws[id] ?? [])]);
+  for (const id of IDS) remainingDraws.set(id, [...(draws[id] ?? [])]);
   return cluster;
 }
 
@@ -46,15 +46,15 @@ function rolesOf(cluster: ScenarioCluster, ids: readonly NodeId[]): readonly str
 
 function crashFirst(cluster: ScenarioCluster): void {
   cluster.crash(FIRST);
-  for (const id of [SECOND, THIRD]) cluster.core(id).reportGone(FIRST);
+  for (const id of [SECOND, THIRD]) cluster.core(id).reportExited(FIRST);
 }
 
 describe("a leader that has exited", () => {
   it("is replaced once its heartbeat is overdue, long before an election timeout", () => {
-    const cluster = ledByFirst({ [SECOND]: [0], [THIRD]: [0.9] });
+    const cluster = clusterLedByFirst({ [SECOND]: [0], [THIRD]: [0.9] });
 
     crashFirst(cluster);
-    passTime(cluster, HASTENED_TICKS);
+    passTime(cluster, FAST_ELECTION_TICKS);
 
     expect(rolesOf(cluster, [SECOND, THIRD])).toEqual(["follower", "leader"]);
   });
@@ -62,10 +62,10 @@ describe("a leader that has exited", () => {
   it("is replaced just as quickly after a split vote", () => {
     // One random number for the first campaign and one for each of its phases. The last one times the next
     // campaign.
-    const cluster = ledByFirst({ [SECOND]: [0, 0, 0], [THIRD]: [0, 0, 0.9] });
+    const cluster = clusterLedByFirst({ [SECOND]: [0, 0, 0], [THIRD]: [0, 0, 0.9] });
 
     crashFirst(cluster);
-    passTime(cluster, 2 * HASTENED_TICKS);
+    passTime(cluster, 2 * FAST_ELECTION_TICKS);
 
     const terms = [SECOND, THIRD].map((id) => cluster.core(id).status().term);
     expect(Math.max(...terms)).toBeGreaterThan(2);
@@ -74,7 +74,7 @@ describe("a leader that has exited", () => {
 
   it("does not cause endless fast campaigns if no server can win", () => {
     let draws = 0;
-    const cluster = ledByFirst({}, (by) => (draws += by === SECOND ? 1 : 0));
+    const cluster = clusterLedByFirst({}, (drawnBy) => (draws += drawnBy === SECOND ? 1 : 0));
     crashFirst(cluster);
     cluster.crash(THIRD);
     passTime(cluster, ELECTION_TICKS);
@@ -88,24 +88,27 @@ describe("a leader that has exited", () => {
   });
 
   it("gets the normal election timeout from servers that were not notified", () => {
-    const untold = ledByFirst();
-    untold.crash(FIRST);
-    passTime(untold, ELECTION_TICKS - 1);
-    expect(rolesOf(untold, [SECOND, THIRD])).toEqual(["follower", "follower"]);
+    const cluster = clusterLedByFirst();
+    cluster.crash(FIRST);
+    passTime(cluster, ELECTION_TICKS - 1);
+    expect(rolesOf(cluster, [SECOND, THIRD])).toEqual(["follower", "follower"]);
   });
 });
 
 describe("a live leader that is falsely reported to have exited", () => {
   it("stays leader, whichever servers get the report and however often", () => {
-    const told = fc.array(fc.record({ id: fc.constantFrom(SECOND, THIRD), ticks: fc.nat(3) }), {
-      maxLength: 60,
-    });
+    const exitReports = fc.array(
+      fc.record({ id: fc.constantFrom(SECOND, THIRD), ticks: fc.nat(3) }),
+      {
+        maxLength: 60,
+      },
+    );
     fc.assert(
-      fc.property(told, fc.infiniteStream(fc.nat(99)), (reports, numbers) => {
+      fc.property(exitReports, fc.infiniteStream(fc.nat(99)), (reports, numbers) => {
         const draws = () => Array.from({ length: 50 }, () => (numbers.next().value ?? 0) / 100);
-        const cluster = ledByFirst({ [SECOND]: draws(), [THIRD]: draws() });
+        const cluster = clusterLedByFirst({ [SECOND]: draws(), [THIRD]: draws() });
         for (const { id, ticks } of reports) {
-          cluster.core(id).reportGone(FIRST);
+          cluster.core(id).reportExited(FIRST);
           passTime(cluster, ticks);
         }
         passTime(cluster, 3 * ELECTION_TICKS);
@@ -117,8 +120,8 @@ describe("a live leader that is falsely reported to have exited", () => {
   });
 
   it("gets a full election timeout again after its next message", () => {
-    const cluster = ledByFirst();
-    cluster.core(SECOND).reportGone(FIRST);
+    const cluster = clusterLedByFirst();
+    cluster.core(SECOND).reportExited(FIRST);
     passTime(cluster, 1);
     cluster.crash(FIRST);
 
@@ -130,9 +133,9 @@ describe("a live leader that is falsely reported to have exited", () => {
 
 describe("another follower that has exited", () => {
   it("does not shorten the election timeout", () => {
-    const cluster = ledByFirst();
+    const cluster = clusterLedByFirst();
     cluster.crash(THIRD);
-    cluster.core(SECOND).reportGone(THIRD);
+    cluster.core(SECOND).reportExited(THIRD);
     cluster.crash(FIRST);
 
     passTime(cluster, ELECTION_TICKS - 1);

@@ -16,13 +16,13 @@ const entry = (index: number): Entry => ({
 });
 
 /**
- * Builds a tail that keeps `held` entries after dropping `dropped`. Also returns weak references to the dropped
+ * Builds a tail that keeps `retained` entries after dropping `dropped`. Also returns weak references to the dropped
  * data.
  */
-function tailWithout(dropped: number, held: number) {
+function tailAfterDropping(dropped: number, retained: number) {
   const tail = new LogTail(logIndex(1));
   const data: WeakRef<Uint8Array>[] = [];
-  for (let index = 1; index <= dropped + held; index += 1) {
+  for (let index = 1; index <= dropped + retained; index += 1) {
     const one = entry(index);
     if (index <= dropped) data.push(new WeakRef(one.data));
     tail.push(one);
@@ -33,7 +33,7 @@ function tailWithout(dropped: number, held: number) {
 
 describe("the tail of the log", () => {
   test("keeps no reference to dropped entries", async () => {
-    const { tail, data } = tailWithout(100, 10);
+    const { tail, data } = tailAfterDropping(100, 10);
     // A WeakRef keeps its target alive until the current event loop turn ends.
     await new Promise((resolve) => setImmediate(resolve));
     collectGarbage();
@@ -42,7 +42,7 @@ describe("the tail of the log", () => {
   });
 
   test("returns the right entries after its array is compacted", () => {
-    const { tail } = tailWithout(5_000, 3);
+    const { tail } = tailAfterDropping(5_000, 3);
     expect(tail.slice(logIndex(5_001), logIndex(5_004)).map(({ index }) => index)).toEqual([
       5_001, 5_002, 5_003,
     ]);

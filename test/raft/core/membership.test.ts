@@ -64,17 +64,24 @@ describe("a configuration", () => {
 
 describe("a change", () => {
   const from = membershipOf(ids("ABC"), ids("L"));
-  const add = (name: string): MemberChange => ({ kind: "add-voter", member: member(name) });
-  const learn = (name: string): MemberChange => ({ kind: "add-learner", member: member(name) });
+  const addVoter = (name: string): MemberChange => ({ kind: "add-voter", member: member(name) });
+  const addLearner = (name: string): MemberChange => ({
+    kind: "add-learner",
+    member: member(name),
+  });
   const remove = (name: string): MemberChange => ({ kind: "remove", id: nodeId(name) });
 
   it.each<[string, MemberChange[], string]>([
-    ["an added voter", [add("D")], "ABCD|ABC|L|"],
-    ["a promoted learner", [add("L")], "ABCL|ABC||"],
+    ["an added voter", [addVoter("D")], "ABCD|ABC|L|"],
+    ["a promoted learner", [addVoter("L")], "ABCL|ABC||"],
     ["a removed voter", [remove("A")], "BC|ABC|L|"],
-    ["a demoted voter", [learn("B")], "AC|ABC|L|B"],
-    ["several changes at once", [add("D"), add("L"), remove("A"), learn("B")], "CDL|ABC||B"],
-    ["an added learner, which needs no joint consensus", [learn("M")], "ABC||LM|"],
+    ["a demoted voter", [addLearner("B")], "AC|ABC|L|B"],
+    [
+      "several changes at once",
+      [addVoter("D"), addVoter("L"), remove("A"), addLearner("B")],
+      "CDL|ABC||B",
+    ],
+    ["an added learner, which needs no joint consensus", [addLearner("M")], "ABC||LM|"],
     ["a removed learner", [remove("L")], "ABC|||"],
   ])("handles %s", (_, changes, expected) => {
     const changed = changeMembership(from, changes);
@@ -89,39 +96,41 @@ describe("a change", () => {
   });
 
   it("turns demoted voters into learners when it leaves joint consensus", () => {
-    const joint = changeMembership(from, [learn("B")]);
+    const joint = changeMembership(from, [addLearner("B")]);
     expect(typeof joint === "string" ? joint : names(leaveJoint(joint))).toBe("AC||LB|");
   });
 });
 
 describe("a membership log", () => {
-  const [one, two, three] = [ids("A"), ids("AB"), ids("ABC")].map((voters) => membershipOf(voters));
+  const [oneVoter, twoVoters, threeVoters] = [ids("A"), ids("AB"), ids("ABC")].map((voters) =>
+    membershipOf(voters),
+  );
 
-  function filled(): MembershipLog {
-    if (one === undefined || two === undefined || three === undefined)
+  function logWithChanges(): MembershipLog {
+    if (oneVoter === undefined || twoVoters === undefined || threeVoters === undefined)
       throw new Error("unreachable");
-    const log = new MembershipLog(one, logIndex(0));
-    log.append([entry(3, two), entry(7, three)]);
+    const log = new MembershipLog(oneVoter, logIndex(0));
+    log.append([entry(3, twoVoters), entry(7, threeVoters)]);
     return log;
   }
 
   it("uses the latest configuration, committed or not", () => {
-    expect(filled().current).toMatchObject({ index: 7, membership: three });
+    expect(logWithChanges().current).toMatchObject({ index: 7, membership: threeVoters });
   });
 
   it("reverts to the previous configuration when the entry is truncated", () => {
-    const log = filled();
+    const log = logWithChanges();
     expect(log.truncateFrom(logIndex(8))).toBe(false);
     expect(log.truncateFrom(logIndex(7))).toBe(true);
-    expect(log.current).toMatchObject({ index: 3, membership: two });
+    expect(log.current).toMatchObject({ index: 3, membership: twoVoters });
   });
 
   it("returns the configuration at a snapshot's index", () => {
-    const log = filled();
-    expect(log.at(logIndex(2))).toEqual(one);
-    expect(log.at(logIndex(6))).toEqual(two);
+    const log = logWithChanges();
+    expect(log.at(logIndex(2))).toEqual(oneVoter);
+    expect(log.at(logIndex(6))).toEqual(twoVoters);
     log.compactTo(logIndex(5));
     expect(log.at(logIndex(2))).toBeUndefined();
-    expect(log.at(logIndex(6))).toEqual(two);
+    expect(log.at(logIndex(6))).toEqual(twoVoters);
   });
 });

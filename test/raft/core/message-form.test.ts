@@ -4,7 +4,7 @@ import {
   emptyMembership,
   encodeMembership,
   type Entry,
-  flawOf,
+  validateMessage,
   logIndex,
   type Message,
   nodeId,
@@ -12,15 +12,15 @@ import {
 } from "../../../src/raft/core/index.js";
 
 const envelope = { from: nodeId("n1"), to: nodeId("n2"), term: term(5) };
-const NOTHING = new Uint8Array();
+const EMPTY_BYTES = new Uint8Array();
 const voters = [{ id: nodeId("n1"), address: "a:1" }];
 const membership = { ...emptyMembership, voters };
 
-const entry = (more: Partial<Entry> = {}): Entry => {
-  return { index: logIndex(8), term: term(4), kind: "command", data: NOTHING, ...more };
+const entry = (overrides: Partial<Entry> = {}): Entry => {
+  return { index: logIndex(8), term: term(4), kind: "command", data: EMPTY_BYTES, ...overrides };
 };
 
-const SOUND = {
+const VALID = {
   vote: {
     ...envelope,
     kind: "vote-request",
@@ -66,34 +66,37 @@ const SOUND = {
   },
 } as const satisfies Readonly<Record<string, Message>>;
 
-const withEntry = (more: Partial<Entry>): Message => ({
-  ...SOUND.append,
-  entries: [entry(more)],
+const withEntry = (overrides: Partial<Entry>): Message => ({
+  ...VALID.append,
+  entries: [entry(overrides)],
 });
-const withMeta = (more: object): Message => ({
-  ...SOUND.chunk,
-  meta: { ...SOUND.chunk.meta, ...more },
+const withMeta = (overrides: object): Message => ({
+  ...VALID.chunk,
+  meta: { ...VALID.chunk.meta, ...overrides },
 });
 const textBytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 
 describe("a message", () => {
-  test.each(Object.entries(SOUND))(
+  test.each(Object.entries(VALID))(
     "that a correct server can send is valid: %s",
     (_name, message) => {
-      expect(flawOf(message)).toBeUndefined();
+      expect(validateMessage(message)).toBeUndefined();
     },
   );
 
   test.each<[string, Message]>([
-    ["a term that is out of range", { ...SOUND.vote, term: term(2 ** 52) }],
-    ["a last entry from a later term", { ...SOUND.vote, lastLogTerm: term(6) }],
-    ["a nonzero term at index 0", { ...SOUND.vote, lastLogIndex: logIndex(0) }],
-    ["an index that is out of range", { ...SOUND.append, prevLogIndex: logIndex(2 ** 48) }],
+    ["a term that is out of range", { ...VALID.vote, term: term(2 ** 52) }],
+    ["a last entry from a later term", { ...VALID.vote, lastLogTerm: term(6) }],
+    ["a nonzero term at index 0", { ...VALID.vote, lastLogIndex: logIndex(0) }],
+    ["an index that is out of range", { ...VALID.append, prevLogIndex: logIndex(2 ** 48) }],
     ["an entry whose term is lower than the previous entry's", withEntry({ term: term(3) })],
     ["an entry from a future term", withEntry({ term: term(6) })],
     ["an entry with term 0", { ...withEntry({ term: term(0) }), ...{ prevLogTerm: term(0) } }],
     ["a noop with data", withEntry({ kind: "noop", data: new Uint8Array(1) })],
-    ["a configuration that is not valid JSON", withEntry({ kind: "membership", data: textBytes("{") })],
+    [
+      "a configuration that is not valid JSON",
+      withEntry({ kind: "membership", data: textBytes("{") }),
+    ],
     [
       "an empty configuration",
       withEntry({ kind: "membership", data: encodeMembership(emptyMembership) }),
@@ -107,14 +110,14 @@ describe("a message", () => {
     ],
     [
       "a hint with an index but no term",
-      { ...SOUND.rejection, result: { ...SOUND.rejection.result, hintIndex: logIndex(1) } },
+      { ...VALID.rejection, result: { ...VALID.rejection.result, hintIndex: logIndex(1) } },
     ],
-    ["a priority that is out of range", { ...SOUND.willing, leadershipPriority: 11 }],
+    ["a priority that is out of range", { ...VALID.willing, leadershipPriority: 11 }],
     ["a chunk that exceeds the snapshot's size", withMeta({ sizeBytes: 3 })],
     ["a last chunk that ends before the snapshot does", withMeta({ sizeBytes: 5 })],
     ["a snapshot at index 0", withMeta({ index: logIndex(0) })],
     ["a snapshot with an empty configuration", withMeta({ membership: emptyMembership })],
-  ])("with %s is invalid", (_what, message) => {
-    expect(flawOf(message)).toEqual(expect.any(String));
+  ])("with %s is invalid", (_label, message) => {
+    expect(validateMessage(message)).toEqual(expect.any(String));
   });
 });

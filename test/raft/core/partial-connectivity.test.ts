@@ -11,7 +11,7 @@ const TICKS_TO_ELECT = 400;
 const TICKS_TO_KEEP = 200;
 const RUNS = 60;
 
-function seeded(seed: number): () => number {
+function seededRandom(seed: number): () => number {
   let state = seed;
   return () => {
     state = (state * 1664525 + 1013904223) % 2 ** 32;
@@ -23,7 +23,7 @@ function newCluster(size: number, seed: number): { cluster: ScenarioCluster; ids
   const ids = Array.from({ length: size }, (_, position) => nodeId(String(position + 1)));
   const cluster = new ScenarioCluster();
   ids.forEach((id, position) => {
-    cluster.addNode(id, membershipOf(ids), { random: seeded(seed * size + position) });
+    cluster.addNode(id, membershipOf(ids), { random: seededRandom(seed * size + position) });
   });
   return { cluster, ids };
 }
@@ -95,13 +95,13 @@ describe("a cluster with links that are down", () => {
             link += 1;
           }
         });
-        const reaches = (id: NodeId) => (neighbours.get(id) ?? 0) * 2 > size;
-        fc.pre(ids.some(reaches));
+        const reachesMajority = (id: NodeId) => (neighbours.get(id) ?? 0) * 2 > size;
+        fc.pre(ids.some(reachesMajority));
         // when time passes
         passTime(cluster, ids, TICKS_TO_ELECT);
         // then a server that reaches a majority is elected, commits and stays leader
         const leader = leaderOf(cluster, ids);
-        expect(reaches(leader.id)).toBe(true);
+        expect(reachesMajority(leader.id)).toBe(true);
         const result = cluster.core(leader.id).propose([new Uint8Array(1)]);
         passTime(cluster, ids, TICKS_TO_KEEP);
         expect(leaderOf(cluster, ids)).toEqual(leader);

@@ -48,32 +48,32 @@ describe("an inflight window", () => {
 describe("a follower in probe state", () => {
   it("is sent one append at a time", () => {
     const progress = newProgress(5);
-    progress.noteSent(index(6), 20, index(4));
+    progress.recordSent(index(6), 20, index(4));
     expect(progress.isPaused()).toBe(true);
     expect(progress.next).toBe(5);
   });
 
   it("is probed at the leader's estimate after a rejection", () => {
     const progress = newProgress(10);
-    progress.noteSent(index(10), 20, index(0));
-    expect(progress.maybeBackUp(index(9), index(4))).toBe(true);
+    progress.recordSent(index(10), 20, index(0));
+    expect(progress.maybeBacktrack(index(9), index(4))).toBe(true);
     expect(progress.next).toBe(5);
     expect(progress.isPaused()).toBe(false);
   });
 
   it("backs up by at least one entry, but never to the match index", () => {
     const progress = newProgress(10);
-    expect(progress.maybeBackUp(index(9), index(20))).toBe(true);
+    expect(progress.maybeBacktrack(index(9), index(20))).toBe(true);
     expect(progress.next).toBe(9);
     progress.maybeAdvance(index(3));
-    expect(progress.maybeBackUp(index(8), index(0))).toBe(true);
+    expect(progress.maybeBacktrack(index(8), index(0))).toBe(true);
     expect(progress.next).toBe(4);
-    expect(progress.maybeBackUp(index(3), index(0))).toBe(false);
+    expect(progress.maybeBacktrack(index(3), index(0))).toBe(false);
   });
 
   it("ignores a stale rejection", () => {
     const progress = newProgress(10);
-    expect(progress.maybeBackUp(index(7), index(2))).toBe(false);
+    expect(progress.maybeBacktrack(index(7), index(2))).toBe(false);
     expect(progress.next).toBe(10);
   });
 });
@@ -82,8 +82,8 @@ describe("a follower in replicate state", () => {
   it("is sent pipelined appends until the window is full", () => {
     const progress = newProgress(1);
     progress.becomeReplicate();
-    progress.noteSent(index(1), 20, index(0));
-    progress.noteSent(index(2), 20, index(0));
+    progress.recordSent(index(1), 20, index(0));
+    progress.recordSent(index(2), 20, index(0));
     expect(progress.next).toBe(3);
     expect(progress.isPaused()).toBe(true);
     expect(progress.maybeAdvance(index(1))).toBe(true);
@@ -94,11 +94,11 @@ describe("a follower in replicate state", () => {
   it("returns to probe state when it rejects an append past the match index", () => {
     const progress = newProgress(1);
     progress.becomeReplicate();
-    progress.noteSent(index(4), 20, index(0));
+    progress.recordSent(index(4), 20, index(0));
     progress.maybeAdvance(index(2));
-    expect(progress.maybeBackUp(index(2), index(1))).toBe(false);
+    expect(progress.maybeBacktrack(index(2), index(1))).toBe(false);
     expect(progress.state).toBe("replicate");
-    expect(progress.maybeBackUp(index(4), index(1))).toBe(true);
+    expect(progress.maybeBacktrack(index(4), index(1))).toBe(true);
     expect(progress.state).toBe("probe");
     expect(progress.next).toBe(3);
     expect(progress.inflight.messages).toBe(0);
@@ -107,9 +107,9 @@ describe("a follower in replicate state", () => {
   it("tracks the commit index sent to it, capped at the last entry sent", () => {
     const progress = newProgress(1);
     progress.becomeReplicate();
-    progress.noteSent(index(2), 20, index(7));
+    progress.recordSent(index(2), 20, index(7));
     expect(progress.sentCommit).toBe(2);
-    progress.noteSent(index(2), 0, index(1));
+    progress.recordSent(index(2), 0, index(1));
     expect(progress.sentCommit).toBe(2);
   });
 });
@@ -126,7 +126,7 @@ describe("a follower in snapshot state", () => {
     });
     expect(progress.isPaused()).toBe(true);
     expect(progress.next).toBe(10);
-    expect(progress.maybeBackUp(index(9), index(0))).toBe(false);
+    expect(progress.maybeBacktrack(index(9), index(0))).toBe(false);
     progress.becomeProbe();
     expect(progress.snapshot).toBeUndefined();
     expect(progress.next).toBe(1);

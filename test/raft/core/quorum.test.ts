@@ -9,7 +9,7 @@ import type { NodeId } from "../../../src/raft/core/index.js";
 
 const voters = (names: string): NodeId[] => names.split("").map(nodeId);
 
-function reachedBy(names: string, values: string): (id: NodeId) => number {
+function matchIndexesOf(names: string, values: string): (id: NodeId) => number {
   const numbers = values.split(" ").filter((value) => value !== "");
   return (id) => Number(numbers[names.indexOf(id)] ?? 0);
 }
@@ -43,7 +43,7 @@ describe("a majority", () => {
       ABCDEFG | 1 2 3 4 5 6 7 | 4
     `),
   )("of %s at %s has reached %s", (names = "", values = "", expected = "") => {
-    expect(majorityIndex(voters(names), reachedBy(names, values))).toBe(Number(expected));
+    expect(majorityIndex(voters(names), matchIndexesOf(names, values))).toBe(Number(expected));
   });
 
   it.each(
@@ -87,7 +87,7 @@ describe("a joint quorum", () => {
     (incoming = "", outgoing = "", values = "", expected = "") => {
       const names = [...new Set(incoming + outgoing)].sort().join("");
       const quorum = { incoming: voters(incoming), outgoing: voters(outgoing) };
-      expect(quorumIndex(quorum, reachedBy(names, values))).toBe(Number(expected));
+      expect(quorumIndex(quorum, matchIndexesOf(names, values))).toBe(Number(expected));
     },
   );
 
@@ -109,19 +109,20 @@ describe("a joint quorum", () => {
   );
 
   it("has the same index as a brute-force count of voters", () => {
-    const half = fc.uniqueArray(fc.constantFrom(..."ABCDEFGHI".split("")), { maxLength: 7 });
+    const voterSet = fc.uniqueArray(fc.constantFrom(..."ABCDEFGHI".split("")), { maxLength: 7 });
     const values = fc.array(fc.nat(9), { minLength: 9, maxLength: 9 });
     fc.assert(
-      fc.property(half, half, values, (incoming, outgoing, reached) => {
+      fc.property(voterSet, voterSet, values, (incoming, outgoing, reached) => {
         fc.pre(incoming.length > 0);
-        const at = (id: string) => reached["ABCDEFGHI".indexOf(id)] ?? 0;
+        const matchIndexOf = (id: string) => reached["ABCDEFGHI".indexOf(id)] ?? 0;
         const quorum = { incoming: incoming.map(nodeId), outgoing: outgoing.map(nodeId) };
-        const has = (half: string[], index: number) =>
-          half.length === 0 || half.filter((id) => at(id) >= index).length * 2 > half.length;
+        const hasMajority = (half: string[], index: number) =>
+          half.length === 0 ||
+          half.filter((id) => matchIndexOf(id) >= index).length * 2 > half.length;
         const best = [9, 8, 7, 6, 5, 4, 3, 2, 1, 0].find(
-          (index) => has(incoming, index) && has(outgoing, index),
+          (index) => hasMajority(incoming, index) && hasMajority(outgoing, index),
         );
-        expect(quorumIndex(quorum, at)).toBe(best);
+        expect(quorumIndex(quorum, matchIndexOf)).toBe(best);
       }),
     );
   });

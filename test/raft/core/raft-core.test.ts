@@ -14,7 +14,7 @@ import type { Message, RaftCoreOptions, Ready } from "../../../src/raft/core/ind
 
 const [A, B, C] = [nodeId("A"), nodeId("B"), nodeId("C")];
 
-function start(change: Partial<RaftCoreOptions> = {}): { core: RaftCore; disk: ScenarioDisk } {
+function start(overrides: Partial<RaftCoreOptions> = {}): { core: RaftCore; disk: ScenarioDisk } {
   const disk = new ScenarioDisk();
   const core = new RaftCore({
     id: A,
@@ -23,13 +23,13 @@ function start(change: Partial<RaftCoreOptions> = {}): { core: RaftCore; disk: S
     membership: membershipOf([A]),
     applied: logIndex(0),
     random: () => 0,
-    ...change,
+    ...overrides,
   });
   return { core, disk };
 }
 
 /** Processes and returns all Ready batches. */
-function work({ core, disk }: ReturnType<typeof start>): Ready[] {
+function processReady({ core, disk }: ReturnType<typeof start>): Ready[] {
   const batches: Ready[] = [];
   while (core.hasReady()) {
     const ready = core.ready();
@@ -48,23 +48,26 @@ const bytes = (text: string) => new TextEncoder().encode(text);
 
 describe("a core", () => {
   it.each<[string, Partial<RaftCoreOptions>]>([
-    ["a heartbeat interval as long as the election timeout", { electionTicks: 3, heartbeatTicks: 3 }],
+    [
+      "a heartbeat interval as long as the election timeout",
+      { electionTicks: 3, heartbeatTicks: 3 },
+    ],
     ["an in-flight window of zero", { maxInflightMessages: 0 }],
     ["a priority that is out of range", { leadershipPriority: 11 }],
     ["a log that is ahead of the term on disk", { log: logOf(2), hardState: stateAt(1) }],
     ["an applied index past the log", { applied: logIndex(1) }],
-  ])("rejects options with %s", (_, change) => {
-    expect(() => start(change)).toThrow(InvariantViolation);
+  ])("rejects options with %s", (_, overrides) => {
+    expect(() => start(overrides)).toThrow(InvariantViolation);
   });
 
   it("has no Ready batch when all work is done", () => {
     const single = start();
     single.core.campaign();
-    work(single);
+    processReady(single);
     expect(single.core.hasReady()).toBe(false);
     single.core.propose([bytes("a")]);
     expect(single.core.hasReady()).toBe(true);
-    work(single);
+    processReady(single);
     expect(single.core.hasReady()).toBe(false);
     expect(single.core.status()).toMatchObject({ role: "leader", commit: 2, applied: 2 });
   });
@@ -72,9 +75,9 @@ describe("a core", () => {
   it("numbers its writes consecutively from 1, and does not write for a commit alone", () => {
     const single = start();
     single.core.campaign();
-    const batches = work(single);
+    const batches = processReady(single);
     single.core.propose([bytes("a"), bytes("b")]);
-    batches.push(...work(single));
+    batches.push(...processReady(single));
     const writes = batches.flatMap(({ write }) => (write === undefined ? [] : [write]));
     expect(writes.map(({ sequence }) => sequence)).toEqual([1, 2, 3]);
     expect(writes.map(({ entries }) => entries.length)).toEqual([0, 1, 2]);
@@ -83,7 +86,7 @@ describe("a core", () => {
   it("combines proposals that arrive between two batches", () => {
     const single = start();
     single.core.campaign();
-    work(single);
+    processReady(single);
     expect(single.core.propose([bytes("a")])).toMatchObject({ kind: "accepted", index: 2 });
     expect(single.core.propose([bytes("b"), bytes("c")])).toMatchObject({ index: 3, term: 1 });
     expect(single.core.ready().write?.entries).toHaveLength(3);
@@ -93,10 +96,10 @@ describe("a core", () => {
     const single = start();
     single.core.readIndex(1);
     single.core.campaign();
-    const batches = work(single);
+    const batches = processReady(single);
     single.core.readIndex(2);
     single.core.readIndex(3);
-    batches.push(...work(single));
+    batches.push(...processReady(single));
     expect(batches.flatMap(({ reads }) => reads)).toEqual([
       { requestId: 1, readIndex: undefined },
       { requestId: 2, readIndex: 1 },
@@ -105,8 +108,8 @@ describe("a core", () => {
   });
 
   it("fails reads beyond maxPendingReads", () => {
-    const three = start({ membership: membershipOf([A, B, C]), maxPendingReads: 1 });
-    three.core.step({
+    const follower = start({ membership: membershipOf([A, B, C]), maxPendingReads: 1 });
+    follower.core.step({
       kind: "heartbeat",
       from: B,
       to: A,
@@ -114,9 +117,9 @@ describe("a core", () => {
       commit: logIndex(0),
       readRound: 0,
     });
-    three.core.readIndex(1);
-    three.core.readIndex(2);
-    const reads = work(three).flatMap((ready) => ready.reads);
+    follower.core.readIndex(1);
+    follower.core.readIndex(2);
+    const reads = processReady(follower).flatMap((ready) => ready.reads);
     expect(reads).toEqual([{ requestId: 2, readIndex: undefined }]);
   });
 
@@ -130,17 +133,17 @@ describe("a core", () => {
       commit: logIndex(0),
       readRound: 0,
     };
-    const forwarded = (random: () => number) => {
+    const forwardRead = (random: () => number) => {
       const node = start({ membership: membershipOf([A, B, C]), random });
       node.core.step(heartbeat);
       node.core.readIndex(1);
-      const requests = work(node)
+      const requests = processReady(node)
         .flatMap(({ messages }) => messages)
         .filter((message) => message.kind === "read-index-request");
       return { node, requestId: requests[0]?.requestId ?? -1 };
     };
-    const before = forwarded(() => 0.25);
-    const after = forwarded(() => 0.75);
+    const before = forwardRead(() => 0.25);
+    const after = forwardRead(() => 0.75);
     // when its response arrives after the restart, while a read with the same local id is pending
     after.node.core.step({
       kind: "read-index-response",
@@ -151,7 +154,7 @@ describe("a core", () => {
       readIndex: logIndex(0),
     });
     // then no read completes
-    expect(work(after.node).flatMap(({ reads }) => reads)).toEqual([]);
+    expect(processReady(after.node).flatMap(({ reads }) => reads)).toEqual([]);
   });
 
   it("commits only up to the last entry known to match", () => {
@@ -181,9 +184,9 @@ describe("a core", () => {
   it("returns the configuration at an applied index, for a snapshot", () => {
     const single = start();
     single.core.campaign();
-    work(single);
+    processReady(single);
     single.core.proposeMembership([{ kind: "add-learner", member: { id: B, address: "b" } }]);
-    work(single);
+    processReady(single);
     expect(single.core.membershipAt(logIndex(1))?.learners).toEqual([]);
     expect(single.core.membershipAt(logIndex(2))?.learners).toEqual([{ id: B, address: "b" }]);
   });

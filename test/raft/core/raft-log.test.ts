@@ -28,15 +28,15 @@ describe("the log", () => {
   });
 
   function write(sequence: number): readonly Entry[] {
-    const taken = log.takeUnwritten(sequence);
+    const unwritten = log.takeUnwritten(sequence);
     disk.write({
       sequence,
       hardState: undefined,
-      entries: taken,
+      entries: unwritten,
       snapshotChunk: undefined,
       messagesAfter: [],
     });
-    return taken;
+    return unwritten;
   }
 
   it("advances the persisted index when a write completes", () => {
@@ -44,7 +44,7 @@ describe("the log", () => {
     write(1);
     log.append(entries(1, 4, 4));
     expect(log.persisted).toBe(0);
-    log.notePersisted(1);
+    log.markPersisted(1);
     expect(log.persisted).toBe(3);
   });
 
@@ -56,10 +56,10 @@ describe("the log", () => {
     log.truncateFrom(index(2));
     log.append(entries(2, 2, 3));
     write(2);
-    log.notePersisted(1);
+    log.markPersisted(1);
     // then only the common prefix is persisted
     expect(log.persisted).toBe(1);
-    log.notePersisted(2);
+    log.markPersisted(2);
     expect(log.persisted).toBe(3);
   });
 
@@ -72,17 +72,17 @@ describe("the log", () => {
     log.truncateFrom(index(1));
     log.append(entries(3, 1, 2));
     write(3);
-    log.notePersisted(1);
-    log.notePersisted(2);
+    log.markPersisted(1);
+    log.markPersisted(2);
     expect(log.persisted).toBe(0);
-    log.notePersisted(3);
+    log.markPersisted(3);
     expect(log.persisted).toBe(2);
   });
 
   it("reads replaced entries from memory, never the old ones from disk", () => {
     log.append(entries(1, 1, 3));
     write(1);
-    log.notePersisted(1);
+    log.markPersisted(1);
     log.truncateFrom(index(2));
     expect(log.term(index(2))).toBeUndefined();
     log.append(entries(2, 2, 2));
@@ -95,7 +95,7 @@ describe("the log", () => {
     write(1);
     log.append(entries(1, 2, 2));
     write(2);
-    expect(() => log.notePersisted(2)).toThrow(InvariantViolation);
+    expect(() => log.markPersisted(2)).toThrow(InvariantViolation);
   });
 
   it("throws if committed entries are truncated", () => {
@@ -109,7 +109,7 @@ describe("the log", () => {
     log.commitTo(index(2));
     expect(log.hasCommitted(NO_LIMIT)).toBe(false);
     write(1);
-    log.notePersisted(1);
+    log.markPersisted(1);
     expect(log.takeCommitted(NO_LIMIT).map((entry) => entry.index)).toEqual([1, 2]);
     expect(log.hasCommitted(NO_LIMIT)).toBe(false);
   });
@@ -118,12 +118,12 @@ describe("the log", () => {
     log.append(entries(1, 1, 5));
     log.commitTo(index(5));
     write(1);
-    log.notePersisted(1);
+    log.markPersisted(1);
     // Each entry counts as 40 bytes.
     expect(log.takeCommitted(100).map((entry) => entry.index)).toEqual([1, 2]);
     expect(log.takeCommitted(100).map((entry) => entry.index)).toEqual([3]);
     expect(log.takeCommitted(100)).toEqual([]);
-    log.noteApplied(index(2));
+    log.markApplied(index(2));
     expect(log.takeCommitted(100).map((entry) => entry.index)).toEqual([4]);
   });
 
@@ -132,19 +132,19 @@ describe("the log", () => {
     for (let next = 1; next <= last; next += 1) {
       log.append(entries(1, next, next));
       write(next);
-      log.notePersisted(next);
+      log.markPersisted(next);
       log.commitTo(index(next));
       log.takeCommitted(NO_LIMIT);
-      log.noteApplied(index(next));
+      log.markApplied(index(next));
     }
-    const readBefore: LogIndex[] = [];
+    const diskReads: LogIndex[] = [];
     const read = disk.entries.bind(disk);
     disk.entries = (from, to) => {
-      readBefore.push(from);
+      diskReads.push(from);
       return read(from, to);
     };
     expect(log.entries(index(10), index(12), NO_LIMIT)).toHaveLength(2);
-    expect(readBefore).toEqual([10]);
+    expect(diskReads).toEqual([10]);
   });
 
   it("limits entries by bytes, but returns at least one", () => {

@@ -2,12 +2,12 @@
 // attempt leaves the cluster without a leader.
 import { expect, it } from "vitest";
 import { logIndex, term } from "../../../src/raft/core/index.js";
-import { A, B, C, elect, type Server, start, work } from "../../support/raft-lone-server.js";
+import { A, B, C, elect, type Server, start, processAll } from "../../support/raft-lone-server.js";
 
 const ELECTION_TICKS = 10;
 
 /** Returns the priority that the server reports to leader B in the given term. */
-function toldTo(server: Server, leaderTerm: number): number | undefined {
+function reportedPriority(server: Server, leaderTerm: number): number | undefined {
   server.core.step({
     kind: "heartbeat",
     from: B,
@@ -16,23 +16,23 @@ function toldTo(server: Server, leaderTerm: number): number | undefined {
     commit: logIndex(0),
     readRound: 0,
   });
-  const told = work(server).flatMap((message) =>
+  const priorities = processAll(server).flatMap((message) =>
     message.kind === "heartbeat-response" ? [message.leadershipPriority] : [],
   );
-  return told.at(-1);
+  return priorities.at(-1);
 }
 
 /** Leader B transfers leadership in the given term, and the server receives no votes. */
-function failToTakeOver(server: Server, inTerm: number): void {
+function failTransfer(server: Server, inTerm: number): void {
   server.core.step({ kind: "timeout-now", from: B, to: A, term: term(inTerm) });
-  work(server);
+  processAll(server);
   expect(server.core.status()).toMatchObject({ role: "candidate", term: inTerm + 1 });
 }
 
 /** Returns the number of ticks until the follower reports a priority above 0. */
-function ticksUntilWilling(server: Server, leaderTerm: number): number {
+function ticksUntilEligible(server: Server, leaderTerm: number): number {
   let ticks = 0;
-  while (toldTo(server, leaderTerm) === 0) {
+  while (reportedPriority(server, leaderTerm) === 0) {
     server.core.tick();
     ticks += 1;
   }
@@ -41,34 +41,34 @@ function ticksUntilWilling(server: Server, leaderTerm: number): number {
 
 it("declines leadership after a failed transfer, twice as long each time", () => {
   const server = start([1], 1);
-  expect(toldTo(server, 1)).toBe(10);
-  failToTakeOver(server, 1);
-  expect(toldTo(server, 3)).toBe(0);
-  expect(ticksUntilWilling(server, 3)).toBe(64 * ELECTION_TICKS);
-  failToTakeOver(server, 3);
-  expect(ticksUntilWilling(server, 5)).toBe(128 * ELECTION_TICKS);
+  expect(reportedPriority(server, 1)).toBe(10);
+  failTransfer(server, 1);
+  expect(reportedPriority(server, 3)).toBe(0);
+  expect(ticksUntilEligible(server, 3)).toBe(64 * ELECTION_TICKS);
+  failTransfer(server, 3);
+  expect(ticksUntilEligible(server, 5)).toBe(128 * ELECTION_TICKS);
 });
 
 it("restores its priority once it is elected", () => {
   const server = start([1], 1);
-  failToTakeOver(server, 1);
-  expect(toldTo(server, 3)).toBe(0);
+  failTransfer(server, 1);
+  expect(reportedPriority(server, 3)).toBe(0);
   server.core.campaign();
-  work(server);
+  processAll(server);
   for (const preVote of [true, false]) {
     const vote = { from: B, to: A, term: term(4), preVote, granted: true, offersLog: false };
     server.core.step({ kind: "vote-response", ...vote });
-    work(server);
+    processAll(server);
   }
   expect(server.core.status()).toMatchObject({ role: "leader", term: 4 });
-  expect(toldTo(server, 5)).toBe(10);
+  expect(reportedPriority(server, 5)).toBe(10);
 });
 
 it("keeps its priority after losing an election that it started itself", () => {
   const server = start([1], 1);
   server.core.campaign();
-  work(server);
-  expect(toldTo(server, 2)).toBe(10);
+  processAll(server);
+  expect(reportedPriority(server, 2)).toBe(10);
 });
 
 it("is not a transfer target while it lacks committed entries", () => {
@@ -78,22 +78,22 @@ it("is not a transfer target while it lacks committed entries", () => {
   const acknowledge = (from: typeof B, index: number) => {
     const result = { success: true, matchIndex: logIndex(index) } as const;
     server.core.step({ kind: "append-response", from, ...inTerm, result });
-    work(server);
+    processAll(server);
   };
   // given that C has a higher priority but is behind
   acknowledge(B, 1);
   acknowledge(C, 1);
   server.core.propose([new Uint8Array(1)]);
-  work(server);
+  processAll(server);
   acknowledge(B, 2);
   const passTimeout = () => {
     for (let tick = 0; tick < ELECTION_TICKS; tick += 1) {
       for (const [from, leadershipPriority] of [[B, 5] as const, [C, 10] as const]) {
-        const answer = { readRound: 0, leadershipPriority };
-        server.core.step({ kind: "heartbeat-response", from, ...inTerm, ...answer });
+        const response = { readRound: 0, leadershipPriority };
+        server.core.step({ kind: "heartbeat-response", from, ...inTerm, ...response });
       }
       server.core.tick();
-      work(server);
+      processAll(server);
     }
   };
   passTimeout();

@@ -21,9 +21,9 @@ async function segments(dir: string): Promise<string[]> {
 
 /** Syncs of the second segment wait for `gate`; `reached` resolves when one does. */
 function slowSecondSegment(gate: Promise<void>): { files: FileSystem; reached: Promise<void> } {
-  let reach: () => void = () => undefined;
+  let markReached: () => void = () => undefined;
   const reached = new Promise<void>((resolve) => {
-    reach = resolve;
+    markReached = resolve;
   });
   const open: FileSystem["open"] = async (name, mode) => {
     const file = await nodeFileSystem.open(name, mode);
@@ -32,7 +32,7 @@ function slowSecondSegment(gate: Promise<void>): { files: FileSystem; reached: P
       sizeBytes: file.sizeBytes,
       write: (bytes, position) => file.write(bytes, position),
       sync: async () => {
-        reach();
+        markReached();
         await gate;
         await file.sync();
       },

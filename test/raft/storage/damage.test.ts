@@ -55,7 +55,7 @@ test("a final write that is torn at any byte is truncated, and the log stays wri
   const dir = await newFolder();
   const storage = await openNew(dir);
   await storage.write([write({ hardState: hardState(1, "a"), entries: entries(1, 3) })]);
-  const whole = contents(storage);
+  const intact = contents(storage);
   const file = lastOf(await segmentsOf(dir));
   const before = (await readFile(file)).byteLength;
   await storage.write([write({ hardState: hardState(2), entries: entries(3, 4, 2) })]);
@@ -65,10 +65,10 @@ test("a final write that is torn at any byte is truncated, and the log stays wri
   for (let length = before; length < bytes.byteLength; length += 1) {
     await writeFile(file, bytes.subarray(0, length));
     await withStorage(dir, async (torn) => {
-      expect(contents(torn)).toEqual(whole);
+      expect(contents(torn)).toEqual(intact);
       if (length % 10 === 0) await torn.write([write({ entries: entries(4, 4, 3) })]);
     });
-    const last = await withStorage(dir, (again) => again.lastIndex());
+    const last = await withStorage(dir, (reopened) => reopened.lastIndex());
     expect(last).toBe(length % 10 === 0 ? 4 : 3);
     await writeFile(file, bytes.subarray(0, before));
   }
@@ -123,7 +123,7 @@ test("a flipped bit anywhere in an earlier segment is rejected", async () => {
       await writeFile(file, bytes);
     }
   }
-  expect(await withStorage(dir, (whole) => whole.lastIndex())).toBe(12);
+  expect(await withStorage(dir, (intact) => intact.lastIndex())).toBe(12);
 });
 
 test("missing or truncated files are reported, not skipped", async () => {
@@ -134,25 +134,27 @@ test("missing or truncated files are reported, not skipped", async () => {
   }
   await storage.write([write({ hardState: hardState(1, "a", 12) })]);
   const files = await segmentsOf(dir);
-  const damage = async (harm: (copy: readonly string[], dir: string) => Promise<void>) => {
+  const openAfterDamage = async (
+    corrupt: (copy: readonly string[], dir: string) => Promise<void>,
+  ) => {
     const copy = await crashCopy(dir);
-    await harm(await segmentsOf(copy), copy);
+    await corrupt(await segmentsOf(copy), copy);
     return openRaftStorage({ dir: copy }).catch((reason: unknown) => reason);
   };
   await storage.close();
   expect(files.length).toBeGreaterThan(4);
 
-  const first = await damage(([file = ""]) => rm(file));
-  const middle = await damage(([, , file = ""]) => rm(file));
-  const cut = await damage(([, file = ""]) => truncate(file, 100));
-  const all = await damage(async (copies) => {
+  const first = await openAfterDamage(([file = ""]) => rm(file));
+  const middle = await openAfterDamage(([, , file = ""]) => rm(file));
+  const truncated = await openAfterDamage(([, file = ""]) => truncate(file, 100));
+  const all = await openAfterDamage(async (copies) => {
     for (const file of copies) await rm(file);
   });
-  const identity = await damage((_, copy) => rm(path.join(copy, "identity")));
+  const identity = await openAfterDamage((_, copy) => rm(path.join(copy, "identity")));
 
   expect(first).toBeInstanceOf(LogCorrupt);
   expect(middle).toBeInstanceOf(LogCorrupt);
-  expect(cut).toBeInstanceOf(LogCorrupt);
+  expect(truncated).toBeInstanceOf(LogCorrupt);
   expect(all).toBeInstanceOf(StateLost);
   expect(identity).toBeInstanceOf(StateLost);
 });
@@ -234,7 +236,7 @@ test("a crash at any step of compacting truncated segments leaves the same log",
     }
     await storage.saveSnapshot(snapshotMeta(4, 1, new Uint8Array()), chunksOf("state"));
     left = crashes;
-    const isWhole = await storage.compact(logIndex(4), 0).then(
+    const isComplete = await storage.compact(logIndex(4), 0).then(
       () => true,
       () => false,
     );
@@ -247,7 +249,7 @@ test("a crash at any step of compacting truncated segments leaves the same log",
       expect(reopened.hardState).toEqual(hardState(2));
       expect(allEntries(reopened)).toHaveLength(5 - reopened.firstIndex());
     });
-    if (isWhole) break;
+    if (isComplete) break;
     crashes += 1;
   }
   expect(crashes).toBeGreaterThan(10);
@@ -304,8 +306,8 @@ test("a lock is taken over if its process was killed or its pid was reused", asy
   await mkdir(dir, { recursive: true });
   const left = { ...ownHolder(false), pid, startTime: "1" };
   await writeFile(path.join(dir, `lock-${pid}-0123456789abcdef`), JSON.stringify(left));
-  const isTold = process.platform === "linux";
-  if (isTold) {
+  const canDetectPidReuse = process.platform === "linux";
+  if (canDetectPidReuse) {
     const name = `lock-${process.ppid}-0123456789abcdef`;
     await writeFile(path.join(dir, name), JSON.stringify({ ...left, pid: process.ppid }));
   }

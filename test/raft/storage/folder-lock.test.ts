@@ -13,8 +13,8 @@ import { buildCli, packageRoot } from "../../cli/built-cli.js";
 import { contents, entries, newFolder, openNew, withStorage, write } from "./support.js";
 
 const RENEW_MS = 100;
-const unshare = ["--pid", "--fork", "--kill-child", "--mount-proc"];
-const mayUnshare = spawnSync("unshare", [...unshare, "true"]).status === 0;
+const UNSHARE_ARGS = ["--pid", "--fork", "--kill-child", "--mount-proc"];
+const canUnshare = spawnSync("unshare", [...UNSHARE_ARGS, "true"]).status === 0;
 
 /** Simulates a volume whose locks are not visible to other hosts. */
 const withoutKernelLock = { useKernelLock: false };
@@ -22,11 +22,11 @@ const withoutKernelLock = { useKernelLock: false };
 const touch = (file: string) => utimes(file, new Date(), new Date());
 
 /** Writes the lock file of a process on another host. */
-async function lockOfAnotherHost(dir: string): Promise<string> {
+async function writeForeignLock(dir: string): Promise<string> {
   const file = path.join(dir, "lock-7-0123456789abcdef");
-  const holder = { ...ownHolder(true), pid: 7, bootId: "another", host: "host-b" };
-  await nodeFileSystem.createFolder(dir);
-  await writeFile(file, JSON.stringify(holder));
+  const owner = { ...ownHolder(true), pid: 7, bootId: "another", host: "host-b" };
+  await nodeFileSystem.createDirectory(dir);
+  await writeFile(file, JSON.stringify(owner));
   return file;
 }
 
@@ -36,7 +36,7 @@ async function ownLockFile(dir: string): Promise<string> {
 }
 
 /** A process that opens the folder, then appends an entry for each line that it reads. */
-class Opener {
+class StorageProcess {
   readonly #lines: AsyncIterator<string>;
   private constructor(readonly child: ChildProcess) {
     if (child.stdout === null) throw new Error("the child has no stdout");
@@ -44,11 +44,14 @@ class Opener {
     onTestFinished(() => void child.kill("SIGKILL"));
   }
 
-  static start(dir: string, how: { wrapper?: readonly string[]; kernelLock?: boolean }): Opener {
+  static start(
+    dir: string,
+    options: { wrapper?: readonly string[]; kernelLock?: boolean },
+  ): StorageProcess {
     const module = new URL("dist/raft/storage/index.js", `file://${packageRoot}`).href;
     const script = `
       const { openRaftStorage } = await import(${JSON.stringify(module)});
-      const useKernelLock = ${how.kernelLock !== false};
+      const useKernelLock = ${options.kernelLock !== false};
       const storage = await openRaftStorage({ dir: ${JSON.stringify(dir)}, useKernelLock })
         .catch((error) => { console.log(error.name + ": " + error.message); process.exit(1); });
       console.log("open");
@@ -59,11 +62,11 @@ class Opener {
           messagesAfter: [] }]).then(() => console.log("written"), (error) => console.log(error.name));
       });`;
     const node = [process.execPath, "--input-type=module", "-e", script];
-    const [program = "", ...args] = [...(how.wrapper ?? []), ...node];
-    return new Opener(spawn(program, args, { stdio: ["pipe", "pipe", "inherit"] }));
+    const [program = "", ...args] = [...(options.wrapper ?? []), ...node];
+    return new StorageProcess(spawn(program, args, { stdio: ["pipe", "pipe", "inherit"] }));
   }
 
-  async says(): Promise<string> {
+  async readLine(): Promise<string> {
     const { value } = (await this.#lines.next()) as { value: string | undefined };
     return value ?? "";
   }
@@ -78,14 +81,14 @@ describe("a data folder", () => {
   test("cannot be opened while another host renews its lock, and the error names the owner", async () => {
     const dir = await newFolder();
     await openNew(dir).then((storage) => storage.close());
-    const file = await lockOfAnotherHost(dir);
+    const file = await writeForeignLock(dir);
     const renewal = setInterval(() => void touch(file), RENEW_MS);
     onTestFinished(() => clearInterval(renewal));
 
-    const refused: unknown = await openRaftStorage({ dir }).catch((error: unknown) => error);
+    const rejection: unknown = await openRaftStorage({ dir }).catch((error: unknown) => error);
 
-    expect(refused).toBeInstanceOf(DataFolderLocked);
-    expect(refused).toMatchObject({
+    expect(rejection).toBeInstanceOf(DataFolderLocked);
+    expect(rejection).toMatchObject({
       message: expect.stringContaining("7 on host host-b") as string,
     });
   });
@@ -93,7 +96,7 @@ describe("a data folder", () => {
   test("is taken over from another host that stopped renewing its lock", async () => {
     const dir = await newFolder();
     await openNew(dir).then((storage) => storage.close());
-    const file = await lockOfAnotherHost(dir);
+    const file = await writeForeignLock(dir);
 
     await withStorage(dir, ({ identity }) => expect(identity?.serverId).toBe("a"));
 
@@ -108,9 +111,9 @@ describe("a data folder", () => {
     const before = await readFile(log);
     await rm(await ownLockFile(dir));
 
-    const refused = storage.write([write({ entries: entries(3, 3) })]);
+    const rejection = storage.write([write({ entries: entries(3, 3) })]);
 
-    await expect(refused).rejects.toBeInstanceOf(DataFolderLost);
+    await expect(rejection).rejects.toBeInstanceOf(DataFolderLost);
     expect(storage.lost.reason).toBeInstanceOf(DataFolderLost);
     expect(await readFile(log)).toEqual(before);
     await storage.close();
@@ -149,8 +152,8 @@ describe("a data folder", () => {
   test("stays locked by a running process that recorded no start time", async () => {
     const dir = await newFolder();
     await openNew(dir).then((storage) => storage.close());
-    const holder = { ...ownHolder(false), startTime: "" };
-    await writeFile(path.join(dir, `lock-${process.pid}-0123456789abcdef`), JSON.stringify(holder));
+    const owner = { ...ownHolder(false), startTime: "" };
+    await writeFile(path.join(dir, `lock-${process.pid}-0123456789abcdef`), JSON.stringify(owner));
 
     await expect(openRaftStorage({ dir })).rejects.toBeInstanceOf(DataFolderLocked);
   });
@@ -173,11 +176,11 @@ describe("a process", () => {
   test("that was frozen writes nothing after another host takes its folder", async () => {
     const dir = await newFolder();
     await openNew(dir).then((storage) => storage.close());
-    const frozen = Opener.start(dir, { kernelLock: false });
-    expect(await frozen.says()).toBe("open");
+    const frozen = StorageProcess.start(dir, { kernelLock: false });
+    expect(await frozen.readLine()).toBe("open");
     const lock = await ownLockFile(dir);
-    const holder = JSON.parse(await readFile(lock, "utf8")) as object;
-    await writeFile(lock, JSON.stringify({ ...holder, bootId: "another" }));
+    const owner = JSON.parse(await readFile(lock, "utf8")) as object;
+    await writeFile(lock, JSON.stringify({ ...owner, bootId: "another" }));
     frozen.child.kill("SIGSTOP");
     const next = await openRaftStorage({ dir, ...withoutKernelLock });
     await next.write([write({ entries: entries(1, 2) })]);
@@ -186,7 +189,7 @@ describe("a process", () => {
     frozen.child.stdin?.write("write\n");
     frozen.child.kill("SIGCONT");
 
-    expect(await frozen.says()).toBe("DataFolderLost");
+    expect(await frozen.readLine()).toBe("DataFolderLost");
     await next.close();
     expect(await withStorage(dir, contents)).toEqual(written);
   });
@@ -194,8 +197,8 @@ describe("a process", () => {
   test("that was killed releases its folder immediately", async () => {
     const dir = await newFolder();
     await openNew(dir).then((storage) => storage.close());
-    const killed = Opener.start(dir, {});
-    expect(await killed.says()).toBe("open");
+    const killed = StorageProcess.start(dir, {});
+    expect(await killed.readLine()).toBe("open");
     await expect(openRaftStorage({ dir })).rejects.toMatchObject({ pid: killed.child.pid });
     const lock = await ownLockFile(dir);
 
@@ -207,43 +210,45 @@ describe("a process", () => {
     await withStorage(dir, ({ identity }) => expect(identity?.serverId).toBe("a"));
   });
 
-  test.skipIf(!mayUnshare)(
+  test.skipIf(!canUnshare)(
     "in another container is locked out until the owner dies (needs `unshare --pid`, as root)",
     async () => {
       const dir = await newFolder();
       await openNew(dir).then((storage) => storage.close());
-      const first = Opener.start(dir, { wrapper: ["unshare", ...unshare] });
-      expect(await first.says()).toBe("open");
+      const first = StorageProcess.start(dir, { wrapper: ["unshare", ...UNSHARE_ARGS] });
+      expect(await first.readLine()).toBe("open");
       const lock = await ownLockFile(dir);
 
-      const second = Opener.start(dir, { wrapper: ["unshare", ...unshare] });
+      const second = StorageProcess.start(dir, { wrapper: ["unshare", ...UNSHARE_ARGS] });
 
-      expect(await second.says()).toMatch(/^DataFolderLocked: .* in another container: stop/);
+      expect(await second.readLine()).toMatch(/^DataFolderLocked: .* in another container: stop/);
       await expect(openRaftStorage({ dir })).rejects.toThrow("in another container");
       await first.kill();
       const renewal = setInterval(() => void touch(lock).catch(() => undefined), 50);
       onTestFinished(() => clearInterval(renewal));
       // The process in the container exits shortly after `unshare` does.
-      let said = "DataFolderLocked";
-      while (said.startsWith("DataFolderLocked")) {
-        said = await Opener.start(dir, { wrapper: ["unshare", ...unshare] }).says();
+      let line = "DataFolderLocked";
+      while (line.startsWith("DataFolderLocked")) {
+        line = await StorageProcess.start(dir, {
+          wrapper: ["unshare", ...UNSHARE_ARGS],
+        }).readLine();
       }
-      expect(said).toBe("open");
+      expect(line).toBe("open");
     },
   );
 
-  test.skipIf(!mayUnshare)(
+  test.skipIf(!canUnshare)(
     "in another container is locked out even without kernel locks (needs `unshare --pid`, as root)",
     async () => {
       const dir = await newFolder();
       await openNew(dir).then((storage) => storage.close());
-      const wrapper = ["unshare", ...unshare];
-      const first = Opener.start(dir, { wrapper, kernelLock: false });
-      expect(await first.says()).toBe("open");
+      const wrapper = ["unshare", ...UNSHARE_ARGS];
+      const first = StorageProcess.start(dir, { wrapper, kernelLock: false });
+      expect(await first.readLine()).toBe("open");
 
-      const second = Opener.start(dir, { wrapper, kernelLock: false });
+      const second = StorageProcess.start(dir, { wrapper, kernelLock: false });
 
-      expect(await second.says()).toMatch(/^DataFolderLocked: .* in another container: stop/);
+      expect(await second.readLine()).toMatch(/^DataFolderLocked: .* in another container: stop/);
     },
   );
 });

@@ -112,11 +112,13 @@ test("any history of appends, truncations, snapshots and restarts reads like a p
     let model: Entry[] = [];
     let state = hardState(0);
     let snapshotIndex = 0;
-    for (const [turn, step] of operations.entries()) {
+    for (const [stepIndex, step] of operations.entries()) {
       switch (step.kind) {
         case "append": {
           const from = Math.max(snapshotIndex, model.length - step.back) + 1;
-          const added = step.sizes.map((size, at) => entry(from + at, turn + 1, "x".repeat(size)));
+          const added = step.sizes.map((size, at) =>
+            entry(from + at, stepIndex + 1, "x".repeat(size)),
+          );
           model = [...model.slice(0, from - 1), ...added];
           const half = Math.ceil(added.length / 2);
           await storage.write([
@@ -126,7 +128,7 @@ test("any history of appends, truncations, snapshots and restarts reads like a p
           break;
         }
         case "vote":
-          state = hardState(turn + 1, `n${turn}`, snapshotIndex);
+          state = hardState(stepIndex + 1, `n${stepIndex}`, snapshotIndex);
           await storage.write([write({ hardState: state })]);
           break;
         case "snapshot": {
@@ -150,8 +152,8 @@ test("any history of appends, truncations, snapshots and restarts reads like a p
           break;
         }
       }
-      const held = model.slice(storage.firstIndex() - 1).map(describeEntry);
-      expect(allEntries(storage).map(describeEntry)).toEqual(held);
+      const retained = model.slice(storage.firstIndex() - 1).map(describeEntry);
+      expect(allEntries(storage).map(describeEntry)).toEqual(retained);
       expect(storage.lastIndex()).toBe(model.length);
       expect(storage.hardState).toEqual(state);
       const before = model[storage.firstIndex() - 2]?.term ?? 0;
@@ -235,8 +237,8 @@ test("the remains of a truncated batch are not read as part of its replacement",
   }
   // given a disk that lost the truncation but kept the later write
   const written = await readFile(segment(second));
-  const left = (await readFile(segment(first))).subarray(written.byteLength);
-  await writeFile(segment(second), Buffer.concat([written, left]));
+  const leftover = (await readFile(segment(first))).subarray(written.byteLength);
+  await writeFile(segment(second), Buffer.concat([written, leftover]));
 
   await withStorage(second, (reopened) => expect(reopened.lastIndex()).toBe(1));
 });

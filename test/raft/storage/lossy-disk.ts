@@ -4,7 +4,7 @@ import { open, rename, rm, stat, truncate, writeFile } from "node:fs/promises";
 import path from "node:path";
 import type { FileSystem } from "../../../src/raft/index.js";
 import { nodeFileSystem, type OpenFile, type OpenMode } from "../../../src/raft/storage/index.js";
-import { readWhole } from "../../../src/raft/storage/file-system.js";
+import { readEntireFile } from "../../../src/raft/storage/file-system.js";
 import { crashCopy } from "./support.js";
 
 const SECTOR_BYTES = 64;
@@ -18,7 +18,7 @@ interface UnsyncedWrite {
   readonly length: number;
 }
 
-type UnsyncedName =
+type UnsyncedDirectoryChange =
   | { readonly kind: "created"; readonly name: string }
   | { readonly kind: "renamed"; readonly from: string; readonly to: string }
   | { readonly kind: "removed"; readonly name: string; readonly bytes: Buffer };
@@ -31,7 +31,7 @@ export class LossyDisk implements FileSystem {
   /** Number of steps until the power fails. */
   stepsLeft = Infinity;
   writes: UnsyncedWrite[] = [];
-  #names: UnsyncedName[] = [];
+  #directoryChanges: UnsyncedDirectoryChange[] = [];
   readonly #files = new Set<LossyFile>();
 
   /** @throws PowerLoss */
@@ -43,8 +43,8 @@ export class LossyDisk implements FileSystem {
   async open(file: string, mode: OpenMode): Promise<OpenFile> {
     if (mode === "create") {
       this.step();
-      this.#forget(file);
-      this.#names.push({ kind: "created", name: file });
+      this.#discardWrites(file);
+      this.#directoryChanges.push({ kind: "created", name: file });
     }
     const opened = new LossyFile(this, file, await nodeFileSystem.open(file, mode));
     this.#files.add(opened);
@@ -59,31 +59,31 @@ export class LossyDisk implements FileSystem {
     this.step();
     await nodeFileSystem.rename(from, to);
     for (const file of this.#files) if (file.name === from) file.name = to;
-    this.#names.push({ kind: "renamed", from, to });
+    this.#directoryChanges.push({ kind: "renamed", from, to });
   }
 
   async remove(name: string): Promise<void> {
     this.step();
-    const bytes = await readWhole(nodeFileSystem, name);
+    const bytes = await readEntireFile(nodeFileSystem, name);
     await nodeFileSystem.remove(name);
-    this.#forget(name);
-    this.#names.push({ kind: "removed", name, bytes });
+    this.#discardWrites(name);
+    this.#directoryChanges.push({ kind: "removed", name, bytes });
   }
 
   /** Discards the unsynced writes of a removed file. */
-  #forget(name: string): void {
+  #discardWrites(name: string): void {
     for (const file of this.#files) if (file.name === name) this.#files.delete(file);
     this.writes = this.writes.filter(({ file }) => file.name !== name);
   }
 
-  createFolder(dir: string): Promise<void> {
-    return nodeFileSystem.createFolder(dir);
+  createDirectory(dir: string): Promise<void> {
+    return nodeFileSystem.createDirectory(dir);
   }
 
-  async syncFolder(dir: string): Promise<void> {
+  async syncDirectory(dir: string): Promise<void> {
     this.step();
-    await nodeFileSystem.syncFolder(dir);
-    this.#names = [];
+    await nodeFileSystem.syncDirectory(dir);
+    this.#directoryChanges = [];
   }
 
   /** Returns a copy of the folder as a power loss would leave it. */
@@ -91,8 +91,8 @@ export class LossyDisk implements FileSystem {
     const copy = await crashCopy(dir);
     const inCopy = (file: string) => path.join(copy, path.basename(file));
     for (const write of this.writes.toReversed())
-      await lose(write, inCopy(write.file.name), random);
-    for (const name of this.#names.toReversed()) {
+      await revertSectors(write, inCopy(write.file.name), random);
+    for (const name of this.#directoryChanges.toReversed()) {
       if (random() < 0.5) continue;
       switch (name.kind) {
         case "created":
@@ -163,19 +163,23 @@ class LossyFile implements OpenFile {
 }
 
 /** Reverts random sectors of a write, and sometimes the growth of the file. */
-async function lose(write: UnsyncedWrite, file: string, random: () => number): Promise<void> {
+async function revertSectors(
+  write: UnsyncedWrite,
+  file: string,
+  random: () => number,
+): Promise<void> {
   if ((await stat(file).catch(() => undefined)) === undefined) return;
   const handle = await open(file, "r+");
-  const old = Buffer.alloc(write.length);
-  write.before.copy(old);
-  for (let at = 0; at < write.length; at += SECTOR_BYTES) {
+  const previousBytes = Buffer.alloc(write.length);
+  write.before.copy(previousBytes);
+  for (let offset = 0; offset < write.length; offset += SECTOR_BYTES) {
     if (random() < 0.5) continue;
-    const length = Math.min(SECTOR_BYTES, write.length - at);
-    await handle.write(old, at, length, write.position + at);
+    const length = Math.min(SECTOR_BYTES, write.length - offset);
+    await handle.write(previousBytes, offset, length, write.position + offset);
   }
   await handle.close();
   if (random() < 0.3) {
-    const grown = write.position + write.length - write.sizeBefore;
-    await truncate(file, write.sizeBefore + Math.floor(random() * Math.max(0, grown)));
+    const growthBytes = write.position + write.length - write.sizeBefore;
+    await truncate(file, write.sizeBefore + Math.floor(random() * Math.max(0, growthBytes)));
   }
 }

@@ -54,20 +54,20 @@ const operation: fc.Arbitrary<Operation> = fc.oneof(
 );
 
 /** Returns the model after the operation, and a function that runs the operation on the storage. */
-function plan(model: Model, step: Operation, turn: number) {
+function plan(model: Model, step: Operation, stepNumber: number) {
   switch (step.kind) {
     case "append": {
       const from = Math.max(model.snapshotIndex, model.lastIndex - step.back) + 1;
-      const added = step.sizes.map((size, at) => entry(from + at, turn, "x".repeat(size)));
+      const added = step.sizes.map((size, at) => entry(from + at, stepNumber, "x".repeat(size)));
       const entries = [...model.entries.filter(({ index }) => index < from), ...added];
-      const state = hardState(turn, "b");
+      const state = hardState(stepNumber, "b");
       const next = { ...model, hardState: state, entries, lastIndex: from + added.length - 1 };
       const run = (storage: RaftStorage) =>
         storage.write([write({ hardState: state, entries: added })]);
       return { next, run };
     }
     case "vote": {
-      const next = { ...model, hardState: hardState(turn, "c") };
+      const next = { ...model, hardState: hardState(stepNumber, "c") };
       const run = (storage: RaftStorage) => storage.write([write({ hardState: next.hardState })]);
       return { next, run };
     }
@@ -84,19 +84,19 @@ function plan(model: Model, step: Operation, turn: number) {
       const index = model.lastIndex + 3;
       const next = { ...model, entries: [], snapshotIndex: index, lastIndex: index };
       const run = (storage: RaftStorage) =>
-        storage.write(chunkWrites(snapshotMeta(index, turn, CONTENT), CONTENT, 300));
+        storage.write(chunkWrites(snapshotMeta(index, stepNumber, CONTENT), CONTENT, 300));
       return { next, run };
     }
   }
 }
 
 function matches(storage: RaftStorage, model: Model): boolean {
-  const held = model.entries.filter(({ index }) => index >= storage.firstIndex());
+  const retained = model.entries.filter(({ index }) => index >= storage.firstIndex());
   const found = allEntries(storage).map(describeEntry);
   return (
     storage.lastIndex() === model.lastIndex &&
     JSON.stringify(storage.hardState) === JSON.stringify(model.hardState) &&
-    JSON.stringify(found) === JSON.stringify(held.map(describeEntry)) &&
+    JSON.stringify(found) === JSON.stringify(retained.map(describeEntry)) &&
     storage.snapshot()?.index === (model.snapshotIndex || undefined)
   );
 }
@@ -106,8 +106,8 @@ test("acknowledged writes survive a power loss at any step", async () => {
     fc.array(operation, { minLength: 1, maxLength: 25 }),
     fc.nat({ max: 120 }),
     fc.infiniteStream(fc.double({ min: 0, max: 1, maxExcluded: true, noNaN: true })),
-    async (operations, steps, chances) => {
-      const random = () => Number(chances.next().value);
+    async (operations, steps, randomValues) => {
+      const random = () => Number(randomValues.next().value);
       const dir = await newFolder();
       const files = new LossyDisk();
       const storage = await openRaftStorage({ dir, files, ...SETTINGS });
@@ -118,12 +118,12 @@ test("acknowledged writes survive a power loss at any step", async () => {
         snapshotIndex: 0,
         lastIndex: 0,
       };
-      let underWay = acknowledged;
+      let inFlight = acknowledged;
       files.stepsLeft = steps;
       try {
-        for (const [turn, step] of operations.entries()) {
-          const { next, run } = plan(acknowledged, step, turn + 1);
-          underWay = next;
+        for (const [stepNumber, step] of operations.entries()) {
+          const { next, run } = plan(acknowledged, step, stepNumber + 1);
+          inFlight = next;
           await run(storage);
           acknowledged = next;
         }
@@ -137,13 +137,17 @@ test("acknowledged writes survive a power loss at any step", async () => {
       await withStorage(
         found,
         async (reopened) => {
-          expect([acknowledged, underWay].some((model) => matches(reopened, model))).toBe(true);
+          expect([acknowledged, inFlight].some((model) => matches(reopened, model))).toBe(true);
           const next = logIndex(reopened.lastIndex() + 1);
           await reopened.write([write({ entries: [entry(next, 99)] })]);
         },
         SETTINGS,
       );
-      await withStorage(found, (again) => expect(again.term(again.lastIndex())).toBe(99), SETTINGS);
+      await withStorage(
+        found,
+        (reopened) => expect(reopened.term(reopened.lastIndex())).toBe(99),
+        SETTINGS,
+      );
     },
   );
   await fc.assert(property, { numRuns: Number(process.env["POWER_LOSS_RUNS"] ?? 40) });
@@ -153,14 +157,14 @@ test("acknowledged writes survive the loss of all unsynced data", async () => {
   const dir = await newFolder();
   const files = new LossyDisk();
   const storage = await openRaftStorage({ dir, files, ...SETTINGS });
-  const everythingIsLost = () => 0.9;
-  const expectHeld = async (model: Model) => {
-    const found = await files.afterPowerLoss(dir, everythingIsLost);
+  const loseEverything = () => 0.9;
+  const expectDurable = async (model: Model) => {
+    const found = await files.afterPowerLoss(dir, loseEverything);
     await withStorage(found, (reopened) => expect(matches(reopened, model)).toBe(true), SETTINGS);
   };
   await storage.initialise(IDENTITY, MEMBERSHIP);
   let model: Model = { hardState: hardState(0), entries: [], snapshotIndex: 0, lastIndex: 0 };
-  await expectHeld(model);
+  await expectDurable(model);
   const append = { kind: "append", back: 0, sizes: [150, 150, 150] } as const;
   const replace = { ...append, back: 2 };
   const [vote, save, receive] = (["vote", "save", "receive"] as const).map((kind) => ({ kind }));
@@ -185,7 +189,7 @@ test("acknowledged writes survive the loss of all unsynced data", async () => {
     const { next, run } = plan(model, step, model.hardState.term + 1);
     await run(storage);
     model = next;
-    await expectHeld(model);
+    await expectDurable(model);
   }
   await storage.close();
 });

@@ -111,7 +111,7 @@ test("a chunk out of sequence throws, and a first chunk restarts the transfer", 
 });
 
 test("a crash at any step of receiving a snapshot leaves the old state or the new", async () => {
-  let [olds, news] = [0, 0];
+  let [oldStateCount, newStateCount] = [0, 0];
   for (let crashAt = 0, isDone = false; !isDone; crashAt += 1) {
     const dir = await newFolder();
     let isArmed = false;
@@ -138,21 +138,21 @@ test("a crash at any step of receiving a snapshot leaves the old state or the ne
 
     await withStorage(copy, async (reopened) => {
       const isNew = reopened.snapshot() !== undefined;
-      if (isNew) news += 1;
-      else olds += 1;
+      if (isNew) newStateCount += 1;
+      else oldStateCount += 1;
       expect(isNew || !isDone).toBe(true);
       expect(reopened.hardState).toEqual(hardState(2, "b"));
       expect([reopened.firstIndex(), reopened.lastIndex()]).toEqual(isNew ? [7, 6] : [1, 8]);
       const next = reopened.lastIndex() + 1;
       await reopened.write([write({ entries: [entry(next, 3)] })]);
     });
-    await withStorage(copy, async (again) => {
-      expect([7, 9]).toContain(again.lastIndex());
-      expect(await snapshotFiles(copy)).toHaveLength(again.snapshot() === undefined ? 0 : 1);
+    await withStorage(copy, async (reopened) => {
+      expect([7, 9]).toContain(reopened.lastIndex());
+      expect(await snapshotFiles(copy)).toHaveLength(reopened.snapshot() === undefined ? 0 : 1);
     });
   }
-  expect(olds).toBeGreaterThan(3);
-  expect(news).toBeGreaterThan(3);
+  expect(oldStateCount).toBeGreaterThan(3);
+  expect(newStateCount).toBeGreaterThan(3);
 });
 
 test("a local snapshot replaces the previous one and keeps the log", async () => {
@@ -163,11 +163,14 @@ test("a local snapshot replaces the previous one and keeps the log", async () =>
 
   await storage.saveSnapshot({ ...subject, index: logIndex(3) }, chunksOf("old"));
   const meta = await storage.saveSnapshot(subject, chunksOf("the ", "new"));
-  const ofOlder = await storage.saveSnapshot({ ...subject, index: logIndex(4) }, chunksOf("late"));
+  const afterOlderSave = await storage.saveSnapshot(
+    { ...subject, index: logIndex(4) },
+    chunksOf("late"),
+  );
   await storage.close();
 
   expect(meta).toEqual(snapshotMeta(5, 1, Buffer.from("the new")));
-  expect(ofOlder).toEqual(meta);
+  expect(afterOlderSave).toEqual(meta);
   expect(await snapshotFiles(dir)).toHaveLength(1);
   await withStorage(dir, (reopened) => {
     expect(Buffer.from(reopened.snapshotContent(meta) ?? []).toString()).toBe("the new");
@@ -179,12 +182,12 @@ test("a state machine failure during a snapshot leaves the storage usable", asyn
   const dir = await newFolder();
   const storage = await openNew(dir);
   await storage.write([write({ entries: entries(1, 9) })]);
-  const broken = async function* () {
+  const failingContent = async function* () {
     yield* chunksOf("some");
     throw new Error("out of state");
   };
 
-  const saving = storage.saveSnapshot(snapshotMeta(5, 1, new Uint8Array()), broken());
+  const saving = storage.saveSnapshot(snapshotMeta(5, 1, new Uint8Array()), failingContent());
 
   await expect(saving).rejects.toThrow("out of state");
   await storage.write([write({ entries: entries(10, 10) })]);

@@ -43,15 +43,15 @@ export async function openNew(dir: string, settings: Settings = {}): Promise<Raf
   return storage;
 }
 
-/** Opens the storage, calls `look` and closes the storage. */
+/** Opens the storage, calls `use` and closes the storage. */
 export async function withStorage<Result>(
   dir: string,
-  look: (storage: RaftStorage) => Promise<Result> | Result,
+  use: (storage: RaftStorage) => Promise<Result> | Result,
   settings: Settings = {},
 ): Promise<Result> {
   const storage = await openRaftStorage({ dir, ...settings });
   try {
-    return await look(storage);
+    return await use(storage);
   } finally {
     await storage.close();
   }
@@ -153,17 +153,17 @@ export async function* chunksOf(...parts: readonly (Uint8Array | string)[]) {
 
 export type Step = "write" | "sync" | "truncate" | "create" | "rename" | "remove" | "sync-folder";
 
-/** Wraps the real file system and calls `before` ahead of every step that changes the disk. */
-export function watchedFileSystem(before: (step: Step, file: string) => void): FileSystem {
-  const asked = async <Result>(step: Step, file: string, run: () => Promise<Result>) => {
-    before(step, file);
+/** Wraps the real file system and calls `beforeStep` ahead of every step that changes the disk. */
+export function watchedFileSystem(beforeStep: (step: Step, file: string) => void): FileSystem {
+  const intercept = async <Result>(step: Step, file: string, run: () => Promise<Result>) => {
+    beforeStep(step, file);
     return run();
   };
   const watch = (file: OpenFile, name: string): OpenFile => ({
     sizeBytes: file.sizeBytes,
-    write: (bytes, position) => asked("write", name, () => file.write(bytes, position)),
-    sync: () => asked("sync", name, () => file.sync()),
-    truncate: (size) => asked("truncate", name, () => file.truncate(size)),
+    write: (bytes, position) => intercept("write", name, () => file.write(bytes, position)),
+    sync: () => intercept("sync", name, () => file.sync()),
+    truncate: (size) => intercept("truncate", name, () => file.truncate(size)),
     read: (into, position) => file.read(into, position),
     readSync: (into, position) => file.readSync(into, position),
     close: () => file.close(),
@@ -171,12 +171,12 @@ export function watchedFileSystem(before: (step: Step, file: string) => void): F
   return {
     ...nodeFileSystem,
     open: async (file, mode) => {
-      if (mode === "create") before("create", file);
+      if (mode === "create") beforeStep("create", file);
       return watch(await nodeFileSystem.open(file, mode), file);
     },
-    rename: (from, to) => asked("rename", to, () => nodeFileSystem.rename(from, to)),
-    remove: (file) => asked("remove", file, () => nodeFileSystem.remove(file)),
-    createFolder: (dir) => nodeFileSystem.createFolder(dir),
-    syncFolder: (dir) => asked("sync-folder", dir, () => nodeFileSystem.syncFolder(dir)),
+    rename: (from, to) => intercept("rename", to, () => nodeFileSystem.rename(from, to)),
+    remove: (file) => intercept("remove", file, () => nodeFileSystem.remove(file)),
+    createDirectory: (dir) => nodeFileSystem.createDirectory(dir),
+    syncDirectory: (dir) => intercept("sync-folder", dir, () => nodeFileSystem.syncDirectory(dir)),
   };
 }

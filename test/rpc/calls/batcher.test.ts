@@ -92,14 +92,14 @@ test("the items of an aborted caller are not sent", async () => {
 
 test("the batcher has capacity again once the waiting items fit the credit", async () => {
   const { batcher, settle } = setUp();
-  const hasRoom = vi.fn();
+  const onCapacity = vi.fn();
   void batcher.add(numbers(700));
-  void batcher.hasRoom().then(hasRoom);
+  void batcher.waitForCapacity().then(onCapacity);
 
   await settle(({ respond }) => respond(256 * KIB));
-  expect(hasRoom).not.toHaveBeenCalled();
+  expect(onCapacity).not.toHaveBeenCalled();
   await settle(() => undefined);
-  expect(hasRoom).toHaveBeenCalledOnce();
+  expect(onCapacity).toHaveBeenCalledOnce();
 });
 
 test("a rate limit delays the calls of a split batch, and rejects a lone call", async () => {

@@ -4,7 +4,7 @@ import { Metadata } from "@grpc/grpc-js";
 import { NodeTracerProvider } from "@opentelemetry/sdk-trace-node";
 import { ulid } from "ulid";
 import { describe, expect, test } from "vitest";
-import { NarrowCaller } from "../../../src/node/api/scoping/caller.js";
+import { ScopedCaller } from "../../../src/node/api/scoping/caller.js";
 import { TASK_RULES } from "../../../src/node/api/scoping/task-rules.js";
 import { batchSender, SubmissionBatcher } from "../../../src/rpc/calls/submission-batcher.js";
 import type { MeshCaller } from "../../../src/rpc/calls/mesh-caller.js";
@@ -20,14 +20,14 @@ import { CallSpans } from "../../../src/node/tracing/call-spans.js";
 import { NOW_MS } from "../../support/queue-fixtures.js";
 import { submissionsLeader } from "../../support/submissions-leader.js";
 
-type Answer = (request: SubmitTasksRequest) => Promise<SubmitTasksResponse>;
+type SubmitHandler = (request: SubmitTasksRequest) => Promise<SubmitTasksResponse>;
 /** Middleware between a caller and the leader. */
-type Way = (leader: Answer) => Answer;
+type Middleware = (leader: SubmitHandler) => SubmitHandler;
 
 const TRACEPARENT = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
-const RUNNING = "begins-at-once";
+const RUNNING_TYPE = "begins-at-once";
 /** Fixed ids, so that every leader receives the same ones. */
-const IDS = Array.from({ length: 100 }, (_, at) => ulid(at));
+const IDS = Array.from({ length: 100 }, (_, index) => ulid(index));
 const [FIRST = "", OTHER = ""] = IDS;
 
 const HTTP_BODIES: readonly object[] = [
@@ -59,9 +59,9 @@ const HTTP_BODIES: readonly object[] = [
   { type: "process", after: [FIRST], onDependencyFailure: "run" },
   { type: "refused" },
   { type: "process", deadlineMs: 5, delayMs: 10 },
-  { type: RUNNING },
-  { type: RUNNING, data: "on the same node" },
-  { type: RUNNING, data: "of another queue", queue: "mails" },
+  { type: RUNNING_TYPE },
+  { type: RUNNING_TYPE, data: "on the same node" },
+  { type: RUNNING_TYPE, data: "of another queue", queue: "mails" },
   { type: "process", data: "last" },
 ];
 
@@ -69,31 +69,33 @@ const HTTP_BODIES: readonly object[] = [
 function submissions(): SubmitTaskRequest[] {
   const backoff = { type: "exponential", delayMs: 1_000, maxMs: 60_000, jitter: 0.25 } as const;
   const context = { backoff, idempotencyKey: undefined };
-  const overHttp = HTTP_BODIES.map((body, at) =>
-    submissionFrom(body, { ...context, traceparent: at % 2 === 0 ? TRACEPARENT : undefined }),
+  const overHttp = HTTP_BODIES.map((body, index) =>
+    submissionFrom(body, { ...context, traceparent: index % 2 === 0 ? TRACEPARENT : undefined }),
   );
-  const ofClients = [
+  const fromSdk = [
     submissionOf("process", "null", {}),
     submissionOf("process", ' { "a" : 1 } ', { traceparent: TRACEPARENT }),
     { ...submissionOf("process", "1", {}), parent: FIRST },
     { ...submissionOf("process", "2", {}), parent: FIRST },
   ];
-  return [...overHttp, ...ofClients].map((item, at) => ({ ...item, id: IDS[at] ?? "" }));
+  return [...overHttp, ...fromSdk].map((item, index) => ({ ...item, id: IDS[index] ?? "" }));
 }
 
 /** Sends every submission twice. Returns what the caller sees for each, and the number of brief responses. */
-async function shown(way: Way): Promise<{ readonly texts: string[]; readonly brief: number }> {
-  const leader = submissionsLeader(RUNNING);
+async function visibleResults(
+  middleware: Middleware,
+): Promise<{ readonly texts: string[]; readonly brief: number }> {
+  const leader = submissionsLeader(RUNNING_TYPE);
   let brief = 0;
-  const answer = way(async (request) => {
+  const handle = middleware(async (request) => {
     const results = await leader.submit(request);
     brief += results.filter(({ outcome }) => outcome?.$case === "like").length;
     return { results };
   });
   const call = async ({ request }: { request: (sentBefore: boolean) => SubmitTasksRequest }) => {
     const sent = SubmitTasksRequest.encode(request(false)).finish();
-    const answered = await answer(SubmitTasksRequest.decode(sent));
-    return SubmitTasksResponse.decode(SubmitTasksResponse.encode(answered).finish());
+    const response = await handle(SubmitTasksRequest.decode(sent));
+    return SubmitTasksResponse.decode(SubmitTasksResponse.encode(response).finish());
   };
   const inLogTime = (send: (logTimeOf: (ms: number) => number) => unknown): unknown =>
     send((ms) => ms);
@@ -101,33 +103,36 @@ async function shown(way: Way): Promise<{ readonly texts: string[]; readonly bri
   const batcher = new SubmissionBatcher(batchSender(caller));
   const items = submissions();
   // Half keep their id. The others get a new id, so only their keys can deduplicate them.
-  const again = items.map((item, at) => (at % 2 === 0 ? item : { ...item, id: IDS.at(-at) ?? "" }));
-  const outcomes = [...(await batcher.add(items)), ...(await batcher.add(again))];
-  const texts = outcomes.map((outcome, at) =>
+  const resent = items.map((item, index) =>
+    index % 2 === 0 ? item : { ...item, id: IDS.at(-index) ?? "" },
+  );
+  const outcomes = [...(await batcher.add(items)), ...(await batcher.add(resent))];
+  const texts = outcomes.map((outcome, index) =>
     outcome.$case === "submitted"
-      ? `${outcome.value.created} ${submittedJson(outcome.value, [...items, ...again][at] as never)}`
+      ? `${outcome.value.created} ${submittedJson(outcome.value, [...items, ...resent][index] as never)}`
       : String(outcome.error),
   );
   return { texts, brief };
 }
 
 /** A leader or forwarding node that does not support brief responses. */
-const ofOldNode: Way = (leader) => (request) => leader({ ...request, brief: undefined });
+const oldNode: Middleware = (leader) => (request) => leader({ ...request, brief: undefined });
 
 /** A scoped caller that may submit but not read payloads. */
-const narrowed: Way = (leader) => async (request) => {
-  const caller = new NarrowCaller({ queues: "all", payloads: new Set(["mails"]) }, () =>
+const scoped: Middleware = (leader) => async (request) => {
+  const caller = new ScopedCaller({ queues: "all", payloads: new Set(["mails"]) }, () =>
     Promise.reject(new Error("unexpected task lookup")),
   );
   const { submitTasks } = TASK_RULES;
-  const ask = (_method: string, asked: unknown): unknown => leader(asked as SubmitTasksRequest);
-  return caller.shown(await submitTasks(request, caller, ask as never));
+  const forward = (_method: string, requested: unknown): unknown =>
+    leader(requested as SubmitTasksRequest);
+  return caller.redact(await submitTasks(request, caller, forward as never));
 };
 
 /** The node creates spans for a client that sends none. */
-const traced: Way = (leader) => {
+const traced: Middleware = (leader) => {
   const tracer = new NodeTracerProvider().getTracer("test");
-  const tracing = { tracer, chooseId: () => undefined, close: () => Promise.resolve() };
+  const tracing = { tracer, setNextSpanId: () => undefined, close: () => Promise.resolve() };
   const { signal } = new AbortController();
   const context = { signal, deadlineMs: Infinity, metadata: new Metadata() };
   const submit = new CallSpans(tracing).many(leader);
@@ -136,22 +141,22 @@ const traced: Way = (leader) => {
 
 describe("a submission that requests a brief response", () => {
   test("looks the same as with a full response", async () => {
-    const whole = await shown(ofOldNode);
-    const inBrief = await shown((leader) => leader);
+    const full = await visibleResults(oldNode);
+    const briefResult = await visibleResults((leader) => leader);
 
-    expect(inBrief.texts).toEqual(whole.texts);
-    expect(whole.brief).toBe(0);
-    expect(inBrief.brief).toBeGreaterThan(10);
+    expect(briefResult.texts).toEqual(full.texts);
+    expect(full.brief).toBe(0);
+    expect(briefResult.brief).toBeGreaterThan(10);
   });
 
   test.each([
-    { who: "a caller who does not see payloads", way: narrowed },
+    { who: "a caller who does not see payloads", way: scoped },
     { who: "a client whose spans the node makes", way: traced },
-  ])("gets a full response for $who", async ({ way }) => {
-    const whole = await shown((leader) => way(ofOldNode(leader)));
-    const asked = await shown(way);
+  ])("gets a full response for $who", async ({ way: middleware }) => {
+    const full = await visibleResults((leader) => middleware(oldNode(leader)));
+    const requested = await visibleResults(middleware);
 
-    expect(asked.texts).toEqual(whole.texts);
-    expect(asked.brief).toBe(0);
+    expect(requested.texts).toEqual(full.texts);
+    expect(requested.brief).toBe(0);
   });
 });

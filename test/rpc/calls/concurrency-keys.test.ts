@@ -2,7 +2,7 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, test, vi } from "vitest";
 import { SubmitTaskResponse } from "../../../src/gen/mesh/v1/task_service.js";
-import { checkingVersions } from "../../../src/rpc/calls/version-support.js";
+import { withVersionCheck } from "../../../src/rpc/calls/version-support.js";
 import { type SendBatch, SubmissionBatcher } from "../../../src/rpc/calls/submission-batcher.js";
 import { submissionOf } from "../../../src/rpc/calls/submission.js";
 
@@ -26,18 +26,23 @@ test("a key is in one call at a time, even if that call fails", async () => {
 });
 
 test("an older mesh receives only the items without a key", async () => {
-  const whole = { $case: "submitted", value: SubmitTaskResponse.decode(new Uint8Array()) } as const;
+  const fullOutcome = {
+    $case: "submitted",
+    value: SubmitTaskResponse.decode(new Uint8Array()),
+  } as const;
   const send = vi
     .fn<SendBatch>()
-    .mockResolvedValue({ results: [{ outcome: whole }, { outcome: { $case: "like", value: 0 } }] });
+    .mockResolvedValue({
+      results: [{ outcome: fullOutcome }, { outcome: { $case: "like", value: 0 } }],
+    });
   const items = [item("keyed", "a"), item("first"), item("second")];
 
-  const { results } = await checkingVersions(send, () => Promise.resolve(false))(items, "me");
+  const { results } = await withVersionCheck(send, () => Promise.resolve(false))(items, "me");
 
   expect(send.mock.calls).toEqual([[items.slice(1), "me"]]);
   expect(results.map(({ outcome }) => outcome)).toMatchObject([
     { $case: "refused", value: { code: "not_upgraded", field: "concurrencyKey" } },
-    whole,
+    fullOutcome,
     { $case: "like", value: 1 },
   ]);
 });

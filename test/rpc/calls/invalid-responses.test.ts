@@ -12,18 +12,20 @@ type Outcome = SubmitTaskResult["outcome"];
 const IDS = [ulid(1), ulid(2), ulid(3)];
 const ITEMS = IDS.map((id) => ({ ...submissionOf("process", "1", {}), id }));
 
-const like = (value: number): Outcome => ({ $case: "like", value });
+const referenceTo = (value: number): Outcome => ({ $case: "like", value });
 const submitted = (id: string | undefined, created = true): Outcome => {
   const task = id === undefined ? undefined : { ...Task.decode(new Uint8Array()), id };
   return { $case: "submitted", value: { task, created, index: 1 } };
 };
-const refused: Outcome = {
+const rejected: Outcome = {
   $case: "refused",
   value: { code: "gone", message: "", field: "", httpStatus: 410, retryAfterMs: 0, logTimeMs: 0 },
 };
 
 /** Returns the task id or error code that each caller receives. */
-async function told(outcomes: readonly Outcome[]): Promise<readonly (string | undefined)[]> {
+async function callerResults(
+  outcomes: readonly Outcome[],
+): Promise<readonly (string | undefined)[]> {
   const results = outcomes.map((outcome) => ({ outcome }));
   const batcher = new SubmissionBatcher(() => Promise.resolve({ results }));
   const all = await batcher.add(ITEMS);
@@ -37,16 +39,48 @@ const [first = "", second = "", third = ""] = IDS;
 const unknown = "outcome_unknown";
 
 test.each<[string, readonly Outcome[], readonly string[]]>([
-  ["a reference to an earlier result", [submitted(first), like(0), like(0)], [first, second, third]],
-  ["a reference to itself", [submitted(first), like(1), like(0)], [first, unknown, third]],
-  ["a reference to a later result", [like(2), submitted(second), submitted(third)], [unknown, second, third]],
-  ["a reference that is out of range", [submitted(first), like(3), like(2 ** 32 - 1)], [first, unknown, unknown]],
-  ["a reference to another reference", [submitted(first), like(0), like(1)], [first, second, unknown]],
-  ["a reference to a rejection", [refused, like(0), submitted(third)], ["gone", unknown, third]],
-  ["a reference to a task that already existed", [submitted(first, false), like(0), like(0)], [first, unknown, unknown]],
-  ["no task", [submitted(undefined), like(0), submitted(third)], [unknown, unknown, third]],
-  ["tasks with other ids", [submitted(ulid()), submitted(ulid(), false)], [unknown, unknown, unknown]],
+  [
+    "a reference to an earlier result",
+    [submitted(first), referenceTo(0), referenceTo(0)],
+    [first, second, third],
+  ],
+  [
+    "a reference to itself",
+    [submitted(first), referenceTo(1), referenceTo(0)],
+    [first, unknown, third],
+  ],
+  [
+    "a reference to a later result",
+    [referenceTo(2), submitted(second), submitted(third)],
+    [unknown, second, third],
+  ],
+  [
+    "a reference that is out of range",
+    [submitted(first), referenceTo(3), referenceTo(2 ** 32 - 1)],
+    [first, unknown, unknown],
+  ],
+  [
+    "a reference to another reference",
+    [submitted(first), referenceTo(0), referenceTo(1)],
+    [first, second, unknown],
+  ],
+  [
+    "a reference to a rejection",
+    [rejected, referenceTo(0), submitted(third)],
+    ["gone", unknown, third],
+  ],
+  [
+    "a reference to a task that already existed",
+    [submitted(first, false), referenceTo(0), referenceTo(0)],
+    [first, unknown, unknown],
+  ],
+  ["no task", [submitted(undefined), referenceTo(0), submitted(third)], [unknown, unknown, third]],
+  [
+    "tasks with other ids",
+    [submitted(ulid()), submitted(ulid(), false)],
+    [unknown, unknown, unknown],
+  ],
   ["nothing", [undefined], [unknown, unknown, unknown]],
-])("a submission whose response has %s", async (_what, outcomes, expected) => {
-  expect(await told(outcomes)).toEqual(expected);
+])("a submission whose response has %s", async (_label, outcomes, expected) => {
+  expect(await callerResults(outcomes)).toEqual(expected);
 });

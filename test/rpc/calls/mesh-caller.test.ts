@@ -24,7 +24,7 @@ test("a call to a CPU-starved mesh tries a second node after a timeout", async (
   const leaders = new LeaderTracker(pool, peers);
   leaders.learn({ members, leaderAddress: "a:1", term: 1, slackMs: 3_000 });
   let attempts = 0;
-  const silentOnce: PeerStub<null, string> =
+  const timesOutOnce: PeerStub<null, string> =
     () =>
     (_request, _metadata, { deadline }, callback) => {
       const timeout = Object.assign(new Error(), {
@@ -39,7 +39,7 @@ test("a call to a CPU-starved mesh tries a second node after a timeout", async (
     };
 
   const call = new MeshCaller(pool, peers, leaders, 3_000).call({
-    stub: silentOnce,
+    stub: timesOutOnce,
     request: () => null,
     target: "leader",
     repeat: "none",

@@ -37,20 +37,20 @@ describe("reads", () => {
 
 describe("the order of addresses", () => {
   it("starts with the leader unless it is unreachable", () => {
-    peers.noteReach("b:1", true);
+    peers.recordReachability("b:1", true);
     expect(peers.reachableFirst("a:1")).toEqual(["a:1", "b:1"]);
 
-    peers.noteReach("a:1", false);
+    peers.recordReachability("a:1", false);
     vi.advanceTimersByTime(3_600_000);
     expect(peers.reachableFirst("a:1")).toEqual(["b:1", "a:1"]);
 
-    peers.noteReach("a:1", true);
+    peers.recordReachability("a:1", true);
     expect(peers.reachableFirst("a:1")).toEqual(["a:1", "b:1"]);
   });
 
   it("prefers one that has worked to one that never has, if both have failed", () => {
-    peers.noteReach("b:1", true);
-    for (const { address } of members) peers.noteReach(address, false);
+    peers.recordReachability("b:1", true);
+    for (const { address } of members) peers.recordReachability(address, false);
 
     expect(peers.reachableFirst("a:1")).toEqual(["b:1", "a:1"]);
   });

@@ -9,14 +9,14 @@ import { waitFor } from "../../support/wait-for.js";
 
 let server: Server;
 let accepted: Socket[];
-let heard: string;
+let serverReceived: string;
 let table: LinkTable;
 let ends: LinkEnds;
 let opened: LinkedSocket[];
 
 beforeEach(async () => {
   accepted = [];
-  heard = "";
+  serverReceived = "";
   opened = [];
   table = new LinkTable(7);
   ends = {
@@ -26,7 +26,7 @@ beforeEach(async () => {
   };
   server = createServer((socket) => {
     accepted.push(socket);
-    socket.on("data", (chunk: Buffer) => (heard += chunk.toString()));
+    socket.on("data", (chunk: Buffer) => (serverReceived += chunk.toString()));
     socket.on("error", () => undefined);
   }).listen(0, "127.0.0.1");
   await once(server, "listening");
@@ -48,7 +48,7 @@ function dial(): LinkedSocket {
 }
 
 /** Returns an established connection and a getter for the data that it has received. */
-async function connection(): Promise<{ socket: LinkedSocket; received: () => string }> {
+async function establishConnection(): Promise<{ socket: LinkedSocket; received: () => string }> {
   const socket = dial();
   let text = "";
   socket.on("data", (chunk: Buffer) => (text += chunk.toString()));
@@ -58,7 +58,7 @@ async function connection(): Promise<{ socket: LinkedSocket; received: () => str
 }
 const cut = (from: string, to: string): void => table.set({ ...noImpairment(from, to), cut: true });
 /** Waits long enough for any deliverable loopback data to arrive. */
-async function roundTrip(): Promise<void> {
+async function flushLoopback(): Promise<void> {
   const probe = createServer((socket) => socket.end("x")).listen(0, "127.0.0.1");
   await once(probe, "listening");
   const address = probe.address();
@@ -73,60 +73,63 @@ async function roundTrip(): Promise<void> {
 
 describe("a link without a rule", () => {
   test("passes data both ways, and the end of the stream", async () => {
-    const { socket, received } = await connection();
+    const { socket, received } = await establishConnection();
 
     socket.write("there");
     accepted[0]?.end("and back");
 
     await once(socket, "end");
-    expect([heard, received()]).toEqual(["there", "and back"]);
+    expect([serverReceived, received()]).toEqual(["there", "and back"]);
   });
 
   test("passes many small writes completely and in order", async () => {
-    const { socket } = await connection();
+    const { socket } = await establishConnection();
     const pieces = Array.from({ length: 2_000 }, (_, at) => `${at},`);
 
     for (const piece of pieces) socket.write(piece);
     socket.end();
 
-    await waitFor("the server has received every write", () => heard === pieces.join(""));
+    await waitFor("the server has received every write", () => serverReceived === pieces.join(""));
   });
 });
 
 describe("a cut", () => {
   test("stalls open connections, and delivers their data in order after healing", async () => {
-    const { socket, received } = await connection();
+    const { socket, received } = await establishConnection();
     cut("a", "b");
     cut("b", "a");
 
     for (const word of ["one ", "two ", "three"]) socket.write(word);
     accepted[0]?.write("back");
-    await roundTrip();
-    expect([heard, received(), socket.destroyed]).toEqual(["", "", false]);
+    await flushLoopback();
+    expect([serverReceived, received(), socket.destroyed]).toEqual(["", "", false]);
 
     table.heal();
-    await waitFor("both ends have received the stalled data", () => heard === "one two three" && received() === "back");
+    await waitFor(
+      "both ends have received the stalled data",
+      () => serverReceived === "one two three" && received() === "back",
+    );
   });
 
   test("in one direction does not affect the other", async () => {
-    const { socket, received } = await connection();
+    const { socket, received } = await establishConnection();
     cut("a", "b");
 
     socket.write("lost for now");
     accepted[0]?.write("arrives");
 
     await waitFor("data arrives in the open direction", () => received() === "arrives");
-    expect(heard).toBe("");
+    expect(serverReceived).toBe("");
   });
 
   test.each([
     ["there", "a", "b"],
     ["back", "b", "a"],
-  ])("on the way %s stalls new connections without refusing them", async (_way, from, to) => {
+  ])("on the way %s stalls new connections without refusing them", async (_direction, from, to) => {
     cut(from, to);
 
     const socket = dial();
-    await roundTrip();
+    await flushLoopback();
     expect([socket.connecting, socket.destroyed, accepted.length]).toEqual([true, false, 0]);
 
     table.heal();
@@ -134,24 +137,24 @@ describe("a cut", () => {
   });
 
   test("hides a local close and discards the data sent during the cut", async () => {
-    const { socket } = await connection();
+    const { socket } = await establishConnection();
     const [peer] = accepted;
     cut("a", "b");
     socket.write("never heard");
     socket.destroy();
-    await roundTrip();
+    await flushLoopback();
     expect(peer?.destroyed).toBe(false);
 
     table.heal();
     await waitFor("the peer's socket is closed", () => peer?.destroyed === true);
-    expect(heard).toBe("");
+    expect(serverReceived).toBe("");
   });
 
   test("hides a reset by the peer until it is healed", async () => {
-    const { socket } = await connection();
+    const { socket } = await establishConnection();
     cut("b", "a");
     accepted[0]?.resetAndDestroy();
-    await roundTrip();
+    await flushLoopback();
     expect(socket.destroyed).toBe(false);
 
     table.heal();
@@ -159,7 +162,7 @@ describe("a cut", () => {
   });
 
   test("applies backpressure, because the link buffers a limited amount", async () => {
-    const { socket } = await connection();
+    const { socket } = await establishConnection();
     cut("a", "b");
 
     const chunk = Buffer.alloc(256 * 1_024);
@@ -172,36 +175,42 @@ describe("a cut", () => {
   });
 
   test("with a duration heals automatically", async () => {
-    const { socket } = await connection();
+    const { socket } = await establishConnection();
     table.set({ ...noImpairment("a", "b"), cut: true, forMs: 50 });
     socket.write("late");
     expect(table.rules()).toHaveLength(1);
 
-    await waitFor("the server has received the stalled data", () => heard === "late");
+    await waitFor("the server has received the stalled data", () => serverReceived === "late");
     expect(table.rules()).toEqual([]);
   });
 });
 
 describe("a slow link", () => {
   test("delivers in order after its delay, despite jitter", async () => {
-    const { socket } = await connection();
+    const { socket } = await establishConnection();
     table.set({ ...noImpairment("a", "b"), delayMs: 30, jitterMs: 60 });
     const sentAtMs = performance.now();
 
     for (let at = 0; at < 10; at += 1) socket.write(`${at}`);
 
-    await waitFor("the server has received the delayed data", () => heard === "0123456789");
+    await waitFor(
+      "the server has received the delayed data",
+      () => serverReceived === "0123456789",
+    );
     expect(performance.now() - sentAtMs).toBeGreaterThanOrEqual(30);
   });
 
   test("delays data according to its bandwidth", async () => {
-    const { socket } = await connection();
+    const { socket } = await establishConnection();
     table.set({ ...noImpairment("a", "b"), bytesPerSecond: 10_000 });
     const sentAtMs = performance.now();
 
     socket.write("x".repeat(1_000));
 
-    await waitFor("the server has received the throttled data", () => heard.length === 1_000);
+    await waitFor(
+      "the server has received the throttled data",
+      () => serverReceived.length === 1_000,
+    );
     expect(performance.now() - sentAtMs).toBeGreaterThanOrEqual(99);
   });
 });
@@ -210,27 +219,27 @@ describe("a lossy link", () => {
   test("drops and duplicates messages at its rates, deterministically for a seed", () => {
     const messages = Array.from({ length: 2_000 }, (_, at) => at);
     const survivors = (seed: number): readonly number[] => {
-      const own = new LinkTable(seed);
-      own.set({ ...noImpairment("a", "b"), lossRate: 0.25, duplicateRate: 0.1 });
-      return own.direction("a", "b").surviving(messages);
+      const seededTable = new LinkTable(seed);
+      seededTable.set({ ...noImpairment("a", "b"), lossRate: 0.25, duplicateRate: 0.1 });
+      return seededTable.direction("a", "b").applyLossAndDuplication(messages);
     };
 
     const arrived = survivors(1);
 
-    const once = new Set(arrived).size;
-    expect(once / messages.length).toBeCloseTo(0.75, 1);
-    expect(arrived.length / once).toBeCloseTo(1.1, 1);
+    const uniqueCount = new Set(arrived).size;
+    expect(uniqueCount / messages.length).toBeCloseTo(0.75, 1);
+    expect(arrived.length / uniqueCount).toBeCloseTo(1.1, 1);
     expect(survivors(1)).toEqual(arrived);
     expect(survivors(2)).not.toEqual(arrived);
   });
 
   test("delays a connection's data but loses none", async () => {
-    const { socket } = await connection();
+    const { socket } = await establishConnection();
     table.set({ ...noImpairment("a", "b"), lossRate: 0.5 });
 
     for (let at = 0; at < 6; at += 1) socket.write(`${at}`);
 
-    await waitFor("the server has received every write", () => heard === "012345");
+    await waitFor("the server has received every write", () => serverReceived === "012345");
   });
 });
 
@@ -245,8 +254,8 @@ describe("a rule", () => {
     ["duplicateRate", { duplicateRate: Number.NaN }],
     ["bytesPerSecond", { bytesPerSecond: Number.POSITIVE_INFINITY }],
     ["forMs", { forMs: 86_400_001 }],
-  ])("with an invalid %s is rejected and changes nothing", (field, fault) => {
-    expect(() => table.set({ ...noImpairment("a", "b"), cut: true, ...fault })).toThrow(
+  ])("with an invalid %s is rejected and changes nothing", (field, invalidFields) => {
+    expect(() => table.set({ ...noImpairment("a", "b"), cut: true, ...invalidFields })).toThrow(
       expect.objectContaining({ name: "InvalidLinkRule", field }),
     );
     expect(table.rules()).toEqual([]);

@@ -20,7 +20,7 @@ export type TestWorker = Worker<unknown, unknown>;
 export class Application {
   /** The `error` events of its objects, except the reconnections that a starved machine causes. */
   readonly errors: string[] = [];
-  readonly #open: { close(): Promise<void> }[] = [];
+  readonly #resources: { close(): Promise<void> }[] = [];
 
   /** @param name the default queue name */
   constructor(
@@ -29,7 +29,7 @@ export class Application {
   ) {}
 
   queue(options: Partial<QueueOptions> = {}, name = this.name): TestQueue {
-    return this.#own(new Queue<unknown, unknown>(name, this.#with(options)));
+    return this.#track(new Queue<unknown, unknown>(name, this.#withConnection(options)));
   }
 
   worker(
@@ -37,12 +37,14 @@ export class Application {
     options: Partial<WorkerOptions> = {},
     name = this.name,
   ): TestWorker {
-    return this.#own(new Worker<unknown, unknown>(name, processor, this.#with(options)));
+    return this.#track(
+      new Worker<unknown, unknown>(name, processor, this.#withConnection(options)),
+    );
   }
 
   /** Resolves once no event can be missed. */
   async events(): Promise<QueueEvents> {
-    const events = this.#own(new QueueEvents(this.name, this.#with({})));
+    const events = this.#track(new QueueEvents(this.name, this.#withConnection({})));
     await events.waitUntilReady();
     // On Redis, events are delivered only from the first read onwards, and `waitUntilReady` does not wait for
     // that read.
@@ -57,33 +59,33 @@ export class Application {
   }
 
   flows(): FlowProducer {
-    return this.#own(new FlowProducer(this.#with({})));
+    return this.#track(new FlowProducer(this.#withConnection({})));
   }
 
   async close(): Promise<void> {
     await Promise.all(
-      this.#open.map((one) => (one instanceof Worker ? one.close(true) : one.close())),
+      this.#resources.map((one) => (one instanceof Worker ? one.close(true) : one.close())),
     );
   }
 
-  #with<Options>(options: Options): Options & Pick<Application, "connection"> {
+  #withConnection<Options>(options: Options): Options & Pick<Application, "connection"> {
     return { ...options, connection: this.connection };
   }
 
-  #own<T extends NodeJS.EventEmitter & { close(): Promise<void> }>(object: T): T {
+  #track<T extends NodeJS.EventEmitter & { close(): Promise<void> }>(object: T): T {
     object.on("error", ({ message }: Error) => {
       if (!message.includes("failed, retrying")) this.errors.push(message);
     });
-    this.#open.push(object);
+    this.#resources.push(object);
     return object;
   }
 }
 
 /** Returns a promise and the function that resolves it. */
-export function gate(): { readonly opened: Promise<void>; readonly open: () => void } {
-  let open = (): void => undefined;
-  const opened = new Promise<void>((resolve) => (open = resolve));
-  return { opened, open };
+export function gate(): { readonly opened: Promise<void>; readonly resources: () => void } {
+  let resources = (): void => undefined;
+  const opened = new Promise<void>((resolve) => (resources = resolve));
+  return { opened, resources };
 }
 
 /** Resolves to the call's value, or to its error message if it rejects. */
@@ -95,7 +97,7 @@ export function namesOf(jobs: readonly { readonly name: string }[]): string[] {
   return jobs.map(({ name }) => name);
 }
 
-export async function untilCounts(
+export async function waitForCounts(
   queue: Pick<TestQueue, "getJobCounts">,
   expected: Readonly<Record<string, number>>,
 ): Promise<void> {
@@ -123,7 +125,7 @@ export async function viewOf(queue: TestQueue, id: string | undefined): Promise<
 }
 
 /** Runs the waiting jobs one at a time until `count` have started, and returns their names. */
-export async function runOrder(app: Application, count: number): Promise<string[]> {
+export async function runAndRecordOrder(app: Application, count: number): Promise<string[]> {
   const names: string[] = [];
   const worker = app.worker(({ name }) => Promise.resolve(names.push(name)));
   await waitFor(`${count} jobs have started`, () => names.length >= count);

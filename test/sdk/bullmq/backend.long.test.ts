@@ -14,7 +14,13 @@ import { runProgram } from "../../support/run-program.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 import { TestTokens } from "../../support/tokens.js";
 import { waitFor } from "../../support/wait-for.js";
-import { Application, gate, runOrder, type TestQueue, untilCounts } from "./application.js";
+import {
+  Application,
+  gate,
+  runAndRecordOrder,
+  type TestQueue,
+  waitForCounts,
+} from "./application.js";
 import { BULL_BOARD_PROGRAM } from "./bull-board-program.js";
 import { FLOW_PROGRAMS } from "./flow-programs.js";
 import { NESTJS_PROGRAM } from "./nestjs-program.js";
@@ -48,11 +54,11 @@ afterAll(async () => {
   tokens.remove();
 });
 
-type MoreOptions = Pick<BackendOptions, "token" | "priority">;
+type BackendOverrides = Pick<BackendOptions, "token" | "priority">;
 
-function backendOptions(more: MoreOptions = {}): BackendOptions {
+function backendOptions(overrides: BackendOverrides = {}): BackendOptions {
   const nodes = ["n1", "n2", "n3"].map((id) => mesh.addressOf(id));
-  return { nodes, token: tokens.admin, timeoutMs: 60_000, ...more };
+  return { nodes, token: tokens.admin, timeoutMs: 60_000, ...overrides };
 }
 
 function newApplication(queue: string): Application {
@@ -61,8 +67,8 @@ function newApplication(queue: string): Application {
   return app;
 }
 
-function onMesh(queue: string, more?: MoreOptions): Application {
-  setDefaultBackendFactory(taskmeshBackend(backendOptions(more)));
+function onMesh(queue: string, overrides?: BackendOverrides): Application {
+  setDefaultBackendFactory(taskmeshBackend(backendOptions(overrides)));
   return newApplication(queue);
 }
 
@@ -74,15 +80,15 @@ async function observe(program: Program, app: Application): Promise<object> {
 }
 
 describe("a program behaves the same on a mesh as on Redis", () => {
-  for (const [at, program] of PROGRAMS.entries()) {
+  for (const [index, program] of PROGRAMS.entries()) {
     test(program.title, async () => {
       setDefaultBackendFactory(undefined);
-      const onRedis = await observe(program, newApplication(`program-${at}`));
+      const onRedis = await observe(program, newApplication(`program-${index}`));
       expect(onRedis).toMatchObject(program.expected);
-      await redis.ask((client) => client.flushall());
+      await redis.withClient((client) => client.flushall());
 
-      expect(await observe(program, onMesh(`program-${at}`))).toEqual(onRedis);
-      expect(await redis.ask((client) => client.dbsize())).toBe(0);
+      expect(await observe(program, onMesh(`program-${index}`))).toEqual(onRedis);
+      expect(await redis.withClient((client) => client.dbsize())).toBe(0);
     });
   }
 });
@@ -111,7 +117,7 @@ describe("only on a mesh", () => {
     await queue.add("high", {}, { priority: 100 });
 
     expect((await queue.getJob("1"))?.priority).toBe(900);
-    expect(await runOrder(app, 2)).toEqual(["high", "low"]);
+    expect(await runAndRecordOrder(app, 2)).toEqual(["high", "low"]);
   });
 
   test("a scoped token runs jobs in its queue, and cannot use another", async () => {
@@ -160,7 +166,7 @@ describe("only on a mesh", () => {
 
     // On Redis, the locks alone last for 30 seconds.
     await waitFor("the jobs have resumed", () => resumed.length === 3, 15_000);
-    await untilCounts(queue, { completed: 3 });
+    await waitForCounts(queue, { completed: 3 });
     expect(resumed.toSorted()).toEqual(["a", "b", "c"].map((name) => [name, 0, 1]));
   });
 
@@ -181,8 +187,8 @@ describe("only on a mesh", () => {
       await Promise.all(queues.map((queue) => queue.count()));
 
       await Promise.all(
-        queues.map((queue, at) =>
-          queue.upsertJobScheduler("s", { every: (hours[at] ?? 0) * 3_600_000 }),
+        queues.map((queue, index) =>
+          queue.upsertJobScheduler("s", { every: (hours[index] ?? 0) * 3_600_000 }),
         ),
       );
 
@@ -230,15 +236,15 @@ describe("only on a mesh", () => {
     const add = (from: number) =>
       Promise.all(Array.from({ length: 20 }, (_, n) => queue.add("a", from + n)));
     const before = await add(0);
-    await untilCounts(queue, { active: 5 });
+    await waitForCounts(queue, { active: 5 });
     const leader = await mesh.leader();
 
     const during = add(20);
     mesh.kill(leader);
-    killed.open();
+    killed.resources();
     const jobs = [...before, ...(await during), ...(await add(40))];
 
-    await untilCounts(queue, { completed: 60, waiting: 0, active: 0, failed: 0 });
+    await waitForCounts(queue, { completed: 60, waiting: 0, active: 0, failed: 0 });
     const results = (await queue.getCompleted()).map(
       ({ id, returnvalue }) => [id, returnvalue] as const,
     );

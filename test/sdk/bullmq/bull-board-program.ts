@@ -6,11 +6,11 @@ import type {
   BullBoardQueues,
   IServerAdapter,
 } from "@bull-board/api/typings/app";
-import { HOUR_MS, type TestQueue, untilCounts } from "./application.js";
+import { HOUR_MS, type TestQueue, waitForCounts } from "./application.js";
 import type { Program } from "./program.js";
 
 /** Keys whose values differ between runs: times and stack traces. */
-const VARYING = /^(timestamp|processedOn|finishedOn|stacktrace|delay)$/;
+const VOLATILE_KEYS = /^(timestamp|processedOn|finishedOn|stacktrace|delay)$/;
 
 interface Request {
   readonly params?: Readonly<Record<string, string>>;
@@ -19,7 +19,9 @@ interface Request {
 }
 
 /** Returns a function that takes a route, such as `get /api/queues`, and returns the response. */
-function boardOf(queue: TestQueue): (route: string, request?: Request) => Promise<unknown> {
+function createBoardClient(
+  queue: TestQueue,
+): (route: string, request?: Request) => Promise<unknown> {
   let queues: BullBoardQueues;
   let routes: AppControllerRoute[] = [];
   const serverAdapter: IServerAdapter = {
@@ -46,7 +48,7 @@ function boardOf(queue: TestQueue): (route: string, request?: Request) => Promis
     });
     if ((response.status ?? 200) >= 400) throw new Error(`${name}: ${JSON.stringify(response)}`);
     return JSON.parse(JSON.stringify(response.body), (key, value: unknown) =>
-      VARYING.test(key) ? undefined : value,
+      VOLATILE_KEYS.test(key) ? undefined : value,
     ) as unknown;
   };
 }
@@ -55,9 +57,9 @@ export const BULL_BOARD_PROGRAM: Program = {
   title: "bull-board shows, adds, retries, promotes and cleans jobs",
   async run(app) {
     const queue = app.queue();
-    const call = boardOf(queue);
-    const [ofQueue, first] = ["/api/queues/:queueName", { params: { jobId: "1" } }];
-    await call(`post ${ofQueue}/add`, {
+    const call = createBoardClient(queue);
+    const [queueRoute, firstJob] = ["/api/queues/:queueName", { params: { jobId: "1" } }];
+    await call(`post ${queueRoute}/add`, {
       body: { name: "resize", data: { width: 0 }, options: {} },
     });
     await queue.add("later", { width: 1 }, { delay: HOUR_MS });
@@ -65,23 +67,23 @@ export const BULL_BOARD_PROGRAM: Program = {
       await job.log(JSON.stringify(job.data));
       if ((job.data as { width: number }).width === 0) throw new Error("width is 0");
     });
-    await untilCounts(queue, { failed: 1 });
+    await waitForCounts(queue, { failed: 1 });
     const overview = await call("get /api/queues", {
       query: { activeQueue: app.name, status: "failed" },
     });
-    await call(`patch ${ofQueue}/:jobId/update-data`, {
-      ...first,
+    await call(`patch ${queueRoute}/:jobId/update-data`, {
+      ...firstJob,
       body: { jobData: { width: 8 } },
     });
-    await call(`put ${ofQueue}/:jobId/retry`, first);
-    await call(`put ${ofQueue}/promote`);
-    await untilCounts(queue, { completed: 2 });
-    const job = await call(`get ${ofQueue}/:jobId`, first);
-    const logs = await call(`get ${ofQueue}/:jobId/logs`, first);
-    const flow = await call(`get ${ofQueue}/:jobId/flow`, first);
-    const rateLimit = await call(`get ${ofQueue}/rate-limit`);
-    await call(`put ${ofQueue}/:jobId/clean`, first);
-    await call(`put ${ofQueue}/pause`);
+    await call(`put ${queueRoute}/:jobId/retry`, firstJob);
+    await call(`put ${queueRoute}/promote`);
+    await waitForCounts(queue, { completed: 2 });
+    const job = await call(`get ${queueRoute}/:jobId`, firstJob);
+    const logs = await call(`get ${queueRoute}/:jobId/logs`, firstJob);
+    const flow = await call(`get ${queueRoute}/:jobId/flow`, firstJob);
+    const rateLimit = await call(`get ${queueRoute}/rate-limit`);
+    await call(`put ${queueRoute}/:jobId/clean`, firstJob);
+    await call(`put ${queueRoute}/pause`);
     return { overview, job, logs, flow, rateLimit, last: await call("get /api/queues") };
   },
   expected: {

@@ -4,8 +4,8 @@ import { Queue, setDefaultBackendFactory, Worker } from "bullmq";
 import { taskmeshBackend } from "taskmesh/bullmq";
 
 const [name = "", options = ""] = process.argv.slice(2);
-const stopped = () => timers.setTimeout(() => undefined, 2 ** 30).unref();
-Object.assign(globalThis, { setTimeout: stopped });
+const neverFiringTimeout = () => timers.setTimeout(() => undefined, 2 ** 30).unref();
+Object.assign(globalThis, { setTimeout: neverFiringTimeout });
 const now = Date.now;
 Date.now = () => now() - 3_600_000;
 

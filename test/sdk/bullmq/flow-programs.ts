@@ -1,6 +1,6 @@
 // Programs whose jobs depend on other jobs.
 import { type JobNode, WaitingChildrenError } from "bullmq";
-import { untilCounts, viewOf } from "./application.js";
+import { waitForCounts, viewOf } from "./application.js";
 import type { Program } from "./program.js";
 
 /** Formats a tree's job names. Siblings are sorted, because Redis keeps them in a set. */
@@ -12,21 +12,24 @@ export const FLOW_PROGRAMS: readonly Program[] = [
   {
     title: "a flow's parent runs after its children in another queue, and reads their results",
     async run(app) {
-      const [queueName, parts] = [app.name, `${app.name}-parts`];
+      const [queueName, childQueueName] = [app.name, `${app.name}-parts`];
       const [queue, flows] = [app.queue(), app.flows()];
-      const part = (name: string, data: number) => ({
+      const childJob = (name: string, data: number) => ({
         name,
         data,
-        queueName: parts,
+        queueName: childQueueName,
         opts: { jobId: name },
       });
       const { job } = await flows.add({
         ...{ name: "total", queueName, opts: { jobId: "total" } },
-        children: [part("left", 1), { ...part("right", 2), children: [part("leaf", 3)] }],
+        children: [
+          childJob("left", 1),
+          { ...childJob("right", 2), children: [childJob("leaf", 3)] },
+        ],
       });
       const before = {
         state: await job.getState(),
-        counts: await app.queue({}, parts).getJobCounts(),
+        counts: await app.queue({}, childQueueName).getJobCounts(),
         children: await job.getDependenciesCount(),
         tree: outline(await flows.getFlow({ id: "total", queueName })),
       };
@@ -39,8 +42,8 @@ export const FLOW_PROGRAMS: readonly Program[] = [
         order.push(name);
         return Promise.resolve(Number(data) * 10);
       };
-      app.worker(multiply, {}, parts);
-      await untilCounts(queue, { completed: 1 });
+      app.worker(multiply, {}, childQueueName);
+      await waitForCounts(queue, { completed: 1 });
       return {
         before,
         order,
@@ -74,7 +77,7 @@ export const FLOW_PROGRAMS: readonly Program[] = [
         if (job.name === "child") throw new Error("no stock");
         return Object.values(await job.getIgnoredChildrenFailures());
       });
-      await untilCounts(queue, { failed: 5, completed: 2, "waiting-children": 1 });
+      await waitForCounts(queue, { failed: 5, completed: 2, "waiting-children": 1 });
       const views = Object.keys(policies).map(async (id) => [id, await viewOf(queue, id)] as const);
       return Object.fromEntries(await Promise.all(views));
     },
@@ -100,7 +103,7 @@ export const FLOW_PROGRAMS: readonly Program[] = [
         if (await job.moveToWaitingChildren(token)) throw new WaitingChildrenError();
         return Object.values(await job.getChildrenValues<string>()).toSorted();
       });
-      await untilCounts(queue, { completed: 3 });
+      await waitForCounts(queue, { completed: 3 });
       return { job: await viewOf(queue, "crawl") };
     },
     expected: { job: { returnvalue: ["/a", "/b"], attemptsMade: 1 } },

@@ -1,7 +1,7 @@
 // Programs that rely on what Redis provides implicitly: ordered calls, any JSON and any number of calls.
 import { isDeepStrictEqual } from "node:util";
 import { waitFor } from "../../support/wait-for.js";
-import { HOUR_MS, runOrder, untilCounts } from "./application.js";
+import { HOUR_MS, runAndRecordOrder, waitForCounts } from "./application.js";
 import type { Program } from "./program.js";
 
 const NAMES = Array.from({ length: 30 }, (_, n) => `job-${n}`);
@@ -32,7 +32,7 @@ export const IMPLICIT_PROGRAMS: readonly Program[] = [
       const queue = app.queue();
       const opts = { delay: 300, timestamp: Date.now() };
       await queue.addBulk(NAMES.map((name) => ({ name, data: {}, opts })));
-      return { order: await runOrder(app, NAMES.length) };
+      return { order: await runAndRecordOrder(app, NAMES.length) };
     },
     expected: { order: NAMES },
   },
@@ -56,7 +56,7 @@ export const IMPLICIT_PROGRAMS: readonly Program[] = [
       const upsert = (data: string) =>
         queue.upsertJobScheduler("s", { pattern: "0 0 1 1 *" }, { data });
       await (await upsert("old")).promote();
-      await runOrder(app, 1);
+      await runAndRecordOrder(app, 1);
       await upsert("new");
       return { data: (await queue.getDelayed()).map(({ data }) => data) };
     },
@@ -72,7 +72,7 @@ export const IMPLICIT_PROGRAMS: readonly Program[] = [
         name === "child" ? Promise.reject(new Error("no")) : Promise.resolve(),
       );
       const queue = app.queue();
-      await untilCounts(queue, { completed: 1 });
+      await waitForCounts(queue, { completed: 1 });
       return { completed: (await queue.getCompleted()).map(({ name }) => name) };
     },
     expected: { completed: ["parent"] },

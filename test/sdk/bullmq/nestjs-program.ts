@@ -14,7 +14,7 @@ import { Injectable, Module } from "@nestjs/common";
 import { NestFactory } from "@nestjs/core";
 import type { FlowProducer } from "bullmq";
 import { waitFor } from "../../support/wait-for.js";
-import { type TestJob, type TestQueue, untilCounts, viewOf } from "./application.js";
+import { type TestJob, type TestQueue, waitForCounts, viewOf } from "./application.js";
 import type { Program } from "./program.js";
 
 const QUEUE = "{invoices}";
@@ -94,7 +94,7 @@ export const NESTJS_PROGRAM: Program = {
         return listener.isListening;
       });
       await billing.bill();
-      await untilCounts(billing.queue, { completed: 3 });
+      await waitForCounts(billing.queue, { completed: 3 });
       await waitFor(
         "every event has arrived",
         () => Object.keys(listener.results).length === 3 && seen.length === 4,

@@ -5,14 +5,14 @@ import {
   HOUR_MS,
   namesOf,
   outcomeOf,
-  runOrder,
+  runAndRecordOrder,
   type TestJob,
-  untilCounts,
+  waitForCounts,
   viewOf,
 } from "./application.js";
 import type { Program } from "./program.js";
 
-const failIfAsked = ({ name, data }: TestJob): Promise<string> =>
+const failOnRequest = ({ name, data }: TestJob): Promise<string> =>
   data === "fail" ? Promise.reject(new Error(`${name} failed`)) : Promise.resolve(name);
 
 export const PRODUCER_PROGRAMS: readonly Program[] = [
@@ -21,7 +21,7 @@ export const PRODUCER_PROGRAMS: readonly Program[] = [
     async run(app) {
       const jobs = Array.from({ length: 30 }, (_, n) => ({ name: `row-${n}`, data: { n } }));
       const added = await app.queue().addBulk(jobs);
-      return { ids: added.map(({ id }) => id), order: await runOrder(app, 30) };
+      return { ids: added.map(({ id }) => id), order: await runAndRecordOrder(app, 30) };
     },
     expected: {
       ids: Array.from({ length: 30 }, (_, n) => String(n + 1)),
@@ -35,7 +35,7 @@ export const PRODUCER_PROGRAMS: readonly Program[] = [
       const values = [null, 0, "", "é\u0000😀", [1.5], { $type: "Date", at: new Date(0) }, 2 ** 60];
       const jobs = await queue.addBulk([...values, undefined].map((data) => ({ name: "a", data })));
       app.worker(({ data }) => Promise.resolve(data));
-      await untilCounts(queue, { completed: jobs.length });
+      await waitForCounts(queue, { completed: jobs.length });
       const views = await Promise.all(jobs.map(({ id }) => viewOf(queue, id)));
       return { views, withDate: views[5] };
     },
@@ -51,7 +51,7 @@ export const PRODUCER_PROGRAMS: readonly Program[] = [
       const elsewhere = await Promise.all(others.map((other) => other.count()));
       const seen: string[] = [];
       app.worker((job) => Promise.resolve(seen.push(`${job.queueName} ${job.name}`)), {}, "{mail}");
-      await untilCounts(queue, { completed: 3 });
+      await waitForCounts(queue, { completed: 3 });
       return { seen, elsewhere };
     },
     expected: {
@@ -67,7 +67,7 @@ export const PRODUCER_PROGRAMS: readonly Program[] = [
       await queue.add("first", 1, { jobId });
       await queue.add("while waiting", 2, { jobId });
       await other.add("elsewhere", 3, { jobId });
-      await runOrder(app, 1);
+      await runAndRecordOrder(app, 1);
       await queue.add("while completed", 4, { jobId });
       const kept = await viewOf(queue, jobId);
       const removal = await queue.remove(jobId);
@@ -92,8 +92,8 @@ export const PRODUCER_PROGRAMS: readonly Program[] = [
       await queue.add("good", "pass", { jobId: "good" });
       await queue.add("bad", "fail", { jobId: "bad" });
       await queue.add("kept", "pass", { removeOnComplete: false });
-      const worker = app.worker(failIfAsked);
-      await untilCounts(queue, { waiting: 0, active: 0, completed: 1, failed: 0 });
+      const worker = app.worker(failOnRequest);
+      await waitForCounts(queue, { waiting: 0, active: 0, completed: 1, failed: 0 });
       await worker.close();
       const removed = [await viewOf(queue, "good"), await viewOf(queue, "bad")];
       await queue.add("again", "pass", { jobId: "bad" });
@@ -106,13 +106,13 @@ export const PRODUCER_PROGRAMS: readonly Program[] = [
     async run(app) {
       const defaultJobOptions = { removeOnComplete: { count: 2 }, removeOnFail: 1 };
       const queue = app.queue({ defaultJobOptions });
-      const worker = app.worker(failIfAsked);
+      const worker = app.worker(failOnRequest);
       for (const name of "abcdef") {
         await queue.add(name, name < "e" ? "pass" : "fail");
-        await untilCounts(queue, { waiting: 0, active: 0 });
+        await waitForCounts(queue, { waiting: 0, active: 0 });
       }
       await worker.close();
-      await untilCounts(queue, { completed: 2, failed: 1 });
+      await waitForCounts(queue, { completed: 2, failed: 1 });
       return {
         completed: namesOf(await queue.getCompleted()),
         failed: namesOf(await queue.getFailed()),
@@ -126,13 +126,13 @@ export const PRODUCER_PROGRAMS: readonly Program[] = [
       const queue = app.queue();
       await queue.add("done", "pass");
       await queue.add("broken", "fail");
-      const worker = app.worker(failIfAsked);
-      await untilCounts(queue, { completed: 1, failed: 1 });
+      const worker = app.worker(failOnRequest);
+      await waitForCounts(queue, { completed: 1, failed: 1 });
       await worker.close();
       // On a mesh, a worker that has run short jobs prefetches more, and those count as active.
       const busy = await queue.add("busy", {});
       const started = gate();
-      app.worker(() => new Promise(started.open));
+      app.worker(() => new Promise(started.resources));
       await started.opened;
       await queue.addBulk(["w1", "w2", "w3"].map((name) => ({ name, data: {} })));
       await queue.add("urgent", {}, { priority: 2 });
@@ -170,8 +170,8 @@ export const PRODUCER_PROGRAMS: readonly Program[] = [
     async run(app) {
       const queue = app.queue();
       await queue.addBulk(["pass", "pass", "fail"].map((data) => ({ name: "old", data })));
-      const worker = app.worker(failIfAsked);
-      await untilCounts(queue, { completed: 2, failed: 1 });
+      const worker = app.worker(failOnRequest);
+      await waitForCounts(queue, { completed: 2, failed: 1 });
       await worker.close();
       await queue.addBulk(
         [{}, { priority: 1 }, { delay: HOUR_MS }].map((opts) => ({ name: "new", data: {}, opts })),
@@ -185,7 +185,14 @@ export const PRODUCER_PROGRAMS: readonly Program[] = [
       await queue.obliterate();
       const obliterated = await queue.getJobCounts();
       await queue.add("fresh", {});
-      return { drained, tooYoung, cleaned, left, obliterated, order: await runOrder(app, 1) };
+      return {
+        drained,
+        tooYoung,
+        cleaned,
+        left,
+        obliterated,
+        order: await runAndRecordOrder(app, 1),
+      };
     },
     expected: {
       drained: { waiting: 0, prioritized: 0, delayed: 1 },
@@ -201,7 +208,7 @@ export const PRODUCER_PROGRAMS: readonly Program[] = [
       const queue = app.queue();
       for (const [name, priority] of Object.entries({ e: 9, c: 5, b: 1, d: 5, a: 0 }))
         await queue.add(name, {}, { priority });
-      return { order: await runOrder(app, 5) };
+      return { order: await runAndRecordOrder(app, 5) };
     },
     expected: { order: ["a", "b", "c", "d", "e"] },
   },
@@ -218,7 +225,7 @@ export const PRODUCER_PROGRAMS: readonly Program[] = [
       await promoted.promote();
       await hurried.changeDelay(1);
       const errors = [await outcomeOf(promoted.promote()), await outcomeOf(edited.changeDelay(5))];
-      const order = await runOrder(app, 4);
+      const order = await runAndRecordOrder(app, 4);
       const [editedView, raisedView] = [
         await viewOf(queue, edited.id),
         await viewOf(queue, raised.id),
@@ -244,17 +251,17 @@ export const PRODUCER_PROGRAMS: readonly Program[] = [
       ) => (await queue.add(name, {}, { deduplication, delay })).id;
       const simple = [await add("simple", { id: "s" }), await add("ignored", { id: "s" })];
       const throttled = await add("throttled", { id: "t", ttl: HOUR_MS });
-      const order = await runOrder(app, 2);
+      const order = await runAndRecordOrder(app, 2);
       const debounce = { id: "d", ttl: HOUR_MS, replace: true };
       await add("replaced", debounce, HOUR_MS);
       await add("replacement", debounce, HOUR_MS);
       const isThrottled = (await add("ignored", { id: "t", ttl: HOUR_MS })) === throttled;
-      const isHolder = (await queue.getDeduplicationJobId("t")) === throttled;
+      const ownsKey = (await queue.getDeduplicationJobId("t")) === throttled;
       await add("after finish", { id: "s" });
       await queue.removeDeduplicationKey("t");
       await add("after release", { id: "t" });
       const [waiting, delayed] = [await queue.getWaiting(), await queue.getDelayed()].map(namesOf);
-      return { simple, order, isThrottled, isHolder, waiting, delayed };
+      return { simple, order, isThrottled, isHolder: ownsKey, waiting, delayed };
     },
     expected: {
       simple: ["1", "1"],
@@ -272,7 +279,7 @@ export const PRODUCER_PROGRAMS: readonly Program[] = [
       app.worker(({ name, data, repeatJobKey }) =>
         Promise.resolve(runs.push([name, data, repeatJobKey])),
       );
-      await untilCounts(queue, { completed: 3, delayed: 0, waiting: 0, active: 0 });
+      await waitForCounts(queue, { completed: 3, delayed: 0, waiting: 0, active: 0 });
       return { runs };
     },
     expected: { runs: [1, 2, 3].map(() => ["sync", 7, "sync:7"]) },
@@ -308,11 +315,11 @@ export const PRODUCER_PROGRAMS: readonly Program[] = [
       await queue.pause();
       const job = await queue.add("held", {});
       let isIdle = false;
-      app.worker(failIfAsked).on("drained", () => (isIdle = true));
+      app.worker(failOnRequest).on("drained", () => (isIdle = true));
       await waitFor("the worker has found no job", () => isIdle);
       const paused = [await queue.isPaused(), await job.getState(), await queue.getJobCounts()];
       await queue.resume();
-      await untilCounts(queue, { completed: 1 });
+      await waitForCounts(queue, { completed: 1 });
       return { paused, isPaused: await queue.isPaused() };
     },
     expected: { paused: [true, "waiting", { waiting: 1 }], isPaused: false },

@@ -1,10 +1,10 @@
 // Programs that process jobs and listen to their events.
 import { DelayedError, UnrecoverableError, Worker } from "bullmq";
 import { waitFor } from "../../support/wait-for.js";
-import { gate, HOUR_MS, outcomeOf, untilCounts, viewOf } from "./application.js";
+import { gate, HOUR_MS, outcomeOf, waitForCounts, viewOf } from "./application.js";
 import type { Program } from "./program.js";
 
-const SANDBOXED = new URL("sandboxed-processor.mjs", import.meta.url);
+const SANDBOXED_PROCESSOR = new URL("sandboxed-processor.mjs", import.meta.url);
 /** Timers and `Date.now()` round differently. */
 const ROUNDING_MS = 5;
 
@@ -23,7 +23,7 @@ export const WORKER_PROGRAMS: readonly Program[] = [
           hasWaited: Date.now() + ROUNDING_MS >= timestamp + 200,
         }),
       );
-      await untilCounts(queue, { completed: 1 });
+      await waitForCounts(queue, { completed: 1 });
       return { job: await viewOf(queue, added.id) };
     },
     expected: { job: { returnvalue: { hasTimestamp: true, hasWaited: true } } },
@@ -39,11 +39,11 @@ export const WORKER_PROGRAMS: readonly Program[] = [
         if (startsMs.push(Date.now()) > 3) return Promise.resolve("paid");
         throw new RangeError(`declined ${attemptsMade}`);
       });
-      await untilCounts(queue, { failed: 1 });
+      await waitForCounts(queue, { failed: 1 });
       const hasWaited = gapsOf(startsMs).map((gapMs, at) => gapMs >= 80 * 2 ** at);
       const failed = await viewOf(queue, job.id);
       await job.retry();
-      await untilCounts(queue, { completed: 1 });
+      await waitForCounts(queue, { completed: 1 });
       return {
         hasWaited,
         failed,
@@ -70,7 +70,7 @@ export const WORKER_PROGRAMS: readonly Program[] = [
           Promise.reject(name === "fatal" ? new UnrecoverableError("gone") : new Error("busy")),
         { settings: { backoffStrategy } },
       );
-      await untilCounts(queue, { failed: 2 });
+      await waitForCounts(queue, { failed: 2 });
       return { calls, flaky: await viewOf(queue, flaky.id), fatal: await viewOf(queue, fatal.id) };
     },
     expected: { flaky: { attemptsMade: 2 }, fatal: { attemptsMade: 1, failedReason: "gone" } },
@@ -155,13 +155,13 @@ export const WORKER_PROGRAMS: readonly Program[] = [
         for (const line of ["one", "two", "three\nlines", "four"])
           lengths.push(await job.log(line));
         await job.updateProgress({ rows: 4 });
-        reported.open();
+        reported.resources();
         await finish.opened;
       });
       await reported.opened;
       const running = { job: await viewOf(queue, id), ...(await queue.getJobLogs(id)) };
-      finish.open();
-      await untilCounts(queue, { completed: 1 });
+      finish.resources();
+      await waitForCounts(queue, { completed: 1 });
       await queue.addJobLog(id, "audited");
       const newest = await queue.getJobLogs(id, 0, 1, false);
       return { lengths, running, newest, finished: await viewOf(queue, id) };
@@ -184,7 +184,7 @@ export const WORKER_PROGRAMS: readonly Program[] = [
       const options = { concurrency: 5, limiter: { max: 2, duration: 300 } };
       for (let n = 0; n < 2; n++)
         app.worker(() => Promise.resolve(startsMs.push(Date.now())), options);
-      await untilCounts(queue, { completed: 5 });
+      await waitForCounts(queue, { completed: 5 });
       const earliestMs = (at: number): number => beginMs + Math.floor(at / 2) * 300 - ROUNDING_MS;
       return { isInWindow: startsMs.map((startMs, at) => startMs >= earliestMs(at)) };
     },
@@ -204,7 +204,7 @@ export const WORKER_PROGRAMS: readonly Program[] = [
         },
         { limiter: { max: 100, duration: 100 } },
       );
-      await untilCounts(queue, { completed: 1 });
+      await waitForCounts(queue, { completed: 1 });
       return {
         hasWaited: gapsOf(startsMs).map((gapMs) => gapMs >= 200),
         job: await viewOf(queue, id),
@@ -222,17 +222,17 @@ export const WORKER_PROGRAMS: readonly Program[] = [
       await worker.waitUntilReady();
       await worker.pause();
       await queue.addBulk(["a", "b", "c", "d", "e"].map((name) => ({ name, data: {} })));
-      await untilCounts(queue, { waiting: 5, active: 0 });
+      await waitForCounts(queue, { waiting: 5, active: 0 });
       const whilePaused = [...started];
       await worker.resume();
       await waitFor("one job has started", () => started.length === 1);
       worker.concurrency = 3;
-      first.open();
+      first.resources();
       await waitFor("three more jobs have started", () => started.length === 4);
-      await untilCounts(queue, { completed: 1, active: 3, waiting: 1 });
+      await waitForCounts(queue, { completed: 1, active: 3, waiting: 1 });
       const resized = started.toSorted();
-      rest.open();
-      await untilCounts(queue, { completed: 5 });
+      rest.resources();
+      await waitForCounts(queue, { completed: 5 });
       return { whilePaused, resized };
     },
     expected: { whilePaused: [], resized: ["a", "b", "c", "d"] },
@@ -246,10 +246,10 @@ export const WORKER_PROGRAMS: readonly Program[] = [
       const finish = gate();
       const workers = [1, 2].map(() => app.worker(() => finish.opened, { concurrency: 3 }));
       await Promise.all(workers.map((worker) => worker.waitUntilReady()));
-      await untilCounts(queue, { active: 2, waiting: 4 });
+      await waitForCounts(queue, { active: 2, waiting: 4 });
       const full = [await queue.isMaxed(), await queue.getGlobalConcurrency()];
-      finish.open();
-      await untilCounts(queue, { completed: 6 });
+      finish.resources();
+      await waitForCounts(queue, { completed: 6 });
       return { full };
     },
     expected: { full: [true, 2] },
@@ -287,7 +287,7 @@ export const WORKER_PROGRAMS: readonly Program[] = [
         await job.moveToDelayed(Date.now() + 20, token);
         throw new DelayedError();
       });
-      await untilCounts(queue, { completed: 1 });
+      await waitForCounts(queue, { completed: 1 });
       return { job: await viewOf(queue, id) };
     },
     expected: { job: { data: 2, attemptsMade: 1, attemptsStarted: 3 } },
@@ -302,12 +302,12 @@ export const WORKER_PROGRAMS: readonly Program[] = [
         (_job, _token, signal) =>
           new Promise((_, reject) => {
             signal?.addEventListener("abort", () => reject(new Error(String(signal.reason))));
-            started.open();
+            started.resources();
           }),
       );
       await started.opened;
       const found = [worker.cancelJob("missing"), worker.cancelJob(id, "user left")];
-      await untilCounts(queue, { failed: 1 });
+      await waitForCounts(queue, { failed: 1 });
       return { found, job: await viewOf(queue, id) };
     },
     expected: { found: [false, true], job: { failedReason: "user left" } },
@@ -317,8 +317,8 @@ export const WORKER_PROGRAMS: readonly Program[] = [
     async run(app) {
       const queue = app.queue();
       await queue.addBulk([21, "text"].map((data) => ({ name: "double", data })));
-      const worker = app.worker(SANDBOXED, { useWorkerThreads });
-      await untilCounts(queue, { completed: 1, failed: 1 });
+      const worker = app.worker(SANDBOXED_PROCESSOR, { useWorkerThreads });
+      await waitForCounts(queue, { completed: 1, failed: 1 });
       await worker.close();
       // A sandbox does not wait for its log lines to be stored.
       await waitFor("the line is stored", async () => (await queue.getJobLogs("1")).count > 0);

@@ -12,7 +12,7 @@ import {
   task,
 } from "../../../src/sdk/client/index.js";
 import { MAX_CALLS_IN_FLIGHT } from "../../../src/rpc/calls/batcher.js";
-import { MAX_OPEN_CALLS, MAX_SUBMITTED_TOGETHER } from "../../../src/sdk/client/fixed-limits.js";
+import { MAX_OPEN_CALLS, MAX_SUBMIT_BATCH } from "../../../src/sdk/client/fixed-limits.js";
 import type { Task } from "../../../src/gen/mesh/v1/task.js";
 import { SubmitTasksRequest } from "../../../src/gen/mesh/v1/task_service.js";
 import { FakeNode } from "../../gateway/fake-node.js";
@@ -30,9 +30,9 @@ function elect(leader: FakeNode, term = leader.term + 1): void {
   }
 }
 
-const nodeAt = (at: number): FakeNode => {
-  const node = nodes[at];
-  if (node === undefined) throw new Error(`there is no node ${at}`);
+const nodeAt = (index: number): FakeNode => {
+  const node = nodes[index];
+  if (node === undefined) throw new Error(`there is no node ${index}`);
   return node;
 };
 /** Returns the number of submissions in each call that reached the mesh. */
@@ -78,13 +78,13 @@ describe("connecting", () => {
       node.behaviour = "answer";
       node.term += 1;
     }
-    const outside = await connect({ nodes: nodeAt(2).address });
+    const remoteClient = await connect({ nodes: nodeAt(2).address });
 
-    const { created } = await outside.submit("note", 1);
+    const { created } = await remoteClient.submit("note", 1);
 
     expect(created).toBe(true);
     expect(nodeAt(2).submissions).toHaveLength(1);
-    await outside.close();
+    await remoteClient.close();
   });
 
   test("reports the addresses that it tried and what to check", async () => {
@@ -103,14 +103,14 @@ describe("connecting", () => {
     });
     await new Promise<void>((resolve) => gateway.listen(0, "127.0.0.1", resolve));
     const { port } = gateway.address() as AddressInfo;
-    const outside = await connect({ gateway: `http://127.0.0.1:${port}` });
-    await outside.submit("note", 1);
+    const remoteClient = await connect({ gateway: `http://127.0.0.1:${port}` });
+    await remoteClient.submit("note", 1);
 
     for (const node of nodes) node.kill();
     await startNodes();
 
-    expect((await outside.submit("note", 2)).created).toBe(true);
-    await outside.close();
+    expect((await remoteClient.submit("note", 2)).created).toBe(true);
+    await remoteClient.close();
     gateway.close();
   });
 
@@ -130,8 +130,8 @@ describe("connecting", () => {
 
   test.each([undefined, [], "localhost", "http://localhost:50051", ["a:1", 2]])(
     "rejects %j as nodes",
-    async (given) => {
-      const connecting = connect({ nodes: given as string });
+    async (value) => {
+      const connecting = connect({ nodes: value as string });
 
       await expect(connecting).rejects.toMatchObject({ code: "invalid_field", field: "nodes" });
     },
@@ -140,8 +140,8 @@ describe("connecting", () => {
 
 describe("a mesh that is down", () => {
   const NOTE = { type: "note", data: 1 };
-  const SHORT = { timeoutMs: 150 };
-  const lazy = (options: ConnectOptions): Client => {
+  const SHORT_TIMEOUT = { timeoutMs: 150 };
+  const lazyClient = (options: ConnectOptions): Client => {
     const created = createClient(options);
     onTestFinished(() => created.close());
     return created;
@@ -155,35 +155,40 @@ describe("a mesh that is down", () => {
   test("does not prevent creating a client, which connects once the mesh is up", async () => {
     const { address, port } = nodeAt(0);
     for (const node of nodes) node.kill();
-    const early = lazy({ nodes: address, timeoutMs: 30_000 });
+    const earlyClient = lazyClient({ nodes: address, timeoutMs: 30_000 });
 
-    const submit = (type: string, call = {}) => early.submit(type, 1, {}, call);
-    const [late, patient] = [submit("late", SHORT), submit("patient")];
-    await expect(late).rejects.toEqual(notAccepted("no_node"));
+    const submit = (type: string, call = {}) => earlyClient.submit(type, 1, {}, call);
+    const [shortCall, longCall] = [submit("late", SHORT_TIMEOUT), submit("patient")];
+    await expect(shortCall).rejects.toEqual(notAccepted("no_node"));
     const leader = new FakeNode("n1", new Map(), new Map());
     nodes = [leader];
     leader.members = nodes;
     elect(leader);
     await leader.start(port);
 
-    expect((await patient).created).toBe(true);
+    expect((await longCall).created).toBe(true);
     expect([...leader.tasks.values()].map(({ type }) => type)).toEqual(["patient"]);
   });
 
   test.each(["from the start", "later"])("%s: no write is accepted", async (when) => {
-    const user = lazy({ nodes: nodeAt(0).address, timeoutMs: when === "later" ? 2_000 : 300 });
-    if (when === "later") await user.submit("note", 1);
+    const caller = lazyClient({
+      nodes: nodeAt(0).address,
+      timeoutMs: when === "later" ? 2_000 : 300,
+    });
+    if (when === "later") await caller.submit("note", 1);
     for (const node of nodes) node.kill();
     // A read fails only once the client has seen the connections close.
-    await expect(user.get("id", SHORT)).rejects.toMatchObject({ name: "UnavailableError" });
+    await expect(caller.get("id", SHORT_TIMEOUT)).rejects.toMatchObject({
+      name: "UnavailableError",
+    });
 
     const failures = await Promise.all(
-      [{}, SHORT].flatMap((call) => [
-        user.submit("note", 1, {}, call).catch((error: unknown) => error),
-        user.submit("note", 1, { concurrencyKey: "k" }, call).catch((error: unknown) => error),
-        user.submitMany([NOTE], call).then(([outcome]) => outcome?.error),
-        user.cancel("id", call).catch((error: unknown) => error),
-        user.queues.pause("mail", call).catch((error: unknown) => error),
+      [{}, SHORT_TIMEOUT].flatMap((call) => [
+        caller.submit("note", 1, {}, call).catch((error: unknown) => error),
+        caller.submit("note", 1, { concurrencyKey: "k" }, call).catch((error: unknown) => error),
+        caller.submitMany([NOTE], call).then(([outcome]) => outcome?.error),
+        caller.cancel("id", call).catch((error: unknown) => error),
+        caller.queues.pause("mail", call).catch((error: unknown) => error),
       ]),
     );
 
@@ -192,9 +197,9 @@ describe("a mesh that is down", () => {
 
   test("without a leader, a submission is not accepted", async () => {
     for (const node of nodes) node.behaviour = "no_leader";
-    const user = lazy({ nodes: nodeAt(0).address, timeoutMs: 2_000 });
+    const caller = lazyClient({ nodes: nodeAt(0).address, timeoutMs: 2_000 });
 
-    await expect(user.submit("note", 1)).rejects.toEqual(notAccepted("no_leader"));
+    await expect(caller.submit("note", 1)).rejects.toEqual(notAccepted("no_leader"));
   });
 
   test("the error reports a failed gateway lookup", async () => {
@@ -202,27 +207,27 @@ describe("a mesh that is down", () => {
     await new Promise<void>((resolve) => gateway.listen(0, "127.0.0.1", resolve));
     onTestFinished(() => void gateway.close());
     const url = `http://127.0.0.1:${(gateway.address() as AddressInfo).port}`;
-    const user = lazy({ gateway: url, timeoutMs: 500 });
+    const caller = lazyClient({ gateway: url, timeoutMs: 500 });
 
     await expect
-      .poll(() => user.submit("note", 1).catch(String), { timeout: 30_000 })
+      .poll(() => caller.submit("note", 1).catch(String), { timeout: 30_000 })
       .toMatch(/not accepted.*returned status 502/);
   });
 
   test("invalid options are reported at creation or by every call", async () => {
     expect(() => createClient({ nodes: "localhost" })).toThrow(/nodes must be host:port/);
-    const user = lazy({ nodes: nodeAt(0).address, token: "two words" });
+    const caller = lazyClient({ nodes: nodeAt(0).address, token: "two words" });
     const invalid = { code: "invalid_field", field: "token" };
 
-    await expect(user.submit("note", 1)).rejects.toMatchObject(invalid);
-    await expect(user.get("id")).rejects.toMatchObject(invalid);
+    await expect(caller.submit("note", 1)).rejects.toMatchObject(invalid);
+    await expect(caller.get("id")).rejects.toMatchObject(invalid);
   });
 });
 
 describe("concurrent submissions", () => {
   test("are batched without added delay", async () => {
     const handles = await Promise.all(
-      Array.from({ length: 500 }, (_, at) => client.submit("note", at)),
+      Array.from({ length: 500 }, (_, index) => client.submit("note", index)),
     );
 
     expect(new Set(handles.map(({ id }) => id)).size).toBe(500);
@@ -271,16 +276,16 @@ describe("concurrent submissions", () => {
 
   test("are rejected as overloaded beyond the limit", async () => {
     nodeAt(0).behaviour = "hang";
-    const giveUp = new AbortController();
+    const abortController = new AbortController();
     const waiting = Array.from({ length: MAX_OPEN_CALLS }, () =>
-      client.submit("note", 1, {}, { signal: giveUp.signal }).catch(() => undefined),
+      client.submit("note", 1, {}, { signal: abortController.signal }).catch(() => undefined),
     );
 
     await expect(client.submit("note", 1)).rejects.toMatchObject({
       code: "overloaded",
       retryAfterMs: 1_000,
     });
-    giveUp.abort();
+    abortController.abort();
     await Promise.all(waiting);
   });
 });
@@ -317,10 +322,10 @@ describe("a submission whose leader does not respond", () => {
       others.push(client.submit("other", count));
       await vi.waitFor(() => expect(new Set(sent().map(({ id }) => id)).size).toBe(count));
     }
-    const giveUp = new AbortController();
-    const submitting = client.submit("given-up", 1, {}, { signal: giveUp.signal });
+    const abortController = new AbortController();
+    const submitting = client.submit("given-up", 1, {}, { signal: abortController.signal });
 
-    giveUp.abort(new Error("the user went away"));
+    abortController.abort(new Error("the user went away"));
 
     await expect(submitting).rejects.toThrow("the user went away");
     leader.behaviour = "answer";
@@ -353,7 +358,7 @@ describe("submissions that time out behind others", () => {
   test("leave no gap in the order of a concurrency key", async () => {
     await connectToLeader();
     nodeAt(0).behaviour = "hang";
-    const keyed = notes(MAX_SUBMITTED_TOGETHER + 1).map((one) => ({ ...one, concurrencyKey: "k" }));
+    const keyed = notes(MAX_SUBMIT_BATCH + 1).map((one) => ({ ...one, concurrencyKey: "k" }));
 
     const outcomes = await client.submitMany(keyed, { timeoutMs: 500 });
 
@@ -407,31 +412,31 @@ describe("a submission", () => {
 });
 
 describe("an invalid argument from untyped JavaScript", () => {
-  const nothing = null as unknown as object;
-  const some = (given: object): never => given as never;
+  const nullObject = null as unknown as object;
+  const untyped = (value: object): never => value as never;
 
   test.each<[string, () => Promise<unknown>]>([
-    ["options", () => client.submit("note", 1, nothing)],
-    ["timeout", () => client.get("x", some({ timeout: 5 }))],
-    ["timeoutMs", () => client.get("x", some({ timeoutMs: "5" }))],
-    ["signal", () => client.get("x", some({ signal: {} }))],
-    ["tasks", () => client.submitMany(some({}))],
-    ["rate", () => client.queues.limit("q", some({ rate: {} }))],
-    ["cron", () => client.schedules.put("s", some({ task: { type: "note" } }))],
-    ["task", () => client.schedules.put("s", some({ cron: "@daily" }))],
+    ["options", () => client.submit("note", 1, nullObject)],
+    ["timeout", () => client.get("x", untyped({ timeout: 5 }))],
+    ["timeoutMs", () => client.get("x", untyped({ timeoutMs: "5" }))],
+    ["signal", () => client.get("x", untyped({ signal: {} }))],
+    ["tasks", () => client.submitMany(untyped({}))],
+    ["rate", () => client.queues.limit("q", untyped({ rate: {} }))],
+    ["cron", () => client.schedules.put("s", untyped({ task: { type: "note" } }))],
+    ["task", () => client.schedules.put("s", untyped({ cron: "@daily" }))],
   ])("is rejected by name, without a call: %s", async (field, call) => {
     await expect(call()).rejects.toMatchObject({ code: "invalid_field", field });
   });
 
   test("fails only its own task in a batch", async () => {
-    const [bad, good] = await client.submitMany([some(nothing), { type: "note", data: 1 }]);
+    const [bad, good] = await client.submitMany([untyped(nullObject), { type: "note", data: 1 }]);
 
     expect(bad?.error).toMatchObject({ code: "invalid_field", field: "task" });
     expect(good?.handle?.created).toBe(true);
   });
 
   test("is rejected when a watch is created", () => {
-    expect(() => client.watch(some({ ids: "x" }))).toThrow("ids must be an array of strings");
+    expect(() => client.watch(untyped({ ids: "x" }))).toThrow("ids must be an array of strings");
   });
 });
 

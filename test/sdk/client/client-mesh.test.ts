@@ -27,7 +27,7 @@ afterAll(async () => {
   await mesh.close();
 }, 60_000);
 
-async function all<Item>(items: AsyncIterable<Item>): Promise<Item[]> {
+async function collect<Item>(items: AsyncIterable<Item>): Promise<Item[]> {
   const found: Item[] = [];
   for await (const item of items) found.push(item);
   return found;
@@ -94,8 +94,8 @@ describe("node discovery", () => {
   test.each([
     ["through a gateway", () => ({ gateway: mesh.http.url })],
     ["in the registry", () => ({ registry: { url: mesh.redis.url, mesh: "test" } })],
-  ])("works %s, and the nodes are then called directly", async (_way, place) => {
-    const found = await connect({ ...place(), tasks });
+  ])("works %s, and the nodes are then called directly", async (_method, discovery) => {
+    const found = await connect({ ...discovery(), tasks });
 
     const handle = await found.submit("process", "hi", { queue: "found" });
 
@@ -118,7 +118,7 @@ describe("tasks", () => {
       Array.from({ length: count }, () => ({ type: "note", data: null, queue: "many" })),
     );
 
-    const listed = await all(client.list({ queue: "many", order: "oldest" }));
+    const listed = await collect(client.list({ queue: "many", order: "oldest" }));
 
     const ids = outcomes.map(({ handle }) => handle?.id);
     expect(listed.map(({ id }: Task) => id).sort()).toEqual(ids.sort());
@@ -142,7 +142,7 @@ describe("a watch", () => {
     for (const id of await mesh.followers()) {
       await mesh.stopNode(id);
       await mesh.startNode(id);
-      await mesh.whole(3);
+      await mesh.ready(3);
     }
     const second = await client.submitMany(batch(20));
 
@@ -164,7 +164,7 @@ describe("queues and schedules", () => {
     });
     expect((await client.queues.pause("mail")).paused).toBe(true);
     expect((await client.queues.resume("mail")).paused).toBe(false);
-    expect((await all(client.queues.list())).map(({ name }) => name)).toContain("mail");
+    expect((await collect(client.queues.list())).map(({ name }) => name)).toContain("mail");
   });
 
   test("a schedule is created, read and deleted", async () => {
@@ -176,7 +176,7 @@ describe("queues and schedules", () => {
 
     expect(put).toMatchObject({ name: "nightly", task: { type: "process", data: "good night" } });
     expect(await client.schedules.get("nightly")).toEqual(put);
-    expect(await all(client.schedules.list())).toEqual([put]);
+    expect(await collect(client.schedules.list())).toEqual([put]);
     await client.schedules.delete("nightly");
     await expect(client.schedules.get("nightly")).rejects.toMatchObject({ code: "not_found" });
   });
@@ -222,10 +222,10 @@ describe("during a leader failure", () => {
 
     const ids = await Promise.all(submitted);
     await Promise.all(ids.map((id) => client.handle("process", id).result()));
-    const kept = await all(client.list({ queue: "failover" }));
-    expect(kept.map(({ id }) => id).sort()).toEqual([...ids].sort());
+    const stored = await collect(client.list({ queue: "failover" }));
+    expect(stored.map(({ id }) => id).sort()).toEqual([...ids].sort());
     await mesh.restart(leader);
-    await mesh.whole(3);
+    await mesh.ready(3);
   }, 60_000);
 
   test("calls continue if the old leader is partitioned but still responds", async () => {
@@ -237,6 +237,6 @@ describe("during a leader failure", () => {
 
     expect(await client.handle("process", id).result()).toBeDefined();
     mesh.faults.heal();
-    await mesh.whole(3);
+    await mesh.ready(3);
   }, 60_000);
 });

@@ -33,10 +33,10 @@ async function resultOf(name: string): Promise<string | undefined> {
   const program = new RegExp("```js\n(// With " + name + "\n.*?)```", "s").exec(page)?.[1];
   if (program === undefined) throw new Error(`the page has no program with ${name}`);
   const file = path.join(folder, `${name}.mjs`);
-  const placed = program
+  const localProgram = program
     .replace("redis://localhost:6379", mesh.redis.url)
     .replace("localhost:50051", mesh.addressOf("n1"));
-  writeFileSync(file, placed);
+  writeFileSync(file, localProgram);
   const { ok, output } = await runProgram(process.execPath, [file]);
   expect(ok, output).toBe(true);
   return output.trim().split("\n").at(-1);

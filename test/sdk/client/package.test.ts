@@ -10,7 +10,7 @@ import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 
 const example = readFileSync(path.join(root, "docs/examples/client.ts"), "utf8");
 
-const BUILD_MS = 300_000;
+const BUILD_TIMEOUT_MS = 300_000;
 
 let folder: string;
 let mesh: TestMesh;
@@ -22,7 +22,7 @@ beforeAll(async () => {
   symlinkSync(root, path.join(folder, "node_modules/taskmesh"));
   symlinkSync(path.join(root, "node_modules/@types"), path.join(folder, "node_modules/@types"));
   mesh = await startMesh();
-}, BUILD_MS);
+}, BUILD_TIMEOUT_MS);
 afterAll(async () => {
   await mesh.close();
   rmSync(folder, { recursive: true });
@@ -34,7 +34,7 @@ function write(name: string, text: string): string {
   return file;
 }
 
-const use = `
+const clientProgram = `
   connect({ nodes: "localhost:50051" }).then(async (mesh) => {
     const handle = await mesh.submit("process", "hi");
     console.log(JSON.stringify(await handle.result()));
@@ -46,7 +46,7 @@ test.each([
   ["an ES module", "main.mjs", 'import { connect } from "taskmesh/client";'],
   ["a CommonJS module", "main.cjs", 'const { connect } = require("taskmesh/client");'],
 ])("the package can be used from %s", async (_kind, name, line) => {
-  const result = await runProgram(process.execPath, [write(name, line + use)]);
+  const result = await runProgram(process.execPath, [write(name, line + clientProgram)]);
 
   expect(result.output).toContain('{"output":"Processed: hi"}');
   expect(result.ok).toBe(true);
@@ -73,13 +73,16 @@ describe("the documented example", () => {
 });
 
 test("the types compile in a strict project without skipLibCheck", async () => {
-  const cts = `import { connect } from "taskmesh/client";\n${use}`;
+  const cts = `import { connect } from "taskmesh/client";\n${clientProgram}`;
   write("example.mts", example);
   write("use.cts", cts);
   const strict = { strict: true, exactOptionalPropertyTypes: true, skipLibCheck: false };
-  const others = { module: "nodenext", target: "es2023", types: ["node"], noEmit: true };
+  const otherOptions = { module: "nodenext", target: "es2023", types: ["node"], noEmit: true };
   const files = ["example.mts", "use.cts"];
-  write("tsconfig.json", JSON.stringify({ compilerOptions: { ...strict, ...others }, files }));
+  write(
+    "tsconfig.json",
+    JSON.stringify({ compilerOptions: { ...strict, ...otherOptions }, files }),
+  );
   const tsc = path.join(root, "node_modules/@typescript/native/bin/tsc");
 
   const result = await runProgram(process.execPath, [tsc, "-p", folder]);

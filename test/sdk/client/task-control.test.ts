@@ -5,12 +5,12 @@ import path from "node:path";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { type Client, connect } from "../../../src/sdk/client/index.js";
 import { createWorker, type Worker } from "../../../src/sdk/worker/index.js";
-import { changeKeyFile, newKey } from "../../../src/security/encryption/key-file.js";
+import { updateKeyFile, newKey } from "../../../src/security/encryption/key-file.js";
 import { COMPACTING } from "../../support/compacting.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 
 const HOUR_MS = 3_600_000;
-const LARGE = "x".repeat(2_000);
+const LARGE_DATA = "x".repeat(2_000);
 const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-keys-"));
 const indexed = new Map<string, number>();
 const gates = new Map<unknown, () => void>();
@@ -20,7 +20,7 @@ let worker: Worker;
 
 beforeAll(async () => {
   const keysFile = path.join(folder, "keys.json");
-  changeKeyFile(keysFile, () => [newKey(Date.now())]);
+  updateKeyFile(keysFile, () => [newKey(Date.now())]);
   mesh = await startMesh({ raft: COMPACTING, encryption: { keysFile } });
   const nodes = ["n1", "n2", "n3"].map((id) => mesh.addressOf(id));
   client = await connect({ nodes, timeoutMs: 60_000 });
@@ -60,8 +60,8 @@ afterAll(async () => {
   rmSync(folder, { recursive: true });
 }, 60_000);
 
-const started = (data: unknown) => vi.waitUntil(() => gates.get(data));
-const removed = (id: string) =>
+const waitForStart = (data: unknown) => vi.waitUntil(() => gates.get(data));
+const waitForRemoval = (id: string) =>
   vi.waitFor(() => expect(client.get(id)).rejects.toMatchObject({ code: "not_found" }), {
     interval: 200,
   });
@@ -71,24 +71,24 @@ describe("debounce", { timeout: 90_000 }, () => {
     await client.queues.pause("busy");
     const options = { queue: "busy", debounce: { key: "k", delayMs: 0 } };
     const first = await client.submit("echo", 1, options);
-    const second = await client.submit("echo", LARGE, options);
+    const second = await client.submit("echo", LARGE_DATA, options);
     await client.queues.resume("busy");
 
     expect(second).toMatchObject({ id: first.id, created: false, differs: [] });
-    expect(await first.result()).toMatchObject({ data: LARGE });
+    expect(await first.result()).toMatchObject({ data: LARGE_DATA });
   });
 
   test("holds the follow-up until a handler that has timed out returns", async () => {
     const options = { debounce: { key: "slow", delayMs: 0 }, timeoutMs: 1_000, maxAttempts: 1 };
     const first = await client.submit("slowToStop", "timed out", options);
-    const finishFirst = await started("timed out");
+    const finishFirst = await waitForStart("timed out");
     const followUp = await client.submit("slowToStop", "next", options);
     await (await client.submit("echo", 1)).result();
 
     expect(await client.get(first.id)).toMatchObject({ status: "running" });
     expect(await client.get(followUp.id)).toMatchObject({ status: "scheduled" });
     finishFirst();
-    (await started("next"))();
+    (await waitForStart("next"))();
   });
 
   test("does not retry old data after newer data has completed", async () => {
@@ -107,7 +107,7 @@ describe("debounce", { timeout: 90_000 }, () => {
   test("runs one follow-up after a running task", async () => {
     const options = { debounce: { key: "follow", delayMs: 0 } };
     const first = await client.submit("gated", "v1", options);
-    const finishFirst = await started("v1");
+    const finishFirst = await waitForStart("v1");
     const followUp = await client.submit("gated", "v2", options);
     await client.submit("gated", "v3", options);
     expect(await client.find({ debounceKey: "follow" })).toMatchObject({
@@ -118,7 +118,7 @@ describe("debounce", { timeout: 90_000 }, () => {
     });
 
     finishFirst();
-    (await started("v3"))();
+    (await waitForStart("v3"))();
 
     expect(await followUp.result()).toBe("v3");
     expect(gates.has("v2")).toBe(false);
@@ -192,7 +192,7 @@ describe("keys", { timeout: 60_000 }, () => {
 
 describe("an edit", { timeout: 60_000 }, () => {
   test("reaches the handler of a delayed task", async () => {
-    const { id } = await client.submit("echo", LARGE, { delayMs: HOUR_MS });
+    const { id } = await client.submit("echo", LARGE_DATA, { delayMs: HOUR_MS });
     const { body } = await mesh.http.call("PATCH", `/tasks/${id}`, {
       data: null,
       priority: "high",
@@ -208,7 +208,7 @@ describe("an edit", { timeout: 60_000 }, () => {
     await client.queues.limit("single", { concurrency: 1 });
     const submit = (data: string) => client.submit("gated", data, { queue: "single" });
     const running = await submit("running");
-    const finishRunning = await started("running");
+    const finishRunning = await waitForStart("running");
     const [postponed, second, third] = [
       await submit("postponed"),
       await submit("second"),
@@ -219,10 +219,10 @@ describe("an edit", { timeout: 60_000 }, () => {
     await client.edit(third.id, { priority: 9, data: "urgent" });
     expect((await mesh.http.call("PATCH", `/tasks/${running.id}`, { data: 1 })).status).toBe(409);
     finishRunning();
-    const finishUrgent = await started("urgent");
+    const finishUrgent = await waitForStart("urgent");
     expect(gates.has("second")).toBe(false);
     finishUrgent();
-    (await started("second"))();
+    (await waitForStart("second"))();
 
     await second.result();
     expect(await client.get(postponed.id)).toMatchObject({ status: "scheduled" });
@@ -253,7 +253,7 @@ test(
   "a finished task can be deleted once no other task needs it",
   { timeout: 60_000 },
   async () => {
-    const first = await client.submit("echo", LARGE, { queue: "erased", uniqueKey: "person" });
+    const first = await client.submit("echo", LARGE_DATA, { queue: "erased", uniqueKey: "person" });
     await first.result();
     const dependent = await client.submit("echo", 2, {
       queue: "erased",
@@ -308,14 +308,14 @@ test(
     };
     const overriding = await run({ queue: "brief", retention: { completedMs: HOUR_MS } });
     const older = await run({ queue: "counted" });
-    const doomed = [
+    const expiring = [
       older,
       await run({ queue: "brief" }),
       await run({ retention: { completedMs: 0 } }),
     ];
     const newest = await run({ queue: "counted" });
 
-    for (const id of doomed) await removed(id);
+    for (const id of expiring) await waitForRemoval(id);
 
     for (const id of [overriding, newest]) expect((await client.get(id)).status).toBe("completed");
     const { retention, weight } = await client.queues.limit("counted", { retention: null });

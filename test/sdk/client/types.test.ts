@@ -33,10 +33,10 @@ test("task type names are available at run time", () => {
 describe("a client with task types", () => {
   test("checks names and data, and infers results", () => {
     const submit = () => client.submit("email", { to: "a@b.c" });
-    const later = () => client.handle("email", "01M8CAF30E4WZZGW7WTYK8212A").result();
+    const resultById = () => client.handle("email", "01M8CAF30E4WZZGW7WTYK8212A").result();
 
     expectTypeOf(submit).returns.resolves.toEqualTypeOf<TaskHandle<{ sent: boolean }>>();
-    expectTypeOf(later).returns.resolves.toEqualTypeOf<{ sent: boolean }>();
+    expectTypeOf(resultById).returns.resolves.toEqualTypeOf<{ sent: boolean }>();
     expectTypeOf<Parameters<Typed["submit"]>[0]>().toEqualTypeOf<"email" | "remind">();
     expectTypeOf<Parameters<typeof client.submit<"email">>[1]>().toEqualTypeOf<{ to: string }>();
     expectTypeOf<Parameters<typeof client.submit<"remind">>[1]>().toEqualTypeOf<{ at: string }>();

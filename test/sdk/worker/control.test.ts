@@ -10,8 +10,8 @@ import { z } from "zod";
 import { workerTable } from "../../../src/cli/commands/cluster/status.js";
 import type { WorkersJson } from "../../../src/contract/resources/cluster.js";
 import type { Frame } from "../../../src/contract/resources/overview.js";
-import { SPOKEN_VERSION } from "../../../src/queue/state/mesh-version.js";
-import { changeKeyFile, newKey } from "../../../src/security/encryption/key-file.js";
+import { SUPPORTED_VERSION } from "../../../src/queue/state/mesh-version.js";
+import { updateKeyFile, newKey } from "../../../src/security/encryption/key-file.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 import { TestTokens } from "../../support/tokens.js";
 import { waitFor } from "../../support/wait-for.js";
@@ -25,7 +25,7 @@ let client: Client;
 
 beforeAll(async () => {
   const keysFile = path.join(folder, "keys.json");
-  changeKeyFile(keysFile, () => [newKey(Date.now())]);
+  updateKeyFile(keysFile, () => [newKey(Date.now())]);
   mesh = await startMesh({
     nodes: 1,
     tokens,
@@ -33,7 +33,7 @@ beforeAll(async () => {
     access: { hidePayloads: true },
     worker: { leaseMs: 30_000 },
   });
-  await waitFor("the mesh is upgraded", () => mesh.http.speaks(SPOKEN_VERSION));
+  await waitFor("the mesh is upgraded", () => mesh.http.supportsVersion(SUPPORTED_VERSION));
   nodes = [...mesh.nodes.keys()].map((id) => mesh.addressOf(id));
   client = createClient({ nodes, token: tokens.admin });
 });
@@ -53,7 +53,7 @@ async function start(options: Pick<WorkerOptions, "handlers" | "concurrency" | "
 }
 
 /** A handler whose tasks run until the test finishes them. */
-function gated() {
+function gatedHandler() {
   const running = new Map<string, () => void>();
   const handler = ({ id }: { readonly id: string }): Promise<void> =>
     new Promise((resolve) => running.set(id, resolve));
@@ -71,12 +71,12 @@ async function submit(type: string, count: number, options = {}) {
   return Promise.all(Array.from({ length: count }, () => client.submit(type, null, options)));
 }
 
-async function listed(id: string | undefined) {
+async function listedWorkers(id: string | undefined) {
   const { workers } = await mesh.http.expectOk<WorkersJson>("GET", "/workers");
   return workers.filter((worker) => worker.id === id);
 }
 
-const why = async (id: string): Promise<string> =>
+const explain = async (id: string): Promise<string> =>
   JSON.stringify(await mesh.http.expectOk("GET", `/tasks/${id}/why`));
 
 describe("pause", () => {
@@ -104,23 +104,23 @@ describe("pause", () => {
   });
 
   test("a running task continues, and the worker is shown as paused", async () => {
-    const { running, handler, finish } = gated();
+    const { running, handler, finish } = gatedHandler();
     const worker = await start({ handlers: { long: handler } });
     const first = await client.submit("long", null);
     await waitFor("the task is running", () => running.size === 1);
 
     await worker.pause();
 
-    const shown = { host: hostname(), pid: process.pid, paused: true, state: "active" };
-    await expect.poll(() => listed(worker.id)).toMatchObject([shown]);
-    expect(workerTable(await listed(worker.id)).join()).toContain("paused");
+    const expectedWorker = { host: hostname(), pid: process.pid, paused: true, state: "active" };
+    await expect.poll(() => listedWorkers(worker.id)).toMatchObject([expectedWorker]);
+    expect(workerTable(await listedWorkers(worker.id)).join()).toContain("paused");
     const json = { accept: "application/json" };
     const overview = () => mesh.http.call<{ frame: Frame }>("GET", "/overview", undefined, json);
     await expect
       .poll(async () => (await overview()).body.frame.workers)
-      .toContainEqual(expect.objectContaining({ id: worker.id, ...shown }));
+      .toContainEqual(expect.objectContaining({ id: worker.id, ...expectedWorker }));
     const second = await client.submit("long", null);
-    await expect.poll(() => why(second.id)).toContain("is paused");
+    await expect.poll(() => explain(second.id)).toContain("is paused");
     finish();
     await first.result();
     await client.cancel(second.id);
@@ -129,7 +129,7 @@ describe("pause", () => {
 
 describe("setConcurrency", () => {
   test("raises and lowers the limit while tasks run", async () => {
-    const { running, handler, finish } = gated();
+    const { running, handler, finish } = gatedHandler();
     const worker = await start({ handlers: { sized: handler }, concurrency: 1 });
     await submit("sized", 6, { queue: "sized" });
     const counts = async () => (await client.queues.get("sized")).counts;
@@ -142,7 +142,7 @@ describe("setConcurrency", () => {
 
     await expect.poll(counts).toMatchObject({ completed: 3, running: 2, pending: 1 });
     await expect.poll(() => running.size).toBe(2);
-    expect(await listed(worker.id)).toMatchObject([{ concurrency: 2 }]);
+    expect(await listedWorkers(worker.id)).toMatchObject([{ concurrency: 2 }]);
   });
 
   test("rejects invalid limits, and a change to which types are limited", () => {
@@ -207,7 +207,7 @@ describe("a fallback handler", () => {
   });
 
   test("does not bypass the limit of a type", async () => {
-    const { running, handler } = gated();
+    const { running, handler } = gatedHandler();
     const handlers = { video: handler, "*": () => "other" };
     await start({ queues: ["media"], handlers, concurrency: { types: { video: 1 } } });
 
@@ -222,8 +222,8 @@ describe("a fallback handler", () => {
 
   test("validates the data of a declared type", async () => {
     const tasks = defineTasks({ typed: task({ data: z.number() }) });
-    const place = { nodes, token: tokens.admin, queues: ["typed"], log: () => undefined };
-    const worker = createWorker({ ...place, tasks, handlers: { "*": ({ data }) => data } });
+    const connection = { nodes, token: tokens.admin, queues: ["typed"], log: () => undefined };
+    const worker = createWorker({ ...connection, tasks, handlers: { "*": ({ data }) => data } });
     onTestFinished(() => worker.stop());
     await worker.start();
 

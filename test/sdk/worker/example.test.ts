@@ -3,7 +3,7 @@ import { type ChildProcessByStdio, spawn } from "node:child_process";
 import type { Readable } from "node:stream";
 import { fileURLToPath } from "node:url";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import { ended } from "../../cli/built-cli.js";
+import { waitForExit } from "../../cli/built-cli.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 
 let mesh: TestMesh;
@@ -26,14 +26,16 @@ async function start(example: string): Promise<ChildProcessByStdio<null, Readabl
 
 test("the example worker counts words and shuts down cleanly on SIGTERM", async () => {
   const program = await start("word-worker.mjs");
-  const end = ended(program);
+  const exited = waitForExit(program);
 
   const data = { text: "To be or not to be" };
   const { id } = await mesh.http.submit({ type: "count-words", data });
-  expect(await mesh.http.ended(id)).toMatchObject({ result: { words: 6, different: 4 } });
+  expect(await mesh.http.waitUntilFinished(id)).toMatchObject({
+    result: { words: 6, different: 4 },
+  });
 
   program.kill("SIGTERM");
-  expect(await end).toMatchObject({ stderr: "" });
+  expect(await exited).toMatchObject({ stderr: "" });
   expect(program.signalCode).toBe("SIGTERM");
 });
 
@@ -45,6 +47,9 @@ test("the example worker that uses the protocol directly runs tasks", async () =
   );
 
   for (const { id } of tasks) {
-    expect(await mesh.http.ended(id)).toMatchObject({ result: { upper: "HELLO" }, attempts: 1 });
+    expect(await mesh.http.waitUntilFinished(id)).toMatchObject({
+      result: { upper: "HELLO" },
+      attempts: 1,
+    });
   }
 });

@@ -18,37 +18,37 @@ import { waitFor } from "../../support/wait-for.js";
 
 const LEASE_MS = 200;
 /** Longer than the worker's initial timeout of half a lease. */
-const LATE_MS = 150;
-const IN_A_ROW = 20;
+const SLOW_RESPONSE_MS = 150;
+const CONSECUTIVE_LEASES = 20;
 const STALLS = 5;
-const SLOWER_FROM = 5;
+const SLOWDOWN_SEQUENCE = 5;
 
-const closing: (() => void)[] = [];
+const cleanups: (() => void)[] = [];
 afterEach(() => {
-  for (const close of closing.splice(0)) close();
+  for (const close of cleanups.splice(0)) close();
 });
 
 /**
- * Starts a node that responds to each keepalive after `lateMs`. From keepalive `SLOWER_FROM` on, it responds
- * after `laterMs`, or never if that is Infinity.
+ * Starts a node that responds to each keepalive after `initialDelayMs`. From keepalive `SLOWDOWN_SEQUENCE` on, it responds
+ * after `laterDelayMs`, or never if that is Infinity.
  * @param others the other nodes that it lists in its welcome
  */
 async function startNode(
-  lateMs: number,
-  laterMs = lateMs,
+  initialDelayMs: number,
+  laterDelayMs = initialDelayMs,
   others: readonly string[] = [],
   longLeaseMs?: number,
 ): Promise<string> {
   let address = "";
   const server = new Server();
   const work = (stream: ServerDuplexStream<WorkRequest, WorkResponse>): void => {
-    const say = (kind: WorkResponse["kind"]): void => void stream.write({ kind });
+    const send = (kind: WorkResponse["kind"]): void => void stream.write({ kind });
     stream.on("error", () => undefined);
     stream.on("data", ({ kind }: WorkRequest) => {
       if (kind?.$case === "hello") {
         const welcome = WorkerWelcome.decode(new Uint8Array());
         const nodes = [address, ...others];
-        say({
+        send({
           $case: "welcome",
           value: { ...welcome, workerId: "late", leaseMs: LEASE_MS, longLeaseMs, nodes },
         });
@@ -56,15 +56,15 @@ async function startNode(
       if (kind?.$case !== "keepalive") return;
       const { sequence } = kind.value;
       const lease = { sequence, leaseMs: LEASE_MS, term: 1, index: 1 };
-      const delayMs = sequence < SLOWER_FROM ? lateMs : laterMs;
-      if (delayMs < Infinity) setTimeout(() => say({ $case: "lease", value: lease }), delayMs);
+      const delayMs = sequence < SLOWDOWN_SEQUENCE ? initialDelayMs : laterDelayMs;
+      if (delayMs < Infinity) setTimeout(() => send({ $case: "lease", value: lease }), delayMs);
     });
   };
   server.addService(ExternalWorkerServiceService, { work });
-  closing.push(() => server.forceShutdown());
+  cleanups.push(() => server.forceShutdown());
   const port = await new Promise<number>((resolve, reject) => {
-    server.bindAsync("127.0.0.1:0", ServerCredentials.createInsecure(), (error, bound) => {
-      if (error === null) resolve(bound);
+    server.bindAsync("127.0.0.1:0", ServerCredentials.createInsecure(), (error, boundPort) => {
+      if (error === null) resolve(boundPort);
       else reject(error);
     });
   });
@@ -78,12 +78,12 @@ async function startNode(
  */
 function attach(
   addresses: readonly string[],
-  onLease: (inARow: number) => void,
+  onLease: (streak: number) => void,
   reasons: string[] = [],
 ): string[] {
   const records = () => addresses.map((address) => ({ id: address, address }));
-  const left: string[] = [];
-  let inARow = 0;
+  const abandonedNodes: string[] = [];
+  let streak = 0;
   let channel: LeaderChannel | undefined;
   const stream = new NodeStream({
     directory: { records, formation: undefined },
@@ -92,97 +92,106 @@ function attach(
     hello: (attachment) => ({ ...ExternalWorkerHello.decode(new Uint8Array()), attachment }),
     onWelcome: (_, opened) => {
       channel = opened;
-      inARow = 0;
-      opened.keepalive({ sequence: 1 });
+      streak = 0;
+      opened.sendKeepalive({ sequence: 1 });
     },
     onMessage: () => {
-      inARow += 1;
-      onLease(inARow);
-      channel?.keepalive({ sequence: inARow + 1 });
+      streak += 1;
+      onLease(streak);
+      channel?.sendKeepalive({ sequence: streak + 1 });
     },
     onBroken: () => undefined,
     onReset: () => undefined,
     onRejected: () => undefined,
-    onNone: () => undefined,
-    onLeft: (node, why) => {
-      left.push(node);
-      reasons.push(why);
+    onNoNodes: () => undefined,
+    onStreamFailed: (node, reason) => {
+      abandonedNodes.push(node);
+      reasons.push(reason);
     },
   });
-  closing.push(() => stream.stop());
+  cleanups.push(() => stream.stop());
   stream.start();
-  return left;
+  return abandonedNodes;
 }
 
 test("a worker stays on one node if all nodes are equally slow", async () => {
-  const addresses = [await startNode(LATE_MS), await startNode(LATE_MS)];
-  let most = 0;
+  const addresses = [await startNode(SLOW_RESPONSE_MS), await startNode(SLOW_RESPONSE_MS)];
+  let longestStreak = 0;
 
-  attach(addresses, (inARow) => (most = Math.max(most, inARow)));
+  attach(addresses, (streak) => (longestStreak = Math.max(longestStreak, streak)));
 
-  await waitFor("one node has granted many consecutive leases", () => most >= IN_A_ROW);
+  await waitFor(
+    "one node has granted many consecutive leases",
+    () => longestStreak >= CONSECUTIVE_LEASES,
+  );
 });
 
 test("a worker stays on a node that slows down gradually", async () => {
-  const addresses = [await startNode(LATE_MS / 2, LATE_MS), await startNode(0)];
+  const addresses = [await startNode(SLOW_RESPONSE_MS / 2, SLOW_RESPONSE_MS), await startNode(0)];
   let leases = 0;
 
-  const left = attach(addresses, () => (leases += 1));
+  const abandonedNodes = attach(addresses, () => (leases += 1));
 
-  await waitFor("the worker has received many leases", () => leases >= IN_A_ROW);
-  expect(left).toEqual([]);
+  await waitFor("the worker has received many leases", () => leases >= CONSECUTIVE_LEASES);
+  expect(abandonedNodes).toEqual([]);
 });
 
 test("a worker with a long lease waits out a sudden delay", async () => {
-  const addresses = [await startNode(0, 2 * LATE_MS, [], 30_000), await startNode(0)];
+  const addresses = [await startNode(0, 2 * SLOW_RESPONSE_MS, [], 30_000), await startNode(0)];
   let leases = 0;
 
-  const left = attach(addresses, () => (leases += 1));
+  const abandonedNodes = attach(addresses, () => (leases += 1));
 
-  await waitFor("a delayed lease arrives", () => leases > SLOWER_FROM);
-  expect(left).toEqual([]);
+  await waitFor("a delayed lease arrives", () => leases > SLOWDOWN_SEQUENCE);
+  expect(abandonedNodes).toEqual([]);
 });
 
 test("a worker does not blame a node for its own stall", async () => {
   const addresses = [await startNode(0), await startNode(0)];
   let leases = 0;
 
-  const left = attach(addresses, () => {
+  const abandonedNodes = attach(addresses, () => {
     leases += 1;
     // After the stall, expired timers fire before the node's response is read.
-    if (leases <= STALLS) setImmediate(() => standStill(2 * LEASE_MS));
+    if (leases <= STALLS) setImmediate(() => blockEventLoop(2 * LEASE_MS));
   });
 
   await waitFor("the worker has received a lease after each stall", () => leases > STALLS);
-  expect(left).toEqual([]);
+  expect(abandonedNodes).toEqual([]);
 });
 
 test("a worker does not retry a silent node under another address", async () => {
-  const heir = await startNode(0);
-  const silent = await startNode(0, Infinity, [heir]);
+  const successor = await startNode(0);
+  const silent = await startNode(0, Infinity, [successor]);
   const name = silent.replace("127.0.0.1", "localhost");
-  let most = 0;
+  let longestStreak = 0;
 
-  const left = attach([name], (inARow) => (most = Math.max(most, inARow)));
+  const abandonedNodes = attach(
+    [name],
+    (streak) => (longestStreak = Math.max(longestStreak, streak)),
+  );
 
-  await waitFor("the other node has granted many consecutive leases", () => most >= IN_A_ROW);
-  expect(left).toEqual([name]);
+  await waitFor(
+    "the other node has granted many consecutive leases",
+    () => longestStreak >= CONSECUTIVE_LEASES,
+  );
+  expect(abandonedNodes).toEqual([name]);
 });
 
-function standStill(ms: number): void {
+function blockEventLoop(ms: number): void {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT)), 0, 0, ms);
 }
 
 test("a plaintext worker at a TLS port suggests the tls option", async () => {
   const server = createServer().listen(0, "127.0.0.1");
-  closing.push(() => server.close());
+  cleanups.push(() => server.close());
   await once(server, "listening");
   const reasons: string[] = [];
 
   attach([`127.0.0.1:${(server.address() as AddressInfo).port}`], () => undefined, reasons);
 
   await waitFor("the hint is logged", () =>
-    reasons.some((why) => why.endsWith("set the tls option")),
+    reasons.some((reason) => reason.endsWith("set the tls option")),
   );
   expect(reasons.join()).not.toContain("Resolution note");
 });

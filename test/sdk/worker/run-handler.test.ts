@@ -113,9 +113,9 @@ test("runHandler replays after each wait in simulated time, also under fake time
   vi.useFakeTimers();
   onTestFinished(() => void vi.useRealTimers());
   const context = fakeContext();
-  const between = vi.fn();
+  const onRun = vi.fn();
   const handler: Handler = async (_, ctx) => {
-    between();
+    onRun();
     const { id } = await ctx.submit("child");
     const { total } = await ctx.waitForChildren();
     await ctx.submit("child");
@@ -124,7 +124,7 @@ test("runHandler replays after each wait in simulated time, also under fake time
   };
 
   expect(await runHandler(handler, null, context)).toEqual(["child-1", 1, 5]);
-  expect(between).toHaveBeenCalledTimes(2);
+  expect(onRun).toHaveBeenCalledTimes(2);
   expect(context.submitted).toHaveLength(2);
   expect(context.steps).toEqual({});
 });

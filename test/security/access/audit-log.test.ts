@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { AuditLog } from "../../../src/security/access/audit-log.js";
-import { CallRates } from "../../../src/security/access/rate-limits.js";
+import { CallRateLimiter } from "../../../src/security/access/rate-limits.js";
 import { waitFor } from "../../support/wait-for.js";
 
 let folder: string;
@@ -65,13 +65,13 @@ test("with one file, the log is replaced when it reaches its size limit in bytes
 });
 
 test("each caller has a rate limit that refills over time", () => {
-  const rates = new CallRates(10);
+  const rates = new CallRateLimiter(10);
   const ada = { kind: "granted", name: "ada", grants: [{ role: "read" }] } as const;
   const mesh = { kind: "granted", name: "mesh", grants: [{ role: "mesh" }] } as const;
-  const taken = Array.from({ length: 20 }, () => rates.take(ada, 1_000));
+  const waitsMs = Array.from({ length: 20 }, () => rates.take(ada, 1_000));
 
-  expect(taken.filter((waitMs) => waitMs === 0)).toHaveLength(10);
-  expect(taken.at(-1)).toBe(100);
+  expect(waitsMs.filter((waitMs) => waitMs === 0)).toHaveLength(10);
+  expect(waitsMs.at(-1)).toBe(100);
   expect(rates.take(ada, 1_100)).toBe(0);
   expect(rates.take(ada, 1_100)).toBe(100);
   expect(rates.take({ ...ada }, 1_100)).toBe(0);

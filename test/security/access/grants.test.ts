@@ -1,11 +1,11 @@
 import { describe, expect, test } from "vitest";
-import { callerText, mayNameCallers, parseCaller } from "../../../src/security/access/callers.js";
+import { callerText, mayForwardCalls, parseCaller } from "../../../src/security/access/callers.js";
 import {
   type Grant,
-  grantsFault,
+  grantsErrorOf,
   grantText,
   parseGrant,
-  reachOf,
+  scopeOf,
 } from "../../../src/security/access/grants.js";
 
 const granted = (grants: readonly Grant[]) => ({ kind: "granted", name: "ada", grants }) as const;
@@ -18,11 +18,11 @@ describe("a grant", () => {
       { role: "read" },
     ];
 
-    expect(reachOf(grants, "submit")).toEqual(new Set(["mail", "reports"]));
-    expect(reachOf(grants, "operate")).toEqual(new Set(["reports"]));
-    expect(reachOf(grants, "read")).toBe("all");
-    expect(reachOf(grants, "admin")).toBeUndefined();
-    expect(reachOf(grants, "mesh")).toBeUndefined();
+    expect(scopeOf(grants, "submit")).toEqual(new Set(["mail", "reports"]));
+    expect(scopeOf(grants, "operate")).toEqual(new Set(["reports"]));
+    expect(scopeOf(grants, "read")).toBe("all");
+    expect(scopeOf(grants, "admin")).toBeUndefined();
+    expect(scopeOf(grants, "mesh")).toBeUndefined();
   });
 
   test("survives a text round trip", () => {
@@ -39,8 +39,8 @@ describe("a grant", () => {
     ["no queue behind a colon", [parseGrant("read:")], "which must"],
     ["a name that no queue has", [parseGrant("read:a b")], "a b"],
     ["more queues than are searched", [parseGrant(`read:${[...Array(21).keys()].join()}`)], "20"],
-  ] as const)("is rejected for %s", ([, grants, words]) => {
-    expect(grantsFault(grants.flatMap((grant) => grant ?? []))).toContain(words);
+  ] as const)("is rejected for %s", ([, grants, message]) => {
+    expect(grantsErrorOf(grants.flatMap((grant) => grant ?? []))).toContain(message);
   });
 });
 
@@ -64,11 +64,11 @@ describe("the caller that a gateway forwards", () => {
   });
 
   test("is trusted only from the mesh's own processes", () => {
-    expect(mayNameCallers(granted([{ role: "mesh" }]))).toBe(true);
-    expect(mayNameCallers(granted([{ role: "admin" }]))).toBe(false);
+    expect(mayForwardCalls(granted([{ role: "mesh" }]))).toBe(true);
+    expect(mayForwardCalls(granted([{ role: "admin" }]))).toBe(false);
     const identity = (role: "gateway" | "client") => ({ mesh: "test", role, name: "x" });
-    expect(mayNameCallers({ kind: "certified", identity: identity("gateway") })).toBe(true);
-    expect(mayNameCallers({ kind: "certified", identity: identity("client") })).toBe(false);
-    expect(mayNameCallers({ kind: "anybody" })).toBe(true);
+    expect(mayForwardCalls({ kind: "certified", identity: identity("gateway") })).toBe(true);
+    expect(mayForwardCalls({ kind: "certified", identity: identity("client") })).toBe(false);
+    expect(mayForwardCalls({ kind: "anybody" })).toBe(true);
   });
 });

@@ -1,27 +1,27 @@
 import { readFileSync, statSync, writeFileSync } from "node:fs";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import { sessionFor } from "../../../src/security/access/access-token.js";
+import { createSession } from "../../../src/security/access/access-token.js";
 import { KnownTokens } from "../../../src/security/access/known-tokens.js";
-import { changeTokenFile } from "../../../src/security/access/token-file.js";
+import { updateTokenFile } from "../../../src/security/access/token-file.js";
 import { TestTokens } from "../../support/tokens.js";
 
 const DAY_MS = 86_400_000;
 /** Long enough that only the test triggers a reload. */
-const lookMs = 2 ** 30;
+const pollIntervalMs = 2 ** 30;
 
 describe("known tokens", () => {
   let tokens: TestTokens;
   let known: KnownTokens;
-  const told: string[] = [];
+  const logged: string[] = [];
   const log = {
-    info: (line: string) => told.push(line),
-    warn: (line: string) => told.push(line),
+    info: (line: string) => logged.push(line),
+    warn: (line: string) => logged.push(line),
   };
 
   beforeEach(() => {
-    told.length = 0;
+    logged.length = 0;
     tokens = new TestTokens();
-    known = new KnownTokens({ file: tokens.file, log, lookMs });
+    known = new KnownTokens({ file: tokens.file, log, checkIntervalMs: pollIntervalMs });
   });
 
   afterEach(() => {
@@ -30,13 +30,13 @@ describe("known tokens", () => {
   });
 
   test("identify the owner of a valid token and reject any other token", () => {
-    const holder = known.holderOf(tokens.admin);
-    const last = tokens.admin.at(-2) === "A" ? "B" : "A";
-    const forged = tokens.admin.slice(0, -2) + last + tokens.admin.slice(-1);
+    const principal = known.principalOfToken(tokens.admin);
+    const changedChar = tokens.admin.at(-2) === "A" ? "B" : "A";
+    const forged = tokens.admin.slice(0, -2) + changedChar + tokens.admin.slice(-1);
 
-    expect(holder).toEqual({ kind: "granted", name: "admin", grants: [{ role: "admin" }] });
+    expect(principal).toEqual({ kind: "granted", name: "admin", grants: [{ role: "admin" }] });
     for (const other of [forged, "", "taskmesh_", "a".repeat(100_000), `${tokens.admin}\n`]) {
-      expect(known.holderOf(other).kind).toBe("stranger");
+      expect(known.principalOfToken(other).kind).toBe("stranger");
     }
   });
 
@@ -50,42 +50,42 @@ describe("known tokens", () => {
 
   test("are reloaded when the file changes", () => {
     const ada = tokens.add("ada", "read");
-    const before = known.holderOf(ada);
-    known.look();
-    const after = known.holderOf(ada);
+    const before = known.principalOfToken(ada);
+    known.check();
+    const after = known.principalOfToken(ada);
     tokens.drop("ada");
-    known.look();
+    known.check();
 
-    expect([before.kind, after.kind, known.holderOf(ada).kind]).toEqual([
+    expect([before.kind, after.kind, known.principalOfToken(ada).kind]).toEqual([
       "stranger",
       "granted",
       "stranger",
     ]);
-    expect(told).toHaveLength(2);
+    expect(logged).toHaveLength(2);
   });
 
   test("are kept while the file is invalid, which is logged if it persists", () => {
     const text = readFileSync(tokens.file, "utf8");
     for (const broken of [text.slice(0, 100), "", '{"tokens":[{}]}']) {
       writeFileSync(tokens.file, broken);
-      known.look();
-      expect(known.trouble).toBeUndefined();
-      known.look();
-      expect(known.trouble).toContain("still in use");
-      expect(known.holderOf(tokens.admin).kind).toBe("granted");
+      known.check();
+      expect(known.problem).toBeUndefined();
+      known.check();
+      expect(known.problem).toContain("still in use");
+      expect(known.principalOfToken(tokens.admin).kind).toBe("granted");
       writeFileSync(tokens.file, text);
-      known.look();
-      expect(known.trouble).toBeUndefined();
+      known.check();
+      expect(known.problem).toBeUndefined();
     }
-    expect(told.filter((line) => line.includes("still in use"))).toHaveLength(3);
+    expect(logged.filter((line) => line.includes("still in use"))).toHaveLength(3);
   });
 
   test("expire", () => {
     const ada = tokens.addUntil("ada", new Date(Date.now() + DAY_MS).toISOString(), "read");
-    known.look();
+    known.check();
 
-    expect(known.holderOf(ada).kind).toBe("granted");
-    expect(known.holderOf(ada, Date.now() + 2 * DAY_MS)).toEqual({
+    expect(known.principalOfToken(ada).kind).toBe("granted");
+    expect(known.principalOfToken(ada, Date.now() + 2 * DAY_MS)).toEqual({
       kind: "stranger",
       reason: expect.stringContaining("expired on") as string,
     });
@@ -93,37 +93,37 @@ describe("known tokens", () => {
 
   describe("a session", () => {
     test("is valid until it expires or its token is removed", () => {
-      const begun = known.begin(tokens.admin, DAY_MS);
-      const text = begun?.text ?? "";
+      const session = known.startSession(tokens.admin, DAY_MS);
+      const text = session?.text ?? "";
 
-      expect(known.holderOfSession(text)).toEqual(known.holderOf(tokens.admin));
-      expect(known.holderOfSession(text, Date.now() + 2 * DAY_MS).kind).toBe("stranger");
+      expect(known.principalOfSession(text)).toEqual(known.principalOfToken(tokens.admin));
+      expect(known.principalOfSession(text, Date.now() + 2 * DAY_MS).kind).toBe("stranger");
       tokens.drop("admin");
-      known.look();
-      expect(known.holderOfSession(text).kind).toBe("stranger");
+      known.check();
+      expect(known.principalOfSession(text).kind).toBe("stranger");
     });
 
     test("does not outlive its token and cannot be extended", () => {
       const expiresAt = new Date(Date.now() + DAY_MS).toISOString();
       const ada = tokens.addUntil("ada", expiresAt, "read");
-      known.look();
-      const begun = known.begin(ada, 9 * DAY_MS);
-      const text = begun?.text ?? "";
-      const longer = text.replace(/\.\d+\./, `.${Date.now() + 9 * DAY_MS}.`);
+      known.check();
+      const session = known.startSession(ada, 9 * DAY_MS);
+      const text = session?.text ?? "";
+      const extended = text.replace(/\.\d+\./, `.${Date.now() + 9 * DAY_MS}.`);
 
-      expect(begun?.untilMs).toBe(Date.parse(expiresAt));
-      expect(known.holderOfSession(text).kind).toBe("granted");
-      expect(known.holderOfSession(longer).kind).toBe("stranger");
+      expect(session?.untilMs).toBe(Date.parse(expiresAt));
+      expect(known.principalOfSession(text).kind).toBe("granted");
+      expect(known.principalOfSession(extended).kind).toBe("stranger");
     });
 
     test("cannot be forged from the token file", () => {
       const text = readFileSync(tokens.file, "utf8");
       const [, id = ""] = /"id": "(\w+)"/.exec(text) ?? [];
       const [, hash = ""] = /"hash": "([\w-]+)"/.exec(text) ?? [];
-      const forged = sessionFor(`taskmesh_${id}_${hash}`, Date.now() + DAY_MS);
+      const forged = createSession(`taskmesh_${id}_${hash}`, Date.now() + DAY_MS);
 
-      expect(known.holderOfSession(forged).kind).toBe("stranger");
-      expect(known.begin(`taskmesh_${id}_${hash}`, DAY_MS)).toBeUndefined();
+      expect(known.principalOfSession(forged).kind).toBe("stranger");
+      expect(known.startSession(`taskmesh_${id}_${hash}`, DAY_MS)).toBeUndefined();
     });
   });
 });
@@ -132,7 +132,7 @@ test("concurrent changes to the token file are rejected, not lost", () => {
   const tokens = new TestTokens();
 
   expect(() =>
-    changeTokenFile(tokens.file, (before) => {
+    updateTokenFile(tokens.file, (before) => {
       tokens.add("ada", "read");
       return before;
     }),

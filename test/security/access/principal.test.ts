@@ -13,19 +13,19 @@ test.each([
   ["nobody", "DNS:localhost", "has no mesh identity", "client"],
 ])(
   "the rejection of a certificate of %s explains how to create a valid one",
-  (_whose, names, found, command) => {
-    const shown = { subjectAltName: names };
+  (_label, names, found, command) => {
+    const certificate = { subjectAltName: names };
 
-    for (const [principal, words] of [
-      [principalOf(shown, "shop"), found],
+    for (const [principal, expected] of [
+      [principalOf(certificate, "shop"), found],
       [principalOf(undefined, "shop"), "none was provided"],
       [principalOf(undefined, "shop", "CERT_HAS_EXPIRED"), "is invalid (CERT_HAS_EXPIRED)"],
     ] as const) {
       const reason = principal.kind === "stranger" ? principal.reason : "";
-      const who = words === found ? command : "client";
-      expect(reason).toContain(words);
+      const certsArguments = expected === found ? command : "client";
+      expect(reason).toContain(expected);
       expect(reason).toContain(
-        `create it with "taskmesh certs ${who} --config <file>", using a config with "mesh": "shop"`,
+        `create it with "taskmesh certs ${certsArguments} --config <file>", using a config with "mesh": "shop"`,
       );
     }
   },

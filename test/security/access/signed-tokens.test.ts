@@ -8,7 +8,7 @@ import path from "node:path";
 import { exportJWK, generateKeyPair, type JWTPayload, SignJWT } from "jose";
 import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
 import { KnownTokens } from "../../../src/security/access/known-tokens.js";
-import { SignedTokens } from "../../../src/security/access/signed-tokens.js";
+import { JwtVerifier } from "../../../src/security/access/signed-tokens.js";
 import type { FileLog } from "../../../src/security/access/secret-files.js";
 import { configSchema } from "../../../src/platform/config/schema.js";
 import { TestTokens } from "../../support/tokens.js";
@@ -26,8 +26,8 @@ beforeAll(async () => {
   keySet = JSON.stringify({ keys: [{ ...(await exportJWK(publicKey)), kid: "k1", alg: "ES256" }] });
   writeFileSync(keysFile, keySet);
   const claims = { iss: ISSUER.issuer, aud: ISSUER.audience, sub: "ada" };
-  sign = (more) =>
-    new SignJWT({ ...claims, exp: Date.now() / 1_000 + 600, ...more })
+  sign = (extraClaims) =>
+    new SignJWT({ ...claims, exp: Date.now() / 1_000 + 600, ...extraClaims })
       .setProtectedHeader({ alg: "ES256", kid: "k1" })
       .sign(privateKey);
 });
@@ -38,33 +38,33 @@ afterAll(() => {
   rmSync(folder, { recursive: true, force: true });
 });
 
-async function holderOf(token: string, settings: object = {}): Promise<unknown> {
+async function authenticate(token: string, settings: object = {}): Promise<unknown> {
   const { access } = configSchema.parse({
     access: {
       ...{ tokensFile: tokens.file, meshTokenFile: tokens.meshFile },
       jwt: { ...("keysUrl" in settings ? {} : { keysFile }), ...ISSUER, ...settings },
     },
   });
-  const signed = access.jwt && new SignedTokens(access.jwt, undefined);
+  const signed = access.jwt && new JwtVerifier(access.jwt, undefined);
   const known = new KnownTokens({ file: tokens.file, signed });
-  await known.judge(token);
-  const holder = known.holderOf(token);
+  await known.verifyJwt(token);
+  const principal = known.principalOfToken(token);
   known.close();
-  return holder;
+  return principal;
 }
 
 const ADA = { kind: "granted", name: "jwt:ada" };
 
 test("the caller gets the roles that a claim names or maps to", async () => {
-  const own = await sign({ roles: ["read", "submit:mail", "unknown"] });
+  const directRoles = await sign({ roles: ["read", "submit:mail", "unknown"] });
   const nested = await sign({ realm_access: { roles: ["ops", "shop", "others"] } });
   const roles = ["ops=operate", "shop=submit:mail"];
 
-  expect(await holderOf(own)).toEqual({
+  expect(await authenticate(directRoles)).toEqual({
     ...ADA,
     grants: [{ role: "read" }, { role: "submit", queues: ["mail"] }],
   });
-  expect(await holderOf(nested, { rolesClaim: "realm_access.roles", roles })).toEqual({
+  expect(await authenticate(nested, { rolesClaim: "realm_access.roles", roles })).toEqual({
     ...ADA,
     grants: [{ role: "operate" }, { role: "submit", queues: ["mail"] }],
   });
@@ -76,26 +76,29 @@ test.for([
   ["of another provider", { iss: "https://elsewhere.example" }, "iss"],
   ["without a role", {}, "role"],
   ["that would be one of the mesh's own", { roles: ["mesh"] }, "role"],
-] as const)("a token %s is rejected", async ([, claims, words]) => {
-  const holder = await holderOf(
-    await sign({ ...(words === "role" ? {} : { roles: ["read"] }), ...claims }),
+] as const)("a token %s is rejected", async ([, claims, expectedReason]) => {
+  const principal = await authenticate(
+    await sign({ ...(expectedReason === "role" ? {} : { roles: ["read"] }), ...claims }),
   );
 
-  expect(holder).toEqual({ kind: "stranger", reason: expect.stringContaining(words) as string });
+  expect(principal).toEqual({
+    kind: "stranger",
+    reason: expect.stringContaining(expectedReason) as string,
+  });
 });
 
 test("a token with a wrong signature or none is rejected", async () => {
   const good = await sign({ roles: ["read"] });
   const [head = "", body = "", signature = ""] = good.split(".");
-  const none = Buffer.from('{"alg":"none"}').toString("base64url");
+  const unsignedHeader = Buffer.from('{"alg":"none"}').toString("base64url");
   const { privateKey } = await generateKeyPair("ES256");
   const other = await new SignJWT({ roles: ["admin"], sub: "eve", exp: Date.now() })
     .setProtectedHeader({ alg: "ES256", kid: "k1" })
     .sign(privateKey);
   const admin = Buffer.from('{"roles":["admin"]}').toString("base64url");
 
-  for (const forged of [`${none}.${body}.x`, other, `${head}.${admin}.${signature}`]) {
-    expect(await holderOf(forged)).toMatchObject({ kind: "stranger" });
+  for (const forged of [`${unsignedHeader}.${body}.x`, other, `${head}.${admin}.${signature}`]) {
+    expect(await authenticate(forged)).toMatchObject({ kind: "stranger" });
   }
 });
 
@@ -109,15 +112,15 @@ test("a token is rejected after its key is removed from the file", async () => {
     },
   });
   if (access.jwt === undefined) throw new Error("access.jwt is missing from the parsed config");
-  const signed = new SignedTokens(access.jwt, undefined);
+  const signed = new JwtVerifier(access.jwt, undefined);
   const token = await sign({ roles: ["read"] });
-  await signed.judge(token);
-  expect(signed.holderOf(token).kind).toBe("granted");
+  await signed.verify(token);
+  expect(signed.principalOfToken(token).kind).toBe("granted");
   const { publicKey } = await generateKeyPair("ES256");
   const other = { ...(await exportJWK(publicKey)), kid: "k2", alg: "ES256" };
   writeFileSync(file, JSON.stringify({ keys: [other] }));
 
-  await waitFor("the token is rejected", () => signed.holderOf(token).kind === "stranger");
+  await waitFor("the token is rejected", () => signed.principalOfToken(token).kind === "stranger");
   signed.close();
 });
 
@@ -127,19 +130,23 @@ test("keys are fetched from the provider's URL", async () => {
   const { port } = server.address() as AddressInfo;
   const token = await sign({ roles: "read operate" });
 
-  expect(await holderOf(token, { keysUrl: `http://127.0.0.1:${port}/jwks` })).toMatchObject(ADA);
+  expect(await authenticate(token, { keysUrl: `http://127.0.0.1:${port}/jwks` })).toMatchObject(
+    ADA,
+  );
   server.closeAllConnections();
   server.close();
-  const gone = `http://127.0.0.1:${port}/other`;
-  expect(await holderOf(token, { keysUrl: gone })).toMatchObject({ kind: "stranger" });
+  const unreachableUrl = `http://127.0.0.1:${port}/other`;
+  expect(await authenticate(token, { keysUrl: unreachableUrl })).toMatchObject({
+    kind: "stranger",
+  });
 });
 
 test("a token survives a provider outage, but not the withdrawal of its key", async () => {
-  let answer: string | undefined = keySet;
-  let unanswered = 0;
+  let responseBody: string | undefined = keySet;
+  let failedFetches = 0;
   const server = createServer((_request, response) => {
-    if (answer === undefined) unanswered += 1;
-    response.writeHead(answer === undefined ? 503 : 200).end(answer);
+    if (responseBody === undefined) failedFetches += 1;
+    response.writeHead(responseBody === undefined ? 503 : 200).end(responseBody);
   });
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
   const { port } = server.address() as AddressInfo;
@@ -147,15 +154,15 @@ test("a token survives a provider outage, but not the withdrawal of its key", as
   const files = { tokensFile: tokens.file, meshTokenFile: tokens.meshFile };
   const { access } = configSchema.parse({ access: { ...files, jwt } });
   if (access.jwt === undefined) throw new Error("access.jwt is missing from the parsed config");
-  const signed = new SignedTokens(access.jwt, undefined, 20);
+  const signed = new JwtVerifier(access.jwt, undefined, 20);
   const token = await sign({ roles: ["read"] });
-  await signed.judge(token);
+  await signed.verify(token);
 
-  answer = undefined;
-  await waitFor("several key fetches have failed", () => unanswered > 3);
-  expect(signed.holderOf(token).kind).toBe("granted");
-  answer = '{"keys":[]}';
-  await waitFor("the token is rejected", () => signed.holderOf(token).kind === "stranger");
+  responseBody = undefined;
+  await waitFor("several key fetches have failed", () => failedFetches > 3);
+  expect(signed.principalOfToken(token).kind).toBe("granted");
+  responseBody = '{"keys":[]}';
+  await waitFor("the token is rejected", () => signed.principalOfToken(token).kind === "stranger");
 
   signed.close();
   server.closeAllConnections();
@@ -164,12 +171,12 @@ test("a token survives a provider outage, but not the withdrawal of its key", as
 
 const HOUR_MS = 3_600_000;
 
-/** Creates a SignedTokens from `access.jwt` settings. */
-function signedTokens(settings: object, log?: FileLog): SignedTokens {
+/** Creates a JwtVerifier from `access.jwt` settings. */
+function signedTokens(settings: object, log?: FileLog): JwtVerifier {
   const files = { tokensFile: tokens.file, meshTokenFile: tokens.meshFile };
   const { access } = configSchema.parse({ access: { ...files, jwt: { ...ISSUER, ...settings } } });
   if (access.jwt === undefined) throw new Error("access.jwt is missing from the parsed config");
-  return new SignedTokens(access.jwt, log);
+  return new JwtVerifier(access.jwt, log);
 }
 
 test("a token rejected because the clock was ahead is accepted soon after the clock is fixed", async () => {
@@ -177,14 +184,14 @@ test("a token rejected because the clock was ahead is accepted soon after the cl
   const signed = signedTokens({ keysFile });
   const token = await sign({ roles: ["read"] });
   vi.setSystemTime(Date.now() + HOUR_MS);
-  await signed.judge(token);
-  expect(signed.holderOf(token).kind).toBe("stranger");
+  await signed.verify(token);
+  expect(signed.principalOfToken(token).kind).toBe("stranger");
 
   vi.setSystemTime(Date.now() - HOUR_MS);
   vi.advanceTimersByTime(6_000);
-  await signed.judge(token);
+  await signed.verify(token);
 
-  expect(signed.holderOf(token)).toMatchObject(ADA);
+  expect(signed.principalOfToken(token)).toMatchObject(ADA);
   signed.close();
 });
 
@@ -195,15 +202,15 @@ test("a token with a new key is accepted even if the clock was set back since th
   const { port } = server.address() as AddressInfo;
   const signed = signedTokens({ keysUrl: `http://127.0.0.1:${port}/jwks` });
   vi.useFakeTimers({ toFake: ["Date", "performance"] });
-  await signed.judge(await sign({ roles: ["admin"] }));
+  await signed.verify(await sign({ roles: ["admin"] }));
 
   vi.setSystemTime(Date.now() - 24 * HOUR_MS);
   vi.advanceTimersByTime(30_000);
   keys = keySet;
   const token = await sign({ roles: ["read"] });
-  await signed.judge(token);
+  await signed.verify(token);
 
-  expect(signed.holderOf(token)).toMatchObject(ADA);
+  expect(signed.principalOfToken(token)).toMatchObject(ADA);
   signed.close();
   server.closeAllConnections();
   server.close();
@@ -215,13 +222,13 @@ test.for([
   ["resource_access.shop.api.roles", { resource_access: { "shop.api": { roles: ["read"] } } }],
   ["app.roles", { app: { roles: ["read"] }, "app.roles": ["admin"] }],
 ] as const)("rolesClaim %s finds the roles", async ([rolesClaim, claims]) => {
-  const holder = await holderOf(await sign(claims), { rolesClaim });
+  const principal = await authenticate(await sign(claims), { rolesClaim });
 
-  expect(holder).toEqual({ ...ADA, grants: [{ role: "read" }] });
+  expect(principal).toEqual({ ...ADA, grants: [{ role: "read" }] });
 });
 
 test("the error for a missing roles claim names the claim and the setting", async () => {
-  expect(await holderOf(await sign({ groups: ["read"] }))).toMatchObject({
+  expect(await authenticate(await sign({ groups: ["read"] }))).toMatchObject({
     reason: expect.stringContaining('no claim "roles": check access.jwt.rolesClaim') as string,
   });
 });
@@ -247,8 +254,8 @@ test.for([
     context.onTestFinished(() => void server.close());
     const acceptsNewToken = async (): Promise<boolean> => {
       const token = await sign({ roles: ["read"], jti: randomUUID() });
-      await signed.judge(token);
-      return signed.holderOf(token).kind === "granted";
+      await signed.verify(token);
+      return signed.principalOfToken(token).kind === "granted";
     };
     expect(await acceptsNewToken()).toBe(true);
 

@@ -1,7 +1,7 @@
 // Token and key files that were edited by hand or written by another tool.
 import { readFileSync, writeFileSync } from "node:fs";
 import { afterAll, expect, test } from "vitest";
-import { type KeptToken, readTokenFile } from "../../../src/security/access/token-file.js";
+import { type StoredToken, readTokenFile } from "../../../src/security/access/token-file.js";
 import { newKey, readKeyFile } from "../../../src/security/encryption/key-file.js";
 import { TestTokens } from "../../support/tokens.js";
 
@@ -9,7 +9,7 @@ const tokens = new TestTokens();
 const file = `${tokens.file}.edited`;
 afterAll(() => tokens.remove());
 
-function readWith(fields: object): KeptToken | undefined {
+function readWith(fields: object): StoredToken | undefined {
   const [token] = readTokenFile(tokens.file);
   writeFileSync(file, JSON.stringify({ tokens: [{ ...token, ...fields }] }));
   return readTokenFile(file)[0];

@@ -28,27 +28,27 @@ function read(from: string): string {
 }
 
 test("logs each new reload error once, and keeps the previous content", () => {
-  const warned: string[] = [];
-  const log = { info: () => undefined, warn: (message: string) => void warned.push(message) };
+  const warnings: string[] = [];
+  const log = { info: () => undefined, warn: (message: string) => void warnings.push(message) };
   const watched = new WatchedFile({ file, read, log });
-  const lookTwice = (): void => {
+  const checkTwice = (): void => {
     // One failed check is not reported, because the file may be partly written.
-    watched.look();
-    watched.look();
+    watched.poll();
+    watched.poll();
   };
 
   rmSync(file);
-  lookTwice();
-  lookTwice();
-  expect(watched.trouble).toContain("it is gone");
+  checkTwice();
+  checkTwice();
+  expect(watched.problem).toContain("it is gone");
   writeFileSync(file, "half");
-  lookTwice();
-  expect(watched.trouble).toContain("it is half");
+  checkTwice();
+  expect(watched.problem).toContain("it is half");
   expect(watched.current).toBe("good");
-  expect(warned).toHaveLength(2);
+  expect(warnings).toHaveLength(2);
   writeFileSync(file, "good again");
-  watched.look();
+  watched.poll();
 
-  expect([watched.trouble, watched.current]).toEqual([undefined, "good again"]);
+  expect([watched.problem, watched.current]).toEqual([undefined, "good again"]);
   watched.close();
 });

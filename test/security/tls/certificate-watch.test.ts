@@ -1,38 +1,44 @@
 import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import type { Span } from "../../../src/security/tls/authority.js";
+import type { ValidityPeriod } from "../../../src/security/tls/authority.js";
 import { CertificateWatch } from "../../../src/security/tls/certificate-watch.js";
 import { TestCertificates } from "../../support/certificates.js";
 
 const NODE = { role: "node", id: "n1" } as const;
 const DAY_MS = 86_400_000;
 /** Long enough that only the test triggers a reload. */
-const lookMs = 2 ** 30;
+const pollIntervalMs = 2 ** 30;
 
-const span = (fromDays: number, toDays: number): Span => {
+const span = (fromDays: number, toDays: number): ValidityPeriod => {
   const nowMs = Date.now();
   return { fromMs: nowMs + fromDays * DAY_MS, toMs: nowMs + toDays * DAY_MS };
 };
 
 describe("the certificate of a process", () => {
   let certificates: TestCertificates;
-  const told: string[] = [];
+  const logged: string[] = [];
   const log = {
-    info: (line: string) => told.push(line),
-    warn: (line: string) => told.push(line),
-    error: (line: string) => told.push(line),
+    info: (line: string) => logged.push(line),
+    warn: (line: string) => logged.push(line),
+    error: (line: string) => logged.push(line),
   };
 
   beforeEach(async () => {
-    told.length = 0;
+    logged.length = 0;
     certificates = await TestCertificates.create("shop", [NODE]);
   });
 
   afterEach(() => certificates.remove());
 
-  const watch = (holder: ConstructorParameters<typeof CertificateWatch>[0]["holder"] = NODE) => {
-    const files = certificates.filesOf(holder);
-    return new CertificateWatch({ mesh: "shop", holder, files, log, lookMs });
+  const watch = (owner: ConstructorParameters<typeof CertificateWatch>[0]["owner"] = NODE) => {
+    const files = certificates.filesOf(owner);
+    return new CertificateWatch({
+      mesh: "shop",
+      owner,
+      files,
+      log,
+      checkIntervalMs: pollIntervalMs,
+    });
   };
 
   test("is reloaded when its files change, which is logged once", async () => {
@@ -41,14 +47,14 @@ describe("the certificate of a process", () => {
     let changes = 0;
     watched.onChange(() => (changes += 1));
 
-    watched.look();
+    watched.poll();
     await certificates.issue(NODE);
-    watched.look();
-    watched.look();
+    watched.poll();
+    watched.poll();
 
     expect(changes).toBe(1);
     expect(watched.current.fingerprint).not.toBe(before.fingerprint);
-    expect(told).toEqual([expect.stringContaining("reloaded ")]);
+    expect(logged).toEqual([expect.stringContaining("reloaded ")]);
   });
 
   test("is kept while the files do not match, which is reported if it persists", async () => {
@@ -60,17 +66,17 @@ describe("the certificate of a process", () => {
     await certificates.issue(NODE);
     const newKey = readFileSync(key);
     writeFileSync(key, oldKey);
-    watched.look();
-    expect(watched.trouble).toBeUndefined();
-    watched.look();
+    watched.poll();
+    expect(watched.problem).toBeUndefined();
+    watched.poll();
 
     expect(watched.current).toBe(before);
-    expect(watched.trouble).toContain(`${key} is not the key of ${certificate}`);
+    expect(watched.problem).toContain(`${key} is not the key of ${certificate}`);
 
     writeFileSync(key, newKey);
-    watched.look();
+    watched.poll();
 
-    expect(watched.trouble).toBeUndefined();
+    expect(watched.problem).toBeUndefined();
     expect(watched.current).not.toBe(before);
   });
 
@@ -81,22 +87,22 @@ describe("the certificate of a process", () => {
       (file: string) => writeFileSync(file, readFileSync(file, "utf8").slice(0, 200)),
       "contains no valid PEM certificate",
     ],
-  ])("is rejected at startup if it %s", (_what, spoil, words) => {
-    spoil(certificates.filesOf(NODE).certificate);
+  ])("is rejected at startup if it %s", (_label, corrupt, message) => {
+    corrupt(certificates.filesOf(NODE).certificate);
 
-    expect(() => watch()).toThrow(words);
+    expect(() => watch()).toThrow(message);
   });
 
   test("is rejected if it belongs to another node, mesh or CA", async () => {
     const other = await TestCertificates.create("shop", [NODE]);
     const files = certificates.filesOf(NODE);
     await certificates.issue({ role: "node", id: "n2" });
-    const ofN2 = certificates.filesOf({ role: "node", id: "n2" });
+    const n2Files = certificates.filesOf({ role: "node", id: "n2" });
 
-    expect(() => new CertificateWatch({ mesh: "shop", holder: NODE, files: ofN2 })).toThrow(
+    expect(() => new CertificateWatch({ mesh: "shop", owner: NODE, files: n2Files })).toThrow(
       "is the certificate of node n2 of mesh shop, not of node n1 of mesh shop",
     );
-    expect(() => new CertificateWatch({ mesh: "bank", holder: NODE, files })).toThrow(
+    expect(() => new CertificateWatch({ mesh: "bank", owner: NODE, files })).toThrow(
       'not of node n1 of mesh bank: create it with "taskmesh certs node n1 --config <file>", using a config with "mesh": "bank"',
     );
     copyFileSync(other.filesOf(NODE).ca, files.ca);
@@ -108,14 +114,14 @@ describe("the certificate of a process", () => {
     ["has expired", span(-10, -2), /expired on .*, 2 days ago: renew it/],
     ["is not valid yet", span(3, 90), /is not valid before .*, 3 days from now/],
     ["expires soon", span(-85, 5), /expires in 5 days, on .*: renew it/],
-  ])("that %s causes a warning", async (_what, when, words) => {
-    await certificates.issue(NODE, when);
+  ])("that %s causes a warning", async (_label, validity, message) => {
+    await certificates.issue(NODE, validity);
 
     const watched = watch();
 
-    expect(watched.trouble).toMatch(words);
-    expect(told).toEqual([expect.stringMatching(words)]);
-    watched.look();
-    expect(told).toHaveLength(1);
+    expect(watched.problem).toMatch(message);
+    expect(logged).toEqual([expect.stringMatching(message)]);
+    watched.poll();
+    expect(logged).toHaveLength(1);
   });
 });

@@ -5,10 +5,10 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { configSchema } from "../../../src/platform/config/schema.js";
-import type { Holder } from "../../../src/security/tls/certificate-files.js";
+import type { CertificateOwner } from "../../../src/security/tls/certificate-files.js";
 import { watchCertificates } from "../../../src/security/tls/certificate-watch.js";
 
-const NODE: Holder = { role: "node", id: "n1" };
+const NODE: CertificateOwner = { role: "node", id: "n1" };
 const CA = "basicConstraints=critical,CA:true";
 
 describe.skipIf(spawnSync("openssl", ["version"]).status !== 0)(
@@ -52,10 +52,10 @@ describe.skipIf(spawnSync("openssl", ["version"]).status !== 0)(
     }
 
     /** Returns the warnings that loading logs. */
-    function load(holder: Holder, setup: Setup): readonly string[] {
+    function load(subject: CertificateOwner, setup: Setup): readonly string[] {
       const { usage, issuer = "issuing", chain = [issuer], ca = ["root"], settings } = setup;
       issue("leaf", issuer, [
-        `subjectAltName=URI:taskmesh://shop/${holder.role}/n1`,
+        `subjectAltName=URI:taskmesh://shop/${subject.role}/n1`,
         usage === undefined ? "" : `extendedKeyUsage=${usage}`,
       ]);
       bundle("tls.crt", ["leaf", ...chain]);
@@ -63,8 +63,8 @@ describe.skipIf(spawnSync("openssl", ["version"]).status !== 0)(
       const tls = { folder, certificate: "tls.crt", key: "leaf.key" };
       const warn = vi.fn<(message: string) => void>();
       const config = configSchema.parse({ mesh: "shop", tls, ...settings });
-      const watch = watchCertificates(config, holder, { info: warn, warn, error: warn });
-      watch?.look();
+      const watch = watchCertificates(config, subject, { info: warn, warn, error: warn });
+      watch?.poll();
       watch?.close();
       return warn.mock.calls.flat();
     }

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { identityOf, identityUri, namesIn } from "../../../src/security/tls/identity.js";
+import { identityOf, identityUri, parseAltNames } from "../../../src/security/tls/identity.js";
 
 const identityIn = (subjectAltName: string) => identityOf({ subjectAltName });
 
@@ -20,14 +20,14 @@ describe("the identity in a certificate", () => {
     ["has an extra path segment after its name", "URI:taskmesh://shop/node/n1/n2"],
     ["has two identities", "URI:taskmesh://shop/node/n1, URI:taskmesh://shop/node/n2"],
     ["has another scheme", "URI:https://shop/node/n1"],
-  ])("is undefined if the certificate %s", (_why, names) => {
+  ])("is undefined if the certificate %s", (_label, names) => {
     expect(identityIn(names)).toBeUndefined();
   });
 
   test("is not taken from a URI inside another name, which Node.js quotes", () => {
     const hostile = 'DNS:"a, URI:taskmesh://shop/node/n1", URI:taskmesh://shop/client/eve';
 
-    expect(namesIn(hostile).map(({ kind }) => kind)).toEqual(["DNS", "URI"]);
+    expect(parseAltNames(hostile).map(({ kind }) => kind)).toEqual(["DNS", "URI"]);
     expect(identityIn(hostile)?.name).toBe("eve");
     expect(identityIn('DNS:"a", b, URI:taskmesh://shop/node/n1')).toBeUndefined();
   });

@@ -5,24 +5,27 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { STALLED } from "../../../src/contract/worker-protocol.js";
 import { ABORT_DELIVERY_MS } from "../../../src/worker/attempts/aborts-in-flight.js";
 import { PlaceEvents } from "../../../src/worker/attempts/handler-place.js";
-import { own } from "../../../src/worker/attempts/own-builtins.js";
+import { builtins } from "../../../src/worker/attempts/own-builtins.js";
 import { HostedAttempts } from "../../../src/worker/protocol/hosted-attempts.js";
 import { turns } from "../../support/queue-fixtures.js";
-import { assign, submit, workerBench } from "../../support/worker-bench.js";
-import { hostBench } from "../host-bench.js";
+import { assign, submit, workerHarness } from "../../support/worker-bench.js";
+import { hostHarness } from "../host-bench.js";
 
 /** A host that responds only when the test makes it. */
 class SilentHost extends HostedAttempts {
-  readonly hasFree = true;
-  readonly refusal = undefined;
+  readonly hasFreeSlot = true;
+  readonly rejection = undefined;
   close = () => Promise.resolve();
 }
 
 /** Replaces the delivery timeout with one that only the test can trigger. */
 function manualDeliveryTimeout() {
   const timeouts: (() => void)[] = [];
-  const { setTimeout } = own;
-  const spy = vi.spyOn(own, "setTimeout").mockImplementation(((fire: () => void, ms: number) => {
+  const { setTimeout } = builtins;
+  const spy = vi.spyOn(builtins, "setTimeout").mockImplementation(((
+    fire: () => void,
+    ms: number,
+  ) => {
     if (ms !== ABORT_DELIVERY_MS) return setTimeout(fire, ms);
     timeouts.push(fire);
     return undefined;
@@ -34,14 +37,14 @@ function manualDeliveryTimeout() {
 async function runningInHost(...taskIds: string[]) {
   const timeOut = manualDeliveryTimeout();
   const host = new SilentHost(() => undefined, new PlaceEvents());
-  const { agent, channel, grant, apply } = workerBench({ host });
+  const { agent, channel, grant, apply } = workerHarness({ host });
   onTestFinished(() => void agent.stop(0));
   agent.attached(channel);
   grant();
   apply(submit(...taskIds), ...taskIds.map((id) => assign(id)));
   await turns();
   const deliver = async (number: number) => {
-    host.take({ kind: "aborted", number });
+    host.handle({ kind: "aborted", number });
     await turns();
   };
   return { agent, channel, host, deliver, timeOut };
@@ -66,10 +69,12 @@ describe("a worker whose handlers run in a host", () => {
     agent.stalled();
     await deliver(2);
     agent.attached(channel);
-    expect(channel.told).toEqual([]);
+    expect(channel.summaries).toEqual([]);
 
     await deliver(1);
-    expect(channel.told).toEqual(["a", "b", "waiting"].map((id) => `${id} handedBack ${STALLED}`));
+    expect(channel.summaries).toEqual(
+      ["a", "b", "waiting"].map((id) => `${id} handedBack ${STALLED}`),
+    );
   });
 
   test("hands a task back during a drain only after its abort is delivered", async () => {
@@ -77,7 +82,7 @@ describe("a worker whose handlers run in a host", () => {
 
     await agent.drain(0);
     await turns();
-    expect(channel.told).toEqual([]);
+    expect(channel.summaries).toEqual([]);
 
     await deliver(1);
     expect(channel.sent).toMatchObject([{ taskId: "a", outcome: { $case: "handedBack" } }]);
@@ -87,10 +92,10 @@ describe("a worker whose handlers run in a host", () => {
     const { agent, channel, host } = await runningInHost("a", "b");
 
     agent.executor.abort("a", 1, "cancelled");
-    host.take({ kind: "report", number: 2, result: { kind: "result", json: "1" } });
+    host.handle({ kind: "report", number: 2, result: { kind: "result", json: "1" } });
     await turns();
 
-    expect(channel.told).toEqual(["b result"]);
+    expect(channel.summaries).toEqual(["b result"]);
   });
 
   test("hands a task back after a timeout if its handler blocks the host", async () => {
@@ -101,7 +106,7 @@ describe("a worker whose handlers run in a host", () => {
     timeOut();
     await turns();
 
-    expect(channel.told).toEqual([`a handedBack ${STALLED}`]);
+    expect(channel.summaries).toEqual([`a handedBack ${STALLED}`]);
   });
 });
 
@@ -120,16 +125,16 @@ test.each([
   ["a pool thread", "thread", "apart"],
 ] as const)("%s acknowledges an abort that its handler ignores", async (_, isolation, type) => {
   manualDeliveryTimeout();
-  const bench = await hostBench(HANDLERS, { isolation });
-  const { executor } = bench;
-  const releaseFile = join(bench.folder, "release");
-  const assignment = bench.start(type, { dataJson: JSON.stringify(releaseFile) });
-  await bench.running();
+  const harness = await hostHarness(HANDLERS, { isolation });
+  const { executor } = harness;
+  const releaseFile = join(harness.folder, "release");
+  const assignment = harness.start(type, { dataJson: JSON.stringify(releaseFile) });
+  await harness.running();
 
   executor.abort(assignment.taskId, assignment.fence, "cancelled");
   expect(executor.aborts.has(assignment)).toBe(true);
   await executor.aborts.delivered();
 
-  expect(executor.unreturned()).toEqual([assignment]);
+  expect(executor.possiblyRunning()).toEqual([assignment]);
   writeFileSync(releaseFile, "");
 });

@@ -12,10 +12,10 @@ const NO_TASK = Task.decode(new Uint8Array());
 const notCalled = (): never => {
   throw new Error("unexpected call");
 };
-const goingOn = (): AbortSignal => new AbortController().signal;
-const child = (more: Partial<ChildRequest> = {}): ChildRequest => ({
+const liveSignal = (): AbortSignal => new AbortController().signal;
+const child = (overrides: Partial<ChildRequest> = {}): ChildRequest => ({
   ...{ kind: "submit", type: "resize", dataJson: "1", optionsJson: "{}", child: "#1" },
-  ...more,
+  ...overrides,
 });
 
 const NO_ACCESS: MeshAccess = {
@@ -28,87 +28,91 @@ const NO_ACCESS: MeshAccess = {
 };
 
 /** A fake mesh that fails with each of `rejections` in turn, and then accepts every submission. */
-function taking(...rejections: QueueError[]) {
-  const taken: SubmitTaskRequest[] = [];
+function fakeMesh(...rejections: QueueError[]) {
+  const submitted: SubmitTaskRequest[] = [];
   const submit: MeshAccess["submit"] = (request) => {
-    taken.push(request);
-    const refusal = rejections.shift();
-    if (refusal !== undefined) return Promise.reject(refusal);
+    submitted.push(request);
+    const rejection = rejections.shift();
+    if (rejection !== undefined) return Promise.reject(rejection);
     return Promise.resolve({ task: { ...NO_TASK, id: request.id }, created: true, index: 1 });
   };
-  return { taken, calls: new HandlerCalls({ ...NO_ACCESS, submit }) };
+  return { taken: submitted, calls: new HandlerCalls({ ...NO_ACCESS, submit }) };
 }
 
 describe("a child", () => {
   test("has the same id in every attempt, distinct from its siblings and other parents' children", async () => {
-    const { taken, calls } = taking();
+    const { taken: submitted, calls } = fakeMesh();
     const parent = ulid();
 
     for (const fence of [5, 9]) {
-      await calls.answer(assignmentOf("p", { taskId: parent, fence }), child(), goingOn());
+      await calls.handle(assignmentOf("p", { taskId: parent, fence }), child(), liveSignal());
     }
     const others = [child({ child: "#2" }), child({ child: "key 1" }), child({ type: "crop" })];
     for (const other of others) {
-      await calls.answer(assignmentOf("p", { taskId: parent }), other, goingOn());
+      await calls.handle(assignmentOf("p", { taskId: parent }), other, liveSignal());
     }
-    await calls.answer(assignmentOf("p", { taskId: ulid() }), child(), goingOn());
+    await calls.handle(assignmentOf("p", { taskId: ulid() }), child(), liveSignal());
 
-    const ids = taken.map(({ id }) => id);
+    const ids = submitted.map(({ id }) => id);
     expect(ids[0]).toBe(ids[1]);
     expect(new Set(ids).size).toBe(5);
     expect(ids.every((id) => isUlid(id))).toBe(true);
-    expect(taken[0]).toMatchObject({ parent, type: "resize", data: "1" });
+    expect(submitted[0]).toMatchObject({ parent, type: "resize", data: "1" });
   });
 
   test("is traced under its parent's attempt and keeps its options", async () => {
-    const { taken, calls } = taking();
+    const { taken: submitted, calls } = fakeMesh();
     const traceId = "0af7651916cd43dd8448eb211c80319c";
     const traceparent = `00-${traceId}-b7ad6b7169203331-01`;
     const runAt = "2030-01-31T12:00:00.000Z";
 
-    const asked = child({ optionsJson: JSON.stringify({ runAt, queue: "images" }) });
-    await calls.answer(assignmentOf("p", { taskId: ulid(), traceparent }), asked, goingOn());
+    const request = child({ optionsJson: JSON.stringify({ runAt, queue: "images" }) });
+    await calls.handle(assignmentOf("p", { taskId: ulid(), traceparent }), request, liveSignal());
 
-    expect(taken[0]).toMatchObject({ runAtMs: Date.parse(runAt), queue: "images" });
-    expect(taken[0]?.traceparent).toMatch(new RegExp(`^00-${traceId}-(?!b7ad6b7169203331)`));
+    expect(submitted[0]).toMatchObject({ runAtMs: Date.parse(runAt), queue: "images" });
+    expect(submitted[0]?.traceparent).toMatch(new RegExp(`^00-${traceId}-(?!b7ad6b7169203331)`));
   });
 
   test("inherits the tracestate of its parent", async () => {
-    const { taken, calls } = taking();
+    const { taken: submitted, calls } = fakeMesh();
     const traceparent = `00-${"a".repeat(32)}-b7ad6b7169203331-01`;
 
-    await calls.answer(
+    await calls.handle(
       assignmentOf("p", { taskId: ulid(), traceparent, tracestate: "a=1" }),
       child(),
-      goingOn(),
+      liveSignal(),
     );
 
-    expect(taken[0]?.tracestate).toBe("a=1");
+    expect(submitted[0]?.tracestate).toBe("a=1");
   });
 
   test.each([{ runAt: new Date("soon") }, { delayMs: Number.NaN }])(
     "is rejected, not run immediately, with %o",
     async (options) => {
-      const asked = child({ optionsJson: JSON.stringify(options) });
+      const request = child({ optionsJson: JSON.stringify(options) });
 
-      const answer = await taking().calls.answer(
+      const response = await fakeMesh().calls.handle(
         assignmentOf("p", { taskId: ulid() }),
-        asked,
-        goingOn(),
+        request,
+        liveSignal(),
       );
 
-      expect(answer).toMatchObject({ kind: "refused", field: Object.keys(options)[0] });
+      expect(response).toMatchObject({ kind: "refused", field: Object.keys(options)[0] });
     },
   );
 
   test("is resent with the same id while there is no leader", async () => {
-    const { taken, calls } = taking(new QueueError("no_leader", "none"));
+    const { taken: submitted, calls } = fakeMesh(new QueueError("no_leader", "none"));
 
-    const answer = await calls.answer(assignmentOf("p", { taskId: ulid() }), child(), goingOn());
+    const response = await calls.handle(
+      assignmentOf("p", { taskId: ulid() }),
+      child(),
+      liveSignal(),
+    );
 
-    expect(taken).toHaveLength(2);
-    expect(answer).toEqual({ kind: "submitted", id: taken[0]?.id });
-    expect(taken[1]?.id).toBe(taken[0]?.id);
+    expect(submitted).toHaveLength(2);
+    expect(response).toEqual({ kind: "submitted", id: submitted[0]?.id });
+    expect(submitted[1]?.id).toBe(submitted[0]?.id);
   });
 
   test("is looked up by its identity, and counts as missing if it cannot be read", async () => {
@@ -125,37 +129,47 @@ describe("a child", () => {
     };
     const calls = new HandlerCalls({ ...NO_ACCESS, get });
     const parent = assignmentOf("p", { taskId: ulid() });
-    const asked = { kind: "existing", type: "resize", children: ["#1", "#2", "#3", "#4"] } as const;
+    const request = {
+      kind: "existing",
+      type: "resize",
+      children: ["#1", "#2", "#3", "#4"],
+    } as const;
 
-    expect(await calls.answer(parent, asked, goingOn())).toEqual({
+    expect(await calls.handle(parent, request, liveSignal())).toEqual({
       kind: "existing",
       children: [{ digest: shortDigest("1"), createdAtMs: 7 }, null, null, null],
     });
-    expect(await calls.answer(parent, child({ exists: true }), goingOn())).toHaveProperty(
+    expect(await calls.handle(parent, child({ exists: true }), liveSignal())).toHaveProperty(
       "id",
       ids[0],
     );
   });
 
   test("that finished and was removed is not created again", async () => {
-    const { taken, calls } = taking(new QueueError("gone", "removed since"));
+    const { taken: submitted, calls } = fakeMesh(new QueueError("gone", "removed since"));
 
-    const answer = await calls.answer(assignmentOf("p", { taskId: ulid() }), child(), goingOn());
+    const response = await calls.handle(
+      assignmentOf("p", { taskId: ulid() }),
+      child(),
+      liveSignal(),
+    );
 
-    expect(answer).toEqual({ kind: "submitted", id: taken[0]?.id });
-    expect(taken).toHaveLength(1);
+    expect(response).toEqual({ kind: "submitted", id: submitted[0]?.id });
+    expect(submitted).toHaveLength(1);
   });
 
   test("is rejected with the invalid field's name, locally if possible", async () => {
-    const { taken, calls } = taking(new QueueError("unknown_type", "no", { field: "type" }));
+    const { taken: submitted, calls } = fakeMesh(
+      new QueueError("unknown_type", "no", { field: "type" }),
+    );
     const task = assignmentOf("p", { taskId: ulid() });
 
-    const unknown = await calls.answer(task, child(), goingOn());
-    const wrong = await calls.answer(task, child({ optionsJson: '{"queue":1}' }), goingOn());
+    const unknown = await calls.handle(task, child(), liveSignal());
+    const invalid = await calls.handle(task, child({ optionsJson: '{"queue":1}' }), liveSignal());
 
     expect(unknown).toMatchObject({ kind: "refused", code: "unknown_type", field: "type" });
-    expect(wrong).toMatchObject({ kind: "refused", code: "invalid_field", field: "queue" });
-    expect(taken).toHaveLength(1);
+    expect(invalid).toMatchObject({ kind: "refused", code: "invalid_field", field: "queue" });
+    expect(submitted).toHaveLength(1);
   });
 });
 
@@ -174,9 +188,9 @@ test("results follow the order of after, are limited to 4 MiB and mark removed t
   });
   const task = assignmentOf("p", { fence: 8, after: ["a", "gone", "b", "c"] });
 
-  const answer = await calls.answer(task, { kind: "results" }, goingOn());
+  const response = await calls.handle(task, { kind: "results" }, liveSignal());
 
-  expect(answer).toEqual({
+  expect(response).toEqual({
     kind: "results",
     results: [
       { id: "a", status: "completed", resultJson: result, isLeftOut: false },

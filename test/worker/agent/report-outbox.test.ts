@@ -7,7 +7,7 @@ import { runningTask } from "../../support/queue-fixtures.js";
 
 function setUp() {
   const reports: TaskReport[] = [];
-  const outbox = new ReportOutbox((some) => reports.push(...some));
+  const outbox = new ReportOutbox((batch) => reports.push(...batch));
   const add = (taskId: string, length: number) => {
     const outcome = { $case: "result", value: "x".repeat(length) } as const;
     outbox.add({ taskId, fence: 1, startedAtMs: 0, finishedAtMs: 0, outcome });

@@ -10,62 +10,68 @@ afterEach(() => {
   for (const watch of watches.splice(0)) watch.stop();
 });
 
-function bench() {
+function setUp() {
   const clock = { ms: 0 };
   const counted: number[] = [];
   const watch = new StallWatch({
     monotonicMs: () => clock.ms,
-    countedMs: COUNTED_MS,
-    onCounted: (stallMs) => counted.push(stallMs),
+    thresholdMs: COUNTED_MS,
+    onThresholdExceeded: (stallMs) => counted.push(stallMs),
   });
   watches.push(watch);
-  const told: string[] = [];
-  watch.onStall(500, (stallMs) => told.push(`doubt ${stallMs}`));
-  watch.onStall(COUNTED_MS, (stallMs) => told.push(`give up ${stallMs}`));
+  const notifications: string[] = [];
+  watch.onStall(500, (stallMs) => notifications.push(`doubt ${stallMs}`));
+  watch.onStall(COUNTED_MS, (stallMs) => notifications.push(`give up ${stallMs}`));
   watch.start();
-  return { watch, clock, counted, told };
+  return { watch, clock, counted, told: notifications };
 }
 
 describe("StallWatch", () => {
   test("notifies listeners in order of their thresholds, and counts long stalls", () => {
-    const { watch, clock, counted, told } = bench();
+    const { watch, clock, counted, told: notifications } = setUp();
 
     for (const passedMs of [100, 501, 2_001, 500, 3_000]) {
       clock.ms += passedMs;
-      watch.look();
+      watch.check();
     }
 
-    expect(told).toEqual(["doubt 501", "doubt 2001", "give up 2001", "doubt 3000", "give up 3000"]);
+    expect(notifications).toEqual([
+      "doubt 501",
+      "doubt 2001",
+      "give up 2001",
+      "doubt 3000",
+      "give up 3000",
+    ]);
     expect(counted).toEqual([2_001, 3_000]);
     expect(watch.counts()).toEqual({ stalls: 2, longestStallMs: 3_000 });
   });
 
   test("reports a stall only once", () => {
-    const { watch, clock, told } = bench();
+    const { watch, clock, told: notifications } = setUp();
 
     clock.ms += 600;
-    watch.look();
-    watch.look();
+    watch.check();
+    watch.check();
 
-    expect(told).toEqual(["doubt 600"]);
+    expect(notifications).toEqual(["doubt 600"]);
   });
 
   test("detects nothing after it is stopped", () => {
-    const { watch, clock, told } = bench();
+    const { watch, clock, told: notifications } = setUp();
 
     watch.stop();
     clock.ms += 10_000;
-    watch.look();
+    watch.check();
 
-    expect(told).toEqual([]);
+    expect(notifications).toEqual([]);
   });
 
   test("detects a stall automatically in the next event loop turn", async () => {
     const order: string[] = [];
     const watch = new StallWatch({
       monotonicMs: () => performance.now(),
-      countedMs: 400,
-      onCounted: () => order.push("stall"),
+      thresholdMs: 400,
+      onThresholdExceeded: () => order.push("stall"),
     });
     watches.push(watch);
     await nextTurn();

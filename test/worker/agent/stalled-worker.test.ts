@@ -2,7 +2,7 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { STALLED } from "../../../src/contract/worker-protocol.js";
 import { turns } from "../../support/queue-fixtures.js";
-import { assign, LEASE_MS, submit, workerBench } from "../../support/worker-bench.js";
+import { assign, LEASE_MS, submit, workerHarness } from "../../support/worker-bench.js";
 
 describe("a node's worker after an event loop stall", () => {
   beforeEach(() => {
@@ -13,7 +13,7 @@ describe("a node's worker after an event loop stall", () => {
   });
 
   test("hands back its tasks, regardless of earlier lease grants", async () => {
-    const { agent, apply, contexts, started, channel, grant } = workerBench();
+    const { agent, apply, contexts, started, channel, grant } = workerHarness();
     agent.attached(channel);
     grant();
     apply(submit("a", "b"), assign("a"));
@@ -25,12 +25,12 @@ describe("a node's worker after an event loop stall", () => {
     await turns();
 
     expect(contexts.get("a")?.signal.aborted).toBe(true);
-    expect(channel.told).toEqual([`a handedBack ${STALLED}`]);
+    expect(channel.summaries).toEqual([`a handedBack ${STALLED}`]);
     expect(started).toEqual(["a"]);
   });
 
   test("reports a result without waiting for a new lease", async () => {
-    const { agent, apply, finish, channel, grant, stall } = workerBench();
+    const { agent, apply, finish, channel, grant, stall } = workerHarness();
     agent.attached(channel);
     grant();
     apply(submit("a"), assign("a"));
@@ -40,11 +40,11 @@ describe("a node's worker after an event loop stall", () => {
     finish.get("a")?.(1);
     await turns();
 
-    expect(channel.told).toEqual(["a result"]);
+    expect(channel.summaries).toEqual(["a result"]);
   });
 
   test("reports a result that came after the lease expired, unless the handler saw the signal", async () => {
-    const { agent, apply, finish, contexts, channel, grant, pass } = workerBench();
+    const { agent, apply, finish, contexts, channel, grant, pass } = workerHarness();
     agent.attached(channel);
     grant();
     apply(submit("a", "b"), assign("a"), assign("b"));
@@ -58,11 +58,11 @@ describe("a node's worker after an event loop stall", () => {
     await turns();
     agent.attached(channel);
 
-    expect(channel.told.sort()).toEqual(["a result", "b handedBack the lease was lost"]);
+    expect(channel.summaries.sort()).toEqual(["a result", "b handedBack the lease was lost"]);
   });
 
   test("does not start a second handler if the first blocked the loop past the lease", async () => {
-    const { clock, agent, apply, started, channel, grant, blockMs } = workerBench();
+    const { clock, agent, apply, started, channel, grant, blockMs } = workerHarness();
     blockMs.set("a", LEASE_MS);
     agent.attached(channel);
     grant();
@@ -72,7 +72,7 @@ describe("a node's worker after an event loop stall", () => {
 
     expect(started).toEqual(["a"]);
     expect(clock.ms).toBe(10_000 + LEASE_MS);
-    expect(new Set(channel.told)).toEqual(
+    expect(new Set(channel.summaries)).toEqual(
       new Set(["a handedBack the lease was lost", "b handedBack the lease was lost"]),
     );
   });
@@ -87,7 +87,7 @@ describe("a node's worker whose lease is revoked", () => {
   });
 
   test("aborts its handlers before it confirms, and returns all reports", async () => {
-    const { agent, apply, contexts, finish, channel, grant } = workerBench();
+    const { agent, apply, contexts, finish, channel, grant } = workerHarness();
     agent.attached(channel);
     grant();
     apply(submit("a", "b"), assign("a"), assign("b"));
@@ -106,7 +106,7 @@ describe("a node's worker whose lease is revoked", () => {
   });
 
   test("never starts tasks assigned before the revocation, even with a new lease", async () => {
-    const { agent, apply, started, channel, grant, pass } = workerBench();
+    const { agent, apply, started, channel, grant, pass } = workerHarness();
     agent.attached(channel);
     grant();
 

@@ -9,8 +9,8 @@ import {
 import { StartPermit } from "../../../src/worker/agent/start-permit.js";
 import { Attempt } from "../../../src/worker/attempts/attempt.js";
 import type { TaskHandler } from "../../../src/worker/attempts/handler.js";
-import { hostBench } from "../host-bench.js";
-import { assignmentOf, benchWith, deferred, turns } from "../support.js";
+import { hostHarness } from "../host-bench.js";
+import { assignmentOf, harnessWith, deferred, turns } from "../support.js";
 
 afterEach(() => {
   vi.useRealTimers();
@@ -27,38 +27,41 @@ test.each([
 ] as const)(
   "in %s, tasks wait for a permit, and only recalled ones are returned",
   async (_, isolation, type) => {
-    const bench = await hostBench(HANDLERS, { isolation });
-    const { executor, host } = bench;
-    await vi.waitFor(() => expect(host.hasFree).toBe(true));
+    const harness = await hostHarness(HANDLERS, { isolation });
+    const { executor, host } = harness;
+    await vi.waitFor(() => expect(host.hasFreeSlot).toBe(true));
     const lapsed = deferred();
     // The permit lapses after the executor has checked it, and before the host receives the attempt.
-    const handOver = vi.spyOn(Attempt.prototype, "start").mockImplementation(function (
+    const startSpy = vi.spyOn(Attempt.prototype, "start").mockImplementation(function (
       this: Attempt,
     ) {
-      handOver.mockRestore();
+      startSpy.mockRestore();
       executor.permit(0);
       this.start();
       lapsed.resolve(undefined);
     });
-    onTestFinished(() => handOver.mockRestore());
-    bench.start(type, { taskId: "recalled" });
-    bench.start(type, { taskId: "kept" });
+    onTestFinished(() => startSpy.mockRestore());
+    harness.start(type, { taskId: "recalled" });
+    harness.start(type, { taskId: "kept" });
     await lapsed.promise;
     expect(executor.counts()).toMatchObject({ running: 1, waiting: 1 });
 
     await executor.recall(({ taskId }) => taskId === "recalled");
     executor.permit(Infinity);
 
-    expect(await bench.ended("recalled")).toEqual({ $case: "handedBack", value: UNSTARTED });
-    expect(await bench.ended("kept")).toEqual({ $case: "result", value: '"ran"' });
-    expect(bench.progress).toEqual([1]);
+    expect(await harness.waitForOutcome("recalled")).toEqual({
+      $case: "handedBack",
+      value: UNSTARTED,
+    });
+    expect(await harness.waitForOutcome("kept")).toEqual({ $case: "result", value: '"ran"' });
+    expect(harness.progress).toEqual([1]);
   },
 );
 
 test("a distant worker requests a longer permit, and one that stalled once does not", () => {
   const permit = new StartPermit();
   const needed = [5_000, 0, 1_000, 1_000, 60_000, 60_000].map((roundTripMs) => {
-    permit.granted({ recallIndex: 0 }, 0, roundTripMs);
+    permit.recordGrant({ recallIndex: 0 }, 0, roundTripMs);
     return permit.neededMs;
   });
 
@@ -68,9 +71,12 @@ test("a distant worker requests a longer permit, and one that stalled once does 
 test("an older leader limits and recalls only prefetched tasks", () => {
   const permit = new StartPermit();
   permit.recall({ recallIndex: 9 });
-  permit.granted({ recallIndex: 9 }, 0, 0);
+  permit.recordGrant({ recallIndex: 9 }, 0, 0);
 
-  expect([permit.untilMs, permit.isRecalled({ taskId: "a", fence: 1 })]).toEqual([Infinity, false]);
+  expect([permit.expiresAtMs, permit.isRecalled({ taskId: "a", fence: 1 })]).toEqual([
+    Infinity,
+    false,
+  ]);
 });
 
 describe("a timeout in an ordered key", () => {
@@ -82,7 +88,7 @@ describe("a timeout in an ordered key", () => {
       signals.push(signal);
       return returned.promise;
     };
-    const { executor, reports } = benchWith({ stubborn });
+    const { executor, reports } = harnessWith({ stubborn });
     executor.run(assignmentOf("stubborn", { timeoutMs: 100, hasOrderedKey: true }));
     await turns();
     await vi.advanceTimersByTimeAsync(100 + KEY_HOLD_MS - 1);

@@ -11,7 +11,7 @@ import {
   FakeChannel,
   LEASE_MS,
   submit,
-  workerBench,
+  workerHarness,
 } from "../../support/worker-bench.js";
 
 describe("a node's worker", () => {
@@ -23,7 +23,7 @@ describe("a node's worker", () => {
   });
 
   test("starts assigned tasks only once it holds a lease", async () => {
-    const { agent, apply, started, channel, grant } = workerBench();
+    const { agent, apply, started, channel, grant } = workerHarness();
     apply(submit("a"), assign("a"));
     await turns();
     expect(started).toEqual([]);
@@ -36,7 +36,7 @@ describe("a node's worker", () => {
   });
 
   test("does not run another node's tasks", async () => {
-    const { agent, apply, started, channel, grant } = workerBench();
+    const { agent, apply, started, channel, grant } = workerHarness();
     agent.attached(channel);
     grant();
 
@@ -47,7 +47,7 @@ describe("a node's worker", () => {
   });
 
   test("never starts a task that was cancelled before the lease arrived", async () => {
-    const { agent, apply, started, channel, grant } = workerBench();
+    const { agent, apply, started, channel, grant } = workerHarness();
     apply(submit("a"), assign("a"));
     apply(cancel("a"));
 
@@ -59,7 +59,7 @@ describe("a node's worker", () => {
   });
 
   test("aborts its handlers and hands the tasks back when the lease expires", async () => {
-    const { agent, apply, contexts, channel, grant, pass } = workerBench();
+    const { agent, apply, contexts, channel, grant, pass } = workerHarness();
     agent.attached(channel);
     grant();
     apply(submit("a"), assign("a"));
@@ -68,38 +68,38 @@ describe("a node's worker", () => {
     await pass(LEASE_MS);
 
     expect(contexts.get("a")?.signal.aborted).toBe(true);
-    expect(channel.told).toEqual(["a handedBack the lease was lost"]);
+    expect(channel.summaries).toEqual(["a handedBack the lease was lost"]);
   });
 
   test("aborts before the leader reassigns its tasks, even if the grant arrived late", async () => {
     // The leader's grant arrives 300 ms after the keepalive was sent.
-    const { agent, clock, apply, contexts, channel, pass } = workerBench();
+    const { agent, clock, apply, contexts, channel, pass } = workerHarness();
     const leader = new WorkerDirectory(LEASE_MS, clock.ms - 10_000, 500);
     agent.attached(channel);
     const sequence = channel.keepalives.at(-1) ?? 0;
     apply(submit("a"), assign("a"));
     await pass(200);
     leader.attach(workerHello("n1"), 0, clock.ms);
-    leader.granted("n1", clock.ms);
+    leader.recordGrant("n1", clock.ms);
     await pass(100);
     agent.leaseGranted({ sequence, leaseMs: LEASE_MS, term: 1, index: 0 });
     await turns();
 
     // No further messages arrive.
-    const gaveUp: number[] = [];
-    const givenAway: number[] = [];
+    const abortedAtMs: number[] = [];
+    const reassignedAtMs: number[] = [];
     for (let waited = 0; waited < 3 * LEASE_MS; waited += 10) {
       await pass(10);
-      if (contexts.get("a")?.signal.aborted === true) gaveUp.push(clock.ms);
-      if (leader.isLost("n1", clock.ms)) givenAway.push(clock.ms);
+      if (contexts.get("a")?.signal.aborted === true) abortedAtMs.push(clock.ms);
+      if (leader.isLost("n1", clock.ms)) reassignedAtMs.push(clock.ms);
     }
 
-    expect(gaveUp[0]).toBeLessThan(givenAway[0] ?? 0);
+    expect(abortedAtMs[0]).toBeLessThan(reassignedAtMs[0] ?? 0);
   });
 
   test("does not start tasks assigned between a lease's expiry and the next grant", async () => {
     // A frozen node learns of its assignments late, when they may already have been reassigned.
-    const { agent, apply, started, channel, grant, pass } = workerBench();
+    const { agent, apply, started, channel, grant, pass } = workerHarness();
     agent.attached(channel);
     grant();
     await pass(LEASE_MS);
@@ -111,14 +111,14 @@ describe("a node's worker", () => {
     await turns();
 
     expect(started).toEqual(["c"]);
-    expect(channel.told).toEqual([
+    expect(channel.summaries).toEqual([
       "a handedBack the lease had run out",
       "b handedBack the lease had run out",
     ]);
   });
 
   test("starts tasks assigned before a lease renewal", async () => {
-    const { agent, apply, started, channel, grant, pass } = workerBench();
+    const { agent, apply, started, channel, grant, pass } = workerHarness();
     agent.attached(channel);
     grant();
     await pass(LEASE_MS / 2);
@@ -131,7 +131,7 @@ describe("a node's worker", () => {
   });
 
   test("hands back tasks assigned before it restarted", async () => {
-    const { agent, apply, started, channel, grant } = workerBench({ bornAtIndex: 2 });
+    const { agent, apply, started, channel, grant } = workerHarness({ startupIndex: 2 });
     apply(submit("a", "b"), assign("a"));
     apply(assign("b"));
     agent.attached(channel);
@@ -140,23 +140,23 @@ describe("a node's worker", () => {
     await turns();
 
     expect(started).toEqual(["c"]);
-    expect(new Set(channel.told)).toEqual(
+    expect(new Set(channel.summaries)).toEqual(
       new Set([`a handedBack ${RESTARTED}`, `b handedBack ${RESTARTED}`]),
     );
   });
 
   test("does not report tasks that the replayed log has already finished", async () => {
-    const { agent, apply, channel } = workerBench({ bornAtIndex: 2 });
+    const { agent, apply, channel } = workerHarness({ startupIndex: 2 });
     agent.attached(channel);
     apply(submit("a"), assign("a"));
     apply(completed("a", 1));
     await turns();
 
-    expect(channel.told).toEqual([]);
+    expect(channel.summaries).toEqual([]);
   });
 
   test("fetches an uncached definition, and retries while Redis is down", async () => {
-    const { agent, apply, started, channel, grant, redis, pass } = workerBench();
+    const { agent, apply, started, channel, grant, redis, pass } = workerHarness();
     redis.down = true;
     agent.attached(channel);
     grant();
@@ -176,7 +176,7 @@ describe("a node's worker", () => {
   });
 
   test("resends its report to each new leader until the log records it", async () => {
-    const { agent, apply, finish, channel, grant } = workerBench();
+    const { agent, apply, finish, channel, grant } = workerHarness();
     agent.attached(channel);
     grant();
     const fence = apply(submit("a"), assign("a"));
@@ -186,7 +186,7 @@ describe("a node's worker", () => {
     agent.detached(channel);
     finish.get("a")?.(1);
     await turns();
-    expect(channel.told).toEqual([]);
+    expect(channel.summaries).toEqual([]);
     const second = new FakeChannel();
     const third = new FakeChannel();
     agent.attached(second);
@@ -199,13 +199,13 @@ describe("a node's worker", () => {
     agent.attached(fourth);
     await turns();
 
-    expect(second.told).toEqual(["a result"]);
-    expect(third.told).toEqual(["a result"]);
-    expect(fourth.told).toEqual([]);
+    expect(second.summaries).toEqual(["a result"]);
+    expect(third.summaries).toEqual(["a result"]);
+    expect(fourth.summaries).toEqual([]);
   });
 
   test("aborts a cancelled handler and sends no report for it", async () => {
-    const { agent, apply, contexts, channel, grant } = workerBench();
+    const { agent, apply, contexts, channel, grant } = workerHarness();
     agent.attached(channel);
     grant();
     apply(submit("a"), assign("a"));
@@ -215,18 +215,18 @@ describe("a node's worker", () => {
     await turns();
 
     expect(contexts.get("a")?.signal.aborted).toBe(true);
-    expect(channel.told).toEqual([]);
+    expect(channel.summaries).toEqual([]);
   });
 
   test("hands back unstarted tasks when it stops, and leaks no timer", async () => {
-    const { agent, apply, channel, pass } = workerBench();
+    const { agent, apply, channel, pass } = workerHarness();
     agent.attached(channel);
     const fence = apply(submit("a"), assign("a"));
     await turns();
 
     const stopped = agent.stop(100);
     await turns();
-    expect(channel.told).toEqual(["a handedBack the node is stopping"]);
+    expect(channel.summaries).toEqual(["a handedBack the node is stopping"]);
     apply(completed("a", fence));
     await stopped;
     await pass(0);
@@ -235,7 +235,7 @@ describe("a node's worker", () => {
   });
 
   test("aborts removed tasks and starts new ones when a snapshot replaces the table", async () => {
-    const { agent, machine, apply, started, contexts, redis, channel, grant } = workerBench();
+    const { agent, machine, apply, started, contexts, redis, channel, grant } = workerHarness();
     agent.attached(channel);
     grant();
     apply(submit("gone", "kept"));
@@ -244,13 +244,13 @@ describe("a node's worker", () => {
     expect(started).toEqual(["gone", "kept"]);
     for (const id of ["new", "older"]) redis.definitions.set(id, taskDefinition(id));
     const { assignment } = runningTask("new", 0);
-    const ours = { nodeId: "n1", assignedAtMs: 1 };
+    const onThisNode = { nodeId: "n1", assignedAtMs: 1 };
 
     machine.table.restore([
-      { ...ours, fence, assignment: { ...assignment, taskId: "kept" } },
-      { ...ours, fence: 3, assignment: { ...assignment, taskId: "older" } },
-      { ...ours, fence: 9, assignment },
-      { ...ours, nodeId: "n2", fence: 9, assignment: { ...assignment, taskId: "gone" } },
+      { ...onThisNode, fence, assignment: { ...assignment, taskId: "kept" } },
+      { ...onThisNode, fence: 3, assignment: { ...assignment, taskId: "older" } },
+      { ...onThisNode, fence: 9, assignment },
+      { ...onThisNode, nodeId: "n2", fence: 9, assignment: { ...assignment, taskId: "gone" } },
     ]);
     agent.restored(3);
     await turns(5);
@@ -258,6 +258,6 @@ describe("a node's worker", () => {
     expect(contexts.get("gone")?.signal.aborted).toBe(true);
     expect(contexts.get("kept")?.signal.aborted).toBe(false);
     expect(started).toEqual(["gone", "kept", "new"]);
-    expect(channel.told).toEqual([`older handedBack ${RESTARTED}`]);
+    expect(channel.summaries).toEqual([`older handedBack ${RESTARTED}`]);
   });
 });

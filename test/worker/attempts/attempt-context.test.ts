@@ -4,7 +4,7 @@ import { runInNewContext } from "node:vm";
 import { describe, expect, test } from "vitest";
 import { AttemptContext } from "../../../src/worker/attempts/attempt-context.js";
 import type { HandlerContext } from "../../../src/worker/attempts/handler.js";
-import { NOT_ASKED_ANY_MORE } from "../../../src/worker/attempts/mesh-requests.js";
+import { ABORTED_RESPONSE } from "../../../src/worker/attempts/mesh-requests.js";
 import { StopOrder } from "../../../src/worker/attempts/stop-order.js";
 import { assignmentOf } from "../support.js";
 
@@ -14,11 +14,11 @@ describe("the context of a handler", () => {
     ["after it is spread into another object", (context) => ({ ...context })],
     ["through inheritance", (context) => Object.create(context) as HandlerContext],
     ["through a proxy", (context) => new Proxy(context, {})],
-  ])("exposes its signal %s", (_, wrapped) => {
+  ])("exposes its signal %s", (_, wrap) => {
     const order = new StopOrder();
-    const { signal } = wrapped(contextOf(order));
+    const { signal } = wrap(contextOf(order));
 
-    order.give("cancelled");
+    order.request("cancelled");
 
     expect(signal.reason).toMatchObject({ reason: "cancelled" });
   });
@@ -41,7 +41,7 @@ function contextOf(order: StopOrder): HandlerContext {
   const listener = {
     progress: () => undefined,
     line: () => undefined,
-    ask: () => Promise.resolve(NOT_ASKED_ANY_MORE),
+    sendRequest: () => Promise.resolve(ABORTED_RESPONSE),
   };
   const assignment = assignmentOf("test");
   return new AttemptContext({ assignment, order, listener, nowMs: Date.now }).context;

@@ -24,8 +24,17 @@ async function runBuiltin(
     throw new Error("no built-in submits tasks");
   };
   const results = (): Promise<[]> => Promise.resolve([]);
-  const own = { signal, fence: 7, attempt, progress, log: silentLog, retryAfter, submit, results };
-  return await handler(task, { ...fakeContext(), ...own });
+  const overrides = {
+    signal,
+    fence: 7,
+    attempt,
+    progress,
+    log: silentLog,
+    retryAfter,
+    submit,
+    results,
+  };
+  return await handler(task, { ...fakeContext(), ...overrides });
 }
 
 describe("built-in handlers", () => {
@@ -58,10 +67,10 @@ describe("built-in handlers", () => {
 
   test("cpu yields to the event loop between slices", async () => {
     let turns = 0;
-    let over = false;
+    let isDone = false;
     const count = (): void => {
       turns += 1;
-      if (!over) setImmediate(count);
+      if (!isDone) setImmediate(count);
     };
     setImmediate(count);
     const turnsAtSlices: number[] = [];
@@ -69,7 +78,7 @@ describe("built-in handlers", () => {
       turnsAtSlices.push(turns);
     };
     await runBuiltin("cpu", { ms: 200 }, { progress });
-    over = true;
+    isDone = true;
     expect(turnsAtSlices.length).toBeGreaterThan(1);
     for (const [slice, turn] of turnsAtSlices.entries()) {
       expect(turn).toBeGreaterThan(turnsAtSlices[slice - 1] ?? -1);

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { AttemptContext } from "../../../src/worker/attempts/attempt-context.js";
-import { type MeshAnswer, NOT_ASKED_ANY_MORE } from "../../../src/worker/attempts/mesh-requests.js";
+import { type MeshResponse, ABORTED_RESPONSE } from "../../../src/worker/attempts/mesh-requests.js";
 import { StopOrder } from "../../../src/worker/attempts/stop-order.js";
 import { loadUserTypes } from "../../../src/worker/attempts/user-module.js";
 import { assignmentOf } from "../support.js";
@@ -26,8 +26,8 @@ async function run(document: string, type: string, data: unknown): Promise<unkno
   await writeFile(file, source);
   const handler = (await loadUserTypes(file)).get(type)?.handler;
   if (handler === undefined) throw new Error(`${document} has no type ${type}`);
-  const ask = (): Promise<MeshAnswer> => Promise.resolve(NOT_ASKED_ANY_MORE);
-  const listener = { progress: () => undefined, line: () => undefined, ask };
+  const callMesh = (): Promise<MeshResponse> => Promise.resolve(ABORTED_RESPONSE);
+  const listener = { progress: () => undefined, line: () => undefined, sendRequest: callMesh };
   const { context } = new AttemptContext({
     ...{ assignment: assignmentOf(type), order: new StopOrder(), nowMs: () => 0, listener },
   });

@@ -5,21 +5,21 @@ import {
   MAX_ERROR_MESSAGE_LENGTH,
   MAX_ERROR_STACK_LENGTH,
 } from "../../../src/worker/attempts/outcome.js";
-import { own } from "../../../src/worker/attempts/own-builtins.js";
-import { assignmentOf, benchWith, turns } from "../support.js";
+import { builtins } from "../../../src/worker/attempts/own-builtins.js";
+import { assignmentOf, harnessWith, turns } from "../support.js";
 
 afterEach(() => void vi.restoreAllMocks());
 
-const bare = Object.create(null) as Error;
+const prototypeless = Object.create(null) as Error;
 /** Builds arrays nested `levels` deep. */
 const nested = (levels: number): unknown => (levels === 0 ? 0 : [nested(levels - 1)]);
-const noError = "text" as unknown as Error;
+const nonError = "text" as unknown as Error;
 
 /** Casts any value to Error, because untyped handlers can throw anything. */
-const thrownAs = (value: unknown): Error => value as Error;
+const asError = (value: unknown): Error => value as Error;
 
 /** Returns a revoked proxy, which throws on every access. */
-function revoked(target: object = {}): object {
+function revokedProxy(target: object = {}): object {
   const { proxy, revoke } = Proxy.revocable(target, {});
   revoke();
   return proxy;
@@ -44,8 +44,8 @@ describe("Executor: outcomes", () => {
   test("reports a JSON result with its fence and times, even if the wall clock jumps", async () => {
     const wallMs = [1_000, 3_600_250];
     const monotonicMs = [70, 320];
-    vi.spyOn(own, "elapsedMs").mockImplementation(() => monotonicMs.shift() ?? 0);
-    const { executor, reports } = benchWith(
+    vi.spyOn(builtins, "elapsedMs").mockImplementation(() => monotonicMs.shift() ?? 0);
+    const { executor, reports } = harnessWith(
       { greet: (task, context) => ({ hello: task.data, fence: context.fence }) },
       { nowMs: () => wallMs.shift() ?? 0 },
     );
@@ -66,7 +66,7 @@ describe("Executor: outcomes", () => {
 
   test("does not start a handler synchronously", async () => {
     let started = false;
-    const { executor, reports } = benchWith({ mark: () => (started = true) });
+    const { executor, reports } = harnessWith({ mark: () => (started = true) });
     executor.run(assignmentOf("mark"));
     expect(started).toBe(false);
     await vi.waitFor(() => expect(reports).toHaveLength(1));
@@ -78,7 +78,7 @@ describe("Executor: outcomes", () => {
     ["null", () => null, "null"],
     ["a promise's value", () => Promise.resolve([1]), "[1]"],
   ])("stores %s", async (_name, handler, json) => {
-    const { executor, reports } = benchWith({ h: handler });
+    const { executor, reports } = harnessWith({ h: handler });
     executor.run(assignmentOf("h"));
     await vi.waitFor(() => {
       expect(reports[0]?.outcome).toEqual({ $case: "result", value: json });
@@ -99,7 +99,7 @@ describe("Executor: outcomes", () => {
     ],
     ["over the size limit", () => "x".repeat(200), "202 bytes"],
   ])("fails without a retry if the result is %s", async (_name, handler, text) => {
-    const { executor, reports } = benchWith({ h: handler }, { maxResultBytes: 100 });
+    const { executor, reports } = harnessWith({ h: handler }, { maxResultBytes: 100 });
     executor.run(assignmentOf("h"));
     await vi.waitFor(() => {
       expect(reports[0]?.outcome).toMatchObject({
@@ -123,16 +123,21 @@ describe("Executor: outcomes", () => {
       "no",
     ],
     ["rejects", () => Promise.reject(new RangeError("far")), "RangeError", "far"],
-    ["rejects with a string", () => Promise.reject(noError), "NonError", "text"],
+    ["rejects with a string", () => Promise.reject(nonError), "NonError", "text"],
     [
       "rejects with undefined",
       () => Promise.reject(undefined as unknown as Error),
       "NonError",
       "undefined",
     ],
-    ["rejects with an object that has no prototype", () => Promise.reject(bare), "NonError", "{}"],
+    [
+      "rejects with an object that has no prototype",
+      () => Promise.reject(prototypeless),
+      "NonError",
+      "{}",
+    ],
   ])("reports a retryable failure if a handler %s", async (_name, handler, name, message) => {
-    const { executor, reports } = benchWith({ h: handler });
+    const { executor, reports } = harnessWith({ h: handler });
     executor.run(assignmentOf("h"));
     await vi.waitFor(() => {
       expect(reports[0]?.outcome).toMatchObject({
@@ -150,7 +155,7 @@ describe("Executor: outcomes", () => {
         throw new Error("ha");
       },
     });
-    const { executor, reports } = benchWith({ h: () => Promise.reject(hostile) });
+    const { executor, reports } = harnessWith({ h: () => Promise.reject(hostile) });
     executor.run(assignmentOf("h"));
     await vi.waitFor(() => expect(reports[0]?.outcome?.$case).toBe("failure"));
   });
@@ -158,13 +163,13 @@ describe("Executor: outcomes", () => {
   test.each([
     ["an unpaired surrogate", ["\ud800"], "the handler's result.0 contains an unpaired surrogate"],
     ["too much nesting", nested(101), "is nested more than 100 levels deep"],
-  ])("rejects a result with %s", async (_what, value, said) => {
-    const { executor, reports } = benchWith({ h: () => value });
+  ])("rejects a result with %s", async (_label, value, message) => {
+    const { executor, reports } = harnessWith({ h: () => value });
     executor.run(assignmentOf("h"));
     await vi.waitFor(() => expect(reports).toHaveLength(1));
     expect(reports[0]?.outcome).toMatchObject({
       value: {
-        error: { name: "UnusableResult", message: expect.stringContaining(said) as string },
+        error: { name: "UnusableResult", message: expect.stringContaining(message) as string },
         retryable: false,
       },
     });
@@ -178,7 +183,7 @@ describe("Executor: outcomes", () => {
         throw new Error("third");
       },
     };
-    const { executor, reports } = benchWith({ h: () => thenable });
+    const { executor, reports } = harnessWith({ h: () => thenable });
     executor.run(assignmentOf("h"));
     await vi.waitFor(() => expect(reports).toHaveLength(1));
     await turns();
@@ -188,10 +193,10 @@ describe("Executor: outcomes", () => {
   });
 
   test("does not retry an error named NonRetryableError, whatever its class", async () => {
-    const { executor, reports } = benchWith({
+    const { executor, reports } = harnessWith({
       ours: () => Promise.reject(new NonRetryableError("bad")),
       theirs: () => Promise.reject(Object.assign(new Error("bad"), { name: "NonRetryableError" })),
-      none: () => Promise.reject(thrownAs({ name: "NonRetryableError", message: "bad" })),
+      none: () => Promise.reject(asError({ name: "NonRetryableError", message: "bad" })),
     });
     executor.run(assignmentOf("ours", { taskId: "a" }));
     executor.run(assignmentOf("theirs", { taskId: "b" }));
@@ -202,8 +207,8 @@ describe("Executor: outcomes", () => {
   });
 
   test.each([
-    ["a revoked proxy", () => revoked(), "NonError", "a value that cannot be read: object"],
-    ["a revoked proxy of a function", () => revoked(() => 1), "NonError", ""],
+    ["a revoked proxy", () => revokedProxy(), "NonError", "a value that cannot be read: object"],
+    ["a revoked proxy of a function", () => revokedProxy(() => 1), "NonError", ""],
     ["a symbol", () => Symbol("odd"), "NonError", "Symbol(odd)"],
     ["a function", () => () => 1, "NonError", "() => 1"],
     ["a bigint", () => 12n, "NonError", "12"],
@@ -222,7 +227,7 @@ describe("Executor: outcomes", () => {
       "no class",
     ],
   ])("describes any thrown value: %s", async (_name, thrown, name, message) => {
-    const { executor, reports } = benchWith({ h: () => Promise.reject(thrownAs(thrown())) });
+    const { executor, reports } = harnessWith({ h: () => Promise.reject(asError(thrown())) });
     executor.run(assignmentOf("h"));
     await vi.waitFor(() => expect(reports).toHaveLength(1));
     expect(reports[0]?.outcome).toMatchObject({
@@ -235,19 +240,19 @@ describe("Executor: outcomes", () => {
 
   test.each([
     ["a symbol", () => Symbol("odd"), "a symbol"],
-    ["a revoked proxy", () => revoked(), "proxy"],
+    ["a revoked proxy", () => revokedProxy(), "proxy"],
     ["a getter that throws", () => hostile(), "never"],
     [
       "a toJSON that throws an unreadable value",
       () => ({
         toJSON: () => {
-          throw thrownAs(revoked());
+          throw asError(revokedProxy());
         },
       }),
       "cannot be read",
     ],
   ])("describes a result that cannot be stored: %s", async (_name, result, text) => {
-    const { executor, reports } = benchWith({ h: result });
+    const { executor, reports } = harnessWith({ h: result });
     executor.run(assignmentOf("h"));
     await vi.waitFor(() => expect(reports).toHaveLength(1));
     const outcome = reports[0]?.outcome;
@@ -259,7 +264,7 @@ describe("Executor: outcomes", () => {
     const innermost = new RangeError("innermost");
     const error = new Error("outer", { cause: new Error("middle", { cause: innermost }) });
     error.stack = `Error: outer\n${"    at somewhere\n".repeat(10_000)}`;
-    const { executor, reports } = benchWith({ h: () => Promise.reject(error) });
+    const { executor, reports } = harnessWith({ h: () => Promise.reject(error) });
     executor.run(assignmentOf("h"));
     await vi.waitFor(() => expect(reports).toHaveLength(1));
     const outcome = reports[0]?.outcome;
@@ -275,7 +280,7 @@ describe("Executor: outcomes", () => {
 
   test("truncates an error's message and stack", async () => {
     const huge = new Error("m".repeat(100_000));
-    const { executor, reports } = benchWith({ h: () => Promise.reject(huge) });
+    const { executor, reports } = harnessWith({ h: () => Promise.reject(huge) });
     executor.run(assignmentOf("h"));
     await vi.waitFor(() => expect(reports).toHaveLength(1));
     const outcome = reports[0]?.outcome;
@@ -285,7 +290,7 @@ describe("Executor: outcomes", () => {
   });
 
   test("fails without a retry if the data is not JSON", async () => {
-    const { executor, reports } = benchWith({ h: () => 1 });
+    const { executor, reports } = harnessWith({ h: () => 1 });
     executor.run(assignmentOf("h", { dataJson: "{" }));
     await vi.waitFor(() => {
       expect(reports[0]?.outcome).toMatchObject({

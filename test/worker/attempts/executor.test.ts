@@ -2,15 +2,15 @@ import { afterEach, describe, expect, test, vi } from "vitest";
 
 import { AttemptAborted } from "../../../src/worker/attempts/handler.js";
 import { MAX_WAITING_PER_SLOT } from "../../../src/worker/attempts/executor.js";
-import { own } from "../../../src/worker/attempts/own-builtins.js";
+import { builtins } from "../../../src/worker/attempts/own-builtins.js";
 import {
-  LineAllowance,
-  LINES_AT_ONCE,
+  LogRateLimiter,
+  MAX_LINE_BURST,
   LINES_PER_SECOND,
   type LogLine,
   MAX_LINE_LENGTH,
 } from "../../../src/worker/attempts/log-line.js";
-import { assignmentOf, benchWith, deferred, turns } from "../support.js";
+import { assignmentOf, harnessWith, deferred, turns } from "../support.js";
 
 const never = (): Promise<never> => new Promise<never>(() => undefined);
 
@@ -22,7 +22,7 @@ describe("Executor: slots", () => {
   test("runs at most one handler per slot, and queues the rest in order", async () => {
     const gates = new Map<unknown, ReturnType<typeof deferred<string>>>();
     const order: unknown[] = [];
-    const { executor, reports } = benchWith({
+    const { executor, reports } = harnessWith({
       gated: (task) => {
         order.push(task.id);
         const gate = deferred<string>();
@@ -41,7 +41,7 @@ describe("Executor: slots", () => {
   });
 
   test("hands back tasks beyond its waiting limit", () => {
-    const { executor, reports } = benchWith({ never }, { slots: 1 });
+    const { executor, reports } = harnessWith({ never }, { slots: 1 });
     for (let n = 0; n <= MAX_WAITING_PER_SLOT; n += 1) {
       executor.run(assignmentOf("never", { taskId: `t${n}` }));
     }
@@ -51,7 +51,7 @@ describe("Executor: slots", () => {
   });
 
   test("hands back a task of a type that it has no handler for", () => {
-    const { executor, reports } = benchWith({});
+    const { executor, reports } = harnessWith({});
     executor.run(assignmentOf("unheard-of"));
     expect(reports[0]?.outcome).toEqual({
       $case: "handedBack",
@@ -61,7 +61,7 @@ describe("Executor: slots", () => {
 
   test("runs a duplicate assignment only once", async () => {
     let runs = 0;
-    const { executor, reports } = benchWith({ count: () => (runs += 1) });
+    const { executor, reports } = harnessWith({ count: () => (runs += 1) });
     executor.run(assignmentOf("count"));
     executor.run(assignmentOf("count"));
     await vi.waitFor(() => expect(reports).toHaveLength(1));
@@ -71,7 +71,7 @@ describe("Executor: slots", () => {
 
   test("lets a newer assignment of a task supersede the older and ignores an older one", async () => {
     const aborted: unknown[] = [];
-    const { executor, reports } = benchWith({
+    const { executor, reports } = harnessWith({
       h: (_task, { signal, fence }) => {
         if (fence !== 7) return fence;
         signal.addEventListener("abort", () => aborted.push(signal.reason));
@@ -95,7 +95,7 @@ describe("Executor: aborts", () => {
     async (reason) => {
       let seen: unknown;
       const gate = deferred<string>();
-      const { executor, reports } = benchWith({
+      const { executor, reports } = harnessWith({
         h: (_task, { signal }) => {
           signal.addEventListener("abort", () => {
             seen = signal.reason;
@@ -117,7 +117,7 @@ describe("Executor: aborts", () => {
 
   test("a handler that has made a call can return after it is cancelled", async () => {
     let isWaiting = false;
-    const { executor, reports } = benchWith(
+    const { executor, reports } = harnessWith(
       {
         h: async (_task, ctx) => {
           await ctx.step("a", () => 1);
@@ -132,12 +132,12 @@ describe("Executor: aborts", () => {
 
     executor.abort("t1", 7, "cancelled");
 
-    await vi.waitFor(() => expect(executor.unreturned()).toEqual([]));
+    await vi.waitFor(() => expect(executor.possiblyRunning()).toEqual([]));
     expect(reports).toEqual([]);
   });
 
   test("ignores an abort with a different fence", async () => {
-    const { executor } = benchWith({ never });
+    const { executor } = harnessWith({ never });
     executor.run(assignmentOf("never"));
     expect(executor.abort("t1", 8, "cancelled")).toBe(false);
     await vi.waitFor(() => expect(executor.counts().running).toBe(1));
@@ -147,7 +147,7 @@ describe("Executor: aborts", () => {
 
   test("never starts a task that was aborted while it waited", async () => {
     let runs = 0;
-    const { executor, reports } = benchWith({ h: () => (runs += 1) });
+    const { executor, reports } = harnessWith({ h: () => (runs += 1) });
     executor.run(assignmentOf("h"));
     expect(executor.abortAll("lease-lost")).toBe(1);
     await turns();
@@ -155,7 +155,7 @@ describe("Executor: aborts", () => {
   });
 
   test("frees the slot of a handler that ignores its abort", async () => {
-    const { executor, reports } = benchWith({ never, ok: () => "ok" }, { slots: 1 });
+    const { executor, reports } = harnessWith({ never, ok: () => "ok" }, { slots: 1 });
     executor.run(assignmentOf("never", { taskId: "stuck" }));
     await vi.waitFor(() => expect(executor.counts().running).toBe(1));
     executor.run(assignmentOf("ok", { taskId: "next" }));
@@ -169,7 +169,7 @@ describe("Executor: timeouts", () => {
     vi.useFakeTimers();
     let reason: unknown;
     const gate = deferred<string>();
-    const { executor, reports } = benchWith({
+    const { executor, reports } = harnessWith({
       slow: (_task, { signal }) => {
         signal.addEventListener("abort", () => {
           reason = signal.reason;
@@ -204,7 +204,7 @@ describe("Executor: timeouts", () => {
 
   test("leaves no timer when attempts finish, fail or are aborted before their timeout", async () => {
     vi.useFakeTimers();
-    const { executor } = benchWith(
+    const { executor } = harnessWith(
       { ok: () => 1, bad: () => Promise.reject(new Error("no")), never },
       { slots: 3 },
     );
@@ -219,7 +219,7 @@ describe("Executor: timeouts", () => {
 
   test("honours a timeout beyond the maximum timer delay", async () => {
     vi.useFakeTimers();
-    const { executor, reports } = benchWith({ never });
+    const { executor, reports } = harnessWith({ never });
     const thirtyDaysMs = 30 * 86_400_000;
     executor.run(assignmentOf("never", { timeoutMs: thirtyDaysMs }));
     await vi.advanceTimersByTimeAsync(thirtyDaysMs - 10);
@@ -232,13 +232,13 @@ describe("Executor: timeouts", () => {
 describe("Executor: progress", () => {
   test("forwards clamped, throttled progress, flushes the last value and ignores later ones", async () => {
     let nowMs = 0;
-    vi.spyOn(own, "elapsedMs").mockImplementation(() => nowMs);
+    vi.spyOn(builtins, "elapsedMs").mockImplementation(() => nowMs);
     const seen: (number | undefined)[] = [];
-    let escape: ((percent: number) => void) | undefined;
-    const { executor, reports } = benchWith(
+    let leakedProgress: ((percent: number) => void) | undefined;
+    const { executor, reports } = harnessWith(
       {
         h: (_task, { progress }) => {
-          escape = progress;
+          leakedProgress = progress;
           for (const [atMs, percent] of [
             [0, -5],
             [10, 20],
@@ -259,7 +259,7 @@ describe("Executor: progress", () => {
     executor.run(assignmentOf("h"));
     await vi.waitFor(() => expect(reports).toHaveLength(1));
     nowMs = 9_000;
-    escape?.(99);
+    leakedProgress?.(99);
     expect(seen).toEqual([0, 50, 100, 40]);
     vi.restoreAllMocks();
   });
@@ -270,7 +270,7 @@ describe("Executor: handler log lines", () => {
     const lines: LogLine[] = [];
     const cycle: Record<string, unknown> = {};
     cycle["self"] = cycle;
-    const { executor, reports } = benchWith(
+    const { executor, reports } = harnessWith(
       {
         h: (_task, { log }) => {
           log.info("plain", { a: 1 });
@@ -292,20 +292,20 @@ describe("Executor: handler log lines", () => {
   });
 
   test("are rate limited with a burst, and dropped lines are counted", () => {
-    const allowance = new LineAllowance();
-    const taken = (count: number, nowMs: number): number =>
+    const allowance = new LogRateLimiter();
+    const countAllowed = (count: number, nowMs: number): number =>
       Array.from({ length: count }, () => allowance.take(nowMs)).filter(Boolean).length;
-    expect(taken(LINES_AT_ONCE + 7, 0)).toBe(LINES_AT_ONCE);
-    expect(allowance.takeHeldBack()).toBe(7);
-    expect(taken(LINES_PER_SECOND, 500)).toBe(LINES_PER_SECOND / 2);
-    expect(taken(5_000, 3_600_000)).toBe(LINES_AT_ONCE);
+    expect(countAllowed(MAX_LINE_BURST + 7, 0)).toBe(MAX_LINE_BURST);
+    expect(allowance.takeDroppedCount()).toBe(7);
+    expect(countAllowed(LINES_PER_SECOND, 500)).toBe(LINES_PER_SECOND / 2);
+    expect(countAllowed(5_000, 3_600_000)).toBe(MAX_LINE_BURST);
   });
 });
 
 describe("Executor: stopping", () => {
   test("lets running handlers finish, and hands back waiting and new tasks", async () => {
     const gate = deferred<string>();
-    const { executor, reports } = benchWith({ h: () => gate.promise }, { slots: 1 });
+    const { executor, reports } = harnessWith({ h: () => gate.promise }, { slots: 1 });
     executor.run(assignmentOf("h", { taskId: "running" }));
     await vi.waitFor(() => expect(executor.counts().running).toBe(1));
     executor.run(assignmentOf("h", { taskId: "waiting" }));
@@ -323,7 +323,7 @@ describe("Executor: stopping", () => {
   test("aborts and hands back handlers that outlast the grace period", async () => {
     vi.useFakeTimers();
     let reason: unknown;
-    const { executor, reports } = benchWith({
+    const { executor, reports } = harnessWith({
       h: (_task, { signal }) => {
         signal.addEventListener("abort", () => {
           reason = signal.reason;
@@ -346,7 +346,7 @@ describe("Executor: stopping", () => {
 
   test("stops sooner if it is stopped again with a shorter grace period", async () => {
     vi.useFakeTimers();
-    const { executor, reports } = benchWith({ h: never });
+    const { executor, reports } = harnessWith({ h: never });
     executor.run(assignmentOf("h"));
     await vi.advanceTimersByTimeAsync(1);
     const stopped = executor.stop(60_000);

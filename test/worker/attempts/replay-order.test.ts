@@ -45,8 +45,9 @@ async function check(program: (typeof programs)[number]): Promise<void> {
     expect(kind).not.toBe("failure");
     expect(history.slice(0, previous.length), JSON.stringify(program)).toEqual(previous);
     if (kind === "result") results += 1;
-    const open = task.steps.filter(({ status }) => status === StepStatus.WAITING);
-    for (const { name, position } of open.slice(open.length >> 1)) task.finish(name, position % 3);
+    const waiting = task.steps.filter(({ status }) => status === StepStatus.WAITING);
+    for (const { name, position } of waiting.slice(waiting.length >> 1))
+      task.finish(name, position % 3);
   }
   expect(history).toHaveLength(program.flat().length);
   expect(new Set(task.children.values()).size).toBe(

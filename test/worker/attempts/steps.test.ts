@@ -114,7 +114,7 @@ test("an aborted attempt starts no further step", async () => {
   const charge = vi.fn();
 
   await task.run((_, ctx) => {
-    task.order.give("cancelled");
+    task.order.request("cancelled");
     return ctx.step("charge", charge);
   });
 

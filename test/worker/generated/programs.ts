@@ -160,11 +160,12 @@ export async function check(seed: number, run: typeof interpret): Promise<string
 
   if (outcome?.kind !== "result")
     violations.push(`the task did not complete: ${JSON.stringify(outcome ?? task.history.at(-1))}`);
-  const taken = new Map<string, string>();
+  const decisions = new Map<string, string>();
   for (const decision of [...runs.keys()].filter((name) => name.includes("="))) {
     const [id = ""] = decision.split("=");
-    if (taken.has(id)) violations.push(`the handler acted on both ${taken.get(id)} and ${decision}`);
-    taken.set(id, decision);
+    if (decisions.has(id))
+      violations.push(`the handler acted on both ${decisions.get(id)} and ${decision}`);
+    decisions.set(id, decision);
   }
   if (violations.length > 0) {
     const record = task.records.map(

@@ -17,15 +17,18 @@ const declined = () =>
 type Declined = ReturnType<typeof declined>;
 type Condition = (error: Declined) => unknown;
 
-async function branching(isExpected: Condition, how: "step" | "submit" | "return" = "step") {
+async function runBranchingHandler(
+  isExpected: Condition,
+  nextAction: "step" | "submit" | "return" = "step",
+) {
   const done: string[] = [];
   const charge = vi.fn(() => Promise.reject(declined()));
   const act = (ctx: HandlerContext, name: string) =>
-    how === "submit" ? ctx.submit(name) : ctx.step(name, () => done.push(name));
+    nextAction === "submit" ? ctx.submit(name) : ctx.step(name, () => done.push(name));
   const task = new SimulatedTask(async (ctx) => {
     const error = await ctx.step("card", charge).catch((thrown: unknown) => thrown as Declined);
     if (isExpected(error)) await act(ctx, "invoice");
-    else if (how === "return") return;
+    else if (nextAction === "return") return;
     else await act(ctx, "cancel");
     await ctx.sleep("nap", 1_000);
   });
@@ -40,23 +43,26 @@ test.for<[string, Condition]>([
   ["an array", ({ response }) => response.data.tags.includes("soft")],
   ["something that was not stored, but does not matter", ({ body }) => body !== "other"],
 ])("a replay keeps a branch on %s", async ([, isExpected]) => {
-  expect(await branching(isExpected)).toMatchObject({ kind: "result" });
+  expect(await runBranchingHandler(isExpected)).toMatchObject({ kind: "result" });
 });
 
-describe.for(["step", "submit", "return"] as const)("a replay fails before another %s", (how) => {
-  test.for<[string, Condition]>([
-    ["a private property", ({ response }) => "headers" in response],
-    ["a part of a private property", ({ response }) => response.headers.retry === "no"],
-    ["a getter", ({ raw }) => raw.statusText === "Declined"],
-    ["a long string", ({ body }) => typeof body === "string"],
-    ["the class of a cause", ({ cause }) => cause instanceof Unregistered],
-  ])("after a branch on %s", async ([, isExpected]) => {
-    expect(await branching(isExpected, how)).toHaveProperty(
-      "failure.error.message",
-      expect.stringMatching(/step "card".*(Read it inside the step|registerErrors)/),
-    );
-  });
-});
+describe.for(["step", "submit", "return"] as const)(
+  "a replay fails before another %s",
+  (nextAction) => {
+    test.for<[string, Condition]>([
+      ["a private property", ({ response }) => "headers" in response],
+      ["a part of a private property", ({ response }) => response.headers.retry === "no"],
+      ["a getter", ({ raw }) => raw.statusText === "Declined"],
+      ["a long string", ({ body }) => typeof body === "string"],
+      ["the class of a cause", ({ cause }) => cause instanceof Unregistered],
+    ])("after a branch on %s", async ([, isExpected]) => {
+      expect(await runBranchingHandler(isExpected, nextAction)).toHaveProperty(
+        "failure.error.message",
+        expect.stringMatching(/step "card".*(Read it inside the step|registerErrors)/),
+      );
+    });
+  },
+);
 
 test("a response is stored even if it is not enumerable", () => {
   const error = Object.defineProperty(new Error("failed"), "response", {

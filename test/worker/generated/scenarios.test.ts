@@ -5,7 +5,7 @@ import { type HandlerContext, StepTimeoutError } from "../../../src/worker/attem
 import { StepKind } from "../../../src/gen/mesh/v1/steps.js";
 import { registerErrors } from "../../../src/worker/attempts/step-errors.js";
 import { type SimulatedHandler, SimulatedTask } from "./simulated-task.js";
-import { monotonicMs, pass, startTimer } from "./virtual-clock.js";
+import { monotonicMs, sleep, startTimer } from "./virtual-clock.js";
 
 vi.mock("../../../src/worker/attempts/real-time.js", () => import("./virtual-clock.js"));
 
@@ -46,7 +46,7 @@ describe("a race against a native timer", () => {
 
   test.for(["requests", "responses"])(
     "keeps its winner whenever the mesh's %s stall",
-    async (of) => {
+    async (target) => {
       for (const checkMs of [300, 2_000]) {
         for (let fromMs = 0; fromMs < 4_000; fromMs += 200) {
           const { done, act } = effects();
@@ -57,7 +57,7 @@ describe("a race against a native timer", () => {
             await act(ctx, isLate === true ? "refund" : "ship");
             await ctx.sleep("nap", 10_000);
           });
-          task.outage = { fromMs, toMs: fromMs + 2_500, of };
+          task.outage = { fromMs, toMs: fromMs + 2_500, target };
 
           expect(await task.finish()).toMatchObject({ kind: "result" });
           expect(done, `${checkMs} ms, stalled from ${fromMs} ms`).toHaveLength(1);
@@ -185,7 +185,11 @@ describe("an error that loses its class in a replay", () => {
     const card = failing(1, () => new Unregistered());
     const task = new SimulatedTask(async (ctx, { native }) => {
       let result: unknown;
-      for (let left = 5; left > 0 && result !== "ok" && !(result instanceof Unregistered); left--) {
+      for (
+        let attemptsLeft = 5;
+        attemptsLeft > 0 && result !== "ok" && !(result instanceof Unregistered);
+        attemptsLeft--
+      ) {
         await native(100);
         result = await ctx.step("card", card).catch((thrown: unknown) => thrown);
       }
@@ -204,7 +208,7 @@ describe("the marker of a call that follows a native timer", () => {
     records.filter(({ name }) => name.startsWith("taskmesh:call:"));
 
   /** The timer wins, and the sleep forces a replay. */
-  function refunding(refund: (ctx: HandlerContext) => Promise<unknown>) {
+  function refundTask(refund: (ctx: HandlerContext) => Promise<unknown>) {
     return new SimulatedTask(async (ctx, { native }) => {
       const check = ctx.step("check", () => native(2_000));
       if (await Promise.race([check, native(500).then(() => true)])) await refund(ctx);
@@ -214,7 +218,7 @@ describe("the marker of a call that follows a native timer", () => {
   }
 
   test("is stored after 10,000 earlier ones", async () => {
-    const task = refunding((ctx) => ctx.submit("refund"));
+    const task = refundTask((ctx) => ctx.submit("refund"));
     const earlier = { kind: StepKind.RUN, durationMs: 0, fence: 1, atMs: 0 };
     task.records.push(
       { ...earlier, name: "taskmesh:call:10000", value: '{"key":"1 results","arrivals":[]}' },
@@ -233,7 +237,7 @@ describe("the marker of a call that follows a native timer", () => {
     ["submit", (ctx) => ctx.submit("refund")],
   ])("fails the attempt if it cannot be stored, and a %s cannot catch that", async ([, refund]) => {
     const caught = vi.fn();
-    const task = refunding((ctx) => refund(ctx).catch(caught));
+    const task = refundTask((ctx) => refund(ctx).catch(caught));
     task.rejectWrite = ({ name }) => (name === "taskmesh:call:1" ? "no_leader" : undefined);
 
     expect(await task.finish()).toMatchObject({ kind: "result" });
@@ -243,7 +247,7 @@ describe("the marker of a call that follows a native timer", () => {
   });
 
   test("names the call and the remedy if the task has reached its step limit", async () => {
-    const task = refunding((ctx) => ctx.submit("refund"));
+    const task = refundTask((ctx) => ctx.submit("refund"));
     task.rejectWrite = ({ name }) => (name === "taskmesh:call:1" ? "too_many_items" : undefined);
 
     const outcome = await task.finish();
@@ -281,7 +285,7 @@ describe("middleware that holds a connection", () => {
   type Query = (ms?: number) => Promise<void>;
 
   /** A query fails unless the connection of its async context is open from its start to its end. */
-  function connected(handler: (ctx: HandlerContext, query: Query) => Promise<unknown>) {
+  function taskWithConnection(handler: (ctx: HandlerContext, query: Query) => Promise<unknown>) {
     const connections = new AsyncLocalStorage<{ isOpen: boolean }>();
     const task = new SimulatedTask((ctx, { native }) =>
       handler(ctx, async (ms = 3_000) => {
@@ -299,7 +303,7 @@ describe("middleware that holds a connection", () => {
     return task;
   }
 
-  test.for<[string, Parameters<typeof connected>[0]]>([
+  test.for<[string, Parameters<typeof taskWithConnection>[0]]>([
     [
       "before a wait is awaited",
       async (ctx, query) => {
@@ -322,7 +326,7 @@ describe("middleware that holds a connection", () => {
       (ctx, query) => Promise.all([ctx.waitForEvent("reply"), query(400).then(() => 1)]),
     ],
   ])("keeps it open during I/O %s, and still frees the slot", async ([, handler]) => {
-    const task = connected(handler);
+    const task = taskWithConnection(handler);
 
     await task.finish();
 
@@ -331,14 +335,14 @@ describe("middleware that holds a connection", () => {
   });
 
   test("does not delay the suspension of a sequential wait", async () => {
-    const task = connected(async (ctx) => await ctx.waitForEvent("reply"));
+    const task = taskWithConnection(async (ctx) => await ctx.waitForEvent("reply"));
 
     expect(await task.finish()).toMatchObject({ kind: "result" });
     expect(task.slotMs).toBeLessThan(100);
   });
 
   test("does not strand a handler that waits for a callback of a race's loser", async () => {
-    const task = connected(
+    const task = taskWithConnection(
       (ctx) =>
         new Promise((resolve) => {
           void Promise.race([ctx.waitForEvent("reply").then(resolve), ctx.step("a", () => 1)]);
@@ -399,16 +403,16 @@ test("a worker that shuts down hands the task back between steps", async () => {
 
 describe("after a deploy", () => {
   /** The first version is suspended in a sleep when the second one replaces it. */
-  function deployed(before: SimulatedHandler, after: SimulatedHandler) {
-    const andSleep =
+  function taskWithDeploy(before: SimulatedHandler, after: SimulatedHandler) {
+    const thenSleep =
       (handler: SimulatedHandler): SimulatedHandler =>
       async (ctx, process) => {
         await handler(ctx, process);
         await ctx.sleep("nap", 20_000);
         await ctx.sleep("another", 1_000);
       };
-    const task = new SimulatedTask(andSleep(before));
-    startTimer(10_000, () => (task.handler = andSleep(after)));
+    const task = new SimulatedTask(thenSleep(before));
+    startTimer(10_000, () => (task.handler = thenSleep(after)));
     return task;
   }
 
@@ -429,7 +433,7 @@ describe("after a deploy", () => {
           await act(ctx, name);
         }
       };
-    const task = deployed(inOrder("a b c"), inOrder(names));
+    const task = taskWithDeploy(inOrder("a b c"), inOrder(names));
 
     expect(await task.finish()).toMatchObject({ kind: "result" });
     expect(done).toEqual(["a", "b", "c", ...(names.includes("new") ? ["new"] : [])]);
@@ -446,7 +450,7 @@ describe("after a deploy", () => {
           if (isAdded) await act(ctx, `log ${round}`);
         }
       };
-    const task = deployed(rounds(false), rounds(true));
+    const task = taskWithDeploy(rounds(false), rounds(true));
 
     expect(await task.finish()).toMatchObject({ kind: "result" });
     expect(done).toHaveLength(20);
@@ -456,14 +460,14 @@ describe("after a deploy", () => {
   test("an abandoned step does not run again if it gets more attempts", async () => {
     const { done, act } = effects();
     const card = failing(1);
-    const paying =
+    const payHandler =
       (options?: { maxAttempts: number }): SimulatedHandler =>
       (ctx) =>
         (options ? ctx.step("card", card, options) : ctx.step("card", card)).catch(() =>
           act(ctx, "invoice"),
         );
 
-    const outcome = await deployed(paying(), paying({ maxAttempts: 3 })).finish();
+    const outcome = await taskWithDeploy(payHandler(), payHandler({ maxAttempts: 3 })).finish();
 
     expect(outcome).toMatchObject({ kind: "result" });
     expect(card).toHaveBeenCalledOnce();
@@ -472,7 +476,7 @@ describe("after a deploy", () => {
 
   test("a replay fails if it would call an abandoned step endlessly", async () => {
     const card = failing(1);
-    const task = deployed(
+    const task = taskWithDeploy(
       (ctx) => ctx.step("card", card).catch(() => undefined),
       async (ctx) => {
         while ((await ctx.step("card", card).catch(() => "again")) === "again");
@@ -484,7 +488,7 @@ describe("after a deploy", () => {
   });
 
   describe.for(["step", "sleep"])("that removes the %s that won a race", (kind) => {
-    function racing(pauseMs: number) {
+    function raceTask(pauseMs: number) {
       const { done, act } = effects();
       const version =
         (hasRival: boolean): SimulatedHandler =>
@@ -498,19 +502,19 @@ describe("after a deploy", () => {
           await act(ctx, `pay ${winner}`);
           await ctx.sleep("pause", pauseMs);
         };
-      return { done, task: deployed(version(true), version(false)) };
+      return { done, task: taskWithDeploy(version(true), version(false)) };
     }
 
     test.for([500, 5_000])("the replay fails, with a pause of %i ms", async (pauseMs) => {
-      const { done, task } = racing(pauseMs);
+      const { done, task } = raceTask(pauseMs);
 
       expect(await task.finish()).toHaveProperty("failure.error.name", "ReplayDivergedError");
       expect(done).toEqual(["pay a"]);
     });
 
     test("the replay also fails if the loser's result had to wait for an earlier write", async () => {
-      const { done, task } = racing(500);
-      task.outage = { fromMs: 50, toMs: 4_000, of: "responses" };
+      const { done, task } = raceTask(500);
+      task.outage = { fromMs: 50, toMs: 4_000, target: "responses" };
 
       await task.finish();
 
@@ -520,7 +524,7 @@ describe("after a deploy", () => {
 
   test("a replay that would take the other branch of a race fails, and names the step", async () => {
     const { done, act } = effects();
-    const within =
+    const withTimeout =
       (ms: number): SimulatedHandler =>
       async (ctx, { native }) => {
         const isLate = await Promise.race([
@@ -530,7 +534,7 @@ describe("after a deploy", () => {
         await act(ctx, isLate === true ? "refund" : "ship");
       };
 
-    const outcome = await deployed(within(500), within(HOUR_MS)).finish();
+    const outcome = await taskWithDeploy(withTimeout(500), withTimeout(HOUR_MS)).finish();
 
     expect(outcome).toHaveProperty(
       "failure.error.message",
@@ -546,7 +550,7 @@ describe("after a deploy", () => {
   ] as const)("a child of %s cannot be added before a finished wait", async ([, type, key]) => {
     const parent: SimulatedHandler = (ctx) =>
       ctx.submit("resize").then(() => ctx.waitForChildren());
-    const task = deployed(parent, (ctx, process) =>
+    const task = taskWithDeploy(parent, (ctx, process) =>
       ctx.submit(type, null, { key }).then(() => parent(ctx, process)),
     );
 
@@ -558,7 +562,7 @@ describe("after a deploy", () => {
     "a new step cannot add a child before a finished wait, after %i ms of I/O",
     async (ioMs) => {
       const parent: SimulatedHandler = (ctx) => ctx.submit("pay").then(() => ctx.waitForChildren());
-      const task = deployed(parent, async (ctx, process) => {
+      const task = taskWithDeploy(parent, async (ctx, process) => {
         if (ioMs > 0) await process.native(ioMs);
         await ctx.step("fee", () => ctx.submit("pay"));
         await parent(ctx, process);
@@ -577,9 +581,9 @@ describe("a step can submit a child before a finished wait", () => {
     expect(task.children.size).toBe(2);
   }
 
-  test.for(["the step", "the I/O before it"])("if %s was interrupted", async (slow) => {
+  test.for(["the step", "the I/O before it"])("if %s was interrupted", async (slowPart) => {
     const task = new SimulatedTask((ctx, { native }) => {
-      const ms = (part: string) => (part === slow && ctx.fence <= 2 ? 30_000 : 1);
+      const ms = (part: string) => (part === slowPart && ctx.fence <= 2 ? 30_000 : 1);
       const fee = () => native(ms("the step")).then(() => ctx.submit("fee"));
       return Promise.all([
         native(ms("the I/O before it")).then(() => ctx.step("fee", fee)),
@@ -594,12 +598,12 @@ describe("a step can submit a child before a finished wait", () => {
     await expectTwoChildren(task);
   });
 
-  test.for(["it", "an earlier step"])("if %s is retried", async (which) => {
+  test.for(["it", "an earlier step"])("if %s is retried", async (retriedStep) => {
     const check = failing(1);
     const task = new SimulatedTask(async (ctx) => {
       await ctx.submit("pay");
       try {
-        if (which !== "it") await ctx.step("check", check);
+        if (retriedStep !== "it") await ctx.step("check", check);
         await ctx.step("fee", () => (check(), ctx.submit("fee")));
       } finally {
         await ctx.waitForChildren();
@@ -641,22 +645,22 @@ describe("a step can submit a child before a finished wait", () => {
 
 describe("a parent that is still waiting for its children", () => {
   /** The second version replaces the first before the children have finished. */
-  function waiting(before: SimulatedHandler, after: SimulatedHandler) {
+  function waitingParent(before: SimulatedHandler, after: SimulatedHandler) {
     const task = new SimulatedTask(before);
     startTimer(500, () => (task.handler = after));
     return task;
   }
 
-  const paying =
-    (names: string, how = "in sequence"): SimulatedHandler =>
+  const payHandler =
+    (names: string, mode = "in sequence"): SimulatedHandler =>
     async (ctx, { native }) => {
       const pay = (name: string) =>
-        ctx.submit("pay", how === "with timestamps" ? [name, monotonicMs()] : name);
-      if (how === "together") await Promise.all(names.split(" ").map(pay));
+        ctx.submit("pay", mode === "with timestamps" ? [name, monotonicMs()] : name);
+      if (mode === "together") await Promise.all(names.split(" ").map(pay));
       else {
         for (const name of names.split(" ")) {
           await pay(name);
-          if (how === "with I/O") await native(10);
+          if (mode === "with I/O") await native(10);
         }
       }
       await ctx.waitForChildren();
@@ -664,8 +668,8 @@ describe("a parent that is still waiting for its children", () => {
 
   test.for(["in sequence", "with I/O", "with timestamps"])(
     "fails if a deploy shifts the positions of children submitted %s",
-    async (how) => {
-      const task = waiting(paying("payout", how), paying("fee payout", how));
+    async (mode) => {
+      const task = waitingParent(payHandler("payout", mode), payHandler("fee payout", mode));
 
       expect(await task.finish()).toHaveProperty("failure.error.name", "ReplayDivergedError");
       expect([...task.children.keys()]).toEqual(["pay #1"]);
@@ -673,7 +677,7 @@ describe("a parent that is still waiting for its children", () => {
   );
 
   test("accepts a child that a deploy adds after the others", async () => {
-    const task = waiting(paying("payout"), paying("payout fee"));
+    const task = waitingParent(payHandler("payout"), payHandler("payout fee"));
 
     expect(await task.finish()).toMatchObject({ kind: "result" });
     expect(task.children.size).toBe(2);
@@ -681,7 +685,7 @@ describe("a parent that is still waiting for its children", () => {
 
   test("accepts data that differs in every replay, whenever its worker crashes", async () => {
     for (let atMs = 1; atMs < 30; atMs += 2) {
-      const task = new SimulatedTask(paying("a b c", "with timestamps"));
+      const task = new SimulatedTask(payHandler("a b c", "with timestamps"));
       task.injectAt(atMs, "crash");
 
       expect(await task.finish()).toMatchObject({ kind: "result" });
@@ -759,7 +763,7 @@ describe("step options", () => {
   test.for([{ timeout: 1 }, { maxAttempts: 0 }, { timeoutMs: NaN }, { backoff: { delayMs: 1 } }])(
     "%j is rejected",
     async (options) => {
-      const task = new SimulatedTask((ctx) => ctx.step("a", () => pass(1), options as object));
+      const task = new SimulatedTask((ctx) => ctx.step("a", () => sleep(1), options as object));
 
       expect(await task.finish()).toMatchObject({ failure: { retryable: false } });
     },

@@ -18,13 +18,13 @@ async function deploy(before: string, after: string, pause: Pause) {
   let hasPassed = false;
   const task: SimulatedTask = new SimulatedTask(async (ctx) => {
     const isDeployed = pause === "a passed wait" ? hasPassed : ctx.fence > 1;
-    const got: string[] = [];
+    const received: string[] = [];
     const submit = async (name: string) => {
       const { id } = await ctx.submit("pay", name.replace("@", ` ${monotonicMs()}`));
       return nameOf(task.childData.get(id));
     };
     for (const word of (isDeployed ? after : before).split(" ")) {
-      if (word !== "|") got.push(...(await Promise.all(word.split("+").map(submit))));
+      if (word !== "|") received.push(...(await Promise.all(word.split("+").map(submit))));
       else if (pause === "sleep") await ctx.sleep("nap", 2_000);
       else if (pause === "event") await ctx.waitForEvent("go");
       else if (pause === "children") await ctx.waitForChildren();
@@ -38,7 +38,7 @@ async function deploy(before: string, after: string, pause: Pause) {
       }
     }
     await ctx.sleep("replay", 2_000);
-    return got.join(" ");
+    return received.join(" ");
   });
   task.sendEventAt(2_000, "go");
   const outcome = await task.finish();
@@ -182,7 +182,7 @@ test("children that are too many to match keep their positions", async () => {
     { isLater: () => true, wasLast: () => true, tolerates: () => false },
   );
   const place = (position: number) =>
-    matching.place({ position, dataJson: "1", after: 0, mayBeShared: false });
+    matching.place({ position, dataJson: "1", after: 0, mayBeDeduplicated: false });
 
   expect(await place(1)).toEqual({ position: 1, exists: true });
   expect(await place(20_000)).toEqual({ position: 20_000, exists: false });
@@ -213,7 +213,8 @@ describe("unchanged code gets one child for each call, whenever its worker crash
     [20, 2 ** 30],
   ] as const)("%i children with one of %i random values", async ([count, values]) => {
     await expectChildren(count, (random) => async (ctx) => {
-      for (let left = count; left > 0; left -= 1) await ctx.submit("pay", random.below(values));
+      for (let remaining = count; remaining > 0; remaining -= 1)
+        await ctx.submit("pay", random.below(values));
     });
   });
 

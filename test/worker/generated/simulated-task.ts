@@ -3,7 +3,7 @@
 import { StepKind, StepStatus, type Suspension } from "../../../src/gen/mesh/v1/steps.js";
 import type { HandlerContext, WorkerMiddleware } from "../../../src/worker/attempts/handler.js";
 import {
-  type MeshAnswer,
+  type MeshResponse,
   type MeshRequest,
   shortDigest,
 } from "../../../src/worker/attempts/mesh-requests.js";
@@ -12,7 +12,7 @@ import { runHandler } from "../../../src/worker/attempts/run-handler.js";
 import type { NewStep, StoredStep } from "../../../src/worker/attempts/step-log.js";
 import { StopOrder } from "../../../src/worker/attempts/stop-order.js";
 import { assignmentOf } from "../support.js";
-import { monotonicMs as now, pass, reset, runUntil, startTimer } from "./virtual-clock.js";
+import { monotonicMs as now, sleep, reset, runUntil, startTimer } from "./virtual-clock.js";
 
 export type Fault = "crash" | "stall" | "shutdown" | "timeout" | "cancel";
 
@@ -63,7 +63,7 @@ export class SimulatedTask {
   /** Returns the error code with which the mesh rejects a write, if it does. */
   rejectWrite: (step: NewStep) => string | undefined = () => undefined;
   /** Between these times the mesh is frozen: requests, or only its responses, wait. */
-  outage: { readonly fromMs: number; readonly toMs: number; readonly of: string } | undefined;
+  outage: { readonly fromMs: number; readonly toMs: number; readonly target: string } | undefined;
   readonly #events = new Map<string, number>();
   #process = new WorkerProcess();
   #running: { readonly fence: number; readonly order: StopOrder } | undefined;
@@ -96,8 +96,8 @@ export class SimulatedTask {
         return;
       }
       if (fault === "shutdown" && running !== undefined) running.order.isDraining = true;
-      else if (fault === "stall") running?.order.give("lease-lost");
-      else if (fault === "timeout") running?.order.give("timed-out");
+      else if (fault === "stall") running?.order.request("lease-lost");
+      else if (fault === "timeout") running?.order.request("timed-out");
       else this.#exit();
       if (fault === "shutdown" || running === undefined) return;
       this.#running = undefined;
@@ -109,12 +109,14 @@ export class SimulatedTask {
   /** The worker stays alive, and its handler continues. */
   #cancel(): void {
     this.isCancelled = true;
-    this.#running?.order.give("cancelled");
+    this.#running?.order.request("cancelled");
     this.#running = this.#suspended = undefined;
   }
 
-  #isDown(of: string): boolean {
-    return this.outage?.of === of && now() >= this.outage.fromMs && now() < this.outage.toMs;
+  #isDown(target: string): boolean {
+    return (
+      this.outage?.target === target && now() >= this.outage.fromMs && now() < this.outage.toMs
+    );
   }
 
   #exit(): void {
@@ -136,16 +138,16 @@ export class SimulatedTask {
     const { fence, order } = running;
     const process = this.#process;
     this.#startedAtMs = now();
-    order.onGiven(() => running === this.#running && this.stopped.set(order, undefined));
+    order.onRequested(() => running === this.#running && this.stopped.set(order, undefined));
     const { taskId } = process;
-    const ask = async (request: MeshRequest): Promise<MeshAnswer> => {
+    const callMesh = async (request: MeshRequest): Promise<MeshResponse> => {
       if (!process.isAlive) await process.native(0);
-      await pass(HOP_MS);
-      if (this.#isDown("requests")) await pass((this.outage?.toMs ?? 0) - now());
-      const answer = this.#answer(request, running === this.#running);
-      if (this.#isDown("responses")) await pass((this.outage?.toMs ?? 0) - now());
+      await sleep(HOP_MS);
+      if (this.#isDown("requests")) await sleep((this.outage?.toMs ?? 0) - now());
+      const respond = this.#respond(request, running === this.#running);
+      if (this.#isDown("responses")) await sleep((this.outage?.toMs ?? 0) - now());
       await process.native(HOP_MS);
-      return answer;
+      return respond;
     };
     void runHandler({
       handler: (_, ctx) => {
@@ -160,8 +162,9 @@ export class SimulatedTask {
         attempt: this.#attempt,
         resumed: fence > 1,
       }),
-      listener: { progress: () => undefined, line: () => undefined, ask },
-      wake: (_, of) => void process.native(HOP_MS).then(() => this.#send(`taskmesh:wake:${of}`)),
+      listener: { progress: () => undefined, line: () => undefined, sendRequest: callMesh },
+      wake: (_, target) =>
+        void process.native(HOP_MS).then(() => this.#send(`taskmesh:wake:${target}`)),
       maxResultBytes: 1_000_000,
       nowMs: now,
     }).then(async (result) => {
@@ -198,15 +201,15 @@ export class SimulatedTask {
     const suspended = this.#suspended;
     if (suspended === undefined) return;
     const { sleeps, events, children, snoozeMs = Infinity } = suspended.suspension;
-    const endOf = (kind: StepKind, name: string): number => {
+    const dueAtOf = (kind: StepKind, name: string): number => {
       const wait = this.records.find((one) => one.kind === kind && one.name === name);
       return (wait?.atMs ?? 0) + (wait?.durationMs ?? Infinity);
     };
     const dueMs = Math.min(
       suspended.atMs + snoozeMs,
       children ? Math.max(0, ...this.children.values()) + CHILD_MS : Infinity,
-      ...sleeps.map((name) => endOf(StepKind.SLEEP, name)),
-      ...events.map((name) => this.#events.get(name) ?? endOf(StepKind.EVENT, name)),
+      ...sleeps.map((name) => dueAtOf(StepKind.SLEEP, name)),
+      ...events.map((name) => this.#events.get(name) ?? dueAtOf(StepKind.EVENT, name)),
     );
     if (dueMs === Infinity) return;
     startTimer(Math.max(HOP_MS, dueMs - now()), () => {
@@ -216,7 +219,7 @@ export class SimulatedTask {
     });
   }
 
-  #answer(request: MeshRequest, isCurrent: boolean): MeshAnswer {
+  #respond(request: MeshRequest, isCurrent: boolean): MeshResponse {
     if (!isCurrent) return rejection("already_ended");
     if (request.kind === "record") {
       const { step } = request;
@@ -278,6 +281,6 @@ export class SimulatedTask {
   }
 }
 
-function rejection(code: string): MeshAnswer {
+function rejection(code: string): MeshResponse {
   return { kind: "refused", code, message: code, field: "", retryAfterMs: 0 };
 }

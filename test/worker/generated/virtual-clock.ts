@@ -22,7 +22,7 @@ export function setImmediate(fire: (value?: never) => void): void {
   startTimer(0, fire);
 }
 
-export function pass(ms: number): Promise<void> {
+export function sleep(ms: number): Promise<void> {
   return new Promise((resolve) => startTimer(ms, resolve));
 }
 

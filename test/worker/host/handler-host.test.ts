@@ -1,6 +1,6 @@
 // Tests user handlers in a host thread or process, which isolates the node from their faults.
 import { describe, expect, test, vi } from "vitest";
-import { failureIn, hostBench, startHost } from "../host-bench.js";
+import { failureIn, hostHarness, startHost } from "../host-bench.js";
 
 const MODULE = `
 import { execSync } from "node:child_process";
@@ -46,28 +46,28 @@ const LEASE_MS = 2_000;
 
 // In a thread, V8 terminates the whole process if one allocation exceeds the remaining heap.
 test("a host process protects its node from an array that outgrows the heap in one allocation", async () => {
-  const bench = await hostBench(MODULE, { isolation: "process", heapMb: 48 });
+  const harness = await hostHarness(MODULE, { isolation: "process", heapMb: 48 });
 
-  const { error } = failureIn(await bench.outcome("swells"));
+  const { error } = failureIn(await harness.outcome("swells"));
 
   expect(error?.message).toContain("swells (task swells) filled the heap");
-  expect(await bench.outcome("quick")).toEqual({ $case: "result", value: "1" });
+  expect(await harness.outcome("quick")).toEqual({ $case: "result", value: "1" });
 }, 60_000);
 
 test("a type's middleware wraps its handler", async () => {
-  const bench = await hostBench(
+  const harness = await hostHarness(
     "export default { sum: { handler: () => 1, middleware: [async (task, ctx, next) => (await next()) + 1] } };",
   );
 
-  expect(await bench.outcome("sum")).toEqual({ $case: "result", value: "2" });
+  expect(await harness.outcome("sum")).toEqual({ $case: "result", value: "2" });
 });
 
 describe.each(["thread", "process"] as const)("a handler host that is a %s", (isolation) => {
   test("runs handlers outside the node with their context, and delivers logs and progress first", async () => {
-    const bench = await hostBench(MODULE, { isolation });
+    const harness = await hostHarness(MODULE, { isolation });
 
-    const where = await bench.outcome("where");
-    const context = await bench.outcome("context", { fence: 12, attempt: 3, dataJson: "[1]" });
+    const where = await harness.outcome("where");
+    const context = await harness.outcome("context", { fence: 12, attempt: 3, dataJson: "[1]" });
 
     const { isMainThread, pid } = JSON.parse((where as { readonly value: string }).value) as {
       readonly isMainThread: boolean;
@@ -92,171 +92,173 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
       attempt: 3,
       aborted: false,
     });
-    expect(bench.progress).toEqual([10, 20]);
-    expect(bench.lines).toMatchObject([{ level: "info", message: "hello", fieldsJson: '{"a":1}' }]);
+    expect(harness.progress).toEqual([10, 20]);
+    expect(harness.lines).toMatchObject([
+      { level: "info", message: "hello", fieldsJson: '{"a":1}' },
+    ]);
   });
 
   test("forwards an abort, and ignores the handler's later output", async () => {
-    const bench = await hostBench(MODULE, { isolation });
-    bench.start("polite");
-    await bench.running();
+    const harness = await hostHarness(MODULE, { isolation });
+    harness.start("polite");
+    await harness.running();
 
-    expect(bench.executor.abort("polite", 7, "cancelled")).toBe(true);
+    expect(harness.executor.abort("polite", 7, "cancelled")).toBe(true);
 
-    expect(await bench.outcome("quick")).toEqual({ $case: "result", value: "1" });
-    expect(bench.lines).toEqual([]);
-    expect(bench.reports).toHaveLength(1);
+    expect(await harness.outcome("quick")).toEqual({ $case: "result", value: "1" });
+    expect(harness.lines).toEqual([]);
+    expect(harness.reports).toHaveLength(1);
   });
 
   test.each(["blocks", "blocks at once"])(
     "tolerates a handler that %s without stalling the node, and reports its type",
     async (type) => {
-      const bench = await hostBench(MODULE, { isolation });
-      bench.start(type, { dataJson: `${BLOCK_MS}` });
-      await bench.running();
+      const harness = await hostHarness(MODULE, { isolation });
+      harness.start(type, { dataJson: `${BLOCK_MS}` });
+      await harness.running();
 
-      const inNode = await bench.outcome("process", { taskId: "in the node" });
+      const inNode = await harness.outcome("process", { taskId: "in the node" });
 
       expect(inNode).toMatchObject({ $case: "result" });
-      expect(bench.reports.map(({ taskId }) => taskId)).toEqual(["in the node"]);
-      expect(await bench.ended(type)).toEqual({ $case: "result", value: '"done"' });
-      const [blocking] = bench.host.status().blockingTypes;
+      expect(harness.reports.map(({ taskId }) => taskId)).toEqual(["in the node"]);
+      expect(await harness.waitForOutcome(type)).toEqual({ $case: "result", value: '"done"' });
+      const [blocking] = harness.host.status().blockingTypes;
       expect(blocking).toMatchObject({ type, count: 1 });
-      expect(bench.logged.join()).toContain("thread: true");
+      expect(harness.logged.join()).toContain("thread: true");
     },
   );
 
   test("is restarted if it blocks for too long, and the attempt fails with the reason", async () => {
-    const bench = await hostBench(MODULE, { isolation, maxBlockMs: 300 });
+    const harness = await hostHarness(MODULE, { isolation, maxBlockMs: 300 });
 
-    const { error, retryable } = failureIn(await bench.outcome("forever"));
+    const { error, retryable } = failureIn(await harness.outcome("forever"));
 
     expect(error?.name).toBe("HandlerHostEnded");
     expect(error?.message).toMatch(
       /^forever \(task forever\) blocked its thread for \d+ ms; give it `thread: true`$/,
     );
     expect(retryable).toBe(true);
-    expect(await bench.outcome("quick")).toEqual({ $case: "result", value: "1" });
+    expect(await harness.outcome("quick")).toEqual({ $case: "result", value: "1" });
   });
 
   test("is terminated only once a handler that blocks it is aborted", async () => {
-    const bench = await hostBench(MODULE, { isolation, abortGraceMs: 200 });
-    bench.start("forever");
-    await bench.blocked();
-    bench.start("quick", { taskId: "unheard" });
-    bench.executor.abort("forever", 7, "lease-lost");
-    const unheard = await bench.ended("unheard");
-    await vi.waitFor(() => expect(bench.logged.join()).toContain("blocked its thread"), {
+    const harness = await hostHarness(MODULE, { isolation, abortGraceMs: 200 });
+    harness.start("forever");
+    await harness.blocked();
+    harness.start("quick", { taskId: "unheard" });
+    harness.executor.abort("forever", 7, "lease-lost");
+    const queuedOutcome = await harness.waitForOutcome("unheard");
+    await vi.waitFor(() => expect(harness.logged.join()).toContain("blocked its thread"), {
       timeout: 10_000,
     });
 
     // If the host was already known to be unresponsive, as on a busy machine, the task waited for the next
     // host.
-    expect(["handedBack", "result"]).toContain(unheard?.$case);
-    expect(await bench.outcome("quick")).toEqual({ $case: "result", value: "1" });
-    expect(bench.reports.map(({ taskId }) => taskId)).toEqual(["unheard", "quick"]);
+    expect(["handedBack", "result"]).toContain(queuedOutcome?.$case);
+    expect(await harness.outcome("quick")).toEqual({ $case: "result", value: "1" });
+    expect(harness.reports.map(({ taskId }) => taskId)).toEqual(["unheard", "quick"]);
   });
 
   test("restarts after process.exit, fails that attempt and hands back the others", async () => {
-    const bench = await hostBench(MODULE, { isolation });
-    bench.start("polite");
-    await bench.running();
+    const harness = await hostHarness(MODULE, { isolation });
+    harness.start("polite");
+    await harness.running();
 
-    const { error, retryable } = failureIn(await bench.outcome("exits"));
+    const { error, retryable } = failureIn(await harness.outcome("exits"));
 
     expect(error?.message).toBe(
       "exits (task exits) called process.exit(3); return or throw instead",
     );
     expect(retryable).toBe(true);
-    expect(await bench.ended("polite")).toEqual({
+    expect(await harness.waitForOutcome("polite")).toEqual({
       $case: "handedBack",
       value: "the handler host exited: exits (task exits) called process.exit(3)",
     });
-    expect(await bench.outcome("quick")).toEqual({ $case: "result", value: "1" });
+    expect(await harness.outcome("quick")).toEqual({ $case: "result", value: "1" });
   });
 
   test.each([
     ["uncaught", "RangeError", /threw an uncaught exception: loose; await or catch/],
     ["unhandled", "TypeError", /caused an unhandled promise rejection: adrift; await/],
   ])("restarts after an %s error, which fails its attempt", async (type, name, message) => {
-    const bench = await hostBench(MODULE, { isolation });
-    bench.start("polite");
-    await bench.running();
+    const harness = await hostHarness(MODULE, { isolation });
+    harness.start("polite");
+    await harness.running();
 
-    const { error } = failureIn(await bench.outcome(type));
+    const { error } = failureIn(await harness.outcome(type));
 
     expect(error).toMatchObject({ name, message: expect.stringMatching(message) as unknown });
     expect(error?.stack).toContain("handlers.mjs");
-    expect(await bench.ended("polite")).toMatchObject({ $case: "handedBack" });
-    expect(await bench.outcome("quick")).toEqual({ $case: "result", value: "1" });
+    expect(await harness.waitForOutcome("polite")).toMatchObject({ $case: "handedBack" });
+    expect(await harness.outcome("quick")).toEqual({ $case: "result", value: "1" });
   });
 
   test("fails only the attempt that fills its heap", { timeout: 60_000 }, async () => {
-    const bench = await hostBench(MODULE, { isolation, heapMb: 48 });
+    const harness = await hostHarness(MODULE, { isolation, heapMb: 48 });
 
-    const { error } = failureIn(await bench.outcome("hungry"));
+    const { error } = failureIn(await harness.outcome("hungry"));
 
     expect(error?.message).toContain("hungry (task hungry) filled the heap");
     expect(error?.message).toContain("nodes.heapMb");
-    expect(await bench.outcome("quick")).toEqual({ $case: "result", value: "1" });
+    expect(await harness.outcome("quick")).toEqual({ $case: "result", value: "1" });
   });
 
   test(
     "reports every attempt as lost if one of several fills its heap",
     { timeout: 60_000 },
     async () => {
-      const bench = await hostBench(MODULE, { isolation, heapMb: 48 });
-      bench.start("polite");
-      await bench.running();
+      const harness = await hostHarness(MODULE, { isolation, heapMb: 48 });
+      harness.start("polite");
+      await harness.running();
 
-      const lost = await bench.outcome("hungry");
+      const lost = await harness.outcome("hungry");
 
       expect(lost).toMatchObject({
         $case: "lost",
         value: expect.stringMatching(/while running polite, hungry: filled the heap/) as unknown,
       });
-      expect(await bench.ended("polite")).toEqual(lost);
+      expect(await harness.waitForOutcome("polite")).toEqual(lost);
     },
   );
 
   test("forwards console output to the node's log, up to a limit", async () => {
-    const bench = await hostBench(MODULE, { isolation });
-    await bench.outcome("prints");
+    const harness = await hostHarness(MODULE, { isolation });
+    await harness.outcome("prints");
 
-    await vi.waitFor(() => expect(bench.logged).toContain("to the log"));
-    expect(bench.logged).toContain("as well");
-    expect(bench.logged.length).toBeLessThan(2_000);
+    await vi.waitFor(() => expect(harness.logged).toContain("to the log"));
+    expect(harness.logged).toContain("as well");
+    expect(harness.logged.length).toBeLessThan(2_000);
   });
 
   test("waits for aborted handlers before it stops with its node", async () => {
-    const bench = await hostBench(MODULE, { isolation });
-    bench.start("polite");
-    await bench.running();
+    const harness = await hostHarness(MODULE, { isolation });
+    harness.start("polite");
+    await harness.running();
 
-    await bench.executor.stop(0);
+    await harness.executor.stop(0);
 
-    expect(bench.reports).toMatchObject([{ outcome: { $case: "handedBack" } }]);
-    expect(bench.logged).toEqual([]);
+    expect(harness.reports).toMatchObject([{ outcome: { $case: "handedBack" } }]);
+    expect(harness.logged).toEqual([]);
   });
 
   test("hands back its attempts if its node's lease expires", async () => {
-    const bench = await hostBench(MODULE, { isolation });
-    bench.start("polite");
-    await bench.running();
+    const harness = await hostHarness(MODULE, { isolation });
+    harness.start("polite");
+    await harness.running();
 
-    bench.host.granted(100);
+    harness.host.setLease(100);
 
-    expect(await bench.ended("polite")).toMatchObject({
+    expect(await harness.waitForOutcome("polite")).toMatchObject({
       $case: "handedBack",
       value: expect.stringContaining("lease") as unknown,
     });
   });
 
   test("keeps its attempts if it was blocked while its node renewed the lease", async () => {
-    const bench = await hostBench(MODULE, { isolation });
-    const granting = setInterval(() => bench.host.granted(LEASE_MS), 50);
-    const outcome = await bench.outcome("blocks", { dataJson: `${LEASE_MS + BLOCK_MS}` });
-    clearInterval(granting);
+    const harness = await hostHarness(MODULE, { isolation });
+    const renewalTimer = setInterval(() => harness.host.setLease(LEASE_MS), 50);
+    const outcome = await harness.outcome("blocks", { dataJson: `${LEASE_MS + BLOCK_MS}` });
+    clearInterval(renewalTimer);
 
     expect(outcome).toEqual({ $case: "result", value: '"done"' });
   });
@@ -288,50 +290,52 @@ describe("a handler host whose module", () => {
 
 describe("a handler host", () => {
   test("delivers an abort to a handler that never yields", async () => {
-    const bench = await hostBench(MODULE);
-    bench.start("spinning");
-    await bench.running();
-    bench.executor.abort("spinning", 7, "cancelled");
+    const harness = await hostHarness(MODULE);
+    harness.start("spinning");
+    await harness.running();
+    harness.executor.abort("spinning", 7, "cancelled");
 
-    expect(await bench.outcome("quick")).toEqual({ $case: "result", value: "1" });
+    expect(await harness.outcome("quick")).toEqual({ $case: "result", value: "1" });
   });
 
   test("fails the running attempt if its process is killed", async () => {
-    const bench = await hostBench(MODULE, { isolation: "process" });
+    const harness = await hostHarness(MODULE, { isolation: "process" });
 
-    const { error } = failureIn(await bench.outcome("crashes"));
+    const { error } = failureIn(await harness.outcome("crashes"));
 
     expect(error?.message).toContain("its process was killed by SIGKILL");
-    expect(await bench.outcome("quick")).toEqual({ $case: "result", value: "1" });
+    expect(await harness.outcome("quick")).toEqual({ $case: "result", value: "1" });
   });
 
   test("that keeps exiting restarts with backoff, hands back its tasks and reports why", async () => {
-    const bench = await hostBench(MODULE);
-    const troubles: string[] = [];
-    bench.host.onStatus(() => {
-      const { isHeld, trouble } = bench.host.status();
-      if (isHeld && !troubles.includes(trouble)) {
-        troubles.push(trouble);
-        bench.start("quick", { taskId: `held ${troubles.length}` });
+    const harness = await hostHarness(MODULE);
+    const problems: string[] = [];
+    harness.host.statusListeners(() => {
+      const { isUnavailable: isHeld, problem: trouble } = harness.host.status();
+      if (isHeld && !problems.includes(trouble)) {
+        problems.push(trouble);
+        harness.start("quick", { taskId: `held ${problems.length}` });
       }
     });
 
     for (const taskId of ["a", "b", "c"]) {
-      await vi.waitFor(() => expect(bench.host.hasFree).toBe(true), { timeout: 20_000 });
-      await bench.outcome("exits", { taskId });
+      await vi.waitFor(() => expect(harness.host.hasFreeSlot).toBe(true), { timeout: 20_000 });
+      await harness.outcome("exits", { taskId });
     }
 
-    expect(troubles).toEqual(
+    expect(problems).toEqual(
       ["b", "c"].map(
         (id, at) =>
           `the handler host has exited ${at + 2} times in a row, the last time because exits (task ${id}) called process.exit(3)`,
       ),
     );
     for (const taskId of ["held 1", "held 2"]) {
-      expect(await bench.ended(taskId)).toMatchObject({ $case: "handedBack" });
+      expect(await harness.waitForOutcome(taskId)).toMatchObject({ $case: "handedBack" });
     }
-    expect(await bench.outcome("process")).toMatchObject({ $case: "result" });
-    await vi.waitFor(() => expect(bench.host.status().isHeld).toBe(false), { timeout: 20_000 });
-    expect(await bench.outcome("quick", { taskId: "again" })).toMatchObject({ $case: "result" });
+    expect(await harness.outcome("process")).toMatchObject({ $case: "result" });
+    await vi.waitFor(() => expect(harness.host.status().isUnavailable).toBe(false), {
+      timeout: 20_000,
+    });
+    expect(await harness.outcome("quick", { taskId: "again" })).toMatchObject({ $case: "result" });
   });
 });

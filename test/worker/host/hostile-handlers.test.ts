@@ -1,7 +1,7 @@
 // Tests handlers that modify or remove what their host depends on. They may fail the attempts in that host, but
 // nothing else.
 import { describe, expect, test, vi } from "vitest";
-import { failureIn, hostBench } from "../host-bench.js";
+import { failureIn, hostHarness } from "../host-bench.js";
 
 const MODULE = `
 import { writeSync } from "node:fs";
@@ -82,12 +82,12 @@ const DONE = { $case: "result", value: '"done"' };
 const QUICK = { $case: "result", value: '{"list":[1,{"a":"b"}]}' };
 
 test("a handler that writes to its host's IPC pipe fails with a clear error", async () => {
-  const bench = await hostBench(MODULE, { isolation: "process" });
+  const harness = await hostHarness(MODULE, { isolation: "process" });
 
-  const { error } = failureIn(await bench.outcome("writes to the pipe"));
+  const { error } = failureIn(await harness.outcome("writes to the pipe"));
 
   expect(error?.message).toMatch(/writes to the pipe .* wrote to file descriptor 3/);
-  expect(await bench.outcome("quick")).toEqual(QUICK);
+  expect(await harness.outcome("quick")).toEqual(QUICK);
 });
 
 describe.each(["thread", "process"] as const)("in a host that is a %s", (isolation) => {
@@ -99,64 +99,69 @@ describe.each(["thread", "process"] as const)("in a host that is a %s", (isolati
     "changes clocks",
     "changes timers",
   ])("a handler that %s does not affect the host", async (type) => {
-    const bench = await hostBench(MODULE, { isolation, maxBlockMs: 5_000 });
-    bench.start("waits", { dataJson: "300" });
-    await bench.running();
+    const harness = await hostHarness(MODULE, { isolation, maxBlockMs: 5_000 });
+    harness.start("waits", { dataJson: "300" });
+    await harness.running();
 
-    expect(await bench.outcome(type)).toEqual({ $case: "result", value: "null" });
+    expect(await harness.outcome(type)).toEqual({ $case: "result", value: "null" });
 
-    expect(await bench.ended("waits")).toEqual({ $case: "result", value: '"its own"' });
-    expect(await bench.outcome("quick")).toEqual(QUICK);
-    expect(failureIn(await bench.outcome("fails")).error).toMatchObject({ message: "its own" });
-    expect(bench.logged).toEqual([]);
+    expect(await harness.waitForOutcome("waits")).toEqual({ $case: "result", value: '"its own"' });
+    expect(await harness.outcome("quick")).toEqual(QUICK);
+    expect(failureIn(await harness.outcome("fails")).error).toMatchObject({ message: "its own" });
+    expect(harness.logged).toEqual([]);
   });
 
   test.each(["forges", "closes its port", "removes listeners"])(
     "a handler that %s does not affect the node or other tasks",
     async (type) => {
-      const bench = await hostBench(MODULE, { isolation, maxBlockMs: 5_000 });
-      bench.start("waits", { dataJson: "300" });
-      await bench.running();
+      const harness = await hostHarness(MODULE, { isolation, maxBlockMs: 5_000 });
+      harness.start("waits", { dataJson: "300" });
+      await harness.running();
 
-      expect(await bench.outcome(type)).toEqual(DONE);
+      expect(await harness.outcome(type)).toEqual(DONE);
 
-      expect(await bench.ended("waits")).toEqual({ $case: "result", value: '"its own"' });
-      expect(await bench.outcome("quick")).toEqual(QUICK);
-      expect(bench.logged).toEqual([]);
+      expect(await harness.waitForOutcome("waits")).toEqual({
+        $case: "result",
+        value: '"its own"',
+      });
+      expect(await harness.outcome("quick")).toEqual(QUICK);
+      expect(harness.logged).toEqual([]);
     },
   );
 
   test("concurrent results of hundreds of megabytes fail only their own tasks", async () => {
-    const bench = await hostBench(MODULE, { isolation });
+    const harness = await hostHarness(MODULE, { isolation });
     const types = ["huge text", "huge buffer", "huge text", "huge buffer"];
-    types.forEach((type, at) => bench.start(type, { taskId: `t${at}` }));
-    bench.start("huge log");
-    bench.start("huge error");
+    types.forEach((type, at) => harness.start(type, { taskId: `t${at}` }));
+    harness.start("huge log");
+    harness.start("huge error");
 
     for (const at of types.keys()) {
-      const { error, retryable } = failureIn(await bench.ended(`t${at}`));
+      const { error, retryable } = failureIn(await harness.waitForOutcome(`t${at}`));
       expect([error?.name, retryable]).toEqual(["UnusableResult", false]);
       expect(error?.message).toContain("bytes of JSON; the maximum is");
     }
-    expect(await bench.ended("huge log")).toEqual(DONE);
-    expect(failureIn(await bench.ended("huge error")).error?.message).toContain("300000000");
-    expect(await bench.outcome("quick")).toEqual(QUICK);
+    expect(await harness.waitForOutcome("huge log")).toEqual(DONE);
+    expect(failureIn(await harness.waitForOutcome("huge error")).error?.message).toContain(
+      "300000000",
+    );
+    expect(await harness.outcome("quick")).toEqual(QUICK);
   });
 
   test("an error thrown after a handler returns is attributed to it, not to other tasks", async () => {
-    const bench = await hostBench(MODULE, { isolation });
-    bench.start("polite");
-    await bench.running();
+    const harness = await hostHarness(MODULE, { isolation });
+    harness.start("polite");
+    await harness.running();
 
-    expect(await bench.outcome("throws later", { dataJson: "100" })).toEqual(DONE);
+    expect(await harness.outcome("throws later", { dataJson: "100" })).toEqual(DONE);
 
-    expect(await bench.ended("polite")).toMatchObject({
+    expect(await harness.waitForOutcome("polite")).toMatchObject({
       $case: "handedBack",
       value: expect.stringMatching(
         /throws later \(task throws later\).* after its attempt finished.*left behind/,
       ) as unknown,
     });
-    expect(await bench.outcome("quick")).toEqual(QUICK);
+    expect(await harness.outcome("quick")).toEqual(QUICK);
   });
 
   test.each([
@@ -167,16 +172,19 @@ describe.each(["thread", "process"] as const)("in a host that is a %s", (isolati
       "removes listeners and throws",
       /removes listeners and throws .* threw an uncaught exception.*loose/,
     ],
-  ])("a handler that %s fails only its own task, with the reason", async (type, said) => {
-    const bench = await hostBench(MODULE, { isolation });
-    bench.start("polite");
-    await bench.running();
+  ])(
+    "a handler that %s fails only its own task, with the reason",
+    async (type, expectedMessage) => {
+      const harness = await hostHarness(MODULE, { isolation });
+      harness.start("polite");
+      await harness.running();
 
-    const { error } = failureIn(await bench.outcome(type));
+      const { error } = failureIn(await harness.outcome(type));
 
-    expect(error?.message).toMatch(said);
-    expect(await bench.ended("polite")).toMatchObject({ $case: "handedBack" });
-    expect(await bench.outcome("quick")).toEqual(QUICK);
-    await vi.waitFor(() => expect(bench.host.hasFree).toBe(true));
-  });
+      expect(error?.message).toMatch(expectedMessage);
+      expect(await harness.waitForOutcome("polite")).toMatchObject({ $case: "handedBack" });
+      expect(await harness.outcome("quick")).toEqual(QUICK);
+      await vi.waitFor(() => expect(harness.host.hasFreeSlot).toBe(true));
+    },
+  );
 });

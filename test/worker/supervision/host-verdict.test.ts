@@ -20,10 +20,10 @@ function verdict(evidence: Partial<HostEvidence>) {
     startedThrough: 2,
     ...evidence,
   });
-  const told = [...results.values()].map((result) =>
+  const reported = [...results.values()].map((result) =>
     result.kind === "given-back" ? (result.lost ? "lost" : "given back") : result.kind,
   );
-  return { told, culprit: culprit?.type, why };
+  return { told: reported, culprit: culprit?.type, why };
 }
 
 describe("the exit of a host", () => {
@@ -38,9 +38,15 @@ describe("the exit of a host", () => {
   });
 
   test.each([
-    ["the host was blocked and could not be inspected", { blocked: { number: undefined, forMs: 1 } }],
+    [
+      "the host was blocked and could not be inspected",
+      { blocked: { number: undefined, forMs: 1 } },
+    ],
     ["the host was blocked outside any attempt", { blocked: { number: 0, forMs: 1 } }],
-    ["an error was thrown outside any attempt", { fallen: { number: 0, how: "threw", error: undefined } }],
+    [
+      "an error was thrown outside any attempt",
+      { fallen: { number: 0, how: "threw", error: undefined } },
+    ],
     [
       "an error came from a finished attempt",
       { fallen: { number: 9, how: "threw", error: undefined } },
@@ -60,9 +66,9 @@ describe("the exit of a host", () => {
     ["failure", {}],
     ["lost", { blocked: { number: 0, forMs: 1 } }],
     ["lost", { fallen: { number: 0, how: "threw", error: undefined } }],
-  ])("is reported as %s for the only started attempt: %j", (told, evidence) => {
+  ])("is reported as %s for the only started attempt: %j", (reported, evidence) => {
     expect(verdict({ ...evidence, startedThrough: 1 }).told).toEqual([
-      told,
+      reported,
       "given back",
       "given back",
     ]);

@@ -4,10 +4,10 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { hostBench } from "../host-bench.js";
+import { hostHarness } from "../host-bench.js";
 
 /** `hold` runs until the file named by its data exists, and returns the code version that it started with. */
-const version = (name: string, more = ""): string => `
+const version = (name: string, extraHandlers = ""): string => `
 import { existsSync } from "node:fs";
 const later = () => new Promise((resolve) => setTimeout(resolve, 5));
 export default {
@@ -18,7 +18,7 @@ export default {
     while (!existsSync(task.data)) await later();
     return ${JSON.stringify(name)};
   },
-  ${more}
+  ${extraHandlers}
 };`;
 
 const resultOf = (name: string) => ({ $case: "result", value: JSON.stringify(name) });
@@ -29,21 +29,21 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
     onTestFinished(() => rm(folder, { recursive: true, force: true }));
     const userModule = join(folder, "handlers.mjs");
     await writeFile(userModule, version("first"));
-    const bench = await hostBench("", { isolation, userModule });
-    const mark = join(folder, "go on");
-    bench.start("hold", { dataJson: JSON.stringify(mark) });
-    await bench.running();
-    expect(await bench.outcome("apart", { taskId: "apart 1" })).toEqual(resultOf("first"));
+    const harness = await hostHarness("", { isolation, userModule });
+    const releaseFile = join(folder, "go on");
+    harness.start("hold", { dataJson: JSON.stringify(releaseFile) });
+    await harness.running();
+    expect(await harness.outcome("apart", { taskId: "apart 1" })).toEqual(resultOf("first"));
 
     await writeFile(userModule, version("second", "added: () => 1,"));
-    await bench.host.renew();
+    await harness.host.reload();
 
-    expect(await bench.outcome("which")).toEqual(resultOf("second"));
-    expect(await bench.outcome("apart", { taskId: "apart 2" })).toEqual(resultOf("second"));
-    expect(await bench.outcome("added")).toEqual({ $case: "result", value: "1" });
-    expect(bench.reports.map(({ taskId }) => taskId)).not.toContain("hold");
-    await writeFile(mark, "");
-    expect(await bench.ended("hold")).toEqual(resultOf("first"));
+    expect(await harness.outcome("which")).toEqual(resultOf("second"));
+    expect(await harness.outcome("apart", { taskId: "apart 2" })).toEqual(resultOf("second"));
+    expect(await harness.outcome("added")).toEqual({ $case: "result", value: "1" });
+    expect(harness.reports.map(({ taskId }) => taskId)).not.toContain("hold");
+    await writeFile(releaseFile, "");
+    expect(await harness.waitForOutcome("hold")).toEqual(resultOf("first"));
   });
 
   test("keeps the old code if the new code fails to load", async () => {
@@ -51,13 +51,13 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
     onTestFinished(() => rm(folder, { recursive: true, force: true }));
     const userModule = join(folder, "handlers.mjs");
     await writeFile(userModule, version("first"));
-    const bench = await hostBench("", { isolation, userModule });
+    const harness = await hostHarness("", { isolation, userModule });
 
     await writeFile(userModule, "export default {\n  broken,\n};");
 
-    await expect(bench.host.renew()).rejects.toThrow(`broken is not defined (${userModule}:2)`);
-    expect(await bench.outcome("which")).toEqual(resultOf("first"));
-    expect(bench.logged).toEqual([]);
+    await expect(harness.host.reload()).rejects.toThrow(`broken is not defined (${userModule}:2)`);
+    expect(await harness.outcome("which")).toEqual(resultOf("first"));
+    expect(harness.logged).toEqual([]);
   });
 });
 
@@ -66,16 +66,16 @@ test("a waiting task is handed back if the new code lacks its type", async () =>
   onTestFinished(() => rm(folder, { recursive: true, force: true }));
   const userModule = join(folder, "handlers.mjs");
   await writeFile(userModule, version("first", "leaves: () => 1,"));
-  const bench = await hostBench("", { userModule }, { slots: 1 });
-  bench.start("hold", { dataJson: JSON.stringify(join(folder, "go on")) });
-  await bench.running();
-  bench.start("leaves");
+  const harness = await hostHarness("", { userModule }, { slots: 1 });
+  harness.start("hold", { dataJson: JSON.stringify(join(folder, "go on")) });
+  await harness.running();
+  harness.start("leaves");
 
   await writeFile(userModule, version("second"));
-  await bench.host.renew();
+  await harness.host.reload();
 
-  await vi.waitFor(() => expect(bench.reports).toHaveLength(1));
-  expect(await bench.ended("leaves")).toEqual({
+  await vi.waitFor(() => expect(harness.reports).toHaveLength(1));
+  expect(await harness.waitForOutcome("leaves")).toEqual({
     $case: "handedBack",
     value: 'the node has no handler for type "leaves"',
   });

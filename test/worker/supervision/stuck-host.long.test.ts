@@ -7,9 +7,9 @@ import { Worker } from "node:worker_threads";
 import { transformWithOxc } from "vite";
 import { expect, onTestFinished, test } from "vitest";
 import { SharedCell } from "../../../src/worker/protocol/shared-cell.js";
-import { NOT_STARTED } from "../../../src/worker/protocol/stuck-watch.js";
+import { BLOCKED_LOOP_REASON } from "../../../src/worker/protocol/stuck-watch.js";
 import { waitFor } from "../../support/wait-for.js";
-import { failureIn, type HostBench, hostBench } from "../host-bench.js";
+import { failureIn, type HostHarness, hostHarness } from "../host-bench.js";
 
 const MODULE = `
 import { existsSync } from "node:fs";
@@ -22,45 +22,45 @@ export default {
   hangs: (task, ctx) => new Promise((resolve) => ctx.signal.addEventListener("abort", resolve)),
 };
 `;
-const RETURNED = { $case: "handedBack", value: NOT_STARTED };
+const RETURNED = { $case: "handedBack", value: BLOCKED_LOOP_REASON };
 
 /** Blocks the host until the returned function is called. */
-function block(bench: HostBench, type: string): () => void {
+function block(harness: HostHarness, type: string): () => void {
   const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-block-"));
   const unblock = (): void => rmSync(folder, { recursive: true, force: true });
   onTestFinished(unblock);
-  bench.start(type, { dataJson: JSON.stringify(folder) });
+  harness.start(type, { dataJson: JSON.stringify(folder) });
   return unblock;
 }
 
 test.each(["blocks", "polls"])(
   "a task queued behind a handler that %s is returned and never starts",
   async (type) => {
-    const bench = await hostBench(MODULE);
-    const unblock = block(bench, type);
+    const harness = await hostHarness(MODULE);
+    const unblock = block(harness, type);
 
-    expect(await bench.outcome("count", { taskId: "behind", timeoutMs: 50 })).toEqual(RETURNED);
-    expect(await bench.outcome("count", { taskId: "later" })).toEqual(RETURNED);
-    expect(bench.host.status().trouble).toContain(`while running ${type} (task ${type})`);
+    expect(await harness.outcome("count", { taskId: "behind", timeoutMs: 50 })).toEqual(RETURNED);
+    expect(await harness.outcome("count", { taskId: "later" })).toEqual(RETURNED);
+    expect(harness.host.status().problem).toContain(`while running ${type} (task ${type})`);
 
     unblock();
-    await waitFor("the host recovers", () => !bench.host.status().isHeld);
-    expect(await bench.outcome("count")).toEqual({ $case: "result", value: "1" });
+    await waitFor("the host recovers", () => !harness.host.status().isUnavailable);
+    expect(await harness.outcome("count")).toEqual({ $case: "result", value: "1" });
   },
   60_000,
 );
 
 test("in a host process, the timeout of a waiting task counts from its start", async () => {
-  const bench = await hostBench(MODULE, { isolation: "process" });
-  const unblock = block(bench, "blocks");
-  bench.start("hangs", { timeoutMs: 50 });
+  const harness = await hostHarness(MODULE, { isolation: "process" });
+  const unblock = block(harness, "blocks");
+  harness.start("hangs", { timeoutMs: 50 });
 
-  await waitFor("the host is stuck", () => bench.host.status().isHeld);
-  expect(bench.reports).toEqual([]);
-  expect(await bench.outcome("count")).toEqual(RETURNED);
+  await waitFor("the host is stuck", () => harness.host.status().isUnavailable);
+  expect(harness.reports).toEqual([]);
+  expect(await harness.outcome("count")).toEqual(RETURNED);
 
   unblock();
-  expect(failureIn(await bench.ended("hangs")).timedOut).toBe(true);
+  expect(failureIn(await harness.waitForOutcome("hangs")).timedOut).toBe(true);
 }, 60_000);
 
 test("racing threads either claim or recall each attempt, never both", async () => {

@@ -3,11 +3,11 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import type { Executor, ExecutorOptions } from "../../../src/worker/attempts/executor.js";
-import { NOWHERE } from "../../../src/worker/attempts/handler-place.js";
+import { NULL_PLACE } from "../../../src/worker/attempts/handler-place.js";
 import type { LogLine } from "../../../src/worker/attempts/log-line.js";
 import type { ThreadPoolOptions } from "../../../src/worker/threads/thread-pool.js";
 import { loadUserTypes } from "../../../src/worker/attempts/user-module.js";
-import { assignmentOf, benchWith, type Bench, registryOfUser, threadPool } from "../support.js";
+import { assignmentOf, harnessWith, type Harness, registryOfUser, threadPool } from "../support.js";
 
 const MODULE = `
 import { isMainThread } from "node:worker_threads";
@@ -54,63 +54,63 @@ afterAll(async () => {
   await rm(folder, { recursive: true, force: true });
 });
 
-interface ThreadBench extends Bench {
+interface ThreadHarness extends Harness {
   readonly lines: LogLine[];
   readonly progress: number[];
   /** Runs a task and returns its reported outcome. */
   outcome(type: string, overrides?: Parameters<typeof assignmentOf>[1]): Promise<unknown>;
 }
 
-async function threadBench(
+async function threadHarness(
   options: Partial<ThreadPoolOptions> = {},
-  more: Partial<ExecutorOptions> = {},
-): Promise<ThreadBench> {
+  executorOptions: Partial<ExecutorOptions> = {},
+): Promise<ThreadHarness> {
   const lines: LogLine[] = [];
   const progress: number[] = [];
-  const bench = benchWith(
+  const harness = harnessWith(
     {},
     {
       handlers: registryOfUser(await loadUserTypes(userModule)),
-      places: { thread: threadPool({ userModule, ...options }), host: NOWHERE },
+      places: { thread: threadPool({ userModule, ...options }), host: NULL_PLACE },
       line: (_assignment, line) => lines.push(line),
       progress: (_taskId, _fence, percent) => progress.push(percent ?? -1),
-      ...more,
+      ...executorOptions,
     },
   );
-  onTestFinished(() => bench.executor.stop(0));
-  const outcome: ThreadBench["outcome"] = async (type, overrides) => {
+  onTestFinished(() => harness.executor.stop(0));
+  const outcome: ThreadHarness["outcome"] = async (type, overrides) => {
     const assignment = assignmentOf(type, overrides);
-    bench.executor.run(assignment);
+    harness.executor.run(assignment);
     return vi.waitFor(
       () => {
-        const report = bench.reports.find(({ taskId }) => taskId === assignment.taskId);
+        const report = harness.reports.find(({ taskId }) => taskId === assignment.taskId);
         expect(report).toBeDefined();
         return report?.outcome;
       },
       { timeout: 20_000 },
     );
   };
-  return { ...bench, lines, progress, outcome };
+  return { ...harness, lines, progress, outcome };
 }
 
-async function untilItRuns({ executor, progress }: ThreadBench, type: string): Promise<void> {
+async function startAndWait({ executor, progress }: ThreadHarness, type: string): Promise<void> {
   executor.run(assignmentOf(type));
   await vi.waitFor(() => expect(progress).toEqual([1]), { timeout: 20_000 });
 }
 
-function isFree({ executor }: { readonly executor: Executor }): void {
+function expectIdle({ executor }: { readonly executor: Executor }): void {
   expect(executor.counts()).toMatchObject({ running: 0, waiting: 0 });
 }
 
 describe("a handler in a thread", () => {
   test("runs outside the node's main thread", async () => {
-    const bench = await threadBench();
-    expect(await bench.outcome("where")).toMatchObject({ value: '{"isMainThread":false}' });
+    const harness = await threadHarness();
+    expect(await harness.outcome("where")).toMatchObject({ value: '{"isMainThread":false}' });
   });
 
   test("gets its task and context, and its logs and progress arrive before its result", async () => {
-    const bench = await threadBench();
-    const outcome = await bench.outcome("context", { fence: 12, attempt: 3, dataJson: "[1]" });
+    const harness = await threadHarness();
+    const outcome = await harness.outcome("context", { fence: 12, attempt: 3, dataJson: "[1]" });
     const { value } = outcome as { readonly value: string };
     expect(JSON.parse(value)).toEqual({
       task: {
@@ -127,23 +127,23 @@ describe("a handler in a thread", () => {
       attempt: 3,
       aborted: false,
     });
-    expect(bench.progress).toEqual([10, 20]);
-    expect(bench.lines).toMatchObject([
+    expect(harness.progress).toEqual([10, 20]);
+    expect(harness.lines).toMatchObject([
       { level: "info", message: "hello", fieldsJson: '{"a":1}' },
       { level: "error", message: "bad", fieldsJson: "" },
     ]);
   });
 
   test("cannot flood the node with log lines, and reports how many were dropped", async () => {
-    const bench = await threadBench();
-    await bench.outcome("loud");
-    expect(bench.lines.length).toBeLessThan(10_000);
-    expect(bench.lines.at(-1)?.message).toMatch(/\d+ lines dropped/);
+    const harness = await threadHarness();
+    await harness.outcome("loud");
+    expect(harness.lines.length).toBeLessThan(10_000);
+    expect(harness.lines.at(-1)?.message).toMatch(/\d+ lines dropped/);
   });
 
   test("fails with its own error, without a retry if that is non-retryable", async () => {
-    const bench = await threadBench();
-    expect(await bench.outcome("broken", { taskId: "a" })).toMatchObject({
+    const harness = await threadHarness();
+    expect(await harness.outcome("broken", { taskId: "a" })).toMatchObject({
       value: {
         error: {
           name: "RangeError",
@@ -153,79 +153,79 @@ describe("a handler in a thread", () => {
         retryable: true,
       },
     });
-    expect(await bench.outcome("final", { taskId: "b" })).toMatchObject({
+    expect(await harness.outcome("final", { taskId: "b" })).toMatchObject({
       value: { error: { message: "no use" }, retryable: false },
     });
   });
 
   test.each(["polite", "spinning"])("receives an abort: %s", async (type) => {
-    const bench = await threadBench({ maxThreads: 1 });
-    await untilItRuns(bench, type);
-    expect(bench.executor.abort("t1", 7, "cancelled")).toBe(true);
+    const harness = await threadHarness({ maxThreads: 1 });
+    await startAndWait(harness, type);
+    expect(harness.executor.abort("t1", 7, "cancelled")).toBe(true);
     // The grace period is a minute, so the only thread is free because the handler returned.
-    expect(await bench.outcome("where", { taskId: "next" })).toMatchObject({ $case: "result" });
-    expect(bench.reports).toHaveLength(1);
+    expect(await harness.outcome("where", { taskId: "next" })).toMatchObject({ $case: "result" });
+    expect(harness.reports).toHaveLength(1);
   });
 
   test("that never stops is terminated, and its thread is replaced", async () => {
-    const bench = await threadBench({ maxThreads: 1, abortGraceMs: 50 });
-    await untilItRuns(bench, "forever");
-    bench.executor.abort("t1", 7, "lease-lost");
-    isFree(bench);
-    expect(await bench.outcome("where", { taskId: "next" })).toMatchObject({ $case: "result" });
+    const harness = await threadHarness({ maxThreads: 1, abortGraceMs: 50 });
+    await startAndWait(harness, "forever");
+    harness.executor.abort("t1", 7, "lease-lost");
+    expectIdle(harness);
+    expect(await harness.outcome("where", { taskId: "next" })).toMatchObject({ $case: "result" });
   });
 
   test("that never stops still times out", async () => {
-    const bench = await threadBench({ abortGraceMs: 50 });
-    expect(await bench.outcome("forever", { timeoutMs: 100 })).toMatchObject({
+    const harness = await threadHarness({ abortGraceMs: 50 });
+    expect(await harness.outcome("forever", { timeoutMs: 100 })).toMatchObject({
       value: { timedOut: true },
     });
   });
 
   test("that exits its thread fails only its own attempt, and its last log line is kept", async () => {
-    const bench = await threadBench();
-    await untilItRuns(bench, "polite");
-    expect(await bench.outcome("exits", { taskId: "bad" })).toMatchObject({
+    const harness = await threadHarness();
+    await startAndWait(harness, "polite");
+    expect(await harness.outcome("exits", { taskId: "bad" })).toMatchObject({
       value: {
         error: { name: "ThreadEnded", message: expect.stringContaining("code: 3") as unknown },
         retryable: true,
       },
     });
-    expect(bench.lines.map(({ message }) => message)).toEqual(["last words"]);
-    expect(bench.executor.counts()).toMatchObject({ running: 1 });
-    expect(await bench.outcome("where", { taskId: "next" })).toMatchObject({ $case: "result" });
+    expect(harness.lines.map(({ message }) => message)).toEqual(["last words"]);
+    expect(harness.executor.counts()).toMatchObject({ running: 1 });
+    expect(await harness.outcome("where", { taskId: "next" })).toMatchObject({ $case: "result" });
   });
 
   test("that runs out of memory fails only its own attempt", async () => {
-    const bench = await threadBench({ heapMb: 32 });
-    expect(await bench.outcome("hungry", { taskId: "bad" })).toMatchObject({
+    const harness = await threadHarness({ heapMb: 32 });
+    expect(await harness.outcome("hungry", { taskId: "bad" })).toMatchObject({
       value: {
         error: { name: "ThreadEnded", message: expect.stringContaining("memory") as unknown },
         retryable: true,
       },
     });
-    expect(await bench.outcome("where", { taskId: "next" })).toMatchObject({ $case: "result" });
+    expect(await harness.outcome("where", { taskId: "next" })).toMatchObject({ $case: "result" });
   });
 
   test("that throws an uncaught exception fails with that error", async () => {
-    const bench = await threadBench();
-    expect(await bench.outcome("uncaught")).toMatchObject({
+    const harness = await threadHarness();
+    expect(await harness.outcome("uncaught")).toMatchObject({
       value: { error: { message: "loose" }, retryable: true },
     });
   });
 
   test("that throws after it returns is blamed, and the next task in its thread is handed back", async () => {
-    const bench = await threadBench({ maxThreads: 1 });
-    await bench.outcome("throws later");
-    expect(await bench.outcome("polite", { taskId: "next" })).toEqual({
+    const harness = await threadHarness({ maxThreads: 1 });
+    await harness.outcome("throws later");
+    expect(await harness.outcome("polite", { taskId: "next" })).toEqual({
       $case: "handedBack",
       value: "throws later (task t1) terminated the thread after its attempt finished: left behind",
     });
   });
 
   test("that signals its own process fails with the reason, without affecting the node", async () => {
-    const bench = await threadBench();
-    expect(await bench.outcome("kills")).toMatchObject({
+    const harness = await threadHarness();
+    expect(await harness.outcome("kills")).toMatchObject({
       value: {
         error: { message: expect.stringMatching(/process.kill.* signal the node/) as unknown },
       },
@@ -233,26 +233,26 @@ describe("a handler in a thread", () => {
   });
 
   test("that replaces the global timers does not affect the runtime", async () => {
-    const bench = await threadBench();
-    expect(await bench.outcome("changes timers")).toMatchObject({ $case: "result" });
+    const harness = await threadHarness();
+    expect(await harness.outcome("changes timers")).toMatchObject({ $case: "result" });
   });
 
   test("waits for a free thread while other tasks overtake it", async () => {
-    const bench = await threadBench({ maxThreads: 1 }, { slots: 4 });
-    await untilItRuns(bench, "polite");
-    bench.executor.run(assignmentOf("where", { taskId: "second" }));
-    await bench.outcome("process", { taskId: "other" });
-    expect(bench.executor.counts()).toMatchObject({ running: 1, waiting: 1 });
-    bench.executor.abort("t1", 7, "cancelled");
+    const harness = await threadHarness({ maxThreads: 1 }, { slots: 4 });
+    await startAndWait(harness, "polite");
+    harness.executor.run(assignmentOf("where", { taskId: "second" }));
+    await harness.outcome("process", { taskId: "other" });
+    expect(harness.executor.counts()).toMatchObject({ running: 1, waiting: 1 });
+    harness.executor.abort("t1", 7, "cancelled");
     await vi.waitFor(() => {
-      expect(bench.reports.map(({ taskId }) => taskId)).toEqual(["other", "second"]);
+      expect(harness.reports.map(({ taskId }) => taskId)).toEqual(["other", "second"]);
     });
   });
 
   test("is terminated when the node stops", async () => {
-    const bench = await threadBench({ abortGraceMs: 50 });
-    await untilItRuns(bench, "forever");
-    await bench.executor.stop(0);
-    expect(bench.reports).toMatchObject([{ outcome: { $case: "handedBack" } }]);
+    const harness = await threadHarness({ abortGraceMs: 50 });
+    await startAndWait(harness, "forever");
+    await harness.executor.stop(0);
+    expect(harness.reports).toMatchObject([{ outcome: { $case: "handedBack" } }]);
   });
 });

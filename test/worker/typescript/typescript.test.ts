@@ -8,7 +8,7 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { moduleFiles } from "../../../src/worker/typescript/module-files.js";
-import { hostBench, startHost } from "../host-bench.js";
+import { hostHarness, startHost } from "../host-bench.js";
 
 const root = fileURLToPath(new URL("../../..", import.meta.url));
 
@@ -40,9 +40,9 @@ describe.each(["thread", "process"] as const)("in a host that is a %s", (isolati
     "%s and its imports run without a build",
     async (name) => {
       const userModule = await moduleOf({ [name]: HANDLERS, "lib/double.ts": DOUBLE });
-      const bench = await hostBench("", { isolation, userModule });
+      const harness = await hostHarness("", { isolation, userModule });
 
-      expect(await bench.outcome("resize", { dataJson: '{"width":4}' })).toEqual({
+      expect(await harness.outcome("resize", { dataJson: '{"width":4}' })).toEqual({
         $case: "result",
         value: '{"width":8}',
       });
@@ -52,20 +52,24 @@ describe.each(["thread", "process"] as const)("in a host that is a %s", (isolati
   test.each([
     ["does not parse", "const a: number = 1;\n\nexport default { a: (task => ", /:3\)$/],
     ["throws", 'const a: string = "";\nthrow new Error("no setting" + a);', /no setting \(.*:2\)$/],
-    ["uses syntax that type stripping does not support", "\nenum A { B }\nexport default {};", /enum.*:2\)$/],
-  ])("a module that %s is rejected with its file and line", async (_how, source, expected) => {
+    [
+      "uses syntax that type stripping does not support",
+      "\nenum A { B }\nexport default {};",
+      /enum.*:2\)$/,
+    ],
+  ])("a module that %s is rejected with its file and line", async (_label, source, expected) => {
     const userModule = await moduleOf({
       "handlers.ts": 'import "./other.ts";',
       "other.ts": source,
     });
 
-    const refused = startHost("", { isolation, userModule });
+    const starting = startHost("", { isolation, userModule });
 
-    await expect(refused).rejects.toMatchObject({
+    await expect(starting).rejects.toMatchObject({
       code: "failed_to_load",
       message: expect.stringMatching(expected) as unknown,
     });
-    await expect(refused).rejects.toThrow(path.join(path.dirname(userModule), "other.ts"));
+    await expect(starting).rejects.toThrow(path.join(path.dirname(userModule), "other.ts"));
   });
 });
 
@@ -81,9 +85,9 @@ test("a threaded type runs from a JavaScript module that imports TypeScript", as
       'import { double } from "./double.ts"; export default { a: { thread: true, handler: () => double(2) } };',
     "double.ts": DOUBLE,
   });
-  const bench = await hostBench("", { userModule });
+  const harness = await hostHarness("", { userModule });
 
-  expect(await bench.outcome("a")).toEqual({ $case: "result", value: "4" });
+  expect(await harness.outcome("a")).toEqual({ $case: "result", value: "4" });
 });
 
 test("an application runs with --import taskmesh/typescript", async () => {

@@ -1,6 +1,6 @@
 // `taskmesh call`: calls any gRPC method of a node with JSON messages, like grpcurl.
 import type { Command } from "commander";
-import { baseCommand, type CommonOptions, configOf, duration } from "../../context.js";
+import { baseCommand, type CommonOptions, configOf, durationParser } from "../../context.js";
 import { print, printJson } from "../../terminal/output.js";
 import { channelOf } from "../../connect/credentials.js";
 import { nodeAddress } from "../../connect/places.js";
@@ -25,7 +25,11 @@ export function callCommand(): Command {
       "access token (default: TASKMESH_TOKEN, or the file TASKMESH_TOKEN_FILE)",
     )
     .option("--json", "list the methods as JSON; responses are always JSON")
-    .option("--timeout <time>", "timeout for a unary call (default: 10s)", duration("--timeout"))
+    .option(
+      "--timeout <time>",
+      "timeout for a unary call (default: 10s)",
+      durationParser("--timeout"),
+    )
     .action((method: string | undefined, request: string | undefined, options: CallOptions) =>
       method === undefined ? list(options) : call(method, request ?? "{}", options),
     );
@@ -47,13 +51,13 @@ async function call(name: string, text: string, options: CallOptions): Promise<v
   const address = options.node ?? nodeAddress(config, config.nodes.grpcPort);
   const node = { address, channel: await channelOf(config, options.token) };
   if (method.responseStream) {
-    for await (const answer of callForStream(node, method, request)) {
-      print(JSON.stringify(answer));
+    for await (const response of callForStream(node, method, request)) {
+      print(JSON.stringify(response));
     }
   } else {
-    const answer = await withProgress(`waiting for a response from ${address}`, () =>
+    const response = await withProgress(`waiting for a response from ${address}`, () =>
       callOnce(node, method, request, options.timeout ?? TIMEOUT_MS),
     );
-    printJson(answer);
+    printJson(response);
   }
 }

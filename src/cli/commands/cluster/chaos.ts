@@ -1,12 +1,12 @@
 // `taskmesh chaos`: cuts or slows the links between nodes, the gateway and Redis, and freezes or kills node
 // processes.
 import { Command } from "commander";
-import type { LinkList, LinkReach } from "../../../rpc/links/link-control.js";
+import type { LinkList, LinkChangeResult } from "../../../rpc/links/link-control.js";
 import {
-  askGateway,
+  callGateway,
   clientCommand,
   type ClientOptions,
-  duration,
+  durationParser,
   gatewayOf,
 } from "../../context.js";
 import { ExitError, exitCode } from "../../exit.js";
@@ -23,9 +23,9 @@ interface ImpairOptions extends ClientOptions {
 type Link = LinkList["links"][number];
 type Fault = { readonly [Name in keyof Link]?: Link[Name] | undefined };
 
-const LINKS = "/chaos/links";
-const EVERYTHING = "/chaos";
-const PEER = 'a node such as n2, "gateway" or "redis"';
+const LINKS_PATH = "/chaos/links";
+const CHAOS_PATH = "/chaos";
+const PEER_HELP = 'a node such as n2, "gateway" or "redis"';
 
 /** Options belong to the subcommands, so they follow the subcommand's name. */
 export function chaosCommand(): Command {
@@ -38,27 +38,27 @@ export function chaosCommand(): Command {
     )
     .addCommand(
       impairCommand("delay", "delay traffic between two peers")
-        .argument("<time>", "added latency: 200ms, 1s", duration("<time>"))
-        .option("--jitter <time>", "maximum additional random delay", duration("--jitter"))
+        .argument("<time>", "added latency: 200ms, 1s", durationParser("<time>"))
+        .option("--jitter <time>", "maximum additional random delay", durationParser("--jitter"))
         .action((a: string, b: string, delayMs: number, options: ImpairOptions) =>
           impair(a, b, { delayMs, jitterMs: options.jitter }, options),
         ),
     )
     .addCommand(
       impairCommand("drop", "drop messages between two peers")
-        .argument("<share>", "fraction of messages to drop: 10%, 0.1", share)
+        .argument("<share>", "fraction of messages to drop: 10%, 0.1", parseFraction)
         .action((a: string, b: string, loss: number, options: ImpairOptions) =>
           impair(a, b, { loss }, options),
         ),
     )
-    .addCommand(heldCommand("freeze", "suspend a node's process"))
+    .addCommand(timedNodeCommand("freeze", "suspend a node's process"))
     .addCommand(nodeCommand("resume", "resume a frozen node"))
-    .addCommand(heldCommand("kill", "kill a node's process without restarting it"))
+    .addCommand(timedNodeCommand("kill", "kill a node's process without restarting it"))
     .addCommand(nodeCommand("restart", "kill a node's process and start it again"))
     .addCommand(
       clientCommand("heal", "heal both directions between two peers, or all links and nodes")
-        .argument("[a]", PEER)
-        .argument("[b]", PEER)
+        .argument("[a]", PEER_HELP)
+        .argument("[b]", PEER_HELP)
         .action(heal),
     )
     .addCommand(clientCommand("list", "list injected link faults").action(list));
@@ -66,13 +66,13 @@ export function chaosCommand(): Command {
 
 function impairCommand(name: string, description: string): Command {
   return clientCommand(name, description)
-    .argument("<a>", PEER)
-    .argument("<b>", PEER)
+    .argument("<a>", PEER_HELP)
+    .argument("<b>", PEER_HELP)
     .option("--one-way", "affect only traffic from the first peer to the second")
     .option(
       "--for <time>",
       "heal automatically after this time: 500ms, 10s, 5m",
-      duration("--for"),
+      durationParser("--for"),
     );
 }
 
@@ -80,19 +80,22 @@ function nodeCommand(action: string, description: string): Command {
   return clientCommand(action, description)
     .argument("<node>", "a node started by `taskmesh up`, such as n2")
     .action(async (id: string, options: ImpairOptions) => {
-      const path = `${EVERYTHING}/nodes/${encodeURIComponent(id)}`;
+      const path = `${CHAOS_PATH}/nodes/${encodeURIComponent(id)}`;
       const body = { action, forMs: options.for };
-      const answer = await askGateway<object>(gatewayOf(options), path, { method: "POST", body });
+      const response = await callGateway<object>(gatewayOf(options), path, {
+        method: "POST",
+        body,
+      });
       const time = options.for === undefined ? "" : `, for ${options.for} ms`;
-      tell(answer, options, `${id}: ${action}${time}`);
+      printResponse(response, options, `${id}: ${action}${time}`);
     });
 }
 
-function heldCommand(action: string, description: string): Command {
+function timedNodeCommand(action: string, description: string): Command {
   return nodeCommand(action, description).option(
     "--for <time>",
     "undo automatically after this time: 500ms, 10s, 5m",
-    duration("--for"),
+    durationParser("--for"),
   );
 }
 
@@ -104,10 +107,17 @@ async function impair(
 ): Promise<void> {
   const both = options.oneWay !== true;
   const body = { from, to, both, ...impairment, forMs: options.for };
-  const answer = await askGateway<LinkReach>(gatewayOf(options), LINKS, { method: "PUT", body });
+  const response = await callGateway<LinkChangeResult>(gatewayOf(options), LINKS_PATH, {
+    method: "PUT",
+    body,
+  });
   const time = options.for === undefined ? "until it is healed" : `for ${options.for} ms`;
   const link = `${from} ${both ? "<->" : "->"} ${to}`;
-  tell(answer, options, `${link}: ${whatOf(body)} ${time}, applied at ${peersOf(answer)}`);
+  printResponse(
+    response,
+    options,
+    `${link}: ${describeFault(body)} ${time}, applied at ${peersOf(response)}`,
+  );
 }
 
 async function heal(
@@ -119,50 +129,56 @@ async function heal(
     throw new ExitError("specify both ends of the link, or neither for all links", exitCode.usage);
   }
   const query = new URLSearchParams({ from: a ?? "", to: b ?? "", both: "true" });
-  const path = a === undefined ? EVERYTHING : `${LINKS}?${query.toString()}`;
-  const answer = await askGateway<LinkReach>(gatewayOf(options), path, { method: "DELETE" });
+  const path = a === undefined ? CHAOS_PATH : `${LINKS_PATH}?${query.toString()}`;
+  const response = await callGateway<LinkChangeResult>(gatewayOf(options), path, {
+    method: "DELETE",
+  });
   const link = a === undefined ? "every link and node" : `${a} <-> ${b ?? ""}`;
-  tell(answer, options, `${link}: healed at ${peersOf(answer)}`);
+  printResponse(response, options, `${link}: healed at ${peersOf(response)}`);
 }
 
 async function list(options: ClientOptions): Promise<void> {
-  const answer = await askGateway<LinkList>(gatewayOf(options), LINKS);
-  const links = objectsOf(answer.links);
+  const response = await callGateway<LinkList>(gatewayOf(options), LINKS_PATH);
+  const links = objectsOf(response.links);
   if (options.json !== true && links.length > 0) {
     const head = ["FROM", "TO", { title: "WHAT", min: 20 }, "HEALS", { title: "AT", min: 6 }];
     for (const line of table(head, links.map(row))) print(line);
   }
-  tell(answer, options, links.length === 0 ? "no link is impaired" : undefined);
+  printResponse(response, options, links.length === 0 ? "no link is impaired" : undefined);
 }
 
 function row(link: Link): string[] {
   const { healsInMs } = link;
   const heals = healsInMs === 0 ? "manually" : `in ${(healsInMs / 1_000).toFixed(1)} s`;
-  return [textOf(link.from), textOf(link.to), whatOf(link), heals, peersOf(link)];
+  return [textOf(link.from), textOf(link.to), describeFault(link), heals, peersOf(link)];
 }
 
 /** Prints the response as JSON, or else the line and the peers that could not be notified. */
-function tell(answer: Partial<LinkList>, { json }: ClientOptions, line: string | undefined): void {
+function printResponse(
+  response: Partial<LinkList>,
+  { json }: ClientOptions,
+  line: string | undefined,
+): void {
   if (json === true) {
-    printJson(answer);
+    printJson(response);
     return;
   }
   if (line !== undefined) print(line);
-  for (const { id, reason } of objectsOf(answer.unreachable)) {
+  for (const { id, reason } of objectsOf(response.unreachable)) {
     const line = `${textOf(id)} could not be notified: ${textOf(reason)}`;
     printError(paint("yellow", line, process.stderr));
   }
 }
 
-function whatOf(rule: Fault): string {
-  const number = (name: keyof Fault): number => Number(rule[name] ?? 0);
+function describeFault(rule: Fault): string {
+  const valueOf = (name: keyof Fault): number => Number(rule[name] ?? 0);
   const parts = [
     rule.cut === true ? "cut" : "",
-    number("delayMs") > 0 ? `${number("delayMs")} ms delay` : "",
-    number("jitterMs") > 0 ? `up to ${number("jitterMs")} ms of jitter` : "",
-    number("loss") > 0 ? `${percent(number("loss"))} lost` : "",
-    number("duplicate") > 0 ? `${percent(number("duplicate"))} duplicated` : "",
-    number("bandwidthBytesPerSecond") > 0 ? `${number("bandwidthBytesPerSecond")} B/s` : "",
+    valueOf("delayMs") > 0 ? `${valueOf("delayMs")} ms delay` : "",
+    valueOf("jitterMs") > 0 ? `up to ${valueOf("jitterMs")} ms of jitter` : "",
+    valueOf("loss") > 0 ? `${percent(valueOf("loss"))} lost` : "",
+    valueOf("duplicate") > 0 ? `${percent(valueOf("duplicate"))} duplicated` : "",
+    valueOf("bandwidthBytesPerSecond") > 0 ? `${valueOf("bandwidthBytesPerSecond")} B/s` : "",
   ];
   return parts.filter((part) => part !== "").join(", ");
 }
@@ -173,7 +189,7 @@ function peersOf({ at: peers }: Pick<Link, "at">): string {
   return Array.isArray(peers) ? peers.map(textOf).join(", ") : "";
 }
 
-function share(text: string): number {
+function parseFraction(text: string): number {
   const [, amount, sign] = /^(\d+(?:\.\d+)?)(%)?$/.exec(text) ?? [];
   const part = Number(amount ?? Number.NaN) / (sign === undefined ? 1 : 100);
   if (part >= 0 && part <= 1) return part;

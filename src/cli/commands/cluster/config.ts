@@ -2,7 +2,7 @@
 import { Command } from "commander";
 import { configLeaves } from "../../../platform/config/leaves.js";
 import type { LoadedConfig, ValueSource } from "../../../platform/config/load.js";
-import { shownValue } from "../../../platform/config/explain.js";
+import { maskedValue } from "../../../platform/config/explain.js";
 import { baseCommand, type CommonOptions, configOf, serverConfigOf } from "../../context.js";
 import { paint, print, printJson } from "../../terminal/output.js";
 import { table } from "../../terminal/table.js";
@@ -33,7 +33,7 @@ export function configCommand(): Command {
 function check(options: ConfigOptions): void {
   const { file } = serverConfigOf(options);
   if (options.json === true) printJson({ valid: true, file: file ?? null });
-  else print(`${paint("green", "valid")}: ${placeOf(file)} and the environment`);
+  else print(`${paint("green", "valid")}: ${fileText(file)} and the environment`);
 }
 
 function show(options: ConfigOptions): void {
@@ -42,11 +42,11 @@ function show(options: ConfigOptions): void {
     .map(({ path }) => valueOf(loaded, path))
     .filter(({ source }) => options.set !== true || source.kind !== "default");
   if (options.json === true) {
-    const shown = values.map(({ key, value, source }) => [key, { value, ...source }] as const);
-    printJson({ file: loaded.file ?? null, values: Object.fromEntries(shown) });
+    const entries = values.map(({ key, value, source }) => [key, { value, ...source }] as const);
+    printJson({ file: loaded.file ?? null, values: Object.fromEntries(entries) });
     return;
   }
-  print(paint("dim", placeOf(loaded.file)));
+  print(paint("dim", fileText(loaded.file)));
   const rows = values.map(({ key, value, source }) => [
     key,
     value === null ? "" : JSON.stringify(value),
@@ -67,13 +67,13 @@ function valueOf({ config, sourceOf }: LoadedConfig, path: readonly string[]): S
   for (const key of path) {
     value = typeof value === "object" && value !== null ? Reflect.get(value, key) : undefined;
   }
-  return { key: path.join("."), value: shownValue(path, value) ?? null, source: sourceOf(path) };
+  return { key: path.join("."), value: maskedValue(path, value) ?? null, source: sourceOf(path) };
 }
 
 function sourceText({ kind, place }: ValueSource): string {
   return place === undefined ? kind : place;
 }
 
-function placeOf(file: string | undefined): string {
+function fileText(file: string | undefined): string {
   return file ?? "no config file: defaults";
 }

@@ -1,6 +1,6 @@
 // `taskmesh gateway`: runs the mesh's HTTP gateway in this process.
 import type { Command } from "commander";
-import { baseCommand, type CommonOptions, serverConfigOf, integer } from "../../context.js";
+import { baseCommand, type CommonOptions, serverConfigOf, integerParser } from "../../context.js";
 import { processControl } from "../../launcher/process-requests.js";
 import { stopLimits } from "../../launcher/shutdown.js";
 
@@ -10,7 +10,7 @@ interface GatewayOptions extends CommonOptions {
 
 export function gatewayCommand(): Command {
   return baseCommand("gateway", "run a gateway: HTTP for clients, gRPC to the nodes")
-    .option("--port <port>", "HTTP port to listen on", integer("--port", 1, 65_535))
+    .option("--port <port>", "HTTP port to listen on", integerParser("--port", 1, 65_535))
     .action(async (options: GatewayOptions) => {
       const { port } = options;
       const flags =
@@ -20,7 +20,7 @@ export function gatewayCommand(): Command {
       const { captureGrpcLog, createLogger, logField } =
         await import("../../../platform/telemetry/logger.js");
       const { startGateway } = await import("../../../gateway/gateway.js");
-      const { host } = await import("../../launcher/hosted.js");
+      const { hostComponent: host } = await import("../../launcher/hosted.js");
       const logger = createLogger({
         log: config.log,
         fields: { [logField.component]: "gateway" },

@@ -9,10 +9,10 @@ import type {
 } from "../../../contract/resources/cluster.js";
 import { type GatewayClient, objectsOf, textOf } from "../../connect/gateway-client.js";
 import {
-  askGateway,
+  callGateway,
   clientCommand,
   type ClientOptions,
-  duration,
+  durationParser,
   gatewayOf,
 } from "../../context.js";
 import { ExitError } from "../../exit.js";
@@ -34,7 +34,7 @@ export function drainCommand(): Command {
     .option(
       "--wait <time>",
       "wait up to this long for the drain to finish: 90s, 10m",
-      duration("--wait"),
+      durationParser("--wait"),
     )
     .action((id: string, options: DrainOptions) => drain(id, options));
 }
@@ -42,8 +42,8 @@ export function drainCommand(): Command {
 async function drain(id: string, options: DrainOptions): Promise<void> {
   const gateway = gatewayOf(options);
   const path = `/workers/${encodeURIComponent(id)}/drain`;
-  let worker = await askGateway<WorkerJson>(gateway, path, { method: "POST" });
-  if (options.wait !== undefined) worker = await whenDrained(gateway, worker, options.wait);
+  let worker = await callGateway<WorkerJson>(gateway, path, { method: "POST" });
+  if (options.wait !== undefined) worker = await waitUntilDrained(gateway, worker, options.wait);
   if (options.json === true) {
     printJson(worker);
     return;
@@ -52,18 +52,18 @@ async function drain(id: string, options: DrainOptions): Promise<void> {
   if (worker.state === "drained") print(`${id} is drained and can be stopped`);
 }
 
-async function whenDrained(
+async function waitUntilDrained(
   gateway: GatewayClient,
-  first: WorkerJson,
+  initial: WorkerJson,
   waitMs: number,
 ): Promise<WorkerJson> {
-  const id = textOf(first.id);
+  const id = textOf(initial.id);
   const deadline = performance.now() + waitMs;
-  let worker: WorkerJson = first;
-  const standing = () => ({
+  let worker: WorkerJson = initial;
+  const progress = () => ({
     text: `${id} is ${textOf(worker.state)}, ${textOf(worker.running)} tasks running`,
   });
-  return withProgress(standing, async () => {
+  return withProgress(progress, async () => {
     while (worker.state !== "drained") {
       if (performance.now() > deadline) {
         throw new ExitError(
@@ -73,11 +73,11 @@ async function whenDrained(
         );
       }
       await sleep(POLL_MS);
-      const answer = await gateway.call<WorkersJson>("/workers");
-      const found = objectsOf(answer.workers).find((one) => one.id === id);
+      const response = await gateway.call<WorkersJson>("/workers");
+      const result = objectsOf(response.workers).find((one) => one.id === id);
       // Its process has exited, and it is no longer a member.
-      if (found === undefined) return { ...worker, state: "drained" };
-      worker = found;
+      if (result === undefined) return { ...worker, state: "drained" };
+      worker = result;
     }
     return worker;
   });
@@ -92,7 +92,7 @@ export function transferCommand(): Command {
 }
 
 async function transfer(to: string | undefined, options: ClientOptions): Promise<void> {
-  const answer = await askGateway<Pick<ClusterJson, "leader">>(
+  const response = await callGateway<Pick<ClusterJson, "leader">>(
     gatewayOf(options),
     "/cluster/transfer",
     {
@@ -101,17 +101,17 @@ async function transfer(to: string | undefined, options: ClientOptions): Promise
     },
   );
   if (options.json === true) {
-    printJson(answer);
+    printJson(response);
     return;
   }
-  const { id, term } = answer.leader ?? {};
+  const { id, term } = response.leader ?? {};
   print(`${textOf(id)} is the leader in term ${textOf(term)}`);
 }
 
 // `taskmesh verify`: checks that Redis, the assignment table and the log are consistent.
 
 /** Timeout of the audit. */
-const VERIFY_MS = 600_000;
+const VERIFY_TIMEOUT_MS = 600_000;
 
 export function verifyCommand(): Command {
   return clientCommand(
@@ -121,21 +121,21 @@ export function verifyCommand(): Command {
 }
 
 async function verify(options: ClientOptions): Promise<void> {
-  const found = await withProgress("reading every task", () =>
+  const result = await withProgress("reading every task", () =>
     gatewayOf(options).call<VerificationJson>("/cluster/verify", {
       method: "POST",
-      waitMs: VERIFY_MS,
+      waitMs: VERIFY_TIMEOUT_MS,
     }),
   );
-  const count = found.contradictionCount;
-  if (options.json === true) printJson(found);
+  const count = result.contradictionCount;
+  if (options.json === true) printJson(result);
   else {
-    const { tasks, assignments, tookMs } = found;
+    const { tasks, assignments, tookMs } = result;
     print(
       `${textOf(tasks)} tasks and ${textOf(assignments)} assignments checked in ` +
-        `${textOf(tookMs)} ms, up to entry ${textOf(found.redisIndex)}`,
+        `${textOf(tookMs)} ms, up to entry ${textOf(result.redisIndex)}`,
     );
-    for (const { taskId, text } of objectsOf(found.contradictions)) {
+    for (const { taskId, text } of objectsOf(result.contradictions)) {
       print(`${paint("red", textOf(taskId) || "log")} ${textOf(text)}`);
     }
     if (count === 0) print(paint("green", "no inconsistencies"));

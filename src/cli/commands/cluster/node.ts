@@ -2,7 +2,7 @@
 import type { Command } from "commander";
 import type { Override } from "../../../platform/config/environment.js";
 import type { RunningNode } from "../../../node/assembly/node.js";
-import { baseCommand, type CommonOptions, serverConfigOf, integer } from "../../context.js";
+import { baseCommand, type CommonOptions, serverConfigOf, integerParser } from "../../context.js";
 import type { ChildMessage, ParentMessage } from "../../launcher/child-message.js";
 import { ExitError, exitCode, reasonLineOf } from "../../exit.js";
 import { stopLimits } from "../../launcher/shutdown.js";
@@ -12,7 +12,7 @@ interface NodeOptions extends CommonOptions {
   readonly port?: number;
 }
 
-const NO_ID = "a node requires a unique ID: set --id n4, TASKMESH_NODE_ID or nodes.id";
+const NO_ID_MESSAGE = "a node requires a unique ID: set --id n4, TASKMESH_NODE_ID or nodes.id";
 
 export function nodeCommand(): Command {
   return baseCommand("node", "run one node of the mesh")
@@ -20,24 +20,24 @@ export function nodeCommand(): Command {
     .option(
       "--port <port>",
       "gRPC port to listen on (default: TASKMESH_GRPC_PORT or nodes.grpcPort)",
-      integer("--port", 1, 65_535),
+      integerParser("--port", 1, 65_535),
     )
     .action(async (options: NodeOptions) => {
       const { config } = serverConfigOf(options, flagsOf(options));
       const { id, grpcPort: port } = config.nodes;
-      if (id === undefined) throw new ExitError(NO_ID, exitCode.usage);
+      if (id === undefined) throw new ExitError(NO_ID_MESSAGE, exitCode.usage);
       // Imported lazily because client commands do not need it.
       const { captureGrpcLog, createLogger, logField } =
         await import("../../../platform/telemetry/logger.js");
       const { startNode } = await import("../../../node/assembly/node.js");
-      const { host } = await import("../../launcher/hosted.js");
+      const { hostComponent: host } = await import("../../launcher/hosted.js");
       const fields = { [logField.component]: "node", [logField.nodeId]: id };
       const logger = createLogger({ log: config.log, fields });
       captureGrpcLog(logger);
       await host({
         start: async () => {
           const running = await startNode({ config, id, port, logger });
-          renewOnRequest(running);
+          reloadOnRequest(running);
           return running;
         },
         logger,
@@ -47,16 +47,16 @@ export function nodeCommand(): Command {
 }
 
 /** Reloads the handlers when `up --watch` reports a code change. */
-function renewOnRequest({ renewHandlers }: Pick<RunningNode, "renewHandlers">): void {
-  const tell = (fault: string | undefined): void => {
+function reloadOnRequest({ reloadHandlers }: Pick<RunningNode, "reloadHandlers">): void {
+  const notifyParent = (fault: string | undefined): void => {
     const message: ChildMessage = { kind: "handlers-renewed", fault };
     process.send?.(message, () => undefined);
   };
   process.on("message", ({ kind }: ParentMessage) => {
     if (kind !== "renew-handlers") return;
-    renewHandlers().then(
-      () => tell(undefined),
-      (error: unknown) => tell(reasonLineOf(error)),
+    reloadHandlers().then(
+      () => notifyParent(undefined),
+      (error: unknown) => notifyParent(reasonLineOf(error)),
     );
   });
 }

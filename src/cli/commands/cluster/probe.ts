@@ -10,14 +10,14 @@ import { gatewayUrl, nodeAddress } from "../../connect/places.js";
 import { withProgress } from "../../terminal/progress.js";
 
 /** By default, Docker allows a health check 30 s and the kubelet allows 1 s. */
-const WAIT_LIMIT_MS = 5_000;
+const TIMEOUT_MS = 5_000;
 /** A node that is waiting for a leader is alive but not ready to serve clients. */
-const SERVICE_OF = { alive: "raft.v1.RaftService", ready: "" } as const;
+const HEALTH_SERVICES = { alive: "raft.v1.RaftService", ready: "" } as const;
 
-type Part = "node" | "gateway";
+type Component = "node" | "gateway";
 
 interface ProbeOptions extends CommonOptions {
-  readonly part?: Part;
+  readonly part?: Component;
   readonly ready?: boolean;
 }
 
@@ -40,27 +40,27 @@ export function probeCommand(): Command {
 
 async function probe(options: ProbeOptions): Promise<void> {
   const { config } = configOf(options);
-  const part = options.part ?? (await partHere(config));
-  const isReady = options.ready === true;
+  const part = options.part ?? (await detectComponent(config));
+  const checksReadiness = options.ready === true;
   if (part === "gateway") {
     const gateway = gatewayClient(gatewayUrl(config), fetchOf(config));
-    await gateway.call(isReady ? "/health/ready" : "/health/live");
-  } else await probeNode(config, isReady ? SERVICE_OF.ready : SERVICE_OF.alive);
+    await gateway.call(checksReadiness ? "/health/ready" : "/health/live");
+  } else await probeNode(config, checksReadiness ? HEALTH_SERVICES.ready : HEALTH_SERVICES.alive);
 }
 
 /** Detects whether a node or a gateway runs here. A container runs only one of them. */
-async function partHere(config: Config): Promise<Part> {
+async function detectComponent(config: Config): Promise<Component> {
   const { connect } = await import("node:net");
   const url = new URL(gatewayUrl(config));
   const host = url.hostname.replace(/^\[|\]$/g, "");
   return new Promise((resolve) => {
     const socket = connect({ host, port: config.gateway.port });
-    const settle = (part: Part) => () => {
+    const settle = (part: Component) => () => {
       socket.destroy();
       resolve(part);
     };
     socket.once("connect", settle("gateway")).once("error", settle("node"));
-    socket.setTimeout(WAIT_LIMIT_MS, settle("node"));
+    socket.setTimeout(TIMEOUT_MS, settle("node"));
   });
 }
 
@@ -71,7 +71,7 @@ async function probeNode(config: Config, service: string): Promise<void> {
   const address = nodeAddress(config, config.nodes.grpcPort);
   const method = methodNamed("grpc.health.v1.Health/Check");
   const node = { address, channel: await channelOf(config) };
-  const answer = await callOnce(node, method, { service }, WAIT_LIMIT_MS);
-  const status = "status" in answer ? String(answer.status) : "";
+  const response = await callOnce(node, method, { service }, TIMEOUT_MS);
+  const status = "status" in response ? String(response.status) : "";
   if (status !== "SERVING") throw new ExitError(`the node at ${address} reports ${status}`);
 }

@@ -2,12 +2,12 @@
 import path from "node:path";
 import type { Command } from "commander";
 import { joinHostPort } from "../../../contract/input/host-port.js";
-import type { Recovered, SurvivorPlan } from "../../../node/recovery/recovery.js";
-import type { RedisPlace } from "../../../node/recovery/redis-evidence.js";
+import type { RecoveryResult, SurvivorPlan } from "../../../node/recovery/recovery.js";
+import type { RedisTarget } from "../../../node/recovery/redis-evidence.js";
 import type { Config } from "../../../platform/config/schema.js";
 import { channelOf } from "../../connect/credentials.js";
-import { advertisedPort, nodePlaces } from "../../connect/places.js";
-import { baseCommand, type CommonOptions, integer, serverConfigOf } from "../../context.js";
+import { advertisedPort, localNodes } from "../../connect/places.js";
+import { baseCommand, type CommonOptions, integerParser, serverConfigOf } from "../../context.js";
 import { ExitError, exitCode } from "../../exit.js";
 import { print, printJson } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
@@ -31,7 +31,7 @@ export function recoverCommand(): Command {
     .option(
       "--above-fence <n>",
       "make new fences higher than this one",
-      integer("--above-fence", 0, Number.MAX_SAFE_INTEGER),
+      integerParser("--above-fence", 0, Number.MAX_SAFE_INTEGER),
     )
     .option("--yes", "perform the recovery; otherwise only show the plan and the data loss")
     .option("--json", "print the plan as JSON")
@@ -47,15 +47,15 @@ async function recover(options: RecoverOptions): Promise<void> {
       ? []
       : [{ variable: "--data", path: ["nodes", "dataDir"], value: options.data }];
   const { config } = serverConfigOf(options, flags);
-  const nodes = path.join(config.nodes.dataDir, "nodes");
-  if (options.fromRedis === true) return fromRedis(options, config, nodes);
+  const nodesDir = path.join(config.nodes.dataDir, "nodes");
+  if (options.fromRedis === true) return fromRedis(options, config, nodesDir);
   if (options.fromBackup !== undefined) return fromBackup(options, options.fromBackup, config);
-  return fromDisk(options, config, { folder: await survivorIn(nodes, options.id) });
+  return fromDisk(options, config, { folder: await findSurvivorFolder(nodesDir, options.id) });
 }
 
 async function fromBackup(options: RecoverOptions, file: string, config: Config): Promise<void> {
-  const { unpackAside } = await import("../../../node/recovery/recovery.js");
-  const { manifest, made } = await withProgress(`unpacking ${file}`, () =>
+  const { unpackToStaging: unpackAside } = await import("../../../node/recovery/recovery.js");
+  const { manifest, staged } = await withProgress(`unpacking ${file}`, () =>
     unpackAside(file, path.join(config.nodes.dataDir, "nodes")),
   );
   try {
@@ -63,9 +63,9 @@ async function fromBackup(options: RecoverOptions, file: string, config: Config)
     if (options.json !== true) {
       print(`${file}: ${nodeId} of mesh ${mesh}, as of ${takenAt}, up to entry ${lastIndex}`);
     }
-    await fromDisk(options, config, { folder: made.aside, place: () => made.place() });
+    await fromDisk(options, config, { folder: staged.aside, place: () => staged.commit() });
   } finally {
-    await made.discard();
+    await staged.discard();
   }
 }
 
@@ -103,9 +103,9 @@ async function fromDisk(
   else for (const line of nextSteps(config, plan, recovered)) print(line);
 }
 
-async function fromRedis(options: RecoverOptions, config: Config, nodes: string): Promise<void> {
+async function fromRedis(options: RecoverOptions, config: Config, nodesDir: string): Promise<void> {
   const id = options.id ?? "n1";
-  const place = nodePlaces(config).find((one) => one.id === id);
+  const place = localNodes(config).find((one) => one.id === id);
   if (place === undefined) {
     throw new ExitError(`--id ${id}: the config has no such node`, exitCode.usage);
   }
@@ -119,12 +119,12 @@ async function fromRedis(options: RecoverOptions, config: Config, nodes: string)
   const { recoverFromRedis } = await import("../../../node/recovery/recovery.js");
   const { withRedis } = await import("./recovery-redis.js");
   const channel = await channelOf(config);
-  const fromPlace = (redis: RedisPlace | undefined) => {
+  const recoverFrom = (redis: RedisTarget | undefined) => {
     if (redis === undefined)
       throw new ExitError("no Redis is configured, and none could be started");
     return recoverFromRedis({
-      place: redis,
-      folder: path.join(nodes, id),
+      target: redis,
+      folder: path.join(nodesDir, id),
       nodeId: id,
       address: joinHostPort(
         config.nodes.advertise.host ?? config.nodes.host,
@@ -135,62 +135,64 @@ async function fromRedis(options: RecoverOptions, config: Config, nodes: string)
       channel,
     });
   };
-  const found = await withProgress("reading every task that Redis holds", () =>
-    withRedis(config, fromPlace),
+  const recovered = await withProgress("reading every task that Redis holds", () =>
+    withRedis(config, recoverFrom),
   );
   if (options.json === true) {
-    printJson(found);
+    printJson(recovered);
     return;
   }
   print(
-    `recovered ${id} as mesh ${found.meshId} from entry ${found.index} in Redis: ` +
-      `${found.tasks} tasks, of which ${found.running} were ` +
+    `recovered ${id} as mesh ${recovered.meshId} from entry ${recovered.index} in Redis: ` +
+      `${recovered.tasks} tasks, of which ${recovered.running} were ` +
       "running and will run again",
   );
   print(
-    found.settingsIndex === undefined
+    recovered.settingsIndex === undefined
       ? "Redis had no record of schedules, paused queues or limits: set them again."
-      : `Schedules, queues and drained nodes are as of entry ${found.settingsIndex}.`,
+      : `Schedules, queues and drained nodes are as of entry ${recovered.settingsIndex}.`,
   );
-  print(fencesLine(found));
+  print(fencesLine(recovered));
   print("Start it: taskmesh up, or taskmesh node --id " + id);
 }
 
 /** Returns the folder of the named node, or of the only node present. */
-async function survivorIn(nodes: string, id: string | undefined): Promise<string> {
-  if (id !== undefined) return path.join(nodes, id);
+async function findSurvivorFolder(nodesDir: string, id: string | undefined): Promise<string> {
+  if (id !== undefined) return path.join(nodesDir, id);
   const { disksIn } = await import("../../../node/recovery/disks.js");
-  const there = (await disksIn(nodes)).map((disk) => disk.id);
-  const [only, second] = there;
+  const diskIds = (await disksIn(nodesDir)).map((disk) => disk.id);
+  const [only, second] = diskIds;
   if (only === undefined) {
     throw new ExitError(
-      `${nodes} contains no node data: specify the data directory with --data, or use ` +
+      `${nodesDir} contains no node data: specify the data directory with --data, or use ` +
         "--from-redis or --from-backup",
     );
   }
   if (second !== undefined) {
     throw new ExitError(
-      `${nodes} contains ${there.join(", ")}: select the survivor with --id. If a ` +
+      `${nodesDir} contains ${diskIds.join(", ")}: select the survivor with --id. If a ` +
         "majority of the disks is here, start the mesh instead to avoid data loss",
       exitCode.usage,
     );
   }
-  return path.join(nodes, only);
+  return path.join(nodesDir, only);
 }
 
-function fencesLine({ recoveredIndex }: Recovered): string {
+function fencesLine({ recoveredIndex }: RecoveryResult): string {
   return `Running tasks will be resumed, with fences above ${recoveredIndex}.`;
 }
 
-function nextSteps(config: Config, plan: SurvivorPlan, recovered: Recovered): string[] {
-  const nodes = path.join(config.nodes.dataDir, "nodes");
-  const old = plan.others.map(({ id }) => path.join(nodes, id));
+function nextSteps(config: Config, plan: SurvivorPlan, recovered: RecoveryResult): string[] {
+  const nodesDir = path.join(config.nodes.dataDir, "nodes");
+  const oldFolders = plan.others.map(({ id }) => path.join(nodesDir, id));
   return [
     `${plan.nodeId} is now the only member of mesh ${recovered.meshId}.`,
     fencesLine(recovered),
-    ...(old.length === 0
+    ...(oldFolders.length === 0
       ? []
-      : [`Disks of the old mesh cannot join it: move ${old.join(" and ")} away if still present.`]),
+      : [
+          `Disks of the old mesh cannot join it: move ${oldFolders.join(" and ")} away if still present.`,
+        ]),
     `Start it: taskmesh up, or taskmesh node --id ${plan.nodeId}; nodes with empty ` +
       "data directories will join it.",
   ];

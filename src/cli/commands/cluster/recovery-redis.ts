@@ -3,7 +3,7 @@
 import path from "node:path";
 import { existsSync } from "node:fs";
 import type { Config } from "../../../platform/config/schema.js";
-import type { RedisPlace } from "../../../node/recovery/redis-evidence.js";
+import type { RedisTarget } from "../../../node/recovery/redis-evidence.js";
 import { endpointOf } from "../../../platform/redis/endpoint.js";
 import { createLogger } from "../../../platform/telemetry/logger.js";
 import { MeshLauncher } from "../../launcher/mesh-launcher.js";
@@ -12,23 +12,23 @@ import { printError } from "../../terminal/output.js";
 /** @param work receives undefined if no Redis is available */
 export async function withRedis<T>(
   config: Config,
-  work: (place: RedisPlace | undefined) => Promise<T>,
+  work: (target: RedisTarget | undefined) => Promise<T>,
 ): Promise<T> {
   const logger = createLogger({ log: { level: "silent", format: "json" } });
   const { mesh, redis } = config;
-  const placeAt = (endpoint: RedisPlace["endpoint"]): RedisPlace => ({
+  const targetAt = (endpoint: RedisTarget["endpoint"]): RedisTarget => ({
     endpoint,
     mesh,
     timeoutMs: redis.commandTimeoutMs,
     logger,
   });
-  const named = endpointOf(config);
-  if (named !== undefined) return work(placeAt(named));
+  const configured = endpointOf(config);
+  if (configured !== undefined) return work(targetAt(configured));
   if (!existsSync(path.join(config.nodes.dataDir, "redis"))) return work(undefined);
-  const say = (line: string): void => printError(`taskmesh: ${line}`);
-  const launcher = new MeshLauncher({ config, file: undefined, restart: false, logger, say });
+  const report = (line: string): void => printError(`taskmesh: ${line}`);
+  const launcher = new MeshLauncher({ config, file: undefined, restart: false, logger, report });
   try {
-    return await work(placeAt(await launcher.startRedis()));
+    return await work(targetAt(await launcher.startRedis()));
   } finally {
     await launcher.stop();
   }

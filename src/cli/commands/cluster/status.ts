@@ -4,9 +4,9 @@ import type { Command } from "commander";
 import type { WorkerJson, WorkersJson } from "../../../contract/resources/cluster.js";
 import type { HealthReport } from "../../../contract/resources/overview.js";
 import { type GatewayClient, objectOf, objectsOf, textOf } from "../../connect/gateway-client.js";
-import { askGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
+import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
 import { ExitError, exitLineOf } from "../../exit.js";
-import { pairs, print, printError, printJson, status } from "../../terminal/output.js";
+import { formatPairs, print, printError, printJson, status } from "../../terminal/output.js";
 import { table, type Column } from "../../terminal/table.js";
 
 interface StatusOptions extends ClientOptions {
@@ -21,29 +21,31 @@ export function statusCommand(): Command {
       "--watch",
       "show live status until q or Ctrl+C; with --json, print one object per second",
     )
-    .action((options: StatusOptions) => (options.watch === true ? watch(options) : once(options)));
+    .action((options: StatusOptions) =>
+      options.watch === true ? watch(options) : showOnce(options),
+    );
 }
 
-async function once(options: StatusOptions): Promise<void> {
-  const seen = await look(gatewayOf(options));
-  if (options.json === true) printJson(seen);
-  else for (const line of statusLines(seen)) print(line);
-  if (seen.health.status === "unhealthy") throw new ExitError("the mesh is unhealthy");
+async function showOnce(options: StatusOptions): Promise<void> {
+  const meshStatus = await fetchStatus(gatewayOf(options));
+  if (options.json === true) printJson(meshStatus);
+  else for (const line of statusLines(meshStatus)) print(line);
+  if (meshStatus.health.status === "unhealthy") throw new ExitError("the mesh is unhealthy");
 }
 
 async function watch(options: StatusOptions): Promise<void> {
   const gateway = gatewayOf(options);
-  if (options.json === true) return tellEverySecond(gateway);
+  if (options.json === true) return printEverySecond(gateway);
   // Imported lazily because only `--watch` needs it.
   const { watchMesh } = await import("../../watch/watch.js");
   return watchMesh(gateway);
 }
 
 // Reports errors and continues, because outages are what the user is watching for.
-async function tellEverySecond(gateway: GatewayClient): Promise<never> {
+async function printEverySecond(gateway: GatewayClient): Promise<never> {
   for (;;) {
     try {
-      print(JSON.stringify(await look(gateway)));
+      print(JSON.stringify(await fetchStatus(gateway)));
     } catch (error) {
       const line = exitLineOf(error);
       if (line === undefined) throw error;
@@ -53,15 +55,15 @@ async function tellEverySecond(gateway: GatewayClient): Promise<never> {
   }
 }
 
-interface Seen {
+interface MeshStatus {
   readonly health: HealthReport;
   readonly workers: readonly WorkerJson[];
 }
 
-async function look(gateway: GatewayClient): Promise<Seen> {
-  const health = await askGateway<HealthReport>(gateway, "/health", { accept: [503] });
-  const workers = await askGateway<WorkersJson>(gateway, "/workers")
-    .then((answer) => objectsOf(answer.workers))
+async function fetchStatus(gateway: GatewayClient): Promise<MeshStatus> {
+  const health = await callGateway<HealthReport>(gateway, "/health", { accept: [503] });
+  const workers = await callGateway<WorkersJson>(gateway, "/workers")
+    .then((response) => objectsOf(response.workers))
     .catch((error: unknown) => {
       // Listing workers fails without a leader. The health report shows the cause.
       if (exitLineOf(error) === undefined) throw error;
@@ -70,17 +72,18 @@ async function look(gateway: GatewayClient): Promise<Seen> {
   return { health, workers };
 }
 
-function statusLines(seen: Seen): string[] {
-  const { health, workers } = seen;
-  const { queues: queuesOfHealth, ...counts } = health.queues ?? {};
+function statusLines(meshStatus: MeshStatus): string[] {
+  const { health, workers } = meshStatus;
+  const { queues: queueRows, ...counts } = health.queues ?? {};
   const rows = Object.entries({ ...health, queues: undefined, tasks: counts })
     .map(
-      ([name, value]) => [name, name === "status" ? status(textOf(value)) : plain(value)] as const,
+      ([name, value]) =>
+        [name, name === "status" ? status(textOf(value)) : formatValue(value)] as const,
     )
     .filter(([, text]) => text !== "");
-  const lines = pairs(rows);
+  const lines = formatPairs(rows);
   if (workers.length > 0) lines.push("", ...workerTable(workers));
-  const queues = objectsOf(queuesOfHealth);
+  const queues = objectsOf(queueRows);
   if (queues.length > 0) lines.push("", ...queueTable(queues));
   return lines;
 }
@@ -95,7 +98,7 @@ function queueTable(queues: NonNullable<HealthReport["queues"]>["queues"]): stri
 }
 
 // {"pending": 3, "running": 1} → "pending 3   running 1"
-function plain(value: unknown): string {
+function formatValue(value: unknown): string {
   if (Array.isArray(value)) return value.map(textOf).join("; ");
   const entries = Object.entries(objectOf(value)).filter(([, part]) => textOf(part) !== "");
   if (entries.length === 0) return typeof value === "object" ? "" : textOf(value);
@@ -120,9 +123,9 @@ const COLUMNS: readonly (string | Column)[] = [
 export function workersCommand(): Command {
   return clientCommand("workers", "list the nodes and what they run").action(
     async (options: ClientOptions) => {
-      const answer = await askGateway<WorkersJson>(gatewayOf(options), "/workers");
-      if (options.json === true) printJson(answer);
-      else for (const line of workerTable(objectsOf(answer.workers))) print(line);
+      const response = await callGateway<WorkersJson>(gatewayOf(options), "/workers");
+      if (options.json === true) printJson(response);
+      else for (const line of workerTable(objectsOf(response.workers))) print(line);
     },
   );
 }
@@ -133,15 +136,15 @@ export function workerTable(workers: readonly WorkerJson[]): string[] {
     textOf(worker.address),
     status(textOf(worker.role)),
     status(worker.paused && worker.state === "active" ? "paused" : textOf(worker.state)),
-    `${textOf(worker.running)}/${known(worker.concurrency)}`,
+    `${textOf(worker.running)}/${orUnknown(worker.concurrency)}`,
     textOf(worker.completed),
     textOf(worker.failed),
     Array.isArray(worker.labels) ? worker.labels.map(textOf).join(",") : "",
     textOf(worker.host),
-    known(worker.pid),
+    orUnknown(worker.pid),
   ]);
   return table(COLUMNS, rows);
 }
 
 /** The leader knows neither the slots nor the PID of a node that has been silent since before the election. */
-const known = (figure: unknown): string => (figure === 0 ? "?" : textOf(figure));
+const orUnknown = (value: unknown): string => (value === 0 ? "?" : textOf(value));

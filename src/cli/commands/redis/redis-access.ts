@@ -2,15 +2,19 @@
 import path from "node:path";
 import type { Redis } from "ioredis";
 import type { Config } from "../../../platform/config/schema.js";
-import { whyUnusable } from "../../../queue/redis/apply/applier.js";
+import { unusableReason } from "../../../queue/redis/apply/applier.js";
 import { RedisKeys } from "../../../queue/redis/keys.js";
 import { createClient } from "../../../platform/redis/client.js";
 import { connectToShard } from "../../../platform/redis/cluster.js";
-import { endpointOf, placeOf, type RedisEndpoint } from "../../../platform/redis/endpoint.js";
+import {
+  endpointOf,
+  formatEndpoint,
+  type RedisEndpoint,
+} from "../../../platform/redis/endpoint.js";
 import { type CommonOptions, configOf } from "../../context.js";
 import { ExitError, exitCode } from "../../exit.js";
 import { printError } from "../../terminal/output.js";
-import { readRedisInfo, runsStill } from "../../launcher/redis/redis-info.js";
+import { readRedisInfo, isStillRunning } from "../../launcher/redis/redis-info.js";
 import { requireRedis } from "../../launcher/redis/redis-ping.js";
 import { withProgress } from "../../terminal/progress.js";
 
@@ -22,7 +26,7 @@ export interface RedisOptions extends CommonOptions {
 }
 
 /** An open connection for inspection. */
-export interface OpenRedis {
+export interface RedisSession {
   readonly redis: Redis;
   readonly mesh: string;
   /** The address, without the password. */
@@ -33,26 +37,26 @@ export interface OpenRedis {
  * Returns the Redis named by `--redis` or the configuration, or the one that `up` started in the data folder.
  * Undefined if there is none.
  */
-export function knownRedis(options: RedisOptions, config: Config): RedisEndpoint | undefined {
+export function findRedis(options: RedisOptions, config: Config): RedisEndpoint | undefined {
   if (options.redis !== undefined) {
     if (!URL.canParse(options.redis) || !/^rediss?:/.test(options.redis)) {
       throw new ExitError(`--redis ${options.redis}: expected redis://host:port`, exitCode.usage);
     }
     return { url: options.redis };
   }
-  return endpointOf(config) ?? redisOfUp(config.nodes.dataDir);
+  return endpointOf(config) ?? redisStartedByUp(config.nodes.dataDir);
 }
 
 /**
- * Calls `look` with an open connection.
+ * Calls `inspect` with an open connection.
  * @throws ExitError if Redis is not configured or does not respond
  */
 export async function withRedis(
   options: RedisOptions,
-  look: (open: OpenRedis) => Promise<void>,
+  inspect: (session: RedisSession) => Promise<void>,
 ): Promise<void> {
   const { config } = configOf(options);
-  const endpoint = knownRedis(options, config);
+  const endpoint = findRedis(options, config);
   if (endpoint === undefined) {
     throw new ExitError(
       'no Redis is configured or was started here by "taskmesh up": set --redis, ' +
@@ -60,7 +64,7 @@ export async function withRedis(
       exitCode.usage,
     );
   }
-  await withProgress(`waiting for ${placeOf(endpoint)}`, () =>
+  await withProgress(`waiting for ${formatEndpoint(endpoint)}`, () =>
     requireRedis(endpoint, TIMEOUT_MS, undefined, printError),
   );
   const redis = createClient(endpoint, TIMEOUT_MS, { retryStrategy: () => null });
@@ -69,15 +73,15 @@ export async function withRedis(
   try {
     const keys = new RedisKeys(config.mesh);
     await connectToShard(redis, keys.prefix);
-    const unusable = await whyUnusable(redis, keys, undefined);
-    if (unusable !== undefined) throw new ExitError(unusable);
-    await look({ redis, mesh: config.mesh, place: placeOf(endpoint) });
+    const problem = await unusableReason(redis, keys, undefined);
+    if (problem !== undefined) throw new ExitError(problem);
+    await inspect({ redis, mesh: config.mesh, place: formatEndpoint(endpoint) });
   } finally {
     redis.disconnect();
   }
 }
 
-function redisOfUp(dataDir: string): RedisEndpoint | undefined {
+function redisStartedByUp(dataDir: string): RedisEndpoint | undefined {
   const info = readRedisInfo(path.join(dataDir, "redis"));
-  return info !== undefined && runsStill(info) ? { url: info.url } : undefined;
+  return info !== undefined && isStillRunning(info) ? { url: info.url } : undefined;
 }

@@ -14,11 +14,11 @@ import {
   definitionOf,
   type RunState,
 } from "../../../queue/redis/records/run-state.js";
-import { isSealed, keyIdOf } from "../../../security/encryption/sealed-text.js";
+import { isEncrypted, keyIdOf } from "../../../security/encryption/sealed-text.js";
 import { textOf } from "../../connect/gateway-client.js";
-import { cut, paint, pairs, status } from "../../terminal/output.js";
+import { truncate, paint, formatPairs, status } from "../../terminal/output.js";
 import { table, timeOfDay } from "../../terminal/table.js";
-import type { OpenRedis } from "./redis-access.js";
+import type { RedisSession } from "./redis-access.js";
 import { payloadText } from "../../../wire/payload.js";
 
 /** A part of a task and the key that stores it. */
@@ -43,7 +43,7 @@ export type TaskRecord = Awaited<ReturnType<typeof recordOf>>;
  * @throws Error if the record has an unknown format
  */
 export async function readRecord(
-  { redis, mesh }: OpenRedis,
+  { redis, mesh }: RedisSession,
   id: string,
 ): Promise<TaskRecord | undefined> {
   const keys = new RedisKeys(mesh);
@@ -55,9 +55,9 @@ async function recordOf(redis: Redis, keys: RedisKeys, id: string, stored: Buffe
   const state = decodeRunState(stored);
   const definition = definitionOf(state);
   const [data, result, progress, logLines, sets] = await Promise.all([
-    partOf(redis, keys.data(id)),
-    partOf(redis, keys.result(id)),
-    partOf(redis, keys.progress(id)),
+    readPart(redis, keys.data(id)),
+    readPart(redis, keys.result(id)),
+    readPart(redis, keys.progress(id)),
     redis.xlen(keys.log(id)),
     membershipsOf(redis, keys, id, state, definition),
   ]);
@@ -65,7 +65,7 @@ async function recordOf(redis: Redis, keys: RedisKeys, id: string, stored: Buffe
     id,
     key: keys.task(id),
     bytes: stored.length,
-    status: wordOf(TaskStatus, state.status),
+    status: enumName(TaskStatus, state.status),
     lane: laneName(state.queue, state.priority),
     sequence: state.sequence,
     attempts: state.attempts,
@@ -83,17 +83,17 @@ async function recordOf(redis: Redis, keys: RedisKeys, id: string, stored: Buffe
     definition: {
       ...definition,
       data: undefined,
-      onDependencyFailure: wordOf(OnDependencyFailure, definition.onDependencyFailure),
+      onDependencyFailure: enumName(OnDependencyFailure, definition.onDependencyFailure),
       keyScope:
-        definition.keyScope === undefined ? undefined : wordOf(KeyScope, definition.keyScope),
+        definition.keyScope === undefined ? undefined : enumName(KeyScope, definition.keyScope),
       bytes: state.definition.length,
     },
-    data: data ?? inline(payloadText(definition.data)),
-    result: result ?? (state.result.kind === "inline" ? inline(state.result.text) : undefined),
+    data: data ?? inlinePart(payloadText(definition.data)),
+    result: result ?? (state.result.kind === "inline" ? inlinePart(state.result.text) : undefined),
     error: state.error,
     history: state.history.map((attempt) => ({
       ...attempt,
-      outcome: wordOf(AttemptOutcome, attempt.outcome),
+      outcome: enumName(AttemptOutcome, attempt.outcome),
     })),
     progress,
     logLines,
@@ -102,11 +102,11 @@ async function recordOf(redis: Redis, keys: RedisKeys, id: string, stored: Buffe
 }
 
 /** A part that is stored in the record itself. */
-function inline(text: string): StoredPart | undefined {
+function inlinePart(text: string): StoredPart | undefined {
   return text === "" ? undefined : { key: "", bytes: Buffer.byteLength(text), text };
 }
 
-async function partOf(redis: Redis, key: string): Promise<StoredPart | undefined> {
+async function readPart(redis: Redis, key: string): Promise<StoredPart | undefined> {
   const stored = await redis.getBuffer(key);
   return stored === null ? undefined : { key, bytes: stored.length, text: stored.toString("utf8") };
 }
@@ -129,13 +129,13 @@ async function membershipsOf(
     ...(debounce === undefined ? [] : [keys.keyed("debounce", debounce.key)]),
   ];
   const scores = await Promise.all(sets.map((key) => redis.zscore(key, id)));
-  return sets.flatMap((key, at) => {
-    const score = scores[at];
+  return sets.flatMap((key, index) => {
+    const score = scores[index];
     return score === null || score === undefined ? [] : [{ key, score: Number(score) }];
   });
 }
 
-function wordOf(names: Readonly<Record<number, string>>, value: number): string {
+function enumName(names: Readonly<Record<number, string>>, value: number): string {
   return (names[value] ?? String(value)).toLowerCase();
 }
 
@@ -143,7 +143,7 @@ function timeOf(ms: number): string | undefined {
   return ms === 0 ? undefined : new Date(ms).toISOString();
 }
 
-const TEXT_LENGTH = 200;
+const MAX_TEXT_LENGTH = 200;
 
 /** Formats the record for display, showing where each part is stored. */
 export function recordLines(record: TaskRecord): string[] {
@@ -184,7 +184,10 @@ export function recordLines(record: TaskRecord): string[] {
     ["schedule", definition.schedule],
     ["data", partText(record.data)],
     ["result", partText(record.result)],
-    ["error", record.error === undefined ? "" : cut(storedText(record.error.message), TEXT_LENGTH)],
+    [
+      "error",
+      record.error === undefined ? "" : truncate(storedText(record.error.message), MAX_TEXT_LENGTH),
+    ],
     [
       "progress",
       record.progress === undefined ? "" : `${record.progress.text} (fence, percent, data)`,
@@ -195,7 +198,7 @@ export function recordLines(record: TaskRecord): string[] {
       record.standsIn.map(({ key, score }) => `${textOf(shortKey(key))} by ${score}`).join(", "),
     ],
   ];
-  return [...pairs(rows.filter(([, value]) => value !== "")), ...historyLines(record)];
+  return [...formatPairs(rows.filter(([, value]) => value !== "")), ...historyLines(record)];
 }
 
 function attemptsText({ attempts, maxAttempts, losses, lapses }: TaskRecord): string {
@@ -211,12 +214,12 @@ function workerText({ workerId, fence }: TaskRecord): string {
 
 function partText(part: StoredPart | undefined): string {
   if (part === undefined) return "";
-  const where = part.key === "" ? "in the record" : `in ${part.key}`;
-  return `${cut(storedText(part.text), TEXT_LENGTH)} ${paint("dim", `(${part.bytes} bytes, ${where})`)}`;
+  const location = part.key === "" ? "in the record" : `in ${part.key}`;
+  return `${truncate(storedText(part.text), MAX_TEXT_LENGTH)} ${paint("dim", `(${part.bytes} bytes, ${location})`)}`;
 }
 
 function storedText(text: string): string {
-  return isSealed(text) ? `encrypted with the key ${keyIdOf(text)}` : textOf(text);
+  return isEncrypted(text) ? `encrypted with the key ${keyIdOf(text)}` : textOf(text);
 }
 
 /** Strips the prefix that all keys of the mesh share. */
@@ -233,7 +236,7 @@ function historyLines({ history }: TaskRecord): string[] {
     String(one.fence),
     new Date(one.startedAtMs).toISOString(),
     String(one.endedIndex),
-    cut(storedText(one.error), 40),
+    truncate(storedText(one.error), 40),
   ]);
   const head = [
     { title: "ATTEMPT", narrow: { title: "TRY" } },

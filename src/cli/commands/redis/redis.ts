@@ -5,8 +5,8 @@ import { registryKeyKinds } from "../../../platform/discovery/keys.js";
 import { type KeyKind, queueKeyKinds } from "../../../queue/redis/key-kinds.js";
 import { baseCommand } from "../../context.js";
 import { ExitError } from "../../exit.js";
-import { paint, pairs, print, printJson } from "../../terminal/output.js";
-import type { OpenRedis, RedisOptions } from "./redis-access.js";
+import { paint, formatPairs, print, printJson } from "../../terminal/output.js";
+import type { RedisSession, RedisOptions } from "./redis-access.js";
 import { readRecord, recordLines } from "./redis-record.js";
 
 /** Options follow the subcommand name. */
@@ -14,21 +14,21 @@ export function redisCommand(): Command {
   return new Command("redis")
     .description("inspect the keys and task records in Redis")
     .addCommand(
-      lookCommand("keys", "describe each kind of key and its current size").action(
-        (options: RedisOptions) => lookInto(options, (open) => showKeys(open, options)),
+      inspectCommand("keys", "describe each kind of key and its current size").action(
+        (options: RedisOptions) => inspectRedis(options, (session) => showKeys(session, options)),
       ),
       { isDefault: true },
     )
     .addCommand(
-      lookCommand("task", "decode a task's record and list the sets that contain it")
+      inspectCommand("task", "decode a task's record and list the sets that contain it")
         .argument("<id>", "task ID")
         .action((id: string, options: RedisOptions) =>
-          lookInto(options, (open) => showRecord(open, id, options)),
+          inspectRedis(options, (session) => showRecord(session, id, options)),
         ),
     );
 }
 
-function lookCommand(name: string, description: string): Command {
+function inspectCommand(name: string, description: string): Command {
   return baseCommand(name, description)
     .option(
       "--redis <url>",
@@ -37,33 +37,36 @@ function lookCommand(name: string, description: string): Command {
     .option("--json", "print as JSON");
 }
 
-async function lookInto(
+async function inspectRedis(
   options: RedisOptions,
-  look: (open: OpenRedis) => Promise<void>,
+  inspect: (session: RedisSession) => Promise<void>,
 ): Promise<void> {
   // Imported lazily because other commands need no Redis client.
   const { withRedis } = await import("./redis-access.js");
-  await withRedis(options, look);
+  await withRedis(options, inspect);
 }
 
-async function showKeys({ redis, mesh, place }: OpenRedis, options: RedisOptions): Promise<void> {
+async function showKeys(
+  { redis, mesh, place: address }: RedisSession,
+  options: RedisOptions,
+): Promise<void> {
   const kinds: readonly KeyKind[] = [...queueKeyKinds(mesh), ...registryKeyKinds(mesh)];
-  const shown = await Promise.all(
+  const sizedKinds = await Promise.all(
     kinds.map(async (kind) => ({ ...kind, size: await sizeOf(redis, kind) })),
   );
   if (options.json === true) {
-    printJson({ redis: place, mesh, keys: shown });
+    printJson({ redis: address, mesh, keys: sizedKinds });
     return;
   }
   const prefix = `{tm:${mesh}}:`;
-  print(`The keys of the mesh ${mesh} in ${place}.`);
+  print(`The keys of the mesh ${mesh} in ${address}.`);
   print(`All keys start with ${prefix}, so they share one Redis Cluster slot.`);
   print();
-  const rows = shown.map(({ key, type, holds, size }) => {
-    const now = size === undefined ? "" : paint("cyan", ` (${size})`);
-    return [key.slice(prefix.length), `${paint("dim", type)}${now} ${holds}`] as const;
+  const rows = sizedKinds.map(({ key, type, holds, size }) => {
+    const sizeText = size === undefined ? "" : paint("cyan", ` (${size})`);
+    return [key.slice(prefix.length), `${paint("dim", type)}${sizeText} ${holds}`] as const;
   });
-  for (const line of pairs(rows)) print(line);
+  for (const line of formatPairs(rows)) print(line);
 }
 
 /** Returns the key's size in entries or bytes. Undefined for a key pattern or a channel. */
@@ -87,10 +90,10 @@ async function sizeOf(redis: Redis, { key, type }: KeyKind): Promise<number | un
   }
 }
 
-async function showRecord(open: OpenRedis, id: string, options: RedisOptions): Promise<void> {
-  const record = await readRecord(open, id);
+async function showRecord(session: RedisSession, id: string, options: RedisOptions): Promise<void> {
+  const record = await readRecord(session, id);
   if (record === undefined) {
-    throw new ExitError(`there is no record of a task ${id} in ${open.place}`);
+    throw new ExitError(`there is no record of a task ${id} in ${session.place}`);
   }
   if (options.json === true) printJson(record);
   else for (const line of recordLines(record)) print(line);

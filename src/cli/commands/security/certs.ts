@@ -3,16 +3,21 @@ import path from "node:path";
 import { Command } from "commander";
 import type { Config } from "../../../platform/config/schema.js";
 import { isHost, isWildcard } from "../../../contract/input/host-port.js";
-import { baseCommand, type CommonOptions, unfinishedConfigOf, integer } from "../../context.js";
+import {
+  baseCommand,
+  type CommonOptions,
+  incompleteConfigOf,
+  integerParser,
+} from "../../context.js";
 import { ExitError, exitCode } from "../../exit.js";
 import { paint, print, printJson } from "../../terminal/output.js";
-import { nodePlaces } from "../../connect/places.js";
+import { localNodes } from "../../connect/places.js";
 import { table } from "../../terminal/table.js";
 import { withProgress } from "../../terminal/progress.js";
 
-const DAYS = 365;
+const DEFAULT_DAYS = 365;
 const DEFAULT_FOLDER = "certs";
-const LOCAL = ["localhost", "127.0.0.1", "::1"];
+const LOCAL_HOSTS = ["localhost", "127.0.0.1", "::1"];
 
 interface CertsOptions extends CommonOptions {
   readonly folder?: string;
@@ -29,22 +34,22 @@ export function certsCommand(): Command {
   return new Command("certs")
     .description("create and renew TLS certificates")
     .addCommand(
-      issuing("init", "create a CA and certificates for the nodes, the gateway and a client")
+      issueCommand("init", "create a CA and certificates for the nodes, the gateway and a client")
         .option("--ca-only", "create only the CA")
         .action(init),
     )
     .addCommand(
-      issuing("node", "create node certificates")
+      issueCommand("node", "create node certificates")
         .argument("<ids...>", "node IDs")
         .action((ids: string[], options: CertsOptions) => issue("node", ids, options)),
     )
     .addCommand(
-      issuing("gateway", "create the gateway certificate").action((options: CertsOptions) =>
+      issueCommand("gateway", "create the gateway certificate").action((options: CertsOptions) =>
         issue("gateway", ["gateway"], options),
       ),
     )
     .addCommand(
-      issuing("client", "create a certificate for the CLI or a named client")
+      issueCommand("client", "create a certificate for the CLI or a named client")
         .argument("[name]", "client name", "client")
         .action((name: string, options: CertsOptions) => issue("client", [name], options)),
     )
@@ -64,10 +69,10 @@ export function certsCommand(): Command {
 function folderCommand(name: string, description: string): Command {
   return baseCommand(name, description)
     .option("--folder <folder>", "certificate directory (default: tls.folder, or certs)")
-    .option("--days <days>", "validity period", integer("--days", 1, 3_650), DAYS);
+    .option("--days <days>", "validity period", integerParser("--days", 1, 3_650), DEFAULT_DAYS);
 }
 
-function issuing(name: string, description: string): Command {
+function issueCommand(name: string, description: string): Command {
   const collect = (host: string, hosts: readonly string[]): string[] => {
     if (isHost(host) && !isWildcard(host)) return [...hosts, host];
     throw new ExitError(`--host ${host}: expected a host name or an IP address`, exitCode.usage);
@@ -87,7 +92,7 @@ async function openFolder(options: CertsOptions, config: Config) {
 }
 
 async function init(options: CertsOptions): Promise<void> {
-  const { config } = unfinishedConfigOf(options);
+  const { config } = incompleteConfigOf(options);
   const { mesh } = config;
   const certificates = await openFolder(options, config);
   const { folder } = certificates;
@@ -95,24 +100,24 @@ async function init(options: CertsOptions): Promise<void> {
   print(`${paint("green", "created")} a CA for mesh ${mesh} in ${folder}`);
   print("anyone with ca.key can impersonate a node: keep it off node and gateway machines");
   if (options.caOnly === true) return;
-  const nodes = nodePlaces(config);
+  const nodes = localNodes(config);
   let done = 0;
   await withProgress(
     () => ({ text: "nodes have certificates", done, total: nodes.length }),
     async () => {
       for (const { id } of nodes) {
-        await make("node", id);
+        await issueOne("node", id);
         done += 1;
       }
     },
   );
-  for (const role of ["gateway", "client"] as const) await make(role, role);
+  for (const role of ["gateway", "client"] as const) await issueOne(role, role);
   print(
     `${nodes.length} ${nodes.length === 1 ? "node" : "nodes"}, the gateway and a client have certificates`,
   );
   if (config.tls.folder !== folder) print(`now set tls.folder, or TASKMESH_TLS_FOLDER=${folder}`);
 
-  async function make(role: "node" | "gateway" | "client", name: string): Promise<void> {
+  async function issueOne(role: "node" | "gateway" | "client", name: string): Promise<void> {
     const hosts = hostsOf(role, config, options);
     await certificates.issue({ mesh, role, name }, hosts, options.days);
   }
@@ -124,13 +129,13 @@ async function issue(
   options: CertsOptions,
 ): Promise<void> {
   const { CERTIFIED_NAME } = await import("../../../security/tls/identity.js");
-  const wrong = names.find((name) => !CERTIFIED_NAME.test(name));
-  if (wrong !== undefined) {
+  const invalidName = names.find((name) => !CERTIFIED_NAME.test(name));
+  if (invalidName !== undefined) {
     const rule =
       "1 to 63 characters from a-z, A-Z, 0-9, ., _ and -, starting with a letter or a digit";
-    throw new ExitError(`${wrong} is not a valid ${role} name: use ${rule}`, exitCode.usage);
+    throw new ExitError(`${invalidName} is not a valid ${role} name: use ${rule}`, exitCode.usage);
   }
-  const { config } = unfinishedConfigOf(options);
+  const { config } = incompleteConfigOf(options);
   const certificates = await openFolder(options, config);
   for (const name of names) {
     const identity = { mesh: config.mesh, role, name };
@@ -143,12 +148,12 @@ async function issue(
 function hostsOf(role: string, { mesh, nodes, gateway }: Config, { host }: CertsOptions): string[] {
   if (role === "client") return [...host];
   const listening = role === "node" ? [nodes.host, nodes.advertise.host ?? ""] : [gateway.host];
-  const known = listening.filter((one) => one !== "" && !isWildcard(one));
-  return [...host, ...known, `${role}.${mesh}`, ...LOCAL];
+  const specific = listening.filter((one) => one !== "" && !isWildcard(one));
+  return [...host, ...specific, `${role}.${mesh}`, ...LOCAL_HOSTS];
 }
 
 async function renew(options: CertsOptions): Promise<void> {
-  const certificates = await openFolder(options, unfinishedConfigOf(options).config);
+  const certificates = await openFolder(options, incompleteConfigOf(options).config);
   if (options.newCa === true) {
     await certificates.addAuthority();
     print("created a new CA and added it to ca.crt alongside the previous one");
@@ -165,18 +170,19 @@ async function renew(options: CertsOptions): Promise<void> {
 }
 
 async function show(options: CertsOptions): Promise<void> {
-  const { ageTrouble, spanWords } = await import("../../../security/tls/certificate-age.js");
-  const kept = (await openFolder(options, unfinishedConfigOf(options).config)).list();
+  const { validityWarning: ageTrouble, formatDuration: spanWords } =
+    await import("../../../security/tls/certificate-age.js");
+  const certificates = (await openFolder(options, incompleteConfigOf(options).config)).list();
   const nowMs = Date.now();
   if (options.json === true) {
-    const shown = kept.map(({ file, identity, hosts, validity, isOfNewestCa }) => {
+    const entries = certificates.map(({ file, identity, hosts, validity, isOfNewestCa }) => {
       const expiresAt = new Date(validity.toMs).toISOString();
       return { file, ...identity, hosts, expiresAt, isOfNewestCa };
     });
-    printJson({ certificates: shown });
+    printJson({ certificates: entries });
     return;
   }
-  const rows = kept.map(({ file, identity, validity }) => [
+  const rows = certificates.map(({ file, identity, validity }) => [
     file,
     `${identity.role} ${identity.name}`,
     ageTrouble("it", validity, nowMs) ?? `valid for ${spanWords(validity.toMs - nowMs)}`,

@@ -1,7 +1,7 @@
 // `taskmesh keys`: creates, lists, rotates and removes the keys for encryption at rest.
 import path from "node:path";
 import { Command } from "commander";
-import { baseCommand, type CommonOptions, unfinishedConfigOf } from "../../context.js";
+import { baseCommand, type CommonOptions, incompleteConfigOf } from "../../context.js";
 import { ExitError } from "../../exit.js";
 import { paint, print, printError, printJson } from "../../terminal/output.js";
 import { table } from "../../terminal/table.js";
@@ -48,22 +48,25 @@ function fileCommand(name: string, description: string): Command {
 }
 
 async function add(options: KeysOptions): Promise<void> {
-  const { changeKeyFile, newKey } = await import("../../../security/encryption/key-file.js");
+  const { updateKeyFile: changeKeyFile, newKey } =
+    await import("../../../security/encryption/key-file.js");
   const file = fileOf(options);
-  const made = newKey(Date.now());
-  changeKeyFile(file, (keys) => (options.standby === true ? [...keys, made] : [made, ...keys]));
-  print(made.id);
-  if (unfinishedConfigOf(options).config.encryption.keysFile !== file) {
+  const created = newKey(Date.now());
+  changeKeyFile(file, (keys) =>
+    options.standby === true ? [...keys, created] : [created, ...keys],
+  );
+  print(created.id);
+  if (incompleteConfigOf(options).config.encryption.keysFile !== file) {
     printError(`now set encryption.keysFile, or TASKMESH_ENCRYPTION_KEYS_FILE=${file}`);
   }
 }
 
 async function use(id: string, options: KeysOptions): Promise<void> {
-  const { changeKeyFile } = await import("../../../security/encryption/key-file.js");
+  const { updateKeyFile: changeKeyFile } = await import("../../../security/encryption/key-file.js");
   const file = fileOf(options);
   changeKeyFile(file, (keys) => {
     const key = keys.find((one) => one.id === id);
-    if (key === undefined) throw noKey(file, id);
+    if (key === undefined) throw keyNotFound(file, id);
     return [key, ...keys.filter((one) => one !== key)];
   });
   print(`${paint("green", id)} is now the active encryption key`);
@@ -71,8 +74,8 @@ async function use(id: string, options: KeysOptions): Promise<void> {
 
 async function list(options: KeysOptions): Promise<void> {
   const { readKeyFile } = await import("../../../security/encryption/key-file.js");
-  const keys = readKeyFile(fileOf(options)).map(({ id, createdAt = null }, at) => {
-    return { id, createdAt, encrypts: at === 0 };
+  const keys = readKeyFile(fileOf(options)).map(({ id, createdAt = null }, index) => {
+    return { id, createdAt, encrypts: index === 0 };
   });
   if (options.json === true) {
     printJson({ keys });
@@ -87,23 +90,23 @@ async function list(options: KeysOptions): Promise<void> {
 }
 
 async function remove(id: string, options: KeysOptions): Promise<void> {
-  const { changeKeyFile } = await import("../../../security/encryption/key-file.js");
+  const { updateKeyFile: changeKeyFile } = await import("../../../security/encryption/key-file.js");
   const file = fileOf(options);
   changeKeyFile(file, (keys) => {
     const others = keys.filter((one) => one.id !== id);
-    if (others.length === keys.length) throw noKey(file, id);
+    if (others.length === keys.length) throw keyNotFound(file, id);
     if (keys[0]?.id !== id) return others;
     throw new ExitError(`${id} is the active encryption key: create another first ("keys new")`);
   });
   print(`${paint("green", "removed")} the key ${id}`);
 }
 
-function noKey(file: string, id: string): ExitError {
+function keyNotFound(file: string, id: string): ExitError {
   return new ExitError(`${file} has no key ${id}: see "taskmesh keys list"`);
 }
 
 function fileOf(options: KeysOptions): string {
   return path.resolve(
-    options.file ?? unfinishedConfigOf(options).config.encryption.keysFile ?? DEFAULT_FILE,
+    options.file ?? incompleteConfigOf(options).config.encryption.keysFile ?? DEFAULT_FILE,
   );
 }

@@ -3,7 +3,12 @@ import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { Command } from "commander";
 import type { Grant } from "../../../security/access/grants.js";
-import { baseCommand, type CommonOptions, unfinishedConfigOf, integer } from "../../context.js";
+import {
+  baseCommand,
+  type CommonOptions,
+  incompleteConfigOf,
+  integerParser,
+} from "../../context.js";
 import { ExitError, exitCode } from "../../exit.js";
 import { paint, print, printError, printJson } from "../../terminal/output.js";
 import { table } from "../../terminal/table.js";
@@ -30,13 +35,13 @@ export function tokensCommand(): Command {
           "--role <role>",
           "submit, read, operate or admin, optionally scoped to queues as in " +
             "submit:mail,reports (repeatable)",
-          (role: string, before: readonly string[]) => [...before, role],
+          (role: string, previous: readonly string[]) => [...previous, role],
           [],
         )
         .option(
           "--days <days>",
           "validity period (default: no expiry)",
-          integer("--days", 1, 3_650),
+          integerParser("--days", 1, 3_650),
         )
         .option(
           "--to <file>",
@@ -69,14 +74,15 @@ async function add(name: string, options: TokensOptions): Promise<void> {
   if (!isName(name)) throw new ExitError(`${name}: a name ${NAME_RULE}`, exitCode.usage);
   const grants = await grantsOf(options.role);
   const { newToken } = await import("../../../security/access/access-token.js");
-  const { changeTokenFile } = await import("../../../security/access/token-file.js");
+  const { updateTokenFile: changeTokenFile } =
+    await import("../../../security/access/token-file.js");
   const { token, record } = newToken();
   const now = Date.now();
   const expiresAt =
     options.days === undefined
       ? {}
       : { expiresAt: new Date(now + options.days * DAY_MS).toISOString() };
-  const kept = { name, ...record, grants, createdAt: new Date(now).toISOString(), ...expiresAt };
+  const entry = { name, ...record, grants, createdAt: new Date(now).toISOString(), ...expiresAt };
   const file = fileOf(options);
   changeTokenFile(file, (tokens) => {
     if (tokens.some((one) => one.name === name)) {
@@ -86,10 +92,10 @@ async function add(name: string, options: TokensOptions): Promise<void> {
     }
     // Write the token first, so that it is not registered if it cannot be delivered.
     if (options.to !== undefined) writeToken(options.to, token);
-    return [...tokens, kept];
+    return [...tokens, entry];
   });
   if (options.to === undefined) print(token);
-  if (unfinishedConfigOf(options).config.access.tokensFile !== file) {
+  if (incompleteConfigOf(options).config.access.tokensFile !== file) {
     printError(`now set access.tokensFile, or TASKMESH_ACCESS_TOKENS_FILE=${file}`);
   }
 }
@@ -104,16 +110,20 @@ function writeToken(to: string, token: string): void {
 }
 
 async function grantsOf(texts: readonly string[]): Promise<readonly Grant[]> {
-  const { grantsFault, parseGrant, ROLES } = await import("../../../security/access/grants.js");
+  const {
+    grantsErrorOf: grantsFault,
+    parseGrant,
+    ROLES,
+  } = await import("../../../security/access/grants.js");
   const grants = texts.map((text) => {
     const grant = parseGrant(text);
     if (grant !== undefined) return grant;
     throw new ExitError(`--role ${text}: expected one of ${ROLES.join(", ")}`, exitCode.usage);
   });
-  const fault = grantsFault(grants);
-  if (fault === undefined) return grants;
+  const problem = grantsFault(grants);
+  if (problem === undefined) return grants;
   throw new ExitError(
-    `--role ${texts.join(" --role ") || "is missing: it"} ${fault}`,
+    `--role ${texts.join(" --role ") || "is missing: it"} ${problem}`,
     exitCode.usage,
   );
 }
@@ -123,10 +133,10 @@ async function list(options: TokensOptions): Promise<void> {
   const { grantText } = await import("../../../security/access/grants.js");
   const tokens = readTokenFile(fileOf(options));
   if (options.json === true) {
-    const shown = tokens.map(({ name, id, grants, createdAt, expiresAt = null }) => {
+    const entries = tokens.map(({ name, id, grants, createdAt, expiresAt = null }) => {
       return { name, id, roles: grants.map(grantText), createdAt, expiresAt };
     });
-    printJson({ tokens: shown });
+    printJson({ tokens: entries });
     return;
   }
   const nowMs = Date.now();
@@ -144,7 +154,8 @@ async function list(options: TokensOptions): Promise<void> {
 }
 
 async function remove(name: string, options: TokensOptions): Promise<void> {
-  const { changeTokenFile } = await import("../../../security/access/token-file.js");
+  const { updateTokenFile: changeTokenFile } =
+    await import("../../../security/access/token-file.js");
   const file = fileOf(options);
   changeTokenFile(file, (tokens) => {
     const others = tokens.filter((one) => one.name !== name);
@@ -156,6 +167,6 @@ async function remove(name: string, options: TokensOptions): Promise<void> {
 
 function fileOf(options: TokensOptions): string {
   return path.resolve(
-    options.file ?? unfinishedConfigOf(options).config.access.tokensFile ?? DEFAULT_FILE,
+    options.file ?? incompleteConfigOf(options).config.access.tokensFile ?? DEFAULT_FILE,
   );
 }

@@ -5,10 +5,10 @@ import type { ClusterJson } from "../../../contract/resources/cluster.js";
 import type { QueueJson } from "../../../contract/resources/queue.js";
 import type { BatchJson, BatchResult } from "../../../contract/resources/responses.js";
 import type { SubmittedTaskJson } from "../../../contract/resources/schemas.js";
-import { clientCommand, type ClientOptions, gatewayOf, integer } from "../../context.js";
+import { clientCommand, type ClientOptions, gatewayOf, integerParser } from "../../context.js";
 import { exitCode, ExitError, reasonLineOf } from "../../exit.js";
 import { type GatewayClient, objectsOf, textOf } from "../../connect/gateway-client.js";
-import { pairs, print, printJson } from "../../terminal/output.js";
+import { formatPairs, print, printJson } from "../../terminal/output.js";
 import { perSecond, quantile } from "../../scenario/statistics.js";
 import { parseData } from "./submit.js";
 import { withProgress } from "../../terminal/progress.js";
@@ -16,7 +16,7 @@ import { withProgress } from "../../terminal/progress.js";
 /** Interval between checks for finished tasks. */
 const POLL_MS = 50;
 /** The benchmark fails if no task finishes for this long. */
-const STALL_MS = 60_000;
+const STALL_TIMEOUT_MS = 60_000;
 const UNFINISHED = ["scheduled", "pending", "running"] as const;
 const FAILED = ["dead", "cancelled"] as const;
 
@@ -44,9 +44,9 @@ interface Tally {
 
 export function benchCommand(): Command {
   return clientCommand("bench", "measure the throughput of the running mesh")
-    .option("--tasks <count>", "tasks to submit", integer("--tasks", 1, 1_000_000), 2_000)
-    .option("--clients <count>", "concurrent requests", integer("--clients", 1, 1_000), 32)
-    .option("--batch <count>", "tasks per request", integer("--batch", 1, 10_000), 1)
+    .option("--tasks <count>", "tasks to submit", integerParser("--tasks", 1, 1_000_000), 2_000)
+    .option("--clients <count>", "concurrent requests", integerParser("--clients", 1, 1_000), 32)
+    .option("--batch <count>", "tasks per request", integerParser("--batch", 1, 10_000), 1)
     .option("--type <type>", "task type", "process")
     .option("--data <data>", "task data as JSON; anything else is sent as a string")
     .option("--queue <name>", "queue to use; it must have no waiting tasks", "bench")
@@ -63,18 +63,18 @@ async function bench(options: BenchOptions): Promise<void> {
   }
   const startMs = performance.now();
   const tally = newTally();
-  const submitted = () => ({
+  const progress = () => ({
     text: "tasks submitted",
     done: tally.acknowledged + tally.refused,
     total: options.tasks,
   });
-  await withProgress(submitted, () => submitAll(gateway, options, tally));
+  await withProgress(progress, () => submitAll(gateway, options, tally));
   const acknowledgedMs = performance.now() - startMs;
-  const after = await untilEnded(gateway, options.queue, tally);
-  const endedMs = performance.now() - startMs;
+  const after = await waitUntilFinished(gateway, options.queue, tally);
+  const finishedMs = performance.now() - startMs;
   const failed = sumOf(after, FAILED) - sumOf(before, FAILED);
-  const { acknowledged, refused, responsesMs } = tally;
-  const figures = {
+  const { acknowledged, refused, responsesMs: latenciesMs } = tally;
+  const report = {
     tasks: options.tasks,
     clients: options.clients,
     batch: options.batch,
@@ -82,14 +82,14 @@ async function bench(options: BenchOptions): Promise<void> {
     refused,
     completed: acknowledged - failed,
     acknowledgedPerSecond: perSecond(acknowledged, acknowledgedMs),
-    completedPerSecond: perSecond(acknowledged - failed, endedMs),
-    answerMedianMs: rounded(quantile(responsesMs, 0.5)),
-    answer99Ms: rounded(quantile(responsesMs, 0.99)),
+    completedPerSecond: perSecond(acknowledged - failed, finishedMs),
+    answerMedianMs: rounded(quantile(latenciesMs, 0.5)),
+    answer99Ms: rounded(quantile(latenciesMs, 0.99)),
   };
-  if (options.json === true) printJson(figures);
+  if (options.json === true) printJson(report);
   else {
-    const rows = Object.entries(figures).map(([name, value]) => [name, String(value)] as const);
-    for (const line of pairs(rows)) print(line);
+    const rows = Object.entries(report).map(([name, value]) => [name, String(value)] as const);
+    for (const line of formatPairs(rows)) print(line);
   }
   if (refused > 0)
     throw new ExitError(`${refused} tasks were rejected: ${tally.firstRejection ?? ""}`);
@@ -111,11 +111,11 @@ async function submitAll(
     queue,
     ...(options.data === undefined ? {} : { data: parseData(options.data) }),
   };
-  let left = tasks;
+  let remaining = tasks;
   const client = async (): Promise<void> => {
-    while (left > 0) {
-      const size = Math.min(batch, left);
-      left -= size;
+    while (remaining > 0) {
+      const size = Math.min(batch, remaining);
+      remaining -= size;
       const sentMs = performance.now();
       const results = await submit(gateway, task, size).catch((error: unknown) => {
         tally.refused += size;
@@ -123,7 +123,7 @@ async function submitAll(
         return [];
       });
       tally.responsesMs.push(performance.now() - sentMs);
-      for (const result of results) count(result, tally);
+      for (const result of results) addResult(result, tally);
     }
   };
   await Promise.all(Array.from({ length: clients }, client));
@@ -146,7 +146,7 @@ async function submit(
   );
 }
 
-function count(result: BatchResult, tally: Tally): void {
+function addResult(result: BatchResult, tally: Tally): void {
   if ("error" in result) {
     tally.refused += 1;
     tally.firstRejection ??= textOf(result.error.detail);
@@ -157,30 +157,32 @@ function count(result: BatchResult, tally: Tally): void {
 }
 
 /** Waits until every acknowledged task has finished, and returns the queue's counts. */
-async function untilEnded(
+async function waitUntilFinished(
   gateway: GatewayClient,
   queue: string,
   { acknowledged, index }: Tally,
 ): Promise<Counts> {
   let unfinished = Number.POSITIVE_INFINITY;
   let changedMs = performance.now();
-  const ended = () => ({
+  const progress = () => ({
     text: "tasks finished",
     done: Math.max(0, acknowledged - unfinished),
     total: acknowledged,
   });
-  return withProgress(ended, async () => {
+  return withProgress(progress, async () => {
     for (;;) {
       // The counts are complete only once Redis has applied the last submission.
       const cluster = await gateway.call<ClusterJson>("/cluster");
-      const isSeen = cluster.redisAppliedIndex >= index;
+      const isApplied = cluster.redisAppliedIndex >= index;
       const counts = await countsOf(gateway, queue);
-      const now =
-        counts === undefined || !isSeen ? Number.POSITIVE_INFINITY : sumOf(counts, UNFINISHED);
-      if (counts !== undefined && now === 0) return counts;
-      if (now < unfinished) [unfinished, changedMs] = [now, performance.now()];
-      if (performance.now() - changedMs > STALL_MS) {
-        throw new ExitError(`no task has finished for ${STALL_MS / 1_000} s: ${now} tasks remain`);
+      const remaining =
+        counts === undefined || !isApplied ? Number.POSITIVE_INFINITY : sumOf(counts, UNFINISHED);
+      if (counts !== undefined && remaining === 0) return counts;
+      if (remaining < unfinished) [unfinished, changedMs] = [remaining, performance.now()];
+      if (performance.now() - changedMs > STALL_TIMEOUT_MS) {
+        throw new ExitError(
+          `no task has finished for ${STALL_TIMEOUT_MS / 1_000} s: ${remaining} tasks remain`,
+        );
       }
       await sleep(POLL_MS);
     }

@@ -5,7 +5,7 @@ import { messageWithCodes } from "../../../contract/error-text.js";
 import type {
   DeadLetterPage,
   GroupPage,
-  TakenJson,
+  DeadLetterActionJson,
 } from "../../../contract/resources/responses.js";
 import type {
   DeadLetterGroupJson,
@@ -14,19 +14,19 @@ import type {
 } from "../../../contract/resources/task.js";
 import { type GatewayClient, objectsOf, searchOf, textOf } from "../../connect/gateway-client.js";
 import {
-  askGateway,
+  callGateway,
   clientCommand,
   type ClientOptions,
   gatewayOf,
-  integer,
+  integerParser,
 } from "../../context.js";
 import { exitCode, ExitError } from "../../exit.js";
-import { cut, print, printJson, printMore } from "../../terminal/output.js";
+import { truncate, print, printJson, printNextCursor } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
 import { type Column, table, relativeTime } from "../../terminal/table.js";
 
 /** Maximum tasks per call, which is also the gateway's default. */
-const MAX_TAKEN = 1_000;
+const MAX_PER_CALL = 1_000;
 
 interface DeadLetterOptions extends ClientOptions {
   readonly ids?: readonly string[];
@@ -37,7 +37,7 @@ interface DeadLetterOptions extends ClientOptions {
   readonly all?: boolean;
 }
 
-const DONE = { retry: "retried", drop: "dropped" } as const;
+const PAST_TENSE = { retry: "retried", drop: "dropped" } as const;
 const ACTIONS = ["list", "groups", "retry", "drop"] as const;
 type Action = (typeof ACTIONS)[number];
 
@@ -50,7 +50,7 @@ const COLUMNS: readonly (string | Column)[] = [
   { title: "DIED", narrow: { title: "DIED", cell: relativeTime } },
   { title: "ERROR", min: 10 },
 ];
-const ERROR_LENGTH = 60;
+const MAX_ERROR_LENGTH = 60;
 
 export function deadLettersCommand(): Command {
   return clientCommand("dead-letters", "list, group, retry or drop permanently failed tasks")
@@ -58,12 +58,12 @@ export function deadLettersCommand(): Command {
     .option("--ids <ids>", "tasks to retry or drop: ID,ID", (text) => text.split(","))
     .option("--type <type>", "filter by task type")
     .option("--queue <name>", "filter by queue")
-    .option("--limit <count>", "maximum number of tasks", integer("--limit", 1, MAX_TAKEN))
+    .option("--limit <count>", "maximum number of tasks", integerParser("--limit", 1, MAX_PER_CALL))
     .option("--cursor <cursor>", "with list: continue from a previous page")
     .option("--all", "retry or drop all matching tasks")
     .addHelpText("after", "\nretry and drop require --ids, a filter or --all.")
     .action((action: Action, options: DeadLetterOptions) => {
-      if (action === "retry" || action === "drop") return take(action, options);
+      if (action === "retry" || action === "drop") return retryOrDrop(action, options);
       if (options.ids !== undefined || options.all !== undefined) {
         throw new ExitError("--ids and --all apply only to retry and drop", exitCode.usage);
       }
@@ -73,21 +73,21 @@ export function deadLettersCommand(): Command {
 
 async function list(options: DeadLetterOptions): Promise<void> {
   const { type, queue, limit, cursor } = options;
-  const answer = await askGateway<DeadLetterPage>(
+  const response = await callGateway<DeadLetterPage>(
     gatewayOf(options),
     `/dead-letters${searchOf({ type, queue, limit, cursor })}`,
   );
   if (options.json === true) {
-    printJson(answer);
+    printJson(response);
     return;
   }
-  const letters = objectsOf(answer.deadLetters);
+  const letters = objectsOf(response.deadLetters);
   if (letters.length === 0) {
     print("no dead letters");
     return;
   }
   for (const line of table(COLUMNS, letters.map(row))) print(line);
-  printMore(textOf(answer.nextCursor));
+  printNextCursor(textOf(response.nextCursor));
 }
 
 function row(letter: DeadLetterJson): string[] {
@@ -102,29 +102,29 @@ function row(letter: DeadLetterJson): string[] {
   ];
 }
 
-async function take(action: "retry" | "drop", options: DeadLetterOptions): Promise<void> {
+async function retryOrDrop(action: "retry" | "drop", options: DeadLetterOptions): Promise<void> {
   const body = selectionOf(options);
   const gateway = gatewayOf(options);
   const ids: string[] = [];
-  const standing = () => ({ text: `${ids.length.toLocaleString("en")} ${DONE[action]}` });
-  const isMore = await withProgress(standing, async () => {
+  const progress = () => ({ text: `${ids.length.toLocaleString("en")} ${PAST_TENSE[action]}` });
+  const hasMore = await withProgress(progress, async () => {
     for (let cursor: string | undefined; ;) {
       const page = await call(gateway, action, { ...body, cursor });
-      const taken = Array.isArray(page.ids) ? page.ids.map(textOf) : [];
-      ids.push(...taken);
+      const changedIds = Array.isArray(page.ids) ? page.ids.map(textOf) : [];
+      ids.push(...changedIds);
       cursor = textOf(page.nextCursor) || undefined;
       // An older mesh returns no cursor, and would skip the same tasks again.
-      const canContinue = cursor !== undefined || taken.length > 0;
+      const canContinue = cursor !== undefined || changedIds.length > 0;
       if (options.all !== true || !page.more || !canContinue) return page.more;
     }
   });
-  tell(action, ids, isMore, options);
+  printResult(action, ids, hasMore, options);
 }
 
 function call(gateway: GatewayClient, action: "retry" | "drop", body: object) {
   return action === "retry"
-    ? gateway.call<TakenJson>("/dead-letters/retry", { method: "POST", body })
-    : gateway.call<TakenJson>("/dead-letters", { method: "DELETE", body });
+    ? gateway.call<DeadLetterActionJson>("/dead-letters/retry", { method: "POST", body })
+    : gateway.call<DeadLetterActionJson>("/dead-letters", { method: "DELETE", body });
 }
 
 function selectionOf({ ids, type, queue, limit, cursor, all }: DeadLetterOptions): object {
@@ -140,22 +140,22 @@ function selectionOf({ ids, type, queue, limit, cursor, all }: DeadLetterOptions
     const line = "select tasks with --ids, --type, --queue, --limit or --all";
     throw new ExitError(line, exitCode.usage);
   }
-  return ids === undefined ? { type, queue, limit: limit ?? MAX_TAKEN } : { ids };
+  return ids === undefined ? { type, queue, limit: limit ?? MAX_PER_CALL } : { ids };
 }
 
-function tell(
+function printResult(
   action: "retry" | "drop",
   ids: readonly string[],
-  isMore: boolean,
+  hasMore: boolean,
   { json }: ClientOptions,
 ): void {
-  const done = DONE[action];
+  const done = PAST_TENSE[action];
   if (json === true) {
-    printJson({ [done]: ids.length, ids, more: isMore });
+    printJson({ [done]: ids.length, ids, more: hasMore });
     return;
   }
   print(`${ids.length} ${done}`);
-  if (isMore) print("more tasks match: run the command again, or use --all");
+  if (hasMore) print("more tasks match: run the command again, or use --all");
 }
 
 // `taskmesh dead-letters groups`: groups dead tasks by error, most frequent first.
@@ -184,15 +184,15 @@ async function listGroups({ type, queue, ...options }: GroupOptions): Promise<vo
   const byId = new Map<string, DeadLetterGroupJson>();
   let cursor: string | undefined;
   let searched = 0;
-  const standing = () => ({ text: `${searched.toLocaleString("en")} dead letters searched` });
-  await withProgress(standing, async () => {
+  const progress = () => ({ text: `${searched.toLocaleString("en")} dead letters searched` });
+  await withProgress(progress, async () => {
     do {
-      const answer = await gateway.call<GroupPage>(
+      const response = await gateway.call<GroupPage>(
         `/dead-letters/groups${searchOf({ type, queue, cursor })}`,
       );
-      for (const group of objectsOf(answer.groups)) add(byId, group);
-      searched += answer.searched;
-      cursor = textOf(answer.nextCursor) || undefined;
+      for (const group of objectsOf(response.groups)) mergeGroup(byId, group);
+      searched += response.searched;
+      cursor = textOf(response.nextCursor) || undefined;
     } while (cursor !== undefined);
   });
   const groups = [...byId.values()].sort((a, b) => b.count - a.count);
@@ -202,18 +202,18 @@ async function listGroups({ type, queue, ...options }: GroupOptions): Promise<vo
 }
 
 /** Merges a group into the totals. Later pages cover tasks that were submitted earlier. */
-function add(byId: Map<string, DeadLetterGroupJson>, group: DeadLetterGroupJson): void {
+function mergeGroup(byId: Map<string, DeadLetterGroupJson>, group: DeadLetterGroupJson): void {
   const id = textOf(group.id);
-  const known = byId.get(id);
-  if (known === undefined) {
+  const existing = byId.get(id);
+  if (existing === undefined) {
     byId.set(id, group);
     return;
   }
-  const [firstDiedAt = ""] = [known, group].map((one) => textOf(one.firstDiedAt)).sort();
-  const lastDiedAt = [known, group].map((one) => textOf(one.lastDiedAt)).sort()[1] ?? "";
-  const count = known.count + group.count;
-  const error = commonError(known.error, group.error);
-  byId.set(id, { ...known, count, error, firstDiedAt, lastDiedAt });
+  const [firstDiedAt = ""] = [existing, group].map((one) => textOf(one.firstDiedAt)).sort();
+  const lastDiedAt = [existing, group].map((one) => textOf(one.lastDiedAt)).sort()[1] ?? "";
+  const count = existing.count + group.count;
+  const error = commonError(existing.error, group.error);
+  byId.set(id, { ...existing, count, error, firstDiedAt, lastDiedAt });
 }
 
 function commonError(one: ErrorJson, other: ErrorJson): ErrorJson {
@@ -227,7 +227,7 @@ function commonError(one: ErrorJson, other: ErrorJson): ErrorJson {
 }
 
 function errorCell(error: ErrorJson): string {
-  return cut(textOf(messageWithCodes(error) || error.name), ERROR_LENGTH);
+  return truncate(textOf(messageWithCodes(error) || error.name), MAX_ERROR_LENGTH);
 }
 
 function groupRow(group: DeadLetterGroupJson): string[] {

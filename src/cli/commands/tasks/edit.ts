@@ -3,11 +3,11 @@ import { type Command, Option } from "commander";
 import type { TaskJson } from "../../../contract/resources/task.js";
 import { textOf } from "../../connect/gateway-client.js";
 import {
-  askGateway,
+  callGateway,
   clientCommand,
   type ClientOptions,
-  dateTime,
-  duration,
+  dateTimeParser,
+  durationParser,
   gatewayOf,
 } from "../../context.js";
 import { exitCode, ExitError } from "../../exit.js";
@@ -28,10 +28,14 @@ export function editCommands(): readonly Command[] {
       .argument("<id>", "task ID")
       .option("--data <data>", "new data as JSON; anything else is sent as a string")
       .option("--priority <priority>", "high, normal, low or 0 to 9 (9 first)")
-      .option("--delay <time>", "start this long from now; 0 starts it now", duration("--delay"))
+      .option(
+        "--delay <time>",
+        "start this long from now; 0 starts it now",
+        durationParser("--delay"),
+      )
       .addOption(
         new Option("--run-at <time>", "new start time in ISO 8601, such as 2030-01-31T12:00+01:00")
-          .argParser(dateTime("--run-at"))
+          .argParser(dateTimeParser("--run-at"))
           .conflicts("delay"),
       )
       .action(editTask),
@@ -54,14 +58,14 @@ async function editTask(id: string, options: EditOptions): Promise<void> {
     runAt,
   };
   const path = `/tasks/${encodeURIComponent(id)}`;
-  const task = await askGateway<TaskJson>(gatewayOf(options), path, { method: "PATCH", body });
+  const task = await callGateway<TaskJson>(gatewayOf(options), path, { method: "PATCH", body });
   if (options.json === true) printJson(task);
   else for (const line of taskDetails(task)) print(line);
 }
 
 async function deleteTask(id: string, options: ClientOptions): Promise<void> {
   const path = `/tasks/${encodeURIComponent(id)}/delete`;
-  const deleted = await askGateway<{ readonly id: string }>(gatewayOf(options), path, {
+  const deleted = await callGateway<{ readonly id: string }>(gatewayOf(options), path, {
     method: "POST",
   });
   if (options.json === true) printJson(deleted);

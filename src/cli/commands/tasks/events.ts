@@ -34,18 +34,19 @@ async function follow(options: EventsOptions): Promise<never> {
   const gateway = gatewayOf(options);
   const path = `/events?${queryOf(options)}`;
   let lastEventId = "";
-  let isServed = false;
+  let hasReceivedEvent = false;
   for (;;) {
     try {
       for await (const { id, event, data } of eventsOf(gateway, path, lastEventId)) {
-        isServed = true;
+        hasReceivedEvent = true;
         lastEventId = id ?? lastEventId;
-        if (event !== undefined) show(event, objectOf(JSON.parse(data)), options.json === true);
+        if (event !== undefined)
+          printEvent(event, objectOf(JSON.parse(data)), options.json === true);
       }
     } catch (error) {
       const line = exitLineOf(error);
       // Do not retry if the request failed before any event arrived: it would fail again.
-      if (line === undefined || !isServed) throw error;
+      if (line === undefined || !hasReceivedEvent) throw error;
       printError(paint("red", line, process.stderr));
     }
     await pause(RETRY_MS);
@@ -61,7 +62,7 @@ function queryOf(options: EventsOptions): string {
   return query.toString();
 }
 
-function show(event: string, data: object, isJson: boolean): void {
+function printEvent(event: string, data: object, isJson: boolean): void {
   if (isJson) print(JSON.stringify({ event, ...data }));
   else if (event === "task") print(taskLine(data as TaskEventJson));
   else if (event === "cluster") print(clusterLine(data as JsonOf<typeof CLUSTER_EVENT>));
@@ -99,7 +100,7 @@ function endText(ended: TaskEventJson["ended"]): string {
 // Formats a cluster event, such as "12:00:00.004 term 7 leader n1 n1 active n2 lost redis down".
 function clusterLine(cluster: JsonOf<typeof CLUSTER_EVENT>): string {
   const leader = textOf(cluster.leader?.id);
-  const trouble = cluster.redis.connected ? textOf(cluster.redis.error) : "down";
+  const redisProblem = cluster.redis.connected ? textOf(cluster.redis.error) : "down";
   const members = objectsOf(cluster.members).map(
     (member) => `${textOf(member.id)} ${status(textOf(member.state))}`,
   );
@@ -108,7 +109,7 @@ function clusterLine(cluster: JsonOf<typeof CLUSTER_EVENT>): string {
     `term ${textOf(cluster.term)}`,
     leader === "" ? paint("red", "no leader") : `leader ${leader}`,
     ...members,
-    trouble === "" ? "" : paint("yellow", `redis ${trouble}`),
+    redisProblem === "" ? "" : paint("yellow", `redis ${redisProblem}`),
   ];
   return parts.filter((part) => part !== "").join("  ");
 }

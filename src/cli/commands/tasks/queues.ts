@@ -5,16 +5,16 @@ import { retentionText } from "../../../contract/option-text.js";
 import type { QueueJson } from "../../../contract/resources/queue.js";
 import type { QueuePage } from "../../../contract/resources/responses.js";
 import {
-  askGateway,
+  callGateway,
   clientCommand,
   type ClientOptions,
-  duration,
+  durationParser,
   gatewayOf,
-  integer,
+  integerParser,
 } from "../../context.js";
 import { ExitError, exitCode } from "../../exit.js";
 import { type GatewayClient, objectsOf, searchOf, textOf } from "../../connect/gateway-client.js";
-import { print, printJson, printMore } from "../../terminal/output.js";
+import { print, printJson, printNextCursor } from "../../terminal/output.js";
 import { type Column, table } from "../../terminal/table.js";
 
 interface ListOptions extends ClientOptions {
@@ -46,7 +46,7 @@ interface QueueOptions extends ClientOptions {
 
 const ACTIONS = ["show", "pause", "resume", "set"] as const;
 type Action = (typeof ACTIONS)[number];
-const HEAD: readonly (string | Column)[] = [
+const COLUMNS: readonly (string | Column)[] = [
   { title: "QUEUE", min: 7 },
   "STATE",
   { title: "SCHEDULED", narrow: { title: "SCHED" } },
@@ -62,7 +62,7 @@ const HEAD: readonly (string | Column)[] = [
 
 export function queuesCommand(): Command {
   return clientCommand("queues", "list the queues by name, with their tasks and limits")
-    .option("--limit <count>", "queues to list", integer("--limit", 1, 1_000))
+    .option("--limit <count>", "queues to list", integerParser("--limit", 1, 1_000))
     .option("--cursor <cursor>", "continue from a previous page")
     .action((options: ListOptions) => list(options));
 }
@@ -74,7 +74,7 @@ export function queueCommand(): Command {
     .option(
       "--concurrency <count>",
       "with set: maximum concurrent tasks across the mesh",
-      integer("--concurrency", 1, 1_000_000),
+      integerParser("--concurrency", 1, 1_000_000),
     )
     .option(
       "--rate <count/time>",
@@ -84,17 +84,17 @@ export function queueCommand(): Command {
     .option(
       "--burst <count>",
       "with set and --rate: maximum burst of starts after an idle period",
-      integer("--burst", 1, 1_000_000),
+      integerParser("--burst", 1, 1_000_000),
     )
     .option(
       "--weight <weight>",
       "with set: weight relative to other queues",
-      integer("--weight", 1, 1_000),
+      integerParser("--weight", 1, 1_000),
     )
     .option(
       "--key-concurrency <count>",
       "with set: maximum concurrent tasks per concurrency key",
-      integer("--key-concurrency", 1, 1_000_000),
+      integerParser("--key-concurrency", 1, 1_000_000),
     )
     .option("--key-rate <count/time>", "with set: rate limit per key", (text) =>
       rate("--key-rate", text),
@@ -102,29 +102,29 @@ export function queueCommand(): Command {
     .option(
       "--key-burst <count>",
       "with set and --key-rate: maximum burst per key",
-      integer("--key-burst", 1, 1_000_000),
+      integerParser("--key-burst", 1, 1_000_000),
     )
     .option("--key-ordered", "with set: run each key's tasks one at a time, in submission order")
     .option("--clear-key-limits", "with set: remove the per-key limits")
     .option(
       "--keep-completed <time>",
       "with set: how long to keep completed tasks",
-      duration("--keep-completed"),
+      durationParser("--keep-completed"),
     )
     .option(
       "--keep-dead <time>",
       "with set: how long to keep dead and cancelled tasks",
-      duration("--keep-dead"),
+      durationParser("--keep-dead"),
     )
     .option(
       "--keep-completed-count <count>",
       "with set: maximum number of completed tasks to keep",
-      integer("--keep-completed-count", 0, QUEUE_LIMITS.retainedTasks),
+      integerParser("--keep-completed-count", 0, QUEUE_LIMITS.retainedTasks),
     )
     .option(
       "--keep-dead-count <count>",
       "with set: maximum number of dead tasks to keep, and of cancelled tasks",
-      integer("--keep-dead-count", 0, QUEUE_LIMITS.retainedTasks),
+      integerParser("--keep-dead-count", 0, QUEUE_LIMITS.retainedTasks),
     )
     .option("--clear-retention", "with set: remove the queue's retention")
     .addHelpText(
@@ -136,29 +136,29 @@ export function queueCommand(): Command {
 
 async function list(options: ListOptions): Promise<void> {
   const { limit, cursor } = options;
-  const answer = await askGateway<QueuePage>(
+  const response = await callGateway<QueuePage>(
     gatewayOf(options),
     `/queues${searchOf({ limit, cursor })}`,
   );
   if (options.json === true) {
-    printJson(answer);
+    printJson(response);
     return;
   }
-  const queues = objectsOf(answer.queues);
+  const queues = objectsOf(response.queues);
   if (queues.length === 0) {
     print("no queues");
     return;
   }
   for (const line of queueTable(queues)) print(line);
-  printMore(textOf(answer.nextCursor));
+  printNextCursor(textOf(response.nextCursor));
 }
 
 async function queue(action: Action, name: string, options: QueueOptions): Promise<void> {
   const path = `/queues/${encodeURIComponent(name)}`;
   const gateway = gatewayOf(options);
-  const answer = await askGateway<QueueJson>(gateway, ...callOf(action, path, options));
-  if (options.json === true) printJson(answer);
-  else for (const line of queueTable([answer])) print(line);
+  const response = await callGateway<QueueJson>(gateway, ...callOf(action, path, options));
+  if (options.json === true) printJson(response);
+  else for (const line of queueTable([response])) print(line);
 }
 
 function callOf(
@@ -166,16 +166,16 @@ function callOf(
   path: string,
   options: QueueOptions,
 ): Parameters<GatewayClient["call"]> {
-  const { concurrency, rate: asked, burst, weight } = options;
+  const { concurrency, rate: requestedRate, burst, weight } = options;
   const perKey = perKeyOf(options);
   const retention = retentionOf(options);
-  const isSetting = [concurrency, asked, burst, weight, perKey, retention].some(
+  const hasSettings = [concurrency, requestedRate, burst, weight, perKey, retention].some(
     (value) => value !== undefined,
   );
-  if (isSetting && action !== "set") {
+  if (hasSettings && action !== "set") {
     throw new ExitError(`${action} does not accept limits: use taskmesh queue set`, exitCode.usage);
   }
-  if (burst !== undefined && asked === undefined) {
+  if (burst !== undefined && requestedRate === undefined) {
     throw new ExitError("--burst needs --rate", exitCode.usage);
   }
   switch (action) {
@@ -185,7 +185,13 @@ function callOf(
     case "resume":
       return [`${path}/${action}`, { method: "POST" }];
     case "set": {
-      const body = { concurrency, rate: asked && { ...asked, burst }, weight, perKey, retention };
+      const body = {
+        concurrency,
+        rate: requestedRate && { ...requestedRate, burst },
+        weight,
+        perKey,
+        retention,
+      };
       return [path, { method: "PUT", body }];
     }
   }
@@ -197,11 +203,13 @@ function perKeyOf(options: QueueOptions): object | null | undefined {
   if (burst !== undefined && keyRate === undefined) {
     throw new ExitError("--key-burst needs --key-rate", exitCode.usage);
   }
-  const isSetting = [concurrency, keyRate, ordered].some((value) => value !== undefined);
+  const hasSettings = [concurrency, keyRate, ordered].some((value) => value !== undefined);
   if (options.clearKeyLimits !== true) {
-    return isSetting ? { concurrency, rate: keyRate && { ...keyRate, burst }, ordered } : undefined;
+    return hasSettings
+      ? { concurrency, rate: keyRate && { ...keyRate, burst }, ordered }
+      : undefined;
   }
-  if (isSetting) {
+  if (hasSettings) {
     throw new ExitError(
       "--clear-key-limits cannot be combined with a --key option",
       exitCode.usage,
@@ -218,9 +226,9 @@ function retentionOf(options: QueueOptions): object | null | undefined {
     completedCount: options.keepCompletedCount,
     deadCount: options.keepDeadCount,
   };
-  const isSetting = Object.values(retention).some((value) => value !== undefined);
-  if (options.clearRetention !== true) return isSetting ? retention : undefined;
-  if (isSetting) {
+  const hasSettings = Object.values(retention).some((value) => value !== undefined);
+  if (options.clearRetention !== true) return hasSettings ? retention : undefined;
+  if (hasSettings) {
     throw new ExitError(
       "--clear-retention cannot be combined with a --keep option",
       exitCode.usage,
@@ -235,7 +243,7 @@ function queueTable(queues: readonly QueueJson[]): string[] {
     ...(perKey ? [`${textOf(name)} per key: ${perKeyText(perKey)}`] : []),
     ...(retention ? [`${textOf(name)} keeps ${retentionText(retention)}`] : []),
   ]);
-  return [...table(HEAD, queues.map(row)), ...(rules.length > 0 ? ["", ...rules] : [])];
+  return [...table(COLUMNS, queues.map(row)), ...(rules.length > 0 ? ["", ...rules] : [])];
 }
 
 function perKeyText({ ordered, concurrency, rate }: NonNullable<QueueJson["perKey"]>): string {
@@ -248,7 +256,7 @@ function perKeyText({ ordered, concurrency, rate }: NonNullable<QueueJson["perKe
 }
 
 function rateText({ count, perMs }: Rate): string {
-  return `${textOf(count)}/${perText(perMs)}`;
+  return `${textOf(count)}/${periodText(perMs)}`;
 }
 
 function row(one: QueueJson): string[] {
@@ -264,7 +272,7 @@ function row(one: QueueJson): string[] {
 }
 
 /** Formats a period as `--rate` accepts it: "1s", "1m", "1500ms". */
-function perText(perMs: number): string {
+function periodText(perMs: number): string {
   for (const [unitMs, unit] of [
     [3_600_000, "h"],
     [60_000, "m"],
@@ -277,10 +285,13 @@ function perText(perMs: number): string {
 
 function rate(flag: string, text: string): Rate {
   const [count = "", time = "", ...rest] = text.split("/").map((part) => part.trim());
-  const isOne = /^\d+$/.test(count) && Number(count) >= 1 && rest.length === 0;
-  if (!isOne || time === "") {
+  const hasValidCount = /^\d+$/.test(count) && Number(count) >= 1 && rest.length === 0;
+  if (!hasValidCount || time === "") {
     throw new ExitError(`${flag} ${text}: expected a rate such as 10/1s`, exitCode.usage);
   }
   // "10/s" is 10/1s.
-  return { count: Number(count), perMs: duration(flag)(/^\d/.test(time) ? time : `1${time}`) };
+  return {
+    count: Number(count),
+    perMs: durationParser(flag)(/^\d/.test(time) ? time : `1${time}`),
+  };
 }

@@ -7,19 +7,19 @@ import type { TaskJson } from "../../../contract/resources/task.js";
 import { exactDuration } from "../../../contract/input/duration.js";
 import { SCHEDULE_LIMITS } from "../../../contract/input/request-limits.js";
 import {
-  askGateway,
+  callGateway,
   clientCommand,
   type ClientOptions,
-  dateTime,
-  duration,
+  dateTimeParser,
+  durationParser,
   gatewayOf,
-  integer,
+  integerParser,
   warn,
 } from "../../context.js";
 import { jsonFaultOf } from "../../../contract/input/json-text.js";
 import { exitCode, ExitError } from "../../exit.js";
 import { type GatewayClient, objectsOf, searchOf, textOf } from "../../connect/gateway-client.js";
-import { pairs, print, printJson, printMore } from "../../terminal/output.js";
+import { formatPairs, print, printJson, printNextCursor } from "../../terminal/output.js";
 import { type Column, table, relativeTime } from "../../terminal/table.js";
 import { parseData } from "./submit.js";
 import { taskDetails } from "./task-view.js";
@@ -89,7 +89,7 @@ const COLUMNS: readonly (string | Column)[] = [
 
 export function schedulesCommand(): Command {
   return clientCommand("schedules", "list the schedules by name, or sync those of an application")
-    .option("--limit <count>", "schedules to list", integer("--limit", 1, 1_000))
+    .option("--limit <count>", "schedules to list", integerParser("--limit", 1, 1_000))
     .option("--cursor <cursor>", "continue from a previous page")
     .option("--sync <file>", "put the schedules in this JSON object, and delete the owner's others")
     .option("--owner <name>", "with --sync: the application that the schedules belong to")
@@ -108,15 +108,19 @@ export function scheduleCommand(): Command {
       "--cron <expression>",
       'cron expression, such as "*/5 9-17 * * 1-5"; a leading seconds field is optional',
     )
-    .option("--every <time>", "interval, instead of --cron: 30s, 5m, 1h30m", duration("--every"))
-    .option("--start-at <time>", "earliest run, in ISO 8601", dateTime("--start-at"))
+    .option(
+      "--every <time>",
+      "interval, instead of --cron: 30s, 5m, 1h30m",
+      durationParser("--every"),
+    )
+    .option("--start-at <time>", "earliest run, in ISO 8601", dateTimeParser("--start-at"))
     .option("--no-start-at", "remove the start")
-    .option("--end-at <time>", "latest run, in ISO 8601", dateTime("--end-at"))
+    .option("--end-at <time>", "latest run, in ISO 8601", dateTimeParser("--end-at"))
     .option("--no-end-at", "remove the end")
     .option(
       "--limit <count>",
       "maximum number of runs, including skipped ones",
-      integer("--limit", 1, SCHEDULE_LIMITS.occurrences),
+      integerParser("--limit", 1, SCHEDULE_LIMITS.occurrences),
     )
     .option("--no-limit", "remove the limit")
     .option("--timezone <zone>", "IANA name such as Europe/Berlin (default UTC)")
@@ -137,22 +141,22 @@ export function scheduleCommand(): Command {
 
 async function list(options: ListOptions): Promise<void> {
   const { limit, cursor } = options;
-  const answer = await askGateway<SchedulePage>(
+  const response = await callGateway<SchedulePage>(
     gatewayOf(options),
     `/schedules${searchOf({ limit, cursor })}`,
   );
   if (options.json === true) {
-    printJson(answer);
+    printJson(response);
     return;
   }
-  const schedules = objectsOf(answer.schedules);
+  const schedules = objectsOf(response.schedules);
   schedules.forEach(printWarnings);
   if (schedules.length === 0) {
     print("no schedules");
     return;
   }
   for (const line of table(COLUMNS, schedules.map(row))) print(line);
-  printMore(textOf(answer.nextCursor));
+  printNextCursor(textOf(response.nextCursor));
 }
 
 async function sync(options: ListOptions): Promise<void> {
@@ -161,7 +165,7 @@ async function sync(options: ListOptions): Promise<void> {
     throw new ExitError("a sync needs both --sync and --owner", exitCode.usage);
   }
   const body = { owner, takeOver, schedules: readSchedules(file) };
-  const result = await askGateway<ScheduleSyncJson>(gatewayOf(options), "/schedules/sync", {
+  const result = await callGateway<ScheduleSyncJson>(gatewayOf(options), "/schedules/sync", {
     method: "POST",
     body,
   });
@@ -180,9 +184,9 @@ function readSchedules(file: string): unknown {
   try {
     const text = readFileSync(file, "utf8");
     // JSON.parse would silently drop a schedule whose name is repeated, and round large integers.
-    const fault = jsonFaultOf(text);
-    if (fault !== undefined)
-      throw new Error(`${fault.path.join(".") || "the file"} ${fault.problem}`);
+    const jsonError = jsonFaultOf(text);
+    if (jsonError !== undefined)
+      throw new Error(`${jsonError.path.join(".") || "the file"} ${jsonError.problem}`);
     return JSON.parse(text);
   } catch (error) {
     const reason = error instanceof Error ? error.message : String(error);
@@ -215,19 +219,19 @@ async function schedule(name: string, options: ScheduleOptions): Promise<void> {
   const path = `/schedules/${encodeURIComponent(name)}`;
   const action = actionOf(options);
   if (action === "run") {
-    const task = await askGateway<TaskJson>(gateway, `${path}/run`, { method: "POST" });
+    const task = await callGateway<TaskJson>(gateway, `${path}/run`, { method: "POST" });
     if (options.json === true) printJson(task);
     else for (const line of taskDetails(task)) print(line);
     return;
   }
-  const answer = await send(gateway, path, action, options);
-  printWarnings(answer);
-  if (options.json === true) printJson(answer);
+  const response = await send(gateway, path, action, options);
+  printWarnings(response);
+  if (options.json === true) printJson(response);
   else {
-    const rows = Object.entries(answer)
+    const rows = Object.entries(response)
       .filter(([key]) => key !== "warnings")
       .map(([key, value]) => [key, textOf(value)] as const);
-    for (const line of pairs(rows)) print(line);
+    for (const line of formatPairs(rows)) print(line);
   }
 }
 
@@ -249,11 +253,11 @@ function send(
   action: Exclude<Action, "run">,
   options: ScheduleOptions,
 ): Promise<ScheduleJson> {
-  if (action === "show") return askGateway(gateway, path);
+  if (action === "show") return callGateway(gateway, path);
   if (action === "edit") return edit(gateway, path, options);
   return action === "delete"
-    ? askGateway(gateway, path, { method: "DELETE" })
-    : askGateway(gateway, `${path}/${action}`, { method: "POST" });
+    ? callGateway(gateway, path, { method: "DELETE" })
+    : callGateway(gateway, `${path}/${action}`, { method: "POST" });
 }
 
 /** Creates the schedule, or changes the specified fields and keeps the others. */
@@ -267,11 +271,11 @@ async function edit(
   const isDefinition = (cron ?? every) !== undefined && type !== undefined;
   const existing = replace === true && !isDefinition ? undefined : await find(gateway, path);
   const current = replace === true ? undefined : existing;
-  const bound = <T>(
-    given: T | false | undefined,
+  const fieldUpdate = <T>(
+    requested: T | false | undefined,
     stored: T | null = null,
   ): T | null | undefined => {
-    if (given !== undefined) return given === false ? null : given;
+    if (requested !== undefined) return requested === false ? null : requested;
     return replace === true && stored !== null ? null : undefined;
   };
   if (current === undefined && !isDefinition) {
@@ -288,15 +292,15 @@ async function edit(
     // Omitted fields are kept, and a gateway of an earlier release would reject them.
     cron: cron ?? (every === undefined ? current?.cron : undefined),
     everyMs: every,
-    startAt: bound(options.startAt, existing?.startAt),
-    endAt: bound(options.endAt, existing?.endAt),
-    limit: bound(options.limit, existing?.limit),
+    startAt: fieldUpdate(options.startAt, existing?.startAt),
+    endAt: fieldUpdate(options.endAt, existing?.endAt),
+    limit: fieldUpdate(options.limit, existing?.limit),
     timezone: timezone ?? current?.timezone,
     task: { ...current?.task, ...Object.fromEntries(changes) },
     paused: options.paused ?? (staysPaused || undefined),
     misfire: skipMissed === undefined ? current?.misfire : skipMissed ? "skip" : "once",
   };
-  const saved = await askGateway<ScheduleJson>(gateway, path, { method: "PUT", body });
+  const saved = await callGateway<ScheduleJson>(gateway, path, { method: "PUT", body });
   if (current?.paused === true && !saved.paused) {
     warn("the schedule was resumed, because it was defined again without --paused");
   }
@@ -304,6 +308,6 @@ async function edit(
 }
 
 async function find(gateway: GatewayClient, path: string): Promise<ScheduleJson | undefined> {
-  const found = await askGateway<ScheduleJson | ProblemJson>(gateway, path, { accept: [404] });
+  const found = await callGateway<ScheduleJson | ProblemJson>(gateway, path, { accept: [404] });
   return "cron" in found ? found : undefined;
 }

@@ -2,8 +2,8 @@
 import type { Command } from "commander";
 import type { StepJson, StepPageJson } from "../../../contract/resources/step.js";
 import { objectsOf, searchOf, textOf } from "../../connect/gateway-client.js";
-import { askGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
-import { cut, print, printJson, printMore, status } from "../../terminal/output.js";
+import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
+import { truncate, print, printJson, printNextCursor, status } from "../../terminal/output.js";
 import { type Column, relativeTime, table } from "../../terminal/table.js";
 import { parseData } from "./submit.js";
 
@@ -29,7 +29,7 @@ export function stepsCommand(): Command {
 
 async function showSteps(id: string, options: StepsOptions): Promise<void> {
   const path = `/tasks/${encodeURIComponent(id)}/steps${searchOf({ cursor: options.cursor })}`;
-  const page = await askGateway<StepPageJson>(gatewayOf(options), path);
+  const page = await callGateway<StepPageJson>(gatewayOf(options), path);
   if (options.json === true) {
     printJson(page);
     return;
@@ -39,10 +39,10 @@ async function showSteps(id: string, options: StepsOptions): Promise<void> {
     textOf(step.kind),
     status(textOf(step.status)),
     textOf(step.startedAt),
-    cut(valueText(step), MAX_VALUE_CHARS),
+    truncate(valueText(step), MAX_VALUE_CHARS),
   ]);
   for (const line of rows.length === 0 ? ["no steps"] : table(COLUMNS, rows)) print(line);
-  printMore(textOf(page.nextCursor));
+  printNextCursor(textOf(page.nextCursor));
 }
 
 function valueText(step: StepJson): string {
@@ -65,7 +65,7 @@ async function sendEvent(
   options: ClientOptions,
 ): Promise<void> {
   const path = `/tasks/${encodeURIComponent(id)}/events/${encodeURIComponent(name)}`;
-  const response = await askGateway<{ readonly created: boolean }>(gatewayOf(options), path, {
+  const response = await callGateway<{ readonly created: boolean }>(gatewayOf(options), path, {
     method: "POST",
     body: parseData(data),
   });

@@ -4,13 +4,13 @@ import type { SubmittedTaskJson } from "../../../contract/resources/schemas.js";
 import { KEY_SCOPES } from "../../../contract/resources/submission.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
 import {
-  askGateway,
+  callGateway,
   clientCommand,
   type ClientOptions,
-  dateTime,
-  duration,
+  dateTimeParser,
+  durationParser,
   gatewayOf,
-  integer,
+  integerParser,
   warn,
 } from "../../context.js";
 import { submissionWarnings } from "../../../contract/option-text.js";
@@ -48,7 +48,7 @@ interface SubmitOptions extends ClientOptions {
   readonly wait?: number | true;
 }
 
-const ENDED = ["completed", "dead", "cancelled"];
+const TERMINAL_STATUSES = ["completed", "dead", "cancelled"];
 const DEFAULT_WAIT_MS = 60_000;
 /** Maximum wait per call. Longer waits use several calls. */
 const CALL_WAIT_MS = 10_000;
@@ -59,28 +59,36 @@ export function submitCommand(): Command {
     .argument("[data]", "task data as JSON; anything else is sent as a string")
     .option("--queue <name>", 'queue to submit to (default: "default")')
     .option("--priority <priority>", "high, normal, low or 0 to 9 (9 first)")
-    .option("--delay <time>", "delay before the task can run: 500ms, 10s, 5m", duration("--delay"))
+    .option(
+      "--delay <time>",
+      "delay before the task can run: 500ms, 10s, 5m",
+      durationParser("--delay"),
+    )
     .option(
       "--run-at <time>",
       "earliest start time in ISO 8601, such as 2030-01-31T12:00+01:00",
-      dateTime("--run-at"),
+      dateTimeParser("--run-at"),
     )
     .option(
       "--max-attempts <count>",
       "maximum number of attempts, including the first",
-      integer("--max-attempts", 1, 1_000),
+      integerParser("--max-attempts", 1, 1_000),
     )
     .addOption(
       new Option("--backoff <type>", "retry backoff strategy").choices(["exponential", "fixed"]),
     )
-    .option("--backoff-delay <time>", "delay before the first retry", duration("--backoff-delay"))
-    .option("--timeout <time>", "timeout for each attempt", duration("--timeout"))
+    .option(
+      "--backoff-delay <time>",
+      "delay before the first retry",
+      durationParser("--backoff-delay"),
+    )
+    .option("--timeout <time>", "timeout for each attempt", durationParser("--timeout"))
     .option("--requires <labels>", "labels that a node must have: gpu,eu", splitList)
     .option("--idempotency-key <key>", "idempotency key: submitting it again returns the same task")
     .option(
       "--deadline <time>",
       "mark the task dead if it has not completed within this time",
-      duration("--deadline"),
+      durationParser("--deadline"),
     )
     .option("--unique <key>", "deduplication key: if an unfinished task has it, return that task")
     .addOption(
@@ -96,22 +104,22 @@ export function submitCommand(): Command {
     .option(
       "--debounce-delay <time>",
       "with --debounce: start this long after the latest submission",
-      duration("--debounce-delay"),
+      durationParser("--debounce-delay"),
     )
     .option(
       "--debounce-max-delay <time>",
       "with --debounce: start at most this long after the first submission",
-      duration("--debounce-max-delay"),
+      durationParser("--debounce-max-delay"),
     )
     .option(
       "--keep-completed <time>",
       "how long to keep the task if it completes",
-      duration("--keep-completed"),
+      durationParser("--keep-completed"),
     )
     .option(
       "--keep-dead <time>",
       "how long to keep the task if it is dead or cancelled",
-      duration("--keep-dead"),
+      durationParser("--keep-dead"),
     )
     .option("--concurrency-key <key>", "tenant or account, for the queue's per-key limits")
     .option("--after <ids>", "tasks that must finish first: ID,ID", splitList)
@@ -126,7 +134,7 @@ export function submitCommand(): Command {
       "metadata to store with the task (repeatable)",
       metadataOption,
     )
-    .option("--wait [time]", "wait for the task to finish (default: 60s)", duration("--wait"))
+    .option("--wait [time]", "wait for the task to finish (default: 60s)", durationParser("--wait"))
     .action((type: string, data: string | undefined, options: SubmitOptions) =>
       submit(type, data, options),
     );
@@ -134,7 +142,7 @@ export function submitCommand(): Command {
 
 async function submit(type: string, data: string | undefined, options: SubmitOptions) {
   const gateway = gatewayOf(options);
-  const submitted = await askGateway<SubmittedTaskJson>(gateway, "/tasks", {
+  const submitted = await callGateway<SubmittedTaskJson>(gateway, "/tasks", {
     method: "POST",
     body: requestBody(type, data, options),
   });
@@ -142,7 +150,7 @@ async function submit(type: string, data: string | undefined, options: SubmitOpt
   const task =
     options.wait === undefined
       ? submitted
-      : await waitForEnd(
+      : await waitUntilFinished(
           gateway,
           submitted,
           options.wait === true ? DEFAULT_WAIT_MS : options.wait,
@@ -153,12 +161,12 @@ async function submit(type: string, data: string | undefined, options: SubmitOpt
     if (options.json !== true) print(paint("dim", `\ntaskmesh task ${textOf(task.id)}`));
     return;
   }
-  const ending = textOf(task.status);
-  if (ending === "completed") return;
-  const end = ENDED.includes(ending)
-    ? `finished as ${ending}`
-    : `is still ${ending}: the wait timed out`;
-  throw new ExitError(`task ${textOf(task.id)} ${end}`);
+  const finalStatus = textOf(task.status);
+  if (finalStatus === "completed") return;
+  const outcomeText = TERMINAL_STATUSES.includes(finalStatus)
+    ? `finished as ${finalStatus}`
+    : `is still ${finalStatus}: the wait timed out`;
+  throw new ExitError(`task ${textOf(task.id)} ${outcomeText}`);
 }
 
 function requestBody(type: string, data: string | undefined, options: SubmitOptions): object {
@@ -219,7 +227,7 @@ export function parseData(text: string): unknown {
 /** @throws ExitError if the text is not key=value */
 function metadataOption(
   text: string,
-  before: Readonly<Record<string, string>> = {},
+  previous: Readonly<Record<string, string>> = {},
 ): Readonly<Record<string, string>> {
   const [key = ""] = text.split("=", 1);
   if (key === "" || key === text) {
@@ -228,14 +236,14 @@ function metadataOption(
       exitCode.usage,
     );
   }
-  return { ...before, [key]: text.slice(key.length + 1) };
+  return { ...previous, [key]: text.slice(key.length + 1) };
 }
 
 export function parsePriority(text: string): number | string {
   return /^\d$/.test(text) ? Number(text) : text;
 }
 
-async function waitForEnd(
+async function waitUntilFinished(
   gateway: GatewayClient,
   submitted: TaskJson,
   waitMs: number,
@@ -244,10 +252,10 @@ async function waitForEnd(
   let task = submitted;
   const id = textOf(submitted.id);
   return withProgress(`waiting for ${id} to finish`, async () => {
-    while (!ENDED.includes(textOf(task.status))) {
-      const leftMs = deadline - performance.now();
-      if (leftMs <= 0) break;
-      const callMs = Math.min(Math.ceil(leftMs), CALL_WAIT_MS);
+    while (!TERMINAL_STATUSES.includes(textOf(task.status))) {
+      const remainingMs = deadline - performance.now();
+      if (remainingMs <= 0) break;
+      const callMs = Math.min(Math.ceil(remainingMs), CALL_WAIT_MS);
       const path = `/tasks/${encodeURIComponent(id)}?wait=${callMs}ms`;
       task = await gateway.call<TaskJson>(path, { waitMs: callMs });
     }

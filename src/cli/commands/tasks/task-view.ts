@@ -4,13 +4,13 @@ import { errorLines } from "../../../contract/error-text.js";
 import { debounceText, retentionText } from "../../../contract/option-text.js";
 import { attemptErrorText } from "../../../contract/worker-protocol.js";
 import { objectOf, objectsOf, textOf } from "../../connect/gateway-client.js";
-import { cut, pairs, status } from "../../terminal/output.js";
+import { truncate, formatPairs, status } from "../../terminal/output.js";
 import { type Column, table, relativeTime, timeOfDay } from "../../terminal/table.js";
 
 const CELL_LENGTH = 40;
 
 /** Fields that are not listed with the others. The history gets a table, and warnings go to standard error. */
-const NOT_LISTED = ["history", "warnings"];
+const OMITTED_FIELDS = ["history", "warnings"];
 
 const TASK_COLUMNS: readonly (string | Column)[] = [
   "ID",
@@ -35,9 +35,9 @@ const ATTEMPT_COLUMNS: readonly (string | Column)[] = [
 export function taskTable(tasks: readonly TaskJson[]): string[] {
   const rows = tasks.map((task) => [
     textOf(task.id),
-    cut(textOf(task.type), CELL_LENGTH),
+    truncate(textOf(task.type), CELL_LENGTH),
     status(textOf(task.status)),
-    cut(textOf(task.queue), CELL_LENGTH),
+    truncate(textOf(task.queue), CELL_LENGTH),
     textOf(task.priority),
     `${textOf(task.attempts)}/${textOf(task.maxAttempts)}`,
     textOf(task.workerId),
@@ -48,8 +48,8 @@ export function taskTable(tasks: readonly TaskJson[]): string[] {
 
 /** Formats every known field of one task. */
 export function taskDetails(task: TaskJson): string[] {
-  const shown = Object.entries(task).filter(
-    ([name, value]) => !NOT_LISTED.includes(name) && textOf(value) !== "",
+  const fields = Object.entries(task).filter(
+    ([name, value]) => !OMITTED_FIELDS.includes(name) && textOf(value) !== "",
   );
   const { debounce, retention } = task;
   const formatted: Readonly<Record<string, string | undefined>> = {
@@ -58,8 +58,8 @@ export function taskDetails(task: TaskJson): string[] {
     retention: retention && retentionText(retention),
     progressData: textOf(task.progressData),
   };
-  const rows = shown.map(([name, value]) => [name, formatted[name] ?? line(value)] as const);
-  return [...pairs(rows), ...causeLines(task), ...historyLines(task)];
+  const rows = fields.map(([name, value]) => [name, formatted[name] ?? valueText(value)] as const);
+  return [...formatPairs(rows), ...causeLines(task), ...historyLines(task)];
 }
 
 function causeLines({ error }: TaskJson): string[] {
@@ -76,7 +76,7 @@ function historyLines(task: TaskJson): string[] {
     textOf(attempt.workerId),
     textOf(attempt.fence),
     textOf(attempt.startedAt),
-    cut(textOf(attemptErrorText(attempt)), CELL_LENGTH),
+    truncate(textOf(attemptErrorText(attempt)), CELL_LENGTH),
   ]);
   return ["", ...table(ATTEMPT_COLUMNS, rows), ...stackLines(attempts)];
 }
@@ -89,7 +89,7 @@ function stackLines(attempts: readonly AttemptJson[]): string[] {
   return ["", `attempt ${textOf(failed.attempt)} failed with`, ...lines];
 }
 
-function line(value: unknown): string {
+function valueText(value: unknown): string {
   const { message } = objectOf(value);
   return textOf(message === undefined ? value : message);
 }

@@ -4,14 +4,14 @@ import type { TaskJson, TaskLogJson, TaskResultsJson } from "../../../contract/r
 import type { ReasonJson, WhyJson } from "../../../contract/resources/why.js";
 import { searchOf, type CallOptions, textOf, objectsOf } from "../../connect/gateway-client.js";
 import {
-  askGateway,
+  callGateway,
   clientCommand,
   type ClientOptions,
-  duration,
+  durationParser,
   gatewayOf,
-  integer,
+  integerParser,
 } from "../../context.js";
-import { print, printJson, status, paint, printMore } from "../../terminal/output.js";
+import { print, printJson, status, paint, printNextCursor } from "../../terminal/output.js";
 import { taskDetails } from "./task-view.js";
 
 // `taskmesh task`: shows the details of one task.
@@ -24,7 +24,11 @@ interface TaskOptions extends ClientOptions {
 export function taskCommand(): Command {
   return clientCommand("task", "show one task")
     .argument("<id>", "task ID")
-    .option("--wait <time>", "wait up to this long for the task to finish", duration("--wait"))
+    .option(
+      "--wait <time>",
+      "wait up to this long for the task to finish",
+      durationParser("--wait"),
+    )
     .option("--linearizable", "see every change acknowledged before this call")
     .action((id: string, options: TaskOptions) => showTask(id, options));
 }
@@ -35,7 +39,7 @@ async function showTask(id: string, options: TaskOptions): Promise<void> {
     consistency: options.linearizable === true ? "linearizable" : undefined,
   });
   const path = `/tasks/${encodeURIComponent(id)}${search}`;
-  const task = await askGateway<TaskJson>(gatewayOf(options), path, { waitMs: options.wait ?? 0 });
+  const task = await callGateway<TaskJson>(gatewayOf(options), path, { waitMs: options.wait ?? 0 });
   if (options.json === true) printJson(task);
   else for (const line of taskDetails(task)) print(line);
 }
@@ -68,16 +72,16 @@ export function retryCommand(): Command {
 /**
  * Makes the call for `cancel` or `retry`, and prints the task's new status.
  *
- * @param below suffix of the task's path, including its slash; empty for the task itself
+ * @param pathSuffix suffix of the task's path, including its slash; empty for the task itself
  */
 async function changeTask(
   id: string,
   method: CallOptions["method"] & string,
-  below: string,
+  pathSuffix: string,
   options: ClientOptions,
 ): Promise<void> {
-  const path = `/tasks/${encodeURIComponent(id)}${below}`;
-  const task = await askGateway<TaskJson>(gatewayOf(options), path, { method });
+  const path = `/tasks/${encodeURIComponent(id)}${pathSuffix}`;
+  const task = await callGateway<TaskJson>(gatewayOf(options), path, { method });
   if (options.json === true) printJson(task);
   else print(`${textOf(task.id)} is ${status(textOf(task.status))}`);
 }
@@ -92,7 +96,7 @@ export function resultsCommand(): Command {
   return clientCommand("results", "show the results of a task's children")
     .argument("<id>", "task ID")
     .option("--dependencies", "show the results of its dependencies instead")
-    .option("--limit <count>", "results to show", integer("--limit", 1, 1_000))
+    .option("--limit <count>", "results to show", integerParser("--limit", 1, 1_000))
     .option("--cursor <cursor>", "continue from a previous page")
     .action((id: string, options: ResultsOptions) => showResults(id, options));
 }
@@ -101,17 +105,17 @@ async function showResults(id: string, options: ResultsOptions): Promise<void> {
   const { dependencies, limit, cursor } = options;
   const search = searchOf({ of: dependencies && "dependencies", limit, cursor });
   const path = `/tasks/${encodeURIComponent(id)}/results${search}`;
-  const page = await askGateway<TaskResultsJson>(gatewayOf(options), path);
+  const page = await callGateway<TaskResultsJson>(gatewayOf(options), path);
   if (options.json === true) {
     printJson(page);
     return;
   }
-  for (const one of objectsOf(page.results)) {
+  for (const related of objectsOf(page.results)) {
     print(
-      `${textOf(one.id)} ${status(textOf(one.status))} ${JSON.stringify(one.error ?? one.result)}`,
+      `${textOf(related.id)} ${status(textOf(related.status))} ${JSON.stringify(related.error ?? related.result)}`,
     );
   }
-  printMore(textOf(page.nextCursor));
+  printNextCursor(textOf(page.nextCursor));
 }
 
 // `taskmesh logs`: shows what a task's handlers have logged.
@@ -125,8 +129,8 @@ interface LogsOptions extends ClientOptions {
 export function logsCommand(): Command {
   return clientCommand("logs", "show a task's handler logs, oldest first")
     .argument("<id>", "task ID")
-    .option("--attempt <number>", "show only this attempt", integer("--attempt", 1, 1_000))
-    .option("--limit <count>", "lines to show", integer("--limit", 1, 1_000))
+    .option("--attempt <number>", "show only this attempt", integerParser("--attempt", 1, 1_000))
+    .option("--limit <count>", "lines to show", integerParser("--limit", 1, 1_000))
     .option("--cursor <cursor>", "continue from a previous page")
     .action((id: string, options: LogsOptions) => showLogs(id, options));
 }
@@ -134,20 +138,20 @@ export function logsCommand(): Command {
 async function showLogs(id: string, options: LogsOptions): Promise<void> {
   const { attempt, limit, cursor } = options;
   const path = `/tasks/${encodeURIComponent(id)}/logs${searchOf({ attempt, limit, cursor })}`;
-  const answer = await askGateway<TaskLogJson>(gatewayOf(options), path);
+  const response = await callGateway<TaskLogJson>(gatewayOf(options), path);
   if (options.json === true) {
-    printJson(answer);
+    printJson(response);
     return;
   }
-  for (const line of objectsOf(answer.lines)) print(lineText(line));
-  printMore(textOf(answer.nextCursor));
+  for (const line of objectsOf(response.lines)) print(lineText(line));
+  printNextCursor(textOf(response.nextCursor));
 }
 
 function lineText(line: TaskLogJson["lines"][number]): string {
   const level = textOf(line.level);
-  const said = level === "error" || level === "warn" ? paint("red", level) : level;
+  const levelText = level === "error" || level === "warn" ? paint("red", level) : level;
   const fields = line.fields === null ? "" : ` ${paint("dim", JSON.stringify(line.fields))}`;
-  const head = `${paint("dim", textOf(line.at))} #${textOf(line.attempt)} ${said}`;
+  const head = `${paint("dim", textOf(line.at))} #${textOf(line.attempt)} ${levelText}`;
   return `${head} ${textOf(line.message)}${fields}`;
 }
 
@@ -160,36 +164,36 @@ export function whyCommand(): Command {
 }
 
 async function why(id: string, options: ClientOptions): Promise<void> {
-  const answer = await askGateway<WhyJson>(
+  const response = await callGateway<WhyJson>(
     gatewayOf(options),
     `/tasks/${encodeURIComponent(id)}/why`,
   );
-  if (options.json === true) printJson(answer);
-  else for (const line of whyLines(answer)) print(line);
+  if (options.json === true) printJson(response);
+  else for (const line of whyLines(response)) print(line);
 }
 
-function whyLines(answer: WhyJson): string[] {
+function whyLines(response: WhyJson): string[] {
   return [
-    `${textOf(answer.id)} is ${status(textOf(answer.status))}`,
-    ...objectsOf(answer.reasons).map(reasonLine),
-    ...objectsOf(answer.attempts).flatMap(attemptLines),
+    `${textOf(response.id)} is ${status(textOf(response.status))}`,
+    ...objectsOf(response.reasons).map(reasonLine),
+    ...objectsOf(response.attempts).flatMap(attemptLines),
   ];
 }
 
 function attemptLines(attempt: WhyJson["attempts"][number]): string[] {
-  const where = entryText(textOf(attempt.fence), textOf(attempt.term));
+  const entry = entryText(textOf(attempt.fence), textOf(attempt.term));
   return [
     "",
-    `attempt ${textOf(attempt.attempt)} on ${textOf(attempt.workerId)} ${paint("dim", where)}`,
+    `attempt ${textOf(attempt.attempt)} on ${textOf(attempt.workerId)} ${paint("dim", entry)}`,
     reasonLine(attempt.placed ?? {}),
     ...(attempt.ended ? [reasonLine(attempt.ended)] : []),
   ];
 }
 
 function reasonLine(reason: Partial<ReasonJson>): string {
-  const where = entryText(textOf(reason.index), textOf(reason.term));
+  const entry = entryText(textOf(reason.index), textOf(reason.term));
   const line = `  ${paint("yellow", textOf(reason.code))}: ${textOf(reason.message)}`;
-  return where === "" ? line : `${line} ${paint("dim", where)}`;
+  return entry === "" ? line : `${line} ${paint("dim", entry)}`;
 }
 
 function entryText(index: string, term: string): string {

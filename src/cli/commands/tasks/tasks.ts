@@ -3,9 +3,15 @@ import { Argument, type Command } from "commander";
 import type { ActionPage, TaskPage } from "../../../contract/resources/responses.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
 import { objectsOf, searchOf, textOf, type GatewayClient } from "../../connect/gateway-client.js";
-import { clientCommand, type ClientOptions, gatewayOf, integer, dateTime } from "../../context.js";
+import {
+  clientCommand,
+  type ClientOptions,
+  gatewayOf,
+  integerParser,
+  dateTimeParser,
+} from "../../context.js";
 import { exitCode, ExitError } from "../../exit.js";
-import { print, printJson, printMore } from "../../terminal/output.js";
+import { print, printJson, printNextCursor } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
 import { taskTable } from "./task-view.js";
 
@@ -27,7 +33,7 @@ export function tasksCommand(): Command {
     .option("--ids <ids>", "tasks to apply the action to: ID,ID", (text) => text.split(","));
   return withTaskFilter(command)
     .option("--oldest", "oldest first")
-    .option("--limit <count>", "tasks to list", integer("--limit", 1, 1_000))
+    .option("--limit <count>", "tasks to list", integerParser("--limit", 1, 1_000))
     .option("--cursor <cursor>", "continue a previous listing or action")
     .option("--descendants", "with cancel: also cancel the unfinished descendants of each task")
     .option("--yes", "perform the action; otherwise only count the matching tasks")
@@ -60,17 +66,17 @@ async function listTasks(options: TasksOptions): Promise<void> {
   const gateway = gatewayOf(options);
   const tasks: TaskJson[] = [];
   let [cursor, searched] = [options.cursor, 0];
-  const standing = () => ({
+  const progress = () => ({
     text: `${searched.toLocaleString("en")} tasks searched, ${tasks.length} found`,
   });
-  await withProgress(standing, async () => {
+  await withProgress(progress, async () => {
     do {
       const order = oldest === true ? "oldest" : undefined;
       const page = { ...filterOf(options), order, limit: limit - tasks.length, cursor };
-      const answer = await gateway.call<Partial<TaskPage>>(`/tasks${searchOf(page)}`);
-      tasks.push(...objectsOf(answer.tasks));
-      searched += answer.searched ?? 0;
-      cursor = textOf(answer.nextCursor) || undefined;
+      const response = await gateway.call<Partial<TaskPage>>(`/tasks${searchOf(page)}`);
+      tasks.push(...objectsOf(response.tasks));
+      searched += response.searched ?? 0;
+      cursor = textOf(response.nextCursor) || undefined;
       // A long search returns early with a cursor.
     } while (cursor !== undefined && tasks.length < limit);
   });
@@ -83,56 +89,61 @@ async function listTasks(options: TasksOptions): Promise<void> {
     return;
   }
   for (const line of taskTable(tasks)) print(line);
-  printMore(cursor ?? "");
+  printNextCursor(cursor ?? "");
 }
 
 // Bulk actions: count the matching tasks, or change them page by page.
 
-const DONE = { retry: "retried", cancel: "cancelled", delete: "deleted", drop: "dropped" } as const;
+const PAST_TENSE = {
+  retry: "retried",
+  cancel: "cancelled",
+  delete: "deleted",
+  drop: "dropped",
+} as const;
 
 /** The request body of POST /tasks/actions. */
 export interface TaskChange {
-  readonly action: keyof typeof DONE;
+  readonly action: keyof typeof PAST_TENSE;
   readonly ids: readonly string[] | undefined;
   readonly filter: Readonly<Record<string, string>>;
   readonly cursor: string | undefined;
   readonly descendants: boolean | undefined;
 }
 
-/** @param isMeant false for a dry run, which only counts the tasks */
+/** @param isConfirmed false for a dry run, which only counts the tasks */
 async function changeTasks(
   change: TaskChange,
-  isMeant: boolean,
+  isConfirmed: boolean,
   options: ClientOptions,
 ): Promise<void> {
-  const count = await countOf(gatewayOf(options), change, isMeant);
-  const done = DONE[change.action];
-  const also = change.descendants === true ? ", with their descendants" : "";
-  if (options.json === true) printJson({ count, [done]: isMeant });
-  else if (isMeant) print(`${count} ${done}${also}`);
-  else print(`${count} would be ${done}${also}: add --yes to confirm`);
+  const count = await applyToAllPages(gatewayOf(options), change, isConfirmed);
+  const done = PAST_TENSE[change.action];
+  const suffix = change.descendants === true ? ", with their descendants" : "";
+  if (options.json === true) printJson({ count, [done]: isConfirmed });
+  else if (isConfirmed) print(`${count} ${done}${suffix}`);
+  else print(`${count} would be ${done}${suffix}: add --yes to confirm`);
 }
 
-async function countOf(
+async function applyToAllPages(
   gateway: GatewayClient,
   change: TaskChange,
-  isMeant: boolean,
+  isConfirmed: boolean,
 ): Promise<number> {
   let [count, cursor] = [0, change.cursor];
-  const done = isMeant ? DONE[change.action] : "counted";
-  const standing = () => ({ text: `${count.toLocaleString("en")} tasks ${done}` });
-  return withProgress(standing, async () => {
+  const done = isConfirmed ? PAST_TENSE[change.action] : "counted";
+  const progress = () => ({ text: `${count.toLocaleString("en")} tasks ${done}` });
+  return withProgress(progress, async () => {
     do {
-      const body = { ...change, cursor, dryRun: !isMeant };
-      const answer = await step(gateway, body, count);
-      count += answer.count;
-      cursor = textOf(answer.nextCursor) || undefined;
+      const body = { ...change, cursor, dryRun: !isConfirmed };
+      const response = await applyToPage(gateway, body, count);
+      count += response.count;
+      cursor = textOf(response.nextCursor) || undefined;
     } while (cursor !== undefined);
     return count;
   });
 }
 
-async function step(
+async function applyToPage(
   gateway: GatewayClient,
   body: TaskChange & { readonly dryRun: boolean },
   count: number,
@@ -141,8 +152,8 @@ async function step(
     return await gateway.call<ActionPage>("/tasks/actions", { method: "POST", body });
   } catch (error) {
     if (!(error instanceof ExitError) || body.dryRun || body.cursor === undefined) throw error;
-    const place = `${count} ${DONE[body.action]} so far; continue with --cursor ${body.cursor}`;
-    throw new ExitError(`${error.message}\n${place}`);
+    const resumeHint = `${count} ${PAST_TENSE[body.action]} so far; continue with --cursor ${body.cursor}`;
+    throw new ExitError(`${error.message}\n${resumeHint}`);
   }
 }
 
@@ -179,8 +190,8 @@ function withTaskFilter(command: Command): Command {
       "filter by idempotency key; a scoped key also needs --type or --queue",
     )
     .option("--parent <id>", "filter by parent task")
-    .option("--from <date>", "submitted at this time or later", dateTime("--from"))
-    .option("--to <date>", "submitted before this time", dateTime("--to"))
+    .option("--from <date>", "submitted at this time or later", dateTimeParser("--from"))
+    .option("--to <date>", "submitted before this time", dateTimeParser("--to"))
     .option("--search <text>", "match an ID or key, or search data, errors and keys for this text")
     .option("--error <text>", "filter by error text")
     .option("--group <group>", "filter by dead-letter group (see taskmesh dead-letters groups)");
@@ -190,7 +201,7 @@ function withTaskFilter(command: Command): Command {
 function filterOf({ search, ...options }: TaskFilterOptions): Record<string, string> {
   const { status, type, queue, worker, concurrencyKey, parent, from, to, error, group } = options;
   const { uniqueKey, debounceKey, idempotencyKey } = options;
-  const all = {
+  const parameters = {
     status,
     type,
     queue,
@@ -207,6 +218,6 @@ function filterOf({ search, ...options }: TaskFilterOptions): Record<string, str
     q: search,
   };
   return Object.fromEntries(
-    Object.entries(all).filter((entry): entry is [string, string] => entry[1] !== undefined),
+    Object.entries(parameters).filter((entry): entry is [string, string] => entry[1] !== undefined),
   );
 }

@@ -21,7 +21,7 @@ export function readRedisInfo(folder: string): RedisInfo | undefined {
   } catch {
     return undefined;
   }
-  return isInfo(info) ? info : undefined;
+  return isRedisInfo(info) ? info : undefined;
 }
 
 /** Writes the file atomically. */
@@ -32,11 +32,11 @@ export function writeRedisInfo(folder: string, info: RedisInfo): void {
 }
 
 /** Whether the recorded process is still running. */
-export function runsStill({ pid, startedAt }: RedisInfo): boolean {
+export function isStillRunning({ pid, startedAt }: RedisInfo): boolean {
   return isAlive({ pid, startedAt });
 }
 
-function isInfo(info: unknown): info is RedisInfo {
+function isRedisInfo(info: unknown): info is RedisInfo {
   if (typeof info !== "object" || info === null) return false;
   const { pid, startedAt, url } = info as Partial<Record<keyof RedisInfo, unknown>>;
   return typeof pid === "number" && typeof startedAt === "string" && typeof url === "string";

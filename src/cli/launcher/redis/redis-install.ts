@@ -50,7 +50,7 @@ type CommandLine = readonly [command: string, ...args: string[]];
 /** Runs a command, and throws with the cause if it fails. */
 type Run = (...line: CommandLine) => Promise<void>;
 
-interface Method {
+interface InstallMethod {
   readonly title: string;
   /** Succeeds if the method is available. */
   readonly probe: CommandLine;
@@ -69,7 +69,7 @@ export function userRedisDirectory(env: Environment): string {
  * @throws the abort reason of `signal`
  */
 export async function installRedisServer(
-  say: (line: string) => void,
+  report: (line: string) => void,
   env: Environment,
   signal?: AbortSignal,
 ): Promise<string[]> {
@@ -79,12 +79,12 @@ export async function installRedisServer(
     if (!result.ok) throw new Error(result.output.trim().split("\n").at(-1));
   };
   const failures: string[] = [];
-  for (const { title, probe, install } of methods(run, env)) {
+  for (const { title, probe, install } of installMethods(run, env)) {
     const [command, ...args] = probe;
     const { ok } = await runCommand(command, args, { timeoutMs: PROBE_TIMEOUT_MS, env, signal });
     signal?.throwIfAborted();
     if (!ok) continue;
-    say(`installing redis-server (${title})`);
+    report(`installing redis-server (${title})`);
     try {
       await install();
       break;
@@ -96,7 +96,7 @@ export async function installRedisServer(
   return failures;
 }
 
-function methods(run: Run, env: Environment): Method[] {
+function installMethods(run: Run, env: Environment): InstallMethod[] {
   const asRoot = (...line: CommandLine): CommandLine =>
     process.getuid?.() === 0 ? line : ["sudo", "-n", ...line];
   return [
@@ -115,7 +115,7 @@ function methods(run: Run, env: Environment): Method[] {
       probe: ["brew", "--version"],
       install: () => run("brew", "install", "redis"),
     },
-    ...["micromamba", "mamba", "conda"].map((tool): Method => ({
+    ...["micromamba", "mamba", "conda"].map((tool): InstallMethod => ({
       title: `${tool}, from conda-forge`,
       probe: [tool, "--version"],
       install: () =>
@@ -214,13 +214,13 @@ function runCommand(
     child.stderr.on("data", (chunk: Buffer) => chunks.push(chunk));
     const timer = setTimeout(() => {
       child.kill();
-      end(false, `\ntimed out after ${timeoutMs / 1_000} s`);
+      finish(false, `\ntimed out after ${timeoutMs / 1_000} s`);
     }, timeoutMs);
-    const end = (ok: boolean, more = ""): void => {
+    const finish = (ok: boolean, suffix = ""): void => {
       clearTimeout(timer);
-      resolve({ ok, output: Buffer.concat(chunks).toString("utf8") + more });
+      resolve({ ok, output: Buffer.concat(chunks).toString("utf8") + suffix });
     };
-    child.on("error", (error) => end(false, error.message));
-    child.on("close", (code) => end(code === 0));
+    child.on("error", (error) => finish(false, error.message));
+    child.on("close", (code) => finish(code === 0));
   });
 }

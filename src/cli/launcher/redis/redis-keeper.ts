@@ -6,7 +6,7 @@ import { existsSync, mkdirSync, readFileSync, renameSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { startTimeOf } from "../../../lock/holder.mjs";
-import { readRedisInfo, runsStill, writeRedisInfo } from "./redis-info.js";
+import { readRedisInfo, isStillRunning, writeRedisInfo } from "./redis-info.js";
 
 const STOP_TIMEOUT_MS = 10_000;
 const POLL_MS = 50;
@@ -17,14 +17,14 @@ if (program === undefined || folder === undefined || port === undefined) {
   process.stderr.write("usage: redis-keeper <program> <folder> <port>\n");
   process.exit(2);
 }
-await keep(program, folder, port);
+await supervise(program, folder, port);
 
-async function keep(program: string, folder: string, port: string): Promise<void> {
+async function supervise(program: string, folder: string, port: string): Promise<void> {
   mkdirSync(folder, { recursive: true });
-  await stopLeftBehind(folder);
-  const log = path.join(folder, LOG_FILE);
-  if (existsSync(log)) renameSync(log, `${log}.1`);
-  const redis = spawn(program, serverArgs(folder, port, log), {
+  await stopLeftoverRedis(folder);
+  const logFile = path.join(folder, LOG_FILE);
+  if (existsSync(logFile)) renameSync(logFile, `${logFile}.1`);
+  const redis = spawn(program, serverArgs(folder, port, logFile), {
     stdio: ["ignore", "ignore", "ignore"],
     // Use a separate process group, so that Ctrl+C does not stop Redis before the nodes.
     detached: true,
@@ -39,16 +39,16 @@ async function keep(program: string, folder: string, port: string): Promise<void
     }
     process.send?.({ kind: "redis", pid });
   });
-  redis.on("error", (error) => end(`${program} cannot be run: ${error.message}`));
-  redis.on("exit", (code, signal) => end(lastWords(log, code, signal)));
+  redis.on("error", (error) => exitWith(`${program} cannot be run: ${error.message}`));
+  redis.on("exit", (code, signal) => exitWith(describeExit(logFile, code, signal)));
 }
 
-let stopping = false;
+let isStopping = false;
 
 function watchParent(redis: ChildProcess): void {
   const stop = (): void => {
-    if (stopping) return;
-    stopping = true;
+    if (isStopping) return;
+    isStopping = true;
     redis.kill("SIGTERM");
     setTimeout(() => redis.kill("SIGKILL"), STOP_TIMEOUT_MS).unref();
   };
@@ -58,20 +58,20 @@ function watchParent(redis: ChildProcess): void {
   process.on("SIGINT", () => undefined);
 }
 
-function end(exitLine: string): void {
-  if (stopping) process.exit(0);
+function exitWith(exitLine: string): void {
+  if (isStopping) process.exit(0);
   if (process.connected) process.send?.({ kind: "failed", exitLine }, () => process.exit(1));
   else process.exit(1);
 }
 
-function serverArgs(folder: string, port: string, log: string): string[] {
+function serverArgs(folder: string, port: string, logFile: string): string[] {
   const settings: Readonly<Record<string, string>> = {
     bind: "127.0.0.1",
     port,
     "protected-mode": "yes",
     daemonize: "no",
     dir: folder,
-    logfile: log,
+    logfile: logFile,
     save: "",
     appendonly: "yes",
     appendfsync: "everysec",
@@ -82,20 +82,20 @@ function serverArgs(folder: string, port: string, log: string): string[] {
 }
 
 // Stops a Redis left behind by a killed supervisor. Two servers would corrupt the append-only file.
-async function stopLeftBehind(folder: string): Promise<void> {
+async function stopLeftoverRedis(folder: string): Promise<void> {
   const info = readRedisInfo(folder);
   if (info === undefined) return;
   const deadline = performance.now() + STOP_TIMEOUT_MS;
-  if (runsStill(info)) process.kill(info.pid, "SIGTERM");
-  while (runsStill(info)) {
+  if (isStillRunning(info)) process.kill(info.pid, "SIGTERM");
+  while (isStillRunning(info)) {
     if (performance.now() > deadline) process.kill(info.pid, "SIGKILL");
     await sleep(POLL_MS);
   }
 }
 
-function lastWords(log: string, code: number | null, signal: NodeJS.Signals | null): string {
-  const how = signal === null ? `exit code ${String(code)}` : `signal ${signal}`;
-  const lines = existsSync(log) ? readFileSync(log, "utf8").trim().split("\n") : [];
-  const words = lines.findLast((line) => line.includes(" # ")) ?? "";
-  return `redis-server exited (${how})${words === "" ? "" : `: ${words.replace(/^.* # /, "")}`}`;
+function describeExit(logFile: string, code: number | null, signal: NodeJS.Signals | null): string {
+  const exitStatus = signal === null ? `exit code ${String(code)}` : `signal ${signal}`;
+  const lines = existsSync(logFile) ? readFileSync(logFile, "utf8").trim().split("\n") : [];
+  const lastWarning = lines.findLast((line) => line.includes(" # ")) ?? "";
+  return `redis-server exited (${exitStatus})${lastWarning === "" ? "" : `: ${lastWarning.replace(/^.* # /, "")}`}`;
 }

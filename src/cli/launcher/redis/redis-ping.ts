@@ -9,33 +9,35 @@ export async function pingRedis(
   timeoutMs: number,
   prefix: string,
 ): Promise<string | undefined> {
-  const finding = await inspectRedis({ url }, timeoutMs, prefix);
-  return finding.kind === "away" ? finding.reason : undefined;
+  const inspection = await inspectRedis({ url }, timeoutMs, prefix);
+  return inspection.kind === "away" ? inspection.reason : undefined;
 }
 
 /**
  * Throws an ExitError if Redis is unreachable or unusable. The message omits the password.
  * @param prefix the mesh's key prefix; undefined for read-only inspection
- * @param say receives warnings about a usable Redis
+ * @param report receives warnings about a usable Redis
  */
 export async function requireRedis(
   endpoint: RedisEndpoint,
   timeoutMs: number,
   prefix: string | undefined,
-  say: (line: string) => void,
+  report: (line: string) => void,
 ): Promise<void> {
-  const finding = await inspectRedis(endpoint, timeoutMs, prefix);
-  const which = describeEndpoint(endpoint);
-  switch (finding.kind) {
+  const inspection = await inspectRedis(endpoint, timeoutMs, prefix);
+  const description = describeEndpoint(endpoint);
+  switch (inspection.kind) {
     case "usable":
-      if (finding.warning !== undefined) say(`WARNING: ${finding.warning}`);
+      if (inspection.warning !== undefined) report(`WARNING: ${inspection.warning}`);
       return;
     case "away":
       throw new ExitError(
-        `${which} is unreachable (${finding.reason}); start it, correct REDIS_URL, ` +
+        `${description} is unreachable (${inspection.reason}); start it, correct REDIS_URL, ` +
           "redis.url or redis.sentinels, or unset them to start a local Redis",
       );
     case "unusable":
-      throw new ExitError(`${which} cannot be used (${finding.reason}); ${finding.remedy}`);
+      throw new ExitError(
+        `${description} cannot be used (${inspection.reason}); ${inspection.remedy}`,
+      );
   }
 }

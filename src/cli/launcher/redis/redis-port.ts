@@ -1,28 +1,29 @@
 // Chooses the port of the Redis that `up` starts. Without a configured port, it picks one once and reuses it
 // for that data folder, so that tools find Redis at the same address.
-import { checkPorts, freePortRun } from "../ports.js";
-import { type RedisInfo, readRedisInfo, runsStill } from "./redis-info.js";
+import { checkPorts, findFreePortRange } from "../ports.js";
+import { type RedisInfo, readRedisInfo, isStillRunning } from "./redis-info.js";
 
 const HOST = "127.0.0.1";
 
 /**
  * @param folder the Redis data folder
  * @param configured `redis.port`
- * @param say reports any wait for the port
+ * @param report reports any wait for the port
  * @throws ExitError if another process listens on the port
  */
 export async function redisPort(
   folder: string,
   configured: number | undefined,
-  say: (line: string) => void,
+  report: (line: string) => void,
 ): Promise<number> {
-  const known = readRedisInfo(folder);
-  const before = known === undefined ? undefined : portOf(known);
-  const port = configured ?? before ?? (await freePortRun(1));
+  const previous = readRedisInfo(folder);
+  const previousPort = previous === undefined ? undefined : portOf(previous);
+  const port = configured ?? previousPort ?? (await findFreePortRange(1));
   // The port may be in use by this mesh's leftover Redis, which is stopped before the new one starts.
-  const isOwn = known !== undefined && port === before && runsStill(known);
+  const isUsedByLeftover =
+    previous !== undefined && port === previousPort && isStillRunning(previous);
   const setting = `TASKMESH_REDIS_PORT or redis.port`;
-  if (!isOwn) await checkPorts([{ host: HOST, port, setting }], say);
+  if (!isUsedByLeftover) await checkPorts([{ host: HOST, port, setting }], report);
   return port;
 }
 

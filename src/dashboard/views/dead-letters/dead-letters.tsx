@@ -4,13 +4,13 @@ import { errorLines, errorSummary } from "../../../contract/error-text.js";
 import type { GroupPage } from "../../../contract/resources/responses.js";
 import type { DeadLetterGroupJson, TaskJson } from "../../../contract/resources/task.js";
 import type { TaskFilter } from "../../state/calls.js";
-import type { Moment } from "../../state/history.js";
+import type { Snapshot } from "../../state/history.js";
 import { Age } from "../../pieces/age.js";
-import { changeMany, type ManyAction, manyProgress } from "../../pieces/change-many.js";
+import { runBulkAction, type BulkAction, bulkProgress } from "../../pieces/change-many.js";
 import { curl, Empty } from "../../pieces/empty.js";
 import { Fact, Facts } from "../../pieces/facts.js";
 import { Figure, formatNumber } from "../../pieces/figure.js";
-import { useInSight } from "../../pieces/in-sight.js";
+import { useScrollIntoView } from "../../pieces/in-sight.js";
 import { type Column, Table } from "../../pieces/table.js";
 import { useResponse } from "../../state/responses.js";
 import { currentRoute, goTo, hrefOf } from "../../state/route.js";
@@ -18,12 +18,12 @@ import { canDo } from "../../state/session.js";
 import "./dead-letters.css";
 
 /** Each response scans all dead letters. */
-const SELDOM = { pauseMs: 5_000 };
+const SLOW_REFRESH = { minIntervalMs: 5_000 };
 
-export function DeadLetters({ moment }: { readonly moment: Moment }) {
-  const { data, problem } = useResponse<GroupPage>("dead-letters/groups", SELDOM);
+export function DeadLetters({ snapshot }: { readonly snapshot: Snapshot }) {
+  const { data, problem } = useResponse<GroupPage>("dead-letters/groups", SLOW_REFRESH);
   const { id } = currentRoute();
-  const canAct = canDo(moment, "operate");
+  const canAct = canDo(snapshot, "operate");
   if (data === undefined) {
     return (
       <section class="view">
@@ -33,20 +33,20 @@ export function DeadLetters({ moment }: { readonly moment: Moment }) {
     );
   }
   const { groups, nextCursor, searched } = data;
-  const chosen = groups.find((group) => group.id === id);
+  const selected = groups.find((group) => group.id === id);
   return (
     <section class="view dead-letters">
       <div class="heading">
         <h1>Dead letters</h1>
-        {groups.length === 0 ? null : <a href={hrefOf("tasks", null, DEAD)}>list all</a>}
-        {canAct && groups.length > 0 ? <Actions of="all" filter={DEAD} /> : null}
+        {groups.length === 0 ? null : <a href={hrefOf("tasks", null, DEAD_FILTER)}>list all</a>}
+        {canAct && groups.length > 0 ? <Actions of="all" filter={DEAD_FILTER} /> : null}
       </div>
       {nextCursor === null ? null : (
         <p>The groups cover the {formatNumber(searched)} most recently submitted tasks.</p>
       )}
       <Table
         label="Dead letters by type and error"
-        columns={columnsAt(moment.nowMs)}
+        columns={columnsAt(snapshot.nowMs)}
         rows={groups}
         keyOf={(group) => group.id}
         onOpen={(group) => goTo("dead-letters", group.id)}
@@ -58,16 +58,16 @@ export function DeadLetters({ moment }: { readonly moment: Moment }) {
           </Empty>
         }
       />
-      {chosen === undefined ? null : (
-        <Group key={chosen.id} group={chosen}>
-          {canAct ? <Actions of="these" filter={{ ...DEAD, group: chosen.id }} /> : null}
+      {selected === undefined ? null : (
+        <Group key={selected.id} group={selected}>
+          {canAct ? <Actions of="these" filter={{ ...DEAD_FILTER, group: selected.id }} /> : null}
         </Group>
       )}
     </section>
   );
 }
 
-const DEAD: TaskFilter = { status: "dead" };
+const DEAD_FILTER: TaskFilter = { status: "dead" };
 
 function columnsAt(nowMs: number): readonly Column<DeadLetterGroupJson>[] {
   return [
@@ -82,7 +82,7 @@ function columnsAt(nowMs: number): readonly Column<DeadLetterGroupJson>[] {
       title: "First failed",
       width: "12ch",
       align: "end",
-      isExtra: true,
+      isHiddenOnPhone: true,
       cell: ({ firstDiedAt }) => <Age atMs={Date.parse(firstDiedAt)} nowMs={nowMs} ago />,
     },
     {
@@ -101,18 +101,18 @@ interface ActionsProps {
 }
 
 function Actions({ of, filter }: ActionsProps) {
-  const progress = manyProgress.value;
+  const progress = bulkProgress.value;
   if (progress !== undefined) {
     return (
       <span>
-        {progress.doing}: <Figure value={progress.count} /> so far{" "}
+        {progress.progressLabel}: <Figure value={progress.count} /> so far{" "}
         <button type="button" onClick={progress.stop}>
           Stop
         </button>
       </span>
     );
   }
-  const act = (action: ManyAction) => () => void changeMany(action, { filter });
+  const act = (action: BulkAction) => () => void runBulkAction(action, { filter });
   return (
     <span class="buttons">
       <button type="button" onClick={act("retry")}>
@@ -134,12 +134,12 @@ export interface GroupProps {
 function Group({ group, children }: GroupProps) {
   const { id, type, count, lastTaskId } = group;
   const { data: task } = useResponse<TaskJson>(`tasks/${lastTaskId}`);
-  const inSight = useInSight(id);
-  const last = task?.history.at(-1);
-  const workerId = last?.workerId ?? null;
-  const stack = last?.stack ?? null;
+  const sectionRef = useScrollIntoView(id);
+  const lastAttempt = task?.history.at(-1);
+  const workerId = lastAttempt?.workerId ?? null;
+  const stack = lastAttempt?.stack ?? null;
   return (
-    <section aria-labelledby="group" ref={inSight}>
+    <section aria-labelledby="group" ref={sectionRef}>
       <div class="heading">
         <h2 id="group">
           <Figure value={count} /> × {type}

@@ -6,14 +6,14 @@ import { StateMark } from "../../pieces/state-mark.js";
 import { hrefOf } from "../../state/route.js";
 
 /** Log time ignores a clock that differs from the others by more than this. */
-const CLOCK_MS = 60_000;
+const MAX_CLOCK_OFFSET_MS = 60_000;
 /** A lag of fewer entries is normal. */
-const REDIS_BEHIND = 10_000;
+const MAX_REDIS_LAG = 10_000;
 
 interface Check {
   readonly name: string;
-  readonly isWell: boolean;
-  readonly says: ComponentChildren;
+  readonly isHealthy: boolean;
+  readonly detail: ComponentChildren;
 }
 
 export function Checks({ frame }: { readonly frame: Frame }) {
@@ -28,15 +28,15 @@ export function Checks({ frame }: { readonly frame: Frame }) {
           redis(frame),
           clocks(frame),
           stalls(frame),
-        ].map(({ name, isWell, says }) => (
+        ].map(({ name, isHealthy, detail }) => (
           <tr key={name}>
             <th scope="row">{name}</th>
             <td>
-              <StateMark state={isWell ? "healthy" : "degraded"}>
-                {isWell ? "OK" : "warning"}
+              <StateMark state={isHealthy ? "healthy" : "degraded"}>
+                {isHealthy ? "OK" : "warning"}
               </StateMark>
             </td>
-            <td>{says}</td>
+            <td>{detail}</td>
           </tr>
         ))}
       </tbody>
@@ -45,7 +45,7 @@ export function Checks({ frame }: { readonly frame: Frame }) {
 }
 
 function leader({ leaderId, term }: Frame): Check {
-  const says =
+  const detail =
     leaderId === null ? (
       `none in term ${term}`
     ) : (
@@ -53,44 +53,44 @@ function leader({ leaderId, term }: Frame): Check {
         <a href={hrefOf("mesh", leaderId)}>{leaderId}</a> in term <Figure value={term} />
       </>
     );
-  return { name: "Leader", isWell: leaderId !== null, says };
+  return { name: "Leader", isHealthy: leaderId !== null, detail };
 }
 
 function voters({ nodes }: Frame): Check {
   const all = nodes.filter(({ role }) => role !== "learner");
-  const heard = all.filter(
+  const reachable = all.filter(
     ({ silentForMs, state }) => silentForMs === null && state !== "lost",
   ).length;
-  const spare = heard - Math.floor(all.length / 2) - 1;
-  const says =
+  const spare = reachable - Math.floor(all.length / 2) - 1;
+  const detail =
     spare < 0
-      ? `${heard} of ${all.length} reachable: no majority`
-      : `${heard} of ${all.length} reachable: ${spare === 0 ? "none" : spare} can fail without an outage`;
-  return { name: "Voters", isWell: heard === all.length, says };
+      ? `${reachable} of ${all.length} reachable: no majority`
+      : `${reachable} of ${all.length} reachable: ${spare === 0 ? "none" : spare} can fail without an outage`;
+  return { name: "Voters", isHealthy: reachable === all.length, detail };
 }
 
 function workers({ nodes }: Frame): Check {
   const active = nodes.filter(({ state }) => state === "active");
   const sum = (pick: (node: (typeof active)[number]) => number): number =>
     active.reduce((total, node) => total + pick(node), 0);
-  const says = (
+  const detail = (
     <>
       {active.length} {active.length === 1 ? "node accepts" : "nodes accept"} tasks;{" "}
       <Figure value={sum(({ running }) => running)} /> of{" "}
       <Figure value={sum(({ concurrency }) => concurrency)} /> slots are in use
     </>
   );
-  return { name: "Workers", isWell: active.length > 0, says };
+  return { name: "Workers", isHealthy: active.length > 0, detail };
 }
 
 function redis({ redis: { connected, appliedIndex, error }, nodes }: Frame): Check {
-  const behind =
+  const lag =
     appliedIndex === null
       ? null
       : Math.max(0, ...nodes.map(({ log }) => log.applied)) - Math.max(0, appliedIndex);
-  const says = connected ? (
+  const detail = connected ? (
     <>
-      <Figure value={behind === null ? null : Math.max(0, behind)} /> entries behind the log
+      <Figure value={lag === null ? null : Math.max(0, lag)} /> entries behind the log
       {error === null ? "" : `: ${error}`}
     </>
   ) : (
@@ -98,33 +98,36 @@ function redis({ redis: { connected, appliedIndex, error }, nodes }: Frame): Che
   );
   return {
     name: "Redis",
-    isWell: connected && error === null && (behind ?? 0) < REDIS_BEHIND,
-    says,
+    isHealthy: connected && error === null && (lag ?? 0) < MAX_REDIS_LAG,
+    detail,
   };
 }
 
 function clocks({ nodes }: Frame): Check {
-  const ahead = nodes.map(({ id, clockAheadMs }) => ({ id, offMs: Math.abs(clockAheadMs ?? 0) }));
-  const { id, offMs } = ahead.reduce((worst, one) => (one.offMs > worst.offMs ? one : worst), {
-    id: "",
-    offMs: 0,
-  });
-  const says =
+  const offsets = nodes.map(({ id, clockAheadMs }) => ({ id, offMs: Math.abs(clockAheadMs ?? 0) }));
+  const { id, offMs: offsetMs } = offsets.reduce(
+    (worst, one) => (one.offMs > worst.offMs ? one : worst),
+    {
+      id: "",
+      offMs: 0,
+    },
+  );
+  const detail =
     id === "" ? (
       "in sync"
     ) : (
       <>
-        largest offset: <Figure value={offMs} unit="ms" /> on {id}
+        largest offset: <Figure value={offsetMs} unit="ms" /> on {id}
       </>
     );
-  return { name: "Clocks", isWell: offMs < CLOCK_MS, says };
+  return { name: "Clocks", isHealthy: offsetMs < MAX_CLOCK_OFFSET_MS, detail };
 }
 
 function stalls({ nodes }: Frame): Check {
   const stalled = nodes.filter((node) => node.stalls > 0);
-  const says =
+  const detail =
     stalled.length === 0
       ? "none"
       : stalled.map(({ id, stalls: times }) => `${id} ${times}×`).join(", ");
-  return { name: "Stalls", isWell: true, says };
+  return { name: "Stalls", isHealthy: true, detail };
 }

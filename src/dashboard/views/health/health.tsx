@@ -1,22 +1,22 @@
 // The health view. It lists each problem with its meaning and remedy, followed by the checks.
 import type { Frame } from "../../../contract/resources/overview.js";
-import type { Moment } from "../../state/history.js";
+import type { Snapshot } from "../../state/history.js";
 import { Copyable } from "../../pieces/copyable.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { Checks } from "./checks.js";
 import "./health.css";
 
-const VERDICTS: Readonly<Record<Frame["health"]["status"], string>> = {
+const STATUS_TITLES: Readonly<Record<Frame["health"]["status"], string>> = {
   healthy: "Healthy",
   degraded: "Degraded: tasks are accepted, but something needs attention",
   unhealthy: "Unhealthy: tasks cannot be submitted",
 };
 
-export function HealthView({ moment }: { readonly moment: Moment }) {
-  const { health } = moment.frame;
+export function HealthView({ snapshot }: { readonly snapshot: Snapshot }) {
+  const { health } = snapshot.frame;
   return (
     <section class="view health">
-      <h1>{VERDICTS[health.status]}</h1>
+      <h1>{STATUS_TITLES[health.status]}</h1>
       {health.reasons.length === 0 ? null : (
         <ol class="reasons">
           {health.reasons.map((reason) => (
@@ -24,7 +24,7 @@ export function HealthView({ moment }: { readonly moment: Moment }) {
           ))}
         </ol>
       )}
-      <Checks frame={moment.frame} />
+      <Checks frame={snapshot.frame} />
     </section>
   );
 }
@@ -38,7 +38,7 @@ function Reason({ code, message }: Frame["health"]["reasons"][number]) {
       </h2>
       {remedy === undefined ? null : (
         <>
-          <p>{remedy.means}</p>
+          <p>{remedy.meaning}</p>
           <p>{remedy.remedy}</p>
           {remedy.command === undefined ? null : (
             <p class="command">
@@ -54,7 +54,7 @@ function Reason({ code, message }: Frame["health"]["reasons"][number]) {
 // The meaning and remedy of each health problem, keyed by the gateway's health codes.
 
 export interface Remedy {
-  readonly means: string;
+  readonly meaning: string;
   readonly remedy: string;
   /** A shell command to run on the mesh's machine. */
   readonly command?: string;
@@ -62,61 +62,61 @@ export interface Remedy {
 
 const REMEDIES: Readonly<Record<string, Remedy>> = {
   "no-node": {
-    means: "Tasks cannot be submitted, and the state of running tasks is unknown.",
+    meaning: "Tasks cannot be submitted, and the state of running tasks is unknown.",
     remedy: "Check that the nodes are running and that this gateway can reach their ports.",
     command: "npx taskmesh status",
   },
   "no-leader": {
-    means:
+    meaning:
       "Tasks cannot be submitted until a majority of the voters elects a leader, which takes about a second.",
     remedy: "If this persists, restore a majority: start stopped nodes and repair broken links.",
     command: "npx taskmesh status",
   },
   "redis-unreachable": {
-    means: "Tasks are accepted and run from the log. Task lists are unavailable.",
+    meaning: "Tasks are accepted and run from the log. Task lists are unavailable.",
     remedy: "Start Redis, or fix the reported error. It catches up automatically.",
     command: "npx taskmesh config show",
   },
   "redis-behind": {
-    means: "Task lists are stale until Redis has applied the rest of the log.",
+    meaning: "Task lists are stale until Redis has applied the rest of the log.",
     remedy:
       "Redis catches up automatically after a restart. If it rejects writes, check its memory, permissions and read-only mode.",
     command: "npx taskmesh redis",
   },
   contradiction: {
-    means: "Two records of the same task disagree. This is a bug.",
+    meaning: "Two records of the same task disagree. This is a bug.",
     remedy: "Compare the log with Redis and include the output in a bug report.",
     command: "npx taskmesh verify",
   },
   "node-unreachable": {
-    means:
+    meaning:
       "If it crashed, its tasks restart elsewhere. If it is frozen or cut off, it keeps them until its lease expires. Other work continues while a majority of the voters is available.",
     remedy: "Restart it or repair its links. A permanently lost node is replaced automatically.",
     command: "npx taskmesh node --id ID --port PORT",
   },
   "gateway-redis-unreachable": {
-    means: "This gateway cannot discover new nodes. It continues to use the known ones.",
+    meaning: "This gateway cannot discover new nodes. It continues to use the known ones.",
     remedy: "Compare this gateway’s redis.url with that of the nodes, and check the network.",
     command: "npx taskmesh config show",
   },
   clock: {
-    means: "Delays, retries and schedules follow the majority of the clocks. No data is lost.",
+    meaning: "Delays, retries and schedules follow the majority of the clocks. No data is lost.",
     remedy: "Correct that node’s clock and keep it synchronized, for example with NTP.",
     command: "timedatectl status",
   },
   handlers: {
-    means:
+    meaning:
       "This worker cannot start some task types. They run on other workers, or wait if there are none.",
     remedy:
       "A handler is blocking or crashing. Check the worker’s log, and restart it if it does not recover.",
   },
   "no-worker": {
-    means: "Tasks are accepted, but no worker is available to run them.",
+    meaning: "Tasks are accepted, but no worker is available to run them.",
     remedy: "Start a node that is not drained.",
     command: "npx taskmesh node --id n4 --port 50054",
   },
   "workers-unknown": {
-    means: "The worker list is unavailable. This is normal during an election.",
+    meaning: "The worker list is unavailable. This is normal during an election.",
     remedy: "If this persists, check the leader’s log.",
   },
 };

@@ -10,10 +10,10 @@ const MAX_LABELLED = 5;
 
 export interface AttachedWorkersProps {
   readonly workers: readonly FrameWorker[];
-  readonly chosen: string | null;
+  readonly selectedId: string | null;
 }
 
-export function AttachedWorkers({ workers, chosen }: AttachedWorkersProps) {
+export function AttachedWorkers({ workers, selectedId }: AttachedWorkersProps) {
   if (workers.length === 0) return null;
   const isLabelled = workers.length <= MAX_LABELLED;
   const nodes = [...new Set(workers.map(({ attachedBy }) => attachedBy ?? ""))].sort((a, b) =>
@@ -31,19 +31,19 @@ export function AttachedWorkers({ workers, chosen }: AttachedWorkersProps) {
         ))}
       </h2>
       {nodes.map((node) => {
-        const own = workers.filter(({ attachedBy }) => (attachedBy ?? "") === node);
-        const tabStop = own.find(({ id }) => id === chosen) ?? own[0];
+        const nodeWorkers = workers.filter(({ attachedBy }) => (attachedBy ?? "") === node);
+        const tabStop = nodeWorkers.find(({ id }) => id === selectedId) ?? nodeWorkers[0];
         const title = node === "" ? "no node" : `via ${node}`;
         return (
           <div key={node} class="attached-row">
             <span class="load">{title}</span>
             <div role="toolbar" aria-label={title} onKeyDown={moveFocus}>
-              {own.map((worker) => (
+              {nodeWorkers.map((worker) => (
                 <WorkerLink
                   key={worker.id}
                   worker={worker}
                   isLabelled={isLabelled}
-                  isChosen={worker.id === chosen}
+                  isSelected={worker.id === selectedId}
                   isTabStop={isLabelled || worker === tabStop}
                 />
               ))}
@@ -76,11 +76,11 @@ export function WorkerLoad({ workers, noun = "worker" }: WorkerLoadProps) {
 interface WorkerLinkProps {
   readonly worker: FrameWorker;
   readonly isLabelled: boolean;
-  readonly isChosen: boolean;
+  readonly isSelected: boolean;
   readonly isTabStop: boolean;
 }
 
-function WorkerLink({ worker, isLabelled, isChosen, isTabStop }: WorkerLinkProps) {
+function WorkerLink({ worker, isLabelled, isSelected, isTabStop }: WorkerLinkProps) {
   const { id, running, concurrency } = worker;
   const [state, process] = [stateOf(worker), processOf(worker)];
   const load = `${running}/${concurrency} slots used`;
@@ -91,7 +91,7 @@ function WorkerLink({ worker, isLabelled, isChosen, isTabStop }: WorkerLinkProps
     <a
       href={hrefOf("mesh", id)}
       title={isLabelled ? undefined : [id, process, state, load].filter(Boolean).join(", ")}
-      aria-current={isChosen ? "true" : undefined}
+      aria-current={isSelected ? "true" : undefined}
       tabIndex={isTabStop ? 0 : -1}
     >
       <span class="gauge" style={{ "--used": `${percent}%` }}>

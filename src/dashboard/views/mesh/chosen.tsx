@@ -1,46 +1,55 @@
 // Details and actions for the selected node, link or external worker.
 import { useSignal } from "@preact/signals";
 import type { Frame, FrameLink, FrameNode } from "../../../contract/resources/overview.js";
-import type { Moment } from "../../state/history.js";
+import type { Snapshot } from "../../state/history.js";
 import { Age, formatSpan } from "../../pieces/age.js";
-import { doAndTell, confirmed } from "../../pieces/confirm.js";
+import { runAndNotify, requestConfirmation } from "../../pieces/confirm.js";
 import { Copyable } from "../../pieces/copyable.js";
 import { Fact, Facts } from "../../pieces/facts.js";
 import { Figure } from "../../pieces/figure.js";
-import { useInSight } from "../../pieces/in-sight.js";
+import { useScrollIntoView } from "../../pieces/in-sight.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { call } from "../../state/calls.js";
 import { currentRoute, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { ExternalWorkerFacts } from "../workers/external.js";
-import { Troubles } from "../workers/troubles.js";
-import { LEARN } from "./concept.js";
-import { linksOf, type Link, troubleOf } from "./places.js";
+import { WorkerProblems } from "../workers/troubles.js";
+import { LEARN_PARAM } from "./concept.js";
+import { linksOf, type Link, faultTextOf } from "./places.js";
 
-export function Chosen({ moment, id }: { readonly moment: Moment; readonly id: string }) {
-  const { frame } = moment;
+export function SelectionPanel({
+  snapshot,
+  id,
+}: {
+  readonly snapshot: Snapshot;
+  readonly id: string;
+}) {
+  const { frame } = snapshot;
   const { params } = currentRoute();
-  const section = useInSight(id);
+  const section = useScrollIntoView(id);
   const node = frame.nodes.find((one) => one.id === id);
   const link = linksOf(frame).find(({ a, b }) => `${a}~${b}` === id);
   const worker = frame.workers?.find((one) => one.id === id);
-  const canAct = canDo(moment, "admin");
+  const canAct = canDo(snapshot, "admin");
   return (
     <section ref={section} class="chosen" aria-labelledby="chosen">
       <header>
         <h2 id="chosen">{link === undefined ? id : `${link.a} – ${link.b}`}</h2>
-        <a class="close" href={hrefOf("mesh", null, { [LEARN]: params[LEARN] ?? null })}>
+        <a
+          class="close"
+          href={hrefOf("mesh", null, { [LEARN_PARAM]: params[LEARN_PARAM] ?? null })}
+        >
           Close
         </a>
       </header>
-      {node === undefined ? null : <ChosenNode node={node} frame={frame} canAct={canAct} />}
+      {node === undefined ? null : <NodeDetails node={node} frame={frame} canAct={canAct} />}
       {link === undefined ? null : (
-        <ChosenLink link={link} canAct={canAct && frame.chaos.enabled} />
+        <LinkDetails link={link} canAct={canAct && frame.chaos.enabled} />
       )}
       {worker === undefined ? null : (
         <>
           <ExternalWorkerFacts worker={worker} />
-          <Troubles only={id} />
+          <WorkerProblems only={id} />
         </>
       )}
       {node === undefined && link === undefined && worker === undefined ? (
@@ -58,36 +67,40 @@ const FAULTS = [
   { name: "Drop 20%", rule: { loss: 0.2 } },
 ] as const;
 
-function ChosenLink({ link, canAct }: { readonly link: Link; readonly canAct: boolean }) {
-  const { a, b, there, back } = link;
+function LinkDetails({ link, canAct }: { readonly link: Link; readonly canAct: boolean }) {
+  const { a, b, forward, back: reverse } = link;
   return (
     <>
       <Facts>
-        {[there, back].map((way) => (
-          <Fact key={way.from} name={`${way.from} → ${way.to}`}>
-            <Way way={way} />
+        {[forward, reverse].map((direction) => (
+          <Fact key={direction.from} name={`${direction.from} → ${direction.to}`}>
+            <DirectionState direction={direction} />
           </Fact>
         ))}
       </Facts>
-      {canAct ? <Faults a={a} b={b} /> : null}
+      {canAct ? <FaultControls a={a} b={b} /> : null}
     </>
   );
 }
 
-function Way({ way }: { readonly way: FrameLink }) {
-  const trouble = troubleOf(way);
-  if (trouble !== null) return <StateMark state="lost">{trouble}</StateMark>;
-  return way.rttMs === null ? <>{way.state}</> : <Figure value={way.rttMs} unit="ms" />;
+function DirectionState({ direction }: { readonly direction: FrameLink }) {
+  const fault = faultTextOf(direction);
+  if (fault !== null) return <StateMark state="lost">{fault}</StateMark>;
+  return direction.rttMs === null ? (
+    <>{direction.state}</>
+  ) : (
+    <Figure value={direction.rttMs} unit="ms" />
+  );
 }
 
-function Faults({ a, b }: { readonly a: string; readonly b: string }) {
-  const ways = [
+function FaultControls({ a, b }: { readonly a: string; readonly b: string }) {
+  const directions = [
     { name: "both ways", pair: { from: a, to: b, both: true } },
     { name: `${a} → ${b}`, pair: { from: a, to: b, both: false } },
     { name: `${b} → ${a}`, pair: { from: b, to: a, both: false } },
   ] as const;
-  const way = useSignal(0);
-  const { name, pair } = ways[way.value] ?? ways[0];
+  const direction = useSignal(0);
+  const { name, pair } = directions[direction.value] ?? directions[0];
   const heal = (): Promise<unknown> =>
     call(
       "DELETE",
@@ -97,13 +110,13 @@ function Faults({ a, b }: { readonly a: string; readonly b: string }) {
     <fieldset>
       <legend>Inject a fault</legend>
       <div class="choices">
-        {ways.map((one, at) => (
+        {directions.map((one, at) => (
           <label key={one.name}>
             <input
               type="radio"
               name="way"
-              checked={at === way.value}
-              onChange={() => (way.value = at)}
+              checked={at === direction.value}
+              onChange={() => (direction.value = at)}
             />
             {one.name}
           </label>
@@ -115,7 +128,7 @@ function Faults({ a, b }: { readonly a: string; readonly b: string }) {
             key={fault.name}
             type="button"
             onClick={() =>
-              void doAndTell(
+              void runAndNotify(
                 call("PUT", "chaos/links", { ...pair, ...fault.rule }),
                 () => `${fault.name}: ${a} – ${b}, ${name}.`,
               )
@@ -126,7 +139,7 @@ function Faults({ a, b }: { readonly a: string; readonly b: string }) {
         ))}
         <button
           type="button"
-          onClick={() => void doAndTell(heal(), () => `${a} – ${b} is healed.`)}
+          onClick={() => void runAndNotify(heal(), () => `${a} – ${b} is healed.`)}
         >
           Heal
         </button>
@@ -137,15 +150,15 @@ function Faults({ a, b }: { readonly a: string; readonly b: string }) {
 
 // Shows a node's role and state, with its actions.
 
-const FROZEN_MS = 10_000;
+const FREEZE_MS = 10_000;
 
-export interface ChosenNodeProps {
+export interface NodeDetailsProps {
   readonly node: FrameNode;
   readonly frame: Frame;
   readonly canAct: boolean;
 }
 
-function ChosenNode({ node, frame, canAct }: ChosenNodeProps) {
+function NodeDetails({ node, frame, canAct }: NodeDetailsProps) {
   const { id, role, state, term, votedFor, leaseLeftMs, heardLeaderMsAgo, silentForMs } = node;
   return (
     <>
@@ -183,26 +196,29 @@ function ChosenNode({ node, frame, canAct }: ChosenNodeProps) {
           </a>
         </Fact>
       </Facts>
-      <Troubles only={id} />
+      <WorkerProblems only={id} />
       {canAct ? <Actions node={node} frame={frame} /> : null}
     </>
   );
 }
 
-function Actions({ node, frame }: Pick<ChosenNodeProps, "node" | "frame">) {
+function Actions({ node, frame }: Pick<NodeDetailsProps, "node" | "frame">) {
   const { id, role, state } = node;
   const isUp = state === "active" || state === "lost" || state === "silent";
   return (
     <div class="does">
       {role === "follower" && state === "active" ? (
-        <button type="button" onClick={() => void handOver(id)}>
+        <button type="button" onClick={() => void transferLeadership(id)}>
           Make leader
         </button>
       ) : null}
       {frame.chaos.enabled && frame.chaos.processes ? (
         <>
           {state === "frozen" ? (
-            <button type="button" onClick={() => void act(id, { action: "resume" }, "has resumed")}>
+            <button
+              type="button"
+              onClick={() => void controlNode(id, { action: "resume" }, "has resumed")}
+            >
               Resume
             </button>
           ) : null}
@@ -211,9 +227,9 @@ function Actions({ node, frame }: Pick<ChosenNodeProps, "node" | "frame">) {
               <button
                 type="button"
                 onClick={() =>
-                  void act(
+                  void controlNode(
                     id,
-                    { action: "freeze", forMs: FROZEN_MS },
+                    { action: "freeze", forMs: FREEZE_MS },
                     "is frozen for 10 s and keeps its tasks while its lease lasts",
                   )
                 }
@@ -228,7 +244,7 @@ function Actions({ node, frame }: Pick<ChosenNodeProps, "node" | "frame">) {
           {state === "stopped" ? (
             <button
               type="button"
-              onClick={() => void act(id, { action: "restart" }, "is restarting")}
+              onClick={() => void controlNode(id, { action: "restart" }, "is restarting")}
             >
               Restart
             </button>
@@ -239,20 +255,20 @@ function Actions({ node, frame }: Pick<ChosenNodeProps, "node" | "frame">) {
   );
 }
 
-const handOver = (id: string): Promise<void> =>
-  doAndTell(
+const transferLeadership = (id: string): Promise<void> =>
+  runAndNotify(
     call("POST", "cluster/transfer", { to: id }),
     () => `Transferring leadership to ${id}.`,
   );
 
-const act = (id: string, body: object, does: string): Promise<void> =>
-  doAndTell(call("POST", `chaos/nodes/${id}`, body), () => `${id} ${does}.`);
+const controlNode = (id: string, body: object, outcomeText: string): Promise<void> =>
+  runAndNotify(call("POST", `chaos/nodes/${id}`, body), () => `${id} ${outcomeText}.`);
 
 async function kill({ id, running }: FrameNode): Promise<void> {
-  const isSure = await confirmed({
+  const isConfirmed = await requestConfirmation({
     title: `Kill ${id}?`,
     consequence: `Its process receives SIGKILL, and its ${running} running tasks restart on other nodes. It stays down until you restart it here.`,
     action: `Kill ${id}`,
   });
-  if (isSure) await act(id, { action: "kill" }, "is killed");
+  if (isConfirmed) await controlNode(id, { action: "kill" }, "is killed");
 }

@@ -2,12 +2,12 @@
 // Pages load on demand.
 import { useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
-import { useInSight } from "../../pieces/in-sight.js";
+import { useScrollIntoView } from "../../pieces/in-sight.js";
 import { reasonOf } from "../../state/calls.js";
 import { currentRoute, hrefOf, setParams } from "../../state/route.js";
 
 /** The URL parameter that names the open page. */
-export const LEARN = "learn";
+export const LEARN_PARAM = "learn";
 const FOLDER = "../../../../docs/concepts/";
 const PAGES = import.meta.glob<{ readonly default: string }>("../../../../docs/concepts/*.md");
 
@@ -15,7 +15,7 @@ export const hasPage = (name: string): boolean => `${FOLDER}${name}.md` in PAGES
 
 export function Concept({ name }: { readonly name: string }) {
   const html = useSignal("");
-  const section = useInSight(name);
+  const section = useScrollIntoView(name);
   useEffect(() => {
     let isCurrent = true;
     const show = (text: string): void => {
@@ -26,7 +26,7 @@ export function Concept({ name }: { readonly name: string }) {
     else
       load().then(
         (page) => show(page.default),
-        (error: unknown) => show(escaped(reasonOf(error))),
+        (error: unknown) => show(escapeHtml(reasonOf(error))),
       );
     return () => {
       isCurrent = false;
@@ -38,18 +38,18 @@ export function Concept({ name }: { readonly name: string }) {
         Close<span class="unseen"> the page</span>
       </a>
       {/* Generated from the project's own docs at build time (vite.config.ts). */}
-      <div onClick={followInside} dangerouslySetInnerHTML={{ __html: html.value }} />
+      <div onClick={followConceptLink} dangerouslySetInnerHTML={{ __html: html.value }} />
     </section>
   );
 }
 
 // A link to another page preserves the selection and the displayed time.
-function followInside(event: MouseEvent): void {
+function followConceptLink(event: MouseEvent): void {
   const link = event.target instanceof Element ? event.target.closest("a") : null;
-  const page = link?.getAttribute("href")?.split(`${LEARN}=`)[1];
+  const page = link?.getAttribute("href")?.split(`${LEARN_PARAM}=`)[1];
   if (page === undefined) return;
   event.preventDefault();
-  setParams({ [LEARN]: page });
+  setParams({ [LEARN_PARAM]: page });
 }
 
-const escaped = (text: string): string => text.replaceAll("&", "&amp;").replaceAll("<", "&lt;");
+const escapeHtml = (text: string): string => text.replaceAll("&", "&amp;").replaceAll("<", "&lt;");

@@ -4,11 +4,11 @@ import type { Frame, FrameNode } from "../../../contract/resources/overview.js";
 import { Figure } from "../../pieces/figure.js";
 import { hrefOf } from "../../state/route.js";
 import { shownNodes } from "./places.js";
-import { Explained } from "./story.js";
+import { ConceptLink } from "./story.js";
 
 /** The minimum number of entries shown, and the factor by which that grows when a node lags. */
-const LEAST_SHOWN = 32;
-const GROWTH = 4;
+const MIN_ENTRIES = 32;
+const GROWTH_FACTOR = 4;
 
 const INDEXES = ["last", "durable", "commit", "applied", "snapshot"] as const;
 const TITLES: Readonly<Record<(typeof INDEXES)[number], string>> = {
@@ -22,13 +22,13 @@ const TITLES: Readonly<Record<(typeof INDEXES)[number], string>> = {
 export function Logs({ frame }: { readonly frame: Frame }) {
   const nodes = shownNodes(frame);
   const newest = Math.max(0, ...nodes.map(({ log }) => log.last));
-  const shown = entriesShown(frame, newest);
+  const entryCount = entriesShown(frame, newest);
   return (
     <div class="logs">
       <table>
         <caption>
-          Logs: latest {shown.toLocaleString("en")} entries
-          <Explained concept="replication" />
+          Logs: latest {entryCount.toLocaleString("en")} entries
+          <ConceptLink concept="replication" />
         </caption>
         <thead>
           <tr>
@@ -48,7 +48,7 @@ export function Logs({ frame }: { readonly frame: Frame }) {
                 <a href={hrefOf("mesh", id)}>{id}</a>
               </th>
               <td>
-                <Bar log={log} newest={newest} shown={shown} />
+                <Bar log={log} newest={newest} entryCount={entryCount} />
               </td>
               {INDEXES.map((index) => (
                 <td key={index} class={index}>
@@ -60,7 +60,11 @@ export function Logs({ frame }: { readonly frame: Frame }) {
           <tr>
             <th scope="row">Redis</th>
             <td>
-              <Bar log={{ applied: frame.redis.appliedIndex ?? 0 }} newest={newest} shown={shown} />
+              <Bar
+                log={{ applied: frame.redis.appliedIndex ?? 0 }}
+                newest={newest}
+                entryCount={entryCount}
+              />
             </td>
             {INDEXES.map((index) => (
               <td key={index} class={index}>
@@ -77,17 +81,17 @@ export function Logs({ frame }: { readonly frame: Frame }) {
 interface BarProps {
   readonly log: Partial<FrameNode["log"]>;
   readonly newest: number;
-  readonly shown: number;
+  readonly entryCount: number;
 }
 
-function Bar({ log, newest, shown }: BarProps) {
-  const oldest = Math.max(0, newest - shown);
-  const reach = (index: number): string =>
-    `${(Math.max(0, Math.min(shown, index - oldest)) / shown) * 100}%`;
+function Bar({ log, newest, entryCount }: BarProps) {
+  const oldest = Math.max(0, newest - entryCount);
+  const widthOf = (index: number): string =>
+    `${(Math.max(0, Math.min(entryCount, index - oldest)) / entryCount) * 100}%`;
   return (
-    <div class="bar" aria-hidden="true" data-told-apart={shown === LEAST_SHOWN}>
+    <div class="bar" aria-hidden="true" data-told-apart={entryCount === MIN_ENTRIES}>
       {(["last", "durable", "commit", "applied"] as const).map((index) => (
-        <span key={index} class={index} style={{ width: reach(log[index] ?? 0) }} />
+        <span key={index} class={index} style={{ width: widthOf(log[index] ?? 0) }} />
       ))}
     </div>
   );
@@ -95,9 +99,11 @@ function Bar({ log, newest, shown }: BarProps) {
 
 // Grows in steps, so that the scale does not change with each entry. Inactive nodes are ignored.
 function entriesShown({ nodes, redis }: Frame, newest: number): number {
-  const reached = nodes.filter(({ state }) => state === "active").map(({ log }) => log.applied);
-  const behind = newest - Math.min(newest, ...reached, redis.appliedIndex ?? newest);
-  let shown = LEAST_SHOWN;
-  while (shown * 0.8 < behind) shown *= GROWTH;
-  return shown;
+  const appliedIndexes = nodes
+    .filter(({ state }) => state === "active")
+    .map(({ log }) => log.applied);
+  const maxLag = newest - Math.min(newest, ...appliedIndexes, redis.appliedIndex ?? newest);
+  let entryCount = MIN_ENTRIES;
+  while (entryCount * 0.8 < maxLag) entryCount *= GROWTH_FACTOR;
+  return entryCount;
 }

@@ -1,28 +1,28 @@
 // The mesh view: nodes, links, logs and the events up to the displayed time.
-import type { Moment } from "../../state/history.js";
+import type { Snapshot } from "../../state/history.js";
 import { currentRoute } from "../../state/route.js";
 import { externalWorkersOf } from "../workers/external.js";
 import { AttachedWorkers } from "./attached-workers.js";
-import { Chosen } from "./chosen.js";
-import { Concept, LEARN } from "./concept.js";
+import { SelectionPanel } from "./chosen.js";
+import { Concept, LEARN_PARAM } from "./concept.js";
 import { Logs } from "./logs.js";
 import "./mesh.css";
 import { Ring } from "./ring.js";
-import { Story } from "./story.js";
+import { EventList } from "./story.js";
 
-export function MeshView({ moment }: { readonly moment: Moment }) {
+export function MeshView({ snapshot }: { readonly snapshot: Snapshot }) {
   const { id, params } = currentRoute();
-  const concept = params[LEARN];
+  const concept = params[LEARN_PARAM];
   return (
     <div class="mesh">
       <h1 class="unseen">Mesh</h1>
-      <Ring moment={moment} chosen={id} />
-      <AttachedWorkers workers={externalWorkersOf(moment.frame)} chosen={id} />
-      <Logs frame={moment.frame} />
+      <Ring snapshot={snapshot} selectedId={id} />
+      <AttachedWorkers workers={externalWorkersOf(snapshot.frame)} selectedId={id} />
+      <Logs frame={snapshot.frame} />
       <aside>
-        {id === null ? null : <Chosen moment={moment} id={id} />}
+        {id === null ? null : <SelectionPanel snapshot={snapshot} id={id} />}
         {concept === undefined ? null : <Concept name={concept} />}
-        <Story moment={moment} />
+        <EventList snapshot={snapshot} />
       </aside>
     </div>
   );

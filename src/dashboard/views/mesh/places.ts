@@ -2,7 +2,7 @@
 import type { Frame, FrameLink, FrameNode } from "../../../contract/resources/overview.js";
 
 /** In percent of the ring's width and height. */
-export interface Place {
+export interface Position {
   readonly x: number;
   readonly y: number;
 }
@@ -19,7 +19,7 @@ export function shownNodes({ nodes }: Frame): readonly FrameNode[] {
 }
 
 /** Places nodes clockwise from the top in list order, so that none moves when the leader changes. */
-export function placesOf(nodes: readonly FrameNode[]): ReadonlyMap<string, Place> {
+export function positionsOf(nodes: readonly FrameNode[]): ReadonlyMap<string, Position> {
   // Two nodes are placed side by side.
   const startAt = nodes.length === 2 ? Math.PI : -Math.PI / 2;
   const angles = nodes.map((_, at) => startAt + (2 * Math.PI * at) / nodes.length);
@@ -30,8 +30,8 @@ export function placesOf(nodes: readonly FrameNode[]): ReadonlyMap<string, Place
     bottom - top < 0.1 ? 50 : 24 + (52 * (height - top)) / (bottom - top);
   return new Map(
     nodes.map(({ id }, at) => {
-      const across = nodes.length === 1 ? 0 : Math.cos(angles[at] ?? 0);
-      return [id, { x: 50 + 35 * across, y: heightOf(heights[at] ?? 0) }];
+      const horizontal = nodes.length === 1 ? 0 : Math.cos(angles[at] ?? 0);
+      return [id, { x: 50 + 35 * horizontal, y: heightOf(heights[at] ?? 0) }];
     }),
   );
 }
@@ -40,25 +40,32 @@ export function placesOf(nodes: readonly FrameNode[]): ReadonlyMap<string, Place
 export interface Link {
   readonly a: string;
   readonly b: string;
-  readonly there: FrameLink;
+  readonly forward: FrameLink;
   readonly back: FrameLink;
 }
 
 export function linksOf(frame: Frame): readonly Link[] {
-  const ways = new Map(frame.links.map((way) => [`${way.from} ${way.to}`, way]));
+  const directions = new Map(
+    frame.links.map((direction) => [`${direction.from} ${direction.to}`, direction]),
+  );
   const links: Link[] = [];
   for (const { from: a, to: b } of frame.links) {
-    const isTold = ways.has(`${b} ${a}`) && a > b;
-    if (isTold) continue;
+    const isDuplicate = directions.has(`${b} ${a}`) && a > b;
+    if (isDuplicate) continue;
     const unknown = { rttMs: null, state: "unknown", impaired: null } as const;
-    const there = ways.get(`${a} ${b}`) ?? { from: a, to: b, ...unknown };
-    links.push({ a, b, there, back: ways.get(`${b} ${a}`) ?? { from: b, to: a, ...unknown } });
+    const forward = directions.get(`${a} ${b}`) ?? { from: a, to: b, ...unknown };
+    links.push({
+      a,
+      b,
+      forward,
+      back: directions.get(`${b} ${a}`) ?? { from: b, to: a, ...unknown },
+    });
   }
   return links;
 }
 
 /** Briefly describes the fault in one direction: "cut", "200 ms delay, loses 20%". */
-export function troubleOf({ state, impaired }: FrameLink): string | null {
+export function faultTextOf({ state, impaired }: FrameLink): string | null {
   if (impaired !== null) return impairmentText(impaired);
   return state === "down" ? "down" : null;
 }
@@ -70,9 +77,9 @@ function impairmentText({
   loss,
 }: NonNullable<FrameLink["impaired"]>): string {
   if (cut) return "cut";
-  const late = jitterMs > 0 ? `${delayMs}–${delayMs + jitterMs}` : String(delayMs);
+  const delayRange = jitterMs > 0 ? `${delayMs}–${delayMs + jitterMs}` : String(delayMs);
   const parts = [
-    ...(delayMs + jitterMs > 0 ? [`${late} ms delay`] : []),
+    ...(delayMs + jitterMs > 0 ? [`${delayRange} ms delay`] : []),
     ...(loss > 0 ? [`loses ${Math.round(loss * 100)}%`] : []),
   ];
   return parts.length === 0 ? "impaired" : parts.join(", ");

@@ -1,28 +1,35 @@
 // Draws the nodes as a ring with their roles, links and traffic. Lines are SVG and text is HTML, so that text
 // keeps its size on every screen. Nodes and links are anchors, so Enter opens them.
-import type { Frame, FrameNode, Happening } from "../../../contract/resources/overview.js";
-import type { Moment } from "../../state/history.js";
+import type { Frame, FrameNode, OverviewEvent } from "../../../contract/resources/overview.js";
+import type { Snapshot } from "../../state/history.js";
 import { Figure, formatNumber } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { hrefOf } from "../../state/route.js";
 import { WorkerLoad } from "./attached-workers.js";
-import { type Link, linksOf, type Place, placesOf, shownNodes, troubleOf } from "./places.js";
+import {
+  type Link,
+  linksOf,
+  type Position,
+  positionsOf,
+  shownNodes,
+  faultTextOf,
+} from "./places.js";
 
 /** Healthy links show their round-trip time only up to this many nodes. */
 const MAX_LABELLED = 6;
 
 export interface RingProps {
-  readonly moment: Moment;
+  readonly snapshot: Snapshot;
   /** A node ID, or a link ID such as "n1~n2". */
-  readonly chosen: string | null;
+  readonly selectedId: string | null;
 }
 
-export function Ring({ moment, chosen }: RingProps) {
-  const { frame } = moment;
+export function Ring({ snapshot, selectedId }: RingProps) {
+  const { frame } = snapshot;
   const nodes = shownNodes(frame);
-  const places = placesOf(nodes);
-  const links = linksOf(frame).filter(({ a, b }) => places.has(a) && places.has(b));
-  const missing = frame.nodes.length - nodes.length;
+  const positions = positionsOf(nodes);
+  const links = linksOf(frame).filter(({ a, b }) => positions.has(a) && positions.has(b));
+  const hiddenCount = frame.nodes.length - nodes.length;
   return (
     <div class="ring" role="group" aria-label="Nodes and links">
       <svg aria-hidden="true">
@@ -41,27 +48,27 @@ export function Ring({ moment, chosen }: RingProps) {
         </defs>
         {links.map((link) => (
           <LinkLines
-            key={nameOf(link)}
+            key={linkIdOf(link)}
             link={link}
-            places={places}
-            isChosen={nameOf(link) === chosen}
+            positions={positions}
+            isSelected={linkIdOf(link) === selectedId}
           />
         ))}
-        {arrowsOf(moment).map(({ from, to, isRejected }) => (
+        {arrowsOf(snapshot).map(({ from, to, isRejected }) => (
           <ArrowLine
             key={`${from} ${to}`}
-            from={places.get(from)}
-            to={places.get(to)}
+            from={positions.get(from)}
+            to={positions.get(to)}
             isRejected={isRejected}
           />
         ))}
       </svg>
-      <Travelling moment={moment} places={places} />
+      <EntryDots snapshot={snapshot} positions={positions} />
       {links.map((link) => (
         <LinkLabel
-          key={nameOf(link)}
+          key={linkIdOf(link)}
           link={link}
-          places={places}
+          positions={positions}
           isDense={nodes.length > MAX_LABELLED}
         />
       ))}
@@ -70,138 +77,141 @@ export function Ring({ moment, chosen }: RingProps) {
           key={node.id}
           node={node}
           frame={frame}
-          place={places.get(node.id)}
-          isChosen={node.id === chosen}
+          position={positions.get(node.id)}
+          isSelected={node.id === selectedId}
         />
       ))}
       <p class="flow">
         <Figure value={frame.rates.entriesPerSecond} unit="entries/s" />
-        {missing === 0 ? null : <a href={hrefOf("workers")}>and {missing} learners</a>}
+        {hiddenCount === 0 ? null : <a href={hrefOf("workers")}>and {hiddenCount} learners</a>}
       </p>
     </div>
   );
 }
 
 /** A link's ID in the URL. */
-const nameOf = ({ a, b }: Link): string => `${a}~${b}`;
+const linkIdOf = ({ a, b }: Link): string => `${a}~${b}`;
 
 interface LinkLinesProps {
   readonly link: Link;
-  readonly places: ReadonlyMap<string, Place>;
-  readonly isChosen: boolean;
+  readonly positions: ReadonlyMap<string, Position>;
+  readonly isSelected: boolean;
 }
 
 // Each half of the line shows the direction sent by the node at its end.
-function LinkLines({ link, places, isChosen }: LinkLinesProps) {
-  const [from, to] = [places.get(link.a), places.get(link.b)];
+function LinkLines({ link, positions, isSelected }: LinkLinesProps) {
+  const [from, to] = [positions.get(link.a), positions.get(link.b)];
   if (from === undefined || to === undefined) return null;
-  const middle = between(from, to, 0.5);
+  const middle = interpolate(from, to, 0.5);
   return (
-    <g class="link" data-chosen={isChosen}>
-      <Line from={from} to={middle} class={stateOf(link.there)} />
+    <g class="link" data-chosen={isSelected}>
+      <Line from={from} to={middle} class={stateOf(link.forward)} />
       <Line from={to} to={middle} class={stateOf(link.back)} />
     </g>
   );
 }
 
-function stateOf(way: Link["there"]): string {
-  if (way.impaired?.cut === true || way.state === "down") return "cut";
-  return way.impaired === null ? way.state : "slow";
+function stateOf(direction: Link["forward"]): string {
+  if (direction.impaired?.cut === true || direction.state === "down") return "cut";
+  return direction.impaired === null ? direction.state : "slow";
 }
 
 function ArrowLine(props: {
-  readonly from: Place | undefined;
-  readonly to: Place | undefined;
+  readonly from: Position | undefined;
+  readonly to: Position | undefined;
   readonly isRejected: boolean;
 }) {
   const { from, to, isRejected } = props;
   if (from === undefined || to === undefined) return null;
   return (
     <Line
-      from={between(from, to, 0.2)}
-      to={between(from, to, 0.8)}
+      from={interpolate(from, to, 0.2)}
+      to={interpolate(from, to, 0.8)}
       class={isRejected ? "arrow refused" : "arrow"}
     />
   );
 }
 
-function Line(props: { readonly from: Place; readonly to: Place; readonly class: string }) {
+function Line(props: { readonly from: Position; readonly to: Position; readonly class: string }) {
   const { from, to } = props;
   return (
     <line class={props.class} x1={`${from.x}%`} y1={`${from.y}%`} x2={`${to.x}%`} y2={`${to.y}%`} />
   );
 }
 
-function between(from: Place, to: Place, share: number): Place {
+function interpolate(from: Position, to: Position, share: number): Position {
   return { x: from.x + (to.x - from.x) * share, y: from.y + (to.y - from.y) * share };
 }
 
 interface LinkLabelProps {
   readonly link: Link;
-  readonly places: ReadonlyMap<string, Place>;
+  readonly positions: ReadonlyMap<string, Position>;
   readonly isDense: boolean;
 }
 
-function LinkLabel({ link, places, isDense }: LinkLabelProps) {
-  const [from, to] = [places.get(link.a), places.get(link.b)];
+function LinkLabel({ link, positions, isDense }: LinkLabelProps) {
+  const [from, to] = [positions.get(link.a), positions.get(link.b)];
   if (from === undefined || to === undefined) return null;
-  const { x, y } = between(from, to, 0.5);
-  const words = wordsOf(link);
-  if (isDense && !words.isTrouble) return null;
+  const { x, y } = interpolate(from, to, 0.5);
+  const label = labelOf(link);
+  if (isDense && !label.hasFault) return null;
   return (
     <a
-      class={words.isTrouble ? "link-label tone-lost" : "link-label"}
+      class={label.hasFault ? "link-label tone-lost" : "link-label"}
       style={{ left: `${x}%`, top: `${y}%` }}
-      href={hrefOf("mesh", nameOf(link))}
-      aria-label={`Link ${link.a}–${link.b}: ${words.text}`}
+      href={hrefOf("mesh", linkIdOf(link))}
+      aria-label={`Link ${link.a}–${link.b}: ${label.text}`}
     >
-      {words.text}
+      {label.text}
     </a>
   );
 }
 
-function wordsOf({ a, b, there, back }: Link): {
+function labelOf({ a, b, forward, back: reverse }: Link): {
   readonly text: string;
-  readonly isTrouble: boolean;
+  readonly hasFault: boolean;
 } {
-  const [out, home] = [troubleOf(there), troubleOf(back)];
-  if (out === null && home === null) {
-    const rttMs = there.rttMs ?? back.rttMs;
-    return { text: rttMs === null ? "idle" : `${formatNumber(rttMs)} ms`, isTrouble: false };
+  const [forwardFault, reverseFault] = [faultTextOf(forward), faultTextOf(reverse)];
+  if (forwardFault === null && reverseFault === null) {
+    const rttMs = forward.rttMs ?? reverse.rttMs;
+    return { text: rttMs === null ? "idle" : `${formatNumber(rttMs)} ms`, hasFault: false };
   }
-  if (out === home) return { text: `✕ ${out ?? ""}`, isTrouble: true };
-  const ways = [out && `${a} → ${b} ${out}`, home && `${b} → ${a} ${home}`];
-  return { text: ways.filter(Boolean).join(", "), isTrouble: true };
+  if (forwardFault === reverseFault) return { text: `✕ ${forwardFault ?? ""}`, hasFault: true };
+  const faultTexts = [
+    forwardFault && `${a} → ${b} ${forwardFault}`,
+    reverseFault && `${b} → ${a} ${reverseFault}`,
+  ];
+  return { text: faultTexts.filter(Boolean).join(", "), hasFault: true };
 }
 
 interface RingNodeProps {
   readonly node: FrameNode;
   readonly frame: Frame;
-  readonly place: Place | undefined;
-  readonly isChosen: boolean;
+  readonly position: Position | undefined;
+  readonly isSelected: boolean;
 }
 
-function RingNode({ node, frame, place, isChosen }: RingNodeProps) {
-  if (place === undefined) return null;
+function RingNode({ node, frame, position, isSelected }: RingNodeProps) {
+  if (position === undefined) return null;
   const { id, role, state, running, concurrency } = node;
   const workers = (frame.workers ?? []).filter(({ attachedBy }) => attachedBy === id);
-  const isWell = state === "active";
-  const isBehind = node.term !== 0 && node.term !== frame.term;
+  const isActive = state === "active";
+  const hasOtherTerm = node.term !== 0 && node.term !== frame.term;
   return (
     <a
       class="node"
       href={hrefOf("mesh", id)}
-      aria-current={isChosen ? "true" : undefined}
-      data-below={place.y >= 50}
-      style={{ left: `${place.x}%`, top: `${place.y}%` }}
+      aria-current={isSelected ? "true" : undefined}
+      data-below={position.y >= 50}
+      style={{ left: `${position.x}%`, top: `${position.y}%` }}
     >
       <span class="disc" data-role={role} data-state={state}>
         {id}
       </span>
       <span class="words">
-        {isWell ? <StateMark state={role} /> : <StateMark state={state} />}
+        {isActive ? <StateMark state={role} /> : <StateMark state={state} />}
         <span class="load">
-          {isBehind ? `term ${node.term} · ` : ""}
+          {hasOtherTerm ? `term ${node.term} · ` : ""}
           {leaseOf(node)}
           <Figure value={running} />/<Figure value={concurrency} /> slots used
         </span>
@@ -228,21 +238,24 @@ export interface Arrow {
 }
 
 /** How long an event stays visible during playback. */
-const DRAWN_MS = 400;
+const ARROW_VISIBLE_MS = 400;
 
 /**
  * The arrows of the event at the displayed time. The live view has none, because the links show the traffic.
  */
-function arrowsOf({ frame, happenings, nowMs, isPast }: Moment): readonly Arrow[] {
-  const happening = happenings.at(-1);
-  if (!isPast || happening === undefined || happening.atMs < nowMs - DRAWN_MS) return [];
-  return spoken(
-    happening,
+function arrowsOf({ frame, happenings, nowMs, isPast }: Snapshot): readonly Arrow[] {
+  const event = happenings.at(-1);
+  if (!isPast || event === undefined || event.atMs < nowMs - ARROW_VISIBLE_MS) return [];
+  return arrowsOfEvent(
+    event,
     frame.nodes.filter(({ role }) => role !== "learner").map(({ id }) => id),
   );
 }
 
-function spoken({ kind, nodeId, facts }: Happening, voters: readonly string[]): readonly Arrow[] {
+function arrowsOfEvent(
+  { kind, nodeId, facts }: OverviewEvent,
+  voters: readonly string[],
+): readonly Arrow[] {
   if (nodeId === null) return [];
   const toAll = (): readonly Arrow[] =>
     voters.filter((id) => id !== nodeId).map((to) => ({ from: nodeId, to, isRejected: false }));
@@ -266,20 +279,20 @@ function spoken({ kind, nodeId, facts }: Happening, voters: readonly string[]): 
 // rates.
 
 /** Above this many entries per second, individual dots are indistinguishable. */
-const MAX_TOLD_APART = 12;
+const MAX_DOTS_PER_SECOND = 12;
 
-export interface TravellingProps {
-  readonly moment: Moment;
-  readonly places: ReadonlyMap<string, Place>;
+export interface EntryDotsProps {
+  readonly snapshot: Snapshot;
+  readonly positions: ReadonlyMap<string, Position>;
 }
 
-function Travelling({ moment, places }: TravellingProps) {
-  const { leaderId, nodes, rates } = moment.frame;
-  const from = places.get(leaderId ?? "");
+function EntryDots({ snapshot, positions }: EntryDotsProps) {
+  const { leaderId, nodes, rates } = snapshot.frame;
+  const from = positions.get(leaderId ?? "");
   if (from === undefined || rates.entriesPerSecond === 0) return null;
-  const isFlow = rates.entriesPerSecond > MAX_TOLD_APART;
+  const isFlow = rates.entriesPerSecond > MAX_DOTS_PER_SECOND;
   return nodes.map(({ id, state, log }) => {
-    const to = places.get(id);
+    const to = positions.get(id);
     if (to === undefined || id === leaderId || state !== "active") return null;
     // A new key restarts the dot's animation.
     return (

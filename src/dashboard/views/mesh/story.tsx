@@ -1,17 +1,17 @@
 // The event list, newest first. Each event links to its time and to an explanation.
-import type { Happening } from "../../../contract/resources/overview.js";
-import type { Moment } from "../../state/history.js";
+import type { OverviewEvent } from "../../../contract/resources/overview.js";
+import type { Snapshot } from "../../state/history.js";
 import { formatClock } from "../../pieces/age.js";
 import { Empty } from "../../pieces/empty.js";
-import { lookAt } from "../../state/playback.js";
+import { seekTo } from "../../state/playback.js";
 import { currentRoute, hrefOf } from "../../state/route.js";
-import { hasPage, LEARN } from "./concept.js";
+import { hasPage, LEARN_PARAM } from "./concept.js";
 
 /** The maximum number of events listed. The user steps back in time to see older ones. */
 const MAX_SHOWN = 60;
 
-export function Story({ moment }: { readonly moment: Moment }) {
-  const shown = folded(moment.happenings, MAX_SHOWN);
+export function EventList({ snapshot }: { readonly snapshot: Snapshot }) {
+  const shown = collapseRepeats(snapshot.happenings, MAX_SHOWN);
   return (
     <section class="story" aria-labelledby="story">
       <h2 id="story">Events</h2>
@@ -22,20 +22,20 @@ export function Story({ moment }: { readonly moment: Moment }) {
         </Empty>
       ) : (
         <ol>
-          {shown.map(({ happening: { id, atMs, text, concept, section }, times }, at) => (
-            <li key={id} aria-current={moment.isPast && at === 0 ? "step" : undefined}>
+          {shown.map(({ happening: { id, atMs, text, concept, section }, times: count }, at) => (
+            <li key={id} aria-current={snapshot.isPast && at === 0 ? "step" : undefined}>
               <button
                 type="button"
                 class="quiet"
-                onClick={() => lookAt(atMs)}
+                onClick={() => seekTo(atMs)}
                 title="Show this moment"
               >
                 <time dateTime={new Date(atMs).toISOString()}>{formatClock(atMs)}</time>
               </button>
               <p>
                 {text}
-                {times === 1 ? null : <span class="explained"> {times}×</span>}
-                <Explained concept={concept} section={section} />
+                {count === 1 ? null : <span class="explained"> {count}×</span>}
+                <ConceptLink concept={concept} section={section} />
               </p>
             </li>
           ))}
@@ -45,21 +45,21 @@ export function Story({ moment }: { readonly moment: Moment }) {
   );
 }
 
-interface ExplainedProps {
+interface ConceptLinkProps {
   readonly concept: string | null;
   readonly section?: string | null;
 }
 
 /** A link to the page that explains the concept. */
-export function Explained({ concept, section = null }: ExplainedProps) {
-  const words = [concept?.replaceAll(/(?<!pre)-/g, " "), section].filter(Boolean).join(", ");
-  if (words === "") return null;
-  if (concept === null || !hasPage(concept)) return <span class="explained"> ({words})</span>;
+export function ConceptLink({ concept, section = null }: ConceptLinkProps) {
+  const label = [concept?.replaceAll(/(?<!pre)-/g, " "), section].filter(Boolean).join(", ");
+  if (label === "") return null;
+  if (concept === null || !hasPage(concept)) return <span class="explained"> ({label})</span>;
   return (
     <>
       {" "}
-      <a class="explained" href={hrefOf("mesh", currentRoute().id, { [LEARN]: concept })}>
-        (Learn: {words})
+      <a class="explained" href={hrefOf("mesh", currentRoute().id, { [LEARN_PARAM]: concept })}>
+        (Learn: {label})
       </a>
     </>
   );
@@ -67,32 +67,37 @@ export function Explained({ concept, section = null }: ExplainedProps) {
 
 // Collapses repeated events. For example, a partitioned node requests votes every few seconds.
 
-export interface Told {
-  readonly happening: Happening;
+export interface CollapsedEvent {
+  readonly happening: OverviewEvent;
   /** How often it occurred since the last different kind of event. */
   readonly times: number;
 }
 
 /** These events repeat in rounds. Any other event ends a round. */
-const REPEATED: ReadonlySet<string> = new Set(["pre-vote", "vote", "lease-lost", "lease-gained"]);
+const REPEATING_KINDS: ReadonlySet<string> = new Set([
+  "pre-vote",
+  "vote",
+  "lease-lost",
+  "lease-gained",
+]);
 
 /** Returns at most `max` events, newest first. */
-function folded(happenings: readonly Happening[], max: number): readonly Told[] {
-  const told: Told[] = [];
+function collapseRepeats(events: readonly OverviewEvent[], max: number): readonly CollapsedEvent[] {
+  const collapsed: CollapsedEvent[] = [];
   let round = new Map<string, number>();
-  for (let at = happenings.length - 1; at >= 0 && told.length < max; at -= 1) {
-    const happening = happenings[at];
-    if (happening === undefined) break;
-    if (!REPEATED.has(happening.kind)) round = new Map();
-    const words = happening.text.replace(/\d+ ms/, "");
-    const place = round.get(words);
-    const before = place === undefined ? undefined : told[place];
-    if (place !== undefined && before !== undefined) {
-      told[place] = { ...before, times: before.times + 1 };
+  for (let at = events.length - 1; at >= 0 && collapsed.length < max; at -= 1) {
+    const event = events[at];
+    if (event === undefined) break;
+    if (!REPEATING_KINDS.has(event.kind)) round = new Map();
+    const label = event.text.replace(/\d+ ms/, "");
+    const index = round.get(label);
+    const existing = index === undefined ? undefined : collapsed[index];
+    if (index !== undefined && existing !== undefined) {
+      collapsed[index] = { ...existing, times: existing.times + 1 };
     } else {
-      round.set(words, told.length);
-      told.push({ happening, times: 1 });
+      round.set(label, collapsed.length);
+      collapsed.push({ happening: event, times: 1 });
     }
   }
-  return told;
+  return collapsed;
 }

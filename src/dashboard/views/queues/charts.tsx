@@ -1,43 +1,43 @@
 // Charts of the last hour, for all tasks, a queue or a type.
 import type { SeriesJson } from "../../../contract/resources/statistics.js";
-import type { Moment } from "../../state/history.js";
+import type { Snapshot } from "../../state/history.js";
 import { Chart, type ChartProps, type Line } from "../../pieces/chart.js";
 import { Empty } from "../../pieces/empty.js";
 import { formatNumber } from "../../pieces/figure.js";
 import { formatSpan } from "../../pieces/age.js";
 import { type Scope, type ScopeHistory, useHistory, type Values } from "./statistics.js";
 
-type Scale = Pick<ChartProps, "format" | "leastTop">;
+type Scale = Pick<ChartProps, "format" | "minTop">;
 
-const NUMBERS: Scale = { format: formatNumber, leastTop: 1 };
+const COUNT_SCALE: Scale = { format: formatNumber, minTop: 1 };
 /** In ms. */
-const SPANS: Scale = { format: formatSpan, leastTop: 10 };
+const DURATION_SCALE: Scale = { format: formatSpan, minTop: 10 };
 
-interface ChartOf {
+interface ChartSpec {
   readonly title: string;
   readonly scale: Scale;
   readonly isRate?: true;
   readonly lines: (series: SeriesJson) => readonly Line[];
   /** Redis counts this only per queue. */
-  readonly isUnknownOfTypes?: true;
+  readonly isQueueOnly?: true;
 }
 
-const CHARTS: readonly ChartOf[] = [
+const CHARTS: readonly ChartSpec[] = [
   {
     title: "Tasks by state",
-    scale: NUMBERS,
+    scale: COUNT_SCALE,
     lines: ({ pending, running, scheduled, dead }) => [
       { name: "pending", tone: "waiting", values: pending },
       { name: "running", tone: "running", values: running },
       { name: "scheduled", tone: "waiting", dash: [2, 3], values: scheduled },
       { name: "dead", tone: "dead", values: dead },
     ],
-    isUnknownOfTypes: true,
+    isQueueOnly: true,
   },
   {
     title: "Tasks per second",
     isRate: true,
-    scale: NUMBERS,
+    scale: COUNT_SCALE,
     lines: ({ submittedPerSecond, completedPerSecond, failedPerSecond }) => [
       { name: "submitted", tone: "ink", dash: [2, 3], values: submittedPerSecond },
       { name: "completed", tone: "done", values: completedPerSecond },
@@ -46,18 +46,18 @@ const CHARTS: readonly ChartOf[] = [
   },
   {
     title: "Age of the oldest pending task",
-    scale: SPANS,
+    scale: DURATION_SCALE,
     lines: ({ oldestWaitingMs }) => [{ name: "oldest", tone: "waiting", values: oldestWaitingMs }],
-    isUnknownOfTypes: true,
+    isQueueOnly: true,
   },
   {
     title: "Wait time",
-    scale: SPANS,
+    scale: DURATION_SCALE,
     lines: ({ waitingMs }) => quantileLines(waitingMs, "waiting"),
   },
   {
     title: "Run time",
-    scale: SPANS,
+    scale: DURATION_SCALE,
     lines: ({ runningMs }) => quantileLines(runningMs, "running"),
   },
 ];
@@ -71,45 +71,45 @@ function quantileLines({ p50, p95, p99 }: SeriesJson["waitingMs"], tone: string)
 }
 
 /** The time axis needs two steps. */
-const LEAST_STEPS = 2;
+const MIN_STEPS = 2;
 
 /** Skips leading steps without data, so that the first seconds of a mesh fill the charts. */
-function firstShown({ series, steps, stepMs }: ScopeHistory, rangeMs: number): number {
-  const known =
+function firstShownStep({ series, steps, stepMs }: ScopeHistory, rangeMs: number): number {
+  const firstKnownStep =
     series?.running.findIndex(
       (value, at) => value !== null || series.submittedPerSecond[at] !== null,
     ) ?? -1;
-  const fitted = Math.min(known < 0 ? steps : known, steps - LEAST_STEPS);
-  return Math.max(0, fitted, steps - 1 - Math.ceil(rangeMs / stepMs));
+  const firstStep = Math.min(firstKnownStep < 0 ? steps : firstKnownStep, steps - MIN_STEPS);
+  return Math.max(0, firstStep, steps - 1 - Math.ceil(rangeMs / stepMs));
 }
 
 /** Prefers the fine history if it covers the whole time axis. */
-function finest(
+function finestHistory(
   coarse: ScopeHistory,
   fine: ScopeHistory | undefined,
   rangeMs: number,
 ): ScopeHistory {
-  const startMs = coarse.fromMs + firstShown(coarse, rangeMs) * coarse.stepMs;
+  const startMs = coarse.fromMs + firstShownStep(coarse, rangeMs) * coarse.stepMs;
   return fine?.series && fine.fromMs <= startMs ? fine : coarse;
 }
 
 export interface ChartsProps {
   readonly scope: Scope;
-  readonly moment: Moment;
+  readonly snapshot: Snapshot;
   /** The longest span to show. */
   readonly rangeMs: number;
 }
 
-export function Charts({ scope, moment, rangeMs }: ChartsProps) {
-  const { history: coarse, problem } = useHistory(scope, moment, "10s");
-  const { history: fine } = useHistory(scope, moment, "1s");
+export function Charts({ scope, snapshot, rangeMs }: ChartsProps) {
+  const { history: coarse, problem } = useHistory(scope, snapshot, "10s");
+  const { history: fine } = useHistory(scope, snapshot, "1s");
   if (coarse === undefined) return problem === null ? null : <Empty>{problem}</Empty>;
-  const history = finest(coarse, fine, rangeMs);
+  const history = finestHistory(coarse, fine, rangeMs);
   const { series, fromMs, toMs, stepMs, steps } = history;
   if (series === null) {
     return <Empty>Nothing was submitted or run here within the last hour.</Empty>;
   }
-  const first = firstShown(history, rangeMs);
+  const first = firstShownStep(history, rangeMs);
   // A step's values describe its end.
   const timesMs = Array.from({ length: steps }, (_, step) =>
     step === steps - 1 ? toMs : fromMs + (step + 1) * stepMs,
@@ -117,18 +117,21 @@ export function Charts({ scope, moment, rangeMs }: ChartsProps) {
   // A step that has only just begun would understate a rate.
   const rateSteps =
     stepMs > 1_000 && toMs - fromMs - (steps - 1) * stepMs >= 1_000 ? steps : steps - 1;
-  const shown = (values: Values, isRate = false): Values =>
+  const visibleValues = (values: Values, isRate = false): Values =>
     values.map((value, step) => (isRate && step >= rateSteps ? null : value)).slice(first, steps);
   return (
     <div class="charts">
-      {CHARTS.filter((one) => scope.kind !== "type" || one.isUnknownOfTypes !== true).map(
+      {CHARTS.filter((one) => scope.kind !== "type" || one.isQueueOnly !== true).map(
         ({ title, scale, lines, isRate }) => (
           <Chart
             key={title}
             title={title}
             {...scale}
             timesMs={timesMs}
-            lines={lines(series).map((line) => ({ ...line, values: shown(line.values, isRate) }))}
+            lines={lines(series).map((line) => ({
+              ...line,
+              values: visibleValues(line.values, isRate),
+            }))}
           />
         ),
       )}

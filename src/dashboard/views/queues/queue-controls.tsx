@@ -2,12 +2,12 @@
 import { useSignal } from "@preact/signals";
 import { durationText, retentionText } from "../../../contract/option-text.js";
 import type { QueueJson } from "../../../contract/resources/queue.js";
-import type { Moment } from "../../state/history.js";
-import { doAndTell } from "../../pieces/confirm.js";
+import type { Snapshot } from "../../state/history.js";
+import { runAndNotify } from "../../pieces/confirm.js";
 import { Fact, Facts } from "../../pieces/facts.js";
 import { formatNumber } from "../../pieces/figure.js";
 import { formatSpan } from "../../pieces/age.js";
-import { useInSight } from "../../pieces/in-sight.js";
+import { useScrollIntoView } from "../../pieces/in-sight.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { call } from "../../state/calls.js";
 import { canDo } from "../../state/session.js";
@@ -18,19 +18,19 @@ type Rate = NonNullable<QueueJson["rate"]>;
 
 export interface QueueControlsProps {
   readonly queue: QueueJson;
-  readonly moment: Moment;
+  readonly snapshot: Snapshot;
 }
 
-export function QueueControls({ queue, moment }: QueueControlsProps) {
-  const isChanging = useSignal(false);
-  const inSight = useInSight(queue.name);
-  const canAct = canDo(moment, "operate", queue.name);
-  if (canAct && isChanging.value) {
-    return <LimitsForm queue={queue} onEnd={() => (isChanging.value = false)} />;
+export function QueueControls({ queue, snapshot }: QueueControlsProps) {
+  const isEditing = useSignal(false);
+  const sectionRef = useScrollIntoView(queue.name);
+  const canAct = canDo(snapshot, "operate", queue.name);
+  if (canAct && isEditing.value) {
+    return <LimitsForm queue={queue} onClose={() => (isEditing.value = false)} />;
   }
   const { concurrency, rate, weight, perKey } = queue;
   return (
-    <section class="controls" aria-label="Settings" ref={inSight}>
+    <section class="controls" aria-label="Settings" ref={sectionRef}>
       <Facts>
         <Fact name="State">
           {queue.paused ? <StateMark state="waiting">paused</StateMark> : "open"}
@@ -50,7 +50,7 @@ export function QueueControls({ queue, moment }: QueueControlsProps) {
           <button type="button" onClick={() => void pauseOrResume(queue)}>
             {queue.paused ? "Resume" : "Pause"}
           </button>
-          <button type="button" onClick={() => (isChanging.value = true)}>
+          <button type="button" onClick={() => (isEditing.value = true)}>
             Change limits
           </button>
         </div>
@@ -73,15 +73,18 @@ function perKeyText({ concurrency, rate, ordered }: NonNullable<QueueJson["perKe
 
 interface LimitsFormProps {
   readonly queue: QueueJson;
-  readonly onEnd: () => void;
+  readonly onClose: () => void;
 }
 
-function LimitsForm({ queue, onEnd }: LimitsFormProps) {
+function LimitsForm({ queue, onClose }: LimitsFormProps) {
   const { name, concurrency, rate, weight, perKey } = queue;
   const save = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault();
     const fields = new FormData(event.currentTarget as HTMLFormElement);
-    await doAndTell(saveLimits(fields, queue).then(onEnd), () => `Saved the limits of ${name}.`);
+    await runAndNotify(
+      saveLimits(fields, queue).then(onClose),
+      () => `Saved the limits of ${name}.`,
+    );
   };
   return (
     <form class="controls limits" aria-label="Limits" onSubmit={(event) => void save(event)}>
@@ -107,14 +110,14 @@ function LimitsForm({ queue, onEnd }: LimitsFormProps) {
       </fieldset>
       <RetentionFields retention={queue.retention} />
       <button type="submit">Save</button>
-      <button type="button" class="quiet" onClick={onEnd}>
+      <button type="button" class="quiet" onClick={onClose}>
         Go back
       </button>
     </form>
   );
 }
 
-const RETAINED = [
+const RETENTION_STATUSES = [
   { status: "completed", title: "Completed" },
   { status: "dead", title: "Dead or cancelled" },
 ] as const;
@@ -123,7 +126,7 @@ function RetentionFields({ retention }: { readonly retention: QueueJson["retenti
   return (
     <fieldset class="controls">
       <legend>Retention of tasks submitted from now on</legend>
-      {RETAINED.map(({ status, title }) => {
+      {RETENTION_STATUSES.map(({ status, title }) => {
         const ms = retention?.[`${status}Ms`] ?? null;
         return (
           <div key={status} class="retained" role="group" aria-label={title}>
@@ -213,7 +216,7 @@ function limitsOf(fields: FormData, { rate, perKey, retention: stored }: QueueJs
     const perMs = Math.round((numberOf(`${name}.seconds`) ?? 1) * 1_000);
     return current?.count === count && current.perMs === perMs ? current : { count, perMs };
   };
-  const [completedMs, deadMs] = RETAINED.map(({ status, title }) => {
+  const [completedMs, deadMs] = RETENTION_STATUSES.map(({ status, title }) => {
     const text = fieldText(fields, `${status}Ms`);
     return text === "" ? null : durationOf(`“${title}: keep for”`, text);
   });

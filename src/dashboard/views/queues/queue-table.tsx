@@ -1,16 +1,16 @@
 // The table of queues, with their current counts and throughput.
 import type { QueueJson } from "../../../contract/resources/queue.js";
 import type { SeriesJson } from "../../../contract/resources/statistics.js";
-import type { Moment } from "../../state/history.js";
+import type { Snapshot } from "../../state/history.js";
 import { Empty, curl } from "../../pieces/empty.js";
 import { Figure, formatNumber } from "../../pieces/figure.js";
 import { formatSpan } from "../../pieces/age.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { type Column, Table } from "../../pieces/table.js";
 import { goTo } from "../../state/route.js";
-import { canDo, mayDo } from "../../state/session.js";
-import { MOST, pauseOrResume, useQueues } from "./queue.js";
-import { newest, useRecent } from "./statistics.js";
+import { canDo, hasRight } from "../../state/session.js";
+import { MAX_PAGE_SIZE, pauseOrResume, useQueues } from "./queue.js";
+import { latestValue, useRecentStatistics } from "./statistics.js";
 
 interface Row extends QueueJson {
   readonly recent: SeriesJson | undefined;
@@ -23,7 +23,7 @@ const COLUMNS: readonly Column<Row>[] = [
     width: "9ch",
     cell: ({ paused }) => (paused ? <StateMark state="waiting">paused</StateMark> : "open"),
   },
-  count("Pending", ({ counts }) => counts?.pending ?? null),
+  countColumn("Pending", ({ counts }) => counts?.pending ?? null),
   {
     title: "Running",
     width: "11ch",
@@ -40,20 +40,26 @@ const COLUMNS: readonly Column<Row>[] = [
       </>
     ),
   },
-  { ...count("Scheduled", ({ counts }) => counts?.scheduled ?? null), isExtra: true },
-  { ...count("Dead", ({ counts }) => counts?.dead ?? null), isExtra: true },
+  { ...countColumn("Scheduled", ({ counts }) => counts?.scheduled ?? null), isHiddenOnPhone: true },
+  { ...countColumn("Dead", ({ counts }) => counts?.dead ?? null), isHiddenOnPhone: true },
   {
     title: "Oldest task",
     width: "11ch",
     align: "end",
-    isExtra: true,
-    cell: ({ recent }) => <Span ms={newest(recent?.oldestWaitingMs)} />,
+    isHiddenOnPhone: true,
+    cell: ({ recent }) => <Duration ms={latestValue(recent?.oldestWaitingMs)} />,
   },
-  { ...count("Submitted/s", ({ recent }) => newest(recent?.submittedPerSecond)), isExtra: true },
-  { ...count("Completed/s", ({ recent }) => newest(recent?.completedPerSecond)), isExtra: true },
+  {
+    ...countColumn("Submitted/s", ({ recent }) => latestValue(recent?.submittedPerSecond)),
+    isHiddenOnPhone: true,
+  },
+  {
+    ...countColumn("Completed/s", ({ recent }) => latestValue(recent?.completedPerSecond)),
+    isHiddenOnPhone: true,
+  },
 ];
 
-function count(title: string, valueOf: (row: Row) => number | null): Column<Row> {
+function countColumn(title: string, valueOf: (row: Row) => number | null): Column<Row> {
   return {
     title,
     width: "11ch",
@@ -62,20 +68,20 @@ function count(title: string, valueOf: (row: Row) => number | null): Column<Row>
   };
 }
 
-function Span({ ms }: { readonly ms: number | null }) {
+function Duration({ ms }: { readonly ms: number | null }) {
   return <span class="figure">{ms === null ? "–" : formatSpan(ms)}</span>;
 }
 
-export function QueueTable({ moment }: { readonly moment: Moment }) {
+export function QueueTable({ snapshot }: { readonly snapshot: Snapshot }) {
   const { queues, hasMore, problem } = useQueues();
-  const recent = useRecent();
+  const recent = useRecentStatistics();
   if (queues === undefined) return problem === null ? null : <Empty>{problem}</Empty>;
-  const canAct = canDo(moment, "operate");
+  const canAct = canDo(snapshot, "operate");
   return (
     <>
       <Table
         label="Queues"
-        columns={canAct ? [...COLUMNS, PAUSE] : COLUMNS}
+        columns={canAct ? [...COLUMNS, PAUSE_COLUMN] : COLUMNS}
         rows={queues.map((queue) => ({ ...queue, recent: recent.queues[queue.name] }))}
         keyOf={({ name }) => name}
         onOpen={({ name }) => goTo("queues", name)}
@@ -85,19 +91,19 @@ export function QueueTable({ moment }: { readonly moment: Moment }) {
           </Empty>
         }
       />
-      {hasMore ? <p>These are the first {formatNumber(MOST)} queues by name.</p> : null}
+      {hasMore ? <p>These are the first {formatNumber(MAX_PAGE_SIZE)} queues by name.</p> : null}
     </>
   );
 }
 
-const PAUSE: Column<Row> = {
+const PAUSE_COLUMN: Column<Row> = {
   title: "Action",
-  isTitleUnseen: true,
+  isTitleHidden: true,
   width: "9ch",
   align: "end",
-  isExtra: true,
+  isHiddenOnPhone: true,
   cell: (queue) =>
-    mayDo("operate", queue.name) ? (
+    hasRight("operate", queue.name) ? (
       <button
         type="button"
         class="quiet"

@@ -1,6 +1,6 @@
 // The queues view: the current state, last hour and settings of each queue or task type.
 import type { SeriesJson } from "../../../contract/resources/statistics.js";
-import type { Moment } from "../../state/history.js";
+import type { Snapshot } from "../../state/history.js";
 import { formatSpan } from "../../pieces/age.js";
 import { Empty } from "../../pieces/empty.js";
 import { Figure } from "../../pieces/figure.js";
@@ -10,12 +10,12 @@ import { Charts } from "./charts.js";
 import { QueueControls } from "./queue-controls.js";
 import { QueueTable } from "./queue-table.js";
 import { useQueues } from "./queue.js";
-import { type Scope, newest, useRecent, type Values } from "./statistics.js";
+import { type Scope, latestValue, useRecentStatistics, type Values } from "./statistics.js";
 import "./queues.css";
 
 const RANGE_MINUTES = [1, 5, 15, 60] as const;
 
-export function Queues({ moment }: { readonly moment: Moment }) {
+export function Queues({ snapshot }: { readonly snapshot: Snapshot }) {
   const { id, params } = currentRoute();
   const isByType = params["by"] === "type";
   const minutes = RANGE_MINUTES.find((one) => `${one}m` === params["range"]) ?? 60;
@@ -32,7 +32,7 @@ export function Queues({ moment }: { readonly moment: Moment }) {
           by type
         </a>
       </div>
-      {isByType ? <TypeTable /> : <QueueTable moment={moment} />}
+      {isByType ? <TypeTable /> : <QueueTable snapshot={snapshot} />}
       <section aria-labelledby="scope">
         <div class="heading">
           <h2 id="scope">{scope.kind === "all" ? "All tasks" : scope.name}</h2>
@@ -54,26 +54,26 @@ export function Queues({ moment }: { readonly moment: Moment }) {
             ))}
           </span>
         </div>
-        {scope.kind === "queue" ? <ChosenQueue name={scope.name} moment={moment} /> : null}
+        {scope.kind === "queue" ? <SelectedQueue name={scope.name} snapshot={snapshot} /> : null}
         <Charts
           key={JSON.stringify(scope)}
           rangeMs={minutes * 60_000}
           scope={scope}
-          moment={moment}
+          snapshot={snapshot}
         />
       </section>
     </section>
   );
 }
 
-function ChosenQueue({ name, moment }: { readonly name: string; readonly moment: Moment }) {
+function SelectedQueue({ name, snapshot }: { readonly name: string; readonly snapshot: Snapshot }) {
   const { queues } = useQueues();
   const queue = queues?.find((one) => one.name === name);
   if (queues === undefined) return null;
   if (queue === undefined) {
     return <Empty>There is no queue “{name}”. Submitting a task to it creates it.</Empty>;
   }
-  return <QueueControls key={name} queue={queue} moment={moment} />;
+  return <QueueControls key={name} queue={queue} snapshot={snapshot} />;
 }
 
 // The table of task types submitted or run within the last hour, with their current figures.
@@ -85,38 +85,41 @@ interface Row {
 
 const COLUMNS: readonly Column<Row>[] = [
   { title: "Type", width: "minmax(8ch, 1fr)", cell: ({ type }) => type },
-  number("Running", ({ running }) => running),
-  { ...number("Submitted/s", ({ submittedPerSecond }) => submittedPerSecond), isExtra: true },
-  number("Completed/s", ({ completedPerSecond }) => completedPerSecond),
-  { ...number("Failed/s", ({ failedPerSecond }) => failedPerSecond), isExtra: true },
-  { ...span("Wait p50", ({ waitingMs }) => waitingMs.p50), isExtra: true },
-  { ...span("Run p50", ({ runningMs }) => runningMs.p50), isExtra: true },
-  span("Run p99", ({ runningMs }) => runningMs.p99),
+  numberColumn("Running", ({ running }) => running),
+  {
+    ...numberColumn("Submitted/s", ({ submittedPerSecond }) => submittedPerSecond),
+    isHiddenOnPhone: true,
+  },
+  numberColumn("Completed/s", ({ completedPerSecond }) => completedPerSecond),
+  { ...numberColumn("Failed/s", ({ failedPerSecond }) => failedPerSecond), isHiddenOnPhone: true },
+  { ...durationColumn("Wait p50", ({ waitingMs }) => waitingMs.p50), isHiddenOnPhone: true },
+  { ...durationColumn("Run p50", ({ runningMs }) => runningMs.p50), isHiddenOnPhone: true },
+  durationColumn("Run p99", ({ runningMs }) => runningMs.p99),
 ];
 
-function number(title: string, valuesOf: (series: SeriesJson) => Values): Column<Row> {
+function numberColumn(title: string, valuesOf: (series: SeriesJson) => Values): Column<Row> {
   return {
     title,
     width: "12ch",
     align: "end",
-    cell: ({ series }) => <Figure value={newest(valuesOf(series))} />,
+    cell: ({ series }) => <Figure value={latestValue(valuesOf(series))} />,
   };
 }
 
-function span(title: string, valuesOf: (series: SeriesJson) => Values): Column<Row> {
+function durationColumn(title: string, valuesOf: (series: SeriesJson) => Values): Column<Row> {
   return {
     title,
     width: "11ch",
     align: "end",
     cell: ({ series }) => {
-      const ms = newest(valuesOf(series));
+      const ms = latestValue(valuesOf(series));
       return <span class="figure">{ms === null ? "–" : formatSpan(ms)}</span>;
     },
   };
 }
 
 function TypeTable() {
-  const { types } = useRecent();
+  const { types } = useRecentStatistics();
   const rows = Object.entries(types).map(([type, series]) => ({ type, series }));
   return (
     <Table

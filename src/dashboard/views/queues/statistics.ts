@@ -1,6 +1,6 @@
 // Fetches the task statistics of the last hour from `GET /statistics` (docs/reference/http-api.md).
 import type { SeriesJson, StatisticsJson } from "../../../contract/resources/statistics.js";
-import type { Moment } from "../../state/history.js";
+import type { Snapshot } from "../../state/history.js";
 import { type ResponseOptions, useResponse } from "../../state/responses.js";
 
 /** One value per step, oldest first. Null if unknown. */
@@ -12,8 +12,8 @@ export type Scope =
   | { readonly kind: "queue"; readonly name: string }
   | { readonly kind: "type"; readonly name: string };
 
-const RECENT: ResponseOptions = { pauseMs: 2_000 };
-const HOUR: ResponseOptions = { ...RECENT, coversPast: true };
+const RECENT_OPTIONS: ResponseOptions = { minIntervalMs: 2_000 };
+const HOUR_OPTIONS: ResponseOptions = { ...RECENT_OPTIONS, coversPast: true };
 
 export interface ScopeHistory {
   /** Null if there is no data for this name within the hour. */
@@ -29,31 +29,34 @@ export interface ScopeHistory {
 /** The history up to the displayed time. Undefined until loaded, with `problem` set on failure. */
 export function useHistory(
   scope: Scope,
-  moment: Moment,
+  snapshot: Snapshot,
   step: "1s" | "10s",
 ): { readonly history: ScopeHistory | undefined; readonly problem: string | null } {
   // Every response includes `all`. Naming one queue omits the others.
   const query = scope.kind === "all" ? { queue: "default" } : { [scope.kind]: scope.name };
   const path = `statistics?current=true&step=${step}&${new URLSearchParams(query).toString()}`;
-  const { data, problem } = useResponse<StatisticsJson>(path, HOUR);
+  const { data, problem } = useResponse<StatisticsJson>(path, HOUR_OPTIONS);
   if (data === undefined) return { history: undefined, problem };
   const { fromMs, stepMs, currentMs = stepMs, all, queues, types } = data;
-  const named = scope.kind === "queue" ? queues : types;
-  const series = scope.kind === "all" ? all : (named[scope.name] ?? null);
-  const steps = moment.isPast
-    ? Math.min(all.running.length, Math.max(0, Math.floor((moment.nowMs - fromMs) / stepMs)))
+  const seriesByName = scope.kind === "queue" ? queues : types;
+  const series = scope.kind === "all" ? all : (seriesByName[scope.name] ?? null);
+  const steps = snapshot.isPast
+    ? Math.min(all.running.length, Math.max(0, Math.floor((snapshot.nowMs - fromMs) / stepMs)))
     : all.running.length;
-  const toMs = fromMs + (steps - 1) * stepMs + (moment.isPast ? stepMs : currentMs);
+  const toMs = fromMs + (steps - 1) * stepMs + (snapshot.isPast ? stepMs : currentMs);
   return { history: { series, fromMs, stepMs, steps, toMs }, problem };
 }
 
 /** The last 30 s of each queue and type, at the displayed time. */
-export function useRecent(): Pick<StatisticsJson, "queues" | "types"> {
-  const { data } = useResponse<StatisticsJson>("statistics?window=30s&current=true", RECENT);
+export function useRecentStatistics(): Pick<StatisticsJson, "queues" | "types"> {
+  const { data } = useResponse<StatisticsJson>(
+    "statistics?window=30s&current=true",
+    RECENT_OPTIONS,
+  );
   return data ?? { queues: {}, types: {} };
 }
 
 /** The latest non-null value. */
-export function newest(values: Values | undefined): number | null {
+export function latestValue(values: Values | undefined): number | null {
   return values?.findLast((value) => value !== null) ?? null;
 }

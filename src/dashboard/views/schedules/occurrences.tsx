@@ -4,7 +4,7 @@ import { reasonOf } from "../../state/calls.js";
 import { occurrenceAfter, type Timing } from "../../../queue/schedules/timing.js";
 import { scheduleWarnings } from "../../../contract/input/cron-dialects.js";
 
-const SHOWN = 5;
+const MAX_SHOWN = 5;
 
 export interface Preview {
   readonly timing: Timing;
@@ -27,7 +27,7 @@ export function Occurrences({ preview, nowMs }: OccurrencesProps) {
   } catch (error) {
     return <p role="alert">{reasonOf(error)}</p>;
   }
-  const { times, warnings, inZone } = upcoming;
+  const { times, warnings, dateFormat } = upcoming;
   if (times.length === 0) return <p>No runs are left.</p>;
   return (
     <>
@@ -40,7 +40,7 @@ export function Occurrences({ preview, nowMs }: OccurrencesProps) {
         {times.map((atMs) => (
           <li key={atMs}>
             <time class="figure" dateTime={new Date(atMs).toISOString()}>
-              {inZone.format(atMs)}
+              {dateFormat.format(atMs)}
             </time>
             <span class="aside">in {formatDuration(atMs - nowMs)}</span>
           </li>
@@ -53,21 +53,21 @@ export function Occurrences({ preview, nowMs }: OccurrencesProps) {
 interface Upcoming {
   readonly times: readonly number[];
   readonly warnings: readonly string[];
-  readonly inZone: Intl.DateTimeFormat;
+  readonly dateFormat: Intl.DateTimeFormat;
 }
 
 function upcomingOf({ timing, remaining, fromMs }: Preview): Upcoming {
   const times: number[] = [];
-  while (times.length < Math.min(SHOWN, remaining ?? SHOWN)) {
+  while (times.length < Math.min(MAX_SHOWN, remaining ?? MAX_SHOWN)) {
     const atMs = occurrenceAfter(timing, times.at(-1) ?? fromMs - 1);
     if (atMs === undefined) break;
     times.push(atMs);
   }
   const { cron, timezone } = timing;
-  return { times, warnings: scheduleWarnings(cron, timezone), inZone: formatIn(timezone) };
+  return { times, warnings: scheduleWarnings(cron, timezone), dateFormat: dateFormatFor(timezone) };
 }
 
-export function formatIn(timeZone: string): Intl.DateTimeFormat {
+export function dateFormatFor(timeZone: string): Intl.DateTimeFormat {
   return new Intl.DateTimeFormat("en-GB", {
     timeZone,
     weekday: "short",

@@ -2,36 +2,36 @@
 import { useSignal } from "@preact/signals";
 import type { ScheduleJson } from "../../../contract/resources/schedule.js";
 import { exactDuration } from "../../../contract/input/duration.js";
-import type { Moment } from "../../state/history.js";
+import type { Snapshot } from "../../state/history.js";
 import { Age } from "../../pieces/age.js";
-import { confirmed, doAndTell } from "../../pieces/confirm.js";
+import { requestConfirmation, runAndNotify } from "../../pieces/confirm.js";
 import { Fact, Facts } from "../../pieces/facts.js";
 import { formatNumber } from "../../pieces/figure.js";
-import { useInSight } from "../../pieces/in-sight.js";
+import { useScrollIntoView } from "../../pieces/in-sight.js";
 import { goTo, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
-import { formatIn, Occurrences } from "./occurrences.js";
+import { dateFormatFor, Occurrences } from "./occurrences.js";
 import { deleteSchedule, queueOf, runNow, setPaused, withoutNulls } from "./schedule.js";
 import { previewOf } from "./timing-fields.js";
 import { ScheduleForm } from "./schedule-form.js";
 
-export interface OneScheduleProps {
+export interface ScheduleDetailsProps {
   readonly schedule: ScheduleJson;
-  readonly moment: Moment;
+  readonly snapshot: Snapshot;
 }
 
-export function OneSchedule({ schedule, moment }: OneScheduleProps) {
-  const isChanging = useSignal(false);
-  const inSight = useInSight(schedule.name);
+export function ScheduleDetails({ schedule, snapshot }: ScheduleDetailsProps) {
+  const isEditing = useSignal(false);
+  const sectionRef = useScrollIntoView(schedule.name);
   const { name, finished, owner, paused, misfire, lastTaskId, task } = schedule;
   const { pausedByOperator, skipped, lastSkippedAt } = schedule;
-  const canAct = canDo(moment, "operate", queueOf(schedule));
-  if (canAct && isChanging.value) {
-    const end = (): void => void (isChanging.value = false);
-    return <ScheduleForm schedule={schedule} nowMs={moment.nowMs} onEnd={end} />;
+  const canAct = canDo(snapshot, "operate", queueOf(schedule));
+  if (canAct && isEditing.value) {
+    const stopEditing = (): void => void (isEditing.value = false);
+    return <ScheduleForm schedule={schedule} nowMs={snapshot.nowMs} onClose={stopEditing} />;
   }
   return (
-    <section aria-labelledby="schedule" ref={inSight}>
+    <section aria-labelledby="schedule" ref={sectionRef}>
       <div class="heading">
         <h2 id="schedule">{name}</h2>
         {canAct ? (
@@ -42,7 +42,7 @@ export function OneSchedule({ schedule, moment }: OneScheduleProps) {
             <button type="button" onClick={() => void pauseOrResume(schedule)}>
               {paused ? "Resume" : "Pause"}
             </button>
-            <button type="button" onClick={() => (isChanging.value = true)}>
+            <button type="button" onClick={() => (isEditing.value = true)}>
               Change
             </button>
             <button type="button" class="danger" onClick={() => void remove(schedule)}>
@@ -55,8 +55,8 @@ export function OneSchedule({ schedule, moment }: OneScheduleProps) {
         <section>
           <h3>{finished ? "Finished" : paused ? "Next runs, if resumed" : "Next runs"}</h3>
           <Occurrences
-            preview={() => previewOf(schedule, schedule, moment.nowMs)}
-            nowMs={moment.nowMs}
+            preview={() => previewOf(schedule, schedule, snapshot.nowMs)}
+            nowMs={snapshot.nowMs}
           />
           <Facts>
             <TimingFacts schedule={schedule} />
@@ -75,7 +75,7 @@ export function OneSchedule({ schedule, moment }: OneScheduleProps) {
             {lastSkippedAt === null ? null : (
               <Fact name="Skipped">
                 {formatNumber(skipped)} while the unique key was held, most recently{" "}
-                <Age atMs={Date.parse(lastSkippedAt)} nowMs={moment.nowMs} ago />
+                <Age atMs={Date.parse(lastSkippedAt)} nowMs={snapshot.nowMs} ago />
               </Fact>
             )}
           </Facts>
@@ -89,10 +89,10 @@ export function OneSchedule({ schedule, moment }: OneScheduleProps) {
   );
 }
 
-function TimingFacts({ schedule }: Pick<OneScheduleProps, "schedule">) {
+function TimingFacts({ schedule }: Pick<ScheduleDetailsProps, "schedule">) {
   const { cron, everyMs, timezone, startAt, endAt, limit, remaining } = schedule;
-  const shown = (date: string): string =>
-    `${formatIn(timezone).format(Date.parse(date))} ${timezone}`;
+  const formatDate = (date: string): string =>
+    `${dateFormatFor(timezone).format(Date.parse(date))} ${timezone}`;
   return (
     <>
       {everyMs === null ? (
@@ -104,8 +104,8 @@ function TimingFacts({ schedule }: Pick<OneScheduleProps, "schedule">) {
           {exactDuration(everyMs)}, shown in {timezone}
         </Fact>
       )}
-      {startAt === null ? null : <Fact name="Start">{shown(startAt)}</Fact>}
-      {endAt === null ? null : <Fact name="End">{shown(endAt)}</Fact>}
+      {startAt === null ? null : <Fact name="Start">{formatDate(startAt)}</Fact>}
+      {endAt === null ? null : <Fact name="End">{formatDate(endAt)}</Fact>}
       {limit === null ? null : (
         <Fact name="Limit">
           {formatNumber(remaining ?? 0)} of {formatNumber(limit)} runs left
@@ -116,7 +116,7 @@ function TimingFacts({ schedule }: Pick<OneScheduleProps, "schedule">) {
 }
 
 async function run(schedule: ScheduleJson): Promise<void> {
-  await doAndTell(runNow(schedule.name), ({ id, uniqueKey }) => {
+  await runAndNotify(runNow(schedule.name), ({ id, uniqueKey }) => {
     goTo("tasks", id);
     return uniqueKey === null
       ? `${schedule.name} was run once. Its schedule is unchanged.`
@@ -125,19 +125,19 @@ async function run(schedule: ScheduleJson): Promise<void> {
 }
 
 async function pauseOrResume({ name, paused }: ScheduleJson): Promise<void> {
-  await doAndTell(setPaused(name, !paused), () =>
+  await runAndNotify(setPaused(name, !paused), () =>
     paused ? `Resumed ${name}.` : `${name} is paused: it submits nothing until it is resumed.`,
   );
 }
 
 async function remove({ name }: ScheduleJson): Promise<void> {
-  const isSure = await confirmed({
+  const isConfirmed = await requestConfirmation({
     title: `Delete ${name}?`,
     consequence: "It stops submitting tasks. Existing tasks are not affected.",
     action: `Delete ${name}`,
   });
-  if (!isSure) return;
-  await doAndTell(deleteSchedule(name), () => {
+  if (!isConfirmed) return;
+  await runAndNotify(deleteSchedule(name), () => {
     goTo("schedules");
     return `${name} is deleted.`;
   });

@@ -3,8 +3,8 @@ import { type Signal, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import type { ScheduleJson } from "../../../contract/resources/schedule.js";
 import { call, reasonOf } from "../../state/calls.js";
-import { tell } from "../../pieces/confirm.js";
-import { askAgain } from "../../state/responses.js";
+import { showNotice } from "../../pieces/confirm.js";
+import { refetchAll } from "../../state/responses.js";
 import { Occurrences } from "./occurrences.js";
 import { putSchedule, type Template, withoutNulls } from "./schedule.js";
 import {
@@ -21,12 +21,12 @@ export interface ScheduleFormProps {
   readonly schedule?: ScheduleJson;
   readonly nowMs: number;
   /** Called with the saved name, or null if cancelled. */
-  readonly onEnd: (name: string | null) => void;
+  readonly onClose: (name: string | null) => void;
 }
 
-const TEMPLATE: Template = { type: "process", data: "report" };
+const EXAMPLE_TEMPLATE: Template = { type: "process", data: "report" };
 
-export function ScheduleForm({ schedule, nowMs, onEnd }: ScheduleFormProps) {
+export function ScheduleForm({ schedule, nowMs, onClose }: ScheduleFormProps) {
   const text = useSignal(timingText(schedule));
   const misfire = useSignal(schedule?.misfire ?? "once");
   const timing = (): TimingSettings => timingSettings(text.value, schedule);
@@ -36,16 +36,16 @@ export function ScheduleForm({ schedule, nowMs, onEnd }: ScheduleFormProps) {
     const fields = new FormData(event.currentTarget as HTMLFormElement);
     const name = schedule?.name ?? textOf(fields, "name");
     try {
-      if (schedule === undefined) await rejectTaken(name);
+      if (schedule === undefined) await requireUnusedName(name);
       await putSchedule(name, {
         ...timing(),
         task: templateFrom(textOf(fields, "task")),
         paused: schedule?.paused || undefined,
         misfire: misfire.value,
       });
-      tell(`${name} is saved.`);
-      askAgain();
-      onEnd(name);
+      showNotice(`${name} is saved.`);
+      refetchAll();
+      onClose(name);
     } catch (error) {
       problem.value = reasonOf(error);
     }
@@ -69,7 +69,11 @@ export function ScheduleForm({ schedule, nowMs, onEnd }: ScheduleFormProps) {
               name="task"
               rows={9}
               spellcheck={false}
-              defaultValue={JSON.stringify(withoutNulls(schedule?.task ?? TEMPLATE), null, 2)}
+              defaultValue={JSON.stringify(
+                withoutNulls(schedule?.task ?? EXAMPLE_TEMPLATE),
+                null,
+                2,
+              )}
             />
           </label>
         </div>
@@ -81,7 +85,7 @@ export function ScheduleForm({ schedule, nowMs, onEnd }: ScheduleFormProps) {
       {problem.value === null ? null : <p role="alert">{problem.value}</p>}
       <div class="buttons">
         <button type="submit">Save</button>
-        <button type="button" class="quiet" onClick={() => onEnd(null)}>
+        <button type="button" class="quiet" onClick={() => onClose(null)}>
           Go back
         </button>
       </div>
@@ -165,7 +169,7 @@ function textOf(fields: FormData, name: string): string {
 }
 
 /** @throws Error if a new schedule would overwrite an existing one */
-async function rejectTaken(name: string): Promise<void> {
+async function requireUnusedName(name: string): Promise<void> {
   const path = `schedules/${encodeURIComponent(name)}`;
   const isTaken = await call("GET", path).then(
     () => true,

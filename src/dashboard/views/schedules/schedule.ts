@@ -48,6 +48,6 @@ export function runNow(name: string): Promise<TaskJson> {
 
 /** Removes unset options. `data` is kept, because null is valid data. */
 export function withoutNulls(task: Template): Readonly<Record<string, unknown>> {
-  const set = Object.entries(task).filter(([name, value]) => name === "data" || value !== null);
-  return Object.fromEntries(set);
+  const entries = Object.entries(task).filter(([name, value]) => name === "data" || value !== null);
+  return Object.fromEntries(entries);
 }

@@ -2,7 +2,7 @@
 import type { SchedulePage } from "../../../contract/resources/responses.js";
 import type { ScheduleJson } from "../../../contract/resources/schedule.js";
 import { exactDuration } from "../../../contract/input/duration.js";
-import type { Moment } from "../../state/history.js";
+import type { Snapshot } from "../../state/history.js";
 import { Age, formatDuration } from "../../pieces/age.js";
 import { curl, Empty } from "../../pieces/empty.js";
 import { Figure, formatNumber } from "../../pieces/figure.js";
@@ -11,19 +11,19 @@ import { type Column, Table } from "../../pieces/table.js";
 import { useResponse } from "../../state/responses.js";
 import { currentRoute, goTo, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
-import { OneSchedule } from "./one-schedule.js";
+import { ScheduleDetails } from "./one-schedule.js";
 import { ScheduleForm } from "./schedule-form.js";
 import "./schedules.css";
 
 /** The gateway's maximum page size. */
-const MOST = 1_000;
+const MAX_PAGE_SIZE = 1_000;
 
-export function Schedules({ moment }: { readonly moment: Moment }) {
-  const { data, problem } = useResponse<SchedulePage>(`schedules?limit=${MOST}`);
+export function Schedules({ snapshot }: { readonly snapshot: Snapshot }) {
+  const { data, problem } = useResponse<SchedulePage>(`schedules?limit=${MAX_PAGE_SIZE}`);
   const { id, params } = currentRoute();
-  const canAct = canDo(moment, "operate");
+  const canAct = canDo(snapshot, "operate");
   const isNew = canAct && params["new"] === "yes";
-  const chosen = data?.schedules.find(({ name }) => name === id);
+  const selected = data?.schedules.find(({ name }) => name === id);
   return (
     <section class="view schedules">
       <div class="heading">
@@ -36,7 +36,7 @@ export function Schedules({ moment }: { readonly moment: Moment }) {
       {data === undefined ? null : (
         <Table
           label="Schedules"
-          columns={columnsAt(moment.nowMs)}
+          columns={columnsAt(snapshot.nowMs)}
           rows={data.schedules}
           keyOf={({ name }) => name}
           onOpen={({ name }) => goTo("schedules", name)}
@@ -48,11 +48,11 @@ export function Schedules({ moment }: { readonly moment: Moment }) {
         />
       )}
       {(data?.nextCursor ?? null) === null ? null : (
-        <p>These are the first {formatNumber(MOST)} schedules by name.</p>
+        <p>These are the first {formatNumber(MAX_PAGE_SIZE)} schedules by name.</p>
       )}
-      {isNew ? <ScheduleForm nowMs={moment.nowMs} onEnd={goToSchedule} /> : null}
-      {chosen === undefined || isNew ? null : (
-        <OneSchedule key={chosen.name} schedule={chosen} moment={moment} />
+      {isNew ? <ScheduleForm nowMs={snapshot.nowMs} onClose={goToSchedule} /> : null}
+      {selected === undefined || isNew ? null : (
+        <ScheduleDetails key={selected.name} schedule={selected} snapshot={snapshot} />
       )}
     </section>
   );
@@ -81,8 +81,13 @@ function columnsAt(nowMs: number): readonly Column<ScheduleJson>[] {
       cell: ({ cron, everyMs }) =>
         everyMs === null ? <code>{cron}</code> : `every ${exactDuration(everyMs)}`,
     },
-    { title: "Time zone", width: "16ch", isExtra: true, cell: ({ timezone }) => timezone },
-    { title: "Type", width: "minmax(8ch, 16ch)", isExtra: true, cell: ({ task }) => task.type },
+    { title: "Time zone", width: "16ch", isHiddenOnPhone: true, cell: ({ timezone }) => timezone },
+    {
+      title: "Type",
+      width: "minmax(8ch, 16ch)",
+      isHiddenOnPhone: true,
+      cell: ({ task }) => task.type,
+    },
     {
       title: "Next in",
       width: "8ch",
@@ -97,7 +102,7 @@ function columnsAt(nowMs: number): readonly Column<ScheduleJson>[] {
       title: "Last run",
       width: "12ch",
       align: "end",
-      isExtra: true,
+      isHiddenOnPhone: true,
       cell: ({ lastTaskAt }) =>
         lastTaskAt === null ? "–" : <Age atMs={Date.parse(lastTaskAt)} nowMs={nowMs} ago />,
     },
@@ -105,14 +110,14 @@ function columnsAt(nowMs: number): readonly Column<ScheduleJson>[] {
       title: "Submitted",
       width: "9ch",
       align: "end",
-      isExtra: true,
+      isHiddenOnPhone: true,
       cell: ({ fired, skipped }) => <Figure value={fired - skipped} />,
     },
     {
       title: "Skipped",
       width: "8ch",
       align: "end",
-      isExtra: true,
+      isHiddenOnPhone: true,
       cell: ({ skipped }) => <Figure value={skipped} />,
     },
   ];

@@ -62,13 +62,13 @@ export function previewOf(
   const startAtMs = msOf(startAt);
   const pendingAt = stored?.everyMs === everyMs ? stored.nextAt : null;
   const originMs = startAtMs ?? msOf(pendingAt) ?? msOf(stored?.lastFiredAt) ?? nowMs;
-  const used = stored?.startAt === startAt ? (stored.limit ?? 0) - (stored.remaining ?? 0) : 0;
+  const usedRuns = stored?.startAt === startAt ? (stored.limit ?? 0) - (stored.remaining ?? 0) : 0;
   return {
     timing: {
       cron: cron === null ? "" : cronToStore(cron, stored?.cron ?? undefined),
       ...{ everyMs: everyMs ?? undefined, timezone, startAtMs, endAtMs: msOf(endAt), originMs },
     },
-    remaining: limit === null ? null : Math.max(0, limit - used),
+    remaining: limit === null ? null : Math.max(0, limit - usedRuns),
     fromMs: stored === undefined ? nowMs : nowMs + 1,
   };
 }

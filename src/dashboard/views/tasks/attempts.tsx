@@ -7,7 +7,7 @@ import { sentence } from "./story.js";
 import { Figure } from "../../pieces/figure.js";
 import { hrefOf } from "../../state/route.js";
 import { processOf } from "../workers/external.js";
-import { Part } from "./part.js";
+import { Section } from "./part.js";
 
 export interface AttemptsProps {
   readonly task: TaskJson;
@@ -19,7 +19,7 @@ export function Attempts({ task: { history }, why, workers }: AttemptsProps) {
   const attempts = why?.attempts.toReversed() ?? [];
   if (attempts.length === 0) return null;
   return (
-    <Part title="Attempts">
+    <Section title="Attempts">
       <ol class="attempts">
         {attempts.map((one, at) => (
           <Attempt
@@ -31,7 +31,7 @@ export function Attempts({ task: { history }, why, workers }: AttemptsProps) {
           />
         ))}
       </ol>
-    </Part>
+    </Section>
   );
 }
 

@@ -5,25 +5,25 @@ import { Copyable } from "../../pieces/copyable.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
-import { Part } from "./part.js";
+import { Section } from "./part.js";
 
 /** Levels expanded automatically. Each task in the tree costs a gateway call. */
 const OPEN_LEVELS = 3;
-const SHOWN = 10;
-const SELDOM = { pauseMs: 3_000 };
+const PAGE_SIZE = 10;
+const SLOW_REFRESH = { minIntervalMs: 3_000 };
 
 export function Dependencies({ task }: { readonly task: TaskJson }) {
   const { after, onDependencyFailure, waitsFor } = task;
   if (after.length === 0) {
     return waitsFor.length === 0 ? null : (
-      <Part title="Runs after">
+      <Section title="Runs after">
         <Branch ids={waitsFor} level={1} />
         <p class="aside">That task has the same debounce key and has already started.</p>
-      </Part>
+      </Section>
     );
   }
   return (
-    <Part title="Runs after">
+    <Section title="Runs after">
       <Branch ids={after} level={1} />
       {waitsFor.length === 0 ? null : (
         <p class="aside">
@@ -32,7 +32,7 @@ export function Dependencies({ task }: { readonly task: TaskJson }) {
             : "It is cancelled if one of them fails."}
         </p>
       )}
-    </Part>
+    </Section>
   );
 }
 
@@ -43,17 +43,17 @@ interface BranchProps {
 }
 
 function Branch({ ids, level }: BranchProps) {
-  const shown = useSignal(level <= OPEN_LEVELS ? SHOWN : 0);
-  const rest = ids.length - shown.value;
+  const shownCount = useSignal(level <= OPEN_LEVELS ? PAGE_SIZE : 0);
+  const hiddenCount = ids.length - shownCount.value;
   return (
     <ul class="branch">
-      {ids.slice(0, shown.value).map((id) => (
+      {ids.slice(0, shownCount.value).map((id) => (
         <Dependency key={id} id={id} level={level} />
       ))}
-      {rest > 0 ? (
+      {hiddenCount > 0 ? (
         <li>
-          <button type="button" class="quiet" onClick={() => (shown.value += SHOWN)}>
-            {rest} more
+          <button type="button" class="quiet" onClick={() => (shownCount.value += PAGE_SIZE)}>
+            {hiddenCount} more
           </button>
         </li>
       ) : null}
@@ -62,7 +62,7 @@ function Branch({ ids, level }: BranchProps) {
 }
 
 function Dependency({ id, level }: { readonly id: string; readonly level: number }) {
-  const { data: task, problem } = useResponse<TaskJson>(`tasks/${id}`, SELDOM);
+  const { data: task, problem } = useResponse<TaskJson>(`tasks/${id}`, SLOW_REFRESH);
   if (task === undefined) {
     return (
       <li>

@@ -16,7 +16,7 @@ import { useTypes } from "./types.js";
 
 const STATES = ["scheduled", "pending", "running", "completed", "dead", "cancelled"] as const;
 /** The queues offered in the dropdown. Any other can be set in the URL. */
-const QUEUES = "queues?limit=200";
+const QUEUES_PATH = "queues?limit=200";
 
 const KEY_TITLES = {
   concurrencyKey: "Concurrency key",
@@ -27,12 +27,12 @@ const KEY_TITLES = {
 const KEY_NAMES = Object.keys(KEY_TITLES) as readonly (keyof typeof KEY_TITLES)[];
 
 export function Filters({ frame }: { readonly frame: Frame }) {
-  const filter = chosenFilter();
+  const filter = currentFilter();
   const types = useTypes();
   const errorField = useTypedText(filter.error ?? "");
   const external = externalWorkersOf(frame);
-  const queues = useResponse<QueuePage>(QUEUES, {
-    pauseMs: 10_000,
+  const queues = useResponse<QueuePage>(QUEUES_PATH, {
+    minIntervalMs: 10_000,
   }).data;
   // Collapsed by default, because on a phone the filters would push the list off the screen.
   const isOpen = useSignal(
@@ -40,7 +40,7 @@ export function Filters({ frame }: { readonly frame: Frame }) {
   );
   return (
     <form class="filters" aria-label="Filters" onSubmit={(event) => event.preventDefault()}>
-      <States frame={frame} />
+      <StateFilter frame={frame} />
       <button
         type="button"
         class="quiet more-filters"
@@ -50,9 +50,13 @@ export function Filters({ frame }: { readonly frame: Frame }) {
         {isOpen.value ? "Fewer filters" : "More filters"}
       </button>
       <div class="choices" data-open={isOpen.value}>
-        <Choice name="queue" title="Queue" options={queues?.queues.map(({ name }) => name) ?? []} />
-        <Choice name="type" title="Type" options={types} />
-        <Choice
+        <SelectFilter
+          name="queue"
+          title="Queue"
+          options={queues?.queues.map(({ name }) => name) ?? []}
+        />
+        <SelectFilter name="type" title="Type" options={types} />
+        <SelectFilter
           name="worker"
           title="Worker"
           options={[...frame.nodes, ...external].map(({ id }) => id)}
@@ -65,13 +69,13 @@ export function Filters({ frame }: { readonly frame: Frame }) {
             type="search"
             maxLength={200}
             ref={errorField}
-            onChange={({ currentTarget }) => choose("error", currentTarget.value)}
+            onChange={({ currentTarget }) => setFilter("error", currentTarget.value)}
           />
         </label>
         <label>
           Order
           <select
-            value={chosenOrder()}
+            value={currentOrder()}
             onChange={({ currentTarget: { value } }) =>
               setParams({ order: value === "newest" ? null : value })
             }
@@ -84,13 +88,13 @@ export function Filters({ frame }: { readonly frame: Frame }) {
           <KeyFilter key={name} name={name} />
         ))}
       </div>
-      <TextFound />
+      <FilterChips />
     </form>
   );
 }
 
 function KeyFilter({ name }: { readonly name: keyof typeof KEY_TITLES }) {
-  const field = useTypedText(chosenFilter()[name] ?? "");
+  const field = useTypedText(currentFilter()[name] ?? "");
   return (
     <label>
       {KEY_TITLES[name]}
@@ -99,20 +103,20 @@ function KeyFilter({ name }: { readonly name: keyof typeof KEY_TITLES }) {
         size={12}
         maxLength={256}
         ref={field}
-        onChange={({ currentTarget }) => choose(name, currentTarget.value)}
+        onChange={({ currentTarget }) => setFilter(name, currentTarget.value)}
       />
     </label>
   );
 }
 
 /** Toggle buttons for the states, with their task counts. Several can be selected. */
-function States({ frame: { counts } }: { readonly frame: Frame }) {
-  const chosen = chosenFilter().status?.split(",") ?? [];
+function StateFilter({ frame: { counts } }: { readonly frame: Frame }) {
+  const selected = currentFilter().status?.split(",") ?? [];
   const toggle = (state: string): void => {
-    const next = chosen.includes(state)
-      ? chosen.filter((one) => one !== state)
-      : [...chosen, state];
-    choose("status", next.join(","));
+    const next = selected.includes(state)
+      ? selected.filter((one) => one !== state)
+      : [...selected, state];
+    setFilter("status", next.join(","));
   };
   return (
     <div class="state-filter" role="group" aria-label="State">
@@ -120,7 +124,7 @@ function States({ frame: { counts } }: { readonly frame: Frame }) {
         <button
           key={state}
           type="button"
-          aria-pressed={chosen.includes(state)}
+          aria-pressed={selected.includes(state)}
           onClick={() => toggle(state)}
         >
           <StateMark state={state} />
@@ -131,7 +135,7 @@ function States({ frame: { counts } }: { readonly frame: Frame }) {
   );
 }
 
-interface ChoiceProps {
+interface SelectFilterProps {
   readonly name: "queue" | "type" | "worker";
   readonly title: string;
   readonly options: readonly string[];
@@ -139,16 +143,20 @@ interface ChoiceProps {
   readonly notes?: ReadonlyMap<string, string>;
 }
 
-function Choice({ name, title, options, notes }: ChoiceProps) {
-  const chosen = chosenFilter()[name] ?? "";
+function SelectFilter({ name, title, options, notes }: SelectFilterProps) {
+  const selected = currentFilter()[name] ?? "";
   // The URL may name an option that no longer exists, or a comma-separated list.
-  const all = chosen === "" || options.includes(chosen) ? options : [chosen, ...options];
+  const allOptions =
+    selected === "" || options.includes(selected) ? options : [selected, ...options];
   return (
     <label>
       {title}
-      <select value={chosen} onChange={({ currentTarget }) => choose(name, currentTarget.value)}>
+      <select
+        value={selected}
+        onChange={({ currentTarget }) => setFilter(name, currentTarget.value)}
+      >
         <option value="">any</option>
-        {all.map((option) => (
+        {allOptions.map((option) => (
           <option key={option} value={option}>
             {notes?.get(option) ? `${option} (${notes.get(option) ?? ""})` : option}
           </option>
@@ -159,8 +167,8 @@ function Choice({ name, title, options, notes }: ChoiceProps) {
 }
 
 /** Shows the filters that are set elsewhere: search text, parent and error group. */
-function TextFound() {
-  const { q, group, parent } = chosenFilter();
+function FilterChips() {
+  const { q, group, parent } = currentFilter();
   return (
     <>
       {q === undefined ? null : (
@@ -182,13 +190,13 @@ function TextFound() {
   );
 }
 
-function choose(name: string, value: string): void {
+function setFilter(name: string, value: string): void {
   setParams({ [name]: value.trim() === "" ? null : value.trim() });
 }
 
 // The filter parameters in the URL, which match those of `GET /tasks`.
 
-const NAMES = [
+const FILTER_NAMES = [
   "status",
   "type",
   "queue",
@@ -203,10 +211,10 @@ const NAMES = [
 ] as const;
 
 /** The filter in the URL. */
-export function chosenFilter(): TaskFilter {
+export function currentFilter(): TaskFilter {
   const { params } = currentRoute();
   return Object.fromEntries(
-    NAMES.flatMap((name) => {
+    FILTER_NAMES.flatMap((name) => {
       // Spaces are part of a key.
       const value = (name in KEY_TITLES ? params[name] : params[name]?.trim()) ?? "";
       return value === "" ? [] : [[name, value]];
@@ -216,12 +224,12 @@ export function chosenFilter(): TaskFilter {
 
 /** Parameters that clear every filter. */
 export const NO_FILTER: Readonly<Record<string, null>> = Object.fromEntries(
-  NAMES.map((name) => [name, null]),
+  FILTER_NAMES.map((name) => [name, null]),
 );
 
 export const isFiltered = (filter: TaskFilter): boolean => Object.keys(filter).length > 0;
 
-export function chosenOrder(): Order {
+export function currentOrder(): Order {
   return currentRoute().params["order"] === "oldest" ? "oldest" : "newest";
 }
 
@@ -234,7 +242,7 @@ const SPANS = [
 ] as const;
 
 function TimeFilter() {
-  const { from, to } = chosenFilter();
+  const { from, to } = currentFilter();
   const isSet = from !== undefined || to !== undefined;
   const choose = (value: string): void => {
     const ms = Number(value);

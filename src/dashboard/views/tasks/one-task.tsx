@@ -3,7 +3,7 @@ import { errorLines } from "../../../contract/error-text.js";
 import { debounceText, retentionText } from "../../../contract/option-text.js";
 import type { TaskJson, TaskLogJson } from "../../../contract/resources/task.js";
 import type { WhyJson } from "../../../contract/resources/why.js";
-import type { Moment } from "../../state/history.js";
+import type { Snapshot } from "../../state/history.js";
 import { formatClock, formatSpan } from "../../pieces/age.js";
 import { Copyable } from "../../pieces/copyable.js";
 import { Empty } from "../../pieces/empty.js";
@@ -14,22 +14,22 @@ import { hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { Attempts } from "./attempts.js";
 import { Dependencies } from "./dependencies.js";
-import { JsonText, Part } from "./part.js";
+import { JsonText, Section } from "./part.js";
 import { StepTimeline } from "./step-timeline.js";
-import { storyOf, Story, sentence } from "./story.js";
+import { historyOf, TaskHistory, sentence } from "./story.js";
 import { TaskActions } from "./task-actions.js";
 
-export interface OneTaskProps {
+export interface TaskDetailsProps {
   readonly id: string;
-  readonly moment: Moment;
+  readonly snapshot: Snapshot;
 }
 
-export function OneTask({ id, moment }: OneTaskProps) {
+export function TaskDetails({ id, snapshot }: TaskDetailsProps) {
   const path = `tasks/${encodeURIComponent(id)}`;
   const { data: task, problem } = useResponse<TaskJson>(path);
   const why = useResponse<WhyJson>(`${path}/why`);
-  if (task === undefined) return <NoTask id={id} problem={problem} isPast={moment.isPast} />;
-  const canAct = canDo(moment, "operate", task.queue);
+  if (task === undefined) return <MissingTask id={id} problem={problem} isPast={snapshot.isPast} />;
+  const canAct = canDo(snapshot, "operate", task.queue);
   return (
     <article class="view task">
       <div class="title-line">
@@ -44,30 +44,30 @@ export function OneTask({ id, moment }: OneTaskProps) {
         ))}
         {why.data === undefined && why.problem !== null ? <p>{why.problem}</p> : null}
       </div>
-      <StepTimeline task={task} nowMs={moment.nowMs} />
-      <Story chapters={storyOf(task, why.data, moment.nowMs)} />
+      <StepTimeline task={task} nowMs={snapshot.nowMs} />
+      <TaskHistory entries={historyOf(task, why.data, snapshot.nowMs)} />
       <div class="parts">
-        <Part title="Data">
+        <Section title="Data">
           <Payload task={task} value={task.data} />
-        </Part>
+        </Section>
         {task.progressData === undefined ? null : (
-          <Part title="Progress">
+          <Section title="Progress">
             <Payload task={task} value={task.progressData} />
-          </Part>
+          </Section>
         )}
         {task.status === "completed" ? (
-          <Part title="Result">
+          <Section title="Result">
             <Payload task={task} value={task.result} />
-          </Part>
+          </Section>
         ) : null}
         {task.error?.code === undefined && task.error?.causes === undefined ? null : (
-          <Part title="Error">
+          <Section title="Error">
             <pre class="json" tabIndex={0}>
               {errorLines(task.error).join("\n")}
             </pre>
-          </Part>
+          </Section>
         )}
-        <Attempts task={task} why={why.data} workers={moment.frame.workers ?? []} />
+        <Attempts task={task} why={why.data} workers={snapshot.frame.workers ?? []} />
         <TaskLog path={`${path}/logs`} />
         <Dependencies task={task} />
         <Settings task={task} traceId={why.data?.accepted?.traceId ?? null} />
@@ -81,13 +81,13 @@ function Payload({ task, value }: { readonly task: TaskJson; readonly value: unk
   return <p class="aside">Hidden: requires the operate role for this queue.</p>;
 }
 
-interface NoTaskProps {
+interface MissingTaskProps {
   readonly id: string;
   readonly problem: string | null;
   readonly isPast: boolean;
 }
 
-function NoTask({ id, problem, isPast }: NoTaskProps) {
+function MissingTask({ id, problem, isPast }: MissingTaskProps) {
   return (
     <section class="view">
       <h1>Task</h1>
@@ -111,10 +111,10 @@ function TaskLog({ path }: { readonly path: string }) {
   const lines = useResponse<TaskLogJson>(path).data?.lines ?? [];
   if (lines.length === 0) return null;
   return (
-    <Part title="Log">
+    <Section title="Log">
       <ol class="log" tabIndex={0}>
-        {lines.map(({ at, attempt, level, message, fields }, place) => (
-          <li key={place} data-level={level}>
+        {lines.map(({ at, attempt, level, message, fields }, index) => (
+          <li key={index} data-level={level}>
             <time dateTime={at}>{formatClock(Date.parse(at))}</time>
             <span class="aside">
               {attempt}/{level}
@@ -126,7 +126,7 @@ function TaskLog({ path }: { readonly path: string }) {
           </li>
         ))}
       </ol>
-    </Part>
+    </Section>
   );
 }
 
@@ -141,7 +141,7 @@ function Settings({ task, traceId }: SettingsProps) {
   const { queue, priority, maxAttempts, backoff, timeoutMs, requires, schedule, parent } = task;
   const retention = retentionText(task.retention);
   return (
-    <Part title="Submitted with">
+    <Section title="Submitted with">
       <Facts>
         <Fact name="Queue">
           <a href={hrefOf("queues", queue)}>{queue}</a>
@@ -172,7 +172,7 @@ function Settings({ task, traceId }: SettingsProps) {
         ))}
         <Key name="Trace" text={traceId} />
       </Facts>
-    </Part>
+    </Section>
   );
 }
 

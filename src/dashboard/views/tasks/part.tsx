@@ -3,12 +3,12 @@ import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { formatNumber } from "../../pieces/figure.js";
 
-export interface PartProps {
+export interface SectionProps {
   readonly title: string;
   readonly children: ComponentChildren;
 }
 
-export function Part({ title, children }: PartProps) {
+export function Section({ title, children }: SectionProps) {
   return (
     <section aria-label={title}>
       <h2>{title}</h2>
@@ -20,20 +20,20 @@ export function Part({ title, children }: PartProps) {
 // Shows a JSON value for reading and copying.
 
 /** Initial display limit, because data can have a million characters. */
-const FIRST_CHARS = 4_000;
+const PREVIEW_CHARS = 4_000;
 
 export function JsonText({ value }: { readonly value: unknown }) {
-  const isWhole = useSignal(false);
+  const isExpanded = useSignal(false);
   const text = JSON.stringify(value, null, 2);
-  const isCut = text.length > FIRST_CHARS && !isWhole.value;
+  const isTruncated = text.length > PREVIEW_CHARS && !isExpanded.value;
   return (
     <>
       {/* A scrollable region must be reachable by keyboard. */}
       <pre class="json" tabIndex={0}>
-        {isCut ? text.slice(0, FIRST_CHARS) : text}
+        {isTruncated ? text.slice(0, PREVIEW_CHARS) : text}
       </pre>
-      {isCut ? (
-        <button type="button" onClick={() => (isWhole.value = true)}>
+      {isTruncated ? (
+        <button type="button" onClick={() => (isExpanded.value = true)}>
           Show all {formatNumber(text.length)} characters
         </button>
       ) : null}

@@ -2,7 +2,7 @@
 import type { Signal } from "@preact/signals";
 import type { TaskJson, TaskStatusWord } from "../../../contract/resources/task.js";
 import type { TaskFilter } from "../../state/calls.js";
-import { changeMany, type ManyAction, manyProgress } from "../../pieces/change-many.js";
+import { runBulkAction, type BulkAction, bulkProgress } from "../../pieces/change-many.js";
 import { formatNumber } from "../../pieces/figure.js";
 
 /** Task IDs, or all tasks that match the filters, including those not loaded. */
@@ -11,16 +11,16 @@ export type Selection = ReadonlySet<string> | "all";
 const UNFINISHED: readonly TaskStatusWord[] = ["scheduled", "pending", "running", "failed"];
 
 const ACTIONS: readonly {
-  readonly action: ManyAction;
+  readonly action: BulkAction;
   readonly title: string;
   readonly descendants?: true;
   /** The statuses that the action applies to. */
-  readonly of: readonly TaskStatusWord[];
+  readonly appliesTo: readonly TaskStatusWord[];
 }[] = [
-  { action: "retry", title: "Retry", of: ["dead", "cancelled"] },
-  { action: "cancel", title: "Cancel", of: UNFINISHED },
-  { action: "cancel", title: "Cancel with descendants", descendants: true, of: UNFINISHED },
-  { action: "delete", title: "Delete", of: ["completed", "dead", "cancelled"] },
+  { action: "retry", title: "Retry", appliesTo: ["dead", "cancelled"] },
+  { action: "cancel", title: "Cancel", appliesTo: UNFINISHED },
+  { action: "cancel", title: "Cancel with descendants", descendants: true, appliesTo: UNFINISHED },
+  { action: "delete", title: "Delete", appliesTo: ["completed", "dead", "cancelled"] },
 ];
 
 export interface SelectionBarProps {
@@ -31,23 +31,23 @@ export interface SelectionBarProps {
 }
 
 export function SelectionBar({ selection, rows, filter, onChanged }: SelectionBarProps) {
-  const chosen = selection.value;
-  const progress = manyProgress.value;
+  const selected = selection.value;
+  const progress = bulkProgress.value;
   if (progress !== undefined) {
     return (
       <div class="selection" role="group" aria-label="In progress">
-        {progress.doing}: <span class="figure">{formatNumber(progress.count)}</span> so far
+        {progress.progressLabel}: <span class="figure">{formatNumber(progress.count)}</span> so far
         <button type="button" onClick={progress.stop}>
           Stop
         </button>
       </div>
     );
   }
-  const isNone = chosen !== "all" && chosen.size === 0;
-  const act = async (action: ManyAction, descendants?: true): Promise<void> => {
-    const count = await changeMany(
+  const isEmpty = selected !== "all" && selected.size === 0;
+  const runAction = async (action: BulkAction, descendants?: true): Promise<void> => {
+    const count = await runBulkAction(
       action,
-      chosen === "all" ? { filter } : { ids: chosen },
+      selected === "all" ? { filter } : { ids: selected },
       descendants,
     );
     if (count === 0) return;
@@ -56,16 +56,16 @@ export function SelectionBar({ selection, rows, filter, onChanged }: SelectionBa
   };
   return (
     <div class="selection" role="group" aria-label="Selected tasks">
-      {isNone ? null : (
+      {isEmpty ? null : (
         <>
-          <span>{chosen === "all" ? "All matching" : formatNumber(chosen.size)} selected</span>
-          {ACTIONS.filter(({ of }) => canBe(of, chosen, rows, filter)).map(
+          <span>{selected === "all" ? "All matching" : formatNumber(selected.size)} selected</span>
+          {ACTIONS.filter(({ appliesTo }) => mayHaveStatus(appliesTo, selected, rows, filter)).map(
             ({ action, title, descendants }) => (
               <button
                 key={title}
                 type="button"
                 class={action === "delete" ? "danger" : undefined}
-                onClick={() => void act(action, descendants)}
+                onClick={() => void runAction(action, descendants)}
               >
                 {title}…
               </button>
@@ -76,7 +76,7 @@ export function SelectionBar({ selection, rows, filter, onChanged }: SelectionBa
           </button>
         </>
       )}
-      {chosen === "all" ? null : (
+      {selected === "all" ? null : (
         <button type="button" class="quiet" onClick={() => (selection.value = "all")}>
           Select all matching
         </button>
@@ -86,17 +86,20 @@ export function SelectionBar({ selection, rows, filter, onChanged }: SelectionBa
 }
 
 /** Whether any selected task may be in one of these states. */
-function canBe(
+function mayHaveStatus(
   states: readonly TaskStatusWord[],
-  chosen: Selection,
+  selected: Selection,
   rows: readonly TaskJson[],
   filter: TaskFilter,
 ): boolean {
-  if (chosen !== "all") {
-    const among = rows.filter(({ id }) => chosen.has(id));
+  if (selected !== "all") {
+    const selectedRows = rows.filter(({ id }) => selected.has(id));
     // Selected tasks that have left the list may be in any state.
-    return among.length < chosen.size || among.some(({ status }) => states.includes(status));
+    return (
+      selectedRows.length < selected.size ||
+      selectedRows.some(({ status }) => states.includes(status))
+    );
   }
-  const asked = filter.status?.split(",") ?? [];
-  return asked.length === 0 || states.some((state) => asked.includes(state));
+  const filteredStatuses = filter.status?.split(",") ?? [];
+  return filteredStatuses.length === 0 || states.some((state) => filteredStatuses.includes(state));
 }

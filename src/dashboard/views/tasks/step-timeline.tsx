@@ -9,7 +9,7 @@ import { formatNumber } from "../../pieces/figure.js";
 import { StateMark, toneOf } from "../../pieces/state-mark.js";
 import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
-import { JsonText, Part } from "./part.js";
+import { JsonText, Section } from "./part.js";
 
 const MAX_CHILDREN = 20;
 const MAX_PREVIEW_CHARS = 80;
@@ -56,7 +56,7 @@ export function StepTimeline({ task, nowMs }: StepTimelineProps) {
   };
   const nextCursor = page?.nextCursor ?? null;
   return (
-    <Part title="Steps and children">
+    <Section title="Steps and children">
       <ol class="step-rows" tabIndex={0}>
         {rows.map((row) => (
           <TimelineRow key={row.key} row={row} axis={axis} />
@@ -75,7 +75,7 @@ export function StepTimeline({ task, nowMs }: StepTimelineProps) {
         )}
         <ChildCounts task={task} shown={childPage?.tasks.length ?? 0} />
       </div>
-    </Part>
+    </Section>
   );
 }
 
@@ -126,7 +126,7 @@ function stepRow(step: StepJson, task: TaskJson, nowMs: number): Row {
   const { name, kind, wakeAt } = step;
   // A wait stays open in the record if its task finishes first.
   const status = step.status === "waiting" && task.finishedAt !== null ? "abandoned" : step.status;
-  const wakes = kind === "sleep" ? "wakes" : "times out";
+  const wakeVerb = kind === "sleep" ? "wakes" : "times out";
   return {
     key: `${kind} ${name}`,
     name,
@@ -136,7 +136,7 @@ function stepRow(step: StepJson, task: TaskJson, nowMs: number): Row {
     endMs: parseTime(step.finishedAt ?? task.finishedAt),
     detail:
       status === "waiting" && wakeAt !== null ? (
-        `${wakes} in ${formatSpan(Date.parse(wakeAt) - nowMs)}`
+        `${wakeVerb} in ${formatSpan(Date.parse(wakeAt) - nowMs)}`
       ) : (
         <Value task={task} value={step.value} />
       ),

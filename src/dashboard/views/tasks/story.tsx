@@ -6,14 +6,14 @@ import { formatSpan, formatClock } from "../../pieces/age.js";
 import { formatNumber } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 
-export interface Chapter {
+export interface HistoryEntry {
   /** A `StateMark` state. Null if the entry has none. */
   readonly state: string | null;
   readonly title: string;
   /** Start time, in ms since the epoch. */
   readonly atMs: number;
   /** The preceding wait, such as "waited 1.2 s". Null if there was none. */
-  readonly before: string | null;
+  readonly precedingWait: string | null;
   readonly lines: readonly string[];
 }
 
@@ -28,33 +28,37 @@ const STATE_OF_OUTCOME: Readonly<Record<string, string>> = {
 
 /** Shorter waits are not shown. */
 const MIN_WAIT_MS = 1;
-const MAX_LINE = 160;
+const MAX_LINE_LENGTH = 160;
 
 /** @param why undefined until loaded */
-export function storyOf(
+export function historyOf(
   task: TaskJson,
   why: WhyJson | undefined,
   nowMs: number,
-): readonly Chapter[] {
-  const chapters = [accepted(task, why)];
-  let freeSinceMs = Date.parse(task.createdAt);
-  for (const ended of task.history) {
-    const known = why?.attempts.find(({ fence }) => fence === ended.fence);
-    const startMs = Date.parse(ended.startedAt ?? ended.finishedAt ?? task.createdAt);
-    chapters.push(attempt(ended, known, { startMs, waitedMs: startMs - freeSinceMs }));
-    freeSinceMs = Date.parse(ended.finishedAt ?? task.createdAt);
+): readonly HistoryEntry[] {
+  const entries = [acceptanceEntry(task, why)];
+  let waitingSinceMs = Date.parse(task.createdAt);
+  for (const finishedAttempt of task.history) {
+    const explanation = why?.attempts.find(({ fence }) => fence === finishedAttempt.fence);
+    const startMs = Date.parse(
+      finishedAttempt.startedAt ?? finishedAttempt.finishedAt ?? task.createdAt,
+    );
+    entries.push(
+      attempt(finishedAttempt, explanation, { startMs, waitedMs: startMs - waitingSinceMs }),
+    );
+    waitingSinceMs = Date.parse(finishedAttempt.finishedAt ?? task.createdAt);
   }
-  return [...chapters, lastOf(task, why, { freeSinceMs, nowMs })];
+  return [...entries, finalEntry(task, why, { waitingSinceMs, nowMs })];
 }
 
-function accepted({ createdAt }: TaskJson, why: WhyJson | undefined): Chapter {
+function acceptanceEntry({ createdAt }: TaskJson, why: WhyJson | undefined): HistoryEntry {
   const entry = why?.accepted ?? null;
   return {
     state: null,
     title: "Accepted",
     atMs: Date.parse(createdAt),
-    before: null,
-    lines: entry === null ? [] : [entryText(entry), "stored on a majority of the nodes"],
+    precedingWait: null,
+    lines: entry === null ? [] : [logPositionText(entry), "stored on a majority of the nodes"],
   };
 }
 
@@ -62,29 +66,29 @@ function attempt(
   { attempt: number, workerId, fence, outcome, startedAt, finishedAt, error }: AttemptJson,
   why: WhyJson["attempts"][number] | undefined,
   { startMs, waitedMs }: { readonly startMs: number; readonly waitedMs: number },
-): Chapter {
+): HistoryEntry {
   const ranMs = Date.parse(finishedAt ?? "") - Date.parse(startedAt ?? "");
-  const words = outcome.replaceAll("_", " ");
-  const after = Number.isNaN(ranMs) ? "" : ` after ${formatSpan(ranMs)}`;
+  const outcomeText = outcome.replaceAll("_", " ");
+  const durationSuffix = Number.isNaN(ranMs) ? "" : ` after ${formatSpan(ranMs)}`;
   return {
     state: STATE_OF_OUTCOME[outcome] ?? "cancelled",
     title: `Attempt ${number} on ${workerId ?? "a worker"}`,
     atMs: startMs,
-    before: waitText(waitedMs),
+    precedingWait: waitText(waitedMs),
     lines: [
       fenceText(fence, why?.term),
-      `${words}${after}`,
+      `${outcomeText}${durationSuffix}`,
       ...firstLine(attemptErrorText({ outcome, error })),
     ],
   };
 }
 
 /** The task's outcome, or its current state. */
-function lastOf(
+function finalEntry(
   task: TaskJson,
   why: WhyJson | undefined,
-  { freeSinceMs, nowMs }: { readonly freeSinceMs: number; readonly nowMs: number },
-): Chapter {
+  { waitingSinceMs, nowMs }: { readonly waitingSinceMs: number; readonly nowMs: number },
+): HistoryEntry {
   const { status, startedAt, finishedAt } = task;
   const reason = why?.reasons[0];
   if (status === "running") {
@@ -95,7 +99,7 @@ function lastOf(
       state: status,
       title: `Attempt ${task.attempts} on ${task.workerId ?? "a worker"}`,
       atMs: startMs,
-      before: waitText(startMs - freeSinceMs),
+      precedingWait: waitText(startMs - waitingSinceMs),
       lines: [
         fenceText(task.fence, term),
         `running for ${formatSpan(nowMs - startMs)}`,
@@ -104,9 +108,9 @@ function lastOf(
     };
   }
   if (finishedAt === null) {
-    const lines = reason === undefined ? [] : [sentence(reason).slice(0, MAX_LINE)];
-    const title = `Waiting for ${formatSpan(nowMs - freeSinceMs)}`;
-    return { state: status, title, atMs: freeSinceMs, before: null, lines };
+    const lines = reason === undefined ? [] : [sentence(reason).slice(0, MAX_LINE_LENGTH)];
+    const title = `Waiting for ${formatSpan(nowMs - waitingSinceMs)}`;
+    return { state: status, title, atMs: waitingSinceMs, precedingWait: null, lines };
   }
   const endMs = Date.parse(finishedAt);
   const title = { completed: "Completed", dead: "Dead", cancelled: "Cancelled" }[status as string];
@@ -114,17 +118,26 @@ function lastOf(
     state: status,
     title: title ?? status,
     atMs: endMs,
-    before: waitText(endMs - freeSinceMs),
-    lines: [...entryOf(reason), `${formatSpan(endMs - Date.parse(task.createdAt))} in total`],
+    precedingWait: waitText(endMs - waitingSinceMs),
+    lines: [
+      ...logPositionLines(reason),
+      `${formatSpan(endMs - Date.parse(task.createdAt))} in total`,
+    ],
   };
 }
 
-function entryOf(reason: ReasonJson | undefined): readonly string[] {
+function logPositionLines(reason: ReasonJson | undefined): readonly string[] {
   const { index, term = null } = reason ?? {};
-  return index === undefined ? [] : [entryText({ index, term })];
+  return index === undefined ? [] : [logPositionText({ index, term })];
 }
 
-function entryText({ index, term }: { readonly index: number; readonly term: number | null }) {
+function logPositionText({
+  index,
+  term,
+}: {
+  readonly index: number;
+  readonly term: number | null;
+}) {
   return `${term === null ? "" : `term ${term}, `}index ${formatNumber(index)}`;
 }
 
@@ -139,17 +152,17 @@ function waitText(ms: number): string | null {
 
 function firstLine(error: string | null): readonly string[] {
   const [line = ""] = error?.split("\n", 1) ?? [];
-  return line === "" ? [] : [line.slice(0, MAX_LINE)];
+  return line === "" ? [] : [line.slice(0, MAX_LINE_LENGTH)];
 }
 
 // Renders the history from left to right, or from top to bottom on narrow screens.
 
-export function Story({ chapters }: { readonly chapters: readonly Chapter[] }) {
+export function TaskHistory({ entries }: { readonly entries: readonly HistoryEntry[] }) {
   return (
     <ol class="tale" aria-label="Task history">
-      {chapters.map(({ state, title, atMs, before, lines }, at) => (
+      {entries.map(({ state, title, atMs, precedingWait, lines }, at) => (
         <li key={at}>
-          <p class="before">{before}</p>
+          <p class="before">{precedingWait}</p>
           <h2>{state === null ? title : <StateMark state={state}>{title}</StateMark>}</h2>
           <time dateTime={new Date(atMs).toISOString()}>{formatClock(atMs)}</time>
           {lines.map((line) => (

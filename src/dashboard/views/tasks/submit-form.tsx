@@ -6,8 +6,8 @@ import { submissionWarnings } from "../../../contract/option-text.js";
 import type { TaskPage } from "../../../contract/resources/responses.js";
 import type { SubmittedTaskJson } from "../../../contract/resources/schemas.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
-import type { Moment } from "../../state/history.js";
-import { tellProblem } from "../../pieces/confirm.js";
+import type { Snapshot } from "../../state/history.js";
+import { showError } from "../../pieces/confirm.js";
 import { Empty } from "../../pieces/empty.js";
 import { call, reasonOf } from "../../state/calls.js";
 import { currentRoute, goTo, hrefOf, setParams } from "../../state/route.js";
@@ -16,19 +16,19 @@ import { sentence } from "./story.js";
 import { EXAMPLES, OPTIONS, submissionOf } from "./submission.js";
 import { useTypes } from "./types.js";
 
-export function SubmitForm({ moment }: { readonly moment: Moment }) {
+export function SubmitForm({ snapshot }: { readonly snapshot: Snapshot }) {
   const types = useTypes();
   const { params } = currentRoute();
   const type =
     params["type"] ?? Object.keys(EXAMPLES).find((one) => types.includes(one)) ?? types[0] ?? "";
-  if (!canDo(moment, "submit")) {
+  if (!canDo(snapshot, "submit")) {
     return (
       <section class="view">
         <h1>Submit a task</h1>
         <Empty>
-          {moment.isPast
+          {snapshot.isPast
             ? "You are viewing the past. Go back to now to submit a task."
-            : moment.frame.readOnly
+            : snapshot.frame.readOnly
               ? "This dashboard is read-only."
               : "Your token does not let you submit."}
         </Empty>
@@ -41,7 +41,7 @@ export function SubmitForm({ moment }: { readonly moment: Moment }) {
       {types.length === 0 && type === "" ? (
         <Empty>No worker has registered a task type yet.</Empty>
       ) : (
-        <Form type={type} types={types} like={params["like"] ?? null} />
+        <Form type={type} types={types} copyFromId={params["like"] ?? null} />
       )}
     </section>
   );
@@ -51,13 +51,13 @@ interface FormProps {
   readonly type: string;
   readonly types: readonly string[];
   /** The ID of a task whose data prefills the form. */
-  readonly like: string | null;
+  readonly copyFromId: string | null;
 }
 
-function Form({ type, types, like }: FormProps) {
+function Form({ type, types, copyFromId }: FormProps) {
   const problem = useSignal<string | null>(null);
   const isSending = useSignal(false);
-  const data = useExample(type, like);
+  const data = useExample(type, copyFromId);
   const submit = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault();
     if (isSending.peek()) return;
@@ -67,7 +67,7 @@ function Form({ type, types, like }: FormProps) {
       const fields = new FormData(event.currentTarget as HTMLFormElement);
       const task = await call<SubmittedTaskJson>("POST", "tasks", submissionOf(fields));
       const warnings = submissionWarnings(task).map((message) => sentence({ message }));
-      if (warnings.length > 0) tellProblem(warnings.join(" "));
+      if (warnings.length > 0) showError(warnings.join(" "));
       goTo("tasks", task.id);
     } catch (error) {
       problem.value = reasonOf(error);
@@ -131,33 +131,38 @@ function OptionField({ option }: { readonly option: (typeof OPTIONS)[number] }) 
 }
 
 /** Prefills the field with the type's latest data, unless the user has edited it. */
-function useExample(type: string, like: string | null) {
+function useExample(type: string, copyFromId: string | null) {
   const field = useRef<HTMLTextAreaElement>(null);
   const example = useRef("");
   useEffect(() => {
-    const ended = new AbortController();
+    const abortController = new AbortController();
     const show = (data: unknown): void => {
       const area = field.current;
       if (area === null || area.value !== example.current) return;
       example.current = JSON.stringify(data, null, 2);
       area.value = example.current;
     };
-    exampleOf(type, like, ended.signal).then(show, () => undefined);
-    return () => ended.abort();
-  }, [type, like]);
+    fetchExample(type, copyFromId, abortController.signal).then(show, () => undefined);
+    return () => abortController.abort();
+  }, [type, copyFromId]);
   return field;
 }
 
-async function exampleOf(type: string, like: string | null, signal: AbortSignal): Promise<unknown> {
-  const task = like === null ? await lastOf(type, signal) : await taskOf(like, signal);
+async function fetchExample(
+  type: string,
+  copyFromId: string | null,
+  signal: AbortSignal,
+): Promise<unknown> {
+  const task =
+    copyFromId === null ? await fetchLatestTask(type, signal) : await fetchTask(copyFromId, signal);
   return task === undefined || task.payloadHidden === true ? (EXAMPLES[type] ?? null) : task.data;
 }
 
-function taskOf(id: string, signal: AbortSignal): Promise<TaskJson> {
+function fetchTask(id: string, signal: AbortSignal): Promise<TaskJson> {
   return call<TaskJson>("GET", `tasks/${encodeURIComponent(id)}`, undefined, signal);
 }
 
-async function lastOf(type: string, signal: AbortSignal): Promise<TaskJson | undefined> {
+async function fetchLatestTask(type: string, signal: AbortSignal): Promise<TaskJson | undefined> {
   const path = `tasks?${new URLSearchParams({ type, limit: "1" }).toString()}`;
   const { tasks } = await call<TaskPage>("GET", path, undefined, signal);
   return tasks[0];

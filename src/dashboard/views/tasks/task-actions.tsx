@@ -1,8 +1,8 @@
 // The buttons that change one task.
 import { useSignal } from "@preact/signals";
 import type { TaskJson } from "../../../contract/resources/task.js";
-import { changeMany } from "../../pieces/change-many.js";
-import { confirmed, doAndTell } from "../../pieces/confirm.js";
+import { runBulkAction } from "../../pieces/change-many.js";
+import { requestConfirmation, runAndNotify } from "../../pieces/confirm.js";
 import { call } from "../../state/calls.js";
 import { goTo, hrefOf } from "../../state/route.js";
 import { EditDialog, EventDialog } from "./task-dialogs.js";
@@ -13,9 +13,9 @@ export function TaskActions({ task }: { readonly task: TaskJson }) {
   const dialog = useSignal<"edit" | "event" | null>(null);
   const close = (): void => void (dialog.value = null);
   const canRetry = status === "dead" || status === "cancelled";
-  const hasEnded = canRetry || status === "completed";
+  const isFinished = canRetry || status === "completed";
   const retry = (query: string, notice: string): void =>
-    void doAndTell(call("POST", `tasks/${id}/retry${query}`), () => notice);
+    void runAndNotify(call("POST", `tasks/${id}/retry${query}`), () => notice);
   return (
     <div class="task-actions">
       {suspension === undefined || suspension.events.length === 0 ? null : (
@@ -23,7 +23,7 @@ export function TaskActions({ task }: { readonly task: TaskJson }) {
           Send event…
         </button>
       )}
-      {hasEnded || status === "running" ? null : (
+      {isFinished || status === "running" ? null : (
         <button type="button" onClick={() => (dialog.value = "edit")}>
           Edit…
         </button>
@@ -42,17 +42,17 @@ export function TaskActions({ task }: { readonly task: TaskJson }) {
           </button>
         </>
       ) : null}
-      {hasEnded ? null : (
-        <button type="button" onClick={() => void changeMany("cancel", { ids: new Set([id]) })}>
+      {isFinished ? null : (
+        <button type="button" onClick={() => void runBulkAction("cancel", { ids: new Set([id]) })}>
           Cancel…
         </button>
       )}
       {children ? (
-        <button type="button" onClick={() => void cancelDescendants(id, hasEnded)}>
-          {hasEnded ? "Cancel descendants…" : "Cancel with descendants…"}
+        <button type="button" onClick={() => void cancelDescendants(id, isFinished)}>
+          {isFinished ? "Cancel descendants…" : "Cancel with descendants…"}
         </button>
       ) : null}
-      {hasEnded ? (
+      {isFinished ? (
         <button type="button" class="danger" onClick={() => void deleteTask(id)}>
           Delete…
         </button>
@@ -64,22 +64,22 @@ export function TaskActions({ task }: { readonly task: TaskJson }) {
   );
 }
 
-async function cancelDescendants(id: string, hasEnded: boolean): Promise<void> {
-  const isConfirmed = await confirmed({
-    title: hasEnded ? "Cancel this task's descendants?" : "Cancel this task and its descendants?",
+async function cancelDescendants(id: string, isFinished: boolean): Promise<void> {
+  const isConfirmed = await requestConfirmation({
+    title: isFinished ? "Cancel this task's descendants?" : "Cancel this task and its descendants?",
     consequence:
       "Unfinished children are cancelled at every depth, and running handlers are aborted. Finished tasks are not affected.",
     action: "Cancel all",
   });
   if (!isConfirmed) return;
-  await doAndTell(
+  await runAndNotify(
     call("DELETE", `tasks/${id}?descendants=true`),
     () => "Unfinished tasks cancelled.",
   );
 }
 
 async function deleteTask(id: string): Promise<void> {
-  const isConfirmed = await confirmed({
+  const isConfirmed = await requestConfirmation({
     title: "Delete this task?",
     consequence:
       "It is permanently deleted with its data, result, steps and logs. This cannot be undone.",
@@ -87,5 +87,5 @@ async function deleteTask(id: string): Promise<void> {
   });
   if (!isConfirmed) return;
   const deleted = call("POST", `tasks/${id}/delete`).then(() => goTo("tasks"));
-  await doAndTell(deleted, () => "Task deleted.");
+  await runAndNotify(deleted, () => "Task deleted.");
 }

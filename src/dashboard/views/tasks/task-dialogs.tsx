@@ -3,8 +3,8 @@ import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import type { TaskJson } from "../../../contract/resources/task.js";
-import { tell } from "../../pieces/confirm.js";
-import { askAgain } from "../../state/responses.js";
+import { showNotice } from "../../pieces/confirm.js";
+import { refetchAll } from "../../state/responses.js";
 import { call, reasonOf } from "../../state/calls.js";
 import { durationOf, fieldText, jsonOf } from "../form-fields.js";
 
@@ -115,9 +115,9 @@ function FormDialog({ title, action, send, onClose, children }: FormDialogProps)
     isSending.current = true;
     problem.value = null;
     try {
-      tell(await send(new FormData(event.currentTarget as HTMLFormElement)));
+      showNotice(await send(new FormData(event.currentTarget as HTMLFormElement)));
       dialog.current?.close();
-      askAgain();
+      refetchAll();
     } catch (error) {
       problem.value = reasonOf(error);
     }

@@ -3,35 +3,35 @@ import { useSignal } from "@preact/signals";
 import { useEffect, useMemo } from "preact/hooks";
 import type { TaskPage } from "../../../contract/resources/responses.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
-import type { Moment } from "../../state/history.js";
+import type { Snapshot } from "../../state/history.js";
 import { formatClock, Age, formatSpan } from "../../pieces/age.js";
 import { Copyable } from "../../pieces/copyable.js";
 import { curl, Empty } from "../../pieces/empty.js";
 import { formatNumber } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { Table, type Column } from "../../pieces/table.js";
-import { keepResponse, useResponse } from "../../state/responses.js";
+import { cacheResponse, useResponse } from "../../state/responses.js";
 import { call, type TaskFilter } from "../../state/calls.js";
 import { useKeys } from "../../state/keys.js";
 import { goTo, hrefOf, setParams } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { newestFrame } from "../../state/store.js";
-import { chosenFilter, chosenOrder, isFiltered, NO_FILTER, Filters } from "./filters.js";
+import { currentFilter, currentOrder, isFiltered, NO_FILTER, Filters } from "./filters.js";
 import { type Selection, SelectionBar } from "./selection-bar.js";
-import { type SearchState, NOTHING_YET, type Order, TaskSearch } from "./task-search.js";
+import { type SearchState, INITIAL_STATE, type Order, TaskSearch } from "./task-search.js";
 
-const KEYS = [{ keys: "n", does: "submit a task", run: () => goTo("tasks", "new") }];
+const KEYS = [{ keys: "n", description: "submit a task", run: () => goTo("tasks", "new") }];
 
-export function TaskList({ moment }: { readonly moment: Moment }) {
+export function TaskList({ snapshot }: { readonly snapshot: Snapshot }) {
   useKeys(KEYS);
-  const filter = chosenFilter();
-  const { key, search, found } = useSearch(filter, chosenOrder(), moment.isPast);
+  const filter = currentFilter();
+  const { key, search, found: results } = useSearch(filter, currentOrder(), snapshot.isPast);
   const selection = useSignal<Selection>(new Set());
   useEffect(() => void (selection.value = new Set()), [key]);
-  const canAct = canDo(moment, "operate");
-  const { rows } = found;
+  const canAct = canDo(snapshot, "operate");
+  const { rows } = results;
   const selected = selection.value === "all" ? new Set(rows.map(({ id }) => id)) : selection.value;
-  const selecting = {
+  const selectionProps = {
     selected,
     onSelect: (next: ReadonlySet<string>) => void (selection.value = next),
   };
@@ -39,14 +39,14 @@ export function TaskList({ moment }: { readonly moment: Moment }) {
     <section class="view">
       <div class="title-line">
         <h1>Tasks</h1>
-        {canDo(moment, "submit") ? (
+        {canDo(snapshot, "submit") ? (
           <a href={hrefOf("tasks", "new", { type: filter.type ?? null })}>Submit a task</a>
         ) : null}
       </div>
-      <Filters frame={moment.frame} />
+      <Filters frame={snapshot.frame} />
       <div class="found">
-        <p role={isFiltered(filter) ? "status" : undefined} aria-busy={found.isSearching}>
-          {foundText(found, moment)}
+        <p role={isFiltered(filter) ? "status" : undefined} aria-busy={results.isSearching}>
+          {resultSummary(results, snapshot)}
         </p>
         {isFiltered(filter) ? (
           <button type="button" class="quiet" onClick={() => setParams(NO_FILTER)}>
@@ -58,41 +58,41 @@ export function TaskList({ moment }: { readonly moment: Moment }) {
             selection={selection}
             rows={rows}
             filter={filter}
-            onChanged={() => search.again()}
+            onChanged={() => search.refreshNow()}
           />
         ) : null}
       </div>
       <Table
         key={key}
         label="Tasks"
-        columns={columnsAt(moment.nowMs)}
+        columns={columnsAt(snapshot.nowMs)}
         rows={rows}
         keyOf={({ id }) => id}
         onOpen={({ id }) => goTo("tasks", id)}
-        onSeen={(first, end) => search.seen(first, end)}
-        {...(canAct ? selecting : {})}
-        empty={<NoTasks found={found} />}
+        onRangeRendered={(first, end) => search.visibleRange(first, end)}
+        {...(canAct ? selectionProps : {})}
+        empty={<NoTasks found={results} />}
       />
     </section>
   );
 }
 
-function foundText(found: SearchState, { frame, isPast, nowMs }: Moment): string {
-  const { rows, isSearching, searched, isWhole, problem } = found;
+function resultSummary(results: SearchState, { frame, isPast, nowMs }: Snapshot): string {
+  const { rows, isSearching, searched, isComplete, problem } = results;
   if (problem !== null) return problem;
   if (isPast) return `The first ${rows.length} as they were at ${formatClock(nowMs)}`;
-  const all = Object.values(frame.counts ?? {}).reduce((sum, count) => sum + count, 0);
+  const totalCount = Object.values(frame.counts ?? {}).reduce((sum, count) => sum + count, 0);
   if (isSearching && searched > rows.length) {
-    return `${formatNumber(rows.length)} found; searched ${formatNumber(searched)} of ${formatNumber(all)}…`;
+    return `${formatNumber(rows.length)} found; searched ${formatNumber(searched)} of ${formatNumber(totalCount)}…`;
   }
-  if (isWhole) return `${formatNumber(rows.length)} found`;
-  if (!isFiltered(chosenFilter()) && all > 0) return `${formatNumber(all)} tasks`;
+  if (isComplete) return `${formatNumber(rows.length)} found`;
+  if (!isFiltered(currentFilter()) && totalCount > 0) return `${formatNumber(totalCount)} tasks`;
   return rows.length === 0 ? "" : `${formatNumber(rows.length)}+ found`;
 }
 
 function NoTasks({ found: { isSearching, problem } }: { readonly found: SearchState }) {
   if (isSearching || problem !== null) return null;
-  if (isFiltered(chosenFilter())) {
+  if (isFiltered(currentFilter())) {
     return (
       <Empty>
         No task matches all of these filters.{" "}
@@ -112,7 +112,7 @@ function NoTasks({ found: { isSearching, problem } }: { readonly found: SearchSt
 // The columns of the task list.
 
 /** Maximum length of data and errors in a row. It is more than fits on any screen. */
-const MAX_TEXT = 240;
+const MAX_TEXT_LENGTH = 240;
 
 const COLUMNS: readonly Column<TaskJson>[] = [
   { title: "State", width: "11ch", cell: ({ status }) => <StateMark state={status} /> },
@@ -121,26 +121,26 @@ const COLUMNS: readonly Column<TaskJson>[] = [
     width: "minmax(7ch, 1fr)",
     cell: ({ type }) => <span title={type}>{type}</span>,
   },
-  { title: "Error or data", width: "minmax(8ch, 3fr)", cell: says },
-  { title: "Queue", width: "minmax(6ch, 10ch)", isExtra: true, cell: ({ queue }) => queue },
+  { title: "Error or data", width: "minmax(8ch, 3fr)", cell: errorOrDataCell },
+  { title: "Queue", width: "minmax(6ch, 10ch)", isHiddenOnPhone: true, cell: ({ queue }) => queue },
   {
     title: "Worker",
     width: "8ch",
-    isExtra: true,
+    isHiddenOnPhone: true,
     cell: ({ workerId }) => <span title={workerId ?? undefined}>{workerId}</span>,
   },
   {
     title: "Attempts",
     width: "8ch",
     align: "end",
-    isExtra: true,
+    isHiddenOnPhone: true,
     cell: ({ attempts, maxAttempts }) => (
       <span class="figure">
         {attempts} of {maxAttempts}
       </span>
     ),
   },
-  { title: "ID", width: "23ch", isExtra: true, cell: ({ id }) => <Copyable text={id} /> },
+  { title: "ID", width: "23ch", isHiddenOnPhone: true, cell: ({ id }) => <Copyable text={id} /> },
 ];
 
 /** @param nowMs the displayed time */
@@ -151,8 +151,8 @@ function columnsAt(nowMs: number): readonly Column<TaskJson>[] {
       title: "Duration",
       width: "7ch",
       align: "end",
-      isExtra: true,
-      cell: (task) => <span class="figure">{ranFor(task, nowMs)}</span>,
+      isHiddenOnPhone: true,
+      cell: (task) => <span class="figure">{runTimeText(task, nowMs)}</span>,
     },
     {
       title: "Age",
@@ -163,16 +163,16 @@ function columnsAt(nowMs: number): readonly Column<TaskJson>[] {
   ];
 }
 
-function says({ status, error, data }: TaskJson) {
+function errorOrDataCell({ status, error, data }: TaskJson) {
   if (error === null || status === "completed") {
-    return <span class="data-text">{JSON.stringify(data).slice(0, MAX_TEXT)}</span>;
+    return <span class="data-text">{JSON.stringify(data).slice(0, MAX_TEXT_LENGTH)}</span>;
   }
   // Omit the uninformative name "Error".
   const name = error.name === "Error" ? "" : `${error.name}: `;
-  return <span class="error-text">{`${name}${error.message}`.slice(0, MAX_TEXT)}</span>;
+  return <span class="error-text">{`${name}${error.message}`.slice(0, MAX_TEXT_LENGTH)}</span>;
 }
 
-function ranFor({ status, startedAt, finishedAt }: TaskJson, nowMs: number): string {
+function runTimeText({ status, startedAt, finishedAt }: TaskJson, nowMs: number): string {
   if (startedAt === null) return "";
   const startMs = Date.parse(startedAt);
   if (status === "running") return formatSpan(Math.max(0, nowMs - startMs));
@@ -182,7 +182,7 @@ function ranFor({ status, startedAt, finishedAt }: TaskJson, nowMs: number): str
 // Runs the search for a filter, and caches the results for stepping back in time.
 
 /** Rows cached from each refresh. */
-const KEPT_ROWS = 50;
+const CACHED_ROWS = 50;
 
 export interface Search {
   /** Identifies the search. */
@@ -195,13 +195,16 @@ export interface Search {
 function useSearch(filter: TaskFilter, order: Order, isPast: boolean): Search {
   const key = pathOf({ ...filter, order });
   const search = useMemo(() => {
-    const ask = ({ limit, ...from }: { limit: number }, signal: AbortSignal): Promise<TaskPage> =>
+    const fetchPage = (
+      { limit, ...from }: { limit: number },
+      signal: AbortSignal,
+    ): Promise<TaskPage> =>
       call("GET", pathOf({ ...filter, order, ...from, limit: String(limit) }), undefined, signal);
-    return new TaskSearch(ask, order);
+    return new TaskSearch(fetchPage, order);
   }, [key, isPast]);
   useEffect(() => {
     if (isPast) return undefined;
-    const unsubscribe = newestFrame.subscribe(() => search.changed());
+    const unsubscribe = newestFrame.subscribe(() => search.invalidate());
     return () => {
       unsubscribe();
       search.end();
@@ -209,16 +212,16 @@ function useSearch(filter: TaskFilter, order: Order, isPast: boolean): Search {
   }, [search]);
   const { rows } = search.state.value;
   useEffect(() => {
-    if (!isPast) keepResponse(key, rows.slice(0, KEPT_ROWS));
+    if (!isPast) cacheResponse(key, rows.slice(0, CACHED_ROWS));
   }, [rows]);
-  const before = useResponse<readonly TaskJson[]>(isPast ? key : null).data;
-  return { key, search, found: isPast ? foundBefore(before) : search.state.value };
+  const cachedRows = useResponse<readonly TaskJson[]>(isPast ? key : null).data;
+  return { key, search, found: isPast ? pastResults(cachedRows) : search.state.value };
 }
 
-function foundBefore(rows: readonly TaskJson[] | undefined): SearchState {
+function pastResults(rows: readonly TaskJson[] | undefined): SearchState {
   const problem =
     rows === undefined ? "The dashboard had not loaded these tasks at that time." : null;
-  return { ...NOTHING_YET, rows: rows ?? [], isSearching: false, problem };
+  return { ...INITIAL_STATE, rows: rows ?? [], isSearching: false, problem };
 }
 
 function pathOf(query: Readonly<Record<string, string>>): string {

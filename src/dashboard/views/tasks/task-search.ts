@@ -5,12 +5,12 @@ import type { TaskPage } from "../../../contract/resources/responses.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
 
 /** Rows per page, about eight screens. */
-const PAGE = 200;
+const PAGE_SIZE = 200;
 /** Rows to preload beyond the visible ones. */
-const AHEAD = 120;
-/** Minimum interval between refreshes. A slow search waits `PAUSE_PER_SEARCH` times its own duration. */
-const PAUSE_MS = 1_000;
-const PAUSE_PER_SEARCH = 5;
+const PRELOAD_ROWS = 120;
+/** Minimum interval between refreshes. A slow search waits `REFRESH_INTERVAL_FACTOR` times its own duration. */
+const MIN_REFRESH_INTERVAL_MS = 1_000;
+const REFRESH_INTERVAL_FACTOR = 5;
 
 export type Order = "newest" | "oldest";
 
@@ -22,7 +22,7 @@ export interface PageQuery {
 }
 
 /** Fetches a page of results. Rejects with a user-facing Error. */
-export type Ask = (query: PageQuery, signal: AbortSignal) => Promise<TaskPage>;
+export type FetchPage = (query: PageQuery, signal: AbortSignal) => Promise<TaskPage>;
 
 export interface SearchState {
   readonly rows: readonly TaskJson[];
@@ -30,177 +30,183 @@ export interface SearchState {
   /** Number of tasks scanned. */
   readonly searched: number;
   /** Whether all matching rows are loaded. */
-  readonly isWhole: boolean;
+  readonly isComplete: boolean;
   readonly problem: string | null;
 }
 
-export const NOTHING_YET: SearchState = {
+export const INITIAL_STATE: SearchState = {
   rows: [],
   isSearching: true,
   searched: 0,
-  isWhole: false,
+  isComplete: false,
   problem: null,
 };
 
 export class TaskSearch {
-  readonly state = signal<SearchState>(NOTHING_YET);
-  readonly #ask: Ask;
+  readonly state = signal<SearchState>(INITIAL_STATE);
+  readonly #fetchPage: FetchPage;
   readonly #order: Order;
-  readonly #ended = new AbortController();
+  readonly #abortController = new AbortController();
   /** Maps a row's ID to the cursor of the page that starts with it. */
   readonly #cursors = new Map<string, string>();
   #nextCursor: string | null = null;
-  #seen = { first: 0, end: 0 };
+  #visibleRange = { first: 0, end: 0 };
   #isBusy = false;
-  #isOld = false;
+  #isStale = false;
   #isUrgent = false;
   #notBeforeMs = 0;
   #timer: ReturnType<typeof setTimeout> | undefined;
 
-  constructor(ask: Ask, order: Order) {
-    this.#ask = ask;
+  constructor(fetchPage: FetchPage, order: Order) {
+    this.#fetchPage = fetchPage;
     this.#order = order;
   }
 
   /** Schedules a refresh. Called on first display and whenever the mesh changes. */
-  changed(): void {
-    this.#isOld = true;
-    this.#goOn();
+  invalidate(): void {
+    this.#isStale = true;
+    this.#advance();
   }
 
   end(): void {
     clearTimeout(this.#timer);
-    this.#ended.abort();
+    this.#abortController.abort();
   }
 
   /** Sets the range of visible rows. */
-  seen(first: number, end: number): void {
-    this.#seen = { first, end };
-    this.#goOn();
+  visibleRange(first: number, end: number): void {
+    this.#visibleRange = { first, end };
+    this.#advance();
   }
 
   /** Refreshes immediately, after this page has changed tasks. */
-  again(): void {
-    this.#isOld = true;
+  refreshNow(): void {
+    this.#isStale = true;
     this.#isUrgent = true;
-    this.#goOn();
+    this.#advance();
   }
 
-  #goOn(): void {
-    if (this.#isBusy || this.#ended.signal.aborted) return;
-    const { rows, isWhole, problem } = this.state.peek();
-    const wantsMore = !isWhole && rows.length < this.#seen.end + AHEAD;
+  #advance(): void {
+    if (this.#isBusy || this.#abortController.signal.aborted) return;
+    const { rows, isComplete, problem } = this.state.peek();
+    const wantsMore = !isComplete && rows.length < this.#visibleRange.end + PRELOAD_ROWS;
     const waitMs = this.#isUrgent ? 0 : this.#notBeforeMs - performance.now();
-    const isDue = this.#isOld && waitMs <= 0;
+    const isDue = this.#isStale && waitMs <= 0;
     clearTimeout(this.#timer);
     // A failed load is retried when the mesh changes.
-    if (wantsMore && (problem === null || isDue)) void this.#do(() => this.#more());
-    else if (isDue) void this.#do(() => this.#lookAgain());
-    else if (this.#isOld) this.#timer = setTimeout(() => this.#goOn(), waitMs);
+    if (wantsMore && (problem === null || isDue)) void this.#run(() => this.#loadMore());
+    else if (isDue) void this.#run(() => this.#refresh());
+    else if (this.#isStale) this.#timer = setTimeout(() => this.#advance(), waitMs);
   }
 
-  async #do(job: () => Promise<void>): Promise<void> {
+  async #run(job: () => Promise<void>): Promise<void> {
     this.#isBusy = true;
-    this.#isOld = false;
+    this.#isStale = false;
     this.#isUrgent = false;
-    const beganMs = performance.now();
+    const startedMs = performance.now();
     try {
       await job();
-      this.#change({ problem: null });
+      this.#update({ problem: null });
     } catch (error) {
-      if (this.#ended.signal.aborted) return;
-      this.#change({ problem: error instanceof Error ? error.message : String(error) });
+      if (this.#abortController.signal.aborted) return;
+      this.#update({ problem: error instanceof Error ? error.message : String(error) });
     }
     const nowMs = performance.now();
-    this.#notBeforeMs = nowMs + Math.max(PAUSE_MS, PAUSE_PER_SEARCH * (nowMs - beganMs));
+    this.#notBeforeMs =
+      nowMs + Math.max(MIN_REFRESH_INTERVAL_MS, REFRESH_INTERVAL_FACTOR * (nowMs - startedMs));
     this.#isBusy = false;
-    this.#change({ isSearching: false });
-    this.#goOn();
+    this.#update({ isSearching: false });
+    this.#advance();
   }
 
   /**
    * Loads more rows. Each response is shown immediately, because a search with few matches takes many calls.
    */
-  async #more(): Promise<void> {
-    this.#change({ isSearching: true });
-    const wanted = this.state.peek().rows.length + PAGE;
+  async #loadMore(): Promise<void> {
+    this.#update({ isSearching: true });
+    const wantedCount = this.state.peek().rows.length + PAGE_SIZE;
     do {
       const cursor = this.#nextCursor;
-      const page = await this.#page(cursor);
-      const [first] = page.tasks;
+      const loadPage = await this.#loadPage(cursor);
+      const [first] = loadPage.tasks;
       if (first !== undefined && cursor !== null) this.#cursors.set(first.id, cursor);
-      this.#nextCursor = page.nextCursor;
+      this.#nextCursor = loadPage.nextCursor;
       const { rows, searched } = this.state.peek();
-      this.#change({
-        rows: joined(rows, page.tasks),
-        searched: searched + page.searched,
-        isWhole: page.nextCursor === null,
+      this.#update({
+        rows: appendUnique(rows, loadPage.tasks),
+        searched: searched + loadPage.searched,
+        isComplete: loadPage.nextCursor === null,
       });
-    } while (this.#nextCursor !== null && this.state.peek().rows.length < wanted);
+    } while (this.#nextCursor !== null && this.state.peek().rows.length < wantedCount);
   }
 
-  #lookAgain(): Promise<void> {
-    return this.#seen.first === 0 ? this.#lookAtTop() : this.#lookAtSeen();
+  #refresh(): Promise<void> {
+    return this.#visibleRange.first === 0 ? this.#refreshFirstPage() : this.#refreshVisibleRows();
   }
 
   /** Reloads the first page. Later pages are dropped, and reloaded when they become visible. */
-  async #lookAtTop(): Promise<void> {
-    const { rows, nextCursor, searched } = await this.#walk(null, PAGE);
+  async #refreshFirstPage(): Promise<void> {
+    const { rows, nextCursor, searched } = await this.#fetchRows(null, PAGE_SIZE);
     // The user has scrolled in the meantime, so keep the visible rows.
-    if (this.#seen.first > 0) return;
+    if (this.#visibleRange.first > 0) return;
     this.#cursors.clear();
     this.#nextCursor = nextCursor;
-    this.#change({ rows, searched, isWhole: nextCursor === null });
+    this.#update({ rows, searched, isComplete: nextCursor === null });
   }
 
   /** Refreshes the visible rows in place. */
-  async #lookAtSeen(): Promise<void> {
+  async #refreshVisibleRows(): Promise<void> {
     const { rows } = this.state.peek();
-    let start = Math.min(this.#seen.first, rows.length - 1);
+    let start = Math.min(this.#visibleRange.first, rows.length - 1);
     while (start > 0 && !this.#cursors.has(rows[start]?.id ?? "")) start -= 1;
     const first = rows[start];
     if (first === undefined) return;
     const cursor = this.#cursors.get(first.id) ?? null;
     // Pin the upper time limit, so that newer tasks do not push these rows away.
-    const isHeld = cursor === null && this.#order === "newest";
+    const isPinned = cursor === null && this.#order === "newest";
     const to = new Date(Date.parse(first.createdAt) + 1).toISOString();
-    const wanted = this.#seen.end - start;
-    const fresh = (await this.#walk(cursor, wanted, isHeld ? to : undefined)).rows;
-    const known = new Map(rows.map(({ id }, at) => [id, at]));
-    const last = fresh.findLast(({ id }) => known.has(id));
-    const end = last === undefined ? start + wanted : (known.get(last.id) ?? start) + 1;
+    const wantedCount = this.#visibleRange.end - start;
+    const fresh = (await this.#fetchRows(cursor, wantedCount, isPinned ? to : undefined)).rows;
+    const indexById = new Map(rows.map(({ id }, at) => [id, at]));
+    const last = fresh.findLast(({ id }) => indexById.has(id));
+    const end = last === undefined ? start + wantedCount : (indexById.get(last.id) ?? start) + 1;
     if (cursor !== null && fresh[0] !== undefined) this.#cursors.set(fresh[0].id, cursor);
-    this.#change({ rows: joined(joined(rows.slice(0, start), fresh), rows.slice(end)) });
+    this.#update({
+      rows: appendUnique(appendUnique(rows.slice(0, start), fresh), rows.slice(end)),
+    });
   }
 
-  async #walk(
+  async #fetchRows(
     from: string | null,
-    wanted: number,
+    wantedCount: number,
     to?: string,
   ): Promise<{ rows: readonly TaskJson[]; nextCursor: string | null; searched: number }> {
     let rows: readonly TaskJson[] = [];
     let [nextCursor, searched] = [from, 0];
     do {
-      const page = await this.#page(nextCursor, to);
-      rows = joined(rows, page.tasks);
-      nextCursor = page.nextCursor;
-      searched += page.searched;
-    } while (nextCursor !== null && rows.length < wanted);
+      const loadPage = await this.#loadPage(nextCursor, to);
+      rows = appendUnique(rows, loadPage.tasks);
+      nextCursor = loadPage.nextCursor;
+      searched += loadPage.searched;
+    } while (nextCursor !== null && rows.length < wantedCount);
     return { rows, nextCursor, searched };
   }
 
-  #page(cursor: string | null, to?: string): Promise<TaskPage> {
+  #loadPage(cursor: string | null, to?: string): Promise<TaskPage> {
     const from = { ...(to === undefined ? {} : { to }), ...(cursor === null ? {} : { cursor }) };
-    return this.#ask({ ...from, limit: PAGE }, this.#ended.signal);
+    return this.#fetchPage({ ...from, limit: PAGE_SIZE }, this.#abortController.signal);
   }
 
-  #change(change: Partial<SearchState>): void {
-    this.state.value = { ...this.state.peek(), ...change };
+  #update(update: Partial<SearchState>): void {
+    this.state.value = { ...this.state.peek(), ...update };
   }
 }
 
-/** Appends `more` to `rows` without duplicates, which occur if tasks move between fetches. */
-function joined(rows: readonly TaskJson[], more: readonly TaskJson[]): readonly TaskJson[] {
+/** Appends `loadMore` to `rows` without duplicates, which occur if tasks move between fetches. */
+function appendUnique(
+  rows: readonly TaskJson[],
+  loadMore: readonly TaskJson[],
+): readonly TaskJson[] {
   const ids = new Set(rows.map(({ id }) => id));
-  return [...rows, ...more.filter(({ id }) => !ids.has(id))];
+  return [...rows, ...loadMore.filter(({ id }) => !ids.has(id))];
 }

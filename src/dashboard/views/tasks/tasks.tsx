@@ -1,17 +1,17 @@
 // The tasks view: the list, a single task, or the submit form.
-import type { Moment } from "../../state/history.js";
+import type { Snapshot } from "../../state/history.js";
 import { currentRoute } from "../../state/route.js";
 import { SubmitForm } from "./submit-form.js";
 import { TaskList } from "./task-list.js";
-import { OneTask } from "./one-task.js";
+import { TaskDetails } from "./one-task.js";
 import "./tasks.css";
 
 /** The route ID of the submit form. */
-const NEW = "new";
+const NEW_TASK_ID = "new";
 
-export function Tasks({ moment }: { readonly moment: Moment }) {
+export function Tasks({ snapshot }: { readonly snapshot: Snapshot }) {
   const { id } = currentRoute();
-  if (id === null) return <TaskList moment={moment} />;
-  if (id === NEW) return <SubmitForm moment={moment} />;
-  return <OneTask key={id} id={id} moment={moment} />;
+  if (id === null) return <TaskList snapshot={snapshot} />;
+  if (id === NEW_TASK_ID) return <SubmitForm snapshot={snapshot} />;
+  return <TaskDetails key={id} id={id} snapshot={snapshot} />;
 }

@@ -5,13 +5,15 @@ import { StateMark } from "../../pieces/state-mark.js";
 import { useResponse } from "../../state/responses.js";
 
 /** Shows all affected workers, or just the one with the ID `only`. Renders nothing if they are healthy. */
-export function Troubles({ only }: { readonly only?: string }) {
+export function WorkerProblems({ only: workerId }: { readonly only?: string }) {
   const { data } = useResponse<WorkersJson>("workers");
-  const workers = (data?.workers ?? []).filter(({ id }) => only === undefined || id === only);
+  const workers = (data?.workers ?? []).filter(
+    ({ id }) => workerId === undefined || id === workerId,
+  );
   return (
     <>
       {workers.map((worker) => {
-        const text = troubleOf(worker);
+        const text = problemOf(worker);
         return text === null ? null : (
           <p key={worker.id}>
             <StateMark state="failed">{worker.id}</StateMark>: {text}.
@@ -22,7 +24,7 @@ export function Troubles({ only }: { readonly only?: string }) {
   );
 }
 
-function troubleOf({ running, releaseInMs, handlerTrouble }: WorkerJson): string | null {
+function problemOf({ running, releaseInMs, handlerTrouble }: WorkerJson): string | null {
   if (releaseInMs === undefined) return handlerTrouble;
   const tasks = running === 1 ? "task" : `${running} tasks`;
   return `not responding. It keeps its ${tasks} for up to ${formatSpan(releaseInMs)} more, in case it recovers`;

@@ -26,14 +26,14 @@ export function Worker({ node }: { readonly node: FrameNode }) {
           </a>
         </Fact>
         <Fact name="Labels">{node.labels.length === 0 ? "none" : node.labels.join(", ")}</Fact>
-        {worker === undefined ? null : <Known worker={worker} node={node} />}
+        {worker === undefined ? null : <WorkerFacts worker={worker} node={node} />}
       </Facts>
       {worker === undefined && problem !== null ? <p>{problem}</p> : null}
     </section>
   );
 }
 
-function Known({ worker, node }: { readonly worker: WorkerJson; readonly node: FrameNode }) {
+function WorkerFacts({ worker, node }: { readonly worker: WorkerJson; readonly node: FrameNode }) {
   const { types, heldTypes, blockingTypes, handlerTrouble, relativeServiceTime } = worker;
   return (
     <>

@@ -2,9 +2,9 @@
 // other views (docs/internals/dashboard.md).
 import type { WorkerJson, WorkersJson } from "../../../contract/resources/cluster.js";
 import type { FrameNode } from "../../../contract/resources/overview.js";
-import type { Moment } from "../../state/history.js";
+import type { Snapshot } from "../../state/history.js";
 import { formatSpan } from "../../pieces/age.js";
-import { confirmed, doAndTell } from "../../pieces/confirm.js";
+import { requestConfirmation, runAndNotify } from "../../pieces/confirm.js";
 import { Copyable } from "../../pieces/copyable.js";
 import { Empty } from "../../pieces/empty.js";
 import { Figure } from "../../pieces/figure.js";
@@ -15,14 +15,14 @@ import { call } from "../../state/calls.js";
 import { currentRoute, goTo } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { ExternalWorkerFacts, processOf, stateOf } from "./external.js";
-import { Troubles } from "./troubles.js";
+import { WorkerProblems } from "./troubles.js";
 import { Worker } from "./worker.js";
 
 // Columns shared by nodes and external workers.
 
-export type Worked = Pick<WorkerJson, "running" | "concurrency" | "completed" | "failed">;
+export type WorkerCounts = Pick<WorkerJson, "running" | "concurrency" | "completed" | "failed">;
 
-const RUNNING: Column<Worked> = {
+const RUNNING: Column<WorkerCounts> = {
   title: "Running",
   width: "8ch",
   align: "end",
@@ -33,19 +33,19 @@ const RUNNING: Column<Worked> = {
   ),
 };
 
-const COMPLETED: Column<Worked> = {
+const COMPLETED: Column<WorkerCounts> = {
   title: "Completed",
   width: "11ch",
   align: "end",
-  isExtra: true,
+  isHiddenOnPhone: true,
   cell: ({ completed }) => <Figure value={completed} />,
 };
 
-const FAILED: Column<Worked> = {
+const FAILED: Column<WorkerCounts> = {
   title: "Failed",
   width: "8ch",
   align: "end",
-  isExtra: true,
+  isHiddenOnPhone: true,
   cell: ({ failed }) => <Figure value={failed} />,
 };
 
@@ -58,7 +58,7 @@ const COLUMNS: readonly Column<FrameNode>[] = [
     title: "Lease left",
     width: "9ch",
     align: "end",
-    isExtra: true,
+    isHiddenOnPhone: true,
     cell: ({ leaseLeftMs }) =>
       leaseLeftMs === null ? "none" : <span class="figure">{formatSpan(leaseLeftMs)}</span>,
   },
@@ -68,26 +68,26 @@ const COLUMNS: readonly Column<FrameNode>[] = [
     title: "Stalls",
     width: "6ch",
     align: "end",
-    isExtra: true,
+    isHiddenOnPhone: true,
     cell: ({ stalls }) => <Figure value={stalls} />,
   },
   {
     title: "Address",
     width: "minmax(16ch, 1fr)",
-    isExtra: true,
+    isHiddenOnPhone: true,
     cell: ({ address }) => <Copyable text={address} />,
   },
 ];
 
-export function Workers({ moment }: { readonly moment: Moment }) {
-  const { nodes } = moment.frame;
-  const { id: chosen } = currentRoute();
-  const node = nodes.find(({ id }) => id === chosen);
-  const canAct = canDo(moment, "admin");
+export function Workers({ snapshot }: { readonly snapshot: Snapshot }) {
+  const { nodes } = snapshot.frame;
+  const { id: selectedId } = currentRoute();
+  const node = nodes.find(({ id }) => id === selectedId);
+  const canAct = canDo(snapshot, "admin");
   return (
     <section class="view">
       <h1>Workers</h1>
-      <Troubles />
+      <WorkerProblems />
       <Table
         label="Workers"
         columns={canAct ? [...COLUMNS, DRAIN] : COLUMNS}
@@ -101,17 +101,17 @@ export function Workers({ moment }: { readonly moment: Moment }) {
         }
       />
       {node === undefined ? null : <Worker node={node} />}
-      <ExternalWorkers chosen={chosen} />
+      <ExternalWorkers selectedId={selectedId} />
     </section>
   );
 }
 
 const DRAIN: Column<FrameNode> = {
   title: "Action",
-  isTitleUnseen: true,
+  isTitleHidden: true,
   width: "7ch",
   align: "end",
-  isExtra: true,
+  isHiddenOnPhone: true,
   cell: (node) =>
     node.state === "active" ? (
       <button type="button" class="quiet" onClick={() => void drain(node)}>
@@ -121,12 +121,13 @@ const DRAIN: Column<FrameNode> = {
 };
 
 async function drain({ id, running }: FrameNode): Promise<void> {
-  const isSure = await confirmed({
+  const isConfirmed = await requestConfirmation({
     title: `Drain ${id}?`,
     consequence: `It stops taking tasks and finishes its ${running} running ones. Restart it to put it back into service.`,
     action: `Drain ${id}`,
   });
-  if (isSure) await doAndTell(call("POST", `workers/${id}/drain`), () => `${id} is draining.`);
+  if (isConfirmed)
+    await runAndNotify(call("POST", `workers/${id}/drain`), () => `${id} is draining.`);
 }
 
 // The table of external workers, with the node that each is connected to and what it runs.
@@ -136,10 +137,10 @@ const EXTERNAL_COLUMNS: readonly Column<WorkerJson>[] = [
   {
     title: "Process",
     width: "minmax(12ch, 28ch)",
-    isExtra: true,
+    isHiddenOnPhone: true,
     cell: (worker) => <span title={processOf(worker)}>{processOf(worker)}</span>,
   },
-  { title: "Node", width: "8ch", isExtra: true, cell: ({ attachedBy }) => attachedBy },
+  { title: "Node", width: "8ch", isHiddenOnPhone: true, cell: ({ attachedBy }) => attachedBy },
   {
     title: "State",
     width: "10ch",
@@ -151,16 +152,16 @@ const EXTERNAL_COLUMNS: readonly Column<WorkerJson>[] = [
   {
     title: "Task types",
     width: "minmax(10ch, 1fr)",
-    isExtra: true,
+    isHiddenOnPhone: true,
     cell: ({ types }) => types.join(", "),
   },
 ];
 
 /** Renders nothing if there are no external workers. */
-function ExternalWorkers({ chosen }: { readonly chosen: string | null }) {
+function ExternalWorkers({ selectedId }: { readonly selectedId: string | null }) {
   const { data } = useResponse<WorkersJson>("workers");
   const workers = (data?.workers ?? []).filter(({ role }) => role === "external");
-  const worker = workers.find(({ id }) => id === chosen);
+  const worker = workers.find(({ id }) => id === selectedId);
   if (workers.length === 0) return null;
   return (
     <>

@@ -17,7 +17,7 @@ const STYLE = readFileSync(new URL("./page.css", import.meta.url), "utf8");
 export const STYLE_POLICY = `style-src 'sha256-${createHash("sha256").update(STYLE).digest("base64")}'`;
 
 /** The services that clients call, in reading order. The others are for nodes. */
-const FOR_CLIENTS = [
+const CLIENT_SERVICES = [
   "mesh.v1.TaskService",
   "mesh.v1.QueueService",
   "mesh.v1.ScheduleService",
@@ -36,13 +36,13 @@ const comments = new Map(files.flatMap((file) => [...commentsOf(file)]));
 
 export function grpcPage(): string {
   const services = files.flatMap((file) => file.services);
-  const place = ({ typeName }: DescService): number => FOR_CLIENTS.indexOf(typeName);
-  const forClients = services
-    .filter((service) => place(service) >= 0)
-    .sort((a, b) => place(a) - place(b));
-  const others = services.filter((service) => place(service) < 0);
-  const types = typesBehind(forClients);
-  const contents = forClients.map(({ typeName, name, methods }) => [
+  const rankOf = ({ typeName }: DescService): number => CLIENT_SERVICES.indexOf(typeName);
+  const clientServices = services
+    .filter((service) => rankOf(service) >= 0)
+    .sort((a, b) => rankOf(a) - rankOf(b));
+  const others = services.filter((service) => rankOf(service) < 0);
+  const types = referencedTypes(clientServices);
+  const contents = clientServices.map(({ typeName, name, methods }) => [
     html`<a href="#${typeName}"><b>${name}</b></a>`,
     methods.map((method) => html`<a href="#${idOf(method)}">${method.name}</a>`),
   ]);
@@ -73,7 +73,7 @@ export function grpcPage(): string {
             support server reflection, and <code>taskmesh call</code> can invoke any method.
           </p>
           <pre tabindex="0">${EXAMPLE}</pre>
-          ${forClients.map(serviceHtml)}
+          ${clientServices.map(serviceHtml)}
           <section aria-labelledby="types">
             <h2 id="types">Types</h2>
             ${types.map(typeHtml)}
@@ -98,7 +98,7 @@ function serviceHtml(service: DescService): Html {
 
 function methodHtml(method: DescMethod): Html {
   const { name, input, output, methodKind } = method;
-  const answer = methodKind === "server_streaming" ? "Response stream" : "Response";
+  const responseTitle = methodKind === "server_streaming" ? "Response stream" : "Response";
   return html` <article aria-labelledby="${idOf(method)}">
     <div>
       <h3 id="${idOf(method)}"><a href="#${idOf(method)}">${name}</a></h3>
@@ -107,7 +107,7 @@ function methodHtml(method: DescMethod): Html {
       ${fieldsHtml(input)}
     </div>
     <div>
-      <h4>${answer}</h4>
+      <h4>${responseTitle}</h4>
       ${fieldsHtml(output)}
     </div>
   </article>`;
@@ -164,7 +164,7 @@ function otherService(service: DescService): Field {
 }
 
 /** The types that requests and responses refer to, sorted by name. */
-function typesBehind(services: readonly DescService[]): readonly Type[] {
+function referencedTypes(services: readonly DescService[]): readonly Type[] {
   const found = new Set<Type>();
   const visit = ({ fields }: DescMessage): void => {
     for (const type of fields.map(typeIn)) {

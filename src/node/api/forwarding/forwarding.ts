@@ -10,7 +10,7 @@ import {
 } from "../../../rpc/transport/call-outcome.js";
 import { retryCall } from "../../../rpc/calls/retry.js";
 import type { ClientPool } from "../../../rpc/transport/client-pool.js";
-import { findLeader, noLeader, hopsOf, type LeaderOperation, LeaderTries } from "./leader-try.js";
+import { findLeader, noLeader, hopsOf, type LeaderOperation, LeaderCaller } from "./leader-try.js";
 import {
   DEFAULT_LEADER_WAIT_MS,
   FORWARDED_LEADER_WAIT_MS,
@@ -37,16 +37,16 @@ export interface ForwarderOptions {
 
 export class Forwarder {
   readonly #leadership: LeadershipView;
-  readonly #tries: LeaderTries;
+  readonly #caller: LeaderCaller;
   readonly #leaderWaitMs: number;
   readonly #now: () => number;
-  #underWay = 0;
+  #inFlight = 0;
 
   constructor(options: ForwarderOptions) {
     this.#now = options.now ?? Date.now;
     this.#leadership = options.leadership;
     this.#leaderWaitMs = options.leaderWaitMs ?? DEFAULT_LEADER_WAIT_MS;
-    this.#tries = new LeaderTries({ ...options, connectMs: this.#leaderWaitMs });
+    this.#caller = new LeaderCaller({ ...options, connectMs: this.#leaderWaitMs });
   }
 
   /**
@@ -60,19 +60,19 @@ export class Forwarder {
     operation: LeaderOperation<Request, Response>,
     context: CallContext,
   ): Promise<Response> {
-    if (this.#underWay >= MAX_LEADER_CALLS) {
+    if (this.#inFlight >= MAX_LEADER_CALLS) {
       throw new QueueError("overloaded", "too many calls to the leader are in flight", {
         retryAfterMs: OVERLOADED_RETRY_AFTER_MS,
       });
     }
-    this.#underWay += 1;
+    this.#inFlight += 1;
     try {
       const hops = hopsOf(context.metadata);
       return hops === 0
-        ? await this.#runPatiently(operation, context)
+        ? await this.#runWithRetries(operation, context)
         : await this.#runOnce(operation, context, hops);
     } finally {
-      this.#underWay -= 1;
+      this.#inFlight -= 1;
     }
   }
 
@@ -81,7 +81,7 @@ export class Forwarder {
    * node knows log time only from its last entry, until a new one arrives.
    * @param send receives log time, in milliseconds since the epoch
    */
-  async inLogTime<T>(send: (nowMs: number) => Promise<T>): Promise<T> {
+  async withLogTime<T>(send: (nowMs: number) => Promise<T>): Promise<T> {
     try {
       return await send(this.#now());
     } catch (error) {
@@ -92,11 +92,11 @@ export class Forwarder {
   }
 
   /** For a call directly from a client: waits for a leader, and follows leader changes. */
-  async #runPatiently<Request, Response>(
+  async #runWithRetries<Request, Response>(
     operation: LeaderOperation<Request, Response>,
     context: CallContext,
   ): Promise<Response> {
-    const { request, again, repeat } = operation;
+    const { request, again: forResend, repeat } = operation;
     // Use the monotonic clock, because the wall clock may be adjusted while the call waits.
     const deadlineMs = performance.now() + timeLeftMs(context);
     const outcome = await retryCall({
@@ -105,20 +105,20 @@ export class Forwarder {
         Math.min(this.#leaderWaitMs, (deadlineMs - performance.now()) * LEADER_WAIT_SHARE),
       maxResends: MAX_RESENDS,
       isFinal: (failure) => context.signal.aborted || foundNoLeader(failure),
-      attempt: async ({ leftMs, lostResponses }) => {
+      attempt: async ({ remainingMs: leftMs, lostResponses }) => {
         const leader = await findLeader(this.#leadership, leftMs, context.signal).catch(failureOf);
         if ("error" in leader) return leader;
-        const sent = lostResponses > 0 ? (again?.(request) ?? request) : request;
-        return this.#tries.run(operation, sent, leader, context, 0);
+        const outgoing = lostResponses > 0 ? (forResend?.(request) ?? request) : request;
+        return this.#caller.run(operation, outgoing, leader, context, 0);
       },
     });
     switch (outcome.kind) {
       case "answered":
         return outcome.response;
       case "refused":
-        throw refusal(outcome);
+        throw rejectionError(outcome);
       case "unknown":
-        throw lostResponse(repeat, outcome.error);
+        throw lostResponseError(repeat, outcome.error);
       case "gave-up":
         throw noLeader(outcome.last.error);
     }
@@ -134,20 +134,22 @@ export class Forwarder {
     const waitMs = Math.min(this.#leaderWaitMs, FORWARDED_LEADER_WAIT_MS);
     const leader = await findLeader(this.#leadership, waitMs, context.signal).catch(
       (error: unknown) => {
-        throw notLeader(error);
+        throw notLeaderError(error);
       },
     );
-    if (leader.kind === "other" && hops >= MAX_FORWARD_HOPS) throw notLeader();
-    const tried = await this.#tries.run(operation, operation.request, leader, context, hops);
-    switch (tried.kind) {
+    if (leader.kind === "other" && hops >= MAX_FORWARD_HOPS) throw notLeaderError();
+    const outcome = await this.#caller.run(operation, operation.request, leader, context, hops);
+    switch (outcome.kind) {
       case "answered":
-        return tried.response;
+        return outcome.response;
       case "refused":
-        throw refusal(tried);
+        throw rejectionError(outcome);
       case "lost":
-        throw lostResponse(operation.repeat, tried.error);
+        throw lostResponseError(operation.repeat, outcome.error);
       case "not-done":
-        throw tried.problem?.code === "no_leader" ? refusal(tried) : notLeader(tried.error);
+        throw outcome.problem?.code === "no_leader"
+          ? rejectionError(outcome)
+          : notLeaderError(outcome.error);
     }
   }
 }
@@ -162,12 +164,15 @@ function foundNoLeader(failure: CallFailure): boolean {
 }
 
 /** Reconstructs the error with which the node rejected the call. */
-function refusal({ problem, error }: Extract<CallFailure, { readonly problem: unknown }>): unknown {
+function rejectionError({
+  problem,
+  error,
+}: Extract<CallFailure, { readonly problem: unknown }>): unknown {
   if (error instanceof QueueError || problem === undefined) return error;
   return queueErrorFrom(problem) ?? error;
 }
 
-function lostResponse(repeat: RepeatEffect, cause: unknown): QueueError {
+function lostResponseError(repeat: RepeatEffect, cause: unknown): QueueError {
   if (repeat === "none") return noLeader(cause);
   return new QueueError("outcome_unknown", "the leader's response was lost", {
     retryAfterMs: OUTCOME_UNKNOWN_RETRY_AFTER_MS,
@@ -175,6 +180,6 @@ function lostResponse(repeat: RepeatEffect, cause: unknown): QueueError {
   });
 }
 
-function notLeader(cause?: unknown): QueueError {
+function notLeaderError(cause?: unknown): QueueError {
   return new QueueError("not_leader", "this node is not the leader", { cause });
 }

@@ -9,11 +9,11 @@ import {
 } from "../../../rpc/transport/call-outcome.js";
 import {
   type ClientPool,
-  isConnected,
+  waitForConnection,
   type PeerClients,
 } from "../../../rpc/transport/client-pool.js";
 import { MAX_FORWARD_HOPS } from "../../../rpc/transport/fixed-limits.js";
-import { type Answer, callUnary, type PeerStub } from "../../../rpc/transport/unary-client.js";
+import { type UnaryResult, callUnary, type PeerStub } from "../../../rpc/transport/unary-client.js";
 import { type CallContext, timeLeftMs } from "../server/unary-call.js";
 import type { LeadershipView, Leadership } from "../handlers.js";
 
@@ -29,17 +29,17 @@ export interface LeaderOperation<Request, Response> {
   readonly stub: PeerStub<Request, Response>;
 }
 
-export interface LeaderTriesOptions {
+export interface LeaderCallerOptions {
   readonly leadership: LeadershipView;
   readonly clients: ClientPool;
   /** Timeout for connecting to the leader. */
   readonly connectMs: number;
 }
 
-export class LeaderTries {
-  readonly #options: LeaderTriesOptions;
+export class LeaderCaller {
+  readonly #options: LeaderCallerOptions;
 
-  constructor(options: LeaderTriesOptions) {
+  constructor(options: LeaderCallerOptions) {
     this.#options = options;
   }
 
@@ -63,10 +63,10 @@ export class LeaderTries {
       }
       const metadata = new Metadata();
       metadata.set(FORWARDED_METADATA_KEY, String(hops + 1));
-      const bounds = { deadlineMs, metadata, signal: context.signal };
-      const answer = await this.#call(operation, request, leader, peer, bounds);
-      if (answer.error === null) return { kind: "answered", response: answer.response };
-      return failureOf(answer.error);
+      const callContext = { deadlineMs, metadata, signal: context.signal };
+      const result = await this.#call(operation, request, leader, peer, callContext);
+      if (result.error === null) return { kind: "answered", response: result.response };
+      return failureOf(result.error);
     } catch (error) {
       return failureOf(error);
     }
@@ -77,25 +77,25 @@ export class LeaderTries {
     request: Request,
     leader: KnownLeader,
     peer: PeerClients,
-    bounds: CallContext,
-  ): Promise<Answer<Response>> {
+    callContext: CallContext,
+  ): Promise<UnaryResult<Response>> {
     const { leadership } = this.#options;
-    const ended = new AbortController();
-    const end = (): void => {
-      ended.abort();
+    const controller = new AbortController();
+    const abort = (): void => {
+      controller.abort();
     };
     // A stalled leader would not respond before the deadline, so switch to the new one.
     const unsubscribe = leadership.onChange(() => {
-      const known = leadership.leadership().kind !== "unknown";
-      if (known && hasMoved(leadership, leader)) end();
+      const isKnown = leadership.leadership().kind !== "unknown";
+      if (isKnown && hasLeaderChanged(leadership, leader)) abort();
     });
-    bounds.signal.addEventListener("abort", end);
-    if (bounds.signal.aborted) end();
+    callContext.signal.addEventListener("abort", abort);
+    if (callContext.signal.aborted) abort();
     try {
-      return await callUnary(stub(peer), request, { ...bounds, signal: ended.signal });
+      return await callUnary(stub(peer), request, { ...callContext, signal: controller.signal });
     } finally {
       unsubscribe();
-      bounds.signal.removeEventListener("abort", end);
+      callContext.signal.removeEventListener("abort", abort);
     }
   }
 
@@ -105,13 +105,13 @@ export class LeaderTries {
     const connectByMs = Math.min(deadlineMs, Date.now() + connectMs);
     return new Promise((resolve, reject) => {
       const unsubscribe = leadership.onChange(() => {
-        if (hasMoved(leadership, leader)) done(false);
+        if (hasLeaderChanged(leadership, leader)) finish(false);
       });
-      const done = (connected: boolean): void => {
+      const finish = (connected: boolean): void => {
         unsubscribe();
         resolve(connected);
       };
-      isConnected(peer, connectByMs).then(done, (error: unknown) => {
+      waitForConnection(peer, connectByMs).then(finish, (error: unknown) => {
         unsubscribe();
         reject(error instanceof Error ? error : new Error(String(error)));
       });
@@ -126,7 +126,6 @@ export function hopsOf(metadata: Metadata): number {
   const hops = Number(value);
   return Number.isInteger(hops) && hops > 0 ? hops : MAX_FORWARD_HOPS;
 }
-
 
 export type KnownLeader = Exclude<Leadership, { kind: "unknown" }>;
 
@@ -145,18 +144,18 @@ export async function findLeader(
   waitMs: number,
   signal: AbortSignal,
 ): Promise<KnownLeader> {
-  const endsAtMs = performance.now() + waitMs;
+  const deadlineMs = performance.now() + waitMs;
   for (;;) {
     const leadership = view.leadership();
     if (leadership.kind !== "unknown") return leadership;
-    const leftMs = endsAtMs - performance.now();
-    if (leftMs <= 0 || signal.aborted) throw noLeader();
-    await leadershipChange(view, leftMs, signal);
+    const remainingMs = deadlineMs - performance.now();
+    if (remainingMs <= 0 || signal.aborted) throw noLeader();
+    await waitForLeadershipChange(view, remainingMs, signal);
   }
 }
 
 /** Resolves at the next change of leadership, after `waitMs`, or when `signal` is aborted. */
-function leadershipChange(
+function waitForLeadershipChange(
   view: LeadershipView,
   waitMs: number,
   signal: AbortSignal,
@@ -166,21 +165,21 @@ function leadershipChange(
       resolve();
       return;
     }
-    const done = (): void => {
+    const finish = (): void => {
       clearTimeout(timer);
       unsubscribe();
-      signal.removeEventListener("abort", done);
+      signal.removeEventListener("abort", finish);
       resolve();
     };
-    const timer = setTimeout(done, waitMs);
-    const unsubscribe = view.onChange(done);
-    signal.addEventListener("abort", done);
+    const timer = setTimeout(finish, waitMs);
+    const unsubscribe = view.onChange(finish);
+    signal.addEventListener("abort", finish);
   });
 }
 
 /** Whether the known leader is no longer `leader`. */
-function hasMoved(view: LeadershipView, leader: KnownLeader): boolean {
-  const now = view.leadership();
-  if (now.kind !== leader.kind) return true;
-  return now.kind === "other" && leader.kind === "other" && now.id !== leader.id;
+function hasLeaderChanged(view: LeadershipView, leader: KnownLeader): boolean {
+  const current = view.leadership();
+  if (current.kind !== leader.kind) return true;
+  return current.kind === "other" && leader.kind === "other" && current.id !== leader.id;
 }

@@ -22,9 +22,9 @@ import { detachedContext, type Forwarder } from "./forwarding.js";
 import { hopsOf } from "./leader-try.js";
 
 /** Single submissions come from unrelated callers, so a few slow calls must not block the rest. */
-const MAX_JOINED_CALLS = 64;
+const MAX_BATCH_CALLS_IN_FLIGHT = 64;
 
-interface Single {
+interface SingleSubmission {
   readonly item: SubmitTaskRequest;
   readonly deadlineMs: number;
 }
@@ -35,8 +35,8 @@ export class SubmissionForwarder {
   readonly #maxItems: number;
   readonly #newId = taskIds();
   /** Items that share a call must agree on whether they may have been sent before. */
-  readonly #fresh = this.#joiner(false);
-  readonly #resent = this.#joiner(true);
+  readonly #firstSendBatcher = this.#createBatcher(false);
+  readonly #resendBatcher = this.#createBatcher(true);
 
   constructor(operations: LeaderTaskOperations, forwarder: Forwarder, maxItems = MAX_SUBMIT_ITEMS) {
     this.#operations = operations;
@@ -51,7 +51,11 @@ export class SubmissionForwarder {
     // Unique and debounce keys need a Redis lookup, which must not delay other submissions.
     const result =
       hopsOf(context.metadata) === 0 && !mayMatchExisting(item)
-        ? await this.#join(item, resend ? this.#resent : this.#fresh, context)
+        ? await this.#submitBatched(
+            item,
+            resend ? this.#resendBatcher : this.#firstSendBatcher,
+            context,
+          )
         : (await this.#submit({ items: [item], resend }, context)).results[0];
     const outcome = result?.outcome;
     if (outcome === undefined) throw new Error("the leader's response has no outcome");
@@ -59,8 +63,8 @@ export class SubmissionForwarder {
       case "submitted":
         return outcome.value;
       case "refused": {
-        const refusal = queueErrorFrom(outcome.value);
-        throw refusal ?? new Error(`refused: ${outcome.value.code}: ${outcome.value.message}`);
+        const rejection = queueErrorFrom(outcome.value);
+        throw rejection ?? new Error(`refused: ${outcome.value.code}: ${outcome.value.message}`);
       }
       case "like":
         throw new Error("the leader sent an abbreviated response that was not requested");
@@ -81,11 +85,11 @@ export class SubmissionForwarder {
   }
 
   /** Batches single submissions. Sent alone, each costs the leader twice the CPU time. */
-  #joiner(resend: boolean): Batcher<Single, SubmitTaskResult> {
+  #createBatcher(resend: boolean): Batcher<SingleSubmission, SubmitTaskResult> {
     return new Batcher({
       dataBytesOf: ({ item }) => bulkBytes(item),
       keyOf: ({ item }) => item.concurrencyKey,
-      maxCallsInFlight: MAX_JOINED_CALLS,
+      maxCallsInFlight: MAX_BATCH_CALLS_IN_FLIGHT,
       send: async (singles, sender) => {
         // The latest deadline applies. gRPC ends each other caller's call at its own deadline.
         const deadlineMs = singles.reduce((latest, one) => Math.max(latest, one.deadlineMs), 0);
@@ -96,12 +100,12 @@ export class SubmissionForwarder {
     });
   }
 
-  async #join(
+  async #submitBatched(
     item: SubmitTaskRequest,
-    joiner: Batcher<Single, SubmitTaskResult>,
+    createBatcher: Batcher<SingleSubmission, SubmitTaskResult>,
     { deadlineMs, signal }: CallContext,
   ): Promise<SubmitTaskResult | undefined> {
-    const [result] = await joiner.add([{ item, deadlineMs }], signal);
+    const [result] = await createBatcher.add([{ item, deadlineMs }], signal);
     if (result === undefined || !("error" in result)) return result;
     const { error } = result;
     throw error instanceof MeshRefusal ? (queueErrorFrom(error.problem) ?? error) : error;
@@ -111,11 +115,11 @@ export class SubmissionForwarder {
     { items, resend, expiresAtMs, brief, sender, withoutData }: SubmitTasksRequest,
     context: CallContext,
   ): Promise<SubmitTasksResponse> {
-    const chosenHere = new Set<string>();
-    const named = items.map((item) => {
+    const generatedIds = new Set<string>();
+    const itemsWithIds = items.map((item) => {
       if (item.id !== "") return item;
       const id = this.#newId();
-      chosenHere.add(id);
+      generatedIds.add(id);
       return { ...item, id };
     });
     const run = (untilMs: number): Promise<SubmitTasksResponse> =>
@@ -123,10 +127,10 @@ export class SubmissionForwarder {
         {
           // A caller that does not know the IDs needs full tasks in the response.
           request: {
-            items: named,
+            items: itemsWithIds,
             resend,
             expiresAtMs: untilMs,
-            brief: brief && chosenHere.size === 0,
+            brief: brief && generatedIds.size === 0,
             sender,
             withoutData,
           },
@@ -138,31 +142,31 @@ export class SubmissionForwarder {
           }),
           stub: (peer) => (request, metadata, callOptions, callback) => {
             // Items that came with IDs may have been delayed here while their sender tried another node.
-            const again = request.resend || chosenHere.size < items.length;
-            const handedOn = { ...request, resend: again };
-            return peer.tasks.submitTasks(handedOn, metadata, callOptions, callback);
+            const isResend = request.resend || generatedIds.size < items.length;
+            const forwarded = { ...request, resend: isResend };
+            return peer.tasks.submitTasks(forwarded, metadata, callOptions, callback);
           },
         },
         context,
       );
     const { results, creditBytes } = await (expiresAtMs === undefined
-      ? this.#forwarder.inLogTime((nowMs) => run(nowMs + OPERATION_LIFETIME_MS))
+      ? this.#forwarder.withLogTime((nowMs) => run(nowMs + OPERATION_LIFETIME_MS))
       : run(expiresAtMs));
     if (results.length !== items.length) {
       throw new Error(`${items.length} submissions got ${results.length} results`);
     }
-    if (chosenHere.size === 0) return { results, creditBytes };
-    return { results: results.map((result) => asCreatedHere(result, chosenHere)), creditBytes };
+    if (generatedIds.size === 0) return { results, creditBytes };
+    return { results: results.map((result) => markCreated(result, generatedIds)), creditBytes };
   }
 }
 
 /** A task whose ID this node chose is new to the caller, even if a resend found it to exist. */
-function asCreatedHere(
+function markCreated(
   result: SubmitTaskResult,
-  chosenHere: ReadonlySet<string>,
+  generatedIds: ReadonlySet<string>,
 ): SubmitTaskResult {
   if (result.outcome?.$case !== "submitted") return result;
   const { value } = result.outcome;
-  if (value.created || value.task === undefined || !chosenHere.has(value.task.id)) return result;
+  if (value.created || value.task === undefined || !generatedIds.has(value.task.id)) return result;
   return { outcome: { $case: "submitted", value: { ...value, created: true } } };
 }

@@ -7,14 +7,14 @@ import type {
 } from "../../../gen/mesh/v1/liveness_service.js";
 import { QueueError } from "../../../contract/errors.js";
 import type { ClientPool } from "../../../rpc/transport/client-pool.js";
-import type { EdgeLog } from "../../../rpc/transport/status.js";
+import type { TransportLogger } from "../../../rpc/transport/status.js";
 import { unaryHandler } from "../server/unary-call.js";
 import { callUnary } from "../../../rpc/transport/unary-client.js";
 
 /** Maximum timeout of a forwarded probe, whatever the caller's deadline. */
 const MAX_PROBE_MS = 5_000;
 /** Share of the caller's time that is reserved for the response. */
-const WAY_BACK_SHARE = 0.2;
+const RESPONSE_TIME_SHARE = 0.2;
 
 export const NOT_REACHED: ProbeResponse = {
   reached: false,
@@ -27,15 +27,15 @@ export interface LivenessServiceOptions {
   readonly meshId: string;
   readonly nodeId: string;
   /** Builds this node's own response. */
-  readonly answer: (request: ProbeRequest) => Promise<ProbeResponse>;
+  readonly reply: (request: ProbeRequest) => Promise<ProbeResponse>;
   readonly addressOf: (nodeId: string) => string | undefined;
   readonly clients: ClientPool;
-  readonly log: EdgeLog;
+  readonly log: TransportLogger;
 }
 
 /** Responds for this node, or probes another one on the leader's behalf. */
 export function createLivenessService(options: LivenessServiceOptions): LivenessServiceServer {
-  const { meshId, nodeId, answer, addressOf, clients, log } = options;
+  const { meshId, nodeId, reply, addressOf, clients, log } = options;
   return {
     probe: unaryHandler(async (request, { deadlineMs }) => {
       if (request.meshId !== meshId) {
@@ -43,11 +43,12 @@ export function createLivenessService(options: LivenessServiceOptions): Liveness
           field: "mesh_id",
         });
       }
-      if (request.nodeId === nodeId) return answer(request);
+      if (request.nodeId === nodeId) return reply(request);
       const address = request.direct ? undefined : addressOf(request.nodeId);
       if (address === undefined) return NOT_REACHED;
-      const leftMs = Math.min(MAX_PROBE_MS, deadlineMs - Date.now()) * (1 - WAY_BACK_SHARE);
-      return probe(clients, address, { ...request, direct: true }, leftMs);
+      const remainingMs =
+        Math.min(MAX_PROBE_MS, deadlineMs - Date.now()) * (1 - RESPONSE_TIME_SHARE);
+      return probe(clients, address, { ...request, direct: true }, remainingMs);
     }, log),
   };
 }
@@ -60,7 +61,7 @@ export async function probe(
   timeoutMs: number,
 ): Promise<ProbeResponse> {
   const { liveness } = clients.at(address);
-  const bounds = { deadlineMs: Date.now() + timeoutMs };
-  const answer = await callUnary(liveness.probe.bind(liveness), request, bounds);
-  return answer.error === null ? answer.response : NOT_REACHED;
+  const callOptions = { deadlineMs: Date.now() + timeoutMs };
+  const reply = await callUnary(liveness.probe.bind(liveness), request, callOptions);
+  return reply.error === null ? reply.response : NOT_REACHED;
 }

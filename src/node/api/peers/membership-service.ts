@@ -6,7 +6,7 @@ import type {
 } from "../../../gen/mesh/v1/membership_service.js";
 import { QueueError, requireThat } from "../../../contract/errors.js";
 import { requireCertifiedName } from "../server/call-gate.js";
-import type { EdgeLog } from "../../../rpc/transport/status.js";
+import type { TransportLogger } from "../../../rpc/transport/status.js";
 import type { Forwarder } from "../forwarding/forwarding.js";
 import { hopsOf } from "../forwarding/leader-try.js";
 import { unaryHandler } from "../server/unary-call.js";
@@ -23,7 +23,7 @@ export interface MembershipServiceOptions {
   readonly meshId: string;
   readonly admissions: LeaderAdmissions;
   readonly forwarder: Forwarder;
-  readonly log: EdgeLog;
+  readonly log: TransportLogger;
 }
 
 /** Admits nodes of the same mesh, forwarding to the leader if necessary. */
@@ -33,14 +33,14 @@ export function createMembershipService(
   const { admissions, forwarder, log } = options;
   return {
     joinMesh: unaryHandler((request, context) => {
-      assertOfMesh(request, options.meshId);
+      validateJoinRequest(request, options.meshId);
       // A forwarding node has already checked the name.
       if (hopsOf(context.metadata) === 0) requireCertifiedName(context.metadata, request.nodeId);
       return forwarder.run(
         {
           request,
           repeat: "same",
-          local: (own) => admissions.join(own),
+          local: (local) => admissions.join(local),
           stub: (peer) => peer.membership.joinMesh.bind(peer.membership),
         },
         context,
@@ -49,13 +49,18 @@ export function createMembershipService(
   };
 }
 
-function assertOfMesh({ nodeId, address, meshId, process }: JoinMeshRequest, own: string): void {
-  if (meshId !== own) {
-    throw new QueueError("invalid_field", `this node belongs to mesh ${own}`, { field: "mesh_id" });
+function validateJoinRequest(
+  { nodeId, address, meshId, process }: JoinMeshRequest,
+  local: string,
+): void {
+  if (meshId !== local) {
+    throw new QueueError("invalid_field", `this node belongs to mesh ${local}`, {
+      field: "mesh_id",
+    });
   }
-  const named = { node_id: nodeId, address, process };
-  for (const [field, value] of Object.entries(named)) {
-    const isBounded = value !== "" && value.length <= MAX_NAME_LENGTH;
-    requireThat(isBounded, field, `must have 1 to ${MAX_NAME_LENGTH} characters`);
+  const fields = { node_id: nodeId, address, process };
+  for (const [field, value] of Object.entries(fields)) {
+    const hasValidLength = value !== "" && value.length <= MAX_NAME_LENGTH;
+    requireThat(hasValidLength, field, `must have 1 to ${MAX_NAME_LENGTH} characters`);
   }
 }

@@ -10,7 +10,7 @@ import type {
   RaftServiceServer,
 } from "../../../gen/raft/v1/raft.js";
 import { requireCertifiedName } from "../server/call-gate.js";
-import { type EdgeLog, statusFrom } from "../../../rpc/transport/status.js";
+import { type TransportLogger, statusFrom } from "../../../rpc/transport/status.js";
 import { MalformedRaftMessage } from "../../../rpc/transport/errors.js";
 
 export interface RaftServiceOptions {
@@ -26,8 +26,8 @@ export interface RaftServiceOptions {
   /** Called when an introduced peer reports its clock. */
   readonly clock?: (peer: Introduction, reading: ClockReading) => void;
   /** Called when an introduced peer reports its event loop delay. */
-  readonly loopDelay?: (peer: Introduction, delayMs: number) => void;
-  readonly log: EdgeLog;
+  readonly onLoopDelay?: (peer: Introduction, delayMs: number) => void;
+  readonly log: TransportLogger;
 }
 
 /** Passes messages from peers of this mesh to `receive`, and rejects all other peers. */
@@ -37,22 +37,22 @@ export function createRaftService(options: RaftServiceOptions): RaftServiceServe
     exchange: (call) => {
       // The stream has no responses, so the headers tell the sender that it is established.
       call.sendMetadata(new Metadata());
-      let refused = false;
+      let isRejected = false;
       let sender: Introduction | undefined;
-      const refuse = (code: status, details: string): void => {
-        refused = true;
+      const rejectStream = (code: status, details: string): void => {
+        isRejected = true;
         call.emit("error", { code, details });
       };
       call.on("data", (batch: ExchangeRequest) => {
         // Drop batches that were sent before the peer saw the rejection.
-        if (refused) return;
-        const own = meshId();
-        if (batch.meshId !== own) {
+        if (isRejected) return;
+        const ownMeshId = meshId();
+        if (batch.meshId !== ownMeshId) {
           log.warn(
-            { peer: call.getPeer(), theirs: batch.meshId, own },
+            { peer: call.getPeer(), theirs: batch.meshId, own: ownMeshId },
             "rejected a peer from another mesh",
           );
-          refuse(status.FAILED_PRECONDITION, "this node belongs to another mesh");
+          rejectStream(status.FAILED_PRECONDITION, "this node belongs to another mesh");
           return;
         }
         const { introduction, clock } = batch;
@@ -61,7 +61,7 @@ export function createRaftService(options: RaftServiceOptions): RaftServiceServe
           if (introduction !== undefined) senders.push(introduction.nodeId);
           requireCertifiedName(call.metadata, ...senders);
         } catch (error) {
-          refused = true;
+          isRejected = true;
           call.emit("error", statusFrom(error, log, call.getPath()));
           return;
         }
@@ -70,17 +70,17 @@ export function createRaftService(options: RaftServiceOptions): RaftServiceServe
           options.introduced?.(introduction);
         }
         if (clock !== undefined && sender !== undefined) options.clock?.(sender, clock);
-        if (sender !== undefined) options.loopDelay?.(sender, batch.loopDelayMs ?? 0);
+        if (sender !== undefined) options.onLoopDelay?.(sender, batch.loopDelayMs ?? 0);
         try {
           receive(batch.messages, sender);
         } catch (error) {
           log.error({ err: error, peer: call.getPeer() }, "a batch of Raft messages was rejected");
           const reason = error instanceof MalformedRaftMessage ? `: ${error.message}` : "";
-          refuse(status.INVALID_ARGUMENT, `the batch could not be processed${reason}`);
+          rejectStream(status.INVALID_ARGUMENT, `the batch could not be processed${reason}`);
         }
       });
       call.on("end", () => {
-        if (!refused) call.end();
+        if (!isRejected) call.end();
       });
       call.on("error", (error: unknown) => {
         log.debug({ err: error, peer: call.getPeer() }, "a Raft stream ended");

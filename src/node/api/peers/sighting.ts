@@ -2,12 +2,12 @@
 import { connect } from "node:net";
 import { Metadata } from "@grpc/grpc-js";
 import { parseHostPort } from "../../../contract/input/host-port.js";
-import { type ClientPool, isConnected } from "../../../rpc/transport/client-pool.js";
+import { type ClientPool, waitForConnection } from "../../../rpc/transport/client-pool.js";
 
 const CONNECT_MS = 1_500;
 const RESPONSE_MS = 2_000;
 
-export type Sighting =
+export type ListenerIdentity =
   /** Nothing accepts connections there. */
   | { readonly kind: "nobody" }
   /** Something accepts connections but does not identify itself. It may be a stalled node. */
@@ -15,32 +15,43 @@ export type Sighting =
   | { readonly kind: "node"; readonly nodeId: string; readonly meshId: string };
 
 /** Makes one attempt, which takes up to 5 s if the address drops packets. Never rejects. */
-export async function responders(clients: ClientPool, address: string): Promise<Sighting> {
+export async function identifyListener(
+  clients: ClientPool,
+  address: string,
+): Promise<ListenerIdentity> {
   const peer = clients.at(address);
-  if (!(await isConnected(peer, Date.now() + CONNECT_MS))) {
+  if (!(await waitForConnection(peer, Date.now() + CONNECT_MS))) {
     // The kernel accepts connections for a frozen process, which may resume at any moment.
-    return (await takesConnections(address))
+    return (await acceptsConnections(address))
       ? { kind: "silent", reason: "it accepts connections but does not respond" }
       : { kind: "nobody" };
   }
   return new Promise((resolve) => {
-    const bounds = { deadline: Date.now() + RESPONSE_MS };
-    peer.cluster.getCluster({ withoutCounts: true }, new Metadata(), bounds, (error, answer) => {
-      if (error !== null) resolve({ kind: "silent", reason: error.details });
-      else resolve({ kind: "node", nodeId: answer.nodeId, meshId: answer.meshId });
-    });
+    const callOptions = { deadline: Date.now() + RESPONSE_MS };
+    peer.cluster.getCluster(
+      { withoutCounts: true },
+      new Metadata(),
+      callOptions,
+      (error, response) => {
+        if (error !== null) resolve({ kind: "silent", reason: error.details });
+        else resolve({ kind: "node", nodeId: response.nodeId, meshId: response.meshId });
+      },
+    );
   });
 }
 
-function takesConnections(address: string): Promise<boolean> {
-  const place = parseHostPort(address);
-  if (place === undefined) return Promise.resolve(false);
+function acceptsConnections(address: string): Promise<boolean> {
+  const endpoint = parseHostPort(address);
+  if (endpoint === undefined) return Promise.resolve(false);
   return new Promise((resolve) => {
-    const socket = connect({ ...place, timeout: CONNECT_MS });
-    const end = (taken: boolean) => (): void => {
+    const socket = connect({ ...endpoint, timeout: CONNECT_MS });
+    const finishWith = (isAccepted: boolean) => (): void => {
       socket.destroy();
-      resolve(taken);
+      resolve(isAccepted);
     };
-    socket.once("connect", end(true)).once("error", end(false)).once("timeout", end(false));
+    socket
+      .once("connect", finishWith(true))
+      .once("error", finishWith(false))
+      .once("timeout", finishWith(false));
   });
 }

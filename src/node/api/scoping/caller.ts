@@ -1,13 +1,13 @@
 // A caller with scoped access. Tasks in other queues appear not to exist. Naming such a queue explicitly is
 // rejected with an explanation.
 import { createHash } from "node:crypto";
-import { HIDDEN_PAYLOAD, type Reach } from "../../../security/access/grants.js";
+import { HIDDEN_PAYLOAD, type QueueScope } from "../../../security/access/grants.js";
 import type { Operation } from "../../../gen/mesh/v1/operation.js";
 import type { Task } from "../../../gen/mesh/v1/task.js";
 import { TaskFilter } from "../../../gen/mesh/v1/task_selection.js";
 import { DEFAULT_QUEUE, isOperationId } from "../../../contract/input/identifiers.js";
 import { QueueError } from "../../../contract/errors.js";
-import type { CallerReach } from "../server/caller-reach.js";
+import type { CallerScope } from "../server/caller-reach.js";
 import type {
   NamesWith,
   RequestOf,
@@ -20,7 +20,7 @@ import type {
 export type FindTask = (id: string) => Promise<Pick<Task, "queue">>;
 
 /** Calls a unary RPC of the same service without scoping. */
-export type Ask = <Name extends UnaryName>(
+export type CallOperation = <Name extends UnaryName>(
   name: Name,
   request: RequestOf<Name>,
 ) => Promise<ResponseOf<Name>>;
@@ -31,37 +31,41 @@ export type Ask = <Name extends UnaryName>(
  */
 export type ScopeRules = {
   readonly [Name in NamesWith<typeof RPCS, { scope: "custom" }>]: Name extends UnaryName
-    ? (request: RequestOf<Name>, caller: NarrowCaller, ask: Ask) => Promise<ResponseOf<Name>>
-    : (message: ResponseOf<Name>, caller: NarrowCaller) => ResponseOf<Name> | undefined;
+    ? (
+        request: RequestOf<Name>,
+        caller: ScopedCaller,
+        callOperation: CallOperation,
+      ) => Promise<ResponseOf<Name>>
+    : (message: ResponseOf<Name>, caller: ScopedCaller) => ResponseOf<Name> | undefined;
 };
 
 const EVERY_TASK = TaskFilter.decode(new Uint8Array());
 
-export class NarrowCaller {
-  readonly #reach: CallerReach;
+export class ScopedCaller {
+  readonly #scope: CallerScope;
   readonly #findTask: FindTask;
   /** Tasks in the response that this call created. */
   readonly #ownTasks = new WeakSet<object>();
-  readonly #hidden = new Map<string, Promise<boolean>>();
+  readonly #hiddenById = new Map<string, Promise<boolean>>();
 
-  constructor(reach: CallerReach, findTask: FindTask) {
-    this.#reach = reach;
+  constructor(scope: CallerScope, findTask: FindTask) {
+    this.#scope = scope;
     this.#findTask = findTask;
   }
 
   /** The caller's queues, or undefined if it can access all. */
   get queues(): readonly string[] | undefined {
-    const { queues } = this.#reach;
+    const { queues } = this.#scope;
     return queues === "all" ? undefined : [...queues];
   }
 
-  reaches(queue: string): boolean {
-    return isIn(this.#reach.queues, queue);
+  canAccess(queue: string): boolean {
+    return includesQueue(this.#scope.queues, queue);
   }
 
   /** @throws QueueError "forbidden" */
   requireQueue(queue: string, field = "queue"): void {
-    if (this.reaches(queue)) return;
+    if (this.canAccess(queue)) return;
     const name = queue === "" ? DEFAULT_QUEUE : queue;
     const message = `permission denied for queue "${name}"; allowed queues: ${this.queues?.join(", ") ?? ""}`;
     throw new QueueError("forbidden", message, { field });
@@ -69,34 +73,34 @@ export class NarrowCaller {
 
   /** @throws QueueError "not_found", also for a task in another queue */
   async requireTask(id: string): Promise<void> {
-    if (this.#reach.queues === "all") return;
+    if (this.#scope.queues === "all") return;
     const { queue } = await this.#findTask(id);
-    if (!this.reaches(queue)) throw noTask(id);
+    if (!this.canAccess(queue)) throw taskNotFound(id);
   }
 
   /** @throws QueueError "not_found", or "forbidden" if the caller may not read the task's payloads */
   async requirePayload(id: string): Promise<void> {
-    if (await this.opensTask(id)) return;
+    if (await this.canReadTaskPayloads(id)) return;
     throw new QueueError("forbidden", "reading task logs requires the operate role");
   }
 
   /** Whether the caller may read the task's payloads. @throws QueueError "not_found" */
-  async opensTask(id: string): Promise<boolean> {
+  async canReadTaskPayloads(id: string): Promise<boolean> {
     const { queue } = await this.#findTask(id);
-    if (!this.reaches(queue)) throw noTask(id);
-    return this.opens(queue);
+    if (!this.canAccess(queue)) throw taskNotFound(id);
+    return this.canReadPayloads(queue);
   }
 
   /** Whether a task with this ID exists outside the caller's queues. */
   isHidden(id: string): Promise<boolean> {
-    const isHidden = this.#hidden.get(id) ?? this.#lookUpHidden(id);
-    this.#hidden.set(id, isHidden);
+    const isHidden = this.#hiddenById.get(id) ?? this.#lookUpHidden(id);
+    this.#hiddenById.set(id, isHidden);
     return isHidden;
   }
 
   async #lookUpHidden(id: string): Promise<boolean> {
     try {
-      return !this.reaches((await this.#findTask(id)).queue);
+      return !this.canAccess((await this.#findTask(id)).queue);
     } catch (error) {
       if (error instanceof QueueError && error.code === "not_found") return false;
       throw error;
@@ -107,47 +111,50 @@ export class NarrowCaller {
    * Restricts a filter to the caller's queues. Undefined if none of them match.
    * @throws QueueError "forbidden" for a text search, which would cover hidden payloads
    */
-  filter(asked: TaskFilter | undefined, queue = ""): TaskFilter | undefined {
-    const filter = asked ?? EVERY_TASK;
-    if (filter.text !== "" && this.#reach.payloads !== "all") {
+  filter(requested: TaskFilter | undefined, queue = ""): TaskFilter | undefined {
+    const filter = requested ?? EVERY_TASK;
+    if (filter.text !== "" && this.#scope.payloads !== "all") {
       const message = "text search covers task data, so it requires the operate role";
       throw new QueueError("forbidden", message, { field: "q" });
     }
-    const named = [...filter.queues, queue].filter((name) => name !== "");
+    const namedQueues = [...filter.queues, queue].filter((name) => name !== "");
     const queues =
-      named.length === 0 ? (this.queues ?? []) : named.filter((one) => this.reaches(one));
-    const isNothing = queues.length === 0 && (named.length > 0 || this.queues !== undefined);
-    return isNothing ? undefined : { ...filter, queues: [...queues] };
+      namedQueues.length === 0
+        ? (this.queues ?? [])
+        : namedQueues.filter((one) => this.canAccess(one));
+    const matchesNothing =
+      queues.length === 0 && (namedQueues.length > 0 || this.queues !== undefined);
+    return matchesNothing ? undefined : { ...filter, queues: [...queues] };
   }
 
   /** Whether the caller may read the data and results of the queue's tasks. */
-  opens(queue: string): boolean {
-    return isIn(this.#reach.payloads, queue);
+  canReadPayloads(queue: string): boolean {
+    return includesQueue(this.#scope.payloads, queue);
   }
 
   /**
    * Scopes the request's operation ID to the caller's queues. Otherwise, reusing another caller's ID would
    * return that caller's response.
    */
-  asHisOwn(request: unknown): unknown {
+  scopeOperationId(request: unknown): unknown {
     const { queues } = this;
-    if (queues === undefined || !isOperated(request)) return request;
+    if (queues === undefined || !hasOperation(request)) return request;
     const { operation } = request;
     // Leave an invalid ID for the usual validation to reject.
     if (!isOperationId(operation.id)) return request;
-    const whose = JSON.stringify([operation.id, queues.toSorted()]);
-    const id = createHash("sha256").update(whose).digest("base64url");
+    const scopedId = JSON.stringify([operation.id, queues.toSorted()]);
+    const id = createHash("sha256").update(scopedId).digest("base64url");
     return { ...request, operation: { ...operation, id } };
   }
 
   /** Marks a task whose payload the caller may see, because it came with this call. */
-  hasGiven(task: Task): void {
+  markOwnTask(task: Task): void {
     this.#ownTasks.add(task);
   }
 
   /** Removes hidden payloads from a response. Any object with data and a queue is treated as a task. */
-  shown<T>(answer: T): T {
-    return this.#reach.payloads === "all" ? answer : (this.#withoutPayloads(answer) as T);
+  redact<T>(response: T): T {
+    return this.#scope.payloads === "all" ? response : (this.#withoutPayloads(response) as T);
   }
 
   #withoutPayloads(value: unknown): unknown {
@@ -158,7 +165,8 @@ export class NarrowCaller {
       Object.entries(value).map(([key, one]) => [key, this.#withoutPayloads(one)]),
     );
     const { data, queue, result, progressData } = copy;
-    if (typeof data !== "string" || typeof queue !== "string" || this.opens(queue)) return copy;
+    if (typeof data !== "string" || typeof queue !== "string" || this.canReadPayloads(queue))
+      return copy;
     return {
       ...copy,
       data: HIDDEN_PAYLOAD,
@@ -170,17 +178,17 @@ export class NarrowCaller {
   }
 }
 
-function isOperated(request: unknown): request is { readonly operation: Operation } {
+function hasOperation(request: unknown): request is { readonly operation: Operation } {
   return typeof request === "object" && request !== null && "operation" in request
     ? request.operation !== undefined
     : false;
 }
 
-function isIn(reach: Reach, queue: string): boolean {
-  return reach === "all" || reach.has(queue === "" ? DEFAULT_QUEUE : queue);
+function includesQueue(scope: QueueScope, queue: string): boolean {
+  return scope === "all" || scope.has(queue === "" ? DEFAULT_QUEUE : queue);
 }
 
 /** Identical to the error for a task that does not exist. */
-function noTask(id: string): QueueError {
+function taskNotFound(id: string): QueueError {
   return new QueueError("not_found", `there is no task ${id}`, { field: "id" });
 }

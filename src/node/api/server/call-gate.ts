@@ -9,18 +9,18 @@ import {
   status,
 } from "@grpc/grpc-js";
 import { QueueError } from "../../../contract/errors.js";
-import type { CarriedResponse } from "../../../rpc/transport/call-stream.js";
-import { CALLER_KEY, claimedSender, isOfMesh } from "../../../rpc/transport/caller-identity.js";
+import type { StreamedResponse } from "../../../rpc/transport/call-stream.js";
+import { CALLER_KEY, claimedSender, isMeshCaller } from "../../../rpc/transport/caller-identity.js";
 import { problemFrom, statusOf } from "../../../rpc/transport/status.js";
 import { type AuditLog, isAudited } from "../../../security/access/audit-log.js";
 import {
-  bearerIn,
-  callerBy,
-  mayNameCallers,
+  bearerTokenOf,
+  authenticate,
+  mayForwardCalls,
   parseCaller,
 } from "../../../security/access/callers.js";
-import { callerAt } from "../../../security/access/connection.js";
-import type { Reach } from "../../../security/access/grants.js";
+import { principalOfSocket } from "../../../security/access/connection.js";
+import type { QueueScope } from "../../../security/access/grants.js";
 import { GRPC_RIGHTS } from "../../../security/access/grpc-calls.js";
 import type { KnownTokens } from "../../../security/access/known-tokens.js";
 import {
@@ -29,19 +29,19 @@ import {
   type GrantedPrincipal,
   nameOf,
   type Principal,
-  reachBy,
+  scopeOfPrincipal,
   rejectionOf,
   principalOf,
 } from "../../../security/access/principal.js";
-import type { CallRates } from "../../../security/access/rate-limits.js";
-import { StandingCalls } from "../../../security/access/standing-calls.js";
-import { markReach } from "./caller-reach.js";
+import type { CallRateLimiter } from "../../../security/access/rate-limits.js";
+import { LongRunningCalls } from "../../../security/access/standing-calls.js";
+import { setCallerScope } from "./caller-reach.js";
 import { CARRIED_PATHS, carriedStatus } from "./carried-calls.js";
 
 /** The node named in the caller's certificate. Set here, and never accepted from the caller. */
 const CERTIFIED_NODE_KEY = "taskmesh-certified-node";
 
-const NONE: Reach = new Set();
+const NO_QUEUES: QueueScope = new Set();
 
 export interface CallGateOptions {
   /** The name of this node's mesh. */
@@ -50,7 +50,7 @@ export interface CallGateOptions {
   readonly certified: boolean;
   /** Undefined if tokens are not configured. */
   readonly tokens: KnownTokens | undefined;
-  readonly rates: CallRates;
+  readonly rates: CallRateLimiter;
   /** Whether task data and results require the operate role. */
   readonly hidesPayloads: boolean;
   /** Records who changed what. */
@@ -58,18 +58,18 @@ export interface CallGateOptions {
 }
 
 /** An interceptor that rejects unauthorized calls to any service. */
-export function gateOfCalls(options: CallGateOptions): ServerInterceptor {
+export function createCallGate(options: CallGateOptions): ServerInterceptor {
   const { mesh, certified, tokens, rates, audit, hidesPayloads } = options;
-  const certifiedOf = certified ? certifiedSenders(mesh) : () => ANYBODY;
-  const standing = tokens && new StandingCalls(tokens);
+  const certificatePrincipalOf = certified ? certificateIdentifier(mesh) : () => ANYBODY;
+  const openCalls = tokens && new LongRunningCalls(tokens);
   return ({ path }, call) => {
     // Methods that are not in the table are restricted to nodes.
     const right = GRPC_RIGHTS.get(path) ?? "mesh";
-    const isWrittenDown = audit !== undefined && isAudited(right);
+    const shouldAudit = audit !== undefined && isAudited(right);
     // Rate limits and the audit log apply to each call that a stream carries.
     const carriedPath = CARRIED_PATHS.get(path);
-    let messages = 0;
-    let takeRate = (): number => 0;
+    let messageCount = 0;
+    let chargeRate = (): number => 0;
     const writeAudit = (outcome: string): void => {
       if (who === undefined) return;
       const name = (carriedPath ?? path).slice(1);
@@ -77,38 +77,40 @@ export function gateOfCalls(options: CallGateOptions): ServerInterceptor {
     };
     let who: string | undefined;
     let target = "";
-    let leave: (() => void) | undefined;
+    let untrack: (() => void) | undefined;
     const admit = (metadata: Metadata): QueueError | undefined => {
-      const shown = textIn(metadata, "authorization");
+      const credential = metadataText(metadata, "authorization");
       const identify = (address?: () => string): Principal =>
-        callerBy(certifiedOf(call), shown, tokens, address);
+        authenticate(certificatePrincipalOf(call), credential, tokens, address);
       const sender = identify(() => addressOf(call));
       // A gateway audits the calls that it forwards, with its own caller's address.
-      if (isWrittenDown && !isHandedOn(metadata, sender)) who = nameOf(sender);
-      const named = callerNamedIn(metadata, sender);
-      if (named !== undefined && "code" in named) return new QueueError(named.code, named.message);
-      const caller = named ?? sender;
-      const refusal = rejectionOf(caller, right) ?? impostureIn(metadata, sender);
-      if (refusal !== undefined) {
+      if (shouldAudit && !isFromGateway(metadata, sender)) who = nameOf(sender);
+      const forwardedCaller = forwardedCallerOf(metadata, sender);
+      if (forwardedCaller !== undefined && "code" in forwardedCaller)
+        return new QueueError(forwardedCaller.code, forwardedCaller.message);
+      const caller = forwardedCaller ?? sender;
+      const rejection = rejectionOf(caller, right) ?? checkClaimedNode(metadata, sender);
+      if (rejection !== undefined) {
         // Close the session: the client's CA may become trusted soon, which only a new handshake detects.
         if (sender.kind === "stranger" && tokens === undefined) sessionOf(call)?.close();
-        const { code, message, retryAfterMs } = refusal;
+        const { code, message, retryAfterMs } = rejection;
         return new QueueError(code, message, { retryAfterMs });
       }
-      takeRate = () => rates.take(sender);
-      const retryAfterMs = takeRate();
-      if (retryAfterMs > 0) return tooMany(retryAfterMs);
+      chargeRate = () => rates.take(sender);
+      const retryAfterMs = chargeRate();
+      if (retryAfterMs > 0) return rateLimitError(retryAfterMs);
       // No handler needs the token.
       metadata.remove("authorization");
       markCertified(metadata, sender);
-      const queues = reachBy(caller, right) ?? NONE;
+      const queues = scopeOfPrincipal(caller, right) ?? NO_QUEUES;
       // A submission's key may match another caller's task, which is then returned.
-      const opening = hidesPayloads ? "operate" : right === "submit" ? "read" : undefined;
-      const payloads = opening === undefined ? "all" : (reachBy(caller, opening) ?? NONE);
-      markReach(metadata, { queues, payloads });
-      if (standing !== undefined && sender.kind === "granted") {
-        const isLetIn = (): boolean => rejectionOf(identify(), right) === undefined;
-        leave = standing.add(isLetIn, () => refuse(gate, ended()));
+      const payloadRight = hidesPayloads ? "operate" : right === "submit" ? "read" : undefined;
+      const payloads =
+        payloadRight === undefined ? "all" : (scopeOfPrincipal(caller, payloadRight) ?? NO_QUEUES);
+      setCallerScope(metadata, { queues, payloads });
+      if (openCalls !== undefined && sender.kind === "granted") {
+        const isStillAuthorized = (): boolean => rejectionOf(identify(), right) === undefined;
+        untrack = openCalls.add(isStillAuthorized, () => rejectCall(gate, invalidTokenError()));
       }
       return undefined;
     };
@@ -116,43 +118,47 @@ export function gateOfCalls(options: CallGateOptions): ServerInterceptor {
       start: (next) =>
         next({
           // Fires whenever a call ends, not only on cancellation.
-          onCancel: () => leave?.(),
-          onReceiveMetadata: (metadata, goOn) => {
+          onCancel: () => untrack?.(),
+          onReceiveMetadata: (metadata, proceed) => {
             const decide = (): void => {
-              const refusal = admit(metadata);
-              if (refusal === undefined) goOn(metadata);
-              else refuse(gate, refusal);
+              const rejection = admit(metadata);
+              if (rejection === undefined) proceed(metadata);
+              else rejectCall(gate, rejection);
             };
-            const judging = tokens?.judge(bearerIn(textIn(metadata, "authorization")));
-            if (judging === undefined) decide();
-            else void judging.then(decide);
+            const credential = metadataText(metadata, "authorization");
+            const verification = tokens?.verifyJwt(bearerTokenOf(credential));
+            if (verification === undefined) decide();
+            else void verification.then(decide);
           },
-          onReceiveMessage: (message: object, goOn) => {
+          onReceiveMessage: (message: object, proceed) => {
             if (who !== undefined) target ||= targetOf(message);
-            messages += 1;
+            messageCount += 1;
             // The first call was charged when the stream was opened.
-            const retryAfterMs = carriedPath !== undefined && messages > 1 ? takeRate() : 0;
-            goOn(retryAfterMs > 0 ? { ...message, rejection: tooMany(retryAfterMs) } : message);
+            const retryAfterMs = carriedPath !== undefined && messageCount > 1 ? chargeRate() : 0;
+            proceed(
+              retryAfterMs > 0 ? { ...message, rejection: rateLimitError(retryAfterMs) } : message,
+            );
           },
         }),
       sendMessage: (message: unknown, next) => {
         if (carriedPath !== undefined) {
-          const code = carriedStatus(message as CarriedResponse<unknown>);
+          const code = carriedStatus(message as StreamedResponse<unknown>);
           if (code !== undefined) writeAudit(code);
         }
         next(message);
       },
-      sendStatus: (answer, next) => {
-        if (carriedPath === undefined || answer.code !== status.OK) writeAudit(status[answer.code]);
-        next(answer);
+      sendStatus: (finalStatus, next) => {
+        if (carriedPath === undefined || finalStatus.code !== status.OK)
+          writeAudit(status[finalStatus.code]);
+        next(finalStatus);
       },
     });
     return gate;
   };
 }
 
-function refuse(call: Pick<InterceptedCall, "sendStatus">, refusal: QueueError): void {
-  call.sendStatus(statusOf(problemFrom(refusal)));
+function rejectCall(call: Pick<InterceptedCall, "sendStatus">, rejection: QueueError): void {
+  call.sendStatus(statusOf(problemFrom(rejection)));
 }
 
 /** The peer's address without its port. */
@@ -160,12 +166,12 @@ function addressOf(call: Pick<InterceptedCall, "getPeer">): string {
   return call.getPeer().replace(/:\d+$/, "");
 }
 
-function tooMany(retryAfterMs: number): QueueError {
+function rateLimitError(retryAfterMs: number): QueueError {
   const message = "rate limit exceeded: too many calls per second";
   return new QueueError("rate_limited", message, { retryAfterMs });
 }
 
-function ended(): QueueError {
+function invalidTokenError(): QueueError {
   return new QueueError("unauthenticated", "the token is no longer valid");
 }
 
@@ -185,30 +191,30 @@ export function requireCertifiedName(metadata: Metadata, ...nodeIds: readonly st
 }
 
 /** The caller on whose behalf a call is forwarded, or undefined for the sender's own call. */
-function callerNamedIn(
+function forwardedCallerOf(
   metadata: Metadata,
   sender: Principal,
 ): GrantedPrincipal | AccessRejection | undefined {
-  const named = textIn(metadata, CALLER_KEY);
-  if (named === undefined) return undefined;
+  const forwardedCaller = metadataText(metadata, CALLER_KEY);
+  if (forwardedCaller === undefined) return undefined;
   // An unauthenticated sender gets the authentication error first.
   if (sender.kind === "stranger") return undefined;
-  if (!mayNameCallers(sender)) {
+  if (!mayForwardCalls(sender)) {
     return {
       code: "forbidden",
       message: "only a gateway of the mesh may forward a caller's identity",
     };
   }
-  const unreadable = "the caller identity forwarded by the gateway is malformed";
-  return parseCaller(named) ?? { code: "forbidden", message: unreadable };
+  const malformedMessage = "the caller identity forwarded by the gateway is malformed";
+  return parseCaller(forwardedCaller) ?? { code: "forbidden", message: malformedMessage };
 }
 
 /** Without authentication, a gateway is recognized by its metadata. */
-function isHandedOn(metadata: Metadata, sender: Principal): boolean {
-  return sender.kind === "anybody" ? isOfMesh(metadata) : mayNameCallers(sender);
+function isFromGateway(metadata: Metadata, sender: Principal): boolean {
+  return sender.kind === "anybody" ? isMeshCaller(metadata) : mayForwardCalls(sender);
 }
 
-function textIn(metadata: Metadata, key: string): string | undefined {
+function metadataText(metadata: Metadata, key: string): string | undefined {
   const values = metadata.get(key);
   return values.length === 0 ? undefined : values.join(",");
 }
@@ -220,7 +226,7 @@ function markCertified(metadata: Metadata, principal: Principal): void {
 }
 
 /** A caller that claims to be a member must have that member's certificate. */
-function impostureIn(metadata: Metadata, principal: Principal): AccessRejection | undefined {
+function checkClaimedNode(metadata: Metadata, principal: Principal): AccessRejection | undefined {
   const claimed = claimedSender(metadata);
   if (claimed === undefined || principal.kind !== "certified") return undefined;
   const { role, name } = principal.identity;
@@ -236,23 +242,22 @@ function targetOf(message: unknown): string {
   return fields.find((value): value is string => typeof value === "string" && value !== "") ?? "";
 }
 
-
 export type InterceptedCall = Parameters<ServerInterceptor>[1];
 
 /**
  * Returns a function that identifies the sender of a call by its connection's certificate.
  * @param mesh the name of this node's mesh
  */
-function certifiedSenders(mesh: string): (call: InterceptedCall) => Principal {
+function certificateIdentifier(mesh: string): (call: InterceptedCall) => Principal {
   // Cached per connection, because parsing a certificate takes 70 µs.
-  const known = new WeakMap<object, Principal>();
+  const principalBySession = new WeakMap<object, Principal>();
   return (call) => {
     const session = sessionOf(call);
-    if (session === undefined) return principalIn(call.getAuthContext(), mesh);
-    let principal = known.get(session);
+    if (session === undefined) return principalFromAuthContext(call.getAuthContext(), mesh);
+    let principal = principalBySession.get(session);
     if (principal === undefined) {
-      principal = callerAt(session.socket, mesh);
-      known.set(session, principal);
+      principal = principalOfSocket(session.socket, mesh);
+      principalBySession.set(session, principal);
     }
     return principal;
   };
@@ -270,10 +275,10 @@ function sessionOf(call: object): ServerHttp2Session | undefined {
 const isObject = (value: unknown): value is object => typeof value === "object" && value !== null;
 
 /** Uses the auth context of grpc-js, which omits untrusted certificates. */
-function principalIn(
+function principalFromAuthContext(
   { sslPeerCertificate }: ReturnType<InterceptedCall["getAuthContext"]>,
   mesh: string,
 ): Principal {
-  const shown = sslPeerCertificate && new X509Certificate(sslPeerCertificate.raw);
-  return principalOf(shown, mesh);
+  const credential = sslPeerCertificate && new X509Certificate(sslPeerCertificate.raw);
+  return principalOf(credential, mesh);
 }

@@ -1,32 +1,32 @@
 // Passes the caller's allowed queues from the access check to the handlers, in the call's metadata.
 import type { Metadata } from "@grpc/grpc-js";
-import type { Reach } from "../../../security/access/grants.js";
+import type { QueueScope } from "../../../security/access/grants.js";
 
 /** Set by the access check, and never accepted from the caller. */
 const QUEUES_KEY = "taskmesh-queues";
 const PAYLOADS_KEY = "taskmesh-payloads";
 
 /** The caller's scope. */
-export interface CallerReach {
-  readonly queues: Reach;
+export interface CallerScope {
+  readonly queues: QueueScope;
   /** Queues whose task data and results the caller may read. */
-  readonly payloads: Reach;
+  readonly payloads: QueueScope;
 }
 
 /** Must be called for every admitted call. */
-export function markReach(metadata: Metadata, { queues, payloads }: CallerReach): void {
-  for (const [key, reach] of [
+export function setCallerScope(metadata: Metadata, { queues, payloads }: CallerScope): void {
+  for (const [key, allowed] of [
     [QUEUES_KEY, queues],
     [PAYLOADS_KEY, payloads],
   ] as const) {
     metadata.remove(key);
-    if (reach !== "all") metadata.set(key, [...reach].join(","));
+    if (allowed !== "all") metadata.set(key, [...allowed].join(","));
   }
 }
 
 /** Undefined if the caller is unrestricted. */
-export function reachIn(metadata: Metadata): CallerReach | undefined {
-  const [queues, payloads] = [QUEUES_KEY, PAYLOADS_KEY].map((key): Reach => {
+export function callerScopeOf(metadata: Metadata): CallerScope | undefined {
+  const [queues, payloads] = [QUEUES_KEY, PAYLOADS_KEY].map((key): QueueScope => {
     const [names] = metadata.get(key);
     return typeof names === "string" ? new Set(names.split(",")) : "all";
   });

@@ -5,11 +5,11 @@ import { type handleBidiStreamingCall, Metadata, status } from "@grpc/grpc-js";
 import { QueueError } from "../../../contract/errors.js";
 import { type CarrierName, RPCS, SERVICES } from "../../../contract/operations.js";
 import {
-  type CarriedRequest,
-  type CarriedResponse,
+  type StreamedRequest,
+  type StreamedResponse,
   HEARTBEAT_MS,
 } from "../../../rpc/transport/call-stream.js";
-import { type EdgeLog, problemFrom, statusOf } from "../../../rpc/transport/status.js";
+import { type TransportLogger, problemFrom, statusOf } from "../../../rpc/transport/status.js";
 import { contextOf, type UnaryMethod } from "./unary-call.js";
 
 /**
@@ -26,21 +26,21 @@ export const CARRIED_PATHS: ReadonlyMap<string, string> = new Map(
 );
 
 /** The server's access check sets `rejection` to fail one call and keep the stream. */
-export type GatedRequest<Request> = CarriedRequest<Request> & { readonly rejection?: QueueError };
+export type GatedRequest<Request> = StreamedRequest<Request> & { readonly rejection?: QueueError };
 
 /** The name of the gRPC status that the call would have had on its own. Undefined for a heartbeat. */
-export function carriedStatus({ outcome }: CarriedResponse<unknown>): string | undefined {
+export function carriedStatus({ outcome }: StreamedResponse<unknown>): string | undefined {
   if (outcome === undefined) return undefined;
   return status[outcome.$case === "problem" ? statusOf(outcome.value).code : status.OK];
 }
 
 export function carrierHandler<Request, Response>(
   method: UnaryMethod<Request, Response>,
-  log: EdgeLog,
-): handleBidiStreamingCall<GatedRequest<Request>, CarriedResponse<Response>> {
+  log: TransportLogger,
+): handleBidiStreamingCall<GatedRequest<Request>, StreamedResponse<Response>> {
   return (call) => {
-    const shared = contextOf(call);
-    setMaxListeners(0, shared.signal);
+    const streamContext = contextOf(call);
+    setMaxListeners(0, streamContext.signal);
     let openCalls = 0;
     let isHalfClosed = false;
 
@@ -51,10 +51,10 @@ export function carrierHandler<Request, Response>(
           throw new QueueError("invalid_field", "request is required", { field: "request" });
         }
         const deadlineMs = timeoutMs === 0 ? Infinity : Date.now() + timeoutMs;
-        const value = await method(request, { ...shared, deadlineMs });
+        const value = await method(request, { ...streamContext, deadlineMs });
         return { $case: "response", value } as const;
       } catch (error) {
-        if (!(error instanceof QueueError) && !shared.signal.aborted) {
+        if (!(error instanceof QueueError) && !streamContext.signal.aborted) {
           log.error({ err: error, method: call.getPath() }, "a call failed");
         }
         return { $case: "problem", value: problemFrom(error) } as const;

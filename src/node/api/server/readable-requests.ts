@@ -4,7 +4,7 @@
 import type { StatusObject, UntypedHandleCall, ServiceDefinition } from "@grpc/grpc-js";
 import { QueueError } from "../../../contract/errors.js";
 import { MeteredReader, TooManyRecords } from "../../../contract/input/metered-reader.js";
-import type { ServedService } from "../../../rpc/transport/caller-identity.js";
+import type { ServiceBinding } from "../../../rpc/transport/caller-identity.js";
 import { problemFrom, statusOf } from "../../../rpc/transport/status.js";
 
 /** Calls whose payloads go into the log as the bytes that arrived. */
@@ -15,7 +15,7 @@ const SUBMISSIONS: ReadonlySet<string> = new Set([
 ]);
 
 /** A placeholder for a request that could not be decoded. */
-class Unreadable {
+class UndecodableRequest {
   constructor(readonly reason: string) {}
 
   status(): StatusObject {
@@ -29,23 +29,31 @@ class Unreadable {
  * gRPC's usual INTERNAL and no reason, unless the message needs too much memory: its sender must learn the
  * limit.
  */
-export function readable({ definition, implementation }: ServedService): ServedService {
+export function withStrictDecoding({ definition, implementation }: ServiceBinding): ServiceBinding {
   const served = Object.entries(definition).map(([name, method]) => {
     const handler = implementation[name];
-    const decode = strictly(method.requestDeserialize, SUBMISSIONS.has(name));
+    const decode = strictDeserializer(method.requestDeserialize, SUBMISSIONS.has(name));
     if (handler === undefined) return { name, method, handler };
     if (method.requestStream) {
-      const requestDeserialize = unlessTooMany(decode);
-      return { name, method: { ...method, requestDeserialize }, handler: guardedStream(handler) };
+      const requestDeserialize = catchTooManyRecords(decode);
+      return {
+        name,
+        method: { ...method, requestDeserialize },
+        handler: guardStreamHandler(handler),
+      };
     }
     const requestDeserialize = (encoded: Buffer): unknown => {
       try {
         return decode(encoded);
       } catch (error) {
-        return new Unreadable(error instanceof Error ? error.message : "it is malformed");
+        return new UndecodableRequest(error instanceof Error ? error.message : "it is malformed");
       }
     };
-    return { name, method: { ...method, requestDeserialize }, handler: guarded(handler) };
+    return {
+      name,
+      method: { ...method, requestDeserialize },
+      handler: guardSingleRequestHandler(handler),
+    };
   });
   return {
     definition: Object.fromEntries(served.map(({ name, method }) => [name, method])),
@@ -67,19 +75,19 @@ function decodeStrictly(bytes: Uint8Array): string {
 
 type Deserialize = (encoded: Buffer) => unknown;
 
-function strictly(deserialize: Deserialize, sharesPayloads: boolean): Deserialize {
+function strictDeserializer(deserialize: Deserialize, sharesPayloads: boolean): Deserialize {
   return (encoded) => {
     const reader = new MeteredReader(encoded, decodeStrictly);
     return deserialize((sharesPayloads ? reader.sharingPayloads() : reader) as unknown as Buffer);
   };
 }
 
-function unlessTooMany(decode: Deserialize): Deserialize {
+function catchTooManyRecords(decode: Deserialize): Deserialize {
   return (encoded) => {
     try {
       return decode(encoded);
     } catch (error) {
-      if (error instanceof TooManyRecords) return new Unreadable(error.message);
+      if (error instanceof TooManyRecords) return new UndecodableRequest(error.message);
       throw error;
     }
   };
@@ -90,20 +98,20 @@ interface StreamCall {
 }
 
 /** Ends the stream at the first rejected message, and drops later ones. */
-function guardedStream(handler: UntypedHandleCall): UntypedHandleCall {
-  const inner = handler as unknown as (call: StreamCall, answer?: unknown) => void;
-  const serve = (call: StreamCall, answer?: unknown): void => {
+function guardStreamHandler(handler: UntypedHandleCall): UntypedHandleCall {
+  const inner = handler as unknown as (call: StreamCall, callback?: unknown) => void;
+  const serve = (call: StreamCall, callback?: unknown): void => {
     const emit = call.emit.bind(call);
     let isRejected = false;
     call.emit = (event, ...values) => {
       if (event !== "data") return emit(event, ...values);
       if (isRejected) return false;
       const [message] = values;
-      if (!(message instanceof Unreadable)) return emit(event, ...values);
+      if (!(message instanceof UndecodableRequest)) return emit(event, ...values);
       isRejected = true;
       return emit("error", message.status());
     };
-    inner(call, answer);
+    inner(call, callback);
   };
   return serve as UntypedHandleCall;
 }
@@ -115,17 +123,17 @@ interface SingleRequestCall {
 
 type SingleRequestHandler = (
   call: SingleRequestCall,
-  answer?: (status: StatusObject) => void,
+  callback?: (status: StatusObject) => void,
 ) => void;
 
-function guarded(handler: UntypedHandleCall): UntypedHandleCall {
+function guardSingleRequestHandler(handler: UntypedHandleCall): UntypedHandleCall {
   const inner = handler as unknown as SingleRequestHandler;
-  const serve: SingleRequestHandler = (call, answer) => {
+  const serve: SingleRequestHandler = (call, callback) => {
     const { request } = call;
-    if (!(request instanceof Unreadable)) inner(call, answer);
+    if (!(request instanceof UndecodableRequest)) inner(call, callback);
     // A server stream has no callback.
-    else if (answer === undefined) call.emit("error", request.status());
-    else answer(request.status());
+    else if (callback === undefined) call.emit("error", request.status());
+    else callback(request.status());
   };
   return serve as UntypedHandleCall;
 }
@@ -136,7 +144,7 @@ function guarded(handler: UntypedHandleCall): UntypedHandleCall {
  * Rejects requests over `maxBytes` before decoding them. The call ends with INTERNAL, as for any undecodable
  * message.
  */
-export function boundedRequests(
+export function limitRequestSize(
   definition: ServiceDefinition,
   maxBytes: number,
 ): ServiceDefinition {

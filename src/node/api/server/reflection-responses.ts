@@ -15,7 +15,7 @@ import type {
 } from "../../../gen/grpc/reflection/v1/reflection.js";
 import { loadProtoFiles } from "../../../rpc/transport/proto-files.js";
 
-type Answer = NonNullable<ServerReflectionResponse["messageResponse"]>;
+type MessageResponse = NonNullable<ServerReflectionResponse["messageResponse"]>;
 
 const registry = loadProtoFiles();
 const symbols = indexSymbols(registry.files);
@@ -29,27 +29,27 @@ export function reflectionResponse(request: ServerReflectionRequest): ServerRefl
   };
 }
 
-function responseTo(question: ServerReflectionRequest["messageRequest"]): Answer {
-  switch (question?.$case) {
+function responseTo(request: ServerReflectionRequest["messageRequest"]): MessageResponse {
+  switch (request?.$case) {
     case "listServices":
       return listServices();
     case "fileByFilename":
-      return files(registry.getFile(question.value), `file ${question.value}`);
+      return fileResponse(registry.getFile(request.value), `file ${request.value}`);
     case "fileContainingSymbol":
-      return files(symbols.get(question.value), `symbol ${question.value}`);
+      return fileResponse(symbols.get(request.value), `symbol ${request.value}`);
     case "fileContainingExtension": {
-      const { containingType, extensionNumber } = question.value;
+      const { containingType, extensionNumber } = request.value;
       const extension = extensionsOf(containingType).find((one) => one.number === extensionNumber);
-      return files(extension?.file, `extension ${extensionNumber} of ${containingType}`);
+      return fileResponse(extension?.file, `extension ${extensionNumber} of ${containingType}`);
     }
     case "allExtensionNumbersOfType":
-      return extensionNumbers(question.value);
+      return extensionNumbers(request.value);
     case undefined:
-      return failure(status.INVALID_ARGUMENT, "message_request must be set");
+      return errorResponse(status.INVALID_ARGUMENT, "message_request must be set");
   }
 }
 
-function listServices(): Answer {
+function listServices(): MessageResponse {
   const service = [...registry.files]
     .flatMap((file) => file.services)
     .map(({ typeName }) => ({ name: typeName }));
@@ -57,20 +57,21 @@ function listServices(): Answer {
 }
 
 /** The file, followed by its transitive dependencies. */
-function files(file: DescFile | undefined, what: string): Answer {
-  if (file === undefined) return failure(status.NOT_FOUND, `there is no ${what}`);
+function fileResponse(file: DescFile | undefined, description: string): MessageResponse {
+  if (file === undefined) return errorResponse(status.NOT_FOUND, `there is no ${description}`);
   const found = new Set([file]);
   // Iteration also visits the files that are added meanwhile.
-  for (const { dependencies } of found) for (const needed of dependencies) found.add(needed);
+  for (const { dependencies } of found)
+    for (const dependency of dependencies) found.add(dependency);
   const fileDescriptorProto = [...found].map(({ proto }) =>
     Buffer.from(toBinary(FileDescriptorProtoSchema, proto)),
   );
   return { $case: "fileDescriptorResponse", value: { fileDescriptorProto } };
 }
 
-function extensionNumbers(baseTypeName: string): Answer {
+function extensionNumbers(baseTypeName: string): MessageResponse {
   if (registry.getMessage(baseTypeName) === undefined) {
-    return failure(status.NOT_FOUND, `there is no message ${baseTypeName}`);
+    return errorResponse(status.NOT_FOUND, `there is no message ${baseTypeName}`);
   }
   const extensionNumber = extensionsOf(baseTypeName).map((one) => one.number);
   return { $case: "allExtensionNumbersResponse", value: { baseTypeName, extensionNumber } };
@@ -82,14 +83,14 @@ function extensionsOf(typeName: string): readonly DescExtension[] {
   ) as DescExtension[];
 }
 
-function failure(errorCode: status, errorMessage: string): Answer {
+function errorResponse(errorCode: status, errorMessage: string): MessageResponse {
   return { $case: "errorResponse", value: { errorCode, errorMessage } };
 }
 
 /** Maps each fully qualified name to its file. */
-function indexSymbols(all: Iterable<DescFile>): ReadonlyMap<string, DescFile> {
+function indexSymbols(protoFiles: Iterable<DescFile>): ReadonlyMap<string, DescFile> {
   const index = new Map<string, DescFile>();
-  for (const file of all) {
+  for (const file of protoFiles) {
     const names = [
       ...file.messages.flatMap(namesWithin),
       ...file.enums.flatMap(namesOfEnum),

@@ -9,22 +9,22 @@ import {
   type ServerReflectionResponse,
   ServerReflectionService,
 } from "../../../gen/grpc/reflection/v1/reflection.js";
-import { boundedRequests } from "./readable-requests.js";
-import type { EdgeLog } from "../../../rpc/transport/status.js";
+import { limitRequestSize } from "./readable-requests.js";
+import type { TransportLogger } from "../../../rpc/transport/status.js";
 import { MAX_REFLECTION_REQUEST_BYTES } from "../../../rpc/transport/fixed-limits.js";
-import { answeringHandler } from "./stream-call.js";
-import type { ServedService } from "../../../rpc/transport/caller-identity.js";
+import { requestResponseHandler } from "./stream-call.js";
+import type { ServiceBinding } from "../../../rpc/transport/caller-identity.js";
 
 /** Serves both versions, which differ only in name on the wire. */
-export function createReflectionServices(log: EdgeLog): readonly ServedService[] {
-  const implementation = { serverReflectionInfo: answeringHandler(answer, log) };
+export function createReflectionServices(log: TransportLogger): readonly ServiceBinding[] {
+  const implementation = { serverReflectionInfo: requestResponseHandler(respond, log) };
   return [ServerReflectionService, AlphaService].map((service) => ({
-    definition: boundedRequests(service, MAX_REFLECTION_REQUEST_BYTES),
+    definition: limitRequestSize(service, MAX_REFLECTION_REQUEST_BYTES),
     implementation,
   }));
 }
 
-async function answer(request: ServerReflectionRequest): Promise<ServerReflectionResponse> {
+async function respond(request: ServerReflectionRequest): Promise<ServerReflectionResponse> {
   // Loaded lazily, because most nodes never need the descriptors and they take megabytes.
   const { reflectionResponse } = await import("./reflection-responses.js");
   return reflectionResponse(request);

@@ -9,7 +9,7 @@ import {
   status,
 } from "@grpc/grpc-js";
 import { joinHostPort } from "../../../contract/input/host-port.js";
-import type { CarriedResponse } from "../../../rpc/transport/call-stream.js";
+import type { StreamedResponse } from "../../../rpc/transport/call-stream.js";
 import { BindFailed, PortTaken } from "../../../rpc/transport/errors.js";
 import {
   DEFAULT_SHUTDOWN_GRACE_MS,
@@ -19,16 +19,16 @@ import {
 import { acknowledgeUploads, PING_TIMEOUT_MS } from "../../../rpc/transport/keepalive.js";
 import type { CertificateWatch } from "../../../security/tls/certificate-watch.js";
 import { NodeServerCredentials } from "../../../security/tls/grpc-credentials.js";
-import { type CallGateOptions, gateOfCalls } from "./call-gate.js";
+import { type CallGateOptions, createCallGate } from "./call-gate.js";
 import { CARRIED_PATHS, carriedStatus } from "./carried-calls.js";
-import { readable } from "./readable-requests.js";
-import type { ServedService } from "../../../rpc/transport/caller-identity.js";
+import { withStrictDecoding } from "./readable-requests.js";
+import type { ServiceBinding } from "../../../rpc/transport/caller-identity.js";
 
 export interface GrpcServerOptions {
   readonly host: string;
   /** 0: any free port. */
   readonly port: number;
-  readonly services: readonly ServedService[];
+  readonly services: readonly ServiceBinding[];
   /** Adds services that register themselves, such as health. */
   readonly extend?: readonly ((server: Server) => void)[];
   /** Default: no TLS. */
@@ -59,14 +59,14 @@ export async function createGrpcServer(options: GrpcServerOptions): Promise<Grpc
   const server = new Server({
     ...serverOptions(options.maxMessageBytes ?? MAX_MESSAGE_BYTES),
     interceptors: [
-      ...(onCall === undefined ? [] : [countingCalls(onCall)]),
+      ...(onCall === undefined ? [] : [callCounter(onCall)]),
       // After the counter, so that rejected calls are counted.
-      ...(gate === undefined ? [] : [gateOfCalls(gate)]),
+      ...(gate === undefined ? [] : [createCallGate(gate)]),
     ],
   });
   widenFlowWindow(server);
   for (const service of options.services) {
-    const { definition, implementation } = readable(service);
+    const { definition, implementation } = withStrictDecoding(service);
     server.addService(definition, implementation);
   }
   for (const add of options.extend ?? []) add(server);
@@ -129,8 +129,8 @@ function bind(
       }
       server.forceShutdown();
       // gRPC keeps only the text of the system error.
-      const taken = error.message.includes("EADDRINUSE");
-      reject(taken ? new PortTaken(host, port, error) : new BindFailed(host, port, error));
+      const isPortTaken = error.message.includes("EADDRINUSE");
+      reject(isPortTaken ? new PortTaken(host, port, error) : new BindFailed(host, port, error));
     });
   });
 }
@@ -157,28 +157,28 @@ function shutDown(server: Server, graceMs: number): Promise<void> {
  */
 export type CallListener = (path: string, code: string) => void;
 
-/** Calls `ended` once per call with its status, or with CANCELLED if the caller cancelled first. */
-function countingCalls(ended: CallListener): ServerInterceptor {
+/** Calls `onFinished` once per call with its status, or with CANCELLED if the caller cancelled first. */
+function callCounter(onFinished: CallListener): ServerInterceptor {
   return ({ path }, call) => {
     const carriedPath = CARRIED_PATHS.get(path);
-    let isOver = false;
-    const over = (code: status): void => {
-      if (!isOver) ended(path, status[code]);
-      isOver = true;
+    let isFinished = false;
+    const finish = (code: status): void => {
+      if (!isFinished) onFinished(path, status[code]);
+      isFinished = true;
     };
     return new ServerInterceptingCall(call, {
       // Fires whenever a call ends, not only on cancellation.
-      start: (next) => next({ onCancel: () => over(status.CANCELLED) }),
+      start: (next) => next({ onCancel: () => finish(status.CANCELLED) }),
       sendMessage: (message: unknown, next) => {
         if (carriedPath !== undefined) {
-          const code = carriedStatus(message as CarriedResponse<unknown>);
-          if (code !== undefined) ended(carriedPath, code);
+          const code = carriedStatus(message as StreamedResponse<unknown>);
+          if (code !== undefined) onFinished(carriedPath, code);
         }
         next(message);
       },
-      sendStatus: (answer, next) => {
-        over(answer.code);
-        next(answer);
+      sendStatus: (finalStatus, next) => {
+        finish(finalStatus.code);
+        next(finalStatus);
       },
     });
   };

@@ -9,14 +9,14 @@ import {
 } from "@grpc/grpc-js";
 
 import { QueueError } from "../../../contract/errors.js";
-import { type EdgeLog, statusFrom } from "../../../rpc/transport/status.js";
+import { type TransportLogger, statusFrom } from "../../../rpc/transport/status.js";
 import { WATCH_STALL_MS } from "../../../rpc/transport/fixed-limits.js";
 import { contextOf } from "./unary-call.js";
 
 /** Serves what `source` yields; errors are mapped by `statusFrom`. */
 export function streamHandler<Request, Response>(
   source: (request: Request, signal: AbortSignal, metadata: Metadata) => AsyncIterable<Response>,
-  log: EdgeLog,
+  log: TransportLogger,
 ): handleServerStreamingCall<Request, Response> {
   return (call) => {
     const { signal } = contextOf(call);
@@ -24,7 +24,7 @@ export function streamHandler<Request, Response>(
       for await (const message of source(call.request, signal, call.metadata)) {
         if (signal.aborted) return;
         // Backpressure: take nothing more from the source until the client has read this.
-        await sent(call, message, signal);
+        await writeMessage(call, message, signal);
       }
     };
     // Tell the client immediately that the stream is established.
@@ -41,20 +41,20 @@ export function streamHandler<Request, Response>(
 }
 
 /** Responds to the messages of a stream one at a time. Errors are mapped by `statusFrom`. */
-export function answeringHandler<Request, Response>(
-  answer: (request: Request) => Promise<Response>,
-  log: EdgeLog,
+export function requestResponseHandler<Request, Response>(
+  respond: (request: Request) => Promise<Response>,
+  log: TransportLogger,
 ): handleBidiStreamingCall<Request, Response> {
   return (call) => {
     const { signal } = contextOf(call);
-    const takeUp = async (request: Request): Promise<void> => {
+    const handle = async (request: Request): Promise<void> => {
       // Backpressure: read the next request only after the response is sent.
-      await sent(call, await answer(request), signal);
+      await writeMessage(call, await respond(request), signal);
       call.resume();
     };
     call.on("data", (request: Request) => {
       call.pause();
-      takeUp(request).catch((error: unknown) => {
+      handle(request).catch((error: unknown) => {
         if (!signal.aborted) call.emit("error", statusFrom(error, log, call.getPath()));
       });
     });
@@ -65,7 +65,7 @@ export function answeringHandler<Request, Response>(
 }
 
 /** Resolves once the connection has accepted the message, so that at most one is buffered. */
-function sent<Request, Response>(
+function writeMessage<Request, Response>(
   call: ServerWritableStream<Request, Response> | ServerDuplexStream<Request, Response>,
   message: Response,
   signal: AbortSignal,
@@ -73,17 +73,17 @@ function sent<Request, Response>(
   // The caller may have cancelled while the response was prepared. The write callback would then never fire.
   if (signal.aborted) return Promise.reject(signal.reason as Error);
   return new Promise((resolve, reject) => {
-    const end = (settle: () => void): void => {
-      clearTimeout(stalled);
-      signal.removeEventListener("abort", aborted);
+    const finish = (settle: () => void): void => {
+      clearTimeout(stallTimer);
+      signal.removeEventListener("abort", onAbort);
       settle();
     };
-    const aborted = (): void => end(() => reject(signal.reason as Error));
-    const stalled = setTimeout(() => {
+    const onAbort = (): void => finish(() => reject(signal.reason as Error));
+    const stallTimer = setTimeout(() => {
       const reason = `the watcher read nothing for ${WATCH_STALL_MS} ms`;
-      end(() => reject(new QueueError("overloaded", reason)));
+      finish(() => reject(new QueueError("overloaded", reason)));
     }, WATCH_STALL_MS);
-    signal.addEventListener("abort", aborted, { once: true });
-    call.write(message, () => end(resolve));
+    signal.addEventListener("abort", onAbort, { once: true });
+    call.write(message, () => finish(resolve));
   });
 }

@@ -1,6 +1,6 @@
 // The server side of a bidirectional stream. It closes exactly once, regardless of which side closes it or why.
 import type { ServerDuplexStream } from "@grpc/grpc-js";
-import { type EdgeLog, statusFrom } from "../../../rpc/transport/status.js";
+import { type TransportLogger, statusFrom } from "../../../rpc/transport/status.js";
 
 export interface StreamListener<Request> {
   /** A thrown error ends the stream with its status. */
@@ -13,40 +13,40 @@ export interface StreamListener<Request> {
 
 export class TwoWayStream<Request, Response> {
   readonly #call: ServerDuplexStream<Request, Response>;
-  readonly #log: EdgeLog;
+  readonly #log: TransportLogger;
   #listener: StreamListener<Request> | undefined;
-  #isOver = false;
+  #isClosed = false;
   /** One shared callback, because a leader sends thousands of messages per second. */
   readonly #onWritten = (error: unknown): void => {
-    if (!this.#isOver && !this.isSending && !error) this.#listener?.written?.();
+    if (!this.#isClosed && !this.isSending && !error) this.#listener?.written?.();
   };
 
-  constructor(call: ServerDuplexStream<Request, Response>, log: EdgeLog) {
+  constructor(call: ServerDuplexStream<Request, Response>, log: TransportLogger) {
     this.#call = call;
     this.#log = log;
   }
 
-  /** @param whose names the peer in log messages, such as "a worker's" */
-  listen(whose: string, listener: StreamListener<Request>): void {
+  /** @param peerLabel names the peer in log messages, such as "a worker's" */
+  listen(peerLabel: string, listener: StreamListener<Request>): void {
     this.#listener = listener;
     this.#call.on("data", (request: Request) => {
-      if (this.#isOver) return;
+      if (this.#isClosed) return;
       try {
         listener.received(request);
       } catch (error) {
-        this.refuse(error);
+        this.reject(error);
       }
     });
     this.#call.on("end", () => this.finish());
-    this.#call.on("cancelled", () => void this.#end());
+    this.#call.on("cancelled", () => void this.#markClosed());
     this.#call.on("error", (error: unknown) => {
-      this.#log.debug({ err: error, peer: this.#call.getPeer() }, `${whose} stream ended`);
-      this.#end();
+      this.#log.debug({ err: error, peer: this.#call.getPeer() }, `${peerLabel} stream ended`);
+      this.#markClosed();
     });
   }
 
-  get isOver(): boolean {
-    return this.#isOver;
+  get isClosed(): boolean {
+    return this.#isClosed;
   }
 
   /** Whether the peer is reading more slowly than this side writes. */
@@ -63,7 +63,7 @@ export class TwoWayStream<Request, Response> {
   }
 
   send(response: Response): void {
-    if (!this.#isOver) this.#call.write(response, this.#onWritten);
+    if (!this.#isClosed) this.#call.write(response, this.#onWritten);
   }
 
   /** Reads nothing more until `resume`. */
@@ -77,18 +77,19 @@ export class TwoWayStream<Request, Response> {
 
   /** Ends the stream with status OK, unless it has already ended. */
   finish(): void {
-    if (this.#end()) this.#call.end();
+    if (this.#markClosed()) this.#call.end();
   }
 
   /** Ends the stream with an error's status, unless it has already ended. */
-  refuse(error: unknown): void {
-    if (this.#end()) this.#call.emit("error", statusFrom(error, this.#log, this.#call.getPath()));
+  reject(error: unknown): void {
+    if (this.#markClosed())
+      this.#call.emit("error", statusFrom(error, this.#log, this.#call.getPath()));
   }
 
   /** Returns true only on the first call. */
-  #end(): boolean {
-    if (this.#isOver) return false;
-    this.#isOver = true;
+  #markClosed(): boolean {
+    if (this.#isClosed) return false;
+    this.#isClosed = true;
     this.#listener?.ended();
     return true;
   }

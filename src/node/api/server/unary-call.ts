@@ -3,7 +3,7 @@
 import type { handleUnaryCall, Metadata, ServerUnaryCall } from "@grpc/grpc-js";
 
 import { DEFAULT_CALL_TIMEOUT_MS } from "../../../rpc/transport/fixed-limits.js";
-import { type EdgeLog, statusFrom } from "../../../rpc/transport/status.js";
+import { type TransportLogger, statusFrom } from "../../../rpc/transport/status.js";
 
 /** Shared, because creating an abort reason per call would capture a stack trace each time. */
 const CALL_ENDED = new DOMException("the call has ended", "AbortError");
@@ -38,13 +38,13 @@ export type UnaryMethod<Request, Response> = (
 /** Serves `method`; errors are mapped by `statusFrom`. */
 export function unaryHandler<Request, Response>(
   method: UnaryMethod<Request, Response>,
-  log: EdgeLog,
+  log: TransportLogger,
 ): handleUnaryCall<Request, Response> {
   return (call, callback) => {
     const context = contextOf(call);
     // Turns a synchronous throw into a rejection.
-    const answer = async (): Promise<Response> => method(call.request, context);
-    answer().then(
+    const invoke = async (): Promise<Response> => method(call.request, context);
+    invoke().then(
       (response) => {
         if (!call.cancelled) callback(null, response);
       },

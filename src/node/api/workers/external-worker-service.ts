@@ -28,12 +28,12 @@ import {
   type WorkRequest,
   type WorkResponse,
 } from "../../../gen/mesh/v1/external_worker_service.js";
-import type { ServedService } from "../../../rpc/transport/caller-identity.js";
+import type { ServiceBinding } from "../../../rpc/transport/caller-identity.js";
 import { MAX_WORK_MESSAGE_BYTES } from "../../../rpc/transport/fixed-limits.js";
-import type { EdgeLog } from "../../../rpc/transport/status.js";
-import type { Reach } from "../../../security/access/grants.js";
-import { reachIn } from "../server/caller-reach.js";
-import { boundedRequests } from "../server/readable-requests.js";
+import type { TransportLogger } from "../../../rpc/transport/status.js";
+import type { QueueScope } from "../../../security/access/grants.js";
+import { callerScopeOf } from "../server/caller-reach.js";
+import { limitRequestSize } from "../server/readable-requests.js";
 import { TwoWayStream } from "../server/two-way-stream.js";
 
 /** The node's end of a worker's stream. */
@@ -41,7 +41,7 @@ export interface WorkerConnection {
   /** Whether writes are pending. Every message except a welcome must wait for the relay's `written`. */
   readonly isSending: boolean;
   /** Whether the worker may serve the queue. It learns nothing about tasks in other queues. */
-  reaches(queue: string): boolean;
+  canServe(queue: string): boolean;
   send(message: ToWorker): void;
   /** Stops reading from the worker until `resume`. */
   pause(): void;
@@ -57,7 +57,7 @@ export interface WorkerRelay {
   /** Called when all pending messages have been written. */
   written(): void;
   /** Called once; nothing can be sent any more. */
-  ended(): void;
+  onStreamEnd(): void;
 }
 
 export interface ExternalWorkerBackend {
@@ -67,14 +67,14 @@ export interface ExternalWorkerBackend {
 
 export interface ExternalWorkerServiceOptions {
   readonly workers: ExternalWorkerBackend;
-  readonly log: EdgeLog;
+  readonly log: TransportLogger;
 }
 
-export function createExternalWorkerService(options: ExternalWorkerServiceOptions): ServedService {
+export function createExternalWorkerService(options: ExternalWorkerServiceOptions): ServiceBinding {
   const implementation: ExternalWorkerServiceServer = {
     work: (call) => new WorkStream(call, options).start(),
   };
-  const definition = boundedRequests(ExternalWorkerServiceService, MAX_WORK_MESSAGE_BYTES);
+  const definition = limitRequestSize(ExternalWorkerServiceService, MAX_WORK_MESSAGE_BYTES);
   return { definition, implementation };
 }
 
@@ -82,7 +82,7 @@ class WorkStream implements WorkerConnection {
   readonly #stream: TwoWayStream<WorkRequest, WorkResponse>;
   readonly #workers: ExternalWorkerBackend;
   /** Queues that the worker may serve. */
-  readonly #reach: Reach;
+  readonly #allowedQueues: QueueScope;
   #relay: WorkerRelay | undefined;
 
   constructor(
@@ -91,14 +91,14 @@ class WorkStream implements WorkerConnection {
   ) {
     this.#stream = new TwoWayStream(call, log);
     this.#workers = workers;
-    this.#reach = reachIn(call.metadata)?.queues ?? "all";
+    this.#allowedQueues = callerScopeOf(call.metadata)?.queues ?? "all";
   }
 
   start(): void {
     this.#stream.listen("an external worker's", {
       received: (request) => this.#receive(request),
       written: () => this.#relay?.written(),
-      ended: () => this.#relay?.ended(),
+      ended: () => this.#relay?.onStreamEnd(),
     });
   }
 
@@ -106,8 +106,8 @@ class WorkStream implements WorkerConnection {
     return this.#stream.isSending;
   }
 
-  reaches(queue: string): boolean {
-    return this.#reach === "all" || this.#reach.has(queue);
+  canServe(queue: string): boolean {
+    return this.#allowedQueues === "all" || this.#allowedQueues.has(queue);
   }
 
   send(message: ToWorker): void {
@@ -123,7 +123,7 @@ class WorkStream implements WorkerConnection {
   }
 
   close(reason: QueueError): void {
-    this.#stream.refuse(reason);
+    this.#stream.reject(reason);
   }
 
   #receive({ kind }: WorkRequest): void {
@@ -143,17 +143,17 @@ class WorkStream implements WorkerConnection {
     }
     const relay = this.#workers.connected(kind.value, this);
     // It may have been closed meanwhile.
-    if (this.#stream.isOver) relay.ended();
+    if (this.#stream.isClosed) relay.onStreamEnd();
     else this.#relay = relay;
   }
 
   /** The requested queues. A worker that requests all of them gets those in its scope. */
-  #queuesFor(asked: string[]): string[] {
-    const reached = this.#reach;
-    if (reached === "all") return asked;
-    const other = asked.find((queue) => !reached.has(queue));
-    if (other === undefined) return asked.length === 0 ? [...reached] : asked;
-    const message = `the worker may serve ${[...reached].join(", ")}, but not ${other}`;
+  #queuesFor(requested: string[]): string[] {
+    const allowed = this.#allowedQueues;
+    if (allowed === "all") return requested;
+    const forbidden = requested.find((queue) => !allowed.has(queue));
+    if (forbidden === undefined) return requested.length === 0 ? [...allowed] : requested;
+    const message = `the worker may serve ${[...allowed].join(", ")}, but not ${forbidden}`;
     throw new QueueError("forbidden", message, { field: "hello.queues" });
   }
 }
@@ -174,32 +174,32 @@ function checkWorkerHello(hello: ExternalWorkerHello): void {
   const typesRule = `must name 1 to ${MAX_WORKER_TYPES} types`;
   requireThat(types.length >= 1 && types.length <= MAX_WORKER_TYPES, "hello.types", typesRule);
   const { typeLength, labels: maxLabels } = SUBMISSION_LIMITS;
-  const isShort = (text: string): boolean =>
+  const isValidName = (text: string): boolean =>
     text.length >= 1 && text.length <= typeLength && isPlain(text);
   const textRule = `must have 1 to ${typeLength} characters each, none of them a control character`;
-  requireThat(types.every(isShort), "hello.types", textRule);
+  requireThat(types.every(isValidName), "hello.types", textRule);
   if (hello.fallback !== undefined) {
     const { except } = hello.fallback;
     const fallbackRule = `must include "${FALLBACK_TYPE}" if fallback is set`;
     requireThat(types.includes(FALLBACK_TYPE), "hello.types", fallbackRule);
     const exceptRule = `must name at most ${MAX_WORKER_TYPES} types`;
     requireThat(except.length <= MAX_WORKER_TYPES, "hello.fallback.except", exceptRule);
-    requireThat(except.every(isShort), "hello.fallback.except", textRule);
+    requireThat(except.every(isValidName), "hello.fallback.except", textRule);
   }
   requireThat(labels.length <= maxLabels, "hello.labels", `must be at most ${maxLabels}`);
-  requireThat(labels.every(isShort), "hello.labels", textRule);
+  requireThat(labels.every(isValidName), "hello.labels", textRule);
   const queuesRule = `must name at most ${MAX_WORKER_QUEUES} queues`;
   requireThat(queues.length <= MAX_WORKER_QUEUES, "hello.queues", queuesRule);
   requireThat(queues.every(isName), "hello.queues", `${NAME_RULE} (each name)`);
   const heldRule = `must name at most ${MAX_HELD_ATTEMPTS} attempts`;
   requireThat(held.length <= MAX_HELD_ATTEMPTS, "hello.held", heldRule);
-  const isBounded = (text: string): boolean => text.length <= MAX_TEXT_LENGTH && isPlain(text);
-  const boundedRule = `must have at most ${MAX_TEXT_LENGTH} characters`;
-  requireThat(isBounded(host), "hello.host", boundedRule);
-  requireThat(isBounded(version), "hello.version", boundedRule);
-  requireThat(isBounded(meshId), "hello.mesh_id", boundedRule);
+  const isValidText = (text: string): boolean => text.length <= MAX_TEXT_LENGTH && isPlain(text);
+  const lengthRule = `must have at most ${MAX_TEXT_LENGTH} characters`;
+  requireThat(isValidText(host), "hello.host", lengthRule);
+  requireThat(isValidText(version), "hello.version", lengthRule);
+  requireThat(isValidText(meshId), "hello.mesh_id", lengthRule);
   const { stuck = "", longLeaseMs = 0 } = hello;
-  requireThat(isBounded(stuck), "hello.stuck", boundedRule);
+  requireThat(isValidText(stuck), "hello.stuck", lengthRule);
   const { minMs, maxMs } = LEASE_LIMITS;
   requireThat(
     longLeaseMs === 0 || (longLeaseMs >= minMs && longLeaseMs <= maxMs),

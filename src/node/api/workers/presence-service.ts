@@ -10,17 +10,17 @@ import {
 } from "../../../gen/mesh/v1/presence_service.js";
 import { isExternalWorker } from "../../../contract/input/identifiers.js";
 import { QueueError, requireThat } from "../../../contract/errors.js";
-import { boundedRequests } from "../server/readable-requests.js";
+import { limitRequestSize } from "../server/readable-requests.js";
 import { requireCertifiedName } from "../server/call-gate.js";
-import { reachIn } from "../server/caller-reach.js";
+import { callerScopeOf } from "../server/caller-reach.js";
 import type { PeerClients } from "../../../rpc/transport/client-pool.js";
-import type { EdgeLog } from "../../../rpc/transport/status.js";
+import type { TransportLogger } from "../../../rpc/transport/status.js";
 import { MAX_WORK_MESSAGE_BYTES } from "../../../rpc/transport/fixed-limits.js";
 import { TwoWayStream } from "../server/two-way-stream.js";
 import { unaryHandler } from "../server/unary-call.js";
 import { callUnary } from "../../../rpc/transport/unary-client.js";
-import { notItsOwn } from "./worker-succession.js";
-import type { ServedService } from "../../../rpc/transport/caller-identity.js";
+import { foreignSessionError } from "./worker-succession.js";
+import type { ServiceBinding } from "../../../rpc/transport/caller-identity.js";
 
 const MAX_WORKER_ID_LENGTH = 128;
 /** These reveal a transparent proxy, such as the sidecar of a service mesh. */
@@ -28,7 +28,7 @@ const PROXY_HEADERS = ["forwarded", "via", "x-forwarded-for", "x-forwarded-proto
 
 export interface PresenceWitness {
   /** @throws QueueError to reject the stream */
-  pinged(ping: HoldRequest, stream: object, isProxied: boolean): void;
+  onPing(ping: HoldRequest, stream: object, isProxied: boolean): void;
   /** The stream ended, and this node did not end it. */
   closed(lastPing: HoldRequest, stream: object): void;
   testify(workerId: string): Testimony | undefined;
@@ -43,19 +43,19 @@ export interface PresenceServiceOptions {
   readonly maxSilenceMs: number;
   /** Queues of the tasks that the worker runs. */
   readonly queuesOf: (workerId: string) => readonly string[];
-  readonly log: EdgeLog;
+  readonly log: TransportLogger;
 }
 
 export class PresenceService {
   readonly #options: PresenceServiceOptions;
-  readonly #dismissals = new Set<() => void>();
+  readonly #streamClosers = new Set<() => void>();
   #isStopped = false;
 
   constructor(options: PresenceServiceOptions) {
     this.#options = options;
   }
 
-  served(): ServedService {
+  toService(): ServiceBinding {
     const { witness, log } = this.#options;
     const implementation: PresenceServiceServer = {
       hold: (call) => this.#hold(call),
@@ -64,7 +64,7 @@ export class PresenceService {
         return Promise.resolve({ testimonies });
       }, log),
     };
-    const definition = boundedRequests(PresenceServiceService, MAX_WORK_MESSAGE_BYTES);
+    const definition = limitRequestSize(PresenceServiceService, MAX_WORK_MESSAGE_BYTES);
     return { definition, implementation };
   }
 
@@ -74,58 +74,58 @@ export class PresenceService {
    */
   stop(): void {
     this.#isStopped = true;
-    for (const dismiss of this.#dismissals) dismiss();
+    for (const closeCleanly of this.#streamClosers) closeCleanly();
   }
 
   #hold(call: ServerDuplexStream<HoldRequest, HoldResponse>): void {
     const { witness, vouches, directAddresses, maxSilenceMs, queuesOf, log } = this.#options;
     const stream = new TwoWayStream(call, log);
-    const scope = reachIn(call.metadata)?.queues ?? "all";
+    const scope = callerScopeOf(call.metadata)?.queues ?? "all";
     const isForwarded = PROXY_HEADERS.some((name) => call.metadata.get(name).length > 0);
     let isProxied: boolean | undefined;
     let lastPing: HoldRequest | undefined;
-    const dismiss = (): void => {
+    const closeCleanly = (): void => {
       lastPing = undefined;
       stream.finish();
     };
-    const silence = setTimeout(dismiss, maxSilenceMs);
-    this.#dismissals.add(dismiss);
+    const silenceTimer = setTimeout(closeCleanly, maxSilenceMs);
+    this.#streamClosers.add(closeCleanly);
     // A half-close counts as a close, so it must not get the default status OK, which would signal the
     // opposite.
     call.on("end", () => {
-      stream.refuse(
+      stream.reject(
         new QueueError("invalid_field", "keep the presence stream open while the worker runs"),
       );
     });
     stream.listen("a presence", {
       received: (ping) => {
         const { workerId, slot, address } = ping;
-        const isSame = workerId === (lastPing?.workerId ?? workerId);
+        const isSameWorker = workerId === (lastPing?.workerId ?? workerId);
         const isSameSlot = slot === (lastPing?.slot ?? slot);
         // A rejected ping ends the stream from this side, which is no evidence of a crash.
         lastPing = undefined;
-        const isValid = isSame && workerId !== "" && workerId.length <= MAX_WORKER_ID_LENGTH;
+        const isValid = isSameWorker && workerId !== "" && workerId.length <= MAX_WORKER_ID_LENGTH;
         requireThat(isValid, "worker_id", "must be the worker_id of the welcome");
         requireThat(isSameSlot, "slot", "must be the same in every ping of a stream");
         if (!isExternalWorker(workerId)) requireCertifiedName(call.metadata, workerId);
         if (scope !== "all" && !queuesOf(workerId).every((queue) => scope.has(queue))) {
-          throw notItsOwn();
+          throw foreignSessionError();
         }
         if (stream.isFull)
           throw new QueueError("overloaded", "read each response before the next ping");
         isProxied ??= address !== undefined && (isForwarded || !directAddresses.includes(address));
-        witness.pinged(ping, stream, isProxied);
+        witness.onPing(ping, stream, isProxied);
         lastPing = ping;
-        silence.refresh();
+        silenceTimer.refresh();
         stream.send({ vouches: vouches(), proxied: isProxied });
       },
       ended: () => {
-        clearTimeout(silence);
-        this.#dismissals.delete(dismiss);
+        clearTimeout(silenceTimer);
+        this.#streamClosers.delete(closeCleanly);
         if (lastPing !== undefined) witness.closed(lastPing, stream);
       },
     });
-    if (this.#isStopped) dismiss();
+    if (this.#isStopped) closeCleanly();
   }
 }
 
@@ -140,14 +140,14 @@ export async function inquire(
   workerIds: string[],
   timeoutMs: number,
 ): Promise<InquiryResult> {
-  const bounds = { deadlineMs: Date.now() + timeoutMs };
-  const answer = await callUnary(presence.inquire.bind(presence), { workerIds }, bounds);
-  if (answer.error !== null) {
+  const callOptions = { deadlineMs: Date.now() + timeoutMs };
+  const result = await callUnary(presence.inquire.bind(presence), { workerIds }, callOptions);
+  if (result.error !== null) {
     // gRPC keeps only the text of the system error.
     return {
-      kind: answer.error.message.includes("ECONNREFUSED") ? "not-listening" : "unreachable",
+      kind: result.error.message.includes("ECONNREFUSED") ? "not-listening" : "unreachable",
     };
   }
-  const testimonies = new Map(answer.response.testimonies.map((one) => [one.workerId, one]));
+  const testimonies = new Map(result.response.testimonies.map((one) => [one.workerId, one]));
   return { kind: "answered", testimonies };
 }

@@ -15,13 +15,13 @@ import {
 } from "../../../gen/mesh/v1/worker_service.js";
 import { isExternalWorker } from "../../../contract/input/identifiers.js";
 import { QueueError } from "../../../contract/errors.js";
-import { boundedRequests } from "../server/readable-requests.js";
+import { limitRequestSize } from "../server/readable-requests.js";
 import { requireCertifiedName } from "../server/call-gate.js";
-import type { EdgeLog } from "../../../rpc/transport/status.js";
+import type { TransportLogger } from "../../../rpc/transport/status.js";
 import { MAX_ATTACH_MESSAGE_BYTES } from "../../../rpc/transport/fixed-limits.js";
 import type { LeadershipView } from "../handlers.js";
 import { TwoWayStream } from "../server/two-way-stream.js";
-import type { ServedService } from "../../../rpc/transport/caller-identity.js";
+import type { ServiceBinding } from "../../../rpc/transport/caller-identity.js";
 
 /** One attached worker, from its first hello to the end of its stream. */
 export interface WorkerSession {
@@ -57,20 +57,20 @@ export interface WorkerSessions {
 export interface WorkerAttachOptions {
   readonly leadership: LeadershipView;
   readonly sessions: WorkerSessions;
-  readonly log: EdgeLog;
+  readonly log: TransportLogger;
   /** Default 32 MiB. */
   readonly maxMessageBytes?: number;
 }
 
 /** Serves Attach while this node leads, and ends every stream when it steps down. */
-export function createWorkerAttachService(options: WorkerAttachOptions): ServedService {
+export function createWorkerAttachService(options: WorkerAttachOptions): ServiceBinding {
   const implementation: WorkerServiceServer = {
     attach: (call) => {
       new AttachedStream(call, options).start();
     },
   };
   const maxBytes = options.maxMessageBytes ?? MAX_ATTACH_MESSAGE_BYTES;
-  return { definition: boundedRequests(WorkerServiceService, maxBytes), implementation };
+  return { definition: limitRequestSize(WorkerServiceService, maxBytes), implementation };
 }
 
 /** Passes on a message that follows a worker's first hello. */
@@ -115,12 +115,12 @@ class AttachedStream {
   }
 
   start(): void {
-    if (!this.#leads()) {
-      this.#stream.refuse(notLeader());
+    if (!this.#isLeader()) {
+      this.#stream.reject(notLeaderError());
       return;
     }
     this.#unsubscribe = this.#options.leadership.onChange(() => {
-      if (!this.#leads()) this.#stream.refuse(notLeader());
+      if (!this.#isLeader()) this.#stream.reject(notLeaderError());
     });
     this.#stream.listen("a worker's", {
       received: (request) => this.#receive(request),
@@ -145,11 +145,11 @@ class AttachedStream {
       const { nodeId, attachedBy } = kind.value;
       // An external worker is represented by the node that relays it.
       requireCertifiedName(this.#call.metadata, isExternalWorker(nodeId) ? attachedBy : nodeId);
-      const opened = this.#open(kind.value);
-      sessions.attached(opened);
+      const newSession = this.#open(kind.value);
+      sessions.attached(newSession);
       // `detached` must now be called. The receiver may already have closed the session.
-      if (this.#stream.isOver) sessions.detached(opened);
-      else this.#session = opened;
+      if (this.#stream.isClosed) sessions.detached(newSession);
+      else this.#session = newSession;
       return;
     }
     if (kind.$case === "hello" && kind.value.nodeId !== session.nodeId) {
@@ -169,14 +169,15 @@ class AttachedStream {
         this.#stream.send({ kind: { $case: "lease", value: { sequence, ...lease } } });
       },
       close: (reason) => {
-        this.#stream.refuse(new QueueError("not_leader", reason));
+        this.#stream.reject(new QueueError("not_leader", reason));
       },
     };
   }
 
-  #leads(): boolean {
+  #isLeader(): boolean {
     return this.#options.leadership.leadership().kind === "self";
   }
 }
 
-const notLeader = (): QueueError => new QueueError("not_leader", "this node is not the leader");
+const notLeaderError = (): QueueError =>
+  new QueueError("not_leader", "this node is not the leader");

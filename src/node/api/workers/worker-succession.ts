@@ -5,18 +5,19 @@ import { QueueError } from "../../../contract/errors.js";
 
 /**
  * A new stream must serve at least the queues of the previous one.
- * @param before the previous stream's queues; empty means all
+ * @param previousQueues the previous stream's queues; empty means all
  * @throws QueueError "forbidden"
  */
-export function requireSuccessor(
+export function requireMayTakeOver(
   { queues }: { readonly queues: readonly string[] },
-  before: readonly string[],
+  previousQueues: readonly string[],
 ): void {
   if (queues.length === 0) return;
-  if (before.length === 0 || before.some((queue) => !queues.includes(queue))) throw notItsOwn();
+  if (previousQueues.length === 0 || previousQueues.some((queue) => !queues.includes(queue)))
+    throw foreignSessionError();
 }
 
-export function notItsOwn(): QueueError {
+export function foreignSessionError(): QueueError {
   const message =
     "the session belongs to a worker that also serves other queues: start a new session";
   return new QueueError("forbidden", message, { field: "hello.session" });

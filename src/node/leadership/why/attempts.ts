@@ -11,14 +11,14 @@ import type { DrainRecord } from "../../../queue/state/drain-table.js";
 import { PROCESS_EXITED } from "../../../queue/task/attempt-ending.js";
 import {
   DISCONNECTED,
-  LEASE_HAD_RUN_OUT,
+  LEASE_EXPIRED,
   causeText,
   LEASE_LOST,
   RESTARTED,
 } from "../../../contract/worker-protocol.js";
-import type { Considered, Placement } from "../../../queue/why/placements.js";
-import { listed, reason } from "../../../queue/why/reason.js";
-import { fits, takesQueue } from "../../../queue/balancing/policy.js";
+import type { ConsideredWorker, Placement } from "../../../queue/why/placements.js";
+import { listText, reason } from "../../../queue/why/reason.js";
+import { canRunTask, servesQueue } from "../../../queue/balancing/policy.js";
 
 export interface AttemptSources {
   /** Undefined if this leader did not propose the entry, or has evicted its record. */
@@ -30,15 +30,15 @@ export interface AttemptSources {
 }
 
 /** The ended attempts, oldest first, followed by the running one. */
-export function attemptsWhy(task: Task, sources: AttemptSources): AttemptWhy[] {
-  const ended = task.history.map((record) => attemptWhy(task, record, sources, record));
+export function explainAttempts(task: Task, sources: AttemptSources): AttemptWhy[] {
+  const ended = task.history.map((record) => explainAttempt(task, record, sources, record));
   if (task.status !== TaskStatus.RUNNING) return ended;
   const { attempts, workerId, fence } = task;
   const running = { attempt: attempts, workerId, fence };
-  return [...ended, attemptWhy(task, running, sources, undefined)];
+  return [...ended, explainAttempt(task, running, sources, undefined)];
 }
 
-function attemptWhy(
+function explainAttempt(
   task: Task,
   { attempt, workerId, fence }: Pick<AttemptRecord, "attempt" | "workerId" | "fence">,
   sources: AttemptSources,
@@ -65,37 +65,37 @@ function placed(
     return reason("placement_unknown", message);
   }
   const { atMs, policy, assigned } = placement;
-  const able = placement.considered.filter(
-    (one) => takesQueue(one, task.queue) && fits(one, task.type, task.requires),
+  const eligible = placement.considered.filter(
+    (one) => servesQueue(one, task.queue) && canRunTask(one, task.type, task.requires),
   );
-  const details = { nodes: able.map(consideredNode), atMs };
-  const [only, ...others] = able;
+  const details = { nodes: eligible.map(consideredNode), atMs };
+  const [only, ...others] = eligible;
   if (only !== undefined && others.length === 0) {
-    const message = `${workerId} was the only eligible worker with a free slot (${freeText(only)})`;
+    const message = `${workerId} was the only eligible worker with a free slot (${freeSlotsText(only)})`;
     return reason("only_candidate", message, details);
   }
-  const tasks = assigned === 1 ? "" : `, in a batch of ${assigned} tasks`;
-  const message = `the policy ${policy} chose ${workerId}${tasks}: ${listed(able, freeText)}`;
+  const batchText = assigned === 1 ? "" : `, in a batch of ${assigned} tasks`;
+  const message = `the policy ${policy} chose ${workerId}${batchText}: ${listText(eligible, freeSlotsText)}`;
   return reason("chosen_by_policy", message, details);
 }
 
-function freeText({ id, hello, freeSlots }: Considered): string {
+function freeSlotsText({ id, hello, freeSlots }: ConsideredWorker): string {
   return `${id} ${freeSlots} of ${hello.concurrency} free`;
 }
 
-function consideredNode(one: Considered): ConsideredNode {
-  const { hello, ...load } = one;
+function consideredNode(worker: ConsideredWorker): ConsideredNode {
+  const { hello, ...load } = worker;
   return { ...load, state: "active", concurrency: hello.concurrency, missingLabels: [] };
 }
 
 function ended(record: AttemptRecord, sources: AttemptSources): Reason {
   const { finishedAtMs, endedIndex: index } = record;
-  const { code, message } = endOf(record, sources);
+  const { code, message } = describeOutcome(record, sources);
   const term = index === 0 ? 0 : (sources.termAt(index) ?? 0);
   return reason(code, message, { atMs: finishedAtMs, index, term });
 }
 
-function endOf(
+function describeOutcome(
   record: AttemptRecord,
   { drainOf }: AttemptSources,
 ): { readonly code: string; readonly message: string } {
@@ -121,7 +121,7 @@ function endOf(
       return error === RESTARTED
         ? { code: "node_restarted", message: `${workerId} restarted while running the task` }
         : {
-            code: error === LEASE_HAD_RUN_OUT ? "lease_run_out" : "node_lost",
+            code: error === LEASE_EXPIRED ? "lease_run_out" : "node_lost",
             message: `${workerId} was lost while running the task: ${causeText(error)}`,
           };
     case AttemptOutcome.LAPSED:
@@ -150,8 +150,7 @@ function handedBack(
     };
   }
   const message = `${workerId} handed it back: ${causeText(error)}`;
-  if (error === LEASE_LOST || error === LEASE_HAD_RUN_OUT)
-    return { code: "lease_run_out", message };
+  if (error === LEASE_LOST || error === LEASE_EXPIRED) return { code: "lease_run_out", message };
   const isDrained = drain !== undefined && startedAtMs <= drain.atMs && drain.atMs <= finishedAtMs;
   return isDrained
     ? { code: "node_drained", message: `${workerId} was drained, and handed it back` }

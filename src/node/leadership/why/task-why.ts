@@ -9,27 +9,27 @@ import type {
 } from "../../../gen/mesh/v1/task_why.js";
 import { isSampled, parseTraceparent } from "../../../platform/tracing/trace-context.js";
 import type { QueueLeader } from "../../../queue/leader/leader.js";
-import { ownerReasons } from "../../../queue/leader/worker-diagnostics.js";
+import { workerWaitReasons } from "../../../queue/leader/worker-diagnostics.js";
 import type { AppliedIndexWatch } from "../../../queue/redis/apply/applied-watch.js";
-import { isUnserved } from "../../../queue/redis/errors.js";
+import { isRedisFailure } from "../../../queue/redis/errors.js";
 import type { EventReader } from "../../../queue/redis/event-reader.js";
 import type { QueueReader } from "../../../queue/redis/queue-reader.js";
 import type { TaskReader } from "../../../queue/redis/reader.js";
 import { definitionOf } from "../../../queue/redis/records/run-state.js";
 import { submissionIndex } from "../../../queue/state/committed-entry.js";
 import type { QueueMachine } from "../../../queue/state/queue-machine.js";
-import { isEnd } from "../../../queue/task/attempt-ending.js";
-import type { Standing } from "../../../queue/why/wait-reasons.js";
+import { isTerminal } from "../../../queue/task/attempt-ending.js";
+import type { WaitContext } from "../../../queue/why/wait-reasons.js";
 import { reason } from "../../../queue/why/reason.js";
 import type { RaftNode } from "../../../raft/index.js";
 import { deathReason, type DeathReason } from "../../../contract/resources/task.js";
 import type { NodeTaskReads } from "../../reads/task-reads.js";
-import { attemptsWhy } from "./attempts.js";
+import { explainAttempts } from "./attempts.js";
 
 /** How long to wait for Redis to catch up before reporting it as behind. */
-const IN_STEP_MS = 500;
+const CATCH_UP_TIMEOUT_MS = 500;
 
-export interface TaskWhyParts {
+export interface TaskExplainerParts {
   readonly nodeId: string;
   readonly leadership: {
     /** @throws QueueError "not_leader" */
@@ -47,16 +47,16 @@ export interface TaskWhyParts {
 }
 
 /** The entry that finished a task, or 0 if it is unknown. */
-interface End {
+interface FinishingEntry {
   readonly index: number;
   readonly term: number;
 }
 
-const NO_END: End = { index: 0, term: 0 };
+const UNKNOWN_ENTRY: FinishingEntry = { index: 0, term: 0 };
 
-export class TaskWhy {
-  readonly #parts: TaskWhyParts;
-  constructor(parts: TaskWhyParts) {
+export class TaskExplainer {
+  readonly #parts: TaskExplainerParts;
+  constructor(parts: TaskExplainerParts) {
     this.#parts = parts;
   }
 
@@ -65,26 +65,28 @@ export class TaskWhy {
    *
    * @throws QueueError "not_leader", "not_found", or "redis_unavailable" if only Redis knows the task
    */
-  async answer({ id }: WhyTaskRequest, signal: AbortSignal): Promise<WhyTaskResponse> {
+  async explain({ id }: WhyTaskRequest, signal: AbortSignal): Promise<WhyTaskResponse> {
     const { nodeId, leadership, raft, machine, appliedWatch, termAt } = this.#parts;
     const leader = leadership.requireLeader();
-    await appliedWatch.waitFor(machine.appliedIndex, IN_STEP_MS);
+    await appliedWatch.waitFor(machine.appliedIndex, CATCH_UP_TIMEOUT_MS);
     const found = await this.#read(id, signal);
-    const end = isEnd(found.status) ? await this.#end(found) : NO_END;
-    const task = withEnd(found, end.index);
-    const attempts = attemptsWhy(task, {
-      placementOf: (fence) => leader.placements.of(fence),
+    const finishingEntry = isTerminal(found.status)
+      ? await this.#finishingEntry(found)
+      : UNKNOWN_ENTRY;
+    const task = withFinishIndex(found, finishingEntry.index);
+    const attempts = explainAttempts(task, {
+      placementOf: (fence) => leader.placements.get(fence),
       drainOf: (node) => machine.drains.get(node),
       termAt,
     });
-    const place =
-      task.status === TaskStatus.PENDING ? await this.#place(task) : { ahead: undefined };
+    const queuePosition =
+      task.status === TaskStatus.PENDING ? await this.#queuePosition(task) : { ahead: undefined };
     const { commit, term } = raft.status();
     const isWaiting = task.status === TaskStatus.PENDING || task.status === TaskStatus.SCHEDULED;
-    const standing = {
+    const context = {
       appliedIndex: machine.appliedIndex,
       redisIndex: appliedWatch.applied,
-      ...place,
+      ...queuePosition,
     };
     const { status, queue } = task;
     const sources = {
@@ -92,22 +94,22 @@ export class TaskWhy {
       attempts: leader.attempts,
       nowMs: performance.now(),
     };
-    const trouble =
-      status === TaskStatus.RUNNING ? ownerReasons(task.workerId, task.type, sources) : [];
+    const ownerProblems =
+      status === TaskStatus.RUNNING ? workerWaitReasons(task.workerId, task.type, sources) : [];
     return {
       ...{ id, status, queue, attempts },
       reasons: isWaiting
-        ? leader.waitReasons.of(task, standing)
-        : [...stateReasons(task, attempts, end), ...trouble],
+        ? leader.waitReasons.of(task, context)
+        : [...stateReasons(task, attempts, finishingEntry), ...ownerProblems],
       leaderId: nodeId,
       term,
       commitIndex: commit,
-      redisAppliedIndex: standing.redisIndex,
-      accepted: await this.#unlessAway(() => this.#accepted(id)),
+      redisAppliedIndex: context.redisIndex,
+      accepted: await this.#unlessUnavailable(() => this.#acceptance(id)),
     };
   }
 
-  async #accepted(id: string): Promise<AcceptedWhy | undefined> {
+  async #acceptance(id: string): Promise<AcceptedWhy | undefined> {
     const state = (await this.#parts.reader.getStates([id])).get(id);
     if (state === undefined) return undefined;
     const index = submissionIndex(state.sequence);
@@ -127,31 +129,33 @@ export class TaskWhy {
     return { ...task, status: TaskStatus.RUNNING, workerId, fence, startedAtMs, attempts };
   }
 
-  async #place({
+  async #queuePosition({
     id,
     queue,
     priority,
     concurrencyKey: key,
-  }: Task): Promise<Pick<Standing, "ahead" | "keyHeadId">> {
+  }: Task): Promise<Pick<WaitContext, "ahead" | "keyHeadId">> {
     const { queues, reader } = this.#parts;
     if (key === undefined) {
-      return { ahead: await this.#unlessAway(() => queues.tasksAhead(id, queue, priority)) };
+      return { ahead: await this.#unlessUnavailable(() => queues.tasksAhead(id, queue, priority)) };
     }
     // Keys are served round-robin, so the position in the queue does not predict the wait.
-    const heads = await this.#unlessAway(() => reader.keyHeads([{ queue, key }]));
+    const heads = await this.#unlessUnavailable(() => reader.keyHeads([{ queue, key }]));
     return { ahead: undefined, keyHeadId: heads?.[0]?.task.id };
   }
 
   /** The entry that finished the task, from its last attempt or from the events while they are retained. */
-  async #end({ id, status, history, finishedAtMs }: Task): Promise<End> {
+  async #finishingEntry({ id, status, history, finishedAtMs }: Task): Promise<FinishingEntry> {
     const last = history.at(-1);
     const byAttempt = last?.finishedAtMs === finishedAtMs ? (last?.endedIndex ?? 0) : 0;
     const index =
-      byAttempt > 0 ? byAttempt : ((await this.#unlessAway(() => this.#endIndex(id, status))) ?? 0);
+      byAttempt > 0
+        ? byAttempt
+        : ((await this.#unlessUnavailable(() => this.#finishIndex(id, status))) ?? 0);
     return { index, term: index === 0 ? 0 : (this.#parts.termAt(index) ?? 0) };
   }
 
-  async #endIndex(id: string, status: TaskStatus): Promise<number> {
+  async #finishIndex(id: string, status: TaskStatus): Promise<number> {
     const { reader, events } = this.#parts;
     // A later entry may also have changed the task, to settle its dependents. Only the event shows that it
     // finished there.
@@ -159,18 +163,18 @@ export class TaskWhy {
     return (await events.statusAt(changedIndex, id)) === status ? changedIndex : 0;
   }
 
-  async #unlessAway<T>(read: () => Promise<T>): Promise<T | undefined> {
+  async #unlessUnavailable<T>(read: () => Promise<T>): Promise<T | undefined> {
     try {
       return await read();
     } catch (error) {
-      if (isUnserved(error)) return undefined;
+      if (isRedisFailure(error)) return undefined;
       throw error;
     }
   }
 }
 
 /** A completed attempt is not stored separately, because it ended with the task. */
-function withEnd(task: Task, index: number): Task {
+function withFinishIndex(task: Task, index: number): Task {
   const history = task.history.map((record) =>
     record.outcome === AttemptOutcome.COMPLETED ? { ...record, endedIndex: index } : record,
   );
@@ -179,7 +183,7 @@ function withEnd(task: Task, index: number): Task {
 
 // Explains the state of a running or finished task.
 
-const DEATHS: Readonly<Record<DeathReason, string>> = {
+const DEATH_MESSAGES: Readonly<Record<DeathReason, string>> = {
   deadline_exceeded: "its deadline passed before it completed",
   node_lost: "too many workers were lost while running it",
   attempts_exhausted: "its last attempt failed",
@@ -187,11 +191,11 @@ const DEATHS: Readonly<Record<DeathReason, string>> = {
   not_retryable: "its handler reported a non-retryable error",
 };
 
-/** @param end the log entry that finished it, if known */
+/** @param finishingEntry the log entry that finished it, if known */
 export function stateReasons(
   task: Task,
   attempts: readonly AttemptWhy[],
-  end: { readonly index: number; readonly term: number },
+  finishingEntry: { readonly index: number; readonly term: number },
 ): Reason[] {
   const { status, workerId, finishedAtMs: atMs, error } = task;
   switch (status) {
@@ -202,16 +206,24 @@ export function stateReasons(
     }
     case TaskStatus.COMPLETED:
       return [
-        reason("completed", `attempt ${task.attempts} completed on ${workerId}`, { atMs, ...end }),
+        reason("completed", `attempt ${task.attempts} completed on ${workerId}`, {
+          atMs,
+          ...finishingEntry,
+        }),
       ];
     case TaskStatus.DEAD: {
       const code = deathReason(task);
-      return [reason(code, `${DEATHS[code]}: ${error?.message ?? ""}`, { atMs, ...end })];
+      return [
+        reason(code, `${DEATH_MESSAGES[code]}: ${error?.message ?? ""}`, {
+          atMs,
+          ...finishingEntry,
+        }),
+      ];
     }
     case TaskStatus.CANCELLED:
       return error?.name === "DependencyFailed"
-        ? [reason("dependency_failed", error.message, { atMs, ...end })]
-        : [reason("cancelled", "a client cancelled it", { atMs, ...end })];
+        ? [reason("dependency_failed", error.message, { atMs, ...finishingEntry })]
+        : [reason("cancelled", "a client cancelled it", { atMs, ...finishingEntry })];
     case TaskStatus.UNSPECIFIED:
     case TaskStatus.SCHEDULED:
     case TaskStatus.PENDING:

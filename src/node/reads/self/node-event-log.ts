@@ -7,20 +7,20 @@ import type { RaftEvent, Membership } from "../../../raft/index.js";
 export type EventKind = NonNullable<NodeHappening["kind"]>;
 
 /** Covers more than ten minutes of a continuously partitioned node. */
-const MAX_KEPT = 500;
+const MAX_EVENTS = 500;
 /** Minimum interval between identical events. */
-const SAME_EVERY_MS = 5_000;
+const REPEAT_INTERVAL_MS = 5_000;
 /** Number of distinct events tracked for rate limiting. */
-const MAX_TOLD = 64;
+const MAX_REPEAT_KEYS = 64;
 /** The wall clock has millisecond resolution, so a larger difference means that it was adjusted. */
-const CLOCK_SET_MS = 2;
+const CLOCK_ADJUSTED_MS = 2;
 
 export class NodeEventLog {
   /** Distinguishes this process from earlier and later ones. */
   readonly process: number;
   readonly #clocks: Clocks;
-  readonly #told = new Map<string, number>();
-  #kept: NodeHappening[] = [];
+  readonly #lastRecordedMs = new Map<string, number>();
+  #events: NodeHappening[] = [];
   #sequence = 0;
   /** The wall clock's offset from the monotonic clock, which has sub-millisecond resolution. */
   #wallAheadMs = performance.timeOrigin;
@@ -32,31 +32,31 @@ export class NodeEventLog {
 
   /**
    * Records an event at the current time.
-   * @param repeats a key for rate limiting identical events, or empty to always record
+   * @param repeatKey a key for rate limiting identical events, or empty to always record
    */
-  note(term: number, kind: EventKind, repeats = ""): void {
+  record(term: number, kind: EventKind, repeatKey = ""): void {
     const atMs = this.nowMs();
-    if (repeats !== "" && this.#isToldAlready(repeats)) return;
+    if (repeatKey !== "" && this.#isRateLimited(repeatKey)) return;
     this.#sequence += 1;
-    this.#kept.push({ sequence: this.#sequence, atMs, term, kind });
-    if (this.#kept.length > 2 * MAX_KEPT) this.#kept = this.#kept.slice(-MAX_KEPT);
+    this.#events.push({ sequence: this.#sequence, atMs, term, kind });
+    if (this.#events.length > 2 * MAX_EVENTS) this.#events = this.#events.slice(-MAX_EVENTS);
   }
 
   /** The events after a sequence number, oldest first. */
   after(sequence: number): readonly NodeHappening[] {
-    const missing = Math.min(this.#sequence - sequence, MAX_KEPT);
-    return missing <= 0 ? [] : this.#kept.slice(-missing);
+    const missing = Math.min(this.#sequence - sequence, MAX_EVENTS);
+    return missing <= 0 ? [] : this.#events.slice(-missing);
   }
 
-  #isToldAlready(text: string): boolean {
+  #isRateLimited(key: string): boolean {
     const nowMs = this.#clocks.monotonicMs();
-    const toldAtMs = this.#told.get(text) ?? Number.NEGATIVE_INFINITY;
-    if (nowMs - toldAtMs < SAME_EVERY_MS) return true;
-    this.#told.delete(text);
-    this.#told.set(text, nowMs);
-    for (const oldest of this.#told.keys()) {
-      if (this.#told.size <= MAX_TOLD) break;
-      this.#told.delete(oldest);
+    const recordedAtMs = this.#lastRecordedMs.get(key) ?? Number.NEGATIVE_INFINITY;
+    if (nowMs - recordedAtMs < REPEAT_INTERVAL_MS) return true;
+    this.#lastRecordedMs.delete(key);
+    this.#lastRecordedMs.set(key, nowMs);
+    for (const oldest of this.#lastRecordedMs.keys()) {
+      if (this.#lastRecordedMs.size <= MAX_REPEAT_KEYS) break;
+      this.#lastRecordedMs.delete(oldest);
     }
     return false;
   }
@@ -64,7 +64,7 @@ export class NodeEventLog {
   /** Wall clock time with sub-millisecond resolution, for ordering the events of several nodes. */
   nowMs(): number {
     const aheadMs = this.#clocks.wallMs() - this.#clocks.monotonicMs();
-    if (Math.abs(aheadMs - this.#wallAheadMs) > CLOCK_SET_MS) this.#wallAheadMs = aheadMs;
+    if (Math.abs(aheadMs - this.#wallAheadMs) > CLOCK_ADJUSTED_MS) this.#wallAheadMs = aheadMs;
     return this.#clocks.monotonicMs() + this.#wallAheadMs;
   }
 }
@@ -79,57 +79,57 @@ const REJECTIONS = {
 } as const;
 
 /** Node state that an event does not carry. */
-export interface RaftSurroundings {
+export interface RaftEventContext {
   /** Time since a leader was last heard from, if ever. */
   readonly silentMs: (ticks: number | undefined) => number | undefined;
   readonly voters: () => number;
 }
 
-export function noteRaft(
+export function recordRaftEvent(
   nodeEventLog: NodeEventLog,
-  happening: RaftEvent,
-  around: RaftSurroundings,
+  event: RaftEvent,
+  context: RaftEventContext,
 ): void {
-  const { term } = happening;
-  switch (happening.kind) {
+  const { term } = event;
+  switch (event.kind) {
     case "pre-vote": {
-      const { leaderGone, silentTicks } = happening;
-      const value = { silentMs: around.silentMs(silentTicks), leaderGone };
-      nodeEventLog.note(term, { $case: "preVote", value }, `pre-vote ${term}`);
+      const { leaderGone, ticksSinceLeaderContact: silentTicks } = event;
+      const value = { silentMs: context.silentMs(silentTicks), leaderGone };
+      nodeEventLog.record(term, { $case: "preVote", value }, `pre-vote ${term}`);
       return;
     }
     case "campaign": {
-      const { isTakeover: takeover, supporters } = happening;
-      nodeEventLog.note(term, {
+      const { isTransfer: takeover, supporters } = event;
+      nodeEventLog.record(term, {
         $case: "campaign",
         value: { takeover, supporters: [...supporters] },
       });
       return;
     }
     case "vote": {
-      const { candidate, onTrial, refusal } = happening;
-      const told = refusal === undefined ? VoteRefusal.UNSPECIFIED : REJECTIONS[refusal];
-      const value = { candidate, onTrial, refusal: told };
-      const repeats = `vote ${term} ${candidate} ${String(onTrial)} ${refusal ?? ""}`;
-      nodeEventLog.note(term, { $case: "vote", value }, repeats);
+      const { candidate, onTrial: isPreVote, refusal } = event;
+      const lastRecordedMs = refusal === undefined ? VoteRefusal.UNSPECIFIED : REJECTIONS[refusal];
+      const value = { candidate, onTrial: isPreVote, refusal: lastRecordedMs };
+      const repeatKey = `vote ${term} ${candidate} ${String(isPreVote)} ${refusal ?? ""}`;
+      nodeEventLog.record(term, { $case: "vote", value }, repeatKey);
       return;
     }
     case "elected": {
-      const value = { votes: [...happening.votes], voters: around.voters() };
-      nodeEventLog.note(term, { $case: "elected", value });
+      const value = { votes: [...event.votes], voters: context.voters() };
+      nodeEventLog.record(term, { $case: "elected", value });
       return;
     }
     case "stepped-down": {
-      const value = { newerTerm: happening.newerTerm ?? 0 };
-      nodeEventLog.note(term, { $case: "steppedDown", value });
+      const value = { newerTerm: event.newerTerm ?? 0 };
+      nodeEventLog.record(term, { $case: "steppedDown", value });
       return;
     }
     case "transfer":
-      nodeEventLog.note(term, { $case: "transfer", value: { to: happening.to } });
+      nodeEventLog.record(term, { $case: "transfer", value: { to: event.to } });
       return;
     case "snapshot": {
-      const { index, received } = happening;
-      nodeEventLog.note(term, { $case: "snapshotHeld", value: { index, received } });
+      const { index, received } = event;
+      nodeEventLog.record(term, { $case: "snapshotHeld", value: { index, received } });
     }
   }
 }
@@ -141,11 +141,11 @@ export interface ChangedMember {
   readonly change: MemberChange;
 }
 
-type Standing = "voter" | "learner";
+type MemberRole = "voter" | "learner";
 
 /** In a joint configuration, the voters of both sides count as voters. */
-export function memberChanges(before: Membership, now: Membership): readonly ChangedMember[] {
-  const [old, current] = [standings(before), standings(now)];
+export function memberChanges(before: Membership, after: Membership): readonly ChangedMember[] {
+  const [old, current] = [rolesOf(before), rolesOf(after)];
   const ids = new Set([...old.keys(), ...current.keys()]);
   return [...ids].flatMap((id) => {
     const change = changeOf(old.get(id), current.get(id));
@@ -153,21 +153,21 @@ export function memberChanges(before: Membership, now: Membership): readonly Cha
   });
 }
 
-function standings({ voters, outgoing, learners }: Membership): ReadonlyMap<string, Standing> {
-  const all = new Map<string, Standing>();
-  for (const { id } of learners) all.set(id, "learner");
-  for (const { id } of [...outgoing, ...voters]) all.set(id, "voter");
-  return all;
+function rolesOf({ voters, outgoing, learners }: Membership): ReadonlyMap<string, MemberRole> {
+  const roles = new Map<string, MemberRole>();
+  for (const { id } of learners) roles.set(id, "learner");
+  for (const { id } of [...outgoing, ...voters]) roles.set(id, "voter");
+  return roles;
 }
 
 function changeOf(
-  before: Standing | undefined,
-  now: Standing | undefined,
+  before: MemberRole | undefined,
+  after: MemberRole | undefined,
 ): MemberChange | undefined {
-  if (before === now) return undefined;
-  if (now === undefined) return MemberChange.REMOVED;
+  if (before === after) return undefined;
+  if (after === undefined) return MemberChange.REMOVED;
   if (before === undefined) {
-    return now === "voter" ? MemberChange.ADDED_VOTER : MemberChange.ADDED_LEARNER;
+    return after === "voter" ? MemberChange.ADDED_VOTER : MemberChange.ADDED_LEARNER;
   }
-  return now === "voter" ? MemberChange.PROMOTED : MemberChange.DEMOTED;
+  return after === "voter" ? MemberChange.PROMOTED : MemberChange.DEMOTED;
 }

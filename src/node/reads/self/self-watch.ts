@@ -17,47 +17,52 @@ import type { PeerLinks } from "../../transport/peer-links.js";
 import type { NodeEventLog } from "./node-event-log.js";
 
 /** Poll interval. */
-const LOOK_MS = 250;
+const POLL_INTERVAL_MS = 250;
 /** Heartbeat interval. A longer silence means that the watcher has lost the node. */
-const LIFE_SIGN_MS = 1_000;
+const HEARTBEAT_MS = 1_000;
 /** The status is resent at this interval even if only its times have changed. */
-const STANDING_MS = 5_000;
+const STATUS_RESEND_MS = 5_000;
 
 export class SelfWatch {
   readonly #nodeEventLog: NodeEventLog;
-  readonly #standing: () => NodeStanding;
+  readonly #readStatus: () => NodeStanding;
   readonly #closing = new AbortController();
 
-  constructor(nodeEventLog: NodeEventLog, standing: () => NodeStanding) {
+  constructor(nodeEventLog: NodeEventLog, readStatus: () => NodeStanding) {
     this.#nodeEventLog = nodeEventLog;
-    this.#standing = standing;
+    this.#readStatus = readStatus;
   }
 
-  /** Yields everything after the position in `known`, until `signal` is aborted or the node stops. */
-  async *watch(known: WatchNodeRequest, signal: AbortSignal): AsyncIterable<WatchNodeResponse> {
-    const ended = AbortSignal.any([signal, this.#closing.signal]);
+  /** Yields everything after the position in `request`, until `signal` is aborted or the node stops. */
+  async *watch(request: WatchNodeRequest, signal: AbortSignal): AsyncIterable<WatchNodeResponse> {
+    const stopSignal = AbortSignal.any([signal, this.#closing.signal]);
     const { process } = this.#nodeEventLog;
-    let after = known.process === process ? known.after : 0;
-    let told: Uint8Array = new Uint8Array();
-    let [toldAtMs, standingAtMs] = [Number.NEGATIVE_INFINITY, Number.NEGATIVE_INFINITY];
-    while (!ended.aborted) {
-      const standing = this.#standing();
-      const content = NodeStanding.encode(withoutTimes(standing)).finish();
-      const happenings = [...this.#nodeEventLog.after(after)];
+    let after = request.process === process ? request.after : 0;
+    let lastSent: Uint8Array = new Uint8Array();
+    let [lastSentAtMs, statusSentAtMs] = [Number.NEGATIVE_INFINITY, Number.NEGATIVE_INFINITY];
+    while (!stopSignal.aborted) {
+      const readStatus = this.#readStatus();
+      const content = NodeStanding.encode(withoutTimes(readStatus)).finish();
+      const events = [...this.#nodeEventLog.after(after)];
       const nowMs = performance.now();
-      const isNews =
-        happenings.length > 0 ||
-        Buffer.compare(content, told) !== 0 ||
-        nowMs - standingAtMs >= STANDING_MS;
-      if (isNews || nowMs - toldAtMs >= LIFE_SIGN_MS - LOOK_MS / 2) {
-        after = happenings.at(-1)?.sequence ?? after;
-        told = content;
-        toldAtMs = nowMs;
-        if (isNews) standingAtMs = nowMs;
+      const hasUpdate =
+        events.length > 0 ||
+        Buffer.compare(content, lastSent) !== 0 ||
+        nowMs - statusSentAtMs >= STATUS_RESEND_MS;
+      if (hasUpdate || nowMs - lastSentAtMs >= HEARTBEAT_MS - POLL_INTERVAL_MS / 2) {
+        after = events.at(-1)?.sequence ?? after;
+        lastSent = content;
+        lastSentAtMs = nowMs;
+        if (hasUpdate) statusSentAtMs = nowMs;
         const sentAtMs = this.#nodeEventLog.nowMs();
-        yield { process, standing: isNews ? standing : undefined, happenings, nowMs: sentAtMs };
+        yield {
+          process,
+          standing: hasUpdate ? readStatus : undefined,
+          happenings: events,
+          nowMs: sentAtMs,
+        };
       }
-      await pause(LOOK_MS, undefined, { signal: ended }).catch(() => undefined);
+      await pause(POLL_INTERVAL_MS, undefined, { signal: stopSignal }).catch(() => undefined);
     }
   }
 
@@ -71,7 +76,7 @@ export class SelfWatch {
 
 type ActiveRule = Parameters<typeof wireActiveRule>[0];
 
-export interface OwnStandingParts {
+export interface NodeStatusParts {
   /** Constant for the lifetime of the process. */
   readonly self: Pick<NodeStanding, "id" | "address" | "concurrency" | "pid"> & {
     readonly labels: readonly string[];
@@ -97,11 +102,11 @@ const ROLES: Readonly<Record<Role, RaftRole>> = {
   leader: RaftRole.LEADER,
 };
 
-export function ownStanding(parts: OwnStandingParts): NodeStanding {
+export function buildNodeStatus(parts: NodeStatusParts): NodeStanding {
   const { self, raft, machine } = parts;
   const status = raft.status();
   const leaseLeftMs = parts.leaseLeftMs();
-  const silentMs = parts.silentMs(status.silentTicks);
+  const silentMs = parts.silentMs(status.ticksSinceLeaderContact);
   return {
     ...self,
     labels: [...self.labels],
@@ -129,13 +134,13 @@ export function ownStanding(parts: OwnStandingParts): NodeStanding {
 }
 
 /** The status without the fields that change with time alone, for detecting real changes. */
-function withoutTimes(standing: NodeStanding): NodeStanding {
+function withoutTimes(readStatus: NodeStanding): NodeStanding {
   return {
-    ...standing,
+    ...readStatus,
     heardLeaderMsAgo: undefined,
-    leaseLeftMs: standing.leaseLeftMs === undefined ? undefined : 1,
-    links: standing.links.map((link) => ({ ...link, roundTripMs: undefined })),
-    rules: standing.rules.map((rule) => ({ ...rule, healsInMs: 0 })),
+    leaseLeftMs: readStatus.leaseLeftMs === undefined ? undefined : 1,
+    links: readStatus.links.map((link) => ({ ...link, roundTripMs: undefined })),
+    rules: readStatus.rules.map((rule) => ({ ...rule, healsInMs: 0 })),
   };
 }
 
@@ -144,7 +149,7 @@ function roleOf({ id, role, membership }: RaftStatus): RaftRole {
   return isLearner && role === "follower" ? RaftRole.LEARNER : ROLES[role];
 }
 
-function linksOf({ links, roundTripMs }: OwnStandingParts, { peers }: RaftStatus): NodeLink[] {
+function linksOf({ links, roundTripMs }: NodeStatusParts, { peers }: RaftStatus): NodeLink[] {
   return links.status().map(({ to, connected }) => ({
     to,
     connected,
@@ -156,7 +161,7 @@ function linksOf({ links, roundTripMs }: OwnStandingParts, { peers }: RaftStatus
 // Counts the tasks in the log entries that this process has applied. Readers compute rates from the
 // differences.
 
-export class TotalsOfTasks {
+export class TaskTotalsCounter {
   readonly #totals = { submitted: 0, started: 0, completed: 0, failed: 0 };
 
   /** Counts the changes of an entry. */
@@ -172,7 +177,7 @@ export class TotalsOfTasks {
     }
   }
 
-  now(): TaskTotals {
+  current(): TaskTotals {
     return { ...this.#totals };
   }
 }

@@ -1,7 +1,7 @@
 // Parses the value that records how much of the log Redis has applied. scripts/lib/applied.lua writes it.
 
 /** Replaces the applied index if Redis is partially updated, after an unfinished restore or a failed script. */
-export const NOT_WHOLE = -1;
+export const PARTIALLY_UPDATED = -1;
 
 /** Index and term of the last entry that Redis reflects; both 0 for an empty Redis. */
 export interface RedisPosition {
@@ -33,7 +33,7 @@ export function ownerArgument(owner: QueueOwner | undefined): string {
 }
 
 /** Classifies the stored data relative to `owner`. Data without a recorded owner counts as its own. */
-export function belonging(
+export function classifyOwnership(
   { meshId }: AppliedValue,
   owner: QueueOwner | undefined,
 ): "own" | "superseded" | "foreign" {
@@ -41,19 +41,20 @@ export function belonging(
   return owner.supersedes.includes(meshId) ? "superseded" : "foreign";
 }
 
-const FORM = /^(-?\d+) ?(\d*) ?([\d-]*) ?(\S*) ?(\d*)$/;
+const VALUE_PATTERN = /^(-?\d+) ?(\d*) ?([\d-]*) ?(\S*) ?(\d*)$/;
 
 /** @param value the stored value, or null for an empty Redis */
 export function parseApplied(value: string | null): AppliedValue {
   if (value === null) {
     return { index: 0, term: 0, lastEvent: undefined, meshId: undefined, layout: undefined };
   }
-  const [, index, term, last, mesh, layout = ""] = FORM.exec(value) ?? [];
-  const known = last === undefined || last === "" || last === "-" ? undefined : Number(last);
+  const [, index, term, last, mesh, layout = ""] = VALUE_PATTERN.exec(value) ?? [];
+  const lastEventIndex =
+    last === undefined || last === "" || last === "-" ? undefined : Number(last);
   return {
-    index: index === undefined ? NOT_WHOLE : Number(index),
+    index: index === undefined ? PARTIALLY_UPDATED : Number(index),
     term: Number(term ?? 0),
-    lastEvent: known,
+    lastEvent: lastEventIndex,
     meshId: mesh === undefined || mesh === "" || mesh === "-" ? undefined : mesh,
     layout: layout === "" ? undefined : Number(layout),
   };

@@ -7,7 +7,7 @@ import type { RedisKeys } from "../keys.js";
 /** Maximum concurrent waiters. */
 const MAX_WAITERS = 10_000;
 /** Delay before retrying a failed subscription. */
-const RESUME_RETRY_MS = 200;
+const RESUBSCRIBE_DELAY_MS = 200;
 const OVERLOADED_RETRY_MS = 1_000;
 
 interface Waiter {
@@ -33,10 +33,10 @@ export class AppliedIndexWatch {
   readonly #stopWatching: () => void;
   /** The lowest index that any waiter needs, so that most messages can skip the scan. */
   #lowestAwaited = Number.POSITIVE_INFINITY;
-  #known = 0;
-  #furthest = 0;
+  #appliedIndex = 0;
+  #highestIndex = 0;
   /** The number of messages received. */
-  #heard = 0;
+  #messageCount = 0;
   #closed = false;
   #retryTimer: NodeJS.Timeout | undefined;
 
@@ -44,19 +44,19 @@ export class AppliedIndexWatch {
     this.#options = options;
     options.subscriber.client.on("message", this.#onMessage);
     this.#stopWatching = options.subscriber.onChange(({ connected }) => {
-      if (connected) void this.#resume();
+      if (connected) void this.#resubscribe();
     });
-    if (options.subscriber.state.connected) void this.#resume();
+    if (options.subscriber.state.connected) void this.#resubscribe();
   }
 
   /** The last applied index that Redis published. It decreases if Redis loses writes. */
   get applied(): number {
-    return this.#known;
+    return this.#appliedIndex;
   }
 
   /** The highest applied index ever published. A Redis that lost writes will reach it again. */
-  get furthest(): number {
-    return this.#furthest;
+  get highestIndex(): number {
+    return this.#highestIndex;
   }
 
   /**
@@ -64,7 +64,7 @@ export class AppliedIndexWatch {
    * @throws QueueError "overloaded" if there are too many waiters
    */
   async waitFor(index: number, timeoutMs: number, signal?: AbortSignal): Promise<boolean> {
-    if (this.#known >= index) return true;
+    if (this.#appliedIndex >= index) return true;
     if (this.#closed || signal?.aborted === true) return false;
     if (this.#waiters.size >= MAX_WAITERS) {
       const message = `${MAX_WAITERS} calls are already waiting for Redis`;
@@ -75,14 +75,14 @@ export class AppliedIndexWatch {
         index,
         settle: (reached) => {
           clearTimeout(timer);
-          signal?.removeEventListener("abort", giveUp);
+          signal?.removeEventListener("abort", abandon);
           this.#waiters.delete(waiter);
           resolve(reached);
         },
       };
-      const giveUp = (): void => waiter.settle(false);
-      const timer = setTimeout(giveUp, timeoutMs);
-      signal?.addEventListener("abort", giveUp, { once: true });
+      const abandon = (): void => waiter.settle(false);
+      const timer = setTimeout(abandon, timeoutMs);
+      signal?.addEventListener("abort", abandon, { once: true });
       this.#waiters.add(waiter);
       this.#lowestAwaited = Math.min(this.#lowestAwaited, index);
     });
@@ -99,35 +99,35 @@ export class AppliedIndexWatch {
 
   readonly #onMessage = (channel: string, message: string): void => {
     if (channel !== this.#options.keys.appliedChannel) return;
-    this.#heard += 1;
-    this.#learn(Number(message));
+    this.#messageCount += 1;
+    this.#recordIndex(Number(message));
   };
 
   /** Subscribes before reading. In the other order, an index published in between would be missed. */
-  async #resume(): Promise<void> {
+  async #resubscribe(): Promise<void> {
     const { keys, reader, subscriber } = this.#options;
-    const heardBefore = this.#heard;
+    const messageCountBefore = this.#messageCount;
     try {
       await subscriber.client.subscribe(keys.appliedChannel);
       const { index } = await readAppliedEntry(reader.client, keys);
       // A message received in the meantime is newer than this read, or is followed by one that is.
-      if (this.#heard === heardBefore) this.#learn(index);
+      if (this.#messageCount === messageCountBefore) this.#recordIndex(index);
     } catch {
-      if (!this.#closed) this.#resumeLater();
+      if (!this.#closed) this.#scheduleResubscribe();
     }
   }
 
   /** Retries after the subscription or the read failed. */
-  #resumeLater(): void {
+  #scheduleResubscribe(): void {
     clearTimeout(this.#retryTimer);
     this.#retryTimer = setTimeout(() => {
-      if (!this.#closed && this.#options.subscriber.state.connected) void this.#resume();
-    }, RESUME_RETRY_MS);
+      if (!this.#closed && this.#options.subscriber.state.connected) void this.#resubscribe();
+    }, RESUBSCRIBE_DELAY_MS);
   }
 
-  #learn(index: number): void {
-    this.#known = index;
-    this.#furthest = Math.max(this.#furthest, index);
+  #recordIndex(index: number): void {
+    this.#appliedIndex = index;
+    this.#highestIndex = Math.max(this.#highestIndex, index);
     if (index < this.#lowestAwaited) return;
     let lowest = Number.POSITIVE_INFINITY;
     for (const waiter of [...this.#waiters]) {

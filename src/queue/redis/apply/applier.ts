@@ -1,12 +1,12 @@
 // Applies committed log entries to Redis, in log order, together with the applied index.
 import type { Redis } from "ioredis";
 import { bytesOf } from "../../../contract/input/variable-rules.js";
-import { deniedAccess } from "../../../platform/redis/access.js";
+import { checkCommandAccess } from "../../../platform/redis/access.js";
 import { errorCode, isErrorReply } from "../../../platform/redis/error-reply.js";
 import {
   type AppliedValue,
-  belonging,
-  NOT_WHOLE,
+  classifyOwnership,
+  PARTIALLY_UPDATED,
   ownerArgument,
   parseApplied,
   type QueueOwner,
@@ -14,15 +14,15 @@ import {
 } from "./applied-value.js";
 import { type ApplyOutcome, decodeOutcomes } from "./apply-outcome.js";
 import { encodeEntries } from "./command-encoder.js";
-import { taskCount } from "./command-reach.js";
+import { estimateTaskCount } from "./command-reach.js";
 import type { CommittedEntry } from "../../state/committed-entry.js";
 import { STATE_LAYOUT } from "../../state/snapshot-format.js";
 import {
   AppliedIndexMismatch,
-  asUnusable,
+  asUnusableDataError,
   callRedis,
-  ForeignQueue,
-  LaterLayout,
+  ForeignMeshData,
+  UnsupportedLayout,
   RedisRefused,
   RedisUnavailable,
   toRedisError,
@@ -61,7 +61,7 @@ export class RedisApplier {
   readonly #keys: RedisKeys;
   readonly #maxEventRecords: number;
   readonly #owner: () => QueueOwner | undefined;
-  #busy = false;
+  #isApplying = false;
 
   constructor({ redis, keys, maxEventRecords, owner }: RedisApplierOptions) {
     this.#redis = redis;
@@ -71,7 +71,7 @@ export class RedisApplier {
   }
 
   /**
-   * Index of the last entry that Redis has applied, or 0 if it is empty. `NOT_WHOLE` during a restore, or if
+   * Index of the last entry that Redis has applied, or 0 if it is empty. `PARTIALLY_UPDATED` during a restore, or if
    * any leader left a restore or a script unfinished.
    * @throws RedisUnavailable, RedisRefused
    */
@@ -80,12 +80,14 @@ export class RedisApplier {
       const [restoring, applied] = await runPipeline(this.#redis, (pipeline) =>
         pipeline.exists(this.#keys.restoring).get(this.#keys.applied),
       );
-      if (restoring === 1) return NOT_WHOLE;
+      if (restoring === 1) return PARTIALLY_UPDATED;
       const value = parseApplied(applied as string | null);
-      return belonging(value, this.#owner()) === "superseded" ? NOT_WHOLE : value.index;
+      return classifyOwnership(value, this.#owner()) === "superseded"
+        ? PARTIALLY_UPDATED
+        : value.index;
     } catch (error) {
       // The key holds another application's data.
-      if (error instanceof RedisRefused && error.code === "WRONGTYPE") return NOT_WHOLE;
+      if (error instanceof RedisRefused && error.code === "WRONGTYPE") return PARTIALLY_UPDATED;
       throw error;
     }
   }
@@ -95,8 +97,8 @@ export class RedisApplier {
    * done.
    * @throws RedisRefused if a command is denied, RedisUnavailable
    */
-  async prove(): Promise<void> {
-    const denied = await callRedis(() => deniedAccess(this.#redis, this.#keys.prefix));
+  async checkPermissions(): Promise<void> {
+    const denied = await callRedis(() => checkCommandAccess(this.#redis, this.#keys.prefix));
     if (denied !== undefined) throw new RedisRefused(new Error(denied.reason));
   }
 
@@ -109,29 +111,29 @@ export class RedisApplier {
    * Applies entries that directly follow the applied index, in several script calls if necessary. Returns an
    * outcome for each entry that has something to report.
    * @throws AppliedIndexMismatch if the entries do not follow the applied index
-   * @throws ForeignQueue if the keys hold another mesh's data
-   * @throws LaterLayout if a later release wrote the data
+   * @throws ForeignMeshData if the keys hold another mesh's data
+   * @throws UnsupportedLayout if a later release wrote the data
    * @throws RedisRefused if the last call was rejected. `appliedIndex` shows whether it was partly applied.
    * @throws RedisUnavailable if the last call failed. It may have been applied anyway.
    */
   async apply(entries: readonly CommittedEntry[]): Promise<readonly ApplyOutcome[]> {
-    if (this.#busy) throw new Error("apply is under way already");
+    if (this.#isApplying) throw new Error("apply is under way already");
     assertContiguous(entries);
-    this.#busy = true;
+    this.#isApplying = true;
     const outcomes: ApplyOutcome[] = [];
     try {
       for (const call of splitIntoCalls(entries)) {
-        outcomes.push(...(await this.#applyInOneStep(call, outcomes)));
+        outcomes.push(...(await this.#applyInOneCall(call, outcomes)));
       }
     } finally {
-      this.#busy = false;
+      this.#isApplying = false;
     }
     return outcomes;
   }
 
-  async #applyInOneStep(
+  async #applyInOneCall(
     entries: readonly CommittedEntry[],
-    before: readonly ApplyOutcome[],
+    earlierOutcomes: readonly ApplyOutcome[],
   ): Promise<readonly ApplyOutcome[]> {
     const first = entries[0];
     const last = entries.at(-1);
@@ -150,22 +152,22 @@ export class RedisApplier {
     try {
       reply = await applyScript.run(this.#redis, this.#keys.prefix, args);
     } catch (error) {
-      throw applyError(error, first.index - 1, before);
+      throw applyError(error, first.index - 1, earlierOutcomes);
     }
     return decodeOutcomes(reply as Buffer);
   }
 }
 
 /** Why the mesh cannot use the data under these keys, or undefined if it can. */
-export async function whyUnusable(
+export async function unusableReason(
   redis: Redis,
   keys: RedisKeys,
   owner: QueueOwner | undefined,
 ): Promise<string | undefined> {
   const found = parseApplied(await redis.get(keys.applied));
-  if ((found.layout ?? 0) > STATE_LAYOUT) return new LaterLayout(found.layout ?? 0).message;
-  if (belonging(found, owner) !== "foreign") return undefined;
-  return new ForeignQueue(found.meshId ?? "").message;
+  if ((found.layout ?? 0) > STATE_LAYOUT) return new UnsupportedLayout(found.layout ?? 0).message;
+  if (classifyOwnership(found, owner) !== "foreign") return undefined;
+  return new ForeignMeshData(found.meshId ?? "").message;
 }
 
 /** @throws RedisUnavailable */
@@ -179,12 +181,18 @@ export async function readAppliedEntry(redis: Redis, keys: RedisKeys): Promise<A
   return parseApplied(value);
 }
 
-function applyError(error: unknown, expected: number, before: readonly ApplyOutcome[]): Error {
+function applyError(
+  error: unknown,
+  expected: number,
+  earlierOutcomes: readonly ApplyOutcome[],
+): Error {
   if (isErrorReply(error) && errorCode(error) === "APPLIEDMISMATCH") {
-    return new AppliedIndexMismatch(Number(error.message.split(" ")[1]), expected, before);
+    return new AppliedIndexMismatch(Number(error.message.split(" ")[1]), expected, earlierOutcomes);
   }
-  const known = asUnusable(error) ?? toRedisError(error);
-  return known instanceof RedisUnavailable ? new RedisUnavailable(known.cause, before) : known;
+  const classified = asUnusableDataError(error) ?? toRedisError(error);
+  return classified instanceof RedisUnavailable
+    ? new RedisUnavailable(classified.cause, earlierOutcomes)
+    : classified;
 }
 
 function assertContiguous(entries: readonly CommittedEntry[]): void {
@@ -197,24 +205,24 @@ function assertContiguous(entries: readonly CommittedEntry[]): void {
 
 function* splitIntoCalls(entries: readonly CommittedEntry[]): Iterable<readonly CommittedEntry[]> {
   let call: CommittedEntry[] = [];
-  let tasks = 0;
-  let text = 0;
+  let callTasks = 0;
+  let callTextLength = 0;
   for (const entry of entries) {
-    const entryTasks = taskCount(entry.batch);
+    const entryTasks = estimateTaskCount(entry.batch);
     const entryText = textLength(entry);
-    const full =
-      tasks + entryTasks > MAX_TASKS_PER_CALL ||
-      text + entryText > MAX_TEXT_PER_CALL ||
+    const isFull =
+      callTasks + entryTasks > MAX_TASKS_PER_CALL ||
+      callTextLength + entryText > MAX_TEXT_PER_CALL ||
       call.length >= MAX_ENTRIES_PER_CALL;
-    if (call.length > 0 && full) {
+    if (call.length > 0 && isFull) {
       yield call;
       call = [];
-      tasks = 0;
-      text = 0;
+      callTasks = 0;
+      callTextLength = 0;
     }
     call.push(entry);
-    tasks += entryTasks;
-    text += entryText;
+    callTasks += entryTasks;
+    callTextLength += entryText;
   }
   if (call.length > 0) yield call;
 }

@@ -127,9 +127,9 @@ function retryResult(packed: Packed): RetryResult {
   const status = statusOf(statusField);
   const state = asBytes(stateField);
   if (state.length > 0) {
-    const now = decodeRunState(state);
-    if (now.status === TaskStatus.SCHEDULED) return { id, result: "waiting", status };
-    return { id, result: "pending", task: pendingTask(now) };
+    const current = decodeRunState(state);
+    if (current.status === TaskStatus.SCHEDULED) return { id, result: "waiting", status };
+    return { id, result: "pending", task: pendingTask(current) };
   }
   const result = status === TaskStatus.UNSPECIFIED ? "not-found" : "not-retryable";
   return { id, result, status };

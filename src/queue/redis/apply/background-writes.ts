@@ -1,44 +1,44 @@
 // Best-effort writes to Redis. Buffered writes run one at a time, and are dropped if they fail.
 import type { Redis } from "ioredis";
 import { TaskLogLine } from "../../../gen/mesh/v1/task_log.js";
-import { sealedLine, sealedProgress } from "../../../security/encryption/opened.js";
-import { NO_SEALS, type Seals } from "../../../security/encryption/seals.js";
+import { encryptLine, encryptProgress } from "../../../security/encryption/opened.js";
+import { EMPTY_KEYRING, type Keyring } from "../../../security/encryption/seals.js";
 import { callRedis } from "../errors.js";
 import type { RedisKeys } from "../keys.js";
 import { runPipeline } from "../pipeline.js";
 import { RedisScript } from "../script.js";
 
 /** A buffer of pending writes. It enforces its own size limit. */
-export interface Waiting {
+export interface WriteBuffer {
   readonly isEmpty: () => boolean;
   /** Removes a batch from the buffer and writes it. */
-  readonly writeSome: () => Promise<unknown>;
+  readonly writeBatch: () => Promise<unknown>;
   /** Drops the buffer after a failed write. */
-  readonly letGo: () => void;
+  readonly discard: () => void;
 }
 
 class BackgroundWrites {
-  readonly #waiting: Waiting;
-  #writing = false;
+  readonly #buffer: WriteBuffer;
+  #isWriting = false;
 
-  constructor(waiting: Waiting) {
-    this.#waiting = waiting;
+  constructor(buffer: WriteBuffer) {
+    this.#buffer = buffer;
   }
 
   /** Starts draining the buffer, unless that is already in progress. */
   wake(): void {
-    if (!this.#writing) void this.#write();
+    if (!this.#isWriting) void this.#write();
   }
 
   async #write(): Promise<void> {
-    this.#writing = true;
+    this.#isWriting = true;
     try {
-      while (!this.#waiting.isEmpty()) await this.#waiting.writeSome();
+      while (!this.#buffer.isEmpty()) await this.#buffer.writeBatch();
     } catch {
       // Ignore all errors. Nothing depends on these writes, and Redis outages are reported elsewhere.
-      this.#waiting.letGo();
+      this.#buffer.discard();
     } finally {
-      this.#writing = false;
+      this.#isWriting = false;
     }
   }
 }
@@ -48,7 +48,7 @@ class BackgroundWrites {
 /** A write of this size takes a few milliseconds of Redis time. */
 const MAX_LINES_PER_WRITE = 1_000;
 /** Maximum buffered bytes. Further lines are dropped. */
-const MAX_WAITING_BYTES = 4_194_304;
+const MAX_BUFFERED_BYTES = 4_194_304;
 
 const logScript = new RedisScript("log.lua");
 
@@ -59,7 +59,7 @@ export interface AttemptLines {
   readonly lines: readonly TaskLogLine[];
 }
 
-interface WaitingLine {
+interface BufferedLine {
   readonly taskId: string;
   readonly fence: number;
   readonly line: Buffer;
@@ -68,29 +68,29 @@ interface WaitingLine {
 export class LogWriter {
   readonly #redis: Redis;
   readonly #keys: RedisKeys;
-  readonly #seals: Seals;
-  #waiting: WaitingLine[] = [];
-  #waitingBytes = 0;
+  readonly #keyring: Keyring;
+  #buffer: BufferedLine[] = [];
+  #bufferedBytes = 0;
   readonly #writes = new BackgroundWrites({
-    isEmpty: () => this.#waiting.length === 0,
-    writeSome: () => this.#writeSome(),
-    letGo: () => this.#letGo(),
+    isEmpty: () => this.#buffer.length === 0,
+    writeBatch: () => this.#writeBatch(),
+    discard: () => this.#discard(),
   });
 
-  constructor(redis: Redis, keys: RedisKeys, seals = NO_SEALS) {
+  constructor(redis: Redis, keys: RedisKeys, keyring = EMPTY_KEYRING) {
     this.#redis = redis;
     this.#keys = keys;
-    this.#seals = seals;
+    this.#keyring = keyring;
   }
 
   /** Buffers lines to be written soon. Lines that exceed the buffer's limit are dropped. */
-  keep(all: readonly AttemptLines[]): void {
-    for (const { taskId, fence, lines } of all) {
-      for (const each of lines) {
-        const line = this.#stored(taskId, each);
-        if (this.#waitingBytes + line.length > MAX_WAITING_BYTES) break;
-        this.#waitingBytes += line.length;
-        this.#waiting.push({ taskId, fence, line });
+  retain(updates: readonly AttemptLines[]): void {
+    for (const { taskId, fence, lines } of updates) {
+      for (const logLine of lines) {
+        const line = this.#encodeLine(taskId, logLine);
+        if (this.#bufferedBytes + line.length > MAX_BUFFERED_BYTES) break;
+        this.#bufferedBytes += line.length;
+        this.#buffer.push({ taskId, fence, line });
       }
     }
     this.#writes.wake();
@@ -98,52 +98,52 @@ export class LogWriter {
 
   /**
    * Writes lines immediately, and returns the length of the log.
-   * @param keep how many of the newest lines to keep
+   * @param retain how many of the newest lines to keep
    * @throws RedisUnavailable
    */
-  async append(taskId: string, lines: readonly TaskLogLine[], keep?: number): Promise<number> {
-    const stored = lines.map((line) => this.#stored(taskId, line));
+  async append(taskId: string, lines: readonly TaskLogLine[], retain?: number): Promise<number> {
+    const encodeLine = lines.map((line) => this.#encodeLine(taskId, line));
     const key = this.#keys.log(taskId);
     await callRedis(() =>
-      logScript.run(this.#redis, this.#keys.prefix, [taskId, 0, stored.length, ...stored]),
+      logScript.run(this.#redis, this.#keys.prefix, [taskId, 0, encodeLine.length, ...encodeLine]),
     );
     const replies = await runPipeline(this.#redis, (pipeline) => {
       // An empty stream would keep its last ID, and reject the first line of the new log.
-      if (keep === 0) pipeline.del(key);
-      else if (keep !== undefined) pipeline.xtrim(key, "MAXLEN", keep);
+      if (retain === 0) pipeline.del(key);
+      else if (retain !== undefined) pipeline.xtrim(key, "MAXLEN", retain);
       pipeline.xlen(key);
     });
     return replies.at(-1) as number;
   }
 
-  #stored(taskId: string, line: TaskLogLine): Buffer {
-    return Buffer.from(TaskLogLine.encode(sealedLine(taskId, line, this.#seals)).finish());
+  #encodeLine(taskId: string, line: TaskLogLine): Buffer {
+    return Buffer.from(TaskLogLine.encode(encryptLine(taskId, line, this.#keyring)).finish());
   }
 
-  async #writeSome(): Promise<void> {
-    const some = this.#waiting.splice(0, MAX_LINES_PER_WRITE);
-    for (const { line } of some) this.#waitingBytes -= line.length;
-    const args = argumentsOf(some);
+  async #writeBatch(): Promise<void> {
+    const batch = this.#buffer.splice(0, MAX_LINES_PER_WRITE);
+    for (const { line } of batch) this.#bufferedBytes -= line.length;
+    const args = argumentsOf(batch);
     await callRedis(() => logScript.run(this.#redis, this.#keys.prefix, args));
   }
 
-  #letGo(): void {
-    this.#waiting = [];
-    this.#waitingBytes = 0;
+  #discard(): void {
+    this.#buffer = [];
+    this.#bufferedBytes = 0;
   }
 }
 
 /** Builds the script's arguments. For each task: its ID, the latest fence, the line count and the lines. */
-function argumentsOf(lines: readonly WaitingLine[]): (string | number | Buffer)[] {
-  const byTask = new Map<string, WaitingLine[]>();
+function argumentsOf(lines: readonly BufferedLine[]): (string | number | Buffer)[] {
+  const byTask = new Map<string, BufferedLine[]>();
   for (const line of lines) {
-    const own = byTask.get(line.taskId);
-    if (own === undefined) byTask.set(line.taskId, [line]);
-    else own.push(line);
+    const taskLines = byTask.get(line.taskId);
+    if (taskLines === undefined) byTask.set(line.taskId, [line]);
+    else taskLines.push(line);
   }
-  return [...byTask].flatMap(([taskId, own]) => {
-    const fence = own.at(-1)?.fence ?? 0;
-    return [taskId, fence, own.length, ...own.map(({ line }) => line)];
+  return [...byTask].flatMap(([taskId, taskLines]) => {
+    const fence = taskLines.at(-1)?.fence ?? 0;
+    return [taskId, fence, taskLines.length, ...taskLines.map(({ line }) => line)];
   });
 }
 
@@ -153,7 +153,7 @@ function argumentsOf(lines: readonly WaitingLine[]): (string | number | Buffer)[
 /** A write of this size takes less than a millisecond of Redis time. */
 const MAX_TASKS_PER_WRITE = 200;
 /** Maximum buffered tasks. Updates for further tasks are dropped. */
-const MAX_WAITING = 10_000;
+const MAX_BUFFERED_TASKS = 10_000;
 
 const progressScript = new RedisScript("progress.lua");
 
@@ -168,41 +168,41 @@ export interface AttemptProgress {
 export class ProgressWriter {
   readonly #redis: Redis;
   readonly #keys: RedisKeys;
-  readonly #seals: Seals;
-  readonly #waiting = new Map<string, AttemptProgress>();
+  readonly #keyring: Keyring;
+  readonly #buffer = new Map<string, AttemptProgress>();
   readonly #writes = new BackgroundWrites({
-    isEmpty: () => this.#waiting.size === 0,
-    writeSome: () => this.#writeSome(),
-    letGo: () => this.#waiting.clear(),
+    isEmpty: () => this.#buffer.size === 0,
+    writeBatch: () => this.#writeBatch(),
+    discard: () => this.#buffer.clear(),
   });
 
-  constructor(redis: Redis, keys: RedisKeys, seals: Seals = NO_SEALS) {
+  constructor(redis: Redis, keys: RedisKeys, keyring: Keyring = EMPTY_KEYRING) {
     this.#redis = redis;
     this.#keys = keys;
-    this.#seals = seals;
+    this.#keyring = keyring;
   }
 
   /** Buffers the latest progress of each task. Updates that exceed the buffer's limit are dropped. */
-  keep(all: readonly AttemptProgress[]): void {
-    for (const one of all) {
-      if (this.#waiting.size < MAX_WAITING || this.#waiting.has(one.taskId)) {
-        this.#waiting.set(one.taskId, one);
+  retain(updates: readonly AttemptProgress[]): void {
+    for (const update of updates) {
+      if (this.#buffer.size < MAX_BUFFERED_TASKS || this.#buffer.has(update.taskId)) {
+        this.#buffer.set(update.taskId, update);
       }
     }
     this.#writes.wake();
   }
 
-  async #writeSome(): Promise<void> {
-    const some = [...this.#waiting.values()].slice(0, MAX_TASKS_PER_WRITE);
-    for (const { taskId } of some) this.#waiting.delete(taskId);
-    const args = some.flatMap(({ taskId, fence, percent, data }) => {
+  async #writeBatch(): Promise<void> {
+    const batch = [...this.#buffer.values()].slice(0, MAX_TASKS_PER_WRITE);
+    for (const { taskId } of batch) this.#buffer.delete(taskId);
+    const args = batch.flatMap(({ taskId, fence, percent, data }) => {
       if (data === undefined) return [taskId, fence, percent];
       // An older node reads only the percentage, and treats an empty one as 0.
       const hasPercent = percent !== 0 || Number.isFinite(Number(data));
       return [
         taskId,
         fence,
-        `${hasPercent ? percent : ""} ${sealedProgress(taskId, data, this.#seals)}`,
+        `${hasPercent ? percent : ""} ${encryptProgress(taskId, data, this.#keyring)}`,
       ];
     });
     await callRedis(() => progressScript.run(this.#redis, this.#keys.prefix, args));
@@ -226,8 +226,8 @@ export class SettingsWriter {
   #newest: Settings | undefined;
   readonly #writes = new BackgroundWrites({
     isEmpty: () => this.#newest === undefined,
-    writeSome: () => this.#writeNewest(),
-    letGo: () => (this.#newest = undefined),
+    writeBatch: () => this.#writeNewest(),
+    discard: () => (this.#newest = undefined),
   });
 
   constructor(redis: Redis, keys: RedisKeys) {
@@ -235,7 +235,7 @@ export class SettingsWriter {
     this.#keys = keys;
   }
 
-  keep(settings: Settings): void {
+  retain(settings: Settings): void {
     this.#newest = settings;
     this.#writes.wake();
   }

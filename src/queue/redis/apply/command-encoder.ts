@@ -20,19 +20,19 @@ import {
   TaskError,
   TaskStatus,
 } from "../../../gen/mesh/v1/task.js";
-import { isSealed } from "../../../security/encryption/sealed-text.js";
+import { isEncrypted } from "../../../security/encryption/sealed-text.js";
 import { type CommittedEntry, MAX_TASKS_PER_ENTRY } from "../../state/committed-entry.js";
 import { IDEMPOTENCY_WINDOW_MS, idempotencyKeyOf } from "../../state/definition-rules.js";
 import { laneName, NEVER_EXPIRES_MS, operationKey, retentionSuffix, variableKey } from "../keys.js";
 import {
-  concernsTasks,
+  changesRedis,
   MAX_EXPIRED,
   MAX_PROMOTED,
   MAX_SETTLED,
-  operableOf,
+  taskOperationOf,
 } from "./command-reach.js";
 import { PackedWriter } from "../records/message-pack.js";
-import { AWAITED, encodeOptions, ELSEWHERE } from "../records/run-state.js";
+import { AWAITED_RELATIVES, encodeOptions, ELSEWHERE } from "../records/run-state.js";
 import type { Payload } from "../../../wire/payload.js";
 import type { StepWrite } from "../../../gen/mesh/v1/steps.js";
 
@@ -89,7 +89,7 @@ class EntryWriter extends PackedWriter {
 export function encodeEntries(entries: readonly CommittedEntry[]): EncodedEntries {
   const batches: { readonly index: number; readonly batch: CommandBatch }[] = [];
   for (const { index, batch } of entries) {
-    if (batch?.commands.some(concernsTasks) === true) batches.push({ index, batch });
+    if (batch?.commands.some(changesRedis) === true) batches.push({ index, batch });
   }
   if (batches.length === 0) return { packed: Buffer.alloc(0), payloads: [] };
   const writer = new EntryWriter().array(batches.length);
@@ -98,8 +98,8 @@ export function encodeEntries(entries: readonly CommittedEntry[]): EncodedEntrie
 }
 
 function writeEntry(writer: EntryWriter, index: number, batch: CommandBatch): void {
-  const commands = batch.commands.filter(concernsTasks);
-  const count = commands.length + commands.filter(suspends).length;
+  const commands = batch.commands.filter(changesRedis);
+  const count = commands.length + commands.filter(hasSuspension).length;
   writer.array(3).number(index).number(batch.atMs).array(count);
   // Sequences continue across all submissions in the entry. See taskSequence.
   let sequence = index * MAX_TASKS_PER_ENTRY;
@@ -113,14 +113,14 @@ function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs:
   switch (kind?.$case) {
     case "submit": {
       const { tasks } = kind.value;
-      writeHead(w, KIND.submit, 3, tasks.length * 8);
+      writeHeader(w, KIND.submit, 3, tasks.length * 8);
       tasks.forEach((task, position) => writeSubmitItem(w, task, sequence + position));
       w.number(atMs + IDEMPOTENCY_WINDOW_MS);
       break;
     }
     case "assign": {
       const { assignments, nodeId } = kind.value;
-      writeHead(w, KIND.assign, 3, assignments.length * 2);
+      writeHeader(w, KIND.assign, 3, assignments.length * 2);
       for (const { taskId, attempt } of assignments) w.text(taskId).number(attempt);
       w.text(nodeId);
       break;
@@ -128,7 +128,7 @@ function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs:
     case "finish": {
       // Skip outcomes of a kind that this version does not know.
       const outcomes = kind.value.outcomes.filter(({ outcome }) => outcome !== undefined);
-      writeHead(w, KIND.finish, 2, outcomes.length * 7);
+      writeHeader(w, KIND.finish, 2, outcomes.length * 7);
       for (const item of outcomes) writeFinishItem(w, item);
       break;
     }
@@ -142,7 +142,7 @@ function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs:
       writeIds(w, KIND.cancel, kind.value.taskIds);
       break;
     case "retry":
-      writeHead(w, KIND.retry, 3, kind.value.taskIds.length);
+      writeHeader(w, KIND.retry, 3, kind.value.taskIds.length);
       for (const id of kind.value.taskIds) w.text(id);
       writeRetryFlags(w, kind.value);
       break;
@@ -156,7 +156,7 @@ function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs:
       writeIds(w, KIND.drop, kind.value.taskIds);
       break;
     case "overdue":
-      writeHead(w, KIND.overdue, 3, kind.value.taskIds.length);
+      writeHeader(w, KIND.overdue, 3, kind.value.taskIds.length);
       for (const id of kind.value.taskIds) w.text(id);
       w.message(TaskError, DEADLINE_EXCEEDED);
       break;
@@ -206,7 +206,7 @@ function writeExpire(w: EntryWriter, expire: ExpireCommand): void {
   w.number(Math.min(keyLimit, MAX_EXPIRED)).number(maxEventRecords);
 }
 
-function suspends({ kind }: Command): boolean {
+function hasSuspension({ kind }: Command): boolean {
   return (
     kind?.$case === "release" &&
     kind.value.releases.some(({ suspension }) => suspension !== undefined)
@@ -214,23 +214,23 @@ function suspends({ kind }: Command): boolean {
 }
 
 /** Suspensions follow as a separate command, so that the script loads their code only if needed. */
-function writeReleases(w: PackedWriter, all: readonly Release[]): void {
-  const releases = all.filter(({ suspension }) => suspension === undefined);
-  writeHead(w, KIND.release, 2, releases.length * 5);
+function writeReleases(w: PackedWriter, allReleases: readonly Release[]): void {
+  const releases = allReleases.filter(({ suspension }) => suspension === undefined);
+  writeHeader(w, KIND.release, 2, releases.length * 5);
   for (const { taskId, fence, reason, cause, runAtMs, unstarted } of releases) {
     const outcome = unstarted === true ? AttemptOutcome.UNSPECIFIED : reason;
-    w.text(taskId).number(fence).number(outcome).text(cut(cause, MAX_HISTORY_ERROR_LENGTH));
+    w.text(taskId).number(fence).number(outcome).text(truncate(cause, MAX_HISTORY_ERROR_LENGTH));
     w.number(runAtMs);
   }
-  if (releases.length === all.length) return;
-  writeHead(w, KIND.suspend, 2, (all.length - releases.length) * 6);
-  for (const { taskId, fence, suspension } of all) {
+  if (releases.length === allReleases.length) return;
+  writeHeader(w, KIND.suspend, 2, (allReleases.length - releases.length) * 6);
+  for (const { taskId, fence, suspension } of allReleases) {
     if (suspension === undefined) continue;
     const { snoozeMs = -1, children, descendants, sleeps, events } = suspension;
     w.text(taskId)
       .number(fence)
       .number(snoozeMs)
-      .number(children ? AWAITED[descendants === true ? "descendants" : "children"] : 0);
+      .number(children ? AWAITED_RELATIVES[descendants === true ? "descendants" : "children"] : 0);
     for (const names of [sleeps, events]) {
       w.array(names.length);
       for (const name of names) w.text(name);
@@ -239,7 +239,7 @@ function writeReleases(w: PackedWriter, all: readonly Release[]): void {
 }
 
 function writeSteps(w: PackedWriter, steps: readonly StepWrite[]): void {
-  writeHead(w, KIND.recordSteps, 2, steps.length * 6);
+  writeHeader(w, KIND.recordSteps, 2, steps.length * 6);
   for (const { taskId, fence, kind, name, durationMs = -1, value, reserved } of steps) {
     const storedKind = reserved === true ? kind + RESERVED_KIND : kind;
     w.text(taskId).number(fence).number(storedKind).text(name).number(durationMs).text(value);
@@ -247,10 +247,10 @@ function writeSteps(w: PackedWriter, steps: readonly StepWrite[]): void {
 }
 
 function writeOperate(w: EntryWriter, operate: OperateCommand): void {
-  const inner = operableOf(operate);
+  const inner = taskOperationOf(operate);
   const { operation } = operate;
   if (inner === undefined || operation === undefined) return;
-  writeHead(w, KIND.operate, 6, inner.value.taskIds.length);
+  writeHeader(w, KIND.operate, 6, inner.value.taskIds.length);
   for (const id of inner.value.taskIds) w.text(id);
   w.number(KIND[inner.$case]).text(operationKey(operation.id)).number(operation.expiresAtMs);
   if (inner.$case === "retry") writeRetryFlags(w, inner.value);
@@ -283,7 +283,7 @@ function writeRetryFlags(w: PackedWriter, command: RetryCommand): void {
 }
 
 function writeKeep(w: PackedWriter, { tasks }: KeepCommand): void {
-  writeHead(w, KIND.keep, 2, tasks.length * 4);
+  writeHeader(w, KIND.keep, 2, tasks.length * 4);
   for (const { id, state, data, result } of tasks)
     w.text(id).string(state).string(data).string(result);
 }
@@ -294,7 +294,7 @@ function writeVariables(
   firstRevision: number,
   atMs: number,
 ): void {
-  writeHead(w, KIND.writeVariables, 2, writes.length);
+  writeHeader(w, KIND.writeVariables, 2, writes.length);
   for (const [position, { id, queue, write }] of writes.entries()) {
     const { conditions = [], changes = [], notices = [] } = write ?? {};
     w.array(6)
@@ -317,12 +317,12 @@ function writeVariables(
 }
 
 /** Writes the start of a command of `length` values: its kind and the header of its item array. */
-function writeHead(writer: PackedWriter, kind: number, length: number, itemValues: number): void {
+function writeHeader(writer: PackedWriter, kind: number, length: number, itemValues: number): void {
   writer.array(length).number(kind).array(itemValues);
 }
 
 function writeIds(writer: PackedWriter, kind: number, ids: readonly string[]): void {
-  writeHead(writer, kind, 2, ids.length);
+  writeHeader(writer, kind, 2, ids.length);
   for (const id of ids) writer.text(id);
 }
 
@@ -370,7 +370,7 @@ function writeFinishItem(writer: PackedWriter, item: Finish): void {
 }
 
 function writeFailure(writer: PackedWriter, { error, timedOut }: Dead, runAtMs: number): void {
-  const stack = cut(error?.stack ?? "", MAX_ERROR_STACK_LENGTH);
+  const stack = truncate(error?.stack ?? "", MAX_ERROR_STACK_LENGTH);
   writer.message(TaskError, storedError(error, stack === "" ? "" : ELSEWHERE));
   writer.array(4).number(attemptOutcome(timedOut)).text(historyText(error)).number(runAtMs);
   writer.text(stack);
@@ -383,23 +383,23 @@ function attemptOutcome(timedOut: boolean): AttemptOutcome {
 function storedError(error: TaskError | undefined, stack: string): TaskError {
   const { name, message } = error ?? { name: "Error", message: "" };
   return {
-    name: cut(name, MAX_HISTORY_ERROR_LENGTH),
-    message: cut(message, MAX_ERROR_MESSAGE_LENGTH),
+    name: truncate(name, MAX_HISTORY_ERROR_LENGTH),
+    message: truncate(message, MAX_ERROR_MESSAGE_LENGTH),
     stack,
     details: error?.details,
   };
 }
 
 function historyText(error: TaskError | undefined): string {
-  return cut(error?.message ?? "", MAX_HISTORY_ERROR_LENGTH);
+  return truncate(error?.message ?? "", MAX_HISTORY_ERROR_LENGTH);
 }
 
 /**
  * Truncates text without splitting a surrogate pair. Encrypted text gets a higher limit, and can still be
  * decrypted up to the truncation point.
  */
-function cut(text: string, maxPlainLength: number): string {
-  const maxLength = isSealed(text) ? 2 * maxPlainLength : maxPlainLength;
+function truncate(text: string, maxPlainLength: number): string {
+  const maxLength = isEncrypted(text) ? 2 * maxPlainLength : maxPlainLength;
   if (text.length <= maxLength) return text;
   const code = text.charCodeAt(maxLength - 1);
   return text.slice(0, code >= 0xd800 && code <= 0xdbff ? maxLength - 1 : maxLength);

@@ -1,5 +1,5 @@
 // Classifies commands by whether they change Redis and how many tasks they touch.
-import { itemsOf } from "../../../contract/input/variable-rules.js";
+import { itemCountOf } from "../../../contract/input/variable-rules.js";
 import type { Command, CommandBatch, OperateCommand } from "../../../gen/mesh/v1/command.js";
 
 /** Maximum tasks per Promote command, regardless of its limit. */
@@ -15,13 +15,16 @@ export const MAX_SETTLED = 1_000;
  * The fraction of a command's limit that counts toward its cost. Most such commands touch few tasks, so one
  * should not push later entries out of the call.
  */
-const REACHED_SHARE = 1 / 16;
+const EXPECTED_SHARE_OF_LIMIT = 1 / 16;
 
 /** The client operations that change Redis. */
-type Operable = Extract<Command["kind"], { readonly $case: "cancel" | "retry" | "edit" | "drop" }>;
+type TaskOperation = Extract<
+  Command["kind"],
+  { readonly $case: "cancel" | "retry" | "edit" | "drop" }
+>;
 
 /** Estimates how many tasks a batch changes, as a measure of its cost in Redis. */
-export function taskCount(batch: CommandBatch | undefined): number {
+export function estimateTaskCount(batch: CommandBatch | undefined): number {
   let count = 0;
   for (const { kind } of batch?.commands ?? []) {
     switch (kind?.$case) {
@@ -41,7 +44,7 @@ export function taskCount(batch: CommandBatch | undefined): number {
         count += kind.value.steps.length;
         break;
       case "writeVariables":
-        for (const { write } of kind.value.writes) count += 1 + (write ? itemsOf(write) : 0);
+        for (const { write } of kind.value.writes) count += 1 + (write ? itemCountOf(write) : 0);
         break;
       case "release":
         count += kind.value.releases.length;
@@ -54,16 +57,16 @@ export function taskCount(batch: CommandBatch | undefined): number {
         count += kind.value.taskIds.length;
         break;
       case "settle":
-        count += Math.min(kind.value.limit, MAX_SETTLED) * REACHED_SHARE;
+        count += Math.min(kind.value.limit, MAX_SETTLED) * EXPECTED_SHARE_OF_LIMIT;
         break;
       case "expire":
-        count += Math.min(kind.value.limit, MAX_EXPIRED) * REACHED_SHARE;
+        count += Math.min(kind.value.limit, MAX_EXPIRED) * EXPECTED_SHARE_OF_LIMIT;
         break;
       case "promote":
-        count += Math.min(kind.value.limit, MAX_PROMOTED) * REACHED_SHARE;
+        count += Math.min(kind.value.limit, MAX_PROMOTED) * EXPECTED_SHARE_OF_LIMIT;
         break;
       case "operate":
-        count += operableOf(kind.value)?.value.taskIds.length ?? 0;
+        count += taskOperationOf(kind.value)?.value.taskIds.length ?? 0;
         break;
       case "putSchedule":
       case "deleteSchedule":
@@ -84,7 +87,7 @@ export function taskCount(batch: CommandBatch | undefined): number {
 }
 
 /** Whether Redis holds anything that the command changes. */
-export function concernsTasks({ kind }: Command): boolean {
+export function changesRedis({ kind }: Command): boolean {
   switch (kind?.$case) {
     case "putSchedule":
     case "deleteSchedule":
@@ -101,7 +104,7 @@ export function concernsTasks({ kind }: Command): boolean {
     case undefined:
       return false;
     case "operate":
-      return operableOf(kind.value) !== undefined;
+      return taskOperationOf(kind.value) !== undefined;
     case "submit":
     case "assign":
     case "finish":
@@ -121,7 +124,7 @@ export function concernsTasks({ kind }: Command): boolean {
 }
 
 /** Returns the operation's command if it changes Redis. */
-export function operableOf({ command }: OperateCommand): Operable | undefined {
+export function taskOperationOf({ command }: OperateCommand): TaskOperation | undefined {
   switch (command?.kind?.$case) {
     case "cancel":
     case "retry":

@@ -9,8 +9,8 @@ import { storedOutcome, storedStatus } from "./stored-enums.js";
 /** An entry with more changes continues in the next record. */
 export const MAX_CHANGES_PER_RECORD = 128;
 
-const NONE: WatchTasksResponse[] = [];
-const NO_ENDS: ReadonlyMap<number, EndedAttempt> = new Map();
+const NO_CHANGES: WatchTasksResponse[] = [];
+const NO_ENDED_ATTEMPTS: ReadonlyMap<number, EndedAttempt> = new Map();
 
 /** A position in the event stream, just before change `position` of the entry at `index`. */
 export interface EventPosition {
@@ -42,7 +42,7 @@ export function decodeEventRecord(id: string, bytes: Buffer, attempts?: Buffer):
   const { index, position } = parseRecordId(id);
   const [previous, at, last, ...runs] = asArray(readPacked(bytes));
   const atMs = asNumber(at);
-  const ends = endedAttempts(attempts);
+  const endedByPosition = endedAttempts(attempts);
   const changes: TaskChange[] = [];
   for (let n = 0; n < runs.length; n += 6) {
     const status = storedStatus(asNumber(runs[n]));
@@ -51,14 +51,14 @@ export function decodeEventRecord(id: string, bytes: Buffer, attempts?: Buffer):
     const { queue } = parseLaneName(asText(runs[n + 3]));
     const type = asText(runs[n + 4]);
     for (const packed of asArray(runs[n + 5])) {
-      const place = position + changes.length;
-      const ended = ends.get(changes.length);
-      const shared = { status, attempt, workerId, queue, type, atMs, ended, changes: NONE };
+      const changePosition = position + changes.length;
+      const ended = endedByPosition.get(changes.length);
+      const shared = { status, attempt, workerId, queue, type, atMs, ended, changes: NO_CHANGES };
       const text = asText(packed);
       changes.push(
         status === TaskStatus.UNSPECIFIED
-          ? { index, position: place, id: "", ...shared, notice: text }
-          : { index, position: place, id: text, ...shared },
+          ? { index, position: changePosition, id: "", ...shared, notice: text }
+          : { index, position: changePosition, id: text, ...shared },
       );
     }
   }
@@ -71,27 +71,27 @@ export function decodeEventRecord(id: string, bytes: Buffer, attempts?: Buffer):
 
 /** Decodes ended attempts, keyed by the change's position in its record. */
 function endedAttempts(bytes: Buffer | undefined): ReadonlyMap<number, EndedAttempt> {
-  if (bytes === undefined) return NO_ENDS;
-  const ends = new Map<number, EndedAttempt>();
+  if (bytes === undefined) return NO_ENDED_ATTEMPTS;
+  const endedByPosition = new Map<number, EndedAttempt>();
   const groups = asArray(readPacked(bytes));
   for (let n = 0; n < groups.length; n += 3) {
     const outcome = storedOutcome(asNumber(groups[n]));
     const error = asText(groups[n + 1]);
-    const places = asArray(groups[n + 2]).map(asNumber);
-    for (let i = 0; i < places.length; i += 2) {
-      ends.set(places[i] ?? 0, { attempt: places[i + 1] ?? 0, outcome, error });
+    const positions = asArray(groups[n + 2]).map(asNumber);
+    for (let i = 0; i < positions.length; i += 2) {
+      endedByPosition.set(positions[i] ?? 0, { attempt: positions[i + 1] ?? 0, outcome, error });
     }
   }
-  return ends;
+  return endedByPosition;
 }
 
-/** Whether `one` comes before `other` in the event stream. */
-export function isBefore(one: EventPosition, other: EventPosition): boolean {
-  return one.index < other.index || (one.index === other.index && one.position < other.position);
+/** Whether `a` comes before `b` in the event stream. */
+export function isBefore(a: EventPosition, b: EventPosition): boolean {
+  return a.index < b.index || (a.index === b.index && a.position < b.position);
 }
 
 /** Whether a reader at `seen` can continue with `record` without missing events. */
-export function followsOn(record: EventRecord, seen: EventPosition): boolean {
+export function continuesFrom(record: EventRecord, seen: EventPosition): boolean {
   return record.position === 0
     ? seen.index > record.previousIndex
     : !isBefore(seen, { index: record.index, position: record.position });

@@ -80,10 +80,10 @@ export function asText(value: Packed | undefined): string {
 
 const INITIAL_BYTES = 16 * 1024;
 /** The longest value header: a tag and 8 bytes. */
-const MAX_HEAD_BYTES = 9;
+const MAX_HEADER_BYTES = 9;
 const MAX_UINT32 = 0xffff_ffff;
 /** Strings shorter than this have a one-byte header. */
-const SHORT_STRING = 32;
+const SHORT_STRING_LIMIT = 32;
 
 /** A generated protobuf message type. */
 interface MessageType<T> {
@@ -93,7 +93,7 @@ interface MessageType<T> {
 /** Appends values to a buffer that grows. An array's length is written before its values. */
 export class PackedWriter {
   #bytes: Buffer;
-  #at = 0;
+  #offset = 0;
   readonly #messages = new WireWriter();
 
   constructor(initialBytes = INITIAL_BYTES) {
@@ -102,87 +102,87 @@ export class PackedWriter {
 
   /** Returns the written bytes. Do not use the writer afterwards. */
   finish(): Buffer {
-    return this.#bytes.subarray(0, this.#at);
+    return this.#bytes.subarray(0, this.#offset);
   }
 
   array(length: number): this {
-    this.#reserve(MAX_HEAD_BYTES);
-    if (length < 16) this.#bytes[this.#at++] = 0x90 + length;
-    else this.#sized(0xdd, length);
+    this.#reserve(MAX_HEADER_BYTES);
+    if (length < 16) this.#bytes[this.#offset++] = 0x90 + length;
+    else this.#writeTagged32(0xdd, length);
     return this;
   }
 
   number(value: number): this {
-    this.#reserve(MAX_HEAD_BYTES);
+    this.#reserve(MAX_HEADER_BYTES);
     if (Number.isInteger(value) && value >= 0 && value <= MAX_UINT32) {
-      if (value < 0x80) this.#bytes[this.#at++] = value;
-      else this.#sized(0xce, value);
+      if (value < 0x80) this.#bytes[this.#offset++] = value;
+      else this.#writeTagged32(0xce, value);
     } else {
-      this.#bytes[this.#at++] = 0xcb;
-      this.#at = this.#bytes.writeDoubleBE(value, this.#at);
+      this.#bytes[this.#offset++] = 0xcb;
+      this.#offset = this.#bytes.writeDoubleBE(value, this.#offset);
     }
     return this;
   }
 
   boolean(value: boolean): this {
-    this.#reserve(MAX_HEAD_BYTES);
-    this.#bytes[this.#at++] = value ? 0xc3 : 0xc2;
+    this.#reserve(MAX_HEADER_BYTES);
+    this.#bytes[this.#offset++] = value ? 0xc3 : 0xc2;
     return this;
   }
 
   text(value: string): this {
-    if (value.length < SHORT_STRING && this.#shortAscii(value)) return this;
-    this.#stringHead(Buffer.byteLength(value));
-    this.#at += this.#bytes.write(value, this.#at);
+    if (value.length < SHORT_STRING_LIMIT && this.#tryWriteShortAscii(value)) return this;
+    this.#writeStringHeader(Buffer.byteLength(value));
+    this.#offset += this.#bytes.write(value, this.#offset);
     return this;
   }
 
   string(value: Uint8Array): this {
-    this.#stringHead(value.length);
-    this.#bytes.set(value, this.#at);
-    this.#at += value.length;
+    this.#writeStringHeader(value.length);
+    this.#bytes.set(value, this.#offset);
+    this.#offset += value.length;
     return this;
   }
 
   /** Writes a protobuf message as a string. */
   message<T>(type: MessageType<T>, message: T): this {
     const { length } = type.encode(message, this.#messages);
-    this.#stringHead(length);
-    this.#messages.finishInto(this.#bytes, this.#at);
-    this.#at += length;
+    this.#writeStringHeader(length);
+    this.#messages.finishInto(this.#bytes, this.#offset);
+    this.#offset += length;
     return this;
   }
 
   /** A fast path for IDs and names. Copying them here is cheaper than calling the buffer's encoder. */
-  #shortAscii(value: string): boolean {
-    this.#reserve(SHORT_STRING);
+  #tryWriteShortAscii(value: string): boolean {
+    this.#reserve(SHORT_STRING_LIMIT);
     const bytes = this.#bytes;
-    let at = this.#at;
-    bytes[at++] = 0xa0 + value.length;
+    let offset = this.#offset;
+    bytes[offset++] = 0xa0 + value.length;
     for (let i = 0; i < value.length; i++) {
       const code = value.charCodeAt(i);
       if (code > 0x7f) return false;
-      bytes[at++] = code;
+      bytes[offset++] = code;
     }
-    this.#at = at;
+    this.#offset = offset;
     return true;
   }
 
-  #stringHead(length: number): void {
-    this.#reserve(MAX_HEAD_BYTES + length);
-    if (length < SHORT_STRING) this.#bytes[this.#at++] = 0xa0 + length;
-    else this.#sized(0xdb, length);
+  #writeStringHeader(length: number): void {
+    this.#reserve(MAX_HEADER_BYTES + length);
+    if (length < SHORT_STRING_LIMIT) this.#bytes[this.#offset++] = 0xa0 + length;
+    else this.#writeTagged32(0xdb, length);
   }
 
-  #sized(tag: number, length: number): void {
-    this.#bytes[this.#at] = tag;
-    this.#at = this.#bytes.writeUInt32BE(length, this.#at + 1);
+  #writeTagged32(tag: number, length: number): void {
+    this.#bytes[this.#offset] = tag;
+    this.#offset = this.#bytes.writeUInt32BE(length, this.#offset + 1);
   }
 
   #reserve(length: number): void {
-    if (this.#at + length <= this.#bytes.length) return;
-    const larger = Buffer.allocUnsafe(Math.max(this.#bytes.length * 2, this.#at + length));
-    this.#bytes.copy(larger, 0, 0, this.#at);
+    if (this.#offset + length <= this.#bytes.length) return;
+    const larger = Buffer.allocUnsafe(Math.max(this.#bytes.length * 2, this.#offset + length));
+    this.#bytes.copy(larger, 0, 0, this.#offset);
     this.#bytes = larger;
   }
 }

@@ -32,7 +32,7 @@ export const ELSEWHERE = "\u0001";
 const SAME_AS_NEXT = "\u0001";
 
 /** The relatives that a suspended task waits for, as in state.lua. */
-export const AWAITED = { children: 1, descendants: 2 };
+export const AWAITED_RELATIVES = { children: 1, descendants: 2 };
 
 export interface RunState {
   readonly status: TaskStatus;
@@ -120,7 +120,7 @@ function suspensionOf(stored: Buffer | undefined, runAtMs: number): TaskSuspensi
       .map(asText)
       .filter((name) => !isWakeEvent(name)),
     children: children !== 0,
-    descendants: children === AWAITED.descendants || undefined,
+    descendants: children === AWAITED_RELATIVES.descendants || undefined,
     wakeAtMs: isTimed === 1 ? runAtMs : undefined,
   };
 }
@@ -140,10 +140,10 @@ function errorOf(stored: Buffer, history: readonly AttemptRecord[]): TaskError |
 function historyOf(stored: Buffer): AttemptRecord[] {
   if (stored.length === 0) return [];
   const history = asArray(readPacked(stored)).map(attemptOf);
-  let next = "";
+  let nextStack = "";
   for (const attempt of history.toReversed()) {
-    if (attempt.stack === SAME_AS_NEXT) attempt.stack = next;
-    else if (attempt.stack !== "") next = attempt.stack;
+    if (attempt.stack === SAME_AS_NEXT) attempt.stack = nextStack;
+    else if (attempt.stack !== "") nextStack = attempt.stack;
   }
   return history;
 }
@@ -218,24 +218,25 @@ const TREE = { owned: 3, shared: 4, branches: 5, omission: 7 };
 /** Omission reasons, indexed by the stored OMISSION value. */
 const OMISSIONS = [undefined, "out-of-scope", "too-many"] as const;
 
-const NONE: TaskOptions = { deadlineAtMs: 0, waitsFor: [] };
-const NOTHING = new Uint8Array(0);
+const NO_OPTIONS: TaskOptions = { deadlineAtMs: 0, waitsFor: [] };
+const EMPTY_BYTES = new Uint8Array(0);
 
 /** Encodes the options of a new task. Empty if it uses none. */
 export function encodeOptions(task: TaskDefinition): Uint8Array {
   const { deadlineMs, uniqueKey, after, onDependencyFailure } = task;
   const parent = task.joinsParent === true ? task.parent : "";
-  const isHolding = task.holdsDependencies === true;
-  const hasFamily = isHolding || parent !== "";
+  const holdsDependencies = task.holdsDependencies === true;
+  const hasFamily = holdsDependencies || parent !== "";
   const hasRetention = task.retention !== undefined || task.queueRetention !== undefined;
   const length = hasRetention ? 8 : task.debounce !== undefined ? 7 : hasFamily ? 6 : 5;
-  if (deadlineMs === 0 && uniqueKey === "" && after.length === 0 && length === 5) return NOTHING;
-  const cancels = onDependencyFailure === OnDependencyFailure.RUN ? 0 : 1;
+  if (deadlineMs === 0 && uniqueKey === "" && after.length === 0 && length === 5)
+    return EMPTY_BYTES;
+  const cancelsOnFailure = onDependencyFailure === OnDependencyFailure.RUN ? 0 : 1;
   const writer = new PackedWriter(256 + after.length * 32)
     .array(length)
     .number(deadlineAtMs(task))
     .text(uniqueKeyOf(task))
-    .number(cancels)
+    .number(cancelsOnFailure)
     .number(0)
     .array(after.length);
   for (const id of after) writer.text(id);
@@ -280,8 +281,9 @@ function writeFamily(writer: PackedWriter, task: TaskDefinition, parent: string)
     adoptsWithin,
     joinsAncestors,
   } = task;
-  const isPlaced = placement !== undefined || adoptsDuplicate === true || joinsAncestors === true;
-  writer.array(FAMILY.length + Number(isPlaced));
+  const hasPlacement =
+    placement !== undefined || adoptsDuplicate === true || joinsAncestors === true;
+  writer.array(FAMILY.length + Number(hasPlacement));
   writer
     .number(0)
     .number(Number(holdsDependencies === true))
@@ -290,7 +292,7 @@ function writeFamily(writer: PackedWriter, task: TaskDefinition, parent: string)
   for (let slot = 4; slot < FAMILY.length; slot += 1) {
     writer.number(Number(slot === FAMILY.isKeeping && keepsResults === true));
   }
-  if (!isPlaced) return;
+  if (!hasPlacement) return;
   writer
     .array(adoptsWithin === undefined ? 5 : 6)
     .boolean(placement?.late === true)
@@ -305,11 +307,11 @@ function writeFamily(writer: PackedWriter, task: TaskDefinition, parent: string)
 
 /** @throws MalformedPacked */
 export function decodeOptions(bytes: Buffer): TaskOptions {
-  if (bytes.length === 0) return NONE;
+  if (bytes.length === 0) return NO_OPTIONS;
   const fields = asArray(readPacked(bytes));
   const family = (fields[5] ?? 0) === 0 ? [] : asArray(fields[5]);
   const closedBy = family[FAMILY.closedBy] ?? 0;
-  const isCounted = family.length > 0 && asText(family[FAMILY.parentSequence]) !== "";
+  const isCountedByParent = family.length > 0 && asText(family[FAMILY.parentSequence]) !== "";
   return {
     deadlineAtMs: asNumber(fields[0]),
     waitsFor: asArray(fields[4]).map(asText),
@@ -319,7 +321,7 @@ export function decodeOptions(bytes: Buffer): TaskOptions {
     omission: OMISSIONS[asNumber(asArray(family[FAMILY.tree] ?? [])[TREE.omission] ?? 0)],
     closedBy: closedBy === 0 ? undefined : asText(closedBy),
     isCancelledByAncestor: family[FAMILY.byAncestor] === 1,
-    parent: isCounted ? asText(family[FAMILY.parent]) : undefined,
+    parent: isCountedByParent ? asText(family[FAMILY.parent]) : undefined,
     adopters: asArray(family[FAMILY.adopters] ?? []).map(asText),
     keepsKey: family[FAMILY.keyHold] === 1,
     sharesTurn: family[FAMILY.sharesTurn] === 1,
@@ -338,6 +340,7 @@ function descendantCountsOf(family: readonly Packed[]): ChildCounts | undefined 
   if ((tree[TREE.branches] ?? 0) === 0 || tree[TREE.branches] !== family[FAMILY.childCounts])
     return undefined;
   const sums = [tree[TREE.owned], tree[TREE.shared]].map((sum) => (sum === 0 ? [] : asArray(sum)));
-  const count = (at: number): number => sums.reduce((all, sum) => all + asNumber(sum[at] ?? 0), 0);
+  const count = (at: number): number =>
+    sums.reduce((total, sum) => total + asNumber(sum[at] ?? 0), 0);
   return { total: count(0), completed: count(1), dead: count(2), cancelled: count(3) };
 }

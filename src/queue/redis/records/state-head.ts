@@ -16,7 +16,7 @@ const AFTER_FIELD = 32;
 const PARENT_FIELD = 41;
 const CONCURRENCY_KEY_FIELD = 45;
 
-export class StateHead extends StateReader {
+export class StateView extends StateReader {
   get status(): TaskStatus {
     return storedStatus(this.number(FIELD.STATUS));
   }
@@ -39,29 +39,29 @@ export class StateHead extends StateReader {
   }
 
   get type(): string {
-    return this.#definitionFrom(TYPE_FIELD)?.string() ?? "";
+    return this.#seekDefinitionField(TYPE_FIELD)?.string() ?? "";
   }
 
   get parent(): string | undefined {
-    return this.#definitionFrom(PARENT_FIELD)?.string();
+    return this.#seekDefinitionField(PARENT_FIELD)?.string();
   }
 
   get hasDependencies(): boolean {
-    return this.#definitionFrom(AFTER_FIELD) !== undefined;
+    return this.#seekDefinitionField(AFTER_FIELD) !== undefined;
   }
 
   get concurrencyKey(): string | undefined {
-    return this.#definitionFrom(CONCURRENCY_KEY_FIELD)?.string();
+    return this.#seekDefinitionField(CONCURRENCY_KEY_FIELD)?.string();
   }
 
   /** Milliseconds since the epoch. */
   get createdAtMs(): number {
-    return Number(this.#definitionFrom(CREATED_AT_FIELD)?.int64() ?? 0);
+    return Number(this.#seekDefinitionField(CREATED_AT_FIELD)?.int64() ?? 0);
   }
 
   /** False if the data is stored in a separate key. Inline data is JSON, so it is never empty. */
   get hasData(): boolean {
-    return this.#definitionFrom(DATA_FIELD) !== undefined;
+    return this.#seekDefinitionField(DATA_FIELD) !== undefined;
   }
 
   /** The definition's data is empty if it is stored in a separate key. */
@@ -79,7 +79,7 @@ export class StateHead extends StateReader {
   }
 
   /** A reader positioned at a field's value. Undefined if the definition lacks the field. */
-  #definitionFrom(field: number): BinaryReader | undefined {
+  #seekDefinitionField(field: number): BinaryReader | undefined {
     const reader = new BinaryReader(this.bytes(FIELD.DEFINITION));
     while (reader.pos < reader.len) {
       const [found, wireType] = reader.tag();

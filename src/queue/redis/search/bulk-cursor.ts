@@ -1,7 +1,7 @@
 // The position of a bulk action, as opaque text for clients.
 import { InvalidCursor } from "../errors.js";
 import { decodeDeletePass } from "./delete-passes.js";
-import { EVERY_SEQUENCE, type SequenceRange } from "./sequence-index.js";
+import { FULL_RANGE, type SequenceRange } from "./sequence-index.js";
 import { decodeCursor, encodeCursor } from "./task-list.js";
 
 export interface BulkCursor {
@@ -31,9 +31,9 @@ export function isBulkCursor(cursor: string): boolean {
  * @throws InvalidCursor
  */
 export function decodeBulkCursor(cursor: string, nowMs: number): BulkCursor {
-  if (cursor === "") return { range: EVERY_SEQUENCE, startedAtMs: nowMs };
+  if (cursor === "") return { range: FULL_RANGE, startedAtMs: nowMs };
   if (!isBulkCursor(cursor)) {
-    return { range: { ...EVERY_SEQUENCE, below: decodeCursor(cursor) }, startedAtMs: nowMs };
+    return { range: { ...FULL_RANGE, below: decodeCursor(cursor) }, startedAtMs: nowMs };
   }
   const numbers = textOf(cursor).split(":").map(Number);
   const [, from = 0, below = 0, startedAtMs = 0, id = 0, offset = 0] = numbers;
@@ -47,8 +47,8 @@ export function decodeBulkCursor(cursor: string, nowMs: number): BulkCursor {
  * The list cursor from which a dry run counts the rest of an action.
  * @throws InvalidCursor
  */
-export function listCursorOf(given: string): string {
-  const { cursor } = decodeDeletePass(given);
+export function listCursorOf(clientCursor: string): string {
+  const { cursor } = decodeDeletePass(clientCursor);
   if (!isBulkCursor(cursor)) return cursor;
   return encodeCursor(decodeBulkCursor(cursor, 0).range.below);
 }

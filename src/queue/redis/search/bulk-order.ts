@@ -2,7 +2,7 @@
 // later page has yet to change. See docs/internals/decisions/0031-bulk-order.md.
 
 /** Maximum levels to search above a retried task for an ancestor with the same ordered key. */
-const MAX_HOST_HEIGHT = 100;
+const MAX_ANCESTOR_DEPTH = 100;
 
 export interface RelatedTask {
   readonly id: string;
@@ -44,21 +44,26 @@ export function cancelOrder(tasks: RelatedTasks, withDescendants: boolean): stri
       const isWaiting = parent.awaitsChildren || parent.isFinished;
       constraints.push({ first: parent, second: task, isOptional: !isWaiting });
     }
-    for (const dependency of task.isFinished ? [] : among(tasks, task.dependencies)) {
+    for (const dependency of task.isFinished ? [] : lookUpAll(tasks, task.dependencies)) {
       constraints.push({ first: task, second: dependency });
     }
   }
   const blocksKey = (task: RelatedTask): boolean =>
     !task.isFinished && (task.keepsKey || !task.awaitsChildren);
-  const hostOf = (task: RelatedTask): RelatedTask | undefined => {
+  const turnOwnerOf = (task: RelatedTask): RelatedTask | undefined => {
     const parent = task.sharesTurn ? parentOf(tasks, task) : undefined;
     return parent?.awaitsChildren === true && blocksKey(parent) ? parent : undefined;
   };
-  for (const [earlier, later] of keyNeighbours([...tasks.values()].filter(blocksKey), hostOf)) {
+  for (const [earlier, later] of consecutivePairsByKey(
+    [...tasks.values()].filter(blocksKey),
+    turnOwnerOf,
+  )) {
     constraints.push({ first: later, second: earlier });
   }
-  const inherited = withDescendants ? constraints.flatMap((one) => forAncestors(tasks, one)) : [];
-  return sorted(tasks, [...constraints, ...inherited]);
+  const inherited = withDescendants
+    ? constraints.flatMap((one) => constraintsForAncestors(tasks, one))
+    : [];
+  return topologicalOrder(tasks, [...constraints, ...inherited]);
 }
 
 /**
@@ -69,7 +74,7 @@ export function retryOrder(tasks: RelatedTasks): string[] {
   const constraints: Constraint[] = [];
   for (const task of tasks.values()) {
     for (const parent of parentsOf(tasks, task)) constraints.push({ first: task, second: parent });
-    for (const dependency of task.isSelected ? among(tasks, task.dependencies) : []) {
+    for (const dependency of task.isSelected ? lookUpAll(tasks, task.dependencies) : []) {
       // A dependent that requires success keeps waiting for a failed dependency. It is retried first, so that a
       // second failure of the dependency cancels it.
       constraints.push(
@@ -79,59 +84,63 @@ export function retryOrder(tasks: RelatedTasks): string[] {
       );
     }
   }
-  const hostOf = (task: RelatedTask): RelatedTask | undefined => {
-    let above = parentOf(tasks, task);
-    for (let height = 0; above !== undefined && height < MAX_HOST_HEIGHT; height += 1) {
-      if (above.isSelected && above.orderedKey === task.orderedKey) return above;
-      above = parentOf(tasks, above);
+  const turnOwnerOf = (task: RelatedTask): RelatedTask | undefined => {
+    let ancestor = parentOf(tasks, task);
+    for (let depth = 0; ancestor !== undefined && depth < MAX_ANCESTOR_DEPTH; depth += 1) {
+      if (ancestor.isSelected && ancestor.orderedKey === task.orderedKey) return ancestor;
+      ancestor = parentOf(tasks, ancestor);
     }
     return undefined;
   };
   const selected = [...tasks.values()].filter(({ isSelected }) => isSelected);
-  for (const [first, second] of keyNeighbours(selected, hostOf)) {
+  for (const [first, second] of consecutivePairsByKey(selected, turnOwnerOf)) {
     constraints.push({ first, second });
   }
-  return sorted(tasks, constraints);
+  return topologicalOrder(tasks, constraints);
 }
 
 /**
  * Cancelling a task also cancels its descendants. A task outside that subtree that waits for a descendant must
  * therefore come before the ancestor too.
  */
-function forAncestors(tasks: RelatedTasks, constraint: Constraint): Constraint[] {
+function constraintsForAncestors(tasks: RelatedTasks, constraint: Constraint): Constraint[] {
   const found: Constraint[] = [];
   let waiter: RelatedTask | undefined = constraint.first;
-  for (let above = parentOf(tasks, constraint.second); above; above = parentOf(tasks, above)) {
-    while (waiter && waiter.sequence > above.sequence) waiter = parentOf(tasks, waiter);
-    if (waiter === above) break;
-    if (above.isSelected) found.push({ ...constraint, second: above });
+  for (
+    let ancestor = parentOf(tasks, constraint.second);
+    ancestor;
+    ancestor = parentOf(tasks, ancestor)
+  ) {
+    while (waiter && waiter.sequence > ancestor.sequence) waiter = parentOf(tasks, waiter);
+    if (waiter === ancestor) break;
+    if (ancestor.isSelected) found.push({ ...constraint, second: ancestor });
   }
   return found;
 }
 
 /**
  * The pairs of tasks that finish one after the other in an ordered key.
- * @param hostOf returns the older task of the same key in whose place a task runs
+ * @param turnOwnerOf returns the older task of the same key in whose place a task runs
  */
-function keyNeighbours(
+function consecutivePairsByKey(
   tasks: readonly RelatedTask[],
-  hostOf: (task: RelatedTask) => RelatedTask | undefined,
+  turnOwnerOf: (task: RelatedTask) => RelatedTask | undefined,
 ): [RelatedTask, RelatedTask][] {
   const oldestFirst = tasks
     .filter(({ orderedKey }) => orderedKey !== undefined)
     .sort((a, b) => a.sequence - b.sequence);
-  const guests = new Map<RelatedTask, RelatedTask[]>();
-  const unhosted = oldestFirst.filter((task) => {
-    const host = hostOf(task);
-    if (host !== undefined) append(guests, host, task);
-    return host === undefined;
+  const turnSharers = new Map<RelatedTask, RelatedTask[]>();
+  const independent = oldestFirst.filter((task) => {
+    const turnOwner = turnOwnerOf(task);
+    if (turnOwner !== undefined) append(turnSharers, turnOwner, task);
+    return turnOwner === undefined;
   });
   const latest = new Map<string | undefined, RelatedTask>();
   // A retried task regains its place, but starts after the running task. The tasks in whose place that one runs
   // stay next to it, because cancelling one of them with its descendants also frees the key.
-  const holders = new Set(oldestFirst.filter(({ isRunning }) => isRunning));
-  for (const holder of holders) holders.add(hostOf(holder) ?? holder);
-  return postOrder([...holders, ...unhosted], guests).flatMap((task) => {
+  const runningChain = new Set(oldestFirst.filter(({ isRunning }) => isRunning));
+  for (const member of runningChain) runningChain.add(turnOwnerOf(member) ?? member);
+  return postOrder([...runningChain, ...independent], turnSharers).flatMap((task) => {
     const previous = latest.get(task.orderedKey);
     latest.set(task.orderedKey, task);
     return previous === undefined ? [] : [[previous, task]];
@@ -139,19 +148,19 @@ function keyNeighbours(
 }
 
 /** The selected tasks, newest first as far as the constraints allow. */
-function sorted(tasks: RelatedTasks, constraints: readonly Constraint[]): string[] {
-  const all = new Map<RelatedTask, RelatedTask[]>();
-  const required = new Map<RelatedTask, RelatedTask[]>();
+function topologicalOrder(tasks: RelatedTasks, constraints: readonly Constraint[]): string[] {
+  const allPredecessors = new Map<RelatedTask, RelatedTask[]>();
+  const requiredPredecessors = new Map<RelatedTask, RelatedTask[]>();
   for (const { first, second, isOptional } of constraints) {
-    append(all, second, first);
-    if (isOptional !== true) append(required, second, first);
+    append(allPredecessors, second, first);
+    if (isOptional !== true) append(requiredPredecessors, second, first);
   }
   const newestFirst = [...tasks.values()]
     .filter(({ isSelected }) => isSelected)
     .sort((a, b) => b.sequence - a.sequence);
   // The second pass changes nothing unless the first broke a cycle at a required constraint.
-  return postOrder(postOrder(newestFirst, all), required).flatMap(({ id, isSelected }) =>
-    isSelected ? [id] : [],
+  return postOrder(postOrder(newestFirst, allPredecessors), requiredPredecessors).flatMap(
+    ({ id, isSelected }) => (isSelected ? [id] : []),
   );
 }
 
@@ -184,10 +193,10 @@ function parentOf(tasks: RelatedTasks, task: RelatedTask): RelatedTask | undefin
 
 function parentsOf(tasks: RelatedTasks, task: RelatedTask): RelatedTask[] {
   const parent = parentOf(tasks, task);
-  return [...(parent === undefined ? [] : [parent]), ...among(tasks, task.adopters)];
+  return [...(parent === undefined ? [] : [parent]), ...lookUpAll(tasks, task.adopters)];
 }
 
-function among(tasks: RelatedTasks, ids: readonly string[]): RelatedTask[] {
+function lookUpAll(tasks: RelatedTasks, ids: readonly string[]): RelatedTask[] {
   return ids.flatMap((id) => tasks.get(id) ?? []);
 }
 

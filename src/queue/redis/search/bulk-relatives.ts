@@ -76,8 +76,8 @@ export class RelativesReader {
     const seen = new Set(this.#tasks.keys());
     const unread: string[] = [];
     const sets: SetRead[] = [];
-    let readIds = 0;
-    const reach = (id: string | undefined): void => {
+    let readIdCount = 0;
+    const discover = (id: string | undefined): void => {
       if (id === undefined || seen.has(id)) return;
       seen.add(id);
       unread.push(id);
@@ -85,20 +85,20 @@ export class RelativesReader {
     const follow = (tasks: readonly RelatedTask[]): void => {
       // Oldest first, so that one read covers an ordered key.
       for (const task of tasks.toSorted((a, b) => a.sequence - b.sequence)) {
-        reach(task.parent);
-        task.adopters.forEach(reach);
+        discover(task.parent);
+        task.adopters.forEach(discover);
         sets.push(...this.#setsOf(task, query));
       }
     };
     follow([...this.#tasks.values()]);
-    while (this.#tasks.size < maxTasks && readIds < MAX_READ_IDS) {
+    while (this.#tasks.size < maxTasks && readIdCount < MAX_READ_IDS) {
       if (unread.length > 0) {
         follow(await this.#load(unread.splice(0, TASKS_PER_READ), query));
       } else if (sets.length > 0) {
-        const { ids, rest } = await this.#members(sets.splice(0, SETS_PER_READ));
-        ids.forEach(reach);
+        const { ids, rest } = await this.#readMembers(sets.splice(0, SETS_PER_READ));
+        ids.forEach(discover);
         sets.push(...rest);
-        readIds += ids.length;
+        readIdCount += ids.length;
       } else break;
     }
     return this.#tasks;
@@ -125,11 +125,14 @@ export class RelativesReader {
     const readAbove = this.#keysReadAbove.get(prefix) ?? Number.MAX_SAFE_INTEGER;
     if (readAbove <= sequence) return sets;
     this.#keysReadAbove.set(prefix, sequence);
-    const [min, max] = [`[${prefix}${placeOf(sequence + 1)}`, `(${prefix}${placeOf(readAbove)}`];
+    const [min, max] = [
+      `[${prefix}${encodeSequence(sequence + 1)}`,
+      `(${prefix}${encodeSequence(readAbove)}`,
+    ];
     return [...sets, { kind: "key", prefix, min, max }];
   }
 
-  async #members(sets: readonly SetRead[]): Promise<{ ids: string[]; rest: SetRead[] }> {
+  async #readMembers(sets: readonly SetRead[]): Promise<{ ids: string[]; rest: SetRead[] }> {
     const { redis, keys } = this.#parts;
     const replies = (await runPipeline(redis, (pipeline) => {
       for (const set of sets) {
@@ -146,7 +149,7 @@ export class RelativesReader {
       const reply = replies[i] ?? [];
       const found =
         set.kind === "key"
-          ? reply.map((member) => idAfterPlace(member.slice(set.prefix.length)))
+          ? reply.map((member) => idAfterSequence(member.slice(set.prefix.length)))
           : reply.filter((_, at) => at % 2 === 0);
       if (found.length === MEMBERS_PER_READ) rest.push({ ...set, min: `(${reply.at(-1) ?? ""}` });
       return found;
@@ -155,14 +158,14 @@ export class RelativesReader {
   }
 }
 
-const PLACE_LENGTH_BASE = 64;
+const SEQUENCE_LENGTH_BASE = 64;
 
 /** Encodes a sequence so that it sorts lexicographically. Must match `place_of` in backlog-index.lua. */
-function placeOf(sequence: number): string {
+function encodeSequence(sequence: number): string {
   const digits = String(sequence);
-  return String.fromCharCode(PLACE_LENGTH_BASE + digits.length) + digits;
+  return String.fromCharCode(SEQUENCE_LENGTH_BASE + digits.length) + digits;
 }
 
-function idAfterPlace(text: string): string {
-  return text.slice(1 + text.charCodeAt(0) - PLACE_LENGTH_BASE);
+function idAfterSequence(text: string): string {
+  return text.slice(1 + text.charCodeAt(0) - SEQUENCE_LENGTH_BASE);
 }

@@ -2,11 +2,11 @@
 // related tasks starts a plan, which orders the tasks of many pages.
 import { createHash, randomInt } from "node:crypto";
 import type { TaskStatus } from "../../../gen/mesh/v1/task.js";
-import { StateHead } from "../records/state-head.js";
+import { StateView } from "../records/state-head.js";
 import { type BulkCursor, decodeBulkCursor, encodeBulkCursor } from "./bulk-cursor.js";
 import { cancelOrder, retryOrder } from "./bulk-order.js";
 import { RelativesReader } from "./bulk-relatives.js";
-import { behind, type Order, type SequenceRange } from "./sequence-index.js";
+import { rangeAfter, type Order, type SequenceRange } from "./sequence-index.js";
 import type { TaskFilter } from "./task-filter.js";
 import type { IdPage } from "./task-list.js";
 import type { TaskSearch, TaskSearchParts, Visitor } from "./task-search.js";
@@ -58,15 +58,15 @@ export class BulkSelector {
    */
   async page(query: BulkQuery): Promise<IdPage> {
     const cursor = decodeBulkCursor(query.cursor, query.nowMs);
-    const known = cursor.plan && this.#plans.get(planKey(query, cursor.plan.id));
-    if (known !== undefined) return this.#pageOf(known, query, cursor);
+    const cachedPlan = cursor.plan && this.#plans.get(planKey(query, cursor.plan.id));
+    if (cachedPlan !== undefined) return this.#pageOf(cachedPlan, query, cursor);
 
     const found: { id: string; sequence: number; mayWait: boolean }[] = [];
     const limits = { order: "newest", waitLimitMs: query.waitLimitMs } as const;
     const rest = await this.#scan(query, cursor, limits, (id, stored) => {
-      const head = new StateHead(stored);
-      const mayWait = mayHaveToWait(head, query);
-      return found.push({ id, sequence: head.sequence, mayWait }) < query.limit && !mayWait;
+      const view = new StateView(stored);
+      const mayWait = mayHaveToWait(view, query);
+      return found.push({ id, sequence: view.sequence, mayWait }) < query.limit && !mayWait;
     });
     const { startedAtMs } = cursor;
     const [newest] = found;
@@ -108,7 +108,7 @@ export class BulkSelector {
     const ids = planned.filter((_, i) => {
       const stored = states[i];
       if (!stored || hasFinishedSince(stored, cursor.startedAtMs)) return false;
-      return query.filter.statuses.includes(new StateHead(stored).status);
+      return query.filter.statuses.includes(new StateView(stored).status);
     });
     const key = planKey(query, id);
     this.#plans.delete(key);
@@ -128,12 +128,12 @@ export class BulkSelector {
     cursor: BulkCursor | undefined,
   ): Promise<ReadonlySet<string>> {
     const selected = new Set<string>();
-    const named = new Set(query.filter.ids);
-    const ids = candidates.filter((id) => named.size === 0 || named.has(id));
+    const requestedIds = new Set(query.filter.ids);
+    const ids = candidates.filter((id) => requestedIds.size === 0 || requestedIds.has(id));
     if (cursor === undefined || ids.length === 0) return selected;
-    const narrowed = { ...query, filter: { ...query.filter, ids } };
+    const restrictedQuery = { ...query, filter: { ...query.filter, ids } };
     const limits = { order: "newest", waitLimitMs: Infinity } as const;
-    await this.#scan(narrowed, cursor, limits, (id) => selected.add(id).size > 0);
+    await this.#scan(restrictedQuery, cursor, limits, (id) => selected.add(id).size > 0);
     return selected;
   }
 
@@ -152,23 +152,23 @@ export class BulkSelector {
       { ...filter, ...limits, within: range },
       (id, stored) => hasFinishedSince(stored, startedAtMs) || visit(id, stored),
     );
-    return next === undefined ? undefined : behind(range, next, order);
+    return next === undefined ? undefined : rangeAfter(range, next, order);
   }
 }
 
 /** Whether a task that the scan has not reached may have to be changed before this one. */
-function mayHaveToWait(head: StateHead, { action, isOrdered }: BulkQuery): boolean {
+function mayHaveToWait(view: StateView, { action, isOrdered }: BulkQuery): boolean {
   if (action === "drop") return false;
-  if (isOrdered(head.queue) && head.concurrencyKey !== undefined) return true;
-  const { parent, adopters = [], isAwaited, children } = head.options;
-  if (action === "retry") return children !== undefined || head.hasDependencies;
+  if (isOrdered(view.queue) && view.concurrencyKey !== undefined) return true;
+  const { parent, adopters = [], isAwaited, children } = view.options;
+  if (action === "retry") return children !== undefined || view.hasDependencies;
   return (
     parent !== undefined || adopters.length > 0 || isAwaited === true || children !== undefined
   );
 }
 
 function hasFinishedSince(stored: Buffer, atMs: number): boolean {
-  return new StateHead(stored).finishedAtMs > atMs;
+  return new StateView(stored).finishedAtMs > atMs;
 }
 
 /** Includes the selection, so that a cursor cannot reach tasks outside the caller's filter. */

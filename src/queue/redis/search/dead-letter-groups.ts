@@ -1,11 +1,11 @@
 // Groups dead tasks by error.
 import { commonCauses, commonMessage } from "../../../contract/error-groups.js";
 import { TaskError, TaskStatus } from "../../../gen/mesh/v1/task.js";
-import { openedError } from "../../../security/encryption/opened.js";
-import type { Seals } from "../../../security/encryption/seals.js";
-import { commonText, errorGroupOf, type TaskFilter } from "./task-filter.js";
+import { decryptError } from "../../../security/encryption/opened.js";
+import type { Keyring } from "../../../security/encryption/seals.js";
+import { errorGroupKey, errorGroupOf, type TaskFilter } from "./task-filter.js";
 import { cursorOf, decodeCursor } from "./task-list.js";
-import { StateHead } from "../records/state-head.js";
+import { StateView } from "../records/state-head.js";
 import type { TaskSearch } from "./task-search.js";
 
 /** Maximum groups per response. The caller continues with the cursor. */
@@ -43,15 +43,15 @@ export interface GroupPage {
 /** @throws InvalidCursor, RedisUnavailable */
 export async function groupDeadLetters(
   search: TaskSearch,
-  seals: Seals,
+  keyring: Keyring,
   { cursor, ...query }: GroupQuery,
 ): Promise<GroupPage> {
   const after = cursor === undefined ? undefined : decodeCursor(cursor);
   const groups = new Map<string, DeadLetterGroup>();
-  const dead = { ...query, statuses: [TaskStatus.DEAD], after };
-  const { next, searched } = await search.run(dead, (id, state) => {
-    const head = new StateHead(state);
-    add(groups, id, head, openedError(id, TaskError.decode(head.error), seals));
+  const deadQuery = { ...query, statuses: [TaskStatus.DEAD], after };
+  const { next, searched } = await search.run(deadQuery, (id, state) => {
+    const view = new StateView(state);
+    addToGroup(groups, id, view, decryptError(id, TaskError.decode(view.error), keyring));
     return groups.size < MAX_GROUPS;
   });
   return {
@@ -61,14 +61,14 @@ export async function groupDeadLetters(
   };
 }
 
-function add(
+function addToGroup(
   groups: Map<string, DeadLetterGroup>,
   taskId: string,
-  { type, finishedAtMs }: StateHead,
+  { type, finishedAtMs }: StateView,
   error: TaskError,
 ): void {
-  const text = commonText(type, error);
-  const group = groups.get(text);
+  const groupKey = errorGroupKey(type, error);
+  const group = groups.get(groupKey);
   if (group !== undefined) {
     group.count += 1;
     group.error = commonError(group.error, error);
@@ -76,20 +76,20 @@ function add(
     group.lastDiedAtMs = Math.max(group.lastDiedAtMs, finishedAtMs);
     return;
   }
-  groups.set(text, {
+  groups.set(groupKey, {
     ...{ id: errorGroupOf(type, error), type, error: { ...error, stack: "" } },
     ...{ lastTaskId: taskId, count: 1, firstDiedAtMs: finishedAtMs, lastDiedAtMs: finishedAtMs },
   });
 }
 
-function commonError(label: TaskError, { message, details }: TaskError): TaskError {
+function commonError(groupError: TaskError, { message, details }: TaskError): TaskError {
   return {
-    ...label,
-    message: commonMessage(label.message, message),
-    details: label.details &&
+    ...groupError,
+    message: commonMessage(groupError.message, message),
+    details: groupError.details &&
       details && {
-        code: label.details.code === details.code ? details.code : "",
-        causes: commonCauses(label.details.causes, details.causes),
+        code: groupError.details.code === details.code ? details.code : "",
+        causes: commonCauses(groupError.details.causes, details.causes),
       },
   };
 }

@@ -8,7 +8,7 @@ export interface DeletePass {
   /** Whether anything was deleted since the page with the first skip. */
   readonly mayHaveFreed: boolean;
   /** The number of tasks skipped in the previous pass, or 0 in the first pass. */
-  readonly skippedBefore: number;
+  readonly previousPassSkipped: number;
 }
 
 interface DeletedPage {
@@ -20,12 +20,12 @@ interface DeletedPage {
 const FORMAT = /^([\w-]*)\.(\d{1,15})\.([01])\.(\d{1,15})$/;
 
 export function decodeDeletePass(text: string): DeletePass {
-  const [, cursor = text, skipped = 0, freed, before = 0] = FORMAT.exec(text) ?? [];
+  const [, cursor = text, skipped = 0, freed, previousSkipped = 0] = FORMAT.exec(text) ?? [];
   return {
     cursor,
     skipped: Number(skipped),
     mayHaveFreed: freed === "1",
-    skippedBefore: Number(before),
+    previousPassSkipped: Number(previousSkipped),
   };
 }
 
@@ -37,12 +37,12 @@ export function nextDeleteCursor(
   pass: DeletePass,
   { selected, deleted, nextCursor }: DeletedPage,
 ): string {
-  const { skippedBefore } = pass;
+  const { previousPassSkipped } = pass;
   const skipped = pass.skipped + selected - deleted;
-  if (skipped === 0 && (skippedBefore === 0 || nextCursor === "")) return nextCursor;
+  if (skipped === 0 && (previousPassSkipped === 0 || nextCursor === "")) return nextCursor;
   const mayHaveFreed = pass.mayHaveFreed || (skipped > 0 && deleted > 0);
   if (nextCursor !== "")
-    return [nextCursor, skipped, Number(mayHaveFreed), skippedBefore].join(".");
-  const isRepeated = mayHaveFreed && (skippedBefore === 0 || skipped < skippedBefore);
-  return isRepeated ? `.0.0.${skipped}` : "";
+    return [nextCursor, skipped, Number(mayHaveFreed), previousPassSkipped].join(".");
+  const shouldRepeat = mayHaveFreed && (previousPassSkipped === 0 || skipped < previousPassSkipped);
+  return shouldRepeat ? `.0.0.${skipped}` : "";
 }

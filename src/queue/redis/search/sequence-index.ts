@@ -3,7 +3,7 @@ import type { Redis } from "ioredis";
 import { runPipeline } from "../pipeline.js";
 
 /** Each set is read for this multiple of an even share of the tasks, because the sets differ in size. */
-const SHARES = 4;
+const OVERREAD_FACTOR = 4;
 
 export type Order = "newest" | "oldest";
 
@@ -13,7 +13,7 @@ export interface SequenceRange {
   readonly below: number;
 }
 
-export const EVERY_SEQUENCE: SequenceRange = { above: -1, below: Infinity };
+export const FULL_RANGE: SequenceRange = { above: -1, below: Infinity };
 
 export interface IndexedTask {
   readonly id: string;
@@ -24,23 +24,23 @@ export interface IndexStep {
   /** In the requested order. */
   readonly tasks: readonly IndexedTask[];
   /** Whether no tasks follow the last one. */
-  readonly exhausted: boolean;
+  readonly isExhausted: boolean;
 }
 
 /** Whether a task comes after another in the given order. */
-export function isBehind(sequence: number, other: number, order: Order): boolean {
+export function comesAfter(sequence: number, other: number, order: Order): boolean {
   return order === "newest" ? sequence < other : sequence > other;
 }
 
 /** The rest of a range after a sequence. */
-export function behind(range: SequenceRange, sequence: number, order: Order): SequenceRange {
+export function rangeAfter(range: SequenceRange, sequence: number, order: Order): SequenceRange {
   return order === "newest"
     ? { above: range.above, below: Math.min(range.below, sequence) }
     : { above: Math.max(range.above, sequence), below: range.below };
 }
 
 /** Up to `count` tasks from the start of a range in `keys`. Returns at least one if any exist. */
-export async function firstOf(
+export async function readMerged(
   redis: Redis,
   keys: readonly string[],
   range: SequenceRange,
@@ -48,7 +48,7 @@ export async function firstOf(
   count: number,
 ): Promise<IndexStep> {
   // Read more than an even share from each set, plus one to detect whether more remain.
-  const perKey = Math.min(count, Math.ceil((SHARES * count) / keys.length)) + 1;
+  const perKey = Math.min(count, Math.ceil((OVERREAD_FACTOR * count) / keys.length)) + 1;
   const min = `(${range.above}`;
   const max = range.below === Infinity ? "+inf" : `(${range.below}`;
   const replies = await runPipeline(redis, (pipeline) => {
@@ -62,22 +62,25 @@ export async function firstOf(
   });
   const found: IndexedTask[] = [];
   /** Past this sequence, a set may have tasks that it did not return. */
-  let known: number | undefined;
+  let completeThrough: number | undefined;
   for (const reply of replies as string[][]) {
     for (let i = 0; i + 1 < reply.length; i += 2) {
       found.push({ id: reply[i] ?? "", sequence: Number(reply[i + 1]) });
     }
     const last = found.at(-1)?.sequence;
     if (reply.length < perKey * 2 || last === undefined) continue;
-    if (known === undefined || isBehind(known, last, order)) known = last;
+    if (completeThrough === undefined || comesAfter(completeThrough, last, order))
+      completeThrough = last;
   }
   if (keys.length > 1) {
     const sign = order === "newest" ? -1 : 1;
     found.sort((a, b) => sign * (a.sequence - b.sequence));
   }
-  const bound = known;
-  const sure =
-    bound === undefined ? found : found.filter((task) => !isBehind(task.sequence, bound, order));
-  const tasks = sure.slice(0, count);
-  return { tasks, exhausted: bound === undefined && tasks.length === found.length };
+  const cutoff = completeThrough;
+  const confirmed =
+    cutoff === undefined
+      ? found
+      : found.filter((task) => !comesAfter(task.sequence, cutoff, order));
+  const tasks = confirmed.slice(0, count);
+  return { tasks, isExhausted: cutoff === undefined && tasks.length === found.length };
 }

@@ -3,10 +3,10 @@
 import { createHash } from "node:crypto";
 import { messagePattern } from "../../../contract/error-groups.js";
 import { TaskError, type TaskStatus } from "../../../gen/mesh/v1/task.js";
-import { openedError, seenDefinition } from "../../../security/encryption/opened.js";
-import { SEAL } from "../../../security/encryption/sealed-text.js";
-import type { Seals } from "../../../security/encryption/seals.js";
-import { StateHead } from "../records/state-head.js";
+import { decryptError, decryptDefinitionForSearch } from "../../../security/encryption/opened.js";
+import { CIPHERTEXT_PREFIX } from "../../../security/encryption/sealed-text.js";
+import type { Keyring } from "../../../security/encryption/seals.js";
+import { StateView } from "../records/state-head.js";
 import { payloadText } from "../../../wire/payload.js";
 
 /** Selects tasks that match every field that is set. A non-empty list matches any of its values. */
@@ -54,12 +54,15 @@ const FIELDS = Object.keys({
 } satisfies Record<keyof TaskFilter, true>) as readonly (keyof TaskFilter)[];
 
 /** Whether the filter sets any field other than these. */
-export function narrowsByMore(filter: TaskFilter, fields: ReadonlySet<keyof TaskFilter>): boolean {
+export function hasOtherFilters(
+  filter: TaskFilter,
+  fields: ReadonlySet<keyof TaskFilter>,
+): boolean {
   return FIELDS.some((field) => !fields.has(field) && isSet(filter[field]));
 }
 
 /** Whether the filter selects by a key that has an index. */
-export function namesKey({ uniqueKey, debounceKey, idempotencyKey }: TaskFilter): boolean {
+export function filtersByKey({ uniqueKey, debounceKey, idempotencyKey }: TaskFilter): boolean {
   return (uniqueKey ?? debounceKey ?? idempotencyKey) !== undefined;
 }
 
@@ -74,11 +77,11 @@ export class TaskMatcher {
   readonly #workerIds: ReadonlySet<string> | undefined;
   readonly #error: TextPattern | undefined;
   readonly #text: TextPattern | undefined;
-  readonly #seals: Seals;
+  readonly #keyring: Keyring;
 
-  constructor(filter: TaskFilter, seals: Seals) {
+  constructor(filter: TaskFilter, keyring: Keyring) {
     this.#filter = filter;
-    this.#seals = seals;
+    this.#keyring = keyring;
     this.#statuses = setOf(filter.statuses);
     this.#types = setOf(filter.types);
     this.#queues = setOf(filter.queues);
@@ -89,13 +92,13 @@ export class TaskMatcher {
 
   /** @param bytes the task's stored state */
   match(bytes: Buffer): Match {
-    const head = new StateHead(bytes);
-    if (!this.#isAmong(head) || !this.#hasError(head)) return "no";
+    const view = new StateView(bytes);
+    if (!this.#matchesFields(view) || !this.#matchesError(view)) return "no";
     const text = this.#text;
     if (text === undefined) return "yes";
     // Most tasks do not contain the text. Decode only those whose bytes do, or that are encrypted.
-    if (mayHave(bytes, text) && this.#isInTask(text, head)) return "yes";
-    return head.hasData ? "no" : "by-data";
+    if (mayContain(bytes, text) && this.#isInTask(text, view)) return "yes";
+    return view.hasData ? "no" : "by-data";
   }
 
   /**
@@ -103,26 +106,26 @@ export class TaskMatcher {
    * @param bytes the task's stored state
    */
   matchData(bytes: Buffer, data: string): boolean {
-    const { definition } = new StateHead(bytes);
-    const seen = seenDefinition({ ...definition, data }, this.#seals);
-    return this.#text?.isIn(payloadText(seen.data)) === true;
+    const { definition } = new StateView(bytes);
+    const decrypted = decryptDefinitionForSearch({ ...definition, data }, this.#keyring);
+    return this.#text?.isIn(payloadText(decrypted.data)) === true;
   }
 
-  #isAmong(head: StateHead): boolean {
-    if (this.#statuses?.has(head.status) === false) return false;
-    if (this.#queues?.has(head.queue) === false) return false;
-    if (this.#workerIds?.has(head.workerId) === false) return false;
-    if (this.#types?.has(head.type) === false) return false;
+  #matchesFields(view: StateView): boolean {
+    if (this.#statuses?.has(view.status) === false) return false;
+    if (this.#queues?.has(view.queue) === false) return false;
+    if (this.#workerIds?.has(view.workerId) === false) return false;
+    if (this.#types?.has(view.type) === false) return false;
     const { concurrencyKey, parent, fromMs, toMs } = this.#filter;
-    if (parent !== undefined && head.parent !== parent) return false;
-    if (concurrencyKey !== undefined && head.concurrencyKey !== concurrencyKey) return false;
-    if (namesKey(this.#filter) && !this.#hasKeys(head)) return false;
+    if (parent !== undefined && view.parent !== parent) return false;
+    if (concurrencyKey !== undefined && view.concurrencyKey !== concurrencyKey) return false;
+    if (filtersByKey(this.#filter) && !this.#matchesKeys(view)) return false;
     if (fromMs === undefined && toMs === undefined) return true;
-    const { createdAtMs } = head;
+    const { createdAtMs } = view;
     return createdAtMs >= (fromMs ?? 0) && createdAtMs < (toMs ?? Infinity);
   }
 
-  #hasKeys({ definition }: StateHead): boolean {
+  #matchesKeys({ definition }: StateView): boolean {
     const { uniqueKey, debounceKey, idempotencyKey } = this.#filter;
     return (
       (uniqueKey === undefined || uniqueKey === definition.uniqueKey) &&
@@ -134,46 +137,46 @@ export class TaskMatcher {
     );
   }
 
-  #hasError(head: StateHead): boolean {
+  #matchesError(view: StateView): boolean {
     const { errorGroup = "" } = this.#filter;
     if (this.#error === undefined && errorGroup === "") return true;
-    if (this.#error !== undefined && !this.#isInError(this.#error, head)) return false;
-    return errorGroup === "" || errorGroupOf(head.type, this.#errorOf(head)) === errorGroup;
+    if (this.#error !== undefined && !this.#isInError(this.#error, view)) return false;
+    return errorGroup === "" || errorGroupOf(view.type, this.#errorOf(view)) === errorGroup;
   }
 
-  #isInTask(text: TextPattern, head: StateHead): boolean {
+  #isInTask(text: TextPattern, view: StateView): boolean {
     const {
       data,
       idempotencyKey,
       uniqueKey,
       concurrencyKey = "",
       metadata,
-    } = seenDefinition(head.definition, this.#seals);
+    } = decryptDefinitionForSearch(view.definition, this.#keyring);
     return (
       [data, idempotencyKey, uniqueKey, concurrencyKey, ...Object.values(metadata)].some((field) =>
         text.isIn(payloadText(field)),
-      ) || this.#isInError(text, head)
+      ) || this.#isInError(text, view)
     );
   }
 
-  #isInError(pattern: TextPattern, head: StateHead): boolean {
-    if (head.error.length === 0 || !mayHave(head.error, pattern)) return false;
-    const error = this.#errorOf(head);
+  #isInError(pattern: TextPattern, view: StateView): boolean {
+    if (view.error.length === 0 || !mayContain(view.error, pattern)) return false;
+    const error = this.#errorOf(view);
     const { code = "", causes = [] } = error.details ?? {};
     return [{ ...error, code }, ...causes].some(
       (one) => pattern.isIn(one.name) || pattern.isIn(one.message) || pattern.isIn(one.code),
     );
   }
 
-  #errorOf({ definition, error }: StateHead): TaskError {
-    return openedError(definition.id, TaskError.decode(error), this.#seals);
+  #errorOf({ definition, error }: StateView): TaskError {
+    return decryptError(definition.id, TaskError.decode(error), this.#keyring);
   }
 }
 
-const SEALED = Buffer.from(`${SEAL}1.`);
+const ENCRYPTED_MARKER = Buffer.from(`${CIPHERTEXT_PREFIX}1.`);
 
-function mayHave(bytes: Buffer, text: TextPattern): boolean {
-  return text.isInBytes(bytes) || bytes.includes(SEALED);
+function mayContain(bytes: Buffer, text: TextPattern): boolean {
+  return text.isInBytes(bytes) || bytes.includes(ENCRYPTED_MARKER);
 }
 
 function isSet(value: TaskFilter[keyof TaskFilter]): boolean {
@@ -190,7 +193,7 @@ function patternOf(text: string | undefined): TextPattern | undefined {
 
 // Text search in strings and in undecoded bytes from Redis.
 
-const SPECIAL = /[\\^$.*+?()[\]{}|/-]/;
+const REGEX_SPECIAL = /[\\^$.*+?()[\]{}|/-]/;
 const LETTER = /[A-Za-z]/;
 
 /** Finds a substring. Only the letters A to Z are case-insensitive. */
@@ -216,12 +219,12 @@ class TextPattern {
 }
 
 function alternativesOf(forms: readonly string[]): RegExp {
-  return new RegExp(forms.map((form) => Array.from(form, unitOf).join("")).join("|"));
+  return new RegExp(forms.map((form) => Array.from(form, characterPattern).join("")).join("|"));
 }
 
-function unitOf(character: string): string {
+function characterPattern(character: string): string {
   if (LETTER.test(character)) return `[${character.toLowerCase()}${character.toUpperCase()}]`;
-  return SPECIAL.test(character) ? `\\${character}` : character;
+  return REGEX_SPECIAL.test(character) ? `\\${character}` : character;
 }
 
 // Groups similar errors, so that many dead tasks can be summarized by cause.
@@ -230,12 +233,12 @@ const ID_LENGTH = 16;
 
 /** The ID of an error's group. It is the same for the same task type and kind of error. */
 export function errorGroupOf(type: string, error: TaskError): string {
-  const text = commonText(type, error);
+  const text = errorGroupKey(type, error);
   return createHash("sha256").update(text).digest("hex").slice(0, ID_LENGTH);
 }
 
 /** The text that identifies an error's group. */
-export function commonText(type: string, { name, message, details }: TaskError): string {
+export function errorGroupKey(type: string, { name, message, details }: TaskError): string {
   const common = [type, name, messagePattern(message)];
   const { code = "", causes = [] } = details ?? {};
   // The first code distinguishes a "fetch failed" for a refused connection from one for an unknown host.

@@ -8,8 +8,8 @@ import { runPipeline } from "../pipeline.js";
 import { decodeRunState, type RunState } from "../records/run-state.js";
 import type { TaskStore } from "../task-store.js";
 import type { Order } from "./sequence-index.js";
-import { type TaskFilter, narrowsByMore } from "./task-filter.js";
-import { type SearchEnd, type TaskSearch, sourcesOf } from "./task-search.js";
+import { type TaskFilter, hasOtherFilters } from "./task-filter.js";
+import { type SearchResult, type TaskSearch, sourcesOf } from "./task-search.js";
 
 export const MAX_PAGE_TASKS = 1_000;
 /** Maximum size of the data and results in a page. A page may always hold one task, whatever its size. */
@@ -54,7 +54,11 @@ export async function listTasks(
   query: ListQuery,
 ): Promise<TaskPage> {
   const states = new Map<string, RunState>();
-  const end = await page(search, query, (id, state) => states.set(id, decodeRunState(state)).size);
+  const end = await scanPage(
+    search,
+    query,
+    (id, state) => states.set(id, decodeRunState(state)).size,
+  );
   return readPage(store, states, end);
 }
 
@@ -64,35 +68,35 @@ export async function listTasks(
  */
 export async function listIds(search: TaskSearch, query: ListQuery): Promise<IdPage> {
   const ids: string[] = [];
-  const { next } = await page(search, query, (id) => ids.push(id));
+  const { next } = await scanPage(search, query, (id) => ids.push(id));
   return { ids, nextCursor: cursorOf(next) };
 }
 
 /** @param take receives each task of the page and returns the count so far */
-function page(
+function scanPage(
   search: TaskSearch,
   { cursor, limit, waitLimitMs = WAIT_LIMIT_MS, ...query }: ListQuery,
   take: (id: string, state: Buffer) => number,
-): Promise<SearchEnd> {
-  const most = Math.max(1, Math.min(limit, MAX_PAGE_TASKS));
+): Promise<SearchResult> {
+  const pageSize = Math.max(1, Math.min(limit, MAX_PAGE_TASKS));
   const after = cursor === undefined ? undefined : decodeCursor(cursor);
-  return search.run({ ...query, after, waitLimitMs }, (id, state) => take(id, state) < most);
+  return search.run({ ...query, after, waitLimitMs }, (id, state) => take(id, state) < pageSize);
 }
 
 async function readPage(
   store: TaskStore,
   states: ReadonlyMap<string, RunState>,
-  { next, searched }: SearchEnd,
+  { next, searched }: SearchResult,
 ): Promise<TaskPage> {
   const tasks: Task[] = [];
   const entries = [...states];
-  let text = 0;
+  let textLength = 0;
   for (let start = 0; start < entries.length; start += READ_STEP) {
-    const some = new Map(entries.slice(start, start + READ_STEP));
-    for (const task of await store.tasks(some, "without-stacks")) {
-      text += bulkBytes(task) + (task.result?.length ?? 0);
+    const batch = new Map(entries.slice(start, start + READ_STEP));
+    for (const task of await store.tasks(batch, "without-stacks")) {
+      textLength += bulkBytes(task) + (task.result?.length ?? 0);
       const last = tasks.at(-1);
-      if (last !== undefined && text > MAX_PAGE_TEXT) {
+      if (last !== undefined && textLength > MAX_PAGE_TEXT) {
         const sequence = states.get(last.id)?.sequence ?? 0;
         return { tasks, nextCursor: encodeCursor(sequence), searched };
       }
@@ -148,7 +152,7 @@ export interface TaskCount {
 const BY_STATUS: ReadonlySet<keyof TaskFilter> = new Set(["statuses"]);
 const BY_QUEUE: ReadonlySet<keyof TaskFilter> = new Set(["statuses", "queues"]);
 
-interface Reading {
+interface CountContext {
   readonly redis: Redis;
   readonly keys: RedisKeys;
   readonly search: TaskSearch;
@@ -156,16 +160,16 @@ interface Reading {
 
 /** @throws InvalidCursor, RedisUnavailable */
 export async function countTasks(
-  reading: Reading,
+  context: CountContext,
   { cursor, ...query }: CountQuery,
 ): Promise<TaskCount> {
   const after = cursor === undefined ? undefined : decodeCursor(cursor);
-  const bySize = query.statuses.filter((status) => isWholeSet(status, query));
-  const others = query.statuses.filter((status) => !bySize.includes(status));
-  let count = after === undefined ? await sizeOf(reading, bySize, query.queues) : 0;
-  if (others.length === 0) return { count, nextCursor: undefined, searched: 0 };
-  const oneByOne = { ...query, statuses: others, after };
-  const { next, searched } = await reading.search.run(oneByOne, () => {
+  const countedBySize = query.statuses.filter((status) => allMembersMatch(status, query));
+  const countedByScan = query.statuses.filter((status) => !countedBySize.includes(status));
+  let count = after === undefined ? await sizeOf(context, countedBySize, query.queues) : 0;
+  if (countedByScan.length === 0) return { count, nextCursor: undefined, searched: 0 };
+  const scanQuery = { ...query, statuses: countedByScan, after };
+  const { next, searched } = await context.search.run(scanQuery, () => {
     count += 1;
     return true;
   });
@@ -173,7 +177,7 @@ export async function countTasks(
 }
 
 async function sizeOf(
-  { redis, keys }: Reading,
+  { redis, keys }: CountContext,
   statuses: readonly TaskStatus[],
   queues: readonly string[] | undefined,
 ): Promise<number> {
@@ -186,8 +190,8 @@ async function sizeOf(
 }
 
 /** Whether every task in the sets of a status matches the rest of the filter. */
-function isWholeSet(status: TaskStatus, filter: TaskFilter): boolean {
+function allMembersMatch(status: TaskStatus, filter: TaskFilter): boolean {
   // Only pending tasks have separate sets for each queue.
-  const sets = status === TaskStatus.PENDING ? BY_QUEUE : BY_STATUS;
-  return !narrowsByMore(filter, sets);
+  const indexedFields = status === TaskStatus.PENDING ? BY_QUEUE : BY_STATUS;
+  return !hasOtherFilters(filter, indexedFields);
 }

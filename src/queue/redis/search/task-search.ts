@@ -2,7 +2,7 @@
 // stopped.
 import type { Redis } from "ioredis";
 import { KeyScope, TaskStatus } from "../../../gen/mesh/v1/task.js";
-import type { Seals } from "../../../security/encryption/seals.js";
+import type { Keyring } from "../../../security/encryption/seals.js";
 import { scopedKey } from "../../state/definition-rules.js";
 import { MAX_PRIORITY } from "../../../contract/input/define-task.js";
 import { callRedis } from "../errors.js";
@@ -10,15 +10,15 @@ import { type RedisKeys, laneName } from "../keys.js";
 import { runPipeline } from "../pipeline.js";
 import { asText, readPackedSequence } from "../records/message-pack.js";
 import { definitionOf } from "../records/run-state.js";
-import { StateHead } from "../records/state-head.js";
+import { StateView } from "../records/state-head.js";
 import type { TaskStore } from "../task-store.js";
 import {
-  behind,
-  firstOf,
+  rangeAfter,
+  readMerged,
   type IndexedTask,
   type Order,
   type SequenceRange,
-  EVERY_SEQUENCE,
+  FULL_RANGE,
 } from "./sequence-index.js";
 import { type TaskFilter, TaskMatcher } from "./task-filter.js";
 
@@ -26,8 +26,8 @@ import { type TaskFilter, TaskMatcher } from "./task-filter.js";
  * The number of tasks in the first step, and the maximum in any step. The node and Redis serve other requests
  * between steps.
  */
-const FIRST_STEP = 64;
-const MAX_STEP = 1_000;
+const FIRST_STEP_TASKS = 64;
+const MAX_STEP_TASKS = 1_000;
 
 export interface SearchQuery extends TaskFilter {
   /** Order of submission. Default: newest first. */
@@ -48,14 +48,14 @@ export interface SearchQuery extends TaskFilter {
  */
 export type Visitor = (id: string, state: Buffer) => boolean;
 
-export interface SearchEnd {
+export interface SearchResult {
   /** Sequence to continue after. Undefined if no tasks are left. */
   readonly next: number | undefined;
   /** Number of tasks scanned. */
   readonly searched: number;
 }
 
-interface FoundTask extends IndexedTask {
+interface CheckedTask extends IndexedTask {
   /** Undefined if the task does not match. */
   readonly state: Buffer | undefined;
 }
@@ -64,105 +64,114 @@ export interface TaskSearchParts {
   readonly redis: Redis;
   readonly keys: RedisKeys;
   readonly store: TaskStore;
-  readonly seals: Seals;
+  readonly keyring: Keyring;
 }
 
 export class TaskSearch {
   readonly #redis: Redis;
   readonly #keys: RedisKeys;
   readonly #store: TaskStore;
-  readonly #seals: Seals;
+  readonly #keyring: Keyring;
 
-  constructor({ redis, keys, store, seals }: TaskSearchParts) {
+  constructor({ redis, keys, store, keyring }: TaskSearchParts) {
     this.#redis = redis;
     this.#keys = keys;
     this.#store = store;
-    this.#seals = seals;
+    this.#keyring = keyring;
   }
 
   /** @throws RedisUnavailable */
-  async run(query: SearchQuery, visit: Visitor): Promise<SearchEnd> {
+  async run(query: SearchQuery, visit: Visitor): Promise<SearchResult> {
     const { ids = [], text = "", after } = query;
-    const ofKey = await this.#ofKey(query);
-    if (ofKey !== undefined) {
-      return this.#amongFew(
-        ids.length === 0 ? ofKey : ofKey.filter((id) => ids.includes(id)),
+    const keyCandidates = await this.#keyCandidates(query);
+    if (keyCandidates !== undefined) {
+      return this.#searchIds(
+        ids.length === 0 ? keyCandidates : keyCandidates.filter((id) => ids.includes(id)),
         query,
         visit,
       );
     }
-    if (ids.length > 0) return this.#amongFew(ids, query, visit);
+    if (ids.length > 0) return this.#searchIds(ids, query, visit);
     // If the text is a task's ID or key, skip the scan.
-    const named = text === "" || after !== undefined ? [] : await this.#named(text);
-    if (named.length > 0) return this.#amongFew(named, { ...query, text: undefined }, visit);
-    const reading = { redis: this.#redis, keys: this.#keys, store: this.#store };
+    const exactMatches = text === "" || after !== undefined ? [] : await this.#exactMatches(text);
+    if (exactMatches.length > 0)
+      return this.#searchIds(exactMatches, { ...query, text: undefined }, visit);
+    const context = { redis: this.#redis, keys: this.#keys, store: this.#store };
     const [sources, range] = await Promise.all([
       sourcesOf(this.#redis, this.#keys, query),
-      sequencesOf(reading, query),
+      sequencesOf(context, query),
     ]);
     if (sources.length === 0) return { next: undefined, searched: 0 };
-    const { above, below } = query.within ?? EVERY_SEQUENCE;
-    const both = { above: Math.max(above, range.above), below: Math.min(below, range.below) };
-    return this.#walk(sources, both, query, visit);
+    const { above, below } = query.within ?? FULL_RANGE;
+    const intersection = {
+      above: Math.max(above, range.above),
+      below: Math.min(below, range.below),
+    };
+    return this.#scan(sources, intersection, query, visit);
   }
 
-  async #walk(
+  async #scan(
     sources: readonly string[],
     within: SequenceRange,
     query: SearchQuery,
     visit: Visitor,
-  ): Promise<SearchEnd> {
+  ): Promise<SearchResult> {
     const { order = "newest", after, maxSearched = Infinity } = query;
-    const matcher = new TaskMatcher(query, this.#seals);
-    const endsAtMs = performance.now() + query.waitLimitMs;
-    let range = after === undefined ? within : behind(within, after, order);
+    const matcher = new TaskMatcher(query, this.#keyring);
+    const deadlineMs = performance.now() + query.waitLimitMs;
+    let range = after === undefined ? within : rangeAfter(within, after, order);
     let searched = 0;
     // The first step suffices if most tasks match. Otherwise the steps grow.
-    for (let count = FIRST_STEP; ; count = Math.min(MAX_STEP, count * 4)) {
-      const { tasks, exhausted } = await firstOf(this.#redis, sources, range, order, count);
-      const judged = await this.#judge(tasks, matcher);
-      const isLastStep = exhausted && judged.length === tasks.length;
-      const { seen, isFull } = show(judged, visit);
-      searched += seen;
-      const last = judged[seen - 1]?.sequence;
-      const isEnd = isLastStep && seen === judged.length;
+    for (let count = FIRST_STEP_TASKS; ; count = Math.min(MAX_STEP_TASKS, count * 4)) {
+      const { tasks, isExhausted } = await readMerged(this.#redis, sources, range, order, count);
+      const checked = await this.#matchTasks(tasks, matcher);
+      const isLastStep = isExhausted && checked.length === tasks.length;
+      const { visitedCount, isFull } = visitMatches(checked, visit);
+      searched += visitedCount;
+      const last = checked[visitedCount - 1]?.sequence;
+      const isEnd = isLastStep && visitedCount === checked.length;
       if (isEnd || last === undefined) return { next: undefined, searched };
-      const isSpent = searched >= maxSearched || performance.now() >= endsAtMs;
-      if (isFull || isSpent) return { next: last, searched };
-      range = behind(range, last, order);
+      const isBudgetExhausted = searched >= maxSearched || performance.now() >= deadlineMs;
+      if (isFull || isBudgetExhausted) return { next: last, searched };
+      range = rangeAfter(range, last, order);
     }
   }
 
   /** Searches only the given tasks. */
-  async #amongFew(ids: readonly string[], query: SearchQuery, visit: Visitor): Promise<SearchEnd> {
-    const { order = "newest", after, within = EVERY_SEQUENCE } = query;
-    const { above, below } = after === undefined ? within : behind(within, after, order);
-    const matcher = new TaskMatcher(query, this.#seals);
+  async #searchIds(
+    ids: readonly string[],
+    query: SearchQuery,
+    visit: Visitor,
+  ): Promise<SearchResult> {
+    const { order = "newest", after, within = FULL_RANGE } = query;
+    const { above, below } = after === undefined ? within : rangeAfter(within, after, order);
+    const matcher = new TaskMatcher(query, this.#keyring);
     const tasks: IndexedTask[] = [];
     for (const [i, state] of (await this.#store.stored(ids)).entries()) {
       if (state === null) continue;
-      const { sequence } = new StateHead(state);
+      const { sequence } = new StateView(state);
       if (sequence > above && sequence < below) {
         tasks.push({ id: ids[i] ?? "", sequence });
       }
     }
     tasks.sort((a, b) => (order === "newest" ? b.sequence - a.sequence : a.sequence - b.sequence));
-    const judged = await this.#judge(tasks, matcher);
-    const { seen } = show(judged, visit);
-    const next = seen < tasks.length ? judged[seen - 1]?.sequence : undefined;
-    return { next, searched: seen };
+    const checked = await this.#matchTasks(tasks, matcher);
+    const { visitedCount } = visitMatches(checked, visit);
+    const next = visitedCount < tasks.length ? checked[visitedCount - 1]?.sequence : undefined;
+    return { next, searched: visitedCount };
   }
 
   /**
    * Matches the tasks against the filter. If their data is too large for one read, returns only the first ones
    * and leaves the rest to the next step.
    */
-  async #judge(tasks: readonly IndexedTask[], matcher: TaskMatcher): Promise<FoundTask[]> {
+  async #matchTasks(tasks: readonly IndexedTask[], matcher: TaskMatcher): Promise<CheckedTask[]> {
     const states = await this.#store.stored(tasks.map(({ id }) => id));
     const matches = states.map((state) => (state === null ? "no" : matcher.match(state)));
-    const apart = tasks.filter((_, i) => matches[i] === "by-data").map(({ id }) => id);
-    const data = apart.length === 0 ? undefined : await this.#store.firstData(apart);
-    const judged: FoundTask[] = [];
+    const separateDataIds = tasks.filter((_, i) => matches[i] === "by-data").map(({ id }) => id);
+    const data =
+      separateDataIds.length === 0 ? undefined : await this.#store.firstData(separateDataIds);
+    const checked: CheckedTask[] = [];
     for (const [i, task] of tasks.entries()) {
       let isMatch = matches[i] === "yes";
       if (matches[i] === "by-data") {
@@ -171,13 +180,13 @@ export class TaskSearch {
         if (text === undefined || !state) break;
         isMatch = matcher.matchData(state, text);
       }
-      judged.push({ ...task, state: isMatch ? (states[i] ?? undefined) : undefined });
+      checked.push({ ...task, state: isMatch ? (states[i] ?? undefined) : undefined });
     }
-    return judged;
+    return checked;
   }
 
   /** The candidates for the filter's key, unless the sets of `sourcesOf` contain them all. */
-  async #ofKey({
+  async #keyCandidates({
     idempotencyKey,
     uniqueKey,
     queues = [],
@@ -204,28 +213,28 @@ export class TaskSearch {
     if (uniqueKey === undefined) return undefined;
     // An unfinished task that an earlier release stored is not in the index yet.
     const index = this.#keys.keyed("unique", uniqueKey);
-    const holder = await callRedis(() => redis.get(this.#keys.unique(uniqueKey)));
-    if (holder === null || (await callRedis(() => redis.zscore(index, holder))) !== null)
+    const ownerId = await callRedis(() => redis.get(this.#keys.unique(uniqueKey)));
+    if (ownerId === null || (await callRedis(() => redis.zscore(index, ownerId))) !== null)
       return undefined;
-    return [holder, ...(await callRedis(() => redis.zrange(index, -MAX_STEP, "-1")))];
+    return [ownerId, ...(await callRedis(() => redis.zrange(index, -MAX_STEP_TASKS, "-1")))];
   }
 
   /** The tasks that have the text as their ID or as a key. */
-  async #named(text: string): Promise<readonly string[]> {
+  async #exactMatches(text: string): Promise<readonly string[]> {
     const names = [this.#keys.idempotent(text), this.#keys.unique(text)];
     const [byKey, byUnique] = await callRedis(() => this.#redis.mgetBuffer(names));
     const ids = new Set([text]);
     if (byKey) ids.add(asText(readPackedSequence(byKey)[1]));
     if (byUnique) ids.add(byUnique.toString("utf8"));
     const states = await this.#store.stored([...ids]);
-    return [...ids].filter((id, i) => isNamed(id, states[i] ?? undefined, text));
+    return [...ids].filter((id, i) => hasIdOrKey(id, states[i] ?? undefined, text));
   }
 }
 
 /** A key may have passed to another task, or refer to a removed one. */
-function isNamed(id: string, state: Buffer | undefined, text: string): boolean {
+function hasIdOrKey(id: string, state: Buffer | undefined, text: string): boolean {
   if (state === undefined) return false;
-  const { idempotencyKey, uniqueKey } = new StateHead(state).definition;
+  const { idempotencyKey, uniqueKey } = new StateView(state).definition;
   return [id, idempotencyKey, uniqueKey].includes(text);
 }
 
@@ -233,9 +242,12 @@ function isNamed(id: string, state: Buffer | undefined, text: string): boolean {
  * Passes the matching tasks to the visitor.
  * @returns how many tasks were visited or skipped, and whether the visitor stopped the scan
  */
-function show(tasks: readonly FoundTask[], visit: Visitor): { seen: number; isFull: boolean } {
+function visitMatches(
+  tasks: readonly CheckedTask[],
+  visit: Visitor,
+): { visitedCount: number; isFull: boolean } {
   const last = tasks.findIndex(({ id, state }) => state !== undefined && !visit(id, state));
-  return { seen: last < 0 ? tasks.length : last + 1, isFull: last >= 0 };
+  return { visitedCount: last < 0 ? tasks.length : last + 1, isFull: last >= 0 };
 }
 
 // Selects the sets that hold the candidates for a filter.
@@ -268,9 +280,11 @@ export async function sourcesOf(
   if (parent !== undefined) return [keys.children(parent)];
   if (statuses.length === 0 && errorGroup !== "") return [keys.dead];
   if (statuses.length === 0 && error === "") return [keys.all];
-  const asked = statuses.length === 0 ? MAY_HAVE_ERROR : [...new Set(statuses)];
-  const lanes = asked.includes(TaskStatus.PENDING) ? await lanesOf(redis, keys, queues) : [];
-  return [...lanes, ...asked.flatMap((status) => setsOf(keys, status))];
+  const wantedStatuses = statuses.length === 0 ? MAY_HAVE_ERROR : [...new Set(statuses)];
+  const lanes = wantedStatuses.includes(TaskStatus.PENDING)
+    ? await lanesOf(redis, keys, queues)
+    : [];
+  return [...lanes, ...wantedStatuses.flatMap((status) => setsOf(keys, status))];
 }
 
 function setsOf(keys: RedisKeys, status: TaskStatus): readonly string[] {
@@ -314,7 +328,7 @@ async function lanesOf(
 /** Tasks probed per step. Five steps find a position among a million tasks. */
 const PROBES = 15;
 /** The search stops within this many tasks, because the scan checks each task's time anyway. */
-const NEAR = 64;
+const PRECISION_TASKS = 64;
 /** A task may be sequenced after one submitted slightly later, for example if its key had to be looked up. */
 const SLACK_MS = 10_000;
 
@@ -325,7 +339,7 @@ export interface SubmissionTimes {
   readonly toMs?: number | undefined;
 }
 
-interface Reading {
+interface SearchContext {
   readonly redis: Redis;
   readonly keys: RedisKeys;
   readonly store: TaskStore;
@@ -333,14 +347,14 @@ interface Reading {
 
 /** The range contains every task of the period, and possibly others. */
 async function sequencesOf(
-  reading: Reading,
+  context: SearchContext,
   { fromMs, toMs }: SubmissionTimes,
 ): Promise<SequenceRange> {
-  if (fromMs === undefined && toMs === undefined) return EVERY_SEQUENCE;
-  const count = await callRedis(() => reading.redis.zcard(reading.keys.all));
+  if (fromMs === undefined && toMs === undefined) return FULL_RANGE;
+  const count = await callRedis(() => context.redis.zcard(context.keys.all));
   const [first, last] = await Promise.all([
-    fromMs === undefined ? EVERY_SEQUENCE : placeOf(reading, fromMs - SLACK_MS, count),
-    toMs === undefined ? EVERY_SEQUENCE : placeOf(reading, toMs + SLACK_MS, count),
+    fromMs === undefined ? FULL_RANGE : bracketTime(context, fromMs - SLACK_MS, count),
+    toMs === undefined ? FULL_RANGE : bracketTime(context, toMs + SLACK_MS, count),
   ]);
   return { above: first.above, below: last.below };
 }
@@ -349,14 +363,18 @@ async function sequencesOf(
  * Two sequences that bracket a submission time. Ranks shift as tasks are added and removed, but a task's
  * sequence and time stay valid once read.
  */
-async function placeOf(reading: Reading, atMs: number, count: number): Promise<SequenceRange> {
-  let { above, below } = EVERY_SEQUENCE;
+async function bracketTime(
+  context: SearchContext,
+  atMs: number,
+  count: number,
+): Promise<SequenceRange> {
+  let { above, below } = FULL_RANGE;
   let [low, high] = [0, count];
-  while (high - low > NEAR) {
+  while (high - low > PRECISION_TASKS) {
     const stride = (high - low) / (PROBES + 1);
     const start = low;
     const ranks = Array.from({ length: PROBES }, (_, i) => Math.floor(start + stride * (i + 1)));
-    const times = await timesAt(reading, ranks);
+    const times = await timesAt(context, ranks);
     for (const { rank, sequence, createdAtMs } of times) {
       if (createdAtMs < atMs) {
         low = Math.max(low, rank);
@@ -373,7 +391,7 @@ async function placeOf(reading: Reading, atMs: number, count: number): Promise<S
 }
 
 async function timesAt(
-  { redis, keys, store }: Reading,
+  { redis, keys, store }: SearchContext,
   ranks: readonly number[],
 ): Promise<{ rank: number; sequence: number; createdAtMs: number }[]> {
   const found = (await runPipeline(redis, (pipeline) => {

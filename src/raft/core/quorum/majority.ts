@@ -32,12 +32,12 @@ export function majorityVote(
   vote: (id: NodeId) => boolean | undefined,
 ): VoteResult {
   let granted = 0;
-  let refused = 0;
+  let rejected = 0;
   for (const id of voters) {
-    const answer = vote(id);
-    if (answer === true) granted += 1;
-    if (answer === false) refused += 1;
+    const response = vote(id);
+    if (response === true) granted += 1;
+    if (response === false) rejected += 1;
   }
   if (voters.length === 0 || granted >= majorityOf(voters.length)) return "won";
-  return voters.length - refused < majorityOf(voters.length) ? "lost" : "pending";
+  return voters.length - rejected < majorityOf(voters.length) ? "lost" : "pending";
 }

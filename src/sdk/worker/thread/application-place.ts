@@ -2,11 +2,11 @@
 import { type HandlerPlace, PlaceEvents } from "../../../worker/attempts/handler-place.js";
 import { BatchSender } from "../../../worker/protocol/batch-sender.js";
 import type { SharedCell } from "../../../worker/protocol/shared-cell.js";
-import { NOT_STARTED, WatchedAttempts } from "../../../worker/protocol/stuck-watch.js";
+import { BLOCKED_LOOP_REASON, WatchedAttempts } from "../../../worker/protocol/stuck-watch.js";
 import type { ToApplication } from "../messages.js";
 
 export class ApplicationPlace extends WatchedAttempts implements HandlerPlace {
-  readonly hasFree = true;
+  readonly hasFreeSlot = true;
   readonly #outbox: BatchSender<ToApplication>;
 
   constructor(send: (batch: readonly ToApplication[]) => void, cell: SharedCell) {
@@ -15,12 +15,12 @@ export class ApplicationPlace extends WatchedAttempts implements HandlerPlace {
     this.#outbox = outbox;
   }
 
-  get refusal(): string | undefined {
-    return this.stuck === undefined ? undefined : NOT_STARTED;
+  get rejection(): string | undefined {
+    return this.stuck === undefined ? undefined : BLOCKED_LOOP_REASON;
   }
 
   /** Sends a message that is not about an attempt. */
-  say(message: ToApplication): void {
+  send(message: ToApplication): void {
     this.#outbox.add(message);
   }
 

@@ -1,6 +1,6 @@
 // Tracks the unfinished attempts assigned to this worker. A node's own worker reads them from the log. An
 // external worker learns them from the node that it is attached to.
-import { PassingMap } from "../../../platform/collections/passing-map.js";
+import { HighChurnMap } from "../../../platform/collections/passing-map.js";
 import {
   type AttemptEnding,
   AttemptEndingCause,
@@ -18,12 +18,12 @@ interface AssignedTask {
   readonly hasOrderedKey: boolean;
 }
 
-const NO_ASSIGNMENT = Assignment.decode(new Uint8Array());
-const NO_DEFINITION = TaskDefinition.decode(new Uint8Array());
-const NO_RELEASE = Release.decode(new Uint8Array());
+const EMPTY_ASSIGNMENT = Assignment.decode(new Uint8Array());
+const EMPTY_DEFINITION = TaskDefinition.decode(new Uint8Array());
+const EMPTY_RELEASE = Release.decode(new Uint8Array());
 
 export class AssignedTasks {
-  readonly #tasks = new PassingMap<string, AssignedTask>();
+  readonly #tasks = new HighChurnMap<string, AssignedTask>();
   readonly #slots: number;
   #seenIndex = 0;
 
@@ -41,7 +41,7 @@ export class AssignedTasks {
   }
 
   /** Resets the index after the mesh is re-bootstrapped with a new log. */
-  forgetIndex(): void {
+  resetIndex(): void {
     this.#seenIndex = 0;
   }
 
@@ -64,12 +64,12 @@ export class AssignedTasks {
   }
 
   /** Records assignments and returns the resulting changes. */
-  assigned(nodeId: string, tasks: readonly TaskToRun[], nowMs: number): QueueChange[] {
+  recordAssigned(nodeId: string, tasks: readonly TaskToRun[], nowMs: number): QueueChange[] {
     return tasks.map((task) => {
       const { taskId, fence, type, deadlineAtMs, attempt, maxAttempts } = task;
       const behindSlots = task.prefetched === true ? this.#slots : undefined;
       const assignment = {
-        ...NO_ASSIGNMENT,
+        ...EMPTY_ASSIGNMENT,
         taskId,
         type,
         attempt,
@@ -81,7 +81,7 @@ export class AssignedTasks {
       const running = { nodeId, fence, assignedAtMs: nowMs, assignment };
       const { data, timeoutMs, traceparent, tracestate, after } = task;
       const definition = withHandlerFields(task, {
-        ...NO_DEFINITION,
+        ...EMPTY_DEFINITION,
         id: taskId,
         type,
         data,
@@ -98,7 +98,7 @@ export class AssignedTasks {
   }
 
   /** Records that the log ended these attempts at `index`, and returns the resulting changes. */
-  ended(index: number, attempts: readonly AttemptEnding[]): QueueChange[] {
+  recordEnded(index: number, attempts: readonly AttemptEnding[]): QueueChange[] {
     this.#seenIndex = Math.max(this.#seenIndex, index);
     return attempts.flatMap(({ taskId, fence, cause }) => {
       const running = this.get(taskId);
@@ -126,7 +126,7 @@ function endingChange(
       return {
         kind: "released",
         running,
-        release: { ...NO_RELEASE, taskId, fence: running.fence },
+        release: { ...EMPTY_RELEASE, taskId, fence: running.fence },
       };
   }
 }

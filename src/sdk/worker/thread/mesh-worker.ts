@@ -15,41 +15,41 @@ import { StallWatch } from "../../../worker/agent/stall-watch.js";
 import { WorkerAgent, type LeaderChannel } from "../../../worker/agent/worker-agent.js";
 import type { TaskAssignment } from "../../../worker/attempts/attempt.js";
 import { Executor, type FailedResult } from "../../../worker/attempts/executor.js";
-import { NOWHERE } from "../../../worker/attempts/handler-place.js";
+import { NULL_PLACE } from "../../../worker/attempts/handler-place.js";
 import type { HandlerRegistry } from "../../../worker/attempts/handler-registry.js";
 import type { LogLine } from "../../../worker/attempts/log-line.js";
 import { grpcDialer, PresenceStreams } from "../../../worker/presence/presence-streams.js";
-import { NOT_STARTED } from "../../../worker/protocol/stuck-watch.js";
-import { FoundNodes } from "../../client/found-nodes.js";
+import { BLOCKED_LOOP_REASON } from "../../../worker/protocol/stuck-watch.js";
+import { DiscoveredNodes } from "../../client/found-nodes.js";
 import {
   type Capacity,
   LeaseCell,
   type SaidLine,
-  type ThreadSetting,
+  type ThreadSettings,
   type ToApplication,
 } from "../messages.js";
 import type { ApplicationPlace } from "./application-place.js";
 import { AssignedTasks } from "./assigned-tasks.js";
-import { NodeStream, type ReachedMesh } from "./node-stream.js";
+import { NodeStream, type MeshConnectionOptions } from "./node-stream.js";
 import { FALLBACK_TYPE, MAX_PREFETCH } from "../../../contract/worker-protocol.js";
 
 /** Time allowed for the last stream to close cleanly. */
-const LAST_WORDS_MS = 50;
+const CLOSE_GRACE_MS = 50;
 /** The first lease waits this long for a witness, because the first task may crash the process. */
-const FIRST_WITNESS_MS = 200;
+const FIRST_WITNESS_WAIT_MS = 200;
 const REPORTED_STALL_MS = 1_000;
 const STUCK_LOG_INTERVAL_MS = 60_000;
 const STDERR_FD = 2;
 
 export interface MeshWorkerOptions {
-  readonly mesh: ReachedMesh;
-  readonly setting: Omit<ThreadSetting, "place" | "proofs" | "cell">;
+  readonly mesh: MeshConnectionOptions;
+  readonly setting: Omit<ThreadSettings, "place" | "proofs" | "cell">;
   /** Identifies this process. See `session` in the protocol. */
   readonly session: string;
   readonly version: string;
   readonly application: ApplicationPlace;
   /** Called when the log has ended attempts, which makes their reports durable. */
-  readonly onEnded?: (attempts: readonly AttemptEnding[]) => void;
+  readonly onExit?: (attempts: readonly AttemptEnding[]) => void;
   /** See `WorkerAgentOptions`. */
   readonly isReportAwaited?: () => boolean;
 }
@@ -66,7 +66,7 @@ export class MeshWorker {
   #agent: WorkerAgent | undefined;
   #stalls: StallWatch | undefined;
   #presence: PresenceStreams | undefined;
-  #witnessed = Promise.resolve();
+  #witnessReady = Promise.resolve();
   #channel: LeaderChannel | undefined;
   /** Fixed by the first welcome that includes it, because nodes may have different defaults. */
   #longLeaseMs: number | undefined;
@@ -76,7 +76,7 @@ export class MeshWorker {
    * The worker ID from the last welcome. Held until a lease shows that the leader also knows the worker and its
    * types.
    */
-  #welcomedAs: string | undefined;
+  #pendingWorkerId: string | undefined;
   #capacity: Capacity;
   #draining = false;
   #nodeIgnoresStuck = false;
@@ -99,23 +99,23 @@ export class MeshWorker {
       ...mesh,
       random: Math.random,
       hello: (attachment) => this.#hello(attachment),
-      onWelcome: (welcome, channel) => this.#welcomed(welcome, channel),
+      onWelcome: (welcome, channel) => this.#handleWelcome(welcome, channel),
       onMessage: (message) => {
         switch (message.$case) {
           case "lease":
             this.#agent?.leaseGranted(message.value);
-            this.#tellAttached();
+            this.#reportAttached();
             break;
           case "assignments": {
             const { tasks } = message.value;
-            const changes = this.#tasks.assigned(this.#name, tasks, Date.now());
+            const changes = this.#tasks.recordAssigned(this.#name, tasks, Date.now());
             this.#agent?.entryApplied({ index: this.#tasks.seenIndex, changes });
             break;
           }
           case "endings": {
             const { index, attempts } = message.value;
-            this.#agent?.entryApplied({ index, changes: this.#tasks.ended(index, attempts) });
-            options.onEnded?.(attempts);
+            this.#agent?.entryApplied({ index, changes: this.#tasks.recordEnded(index, attempts) });
+            options.onExit?.(attempts);
             break;
           }
         }
@@ -125,16 +125,16 @@ export class MeshWorker {
         this.#agent?.detached(channel);
       },
       onReset: (node) => this.#agent?.streamReset(node),
-      onRejected: (message) => this.#tell({ kind: "refused", message }),
-      onNone: () => this.#say("warn", `no node was found: ${reasonOf(mesh.directory)}`),
-      onLeft: (node, why) =>
-        this.#say("warn", `connection to node ${node} failed, retrying: ${why}`),
+      onRejected: (message) => this.#sendToApplication({ kind: "refused", message }),
+      onNoNodes: () => this.#log("warn", `no node was found: ${lookupFailureOf(mesh.directory)}`),
+      onStreamFailed: (node, reason) =>
+        this.#log("warn", `connection to node ${node} failed, retrying: ${reason}`),
     });
   }
 
   start(): void {
     this.#options.application.events.on("changed", () => {
-      this.#announce();
+      this.#announceAvailability();
       this.#logStuck();
     });
     this.#stream.start();
@@ -144,7 +144,7 @@ export class MeshWorker {
   setCapacity(capacity: Capacity): void {
     this.#capacity = capacity;
     this.#agent?.executor.resize(capacity.slots);
-    this.#announce();
+    this.#announceAvailability();
   }
 
   /**
@@ -153,15 +153,15 @@ export class MeshWorker {
    */
   async stop(graceMs: number): Promise<void> {
     this.#draining = true;
-    this.#stream.helloChanged();
+    this.#stream.resendHello();
     this.#options.application.returnPrefetched();
     await this.#agent?.stop(graceMs);
     this.#stalls?.stop();
     this.#stream.stop();
     this.#presence?.stop();
     this.#submissions.stop();
-    await new Promise((resolve) => setTimeout(resolve, LAST_WORDS_MS));
-    this.#tell({ kind: "stopped" });
+    await new Promise((resolve) => setTimeout(resolve, CLOSE_GRACE_MS));
+    this.#sendToApplication({ kind: "stopped" });
     await this.#options.application.close();
   }
 
@@ -177,9 +177,9 @@ export class MeshWorker {
     return { stuck, draining, paused: isPaused && !this.#draining, slots };
   }
 
-  #announce(): void {
+  #announceAvailability(): void {
     if (isDeepStrictEqual(this.#availability, this.#announced)) return;
-    this.#stream.helloChanged();
+    this.#stream.resendHello();
     this.#agent?.helloSent();
   }
 
@@ -199,7 +199,7 @@ export class MeshWorker {
       () => undefined,
     );
     // Delivered when the event loop resumes.
-    this.#say("warn", "the event loop was blocked and has resumed", { cause: stuck });
+    this.#log("warn", "the event loop was blocked and has resumed", { cause: stuck });
   }
 
   #hello(attachment: number) {
@@ -222,31 +222,31 @@ export class MeshWorker {
     };
   }
 
-  #welcomed(welcome: WorkerWelcome, channel: LeaderChannel): void {
+  #handleWelcome(welcome: WorkerWelcome, channel: LeaderChannel): void {
     const { workerId, leaseMs, longLeaseMs, fastTakeover = false, meshId } = welcome;
     if (meshId !== this.#meshId) {
-      this.#tasks.forgetIndex();
+      this.#tasks.resetIndex();
       this.#agent?.meshChanged();
     }
     this.#meshId = meshId;
     this.#longLeaseMs ??= longLeaseMs;
     // Long leases and `stuck` entered the protocol together.
     this.#nodeIgnoresStuck = longLeaseMs === undefined;
-    this.#announce();
+    this.#announceAvailability();
     const agent = (this.#agent ??= this.#createAgent(leaseMs));
     if (fastTakeover && this.#options.setting.fastTakeover && this.#presence === undefined) {
-      this.#witnessed = this.#findWitnesses(workerId, agent);
+      this.#witnessReady = this.#findWitnesses(workerId, agent);
     }
     this.#channel = channel;
-    this.#welcomedAs = workerId;
-    void this.#witnessed.then(() => {
+    this.#pendingWorkerId = workerId;
+    void this.#witnessReady.then(() => {
       if (this.#channel === channel) agent.attached(channel);
     });
   }
 
   #findWitnesses(workerId: string, agent: WorkerAgent): Promise<void> {
     return new Promise((resolve) => {
-      setTimeout(resolve, agent.leaseLeftMs === undefined ? FIRST_WITNESS_MS : 0);
+      setTimeout(resolve, agent.leaseLeftMs === undefined ? FIRST_WITNESS_WAIT_MS : 0);
       this.#presence = new PresenceStreams({
         workerId,
         addresses: () => this.#stream.nodes,
@@ -258,19 +258,19 @@ export class MeshWorker {
     });
   }
 
-  #tellAttached(): void {
-    if (this.#welcomedAs === undefined) return;
-    this.#tell({ kind: "attached", workerId: this.#welcomedAs });
-    this.#welcomedAs = undefined;
+  #reportAttached(): void {
+    if (this.#pendingWorkerId === undefined) return;
+    this.#sendToApplication({ kind: "attached", workerId: this.#pendingWorkerId });
+    this.#pendingWorkerId = undefined;
   }
 
   #createAgent(leaseMs: number): WorkerAgent {
     const { setting, application } = this.#options;
     const stalls = new StallWatch({
       monotonicMs: () => performance.now(),
-      countedMs: Math.min(REPORTED_STALL_MS, this.#longLeaseMs ?? leaseMs),
-      onCounted: (stallMs) => {
-        this.#say("warn", `the process stalled for ${Math.round(stallMs)} ms`);
+      thresholdMs: Math.min(REPORTED_STALL_MS, this.#longLeaseMs ?? leaseMs),
+      onThresholdExceeded: (stallMs) => {
+        this.#log("warn", `the process stalled for ${Math.round(stallMs)} ms`);
         if (stallMs > (this.#longLeaseMs ?? leaseMs)) agent.stalled();
       },
     });
@@ -281,34 +281,34 @@ export class MeshWorker {
       table: this.#tasks,
       definitions: { get: (taskId) => this.#tasks.definitionOf(taskId) },
       hasOrderedKey: ({ assignment }) => this.#tasks.hasOrderedKey(assignment.taskId),
-      bornAtIndex: 0,
-      executor: (report, progress, mayStart, keepLine) =>
+      startupIndex: 0,
+      executor: (report, progress, mayStart, storeLine) =>
         new Executor({
           slots: this.#capacity.slots,
           hostEnforcesSlots: true,
           handlers: registryOf(setting.types),
-          places: { thread: NOWHERE, host: application },
+          places: { thread: NULL_PLACE, host: application },
           report,
           mayStart,
-          ask: (assignment, request, signal) => calls.answer(assignment, request, signal),
-          failed: (assignment, result) => this.#failed(assignment, result),
+          ask: (assignment, request, signal) => calls.handle(assignment, request, signal),
+          failed: (assignment, result) => this.#logFailure(assignment, result),
           progress: (taskId, fence, percent = 0, data) =>
             progress({ taskId, fence, percent, data }),
           line: ({ taskId, fence, attempt }, line) =>
-            keepLine(taskId, fence, storedLine(attempt, line)),
+            storeLine(taskId, fence, storedLine(attempt, line)),
         }),
       wake: (taskId, fence, signal) => calls.wake(taskId, fence, signal),
-      onLease: (leftMs) => this.#lease.set(leftMs),
+      onLease: (remainingMs) => this.#lease.set(remainingMs),
       onLeaseChange: (isHeld) => {
         if (!isHeld) this.#lease.set(0);
       },
       isReportAwaited: this.#options.isReportAwaited,
-      lookForStall: () => stalls.look(),
+      checkForStall: () => stalls.check(),
       // Assignments include their definitions.
       fetchDefinitions: () => Promise.resolve(new Map()),
       monotonicMs: () => performance.now(),
       logger: {
-        warn: (fields: object, message: string) => this.#say("warn", message, fields),
+        warn: (fields: object, message: string) => this.#log("warn", message, fields),
         debug: () => undefined,
       },
     });
@@ -318,39 +318,40 @@ export class MeshWorker {
     return agent;
   }
 
-  #failed({ taskId, type, attempt }: TaskAssignment, result: FailedResult): void {
+  #logFailure({ taskId, type, attempt }: TaskAssignment, result: FailedResult): void {
     const fields = { taskId, taskType: type, attempt };
     if (result.kind === "given-back") {
-      const level = result.reason === NOT_STARTED ? "debug" : "warn";
-      this.#say(level, `an attempt was handed back: ${result.reason}`, fields);
+      const level = result.reason === BLOCKED_LOOP_REASON ? "debug" : "warn";
+      this.#log(level, `an attempt was handed back: ${result.reason}`, fields);
       return;
     }
     const { name = "", message = "", stack = "" } = result.failure.error ?? {};
-    this.#say("warn", `an attempt failed: ${name}: ${message}`, { ...fields, stack });
+    this.#log("warn", `an attempt failed: ${name}: ${message}`, { ...fields, stack });
   }
 
-  #say(level: SaidLine["level"], message: string, fields: object = {}): void {
-    this.#tell({ kind: "said", line: { level, message, fields: { ...fields } } });
+  #log(level: SaidLine["level"], message: string, fields: object = {}): void {
+    this.#sendToApplication({ kind: "said", line: { level, message, fields: { ...fields } } });
   }
 
-  #tell(message: ToApplication): void {
-    this.#options.application.say(message);
+  #sendToApplication(message: ToApplication): void {
+    this.#options.application.send(message);
   }
 }
 
 function registryOf(types: readonly string[]): HandlerRegistry {
   const known = new Set(types);
-  const takesAll = known.has(FALLBACK_TYPE);
-  return { types, get: (type) => (takesAll || known.has(type) ? { place: "host" } : undefined) };
+  const hasFallback = known.has(FALLBACK_TYPE);
+  return { types, get: (type) => (hasFallback || known.has(type) ? { place: "host" } : undefined) };
 }
 
 function storedLine(attempt: number, { atMs, level, message, fieldsJson }: LogLine) {
   return { atMs, attempt, level, message, fields: fieldsJson };
 }
 
-function reasonOf(directory: NodeDirectory): string {
+function lookupFailureOf(directory: NodeDirectory): string {
   return (
-    (directory instanceof FoundNodes ? directory.failure : undefined) ?? "none has responded yet"
+    (directory instanceof DiscoveredNodes ? directory.failure : undefined) ??
+    "none has responded yet"
   );
 }
 
@@ -360,10 +361,10 @@ function reasonOf(directory: NodeDirectory): string {
 const RETRY_FOR_MS = 5_000;
 
 class ChildSubmissions implements MeshAccess {
-  readonly #mesh: ReachedMesh;
+  readonly #mesh: MeshConnectionOptions;
   #client: MeshClient | undefined;
 
-  constructor(mesh: ReachedMesh) {
+  constructor(mesh: MeshConnectionOptions) {
     this.#mesh = mesh;
   }
 

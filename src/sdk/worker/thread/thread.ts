@@ -4,9 +4,9 @@ import { randomBytes } from "node:crypto";
 import { type MessagePort, workerData } from "node:worker_threads";
 import { VERSION } from "../../../platform/config/version.js";
 import { directoryOf } from "../../client/mesh-place.js";
-import { securedBy } from "../../client/secured.js";
+import { loadCredentials } from "../../client/secured.js";
 import { SharedCell } from "../../../worker/protocol/shared-cell.js";
-import type { FromApplication, ThreadSetting, ToApplication } from "../messages.js";
+import type { FromApplication, ThreadSettings, ToApplication } from "../messages.js";
 import { ApplicationPlace } from "./application-place.js";
 import { MeshWorker } from "./mesh-worker.js";
 
@@ -14,7 +14,7 @@ const SESSION_BYTES = 8;
 
 const { port, setting } = workerData as {
   readonly port: MessagePort;
-  readonly setting: ThreadSetting;
+  readonly setting: ThreadSettings;
 };
 const application = new ApplicationPlace(
   (batch) => port.postMessage(batch),
@@ -23,15 +23,15 @@ const application = new ApplicationPlace(
 const session = randomBytes(SESSION_BYTES).toString("hex");
 
 /** Reports that the worker could not be set up. The application then stops it. */
-function refuse(error: unknown): void {
+function reportSetupFailure(error: unknown): void {
   const message = error instanceof Error ? error.message : String(error);
   port.postMessage([{ kind: "refused", message }] satisfies ToApplication[]);
 }
 
-async function openWorker({ place, proofs }: ThreadSetting): Promise<MeshWorker> {
-  const secured = await securedBy(proofs);
-  const directory = await directoryOf(place, secured.fetch);
-  const mesh = { directory, channel: secured.channel };
+async function openWorker({ place, proofs }: ThreadSettings): Promise<MeshWorker> {
+  const credentials = await loadCredentials(proofs);
+  const directory = await directoryOf(place, credentials.fetch);
+  const mesh = { directory, channel: credentials.channel };
   return new MeshWorker({ setting, session, version: VERSION, application, mesh });
 }
 
@@ -39,7 +39,7 @@ function serve(worker: MeshWorker | undefined): void {
   port.on("message", (batch: readonly FromApplication[]) => {
     for (const message of batch) {
       if (message.kind === "capacity") worker?.setCapacity(message.capacity);
-      else if (message.kind !== "stop") application.take(message);
+      else if (message.kind !== "stop") application.handle(message);
       else if (worker !== undefined) void worker.stop(message.graceMs).then(() => port.close());
       else port.postMessage([{ kind: "stopped" }] satisfies ToApplication[]);
     }
@@ -48,6 +48,6 @@ function serve(worker: MeshWorker | undefined): void {
 }
 
 void openWorker(setting).then(serve, (error: unknown) => {
-  refuse(error);
+  reportSetupFailure(error);
   serve(undefined);
 });

@@ -2,30 +2,33 @@
 // leader.
 import { describe, expect, test } from "vitest";
 import { AttemptOutcome, Task, TaskStatus } from "../../../../src/gen/mesh/v1/task.js";
-import { attemptsWhy, type AttemptSources } from "../../../../src/node/leadership/why/attempts.js";
+import {
+  explainAttempts,
+  type AttemptSources,
+} from "../../../../src/node/leadership/why/attempts.js";
 import { stateReasons } from "../../../../src/node/leadership/why/task-why.js";
 import { PROCESS_EXITED } from "../../../../src/queue/task/attempt-ending.js";
 import {
   DISCONNECTED,
-  LEASE_HAD_RUN_OUT,
+  LEASE_EXPIRED,
   LEASE_LOST,
   RESTARTED,
 } from "../../../../src/contract/worker-protocol.js";
 import { NOW_MS, workerHello } from "../../../support/queue-fixtures.js";
 
-const NOTHING: AttemptSources = {
+const NO_SOURCES: AttemptSources = {
   placementOf: () => undefined,
   termAt: (index) => (index > 5 ? 3 : undefined),
   drainOf: () => undefined,
 };
-const BLANK = Task.decode(new Uint8Array());
+const EMPTY_TASK = Task.decode(new Uint8Array());
 
-function ended(outcome: AttemptOutcome, error = "", sources: Partial<AttemptSources> = {}) {
+function endReason(outcome: AttemptOutcome, error = "", sources: Partial<AttemptSources> = {}) {
   const times = { startedAtMs: NOW_MS, finishedAtMs: NOW_MS + 10 };
   const ending = { outcome, error, endedIndex: 8, stack: "" };
   const record = { attempt: 1, workerId: "n1", fence: 4, ...times, ...ending };
-  const task = { ...BLANK, type: "process", history: [record] };
-  return attemptsWhy(task, { ...NOTHING, ...sources })[0]?.ended;
+  const task = { ...EMPTY_TASK, type: "process", history: [record] };
+  return explainAttempts(task, { ...NO_SOURCES, ...sources })[0]?.ended;
 }
 
 describe("a finished attempt", () => {
@@ -35,7 +38,7 @@ describe("a finished attempt", () => {
     ["timed_out", AttemptOutcome.TIMED_OUT, "too long"],
     ["deadline_exceeded", AttemptOutcome.TIMED_OUT, "deadline exceeded"],
     ["cancelled", AttemptOutcome.CANCELLED, ""],
-    ["lease_run_out", AttemptOutcome.LOST, LEASE_HAD_RUN_OUT],
+    ["lease_run_out", AttemptOutcome.LOST, LEASE_EXPIRED],
     ["node_restarted", AttemptOutcome.LOST, RESTARTED],
     ["process_exited", AttemptOutcome.LOST, PROCESS_EXITED],
     ["worker_disconnected", AttemptOutcome.HANDED_BACK, DISCONNECTED],
@@ -44,7 +47,7 @@ describe("a finished attempt", () => {
     ["lease_run_out", AttemptOutcome.HANDED_BACK, LEASE_LOST],
     ["handed_back", AttemptOutcome.HANDED_BACK, "the node is stopping"],
   ])("is reported as %s, with its index and term", (code, outcome, error) => {
-    expect(ended(outcome, error)).toMatchObject({ code, index: 8, term: 3, atMs: NOW_MS + 10 });
+    expect(endReason(outcome, error)).toMatchObject({ code, index: 8, term: 3, atMs: NOW_MS + 10 });
   });
 
   test.each([
@@ -57,13 +60,15 @@ describe("a finished attempt", () => {
       "the worker stalled for longer than its lease",
     ],
   ])("translates the wire reason %j", (wire, shown) => {
-    expect(ended(AttemptOutcome.HANDED_BACK, wire)?.message).toBe(`n1 handed it back: ${shown}`);
-    expect(ended(AttemptOutcome.FAILED, wire)?.message).toContain(wire);
+    expect(endReason(AttemptOutcome.HANDED_BACK, wire)?.message).toBe(
+      `n1 handed it back: ${shown}`,
+    );
+    expect(endReason(AttemptOutcome.FAILED, wire)?.message).toContain(wire);
   });
 
   test("is attributed to a drain only if the drain was decided while it ran", () => {
     const codeFor = (atMs: number) =>
-      ended(AttemptOutcome.HANDED_BACK, "", {
+      endReason(AttemptOutcome.HANDED_BACK, "", {
         drainOf: () => ({ nodeId: "n1", startedAtMs: 0, atMs }),
       })?.code;
 
@@ -73,7 +78,7 @@ describe("a finished attempt", () => {
 });
 
 describe("the choice of a node", () => {
-  const task = { ...BLANK, type: "process", requires: ["gpu"], status: TaskStatus.RUNNING };
+  const task = { ...EMPTY_TASK, type: "process", requires: ["gpu"], status: TaskStatus.RUNNING };
   const running = { ...task, attempts: 1, workerId: "n1", fence: 9 };
   const node = (id: string, freeSlots: number, labels: string[]) => ({
     id,
@@ -83,15 +88,15 @@ describe("the choice of a node", () => {
     relativeServiceTime: 1,
   });
   const placedAmong = (...considered: ReturnType<typeof node>[]) =>
-    attemptsWhy(running, {
-      ...NOTHING,
+    explainAttempts(running, {
+      ...NO_SOURCES,
       placementOf: () => ({ index: 9, atMs: NOW_MS, policy: "weighted", assigned: 1, considered }),
     })[0];
 
   test("lists the eligible nodes and the policy", () => {
-    const able = [node("n1", 3, ["gpu"]), node("n2", 1, ["gpu"])];
+    const eligible = [node("n1", 3, ["gpu"]), node("n2", 1, ["gpu"])];
 
-    expect(placedAmong(...able, node("n3", 4, []))).toMatchObject({
+    expect(placedAmong(...eligible, node("n3", 4, []))).toMatchObject({
       term: 3,
       ended: undefined,
       placed: {
@@ -114,13 +119,13 @@ describe("the choice of a node", () => {
   });
 
   test("by an earlier leader is unknown, except for its index and, until compaction, its term", () => {
-    expect(attemptsWhy(running, NOTHING)[0]).toMatchObject({
+    expect(explainAttempts(running, NO_SOURCES)[0]).toMatchObject({
       workerId: "n1",
       fence: 9,
       term: 3,
       placed: { code: "placement_unknown" },
     });
-    expect(attemptsWhy({ ...running, fence: 4 }, NOTHING)[0]?.term).toBe(0);
+    expect(explainAttempts({ ...running, fence: 4 }, NO_SOURCES)[0]?.term).toBe(0);
   });
 });
 
@@ -133,9 +138,9 @@ describe("a task's state", () => {
     ["deadline_exceeded", { status: TaskStatus.DEAD, error: error("DeadlineExceeded") }],
     ["cancelled", { status: TaskStatus.CANCELLED }],
     ["dependency_failed", { status: TaskStatus.CANCELLED, error: error("DependencyFailed") }],
-  ])("is reported as %s, with the entry that finished it", (code, more) => {
+  ])("is reported as %s, with the entry that finished it", (code, fields) => {
     const end = { index: 8, term: 3 };
 
-    expect(stateReasons({ ...BLANK, ...more }, [], end)).toMatchObject([{ code, ...end }]);
+    expect(stateReasons({ ...EMPTY_TASK, ...fields }, [], end)).toMatchObject([{ code, ...end }]);
   });
 });
