@@ -144,7 +144,7 @@ async function growFamily(
   let parent: Task | undefined = await submit(world, spec);
   for (const width of widths) {
     if (parent?.phase !== "running") return;
-    const children = Array.from({ length: width }, () => world.nextId());
+    const children = Array.from({ length: width }, () => world.nextNumber());
     const actions = children.map((n): Action => ({ kind: "child", n, spec }));
     for (const action of [...actions, { kind: "children" } as const]) {
       if (action.kind === "children") parent.autopilot = "complete";
@@ -171,7 +171,7 @@ function plainSpec(world: World, taskDraft: Draft): Spec {
 }
 
 async function submit(world: World, spec: Spec): Promise<Task> {
-  const n = world.nextId();
+  const n = world.nextNumber();
   const { id } = await world.ok("submitTask", { body: world.submission(n, spec) });
   world.ids.set(n, id);
   world.model.submit(n, spec);

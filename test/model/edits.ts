@@ -28,7 +28,7 @@ export const EDITS = [
     { draft, key: fc.constantFrom("d", "d", "e"), isLong: rarely(3, true) },
     async (world, { key, isLong, ...input }) => {
       const { model } = world;
-      const n = world.nextId();
+      const n = world.nextNumber();
       const spec: Spec = {
         ...specOf(world, {
           ...input.draft,
@@ -69,7 +69,7 @@ export const EDITS = [
         at,
       );
       if (task === undefined) return;
-      const version = hasData || (priority ?? isDelayed) === undefined ? world.nextId() : undefined;
+      const version = hasData || (priority ?? isDelayed) === undefined ? world.nextNumber() : undefined;
       const delayMs = isDelayed === undefined ? undefined : Number(isDelayed) * HOUR_MS;
       const { status } = await world.call("editTask", {
         path: [world.id(task)],
@@ -110,7 +110,7 @@ export const EDITS = [
     },
   ),
   command("submitBrief", 1, { draft }, async (world, input) => {
-    const n = world.nextId();
+    const n = world.nextNumber();
     const spec = { ...specOf(world, { ...input.draft, ...INDEPENDENT }), isBrief: true };
     world.ids.set(n, (await world.ok("submitTask", { body: world.submission(n, spec) })).id);
     world.model.submit(n, spec);

@@ -89,7 +89,7 @@ export class World implements Script {
     return [...this.model.queues.keys()].join(",");
   }
 
-  nextId(): number {
+  nextNumber(): number {
     return (lastNumber += 1);
   }
 

@@ -56,7 +56,7 @@ function childSpec(world: World, parent: Task, taskDraft: Draft): Spec {
 }
 
 async function submit(world: World, taskDraft: Draft): Promise<Task | undefined> {
-  const [n, spec] = [world.nextId(), specOf(world, taskDraft)];
+  const [n, spec] = [world.nextNumber(), specOf(world, taskDraft)];
   const { status, body } = await world.call("submitTask", { body: world.submission(n, spec) });
   const expected = world.model.submit(n, spec);
   expect(status, JSON.stringify(body)).toBe(expected.status);
@@ -76,7 +76,7 @@ async function submitChildren(
 ): Promise<void> {
   for (const child of children) {
     const spec = childSpec(world, parent, child);
-    await performAction(world, parent, { kind: "child", n: world.nextId(), spec });
+    await performAction(world, parent, { kind: "child", n: world.nextNumber(), spec });
   }
   if (!waits) return;
   parent.autopilot = "complete";
@@ -92,7 +92,7 @@ async function fireSchedule(world: World, taskDraft: Draft, occurrences: number)
     unserved: undefined,
   };
   const spec = specOf(world, { ...taskDraft, ...noOptions, autopilot: undefined, uniqueKey: "u" });
-  const [n, path] = [world.nextId(), [world.name("every-second")]];
+  const [n, path] = [world.nextNumber(), [world.name("every-second")]];
   await world.ok("putSchedule", {
     path,
     body: { cron: "* * * * * *", task: world.submission(n, spec) },
@@ -120,7 +120,7 @@ async function runSchedule(world: World, taskDraft: Draft): Promise<void> {
     unserved: undefined,
   };
   const spec = specOf(world, { ...taskDraft, ...noOptions });
-  const [n, path] = [world.nextId(), [world.name("by-hand")]];
+  const [n, path] = [world.nextNumber(), [world.name("by-hand")]];
   const body = { everyMs: 100, paused: true, task: world.submission(n, spec) };
   await world.ok("putSchedule", { path, body });
   const { id } = await world.ok("runSchedule", { path });
@@ -165,7 +165,7 @@ export const WRITES = [
     5,
     { drafts: fc.array(draft, { minLength: 1, maxLength: 4 }) },
     async (world, { drafts }) => {
-      const items = drafts.map((one) => [world.nextId(), specOf(world, one)] as const);
+      const items = drafts.map((one) => [world.nextNumber(), specOf(world, one)] as const);
       const body = items.map(([n, spec]) => world.submission(n, spec));
       const { results } = await world.ok<BatchView>("submitTasks", { body });
       for (const [at, [n, spec]] of items.entries()) {
@@ -237,7 +237,7 @@ export const WRITES = [
         at,
       );
       if (task === undefined) return;
-      const value = { event: world.nextId() };
+      const value = { event: world.nextNumber() };
       const { status, body } = await world.call("sendEvent", {
         path: [world.id(task), name],
         body: value,

@@ -80,7 +80,7 @@ export async function hostHarness(
 ): Promise<HostHarness> {
   const { host, logged, folder, userModule } = await startHost(source, options);
   const threads = threadPool({ userModule });
-  host.reloadListeners(() => threads.reload());
+  host.onReloaded(() => threads.reload());
   const reports: TaskReport[] = [];
   const lines: LogLine[] = [];
   const progress: number[] = [];

@@ -152,15 +152,15 @@ export function describeFinding(finding: Finding): EventDescription {
 
 function describeVote(nodeId: string, term: number, vote: Vote): EventDescription {
   const { candidate, onTrial, refusal: rejection } = vote;
-  const isGiven = rejection === VoteRefusal.UNSPECIFIED;
-  const facts = { candidate, onTrial, isRequested: isGiven };
+  const isGranted = rejection === VoteRefusal.UNSPECIFIED;
+  const facts = { candidate, onTrial, isGranted };
   const decision = onTrial
-    ? `would ${isGiven ? "" : "not "}vote for ${candidate}`
-    : `${isGiven ? "votes" : "does not vote"} for ${candidate} in term ${term}`;
+    ? `would ${isGranted ? "" : "not "}vote for ${candidate}`
+    : `${isGranted ? "votes" : "does not vote"} for ${candidate} in term ${term}`;
   const { why: reason, section } = REJECTIONS[rejection] ?? { why: "", section: "§3.4" };
   const text = `${nodeId} ${decision}${reason}`;
   const concept = onTrial ? "pre-vote" : "consensus";
-  return { kind: "vote", text, concept, section: isGiven && onTrial ? "§9.6" : section, facts };
+  return { kind: "vote", text, concept, section: isGranted && onTrial ? "§9.6" : section, facts };
 }
 
 const PROCESS_FAULTS = {

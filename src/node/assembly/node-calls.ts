@@ -15,7 +15,7 @@ import { scheduleHandlers } from "../leadership/leader-schedules.js";
 import { variableHandlers } from "../leadership/leader-variables.js";
 import { LogAudit, type LogAuditParts } from "../leadership/log-audit.js";
 import { TaskExplainer } from "../leadership/why/task-why.js";
-import type { MembershipManager } from "../membership/membership-keeper.js";
+import type { MembershipReconciler } from "../membership/membership-keeper.js";
 import { ClusterView } from "../reads/cluster-view.js";
 import type { SelfWatch } from "../reads/self/self-watch.js";
 import { TaskEvents } from "../reads/task-events.js";
@@ -119,7 +119,7 @@ interface ServedParts {
   readonly cluster: ClusterView;
   readonly selfWatch: SelfWatch;
   readonly health: NodeHealth;
-  readonly membershipManager: MembershipManager;
+  readonly membershipReconciler: MembershipReconciler;
   readonly agent: WorkerAgent;
   readonly externalWorkers: ExternalWorkers;
 }
@@ -127,7 +127,7 @@ interface ServedParts {
 export function serveCalls(
   parts: NodeParts,
   consensus: Consensus,
-  { membershipManager, agent, health, ...served }: ServedParts,
+  { membershipReconciler, agent, health, ...served }: ServedParts,
 ): Promise<NodeServer> {
   const { config, id, port, meshId, redis, links, certificates, access, instruments, logger } =
     parts;
@@ -143,7 +143,7 @@ export function serveCalls(
     appliedWatch,
     workers,
     logTime: () => logTime.clock.state(),
-    membershipManager,
+    membershipReconciler,
     audit: createAudit(parts, consensus),
     taskWhy: createTaskWhy(parts, consensus, served.reads),
     onAcknowledged: (durationMs) => instruments?.recordSubmitLatency(durationMs),

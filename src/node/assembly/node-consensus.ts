@@ -22,7 +22,7 @@ import { SettingsMirror } from "../leadership/settings-mirror.js";
 import { VersionActivator } from "../leadership/version-keeper.js";
 import { WorkerProbes } from "../leadership/worker-probes.js";
 import { Incarnations } from "../membership/incarnations.js";
-import { MembershipManager } from "../membership/membership-keeper.js";
+import { MembershipReconciler } from "../membership/membership-keeper.js";
 import {
   QueueSnapshots,
   takeRequestedSnapshots,
@@ -209,11 +209,11 @@ function mirrorSettings(
   return settings;
 }
 
-export function createMembershipManager(
+export function createMembershipReconciler(
   { config, meshId, registry, logger }: NodeParts,
   { raft, leadership, machine, links }: Consensus,
-): MembershipManager {
-  return new MembershipManager({
+): MembershipReconciler {
+  return new MembershipReconciler({
     meshId,
     raft,
     registry: registry.watch,

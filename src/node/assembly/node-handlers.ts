@@ -50,7 +50,7 @@ export function createRegistry(
       host?.types.map(({ name, thread }) => [name, { place: thread ? "thread" : "host" }] as const),
     );
   const registry = createHandlerRegistry(userTypes(), worker);
-  host?.reloadListeners(() => registry.replaceUserTypes(userTypes()));
+  host?.onReloaded(() => registry.replaceUserTypes(userTypes()));
   return registry;
 }
 

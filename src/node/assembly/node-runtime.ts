@@ -17,7 +17,7 @@ import { createSelfWatch } from "./event-log-wiring.js";
 import {
   type Consensus,
   createConsensus,
-  createMembershipManager,
+  createMembershipReconciler,
   createProbes,
 } from "./node-consensus.js";
 import { exitProcess } from "./errors.js";
@@ -78,7 +78,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
     submit: (item, signal) =>
       server.submissions.one(item, { ...detachedContext(Infinity), signal }),
   });
-  const membershipManager = createMembershipManager(parts, consensus);
+  const membershipReconciler = createMembershipReconciler(parts, consensus);
   const stage: NodeStage = { up: false, draining: false, stopping: false };
   const link = createLeaderLink(parts, consensus, agent, () => ({
     draining: stage.draining,
@@ -97,7 +97,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
     externalWorkers.follow();
   };
   leadership.onChange(onPossibleLeaderChange);
-  leadership.onChange(() => membershipManager.check());
+  leadership.onChange(() => membershipReconciler.check());
   registry.watch.onChange(onPossibleLeaderChange);
   raft.onMembership(onPossibleLeaderChange);
   redis.onConnected(() => leadership.leader?.redisConnected());
@@ -106,7 +106,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   const statistics = createStatistics(parts, consensus);
   const cluster = createClusterView(parts, consensus, statistics);
   const selfWatch = createSelfWatch(parts, consensus, { agent, stalls, reporter });
-  const served = { reads, cluster, selfWatch, health, membershipManager, agent, externalWorkers };
+  const served = { reads, cluster, selfWatch, health, membershipReconciler, agent, externalWorkers };
   const server = await serveCalls(parts, consensus, served);
   const metrics = await exportMetrics(parts, consensus, { statistics, agent, stalls }).catch(
     async (error: unknown) => {
@@ -137,7 +137,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
     link.resendHello();
     await agent.stop(config.worker.stopGraceMs);
     link.stop();
-    membershipManager.stop();
+    membershipReconciler.stop();
     probes.stop();
     stopCrashDetection();
     clearInterval(introduceTimer);

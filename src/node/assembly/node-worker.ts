@@ -32,7 +32,7 @@ export function createAgent(
   const calls = new HandlerCalls(access);
   const { config, id, handlers, host, storage, redis, clocks, spans } = parts;
   const threads = createThreads(config, spans && { mesh: config.mesh, instance: id });
-  host?.reloadListeners(() => threads.reload());
+  host?.onReloaded(() => threads.reload());
   const loggerOf = (assignment: TaskAssignment): Logger =>
     spans === undefined ? parts.logger : spans.loggerOf(parts.logger, assignment);
   const agent = new WorkerAgent({
@@ -119,8 +119,8 @@ export function createLeaderLink(
       ...state(),
     }),
   });
-  host?.statusListeners(() => link.resendHello());
-  host?.reloadListeners(() => {
+  host?.onStatusChange(() => link.resendHello());
+  host?.onReloaded(() => {
     link.resendHello();
     // If Redis is unavailable, the heartbeat writes them later.
     writer.update({ types: handlers.types }).catch(() => undefined);

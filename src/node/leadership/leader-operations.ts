@@ -37,7 +37,7 @@ import {
 } from "../../raft/index.js";
 import type { LeaderAdmissions } from "../api/peers/membership-service.js";
 import type { LeaderClusterOperations, LeaderTaskOperations } from "../api/handlers.js";
-import type { MembershipManager } from "../membership/membership-keeper.js";
+import type { MembershipReconciler } from "../membership/membership-keeper.js";
 import type { WorkerView } from "../reads/worker-view.js";
 import type { Audit } from "./audit.js";
 import { BulkChanges } from "./bulk-changes.js";
@@ -61,7 +61,7 @@ export interface LeaderOperationsOptions {
   readonly version: () => number;
   /** Undefined while this node does not lead. */
   readonly logTime: () => LogTimeState | undefined;
-  readonly membershipManager: MembershipManager;
+  readonly membershipReconciler: MembershipReconciler;
   readonly audit: Audit;
   readonly taskWhy: TaskExplainer;
   /** Called with the latency of each submit call. */
@@ -243,7 +243,7 @@ export class LeaderOperations
    */
   async join({ nodeId: id, ...applicant }: JoinMeshRequest): Promise<JoinMeshResponse> {
     this.#options.leadership.requireLeader();
-    return this.#options.membershipManager.join({ id, ...applicant });
+    return this.#options.membershipReconciler.join({ id, ...applicant });
   }
 }
 

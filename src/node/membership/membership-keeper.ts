@@ -42,7 +42,7 @@ const LEADER_STATE: MemberState = {
   caughtUp: true,
 };
 
-export interface MembershipManagerOptions {
+export interface MembershipReconcilerOptions {
   readonly meshId: string;
   readonly raft: RaftNode;
   readonly registry: RegistryView;
@@ -58,8 +58,8 @@ export interface MembershipManagerOptions {
   readonly logger: Logger;
 }
 
-export class MembershipManager {
-  readonly #options: MembershipManagerOptions;
+export class MembershipReconciler {
+  readonly #options: MembershipReconcilerOptions;
   readonly #stopWatching: () => void;
   readonly #timer: NodeJS.Timeout;
   readonly #pollIntervalMs: number;
@@ -68,7 +68,7 @@ export class MembershipManager {
   #polledAtMs = performance.now();
   #isChanging = false;
 
-  constructor(options: MembershipManagerOptions) {
+  constructor(options: MembershipReconcilerOptions) {
     this.#options = options;
     this.#pollIntervalMs = options.electionMs / POLLS_PER_TIMEOUT;
     this.#timer = setInterval(() => this.#poll(), this.#pollIntervalMs);

@@ -18,7 +18,7 @@ import { cursorOf, decodeCursor } from "./search/task-list.js";
 import type { TaskSearch, TaskSearchParts } from "./search/task-search.js";
 
 const MAX_PAGE_BYTES = 2 * 1_048_576;
-/** The message of `failure_of` in dependencies.lua. */
+/** The message of `cancel_dependent` in dependencies.lua. */
 const FAILED_DEPENDENCY = /^the task (\S+), which it waited for/;
 const IDS_PER_READ = 1_000;
 

@@ -408,7 +408,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     jobOptions: JobsOptions,
   ): Promise<[string, number]> {
     return this.#run((queue) =>
-      queue.roundRobin(schedulers.schedulerKey(id), () =>
+      queue.runInOrder(schedulers.schedulerKey(id), () =>
         schedulers.upsertScheduler(queue, { id, data, template, repeat }, nextMillis, jobOptions),
       ),
     );
@@ -429,7 +429,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   /** Returns 0 if the scheduler existed. */
   async removeJobScheduler(id: string): Promise<number> {
     const existed = await this.#run((queue) =>
-      queue.roundRobin(schedulers.schedulerKey(id), () => schedulers.removeScheduler(queue, id)),
+      queue.runInOrder(schedulers.schedulerKey(id), () => schedulers.removeScheduler(queue, id)),
     );
     return Number(!existed);
   }

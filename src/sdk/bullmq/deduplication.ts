@@ -36,7 +36,7 @@ const claimKey = (id: string): string => memberKey(CLAIM_PREFIX, keyOf(id));
  */
 export function addDeduplicated(queue: MeshQueue, draft: Draft, send: Send): Promise<Claim> {
   const key = claimKey(draft.envelope.opts.deduplication?.id ?? "");
-  return queue.roundRobin(key, () => new DeduplicatedAdd(queue, draft, send, key).run());
+  return queue.runInOrder(key, () => new DeduplicatedAdd(queue, draft, send, key).run());
 }
 
 class DeduplicatedAdd {

@@ -45,7 +45,7 @@ export class MeshQueue {
   readonly submitting = new Map<string, Promise<unknown>>();
   /** Resolves once the watches of this process are established. */
   watchesReady: Promise<void> = Promise.resolve();
-  /** The latest call of `roundRobin` that is in flight, by its key. */
+  /** The latest call of `runInOrder` that is in flight, by its key. */
   readonly #lastCallByKey = new Map<string, Promise<unknown>>();
   #nextTurn: Promise<unknown> | undefined;
   readonly #pendingWrites = new Set<Promise<unknown>>();
@@ -110,7 +110,7 @@ export class MeshQueue {
   }
 
   /** Runs the changes of one variable in the order of the calls, as one connection to Redis would. */
-  roundRobin<T>(key: string, change: () => Promise<T>): Promise<T> {
+  runInOrder<T>(key: string, change: () => Promise<T>): Promise<T> {
     const result = (this.#lastCallByKey.get(key) ?? Promise.resolve()).then(change, change);
     const forget = (): boolean =>
       this.#lastCallByKey.get(key) === result && this.#lastCallByKey.delete(key);

@@ -113,7 +113,7 @@ export class HostInstance {
   }
 
   /** Whether the host accepts attempts now. */
-  get isUnimpaired(): boolean {
+  get acceptsAttempts(): boolean {
     return this.#ready && !this.#hasExited && this.#missedHeartbeats < MAX_MISSED_HEARTBEATS;
   }
 
@@ -198,14 +198,14 @@ export class HostInstance {
   }
 
   #handleAcknowledgement(sequence: number): void {
-    const wasFree = this.isUnimpaired;
+    const wasFree = this.acceptsAttempts;
     for (let heartbeat = this.#acknowledged + 1; heartbeat <= sequence; heartbeat += 1) {
       this.#assignedBefore.delete(heartbeat);
     }
     this.#acknowledged = sequence;
     if (this.#abortSequence !== undefined && sequence >= this.#abortSequence)
       this.#abortSequence = undefined;
-    if (this.isUnimpaired !== wasFree) this.#listener.events.emit("changed");
+    if (this.acceptsAttempts !== wasFree) this.#listener.events.emit("changed");
   }
 
   /** Counts heartbeats instead of elapsed time, because a node that stalled has sent none meanwhile. */

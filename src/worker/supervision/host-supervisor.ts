@@ -99,7 +99,7 @@ export class HostSupervisor implements HandlerPlace {
   }
 
   /** Calls `listener` after a reload, which may have changed the types. */
-  reloadListeners(listener: () => void): void {
+  onReloaded(listener: () => void): void {
     this.#reloadListeners.add(listener);
   }
 
@@ -109,7 +109,7 @@ export class HostSupervisor implements HandlerPlace {
   }
 
   get hasFreeSlot(): boolean {
-    return this.#host.isUnimpaired;
+    return this.#host.acceptsAttempts;
   }
 
   get rejection(): string | undefined {
@@ -132,7 +132,7 @@ export class HostSupervisor implements HandlerPlace {
   }
 
   /** Calls `listener` when the status has changed. */
-  statusListeners(listener: () => void): void {
+  onStatusChange(listener: () => void): void {
     this.#statusListeners.add(listener);
   }
 

@@ -310,7 +310,7 @@ describe("a handler host", () => {
   test("that keeps exiting restarts with backoff, hands back its tasks and reports why", async () => {
     const harness = await hostHarness(MODULE);
     const problems: string[] = [];
-    harness.host.statusListeners(() => {
+    harness.host.onStatusChange(() => {
       const { isUnavailable: isHeld, problem: trouble } = harness.host.status();
       if (isHeld && !problems.includes(trouble)) {
         problems.push(trouble);
