@@ -16,13 +16,13 @@ const LONG_TESTS = [
   "test/mesh/{draining,growing,snapshots}-mesh.test.ts",
   "test/mesh/partitions/changes.test.ts",
   "test/node/recovery/recovery-mesh.test.ts",
-  "test/mesh/redis/{failover,troubles}.test.ts",
+  "test/mesh/redis/{failover,faults}.test.ts",
   "test/process/{chaos-nodes,events,external-workers,scenarios,tracing,up,upgrade}.test.ts",
   "test/process/{node-failures,redis-failures}.test.ts",
   "test/torture/{histories,torture}.test.ts",
   "test/browser/{takeover,views,work}.test.ts",
   "test/languages/python.test.ts",
-  "test/mesh/{callers-table,statistics-mesh}.test.ts",
+  "test/mesh/{authorization-table,statistics-mesh}.test.ts",
 ];
 const includesLongTests = process.env["TASKMESH_ALL_TESTS"] === "true";
 

@@ -3,7 +3,7 @@
 import { integerParser } from "../src/cli/context.js";
 import { print } from "../src/cli/terminal/output.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
-import { formatAmount, formatRatio } from "./measuring/figure-text.js";
+import { formatAmount, formatRatio } from "./measuring/format.js";
 import { cancelStopOnInterrupt, stopOnInterrupt } from "./measuring/interrupted.js";
 import { Program } from "./measuring/program.js";
 import { Results } from "./measuring/results.js";

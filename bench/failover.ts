@@ -11,7 +11,7 @@ import { BullMq } from "./systems/bullmq.js";
 import { selectedSystems, comparisonBenchmark, type ComparisonOptions } from "./systems/options.js";
 import type { QueueSystem, Task } from "./systems/queue-system.js";
 import { Taskmesh } from "./systems/taskmesh.js";
-import { measureInRounds } from "./systems/turns.js";
+import { measureInRounds } from "./systems/rounds.js";
 
 /** Few enough that the surviving workers have slots for the tasks of the killed one. */
 const TASKS = 30;

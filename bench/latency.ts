@@ -8,7 +8,7 @@ import { Results } from "./measuring/results.js";
 import { percentile } from "./measuring/statistics.js";
 import { selectedSystems, comparisonBenchmark, type ComparisonOptions } from "./systems/options.js";
 import type { QueueSystem } from "./systems/queue-system.js";
-import { measureInRounds } from "./systems/turns.js";
+import { measureInRounds } from "./systems/rounds.js";
 
 interface Options extends ComparisonOptions {
   readonly rates: readonly number[];

@@ -8,13 +8,13 @@ import { ExitError } from "../src/cli/exit.js";
 import { print } from "../src/cli/terminal/output.js";
 import { waitForExit } from "../test/cli/built-cli.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
-import { killProcess } from "./measuring/ended-process.js";
+import { killProcess } from "./measuring/kill-process.js";
 import { cancelStopOnInterrupt, stopOnInterrupt } from "./measuring/interrupted.js";
 import { Results } from "./measuring/results.js";
 import { percentile } from "./measuring/statistics.js";
 import { relayUnderKills } from "./outbox/kills.js";
 import { installPgBoss, PG_BOSS } from "./outbox/pg-boss.js";
-import { withHarness } from "./outbox/rig.js";
+import { withHarness } from "./outbox/harness.js";
 import { startPostgres } from "./systems/postgres.js";
 
 interface Options extends OutputOptions {

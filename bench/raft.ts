@@ -6,9 +6,9 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { compile } from "./raft/compile.js";
-import { type Directories, type Cluster, startEtcd, startTaskmesh } from "./raft/sides.js";
+import { type Directories, type Cluster, startEtcd, startTaskmesh } from "./raft/clusters.js";
 import { VALUE_BYTES } from "./raft/sizes.js";
-import type { Measurement } from "./raft/window.js";
+import type { Measurement } from "./raft/measure.js";
 
 const IN_FLIGHT = (process.env["BENCH_IN_FLIGHT"] ?? "1,64,256").split(",").map(Number);
 const ROUNDS = Number(process.env["BENCH_ROUNDS"] ?? 3);

@@ -9,7 +9,7 @@ import { print, printError } from "../src/cli/terminal/output.js";
 import { waitForExit } from "../test/cli/built-cli.js";
 import { MissingToolError } from "./headline/environments.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
-import { killProcess } from "./measuring/ended-process.js";
+import { killProcess } from "./measuring/kill-process.js";
 import { cancelStopOnInterrupt, stopOnInterrupt } from "./measuring/interrupted.js";
 import { integerList } from "./measuring/number-list.js";
 import { requireProc, residentMemory } from "./measuring/process-memory.js";

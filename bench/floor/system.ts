@@ -7,7 +7,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { Pool } from "undici";
 import type { RedisServer } from "../../test/support/redis-server.js";
 import type { Part } from "../measuring/cpu-time.js";
-import { killProcess } from "../measuring/ended-process.js";
+import { killProcess } from "../measuring/kill-process.js";
 import { cancelStopOnInterrupt, stopOnInterrupt } from "../measuring/interrupted.js";
 import { compile } from "../raft/compile.js";
 import {

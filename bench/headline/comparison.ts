@@ -4,7 +4,7 @@ import { integerParser } from "../../src/cli/context.js";
 import { ExitError } from "../../src/cli/exit.js";
 import { print, printError } from "../../src/cli/terminal/output.js";
 import { benchmark, type OutputOptions } from "../measuring/command.js";
-import { formatAmount } from "../measuring/figure-text.js";
+import { formatAmount } from "../measuring/format.js";
 import { profile, profilingEnv } from "../measuring/profiles.js";
 import { Results } from "../measuring/results.js";
 import { percentile } from "../measuring/statistics.js";

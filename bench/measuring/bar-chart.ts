@@ -1,5 +1,5 @@
 // Draws results as a bar chart, with one bar per system and a separate scale per metric.
-import { formatAmount } from "./figure-text.js";
+import { formatAmount } from "./format.js";
 import { type Row, spreadOf } from "./statistics.js";
 import { legend, LEGEND_BOTTOM, MARGIN, svgDocument, text, WIDTH } from "./svg.js";
 

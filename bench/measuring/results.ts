@@ -5,7 +5,7 @@ import { table } from "../../src/cli/terminal/table.js";
 import { barChart } from "./bar-chart.js";
 import type { OutputOptions } from "./command.js";
 import type { CpuTime } from "./cpu-time.js";
-import { formatAmount, formatRatio, formatSpread } from "./figure-text.js";
+import { formatAmount, formatRatio, formatSpread } from "./format.js";
 import { machineLines, thisMachine } from "./machine.js";
 import { ratioSpreadOf, type Row, spreadOf } from "./statistics.js";
 

@@ -4,8 +4,8 @@ import { print } from "../../src/cli/terminal/output.js";
 import { connect } from "../../src/sdk/client/connect.js";
 import { readBacklog } from "../../src/sdk/outbox/table.js";
 import { waitFor } from "../../test/support/wait-for.js";
-import { killProcess } from "../measuring/ended-process.js";
-import type { OutboxHarness } from "./rig.js";
+import { killProcess } from "../measuring/kill-process.js";
+import type { OutboxHarness } from "./harness.js";
 
 const QUEUE = "kills";
 const VICTIMS = ["relay", "leader", "PostgreSQL"] as const;

@@ -1,6 +1,6 @@
 // Processes that compete with the measured system for the CPU.
 import { spawn } from "node:child_process";
-import { killProcess } from "../measuring/ended-process.js";
+import { killProcess } from "../measuring/kill-process.js";
 import { cancelStopOnInterrupt, stopOnInterrupt } from "../measuring/interrupted.js";
 
 /** The loop also ends if the benchmark is killed before it can clean up. */

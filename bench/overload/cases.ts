@@ -6,7 +6,7 @@ import { isInterrupted } from "../measuring/interrupted.js";
 import type { Line } from "../measuring/line-chart.js";
 import type { Results } from "../measuring/results.js";
 import type { Metrics } from "./probes.js";
-import { OverloadHarness, type Setup } from "./rig.js";
+import { OverloadHarness, type Setup } from "./harness.js";
 import type { SystemName } from "./targets.js";
 
 export interface Options extends OutputOptions {

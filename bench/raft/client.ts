@@ -1,7 +1,7 @@
 // A client process that sends proposals to the leader over one stream.
 import { ProposalClient } from "./proposal-stream.js";
-import { measure } from "./window.js";
-import { handleCommands, sendToParent } from "./words.js";
+import { measure } from "./measure.js";
+import { handleCommands, sendToParent } from "./messages.js";
 
 let client: ProposalClient | undefined;
 

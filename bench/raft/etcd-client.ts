@@ -2,8 +2,8 @@
 // over node:http2, at a third of the cost of grpc-js, so that the client is not the bottleneck.
 import { type ClientHttp2Session, connect, constants, type IncomingHttpHeaders } from "node:http2";
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
-import { measure } from "./window.js";
-import { handleCommands, sendToParent } from "./words.js";
+import { measure } from "./measure.js";
+import { handleCommands, sendToParent } from "./messages.js";
 
 const FRAME_HEADER_BYTES = 5;
 const KEY = Buffer.from("bench/key");

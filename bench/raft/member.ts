@@ -9,8 +9,8 @@ import { decodeExchange } from "../../src/node/transport/raft-codec.js";
 import { nodeId, openRaftStorage, RaftNode } from "../../src/raft/index.js";
 import { proposalHandler, ProposalService } from "./proposal-stream.js";
 import { VALUE_BYTES } from "./sizes.js";
-import { measure } from "./window.js";
-import { handleCommands, sendToParent } from "./words.js";
+import { measure } from "./measure.js";
+import { handleCommands, sendToParent } from "./messages.js";
 
 const MESH = "bench";
 const [id = "", dir = "", ...ids] = process.argv.slice(2);

@@ -1,8 +1,8 @@
 // Starts, controls and stops the benchmark's child processes.
 import { type ChildProcess, fork, spawn } from "node:child_process";
 import { once } from "node:events";
-import type { Load, Measurement } from "./window.js";
-import type { ChildCommand, ChildMessage } from "./words.js";
+import type { Load, Measurement } from "./measure.js";
+import type { ChildCommand, ChildMessage } from "./messages.js";
 
 type ChildMessageOf<Kind extends ChildMessage["kind"]> = Extract<ChildMessage, { kind: Kind }>;
 

@@ -3,7 +3,7 @@ import { type ChildProcessByStdio, spawn } from "node:child_process";
 import { createInterface } from "node:readline";
 import type { Readable, Writable } from "node:stream";
 import { fileURLToPath } from "node:url";
-import { killProcess } from "../measuring/ended-process.js";
+import { killProcess } from "../measuring/kill-process.js";
 import { runProgram } from "../../test/support/run-program.js";
 import type { Task } from "./queue-system.js";
 

@@ -7,7 +7,7 @@ import { type Job, Queue, QueueEvents } from "bullmq";
 import { printError } from "../../src/cli/terminal/output.js";
 import type { RedisServer } from "../../test/support/redis-server.js";
 import type { Part } from "../measuring/cpu-time.js";
-import { killProcess } from "../measuring/ended-process.js";
+import { killProcess } from "../measuring/kill-process.js";
 import { cancelStopOnInterrupt, isInterrupted, stopOnInterrupt } from "../measuring/interrupted.js";
 import {
   type Completion,

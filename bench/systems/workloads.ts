@@ -5,7 +5,7 @@ import { Results } from "../measuring/results.js";
 import { percentile } from "../measuring/statistics.js";
 import { NOOP_TASK, type MeasuredSystem, type Task } from "./queue-system.js";
 import type { WorkloadOptions } from "./options.js";
-import { measureInRounds, type RoundsOptions } from "./turns.js";
+import { measureInRounds, type RoundsOptions } from "./rounds.js";
 
 export const BATCH = 500;
 export const BATCHES_IN_FLIGHT = 8;

@@ -3,7 +3,7 @@
 import { appendFileSync, cpSync, existsSync, readFileSync, rmSync } from "node:fs";
 import path from "node:path";
 import { parse, stringify } from "yaml";
-import { startProgressLine } from "../../src/bootstrap/counted-line.mjs";
+import { startProgressLine } from "../../src/bootstrap/progress-line.mjs";
 import { runTool } from "../../src/bootstrap/run-tool.mjs";
 import { packageRoot, SetupError } from "../../src/bootstrap/setup.mjs";
 import { INDEX, MERMAID, navigation, write } from "./pages.mjs";

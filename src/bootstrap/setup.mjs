@@ -14,7 +14,7 @@ import {
 } from "node:fs";
 import { dirname, join, relative, sep } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
-import { startProgressLine } from "./counted-line.mjs";
+import { startProgressLine } from "./progress-line.mjs";
 import { describeHolder, waitForLock } from "./process-lock.mjs";
 import { runTool } from "./run-tool.mjs";
 

@@ -7,7 +7,7 @@ import { ExitError, exitCode } from "./exit.js";
 import { type CallOptions, type GatewayClient, gatewayClient } from "./connect/gateway-client.js";
 import { printError } from "./terminal/output.js";
 import { fetchOf } from "./connect/credentials.js";
-import { gatewayUrl } from "./connect/places.js";
+import { gatewayUrl } from "./connect/local-addresses.js";
 import { withProgress } from "./terminal/progress.js";
 import { DURATION_RULE, isBareNumber, parseDurationMs } from "../contract/input/duration.js";
 

@@ -9,7 +9,7 @@ import type { Config } from "../platform/config/schema.js";
 import { Registry } from "../platform/discovery/registry.js";
 import { GATEWAY_PEER } from "../rpc/links/link-rule.js";
 import { linkTable, type LinkTable } from "../rpc/links/link-table.js";
-import { LocalLinks } from "../rpc/links/own-links.js";
+import { LocalLinks } from "../rpc/links/local-links.js";
 import { endpointOf } from "../platform/redis/endpoint.js";
 import { logField, type Logger } from "../platform/telemetry/logger.js";
 import { openTracing } from "../platform/tracing/open-tracing.js";

@@ -1,7 +1,7 @@
 // The interface through which routes call the mesh.
 import type { FastifyRequest } from "fastify";
 import type { RegistryView } from "../platform/discovery/registry-watch.js";
-import type { ClusterListener } from "../rpc/calls/cluster-follower.js";
+import type { ClusterListener } from "../rpc/calls/cluster-watcher.js";
 import type { MeshCalls } from "../rpc/calls/mesh-calls.js";
 import { callerText } from "../security/access/callers.js";
 import type { Principal } from "../security/access/principal.js";

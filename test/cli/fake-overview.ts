@@ -1,7 +1,7 @@
 // A fake gateway that serves scripted mesh overviews for terminal tests. It can be stopped and restarted.
 import { once } from "node:events";
 import { createServer, type Server, type ServerResponse } from "node:http";
-import type { MeshFrame, MeshEvent, MeshNode } from "../../src/cli/watch/mesh-sight.js";
+import type { MeshFrame, MeshEvent, MeshNode } from "../../src/cli/watch/overview-schema.js";
 
 /** A healthy node. */
 export function meshNode(id: string, overrides: Partial<MeshNode> = {}): MeshNode {

@@ -3,7 +3,7 @@ import { afterEach, describe, expect, it, vi } from "vitest";
 import { TaskStatus } from "../../src/gen/mesh/v1/task.js";
 import { GATEWAY_PEER, noImpairment } from "../../src/rpc/links/link-rule.js";
 import { LinkTable } from "../../src/rpc/links/link-table.js";
-import { LocalLinks } from "../../src/rpc/links/own-links.js";
+import { LocalLinks } from "../../src/rpc/links/local-links.js";
 import { until } from "../platform/discovery/until.js";
 import { problem } from "./fake-responses.js";
 import { FakeMesh, type FakeMeshOptions } from "./fake-mesh.js";

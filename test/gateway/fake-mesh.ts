@@ -7,7 +7,7 @@ import { MeshClient } from "../../src/rpc/calls/mesh-client.js";
 import { Overview } from "../../src/gateway/overview/overview.js";
 import { buildServer, type ServerLimits, type ServerOptions } from "../../src/gateway/server.js";
 import type { Task } from "../../src/gen/mesh/v1/task.js";
-import type { LocalLinks } from "../../src/rpc/links/own-links.js";
+import type { LocalLinks } from "../../src/rpc/links/local-links.js";
 import { FakeNode } from "./fake-node.js";
 import { findMismatch } from "./openapi/description-check.js";
 

@@ -5,7 +5,7 @@ import { afterAll, afterEach, beforeAll, expect, it } from "vitest";
 import { PortTaken } from "../../src/rpc/transport/errors.js";
 import { configSchema, type Config } from "../../src/platform/config/schema.js";
 import { startGateway, type RunningGateway } from "../../src/gateway/gateway.js";
-import { RegistryHarness, recordOf } from "../platform/discovery/mesh-of-registries.js";
+import { RegistryHarness, recordOf } from "../platform/discovery/registry-harness.js";
 import { freePort, RedisServer } from "../support/redis-server.js";
 import { until } from "../platform/discovery/until.js";
 import { FakeNode } from "./fake-node.js";

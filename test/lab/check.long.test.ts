@@ -2,7 +2,7 @@ import { mkdtempSync, realpathSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, describe, expect, test } from "vitest";
-import { withBodies, withRealCode } from "./attempts.js";
+import { withBodies, withRealCode } from "./solution-files.js";
 import { check } from "./check/check.js";
 import type { PropertyName } from "./check/properties.js";
 import type { Failure } from "./check/verdict.js";

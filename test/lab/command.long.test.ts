@@ -7,7 +7,7 @@ import { type ProcessResult, waitForExit, plainEnvironment } from "../cli/built-
 import { freePorts } from "../support/free-ports.js";
 import { MeshHttp } from "../support/mesh-http.js";
 import { waitFor } from "../support/wait-for.js";
-import { withBodies, withRealCode } from "./attempts.js";
+import { withBodies, withRealCode } from "./solution-files.js";
 import { PLACEHOLDER } from "./stub.js";
 
 const READY_TIMEOUT_MS = 60_000;

@@ -4,7 +4,7 @@ import path from "node:path";
 import ts from "typescript";
 import { afterAll, describe, expect, test } from "vitest";
 import { packageRoot } from "../../src/bootstrap/setup.mjs";
-import { withBodies } from "./attempts.js";
+import { withBodies } from "./solution-files.js";
 import { findImplementation, parse } from "./declarations.js";
 import { EXERCISES } from "./exercises.js";
 import { stubOf } from "./stub.js";

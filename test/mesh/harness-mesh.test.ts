@@ -1,6 +1,6 @@
 // Tests the harness's faults other than link faults: power loss, a Redis outage and a wiped Redis.
 import { describe, expect } from "vitest";
-import { meshTests } from "../support/mesh-stories.js";
+import { meshTests } from "../support/mesh-tests.js";
 
 const meshTest = meshTests({ nodes: 3 });
 

@@ -12,7 +12,7 @@ import {
   readCertificates,
 } from "../../src/security/tls/certificate-files.js";
 import { gatewayFetch } from "../../src/security/tls/gateway-fetch.js";
-import { responseTo, channelWith } from "../support/answered-calls.js";
+import { responseTo, channelWith } from "../support/access-probe.js";
 import { BackgroundLoad } from "../support/background-load.js";
 import { TestCertificates } from "../support/certificates.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";

@@ -2,7 +2,7 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { SubmitTaskResponse } from "../../src/gen/mesh/v1/task_service.js";
-import { MeshRefusal, unavailable } from "../../src/rpc/calls/mesh-refusal.js";
+import { MeshRefusal, unavailable } from "../../src/rpc/calls/mesh-rejection.js";
 import { taskIds } from "../../src/rpc/transport/task-ids.js";
 import { Batch, type RelayMesh } from "../../src/sdk/outbox/batch.js";
 import type { Row } from "../../src/sdk/outbox/table.js";

@@ -11,7 +11,7 @@ import { createOutbox, fromDrizzle, OUTBOX_SQL, startRelay } from "taskmesh/outb
 import { createWorker } from "taskmesh/worker";
 import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
 import { z } from "zod";
-import { killProcess } from "../../bench/measuring/ended-process.js";
+import { killProcess } from "../../bench/measuring/kill-process.js";
 import { hasPostgres, type Postgres, startPostgres } from "../../bench/systems/postgres.js";
 import { cli, waitForExit, packageRoot, startCli } from "../cli/built-cli.js";
 import { codeBlocks } from "../docs/code-blocks.js";

@@ -4,7 +4,7 @@ import { chmodSync, existsSync, mkdtempSync, rmSync, writeFileSync } from "node:
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { onTestFinished } from "vitest";
-import { killProcess } from "../../bench/measuring/ended-process.js";
+import { killProcess } from "../../bench/measuring/kill-process.js";
 import { freePorts } from "../support/free-ports.js";
 
 const PGBOUNCER_PATH = "/usr/sbin/pgbouncer";

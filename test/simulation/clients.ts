@@ -92,7 +92,7 @@ export class Clients {
       (position, outcome) =>
         close(position, ({ pending }) => {
           if (outcome === "replaced") this.#history.fail(pending);
-          else if (outcome === "unknown") this.#history.deadline(pending);
+          else if (outcome === "unknown") this.#history.abandon(pending);
           else {
             this.#history.succeed(pending);
             this.#recordProgress(client, "writes");
@@ -106,7 +106,7 @@ export class Clients {
     }
     this.#events.after(this.#swarm.timeoutUs, () => {
       for (const position of writes.keys()) {
-        close(position, ({ pending }) => this.#history.deadline(pending));
+        close(position, ({ pending }) => this.#history.abandon(pending));
       }
     });
   }
@@ -136,7 +136,7 @@ export class Clients {
       return;
     }
     this.#events.after(this.#swarm.timeoutUs, () => {
-      if (close()) this.#history.deadline(pending);
+      if (close()) this.#history.abandon(pending);
     });
   }
 

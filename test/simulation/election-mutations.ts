@@ -138,7 +138,7 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
     "  }\n}\n\n/**\n * Transfers leadership",
   ),
   mutation(
-    "willingness.ts",
+    "effective-priority.ts",
     "asks for the leadership again right after it was not elected",
     "const shouldAvoidLeading = state.transferBackoff.remainingTicks > 0 || isDiskStalled(state);",
     "const shouldAvoidLeading = isDiskStalled(state);",
@@ -169,7 +169,7 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
     "",
   ),
   mutation(
-    "willingness.ts",
+    "effective-priority.ts",
     "never asks for the leadership again after it was once not elected",
     "if (transferBackoff.remainingTicks > 0) transferBackoff.remainingTicks -= 1;",
     "if (transferBackoff.remainingTicks < 0) transferBackoff.remainingTicks -= 1;",

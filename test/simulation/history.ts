@@ -63,7 +63,7 @@ export class History {
   }
 
   /** Records an unknown outcome. A read without a response constrains nothing and is omitted. */
-  deadline(pending: PendingOperation): void {
+  abandon(pending: PendingOperation): void {
     this.#pending.delete(pending);
     this.#unknown += 1;
     if (pending.kind === "write") this.#add({ ...pending, returnedAt: Infinity });
@@ -71,7 +71,7 @@ export class History {
 
   /** Returns the histories by key, in order of first use. Pending operations get an unknown outcome. */
   finish(): readonly (readonly [number, readonly Operation[]])[] {
-    for (const pending of [...this.#pending]) this.deadline(pending);
+    for (const pending of [...this.#pending]) this.abandon(pending);
     return [...this.#byKey];
   }
 

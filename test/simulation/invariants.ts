@@ -15,7 +15,7 @@ import type { DurableLog } from "./disk.js";
 import { GlobalLog } from "./global-log.js";
 import { describeMembership, isQuorum, quorumsOverlap } from "./membership-rules.js";
 import type { Change, Observed } from "./observed.js";
-import { DurabilityChecker } from "./promises.js";
+import { DurabilityChecker } from "./durability-checker.js";
 import { type IndexedMembership, ShadowLog } from "./shadow-log.js";
 import { Violation, type Rule } from "./violation.js";
 

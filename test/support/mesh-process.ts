@@ -4,7 +4,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "n
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { withTokenHeader } from "../../src/security/access/token-header.js";
-import type { Proofs } from "../../src/sdk/client/secured.js";
+import type { Proofs } from "../../src/sdk/client/credentials.js";
 import type {
   CertificateFiles,
   CertificateOwner,

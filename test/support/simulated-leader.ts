@@ -24,7 +24,7 @@ import { ScheduleTable } from "../../src/queue/state/schedule-table.js";
 import { QueueLeader, type LeaderSettings } from "../../src/queue/leader/leader.js";
 import type { CommittedEntry } from "../../src/queue/state/committed-entry.js";
 import { FakeClocks } from "./fake-clocks.js";
-import { LimitsChecker } from "./limits-watch.js";
+import { LimitsChecker } from "./limits-checker.js";
 import {
   BACKOFF,
   ManualLog,

@@ -4,7 +4,7 @@ import { configSchema } from "../../src/platform/config/schema.js";
 import type { Prng } from "../simulation/prng.js";
 import type { RedisGroup } from "../support/redis-group.js";
 import type { RedisServer } from "../support/redis-server.js";
-import { replicationStateOf } from "../support/redis-standing.js";
+import { replicationStateOf } from "../support/redis-replication.js";
 import { waitFor } from "../support/wait-for.js";
 import {
   type Failovers,

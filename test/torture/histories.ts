@@ -14,11 +14,11 @@ import {
   leaseSettingOf,
   WORKER_FAULTS,
 } from "./faults.js";
-import { type TaskHistory, HistoryClients } from "./life-clients.js";
+import { type TaskHistory, HistoryClients } from "./history-clients.js";
 import { MACHINE_FAULTS, MachineFaults } from "./machine-faults.js";
-import { SingleRedis } from "./own-redis.js";
-import { findViolation } from "./task-life.js";
-import { waitForBacklog } from "./worked-off.js";
+import { SingleRedis } from "./single-redis.js";
+import { findViolation } from "./task-linearizability.js";
+import { waitForBacklog } from "./wait-for-backlog.js";
 
 /** Faults that lose no data that only Redis holds. */
 export const HISTORY_FAULTS = [

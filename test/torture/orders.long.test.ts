@@ -18,7 +18,7 @@ import { Prng } from "../simulation/prng.js";
 import { COMPACTING } from "../support/compacting.js";
 import { MeshProcess } from "../support/mesh-process.js";
 import { waitFor } from "../support/wait-for.js";
-import { SingleRedis } from "./own-redis.js";
+import { SingleRedis } from "./single-redis.js";
 
 const WORKER = fileURLToPath(new URL("order-worker.mjs", import.meta.url));
 const ORDERS = 1_000;

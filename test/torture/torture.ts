@@ -14,11 +14,11 @@ import { type Fault, FaultRejected, FaultInjection, leaseSettingOf } from "./fau
 import { GroupRedis } from "./group-redis.js";
 import { JournalChecker, type Violation } from "./journal-check.js";
 import { MachineFaults } from "./machine-faults.js";
-import { SingleRedis } from "./own-redis.js";
+import { SingleRedis } from "./single-redis.js";
 import { ProxyFront, type ProxyKind } from "./proxy-front.js";
 import { type Failovers, isGroupFault } from "./redis-faults.js";
 import { overHttp, QUEUE, SteadyLoad } from "./steady-load.js";
-import { waitForBacklog } from "./worked-off.js";
+import { waitForBacklog } from "./wait-for-backlog.js";
 
 /** Longest pause between two faults. */
 const MAX_PAUSE_MS = 2_500;

@@ -15,7 +15,7 @@ import {
   RecentSuspensions,
 } from "../../src/worker/protocol/recent-suspensions.js";
 import { SharedCell } from "../../src/worker/protocol/shared-cell.js";
-import { hostHarness } from "./host-bench.js";
+import { hostHarness } from "./host-harness.js";
 import { assignmentOf, type Harness, harnessWith, deferred, registryOfUser } from "./support.js";
 
 /** A native timer that fires only after the run has been suspended, however slow the machine is. */

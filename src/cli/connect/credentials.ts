@@ -2,7 +2,7 @@
 import { existsSync } from "node:fs";
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import type { Config } from "../../platform/config/schema.js";
-import type { Proofs } from "../../sdk/client/secured.js";
+import type { Proofs } from "../../sdk/client/credentials.js";
 import { withTokenHeader } from "../../security/access/token-header.js";
 import { certificateFiles, type CertificateOwner } from "../../security/tls/certificate-files.js";
 import type { CertificateWatch } from "../../security/tls/certificate-watch.js";

@@ -17,7 +17,7 @@ import {
   nodeAddress,
   localNodes,
   portSettings,
-} from "../connect/places.js";
+} from "../connect/local-addresses.js";
 import {
   checkGatewayReadiness,
   checkNodeReadiness,

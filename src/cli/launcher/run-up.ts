@@ -7,7 +7,7 @@ import type { Override } from "../../platform/config/environment.js";
 import type { Config } from "../../platform/config/schema.js";
 import { formatEndpoint, type RedisEndpoint } from "../../platform/redis/endpoint.js";
 import { logField, createLogger } from "../../platform/telemetry/logger.js";
-import { gatewayUrl, metricsPort, nodeAddress, localNodes } from "../connect/places.js";
+import { gatewayUrl, metricsPort, nodeAddress, localNodes } from "../connect/local-addresses.js";
 import { type CommonOptions, serverConfigOf } from "../context.js";
 import { ExitError, exitCode } from "../exit.js";
 import { paint, formatPairs, print, printError } from "../terminal/output.js";

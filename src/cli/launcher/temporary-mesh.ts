@@ -5,7 +5,7 @@ import path from "node:path";
 import { CONFIG_FILE, loadConfig } from "../../platform/config/load.js";
 import { endpointOf, formatEndpoint } from "../../platform/redis/endpoint.js";
 import { createLogger } from "../../platform/telemetry/logger.js";
-import { gatewayUrl, nodeAddress, localNodes } from "../connect/places.js";
+import { gatewayUrl, nodeAddress, localNodes } from "../connect/local-addresses.js";
 import { ExitError, exitCode } from "../exit.js";
 import { print, printError } from "../terminal/output.js";
 import { MeshLauncher } from "./mesh-launcher.js";

@@ -5,7 +5,7 @@ import { stopSignal } from "../launcher/shutdown.js";
 import { paint, printJson, visibleLength } from "../terminal/output.js";
 import { formatProgress } from "../terminal/progress.js";
 import { roleOrStateOf } from "../watch/mesh-lines.js";
-import type { MeshFrame, MeshNode } from "../watch/mesh-sight.js";
+import type { MeshFrame, MeshNode } from "../watch/overview-schema.js";
 import { OverviewFeed } from "../watch/overview-feed.js";
 import { ScenarioMesh } from "./scenario-mesh.js";
 import type { Outcome, Scenario, Sizes } from "./scenario.js";

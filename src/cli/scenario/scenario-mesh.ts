@@ -12,7 +12,7 @@ import { certificateFiles } from "../../security/tls/certificate-files.js";
 import { channelOf, fetchOf } from "../connect/credentials.js";
 import { type GatewayClient, gatewayClient } from "../connect/gateway-client.js";
 import type { TargetNode } from "../connect/grpc-call.js";
-import { nodeAddress, gatewayUrl, type LocalNode, localNodes } from "../connect/places.js";
+import { nodeAddress, gatewayUrl, type LocalNode, localNodes } from "../connect/local-addresses.js";
 import { ExitError } from "../exit.js";
 import { MeshLauncher } from "../launcher/mesh-launcher.js";
 import { findFreePortRange } from "../launcher/ports.js";

@@ -4,7 +4,7 @@ import { exitCode, ExitError } from "../exit.js";
 import { LiveLines } from "../terminal/live-lines.js";
 import { formatPairs, paint } from "../terminal/output.js";
 import { formatProgress } from "../terminal/progress.js";
-import { onProcessExit } from "../terminal/way-out.js";
+import { onProcessExit } from "../terminal/exit-hook.js";
 
 /** The addresses for inspecting a scenario's mesh. */
 export interface Addresses {

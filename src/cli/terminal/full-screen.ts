@@ -1,7 +1,7 @@
 // A full-screen view that is redrawn in place. The terminal's previous contents are restored however the
 // process exits.
 import { clipLine, screenSize } from "./output.js";
-import { onProcessExit } from "./way-out.js";
+import { onProcessExit } from "./exit-hook.js";
 
 // Switches to the alternate screen, hides the cursor and disables line wrapping.
 const ENTER = "\u001b[?1049h\u001b[?25l\u001b[?7l\u001b[2J";

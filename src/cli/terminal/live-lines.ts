@@ -1,7 +1,7 @@
 // Lines below a command's output that are redrawn in place. They appear only on a terminal, because a pipe
 // cannot be rewritten.
 import { beforeEachLine, clipLine, isScreen, screenSize } from "./output.js";
-import { onProcessExit } from "./way-out.js";
+import { onProcessExit } from "./exit-hook.js";
 
 const CLEAR_LINE = "\u001b[K";
 const CLEAR_BELOW = "\u001b[J";

@@ -1,7 +1,7 @@
 // Renders each node's role, running tasks and log position as terminal lines.
 import { paint, status } from "../terminal/output.js";
 import { type Column, table, appendGraphics } from "../terminal/table.js";
-import type { MeshFrame, MeshNode } from "./mesh-sight.js";
+import type { MeshFrame, MeshNode } from "./overview-schema.js";
 
 /** The minimum number of entries that a bar covers, and the factor by which that grows when a node lags. */
 const MIN_ENTRIES = 32;

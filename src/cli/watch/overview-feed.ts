@@ -8,7 +8,7 @@ import {
   parseFrame,
   parseMeshEvent,
   parseOverview,
-} from "./mesh-sight.js";
+} from "./overview-schema.js";
 
 const RETRY_MS = 1_000;
 /** A frame arrives at least every 5 s. */

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { z } from "zod";
 import { reasonLineOf } from "../exit.js";
 import type { GatewayClient } from "../connect/gateway-client.js";
-import { displayText } from "./mesh-sight.js";
+import { displayText } from "./overview-schema.js";
 
 const POLL_MS = 2_000;
 /** The sparklines' window, in steps of 10 s. */

@@ -5,9 +5,9 @@ import type { GatewayClient } from "../connect/gateway-client.js";
 import { isScreen, outputWidth, print } from "../terminal/output.js";
 import { FullScreen } from "../terminal/full-screen.js";
 import { nodeTable } from "./mesh-lines.js";
-import type { MeshFrame, MeshEvent } from "./mesh-sight.js";
+import type { MeshFrame, MeshEvent } from "./overview-schema.js";
 import { type Outage, OverviewFeed } from "./overview-feed.js";
-import { eventLines, headerLines, outageLines, renderView } from "./picture.js";
+import { eventLines, headerLines, outageLines, renderView } from "./render.js";
 import { QueueFeed } from "./queue-feed.js";
 
 /** Minimum interval between redraws on updates. */

@@ -8,7 +8,7 @@ import { principalOfSocket } from "../../security/access/connection.js";
 import { httpRight } from "../../contract/operations.js";
 import type { KnownTokens } from "../../security/access/known-tokens.js";
 import { ANYBODY, nameOf, type Principal, rejectionOf } from "../../security/access/principal.js";
-import { LongRunningCalls } from "../../security/access/standing-calls.js";
+import { LongRunningCalls } from "../../security/access/long-running-calls.js";
 import { HttpProblem } from "./problem.js";
 import { classifyOrigin, type SessionCookie } from "./session-cookie.js";
 import { pathPrefix } from "./public-address.js";

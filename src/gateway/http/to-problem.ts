@@ -3,7 +3,7 @@ import { type ServerResponse, STATUS_CODES } from "node:http";
 import type { Socket } from "node:net";
 import type { Problem } from "../../gen/mesh/v1/task_service.js";
 import { DEFAULT_RETRY_AFTER_MS } from "../../rpc/calls/fixed-limits.js";
-import { MeshRefusal } from "../../rpc/calls/mesh-refusal.js";
+import { MeshRefusal } from "../../rpc/calls/mesh-rejection.js";
 import { HttpProblem, PROBLEM_CONTENT_TYPE, problemBody } from "./problem.js";
 
 interface FrameworkError {

@@ -11,7 +11,7 @@ import { buildFrame, type FollowedNode, leadershipOf } from "./build-frame.js";
 import { differences, type Finding } from "./differences.js";
 import type { FrameContent, EventContent, Rates } from "../../contract/resources/overview.js";
 import { type ReceivedEvent, NodeFollower } from "./node-follower.js";
-import { describeFinding } from "./sentences.js";
+import { describeFinding } from "./event-descriptions.js";
 import { Survey, type SurveyResult } from "./survey.js";
 import { Timeline, ReorderBuffer } from "./timeline.js";
 

@@ -2,7 +2,7 @@
 // may have changed.
 import type { GetClusterResponse, ListWorkersResponse } from "../../gen/mesh/v1/cluster_service.js";
 import type { Mesh } from "../mesh.js";
-import { orUndefined } from "../../rpc/calls/mesh-refusal.js";
+import { orUndefined } from "../../rpc/calls/mesh-rejection.js";
 
 /** Interval between surveys while the mesh is busy. */
 const BUSY_INTERVAL_MS = 1_000;

@@ -8,7 +8,7 @@ import type {
   EventContent,
 } from "../../contract/resources/overview.js";
 import type { ReceivedEvent } from "./node-follower.js";
-import { describeLinkChange, describeNodeEvent } from "./sentences.js";
+import { describeLinkChange, describeNodeEvent } from "./event-descriptions.js";
 
 const RETENTION_MS = 600_000;
 const MAX_EVENTS = 2_000;

@@ -3,7 +3,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import type { FastifyInstance } from "fastify";
 import { z } from "zod";
-import { MeshRefusal, unavailable } from "../../rpc/calls/mesh-refusal.js";
+import { MeshRefusal, unavailable } from "../../rpc/calls/mesh-rejection.js";
 import {
   type LinkPair,
   type LinkControl,

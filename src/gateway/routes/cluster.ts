@@ -1,11 +1,11 @@
 // /workers, /cluster and /health. Health checks report a missing leader instead of waiting for one.
 import { z } from "zod";
-import { clientSignal } from "../http/client-gone.js";
+import { clientSignal } from "../http/client-signal.js";
 import { CLUSTER, VERIFICATION, WORKERS, WORKER } from "../../contract/resources/cluster.js";
 import { validated } from "../http/validated.js";
 import { operationOf } from "../http/idempotency.js";
 import { healthReport } from "../overview/health.js";
-import { orUndefined } from "../../rpc/calls/mesh-refusal.js";
+import { orUndefined } from "../../rpc/calls/mesh-rejection.js";
 import { HttpProblem } from "../http/problem.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
 import type { Section } from "./endpoint.js";

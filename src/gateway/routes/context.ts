@@ -3,7 +3,7 @@ import type { FastifyReply, FastifyRequest } from "fastify";
 import type { ProcessAccess } from "../../security/access/process-access.js";
 import type { LinkControl } from "../../rpc/links/link-control.js";
 import type { Config } from "../../platform/config/schema.js";
-import { MeshRefusal } from "../../rpc/calls/mesh-refusal.js";
+import { MeshRefusal } from "../../rpc/calls/mesh-rejection.js";
 import type { GatewayCertificates } from "../gateway-certificates.js";
 import type { CallerMesh, Mesh, Registry } from "../mesh.js";
 import type { Overview } from "../overview/overview.js";

@@ -1,7 +1,7 @@
 // GET /events: streams task changes, once each and in log order, and cluster changes as server-sent events.
 import { once } from "node:events";
 import type { FastifyInstance, FastifyRequest } from "fastify";
-import { clientSignal } from "../http/client-gone.js";
+import { clientSignal } from "../http/client-signal.js";
 import { positionAfter, type WatchPosition, type WatchStep } from "../../rpc/calls/task-watch.js";
 import { clusterFrame, framesOf, EventWriter } from "../http/event-stream.js";
 import { HttpProblem, invalidFields } from "../http/problem.js";

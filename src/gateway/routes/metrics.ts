@@ -1,7 +1,7 @@
 // /metrics serves the gateway's metrics, and /metrics/targets lists the nodes, which serve their own.
 // /statistics returns the last hour of task statistics for charts.
 import type { FastifyInstance } from "fastify";
-import { orUndefined } from "../../rpc/calls/mesh-refusal.js";
+import { orUndefined } from "../../rpc/calls/mesh-rejection.js";
 import { Metrics } from "../../platform/telemetry/metrics.js";
 import { MetricsTargets } from "./metrics-targets.js";
 import { statisticsRequestFrom, statisticsQuery } from "../schemas/query-schema.js";

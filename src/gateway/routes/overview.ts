@@ -1,7 +1,7 @@
 // GET /overview: a summary of the mesh, as server-sent events or as one JSON object.
 import type { FastifyInstance, FastifyRequest } from "fastify";
 import { z } from "zod";
-import { clientSignal } from "../http/client-gone.js";
+import { clientSignal } from "../http/client-signal.js";
 import { EventWriter } from "../http/event-stream.js";
 import { OVERVIEW_ID } from "../overview/timeline.js";
 import { HttpProblem, invalidFields } from "../http/problem.js";

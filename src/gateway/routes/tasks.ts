@@ -1,5 +1,5 @@
 // /tasks: submit, inspect, edit, cancel, retry and delete tasks, singly or in bulk.
-import { clientSignal } from "../http/client-gone.js";
+import { clientSignal } from "../http/client-signal.js";
 import { HttpProblem, invalidFields } from "../http/problem.js";
 import {
   TASK_LOG,

@@ -10,7 +10,7 @@ import {
 } from "../../platform/tracing/send-spans.js";
 import { rpcAttributes, spanAttribute, type Tracing } from "../../platform/tracing/tracing.js";
 import { isSampled, type TraceCarrier } from "../../platform/tracing/trace-context.js";
-import { MeshRefusal } from "../../rpc/calls/mesh-refusal.js";
+import { MeshRefusal } from "../../rpc/calls/mesh-rejection.js";
 import type { SendBatch } from "../../rpc/calls/submission-batcher.js";
 import { contextOf } from "../../platform/tracing/propagation.js";
 

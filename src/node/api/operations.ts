@@ -25,7 +25,7 @@ import { MESH_RULES } from "./scoping/mesh-rules.js";
 import { type FindTask, ScopedCaller, type ScopeRules } from "./scoping/caller.js";
 import { TASK_RULES } from "./scoping/task-rules.js";
 import { serializedOnce } from "./server/once-per-object.js";
-import { callerScopeOf } from "./server/caller-reach.js";
+import { callerScopeOf } from "./server/caller-scope.js";
 import { carrierHandler } from "./server/carried-calls.js";
 import { streamHandler } from "./server/stream-call.js";
 import {

@@ -6,7 +6,7 @@ import { buildNodeStatus, SelfWatch, TaskTotalsCounter } from "../reads/self/sel
 import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
 import type { Consensus } from "./node-consensus.js";
 import type { NodeParts } from "./node-parts.js";
-import type { EventReporter } from "./own-account.js";
+import type { EventReporter } from "./event-reporter.js";
 import type { StallWatch } from "../../worker/agent/stall-watch.js";
 
 /** Subscribes the event log to membership and link changes, and connects the status to its sources. */

@@ -19,10 +19,10 @@ import { leaderSettings } from "../leadership/leader-settings.js";
 import { LeadershipTracker } from "../leadership/leadership-tracker.js";
 import { withRollbackCheck } from "../leadership/rolled-back-log.js";
 import { SettingsMirror } from "../leadership/settings-mirror.js";
-import { VersionActivator } from "../leadership/version-keeper.js";
+import { VersionActivator } from "../leadership/version-activator.js";
 import { WorkerProbes } from "../leadership/worker-probes.js";
 import { Incarnations } from "../membership/incarnations.js";
-import { MembershipReconciler } from "../membership/membership-keeper.js";
+import { MembershipReconciler } from "../membership/membership-reconciler.js";
 import {
   QueueSnapshots,
   takeRequestedSnapshots,
@@ -35,7 +35,7 @@ import { exitProcess } from "./errors.js";
 import { NodeAddresses } from "./node-addresses.js";
 import { createLogTime, type NodeLogTime } from "./node-log-time.js";
 import type { NodeParts } from "./node-parts.js";
-import type { EventReporter } from "./own-account.js";
+import type { EventReporter } from "./event-reporter.js";
 import { members, voters } from "./raft-members.js";
 
 /**

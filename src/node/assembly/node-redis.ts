@@ -35,7 +35,7 @@ import {
   type RedisConnectionOptions,
   type RedisConnectionState,
 } from "../../platform/redis/connection.js";
-import type { Keyring } from "../../security/encryption/seals.js";
+import type { Keyring } from "../../security/encryption/keyring.js";
 import type { RedisEndpoint } from "../../platform/redis/endpoint.js";
 
 /** How long one read of definitions waits for Redis to apply their assignment. */

@@ -12,7 +12,7 @@ import {
   serveCalls,
   createClusterView,
 } from "./node-calls.js";
-import { isEncrypted } from "../../security/encryption/sealed-text.js";
+import { isEncrypted } from "../../security/encryption/cipher.js";
 import { createSelfWatch } from "./event-log-wiring.js";
 import {
   type Consensus,
@@ -34,8 +34,8 @@ import { startCrashDetection } from "./node-presence.js";
 import type { NodeServer } from "./node-server.js";
 import { createStatistics } from "./node-statistics.js";
 import { createExternalWorkers } from "./node-relay.js";
-import { createEventReporter } from "./own-account.js";
-import { takeoverFailure } from "./own-name.js";
+import { createEventReporter } from "./event-reporter.js";
+import { takeoverFailure } from "./name-conflict.js";
 
 /** Grace period for calls in flight when the node stops. */
 const CLOSE_GRACE_MS = 1_000;
@@ -106,7 +106,15 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   const statistics = createStatistics(parts, consensus);
   const cluster = createClusterView(parts, consensus, statistics);
   const selfWatch = createSelfWatch(parts, consensus, { agent, stalls, reporter });
-  const served = { reads, cluster, selfWatch, health, membershipReconciler, agent, externalWorkers };
+  const served = {
+    reads,
+    cluster,
+    selfWatch,
+    health,
+    membershipReconciler,
+    agent,
+    externalWorkers,
+  };
   const server = await serveCalls(parts, consensus, served);
   const metrics = await exportMetrics(parts, consensus, { statistics, agent, stalls }).catch(
     async (error: unknown) => {

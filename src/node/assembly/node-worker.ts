@@ -19,7 +19,7 @@ import { LeaderLink } from "../relay/leader-link.js";
 import type { Consensus } from "./node-consensus.js";
 import { createThreads, hostHello } from "./node-handlers.js";
 import type { NodeParts } from "./node-parts.js";
-import type { EventReporter } from "./own-account.js";
+import type { EventReporter } from "./event-reporter.js";
 import { MAX_PREFETCH } from "../../contract/worker-protocol.js";
 
 export function createAgent(

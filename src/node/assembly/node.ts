@@ -11,7 +11,7 @@ import type { Config } from "../../platform/config/schema.js";
 import type { OwnMesh } from "../../platform/discovery/registry-writer.js";
 import { Registry } from "../../platform/discovery/registry.js";
 import { linkTable, type LinkTable } from "../../rpc/links/link-table.js";
-import { LocalLinks } from "../../rpc/links/own-links.js";
+import { LocalLinks } from "../../rpc/links/local-links.js";
 import { type Clocks, PROCESS_CLOCKS } from "../../queue/log-time/clocks.js";
 import {
   isRecoveryIncomplete,
@@ -30,7 +30,7 @@ import {
 } from "../../platform/redis/endpoint.js";
 import { inspectRedis } from "../../platform/redis/inspection.js";
 import { NodeKeys } from "../../security/encryption/node-keys.js";
-import { Keyring } from "../../security/encryption/seals.js";
+import { Keyring } from "../../security/encryption/keyring.js";
 import { watchCertificates } from "../../security/tls/certificate-watch.js";
 import { advertisedAddress } from "./node-parts.js";
 import { asNodeFailure, NodeFailure } from "./errors.js";
@@ -38,7 +38,7 @@ import { Instruments } from "../metrics/instruments.js";
 import { ensureMembership, type BootstrapOptions } from "../membership/cluster-bootstrap.js";
 import { createRegistry, startHost } from "./node-handlers.js";
 import { NodeRedis } from "./node-redis.js";
-import { type NodeIdentity, requireNameUnused } from "./own-name.js";
+import { type NodeIdentity, requireNameUnused } from "./name-conflict.js";
 import { runNode, type RunningNode } from "./node-runtime.js";
 import type { NodeSpans } from "../tracing/node-spans.js";
 import { VERSION } from "../../platform/config/version.js";

@@ -37,14 +37,14 @@ import {
 } from "../../raft/index.js";
 import type { LeaderAdmissions } from "../api/peers/membership-service.js";
 import type { LeaderClusterOperations, LeaderTaskOperations } from "../api/handlers.js";
-import type { MembershipReconciler } from "../membership/membership-keeper.js";
+import type { MembershipReconciler } from "../membership/membership-reconciler.js";
 import type { WorkerView } from "../reads/worker-view.js";
 import type { Audit } from "./audit.js";
 import { BulkChanges } from "./bulk-changes.js";
 import { FamilyChanges } from "./family-changes.js";
 import type { LeadershipTracker } from "./leadership-tracker.js";
 import { TaskChanges } from "./task-changes.js";
-import type { TaskExplainer } from "./why/task-why.js";
+import type { TaskExplainer } from "./why/task-explainer.js";
 import type { SendEventRequest, SendEventResponse } from "../../gen/mesh/v1/steps.js";
 import { problemFrom } from "../../rpc/transport/status.js";
 

@@ -1,9 +1,9 @@
 // The leader's handlers for schedules.
 import type { Handlers } from "../api/handlers.js";
 import type { ScheduleState } from "../../gen/mesh/v1/schedule.js";
-import { decryptSchedule, decryptTask } from "../../security/encryption/opened.js";
+import { decryptSchedule, decryptTask } from "../../security/encryption/decrypt.js";
 import { queueErrorFrom } from "../../rpc/transport/status.js";
-import type { Keyring } from "../../security/encryption/seals.js";
+import type { Keyring } from "../../security/encryption/keyring.js";
 import type { Schedules } from "../../queue/schedules/schedules.js";
 import type { LeadershipTracker } from "./leadership-tracker.js";
 

@@ -1,6 +1,6 @@
 // The leader's side of the worker streams. It passes sessions to the current term's leader, and responds to
 // each keepalive with a lease.
-import { requireMayTakeOver } from "../api/workers/worker-succession.js";
+import { requireMayTakeOver } from "../api/workers/session-takeover.js";
 import type { WorkerSession, WorkerSessions } from "../api/workers/worker-attach-service.js";
 import type {
   LeaseGrant,

@@ -17,7 +17,7 @@ import type { TaskReader } from "../../queue/redis/reader.js";
 import { notUpgraded } from "../../contract/input/mesh-versions.js";
 import { isTerminal } from "../../contract/resources/task.js";
 import { definitionOf, type RunState } from "../../queue/redis/records/run-state.js";
-import { FIELD, inputContext } from "../../security/encryption/sealed-text.js";
+import { FIELD, inputContext } from "../../security/encryption/cipher.js";
 import { FAMILY_SINCE, TASK_CONTROL_SINCE } from "../../queue/state/mesh-version.js";
 import type { KnownOperation } from "../../queue/state/operation-table.js";
 import { asUnavailable } from "../reads/task-reads.js";

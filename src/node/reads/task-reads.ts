@@ -41,12 +41,12 @@ import {
 import type { LogReader } from "../../queue/redis/log-reader.js";
 import { filtersByKey } from "../../queue/redis/search/task-filter.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
-import { decryptTask } from "../../security/encryption/opened.js";
-import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/seals.js";
+import { decryptTask } from "../../security/encryption/decrypt.js";
+import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
 import { taskFromLog } from "../../queue/task/task-from-log.js";
 import { NodeStopped, NoLeader, type RaftNode } from "../../raft/index.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
-import { FinishWaiter } from "./awaited-end.js";
+import { FinishWaiter } from "./finish-waiter.js";
 import type { TaskEvents } from "./task-events.js";
 import { changeableBy, listFilterOf, orderOf, taskFilterOf } from "./task-filter.js";
 import type { TaskFeed } from "./task-feed.js";

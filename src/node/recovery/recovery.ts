@@ -15,7 +15,7 @@ import {
   summarizeStorage,
 } from "../../raft/index.js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
-import { identifyListener } from "../api/peers/sighting.js";
+import { identifyListener } from "../api/peers/identify-listener.js";
 import { type BackupManifest, readManifest, unpackBackup } from "./backup-file.js";
 import { disksIn, objectionOf, StagedFolder } from "./disks.js";
 import { RecoveryRefused, rejectionFrom } from "./errors.js";

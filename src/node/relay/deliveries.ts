@@ -5,8 +5,8 @@ import { withHandlerFields } from "../../contract/resources/submission.js";
 import type { TaskToRun } from "../../gen/mesh/v1/external_worker_service.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { hasOrderedKey, type RunningTask } from "../../contract/worker-protocol.js";
-import { decryptDefinition } from "../../security/encryption/opened.js";
-import { DecryptionError, EMPTY_KEYRING, type Keyring } from "../../security/encryption/seals.js";
+import { decryptDefinition } from "../../security/encryption/decrypt.js";
+import { DecryptionError, EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
 import { DefinitionQueue, type DefinitionSources } from "../../worker/agent/definition-queue.js";
 

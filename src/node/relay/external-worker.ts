@@ -38,7 +38,7 @@ import {
 } from "../../worker/attempts/progress.js";
 import type { LeaderLink, LinkChannel, LinkedAgent } from "./leader-link.js";
 import { Deliveries, type DeliveriesOptions } from "./deliveries.js";
-import { LineLimiter, sanitizeReport } from "./worker-words.js";
+import { LineLimiter, sanitizeReport } from "./report-limits.js";
 
 export type EndingChange = Extract<QueueChange, { readonly running: RunningTask | undefined }>;
 

@@ -3,7 +3,7 @@ import type {
   ExternalWorkerBackend,
   WorkerConnection,
 } from "../api/workers/external-worker-service.js";
-import { foreignSessionError, requireMayTakeOver } from "../api/workers/worker-succession.js";
+import { foreignSessionError, requireMayTakeOver } from "../api/workers/session-takeover.js";
 import type {
   ExternalWorkerHello,
   WorkerWelcome,

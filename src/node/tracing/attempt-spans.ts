@@ -5,7 +5,7 @@ import { type Link, type Span, SpanKind, SpanStatusCode, TraceFlags } from "@ope
 import type { Finish, Release } from "../../gen/mesh/v1/command.js";
 import { AttemptOutcome, type TaskError } from "../../gen/mesh/v1/task.js";
 import type { QueueChange, RunningTask } from "../../contract/worker-protocol.js";
-import { isEncrypted } from "../../security/encryption/sealed-text.js";
+import { isEncrypted } from "../../security/encryption/cipher.js";
 import {
   messagingAttributes,
   spanAttribute,

@@ -6,7 +6,7 @@ import { timerDelayMs } from "../log-time/clocks.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import { QueueTable } from "../state/queue-table.js";
 import { NO_KEY } from "../task/backlog-query.js";
-import { HighChurnMap } from "../../platform/collections/passing-map.js";
+import { HighChurnMap } from "../../platform/collections/high-churn-map.js";
 
 /** A queue's current limits and usage, for diagnostics. */
 export interface QueueUsage {

@@ -24,7 +24,7 @@ import { ResumableSuspensions } from "../state/resumable-suspensions.js";
 import type { ScheduleTable } from "../state/schedule-table.js";
 import type { SubmissionDefaults } from "../../contract/input/define-task.js";
 import type { SubmissionReader } from "./deduplicator.js";
-import type { Keyring } from "../../security/encryption/seals.js";
+import type { Keyring } from "../../security/encryption/keyring.js";
 import type { StepWrite } from "../../gen/mesh/v1/steps.js";
 
 export interface LeaderSettings {

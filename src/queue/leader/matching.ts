@@ -1,6 +1,6 @@
 // Matches pending tasks to free slots. The caller proposes the resulting assignments.
 import type { AssignCommand, Assignment } from "../../gen/mesh/v1/command.js";
-import { QueueOfferPools, type QueuedRequirements } from "../balancing/openings.js";
+import { QueueOfferPools, type QueuedRequirements } from "../balancing/offer-pool.js";
 import {
   type BalancerPolicy,
   type SlotOffer,

@@ -2,8 +2,8 @@
 import { QueueError } from "../../contract/errors.js";
 import type { Task, TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskResult } from "../../gen/mesh/v1/task_service.js";
-import { decryptTask } from "../../security/encryption/opened.js";
-import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/seals.js";
+import { decryptTask } from "../../security/encryption/decrypt.js";
+import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
 import { isRedisFailure } from "../redis/errors.js";
 import type { AssignmentTable } from "../state/assignment-table.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";

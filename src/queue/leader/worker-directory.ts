@@ -10,7 +10,7 @@ import {
   type BalancerPolicy,
   type SlotOffer,
 } from "../balancing/policy.js";
-import type { QueuedRequirements } from "../balancing/openings.js";
+import type { QueuedRequirements } from "../balancing/offer-pool.js";
 import { NodeServiceTimes, ServiceTimes } from "../balancing/service-times.js";
 import type { TaskReport, WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import type { NodeAvailability } from "../why/node-reasons.js";

@@ -14,8 +14,8 @@ import {
 } from "./records/event-record.js";
 import type { RedisKeys } from "./keys.js";
 import type { TaskReaderOptions } from "./task-store.js";
-import { decryptMessage, decryptNotice } from "../../security/encryption/opened.js";
-import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/seals.js";
+import { decryptMessage, decryptNotice } from "../../security/encryption/decrypt.js";
+import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
 import { callRedis } from "./errors.js";
 
 /** Maximum records per read. */

@@ -1,6 +1,6 @@
 // Tails the event stream on a dedicated connection while there are readers. All readers share one blocking
 // read.
-import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/seals.js";
+import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
 import type { RedisConnection } from "../../platform/redis/connection.js";
 import {
   continuesFrom,

@@ -6,7 +6,7 @@ import {
   type RelatedResult,
   TaskRelation,
 } from "../../gen/mesh/v1/task_family.js";
-import { decryptTask } from "../../security/encryption/opened.js";
+import { decryptTask } from "../../security/encryption/decrypt.js";
 import { DESCENDANTS_SINCE } from "../state/mesh-version.js";
 import { readDescendants, type Relatives } from "./descendant-reader.js";
 import { callRedis } from "./errors.js";

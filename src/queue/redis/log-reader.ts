@@ -1,8 +1,8 @@
 // Reads the task logs that log.lua writes.
 import type { Redis } from "ioredis";
 import { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
-import { decryptLine } from "../../security/encryption/opened.js";
-import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/seals.js";
+import { decryptLine } from "../../security/encryption/decrypt.js";
+import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
 import { callRedis, InvalidCursor } from "./errors.js";
 import type { RedisKeys } from "./keys.js";
 import type { TaskReaderOptions } from "./task-store.js";

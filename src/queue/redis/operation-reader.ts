@@ -11,7 +11,7 @@ import {
   readPacked,
   readPackedSequence,
 } from "./records/message-pack.js";
-import { EMPTY_KEYRING } from "../../security/encryption/seals.js";
+import { EMPTY_KEYRING } from "../../security/encryption/keyring.js";
 import { decodeRunState } from "./records/run-state.js";
 import { storedStatus } from "./records/stored-enums.js";
 import { type TaskReaderOptions, TaskStore } from "./task-store.js";

@@ -2,7 +2,7 @@
 import type { Redis } from "ioredis";
 import type { TaskCounts } from "../../gen/mesh/v1/cluster_service.js";
 import { type Task, type TaskDefinition, TaskStatus } from "../../gen/mesh/v1/task.js";
-import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/seals.js";
+import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
 import { uniqueKeyOf } from "../state/definition-rules.js";
 import { isTerminal } from "../task/attempt-ending.js";
 import { readAppliedEntry } from "./apply/applier.js";

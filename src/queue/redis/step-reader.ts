@@ -5,8 +5,8 @@ import {
   StepKind,
   StepStatus,
 } from "../../gen/mesh/v1/steps.js";
-import { decryptSteps } from "../../security/encryption/opened.js";
-import { EMPTY_KEYRING } from "../../security/encryption/seals.js";
+import { decryptSteps } from "../../security/encryption/decrypt.js";
+import { EMPTY_KEYRING } from "../../security/encryption/keyring.js";
 import { callRedis, InvalidCursor } from "./errors.js";
 import { asArray, asNumber, asText, type Packed, readPacked } from "./records/message-pack.js";
 import { RedisScript } from "./script.js";

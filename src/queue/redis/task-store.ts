@@ -1,8 +1,8 @@
 // Reads the stored parts of tasks by ID: states, definitions with their data, and whole tasks.
 import type { Redis } from "ioredis";
 import { OnDependencyFailure, type Task, type TaskDefinition } from "../../gen/mesh/v1/task.js";
-import { decryptTask } from "../../security/encryption/opened.js";
-import type { Keyring } from "../../security/encryption/seals.js";
+import { decryptTask } from "../../security/encryption/decrypt.js";
+import type { Keyring } from "../../security/encryption/keyring.js";
 import type { RedisKeys } from "./keys.js";
 import {
   decodeRunState,

@@ -1,8 +1,8 @@
 // Reads the variables of a queue, as variable-commands.lua stores them.
 import type { Redis } from "ioredis";
 import type { Variable, VariablePage, VariableSelector } from "../../gen/mesh/v1/variable.js";
-import { variableContext } from "../../security/encryption/sealed-text.js";
-import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/seals.js";
+import { variableContext } from "../../security/encryption/cipher.js";
+import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
 import { callRedis } from "./errors.js";
 import { NEVER_EXPIRES_MS, type RedisKeys, variableKey } from "./keys.js";
 import { asArray, asNumber, asText, readPackedSequence } from "./records/message-pack.js";

@@ -8,7 +8,7 @@ import { MisfirePolicy, type Schedule } from "../../gen/mesh/v1/schedule.js";
 import type { PutScheduleRequest } from "../../gen/mesh/v1/schedule_service.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
-import { isPlaceholder } from "../../security/encryption/opened.js";
+import { isPlaceholder } from "../../security/encryption/decrypt.js";
 import type { ScheduleRecord } from "../state/schedule-table.js";
 import { cronToStore, nextOccurrence, TIME_ZONE_RULE } from "./cron.js";
 import { isNativeZone } from "./time-zone.js";

@@ -2,7 +2,7 @@
 // now.
 import type { ConsideredNode, Reason } from "../../gen/mesh/v1/task_why.js";
 import { type Candidate, hasHandler, isTypeOnHold, servesQueue } from "../balancing/policy.js";
-import type { QueuedRequirements } from "../balancing/openings.js";
+import type { QueuedRequirements } from "../balancing/offer-pool.js";
 import { listText, loadText, reason } from "./reason.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 

@@ -5,7 +5,7 @@ import { recordLeaderContact } from "./leader-contact.js";
 import { progressOf } from "./leader-log.js";
 import { sendLossProbe } from "./replication.js";
 import { logIndex } from "./types.js";
-import { effectivePriority } from "./willingness.js";
+import { effectivePriority } from "./effective-priority.js";
 import type { Heartbeat, HeartbeatResponse } from "./message.js";
 import type { RaftState } from "./state.js";
 

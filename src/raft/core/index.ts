@@ -2,7 +2,7 @@
 export * from "./errors.js";
 export type * from "./raft-event.js";
 export { decodeMembership, emptyMembership, encodeMembership, memberOf } from "./membership.js";
-export { validateMessage } from "./message-form.js";
+export { validateMessage } from "./message-validation.js";
 export type * from "./message.js";
 export type { LogReader, RaftCoreOptions } from "./options.js";
 export { MAX_LEADERSHIP_PRIORITY } from "./options.js";

@@ -1,7 +1,7 @@
 // Leadership transfer (§3.10). The leader brings the target up to date, then sends it TimeoutNow. Proposals are
 // rejected during the transfer, which lasts at most one election timeout.
 import { isJoint } from "./membership.js";
-import { effectivePriority } from "./willingness.js";
+import { effectivePriority } from "./effective-priority.js";
 import type { Progress } from "./progress.js";
 import type { Rejected, TransferRejection, TransferResult } from "./results.js";
 import type { Leadership, RaftState } from "./state.js";

@@ -4,7 +4,7 @@ import { appendAsLeader, trackMembers } from "./leader-log.js";
 import { MAX_LEADERSHIP_PRIORITY } from "./options.js";
 import { failForwardedReads, failPendingReads } from "./read-responses.js";
 import { logIndex, term as asTerm } from "./types.js";
-import { recordFailedCampaign, resetTransferBackoff } from "./willingness.js";
+import { recordFailedCampaign, resetTransferBackoff } from "./effective-priority.js";
 import { type Campaign, type RaftState, ticksSinceLeaderContact } from "./state.js";
 import type { NodeId, Term } from "./types.js";
 

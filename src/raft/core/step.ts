@@ -15,7 +15,7 @@ import { handleAppendResponse, updateMatch } from "./replication.js";
 import { becomeFollower } from "./roles.js";
 import { handleSnapshotChunk } from "./snapshot-receiving.js";
 import { handleSnapshotResponse } from "./snapshot-sending.js";
-import { effectivePriority } from "./willingness.js";
+import { effectivePriority } from "./effective-priority.js";
 import type { Message, SnapshotResponse } from "./message.js";
 import type { RaftState } from "./state.js";
 

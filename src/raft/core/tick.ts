@@ -7,7 +7,7 @@ import { quorumVote } from "./quorum/joint.js";
 import { tickForwardedReads } from "./read-index.js";
 import { becomeFollower } from "./roles.js";
 import { tickSnapshots } from "./snapshot-sending.js";
-import { tickEffectivePriority } from "./willingness.js";
+import { tickEffectivePriority } from "./effective-priority.js";
 import type { Leadership, RaftState } from "./state.js";
 
 const SLACK_PER_HEARTBEAT = 4;

@@ -4,7 +4,7 @@ import { invariant } from "../core/errors.js";
 import { errorCode, StateLost, StorageFailure } from "./errors.js";
 import { type FileSystem, nodeFileSystem, type OpenFile } from "./file-system.js";
 import { type DataDirectoryLock, lockDataDirectory } from "./folder-lock.js";
-import { type StorageContext, openLog } from "./foundation.js";
+import { type StorageContext, openLog } from "./storage-context.js";
 import { readIdentity } from "./identity.js";
 import { isLogUnused } from "./log-recovery.js";
 import { sequenceOf } from "./segment.js";

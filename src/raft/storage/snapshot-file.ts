@@ -10,7 +10,7 @@ import {
   type SnapshotMeta,
   term,
 } from "../core/index.js";
-import { isValidCounter } from "../core/message-form.js";
+import { isValidCounter } from "../core/message-validation.js";
 import { crc32c } from "./crc32c.js";
 import { LogCorrupt } from "./errors.js";
 import type { FileSystem, OpenFile } from "./file-system.js";

@@ -6,7 +6,7 @@ import { ITEM_CREDIT_BYTES } from "../../contract/input/request-limits.js";
 import type { CallerSignal } from "../../platform/tracing/send-spans.js";
 import { BODY_TOO_LARGE, isTransient } from "../transport/call-outcome.js";
 import { CREDIT_WAIT_MS } from "./fixed-limits.js";
-import { MeshRefusal, unavailable } from "./mesh-refusal.js";
+import { MeshRefusal, unavailable } from "./mesh-rejection.js";
 
 const KIB = 1_024;
 /** Credit assumed until the first response. */

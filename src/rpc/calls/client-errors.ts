@@ -1,5 +1,5 @@
 // The errors that client calls can fail with.
-import { MeshRefusal } from "../../rpc/calls/mesh-refusal.js";
+import { MeshRefusal } from "./mesh-rejection.js";
 import type { Task } from "../../contract/task-types/task.js";
 
 /** The remedy appended to each error code's message. Empty if the mesh's message is sufficient. */

@@ -18,7 +18,7 @@ import {
   CONNECT_TIMEOUT_MS,
   MAX_ATTEMPT_TIMEOUT_MS,
 } from "./fixed-limits.js";
-import { MeshRefusal, notAccepted, unavailable } from "./mesh-refusal.js";
+import { MeshRefusal, notAccepted, unavailable } from "./mesh-rejection.js";
 import type { Peers } from "./peers.js";
 import { type Attempts, retryCall } from "./retry.js";
 import {

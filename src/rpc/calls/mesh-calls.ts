@@ -31,7 +31,7 @@ import {
 } from "./fixed-limits.js";
 import { type CallLimits, MeshCaller } from "./mesh-caller.js";
 import { withVersionCheck, requirementOf } from "./version-support.js";
-import { MeshRefusal, notAccepted, unavailable } from "./mesh-refusal.js";
+import { MeshRefusal, notAccepted, unavailable } from "./mesh-rejection.js";
 import { problemFrom } from "../transport/status.js";
 import type { Peers } from "./peers.js";
 import { requirePresent } from "./responses.js";

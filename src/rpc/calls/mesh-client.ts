@@ -1,8 +1,8 @@
 // A process's gRPC client for the mesh. Combines the connections, known nodes, leader tracking and calls.
 import type { Caller } from "../transport/caller-identity.js";
 import { ClientPool, type ClientPoolOptions } from "../transport/client-pool.js";
-import type { LocalLinks } from "../links/own-links.js";
-import { type ClusterListener, ClusterWatcher } from "./cluster-follower.js";
+import type { LocalLinks } from "../links/local-links.js";
+import { type ClusterListener, ClusterWatcher } from "./cluster-watcher.js";
 import { NODE_PING_MS } from "./fixed-limits.js";
 import { LeaderTracker } from "./leader-tracker.js";
 import { MeshCalls, type MeshCallsDeps } from "./mesh-calls.js";

@@ -12,7 +12,7 @@ import { stubOf } from "../transport/unary-client.js";
 import { Batcher, type BatcherOptions } from "./batcher.js";
 import { SUBMIT_ATTEMPT_TIMEOUT_MS } from "./fixed-limits.js";
 import type { MeshCaller } from "./mesh-caller.js";
-import { unavailable } from "./mesh-refusal.js";
+import { unavailable } from "./mesh-rejection.js";
 import { mergeResults } from "./partial-batch.js";
 import { outcomeOf, type SubmitOutcome } from "./submission-outcome.js";
 

@@ -6,7 +6,7 @@ import type {
   SubmitTaskResult,
 } from "../../gen/mesh/v1/task_service.js";
 import type { Submit } from "../../platform/tracing/send-spans.js";
-import { MeshRefusal, unavailable } from "./mesh-refusal.js";
+import { MeshRefusal, unavailable } from "./mesh-rejection.js";
 import { payloadText } from "../../wire/payload.js";
 
 /**

@@ -8,7 +8,7 @@ import type { WatchTasksResponse } from "../../gen/mesh/v1/task_service.js";
 import { messagesOf } from "./responses.js";
 import type { LeaderTracker } from "./leader-tracker.js";
 import { CONNECT_TIMEOUT_MS, WATCH_RETRY_MS } from "./fixed-limits.js";
-import { MeshRefusal, unavailable } from "./mesh-refusal.js";
+import { MeshRefusal, unavailable } from "./mesh-rejection.js";
 import type { Peers } from "./peers.js";
 
 /** A position in the log: change number `position` of entry `index`, as in WatchTasks. */

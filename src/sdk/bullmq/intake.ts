@@ -13,7 +13,7 @@ import { VERSION } from "../../platform/config/version.js";
 import type { TaskAssignment } from "../../worker/attempts/attempt.js";
 import { type AttemptResult, handedBack } from "../../worker/attempts/outcome.js";
 import { startTimer } from "../../worker/attempts/real-time.js";
-import { isLate } from "../../worker/attempts/start-limit.js";
+import { isLate } from "../../worker/attempts/start-deadline.js";
 import { AttemptRunner } from "../../worker/host/attempt-runner.js";
 import { BatchSender } from "../../worker/protocol/batch-sender.js";
 import type { Assign, AttemptEvent } from "../../worker/protocol/messages.js";

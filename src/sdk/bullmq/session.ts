@@ -12,9 +12,9 @@ import { monotonicMs } from "../../worker/attempts/real-time.js";
 import type { Connection } from "../client/client.js";
 import { lazyConnection, prepareConnection, type PreparedConnection } from "../client/connect.js";
 import { MAX_TIMEOUT_MS } from "../client/fixed-limits.js";
-import { checkLocation, type MeshPlace } from "../client/mesh-place.js";
+import { checkLocation, type MeshPlace } from "../client/mesh-location.js";
 import { CALL_RULES } from "../client/open-calls.js";
-import { CREDENTIAL_RULES, type Proofs } from "../client/secured.js";
+import { CREDENTIAL_RULES, type Proofs } from "../client/credentials.js";
 import { connectionClosed } from "./errors.js";
 import { MeshClock } from "./mesh-clock.js";
 

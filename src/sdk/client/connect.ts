@@ -7,8 +7,8 @@ import type { TaskTypes } from "../../contract/task-types/index.js";
 import { Client, type ClientMiddleware, type Connection } from "./client.js";
 import { UnavailableError } from "../../rpc/calls/client-errors.js";
 import { DEFAULT_TIMEOUT_MS } from "./fixed-limits.js";
-import { DiscoveredNodes } from "./found-nodes.js";
-import { checkLocation, directoryOf, type MeshPlace } from "./mesh-place.js";
+import { DiscoveredNodes } from "./discovered-nodes.js";
+import { checkLocation, directoryOf, type MeshPlace } from "./mesh-location.js";
 import { type CallOptions, OpenCalls, retryTimeOf } from "./open-calls.js";
 import { FUNCTIONS, validateOptions, type Rule } from "../../rpc/calls/option-rules.js";
 import {
@@ -16,7 +16,7 @@ import {
   type Proofs,
   type LoadedCredentials,
   loadCredentials,
-} from "./secured.js";
+} from "./credentials.js";
 
 export type ConnectOptions<Types extends TaskTypes = TaskTypes> = MeshPlace &
   Proofs & {

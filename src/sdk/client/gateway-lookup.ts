@@ -3,7 +3,7 @@ import { z } from "zod";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
 import { invalidField } from "../../rpc/calls/client-errors.js";
 import { LOOKUP_TIMEOUT_MS } from "./fixed-limits.js";
-import type { FindNodes } from "./found-nodes.js";
+import type { FindNodes } from "./discovered-nodes.js";
 
 /** The fields used from `GET /cluster`. */
 const clusterSchema = z.object({

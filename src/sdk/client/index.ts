@@ -10,8 +10,8 @@ import {
 shareErrorIdentity({ RefusedError, TaskFailedError, TaskmeshError, UnavailableError });
 
 export { connect, createClient, type ConnectOptions } from "./connect.js";
-export type { MeshPlace } from "./mesh-place.js";
-export type { Proofs } from "./secured.js";
+export type { MeshPlace } from "./mesh-location.js";
+export type { Proofs } from "./credentials.js";
 export type {
   CancelOptions,
   Client,

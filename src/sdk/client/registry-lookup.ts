@@ -6,7 +6,7 @@ import { Registry } from "../../platform/discovery/registry.js";
 import { endpointOf, formatEndpoint } from "../../platform/redis/endpoint.js";
 import { invalidField } from "../../rpc/calls/client-errors.js";
 import { LOOKUP_TIMEOUT_MS } from "./fixed-limits.js";
-import type { FindNodes } from "./found-nodes.js";
+import type { FindNodes } from "./discovered-nodes.js";
 import { requireString } from "../../rpc/calls/option-rules.js";
 
 const DEFAULT_MESH = "taskmesh";

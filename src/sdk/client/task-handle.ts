@@ -3,7 +3,7 @@ import type { Difference } from "../../contract/resources/duplicates.js";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Task } from "../../gen/mesh/v1/task.js";
 import type { MeshClient } from "../../rpc/calls/mesh-client.js";
-import { MeshRefusal } from "../../rpc/calls/mesh-refusal.js";
+import { MeshRefusal } from "../../rpc/calls/mesh-rejection.js";
 import { isTerminal } from "../../contract/resources/task.js";
 import { LONG_POLL_MS, POLL_MS } from "./fixed-limits.js";
 import type { CallOptions, OpenCall } from "./open-calls.js";

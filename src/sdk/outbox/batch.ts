@@ -4,7 +4,7 @@ import { DEFAULT_QUEUE } from "../../contract/input/identifiers.js";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { RefusedError } from "../../rpc/calls/client-errors.js";
 import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";
-import { MeshRefusal } from "../../rpc/calls/mesh-refusal.js";
+import { MeshRefusal } from "../../rpc/calls/mesh-rejection.js";
 import { isTransient } from "../../rpc/transport/call-outcome.js";
 import { submissionOfRow } from "./row-submission.js";
 import type { BatchTransaction, Blocker, Row, Verdict } from "./table.js";

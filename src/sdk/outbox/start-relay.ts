@@ -9,8 +9,8 @@ import {
   type Rules,
 } from "../../rpc/calls/option-rules.js";
 import type { NodeDirectory } from "../../rpc/calls/peers.js";
-import { directoryOf, type MeshPlace } from "../client/mesh-place.js";
-import { CREDENTIAL_RULES, type Proofs, loadCredentials } from "../client/secured.js";
+import { directoryOf, type MeshPlace } from "../client/mesh-location.js";
+import { CREDENTIAL_RULES, type Proofs, loadCredentials } from "../client/credentials.js";
 import type { WorkerLog } from "../worker/worker-options.js";
 import { Database } from "./database.js";
 import { MESH_RETRY_MS, POLL_MS, RunningRelay } from "./relay.js";

@@ -7,7 +7,7 @@ import type { TaskTypes } from "../../contract/task-types/index.js";
 import { validateOptions, type Rules, STRING, STRINGS } from "../../rpc/calls/option-rules.js";
 import type { Client } from "../client/client.js";
 import { connect, type ConnectOptions } from "../client/connect.js";
-import type { MeshPlace } from "../client/mesh-place.js";
+import type { MeshPlace } from "../client/mesh-location.js";
 import { createWorker, type Worker } from "../worker/create-worker.js";
 import type { WorkerOptions } from "../worker/worker-options.js";
 

@@ -1,12 +1,12 @@
 // Starts the application's handlers in its own thread, as slots become free.
-import { HighChurnMap } from "../../platform/collections/passing-map.js";
+import { HighChurnMap } from "../../platform/collections/high-churn-map.js";
 import type { TaskHandler, WorkerMiddleware } from "../../worker/attempts/handler.js";
 import { AttemptRunner } from "../../worker/host/attempt-runner.js";
 import { BatchSender } from "../../worker/protocol/batch-sender.js";
 import type { Assign, AttemptCommand, AttemptNumber } from "../../worker/protocol/messages.js";
 import type { SharedCell } from "../../worker/protocol/shared-cell.js";
 import type { Capacity, LeaseCell, FromApplication } from "./messages.js";
-import { isLate } from "../../worker/attempts/start-limit.js";
+import { isLate } from "../../worker/attempts/start-deadline.js";
 import { FALLBACK_TYPE, LEASE_EXPIRED, UNSTARTED } from "../../contract/worker-protocol.js";
 
 export interface HandlerRunnerOptions {

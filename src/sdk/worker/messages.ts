@@ -1,8 +1,8 @@
 // Messages, settings and the lease shared by the application thread and the connection thread.
 import type { AttemptCommand, AttemptEvent, Ping, Pong } from "../../worker/protocol/messages.js";
 import { machineMs } from "../../worker/attempts/machine-clock.js";
-import type { MeshPlace } from "../client/mesh-place.js";
-import type { Proofs } from "../client/secured.js";
+import type { MeshPlace } from "../client/mesh-location.js";
+import type { Proofs } from "../client/credentials.js";
 
 // The threads exchange messages in batches. Messages about attempts are the same as between a node and its
 // handler host.

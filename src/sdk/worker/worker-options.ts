@@ -7,8 +7,8 @@ import { warnOfUnknownOptions } from "../../contract/task-types/warnings.js";
 import { FALLBACK_TYPE, MAX_WORKER_SLOTS } from "../../contract/worker-protocol.js";
 import { FUNCTIONS } from "../../rpc/calls/option-rules.js";
 import type { WorkerMiddleware } from "../../worker/attempts/handler.js";
-import type { MeshPlace } from "../client/mesh-place.js";
-import type { Proofs } from "../client/secured.js";
+import type { MeshPlace } from "../client/mesh-location.js";
+import type { Proofs } from "../client/credentials.js";
 import type { FallbackHandler, HandlersOf } from "./handlers.js";
 import type { SaidLine } from "./messages.js";
 

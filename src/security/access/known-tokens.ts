@@ -8,7 +8,7 @@ import {
   tokenIdOf,
 } from "./access-token.js";
 import type { GrantedPrincipal, Principal } from "./principal.js";
-import type { JwtVerifier } from "./signed-tokens.js";
+import type { JwtVerifier } from "./jwt-verifier.js";
 import { type StoredToken, readTokenFile } from "./token-file.js";
 import { type FileLog, WatchedFile } from "./secret-files.js";
 import { InvalidTokenLimiter } from "./rate-limits.js";

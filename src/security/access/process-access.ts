@@ -7,7 +7,7 @@ import { AuditLog } from "./audit-log.js";
 import { CallRateLimiter } from "./rate-limits.js";
 import { KnownTokens } from "./known-tokens.js";
 import { withToken } from "./token-credentials.js";
-import type { JwtVerifier } from "./signed-tokens.js";
+import type { JwtVerifier } from "./jwt-verifier.js";
 import { readToken } from "./token-file.js";
 import { type FileLog, WatchedFile } from "./secret-files.js";
 
@@ -26,7 +26,7 @@ export async function openAccess(options: AccessOptions): Promise<ProcessAccess>
   const { jwt } = config.access;
   if (jwt === undefined) return new ProcessAccess(options, undefined);
   // Loaded on demand.
-  const { JwtVerifier } = await import("./signed-tokens.js");
+  const { JwtVerifier } = await import("./jwt-verifier.js");
   return new ProcessAccess(options, new JwtVerifier(jwt, log));
 }
 

@@ -1,6 +1,6 @@
 // Defines which strings of an error are encrypted: all except its own name.
 import type { TaskError } from "../../gen/mesh/v1/task.js";
-import { FIELD, type EncryptionContext, taskContext } from "./sealed-text.js";
+import { FIELD, type EncryptionContext, taskContext } from "./cipher.js";
 
 /** Returns the error with `convert` applied to each of those strings. */
 export function mapErrorTexts(

@@ -4,7 +4,7 @@ import { randomBytes } from "node:crypto";
 import { z } from "zod";
 import { AccessError, isMissing, replaceFile } from "../access/secret-files.js";
 import { optionalTimestamp, readSmallFile } from "../access/token-file.js";
-import type { EncryptionKey } from "./sealed-text.js";
+import type { EncryptionKey } from "./cipher.js";
 
 const MAX_KEYS = 100;
 const MAX_FILE_BYTES = 65_536;

@@ -1,8 +1,8 @@
 // Holds this node's current encryption keys and reports any that it lacks.
 import { type FileLog, WatchedFile } from "../access/secret-files.js";
 import { readKeyFile, encryptionKeyOf } from "./key-file.js";
-import type { EncryptionKey } from "./sealed-text.js";
-import type { KeyProvider } from "./seals.js";
+import type { EncryptionKey } from "./cipher.js";
+import type { KeyProvider } from "./keyring.js";
 
 /** Minimum interval between file checks for an unknown key, which may have just been added. */
 const MIN_RELOAD_INTERVAL_MS = 500;

@@ -5,9 +5,9 @@ import {
   type RunningTask,
 } from "../../contract/worker-protocol.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
-import { HighChurnMap } from "../../platform/collections/passing-map.js";
+import { HighChurnMap } from "../../platform/collections/high-churn-map.js";
 import type { TransportLogger } from "../../rpc/transport/status.js";
-import { type HasStartDeadline, StartDeadlineTimer } from "../attempts/start-limit.js";
+import { type HasStartDeadline, StartDeadlineTimer } from "../attempts/start-deadline.js";
 import { machineMs } from "../attempts/machine-clock.js";
 
 /** Delay after a read that returned nothing. */

@@ -18,7 +18,7 @@ import type {
 import { attemptContext, formatTraceparent } from "../../platform/tracing/trace-context.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
 import { Batcher, type Failed } from "../../rpc/calls/batcher.js";
-import { MeshRefusal } from "../../rpc/calls/mesh-refusal.js";
+import { MeshRefusal } from "../../rpc/calls/mesh-rejection.js";
 import { ERROR, statusName } from "../../contract/resources/task.js";
 import { isTransient } from "../../rpc/transport/call-outcome.js";
 import { INTERNAL_CODE, problemFrom } from "../../rpc/transport/status.js";

@@ -2,11 +2,11 @@
 import { errorLength } from "../../contract/error-size.js";
 import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
 import type { TaskReport, TaskProgress, TaskLog } from "../../gen/mesh/v1/worker_service.js";
-import { HighChurnMap } from "../../platform/collections/passing-map.js";
+import { HighChurnMap } from "../../platform/collections/high-churn-map.js";
 import type { QueueChange, RunningTask } from "../../contract/worker-protocol.js";
 import { PROXY_LIMIT_HINT } from "../../rpc/transport/call-outcome.js";
 import { MAX_ATTACH_MESSAGE_BYTES } from "../../rpc/transport/fixed-limits.js";
-import type { DecryptionError } from "../../security/encryption/seals.js";
+import type { DecryptionError } from "../../security/encryption/keyring.js";
 import { failure } from "../attempts/outcome.js";
 
 // ReportOutbox holds reports until the log acknowledges them by ending the attempt. Until then, they are resent

@@ -23,8 +23,8 @@ import {
   UNSTARTED,
 } from "../../contract/worker-protocol.js";
 import type { TransportLogger } from "../../rpc/transport/status.js";
-import { decryptDefinition } from "../../security/encryption/opened.js";
-import { DecryptionError, EMPTY_KEYRING, type Keyring } from "../../security/encryption/seals.js";
+import { decryptDefinition } from "../../security/encryption/decrypt.js";
+import { DecryptionError, EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
 import type { Executor, RevocationReason } from "../attempts/executor.js";
 import { AwaitingTasks } from "./awaiting-tasks.js";
 import { TimedLease } from "./lease.js";

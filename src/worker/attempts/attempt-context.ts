@@ -13,7 +13,7 @@ import {
   type LogLine,
   logLine,
 } from "./log-line.js";
-import { builtins } from "./own-builtins.js";
+import { builtins } from "./builtins.js";
 import { type Progress, progressOf } from "./progress.js";
 import type { ReplayPlan } from "./replay.js";
 

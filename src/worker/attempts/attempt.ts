@@ -9,9 +9,9 @@ import type { LogLine } from "./log-line.js";
 import { startTimeout } from "./long-timeout.js";
 import { type MeshResponse, type MeshRequest, ABORTED_RESPONSE } from "./mesh-requests.js";
 import { type AttemptResult, timeoutFailure } from "./outcome.js";
-import { builtins } from "./own-builtins.js";
+import { builtins } from "./builtins.js";
 import { StopOrder } from "./stop-order.js";
-import type { HasStartDeadline } from "./start-limit.js";
+import type { HasStartDeadline } from "./start-deadline.js";
 
 /** The data that a node needs to run an assigned task. */
 export interface TaskAssignment extends HandlerFields, HasStartDeadline {

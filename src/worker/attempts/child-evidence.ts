@@ -2,7 +2,7 @@
 // runs of the handler.
 import { StepKind } from "../../gen/mesh/v1/steps.js";
 import type { Evidence, Submission } from "./child-matching.js";
-import { type RecordedCall, recordedCalls } from "./departures.js";
+import { type RecordedCall, recordedCalls } from "./divergence.js";
 import type { ExistingChild } from "./mesh-requests.js";
 import { ReplayDivergedError } from "./replay.js";
 import type { RunState } from "./run-state.js";

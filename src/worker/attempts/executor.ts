@@ -1,7 +1,7 @@
 // Runs this node's assigned tasks with limited concurrency and reports their outcomes. It knows nothing of
 // leases or leaders. Its caller decides when to abort.
 import type { TaskReport } from "../../gen/mesh/v1/worker_service.js";
-import { HighChurnMap } from "../../platform/collections/passing-map.js";
+import { HighChurnMap } from "../../platform/collections/high-churn-map.js";
 import { AbortsInFlight } from "./aborts-in-flight.js";
 import { Attempt, type AttemptOwner, type AttemptTimes, type TaskAssignment } from "./attempt.js";
 import type { HandlerPlace } from "./handler-place.js";
@@ -14,7 +14,7 @@ import { type AttemptResult, DEFAULT_MAX_RESULT_BYTES } from "./outcome.js";
 import { runHandler } from "./run-handler.js";
 import type { StopOrder } from "./stop-order.js";
 import { machineMs } from "./machine-clock.js";
-import { isLate, StartDeadlineTimer } from "./start-limit.js";
+import { isLate, StartDeadlineTimer } from "./start-deadline.js";
 import type { WakeListener } from "./wake-listener.js";
 import { KEY_HOLD_MS, MAX_PREFETCH, UNSTARTED } from "../../contract/worker-protocol.js";
 

@@ -1,5 +1,5 @@
 // A timer without Node's limit of 24.8 days, beyond which setTimeout fires immediately.
-import { builtins } from "./own-builtins.js";
+import { builtins } from "./builtins.js";
 
 const MAX_TIMER_MS = 2_147_483_647;
 

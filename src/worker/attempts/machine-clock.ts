@@ -1,6 +1,6 @@
 // The machine's monotonic clock, shared by all its threads and processes. In contrast, performance.now() has a
 // different origin in each.
-import { builtins } from "./own-builtins.js";
+import { builtins } from "./builtins.js";
 
 const NS_PER_MS = 1_000_000;
 

@@ -1,6 +1,6 @@
 // Detects a child whose identity a deploy has changed, by adding or changing its key or by moving its call into
 // or out of a step. It looks like a new child, so submitting it would run the same work twice.
-import { recordedCalls, type RecordedCall } from "./departures.js";
+import { recordedCalls, type RecordedCall } from "./divergence.js";
 import { type ChildRequest, type MeshRequests, shortDigest } from "./mesh-requests.js";
 import { monotonicMs, startTimer } from "./real-time.js";
 import { maxWaitMs } from "./replay.js";

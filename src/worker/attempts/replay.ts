@@ -11,7 +11,7 @@
 //   unless it follows a lost race or an inexact copy of an error, or repeats a step that the earlier run did
 //   not retry.
 import { type Call, type CallMarker, type CallRecord, labelOf } from "./call-record.js";
-import { DivergenceDetector, RESTORE_CODE_REMEDY } from "./departures.js";
+import { DivergenceDetector, RESTORE_CODE_REMEDY } from "./divergence.js";
 import { startTimer } from "./real-time.js";
 import { RecordedStarts } from "./recorded-starts.js";
 import type { StepLog, StoredStep } from "./step-log.js";

@@ -26,7 +26,7 @@ import type { PlacedAttempt } from "./handler-place.js";
 import type { ReplayPlan } from "./replay.js";
 import { ResumableRuns } from "./resumable-runs.js";
 import type { Interruption } from "./run-state.js";
-import { isLate, UNSTARTED_RESULT } from "./start-limit.js";
+import { isLate, UNSTARTED_RESULT } from "./start-deadline.js";
 
 /** Captured because handlers may replace JSON.parse. */
 const { parse } = JSON;

@@ -1,7 +1,7 @@
 // Tracks which attempt's code is running across timers, promises and callbacks. This attributes an uncaught
 // error, a call to process.exit or a blocking loop to an attempt. It costs about 0.1 µs per callback.
 import { AsyncLocalStorage, createHook } from "node:async_hooks";
-import { builtins } from "../attempts/own-builtins.js";
+import { builtins } from "../attempts/builtins.js";
 import type { AttemptNumber } from "../protocol/messages.js";
 import type { SharedCell } from "../protocol/shared-cell.js";
 

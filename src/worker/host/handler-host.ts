@@ -4,7 +4,7 @@ import type { AbortReason, TaskType } from "../attempts/handler.js";
 import { startTimeout } from "../attempts/long-timeout.js";
 import { PendingRequests } from "../attempts/mesh-requests.js";
 import { failureOf } from "../attempts/outcome.js";
-import { builtins } from "../attempts/own-builtins.js";
+import { builtins } from "../attempts/builtins.js";
 import type { AroundHandler } from "../attempts/run-handler.js";
 import { BatchSender } from "../protocol/batch-sender.js";
 import type { Assign, AttemptNumber, FromHost, HostChannel, ToHost } from "../protocol/messages.js";

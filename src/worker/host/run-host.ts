@@ -4,7 +4,7 @@ import { UserModuleError } from "../attempts/errors.js";
 import type { TaskType } from "../attempts/handler.js";
 import { LogRateLimiter, LINES_PER_SECOND, MAX_LINE_LENGTH } from "../attempts/log-line.js";
 import { describeThrown, truncateText, MAX_READ_LENGTH } from "../attempts/outcome.js";
-import { captureBuiltins } from "../attempts/own-builtins.js";
+import { captureBuiltins } from "../attempts/builtins.js";
 import { loadUserTypes } from "../attempts/user-module.js";
 import type { HostChannel, HostedType, HostSettings } from "../protocol/messages.js";
 import { SharedCell } from "../protocol/shared-cell.js";

@@ -1,5 +1,5 @@
 // Batches the messages of one event loop turn, so that they cross the thread or process boundary together.
-import { builtins } from "../attempts/own-builtins.js";
+import { builtins } from "../attempts/builtins.js";
 
 /** If the event loop is blocked for longer than this, the next message flushes the batch. */
 const MAX_WAIT_MS = 20;

@@ -1,5 +1,5 @@
 // The supervising side of the host protocol. Tracks the attempts that one host was given and has not reported.
-import { HighChurnMap } from "../../platform/collections/passing-map.js";
+import { HighChurnMap } from "../../platform/collections/high-churn-map.js";
 import type { AttemptHost, AttemptListener, TaskAssignment } from "../attempts/attempt.js";
 import type { PlacedAttempt, PlaceEvents } from "../attempts/handler-place.js";
 import { ABORTED_RESPONSE } from "../attempts/mesh-requests.js";

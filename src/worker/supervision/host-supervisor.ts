@@ -5,8 +5,12 @@ import { type HandlerPlace, type PlacedAttempt, PlaceEvents } from "../attempts/
 import type { AttemptResult } from "../attempts/outcome.js";
 import type { HostedType } from "../protocol/messages.js";
 import { machineMs } from "../attempts/machine-clock.js";
-import { BLOCKED_LOOP_REASON } from "../protocol/stuck-watch.js";
-import { HostInstance, type HostInstanceListener, type HostInstanceOptions } from "./host-life.js";
+import { BLOCKED_LOOP_REASON } from "../protocol/watched-attempts.js";
+import {
+  HostInstance,
+  type HostInstanceListener,
+  type HostInstanceOptions,
+} from "./host-instance.js";
 import type { TaskRef } from "./host-verdict.js";
 
 /** The restart delay after the second consecutive exit. It doubles with each further exit. */

@@ -5,7 +5,7 @@ import type { TaskAssignment } from "../attempts/attempt.js";
 import { BUILTIN_TYPES } from "../attempts/builtin-handlers.js";
 import type { TaskType } from "../attempts/handler.js";
 import { type AttemptResult, describeThrown } from "../attempts/outcome.js";
-import { captureBuiltins } from "../attempts/own-builtins.js";
+import { captureBuiltins } from "../attempts/builtins.js";
 import { loadUserTypes } from "../attempts/user-module.js";
 import { AttemptRunner, type RunOptions } from "../host/attempt-runner.js";
 import { interceptOwnSignals, loadHandlerSpans, raiseNiceness } from "../host/host-setup.js";

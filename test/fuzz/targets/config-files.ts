@@ -6,7 +6,7 @@ import { fileURLToPath } from "node:url";
 import { ConfigError } from "../../../src/platform/config/errors.js";
 import { loadConfig } from "../../../src/platform/config/load.js";
 import { configSchema } from "../../../src/platform/config/schema.js";
-import { corruptValue, corruptText } from "../odd-values.js";
+import { corruptValue, corruptText } from "../edge-case-values.js";
 import { type FuzzTarget, mayReject, type OpenTarget } from "../target.js";
 
 const SAMPLE_FILE = fileURLToPath(new URL("../../../cluster.config.json", import.meta.url));

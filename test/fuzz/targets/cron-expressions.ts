@@ -2,7 +2,7 @@
 // time.
 import { QueueError } from "../../../src/contract/errors.js";
 import { nextOccurrence } from "../../../src/queue/schedules/cron.js";
-import { edgeCaseText, corruptText } from "../odd-values.js";
+import { edgeCaseText, corruptText } from "../edge-case-values.js";
 import { type FuzzTarget, mayReject, MishandledInput, type OpenTarget } from "../target.js";
 
 const EXPRESSIONS = [

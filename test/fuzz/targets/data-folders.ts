@@ -14,7 +14,7 @@ import {
   StorageFailure,
   term,
 } from "../../../src/raft/index.js";
-import { base64, corruptBytes } from "../odd-values.js";
+import { base64, corruptBytes } from "../edge-case-values.js";
 import { type FuzzTarget, MishandledInput, type OpenTarget } from "../target.js";
 
 const ENTRIES = 40;

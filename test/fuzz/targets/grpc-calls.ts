@@ -4,8 +4,8 @@ import { Client, credentials, Metadata, type ServiceError, status } from "@grpc/
 import type { DescMethod } from "@bufbuild/protobuf";
 import { GRPC_RIGHTS } from "../../../src/security/access/grpc-calls.js";
 import { loadProtoFiles } from "../../../src/rpc/transport/proto-files.js";
-import { edgeCaseMessage } from "../odd-messages.js";
-import { base64, corruptBytes } from "../odd-values.js";
+import { edgeCaseMessage } from "../edge-case-messages.js";
+import { base64, corruptBytes } from "../edge-case-values.js";
 import { type FuzzTarget, MishandledInput, type OpenTarget } from "../target.js";
 
 const TIMEOUT_MS = 1_000;

@@ -6,7 +6,13 @@ import { openApi } from "../../../src/gateway/openapi/document.js";
 import type { OpenApi, Operation } from "../../gateway/openapi/open-api.js";
 import { PROBLEM_CONTENT_TYPE } from "../../../src/gateway/http/problem.js";
 import type { Prng } from "../../simulation/prng.js";
-import { base64, edgeCaseText, corruptValue, corruptBytes, corruptText } from "../odd-values.js";
+import {
+  base64,
+  edgeCaseText,
+  corruptValue,
+  corruptBytes,
+  corruptText,
+} from "../edge-case-values.js";
 import { type FuzzTarget, MishandledInput, type OpenTarget } from "../target.js";
 
 const TIMEOUT_MS = 10_000;

@@ -5,7 +5,7 @@ import {
   readPackedSequence,
   PackedWriter,
 } from "../../../src/queue/redis/records/message-pack.js";
-import { base64, edgeCaseNumber, edgeCaseText, corruptBytes } from "../odd-values.js";
+import { base64, edgeCaseNumber, edgeCaseText, corruptBytes } from "../edge-case-values.js";
 import { type FuzzTarget, mayReject, MishandledInput, type OpenTarget } from "../target.js";
 
 interface Input {

@@ -18,7 +18,7 @@ import {
 } from "../../../src/raft/core/index.js";
 import type { Prng } from "../../simulation/prng.js";
 import { A, B, C, elect, start, processAll } from "../../support/raft-lone-server.js";
-import { base64, edgeCaseNumber, corruptBytes } from "../odd-values.js";
+import { base64, edgeCaseNumber, corruptBytes } from "../edge-case-values.js";
 import type { FuzzTarget, OpenTarget } from "../target.js";
 
 /** These errors mean that a member has lost acknowledged state or belongs to another cluster. */

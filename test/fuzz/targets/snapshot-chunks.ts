@@ -17,7 +17,7 @@ import { SnapshotStore } from "../../../src/raft/storage/snapshot-store.js";
 import type { Prng } from "../../simulation/prng.js";
 import { membershipOf } from "../../support/raft-scenario-cluster.js";
 import { A, B, C, type Server, start } from "../../support/raft-lone-server.js";
-import { edgeCaseNumber } from "../odd-values.js";
+import { edgeCaseNumber } from "../edge-case-values.js";
 import { type FuzzTarget, MishandledInput, type OpenTarget } from "../target.js";
 
 const TERM = 5;

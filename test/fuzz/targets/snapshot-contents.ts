@@ -15,8 +15,8 @@ import {
 } from "../../../src/queue/state/snapshot-format.js";
 import { emptyMembership, logIndex, term } from "../../../src/raft/index.js";
 import type { Prng } from "../../simulation/prng.js";
-import { edgeCaseMessage } from "../odd-messages.js";
-import { base64, edgeCaseNumber, corruptBytes } from "../odd-values.js";
+import { edgeCaseMessage } from "../edge-case-messages.js";
+import { base64, edgeCaseNumber, corruptBytes } from "../edge-case-values.js";
 import { type FuzzTarget, MishandledInput, type OpenTarget } from "../target.js";
 
 const RECORDS = {

@@ -6,7 +6,7 @@ import { LogCorrupt } from "../../../src/raft/storage/errors.js";
 import { nodeFileSystem, type OpenFile } from "../../../src/raft/storage/file-system.js";
 import { openSnapshot, READ_BYTES } from "../../../src/raft/storage/snapshot-file.js";
 import type { Prng } from "../../simulation/prng.js";
-import { base64, corruptValue, corruptBytes, corruptText } from "../odd-values.js";
+import { base64, corruptValue, corruptBytes, corruptText } from "../edge-case-values.js";
 import { type FuzzTarget, MishandledInput, type OpenTarget } from "../target.js";
 
 const CONTENT = Buffer.from("what the state machine has written");

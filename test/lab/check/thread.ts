@@ -1,7 +1,7 @@
 // The entry point of the thread that runs a check. It is bundled with the learner's code.
 import { parentPort, workerData } from "node:worker_threads";
 import type { Solution } from "../substitute.js";
-import { runExercise } from "./judge.js";
+import { runExercise } from "./run-exercise.js";
 import type { Verdict } from "./verdict.js";
 
 export type ThreadMessage = Verdict | { readonly kind: "progress" };

@@ -1,7 +1,7 @@
 // Tests partitions during a membership change and during a snapshot transfer, and a rolling restart.
 import { describe, expect } from "vitest";
 import { COMPACTING } from "../../support/compacting.js";
-import { meshTests } from "../../support/mesh-stories.js";
+import { meshTests } from "../../support/mesh-tests.js";
 import type { TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";
 

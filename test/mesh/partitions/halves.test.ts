@@ -1,6 +1,6 @@
 // Splits four nodes evenly, so that neither half is a majority.
 import { describe, expect } from "vitest";
-import { meshTests } from "../../support/mesh-stories.js";
+import { meshTests } from "../../support/mesh-tests.js";
 import { waitFor } from "../../support/wait-for.js";
 
 const meshTest = meshTests({ nodes: 4, membership: { voters: 5 } });

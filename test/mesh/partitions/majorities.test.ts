@@ -1,6 +1,6 @@
 // Tests five nodes partitioned into a majority and a minority.
 import { describe, expect } from "vitest";
-import { meshTests } from "../../support/mesh-stories.js";
+import { meshTests } from "../../support/mesh-tests.js";
 import { waitFor } from "../../support/wait-for.js";
 
 const meshTest = meshTests({ nodes: 5, membership: { voters: 5 } });

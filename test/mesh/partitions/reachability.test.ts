@@ -1,7 +1,7 @@
 // Tests nodes that the leader cannot reach. A node that peers can reach hands back its tasks on their request.
 // A fully isolated node keeps them until its lease expires.
 import { describe, expect } from "vitest";
-import { meshTests } from "../../support/mesh-stories.js";
+import { meshTests } from "../../support/mesh-tests.js";
 import type { TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";
 

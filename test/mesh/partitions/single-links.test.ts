@@ -1,7 +1,7 @@
 // Tests one-way, flapping and slow links in a three-node mesh.
 import { ulid } from "ulid";
 import { describe, expect } from "vitest";
-import { meshTests } from "../../support/mesh-stories.js";
+import { meshTests } from "../../support/mesh-tests.js";
 import { waitFor } from "../../support/wait-for.js";
 
 const meshTest = meshTests({ nodes: 3 });

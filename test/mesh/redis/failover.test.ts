@@ -2,10 +2,10 @@
 // every connection to the new primary.
 import { afterAll, expect } from "vitest";
 import { EventClient } from "../../support/event-client.js";
-import { meshTests } from "../../support/mesh-stories.js";
+import { meshTests } from "../../support/mesh-tests.js";
 import { RedisGroup } from "../../support/redis-group.js";
 import type { RedisServer } from "../../support/redis-server.js";
-import { replicationStateOf } from "../../support/redis-standing.js";
+import { replicationStateOf } from "../../support/redis-replication.js";
 import { waitFor } from "../../support/wait-for.js";
 
 let group: RedisGroup;

@@ -5,7 +5,7 @@ import { describe, expect, test, vi } from "vitest";
 
 import { ClientPool } from "../../../src/rpc/transport/client-pool.js";
 import { detachedContext, Forwarder } from "../../../src/node/api/forwarding/forwarding.js";
-import { FORWARDED_METADATA_KEY } from "../../../src/node/api/forwarding/leader-try.js";
+import { FORWARDED_METADATA_KEY } from "../../../src/node/api/forwarding/leader-caller.js";
 import { problemOf } from "../../../src/rpc/transport/status.js";
 import type { SubmitTasksRequest } from "../../../src/gen/mesh/v1/task_service.js";
 import { expiredError, QueueError } from "../../../src/contract/errors.js";

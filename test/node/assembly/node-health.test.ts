@@ -8,7 +8,7 @@ import {
   HealthClient,
 } from "../../../src/gen/grpc/health/v1/health.js";
 import { type NodeCondition, servingStatusOf } from "../../../src/node/assembly/node-calls.js";
-import { meshTests } from "../../support/mesh-stories.js";
+import { meshTests } from "../../support/mesh-tests.js";
 import type { TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";
 

@@ -1,6 +1,6 @@
 import { pino } from "pino";
 import { expect, test, vi } from "vitest";
-import { VersionActivator } from "../../../src/node/leadership/version-keeper.js";
+import { VersionActivator } from "../../../src/node/leadership/version-activator.js";
 import { SUPPORTED_VERSION } from "../../../src/queue/state/mesh-version.js";
 import { emptyMembership, nodeId } from "../../../src/raft/index.js";
 

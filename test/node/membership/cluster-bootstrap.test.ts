@@ -19,7 +19,7 @@ import {
   type RaftStorage,
   term,
 } from "../../../src/raft/index.js";
-import { RegistryHarness } from "../../platform/discovery/mesh-of-registries.js";
+import { RegistryHarness } from "../../platform/discovery/registry-harness.js";
 import { RedisServer } from "../../support/redis-server.js";
 import { waitFor } from "../../support/wait-for.js";
 

@@ -9,7 +9,7 @@ import {
 } from "../../../src/node/membership/membership-plan.js";
 import { changeMembership } from "../../../src/raft/core/membership-change.js";
 import { nodeId } from "../../../src/raft/index.js";
-import { learner, RULES } from "./member-sights.js";
+import { learner, RULES } from "./member-views.js";
 
 describe("for any observed membership", () => {
   const flag = fc.boolean();

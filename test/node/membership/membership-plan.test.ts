@@ -6,7 +6,7 @@ import {
   planMembership,
   type NonMember,
 } from "../../../src/node/membership/membership-plan.js";
-import { learner, LONG_MS, RULES, voter } from "./member-sights.js";
+import { learner, LONG_MS, RULES, voter } from "./member-views.js";
 
 const DEAD = { alive: false, aliveForMs: 0, silentForMs: LONG_MS, registered: false } as const;
 const DRAINING = { draining: true } as const;

@@ -9,7 +9,7 @@ import type { QueueError } from "../../../src/contract/errors.js";
 import { QueueMachine } from "../../../src/queue/state/queue-machine.js";
 import { logIndex, term } from "../../../src/raft/index.js";
 import { taskReport } from "../../support/queue-fixtures.js";
-import { assign, cancel, completed, released, submit } from "../../support/worker-bench.js";
+import { assign, cancel, completed, released, submit } from "../../support/worker-harness.js";
 
 const SESSION = "0123456789abcdef";
 const ID = `mailer~${SESSION}`;

@@ -7,7 +7,7 @@ import { createGrpcServer, type GrpcServer } from "../../../src/node/api/server/
 import { RaftServiceService } from "../../../src/gen/raft/v1/raft.js";
 import { LinkTable } from "../../../src/rpc/links/link-table.js";
 import { noImpairment } from "../../../src/rpc/links/link-rule.js";
-import { LocalLinks } from "../../../src/rpc/links/own-links.js";
+import { LocalLinks } from "../../../src/rpc/links/local-links.js";
 import { PeerLinks } from "../../../src/node/transport/peer-links.js";
 import { decodeExchange } from "../../../src/node/transport/raft-codec.js";
 import { type Message, nodeId, term } from "../../../src/raft/index.js";

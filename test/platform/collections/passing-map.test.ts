@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { HighChurnMap } from "../../../src/platform/collections/passing-map.js";
+import { HighChurnMap } from "../../../src/platform/collections/high-churn-map.js";
 
 test("keeps its entries in insertion order under heavy churn", async () => {
   const map = new HighChurnMap<string, number>();

@@ -1,6 +1,6 @@
 // Tests the `workers:active` set, which users read with `SMEMBERS`.
 import { test } from "vitest";
-import { recordOf, useRegistryFixture } from "./mesh-of-registries.js";
+import { recordOf, useRegistryFixture } from "./registry-harness.js";
 import { until } from "./until.js";
 
 const fixture = useRegistryFixture();

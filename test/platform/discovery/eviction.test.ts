@@ -3,7 +3,7 @@ import { beforeEach, expect, test } from "vitest";
 import { NameTaken } from "../../../src/platform/discovery/errors.js";
 import { RegistryKeys } from "../../../src/platform/discovery/keys.js";
 import { encodeNodeRecord } from "../../../src/platform/discovery/records.js";
-import { recordOf, useRegistryFixture } from "./mesh-of-registries.js";
+import { recordOf, useRegistryFixture } from "./registry-harness.js";
 
 const keys = new RegistryKeys("test");
 const neverAborted = new AbortController().signal;

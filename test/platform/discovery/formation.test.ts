@@ -3,7 +3,7 @@ import { describe, expect, it } from "vitest";
 import { MeshMismatch } from "../../../src/platform/discovery/errors.js";
 import type { FormationOutcome } from "../../../src/platform/discovery/formation.js";
 import { RegistryKeys } from "../../../src/platform/discovery/keys.js";
-import { useRegistryFixture } from "./mesh-of-registries.js";
+import { useRegistryFixture } from "./registry-harness.js";
 import { until } from "./until.js";
 
 const keys = new RegistryKeys("test");

@@ -3,7 +3,7 @@ import { describe, expect, it } from "vitest";
 import { RegistryKeys } from "../../../src/platform/discovery/keys.js";
 import { decodeNodeRecord, encodeNodeRecord } from "../../../src/platform/discovery/records.js";
 import type { RegistryChange } from "../../../src/platform/discovery/registry-watch.js";
-import { recordOf, useRegistryFixture } from "./mesh-of-registries.js";
+import { recordOf, useRegistryFixture } from "./registry-harness.js";
 import { until } from "./until.js";
 
 const keys = new RegistryKeys("test");

@@ -3,7 +3,7 @@ import type { Redis } from "ioredis";
 import { expect, test } from "vitest";
 import { AttemptOutcome, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import { decodeRunState } from "../../../src/queue/redis/records/run-state.js";
-import { StateView } from "../../../src/queue/redis/records/state-head.js";
+import { StateView } from "../../../src/queue/redis/records/state-view.js";
 import { expandStateMacros } from "../../../src/queue/redis/state-macros.js";
 import {
   type AppliedLog,

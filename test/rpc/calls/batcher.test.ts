@@ -1,7 +1,7 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { Batcher, type BatcherOptions, type Failed } from "../../../src/rpc/calls/batcher.js";
-import { MeshRefusal, unavailable } from "../../../src/rpc/calls/mesh-refusal.js";
+import { MeshRefusal, unavailable } from "../../../src/rpc/calls/mesh-rejection.js";
 
 const KIB = 1_024;
 const numbers = (count: number) => Array.from({ length: count }, (_, at) => at);

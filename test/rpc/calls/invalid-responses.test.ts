@@ -1,7 +1,7 @@
 // Tests how the client handles invalid submission responses from a faulty leader.
 import { ulid } from "ulid";
 import { expect, test } from "vitest";
-import { MeshRefusal } from "../../../src/rpc/calls/mesh-refusal.js";
+import { MeshRefusal } from "../../../src/rpc/calls/mesh-rejection.js";
 import { SubmissionBatcher } from "../../../src/rpc/calls/submission-batcher.js";
 import { submissionOf } from "../../../src/rpc/calls/submission.js";
 import { Task } from "../../../src/gen/mesh/v1/task.js";

@@ -8,7 +8,7 @@ import path from "node:path";
 import { exportJWK, generateKeyPair, type JWTPayload, SignJWT } from "jose";
 import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
 import { KnownTokens } from "../../../src/security/access/known-tokens.js";
-import { JwtVerifier } from "../../../src/security/access/signed-tokens.js";
+import { JwtVerifier } from "../../../src/security/access/jwt-verifier.js";
 import type { FileLog } from "../../../src/security/access/secret-files.js";
 import { configSchema } from "../../../src/platform/config/schema.js";
 import { TestTokens } from "../../support/tokens.js";

@@ -6,7 +6,7 @@ import path from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { updateKeyFile, newKey } from "../../../src/security/encryption/key-file.js";
 import { NodeKeys } from "../../../src/security/encryption/node-keys.js";
-import { DecryptionError, Keyring } from "../../../src/security/encryption/seals.js";
+import { DecryptionError, Keyring } from "../../../src/security/encryption/keyring.js";
 
 const location = { owner: "task 1", field: "data" };
 const openKeys: NodeKeys[] = [];

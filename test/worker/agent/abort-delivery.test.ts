@@ -5,11 +5,11 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { STALLED } from "../../../src/contract/worker-protocol.js";
 import { ABORT_DELIVERY_MS } from "../../../src/worker/attempts/aborts-in-flight.js";
 import { PlaceEvents } from "../../../src/worker/attempts/handler-place.js";
-import { builtins } from "../../../src/worker/attempts/own-builtins.js";
+import { builtins } from "../../../src/worker/attempts/builtins.js";
 import { HostedAttempts } from "../../../src/worker/protocol/hosted-attempts.js";
 import { turns } from "../../support/queue-fixtures.js";
-import { assign, submit, workerHarness } from "../../support/worker-bench.js";
-import { hostHarness } from "../host-bench.js";
+import { assign, submit, workerHarness } from "../../support/worker-harness.js";
+import { hostHarness } from "../host-harness.js";
 
 /** A host that responds only when the test makes it. */
 class SilentHost extends HostedAttempts {

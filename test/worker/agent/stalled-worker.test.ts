@@ -2,7 +2,7 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { STALLED } from "../../../src/contract/worker-protocol.js";
 import { turns } from "../../support/queue-fixtures.js";
-import { assign, LEASE_MS, submit, workerHarness } from "../../support/worker-bench.js";
+import { assign, LEASE_MS, submit, workerHarness } from "../../support/worker-harness.js";
 
 describe("a node's worker after an event loop stall", () => {
   beforeEach(() => {

@@ -9,7 +9,7 @@ import {
 import { StartPermit } from "../../../src/worker/agent/start-permit.js";
 import { Attempt } from "../../../src/worker/attempts/attempt.js";
 import type { TaskHandler } from "../../../src/worker/attempts/handler.js";
-import { hostHarness } from "../host-bench.js";
+import { hostHarness } from "../host-harness.js";
 import { assignmentOf, harnessWith, deferred, turns } from "../support.js";
 
 afterEach(() => {

@@ -12,7 +12,7 @@ import {
   LEASE_MS,
   submit,
   workerHarness,
-} from "../../support/worker-bench.js";
+} from "../../support/worker-harness.js";
 
 describe("a node's worker", () => {
   beforeEach(() => {

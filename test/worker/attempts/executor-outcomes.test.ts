@@ -5,7 +5,7 @@ import {
   MAX_ERROR_MESSAGE_LENGTH,
   MAX_ERROR_STACK_LENGTH,
 } from "../../../src/worker/attempts/outcome.js";
-import { builtins } from "../../../src/worker/attempts/own-builtins.js";
+import { builtins } from "../../../src/worker/attempts/builtins.js";
 import { assignmentOf, harnessWith, turns } from "../support.js";
 
 afterEach(() => void vi.restoreAllMocks());

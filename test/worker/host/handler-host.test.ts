@@ -1,6 +1,6 @@
 // Tests user handlers in a host thread or process, which isolates the node from their faults.
 import { describe, expect, test, vi } from "vitest";
-import { failureIn, hostHarness, startHost } from "../host-bench.js";
+import { failureIn, hostHarness, startHost } from "../host-harness.js";
 
 const MODULE = `
 import { execSync } from "node:child_process";

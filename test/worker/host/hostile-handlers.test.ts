@@ -1,7 +1,7 @@
 // Tests handlers that modify or remove what their host depends on. They may fail the attempts in that host, but
 // nothing else.
 import { describe, expect, test, vi } from "vitest";
-import { failureIn, hostHarness } from "../host-bench.js";
+import { failureIn, hostHarness } from "../host-harness.js";
 
 const MODULE = `
 import { writeSync } from "node:fs";

@@ -7,9 +7,9 @@ import { Worker } from "node:worker_threads";
 import { transformWithOxc } from "vite";
 import { expect, onTestFinished, test } from "vitest";
 import { SharedCell } from "../../../src/worker/protocol/shared-cell.js";
-import { BLOCKED_LOOP_REASON } from "../../../src/worker/protocol/stuck-watch.js";
+import { BLOCKED_LOOP_REASON } from "../../../src/worker/protocol/watched-attempts.js";
 import { waitFor } from "../../support/wait-for.js";
-import { failureIn, type HostHarness, hostHarness } from "../host-bench.js";
+import { failureIn, type HostHarness, hostHarness } from "../host-harness.js";
 
 const MODULE = `
 import { existsSync } from "node:fs";

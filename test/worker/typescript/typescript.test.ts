@@ -8,7 +8,7 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { moduleFiles } from "../../../src/worker/typescript/module-files.js";
-import { hostHarness, startHost } from "../host-bench.js";
+import { hostHarness, startHost } from "../host-harness.js";
 
 const root = fileURLToPath(new URL("../../..", import.meta.url));
 

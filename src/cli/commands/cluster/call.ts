@@ -3,7 +3,7 @@ import type { Command } from "commander";
 import { baseCommand, type CommonOptions, configOf, durationParser } from "../../context.js";
 import { print, printJson } from "../../terminal/output.js";
 import { channelOf } from "../../connect/credentials.js";
-import { nodeAddress } from "../../connect/places.js";
+import { nodeAddress } from "../../connect/local-addresses.js";
 import { withProgress } from "../../terminal/progress.js";
 
 const TIMEOUT_MS = 10_000;

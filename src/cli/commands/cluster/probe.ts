@@ -6,7 +6,7 @@ import { baseCommand, type CommonOptions, configOf } from "../../context.js";
 import { ExitError } from "../../exit.js";
 import { gatewayClient } from "../../connect/gateway-client.js";
 import { channelOf, fetchOf } from "../../connect/credentials.js";
-import { gatewayUrl, nodeAddress } from "../../connect/places.js";
+import { gatewayUrl, nodeAddress } from "../../connect/local-addresses.js";
 import { withProgress } from "../../terminal/progress.js";
 
 /** By default, Docker allows a health check 30 s and the kubelet allows 1 s. */

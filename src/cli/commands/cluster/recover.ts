@@ -6,7 +6,7 @@ import type { RecoveryResult, SurvivorPlan } from "../../../node/recovery/recove
 import type { RedisTarget } from "../../../node/recovery/redis-evidence.js";
 import type { Config } from "../../../platform/config/schema.js";
 import { channelOf } from "../../connect/credentials.js";
-import { advertisedPort, localNodes } from "../../connect/places.js";
+import { advertisedPort, localNodes } from "../../connect/local-addresses.js";
 import { baseCommand, type CommonOptions, integerParser, serverConfigOf } from "../../context.js";
 import { ExitError, exitCode } from "../../exit.js";
 import { print, printJson } from "../../terminal/output.js";

@@ -14,7 +14,7 @@ import {
   definitionOf,
   type RunState,
 } from "../../../queue/redis/records/run-state.js";
-import { isEncrypted, keyIdOf } from "../../../security/encryption/sealed-text.js";
+import { isEncrypted, keyIdOf } from "../../../security/encryption/cipher.js";
 import { textOf } from "../../connect/gateway-client.js";
 import { truncate, paint, formatPairs, status } from "../../terminal/output.js";
 import { table, timeOfDay } from "../../terminal/table.js";

@@ -11,7 +11,7 @@ import {
 } from "../../context.js";
 import { ExitError, exitCode } from "../../exit.js";
 import { paint, print, printJson } from "../../terminal/output.js";
-import { localNodes } from "../../connect/places.js";
+import { localNodes } from "../../connect/local-addresses.js";
 import { table } from "../../terminal/table.js";
 import { withProgress } from "../../terminal/progress.js";
 

@@ -6,11 +6,11 @@ import type { DeadLetterGroupJson, TaskJson } from "../../../contract/resources/
 import type { TaskFilter } from "../../state/calls.js";
 import type { Snapshot } from "../../state/history.js";
 import { Age } from "../../pieces/age.js";
-import { runBulkAction, type BulkAction, bulkProgress } from "../../pieces/change-many.js";
+import { runBulkAction, type BulkAction, bulkProgress } from "../../pieces/bulk-action.js";
 import { curl, Empty } from "../../pieces/empty.js";
 import { Fact, Facts } from "../../pieces/facts.js";
 import { Figure, formatNumber } from "../../pieces/figure.js";
-import { useScrollIntoView } from "../../pieces/in-sight.js";
+import { useScrollIntoView } from "../../pieces/scroll-into-view.js";
 import { type Column, Table } from "../../pieces/table.js";
 import { useResponse } from "../../state/responses.js";
 import { currentRoute, goTo, hrefOf } from "../../state/route.js";

@@ -3,8 +3,8 @@
 import type { Frame, FrameNode } from "../../../contract/resources/overview.js";
 import { Figure } from "../../pieces/figure.js";
 import { hrefOf } from "../../state/route.js";
-import { shownNodes } from "./places.js";
-import { ConceptLink } from "./story.js";
+import { shownNodes } from "./layout.js";
+import { ConceptLink } from "./event-list.js";
 
 /** The minimum number of entries shown, and the factor by which that grows when a node lags. */
 const MIN_ENTRIES = 32;

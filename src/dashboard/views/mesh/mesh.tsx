@@ -3,12 +3,12 @@ import type { Snapshot } from "../../state/history.js";
 import { currentRoute } from "../../state/route.js";
 import { externalWorkersOf } from "../workers/external.js";
 import { AttachedWorkers } from "./attached-workers.js";
-import { SelectionPanel } from "./chosen.js";
+import { SelectionPanel } from "./selection.js";
 import { Concept, LEARN_PARAM } from "./concept.js";
 import { Logs } from "./logs.js";
 import "./mesh.css";
 import { Ring } from "./ring.js";
-import { EventList } from "./story.js";
+import { EventList } from "./event-list.js";
 
 export function MeshView({ snapshot }: { readonly snapshot: Snapshot }) {
   const { id, params } = currentRoute();

@@ -13,7 +13,7 @@ import {
   positionsOf,
   shownNodes,
   faultTextOf,
-} from "./places.js";
+} from "./layout.js";
 
 /** Healthy links show their round-trip time only up to this many nodes. */
 const MAX_LABELLED = 6;

@@ -7,7 +7,7 @@ import { runAndNotify } from "../../pieces/confirm.js";
 import { Fact, Facts } from "../../pieces/facts.js";
 import { formatNumber } from "../../pieces/figure.js";
 import { formatSpan } from "../../pieces/age.js";
-import { useScrollIntoView } from "../../pieces/in-sight.js";
+import { useScrollIntoView } from "../../pieces/scroll-into-view.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { call } from "../../state/calls.js";
 import { canDo } from "../../state/session.js";

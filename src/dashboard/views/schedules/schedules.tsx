@@ -11,7 +11,7 @@ import { type Column, Table } from "../../pieces/table.js";
 import { useResponse } from "../../state/responses.js";
 import { currentRoute, goTo, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
-import { ScheduleDetails } from "./one-schedule.js";
+import { ScheduleDetails } from "./schedule-details.js";
 import { ScheduleForm } from "./schedule-form.js";
 import "./schedules.css";
 

@@ -3,11 +3,11 @@ import type { FrameWorker } from "../../../contract/resources/overview.js";
 import type { AttemptJson, TaskJson } from "../../../contract/resources/task.js";
 import type { WhyJson } from "../../../contract/resources/why.js";
 import { attemptErrorText } from "../../../contract/worker-protocol.js";
-import { sentence } from "./story.js";
+import { sentence } from "./task-history.js";
 import { Figure } from "../../pieces/figure.js";
 import { hrefOf } from "../../state/route.js";
 import { processOf } from "../workers/external.js";
-import { Section } from "./part.js";
+import { Section } from "./section.js";
 
 export interface AttemptsProps {
   readonly task: TaskJson;

@@ -5,7 +5,7 @@ import { Copyable } from "../../pieces/copyable.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
-import { Section } from "./part.js";
+import { Section } from "./section.js";
 
 /** Levels expanded automatically. Each task in the tree costs a gateway call. */
 const OPEN_LEVELS = 3;

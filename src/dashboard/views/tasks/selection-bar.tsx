@@ -2,7 +2,7 @@
 import type { Signal } from "@preact/signals";
 import type { TaskJson, TaskStatusWord } from "../../../contract/resources/task.js";
 import type { TaskFilter } from "../../state/calls.js";
-import { runBulkAction, type BulkAction, bulkProgress } from "../../pieces/change-many.js";
+import { runBulkAction, type BulkAction, bulkProgress } from "../../pieces/bulk-action.js";
 import { formatNumber } from "../../pieces/figure.js";
 
 /** Task IDs, or all tasks that match the filters, including those not loaded. */

@@ -9,7 +9,7 @@ import { formatNumber } from "../../pieces/figure.js";
 import { StateMark, toneOf } from "../../pieces/state-mark.js";
 import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
-import { JsonText, Section } from "./part.js";
+import { JsonText, Section } from "./section.js";
 
 const MAX_CHILDREN = 20;
 const MAX_PREVIEW_CHARS = 80;

@@ -12,7 +12,7 @@ import { Empty } from "../../pieces/empty.js";
 import { call, reasonOf } from "../../state/calls.js";
 import { currentRoute, goTo, hrefOf, setParams } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
-import { sentence } from "./story.js";
+import { sentence } from "./task-history.js";
 import { EXAMPLES, OPTIONS, submissionOf } from "./submission.js";
 import { useTypes } from "./types.js";
 

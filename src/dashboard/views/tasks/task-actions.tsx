@@ -1,7 +1,7 @@
 // The buttons that change one task.
 import { useSignal } from "@preact/signals";
 import type { TaskJson } from "../../../contract/resources/task.js";
-import { runBulkAction } from "../../pieces/change-many.js";
+import { runBulkAction } from "../../pieces/bulk-action.js";
 import { requestConfirmation, runAndNotify } from "../../pieces/confirm.js";
 import { call } from "../../state/calls.js";
 import { goTo, hrefOf } from "../../state/route.js";

@@ -3,7 +3,7 @@ import type { Snapshot } from "../../state/history.js";
 import { currentRoute } from "../../state/route.js";
 import { SubmitForm } from "./submit-form.js";
 import { TaskList } from "./task-list.js";
-import { TaskDetails } from "./one-task.js";
+import { TaskDetails } from "./task-details.js";
 import "./tasks.css";
 
 /** The route ID of the submit form. */

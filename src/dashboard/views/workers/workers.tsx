@@ -15,7 +15,7 @@ import { call } from "../../state/calls.js";
 import { currentRoute, goTo } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { ExternalWorkerFacts, processOf, stateOf } from "./external.js";
-import { WorkerProblems } from "./troubles.js";
+import { WorkerProblems } from "./worker-problems.js";
 import { Worker } from "./worker.js";
 
 // Columns shared by nodes and external workers.

@@ -10,7 +10,13 @@ import {
 } from "../../../rpc/transport/call-outcome.js";
 import { retryCall } from "../../../rpc/calls/retry.js";
 import type { ClientPool } from "../../../rpc/transport/client-pool.js";
-import { findLeader, noLeader, hopsOf, type LeaderOperation, LeaderCaller } from "./leader-try.js";
+import {
+  findLeader,
+  noLeader,
+  hopsOf,
+  type LeaderOperation,
+  LeaderCaller,
+} from "./leader-caller.js";
 import {
   DEFAULT_LEADER_WAIT_MS,
   FORWARDED_LEADER_WAIT_MS,

@@ -10,7 +10,7 @@ import type {
   SubmitTasksRequest,
   SubmitTasksResponse,
 } from "../../../gen/mesh/v1/task_service.js";
-import { MeshRefusal } from "../../../rpc/calls/mesh-refusal.js";
+import { MeshRefusal } from "../../../rpc/calls/mesh-rejection.js";
 import { Batcher } from "../../../rpc/calls/batcher.js";
 import { MAX_SUBMIT_ITEMS } from "../../../rpc/transport/fixed-limits.js";
 import { OPERATION_LIFETIME_MS } from "../../../rpc/transport/operation-id.js";
@@ -19,7 +19,7 @@ import { taskIds } from "../../../rpc/transport/task-ids.js";
 import { type CallContext, timeLeftMs } from "../server/unary-call.js";
 import type { LeaderTaskOperations } from "../handlers.js";
 import { detachedContext, type Forwarder } from "./forwarding.js";
-import { hopsOf } from "./leader-try.js";
+import { hopsOf } from "./leader-caller.js";
 
 /** Single submissions come from unrelated callers, so a few slow calls must not block the rest. */
 const MAX_BATCH_CALLS_IN_FLIGHT = 64;

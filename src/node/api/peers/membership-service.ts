@@ -8,7 +8,7 @@ import { QueueError, requireThat } from "../../../contract/errors.js";
 import { requireCertifiedName } from "../server/call-gate.js";
 import type { TransportLogger } from "../../../rpc/transport/status.js";
 import type { Forwarder } from "../forwarding/forwarding.js";
-import { hopsOf } from "../forwarding/leader-try.js";
+import { hopsOf } from "../forwarding/leader-caller.js";
 import { unaryHandler } from "../server/unary-call.js";
 
 const MAX_NAME_LENGTH = 256;

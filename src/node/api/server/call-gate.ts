@@ -34,8 +34,8 @@ import {
   principalOf,
 } from "../../../security/access/principal.js";
 import type { CallRateLimiter } from "../../../security/access/rate-limits.js";
-import { LongRunningCalls } from "../../../security/access/standing-calls.js";
-import { setCallerScope } from "./caller-reach.js";
+import { LongRunningCalls } from "../../../security/access/long-running-calls.js";
+import { setCallerScope } from "./caller-scope.js";
 import { CARRIED_PATHS, carriedStatus } from "./carried-calls.js";
 
 /** The node named in the caller's certificate. Set here, and never accepted from the caller. */

@@ -32,7 +32,7 @@ import type { ServiceBinding } from "../../../rpc/transport/caller-identity.js";
 import { MAX_WORK_MESSAGE_BYTES } from "../../../rpc/transport/fixed-limits.js";
 import type { TransportLogger } from "../../../rpc/transport/status.js";
 import type { QueueScope } from "../../../security/access/grants.js";
-import { callerScopeOf } from "../server/caller-reach.js";
+import { callerScopeOf } from "../server/caller-scope.js";
 import { limitRequestSize } from "../server/readable-requests.js";
 import { TwoWayStream } from "../server/two-way-stream.js";
 

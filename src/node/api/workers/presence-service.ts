@@ -12,14 +12,14 @@ import { isExternalWorker } from "../../../contract/input/identifiers.js";
 import { QueueError, requireThat } from "../../../contract/errors.js";
 import { limitRequestSize } from "../server/readable-requests.js";
 import { requireCertifiedName } from "../server/call-gate.js";
-import { callerScopeOf } from "../server/caller-reach.js";
+import { callerScopeOf } from "../server/caller-scope.js";
 import type { PeerClients } from "../../../rpc/transport/client-pool.js";
 import type { TransportLogger } from "../../../rpc/transport/status.js";
 import { MAX_WORK_MESSAGE_BYTES } from "../../../rpc/transport/fixed-limits.js";
 import { TwoWayStream } from "../server/two-way-stream.js";
 import { unaryHandler } from "../server/unary-call.js";
 import { callUnary } from "../../../rpc/transport/unary-client.js";
-import { foreignSessionError } from "./worker-succession.js";
+import { foreignSessionError } from "./session-takeover.js";
 import type { ServiceBinding } from "../../../rpc/transport/caller-identity.js";
 
 const MAX_WORKER_ID_LENGTH = 128;

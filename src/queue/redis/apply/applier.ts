@@ -14,7 +14,7 @@ import {
 } from "./applied-value.js";
 import { type ApplyOutcome, decodeOutcomes } from "./apply-outcome.js";
 import { encodeEntries } from "./command-encoder.js";
-import { estimateTaskCount } from "./command-reach.js";
+import { estimateTaskCount } from "./command-cost.js";
 import type { CommittedEntry } from "../../state/committed-entry.js";
 import { STATE_LAYOUT } from "../../state/snapshot-format.js";
 import {

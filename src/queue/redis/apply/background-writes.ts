@@ -1,8 +1,8 @@
 // Best-effort writes to Redis. Buffered writes run one at a time, and are dropped if they fail.
 import type { Redis } from "ioredis";
 import { TaskLogLine } from "../../../gen/mesh/v1/task_log.js";
-import { encryptLine, encryptProgress } from "../../../security/encryption/opened.js";
-import { EMPTY_KEYRING, type Keyring } from "../../../security/encryption/seals.js";
+import { encryptLine, encryptProgress } from "../../../security/encryption/decrypt.js";
+import { EMPTY_KEYRING, type Keyring } from "../../../security/encryption/keyring.js";
 import { callRedis } from "../errors.js";
 import type { RedisKeys } from "../keys.js";
 import { runPipeline } from "../pipeline.js";

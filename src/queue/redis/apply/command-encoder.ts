@@ -20,7 +20,7 @@ import {
   TaskError,
   TaskStatus,
 } from "../../../gen/mesh/v1/task.js";
-import { isEncrypted } from "../../../security/encryption/sealed-text.js";
+import { isEncrypted } from "../../../security/encryption/cipher.js";
 import { type CommittedEntry, MAX_TASKS_PER_ENTRY } from "../../state/committed-entry.js";
 import { IDEMPOTENCY_WINDOW_MS, idempotencyKeyOf } from "../../state/definition-rules.js";
 import { laneName, NEVER_EXPIRES_MS, operationKey, retentionSuffix, variableKey } from "../keys.js";
@@ -30,7 +30,7 @@ import {
   MAX_PROMOTED,
   MAX_SETTLED,
   taskOperationOf,
-} from "./command-reach.js";
+} from "./command-cost.js";
 import { PackedWriter } from "../records/message-pack.js";
 import { AWAITED_RELATIVES, encodeOptions, ELSEWHERE } from "../records/run-state.js";
 import type { Payload } from "../../../wire/payload.js";

@@ -2,7 +2,7 @@
 // related tasks starts a plan, which orders the tasks of many pages.
 import { createHash, randomInt } from "node:crypto";
 import type { TaskStatus } from "../../../gen/mesh/v1/task.js";
-import { StateView } from "../records/state-head.js";
+import { StateView } from "../records/state-view.js";
 import { type BulkCursor, decodeBulkCursor, encodeBulkCursor } from "./bulk-cursor.js";
 import { cancelOrder, retryOrder } from "./bulk-order.js";
 import { RelativesReader } from "./bulk-relatives.js";

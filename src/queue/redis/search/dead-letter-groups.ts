@@ -1,11 +1,11 @@
 // Groups dead tasks by error.
 import { commonCauses, commonMessage } from "../../../contract/error-groups.js";
 import { TaskError, TaskStatus } from "../../../gen/mesh/v1/task.js";
-import { decryptError } from "../../../security/encryption/opened.js";
-import type { Keyring } from "../../../security/encryption/seals.js";
+import { decryptError } from "../../../security/encryption/decrypt.js";
+import type { Keyring } from "../../../security/encryption/keyring.js";
 import { errorGroupKey, errorGroupOf, type TaskFilter } from "./task-filter.js";
 import { cursorOf, decodeCursor } from "./task-list.js";
-import { StateView } from "../records/state-head.js";
+import { StateView } from "../records/state-view.js";
 import type { TaskSearch } from "./task-search.js";
 
 /** Maximum groups per response. The caller continues with the cursor. */

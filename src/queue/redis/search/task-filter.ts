@@ -3,10 +3,10 @@
 import { createHash } from "node:crypto";
 import { messagePattern } from "../../../contract/error-groups.js";
 import { TaskError, type TaskStatus } from "../../../gen/mesh/v1/task.js";
-import { decryptError, decryptDefinitionForSearch } from "../../../security/encryption/opened.js";
-import { CIPHERTEXT_PREFIX } from "../../../security/encryption/sealed-text.js";
-import type { Keyring } from "../../../security/encryption/seals.js";
-import { StateView } from "../records/state-head.js";
+import { decryptError, decryptDefinitionForSearch } from "../../../security/encryption/decrypt.js";
+import { CIPHERTEXT_PREFIX } from "../../../security/encryption/cipher.js";
+import type { Keyring } from "../../../security/encryption/keyring.js";
+import { StateView } from "../records/state-view.js";
 import { payloadText } from "../../../wire/payload.js";
 
 /** Selects tasks that match every field that is set. A non-empty list matches any of its values. */

@@ -2,7 +2,7 @@
 // stopped.
 import type { Redis } from "ioredis";
 import { KeyScope, TaskStatus } from "../../../gen/mesh/v1/task.js";
-import type { Keyring } from "../../../security/encryption/seals.js";
+import type { Keyring } from "../../../security/encryption/keyring.js";
 import { scopedKey } from "../../state/definition-rules.js";
 import { MAX_PRIORITY } from "../../../contract/input/define-task.js";
 import { callRedis } from "../errors.js";
@@ -10,7 +10,7 @@ import { type RedisKeys, laneName } from "../keys.js";
 import { runPipeline } from "../pipeline.js";
 import { asText, readPackedSequence } from "../records/message-pack.js";
 import { definitionOf } from "../records/run-state.js";
-import { StateView } from "../records/state-head.js";
+import { StateView } from "../records/state-view.js";
 import type { TaskStore } from "../task-store.js";
 import {
   rangeAfter,

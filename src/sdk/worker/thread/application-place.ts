@@ -2,7 +2,7 @@
 import { type HandlerPlace, PlaceEvents } from "../../../worker/attempts/handler-place.js";
 import { BatchSender } from "../../../worker/protocol/batch-sender.js";
 import type { SharedCell } from "../../../worker/protocol/shared-cell.js";
-import { BLOCKED_LOOP_REASON, WatchedAttempts } from "../../../worker/protocol/stuck-watch.js";
+import { BLOCKED_LOOP_REASON, WatchedAttempts } from "../../../worker/protocol/watched-attempts.js";
 import type { ToApplication } from "../messages.js";
 
 export class ApplicationPlace extends WatchedAttempts implements HandlerPlace {

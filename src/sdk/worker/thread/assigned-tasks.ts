@@ -1,6 +1,6 @@
 // Tracks the unfinished attempts assigned to this worker. A node's own worker reads them from the log. An
 // external worker learns them from the node that it is attached to.
-import { HighChurnMap } from "../../../platform/collections/passing-map.js";
+import { HighChurnMap } from "../../../platform/collections/high-churn-map.js";
 import {
   type AttemptEnding,
   AttemptEndingCause,

@@ -19,8 +19,8 @@ import { NULL_PLACE } from "../../../worker/attempts/handler-place.js";
 import type { HandlerRegistry } from "../../../worker/attempts/handler-registry.js";
 import type { LogLine } from "../../../worker/attempts/log-line.js";
 import { grpcDialer, PresenceStreams } from "../../../worker/presence/presence-streams.js";
-import { BLOCKED_LOOP_REASON } from "../../../worker/protocol/stuck-watch.js";
-import { DiscoveredNodes } from "../../client/found-nodes.js";
+import { BLOCKED_LOOP_REASON } from "../../../worker/protocol/watched-attempts.js";
+import { DiscoveredNodes } from "../../client/discovered-nodes.js";
 import {
   type Capacity,
   LeaseCell,

@@ -3,8 +3,8 @@
 import { randomBytes } from "node:crypto";
 import { type MessagePort, workerData } from "node:worker_threads";
 import { VERSION } from "../../../platform/config/version.js";
-import { directoryOf } from "../../client/mesh-place.js";
-import { loadCredentials } from "../../client/secured.js";
+import { directoryOf } from "../../client/mesh-location.js";
+import { loadCredentials } from "../../client/credentials.js";
 import { SharedCell } from "../../../worker/protocol/shared-cell.js";
 import type { FromApplication, ThreadSettings, ToApplication } from "../messages.js";
 import { ApplicationPlace } from "./application-place.js";

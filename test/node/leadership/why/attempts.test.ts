@@ -6,7 +6,7 @@ import {
   explainAttempts,
   type AttemptSources,
 } from "../../../../src/node/leadership/why/attempts.js";
-import { stateReasons } from "../../../../src/node/leadership/why/task-why.js";
+import { stateReasons } from "../../../../src/node/leadership/why/task-explainer.js";
 import { PROCESS_EXITED } from "../../../../src/queue/task/attempt-ending.js";
 import {
   DISCONNECTED,

@@ -3,7 +3,7 @@
 import { describe, expect, it } from "vitest";
 import { NameTaken } from "../../../src/platform/discovery/errors.js";
 import { waitFor } from "../../support/wait-for.js";
-import { useRegistryFixture } from "./mesh-of-registries.js";
+import { useRegistryFixture } from "./registry-harness.js";
 
 const neverAborted = new AbortController().signal;
 const fixture = useRegistryFixture();

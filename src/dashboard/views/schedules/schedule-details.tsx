@@ -7,7 +7,7 @@ import { Age } from "../../pieces/age.js";
 import { requestConfirmation, runAndNotify } from "../../pieces/confirm.js";
 import { Fact, Facts } from "../../pieces/facts.js";
 import { formatNumber } from "../../pieces/figure.js";
-import { useScrollIntoView } from "../../pieces/in-sight.js";
+import { useScrollIntoView } from "../../pieces/scroll-into-view.js";
 import { goTo, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { dateFormatFor, Occurrences } from "./occurrences.js";

@@ -2,7 +2,7 @@
 import { type DescField, type DescMessage, ScalarType } from "@bufbuild/protobuf";
 import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
 import type { Prng } from "../simulation/prng.js";
-import { edgeCaseNumber, edgeCaseText } from "./odd-values.js";
+import { edgeCaseNumber, edgeCaseText } from "./edge-case-values.js";
 
 const MAX_DEPTH = 5;
 const ID = "01JD3V7Z8Q4W2N6T5R9XKBMCFA";

@@ -2,7 +2,7 @@
 // recover automatically without losing or repeating any.
 import { afterAll, expect } from "vitest";
 import { submitLoad } from "../../support/mesh-load.js";
-import { meshTests } from "../../support/mesh-stories.js";
+import { meshTests } from "../../support/mesh-tests.js";
 import { RedisProxy } from "../../support/redis-proxy.js";
 import { RedisServer, SLOW_LOADING } from "../../support/redis-server.js";
 import type { TestMesh } from "../../support/start-mesh.js";

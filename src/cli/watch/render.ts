@@ -3,7 +3,7 @@ import { paint, status, visibleLength, wrapText } from "../terminal/output.js";
 import { table, appendGraphics, clockTime, formatDuration } from "../terminal/table.js";
 import { sparkline } from "../terminal/progress.js";
 import { LEGEND, meshLines } from "./mesh-lines.js";
-import type { MeshFrame, MeshEvent } from "./mesh-sight.js";
+import type { MeshFrame, MeshEvent } from "./overview-schema.js";
 import type { Outage } from "./overview-feed.js";
 import type { ThroughputSeries, QueueView } from "./queue-feed.js";
 

@@ -1,7 +1,7 @@
 // Tests link failures that must not depose the leader. The election timeout is long, because a busy machine
 // could otherwise cause an election.
 import { describe, expect } from "vitest";
-import { meshTests } from "../../support/mesh-stories.js";
+import { meshTests } from "../../support/mesh-tests.js";
 import { waitFor } from "../../support/wait-for.js";
 
 const LONG_ELECTION_TIMEOUT = { electionTicks: 150 };

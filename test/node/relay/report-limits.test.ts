@@ -1,6 +1,6 @@
 // Tests that input from an external worker is sanitized to the same limits as a node's own worker.
 import { expect, test } from "vitest";
-import { LineLimiter, sanitizeReport } from "../../../src/node/relay/worker-words.js";
+import { LineLimiter, sanitizeReport } from "../../../src/node/relay/report-limits.js";
 import { taskReport } from "../../support/queue-fixtures.js";
 
 const NOW_MS = Date.now();

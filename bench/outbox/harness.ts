@@ -3,7 +3,7 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { Database } from "../../src/sdk/outbox/database.js";
 import { cliEntry, plainEnvironment } from "../../test/cli/built-cli.js";
 import { MeshProcess } from "../../test/support/mesh-process.js";
-import { killProcess } from "../measuring/ended-process.js";
+import { killProcess } from "../measuring/kill-process.js";
 import { cancelStopOnInterrupt, stopOnInterrupt } from "../measuring/interrupted.js";
 import { type Postgres, startPostgres } from "../systems/postgres.js";
 

@@ -10,7 +10,7 @@ import {
   readCertificates,
 } from "../../src/security/tls/certificate-files.js";
 import { type Fetch, gatewayFetch } from "../../src/security/tls/gateway-fetch.js";
-import { responseTo, channelWith } from "../support/answered-calls.js";
+import { responseTo, channelWith } from "../support/access-probe.js";
 import { TestCertificates } from "../support/certificates.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { TestTokens } from "../support/tokens.js";

@@ -153,7 +153,7 @@ export function describeFinding(finding: Finding): EventDescription {
 function describeVote(nodeId: string, term: number, vote: Vote): EventDescription {
   const { candidate, onTrial, refusal: rejection } = vote;
   const isGranted = rejection === VoteRefusal.UNSPECIFIED;
-  const facts = { candidate, onTrial, isGranted };
+  const facts = { candidate, onTrial, isGiven: isGranted };
   const decision = onTrial
     ? `would ${isGranted ? "" : "not "}vote for ${candidate}`
     : `${isGranted ? "votes" : "does not vote"} for ${candidate} in term ${term}`;

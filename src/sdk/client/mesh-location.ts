@@ -3,7 +3,7 @@ import type { NodeDirectory } from "../../rpc/calls/peers.js";
 import { parseHostPort } from "../../contract/input/host-port.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
 import { invalidField } from "../../rpc/calls/client-errors.js";
-import { DiscoveredNodes } from "./found-nodes.js";
+import { DiscoveredNodes } from "./discovered-nodes.js";
 import type { RegistryPlace } from "./registry-lookup.js";
 
 /** How to discover the nodes. Calls always go directly to the nodes. */

@@ -6,7 +6,7 @@ import { type AttemptResult, handedBack } from "../attempts/outcome.js";
 import { HostedAttempts } from "./hosted-attempts.js";
 import type { AttemptCommand, AttemptEvent, Ping, Pong } from "./messages.js";
 import type { SharedCell } from "./shared-cell.js";
-import { UNSTARTED_RESULT, StartDeadlineTimer } from "../attempts/start-limit.js";
+import { UNSTARTED_RESULT, StartDeadlineTimer } from "../attempts/start-deadline.js";
 
 const HEARTBEAT_MS = 250;
 /** Long enough for a major garbage collection or a briefly starved thread. */

@@ -20,8 +20,8 @@ import {
   stepField,
   taskContext,
   variableContext,
-} from "./sealed-text.js";
-import type { Keyring } from "./seals.js";
+} from "./cipher.js";
+import type { Keyring } from "./keyring.js";
 import { payloadText } from "../../wire/payload.js";
 
 export function encryptBatch({ atMs, commands }: CommandBatch, keyring: Keyring): CommandBatch {

@@ -2,7 +2,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import type { Prng } from "../simulation/prng.js";
 import type { HttpResponse, MeshHttp, ProblemView, TaskView } from "../support/mesh-http.js";
-import type { TaskCall, TaskOperation, CallOutcome, TaskState } from "./task-life.js";
+import type { TaskCall, TaskOperation, CallOutcome, TaskState } from "./task-linearizability.js";
 
 /** Number of tasks in use at a time. A new task replaces the oldest. */
 const MAX_SHARED = 8;

@@ -1,5 +1,5 @@
 // Defines the IPC messages between the benchmark and its child processes.
-import type { Load, Measurement } from "./window.js";
+import type { Load, Measurement } from "./measure.js";
 
 /** A message to a child process. */
 export type ChildCommand =

@@ -4,7 +4,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { hostHarness } from "../host-bench.js";
+import { hostHarness } from "../host-harness.js";
 
 /** `hold` runs until the file named by its data exists, and returns the code version that it started with. */
 const version = (name: string, extraHandlers = ""): string => `

@@ -4,7 +4,7 @@ import { createServer } from "node:net";
 import path from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { startProgram, BenchProcess } from "./processes.js";
-import type { Load, Measurement } from "./window.js";
+import type { Load, Measurement } from "./measure.js";
 
 export interface Cluster {
   measure(load: Load): Promise<Measurement>;

@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { expect } from "vitest";
 import { EventClient } from "../../support/event-client.js";
-import { meshTests } from "../../support/mesh-stories.js";
+import { meshTests } from "../../support/mesh-tests.js";
 import { RedisServer } from "../../support/redis-server.js";
 import { waitFor } from "../../support/wait-for.js";
 

@@ -6,8 +6,8 @@ import {
   decryptText,
   CIPHERTEXT_PREFIX,
   encryptText,
-} from "./sealed-text.js";
-import type { EncryptionContext, EncryptionKey } from "./sealed-text.js";
+} from "./cipher.js";
+import type { EncryptionContext, EncryptionKey } from "./cipher.js";
 
 /** The keys of a node. */
 export interface KeyProvider {

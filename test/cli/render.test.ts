@@ -2,7 +2,7 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { visibleLength } from "../../src/cli/terminal/output.js";
-import { renderView, type ViewState } from "../../src/cli/watch/picture.js";
+import { renderView, type ViewState } from "../../src/cli/watch/render.js";
 import { meshFrame, meshNode } from "./fake-overview.js";
 
 const NOW_MS = Date.UTC(2030, 0, 1);

@@ -14,9 +14,9 @@ import { hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { Attempts } from "./attempts.js";
 import { Dependencies } from "./dependencies.js";
-import { JsonText, Section } from "./part.js";
+import { JsonText, Section } from "./section.js";
 import { StepTimeline } from "./step-timeline.js";
-import { historyOf, TaskHistory, sentence } from "./story.js";
+import { historyOf, TaskHistory, sentence } from "./task-history.js";
 import { TaskActions } from "./task-actions.js";
 
 export interface TaskDetailsProps {

@@ -6,7 +6,7 @@ import {
   CiphertextAuthError,
   decryptText,
   encryptText,
-} from "../../../src/security/encryption/sealed-text.js";
+} from "../../../src/security/encryption/cipher.js";
 
 const key = { id: "a1", secret: randomBytes(32) };
 const location = { owner: "task 1", field: "data" };

@@ -3,7 +3,7 @@
 import { Redis } from "ioredis";
 import { afterAll, expect } from "vitest";
 import { RedisKeys } from "../../../src/queue/redis/keys.js";
-import { meshTests } from "../../support/mesh-stories.js";
+import { meshTests } from "../../support/mesh-tests.js";
 import { RedisServer } from "../../support/redis-server.js";
 import type { TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";

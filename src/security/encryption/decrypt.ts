@@ -14,8 +14,8 @@ import {
   taskContext,
   isEncrypted,
   type EncryptionContext,
-} from "./sealed-text.js";
-import { DecryptionError, type Keyring } from "./seals.js";
+} from "./cipher.js";
+import { DecryptionError, type Keyring } from "./keyring.js";
 import { type Payload, payloadText } from "../../wire/payload.js";
 import type { ListTaskStepsResponse, Step } from "../../gen/mesh/v1/steps.js";
 

@@ -8,7 +8,7 @@ import { startTimeout } from "../attempts/long-timeout.js";
 import { BatchSender } from "../protocol/batch-sender.js";
 import type { AttemptNumber, FromHost, HostedType, ToHost } from "../protocol/messages.js";
 import { SharedCell } from "../protocol/shared-cell.js";
-import { WatchedAttempts } from "../protocol/stuck-watch.js";
+import { WatchedAttempts } from "../protocol/watched-attempts.js";
 import { LOAD_TIMEOUT_MS } from "../attempts/user-module.js";
 import { type HostCarrier, type HostExit, processCarrier, threadCarrier } from "./carrier.js";
 import {

@@ -3,7 +3,7 @@
 // as that node.
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
-import { identifyListener } from "../api/peers/sighting.js";
+import { identifyListener } from "../api/peers/identify-listener.js";
 import type { NodeRecord } from "../../platform/discovery/records.js";
 import { NodeFailure } from "./errors.js";
 

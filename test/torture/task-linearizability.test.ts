@@ -1,7 +1,12 @@
 // Tests that the history checker detects each kind of violation seen in real meshes, and accepts valid
 // histories.
 import { expect, test } from "vitest";
-import { findViolation, type TaskCall, type TaskOperation, type CallOutcome } from "./task-life.js";
+import {
+  findViolation,
+  type TaskCall,
+  type TaskOperation,
+  type CallOutcome,
+} from "./task-linearizability.js";
 
 const done: CallOutcome = { kind: "done" };
 const rejected: CallOutcome = { kind: "refused" };

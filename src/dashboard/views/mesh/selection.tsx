@@ -7,15 +7,15 @@ import { runAndNotify, requestConfirmation } from "../../pieces/confirm.js";
 import { Copyable } from "../../pieces/copyable.js";
 import { Fact, Facts } from "../../pieces/facts.js";
 import { Figure } from "../../pieces/figure.js";
-import { useScrollIntoView } from "../../pieces/in-sight.js";
+import { useScrollIntoView } from "../../pieces/scroll-into-view.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { call } from "../../state/calls.js";
 import { currentRoute, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { ExternalWorkerFacts } from "../workers/external.js";
-import { WorkerProblems } from "../workers/troubles.js";
+import { WorkerProblems } from "../workers/worker-problems.js";
 import { LEARN_PARAM } from "./concept.js";
-import { linksOf, type Link, faultTextOf } from "./places.js";
+import { linksOf, type Link, faultTextOf } from "./layout.js";
 
 export function SelectionPanel({
   snapshot,
