@@ -95,8 +95,13 @@ export class WatchedFile<T> {
 }
 
 function fingerprintOf(file: string): string {
-  const stats = statSync(file, { bigint: true, throwIfNoEntry: false });
-  return stats === undefined ? "none" : `${stats.ino} ${stats.size} ${stats.mtimeNs}`;
+  try {
+    const { ino, size, mtimeNs } = statSync(file, { bigint: true });
+    return `${ino} ${size} ${mtimeNs}`;
+  } catch {
+    // Reading the file reports the cause.
+    return "inaccessible";
+  }
 }
 
 /**

@@ -1,5 +1,5 @@
 // Tests reloading of a changed file. The test triggers each check itself.
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
@@ -51,4 +51,18 @@ test("logs each new reload error once, and keeps the previous content", () => {
 
   expect([watched.problem, watched.current]).toEqual([undefined, "good again"]);
   watched.close();
+});
+
+test("keeps the previous content while the file is inaccessible", () => {
+  const watched = new WatchedFile({ file, read });
+  watched.close();
+  rmSync(file);
+  // Unlike missing permissions, a symbolic link to itself also fails for root.
+  symlinkSync(file, file);
+
+  watched.poll();
+  watched.poll();
+
+  expect(watched.current).toBe("good");
+  expect(watched.problem).toContain("it is gone");
 });
