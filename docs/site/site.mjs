@@ -7,6 +7,7 @@ import { startProgressLine } from "../../src/bootstrap/progress-line.mjs";
 import { runTool } from "../../src/bootstrap/run-tool.mjs";
 import { packageRoot, SetupError } from "../../src/bootstrap/setup.mjs";
 import { INDEX, MERMAID, navigation, write } from "./pages.mjs";
+import { pruneSearchIndex } from "./search-index.mjs";
 
 const here = path.join(packageRoot, "docs/site");
 const venv = path.join(packageRoot, "node_modules/.cache/taskmesh-site");
@@ -82,6 +83,7 @@ export async function renderSite(work) {
   const config = path.join(work, "mkdocs.yml");
   write(config, stringify({ ...settings, nav: navigation(pages) }));
   await step("rendering the site (Zensical)", "zensical", ["build", "--strict", "-f", config]);
+  pruneSearchIndex(path.join(work, "html/search.json"));
 }
 
 /** Installs requirements.txt in a virtual environment, unless it is already there. */
