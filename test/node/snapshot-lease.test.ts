@@ -1,4 +1,4 @@
-// An older node waits for an abandoned dump's TTL, so dumps have one while such a node can be a member.
+// An older node waits for an abandoned dump to expire, so dumps have a TTL while such a node can be a member.
 import type { Redis } from "ioredis";
 import { expect, test } from "vitest";
 import { QueueSnapshots } from "../../src/node/snapshots/queue-snapshots.js";

@@ -26,7 +26,7 @@ function rejection(code: string, httpStatus: number): MeshRefusal {
   return new MeshRefusal(problem);
 }
 
-/** `calls` records the rows that each call accepted. */
+/** Creates a fake mesh. `calls` records the rows that each call accepted. */
 function meshWith(failureOf: () => Error | undefined, queueError = rejection("forbidden", 403)) {
   const calls: number[][] = [];
   const mesh: RelayMesh = {

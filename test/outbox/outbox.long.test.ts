@@ -1,4 +1,4 @@
-// The outbox with a real PostgreSQL, and a mesh that requires TLS and tokens.
+// Tests the outbox with a real PostgreSQL server and a mesh that requires TLS and tokens.
 import { spawn } from "node:child_process";
 import { cpSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -164,7 +164,7 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
     await expect.poll(() => notifications).toBe(1);
   });
 
-  test("options have the form of POST /tasks, and delayMs counts from the insert", async () => {
+  test("options have the same format as in POST /tasks, and delayMs counts from the insert", async () => {
     await startRecordingWorker("welcome");
     const { rows } = await pool.query<{ id: string }>(INSERT_EXAMPLE);
     await pool.query("UPDATE taskmesh_outbox SET created_at = created_at - interval '20 seconds'");
@@ -309,7 +309,7 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
     expect(await client.get(ids[0] ?? "")).toMatchObject({ data: 3 });
   });
 
-  test("a row older than an idempotency key is looked up by its ID", async () => {
+  test("a row older than the lifetime of an idempotency key is looked up by its ID", async () => {
     const { id } = await client.submit("process", "original", { delayMs: 600_000 });
     const neverSent = await insert("process", '"old"');
     await pool.query("INSERT INTO taskmesh_outbox (id, type) VALUES ($1, 'unknown-if-sent')", [id]);
@@ -451,7 +451,7 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
       expect(JSON.stringify([runs, lines])).not.toContain("hunter2");
     });
 
-    test("relay starts while PostgreSQL is down, serves the lag, and stops on SIGTERM", async () => {
+    test("relay starts while PostgreSQL is down, serves the lag metric, and stops on SIGTERM", async () => {
       await insert("misspelled", "1");
       await pool.query("UPDATE taskmesh_outbox SET created_at = now() - interval '1 hour'");
       const id = await insert("process", "1");

@@ -21,7 +21,7 @@ describe("the event stream", { timeout: 120_000 }, () => {
   const submit = (queue: string): Promise<string[]> =>
     submitLoad(mesh.http, { count: 100, queue, type: "process", batchItems: 10 });
 
-  test("has every change once and in order while nodes, the gateway and Redis are killed", async () => {
+  test("delivers every change once and in order while nodes, the gateway and Redis are killed", async () => {
     const client = new EventClient(`${mesh.http.url}/events?type=process`);
     await waitFor("the event stream is open", () => client.isOpen);
     const loads: Load[] = [];

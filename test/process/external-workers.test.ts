@@ -6,7 +6,7 @@ import { Journal } from "../support/journal.js";
 import { MeshProcess } from "../support/mesh-process.js";
 import { waitFor } from "../support/wait-for.js";
 
-/** Long enough for a busy machine. Half of it remains when a worker detects that its node is frozen. */
+/** Long enough for a busy machine. Half of the lease remains when a worker detects that its node is frozen. */
 const LEASE_MS = 3_000;
 
 let mesh: MeshProcess;
@@ -91,7 +91,7 @@ describe("an external worker", { timeout: 120_000 }, () => {
     await expectCompletedOnce(ids);
   });
 
-  test("continues its tasks when its node is killed, even if that node leads", async () => {
+  test("continues its tasks when its node is killed, even if that node is the leader", async () => {
     const leader = await mesh.leaderId();
     const worker = await attach("mover", [await addressOf(leader)]);
     const ids = await startTasks(4, 4_000);

@@ -1,4 +1,4 @@
-// Tests misbehaving handlers on a mesh of processes. They may fail only their own attempts.
+// Tests misbehaving handlers on a mesh of processes. A handler must fail only its own attempts.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { HealthView } from "../support/mesh-http.js";
 import { Journal, journalHandlers } from "../support/journal.js";

@@ -142,7 +142,7 @@ describe("the CLI", () => {
     expect(JSON.parse(stdout)).toMatchObject({ rate: { count: 100, perMs: 60_000 } });
   });
 
-  test("waits for less than ten seconds", async () => {
+  test("accepts a --wait shorter than ten seconds", async () => {
     const { stderr } = await runCli("submit", "process", "--delay=1h", "--wait=200ms");
 
     expect(stderr).toContain("is still scheduled");
@@ -150,7 +150,7 @@ describe("the CLI", () => {
 });
 
 describe("behind a path prefix", () => {
-  test("every link leads back through nginx", async (context) => {
+  test("every link resolves through nginx", async (context) => {
     if (spawnSync("nginx", ["-v"]).error !== undefined) context.skip("nginx is not installed");
     const [port = 0] = await freePorts(1);
     const file = path.join(mesh.folder, "nginx.conf");

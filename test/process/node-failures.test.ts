@@ -140,7 +140,7 @@ describe("a frozen node", { timeout: 60_000 }, () => {
     expect(task).toMatchObject({ status: "completed", fence: second.fence });
     expect(task.result).toEqual({ pid: second.pid });
     expect(task.workerId).not.toBe(workerId);
-    // The outcome is lost if the frozen node was the leader, because its successor cannot know that it is
+    // The outcome is `lost` if the frozen node was the leader, because its successor cannot know that it is
     // alive.
     expect(task.history.map(({ outcome }) => outcome)).toEqual([
       expect.stringMatching(/^(lapsed|lost)$/),

@@ -1,4 +1,4 @@
-// A cold mesh on default settings is flooded while it is short of CPU time. Speed is not checked.
+// Floods a newly started mesh on default settings while it is short of CPU time. Throughput is not checked.
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, onTestFinished, test } from "vitest";
 import { MeshProcess } from "../support/mesh-process.js";
@@ -11,8 +11,8 @@ interface BatchResponse {
 const BATCH_SIZE = 1_000;
 
 /**
- * Lets processes run for a quarter of each period, as a container's CPU limit does. Busy processes
- * would starve the other tests too. Returns a function that lifts the limit.
+ * Lets processes run for a quarter of each period, as a container's CPU limit does. Competing busy loops would
+ * also starve the other tests. Returns a function that lifts the limit.
  */
 function throttle(pids: number[]) {
   const stopped = new AbortController();
@@ -31,7 +31,7 @@ function throttle(pids: number[]) {
 }
 
 test(
-  "a starved mesh keeps its leader and reports exactly what it accepted",
+  "a CPU-starved mesh keeps its leader and reports exactly what it accepted",
   { timeout: 180_000 },
   async () => {
     const mesh = await MeshProcess.start();

@@ -1,4 +1,4 @@
-// Prefetch, recalls and ordered keys, with real workers on a real mesh.
+// Tests prefetch, recalls and ordered keys with real workers on a real mesh.
 import { setTimeout as delay } from "node:timers/promises";
 import { createWorker } from "taskmesh/worker";
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
@@ -63,7 +63,7 @@ async function submit(
 }
 
 async function countTasks(queue: string, status: string): Promise<number> {
-  // Only the list includes prefetched tasks that have no slot.
+  // Only the task list includes prefetched tasks that have no slot yet. The queue's counts omit them.
   if (status === "running") return (await mesh.http.tasksOf(queue, status)).length;
   const { counts } = await mesh.http.expectOk<{ counts: Record<string, number> }>(
     "GET",
@@ -79,7 +79,7 @@ const waitForCount = (queue: string, status: string, tasks: number): Promise<unk
     WAIT_LIMIT_MS,
   );
 
-test("tasks behind a handler that blocks are returned without a trace, and run in order elsewhere", async () => {
+test("tasks behind a blocking handler are returned with no attempt recorded, and run in order on another worker", async () => {
   await attach("block");
   const ids = await submit("block", 200, (index) => ({ ms: index === 100 ? 600_000 : 0 }));
 
@@ -144,7 +144,7 @@ async function pauseOrCancel(action: string, queue: string, ids: string[]): Prom
       .length;
 }
 
-/** Once this task has run, the worker has started or dropped everything that it was assigned before. */
+/** Runs one more task. Once it has completed, the worker has started or dropped every earlier assignment. */
 async function runOneMore(type: string, queue: string): Promise<void> {
   await submit(type, 1, () => ({ ms: 0 }), `${queue}-later`);
   await waitForCount(`${queue}-later`, "completed", 1);
@@ -170,7 +170,7 @@ test.each(["pause", "cancel"])(
   },
 );
 
-test("a frozen worker starts no assigned task after a pause, and returns them without a trace", async () => {
+test("a frozen worker starts no assigned task after a pause, and returns its tasks with no attempt recorded", async () => {
   const worker = await attach("note", 10);
   const ids: string[] = [];
   // The leader assigns nothing to a worker that has been silent for a second.
@@ -250,7 +250,7 @@ test.each(["timeout", "cancel"])(
   },
 );
 
-test("a poison task dies, and the tasks that were prefetched with it complete", async () => {
+test("a poison task becomes dead, and the tasks that were prefetched with it complete", async () => {
   let isDone = false;
   const supervise = async (worker: ExternalWorkerProcess): Promise<void> => {
     await worker.ended;
@@ -269,7 +269,7 @@ test("a poison task dies, and the tasks that were prefetched with it complete", 
   }
 });
 
-test.each([true, false])("limits by type hold with prefetch: %s", async (prefetch) => {
+test.each([true, false])("per-type concurrency limits are enforced (prefetch: %s)", async (prefetch) => {
   const [limitOneType, limitThreeType] = [`one-${prefetch}`, `three-${prefetch}`];
   const limits = { [limitOneType]: 1, [limitThreeType]: 3 };
   const running: string[] = [];

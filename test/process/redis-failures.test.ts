@@ -68,7 +68,7 @@ async function contradictions(mesh: MeshProcess): Promise<readonly unknown[]> {
   return report.contradictions;
 }
 
-describe("the Redis that up starts", { timeout: 90_000 }, () => {
+describe("the Redis that `up` starts", { timeout: 90_000 }, () => {
   let mesh: MeshProcess;
   beforeAll(async () => {
     mesh = await MeshProcess.start();
@@ -190,7 +190,7 @@ describe("an external Redis at REDIS_URL", { timeout: 90_000 }, () => {
     expect(await contradictions(mesh)).toEqual([]);
   });
 
-  test("keeps running and keeps its keys when up exits", async () => {
+  test("keeps running and keeps its keys when `up` exits", async () => {
     const { code } = await mesh.signal("SIGINT");
 
     expect(code).toBe(0);

@@ -74,7 +74,7 @@ describe("taskmesh scenario", { timeout: 120_000 }, () => {
   });
 
   test.skipIf(!hasTerminals)(
-    "shows each node's tasks, and with --pause waits for Enter at each step (needs script)",
+    "shows each node's tasks, and with --pause waits for Enter at each step (needs the `script` command)",
     async () => {
       const sizes = ["--tasks", "4", "--task-ms", "1000"];
       const command = [process.execPath, cliEntry, "scenario", "kill-worker", "--pause", ...sizes];

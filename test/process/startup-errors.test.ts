@@ -52,7 +52,7 @@ function isAlive(pid: number): boolean {
   }
 }
 
-describe("up fails with one line and leaves nothing behind for", () => {
+describe("`up` fails with one line and leaves nothing behind for", () => {
   let portBlocker: Server;
   let takenPort: number;
   beforeAll(async () => {

@@ -1,4 +1,5 @@
-// Long tasks on default settings, in two application processes and in the nodes, under each kind of fault.
+// Tests long-running tasks under each kind of fault, on default settings. The tasks run in two application
+// processes and in the nodes.
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { SUPPORTED_VERSION } from "../../src/queue/state/mesh-version.js";
@@ -101,7 +102,7 @@ test.for([
   ["all nodes freeze for 10 s", () => freeze(nodePids(), 10_000)],
   ["there is no quorum for 5 s", () => freeze(nodePids().slice(1), 5_000)],
   [
-    "packets between workers and nodes vanish for 10 s",
+    "packets between workers and nodes are dropped for 10 s",
     async () => {
       link.cut();
       await sleep(10_000);
@@ -129,7 +130,7 @@ test("killing the leader restarts only the tasks that it ran itself", async () =
   ]);
 });
 
-test("no task of a worker restarts during a rolling restart of the nodes", async () => {
+test("no task on an external worker restarts during a rolling restart of the nodes", async () => {
   for (const id of nodeTaskIds.splice(0)) await mesh.http.expectOk("DELETE", `/tasks/${id}`);
   for (const pid of nodePids()) {
     process.kill(pid, "SIGTERM");

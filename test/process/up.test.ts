@@ -60,7 +60,7 @@ describe("a new user's first calls", () => {
   });
 });
 
-describe("stopping up", () => {
+describe("stopping `up`", () => {
   test("Ctrl+C leaves no process, lock or port in use", async () => {
     const descendants = mesh.descendants();
     expect(descendants.length).toBeGreaterThanOrEqual(5);
@@ -81,7 +81,7 @@ describe("stopping up", () => {
     expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ status: "completed" });
   });
 
-  test("kill -9 of up leaves no child behind", async () => {
+  test("kill -9 of `up` leaves no child process behind", async () => {
     const descendants = mesh.descendants();
     expect(descendants.length).toBeGreaterThanOrEqual(5);
 

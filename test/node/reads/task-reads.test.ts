@@ -52,7 +52,7 @@ interface Node {
   /** Overrides `applied`. */
   readonly watch?: TaskReadsOptions["appliedWatch"];
   readonly reader?: TaskReadsOptions["reader"];
-  /** The running tasks according to its log. */
+  /** The running tasks according to the node's log. */
   readonly table?: AssignmentTable;
   readonly feed?: TaskFeed;
   readonly raft?: TaskReadsOptions["raft"];
@@ -111,7 +111,7 @@ function read(query: Partial<GetTaskRequest>, node: Node): Promise<Task> {
 }
 
 test.each([{ minIndex: 3 }, { linearizable: true }])(
-  "a read that must reflect an entry waits for the server that it reads from: %o",
+  "a read that must reflect an entry waits until Redis has applied it: %o",
   async (query) => {
     await log.append(submit("a"));
 

@@ -1,4 +1,4 @@
-// Tests that recovery creates a data folder atomically, whenever it is killed.
+// Tests that recovery creates a data folder atomically, even if it is killed partway through.
 import {
   existsSync,
   mkdirSync,
@@ -37,7 +37,7 @@ test("an incomplete folder is invisible to nodes and does not block the next rec
   expect(readdirSync(nodes)).toEqual(["n1"]);
 });
 
-test("only one of two concurrent recoveries places its folder, intact", async () => {
+test("only one of two concurrent recoveries commits its folder, which stays intact", async () => {
   const [first, second] = [await StagedFolder.begin(folder), await StagedFolder.begin(folder)];
   writeFileSync(path.join(first.aside, "identity"), "first");
   writeFileSync(path.join(second.aside, "identity"), "second");

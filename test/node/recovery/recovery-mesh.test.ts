@@ -159,7 +159,7 @@ test("recovery from Redis alone restores tasks and settings, and reruns running 
   await waitFor("Redis has the initial settings", async () => (await settingsIndex()) > 0);
   const before = await settingsIndex();
   await mesh.http.expectOk("POST", "/queues/mail/pause");
-  await waitFor("Redis has the queue's pause", async () => (await settingsIndex()) > before);
+  await waitFor("Redis shows that the queue is paused", async () => (await settingsIndex()) > before);
   await waitFor("Redis shows all scheduled tasks", async () => {
     const { scheduled } = await mesh.http.counts();
     return scheduled === 5;

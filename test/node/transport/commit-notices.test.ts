@@ -36,7 +36,7 @@ test("only the assignee is notified of a submission's commit immediately", () =>
   expect(sent).toEqual(["c:2"]);
 });
 
-test("the next entry replaces a held notice", () => {
+test("the next entry replaces a deferred notice", () => {
   const { notices, append, sent } = setUp();
   notices.mayDefer(2, []);
   expect([append(2), append(2, ["entry 3"])]).toEqual([[], ["b:2", "c:2"]]);
@@ -44,12 +44,12 @@ test("the next entry replaces a held notice", () => {
   expect(sent).toEqual([]);
 });
 
-test("a notice is not held if it covers any other kind of entry", () => {
+test("a notice is not deferred if it covers an entry that was not marked as deferrable", () => {
   const { notices, append } = setUp();
   notices.mayDefer(3, []);
   expect(append(3)).toEqual(["b:3", "c:3"]);
 });
 
-test("a probe, which announces nothing, is not held", () => {
+test("a probe that announces no new commit is not deferred", () => {
   expect(setUp().append(1)).toEqual(["b:1", "c:1"]);
 });

@@ -152,7 +152,8 @@ test("a partition does not declare the peer gone, and messages arrive once it he
     table.set({ ...noImpairment(from, to), cut: true });
   }
   links.send([message]);
-  // A later message on a link that first has to connect would not overtake it without the cut.
+  // The other link sends later and has to connect first, so its message can arrive first only because of the
+  // partition.
   const other = nodeId("other");
   const uncut = new PeerLinks({
     meshId: MESH,

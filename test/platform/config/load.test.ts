@@ -218,7 +218,7 @@ describe("the default data directory", () => {
     });
   });
 
-  test("of a checkout is still found from elsewhere", () => {
+  test("of a source checkout is found from another working directory", () => {
     writeConfig("", "checkout/.taskmesh/nodes/n1/log");
 
     expect(loadFrom("checkout")).toEqual({ directory: "checkout/.taskmesh", warnings: [] });

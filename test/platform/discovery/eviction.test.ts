@@ -1,4 +1,4 @@
-// The registry on a full Redis that evicts every key with a TTL.
+// Tests the registry on a full Redis that evicts every key with a TTL.
 import { beforeEach, expect, test } from "vitest";
 import { NameTaken } from "../../../src/platform/discovery/errors.js";
 import { RegistryKeys } from "../../../src/platform/discovery/keys.js";
@@ -59,7 +59,7 @@ test("only one process at a time starts under a name", async () => {
   await expect(start("b").finally(release)).rejects.toThrow(NameTaken);
 });
 
-test("workers:active stays, and expires after the last node has stopped", async () => {
+test("workers:active is not evicted, and expires after the last node has stopped", async () => {
   const activeWorkers = () =>
     fixture.redis.withClient((client) => client.smembers("workers:active"));
   const registry = await fixture.bench.registry({ mesh: "taskmesh" });

@@ -65,7 +65,7 @@ export class RegistryHarness {
 /** Initialized before the file's first test. */
 export interface RegistryFixture {
   readonly redis: RedisServer;
-  /** Belongs to the current test. */
+  /** The current test's harness. */
   readonly bench: RegistryHarness;
 }
 

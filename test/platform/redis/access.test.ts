@@ -135,7 +135,7 @@ describe("a user with restricted permissions", () => {
 describe("a server that rejects undeclared script keys", () => {
   const REMEDY = "--default_lua_flags=allow-undeclared-keys";
 
-  /** A proxy that makes the check's script run `onUndeclared` for a key that is not in KEYS. */
+  /** Starts a proxy that makes the access script run `onUndeclared` for a key that is not in KEYS. */
   async function strictServer(onUndeclared: string): Promise<string> {
     const strict = `local real = redis
       local redis = { pcall = function(command, key, ...)
@@ -226,7 +226,7 @@ describe("a database", () => {
     },
   );
 
-  it.each(["", "/", "/0", "/15", "?family=6"])("may be omitted: %s", (path) => {
+  it.each(["", "/", "/0", "/15", "?family=6"])("may be omitted or a valid number: %s", (path) => {
     expect(configSchema.safeParse({ redis: { url: `redis://host${path}` } }).success).toBe(true);
   });
 });

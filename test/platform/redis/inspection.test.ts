@@ -21,7 +21,7 @@ afterEach(async () => {
 });
 
 const bulk = (text: string): string => `$${text.length}\r\n${text}\r\n`;
-/** Replies to every command except INFO. */
+/** The fake server's replies to every command except INFO. */
 const RESPONSES: ReadonlyMap<string, string> = new Map([
   ["CLIENT", "+OK\r\n"],
   ["EVAL", "*0\r\n"],
@@ -72,7 +72,7 @@ it.each([
   ["allkeys-random", [expect.stringContaining("it evicts tasks")]],
   ["volatile-lru", [expect.stringContaining("it evicts only keys with a TTL. Tasks are safe")]],
   ["volatile-ttl", [expect.stringContaining("it evicts only keys with a TTL. Tasks are safe")]],
-])("up warns if Redis evicts keys: maxmemory-policy %s", async (policy, warnings) => {
+])("`up` warns if Redis evicts keys: maxmemory-policy %s", async (policy, warnings) => {
   const started = await RedisServer.start({ args: ["--maxmemory-policy", policy] });
   server = started;
   const logged: string[] = [];
