@@ -57,14 +57,14 @@ const OPTIONS: readonly ScopeOptions[] = [
   },
   {
     name: "heartbeats",
-    description: "a leader tells what is committed, and looks for what was lost",
+    description: "a leader's heartbeats carry its commit index and detect lost messages",
     voters: 3,
     core: NO_PRE_VOTE,
     allowed: { campaigns: 1, commands: 1, heartbeats: 1 },
   },
   {
     name: "disks",
-    description: "other things happen while writes are under way, a crash among them",
+    description: "other events, including a crash, occur while writes are in flight",
     voters: 3,
     core: NO_PRE_VOTE,
     slowDisks: true,
@@ -72,7 +72,7 @@ const OPTIONS: readonly ScopeOptions[] = [
   },
   {
     name: "membership",
-    description: "n4 takes the place of n3",
+    description: "n4 replaces n3",
     voters: 3,
     strangers: 1,
     core: NO_PRE_VOTE,

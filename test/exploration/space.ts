@@ -187,8 +187,8 @@ export class Space {
 
   /**
    * Eagerly delivers messages that only cause a response and change neither the server nor the checker's
-   * history, since the resulting state subsumes the previous one. Of the messages before `infos`, only those to
-   * the changed server can qualify.
+   * history, since the resulting state subsumes the previous one. Of the messages that were sent before this
+   * step, only those to the changed server can qualify.
    */
   #saturate(state: number[], changed: number, infos: number): void {
     for (let position = this.size + 2; position < state.length; position += 1) {

@@ -55,7 +55,7 @@ for (const target of chosen) {
   for (const finding of findings) {
     failures += 1;
     const file = saveFinding(target.name, finding);
-    print(`  seed ${finding.seed}, kept in ${file}`);
+    print(`  seed ${finding.seed}, saved in ${file}`);
     print(`  ${finding.input.slice(0, MAX_SHOWN_CHARS)}\n  ${inspect(finding.error)}`);
   }
 }

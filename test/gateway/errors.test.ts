@@ -66,7 +66,7 @@ describe("a body", () => {
   );
 });
 
-describe("a body that cannot be read faithfully", () => {
+describe("a body that cannot be decoded losslessly", () => {
   const send = async (payload: Buffer | string, headers: Record<string, string>) => {
     const allHeaders = { "content-type": "application/json", ...headers };
     const response = await mesh.app.inject({

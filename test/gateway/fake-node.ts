@@ -162,7 +162,7 @@ export class FakeNode {
         if (fromIndex !== undefined && fromIndex < oldest) {
           const metadata = new Metadata();
           metadata.set(OLDEST_INDEX_METADATA_KEY, String(oldest));
-          const error = { code: status.OUT_OF_RANGE, details: "they are gone", metadata };
+          const error = { code: status.OUT_OF_RANGE, details: "the changes are no longer retained", metadata };
           call.emit("error", error);
           return;
         }

@@ -24,7 +24,7 @@ test.for([
   expect([...(await targets.list())]).toEqual(listed.map(({ id, metrics }) => [id, metrics]));
 });
 
-test("a gateway that starts during the failure returns an error, not an empty list", async () => {
+test("a gateway that starts while the registry is empty returns an error, not an empty list", async () => {
   const targets = new MetricsTargets({ records: () => [], members: () => Promise.resolve([n1]) });
 
   await expect(targets.list()).rejects.toThrow("no node is registered");

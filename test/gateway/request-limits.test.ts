@@ -32,7 +32,7 @@ const LIMITS: readonly (readonly [string, (excess: number) => object])[] = [
   ["backoff", (excess) => ({ backoff: { ...context.backoff, maxMs: MAX.attemptMs + excess } })],
 ];
 
-test.each(LIMITS)("both accept %s up to its limit and reject it beyond", (_field, body) => {
+test.each(LIMITS)("the gateway and the node accept %s up to its limit and reject it beyond", (_field, body) => {
   expect(() => atGateway(body(0))).not.toThrow();
   expect(() => atNode(body(0))).not.toThrow();
   expect(() => atGateway(body(1))).toThrow();

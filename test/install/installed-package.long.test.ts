@@ -18,7 +18,7 @@ const handlers = { greet: ({ data }) => "Hello, " + data };
 await createWorker({ nodes: process.env.TASKMESH_NODES.split(","), handlers }).start();
 console.log("started");
 `;
-// TypeScript and a thread both need dependencies that are not bundled.
+// TypeScript handlers and threaded handlers both need dependencies that are not bundled.
 const HANDLERS = `
 export default { greet: { thread: true, handler: (task: { data: string }) => "Hello, " + task.data } };
 `;

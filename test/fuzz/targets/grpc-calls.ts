@@ -44,7 +44,7 @@ export const grpcCalls: FuzzTarget = {
       parallel: 16,
       generate: (prng) => {
         const [path, method] = prng.pick([...methods]) ?? [];
-        if (path === undefined || method === undefined) throw new Error("there is no method");
+        if (path === undefined || method === undefined) throw new Error("no gRPC method to fuzz");
         const bytes = edgeCaseMessage(prng, method.input);
         return { path, message: base64(prng.chance(0.1) ? corruptBytes(prng, bytes) : bytes) };
       },

@@ -33,7 +33,7 @@ type Input = Call | { readonly raw: string };
 
 export const httpCalls: FuzzTarget = {
   name: "http",
-  about: "every call of a gateway, and bytes that are none",
+  about: "every gateway route, and bytes that are not HTTP",
   open: async (): Promise<OpenTarget<Input>> => {
     const { startMesh } = await import("../../support/start-mesh.js");
     const mesh = await startMesh({ nodes: 1 });

@@ -35,7 +35,7 @@ export const packedValues: FuzzTarget = {
       const [list] = decoded ?? [];
       const [decodedText] = Array.isArray(list) ? (list as readonly Packed[]) : [];
       if (!Buffer.isBuffer(decodedText) || !decodedText.equals(Buffer.from(text))) {
-        throw new MishandledInput("what was written was not read");
+        throw new MishandledInput("the decoded text differs from the encoded text");
       }
     },
   }),

@@ -74,7 +74,7 @@ function* framesOf(prng: Prng, types: ReadonlyMap<string, DescMessage>): Generat
   yield headerOf(maybeEdgeCase(SNAPSHOT_FORMAT), maybeEdgeCase(STATE_LAYOUT));
   for (const [table, name] of Object.entries(RECORDS)) {
     const type = types.get(name);
-    if (type === undefined) throw new Error(`there is no message ${name}`);
+    if (type === undefined) throw new Error(`no protobuf message is named ${name}`);
     const count = table === "version" ? prng.below(2) : prng.below(4);
     yield* tableFrames(
       table,

@@ -26,7 +26,7 @@ interface Input {
 
 export const snapshotFiles: FuzzTarget = {
   name: "snapshot",
-  about: "the files of snapshots",
+  about: "snapshot files",
   open: (): OpenTarget<Input> => ({
     generate: (prng) => {
       const emptyBytes = prng.chance(0.3) ? (prng.pick(HUGE_BYTES) ?? 0) : 0;
@@ -69,7 +69,7 @@ function sparseFile(emptyBytes: number, bytes: Buffer): OpenFile {
   const sizeBytes = emptyBytes + bytes.length;
   const readSync = (into: Uint8Array, position: number): number => {
     if (into.length > READ_BYTES)
-      throw new MishandledInput(`${into.length} bytes are read at once`);
+      throw new MishandledInput(`${into.length} bytes were requested in one read`);
     const length = Math.max(0, Math.min(into.length, sizeBytes - position));
     into.fill(0, 0, length);
     const from = Math.max(0, position - emptyBytes);
