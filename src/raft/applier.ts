@@ -31,7 +31,7 @@ export class Applier {
   #appliedIndex = logIndex(0);
   /** A snapshot that must be restored before any entry is applied. */
   #target: SnapshotMeta | undefined;
-  /** Entries queued until the target is restored, oldest first. */
+  /** Entries queued until the pending snapshot is restored, oldest first. */
   #queuedBatches: (readonly Entry[])[] = [];
   #restoring: Promise<void> | undefined;
 

@@ -56,7 +56,7 @@ const RECOVERY_TERM_GAP = 1_000_000;
  * changes first, so the old cluster cannot use the directory after a crash partway through. In that case, call
  * this function again.
  * @param mesh the new cluster, with an ID that was never used, and any other clusters that it replaces
- * @param state replaces the snapshot and the log, which its content may read
+ * @param state replaces the stored snapshot and the log. Its content may still read them.
  * @throws StorageFailure, LogCorrupt, and any error from the content
  */
 export async function forceNewCluster(
@@ -71,7 +71,7 @@ export async function forceNewCluster(
   const id = nodeId(identity.serverId);
   const { voters, outgoing, learners } = summary.membership;
   const self = [...voters, ...outgoing, ...learners].find((member) => member.id === id);
-  invariant(self !== undefined, `${id} is no member of the configuration in its own log`);
+  invariant(self !== undefined, `${id} is not a member of the configuration in its own log`);
   await storage.supersede(mesh, firstTerm(summary));
   await installSnapshot(storage, self, state);
   await appendInitialMembership(storage, self, {

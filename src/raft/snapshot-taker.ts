@@ -65,7 +65,6 @@ export class SnapshotTaker {
     for (const entry of entriesSinceSnapshot) this.#bytesSinceSnapshot += entryBytes(entry);
   }
 
-  /** Resets the counters. */
   #resetCounters(): void {
     this.#entriesSinceSnapshot = 0;
     this.#bytesSinceSnapshot = 0;

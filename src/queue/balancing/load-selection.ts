@@ -85,7 +85,7 @@ export class LoadSelection implements Selection {
         return first.opening;
       }
     }
-    throw new Error("no opening has a free slot");
+    throw new Error("no offer has a free slot");
   }
 }
 

@@ -23,7 +23,7 @@ class OfferPool {
   readonly #policy: BalancerPolicy;
   /** Groups that require no labels, by type. */
   readonly #byType = new Map<string, CandidateGroup>();
-  /** Groups that require labels, by type and labels. Many lines may share one group. */
+  /** Groups that require labels, by type and labels. Many lines of ready tasks may share one group. */
   readonly #byRequirements = new Map<string, CandidateGroup>();
   /** A cache of `#byRequirements`, keyed by array identity. Each line passes the same array every time. */
   readonly #byLabelArray = new Map<Line["requires"], CandidateGroup>();
@@ -46,7 +46,7 @@ class OfferPool {
     return hasFreeSlot(this.#groupFor(requirements));
   }
 
-  /** Takes a slot for a task. Requires `has(need)`. */
+  /** Takes a slot for a task. Requires `has(requirements)`. */
   take(requirements: TaskRequirements): Candidate {
     const group = this.#groupFor(requirements);
     group.selection ??= this.#policy.select(
@@ -121,7 +121,7 @@ export class QueueOfferPools {
     return this.#poolFor(requirements.queue).has(requirements);
   }
 
-  /** Takes a slot for a task. Requires `has(need)`. */
+  /** Takes a slot for a task. Requires `has(requirements)`. */
   take(requirements: QueuedRequirements): ReturnType<OfferPool["take"]> {
     this.#freeSlots -= 1;
     return this.#poolFor(requirements.queue).take(requirements);

@@ -125,7 +125,7 @@ class TwoChoices implements Selection {
 
   next(): SlotOffer {
     const first = this.#draw(undefined);
-    if (first === undefined) throw new Error("no opening has a free slot");
+    if (first === undefined) throw new Error("no offer has a free slot");
     const second = this.#draw(first);
     return second !== undefined && second.currentLoad() < first.currentLoad()
       ? second.opening

@@ -181,7 +181,7 @@ function adoptEntries(
     receiving.installing === undefined,
     "the log must not change while a snapshot is being installed",
   );
-  invariant(log.matches(baseIndex, baseTerm), "the log has changed while it was to catch up");
+  invariant(log.matches(baseIndex, baseTerm), "the log changed during catch-up");
   const newEntries = buffered.filter(({ index, term }) => !log.matches(index, term));
   const [first] = newEntries;
   invariant(first !== undefined, "the adopted log has no new entries");

@@ -38,7 +38,7 @@ export function trackMembers(state: RaftState, leadership: Leadership): void {
   }
 }
 
-/** Starts tracking added members and marks removed ones as departing. */
+/** Starts tracking added members, and records the removal index of removed ones. */
 function syncPeersWithMembership(state: RaftState, leadership: Leadership): void {
   const { index, membership } = state.memberships.current;
   const ids = memberIds(membership);

@@ -80,7 +80,7 @@ export function changeMembership(
   };
 }
 
-/** The configuration after a joint one. */
+/** Returns the configuration that follows a joint one. */
 export function leaveJoint(joint: Membership): Membership {
   return {
     voters: joint.voters,

@@ -208,7 +208,7 @@ export class RaftStorage implements DurableLog {
     position: SnapshotPosition,
     content: AsyncIterable<Uint8Array>,
   ): Promise<SnapshotMeta> {
-    invariant(!this.#isSaving, "one snapshot is saved at a time");
+    invariant(!this.#isSaving, "a snapshot is already being saved");
     this.#isSaving = true;
     try {
       // An error from the state machine's content is not a disk failure.
@@ -238,7 +238,7 @@ export class RaftStorage implements DurableLog {
           const logTerm = this.#log.term(position.index);
           invariant(
             logTerm === position.term,
-            `a snapshot at ${position.index}, which the log lacks`,
+            `the snapshot at ${position.index} does not match the log`,
           );
           return draft.finish(position);
         }),
