@@ -156,7 +156,7 @@ export class BullQueue {
     };
   }
 
-  /** The highest number that the queue has given to a job. */
+  /** The highest job ID that the queue has generated. */
   async lastNumber(): Promise<number> {
     return Number(await this.#redis.get(this.#key("id")));
   }

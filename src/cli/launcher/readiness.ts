@@ -1,4 +1,4 @@
-// Checks the readiness of nodes and the gateway as an external probe would.
+// Checks the readiness of nodes and the gateway as an external probe would, and starts children in groups.
 import { setTimeout as sleep } from "node:timers/promises";
 import { type ChannelCredentials, credentials, Client } from "@grpc/grpc-js";
 import { reasonOf } from "../../rpc/transport/call-outcome.js";

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Config } from "../../platform/config/schema.js";
 
-// How long each component may take to stop. The process times out first, and then `up` kills it.
+// Stop timeouts for each component. A child enforces its own timeout first, and `up` kills it if that fails.
 
 /** Allowance for flushing spans to an unresponsive trace collector. */
 const SPAN_FLUSH_MS = 1_000;

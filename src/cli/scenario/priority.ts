@@ -90,7 +90,7 @@ export function overtakingCheck(
   firstHigh: number,
   acknowledgedAtMs: number,
 ): GuaranteeCheck {
-  // A task is assigned a moment before its handler starts.
+  // A task is assigned shortly before its handler starts.
   const latestMs = acknowledgedAtMs + ASSIGNED_TO_STARTED_MS;
   const late = ahead.filter(
     ({ id, history }, position) =>
@@ -103,7 +103,7 @@ export function overtakingCheck(
   };
 }
 
-/** A generous margin, because a real violation is early by a whole round. */
+/** A generous margin, because a real violation is off by a whole round of tasks. */
 const ASSIGNED_TO_STARTED_MS = 250;
 
 /** Checks that tasks of one priority started in submission order. */
