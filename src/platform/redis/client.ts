@@ -110,7 +110,7 @@ function groupOptions(group: SentinelGroup, timeoutMs: number): ClientOptions {
     name,
     db: database,
     sentinelCommandTimeout: timeoutMs,
-    // A partitioned primary keeps responding, so leave it when the sentinels announce a failover.
+    // A partitioned primary keeps responding, so disconnect from it when the sentinels announce a failover.
     failoverDetector: true,
     sentinelReconnectStrategy: () => timeoutMs,
     ...(tls === undefined

@@ -9,7 +9,7 @@ import { errorCode, errorReplyOf, isErrorReply } from "./error-reply.js";
 /** Cluster nodes can briefly disagree about who owns a slot. */
 const MAX_REDIRECTS = 5;
 
-/** Chooses the server for each reconnection of a long-lived client. Inert outside a cluster. */
+/** Chooses the server for each reconnection of a long-lived client. Has no effect outside a cluster. */
 export class ShardRouter {
   readonly #client: Redis;
   readonly #prefix: string;

@@ -13,7 +13,7 @@ export interface Credentials {
 
 /** PEM files, reloaded for each connection. */
 export interface RedisTlsFiles {
-  /** Default: the CAs that Node.js knows. */
+  /** Default: the CAs that Node.js trusts. */
   readonly ca?: string | undefined;
   readonly certificate?: string | undefined;
   readonly key?: string | undefined;

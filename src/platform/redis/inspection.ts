@@ -10,7 +10,7 @@ import { evictionWarning } from "./eviction.js";
 
 export type RedisFinding =
   | { readonly kind: "usable"; readonly warning: string | undefined }
-  /** May be temporary. */
+  /** The server is unavailable, possibly only temporarily. */
   | { readonly kind: "away"; readonly reason: string }
   /** Requires a fix in Redis or in the configuration. */
   | { readonly kind: "unusable"; readonly reason: string; readonly remedy: string };

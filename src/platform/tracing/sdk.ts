@@ -46,7 +46,8 @@ export async function openSdk(
 /**
  * Registers the SDK globally for user code. If that code has registered its own SDK, all spans go to that one.
  *
- * @returns `flush`, which exports pending spans, and `close`, which does so once more, waiting up to a second
+ * @returns `flush`, which exports pending spans, and `close`, which exports them and shuts down, waiting up to
+ *   a second
  */
 export async function registerSdk(
   subject: TracingSubject,

@@ -13,7 +13,10 @@ export interface CallerSignal extends Pick<AbortSignal, "aborted" | "reason"> {
   reached?(stage: DeliveryStage): void;
 }
 
-/** "connecting": in a call that is looking for a node. "returned": the node that received it did nothing. */
+/**
+ * "connecting": the item is in a call that is looking for a node. "returned": the node that received the item
+ * did not process it.
+ */
 export type DeliveryStage = "waiting" | "connecting" | "sent" | "returned";
 
 /** Submits one task. If the caller aborts first, the task is not sent unless it is already in flight. */

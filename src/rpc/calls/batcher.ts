@@ -11,7 +11,7 @@ import { MeshRefusal, unavailable } from "./mesh-rejection.js";
 const KIB = 1_024;
 /** Credit assumed until the first response. */
 const INITIAL_CREDIT_BYTES = 256 * KIB;
-/** For a mesh that predates credit. */
+/** Credit assumed if the response grants none, because the mesh is too old to support credit. */
 const DEFAULT_CREDIT_BYTES = 4_096 * KIB;
 /** Keeps a call below 1,000 items and nginx's default body limit. A larger item is sent alone. */
 const MAX_CALL_BYTES = 896 * KIB;
@@ -28,7 +28,7 @@ export interface Failed {
 }
 
 export interface BatchResponse<Outcome> {
-  /** One for each item, in order. */
+  /** One outcome for each item, in order. */
   readonly outcomes: readonly (Outcome | Failed)[];
   readonly creditBytes?: number | undefined;
 }
@@ -37,7 +37,10 @@ export interface BatcherOptions<Item, Outcome> {
   /** @param sender identifies this batcher to the leader */
   readonly send: (items: Item[], sender: string) => Promise<BatchResponse<Outcome>>;
   readonly dataBytesOf: (item: Item) => number;
-  /** Concurrent calls can overtake each other, so each key is in at most one. */
+  /**
+   * Returns an item's ordering key. Concurrent calls can overtake each other, so each key is in at most one
+   * call in flight.
+   */
   readonly keyOf?: (item: Item) => string | undefined;
   /** How long items may wait before the first of them is sent. Default: no limit. */
   readonly maxWaitMs?: number;

@@ -1,6 +1,6 @@
 // Limits and timeouts for client calls to the mesh.
 
-/** The shortest time that a call may wait to be sent before it is rejected as "overloaded". */
+/** Minimum time that a call is allowed to wait for sending before it is rejected as "overloaded". */
 export const CREDIT_WAIT_MS = 3_000;
 /** Maximum concurrent reads per caller. Listings and searches have a separate limit. */
 export const MAX_READS_IN_FLIGHT = 128;

@@ -20,7 +20,7 @@ export class LeaderTracker {
   readonly #pool: ClientPool;
   readonly #peers: Peers;
   #address: string | undefined;
-  /** The term in which `address` was leader. Responses from earlier terms are stale. */
+  /** The term in which `#address` was leader. Responses from earlier terms are stale. */
   #term = 0;
   /** The term of the last reported leader. Unlike `#term`, it is not reset by `invalidate`. */
   #lastTerm: number | undefined;
@@ -58,7 +58,7 @@ export class LeaderTracker {
     return this.#version;
   }
 
-  /** What to add to timeouts, because the nodes last reported that they are short of CPU time. */
+  /** Extra time to add to timeouts, which the nodes request while they are short of CPU time. */
   get slackMs(): number {
     return this.#slackMs;
   }
@@ -95,8 +95,8 @@ export class LeaderTracker {
   }
 
   /**
-   * For a call in flight: reports a new leader, and looks for one more often if the call is slow.
-   * @returns the function that stops watching
+   * Notifies a call in flight of a new leader. Looks up the leader more often while that call is slow.
+   * @returns a function that unsubscribes
    */
   onNewLeader(listener: () => void): () => void {
     const timer = setInterval(() => void this.lookUp(), SLOW_CALL_MS + this.#slackMs).unref();
@@ -141,7 +141,7 @@ export class LeaderTracker {
       timeoutMs: timeoutMs + CALL_ATTEMPT_TIMEOUT_MS,
     };
     return new Promise((resolve, reject) => {
-      const fail = (): void => reject(new Error(`${address} named no leader`));
+      const fail = (): void => reject(new Error(`${address} reported no leader`));
       const timer = setTimeout(fail, timeoutMs);
       void tryPeer(node, getCluster, { withoutCounts: true }, limits).then((outcome) => {
         clearTimeout(timer);

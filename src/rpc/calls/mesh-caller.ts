@@ -36,7 +36,10 @@ export interface CallLimits {
   readonly retryForMs?: number;
   /** Aborts the call. */
   readonly signal?: AbortSignal | undefined;
-  /** For a write: called when an attempt is sent, and again if the node certainly did nothing. */
+  /**
+   * For a write: called with "sent" when an attempt is sent, and with "returned" if that attempt is known to
+   * have had no effect.
+   */
   readonly onDelivery?: ((stage: "sent" | "returned") => void) | undefined;
 }
 
@@ -58,7 +61,7 @@ export interface MeshOperation<Request, Response> extends CallLimits {
   readonly tryMs?: number;
 }
 
-/** Limits for one call, and exceptions to its row in the contract. */
+/** Limits for one call, and overrides of the operation's entry in the contract table. */
 export type CallOverrides<Request, Response> = CallLimits &
   Pick<MeshOperation<Request, Response>, "target" | "tryMs" | "stream" | "requestBytes">;
 
@@ -98,8 +101,8 @@ export class MeshCaller {
   }
 
   /**
-   * Calls an operation as its row in the contract specifies. The expiry of a change is given by this
-   * process's clock and converted to log time here.
+   * Calls an operation as the contract table specifies. A write's expiry is given in this process's clock and
+   * converted to log time here.
    * @throws MeshRefusal as `call` does
    */
   invoke<Name extends UnaryName>(

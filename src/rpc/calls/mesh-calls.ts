@@ -62,7 +62,7 @@ export interface MeshCallsDeps {
   readonly spans?: SubmissionTracing | undefined;
 }
 
-/** One sender of submissions. */
+/** A submission path with its own batcher. The leader sees it as a separate sender. */
 interface Lane {
   readonly submit: Submit;
   readonly submitAll: SubmitAll;

@@ -61,7 +61,7 @@ export class Peers {
     return new Map([...known].slice(0, MAX_PEERS));
   }
 
-  /** Id of the node at an address. */
+  /** The ID of the node at an address. */
   nameOf(address: string): string | undefined {
     const known = [
       ...this.#directory.records(),
@@ -89,8 +89,8 @@ export class Peers {
   }
 
   /**
-   * Puts the addresses that have worked first. The nodes' own addresses may be firewalled, and any
-   * node that can be reached forwards to the leader. `first` keeps its place unless it has failed.
+   * Orders the addresses so that those that have worked come first. The nodes' own addresses may be firewalled,
+   * and any reachable node forwards to the leader. `first` stays first unless it has failed.
    */
   reachableFirst(first: string | undefined): readonly string[] {
     const others = this.roundRobin().filter((address) => address !== first);
@@ -108,7 +108,10 @@ export class Peers {
     return (this.#reachability.get(address) ?? "reachable") !== "reachable";
   }
 
-  /** Calls do not retry an address that has failed while another works. The leader tracker does. */
+  /**
+   * Records whether an address could be reached. Calls do not retry a failed address while another works, but
+   * the leader tracker does.
+   */
   recordReachability(address: string, isReached: boolean): void {
     const before = this.#reachability.get(address) ?? "never";
     this.#reachability.delete(address);

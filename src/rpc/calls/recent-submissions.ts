@@ -1,7 +1,8 @@
 // Remembers the log indexes of recent submissions through this gateway. This gives read-your-writes consistency
 // although Redis is written after the acknowledgement.
 //
-// An index is valid only in its own mesh's log. After disaster recovery, a read could wait for it in vain.
+// An index is valid only in its own mesh's log. After disaster recovery, a read could wait for an index that is
+// never reached.
 import type { SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
 import type { Submit } from "../../platform/tracing/send-spans.js";
 import { MAX_RECENT_SUBMISSIONS } from "./fixed-limits.js";

@@ -34,7 +34,7 @@ export class LinkDirection {
     return this.#rule !== undefined && (this.#rule.cut || this.#rule.lossRate >= 1);
   }
 
-  /** Sets or clears the rule and notifies the watchers. */
+  /** Sets or clears the rule and notifies the listeners. */
   setRule(rule: LinkRule | undefined): void {
     this.#rule = rule;
     this.#busyUntilMs = 0;

@@ -38,7 +38,7 @@ export class LocalLinks {
     });
   }
 
-  /** For ioredis. */
+  /** Returns the ioredis connector class whose connections go through the link to Redis. */
   redisConnector(): RedisConnectorClass {
     return redisConnector(this.#endsTo(REDIS_PEER, "calls"));
   }

@@ -19,12 +19,18 @@ const MAX_STREAM_BYTES = 1_000_000;
 const MAX_STREAM_AGE_MS = 5_000;
 /** An open stream keeps the process alive, so this limits how long a finished script waits to exit. */
 const IDLE_MS = 500;
-/** A node sends an empty response this often. A proxy answers HTTP/2 pings for a frozen node. */
+/**
+ * A node sends an empty response this often. HTTP/2 pings are not enough, because a proxy acknowledges them
+ * even if the node is frozen.
+ */
 export const HEARTBEAT_MS = 1_000;
 const MISSED_HEARTBEATS = 3;
 /** The error details of calls on a stream that missed its heartbeats. */
 export const SILENT_STREAM = "the node stopped responding";
-/** The last part of a call's time is for the commit and the response, not for waiting to start. */
+/**
+ * The last part of a call's timeout is reserved for the commit and the response. The call may not spend it
+ * waiting to start.
+ */
 export const RESPONSE_GRACE_MS = 10_000;
 
 /** A unary method of a generated client, bound to it. */

@@ -5,7 +5,7 @@ import type { Socket } from "node:net";
 import { Http2SubchannelConnector } from "@grpc/grpc-js/build/src/transport.js";
 import { FLOW_WINDOW_BYTES, SLOWEST_BYTES_PER_MS } from "./fixed-limits.js";
 
-/** A client closes the connection if a ping is unanswered and nothing else arrives for this long. */
+/** A client closes the connection if a ping is not acknowledged and nothing else arrives for this long. */
 const SILENCE_TIMEOUT_MS = 2_000;
 /** A server that is receiving a request sends something this often. */
 const UPLOAD_ACK_INTERVAL_MS = 500;
@@ -44,7 +44,7 @@ function closeIfSilent(session: Http2Session, socket: Socket): void {
     const check = (): void => {
       silentMs = socket.bytesRead === bytesRead ? silentMs + SILENCE_TIMEOUT_MS : 0;
       ({ bytesRead } = socket);
-      // Node.js reads nothing while a write waits for room in the socket.
+      // Node.js reads nothing while a write waits for space in the socket's buffer.
       const sendingBytes = Math.min(FLOW_WINDOW_BYTES, socket.bytesWritten - deliveredBytes);
       if (silentMs > sendingBytes / SLOWEST_BYTES_PER_MS) socket.destroy();
     };
