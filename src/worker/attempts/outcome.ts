@@ -18,7 +18,7 @@ export const DEFAULT_MAX_RESULT_BYTES = 1_048_576;
 export const MAX_ERROR_NAME_LENGTH = 128;
 export const MAX_ERROR_MESSAGE_LENGTH = 4_096;
 export const MAX_ERROR_STACK_LENGTH = 8_192;
-/** Limits on the errors that an error wraps. Their names and codes have the same limit as its name. */
+/** Limits on wrapped errors. Their names and codes are limited by `MAX_ERROR_NAME_LENGTH`. */
 export const MAX_WRAPPED_ERRORS = 16;
 export const MAX_WRAPPED_MESSAGE_LENGTH = 512;
 /** Maximum number of stacks kept for an error and its causes. */

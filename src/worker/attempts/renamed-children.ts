@@ -13,7 +13,7 @@ export class RenamedChildren {
   readonly #run: RunState;
   /** The children that calls of this run have returned. */
   readonly #claimed = new Set<string>();
-  /** By type, the IDs of the existing children by the digest of their data. */
+  /** For each task type, the IDs of the existing children, grouped by the digest of their data. */
   readonly #byType = new Map<string, Promise<ReadonlyMap<string, readonly string[]>>>();
   /** The recorded calls that remain to be checked. The last element is a call that this run has not made. */
   #recorded: RecordedCall[] | undefined;

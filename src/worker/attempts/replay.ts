@@ -36,7 +36,7 @@ export interface Probe {
 export interface ReplayListener {
   /** More outcomes may be deliverable. */
   changed(): void;
-  /** The run is idle for this long. Undefined means that it has stopped waiting. */
+  /** Called with the time for which the replay will wait, or with undefined when it has stopped waiting. */
   waits(ms: number | undefined): void;
   restart(paced: readonly number[]): void;
   diverged(error: Error): void;
@@ -53,7 +53,7 @@ interface Marker extends CallMarker {
 /** A call that waits for the replay to catch up with its record. */
 interface BlockedCall {
   readonly call: Call;
-  /** The outcome that it followed. */
+  /** The outcome that the call followed. */
   readonly after: Turn | undefined;
   /** @param isDeparture whether the record continues after that outcome with other calls */
   readonly release: (isDeparture: boolean) => void;
@@ -167,7 +167,7 @@ export class Replay implements TurnPolicy {
     return (this.#lastOpenPositionByCall.get(key) ?? -1) >= 0;
   }
 
-  /** The handler has made a call that is stored at `position`. */
+  /** Records that the handler has repeated the call that is stored at `position`. */
   rejoined(position: number): void {
     if (this.#missedMarkers.length === 0) return;
     for (const marker of this.#missedMarkers)

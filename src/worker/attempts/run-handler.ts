@@ -147,12 +147,12 @@ async function probe(options: RunHandlerOptions, plan: ReplayPlan): Promise<bool
   return interruption?.kind === "probed" && interruption.isIndependent;
 }
 
-/** Each call of the handler gets its own copy, because it may modify it. */
+/** Each call of the handler gets its own copy of the data, because the handler may modify it. */
 function parseData({ dataJson }: TaskAssignment): unknown {
   return dataJson === "" ? null : parse(dataJson);
 }
 
-/** Handlers may replace globals. */
+/** Captured because handlers may replace globals. */
 const OriginalDate = Date;
 
 function callHandler(

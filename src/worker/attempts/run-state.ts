@@ -166,7 +166,7 @@ export class RunState {
     this.suspender.isAboutToWait = false;
   }
 
-  /** The task has been assigned to this suspended run again. */
+  /** Called when the task has been assigned to this suspended run again. */
   resume(): void {
     this.suspender.resume();
     this.turns.schedule();

@@ -20,9 +20,9 @@ export interface Failure {
   readonly loss?: () => string | undefined;
   readonly position: number;
   readonly atMs?: number | undefined;
-  /** How many times the handler received this error again instead of another run of the step. */
+  /** How many times the handler received this error again without the step being run again. */
   readonly repeats?: number;
-  /** The turn in which the handler received it. */
+  /** The turn in which the handler received the error. */
   turn?: number;
   /** Whether the handler made a call in that turn, or in a later one. */
   followedByCall?: "same-turn" | "later";
@@ -201,7 +201,7 @@ function idOf(step: string, count: number): string {
   return `${count}:${name}`;
 }
 
-/** An error and all that it wraps. */
+/** An error and all the errors that it wraps. */
 function sourcesOf(thrown: unknown): ReadonlySet<unknown> {
   const sources = new Set([thrown]);
   for (const source of sources) {

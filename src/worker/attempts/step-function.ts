@@ -12,7 +12,7 @@ export interface StepScope {
   readonly parent: StepScope | undefined;
   isRunning: boolean;
   hasNested?: boolean;
-  /** Set if the function snoozed. Its result is then discarded, even if it caught the error. */
+  /** Set if the function called `ctx.snooze`. Its result is then discarded, even if it caught the error. */
   snoozed?: Error;
 }
 

@@ -10,6 +10,6 @@ export interface SuspendedRun {
 export interface WakeListener {
   /** The run has made a call, returned or thrown, and waits for its task. */
   onWake(run: SuspendedRun): void;
-  /** The thread or process of these runs has exited soon after they were suspended. */
+  /** The thread or process of these runs exited soon after they were suspended. */
   onLost(runs: readonly SuspendedRun[]): void;
 }

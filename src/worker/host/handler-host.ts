@@ -182,7 +182,8 @@ export class HandlerHost {
     for (const [number] of this.#runner.waiting) this.#runner.handBack(number, description);
     for (const [number, stopOrder] of this.#runner.running) {
       this.#handle({ kind: "cancel", number, reason });
-      // A stop waits for the handlers. So does a lost lease, if the result may still count.
+      // While stopping, the host waits for the handlers. It also waits after a lost lease if the result may
+      // still count.
       if (!this.#isStopping && stopOrder.voidsResult) this.#runner.handBack(number, description);
     }
   }
@@ -207,8 +208,8 @@ class HostLease {
   #stopTimer: (() => void) | undefined;
 
   /**
-   * @param readNow reads pending messages: a host that was blocked has not seen its newest grants
-   * @param onLost the lease has expired
+   * @param readNow reads pending messages, because a host that was blocked has not seen its newest grants
+   * @param onLost called when the lease has expired
    */
   constructor(readNow: () => void, onLost: () => void) {
     this.#readNow = readNow;

@@ -9,7 +9,7 @@ export function takeThreadChannel(): { readonly channel: HostChannel; readonly s
   const data = workerData as { port?: MessagePort };
   const { port, ...setting } = data;
   delete data.port;
-  if (port === undefined) throw new Error("this file is run by a thread of a node");
+  if (port === undefined) throw new Error("this file must be run in a worker thread of a node");
   const send = port.postMessage.bind(port);
   let listener: (batch: Batch) => void = () => undefined;
   port.on("message", (batch: Batch) => listener(batch));

@@ -33,7 +33,7 @@ const COVER_CHECK_INTERVAL_MS = 50;
  */
 const FIRST_RESPONSE_TIMEOUT_MS = 1_000;
 
-/** "refused": the machine rejected the connection. */
+/** How a stream ended. "refused" means that the machine rejected the connection. */
 export type StreamEnd = "ok" | "broken" | "refused";
 
 export interface PresenceConnection {

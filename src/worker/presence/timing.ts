@@ -6,8 +6,8 @@ export const WITNESS_COUNT = 3;
 
 export const PING_INTERVAL_MS = 1_000;
 /**
- * A stream that was silent for longer proves nothing by closing: a timeout may have closed it. This must
- * be less than the HTTP/2 ping timeout of the gRPC server.
+ * If a stream was silent for longer than this, its close is not evidence of a crash, because a timeout may have
+ * closed it. This must be less than the HTTP/2 ping timeout of the gRPC server.
  */
 export const HEALTHY_MS = 3_000;
 
@@ -28,7 +28,7 @@ export interface Grace {
   readonly releaseMs: number;
 }
 
-/** For an external worker's direct stream. */
+/** The grace period of an external worker's direct stream. */
 export const SHORT_GRACE: Grace = {
   reportMs: 5_000,
   exposureMs: 6_000,
@@ -36,8 +36,9 @@ export const SHORT_GRACE: Grace = {
   releaseMs: 900,
 };
 /**
- * For a stream through a proxy, which may be restarting, and for a node's stream. `releaseMs` must not exceed
- * the `reportMs` of `SHORT_GRACE`: after that, older witnesses forget the cover that they gave.
+ * The grace period of a node's stream, and of a stream through a proxy, which may be restarting. `releaseMs`
+ * must not exceed the `reportMs` of `SHORT_GRACE`: after that time, older witnesses no longer report the cover
+ * that they gave.
  */
 export const LONG_GRACE: Grace = {
   reportMs: 9_000,

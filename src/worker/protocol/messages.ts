@@ -1,22 +1,22 @@
 // The protocol between a supervisor and a host, which runs handlers for it in another thread or process.
-// Messages are plain data and travel in batches. Every host supports the first group; the second is
-// for a node's handler host.
+// Messages are plain data and travel in batches. Every host supports the first group; the second is for a
+// node's handler host.
 //
-//   to host    assign, cancel           run an attempt; abort it, to which the response is aborted
+//   to host    assign, cancel           run an attempt; abort it (response: aborted)
 //   to host    permit                   until when attempts may start; they wait without one
-//   to host    recall                   return an attempt unless it has started; the response is recalled
+//   to host    recall                   return an attempt unless it has started (response: recalled)
 //   from host  started                  the handler is about to be called, so its timeout starts
 //   from host  progress, line           the handler's output
 //   from host  report                   the outcome; one for each assign that was not recalled
-//   from host  ask                      a handler's request to the mesh; the response is answer
+//   from host  ask                      a handler's request to the mesh (response: answer)
 //   from host  wake                     a suspended run needs its task back
 //   to host    drain                    handlers hand their tasks back before their next step
 //
-//   from host  hello | refused          the user's module has loaded, or has failed to
-//   to host    grant                    extends the lease; the response is acknowledged
-//   to host    ping                     checks the event loop; the response is pong (also in the SDK)
+//   from host  hello | refused          the user's module has loaded, or has failed to load
+//   to host    grant                    extends the lease (response: acknowledged)
+//   to host    ping                     checks the event loop, also in the SDK (response: pong)
 //   from host  printed, blocked         console output; an attempt that blocked the event loop
-//   from host  fallen                   why the host is about to exit
+//   from host  fallen                   a crash report: why the host is about to exit
 //   to host    stop                     exit once no handler is running
 import type { TaskError } from "../../gen/mesh/v1/task.js";
 import type { TracingSubject } from "../../platform/tracing/tracing.js";

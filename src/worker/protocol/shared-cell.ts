@@ -2,7 +2,7 @@
 // is executing, and which ones may still start. A host in another process has no such cell.
 import type { AttemptNumber } from "./messages.js";
 
-/** Handlers may replace globals. */
+/** Captured because handlers may replace globals. */
 const { add, compareExchange, exchange, load } = Atomics;
 const toBigInt = BigInt;
 const WORD_BYTES = 8;

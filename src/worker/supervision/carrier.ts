@@ -30,7 +30,7 @@ export interface CarrierListener {
   readonly end: (end: HostExit) => void;
 }
 
-// A host in a separate process, for code that may crash a process or needs one to itself.
+// A host in a separate process, for code that may crash its process or that needs a dedicated one.
 
 /** The compiled entry point of the process. */
 const PROCESS_FILE = fileURLToPath(

@@ -32,7 +32,7 @@ export interface HostInstanceOptions {
   readonly heartbeatMs: number;
   /** A host that has not responded for this long is terminated. */
   readonly maxBlockMs: number;
-  /** The same limit once an attempt has been aborted. Also the time that the host gets to exit. */
+  /** Replaces `maxBlockMs` once an attempt has been aborted. It is also the time that the host gets to exit. */
   readonly abortGraceMs: number;
   /** The service that handlers' spans belong to. Default: the node does not trace. */
   readonly tracing?: TracingSubject | undefined;

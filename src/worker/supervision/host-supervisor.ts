@@ -174,7 +174,7 @@ export class HostSupervisor implements HandlerPlace {
         if (host.attempts.stuck !== undefined) {
           this.#options.logger.warn(
             {},
-            `the handler host takes no new tasks: ${host.attempts.stuck}`,
+            `the handler host is not accepting new tasks: ${host.attempts.stuck}`,
           );
         }
         this.#statusChanged();

@@ -14,7 +14,7 @@ export interface ThreadPoolOptions extends PoolThreadOptions {
   readonly maxThreads: number;
 }
 
-/** Invariant: busy.size <= maxThreads, and a thread runs one attempt at a time. */
+/** Invariant: at most `maxThreads` threads are busy, and a thread runs one attempt at a time. */
 export class ThreadPool implements HandlerPlace {
   readonly events = new PlaceEvents();
   readonly rejection = undefined;

@@ -72,7 +72,8 @@ channel.onBatch((batch) => {
 
 /** Loading can take seconds, so the permit is checked after it. */
 async function prepare(assign: Assign): Promise<void> {
-  // The pool needs this for every attempt, to determine whether the user's code can have caused an exit.
+  // The pool needs this message for every attempt, to determine whether the user's code could have caused an
+  // exit.
   send({ kind: "started", number: assign.number });
   const code = load(assign.assignment);
   try {
