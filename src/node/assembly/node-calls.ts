@@ -322,7 +322,7 @@ class NodeHealth {
   }
 }
 
-// The audit of Redis against this node's own snapshot and log.
+// Audits Redis against this node's own snapshot and log.
 
 /** @param machine the state machine that applied the log */
 function createLogAudit({ redis, storage }: NodeParts, machine: QueueMachine): LogAudit {

@@ -145,7 +145,7 @@ export class NodeRedis {
     return reader.readAtIndex(minIndex, () => Promise.resolve(found));
   }
 
-  /** Creates a consistency audit of Redis, which must reflect the log up to `shows`. */
+  /** Creates a consistency audit of Redis, which must reflect the log up to `minIndex`. */
   audit(minIndex: number, onFinding: (finding: AuditFinding) => void): RedisAudit {
     return new RedisAudit({
       redis: this.#reader.client,

@@ -30,7 +30,8 @@ export class TypeTable {
     this.#byName.set(name, { name, external: external || wasExternal });
     for (const oldest of this.#byName.keys()) {
       if (this.size <= MAX_REMEMBERED_TYPES) return;
-      // Evicting one of these would give an application's tasks back to the example handler.
+      // Built-in names are never evicted, or the built-in handler would take over an application's tasks of
+      // that type.
       if (!BUILTIN_TYPE_NAMES.includes(oldest)) this.#byName.delete(oldest);
     }
   }

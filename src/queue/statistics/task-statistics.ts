@@ -115,7 +115,7 @@ class History {
   /** The data has no gaps from this step on. */
   #completeFrom = 0;
   readonly #stepMs: number;
-  /** Brings the open step up to date, through `add`. */
+  /** Adds the uncollected counts to the step in progress, through `add`. */
   readonly #collect: () => void;
 
   constructor(stepMs: number, collect: () => void) {

@@ -103,7 +103,7 @@ export class Durations {
     return Math.round(2 ** ((bucket - 0.5) / BUCKETS_PER_DOUBLING));
   }
 
-  /** How many took at most 2^`power` ms. */
+  /** The number of durations of at most 2^`power` ms. */
   countUpTo(power: number): number {
     let sum = 0;
     for (const count of this.#counts.subarray(0, power * BUCKETS_PER_DOUBLING + 1)) sum += count;

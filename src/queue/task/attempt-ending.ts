@@ -27,7 +27,7 @@ import {
 import { STEPS_NOT_SUPPORTED, suspensionProblem } from "./step-rules.js";
 import type { Suspension } from "../../gen/mesh/v1/steps.js";
 
-/** Why the leader releases tasks before the lease has expired. */
+/** The cause recorded when the leader releases tasks before the lease has expired. */
 export const PROCESS_EXITED = "the worker's process exited or closed all its connections";
 
 const LOST_IN_SHUTDOWN = "the worker was killed or lost while it was shutting down";
@@ -36,8 +36,8 @@ const LOST_IN_SHUTDOWN = "the worker was killed or lost while it was shutting do
 const UPGRADE_WAIT_MS = 1_000;
 
 /**
- * How the node was lost, as far as the leader can tell. "gone": its process exited, or may have. "lapsed": it
- * is still connected but did not renew its lease, because it is short of CPU time, stopped or blocked by a
+ * How the node was lost, as far as the leader knows. "gone": its process exited, or may have. "lapsed": it is
+ * still connected but did not renew its lease, because it is short of CPU time, stopped or blocked by a
  * handler.
  */
 export type Loss = "gone" | "lapsed";

@@ -1,5 +1,5 @@
-// Explains why no node takes a task: none has its type or labels, or those that do are full or cannot start it
-// now.
+// Explains why no node is assigned a task: none has its type or labels, or those that do are full or cannot
+// start it now.
 import type { ConsideredNode, Reason } from "../../gen/mesh/v1/task_why.js";
 import { type Candidate, hasHandler, isTypeOnHold, servesQueue } from "../balancing/policy.js";
 import type { QueuedRequirements } from "../balancing/offer-pool.js";
@@ -111,13 +111,16 @@ function noSlotReason(full: readonly ConsideredNode[]): Reason {
   return reason("no_free_slot", message, { nodes: [...full] });
 }
 
-/** Describes the nodes that would be eligible if they were taking work. */
+/** Describes the nodes that would be eligible if they were accepting work. */
 function inactiveText(inactive: readonly ConsideredNode[]): string {
   if (inactive.length === 0) return "";
   return ` (${listText(inactive, ({ id, state }) => `${id} is ${state}`)})`;
 }
 
-/** Nodes of every release describe a crash loop in these words. Types held for any other cause are stuck. */
+/**
+ * Whether the handler host is in a crash loop, which nodes of every release report with this text. A worker
+ * whose types are on hold for any other cause is stuck.
+ */
 export function isRestarting({ handlerTrouble }: Pick<WorkerHello, "handlerTrouble">): boolean {
   return handlerTrouble.startsWith("the handler host has ended");
 }

@@ -1,7 +1,7 @@
 // Builds the reasons that explain a task's state. Each has a stable code, a message and structured details.
 import type { ConsideredNode, Reason } from "../../gen/mesh/v1/task_why.js";
 
-/** Maximum nodes in a reason's details. Its message names fewer. */
+/** Maximum number of nodes in a reason's details. Its message lists fewer. */
 const MAX_NODES = 50;
 const MAX_NAMED = 5;
 

@@ -99,7 +99,7 @@ export class LeaderCaller {
     }
   }
 
-  /** Like `isConnected`, but resolves to false as soon as another leader is known. */
+  /** Waits for a connection to the leader. Resolves to false on timeout, or as soon as the leader changes. */
   async #isConnected(peer: PeerClients, leader: KnownLeader, deadlineMs: number): Promise<boolean> {
     const { leadership, connectMs } = this.#options;
     const connectByMs = Math.min(deadlineMs, Date.now() + connectMs);

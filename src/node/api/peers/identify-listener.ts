@@ -1,4 +1,5 @@
-// Finds out who is listening at an address, before an action that is unsafe alongside a live process.
+// Identifies the process that is listening at an address, before an action that is unsafe alongside a live
+// process.
 import { connect } from "node:net";
 import { Metadata } from "@grpc/grpc-js";
 import { parseHostPort } from "../../../contract/input/host-port.js";

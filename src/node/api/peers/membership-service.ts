@@ -1,4 +1,4 @@
-// Implements mesh.v1.MembershipService. Nodes without a log ask to join, and the leader decides.
+// Implements mesh.v1.MembershipService. Nodes without a log request to join, and the leader decides.
 import type {
   JoinMeshRequest,
   JoinMeshResponse,

@@ -7,7 +7,7 @@ export interface StreamListener<Request> {
   received(request: Request): void;
   /** Called when everything sent has been written and nothing is buffered in this process. */
   written?(): void;
-  /** Called once; nothing can be sent any more. */
+  /** Called once, after which nothing can be sent. */
   ended(): void;
 }
 

@@ -49,7 +49,7 @@ export function unaryHandler<Request, Response>(
         if (!call.cancelled) callback(null, response);
       },
       (error: unknown) => {
-        // The caller is gone and gets no response. An aborted operation is not a failure of the node.
+        // The caller has cancelled and gets no response. An aborted operation is not a failure of the node.
         if (call.cancelled)
           log.debug({ err: error, method: call.getPath() }, "a call was abandoned");
         else callback(statusFrom(error, log, call.getPath()));

@@ -46,7 +46,7 @@ export interface WorkerConnection {
   /** Stops reading from the worker until `resume`. */
   pause(): void;
   resume(): void;
-  /** Ends the stream with the status of `reason`. The relay's `ended` follows. */
+  /** Closes the stream with the status of `reason`. The relay's `onStreamEnd` is then called. */
   close(reason: QueueError): void;
 }
 
@@ -56,7 +56,7 @@ export interface WorkerRelay {
   received(message: FromWorker): void;
   /** Called when all pending messages have been written. */
   written(): void;
-  /** Called once; nothing can be sent any more. */
+  /** Called once, after which nothing can be sent. */
   onStreamEnd(): void;
 }
 

@@ -29,7 +29,7 @@ const PROXY_HEADERS = ["forwarded", "via", "x-forwarded-for", "x-forwarded-proto
 export interface PresenceWitness {
   /** @throws QueueError to reject the stream */
   onPing(ping: HoldRequest, stream: object, isProxied: boolean): void;
-  /** The stream ended, and this node did not end it. */
+  /** Called when the stream was closed other than by this node. */
   closed(lastPing: HoldRequest, stream: object): void;
   testify(workerId: string): Testimony | undefined;
 }
@@ -39,7 +39,7 @@ export interface PresenceServiceOptions {
   readonly vouches: () => boolean;
   /** The addresses that reach this node's port without a proxy. */
   readonly directAddresses: readonly string[];
-  /** A stream without a ping for this long is ended with status OK. */
+  /** A stream without a ping for this long is closed with status OK. */
   readonly maxSilenceMs: number;
   /** Queues of the tasks that the worker runs. */
   readonly queuesOf: (workerId: string) => readonly string[];

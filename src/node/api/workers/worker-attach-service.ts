@@ -73,7 +73,7 @@ export function createWorkerAttachService(options: WorkerAttachOptions): Service
   return { definition: limitRequestSize(WorkerServiceService, maxBytes), implementation };
 }
 
-/** Passes on a message that follows a worker's first hello. */
+/** Dispatches a message that follows a worker's first hello. */
 export function deliverToSession(
   sessions: WorkerSessions,
   session: WorkerSession,
