@@ -153,7 +153,7 @@ test("middleware changes submissions and sees the original error of each attempt
   ]);
 });
 
-test("cancel reaches descendants, and retry reaches dependents", async () => {
+test("cancel cascades to descendants, and retry cascades to dependents", async () => {
   await mesh.startWorker({
     handlers: {
       plan: async (_, ctx) => (await ctx.submit("process", 1, { delayMs: 3_600_000 })).id,

@@ -123,7 +123,7 @@ test("a shutdown lets an aborted handler clean up", async () => {
   expect(events).toEqual(["started", "cleaned up"]);
 });
 
-test("a retry that changes a child without a key causes a warning", async () => {
+test("a retry that submits different data for an unkeyed child causes a warning", async () => {
   const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
   onTestFinished(() => warn.mockRestore());
   const parent: Handler = async ({ attempt }, ctx) => {

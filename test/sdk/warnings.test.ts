@@ -31,7 +31,7 @@ test.each<[string, unknown]>([
   expect(warnings).toEqual([expect.stringContaining(loss)]);
 });
 
-test("does not warn about values that keep their content", async () => {
+test("does not warn about values that serialize without loss", async () => {
   class Order {
     readonly id = 1;
   }

@@ -18,7 +18,7 @@ export type TestQueue = Queue<unknown, unknown>;
 export type TestWorker = Worker<unknown, unknown>;
 
 export class Application {
-  /** The `error` events of its objects, except the reconnections that a starved machine causes. */
+  /** The `error` events of its objects, except for reconnection errors caused by an overloaded machine. */
   readonly errors: string[] = [];
   readonly #resources: { close(): Promise<void> }[] = [];
 
@@ -42,7 +42,7 @@ export class Application {
     );
   }
 
-  /** Resolves once no event can be missed. */
+  /** Resolves once the `QueueEvents` is listening, so that no later event is missed. */
   async events(): Promise<QueueEvents> {
     const events = this.#track(new QueueEvents(this.name, this.#withConnection({})));
     await events.waitUntilReady();

@@ -1,4 +1,5 @@
-// Runs BullMQ programs on Redis and on a mesh and compares what they observe, then tests what only a mesh does.
+// Runs BullMQ programs on Redis and on a mesh and compares the results, then tests behaviour specific to a
+// mesh.
 import { spawn } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { setDefaultBackendFactory } from "bullmq";
@@ -103,7 +104,7 @@ describe("only on a mesh", () => {
     ],
     ["a delay of nine years", (queue) => queue.add("a", {}, { delay: 1e12 })],
     ["trimEvents", (queue) => queue.trimEvents(10)],
-  ])("%s is rejected by name, and nothing is stored", async ([feature, use]) => {
+  ])("%s is rejected with an error that names it, and nothing is stored", async ([feature, use]) => {
     const queue = onMesh("unsupported").queue();
 
     await expect(use(queue)).rejects.toThrow(`does not support ${feature}`);
@@ -182,7 +183,7 @@ describe("only on a mesh", () => {
   test.for([{ hours: [1, 1, 1] }, { hours: [1, 2, 3] }])(
     "replicas that upsert a scheduler together leave one job: $hours",
     async ({ hours }) => {
-      // Each has its own connection.
+      // Each queue has its own connection.
       const queues = hours.map(() => onMesh(`replicas-${hours.join("")}`).queue());
       await Promise.all(queues.map((queue) => queue.count()));
 
@@ -226,7 +227,7 @@ describe("only on a mesh", () => {
   });
 
   // This test must run last, because it leaves the mesh with two nodes.
-  test("the loss of the leader loses and duplicates no job", async () => {
+  test("a leader failure neither loses nor duplicates jobs", async () => {
     const app = onMesh("failover");
     const [queue, events] = [app.queue(), await app.events()];
     const announced = new Set<string>();

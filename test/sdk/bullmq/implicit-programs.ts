@@ -27,7 +27,7 @@ export const IMPLICIT_PROGRAMS: readonly Program[] = [
     expected: { early: 0 },
   },
   {
-    title: "jobs with one due time start in the order in which they were added",
+    title: "jobs with the same due time start in the order in which they were added",
     async run(app) {
       const queue = app.queue();
       const opts = { delay: 300, timestamp: Date.now() };
@@ -94,7 +94,7 @@ export const IMPLICIT_PROGRAMS: readonly Program[] = [
     expected: { isEqual: [true, true] },
   },
   {
-    title: "thousands of calls can be started at once",
+    title: "thousands of calls can run concurrently",
     async run(app) {
       const queue = app.queue();
       const { id = "" } = await queue.add("a", {}, { delay: HOUR_MS });

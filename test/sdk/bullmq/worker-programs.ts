@@ -58,7 +58,7 @@ export const WORKER_PROGRAMS: readonly Program[] = [
     },
   },
   {
-    title: "a custom backoff or an UnrecoverableError ends the retries",
+    title: "a custom backoff or an UnrecoverableError stops the retries",
     async run(app) {
       const queue = app.queue({ defaultJobOptions: { attempts: 5, backoff: { type: "custom" } } });
       const [flaky, fatal] = [await queue.add("flaky", {}), await queue.add("fatal", {})];
@@ -255,7 +255,7 @@ export const WORKER_PROGRAMS: readonly Program[] = [
     expected: { full: [true, 2] },
   },
   {
-    title: "getNextJob hands out jobs that only their token can finish",
+    title: "getNextJob returns jobs that can be finished only with their token",
     async run(app) {
       const queue = app.queue();
       await queue.addBulk(["a", "b"].map((name) => ({ name, data: {} })));

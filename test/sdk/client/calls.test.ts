@@ -170,7 +170,7 @@ describe("a mesh that is down", () => {
     expect([...leader.tasks.values()].map(({ type }) => type)).toEqual(["patient"]);
   });
 
-  test.each(["from the start", "later"])("%s: no write is accepted", async (when) => {
+  test.each(["from the start", "later"])("if it is down %s, no write is accepted", async (when) => {
     const caller = lazyClient({
       nodes: nodeAt(0).address,
       timeoutMs: when === "later" ? 2_000 : 300,
@@ -231,7 +231,7 @@ describe("concurrent submissions", () => {
     );
 
     expect(new Set(handles.map(({ id }) => id)).size).toBe(500);
-    // The initial credit allows calls of 127.
+    // The initial credit allows 127 submissions per call.
     expect(callSizes().length).toBeLessThanOrEqual(4);
   });
 
@@ -355,7 +355,7 @@ describe("submissions that time out behind others", () => {
     await expect.poll(() => sentIds().size).toBe(sent);
   });
 
-  test("leave no gap in the order of a concurrency key", async () => {
+  test("leave no gap in the sequence of a concurrency key", async () => {
     await connectToLeader();
     nodeAt(0).behaviour = "hang";
     const keyed = notes(MAX_SUBMIT_BATCH + 1).map((one) => ({ ...one, concurrencyKey: "k" }));
@@ -424,7 +424,7 @@ describe("an invalid argument from untyped JavaScript", () => {
     ["rate", () => client.queues.limit("q", untyped({ rate: {} }))],
     ["cron", () => client.schedules.put("s", untyped({ task: { type: "note" } }))],
     ["task", () => client.schedules.put("s", untyped({ cron: "@daily" }))],
-  ])("is rejected by name, without a call: %s", async (field, call) => {
+  ])("is rejected with the field's name, and no call is made: %s", async (field, call) => {
     await expect(call()).rejects.toMatchObject({ code: "invalid_field", field });
   });
 

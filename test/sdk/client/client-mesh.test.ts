@@ -45,7 +45,7 @@ describe("a task", () => {
   });
 
   test.each([255, 256, 510, 511, 50_000])(
-    "keeps a payload of %i two-byte characters",
+    "preserves a payload of %i two-byte characters",
     async (size) => {
       const data = "é".repeat(size);
       const { id } = await client.submit("process", data, { queue: "sizes" });
@@ -64,7 +64,7 @@ describe("a task", () => {
     expect(JSON.parse(JSON.stringify(seen))).toEqual(await mesh.http.task(id));
   });
 
-  test("that is dead or cancelled rejects with the task and the reason", async () => {
+  test("that is dead or cancelled rejects its result with the task and the reason", async () => {
     const failing = await client.submit("fail", { times: 9 }, { maxAttempts: 1 });
     const held = await client.submit("hold", { ms: 60_000 });
     const cancelled = expect(held.result()).rejects.toMatchObject({ code: "cancelled" });

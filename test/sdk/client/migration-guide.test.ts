@@ -27,11 +27,11 @@ afterAll(async () => {
 
 /**
  * Runs the guide's program for `name`.
- * @returns the last line of output, because taskmesh logs the failed attempt before it
+ * @returns only the last line of output, because taskmesh first logs the failed attempt
  */
 async function resultOf(name: string): Promise<string | undefined> {
   const program = new RegExp("```js\n(// With " + name + "\n.*?)```", "s").exec(page)?.[1];
-  if (program === undefined) throw new Error(`the page has no program with ${name}`);
+  if (program === undefined) throw new Error(`the page has no program for ${name}`);
   const file = path.join(folder, `${name}.mjs`);
   const localProgram = program
     .replace("redis://localhost:6379", mesh.redis.url)

@@ -67,7 +67,7 @@ const waitForRemoval = (id: string) =>
   });
 
 describe("debounce", { timeout: 90_000 }, () => {
-  test("runs once with the latest data, also if the task was already pending", async () => {
+  test("runs once with the latest data, even if the task was already pending", async () => {
     await client.queues.pause("busy");
     const options = { queue: "busy", debounce: { key: "k", delayMs: 0 } };
     const first = await client.submit("echo", 1, options);
@@ -139,7 +139,7 @@ describe("debounce", { timeout: 90_000 }, () => {
 });
 
 describe("keys", { timeout: 60_000 }, () => {
-  test("find a task, also after it has finished, and cancel it", async () => {
+  test("find a task even after it has finished, and select it for cancellation", async () => {
     const done = await client.submit("echo", 1, {
       uniqueKey: "order 1",
       idempotencyKey: "request 1",
@@ -274,7 +274,7 @@ test(
 );
 
 test.for([undefined, 1])(
-  "a bulk deletion also removes held tasks that it releases (page size %s)",
+  "a bulk deletion also removes the held tasks that it releases (page size %s)",
   { timeout: 60_000 },
   async (limit) => {
     const root = await client.submit("failing", 2, { queue: "family", maxAttempts: 1 });
@@ -328,7 +328,7 @@ test(
 );
 
 test(
-  "debounce keeps the last update through a leader kill and a Redis wipe",
+  "debounce keeps the last update after the leader is killed and Redis is wiped",
   { timeout: 120_000 },
   async () => {
     const documents = Array.from({ length: 20 }, (_, at) => `document ${at}`);

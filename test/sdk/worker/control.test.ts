@@ -1,4 +1,4 @@
-// Pausing, resizing, fallback handlers and JSON progress of a worker, against an encrypting mesh.
+// Tests a worker's pausing, resizing, fallback handlers and JSON progress against a mesh with encryption.
 import { mkdtempSync, rmSync } from "node:fs";
 import { hostname, tmpdir } from "node:os";
 import path from "node:path";
@@ -80,7 +80,7 @@ const explain = async (id: string): Promise<string> =>
   JSON.stringify(await mesh.http.expectOk("GET", `/tasks/${id}/why`));
 
 describe("pause", () => {
-  test("no short task starts afterwards, and returned tasks record no attempt", async () => {
+  test("no short task starts afterwards, and tasks that are handed back record no attempt", async () => {
     let starts = 0;
     let paused: Promise<number> | undefined;
     const short = (): void => {

@@ -136,7 +136,7 @@ test("a worker stays on a node that slows down gradually", async () => {
   expect(abandonedNodes).toEqual([]);
 });
 
-test("a worker with a long lease waits out a sudden delay", async () => {
+test("a worker with a long lease tolerates a sudden delay", async () => {
   const addresses = [await startNode(0, 2 * SLOW_RESPONSE_MS, [], 30_000), await startNode(0)];
   let leases = 0;
 
@@ -146,7 +146,7 @@ test("a worker with a long lease waits out a sudden delay", async () => {
   expect(abandonedNodes).toEqual([]);
 });
 
-test("a worker does not blame a node for its own stall", async () => {
+test("a worker does not leave a node because of its own stall", async () => {
   const addresses = [await startNode(0), await startNode(0)];
   let leases = 0;
 

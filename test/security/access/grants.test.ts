@@ -35,10 +35,10 @@ describe("a grant", () => {
 
   test.for([
     ["no role", [], "at least one role"],
-    ["an admin of some queues", [parseGrant("admin:mail")], "the whole mesh"],
-    ["no queue behind a colon", [parseGrant("read:")], "which must"],
-    ["a name that no queue has", [parseGrant("read:a b")], "a b"],
-    ["more queues than are searched", [parseGrant(`read:${[...Array(21).keys()].join()}`)], "20"],
+    ["an admin role scoped to queues", [parseGrant("admin:mail")], "the whole mesh"],
+    ["no queue after the colon", [parseGrant("read:")], "which must"],
+    ["an invalid queue name", [parseGrant("read:a b")], "a b"],
+    ["too many queues", [parseGrant(`read:${[...Array(21).keys()].join()}`)], "20"],
   ] as const)("is rejected for %s", ([, grants, message]) => {
     expect(grantsErrorOf(grants.flatMap((grant) => grant ?? []))).toContain(message);
   });
