@@ -34,7 +34,7 @@ test("every node reloads a changed import without restarting", async () => {
   expect(await distinctResults("which")).toEqual(new Set(["first"]));
 
   write("name.ts", "export const name: string = ;");
-  await waitFor("up reports the failed reload", () =>
+  await waitFor("`up` reports the failed reload", () =>
     mesh.stderr().includes("the nodes keep the previous handlers"),
   );
   expect(mesh.stderr()).toContain(`${path.join(folder, "name.ts")}:1`);

@@ -1,5 +1,5 @@
 // Test cases that a worker and a client of either SDK must pass behind a proxy. The nodes' own addresses are
-// firewalled throughout, so nothing can bypass it.
+// firewalled throughout, so nothing can bypass the proxy.
 import { setTimeout as sleep } from "node:timers/promises";
 import {
   afterAll,
@@ -142,7 +142,7 @@ export function proxyCases(application: readonly string[]): void {
   });
 
   describe("nginx on its defaults", () => {
-    test("carries several times its body limit in data, steps and results", async (context) => {
+    test("carries data, steps and results that total several times its body limit", async (context) => {
       const nginx = await startProxy(context, "nginx", nginxConfig());
       const app = await Application.startBehind(nginx);
 
@@ -194,7 +194,7 @@ export function proxyCases(application: readonly string[]): void {
     await app.expectCompletion({ runMs: 200, resultBytes: 1_900 }, 30);
   });
 
-  test("submissions get past a frozen node behind nginx", async (context) => {
+  test("submissions succeed although a node behind nginx is frozen", async (context) => {
     // With their own round-robin upstream, submissions reach the frozen node, but never twice in a row.
     const configuration = `upstream submissions { server node1:50051; server node2:50051; server node3:50051; }
       ${nginxConfig("location /mesh.v1.TaskService/StreamSubmissions { grpc_pass grpc://submissions; }")}`;
@@ -223,7 +223,7 @@ export function proxyCases(application: readonly string[]): void {
   });
 
   test.for(["nginx", "haproxy"] as const)(
-    "%s as documented carries the largest task, and can be down for 3 s",
+    "%s with the documented configuration carries the largest task, and can be down for 3 s",
     async (program, context) => {
       const frontProxy = await startProxy(context, program, documentedConfig(program));
       const app = await Application.startBehind(frontProxy);

@@ -1,4 +1,4 @@
-// nginx and HAProxy in front of the nodes' gRPC ports.
+// Runs nginx or HAProxy in front of the nodes' gRPC ports.
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";

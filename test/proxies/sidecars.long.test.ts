@@ -1,4 +1,4 @@
-// Each node advertises the port of a proxy in front of it, so a dead node's address never rejects connections.
+// Each node advertises the port of a proxy in front of it, so a dead node's address still accepts connections.
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { SUPPORTED_VERSION } from "../../src/queue/state/mesh-version.js";
 import { PROCESS_EXITED } from "../../src/queue/task/attempt-ending.js";

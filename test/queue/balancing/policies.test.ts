@@ -28,7 +28,7 @@ const node = fc.record({
   /** Empty means all queues. */
   queues: fc.subarray(QUEUES),
   standing: fc.constantFrom("active", "active", "active", "draining", "gone", "unleased"),
-  /** Durations of its attempts, long enough that no slots are held back. */
+  /** Durations of the node's attempts, long enough that no slots are held back. */
   tookMs: fc.array(fc.integer({ min: 60, max: 5_000 }), { maxLength: 25 }),
 });
 const task = fc.record({
@@ -38,7 +38,7 @@ const task = fc.record({
 });
 const turn = fc.record({
   tasks: fc.array(task, { maxLength: MAX_TASKS }),
-  /** Number of running attempts that finish before this turn. */
+  /** Number of running attempts that finish before this round. */
   ended: fc.nat(20),
 });
 const settings = fc.record({

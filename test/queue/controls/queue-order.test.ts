@@ -35,7 +35,7 @@ class QueueOrderHarness {
     }
   }
 
-  /** Starts up to `count` tasks in one turn, and returns their queues. */
+  /** Starts up to `count` tasks in one round, and returns their queues. */
   start(count: number): string[] {
     const turn = this.pending.startRound(this.nowMs);
     const queues: string[] = [];
@@ -65,7 +65,7 @@ describe("queues at the same priority", () => {
     expect(counts(order.start(6))).toEqual({ huge: 6 });
   });
 
-  test("share by weight, within one turn and across turns", () => {
+  test("share by weight, within one round and across rounds", () => {
     const order = new QueueOrderHarness();
     order.set("a", { weight: 5 });
     order.set("b", { weight: 3 });

@@ -193,7 +193,7 @@ describe("an ordered key", () => {
     expect(await runningTasks()).toEqual([second]);
   });
 
-  test("gives a manually retried task its old place", async () => {
+  test("returns a manually retried task to its original position", async () => {
     await limitKeys({ ordered: true });
     const [first = ""] = await submit(1, key);
     const later = await submit(2, { ...key, priority: 9 });

@@ -72,7 +72,7 @@ describe("the window", () => {
     expect(flowControl.windowBytes).toBeLessThan(before / 3);
   });
 
-  test("grows over a slow link, whose delay it does not cause", async () => {
+  test("grows over a slow link, whose delay does not depend on the window", async () => {
     const { saturate } = setUp();
     expect(await saturate(25, () => 200)).toBeGreaterThan(16);
   });

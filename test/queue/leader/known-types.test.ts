@@ -15,7 +15,7 @@ beforeEach(() => {
 });
 afterEach(() => vi.useRealTimers());
 
-/** Starts waiting for a type. `outcomeSoFar` returns the outcome so far. */
+/** Starts waiting for a type. `outcomeSoFar` returns the current state of the wait. */
 function startWaiting(type: string): { readonly outcomeSoFar: () => string } {
   let outcomeSoFar = "waits";
   types.waitForWorkers([{ type }]).then(

@@ -279,7 +279,7 @@ describe("the queue leader", () => {
     expect(prefetched).toBeGreaterThan(50);
   });
 
-  describe("elected while reads come from a lagging server", () => {
+  describe("elected while reads come from a lagging Redis server", () => {
     /** Submits a task, and returns Redis's applied index before and after. */
     async function leaderWithTask() {
       const leader = new SimulatedLeader();
@@ -306,7 +306,7 @@ describe("the queue leader", () => {
       }
     }
 
-    test("runs a task that the server does not have yet", async () => {
+    test("runs a task that Redis does not have yet", async () => {
       const { leader, before } = await leaderWithTask();
 
       await electWithReadsAt(leader, before);
@@ -318,7 +318,7 @@ describe("the queue leader", () => {
       await leader.close();
     });
 
-    test("does not rerun a finished task that the server still shows as pending", async () => {
+    test("does not rerun a finished task that Redis still shows as pending", async () => {
       const { leader, after } = await leaderWithTask();
       leader.attach("n1");
       await leader.settle();

@@ -33,7 +33,7 @@ async function submit() {
 /** Freezes n1, so that its stream stays open but it sends no keepalives. */
 const freeze = () => Object.assign(mesh.nodes.get("n1") ?? {}, { attached: false });
 
-test("a silent worker gets no new tasks after a second, and keeps its own for the lease", async () => {
+test("a silent worker gets no new tasks after a second, and keeps its current tasks until the lease expires", async () => {
   mesh.attach("n1", 2, REQUESTED_LEASE_MS);
   await submit();
   freeze();
@@ -59,12 +59,12 @@ test("a new leader that never saw the worker waits for the lease recorded in the
   expect(mesh.table.size).toBe(0);
 });
 
-test("a worker that does not ask for a long lease gets the short one", () => {
+test("a worker that does not request a long lease gets the short one", () => {
   mesh.attach("n1");
   expect(mesh.grant("n1")).toBe(LEASE_MS);
 });
 
-test("leases stay short until the mesh is upgraded, when earlier attempts get the default", async () => {
+test("leases stay short until the mesh is upgraded, and attempts from before the upgrade get the default long lease", async () => {
   mesh.version = LONG_LEASES_SINCE - 1;
   mesh.attach("n1", 2, REQUESTED_LEASE_MS);
   expect(mesh.grant("n1")).toBe(LEASE_MS);

@@ -82,7 +82,7 @@ describe("a duplicate call", () => {
     await leader.close();
   });
 
-  test("does not cancel a task again that was retried and is running", async () => {
+  test("does not cancel a task that has since been retried and is running", async () => {
     const leader = await leaderWithPendingTask();
     const original = leader.newOperation();
     leader.cancel(ID, original);
@@ -118,7 +118,7 @@ describe("a duplicate call", () => {
     await leader.close();
   });
 
-  test("retries only once, even if the task has died again", async () => {
+  test("retries only once, even if the task is dead again", async () => {
     const leader = await leaderWithPendingTask();
     leader.attach("n1");
     await commitAll(leader);

@@ -72,7 +72,7 @@ describe("credit", () => {
   });
 
   test.each<[string, () => unknown, Partial<SubmitTaskRequest>?]>([
-    ["a worker that does not announce it", () => (mesh.prefetch = 0)],
+    ["a worker that does not announce prefetch support", () => (mesh.prefetch = 0)],
     ["an older mesh version", () => (mesh.version = PREFETCH_SINCE - 1)],
     ["a concurrency limit", () => mesh.limit("a", { ...ONE_AT_A_TIME, concurrency: 50 })],
     [
@@ -80,7 +80,7 @@ describe("credit", () => {
       () =>
         mesh.limit("a", { concurrency: 0, weight: 1, rate: { count: 99, perMs: 1, burst: 99 } }),
     ],
-    ["a close deadline", () => undefined, { deadlineMs: 1_000 }],
+    ["an imminent deadline", () => undefined, { deadlineMs: 1_000 }],
   ])("is zero with %s", async (_, prepare, overrides) => {
     prepare();
     const ids = await busyWorker(15, overrides);
@@ -174,7 +174,7 @@ describe("credit", () => {
   });
 });
 
-test("returned tasks keep their place, and count as neither attempts nor starts", async () => {
+test("returned tasks keep their position, and count as neither attempts nor starts", async () => {
   const ids = await busyWorker(4);
 
   for (const at of [1, 2, 3]) mesh.report(at, { $case: "handedBack", value: UNSTARTED });

@@ -59,7 +59,7 @@ test("a recall keeps the tasks that it does not affect, even under a new leader"
   expect(keptIds()).toEqual([kept]);
 });
 
-test("a pause outlasts the long permit of a silent worker, which has a maximum", async () => {
+test("a pause waits out the permit of a silent worker, which is capped at the maximum", async () => {
   await submit("a");
   expect(requestPermit(10 * MAX_PERMIT_MS)).toBe(MAX_PERMIT_MS);
   const state = await pause("a");

@@ -42,7 +42,7 @@ test("types reach the log, the settings and snapshots only once the mesh version
   expect(restored.types.toSnapshot()).toEqual([{ name: "email", external: true }]);
 });
 
-test("the least recently declared type is evicted, unless it replaced an example", async () => {
+test("the least recently declared type is evicted, unless it replaced an example handler", async () => {
   const machine = new QueueMachine();
   const recorder = recorderOf(machine);
   const rest = Array.from({ length: MAX_REMEMBERED_TYPES - 1 }, (_, index) => `t${index}`);
@@ -56,7 +56,7 @@ test("the least recently declared type is evicted, unless it replaced an example
   ]);
 });
 
-test("an external worker disables the example, but not a node's own handler", () => {
+test("an external worker disables the example handler, but not a node's own handler", () => {
   const recorder = recorderOf(new QueueMachine());
   const workers = new WorkerDirectory(1_000, 0, 0);
   const types = ["process", "sleep"];

@@ -34,7 +34,7 @@ function freeSlots(directory: WorkerDirectory): number {
 }
 
 describe("the kind of a node's loss", () => {
-  test("is lapsed while its stream is open, and otherwise gone", () => {
+  test("is `lapsed` while its stream is open, and otherwise `gone`", () => {
     const directory = new WorkerDirectory(LEASE_MS, 0, 0);
     expect(directory.lossOf("n1")).toBe("gone");
 

@@ -27,7 +27,7 @@ describe("pending tasks", () => {
     expect(drain(pending)).toEqual(["high", "first", "second", "third", "low"]);
   });
 
-  test("one that no worker can run does not block others in its queue", () => {
+  test("a task that no worker can run does not block others in its queue", () => {
     const pending = new PendingSet();
     pending.add(pendingTask("gpu", 1, { requires: ["gpu"] }), 1);
     pending.add(pendingTask("plain", 2), 2);

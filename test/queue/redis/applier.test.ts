@@ -59,7 +59,7 @@ describe("the applied index", () => {
     await expect(log.applier.apply(entries)).rejects.toThrow("contiguous");
   });
 
-  it("needs few script calls for many entries whose promote commands do little", async () => {
+  it("uses few script calls for many entries whose promote commands have little to do", async () => {
     await log.append(submit("a"));
     await redis.config("RESETSTAT");
     const entries = Array.from({ length: 64 }, (_, n) =>

@@ -39,7 +39,7 @@ async function audit(): Promise<{
 }> {
   const findings: AuditFinding[] = [];
   const onFinding = (finding: AuditFinding): unknown => findings.push(finding);
-  // Count one task per step, so that much can change between steps.
+  // Count one task per step, so that the state can change as often as possible during the count.
   const auditor = new RedisAudit({ redis, keys, onFinding, countedPerStep: 1 });
   const { signal } = new AbortController();
   const summary = await auditor.checkAll(signal);
@@ -69,7 +69,7 @@ describe("the audit", () => {
     await expect(auditAt(2)).rejects.toThrow(RedisBehind);
   });
 
-  it("finds nothing after any log, and lists the running tasks", async () => {
+  it("finds no problem after any log, and lists the running tasks", async () => {
     await fc.assert(
       fc.asyncProperty(randomLog, async (entries) => {
         await redis.flushall();

@@ -97,7 +97,7 @@ test("scans each key once, however many tasks it has", async () => {
   }
 });
 
-test("a head blocks its key until it finishes, and again when it is retried", async () => {
+test("the first task of an ordered key blocks the key until it finishes, and again when it is retried", async () => {
   const key = { queue: "default", key: "k" };
   await log.append(
     submit(

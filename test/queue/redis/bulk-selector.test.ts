@@ -1,4 +1,4 @@
-// Tests the page order of a bulk action, and what its cursor pins.
+// Tests the order in which a bulk action pages through tasks, and which tasks its cursor covers.
 import { afterEach, expect, it } from "vitest";
 import {
   AttemptOutcome,
@@ -92,7 +92,7 @@ const CONDITIONS = [
 ] as const;
 
 it.each(CONDITIONS)(
-  "cancels waiters first, through tasks that do not match, with %s",
+  "cancels waiting tasks before the tasks that they wait for, even through tasks outside the filter, with %s",
   async (_, tasks, reader) => {
     PLAN_LIMITS.tasks = tasks;
     await submitAll({ root: ORDERED_KEY, next: ORDERED_KEY, dependent: dependsOn("root") });
@@ -127,7 +127,7 @@ it("cancels the running task of a key after an older one that was retried", asyn
   expect(await applyAllPages(query("cancel"))).toBe("last retried running");
 });
 
-it("cancels a descendant's waiters before the ancestor that cancels it", async () => {
+it("cancels the tasks that wait for a descendant before the ancestor that cancels that descendant", async () => {
   await submitAll({ adopter: {}, root: {}, child: { ...childOf("root"), type: "other" } });
   await submitAll({ waiter: { ...dependsOn("child"), ...childOf("adopter"), type: "other" } });
   await awaitChildren("adopter");
@@ -154,7 +154,7 @@ it.each(CONDITIONS)(
   },
 );
 
-it("retries a dependent that needs a success before its dependency", async () => {
+it("retries a dependent before its dependency if it requires that dependency to succeed", async () => {
   await submitAll({ first: {}, second: dependsOn("first", OnDependencyFailure.CANCEL) });
   await log.append(cancel("first", "second"));
 

@@ -149,7 +149,7 @@ describe("an edit", () => {
   });
 });
 
-it("removes a task with its own age limit by that limit, once clients have had time to read it", async () => {
+it("a task with its own retention is removed by that limit, once clients have had time to read it", async () => {
   const own = definition("own", { retention: { completedMs: 1_000 } });
   await log.append([submit(own, "plain"), assign(["own", "plain"])]);
   await log.append(finish(completed("own", 1), completed("plain", 1)));
