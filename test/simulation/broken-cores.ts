@@ -61,7 +61,7 @@ const FAR_INDEX = 1_000_000 as LogIndex;
 
 export const BROKEN_CORES: readonly BrokenCore[] = [
   {
-    bug: "votes for everyone who asks",
+    bug: "grants every vote request",
     createCore: withReady((ready) => ({ ...ready, messages: ready.messages.map(forceGrant) })),
     violates: ["one vote a term", "persist before answering", "election safety"],
   },
@@ -156,7 +156,7 @@ export const BROKEN_CORES: readonly BrokenCore[] = [
     violates: ["log matching", "core threw", "state machine safety", "leader completeness"],
   },
   {
-    bug: "skips an entry when it applies",
+    bug: "skips some entries when applying",
     createCore: withReady((ready) => ({
       ...ready,
       committed: ready.committed.filter(({ index }) => index % 10 !== 0),
@@ -195,7 +195,7 @@ export const BROKEN_CORES: readonly BrokenCore[] = [
     violates: ["log matching", "state machine safety"],
   },
   {
-    bug: "says that it applied what it did not commit",
+    bug: "reports uncommitted entries as applied",
     createCore: (options) => {
       const core = new RaftCore(options);
       return wrap(core, {

@@ -22,13 +22,13 @@ export const CATCH_UP_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "catch-up.ts",
-    "sends its log behind an entry that it does not have",
+    "sends entries that follow an entry it does not have",
     "if (log.matches(prevIndex, prevTerm)) {",
     "if (prevIndex <= log.lastIndex) {",
   ),
   mutation(
     "catch-up.ts",
-    "adopts entries behind another entry than its own",
+    "adopts entries whose preceding entry does not match its own",
     "if (message.prevLogIndex !== prevLogIndex || message.prevLogTerm !== prevLogTerm) return;",
     "if (message.prevLogIndex !== prevLogIndex) return;",
   ),
@@ -46,7 +46,7 @@ export const CATCH_UP_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "catch-up.ts",
-    "sends its log while a snapshot takes its place",
+    "sends its log while it is installing a snapshot",
     " &&\n    state.receiving.installing === undefined\n",
     "\n",
   ),
@@ -82,7 +82,7 @@ export const CATCH_UP_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "step.ts",
-    "leaves its leader for a candidate that asks for its log",
+    "abandons its leader for a candidate that requests its log",
     '    case "catch-up-request":\n      if (hasActiveLeader(state)) return false;\n',
     '    case "catch-up-request":\n',
   ),

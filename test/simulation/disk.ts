@@ -173,7 +173,7 @@ export class Disk implements LogReader {
     for (const { write } of this.#pending) {
       const replaced = write.entries[0]?.index;
       if (replaced !== undefined && replaced < to) {
-        throw new Violation("driver contract", `entry ${replaced} asked for while it is replaced`);
+        throw new Violation("driver contract", `entry ${replaced} was requested while it is replaced`);
       }
     }
     const result: Entry[] = [];

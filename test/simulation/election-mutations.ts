@@ -34,7 +34,7 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "election.ts",
-    "takes an answer to a pre-vote for one to the vote",
+    "treats a pre-vote response as a vote response",
     'const expectedRole = message.preVote ? "pre-candidate" : "candidate";\n  if (state.role !== expectedRole) return;',
     'if (state.role === "follower" || state.role === "leader") return;',
   ),
@@ -56,7 +56,7 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
     "if (write.term === state.term && write.vote === state.id) countOwnVote(state);",
     "countOwnVote(state);",
   ),
-  mutation("roles.ts", "keeps its vote into a new term", "    state.vote = undefined;\n", ""),
+  mutation("roles.ts", "keeps its vote in a new term", "    state.vote = undefined;\n", ""),
   mutation(
     "roles.ts",
     "stays in the old term as a candidate",
@@ -78,7 +78,7 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "quorum/majority.ts",
-    "takes half of the voters for a majority",
+    "treats half of the voters as a majority",
     "return Math.floor(voters / 2) + 1;",
     "return Math.ceil(voters / 2);",
   ),
@@ -146,7 +146,7 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   // A leader that is reported as down.
   mutation(
     "leader-contact.ts",
-    "deposes a leader that was said to be gone and lives",
+    "deposes a live leader that was wrongly reported as down",
     "    state.fastElectionsLeft = 0;\n    resetElectionTimer(state);\n",
     "",
   ),
@@ -158,7 +158,7 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "leader-contact.ts",
-    "stands by a leader that is gone",
+    "treats a leader that is down as active",
     "  state.leaderContactElapsed = Infinity;\n",
     "",
   ),
@@ -176,7 +176,7 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "election.ts",
-    "counts a grant of an earlier trial",
+    "counts a grant from an earlier pre-vote round",
     "  if (message.granted && message.term !== state.campaign?.term) return;\n",
     "",
   ),
@@ -188,13 +188,13 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "leadership-transfer.ts",
-    "tells a server that is behind to take over",
+    "sends TimeoutNow to a server that is behind",
     "  if (leadership.peers.get(to)?.match !== log.lastIndex) return;\n",
     "  if (log.lastIndex < 0) return;\n",
   ),
   mutation(
     "leadership-transfer.ts",
-    "hands over to a server that lacks what is committed",
+    "transfers leadership to a server that lacks committed entries",
     "      progress.match >= log.commit &&\n",
     "",
   ),
@@ -207,7 +207,7 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "ready-batch.ts",
-    "takes a disk that gets on for one that stands still",
+    "treats a disk that makes progress as stalled",
     "  disk.stalledTicks = 0;\n",
     "",
   ),

@@ -106,7 +106,7 @@ export class Faults {
     this.#trace.log(pickNode.id, () => "is paused");
     pickNode.pause();
     this.#events.after(durationUs, () => {
-      this.#trace.log(pickNode.id, () => "goes on");
+      this.#trace.log(pickNode.id, () => "resumes");
       pickNode.resume();
     });
   }

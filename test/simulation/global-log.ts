@@ -98,7 +98,7 @@ export class GlobalLog {
     if (committed === undefined) {
       throw new Violation(
         "commit needs a quorum on disk",
-        `${context} applies ${entry.index}, of which no leader said that it is committed`,
+        `${context} applies ${entry.index}, which no leader has reported as committed`,
       );
     }
     if (committed !== entry.term) {

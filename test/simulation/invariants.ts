@@ -23,7 +23,7 @@ export class Invariants {
   readonly #bootstrap: Membership;
   readonly global: GlobalLog;
   readonly #nodes = new Map<string, Observed>();
-  /** The leader of each term, and which run of that node it was. */
+  /** The leader of each term, and which incarnation of that node it was. */
   readonly #leaders = new Map<number, { readonly id: string; readonly life: number }>();
   readonly #durability = new DurabilityChecker();
 
@@ -78,7 +78,7 @@ export class Invariants {
     for (const { current, next } of changes) this.#checkChange(current, next);
     for (const entry of ready.committed) {
       if (entry.index !== node.handedOut + 1) {
-        this.#fail("driver contract", `${id} hands out ${entry.index} after ${node.handedOut}`);
+        this.#fail("driver contract", `${id} delivers entry ${entry.index} after ${node.handedOut}`);
       }
       node.handedOut = entry.index;
       this.global.checkCommitted(entry, id);
@@ -211,7 +211,7 @@ export class Invariants {
     for (const entry of entries) {
       const previousTerm = log.term(entry.index - 1) ?? -1;
       if (entry.term < previousTerm) {
-        this.#fail("log matching", `${node.id}: term falls to ${entry.term} at ${entry.index}`);
+        this.#fail("log matching", `${node.id}: term decreases to ${entry.term} at ${entry.index}`);
       }
       const isNew = this.global.observe(entry, previousTerm, node.id);
       const membership = this.global.membershipOf(entry);
@@ -265,7 +265,10 @@ export class Invariants {
     }
   }
 
-  /** Checks a commit index that a node exposes. Only the leader of `ledTerm` may advance the cluster's. */
+  /**
+   * Checks a commit index that a node exposes. Only the leader of `ledTerm` may advance the cluster's commit
+   * index.
+   */
   #checkExposedCommit(node: Observed, commit: number, ledTerm: number): void {
     if (commit <= this.global.commit) return;
     if (ledTerm === 0) {
@@ -333,7 +336,7 @@ export class Invariants {
 
   #node(id: string): Observed {
     const node = this.#nodes.get(id);
-    if (node === undefined) throw new Error(`the checkers do not know ${id}`);
+    if (node === undefined) throw new Error(`node ${id} is unknown to the checkers`);
     return node;
   }
 

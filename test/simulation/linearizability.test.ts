@@ -17,10 +17,10 @@ const read = (value: number, invokedAt: number, returnedAt: number): Operation =
 });
 
 const GOOD: Readonly<Record<string, readonly Operation[]>> = {
-  "nothing at all": [],
+  "an empty history": [],
   "a read before the first write": [read(NEVER_WRITTEN, 1, 2), write(1, 3, 4)],
   "a read after a write": [write(1, 1, 2), read(1, 3, 4)],
-  "a read of either value while a write is under way": [
+  "a read of either value while a write is in flight": [
     write(1, 1, 2),
     write(2, 3, 10),
     read(1, 4, 5),
@@ -32,7 +32,7 @@ const GOOD: Readonly<Record<string, readonly Operation[]>> = {
     read(2, 11, 12),
     read(2, 13, 14),
   ],
-  "a lost answer whose write shows much later": [
+  "an unacknowledged write that becomes visible much later": [
     write(1, 1, 2),
     write(2, 3, Infinity),
     read(1, 4, 5),
@@ -40,16 +40,16 @@ const GOOD: Readonly<Record<string, readonly Operation[]>> = {
     read(3, 8, 9),
     read(2, 10, 11),
   ],
-  "a lost answer whose write never shows": [write(1, 1, Infinity), read(NEVER_WRITTEN, 2, 3)],
+  "an unacknowledged write that never becomes visible": [write(1, 1, Infinity), read(NEVER_WRITTEN, 2, 3)],
   "a write that overlaps its reader": [read(1, 1, 10), write(1, 2, 9)],
 };
 
 const BAD: Readonly<Record<string, readonly Operation[]>> = {
   "a stale read": [write(1, 1, 2), write(2, 3, 4), read(1, 5, 6)],
   "a read that misses an acknowledged write": [write(1, 1, 2), read(NEVER_WRITTEN, 3, 4)],
-  "a read of what nobody wrote": [write(1, 1, 2), read(7, 3, 4)],
+  "a read of a value that was never written": [write(1, 1, 2), read(7, 3, 4)],
   "a read from the future": [read(1, 1, 2), write(1, 3, 4)],
-  "a value that comes, goes and comes back": [
+  "a value that appears, disappears and reappears": [
     write(1, 1, 2),
     write(2, 3, 20),
     read(2, 4, 5),
@@ -63,7 +63,7 @@ const BAD: Readonly<Record<string, readonly Operation[]>> = {
     read(2, 5, 6),
     read(1, 7, 8),
   ],
-  "a lost answer whose write shows and is then forgotten": [
+  "an unacknowledged write that becomes visible and then disappears": [
     write(1, 1, 2),
     write(2, 3, Infinity),
     read(2, 4, 5),

@@ -104,8 +104,8 @@ const report = (totals: Totals, wallMs: number): void => {
       `(${perSecond} per second), ${totals.events} events, ${totals.committed} entries committed, ` +
       `${totals.operations} client operations (${totals.unknown} of unknown outcome)`,
   );
-  print(`${totals.lastingCuts} seeds had a leader that stays while some links are down for good`);
-  if (totals.undecided > 0) print(`${totals.undecided} histories were too hard to decide`);
+  print(`${totals.lastingCuts} seeds kept a stable leader while some links were permanently down`);
+  if (totals.undecided > 0) print(`${totals.undecided} histories reached the checker's step limit`);
   for (const [rule, seeds] of totals.failed) print(`broken: ${rule} in seeds ${seeds.join(", ")}`);
 };
 
@@ -133,7 +133,7 @@ const main = (): void => {
       const verdict = violation === undefined ? "holds" : violation.rule;
       print(`${seed} ${traceHash} ${committed} committed, ${operations} operations, ${verdict}`);
     }
-    if (result.undecided > 0) print(`seed ${seed}: a history is too hard to decide`);
+    if (result.undecided > 0) print(`seed ${seed}: a history reached the checker's step limit`);
     if (result.violation === undefined) continue;
     failures += 1;
     print(`seed ${seed} breaks ${result.violation.message}`);

@@ -4,7 +4,7 @@ import { type Mutation, mutation } from "./mutation.js";
 export const MEMBERSHIP_MUTATIONS: readonly Mutation[] = [
   mutation(
     "membership-change.ts",
-    "starts a change while one is under way",
+    "starts a change while another is in progress",
     "if (index > log.commit || isJoint(membership)) return",
     "if (isJoint(membership) && index > log.lastIndex) return",
   ),
@@ -46,7 +46,7 @@ export const MEMBERSHIP_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "leader-log.ts",
-    "believes of a server that was removed and comes back what it knew before",
+    "reuses stale progress for a server that was removed and added again",
     "existing === undefined || existing.removalIndex !== undefined;",
     "existing === undefined;",
   ),
@@ -58,13 +58,13 @@ export const MEMBERSHIP_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "leader-log.ts",
-    "counts a member that it added as a voter that has had a whole period to answer",
+    "gives a newly added voter no grace period in the quorum check",
     "progress.isNewlyAdded = true;",
     "",
   ),
   mutation(
     "tick.ts",
-    "waits for the first answer of a member that it added for ever",
+    "waits forever for the first response of a newly added member",
     "    progress.isNewlyAdded = false;\n",
     "",
   ),

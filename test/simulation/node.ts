@@ -357,6 +357,6 @@ export class SimNode {
   #markBroken(error: StorageCorrupt): void {
     this.state = "broken";
     this.#world.trace.record("broken", this.number, this.#generation);
-    this.#world.trace.log(this.id, () => `stays down, its storage is corrupt: ${error.message}`);
+    this.#world.trace.log(this.id, () => `stays down because its storage is corrupt: ${error.message}`);
   }
 }

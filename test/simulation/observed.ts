@@ -3,13 +3,13 @@ import type { Membership, Ready } from "../../src/raft/core/index.js";
 import type { DurableLog } from "./disk.js";
 import type { IndexedMembership, ShadowLog } from "./shadow-log.js";
 
-/** A node's state since its last start. */
+/** A node's state since its last start. `life` counts its starts. */
 export interface Observed {
   readonly id: string;
   readonly disk: DurableLog;
   life: number;
   log: ShadowLog;
-  /** The term that it leads, or 0. */
+  /** The term in which it is leader, or 0 if it is not the leader. */
   leads: number;
   term: number;
   vote: string | undefined;

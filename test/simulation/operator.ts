@@ -51,7 +51,7 @@ export class Operator {
     const target = this.#prng.chance(0.3) ? undefined : this.#prng.pick(this.#cluster.nodes)?.id;
     leader?.call((core) => {
       const result = core.transferLeadership(target);
-      this.#trace.log(leader.id, () => `transfer to ${target ?? "the best"}: ${result.kind}`);
+      this.#trace.log(leader.id, () => `transfer to ${target ?? "the best candidate"}: ${result.kind}`);
     });
   }
 

@@ -22,7 +22,7 @@ describe(`a cluster under faults (base seed ${base})`, () => {
           const { violation, undecided } = simulate({ seed });
           const replay = `replay: npm run simulate -- --seed ${seed} --trace`;
           expect(violation?.message, replay).toBeUndefined();
-          expect(undecided, `a history is too hard to decide; ${replay}`).toBe(0);
+          expect(undecided, `a history reached the checker's step limit; ${replay}`).toBe(0);
         }
       },
     );

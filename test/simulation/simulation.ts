@@ -110,7 +110,7 @@ export const simulate = (options: SimulationOptions): SimulationResult => {
 const mustSurviveLastingCuts = ({ core }: Swarm): boolean =>
   core.checkQuorum && core.preVote && core.catchUp;
 
-/** A healthy cluster serves every client and brings every member up to date, in bounded time. */
+/** Checks that the healed cluster serves every client and brings every member up to date before a deadline. */
 const runUntilServed = (events: EventQueue, cluster: Cluster, clients: Clients): void => {
   const deadline = events.now + HEALED_WITHIN_US;
   let problem = "no check has run";

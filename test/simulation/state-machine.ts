@@ -43,7 +43,7 @@ export class StateMachine {
     if (entry.index !== this.#appliedIndex + 1) {
       throw new Violation(
         "driver contract",
-        `entry ${entry.index} handed out for applying after ${this.#appliedIndex}`,
+        `entry ${entry.index} was delivered for applying after ${this.#appliedIndex}`,
       );
     }
     this.#appliedIndex = entry.index;

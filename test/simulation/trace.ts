@@ -17,7 +17,7 @@ export class Trace {
     this.#listener = listener;
   }
 
-  /** Same seed, same hash. */
+  /** A hash of the run, which is the same for the same seed. */
   get hash(): string {
     return (this.#hash >>> 0).toString(16).padStart(8, "0");
   }

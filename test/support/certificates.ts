@@ -36,7 +36,7 @@ export class TestCertificates {
     this.#writeAuthorities();
   }
 
-  /** Creates a CA and a certificate for each holder. */
+  /** Creates a CA and a certificate for each owner. */
   static async create(
     mesh: string,
     holders: readonly CertificateOwner[] = [],
@@ -47,7 +47,7 @@ export class TestCertificates {
     return created;
   }
 
-  /** Issues or reissues a holder's certificate, and returns its file paths. */
+  /** Issues or reissues an owner's certificate, and returns its file paths. */
   async issue(
     holder: CertificateOwner,
     span: ValidityPeriod = daysFromNow(90),

@@ -1,4 +1,4 @@
-// Finds consecutive free ports, because a mesh's nodes count up from the first.
+// Finds consecutive free ports, because a mesh's nodes use consecutive ports.
 import { randomInt } from "node:crypto";
 import { createServer } from "node:net";
 

@@ -71,11 +71,11 @@ test("the caller gets the roles that a claim names or maps to", async () => {
 });
 
 test.for([
-  ["that is over", { exp: 1_000 }, "exp"],
-  ["for somebody else", { aud: "shop" }, "aud"],
-  ["of another provider", { iss: "https://elsewhere.example" }, "iss"],
+  ["that has expired", { exp: 1_000 }, "exp"],
+  ["for another audience", { aud: "shop" }, "aud"],
+  ["from another issuer", { iss: "https://elsewhere.example" }, "iss"],
   ["without a role", {}, "role"],
-  ["that would be one of the mesh's own", { roles: ["mesh"] }, "role"],
+  ["that claims the mesh role", { roles: ["mesh"] }, "role"],
 ] as const)("a token %s is rejected", async ([, claims, expectedReason]) => {
   const principal = await authenticate(
     await sign({ ...(expectedReason === "role" ? {} : { roles: ["read"] }), ...claims }),

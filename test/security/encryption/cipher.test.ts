@@ -16,7 +16,7 @@ test.each([
   ["nothing", ""],
   ["short text", '"Hello"'],
   ["long text", "ä€😀".repeat(1_000)],
-])("survives an encryption round trip: %s", (_, text) => {
+])("text survives an encryption round trip: %s", (_, text) => {
   for (const mode of ["whole", "in-pieces"] as const) {
     const encrypted = encryptText(text, key, location, mode);
 

@@ -66,7 +66,7 @@ test("a node reports a missing key once, by id", () => {
   expect(log).toEqual([expect.stringContaining(`the key ${id}`)]);
 });
 
-test("without keys, text stays plain and cannot pass for ciphertext", () => {
+test("without keys, text stays unencrypted and cannot be mistaken for ciphertext", () => {
   rotate();
   const encrypted = nodeWith(file).keyring.encryptFreeText("x", location);
   const { keyring } = nodeWith(undefined);

@@ -57,7 +57,7 @@ describe("the certificate of a process", () => {
     expect(logged).toEqual([expect.stringContaining("reloaded ")]);
   });
 
-  test("is kept while the files do not match, which is reported if it persists", async () => {
+  test("stays in use while the new files do not match, which is reported if it persists", async () => {
     const watched = watch();
     const before = watched.current;
     const { certificate, key } = certificates.filesOf(NODE);

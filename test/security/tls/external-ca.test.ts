@@ -51,7 +51,7 @@ describe.skipIf(spawnSync("openssl", ["version"]).status !== 0)(
       readonly settings?: object;
     }
 
-    /** Returns the warnings that loading logs. */
+    /** Issues and loads a certificate, and returns the logged warnings. */
     function load(subject: CertificateOwner, setup: Setup): readonly string[] {
       const { usage, issuer = "issuing", chain = [issuer], ca = ["root"], settings } = setup;
       issue("leaf", issuer, [
@@ -95,7 +95,7 @@ describe.skipIf(spawnSync("openssl", ["version"]).status !== 0)(
       expect(load({ role: "gateway" }, { usage: "clientAuth", settings })).toEqual([]);
     });
 
-    test("a client, which may also have a token, gets one warning", () => {
+    test("a client only gets a warning, because it may also have a token", () => {
       expect(load({ role: "client" }, { usage: "serverAuth" })).toEqual([
         expect.stringContaining("clientAuth"),
       ]);
