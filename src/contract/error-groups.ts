@@ -38,7 +38,7 @@ export function commonMessage(one: string, other: string): string {
   return common;
 }
 
-/** The leading causes that differ in nothing but their messages. */
+/** The leading causes that differ only in their messages. */
 export function commonCauses<T extends Cause>(one: readonly T[], other: readonly T[]): T[] {
   const common: T[] = [];
   for (const [at, ours] of one.entries()) {

@@ -58,6 +58,7 @@ export interface RpcRow extends OperationRow {
    */
   readonly scope: "queue" | "task" | "filter" | "custom" | "none";
   /**
+   * Which node serves the call.
    * - "any": every node responds.
    * - "leader-preferred": every node responds, but clients try the leader first.
    * - "leader": other nodes forward the call.

@@ -56,7 +56,7 @@ export type QueueChange =
   /** Tasks with dependencies became ready or were cancelled. Only Redis knows which. */
   | { readonly kind: "settled" };
 
-/** The reason with which a restarted worker disclaims its previous attempts. */
+/** The reason that a restarted worker reports for the attempts of its previous process. */
 export const RESTARTED = "restarted";
 /** The hand-back reason of a worker whose event loop stalled for longer than its lease. */
 export const STALLED = "the node stood still for longer than its lease";
@@ -95,11 +95,11 @@ export function attemptErrorText({
 export const MAX_PREFETCH = 1_000;
 /** A prefetched task starts within this time of reaching its worker, or is returned. */
 export const PREFETCH_WAIT_MS = 100;
-/** Tasks may start for this long after the worker sent a keepalive that was granted. */
+/** How long a worker may start tasks after it sent a keepalive that was granted. */
 export const PERMIT_MS = 800;
 /** The longest permit that a worker with slow round trips can request. */
 export const MAX_PERMIT_MS = 8_000;
-/** An ordered key waits this long at most for a handler that was aborted and has not returned. */
+/** The maximum time that an ordered key waits for a handler that was aborted and has not returned. */
 export const KEY_HOLD_MS = 30_000;
 
 /** Whether the task was assigned ahead of a free slot. It may have started since. */

@@ -6,7 +6,7 @@ import { notUpgraded } from "./mesh-versions.js";
 /** From this mesh version on, tasks can have a concurrency key and queues can have per-key limits. */
 export const KEYS_SINCE = 3;
 
-/** As a change to a queue, this removes the per-key limits. An absent rule keeps them. */
+/** In a queue update, this value removes the per-key limits. An absent rule leaves them unchanged. */
 export const NO_KEY_LIMITS: PerKeyLimits = { concurrency: 0, rate: undefined, ordered: false };
 
 export const ORDERED_CONCURRENCY_RULE =

@@ -29,7 +29,7 @@ const MAX_SHOWN_LENGTH = 40;
 const MAX_TRACEPARENT_LENGTH = 256;
 const MAX_SCOPE_LENGTH = 65_536;
 
-/** Built once, because every submission passes these messages. */
+/** Built once, because the checks of every submission take these messages as arguments. */
 const TYPE_LENGTH_RULE = `must have 1 to ${LIMITS.typeLength} characters`;
 const PRIORITY_RULE = `must be 0 to ${MAX_PRIORITY}`;
 const ATTEMPTS_RULE = `must be 1 to ${LIMITS.attempts}`;

@@ -31,7 +31,7 @@ export function wakeEventOf(fence: number): string {
   return `${RESERVED_STEP_PREFIX}wake:${fence}`;
 }
 
-/** Limits of steps and events. step-commands.lua enforces those per task, on the stored size. */
+/** Limits of steps and events. step-commands.lua enforces the per-task limits, using the stored size. */
 export const STEP_LIMITS = {
   nameLength: 256,
   valueBytes: 1_048_576,
@@ -74,7 +74,7 @@ export const SCHEDULE_LIMITS = {
   maxEveryMs: SUBMISSION_LIMITS.aheadMs,
   /** The highest `limit`. */
   occurrences: 1_000_000_000,
-  /** Schedules of one sync, and their total size. They share a log entry. */
+  /** Maximum number and total size of the schedules in one sync, because they share a log entry. */
   synced: 1_000,
   syncBytes: 1_048_576,
 } as const;
@@ -101,5 +101,5 @@ export function bulkBytes(task: {
   return task.data.length + task.after.length * ENCODED_ID_BYTES;
 }
 
-/** What a task or step counts against a sender's credit, in addition to its data. */
+/** The flow-control credit that a task or step uses, in addition to the size of its data. */
 export const ITEM_CREDIT_BYTES = 1_024;

@@ -8,7 +8,10 @@ export const VARIABLE_LIMITS = {
   keyLength: 1_024,
   valueBytes: 1_048_576,
   noticeBytes: 16_384,
-  /** Conditions, changes and notices of a write; selectors of a call; variables of a page. */
+  /**
+   * Maximum number of conditions, changes and notices per write, of selectors per call, and of variables per
+   * page.
+   */
   items: 1_000,
   writeBytes: 1_310_720,
 } as const;

@@ -35,7 +35,7 @@ export function keyConflict(task: Task, submitted: SubmitTaskRequest): string | 
   );
 }
 
-/** Members of an object may come in any order. Empty text means null, as on the wire. */
+/** Ignores the order of object members. Empty text means null, as on the wire. */
 function isSameJson(one: string, other: string): boolean {
   if (one === other) return true;
   return isDeepStrictEqual(JSON.parse(one || "null"), JSON.parse(other || "null"));

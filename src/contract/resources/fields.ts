@@ -61,7 +61,7 @@ export class Codec<in Wire, out Value> {
     );
   }
 
-  /** A row that is computed from the message instead of read from the field of the same name. */
+  /** Declares a row that is computed from the message instead of read from the field of the same name. */
   from<Message>(read: (message: Message) => Wire): Computed<Message, Value> {
     return { codec: this, read };
   }

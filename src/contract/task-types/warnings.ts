@@ -66,7 +66,7 @@ export function warnOfJsonLoss(
   }
 }
 
-/** The result of Promise.all over functions that return nothing. */
+/** Whether the value looks like the result of Promise.all over functions that return nothing. */
 function isAllVoid(value: unknown): boolean {
   return Array.isArray(value) && value.every((item) => item === undefined);
 }

@@ -1,4 +1,5 @@
-// Shows an age in the largest fitting unit. Hovering shows the exact time, and copying copies it.
+// Shows an age in the largest unit that fits. The exact time appears on hover and is used when the text is
+// copied.
 const UNITS = [
   { unit: "d", ms: 86_400_000 },
   { unit: "h", ms: 3_600_000 },
