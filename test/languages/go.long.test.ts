@@ -77,7 +77,9 @@ async function proxyTo(address: string) {
   return { address: `127.0.0.1:${(server.address() as AddressInfo).port}`, stop };
 }
 
-/** Waits until the node has the worker's presence stream, and has served the worker once more since. */
+/**
+ * Waits until the node has the worker's presence stream, and until the worker has then completed another task.
+ */
 async function waitForPresence(mesh: TestMesh, taskId: string): Promise<void> {
   const workerId = await ownerOf(mesh, taskId);
   await waitFor(

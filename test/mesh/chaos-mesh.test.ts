@@ -156,7 +156,7 @@ describe("with chaos enabled", { timeout: 90_000 }, () => {
     [{ from: "n1", to: "n2", delayMs: 60_001 }, "delayMs"],
     [{ from: "n1", to: "n2", loss: 1.1 }, "loss"],
     [{ from: "n1", to: "n2", cut: true, forms: 10 }, "forms"],
-  ])("%j is rejected for its %s", async (body, field) => {
+  ])("%j is rejected for the field %s", async (body, field) => {
     const { status: httpStatus, body: problem } = await put(body);
 
     expect([httpStatus, problem.code, problem.field]).toEqual([422, "invalid_field", field]);
@@ -172,7 +172,7 @@ describe("with chaos enabled", { timeout: 90_000 }, () => {
     [{ from: "n2", to: "n3", cut: true }, "from", true],
     [{ from: "n1", to: "n2", loss: 2 }, "loss", false],
     [{}, "from", false],
-  ])("over gRPC %j is rejected for its %s", async (rule, field, hereOnly) => {
+  ])("over gRPC, %j is rejected for the field %s", async (rule, field, hereOnly) => {
     await expect(setAt("n1", rule, hereOnly)).rejects.toMatchObject({
       code: status.INVALID_ARGUMENT,
       details: expect.stringMatching(new RegExp(`^${field}: `)) as string,

@@ -71,7 +71,7 @@ describe("a leader whose clock is set", { timeout: 60_000 }, () => {
 });
 
 describe("a node whose clock is wrong", { timeout: 60_000 }, () => {
-  test("uses the other nodes' clocks as leader", async () => {
+  test("uses the other nodes' clocks when it becomes leader", async () => {
     const next = await mesh.follower();
     mesh.clocksOf(next).aheadMs = 400 * DAY_MS;
     await mesh.waitUntilDegraded(new RegExp(`the clock of node ${next} is 400 days ahead`));

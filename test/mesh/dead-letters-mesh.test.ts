@@ -84,7 +84,7 @@ describe("dead letters", () => {
     }
   });
 
-  test("a cursor passes skipped tasks, and does not return to those that failed again", async () => {
+  test("are paged with a cursor that moves past skipped tasks and does not revisit those that failed again", async () => {
     const ids = await createDeadTasks("paged", 2);
     const keyed = { type: "sleep", data: "no number", queue: "paged", uniqueKey: "taken" };
     await mesh.http.waitUntilFinished((await mesh.http.submit(keyed)).id);

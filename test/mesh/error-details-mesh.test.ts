@@ -111,7 +111,7 @@ describe("the details of an error", { timeout: 120_000 }, () => {
     expect(result).toMatchObject([{ causes: [{ code: "ECONNREFUSED" }] }]);
   });
 
-  test("a group's label is true of every member", async () => {
+  test("are masked in a group's label if they differ between its members", async () => {
     for (const status of [401, 401, 401, 503]) {
       await run("statuses", "call", { message: `v2 returned HTTP ${status}` });
     }
@@ -121,7 +121,7 @@ describe("the details of an error", { timeout: 120_000 }, () => {
     ]);
   });
 
-  test("errors with different codes form different groups", async () => {
+  test("put errors with different codes in different groups", async () => {
     const reset = await run("codes", "call", { message: "failed", code: "ECONNRESET" });
     await run("codes", "call", { message: "failed", code: "ENOTFOUND" });
 

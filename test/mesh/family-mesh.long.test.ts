@@ -155,7 +155,7 @@ const resultsOf = (
   );
 
 test.each([false, true])(
-  "one call retries what a failure cancelled, in order (one retried before: %s)",
+  "one call retries, in order, the tasks that a failure cancelled (one of them already retried: %s)",
   async (isShipRetried) => {
     isBankUp = false;
     ran.length = 0;
@@ -253,7 +253,7 @@ test("lists, pages and cancels more descendants than fit in one entry", async ()
 const statusesOf = (ids: string[]): Promise<string[]> =>
   Promise.all(ids.map(async (id) => (await readTask(id)).status));
 
-test("cancels late descendants, but not the late child of a plain cancel", async () => {
+test("cancels descendants that are submitted late, unless the parent was cancelled without descendants", async () => {
   const [root = "", plain = ""] = await submitAll([DELAYED_TASK, DELAYED_TASK]);
   const [finished = ""] = await submitAll([{ ...DELAYED_TASK, parent: root }]);
   for (const id of [plain, finished]) await mesh.http.expectOk("DELETE", `/tasks/${id}`);

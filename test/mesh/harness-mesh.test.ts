@@ -23,7 +23,7 @@ describe("a leader that is killed", () => {
 });
 
 describe("a Redis that is down", () => {
-  meshTest("is waited for, and returns with all its data", async (mesh) => {
+  meshTest("loses no task if it returns with all its data", async (mesh) => {
     const load = mesh.load({ type: "hold", data: { ms: 20 } });
     await mesh.waitForAcknowledgements(5);
 

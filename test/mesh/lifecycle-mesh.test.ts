@@ -202,7 +202,7 @@ describe("a task with dependencies", () => {
     expect(startCount(dependent.id) + startCount(transitive.id)).toBe(0);
   });
 
-  test("fans out to thousands, with a limited number per entry", async () => {
+  test("can be one of thousands of dependents, which are released a limited number per entry", async () => {
     const root = await startLongTask();
     const items = Array.from({ length: 1_500 }, (_, at) => ({
       // The key makes it safe to resend the batch if a busy machine times out.

@@ -119,7 +119,7 @@ describe("an interval", { timeout: 90_000 }, () => {
     }
   });
 
-  test("is finished, not rejected, if its end has passed", async () => {
+  test("is finished, not rejected, if its endAt has passed", async () => {
     const expired = await put("ended", { everyMs: 1_000, endAt: "2020-01-01T00:00Z", task });
 
     expect(expired).toMatchObject({ finished: true, nextAt: null, fired: 0 });

@@ -231,13 +231,13 @@ describe("schedules", { timeout: 60_000 }, () => {
   });
 
   test.each([
-    ["bad cron", { cron: "61 * * * *", task: { type: "process" } }, "cron"],
+    ["an invalid cron expression", { cron: "61 * * * *", task: { type: "process" } }, "cron"],
     ["never", { cron: "0 0 31 2 *", task: { type: "process" } }, "cron"],
     ["zone", { cron: "* * * * *", timezone: "Mars/X", task: { type: "process" } }, "timezone"],
     ["no task", { cron: "* * * * *" }, "task"],
-    ["task field", { cron: "* * * * *", task: { type: "process", delayMs: 5 } }, "task.delayMs"],
+    ["an unsupported task field", { cron: "* * * * *", task: { type: "process", delayMs: 5 } }, "task.delayMs"],
     ["after", { cron: "* * * * *", task: { type: "process", after: [] } }, "task.after"],
-    ["bad task", { cron: "* * * * *", task: { type: "process", priority: 99 } }, "task.priority"],
+    ["an invalid task priority", { cron: "* * * * *", task: { type: "process", priority: 99 } }, "task.priority"],
     ["type", { cron: "* * * * *", task: { type: "nobody" } }, "task.type"],
     ["field", { cron: "* * * * *", task: { type: "process" }, colour: 1 }, "colour"],
   ])("are not stored if any field is invalid: %s", async (_, body, field) => {
