@@ -69,7 +69,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   readonly #options: QueueBaseOptions;
   readonly #role: Role;
   readonly #listener = { name: "" };
-  /** BullMQ reads every job of a listing right after it, by its ID. */
+  /** The jobs of the latest listing. BullMQ reads each of them by ID immediately after the listing. */
   readonly #listed = new Map<string, StoredJob>();
   readonly #calls = new Set<Promise<unknown>>();
   readonly #release: (() => Promise<void>) | undefined;
@@ -188,7 +188,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     return Promise.resolve();
   }
 
-  /** The next fetch opens the slots again. */
+  /** Does nothing, because the next fetch reopens the slots. */
   reconnectBlocking(): Promise<void> {
     return Promise.resolve();
   }
@@ -378,7 +378,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     return Promise.resolve(0);
   }
 
-  /** Only old versions of BullMQ wrote that key. */
+  /** Does nothing, because only old versions of BullMQ wrote that key. */
   removeDeprecatedPriorityKey(): Promise<number> {
     return Promise.resolve(0);
   }

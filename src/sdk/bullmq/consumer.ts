@@ -142,12 +142,12 @@ export class Consumer {
     return this.#intake.hasTask;
   }
 
-  /** Takes no jobs until the next fetch, because BullMQ is about to wait for the limiter. */
+  /** Stops accepting jobs until the next fetch, because BullMQ is about to wait for the limiter. */
   pauseIntake(): void {
     this.#intake.pause();
   }
 
-  /** Interrupts pending waits, and takes no jobs until the next fetch. */
+  /** Interrupts pending waits, and stops accepting jobs until the next fetch. */
   interrupt(): void {
     this.#interruptions += 1;
     this.#intake.pause();
@@ -195,7 +195,9 @@ export class Consumer {
     }
   }
 
-  /** A fetch that returns nothing emits "drained", so it must first find out that no job is waiting. */
+  /**
+   * A fetch that returns nothing makes BullMQ emit "drained", so this first confirms that no job is waiting.
+   */
   async #awaitTask(isInterrupted: () => boolean): Promise<void> {
     const intake = this.#intake;
     const isDone = (): boolean => intake.hasTask || isInterrupted();

@@ -129,7 +129,7 @@ class DeduplicatedAdd {
     return this.#publishDeduplicated(stored.value, this.#ownClaim.id);
   }
 
-  /** Submits the job if the variable is still as it was read. */
+  /** Claims the ID and submits the job, unless the variable has changed since it was read. */
   async #claim(
     stored: Stored<Claim> | undefined,
     claim: Claim,

@@ -1,4 +1,5 @@
-// The errors of BullMQ's backends. Applications match on their codes and messages, so both are the same here.
+// The errors that BullMQ's own backends throw. Applications match on their codes and messages, so these must be
+// identical.
 
 function errorWithCode(code: number, message: string): Error {
   return Object.assign(new Error(message), { code });

@@ -175,7 +175,7 @@ function entryOf({ index, position }: Change, event: Notice): StreamEntry {
   ];
 }
 
-/** Other clients can publish any text. */
+/** Parses a notice, and ignores an invalid one. Other clients can publish any text. */
 function noticeOf(text: string): Notice[] {
   try {
     const notice = JSON.parse(text) as Notice | null;

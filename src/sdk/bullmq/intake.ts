@@ -23,7 +23,7 @@ import { ApplicationPlace } from "../worker/thread/application-place.js";
 import { MeshWorker } from "../worker/thread/mesh-worker.js";
 import type { MeshQueue } from "./mesh-queue.js";
 
-/** A task that nobody pulls for this long returns to its queue. */
+/** A task that BullMQ does not pull within this time returns to its queue. */
 const UNCLAIMED_TIMEOUT_MS = 100;
 const SESSION_BYTES = 8;
 
@@ -93,7 +93,7 @@ export class Intake {
     return this.#nextStartable() !== undefined;
   }
 
-  /** Takes tasks until `close`, with this many slots. */
+  /** Starts accepting tasks, with this many slots. The worker stays paused once it is closed. */
   open(slots: number): void {
     this.#setCapacity({
       slots: Math.min(Math.floor(slots), MAX_WORKER_SLOTS),
@@ -101,7 +101,7 @@ export class Intake {
     });
   }
 
-  /** Takes no more tasks, and returns those that have not started. */
+  /** Stops accepting tasks, and hands back those that have not started. */
   pause(): void {
     this.#setCapacity({ ...this.#capacity, isPaused: true });
     for (const [number] of [...this.#runner.waiting]) this.#runner.handBack(number, UNSTARTED);

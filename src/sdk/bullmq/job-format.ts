@@ -1,5 +1,5 @@
-// How a BullMQ job is stored. The task's data is an envelope with what the job was added with. Whatever
-// changes later is a variable of the task, because a running task cannot be edited.
+// How a BullMQ job is stored. The task's data is an envelope that holds the job's initial fields. Later changes
+// are stored as variables of the task, because a running task cannot be edited.
 import type { JobJson, JobProgress, JobsOptions, JobState, ParentKeys } from "bullmq";
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
@@ -51,7 +51,7 @@ export interface Envelope {
   readonly scheduler?: string | undefined;
   /** The job was added as the parent of a flow. */
   readonly hasChildren?: true | undefined;
-  /** The task has variables, which a worker must read before the first attempt too. */
+  /** The task has variables, so a worker must read them even before the first attempt. */
   readonly hasChanges?: true | undefined;
   /** The counters of an earlier task of the same job. */
   readonly attempts?: Attempts | undefined;
@@ -96,8 +96,8 @@ export interface StoredJob<State extends TaskState = Task> {
 export type AnyJob = StoredJob<TaskState>;
 
 /**
- * @param asText stores the data as a string. The mesh rejects JSON that other languages would misread, such as
- *   an integer above 2^53, and BullMQ does not.
+ * @param asText stores the data as a string. Unlike BullMQ, the mesh rejects JSON that other languages would
+ *   misread, such as an integer above 2^53.
  */
 export function encodeEnvelope(envelope: Envelope, data: string, asText = false): string {
   const head = JSON.stringify(envelope).slice(0, -1);
@@ -128,7 +128,7 @@ export function encodeResult(json: string): string {
   return isPlain ? json : `${TEXT_RESULT_PREFIX}${JSON.stringify(json)}}`;
 }
 
-/** JSON text. */
+/** Returns the task's result as JSON text. */
 export function resultOf({ result = "null" }: Pick<Task, "result">): string {
   if (!result.startsWith(TEXT_RESULT_PREFIX)) return result;
   return JSON.parse(result.slice(TEXT_RESULT_PREFIX.length, -1)) as string;
@@ -138,7 +138,10 @@ export function jobKeyOf(jobId: string): string {
   return `bullmq:${keyOf(jobId)}`;
 }
 
-/** A job without a priority runs first. @param map see `BackendOptions.priority` */
+/**
+ * Converts a job's priority to a mesh priority. A job without a priority runs first.
+ * @param map see `BackendOptions.priority`
+ */
 export function meshPriorityOf(priority = 0, map?: (priority: number) => number): number {
   if (priority === 0) return MAX_PRIORITY;
   const level = map === undefined ? priority : map(priority);
@@ -170,7 +173,10 @@ export interface Placement {
   readonly queueRetention: QueueRetention;
 }
 
-/** BullMQ decides each retry, so the mesh's attempts and backoff only show in the dashboard. */
+/**
+ * Builds the submission for a job. BullMQ decides each retry, so the mesh's attempts and backoff are used only
+ * for display in the dashboard.
+ */
 export function submissionOf(
   envelope: Envelope,
   data: string,
@@ -205,7 +211,10 @@ export function isFinished({ status }: Pick<Task, "status">): boolean {
   return status === TaskStatus.COMPLETED || status === TaskStatus.DEAD;
 }
 
-/** The mesh keeps a task for a moment after BullMQ has removed its job, so that events can be read from it. */
+/**
+ * Whether BullMQ considers the job removed. The mesh retains its task briefly, so that events can be read from
+ * it.
+ */
 export function isRemoved({ status, retention }: Task): boolean {
   if (status === TaskStatus.COMPLETED) return retention?.completedMs === 0;
   return status === TaskStatus.CANCELLED || (status === TaskStatus.DEAD && retention?.deadMs === 0);

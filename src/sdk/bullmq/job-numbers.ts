@@ -40,7 +40,7 @@ export class JobNumbers {
 
   async #reserve(count: number, isBusy: boolean): Promise<void> {
     this.#blockSize = isBusy ? Math.min(4 * this.#blockSize, MAX_BLOCK) : MIN_BLOCK;
-    // The rest of the block is still this process's, unless the counter has changed.
+    // The rest of the block still belongs to this process, unless the counter has changed.
     let lastUsed = this.#counter?.value === this.#reserved ? this.#used : undefined;
     for (;;) {
       lastUsed ??= Math.max(this.#counter?.value ?? 0, this.#reserved);

@@ -67,7 +67,10 @@ export function updateProgress(
   return update(queue, jobId, "updateProgress", { progress }, [notice]);
 }
 
-/** Returns the number of lines. @param keep how many of the newest lines to keep; default: all */
+/**
+ * Appends to a job's log and returns its number of lines.
+ * @param keep how many of the newest lines to keep. Default: all.
+ */
 export async function appendLog(
   queue: MeshQueue,
   jobId: string,

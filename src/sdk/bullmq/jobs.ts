@@ -50,8 +50,8 @@ export async function findJob(queue: MeshQueue, jobId: string): Promise<StoredJo
 }
 
 /**
- * Also finds a job that was removed when it finished, unless this process knew that already. Otherwise
- * `waitUntilFinished` would lose the race against a fast worker.
+ * Like `findJob`, but also finds a job that was removed when it finished, unless this process already knew of
+ * the removal. Otherwise `waitUntilFinished` would lose the race against a fast worker.
  */
 export async function findOutcome(queue: MeshQueue, jobId: string): Promise<StoredJob | undefined> {
   const startedAtMs = monotonicMs();
@@ -71,7 +71,7 @@ export async function requireJob(
   return job;
 }
 
-/** Reads the variables of those tasks that can have any. */
+/** Converts tasks to jobs. Reads the variables of those tasks that can have any. */
 export async function jobsOf(queue: MeshQueue, tasks: readonly Task[]): Promise<StoredJob[]> {
   const jobs = tasks.map((task): StoredJob => {
     if (task.unopened !== undefined)

@@ -104,7 +104,7 @@ export async function* pagesInState(
     );
 }
 
-/** The tasks from `start` to `end`, both included. A negative position counts from the end. */
+/** The tasks from `start` to `end`, inclusive. A negative position counts from the end. */
 export async function rangeOf(
   queue: MeshQueue,
   type: string,

@@ -5,7 +5,7 @@ import { monotonicMs } from "../../worker/attempts/real-time.js";
 const TOLERANCE_MS = 500;
 
 export class MeshClock {
-  /** The mesh's time minus the monotonic time, and how uncertain that is. */
+  /** Log time minus monotonic time, and the margin of error of that offset. */
   #sample: { readonly originMs: number; readonly errorMs: number } | undefined;
   #correctionMs = 0;
 

@@ -1,4 +1,4 @@
-// BullMQ's job schedulers. As in BullMQ, a scheduler always has one delayed job, and the worker that takes it
+// BullMQ's job schedulers. As in BullMQ, a scheduler always has one delayed job, and the worker that starts it
 // adds the next. A variable holds the template and the time of that job.
 import type { JobsOptions, RepeatableOptions } from "bullmq";
 import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";

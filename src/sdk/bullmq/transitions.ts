@@ -92,8 +92,8 @@ export class Transitions {
   }
 
   /**
-   * The worker's loop does not start the next job until this returns. It therefore returns before the result is
-   * durable, unless something else depends on that.
+   * BullMQ's worker loop does not start the next job until this returns. It therefore returns before the result
+   * is durable, unless something else depends on the result being durable.
    */
   async complete(
     value: unknown,

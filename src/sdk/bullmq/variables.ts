@@ -122,7 +122,9 @@ export class Variables {
     };
   }
 
-  /** Writes a variable unless it has changed since `read`. Returns its state afterwards, in either case. */
+  /**
+   * Writes a variable unless it has changed since it was read. Returns its state afterwards, in either case.
+   */
   async replace<Value>(
     key: string,
     read: Stored<Value> | undefined,
