@@ -31,7 +31,7 @@ export interface QueueGate {
    * tasks finishes or its settings change.
    */
   opensAtMs(queue: string): number;
-  /** As `opensAtMs`, for the limits of one key. */
+  /** Like `opensAtMs`, but for the limits of one key. */
   keyOpensAtMs(queue: string, key: string, nowMs: number): number;
   isOrdered(queue: string): boolean;
   weightOf(queue: string): number;

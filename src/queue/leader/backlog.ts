@@ -27,7 +27,7 @@ const ROUND_TRIP_COST = 100;
 const UNSERVED_CHECK_MS = 500;
 
 export interface BacklogReader {
-  /** Runs `refillLine`. Throws RedisUnavailable if Redis does not reflect the log up to `index`. */
+  /** Runs `read`. Throws RedisUnavailable if Redis does not reflect the log up to `index`. */
   readAtIndex<T>(index: number, refillLine: () => Promise<T>): Promise<T>;
   /**
    * Returns the next page of line names. If the backlog index is incomplete, builds part of it and returns

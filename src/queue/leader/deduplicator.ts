@@ -126,8 +126,7 @@ export class Deduplicator {
   /**
    * Looks up submissions in Redis, if the recent log may not be enough.
    * @param matchingFinished the submissions whose unique key also matches finished tasks. This cannot be
-   *   decided
-   *   when the log is applied, because a restored Redis may hold different finished tasks.
+   *   decided when the log is applied, because a restored Redis may hold different finished tasks.
    */
   async lookUp(
     definitions: readonly TaskDefinition[],

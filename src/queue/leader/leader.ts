@@ -104,7 +104,7 @@ export class QueueLeader {
     this.#sweepTimer = setInterval(() => this.#sweep(), SWEEP_INTERVAL_MS);
   }
 
-  // The path of an entry
+  // Proposing, committing and applying entries
 
   /** Adds a command to the next entry. Resolves with its committed index. */
   command(kind: NonNullable<Command["kind"]>): Promise<number> {
@@ -254,7 +254,7 @@ export class QueueLeader {
     }
   }
 
-  // The end of the term
+  // Shutdown
 
   /** Stops the timers, rejects waiting calls and stops writing to Redis. */
   async close(): Promise<void> {

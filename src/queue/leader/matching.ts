@@ -103,8 +103,8 @@ export function matchTasks(
 }
 
 /**
- * Reduces the credit in `openings` to what the next task permits. If that task cannot be prefetched, the
- * workers that can run it get no more tasks. Prefetching past it would keep their slots full and starve it.
+ * Reduces the credit in `offers` to what the next task permits. If that task cannot be prefetched, the workers
+ * that can run it get no more tasks. Prefetching past it would keep their slots full and starve it.
  */
 function creditLimiter(
   offers: readonly SlotOffer[],

@@ -100,7 +100,7 @@ export class PendingSet {
       submissionIndex(sequence) < index &&
       this.isOrdered(queue)
     ) {
-      // A manually retried task displaces a younger head.
+      // A manually retried task displaces a newer head.
       for (const lineFor of this.#levels.linesOf(queue)) lineFor.evictKey(concurrencyKey, sequence);
     }
     this.#lineFor(task).add(task, index);
@@ -110,7 +110,7 @@ export class PendingSet {
   /** Adds a task that Redis reports as the head of its ordered key. */
   addHead(task: PendingTask): void {
     if (!this.isOrdered(task.queue) || this.get(task.id) !== undefined) return;
-    // Evict any younger head. A child that was the head in its parent's place loses that place when the parent
+    // Evict any newer head. A child that was the head in its parent's place loses that place when the parent
     // does.
     for (const lineFor of this.#levels.linesOf(task.queue))
       lineFor.evictKey(keyOf(task), task.sequence);
