@@ -81,7 +81,7 @@ const makeTaskIds = (count: number): string[] => Array.from({ length: count }, (
 const statusOf = async (log: AppliedLog, id: string): Promise<TaskStatus | undefined> =>
   (await log.reader.getStates([id])).get(id)?.status;
 
-/** Runs tasks in one entry. They die if there is no result. */
+/** Runs tasks in one entry. They become dead if `result` is undefined, and complete otherwise. */
 async function run(log: AppliedLog, ids: string[], result?: string, limit = 500): Promise<void> {
   const fence = log.lastIndex + 1;
   const outcomes = ids.map((id) =>
@@ -177,7 +177,7 @@ it.each(["pay; ship", "ship; pay", "pay ship", "ship pay"])(
   },
 );
 
-it("replays the retries and removals of a released log unchanged", async () => {
+it("replays the retries and removals in a log from an earlier release unchanged", async () => {
   const { log } = await freshRedis(0);
   await log.append(submit("pay", definition("ship", { after: ["pay"], parent: "pay" })));
   await run(log, ["pay"]);
@@ -266,7 +266,7 @@ it("cancels late children after a restore, and retries those that the leader has
   expect((await taskOf(log, "parent")).children).toMatchObject({ total: 3, cancelled: 0 });
 });
 
-it("keeps a result for a dead dependent until that is removed", async () => {
+it("keeps a result for a dead dependent until the dependent is removed", async () => {
   const current = await freshRedis(0);
   await current.log.append(submit("a", dependent("b", ["a"]), dependent("c", ["b"])));
   await run(current.log, ["a"], LARGE_RESULT);
@@ -297,7 +297,7 @@ it.each<[string, Partial<TaskDefinition>, string]>([
   ["is in an unordered queue", { queue: "free", placement: { ...ORDERED, ordered: false } }, "mid"],
   ["has another ordered key", { concurrencyKey: "other" }, "next"],
   ["depends on an unrelated task", { after: ["next"], holdsDependencies: true }, "next"],
-])("finds the head of an ordered key if a grandchild %s", async (_, fields, head) => {
+])("finds the first task of an ordered key if a grandchild %s", async (_, fields, head) => {
   const current = await freshRedis(0);
   const keyed = { concurrencyKey: "k" };
   await current.log.append(submit(definition("root", keyed), definition("next", keyed)));
@@ -570,7 +570,7 @@ it("a second parent adopts the task that owns a unique key, and keeps it until t
   expect(await first.redis.keys("*adopted*")).toEqual([]);
 });
 
-it("an ancestor, an own child and an entry without the flag add no adopted child", async () => {
+it("no child is adopted if the duplicate is an ancestor or the parent's own child, or if the entry lacks the flag", async () => {
   const { log } = await freshRedis(0);
   await log.append([submitted(definition("root", { uniqueKey: "shared" })), submit("other")]);
   await log.append(
@@ -623,7 +623,7 @@ async function suspendForDescendants(log: AppliedLog, taskId: string): Promise<v
   await log.append([assign([taskId]), { $case: "release", value: { releases: [release] } }]);
 }
 
-/** Each of `pages` but the last submits the next one and completes. */
+/** Runs a chain of tasks. Each of `pages` except the last submits the next one and completes. */
 function paginate(log: AppliedLog, pages: string[]): Promise<unknown> {
   const fence = log.lastIndex + 1;
   return log.append(

@@ -104,7 +104,7 @@ describe.each(["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"
       await redis.config("SET", "maxmemory", "1kb");
     }
 
-    it("keeps a dump and its images", async () => {
+    it("keeps a dump and its saved copies of changed tasks", async () => {
       await log.append([submit("needed", "changed"), assign(["needed"])]);
       await log.append(finish(completed("needed", 1)));
       await fill();

@@ -18,9 +18,9 @@ export interface ModelTask {
   fence: number;
   workerId: string;
   ended: number;
-  /** When it finished. */
+  /** When the task finished. */
   endedAtMs: number;
-  /** 0 if it has no deadline. */
+  /** 0 if the task has no deadline. */
   deadlineAtMs: number;
   uniqueKey: string;
   waitsFor: string[];

@@ -65,7 +65,7 @@ let redis: Redis;
 let log: AppliedLog;
 withFreshRedis((client, fresh) => ([redis, log] = [client, fresh]));
 
-test("the scripts store the fixed bytes", async () => {
+test("the scripts store the pinned bytes", async () => {
   const stored = async () => (await redis.getBuffer(log.keys.task("a")))?.toString("hex");
   await log.append(submit(definition("a", { deadlineMs: 60_000 })));
   expect(await stored()).toBe(hex(SUBMITTED));
@@ -77,7 +77,7 @@ test("the scripts store the fixed bytes", async () => {
   expect(await stored()).toBe(hex(DEAD));
 });
 
-test("decodeRunState reads every field of the fixed bytes", () => {
+test("decodeRunState reads every field of the pinned bytes", () => {
   const suspension = "94010091a36e617090"; // [1, 0, ["nap"], []]
   const bytes = bytesOf({ ...DEAD, losses: "00000002", result: "00000002 3432", suspension });
 

@@ -122,7 +122,7 @@ test("a sleep keeps its wake time, uses no attempt and clears earlier losses", a
 });
 
 test.each([0, 1, 2])(
-  "an event at position %i of wait and suspension resumes the task",
+  "an event resumes the task if it arrives at position %i relative to the wait and the suspension",
   async (position) => {
     await start("a");
     const commands = [record(wait("ok")), suspend({ events: ["ok"] })].toSpliced(

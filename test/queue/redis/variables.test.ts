@@ -242,10 +242,10 @@ describe("a snapshot", () => {
     expect(await stateOf(target)).toEqual({ tasks: new Map(), keys: new Map() });
   });
 
-  test("has many small variables in a piece, but only one large one", async () => {
+  test("packs many small variables into a piece, but only one large one", async () => {
     const changes = Array.from({ length: 600 }, (_, at) => ({ key: `k${at}`, value: "1" }));
     await write({ changes });
-    // The size of a scan varies with the hash seed of Redis.
+    // The size of a scan varies with Redis's hash seed.
     expect((await takeDump()).length).toBeLessThanOrEqual(3);
 
     for (const key of ["a", "b", "c"]) await write({ changes: [{ key, value: "x".repeat(MIB) }] });

@@ -124,7 +124,7 @@ const CLOCK_CHANGE_CASES: readonly [string, string, string, string, readonly str
     "2026-10-25T00:50:00",
     ["2026-10-26T01:00:00"],
   ],
-  // 2:00 to 3:00 on 2027-03-14, 2:00 back to 1:00 on 2026-11-01.
+  // The clocks go from 2:00 to 3:00 on 2027-03-14, and from 2:00 back to 1:00 on 2026-11-01.
   [
     "15,45 2 * * *",
     "America/New_York",
@@ -197,7 +197,7 @@ const CLOCK_CHANGE_CASES: readonly [string, string, string, string, readonly str
     "2026-10-29T19:30:00",
     ["2026-10-29T20:00:00", "2026-10-29T21:00:00", "2027-10-28T22:00:00"],
   ],
-  // 0:00 to 1:00 on 2026-09-06, 24:00 back to 23:00 on 2026-04-04.
+  // The clocks go from 0:00 to 1:00 on 2026-09-06, and from 24:00 back to 23:00 on 2026-04-04.
   [
     "0,30 0 * * *",
     "America/Santiago",

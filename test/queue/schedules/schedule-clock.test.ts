@@ -15,7 +15,7 @@ import { taskDefinition } from "../../support/queue-fixtures.js";
 const START_MS = Date.parse("2026-01-10T00:00:00Z");
 const SECOND = 1_000;
 
-/** A log's schedule table and its successive leaders. */
+/** A fake log that holds a schedule table and elects successive leaders. */
 class ScheduleLog {
   readonly table = new ScheduleTable();
   readonly fires: Fire[] = [];
@@ -289,7 +289,7 @@ describe("occurrences with a unique key", () => {
   });
 });
 
-test("a change of a schedule follows its waiting occurrences in the log", async () => {
+test("a change to a schedule is logged after the schedule's queued occurrences", async () => {
   log.put({}, START_MS + SECOND);
   log.elect();
   await advance(600);

@@ -65,7 +65,7 @@ describe("assignments in the log", () => {
     ).toHaveLength(1);
   });
 
-  it("stay complete while older nodes read the log", () => {
+  it("are encoded in full while older nodes read the log", () => {
     expect(CommandBatch.decode(encodeBatch(identicalAssignments, 2).data)).toEqual(
       identicalAssignments,
     );

@@ -96,7 +96,7 @@ describe("a rate limit", () => {
     );
   });
 
-  test("that is changed counts past starts, but drops the old limit's wait", () => {
+  test("that is changed counts past starts, but drops the wait imposed by the old limit", () => {
     const slow = { count: 1, perMs: 3_600_000, burst: 1 };
     const fast = { count: 10, perMs: 1_000, burst: 1 };
     const used = afterStart(slow, UNUSED_RATE, NOW_MS);

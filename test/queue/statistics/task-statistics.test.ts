@@ -47,7 +47,7 @@ function leaderCounts(statistics: TaskStatistics): Record<string, number> {
 }
 
 describe("task statistics", () => {
-  test("report each step's counts once the step is over", () => {
+  test("report each step's counts once the step has ended", () => {
     const statistics = createStatistics();
     statistics.recordApplied([submitted(), submitted("mail", "send")], NOW_MS + 1);
     statistics.recordApplied([completed(5)], NOW_MS + STEP_MS);

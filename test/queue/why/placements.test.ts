@@ -26,7 +26,7 @@ describe("the leader's placements", () => {
       atMs: NOW_MS,
       policy: "weighted",
       assigned: 2,
-      // Before the entry took two slots of n1.
+      // The state before the entry took two of n1's slots.
       considered: [
         { id: "n1", running: 0, freeSlots: 2, relativeServiceTime: 1 },
         { id: "n2", running: 2, freeSlots: 1, relativeServiceTime: 1 },
