@@ -114,7 +114,7 @@ export class Audit {
     report: (finding: AuditFinding) => void,
   ): Promise<void> {
     const stored = new Map<string, StoredRunningTask>();
-    // The walk has already reported any findings about their sets.
+    // The full scan has already reported any findings about their sets.
     const audit = this.#parts.redisAudit(tableIndex, () => undefined);
     for (const run of await audit.checkTasks("", [...assigned.keys()])) stored.set(run.taskId, run);
     for (const [taskId, owner] of assigned) {

@@ -36,7 +36,7 @@ interface RetryPlan {
 interface CancelledDescendants {
   /** Children before their parents, and siblings in submission order. */
   readonly ids: readonly string[];
-  /** Those that have completed or were already retried. Their dependents may still be cancelled. */
+  /** The descendants that have completed or were already retried. Their dependents may still be cancelled. */
   readonly intact: readonly string[];
   readonly isSettled: boolean;
 }

@@ -101,8 +101,8 @@ function bootstrapMembership(members: readonly MemberAddress[], voters: number):
   };
 }
 
-// Joins a node without a log to the mesh. It asks the nodes that it can find in turn until the leader admits
-// it, and takes no part in Raft before that.
+// Joins a node without a log to the mesh. It sends a join request to each node that it can find until the
+// leader admits it, and takes no part in Raft before that.
 
 const CALL_TIMEOUT_MS = 5_000;
 const LOG_INTERVAL_MS = 5_000;

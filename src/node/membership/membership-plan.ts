@@ -25,7 +25,8 @@ export interface MemberView {
   /** The address that it announces, if any. */
   readonly announcedAddress: string | undefined;
   /**
-   * A process with an empty log is asking to join under this name, so the member's persistent state is lost.
+   * A process with an empty log has requested to join under this name, so the member's persistent state is
+   * lost.
    */
   readonly lostState: boolean;
 }
@@ -150,8 +151,8 @@ class Plan {
   }
 
   /**
-   * A drained voter becomes a learner, because it still runs and serves reads from its log. It keeps voting
-   * until an upcoming learner can replace it, to preserve fault tolerance.
+   * A drained voter becomes a learner, because it still runs and serves reads from its log. If a learner is
+   * still catching up, the voter keeps voting until that learner can replace it, to preserve fault tolerance.
    */
   retireDrained(): MembershipStep | undefined {
     const hasSpareVoter = this.#voters.length > this.#rules.voters;
@@ -216,7 +217,7 @@ class Plan {
       .sort((a, b) => b.aliveForMs - a.aliveForMs || (a.id < b.id ? -1 : 1));
   }
 
-  /** Includes a learner that a new leader has not heard from yet. */
+  /** Includes a learner that has not responded to a new leader yet. */
   #isSuccessorExpected(): boolean {
     return this.#learners.some(
       ({ silentForMs, draining, lostState }) =>

@@ -67,7 +67,7 @@ function addLeadership(metrics: Metrics, raft: RaftMetricsParts["raft"]): void {
 }
 
 function addVoters(metrics: Metrics, raft: RaftMetricsParts["raft"]): void {
-  /** Only the leader hears from all voters. */
+  /** Only the leader receives responses from all voters. */
   const asLeader = (read: (status: RaftStatus) => number) => () => {
     const status = raft.status();
     return status.role === "leader" ? read(status) : undefined;

@@ -80,7 +80,7 @@ const REJECTIONS = {
 
 /** Node state that an event does not carry. */
 export interface RaftEventContext {
-  /** Time since a leader was last heard from, if ever. */
+  /** Time since the last contact with a leader, if there was any. */
   readonly silentMs: (ticks: number | undefined) => number | undefined;
   readonly voters: () => number;
 }
