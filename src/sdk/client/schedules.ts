@@ -54,7 +54,10 @@ export interface ScheduleOptions<Types extends TaskTypes> {
   readonly task: ScheduledTask<Types>;
   /** A paused schedule submits no tasks. Default `false`, unless `pause` has paused it. */
   readonly paused?: boolean | undefined;
-  /** Whether occurrences missed without a leader submit one task in total (the default) or none. */
+  /**
+   * What happens to occurrences that were missed while the mesh had no leader: `once` (the default) submits one
+   * task for all of them, and `skip` submits none.
+   */
   readonly misfire?: "once" | "skip" | undefined;
 }
 

@@ -25,12 +25,15 @@ export interface TaskFilter {
   readonly worker?: OneOrMore<string> | undefined;
   /** One concurrency key, matched exactly. */
   readonly concurrencyKey?: string | undefined;
-  /** Found without a scan, finished or not. Combine it with `queue` or `type` for one scope. */
+  /**
+   * Finds tasks without a scan, whether or not they have finished. Combine it with `queue` or `type` to select
+   * one scope.
+   */
   readonly uniqueKey?: string | undefined;
   readonly debounceKey?: string | undefined;
-  /** Found for 24 hours. A key with a `keyScope` also needs its `queue` or `type`. */
+  /** Finds the task for 24 hours. A key with a `keyScope` also needs its `queue` or `type`. */
   readonly idempotencyKey?: string | undefined;
-  /** Id of the task whose handler submitted them. */
+  /** ID of the task whose handler submitted the matching tasks. */
   readonly parent?: string | undefined;
   /** Submitted at this time or later. */
   readonly from?: Date | undefined;

@@ -138,7 +138,10 @@ export class RunningRelay {
     return { kind: "rows", nextSeq: undecided?.seq ?? String(BigInt(last.seq) + 1n) };
   }
 
-  /** Counts the delivered rows, and logs one line for each kind of row that was newly set aside. */
+  /**
+   * Counts the delivered rows, and logs one summary for the rows that have just become waiting and one for
+   * those just rejected.
+   */
   #record({ verdicts }: Batch, previous: RowStatus): void {
     const setAside = new Map<string, { row: Row; error: string; rows: number }>();
     for (const [row, verdict] of verdicts) {

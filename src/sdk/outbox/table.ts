@@ -87,7 +87,7 @@ const BACKLOG = `SELECT status, count(*)::float8 AS count,
   date_part('epoch', clock_timestamp()) - date_part('epoch', min(created_at)) AS age
 FROM taskmesh_outbox GROUP BY status`;
 
-/** The transaction of one batch. Only one relay has one at a time, which keeps rows in order. */
+/** The transaction of one batch. Only one relay at a time can hold one, which keeps rows in order. */
 export class BatchTransaction {
   readonly #client: Client;
 

@@ -28,7 +28,10 @@ export class HandlerRunner {
   /** Pending calls of `startNext`. Each has a slot reserved. */
   #scheduledStarts = 0;
   #capacity: Capacity;
-  /** The leader may still assign tasks to slots that no longer exist. */
+  /**
+   * Whether the number of slots was ever reduced. The leader may still assign tasks to slots that no longer
+   * exist.
+   */
   #hasShrunk = false;
   #onIdle: (() => void) | undefined;
 

@@ -137,7 +137,7 @@ export class MeshLink {
     this.#runner.setCapacity(capacity);
   }
 
-  /** Wakes the task of a run that an earlier link started. Call it only after `attached`. */
+  /** Wakes the task of a run that an earlier link started. Call it only after the worker has attached. */
   wake(run: SuspendedRun): void {
     this.#send([{ kind: "wake", run }]);
   }

@@ -26,7 +26,8 @@ export class SimulatedRuns {
     this.#store = store;
     this.#taskType = taskType;
     this.#onRun = onRun;
-    // For a test that calls the handler directly. Nothing can replay it, so it continues in place.
+    // These steps serve a test that calls the handler directly. Nothing can replay that call, so it resumes in
+    // place after each wait.
     const steps: Steps = this.#createSteps({ steps: store.stored, paced: [] }, (interruption) => {
       if (interruption.kind !== "suspended" || !interruption.isResumable) return;
       store.advance(interruption.suspension);

@@ -20,7 +20,7 @@ export type WorkerLog = (line: SaidLine) => void;
 /** Connection options, as for a client, plus the worker's settings. */
 export type WorkerOptions<Types extends TaskTypes = TaskTypes> = MeshPlace &
   Proofs & {
-    /** A handler for each task type that this process runs. The one named "*" takes all others. */
+    /** A handler for each task type that this process runs. The one named "*" handles all other types. */
     readonly handlers: HandlersOf<Types> & FallbackHandler<NoInfer<Types>>;
     /** Task types from `defineTasks`, used to type the handlers and validate data and results. */
     readonly tasks?: Types | undefined;

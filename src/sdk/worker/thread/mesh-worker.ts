@@ -169,7 +169,10 @@ export class MeshWorker {
     return this.#options.setting.name;
   }
 
-  /** An older node would keep reassigning returned tasks here, so it is told that the worker is draining. */
+  /**
+   * An older node would keep reassigning returned tasks to a paused or stuck worker, so the worker also reports
+   * itself as draining.
+   */
   get #availability(): Availability {
     const { stuck } = this.#options.application;
     const { slots, isPaused } = this.#capacity;

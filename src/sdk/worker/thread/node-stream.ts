@@ -199,7 +199,7 @@ export class NodeStream {
   #handleMessage(connection: Connection, message: ToWorker): void {
     if (message.$case === "welcome") {
       const { leaseMs, longLeaseMs = leaseMs, nodes } = message.value;
-      // Under a long lease there is time to wait out a busy leader, which delays every node alike.
+      // With a long lease, the worker can afford to wait for a busy leader, which delays every node equally.
       const spareMs = Math.min(INITIAL_TIMEOUT_MS, longLeaseMs * LONG_LEASE_SHARE);
       this.#timeoutMs = Math.max(Math.min(leaseMs, longLeaseMs) * TIMEOUT_LEASE_SHARE, spareMs);
       // The node lists itself first, perhaps under another address. Move it last, so that it is not tried next.
