@@ -46,7 +46,7 @@ const command = benchmark("keys", "Throughput, fairness and memory with concurre
   )
   .option(
     "--tasks-per-key <count>",
-    "tasks of each key",
+    "tasks per key",
     integerParser("--tasks-per-key", 1, 1e6),
     1,
   )

@@ -20,7 +20,7 @@ interface Target {
 await withMeshPair(
   [{ config: { metrics: { enabled: true } } }, { config: { metrics: { enabled: false } } }],
   async (meshes) => {
-    // The nodes are scraped once a round.
+    // The nodes are scraped once per round.
     await printCostPerTask("metrics", meshes, async (mesh) => scrapeAll(await targets(mesh)));
     await printIdleCost(meshes);
     await printScrapeCost(meshes[0]);

@@ -41,7 +41,7 @@ const command = benchmark("outbox", "The transactional outbox. It needs PostgreS
   .addArgument(
     new Argument("[cases...]", "what to measure; all by default").choices(Object.keys(CASES)),
   )
-  .option("--samples <count>", "commits for the latency", integerParser("--samples", 1, 1e5), 150)
+  .option("--samples <count>", "commits in the latency measurement", integerParser("--samples", 1, 1e5), 150)
   .option("--rounds <count>", "throughput measurements", integerParser("--rounds", 1, 100), 3)
   .option(
     "--rows <count>",
@@ -51,7 +51,7 @@ const command = benchmark("outbox", "The transactional outbox. It needs PostgreS
   )
   .option(
     "--kill-rows <count>",
-    "rows under kills",
+    "rows to relay while processes are killed",
     integerParser("--kill-rows", 1_000, 1e6),
     100_000,
   )

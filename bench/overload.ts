@@ -15,7 +15,7 @@ const systems = Object.keys(TARGETS);
 const cases = Object.keys(CASES);
 const floods = Object.keys(FLOODS);
 
-const command = benchmark("overload", "Overloads each system. With curve, --svg draws the curve.")
+const command = benchmark("overload", "Overloads each system. For the curve case, --svg draws the throughput curve.")
   .addOption(new Option("--cases <names...>", "run only these cases").choices(cases).default(cases))
   .addOption(
     new Option("--only <names...>", "measure only these systems").choices(systems).default(systems),
@@ -30,13 +30,13 @@ const command = benchmark("overload", "Overloads each system. With curve, --svg 
   )
   .option(
     "--busy <counts>",
-    "busy processes in starved",
+    "numbers of busy processes in the starved case",
     integerList("--busy", 0, 64),
     [0, 2, 6, 12],
   )
   .option(
     "--loads <percents>",
-    "offered loads in curve, as percentages of the peak",
+    "offered loads in the curve case, as percentages of the peak",
     integerList("--loads", 1, 10_000),
     [50, 100, 200, 500, 1_000],
   )

@@ -36,18 +36,18 @@ const WORKER_PEAK = "worker, peak, MB";
 const APPLICATION = fileURLToPath(new URL("steps/application.mjs", import.meta.url));
 const CASES = { throughput, children, sleepers };
 type Case = keyof typeof CASES;
-/** Reported after the results have been printed. */
+/** The memory limit violations, which are reported after the results have been printed. */
 const exceeded: string[] = [];
 
 const command = benchmark("steps", "Durable steps. DBOS needs PostgreSQL.")
   .addArgument(
     new Argument("[cases...]", "what to measure; all by default").choices(Object.keys(CASES)),
   )
-  .option("--nodes <count>", "nodes of the mesh", integerParser("--nodes", 1, 9), 3)
+  .option("--nodes <count>", "nodes in the mesh", integerParser("--nodes", 1, 9), 3)
   .option("--rounds <count>", "throughput measurements", integerParser("--rounds", 1, 100), 3)
   .option(
     "--seconds <count>",
-    "length of each, and of its warm-up",
+    "duration of each measurement, and of its warm-up",
     integerParser("--seconds", 1, 600),
     4,
   )

@@ -68,7 +68,7 @@ await measure("dead-letter groups", () => reader.deadLetterGroups({ waitLimitMs 
 process.stdout.write(`text search of all tasks: ${await searchAll()}\n`);
 redis.disconnect();
 
-/** Submits tasks. Of every ten, two complete and one is dead. */
+/** Submits one entry of tasks. Of every ten, two complete and one becomes dead. */
 async function write(first: number): Promise<void> {
   const numbers = Array.from({ length: Math.min(PER_ENTRY, TASKS - first) }, (_, i) => first + i);
   const finished = numbers.filter((i) => i % 10 < 3);

@@ -34,7 +34,7 @@ try {
   await withMeshPair(
     [{ env: tracingEnv }, { env: { OTEL_SDK_DISABLED: "true" } }],
     async (meshes) => {
-      // Both meshes pause equally long, while the last spans are exported.
+      // Both meshes wait equally long while the last spans are exported.
       await printCostPerTask("tracing", meshes, () => pause(2 * EXPORT_DELAY_MS));
     },
   );

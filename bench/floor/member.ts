@@ -11,7 +11,8 @@ import {
 import { encodeUint32s } from "./link.js";
 
 /**
- * The number of entries whose tasks are retained. It far exceeds the number with tasks that have yet to run.
+ * The number of recent entries whose tasks are retained. It far exceeds the number of entries whose tasks have
+ * yet to run.
  */
 const MAX_ENTRIES = 100_000;
 

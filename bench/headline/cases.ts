@@ -28,10 +28,10 @@ export interface Case {
 export interface Suite {
   readonly title: string;
   readonly peers: readonly Peer[];
-  /** For the peers. taskmesh syncs its logs, so its Redis always uses `everysec`. */
+  /** The sync policy of the peers' Redis. taskmesh syncs its logs, so its Redis always uses `everysec`. */
   readonly redisSync?: Settings["redisSync"];
   readonly hardware: readonly Hardware[];
-  /** By the name that `--cases` accepts. */
+  /** Keyed by the name that `--cases` accepts. */
   readonly cases: Readonly<Record<string, Case>>;
 }
 

@@ -7,7 +7,7 @@ const MS_PER_TICK = 10;
 
 /** One role in a system, such as the leader, the followers or Redis. */
 export interface Part {
-  /** Names a single process. If there are several, their mean is reported. */
+  /** The name of one process in this role. If there are several processes, their mean is reported. */
   readonly name: string;
   /** The pid of each process in this role, along with the pids of its children. */
   readonly processes: readonly (readonly number[])[];

@@ -17,7 +17,7 @@ export class Results {
 
   readonly #systems: readonly string[];
 
-  /** @param systems the table has the ratio of the first system to each of the others */
+  /** @param systems the systems to compare. The table shows the ratio of the first to each of the others. */
   constructor(
     readonly title: string,
     systems: readonly string[],

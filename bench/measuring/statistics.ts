@@ -63,8 +63,8 @@ export function ratioSpreadOf(
 }
 
 /**
- * Returns the ratio of a long run's last quarter to its second. The first quarter is skipped because caches are
- * still filling.
+ * Returns the ratio of the median of a long run's last quarter to that of its second quarter. The first quarter
+ * is skipped because caches are still filling.
  * @param values in measurement order
  */
 export function growthOf(values: readonly number[]): number {

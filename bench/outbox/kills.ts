@@ -1,4 +1,5 @@
-// Commits rows while relays, the leader and PostgreSQL are killed, and compares the tasks with what committed.
+// Commits rows while relays, the leader and PostgreSQL are killed, and then compares the tasks with the
+// committed rows.
 import { setTimeout as sleep } from "node:timers/promises";
 import { print } from "../../src/cli/terminal/output.js";
 import { connect } from "../../src/sdk/client/connect.js";

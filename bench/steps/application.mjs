@@ -70,7 +70,7 @@ async function measureRate(runJob) {
   return { "steps per s": await measure() };
 }
 
-/** Calls the workflow directly, which spares DBOS the polling of a queue. */
+/** Calls the workflow directly, so that DBOS does not have to poll a queue. */
 async function measureDbos() {
   const { DBOS } = /** @type {{DBOS: Dbos}} */ (createRequire(`${folder}/`)("@dbos-inc/dbos-sdk"));
   const job = DBOS.registerWorkflow(() => runSteps((name, run) => DBOS.runStep(run, { name })), {
@@ -120,7 +120,7 @@ function startSleepers() {
         await sleep(50);
       }
     };
-    // Another process submits them, so that this one holds only the worker's memory.
+    // Another process submits the tasks, so that this one holds only the worker's memory.
     const settings = JSON.stringify({ mode: "submitSleepers", nodes, count });
     await promisify(execFile)(process.execPath, [fileURLToPath(import.meta.url), settings]);
     await waitUntilAsleep(count);

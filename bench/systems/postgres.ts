@@ -17,12 +17,12 @@ const VERSIONS_FOLDER = "/usr/lib/postgresql";
 const NOBODY = { uid: 65_534, gid: 65_534 };
 
 export interface Postgres {
-  /** Without a database name. */
+  /** The connection URL, without a database name. */
   readonly url: string;
   readonly pid: number;
-  /** `kill -9` for the server and all its processes. */
+  /** Sends SIGKILL to the server and all its processes. */
   kill(): Promise<void>;
-  /** Starts the server again on its data and port. */
+  /** Restarts the server with the same data and port. */
   restart(): Promise<void>;
   stop(): Promise<void>;
 }

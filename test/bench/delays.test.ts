@@ -1,4 +1,5 @@
-// The simulated hardware must really be slower. Lower bounds hold however busy the machine is.
+// Checks that the simulated hardware is really slower. The tests assert lower bounds, which hold even on a busy
+// machine.
 import { execFileSync } from "node:child_process";
 import { expect, test } from "vitest";
 import { MissingToolError, simulate } from "../../bench/headline/environments.js";

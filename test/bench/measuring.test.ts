@@ -13,7 +13,7 @@ import {
 } from "../../bench/measuring/statistics.js";
 
 describe("CPU time from /proc/PID/stat", () => {
-  test("is user and system time, in milliseconds", () => {
+  test("is the sum of user and system time, in milliseconds", () => {
     const stat = "42 (node) S 1 42 42 0 -1 4194560 900 0 0 0 150 25 7 8 20 0 11 0 4000 1 2 3";
 
     expect(cpuMsOf(stat)).toBe(1_750);
@@ -92,7 +92,7 @@ test("rows of the same workload are grouped, whichever system adds them", () => 
   ]);
 });
 
-test("the table has the ratio of the first system to each other one", () => {
+test("the table shows the ratio of the first system to each of the others", () => {
   const results = new Results("title", ["ours", "theirs", "others"]);
   results.add("ours", "work", "rate", 20);
   results.add("theirs", "work", "rate", 10);
