@@ -57,7 +57,7 @@ function msOf(data) {
 }
 
 /**
- * Whether this is the first run of the task to call it.
+ * Whether this is the task's first run. The first call creates a marker file.
  * @param {Task} task
  */
 function isFirstRun({ id }) {
@@ -75,7 +75,7 @@ function tells(task, { log, progress }) {
   progress(1);
   progress(99);
   log.warn("ends");
-  if (shouldFail(task)) throw new Error(`attempt ${String(task.attempt)} is to fail`);
+  if (shouldFail(task)) throw new Error(`attempt ${String(task.attempt)} fails on purpose`);
   return null;
 }
 
@@ -92,7 +92,7 @@ async function family(task, context) {
     key: "whole",
     priority: "high",
   });
-  if (shouldFail(task)) throw new Error(`attempt ${String(task.attempt)} is to fail`);
+  if (shouldFail(task)) throw new Error(`attempt ${String(task.attempt)} fails on purpose`);
   return [...after, dependent.id];
 }
 
@@ -134,7 +134,7 @@ export function handlersOf(node) {
       });
       const fails = shouldFail(task);
       note(fails ? "failed" : "ended", task, context);
-      if (fails) throw new Error(`attempt ${String(task.attempt)} is to fail`);
+      if (fails) throw new Error(`attempt ${String(task.attempt)} fails on purpose`);
       return { pid: process.pid };
     },
 

@@ -50,7 +50,7 @@ export class LimitsChecker {
     });
   }
 
-  /** Whether the controls certainly allowed the task to start at `atMs`, and still do. */
+  /** Whether the controls definitely allowed the task to start at `atMs`, and still do. */
   allows(task: TaskPlacement & { readonly id: string }, atMs: number): boolean {
     if (this.#queueOf(task.queue).paused || this.#predecessors(task.id, task).length > 0)
       return false;

@@ -135,7 +135,7 @@ export class MeshProcess {
     const command = [cliEntry, "up", "--json", "--config", this.configFile, ...args];
     const child = spawn(process.execPath, command, {
       cwd: this.folder,
-      // As under npm, `up` then exits with this process, however that exits.
+      // As under npm, `up` then exits when this process exits, for any reason.
       env: { ...plainEnvironment(this.#options.env), npm_lifecycle_event: "test" },
       stdio: ["ignore", "pipe", "pipe"],
     });
@@ -166,7 +166,7 @@ export class MeshProcess {
 
   gatewayPid(): number {
     const gateway = this.descendants().find(({ command }) => command.includes("child.js gateway"));
-    if (gateway === undefined) throw new Error("no gateway runs");
+    if (gateway === undefined) throw new Error("no gateway is running");
     return gateway.pid;
   }
 
@@ -212,7 +212,8 @@ export class MeshProcess {
 
   /** Lock files of the data folder and of the nodes below it. */
   locks(): string[] {
-    // The files for kernel locks are not listed, because they remain but lock nothing on their own.
+    // The files for kernel locks are not listed, because they remain after exit and do not hold a lock by
+    // themselves.
     return readdirSync(this.dataDir, { recursive: true, encoding: "utf8" }).filter((name) =>
       /^lock-|\.lock$/.test(path.basename(name)),
     );

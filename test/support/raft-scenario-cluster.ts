@@ -53,7 +53,7 @@ export class ScenarioCluster {
   #network: Message[] = [];
   #trace: string[] = [];
 
-  /** What happened since the last call. */
+  /** Returns and clears the trace lines logged since the last call. */
   takeTrace(): readonly string[] {
     const trace = this.#trace;
     this.#trace = [];

@@ -95,7 +95,7 @@ const commands: Readonly<Record<string, Command>> = {
   ready: (cluster, { words }) => void cluster.ready(firstId(words), true),
   /** persist 1: completes the oldest write. */
   persist: (cluster, { words }) => {
-    if (!cluster.persist(firstId(words))) throw new Error("no write is under way");
+    if (!cluster.persist(firstId(words))) throw new Error("no write is in flight");
   },
   /** process 1: processes all batches and completes their writes. */
   process: (cluster, { words }) => {
@@ -162,7 +162,7 @@ const commands: Readonly<Record<string, Command>> = {
     const index = cluster.compact(firstId(words), Number(options.get("size") ?? 100));
     cluster.log(`snapshot at ${index}`);
   },
-  /** The next snapshot that it receives fails its check. */
+  /** corrupt-snapshot 2: the next snapshot that 2 receives fails its check. */
   "corrupt-snapshot": (cluster, { words }) => {
     cluster.disk(firstId(words)).corruptNextSnapshot = true;
   },

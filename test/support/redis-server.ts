@@ -273,7 +273,7 @@ async function waitUntilResponding(
   client.on("error", () => undefined);
   const failed = new Promise<never>((_resolve, reject) => {
     const timer = setTimeout(
-      () => reject(new Error("redis-server does not answer")),
+      () => reject(new Error("redis-server does not respond")),
       START_TIMEOUT_MS,
     );
     child.once("error", reject);

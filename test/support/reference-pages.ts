@@ -27,7 +27,9 @@ export function commandsPage(): Promise<string> {
   ]);
 }
 
-/** The options of `workers`, which has only those that every client of the gateway takes. */
+/**
+ * Returns the options of `workers`, which has only the options common to all commands that call the gateway.
+ */
 function sharedOptions(commands: readonly Command[]): Row[] {
   return commands.filter((command) => command.name() === "workers").flatMap(parameterRows);
 }

@@ -195,7 +195,7 @@ export class SimulatedLeader {
     return operation(`operation ${this.#operationCount}`, this.logNowMs + OPERATION_LIFETIME_MS);
   }
 
-  /** Reports the outcome of the `at`th running task on an attached node. */
+  /** Reports the outcome of the running task at position `at`, among those on attached nodes. */
   report(at: number, outcome?: TaskReport["outcome"]): void {
     const running = [...this.table.tasks()].filter(
       ({ nodeId }) => this.nodes.get(nodeId)?.attached,
@@ -292,7 +292,7 @@ export class SimulatedLeader {
     for (const { id, running, hello } of this.leader.workers.all()) {
       if (running < 0 || running > hello.concurrency + this.prefetch)
         this.wrong.push(`${id} holds ${running}`);
-      if (this.table.busySlotsOf(id) > hello.concurrency) this.wrong.push(`${id} runs too many`);
+      if (this.table.busySlotsOf(id) > hello.concurrency) this.wrong.push(`${id} runs more tasks than it has slots`);
     }
   }
 

@@ -190,7 +190,7 @@ export class TestMesh {
   /** Simulates a power failure. Nothing more from the node reaches the others. */
   kill(id: string): void {
     const node = this.nodes.get(id);
-    if (node === undefined) throw new Error(`${id} does not run`);
+    if (node === undefined) throw new Error(`${id} is not running`);
     this.faults.silence(id);
     this.nodes.delete(id);
     this.#stopping.set(id, node.stop());
@@ -201,7 +201,7 @@ export class TestMesh {
     await Promise.all(this.#stopping.values());
   }
 
-  /** host:port of a node, whether it runs or not. */
+  /** Returns a node's host:port, whether or not it is running. */
   addressOf(id: string): string {
     return `127.0.0.1:${this.#ports[Number(id.slice(1))] ?? 0}`;
   }
@@ -214,7 +214,7 @@ export class TestMesh {
     await this.startNode(id);
   }
 
-  /** Other nodes can still reach Redis. */
+  /** Cuts a node off from Redis. Other nodes can still reach it. */
   isolateFromRedis(id: string): void {
     this.faults.cut(id, REDIS_PEER);
   }
@@ -237,7 +237,7 @@ export class TestMesh {
   /** Returns gRPC clients for one node. They bypass the simulated links. */
   at(id: string): PeerClients {
     const node = this.nodes.get(id);
-    if (node === undefined) throw new Error(`${id} does not run`);
+    if (node === undefined) throw new Error(`${id} is not running`);
     return this.#pool.at(node.address);
   }
 
@@ -272,7 +272,7 @@ export class TestMesh {
 
   termOf(id: string): number {
     const node = this.nodes.get(id);
-    if (node === undefined) throw new Error(`${id} does not run`);
+    if (node === undefined) throw new Error(`${id} is not running`);
     return node.raft.softState.term;
   }
 

@@ -1,4 +1,4 @@
-// A minimal in-memory model of the commands, which gives the state of every task after a log.
+// A minimal in-memory model of the commands. It gives the state of every task after a log has been applied.
 import type { Command, Finish, OperateCommand } from "../../src/gen/mesh/v1/command.js";
 import { AttemptOutcome, type TaskDefinition, TaskStatus } from "../../src/gen/mesh/v1/task.js";
 import {

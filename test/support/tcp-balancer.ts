@@ -1,4 +1,4 @@
-// A round-robin TCP balancer without health checks. It can restart, limit connections and be a slow link.
+// A round-robin TCP balancer without health checks. It can restart, limit connections and simulate a slow link.
 import { once } from "node:events";
 import { connect, createServer, type Socket } from "node:net";
 import { Transform } from "node:stream";
@@ -6,10 +6,10 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { freePorts } from "./free-ports.js";
 
 export interface BalancerLimits {
-  /** A connection is reset once it has carried this much in one direction. */
+  /** A connection is reset once it has carried this many bytes in one direction. */
   readonly maxBytes?: number;
   readonly maxAgeMs?: number;
-  /** For each direction of each connection. */
+  /** Bandwidth limit for each direction of each connection. */
   readonly bitsPerSecond?: number;
 }
 
@@ -18,7 +18,7 @@ const PACKET_BYTES = 4_096;
 export class TcpBalancer {
   readonly #server = createServer({ noDelay: true }, (client) => this.#relay(client));
   readonly #sockets = new Set<Socket>();
-  /** Connections that it has accepted, and those that it reset for a limit. */
+  /** The number of connections accepted, and the number reset for exceeding a limit. */
   readonly counts = { accepted: 0, limited: 0 };
 
   private constructor(

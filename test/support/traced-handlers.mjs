@@ -6,7 +6,7 @@ import { context, propagation, trace } from "@opentelemetry/api";
 
 const tracer = trace.getTracer("shop");
 
-/** Works in a span, and returns the headers that an outgoing call would propagate. */
+/** Runs in a span, and returns the headers that an outgoing call would propagate. */
 async function charge() {
   return tracer.startActiveSpan("charge card", async (span) => {
     span.setAttribute("shop.amount", 12);
@@ -21,7 +21,7 @@ async function charge() {
 }
 
 /**
- * Whether this is the first run of the task to call it.
+ * Whether this is the task's first run. The first call creates a marker file.
  * @param {string} id
  */
 function isFirstRun(id) {

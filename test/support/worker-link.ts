@@ -18,7 +18,7 @@ export class WorkerLink {
     down: undefined,
   };
   #isRejecting = false;
-  /** A firewall: connections to any other address hang. Default: none. */
+  /** If set, connections to any other address hang, as behind a firewall. */
   allowedAddress: string | undefined;
 
   private constructor(server: Server) {

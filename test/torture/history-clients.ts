@@ -134,12 +134,12 @@ export class HistoryClients {
     ) {
       const repeated = `${operation.outcome.kind} (${reply?.status ?? 0})`;
       history.contradictions.push(
-        `${call} was ${first.outcome.kind}, and with the same key ${repeated}`,
+        `${call} was ${first.outcome.kind}, but a repeat with the same key was ${repeated}`,
       );
     }
   }
 
-  /** Makes a call and records it, unless it certainly had no effect. */
+  /** Makes a call and records it, unless it definitely had no effect. */
   async #call(
     history: TaskHistory,
     call: TaskCall,

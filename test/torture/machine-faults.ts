@@ -27,7 +27,7 @@ const canUnshare = spawnSync(UNSHARE[0] ?? "", [...UNSHARE.slice(1), "true"]).st
 
 export class MachineFaults {
   readonly #clocks = mkdtempSync(path.join(tmpdir(), "taskmesh-clocks-"));
-  /** For the processes of the mesh. */
+  /** Environment variables for the mesh's processes. */
   readonly environment: NodeJS.ProcessEnv;
 
   constructor(environment: NodeJS.ProcessEnv) {
@@ -35,7 +35,7 @@ export class MachineFaults {
     this.environment = { ...environment, ...clocks };
   }
 
-  /** Injects a fault into a node, and resolves when the fault is over. */
+  /** Injects a fault into a node, and resolves when the fault is lifted. */
   async injectFault(
     fault: MachineFault,
     mesh: MeshProcess,
