@@ -126,7 +126,7 @@ export class InMemoryCluster {
     const [id] = leaders;
     const leader = id === undefined ? undefined : this.servers.get(id);
     if (leaders.size !== 1 || leader?.node.softState.role !== "leader") {
-      throw new Error("there is no leader that all agree on");
+      throw new Error("the servers do not agree on a leader");
     }
     return leader;
   }

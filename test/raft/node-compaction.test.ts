@@ -234,7 +234,7 @@ describe("while a snapshot is taken", () => {
 describe("a state machine", () => {
   test("that cannot take a snapshot is retried, and commits continue", async () => {
     const leader = await waitForLeader();
-    const failure = new Error("the store does not answer");
+    const failure = new Error("the store does not respond");
     leader.machine.snapshotFailure = failure;
 
     await load(leader, EVERY_ENTRIES + 100);

@@ -85,7 +85,7 @@ test("a transfer starts again from offset 0 if the receiver restarts", async () 
   // when the leader continues from its last offset
   after.receiveSnapshot(snapshot, half);
 
-  // then the receiver asks for offset 0, and the whole snapshot arrives
+  // then the receiver requests offset 0, and the whole snapshot arrives
   expect((await after.waitForSent("snapshot-response")).result).toEqual({
     kind: "progress",
     nextOffset: 0,

@@ -76,7 +76,7 @@ describe("with 30 ticks of slack and an election timeout of 10", () => {
     expect(ticksUntil(start([], 0), isCampaigning)).toBe(10);
   });
 
-  test("a leader reports a missing quorum as early as it would have stepped down", () => {
+  test("a leader reports a missing quorum at the time when it would have stepped down without slack", () => {
     const [plain, slow] = [start([], 0), start([], 0)];
     elect(plain);
     elect(slow);

@@ -1,4 +1,5 @@
-// Every configuration in the docs passes the loader behind `taskmesh config check`, exactly as printed.
+// Tests that every configuration in the docs, exactly as printed, passes the loader that `taskmesh config
+// check` uses.
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";

@@ -28,7 +28,10 @@ const packageJson = JSON.parse(
 
 /** Permissive licences that are allowed for production dependencies. */
 const LICENSES = ["0BSD", "Apache-2.0", "BlueOak-1.0.0", "BSD-3-Clause", "ISC", "MIT"];
-/** Their install scripts only print a message or build what is already prebuilt, so they are safe to skip. */
+/**
+ * Packages whose install scripts only print a message or build what is already prebuilt, and so are safe to
+ * skip.
+ */
 const SKIPPABLE_INSTALL_SCRIPTS = [
   "node_modules/@bufbuild/buf",
   "node_modules/msgpackr-extract",

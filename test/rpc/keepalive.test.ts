@@ -34,7 +34,7 @@ async function serve(respond: (callback: sendUnaryData<Buffer>) => void): Promis
   return server.port;
 }
 
-/** Returns the status code. */
+/** Makes one unary call and returns its status code. */
 function call(port: number, requestBytes: number): Promise<status> {
   const options = { ...NODE_CHANNEL_OPTIONS, "grpc.keepalive_time_ms": 100 };
   const client = new Client(`127.0.0.1:${port}`, credentials.createInsecure(), options);

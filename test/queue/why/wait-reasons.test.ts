@@ -1,4 +1,4 @@
-// Tests that every reason why a task is waiting is reported with its details, and no other.
+// Tests that a waiting task reports every reason that applies, with its details, and no other reason.
 import { describe, expect, test } from "vitest";
 import { AttemptOutcome, Task, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import { LeastLoadedPolicy } from "../../../src/queue/balancing/policies.js";

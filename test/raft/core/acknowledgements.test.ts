@@ -42,7 +42,7 @@ it("a re-elected leader ignores an acknowledgement from an earlier term", () => 
   const { commit, peers } = server.core.status();
   expect(commit).toBe(0);
   expect(peers.find(({ id }) => id === B)).toMatchObject({ match: 0 });
-  // until B acknowledges it in this term
+  // and the entries commit once B acknowledges them in this term
   server.core.step(acknowledge(B, 3, 10));
   expect(server.core.status().commit).toBe(10);
 });

@@ -114,7 +114,7 @@ describe("a candidate that was denied a vote because its log is behind", () => {
     server.core.step({ ...catchUpResponse(1, 1, [entry(2, 1)]), ...inNewTerm });
     const later = server.core.ready();
     processReady(server, earlier);
-    // then it waits for the later one
+    // then it waits for the later write before it campaigns
     expect(server.core.status()).toMatchObject({ role: "follower", lastIndex: 2 });
     processReady(server, later);
     expect(server.core.status()).toMatchObject({ role: "pre-candidate", persistedIndex: 2 });

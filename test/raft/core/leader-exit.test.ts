@@ -87,7 +87,7 @@ describe("a leader that has exited", () => {
     expect(cluster.core(SECOND).status().role).toBe("pre-candidate");
   });
 
-  it("gets the normal election timeout from servers that were not notified", () => {
+  it("is replaced only after the normal election timeout if no server was notified", () => {
     const cluster = clusterLedByFirst();
     cluster.crash(FIRST);
     passTime(cluster, ELECTION_TICKS - 1);

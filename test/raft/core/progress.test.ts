@@ -11,7 +11,7 @@ function newProgress(next: number): Progress {
   return new Progress(index(next), undefined, 2, 100);
 }
 
-describe("an inflight window", () => {
+describe("an in-flight window", () => {
   it("is full at its message limit", () => {
     const window = new InflightWindow(2, 1000);
     window.add(index(3), 1);

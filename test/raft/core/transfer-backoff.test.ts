@@ -99,7 +99,7 @@ it("is not a transfer target while it lacks committed entries", () => {
   passTimeout();
   expect(server.core.status()).toMatchObject({ role: "leader", commit: 2 });
   expect(server.core.canPropose()).toBe(true);
-  // until it catches up
+  // and leadership is transferred only once C catches up
   acknowledge(C, 2);
   passTimeout();
   expect(server.core.canPropose()).toBe(false);

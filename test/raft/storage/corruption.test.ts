@@ -115,7 +115,7 @@ test("a flipped bit anywhere in an earlier segment is rejected", async () => {
   await storage.close();
   const [first, second] = await segmentsOf(dir);
   for (const file of [first, second]) {
-    if (file === undefined) throw new Error("there are several segments");
+    if (file === undefined) throw new Error("expected at least two segments");
     const bytes = await readFile(file);
     for (let offset = 0; offset < bytes.byteLength; offset += 7) {
       await flipBit(file, offset);

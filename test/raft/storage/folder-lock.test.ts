@@ -131,7 +131,7 @@ describe("a data folder", () => {
     await storage.close();
   });
 
-  test("has lock files in the format that released nodes read", async () => {
+  test("has lock files in the format that earlier releases read", async () => {
     const dir = await newFolder();
     const storage = await openNew(dir);
     const file = await ownLockFile(dir);

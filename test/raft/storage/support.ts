@@ -76,7 +76,7 @@ export function entry(index: number, entryTerm: number, text = `command ${index}
   };
 }
 
-/** Entries from..to of one term. */
+/** Returns the entries from `from` to `to` inclusive, all in one term. */
 export function entries(from: number, to: number, entryTerm = 1, text?: string): Entry[] {
   return Array.from({ length: to - from + 1 }, (_, at) => entry(from + at, entryTerm, text));
 }

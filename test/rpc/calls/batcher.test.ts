@@ -37,7 +37,7 @@ function setUp(options: Partial<BatcherOptions<number, number>> = {}) {
   return { batcher, settle };
 }
 
-test("items in flight follow the credit, and outcomes keep their order", async () => {
+test("the number of items in flight follows the credit, and outcomes keep their order", async () => {
   const { batcher, settle } = setUp();
   const outcomes = batcher.add(numbers(1_000));
 

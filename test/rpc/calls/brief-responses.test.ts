@@ -150,8 +150,8 @@ describe("a submission that requests a brief response", () => {
   });
 
   test.each([
-    { who: "a caller who does not see payloads", way: scoped },
-    { who: "a client whose spans the node makes", way: traced },
+    { who: "a caller that cannot read payloads", way: scoped },
+    { who: "a client whose spans the node creates", way: traced },
   ])("gets a full response for $who", async ({ way: middleware }) => {
     const full = await visibleResults((leader) => middleware(oldNode(leader)));
     const requested = await visibleResults(middleware);

@@ -1,4 +1,4 @@
-// How callers send submissions that have concurrency keys.
+// Tests how callers send submissions that have concurrency keys.
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, test, vi } from "vitest";
 import { SubmitTaskResponse } from "../../../src/gen/mesh/v1/task_service.js";

@@ -1,4 +1,4 @@
-// Tests that a TCP connection over a simulated cut, slow or lossy link behaves as on a real network.
+// Tests that a TCP connection over a simulated link that is cut, slow or lossy behaves as on a real network.
 import { once } from "node:events";
 import { connect, createServer, type Server, type Socket } from "node:net";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
