@@ -23,7 +23,7 @@ export interface ChartProps {
   readonly lines: readonly Line[];
   /** The time of each value. */
   readonly timesMs: readonly number[];
-  /** Minimum top of the scale, so that small values look small. */
+  /** Lower limit for the top of the y-axis, so that small values look small. */
   readonly minTop: number;
   /** Formats a value: "1.2 s". */
   readonly format: (value: number) => string;
@@ -131,7 +131,7 @@ function bridgeGaps(
   return result;
 }
 
-/** A value without a neighbor is on no line, so it is drawn as a dot. */
+/** A value with no neighbor cannot be part of a line, so it is drawn as a dot. */
 function isolatedPoints({ data }: uPlot, series: number): number[] {
   const values = Array.from(data[series] ?? []);
   const isKnown = (at: number): boolean => at in values && values[at] !== null;

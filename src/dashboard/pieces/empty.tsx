@@ -1,4 +1,4 @@
-// The empty state of a list. It says what would appear here, and shows a command that creates it.
+// The empty state of a list. It explains what would appear here, and shows a command that creates it.
 import type { ComponentChildren } from "preact";
 import { Copyable } from "./copyable.js";
 

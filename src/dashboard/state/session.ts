@@ -1,4 +1,4 @@
-// Tracks who is logged in and their rights. The page hides actions that they may not take, but the gateway
+// Tracks the logged-in user and their rights. The page hides actions that they may not take, but the gateway
 // enforces access.
 import { signal } from "@preact/signals";
 import type { Snapshot } from "./history.js";

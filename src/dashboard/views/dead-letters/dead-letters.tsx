@@ -95,7 +95,7 @@ function columnsAt(nowMs: number): readonly Column<DeadLetterGroupJson>[] {
 }
 
 interface ActionsProps {
-  /** Names the affected tasks in the button labels. */
+  /** Names the affected tasks in the button labels: "all" or "these". */
   readonly of: string;
   readonly filter: TaskFilter;
 }

@@ -1,4 +1,4 @@
-// Shows each health check with its figures, even when healthy, so that the user can see the margin.
+// Shows each health check with its measurements, even when healthy, so that the user can see the margin.
 import type { ComponentChildren } from "preact";
 import type { Frame } from "../../../contract/resources/overview.js";
 import { Figure } from "../../pieces/figure.js";

@@ -98,7 +98,7 @@ interface LinkLinesProps {
   readonly isSelected: boolean;
 }
 
-// Each half of the line shows the direction sent by the node at its end.
+// Each half of the line shows the state of the direction that starts at its node.
 function LinkLines({ link, positions, isSelected }: LinkLinesProps) {
   const [from, to] = [positions.get(link.a), positions.get(link.b)];
   if (from === undefined || to === undefined) return null;

@@ -76,7 +76,7 @@ function SelectedQueue({ name, snapshot }: { readonly name: string; readonly sna
   return <QueueControls key={name} queue={queue} snapshot={snapshot} />;
 }
 
-// The table of task types submitted or run within the last hour, with their current figures.
+// The table of task types submitted or run within the last hour, with their current statistics.
 
 interface Row {
   readonly type: string;

@@ -37,7 +37,7 @@ export function Attempts({ task: { history }, why, workers }: AttemptsProps) {
 
 interface AttemptProps {
   readonly why: WhyJson["attempts"][number];
-  /** Undefined while it runs. */
+  /** Undefined while the attempt is running. */
   readonly ended: AttemptJson | undefined;
   /** Host and PID of an external worker that is still connected; otherwise empty. */
   readonly process: string;

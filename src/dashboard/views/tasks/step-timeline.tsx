@@ -143,7 +143,7 @@ function stepRow(step: StepJson, task: TaskJson, nowMs: number): Row {
   };
 }
 
-/** A wait for children has no step record while it lasts. */
+/** A wait for children has no step record while it is in progress. */
 function childWaitRows({ suspension, children, history, createdAt }: TaskJson): Row[] {
   if (suspension?.children !== true || !children) return [];
   const { total, completed, dead, cancelled } = children;

@@ -176,7 +176,7 @@ function Settings({ task, traceId }: SettingsProps) {
   );
 }
 
-/** A key that other tasks can share links to those tasks. */
+/** Shows the task's keys. A key that other tasks can share links to those tasks. */
 function Keys({ task }: { readonly task: TaskJson }) {
   const { queue, type, concurrencyKey, uniqueKey, keyScope, debounce } = task;
   const scope = keyScope === undefined ? {} : { [keyScope]: task[keyScope] };
