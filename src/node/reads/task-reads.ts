@@ -126,7 +126,7 @@ export class NodeTaskReads implements TaskReads {
     const limit = pageLimit(request.limit, DEFAULT_PAGE_SIZE);
     const query = { ...listFilterOf(request), limit, order: orderOf(request.order) };
     if (request.linearizable === true) await this.waitForAcknowledged();
-    // A lookup by key stands in for a read by ID, which also finds a task that was just submitted.
+    // A lookup by key must behave like a read by ID, which also finds a task that was just submitted.
     else if (filtersByKey(query)) await this.#catchUp();
     const { tasks, nextCursor, searched } = await this.#search((reader) =>
       reader.list({ ...query, cursor: cursorOf(request) }),

@@ -29,7 +29,7 @@ export async function disksIn(nodesDir: string): Promise<readonly Disk[]> {
   return disks.flat();
 }
 
-/** Explains why the disks show that a recovery is unnecessary or already done, if they do. */
+/** The reason against a recovery, if the disks show that it is unnecessary or already done. */
 export function objectionOf(
   disks: readonly Disk[],
   meshId: string,

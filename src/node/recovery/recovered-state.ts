@@ -79,7 +79,8 @@ async function replayTables({ snapshot, entries }: SurvivingState): Promise<Queu
   if (snapshot !== undefined) await machine.restore(snapshot, snapshot.read());
   for (const page of entries()) machine.apply(page);
   machine.table.restore([]);
-  // A suspended run may have continued in the lost mesh. Treat its worker as gone, so the leader replays it.
+  // A suspended run may have continued in the lost mesh. Treat its worker as lost, so that the leader replays
+  // it.
   const suspensions = machine.suspensions.toSnapshot(machine.lastAtMs);
   machine.suspensions.restore(
     suspensions.map((one) => ({ ...one, workerStartedAtMs: NO_PROCESS })),

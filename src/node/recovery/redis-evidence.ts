@@ -28,7 +28,7 @@ export interface RedisEvidence {
   readonly members: readonly { readonly id: string; readonly address: string }[];
   /** The mesh whose log Redis reflects, if that is recorded. */
   readonly queueMeshId: string | undefined;
-  /** Nodes that registered within the last seconds. */
+  /** Nodes that registered within the last few seconds. */
   readonly registered: readonly { readonly id: string; readonly meshId: string | undefined }[];
 }
 

@@ -1,8 +1,8 @@
-// Relays one external worker's stream. Log changes go down to the worker, and its messages go up to the leader.
-// The relay holds no state beyond the log: it stops reading if the leader is slow, and after a leader change
-// the worker resends whatever the log has not acknowledged. The leader treats it like any other worker. The
-// lease is between those two only, because the worker measures it from its request, regardless of any delay
-// here.
+// Relays one external worker's stream. Log changes go to the worker, and its messages go to the leader. The
+// relay holds no state beyond the log: it stops reading if the leader is slow, and after a leader change the
+// worker resends whatever the log has not acknowledged. The leader treats it like any other worker. The lease
+// is between the leader and the worker only, because the worker measures it from its request, regardless of any
+// delay here.
 import { QueueError } from "../../contract/errors.js";
 import { bulkBytes } from "../../contract/input/request-limits.js";
 import type { WorkerConnection, WorkerRelay } from "../api/workers/external-worker-service.js";
@@ -48,9 +48,9 @@ const CAUSES: Readonly<Record<Exclude<EndingChange["kind"], "assigned">, Attempt
   cancelled: AttemptEndingCause.CANCELLED,
   overdue: AttemptEndingCause.OVERDUE,
 };
-/** A silent stream is closed after this long. The worker may be frozen, or gone behind a proxy. */
+/** A silent stream is closed after this long. The worker may be frozen, or may have exited behind a proxy. */
 const MAX_SILENCE_MS = 30_000;
-/** A message of this size is announced, so that a worker on a slow link waits for it. */
+/** A message of at least this size is announced first, so that a worker on a slow link waits for it. */
 const ANNOUNCED_BYTES = 32_768;
 
 export interface ExternalWorkerOptions extends Omit<

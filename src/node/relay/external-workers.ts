@@ -29,7 +29,7 @@ export interface ExternalWorkersOptions extends Pick<
   readonly meshId: string;
   /** The short lease. */
   readonly leaseMs: number;
-  /** For workers that ask for the default long lease. */
+  /** For workers that request the default long lease. */
   readonly longLeaseMs: number;
   readonly fastTakeover: boolean;
   readonly machine: Pick<QueueMachine, "table" | "definitions" | "appliedIndex">;

@@ -24,7 +24,7 @@ interface AttemptEnd {
   readonly endedAtMs: number;
   /** Undefined if it succeeded. */
   readonly error?: TaskError | undefined;
-  /** Whether the leader records the span, because the node that ran it may be gone. */
+  /** Whether the leader records the span, because the node that ran it may have been lost. */
   readonly isRecordedByLeader: boolean;
 }
 

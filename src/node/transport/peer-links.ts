@@ -251,7 +251,7 @@ class PeerLink {
     this.#failures += 1;
     this.#notBeforeMs = nowMs + waitMs;
     clearTimeout(this.#reconnectTimer);
-    // Reconnect even with nothing to send. This is how a follower detects that its leader is gone.
+    // Reconnect even with nothing to send. This is how a follower detects that its leader has exited.
     this.#reconnectTimer = setTimeout(() => {
       this.#notBeforeMs = 0;
       this.#open();
