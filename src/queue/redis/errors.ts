@@ -64,7 +64,7 @@ export class ForeignMeshData extends RedisRefused {
     const problem = `this mesh's Redis keys hold the data of another mesh (${foundMeshId})`;
     super(
       new Error(
-        `${problem}: use the Redis, database, mesh name and data folder that belong together`,
+        `${problem}: use the Redis, database, mesh name and data directory that belong together`,
       ),
     );
   }

@@ -32,7 +32,10 @@ export function ownerArgument(owner: QueueOwner | undefined): string {
   return owner === undefined ? "-" : [owner.meshId, ...owner.supersedes].join(" ");
 }
 
-/** Classifies the stored data relative to `owner`. Data without a recorded owner counts as its own. */
+/**
+ * Classifies the stored data relative to `owner`. Data without a recorded owner is treated as belonging to
+ * `owner`.
+ */
 export function classifyOwnership(
   { meshId }: AppliedValue,
   owner: QueueOwner | undefined,

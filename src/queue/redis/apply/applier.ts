@@ -117,7 +117,7 @@ export class RedisApplier {
    * @throws RedisUnavailable if the last call failed. It may have been applied anyway.
    */
   async apply(entries: readonly CommittedEntry[]): Promise<readonly ApplyOutcome[]> {
-    if (this.#isApplying) throw new Error("apply is under way already");
+    if (this.#isApplying) throw new Error("another call of apply is in progress");
     assertContiguous(entries);
     this.#isApplying = true;
     const outcomes: ApplyOutcome[] = [];
