@@ -71,7 +71,7 @@ async function waitUntilRunning(id: string): Promise<string> {
   });
 }
 
-describe("why reports that a task waits", { timeout: 120_000 }, () => {
+describe("the why call reports that a task waits", { timeout: 120_000 }, () => {
   test("because its queue is paused and other tasks are ahead of it", async () => {
     await mesh.http.expectOk("POST", "/queues/paused/pause");
     const first = await submit({ queue: "paused" });
@@ -169,7 +169,7 @@ describe("why reports that a task waits", { timeout: 120_000 }, () => {
   });
 });
 
-describe("why a task was placed or finished", { timeout: 120_000 }, () => {
+describe("the explanation of a task's placement and outcome", { timeout: 120_000 }, () => {
   test("includes the outcome from any leader, but the candidate nodes only from the one that assigned it", async () => {
     const id = await submit({});
     await mesh.http.waitUntilFinished(id);

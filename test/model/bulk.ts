@@ -49,7 +49,10 @@ function isDeadlocked({ model }: World, task: Task): boolean {
   return reached.has(task);
 }
 
-/** A task whose parent is closed counts as cancelled with that parent, whichever page it is on. */
+/**
+ * If a task's parent was cancelled with its descendants, the task counts as cancelled with that parent,
+ * whichever page it is on.
+ */
 function cancelWithDescendants({ model }: World, tasks: readonly Task[]): void {
   for (const task of tasks) {
     const parentClosed = task.parent === undefined ? undefined : model.task(task.parent).closed;

@@ -12,13 +12,13 @@ export interface Spec {
   readonly maxAttempts: number;
   readonly hasLongBackoff: boolean;
   readonly isDelayed: boolean;
-  /** No worker has its label. If it is `overdue`, it also has a deadline that passes. */
+  /** If set, no worker has the task's label. If `overdue`, the task also has a deadline that passes. */
   readonly unserved?: "forever" | "overdue" | undefined;
   readonly key?: string | undefined;
   readonly uniqueKey?: string | undefined;
   readonly idempotencyKey?: string | undefined;
   readonly debounceKey?: string | undefined;
-  /** It is not retained once it has completed. */
+  /** If true, the task is not retained once it has completed. */
   readonly isBrief?: boolean | undefined;
   readonly after: readonly number[];
   readonly onDependencyFailure: "cancel" | "run";
@@ -56,7 +56,10 @@ export interface Task {
   error: string | null | undefined;
   /** The dependency whose failure cancelled it. */
   failedDependency?: number;
-  /** The task that was cancelled with its descendants, and whether that cancelled this one. */
+  /**
+   * Set by a cancellation with descendants. `by` is the root of that cancellation, and `isVictim` is whether it
+   * cascaded to this task.
+   */
   closed?: { readonly by: number; readonly isVictim: boolean };
 }
 

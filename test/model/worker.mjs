@@ -1,4 +1,5 @@
-// An application's worker whose handler asks the test before each call. See scripted-worker.ts.
+// An application's worker whose handler requests an instruction from the test before each call. See
+// scripted-worker.ts.
 import { createWorker, NonRetryableError } from "taskmesh/worker";
 
 const HOUR_MS = 3_600_000;

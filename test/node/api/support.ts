@@ -90,7 +90,7 @@ export class FakeQueue implements LeaderTaskOperations, TaskReads, ClusterReads 
   submit(request: SubmitTasksRequest): Promise<SubmitTaskResult[]> {
     this.submitCalls.push(request);
     if (this.leadership.leadership().kind !== "self") {
-      return Promise.reject(new QueueError("not_leader", "this node does not lead"));
+      return Promise.reject(new QueueError("not_leader", "this node is not the leader"));
     }
     return Promise.resolve(request.items.map((item) => this.storeTask(item)));
   }

@@ -87,7 +87,7 @@ test("of two live processes with one ID, the one that started while the other wa
   const clients = new ClientPool();
   const responder = await identifyListener(clients, address);
   clients.close();
-  if (responder.kind !== "node") throw new Error(`${id} does not answer`);
+  if (responder.kind !== "node") throw new Error(`${id} does not respond`);
   const first = { id, meshId: responder.meshId, address: "127.0.0.1:1", startedAtMs: 1 };
   const later = { ...first, address, startedAtMs: 2 };
 

@@ -52,7 +52,7 @@ test("callers check the version only for fields that an older node would ignore"
   expect(requirementOf("limitQueue", { limits: { retention: {} } })).toBeUndefined();
 });
 
-test("dead letters report more without a cursor that could not be sent back", async () => {
+test("a dead-letter action reports more pages, but omits a cursor that the caller could not send back", async () => {
   const page = { ids: ["a"], nextCursor: encodeCursor(7) };
 
   const response = await changeDeadLetters(TaskAction.RETRY, { selection }, () =>

@@ -1,4 +1,4 @@
-// Tests the admission of processes that ask to join without a log.
+// Tests the admission of processes that request to join without a log.
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { JoinRequests } from "../../../src/node/membership/join-requests.js";
 
@@ -12,7 +12,7 @@ beforeEach(() => {
 });
 afterEach(() => vi.useRealTimers());
 
-describe("a process that asks to join", () => {
+describe("a process that requests to join", () => {
   test("is admitted once the membership change commits", async () => {
     const response = leader.add(n4, obstacle);
     expect(leader.all()).toMatchObject([n4]);
@@ -33,7 +33,7 @@ describe("a process that asks to join", () => {
     leader.markAdmitted("n4");
   });
 
-  test("supersedes its earlier request when it asks again", async () => {
+  test("supersedes its earlier request when it sends another", async () => {
     const first = leader.add(n4, obstacle);
     const second = leader.add(n4, obstacle);
     leader.markAdmitted("n4");
