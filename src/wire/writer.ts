@@ -26,7 +26,7 @@ export class WireWriter {
   #at = 0;
   readonly #deferred: Deferred[] = [];
   #deferredBytes = 0;
-  /** For each open nested message, the values of `#at` and `#deferredBytes` at its start. */
+  /** For each open nested message, the write position and `#deferredBytes` at its start. */
   readonly #forks: number[] = [];
 
   /** Bytes written so far. */

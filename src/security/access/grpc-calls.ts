@@ -13,7 +13,7 @@ import { type RpcName, RPCS, SERVICES } from "../../contract/operations.js";
 
 type Service = Readonly<Record<string, { readonly path: string }>>;
 
-/** One row for each method of the service: path and right. */
+/** Returns the path and the required right of each method of the service. */
 function rightsByPath<S extends Service>(
   service: S,
   rows: Readonly<Record<keyof S, Right>>,

@@ -2,11 +2,11 @@
 // result starts with a control character, which never occurs in JSON text or a plain name.
 //
 // The ciphertext is a sequence of pieces that decrypt independently, so a truncated value decrypts up to the
-// cut.
+// point of truncation.
 //
-// Encryption is deterministic for a given text and encryption context. Equal stacks are therefore stored once,
-// and a schedule that is put again is unchanged. It reveals only whether two texts with the same context are
-// equal.
+// Encryption is deterministic for a given text and encryption context. Equal stack traces are therefore stored
+// once, and putting the same schedule again changes nothing. It reveals only whether two texts with the same
+// context are equal.
 import { createCipheriv, createDecipheriv, createHmac } from "node:crypto";
 import { StringDecoder } from "node:string_decoder";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
@@ -77,7 +77,7 @@ export function encryptText(
 }
 
 /**
- * Decrypts a string, up to the cut if it was truncated.
+ * Decrypts a string. A truncated string is decrypted up to the point of truncation.
  * @throws CiphertextAuthError
  */
 export function decryptText(

@@ -1,5 +1,6 @@
 // Decrypts data that leaves the mesh's storage: definitions for workers, and tasks, errors and log lines for
-// readers. If decryption fails, a reader gets a placeholder with the reason, and a task does not start.
+// readers. If decryption fails, a reader gets a placeholder with the reason, and a task does not start. This
+// module also encrypts progress data and log lines.
 import type { ScheduleState } from "../../gen/mesh/v1/schedule.js";
 import type { Task, TaskDefinition, TaskError } from "../../gen/mesh/v1/task.js";
 import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";

@@ -19,7 +19,7 @@ const LINGER_MS = 10;
  * worker whose keepalives wait too long reconnects and resends everything.
  */
 const MAX_UNACKNOWLEDGED_LENGTH = 1_048_576;
-/** Smaller reports are held back only after a reset. */
+/** Smaller reports bypass the send window, except after a stream reset. */
 const LARGE_REPORT_LENGTH = 2_048;
 /** A report is undeliverable after this many stream resets in which it was the only large report. */
 const MAX_RESETS = 4;

@@ -42,7 +42,7 @@ export class StartPermit {
     return this.#neededMs;
   }
 
-  /** The start limit of the last prefetched task that was accepted. */
+  /** The start deadline of the last prefetched task that was accepted. */
   get lastStartByMs(): number {
     return this.#lastStartByMs;
   }
@@ -71,7 +71,7 @@ export class StartPermit {
     return fence <= this.#recallIndex && this.#keptTaskIds?.has(taskId) === false;
   }
 
-  /** Returns the start limit of an arriving prefetched task, or undefined if it must be returned. */
+  /** Returns the start deadline of an arriving prefetched task, or undefined if it must be returned. */
   accept(fence: number, dataLength: number, nowMs: number): number | undefined {
     if (nowMs >= this.#expiresAtMs || fence <= this.#recallIndex) return undefined;
     if (this.#pendingReturn !== undefined || fence < this.#returnedAtIndex) return undefined;
@@ -89,7 +89,7 @@ export class StartPermit {
     this.#pendingReturn = attempt;
   }
 
-  /** The worker has seen the log up to `index`. */
+  /** Records that the worker has seen the log up to `index`. */
   observeLog(index: number, isAssigned: (attempt: HeldAttempt) => boolean): void {
     if (this.#pendingReturn === undefined || isAssigned(this.#pendingReturn)) return;
     this.#pendingReturn = undefined;

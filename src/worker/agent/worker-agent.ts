@@ -330,7 +330,7 @@ export class WorkerAgent {
     const permit = this.#permit;
     const { lastStartByMs } = permit;
     await this.executor.recall((assignment) => permit.isRecalled(assignment));
-    // Prefetched tasks that were accepted start or are returned by their start limit.
+    // Prefetched tasks that were accepted start or are returned by their start deadline.
     while (machineMs() < lastStartByMs) {
       await new Promise((resolve) => setTimeout(resolve, Math.ceil(lastStartByMs - machineMs())));
     }

@@ -105,7 +105,7 @@ export class Attempt implements AttemptListener {
   #hasLostLease = false;
   #host: AttemptHost | undefined;
   #number = 0;
-  /** A timeout that waits for the handler to return. */
+  /** A timeout failure whose report is held until the handler returns. */
   #heldFailure: AttemptResult | undefined;
 
   constructor(assignment: TaskAssignment, taskType: RegisteredType, owner: AttemptOwner) {

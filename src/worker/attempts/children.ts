@@ -57,7 +57,9 @@ interface ChildCall extends Submission {
 
 /** Marks that a deploy removed a child before a finished wait, so the checkpoints' positions are wrong. */
 const REMOVED_CHILD_MARKER = "removed-child";
-/** The markers of unfinished waits must leave room for the rest of the record. */
+/**
+ * Maximum number of unfinished waits that get a marker, so that markers leave space for the task's other steps.
+ */
 const MAX_MARKED_WAITS = 100;
 /** Maximum number of key digests in a checkpoint. More would not fit. */
 const MAX_CHECKPOINT_KEYS = 50_000;

@@ -99,7 +99,7 @@ export interface HandlerContext {
    * handler then runs again from the top, and this call returns immediately.
    */
   readonly sleep: (name: string, ms: number) => Promise<void>;
-  /** Suspends the task until it has the event. Returns its value, or undefined after a timeout. */
+  /** Suspends the task until the event arrives. Returns its value, or undefined after a timeout. */
   readonly waitForEvent: {
     <Value = unknown>(name: string): Promise<Value>;
     <Value = unknown>(name: string, options?: EventOptions): Promise<Value | undefined>;
