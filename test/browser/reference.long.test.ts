@@ -1,11 +1,11 @@
-// The HTTP reference in Chromium, under its Content Security Policy.
+// Tests the HTTP reference in Chromium, under its Content Security Policy.
 import type { Locator } from "playwright-core";
 import { expect, onTestFinished, test } from "vitest";
 import { FakeMesh } from "../gateway/fake-mesh.js";
 import { chromiumPath, DashboardBrowser, WAIT_TIMEOUT_MS } from "./dashboard-page.js";
 
 test.skipIf(chromiumPath === undefined)(
-  "/docs shows every call and contacts only its gateway (needs chromium)",
+  "/docs shows every operation and contacts only its gateway (needs chromium)",
   async () => {
     const mesh = await FakeMesh.start();
     onTestFinished(() => mesh.close());

@@ -1,4 +1,4 @@
-// A multi-step task on the dashboard: its timeline, its children, and actions on related tasks.
+// Tests a multi-step task on the dashboard: its timeline, its children, and actions on related tasks.
 import { once } from "node:events";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { createWorker } from "taskmesh/worker";

@@ -380,7 +380,7 @@ test("BullMQ 5 repeatable jobs keep their data and options", SLOW, async () => {
 });
 
 test("a pattern that BullMQ evaluated in a local zone needs --timezone", SLOW, async () => {
-  // Computes the times that a machine in India would.
+  // Computes the run times as a machine in India would.
   const repeatStrategy = (nowMs: number) =>
     bullmq6.defaultRepeatStrategy(nowMs, { ...DAILY, tz: "Asia/Kolkata" });
   const queue = closeAfterTest(

@@ -1,4 +1,4 @@
-// The conversions of `taskmesh import bullmq` that need neither Redis nor a mesh.
+// Tests the conversions of `taskmesh import bullmq` that need neither Redis nor a mesh.
 import { expect, test } from "vitest";
 import { priorityOf } from "../../src/cli/import/bullmq-job.js";
 

@@ -15,7 +15,7 @@ afterEach(() => {
   for (const parent of parents.splice(0)) parent.kill("SIGKILL");
 });
 
-/** Starts a parent that spawns a child as `up` does. The child then runs the code in `code`. */
+/** Starts a parent that spawns a child as `up` does. The child then runs `code`. */
 async function startPair(code: string): Promise<{ parent: ChildProcess; childPid: number }> {
   const child = `import("${lifeline}").then(({ tieToParent }) => {
     tieToParent(100);

@@ -26,7 +26,7 @@ function stateOf(nodes: number, queues: number, overrides: Partial<ViewState> = 
   };
 }
 
-test("never exceeds the terminal's height, or its width from 80 columns up", () => {
+test("never exceeds the terminal's height, or its width if it has at least 80 columns", () => {
   const sizes = fc.tuple(fc.integer({ min: 80, max: 240 }), fc.integer({ min: 16, max: 80 }));
   const meshes = fc.tuple(fc.integer({ min: 1, max: 50 }), fc.integer({ min: 0, max: 60 }));
   fc.assert(

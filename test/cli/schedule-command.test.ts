@@ -1,4 +1,4 @@
-// `taskmesh schedule` and `taskmesh schedules` against a real mesh.
+// Tests `taskmesh schedule` and `taskmesh schedules` against a real mesh.
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";

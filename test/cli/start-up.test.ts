@@ -1,4 +1,4 @@
-// Every command loads all that the built entry point imports statically, which adds to its startup time.
+// Every command loads all static imports of the built entry point, which adds to its startup time.
 import { readFileSync } from "node:fs";
 import { isBuiltin } from "node:module";
 import path from "node:path";

@@ -16,7 +16,7 @@ const started: ChildProcess[] = [];
 let folder: string;
 
 beforeEach((context) => {
-  if (process.platform !== "linux") context.skip("only Linux tells whose a port is");
+  if (process.platform !== "linux") context.skip("only Linux reports which process owns a port");
   folder = mkdtempSync(path.join(tmpdir(), "taskmesh-left-"));
 });
 afterEach(() => {

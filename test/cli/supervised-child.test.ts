@@ -36,7 +36,7 @@ function childOf(script: string, overrides: Partial<ChildSpec> = {}): Supervised
   return child;
 }
 
-/** A child that runs until `die` is called. Its replacements exit immediately. */
+/** Returns a script that runs until `crash` is called. Its replacements then exit immediately. */
 function crashableScript(): { readonly script: string; readonly crash: () => void } {
   const file = path.join(mkdtempSync(path.join(tmpdir(), "taskmesh-child-")), "die");
   const script = `setInterval(() => {

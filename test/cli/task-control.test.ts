@@ -1,4 +1,4 @@
-// The CLI's options for keys, debouncing, edits, deletion and retention.
+// Tests the CLI's options for keys, debouncing, edits, deletion and retention.
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
 import { parseDurationMs } from "../../src/contract/input/duration.js";
 import { durationText } from "../../src/contract/option-text.js";

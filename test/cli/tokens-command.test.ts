@@ -45,11 +45,11 @@ test("writes a token to a file readable only by its owner, and prints nothing", 
 });
 
 test.for([
-  ["no role", ["add", "ada"], "at least one role"],
-  ["a role that there is not", ["add", "ada", "--role", "root"], "submit, read, operate, admin"],
-  ["a name that is none", ["add", "a b", "--role", "read"], "must be 1 to 63"],
-  ["an admin of one queue", ["add", "ada", "--role", "admin:mail"], "the whole mesh"],
-  ["a token for whom there is none", ["remove", "eve"], "no token for eve"],
+  ["a token without a role", ["add", "ada"], "at least one role"],
+  ["an unknown role", ["add", "ada", "--role", "root"], "submit, read, operate, admin"],
+  ["an invalid name", ["add", "a b", "--role", "read"], "must be 1 to 63"],
+  ["an admin role scoped to one queue", ["add", "ada", "--role", "admin:mail"], "the whole mesh"],
+  ["the removal of an unknown token", ["remove", "eve"], "no token for eve"],
 ] as const)("rejects %s and stores nothing", async ([, args, message]) => {
   const { code, stderr } = await tokens(...args);
 

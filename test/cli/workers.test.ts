@@ -1,4 +1,4 @@
-// The table of `taskmesh workers`.
+// Tests the table that `taskmesh workers` prints.
 import { expect, test } from "vitest";
 import { workerTable } from "../../src/cli/commands/cluster/status.js";
 import { WORKER, type WorkerJson } from "../../src/contract/resources/cluster.js";

@@ -1,4 +1,4 @@
-// Three nodes, a gateway and applications as separate processes, each from a build of the test's choice.
+// Runs three nodes, a gateway and applications as separate processes, each from a build that the test chooses.
 import { type ChildProcess, spawn } from "node:child_process";
 import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -40,7 +40,7 @@ export class MixedMesh {
     return NODE_IDS.map((_, at) => `127.0.0.1:${String(this.ports[at])}`);
   }
 
-  /** Applies to processes started afterwards. */
+  /** Writes the config file, which applies to processes started afterwards. */
   configure(settings: object): void {
     const config = {
       redis: { url: this.redis.url },

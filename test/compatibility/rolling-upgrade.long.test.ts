@@ -1,4 +1,4 @@
-// Each release is upgraded to this build, node by node, under load from its own SDKs.
+// Upgrades each release to this build, node by node, under load from the release's own SDKs.
 import { cpSync } from "node:fs";
 import path from "node:path";
 import { expect, onTestFinished, test } from "vitest";

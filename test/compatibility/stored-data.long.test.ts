@@ -1,4 +1,5 @@
-// Data written by each release is opened by this build. The expected values are the release's own responses.
+// Tests that this build opens the data that each release wrote. The expected values are the release's own
+// responses.
 import { cpSync, readdirSync, rmSync } from "node:fs";
 import path from "node:path";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";

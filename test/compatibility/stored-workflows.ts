@@ -10,7 +10,7 @@ const SHORT_SLEEP_MS = 5_000;
 
 /** Suspended tasks that a release wrote, and that this build must continue. */
 export class StoredWorkflows {
-  /** A child in the paused queue, and the tasks that wait for their key. */
+  /** The number of pending tasks: a child in the paused queue, and the tasks that wait for their key. */
   static readonly PENDING_TASKS = 3;
 
   private constructor(
@@ -18,7 +18,7 @@ export class StoredWorkflows {
     readonly sleeper: string,
     readonly approval: string,
     readonly parent: string,
-    /** The first waits for an event and blocks the others. */
+    /** The IDs of the tasks with an ordered key. The first waits for an event and blocks the others. */
     readonly ordered: readonly string[],
   ) {}
 
