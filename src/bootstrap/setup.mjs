@@ -189,7 +189,7 @@ function copyAssets() {
   }
 }
 
-// Removes build output whose source is gone, because it could still be imported.
+// Removes build output whose source was deleted, because it could still be imported.
 /** @param {number} startedMs when the build began */
 function removeOrphans(startedMs) {
   const dist = join(packageRoot, "dist");

@@ -90,7 +90,7 @@ function taskLine(task: TaskEventJson): string {
   return parts.filter((part) => part !== "").join("  ");
 }
 
-// Formats how an attempt ended, such as "attempt 1 lost: its node was started again".
+// Formats how an attempt ended: its number, its outcome and its error, if any.
 function endText(ended: TaskEventJson["ended"]): string {
   if (!ended) return "";
   const [attempt, outcome, error] = [ended.attempt, ended.outcome, ended.error].map(textOf);

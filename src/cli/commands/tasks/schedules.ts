@@ -286,7 +286,7 @@ async function edit(
   const changes = Object.entries({ type, queue, concurrencyKey, data }).filter(
     ([, value]) => value !== undefined,
   );
-  // As in a PUT, a definition without --paused ends a pause that a definition set.
+  // As in a PUT, a definition without --paused resumes a schedule that an earlier definition paused.
   const staysPaused = !isDefinition && current?.paused === true;
   const body = {
     // Omitted fields are kept, and a gateway of an earlier release would reject them.
