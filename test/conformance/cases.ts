@@ -24,7 +24,7 @@ export const CASES: Cases = {
     await sdk.result(id);
     const task = await sdk.call<TaskJson>("get", id);
     expect(task).toMatchObject({ ...options, status: "completed", result: [VALUES] });
-    // Python has durations in seconds.
+    // Python has durations in seconds, so the `Ms` suffix is ignored.
     const fields = (one: object): string[] => Object.keys(one).map((key) => key.replace(/Ms$/, ""));
     expect(fields(task)).toEqual(expect.arrayContaining(fields(await http.task(id))));
   },

@@ -20,12 +20,15 @@ export type Instruction =
   | readonly ["snooze", ms: number]
   | readonly ["submit", Script, key?: string]
   | readonly ["progress", unknown]
-  /** "hold" keeps the slot until the call "release". */
+  /** "hold" keeps the slot until the driver's "release" method is called. */
   | readonly ["createdAt" | "hold"]
   | readonly ["children" | "results" | "context" | "fail" | "die"]
   /** "once" acts only in the task's first run; "catch" swallows whatever is thrown. */
   | readonly ["once" | "catch", Instruction]
-  /** If the body declines, runs the cleanup, and then returns the error's code or rethrows it. */
+  /**
+   * If the body throws (see "decline"), runs the cleanup, and then returns the error's code or rethrows the
+   * error.
+   */
   | readonly ["recover" | "rethrow", body: Instruction, cleanup: Instruction]
   /** "io" awaits a timer outside any step. */
   | readonly ["io" | "decline"]

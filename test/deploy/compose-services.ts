@@ -18,7 +18,7 @@ interface Service {
   readonly environment?: Readonly<Record<string, string | number>>;
 }
 
-/** @param files each overrides the earlier ones, and their environments are merged */
+/** @param files the Compose files. Each overrides the earlier ones, and their environments are merged. */
 export function composeServices(...files: readonly string[]): ReadonlyMap<string, Service> {
   const services = new Map<string, Service>();
   for (const file of files) {

@@ -1,4 +1,5 @@
-// A real etcd, Kubernetes API server and StatefulSet controller on loopback. There is no kubelet, so no pod runs.
+// Runs a real etcd, Kubernetes API server and StatefulSet controller on loopback. There is no kubelet, so no
+// pod runs.
 import { spawn, spawnSync } from "node:child_process";
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
@@ -18,7 +19,7 @@ export const missingTools = ["etcd", "kube-apiserver", "kube-controller-manager"
 );
 
 export interface ControlPlane {
-  /** Returns the response body. A body is sent as a merge patch. */
+  /** Returns the response body. A request body is sent as a merge patch. */
   readonly request: (method: string, url: string, body?: object) => Promise<string>;
   readonly kubectl: (...args: readonly string[]) => Promise<void>;
 }

@@ -1,4 +1,4 @@
-// The container image without a container engine: its file layout, and how Compose builds it.
+// Tests the container image without a container engine: its file layout, and how Compose builds it.
 import { execFileSync } from "node:child_process";
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir, userInfo } from "node:os";

@@ -106,7 +106,7 @@ export class Network {
     return JSON.parse(output) as T;
   }
 
-  /** Runs a program to completion on the switch, from where it can reach every machine. */
+  /** Runs a program to completion in the bridge's namespace, from which it can reach every machine. */
   run(program: string, args: readonly string[]): Promise<ProgramResult> {
     return runProgram("nsenter", [...this.#nsenterArgs(), program, ...args]);
   }

@@ -171,7 +171,7 @@ export class Pod {
       case "status.podIP":
         return "127.0.0.1";
       default:
-        throw new Error(`${name} has a value from where this knows nothing`);
+        throw new Error(`${name} takes its value from an unsupported source`);
     }
   }
 
@@ -196,7 +196,7 @@ function podSpecOf(file: string): PodSpec {
   const workload = objects
     .map((document) => document.toJS() as Workload)
     .find(({ kind }) => kind === "StatefulSet" || kind === "Deployment");
-  if (workload === undefined) throw new Error(`${file} starts no pods`);
+  if (workload === undefined) throw new Error(`${file} has no StatefulSet or Deployment`);
   return workload.spec.template.spec;
 }
 

@@ -63,7 +63,8 @@ describe("the pods of the manifests", () => {
     // Before the mesh version is current, leases are too short for a busy machine.
     await waitFor("the mesh version is current", () => http.supportsVersion(SUPPORTED_VERSION));
     const { id } = await http.submit({ type: "cpu", data: { ms: 2_500 } });
-    // A task is `running` from its assignment, and a node that stops returns those it has not started.
+    // A task is `running` as soon as it is assigned, and a stopping node hands back the tasks that it has not
+    // started.
     const { workerId } = await waitFor("the task's handler has started", async () => {
       const task = await http.task(id);
       return (task.progress ?? 0) > 0 && task;

@@ -1,4 +1,5 @@
-// Rollouts of the production overlay under the real StatefulSet controller. The test reports pod status as a kubelet would.
+// Tests rollouts of the production overlay under the real StatefulSet controller. The test reports pod status
+// as a kubelet would.
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { packageRoot } from "../cli/built-cli.js";

@@ -1,4 +1,4 @@
-// Each recipe runs with its printed command against a real mesh, and prints what its page shows.
+// Runs each recipe with its printed command against a real mesh, and checks that it prints what its page shows.
 import {
   mkdirSync,
   mkdtempSync,

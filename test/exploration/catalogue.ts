@@ -5,7 +5,10 @@ import { type Caps, type Renaming, canonicalText } from "./copying.js";
 
 export class Catalogue<Item> {
   readonly items: Item[] = [];
-  /** 64 bits for each item and renaming, at `item * renamings + renaming`. */
+  /**
+   * The low and high halves of the 64-bit hash of each item under each renaming, at index `item * renamings +
+   * renaming`.
+   */
   readonly low: number[] = [];
   readonly high: number[] = [];
   /** The ID of each item under each renaming. Items that are equal after renaming share an ID. */

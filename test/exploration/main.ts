@@ -25,7 +25,7 @@ const describeLimits = ({
   slowDisks,
 }: Scope): string => {
   const counts = Object.entries(allowed).map(([kind, count]) => `${kind} ${count}`);
-  const disks = slowDisks === true ? "slow disks" : "writes durable at once";
+  const disks = slowDisks === true ? "slow disks" : "instantly durable writes";
   return [`${voters + nonMembers} servers`, ...counts, disks].join(", ");
 };
 
@@ -39,7 +39,7 @@ const report = (result: Exploration, elapsedMs: number): void => {
   }
   const verdict = isExhausted
     ? "these are all, and the invariants hold in each"
-    : "not all of them";
+    : "the state space was not exhausted";
   print(`  ${summary}, in ${seconds} s: ${verdict}`);
 };
 
