@@ -26,7 +26,7 @@ export interface Mesh extends CallerMesh {
   callingFor(caller: string): CallerMesh;
 }
 
-// Each call tells the nodes who the caller is, and they enforce that caller's permissions.
+// Each call identifies its caller to the nodes, which enforce that caller's permissions.
 
 /** @param mesh the gateway's own mesh, also used for callers that need no credentials */
 export function createMeshResolver(mesh: Mesh): (request: FastifyRequest) => CallerMesh {

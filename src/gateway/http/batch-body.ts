@@ -5,7 +5,7 @@ import { endOfString } from "../../contract/input/json-tokens.js";
 import { parseJson } from "./request-body.js";
 import { HttpProblem, invalidFields } from "./problem.js";
 
-/** More than the punctuation of all the fields of a task other than `data`. */
+/** An upper limit on the punctuation characters in all the fields of a task other than `data`. */
 const OPTIONS_PUNCTUATION = 1_024;
 
 export interface BatchBody {

@@ -35,7 +35,7 @@ export interface GateOptions {
 
 const callers = new WeakMap<FastifyRequest, Principal>();
 
-/** The caller of a request that passed the gate. */
+/** The caller of an authorized request. */
 export function callerOf(request: FastifyRequest): Principal {
   return callers.get(request) ?? ANYBODY;
 }

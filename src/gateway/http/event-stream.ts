@@ -22,7 +22,7 @@ function heartbeatFrame(): string {
   return ": alive\n\n";
 }
 
-/** Formats one step. A step without changes only advances the client's last event ID. */
+/** Formats one step of a watch. A step without changes only advances the client's last event ID. */
 export function framesOf(step: WatchStep): string {
   if (step.kind === "reset") {
     const data = JSON.stringify({ oldestIndex: step.next.index });

@@ -60,7 +60,7 @@ function withoutIds(schema: JsonSchema): JsonSchema {
   return rest;
 }
 
-/** Removes constraints that tell the reader nothing. */
+/** Removes constraints that are of no use to the reader. */
 function removeRedundantConstraints(schema: JsonSchema): void {
   // Every integer has these limits.
   if (schema.minimum === Number.MIN_SAFE_INTEGER) delete schema.minimum;

@@ -33,7 +33,7 @@ export interface FrameParts {
   readonly atMs: number;
   readonly nodes: readonly FollowedNode[];
   readonly survey: SurveyResult;
-  /** The latest successful responses, used if those in `survey` are missing. */
+  /** The latest successful responses, used if those of the last poll are missing. */
   readonly lastKnown: SurveyResult;
   readonly rates: Rates;
   /** This gateway's link rules. */
@@ -76,7 +76,7 @@ export function buildFrame(parts: FrameParts): FrameContent {
     .filter((node) => node.silentForMs === undefined || isListed(node.id))
     .sort((a, b) => BY_NAME.compare(a.id, b.id));
   const { term, leaderId } = leadershipOf(shown);
-  // Take the leader from the nodes' live reports, because the survey is slightly older.
+  // Take the leader from the nodes' live reports, because the last poll is slightly older.
   const surveyed = survey.cluster && { ...survey.cluster, leaderId: leaderId ?? "" };
   const { status, findings } = assessHealth({
     cluster: surveyed,

@@ -39,7 +39,7 @@ export class NodeFollower {
   readonly #stopping = new AbortController();
   /** The node's latest status. */
   nodeStatus: NodeStanding | undefined;
-  /** Identifies the node process that sent `standing`. */
+  /** Identifies the node process that sent `nodeStatus`. */
   process = 0;
   #sequence = 0;
   /** Monotonic. */

@@ -4,9 +4,9 @@ import type { GetClusterResponse, ListWorkersResponse } from "../../gen/mesh/v1/
 import type { Mesh } from "../mesh.js";
 import { orUndefined } from "../../rpc/calls/mesh-rejection.js";
 
-/** Interval between surveys while the mesh is busy. */
+/** Interval between polls while the mesh is busy. */
 const BUSY_INTERVAL_MS = 1_000;
-/** Interval between surveys while the mesh is idle. */
+/** Interval between polls while the mesh is idle. */
 const IDLE_INTERVAL_MS = 5_000;
 
 export interface SurveyResult {
@@ -30,7 +30,7 @@ export class Survey {
     this.#mesh = mesh;
   }
 
-  /** Undefined until the first survey finishes. */
+  /** Undefined until the first poll finishes. */
   get latest(): SurveyResult | undefined {
     return this.#latest;
   }
@@ -41,7 +41,7 @@ export class Survey {
   }
 
   /**
-   * Starts a survey if one is due.
+   * Starts a poll if one is due.
    * @param fingerprint differs from the previous call's if something may have changed
    */
   startIfDue(fingerprint: string): void {

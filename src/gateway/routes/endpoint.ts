@@ -56,7 +56,7 @@ export interface Call<Name extends RoutedName> {
   readonly context: RouteContext;
   /** The mesh, with the caller's permissions. */
   readonly mesh: CallerMesh;
-  /** Calls this operation's RPC on `mesh`. A change gets its identity from `Idempotency-Key`. */
+  /** Calls this operation's RPC on `mesh`. A mutating call gets its operation ID from `Idempotency-Key`. */
   readonly rpc: Name extends CallableName
     ? (
         request: Omit<RequestOf<Name>, "operation">,

@@ -25,8 +25,9 @@ export class MetricsTargets {
   }
 
   /**
-   * The metrics address of each node, by id.
-   * @throws HttpProblem 503 if nodes run but none is known. After an error, Prometheus keeps its previous targets.
+   * The metrics address of each node, by ID.
+   * @throws HttpProblem 503 if nodes are running but none is registered. After an error, Prometheus keeps its
+   *   previous targets.
    */
   async list(): Promise<ReadonlyMap<string, string>> {
     const records = this.#sources.records();

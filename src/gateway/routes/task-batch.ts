@@ -133,7 +133,7 @@ function rejectIfNothingAccepted(results: readonly ItemResult[]): void {
   if (unavailable?.kind === "error") throw unavailable.error;
 }
 
-/** Concatenates, because `join` would make another copy of everything. */
+/** Uses concatenation, because `join` would make another copy of all the results. */
 function resultsJson(results: readonly ItemResult[]): string {
   let text = "";
   for (const result of results) text += `${text === "" ? "" : ","}${resultJson(result)}`;
