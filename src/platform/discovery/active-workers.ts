@@ -6,7 +6,10 @@ import type { RegistryView } from "./registry-watch.js";
 
 const KEY = "workers:active";
 
-/** ARGV: the TTL in ms, or 0 for none, and the IDs. A script that starts with DEL may write to a full Redis. */
+/**
+ * ARGV holds the TTL in ms (0 for none), followed by the IDs. Redis lets a script that starts with DEL write
+ * even when memory is full.
+ */
 const REPLACE = `
 redis.call("DEL", KEYS[1])
 redis.call("SADD", KEYS[1], unpack(ARGV, 2))

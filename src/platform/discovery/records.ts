@@ -91,7 +91,7 @@ export interface FormationMember {
 
 export interface Formation {
   readonly meshId: string;
-  /** The initial membership. In a rewritten record, the members to ask for admission. */
+  /** The initial membership. In a rewritten record, the members from which a node can request admission. */
   readonly members: readonly FormationMember[];
   /**
    * Number of initial voters, taken from the bootstrapping node's configuration so that all initial members

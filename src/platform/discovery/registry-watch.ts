@@ -136,7 +136,7 @@ export class RegistryWatch implements RegistryView {
   }
 
   #refreshInBackground(): void {
-    // readOnce() handles its own failures.
+    // `#readOnce` handles its own failures.
     void this.#refreshes.run();
   }
 

@@ -78,7 +78,7 @@ export class RegistryWriter {
     return this.#current;
   }
 
-  /** The error that Redis replied to the last heartbeat, for example because it is full. */
+  /** The error that Redis returned for the last heartbeat, for example because it is full. */
   get registrationError(): string | undefined {
     return this.#lastErrorReply;
   }
