@@ -39,7 +39,7 @@ const SECURED_FLAG = values.secured ? " --secured" : "";
 function numberFlag(name: string, text: string, min: number, max: number): number {
   const value = Number(text);
   if (value >= min && value <= max) return value;
-  return exitWithUsage(`--${name} ${text}: give a number from ${min} to ${max}`, USAGE);
+  return exitWithUsage(`--${name} ${text}: expected a number from ${min} to ${max}`, USAGE);
 }
 
 function isFault(name: string): name is Fault {
@@ -49,7 +49,7 @@ function isFault(name: string): name is Fault {
 function faultsOf(defaults: readonly Fault[]): readonly Fault[] {
   const faults = values.faults?.split(",") ?? defaults;
   const unknown = faults.find((name) => !isFault(name));
-  if (unknown !== undefined) exitWithUsage(`--faults ${unknown}: there is none`, USAGE);
+  if (unknown !== undefined) exitWithUsage(`--faults ${unknown}: unknown fault`, USAGE);
   return faults.filter(isFault);
 }
 
@@ -85,7 +85,7 @@ async function checkHistories(): Promise<void> {
 
 if (values.help) print(USAGE);
 else if (values.histories && values.proxy !== undefined)
-  exitWithUsage("--histories takes no --proxy", USAGE);
+  exitWithUsage("--histories cannot be used with --proxy", USAGE);
 else if (values.histories) await checkHistories();
 else {
   const seed = numberFlag(

@@ -4,7 +4,7 @@ import { appendFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { createWorker } from "taskmesh/worker";
 
-/** Long enough that a fault finds steps in flight. */
+/** Long enough that steps are in flight when a fault is injected. */
 const STEP_MS = 40;
 const [nodes = "", journal = "", mode] = process.argv.slice(2);
 /** Makes sure that at least one step is in flight when this worker is killed. */

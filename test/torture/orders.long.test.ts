@@ -1,4 +1,4 @@
-// Multi-step orders while workers and leaders are killed and Redis is wiped. Progress triggers the faults,
+// Runs multi-step orders while workers and leaders are killed and Redis is wiped. Progress triggers the faults,
 // so they hit running orders on a machine of any speed.
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -89,7 +89,8 @@ const workers: ChildProcess[] = [];
 
 beforeAll(async () => {
   const retries = { maxLosses: 100, maxLapses: 100 };
-  // A wiped Redis is rebuilt from a snapshot. A worker killed during an election costs a whole lease.
+  // A wiped Redis is rebuilt from a snapshot. If a worker is killed during an election, its tasks wait for a
+  // whole lease.
   const config = { raft: COMPACTING, worker: { leaseMs: 3_000 }, retries };
   mesh = await MeshProcess.start({ config });
   await waitFor("the mesh supports steps", () => mesh.http.supportsVersion(SUPPORTED_VERSION));
@@ -151,7 +152,7 @@ test("1,000 orders finish, no committed step runs again and no event is lost", a
     retrying(() => client.submit("order", null, { idempotencyKey: `order-${at}` }));
   const orders = await Promise.all(Array.from({ length: ORDERS }, (_, at) => submit(at)));
   const ids = orders.map(({ id }) => id);
-  // A dependent task keeps the results through a wiped Redis. It runs after the last fault.
+  // A dependent task preserves the results when Redis is wiped. It runs after the last fault.
   await retrying(() => client.queues.pause("audit"));
   const audit = await retrying(() =>
     client.submit("audit", null, { queue: "audit", after: ids, idempotencyKey: "audit" }),

@@ -84,7 +84,7 @@ export class SteadyLoad {
         if (code !== undefined) this.#count(code);
       }
     } catch {
-      this.#count("no answer", BATCH_ITEMS);
+      this.#count("no response", BATCH_ITEMS);
     } finally {
       this.#inFlight -= 1;
     }

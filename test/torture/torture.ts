@@ -36,7 +36,7 @@ export interface TortureOptions {
   readonly perSecond: number;
   /** Whether to use TLS and tokens. Default false. */
   readonly secured?: boolean;
-  /** Workers and clients go through it, and it restarts before every other fault. Default: none. */
+  /** A proxy for workers and clients, which restarts before every second fault. Default: none. */
   readonly proxy?: ProxyKind | undefined;
   /** A Redis group is started if any of these faults needs one. */
   readonly faults: readonly Fault[];
@@ -214,7 +214,7 @@ function findLostTasks(
       (reported.has(id) || journalChecker.hasFinished(id))
     )
       continue;
-    found.push({ id, message: `acknowledged, and ${record?.status ?? "nowhere to be found"}` });
+    found.push({ id, message: `acknowledged, and ${record?.status ?? "not found"}` });
   }
   return found;
 }

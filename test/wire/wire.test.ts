@@ -74,7 +74,7 @@ describe("WireWriter", () => {
     expect(() => new WireWriter().uint64(value)).toThrow(/uint64|BigInt/);
   });
 
-  it("returns a message that keeps no other memory alive", () => {
+  it("returns a message that retains no other memory", () => {
     expect(new WireWriter().string("abc").finish().buffer.byteLength).toBe(4);
   });
 });

@@ -46,7 +46,7 @@ interface StartedHost {
   readonly userModule: string;
 }
 
-/** @param source the user's module, unless the options name one */
+/** @param source the user's module, unless the options specify one */
 export async function startHost(
   source: string,
   options: Partial<HostSupervisorOptions> = {},

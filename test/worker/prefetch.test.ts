@@ -1,4 +1,4 @@
-// The worker's side of prefetch, on a fake clock.
+// Tests the worker's side of prefetch, on a fake clock.
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { PERMIT_MS, PREFETCH_WAIT_MS, UNSTARTED } from "../../src/contract/worker-protocol.js";
 import { TaskDefinition } from "../../src/gen/mesh/v1/task.js";
@@ -119,7 +119,7 @@ describe.each([
     },
   );
 
-  test("is returned at its limit, with the tasks that would overtake it", async () => {
+  test("is handed back at its start deadline, with the tasks that would overtake it", async () => {
     const { executor, reports } = create();
     executor.run(direct("a", PREFETCH_WAIT_MS + 10));
     executor.run(prefetched("b", 1));
@@ -157,7 +157,7 @@ describe.each([
   });
 });
 
-test("prefetched tasks are returned in time while the handlers' thread is blocked", async () => {
+test("prefetched tasks are handed back in time while the handlers' thread is blocked", async () => {
   const { executor, reports } = sdkWorker();
   unread = [];
   executor.run(direct("a", 1));
@@ -185,7 +185,7 @@ describe("a permit", () => {
     expect(permit.accept(6, 1, PERMIT_MS)).toBeUndefined();
   });
 
-  test("rejects recalled tasks, and knows when the accepted ones can no longer start", () => {
+  test("rejects recalled tasks, and tracks when the accepted ones can no longer start", () => {
     permit.accept(6, 1, 0);
     expect([7, 5].map((recallIndex) => permit.recall({ recallIndex }))).toEqual([true, false]);
     expect(permit.lastStartByMs).toBe(PREFETCH_WAIT_MS);
@@ -200,7 +200,7 @@ describe("a permit", () => {
     expect(permit.accept(6, 1, PREFETCH_WAIT_MS)).toBeDefined();
   });
 
-  test("rejects tasks that were assigned before a return reached the log", () => {
+  test("rejects tasks that were assigned before a hand-back reached the log", () => {
     permit.recordReturned({ taskId: "a", fence: 6 });
     permit.observeLog(7, () => true);
     expect(permit.accept(7, 1, 0)).toBeUndefined();
@@ -238,7 +238,7 @@ describe("tasks whose definitions are in Redis", () => {
     expect(started).toEqual(["a", "b", "cached"]);
   });
 
-  test("are returned if they were prefetched and Redis does not respond", async () => {
+  test("are handed back if they were prefetched and Redis does not respond", async () => {
     const handedBack = addAwaitingTasks(deferred().promise);
     await advance(PREFETCH_WAIT_MS);
     expect(handedBack).toEqual(["b", "cached"]);

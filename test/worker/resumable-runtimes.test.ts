@@ -1,4 +1,4 @@
-// Every handler runtime lets a suspended run wake its task, continue in place and drain.
+// Tests that every handler runtime lets a suspended run wake its task, continue in place and drain.
 import { MessageChannel } from "node:worker_threads";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { HandlerRunner } from "../../src/sdk/worker/handler-runner.js";

@@ -1,4 +1,4 @@
-// Races against native timers on a real mesh, wherever a handler can run.
+// Tests races against native timers on a real mesh, in every place where a handler can run.
 import { spawn } from "node:child_process";
 import path from "node:path";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";

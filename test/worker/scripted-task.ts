@@ -1,4 +1,4 @@
-// One task against a scripted mesh. Each call of `run` is a new run that sees the earlier steps.
+// Runs one task against a scripted mesh. Each call of `run` is a new run that sees the earlier steps.
 import { randomUUID } from "node:crypto";
 import { vi } from "vitest";
 import { wakeEventOf } from "../../src/contract/input/request-limits.js";

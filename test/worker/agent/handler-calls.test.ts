@@ -173,7 +173,7 @@ describe("a child", () => {
   });
 });
 
-test("results follow the order of after, are limited to 4 MiB and mark removed tasks as gone", async () => {
+test("results are in the order of the after option, are limited to 4 MiB and mark removed tasks as gone", async () => {
   const result = JSON.stringify("x".repeat(1_500_000));
   const stored = new Map(["a", "b", "c"].map((id) => [id, { ...NO_TASK, id, result }]));
   const minIndexes: number[] = [];

@@ -58,7 +58,7 @@ test("after a reset, results are sent one at a time until some are confirmed", a
   expect(await sent()).toEqual(["c", "d"]);
 });
 
-test("a result fails its attempt after four resets that nothing else explains", async () => {
+test("an attempt fails if the stream is reset four times while only its result is in flight", async () => {
   const { outbox, sent, reset } = setUp();
   const outcomeOf = (id: string) => outbox.all().find(({ taskId }) => taskId === id)?.outcome;
   await sent();

@@ -25,7 +25,7 @@ test.each([
   ["a host process", "process", "note"],
   ["a pool thread", "thread", "apart"],
 ] as const)(
-  "in %s, tasks wait for a permit, and only recalled ones are returned",
+  "in %s, tasks wait for a permit, and only recalled ones are handed back",
   async (_, isolation, type) => {
     const harness = await hostHarness(HANDLERS, { isolation });
     const { executor, host } = harness;
@@ -58,7 +58,7 @@ test.each([
   },
 );
 
-test("a distant worker requests a longer permit, and one that stalled once does not", () => {
+test("a worker with consistently slow round trips requests a longer permit, and one that stalled once does not", () => {
   const permit = new StartPermit();
   const needed = [5_000, 0, 1_000, 1_000, 60_000, 60_000].map((roundTripMs) => {
     permit.recordGrant({ recallIndex: 0 }, 0, roundTripMs);

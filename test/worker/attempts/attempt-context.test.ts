@@ -23,7 +23,7 @@ describe("the context of a handler", () => {
     expect(signal.reason).toMatchObject({ reason: "cancelled" });
   });
 
-  test("has fast properties in V8, which retains objects with their own accessors far longer", () => {
+  test("has fast properties in V8, because objects with their own accessors are retained far longer", () => {
     setFlagsFromString("--allow-natives-syntax");
     const isFast = runInNewContext("(context) => %HasFastProperties(context)") as (
       context: HandlerContext,

@@ -40,7 +40,7 @@ test.each(RACES)("the earlier of two finished waits wins: %s", async (_, race) =
   expect(await task.run((_task, ctx) => race(ctx))).toMatchObject({ json: '"b"' });
 });
 
-test("a step keeps its win over a sleep and a slower step", async () => {
+test("a step that won a race against a sleep and a slower step also wins in a replay", async () => {
   const task = new ScriptedTask();
   const handler: TaskHandler = async (_, ctx) => {
     const winner = await Promise.race([
@@ -57,7 +57,7 @@ test("a step keeps its win over a sleep and a slower step", async () => {
   expect(await task.run(handler)).toMatchObject({ json: '"fast"' });
 });
 
-test("a timeout keeps its win over the children", async () => {
+test("a timeout that won a race against the children also wins in a replay", async () => {
   const task = new ScriptedTask();
   const handler: TaskHandler = (_, ctx) =>
     Promise.race([ctx.waitForChildren(), ctx.sleep("limit", 1).then(() => "late")]);

@@ -100,7 +100,7 @@ test("a branch that continues after the attempt failed stores no error", async (
   expect(await task.run(handler)).toMatchObject({ kind: "result" });
 });
 
-test("a catch block that misses the replayed error fails clearly, and the step does not run", async () => {
+test("a catch block that does not match the replayed error fails clearly, and the step does not run again", async () => {
   const task = new ScriptedTask();
   const card = failsOnce();
   const handler: TaskHandler = async (_, ctx) => {

@@ -5,7 +5,7 @@ import { ScriptedTask } from "../scripted-task.js";
 import { turns } from "../support.js";
 
 describe("a suspension", () => {
-  test("skips catch blocks, lets parallel steps commit and names every open wait", async () => {
+  test("skips catch blocks, lets parallel steps commit and lists every pending wait", async () => {
     const task = new ScriptedTask();
     const refund = vi.fn();
 
@@ -51,7 +51,7 @@ describe("a suspension", () => {
             .catch(() => "fallback"),
         ),
     ],
-  ])("follows a snooze that is %s", async (_, handler) => {
+  ])("results from a snooze that is %s", async (_, handler) => {
     const task = new ScriptedTask();
 
     expect(await task.run(handler)).toMatchObject({ suspension: { snoozeMs: 7 } });
@@ -135,7 +135,7 @@ test.each<[string, TaskHandler]>([
   expect(result).toHaveProperty("failure.error.message", expect.stringContaining(message));
 });
 
-test("a replay keeps the IDs of children, sends none again and sees retried children", async () => {
+test("a replay keeps the IDs of children, does not resubmit them and sees retried children", async () => {
   const task = new ScriptedTask();
   const parent: TaskHandler = async (_, ctx) => {
     await ctx.step("a", () => ctx.submit("child"));
@@ -159,7 +159,7 @@ describe("a wait for descendants", () => {
     cancelled: 0,
   });
 
-  test("suspends for descendants, unless a parallel wait for children may end first", async () => {
+  test("suspends for descendants, unless a parallel wait for children may finish first", async () => {
     const task = new ScriptedTask();
     task.counts = task.descendants = counts(1, 0);
     const both: TaskHandler = (_, ctx) =>

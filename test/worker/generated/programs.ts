@@ -50,7 +50,7 @@ function generate(random: Prng, id: string, depth: number): Operation {
   const members = Array.from({ length: count }, (_, at) =>
     generate(random, `${id}.${at}`, depth - 1),
   );
-  // An event that never comes must not strand the task if it loses a race.
+  // An event that never arrives must not block the task if it loses a race.
   if (kind === "race" && random.chance(0.3))
     members.push({ kind: "event", id: `${id}.never`, ms: Infinity, failures: 0, members: [] });
   const mayFail = kind === "guarded" || kind === "retried" || kind === "options";

@@ -41,8 +41,8 @@ async function runBranchingHandler(
 test.for<[string, Condition]>([
   ["a nested property", ({ response }) => response.data.reason === "funds"],
   ["an array", ({ response }) => response.data.tags.includes("soft")],
-  ["something that was not stored, but does not matter", ({ body }) => body !== "other"],
-])("a replay keeps a branch on %s", async ([, isExpected]) => {
+  ["a property that was not stored but does not affect the branch", ({ body }) => body !== "other"],
+])("a replay takes the same branch on %s", async ([, isExpected]) => {
   expect(await runBranchingHandler(isExpected)).toMatchObject({ kind: "result" });
 });
 
@@ -51,7 +51,7 @@ describe.for(["step", "submit", "return"] as const)(
   (nextAction) => {
     test.for<[string, Condition]>([
       ["a private property", ({ response }) => "headers" in response],
-      ["a part of a private property", ({ response }) => response.headers.retry === "no"],
+      ["a field of a private property", ({ response }) => response.headers.retry === "no"],
       ["a getter", ({ raw }) => raw.statusText === "Declined"],
       ["a long string", ({ body }) => typeof body === "string"],
       ["the class of a cause", ({ cause }) => cause instanceof Unregistered],

@@ -1,4 +1,4 @@
-// Fixed handlers with native timers, deploys and step options, under the virtual clock.
+// Tests fixed handlers with native timers, deploys and step options, under the virtual clock.
 import { AsyncLocalStorage } from "node:async_hooks";
 import { describe, expect, test, vi } from "vitest";
 import { type HandlerContext, StepTimeoutError } from "../../../src/worker/attempts/handler.js";
@@ -12,7 +12,7 @@ vi.mock("../../../src/worker/attempts/real-time.js", () => import("./virtual-clo
 const HOUR_MS = 3_600_000;
 const hang = () => new Promise<never>(() => undefined);
 
-/** Records the steps that it runs. */
+/** Returns a function that runs a named step, and the names of the steps that have run. */
 function effects() {
   const done: string[] = [];
   const act = (ctx: HandlerContext, name: string) => ctx.step(name, () => done.push(name));
@@ -78,7 +78,7 @@ describe("a race against a native timer", () => {
     expect(task.calls).toBe(1);
   });
 
-  test("starts again if the worker exits", async () => {
+  test("restarts the timer if the worker exits", async () => {
     const task = new SimulatedTask((ctx, { native }) =>
       Promise.race([ctx.waitForEvent("approval"), native(2_000)]),
     );
@@ -128,7 +128,7 @@ describe("a deadline that is checked instead of raced", () => {
     expect(done).toEqual([branch]);
   });
 
-  test("ends a loop of steps in the same round", async () => {
+  test("exits a loop of steps in the same round in a replay", async () => {
     const polls: number[] = [];
     const { done, task } = withDeadline(1_500, async (ctx, { native }, isLate) => {
       for (let round = 0; !isLate(); round += 1) {
@@ -142,7 +142,7 @@ describe("a deadline that is checked instead of raced", () => {
     expect([polls, done]).toEqual([[0, 1], ["refund"]]);
   });
 
-  test.for([0, 50])("ends the retries of a helper with a backoff of %i ms", async (backoffMs) => {
+  test.for([0, 50])("stops the retries of a helper with a backoff of %i ms", async (backoffMs) => {
     const card = failing(2);
     const { done, task } = withDeadline(1_200, async (ctx, { native }, isLate) => {
       while (!isLate()) {
@@ -217,7 +217,7 @@ describe("the marker of a call that follows a native timer", () => {
     });
   }
 
-  test("is stored after 10,000 earlier ones", async () => {
+  test("is stored even after 10,000 earlier markers", async () => {
     const task = refundTask((ctx) => ctx.submit("refund"));
     const earlier = { kind: StepKind.RUN, durationMs: 0, fence: 1, atMs: 0 };
     task.records.push(
@@ -341,7 +341,7 @@ describe("middleware that holds a connection", () => {
     expect(task.slotMs).toBeLessThan(100);
   });
 
-  test("does not strand a handler that waits for a callback of a race's loser", async () => {
+  test("does not block a handler that waits for a callback of a race's loser", async () => {
     const task = taskWithConnection(
       (ctx) =>
         new Promise((resolve) => {
@@ -376,7 +376,7 @@ test.for([10, 500])("an unhandled error is retried if its sibling takes %i ms", 
   expect(charge).toHaveBeenCalledTimes(2);
 });
 
-test("an error is kept if a fallback follows it after I/O", async () => {
+test("a step's error is stored if a fallback follows it after I/O", async () => {
   const [card, ship] = [failing(1), failing(1)];
   const task = new SimulatedTask(async (ctx, { native }) => {
     await ctx.step("card", card).catch(() => native(50).then(() => ctx.step("invoice", () => 1)));

@@ -1,4 +1,4 @@
-// Children without a key, when a replay submits them at other positions or with other data.
+// Tests children without a key that a replay submits at other positions or with other data.
 import { describe, expect, test, vi } from "vitest";
 import { ChildMatching } from "../../../src/worker/attempts/child-matching.js";
 import { Prng } from "../../simulation/prng.js";
@@ -11,8 +11,9 @@ const PAUSES = ["sleep", "event", "children", "a passed wait", "retry", "step"] 
 type Pause = (typeof PAUSES)[number];
 
 /**
- * Runs `before`, and `after` from the second run on. In a script, "|" is a pause, "a+b" is a batch, and
- * "@" stands for the time. Returns the children's names, and the names of the children that each call got.
+ * Runs the script `before` in the first run, and `after` in later runs. In a script, "|" is a pause, "a+b" is a
+ * batch, and "@" stands for the time. Returns the children's names, and the name of the child that each call
+ * received.
  */
 async function deploy(before: string, after: string, pause: Pause) {
   let hasPassed = false;
@@ -174,7 +175,7 @@ test("a child with a timestamp can be submitted between two calls of a step", as
   expect(task.children.size).toBe(1);
 });
 
-test("children that are too many to match keep their positions", async () => {
+test("children keep their positions if there are too many to match", async () => {
   const matching = new ChildMatching(
     "pay",
     1,
@@ -218,7 +219,7 @@ describe("unchanged code gets one child for each call, whenever its worker crash
     });
   });
 
-  test("children in an order that I/O decides", async () => {
+  test("children submitted in an order that depends on I/O", async () => {
     const names = ["a", "b", "c", "d", "e"];
     const tasks = await expectChildren(names.length, (random) => (ctx, { native }) => {
       const submit = (name: string) => native(random.below(40)).then(() => ctx.submit("pay", name));

@@ -1,5 +1,5 @@
-// One task in a simulated mesh, under the virtual clock. Its worker can crash, stall and shut down,
-// and the task can time out or be cancelled.
+// Simulates one task in a mesh, under the virtual clock. Its worker can crash, stall and shut down, and the
+// task can time out or be cancelled.
 import { StepKind, StepStatus, type Suspension } from "../../../src/gen/mesh/v1/steps.js";
 import type { HandlerContext, WorkerMiddleware } from "../../../src/worker/attempts/handler.js";
 import {
@@ -34,7 +34,7 @@ let processes = 0;
 
 class WorkerProcess implements Process {
   isAlive = true;
-  /** Runs are kept by task ID, and must not outlive their process. */
+  /** Suspended runs are stored by task ID and must not outlive their process, so each process uses a new ID. */
   readonly taskId = `task-${(processes += 1)}`;
   readonly native = (ms: number): Promise<void> =>
     new Promise((resolve) => startTimer(ms, () => this.isAlive && resolve()));
@@ -62,7 +62,9 @@ export class SimulatedTask {
   maxMs = 300_000;
   /** Returns the error code with which the mesh rejects a write, if it does. */
   rejectWrite: (step: NewStep) => string | undefined = () => undefined;
-  /** Between these times the mesh is frozen: requests, or only its responses, wait. */
+  /**
+   * Between these times the mesh is frozen. `target` selects whether requests or only responses are delayed.
+   */
   outage: { readonly fromMs: number; readonly toMs: number; readonly target: string } | undefined;
   readonly #events = new Map<string, number>();
   #process = new WorkerProcess();

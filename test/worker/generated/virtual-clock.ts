@@ -7,7 +7,7 @@ interface Timer {
 }
 
 let nowMs = 0;
-/** The next to fire is at the end. */
+/** Sorted so that the next timer to fire is last. */
 let timers: Timer[] = [];
 
 export const monotonicMs = (): number => nowMs;

@@ -282,7 +282,7 @@ describe("a handler host whose module", () => {
     });
   });
 
-  test("blocks for 13 s while loading, as on a starved machine, still starts", async () => {
+  test("blocks for 13 s while loading, as on an overloaded machine, still starts", async () => {
     const block = "Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 13_000);";
     await expect(startHost(`${block} export default { slow: () => 1 };`)).resolves.toBeDefined();
   }, 60_000);

@@ -1,4 +1,4 @@
-// A blocked handler host returns the tasks that it has not started.
+// Tests that a blocked handler host hands back the tasks that it has not started.
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -34,7 +34,7 @@ function block(harness: HostHarness, type: string): () => void {
 }
 
 test.each(["blocks", "polls"])(
-  "a task queued behind a handler that %s is returned and never starts",
+  "a task queued behind a handler that %s is handed back and never starts",
   async (type) => {
     const harness = await hostHarness(MODULE);
     const unblock = block(harness, type);

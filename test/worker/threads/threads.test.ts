@@ -162,7 +162,7 @@ describe("a handler in a thread", () => {
     const harness = await threadHarness({ maxThreads: 1 });
     await startAndWait(harness, type);
     expect(harness.executor.abort("t1", 7, "cancelled")).toBe(true);
-    // The grace period is a minute, so the only thread is free because the handler returned.
+    // The grace period is a minute, so the only thread can be free only if the handler has returned.
     expect(await harness.outcome("where", { taskId: "next" })).toMatchObject({ $case: "result" });
     expect(harness.reports).toHaveLength(1);
   });
