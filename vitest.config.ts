@@ -63,7 +63,7 @@ class SlowestFirst extends BaseSequencer {
     const others = sorted.filter((file) => !slowest.includes(file));
     // Spread out, because several at once starve the meshes of other tests.
     const gap = Math.floor(others.length / 2 / Math.max(1, slowest.length));
-    slowest.forEach((file, at) => others.splice(at * gap, 0, file));
+    slowest.forEach((file, position) => others.splice(position * gap, 0, file));
     return others;
   }
 }

@@ -14,8 +14,8 @@ const SLOTS = 32;
 const ASSIGNMENTS = 20_000;
 const RUNS = 15;
 
-/** Nanoseconds per assignment if `perTurn` slots are free in each scheduler pass. */
-function costOf(name: PolicyName, perTurn: number): number {
+/** Nanoseconds per assignment if `freeSlotsPerPass` slots are free in each scheduler pass. */
+function measureCostNs(name: PolicyName, freeSlotsPerPass: number): number {
   const settings = { policy: name, weights: new Map([["n3", 4]]), affinity: new Map() };
   const policy = createPolicy(settings, seededRandom(1));
   const workers = new WorkerDirectory(1_000, 0, 0);
@@ -32,10 +32,10 @@ function costOf(name: PolicyName, perTurn: number): number {
   let assigned = 0;
   let elapsedMs = 0;
   while (assigned < ASSIGNMENTS) {
-    for (; pending.size < perTurn; submitted += 1) {
+    for (; pending.size < freeSlotsPerPass; submitted += 1) {
       pending.add(pendingTask(`t${submitted}`, submitted + 1), submitted + 1);
     }
-    for (const id of busy.splice(0, busy.length - (NODES * SLOTS - perTurn))) {
+    for (const id of busy.splice(0, busy.length - (NODES * SLOTS - freeSlotsPerPass))) {
       workers.adjustRunning(id, -1);
     }
     const startMs = performance.now();
@@ -51,12 +51,12 @@ function costOf(name: PolicyName, perTurn: number): number {
 }
 
 for (const name of POLICY_NAMES) {
-  for (const perTurn of [1, 10, 100, 640]) {
+  for (const freeSlotsPerPass of [1, 10, 100, 640]) {
     // Take the fastest run, because other load on the machine can only add time.
-    const runs = Array.from({ length: RUNS }, () => costOf(name, perTurn));
+    const runs = Array.from({ length: RUNS }, () => measureCostNs(name, freeSlotsPerPass));
     const ns = Math.round(Math.min(...runs));
     process.stdout.write(
-      `${name.padEnd(20)} ${`${perTurn}`.padStart(4)} per turn  ${`${ns}`.padStart(6)} ns\n`,
+      `${name.padEnd(20)} ${`${freeSlotsPerPass}`.padStart(4)} per turn  ${`${ns}`.padStart(6)} ns\n`,
     );
   }
 }

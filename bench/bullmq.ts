@@ -130,7 +130,7 @@ async function measureThroughput(
   try {
     for (const pass of ["warm-up", "measured"]) {
       const count = pass === "warm-up" ? Math.ceil(jobs / 2) : jobs;
-      for (const [workload, work] of Object.entries(WORKLOADS)) {
+      for (const [workload, workloadLabel] of Object.entries(WORKLOADS)) {
         const request = {
           command: workload,
           name: `${pass}-${workload}`,
@@ -139,8 +139,8 @@ async function measureThroughput(
         };
         const metrics = await application.request<Record<string, number>>(request);
         if (pass === "warm-up") continue;
-        for (const [figure, value] of Object.entries(metrics))
-          results.add(system, work, figure, value);
+        for (const [metric, value] of Object.entries(metrics))
+          results.add(system, workloadLabel, metric, value);
       }
     }
   } finally {
@@ -168,16 +168,16 @@ async function measureTakeoverSeconds(server: Server, onKilled?: () => void): Pr
 function printTargets({ rows }: Results): void {
   const verdict = (isMet: boolean): string => (isMet ? "met" : "MISSED");
   print();
-  for (const { work, figure, samples } of rows) {
+  for (const { workload: workloadLabel, metric, samples } of rows) {
     const meshSamples = samples.get(MESH) ?? [];
-    if (figure === THROUGHPUT_METRIC) {
+    if (metric === THROUGHPUT_METRIC) {
       const { median } = ratioSpreadOf(meshSamples, samples.get(POSTGRES) ?? []);
       const result = `${formatRatio(median)} times PostgreSQL, target ${TARGET_RATIO}`;
-      print(`${work}: ${result}: ${verdict(median >= TARGET_RATIO)}`);
-    } else if (figure === TAKEOVER_METRIC) {
+      print(`${workloadLabel}: ${result}: ${verdict(median >= TARGET_RATIO)}`);
+    } else if (metric === TAKEOVER_METRIC) {
       const { median } = spreadOf(meshSamples);
       const result = `${formatAmount(median)} s, target ${TARGET_TAKEOVER_S} s`;
-      print(`${work}: ${result}: ${verdict(median <= TARGET_TAKEOVER_S)}`);
+      print(`${workloadLabel}: ${result}: ${verdict(median <= TARGET_TAKEOVER_S)}`);
     }
   }
 }

@@ -1,7 +1,7 @@
 // Time to first paint and frame times of the dashboard under load. Requires Chromium. BENCH_SECONDS
 // sets the duration.
 // npm run bench -- dashboard
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import { print } from "../src/cli/terminal/output.js";
 import { DashboardBrowser } from "../test/browser/dashboard-page.js";
 import { MeshProcess } from "../test/support/mesh-process.js";
@@ -20,7 +20,7 @@ const mesh = await MeshProcess.start({ config: { log, retention } });
 const browser = await DashboardBrowser.start(mesh.http.url);
 try {
   const paints: number[] = [];
-  for (let load = 0; load < PAGE_LOADS; load += 1) paints.push(await firstPaint());
+  for (let load = 0; load < PAGE_LOADS; load += 1) paints.push(await measureFirstPaint());
   print(
     `first paint after ${spreadOf(paints).median.toFixed(0)} ms (median of ${PAGE_LOADS} loads)`,
   );
@@ -30,7 +30,7 @@ try {
   await mesh.close();
 }
 
-async function firstPaint(): Promise<number> {
+async function measureFirstPaint(): Promise<number> {
   const window = await browser.open("mesh");
   const paint = await window.page.evaluate<number>(
     `performance.getEntriesByName("first-contentful-paint")[0].startTime`,
@@ -83,7 +83,7 @@ async function load(seconds: number): Promise<number> {
   const calls: Promise<unknown>[] = [];
   for (let batch = 0; batch < seconds * BATCHES_PER_SECOND; batch += 1) {
     const dueMs = startMs + (batch * 1_000) / BATCHES_PER_SECOND;
-    await pause(Math.max(0, dueMs - performance.now()));
+    await sleep(Math.max(0, dueMs - performance.now()));
     calls.push(mesh.http.expectOk("POST", "/tasks/batch", tasks));
   }
   await Promise.all(calls);

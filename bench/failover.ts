@@ -1,6 +1,6 @@
 // Tasks restarted by a freeze, and takeover time after a kill. Leases and locks have their default settings.
 // npm run bench -- failover
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import { waitFor } from "../test/support/wait-for.js";
 import { run } from "./measuring/command.js";
 import type { Part } from "./measuring/cpu-time.js";
@@ -29,7 +29,7 @@ const KILL_WORKLOAD = "seconds until all its tasks run again after kill -9";
 const WORKERS = "all workers";
 const SERVERS = "all servers (nodes; BullMQ's Redis)";
 
-type Report = (work: string, figure: string, value: number) => void;
+type Report = (workload: string, metric: string, value: number) => void;
 
 const command = comparisonBenchmark(
   "failover",
@@ -128,18 +128,18 @@ async function startTasks(
 /** Counts the running tasks that restart if the processes are frozen for each of `FREEZES_S` in turn. */
 async function countRestarts(
   system: Taskmesh | BullMq,
-  frozen: Part[] | (() => Promise<Part[]>),
+  partsToFreeze: Part[] | (() => Promise<Part[]>),
   requires?: Task["requires"],
 ): Promise<number> {
   const before = await system.countRestarted();
   await startTasks(system, LONG_TASK_MS, requires);
   for (const seconds of FREEZES_S) {
-    const parts = Array.isArray(frozen) ? frozen : await frozen();
+    const parts = Array.isArray(partsToFreeze) ? partsToFreeze : await partsToFreeze();
     const pids = parts.flatMap(({ processes }) => processes.flat());
     for (const pid of pids) process.kill(pid, "SIGSTOP");
-    await pause(seconds * 1_000);
+    await sleep(seconds * 1_000);
     for (const pid of pids) process.kill(pid, "SIGCONT");
-    await pause(RECOVERY_S * 1_000);
+    await sleep(RECOVERY_S * 1_000);
   }
   await system.idle();
   return (await system.countRestarted()) - before;
@@ -161,7 +161,7 @@ async function measureTakeoverSeconds(
 /** The longest submission latency, in seconds, under a steady load while the leader is killed. */
 async function measureLeaderOutage(system: Taskmesh): Promise<number> {
   await system.mesh.waitUntilHealthy();
-  const killed = pause(KILL_AFTER_MS).then(() => system.killLeader());
+  const killed = sleep(KILL_AFTER_MS).then(() => system.killLeader());
   const latenciesMs = await openLoop(SUBMISSIONS_PER_SECOND, OBSERVATION_MS, () =>
     system.submit(1),
   );

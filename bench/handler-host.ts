@@ -31,7 +31,7 @@ writeFileSync(userModule, SOURCE);
 
 const silentLogger = { info: () => undefined, warn: () => undefined } as never;
 
-async function hostFor(place: Place): Promise<HostSupervisor | undefined> {
+async function startHost(place: Place): Promise<HostSupervisor | undefined> {
   if (place === "node") return undefined;
   return HostSupervisor.start({
     isolation: place,
@@ -74,7 +74,7 @@ class Harness {
   }
 
   /** Microseconds of CPU time per task. */
-  async costUs(): Promise<number> {
+  async measureCostUs(): Promise<number> {
     const before = await this.#cpuTimeUs();
     await new Promise<void>((resolve) => {
       let started = 0;
@@ -124,9 +124,9 @@ class Harness {
 }
 
 for (const place of ["node", "thread", "process"] as const) {
-  const harness = new Harness(place, await hostFor(place));
+  const harness = new Harness(place, await startHost(place));
   const runs: number[] = [];
-  for (let run = 0; run < RUNS; run += 1) runs.push(await harness.costUs());
+  for (let run = 0; run < RUNS; run += 1) runs.push(await harness.measureCostUs());
   await harness.stop();
   // Take the fastest run, because other load on the machine can only add time.
   process.stdout.write(`${place.padEnd(8)} ${Math.min(...runs).toFixed(1)} µs per task\n`);

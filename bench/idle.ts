@@ -1,6 +1,6 @@
 // CPU usage of each process in an idle mesh.
 // npm run bench -- idle
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import { print } from "../src/cli/terminal/output.js";
 import { cpuTimeOf } from "./measuring/cpu-time.js";
 import { Taskmesh } from "./systems/taskmesh.js";
@@ -12,10 +12,10 @@ const SAMPLES = 4;
 
 const mesh = await Taskmesh.start({ redisSync: "everysec", concurrency: 20, workers: 3 });
 try {
-  await pause(SETTLE_MS);
+  await sleep(SETTLE_MS);
   const parts = await mesh.parts();
   for (let sample = 0; sample < SAMPLES; sample += 1) {
-    const cpu = await cpuTimeOf(parts, () => pause(SAMPLE_MS));
+    const cpu = await cpuTimeOf(parts, () => sleep(SAMPLE_MS));
     const usages = cpu?.parts.map(
       ({ name, ms }) => `${name} ${((100 * ms) / SAMPLE_MS).toFixed(1)}%`,
     );

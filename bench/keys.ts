@@ -44,12 +44,7 @@ const command = benchmark("keys", "Throughput, fairness and memory with concurre
     integerParser("--keys", 0, 1e7),
     100_000,
   )
-  .option(
-    "--tasks-per-key <count>",
-    "tasks per key",
-    integerParser("--tasks-per-key", 1, 1e6),
-    1,
-  )
+  .option("--tasks-per-key <count>", "tasks per key", integerParser("--tasks-per-key", 1, 1e6), 1)
   .option("--ordered", `use ordered keys instead of a concurrency of ${KEY_CONCURRENCY} per key`)
   .option(
     "--backlog <count>",
@@ -86,7 +81,7 @@ async function measureThroughput(harness: Harness, options: Options): Promise<vo
   const tasks = keys * tasksPerKey;
   const workload = `${tasks.toLocaleString("en")} tasks, ${keys.toLocaleString("en")} keys`;
   const fillAndDrain = async (name: string, count: number) => {
-    await client.queues.limit(QUEUE, { perKey: name === WITH_KEYS ? ruleOf(options) : null });
+    await client.queues.limit(QUEUE, { perKey: name === WITH_KEYS ? keyLimitOf(options) : null });
     const startMs = performance.now();
     await fill(harness, count, (index) =>
       name === WITH_KEYS ? { ...NOOP_TASK, concurrencyKey: `tenant-${index % keys}` } : NOOP_TASK,
@@ -131,7 +126,7 @@ async function measureFairness(harness: Harness, options: Options): Promise<void
     await waitFor("every slot is free", async () => (await system.running()) === 0);
   };
   for (let round = 0; round < options.rounds; round += 1) {
-    await client.queues.limit(QUEUE, { perKey: ruleOf(options) });
+    await client.queues.limit(QUEUE, { perKey: keyLimitOf(options) });
     await system.resume();
     const submittedMs = Date.now();
     await record("submit to start, with a limit", (await submit()).id, submittedMs);
@@ -155,7 +150,7 @@ async function measureFairness(harness: Harness, options: Options): Promise<void
   recordMemory(harness, workload);
 }
 
-function ruleOf({ ordered }: Options): { ordered: true } | { concurrency: number } {
+function keyLimitOf({ ordered }: Options): { ordered: true } | { concurrency: number } {
   return ordered === true ? { ordered } : { concurrency: KEY_CONCURRENCY };
 }
 

@@ -57,13 +57,13 @@ async function measure(options: Options): Promise<void> {
 async function measureAtRate(
   system: QueueSystem,
   perSecond: number,
-  forMs: number,
+  durationMs: number,
   results: Results,
 ): Promise<void> {
   const workload = `${perSecond.toLocaleString("en")} tasks/s`;
   const startedAtMs = Date.now();
   // A task's data is its scheduled submission time, and its record has its completion time.
-  const ackLatenciesMs = await openLoop(perSecond, forMs, (dueMs) =>
+  const ackLatenciesMs = await openLoop(perSecond, durationMs, (dueMs) =>
     system.submit(1, { type: "process", data: String(performance.timeOrigin + dueMs) }),
   );
   await system.idle();

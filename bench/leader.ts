@@ -3,7 +3,7 @@
 import { cpuUsage } from "node:process";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { print } from "../src/cli/terminal/output.js";
-import { taskIds } from "../src/rpc/transport/task-ids.js";
+import { createTaskIdGenerator } from "../src/rpc/transport/task-ids.js";
 import { BackoffType, OnDependencyFailure } from "../src/gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../src/gen/mesh/v1/task_service.js";
 import type { TaskReport } from "../src/gen/mesh/v1/worker_service.js";
@@ -25,7 +25,7 @@ const MAX_UNFINISHED = 10_000;
  */
 const TURNS_PER_COMMIT = 3;
 
-const newId = taskIds();
+const newId = createTaskIdGenerator();
 const noop = (): void => undefined;
 const shortRetention = { maxAgeMs: 60_000, maxCount: 100 };
 
@@ -88,7 +88,7 @@ class Harness {
         writable: () => true,
         propose: (bytes, batch) => {
           const index = (this.#lastIndex += 1);
-          machine.proposed({ index, term: 1, batch });
+          machine.recordProposed({ index, term: 1, batch });
           const done = new Promise<void>((resolve) => {
             this.#proposed.push({ bytes, index, commit: resolve });
           });

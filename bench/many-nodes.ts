@@ -3,7 +3,7 @@
 // npm run bench -- many-nodes
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import { heapFlags } from "../src/cli/launcher/child-message.js";
 import { configSchema } from "../src/platform/config/schema.js";
 import { cliEntry, plainEnvironment } from "../test/cli/built-cli.js";
@@ -32,7 +32,7 @@ const mesh = await MeshProcess.start({
   nodes: INITIAL_SIZE,
   config: { log: { level: "error", format: "json" } },
 });
-const joined: ChildProcess[] = [];
+const addedNodes: ChildProcess[] = [];
 try {
   await waitForActiveNodes(INITIAL_SIZE);
   await measure(INITIAL_SIZE);
@@ -41,17 +41,19 @@ try {
     await measure(size);
   }
 } finally {
-  await Promise.all(joined.map(stopNode));
+  await Promise.all(addedNodes.map(stopNode));
   await mesh.close();
 }
 
 async function grow(size: number): Promise<void> {
   const startedMs = performance.now();
-  const currentSize = INITIAL_SIZE + joined.length;
+  const currentSize = INITIAL_SIZE + addedNodes.length;
   const ports = await freePorts(size - currentSize);
   for (let first = 0; first < ports.length; first += START_CONCURRENCY) {
     const group = ports.slice(first, first + START_CONCURRENCY);
-    group.forEach((port, at) => joined.push(startNode(`n${currentSize + first + at + 1}`, port)));
+    group.forEach((port, at) =>
+      addedNodes.push(startNode(`n${currentSize + first + at + 1}`, port)),
+    );
     await waitForActiveNodes(currentSize + first + group.length);
   }
   printLine(
@@ -96,7 +98,7 @@ async function measure(nodes: number): Promise<void> {
   const { members } = await mesh.http.cluster();
   const voters = members.filter(({ voter }) => voter).length;
   printLine(`${nodes} nodes: ${voters} voters, ${members.length - voters} learners`);
-  await pause(IDLE_MS);
+  await sleep(IDLE_MS);
   const before = await mesh.http.workers();
   const idleMb = before.map(({ pid }) => residentMemory(pid).now);
   const overLimit = idleMb.filter((megabytes) => megabytes >= IDLE_LIMIT_MB).length;

@@ -1,6 +1,6 @@
 // CPU overhead of metrics, busy and idle. BENCH_ROUNDS sets the number of rounds.
 // npm run bench -- metrics
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import { print } from "../src/cli/terminal/output.js";
 import type { MeshProcess } from "../test/support/mesh-process.js";
 import {
@@ -30,7 +30,7 @@ await withMeshPair(
 async function printIdleCost(meshes: MeshPair): Promise<void> {
   for (const [at, name] of (["with", "without"] as const).entries()) {
     const mesh = meshes[at === 0 ? 0 : 1];
-    const idleCpuMs = await measureCpuMs(mesh, () => pause(IDLE_MS));
+    const idleCpuMs = await measureCpuMs(mesh, () => sleep(IDLE_MS));
     const percent = ((100 * idleCpuMs) / IDLE_MS).toFixed(1);
     print(`${name} metrics, an idle mesh uses ${percent}% of a core`);
   }

@@ -41,7 +41,12 @@ const command = benchmark("outbox", "The transactional outbox. It needs PostgreS
   .addArgument(
     new Argument("[cases...]", "what to measure; all by default").choices(Object.keys(CASES)),
   )
-  .option("--samples <count>", "commits in the latency measurement", integerParser("--samples", 1, 1e5), 150)
+  .option(
+    "--samples <count>",
+    "commits in the latency measurement",
+    integerParser("--samples", 1, 1e5),
+    150,
+  )
   .option("--rounds <count>", "throughput measurements", integerParser("--rounds", 1, 100), 3)
   .option(
     "--rows <count>",
@@ -56,9 +61,9 @@ const command = benchmark("outbox", "The transactional outbox. It needs PostgreS
     100_000,
   )
   .option("--kill-rounds <count>", "kills of each kind", integerParser("--kill-rounds", 1, 100), 3)
-  .action(async (chosen: readonly Case[], options: Options) => {
+  .action(async (selectedCases: readonly Case[], options: Options) => {
     const results = new Results("Transactional outbox", [TASKMESH, PG_BOSS]);
-    for (const name of chosen.length > 0 ? chosen : (Object.keys(CASES) as Case[])) {
+    for (const name of selectedCases.length > 0 ? selectedCases : (Object.keys(CASES) as Case[])) {
       await CASES[name](results, options);
     }
     results.print();
@@ -106,7 +111,7 @@ async function kills(results: Results, { killRows, killRounds }: Options): Promi
   print("killing the relays, the leader and PostgreSQL");
   // The tasks are counted at the end, so retention must keep them all.
   const retention = { completed: { maxCount: 2 * killRows } };
-  const tally = await withHarness((rig) => relayUnderKills(rig, killRows, killRounds), {
+  const tally = await withHarness((harness) => relayUnderKills(harness, killRows, killRounds), {
     retention,
   });
   const workload = `${killRows} rows, ${killRounds} kills each of both relays, the leader and PostgreSQL`;

@@ -22,7 +22,7 @@ function printLine(text: string): void {
   process.stdout.write(`${text}\n`);
 }
 
-function batch(from: number, count: number): Entry[] {
+function createEntries(from: number, count: number): Entry[] {
   return Array.from({ length: count }, (_, at) => ({
     index: logIndex(from + at),
     term: term(1),
@@ -70,7 +70,7 @@ async function benchAppend(dir: string): Promise<void> {
   await storage.initialise({ serverId: "a", meshId: "bench" }, NO_MEMBERS);
   const samples: number[] = [];
   for (let iteration = 0; iteration < APPENDS; iteration += 1) {
-    const entries = batch(iteration * BATCH_ENTRIES + 1, BATCH_ENTRIES);
+    const entries = createEntries(iteration * BATCH_ENTRIES + 1, BATCH_ENTRIES);
     samples.push(await measureMs(() => append(storage, entries)));
   }
   await storage.close();
@@ -80,7 +80,8 @@ async function benchAppend(dir: string): Promise<void> {
 async function benchOpenAndRead(dir: string): Promise<void> {
   let storage = await openRaftStorage({ dir });
   await storage.initialise({ serverId: "a", meshId: "bench" }, NO_MEMBERS);
-  for (let from = 1; from <= LOG_ENTRIES; from += 2_000) await append(storage, batch(from, 2_000));
+  for (let from = 1; from <= LOG_ENTRIES; from += 2_000)
+    await append(storage, createEntries(from, 2_000));
   const readAll = () => {
     for (let from = 1; from <= LOG_ENTRIES;) {
       from += storage.entries(logIndex(from), logIndex(LOG_ENTRIES + 1), 256 * 1024).length;

@@ -74,9 +74,9 @@ async function run(name: ClusterName, round: number): Promise<void> {
         measureMs: MEASURE_MS,
         valueBytes: VALUE_BYTES,
       };
-      const measured = await cluster.measure(load);
-      printLine(`round ${round}  ${name.padEnd(24)} ${formatResult(inFlight, measured)}`);
-      keepBest(name, inFlight, measured);
+      const measurement = await cluster.measure(load);
+      printLine(`round ${round}  ${name.padEnd(24)} ${formatResult(inFlight, measurement)}`);
+      recordBest(name, inFlight, measurement);
     }
   } finally {
     await cluster.stop();
@@ -84,11 +84,11 @@ async function run(name: ClusterName, round: number): Promise<void> {
   }
 }
 
-function keepBest(name: ClusterName, inFlight: number, measured: Measurement): void {
+function recordBest(name: ClusterName, inFlight: number, measurement: Measurement): void {
   const bestByInFlight = best.get(name) ?? new Map<number, Measurement>();
   best.set(name, bestByInFlight);
-  if (measured.perSecond > (bestByInFlight.get(inFlight)?.perSecond ?? 0))
-    bestByInFlight.set(inFlight, measured);
+  if (measurement.perSecond > (bestByInFlight.get(inFlight)?.perSecond ?? 0))
+    bestByInFlight.set(inFlight, measurement);
 }
 
 function formatResult(inFlight: number, { perSecond, p50Ms, p99Ms }: Measurement): string {
@@ -106,11 +106,11 @@ function printSummary(): void {
   for (const inFlight of IN_FLIGHT) {
     const etcd = best.get("etcd")?.get(inFlight);
     for (const name of names) {
-      const measured = best.get(name)?.get(inFlight);
-      if (measured === undefined) continue;
+      const measurement = best.get(name)?.get(inFlight);
+      if (measurement === undefined) continue;
       const ratio =
-        etcd === undefined ? "" : `${(measured.perSecond / etcd.perSecond).toFixed(2)} × etcd`;
-      printLine(`${name.padEnd(24)}${formatResult(inFlight, measured)}${ratio.padStart(16)}`);
+        etcd === undefined ? "" : `${(measurement.perSecond / etcd.perSecond).toFixed(2)} × etcd`;
+      printLine(`${name.padEnd(24)}${formatResult(inFlight, measurement)}${ratio.padStart(16)}`);
     }
   }
   printLine(LEGEND);

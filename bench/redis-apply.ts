@@ -30,11 +30,11 @@ const groups = groupsOf("01JBENCH");
 await measure("submit", groups, (group) => [submit(group)]);
 await measure("assign", groups, (group, entryIndex) => [assign(group, entryIndex)]);
 await measure("finish", groups, (group) => [finish(group)]);
-const others = groupsOf("01JOTHER");
-await measure("all three", [...others, [], []], (group, entryIndex, position) => [
+const otherGroups = groupsOf("01JOTHER");
+await measure("all three", [...otherGroups, [], []], (group, entryIndex, position) => [
   submit(group),
-  assign(others[position - 1] ?? [], entryIndex),
-  finish(others[position - 2] ?? []),
+  assign(otherGroups[position - 1] ?? [], entryIndex),
+  finish(otherGroups[position - 2] ?? []),
 ]);
 process.stdout.write(
   `${TASKS} tasks, ${PER_ENTRY} per entry, ${ENTRIES_PER_APPLY} entries per call\n`,

@@ -66,10 +66,13 @@ reader.disconnect();
 async function runDump(): Promise<{ tookMs: number; pieces: DumpPiece[]; tasks: number }> {
   const startMs = performance.now();
   const dump = await RedisDump.begin({ redis: reader, keys });
-  const found: DumpPiece[] = [];
-  if (dump !== undefined) for await (const piece of dump.pieces()) found.push(piece);
-  const count = found.reduce((sum, one) => sum + (one.kind === "tasks" ? one.tasks.length : 0), 0);
-  return { tookMs: performance.now() - startMs, pieces: found, tasks: count };
+  const dumpedPieces: DumpPiece[] = [];
+  if (dump !== undefined) for await (const piece of dump.pieces()) dumpedPieces.push(piece);
+  const count = dumpedPieces.reduce(
+    (sum, one) => sum + (one.kind === "tasks" ? one.tasks.length : 0),
+    0,
+  );
+  return { tookMs: performance.now() - startMs, pieces: dumpedPieces, tasks: count };
 }
 
 interface LoadResult {

@@ -20,7 +20,7 @@ interface Options extends OutputOptions {
 }
 
 /** One mesh configuration. Omitted fields default to no backlog and three nodes. */
-interface Size {
+interface MeshSize {
   readonly work: string;
   readonly backlog?: number;
   readonly nodes?: number;
@@ -51,7 +51,7 @@ const command = benchmark(
 await run(command);
 
 async function measure(options: Options): Promise<void> {
-  const sizes: readonly Size[] = [
+  const sizes: readonly MeshSize[] = [
     ...options.backlogs.map((backlog) => ({
       work: `${formatCount(backlog)} tasks waiting`,
       backlog,
@@ -69,7 +69,11 @@ async function measure(options: Options): Promise<void> {
   results.write(options);
 }
 
-async function measureSize(size: Size, requestedTasks: number, results: Results): Promise<void> {
+async function measureSize(
+  size: MeshSize,
+  requestedTasks: number,
+  results: Results,
+): Promise<void> {
   const { work: workload, backlog = 0, nodes = 3 } = size;
   const tasks = BATCH * Math.ceil(requestedTasks / BATCH);
   const system = await Taskmesh.start({ workers: nodes, concurrency: 50, redisSync: "everysec" });
@@ -81,7 +85,7 @@ async function measureSize(size: Size, requestedTasks: number, results: Results)
     await system.idle();
     const release = await system.holdSlots();
     if (backlog > 0) await submitInBatches(system, backlog);
-    const pageLatenciesMs = await closedLoop(PAGES, 1, () => system.firstPage());
+    const pageLatenciesMs = await closedLoop(PAGES, 1, () => system.readFirstPage());
     const cpu = await cpuTimeOf(await system.parts(), async () => {
       const startedMs = performance.now();
       await submitInBatches(system, tasks);

@@ -73,7 +73,7 @@ async function measure(options: Options): Promise<void> {
 
 /** @throws ExitError naming what grew */
 function requireNoGrowth(results: Results): void {
-  const grown = results.rows.flatMap(({ figure: metric, samples }) => {
+  const grown = results.rows.flatMap(({ metric, samples }) => {
     const growth = growthOf([...samples.values()].flat());
     return metric.endsWith("MB") && growth > GROWTH_LIMIT
       ? [`${metric}: × ${growth.toFixed(2)}`]

@@ -37,7 +37,7 @@ const APPLICATION = fileURLToPath(new URL("steps/application.mjs", import.meta.u
 const CASES = { throughput, children, sleepers };
 type Case = keyof typeof CASES;
 /** The memory limit violations, which are reported after the results have been printed. */
-const exceeded: string[] = [];
+const limitViolations: string[] = [];
 
 const command = benchmark("steps", "Durable steps. DBOS needs PostgreSQL.")
   .addArgument(
@@ -66,15 +66,15 @@ const command = benchmark("steps", "Durable steps. DBOS needs PostgreSQL.")
     [10_000, 100_000],
   )
   .option("--sleepers <count>", "sleeping jobs", integerParser("--sleepers", 1, 1e7), 100_000)
-  .action(async (chosen: readonly Case[], options: Options) => {
-    const cases = chosen.length > 0 ? chosen : (Object.keys(CASES) as Case[]);
+  .action(async (selectedCases: readonly Case[], options: Options) => {
+    const cases = selectedCases.length > 0 ? selectedCases : (Object.keys(CASES) as Case[]);
     const systems = cases.includes("throughput") ? [TASKMESH, DBOS] : [TASKMESH];
     const results = new Results("Durable steps", systems);
     for (const name of cases) await CASES[name](results, options);
     results.print();
     results.write(options);
-    if (exceeded.length > 0)
-      throw new ExitError(`${exceeded.join(" and ")}; the limit is ${MEMORY_LIMIT_MB} MB`);
+    if (limitViolations.length > 0)
+      throw new ExitError(`${limitViolations.join(" and ")}; the limit is ${MEMORY_LIMIT_MB} MB`);
   });
 await run(command);
 
@@ -128,7 +128,7 @@ async function sleepers(results: Results, options: Options): Promise<void> {
     record("all asleep", "now");
     const peaks = { "a node": record("peak", "peak"), "the worker": metrics[WORKER_PEAK] ?? NaN };
     for (const [processName, mb] of Object.entries(peaks))
-      if (!(mb <= MEMORY_LIMIT_MB)) exceeded.push(`${processName} used ${mb} MB`);
+      if (!(mb <= MEMORY_LIMIT_MB)) limitViolations.push(`${processName} used ${mb} MB`);
   });
 }
 

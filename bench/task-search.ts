@@ -33,7 +33,7 @@ let nowMs = startMs;
 // Reuse the previous run's tasks.
 const isPopulated = (await redis.zcard(keys.all)) === TASKS;
 if (!isPopulated) await redis.flushall();
-for (let first = isPopulated ? TASKS : 0; first < TASKS; first += PER_ENTRY) await write(first);
+for (let first = isPopulated ? TASKS : 0; first < TASKS; first += PER_ENTRY) await populate(first);
 await redis.config("SET", "slowlog-log-slower-than", "1000");
 await redis.config("SET", "slowlog-max-len", "1000");
 
@@ -69,7 +69,7 @@ process.stdout.write(`text search of all tasks: ${await searchAll()}\n`);
 redis.disconnect();
 
 /** Submits one entry of tasks. Of every ten, two complete and one becomes dead. */
-async function write(first: number): Promise<void> {
+async function populate(first: number): Promise<void> {
   const numbers = Array.from({ length: Math.min(PER_ENTRY, TASKS - first) }, (_, i) => first + i);
   const finished = numbers.filter((i) => i % 10 < 3);
   nowMs = startMs + first + PER_ENTRY;

@@ -3,7 +3,7 @@
 import { once } from "node:events";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import { print } from "../src/cli/terminal/output.js";
 import { printCostPerTask, withMeshPair } from "./measuring/mesh-pair.js";
 
@@ -35,7 +35,7 @@ try {
     [{ env: tracingEnv }, { env: { OTEL_SDK_DISABLED: "true" } }],
     async (meshes) => {
       // Both meshes wait equally long while the last spans are exported.
-      await printCostPerTask("tracing", meshes, () => pause(2 * EXPORT_DELAY_MS));
+      await printCostPerTask("tracing", meshes, () => sleep(2 * EXPORT_DELAY_MS));
     },
   );
   if (receivedBytes === 0) throw new Error("no spans were received, so tracing was not measured");

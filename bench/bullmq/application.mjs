@@ -35,9 +35,9 @@ process.exit();
 /** Adds all jobs in batches, and then starts a worker. @param {Request} request */
 async function backlog({ name, jobs, concurrency }) {
   const queue = await openQueue(name);
-  const added = await perSecond(jobs, () => addBulk(queue, jobs));
-  const worker = await idleWorker(name, concurrency);
-  const completed = await perSecond(jobs, () => complete(queue, worker, jobs));
+  const added = await measureRate(jobs, () => addBulk(queue, jobs));
+  const worker = await createIdleWorker(name, concurrency);
+  const completed = await measureRate(jobs, () => runToCompletion(queue, worker, jobs));
   await Promise.all([worker.close(), queue.close()]);
   return { "added per s": added, "completed per s": completed };
 }
@@ -45,13 +45,16 @@ async function backlog({ name, jobs, concurrency }) {
 /** Adds jobs one by one, from `concurrency` callers, while a worker runs. @param {Request} request */
 async function stream({ name, jobs, concurrency }) {
   const queue = await openQueue(name);
-  const worker = await idleWorker(name, concurrency);
+  const worker = await createIdleWorker(name, concurrency);
   let count = 0;
   const produce = async () => {
     while (count < jobs) await queue.add("job", { n: (count += 1) });
   };
-  const completed = await perSecond(jobs, () =>
-    Promise.all([complete(queue, worker, jobs), ...Array.from({ length: concurrency }, produce)]),
+  const completed = await measureRate(jobs, () =>
+    Promise.all([
+      runToCompletion(queue, worker, jobs),
+      ...Array.from({ length: concurrency }, produce),
+    ]),
   );
   await Promise.all([worker.close(), queue.close()]);
   return { "completed per s": completed };
@@ -93,7 +96,7 @@ async function addBulk(queue, jobs) {
 }
 
 /** @param {string} name @param {number} concurrency */
-async function idleWorker(name, concurrency) {
+async function createIdleWorker(name, concurrency) {
   const options = { connection, concurrency, autorun: false };
   const worker = new Worker(name, async (job) => /** @type {unknown} */ (job.data), options);
   await worker.waitUntilReady();
@@ -104,7 +107,7 @@ async function idleWorker(name, concurrency) {
  * Resolves once the backend itself counts the jobs as completed, and checks that each ran once.
  * @param {Queue} queue @param {Worker} worker @param {number} jobs
  */
-async function complete(queue, worker, jobs) {
+async function runToCompletion(queue, worker, jobs) {
   /** @type {unknown[]} */
   const ids = [];
   worker.on("completed", (job) => ids.push(job.id));
@@ -117,7 +120,7 @@ async function complete(queue, worker, jobs) {
 }
 
 /** @param {number} jobs @param {() => Promise<unknown>} work */
-async function perSecond(jobs, work) {
+async function measureRate(jobs, work) {
   const startMs = performance.now();
   await work();
   return (1_000 * jobs) / (performance.now() - startMs);

@@ -59,9 +59,9 @@ export function recordAt(bytes: Buffer, offset: number): Buffer {
   return bytes.subarray(offset + 4, offset + 4 + bytes.readUInt32LE(offset));
 }
 
-export function* assignments(bytes: Buffer): Generator<{ worker: number; place: TaskLocation }> {
+export function* assignments(bytes: Buffer): Generator<{ worker: number; location: TaskLocation }> {
   for (let at = 0; at < bytes.length; at += ASSIGNMENT_BYTES) {
-    yield { worker: bytes.readUInt32LE(at), place: decodeLocation(bytes.subarray(at + 4)) };
+    yield { worker: bytes.readUInt32LE(at), location: decodeLocation(bytes.subarray(at + 4)) };
   }
 }
 

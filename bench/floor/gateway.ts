@@ -12,8 +12,8 @@ interface Task {
 }
 
 const leader = connect(Number(process.argv[2]));
-const calls = new Map<number, () => void>();
-let lastCall = 0;
+const pendingCalls = new Map<number, () => void>();
+let lastCallId = 0;
 
 function submit(body: string, isAwaited: boolean, response: ServerResponse): void {
   const items = JSON.parse(body) as readonly Task[];
@@ -21,13 +21,13 @@ function submit(body: string, isAwaited: boolean, response: ServerResponse): voi
   const encoded = tasks.map(({ id, type, data }) =>
     encodeRecord(Buffer.from(id + JSON.stringify({ type, data }))),
   );
-  lastCall += 1;
-  calls.set(lastCall, () => {
+  lastCallId += 1;
+  pendingCalls.set(lastCallId, () => {
     const results = tasks.map(({ id, type }) => ({ id, type, status: "pending" }));
     response.setHeader("content-type", "application/json");
     response.end(JSON.stringify({ results }));
   });
-  send(leader, "submit", encodeUint32s(lastCall, Number(isAwaited)), ...encoded);
+  send(leader, "submit", encodeUint32s(lastCallId, Number(isAwaited)), ...encoded);
 }
 
 const server = createServer((request: IncomingMessage, response: ServerResponse) => {
@@ -42,9 +42,9 @@ listen(leader, {
     server.listen(0, "127.0.0.1", () => process.send?.((server.address() as AddressInfo).port));
   },
   answer(body) {
-    const call = body.readUInt32LE(0);
-    calls.get(call)?.();
-    calls.delete(call);
+    const callId = body.readUInt32LE(0);
+    pendingCalls.get(callId)?.();
+    pendingCalls.delete(callId);
   },
 });
 send(leader, "hello", encodeUint32s(0));

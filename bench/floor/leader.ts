@@ -16,7 +16,7 @@ const [folder = "", ...numericArgs] = process.argv.slice(2);
 const [workers = 0, slots = 0, redisPort = 0] = numericArgs.map(Number);
 
 interface Submission {
-  readonly call: Buffer;
+  readonly callId: Buffer;
   readonly isAwaited: boolean;
   readonly tasks: Buffer;
 }
@@ -28,7 +28,7 @@ interface InFlightEntry {
 
 const redis = new Redis(redisPort);
 const log = new SyncedLog(path.join(folder, "leader"));
-const ownWorker = new Worker(0, (ended) => handleResults(0, ended));
+const localWorker = new Worker(0, (pendingResults) => handleResults(0, pendingResults));
 const followers: Link[] = [];
 let gateway: Link | undefined;
 
@@ -39,13 +39,13 @@ const freeSlots = Array.from({ length: workers }, () => slots);
 let isPaused = false;
 
 /** The last entry that each member has stored. */
-const stored = Array.from({ length: workers }, () => 0);
+const storedIndexes = Array.from({ length: workers }, () => 0);
 const inFlight = new Map<number, InFlightEntry>();
 let lastIndex = 0;
 let committed = 0;
 
 /** Calls that wait for a task to finish, by the task's location. */
-const awaited = new Map<string, Buffer>();
+const awaitingCalls = new Map<string, Buffer>();
 let unwritten: Buffer[] = [];
 let isWriting = false;
 let unfinished = 0;
@@ -96,8 +96,8 @@ function assign(): Buffer[] {
 }
 
 function recordStored(member: number, index: number): void {
-  stored[member] = index;
-  const sortedIndexes = stored.toSorted((a, b) => a - b);
+  storedIndexes[member] = index;
+  const sortedIndexes = storedIndexes.toSorted((a, b) => a - b);
   const quorumIndex = sortedIndexes[Math.floor((workers - 1) / 2)] ?? 0;
   if (quorumIndex <= committed) return;
   for (const follower of followers) send(follower, "entry", encodeUint32s(quorumIndex, 0));
@@ -116,13 +116,13 @@ function apply(index: number): void {
   };
   inFlight.delete(index);
   let offset = 0;
-  for (const { call, isAwaited, tasks } of entrySubmissions) {
-    if (isAwaited) awaited.set(encodeUint32s(index, offset).toString("hex"), call);
-    else if (gateway !== undefined) send(gateway, "answer", call);
+  for (const { callId, isAwaited, tasks } of entrySubmissions) {
+    if (isAwaited) awaitingCalls.set(encodeUint32s(index, offset).toString("hex"), callId);
+    else if (gateway !== undefined) send(gateway, "answer", callId);
     offset += tasks.length;
   }
   const entry = decodeEntry(bytes);
-  ownWorker.apply(index, entry);
+  localWorker.apply(index, entry);
   for (const { content } of records(entry.ended)) unwritten.push(content);
 }
 
@@ -133,26 +133,26 @@ function flushToRedis(): void {
   const written = unwritten;
   unwritten = [];
   const tasks: Buffer[] = [];
-  const ordering: (Buffer | number)[] = [];
+  const args: (Buffer | number)[] = [];
   for (const content of written) {
-    const task = ownWorker.task(decodeLocation(content));
+    const task = localWorker.task(decodeLocation(content));
     const id = task.subarray(0, ID_LENGTH);
     tasks.push(id, Buffer.concat([task, resultOf(content)]));
-    ordering.push(committed, id);
+    args.push(committed, id);
   }
   void redis
     .multi()
     .mset(...tasks)
-    .zadd("ended", ...ordering)
+    .zadd("ended", ...args)
     .exec()
     .then(() => {
       isWriting = false;
       unfinished -= written.length;
-      for (const content of awaited.size > 0 ? written : []) {
+      for (const content of awaitingCalls.size > 0 ? written : []) {
         const key = content.toString("hex", 0, 8);
-        const call = awaited.get(key);
-        if (call !== undefined && gateway !== undefined) send(gateway, "answer", call);
-        awaited.delete(key);
+        const callId = awaitingCalls.get(key);
+        if (callId !== undefined && gateway !== undefined) send(gateway, "answer", callId);
+        awaitingCalls.delete(key);
       }
       flushToRedis();
     });
@@ -174,13 +174,13 @@ const port = await serve((link) => {
       const tasks = body.subarray(8);
       unfinished += [...records(tasks)].length;
       const isAwaited = body.readUInt32LE(4) === AWAITED;
-      submissions.push({ call: body.subarray(0, 4), isAwaited, tasks });
+      submissions.push({ callId: body.subarray(0, 4), isAwaited, tasks });
       schedulePropose();
     },
   });
 });
-process.on("message", (ordering: { readonly paused?: boolean }) => {
-  isPaused = ordering.paused ?? isPaused;
+process.on("message", (args: { readonly paused?: boolean }) => {
+  isPaused = args.paused ?? isPaused;
   schedulePropose();
   process.send?.(unfinished);
 });

@@ -33,10 +33,10 @@ export function send(link: Link, kind: Kind, ...parts: readonly Buffer[]): void 
   link.write(Buffer.concat([Buffer.of(KINDS.indexOf(kind)), ...parts]));
 }
 
-export function listen(link: Link, on: Partial<Record<Kind, (body: Buffer) => void>>): void {
+export function listen(link: Link, handlers: Partial<Record<Kind, (body: Buffer) => void>>): void {
   link.on("data", (bytes) => {
     const kind = KINDS[bytes[0] ?? KINDS.length];
-    if (kind !== undefined) on[kind]?.(bytes.subarray(1));
+    if (kind !== undefined) handlers[kind]?.(bytes.subarray(1));
   });
 }
 

@@ -29,7 +29,7 @@ const HANDLERS: Readonly<Record<string, (data: unknown) => Promise<unknown>>> = 
 /** Group commit: one write and one sync cover all pending entries. */
 export class SyncedLog {
   readonly #file: number;
-  #waiting: { readonly bytes: Buffer; readonly stored: () => void }[] = [];
+  #waiting: { readonly bytes: Buffer; readonly onStored: () => void }[] = [];
   #isWriting = false;
 
   constructor(path: string) {
@@ -37,8 +37,8 @@ export class SyncedLog {
     process.once("exit", () => closeSync(this.#file));
   }
 
-  append(bytes: Buffer, stored: () => void): void {
-    this.#waiting.push({ bytes, stored });
+  append(bytes: Buffer, onStored: () => void): void {
+    this.#waiting.push({ bytes, onStored });
     if (!this.#isWriting) this.#write();
   }
 
@@ -51,7 +51,7 @@ export class SyncedLog {
       if (error !== null) throw error;
       fdatasync(this.#file, (syncError) => {
         if (syncError !== null) throw syncError;
-        for (const { stored } of written) stored();
+        for (const { onStored } of written) onStored();
         this.#isWriting = false;
         if (this.#waiting.length > 0) this.#write();
       });
@@ -62,12 +62,12 @@ export class SyncedLog {
 /** Runs the tasks that the log assigns to it, and reports the results of each event loop turn together. */
 export class Worker {
   readonly #number: number;
-  readonly #report: (pendingResults: Buffer) => void;
+  readonly #report: (results: Buffer) => void;
   readonly #submitted = new Map<number, Buffer>();
   #pendingResults: Buffer[] = [];
 
   /** @param report receives result records in the entry format */
-  constructor(number: number, report: (pendingResults: Buffer) => void) {
+  constructor(number: number, report: (results: Buffer) => void) {
     this.#number = number;
     this.#report = report;
   }
@@ -76,7 +76,7 @@ export class Worker {
   apply(index: number, { submitted, assigned }: Entry): void {
     if (submitted.length > 0) this.#submitted.set(index, submitted);
     this.#submitted.delete(index - MAX_ENTRIES);
-    for (const { worker, place: location } of assignments(assigned)) {
+    for (const { worker, location } of assignments(assigned)) {
       if (worker === this.#number) void this.#run(location);
     }
   }
@@ -98,9 +98,9 @@ export class Worker {
     this.#pendingResults.push(encodeRecord(...content));
     if (this.#pendingResults.length > 1) return;
     setImmediate(() => {
-      const pendingResults = this.#pendingResults;
+      const results = this.#pendingResults;
       this.#pendingResults = [];
-      this.#report(Buffer.concat(pendingResults));
+      this.#report(Buffer.concat(results));
     });
   }
 }

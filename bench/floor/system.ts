@@ -3,7 +3,7 @@ import { type ChildProcess, fork } from "node:child_process";
 import { once } from "node:events";
 import { mkdir, rm } from "node:fs/promises";
 import path from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Pool } from "undici";
 import type { RedisServer } from "../../test/support/redis-server.js";
 import type { Part } from "../measuring/cpu-time.js";
@@ -56,7 +56,7 @@ export class Floor implements MeasuredSystem {
   }
 
   async idle(): Promise<void> {
-    while ((await this.#sendControl({})) !== 0) await pause(IDLE_POLL_MS);
+    while ((await this.#sendControl({})) !== 0) await sleep(IDLE_POLL_MS);
   }
 
   async pause(): Promise<void> {
@@ -106,10 +106,10 @@ export class Floor implements MeasuredSystem {
   }
 
   /** @returns the number of unfinished tasks */
-  async #sendControl(sendControl: { readonly paused?: boolean }): Promise<number> {
+  async #sendControl(control: { readonly paused?: boolean }): Promise<number> {
     const [leader] = this.#children;
     if (leader === undefined) throw new Error("the floor has no leader");
-    leader.send(sendControl);
+    leader.send(control);
     return this.#nextMessage(leader);
   }
 

@@ -167,10 +167,10 @@ async function runRounds(
     for (const trial of round % 2 === 0 ? trials : trials.toReversed()) {
       const { name } = trial.system;
       const sample = await trial.measure();
-      const metrics = metricsOf(trial.work, sample);
+      const metrics = metricsOf(trial.workload, sample);
       for (const [metric, value] of metrics) results.add(name, label, metric, value);
       if (options.cpu) results.addCpu(name, label, sample.cpu, sample.tasks);
-      const unit = trial.work.latency === undefined ? "/s" : " ms";
+      const unit = trial.workload.latency === undefined ? "/s" : " ms";
       summaries.push(`${name} ${formatAmount(metrics[0][1])}${unit}`);
     }
     print(`${label}, round ${round + 1}: ${summaries.join(", ")}`);
@@ -190,7 +190,7 @@ function metricsOf({ latency }: Case, sample: Sample): readonly [Metric, ...Metr
 
 async function runProfiled(trial: Trial, folder: string, prefix: string): Promise<void> {
   const names = ["leader", "each follower", "gateway", "producer"];
-  if (trial.work.runtime === "node") names.push("worker");
+  if (trial.workload.runtime === "node") names.push("worker");
   const parts = (await trial.system.parts()).filter(({ name }) => names.includes(name));
   const { tasks } = await trial.measure((timed) => profile(folder, prefix, parts, timed));
   print(`Profiled ${tasks} tasks: ${folder}/${prefix}-*`);

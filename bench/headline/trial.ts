@@ -28,16 +28,16 @@ export class Trial {
 
   constructor(
     readonly system: Contender,
-    readonly work: Case,
+    readonly workload: Case,
     readonly durationMs: number,
   ) {}
 
-  /** Starts the worker and runs tasks for about `forMs`, which also calibrates the task count. */
-  async warmUp(forMs: number): Promise<void> {
-    await this.system.prepare(this.work);
+  /** Starts the worker and runs tasks for about `warmUpMs`, which also calibrates the task count. */
+  async warmUp(warmUpMs: number): Promise<void> {
+    await this.system.prepare(this.workload);
     // This run includes the worker's startup time.
     await this.#run(1);
-    for (let remainingMs = forMs; remainingMs > this.durationMs / 3;) {
+    for (let remainingMs = warmUpMs; remainingMs > this.durationMs / 3;) {
       remainingMs -= (await this.measure()).elapsedMs;
     }
   }
@@ -49,7 +49,7 @@ export class Trial {
   }
 
   async #run(minTasks: number, observe: Observer = (timed) => timed()): Promise<Sample> {
-    const { system, work: workload } = this;
+    const { system, workload } = this;
     const tasks = Math.ceil(minTasks / workload.concurrency) * workload.concurrency;
     if (workload.isBacklog) {
       await system.pause();

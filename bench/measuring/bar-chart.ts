@@ -21,15 +21,15 @@ const NOTE =
 export function barChart(title: string, systems: readonly string[], rows: readonly Row[]): string {
   const shapes: string[] = legend(systems);
   let y = LEGEND_BOTTOM;
-  let work = "";
+  let workload = "";
   for (const row of rows) {
-    if (row.work !== work) {
-      work = row.work;
+    if (row.workload !== workload) {
+      workload = row.workload;
       y += HEADING_HEIGHT;
-      shapes.push(text(MARGIN, y - 10, work, "work"));
+      shapes.push(text(MARGIN, y - 10, workload, "work"));
     }
     const bars = barsOf(row, systems, y);
-    shapes.push(text(MARGIN, y + BAR_HEIGHT - 2, row.figure, "quiet"), ...bars.shapes);
+    shapes.push(text(MARGIN, y + BAR_HEIGHT - 2, row.metric, "quiet"), ...bars.shapes);
     y += bars.height + METRIC_GAP;
   }
   shapes.push(text(MARGIN, y + MARGIN, NOTE, "quiet"));

@@ -8,12 +8,12 @@ const EXIT_CODES = { SIGINT: 130, SIGTERM: 143 } as const;
 const running = new Set<Stoppable>();
 let interrupted = false;
 
-/** Stops `started` if this process is interrupted before `cancelStopOnInterrupt` is called. */
-export function stopOnInterrupt(started: Stoppable): void {
+/** Stops `resource` if this process is interrupted before `cancelStopOnInterrupt` is called. */
+export function stopOnInterrupt(resource: Stoppable): void {
   if (running.size === 0) {
     for (const signal of Object.keys(EXIT_CODES)) process.on(signal, stopAll);
   }
-  running.add(started);
+  running.add(resource);
 }
 
 export function cancelStopOnInterrupt(stopped: Stoppable): void {

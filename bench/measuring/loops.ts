@@ -1,5 +1,5 @@
 // Generates closed-loop and open-loop load, and measures call latency.
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 
 /**
  * Keeps a fixed number of calls in flight, to measure peak throughput. A slow call delays later calls, and that
@@ -32,16 +32,16 @@ export async function closedLoop(
  */
 export async function openLoop(
   perSecond: number,
-  forMs: number,
+  durationMs: number,
   call: (dueMs: number) => Promise<unknown>,
 ): Promise<readonly number[]> {
   const startedMs = performance.now();
-  const calls = Math.round((perSecond * forMs) / 1_000);
+  const calls = Math.round((perSecond * durationMs) / 1_000);
   const inFlight: Promise<number>[] = [];
   while (inFlight.length < calls) {
     const dueMs = startedMs + (inFlight.length * 1_000) / perSecond;
     const waitMs = dueMs - performance.now();
-    if (waitMs > 0) await pause(waitMs);
+    if (waitMs > 0) await sleep(waitMs);
     inFlight.push(call(dueMs).then(() => performance.now() - dueMs));
   }
   return Promise.all(inFlight);

@@ -34,12 +34,12 @@ export class Results {
     return this.#rows;
   }
 
-  add(system: string, work: string, figure: string, value: number): void {
-    let row = this.#rows.find((one) => one.work === work && one.figure === figure);
+  add(system: string, workload: string, metric: string, value: number): void {
+    let row = this.#rows.find((one) => one.workload === workload && one.metric === metric);
     if (row === undefined) {
-      row = { work, figure, samples: new Map() };
+      row = { workload, metric, samples: new Map() };
       // Some rows belong to only one system. Keep them next to the other rows of the same workload.
-      const last = this.#rows.findLastIndex((one) => one.work === work);
+      const last = this.#rows.findLastIndex((one) => one.workload === workload);
       this.#rows.splice(last < 0 ? this.#rows.length : last + 1, 0, row);
     }
     const systemSamples = row.samples.get(system) ?? [];
@@ -47,24 +47,24 @@ export class Results {
   }
 
   /** Adds a row per part and one for the total, unless CPU time is unavailable. */
-  addCpu(system: string, work: string, cpu: CpuTime | undefined, tasks: number): void {
+  addCpu(system: string, workload: string, cpu: CpuTime | undefined, tasks: number): void {
     if (cpu === undefined) return;
-    this.add(system, work, TOTAL_CPU_METRIC, (1_000 * cpu.totalMs) / tasks);
+    this.add(system, workload, TOTAL_CPU_METRIC, (1_000 * cpu.totalMs) / tasks);
     for (const { name, ms } of cpu.parts) {
-      this.add(system, work, `${CPU_METRIC}, ${name}`, (1_000 * ms) / tasks);
+      this.add(system, workload, `${CPU_METRIC}, ${name}`, (1_000 * ms) / tasks);
     }
   }
 
   /** Prints medians, with ranges if there were several rounds. */
   print(): void {
     const [baseline = "", ...others] = this.systems;
-    const cells = this.#rows.map(({ figure, samples }) => {
+    const cells = this.#rows.map(({ metric, samples }) => {
       const samplesOf = (system: string) => samples.get(system) ?? [];
       const output = this.systems.map((system) =>
         formatSpread(spreadOf(samplesOf(system)), formatAmount),
       );
       const ratios = others.map((other) => ratioSpreadOf(samplesOf(baseline), samplesOf(other)));
-      return [`  ${figure}`, ...output, ...ratios.map((ratio) => formatSpread(ratio, formatRatio))];
+      return [`  ${metric}`, ...output, ...ratios.map((ratio) => formatSpread(ratio, formatRatio))];
     });
     const titles = ["", ...this.systems, ...others.map((other) => `ratio to ${other}`)];
     const [head, ...lines] = table(titles, cells);
@@ -72,8 +72,8 @@ export class Results {
     for (const line of machineLines(thisMachine(), this.systems)) print(line);
     print(head);
     for (const [at, line] of lines.entries()) {
-      const work = this.#rows[at]?.work ?? "";
-      if (work !== this.#rows[at - 1]?.work) print(work);
+      const workload = this.#rows[at]?.workload ?? "";
+      if (workload !== this.#rows[at - 1]?.workload) print(workload);
       print(line);
     }
   }
@@ -84,16 +84,16 @@ export class Results {
     if (json !== undefined) writeFileSync(json, this.#json(options));
     if (svg === undefined) return;
     const chartRows = this.#rows.filter(
-      ({ figure }) => !figure.startsWith(CPU_METRIC) || figure === TOTAL_CPU_METRIC,
+      ({ metric }) => !metric.startsWith(CPU_METRIC) || metric === TOTAL_CPU_METRIC,
     );
     writeFileSync(svg, barChart(this.title, this.systems, chartRows));
   }
 
   /** Includes each round's values and the machine details. */
   #json(options: OutputOptions): string {
-    const rows = this.#rows.map(({ work, figure, samples }) => ({
-      work,
-      figure,
+    const rows = this.#rows.map(({ workload, metric, samples }) => ({
+      work: workload,
+      figure: metric,
       systems: Object.fromEntries(
         [...samples].map(([system, rounds]) => [system, { ...spreadOf(rounds), rounds }]),
       ),

@@ -3,9 +3,9 @@
 /** One row of a benchmark's results. */
 export interface Row {
   /** The workload, such as `batches of 500`. */
-  readonly work: string;
+  readonly workload: string;
   /** The metric and its unit, such as `completed per s`. */
-  readonly figure: string;
+  readonly metric: string;
   /** One value per round, keyed by system. */
   readonly samples: ReadonlyMap<string, readonly number[]>;
 }

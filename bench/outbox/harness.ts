@@ -17,23 +17,23 @@ export interface OutboxHarness {
 }
 
 export async function withHarness<T>(
-  use: (rig: OutboxHarness) => Promise<T>,
+  use: (harness: OutboxHarness) => Promise<T>,
   settings: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {},
 ): Promise<T> {
   const postgres = await startPostgres();
   const relays: ChildProcess[] = [];
   let mesh: MeshProcess | undefined;
-  const started = {
+  const resources = {
     async stop(): Promise<void> {
       await Promise.all(relays.map(killProcess));
       await Promise.all([mesh?.close(), postgres.stop()]);
-      cancelStopOnInterrupt(started);
+      cancelStopOnInterrupt(resources);
     },
   };
-  stopOnInterrupt(started);
+  stopOnInterrupt(resources);
   try {
     const databaseUrl = `${postgres.url}/postgres`;
-    const database = await Database.at(databaseUrl);
+    const database = await Database.fromUrl(databaseUrl);
     await database.createTable();
     mesh = await MeshProcess.start({
       config: { log: { level: "error", format: "json" }, ...settings },
@@ -51,6 +51,6 @@ export async function withHarness<T>(
     };
     return await use({ postgres, databaseUrl, database, mesh, nodes, startRelay });
   } finally {
-    await started.stop();
+    await resources.stop();
   }
 }

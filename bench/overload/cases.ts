@@ -154,9 +154,9 @@ async function floods(
 export function curveOf({ systems, rows }: Results): readonly Line[] {
   const lines = systems.map((name) => {
     const points = rows
-      .filter(({ figure }) => figure === OFFERED)
-      .flatMap(({ work, samples }) => {
-        const completed = rows.find((row) => row.work === work && row.figure === COMPLETED);
+      .filter(({ metric }) => metric === OFFERED)
+      .flatMap(({ workload, samples }) => {
+        const completed = rows.find((row) => row.workload === workload && row.metric === COMPLETED);
         const [x, y] = [samples.get(name)?.[0], completed?.samples.get(name)?.[0]];
         return x === undefined || y === undefined ? [] : [{ x, y }];
       });
@@ -182,22 +182,22 @@ async function withHarness(
 async function record(
   results: Results,
   name: SystemName,
-  work: string,
+  workload: string,
   measure: () => Promise<Metrics>,
 ): Promise<void> {
-  print(`${name}, ${work}`);
+  print(`${name}, ${workload}`);
   try {
-    for (const [figure, value] of Object.entries(await measure())) {
-      if (value !== undefined) results.add(name, work, figure, value);
+    for (const [metric, value] of Object.entries(await measure())) {
+      if (value !== undefined) results.add(name, workload, metric, value);
     }
   } catch (error) {
     if (isInterrupted() || !(error instanceof Error)) throw error;
     if (error instanceof MissingToolError) {
-      printError(`Skipped "${work}": ${error.message}`);
+      printError(`Skipped "${workload}": ${error.message}`);
       return;
     }
-    printError(`${name}, ${work} failed: ${error.message}`);
-    results.add(name, work, "failed measurements", 1);
+    printError(`${name}, ${workload} failed: ${error.message}`);
+    results.add(name, workload, "failed measurements", 1);
     process.exitCode = 1;
   }
 }

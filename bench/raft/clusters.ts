@@ -37,7 +37,7 @@ export async function startTaskmesh(
   for (const [at, member] of members.entries()) {
     addresses[IDS[at] ?? ""] = (await member.receive("listening")).address;
   }
-  for (const member of members) member.command({ kind: "peers", addresses });
+  for (const member of members) member.send({ kind: "peers", addresses });
   const elections = members.map(async (member, at) => {
     await member.receive("leads");
     return { member, address: addresses[IDS[at] ?? ""] ?? "" };
@@ -46,7 +46,7 @@ export async function startTaskmesh(
   const { member: leader, address } = await Promise.race(elections);
   if (proposer === "leader") return clusterOf(leader, members);
   const client = new BenchProcess(path.join(programs, "bench/raft/client.js"), []);
-  client.command({ kind: "connect", address });
+  client.send({ kind: "connect", address });
   await client.receive("connected");
   return clusterOf(client, [client, ...members]);
 }
@@ -97,7 +97,7 @@ async function connectToLeader(client: BenchProcess, addresses: readonly string[
   for (let attempt = 0; attempt < ETCD_ATTEMPTS; attempt += 1) {
     const address = addresses[attempt % addresses.length] ?? "";
     if (await isListening(address)) {
-      client.command({ kind: "connect", address });
+      client.send({ kind: "connect", address });
       if ((await client.receive("connected")).leads) return;
     }
     await delay(ETCD_RETRY_MS);

@@ -32,7 +32,7 @@ const links: PeerLinks = new PeerLinks({
   self: { nodeId: id, address: addresses[id] ?? "", incarnation: 0 },
   addressOf: (peer) => addresses[peer],
   onUnreachable: (peer) => raft.reportUnreachable(nodeId(peer)),
-  onGone: (peer) => raft.reportExited(nodeId(peer)),
+  onExited: (peer) => raft.reportExited(nodeId(peer)),
 });
 const raft: RaftNode = new RaftNode({
   id: nodeId(id),
@@ -72,7 +72,7 @@ const { address } = await createGrpcServer({
     },
   ],
   // Registered separately because its messages are raw bytes, whereas node services decode theirs.
-  extend: [
+  extensions: [
     (server) =>
       server.addService(ProposalService, { propose: proposalHandler(VALUE_BYTES, commit) }),
   ],

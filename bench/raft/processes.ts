@@ -21,7 +21,7 @@ export class BenchProcess {
     this.#child.on("exit", () => this.#wake?.());
   }
 
-  command(command: ChildCommand): void {
+  send(command: ChildCommand): void {
     this.#child.send(command);
   }
 
@@ -29,8 +29,8 @@ export class BenchProcess {
   async receive<Kind extends ChildMessage["kind"]>(kind: Kind): Promise<ChildMessageOf<Kind>> {
     for (;;) {
       const at = this.#received.findIndex((message) => message.kind === kind);
-      const [word] = at < 0 ? [] : this.#received.splice(at, 1);
-      if (word !== undefined) return word as ChildMessageOf<Kind>;
+      const [received] = at < 0 ? [] : this.#received.splice(at, 1);
+      if (received !== undefined) return received as ChildMessageOf<Kind>;
       if (this.#child.exitCode !== null) throw new Error("a benchmark process exited");
       await new Promise<void>((resolve) => {
         this.#wake = resolve;
@@ -39,7 +39,7 @@ export class BenchProcess {
   }
 
   async measure(load: Load): Promise<Measurement> {
-    this.command({ kind: "load", load });
+    this.send({ kind: "load", load });
     return (await this.receive("measured")).measured;
   }
 

@@ -68,11 +68,14 @@ export async function withApplications(settings: Settings): Promise<MeasuredSyst
     await system.stop();
     throw error;
   });
-  const external = (task: Task = NOOP_TASK): Task => ({ ...task, requires: ["application"] });
+  const requireApplication = (task: Task = NOOP_TASK): Task => ({
+    ...task,
+    requires: ["application"],
+  });
   return {
     name: system.name,
-    submit: (tasks, task) => system.submit(tasks, external(task)),
-    run: (task) => system.run(external(task)),
+    submit: (tasks, task) => system.submit(tasks, requireApplication(task)),
+    run: (task) => system.run(requireApplication(task)),
     idle: () => system.idle(),
     pause: () => system.pause(),
     resume: () => system.resume(),

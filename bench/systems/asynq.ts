@@ -1,5 +1,5 @@
 // Runs Asynq in a typical deployment: worker processes on one Redis and its own client, all in Go.
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import type { RedisServer } from "../../test/support/redis-server.js";
 import type { Part } from "../measuring/cpu-time.js";
 import { cancelStopOnInterrupt, stopOnInterrupt } from "../measuring/interrupted.js";
@@ -24,11 +24,11 @@ export class Asynq implements QueueSystem {
 
   private constructor(
     redis: RedisServer,
-    readonly setting: Settings,
+    readonly settings: Settings,
   ) {
     this.#redis = redis;
     this.#client = new AsynqProcess(redis.port, QUEUE, 0);
-    this.#workers = Array.from({ length: setting.workers }, () => this.#startWorker());
+    this.#workers = Array.from({ length: settings.workers }, () => this.#startWorker());
     stopOnInterrupt(this);
   }
 
@@ -53,7 +53,7 @@ export class Asynq implements QueueSystem {
   }
 
   async idle(): Promise<void> {
-    while ((await this.#client.request({ do: "unfinished" })) !== 0) await pause(IDLE_POLL_MS);
+    while ((await this.#client.request({ do: "unfinished" })) !== 0) await sleep(IDLE_POLL_MS);
   }
 
   async running(): Promise<number> {
@@ -73,9 +73,9 @@ export class Asynq implements QueueSystem {
   }
 
   async killWorker(): Promise<void> {
-    for (const [at, startWorker] of this.#workers.entries()) {
-      if ((await startWorker.request({ do: "handling" })) === 0) continue;
-      await startWorker.kill();
+    for (const [at, worker] of this.#workers.entries()) {
+      if ((await worker.request({ do: "handling" })) === 0) continue;
+      await worker.kill();
       this.#workers[at] = this.#startWorker();
       return;
     }
@@ -97,6 +97,6 @@ export class Asynq implements QueueSystem {
   }
 
   #startWorker(): AsynqProcess {
-    return new AsynqProcess(this.#redis.port, QUEUE, this.setting.concurrency);
+    return new AsynqProcess(this.#redis.port, QUEUE, this.settings.concurrency);
   }
 }

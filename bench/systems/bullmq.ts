@@ -1,7 +1,7 @@
 // Runs BullMQ in a typical deployment: worker processes on one Redis, and its own client.
 import { type ChildProcess, fork } from "node:child_process";
 import { once } from "node:events";
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { type Job, Queue, QueueEvents } from "bullmq";
 import { printError } from "../../src/cli/terminal/output.js";
@@ -33,10 +33,10 @@ export class BullMq implements QueueSystem {
 
   private constructor(
     redis: RedisServer,
-    readonly setting: Settings,
+    readonly settings: Settings,
   ) {
     this.#redis = redis;
-    this.#workers = Array.from({ length: setting.workers }, () => this.#startWorker());
+    this.#workers = Array.from({ length: settings.workers }, () => this.#startWorker());
     this.#queue = new Queue(QUEUE, { connection: this.#connection });
     this.#queue.on("error", (error) => {
       if (!isInterrupted()) printError(`BullMQ: ${error.message}`);
@@ -66,14 +66,14 @@ export class BullMq implements QueueSystem {
   }
 
   async run({ type, data }: Task = NOOP_TASK): Promise<void> {
-    this.#events ??= this.#listen();
+    this.#events ??= this.#openQueueEvents();
     const events = await this.#events;
     const job: Job = await this.#queue.add(type, data);
     await job.waitUntilFinished(events, TIMEOUT_MS);
   }
 
   async idle(): Promise<void> {
-    while ((await this.unfinished()) > 0) await pause(IDLE_POLL_MS);
+    while ((await this.unfinished()) > 0) await sleep(IDLE_POLL_MS);
   }
 
   unfinished(): Promise<number> {
@@ -106,9 +106,9 @@ export class BullMq implements QueueSystem {
   async killWorker(): Promise<void> {
     const [job] = await this.#queue.getActive(0, 0);
     const at = this.#workers.findIndex(({ pid }) => String(pid) === job?.processedBy);
-    const startWorker = this.#workers[at];
-    if (startWorker === undefined) throw new Error("no worker is running a task");
-    await killProcess(startWorker);
+    const worker = this.#workers[at];
+    if (worker === undefined) throw new Error("no worker is running a task");
+    await killProcess(worker);
     this.#workers[at] = this.#startWorker();
   }
 
@@ -134,13 +134,13 @@ export class BullMq implements QueueSystem {
   }
 
   #startWorker(): ChildProcess {
-    return fork(WORKER, [this.#redis.port, QUEUE, this.setting.concurrency].map(String), {
-      env: { ...process.env, ...this.setting.env },
+    return fork(WORKER, [this.#redis.port, QUEUE, this.settings.concurrency].map(String), {
+      env: { ...process.env, ...this.settings.env },
     });
   }
 
   /** Starts from the last event, so that an event that arrives before the first read is not missed. */
-  async #listen(): Promise<QueueEvents> {
+  async #openQueueEvents(): Promise<QueueEvents> {
     const [last] = await this.#redis.withClient((client) =>
       client.xrevrange(`bull:${QUEUE}:events`, "+", "-", "COUNT", 1),
     );
@@ -153,10 +153,10 @@ export class BullMq implements QueueSystem {
   }
 }
 
-async function waitUntilReady(startWorker: ChildProcess): Promise<void> {
-  const failed = once(startWorker, "exit").then(() => {
+async function waitUntilReady(worker: ChildProcess): Promise<void> {
+  const failed = once(worker, "exit").then(() => {
     throw new Error("a BullMQ worker exited during startup");
   });
   failed.catch(() => undefined);
-  await Promise.race([once(startWorker, "message"), failed]);
+  await Promise.race([once(worker, "message"), failed]);
 }

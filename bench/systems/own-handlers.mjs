@@ -1,5 +1,5 @@
 // Application handlers, used by both nodes (`worker.handlers`) and external workers.
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as delay } from "node:timers/promises";
 
 /** @typedef {{ data: any }} Task */
 
@@ -10,7 +10,7 @@ export default {
     /** @type {Task} */ { data },
     /** @type {{ signal: AbortSignal }} */ { signal },
   ) => {
-    await pause(Number(data.ms), undefined, { signal });
+    await delay(Number(data.ms), undefined, { signal });
     return { sleptMs: data.ms };
   },
 };

@@ -1,6 +1,6 @@
 // Runs taskmesh in a typical deployment: `taskmesh up` with nodes that sync their logs, called over HTTP.
 import { readFileSync } from "node:fs";
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Pool } from "undici";
 import { print } from "../../src/cli/terminal/output.js";
 import type { Part } from "../measuring/cpu-time.js";
@@ -58,7 +58,7 @@ export class Taskmesh implements QueueSystem {
     readonly mesh: MeshProcess,
     readonly redis: RedisServer,
   ) {
-    const connect = tlsOf(mesh);
+    const connect = tlsOptionsOf(mesh);
     this.#http = new Pool(mesh.http.url, { connections: CONNECTIONS, ...(connect && { connect }) });
     stopOnInterrupt(this);
   }
@@ -117,7 +117,7 @@ export class Taskmesh implements QueueSystem {
   }
 
   async idle(): Promise<void> {
-    while ((await this.unfinished()) > 0) await pause(IDLE_POLL_MS);
+    while ((await this.unfinished()) > 0) await sleep(IDLE_POLL_MS);
   }
 
   /** Counts unfinished tasks. Returns Infinity until Redis reflects the last submission. */
@@ -179,7 +179,7 @@ export class Taskmesh implements QueueSystem {
   }
 
   /** Reads the first page of the newest tasks. */
-  async firstPage(): Promise<void> {
+  async readFirstPage(): Promise<void> {
     await this.#call("GET", "/tasks");
   }
 
@@ -241,13 +241,13 @@ export class Taskmesh implements QueueSystem {
         throw new Error(`${method} ${path} returned ${response.statusCode}: ${text}`);
       }
       if (method === "POST") this.#retriedCount += 1;
-      await pause(retryAfterSeconds * 1_000);
+      await sleep(retryAfterSeconds * 1_000);
     }
   }
 }
 
 /** The client presents a certificate, as an application would. */
-function tlsOf({ clientFiles: files }: MeshProcess) {
+function tlsOptionsOf({ clientFiles: files }: MeshProcess) {
   if (files === undefined) return undefined;
   const [ca, cert, key] = [files.ca, files.certificate, files.key].map((file) =>
     readFileSync(file),

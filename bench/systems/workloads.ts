@@ -46,31 +46,31 @@ export async function compare(
 class Workloads {
   readonly #results: Results;
   readonly #tasks: number;
-  readonly #warmUp: number;
+  readonly #warmUpTasks: number;
 
   /** `tasks` applies to batched runs. Single submissions are slower, so those runs use fewer. */
   constructor(results: Results, { tasks, warmUp }: WorkloadOptions) {
     this.#results = results;
     this.#tasks = Math.ceil(tasks / BATCH) * BATCH;
-    this.#warmUp = warmUp;
+    this.#warmUpTasks = warmUp;
   }
 
   /** V8 optimizes much of the per-task code only after tens of thousands of tasks. */
   async warmUp(system: MeasuredSystem): Promise<void> {
-    await submitInBatches(system, this.#warmUp);
-    await closedLoop(this.#warmUp / 10, SINGLES_IN_FLIGHT, () => system.submit(1));
+    await submitInBatches(system, this.#warmUpTasks);
+    await closedLoop(this.#warmUpTasks / 10, SINGLES_IN_FLIGHT, () => system.submit(1));
     await system.idle();
-    await closedLoop(this.#warmUp / 30, 1, () => system.run());
+    await closedLoop(this.#warmUpTasks / 30, 1, () => system.run());
   }
 
   async measure(system: MeasuredSystem): Promise<void> {
-    await this.#endToEnd(system);
-    await this.#acknowledgedOnly(system);
-    await this.#single(system);
-    await this.#sequential(system);
+    await this.#measureEndToEnd(system);
+    await this.#measureAcknowledgedOnly(system);
+    await this.#measureSingle(system);
+    await this.#measureSequential(system);
   }
 
-  async #endToEnd(system: MeasuredSystem): Promise<void> {
+  async #measureEndToEnd(system: MeasuredSystem): Promise<void> {
     const workload = `batches of ${BATCH}, ${BATCHES_IN_FLIGHT} calls in flight, workers running`;
     let acknowledgedMs = 0;
     const startedMs = performance.now();
@@ -86,7 +86,7 @@ class Workloads {
     this.#results.addCpu(system.name, workload, cpu, this.#tasks);
   }
 
-  async #acknowledgedOnly(system: MeasuredSystem): Promise<void> {
+  async #measureAcknowledgedOnly(system: MeasuredSystem): Promise<void> {
     const workload = `batches of ${BATCH}, ${BATCHES_IN_FLIGHT} calls in flight, queue paused`;
     await system.pause();
     const startedMs = performance.now();
@@ -102,7 +102,7 @@ class Workloads {
     await system.idle();
   }
 
-  async #single(system: MeasuredSystem): Promise<void> {
+  async #measureSingle(system: MeasuredSystem): Promise<void> {
     const workload = `single submissions, ${SINGLES_IN_FLIGHT} in flight`;
     const tasks = this.#tasks / 5;
     let acknowledgedMs = 0;
@@ -118,7 +118,7 @@ class Workloads {
     this.#results.addCpu(system.name, workload, cpu, tasks);
   }
 
-  async #sequential(system: MeasuredSystem): Promise<void> {
+  async #measureSequential(system: MeasuredSystem): Promise<void> {
     const workload = "sequential";
     const tasks = this.#tasks / 50;
     this.#recordLatencies(

@@ -5,16 +5,16 @@ import { join, resolve } from "node:path";
 import { runTool } from "./run-tool.mjs";
 import { packageRoot, printSetupError, setup, SetupError } from "./setup.mjs";
 
-const NAME = "taskmesh-sdk";
+const PACKAGE_NAME = "taskmesh-sdk";
 const ENTRIES = ["client", "worker", "outbox", "bullmq", "testing"];
-const BUILD = join(packageRoot, "dist/sdk");
+const BUILD_DIR = join(packageRoot, "dist/sdk");
 
 const { version, license, engines } = JSON.parse(
   readFileSync(join(packageRoot, "package.json"), "utf8"),
 );
 
 const manifest = {
-  name: NAME,
+  name: PACKAGE_NAME,
   version,
   description: "The taskmesh client and worker, without the server.",
   license,
@@ -44,7 +44,9 @@ async function writeTypes(folder) {
   const { rollup } = await import("rollup");
   const { dts } = await import("rollup-plugin-dts");
   const bundle = await rollup({
-    input: Object.fromEntries(ENTRIES.map((entry) => [entry, join(BUILD, entry, "index.d.ts")])),
+    input: Object.fromEntries(
+      ENTRIES.map((entry) => [entry, join(BUILD_DIR, entry, "index.d.ts")]),
+    ),
     external: (id) => !/^[./]/.test(id) && !id.startsWith("@bufbuild/protobuf"),
     treeshake: { moduleSideEffects: false },
     plugins: [dts({ respectExternal: true })],
@@ -61,10 +63,10 @@ async function writeTypes(folder) {
 }
 
 const destination = resolve(process.env["INIT_CWD"] ?? ".", process.argv[2] ?? ".");
-const staging = mkdtempSync(join(tmpdir(), `${NAME}-`));
+const staging = mkdtempSync(join(tmpdir(), `${PACKAGE_NAME}-`));
 try {
   await setup();
-  cpSync(BUILD, staging, { recursive: true, filter: (file) => !file.endsWith(".d.ts") });
+  cpSync(BUILD_DIR, staging, { recursive: true, filter: (file) => !file.endsWith(".d.ts") });
   cpSync(join(packageRoot, "LICENSE"), join(staging, "LICENSE"));
   writeFileSync(join(staging, "package.json"), `${JSON.stringify(manifest, undefined, 2)}\n`);
   await writeTypes(staging);
@@ -72,7 +74,7 @@ try {
   const args = ["pack", staging, "--loglevel=error", "--pack-destination", destination];
   const packed = await runTool("npm", args, { cwd: staging });
   if (!packed.ok) throw new SetupError(`npm pack failed: ${packed.exit}`, packed.output);
-  console.log(join(destination, `${NAME}-${version}.tgz`));
+  console.log(join(destination, `${PACKAGE_NAME}-${version}.tgz`));
 } catch (error) {
   printSetupError(error);
   process.exitCode = 1;

@@ -44,7 +44,7 @@ export class SetupError extends Error {
  * @throws {SetupError}
  */
 export async function setup() {
-  checkNode();
+  checkNodeVersion();
   // An installed package comes built and has no sources to build from.
   if (!existsSync(join(packageRoot, "src/cli/main.ts"))) {
     if (existsSync(join(packageRoot, "dist/cli/main.js"))) return;
@@ -83,7 +83,7 @@ function missingSteps() {
   return steps.filter((step) => step.isMissing());
 }
 
-function checkNode() {
+function checkNodeVersion() {
   const [major = 0, minor = 0] = process.versions.node.split(".").map(Number);
   const [minMajor = 0, minMinor = 0] = MIN_NODE_VERSION;
   if (major > minMajor || (major === minMajor && minor >= minMinor)) return;
@@ -171,9 +171,9 @@ async function buildDashboard() {
  * @param {readonly string[]} args
  */
 async function step(title, command, args) {
-  const done = startProgressLine(`taskmesh: ${title}`);
+  const stopProgressLine = startProgressLine(`taskmesh: ${title}`);
   const result = await runTool(command, args, { cwd: packageRoot });
-  done();
+  stopProgressLine();
   if (!result.ok) throw new SetupError(`${title} failed: ${result.exit}`, result.output);
 }
 
@@ -193,7 +193,7 @@ function copyAssets() {
 /** @param {number} startedMs when the build began */
 function removeOrphans(startedMs) {
   const dist = join(packageRoot, "dist");
-  for (const file of filesBelow(dist)) {
+  for (const file of listFiles(dist)) {
     // Vite empties its own folder.
     if (isDashboardFile(file)) continue;
     const [, stem, extension] = /^(.*?)\.([cm]?js|d\.m?ts)(\.map)?$/.exec(file) ?? [];
@@ -236,7 +236,7 @@ function writeStamp(name, hash) {
 
 /** A hash of the inputs of the generated code. */
 export function generatedHash() {
-  const protos = filesBelow(join(packageRoot, "proto")).map((file) => join("proto", file));
+  const protos = listFiles(join(packageRoot, "proto")).map((file) => join("proto", file));
   const tools = ["ts-proto", "@bufbuild/buf"].map((name) => `node_modules/${name}/package.json`);
   return hashOf(["buf.gen.yaml", "buf.yaml", ...protos, ...tools]);
 }
@@ -256,14 +256,14 @@ function buildHash() {
 
 function dashboardHash() {
   const filesIn = (/** @type {string} */ folder) =>
-    filesBelow(join(packageRoot, folder)).map((file) => join(folder, file));
+    listFiles(join(packageRoot, folder)).map((file) => join(folder, file));
   const sources = [...filesIn("src/dashboard"), ...filesIn("docs/concepts")];
   return hashOf(["vite.config.ts", "package-lock.json", ...sources]);
 }
 
 // The files in src that run in Node.js. Excludes the generated code's stamp, which is not a source.
 function sourceFiles() {
-  return filesBelow(join(packageRoot, "src")).filter(
+  return listFiles(join(packageRoot, "src")).filter(
     (file) => !file.endsWith(".stamp") && !isDashboardFile(file),
   );
 }
@@ -274,7 +274,7 @@ function isDashboardFile(file) {
 }
 
 /** @param {string} folder @returns {string[]} paths below `folder`, sorted */
-function filesBelow(folder) {
+function listFiles(folder) {
   return readdirSync(folder, { recursive: true, withFileTypes: true })
     .filter((entry) => entry.isFile())
     .map((entry) => relative(folder, join(entry.parentPath, entry.name)))

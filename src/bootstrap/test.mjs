@@ -55,7 +55,7 @@ const CHECK_CONCURRENCY = 2;
 
 /** @type {Figures} */
 const totals = { passed: 0, failed: 0, skipped: 0 };
-const scratch = mkdtempSync(join(tmpdir(), "taskmesh-test-"));
+const tempDir = mkdtempSync(join(tmpdir(), "taskmesh-test-"));
 
 try {
   await setup();
@@ -69,7 +69,7 @@ try {
   totals.failed += 1;
   printSetupError(error);
 } finally {
-  rmSync(scratch, { recursive: true, force: true });
+  rmSync(tempDir, { recursive: true, force: true });
 }
 console.log(
   `${String(totals.passed)} passed, ${String(totals.failed)} failed, ${String(totals.skipped)} skipped`,
@@ -99,7 +99,7 @@ async function runChecks(checks) {
  * @param {string | undefined} redisServer
  */
 async function runTests(args, redisServer) {
-  const countsFile = join(scratch, "figures.json");
+  const countsFile = join(tempDir, "figures.json");
   const reporters = ["--reporter=default", "--reporter=./src/bootstrap/figures-reporter.mjs"];
   const result = await runTool(process.execPath, [VITEST, "run", ...reporters, ...args], {
     cwd: packageRoot,
@@ -165,7 +165,7 @@ async function releaseChecks() {
   /** @type {string} */
   const commit = JSON.parse(releases).at(-1).commit;
   const name = `wire compatible with release ${commit.slice(0, 7)}`;
-  const archive = join(scratch, "release.tar");
+  const archive = join(tempDir, "release.tar");
   const args = ["archive", "--output", archive, commit, "buf.yaml", "proto"];
   if ((await runTool("git", args, { cwd: packageRoot })).ok) {
     return [{ name, script: BUF, args: ["breaking", "--against", archive] }];

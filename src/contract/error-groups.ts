@@ -2,12 +2,12 @@
 // across pages.
 
 /** Only this many characters of a message decide its group. */
-const GROUPED_LENGTH = 1_000;
+const GROUPING_PREFIX_LENGTH = 1_000;
 const PLACEHOLDER = "#";
 /** A word or a placeholder. The capture makes `split` return it too. */
 const WORD = /([\p{L}\p{Nd}_-]+|#)/gu;
 /** Numbers, ids, times and addresses differ from task to task. */
-const VARIABLE = /[\p{Nd}#]/u;
+const VARIABLE_WORD = /[\p{Nd}#]/u;
 
 interface Cause {
   readonly relation: string | number;
@@ -20,19 +20,19 @@ interface Cause {
 /** Returns a pattern that is the same for all messages of a group. */
 export function messagePattern(message: string): string {
   return message
-    .slice(0, GROUPED_LENGTH)
-    .replace(WORD, (word) => (VARIABLE.test(word) ? PLACEHOLDER : word));
+    .slice(0, GROUPING_PREFIX_LENGTH)
+    .replace(WORD, (word) => (VARIABLE_WORD.test(word) ? PLACEHOLDER : word));
 }
 
 /** Replaces variable words that differ with "#", and everything from any other difference on with "…". */
 export function commonMessage(one: string, other: string): string {
   if (one === other) return one;
-  const [ours, theirs] = [one.split(WORD), other.split(WORD)];
+  const [left, right] = [one.split(WORD), other.split(WORD)];
   let common = "";
-  for (let at = 0; at < Math.max(ours.length, theirs.length); at += 1) {
-    const [ourPart = "", theirPart = ""] = [ours[at], theirs[at]];
-    if (ourPart === theirPart) common += ourPart;
-    else if (VARIABLE.test(ourPart) && VARIABLE.test(theirPart)) common += PLACEHOLDER;
+  for (let at = 0; at < Math.max(left.length, right.length); at += 1) {
+    const [leftPart = "", rightPart = ""] = [left[at], right[at]];
+    if (leftPart === rightPart) common += leftPart;
+    else if (VARIABLE_WORD.test(leftPart) && VARIABLE_WORD.test(rightPart)) common += PLACEHOLDER;
     else return `${common}…`;
   }
   return common;
@@ -41,10 +41,10 @@ export function commonMessage(one: string, other: string): string {
 /** The leading causes that differ only in their messages. */
 export function commonCauses<T extends Cause>(one: readonly T[], other: readonly T[]): T[] {
   const common: T[] = [];
-  for (const [at, ours] of one.entries()) {
-    const theirs = other[at];
-    if (theirs === undefined || !isSameKind(ours, theirs)) break;
-    common.push({ ...ours, message: commonMessage(ours.message, theirs.message) });
+  for (const [at, left] of one.entries()) {
+    const right = other[at];
+    if (right === undefined || !isSameKind(left, right)) break;
+    common.push({ ...left, message: commonMessage(left.message, right.message) });
   }
   return common;
 }

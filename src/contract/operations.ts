@@ -94,9 +94,9 @@ type CheckedRow<Name extends RpcName> = RpcRow & {
   (Name extends UnaryName ? unknown : { scope: "custom" | "none"; runsOn: "any" });
 
 /** For calls that wait for Redis to catch up, or for an election. */
-const SLOW_TRY_MS = 4_000;
+const SLOW_ATTEMPT_TIMEOUT_MS = 4_000;
 /** Verification reads every task. */
-const VERIFY_TRY_MS = 600_000;
+const VERIFY_ATTEMPT_TIMEOUT_MS = 600_000;
 
 /** The mesh version from which every node serves the streams that carry calls. */
 export const CALL_STREAMS_SINCE = 4;
@@ -139,7 +139,7 @@ export const RPCS = {
     scope: "custom",
     runsOn: "any",
     requiresId: true,
-    tryMs: SLOW_TRY_MS,
+    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
   },
   listTaskSteps: {
     route: "GET /tasks/:id/steps",
@@ -153,7 +153,7 @@ export const RPCS = {
     scope: "custom",
     runsOn: "leader",
     idempotentWrite: true,
-    tryMs: SLOW_TRY_MS,
+    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
   },
   streamSteps: { right: "operate", scope: "none", runsOn: "any", carries: "recordSteps" },
   sendEvent: {
@@ -163,7 +163,7 @@ export const RPCS = {
     runsOn: "leader",
     idempotentWrite: true,
     requiresId: true,
-    tryMs: SLOW_TRY_MS,
+    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
   },
   whyTask: {
     route: "GET /tasks/:id/why",
@@ -171,7 +171,7 @@ export const RPCS = {
     scope: "task",
     runsOn: "leader",
     requiresId: true,
-    tryMs: SLOW_TRY_MS,
+    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
   },
   cancelTask: {
     route: "DELETE /tasks/:id",
@@ -180,7 +180,7 @@ export const RPCS = {
     runsOn: "leader",
     changes: true,
     requiresId: true,
-    tryMs: SLOW_TRY_MS,
+    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
   },
   retryTask: {
     route: "POST /tasks/:id/retry",
@@ -189,7 +189,7 @@ export const RPCS = {
     runsOn: "leader",
     changes: true,
     requiresId: true,
-    tryMs: SLOW_TRY_MS,
+    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
   },
   editTask: {
     route: "PATCH /tasks/:id",
@@ -198,7 +198,7 @@ export const RPCS = {
     runsOn: "leader",
     changes: true,
     requiresId: true,
-    tryMs: SLOW_TRY_MS,
+    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
   },
   deleteTask: {
     route: "POST /tasks/:id/delete",
@@ -207,7 +207,7 @@ export const RPCS = {
     runsOn: "leader",
     changes: true,
     requiresId: true,
-    tryMs: SLOW_TRY_MS,
+    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
   },
   countTasks: { right: "read", scope: "filter", runsOn: "any", scans: true },
   changeTasks: {
@@ -216,7 +216,7 @@ export const RPCS = {
     scope: "custom",
     runsOn: "leader",
     changes: true,
-    tryMs: SLOW_TRY_MS,
+    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
   },
   watchTasks: { right: "read", scope: "custom", runsOn: "any" },
 
@@ -233,7 +233,7 @@ export const RPCS = {
     scope: "custom",
     runsOn: "leader",
     changes: true,
-    tryMs: SLOW_TRY_MS,
+    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
   },
   dropDeadLetters: {
     route: "DELETE /dead-letters",
@@ -241,7 +241,7 @@ export const RPCS = {
     scope: "custom",
     runsOn: "leader",
     changes: true,
-    tryMs: SLOW_TRY_MS,
+    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
   },
 
   listQueues: { route: "GET /queues", right: "read", scope: "custom", runsOn: "leader" },
@@ -267,13 +267,18 @@ export const RPCS = {
     runsOn: "leader",
     changes: true,
   },
-  readVariables: { right: "operate", scope: "queue", runsOn: "leader", tryMs: SLOW_TRY_MS },
+  readVariables: {
+    right: "operate",
+    scope: "queue",
+    runsOn: "leader",
+    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
+  },
   writeVariables: {
     right: "operate",
     scope: "queue",
     runsOn: "leader",
     idempotentWrite: true,
-    tryMs: SLOW_TRY_MS,
+    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
   },
 
   listSchedules: { route: "GET /schedules", right: "read", scope: "custom", runsOn: "leader" },
@@ -305,7 +310,7 @@ export const RPCS = {
     scope: "custom",
     runsOn: "leader",
     changes: true,
-    tryMs: SLOW_TRY_MS,
+    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
   },
   syncSchedules: {
     route: "POST /schedules/sync",
@@ -313,7 +318,7 @@ export const RPCS = {
     scope: "custom",
     runsOn: "leader",
     changes: true,
-    tryMs: SLOW_TRY_MS,
+    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
   },
   deleteSchedule: {
     route: "DELETE /schedules/:name",
@@ -345,14 +350,14 @@ export const RPCS = {
     scope: "none",
     runsOn: "leader",
     changes: true,
-    tryMs: SLOW_TRY_MS,
+    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
   },
   verify: {
     route: "POST /cluster/verify",
     right: "admin",
     scope: "none",
     runsOn: "leader",
-    tryMs: VERIFY_TRY_MS,
+    tryMs: VERIFY_ATTEMPT_TIMEOUT_MS,
   },
   watchCluster: { right: "read", scope: "none", runsOn: "any" },
   watchNode: { right: "read", scope: "none", runsOn: "any" },

@@ -121,7 +121,7 @@ export function hasOrderedKey(
  * The attempt that statistics count as started by this change. A prefetched one is counted when it
  * ends, because until then it may still be returned.
  */
-export function startedBy(change: QueueChange): RunningTask | undefined {
+export function attemptStartedBy(change: QueueChange): RunningTask | undefined {
   const running = "running" in change ? change.running : undefined;
   if (running === undefined || isPrefetched(running) === (change.kind === "assigned"))
     return undefined;

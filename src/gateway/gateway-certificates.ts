@@ -12,32 +12,33 @@ import {
 } from "../security/tls/certificate-watch.js";
 
 export class GatewayCertificates {
-  readonly #mesh: CertificateWatch | undefined;
-  readonly #presented: KeyPairWatch | undefined;
+  readonly #meshCertificate: CertificateWatch | undefined;
+  readonly #serverCertificate: KeyPairWatch | undefined;
   readonly #requestsClientCertificate: boolean;
 
   /** @throws CertificateError */
   constructor(config: Pick<Config, "mesh" | "tls" | "gateway">, log: CertificateLog) {
     const { certificate, key, clients } = config.gateway;
-    this.#mesh = watchCertificates(config, { role: "gateway" }, log);
-    this.#presented =
+    this.#meshCertificate = watchCertificates(config, { role: "gateway" }, log);
+    this.#serverCertificate =
       certificate === undefined || key === undefined
-        ? this.#mesh
+        ? this.#meshCertificate
         : new KeyPairWatch({ read: () => readKeyPair({ certificate, key }), log });
-    this.#requestsClientCertificate = clients === "certified" && this.#mesh !== undefined;
+    this.#requestsClientCertificate =
+      clients === "certified" && this.#meshCertificate !== undefined;
   }
 
   /** The mesh certificate, for calls to nodes. Undefined without TLS. */
   get mesh(): CertificateWatch | undefined {
-    return this.#mesh;
+    return this.#meshCertificate;
   }
 
   /** The HTTPS options. Undefined for plain HTTP. */
-  get server(): TlsOptions | undefined {
-    if (this.#presented === undefined) return undefined;
+  get tlsOptions(): TlsOptions | undefined {
+    if (this.#serverCertificate === undefined) return undefined;
     // Accept connections without a certificate, so that the client gets a readable error.
     return {
-      ...this.#context(),
+      ...this.#secureContextOptions(),
       requestCert: this.#requestsClientCertificate,
       rejectUnauthorized: false,
     };
@@ -45,32 +46,34 @@ export class GatewayCertificates {
 
   /** A current or upcoming problem with either certificate. */
   get problem(): string | undefined {
-    return this.#mesh?.problem ?? this.#presented?.problem;
+    return this.#meshCertificate?.problem ?? this.#serverCertificate?.problem;
   }
 
   /** The earliest expiry, in milliseconds since the epoch. */
   get expiresAtMs(): number | undefined {
-    const expiries = [this.#mesh, this.#presented].flatMap((one) => one?.expiresAtMs ?? []);
+    const expiries = [this.#meshCertificate, this.#serverCertificate].flatMap(
+      (one) => one?.expiresAtMs ?? [],
+    );
     return expiries.length === 0 ? undefined : Math.min(...expiries);
   }
 
   /** Makes the server use renewed certificates for new connections. */
   applyRenewals(server: HttpServer): void {
     if (!(server instanceof TlsServer)) return;
-    for (const watch of new Set([this.#mesh, this.#presented])) {
-      watch?.onChange(() => server.setSecureContext(this.#context()));
+    for (const watch of new Set([this.#meshCertificate, this.#serverCertificate])) {
+      watch?.onChange(() => server.setSecureContext(this.#secureContextOptions()));
     }
   }
 
   /** Stops watching for renewals. */
   close(): void {
-    this.#mesh?.close();
-    this.#presented?.close();
+    this.#meshCertificate?.close();
+    this.#serverCertificate?.close();
   }
 
-  #context(): Pick<TlsOptions, "ca" | "cert" | "key"> {
-    const { certificate: cert, key } = this.#presented?.current ?? {};
-    const ca = this.#requestsClientCertificate ? this.#mesh?.current.ca : undefined;
+  #secureContextOptions(): Pick<TlsOptions, "ca" | "cert" | "key"> {
+    const { certificate: cert, key } = this.#serverCertificate?.current ?? {};
+    const ca = this.#requestsClientCertificate ? this.#meshCertificate?.current.ca : undefined;
     return { cert, key, ...(ca === undefined ? {} : { ca }) };
   }
 }

@@ -8,7 +8,7 @@ import { LinkControl } from "../rpc/links/link-control.js";
 import type { Config } from "../platform/config/schema.js";
 import { Registry } from "../platform/discovery/registry.js";
 import { GATEWAY_PEER } from "../rpc/links/link-rule.js";
-import { linkTable, type LinkTable } from "../rpc/links/link-table.js";
+import { createLinkTable, type LinkTable } from "../rpc/links/link-table.js";
 import { LocalLinks } from "../rpc/links/local-links.js";
 import { endpointOf } from "../platform/redis/endpoint.js";
 import { logField, type Logger } from "../platform/telemetry/logger.js";
@@ -56,7 +56,7 @@ export async function startGateway(options: GatewayOptions): Promise<RunningGate
     log: logger,
   });
   const channel = access.channel();
-  const table = options.links ?? linkTable(config.chaos);
+  const table = options.links ?? createLinkTable(config.chaos);
   const links = table && new LocalLinks(table, GATEWAY_PEER);
   const registry = new Registry({
     mesh: config.mesh,
@@ -72,8 +72,12 @@ export async function startGateway(options: GatewayOptions): Promise<RunningGate
   const spans = tracing && (await openSpans(tracing));
   const directory = registry.watch;
   const mesh = new MeshClient({ directory, caller, retryForMs, links, spans, channel });
-  const control = { self: GATEWAY_PEER, nodes: () => mesh.nodes(), credentials: channel };
-  const chaos = table && new LinkControl({ ...control, table });
+  const linkControlOptions = {
+    self: GATEWAY_PEER,
+    nodes: () => mesh.nodes(),
+    credentials: channel,
+  };
+  const chaos = table && new LinkControl({ ...linkControlOptions, table });
   const connections = {
     credentials: links?.credentials("calls", (address) => mesh.nameOf(address), channel) ?? channel,
     caller,
@@ -81,10 +85,10 @@ export async function startGateway(options: GatewayOptions): Promise<RunningGate
   const processes = table && options.processes;
   const { readOnly } = config.gateway;
   const overviewOptions = { directory: registry.watch, connections, table, processes, readOnly };
-  const certificateProblem = (): string | undefined => certificates.problem ?? access.trouble;
+  const certificateProblem = (): string | undefined => certificates.problem ?? access.problem;
   const overview = new Overview({
     mesh,
-    certificateTrouble: certificateProblem,
+    certificateProblem,
     ...overviewOptions,
   });
   const stopping = new AbortController();

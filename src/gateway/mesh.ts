@@ -23,7 +23,7 @@ export interface Mesh extends CallerMesh {
    * Returns the mesh with a caller's permissions.
    * @param caller in the format of `callerText`
    */
-  callingFor(caller: string): CallerMesh;
+  forCaller(caller: string): CallerMesh;
 }
 
 // Each call identifies its caller to the nodes, which enforce that caller's permissions.
@@ -35,7 +35,7 @@ export function createMeshResolver(mesh: Mesh): (request: FastifyRequest) => Cal
   return (request) => {
     const caller = callerOf(request);
     if (caller.kind !== "granted") return mesh;
-    const callerMesh = meshByCaller.get(caller) ?? mesh.callingFor(callerText(caller));
+    const callerMesh = meshByCaller.get(caller) ?? mesh.forCaller(callerText(caller));
     meshByCaller.set(caller, callerMesh);
     return callerMesh;
   };

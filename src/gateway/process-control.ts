@@ -13,12 +13,12 @@ export interface ProcessControl {
   onHeldChange(listener: () => void): void;
   /**
    * @param forMs time until the action is undone automatically; 0 means never
-   * @throws ProcessRefusal
+   * @throws ProcessRejection
    */
   perform(id: string, action: ProcessAction, forMs: number): Promise<void>;
   /**
    * Resumes all frozen nodes and restarts all killed ones. Returns their IDs.
-   * @throws ProcessRefusal
+   * @throws ProcessRejection
    */
   releaseAll(): Promise<readonly string[]>;
 }
@@ -34,8 +34,8 @@ export type ProcessRejectionReason =
   | "no-answer";
 
 /** Thrown if an action on a node's process was not performed. */
-export class ProcessRefusal extends Error {
-  override readonly name = "ProcessRefusal";
+export class ProcessRejection extends Error {
+  override readonly name = "ProcessRejection";
 
   constructor(readonly reason: ProcessRejectionReason) {
     super(`the process was not changed: ${reason}`);

@@ -3,7 +3,7 @@ import fastify, { type FastifyInstance, type FastifyReply, type FastifyRequest }
 import { logField, type Logger } from "../platform/telemetry/logger.js";
 import { type ResponseBudget, limitResponses } from "./http/response-budget.js";
 import { limitBodies } from "./http/body-budget.js";
-import { gateCalls } from "./http/call-gate.js";
+import { authorizeRequests } from "./http/call-gate.js";
 import { createMeshResolver } from "./mesh.js";
 import { respondToClientError, toProblem } from "./http/to-problem.js";
 import type { GatewayCertificates } from "./gateway-certificates.js";
@@ -49,16 +49,16 @@ const REQUEST_CHECK_INTERVAL_MS = 1_000;
 
 export interface ServerOptions extends Omit<RouteContext, "meshOf"> {
   readonly logger: Logger;
-  readonly bounds?: Partial<ServerLimits>;
+  readonly limits?: Partial<ServerLimits>;
 }
 
 /** Time and memory limits for clients. The defaults are in fixed-limits.ts. */
 export interface ServerLimits extends BodyTiming, Omit<ResponseBudget, "maxBytes"> {
-  readonly requestMs: number;
+  readonly requestTimeoutMs: number;
 }
 
 const DEFAULT_LIMITS: ServerLimits = {
-  requestMs: REQUEST_TIMEOUT_MS,
+  requestTimeoutMs: REQUEST_TIMEOUT_MS,
   waitMs: BODY_WAIT_MS,
   graceBytes: SLOW_BODY_BYTES,
   minBytesPerCheck: MIN_BODY_BYTES_PER_CHECK,
@@ -69,17 +69,17 @@ const DEFAULT_LIMITS: ServerLimits = {
 
 /** Builds the server without listening. */
 export function buildServer(options: ServerOptions): FastifyInstance {
-  const limits = { ...DEFAULT_LIMITS, ...options.bounds };
+  const limits = { ...DEFAULT_LIMITS, ...options.limits };
   const { config, certificates, access, mesh } = options;
   const { bodiesBytes: maxBytes } = config.limits;
   const timeouts = {
-    connectionsCheckingInterval: Math.min(REQUEST_CHECK_INTERVAL_MS, limits.requestMs),
+    connectionsCheckingInterval: Math.min(REQUEST_CHECK_INTERVAL_MS, limits.requestTimeoutMs),
     // Node.js applies the longer of the two timeouts to the whole request, and this one defaults to 60 s.
-    headersTimeout: limits.requestMs,
+    headersTimeout: limits.requestTimeoutMs,
   };
   const app = fastify({
     bodyLimit: options.config.limits.bodyBytes,
-    requestTimeout: limits.requestMs,
+    requestTimeout: limits.requestTimeoutMs,
     http: timeouts,
     ...httpsOptions(certificates, timeouts),
     // Event names are the longest parameters. A character can take two UTF-16 units.
@@ -95,11 +95,12 @@ export function buildServer(options: ServerOptions): FastifyInstance {
   });
   // By default, Node.js silently drops headers after the 1,000th. Their total size is limited separately.
   app.server.maxHeadersCount = 0;
-  const certified = config.gateway.clients === "certified" && config.tls.folder !== undefined;
-  const isSecure = certificates?.server !== undefined;
+  const requiresCertificate =
+    config.gateway.clients === "certified" && config.tls.folder !== undefined;
+  const isSecure = certificates?.tlsOptions !== undefined;
   const cookie = new SessionCookie(config.mesh, isSecure);
   addSafeHeaders(app, isSecure);
-  gateCalls(app, { ...access, mesh: config.mesh, certified, cookie });
+  authorizeRequests(app, { ...access, mesh: config.mesh, requiresCertificate, cookie });
   app.addHook("onRequest", requireUtf8Query);
   app.addHook("onRequest", dropContentTypeWithoutBody);
   if (options.config.gateway.readOnly) app.addHook("onRequest", rejectWrites);
@@ -140,7 +141,7 @@ export function buildServer(options: ServerOptions): FastifyInstance {
 
 /** An HTTPS server has the full HTTP server interface, so the rest of the gateway need not distinguish them. */
 function httpsOptions(certificates: GatewayCertificates | undefined, timeouts: object): object {
-  const tlsOptions = certificates?.server;
+  const tlsOptions = certificates?.tlsOptions;
   return tlsOptions === undefined ? {} : { https: { ...timeouts, ...tlsOptions } };
 }
 
@@ -173,7 +174,7 @@ function addJsonParser(app: FastifyInstance): void {
 
 function notFound(request: FastifyRequest, methods: MethodTable): HttpProblem {
   const path = pathOf(request);
-  const allow = methods.allowed(path);
+  const allow = methods.allowedMethods(path);
   if (allow.length === 0) {
     return new HttpProblem(404, "unknown_route", `there is no ${path}; GET / lists the routes`);
   }

@@ -44,7 +44,7 @@ import { asHolder, livenessOf, ownHolder } from "./holder.mjs";
  * @typedef {{ pid: number, holder: Holder | undefined }} Conflict
  */
 
-const ATTEMPTS = 4;
+const MAX_ATTEMPTS = 4;
 const RENEW_MS = 500;
 /** A holder whose file is not renewed for this long is considered dead. */
 const STALE_MS = 3_000;
@@ -66,7 +66,7 @@ export async function lockDirectory(options) {
   for (let attempt = 1; ; attempt += 1) {
     const outcome = await contend(options);
     if (outcome instanceof DirectoryLock) return outcome;
-    if (attempt === ATTEMPTS) return { pid: outcome.pid, holder: outcome.holder };
+    if (attempt === MAX_ATTEMPTS) return { pid: outcome.pid, holder: outcome.holder };
     // The other process may be a contender that is also backing off, so retry.
     await sleep(Math.random() * outcome.maxBackoffMs);
   }
@@ -91,10 +91,10 @@ async function contend(options) {
     const hasKernelLock = kernelLock === "taken";
     const holder = ownHolder(hasKernelLock);
     writeFileSync(lock.file, JSON.stringify(options.format.toStored?.(holder) ?? holder));
-    const other = await findOtherHolder(options, lock.file, hasKernelLock);
-    if (other === undefined) return lock;
+    const conflict = await findOtherHolder(options, lock.file, hasKernelLock);
+    if (conflict === undefined) return lock;
     lock.release();
-    return other;
+    return conflict;
   } catch (error) {
     lock.abandon();
     throw error;
@@ -128,11 +128,11 @@ async function findOtherHolder(options, ownFile, hasKernelLock) {
  */
 async function ownerFiles({ dir, format }) {
   const { prefix, idBytes, suffix } = format;
-  const middle = new RegExp(`^(\\d+)-[0-9a-f]{${2 * idBytes}}$`);
+  const pidPattern = new RegExp(`^(\\d+)-[0-9a-f]{${2 * idBytes}}$`);
   const found = [];
   for (const name of await readdir(dir)) {
     if (!name.startsWith(prefix) || !name.endsWith(suffix)) continue;
-    const pid = middle.exec(name.slice(prefix.length, name.length - suffix.length))?.[1];
+    const pid = pidPattern.exec(name.slice(prefix.length, name.length - suffix.length))?.[1];
     if (pid === undefined) continue;
     const file = path.join(dir, name);
     found.push({ file, pid: Number(pid), holder: await readHolder(file, format) });
@@ -161,11 +161,11 @@ async function readHolder(file, { fromStored }) {
  * @param {string} file
  */
 async function isRenewed(file) {
-  const before = await changedAtMs(file);
+  const before = await modifiedAtMs(file);
   const deadlineMs = performance.now() + STALE_MS;
   while (before !== undefined && performance.now() < deadlineMs) {
     await sleep(WATCH_MS);
-    const now = await changedAtMs(file);
+    const now = await modifiedAtMs(file);
     if (now !== before) return now !== undefined;
   }
   return false;
@@ -175,7 +175,7 @@ async function isRenewed(file) {
  * The modification time, or undefined if the file is gone.
  * @param {string} file
  */
-async function changedAtMs(file) {
+async function modifiedAtMs(file) {
   try {
     // Open the file each time, because a network file system serves a stat by name from its cache.
     const handle = await open(file, "r");
@@ -217,7 +217,7 @@ export class DirectoryLock {
   #lost = new AbortController();
   #lostError;
   #kernelFd;
-  #renewal;
+  #renewalTimer;
   /** @type {Promise<void> | undefined} */
   #renewing;
   /** Start time of the last successful renewal. */
@@ -234,7 +234,7 @@ export class DirectoryLock {
     this.file = path.join(dir, `${format.prefix}${process.pid}-${id}${format.suffix}`);
     this.#lostError = lostError;
     this.#kernelFd = kernelFd;
-    this.#renewal = setInterval(() => {
+    this.#renewalTimer = setInterval(() => {
       // The next write detects a failing disk, and an overdue renewal is retried before that write.
       void this.#renew().catch(() => undefined);
     }, RENEW_MS).unref();
@@ -274,7 +274,7 @@ export class DirectoryLock {
   release() {
     if (this.#isReleased) return;
     this.#isReleased = true;
-    clearInterval(this.#renewal);
+    clearInterval(this.#renewalTimer);
     try {
       rmSync(this.file, { force: true });
     } finally {
@@ -320,7 +320,7 @@ export class DirectoryLock {
   }
 
   #markLost() {
-    clearInterval(this.#renewal);
+    clearInterval(this.#renewalTimer);
     const error = this.#lostError();
     // A renewal that was in flight during the release also finds the file gone.
     if (!this.#isReleased) this.#lost.abort(error);

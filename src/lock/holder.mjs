@@ -55,7 +55,7 @@ export function livenessOf(holder, isKernelLockOurs) {
   if (isSameKernel && holder.hasKernelLock && isKernelLockOurs) return "dead";
   const isSameHost = isSameKernel || (holder.bootId === own.bootId && holder.host === own.host);
   if (!isSameHost || holder.pidNamespace !== own.pidNamespace) return "unknown";
-  if (!exists(holder.pid) || procStatOf(holder.pid)?.hasExited === true) return "dead";
+  if (!processExists(holder.pid) || procStatOf(holder.pid)?.hasExited === true) return "dead";
   const startTime = startTimeOf(holder.pid) ?? "";
   // Without both start times, PID reuse cannot be detected, so the safe assumption is that there was none.
   if (startTime === "" || holder.startTime === "") return "alive";
@@ -118,7 +118,7 @@ function procStatOf(pid) {
 }
 
 /** @param {number} pid */
-function exists(pid) {
+function processExists(pid) {
   try {
     process.kill(pid, 0);
     return true;

@@ -30,7 +30,7 @@ export class Applier {
   readonly #parts: ApplierParts;
   #appliedIndex = logIndex(0);
   /** A snapshot that must be restored before any entry is applied. */
-  #target: SnapshotMeta | undefined;
+  #pendingSnapshot: SnapshotMeta | undefined;
   /** Entries queued until the pending snapshot is restored, oldest first. */
   #queuedBatches: (readonly Entry[])[] = [];
   #restoring: Promise<void> | undefined;
@@ -38,7 +38,7 @@ export class Applier {
   /** If there is a snapshot on disk, entries are queued until `start` has restored it. */
   constructor(parts: ApplierParts) {
     this.#parts = parts;
-    this.#target = parts.log.snapshot();
+    this.#pendingSnapshot = parts.log.snapshot();
   }
 
   /** The last applied index. 0 until the first restore finishes. */
@@ -47,17 +47,17 @@ export class Applier {
   }
 
   get isRestoring(): boolean {
-    return this.#target !== undefined;
+    return this.#pendingSnapshot !== undefined;
   }
 
   /** Restores the snapshot that was found on disk. */
   start(): void {
-    if (this.#target !== undefined) this.#restoring ??= this.#restoreNewest();
+    if (this.#pendingSnapshot !== undefined) this.#restoring ??= this.#restoreNewest();
   }
 
   /** Restores a received snapshot. It covers all queued entries, so they are dropped. */
   restore(meta: SnapshotMeta): void {
-    this.#target = meta;
+    this.#pendingSnapshot = meta;
     this.#queuedBatches = [];
     this.#restoring ??= this.#restoreNewest();
   }
@@ -66,7 +66,7 @@ export class Applier {
   apply(entries: readonly Entry[]): void {
     const last = entries.at(-1);
     if (last === undefined) return;
-    if (this.#target !== undefined) {
+    if (this.#pendingSnapshot !== undefined) {
       this.#queuedBatches.push(entries);
       return;
     }
@@ -82,7 +82,10 @@ export class Applier {
 
   async #restoreNewest(): Promise<void> {
     try {
-      while (this.#target !== undefined && (await this.#tryRestore(this.#target)));
+      while (
+        this.#pendingSnapshot !== undefined &&
+        (await this.#tryRestore(this.#pendingSnapshot))
+      );
     } catch (error) {
       this.#parts.onFatal(error);
     } finally {
@@ -102,11 +105,11 @@ export class Applier {
       failure = { error };
     }
     if (signal.aborted) return false;
-    if (this.#target !== meta) return true;
+    if (this.#pendingSnapshot !== meta) return true;
     // A newer snapshot is already on disk, and the core is about to report it.
     if (content.isReplaced) return false;
     if (failure !== undefined) throw failure.error;
-    this.#target = undefined;
+    this.#pendingSnapshot = undefined;
     this.#appliedIndex = meta.index;
     onApplied(meta.index, []);
     const queuedBatches = this.#queuedBatches;

@@ -92,11 +92,11 @@ export class CoreDriver {
 
   /**
    * Schedules processing of the core's output for the end of this turn.
-   * @param isLast no more input is expected in this turn, so process the output now
+   * @param isLastInput no more input is expected in this turn, so process the output now
    */
-  schedule(isLast = false): void {
+  schedule(isLastInput = false): void {
     if (this.isStopped) return;
-    if (isLast) queueMicrotask(this.#startBatch);
+    if (isLastInput) queueMicrotask(this.#startBatch);
     else this.#scheduled ??= setImmediate(this.#startBatch);
   }
 
@@ -150,8 +150,9 @@ export class CoreDriver {
         const pendingWrites = await this.#takeWrites();
         const outcomes = await log.write(pendingWrites);
         if (this.isStopped) return;
-        pendingWrites.forEach((write, at) => {
-          if (outcomes[at] === "snapshot-corrupt") core.persistedButSnapshotCorrupt(write.sequence);
+        pendingWrites.forEach((write, position) => {
+          if (outcomes[position] === "snapshot-corrupt")
+            core.persistedButSnapshotCorrupt(write.sequence);
           else core.persisted(write.sequence);
           if (write.messagesAfter.length > 0) transport.send(write.messagesAfter);
         });

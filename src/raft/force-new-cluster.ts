@@ -56,26 +56,26 @@ const RECOVERY_TERM_GAP = 1_000_000;
  * changes first, so the old cluster cannot use the directory after a crash partway through. In that case, call
  * this function again.
  * @param mesh the new cluster, with an ID that was never used, and any other clusters that it replaces
- * @param state replaces the stored snapshot and the log. Its content may still read them.
+ * @param snapshot replaces the stored snapshot and the log. Its content may still read them.
  * @throws StorageFailure, LogCorrupt, and any error from the content
  */
 export async function forceNewCluster(
   storage: RaftStorage,
   mesh: Parameters<RaftStorage["supersede"]>[0],
-  state: BootstrapSnapshot,
+  snapshot: BootstrapSnapshot,
 ): Promise<void> {
   const { identity } = storage;
-  invariant(identity !== undefined, "a folder without state has nothing to be refounded from");
+  invariant(identity !== undefined, "cannot recover from a data directory without state");
   const summary = summarizeStorage(storage);
-  invariant(state.index > summary.lastIndex, "the new log must start after the old one");
+  invariant(snapshot.index > summary.lastIndex, "the new log must start after the old one");
   const id = nodeId(identity.serverId);
   const { voters, outgoing, learners } = summary.membership;
   const self = [...voters, ...outgoing, ...learners].find((member) => member.id === id);
   invariant(self !== undefined, `${id} is not a member of the configuration in its own log`);
   await storage.supersede(mesh, firstTerm(summary));
-  await installSnapshot(storage, self, state);
+  await installSnapshot(storage, self, snapshot);
   await appendInitialMembership(storage, self, {
-    index: logIndex(state.index),
+    index: logIndex(snapshot.index),
     term: summary.term,
   });
 }
@@ -105,13 +105,13 @@ export async function bootstrapFromSnapshot(
   storage: RaftStorage,
   self: Member,
   mesh: Pick<StorageIdentity, "meshId" | "meshName" | "supersedes">,
-  state: BootstrapSnapshot,
+  snapshot: BootstrapSnapshot,
 ): Promise<void> {
   await storage.initialise({ serverId: self.id, ...mesh }, singleVoterMembership(self));
-  await installSnapshot(storage, self, state);
+  await installSnapshot(storage, self, snapshot);
   await appendInitialMembership(storage, self, {
-    index: logIndex(state.index),
-    term: term(state.term),
+    index: logIndex(snapshot.index),
+    term: term(snapshot.term),
   });
 }
 
@@ -119,18 +119,18 @@ export async function bootstrapFromSnapshot(
 async function installSnapshot(
   storage: RaftStorage,
   self: Member,
-  state: BootstrapSnapshot,
+  snapshot: BootstrapSnapshot,
 ): Promise<void> {
   const singleVoter = singleVoterMembership(self);
-  const index = logIndex(state.index);
+  const index = logIndex(snapshot.index);
   const meta = {
     index,
-    term: term(state.term),
+    term: term(snapshot.term),
     membership: singleVoter,
     sizeBytes: 0,
     checksum: 0,
   };
-  for await (const data of state.content) {
+  for await (const data of snapshot.content) {
     await storage.write([chunkWrite({ meta, offset: meta.sizeBytes, data, done: false })]);
     meta.checksum = crc32c(data, meta.checksum);
     meta.sizeBytes += data.byteLength;

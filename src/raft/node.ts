@@ -126,13 +126,13 @@ export class RaftNode {
 
   /**
    * Appends a command if this server is the leader.
-   * @param isLast no more proposals follow in this turn, so send this one immediately
+   * @param isLastInTurn no more proposals follow in this turn, so send this one immediately
    */
-  propose(data: Uint8Array, isLast = false): Proposal {
+  propose(data: Uint8Array, isLastInTurn = false): Proposal {
     if (this.#driver.isStopped) return { kind: "refused", reason: "stopped", leader: undefined };
     const result = this.#driver.guard(() => this.#core.propose([data]));
     if (result.kind === "refused") return result;
-    this.#driver.schedule(isLast);
+    this.#driver.schedule(isLastInTurn);
     const committed = this.#proposals.add(result.index, result.term);
     return { ...result, committed };
   }
@@ -303,8 +303,8 @@ export class RaftNode {
 
   #handleApplied(index: LogIndex, entries: readonly Entry[]): void {
     this.#core.applied(index);
-    this.#proposals.applied(entries);
-    this.#reads.applied(index);
+    this.#proposals.handleApplied(entries);
+    this.#reads.handleApplied(index);
     this.#snapshots.markApplied(entries);
     this.#driver.schedule();
   }

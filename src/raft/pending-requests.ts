@@ -33,7 +33,7 @@ export class PendingProposals {
     });
   }
 
-  applied(entries: readonly Entry[]): void {
+  handleApplied(entries: readonly Entry[]): void {
     if (this.#byIndex.size === 0) return;
     for (const { index, term } of entries) {
       const pending = this.#byIndex.get(index);
@@ -45,9 +45,9 @@ export class PendingProposals {
   }
 
   rejectAll(error: Error): void {
-    const all = [...this.#byIndex.values()];
+    const proposals = [...this.#byIndex.values()];
     this.#byIndex.clear();
-    for (const { reject } of all) reject(error);
+    for (const { reject } of proposals) reject(error);
   }
 }
 
@@ -66,34 +66,34 @@ export class PendingReads {
   #nextId = 1;
 
   /**
-   * @param requestIndex passes the read's ID to the core
+   * @param requestReadIndex passes the read's ID to the core
    * @param deadlineMs monotonic time at which the read is rejected with NoLeader
    */
-  add(requestIndex: (requestId: number) => void, deadlineMs: number): Promise<LogIndex> {
+  add(requestReadIndex: (requestId: number) => void, deadlineMs: number): Promise<LogIndex> {
     const requestId = this.#nextId;
     this.#nextId += 1;
     return new Promise((resolve, reject) => {
       this.#awaitingIndex.set(requestId, { resolve, reject, deadlineMs });
-      requestIndex(requestId);
+      requestReadIndex(requestId);
     });
   }
 
-  handleReadIndexes(reads: readonly ReadReady[], applied: LogIndex): void {
+  handleReadIndexes(reads: readonly ReadReady[], appliedIndex: LogIndex): void {
     for (const { requestId, readIndex } of reads) {
       const read = this.#awaitingIndex.get(requestId);
       if (read === undefined) continue;
       this.#awaitingIndex.delete(requestId);
       if (readIndex === undefined) read.reject(new NoLeader("no leader confirmed the read"));
-      else if (readIndex <= applied) read.resolve(readIndex);
+      else if (readIndex <= appliedIndex) read.resolve(readIndex);
       else this.#awaitingApply.push({ index: readIndex, read });
     }
   }
 
-  applied(applied: LogIndex): void {
+  handleApplied(appliedIndex: LogIndex): void {
     if (this.#awaitingApply.length === 0) return;
     const waiting = this.#awaitingApply;
-    this.#awaitingApply = waiting.filter(({ index }) => index > applied);
-    for (const { index, read } of waiting) if (index <= applied) read.resolve(index);
+    this.#awaitingApply = waiting.filter(({ index }) => index > appliedIndex);
+    for (const { index, read } of waiting) if (index <= appliedIndex) read.resolve(index);
   }
 
   /** Rejects reads that have timed out. */

@@ -59,10 +59,10 @@ export class SnapshotTaker {
   }
 
   /** `entriesSinceSnapshot` is empty if a snapshot was restored. */
-  markApplied(entriesSinceSnapshot: readonly Entry[]): void {
-    if (entriesSinceSnapshot.length === 0) this.#resetCounters();
-    this.#entriesSinceSnapshot += entriesSinceSnapshot.length;
-    for (const entry of entriesSinceSnapshot) this.#bytesSinceSnapshot += entryBytes(entry);
+  markApplied(entries: readonly Entry[]): void {
+    if (entries.length === 0) this.#resetCounters();
+    this.#entriesSinceSnapshot += entries.length;
+    for (const entry of entries) this.#bytesSinceSnapshot += entryBytes(entry);
   }
 
   #resetCounters(): void {
@@ -155,7 +155,7 @@ export class SnapshotTaker {
     }
     if (snapshot === undefined || signal.aborted) return NONE;
     const { index } = snapshot;
-    invariant(index <= applier.appliedIndex, `a snapshot at ${index}, which is not applied`);
+    invariant(index <= applier.appliedIndex, `snapshot index ${index} has not been applied`);
     if (index <= (log.snapshot()?.index ?? 0)) return NONE;
     const term = log.term(index);
     const membership = this.#parts.core.membershipAt(index);

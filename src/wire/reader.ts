@@ -45,11 +45,11 @@ export class WireReader extends BinaryReader {
     const bytes = this.#bytes;
     const end = Math.min(this.len, this.pos + MAX_EXACT_VARINT_BYTES);
     let value = 0;
-    for (let at = this.pos, scale = 1; at < end; at += 1, scale *= 0x80) {
-      const byte = bytes[at] ?? 0;
+    for (let position = this.pos, scale = 1; position < end; position += 1, scale *= 0x80) {
+      const byte = bytes[position] ?? 0;
       value += (byte & 0x7f) * scale;
       if (byte < 0x80) {
-        this.pos = at + 1;
+        this.pos = position + 1;
         return value;
       }
     }

@@ -13,17 +13,17 @@ const MAX_VARINT_BYTES = 10;
 const EMPTY: Buffer = Buffer.alloc(0);
 
 /** The scratch buffer, while no writer is using it. */
-let spare = EMPTY;
+let spareBuffer = EMPTY;
 
 interface Deferred {
   /** Position in the scratch buffer at which the bytes belong. */
-  at: number;
+  position: number;
   readonly bytes: Uint8Array;
 }
 
 export class WireWriter {
   #scratch = EMPTY;
-  #at = 0;
+  #position = 0;
   readonly #deferred: Deferred[] = [];
   #deferredBytes = 0;
   /** For each open nested message, the write position and `#deferredBytes` at its start. */
@@ -31,7 +31,7 @@ export class WireWriter {
 
   /** Bytes written so far. */
   get length(): number {
-    return this.#at + this.#deferredBytes;
+    return this.#position + this.#deferredBytes;
   }
 
   /** Returns the message in memory of its own, and resets the writer. */
@@ -53,25 +53,26 @@ export class WireWriter {
     const scratch = this.#scratch;
     let from = 0;
     let to = offset;
-    for (const { at, bytes } of this.#deferred) {
-      to += scratch.copy(target, to, from, at);
+    for (const { position, bytes } of this.#deferred) {
+      to += scratch.copy(target, to, from, position);
       target.set(bytes, to);
       to += bytes.length;
-      from = at;
+      from = position;
     }
-    scratch.copy(target, to, from, this.#at);
-    if (scratch.length > spare.length && scratch.length <= MAX_SPARE_BYTES) spare = scratch;
+    scratch.copy(target, to, from, this.#position);
+    if (scratch.length > spareBuffer.length && scratch.length <= MAX_SPARE_BYTES)
+      spareBuffer = scratch;
     if (this.#deferredBytes > 0) this.#deferred.length = 0;
     this.#scratch = EMPTY;
-    this.#at = 0;
+    this.#position = 0;
     this.#deferredBytes = 0;
   }
 
   /** Starts a nested message, reserving one byte for its length. */
   fork(): this {
     this.#reserve(1);
-    this.#forks.push(this.#at, this.#deferredBytes);
-    this.#at += 1;
+    this.#forks.push(this.#position, this.#deferredBytes);
+    this.#position += 1;
     return this;
   }
 
@@ -88,25 +89,25 @@ export class WireWriter {
   // Negative and invalid integers are rare. The library encodes the former and rejects the latter.
 
   uint32(value: number): this {
-    if (value >>> 0 !== value) return this.#raw(new BinaryWriter().uint32(value).finish());
+    if (value >>> 0 !== value) return this.#writeRaw(new BinaryWriter().uint32(value).finish());
     this.#reserve(MAX_VARINT_BYTES);
-    this.#at = putVarint(this.#scratch, this.#at, value);
+    this.#position = putVarint(this.#scratch, this.#position, value);
     return this;
   }
 
   int32(value: number): this {
     if ((value & 0x7fff_ffff) === value) return this.uint32(value);
-    return this.#raw(new BinaryWriter().int32(value).finish());
+    return this.#writeRaw(new BinaryWriter().int32(value).finish());
   }
 
   uint64(value: number): this {
-    if (Number.isSafeInteger(value) && value >= 0) return this.#wideVarint(value);
-    return this.#raw(new BinaryWriter().uint64(value).finish());
+    if (Number.isSafeInteger(value) && value >= 0) return this.#writeWideVarint(value);
+    return this.#writeRaw(new BinaryWriter().uint64(value).finish());
   }
 
   int64(value: number): this {
-    if (Number.isSafeInteger(value) && value >= 0) return this.#wideVarint(value);
-    return this.#raw(new BinaryWriter().int64(value).finish());
+    if (Number.isSafeInteger(value) && value >= 0) return this.#writeWideVarint(value);
+    return this.#writeRaw(new BinaryWriter().int64(value).finish());
   }
 
   bool(value: boolean): this {
@@ -115,31 +116,31 @@ export class WireWriter {
 
   float(value: number): this {
     this.#reserve(4);
-    this.#at = this.#scratch.writeFloatLE(value, this.#at);
+    this.#position = this.#scratch.writeFloatLE(value, this.#position);
     return this;
   }
 
   double(value: number): this {
     this.#reserve(8);
-    this.#at = this.#scratch.writeDoubleLE(value, this.#at);
+    this.#position = this.#scratch.writeDoubleLE(value, this.#position);
     return this;
   }
 
   string(value: string): this {
     if (typeof value !== "string") return this.string(String(value));
-    if (value.length <= MAX_SHORT_STRING && this.#shortAscii(value)) return this;
+    if (value.length <= MAX_SHORT_STRING && this.#tryWriteShortAscii(value)) return this;
     const length = Buffer.byteLength(value);
     this.uint32(length).#reserve(length);
     const encoding = length === value.length ? "latin1" : "utf8";
-    this.#at += this.#scratch.write(value, this.#at, length, encoding);
+    this.#position += this.#scratch.write(value, this.#position, length, encoding);
     return this;
   }
 
   /** `value` must not change until the message is finished. */
   bytes(value: Uint8Array): this {
     this.uint32(value.length);
-    if (value.length < MIN_DEFERRED_BYTES) return this.#raw(value);
-    this.#deferred.push({ at: this.#at, bytes: value });
+    if (value.length < MIN_DEFERRED_BYTES) return this.#writeRaw(value);
+    this.#deferred.push({ position: this.#position, bytes: value });
     this.#deferredBytes += value.length;
     return this;
   }
@@ -148,59 +149,59 @@ export class WireWriter {
     return Buffer.isBuffer(value) ? this.bytes(value) : this.string(value);
   }
 
-  #wideVarint(value: number): this {
+  #writeWideVarint(value: number): this {
     this.#reserve(MAX_VARINT_BYTES);
     let rest = value;
     for (; rest > 0x3fff_ffff; rest = Math.floor(rest / 0x80)) {
-      this.#scratch[this.#at++] = (rest & 0x7f) | 0x80;
+      this.#scratch[this.#position++] = (rest & 0x7f) | 0x80;
     }
-    this.#at = putVarint(this.#scratch, this.#at, rest | 0);
+    this.#position = putVarint(this.#scratch, this.#position, rest | 0);
     return this;
   }
 
-  #shortAscii(value: string): boolean {
+  #tryWriteShortAscii(value: string): boolean {
     const { length } = value;
     this.#reserve(length + 1);
     const scratch = this.#scratch;
-    let at = this.#at;
-    scratch[at++] = length;
+    let position = this.#position;
+    scratch[position++] = length;
     for (let i = 0; i < length; i += 1) {
       const code = value.charCodeAt(i);
       if (code > 0x7f) return false;
-      scratch[at++] = code;
+      scratch[position++] = code;
     }
-    this.#at = at;
+    this.#position = position;
     return true;
   }
 
-  #raw(bytes: Uint8Array): this {
+  #writeRaw(bytes: Uint8Array): this {
     this.#reserve(bytes.length);
-    this.#scratch.set(bytes, this.#at);
-    this.#at += bytes.length;
+    this.#scratch.set(bytes, this.#position);
+    this.#position += bytes.length;
     return this;
   }
 
-  /** Opens a gap of `by` bytes at `from`. */
-  #shift(from: number, by: number): void {
-    this.#reserve(by);
-    this.#scratch.copyWithin(from + by, from, this.#at);
-    this.#at += by;
+  /** Opens a gap of `gapBytes` bytes at `from`. */
+  #shift(from: number, gapBytes: number): void {
+    this.#reserve(gapBytes);
+    this.#scratch.copyWithin(from + gapBytes, from, this.#position);
+    this.#position += gapBytes;
     for (let i = this.#deferred.length - 1; i >= 0; i -= 1) {
       const deferred = this.#deferred[i];
-      if (deferred === undefined || deferred.at < from) break;
-      deferred.at += by;
+      if (deferred === undefined || deferred.position < from) break;
+      deferred.position += gapBytes;
     }
   }
 
   #reserve(bytes: number): void {
-    if (this.#at + bytes > this.#scratch.length) this.#grow(this.#at + bytes);
+    if (this.#position + bytes > this.#scratch.length) this.#grow(this.#position + bytes);
   }
 
   #grow(needed: number): void {
-    let larger = spare;
-    if (larger.length >= needed) spare = EMPTY;
+    let larger = spareBuffer;
+    if (larger.length >= needed) spareBuffer = EMPTY;
     else larger = Buffer.allocUnsafeSlow(Math.max(needed, 2 * this.#scratch.length, INITIAL_BYTES));
-    if (this.#at > 0) this.#scratch.copy(larger, 0, 0, this.#at);
+    if (this.#position > 0) this.#scratch.copy(larger, 0, 0, this.#position);
     this.#scratch = larger;
   }
 }
@@ -211,9 +212,9 @@ function varintBytes(value: number): number {
 
 /** Writes a 32-bit varint and returns the position after it. */
 function putVarint(target: Uint8Array, start: number, value: number): number {
-  let at = start;
+  let position = start;
   let rest = value;
-  for (; rest > 0x7f; rest >>>= 7) target[at++] = (rest & 0x7f) | 0x80;
-  target[at] = rest;
-  return at + 1;
+  for (; rest > 0x7f; rest >>>= 7) target[position++] = (rest & 0x7f) | 0x80;
+  target[position] = rest;
+  return position + 1;
 }

@@ -64,17 +64,19 @@ describe("statistics", () => {
 
 describe("an open loop", () => {
   test("starts every call on schedule, even while earlier calls are in flight", async () => {
-    const due: number[] = [];
+    const dueTimesMs: number[] = [];
     let release: (() => void) | undefined;
     const released = new Promise<void>((resolve) => (release = resolve));
 
     const latenciesMs = await openLoop(1_000, 5, async (dueMs) => {
-      due.push(dueMs);
-      if (due.length === 5) release?.();
+      dueTimesMs.push(dueMs);
+      if (dueTimesMs.length === 5) release?.();
       await released;
     });
 
-    expect(due.map((dueMs) => Math.round(dueMs - (due[0] ?? 0)))).toEqual([0, 1, 2, 3, 4]);
+    expect(dueTimesMs.map((dueMs) => Math.round(dueMs - (dueTimesMs[0] ?? 0)))).toEqual([
+      0, 1, 2, 3, 4,
+    ]);
     expect(latenciesMs).toHaveLength(5);
   });
 });
@@ -85,7 +87,7 @@ test("rows of the same workload are grouped, whichever system adds them", () => 
   results.add("ours", "second", "leader", 2);
   results.add("theirs", "first", "worker", 3);
 
-  expect(results.rows.map(({ work, figure }) => [work, figure])).toEqual([
+  expect(results.rows.map(({ workload, metric }) => [workload, metric])).toEqual([
     ["first", "leader"],
     ["first", "worker"],
     ["second", "leader"],
@@ -108,9 +110,9 @@ test("the table shows the ratio of the first system to each of the others", () =
 });
 
 describe("a chart", () => {
-  const row = (figure: string, ours: readonly number[], theirs: readonly number[]): Row => ({
-    work: "a & b",
-    figure,
+  const row = (metric: string, ours: readonly number[], theirs: readonly number[]): Row => ({
+    workload: "a & b",
+    metric,
     samples: new Map([
       ["ours", ours],
       ["theirs", theirs],

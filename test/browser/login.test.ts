@@ -4,8 +4,8 @@ import { TestTokens } from "../support/tokens.js";
 import { chromiumPath, WAIT_TIMEOUT_MS, useDashboard } from "./dashboard-page.js";
 
 const tokens = new TestTokens();
-const reader = tokens.add("reader", "read");
-const operator = tokens.add("operator", "read", "operate:mail");
+const readerToken = tokens.add("reader", "read");
+const operatorToken = tokens.add("operator", "read", "operate:mail");
 afterAll(() => tokens.remove());
 
 describe.skipIf(chromiumPath === undefined)(
@@ -31,19 +31,19 @@ describe.skipIf(chromiumPath === undefined)(
         expect(await window.accessibilityViolations()).toEqual([]);
         await logIn("taskmesh_none");
         await page.getByRole("alert").getByText("is unknown").waitFor();
-        await logIn(reader);
+        await logIn(readerToken);
         await page.getByRole("heading", { name: "Tasks" }).waitFor();
         await page.getByText("live", { exact: true }).waitFor();
         expect(await page.getByRole("link", { name: "Submit a task" }).count()).toBe(0);
         const [cookie] = await page.context().cookies();
         expect(cookie).toMatchObject({ httpOnly: true, sameSite: "Strict" });
-        expect(cookie?.value).not.toContain(reader.slice(-20));
+        expect(cookie?.value).not.toContain(readerToken.slice(-20));
         expect(await page.evaluate("document.cookie")).toBe("");
 
         await page.getByRole("button", { name: /log out/ }).click();
         await field.waitFor();
         expect(await page.context().cookies()).toEqual([]);
-        await logIn(operator);
+        await logIn(operatorToken);
         await page.getByRole("link", { name: "Submit a task" }).waitFor();
         await window.close();
       },
@@ -62,7 +62,7 @@ describe.skipIf(chromiumPath === undefined)(
         ] as const) {
           const window = await fixture.browser.open(`tasks/${id}`);
           const { page } = window;
-          await page.getByLabel("Token").fill(operator);
+          await page.getByLabel("Token").fill(operatorToken);
           await page.getByRole("button", { name: "Log in" }).click();
           await page.getByRole("region", { name: "Data" }).getByText(expectedText).waitFor();
           await window.close();
@@ -79,16 +79,16 @@ describe.skipIf(chromiumPath === undefined)(
         body: JSON.stringify({ token: tokens.admin }),
       });
       const [cookie = ""] = (login.headers.get("set-cookie") ?? "").split(";");
-      const pause = async (headers: Readonly<Record<string, string>>): Promise<number> => {
+      const pauseQueue = async (headers: Readonly<Record<string, string>>): Promise<number> => {
         const request = { method: "POST", headers: { cookie, ...headers } };
         return (await fetch(`${url}/queues/mail/pause`, request)).status;
       };
 
       expect((await fetch(`${url}/queues`, { headers: { cookie } })).status).toBe(200);
-      expect(await pause({})).toBe(401);
-      expect(await pause({ origin: "https://elsewhere.example" })).toBe(401);
-      expect(await pause({ origin: "null" })).toBe(401);
-      expect(await pause({ origin: url })).toBe(200);
+      expect(await pauseQueue({})).toBe(401);
+      expect(await pauseQueue({ origin: "https://elsewhere.example" })).toBe(401);
+      expect(await pauseQueue({ origin: "null" })).toBe(401);
+      expect(await pauseQueue({ origin: url })).toBe(200);
     });
   },
 );

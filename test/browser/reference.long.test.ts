@@ -34,10 +34,13 @@ test.skipIf(chromiumPath === undefined)(
 
     expect(await (await expand("post", "/tasks")).innerText()).toContain(`-d '{"type":`);
     expect(await (await expand("get", "/events")).getByText("Try it out").count()).toBe(0);
-    const live = await expand("get", "/health/live");
-    await live.getByText("Try it out").click();
-    await live.getByText("Execute").click();
-    await live.locator(".live-responses-table").getByText("200", { exact: true }).waitFor();
+    const livenessBlock = await expand("get", "/health/live");
+    await livenessBlock.getByText("Try it out").click();
+    await livenessBlock.getByText("Execute").click();
+    await livenessBlock
+      .locator(".live-responses-table")
+      .getByText("200", { exact: true })
+      .waitFor();
     await page.locator("dt", { hasText: "read_only 403" }).waitFor();
 
     expect([...origins]).toEqual([url]);

@@ -40,13 +40,13 @@ describe.skipIf(chromiumPath === undefined)("a takeover in a browser (needs chro
     await page.getByRole("link", { name: new RegExp(`^${oldLeader} .*stopped`) }).waitFor();
     // The kill is recorded when it happens, before any node detects it.
     expect(await page.getByRole("listitem").filter({ hasText: "leader exited" }).count()).toBe(0);
-    const forward = page.getByRole("button", { name: "Step forward" });
+    const stepForwardButton = page.getByRole("button", { name: "Step forward" });
     const successor = page.getByRole("link", {
       name: new RegExp(`^(?!${oldLeader})n\\d .*leader`),
     });
-    for (let step = 0; step < MAX_STEPS && (await forward.isEnabled()); step += 1) {
+    for (let step = 0; step < MAX_STEPS && (await stepForwardButton.isEnabled()); step += 1) {
       if (savesImages) frames.push(await page.screenshot());
-      await forward.click();
+      await stepForwardButton.click();
     }
 
     await successor.waitFor();

@@ -30,7 +30,7 @@ const APPEARANCES: Readonly<Record<string, Appearance>> = {
   phone: { colorScheme: "light", viewport: { width: 390, height: 844 } },
 };
 
-const images = path.join(packageRoot, "docs/images");
+const imagesFolder = path.join(packageRoot, "docs/images");
 const savesImages = process.env["KEEP_IMAGES"] === "true";
 
 describe.skipIf(chromiumPath === undefined)("every view (needs chromium)", () => {
@@ -51,10 +51,12 @@ describe.skipIf(chromiumPath === undefined)("every view (needs chromium)", () =>
           ),
         );
         if (!savesImages) continue;
-        mkdirSync(images, { recursive: true });
+        mkdirSync(imagesFolder, { recursive: true });
         const [name = ""] = view.split(/[/?]/);
         const file = view.includes("learn") ? "learn" : name;
-        await window.page.screenshot({ path: path.join(images, `${file}-${appearance}.png`) });
+        await window.page.screenshot({
+          path: path.join(imagesFolder, `${file}-${appearance}.png`),
+        });
       }
       const uncheckedViews = (await window.views()).filter(
         (name) => !VIEWS.some((view) => view.startsWith(name)),

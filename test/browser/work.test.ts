@@ -102,7 +102,7 @@ describe.skipIf(chromiumPath === undefined)(
       const window = await fixture.browser.open("queues/tenants");
       const { page } = window;
       const perKey = page.getByRole("group", { name: "Per key" });
-      const stored = () => fixture.mesh.http.expectOk("GET", "/queues/tenants");
+      const getQueue = () => fixture.mesh.http.expectOk("GET", "/queues/tenants");
 
       await page.getByRole("button", { name: "Change limits" }).click();
       await page.getByLabel("Weight").fill("3");
@@ -112,7 +112,7 @@ describe.skipIf(chromiumPath === undefined)(
         .getByRole("region", { name: "Settings" })
         .getByText("3", { exact: true })
         .waitFor();
-      expect(await stored()).toMatchObject({ weight: 3, ...limits });
+      expect(await getQueue()).toMatchObject({ weight: 3, ...limits });
 
       await page.getByRole("button", { name: "Change limits" }).click();
       await perKey.getByLabel("in order").uncheck();
@@ -121,7 +121,7 @@ describe.skipIf(chromiumPath === undefined)(
       await page.getByLabel("Dead or cancelled: keep for").fill("7d");
       await page.getByRole("button", { name: "Save", exact: true }).click();
       await page.getByText("4 at a time", { exact: true }).waitFor();
-      expect(await stored()).toMatchObject({
+      expect(await getQueue()).toMatchObject({
         retention: { ...limits.retention, deadMs: 604_800_000 },
       });
       await window.close();
@@ -161,7 +161,7 @@ describe.skipIf(chromiumPath === undefined)(
 
     test("dead letters are grouped by error, and a group is retried together", async () => {
       const shop = path.join(folder, "shop");
-      const dead = await Promise.all(
+      const deadTasks = await Promise.all(
         [17, 18, 19].map((order) =>
           submit({ type: "ship", data: { order, shop }, maxAttempts: 1 }),
         ),
@@ -186,7 +186,7 @@ describe.skipIf(chromiumPath === undefined)(
 
       await page.getByRole("status").getByText("3 tasks retried").waitFor();
       await waitFor("every retried task has completed", async () => {
-        const tasks = await Promise.all(dead.map(({ id }) => getTask(id)));
+        const tasks = await Promise.all(deadTasks.map(({ id }) => getTask(id)));
         return tasks.every(({ status }) => status === "completed");
       });
       await window.close();

@@ -349,8 +349,8 @@ describe("usage errors", () => {
 
   test("an unreachable Redis is reported without its password", async () => {
     const env = { REDIS_URL: "redis://user:secret@127.0.0.1:1", TASKMESH_GATEWAY_PORT: "0" };
-    const bad = await cli(["up"], env);
-    expect(bad.stderr).toContain("TASKMESH_GATEWAY_PORT = 0");
+    const badPortResult = await cli(["up"], env);
+    expect(badPortResult.stderr).toContain("TASKMESH_GATEWAY_PORT = 0");
 
     const { code, stderr } = await cli(["up"], {
       ...env,

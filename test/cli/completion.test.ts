@@ -7,7 +7,7 @@ import type { Command } from "commander";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { candidatesFor } from "../../src/cli/completion/candidates.js";
 import { program } from "../../src/cli/main.js";
-import { hasTerminals, PseudoTerminal } from "../support/pseudo-terminal.js";
+import { hasPseudoTerminals, PseudoTerminal } from "../support/pseudo-terminal.js";
 import { buildCli, cliEntry, plainEnvironment } from "./built-cli.js";
 import { FakeGateway } from "./fake-gateway.js";
 
@@ -107,7 +107,7 @@ const SHELLS = [
 ] as const;
 
 describe.each(SHELLS)("$shell", ({ shell, start }) => {
-  const isInstalled = hasTerminals && spawnSync(shell, ["--version"]).status === 0;
+  const isInstalled = hasPseudoTerminals && spawnSync(shell, ["--version"]).status === 0;
   const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-completion-"));
   let terminal: PseudoTerminal | undefined;
   beforeAll(() => {
@@ -135,22 +135,22 @@ describe.each(SHELLS)("$shell", ({ shell, start }) => {
           : `source <(taskmesh completion ${shell})\r`,
       );
       terminal.type("echo read''y\r");
-      await terminal.shows(/^ready/m);
+      await terminal.waitForText(/^ready/m);
 
       terminal.type("taskmesh sta\t");
-      await terminal.shows("taskmesh status");
+      await terminal.waitForText("taskmesh status");
       terminal.type("--ur\t");
-      await terminal.shows("status --url");
+      await terminal.waitForText("status --url");
       terminal.type("\u0015taskmesh up --config=my\t");
-      await terminal.shows("--config=my\\ mesh.json");
+      await terminal.waitForText("--config=my\\ mesh.json");
       terminal.type(`\u0015taskmesh queue --url ${gateway.url} pause ma\t`);
-      await terminal.shows("pause mail");
+      await terminal.waitForText("pause mail");
       terminal.type(`\u0015taskmesh queue --url ${gateway.url} pause lo\t`);
-      await terminal.shows(/pause \S*log\S+echo/);
+      await terminal.waitForText(/pause \S*log\S+echo/);
       terminal.type("\recho do''ne\r");
-      await terminal.shows(/^done/m);
+      await terminal.waitForText(/^done/m);
       terminal.type("\u0015taskmesh submit process $(echo ran > ran) --prio\t");
-      await terminal.shows("--priority");
+      await terminal.waitForText("--priority");
 
       expect(spawnSync("ls", [folder], { encoding: "utf8" }).stdout).not.toMatch(/^ran$/m);
     },

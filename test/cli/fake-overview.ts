@@ -41,7 +41,7 @@ export class FakeOverview {
   }
 
   /** Starts listening. After a restart, it uses the same port. */
-  async open(): Promise<void> {
+  async listen(): Promise<void> {
     const server = createServer((request, response) => {
       const { url = "", headers } = request;
       const send = (body: unknown): void => {
@@ -64,7 +64,7 @@ export class FakeOverview {
   }
 
   /** The number of open event streams. */
-  get streams(): number {
+  get streamCount(): number {
     return this.#streams.size;
   }
 

@@ -33,17 +33,17 @@ function closeAfterTest<T extends { close(): Promise<void> }>(resource: T): T {
   return resource;
 }
 
-const redis = () => ({ connection: { url: mesh.redis.url } });
+const redisOptions = () => ({ connection: { url: mesh.redis.url } });
 const backend = () => taskmeshBackend({ gateway: mesh.http.url });
-const meshQueue = () => closeAfterTest(new Queue(name, redis(), backend()));
+const meshQueue = () => closeAfterTest(new Queue(name, redisOptions(), backend()));
 const meshWorker = (processor: Processor) =>
-  closeAfterTest(new Worker(name, processor, redis(), backend()));
-const command = (...extraArgs: string[]) =>
+  closeAfterTest(new Worker(name, processor, redisOptions(), backend()));
+const runCommand = (...extraArgs: string[]) =>
   cli(["import", "bullmq", mesh.redis.url, "--queue", name, "--url", mesh.http.url, ...extraArgs]);
-const reasons = ({ left }: ImportReport): string => Object.keys(left).sort().join("\n");
+const skipReasons = ({ left }: ImportReport): string => Object.keys(left).sort().join("\n");
 
 async function runImport(...extraArgs: string[]): Promise<ImportReport> {
-  const { code, stdout, stderr } = await command("--backend", "--json", ...extraArgs);
+  const { code, stdout, stderr } = await runCommand("--backend", "--json", ...extraArgs);
   expect([code, stderr]).toEqual([0, ""]);
   return JSON.parse(stdout) as ImportReport;
 }
@@ -72,7 +72,7 @@ async function observableState(job: Job | undefined): Promise<unknown> {
 /** Runs the next job on Redis. Pauses the queue, since disconnecting is asynchronous. */
 async function runNext(queue: Queue, error?: Error): Promise<void> {
   await queue.resume();
-  const worker = new Worker(name, null, { ...redis(), lockDuration: HOUR_MS });
+  const worker = new Worker(name, null, { ...redisOptions(), lockDuration: HOUR_MS });
   const job = await worker.getNextJob("token");
   await job.updateProgress({ row: 7 });
   await (error ? job.moveToFailed(error, "token") : job.moveToCompleted("done", "token", false));
@@ -86,7 +86,7 @@ describe.each([
   ["6", bullmq6],
 ])("BullMQ %s", SLOW, (_version, source) => {
   test("jobs and schedulers look the same on the mesh, and then run there", async () => {
-    const redisQueue = closeAfterTest(new source.Queue(name, redis()));
+    const redisQueue = closeAfterTest(new source.Queue(name, redisOptions()));
     await redisQueue.add("done", {}, { deduplication: { id: "throttled", ttl: HOUR_MS } });
     await runNext(redisQueue);
     await redisQueue.add("retried", {}, { jobId: "retried", attempts: 3, backoff: HOUR_MS });
@@ -134,9 +134,9 @@ describe.each([
     expect(tasks.map(({ runAt }) => Date.parse(runAt))).toEqual(
       expect.arrayContaining([later.timestamp + HOUR_MS, ...schedulers.map(({ next }) => next)]),
     );
-    const duplicate = async (id: string) =>
+    const addDuplicate = async (id: string) =>
       (await queue.add("x", {}, { deduplication: { id } })).id;
-    expect([await duplicate("throttled"), await duplicate("unique")]).toEqual(["1", "5"]);
+    expect([await addDuplicate("throttled"), await addDuplicate("unique")]).toEqual(["1", "5"]);
     expect(Number((await queue.add("new", {})).id)).toBeGreaterThan(Number(later.id));
 
     const ran: string[] = [];
@@ -156,7 +156,7 @@ describe.each([
 });
 
 test("a rerun does not repeat jobs that have run or been removed", SLOW, async () => {
-  const redisQueue = closeAfterTest(new Queue(name, redis()));
+  const redisQueue = closeAfterTest(new Queue(name, redisOptions()));
   for (const removeOnComplete of [true, false]) {
     await redisQueue.add("numbered", {}, { removeOnComplete });
     await redisQueue.add("named", {}, { removeOnComplete, jobId: `named-${removeOnComplete}` });
@@ -170,13 +170,13 @@ test("a rerun does not repeat jobs that have run or been removed", SLOW, async (
   await expect.poll(() => runs, POLL).toBe(4);
   await worker.close();
 
-  expect(reasons(await runImport())).toContain("has been removed");
+  expect(skipReasons(await runImport())).toContain("has been removed");
 
   expect(await queue.count()).toBe(0);
 });
 
 test("jobs that the backend cannot import are reported and stay in Redis", SLOW, async () => {
-  const redisQueue = closeAfterTest(new Queue(name, redis()));
+  const redisQueue = closeAfterTest(new Queue(name, redisOptions()));
   const queue = meshQueue();
   await queue.add("new", {});
   await queue.add("new", {}, { jobId: "taken" });
@@ -189,9 +189,9 @@ test("jobs that the backend cannot import are reported and stay in Redis", SLOW,
   await redisQueue.add("old", "x".repeat(1_100_000), { jobId: "large" });
   await (await redisQueue.add("old", {}, { jobId: "logged", lifo: true })).log("line");
   await redisQueue.upsertJobScheduler("taken", DAILY);
-  await closeAfterTest(new bullmq5.Queue(name, redis())).add("old", {}, { repeat: DAILY });
+  await closeAfterTest(new bullmq5.Queue(name, redisOptions())).add("old", {}, { repeat: DAILY });
   const node = { name: "flow", queueName: name };
-  await closeAfterTest(new bullmq6.FlowProducer(redis())).add({ ...node, children: [node] });
+  await closeAfterTest(new bullmq6.FlowProducer(redisOptions())).add({ ...node, children: [node] });
   const count = await redisQueue.count();
 
   for (const flags of [["--dry-run"], []]) {
@@ -207,7 +207,7 @@ test("jobs that the backend cannot import are reported and stay in Redis", SLOW,
       "does not run repeatable jobs",
       "part of a flow",
     ])
-      expect(reasons(report).toLowerCase()).toContain(reason.toLowerCase());
+      expect(skipReasons(report).toLowerCase()).toContain(reason.toLowerCase());
   }
   expect([await redisQueue.count(), await queue.count()]).toEqual([count, 3]);
 
@@ -219,9 +219,9 @@ test("jobs that the backend cannot import are reported and stay in Redis", SLOW,
 
 test("options that do not apply are rejected", SLOW, async () => {
   const results = await Promise.all([
-    command("--backend", "--into", "other"),
-    command("--priority-levels", "1,2"),
-    command("--backend", "--priority-levels", "2,1"),
+    runCommand("--backend", "--into", "other"),
+    runCommand("--priority-levels", "1,2"),
+    runCommand("--backend", "--priority-levels", "2,1"),
   ]);
   expect(results.map(({ stderr }) => stderr)).toEqual([
     expect.stringContaining("cannot be used with"),

@@ -44,7 +44,7 @@ beforeEach(async () => {
   await mesh.http.expectOk("POST", `/queues/${name}/pause`);
 });
 
-const redis = () => ({ connection: { url: mesh.redis.url } });
+const redisOptions = () => ({ connection: { url: mesh.redis.url } });
 const args = (...extraArgs: string[]): string[] => [
   "import",
   "bullmq",
@@ -55,7 +55,7 @@ const args = (...extraArgs: string[]): string[] => [
   mesh.http.url,
   ...extraArgs,
 ];
-const reasons = (report: ImportReport): string => Object.keys(report.left).sort().join("\n");
+const skipReasons = (report: ImportReport): string => Object.keys(report.left).sort().join("\n");
 
 function closeAfterTest<T extends { close(): Promise<void> }>(resource: T): T {
   onTestFinished(() => resource.close());
@@ -122,14 +122,14 @@ describe.each([
 ])("BullMQ %s", SLOW, (_version, { Queue, Worker, FlowProducer }) => {
   let queue: bullmq6.Queue;
   beforeEach(() => {
-    queue = new Queue(name, redis());
+    queue = new Queue(name, redisOptions());
   });
   afterEach(() => queue.close());
 
   /** Runs the next job on a BullMQ worker. Pauses the queue, since disconnecting is asynchronous. */
   async function runNext(error?: Error): Promise<void> {
     await queue.resume();
-    const worker = new Worker(name, null, { ...redis(), lockDuration: HOUR_MS });
+    const worker = new Worker(name, null, { ...redisOptions(), lockDuration: HOUR_MS });
     const job = await worker.getNextJob("token");
     await (error ? job.moveToFailed(error, "token") : job.moveToCompleted("done", "token", false));
     await worker.close();
@@ -137,7 +137,7 @@ describe.each([
   }
 
   /** Everything that BullMQ's API reports about the queue. */
-  async function contents(): Promise<unknown> {
+  async function queueContents(): Promise<unknown> {
     return [
       (await queue.getJobs()).map((job) => JSON.stringify(job)),
       await queue.getJobSchedulers(),
@@ -160,7 +160,7 @@ describe.each([
     const moved = await queue.add("process", {}, { delay: HOUR_MS });
     await moved.changeDelay(DAY_MS);
     const movedByMs = Date.now();
-    const before = await contents();
+    const before = await queueContents();
 
     const report = await runImport();
 
@@ -185,11 +185,11 @@ describe.each([
       { type: "fixed", delayMs: 500, jitter: 0 },
       { type: "fixed", delayMs: 0, jitter: 0 },
     ]);
-    expect(await contents()).toEqual(before);
+    expect(await queueContents()).toEqual(before);
 
     expect(await runImport("--drain")).toEqual(report);
     expect(await tasksByJobId()).toEqual(tasks);
-    expect(await contents()).toEqual([[], []]);
+    expect(await queueContents()).toEqual([[], []]);
     expect(await queue.getDeduplicationJobId("d")).toBeNull();
   });
 
@@ -225,7 +225,7 @@ describe.each([
     }
     expect(await runImport("--drain")).toEqual(report);
     expect(new Set((await tasksByJobId()).keys())).toEqual(new Set([retried.id, due.id]));
-    expect(await contents()).toEqual([[], []]);
+    expect(await queueContents()).toEqual([[], []]);
   });
 
   test("schedulers keep their interval, start, end and remaining runs", async () => {
@@ -267,7 +267,7 @@ describe.each([
     await queue.add("unhandled", {});
     await queue.add("process", "x".repeat(1_100_000));
     await queue.add("process", {}, { delay: 4_000 * DAY_MS });
-    const before = await contents();
+    const before = await queueContents();
     await upsert("largest", DAILY, { ...PROCESS, data: "x".repeat(65_534) });
 
     for (const flags of [["--drain", "--dry-run"], ["--drain"]]) {
@@ -275,17 +275,17 @@ describe.each([
       const report = await runImport(...flags);
       expect(
         [report.tasks, report.schedules, Object.keys(report.left).length],
-        reasons(report),
+        skipReasons(report),
       ).toEqual([0, 1, 10]);
     }
 
-    expect(await contents()).toEqual(before);
+    expect(await queueContents()).toEqual(before);
     await runNext();
     expect(await queue.getJobScheduler("odd")).toMatchObject({ iterationCount: 2 });
   });
 
   test("flows stay in Redis, including a parent that holds its children's results", async () => {
-    const flows = closeAfterTest(new FlowProducer(redis()));
+    const flows = closeAfterTest(new FlowProducer(redisOptions()));
     const node = { ...PROCESS, queueName: name };
     const { job: parent } = await flows.add({ ...node, children: [node] });
     await runNext();
@@ -320,7 +320,7 @@ describe.each([
     });
 
     expect(Object.values((await runImport("--drain", "--url", url)).left)).toEqual([1, 4]);
-    expect(reasons(await runImport("--drain"))).toMatch(
+    expect(skipReasons(await runImport("--drain"))).toMatch(
       /different data.*different priority.*different runAt.*exists with different data/s,
     );
     expect([await queue.count(), await queue.getJobSchedulersCount()]).toEqual([5, 1]);
@@ -343,7 +343,7 @@ describe.each([
   });
 
   test("connected workers block the import, and failed jobs need --failed", async () => {
-    closeAfterTest(new Worker(name, () => Promise.reject(new Error("no")), redis()));
+    closeAfterTest(new Worker(name, () => Promise.reject(new Error("no")), redisOptions()));
     await queue.add("process", {}, { attempts: 2 });
     await expect
       .poll(async () => [await queue.getFailedCount(), await queue.getWorkersCount()])
@@ -351,7 +351,7 @@ describe.each([
 
     expect((await cli(args())).stderr).toContain("1 connected BullMQ worker");
     await queue.pause();
-    expect(reasons(await runImport("--drain"))).toContain("pass --failed");
+    expect(skipReasons(await runImport("--drain"))).toContain("pass --failed");
     await runImport("--drain", "--failed");
     expect([...(await tasksByJobId()).values()]).toMatchObject([{ maxAttempts: 2 }]);
     expect(await queue.getFailedCount()).toBe(0);
@@ -359,7 +359,7 @@ describe.each([
 });
 
 test("BullMQ 5 repeatable jobs keep their data and options", SLOW, async () => {
-  const queue = closeAfterTest(new bullmq5.Queue(name, redis()));
+  const queue = closeAfterTest(new bullmq5.Queue(name, redisOptions()));
   const job = await queue.add("process", { a: 1 }, { repeat: DAILY, attempts: 4, priority: 2 });
   await queue.add("process", {}, { repeat: { ...DAILY, key: "limit", limit: 2 } });
   const startDate = new Date(Date.now() + 3 * DAY_MS);
@@ -384,19 +384,19 @@ test("a pattern that BullMQ evaluated in a local zone needs --timezone", SLOW, a
   const repeatStrategy = (nowMs: number) =>
     bullmq6.defaultRepeatStrategy(nowMs, { ...DAILY, tz: "Asia/Kolkata" });
   const queue = closeAfterTest(
-    new bullmq6.Queue(name, { ...redis(), settings: { repeatStrategy } }),
+    new bullmq6.Queue(name, { ...redisOptions(), settings: { repeatStrategy } }),
   );
   await queue.upsertJobScheduler("local", { pattern: DAILY.pattern }, PROCESS);
   const scheduler = await queue.getJobScheduler("local");
 
-  expect(reasons(await runImport("--drain"))).toContain("--timezone");
+  expect(skipReasons(await runImport("--drain"))).toContain("--timezone");
   await runImport("--drain", "--timezone", "Asia/Kolkata");
   expect(Date.parse(String((await getSchedule("local"))["nextAt"]))).toBe(scheduler?.next);
 });
 
 describe("batches", SLOW, () => {
-  async function backlog(count: number, bytes: number): Promise<bullmq6.Queue> {
-    const queue = closeAfterTest(new bullmq6.Queue(name, redis()));
+  async function createBacklog(count: number, bytes: number): Promise<bullmq6.Queue> {
+    const queue = closeAfterTest(new bullmq6.Queue(name, redisOptions()));
     await queue.addBulk(
       Array.from({ length: count }, () => ({ ...PROCESS, data: "x".repeat(bytes) })),
     );
@@ -404,7 +404,7 @@ describe("batches", SLOW, () => {
   }
 
   test("200 jobs of 180 KB are imported in requests under 1 MiB", async () => {
-    const queue = await backlog(200, 180_000);
+    const queue = await createBacklog(200, 180_000);
     let largest = 0;
     const url = await startProxy((_method, bytes) => {
       largest = Math.max(largest, bytes);
@@ -420,7 +420,7 @@ describe("batches", SLOW, () => {
   test.each(["reject", "disconnect"] as const)(
     "a batch over a proxy's limit is split: %s",
     async (action) => {
-      const queue = await backlog(8, 40_000);
+      const queue = await createBacklog(8, 40_000);
       await queue.add("process", "x".repeat(200_000));
       const url = await startProxy((_method, bytes) => (bytes > 100_000 ? action : "forward"));
 
@@ -431,7 +431,7 @@ describe("batches", SLOW, () => {
   );
 
   test("a killed import resumes without duplicates", async () => {
-    await backlog(500, 1);
+    await createBacklog(500, 1);
     let batches = 0;
     const url = await startProxy(() => {
       batches += 1;
@@ -456,7 +456,7 @@ test("bad arguments are reported with their cause", SLOW, async () => {
 });
 
 test("warns once about each built-in type", SLOW, async () => {
-  const queue = closeAfterTest(new bullmq6.Queue(name, redis()));
+  const queue = closeAfterTest(new bullmq6.Queue(name, redisOptions()));
   for (const type of ["process", "process", "email"]) await queue.add(type, {});
   await queue.upsertJobScheduler("nap", DAILY, { name: "sleep" });
 

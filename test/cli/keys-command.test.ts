@@ -34,7 +34,7 @@ test("creates a key, adds a standby key and switches to it", async () => {
 test("lists and removes keys, but never removes the active key", async () => {
   updateKeyFile(file, () => ["a1", "b2"].map((id) => ({ ...newKey(0), id })));
   const [listed, first] = await Promise.all([keys("list", "--json"), keys("remove", "a1")]);
-  const [second, other] = [await keys("remove", "b2"), await keys("use", "c3")];
+  const [second, unknownKeyResult] = [await keys("remove", "b2"), await keys("use", "c3")];
 
   expect(JSON.parse(listed.stdout)).toMatchObject({
     keys: [
@@ -42,8 +42,8 @@ test("lists and removes keys, but never removes the active key", async () => {
       { id: "b2", encrypts: false },
     ],
   });
-  expect([first.code, second.code, other.code]).toEqual([1, 0, 1]);
+  expect([first.code, second.code, unknownKeyResult.code]).toEqual([1, 0, 1]);
   expect(first.stderr).toContain("a1 is the active encryption key");
-  expect(other.stderr).toContain("has no key c3");
+  expect(unknownKeyResult.stderr).toContain("has no key c3");
   expect(storedKeyIds()).toEqual(["a1"]);
 });

@@ -6,7 +6,9 @@ import { pathToFileURL } from "node:url";
 import { afterEach, beforeAll, describe, expect, test, vi } from "vitest";
 import { buildCli, isRunning, packageRoot, plainEnvironment } from "./built-cli.js";
 
-const lifeline = pathToFileURL(path.join(packageRoot, "dist/platform/lifeline/lifeline.js")).href;
+const lifelineUrl = pathToFileURL(
+  path.join(packageRoot, "dist/platform/lifeline/lifeline.js"),
+).href;
 const WAIT = { timeout: 20_000, interval: 50 };
 
 const parents: ChildProcess[] = [];
@@ -17,7 +19,7 @@ afterEach(() => {
 
 /** Starts a parent that spawns a child as `up` does. The child then runs `code`. */
 async function startPair(code: string): Promise<{ parent: ChildProcess; childPid: number }> {
-  const child = `import("${lifeline}").then(({ tieToParent }) => {
+  const child = `import("${lifelineUrl}").then(({ tieToParent }) => {
     tieToParent(100);
     process.send("tied", () => { ${code} });
   });`;

@@ -163,8 +163,8 @@ describe("taskmesh tasks", () => {
   });
 
   test("reports how many tasks an action would change, and changes them with --yes", async () => {
-    const requests = await run("tasks", "cancel", "--queue", "mail");
-    expect(requests.stdout).toBe("4 would be cancelled: add --yes to confirm\n");
+    const preview = await run("tasks", "cancel", "--queue", "mail");
+    expect(preview.stdout).toBe("4 would be cancelled: add --yes to confirm\n");
     expect(gateway.requests[0]?.body).toEqual({
       ...{ action: "cancel", filter: { queue: "mail" }, dryRun: true },
     });

@@ -27,10 +27,13 @@ describe("taskmesh probe", () => {
   });
 
   test("checks the node if no gateway is listening; a node without a leader is live but not ready", async () => {
-    const [noGateway = 0] = await freePorts(1);
+    const [unusedGatewayPort = 0] = await freePorts(1);
     const { address, health } = await startNode();
     health.setServing("raft.v1.RaftService", true);
-    const env = { TASKMESH_GATEWAY_PORT: String(noGateway), TASKMESH_GRPC_PORT: portOf(address) };
+    const env = {
+      TASKMESH_GATEWAY_PORT: String(unusedGatewayPort),
+      TASKMESH_GRPC_PORT: portOf(address),
+    };
 
     expect(await cli(["probe"], env)).toEqual({ code: 0, stdout: "", stderr: "" });
     const ready = await cli(["probe", "--ready"], env);
@@ -39,12 +42,15 @@ describe("taskmesh probe", () => {
   });
 
   test("fails if nothing is listening", async () => {
-    const [noGateway = 0, noNode = 0] = await freePorts(2);
-    const env = { TASKMESH_GATEWAY_PORT: String(noGateway), TASKMESH_GRPC_PORT: String(noNode) };
+    const [unusedGatewayPort = 0, unusedNodePort = 0] = await freePorts(2);
+    const env = {
+      TASKMESH_GATEWAY_PORT: String(unusedGatewayPort),
+      TASKMESH_GRPC_PORT: String(unusedNodePort),
+    };
 
     const { code, stderr } = await cli(["probe"], env);
 
     expect(code).toBe(1);
-    expect(stderr).toContain(`cannot reach a node at 127.0.0.1:${noNode}`);
+    expect(stderr).toContain(`cannot reach a node at 127.0.0.1:${unusedNodePort}`);
   });
 });

@@ -9,19 +9,19 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { describeHolder, tryLock, waitForLock } from "../../src/bootstrap/process-lock.mjs";
 import { isAlive, ownHolder, startTimeOf } from "../../src/lock/holder.mjs";
 
-const module = new URL("../../src/bootstrap/process-lock.mjs", import.meta.url).href;
+const moduleUrl = new URL("../../src/bootstrap/process-lock.mjs", import.meta.url).href;
 let folder: string;
 beforeEach(() => {
   folder = mkdtempSync(path.join(tmpdir(), "taskmesh-lock-"));
 });
 afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
-const unshare = ["--pid", "--fork", "--kill-child", "--mount-proc"];
-const canUnshare = spawnSync("unshare", [...unshare, "true"]).status === 0;
+const unshareFlags = ["--pid", "--fork", "--kill-child", "--mount-proc"];
+const canUnshare = spawnSync("unshare", [...unshareFlags, "true"]).status === 0;
 
 async function startLockHolder(wrapper: readonly string[] = []): Promise<ChildProcess> {
   const script = `
-    const { tryLock } = await import(${JSON.stringify(module)});
+    const { tryLock } = await import(${JSON.stringify(moduleUrl)});
     console.log((await tryLock(${JSON.stringify(folder)}, "up")).kind);
     setInterval(() => undefined, 1000);`;
   const node = [process.execPath, "--input-type=module", "-e", script];
@@ -89,7 +89,7 @@ describe("a process lock", () => {
   test.skipIf(!canUnshare)(
     "is held by a process in another container until it exits (needs `unshare --pid`, as root)",
     async () => {
-      const holder = await startLockHolder(["unshare", ...unshare]);
+      const holder = await startLockHolder(["unshare", ...unshareFlags]);
       const rejected = await tryLock(folder, "up");
       expect(rejected.kind).toBe("held");
       if (rejected.kind === "held") expect(describeHolder(rejected.by)).toContain("container");

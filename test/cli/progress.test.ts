@@ -15,7 +15,7 @@ import {
 } from "vitest";
 import { print } from "../../src/cli/terminal/output.js";
 import { LiveLines } from "../../src/cli/terminal/live-lines.js";
-import { hasTerminals, PseudoTerminal } from "../support/pseudo-terminal.js";
+import { hasPseudoTerminals, PseudoTerminal } from "../support/pseudo-terminal.js";
 import { waitFor } from "../support/wait-for.js";
 import { buildCli, cliEntry, waitForExit, plainEnvironment, startCli } from "./built-cli.js";
 
@@ -44,9 +44,9 @@ afterEach(() => {
   server.closeAllConnections();
 });
 
-const dropAll = () => ["tasks", "drop", "--type", "fail", "--yes", "--url", url()];
+const dropAllArgs = () => ["tasks", "drop", "--type", "fail", "--yes", "--url", url()];
 
-describe.skipIf(!hasTerminals)("on a terminal (needs script)", () => {
+describe.skipIf(!hasPseudoTerminals)("on a terminal (needs script)", () => {
   let terminal: PseudoTerminal;
   const run = (args: readonly string[], env: NodeJS.ProcessEnv = {}): PseudoTerminal => {
     const command = [process.execPath, cliEntry, ...args];
@@ -56,26 +56,26 @@ describe.skipIf(!hasTerminals)("on a terminal (needs script)", () => {
   afterEach(() => terminal.close());
 
   test("the count of changed tasks updates in place, and only the result remains", async () => {
-    run(dropAll());
+    run(dropAllArgs());
     await respondWith({ count: 1_000, nextCursor: "a" });
-    await terminal.shows(/^1,000 tasks dropped {2}\d+ s/m);
+    await terminal.waitForText(/^1,000 tasks dropped {2}\d+ s/m);
     await respondWith({ count: 500, nextCursor: "b" });
-    await terminal.shows(/^1,500 tasks dropped {2}\d+ s/m);
+    await terminal.waitForText(/^1,500 tasks dropped {2}\d+ s/m);
     await respondWith({ count: 1, nextCursor: null });
 
-    expect(await terminal.ended).toBe(0);
+    expect(await terminal.exited).toBe(0);
     expect(terminal.text).toMatch(/^1501 dropped$/m);
     expect(terminal.text).not.toContain("1,500");
   });
 
   test("an interrupt clears the progress line and sets the exit code", async () => {
-    run(dropAll());
+    run(dropAllArgs());
     await respondWith({ count: 1_000, nextCursor: "a" });
-    await terminal.shows("1,000 tasks dropped");
+    await terminal.waitForText("1,000 tasks dropped");
 
     terminal.type("\u0003");
 
-    expect(await terminal.ended).toBe(128 + 2);
+    expect(await terminal.exited).toBe(128 + 2);
     expect(terminal.text).not.toContain("dropped");
   });
 
@@ -102,21 +102,21 @@ describe.skipIf(!hasTerminals)("on a terminal (needs script)", () => {
 
       run(line.replace("HOST", `127.0.0.1:${port}`).split(" "));
 
-      await terminal.shows(expectedText);
+      await terminal.waitForText(expectedText);
     },
   );
 
   test("TERM=dumb disables progress", async () => {
-    run(dropAll(), { TERM: "dumb" });
+    run(dropAllArgs(), { TERM: "dumb" });
     await respondWith({ count: 1_000, nextCursor: null });
 
-    expect(await terminal.ended).toBe(0);
-    expect(terminal.bytes).not.toContain("\u001b");
+    expect(await terminal.exited).toBe(0);
+    expect(terminal.rawOutput).not.toContain("\u001b");
   });
 });
 
 test("a pipe receives only the result", async () => {
-  const exited = waitForExit(startCli(dropAll()));
+  const exited = waitForExit(startCli(dropAllArgs()));
   await respondWith({ count: 1_000, nextCursor: "a" });
   await respondWith({ count: 1, nextCursor: null });
 

@@ -91,13 +91,13 @@ test("a directory that is in use is not recovered", async () => {
 });
 
 test("stalled voters count as alive if their ports accept connections", async () => {
-  const frozen = createServer();
-  await new Promise<void>((resolve) => frozen.listen(0, "127.0.0.1", resolve));
-  await createSurvivor({ address: `127.0.0.1:${(frozen.address() as AddressInfo).port}` });
+  const stalledServer = createServer();
+  await new Promise<void>((resolve) => stalledServer.listen(0, "127.0.0.1", resolve));
+  await createSurvivor({ address: `127.0.0.1:${(stalledServer.address() as AddressInfo).port}` });
 
   const { code, stderr } = await run("recover", "--yes");
 
-  frozen.close();
+  stalledServer.close();
   expect(code).toBe(1);
   expect(stderr).toContain("nothing was changed: n2 at 127.0.0.1:");
 });

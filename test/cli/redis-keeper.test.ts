@@ -12,7 +12,7 @@ import { keyPrefix } from "../../src/platform/redis/endpoint.js";
 import { freePort } from "../support/redis-server.js";
 import { buildCli, isRunning, packageRoot, plainEnvironment } from "./built-cli.js";
 
-const server = findRedisServer();
+const redisBinary = findRedisServer();
 const KEYS = keyPrefix("taskmesh");
 const supervisorScript = path.join(packageRoot, "dist/cli/launcher/redis/redis-keeper.js");
 const WAIT = { timeout: 20_000, interval: 50 };
@@ -24,7 +24,7 @@ let parents: ChildProcess[] = [];
 
 beforeAll(() => buildCli(), 120_000);
 beforeEach(async (context) => {
-  if (server === undefined) context.skip("redis-server is missing");
+  if (redisBinary === undefined) context.skip("redis-server is missing");
   folder = mkdtempSync(path.join(tmpdir(), "taskmesh-keeper-"));
   port = await freePort();
   url = `redis://127.0.0.1:${port}`;
@@ -39,7 +39,7 @@ afterEach(async () => {
 
 /** Starts a process that only spawns a Redis supervisor, as `up` does. */
 async function startParent(): Promise<{ parent: ChildProcess; supervisorPid: number }> {
-  const args = JSON.stringify([supervisorScript, server, folder, String(port)]);
+  const args = JSON.stringify([supervisorScript, redisBinary, folder, String(port)]);
   const script = `
     const child = require("node:child_process").spawn(process.execPath, ${args}, {
       stdio: ["ignore", "ignore", "ignore", "ipc"],

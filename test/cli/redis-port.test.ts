@@ -7,7 +7,7 @@ import path from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { startTimeOf } from "../../src/lock/holder.mjs";
 import { writeRedisInfo } from "../../src/cli/launcher/redis/redis-info.js";
-import { redisPort } from "../../src/cli/launcher/redis/redis-port.js";
+import { chooseRedisPort } from "../../src/cli/launcher/redis/redis-port.js";
 import { freePort } from "../support/redis-server.js";
 
 const NO_LOG = (): void => undefined;
@@ -30,39 +30,39 @@ async function occupyPort(): Promise<{ port: number; free: () => void }> {
 }
 
 test("picks a port if none is recorded", async () => {
-  expect(await redisPort(folder, undefined, NO_LOG)).toBeGreaterThan(1_024);
+  expect(await chooseRedisPort(folder, undefined, NO_LOG)).toBeGreaterThan(1_024);
 });
 
 test("reuses the previous port unless another is configured", async () => {
   const [previous, configured] = [await freePort(), await freePort()];
   recordPort(previous);
 
-  expect(await redisPort(folder, undefined, NO_LOG)).toBe(previous);
-  expect(await redisPort(folder, configured, NO_LOG)).toBe(configured);
+  expect(await chooseRedisPort(folder, undefined, NO_LOG)).toBe(previous);
+  expect(await chooseRedisPort(folder, configured, NO_LOG)).toBe(configured);
 });
 
 test("reports a port that another process holds", async () => {
-  const { port, free } = await occupyPort();
+  const { port, free: release } = await occupyPort();
   recordPort(port);
 
   const expectedError = new RegExp(
     `port ${port} on 127.0.0.1 is in use .*TASKMESH_REDIS_PORT or redis.port`,
   );
-  await expect(redisPort(folder, undefined, NO_LOG)).rejects.toThrow(expectedError);
-  await expect(redisPort(folder, port, NO_LOG)).rejects.toThrow(expectedError);
-  free();
+  await expect(chooseRedisPort(folder, undefined, NO_LOG)).rejects.toThrow(expectedError);
+  await expect(chooseRedisPort(folder, port, NO_LOG)).rejects.toThrow(expectedError);
+  release();
 });
 
 test("accepts a port held by the directory's own orphaned Redis", async () => {
-  const { port, free } = await occupyPort();
+  const { port, free: release } = await occupyPort();
   recordPort(port, { pid: process.pid, startedAt: startTimeOf(process.pid) ?? "" });
 
-  expect(await redisPort(folder, undefined, NO_LOG)).toBe(port);
-  free();
+  expect(await chooseRedisPort(folder, undefined, NO_LOG)).toBe(port);
+  release();
 });
 
 test("picks a new port if the info file is unreadable", async () => {
   writeFileSync(path.join(folder, "redis.json"), "{half");
 
-  expect(await redisPort(folder, undefined, NO_LOG)).toBeGreaterThan(1_024);
+  expect(await chooseRedisPort(folder, undefined, NO_LOG)).toBeGreaterThan(1_024);
 });

@@ -12,7 +12,7 @@ function stateOf(nodes: number, queues: number, overrides: Partial<ViewState> = 
     frame: meshFrame({
       nodes: Array.from({ length: nodes }, (_, at) => meshNode(`n${at + 1}`)),
     }),
-    happenings: Array.from({ length: 30 }, (_, at) => ({
+    events: Array.from({ length: 30 }, (_, at) => ({
       ...{ id: String(at), atMs: NOW_MS },
       text: `sentence ${at}: n2 has heard no leader for 812 ms and asks whether it could win, as it may`,
     })),

@@ -29,7 +29,7 @@ class FakeChild implements Startable {
     });
   }
 
-  running(): Promise<boolean> {
+  waitUntilRunning(): Promise<boolean> {
     return this.#isRunning;
   }
 }
@@ -51,12 +51,12 @@ function startChildren(count: number, options: Partial<GroupStartOptions> = {}) 
   );
   const startedNames = (): string[] =>
     children.filter(({ hasStarted }) => hasStarted).map(({ name }) => name);
-  return { children, progress, names: startedNames, outcome: () => outcome };
+  return { children, progress, startedNames, outcome: () => outcome };
 }
 
 describe("children that start in groups", () => {
   test("start each group once the previous group is running", async () => {
-    const { children, names: startedNames, progress } = startChildren(6);
+    const { children, startedNames, progress } = startChildren(6);
     expect(startedNames()).toEqual(["n1", "n2", "n3"]);
 
     for (const child of children.slice(0, 3)) child.run();
@@ -66,13 +66,13 @@ describe("children that start in groups", () => {
     await vi.waitFor(() => expect(startedNames()).toHaveLength(6));
 
     expect(progress).toEqual([
-      { group: ["n1", "n2", "n3"], runs: true, started: 3 },
-      { group: ["n4", "n5"], runs: true, started: 5 },
+      { group: ["n1", "n2", "n3"], isRunning: true, started: 3 },
+      { group: ["n4", "n5"], isRunning: true, started: 5 },
     ]);
   });
 
   test("finish starting only when all are ready, not just running", async () => {
-    const { children, outcome, names: startedNames } = startChildren(4);
+    const { children, outcome, startedNames } = startChildren(4);
     for (const child of children) child.run();
     await vi.waitFor(() => expect(startedNames()).toHaveLength(4));
 
@@ -85,7 +85,7 @@ describe("children that start in groups", () => {
   });
 
   test("stop starting when one fails", async () => {
-    const { children, outcome, names: startedNames } = startChildren(6);
+    const { children, outcome, startedNames } = startChildren(6);
 
     children[1]?.fail("the port is taken");
 
@@ -96,7 +96,7 @@ describe("children that start in groups", () => {
   });
 
   test("are not reported as running if one has exited", async () => {
-    const { children, outcome, names: startedNames, progress } = startChildren(6);
+    const { children, outcome, startedNames, progress } = startChildren(6);
     children[0]?.run();
     children[1]?.exit();
     children[2]?.run();
@@ -110,28 +110,18 @@ describe("children that start in groups", () => {
   });
 
   test("continue after a timeout if a group is not running, since it may need a later group", async () => {
-    const {
-      children,
-      outcome,
-      names: startedNames,
-      progress,
-    } = startChildren(4, { waitLimitMs: 1 });
+    const { children, outcome, startedNames, progress } = startChildren(4, { groupTimeoutMs: 1 });
 
     await vi.waitFor(() => expect(startedNames()).toHaveLength(4));
     for (const child of children) child.becomeReady();
 
     await vi.waitFor(() => expect(outcome()).toBe("ready"));
-    expect(progress).toEqual([{ group: ["n1", "n2", "n3"], runs: false, started: 3 }]);
+    expect(progress).toEqual([{ group: ["n1", "n2", "n3"], isRunning: false, started: 3 }]);
   });
 
   test("are neither started nor reported as running after a stop", async () => {
     let stopped = false;
-    const {
-      children,
-      outcome,
-      names: startedNames,
-      progress,
-    } = startChildren(6, {
+    const { children, outcome, startedNames, progress } = startChildren(6, {
       check: () => {
         if (stopped) throw new Error("stopped while starting");
       },

@@ -12,7 +12,7 @@ import { waitForLeftovers } from "../../src/cli/launcher/run-up.js";
 import { checkPorts } from "../../src/cli/launcher/ports.js";
 import { plainEnvironment } from "./built-cli.js";
 
-const started: ChildProcess[] = [];
+const children: ChildProcess[] = [];
 let folder: string;
 
 beforeEach((context) => {
@@ -20,7 +20,7 @@ beforeEach((context) => {
   folder = mkdtempSync(path.join(tmpdir(), "taskmesh-left-"));
 });
 afterEach(() => {
-  for (const child of started.splice(0)) child.kill("SIGKILL");
+  for (const child of children.splice(0)) child.kill("SIGKILL");
 });
 
 /** Starts a process that listens on a random port and whose command line looks like a mesh process's. */
@@ -34,7 +34,7 @@ async function startListener(args: readonly string[], dataDir: string) {
     env: plainEnvironment({ TASKMESH_DATA: dataDir }),
     stdio: ["ignore", "pipe", "inherit"],
   });
-  started.push(child);
+  children.push(child);
   const [output] = (await once(child.stdout, "data")) as [Buffer];
   return { child, port: Number(output.toString()) };
 }
@@ -56,14 +56,14 @@ async function connect(): Promise<{ readonly connection: Socket; readonly port: 
  */
 const ANY_PROCESS = String.raw`pid \d+ \(.+\)`;
 
-const claim = (port: number) => ({ host: "127.0.0.1", port, setting: "a setting" });
+const portClaim = (port: number) => ({ host: "127.0.0.1", port, setting: "a setting" });
 const NO_LOG = (): void => undefined;
 
 describe("a port in use", () => {
   test("is reported with the process that holds it", async () => {
     const { child, port } = await startListener(["node", "--id", "n1"], folder);
 
-    await expect(checkPorts([claim(port)], NO_LOG)).rejects.toThrow(
+    await expect(checkPorts([portClaim(port)], NO_LOG)).rejects.toThrow(
       `port ${port} on 127.0.0.1 is in use by pid ${child.pid} (${process.execPath} ${path.join(folder, "child.js")} node --id n1) (change it with a setting)`,
     );
   });
@@ -89,7 +89,7 @@ describe("a port in use", () => {
         connection.resetAndDestroy();
       };
 
-      isFree = await checkPorts([claim(port)], log, 5_000).then(
+      isFree = await checkPorts([portClaim(port)], log, 5_000).then(
         () => true,
         () => false,
       );
@@ -107,7 +107,7 @@ describe("a port in use", () => {
     connection.end();
     await once(connection, "close");
 
-    await expect(checkPorts([claim(port)], NO_LOG, 50)).rejects.toThrow(
+    await expect(checkPorts([portClaim(port)], NO_LOG, 50)).rejects.toThrow(
       `port ${port} on 127.0.0.1 is in use by a closed connection (change it with a setting)`,
     );
   });
@@ -121,7 +121,7 @@ describe("a process left over from the previous mesh", () => {
     await waitForLeftovers(folder, log);
 
     expect(log).toHaveBeenCalledOnce();
-    await expect(checkPorts([claim(port)], NO_LOG)).resolves.toBeUndefined();
+    await expect(checkPorts([portClaim(port)], NO_LOG)).resolves.toBeUndefined();
   });
 
   test("is reported with its pid if it does not exit", async () => {

@@ -65,21 +65,21 @@ describe("a supervised child", () => {
   test("gets its full startup timeout even if the clock changes", async () => {
     vi.useFakeTimers({ toFake: ["Date"] });
     let probes = 0;
-    const notReady = () => {
+    const readyOnThirdProbe = () => {
       vi.setSystemTime(Date.now() + 3_600_000);
       return Promise.resolve(++probes < 3 ? "starting" : undefined);
     };
 
-    await childOf(KEEP_ALIVE, { checkReadiness: notReady }).start();
+    await childOf(KEEP_ALIVE, { checkReadiness: readyOnThirdProbe }).start();
 
     expect(probes).toBe(3);
   });
 
   test("that crashes is restarted, and the restart is logged", async () => {
     let probes = 0;
-    const notReady = () => Promise.resolve(++probes < 3 ? "starting" : undefined);
+    const readyOnThirdProbe = () => Promise.resolve(++probes < 3 ? "starting" : undefined);
     const { script, crash } = crashableScript();
-    const child = childOf(script, { checkReadiness: notReady });
+    const child = childOf(script, { checkReadiness: readyOnThirdProbe });
 
     await child.start();
     crash();

@@ -6,7 +6,7 @@ import { type Column, table, relativeTime } from "../../src/cli/terminal/table.j
 
 const columns: readonly (string | Column)[] = [
   "ID",
-  { title: "QUEUE", min: 5 },
+  { title: "QUEUE", minWidth: 5 },
   { title: "ATTEMPTS", narrow: { title: "TRY" } },
   { title: "CREATED", narrow: { title: "AGE", cell: (iso) => iso.slice(11, 13) } },
   { title: "PID", isOptional: true },
@@ -68,7 +68,7 @@ test("prints a placeholder for a value that is nested too deeply", () => {
 });
 
 describe("wide and combining characters", () => {
-  const typeColumns = [{ title: "TYPE", min: 6 }, "N"];
+  const typeColumns = [{ title: "TYPE", minWidth: 6 }, "N"];
   const types = [
     ["メール送信", "1"],
     ["cafe\u0301", "2"],

@@ -21,9 +21,9 @@ import {
 const NODE_COUNT = START_CONCURRENCY + 1;
 const WAIT = { timeout: 30_000, interval: 100 };
 
-interface Up {
+interface UpProcess {
   readonly process: ChildProcess;
-  readonly ended: Promise<ProcessResult>;
+  readonly exited: Promise<ProcessResult>;
   readonly gateway: string;
 }
 
@@ -35,7 +35,7 @@ interface Worker {
 
 let dataDir: string;
 let env: NodeJS.ProcessEnv;
-let started: Up[] = [];
+let started: UpProcess[] = [];
 
 beforeAll(() => buildCli(), 120_000);
 beforeEach(async (context) => {
@@ -52,18 +52,18 @@ beforeEach(async (context) => {
 afterEach(async () => {
   for (const up of started) {
     up.process.kill("SIGTERM");
-    await up.ended;
+    await up.exited;
   }
   if (started.length > 0) rmSync(dataDir, { recursive: true, force: true });
   started = [];
 });
 
-async function up(args: readonly string[] = []): Promise<Up> {
+async function up(args: readonly string[] = []): Promise<UpProcess> {
   const child = startCli(["up", "--json", ...args], env);
   const run = waitForExit(child);
   let output = "";
   child.stdout?.on("data", (chunk: Buffer) => (output += chunk.toString()));
-  const announced = await Promise.race([
+  const gatewayUrl = await Promise.race([
     vi.waitFor(
       () => /^\{"gateway":"([^"]+)"/m.exec(output)?.[1] ?? Promise.reject(new Error(output)),
       {
@@ -73,13 +73,13 @@ async function up(args: readonly string[] = []): Promise<Up> {
     ),
     run.then((result) => Promise.reject(new Error(result.stderr))),
   ]);
-  const result = { process: child, ended: run, gateway: announced };
+  const result = { process: child, exited: run, gateway: gatewayUrl };
   started.push(result);
   return result;
 }
 
 /** Waits until every node has attached: before that its pid is 0, and a signal to 0 hits the test runner. */
-function workersOf({ gateway }: Up): Promise<readonly Worker[]> {
+function workersOf({ gateway }: UpProcess): Promise<readonly Worker[]> {
   return vi.waitFor(async () => {
     const response = await fetch(`${gateway}/workers`);
     const { workers } = (await response.json()) as { workers: Worker[] };
@@ -113,7 +113,7 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
     expect(JSON.parse(submitted.stdout)).toMatchObject({ status: "completed" });
 
     mesh.process.kill("SIGTERM");
-    expect((await mesh.ended).code).toBe(0);
+    expect((await mesh.exited).code).toBe(0);
     expect(pids.filter(isRunning)).toEqual([]);
     expect(readdirSync(dataDir).filter((name) => name.endsWith(".lock"))).toEqual([]);
   });
@@ -132,7 +132,7 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
     const { id } = JSON.parse(submitted.stdout) as { id: string };
     const { url: redisUrl } = redisInfo();
     first.process.kill("SIGINT");
-    expect((await first.ended).code).toBe(0);
+    expect((await first.exited).code).toBe(0);
 
     const second = await up();
 
@@ -184,13 +184,13 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
 });
 
 describe("taskmesh up with more than one startup group", { timeout: 180_000 }, () => {
-  const firstGroup = `taskmesh: n1 to n${START_CONCURRENCY} run: ${START_CONCURRENCY} of ${NODE_COUNT} nodes`;
+  const firstGroupLine = `taskmesh: n1 to n${START_CONCURRENCY} run: ${START_CONCURRENCY} of ${NODE_COUNT} nodes`;
 
   /** Starts `up` and waits until it prints `line`. */
-  async function upUntil(line: string) {
+  async function startUpUntilLine(line: string) {
     const child = startCli(["up", "--nodes", String(NODE_COUNT)], env);
     const exited = waitForExit(child);
-    started.push({ process: child, ended: exited, gateway: "" });
+    started.push({ process: child, exited, gateway: "" });
     let output = "";
     child.stderr?.on("data", (chunk: Buffer) => (output += chunk.toString()));
     await vi.waitFor(() => expect(output).toContain(line), { timeout: 60_000, interval: 10 });
@@ -199,7 +199,7 @@ describe("taskmesh up with more than one startup group", { timeout: 180_000 }, (
       expect(found.length).toBeGreaterThan(START_CONCURRENCY);
       return found.map(({ pid }) => pid);
     });
-    return { child, end: exited, family: descendantPids };
+    return { child, exited, descendantPids };
   }
 
   test("bootstraps the mesh with the first group, joins the rest and reports progress", async () => {
@@ -210,14 +210,14 @@ describe("taskmesh up with more than one startup group", { timeout: 180_000 }, (
       expect(active).toHaveLength(NODE_COUNT);
     }, WAIT);
     mesh.process.kill("SIGTERM");
-    const { stderr } = await mesh.ended;
+    const { stderr } = await mesh.exited;
     expect(stderr).toContain(
-      `taskmesh: starting ${NODE_COUNT} nodes, ${START_CONCURRENCY} at a time\n${firstGroup}\n`,
+      `taskmesh: starting ${NODE_COUNT} nodes, ${START_CONCURRENCY} at a time\n${firstGroupLine}\n`,
     );
   });
 
   test("leaves no process behind when it is stopped during startup", async () => {
-    const { child, end: exited, family: descendantPids } = await upUntil(firstGroup);
+    const { child, exited, descendantPids } = await startUpUntilLine(firstGroupLine);
 
     child.kill("SIGINT");
 
@@ -227,7 +227,7 @@ describe("taskmesh up with more than one startup group", { timeout: 180_000 }, (
   });
 
   test("leaves no process behind when it is killed while its nodes load their code", async () => {
-    const { child, family: descendantPids } = await upUntil("taskmesh: starting");
+    const { child, descendantPids } = await startUpUntilLine("taskmesh: starting");
 
     child.kill("SIGKILL");
 

@@ -81,7 +81,7 @@ export class MixedMesh {
   async startAll(build: string): Promise<void> {
     for (const id of NODE_IDS) this.startNode(id, build);
     this.startGateway(build);
-    await this.ready();
+    await this.waitUntilReady();
   }
 
   /** Runs a command, and throws if it fails. */
@@ -91,7 +91,7 @@ export class MixedMesh {
   }
 
   /** Waits until the current process of every node accepts tasks. */
-  async ready(): Promise<void> {
+  async waitUntilReady(): Promise<void> {
     const pids = NODE_IDS.map((id) => this.#processes.get(id)?.child.pid);
     const areActive = async () => {
       const active = (await this.http.workers()).filter(({ state }) => state === "active");

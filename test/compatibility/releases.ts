@@ -31,7 +31,7 @@ const run = (cwd: string, program: string, ...args: string[]) =>
   promisify(execFile)(program, args, { cwd, env: plainEnvironment() });
 
 /** Returns the root directory of the built release. */
-export function builtRelease({ commit }: Release): Promise<string> {
+export function buildRelease({ commit }: Release): Promise<string> {
   return cached(commit, async (root) => {
     await run(packageRoot, "git", "archive", "--output", path.join(root, "source.tar"), commit);
     await run(root, "tar", "-xf", "source.tar");
@@ -40,8 +40,8 @@ export function builtRelease({ commit }: Release): Promise<string> {
 }
 
 /** Returns a Python interpreter that has the release's SDK installed. */
-export async function releasedPython(release: Release): Promise<string> {
-  const sdk = path.join(await builtRelease(release), "clients/python");
+export async function installReleasedPython(release: Release): Promise<string> {
+  const sdk = path.join(await buildRelease(release), "clients/python");
   const environment = await cached(`${release.commit}-python`, async (root) => {
     await run(root, "python3", "-m", "venv", ".");
     await run(root, path.join(root, "bin/python"), "-m", "pip", "install", "--quiet", sdk);

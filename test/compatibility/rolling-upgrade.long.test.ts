@@ -9,13 +9,13 @@ import { waitFor } from "../support/wait-for.js";
 import { MixedMesh, NODE_IDS, type StartedProcess, WAIT_TIMEOUT_MS } from "./mixed-mesh.js";
 import {
   BUILD_TIMEOUT_MS,
-  builtRelease,
+  buildRelease,
   hasHistory,
-  releasedPython,
+  installReleasedPython,
   RELEASES,
 } from "./releases.js";
 
-const acknowledged = ({ stdout }: StartedProcess) => stdout.split("\n").slice(0, -1);
+const acknowledgedIds = ({ stdout }: StartedProcess) => stdout.split("\n").slice(0, -1);
 
 test.skipIf(!hasHistory).for(RELEASES.filter(({ formatVersion }) => formatVersion >= 2))(
   "a rolling upgrade from format $formatVersion loses no task of released clients and workers (needs the git history)",
@@ -25,8 +25,8 @@ test.skipIf(!hasHistory).for(RELEASES.filter(({ formatVersion }) => formatVersio
     const hasFormat3 = release.formatVersion >= 3;
     const mode = hasFormat3 ? "steps" : "plain";
     buildCli();
-    const oldBuild = await builtRelease(release);
-    const python = await releasedPython(release);
+    const oldBuild = await buildRelease(release);
+    const python = await installReleasedPython(release);
     const mesh = await MixedMesh.create();
     onTestFinished(() => mesh.close());
     const { http, folder } = mesh;
@@ -51,9 +51,13 @@ test.skipIf(!hasHistory).for(RELEASES.filter(({ formatVersion }) => formatVersio
       );
     }
     const expectProgressOf = async (producer: StartedProcess) => {
-      const next = acknowledged(producer).length + 10;
+      const next = acknowledgedIds(producer).length + 10;
       const id = await Promise.race([
-        waitFor("more tasks are acknowledged", () => acknowledged(producer)[next], WAIT_TIMEOUT_MS),
+        waitFor(
+          "more tasks are acknowledged",
+          () => acknowledgedIds(producer)[next],
+          WAIT_TIMEOUT_MS,
+        ),
         producer.end.then(({ stderr }) => expect.fail(stderr)),
       ]);
       expect((await http.waitUntilFinished(id)).status).toBe("completed");
@@ -96,7 +100,7 @@ test.skipIf(!hasHistory).for(RELEASES.filter(({ formatVersion }) => formatVersio
       expect((await http.cluster()).version).toBe(release.formatVersion);
       await mesh.stop(id);
       mesh.startNode(id, packageRoot);
-      await mesh.ready();
+      await mesh.waitUntilReady();
       await transferLeadershipTo(id);
       await expectProgress();
       // An older node would stop at the log entry of a pause.
@@ -123,7 +127,7 @@ test.skipIf(!hasHistory).for(RELEASES.filter(({ formatVersion }) => formatVersio
     }
     await expect
       .poll(async () => (await http.tasksOf("default", "completed")).map(({ id }) => id).sort())
-      .toEqual(producers.flatMap(acknowledged).sort());
+      .toEqual(producers.flatMap(acknowledgedIds).sort());
     await mesh.cli(oldBuild, "verify");
   },
 );

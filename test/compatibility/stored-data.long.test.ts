@@ -7,7 +7,7 @@ import { buildCli, packageRoot } from "../cli/built-cli.js";
 import { COMPACTING } from "../support/compacting.js";
 import { waitFor } from "../support/wait-for.js";
 import { MixedMesh, NODE_IDS, WAIT_TIMEOUT_MS } from "./mixed-mesh.js";
-import { BUILD_TIMEOUT_MS, builtRelease, hasHistory, RELEASES } from "./releases.js";
+import { BUILD_TIMEOUT_MS, buildRelease, hasHistory, RELEASES } from "./releases.js";
 import {
   expectShortSleepFinished,
   startShortSleep,
@@ -32,8 +32,8 @@ describe.skipIf(!hasHistory).each(RELEASES)(
     const responses = new Map<string, object>();
     /** Snapshots do not hold completed tasks: only Redis does. */
     const onlyInRedis = new Set<string>();
-    const paused: string[] = [];
-    const keyed = { type: "process", data: 1, delayMs: DAY_MS, idempotencyKey: "order-1" };
+    const pausedIds: string[] = [];
+    const keyedTask = { type: "process", data: 1, delayMs: DAY_MS, idempotencyKey: "order-1" };
     let keyedId: string;
     const workflows: StoredWorkflows[] = [];
     let shortSleepId: string | undefined;
@@ -49,7 +49,7 @@ describe.skipIf(!hasHistory).each(RELEASES)(
       const pending = await http.submit({ ...task, queue: "paused" });
       const dependent = await http.submit({ ...task, after: [pending.id] });
       await Promise.all([http.waitUntilFinished(completed.id), http.waitUntilFinished(dead.id)]);
-      paused.push(pending.id, dependent.id);
+      pausedIds.push(pending.id, dependent.id);
       return [completed, dead, delayed, pending, dependent].map(({ id }) => `/tasks/${id}`);
     }
 
@@ -69,7 +69,7 @@ describe.skipIf(!hasHistory).each(RELEASES)(
 
     beforeAll(async () => {
       buildCli();
-      const oldBuild = await builtRelease(release);
+      const oldBuild = await buildRelease(release);
       mesh = await MixedMesh.create();
       const { http } = mesh;
       if (isFormat2) await mesh.cli(oldBuild, "keys", "new");
@@ -84,7 +84,7 @@ describe.skipIf(!hasHistory).each(RELEASES)(
         timezone: "Europe/Berlin",
         task: { type: "process", data: SECRET, maxAttempts: 4 },
       });
-      keyedId = (await http.submit(keyed)).id;
+      keyedId = (await http.submit(keyedTask)).id;
       const inSnapshot = [...(await writeTasks()), ...(await writeWorkflows(oldBuild, "snapshot"))];
       onlyInRedis.add(inSnapshot[0] ?? "");
       // Fill several segments, so that the beginning of the log is deleted.
@@ -145,9 +145,9 @@ describe.skipIf(!hasHistory).each(RELEASES)(
         await expect.poll(() => http.expectOk("GET", route)).toMatchObject(response);
       }
       if (isFormat3) await startWorker(mesh, packageRoot, "current");
-      expect((await http.submit(keyed)).id).toBe(keyedId);
+      expect((await http.submit(keyedTask)).id).toBe(keyedId);
       await http.expectOk("POST", "/queues/paused/resume");
-      for (const id of paused) {
+      for (const id of pausedIds) {
         expect((await http.waitUntilFinished(id)).result).toEqual({
           output: `Processed: ${SECRET}`,
         });

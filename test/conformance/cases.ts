@@ -25,8 +25,9 @@ export const CASES: Cases = {
     const task = await sdk.call<TaskJson>("get", id);
     expect(task).toMatchObject({ ...options, status: "completed", result: [VALUES] });
     // Python has durations in seconds, so the `Ms` suffix is ignored.
-    const fields = (one: object): string[] => Object.keys(one).map((key) => key.replace(/Ms$/, ""));
-    expect(fields(task)).toEqual(expect.arrayContaining(fields(await http.task(id))));
+    const fieldNames = (one: object): string[] =>
+      Object.keys(one).map((key) => key.replace(/Ms$/, ""));
+    expect(fieldNames(task)).toEqual(expect.arrayContaining(fieldNames(await http.task(id))));
   },
 
   async "an idempotency key returns the first task"(sdk) {
@@ -34,7 +35,7 @@ export const CASES: Cases = {
     expect(await sdk.submit([], options)).toBe(await sdk.submit([], options));
   },
 
-  async "a duplicate says how it differs, and a scope separates keys"(sdk) {
+  async "a duplicate reports how it differs, and a scope separates keys"(sdk) {
     const options = { uniqueKey: sdk.type, delayMs: HOUR_MS };
     const first = await sdk.submit([], options);
     const elsewhere = { ...options, queue: "elsewhere" };
@@ -75,7 +76,7 @@ export const CASES: Cases = {
     await expect(sdk.call("get", id)).rejects.toMatchObject({ code: "not_found" });
   },
 
-  async "tasks and queues have a retention, in which zero is a value"(sdk, http) {
+  async "tasks and queues have a retention, which can be zero"(sdk, http) {
     const id = await sdk.submit([], { retention: { deadMs: 0 } });
     expect(await http.task(id)).toMatchObject({ retention: { completedMs: null, deadMs: 0 } });
     const retention = { completedMs: 5_000, deadCount: 0 };
@@ -115,7 +116,7 @@ export const CASES: Cases = {
   },
 
   async "progress is a percentage or JSON, and an invalid value is logged"(sdk, http) {
-    const report = async (...values: readonly unknown[]): Promise<string> => {
+    const reportProgress = async (...values: readonly unknown[]): Promise<string> => {
       const id = await sdk.submit(values.map((value) => ["progress", value]));
       await sdk.result(id);
       return id;
@@ -125,11 +126,11 @@ export const CASES: Cases = {
       [[40, { done: VALUES }], { progress: null, progressData: { done: VALUES } }],
       [[1_500], { progress: 100, progressData: 1_500 }],
     ] as const) {
-      const id = await report(...values);
+      const id = await reportProgress(...values);
       await expect.poll(() => sdk.call("get", id)).toMatchObject(expected);
       await expect.poll(() => http.task(id)).toMatchObject(expected);
     }
-    const id = await report("x".repeat(8_191));
+    const id = await reportProgress("x".repeat(8_191));
     await expect
       .poll(async () => JSON.stringify(await http.expectOk("GET", `/tasks/${id}/logs`)))
       .toContain("progress was ignored: it has 8193 bytes");
@@ -208,7 +209,7 @@ export const CASES: Cases = {
     expect(await sdk.call("get", id)).toMatchObject({ status: "dead", attempts: 1 });
   },
 
-  async "a step that throws can be tried again in the same run"(sdk) {
+  async "a step that throws can be retried in the same run"(sdk) {
     const id = await sdk.submit([["catch", ["step", "a", ["die"]]], step("a")]);
     expect(await sdk.result(id)).toEqual(["caught", "a"]);
   },
@@ -219,7 +220,7 @@ export const CASES: Cases = {
     expect(await sdk.call("get", id)).toMatchObject({ status: "dead", attempts: 1 });
   },
 
-  async "a sleep until a past time returns"(sdk) {
+  async "a sleep until a past time returns immediately"(sdk) {
     expect(await sdk.result(await sdk.submit([["sleep", "overdue", -1.5]]))).toEqual([null]);
   },
 
@@ -474,7 +475,7 @@ export const CONCURRENT_CASES: Cases = {
     expect(await sdk.call("trace", id)).toEqual(["ask"]);
   },
 
-  async "a step keeps its win over a sleep"(sdk) {
+  async "a step that wins a race against a sleep also wins on replay"(sdk) {
     const id = await sdk.submit([
       ["race", [["sleep", "limit", 1], step("work")]],
       ["sleep", "nap", 20],
@@ -482,7 +483,7 @@ export const CONCURRENT_CASES: Cases = {
     expect(await sdk.result(id)).toEqual(["work", null]);
   },
 
-  async "a sleep keeps its win over the children"(sdk) {
+  async "a sleep that wins a race against the children also wins on replay"(sdk) {
     const id = await sdk.submit([
       ["submit", [["event", "go"]]],
       ["race", [["children"], ["sleep", "limit", 1]]],

@@ -10,7 +10,7 @@ const [nodes = "", type = ""] = process.argv.slice(2);
 /** @type {Map<string, string[]>} */
 const traces = new Map();
 /** @type {Map<string, string[]>} How each run ended, as worker middleware saw it. */
-const runs = new Map();
+const runOutcomes = new Map();
 
 /** @type {(() => void)[]} */
 const held = [];
@@ -21,7 +21,7 @@ const worker = createWorker({
   middleware: [
     async (task, ctx, next) => {
       const recordOutcome = (/** @type {string} */ text) =>
-        runs.set(task.id, [...(runs.get(task.id) ?? []), text]);
+        runOutcomes.set(task.id, [...(runOutcomes.get(task.id) ?? []), text]);
       try {
         await next();
         recordOutcome(ctx.isSuspended ? "suspended" : "returned");
@@ -174,7 +174,7 @@ const methods = {
     const once = { everyMs: 100, limit: 1, task: { type, data: { script } } };
     return client.schedules.sync(owner, Object.fromEntries(names.map((name) => [name, once])));
   },
-  runs: (id) => runs.get(id) ?? [],
+  runs: (id) => runOutcomes.get(id) ?? [],
   trace: (id) => traces.get(id) ?? [],
 };
 

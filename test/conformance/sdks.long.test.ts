@@ -123,7 +123,7 @@ test.for([
     expect(code, stderr).toBe(0);
     return stdout;
   };
-  const order = async (item: string): Promise<string> => {
+  const submitOrder = async (item: string): Promise<string> => {
     const submit = () => mesh.http.submit({ type: "order", data: { item } });
     const { id } = await waitFor("the task type is registered", submit);
     await expect
@@ -132,7 +132,7 @@ test.for([
     return id;
   };
 
-  const book = await order("book");
+  const book = await submitOrder("book");
   expect(await taskmesh("steps", book)).toMatch(
     /reserve +run +completed.*\ncharge .*\napproval +event +waiting/,
   );
@@ -141,7 +141,7 @@ test.for([
     payment: `charge-${book}`,
     parcel: `ship-${book}`,
   });
-  const lamp = await order("lamp");
+  const lamp = await submitOrder("lamp");
   await mesh.http.expectOk("POST", `/tasks/${lamp}/events/approval`, false);
   expect((await mesh.http.waitUntilFinished(lamp)).result).toMatchObject({
     refund: `refund-${lamp}`,

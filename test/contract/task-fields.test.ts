@@ -59,7 +59,7 @@ const ALL_OPTIONS: Required<SubmitOptions> = {
   tracestate: "a=1",
 };
 
-function define(request: SubmitTaskRequest): TaskDefinition {
+function roundTripDefinition(request: SubmitTaskRequest): TaskDefinition {
   const received = SubmitTaskRequest.decode(SubmitTaskRequest.encode(request).finish());
   return defineTask(received, request.id || ulid(2), NOW_MS, DEFAULTS);
 }
@@ -72,7 +72,9 @@ it("encodes the same request for HTTP and the SDK", () => {
 });
 
 it("returns every option in the task and in a schedule's template", () => {
-  const stored = TaskDefinition.encode(define(submissionOf("a", "1", OPTIONS))).finish();
+  const stored = TaskDefinition.encode(
+    roundTripDefinition(submissionOf("a", "1", OPTIONS)),
+  ).finish();
   const definition = TaskDefinition.decode(stored);
   const task = Task.decode(Task.encode(taskFromLog(definition, undefined, NOW_MS)).finish());
   const { deadlineMs, ...unchanged } = OPTIONS;
@@ -99,9 +101,9 @@ it("a brief response never copies an option from another task", () => {
   const restored: string[] = [];
   for (const [name, value] of Object.entries(ALL_OPTIONS)) {
     const shared = name === "onDependencyFailure" ? { after: ALL_OPTIONS.after } : {};
-    const first = define(submissionOf("a", "1", shared));
+    const first = roundTripDefinition(submissionOf("a", "1", shared));
     const request = { ...submissionOf("b", "2", { ...shared, [name]: value }), id: ulid(3) };
-    if (!hasSameSharedFields(first, define(request))) continue;
+    if (!hasSameSharedFields(first, roundTripDefinition(request))) continue;
     const fullResponse = { task: taskFromLog(first, undefined, NOW_MS), created: true, index: 1 };
     const outcome = outcomeOf(
       [
@@ -111,7 +113,7 @@ it("a brief response never copies an option from another task", () => {
       1,
       request,
     );
-    const task = taskFromLog(define(request), undefined, NOW_MS);
+    const task = taskFromLog(roundTripDefinition(request), undefined, NOW_MS);
     expect(outcome, name).toEqual({ $case: "submitted", value: { ...fullResponse, task } });
     restored.push(name);
   }

@@ -48,12 +48,12 @@ class FakeTasks {
 }
 
 let search: TaskSearch;
-afterEach(() => search.end());
+afterEach(() => search.close());
 
 const rows = () => search.state.value.rows;
 const ids = () => rows().map(({ id }) => Number(id));
 
-async function idle(): Promise<void> {
+async function waitUntilIdle(): Promise<void> {
   await waitFor("the search is idle", () => !search.state.value.isSearching);
 }
 
@@ -63,12 +63,12 @@ describe("the list of tasks", () => {
     tasks.submit(3_000);
     search = tasks.search(undefined);
     search.invalidate();
-    await idle();
+    await waitUntilIdle();
     expect(rows().length).toBeLessThan(1_000);
 
     for (let first = 0; !search.state.value.isComplete; first += 100) {
       tasks.submit(10);
-      search.visibleRange(first, first + 30);
+      search.setVisibleRange(first, first + 30);
       await waitFor(
         "the visible rows are loaded",
         () => rows().length >= Math.min(3_000, first + 30),
@@ -83,7 +83,7 @@ describe("the list of tasks", () => {
     tasks.submit(1_000);
     search = tasks.search(undefined);
     search.invalidate();
-    await idle();
+    await waitUntilIdle();
 
     tasks.submit(5);
     search.refreshNow();
@@ -96,8 +96,8 @@ describe("the list of tasks", () => {
     tasks.submit(1_000);
     search = tasks.search(undefined);
     search.invalidate();
-    await idle();
-    search.visibleRange(250, 280);
+    await waitUntilIdle();
+    search.setVisibleRange(250, 280);
     await waitFor("the following rows are loaded", () => rows().length >= 400);
     const before = ids();
     const visibleId = rows()[260]?.id ?? "";

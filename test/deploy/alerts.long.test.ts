@@ -55,12 +55,12 @@ async function labelValues(query: string, label: string): Promise<readonly strin
   return data.result.map(({ metric }) => metric[label] ?? "").toSorted();
 }
 
-const firing =
+const firingAlerts =
   (alert: string, label = "job") =>
   (): Promise<readonly string[]> =>
     labelValues(`ALERTS{alertname="${alert}", alertstate="firing"}`, label);
 
-async function targets(): Promise<readonly string[]> {
+async function scrapeTargets(): Promise<readonly string[]> {
   const groups = await mesh.http.expectOk<{ labels: { instance: string } }[]>(
     "GET",
     "/metrics/targets",
@@ -106,7 +106,7 @@ describe.skipIf(spawnSync("prometheus", ["--version"]).status !== 0)(
         maxAttempts: 1,
       });
 
-      await expect.poll(firing("TaskmeshDeadLettersGrow", "queue"), POLL).toEqual(["mail"]);
+      await expect.poll(firingAlerts("TaskmeshDeadLettersGrow", "queue"), POLL).toEqual(["mail"]);
     });
 
     test.for([
@@ -115,24 +115,24 @@ describe.skipIf(spawnSync("prometheus", ["--version"]).status !== 0)(
     ] as const)("an alert fires if Redis %s while the mesh is idle", async ([, setting]) => {
       await mesh.redis.set(setting, 1);
 
-      await expect.poll(firing("TaskmeshRedisRejectsWrites"), POLL).toEqual(["taskmesh"]);
-      expect(await targets()).toEqual(NODES);
+      await expect.poll(firingAlerts("TaskmeshRedisRejectsWrites"), POLL).toEqual(["taskmesh"]);
+      expect(await scrapeTargets()).toEqual(NODES);
 
       await mesh.redis.set(setting, 0);
-      await expect.poll(firing("TaskmeshRedisRejectsWrites"), POLL).toEqual([]);
+      await expect.poll(firingAlerts("TaskmeshRedisRejectsWrites"), POLL).toEqual([]);
     });
 
     test("an alert fires if one node is down", async () => {
       await mesh.stopNode("n3");
 
-      await expect.poll(firing("TaskmeshTargetDown", "instance"), POLL).toEqual(["n3"]);
-      expect(await targets()).toEqual(NODES);
+      await expect.poll(firingAlerts("TaskmeshTargetDown", "instance"), POLL).toEqual(["n3"]);
+      expect(await scrapeTargets()).toEqual(NODES);
     });
 
     test("an alert fires if every node is down", async () => {
       await Promise.all(NODES.map((id) => mesh.stopNode(id)));
 
-      await expect.poll(firing("TaskmeshDown"), POLL).toEqual(["taskmesh"]);
+      await expect.poll(firingAlerts("TaskmeshDown"), POLL).toEqual(["taskmesh"]);
     });
   },
 );

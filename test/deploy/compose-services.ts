@@ -51,6 +51,6 @@ export function startService(
     .map(([key, value]) => [key, String(value)] as const)
     // Skip variables that Compose interpolates from the caller's environment.
     .filter(([, value]) => !value.startsWith("${"));
-  const data = { TASKMESH_DATA: network.diskOf(name) };
+  const data = { TASKMESH_DATA: network.dataDirOf(name) };
   network.start(name, commandLine, { ...Object.fromEntries(variables), ...data, ...settings });
 }

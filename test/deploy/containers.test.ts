@@ -21,7 +21,7 @@ describe("the services of compose.yaml", { timeout: 2 * TIMEOUT_MS }, () => {
   afterAll(() => network.remove());
   beforeEach((context) => {
     if (skipReason !== "")
-      context.skip(`root on Linux, with networks of its own, is missing: ${skipReason}`);
+      context.skip(`requires root on Linux with network namespaces: ${skipReason}`);
   });
 
   const start = (name: string): void => startService(network, name, services.get(name));

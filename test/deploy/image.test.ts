@@ -8,7 +8,7 @@ import { buildCli, packageRoot, plainEnvironment } from "../cli/built-cli.js";
 import { composeServices } from "./compose-services.js";
 
 /** Runs the Dockerfile's last RUN instruction in a temporary root, with this checkout as /app. */
-function imageRoot(): string {
+function createImageRoot(): string {
   buildCli();
   const root = mkdtempSync(path.join(tmpdir(), "taskmesh-image-"));
   onTestFinished(() => rmSync(root, { recursive: true }));
@@ -17,8 +17,10 @@ function imageRoot(): string {
   const dockerfile = readFileSync(path.join(packageRoot, "Dockerfile"), "utf8");
   const [, command = ""] = /.*^RUN ([^\n]*)/ms.exec(dockerfile.replaceAll("\\\n", "")) ?? [];
   const { uid, gid } = userInfo();
-  const local = command.replaceAll(" /", " ./").replace("-o node -g node", `-o ${uid} -g ${gid}`);
-  execFileSync("sh", ["-ec", local.replaceAll("ln -s ./", 'ln -s "$PWD"/')], { cwd: root });
+  const localCommand = command
+    .replaceAll(" /", " ./")
+    .replace("-o node -g node", `-o ${uid} -g ${gid}`);
+  execFileSync("sh", ["-ec", localCommand.replaceAll("ln -s ./", 'ln -s "$PWD"/')], { cwd: root });
   return root;
 }
 
@@ -26,7 +28,7 @@ test.each([
   ["tasks.mjs", 'import { defineTasks } from "taskmesh/worker"; import own from "own";'],
   ["tasks.cjs", 'const { defineTasks } = require("taskmesh/worker"), own = require("own");'],
 ])("/tasks/%s can import taskmesh and its own packages", (name, imports) => {
-  const tasks = path.join(imageRoot(), "tasks");
+  const tasks = path.join(createImageRoot(), "tasks");
   writeFileSync(path.join(tasks, name), `${imports} console.log(typeof defineTasks, own);`);
   mkdirSync(path.join(tasks, "node_modules/own"), { recursive: true });
   writeFileSync(path.join(tasks, "node_modules/own/index.js"), 'module.exports = "own";');

@@ -54,7 +54,7 @@ describe.skipIf(process.platform !== "linux")("three machines (127.0.0.2 needs L
       });
       const exited = waitForExit(child);
       cleanups.push(() => child.kill("SIGKILL") && exited);
-      return { child, end: exited };
+      return { child, exited };
     };
 
     const machines = [1, 2, 3].map((at) => start(at, "node"));

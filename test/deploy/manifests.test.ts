@@ -48,22 +48,23 @@ describe("compose.yaml", () => {
 
 describe("the manifests, parsed by their own tools", () => {
   const program = path.join(folder, "manifests");
-  let missing = "";
+  let missingTool = "";
   // Do not download missing modules. Run `go mod download` in test/deploy/manifests for that.
   beforeAll(async () => {
     const module = path.join(packageRoot, "test/deploy/manifests");
     const offline = ["GOPROXY=off", "GOTOOLCHAIN=local"];
     const go = (...args: string[]) => runProgram("env", [...offline, "go", "-C", module, ...args]);
-    if (!(await go("list", "-deps")).ok) missing = "Go with the modules of test/deploy/manifests";
+    if (!(await go("list", "-deps")).ok)
+      missingTool = "Go with the modules of test/deploy/manifests";
     else expect(await go("build", "-o", program)).toEqual({ ok: true, output: "" });
   }, 300_000);
 
-  async function read(
+  async function parseManifests(
     context: TestContext,
     kind: string,
     ...relativePaths: readonly string[]
   ): Promise<unknown> {
-    if (missing !== "") context.skip(`${missing} is missing`);
+    if (missingTool !== "") context.skip(`${missingTool} is missing`);
     const files = relativePaths.map((file) => path.join(packageRoot, file));
     const { ok, output } = await runProgram(program, [kind, ...files]);
     expect(ok, output).toBe(true);
@@ -71,14 +72,14 @@ describe("the manifests, parsed by their own tools", () => {
   }
 
   test("compose.yaml is a valid project", async (context) => {
-    const project = await read(context, "compose", "compose.yaml");
+    const project = await parseManifests(context, "compose", "compose.yaml");
 
     expect(project).toMatchObject({ name: "taskmesh", services: { jaeger: {}, n1: {} } });
   });
 
   test("deploy/compose/tls.yaml enables TLS for every taskmesh process", async (context) => {
     const files = ["compose.yaml", "deploy/compose/tls.yaml"];
-    const { services } = (await read(context, "compose", ...files)) as {
+    const { services } = (await parseManifests(context, "compose", ...files)) as {
       readonly services: Readonly<Record<string, { readonly environment: Environment }>>;
     };
 
@@ -93,7 +94,7 @@ describe("the manifests, parsed by their own tools", () => {
   });
 
   test("deploy/kubernetes/workers scales its own deployment", async (context) => {
-    const objects = (await read(
+    const objects = (await parseManifests(
       context,
       "kubernetes",
       "deploy/kubernetes/workers",
@@ -108,7 +109,7 @@ describe("the manifests, parsed by their own tools", () => {
   test.for(["development", "production"])(
     "deploy/kubernetes/%s builds, and each object matches its type",
     async (name, context) => {
-      const objects = (await read(
+      const objects = (await parseManifests(
         context,
         "kubernetes",
         `deploy/kubernetes/${name}`,

@@ -53,7 +53,7 @@ export class Network {
   }
 
   /** Returns a machine's data directory, which lasts as long as the network. */
-  diskOf(name: string): string {
+  dataDirOf(name: string): string {
     const folder = path.join(this.#folder, name);
     mkdirSync(folder, { recursive: true });
     return folder;
@@ -64,7 +64,7 @@ export class Network {
    * @param processName the name to pass to `stop` and `kill`; defaults to the machine's name
    */
   start(name: string, command: readonly string[], settings: Settings, processName = name): void {
-    const nsenterArgs = [...this.#nsenterArgs(), `--wd=${this.diskOf(name)}`];
+    const nsenterArgs = [...this.#nsenterArgs(), `--wd=${this.dataDirOf(name)}`];
     const child = spawn("nsenter", [...nsenterArgs, "ip", "netns", "exec", name, ...command], {
       env: plainEnvironment(settings),
       stdio: "ignore",

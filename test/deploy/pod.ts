@@ -162,7 +162,7 @@ export class Pod {
   }
 
   #valueOf({ name, value, valueFrom }: Variable): string {
-    if (name === "TASKMESH_CONFIG") return this.#config();
+    if (name === "TASKMESH_CONFIG") return this.#writeConfig();
     if (value !== undefined) return onLoopback(value);
     if (valueFrom?.secretKeyRef !== undefined) return this.#options.redis.password;
     switch (valueFrom?.fieldRef?.fieldPath) {
@@ -175,7 +175,7 @@ export class Pod {
     }
   }
 
-  #config(): string {
+  #writeConfig(): string {
     const { redis, secured } = this.#options;
     const file = path.join(this.#folder, "cluster.config.json");
     const overlay = secured === undefined ? "base" : "production";

@@ -21,7 +21,7 @@ describe("the pods of the manifests", () => {
   beforeAll(async () => {
     buildCli();
     redis = await RedisServer.start({ appendOnly: true, password: PASSWORD });
-    const access = { url: redis.url, password: PASSWORD };
+    const redisAccess = { url: redis.url, password: PASSWORD };
     const [gatewayPort = 0, ...ports] = await freePorts(7);
     for (const at of [0, 1, 2]) {
       const [port = 0, metrics = 0] = ports.slice(2 * at);
@@ -32,11 +32,17 @@ describe("the pods of the manifests", () => {
       };
       nodes.set(
         name,
-        new Pod({ file: "base/nodes.yaml", name, port, redis: access, settings: portSettings }),
+        new Pod({
+          file: "base/nodes.yaml",
+          name,
+          port,
+          redis: redisAccess,
+          settings: portSettings,
+        }),
       );
     }
     gateway = new Pod({
-      ...{ file: "base/gateway.yaml", name: "gateway", port: gatewayPort, redis: access },
+      ...{ file: "base/gateway.yaml", name: "gateway", port: gatewayPort, redis: redisAccess },
       settings: { TASKMESH_GATEWAY_PORT: String(gatewayPort) },
     });
     http = new MeshHttp(`http://127.0.0.1:${gatewayPort}`);

@@ -45,14 +45,14 @@ describe("the production Redis", { timeout: 3 * TIMEOUT_MS }, () => {
     const overlay = JSON.parse(
       readFileSync(path.join(OVERLAY, "cluster.config.json"), "utf8"),
     ) as object;
-    const config = path.join(network.diskOf("gateway"), "cluster.config.json");
+    const config = path.join(network.dataDirOf("gateway"), "cluster.config.json");
     writeFileSync(config, JSON.stringify({ ...overlay, ...UNSECURED }));
     const settings = {
       TASKMESH_CONFIG: config,
       TASKMESH_REDIS_PASSWORD: PASSWORD,
     };
     network.start("node-0", [process.execPath, cliEntry, "node"], {
-      ...{ ...settings, TASKMESH_DATA: network.diskOf("node-0"), TASKMESH_NODE_ID: "node-0" },
+      ...{ ...settings, TASKMESH_DATA: network.dataDirOf("node-0"), TASKMESH_NODE_ID: "node-0" },
       ...{ TASKMESH_NODES_HOST: "0.0.0.0", TASKMESH_NODES_ADVERTISE_HOST: "node-0" },
       // One node is enough to test the connection to Redis.
       ...{ TASKMESH_NODES: "1", TASKMESH_NODES_VOTERS: "1" },
@@ -62,7 +62,7 @@ describe("the production Redis", { timeout: 3 * TIMEOUT_MS }, () => {
   afterAll(() => network.remove());
   beforeEach((context) => {
     if (skipReason !== "")
-      context.skip(`root on Linux, with networks of its own, is missing: ${skipReason}`);
+      context.skip(`requires root on Linux with network namespaces: ${skipReason}`);
   });
 
   function startPod(pod: string): void {

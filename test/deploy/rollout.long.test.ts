@@ -47,8 +47,8 @@ async function waitUntilReplaced(pod: string, oldUid: string | undefined): Promi
     `${pod} is replaced`,
     async () => {
       // After rejected deletions the controller backs off for minutes, unless the StatefulSet changes.
-      const set = `statefulset/${pod.replace(/-\d+$/, "")}`;
-      await cluster.kubectl("annotate", "--overwrite", set, `retry=${Date.now()}`);
+      const statefulSet = `statefulset/${pod.replace(/-\d+$/, "")}`;
+      await cluster.kubectl("annotate", "--overwrite", statefulSet, `retry=${Date.now()}`);
       return (await uidOf(pod)) !== oldUid;
     },
     TIMEOUT_MS / 3,
@@ -82,23 +82,23 @@ describe.skipIf(missingTools.length > 0)(
 
     test.for(["node", "redis"])(
       "of %s pauses while pod 0 is not ready, then completes",
-      async (set) => {
-        const pods = [0, 1, 2].map((ordinal) => `${set}-${ordinal}`);
-        for (const pod of pods) await setReady(pod, pod !== `${set}-0`);
+      async (statefulSet) => {
+        const pods = [0, 1, 2].map((ordinal) => `${statefulSet}-${ordinal}`);
+        for (const pod of pods) await setReady(pod, pod !== `${statefulSet}-0`);
         const before = await Promise.all(pods.map(uidOf));
-        await waitFor("the policy is loaded", () => isGuarded(`${set}-2`));
+        await waitFor("the policy is loaded", () => isGuarded(`${statefulSet}-2`));
 
-        await cluster.kubectl("rollout", "restart", `statefulset/${set}`);
-        const events = `${CORE_API}/events?fieldSelector=involvedObject.name=${set}`;
+        await cluster.kubectl("rollout", "restart", `statefulset/${statefulSet}`);
+        const events = `${CORE_API}/events?fieldSelector=involvedObject.name=${statefulSet}`;
         await waitFor("the controller has tried to delete a pod", async () =>
           /(Failed|Successful)Delete/.test(await cluster.request("GET", events)),
         );
         expect(await Promise.all(pods.map(uidOf))).toEqual(before);
 
-        await setReady(`${set}-0`, true);
+        await setReady(`${statefulSet}-0`, true);
         for (const ordinal of [2, 1, 0]) {
-          await waitUntilReplaced(`${set}-${ordinal}`, before[ordinal]);
-          await setReady(`${set}-${ordinal}`, true);
+          await waitUntilReplaced(`${statefulSet}-${ordinal}`, before[ordinal]);
+          await setReady(`${statefulSet}-${ordinal}`, true);
         }
       },
     );
@@ -113,16 +113,16 @@ describe.skipIf(missingTools.length > 0)(
     });
 
     test("of a release that never becomes ready can be undone", async () => {
-      const healthy = await Promise.all(["node-0", "node-1"].map(uidOf));
+      const healthyUids = await Promise.all(["node-0", "node-1"].map(uidOf));
       const oldUid = await uidOf("node-2");
       await cluster.kubectl("set", "image", "statefulset/node", "node=taskmesh:broken");
       await waitUntilReplaced("node-2", oldUid);
-      const broken = await uidOf("node-2");
+      const brokenUid = await uidOf("node-2");
 
       await cluster.kubectl("rollout", "undo", "statefulset/node");
 
-      await waitUntilReplaced("node-2", broken);
-      expect(await Promise.all(["node-0", "node-1"].map(uidOf))).toEqual(healthy);
+      await waitUntilReplaced("node-2", brokenUid);
+      expect(await Promise.all(["node-0", "node-1"].map(uidOf))).toEqual(healthyUids);
     });
 
     test("guard lets operators scale down and delete pods while one is not ready", async () => {

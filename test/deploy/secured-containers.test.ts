@@ -24,8 +24,8 @@ test(
   "the services of compose.yaml use TLS with generated certificates",
   async (context) => {
     if (skipReason !== "")
-      context.skip(`root on Linux, with networks of its own, is missing: ${skipReason}`);
-    const folder = path.join(network.diskOf("certificates"), "folder");
+      context.skip(`requires root on Linux with network namespaces: ${skipReason}`);
+    const folder = path.join(network.dataDirOf("certificates"), "folder");
     const script = String(services.get("certificates")?.command?.[0])
       .replaceAll(MOUNT, folder)
       .replaceAll("taskmesh ", `${process.execPath} ${cliEntry} `);

@@ -37,7 +37,7 @@ describe("the production pods", () => {
     renameSync(tokens, path.join(folder, "tokens/tokens.json"));
     const [gatewayPort = 0, ...ports] = await freePorts(7);
     gateway = `https://127.0.0.1:${gatewayPort}`;
-    const access = { url: redis.url, password: PASSWORD };
+    const redisAccess = { url: redis.url, password: PASSWORD };
     addresses = NODES.map((name, at) => {
       const [port = 0, metrics = 0] = ports.slice(2 * at);
       const secured = { patch: "production/secured-nodes.yaml", folder };
@@ -46,12 +46,12 @@ describe("the production pods", () => {
         TASKMESH_METRICS_PORT: String(metrics),
       };
       const file = "base/nodes.yaml";
-      pods.push(new Pod({ file, secured, name, port, redis: access, settings }));
+      pods.push(new Pod({ file, secured, name, port, redis: redisAccess, settings }));
       return `127.0.0.1:${port}`;
     });
     pods.push(
       new Pod({
-        ...{ file: "base/gateway.yaml", name: "gateway", port: gatewayPort, redis: access },
+        ...{ file: "base/gateway.yaml", name: "gateway", port: gatewayPort, redis: redisAccess },
         secured: { patch: "production/secured-gateway.yaml", folder },
         settings: { TASKMESH_GATEWAY_PORT: String(gatewayPort) },
       }),
@@ -99,7 +99,7 @@ describe("the production pods", () => {
   test(
     "run tasks on an application's pod, which exits on SIGTERM",
     async () => {
-      const words = new Pod({
+      const workerPod = new Pod({
         ...{ file: "workers/workers.yaml", name: "words", port: 0 },
         redis: { url: redis.url, password: PASSWORD },
         // The first two come from the pod's secret.
@@ -117,8 +117,8 @@ describe("the production pods", () => {
         expect(task.result).toEqual({ words: 6, different: 4 });
         expect(task.workerId).toMatch(/^words~/);
       } finally {
-        await words.stop();
-        await words.remove();
+        await workerPod.stop();
+        await workerPod.remove();
       }
     },
     START_TIMEOUT_MS,

@@ -17,7 +17,7 @@ import { buildCli, packageRoot } from "../cli/built-cli.js";
 import { codeBlocks } from "./code-blocks.js";
 import { ShellCommand } from "./shell-command.js";
 
-const programs = path.join(packageRoot, "docs/examples/recipes");
+const programsFolder = path.join(packageRoot, "docs/examples/recipes");
 // test/languages/python.long.test.ts runs the Django recipe.
 const recipes = readdirSync(path.join(packageRoot, "docs/recipes"))
   .map((page) => path.parse(page).name)
@@ -30,22 +30,28 @@ beforeAll(async () => {
 }, 120_000);
 afterAll(() => mesh.stop());
 
-const block = (recipe: string, language: string) =>
+const codeBlockOf = (recipe: string, language: string) =>
   codeBlocks(`recipes/${recipe}.md`, language).join("");
 
-function run(recipe: string, extraEnv: NodeJS.ProcessEnv = {}, cwd = programs): Promise<string> {
+function run(
+  recipe: string,
+  extraEnv: NodeJS.ProcessEnv = {},
+  cwd = programsFolder,
+): Promise<string> {
   const env = { TASKMESH_NODES: mesh.nodes[0], ...extraEnv };
-  return new ShellCommand(`set -e\n${block(recipe, "sh")}`, cwd, env).expectExit();
+  return new ShellCommand(`set -e\n${codeBlockOf(recipe, "sh")}`, cwd, env).expectExit();
 }
 
 test.for(recipes)("%s: the page shows the program's file", (recipe) => {
-  expect(block(recipe, "ts")).toBe(readFileSync(path.join(programs, `${recipe}.ts`), "utf8"));
+  expect(codeBlockOf(recipe, "ts")).toBe(
+    readFileSync(path.join(programsFolder, `${recipe}.ts`), "utf8"),
+  );
 });
 
 test.for(recipes.filter((recipe) => !["webhooks", "mail-after-commit", "nestjs"].includes(recipe)))(
   "%s: the program prints the page's output",
   async (recipe) => {
-    expect(await run(recipe)).toBe(block(recipe, "text"));
+    expect(await run(recipe)).toBe(codeBlockOf(recipe, "text"));
   },
 );
 
@@ -56,7 +62,7 @@ test("mail-after-commit: only the sign-up that commits gets a mail", async (cont
 
   const output = await run("mail-after-commit", { DATABASE_URL: `${postgres.url}/postgres` });
 
-  expect(output).toBe(block("mail-after-commit", "text"));
+  expect(output).toBe(codeBlockOf("mail-after-commit", "text"));
 });
 
 test("nestjs: the program compiles, and its job runs on the mesh", async () => {
@@ -70,9 +76,9 @@ test("nestjs: the program compiles, and its job runs on the mesh", async () => {
     symlinkSync(path.join(packageRoot, "node_modules", name), path.join(modules, name));
   }
   writeFileSync(path.join(project, "package.json"), '{ "type": "module" }');
-  writeFileSync(path.join(project, "nestjs.ts"), block("nestjs", "ts"));
+  writeFileSync(path.join(project, "nestjs.ts"), codeBlockOf("nestjs", "ts"));
 
-  expect(await run("nestjs", {}, project)).toBe(block("nestjs", "text"));
+  expect(await run("nestjs", {}, project)).toBe(codeBlockOf("nestjs", "text"));
   const client = await mesh.connect();
   const types = [];
   for await (const { type } of client.list({ queue: "mail" })) types.push(type);
@@ -82,7 +88,7 @@ test("nestjs: the program compiles, and its job runs on the mesh", async () => {
 test("webhooks: every event is delivered, within the customer's rate limit", async () => {
   const lines = (await run("webhooks")).split("\n");
 
-  expect(lines.toSorted()).toEqual(block("webhooks", "text").split("\n").toSorted());
+  expect(lines.toSorted()).toEqual(codeBlockOf("webhooks", "text").split("\n").toSorted());
   const client = await mesh.connect();
   const startsMs = [];
   for await (const { startedAt } of client.list({ queue: "webhooks", concurrencyKey: "acme" })) {

@@ -19,7 +19,7 @@ test("the tutorial works as printed", { timeout: 600_000 }, async () => {
   buildCli();
   const home = mkdtempSync(path.join(tmpdir(), "taskmesh-tutorial-"));
   onTestFinished(() => rmSync(home, { recursive: true, force: true }));
-  const shop = path.join(home, "shop");
+  const projectFolder = path.join(home, "shop");
   const [gatewayPort = 0, grpcPort = 0] = await freePorts(4);
   const env = {
     TASKMESH_GATEWAY_PORT: String(gatewayPort),
@@ -39,7 +39,7 @@ test("the tutorial works as printed", { timeout: 600_000 }, async () => {
     expect(line).toContain(text);
     return line.replace(/\b[A-Z]+\b/g, (word) => placeholders.get(word) ?? word);
   };
-  const run = (text: string) => new ShellCommand(nextCommand(text), shop, env);
+  const run = (text: string) => new ShellCommand(nextCommand(text), projectFolder, env);
   const startWorker = async (file: string) => {
     const worker = run(file);
     await worker.waitForOutput("worker ready");
@@ -50,12 +50,15 @@ test("the tutorial works as printed", { timeout: 600_000 }, async () => {
   await new ShellCommand(nextCommand("mkdir"), home).expectExit();
   await run("npm init").expectExit();
   nextCommand("npm pack GIT_URL");
-  const pack = `npm pack --ignore-scripts --pack-destination "${shop}"`;
+  const pack = `npm pack --ignore-scripts --pack-destination "${projectFolder}"`;
   await new ShellCommand(pack, packageRoot).expectExit();
   await run("npm install").expectExit();
   await run("taskmesh up").waitForOutput("taskmesh is ready");
   for (const program of codeBlocks(PAGE, "js")) {
-    writeFileSync(path.join(shop, program.slice("// ".length, program.indexOf("\n"))), program);
+    writeFileSync(
+      path.join(projectFolder, program.slice("// ".length, program.indexOf("\n"))),
+      program,
+    );
   }
 
   // 2. Run a task.

@@ -12,9 +12,9 @@ export class Catalogue<Item> {
   readonly low: number[] = [];
   readonly high: number[] = [];
   /** The ID of each item under each renaming. Items that are equal after renaming share an ID. */
-  readonly names: number[] = [];
-  readonly #numbers = new Map<string, number>();
-  readonly #names = new Map<string, number>();
+  readonly variantIds: number[] = [];
+  readonly #numberByDigest = new Map<string, number>();
+  readonly #variantIdByDigest = new Map<string, number>();
 
   constructor(
     /** The first renaming is the identity. */
@@ -23,22 +23,22 @@ export class Catalogue<Item> {
   ) {}
 
   /** Returns the item's number. Equal items share a number. */
-  numberOf(item: Item): number {
+  intern(item: Item): number {
     const [identity, ...renamed] = this.renamings;
     if (identity === undefined) throw new Error("a catalogue needs the identity renaming");
     const digest = this.#digest(item, identity);
     const key = digest.toString("latin1");
-    const known = this.#numbers.get(key);
+    const known = this.#numberByDigest.get(key);
     if (known !== undefined) return known;
     const number = this.items.push(item) - 1;
-    this.#numbers.set(key, number);
+    this.#numberByDigest.set(key, number);
     for (const variant of [digest, ...renamed.map((renaming) => this.#digest(item, renaming))]) {
       this.low.push(variant.readInt32LE(0));
       this.high.push(variant.readInt32LE(4));
       const text = variant.toString("latin1");
-      const name = this.#names.get(text) ?? this.#names.size;
-      this.#names.set(text, name);
-      this.names.push(name);
+      const variantId = this.#variantIdByDigest.get(text) ?? this.#variantIdByDigest.size;
+      this.#variantIdByDigest.set(text, variantId);
+      this.variantIds.push(variantId);
     }
     return number;
   }

@@ -2,7 +2,7 @@
 // checked once for the many states in which it occurs.
 import type { Membership } from "../../src/raft/core/index.js";
 import { Invariants } from "../simulation/invariants.js";
-import type { Observed } from "../simulation/observed.js";
+import type { ObservedNode } from "../simulation/observed.js";
 import { copyOf } from "./copying.js";
 import type { Observation, Server } from "./server.js";
 import { StoredLog } from "./stored-log.js";
@@ -10,7 +10,7 @@ import { StoredLog } from "./stored-log.js";
 /** A server and the checker's state for it. */
 export interface ObservedServer {
   readonly server: Server;
-  readonly observed: Observed | undefined;
+  readonly observed: ObservedNode | undefined;
 }
 
 /** The checker's cluster-wide state: all entries, commits, leaders and votes so far. */
@@ -18,10 +18,10 @@ export type History = Invariants;
 
 /** `Invariants` with its private fields exposed, as compiled for the explorer. */
 interface ExposedInvariants {
-  readonly $nodes: Map<string, Observed>;
+  readonly $nodes: Map<string, ObservedNode>;
 }
 
-const nodesOf = (invariants: Invariants): Map<string, Observed> =>
+const nodesOf = (invariants: Invariants): Map<string, ObservedNode> =>
   (invariants as unknown as ExposedInvariants).$nodes;
 
 export const emptyHistory = (bootstrap: Membership): History => new Invariants(bootstrap);
@@ -32,7 +32,7 @@ export function check(
   cluster: readonly ObservedServer[],
   at: number,
   observations: readonly Observation[],
-): { readonly history: History; readonly observed: Observed | undefined } {
+): { readonly history: History; readonly observed: ObservedNode | undefined } {
   const invariants = copyOf(history);
   const nodes = nodesOf(invariants);
   for (const { server, observed } of cluster) {
@@ -50,7 +50,7 @@ export function check(
   return { history: invariants, observed };
 }
 
-const contentOf = ({ disk }: Observed): StoredLog["content"] => {
+const contentOf = ({ disk }: ObservedNode): StoredLog["content"] => {
   if (!(disk instanceof StoredLog)) throw new Error("expected the explorer's StoredLog");
   return disk.content;
 };

@@ -10,24 +10,24 @@ import { mutate, readMutations, runNode } from "../simulation/mutants.mjs";
 const cwd = mkdtempSync(path.join(tmpdir(), "taskmesh-exploration-"));
 
 afterAll(() => {
-  for (const folder of folders.values()) remove(folder);
+  for (const folder of buildFolders.values()) remove(folder);
   rmSync(cwd, { recursive: true });
 });
 
 /** One build per variant of the core. */
-const folders = new Map<string, string>();
+const buildFolders = new Map<string, string>();
 let mutations: Awaited<ReturnType<typeof readMutations>> | undefined;
 
 /** Compiles the core, optionally with the named mutation. */
 async function compileCore(bug = ""): Promise<string> {
-  const known = folders.get(bug);
+  const known = buildFolders.get(bug);
   if (known !== undefined) return known;
   if (bug !== "") mutations ??= await readMutations([]);
   const replaced = (mutations ?? [])
     .filter((mutation) => mutation.bug === bug)
     .map((mutation) => [mutation.file, mutate(mutation)] as const);
   const folder = compile(new Map(replaced), { isOpen: true });
-  folders.set(bug, folder);
+  buildFolders.set(bug, folder);
   return folder;
 }
 

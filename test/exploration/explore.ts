@@ -20,13 +20,13 @@ export interface Exploration {
   /** The distance to the furthest state. */
   readonly depth: number;
   /** Whether the state space was exhausted. */
-  readonly isComplete: boolean;
+  readonly isExhausted: boolean;
   readonly finding: Finding | undefined;
 }
 
 /** The step by which a state was first reached. */
 interface Origin extends TakenStep {
-  readonly before: number;
+  readonly parentNumber: number;
 }
 
 export interface ExploreOptions {
@@ -45,8 +45,8 @@ export function explore(
   const progress = { states: 0, steps: 0, depth: 0 };
   const result = (isExhausted: boolean, finding?: Finding): Exploration => ({
     ...progress,
-    clusters: space.seen.visited.keys,
-    isComplete: isExhausted,
+    clusters: space.seen.visited.keyCount,
+    isExhausted,
     finding,
   });
   let number = 0;
@@ -57,16 +57,16 @@ export function explore(
     let level = [{ number, state: first }];
     while (level.length > 0) {
       const next: typeof level = [];
-      for (const { number: before, state } of level) {
-        if (space.seen.visited.covered.has(before)) continue;
+      for (const { number: parentNumber, state } of level) {
+        if (space.seen.visited.covered.has(parentNumber)) continue;
         if (progress.states >= maxStates) return result(false);
         progress.states += 1;
-        number = before;
+        number = parentNumber;
         space.forEachNext(state, (after, taken) => {
           progress.steps += 1;
           if (!space.seen.add(after, origins.length)) return;
           next.push({ number: origins.length, state: after });
-          origins.push({ ...taken, before });
+          origins.push({ ...taken, parentNumber });
         });
       }
       if (next.length > 0) progress.depth += 1;
@@ -87,14 +87,14 @@ function formatTrace(
 ): string[] {
   const { trail, scope } = space;
   const tracedSteps: TakenStep[] = [];
-  for (let origin = origins[last]; origin !== undefined; origin = origins[origin.before]) {
+  for (let origin = origins[last]; origin !== undefined; origin = origins[origin.parentNumber]) {
     tracedSteps.unshift(origin);
   }
   const lines = (scope.opening ?? []).map((line) => `(${line})`);
   if (origins.length === 0) return lines;
   let state = space.start();
   for (const { at, step } of tracedSteps) {
-    const after = space.after(state, at, step) ?? state;
+    const after = space.successor(state, at, step) ?? state;
     for (const taken of space.trail) lines.push(describeStep(space, after, taken));
     state = after;
   }

@@ -18,19 +18,14 @@ const FLAGS = {
   help: { type: "boolean", default: false },
 } as const;
 
-const describeLimits = ({
-  voters,
-  strangers: nonMembers = 0,
-  allowed,
-  slowDisks,
-}: Scope): string => {
+const describeLimits = ({ voters, nonMembers = 0, allowed, slowDisks }: Scope): string => {
   const counts = Object.entries(allowed).map(([kind, count]) => `${kind} ${count}`);
   const disks = slowDisks === true ? "slow disks" : "instantly durable writes";
   return [`${voters + nonMembers} servers`, ...counts, disks].join(", ");
 };
 
 const report = (result: Exploration, elapsedMs: number): void => {
-  const { states, clusters, steps, depth, isComplete: isExhausted, finding } = result;
+  const { states, clusters, steps, depth, isExhausted, finding } = result;
   const summary = `${states} states of ${clusters} clusters, ${steps} steps, maximum depth ${depth}`;
   const seconds = (elapsedMs / 1_000).toFixed(1);
   if (finding !== undefined) {
@@ -63,7 +58,7 @@ const main = (): void => {
     const result = explore(scope, { maxStates, isReduced: !flags.unreduced });
     report(result, performance.now() - startMs);
     states += result.states;
-    if (result.isComplete) exhausted += 1;
+    if (result.isExhausted) exhausted += 1;
     if (result.finding !== undefined) break;
   }
   print(`${states} states; ${exhausted} of ${selected.length} scopes walked whole`);

@@ -18,7 +18,7 @@ const print = (line) => process.stdout.write(`${line}\n`);
  * @param {import("../simulation/mutation.js").Mutation} mutation
  * @param {readonly string[]} args
  */
-const find = async (mutation, args) => {
+const findViolation = async (mutation, args) => {
   const folder = compile(new Map([[mutation.file, mutate(mutation)]]), { isOpen: true });
   const cleanUp = () => remove(folder);
   process.once("exit", cleanUp);
@@ -50,9 +50,11 @@ const args = ["--max-states", maxStates, ...(scope === undefined ? [] : ["--scop
 const selected = await readMutations(positionals);
 for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit(130));
 const caught = await countCaught(selected, async (mutation) => {
-  const verdict = await find(mutation, args);
-  print(`${verdict === undefined ? "not found" : "found    "}  ${mutation.bug} (${mutation.file})`);
-  if (verdict !== undefined) print(`             ${verdict}`);
-  return verdict !== undefined;
+  const violation = await findViolation(mutation, args);
+  print(
+    `${violation === undefined ? "not found" : "found    "}  ${mutation.bug} (${mutation.file})`,
+  );
+  if (violation !== undefined) print(`             ${violation}`);
+  return violation !== undefined;
 });
 print(`${caught} of ${selected.length} deliberate bugs found`);

@@ -19,7 +19,7 @@ export interface ScopeOptions {
   readonly description: string;
   readonly voters: number;
   /** Servers that start as non-members with an empty configuration. */
-  readonly strangers?: number;
+  readonly nonMembers?: number;
   /**
    * A fixed prefix of steps, after which every interleaving is explored. `hears` delivers everything that the
    * other server has sent so far. Undelivered messages may still arrive later.
@@ -47,7 +47,7 @@ const ELECTION_TICKS = 3;
 export const member = (number: number): Member => ({ id: nodeId(`n${number}`), address: "" });
 
 export function scopeOf(options: ScopeOptions): Scope {
-  const { voters, strangers: nonMembers = 0 } = options;
+  const { voters, nonMembers = 0 } = options;
   const members = Array.from({ length: voters + nonMembers }, (_, at) => member(at + 1));
   return {
     ...options,

@@ -74,7 +74,7 @@ const OPTIONS: readonly ScopeOptions[] = [
     name: "membership",
     description: "n4 replaces n3",
     voters: 3,
-    strangers: 1,
+    nonMembers: 1,
     core: NO_PRE_VOTE,
     opening: N1_ELECTED,
     changes: [

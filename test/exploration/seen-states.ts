@@ -63,7 +63,7 @@ export class SeenStates {
   }
 
   #messagesOf(state: State, renaming: number): readonly number[] {
-    const { renamings, names } = this.messages;
+    const { renamings, variantIds: names } = this.messages;
     const list: number[] = [];
     for (let position = this.size + 2; position < state.length; position += 1) {
       list.push(names[(state[position] ?? -1) * renamings.length + renaming] ?? -1);

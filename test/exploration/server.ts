@@ -24,7 +24,7 @@ export type Observation = (invariants: Invariants, disk: StoredLog) => void;
 /** The effects of an input, in order. */
 export interface Outcome {
   readonly sent: Message[];
-  readonly seen: Observation[];
+  readonly observations: Observation[];
 }
 
 export type CoreSettings = Omit<
@@ -57,7 +57,9 @@ export class Server {
     this.machine =
       snapshot === undefined ? new StateMachine() : StateMachine.restore(snapshot.data);
     const applied = this.machine.appliedIndex as LogIndex;
-    outcome.seen.push((invariants, seen) => invariants.started(id, seen, bootstrap, applied));
+    outcome.observations.push((invariants, checkerDisk) =>
+      invariants.started(id, checkerDisk, bootstrap, applied),
+    );
     this.#run(outcome, () => {
       this.core = new RaftCore({
         ...this.settings,
@@ -74,7 +76,7 @@ export class Server {
   crash(keptWrites: number, outcome: Outcome): void {
     const { id } = this;
     for (const write of this.writes.splice(0).slice(0, keptWrites)) this.#persist(write, outcome);
-    outcome.seen.push((invariants) => invariants.stopped(id));
+    outcome.observations.push((invariants) => invariants.stopped(id));
     this.start(outcome);
   }
 
@@ -116,7 +118,7 @@ export class Server {
     if (term === undefined || membership === undefined || membership.voters.length === 0) return;
     const data = machine.serialize(0);
     const meta = { index, term, membership, sizeBytes: data.length, checksum: checksum(data) };
-    outcome.seen.push((invariants) => invariants.snapshotTaken(id, meta));
+    outcome.observations.push((invariants) => invariants.snapshotTaken(id, meta));
     disk.compact(meta, data);
     this.#observeDisk(outcome);
   }
@@ -128,7 +130,7 @@ export class Server {
   #call(outcome: Outcome, action: (core: RaftCore) => unknown): void {
     this.#run(outcome, (core) => {
       const status = core.status();
-      outcome.seen.push((invariants) => invariants.statusReported(this.id, status));
+      outcome.observations.push((invariants) => invariants.statusReported(this.id, status));
       action(core);
     });
   }
@@ -154,7 +156,7 @@ export class Server {
     for (const entry of ready.write?.entries ?? []) Object.freeze(entry);
     for (const message of ready.write?.messagesAfter ?? []) Object.freeze(message);
     const status = exposesCommit(ready) ? core.status() : undefined;
-    outcome.seen.push((invariants) => invariants.handedOut(id, ready, status));
+    outcome.observations.push((invariants) => invariants.handedOut(id, ready, status));
     this.#send(ready.messages, outcome);
     if (ready.write !== undefined) this.writes.push(ready.write);
     if (ready.restore !== undefined) {
@@ -186,20 +188,20 @@ export class Server {
 
   #observeDisk(outcome: Outcome): void {
     const { content } = this.disk;
-    outcome.seen.push((_, disk) => {
+    outcome.observations.push((_, disk) => {
       disk.content = content;
     });
   }
 
   #observeApplied(index: LogIndex, outcome: Outcome): void {
     const { hash } = this.machine;
-    outcome.seen.push((invariants) => invariants.applied(this.id, index, hash));
+    outcome.observations.push((invariants) => invariants.applied(this.id, index, hash));
   }
 
   #send(messages: readonly Message[], outcome: Outcome): void {
     for (const message of messages) {
       outcome.sent.push(Object.freeze(message));
-      outcome.seen.push((invariants) => invariants.messageSent(message));
+      outcome.observations.push((invariants) => invariants.messageSent(message));
     }
   }
 }

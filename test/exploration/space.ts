@@ -36,9 +36,9 @@ interface Transition {
 /** Cached information about a server state. */
 interface ServerStateInfo {
   readonly steps: readonly number[];
-  readonly listener: ReceiverState;
+  readonly receiverState: ReceiverState;
   readonly isBusy: boolean;
-  readonly transitionCount: Map<number, Transition>;
+  readonly transitions: Map<number, Transition>;
 }
 
 const MAX_TRANSITIONS = 2 ** 26;
@@ -51,7 +51,7 @@ export class Space {
   readonly #infos: ServerStateInfo[] = [];
   readonly #steps: Step[] = [];
   readonly #stepNumbers = new Map<string, number>();
-  readonly #arrivals: number[] = [];
+  readonly #deliverySteps: number[] = [];
   readonly #receivers: number[] = [];
   readonly seen: SeenStates;
   /** The current step and the steps that were merged into it. */
@@ -100,13 +100,13 @@ export class Space {
       const matches = (step: number): boolean =>
         this.step(step).cost > 0 && isAllowed(current[this.size + 1] ?? 0, this.step(step));
       const step = this.#infoOf(current[at] ?? -1).steps.find(matches);
-      current = (step === undefined ? undefined : this.after(current, at, step)) ?? state;
+      current = (step === undefined ? undefined : this.successor(current, at, step)) ?? state;
     } else {
       for (let position = this.size + 2; position < current.length; position += 1) {
         const message = current[position] ?? -1;
         const { to, from: sender } = this.messages.at(message);
         if (to !== id || sender !== from) continue;
-        current = this.after(current, at, this.#arrivalOf(message)) ?? current;
+        current = this.successor(current, at, this.#deliveryStepOf(message)) ?? current;
       }
     }
     if (current[at] === state[at])
@@ -120,14 +120,14 @@ export class Space {
     const cluster: ObservedServer[] = servers.map((server) => ({ server, observed: undefined }));
     let history = emptyHistory(this.scope.bootstrap);
     for (const [at, server] of servers.entries()) {
-      const outcome: Outcome = { sent: [], seen: [] };
+      const outcome: Outcome = { sent: [], observations: [] };
       server.start(outcome);
-      const checked = check(history, cluster, at, outcome.seen);
+      const checked = check(history, cluster, at, outcome.observations);
       cluster[at] = { server, observed: checked.observed };
       ({ history } = checked);
     }
-    const numbers = cluster.map((serverStates) => this.#serverStates.numberOf(serverStates));
-    return [...numbers, this.#histories.numberOf(history), 0];
+    const numbers = cluster.map((serverState) => this.#serverStates.intern(serverState));
+    return [...numbers, this.#histories.intern(history), 0];
   }
 
   step(number: number): Step {
@@ -146,7 +146,7 @@ export class Space {
     for (let at = 0; at < this.size; at += 1) {
       for (const step of this.#infoOf(state[at] ?? -1).steps) {
         if (!isAllowed(budget, this.step(step))) continue;
-        const next = this.after(state, at, step);
+        const next = this.successor(state, at, step);
         if (next !== undefined) onNext(next, { at, step });
       }
     }
@@ -154,14 +154,14 @@ export class Space {
       const message = state[position] ?? -1;
       const at = this.#receiverOf(message);
       if (this.#infoOf(state[at] ?? -1).isBusy) continue;
-      const step = this.#arrivalOf(message);
-      const next = this.after(state, at, step);
+      const step = this.#deliveryStepOf(message);
+      const next = this.successor(state, at, step);
       if (next !== undefined) onNext(next, { at, step });
     }
   }
 
   /** Returns the state after one server's step, or undefined if it is unchanged. */
-  after(state: State, at: number, stepNumber: number): number[] | undefined {
+  successor(state: State, at: number, stepNumber: number): number[] | undefined {
     this.trail = [{ at, step: stepNumber }];
     const transition = this.#transition(state, at, stepNumber);
     const { next, sent } = transition;
@@ -176,12 +176,12 @@ export class Space {
       const message = state[position] ?? -1;
       if (!this.#isSpent(message, result)) result.push(message);
     }
-    const infos = result.length;
+    const known = result.length;
     for (const message of sent) {
       if (result.includes(message, this.size + 2) || this.#isSpent(message, result)) continue;
       result.push(message);
     }
-    if (this.isReduced) this.#saturate(result, at, infos);
+    if (this.isReduced) this.#saturate(result, at, known);
     return result;
   }
 
@@ -190,12 +190,12 @@ export class Space {
    * history, since the resulting state subsumes the previous one. Of the messages that were sent before this
    * step, only those to the changed server can qualify.
    */
-  #saturate(state: number[], changed: number, infos: number): void {
+  #saturate(state: number[], changed: number, known: number): void {
     for (let position = this.size + 2; position < state.length; position += 1) {
       const message = state[position] ?? -1;
       const at = this.#receiverOf(message);
-      if ((position < infos && at !== changed) || this.#infoOf(state[at] ?? -1).isBusy) continue;
-      const step = this.#arrivalOf(message);
+      if ((position < known && at !== changed) || this.#infoOf(state[at] ?? -1).isBusy) continue;
+      const step = this.#deliveryStepOf(message);
       this.trail.push({ at, step });
       const before = state.length;
       const transition = this.#transition(state, at, step);
@@ -210,23 +210,23 @@ export class Space {
   }
 
   #transition(state: State, at: number, stepNumber: number): Transition {
-    const { transitionCount } = this.#infoOf(state[at] ?? -1);
-    const infos = transitionCount.get(stepNumber);
-    if (infos !== undefined) return infos;
+    const { transitions } = this.#infoOf(state[at] ?? -1);
+    const known = transitions.get(stepNumber);
+    if (known !== undefined) return known;
     const cluster = this.#clusterOf(state);
     const server = copyOf(this.server(state, at));
-    const outcome: Outcome = { sent: [], seen: [] };
+    const outcome: Outcome = { sent: [], observations: [] };
     this.step(stepNumber).take(server, outcome);
-    const { observed } = check(this.#historyOf(state), cluster, at, outcome.seen);
+    const { observed } = check(this.#historyOf(state), cluster, at, outcome.observations);
     this.#transitionCount += 1;
     if (this.#transitionCount > MAX_TRANSITIONS) throw new Error("too many transitions");
     const transition = {
       number: this.#transitionCount,
-      next: this.#serverStates.numberOf({ server, observed }),
-      sent: outcome.sent.map((message) => this.messages.numberOf(message)),
-      seen: outcome.seen,
+      next: this.#serverStates.intern({ server, observed }),
+      sent: outcome.sent.map((message) => this.messages.intern(message)),
+      seen: outcome.observations,
     };
-    transitionCount.set(stepNumber, transition);
+    transitions.set(stepNumber, transition);
     return transition;
   }
 
@@ -234,14 +234,14 @@ export class Space {
   #checkTransition(state: State, at: number, { number, seen }: Transition): number {
     const before = state[this.size] ?? -1;
     const position = before * MAX_TRANSITIONS + number;
-    const infos = this.#historyCache.get(position);
-    if (infos !== undefined) return infos;
+    const known = this.#historyCache.get(position);
+    if (known !== undefined) return known;
     const clusterKey = `${position},${state.slice(0, this.size).join()}`;
     const cachedForCluster = this.#clusterHistoryCache.get(clusterKey);
     if (cachedForCluster !== undefined) return cachedForCluster;
     const oldHistory = this.#historyOf(state);
     const { history } = check(oldHistory, this.#clusterOf(state), at, seen);
-    const after = this.#histories.numberOf(history);
+    const after = this.#histories.intern(history);
     // Other servers' disks are checked only for newly committed entries.
     if (history.global.commit === oldHistory.global.commit) this.#historyCache.set(position, after);
     else this.#clusterHistoryCache.set(clusterKey, after);
@@ -256,30 +256,30 @@ export class Space {
     return state.slice(0, this.size).map((number) => this.#serverStates.at(number));
   }
 
-  #infoOf(serverStates: number): ServerStateInfo {
-    const infos = this.#infos[serverStates];
-    if (infos !== undefined) return infos;
-    const { server } = this.#serverStates.at(serverStates);
+  #infoOf(serverState: number): ServerStateInfo {
+    const known = this.#infos[serverState];
+    if (known !== undefined) return known;
+    const { server } = this.#serverStates.at(serverState);
     const info: ServerStateInfo = {
       steps: stepsOf(server, this.scope.changes ?? []).map((step) => this.#numberOf(step)),
-      listener: receiverStateOf(server),
+      receiverState: receiverStateOf(server),
       isBusy: isBusy(server),
-      transitionCount: new Map(),
+      transitions: new Map(),
     };
-    this.#infos[serverStates] = info;
+    this.#infos[serverState] = info;
     return info;
   }
 
   #numberOf(step: Step): number {
-    const infos = this.#stepNumbers.get(step.text);
-    if (infos !== undefined) return infos;
+    const known = this.#stepNumbers.get(step.text);
+    if (known !== undefined) return known;
     const number = this.#steps.push(step) - 1;
     this.#stepNumbers.set(step.text, number);
     return number;
   }
 
-  #arrivalOf(message: number): number {
-    return (this.#arrivals[message] ??=
+  #deliveryStepOf(message: number): number {
+    return (this.#deliverySteps[message] ??=
       this.#steps.push(deliveryStep(this.messages.at(message))) - 1);
   }
 
@@ -289,7 +289,7 @@ export class Space {
 
   #isSpent(message: number, state: State): boolean {
     if (!this.isReduced) return false;
-    const { listener } = this.#infoOf(state[this.#receiverOf(message)] ?? -1);
-    return isSpent(this.messages.at(message), listener);
+    const { receiverState } = this.#infoOf(state[this.#receiverOf(message)] ?? -1);
+    return isSpent(this.messages.at(message), receiverState);
   }
 }

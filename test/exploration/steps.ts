@@ -93,7 +93,7 @@ const SNAPSHOT = budgetedStep(
   (server, outcome) => server.compact(outcome),
 );
 
-const crash = (survivingWrites: number, totalWrites: number): Step =>
+const crashStep = (survivingWrites: number, totalWrites: number): Step =>
   budgetedStep(
     "crashes",
     totalWrites === 0
@@ -102,7 +102,7 @@ const crash = (survivingWrites: number, totalWrites: number): Step =>
     (server, outcome) => server.crash(survivingWrites, outcome),
   );
 
-const change = (changes: readonly MemberChange[]): Step => {
+const membershipChangeStep = (changes: readonly MemberChange[]): Step => {
   const descriptions = changes.map((each) =>
     each.kind === "remove" ? `remove ${each.id}` : `${each.kind} ${each.member.id}`,
   );
@@ -113,7 +113,7 @@ const change = (changes: readonly MemberChange[]): Step => {
   );
 };
 
-const transfer = (to: NodeId): Step =>
+const transferStep = (to: NodeId): Step =>
   budgetedStep("transfers", `starts a leadership transfer to ${to}`, (server, outcome) =>
     server.transfer(to, outcome),
   );
@@ -136,11 +136,16 @@ export function stepsOf(
   const steps: Step[] = [];
   if (writes.length > 0) steps.push(FINISH_WRITE);
   for (let survivingWrites = 0; survivingWrites <= writes.length; survivingWrites += 1)
-    steps.push(crash(survivingWrites, writes.length));
+    steps.push(crashStep(survivingWrites, writes.length));
   if (isBusy(server)) return steps;
   if (machine.appliedIndex >= disk.firstIndex()) steps.push(SNAPSHOT);
   if (status?.role !== "leader") return [...steps, CAMPAIGN, SILENCE];
   const others = status.membership.voters.filter(({ id }) => id !== server.id);
-  steps.push(COMMAND, HEARTBEAT, ...changes.map(change), ...others.map(({ id }) => transfer(id)));
+  steps.push(
+    COMMAND,
+    HEARTBEAT,
+    ...changes.map(membershipChangeStep),
+    ...others.map(({ id }) => transferStep(id)),
+  );
   return steps;
 }

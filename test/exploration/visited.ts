@@ -4,7 +4,7 @@
 
 /** The parts of a state that are compared for subsumption. The rest must have the same 64-bit hash. */
 interface Row {
-  readonly left: number;
+  readonly budget: number;
   /** Ascending. */
   readonly messages: readonly number[];
   /** One bit per message, with collisions. It rules out most comparisons quickly. */
@@ -20,44 +20,44 @@ export class Visited {
   #high = new Int32Array(1 << 16);
   #rows: (Row[] | undefined)[] = [];
   /** The number of distinct states, ignoring messages and the remaining budget. */
-  keys = 0;
+  keyCount = 0;
   /** The numbers of states that a later state subsumes. */
   readonly covered = new Set<number>();
 
-  covers(low: number, high: number, left: number, messages: readonly number[]): boolean {
+  covers(low: number, high: number, budget: number, messages: readonly number[]): boolean {
     const rows = this.#rows[this.#slotOf(low, high)];
     const signature = signatureOf(messages);
-    return rows?.some((row) => isCovered(left, signature, messages, row)) === true;
+    return rows?.some((row) => isCovered(budget, signature, messages, row)) === true;
   }
 
   /** Whether exactly this state was visited. */
-  has(low: number, high: number, left: number, messages: readonly number[]): boolean {
+  has(low: number, high: number, budget: number, messages: readonly number[]): boolean {
     const rows = this.#rows[this.#slotOf(low, high)];
     const signature = signatureOf(messages);
     const isSame = (row: Row): boolean =>
-      row.left === left &&
+      row.budget === budget &&
       row.messages.length === messages.length &&
-      isCovered(left, signature, messages, row);
+      isCovered(budget, signature, messages, row);
     return rows?.some(isSame) === true;
   }
 
   /** Records a state and removes the states that it subsumes. */
-  add(low: number, high: number, left: number, messages: readonly number[], state: number): void {
-    const covering = { left, messages, signature: signatureOf(messages), state };
+  add(low: number, high: number, budget: number, messages: readonly number[], state: number): void {
+    const covering = { budget, messages, signature: signatureOf(messages), state };
     const slot = this.#slotOf(low, high);
     this.#rows[slot] = this.#rows[slot]?.filter((old) => {
-      const isRetained = !isCovered(old.left, old.signature, old.messages, covering);
+      const isRetained = !isCovered(old.budget, old.signature, old.messages, covering);
       if (!isRetained) this.covered.add(old.state);
       return isRetained;
     });
-    this.put(low, high, left, messages, state);
+    this.put(low, high, budget, messages, state);
   }
 
   /** Records a state without removing any others. */
-  put(low: number, high: number, left: number, messages: readonly number[], state: number): void {
-    if (this.keys * 2 >= this.#low.length) this.#grow();
+  put(low: number, high: number, budget: number, messages: readonly number[], state: number): void {
+    if (this.keyCount * 2 >= this.#low.length) this.#grow();
     const slot = this.#slotOf(low, high);
-    const row = { left, messages, signature: signatureOf(messages), state };
+    const row = { budget, messages, signature: signatureOf(messages), state };
     const rows = this.#rows[slot];
     if (rows !== undefined) {
       rows.push(row);
@@ -66,7 +66,7 @@ export class Visited {
     this.#low[slot] = low;
     this.#high[slot] = high;
     this.#rows[slot] = [row];
-    this.keys += 1;
+    this.keyCount += 1;
   }
 
   #slotOf(low: number, high: number): number {
@@ -101,14 +101,14 @@ function signatureOf(messages: readonly number[]): number {
 }
 
 function isCovered(
-  left: number,
+  budget: number,
   signature: number,
   messages: readonly number[],
   covering: Row,
 ): boolean {
   if ((signature & ~covering.signature) !== 0 || messages.length > covering.messages.length)
     return false;
-  if ((((covering.left | GUARDS) - left) & GUARDS) !== GUARDS) return false;
+  if ((((covering.budget | GUARDS) - budget) & GUARDS) !== GUARDS) return false;
   let position = 0;
   for (const message of messages) {
     while ((covering.messages[position] ?? Infinity) < message) position += 1;

@@ -31,7 +31,7 @@ beforeAll(async () => {
   audit = new AuditLog({ folder, name: "gateway", maxBytes: 1_000_000, files: 2, log });
   const rates = new CallRateLimiter(CALLS_PER_SECOND);
   mesh = await FakeMesh.start({
-    access: { tokens: knownTokens, rates, audit, trouble: undefined },
+    access: { tokens: knownTokens, rateLimiter: rates, audit, problem: undefined },
   });
 });
 
@@ -188,7 +188,7 @@ describe("a gateway with tokens", () => {
     expect(lines.map((line) => JSON.parse(line) as object)).toMatchObject([
       { who: "admin", call: "POST /queues/:name/pause", target: url, outcome: "422" },
       { who: "reader", from: "127.0.0.1", outcome: "403" },
-      { who: "nobody who is known", outcome: "401" },
+      { who: "an unauthenticated caller", outcome: "401" },
     ]);
   });
 });

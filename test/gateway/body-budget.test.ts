@@ -40,7 +40,7 @@ async function post(name: string, body = BODY): Promise<number> {
 }
 
 /** Declares a body of `length` bytes but sends only the first `sentBytes`. */
-async function upload(name: string, sentBytes: number, length = BODY.length) {
+async function startUpload(name: string, sentBytes: number, length = BODY.length) {
   const socket = connect(Number(url.port), url.hostname);
   sockets.push(socket);
   socket.on("error", () => undefined);
@@ -115,7 +115,7 @@ describe("slow request bodies", () => {
   test("do not block others with bytes that are only declared", async () => {
     await serve(100 * KIB);
     releaseResponses();
-    for (const name of ["slow", "slower", "slowest"]) await upload(name, 5 * KIB);
+    for (const name of ["slow", "slower", "slowest"]) await startUpload(name, 5 * KIB);
 
     expect(await post("fast")).toBe(200);
     expect(receivedNames).toEqual(["fast"]);
@@ -125,7 +125,7 @@ describe("slow request bodies", () => {
     await serve(100 * KIB);
     releaseResponses();
     const uploads = [];
-    for (const name of ["a", "b", "c", "d"]) uploads.push(await upload(name, 40 * KIB));
+    for (const name of ["a", "b", "c", "d"]) uploads.push(await startUpload(name, 40 * KIB));
 
     for (const one of uploads) one.sendRest();
 
@@ -136,7 +136,7 @@ describe("slow request bodies", () => {
     await serve(100 * KIB);
     const large = post("large");
     await vi.waitFor(() => expect(receivedNames).toEqual(["large"]));
-    await upload("waits", 50 * KIB);
+    await startUpload("waits", 50 * KIB);
 
     const small = post("small", "x");
     await vi.waitFor(() => expect(receivedNames).toEqual(["large", "small"]));
@@ -151,8 +151,8 @@ describe("slow request bodies", () => {
       minBytesPerCheck: KIB,
       checkIntervalMs: 50,
     });
-    const slow = await upload("slow", 50 * KIB);
-    const smallUpload = await upload("patient", 5 * KIB);
+    const slow = await startUpload("slow", 50 * KIB);
+    const smallUpload = await startUpload("patient", 5 * KIB);
 
     expect(await slow.status()).toBe(408);
 

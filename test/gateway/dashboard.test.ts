@@ -14,10 +14,10 @@ beforeAll(async () => {
 
 afterAll(() => mesh.close());
 
-const page = () => mesh.app.inject({ url: "/", headers: { accept: BROWSER_ACCEPT } });
+const getPage = () => mesh.app.inject({ url: "/", headers: { accept: BROWSER_ACCEPT } });
 
 it("a browser gets the page with a policy that allows only its own files", async () => {
-  const { headers, body } = await page();
+  const { headers, body } = await getPage();
 
   expect(headers["content-type"]).toContain("text/html");
   expect(headers["content-security-policy"]).toContain("default-src 'none'; script-src 'self'");
@@ -25,7 +25,7 @@ it("a browser gets the page with a policy that allows only its own files", async
 });
 
 it("the page is always revalidated, and its assets are immutable and compressed", async () => {
-  const { headers, body } = await page();
+  const { headers, body } = await getPage();
   const [, script = ""] = /src="\.(\/assets\/[^"]+\.js)"/.exec(body) ?? [];
   const file = await mesh.app.inject({ url: script, headers: { "accept-encoding": "br" } });
 
@@ -36,7 +36,7 @@ it("the page is always revalidated, and its assets are immutable and compressed"
 });
 
 it("the page's assets total under 150 KB compressed", async () => {
-  const { body } = await page();
+  const { body } = await getPage();
   const files = [...body.matchAll(/"\.(\/assets\/[^"]+)"/g)].map(([, file = ""]) => file);
   const responses = await Promise.all(
     files.map((url) => mesh.app.inject({ url, headers: { "accept-encoding": "br" } })),

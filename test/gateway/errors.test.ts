@@ -16,7 +16,7 @@ beforeAll(async () => {
 afterAll(() => mesh.close());
 beforeEach(() => mesh.tasks.clear());
 
-async function call(
+async function callExpectingProblem(
   method: "GET" | "POST" | "PUT" | "DELETE",
   url: string,
   payload?: string,
@@ -32,27 +32,33 @@ async function call(
   expect(body).toMatchObject({ status: response.statusCode, instance: url.split("?")[0] });
   expect(body["type"]).toBe(`urn:taskmesh:problem:${String(body["code"])}`);
   expect(mesh.tasks.size).toBe(0);
-  return { body, headers: response.headers, is: [response.statusCode, body["code"]] };
+  return { body, headers: response.headers, statusAndCode: [response.statusCode, body["code"]] };
 }
 
-const submit = (task: unknown) => call("POST", "/tasks", JSON.stringify(task));
+const submit = (task: unknown) => callExpectingProblem("POST", "/tasks", JSON.stringify(task));
 
 describe("a body", () => {
   it.each(["{", "", '{"type":"process"', "{'type':'process'}", '{"type":"process"} x'])(
     "that is malformed JSON returns 400: %s",
     async (payload) => {
-      expect((await call("POST", "/tasks", payload)).is).toEqual([400, "malformed_json"]);
+      expect((await callExpectingProblem("POST", "/tasks", payload)).statusAndCode).toEqual([
+        400,
+        "malformed_json",
+      ]);
     },
   );
 
   it("that is nested too deeply returns 400", async () => {
     const payload = `{"type":"process","data":${"[".repeat(500)}${"]".repeat(500)}}`;
 
-    expect((await call("POST", "/tasks", payload)).is).toEqual([400, "malformed_json"]);
+    expect((await callExpectingProblem("POST", "/tasks", payload)).statusAndCode).toEqual([
+      400,
+      "malformed_json",
+    ]);
   });
 
   it("over the limit returns 413", async () => {
-    expect((await submit({ type: "process", data: "x".repeat(3_000) })).is).toEqual([
+    expect((await submit({ type: "process", data: "x".repeat(3_000) })).statusAndCode).toEqual([
       413,
       "body_too_large",
     ]);
@@ -61,7 +67,10 @@ describe("a body", () => {
   it.each(["text/plain", "application/x-www-form-urlencoded", "application/x-ndjson"])(
     "of another media type returns 415: %s",
     async (type) => {
-      expect((await call("POST", "/tasks", "x", type)).is).toEqual([415, "unsupported_media_type"]);
+      expect((await callExpectingProblem("POST", "/tasks", "x", type)).statusAndCode).toEqual([
+        415,
+        "unsupported_media_type",
+      ]);
     },
   );
 });
@@ -134,7 +143,7 @@ describe("a field's error message", () => {
       "colour: unknown field; valid fields are limit, cursor, attempt",
     ],
   ])("states what is expected in a query: %s", async (url, detail) => {
-    expect((await call("GET", url)).body["detail"]).toEqual(
+    expect((await callExpectingProblem("GET", url)).body["detail"]).toEqual(
       typeof detail === "string" ? detail : expect.stringMatching(detail),
     );
   });
@@ -149,9 +158,9 @@ describe("an unsupported parameter", () => {
     ["PUT", "/queues/mail?weight=2", "{}", "weight"],
     ["POST", "/tasks?queue=mail", '{"type":"process"}', "queue"],
   ] as const)("is rejected by name instead of ignored: %s %s", async (method, url, body, field) => {
-    const response = await call(method, url, body);
+    const response = await callExpectingProblem(method, url, body);
 
-    expect(response.is).toEqual([422, "invalid_field"]);
+    expect(response.statusAndCode).toEqual([422, "invalid_field"]);
     expect(response.body["field"]).toBe(field);
   });
 });
@@ -205,9 +214,9 @@ describe("a field", () => {
     const task: unknown =
       field === "type" || field === "__proto__" ? change : { type: "process", ...change };
 
-    const { is, body } = await submit(task);
+    const { statusAndCode, body } = await submit(task);
 
-    expect(is).toEqual([422, "invalid_field"]);
+    expect(statusAndCode).toEqual([422, "invalid_field"]);
     const errors = body["errors"] as { field: string }[];
     expect(errors.map((error) => error.field)).toContain(field);
   });
@@ -231,9 +240,9 @@ describe("a field", () => {
     [`/tasks/${UNKNOWN_ID}?consistency=maybe`, "consistency"],
     [`/tasks/${UNKNOWN_ID}?minIndex=-1`, "minIndex"],
   ])("that is invalid in a query returns 422: %s", async (url, field) => {
-    const { is, body } = await call("GET", url);
+    const { statusAndCode, body } = await callExpectingProblem("GET", url);
 
-    expect(is).toEqual([422, "invalid_field"]);
+    expect(statusAndCode).toEqual([422, "invalid_field"]);
     expect(body["field"]).toBe(field);
   });
 });
@@ -244,16 +253,22 @@ describe("an unavailable route or resource", () => {
     async (line) => {
       const [method, url] = line.split(" ") as ["GET" | "POST", string];
 
-      expect((await call(method, url)).is).toEqual([404, "unknown_route"]);
+      expect((await callExpectingProblem(method, url)).statusAndCode).toEqual([
+        404,
+        "unknown_route",
+      ]);
     },
   );
 
   it.each([`/tasks/${UNKNOWN_ID}`, "/tasks/abc", "/tasks/..%2f..%2fetc"])(
     "the task %s returns 404",
     async (url) => {
-      expect((await call("GET", url)).is).toEqual([404, "not_found"]);
-      expect((await call("DELETE", url)).is).toEqual([404, "not_found"]);
-      expect((await call("POST", `${url}/retry`)).is).toEqual([404, "not_found"]);
+      expect((await callExpectingProblem("GET", url)).statusAndCode).toEqual([404, "not_found"]);
+      expect((await callExpectingProblem("DELETE", url)).statusAndCode).toEqual([404, "not_found"]);
+      expect((await callExpectingProblem("POST", `${url}/retry`)).statusAndCode).toEqual([
+        404,
+        "not_found",
+      ]);
     },
   );
 
@@ -272,14 +287,17 @@ describe("an unavailable route or resource", () => {
   });
 
   it("an unsupported method returns 405 with the allowed methods", async () => {
-    const { is, headers } = await call("PUT", `/tasks/${UNKNOWN_ID}`);
+    const { statusAndCode, headers } = await callExpectingProblem("PUT", `/tasks/${UNKNOWN_ID}`);
 
-    expect(is).toEqual([405, "method_not_allowed"]);
+    expect(statusAndCode).toEqual([405, "method_not_allowed"]);
     expect(headers.allow).toBe("DELETE, GET, HEAD, PATCH");
   });
 
   it("a path with invalid percent-encoding returns 400", async () => {
-    expect((await call("GET", "/tasks/%zz")).is).toEqual([400, "malformed_request"]);
+    expect((await callExpectingProblem("GET", "/tasks/%zz")).statusAndCode).toEqual([
+      400,
+      "malformed_request",
+    ]);
   });
 });
 
@@ -294,9 +312,9 @@ describe("a node's rejection", () => {
       .node("n1")
       .rejectionOfType.set("process", problem(code, status, { field: "type", retryAfterMs }));
 
-    const { is, headers, body } = await submit({ type: "process" });
+    const { statusAndCode, headers, body } = await submit({ type: "process" });
 
-    expect(is).toEqual([status, code]);
+    expect(statusAndCode).toEqual([status, code]);
     expect(body["field"]).toBe("type");
     expect(headers["retry-after"]).toBe(retryAfter);
     mesh.node("n1").rejectionOfType.clear();
@@ -306,7 +324,10 @@ describe("a node's rejection", () => {
     for (const node of mesh.nodes)
       node.nextRejection = problem("invalid_cursor", 422, { field: "cursor" });
 
-    expect((await call("GET", "/tasks?cursor=x")).is).toEqual([422, "invalid_cursor"]);
+    expect((await callExpectingProblem("GET", "/tasks?cursor=x")).statusAndCode).toEqual([
+      422,
+      "invalid_cursor",
+    ]);
     for (const node of mesh.nodes) node.nextRejection = undefined;
   });
 });
@@ -315,7 +336,7 @@ it("an unexpected error is masked", async () => {
   for (const node of mesh.nodes)
     node.nextRejection = problem("internal", 500, { message: "masked by the node" });
 
-  expect((await call("GET", "/tasks")).is).toEqual([500, "internal"]);
+  expect((await callExpectingProblem("GET", "/tasks")).statusAndCode).toEqual([500, "internal"]);
   for (const node of mesh.nodes) node.nextRejection = undefined;
 });
 

@@ -22,7 +22,7 @@ export interface FakeMeshOptions {
     readonly bodiesBytes?: number;
     readonly batchBodyBytes?: number;
   };
-  readonly bounds?: Partial<ServerLimits>;
+  readonly serverLimits?: Partial<ServerLimits>;
   readonly readOnly?: boolean;
   /** Access control. By default, everyone is allowed. */
   readonly access?: ServerOptions["access"];
@@ -70,7 +70,7 @@ export class FakeMesh {
       stopping: this.stopping.signal,
       logger: pino({ level: "silent" }),
       access: options.access,
-      ...(options.bounds === undefined ? {} : { bounds: options.bounds }),
+      ...(options.serverLimits === undefined ? {} : { limits: options.serverLimits }),
     });
     this.app.addHook("onSend", (request, reply, payload, done) => {
       this.#checkAgainstOpenApi(request, reply, payload);
@@ -138,13 +138,13 @@ export class FakeMesh {
     // Static files are not API calls.
     if (url === undefined || url.endsWith("*") || request.method === "HEAD") return;
     if (typeof payload !== "string") return;
-    const difference = findMismatch({
+    const mismatch = findMismatch({
       call: `${request.method} ${url.replace(/:(\w+)/g, "{$1}")}`,
       status: reply.statusCode,
       mediaType: String(reply.getHeader("content-type")).split(";")[0] ?? "",
       text: payload,
     });
-    if (difference !== undefined) this.#mismatches.push(difference);
+    if (mismatch !== undefined) this.#mismatches.push(mismatch);
   }
 }
 

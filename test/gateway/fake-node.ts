@@ -162,7 +162,11 @@ export class FakeNode {
         if (fromIndex !== undefined && fromIndex < oldest) {
           const metadata = new Metadata();
           metadata.set(OLDEST_INDEX_METADATA_KEY, String(oldest));
-          const error = { code: status.OUT_OF_RANGE, details: "the changes are no longer retained", metadata };
+          const error = {
+            code: status.OUT_OF_RANGE,
+            details: "the changes are no longer retained",
+            metadata,
+          };
           call.emit("error", error);
           return;
         }
@@ -196,8 +200,8 @@ export class FakeNode {
   }
 
   #storeTask(item: SubmitTaskRequest, resend: boolean): SubmitTaskResult {
-    const refused = this.rejectionOfType.get(item.type);
-    if (refused !== undefined) return { outcome: { $case: "refused", value: refused } };
+    const rejection = this.rejectionOfType.get(item.type);
+    if (rejection !== undefined) return { outcome: { $case: "refused", value: rejection } };
     const existing = [...(item.idempotencyKey === "" ? [] : this.tasks.values())].find(
       (task) => task.idempotencyKey === item.idempotencyKey,
     );

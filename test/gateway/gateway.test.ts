@@ -53,7 +53,7 @@ it("accepts a task through a node that registers after the gateway starts", asyn
   gateway = await startGateway({ config: await configFor(), logger });
   const pendingResponse = submit(gateway);
   const registry = await harness.registry();
-  const writer = registry.writer({ ...recordOf("n1"), address: node.address }, undefined);
+  const writer = registry.createWriter({ ...recordOf("n1"), address: node.address }, undefined);
   await writer.start();
 
   expect((await pendingResponse).status).toBe(201);
@@ -63,7 +63,7 @@ it("accepts a task through a node that registers after the gateway starts", asyn
 it("continues without Redis once it knows a node", async () => {
   gateway = await startGateway({ config: await configFor(), logger });
   const registry = await harness.registry();
-  const writer = registry.writer({ ...recordOf("n1"), address: node.address }, undefined);
+  const writer = registry.createWriter({ ...recordOf("n1"), address: node.address }, undefined);
   await writer.start();
   expect((await submit(gateway)).status).toBe(201);
 
@@ -76,17 +76,17 @@ it("continues without Redis once it knows a node", async () => {
 
 it("reports a port that is in use", async () => {
   const port = await freePort();
-  const occupier = createServer();
-  await new Promise<void>((resolve) => occupier.listen(port, "127.0.0.1", resolve));
+  const conflictingServer = createServer();
+  await new Promise<void>((resolve) => conflictingServer.listen(port, "127.0.0.1", resolve));
 
   await expect(startGateway({ config: await configFor(port), logger })).rejects.toThrow(PortTaken);
-  await new Promise((resolve) => occupier.close(resolve));
+  await new Promise((resolve) => conflictingServer.close(resolve));
 });
 
 it("finishes in-flight requests and aborts waits when it stops", async () => {
   gateway = await startGateway({ config: await configFor(), logger });
   const registry = await harness.registry();
-  const writer = registry.writer({ ...recordOf("n1"), address: node.address }, undefined);
+  const writer = registry.createWriter({ ...recordOf("n1"), address: node.address }, undefined);
   await writer.start();
   const { id } = (await (await submit(gateway)).json()) as { id: string };
   const { host, port } = gateway;

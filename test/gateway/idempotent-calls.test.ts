@@ -18,14 +18,14 @@ test.each([-24 * 60, 60])(
     vi.useFakeTimers({ toFake: ["Date", "performance"] });
     const calls = new IdempotentCalls();
     const action = vi.fn(() => Promise.resolve("done"));
-    await calls.once(request, action);
+    await calls.runOnce(request, action);
     vi.setSystemTime(Date.now() + byMinutes * MINUTE_MS);
 
     vi.advanceTimersByTime(9 * MINUTE_MS);
-    await calls.once(request, action);
+    await calls.runOnce(request, action);
     expect(action).toHaveBeenCalledTimes(1);
     vi.advanceTimersByTime(2 * MINUTE_MS);
-    await calls.once(request, action);
+    await calls.runOnce(request, action);
     expect(action).toHaveBeenCalledTimes(2);
   },
 );

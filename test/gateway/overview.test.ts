@@ -58,7 +58,7 @@ describe("events from several nodes", () => {
       ["n1", "n3"],
     ] as const) {
       const happening = { sequence: 1, atMs: 5, term: 1, kind: linkCut(nodeId, to) };
-      buffer.addNodeEvent({ nodeId, atMs: 5, happening });
+      buffer.addNodeEvent({ nodeId, atMs: 5, event: happening });
     }
 
     expect(buffer.takeReady(FAR_FUTURE).map(({ text }) => text)).toEqual([
@@ -117,16 +117,18 @@ describe("the timeline", () => {
 
 describe("a frame", () => {
   test("follows the newest term and ignores a partitioned leader", () => {
-    const standing = (term: number, leaderId: string) => ({
+    const nodeReport = (term: number, leaderId: string) => ({
       nodeStatus: { ...EMPTY_STATUS, term, leaderId },
       silentForMs: undefined,
     });
 
-    expect(leadershipOf([standing(4, "n1"), standing(5, ""), standing(5, "n2")])).toEqual({
+    expect(leadershipOf([nodeReport(4, "n1"), nodeReport(5, ""), nodeReport(5, "n2")])).toEqual({
       term: 5,
       leaderId: "n2",
     });
-    expect(leadershipOf([{ ...standing(5, "n2"), silentForMs: 3_000 }, standing(4, "")])).toEqual({
+    expect(
+      leadershipOf([{ ...nodeReport(5, "n2"), silentForMs: 3_000 }, nodeReport(4, "")]),
+    ).toEqual({
       term: 4,
       leaderId: null,
     });

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { isPlainSubmission, submission } from "../../src/gateway/submissions/submission-schema.js";
+import { isSimpleSubmission, submission } from "../../src/gateway/submissions/submission-schema.js";
 
 const TEXTS = [
   "",
@@ -17,26 +17,26 @@ const NUMBERS = [-1, 0, 1, 9, 10, 0.5, 1_000, 1_001, 86_400_000, 86_400_001, 2 *
 const VALUES = [...TEXTS, ...NUMBERS, null, true, undefined, [], ["a"], {}, { a: "b" }];
 const FIELDS = [...Object.keys(submission.shape), "unknown", "__proto__", "constructor"];
 
-describe("isPlainSubmission", () => {
+describe("isSimpleSubmission", () => {
   it.each(FIELDS)("accepts no %s that the schema rejects or changes", (field) => {
     for (const value of VALUES) {
       const body: unknown = Object.fromEntries([
         ["type", "a"],
         [field, value],
       ]);
-      if (isPlainSubmission(body)) expect(submission.safeParse(body).data).toEqual(body);
+      if (isSimpleSubmission(body)) expect(submission.safeParse(body).data).toEqual(body);
     }
   });
 
   it("accepts typical submissions", () => {
     const body = { type: "email", data: { to: "a" }, queue: "mails", priority: "high", delayMs: 5 };
-    expect(isPlainSubmission(body)).toBe(true);
-    expect(isPlainSubmission({ ...body, idempotencyKey: "a", uniqueKey: "b", priority: 9 })).toBe(
+    expect(isSimpleSubmission(body)).toBe(true);
+    expect(isSimpleSubmission({ ...body, idempotencyKey: "a", uniqueKey: "b", priority: 9 })).toBe(
       true,
     );
   });
 
   it.each([null, [], "text", {}, { data: 1 }])("leaves %j to the schema", (body) => {
-    expect(isPlainSubmission(body)).toBe(false);
+    expect(isSimpleSubmission(body)).toBe(false);
   });
 });

@@ -13,9 +13,9 @@ const context = {
 } as const;
 const defaults = { maxAttempts: 3, backoff: BACKOFF, maxDataBytes: 100 };
 
-const atGateway = (body: object) => submissionFrom({ type: "process", ...body }, context);
-const atNode = (body: object) =>
-  defineTask({ ...atGateway({}), ...body }, ulid(), NOW_MS, defaults);
+const validateAtGateway = (body: object) => submissionFrom({ type: "process", ...body }, context);
+const validateAtNode = (body: object) =>
+  defineTask({ ...validateAtGateway({}), ...body }, ulid(), NOW_MS, defaults);
 
 const LIMITS: readonly (readonly [string, (excess: number) => object])[] = [
   ["type", (excess) => ({ type: "t".repeat(MAX.typeLength + excess) })],
@@ -32,9 +32,12 @@ const LIMITS: readonly (readonly [string, (excess: number) => object])[] = [
   ["backoff", (excess) => ({ backoff: { ...context.backoff, maxMs: MAX.attemptMs + excess } })],
 ];
 
-test.each(LIMITS)("the gateway and the node accept %s up to its limit and reject it beyond", (_field, body) => {
-  expect(() => atGateway(body(0))).not.toThrow();
-  expect(() => atNode(body(0))).not.toThrow();
-  expect(() => atGateway(body(1))).toThrow();
-  expect(() => atNode(body(1))).toThrow();
-});
+test.each(LIMITS)(
+  "the gateway and the node accept %s up to its limit and reject it beyond",
+  (_field, body) => {
+    expect(() => validateAtGateway(body(0))).not.toThrow();
+    expect(() => validateAtNode(body(0))).not.toThrow();
+    expect(() => validateAtGateway(body(1))).toThrow();
+    expect(() => validateAtNode(body(1))).toThrow();
+  },
+);

@@ -63,7 +63,7 @@ async function readRemainder(
 }
 
 test("an incomplete request times out, even if it is small", async () => {
-  const url = await startListening({ bounds: { requestMs: 200 } });
+  const url = await startListening({ serverLimits: { requestTimeoutMs: 200 } });
   const socket = await openConnection(url);
   let received = "";
   socket.on("data", (data: Buffer) => (received += data.toString()));
@@ -101,7 +101,7 @@ test("a slow client can read all of a large response", async () => {
 });
 
 test("a large response that is not read is aborted", async () => {
-  const url = await startListening({ bounds: { stallMs: 200 } });
+  const url = await startListening({ serverLimits: { stallMs: 200 } });
   const socket = await postBatchWithoutReading(url);
   await vi.waitFor(async () => expect(await countConnections()).toBe(0), 10_000);
 
@@ -111,7 +111,7 @@ test("a large response that is not read is aborted", async () => {
 test("unread responses over the memory budget are aborted, oldest first", async () => {
   const url = await startListening({
     limits: { bodiesBytes: 20 * MIB },
-    bounds: { waitLimitMs: 0 },
+    serverLimits: { waitLimitMs: 0 },
   });
   const oldest = await postBatchWithoutReading(url);
   await vi.waitFor(() => expect(mesh?.tasks.size).toBe(24), 10_000);

@@ -60,7 +60,7 @@ class Project {
 
   static async create(name: string, command = LOCAL_COMMAND): Promise<Project> {
     const [gatewayPort, grpcPort] = await freePorts(4);
-    return new Project(user.directory(name), command, {
+    return new Project(user.createDirectory(name), command, {
       TASKMESH_GATEWAY_PORT: String(gatewayPort),
       TASKMESH_GRPC_PORT: String(grpcPort),
       // This address is not in the no_proxy list, like the address of a node on another machine.
@@ -113,7 +113,7 @@ class Project {
 
 /** Commits the working tree to a repository of the user, and returns its URL. */
 async function publishWorkingTree(): Promise<string> {
-  const repository = user.directory("repository");
+  const repository = user.createDirectory("repository");
   const list = ["ls-files", "-z", "--cached", "--others", "--exclude-standard"];
   for (const file of execFileSync("git", list, { cwd: packageRoot, encoding: "utf8" }).split(
     "\0",
@@ -185,7 +185,7 @@ describe("an unprivileged user behind a proxy", { timeout: TIMEOUT_MS }, () => {
 
   test("installs with pnpm", async () => {
     const project = await Project.create("with-pnpm");
-    cpSync(path.join(packageRoot, "node_modules/pnpm"), user.directory("pnpm"), {
+    cpSync(path.join(packageRoot, "node_modules/pnpm"), user.createDirectory("pnpm"), {
       recursive: true,
     });
     await project.run(`echo {} > package.json && node ~/pnpm/bin/pnpm.cjs add ${tarball}`);

@@ -110,7 +110,7 @@ async function run(command: string, args: readonly string[], cwd = application):
   return stdout.trim();
 }
 
-function write(name: string, text: string): string {
+function writeAppFile(name: string, text: string): string {
   const file = path.join(application, name);
   writeFileSync(file, text);
   return file;
@@ -128,7 +128,7 @@ async function expectTracedTasks(output: string): Promise<void> {
 
 beforeAll(async () => {
   mkdirSync(application);
-  write("package.json", "{}");
+  writeAppFile("package.json", "{}");
   cpSync(path.join(packageRoot, "test/install/tools"), tools, { recursive: true });
   const flags = ["--ignore-scripts", "--no-audit", "--prefer-offline"];
   const registry = process.env["npm_config_registry"];
@@ -154,7 +154,7 @@ beforeAll(async () => {
   ]);
   mesh = await startMesh({ nodes: 1, certificates, tokens, worker: { leaseMs: 30_000 } });
   await mesh.stopNode("n1");
-  const handlers = write("handlers.mjs", NODE_HANDLERS);
+  const handlers = writeAppFile("handlers.mjs", NODE_HANDLERS);
   await mesh.startNode("n1", { worker: { ...mesh.config.worker, handlers } });
   await waitFor("the node's handler is known", () => mesh.http.submit({ type: "hosted", data: 1 }));
   env["MESH"] = JSON.stringify({
@@ -188,8 +188,8 @@ test("the types of taskmesh-sdk need only those of Node.js", async () => {
     const tasks = defineTasks({ count: task<string, number>() });
     createWorker({ nodes: "a:1", tasks, handlers: { count: ({ data }) => data.length } });`;
   const files = [
-    write("client.mts", example.replace("taskmesh/", "taskmesh-sdk/")),
-    write("worker.cts", worker),
+    writeAppFile("client.mts", example.replace("taskmesh/", "taskmesh-sdk/")),
+    writeAppFile("worker.cts", worker),
   ];
   const tsc = path.join(packageRoot, "node_modules/@typescript/native/bin/tsc");
   const flags = "--strict --noEmit --module node16 --lib es2023 --types node".split(" ");
@@ -202,7 +202,7 @@ describe.each(PACKAGES)("%s", (name) => {
     ["cjs", "cjs"],
     ["esm", "mjs"],
   ])("runs tasks from an esbuild %s bundle, away from node_modules", async (format, extension) => {
-    const source = write("main.js", `${program(name, "esm")}scenario();`);
+    const source = writeAppFile("main.js", `${program(name, "esm")}scenario();`);
     const bundle = path.join(home, `${name}.${extension}`);
     const flags = ["--bundle", "--platform=node", `--format=${format}`, `--outfile=${bundle}`];
     await run(path.join(tools, "node_modules/.bin/esbuild"), [source, ...flags]);
@@ -211,7 +211,10 @@ describe.each(PACKAGES)("%s", (name) => {
   });
 
   test("runs tasks under Jest without configuration", async () => {
-    const file = write(`${name}.test.js`, `${program(name, "cjs")}test("tasks", scenario, 80000);`);
+    const file = writeAppFile(
+      `${name}.test.js`,
+      `${program(name, "cjs")}test("tasks", scenario, 80000);`,
+    );
     const jest = path.join(tools, "node_modules/.bin/jest");
 
     await expectTracedTasks(await run(jest, [file, `--cacheDirectory=${home}/cache`]));
@@ -225,7 +228,11 @@ describe.each(PACKAGES)("%s", (name) => {
         process.stdout.write(id);
       }, 60000);`;
     const config = { fakeTimers: { enableGlobally: true }, cacheDirectory: `${home}/cache` };
-    const args = [write(`${name}-timers.test.js`, source), "--config", JSON.stringify(config)];
+    const args = [
+      writeAppFile(`${name}-timers.test.js`, source),
+      "--config",
+      JSON.stringify(config),
+    ];
 
     expect(await run(path.join(tools, "node_modules/.bin/jest"), args)).toContain("child-1");
   });
@@ -243,7 +250,9 @@ test.each(PACKAGES)("every entry of %s loads without bullmq", async (name) => {
       if (names.length > 0) console.log(entry);
     }`;
 
-  expect(await run(process.execPath, [write("entries.mjs", source)])).toBe(ENTRIES.join("\n"));
+  expect(await run(process.execPath, [writeAppFile("entries.mjs", source)])).toBe(
+    ENTRIES.join("\n"),
+  );
 });
 
 describe("with bullmq installed", () => {
@@ -266,7 +275,10 @@ describe("with bullmq installed", () => {
     });
     const queue = `${name}-${format}`;
 
-    await run(process.execPath, [write(`jobs.${extension}`, imports + BULLMQ_SCENARIO), queue]);
+    await run(process.execPath, [
+      writeAppFile(`jobs.${extension}`, imports + BULLMQ_SCENARIO),
+      queue,
+    ]);
 
     expect(await mesh.http.expectOk("GET", `/tasks?queue=${queue}`)).toMatchObject({
       tasks: [{ status: "completed", result: "Hello, Ada" }],
@@ -279,7 +291,7 @@ describe("with bullmq installed", () => {
     ["commonjs --moduleResolution node10 --ignoreDeprecations 6.0", "ts"],
   ])("BullMQ accepts the type of the backend with --module %s", async (module, extension) => {
     const files = PACKAGES.map((name) =>
-      write(
+      writeAppFile(
         `${name}-backend.${extension}`,
         `import { setDefaultBackendFactory } from "bullmq";
         import { taskmeshBackend } from "${name}/bullmq";
@@ -311,7 +323,7 @@ test("instanceof holds across formats, packages and a node's handler host", asyn
     }));
     await mesh.close();`;
 
-  const output = await run(process.execPath, [write("identity.mjs", source)]);
+  const output = await run(process.execPath, [writeAppFile("identity.mjs", source)]);
 
   expect(JSON.parse(output)).toEqual({
     formats: true,
@@ -335,7 +347,7 @@ test.each([
       .start()
       .catch((error) => console.log(error.message));`;
 
-  expect(await run(process.execPath, [write("thread.cjs", source)])).toBe(
+  expect(await run(process.execPath, [writeAppFile("thread.cjs", source)])).toBe(
     `the worker's thread could not start: ${reason}`,
   );
 });
@@ -350,9 +362,9 @@ test("taskmesh-sdk/testing runs a task, and its mesh exits with the test process
     console.log(await (await client.submit("double", 21)).result() + " " + mesh.gateway);
     process.exit();`;
 
-  const [result, gateway] = (await run(process.execPath, [write("testing.mjs", source)])).split(
-    " ",
-  );
+  const [result, gateway] = (
+    await run(process.execPath, [writeAppFile("testing.mjs", source)])
+  ).split(" ");
 
   expect(result).toBe("42");
   await waitFor("the gateway has exited", () =>

@@ -47,7 +47,7 @@ export class UserAccount {
   }
 
   async #setUp(): Promise<void> {
-    this.directory(".");
+    this.createDirectory(".");
     await once(this.#proxy.listen(0, "127.0.0.1"), "listening");
     const { port } = this.#proxy.address() as AddressInfo;
     const registry = execFileSync("npm", ["config", "get", "registry"], {
@@ -70,7 +70,7 @@ export class UserAccount {
   }
 
   #linkPrograms(): string {
-    const bin = this.directory("bin");
+    const bin = this.createDirectory("bin");
     const linked = new Set<string>();
     const directories = (process.env["PATH"] ?? "").split(path.delimiter);
     for (const directory of directories.filter(
@@ -86,7 +86,7 @@ export class UserAccount {
   }
 
   /** Creates a directory that the user owns in the home directory. */
-  directory(name: string): string {
+  createDirectory(name: string): string {
     const directory = path.join(this.home, name);
     mkdirSync(directory, { recursive: true });
     if (IDENTITY !== undefined) chownSync(directory, IDENTITY.uid, IDENTITY.gid);

@@ -71,19 +71,19 @@ const MISTAKES: readonly Mistake[] = [
   {
     name: "commit",
     mistake: "counting replicas of an earlier term's entry",
-    edit: [" && log.term(stored) === currentTerm", ""],
+    edit: [" && log.term(quorumMatchIndex) === currentTerm", ""],
     breaks: "commit safety",
   },
   {
     name: "pre-vote",
     mistake: "ignoring a working leader",
-    edit: [" && !hearsLeader", ""],
+    edit: [" && !isLeaderActive", ""],
     breaks: "leader stability",
   },
   {
     name: "read",
     mistake: "reading without a quorum",
-    edit: ["quorumIndex(quorum, acked) >= round", "true"],
+    edit: ["quorumIndex(quorum, ackedRoundOf) >= round", "true"],
     breaks: "linearizability",
   },
   {

@@ -16,7 +16,7 @@ export function exerciseNamed(name: string): Exercise {
 export function withBodies(directory: string, name: string, ...bodies: string[]): Solution {
   const exercise = exerciseNamed(name);
   const code = bodies.reduce((text, body) => text.replace(PLACEHOLDER, body), stubOf(exercise));
-  return write(directory, exercise, code);
+  return writeSolution(directory, exercise, code);
 }
 
 /** Re-exports copies of the real source files, optionally with one piece of text replaced. */
@@ -36,7 +36,7 @@ export function withRealCode(
     writeFileSync(path.join(directory, `${target.name}.ts`), sources[at]?.replace(...edit) ?? "");
     return `export { ${target.name} } from "./${target.name}.js";`;
   });
-  return write(directory, exercise, exports.join("\n"));
+  return writeSolution(directory, exercise, exports.join("\n"));
 }
 
 /** A file's source, with its relative imports made absolute. */
@@ -46,7 +46,7 @@ function withAbsoluteImports(file: string): string {
   );
 }
 
-function write(directory: string, exercise: Exercise, code: string): Solution {
+function writeSolution(directory: string, exercise: Exercise, code: string): Solution {
   const file = path.join(directory, `${exercise.name}.ts`);
   writeFileSync(file, code);
   return { exercise, file };

@@ -57,7 +57,7 @@ async function startWorker(address: string) {
   child.stderr.on("data", (chunk: Buffer) => (log += chunk.toString()));
   const waitForLog = (text: string) => expect.poll(() => log).toContain(text);
   await waitForLog("takes tasks");
-  return { child, logs: waitForLog };
+  return { child, waitForLog };
 }
 
 /** A TCP proxy for a node. `stop` closes its connections and its port. */
@@ -103,7 +103,7 @@ function ownerOf(mesh: TestMesh, taskId: string): Promise<string> {
 
 test("a frozen worker keeps its task on the default lease", async () => {
   const mesh = await startMeshWithLease(undefined);
-  const { child, logs: waitForLog } = await startWorker(mesh.addressOf("n1"));
+  const { child, waitForLog } = await startWorker(mesh.addressOf("n1"));
   const { id } = await mesh.http.submit({ type: "wait", data: 4_000 });
   await waitForLog("waiting");
 
@@ -125,14 +125,14 @@ test("a killed worker's task runs elsewhere without waiting for the lease", asyn
 
   child.kill("SIGKILL");
 
-  await successor.logs("waiting");
+  await successor.waitForLog("waiting");
   await expect.poll(async () => (await mesh.http.task(id)).history[0]?.outcome).toBe("lost");
 });
 
 test("a worker that cannot reopen its connections aborts its task", async () => {
   const mesh = await startMeshWithLease(HOUR_MS);
   const proxy = await proxyTo(mesh.addressOf("n1"));
-  const { logs: waitForLog } = await startWorker(proxy.address);
+  const { waitForLog } = await startWorker(proxy.address);
   const { id } = await mesh.http.submit({ type: "wait", data: HOUR_MS });
   await waitForPresence(mesh, id);
 
@@ -144,7 +144,7 @@ test("a worker that cannot reopen its connections aborts its task", async () => 
 test("a worker aborts its task when the lease expires while no node is running", async () => {
   const mesh = await startMesh({ nodes: 1, worker: { leaseMs: 2_000, fastTakeover: false } });
   onTestFinished(() => mesh.close());
-  const { logs: waitForLog } = await startWorker(mesh.addressOf("n1"));
+  const { waitForLog } = await startWorker(mesh.addressOf("n1"));
   await mesh.http.submit({ type: "wait", data: HOUR_MS });
   await waitForLog("waiting");
 

@@ -10,7 +10,7 @@ import {
   readCertificates,
 } from "../../src/security/tls/certificate-files.js";
 import { type Fetch, gatewayFetch } from "../../src/security/tls/gateway-fetch.js";
-import { responseTo, channelWith } from "../support/access-probe.js";
+import { probeAccess, channelCredentialsFor } from "../support/access-probe.js";
 import { TestCertificates } from "../support/certificates.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { TestTokens } from "../support/tokens.js";
@@ -77,11 +77,11 @@ describe("a mesh with certificates and tokens", () => {
     for (const path of paths) {
       const right = GRPC_RIGHTS.get(`/${path}`) ?? "mesh";
       const outcomes = Object.entries(credentialsByCaller).map(
-        async ([caller, { holder, token }]) => {
-          const channel = channelWith(holder && certificates, holder);
+        async ([caller, { holder: certificateOwner, token }]) => {
+          const channel = channelCredentialsFor(certificateOwner && certificates, certificateOwner);
           const metadata = new Metadata();
           if (token !== undefined) metadata.set("authorization", `Bearer ${token}`);
-          const response = await responseTo(mesh.addressOf("n1"), path, channel, metadata);
+          const response = await probeAccess(mesh.addressOf("n1"), path, channel, metadata);
           return [
             caller,
             response === "RESOURCE_EXHAUSTED" ? "UNAUTHENTICATED" : response,
@@ -106,9 +106,11 @@ describe("a mesh with certificates and tokens", () => {
   test("allows each caller exactly its permitted HTTP calls", async () => {
     const { calls } = await mesh.http.expectOk<{ readonly calls: string[] }>("GET", "/");
     const fetchByCaller: Record<string, Fetch> = {};
-    for (const [caller, { holder = CLIENT }] of Object.entries(credentialsByCaller)) {
+    for (const [caller, { holder: certificateOwner = CLIENT }] of Object.entries(
+      credentialsByCaller,
+    )) {
       fetchByCaller[caller] = await gatewayFetch(
-        () => readCertificates(certificates.filesOf(holder)),
+        () => readCertificates(certificates.filesOf(certificateOwner)),
         "test",
       );
     }
@@ -158,12 +160,12 @@ describe("a mesh with certificates and tokens", () => {
       headers: Readonly<Record<string, string>>,
       path = "mesh.v1.ClusterService/DrainWorker",
     ): Promise<string> => {
-      const { holder, token } = credentialsByCaller[caller] ?? {};
+      const { holder: certificateOwner, token } = credentialsByCaller[caller] ?? {};
       const metadata = new Metadata();
       if (token !== undefined) metadata.set("authorization", `Bearer ${token}`);
       for (const [key, value] of Object.entries(headers)) metadata.set(key, value);
-      const channel = channelWith(holder && certificates, holder);
-      return responseTo(mesh.addressOf("n1"), path, channel, metadata);
+      const channel = channelCredentialsFor(certificateOwner && certificates, certificateOwner);
+      return probeAccess(mesh.addressOf("n1"), path, channel, metadata);
     };
     const forwardedCaller = (role: string) => ({
       "taskmesh-caller": encodeURIComponent(JSON.stringify({ name: "eve", grants: [{ role }] })),
@@ -197,7 +199,7 @@ describe("a mesh with certificates and tokens", () => {
       const metadata = new Metadata();
       metadata.set("authorization", `Bearer ${token}`);
       const path = "mesh.v1.TaskService/GetTask";
-      return responseTo(mesh.addressOf("n1"), path, channelWith(undefined), metadata);
+      return probeAccess(mesh.addressOf("n1"), path, channelCredentialsFor(undefined), metadata);
     };
     const invalidToken = `taskmesh_000000000000_${"A".repeat(43)}`;
 

@@ -31,7 +31,7 @@ const useMesh = (options: Parameters<typeof startMesh>[0]) => {
   afterAll(() => mesh.close(), 60_000);
 };
 
-const put = (body: unknown) => mesh.http.call<ChaosResult & ProblemView>("PUT", PATH, body);
+const putRule = (body: unknown) => mesh.http.call<ChaosResult & ProblemView>("PUT", PATH, body);
 const heal = (query = "") => mesh.http.call<ChaosResult & ProblemView>("DELETE", PATH + query);
 const listRules = async () => {
   return (await mesh.http.expectOk<{ links: readonly LinkView[] }>("GET", PATH)).links;
@@ -52,7 +52,7 @@ function call<Request, Response>(
   });
 }
 const NO_RULE = LinkRule.decode(new Uint8Array());
-const setAt = (id: string, rule: Partial<LinkRule>, hereOnly = false) =>
+const setRuleAt = (id: string, rule: Partial<LinkRule>, hereOnly = false) =>
   call(id, (peer) => peer.chaos.setLink.bind(peer.chaos), {
     rule: { ...NO_RULE, ...rule },
     both: false,
@@ -65,18 +65,24 @@ describe("with chaos enabled", { timeout: 90_000 }, () => {
   test("a cut between leader and follower applies at both ends, is reported and heals automatically", async () => {
     const leader = await mesh.leader();
     const [partitioned = "", other = ""] = await mesh.followers();
-    const impaired = async (): Promise<readonly string[]> => {
+    const impairedPeers = async (): Promise<readonly string[]> => {
       const { links } = await mesh.http.expectOk<ClusterLinks>("GET", "/cluster");
       return links.flatMap((link) => (link.impaired ? [link.to] : []));
     };
 
-    const cut = await put({ from: leader, to: partitioned, both: true, cut: true, forMs: 4_000 });
+    const cut = await putRule({
+      from: leader,
+      to: partitioned,
+      both: true,
+      cut: true,
+      forMs: 4_000,
+    });
 
     expect([cut.status, cut.body]).toEqual([
       200,
       { at: [leader, partitioned].sort(), unreachable: [] },
     ]);
-    expect(await impaired()).toEqual([partitioned]);
+    expect(await impairedPeers()).toEqual([partitioned]);
     expect(await listRules()).toMatchObject(
       [leader, partitioned].sort().map((from) => ({ from, cut: true, at: cut.body.at })),
     );
@@ -85,15 +91,15 @@ describe("with chaos enabled", { timeout: 90_000 }, () => {
     await mesh.leaderAmong([leader, other]);
     await waitFor("the link is healed", async () => (await listRules()).length === 0);
     await mesh.waitForCommonLeader();
-    expect(await impaired()).toEqual([]);
+    expect(await impairedPeers()).toEqual([]);
   });
 
   test("setting a rule is idempotent, and healing applies to one direction, one link or all", async () => {
     const slow = { from: "n1", to: "n2", both: true, delayMs: 5 };
-    await put(slow);
-    await put(slow);
-    await put({ from: "n3", to: "redis", jitterMs: 5 });
-    await put({ from: "gateway", to: "n2", loss: 0.01 });
+    await putRule(slow);
+    await putRule(slow);
+    await putRule({ from: "n3", to: "redis", jitterMs: 5 });
+    await putRule({ from: "gateway", to: "n2", loss: 0.01 });
     expect(await ruleNames()).toEqual([
       "gateway n2 gateway",
       "n1 n2 n1 n2",
@@ -111,7 +117,7 @@ describe("with chaos enabled", { timeout: 90_000 }, () => {
 
   test("a fully partitioned node still receives the heal", async () => {
     for (const to of ["gateway", "n2", "n3"]) {
-      expect((await put({ from: "n1", to, both: true, cut: true })).status).toBe(200);
+      expect((await putRule({ from: "n1", to, both: true, cut: true })).status).toBe(200);
     }
     await mesh.leaderAmong(["n2", "n3"]);
 
@@ -125,8 +131,8 @@ describe("with chaos enabled", { timeout: 90_000 }, () => {
     await mesh.stopNode("n3");
     const slow = { to: "n3", delayMs: 1 };
 
-    const partial = await put({ from: "n1", ...slow });
-    const failed = await put({ from: "redis", ...slow });
+    const partial = await putRule({ from: "n1", ...slow });
+    const failed = await putRule({ from: "redis", ...slow });
 
     expect([partial.status, partial.body]).toEqual([
       200,
@@ -139,7 +145,7 @@ describe("with chaos enabled", { timeout: 90_000 }, () => {
   });
 
   test("any node accepts a rule over gRPC and forwards it to both ends", async () => {
-    const response = await setAt("n1", { from: "n2", to: "n3", delayMs: 1 });
+    const response = await setRuleAt("n1", { from: "n2", to: "n3", delayMs: 1 });
 
     expect(response).toEqual({ at: ["n2", "n3"], unreachable: [] });
     expect(await ruleNames()).toEqual(["n2 n3 n2 n3"]);
@@ -157,7 +163,7 @@ describe("with chaos enabled", { timeout: 90_000 }, () => {
     [{ from: "n1", to: "n2", loss: 1.1 }, "loss"],
     [{ from: "n1", to: "n2", cut: true, forms: 10 }, "forms"],
   ])("%j is rejected for the field %s", async (body, field) => {
-    const { status: httpStatus, body: problem } = await put(body);
+    const { status: httpStatus, body: problem } = await putRule(body);
 
     expect([httpStatus, problem.code, problem.field]).toEqual([422, "invalid_field", field]);
     expect(await ruleNames()).toEqual([]);
@@ -173,7 +179,7 @@ describe("with chaos enabled", { timeout: 90_000 }, () => {
     [{ from: "n1", to: "n2", loss: 2 }, "loss", false],
     [{}, "from", false],
   ])("over gRPC, %j is rejected for the field %s", async (rule, field, hereOnly) => {
-    await expect(setAt("n1", rule, hereOnly)).rejects.toMatchObject({
+    await expect(setRuleAt("n1", rule, hereOnly)).rejects.toMatchObject({
       code: status.INVALID_ARGUMENT,
       details: expect.stringMatching(new RegExp(`^${field}: `)) as string,
     } satisfies Partial<ServiceError>);
@@ -185,14 +191,14 @@ describe("with chaos disabled", { timeout: 60_000 }, () => {
 
   test("every call is rejected with the name of the setting", async () => {
     const rule = { from: "n1", to: "redis", cut: true };
-    for (const response of [await put(rule), await heal(), await mesh.http.call("GET", PATH)]) {
+    for (const response of [await putRule(rule), await heal(), await mesh.http.call("GET", PATH)]) {
       expect(response.body).toMatchObject({
         status: 403,
         code: "chaos_disabled",
         detail: expect.stringContaining("chaos.enabled") as string,
       });
     }
-    await expect(setAt("n1", rule)).rejects.toMatchObject({
+    await expect(setRuleAt("n1", rule)).rejects.toMatchObject({
       code: status.PERMISSION_DENIED,
       details: expect.stringContaining("chaos.enabled") as string,
     } satisfies Partial<ServiceError>);

@@ -19,12 +19,15 @@ const waitForState = (
   label: string,
   matches: (state: ClusterEvent) => boolean,
 ): Promise<ClusterEvent> => waitFor(label, () => client.cluster.slice(-1).find(matches), 30_000);
-const activeOf = ({ members }: ClusterEvent): string[] =>
+const activeMemberIds = ({ members }: ClusterEvent): string[] =>
   members.filter(({ state }) => state === "active").map(({ id }) => id);
 
 describe("cluster events", { timeout: 90_000 }, () => {
   test("begin with the mesh's current state", async () => {
-    const state = await waitForState("the mesh is whole", (one) => activeOf(one).length === 3);
+    const state = await waitForState(
+      "all three members are active",
+      (one) => activeMemberIds(one).length === 3,
+    );
 
     expect(state.leader?.id).toBe(await mesh.leader());
     expect(state.redis.connected).toBe(true);
@@ -34,9 +37,9 @@ describe("cluster events", { timeout: 90_000 }, () => {
     const before = await mesh.leader();
     await mesh.http.expectOk("POST", "/cluster/transfer", {});
 
-    const state = await waitForState("another leads", ({ leader, members }) => {
-      const roles = members.filter(({ role }) => role === "leader").map(({ id }) => id);
-      return leader !== null && leader.id !== before && roles[0] === leader.id;
+    const state = await waitForState("another node is the leader", ({ leader, members }) => {
+      const leaderIds = members.filter(({ role }) => role === "leader").map(({ id }) => id);
+      return leader !== null && leader.id !== before && leaderIds[0] === leader.id;
     });
     expect(state.term).toBeGreaterThan(1);
   });
@@ -44,11 +47,14 @@ describe("cluster events", { timeout: 90_000 }, () => {
   test("report a node that is lost and then returns", async () => {
     const id = await mesh.follower();
     await mesh.stopNode(id);
-    const afterLoss = await waitForState("it is lost", (one) => activeOf(one).length === 2);
-    expect(activeOf(afterLoss)).not.toContain(id);
+    const afterLoss = await waitForState(
+      "the stopped follower is inactive",
+      (one) => activeMemberIds(one).length === 2,
+    );
+    expect(activeMemberIds(afterLoss)).not.toContain(id);
 
     await mesh.startNode(id);
-    await waitForState("it is back", (one) => activeOf(one).includes(id));
+    await waitForState("the follower has rejoined", (one) => activeMemberIds(one).includes(id));
   });
 
   test("report a Redis outage", async () => {

@@ -39,7 +39,7 @@ function rotateKey(): string {
   return key.id;
 }
 
-async function attach(node: string, handlers: WorkerOptions["handlers"]): Promise<void> {
+async function startWorker(node: string, handlers: WorkerOptions["handlers"]): Promise<void> {
   const nodes = mesh.addressOf(node);
   const worker = createWorker({ nodes, handlers, stopOnSignals: false, log: () => undefined });
   workers.push(worker);
@@ -74,7 +74,7 @@ function taskAt(node: string, id: string): Promise<GetTaskResponse> {
 }
 
 test("payloads are encrypted on disk and in Redis, and readable by authorized callers", async () => {
-  await attach("n1", {
+  await startWorker("n1", {
     confess: ({ data, attempt, metadata }, { log }) => {
       log.info(`${SECRET} in a line`, { secret: SECRET });
       if (attempt === 1) throw new Error(`${SECRET} in an error`);
@@ -142,7 +142,7 @@ test("payloads are encrypted on disk and in Redis, and readable by authorized ca
     `${SECRET} at the end`,
   );
   await waitFor("the dead task's event has arrived", () =>
-    events.changes.some((told) => told.id === dead.id && told.status === "dead"),
+    events.changes.some((change) => change.id === dead.id && change.status === "dead"),
   );
   events.close();
   expect(events.changes.findLast(({ id }) => id === dead.id)).toMatchObject({
@@ -212,7 +212,7 @@ test("a node without the key reports it, runs no unreadable task and loses nothi
   await mesh.stopNode(node);
   await mesh.startNode(node, { encryption: {} });
   await mesh.ready(3);
-  await attach(node, { greet: ({ data }) => `Hello, ${String(data)}` });
+  await startWorker(node, { greet: ({ data }) => `Hello, ${String(data)}` });
 
   const { id } = await mesh.http.submit({ type: "greet", data: "Ada", maxAttempts: 1 });
   expect(await mesh.http.waitUntilFinished(id)).toMatchObject({

@@ -61,7 +61,7 @@ afterAll(async () => {
   await mesh.close();
 }, 60_000);
 
-async function run(queue: string, type: string, data?: object): Promise<TaskJson> {
+async function runTask(queue: string, type: string, data?: object): Promise<TaskJson> {
   const { id } = await mesh.http.submit({ queue, type, data, maxAttempts: 1 });
   await mesh.http.waitUntilFinished(id);
   return mesh.http.expectOk("GET", `/tasks/${id}`);
@@ -80,8 +80,8 @@ describe("the details of an error", { timeout: 120_000 }, () => {
     const message = `connect ECONNREFUSED 127.0.0.1:${closedPort}`;
     const refused = { depth: 1, name: "Error", message, code: "ECONNREFUSED" };
 
-    const connected = await run("refused", "connect");
-    const fetched = await run("refused", "fetch");
+    const connected = await runTask("refused", "connect");
+    const fetched = await runTask("refused", "fetch");
 
     expect(connected.error).toMatchObject({ name: "AggregateError", code: "ECONNREFUSED" });
     expect(connected.error?.causes?.[0]).toEqual({ ...refused, relation: "member" });
@@ -106,14 +106,14 @@ describe("the details of an error", { timeout: 120_000 }, () => {
   });
 
   test("reach the parent of a failed child", async () => {
-    const { result } = await run("family", "inspect");
+    const { result } = await runTask("family", "inspect");
 
     expect(result).toMatchObject([{ causes: [{ code: "ECONNREFUSED" }] }]);
   });
 
   test("are masked in a group's label if they differ between its members", async () => {
     for (const status of [401, 401, 401, 503]) {
-      await run("statuses", "call", { message: `v2 returned HTTP ${status}` });
+      await runTask("statuses", "call", { message: `v2 returned HTTP ${status}` });
     }
 
     expect(await groupsOf("statuses")).toMatchObject([
@@ -122,8 +122,8 @@ describe("the details of an error", { timeout: 120_000 }, () => {
   });
 
   test("put errors with different codes in different groups", async () => {
-    const reset = await run("codes", "call", { message: "failed", code: "ECONNRESET" });
-    await run("codes", "call", { message: "failed", code: "ENOTFOUND" });
+    const reset = await runTask("codes", "call", { message: "failed", code: "ECONNRESET" });
+    await runTask("codes", "call", { message: "failed", code: "ENOTFOUND" });
 
     const groups = await groupsOf("codes");
 

@@ -17,7 +17,7 @@ afterEach(() => Promise.all(workers.splice(0).map((worker) => worker.stop())));
 afterAll(() => mesh.close(), 60_000);
 
 /** Starts a worker that connects to `node` until that node is lost. */
-async function attach(
+async function startWorker(
   node: string,
   options: Omit<WorkerOptions, keyof MeshPlace>,
 ): Promise<Worker> {
@@ -36,7 +36,7 @@ describe("an external worker", () => {
     const nodes = [await mesh.leader(), ...(await mesh.followers())];
     for (const node of nodes) {
       const type = `greet-${node}`;
-      const worker = await attach(node, {
+      const worker = await startWorker(node, {
         name: "greeter",
         handlers: { [type]: ({ data }) => ({ greeting: `Hello, ${String(data)}` }) },
       });
@@ -54,7 +54,7 @@ describe("an external worker", () => {
 
   test("gives handlers the same context as a node: attempt, fence, log, progress and signal", async () => {
     const reasons: unknown[] = [];
-    await attach("n1", {
+    await startWorker("n1", {
       handlers: {
         second: ({ attempt }, context) => {
           context.log.info("tries", { attempt });
@@ -102,7 +102,7 @@ describe("an external worker", () => {
   });
 
   test("takes tasks only from its queues, and /why explains why other tasks wait", async () => {
-    const reports = await attach("n1", {
+    const reportsWorker = await startWorker("n1", {
       queues: ["reports"],
       handlers: { page: () => "printed" },
     });
@@ -110,10 +110,12 @@ describe("an external worker", () => {
     const inReports = await mesh.http.submit({ type: "page", queue: "reports" });
     const inDefault = await mesh.http.submit({ type: "page" });
 
-    expect(await mesh.http.waitUntilFinished(inReports.id)).toMatchObject({ workerId: reports.id });
+    expect(await mesh.http.waitUntilFinished(inReports.id)).toMatchObject({
+      workerId: reportsWorker.id,
+    });
     const why = await mesh.http.expectOk("GET", `/tasks/${inDefault.id}/why`);
     expect(JSON.stringify(why)).toContain('for the queue \\"default\\"');
-    const other = await attach("n2", { handlers: { page: () => "by another" } });
+    const other = await startWorker("n2", { handlers: { page: () => "by another" } });
     expect(await mesh.http.waitUntilFinished(inDefault.id)).toMatchObject({ workerId: other.id });
   });
 
@@ -129,11 +131,11 @@ describe("an external worker", () => {
     };
     const others = (): Promise<null> => Promise.resolve(null);
     const limits = { types: { video: 1 }, others: 5 };
-    await attach("n1", {
+    await startWorker("n1", {
       concurrency: limits,
       handlers: { video: trackConcurrency, mails: others },
     });
-    await attach("n2", {
+    await startWorker("n2", {
       concurrency: { queues: { narrow: 2 } },
       handlers: { page: trackConcurrency },
     });
@@ -164,7 +166,7 @@ describe("an external worker", () => {
   });
 
   test("lets a handler choose the delay before the next attempt", async () => {
-    await attach("n1", {
+    await startWorker("n1", {
       handlers: {
         polite: ({ attempt }, context) => (attempt === 1 ? context.retryAfter(50) : "served"),
       },
@@ -177,7 +179,7 @@ describe("an external worker", () => {
   });
 
   test("is listed as a worker while it is connected, but not as a member", async () => {
-    const worker = await attach("n2", {
+    const worker = await startWorker("n2", {
       name: "mailer",
       concurrency: 3,
       handlers: { mail: () => null },
@@ -203,7 +205,7 @@ describe("an external worker", () => {
   });
 
   test("that is stopping finishes short tasks and hands back long ones", async () => {
-    const stopping = await attach("n1", {
+    const stoppingWorker = await startWorker("n1", {
       stopGraceMs: 300,
       handlers: {
         wait: (task, context) =>
@@ -223,8 +225,8 @@ describe("an external worker", () => {
       );
     }
 
-    await stopping.stop();
-    await attach("n3", { handlers: { wait: () => "by another" } });
+    await stoppingWorker.stop();
+    await startWorker("n3", { handlers: { wait: () => "by another" } });
 
     expect(await mesh.http.waitUntilFinished(short.id)).toMatchObject({
       result: "done",
@@ -238,7 +240,7 @@ describe("an external worker", () => {
     const node = await mesh.follower();
     let finish: (result: string) => void = () => undefined;
     let starts = 0;
-    const worker = await attach(node, {
+    const worker = await startWorker(node, {
       handlers: {
         long: () => {
           starts += 1;
@@ -271,11 +273,13 @@ describe("a worker's options", () => {
     expect(() => createWorker({ nodes: "a:1", handlers: {} })).toThrow(/^handlers must have/);
     expect(() => createWorker({ nodes: "a:1", handlers, concurrency: 0 })).toThrow(/^concurrency/);
     expect(() => createWorker({ nodes: "a:1", handlers, name: "a~b" })).toThrow(/^name must be/);
-    const limited = (concurrency: Concurrency) => () =>
+    const withConcurrency = (concurrency: Concurrency) => () =>
       createWorker({ nodes: "a:1", handlers, concurrency });
-    expect(limited({ types: { other: 1 } })).toThrow(/^concurrency.types.other has no handler/);
-    expect(limited({ queues: { mail: 0 } })).toThrow(/^concurrency.queues.mail must be/);
-    expect(limited({ queues: {} })).toThrow(/^concurrency must name/);
+    expect(withConcurrency({ types: { other: 1 } })).toThrow(
+      /^concurrency.types.other has no handler/,
+    );
+    expect(withConcurrency({ queues: { mail: 0 } })).toThrow(/^concurrency.queues.mail must be/);
+    expect(withConcurrency({ queues: {} })).toThrow(/^concurrency must name/);
   });
 
   test("are rejected if the mesh cannot be looked up", async () => {

@@ -18,13 +18,13 @@ const DELAYED_TASK = { type: "process", delayMs: 3_600_000 };
 let tokens: TestTokens;
 let mesh: TestMesh;
 let mailToken: string;
-let mail: MeshHttp;
-let reader: MeshHttp;
+let mailHttp: MeshHttp;
+let readerHttp: MeshHttp;
 let worker: Worker;
 let mailWorker: Worker;
 let isBankUp = false;
-const ran: unknown[] = [];
-const albums: unknown[] = [];
+const completedOrders: unknown[] = [];
+const albumEvents: unknown[] = [];
 
 /** Submits a child with a unique key, and is replayed after its wait. */
 const share: Handler = async ({ data }, ctx) => {
@@ -51,7 +51,7 @@ beforeAll(async () => {
       mesh.http.url,
       withTokenHeader(fetch, () => Promise.resolve(token)),
     );
-  [mail, reader] = [httpAs(mailToken), httpAs(readToken)];
+  [mailHttp, readerHttp] = [httpAs(mailToken), httpAs(readToken)];
   await waitFor("version 4 is active", () => mesh.http.supportsVersion(4));
   worker = createWorker({
     nodes: mesh.addressOf("n1"),
@@ -61,14 +61,14 @@ beforeAll(async () => {
     handlers: {
       order: ({ data }) => {
         if (!isBankUp) throw new Error("the bank is down");
-        ran.push(data);
+        completedOrders.push(data);
       },
-      photo: ({ data }) => void albums.push(data),
+      photo: ({ data }) => void albumEvents.push(data),
       album: async ({ data }, ctx) => {
         const { name, queue } = data as { name: string; queue: string };
         await Promise.all([1, 2].map(() => ctx.submit("photo", name, { queue, delayMs: 200 })));
         await ctx.waitForChildren();
-        albums.push(`end ${name}`);
+        albumEvents.push(`end ${name}`);
       },
       flood: async (_task, ctx) => {
         const options = { queue: "flood" };
@@ -158,13 +158,13 @@ test.each([false, true])(
   "one call retries, in order, the tasks that a failure cancelled (one of them already retried: %s)",
   async (isShipRetried) => {
     isBankUp = false;
-    ran.length = 0;
-    const order = async (data: string, after: string[]): Promise<string> =>
+    completedOrders.length = 0;
+    const submitOrder = async (data: string, after: string[]): Promise<string> =>
       (await mesh.http.submit({ type: "order", data, after, maxAttempts: 1 })).id;
-    const pay = await order("pay", []);
-    const ship = await order("ship", [pay]);
-    const notify = await order("notify", [ship]);
-    const other = await order("other", [await order("other payment", [])]);
+    const pay = await submitOrder("pay", []);
+    const ship = await submitOrder("ship", [pay]);
+    const notify = await submitOrder("notify", [ship]);
+    const other = await submitOrder("other", [await submitOrder("other payment", [])]);
     await Promise.all([notify, other].map((id) => mesh.http.waitUntilFinished(id)));
     isBankUp = true;
     if (isShipRetried) await mesh.http.expectOk("POST", `/tasks/${ship}/retry`);
@@ -172,7 +172,7 @@ test.each([false, true])(
     await mesh.http.expectOk("POST", `/tasks/${pay}/retry?dependents=true`);
 
     expect(await mesh.http.waitUntilFinished(notify)).toMatchObject({ status: "completed" });
-    expect([...new Set(ran)]).toEqual(["pay", "ship", "notify"]);
+    expect([...new Set(completedOrders)]).toEqual(["pay", "ship", "notify"]);
     expect(await readTask(other)).toMatchObject({ status: "cancelled" });
     expect((await mesh.http.call("POST", `/tasks/${pay}/retry?dependents=true`)).status).toBe(409);
   },
@@ -200,7 +200,7 @@ test("a result that the last snapshot omitted survives a wipe once a task depend
 });
 
 test("a scoped token neither sees nor changes relatives in other queues", async () => {
-  const { id: parent } = await mail.submit({ ...DELAYED_TASK, queue: "mail" });
+  const { id: parent } = await mailHttp.submit({ ...DELAYED_TASK, queue: "mail" });
   const [sameQueueChild = "", otherQueueChild = ""] = await submitAll([
     { parent, queue: "mail" },
     { ...DELAYED_TASK, parent },
@@ -208,16 +208,16 @@ test("a scoped token neither sees nor changes relatives in other queues", async 
   const dependent = await mesh.http.submit({ ...DELAYED_TASK, after: [parent] });
   const { result } = await mesh.http.waitUntilFinished(sameQueueChild);
 
-  expect((await resultsOf(parent, "", mail)).results).toMatchObject([
+  expect((await resultsOf(parent, "", mailHttp)).results).toMatchObject([
     { id: sameQueueChild, result },
   ]);
-  expect((await resultsOf(parent, "", reader)).results[0]).toMatchObject({
+  expect((await resultsOf(parent, "", readerHttp)).results[0]).toMatchObject({
     result: "(hidden)",
     payloadHidden: true,
   });
   expect(await submitAll([{ parent: otherQueueChild, queue: "mail" }], mailToken)).toHaveLength(1);
-  await mail.expectOk("DELETE", `/tasks/${parent}?descendants=true`);
-  await mail.expectOk("POST", `/tasks/${parent}/retry?dependents=true`);
+  await mailHttp.expectOk("DELETE", `/tasks/${parent}?descendants=true`);
+  await mailHttp.expectOk("POST", `/tasks/${parent}/retry?dependents=true`);
 
   expect(await readTask(otherQueueChild)).toMatchObject({ status: "scheduled", children: null });
   expect(await readTask(dependent.id)).toMatchObject({ status: "cancelled" });
@@ -259,18 +259,18 @@ test("cancels descendants that are submitted late, unless the parent was cancell
   for (const id of [plain, finished]) await mesh.http.expectOk("DELETE", `/tasks/${id}`);
   await mesh.http.expectOk("DELETE", `/tasks/${root}?descendants=true`);
 
-  const late = await submitAll([
+  const lateChildren = await submitAll([
     { parent: root },
     { parent: finished, after: [plain] },
     { parent: finished },
   ]);
   const [survivor = "", grandchild = ""] = await submitAll([
     { parent: plain },
-    { parent: late[0] ?? "" },
+    { parent: lateChildren[0] ?? "" },
   ]);
 
   expect(await mesh.http.waitUntilFinished(survivor)).toMatchObject({ status: "completed" });
-  for (const id of [...late, grandchild])
+  for (const id of [...lateChildren, grandchild])
     expect(await readTask(id)).toMatchObject({ status: "cancelled", attempts: 0 });
   expect(await mesh.contradictions()).toEqual([]);
 });
@@ -317,7 +317,7 @@ test("a parent that is cancelled while submitting completes every child after a 
 test.each(["default", "albums"])(
   "a parent keeps its ordered key while its children run in %s",
   async (queue) => {
-    albums.length = 0;
+    albumEvents.length = 0;
     await mesh.http.expectOk("PUT", "/queues/albums", { perKey: { ordered: true } });
     const orderedKey = { queue: "albums", concurrencyKey: "k" };
     const ids = await submitAll([
@@ -329,7 +329,7 @@ test.each(["default", "albums"])(
       { ...orderedKey, type: "photo", data: '"C"' },
     ]);
     await Promise.all(ids.map((id) => mesh.http.waitUntilFinished(id)));
-    expect(albums).toEqual(["A", "A", "end A", "B", "B", "end B", "C"]);
+    expect(albumEvents).toEqual(["A", "A", "end A", "B", "B", "end B", "C"]);
   },
 );
 
@@ -368,13 +368,13 @@ test.each([
 
 test("a wait fails if the token may not see the task that owns a child's unique key", async () => {
   const keyOwner = await mesh.http.submit({ ...DELAYED_TASK, uniqueKey: "hidden" });
-  const { id } = await mail.submit({ type: "shareScoped", queue: "mail", data: "hidden" });
+  const { id } = await mailHttp.submit({ type: "shareScoped", queue: "mail", data: "hidden" });
 
-  const parent = await mail.waitUntilFinished(id);
+  const parent = await mailHttp.waitUntilFinished(id);
 
   expect(parent).toMatchObject({ status: "dead", attempts: 1, children: null });
   expect(parent.error?.message).toContain("uniqueKey");
-  expect(JSON.stringify([parent, await resultsOf(id, "", mail)])).not.toContain(keyOwner.id);
+  expect(JSON.stringify([parent, await resultsOf(id, "", mailHttp)])).not.toContain(keyOwner.id);
 });
 
 test.each(["single", "bulk"])("a %s cancel with descendants starts none of them", async (kind) => {
@@ -412,7 +412,7 @@ test.each([1, 10])(
     const statuses = () => Promise.all(all.map(async (id) => (await mesh.http.task(id)).status));
     const body = { action: "cancel", filter: { concurrencyKey }, descendants: true, limit };
 
-    const page = await mail.expectOk<{ ids: string[]; nextCursor: string | null }>(
+    const page = await mailHttp.expectOk<{ ids: string[]; nextCursor: string | null }>(
       "POST",
       "/tasks/actions",
       body,
@@ -421,7 +421,7 @@ test.each([1, 10])(
     expect(page.ids).toEqual([root, child].slice(0, limit));
     expect(await statuses()).toEqual(["cancelled", "cancelled", "cancelled", "scheduled"]);
     const rest = { ...body, cursor: page.nextCursor, dryRun: true };
-    expect(await mail.expectOk("POST", "/tasks/actions", rest)).toMatchObject({ count: 0 });
+    expect(await mailHttp.expectOk("POST", "/tasks/actions", rest)).toMatchObject({ count: 0 });
     await mesh.http.expectOk("POST", `/tasks/${root}/retry?dependents=true`);
     expect(await statuses()).not.toContain("cancelled");
   },

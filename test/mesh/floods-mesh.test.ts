@@ -73,7 +73,7 @@ async function callStatus(
 }
 
 /** Builds an HTTP/2 frame (RFC 9113) with no flags, so that END_HEADERS is never sent. */
-function frame(kind: number, stream: number, payload: Buffer): Buffer {
+function http2Frame(kind: number, stream: number, payload: Buffer): Buffer {
   const head = Buffer.alloc(9);
   head.writeUIntBE(payload.length, 0, 3);
   head.writeUInt8(kind, 3);
@@ -89,7 +89,7 @@ async function openConnection(host: string, port: string): Promise<Socket> {
   return socket;
 }
 
-function message(content: Uint8Array, isCompressed: boolean): Uint8Array {
+function grpcMessage(content: Uint8Array, isCompressed: boolean): Uint8Array {
   const head = Buffer.alloc(5);
   head.writeUInt8(isCompressed ? 1 : 0);
   head.writeUInt32BE(content.length, 1);
@@ -103,7 +103,11 @@ test(
       const bomb = gzipSync(Buffer.alloc(200 * MIB));
       const session = openHttp2Session(mesh.addressOf(await mesh.leader()));
 
-      const outcome = await callStatus(session, { "grpc-encoding": "gzip" }, message(bomb, true));
+      const outcome = await callStatus(
+        session,
+        { "grpc-encoding": "gzip" },
+        grpcMessage(bomb, true),
+      );
 
       expect(outcome).toBe(status.RESOURCE_EXHAUSTED);
     }),
@@ -118,14 +122,14 @@ test(
       const socket = await openConnection(hostname, port);
       const closed = new Promise((resolve) => socket.once("close", resolve));
       socket.resume().write("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
-      socket.write(frame(SETTINGS, 0, Buffer.alloc(0)));
+      socket.write(http2Frame(SETTINGS, 0, Buffer.alloc(0)));
       // Many copies of an uncompressed header "x" with a 126-byte value.
       const header = Buffer.concat([Buffer.from([0, 1, 120, 126]), Buffer.alloc(126, "x")]);
       const headers = Buffer.concat(Array.from({ length: 100 }, () => header));
-      socket.write(frame(HEADERS, 1, headers));
+      socket.write(http2Frame(HEADERS, 1, headers));
 
       for (let frames = 0; frames < 10_000 && !socket.destroyed; frames += 1) {
-        socket.write(frame(CONTINUATION, 1, headers));
+        socket.write(http2Frame(CONTINUATION, 1, headers));
         await new Promise(setImmediate);
       }
 

@@ -19,12 +19,12 @@ beforeAll(async () => {
   mesh = await startMesh({ tokens });
 }, 60_000);
 afterAll(async () => {
-  for (const connectWorker of workers) connectWorker.close();
+  for (const rawWorker of workers) rawWorker.close();
   await mesh.close();
   tokens.remove();
 }, 60_000);
 
-function worker(node: string, token: string, assigned: TaskToRun[] = []): RawWorker {
+function connectRawWorker(node: string, token: string, assigned: TaskToRun[] = []): RawWorker {
   const raw = new RawWorker(mesh.addressOf(node), (task) => void assigned.push(task), token);
   workers.push(raw);
   return raw;
@@ -36,7 +36,7 @@ test.each(["n1", "n2"])(
     const type = `secret-${node}`;
     const session = `session${node}`;
     const assigned: TaskToRun[] = [];
-    const honest = worker("n1", unscopedToken, assigned);
+    const honest = connectRawWorker("n1", unscopedToken, assigned);
     honest.hello({ session, types: [type] });
     await waitFor("the worker has received its welcome", () => honest.received.length > 0);
     honest.startKeepalives();
@@ -48,13 +48,13 @@ test.each(["n1", "n2"])(
     );
 
     const stolen: TaskToRun[] = [];
-    const thief = worker(node, mailToken, stolen);
+    const thief = connectRawWorker(node, mailToken, stolen);
     thief.hello({ session, types: [type], attachment: 9 });
-    await waitFor("the second worker is rejected", () => thief.ended !== undefined);
+    await waitFor("the second worker is rejected", () => thief.streamError !== undefined);
 
-    expect(thief.ended?.details).toContain("start a new session");
+    expect(thief.streamError?.details).toContain("start a new session");
     expect(stolen).toEqual([]);
-    expect(honest.ended).toBeUndefined();
+    expect(honest.streamError).toBeUndefined();
     for (const task of assigned) honest.report(task, { $case: "result", value: "1" });
     expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ status: "completed", result: 1 });
   },
@@ -78,16 +78,16 @@ function removeSchedule(name: string, token: string, id = `tidy-${name}`): Promi
 }
 
 test("an operation ID does not return another caller's response", async () => {
-  const put = async (name: string, queue: string): Promise<void> => {
+  const putSchedule = async (name: string, queue: string): Promise<void> => {
     const task = { type: "process", queue, data: "secret" };
     await mesh.http.expectOk("PUT", `/schedules/${name}`, { cron: "0 0 1 1 *", task });
   };
-  await put("gone", "reports");
+  await putSchedule("gone", "reports");
 
   expect(await removeSchedule("gone", unscopedToken)).toContain("secret");
   expect(await removeSchedule("gone", mailToken)).toBe("there is no schedule gone");
   // The caller's own repeated call is still deduplicated.
-  await put("his", "mail");
+  await putSchedule("his", "mail");
   const [first, second] = [
     await removeSchedule("his", mailToken),
     await removeSchedule("his", mailToken),

@@ -17,7 +17,7 @@ const QUICK_REPLACEMENT: MeshOptions["membership"] = {
 let mesh: TestMesh;
 afterEach(() => mesh.close(), 60_000);
 
-async function members(isVoter: boolean): Promise<string[]> {
+async function memberIds(isVoter: boolean): Promise<string[]> {
   const { members: allMembers } = await mesh.http.cluster();
   return allMembers
     .filter(({ voter }) => voter === isVoter)
@@ -25,8 +25,8 @@ async function members(isVoter: boolean): Promise<string[]> {
     .sort();
 }
 
-const voters = (): Promise<string[]> => members(true);
-const learners = (): Promise<string[]> => members(false);
+const voters = (): Promise<string[]> => memberIds(true);
+const learners = (): Promise<string[]> => memberIds(false);
 
 function waitForIds(
   label: string,
@@ -128,8 +128,8 @@ describe("a node that returns at another address", { timeout: TIMEOUT_MS }, () =
 
     const found = await waitFor("the membership has the node's new address", async () => {
       const { members: allMembers } = await mesh.http.cluster();
-      const one = allMembers.find(({ id }) => id === moved);
-      return one?.address === address && one;
+      const member = allMembers.find(({ id }) => id === moved);
+      return member?.address === address && member;
     });
     expect(found.voter).toBe(isVoter);
     await mesh.ready(4);

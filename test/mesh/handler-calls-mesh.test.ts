@@ -106,7 +106,7 @@ test("metadata is stored, returned, searchable and passed to the handler", async
     [Object.fromEntries(Array.from({ length: 17 }, (_, at) => [`n${at}`, "x"])), "metadata"],
   ] as const) {
     const body = { type: "process", metadata: invalid };
-    const refusal = await mesh.http.call<ProblemView>("POST", "/tasks", body);
-    expect(refusal).toMatchObject({ status: 422, body: { code: "invalid_field", field } });
+    const response = await mesh.http.call<ProblemView>("POST", "/tasks", body);
+    expect(response).toMatchObject({ status: 422, body: { code: "invalid_field", field } });
   }
 });

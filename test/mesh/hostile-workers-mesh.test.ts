@@ -39,17 +39,17 @@ describe("a worker that violates the protocol", () => {
     const worker = connectRawWorker();
     worker.hello({ types: ["any"], ...hello });
 
-    await waitFor("the worker is rejected", () => worker.ended !== undefined);
-    expect(worker.ended).toMatchObject({ code: status.INVALID_ARGUMENT });
-    expect(worker.ended?.details).toContain(field);
+    await waitFor("the worker is rejected", () => worker.streamError !== undefined);
+    expect(worker.streamError).toMatchObject({ code: status.INVALID_ARGUMENT });
+    expect(worker.streamError?.details).toContain(field);
   });
 
   test("is rejected if it sends a message before its hello", async () => {
     const worker = connectRawWorker();
     worker.startKeepalives();
 
-    await waitFor("the worker is rejected", () => worker.ended !== undefined);
-    expect(worker.ended).toMatchObject({ code: status.INVALID_ARGUMENT });
+    await waitFor("the worker is rejected", () => worker.streamError !== undefined);
+    expect(worker.streamError).toMatchObject({ code: status.INVALID_ARGUMENT });
   });
 
   test("fails its task with a readable error if the result is not valid JSON", async () => {

@@ -80,10 +80,13 @@ test("limits and order survive leader kills and a wiped Redis", { timeout: 180_0
     expect(fences).toEqual([...new Set(fences)].sort((a, b) => a - b));
   }
   await waitForTasks("limited", "running", 3 * 2);
-  const rated = await mesh.http.tasksOf("rated");
-  expect(rated.flatMap(({ history }) => history)).toHaveLength(3);
+  const rateLimitedTasks = await mesh.http.tasksOf("rated");
+  expect(rateLimitedTasks.flatMap(({ history }) => history)).toHaveLength(3);
 
-  await waitForReason(rated.find(({ history }) => history.length === 0)?.id ?? "", "key_rate");
+  await waitForReason(
+    rateLimitedTasks.find(({ history }) => history.length === 0)?.id ?? "",
+    "key_rate",
+  );
   await waitForReason(
     (await mesh.http.submit({ ...blockedTask, queue: "limited", concurrencyKey: "a", priority: 0 }))
       .id,

@@ -26,7 +26,7 @@ beforeAll(async () => {
 }, 60_000);
 afterAll(() => mesh.close(), 60_000);
 
-async function textAt(url: string): Promise<string> {
+async function fetchText(url: string): Promise<string> {
   const response = await fetch(url);
   if (response.status !== 200) throw new Error(`${url} answers ${response.status}`);
   return response.text();
@@ -36,19 +36,19 @@ async function textAt(url: string): Promise<string> {
 async function scrapeNodes(): Promise<ReadonlyMap<string, string>> {
   const targets = await mesh.http.expectOk<readonly Target[]>("GET", "/metrics/targets");
   const scrapes = targets.map(async ({ targets: [address], labels }): Promise<[string, string]> => {
-    return [labels.instance, await textAt(`http://${address}/metrics`)];
+    return [labels.instance, await fetchText(`http://${address}/metrics`)];
   });
   return new Map(await Promise.all(scrapes));
 }
 
-const gatewayText = () => textAt(`${mesh.http.url}/metrics`);
+const gatewayText = () => fetchText(`${mesh.http.url}/metrics`);
 
-async function allNodes(): Promise<readonly ReadonlyMap<string, ExportedMetric>[]> {
+async function nodeMetrics(): Promise<readonly ReadonlyMap<string, ExportedMetric>[]> {
   return [...(await scrapeNodes()).values()].map(parseMetrics);
 }
 
 async function sumOverNodes(name: string, labels?: Readonly<Record<string, string>>) {
-  return (await allNodes()).reduce((sum, metrics) => sum + sumOf(metrics, name, labels), 0);
+  return (await nodeMetrics()).reduce((sum, metrics) => sum + sumOf(metrics, name, labels), 0);
 }
 
 async function submitTasks(count: number): Promise<void> {
@@ -75,16 +75,16 @@ describe("the metrics of a mesh", () => {
 
     const labels = { queue: "mail", type: "process" };
     expect(await sumOverNodes("taskmesh_tasks_submitted_total", labels)).toBe(30);
-    const nodesWithCounts = (await allNodes()).filter(
+    const nodesWithCounts = (await nodeMetrics()).filter(
       (metrics) => (metrics.get("taskmesh_tasks")?.series.length ?? 0) > 0,
     );
     expect(nodesWithCounts).toHaveLength(1);
   });
 
   test("match the documentation exactly", async () => {
-    const exported = [...(await allNodes()), parseMetrics(await gatewayText())].flatMap((all) => [
-      ...all,
-    ]);
+    const exported = [...(await nodeMetrics()), parseMetrics(await gatewayText())].flatMap(
+      (all) => [...all],
+    );
     const page = readFileSync(path.join(root, "docs/operations/monitoring.md"), "utf8");
     const rows = Array.from(
       page.matchAll(/^\| `(\w+)` +\| (\w+) +\| (.*?) +\| (.*?) +\|$/gm),
@@ -102,7 +102,7 @@ describe("the metrics of a mesh", () => {
       used.delete("le");
       return [...used]
         .filter((label) => !labels.includes(`\`${label}\``))
-        .map((l) => `${name} ${l}`);
+        .map((label) => `${name} ${label}`);
     });
     expect(missing).toEqual([]);
     for (const [name] of exported.filter(([one]) => !one.startsWith("taskmesh_"))) {
@@ -111,7 +111,7 @@ describe("the metrics of a mesh", () => {
   });
 
   test("have the buckets that alerts rely on", async () => {
-    const [metrics] = await allNodes();
+    const [metrics] = await nodeMetrics();
     const bucketBounds = (name: string) => {
       const buckets = (metrics?.get(name)?.series ?? []).filter((one) =>
         one.name.endsWith("_bucket"),
@@ -139,7 +139,7 @@ describe("the metrics of a mesh", () => {
     try {
       // Makes the cached counts stale.
       await submitTasks(1);
-      const nodes = await allNodes();
+      const nodes = await nodeMetrics();
 
       expect(nodes.flatMap((metrics) => metrics.get("taskmesh_tasks")?.series ?? [])).toEqual([]);
       expect(nodes.map((metrics) => sumOf(metrics, "taskmesh_raft_has_leader"))).toEqual([1, 1, 1]);

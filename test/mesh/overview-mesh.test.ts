@@ -23,17 +23,20 @@ const waitForEvent = (
   matches: (one: OverviewEvent) => boolean,
 ): Promise<OverviewEvent> => waitFor(label, () => client.meshEvents.find(matches), 30_000);
 
-const isAfter = (one: OverviewEvent, term: number): boolean => (one.term ?? 0) > term;
+const isAfterTerm = (one: OverviewEvent, term: number): boolean => (one.term ?? 0) > term;
 
 describe("the overview", { timeout: 90_000 }, () => {
   test("shows each node's own status, the links between them and the counts", async () => {
     const leader = await mesh.leader();
     await mesh.submitMany(3, { type: "note" });
 
-    const frame = await waitForFrame("all is told", ({ counts, health, nodes }) => {
-      const isApplied = nodes.every(({ log }) => log.commit > 1 && log.applied === log.commit);
-      return isApplied && counts?.completed === 3 && health.status === "healthy";
-    });
+    const frame = await waitForFrame(
+      "the frame shows a healthy mesh with three completed tasks",
+      ({ counts, health, nodes }) => {
+        const isApplied = nodes.every(({ log }) => log.commit > 1 && log.applied === log.commit);
+        return isApplied && counts?.completed === 3 && health.status === "healthy";
+      },
+    );
 
     expect(frame).toMatchObject({
       mesh: "test",
@@ -51,17 +54,20 @@ describe("the overview", { timeout: 90_000 }, () => {
 
   test("reports the replacement of a partitioned leader in order", async () => {
     const oldLeader = await mesh.leader();
-    const { term } = await waitForFrame("it leads", ({ leaderId }) => leaderId === oldLeader);
+    const { term } = await waitForFrame(
+      "the frame shows the leader",
+      ({ leaderId }) => leaderId === oldLeader,
+    );
     const others = await mesh.followers();
     for (const one of others) mesh.faults.cut(oldLeader, one);
     await mesh.leaderAmong(others);
 
     const elected = await waitForEvent(
-      "another won",
-      (one) => one.kind === "leader" && isAfter(one, term),
+      "a leader is elected in a later term",
+      (one) => one.kind === "leader" && isAfterTerm(one, term),
     );
     await waitForEvent(
-      "the old one steps down",
+      "the old leader has stepped down",
       (one) => one.kind === "step-down" && one.nodeId === oldLeader,
     );
     const { nodeId, term: wonTerm } = elected;
@@ -82,13 +88,13 @@ describe("the overview", { timeout: 90_000 }, () => {
   });
 
   test("shows the partitioned node as lost and follows the newer term", async () => {
-    const frameWithLoss = await waitForFrame("it is lost", ({ nodes }) =>
+    const frameWithLoss = await waitForFrame("a node is lost", ({ nodes }) =>
       nodes.some(({ state }) => state === "lost"),
     );
     expect(frameWithLoss.leaderId).toBe(await mesh.leader());
 
     mesh.faults.heal();
-    await waitForFrame("all are back", ({ nodes, links }) =>
+    await waitForFrame("all nodes and links have recovered", ({ nodes, links }) =>
       [
         ...nodes.map(({ state }) => state === "active"),
         ...links.map(({ impaired }) => !impaired),
@@ -97,7 +103,7 @@ describe("the overview", { timeout: 90_000 }, () => {
   });
 
   test("resumes after the last ID, and sends new clients its history", async () => {
-    const { id, text } = await waitForEvent("somebody won", ({ kind }) => kind === "leader");
+    const { id, text } = await waitForEvent("a leader is elected", ({ kind }) => kind === "leader");
     const later = client.meshEvents.slice(client.meshEvents.findIndex((one) => one.id === id) + 1);
     const headers = { accept: "application/json" };
     type OverviewBody = { readonly happenings: readonly OverviewEvent[] };
@@ -118,13 +124,17 @@ describe("the overview", { timeout: 90_000 }, () => {
     const id = await mesh.follower();
     await mesh.stopNode(id);
 
-    const frame = await waitForFrame("it is silent", ({ nodes }) =>
+    const frame = await waitForFrame("the stopped node is silent", ({ nodes }) =>
       nodes.some((node) => node.id === id && node.state === "silent"),
     );
     expect(frame.nodes.find((node) => node.id === id)?.silentForMs).toBeGreaterThan(0);
-    await waitForEvent("it is said", (one) => one.text.startsWith(`${id} is not responding`));
+    await waitForEvent("the silent node is reported", (one) =>
+      one.text.startsWith(`${id} is not responding`),
+    );
 
     await mesh.startNode(id);
-    await waitForFrame("it is back", ({ nodes }) => nodes.every(({ state }) => state === "active"));
+    await waitForFrame("all nodes are active", ({ nodes }) =>
+      nodes.every(({ state }) => state === "active"),
+    );
   });
 });

@@ -13,10 +13,10 @@ import { TestTokens } from "../support/tokens.js";
 import { waitFor } from "../support/wait-for.js";
 
 const tokens = new TestTokens();
-const operator = tokens.add("operator", "operate");
-const mailOnly = tokens.add("mail", "operate:mail");
-const reader = tokens.add("reader", "read");
-const peer = tokens.add("peer", "mesh");
+const operatorToken = tokens.add("operator", "operate");
+const mailToken = tokens.add("mail", "operate:mail");
+const readToken = tokens.add("reader", "read");
+const peerToken = tokens.add("peer", "mesh");
 let mesh: TestMesh;
 afterAll(() => tokens.remove());
 
@@ -35,7 +35,7 @@ function connect(token: string) {
   return { client, metadata };
 }
 
-function hold(pings: readonly HoldRequest[], token = operator) {
+function openHoldStream(pings: readonly HoldRequest[], token = operatorToken) {
   const { client, metadata } = connect(token);
   const stream = client
     .hold(metadata)
@@ -46,16 +46,16 @@ function hold(pings: readonly HoldRequest[], token = operator) {
   return { stream, ended: new Promise<StatusObject>((resolve) => stream.on("status", resolve)) };
 }
 
-async function establish(workerId: string, token = operator) {
+async function establishPresence(workerId: string, token = operatorToken) {
   const ping = { workerId, slot: 0 };
-  const connection = hold([ping], token);
+  const connection = openHoldStream([ping], token);
   await once(connection.stream, "data");
   connection.stream.write(ping);
   await once(connection.stream, "data");
   return connection;
 }
 
-function inquire(workerId: string, token = peer): Promise<Testimony | undefined> {
+function inquire(workerId: string, token = peerToken): Promise<Testimony | undefined> {
   const { client, metadata } = connect(token);
   return new Promise((resolve, reject) => {
     client.inquire({ workerIds: [workerId] }, metadata, (error, response) => {
@@ -67,7 +67,7 @@ function inquire(workerId: string, token = peer): Promise<Testimony | undefined>
 
 /** A worker that runs one task of the queue, under a lease that outlasts the test. */
 async function busyWorker(queue: string) {
-  const worker = new RawWorker(mesh.addressOf("n1"), () => undefined, operator);
+  const worker = new RawWorker(mesh.addressOf("n1"), () => undefined, operatorToken);
   onTestFinished(() => worker.close());
   worker.hello({ name: queue, types: [queue], longLeaseMs: 3_600_000 });
   const welcome = await waitFor(
@@ -93,7 +93,7 @@ describe("by default", () => {
     ["a changed ID", "worker_id", ["a~1", "a~1", "b~1"].map((workerId) => ({ workerId, slot: 0 }))],
     ["a changed slot", "slot", [0, 0, 1].map((slot) => ({ workerId: "a~1", slot }))],
   ] as const)("%s is rejected and not treated as a crash", async ([, field, pings]) => {
-    const { code, details } = await hold(pings).ended;
+    const { code, details } = await openHoldStream(pings).ended;
 
     expect(code).toBe(status.INVALID_ARGUMENT);
     expect(details).toContain(field);
@@ -103,14 +103,16 @@ describe("by default", () => {
   test("Hold requires the operate role, and Inquire the mesh role", async () => {
     const denied = { code: status.PERMISSION_DENIED };
 
-    expect(await hold([{ workerId: "c~1", slot: 0 }], reader).ended).toMatchObject(denied);
-    await expect(inquire("c~1", operator)).rejects.toMatchObject(denied);
+    expect(await openHoldStream([{ workerId: "c~1", slot: 0 }], readToken).ended).toMatchObject(
+      denied,
+    );
+    await expect(inquire("c~1", operatorToken)).rejects.toMatchObject(denied);
   });
 
   test("a scoped token holds streams only for workers within its queues", async () => {
     const [mail, { workerId }] = await Promise.all([busyWorker("mail"), busyWorker("reports")]);
-    await establish(mail.workerId, mailOnly);
-    const { code } = await hold([{ workerId, slot: 0 }], mailOnly).ended;
+    await establishPresence(mail.workerId, mailToken);
+    const { code } = await openHoldStream([{ workerId, slot: 0 }], mailToken).ended;
 
     expect(code).toBe(status.PERMISSION_DENIED);
     expect(await inquire(workerId)).toBeUndefined();
@@ -118,14 +120,14 @@ describe("by default", () => {
   });
 
   test("a silent stream ends with OK and is not reported as closed", async () => {
-    const { ended } = await establish("silent~1");
+    const { ended } = await establishPresence("silent~1");
 
     expect(await ended).toMatchObject({ code: status.OK });
     expect(await inquire("silent~1")).toMatchObject({ present: true, closed: false });
   });
 
   test("a half-closed stream is reported as closed, so it does not end with OK", async () => {
-    const { stream, ended } = await establish("half~1");
+    const { stream, ended } = await establishPresence("half~1");
     stream.end();
 
     expect(await ended).toMatchObject({ code: status.INVALID_ARGUMENT });
@@ -134,7 +136,7 @@ describe("by default", () => {
 
   test("closing all streams releases the worker's task", async () => {
     const { worker, workerId, fastTakeover, task } = await busyWorker("crashes");
-    (await establish(workerId)).stream.cancel();
+    (await establishPresence(workerId)).stream.cancel();
     worker.close();
 
     expect(fastTakeover).toBe(true);
@@ -147,7 +149,7 @@ describe("with worker.fastTakeover off", () => {
 
   test("a worker that closes all streams keeps its task", async () => {
     const { worker, workerId, fastTakeover, task } = await busyWorker("crashes");
-    (await establish(workerId)).stream.cancel();
+    (await establishPresence(workerId)).stream.cancel();
     worker.close();
     await waitFor("the close is reported", async () => (await inquire(workerId))?.closed);
     await waitFor("the report expires", async () => (await inquire(workerId)) === undefined);

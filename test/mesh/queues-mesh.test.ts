@@ -22,9 +22,9 @@ beforeAll(async () => {
 }, 60_000);
 afterAll(() => mesh.close(), 60_000);
 
-const put = (name: string, body: unknown) =>
+const putQueue = (name: string, body: unknown) =>
   mesh.http.call<QueueView & ProblemView>("PUT", `/queues/${name}`, body);
-const get = (name: string) => mesh.http.expectOk<QueueView>("GET", `/queues/${name}`);
+const getQueue = (name: string) => mesh.http.expectOk<QueueView>("GET", `/queues/${name}`);
 const postAction = (name: string, action: "pause" | "resume") =>
   mesh.http.expectOk<QueueView>("POST", `/queues/${name}/${action}`);
 
@@ -36,7 +36,7 @@ async function submit(queue: string, count: number, task: object): Promise<void>
 const waitForCompleted = (queue: string, count: number) =>
   waitFor(
     `${count} tasks of ${queue} have completed`,
-    async () => (await get(queue)).counts?.["completed"] === count,
+    async () => (await getQueue(queue)).counts?.["completed"] === count,
     60_000,
   );
 
@@ -86,19 +86,19 @@ describe("named queues", { timeout: 120_000 }, () => {
     expect(health.queues.queues).toContainEqual(
       expect.objectContaining({ name: "held", paused: true }),
     );
-    expect((await get("held")).counts?.["pending"]).toBeGreaterThan(0);
+    expect((await getQueue("held")).counts?.["pending"]).toBeGreaterThan(0);
 
     await postAction("held", "resume");
     await waitForCompleted("held", 210);
   });
 
   test("reach but never exceed their concurrency limit across all nodes", async () => {
-    await put("three", { concurrency: 3 });
+    await putQueue("three", { concurrency: 3 });
     const task = { type: "sleep", data: { ms: 40 } };
     await submit("three", 60, task);
     await waitFor(
       "at least ten tasks have completed",
-      async () => ((await get("three")).counts?.["completed"] ?? 0) > 9,
+      async () => ((await getQueue("three")).counts?.["completed"] ?? 0) > 9,
     );
     await killLeader();
     await waitForCompleted("three", 60);
@@ -115,7 +115,7 @@ describe("named queues", { timeout: 120_000 }, () => {
 
   test("respect their rate limit across a leader change", async () => {
     const rate = { count: 10, perMs: 1_000, burst: 2 };
-    expect((await put("slow", { rate })).body).toMatchObject({
+    expect((await putQueue("slow", { rate })).body).toMatchObject({
       rate,
       concurrency: null,
       weight: 1,
@@ -138,12 +138,12 @@ describe("named queues", { timeout: 120_000 }, () => {
   });
 
   test("are listed by name with their settings and task counts", async () => {
-    await put("listed-a", { weight: 7 });
+    await putQueue("listed-a", { weight: 7 });
     await submit("listed-b", 3, { type: "process" });
     await submit("listed-b", 2, { type: "process", delayMs: 3_600_000 });
     await submit("listed-b", 1, { type: "fail", maxAttempts: 1 });
     await waitFor("three tasks have completed and one is dead", async () => {
-      const { counts } = await get("listed-b");
+      const { counts } = await getQueue("listed-b");
       return counts?.["completed"] === 3 && counts["dead"] === 1;
     });
 
@@ -180,8 +180,8 @@ describe("named queues", { timeout: 120_000 }, () => {
       weight: 1,
       counts: { ...zeroCounts, scheduled: 2, completed: 3, dead: 1 },
     });
-    await put("listed-a", {});
-    expect(await get("listed-a")).toMatchObject({ weight: 1 });
+    await putQueue("listed-a", {});
+    expect(await getQueue("listed-a")).toMatchObject({ weight: 1 });
   });
 
   test.each([
@@ -190,13 +190,13 @@ describe("named queues", { timeout: 120_000 }, () => {
     ["a rate without a period", { rate: { count: 1 } }, "rate.perMs"],
     ["weight", { weight: 1_001 }, "weight"],
   ])("reject an invalid setting and name the field: %s", async (_name, body, field) => {
-    const response = await put("refused", body);
+    const response = await putQueue("refused", body);
 
     expect([response.status, response.body.field]).toEqual([422, field]);
   });
 
   test("require a valid name", async () => {
-    const { status, body } = await put("a%20b", {});
+    const { status, body } = await putQueue("a%20b", {});
 
     expect([status, body.field]).toEqual([422, "name"]);
   });

@@ -76,8 +76,8 @@ test("every example gets the documented response", { timeout: 240_000 }, async (
     for (const { value } of bodies) {
       const id = await prepare(call);
       const response = await send(call, path.replace("{id}", id).replace("{name}", name), value);
-      const difference = findMismatch(response);
-      if (difference !== undefined) mismatches.push(difference);
+      const mismatch = findMismatch(response);
+      if (mismatch !== undefined) mismatches.push(mismatch);
       if (response.status >= 300) mismatches.push(`${call}: ${response.status} ${response.text}`);
     }
   }

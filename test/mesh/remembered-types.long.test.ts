@@ -27,7 +27,7 @@ async function deploy(
   return worker;
 }
 
-async function run(type: string, queue = "default"): Promise<unknown> {
+async function runTask(type: string, queue = "default"): Promise<unknown> {
   const { id } = await mesh.http.submit({ type, queue, data: { ms: 1 } });
   const { status, result } = await mesh.http.waitUntilFinished(id);
   expect(status).toBe("completed");
@@ -36,7 +36,7 @@ async function run(type: string, queue = "default"): Promise<unknown> {
 
 async function deployAndStop(type: string): Promise<void> {
   const worker = await deploy({ [type]: applicationHandler });
-  expect(await run(type)).toBe(applicationHandler());
+  expect(await runTask(type)).toBe(applicationHandler());
   await worker.stop();
 }
 
@@ -53,7 +53,7 @@ test("schedules and child tasks may use a type whose worker has stopped", async 
   await deployAndStop("invoice");
   await deploy({ parent: (_task, context) => context.submit("invoice", null) });
 
-  await run("parent");
+  await runTask("parent");
   await mesh.http.expectOk("PUT", "/schedules/yearly", {
     cron: "0 0 1 1 *",
     task: { type: "invoice" },
@@ -76,11 +76,11 @@ test("a backlog without a worker does not block its queue under a new leader", a
   await mesh.http.expectOk("POST", "/tasks/batch", others);
   await transferLeadership();
 
-  await run("sleep", "shared");
+  await runTask("sleep", "shared");
 
-  const ran = new Set<string>();
-  await deploy({ report: ({ id }) => void ran.add(id) });
-  await expect.poll(() => ran.size, POLL_OPTIONS).toBe(3_100);
+  const startedIds = new Set<string>();
+  await deploy({ report: ({ id }) => void startedIds.add(id) });
+  await expect.poll(() => startedIds.size, POLL_OPTIONS).toBe(3_100);
 });
 
 test.each(["email", "process"])(
@@ -95,7 +95,7 @@ test.each(["email", "process"])(
     await mesh.waitUntilHealthy();
     tasks.push(await mesh.http.submit({ type }));
     // An example handler would have taken the earlier tasks before this one.
-    await run("sleep");
+    await runTask("sleep");
 
     await deploy({ [type]: applicationHandler });
 

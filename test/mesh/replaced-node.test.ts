@@ -17,7 +17,7 @@ afterEach(() => mesh.close(), 60_000);
  * Moves the node's disk aside, rejoins it and waits until it is a voter. Returns the folder that holds the old
  * disk.
  */
-async function replace(id: string): Promise<string> {
+async function replaceDisk(id: string): Promise<string> {
   const { dataDir } = mesh.config.nodes;
   const oldDataDir = path.join(dataDir, "turned-up");
   await mesh.stopNode(id);
@@ -35,7 +35,7 @@ async function replace(id: string): Promise<string> {
 async function responseToOldIncarnation(id: string, leader: string): Promise<unknown> {
   const node = { nodeId: id, incarnation: 0 };
   const pool = new ClientPool({ caller: { mesh: "test", meshId: () => undefined, node } });
-  const { cluster } = pool.at(mesh.addressOf(leader));
+  const { cluster } = pool.clientsFor(mesh.addressOf(leader));
   const response = new Promise((resolve) => {
     cluster.getCluster({ withoutCounts: true }, (error) => resolve(problemOf(error)));
   });
@@ -45,20 +45,20 @@ async function responseToOldIncarnation(id: string, leader: string): Promise<unk
 test("a replaced node's old disk does not count toward a quorum, and its calls are rejected with the reason", async () => {
   mesh = await startMesh();
   const [replaced = ""] = await mesh.followers();
-  const dataDir = await replace(replaced);
-  const startOld = (portOf: string) => {
+  const dataDir = await replaceDisk(replaced);
+  const startOldIncarnation = (portOf: string) => {
     const nodes = { ...mesh.config.nodes, dataDir };
     return mesh.startNode(replaced, { nodes }, { portOf });
   };
 
-  const early = startOld("n4");
-  await expect(early).rejects.toThrow(
+  const duplicateStart = startOldIncarnation("n4");
+  await expect(duplicateStart).rejects.toThrow(
     `another process is running as ${replaced} at ${mesh.addressOf(replaced)}`,
   );
 
   // While the replacement is down, nothing stops the old incarnation from starting.
   await mesh.stopNode(replaced);
-  await startOld(replaced);
+  await startOldIncarnation(replaced);
   const leader = await mesh.leader();
   expect(await responseToOldIncarnation(replaced, leader)).toMatchObject({
     code: "wrong_node",

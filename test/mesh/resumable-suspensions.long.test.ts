@@ -18,7 +18,7 @@ interface Run extends TaskToRun {
 }
 
 let mesh: TestMesh;
-let sessions = 0;
+let sessionCount = 0;
 const workers: RawWorker[] = [];
 const runs: Run[] = [];
 
@@ -32,13 +32,13 @@ afterEach(() => {
 
 afterAll(() => mesh.close(), 60_000);
 
-async function attach(type: string, slots = 1): Promise<RawWorker> {
-  const worker = new RawWorker(mesh.addressOf("n1"), (task, own) =>
-    runs.push({ ...task, worker: own }),
+async function attachWorker(type: string, slots = 1): Promise<RawWorker> {
+  const worker = new RawWorker(mesh.addressOf("n1"), (task, receiver) =>
+    runs.push({ ...task, worker: receiver }),
   );
   workers.push(worker);
-  sessions += 1;
-  const session = String(sessions).repeat(16).slice(0, 16);
+  sessionCount += 1;
+  const session = String(sessionCount).repeat(16).slice(0, 16);
   worker.hello({ types: [type], slots, session, longLeaseMs: 60_000 });
   await waitFor("the worker is welcomed", () => worker.received.length > 0);
   worker.startKeepalives();
@@ -54,7 +54,7 @@ async function nextRun(id: string): Promise<Run> {
   return run;
 }
 
-async function start(type: string, fields: Record<string, unknown> = {}): Promise<Run> {
+async function startTask(type: string, fields: Record<string, unknown> = {}): Promise<Run> {
   return nextRun((await mesh.http.submit({ type, ...fields })).id);
 }
 
@@ -67,7 +67,7 @@ async function statusOf({ taskId }: Run): Promise<string> {
   return (await mesh.http.task(taskId)).status;
 }
 
-function send(run: Run, name = wakeEventOf(run.fence)): Promise<unknown> {
+function sendEvent(run: Run, name = wakeEventOf(run.fence)): Promise<unknown> {
   return mesh.http.expectOk("POST", `/tasks/${run.taskId}/events/${encodeURIComponent(name)}`);
 }
 
@@ -77,14 +77,14 @@ async function complete(run: Run): Promise<void> {
 }
 
 test("a resumed task prefers the worker that suspended it", async () => {
-  const own = await attach("prefers");
-  let run = await start("prefers");
-  await attach("prefers", 50);
+  const preferredWorker = await attachWorker("prefers");
+  let run = await startTask("prefers");
+  await attachWorker("prefers", 50);
   for (const name of ["a", "b", "c"]) {
     await suspend(run, [name, wakeEventOf(run.fence)]);
-    await send(run, name);
+    await sendEvent(run, name);
     run = await nextRun(run.taskId);
-    expect(run.worker === own).toBe(true);
+    expect(run.worker === preferredWorker).toBe(true);
   }
   await complete(run);
 });
@@ -93,17 +93,17 @@ test.each([
   ["plain", {}],
   ["keyed", { concurrencyKey: "k" }],
 ])("a woken %s task waits for a slot on its worker while others run", async (type, fields) => {
-  const own = await attach(type);
-  const woken = await start(type, fields);
+  const preferredWorker = await attachWorker(type);
+  const woken = await startTask(type, fields);
   await suspend(woken);
-  const blocker = await start(type);
-  await attach(type);
-  await send(woken);
-  const other = await start(type);
+  const blocker = await startTask(type);
+  await attachWorker(type);
+  await sendEvent(woken);
+  const other = await startTask(type);
   other.worker.report(other, { $case: "result", value: "null" });
   await complete(blocker);
   const resumed = await nextRun(woken.taskId);
-  expect(resumed.worker === own).toBe(true);
+  expect(resumed.worker === preferredWorker).toBe(true);
   await complete(resumed);
   expect(await mesh.http.expectOk("GET", `/tasks/${woken.taskId}/steps`)).toMatchObject({
     steps: [],
@@ -111,15 +111,15 @@ test.each([
 });
 
 test("a woken task goes elsewhere if its worker stays busy, unless it was cancelled", async () => {
-  await attach("busy");
-  const cancelled = await start("busy");
+  await attachWorker("busy");
+  const cancelled = await startTask("busy");
   await suspend(cancelled);
-  const woken = await start("busy");
+  const woken = await startTask("busy");
   await suspend(woken);
-  const blocker = await start("busy");
-  const other = await attach("busy", 2);
+  const blocker = await startTask("busy");
+  const other = await attachWorker("busy", 2);
   const sentAtMs = performance.now();
-  await Promise.all([send(cancelled), send(woken)]);
+  await Promise.all([sendEvent(cancelled), sendEvent(woken)]);
   await mesh.http.expectOk("DELETE", `/tasks/${cancelled.taskId}`);
   const resumed = await nextRun(woken.taskId);
   expect(resumed.worker === other).toBe(true);
@@ -130,12 +130,12 @@ test("a woken task goes elsewhere if its worker stays busy, unless it was cancel
 });
 
 test("a resumable task is replayed if its worker disconnects, even if the leader fails too", async () => {
-  const first = await attach("lost");
-  const run = await start("lost");
+  const first = await attachWorker("lost");
+  const run = await startTask("lost");
   await suspend(run);
-  const settled = await start("lost");
+  const settled = await startTask("lost");
   await suspend(settled, ["ok"]);
-  const second = await attach("lost");
+  const second = await attachWorker("lost");
   first.close();
   const replay = await nextRun(run.taskId);
   expect(replay.attempt).toBe(1);
@@ -145,15 +145,15 @@ test("a resumable task is replayed if its worker disconnects, even if the leader
   second.close();
   await mesh.restart("n1");
   await mesh.leader();
-  await attach("lost");
+  await attachWorker("lost");
   await complete(await nextRun(run.taskId));
   expect(await statusOf(settled)).toBe("scheduled");
   expect(await mesh.contradictions()).toEqual([]);
 }, 60_000);
 
 test("two parents wait for one child with a unique key, which runs once", async () => {
-  await attach("sharing", 3);
-  const parents = [await start("sharing"), await start("sharing")];
+  await attachWorker("sharing", 3);
+  const parents = [await startTask("sharing"), await startTask("sharing")];
   const submitChild = async ({ taskId }: Run): Promise<string | undefined> => {
     const id = `${taskId.slice(0, -6)}${taskId.slice(-3)}000`;
     const request = {
@@ -166,7 +166,9 @@ test("two parents wait for one child with a unique key, which runs once", async 
     };
     const client = new TaskServiceClient(mesh.addressOf("n1"), credentials.createInsecure());
     const response = await new Promise<SubmitTaskResponse>((resolve, reject) =>
-      client.submitTask(request, (error, own) => (error === null ? resolve(own) : reject(error))),
+      client.submitTask(request, (error, response) =>
+        error === null ? resolve(response) : reject(error),
+      ),
     ).finally(() => client.close());
     return response.task?.id;
   };

@@ -45,9 +45,9 @@ async function expectOk<T>(method: string, path: string, body?: unknown): Promis
   return response.body;
 }
 
-const put = (name: string, body: unknown) =>
+const putSchedule = (name: string, body: unknown) =>
   expectOk<ScheduleJson>("PUT", `/schedules/${name}`, body);
-const get = (name: string) => expectOk<ScheduleJson>("GET", `/schedules/${name}`);
+const getSchedule = (name: string) => expectOk<ScheduleJson>("GET", `/schedules/${name}`);
 const statusOf = async (name: string) => (await call("GET", `/schedules/${name}`)).status;
 const sync = (owner: string, schedules: unknown, takeOver?: boolean) =>
   call<ScheduleSyncJson & ProblemView>("POST", "/schedules/sync", {
@@ -63,14 +63,14 @@ function waitForSchedule(
   return waitFor(
     `schedule ${name}`,
     async () => {
-      const schedule = await get(name);
+      const schedule = await getSchedule(name);
       return matches(schedule) && schedule;
     },
     45_000,
   );
 }
 
-async function run(name: string, key: string): Promise<{ status: number; task: TaskJson }> {
+async function runNow(name: string, key: string): Promise<{ status: number; task: TaskJson }> {
   const { status, body } = await call<TaskJson>("POST", `/schedules/${name}/run`, undefined, key);
   return { status, task: body };
 }
@@ -78,10 +78,13 @@ async function run(name: string, key: string): Promise<{ status: number; task: T
 describe("an interval", { timeout: 90_000 }, () => {
   test("fires exactly `limit` times, in phase, through edits and a lost leader", async () => {
     const definition = { everyMs: 150, limit: 16, task: { ...task, queue: "limited" } };
-    const { nextAt } = await put("app:limited", definition);
+    const { nextAt } = await putSchedule("app:limited", definition);
     await waitForSchedule("app:limited", ({ fired }) => fired >= 2);
-    await put("app%3Alimited", definition);
-    await put("app:limited", { ...definition, task: { ...definition.task, data: "edited" } });
+    await putSchedule("app%3Alimited", definition);
+    await putSchedule("app:limited", {
+      ...definition,
+      task: { ...definition.task, data: "edited" },
+    });
     const leader = await mesh.leader();
     await mesh.stopNode(leader);
     await mesh.startNode(leader);
@@ -90,7 +93,10 @@ describe("an interval", { timeout: 90_000 }, () => {
     const last = await waitForSchedule("app:limited", ({ finished }) => finished);
 
     expect(last).toMatchObject({ cron: null, fired: 16, remaining: 0, nextAt: null });
-    expect(await put("app:limited", definition)).toMatchObject({ finished: true, fired: 16 });
+    expect(await putSchedule("app:limited", definition)).toMatchObject({
+      finished: true,
+      fired: 16,
+    });
     const tasks = await waitFor("all 16 tasks are listed", async () => {
       const page = await expectOk<{ tasks: TaskJson[] }>("GET", "/tasks?queue=limited");
       return page.tasks.length >= 16 && page.tasks;
@@ -98,29 +104,33 @@ describe("an interval", { timeout: 90_000 }, () => {
     const offsets = tasks.map(({ runAt }) => Date.parse(runAt) - Date.parse(nextAt ?? ""));
     expect(offsets.sort((a, b) => a - b)).toEqual(Array.from({ length: 16 }, (_, n) => n * 150));
 
-    await put("app:limited", { ...definition, limit: 17 });
+    await putSchedule("app:limited", { ...definition, limit: 17 });
     expect((await waitForSchedule("app:limited", ({ finished }) => finished)).fired).toBe(17);
   });
 
   test("keeps its phase through a pause, and a new interval causes no extra run", async () => {
-    await put("hourly", { everyMs: HOUR_MS, task });
+    await putSchedule("hourly", { everyMs: HOUR_MS, task });
     const { nextAt, lastFiredAt } = await waitForSchedule("hourly", ({ fired }) => fired === 1);
 
     await expectOk("POST", "/schedules/hourly/pause");
     expect(await expectOk("POST", "/schedules/hourly/resume")).toMatchObject({ nextAt });
-    const slower = await put("hourly", { everyMs: 2 * HOUR_MS, task });
+    const slower = await putSchedule("hourly", { everyMs: 2 * HOUR_MS, task });
     expect(Date.parse(slower.nextAt ?? "")).toBe(Date.parse(lastFiredAt ?? "") + 2 * HOUR_MS);
   });
 
   test("restarts its count when startAt changes", async () => {
     for (const count of [1, 2]) {
-      await put("once", { everyMs: HOUR_MS, startAt: Date.now() + 20, limit: 1, task });
+      await putSchedule("once", { everyMs: HOUR_MS, startAt: Date.now() + 20, limit: 1, task });
       expect((await waitForSchedule("once", ({ finished }) => finished)).fired).toBe(count);
     }
   });
 
   test("is finished, not rejected, if its endAt has passed", async () => {
-    const expired = await put("ended", { everyMs: 1_000, endAt: "2020-01-01T00:00Z", task });
+    const expired = await putSchedule("ended", {
+      everyMs: 1_000,
+      endAt: "2020-01-01T00:00Z",
+      task,
+    });
 
     expect(expired).toMatchObject({ finished: true, nextAt: null, fired: 0 });
   });
@@ -142,19 +152,23 @@ describe("an interval", { timeout: 90_000 }, () => {
 
 describe("an edit", { timeout: 60_000 }, () => {
   const options = { keyScope: "queue", retention: { completedMs: 5, deadMs: null } };
-  const full = { everyMs: HOUR_MS, ...LIMITS, task: { ...task, uniqueKey: "u", ...options } };
+  const fullDefinition = {
+    everyMs: HOUR_MS,
+    ...LIMITS,
+    task: { ...task, uniqueKey: "u", ...options },
+  };
 
   test("changes nothing if it sends back what was read", async () => {
-    const stored = await put("full", full);
+    const stored = await putSchedule("full", fullDefinition);
 
-    expect(stored).toMatchObject({ ...full, nextAt: LIMITS.startAt, remaining: 7 });
-    expect(await put("full", stored)).toEqual(stored);
+    expect(stored).toMatchObject({ ...fullDefinition, nextAt: LIMITS.startAt, remaining: 7 });
+    expect(await putSchedule("full", stored)).toEqual(stored);
     await client.schedules.put("full", await client.schedules.get("full"));
-    expect(await get("full")).toEqual(stored);
+    expect(await getSchedule("full")).toEqual(stored);
   });
 
   test("by an older client keeps the fields that it does not know", async () => {
-    await put("old", full);
+    await putSchedule("old", fullDefinition);
     const template = { ...SubmitTaskRequest.decode(Buffer.alloc(0)), type: "process", data: "1" };
     const request = { ...PutScheduleRequest.decode(Buffer.alloc(0)), name: "old", task: template };
 
@@ -166,14 +180,21 @@ describe("an edit", { timeout: 60_000 }, () => {
         );
     });
 
-    expect(await get("old")).toMatchObject({ ...full, task: { data: 1, ...options } });
-    expect(await put("old", yearly)).toMatchObject({ ...LIMITS, cron: "@yearly", everyMs: null });
+    expect(await getSchedule("old")).toMatchObject({
+      ...fullDefinition,
+      task: { data: 1, ...options },
+    });
+    expect(await putSchedule("old", yearly)).toMatchObject({
+      ...LIMITS,
+      cron: "@yearly",
+      everyMs: null,
+    });
   });
 
   test("removes a field with null over HTTP, and by omitting it in the SDK", async () => {
-    await put("cleared", full);
+    await putSchedule("cleared", fullDefinition);
 
-    expect(await put("cleared", { ...full, limit: null })).toMatchObject({
+    expect(await putSchedule("cleared", { ...fullDefinition, limit: null })).toMatchObject({
       ...LIMITS,
       limit: null,
     });
@@ -185,39 +206,42 @@ describe("an edit", { timeout: 60_000 }, () => {
 
 describe("run now", { timeout: 90_000 }, () => {
   test("submits one task for a paused schedule, even if it is resent to another leader", async () => {
-    const stored = await put("manual", { ...yearly, paused: true, limit: 1 });
+    const stored = await putSchedule("manual", { ...yearly, paused: true, limit: 1 });
 
-    const first = await run("manual", "one");
+    const first = await runNow("manual", "one");
     await mesh.http.waitUntilFinished(first.task.id);
     await call("POST", "/cluster/transfer", {});
 
     expect(first).toMatchObject({ task: { ...task, schedule: "manual" } });
-    expect(await run("manual", "one")).toMatchObject({ status: 200, task: { id: first.task.id } });
+    expect(await runNow("manual", "one")).toMatchObject({
+      status: 200,
+      task: { id: first.task.id },
+    });
     const handle = await client.schedules.run("manual");
     expect(handle.id).not.toBe(first.task.id);
     expect(await handle.result()).toEqual({ output: "Processed: x" });
-    expect(await get("manual")).toEqual(stored);
+    expect(await getSchedule("manual")).toEqual(stored);
   });
 
   test("returns the task that holds the unique key", async () => {
     await expectOk("POST", "/queues/held/pause");
-    await put("unique", { ...yearly, task: { ...task, queue: "held", uniqueKey: "held" } });
+    await putSchedule("unique", { ...yearly, task: { ...task, queue: "held", uniqueKey: "held" } });
 
-    const runs = await Promise.all([run("unique", "a"), run("unique", "b")]);
+    const runs = await Promise.all([runNow("unique", "a"), runNow("unique", "b")]);
 
     expect(runs[0].task.id).toBe(runs[1].task.id);
     expect(await client.schedules.run("unique")).toMatchObject({
       id: runs[0].task.id,
       created: false,
     });
-    expect((await run("unknown", "a")).status).toBe(404);
+    expect((await runNow("unknown", "a")).status).toBe(404);
   });
 });
 
 describe("sync", { timeout: 60_000 }, () => {
   test("creates, updates and deletes the owner's schedules, and keeps their progress", async () => {
     const unchanged = { everyMs: HOUR_MS, limit: 5, task };
-    await put("by-hand", yearly);
+    await putSchedule("by-hand", yearly);
     await client.schedules.sync("other", { "other:a": yearly });
     await client.schedules.sync("shop", {
       "shop:kept": unchanged,
@@ -239,8 +263,8 @@ describe("sync", { timeout: 60_000 }, () => {
       updated: ["shop:edited"],
       deleted: ["shop:stale"],
     });
-    expect(await get("shop:kept")).toEqual(paused);
-    expect(await put("shop:edited", yearly)).toMatchObject({ owner: "shop", limit: null });
+    expect(await getSchedule("shop:kept")).toEqual(paused);
+    expect(await putSchedule("shop:edited", yearly)).toMatchObject({ owner: "shop", limit: null });
     const page = await expectOk<SchedulePage>("GET", "/schedules?cursor=shop:edited&limit=1");
     expect(page.nextCursor).toBe("shop:kept");
     expect((await client.schedules.sync("shop", {})).deleted).toHaveLength(3);
@@ -255,7 +279,7 @@ describe("sync", { timeout: 60_000 }, () => {
     [{ unowned: yearly }, "schedules.unowned"],
     [{ foreign: yearly }, "schedules.foreign"],
   ])("changes nothing if it includes %j", async (schedules, field) => {
-    await put("unowned", yearly);
+    await putSchedule("unowned", yearly);
     await sync("rival", { foreign: yearly });
     await sync("atomic", { existing: yearly });
 
@@ -276,10 +300,10 @@ describe("sync", { timeout: 60_000 }, () => {
   });
 
   test("takes over a schedule when asked to", async () => {
-    await put("adopted", yearly);
+    await putSchedule("adopted", yearly);
 
     expect((await sync("adopter", { adopted: yearly }, true)).body.updated).toEqual(["adopted"]);
-    expect((await get("adopted")).owner).toBe("adopter");
+    expect((await getSchedule("adopted")).owner).toBe("adopter");
   });
 
   test("leaves exactly one of several concurrent declarations", async () => {

@@ -30,19 +30,23 @@ beforeAll(async () => {
 afterAll(() => mesh.close(), 60_000);
 
 const cronSchedule = (cron: string, queue: string) => ({ cron, task: { type: "process", queue } });
-const put = (name: string, body: unknown) =>
+const putSchedule = (name: string, body: unknown) =>
   mesh.http.call<ScheduleView & ProblemView>("PUT", `/schedules/${name}`, body);
-const get = (name: string) => mesh.http.expectOk<ScheduleView>("GET", `/schedules/${name}`);
-const remove = (name: string) =>
+const getSchedule = (name: string) => mesh.http.expectOk<ScheduleView>("GET", `/schedules/${name}`);
+const deleteSchedule = (name: string) =>
   mesh.http.call<ScheduleView & ProblemView>("DELETE", `/schedules/${name}`);
 const postAction = (name: string, action: "pause" | "resume") =>
   mesh.http.call<ScheduleView & ProblemView>("POST", `/schedules/${name}/${action}`);
 
 describe("schedules", { timeout: 60_000 }, () => {
   test("submit each occurrence once across a leadership transfer and a node failure", async () => {
-    expect((await put("ticking", cronSchedule("* * * * * *", "ticking"))).status).toBe(201);
+    expect((await putSchedule("ticking", cronSchedule("* * * * * *", "ticking"))).status).toBe(201);
     const fired = (count: number) =>
-      waitFor(`${count} occurrences`, async () => (await get("ticking")).fired >= count, 30_000);
+      waitFor(
+        `${count} occurrences`,
+        async () => (await getSchedule("ticking")).fired >= count,
+        30_000,
+      );
     await fired(2);
     await mesh.http.expectOk("POST", "/cluster/transfer", {});
     await fired(4);
@@ -51,13 +55,13 @@ describe("schedules", { timeout: 60_000 }, () => {
     await fired(6);
     await mesh.startNode(leader);
     await mesh.ready(3);
-    const deleted = await remove("ticking");
+    const deleted = await deleteSchedule("ticking");
 
     // Wait for another schedule to fire. By then, any stray occurrence of the deleted schedule would have fired
     // too.
-    await put("after", cronSchedule("* * * * * *", "after"));
+    await putSchedule("after", cronSchedule("* * * * * *", "after"));
     await waitFor("others", async () => (await mesh.http.tasksOf("after")).length >= 2, 30_000);
-    await remove("after");
+    await deleteSchedule("after");
     const tasks = await mesh.http.tasksOf("ticking");
     const seconds = tasks.map(({ runAt }: TaskView & { runAt?: string }) =>
       Date.parse(runAt ?? ""),
@@ -72,14 +76,14 @@ describe("schedules", { timeout: 60_000 }, () => {
   test("report skips and the last real task through failovers, snapshots and Redis outages", async () => {
     const task = { type: "process", queue: "unique", uniqueKey: "one" };
     await mesh.http.expectOk("POST", "/queues/unique/pause");
-    const { body } = await put("unique", { cron: "* * * * * *", task });
+    const { body } = await putSchedule("unique", { cron: "* * * * * *", task });
     expect(body).toMatchObject({ task, skipped: 0, lastSkippedAt: null, lastTaskAt: null });
     const expectMoreSkips = async (tasks: number): Promise<ScheduleView> => {
-      const { skipped } = await get("unique");
+      const { skipped } = await getSchedule("unique");
       const current = await waitFor(
         "two more occurrences are skipped",
         async () => {
-          const schedule = await get("unique");
+          const schedule = await getSchedule("unique");
           return schedule.skipped >= skipped + 2 && schedule;
         },
         60_000,
@@ -95,10 +99,10 @@ describe("schedules", { timeout: 60_000 }, () => {
     // The next leader inherits occurrences that its predecessor could not resolve.
     const leader = await mesh.leader();
     await mesh.stopRedis();
-    const { nextAt } = await get("unique");
+    const { nextAt } = await getSchedule("unique");
     await waitFor(
       "the next occurrence has fired",
-      async () => (await get("unique")).nextAt !== nextAt,
+      async () => (await getSchedule("unique")).nextAt !== nextAt,
       30_000,
     );
     await mesh.stopNode(leader);
@@ -122,11 +126,11 @@ describe("schedules", { timeout: 60_000 }, () => {
     await mesh.http.expectOk("DELETE", `/tasks/${first.id}`);
     await waitFor(
       "the schedule has submitted a new task",
-      async () => (await get("unique")).lastTaskId !== lastTaskId,
+      async () => (await getSchedule("unique")).lastTaskId !== lastTaskId,
       30_000,
     );
     await expectMoreSkips(2);
-    const { body: last } = await remove("unique");
+    const { body: last } = await deleteSchedule("unique");
     const tasks = await mesh.http.tasksOf("unique");
     expect(tasks.map(({ id }) => id).sort()).toEqual([first.id, last.lastTaskId]);
     expect(last.fired - last.skipped).toBe(2);
@@ -140,49 +144,59 @@ describe("schedules", { timeout: 60_000 }, () => {
       pausedByOperator: false,
       nextAt: expect.any(String) as string,
     };
-    await put("held", definition);
+    await putSchedule("held", definition);
 
     const { body: first } = await postAction("held", "pause");
     expect(first).toMatchObject(paused);
     expect((await postAction("held", "pause")).body).toEqual(first);
-    expect((await put("held", definition)).body).toEqual(first);
-    expect((await put("held", first)).body).toEqual(first);
-    const edited = await put("held", { ...definition, cron: "0 0 2 1 *", paused: null });
+    expect((await putSchedule("held", definition)).body).toEqual(first);
+    expect((await putSchedule("held", first)).body).toEqual(first);
+    const edited = await putSchedule("held", { ...definition, cron: "0 0 2 1 *", paused: null });
     expect(edited.body).toMatchObject({ ...paused, cron: "0 0 2 1 *" });
     expect((await postAction("held", "resume")).body).toMatchObject(running);
 
     await postAction("held", "pause");
-    expect((await put("held", { ...definition, paused: false })).body).toMatchObject(running);
+    expect((await putSchedule("held", { ...definition, paused: false })).body).toMatchObject(
+      running,
+    );
     await postAction("held", "pause");
-    await remove("held");
-    expect((await put("held", definition)).body).toMatchObject(running);
-    await remove("held");
+    await deleteSchedule("held");
+    expect((await putSchedule("held", definition)).body).toMatchObject(running);
+    await deleteSchedule("held");
   });
 
   test("lift a definition's pause when a put omits paused, unless an operator paused too", async () => {
     const definition = cronSchedule("@yearly", "q");
-    await put("defined", { ...definition, paused: true });
-    expect((await put("defined", definition)).body.paused).toBe(false);
+    await putSchedule("defined", { ...definition, paused: true });
+    expect((await putSchedule("defined", definition)).body.paused).toBe(false);
 
-    await put("defined", { ...definition, paused: true });
+    await putSchedule("defined", { ...definition, paused: true });
     expect((await postAction("defined", "resume")).body.paused).toBe(false);
 
-    await put("defined", { ...definition, paused: true });
+    await putSchedule("defined", { ...definition, paused: true });
     await postAction("defined", "pause");
-    expect((await put("defined", definition)).body.paused).toBe(true);
-    await remove("defined");
+    expect((await putSchedule("defined", definition)).body.paused).toBe(true);
+    await deleteSchedule("defined");
   });
 
   test("count every task up to a pause, and submit again when resumed", async () => {
-    await put("stopping", cronSchedule("* * * * * *", "stopping"));
-    await waitFor("an occurrence has fired", async () => (await get("stopping")).fired > 0, 30_000);
+    await putSchedule("stopping", cronSchedule("* * * * * *", "stopping"));
+    await waitFor(
+      "an occurrence has fired",
+      async () => (await getSchedule("stopping")).fired > 0,
+      30_000,
+    );
     const { body: paused } = await postAction("stopping", "pause");
     expect(await mesh.http.tasksOf("stopping")).toHaveLength(paused.fired);
 
     await postAction("stopping", "resume");
 
-    await waitFor("another", async () => (await get("stopping")).fired > paused.fired, 30_000);
-    await remove("stopping");
+    await waitFor(
+      "another",
+      async () => (await getSchedule("stopping")).fired > paused.fired,
+      30_000,
+    );
+    await deleteSchedule("stopping");
   });
 
   test.each(["pause", "resume"] as const)("reject a %s of an unknown name", async (action) => {
@@ -200,10 +214,10 @@ describe("schedules", { timeout: 60_000 }, () => {
       task: { type: "process", data: { report: 1 }, priority: "low", maxAttempts: 2 },
       misfire: "skip",
     };
-    const created = await put("nightly", nightly);
-    const repeated = await put("nightly", nightly);
-    const replaced = await put("nightly", { ...nightly, paused: true });
-    await put("nightly-2", cronSchedule("@daily", "q"));
+    const created = await putSchedule("nightly", nightly);
+    const repeated = await putSchedule("nightly", nightly);
+    const replaced = await putSchedule("nightly", { ...nightly, paused: true });
+    await putSchedule("nightly-2", cronSchedule("@daily", "q"));
 
     expect([created.status, repeated.status, replaced.status]).toEqual([201, 200, 200]);
     expect(created.body).toMatchObject({
@@ -226,8 +240,12 @@ describe("schedules", { timeout: 60_000 }, () => {
       "nightly-2",
     ]);
     expect(rest.nextCursor).toBeNull();
-    for (const name of ["nightly", "nightly-2"]) expect((await remove(name)).status).toBe(200);
-    expect((await remove("nightly")).body).toMatchObject({ status: 404, code: "not_found" });
+    for (const name of ["nightly", "nightly-2"])
+      expect((await deleteSchedule(name)).status).toBe(200);
+    expect((await deleteSchedule("nightly")).body).toMatchObject({
+      status: 404,
+      code: "not_found",
+    });
   });
 
   test.each([
@@ -235,20 +253,28 @@ describe("schedules", { timeout: 60_000 }, () => {
     ["never", { cron: "0 0 31 2 *", task: { type: "process" } }, "cron"],
     ["zone", { cron: "* * * * *", timezone: "Mars/X", task: { type: "process" } }, "timezone"],
     ["no task", { cron: "* * * * *" }, "task"],
-    ["an unsupported task field", { cron: "* * * * *", task: { type: "process", delayMs: 5 } }, "task.delayMs"],
+    [
+      "an unsupported task field",
+      { cron: "* * * * *", task: { type: "process", delayMs: 5 } },
+      "task.delayMs",
+    ],
     ["after", { cron: "* * * * *", task: { type: "process", after: [] } }, "task.after"],
-    ["an invalid task priority", { cron: "* * * * *", task: { type: "process", priority: 99 } }, "task.priority"],
+    [
+      "an invalid task priority",
+      { cron: "* * * * *", task: { type: "process", priority: 99 } },
+      "task.priority",
+    ],
     ["type", { cron: "* * * * *", task: { type: "nobody" } }, "task.type"],
     ["field", { cron: "* * * * *", task: { type: "process" }, colour: 1 }, "colour"],
   ])("are not stored if any field is invalid: %s", async (_, body, field) => {
-    const { status, body: problem } = await put("refused", body);
+    const { status, body: problem } = await putSchedule("refused", body);
 
     expect({ status, field: problem.field }).toEqual({ status: 422, field });
     expect((await mesh.http.call("GET", "/schedules/refused")).status).toBe(404);
   });
 
   test("require a valid name", async () => {
-    const { status, body } = await put("a%20b", cronSchedule("@daily", "q"));
+    const { status, body } = await putSchedule("a%20b", cronSchedule("@daily", "q"));
 
     expect({ status, field: body.field }).toEqual({ status: 422, field: "name" });
   });

@@ -72,7 +72,7 @@ describe("a mesh of three nodes", () => {
   test("assigns fewer tasks to a node with slower handlers", async () => {
     const data = { ms: 40, slowNode: "n3", slowMs: 400 };
     const wave = Array.from({ length: 12 }, () => ({ type: "uneven", queue: "uneven", data }));
-    const runsOf = async (id: string) => {
+    const completedCountOf = async (id: string) => {
       const tasks = await mesh.http.tasksOf("uneven", "completed");
       return tasks.filter(({ workerId }) => workerId === id).length;
     };
@@ -86,11 +86,11 @@ describe("a mesh of three nodes", () => {
     // Let the leader measure each node's service time.
     let waves = 0;
     while (waves < 9) await submitWave((waves += 1));
-    const before = await Promise.all(["n1", "n2", "n3"].map(runsOf));
+    const before = await Promise.all(["n1", "n2", "n3"].map(completedCountOf));
 
     while (waves < 16) await submitWave((waves += 1));
 
-    const after = await Promise.all(["n1", "n2", "n3"].map(runsOf));
+    const after = await Promise.all(["n1", "n2", "n3"].map(completedCountOf));
     const [first = 0, second = 0, slow = 0] = after.map((runs, at) => runs - (before[at] ?? 0));
     expect(slow).toBeGreaterThan(0);
     // The size of the difference depends on the machine's per-task overhead.

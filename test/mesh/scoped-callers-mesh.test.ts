@@ -16,7 +16,7 @@ import { waitFor } from "../support/wait-for.js";
 let tokens: TestTokens;
 let mesh: TestMesh;
 /** Has the operate role in the mail queue. */
-let mail: MeshHttp;
+let mailHttp: MeshHttp;
 let mailToken: string;
 let shopToken: string;
 let ownTask: TaskView;
@@ -39,8 +39,8 @@ beforeAll(async () => {
   mailToken = tokens.add("mail", "operate:mail");
   shopToken = tokens.add("shop", "submit");
   mesh = await startMesh({ tokens });
-  mail = httpAs(mailToken);
-  ownTask = await mail.submit({ ...DELAYED_TASK, queue: "mail", data: "own" });
+  mailHttp = httpAs(mailToken);
+  ownTask = await mailHttp.submit({ ...DELAYED_TASK, queue: "mail", data: "own" });
   foreignTask = await mesh.http.submit({ ...DELAYED_TASK, queue: "reports", data: "foreign" });
   const task = { type: "process", queue: "reports" };
   await mesh.http.expectOk("PUT", "/schedules/nightly", { cron: "0 0 1 1 *", task });
@@ -67,7 +67,7 @@ describe("a token scoped to the mail queue", () => {
     ] as const;
     for (const [method, path] of calls) {
       const responseFor = async (id: string): Promise<string> =>
-        JSON.stringify((await mail.call(method, path.replace("{id}", id))).body).replaceAll(
+        JSON.stringify((await mailHttp.call(method, path.replace("{id}", id))).body).replaceAll(
           id,
           "x",
         );
@@ -76,12 +76,12 @@ describe("a token scoped to the mail queue", () => {
       expect(await responseFor(foreignTask.id)).toContain("not_found");
     }
     expect((await mesh.http.task(foreignTask.id)).status).toBe("scheduled");
-    expect((await mail.task(ownTask.id)).data).toBe("own");
+    expect((await mailHttp.task(ownTask.id)).data).toBe("own");
   });
 
   test("lists only its own tasks and cannot change others", async () => {
     const idsIn = async (path: string): Promise<readonly string[]> =>
-      (await mail.expectOk<{ tasks: TaskView[] }>("GET", path)).tasks.map(({ id }) => id);
+      (await mailHttp.expectOk<{ tasks: TaskView[] }>("GET", path)).tasks.map(({ id }) => id);
 
     expect(await idsIn("/tasks")).toEqual([ownTask.id]);
     expect(await idsIn("/tasks?queue=reports")).toEqual([]);
@@ -89,23 +89,23 @@ describe("a token scoped to the mail queue", () => {
     for (const selection of [{ filter }, { ids: [foreignTask.id] }]) {
       const action = { action: "cancel", ...selection };
       expect(
-        await mail.expectOk("POST", "/tasks/actions", { ...action, dryRun: true }),
+        await mailHttp.expectOk("POST", "/tasks/actions", { ...action, dryRun: true }),
       ).toMatchObject({ count: 0 });
-      expect(await mail.expectOk("POST", "/tasks/actions", action)).toMatchObject({ ids: [] });
+      expect(await mailHttp.expectOk("POST", "/tasks/actions", action)).toMatchObject({ ids: [] });
     }
     const count = { action: "cancel", filter: {}, dryRun: true };
-    expect(await mail.expectOk("POST", "/tasks/actions", count)).toMatchObject({ count: 1 });
+    expect(await mailHttp.expectOk("POST", "/tasks/actions", count)).toMatchObject({ count: 1 });
   });
 
   test("submits only to its queue and cannot depend on tasks that it cannot see", async () => {
     const submit = async (task: object): Promise<string> =>
-      codeOf(await mail.call("POST", "/tasks", { ...DELAYED_TASK, ...task }));
+      codeOf(await mailHttp.call("POST", "/tasks", { ...DELAYED_TASK, ...task }));
 
     expect(await submit({ queue: "reports" })).toBe("403 forbidden");
     expect(await submit({})).toBe("403 forbidden");
     expect(await submit({ queue: "mail", after: [foreignTask.id] })).toBe("422 invalid_field");
     const items = ["mail", "reports", "mail"].map((queue) => ({ ...DELAYED_TASK, queue }));
-    const { results } = await mail.expectOk<{
+    const { results } = await mailHttp.expectOk<{
       results: { task?: TaskView; error?: ProblemView }[];
     }>("POST", "/tasks/batch", items);
     expect(results.map(({ task, error }) => task?.queue ?? error?.code)).toEqual([
@@ -113,15 +113,16 @@ describe("a token scoped to the mail queue", () => {
       "forbidden",
       "mail",
     ]);
-    for (const { task } of results) if (task) await mail.expectOk("DELETE", `/tasks/${task.id}`);
+    for (const { task } of results)
+      if (task) await mailHttp.expectOk("DELETE", `/tasks/${task.id}`);
   });
 
   test("gets the same response for another queue's key as for a deleted task", async () => {
     for (const field of ["idempotencyKey", "uniqueKey"]) {
       const key = { ...DELAYED_TASK, [field]: `of reports by ${field}` };
       const { id } = await mesh.http.submit({ ...key, queue: "reports", data: "secret" });
-      const single = await mail.call("POST", "/tasks", { ...key, queue: "mail" });
-      const batch = await mail.call("POST", "/tasks/batch", [{ ...key, queue: "mail" }]);
+      const single = await mailHttp.call("POST", "/tasks", { ...key, queue: "mail" });
+      const batch = await mailHttp.call("POST", "/tasks/batch", [{ ...key, queue: "mail" }]);
 
       expect(codeOf(single)).toBe("410 gone");
       expect(batch.body).toMatchObject({ results: [{ error: { code: "gone", field } }] });
@@ -134,10 +135,10 @@ describe("a token scoped to the mail queue", () => {
 
   test("is not shown which task holds the unique key that blocks a retry", async () => {
     const key = { ...DELAYED_TASK, uniqueKey: "one of all" };
-    const { id } = await mail.submit({ ...key, queue: "mail" });
-    await mail.expectOk("DELETE", `/tasks/${id}`);
+    const { id } = await mailHttp.submit({ ...key, queue: "mail" });
+    await mailHttp.expectOk("DELETE", `/tasks/${id}`);
     const keyOwner = await mesh.http.submit({ ...key, queue: "reports" });
-    const response = await mail.call("POST", `/tasks/${id}/retry`);
+    const response = await mailHttp.call("POST", `/tasks/${id}/retry`);
 
     expect(codeOf(response)).toBe("409 not_retryable");
     expect(JSON.stringify(response.body)).not.toContain(keyOwner.id);
@@ -147,33 +148,36 @@ describe("a token scoped to the mail queue", () => {
   });
 
   test("can read and configure only its own queue", async () => {
-    const { queues } = await mail.expectOk<{ queues: { name: string }[] }>("GET", "/queues");
+    const { queues } = await mailHttp.expectOk<{ queues: { name: string }[] }>("GET", "/queues");
 
     expect(queues.map(({ name }) => name)).toEqual(["mail"]);
-    expect(codeOf(await mail.call("GET", "/queues/reports"))).toBe("403 forbidden");
-    expect(codeOf(await mail.call("POST", "/queues/reports/pause"))).toBe("403 forbidden");
-    expect(await mail.expectOk("POST", "/queues/mail/pause")).toMatchObject({ paused: true });
-    await mail.expectOk("POST", "/queues/mail/resume");
-    const statistics = await mail.expectOk<{ queues: object; types: object }>("GET", "/statistics");
+    expect(codeOf(await mailHttp.call("GET", "/queues/reports"))).toBe("403 forbidden");
+    expect(codeOf(await mailHttp.call("POST", "/queues/reports/pause"))).toBe("403 forbidden");
+    expect(await mailHttp.expectOk("POST", "/queues/mail/pause")).toMatchObject({ paused: true });
+    await mailHttp.expectOk("POST", "/queues/mail/resume");
+    const statistics = await mailHttp.expectOk<{ queues: object; types: object }>(
+      "GET",
+      "/statistics",
+    );
     expect(JSON.stringify([statistics.queues, statistics.types])).not.toContain("reports");
   });
 
   test("manages its own schedules and cannot see or replace others", async () => {
     const schedule = (queue: string) => ({ cron: "0 0 1 1 *", task: { type: "process", queue } });
 
-    expect(codeOf(await mail.call("GET", "/schedules/nightly"))).toBe("404 not_found");
-    expect(codeOf(await mail.call("DELETE", "/schedules/nightly"))).toBe("404 not_found");
-    expect(codeOf(await mail.call("POST", "/schedules/nightly/pause"))).toBe("404 not_found");
-    expect(codeOf(await mail.call("POST", "/schedules/nightly/resume"))).toBe("404 not_found");
-    expect(codeOf(await mail.call("PUT", "/schedules/nightly", schedule("mail")))).toBe(
+    expect(codeOf(await mailHttp.call("GET", "/schedules/nightly"))).toBe("404 not_found");
+    expect(codeOf(await mailHttp.call("DELETE", "/schedules/nightly"))).toBe("404 not_found");
+    expect(codeOf(await mailHttp.call("POST", "/schedules/nightly/pause"))).toBe("404 not_found");
+    expect(codeOf(await mailHttp.call("POST", "/schedules/nightly/resume"))).toBe("404 not_found");
+    expect(codeOf(await mailHttp.call("PUT", "/schedules/nightly", schedule("mail")))).toBe(
       "403 forbidden",
     );
-    expect(codeOf(await mail.call("PUT", "/schedules/weekly", schedule("reports")))).toBe(
+    expect(codeOf(await mailHttp.call("PUT", "/schedules/weekly", schedule("reports")))).toBe(
       "403 forbidden",
     );
-    await mail.expectOk("PUT", "/schedules/weekly", schedule("mail"));
-    await mail.expectOk("POST", "/schedules/weekly/pause");
-    const { schedules } = await mail.expectOk<{ schedules: { name: string }[] }>(
+    await mailHttp.expectOk("PUT", "/schedules/weekly", schedule("mail"));
+    await mailHttp.expectOk("POST", "/schedules/weekly/pause");
+    const { schedules } = await mailHttp.expectOk<{ schedules: { name: string }[] }>(
       "GET",
       "/schedules",
     );
@@ -183,11 +187,11 @@ describe("a token scoped to the mail queue", () => {
   test("syncs and runs only the schedules of its queues", async () => {
     const schedule = (queue: string) => ({ cron: "0 0 1 1 *", task: { type: "process", queue } });
     const sync = (schedules: object) =>
-      mail.call("POST", "/schedules/sync", { owner: "app", schedules, takeOver: true });
+      mailHttp.call("POST", "/schedules/sync", { owner: "app", schedules, takeOver: true });
     const schedules = { "app:mail": schedule("mail"), "app:reports": schedule("reports") };
     await mesh.http.expectOk("POST", "/schedules/sync", { owner: "app", schedules });
 
-    expect(codeOf(await mail.call("POST", "/schedules/app:reports/run"))).toBe("404 not_found");
+    expect(codeOf(await mailHttp.call("POST", "/schedules/app:reports/run"))).toBe("404 not_found");
     expect(codeOf(await sync({ other: schedule("reports") }))).toBe("403 forbidden");
     expect(codeOf(await sync({ "app:reports": schedule("mail") }))).toBe("403 forbidden");
     expect((await sync({})).body).toMatchObject({ deleted: ["app:mail"] });
@@ -201,14 +205,16 @@ describe("a token scoped to the mail queue", () => {
     );
     for (const { id } of deadTasks) await mesh.http.waitUntilFinished(id);
     const ids = deadTasks.map(({ id }) => id);
-    const { groups } = await mail.expectOk<{ groups: { count: number }[] }>(
+    const { groups } = await mailHttp.expectOk<{ groups: { count: number }[] }>(
       "GET",
       "/dead-letters/groups",
     );
 
     expect(groups.map(({ count }) => count)).toEqual([1]);
-    expect(codeOf(await mail.call("POST", "/dead-letters/retry", {}))).toBe("422 invalid_field");
-    expect(await mail.expectOk("DELETE", "/dead-letters", { ids })).toMatchObject({
+    expect(codeOf(await mailHttp.call("POST", "/dead-letters/retry", {}))).toBe(
+      "422 invalid_field",
+    );
+    expect(await mailHttp.expectOk("DELETE", "/dead-letters", { ids })).toMatchObject({
       ids: [ids[0]],
     });
   });
@@ -249,12 +255,12 @@ describe("a token scoped to the mail queue", () => {
     const handlers = { greet: ({ data }: { data: unknown }) => `hello ${String(data)}` };
     const worker = createWorker({ nodes: node, token: mailToken, handlers, stopOnSignals: false });
     await worker.start();
-    const greedy = createWorker({
+    const outOfScopeWorker = createWorker({
       ...{ nodes: node, token: mailToken, handlers, stopOnSignals: false },
       queues: ["reports"],
       log: () => undefined,
     });
-    await expect(greedy.start()).rejects.toThrow(/not reports/);
+    await expect(outOfScopeWorker.start()).rejects.toThrow(/not reports/);
     for (const discovery of [{ nodes: node }, { gateway: mesh.http.url }]) {
       const application = await connect({ ...discovery, token: mailToken });
       const handle = await application.submit("greet", "Ada", { queue: "mail" });

@@ -24,7 +24,7 @@ function filesOf(id: string): string[] {
 async function waitForCompaction(...ids: readonly string[]): Promise<void> {
   for (const id of ids) {
     await waitFor(
-      `${id} has let the beginning of its log go: ${filesOf(id).join(" ")}`,
+      `${id} has compacted its log: ${filesOf(id).join(" ")}`,
       () => {
         const files = filesOf(id);
         return (
@@ -43,7 +43,7 @@ async function submitSlowTasks(count: number, queue: string): Promise<Set<string
 }
 
 /** Reads a task from one node, waiting up to `waitMs` for it to finish. */
-async function getAt(node: string, id: string, waitMs: number): Promise<Task> {
+async function getTaskAt(node: string, id: string, waitMs: number): Promise<Task> {
   const { tasks } = mesh.at(node);
   const request = { id, waitMs, linearizable: false, minIndex: 0 };
   const { task } = await new Promise<GetTaskResponse>((resolve, reject) => {
@@ -100,7 +100,7 @@ describe("a mesh whose log is compacted", { timeout: 180_000 }, () => {
     await waitForCompaction("n1", "n2", "n3");
     expect(completionCounts(ids).size).toBeLessThan(ids.size);
 
-    await mesh.redis.failAll();
+    await mesh.redis.restartEmpty();
 
     const threshold = completionCounts(ids).size + (ids.size - completionCounts(ids).size) / 3;
     await waitFor(
@@ -108,7 +108,7 @@ describe("a mesh whose log is compacted", { timeout: 180_000 }, () => {
       () => completionCounts(ids).size > threshold,
       WAIT_LIMIT_MS,
     );
-    await mesh.redis.failAll();
+    await mesh.redis.restartEmpty();
     await expectAllCompletedOnce(ids);
   });
 
@@ -120,7 +120,7 @@ describe("a mesh whose log is compacted", { timeout: 180_000 }, () => {
 
     await Promise.all(["n1", "n2", "n3"].map((id) => mesh.stopNode(id)));
     expect(completionCounts(ids).size).toBeLessThan(ids.size);
-    await mesh.redis.failAll();
+    await mesh.redis.restartEmpty();
     await Promise.all(["n1", "n2", "n3"].map((id) => mesh.startNode(id)));
 
     await expectAllCompletedOnce(new Set([...ids, delayed.id]));
@@ -147,7 +147,7 @@ describe("a mesh whose log is compacted", { timeout: 180_000 }, () => {
       await mesh.http.call("POST", "/cluster/transfer", { to: follower });
       return (await mesh.leader()) === follower;
     });
-    await mesh.redis.failAll();
+    await mesh.redis.restartEmpty();
 
     await expectAllCompletedOnce(ids);
   });
@@ -162,9 +162,9 @@ describe("a mesh whose log is compacted", { timeout: 180_000 }, () => {
     await mesh.startNode(follower, { limits });
     await mesh.ready(3);
     const { id } = await mesh.http.submit({ type: "note", delayMs: 600_000 });
-    const pendingRead = getAt(follower, id, limits.waitMs);
+    const pendingRead = getTaskAt(follower, id, limits.waitMs);
     // Once a later call has returned, the waiting call has started.
-    expect((await getAt(follower, id, 0)).status).toBe(TaskStatus.SCHEDULED);
+    expect((await getTaskAt(follower, id, 0)).status).toBe(TaskStatus.SCHEDULED);
 
     // Drop messages, because a partition only delays them. The follower must never receive these entries.
     for (const one of others) mesh.faults.impair(one, follower, { lossRate: 1 });

@@ -93,7 +93,7 @@ async function call<T>(token: string, send: Send<T>): Promise<T> {
   return response;
 }
 
-async function record(
+async function recordSteps(
   { taskId, fence }: TaskToRun,
   writes: Partial<StepWrite>[],
   token = workerToken,
@@ -112,7 +112,7 @@ async function record(
   return rejected.map(({ position, problem }) => `${position} ${problem?.code} ${problem?.field}`);
 }
 
-function replay({ taskId: id, fence }: TaskToRun): Promise<ListTaskStepsResponse> {
+function listStepsForReplay({ taskId: id, fence }: TaskToRun): Promise<ListTaskStepsResponse> {
   return call(workerToken, (metadata, done) =>
     client.listTaskSteps({ id, fence, cursor: "" }, metadata, done),
   );
@@ -122,7 +122,7 @@ function nextRun(): Promise<TaskToRun> {
   return waitFor("a task is assigned", () => assigned.shift());
 }
 
-async function start(headers: Record<string, string> = {}): Promise<TaskToRun> {
+async function startTask(headers: Record<string, string> = {}): Promise<TaskToRun> {
   await mesh.http.call(
     "POST",
     "/tasks",
@@ -145,14 +145,14 @@ function complete(run: TaskToRun): Promise<TaskView> {
 }
 
 test("a waiting task frees its slot, and resumes with its steps after Redis is wiped", async () => {
-  const first = await start();
+  const first = await startTask();
   const url = `/tasks/${first.taskId}`;
   expect(first.resumed).toBeUndefined();
   expect(
-    await record(first, [{ value: '"secret card"' }, { kind: StepKind.EVENT, name: "ok" }]),
+    await recordSteps(first, [{ value: '"secret card"' }, { kind: StepKind.EVENT, name: "ok" }]),
   ).toEqual([]);
   suspend(first, { events: ["ok"] });
-  await complete(await start());
+  await complete(await startTask());
   expect(await mesh.http.task(first.taskId)).toMatchObject({
     status: "scheduled",
     attempts: 0,
@@ -166,12 +166,12 @@ test("a waiting task frees its slot, and resumes with its steps after Redis is w
 
   const second = await nextRun();
   expect(second).toMatchObject({ attempt: 1, resumed: true });
-  expect((await replay(second)).steps).toMatchObject([
+  expect((await listStepsForReplay(second)).steps).toMatchObject([
     { value: '"secret card"' },
     { value: '["secret yes"]' },
   ]);
-  await expect(replay(first)).rejects.toThrow("no running attempt");
-  expect(await record(first, [{ name: "late" }])).toEqual(["0 already_ended fence"]);
+  await expect(listStepsForReplay(first)).rejects.toThrow("no running attempt");
+  expect(await recordSteps(first, [{ name: "late" }])).toEqual(["0 already_ended fence"]);
   expect(await complete(second)).toMatchObject({
     history: [{ outcome: "suspended" }, { outcome: "completed" }],
   });
@@ -191,8 +191,8 @@ test("a waiting task frees its slot, and resumes with its steps after Redis is w
 
 test("sleeps, timeouts and snoozes resume a task, and are traced without errors", async () => {
   const traceId = "ab".repeat(16);
-  let run = await start({ traceparent: `00-${traceId}-b7ad6b7169203331-01` });
-  await record(run, [
+  let run = await startTask({ traceparent: `00-${traceId}-b7ad6b7169203331-01` });
+  await recordSteps(run, [
     {},
     { kind: StepKind.SLEEP, name: "nap", durationMs: 100 },
     { kind: StepKind.EVENT, name: "ok", durationMs: 200 },
@@ -201,7 +201,7 @@ test("sleeps, timeouts and snoozes resume a task, and are traced without errors"
     suspend(run, waits);
     run = await nextRun();
   }
-  expect((await replay(run)).steps.map(({ status }) => status)).toEqual([
+  expect((await listStepsForReplay(run)).steps.map(({ status }) => status)).toEqual([
     StepStatus.COMPLETED,
     StepStatus.COMPLETED,
     StepStatus.TIMED_OUT,
@@ -224,13 +224,13 @@ test("sleeps, timeouts and snoozes resume a task, and are traced without errors"
 }, 60_000);
 
 test("invalid writes are rejected one by one, and the valid ones are kept", async () => {
-  const run = await start();
+  const run = await startTask();
   const url = `/tasks/${run.taskId}`;
   const largest = JSON.stringify("x".repeat(1_048_574));
   const longName = "ü/".repeat(128);
-  expect(await record(run, [{}], otherToken)).toEqual(["0 already_ended fence"]);
+  expect(await recordSteps(run, [{}], otherToken)).toEqual(["0 already_ended fence"]);
   expect(
-    await record(run, [
+    await recordSteps(run, [
       { name: "" },
       { value: "{" },
       { value: `${largest} ` },

@@ -12,7 +12,7 @@ import {
   readCertificates,
 } from "../../src/security/tls/certificate-files.js";
 import { gatewayFetch } from "../../src/security/tls/gateway-fetch.js";
-import { responseTo, channelWith } from "../support/access-probe.js";
+import { probeAccess, channelCredentialsFor } from "../support/access-probe.js";
 import { BackgroundLoad } from "../support/background-load.js";
 import { TestCertificates } from "../support/certificates.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
@@ -53,18 +53,18 @@ describe("a mesh with TLS", () => {
   test("allows each caller only the gRPC calls of its role", async () => {
     const otherCa = await TestCertificates.create("test", IDENTITIES);
     const callers = {
-      "no certificate": channelWith(undefined),
-      "another CA": channelWith(otherCa, NODES[0]),
-      client: channelWith(certificates),
-      gateway: channelWith(certificates, { role: "gateway" }),
-      node: channelWith(certificates, NODES[0]),
+      "no certificate": channelCredentialsFor(undefined),
+      "another CA": channelCredentialsFor(otherCa, NODES[0]),
+      client: channelCredentialsFor(certificates),
+      gateway: channelCredentialsFor(certificates, { role: "gateway" }),
+      node: channelCredentialsFor(certificates, NODES[0]),
     };
     const address = mesh.addressOf("n1");
     const paths = [...grpcMethods().keys()];
     const actual: Record<string, Record<string, string>> = {};
     for (const path of paths) {
       const outcomes = Object.entries(callers).map(async ([caller, channel]) => {
-        return [caller, await responseTo(address, path, channel)] as const;
+        return [caller, await probeAccess(address, path, channel)] as const;
       });
       actual[path] = Object.fromEntries(await Promise.all(outcomes));
     }
@@ -151,9 +151,9 @@ describe("a mesh with TLS", () => {
     const files = await certificates.issue(first);
     const send = await gatewayFetch(() => readCertificates(files), "test");
     const isNewCaTrusted = async (): Promise<boolean> => {
-      const channel = channelWith(certificates, first);
+      const channel = channelCredentialsFor(certificates, first);
       const calls = NODES.map(({ id }) =>
-        responseTo(mesh.addressOf(id), "mesh.v1.QueueService/ListQueues", channel),
+        probeAccess(mesh.addressOf(id), "mesh.v1.QueueService/ListQueues", channel),
       );
       const { status: code } = await send(`${mesh.http.url}/queues`);
       return code === 200 && (await Promise.all(calls)).every((response) => response === "let in");

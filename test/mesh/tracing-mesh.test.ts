@@ -13,7 +13,7 @@ const CLIENT_SPAN = "b7ad6b7169203331";
 
 let receiver: OtlpReceiver;
 let mesh: TestMesh;
-let traces = 0;
+let traceCount = 0;
 
 beforeAll(async () => {
   receiver = await OtlpReceiver.start();
@@ -33,12 +33,12 @@ afterAll(async () => {
 }, 60_000);
 
 function newTrace(flags = "01"): { readonly traceId: string; readonly traceparent: string } {
-  traces += 1;
-  const traceId = String(traces).padStart(32, "a");
+  traceCount += 1;
+  const traceId = String(traceCount).padStart(32, "a");
   return { traceId, traceparent: `00-${traceId}-${CLIENT_SPAN}-${flags}` };
 }
 
-async function run(type: string, traceparent?: string): Promise<TaskView> {
+async function runTask(type: string, traceparent?: string): Promise<TaskView> {
   const backoff = { type: "fixed", delayMs: 1, jitter: 0 };
   const headers = traceparent === undefined ? {} : { traceparent };
   const { body } = await mesh.http.call<TaskView>("POST", "/tasks", { type, backoff }, headers);
@@ -58,7 +58,7 @@ test.each(["charge", "charge-apart"])(
   async (type) => {
     const { traceId, traceparent } = newTrace();
 
-    await run(type, traceparent);
+    await runTask(type, traceparent);
     await waitForSpans(traceId, "charge card");
     const spans = await waitForSpans(traceId, "process default");
 
@@ -74,7 +74,7 @@ test.each(["charge", "charge-apart"])(
 test("an attempt that follows a failed one links to it", async () => {
   const { traceId, traceparent } = newTrace();
 
-  await run("charge-again", traceparent);
+  await runTask("charge-again", traceparent);
   const spans = await waitForSpans(traceId, "process default", 2);
 
   const [first, second] = spans.filter(({ name }) => name === "process default");
@@ -92,7 +92,7 @@ test("an attempt that follows a failed one links to it", async () => {
 test("Raft and Redis spans carry the term and index, up to the apply of the finish", async () => {
   const { traceId, traceparent } = newTrace();
 
-  const { fence } = await run("charge", traceparent);
+  const { fence } = await runTask("charge", traceparent);
   const isFinish = ({ attributes }: ReceivedSpan): boolean =>
     String(attributes["taskmesh.commands"]).includes("finish");
   const spans = await waitFor("the finish command has its Raft and Redis spans", () => {
@@ -141,10 +141,10 @@ test("a gRPC client propagates its trace context in metadata", async () => {
 
 test("an unsampled task has no spans, but its handler propagates the client's trace context", async () => {
   const unsampled = newTrace("00");
-  const { result } = await run("charge", unsampled.traceparent);
-  await run("charge");
+  const { result } = await runTask("charge", unsampled.traceparent);
+  await runTask("charge");
   const sampled = newTrace();
-  await run("charge", sampled.traceparent);
+  await runTask("charge", sampled.traceparent);
   await waitForSpans(sampled.traceId, "process default");
 
   const traceIds = new Set(receiver.spans.map(({ traceId }) => traceId));

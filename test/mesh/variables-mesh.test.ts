@@ -68,7 +68,7 @@ function anyNode(): PeerClients {
 function nodeAs(token: string): PeerClients {
   const pool = new ClientPool({ credentials: withToken(undefined, { token: () => token }) });
   onTestFinished(() => pool.close());
-  return pool.at(mesh.addressOf("n2"));
+  return pool.clientsFor(mesh.addressOf("n2"));
 }
 
 /** Makes one call, without resending it. A failure has the fields of its `Problem`. */
@@ -153,9 +153,9 @@ test("a notice reaches only watchers that ask for it and may read the queue's pa
 
 test("the calls need the operate role in the queue", async () => {
   const [operator, reader] = [nodeAs(operatorToken), nodeAs(readerToken)];
-  const foreign = await submit({ queue: "reports" });
+  const foreignTaskId = await submit({ queue: "reports" });
   const forbidden = { code: "forbidden" };
-  const owned = { changes: [{ taskId: foreign, key: "k", value: "1" }] };
+  const owned = { changes: [{ taskId: foreignTaskId, key: "k", value: "1" }] };
   await write("reports", owned);
 
   await expect(write("reports", owned, operator)).rejects.toMatchObject(forbidden);
@@ -163,8 +163,8 @@ test("the calls need the operate role in the queue", async () => {
   await expect(read("mail", "", reader)).rejects.toMatchObject(forbidden);
   await expect(write("mail", {}, reader)).rejects.toMatchObject(forbidden);
   expect((await write("mail", owned, operator)).outcome).toBe(VariableOutcome.NO_TASK);
-  expect(await read("mail", foreign, operator)).toEqual([]);
-  const lines = { id: foreign, messages: ["hello"] };
+  expect(await read("mail", foreignTaskId, operator)).toEqual([]);
+  const lines = { id: foreignTaskId, messages: ["hello"] };
   await expect(call("appendTaskLog", lines, operator)).rejects.toMatchObject({ code: "not_found" });
   await expect(call("appendTaskLog", lines, reader)).rejects.toMatchObject(forbidden);
 });
@@ -284,9 +284,9 @@ test("values and revisions survive the loss of Redis, and of every disk but a ba
   await killAllNodes(mesh, NODES);
   for (const id of NODES) rmSync(path.join(nodes, id), { recursive: true });
   await mesh.wipeRedis();
-  const { staged: made } = await unpackToStaging(file, nodes);
-  await recoverFolder(mesh, made.aside);
-  await made.commit();
+  const { staged } = await unpackToStaging(file, nodes);
+  await recoverFolder(mesh, staged.stagingDir);
+  await staged.commit();
   await mesh.restart(leader);
 
   await expectRestored();

@@ -43,7 +43,7 @@ beforeAll(async () => {
 afterAll(() => mesh.close(), 60_000);
 
 const why = (id: string) => mesh.http.expectOk<WhyView>("GET", `/tasks/${id}/why`);
-const codes = async (id: string) => (await why(id)).reasons.map(({ code }) => code);
+const reasonCodes = async (id: string) => (await why(id)).reasons.map(({ code }) => code);
 const cancel = (id: string) => mesh.http.expectOk("DELETE", `/tasks/${id}`);
 const LONG_TASK = { type: "hold", data: { ms: 600_000 } };
 
@@ -56,7 +56,7 @@ async function waitForReasons(
   id: string,
   ...expected: readonly string[]
 ): Promise<readonly ReasonView[]> {
-  return waitFor(`${id} is held up by ${expected.join(", ")}`, async () => {
+  return waitFor(`${id} is waiting because of ${expected.join(", ")}`, async () => {
     const { reasons } = await why(id);
     const found = reasons.map(({ code }) => code);
     if (found.join() !== expected.join()) throw new Error(`the reasons are ${found.join()}`);
@@ -120,14 +120,14 @@ describe("the why call reports that a task waits", { timeout: 120_000 }, () => {
 
   test("for a free slot, and lists the full nodes", async () => {
     const slots = Array.from({ length: 4 * SLOTS }, () => submit({ ...LONG_TASK, queue: "full" }));
-    const filling = await Promise.all(slots);
-    for (const id of filling) await waitUntilRunning(id);
+    const slotFillerIds = await Promise.all(slots);
+    for (const id of slotFillerIds) await waitUntilRunning(id);
 
     const [reason] = await waitForReasons(await submit({ queue: "full" }), "no_free_slot");
 
     expect(reason?.nodes).toHaveLength(4);
     expect(reason?.nodes?.[0]).toMatchObject({ running: SLOTS, concurrency: SLOTS });
-    await Promise.all(filling.map(cancel));
+    await Promise.all(slotFillerIds.map(cancel));
   });
 
   test("for Redis, if it is stored there and Redis is unavailable", async () => {
@@ -284,7 +284,7 @@ describe("the explanation of a task's placement and outcome", { timeout: 120_000
     expect(attempts.map(({ workerId }) => workerId).slice(0, 2)).toEqual([drained, second]);
     // One entry can both release the task and reassign it.
     expect(attempts[2]?.fence).toBeGreaterThanOrEqual(attempts[1]?.ended?.index ?? Infinity);
-    expect(await codes(moved)).toEqual(["running"]);
+    expect(await reasonCodes(moved)).toEqual(["running"]);
     await cancel(moved);
     await mesh.restart(second);
   });

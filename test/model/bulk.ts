@@ -56,11 +56,11 @@ function isDeadlocked({ model }: World, task: Task): boolean {
 function cancelWithDescendants({ model }: World, tasks: readonly Task[]): void {
   for (const task of tasks) {
     const parentClosed = task.parent === undefined ? undefined : model.task(task.parent).closed;
-    task.closed ??= { by: parentClosed?.by ?? task.n, isVictim: parentClosed !== undefined };
+    task.closed ??= { by: parentClosed?.by ?? task.n, isCascaded: parentClosed !== undefined };
   }
   for (const task of tasks) {
     for (const descendant of model.descendants(task).filter(({ phase }) => phase !== "completed")) {
-      descendant.closed ??= { by: task.closed?.by ?? task.n, isVictim: !isFinished(descendant) };
+      descendant.closed ??= { by: task.closed?.by ?? task.n, isCascaded: !isFinished(descendant) };
     }
   }
   model.cancel([...new Set(tasks.flatMap((task) => [task, ...model.descendants(task)]))]);
@@ -96,18 +96,18 @@ async function runInPages(
     } else if (action === "retry") {
       expect(tasks.filter((task) => !model.isRetryable(task))).toEqual([]);
       model.retry(tasks);
-      const stillPending = wasRetryable.filter(
+      const notYetRetried = wasRetryable.filter(
         (one) => remaining.has(one) && !hasExclusiveKey(one),
       );
-      const early = tasks.filter(
+      const retriedEarly = tasks.filter(
         (task) =>
           !model.isBlocked(task) &&
           model
             .prerequisites(task)
-            .some((one) => stillPending.includes(one) && !waitsFor(world, one, task)),
+            .some((one) => notYetRetried.includes(one) && !waitsFor(world, one, task)),
       );
       expect(
-        early.map(({ n }) => n),
+        retriedEarly.map(({ n }) => n),
         "tasks retried before their prerequisites",
       ).toEqual([]);
     } else {
@@ -175,7 +175,7 @@ function plainSpec(world: World, taskDraft: Draft): Spec {
 
 async function submit(world: World, spec: Spec): Promise<Task> {
   const n = world.nextNumber();
-  const { id } = await world.ok("submitTask", { body: world.submission(n, spec) });
+  const { id } = await world.expectOk("submitTask", { body: world.submission(n, spec) });
   world.ids.set(n, id);
   world.model.submit(n, spec);
   await world.settle();
@@ -237,10 +237,10 @@ export const BULK = [
         ids,
         descendants: action === "cancel" ? descendants : undefined,
       };
-      const { count } = await world.ok("changeTasks", { body: { ...body, dryRun: true } });
+      const { count } = await world.expectOk("changeTasks", { body: { ...body, dryRun: true } });
       expect(count, "the dry run's count").toBe(matching.length);
       const next = (cursor?: string) =>
-        world.ok<Page>("changeTasks", { body: { ...body, limit, cursor } });
+        world.expectOk<Page>("changeTasks", { body: { ...body, limit, cursor } });
       await runInPages(world, action, matching, next, body.descendants);
     },
   ),
@@ -256,7 +256,7 @@ export const BULK = [
       await runInPages(world, isDrop ? "drop" : "retry", matching, async (cursor) => {
         const body = { queue, limit, cursor };
         const name = isDrop ? "dropDeadLetters" : "retryDeadLetters";
-        const page = await world.ok<Page & { more: boolean }>(name, { body });
+        const page = await world.expectOk<Page & { more: boolean }>(name, { body });
         expect(page.more).toBe(page.nextCursor !== null);
         return page;
       });

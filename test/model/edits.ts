@@ -69,7 +69,8 @@ export const EDITS = [
         at,
       );
       if (task === undefined) return;
-      const version = hasData || (priority ?? isDelayed) === undefined ? world.nextNumber() : undefined;
+      const version =
+        hasData || (priority ?? isDelayed) === undefined ? world.nextNumber() : undefined;
       const delayMs = isDelayed === undefined ? undefined : Number(isDelayed) * HOUR_MS;
       const { status } = await world.call("editTask", {
         path: [world.id(task)],
@@ -84,7 +85,7 @@ export const EDITS = [
     const isDeletable = !task.isRemoved && isFinished(task) && !world.model.isHeld(task);
     if (isBulk) {
       const body = { action: "delete", ids: [world.id(task)] };
-      expect((await world.ok("changeTasks", { body })).count).toBe(Number(isDeletable));
+      expect((await world.expectOk("changeTasks", { body })).count).toBe(Number(isDeletable));
     } else {
       const { status } = await world.call("deleteTask", { path: [world.id(task)] });
       expect(status).toBe(task.isRemoved ? 404 : isDeletable ? 200 : 409);
@@ -101,7 +102,7 @@ export const EDITS = [
         ["debounceKey", "d"],
       ] as const) {
         const key = world.name(`${queue}-${name}`);
-        const found = await world.pages("listTasks", "tasks", {
+        const found = await world.readAllPages("listTasks", "tasks", {
           query: { [field]: key, order: "oldest", limit },
         });
         const expected = world.model.tasks(({ spec }) => spec[field] === key);
@@ -112,7 +113,7 @@ export const EDITS = [
   command("submitBrief", 1, { draft }, async (world, input) => {
     const n = world.nextNumber();
     const spec = { ...specOf(world, { ...input.draft, ...INDEPENDENT }), isBrief: true };
-    world.ids.set(n, (await world.ok("submitTask", { body: world.submission(n, spec) })).id);
+    world.ids.set(n, (await world.expectOk("submitTask", { body: world.submission(n, spec) })).id);
     world.model.submit(n, spec);
   }),
 ];

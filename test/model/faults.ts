@@ -21,8 +21,8 @@ const nodesFolder = (mesh: TestMesh): string => path.join(mesh.config.nodes.data
 async function readAllTasks(world: World): Promise<Map<string, View>> {
   const ids = (await world.settle()).map(({ id }) => id);
   const read = async (id: string): Promise<[string, View]> => {
-    const steps = await world.pages("listTaskSteps", "steps", { path: [id] });
-    return [id, { ...(await world.ok("getTask", { path: [id] })), steps }];
+    const steps = await world.readAllPages("listTaskSteps", "steps", { path: [id] });
+    return [id, { ...(await world.expectOk("getTask", { path: [id] })), steps }];
   };
   return new Map(await Promise.all(ids.map(read)));
 }
@@ -60,7 +60,7 @@ function fault(
     { afterSnapshot: fc.boolean() },
     async (world, { afterSnapshot }) => {
       const before = await readAllTasks(world);
-      if (afterSnapshot) await snapshot(world);
+      if (afterSnapshot) await takeSnapshots(world);
       await inject(world);
       if (interrupts) interrupt(world);
       await expectUnchanged(world, before, interrupts);
@@ -68,12 +68,12 @@ function fault(
   );
 }
 
-async function snapshot(world: World): Promise<void> {
+async function takeSnapshots(world: World): Promise<void> {
   const { mesh } = world;
   // Only whole segments of the log are dropped, so fill the current one.
   for (const letter of "abc") {
     const task = { type: "scripted", data: letter.repeat(40_000) };
-    await world.ok("putSchedule", { path: ["padding"], body: { cron: "0 0 29 2 *", task } });
+    await world.expectOk("putSchedule", { path: ["padding"], body: { cron: "0 0 29 2 *", task } });
   }
   const { redisAppliedIndex } = await mesh.http.cluster();
   for (const { raft } of mesh.nodes.values()) {
@@ -86,8 +86,11 @@ async function snapshot(world: World): Promise<void> {
 
 async function waitForHealthyMesh(world: World): Promise<void> {
   await waitFor("every node votes and is active, and Redis is current", async () => {
-    const { members, commitIndex, redisAppliedIndex } = await world.ok<ClusterView>("getCluster");
-    const { workers } = await world.ok<{ workers: { id: string; state: string }[] }>("listWorkers");
+    const { members, commitIndex, redisAppliedIndex } =
+      await world.expectOk<ClusterView>("getCluster");
+    const { workers } = await world.expectOk<{ workers: { id: string; state: string }[] }>(
+      "listWorkers",
+    );
     const voters = members.filter(({ voter, matchIndex }) => voter && matchIndex >= commitIndex);
     const active = workers.filter(({ id, state }) => NODES.includes(id) && state === "active");
     return (
@@ -102,7 +105,7 @@ async function wipeRedis(world: World): Promise<void> {
   await world.mesh.wipeRedis();
   world.eventsFrom.clear();
   // A write makes the leader notice.
-  await world.ok("pauseQueue", { path: ["unused"] });
+  await world.expectOk("pauseQueue", { path: ["unused"] });
   await waitForHealthyMesh(world);
 }
 
@@ -135,9 +138,9 @@ async function backUpLeader(world: World): Promise<void> {
   await backUp({ folder, file, mesh: mesh.config.mesh, version: "0.0.0", now: () => new Date() });
   world.restoreBackup = async () => {
     await simulateDisaster(world, undefined, async () => {
-      const { manifest, staged: unpacked } = await unpackToStaging(file, nodesFolder(mesh));
-      await recoverFolder(mesh, unpacked.aside);
-      await unpacked.commit();
+      const { manifest, staged } = await unpackToStaging(file, nodesFolder(mesh));
+      await recoverFolder(mesh, staged.stagingDir);
+      await staged.commit();
       return manifest.nodeId;
     });
     rollBack();
@@ -146,7 +149,7 @@ async function backUpLeader(world: World): Promise<void> {
   };
 }
 
-async function fromRedis({ mesh }: World): Promise<string> {
+async function recoverN1FromRedis({ mesh }: World): Promise<string> {
   await recoverFromRedis({
     target: redisTargetOf(mesh),
     folder: path.join(nodesFolder(mesh), "n1"),
@@ -158,7 +161,7 @@ async function fromRedis({ mesh }: World): Promise<string> {
 }
 
 export const FAULTS = [
-  command("snapshot", 2, {}, snapshot),
+  command("snapshot", 2, {}, takeSnapshots),
   fault("wipeRedis", 2, false, wipeRedis),
   fault("killWorker", 1, true, async ({ worker }) => {
     await worker.kill();
@@ -174,8 +177,8 @@ export const FAULTS = [
   fault("replaceLeader", 1, false, async (world) => {
     const { mesh } = world;
     const leader = await mesh.leader();
-    await world.ok("transferLeadership", { body: {} });
-    await world.ok("drainWorker", { path: [leader] });
+    await world.expectOk("transferLeadership", { body: {} });
+    await world.expectOk("drainWorker", { path: [leader] });
     await mesh.stopNode(leader);
     await mesh.startNode(leader);
     await waitForHealthyMesh(world);
@@ -196,12 +199,12 @@ export const RECOVERIES = [
       mesh.redis.withClient((redis) => redis.hget(`{tm:${mesh.config.mesh}}:settings`, "index"));
     const { commitIndex } = await mesh.http.cluster();
     // Settings reach Redis up to a second after they change.
-    await world.ok("limitQueue", { path: ["unused"], body: {} });
+    await world.expectOk("limitQueue", { path: ["unused"], body: {} });
     await waitFor(
       "Redis has the settings",
       async () => Number(await mirroredIndex()) > commitIndex,
     );
-    await simulateDisaster(world, undefined, () => fromRedis(world));
+    await simulateDisaster(world, undefined, () => recoverN1FromRedis(world));
   }),
   command("backUp", 2, {}, backUpLeader),
   command("restoreBackup", 2, {}, (world) => world.restoreBackup?.()),

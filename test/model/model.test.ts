@@ -65,7 +65,7 @@ async function stopHarness(): Promise<void> {
 }
 
 /** Sequences share a mesh until one fails. */
-async function run(commands: readonly Command[]): Promise<void> {
+async function runSequence(commands: readonly Command[]): Promise<void> {
   harness ??= await startHarness();
   const world = new World(harness.mesh, harness.worker);
   let current: Command | undefined;
@@ -93,7 +93,7 @@ async function check(
   sequences: fc.Arbitrary<Command[]>,
   parameters: { numRuns: number; interruptAfterTimeLimit?: number },
 ): Promise<void> {
-  const details = await fc.check(fc.asyncProperty(fc.noBias(sequences), run), {
+  const details = await fc.check(fc.asyncProperty(fc.noBias(sequences), runSequence), {
     ...parameters,
     seed: Number(MODEL_SEED),
     ...(MODEL_PATH !== undefined && { path: MODEL_PATH, numRuns: 1 }),

@@ -19,16 +19,19 @@ async function inspectTask(world: World, task: Task, limit: number): Promise<voi
   if (task.isRemoved) return;
   expect(body).toMatchObject(world.expected(task));
 
-  const steps = await world.pages("listTaskSteps", "steps", { path });
+  const steps = await world.readAllPages("listTaskSteps", "steps", { path });
   const committed = task.outcomes.filter((_, at) => task.actions[at]?.kind === "step");
   expect(
     steps.filter(({ name }) => /^action/.test(name)).flatMap(({ value }) => value ?? []),
   ).toEqual(committed);
 
   const results = async (relation: string) =>
-    (await world.pages("listTaskResults", "results", { path, query: { of: relation, limit } })).map(
-      (one) => [one.id, one.status],
-    );
+    (
+      await world.readAllPages("listTaskResults", "results", {
+        path,
+        query: { of: relation, limit },
+      })
+    ).map((one) => [one.id, one.status]);
   const stateOf = (one: Task) => [world.id(one), one.isRemoved ? "gone" : model.status(one)];
   expect(await results("dependencies")).toEqual(task.spec.after.map((n) => stateOf(model.task(n))));
   if (task.phase !== "completed") {
@@ -37,12 +40,12 @@ async function inspectTask(world: World, task: Task, limit: number): Promise<voi
     );
   }
 
-  const { lines } = await world.ok("listTaskLogs", { path });
+  const { lines } = await world.expectOk("listTaskLogs", { path });
   expect(lines.filter(({ message }: { message: string }) => message !== `task ${task.n}`)).toEqual(
     [],
   );
 
-  const { reasons } = await world.ok("whyTask", { path });
+  const { reasons } = await world.expectOk("whyTask", { path });
   if (model.status(task) === "pending") {
     expect(reasons.map(({ code }: { code: string }) => code)).toContain(model.obstacle(task));
   }
@@ -77,20 +80,20 @@ export async function inspectSettings(world: World): Promise<void> {
       counts,
       ...model.settings.get(`queues/${name}`),
     };
-    expect(await world.ok("getQueue", { path: [name] })).toMatchObject(expected);
+    expect(await world.expectOk("getQueue", { path: [name] })).toMatchObject(expected);
   }
-  const queues = await world.pages("listQueues", "queues", { query: {} });
+  const queues = await world.readAllPages("listQueues", "queues", { query: {} });
   expect(queues.map(({ name }) => name)).toEqual(
     expect.arrayContaining(model.tasks().map(({ spec }) => spec.queue)),
   );
-  const schedules = await world.pages("listSchedules", "schedules", { query: {} });
+  const schedules = await world.readAllPages("listSchedules", "schedules", { query: {} });
   const sequenceSchedules = schedules.filter(({ name }) => name.startsWith(world.name("")));
   const expected = [...model.settings].filter(([key]) => key.startsWith("schedules/"));
   expect(sequenceSchedules).toHaveLength(expected.length);
   expect(
     Object.fromEntries(sequenceSchedules.map((one) => [`schedules/${one["name"]}`, one])),
   ).toMatchObject(Object.fromEntries(expected));
-  expect((await world.ok("verify"))["contradictions"]).toEqual([]);
+  expect((await world.expectOk("verify"))["contradictions"]).toEqual([]);
 }
 
 export const READS = [
@@ -137,18 +140,20 @@ export const READS = [
           (key ?? task.spec.key) === task.spec.key &&
           (parent === undefined || task.parent === parent.n),
       );
-      const listed = (await world.pages("listTasks", "tasks", { query })).map(({ data }) => data.n);
+      const listed = (await world.readAllPages("listTasks", "tasks", { query })).map(
+        ({ data }) => data.n,
+      );
       expect(order === "oldest" ? listed : listed.toReversed()).toEqual(expected.map(({ n }) => n));
     },
   ),
   command("listDeadLetters", 1, { limit: pageSize }, async (world, { limit }) => {
     const dead = world.model.tasks(({ phase }) => phase === "dead");
     const query = { queue: world.queueFilter };
-    const deadLetters = await world.pages("listDeadLetters", "deadLetters", {
+    const deadLetters = await world.readAllPages("listDeadLetters", "deadLetters", {
       query: { ...query, order: "oldest", limit },
     });
     expect(deadLetters.map(({ id }) => id)).toEqual(dead.map((task) => world.id(task)));
-    const groups = await world.pages("groupDeadLetters", "groups", { query });
+    const groups = await world.readAllPages("groupDeadLetters", "groups", { query });
     expect(groups.reduce((sum, { count }) => sum + count, 0)).toBe(dead.length);
   }),
   command("inspectSettings", 1, {}, inspectSettings),

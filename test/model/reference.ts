@@ -57,10 +57,10 @@ export interface Task {
   /** The dependency whose failure cancelled it. */
   failedDependency?: number;
   /**
-   * Set by a cancellation with descendants. `by` is the root of that cancellation, and `isVictim` is whether it
+   * Set by a cancellation with descendants. `by` is the root of that cancellation, and `isCascaded` is whether it
    * cascaded to this task.
    */
-  closed?: { readonly by: number; readonly isVictim: boolean };
+  closed?: { readonly by: number; readonly isCascaded: boolean };
 }
 
 export interface QueueRules {
@@ -287,7 +287,7 @@ export class Reference {
     for (const root of roots) {
       for (const task of [root, ...this.descendants(root)]) {
         if (task.phase === "completed") continue;
-        task.closed ??= { by: root.n, isVictim: !roots.includes(task) && !isFinished(task) };
+        task.closed ??= { by: root.n, isCascaded: !roots.includes(task) && !isFinished(task) };
       }
     }
     this.cancel([...all]);
@@ -314,7 +314,7 @@ export class Reference {
     const descendants = root.closed === undefined ? [] : this.descendants(root);
     const causes = [root, ...descendants.filter(({ closed }) => closed === undefined)];
     const found = descendants.filter(
-      ({ closed }) => closed?.isVictim === true && [root.n, root.closed?.by].includes(closed.by),
+      ({ closed }) => closed?.isCascaded === true && [root.n, root.closed?.by].includes(closed.by),
     );
     for (const task of this.tasks(({ phase }) => phase === "cancelled")) {
       const isCaused = [...causes, ...found].some(({ n }) => n === task.failedDependency);
@@ -326,7 +326,8 @@ export class Reference {
   retry(tasks: readonly Task[], relatives: readonly Task[] = []): void {
     const retried = [...tasks, ...relatives].filter((task) => {
       if (!this.isRetryable(task)) return false;
-      const keepsDelay = relatives.includes(task) && task.closed?.isVictim === true && !task.hasRun;
+      const keepsDelay =
+        relatives.includes(task) && task.closed?.isCascaded === true && !task.hasRun;
       Object.assign(task, { phase: "waiting", attempts: 0, error: null, isSuspended: false });
       Object.assign(task, { closed: undefined, failedDependency: undefined });
       task.isDelayed &&= keepsDelay;

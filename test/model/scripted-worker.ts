@@ -35,7 +35,7 @@ export class ScriptedWorker {
   /** The handlers that wait for an instruction, by task number. */
   readonly idle = new Map<number, InstructionRequest>();
   /** The highest fence so far, and the highest when the mesh last settled. */
-  readonly #fences = { highest: 0, markSettled: 0 };
+  readonly #fences = { highest: 0, settled: 0 };
 
   constructor(nodes: readonly string[]) {
     this.#nodes = nodes;
@@ -66,7 +66,7 @@ export class ScriptedWorker {
   }
 
   markSettled(): void {
-    this.#fences.markSettled = this.#fences.highest;
+    this.#fences.settled = this.#fences.highest;
   }
 
   /** Processes the worker's messages. Handlers make no progress between calls to this method. */
@@ -115,7 +115,7 @@ export class ScriptedWorker {
       task.version ?? n,
       task.spec.priority,
     ]);
-    expect(fence, `the fence of ${n}`).toBeGreaterThan(this.#fences.markSettled);
+    expect(fence, `the fence of ${n}`).toBeGreaterThan(this.#fences.settled);
     this.#fences.highest = Math.max(this.#fences.highest, fence);
     model.start(task);
   }

@@ -5,7 +5,7 @@ import { createWorker, NonRetryableError } from "taskmesh/worker";
 const HOUR_MS = 3_600_000;
 /** @type {Map<number, (instruction: any) => void>} */
 const waiting = new Map();
-let runs = 0;
+let runCount = 0;
 
 /** @param {object} message */
 const send = (message) => process.send?.(message);
@@ -14,7 +14,7 @@ process.on("disconnect", () => process.exit());
 
 /** @type {import("taskmesh/worker").Handler<any>} */
 async function scripted({ id, data: { n, version }, priority }, ctx) {
-  const run = (runs += 1);
+  const run = (runCount += 1);
   ctx.signal.addEventListener("abort", () => {
     send({ kind: "aborted", run });
     waiting.get(run)?.({ kind: "aborted" });

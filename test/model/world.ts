@@ -65,18 +65,18 @@ export class World implements Script {
       this.model.queues.set(this.name(queue), { paused: false, isOrdered: queue === "ordered" });
     }
     const body = { perKey: { ordered: true } };
-    await this.ok("limitQueue", { path: [this.name("ordered")], body });
+    await this.expectOk("limitQueue", { path: [this.name("ordered")], body });
   }
 
   /** Leaves nothing that could run during the next sequence. */
   async close(): Promise<void> {
     const { model } = this;
-    for (const queue of model.queues.keys()) await this.ok("pauseQueue", { path: [queue] });
+    for (const queue of model.queues.keys()) await this.expectOk("pauseQueue", { path: [queue] });
     for (const rules of model.queues.values()) rules.paused = true;
-    const open = model.tasks((task) => !isFinished(task));
-    const ids = open.map((task) => this.id(task));
-    if (ids.length > 0) await this.ok("changeTasks", { body: { action: "cancel", ids } });
-    model.cancel(open);
+    const unfinished = model.tasks((task) => !isFinished(task));
+    const ids = unfinished.map((task) => this.id(task));
+    if (ids.length > 0) await this.expectOk("changeTasks", { body: { action: "cancel", ids } });
+    model.cancel(unfinished);
     await this.settle();
   }
 
@@ -124,18 +124,22 @@ export class World implements Script {
     }
   }
 
-  async ok<T = View>(name: RoutedName, request?: Request): Promise<T> {
+  async expectOk<T = View>(name: RoutedName, request?: Request): Promise<T> {
     const { status, body } = await this.call<T>(name, request);
     expect(status, `${name}: ${JSON.stringify(body)}`).toBeLessThan(300);
     return body;
   }
 
   /** Returns the items from every page of a list. */
-  async pages<T = View>(name: RoutedName, field: string, { path, query }: Request): Promise<T[]> {
+  async readAllPages<T = View>(
+    name: RoutedName,
+    field: string,
+    { path, query }: Request,
+  ): Promise<T[]> {
     const items: T[] = [];
     let cursor: string | undefined;
     do {
-      const page = await this.ok(name, { path, query: { ...query, cursor } });
+      const page = await this.expectOk(name, { path, query: { ...query, cursor } });
       items.push(...(page[field] as T[]));
       cursor = page["nextCursor"] ?? undefined;
     } while (cursor !== undefined);
@@ -173,7 +177,7 @@ export class World implements Script {
   /** The task's fields according to the model. */
   expected(task: Task): object {
     const { n, spec, attempts, phase } = task;
-    const isCounted =
+    const hasChildCounts =
       phase !== "completed" || task.children.every((one) => this.model.task(one).parent === n);
     return {
       ...{ data: dataOf(n, task.version), queue: spec.queue, priority: spec.priority, attempts },
@@ -188,7 +192,7 @@ export class World implements Script {
         },
       }),
       ...(phase === "waiting" && { waitsFor: task.waitsFor.map((one) => this.ids.get(one)) }),
-      ...(task.children.length > 0 && isCounted && { children: this.model.childCounts(task) }),
+      ...(task.children.length > 0 && hasChildCounts && { children: this.model.childCounts(task) }),
     };
   }
 
@@ -238,7 +242,7 @@ export class World implements Script {
     const handlers = [...worker.idle.keys()].toSorted((a, b) => a - b);
     expect(handlers, "live handlers").toEqual(numbers(({ phase }) => phase === "running"));
     const query = { queue: this.queueFilter, order: "oldest", limit: 1_000 };
-    const views = await this.pages("listTasks", "tasks", { query });
+    const views = await this.readAllPages("listTasks", "tasks", { query });
     expect(
       views.map((view) => view["data"].n),
       "stored tasks",

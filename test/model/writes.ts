@@ -93,16 +93,16 @@ async function fireSchedule(world: World, taskDraft: Draft, occurrences: number)
   };
   const spec = specOf(world, { ...taskDraft, ...noOptions, autopilot: undefined, uniqueKey: "u" });
   const [n, path] = [world.nextNumber(), [world.name("every-second")]];
-  await world.ok("putSchedule", {
+  await world.expectOk("putSchedule", {
     path,
     body: { cron: "* * * * * *", task: world.submission(n, spec) },
   });
   await waitFor(
     "the schedule fires",
-    async () => (await world.ok("getSchedule", { path }))["fired"] >= occurrences,
+    async () => (await world.expectOk("getSchedule", { path }))["fired"] >= occurrences,
   );
   const isCreated = world.model.submit(n, spec).status === 201;
-  const last = await world.ok("deleteSchedule", { path });
+  const last = await world.expectOk("deleteSchedule", { path });
   await world.settle();
   const skipped = last["fired"] - (isCreated ? 1 : 0);
   expect(last).toMatchObject({
@@ -122,12 +122,12 @@ async function runSchedule(world: World, taskDraft: Draft): Promise<void> {
   const spec = specOf(world, { ...taskDraft, ...noOptions });
   const [n, path] = [world.nextNumber(), [world.name("by-hand")]];
   const body = { everyMs: 100, paused: true, task: world.submission(n, spec) };
-  await world.ok("putSchedule", { path, body });
-  const { id } = await world.ok("runSchedule", { path });
+  await world.expectOk("putSchedule", { path, body });
+  const { id } = await world.expectOk("runSchedule", { path });
   const expected = world.model.submit(n, spec);
   if (expected.status === 201) world.ids.set(n, id);
   expect(id).toBe(expected.task && world.id(expected.task));
-  expect(await world.ok("deleteSchedule", { path })).toMatchObject({ fired: 0 });
+  expect(await world.expectOk("deleteSchedule", { path })).toMatchObject({ fired: 0 });
 }
 
 async function syncSchedules(
@@ -167,7 +167,7 @@ export const WRITES = [
     async (world, { drafts }) => {
       const items = drafts.map((one) => [world.nextNumber(), specOf(world, one)] as const);
       const body = items.map(([n, spec]) => world.submission(n, spec));
-      const { results } = await world.ok<BatchView>("submitTasks", { body });
+      const { results } = await world.expectOk<BatchView>("submitTasks", { body });
       for (const [at, [n, spec]] of items.entries()) {
         const { status, task } = world.model.submit(n, spec);
         // It is unspecified whether a removed dependency or a key of the same batch is noticed first.
@@ -292,7 +292,7 @@ export const WRITES = [
     4,
     { queue: queueName, paused: rarely(3, true) },
     async (world, { queue, paused = false }) => {
-      await world.ok(paused ? "pauseQueue" : "resumeQueue", { path: [world.name(queue)] });
+      await world.expectOk(paused ? "pauseQueue" : "resumeQueue", { path: [world.name(queue)] });
       (world.model.queues.get(world.name(queue)) as QueueRules).paused = paused;
     },
   ),
@@ -314,7 +314,7 @@ export const WRITES = [
           ? null
           : { concurrency: keyConcurrency };
       const body = { concurrency, rate, weight, perKey };
-      await world.ok("limitQueue", { path: [world.name(queue)], body });
+      await world.expectOk("limitQueue", { path: [world.name(queue)], body });
       Object.assign(rules, { concurrency, keyConcurrency });
       world.model.settings.set(`queues/${world.name(queue)}`, { rate, weight });
     },
@@ -387,7 +387,7 @@ export const WRITES = [
       limits.maxCount = 0;
       try {
         // Retention sleeps until the log grows.
-        await world.ok("pauseQueue", { path: ["unused"] });
+        await world.expectOk("pauseQueue", { path: ["unused"] });
         await world.settle();
       } finally {
         limits.maxCount = maxCount;

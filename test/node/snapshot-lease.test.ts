@@ -22,7 +22,7 @@ test.each([
   const snapshots = new QueueSnapshots({
     dump: { redis, keys: log.keys },
     storage: { snapshot: () => undefined, term: () => term(1) },
-    appliedWatch: { applied: 1 },
+    appliedWatch: { appliedIndex: 1 },
   });
   const machine = { version: { active }, appliedIndex: 1, tableImage: () => ({}) };
 

@@ -2,28 +2,28 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { SubmitTaskResponse } from "../../src/gen/mesh/v1/task_service.js";
-import { MeshRefusal, unavailable } from "../../src/rpc/calls/mesh-rejection.js";
-import { taskIds } from "../../src/rpc/transport/task-ids.js";
+import { MeshRejection, unavailable } from "../../src/rpc/calls/mesh-rejection.js";
+import { createTaskIdGenerator } from "../../src/rpc/transport/task-ids.js";
 import { Batch, type RelayMesh } from "../../src/sdk/outbox/batch.js";
 import type { Row } from "../../src/sdk/outbox/table.js";
 
-const newId = taskIds();
+const newId = createTaskIdGenerator();
 const NO_BLOCKERS = { blockers: () => Promise.resolve([]) };
 const ACCEPTED = {
   $case: "submitted",
   value: SubmitTaskResponse.decode(new Uint8Array()),
 } as const;
 
-function rowsOf(keys: readonly string[], line: "keyLine" | "debounceLine" = "keyLine"): Row[] {
+function rowsOf(keys: readonly string[], column: "keyLine" | "debounceLine" = "keyLine"): Row[] {
   return keys.map((key, seq) => ({
     ...{ seq: String(seq), id: newId(), type: "entry", data: String(seq), options: "{}" },
-    ...{ bytes: 1, ageMs: 0, keyLine: null, debounceLine: null, [line]: key },
+    ...{ bytes: 1, ageMs: 0, keyLine: null, debounceLine: null, [column]: key },
   }));
 }
 
-function rejection(code: string, httpStatus: number): MeshRefusal {
+function rejection(code: string, httpStatus: number): MeshRejection {
   const problem = { code, httpStatus, message: "no", field: "", retryAfterMs: 0, logTimeMs: 0 };
-  return new MeshRefusal(problem);
+  return new MeshRejection(problem);
 }
 
 /** Creates a fake mesh. `calls` records the rows that each call accepted. */
@@ -45,7 +45,7 @@ function meshWith(failureOf: () => Error | undefined, queueError = rejection("fo
 
 test.for(["keyLine", "debounceLine"] as const)(
   "rows that share a %s keep their order, whichever items fail temporarily",
-  async (line) => {
+  async (column) => {
     const failures = [
       undefined,
       unavailable("redis_unavailable", ""),
@@ -59,7 +59,7 @@ test.for(["keyLine", "debounceLine"] as const)(
       fc.asyncProperty(...keysAndFailures, async (keys, script) => {
         const remaining = [...script];
         const { mesh, calls } = meshWith(() => remaining.shift());
-        for (let rows = rowsOf(keys, line); rows.length > 0;) {
+        for (let rows = rowsOf(keys, column); rows.length > 0;) {
           const batch = new Batch(mesh, rows);
           await batch.submit(NO_BLOCKERS);
           rows = rows.filter((row) => batch.verdicts.get(row)?.status !== "relayed");

@@ -82,11 +82,11 @@ describe("tasks", () => {
 describe("a resource that was read can be written back", () => {
   test("a schedule", async () => {
     await http.expectOk("PUT", "/schedules/noon", { cron: "0 12 * * ? *", task, paused: true });
-    const read = await http.expectOk("GET", "/schedules/noon");
+    const fetched = await http.expectOk("GET", "/schedules/noon");
 
-    expect(read).toMatchObject({ cron: "0 12 * * *" });
-    expect(await http.expectOk("PUT", "/schedules/noon", read)).toEqual(read);
-    expect((await http.call("PUT", "/schedules/other", read)).body).toMatchObject({
+    expect(fetched).toMatchObject({ cron: "0 12 * * *" });
+    expect(await http.expectOk("PUT", "/schedules/noon", fetched)).toEqual(fetched);
+    expect((await http.call("PUT", "/schedules/other", fetched)).body).toMatchObject({
       field: "name",
     });
     const schedule = await client.schedules.get("noon");
@@ -94,10 +94,12 @@ describe("a resource that was read can be written back", () => {
   });
 
   test("a queue, unless paused was changed", async () => {
-    const read = await http.expectOk<object>("PUT", "/queues/mail", { concurrency: 2 });
+    const fetched = await http.expectOk<object>("PUT", "/queues/mail", { concurrency: 2 });
 
-    expect(await http.expectOk("PUT", "/queues/mail", read)).toMatchObject({ concurrency: 2 });
-    expect((await http.call("PUT", "/queues/mail", { ...read, paused: true })).body).toMatchObject({
+    expect(await http.expectOk("PUT", "/queues/mail", fetched)).toMatchObject({ concurrency: 2 });
+    expect(
+      (await http.call("PUT", "/queues/mail", { ...fetched, paused: true })).body,
+    ).toMatchObject({
       field: "paused",
     });
   });
@@ -221,10 +223,10 @@ describe("behind a path prefix", () => {
 
 describe("a gateway with a 256 MB heap rejects 32 MiB of", () => {
   const fill = (unit: string): string => unit.repeat((32 * 2 ** 20 - 100) / unit.length);
-  const failed = (field: string, length = 1): object => ({
+  const failedResults = (field: string, length = 1): object => ({
     results: Array.from({ length }, () => ({ error: { field } })),
   });
-  const times32 = (item: string): string => `[${`${item},`.repeat(31)}${item}]`;
+  const arrayOf32 = (item: string): string => `[${`${item},`.repeat(31)}${item}]`;
 
   test.each([
     ["empty items", "json", () => `[${fill("{},")}{}]`, { code: "too_many_items" }],
@@ -240,13 +242,13 @@ describe("a gateway with a 256 MB heap rejects 32 MiB of", () => {
       "data in one item",
       "json",
       () => `[{"type":"process","data":[${fill("{},")}{}]}]`,
-      failed("data"),
+      failedResults("data"),
     ],
     [
       "invalid labels",
       "json",
-      () => times32(`{"type":"process","requires":[${"{},".repeat(340_000)}{}]}`),
-      failed("requires", 32),
+      () => arrayOf32(`{"type":"process","requires":[${"{},".repeat(340_000)}{}]}`),
+      failedResults("requires", 32),
     ],
   ])("%s", async (_name, type, text, expected) => {
     const headers = { "content-type": `application/${type}` };

@@ -42,7 +42,7 @@ function launch(type: string, concurrency = 1): ExternalWorkerProcess {
 
 async function attach(type: string, concurrency = 1): Promise<ExternalWorkerProcess> {
   const worker = launch(type, concurrency);
-  await worker.attached();
+  await worker.waitUntilAttached();
   return worker;
 }
 
@@ -162,11 +162,11 @@ test.each(["pause", "cancel"])(
       WAIT_LIMIT_MS,
     );
 
-    const lateStarts = await pauseOrCancel(action, queue, ids);
+    const countLateStarts = await pauseOrCancel(action, queue, ids);
     await runOneMore("block", queue);
 
     // One handler may have been called, and descheduled before it wrote to the journal.
-    expect(lateStarts()).toBeLessThanOrEqual(1);
+    expect(countLateStarts()).toBeLessThanOrEqual(1);
   },
 );
 
@@ -187,11 +187,11 @@ test("a frozen worker starts no assigned task after a pause, and returns its tas
     WAIT_LIMIT_MS,
   );
 
-  const lateStarts = await pauseOrCancel("pause", "note", ids);
+  const countLateStarts = await pauseOrCancel("pause", "note", ids);
   worker.signal("SIGCONT");
   await waitForCount("note", "running", 0);
 
-  expect(lateStarts()).toBe(0);
+  expect(countLateStarts()).toBe(0);
   const pending = await mesh.http.tasksOf("note", "pending");
   expect(pending).toMatchObject(Array(10).fill({ attempts: 0, history: [] }));
 });
@@ -253,7 +253,7 @@ test.each(["timeout", "cancel"])(
 test("a poison task becomes dead, and the tasks that were prefetched with it complete", async () => {
   let isDone = false;
   const supervise = async (worker: ExternalWorkerProcess): Promise<void> => {
-    await worker.ended;
+    await worker.exited;
     if (!isDone) await supervise(launch("risky"));
   };
   void supervise(await attach("risky"));
@@ -269,38 +269,41 @@ test("a poison task becomes dead, and the tasks that were prefetched with it com
   }
 });
 
-test.each([true, false])("per-type concurrency limits are enforced (prefetch: %s)", async (prefetch) => {
-  const [limitOneType, limitThreeType] = [`one-${prefetch}`, `three-${prefetch}`];
-  const limits = { [limitOneType]: 1, [limitThreeType]: 3 };
-  const running: string[] = [];
-  const maxRunning: Record<string, number> = {};
-  const fences = new Set<number>();
-  const handler = async (
-    { type }: { type: string },
-    { fence }: { fence: number },
-  ): Promise<void> => {
-    running.push(type);
-    maxRunning[type] = Math.max(
-      maxRunning[type] ?? 0,
-      running.filter((other) => other === type).length,
-    );
-    if (type === limitOneType) fences.add(fence);
-    await delay(1);
-    running.splice(running.indexOf(type), 1);
-  };
-  const worker = createWorker({
-    nodes,
-    prefetch,
-    stopOnSignals: false,
-    concurrency: { types: limits },
-    handlers: { [limitOneType]: handler, [limitThreeType]: handler },
-  });
-  onTestFinished(() => worker.stop());
-  await worker.start();
+test.each([true, false])(
+  "per-type concurrency limits are enforced (prefetch: %s)",
+  async (prefetch) => {
+    const [limitOneType, limitThreeType] = [`one-${prefetch}`, `three-${prefetch}`];
+    const limits = { [limitOneType]: 1, [limitThreeType]: 3 };
+    const running: string[] = [];
+    const maxRunning: Record<string, number> = {};
+    const fences = new Set<number>();
+    const handler = async (
+      { type }: { type: string },
+      { fence }: { fence: number },
+    ): Promise<void> => {
+      running.push(type);
+      maxRunning[type] = Math.max(
+        maxRunning[type] ?? 0,
+        running.filter((other) => other === type).length,
+      );
+      if (type === limitOneType) fences.add(fence);
+      await delay(1);
+      running.splice(running.indexOf(type), 1);
+    };
+    const worker = createWorker({
+      nodes,
+      prefetch,
+      stopOnSignals: false,
+      concurrency: { types: limits },
+      handlers: { [limitOneType]: handler, [limitThreeType]: handler },
+    });
+    onTestFinished(() => worker.stop());
+    await worker.start();
 
-  for (const type of [limitOneType, limitThreeType]) await submit(type, 100);
-  for (const type of [limitOneType, limitThreeType]) await waitForCount(type, "completed", 100);
+    for (const type of [limitOneType, limitThreeType]) await submit(type, 100);
+    for (const type of [limitOneType, limitThreeType]) await waitForCount(type, "completed", 100);
 
-  expect(maxRunning).toEqual(limits);
-  expect(fences.size < 100).toBe(prefetch);
-});
+    expect(maxRunning).toEqual(limits);
+    expect(fences.size < 100).toBe(prefetch);
+  },
+);

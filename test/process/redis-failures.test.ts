@@ -60,7 +60,7 @@ async function waitForRedisState(mesh: MeshProcess, connected: boolean): Promise
 }
 
 /** Returns the contradictions that `taskmesh verify` finds. */
-async function contradictions(mesh: MeshProcess): Promise<readonly unknown[]> {
+async function findContradictions(mesh: MeshProcess): Promise<readonly unknown[]> {
   const report = await mesh.http.expectOk<{ readonly contradictions: readonly unknown[] }>(
     "POST",
     "/cluster/verify",
@@ -141,7 +141,7 @@ describe("the Redis that `up` starts", { timeout: 90_000 }, () => {
 
     await mesh.http.expectOk("POST", "/queues/deleted/resume");
     await expectCompletedOnce(mesh.http, "deleted", ids);
-    expect(await contradictions(mesh)).toEqual([]);
+    expect(await findContradictions(mesh)).toEqual([]);
   });
 
   test("is restored after a wipe, including finished tasks", async () => {
@@ -154,8 +154,8 @@ describe("the Redis that `up` starts", { timeout: 90_000 }, () => {
     redis.disconnect();
 
     await waitFor("the task counts are restored", async () => {
-      const now = await mesh.http.counts();
-      return now.completed === counts.completed && now;
+      const current = await mesh.http.counts();
+      return current.completed === counts.completed && current;
     });
     await expectCompletedOnce(mesh.http, "kept", ids);
   });
@@ -187,7 +187,7 @@ describe("an external Redis at REDIS_URL", { timeout: 90_000 }, () => {
     const acknowledged = await submitter.stop();
     expect(submitter.rejections).toEqual([]);
     await expectCompletedOnce(mesh.http, "redis-away", acknowledged);
-    expect(await contradictions(mesh)).toEqual([]);
+    expect(await findContradictions(mesh)).toEqual([]);
   });
 
   test("keeps running and keeps its keys when `up` exits", async () => {

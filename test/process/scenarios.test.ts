@@ -13,7 +13,7 @@ import {
   startCli,
 } from "../cli/built-cli.js";
 import { descendantsOf } from "../support/process-tree.js";
-import { hasTerminals, PseudoTerminal } from "../support/pseudo-terminal.js";
+import { hasPseudoTerminals, PseudoTerminal } from "../support/pseudo-terminal.js";
 import { waitFor } from "../support/wait-for.js";
 
 interface Report {
@@ -73,7 +73,7 @@ describe("taskmesh scenario", { timeout: 120_000 }, () => {
     expect(figures["overtakenTasks"]).toBeGreaterThan(0);
   });
 
-  test.skipIf(!hasTerminals)(
+  test.skipIf(!hasPseudoTerminals)(
     "shows each node's tasks, and with --pause waits for Enter at each step (needs the `script` command)",
     async () => {
       const sizes = ["--tasks", "4", "--task-ms", "1000"];
@@ -81,23 +81,25 @@ describe("taskmesh scenario", { timeout: 120_000 }, () => {
       const options = { env: plainEnvironment(env), columns: 120, rows: 60 };
       const terminal = new PseudoTerminal(command, options);
       try {
-        const first = await terminal.shows(/next: 4 tasks are submitted[^]*Enter to continue/);
+        const first = await terminal.waitForText(
+          /next: 4 tasks are submitted[^]*Enter to continue/,
+        );
         const url = /curl -s '(\S+)'/.exec(first)?.[1] ?? "";
         expect((await fetch(url)).status).toBe(200);
-        await terminal.shows(/^ +n1 +(leader|follower) +·+ runs 0$/m);
+        await terminal.waitForText(/^ +n1 +(leader|follower) +·+ runs 0$/m);
 
         terminal.type("\r");
-        await terminal.shows(/next: kill -9 n\d[^]*Enter to continue/);
+        await terminal.waitForText(/next: kill -9 n\d[^]*Enter to continue/);
         // The tasks finish during the pause, so the scenario submits new ones when it continues.
-        await terminal.shows("4/4 tasks finished");
+        await terminal.waitForText("4/4 tasks finished");
         terminal.type("\r");
-        await terminal.shows("another batch is submitted");
-        await terminal.shows(/another batch is submitted[^]*next: kill -9 n\d/);
+        await terminal.waitForText("another batch is submitted");
+        await terminal.waitForText(/another batch is submitted[^]*next: kill -9 n\d/);
         terminal.type("\r");
-        await terminal.shows(/every task has finished[^]*Enter to continue/);
+        await terminal.waitForText(/every task has finished[^]*Enter to continue/);
         terminal.type("\r");
 
-        expect(await terminal.ended).toBe(0);
+        expect(await terminal.exited).toBe(0);
       } finally {
         await terminal.close();
       }

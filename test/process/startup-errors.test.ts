@@ -40,7 +40,7 @@ async function runUp(args: readonly string[], env: NodeJS.ProcessEnv = environme
   clearInterval(pollTimer);
   const leftover = [...children].filter((pid) => descendantsOf(pid).length > 0 || isAlive(pid));
   const lines = result.stderr.trimEnd().split("\n");
-  return { code: result.code, lines, left: leftover };
+  return { code: result.code, lines, leftover };
 }
 
 function isAlive(pid: number): boolean {
@@ -72,7 +72,7 @@ describe("`up` fails with one line and leaves nothing behind for", () => {
   test("a gateway port in use", async () => {
     const env = { ...environment(), TASKMESH_GATEWAY_PORT: String(takenPort) };
 
-    const { code, lines, left: leftover } = await runUp([], env);
+    const { code, lines, leftover } = await runUp([], env);
 
     expect(lines).toEqual([portInUseLine("TASKMESH_GATEWAY_PORT or gateway.port")]);
     expect(code).not.toBe(EXIT_OK);
@@ -82,7 +82,7 @@ describe("`up` fails with one line and leaves nothing behind for", () => {
   test("a node port in use", async () => {
     const env = { ...environment(), TASKMESH_GRPC_PORT: String(takenPort) };
 
-    const { code, lines, left: leftover } = await runUp([], env);
+    const { code, lines, leftover } = await runUp([], env);
 
     expect(lines).toEqual([portInUseLine("TASKMESH_GRPC_PORT or nodes.grpcPort")]);
     expect(code).not.toBe(EXIT_OK);
@@ -92,7 +92,7 @@ describe("`up` fails with one line and leaves nothing behind for", () => {
   test("an unreachable REDIS_URL", async () => {
     const env = { ...environment(), REDIS_URL: "redis://127.0.0.1:1" };
 
-    const { code, lines, left: leftover } = await runUp([], env);
+    const { code, lines, leftover } = await runUp([], env);
 
     expect(lines).toHaveLength(1);
     expect(lines[0]).toContain("Redis at redis://127.0.0.1:1 is unreachable (ECONNREFUSED)");
@@ -102,7 +102,7 @@ describe("`up` fails with one line and leaves nothing behind for", () => {
   });
 
   test("an unknown flag", async () => {
-    const { code, lines, left: leftover } = await runUp(["--nods", "5"]);
+    const { code, lines, leftover } = await runUp(["--nods", "5"]);
 
     expect(lines).toEqual([expect.stringContaining("unknown option '--nods'")]);
     expect(code).not.toBe(EXIT_OK);
@@ -113,7 +113,7 @@ describe("`up` fails with one line and leaves nothing behind for", () => {
     const file = path.join(folder, "cluster.config.json");
     writeFileSync(file, '{\n  "nodes": { "count": 99 }\n}\n');
 
-    const { code, lines, left: leftover } = await runUp(["--config", file]);
+    const { code, lines, leftover } = await runUp(["--config", file]);
 
     expect(lines).toHaveLength(1);
     expect(lines[0]).toContain("cluster.config.json:2:");
@@ -126,7 +126,7 @@ describe("`up` fails with one line and leaves nothing behind for", () => {
     const file = path.join(folder, "cluster.config.json");
     writeFileSync(file, '{ "worker": { "handlers": "./absent.mjs" } }');
 
-    const { code, lines, left: leftover } = await runUp(["--config", file]);
+    const { code, lines, leftover } = await runUp(["--config", file]);
 
     expect(lines).toHaveLength(1);
     expect(lines[0]).toContain("absent.mjs");

@@ -85,7 +85,7 @@ test("a blocked worker returns unstarted tasks, takes no more and is reported", 
     expect(journal.of(id, "started")).toHaveLength(1);
   }
   await stuck.close();
-  expect((await stuck.ended).stderr).toContain(`while running block (task ${blocker.id})`);
+  expect((await stuck.exited).stderr).toContain(`while running block (task ${blocker.id})`);
 }, 120_000);
 
 test("a frozen worker is reported as silent, not stuck, and keeps its task", async () => {
@@ -110,5 +110,5 @@ test("a frozen worker is reported as silent, not stuck, and keeps its task", asy
 
   expect(await mesh.http.task(id)).toMatchObject({ status: "running", history: [] });
   await frozen.close();
-  expect((await frozen.ended).stderr).not.toContain("blocked");
+  expect((await frozen.exited).stderr).not.toContain("blocked");
 }, 120_000);

@@ -24,8 +24,8 @@ afterAll(async () => {
 /** Returns the distinct results of enough tasks to reach every node. */
 async function distinctResults(type: string): Promise<ReadonlySet<unknown>> {
   const tasks = await Promise.all(Array.from({ length: 12 }, () => mesh.http.submit({ type })));
-  const ended = await Promise.all(tasks.map(({ id }) => mesh.http.waitUntilFinished(id)));
-  return new Set(ended.map(({ result }) => result));
+  const finished = await Promise.all(tasks.map(({ id }) => mesh.http.waitUntilFinished(id)));
+  return new Set(finished.map(({ result }) => result));
 }
 
 test("every node reloads a changed import without restarting", async () => {

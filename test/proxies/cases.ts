@@ -95,7 +95,7 @@ async function isWitnessed(workerId: string): Promise<boolean> {
   const results = await Promise.all(
     mesh.ports
       .slice(1)
-      .map((port) => inquire(nodeClients.at(`127.0.0.1:${port}`), [workerId], 5_000)),
+      .map((port) => inquire(nodeClients.clientsFor(`127.0.0.1:${port}`), [workerId], 5_000)),
   );
   return results.some((one) => one.kind === "answered" && one.testimonies.get(workerId)?.present);
 }
@@ -214,12 +214,12 @@ export function proxyCases(application: readonly string[]): void {
   });
 
   test("tasks complete behind a balancer that limits the size and age of connections", async () => {
-    const limited = await startBalancer({ maxBytes: 1_500_000, maxAgeMs: 1_500 });
-    const app = await Application.startBehind(limited);
+    const balancer = await startBalancer({ maxBytes: 1_500_000, maxAgeMs: 1_500 });
+    const app = await Application.startBehind(balancer);
 
     await app.expectCompletion({ runMs: 2_000, resultBytes: 200_000 }, 10, 200_000);
 
-    expect(limited.counts.limited).toBeGreaterThan(0);
+    expect(balancer.counts.limited).toBeGreaterThan(0);
   });
 
   test.for(["nginx", "haproxy"] as const)(

@@ -30,7 +30,7 @@ export interface Server {
   readonly machine: Journal;
   /** Commands in the order in which this server applied them. */
   readonly applied: readonly string[];
-  readonly fatal: unknown[];
+  readonly fatalErrors: unknown[];
   /** Number of `write` calls, each of which is a sync. */
   writes: number;
   /** Number of messages passed to the transport. */
@@ -103,7 +103,7 @@ export class InMemoryCluster {
       storage,
       machine,
       applied,
-      fatal: fatalErrors,
+      fatalErrors,
       writes: 0,
       sent: 0,
     };

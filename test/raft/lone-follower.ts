@@ -44,9 +44,9 @@ export class LoneFollower {
     readonly storage: RaftStorage,
     readonly node: RaftNode,
     readonly machine: Journal,
-    sent: (listener: (messages: readonly Message[]) => void) => void,
+    subscribe: (listener: (messages: readonly Message[]) => void) => void,
   ) {
-    sent((messages) => this.sent.push(...messages));
+    subscribe((messages) => this.sent.push(...messages));
   }
 
   /** Starts a follower that never ticks. It is stopped and its folder is removed when the test finishes. */

@@ -25,9 +25,9 @@ beforeEach(async () => {
 
 afterEach(async () => {
   for (const release of gateOpeners.splice(0)) release();
-  const fatal = [...cluster.servers.values()].flatMap((server) => server.fatal);
+  const fatalErrors = [...cluster.servers.values()].flatMap((server) => server.fatalErrors);
   await cluster.stop();
-  expect(fatal).toEqual([]);
+  expect(fatalErrors).toEqual([]);
 });
 
 /** Opens the gates after each test, even a failed one. */
@@ -54,7 +54,7 @@ const acknowledged: string[] = [];
 beforeEach(() => void acknowledged.splice(0));
 
 /** Commits `count` commands in small batches. */
-async function load(leader: Server, count: number): Promise<void> {
+async function commitCommands(leader: Server, count: number): Promise<void> {
   for (let done = 0; done < count; done += 20) {
     const commands = Array.from({ length: 20 }, (_, at) => `${acknowledged.length + at}`);
     await Promise.all(commands.map((text) => leader.node.commit(Buffer.from(text))));
@@ -66,7 +66,7 @@ async function load(leader: Server, count: number): Promise<void> {
 async function loadUntilCompactedPast(index: LogIndex): Promise<void> {
   const leader = await waitForLeader();
   await vi.waitFor(async () => {
-    await load(leader, 20);
+    await commitCommands(leader, 20);
     expect(leader.storage.firstIndex()).toBeGreaterThan(index + 1);
   }, WAIT_OPTIONS);
 }
@@ -79,7 +79,7 @@ async function waitForAllApplied(): Promise<void> {
 
 describe("under load", () => {
   test("every server takes snapshots and compacts its log as configured", async () => {
-    await load(await waitForLeader(), 2_000);
+    await commitCommands(await waitForLeader(), 2_000);
 
     await waitForAllApplied();
     await vi.waitFor(() => {
@@ -92,13 +92,13 @@ describe("under load", () => {
   });
 
   test("all servers restart from snapshot and log without losing acknowledged commands", async () => {
-    await load(await waitForLeader(), 1_000);
+    await commitCommands(await waitForLeader(), 1_000);
     await vi.waitUntil(() => servers().every(({ node }) => node.snapshotIndex > 0), WAIT_OPTIONS);
     const ids = servers().map(({ id }) => id);
     for (const id of ids) await cluster.stopServer(id);
 
     for (const id of ids) await cluster.startServer(id);
-    await load(await waitForLeader(), 20);
+    await commitCommands(await waitForLeader(), 20);
 
     await waitForAllApplied();
     for (const { machine, storage } of servers()) {
@@ -115,7 +115,7 @@ describe("under load", () => {
     await loadUntilCompactedPast(laggingLastIndex);
 
     const restarted = await cluster.startServer(lagging.id);
-    await load(await waitForLeader(), 1_000);
+    await commitCommands(await waitForLeader(), 1_000);
 
     await waitForAllApplied();
     expect(restarted.machine.restored.at(-1)).toBeGreaterThan(laggingLastIndex);
@@ -129,13 +129,13 @@ describe("under load", () => {
     const member = { id, address: "host-d:1" };
 
     await leader.node.changeMembership([{ kind: "add-learner", member }]);
-    await load(leader, 500);
+    await commitCommands(leader, 500);
     await waitForAllApplied();
     await leader.node.changeMembership([{ kind: "add-voter", member }]);
 
     expect(joined.machine.restored[0]).toBeGreaterThan(1);
     await leader.node.transferLeadership(id);
-    await load(await waitForLeader(), 20);
+    await commitCommands(await waitForLeader(), 20);
     expect(cluster.leader().id).toBe(id);
     await waitForAllApplied();
   });
@@ -145,9 +145,9 @@ describe("while a state machine restores its snapshot", () => {
   /** Restarts a follower whose restore blocks until `release` is called. */
   async function restartWithBlockedRestore(): Promise<{
     readonly server: Server;
-    readonly discard: () => void;
+    readonly release: () => void;
   }> {
-    await load(await waitForLeader(), 500);
+    await commitCommands(await waitForLeader(), 500);
     const { id, node } = cluster.follower();
     await vi.waitUntil(() => node.snapshotIndex > 0, WAIT_OPTIONS);
     const machine = new Journal();
@@ -155,11 +155,11 @@ describe("while a state machine restores its snapshot", () => {
     await cluster.stopServer(id);
     const server = await cluster.startServer(id, machine);
     await vi.waitUntil(() => machine.restoresStarted > 0, WAIT_OPTIONS);
-    return { server, discard: release };
+    return { server, release };
   }
 
   test("the server votes and acknowledges, so it counts towards a quorum", async () => {
-    const { server, discard: release } = await restartWithBlockedRestore();
+    const { server, release } = await restartWithBlockedRestore();
     const before = await waitForLeader();
 
     // when the leader stops, so that its successor needs this server's vote and acknowledgements
@@ -170,7 +170,7 @@ describe("while a state machine restores its snapshot", () => {
       expect(leader.id).not.toBe(server.id);
       return leader;
     }, WAIT_OPTIONS);
-    await load(after, 200);
+    await commitCommands(after, 200);
 
     // then it did all of that without applying anything
     expect(server.machine.restoresStarted).toBe(1);
@@ -181,11 +181,11 @@ describe("while a state machine restores its snapshot", () => {
   });
 
   test("a read on that server waits for the restore", async () => {
-    const { server, discard: release } = await restartWithBlockedRestore();
+    const { server, release } = await restartWithBlockedRestore();
     const { node, machine } = server;
     await node.waitForLeader();
     const index = node.readIndex();
-    await load(await waitForLeader(), 100);
+    await commitCommands(await waitForLeader(), 100);
     expect(machine.applied).toEqual([]);
 
     release();
@@ -198,12 +198,12 @@ describe("while a state machine restores its snapshot", () => {
 describe("while a snapshot is taken", () => {
   test("commits continue, and the snapshot reflects the index at which it started", async () => {
     const leader = await waitForLeader();
-    await load(leader, 100);
+    await commitCommands(leader, 100);
     const release = installGate((closed) => void (leader.machine.snapshotGate = closed));
     const startIndex = leader.node.appliedIndex;
 
     const snapshot = leader.node.takeSnapshot();
-    await load(leader, 100);
+    await commitCommands(leader, 100);
     expect(leader.node.snapshotIndex).toBe(0);
     release();
 
@@ -217,7 +217,7 @@ describe("while a snapshot is taken", () => {
   test("it is abandoned if the node stops", async () => {
     const leader = await waitForLeader();
     const { machine } = leader;
-    await load(leader, EVERY_ENTRIES - 40);
+    await commitCommands(leader, EVERY_ENTRIES - 40);
     const release = installGate((closed) => void (machine.snapshotGate = closed));
     const snapshot = leader.node.takeSnapshot();
     await vi.waitUntil(() => machine.chunksRequested > 0, WAIT_OPTIONS);
@@ -237,11 +237,11 @@ describe("a state machine", () => {
     const failure = new Error("the store does not respond");
     leader.machine.snapshotFailure = failure;
 
-    await load(leader, EVERY_ENTRIES + 100);
+    await commitCommands(leader, EVERY_ENTRIES + 100);
     await vi.waitUntil(() => snapshotFailures.length > 0, WAIT_OPTIONS);
     await expect(leader.node.takeSnapshot()).rejects.toThrow(failure);
     leader.machine.snapshotFailure = undefined;
-    await load(leader, EVERY_ENTRIES + 100);
+    await commitCommands(leader, EVERY_ENTRIES + 100);
 
     await vi.waitUntil(() => leader.node.snapshotIndex > 0, WAIT_OPTIONS);
     expect(snapshotFailures).toContain(failure);
@@ -249,14 +249,14 @@ describe("a state machine", () => {
 
   test("that fails while its snapshot is written can take another one", async () => {
     const leader = await waitForLeader();
-    await load(leader, 150);
+    await commitCommands(leader, 150);
     const failure = new Error("the store is unavailable");
     leader.machine.snapshotGate = rejectedWith(failure);
 
     await expect(leader.node.takeSnapshot()).rejects.toThrow(failure);
 
     leader.machine.snapshotGate = Promise.resolve();
-    await load(leader, 20);
+    await commitCommands(leader, 20);
     const snapshot = await leader.node.takeSnapshot();
     expect(snapshot?.index).toBe(leader.node.snapshotIndex);
     expect(leader.node.snapshotIndex).toBeGreaterThan(150);
@@ -265,7 +265,7 @@ describe("a state machine", () => {
   test("may return an older snapshot, after which a restart replays the log", async () => {
     const leader = await waitForLeader();
     leader.machine.snapshotLag = 30;
-    await load(leader, 100);
+    await commitCommands(leader, 100);
     const applied = leader.node.appliedIndex;
 
     const snapshot = await leader.node.takeSnapshot();
@@ -281,7 +281,7 @@ describe("a state machine", () => {
     const leader = await waitForLeader();
     leader.machine.compactThrough = logIndex(100);
 
-    await load(leader, 1_000);
+    await commitCommands(leader, 1_000);
     await vi.waitUntil(() => leader.node.snapshotIndex > 500, WAIT_OPTIONS);
     const others = servers().filter(({ id }) => id !== leader.id);
     await vi.waitUntil(

@@ -9,7 +9,7 @@ beforeEach(async () => {
 });
 
 afterEach(async () => {
-  const fatalErrors = [...cluster.servers.values()].flatMap((server) => server.fatal);
+  const fatalErrors = [...cluster.servers.values()].flatMap((server) => server.fatalErrors);
   await cluster.stop();
   expect(fatalErrors).toEqual([]);
 });

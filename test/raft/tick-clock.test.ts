@@ -8,8 +8,8 @@ const ROUNDING_MS = 0.001;
 
 test("a late timer yields the missed ticks and carries over the remainder", () => {
   const clock = new TickClock(TICK_MS, 0);
-  const passed = [50, 100, 175, 250, 1_000].map((nowMs) => clock.takeElapsedTicks(nowMs));
-  expect(passed).toEqual([1, 1, 1, 2, 15]);
+  const ticks = [50, 100, 175, 250, 1_000].map((nowMs) => clock.takeElapsedTicks(nowMs));
+  expect(ticks).toEqual([1, 1, 1, 2, 15]);
 });
 
 test("a slightly early timer still yields a tick", () => {

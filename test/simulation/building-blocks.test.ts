@@ -115,9 +115,9 @@ describe("the network", () => {
 });
 
 describe("a disk", () => {
-  const entry = (index: number, inTerm = 1): Entry => ({
+  const entry = (index: number, entryTerm = 1): Entry => ({
     index: logIndex(index),
-    term: term(inTerm),
+    term: term(entryTerm),
     kind: "command",
     data: Uint8Array.of(index),
   });
@@ -183,9 +183,9 @@ describe("a disk", () => {
     };
     const receive = (disk: Disk, second: Uint8Array): string[] => {
       const outcomes: string[] = [];
-      for (const [at, part] of [data.slice(0, 2), second].entries()) {
-        const snapshotChunk = { meta, offset: at * 2, data: part, done: at === 1 };
-        disk.submit(write(at + 2, { snapshotChunk }), (outcome) => outcomes.push(outcome));
+      for (const [index, part] of [data.slice(0, 2), second].entries()) {
+        const snapshotChunk = { meta, offset: index * 2, data: part, done: index === 1 };
+        disk.submit(write(index + 2, { snapshotChunk }), (outcome) => outcomes.push(outcome));
       }
       run();
       return outcomes;

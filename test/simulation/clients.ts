@@ -78,12 +78,12 @@ export class Clients {
     let openCount = count;
     const close = (
       position: number,
-      recordProgress: (write: (typeof writes)[number]) => void,
+      recordOutcome: (write: (typeof writes)[number]) => void,
     ): void => {
       const write = writes[position];
       if (write?.isOpen !== true) return;
       write.isOpen = false;
-      recordProgress(write);
+      recordOutcome(write);
       openCount -= 1;
       if (openCount === 0) this.#scheduleNext(client);
     };

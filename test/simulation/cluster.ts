@@ -37,18 +37,20 @@ export class Cluster {
     this.#swarm = swarm;
     this.#trace = trace;
     this.#createCore = createCore;
-    const all = Array.from({ length: swarm.nodes + swarm.learners }, (_, at) => member(at + 1));
+    const initialMembers = Array.from({ length: swarm.nodes + swarm.learners }, (_, index) =>
+      member(index + 1),
+    );
     this.bootstrap = {
       ...emptyMembership,
-      voters: all.slice(0, swarm.nodes),
-      learners: all.slice(swarm.nodes),
+      voters: initialMembers.slice(0, swarm.nodes),
+      learners: initialMembers.slice(swarm.nodes),
     };
     this.invariants = new Invariants(this.bootstrap);
     this.network = new Network(events, prng.fork("network"), (_from, to, message) => {
       this.#byId.get(to)?.receive(message);
     });
     this.network.conditions = swarm.network;
-    while (this.#nodes.length < all.length) this.addNode(this.bootstrap);
+    while (this.#nodes.length < initialMembers.length) this.addNode(this.bootstrap);
     for (const node of this.#nodes) node.start();
   }
 
@@ -149,8 +151,8 @@ export class Cluster {
     }
     if (!this.#prng.chance(this.#swarm.chunkCorruptionProbability)) return message;
     const data = message.data.slice();
-    const at = this.#prng.below(data.length);
-    data[at] = (data[at] ?? 0) ^ (1 << this.#prng.below(8));
+    const index = this.#prng.below(data.length);
+    data[index] = (data[index] ?? 0) ^ (1 << this.#prng.below(8));
     return { ...message, data };
   }
 }

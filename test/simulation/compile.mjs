@@ -61,13 +61,13 @@ const stripTypes = (fileName, source, isOpen) =>
  * Compiles into a new temporary folder and returns its path. `replace` maps a root-relative file to replacement
  * source text. With `isOpen`, private names become public.
  *
- * @param {ReadonlyMap<string, string>} replace
+ * @param {ReadonlyMap<string, string>} replacements
  */
-export const compile = (replace = new Map(), { isOpen = false } = {}) => {
+export const compile = (replacements = new Map(), { isOpen = false } = {}) => {
   const folder = mkdtempSync(join(tmpdir(), "taskmesh-simulation-"));
   writeFileSync(join(folder, "package.json"), '{"type":"module"}\n');
   for (const file of sourceFiles()) {
-    const source = replace.get(file) ?? readFileSync(join(ROOT, file), "utf8");
+    const source = replacements.get(file) ?? readFileSync(join(ROOT, file), "utf8");
     const target = join(folder, file.replace(/\.ts$/, ".js"));
     mkdirSync(dirname(target), { recursive: true });
     writeFileSync(target, stripTypes(file, source, isOpen));

@@ -48,7 +48,7 @@ interface Snapshot {
   readonly data: Uint8Array;
 }
 
-interface Pending {
+interface PendingWrite {
   readonly write: Write;
   readonly done: (outcome: WriteOutcome) => void;
 }
@@ -73,7 +73,7 @@ export class Disk implements LogReader {
   #snapshot: Snapshot | undefined;
   #partial: { meta: SnapshotMeta; bytes: number[] } | undefined;
   #corruptRecords = new Set<Entry | Snapshot>();
-  #pending: Pending[] = [];
+  #pending: PendingWrite[] = [];
   /** Counts crashes, so that a sync started before a crash never completes. */
   #generation = 0;
 
@@ -134,11 +134,11 @@ export class Disk implements LogReader {
   /** Drops entries up to and including `index`, which a snapshot must cover. */
   compact(index: number): void {
     if (index > (this.#snapshot?.meta.index ?? 0)) throw new Error("compaction past the snapshot");
-    const drop = Math.min(index - this.#first + 1, this.#entries.length);
-    if (drop <= 0) return;
-    this.#termBefore = this.term(logIndex(this.#first + drop - 1)) ?? 0;
-    this.#entries.splice(0, drop);
-    this.#first += drop;
+    const dropCount = Math.min(index - this.#first + 1, this.#entries.length);
+    if (dropCount <= 0) return;
+    this.#termBefore = this.term(logIndex(this.#first + dropCount - 1)) ?? 0;
+    this.#entries.splice(0, dropCount);
+    this.#first += dropCount;
   }
 
   snapshotData(meta: SnapshotMeta): Uint8Array {
@@ -173,7 +173,10 @@ export class Disk implements LogReader {
     for (const { write } of this.#pending) {
       const replaced = write.entries[0]?.index;
       if (replaced !== undefined && replaced < to) {
-        throw new Violation("driver contract", `entry ${replaced} was requested while it is replaced`);
+        throw new Violation(
+          "driver contract",
+          `entry ${replaced} was requested while it is replaced`,
+        );
       }
     }
     const result: Entry[] = [];
@@ -249,14 +252,14 @@ export class Disk implements LogReader {
   }
 
   #truncateFrom(index: number): void {
-    const keep = index - this.#first;
-    if (keep < 0 || keep > this.#entries.length) {
+    const keepCount = index - this.#first;
+    if (keepCount < 0 || keepCount > this.#entries.length) {
       throw new Violation(
         "driver contract",
         `append at ${index} to a log of ${this.#first}..${this.lastIndex()}`,
       );
     }
-    this.#entries.length = keep;
+    this.#entries.length = keepCount;
   }
 
   #persistChunk(chunk: NonNullable<Write["snapshotChunk"]>): boolean {

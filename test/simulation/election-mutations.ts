@@ -41,7 +41,7 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "election.ts",
     "grants pre-votes while it has an active leader",
-    " && !hearsLeader;",
+    " && !isLeaderActive;",
     ";",
   ),
   mutation(
@@ -91,8 +91,8 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "quorum/joint.ts",
     "commits with either majority of a joint configuration",
-    "return Math.min(majorityIndex(quorum.incoming, reached), majorityIndex(quorum.outgoing, reached));",
-    "return majorityIndex(quorum.incoming, reached);",
+    "majorityIndex(quorum.outgoing, progressOf),",
+    "",
   ),
   mutation(
     "step.ts",

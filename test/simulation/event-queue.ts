@@ -7,7 +7,7 @@ export type TimeUs = number;
 export const US_PER_MS = 1_000;
 export const US_PER_S = 1_000_000;
 
-interface Scheduled {
+interface ScheduledEvent {
   readonly at: TimeUs;
   readonly order: number;
   readonly run: () => void;
@@ -16,7 +16,7 @@ interface Scheduled {
 export class EventQueue {
   #now: TimeUs = 0;
   #order = 0;
-  readonly #heap: Scheduled[] = [];
+  readonly #heap: ScheduledEvent[] = [];
 
   get now(): TimeUs {
     return this.#now;
@@ -63,7 +63,7 @@ export class EventQueue {
     return true;
   }
 
-  #siftDown(event: Scheduled): void {
+  #siftDown(event: ScheduledEvent): void {
     const heap = this.#heap;
     let position = 0;
     for (;;) {
@@ -83,5 +83,5 @@ export class EventQueue {
   }
 }
 
-const isBefore = (left: Scheduled, right: Scheduled): boolean =>
+const isBefore = (left: ScheduledEvent, right: ScheduledEvent): boolean =>
   left.at < right.at || (left.at === right.at && left.order < right.order);

@@ -38,9 +38,9 @@ export class Faults {
     this.#every(swarm.bitRotEveryUs, () => this.#corruptRecord());
     this.#every(swarm.randomCallEveryUs, () => this.#makeRandomCall());
     if (swarm.maxClockSkew > 1) {
-      for (const pickNode of this.#cluster.nodes) {
+      for (const node of this.#cluster.nodes) {
         const skew = 1 + this.#prng.float() * (swarm.maxClockSkew - 1);
-        pickNode.clockRate = this.#prng.chance(0.5) ? skew : 1 / skew;
+        node.clockRate = this.#prng.chance(0.5) ? skew : 1 / skew;
       }
     }
   }
@@ -54,7 +54,7 @@ export class Faults {
 
   #recur(recurring: Recurring | undefined, inject: (durationUs: number) => void): void {
     this.#every(recurring?.meanEveryUs, () => {
-      inject(this.#prng.exponential(recurring?.meanForUs ?? 0));
+      inject(this.#prng.exponential(recurring?.meanDurationUs ?? 0));
     });
   }
 
@@ -76,47 +76,45 @@ export class Faults {
   }
 
   #crash(durationUs: number, notifiesPeers: boolean): void {
-    const pickNode = this.#pickNode();
-    if (pickNode === undefined) return;
-    pickNode.crash("a fault");
-    this.#events.after(durationUs, () => pickNode.start());
-    if (notifiesPeers) this.#reportCrashToPeers(pickNode);
+    const node = this.#pickNode();
+    if (node === undefined) return;
+    node.crash("a fault");
+    this.#events.after(durationUs, () => node.start());
+    if (notifiesPeers) this.#reportCrashToPeers(node);
   }
 
   /** Simulates connections that are refused after a process dies. The reports may be delayed. */
   #reportCrashToPeers(crashed: SimNode): void {
-    for (const pickNode of this.#cluster.nodes) {
-      if (pickNode === crashed) continue;
+    for (const node of this.#cluster.nodes) {
+      if (node === crashed) continue;
       this.#events.after(this.#prng.exponential(REJECTION_MEAN_US), () => {
-        pickNode.call((core) => core.reportExited(crashed.id));
+        node.call((core) => core.reportExited(crashed.id));
       });
     }
   }
 
   #blackout(durationUs: number): void {
-    for (const pickNode of this.#cluster.nodes) {
-      pickNode.crash("a blackout");
-      this.#events.after(durationUs * (0.5 + this.#prng.float()), () => pickNode.start());
+    for (const node of this.#cluster.nodes) {
+      node.crash("a blackout");
+      this.#events.after(durationUs * (0.5 + this.#prng.float()), () => node.start());
     }
   }
 
   #pause(durationUs: number): void {
-    const pickNode = this.#pickNode();
-    if (pickNode === undefined) return;
-    this.#trace.log(pickNode.id, () => "is paused");
-    pickNode.pause();
+    const node = this.#pickNode();
+    if (node === undefined) return;
+    this.#trace.log(node.id, () => "is paused");
+    node.pause();
     this.#events.after(durationUs, () => {
-      this.#trace.log(pickNode.id, () => "resumes");
-      pickNode.resume();
+      this.#trace.log(node.id, () => "resumes");
+      node.resume();
     });
   }
 
   /** Creates a full or partial partition. The leader is often the shape's first node. */
   #partition(durationUs: number): void {
     const first = this.#pickNode();
-    const others = this.#prng.shuffled(
-      this.#cluster.nodes.filter((pickNode) => pickNode !== first),
-    );
+    const others = this.#prng.shuffled(this.#cluster.nodes.filter((node) => node !== first));
     const nodes = first === undefined ? others : [first, ...others];
     const shape = this.#prng.pick(SHAPES) ?? "alone";
     this.#trace.log("net", () => `${shape}: ${nodes.map(({ id }) => id).join(" ")}`);
@@ -137,17 +135,17 @@ export class Faults {
   }
 
   #flap(durationUs: number): void {
-    const pickNode = this.#pickNode();
-    if (pickNode === undefined) return;
-    this.#trace.log("net", () => `${pickNode.id} flaps`);
+    const node = this.#pickNode();
+    if (node === undefined) return;
+    this.#trace.log("net", () => `${node.id} flaps`);
     const until = this.#events.now + durationUs;
     const flap = (): void => {
       if (this.#isStopped || this.#events.now >= until) return;
       const downUs = this.#prng.exponential(FLAP_MEAN_US);
       for (const other of this.#cluster.nodes) {
-        if (other === pickNode) continue;
-        this.#cut(pickNode, other, downUs);
-        this.#cut(other, pickNode, downUs);
+        if (other === node) continue;
+        this.#cut(node, other, downUs);
+        this.#cut(other, node, downUs);
       }
       this.#events.after(downUs + this.#prng.exponential(FLAP_MEAN_US), flap);
     };
@@ -165,20 +163,20 @@ export class Faults {
 
   /** Corrupts a record only if a quorum of intact disks remains. Otherwise the cluster could not recover. */
   #corruptRecord(): void {
-    const pickNode = this.#prng.pick(this.#cluster.nodes);
-    if (pickNode === undefined || !this.#cluster.canLose(pickNode.id)) return;
-    if (pickNode.disk.corruptRecord()) this.#trace.log(pickNode.id, () => "has a corrupt record");
+    const node = this.#prng.pick(this.#cluster.nodes);
+    if (node === undefined || !this.#cluster.canLose(node.id)) return;
+    if (node.disk.corruptRecord()) this.#trace.log(node.id, () => "has a corrupt record");
   }
 
   /** Makes a call that must be safe for an operator or a transport to make at any time. */
   #makeRandomCall(): void {
-    const pickNode = this.#prng.pick(this.#cluster.nodes);
+    const node = this.#prng.pick(this.#cluster.nodes);
     const peer = this.#prng.pick(this.#cluster.nodes);
     const kind = this.#prng.below(4);
     const priority = this.#prng.between(0, 10);
-    pickNode?.call((core) => {
+    node?.call((core) => {
       this.#trace.log(
-        pickNode.id,
+        node.id,
         () => ["campaigns now", "unreachable", "priority", "gone"][kind] ?? "",
       );
       if (kind === 0) core.campaign();

@@ -85,9 +85,9 @@ export class GlobalLog {
   }
 
   /** Commits the entry of the given term at the next index. */
-  commitNext(term: number, inTerm: number): void {
+  commitNext(term: number, commitTerm: number): void {
     const index = this.#committedTerms.push(term) - 1;
-    this.#committedIn.push(inTerm);
+    this.#committedIn.push(commitTerm);
     const membership = this.#known.get(index * MAX_TERMS + term)?.membership;
     if (membership !== undefined) this.#memberships.push({ index, membership });
   }
@@ -145,7 +145,7 @@ export class GlobalLog {
 const isSameEntry = (left: Entry, right: Entry): boolean =>
   left.kind === right.kind &&
   left.data.length === right.data.length &&
-  left.data.every((byte, at) => byte === right.data[at]);
+  left.data.every((byte, index) => byte === right.data[index]);
 
 const isSameMembership = (left: Membership, right: Membership): boolean =>
   left === right || Buffer.compare(encodeMembership(left), encodeMembership(right)) === 0;

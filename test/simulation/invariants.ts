@@ -14,7 +14,7 @@ import {
 import type { DurableLog } from "./disk.js";
 import { GlobalLog } from "./global-log.js";
 import { describeMembership, isQuorum, quorumsOverlap } from "./membership-rules.js";
-import type { Change, Observed } from "./observed.js";
+import type { MembershipTransition, ObservedNode } from "./observed.js";
 import { DurabilityChecker } from "./durability-checker.js";
 import { type IndexedMembership, ShadowLog } from "./shadow-log.js";
 import { Violation, type Rule } from "./violation.js";
@@ -22,7 +22,7 @@ import { Violation, type Rule } from "./violation.js";
 export class Invariants {
   readonly #bootstrap: Membership;
   readonly global: GlobalLog;
-  readonly #nodes = new Map<string, Observed>();
+  readonly #nodes = new Map<string, ObservedNode>();
   /** The leader of each term, and which incarnation of that node it was. */
   readonly #leaders = new Map<number, { readonly id: string; readonly life: number }>();
   readonly #durability = new DurabilityChecker();
@@ -71,14 +71,18 @@ export class Invariants {
   handedOut(id: string, ready: Ready, status: RaftStatus | undefined): void {
     const node = this.#node(id);
     const changes = ready.write === undefined ? [] : this.#checkWrite(node, ready.write);
-    const ledBefore = node.leads;
+    const previousLedTerm = node.leads;
     if (ready.softState !== undefined) this.#checkRole(node, ready.softState);
     if (ready.restore !== undefined) this.#checkRestore(node, ready.restore);
-    if (status !== undefined) this.#checkStatus(node, status, Math.max(node.leads, ledBefore));
+    if (status !== undefined)
+      this.#checkStatus(node, status, Math.max(node.leads, previousLedTerm));
     for (const { current, next } of changes) this.#checkChange(current, next);
     for (const entry of ready.committed) {
       if (entry.index !== node.handedOut + 1) {
-        this.#fail("driver contract", `${id} delivers entry ${entry.index} after ${node.handedOut}`);
+        this.#fail(
+          "driver contract",
+          `${id} delivers entry ${entry.index} after ${node.handedOut}`,
+        );
       }
       node.handedOut = entry.index;
       this.global.checkCommitted(entry, id);
@@ -148,7 +152,7 @@ export class Invariants {
     return [...this.#nodes.values()].map((node) => node.log.membership.membership);
   }
 
-  #checkRole(node: Observed, softState: SoftState): void {
+  #checkRole(node: ObservedNode, softState: SoftState): void {
     if (softState.term < node.term)
       this.#fail("term never goes back", `${node.id}: ${softState.term}`);
     const isLeader = softState.role === "leader";
@@ -156,7 +160,7 @@ export class Invariants {
     node.leads = isLeader ? softState.term : 0;
   }
 
-  #checkStatus(node: Observed, { commit, applied }: RaftStatus, ledTerm: number): void {
+  #checkStatus(node: ObservedNode, { commit, applied }: RaftStatus, ledTerm: number): void {
     if (commit < node.commit) {
       this.#fail("commit never goes back", `${node.id}: ${node.commit}, now ${commit}`);
     }
@@ -171,14 +175,14 @@ export class Invariants {
     node.applied = applied;
   }
 
-  #checkWrite(node: Observed, write: Write): readonly Change[] {
+  #checkWrite(node: ObservedNode, write: Write): readonly MembershipTransition[] {
     const hardState = write.hardState;
     if (hardState !== undefined) {
       if (hardState.term < node.term)
         this.#fail("term never goes back", `${node.id}: ${hardState.term}`);
-      const revoked =
+      const isVoteRevoked =
         hardState.term === node.term && node.vote !== undefined && hardState.vote !== node.vote;
-      if (revoked) {
+      if (isVoteRevoked) {
         this.#fail(
           "one vote a term",
           `${node.id} in ${hardState.term}: ${node.vote}, now ${hardState.vote}`,
@@ -195,9 +199,13 @@ export class Invariants {
   }
 
   /** Returns the configuration changes that are seen for the first time. */
-  #checkAppend(node: Observed, first: Entry, entries: readonly Entry[]): readonly Change[] {
+  #checkAppend(
+    node: ObservedNode,
+    first: Entry,
+    entries: readonly Entry[],
+  ): readonly MembershipTransition[] {
     const { log } = node;
-    const changes: Change[] = [];
+    const changes: MembershipTransition[] = [];
     if (first.index > log.lastIndex + 1 || first.index < log.firstIndex) {
       const range = `${log.firstIndex}..${log.lastIndex}`;
       this.#fail("driver contract", `${node.id} writes ${first.index} to a log of ${range}`);
@@ -237,7 +245,7 @@ export class Invariants {
     }
   }
 
-  #checkElection(node: Observed, term: number): void {
+  #checkElection(node: ObservedNode, term: number): void {
     const known = this.#leaders.get(term);
     if (known !== undefined && (known.id !== node.id || known.life !== node.life)) {
       this.#fail("election safety", `${node.id} and ${known.id} lead term ${term}`);
@@ -251,7 +259,7 @@ export class Invariants {
   }
 
   /** Checks leader completeness (§3.6.3). Entries before `index` follow by log matching. */
-  #checkHasCommitted(node: Observed, term: number, index: number): void {
+  #checkHasCommitted(node: ObservedNode, term: number, index: number): void {
     if (index < node.log.firstIndex) return;
     const committed = this.global.committedTerm(index);
     if (node.log.term(index) !== committed) {
@@ -269,7 +277,7 @@ export class Invariants {
    * Checks a commit index that a node exposes. Only the leader of `ledTerm` may advance the cluster's commit
    * index.
    */
-  #checkExposedCommit(node: Observed, commit: number, ledTerm: number): void {
+  #checkExposedCommit(node: ObservedNode, commit: number, ledTerm: number): void {
     if (commit <= this.global.commit) return;
     if (ledTerm === 0) {
       const detail = `${node.id} is a follower, but treats ${commit} as committed before any leader does`;
@@ -278,7 +286,7 @@ export class Invariants {
     this.#commitTo(node, commit, ledTerm);
   }
 
-  #commitTo(leader: Observed, commit: number, ledTerm: number): void {
+  #commitTo(leader: ObservedNode, commit: number, ledTerm: number): void {
     const term = leader.log.term(commit);
     if (term !== ledTerm) {
       const detail = `${leader.id} leads term ${ledTerm} and commits entry ${commit} of term ${term ?? 0}`;
@@ -289,9 +297,9 @@ export class Invariants {
     const reached = leader.log.membershipAt(commit);
     const isFirst = reached !== undefined && reached.index > this.global.commit;
     const { membership } = isFirst ? reached : leader.log.membership;
-    const holds = (id: string): boolean =>
+    const hasEntry = (id: string): boolean =>
       this.#nodes.get(id)?.disk.containsEntry(commit, ledTerm) === true;
-    if (!isQuorum(membership, holds)) {
+    if (!isQuorum(membership, hasEntry)) {
       const detail = `${leader.id} commits entry ${commit}, which no quorum of ${describeMembership(membership)} has on disk`;
       this.#fail("commit needs a quorum on disk", detail);
     }
@@ -303,7 +311,7 @@ export class Invariants {
     }
   }
 
-  #checkRestore(node: Observed, meta: SnapshotMeta): void {
+  #checkRestore(node: ObservedNode, meta: SnapshotMeta): void {
     this.global.checkSnapshot(meta, `${node.id} restores`);
     if (meta.index <= node.handedOut) {
       const detail = `${node.id}: snapshot ${meta.index} rolls back applied index ${node.handedOut}`;
@@ -322,7 +330,7 @@ export class Invariants {
     Object.assign(this.#node(id), preserved);
   }
 
-  #withSnapshot(node: Observed, meta: SnapshotMeta): ShadowLog {
+  #withSnapshot(node: ObservedNode, meta: SnapshotMeta): ShadowLog {
     const log = new ShadowLog({ index: 0, term: 0, membership: meta.membership });
     this.global.checkSnapshot(meta, `${node.id} receives a snapshot`);
     log.replaceWith(meta);
@@ -334,7 +342,7 @@ export class Invariants {
     return disk.entries(from as LogIndex, end as LogIndex, Infinity);
   }
 
-  #node(id: string): Observed {
+  #node(id: string): ObservedNode {
     const node = this.#nodes.get(id);
     if (node === undefined) throw new Error(`node ${id} is unknown to the checkers`);
     return node;

@@ -56,15 +56,15 @@ export class LastingCutsPhase {
     for (const node of this.#cluster.nodes) node.disableSnapshots();
     this.#advance(SETTLE_US);
     for (let round = 0; round < cuts.rounds; round += 1) this.#partition(cuts);
-    if (cuts.isOutdated || cuts.shape === "star") this.#star(cuts);
+    if (cuts.isOutdated || cuts.shape === "star") this.#cutStar(cuts);
     else this.#cut(cuts.shape, this.#linksOf(cuts));
     const wasChecked = this.#awaitLeader();
     this.#restoreLinks();
     return wasChecked;
   }
 
-  #advance(us: TimeUs): void {
-    const until = this.#events.now + us;
+  #advance(durationUs: TimeUs): void {
+    const until = this.#events.now + durationUs;
     while (this.#events.runNext(until));
   }
 
@@ -88,7 +88,7 @@ export class LastingCutsPhase {
     return [leader, ...nodes.filter((node) => node !== leader)];
   }
 
-  #star(cuts: LastingCuts): void {
+  #cutStar(cuts: LastingCuts): void {
     const leader = this.#cluster.leader();
     const others = this.#prng.shuffled(this.#cluster.nodes.filter((node) => node !== leader));
     const nodes = leader === undefined ? others : [...others, leader];
@@ -113,9 +113,9 @@ export class LastingCutsPhase {
   #linksOf({ shape, downProbability }: LastingCuts): Link[] {
     const nodes = this.#shuffledNodes();
     if (shape !== "random") return severedLinks(shape, nodes);
-    return nodes.flatMap((left, at) =>
+    return nodes.flatMap((left, index) =>
       nodes
-        .slice(at + 1)
+        .slice(index + 1)
         .filter(() => this.#prng.chance(downProbability))
         .map((right): Link => [left, right]),
     );
@@ -135,7 +135,7 @@ export class LastingCutsPhase {
   }
 
   #restoreLinks(): void {
-    for (const restoreLinks of this.#restores) restoreLinks();
+    for (const restore of this.#restores) restore();
     this.#restores = [];
   }
 
@@ -164,17 +164,17 @@ export class LastingCutsPhase {
     const { invariants, nodes } = this.#cluster;
     const deadline = this.#events.now + ELECTION_DEADLINE_US;
     let state = "";
-    let since = this.#events.now;
+    let stableSinceUs = this.#events.now;
     let commitAtStart = invariants.global.commit;
     while (nodes.some((node) => this.#canLead(node))) {
       const leader = this.#cluster.leader();
-      const now = `${leader?.id ?? "nobody"} leads; ${nodes.map(describeTerm).join(", ")}`;
-      if (now !== state || leader === undefined) {
-        state = now;
-        since = this.#events.now;
+      const currentState = `${leader?.id ?? "nobody"} leads; ${nodes.map(describeTerm).join(", ")}`;
+      if (currentState !== state || leader === undefined) {
+        state = currentState;
+        stableSinceUs = this.#events.now;
         commitAtStart = invariants.global.commit;
       }
-      const isStable = this.#events.now - since >= STABLE_FOR_US;
+      const isStable = this.#events.now - stableSinceUs >= STABLE_FOR_US;
       if (isStable && invariants.global.commit > commitAtStart) return true;
       if (this.#events.now >= deadline) {
         const eligible = nodes.filter((node) => this.#canLead(node)).map(({ id }) => id);
@@ -189,10 +189,10 @@ export class LastingCutsPhase {
 }
 
 const severedLinks = (shape: Shape, nodes: readonly SimNode[]): Link[] =>
-  nodes.flatMap((left, at) =>
+  nodes.flatMap((left, index) =>
     nodes
-      .slice(at + 1)
-      .filter((_, offset) => isLinkDown(shape, at, at + 1 + offset, nodes.length))
+      .slice(index + 1)
+      .filter((_, offset) => isLinkDown(shape, index, index + 1 + offset, nodes.length))
       .map((right): Link => [left, right]),
   );
 

@@ -16,7 +16,7 @@ const read = (value: number, invokedAt: number, returnedAt: number): Operation =
   kind: "read",
 });
 
-const GOOD: Readonly<Record<string, readonly Operation[]>> = {
+const LINEARIZABLE: Readonly<Record<string, readonly Operation[]>> = {
   "an empty history": [],
   "a read before the first write": [read(NEVER_WRITTEN, 1, 2), write(1, 3, 4)],
   "a read after a write": [write(1, 1, 2), read(1, 3, 4)],
@@ -40,11 +40,14 @@ const GOOD: Readonly<Record<string, readonly Operation[]>> = {
     read(3, 8, 9),
     read(2, 10, 11),
   ],
-  "an unacknowledged write that never becomes visible": [write(1, 1, Infinity), read(NEVER_WRITTEN, 2, 3)],
+  "an unacknowledged write that never becomes visible": [
+    write(1, 1, Infinity),
+    read(NEVER_WRITTEN, 2, 3),
+  ],
   "a write that overlaps its reader": [read(1, 1, 10), write(1, 2, 9)],
 };
 
-const BAD: Readonly<Record<string, readonly Operation[]>> = {
+const NOT_LINEARIZABLE: Readonly<Record<string, readonly Operation[]>> = {
   "a stale read": [write(1, 1, 2), write(2, 3, 4), read(1, 5, 6)],
   "a read that misses an acknowledged write": [write(1, 1, 2), read(NEVER_WRITTEN, 3, 4)],
   "a read of a value that was never written": [write(1, 1, 2), read(7, 3, 4)],
@@ -72,13 +75,13 @@ const BAD: Readonly<Record<string, readonly Operation[]>> = {
 };
 
 describe("the linearizability checker", () => {
-  for (const [name, history] of Object.entries(GOOD)) {
+  for (const [name, history] of Object.entries(LINEARIZABLE)) {
     it(`accepts ${name}`, () => {
       expect(checkRegister(history).kind).toBe("linearizable");
     });
   }
 
-  for (const [name, history] of Object.entries(BAD)) {
+  for (const [name, history] of Object.entries(NOT_LINEARIZABLE)) {
     it(`rejects ${name}`, () => {
       expect(checkRegister(history).kind).toBe("violation");
     });

@@ -58,15 +58,15 @@ export const checkRegister = (
  */
 const tighten = (
   history: readonly Operation[],
-  firstSeen: ReadonlyMap<number, number>,
+  firstReadAt: ReadonlyMap<number, number>,
 ): readonly Operation[] => {
   const result: Operation[] = [];
   for (const operation of history) {
     const { kind, value, invokedAt, returnedAt } = operation;
-    const seenAt = firstSeen.get(value);
-    if (kind === "write" && seenAt !== undefined && seenAt > invokedAt && seenAt < returnedAt) {
-      result.push({ ...operation, returnedAt: seenAt });
-    } else if (kind === "read" || returnedAt !== Infinity || seenAt !== undefined) {
+    const readAt = firstReadAt.get(value);
+    if (kind === "write" && readAt !== undefined && readAt > invokedAt && readAt < returnedAt) {
+      result.push({ ...operation, returnedAt: readAt });
+    } else if (kind === "read" || returnedAt !== Infinity || readAt !== undefined) {
       result.push(operation);
     }
   }
@@ -75,12 +75,12 @@ const tighten = (
 
 /** When the first read of each value returned. */
 const firstReads = (history: readonly Operation[]): ReadonlyMap<number, number> => {
-  const firstSeen = new Map<number, number>();
+  const firstReadAt = new Map<number, number>();
   for (const { kind, value, returnedAt } of history) {
     if (kind === "write") continue;
-    firstSeen.set(value, Math.min(returnedAt, firstSeen.get(value) ?? Infinity));
+    firstReadAt.set(value, Math.min(returnedAt, firstReadAt.get(value) ?? Infinity));
   }
-  return firstSeen;
+  return firstReadAt;
 };
 
 /**
@@ -90,7 +90,7 @@ const firstReads = (history: readonly Operation[]): ReadonlyMap<number, number> 
 class Search {
   readonly #head = new Node(undefined, -1, "head", undefined);
   readonly #linearized: Uint32Array;
-  readonly #seen = new Map<number, Configuration[]>();
+  readonly #visited = new Map<number, Configuration[]>();
   readonly #firstReads: ReadonlyMap<number, number>;
   #state = NEVER_WRITTEN;
   #furthest: { stuckAt: Operation; linearized: readonly Operation[] } | undefined;
@@ -123,7 +123,7 @@ class Search {
   }
 
   run(maxSteps: number): Verdict {
-    const stack: Frame[] = [this.#frame(this.#takeReads(), NEVER_WRITTEN)];
+    const stack: Frame[] = [this.#createFrame(this.#takeReads(), NEVER_WRITTEN)];
     let steps = 0;
     while (this.#head.next !== undefined) {
       steps += 1;
@@ -144,7 +144,7 @@ class Search {
       }
       const stateBefore = this.#state;
       const calls = this.#linearize(candidate);
-      if (this.#isNew()) stack.push(this.#frame(calls, stateBefore));
+      if (this.#isNew()) stack.push(this.#createFrame(calls, stateBefore));
       else this.#undo(calls, stateBefore);
     }
     return { kind: "linearizable", steps };
@@ -159,22 +159,22 @@ class Search {
     }
   }
 
-  #frame(calls: readonly Node[], stateBefore: number): Frame {
+  #createFrame(calls: readonly Node[], stateBefore: number): Frame {
     const candidates: Node[] = [];
-    let unseen: Node | undefined;
+    let unreadWrite: Node | undefined;
     for (const call of this.#available()) {
       if (call.operation?.kind !== "write") continue;
-      if (this.#wasSeen(call)) candidates.push(call);
-      else unseen ??= call;
+      if (this.#wasRead(call)) candidates.push(call);
+      else unreadWrite ??= call;
     }
     // Tries the write that returns earliest first.
     const deadline = (call: Node): number => call.operation?.returnedAt ?? Infinity;
     candidates.sort((left, right) => (deadline(left) < deadline(right) ? -1 : 1));
-    if (unseen !== undefined) candidates.push(unseen);
+    if (unreadWrite !== undefined) candidates.push(unreadWrite);
     return { candidates, tried: 0, calls, stateBefore };
   }
 
-  #wasSeen(call: Node): boolean {
+  #wasRead(call: Node): boolean {
     return this.#firstReads.has(call.operation?.value ?? NEVER_WRITTEN);
   }
 
@@ -184,7 +184,7 @@ class Search {
    */
   #linearize(write: Node): readonly Node[] {
     const calls = this.#takeAll(
-      (call) => call !== write && call.operation?.kind === "write" && !this.#wasSeen(call),
+      (call) => call !== write && call.operation?.kind === "write" && !this.#wasRead(call),
     );
     this.#take(write);
     this.#state = write.operation?.value ?? NEVER_WRITTEN;
@@ -214,13 +214,13 @@ class Search {
   }
 
   #take(call: Node): void {
-    this.#flip(call.id);
+    this.#toggleLinearized(call.id);
     lift(call);
   }
 
   #undo(calls: readonly Node[], stateBefore: number): void {
     for (const call of calls.toReversed()) {
-      this.#flip(call.id);
+      this.#toggleLinearized(call.id);
       unlift(call);
     }
     this.#state = stateBefore;
@@ -230,20 +230,20 @@ class Search {
     const state = this.#state;
     let hash = state | 0;
     for (const word of this.#linearized) hash = Math.imul(hash ^ word, 0x9e3779b1) ^ (hash >>> 15);
-    const known = this.#seen.get(hash);
+    const known = this.#visited.get(hash);
     const configuration = { linearized: this.#linearized.slice(), state };
     if (known === undefined) {
-      this.#seen.set(hash, [configuration]);
+      this.#visited.set(hash, [configuration]);
       return true;
     }
     for (const other of known) {
-      if (other.state === state && equal(other.linearized, this.#linearized)) return false;
+      if (other.state === state && isSameBitset(other.linearized, this.#linearized)) return false;
     }
     known.push(configuration);
     return true;
   }
 
-  #flip(id: number): void {
+  #toggleLinearized(id: number): void {
     const word = id >>> 5;
     this.#linearized[word] = (this.#linearized[word] ?? 0) ^ (1 << (id & 31));
   }
@@ -275,7 +275,7 @@ const unlift = (call: Node): void => {
   }
 };
 
-const equal = (left: Uint32Array, right: Uint32Array): boolean => {
+const isSameBitset = (left: Uint32Array, right: Uint32Array): boolean => {
   for (let at = 0; at < left.length; at += 1) if (left[at] !== right[at]) return false;
   return true;
 };

@@ -29,7 +29,7 @@ export const MEMBERSHIP_MUTATIONS: readonly Mutation[] = [
   mutation(
     "membership-log.ts",
     "keeps a configuration whose entry was dropped",
-    "this.#records = this.#records.filter((each) => each.index < index);",
+    "this.#records = this.#records.filter((record) => record.index < index);",
     "",
   ),
   mutation(

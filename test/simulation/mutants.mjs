@@ -26,13 +26,13 @@ export const readMutations = async (words) => {
   );
   remove(folder);
   /** @type {readonly Mutation[]} */
-  const wanted = MUTATIONS.filter(
+  const selected = MUTATIONS.filter(
     (/** @type {Mutation} */ { bug, file }) =>
       words.length === 0 || words.some((word) => `${file} ${bug}`.includes(word)),
   );
-  if (wanted.length === 0) throw new Error("no mutation matches the given words");
-  for (const mutation of wanted) mutate(mutation);
-  return wanted;
+  if (selected.length === 0) throw new Error("no mutation matches the given words");
+  for (const mutation of selected) mutate(mutation);
+  return selected;
 };
 
 /**

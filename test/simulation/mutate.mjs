@@ -89,14 +89,14 @@ const checkMutation = async (mutation) => {
 };
 
 const main = async () => {
-  const wanted = await readMutations(process.argv.slice(2));
-  const [first] = wanted;
+  const selected = await readMutations(process.argv.slice(2));
+  const [first] = selected;
   if (first === undefined) return;
   const failure = await runTests(first.file, readFileSync(join(ROOT, first.file), "utf8"));
   if (failure !== undefined) throw new Error(`the core's tests fail without a bug: ${failure}`);
-  const caught = await countCaught(wanted, checkMutation);
-  print(`${caught} of ${wanted.length} deliberate bugs caught`);
-  process.exitCode = caught === wanted.length ? 0 : 1;
+  const caught = await countCaught(selected, checkMutation);
+  print(`${caught} of ${selected.length} deliberate bugs caught`);
+  process.exitCode = caught === selected.length ? 0 : 1;
 };
 
 process.on("SIGINT", () => process.exit(130));

@@ -53,7 +53,7 @@ const MAX_INBOX = 2_000;
 export class SimNode {
   readonly #bootstrap: Membership;
   readonly #settings: NodeSettings;
-  readonly #world: NodeEnvironment;
+  readonly #environment: NodeEnvironment;
   state: NodeState = "down";
   softState: SoftState | undefined;
   /** This node's tick length as a multiple of the nominal one. */
@@ -71,19 +71,19 @@ export class SimNode {
     readonly disk: Disk,
     bootstrap: Membership,
     settings: NodeSettings,
-    world: NodeEnvironment,
+    environment: NodeEnvironment,
   ) {
     this.#bootstrap = bootstrap;
     this.#settings = settings;
-    this.#world = world;
-    const input = (use: (core: Core) => void): void => this.#input(use);
+    this.#environment = environment;
+    const input = (action: (core: Core) => void): void => this.#handleInput(action);
     this.#applier = new Applier(
       id,
       disk,
       settings,
       settings.prng,
       this.#openRequests,
-      world,
+      environment,
       input,
     );
   }
@@ -102,7 +102,7 @@ export class SimNode {
 
   start(): void {
     if (this.state !== "down") return;
-    const world = this.#world;
+    const environment = this.#environment;
     const { disk } = this;
     this.#generation += 1;
     try {
@@ -114,17 +114,17 @@ export class SimNode {
     }
     this.#applier.start();
     const applied = this.machine.appliedIndex;
-    world.trace.record("start", this.number, disk.lastIndex());
-    world.trace.log(this.id, () => {
+    environment.trace.record("start", this.number, disk.lastIndex());
+    environment.trace.log(this.id, () => {
       const { term, vote, commit } = disk.hardState;
       const log = `log ${disk.firstIndex()}..${disk.lastIndex()}`;
       return `starts: t${term} vote=${vote ?? "-"} commit=${commit} ${log} applied=${applied}`;
     });
     this.state = "up";
     this.softState = undefined;
-    world.invariants.started(this.id, disk, this.#bootstrap, applied);
+    environment.invariants.started(this.id, disk, this.#bootstrap, applied);
     this.#run(() => {
-      this.#core = world.createCore({
+      this.#core = environment.createCore({
         ...this.#settings.core,
         id: this.id,
         log: disk,
@@ -139,8 +139,8 @@ export class SimNode {
   /** Stops immediately. Unsynced data may be lost, and pending requests are abandoned. */
   crash(reason: string): void {
     if (this.state !== "up") return;
-    this.#world.trace.record("crash", this.number, this.#generation);
-    this.#world.trace.log(this.id, () => `crashes: ${reason}`);
+    this.#environment.trace.record("crash", this.number, this.#generation);
+    this.#environment.trace.log(this.id, () => `crashes: ${reason}`);
     this.#stop();
     this.state = "down";
   }
@@ -173,20 +173,20 @@ export class SimNode {
   }
 
   receive(message: Message): void {
-    this.#input((core) => {
-      this.#world.trace.record(message.kind, this.number, message.term);
-      this.#world.trace.log(this.id, () => `got ${message.from} ${describeMessage(message)}`);
+    this.#handleInput((core) => {
+      this.#environment.trace.record(message.kind, this.number, message.term);
+      this.#environment.trace.log(this.id, () => `got ${message.from} ${describeMessage(message)}`);
       core.step(message);
     });
   }
 
-  /** Calls `use` on the core. Returns undefined if the node is not running or is paused. */
-  call<Result>(use: (core: Core) => Result): Result | undefined {
+  /** Calls `action` on the core. Returns undefined if the node is not running or is paused. */
+  call<Result>(action: (core: Core) => Result): Result | undefined {
     if (this.state !== "up" || this.#isPaused) return undefined;
     return this.#run((core) => {
-      // Check the commit index before `use` can change the configuration that decided it.
-      this.#world.invariants.statusReported(this.id, core.status());
-      return use(core);
+      // Check the commit index before `action` can change the configuration that decided it.
+      this.#environment.invariants.statusReported(this.id, core.status());
+      return action(core);
     });
   }
 
@@ -202,8 +202,8 @@ export class SimNode {
       const result = core.propose(commands);
       if (result.kind === "refused") return;
       isAccepted = true;
-      this.#world.trace.record("propose", this.number, result.index);
-      this.#world.trace.log(this.id, () => `proposes ${commands.length} at ${result.index}`);
+      this.#environment.trace.record("propose", this.number, result.index);
+      this.#environment.trace.log(this.id, () => `proposes ${commands.length} at ${result.index}`);
       for (let position = 0; position < commands.length; position += 1) {
         const index = result.index + position;
         this.#openRequests.addProposal(index, result.term, (outcome) => done(position, outcome));
@@ -215,15 +215,15 @@ export class SimNode {
   /** Requests a read index and calls `done` once it is applied, or with undefined if the read fails. */
   readIndex(done: (index: number | undefined) => void): boolean {
     const isAccepted = this.call((core) => {
-      this.#world.trace.log(this.id, () => "requests a read index");
-      core.readIndex(this.#openRequests.addRead(this.#world.invariants.global.commit, done));
+      this.#environment.trace.log(this.id, () => "requests a read index");
+      core.readIndex(this.#openRequests.addRead(this.#environment.invariants.global.commit, done));
       return true;
     });
     return isAccepted === true;
   }
 
   #scheduleTick(generation: number): void {
-    const { events, trace } = this.#world;
+    const { events, trace } = this.#environment;
     let elapsedTicks = 0;
     let slackTicks = 0;
     const tick = (): void => {
@@ -232,7 +232,7 @@ export class SimNode {
       elapsedTicks += 1;
       // A timer that expires repeatedly during a pause fires once on resume.
       if (this.#isPaused && elapsedTicks > 1) return;
-      this.#input((core) => {
+      this.#handleInput((core) => {
         trace.record("tick", this.number, 0);
         // Like a real node, it has slack after a pause. That must never affect safety.
         slackTicks = Math.max(slackTicks - 1, Math.min(elapsedTicks - 1, MAX_SLACK_TICKS));
@@ -244,23 +244,23 @@ export class SimNode {
     events.after(this.#settings.tickUs * this.clockRate * this.#settings.core.random(), tick);
   }
 
-  #input(use: (core: Core) => void): void {
+  #handleInput(action: (core: Core) => void): void {
     if (this.state !== "up") return;
     if (!this.#isPaused) {
-      this.#run(use);
+      this.#run(action);
       return;
     }
     const generation = this.#generation;
     if (this.#inbox.length >= MAX_INBOX) return;
     this.#inbox.push(() => {
-      if (generation === this.#generation) this.#input(use);
+      if (generation === this.#generation) this.#handleInput(action);
     });
   }
 
   /** Runs an input and processes all resulting batches. */
-  #run<Result>(use: (core: Core) => Result): Result | undefined {
+  #run<Result>(action: (core: Core) => Result): Result | undefined {
     try {
-      const result = use(this.#core as Core);
+      const result = action(this.#core as Core);
       this.#processBatches();
       return result;
     } catch (error) {
@@ -289,7 +289,7 @@ export class SimNode {
   }
 
   #processReady(core: Core, ready: Ready): void {
-    const { invariants, trace } = this.#world;
+    const { invariants, trace } = this.#environment;
     for (const line of trace.hasListener ? describeReady(ready) : [])
       trace.log(this.id, () => line);
     invariants.handedOut(this.id, ready, exposesCommit(ready) ? core.status() : undefined);
@@ -308,7 +308,7 @@ export class SimNode {
   }
 
   #sendAll(messages: readonly Message[]): void {
-    const { trace, send } = this.#world;
+    const { trace, send } = this.#environment;
     for (const message of messages) {
       trace.log(this.id, () => describeMessage(message));
       send(message);
@@ -317,7 +317,7 @@ export class SimNode {
 
   #write(write: Write): void {
     const generation = this.#generation;
-    this.#world.trace.log(this.id, () => describeWrite(write));
+    this.#environment.trace.log(this.id, () => describeWrite(write));
     this.disk.submit(write, (outcome) => {
       if (generation !== this.#generation) return;
       if (outcome === "sync-failed") {
@@ -325,16 +325,16 @@ export class SimNode {
         return;
       }
       // Check the messages now that the write is durable. A paused node sends them later.
-      for (const message of write.messagesAfter) this.#world.invariants.messageSent(message);
-      this.#input((core) => this.#onPersisted(core, write, outcome));
+      for (const message of write.messagesAfter) this.#environment.invariants.messageSent(message);
+      this.#handleInput((core) => this.#onPersisted(core, write, outcome));
     });
   }
 
   #onPersisted(core: Core, write: Write, outcome: WriteOutcome): void {
-    this.#world.trace.record("persisted", this.number, write.sequence);
-    this.#world.trace.log(this.id, () => `has #${write.sequence} on disk`);
+    this.#environment.trace.record("persisted", this.number, write.sequence);
+    this.#environment.trace.log(this.id, () => `has #${write.sequence} on disk`);
     if (outcome === "snapshot-corrupt") {
-      this.#world.invariants.snapshotWasCorrupt(this.id, this.#bootstrap);
+      this.#environment.invariants.snapshotWasCorrupt(this.id, this.#bootstrap);
       core.persistedButSnapshotCorrupt(write.sequence);
     } else {
       core.persisted(write.sequence);
@@ -350,13 +350,16 @@ export class SimNode {
     this.softState = undefined;
     this.disk.crash();
     this.#applier.stop();
-    this.#world.invariants.stopped(this.id);
+    this.#environment.invariants.stopped(this.id);
     this.#openRequests.abandon();
   }
 
   #markBroken(error: StorageCorrupt): void {
     this.state = "broken";
-    this.#world.trace.record("broken", this.number, this.#generation);
-    this.#world.trace.log(this.id, () => `stays down because its storage is corrupt: ${error.message}`);
+    this.#environment.trace.record("broken", this.number, this.#generation);
+    this.#environment.trace.log(
+      this.id,
+      () => `stays down because its storage is corrupt: ${error.message}`,
+    );
   }
 }

@@ -4,7 +4,7 @@ import type { DurableLog } from "./disk.js";
 import type { IndexedMembership, ShadowLog } from "./shadow-log.js";
 
 /** A node's state since its last start. `life` counts its starts. */
-export interface Observed {
+export interface ObservedNode {
   readonly id: string;
   readonly disk: DurableLog;
   life: number;
@@ -22,7 +22,7 @@ export interface Observed {
 }
 
 /** A configuration and the next one in some log. */
-export interface Change {
+export interface MembershipTransition {
   readonly current: IndexedMembership;
   readonly next: Membership;
 }

@@ -49,9 +49,9 @@ export class OpenRequests {
 
   /** A snapshot does not list its entries, so the proposals that it covers have an unknown outcome. */
   recordRestored(index: number): void {
-    for (const [at, proposal] of [...this.#proposals]) {
-      if (at > index) continue;
-      this.#proposals.delete(at);
+    for (const [proposalIndex, proposal] of [...this.#proposals]) {
+      if (proposalIndex > index) continue;
+      this.#proposals.delete(proposalIndex);
       proposal.done("unknown");
     }
   }

@@ -29,8 +29,8 @@ export class Operator {
   }
 
   start(swarm: Swarm): void {
-    this.#every(swarm.membershipChangeEveryUs, () => this.#change());
-    this.#every(swarm.transferEveryUs, () => this.#transfer());
+    this.#every(swarm.membershipChangeEveryUs, () => this.#changeMembership());
+    this.#every(swarm.transferEveryUs, () => this.#transferLeadership());
   }
 
   stop(): void {
@@ -46,16 +46,19 @@ export class Operator {
     });
   }
 
-  #transfer(): void {
+  #transferLeadership(): void {
     const leader = this.#cluster.leader();
     const target = this.#prng.chance(0.3) ? undefined : this.#prng.pick(this.#cluster.nodes)?.id;
     leader?.call((core) => {
       const result = core.transferLeadership(target);
-      this.#trace.log(leader.id, () => `transfer to ${target ?? "the best candidate"}: ${result.kind}`);
+      this.#trace.log(
+        leader.id,
+        () => `transfer to ${target ?? "the best candidate"}: ${result.kind}`,
+      );
     });
   }
 
-  #change(): void {
+  #changeMembership(): void {
     const leader = this.#prng.chance(0.9)
       ? this.#cluster.leader()
       : this.#prng.pick(this.#cluster.nodes);
@@ -85,9 +88,9 @@ export class Operator {
     if (roll === 1 && learner !== undefined) return { kind: "remove", id: learner.id };
     if (roll === 2 && voter !== undefined) return { kind: "add-learner", member: voter };
     if (roll === 3 && learner !== undefined) return { kind: "add-voter", member: learner };
-    const pickServer = this.#pickServer(membership);
-    if (pickServer === undefined) return undefined;
-    return { kind: roll === 4 ? "add-voter" : "add-learner", member: member(pickServer.number) };
+    const server = this.#pickServer(membership);
+    if (server === undefined) return undefined;
+    return { kind: roll === 4 ? "add-voter" : "add-learner", member: member(server.number) };
   }
 
   /** Returns a removed server with its old disk, or creates a new one. */
@@ -96,9 +99,9 @@ export class Operator {
     const others = this.#cluster.nodes.filter(
       (node) => node.state === "up" && !members.some(({ id }) => id === node.id),
     );
-    const known = this.#prng.pick(others);
-    if (known !== undefined && this.#prng.chance(0.7)) return known;
-    if (this.#newServers >= MAX_NEW_SERVERS) return known;
+    const removedServer = this.#prng.pick(others);
+    if (removedServer !== undefined && this.#prng.chance(0.7)) return removedServer;
+    if (this.#newServers >= MAX_NEW_SERVERS) return removedServer;
     this.#newServers += 1;
     const node = this.#cluster.addNode();
     node.start();

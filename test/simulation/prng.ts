@@ -87,8 +87,8 @@ export class Prng {
   /** Returns an independent named stream, so that extra draws from one stream do not shift the other. */
   fork(name: string): Prng {
     let hash = 0x811c9dc5;
-    for (let at = 0; at < name.length; at += 1) {
-      hash = Math.imul(hash ^ name.charCodeAt(at), 0x01000193);
+    for (let index = 0; index < name.length; index += 1) {
+      hash = Math.imul(hash ^ name.charCodeAt(index), 0x01000193);
     }
     return new Prng((hash ^ this.uint32()) >>> 0);
   }

@@ -35,8 +35,8 @@ export const REPLICATION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "commit.ts",
     "commits entries of earlier terms by counting replicas",
-    "stored > log.commit && log.term(stored) === currentTerm",
-    "stored > log.commit",
+    "quorumMatchIndex > log.commit && log.term(quorumMatchIndex) === currentTerm",
+    "quorumMatchIndex > log.commit",
   ),
   mutation(
     "commit.ts",
@@ -109,7 +109,7 @@ export const REPLICATION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "read-index.ts",
     "serves reads without a quorum",
-    "return quorumIndex(quorum, acked) >= round;",
+    "return quorumIndex(quorum, ackedRoundOf) >= round;",
     "return round > 0;",
   ),
   mutation(

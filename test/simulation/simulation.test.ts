@@ -7,12 +7,12 @@ const SEEDS = 300;
 const SEEDS_PER_TEST = 50;
 const MAX_BASE_SEED = 1_000_000_000;
 
-const base = randomInt(MAX_BASE_SEED);
+const baseSeed = randomInt(MAX_BASE_SEED);
 
-describe(`a cluster under faults (base seed ${base})`, () => {
-  process.stdout.write(`simulation: seeds ${base} to ${base + SEEDS - 1}\n`);
+describe(`a cluster under faults (base seed ${baseSeed})`, () => {
+  process.stdout.write(`simulation: seeds ${baseSeed} to ${baseSeed + SEEDS - 1}\n`);
 
-  for (let first = base; first < base + SEEDS; first += SEEDS_PER_TEST) {
+  for (let first = baseSeed; first < baseSeed + SEEDS; first += SEEDS_PER_TEST) {
     const range = `${first} to ${first + SEEDS_PER_TEST - 1}`;
     it(
       `stays safe, and serves all clients once healed, in seeds ${range}`,
@@ -29,7 +29,7 @@ describe(`a cluster under faults (base seed ${base})`, () => {
   }
 
   it("commits enough entries and operations for the checks to matter", () => {
-    const results = Array.from({ length: 20 }, (_, at) => simulate({ seed: base + at }));
+    const results = Array.from({ length: 20 }, (_, index) => simulate({ seed: baseSeed + index }));
     const sum = (select: (result: (typeof results)[number]) => number): number =>
       results.reduce((total, result) => total + select(result), 0);
     expect(sum(({ committed }) => committed)).toBeGreaterThan(500);
@@ -37,15 +37,15 @@ describe(`a cluster under faults (base seed ${base})`, () => {
   });
 
   it("replays a seed exactly, and differs from seed to seed", () => {
-    const hashes = [base, base, base + 1].map((seed) => simulate({ seed }).traceHash);
+    const hashes = [baseSeed, baseSeed, baseSeed + 1].map((seed) => simulate({ seed }).traceHash);
     expect(hashes[1]).toBe(hashes[0]);
     expect(hashes[2]).not.toBe(hashes[0]);
   });
 
   it("runs identically with and without a trace, and traces its events", () => {
     const lines: string[] = [];
-    const quiet = simulate({ seed: base });
-    const traced = simulate({ seed: base, onLine: (line) => lines.push(line) });
+    const quiet = simulate({ seed: baseSeed });
+    const traced = simulate({ seed: baseSeed, onLine: (line) => lines.push(line) });
     expect(traced.traceHash).toBe(quiet.traceHash);
     expect(lines.some((line) => line.includes("is leader in t"))).toBe(true);
     expect(lines.some((line) => line.includes("the faults are healed"))).toBe(true);

@@ -65,7 +65,7 @@ export const simulate = (options: SimulationOptions): SimulationResult => {
       clients.start();
       faults.start(swarm);
       operator.start(swarm);
-      while (events.runNext(swarm.faultsForUs));
+      while (events.runNext(swarm.faultsDurationUs));
       trace.log("all", () => "the faults are healed");
       operator.stop();
       faults.stop();

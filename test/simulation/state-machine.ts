@@ -63,11 +63,11 @@ export class StateMachine {
     writeUint32(data, 0, this.#appliedIndex);
     writeUint32(data, 4, this.#hash);
     data[8] = this.#registers.size;
-    let at = SNAPSHOT_HEADER_BYTES;
+    let offset = SNAPSHOT_HEADER_BYTES;
     for (const [key, value] of this.#registers) {
-      data[at] = key;
-      writeUint32(data, at + 1, value);
-      at += REGISTER_BYTES;
+      data[offset] = key;
+      writeUint32(data, offset + 1, value);
+      offset += REGISTER_BYTES;
     }
     return data;
   }
@@ -77,8 +77,8 @@ export class StateMachine {
     machine.#appliedIndex = readUint32(data, 0);
     machine.#hash = readUint32(data, 4);
     const end = SNAPSHOT_HEADER_BYTES + (data[8] ?? 0) * REGISTER_BYTES;
-    for (let at = SNAPSHOT_HEADER_BYTES; at < end; at += REGISTER_BYTES) {
-      machine.#registers.set(data[at] ?? 0, readUint32(data, at + 1));
+    for (let offset = SNAPSHOT_HEADER_BYTES; offset < end; offset += REGISTER_BYTES) {
+      machine.#registers.set(data[offset] ?? 0, readUint32(data, offset + 1));
     }
     return machine;
   }
@@ -91,16 +91,16 @@ export const checksum = (data: Uint8Array): number => {
   return hash >>> 0;
 };
 
-const writeUint32 = (data: Uint8Array, at: number, value: number): void => {
-  data[at] = value & 0xff;
-  data[at + 1] = (value >>> 8) & 0xff;
-  data[at + 2] = (value >>> 16) & 0xff;
-  data[at + 3] = (value >>> 24) & 0xff;
+const writeUint32 = (data: Uint8Array, offset: number, value: number): void => {
+  data[offset] = value & 0xff;
+  data[offset + 1] = (value >>> 8) & 0xff;
+  data[offset + 2] = (value >>> 16) & 0xff;
+  data[offset + 3] = (value >>> 24) & 0xff;
 };
 
-const readUint32 = (data: Uint8Array, at: number): number =>
-  ((data[at] ?? 0) |
-    ((data[at + 1] ?? 0) << 8) |
-    ((data[at + 2] ?? 0) << 16) |
-    ((data[at + 3] ?? 0) << 24)) >>>
+const readUint32 = (data: Uint8Array, offset: number): number =>
+  ((data[offset] ?? 0) |
+    ((data[offset + 1] ?? 0) << 8) |
+    ((data[offset + 2] ?? 0) << 16) |
+    ((data[offset + 3] ?? 0) << 24)) >>>
   0;

@@ -9,13 +9,13 @@ import type { Prng } from "./prng.js";
 /** The mean interval and duration of a recurring fault. */
 export interface Recurring {
   readonly meanEveryUs: TimeUs;
-  readonly meanForUs: TimeUs;
+  readonly meanDurationUs: TimeUs;
 }
 
 export interface Swarm {
   readonly nodes: number;
   readonly learners: number;
-  readonly faultsForUs: TimeUs;
+  readonly faultsDurationUs: TimeUs;
   readonly tickUs: TimeUs;
   readonly network: NetworkConditions;
   readonly disk: DiskConditions;
@@ -80,7 +80,7 @@ export interface SwarmOverrides {
 const CLUSTER_SIZES = [1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 5, 7] as const;
 const FAULTS_FOR_US = 30 * US_PER_S;
 const TICK_US = 50 * US_PER_MS;
-const LARGE = 1 << 20;
+const LARGE_LIMIT = 1 << 20;
 
 export const chooseSwarm = (prng: Prng, overrides: SwarmOverrides = {}): Swarm => {
   const sometimes = <T>(probability: number, value: () => T): T | undefined => {
@@ -90,7 +90,7 @@ export const chooseSwarm = (prng: Prng, overrides: SwarmOverrides = {}): Swarm =
   const recurring = (probability: number, everyS: number, forS: number): Recurring | undefined =>
     sometimes(probability, () => ({
       meanEveryUs: everyS * US_PER_S * (0.3 + prng.float() * 1.7),
-      meanForUs: forS * US_PER_S * (0.1 + prng.float() * 1.9),
+      meanDurationUs: forS * US_PER_S * (0.1 + prng.float() * 1.9),
     }));
   const every = (probability: number, everyS: number): TimeUs | undefined =>
     sometimes(probability, () => everyS * US_PER_S * (0.3 + prng.float() * 1.7));
@@ -99,7 +99,7 @@ export const chooseSwarm = (prng: Prng, overrides: SwarmOverrides = {}): Swarm =
   return {
     nodes: overrides.nodes ?? size,
     learners: prng.chance(0.2) ? prng.between(1, 2) : 0,
-    faultsForUs: FAULTS_FOR_US,
+    faultsDurationUs: FAULTS_FOR_US,
     tickUs: TICK_US,
     network: chooseNetwork(prng),
     disk: chooseDisk(prng),
@@ -146,7 +146,7 @@ const chooseLastingCuts = (prng: Prng): LastingCuts => {
 };
 
 const chooseNetwork = (prng: Prng): NetworkConditions => {
-  const isBad = prng.chance(0.6);
+  const isFaulty = prng.chance(0.6);
   const lossProbability = prng.chance(0.6) ? prng.float() ** 2 * 0.4 : 0;
   const duplicateProbability = prng.chance(0.5) ? prng.float() * 0.2 : 0;
   const meanJitterUs = prng.chance(0.3)
@@ -154,7 +154,7 @@ const chooseNetwork = (prng: Prng): NetworkConditions => {
     : prng.between(1, 10) * US_PER_MS;
   const stragglerProbability = prng.chance(0.4) ? prng.float() * 0.05 : 0;
   const meanStragglerDelayUs = prng.between(100, 8_000) * US_PER_MS;
-  if (!isBad) return HEALTHY_NETWORK;
+  if (!isFaulty) return HEALTHY_NETWORK;
   return {
     lossProbability,
     duplicateProbability,
@@ -180,7 +180,7 @@ const chooseCore = (prng: Prng): Swarm["core"] => {
   const isTight = prng.chance(0.5);
   const chooseLimit = (min: number, max: number): number => {
     const chosen = prng.between(min, max);
-    return isTight ? chosen : LARGE;
+    return isTight ? chosen : LARGE_LIMIT;
   };
   const heartbeatTicks = prng.between(1, 3);
   return {

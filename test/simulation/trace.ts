@@ -104,7 +104,7 @@ const describeVote = ({ granted, offersLog }: VoteResponse): string => {
 
 export const describeWrite = (write: Write): string => {
   const { hardState, entries, snapshotChunk } = write;
-  const hard =
+  const hardStateText =
     hardState === undefined
       ? ""
       : ` t${hardState.term} vote=${hardState.vote ?? "-"} commit=${hardState.commit}`;
@@ -118,7 +118,7 @@ export const describeWrite = (write: Write): string => {
     snapshotChunk === undefined
       ? ""
       : ` snapshot ${snapshotChunk.meta.index} at ${snapshotChunk.offset}`;
-  return `write #${write.sequence}${hard}${log}${chunk}`;
+  return `write #${write.sequence}${hardStateText}${log}${chunk}`;
 };
 
 /** Describes the parts of a batch other than its messages and write. */

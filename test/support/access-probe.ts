@@ -13,7 +13,7 @@ const REJECTED = new Set([
 ]);
 
 /** Returns channel credentials that present the certificate of `subject` and do not verify the server's. */
-export function channelWith(
+export function channelCredentialsFor(
   certificates: TestCertificates | undefined,
   subject: CertificateOwner = CLIENT,
 ) {
@@ -32,7 +32,7 @@ export function channelWith(
  * Returns the name of the rejecting status, or "let in". The request is malformed on purpose, so that the call
  * has no effect.
  */
-export async function responseTo(
+export async function probeAccess(
   address: string,
   path: string,
   channel: ChannelCredentials,

@@ -1,5 +1,5 @@
 // Keeps submitting tasks while a test injects faults, and records the responses in the history.
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import type { MeshHistory } from "./mesh-history.js";
 import type { MeshHttp } from "./mesh-http.js";
 
@@ -30,7 +30,7 @@ export class BackgroundLoad {
   async #submit(): Promise<void> {
     while (!this.#stopped) {
       await this.#history.submit(this.#http, this.#task);
-      await pause(SUBMIT_INTERVAL_MS);
+      await sleep(SUBMIT_INTERVAL_MS);
     }
   }
 }

@@ -39,26 +39,26 @@ export class TestCertificates {
   /** Creates a CA and a certificate for each owner. */
   static async create(
     mesh: string,
-    holders: readonly CertificateOwner[] = [],
-    span = daysFromNow(90),
+    owners: readonly CertificateOwner[] = [],
+    validity = daysFromNow(90),
   ): Promise<TestCertificates> {
     const created = new TestCertificates(mesh, await createAuthority(mesh, daysFromNow(90)));
-    for (const holder of holders) await created.issue(holder, span);
+    for (const owner of owners) await created.issue(owner, validity);
     return created;
   }
 
   /** Issues or reissues an owner's certificate, and returns its file paths. */
   async issue(
-    holder: CertificateOwner,
-    span: ValidityPeriod = daysFromNow(90),
+    owner: CertificateOwner,
+    validity: ValidityPeriod = daysFromNow(90),
     hosts: readonly string[] = HOSTS,
   ): Promise<CertificateFiles> {
     const [authority] = this.#authorities;
     if (authority === undefined) throw new Error("there is no CA");
-    const { role } = holder;
-    const identity = { mesh: this.mesh, role, name: role === "node" ? holder.id : role };
-    const { certificate, key } = await issueCertificate(authority, identity, hosts, span);
-    const files = this.filesOf(holder);
+    const { role } = owner;
+    const identity = { mesh: this.mesh, role, name: role === "node" ? owner.id : role };
+    const { certificate, key } = await issueCertificate(authority, identity, hosts, validity);
+    const files = this.filesOf(owner);
     this.#write(files.key, key);
     this.#write(files.certificate, certificate);
     return files;
@@ -76,9 +76,9 @@ export class TestCertificates {
     this.#writeAuthorities();
   }
 
-  filesOf(holder: CertificateOwner): CertificateFiles {
+  filesOf(owner: CertificateOwner): CertificateFiles {
     const pathOf = (file: string): string => path.join(this.folder, file);
-    const name = fileNameOf(holder);
+    const name = fileNameOf(owner);
     return { ca: pathOf("ca.crt"), certificate: pathOf(`${name}.crt`), key: pathOf(`${name}.key`) };
   }
 
@@ -97,11 +97,9 @@ export class TestCertificates {
 
   /** Returns channel credentials with the client certificate. */
   channel(): NodeChannelCredentials {
-    const holder = { role: "client" } as const;
-    const files = this.filesOf(holder);
-    return new NodeChannelCredentials(
-      new CertificateWatch({ mesh: this.mesh, owner: holder, files }),
-    );
+    const owner = { role: "client" } as const;
+    const files = this.filesOf(owner);
+    return new NodeChannelCredentials(new CertificateWatch({ mesh: this.mesh, owner, files }));
   }
 
   remove(): void {

@@ -1,5 +1,5 @@
 // A client of GET /events or GET /overview that reconnects with its last event id, as browsers do.
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import { EventSourceParserStream } from "eventsource-parser/stream";
 import type { Frame, OverviewEvent } from "../../src/contract/resources/overview.js";
 import type { Fetch } from "../../src/security/tls/gateway-fetch.js";
@@ -35,10 +35,10 @@ export class EventClient {
   readonly #closing = new AbortController();
   #lastId = "";
 
-  /** @param send the fetch to use if the gateway requires credentials */
-  constructor(url: string, send: Fetch | Promise<Fetch> = fetch) {
+  /** @param fetchFunction the fetch to use if the gateway requires credentials */
+  constructor(url: string, fetchFunction: Fetch | Promise<Fetch> = fetch) {
     this.#url = url;
-    this.#fetch = send;
+    this.#fetch = fetchFunction;
     void this.#run();
   }
 
@@ -55,14 +55,14 @@ export class EventClient {
     while (!signal.aborted) {
       await this.#connect(signal).catch(() => undefined);
       this.isOpen = false;
-      await pause(50, undefined, { signal }).catch(() => undefined);
+      await sleep(50, undefined, { signal }).catch(() => undefined);
     }
   }
 
   async #connect(signal: AbortSignal): Promise<void> {
     const headers = this.#lastId === "" ? {} : { "last-event-id": this.#lastId };
-    const send = await this.#fetch;
-    const response = await send(this.#url, { headers, signal });
+    const fetchFunction = await this.#fetch;
+    const response = await fetchFunction(this.#url, { headers, signal });
     if (!response.ok || response.body === null) return;
     this.isOpen = true;
     const events = response.body

@@ -17,26 +17,18 @@ export interface ExternalWorkerOptions {
   readonly concurrency?: number;
   readonly journal: Journal;
   /** Credentials for a secured mesh. */
-  readonly proofs?: Proofs;
+  readonly credentials?: Proofs;
   /** Added to this process's environment. */
   readonly env?: NodeJS.ProcessEnv;
 }
 
 export class ExternalWorkerProcess {
   readonly #child: ChildProcess;
-  readonly ended: Promise<ProcessResult>;
+  readonly exited: Promise<ProcessResult>;
   #output = "";
 
   private constructor(options: ExternalWorkerOptions) {
-    const {
-      name,
-      nodes,
-      types,
-      concurrency = 4,
-      journal,
-      proofs: credentials = {},
-      env = {},
-    } = options;
+    const { name, nodes, types, concurrency = 4, journal, credentials = {}, env = {} } = options;
     const args = [name, nodes.join(","), types.join(","), String(concurrency)];
     args.push(JSON.stringify(credentials));
     this.#child = spawn(process.execPath, [PROGRAM, ...args], {
@@ -44,13 +36,13 @@ export class ExternalWorkerProcess {
       stdio: ["ignore", "pipe", "pipe"],
     });
     this.#child.stdout?.on("data", (chunk: Buffer) => (this.#output += chunk.toString()));
-    this.ended = waitForExit(this.#child);
+    this.exited = waitForExit(this.#child);
   }
 
   /** Resolves once the worker is attached. */
   static async start(options: ExternalWorkerOptions): Promise<ExternalWorkerProcess> {
     const worker = ExternalWorkerProcess.launch(options);
-    await worker.attached();
+    await worker.waitUntilAttached();
     return worker;
   }
 
@@ -59,7 +51,7 @@ export class ExternalWorkerProcess {
     return new ExternalWorkerProcess(options);
   }
 
-  async attached(): Promise<void> {
+  async waitUntilAttached(): Promise<void> {
     await waitFor("the worker is attached", () => this.#output.includes("attached"));
   }
 
@@ -81,6 +73,6 @@ export class ExternalWorkerProcess {
   async close(): Promise<void> {
     this.signal("SIGCONT");
     this.signal("SIGKILL");
-    await this.ended;
+    await this.exited;
   }
 }

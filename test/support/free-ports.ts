@@ -18,7 +18,7 @@ export async function freePorts(count: number): Promise<number[]> {
   const range = Number(process.env["VITEST_POOL_ID"] ?? 0) % RANGES;
   for (;;) {
     const first = FIRST_PORT + range * PORTS_PER_RANGE + randomInt(PORTS_PER_RANGE - count);
-    const ports = Array.from({ length: count }, (_, at) => first + at);
+    const ports = Array.from({ length: count }, (_, offset) => first + offset);
     if (ports.some((port) => reserved.has(port))) continue;
     const free = await Promise.all(ports.map(isFree));
     if (!free.every(Boolean)) continue;

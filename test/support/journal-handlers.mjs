@@ -27,7 +27,7 @@ const MAX_BURN_MS = 20_000;
  * @param {Context} context
  * @param {string} [reason]
  */
-function write(node, event, task, context, reason) {
+function writeEvent(node, event, task, context, reason) {
   const { pid } = process;
   const atNs = String(process.hrtime.bigint());
   const line = {
@@ -41,10 +41,10 @@ function write(node, event, task, context, reason) {
     reason,
   };
   // A single O_APPEND write keeps each line intact, even if the process is killed.
-  appendFileSync(join(folder(), `${node}.jsonl`), `${JSON.stringify(line)}\n`);
+  appendFileSync(join(journalFolder(), `${node}.jsonl`), `${JSON.stringify(line)}\n`);
 }
 
-function folder() {
+function journalFolder() {
   const configured = process.env["JOURNAL_FOLDER"];
   if (configured === undefined) throw new Error("JOURNAL_FOLDER is not set");
   return configured;
@@ -62,7 +62,7 @@ function msOf(data) {
  */
 function isFirstRun({ id }) {
   try {
-    writeFileSync(join(folder(), `${id}.first`), "", { flag: "wx" });
+    writeFileSync(join(journalFolder(), `${id}.first`), "", { flag: "wx" });
     return true;
   } catch {
     return false;
@@ -111,11 +111,11 @@ function shouldFail({ data, attempt }) {
  */
 export function handlersOf(node) {
   /** @type {(event: string, task: Task, context: Context, reason?: string) => void} */
-  const note = (event, task, context, reason) => write(node, event, task, context, reason);
+  const record = (event, task, context, reason) => writeEvent(node, event, task, context, reason);
   return {
     /** Records its start and finishes immediately. */
     note: (/** @type {Task} */ task, /** @type {Context} */ context) => {
-      note("started", task, context);
+      record("started", task, context);
       return { pid: process.pid };
     },
 
@@ -124,16 +124,16 @@ export function handlersOf(node) {
      * fail.
      */
     hold: async (/** @type {Task} */ task, /** @type {Context} */ context) => {
-      note("started", task, context);
+      record("started", task, context);
       context.signal.addEventListener("abort", () => {
-        note("aborted", task, context, context.signal.reason.reason);
+        record("aborted", task, context, context.signal.reason.reason);
       });
-      const runningTimer = setInterval(() => note("running", task, context), RUNNING_EVENT_MS);
+      const runningTimer = setInterval(() => record("running", task, context), RUNNING_EVENT_MS);
       await delay(msOf(task.data), undefined, { signal: context.signal }).finally(() => {
         clearInterval(runningTimer);
       });
       const fails = shouldFail(task);
-      note(fails ? "failed" : "ended", task, context);
+      record(fails ? "failed" : "ended", task, context);
       if (fails) throw new Error(`attempt ${String(task.attempt)} fails on purpose`);
       return { pid: process.pid };
     },
@@ -146,27 +146,27 @@ export function handlersOf(node) {
 
     /** Kills its process from outside, as the OOM killer does. */
     lethal: (/** @type {Task} */ task, /** @type {Context} */ context) => {
-      note("started", task, context);
+      record("started", task, context);
       execFileSync("kill", ["-KILL", String(process.pid)]);
       return null;
     },
 
     /** Finishes immediately, unless its data is "poison": then it kills its process. */
     risky: (/** @type {Task} */ task, /** @type {Context} */ context) => {
-      note("started", task, context);
+      record("started", task, context);
       if (task.data === "poison") process.kill(process.pid, "SIGKILL");
       return null;
     },
 
     /** Exits its process or thread. */
     exits: (/** @type {Task} */ task, /** @type {Context} */ context) => {
-      note("started", task, context);
+      record("started", task, context);
       process.exit(1);
     },
 
     /** Throws a value that cannot be inspected. */
     "throws-odd": (/** @type {Task} */ task, /** @type {Context} */ context) => {
-      note("started", task, context);
+      record("started", task, context);
       const { proxy, revoke } = Proxy.revocable({}, {});
       revoke();
       throw proxy;
@@ -177,25 +177,25 @@ export function handlersOf(node) {
      * immediately.
      */
     block: async (/** @type {Task} */ task, /** @type {Context} */ context) => {
-      note("started", task, context);
+      record("started", task, context);
       context.signal.addEventListener("abort", () => {
-        note("aborted", task, context, context.signal.reason.reason);
+        record("aborted", task, context, context.signal.reason.reason);
       });
       if (isFirstRun(task)) {
         const untilMs = performance.now() + msOf(task.data);
         while (performance.now() < untilMs);
-        note("unblocked", task, context);
+        record("unblocked", task, context);
         await nextTurn();
-        note(context.signal.aborted ? "stopped" : "went on", task, context);
+        record(context.signal.aborted ? "stopped" : "went on", task, context);
       }
-      note("ended", task, context);
+      record("ended", task, context);
       return { pid: process.pid };
     },
 
     /** Reports each of `{percents}` at intervals, then runs until it is aborted or `{ms}` has passed. */
     progressing: async (/** @type {Task} */ task, /** @type {Context} */ context) => {
       const { percents } = /** @type {{ percents: number[] }} */ (task.data);
-      note("started", task, context);
+      record("started", task, context);
       for (const percent of percents) {
         context.progress(percent);
         await delay(250);
@@ -215,10 +215,10 @@ export function handlersOf(node) {
     burn: {
       thread: true,
       handler: (/** @type {Task} */ task, /** @type {Context} */ context) => {
-        note("started", task, context);
+        record("started", task, context);
         const deadlineMs = Date.now() + MAX_BURN_MS;
         while (!context.signal.aborted && Date.now() < deadlineMs) Math.sqrt(2);
-        note("aborted", task, context, context.signal.reason.reason);
+        record("aborted", task, context, context.signal.reason.reason);
       },
     },
 
@@ -228,14 +228,14 @@ export function handlersOf(node) {
 
     /** Like `hold`, but ignores an abort, so that its result arrives too late. */
     stubborn: async (/** @type {Task} */ task, /** @type {Context} */ context) => {
-      note("started", task, context);
+      record("started", task, context);
       context.signal.addEventListener("abort", () => {
-        note("aborted", task, context, context.signal.reason.reason);
+        record("aborted", task, context, context.signal.reason.reason);
       });
       // Waits in steps, so that time spent frozen does not count.
       for (let remainingMs = msOf(task.data); remainingMs > 0; remainingMs -= RUNNING_EVENT_MS)
         await delay(RUNNING_EVENT_MS);
-      note("ended", task, context);
+      record("ended", task, context);
       return { pid: process.pid };
     },
   };

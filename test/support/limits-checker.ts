@@ -32,7 +32,7 @@ export class LimitsChecker {
 
   constructor(
     readonly table: AssignmentTable,
-    readonly truth: TaskStates,
+    readonly model: TaskStates,
   ) {}
 
   /** Returns the violations in commands that have just taken effect. Operations must already be unwrapped. */
@@ -61,23 +61,23 @@ export class LimitsChecker {
   }
 
   #checkStart(id: string, atMs: number): string[] {
-    const task = this.truth.pending(id);
+    const task = this.model.pending(id);
     if (task === undefined) return [];
     const queue = this.#queueOf(task.queue);
     queue.starts.push({ key: task.concurrencyKey, atMs });
     this.#retried.delete(id);
-    const found = queue.paused ? [`${id} starts in a paused queue`] : [];
+    const violations = queue.paused ? [`${id} starts in a paused queue`] : [];
     for (const scope of this.#scopes(task)) {
-      if (scope.freeSlots < 0) found.push(`${id} exceeds the concurrency of ${scope.name}`);
-      if (!isWithinRate(scope)) found.push(`${id} exceeds the rate of ${scope.name}`);
+      if (scope.freeSlots < 0) violations.push(`${id} exceeds the concurrency of ${scope.name}`);
+      if (!isWithinRate(scope)) violations.push(`${id} exceeds the rate of ${scope.name}`);
     }
     const overtaken = this.#predecessors(id, task).filter((other) => !this.#retried.has(other));
-    return [...found, ...overtaken.map((other) => `${id} overtakes ${other}`)];
+    return [...violations, ...overtaken.map((other) => `${id} overtakes ${other}`)];
   }
 
   #predecessors(id: string, { queue, concurrencyKey: key }: TaskPlacement): string[] {
     if (key === undefined || this.#queueOf(queue).limits?.perKey?.ordered !== true) return [];
-    const ids = this.truth.unfinishedOf(queue, key);
+    const ids = this.model.unfinishedOf(queue, key);
     return ids.slice(0, ids.indexOf(id));
   }
 
@@ -115,9 +115,9 @@ export class LimitsChecker {
 function isWithinRate({ rate, starts }: Scope): boolean {
   if (rate === undefined) return true;
   const last = starts.at(-1) ?? 0;
-  return starts.every((startMs, at) => {
+  return starts.every((startMs, index) => {
     // The clock counts whole milliseconds, so the last one is included.
     const allowance = ((last - startMs + 1) * rate.count) / rate.perMs;
-    return starts.length - at < rate.burst + allowance;
+    return starts.length - index < rate.burst + allowance;
   });
 }

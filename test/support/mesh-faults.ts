@@ -23,8 +23,8 @@ export class MeshFaults {
 
   /** Cuts every link between different groups. A peer in no group keeps its links. */
   partition(...groups: readonly (readonly string[])[]): void {
-    groups.forEach((group, at) => {
-      const others = groups.filter((_, other) => other !== at).flat();
+    groups.forEach((group, index) => {
+      const others = groups.filter((_, other) => other !== index).flat();
       for (const from of group) for (const to of others) this.#setRule(from, to, { cut: true });
     });
     this.#apply();
@@ -95,9 +95,9 @@ export class MeshFaults {
   }
 
   #applyLink(from: string, to: string): void {
-    const rules = this.#rules.get(`${from} ${to}`) ?? noImpairment(from, to);
+    const configuredRule = this.#rules.get(`${from} ${to}`) ?? noImpairment(from, to);
     const isSilenced = this.#dead.has(from) || this.#dead.has(to);
-    const rule = isSilenced ? { ...rules, cut: true } : rules;
+    const rule = isSilenced ? { ...configuredRule, cut: true } : configuredRule;
     // Setting an unchanged rule again would restart its timer.
     const current = this.#table.direction(from, to).rule ?? noImpairment(from, to);
     if (JSON.stringify(current) !== JSON.stringify(rule)) this.#table.set(rule);

@@ -119,12 +119,12 @@ const ELECTION_TIMEOUT_MS = 15_000;
 export class MeshHttp {
   readonly #fetch: Fetch | Promise<Fetch>;
 
-  /** @param send the fetch to use, for example if the gateway has TLS */
+  /** @param fetchFunction the fetch to use, for example if the gateway has TLS */
   constructor(
     readonly url: string,
-    send: Fetch | Promise<Fetch> = fetch,
+    fetchFunction: Fetch | Promise<Fetch> = fetch,
   ) {
-    this.#fetch = send;
+    this.#fetch = fetchFunction;
   }
 
   /** Makes one call and returns the response for any status. The body's type is not checked. */
@@ -134,8 +134,8 @@ export class MeshHttp {
     body?: unknown,
     headers: Readonly<Record<string, string>> = {},
   ): Promise<HttpResponse<T>> {
-    const send = await this.#fetch;
-    const response = await send(this.url + path, {
+    const fetchFunction = await this.#fetch;
+    const response = await fetchFunction(this.url + path, {
       method,
       signal: AbortSignal.timeout(TIMEOUT_MS),
       headers: body === undefined ? headers : { "content-type": "application/json", ...headers },

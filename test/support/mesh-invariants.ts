@@ -9,7 +9,7 @@ import { waitFor } from "./wait-for.js";
 const NO_TASK = "00000000000000000000000000";
 const FINISHED: readonly string[] = ["completed", "dead", "cancelled"];
 
-export interface Observed {
+export interface ObservedMesh {
   readonly http: MeshHttp;
   readonly history: MeshHistory;
   readonly journal: Journal;
@@ -19,7 +19,7 @@ export interface Observed {
  * Waits until every acknowledged task has finished, and returns the violations.
  * @throws Error if the tasks do not finish in time
  */
-export async function violations({ http, history, journal }: Observed): Promise<string[]> {
+export async function violations({ http, history, journal }: ObservedMesh): Promise<string[]> {
   const acknowledged = new Set(history.acknowledged());
   const tasks = await waitFor("every acknowledged task has finished", async () => {
     await waitForRedis(http);
@@ -100,7 +100,7 @@ function completionViolations({ id, status, history }: TaskView): string[] {
     found.push(`${id} is ${status} and was completed ${completions} times`);
   }
   const fences = history.map(({ fence }) => fence);
-  if (fences.some((fence, at) => at > 0 && fence <= (fences[at - 1] ?? 0))) {
+  if (fences.some((fence, index) => index > 0 && fence <= (fences[index - 1] ?? 0))) {
     found.push(`${id} has fences out of order: ${fences.join(", ")}`);
   }
   return found;
@@ -131,11 +131,11 @@ function runsOf(lines: readonly JournalLine[], isInstant: boolean): Run[] {
     .filter(({ event }) => event === "started")
     .map(({ node, fence, atNs }) => {
       const startedAtMs = msOf(atNs);
-      const ends = lines.filter(
+      const endEvents = lines.filter(
         (line) => line.event !== "started" && line.fence === fence && line.node === node,
       );
       // Infinity if no event finished the run.
-      const endedAtMs = Math.min(...ends.map((line) => msOf(line.atNs)));
+      const endedAtMs = Math.min(...endEvents.map((line) => msOf(line.atNs)));
       return { node, fence, startedAtMs, endedAtMs: isInstant ? startedAtMs : endedAtMs };
     })
     .sort((a, b) => a.fence - b.fence || a.startedAtMs - b.startedAtMs);
@@ -144,12 +144,12 @@ function runsOf(lines: readonly JournalLine[], isInstant: boolean): Run[] {
 const msOf = (atNs: string): number => Number(BigInt(atNs)) / 1e6;
 
 function overlaps(id: string, runs: readonly Run[]): string[] {
-  return runs.flatMap((run, at) => {
-    const before = runs[at - 1];
-    if (before === undefined) return [];
-    const owners = `${before.node} (fence ${before.fence}) and ${run.node} (fence ${run.fence})`;
-    if (before.fence === run.fence) return [`${id} was started twice under one fence: ${owners}`];
-    const overlapMs = before.endedAtMs - run.startedAtMs;
+  return runs.flatMap((run, index) => {
+    const previous = runs[index - 1];
+    if (previous === undefined) return [];
+    const owners = `${previous.node} (fence ${previous.fence}) and ${run.node} (fence ${run.fence})`;
+    if (previous.fence === run.fence) return [`${id} was started twice under one fence: ${owners}`];
+    const overlapMs = previous.endedAtMs - run.startedAtMs;
     if (overlapMs <= 0) return [];
     if (overlapMs === Infinity) {
       return [`${id} had two owners from its start under fence ${run.fence}: ${owners}`];

@@ -32,7 +32,7 @@ export async function submitLoad(http: MeshHttp, options: LoadOptions): Promise<
       const from = next;
       next = Math.min(next + batchItems, count);
       const batch = await submitBatch(http, options, from, next);
-      batch.forEach((id, at) => (ids[from + at] = id));
+      batch.forEach((id, index) => (ids[from + index] = id));
       acknowledged += batch.length;
       options.onProgress?.(acknowledged);
     }
@@ -47,11 +47,11 @@ async function submitBatch(
   from: number,
   to: number,
 ): Promise<string[]> {
-  const items = Array.from({ length: to - from }, (_, at) => ({
+  const items = Array.from({ length: to - from }, (_, index) => ({
     type,
     queue,
-    data: data ?? from + at,
-    idempotencyKey: `${queue}-${from + at}`,
+    data: data ?? from + index,
+    idempotencyKey: `${queue}-${from + index}`,
   }));
   const probe = async (): Promise<string[] | false> => {
     const { status, body } = await http.call<BatchView>("POST", "/tasks/batch", items);
@@ -86,8 +86,8 @@ export async function expectCompletedOnce(
   const ids = new Set(completed.map(({ id }) => id));
   expect(completed).toHaveLength(acknowledged.length);
   expect(acknowledged.filter((id) => !ids.has(id))).toEqual([]);
-  const notOnce = completed.filter(
+  const notCompletedOnce = completed.filter(
     ({ history }) => history.filter(({ outcome }) => outcome === "completed").length !== 1,
   );
-  expect(notOnce).toEqual([]);
+  expect(notCompletedOnce).toEqual([]);
 }

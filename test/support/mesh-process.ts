@@ -76,8 +76,8 @@ export class MeshProcess {
     const { config: overrides = {}, token = tokens?.admin } = options;
     const getToken = (): Promise<string | undefined> => Promise.resolve(token);
     const scheme = certificates === undefined ? "http" : "https";
-    const send = certificates?.fetch() ?? Promise.resolve(fetch);
-    this.fetch = send.then((one) => withTokenHeader(one, getToken));
+    const baseFetch = certificates?.fetch() ?? Promise.resolve(fetch);
+    this.fetch = baseFetch.then((one) => withTokenHeader(one, getToken));
     this.http = new MeshHttp(`${scheme}://127.0.0.1:${gatewayPort}`, this.fetch);
     const { nodes, gateway, ...rest } = overrides;
     const config = {
@@ -95,14 +95,14 @@ export class MeshProcess {
   static async start(options: MeshProcessOptions = {}): Promise<MeshProcess> {
     buildCli();
     const { nodes = 3 } = options;
-    const ids = Array.from({ length: nodes }, (_, at) => `n${at + 1}`);
-    const subjects: readonly CertificateOwner[] = [
+    const ids = Array.from({ length: nodes }, (_, index) => `n${index + 1}`);
+    const owners: readonly CertificateOwner[] = [
       ...ids.map((id) => ({ role: "node", id }) as const),
       ...[{ role: "gateway" } as const, { role: "client" } as const],
     ];
     const mesh = new MeshProcess(await freePorts(1 + nodes), ids, options, {
       certificates:
-        options.tls === true ? await TestCertificates.create("taskmesh", subjects) : undefined,
+        options.tls === true ? await TestCertificates.create("taskmesh", owners) : undefined,
       tokens: options.tokens === true ? new TestTokens() : undefined,
     });
     await mesh.startAgain();

@@ -24,13 +24,15 @@ export function meshTests(optionsOrFactory: MeshOptions | (() => Promise<MeshOpt
   afterAll(() => mesh.close(), START_TIMEOUT_MS);
   return (name, run) => {
     test(name, { timeout: TEST_TIMEOUT_MS }, async () => {
-      const before = mesh.history.acknowledged().length;
+      const acknowledgedBefore = mesh.history.acknowledged().length;
       await run(mesh);
-      const found = (await mesh.violations()).filter((violation) => !reported.has(violation));
-      for (const violation of found) reported.add(violation);
-      expect(found).toEqual([]);
+      const newViolations = (await mesh.violations()).filter(
+        (violation) => !reported.has(violation),
+      );
+      for (const violation of newViolations) reported.add(violation);
+      expect(newViolations).toEqual([]);
       // A test with no acknowledged submission proves nothing.
-      expect(mesh.history.acknowledged().length).toBeGreaterThan(before);
+      expect(mesh.history.acknowledged().length).toBeGreaterThan(acknowledgedBefore);
     });
   };
 }

@@ -5,7 +5,7 @@ import xterm from "@xterm/headless";
 import { waitFor } from "./wait-for.js";
 
 /** Whether util-linux `script` is available. Other versions have different flags. */
-export const hasTerminals = spawnSync("sh", ["-c", "script --version"], {
+export const hasPseudoTerminals = spawnSync("sh", ["-c", "script --version"], {
   encoding: "utf8",
 }).stdout.includes("util-linux");
 
@@ -19,9 +19,9 @@ export class PseudoTerminal {
   readonly #screen: xterm.Terminal;
   readonly #child: ChildProcess;
   /** The exit code as a shell reports it: 128 plus the signal number if the program was killed. */
-  readonly ended: Promise<number | null>;
+  readonly exited: Promise<number | null>;
   /** All raw output, including escape codes. */
-  bytes = "";
+  rawOutput = "";
 
   constructor(command: readonly string[], { env, columns = 80, rows = 24 }: TerminalOptions) {
     this.#screen = new xterm.Terminal({ cols: columns, rows, allowProposedApi: true });
@@ -33,10 +33,10 @@ export class PseudoTerminal {
       stdio: ["pipe", "pipe", "inherit"],
     });
     this.#child.stdout?.setEncoding("utf8").on("data", (text: string) => {
-      this.bytes += text;
+      this.rawOutput += text;
       this.#screen.write(text);
     });
-    this.ended = new Promise((resolve) => {
+    this.exited = new Promise((resolve) => {
       // Resolve only after the last output is rendered.
       this.#child.once("close", (code) => this.#screen.write("", () => resolve(code)));
     });
@@ -58,7 +58,7 @@ export class PseudoTerminal {
   }
 
   /** Waits until the screen shows `expected`, and returns the screen's text. */
-  shows(expected: string | RegExp): Promise<string> {
+  waitForText(expected: string | RegExp): Promise<string> {
     return waitFor(`the terminal shows ${String(expected)}`, () => {
       const { text } = this;
       const isShown = typeof expected === "string" ? text.includes(expected) : expected.test(text);
@@ -90,7 +90,7 @@ export class PseudoTerminal {
   }
 
   #program(): { readonly pid: number; readonly device: string } | undefined {
-    const [, pid, device = ""] = /^(\d+) on (\S+)/.exec(this.bytes) ?? [];
+    const [, pid, device = ""] = /^(\d+) on (\S+)/.exec(this.rawOutput) ?? [];
     return pid === undefined ? undefined : { pid: Number(pid), device };
   }
 
@@ -101,7 +101,7 @@ export class PseudoTerminal {
       if (program === undefined) this.#child.kill("SIGKILL");
       else process.kill(program.pid, "SIGHUP");
     }
-    await this.ended;
+    await this.exited;
     this.#screen.dispose();
   }
 }

@@ -187,7 +187,7 @@ export function taskReport(
   return { taskId, fence, startedAtMs: NOW_MS, finishedAtMs: NOW_MS + 5, outcome };
 }
 
-interface Proposed {
+interface PendingProposal {
   readonly index: number;
   readonly batch: CommandBatch;
   readonly resolve: () => void;
@@ -196,7 +196,7 @@ interface Proposed {
 
 /** A log that accepts proposals in order. The test decides whether each is committed, lost or rejected. */
 export class ManualLog implements CommandLog {
-  readonly proposed: Proposed[] = [];
+  readonly proposed: PendingProposal[] = [];
   /** If set, proposals are rejected with this reason. */
   rejection: string | undefined;
   isWritable = true;
@@ -228,7 +228,7 @@ export class ManualLog implements CommandLog {
   }
 
   /** Removes and returns the oldest pending proposal. */
-  take(): Proposed | undefined {
+  take(): PendingProposal | undefined {
     return this.proposed.shift();
   }
 

@@ -49,7 +49,7 @@ const MAX_ROUNDS = 200;
 
 export class ScenarioCluster {
   readonly #nodes = new Map<NodeId, ScenarioNode>();
-  readonly #cut = new Set<string>();
+  readonly #cutLinks = new Set<string>();
   #network: Message[] = [];
   #trace: string[] = [];
 
@@ -165,7 +165,7 @@ export class ScenarioCluster {
   }
 
   #send(message: Message): void {
-    const isCut = this.#cut.has(`${message.from}->${message.to}`);
+    const isCut = this.#cutLinks.has(`${message.from}->${message.to}`);
     this.log(`${isCut ? "x " : ""}${formatMessage(message)}`);
     if (!isCut) this.#network.push(message);
   }
@@ -192,11 +192,11 @@ export class ScenarioCluster {
   }
 
   cut(from: NodeId, to: NodeId): void {
-    this.#cut.add(`${from}->${to}`);
+    this.#cutLinks.add(`${from}->${to}`);
   }
 
   heal(): void {
-    this.#cut.clear();
+    this.#cutLinks.clear();
   }
 
   /** Processes batches and delivers messages until the given servers are idle. */

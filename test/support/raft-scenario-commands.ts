@@ -25,8 +25,8 @@ export function runCommand(cluster: ScenarioCluster, line: string): void {
   if (command === undefined) throw new Error(`unknown command ${name}`);
   const isOption = (word: string) => /^[a-z-]+=/.test(word);
   const options = rest.filter(isOption).map((word): [string, string] => {
-    const at = word.indexOf("=");
-    return [word.slice(0, at), word.slice(at + 1)];
+    const separatorIndex = word.indexOf("=");
+    return [word.slice(0, separatorIndex), word.slice(separatorIndex + 1)];
   });
   command(cluster, {
     words: rest.filter((word) => !isOption(word)),

@@ -14,10 +14,10 @@ import type {
 export function formatMessage(message: Message): string {
   const { from, to, kind, term, admittedAt } = message;
   const membership = admittedAt === undefined ? "" : ` since ${admittedAt}`;
-  return `${from}->${to} ${kind} term ${term}${membership}${detail(message)}`;
+  return `${from}->${to} ${kind} term ${term}${membership}${formatDetail(message)}`;
 }
 
-function detail(message: Message): string {
+function formatDetail(message: Message): string {
   switch (message.kind) {
     case "vote-request":
       return `${message.preVote ? " pre" : ""} log ${message.lastLogTerm}/${message.lastLogIndex}${message.transfer ? " transfer" : ""}`;
@@ -26,7 +26,7 @@ function detail(message: Message): string {
     case "catch-up-request":
       return ` after ${message.prevLogTerm}/${message.prevLogIndex}`;
     case "catch-up-response":
-      return ` after ${message.prevLogTerm}/${message.prevLogIndex} ${catchUpResult(message.result)}`;
+      return ` after ${message.prevLogTerm}/${message.prevLogIndex} ${formatCatchUpResult(message.result)}`;
     case "append-request":
       return ` after ${message.prevLogTerm}/${message.prevLogIndex} commit ${message.leaderCommit} ${formatEntries(message.entries)}`;
     case "append-response":
@@ -40,7 +40,7 @@ function detail(message: Message): string {
     case "snapshot-chunk":
       return ` snapshot ${message.meta.term}/${message.meta.index} bytes ${message.offset}+${message.data.byteLength}${message.done ? " done" : ""}`;
     case "snapshot-response":
-      return ` snapshot ${message.index} ${snapshotResult(message.result)}`;
+      return ` snapshot ${message.index} ${formatSnapshotResult(message.result)}`;
     case "timeout-now":
       return "";
     case "read-index-request":
@@ -50,7 +50,7 @@ function detail(message: Message): string {
   }
 }
 
-function catchUpResult(result: CatchUpResponse["result"]): string {
+function formatCatchUpResult(result: CatchUpResponse["result"]): string {
   switch (result.kind) {
     case "entries":
       return formatEntries(result.entries);
@@ -61,7 +61,7 @@ function catchUpResult(result: CatchUpResponse["result"]): string {
   }
 }
 
-function snapshotResult(result: SnapshotResponse["result"]): string {
+function formatSnapshotResult(result: SnapshotResponse["result"]): string {
   switch (result.kind) {
     case "progress":
       return `next ${result.nextOffset}`;

@@ -14,7 +14,7 @@ const KEEPALIVE_MS = 100;
 
 export class RawWorker {
   readonly received: ToWorker[] = [];
-  ended: ServiceError | undefined;
+  streamError: ServiceError | undefined;
   readonly #client: ExternalWorkerServiceClient;
   readonly #stream: ClientDuplexStream<WorkRequest, WorkResponse>;
   #keepaliveTimer: NodeJS.Timeout | undefined;
@@ -32,7 +32,7 @@ export class RawWorker {
     const metadata = new Metadata();
     if (token !== undefined) metadata.set("authorization", `Bearer ${token}`);
     this.#stream = this.#client.work(metadata);
-    this.#stream.on("error", (error: ServiceError) => (this.ended = error));
+    this.#stream.on("error", (error: ServiceError) => (this.streamError = error));
     this.#stream.on("data", ({ kind }: WorkResponse) => {
       if (kind === undefined) return;
       this.received.push(kind);

@@ -185,7 +185,8 @@ async function sentinelView(sentinel: RedisServer) {
 function fieldsOf(reply: unknown): ReadonlyMap<string, string> {
   const fields = new Map<string, string>();
   const flat = reply as string[];
-  for (let at = 0; at + 1 < flat.length; at += 2) fields.set(flat[at] ?? "", flat[at + 1] ?? "");
+  for (let index = 0; index + 1 < flat.length; index += 2)
+    fields.set(flat[index] ?? "", flat[index + 1] ?? "");
   return fields;
 }
 

@@ -10,7 +10,7 @@ export class RedisProxy {
   readonly #server: Server;
   readonly #redis: RedisServer;
   /** Number of responses dropped so far. */
-  lost = 0;
+  lostResponses = 0;
   #responsesToLose = 0;
   readonly #sockets = new Set<Socket>();
 
@@ -55,7 +55,7 @@ export class RedisProxy {
     redis.on("data", (chunk: Buffer) => {
       if (isScriptInFlight && this.#responsesToLose > 0) {
         this.#responsesToLose -= 1;
-        this.lost += 1;
+        this.lostResponses += 1;
         client.destroy();
         return;
       }

@@ -43,8 +43,8 @@ export class RedisServer {
   #child: ChildProcess | undefined;
   #password: string;
 
-  private constructor(portArgs: number, folder: string, options: RedisServerOptions) {
-    this.port = portArgs;
+  private constructor(port: number, folder: string, options: RedisServerOptions) {
+    this.port = port;
     this.#folder = folder;
     this.#options = options;
     this.#password = options.password ?? "";
@@ -114,7 +114,7 @@ export class RedisServer {
   }
 
   /** Kills the server, deletes its files and starts it empty on the same port. */
-  async failAll(): Promise<void> {
+  async restartEmpty(): Promise<void> {
     await this.kill();
     for (const name of await readdir(this.#folder)) {
       await rm(join(this.#folder, name), { recursive: true, force: true });
@@ -189,10 +189,10 @@ export class RedisServer {
 
   #portArgs(): readonly string[] {
     const { tls } = this.#options;
-    const portArgs = String(this.port);
-    if (tls === undefined) return ["--port", portArgs];
+    const port = String(this.port);
+    if (tls === undefined) return ["--port", port];
     return [
-      ...["--port", "0", "--tls-port", portArgs, "--tls-replication", "yes"],
+      ...["--port", "0", "--tls-port", port, "--tls-replication", "yes"],
       ...["--tls-ca-cert-file", tls.ca, "--tls-cert-file", tls.certificate],
       ...["--tls-key-file", tls.key],
     ];
@@ -254,8 +254,8 @@ function isExecutable(path: string): boolean {
 
 /** A port that was free a moment ago. */
 export async function freePort(): Promise<number> {
-  const [portArgs = 0] = await freePorts(1);
-  return portArgs;
+  const [port = 0] = await freePorts(1);
+  return port;
 }
 
 async function waitUntilResponding(
@@ -282,13 +282,13 @@ async function waitUntilResponding(
   });
   try {
     // Any reply counts, including a loading or authentication error.
-    await Promise.race([client.ping().catch(ignoreReply), failed]);
+    await Promise.race([client.ping().catch(ignoreReplyError), failed]);
   } finally {
     failed.catch(() => undefined);
     client.disconnect();
   }
 }
 
-function ignoreReply(error: unknown): void {
+function ignoreReplyError(error: unknown): void {
   if (!(error instanceof Error) || error.name !== "ReplyError") throw error;
 }

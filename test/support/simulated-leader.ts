@@ -59,11 +59,11 @@ export class SimulatedLeader {
   readonly acknowledged = new Set<string>();
   readonly requests: SubmitTaskRequest[] = [];
   /** Every operation that was sent, in order. */
-  readonly calls: { kind: NonNullable<Command["kind"]>; operationCount: Operation }[] = [];
+  readonly calls: { kind: NonNullable<Command["kind"]>; request: Operation }[] = [];
   /** Task ids, once for each time that they were prefetched. */
   readonly prefetched: string[] = [];
   /** Invariant violations, in order of occurrence. */
-  readonly wrong: string[] = [];
+  readonly violations: string[] = [];
   readonly nodes = new Map<
     string,
     { readonly concurrency: number; attached: boolean; readonly leaseMs: number | undefined }
@@ -111,11 +111,11 @@ export class SimulatedLeader {
   attach(nodeId: string, concurrency = 2, leaseMs = this.nodes.get(nodeId)?.leaseMs): void {
     this.nodes.set(nodeId, { concurrency, attached: true, leaseMs });
     const { prefetch } = this;
-    const { hello, serviceTimes: pace } = this.leader.attach(
+    const { hello, serviceTimes } = this.leader.attach(
       workerHello(nodeId, { concurrency, leaseMs, prefetch, ...this.capabilities.get(nodeId) }),
     );
     for (const type of prefetch > 0 ? hello.types : []) {
-      while (pace.meanMs(type) === undefined) pace.record(type, 1, true);
+      while (serviceTimes.meanMs(type) === undefined) serviceTimes.record(type, 1, true);
     }
     this.grant(nodeId);
   }
@@ -154,27 +154,27 @@ export class SimulatedLeader {
   /** Resolves with the operation's outcome, however often it was sent. */
   operate(
     kind: NonNullable<Command["kind"]>,
-    operationCount = this.newOperation(),
+    request = this.newOperation(),
   ): Promise<OperationResult> {
-    this.calls.push({ kind, operationCount });
-    const result = this.leader.operations.run(operationCount, kind);
+    this.calls.push({ kind, request });
+    const result = this.leader.operations.run(request, kind);
     this.#track(result);
     return result;
   }
 
   /** Delivers a late duplicate of an earlier call, as from the socket of a frozen process. */
-  operateAgain(at: number): void {
-    const call = this.calls[at % Math.max(1, this.calls.length)];
-    if (call !== undefined) this.operate(call.kind, call.operationCount).catch(ignore);
+  operateAgain(position: number): void {
+    const call = this.calls[position % Math.max(1, this.calls.length)];
+    if (call !== undefined) this.operate(call.kind, call.request).catch(ignore);
   }
 
-  cancel(id: string, operationCount = this.newOperation()): void {
-    this.operate({ $case: "cancel", value: { taskIds: [id] } }, operationCount).catch(ignore);
+  cancel(id: string, request = this.newOperation()): void {
+    this.operate({ $case: "cancel", value: { taskIds: [id] } }, request).catch(ignore);
   }
 
-  retry(id: string, operationCount = this.newOperation()): void {
+  retry(id: string, request = this.newOperation()): void {
     const value = { taskIds: [id], onlyDead: false };
-    this.operate({ $case: "retry", value }, operationCount).catch(ignore);
+    this.operate({ $case: "retry", value }, request).catch(ignore);
   }
 
   limit(queue: string, limits: QueueLimits): void {
@@ -195,12 +195,12 @@ export class SimulatedLeader {
     return operation(`operation ${this.#operationCount}`, this.logNowMs + OPERATION_LIFETIME_MS);
   }
 
-  /** Reports the outcome of the running task at position `at`, among those on attached nodes. */
-  report(at: number, outcome?: TaskReport["outcome"]): void {
+  /** Reports the outcome of the running task at position `position`, among those on attached nodes. */
+  report(position: number, outcome?: TaskReport["outcome"]): void {
     const running = [...this.table.tasks()].filter(
       ({ nodeId }) => this.nodes.get(nodeId)?.attached,
     );
-    const one = running[at % Math.max(1, running.length)];
+    const one = running[position % Math.max(1, running.length)];
     if (one === undefined) return;
     this.leader.attempts.report(one.nodeId, [
       taskReport(one.assignment.taskId, one.fence, outcome),
@@ -222,8 +222,8 @@ export class SimulatedLeader {
     const old = this.leader;
     const inFlight = this.#log.proposed.splice(0);
     await Promise.all([old.close(), vi.advanceTimersByTimeAsync(1_000)]);
-    inFlight.forEach(({ index, batch, reject }, at) => {
-      if (at < committedCount) this.#apply({ index, term: 1, batch });
+    inFlight.forEach(({ index, batch, reject }, position) => {
+      if (position < committedCount) this.#apply({ index, term: 1, batch });
       reject(new Error("leadership was lost"));
     });
     this.#log = new ManualLog(this.entries.length + 1);
@@ -267,11 +267,11 @@ export class SimulatedLeader {
       const stillStartable = this.#startable();
       waiting = waiting.filter((id) => stillStartable.includes(id));
     }
-    for (const id of waiting) this.wrong.push(`${id} waits although a slot is free`);
+    for (const id of waiting) this.violations.push(`${id} waits although a slot is free`);
   }
 
   #startable(): string[] {
-    const free = [...this.leader.workers.all()].filter(
+    const freeWorkers = [...this.leader.workers.all()].filter(
       ({ id, hello }) =>
         this.nodes.get(id)?.attached === true && this.table.countOfNode(id) < hello.concurrency,
     );
@@ -279,7 +279,7 @@ export class SimulatedLeader {
       .allPending()
       .filter((task) => this.#limitsChecker.allows(task, this.logNowMs))
       .filter(({ type, requires }) =>
-        free.some(
+        freeWorkers.some(
           ({ hello }) =>
             hello.types.includes(type) && requires.every((label) => hello.labels.includes(label)),
         ),
@@ -291,8 +291,9 @@ export class SimulatedLeader {
   checkSlots(): void {
     for (const { id, running, hello } of this.leader.workers.all()) {
       if (running < 0 || running > hello.concurrency + this.prefetch)
-        this.wrong.push(`${id} holds ${running}`);
-      if (this.table.busySlotsOf(id) > hello.concurrency) this.wrong.push(`${id} runs more tasks than it has slots`);
+        this.violations.push(`${id} holds ${running}`);
+      if (this.table.busySlotsOf(id) > hello.concurrency)
+        this.violations.push(`${id} runs more tasks than it has slots`);
     }
   }
 
@@ -312,7 +313,7 @@ export class SimulatedLeader {
       this.commit(10);
       while (this.table.size > 0 && round % 2 === 0) {
         const before = this.#log.proposed.length;
-        for (let at = 0; at < this.table.size; at += 1) this.report(at);
+        for (let position = 0; position < this.table.size; position += 1) this.report(position);
         await turns(1);
         if (this.#log.proposed.length === before) break;
         this.commit(10);
@@ -334,7 +335,7 @@ export class SimulatedLeader {
   #healRedis(): void {
     this.redis.down = false;
     this.redis.responsesToLose = 0;
-    this.redis.readsAt = undefined;
+    this.redis.staleReadIndex = undefined;
   }
 
   #track(call: Promise<unknown>): void {
@@ -347,12 +348,12 @@ export class SimulatedLeader {
     this.entries.push(entry);
     this.#checkTimestamp(entry.batch?.atMs);
     const { contradictions, duplicates } = this.model.apply(entry);
-    for (const { id, reason } of contradictions) this.wrong.push(`assigned ${id}: ${reason}`);
+    for (const { id, reason } of contradictions) this.violations.push(`assigned ${id}: ${reason}`);
     for (const { id, existingId } of duplicates) {
       const isUnique = this.requests.some(
-        (operationCount) => operationCount.id === id && operationCount.uniqueKey !== "",
+        (request) => request.id === id && request.uniqueKey !== "",
       );
-      if (!isUnique) this.wrong.push(`submitted twice: ${id}, as ${existingId}`);
+      if (!isUnique) this.violations.push(`submitted twice: ${id}, as ${existingId}`);
     }
     const { atMs, commands } = entry.batch ?? { atMs: 0, commands: [] };
     const begin = (one: OperateCommand): boolean => this.operations.begin(one, entry.index, atMs);
@@ -363,7 +364,7 @@ export class SimulatedLeader {
         this.operations.recordResponse(operationId, respond());
       }
       const applied = this.table.apply(entry.index, batch, this.version);
-      this.wrong.push(...this.#limitsChecker.violations(batch));
+      this.violations.push(...this.#limitsChecker.violations(batch));
       return applied;
     });
     for (const change of changes) {
@@ -385,7 +386,7 @@ export class SimulatedLeader {
       change.release.cause === LEASE_EXPIRED &&
       this.clocks.monotonicMs() < (this.#ownedUntilMs.get(key) ?? 0)
     ) {
-      this.wrong.push(`released ${key} within the lease of ${nodeId}`);
+      this.violations.push(`released ${key} within the lease of ${nodeId}`);
     }
   }
 
@@ -394,16 +395,16 @@ export class SimulatedLeader {
     const { concurrency, rate, perKey } = this.queues.limitsOf(queue);
     const isLimited = concurrency > 0 || rate !== undefined || perKey?.rate !== undefined;
     if (isLimited || this.queues.isPaused(queue) || losses + lapses > 0)
-      this.wrong.push(`prefetched ${taskId}`);
+      this.violations.push(`prefetched ${taskId}`);
   }
 
   /** Checks that timestamps never decrease and are never ahead of real time. */
   #checkTimestamp(atMs: number | undefined): void {
     if (atMs === undefined) return;
     if (atMs < this.#lastTimestampMs)
-      this.wrong.push(`stamped ${this.#lastTimestampMs}, then ${atMs}`);
+      this.violations.push(`stamped ${this.#lastTimestampMs}, then ${atMs}`);
     const realMs = this.clocks.wallMs() - this.#clockOffsetMs;
-    if (atMs > realMs) this.wrong.push(`stamped ${atMs - realMs} ms ahead of real time`);
+    if (atMs > realMs) this.violations.push(`stamped ${atMs - realMs} ms ahead of real time`);
     this.#lastTimestampMs = atMs;
     this.#logClock.recordTimestamp(atMs);
   }

@@ -36,7 +36,7 @@ export class SimulatedRedis implements Applier, LeaderReader {
   /** Number of upcoming calls that take effect but lose their response. */
   responsesToLose = 0;
   /** If set, reads are served by a stale server that is stuck at this index. */
-  readsAt: number | undefined;
+  staleReadIndex: number | undefined;
   readonly #states = new TaskStates();
   /** State after each entry, so that writes can be lost. */
   readonly #history = new Map<number, State>([[0, new Map()]]);
@@ -81,10 +81,10 @@ export class SimulatedRedis implements Applier, LeaderReader {
 
   /** The state on the server that serves reads. */
   get #readState(): TaskStates {
-    if (this.readsAt === undefined) return this.#states;
+    if (this.staleReadIndex === undefined) return this.#states;
     const readState = new TaskStates();
-    readState.index = this.readsAt;
-    readState.tasks = this.#history.get(this.readsAt) ?? readState.tasks;
+    readState.index = this.staleReadIndex;
+    readState.tasks = this.#history.get(this.staleReadIndex) ?? readState.tasks;
     return readState;
   }
 

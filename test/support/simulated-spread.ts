@@ -7,7 +7,7 @@ import { WorkerDirectory } from "../../src/queue/leader/worker-directory.js";
 import { seededRandom } from "../../src/rpc/links/link-table.js";
 import { NOW_MS, pendingTask, taskReport, workerHello } from "./queue-fixtures.js";
 
-const REVIEW_MS = 100;
+const STATISTICS_INTERVAL_MS = 100;
 const MAX_ASSIGNMENTS = 1_000;
 /** Random variation of a duration in each direction, as a fraction. */
 const JITTER = 0.2;
@@ -68,7 +68,7 @@ export function simulateSpread(
       });
     }
     completions.delete(atMs);
-    if (atMs % REVIEW_MS === 0) workers.updateStatistics();
+    if (atMs % STATISTICS_INTERVAL_MS === 0) workers.updateStatistics();
     for (; arrived < tasks && arrived * everyMs <= atMs; arrived += 1) {
       const task = pendingTask(`t${arrived}`, arrived + 1, { requires: requires(arrived) });
       pending.add(task, arrived + 1);

@@ -89,12 +89,12 @@ export class TestMesh {
   /** Injects cuts, delays and loss into links. `heal()` removes them all. */
   readonly faults: MeshFaults;
   readonly #links = new LinkTable(SEED);
-  readonly #shared: { readonly links?: LinkTable };
+  readonly #linkOptions: { readonly links?: LinkTable };
   readonly #folder = mkdtempSync(path.join(tmpdir(), "taskmesh-mesh-"));
   readonly #pool: ClientPool;
   readonly #clocks = new Map<string, ShiftedClocks>();
   /** Every node that was ever started. */
-  readonly #known = new Set<string>();
+  readonly #knownIds = new Set<string>();
   readonly #stopping = new Map<string, Promise<void>>();
   readonly #logger = createLogger({ log: SILENT });
   #gateway: RunningGateway | undefined;
@@ -106,8 +106,8 @@ export class TestMesh {
   ) {
     this.#ports = ports;
     const [gatewayPort = 0] = ports;
-    this.#shared = options.ownLinks === true ? {} : { links: this.#links };
-    this.faults = new MeshFaults(this.#links, () => [...this.#known]);
+    this.#linkOptions = options.ownLinks === true ? {} : { links: this.#links };
+    this.faults = new MeshFaults(this.#links, () => [...this.#knownIds]);
     const { certificates, tokens } = options;
     const tlsCredentials = certificates?.channel();
     const token = tokens && ((): string => tokens.admin);
@@ -116,7 +116,9 @@ export class TestMesh {
     });
     this.http = new MeshHttp(
       `${certificates === undefined ? "http" : "https"}://127.0.0.1:${gatewayPort}`,
-      (certificates?.fetch() ?? Promise.resolve(fetch)).then((send) => tokens?.fetch(send) ?? send),
+      (certificates?.fetch() ?? Promise.resolve(fetch)).then(
+        (baseFetch) => tokens?.fetch(baseFetch) ?? baseFetch,
+      ),
     );
     this.config = configSchema.parse({
       mesh: options.name ?? "test",
@@ -141,10 +143,10 @@ export class TestMesh {
     const mesh = new TestMesh(redis, await freePorts(1 + count + SPARE_NODES), options);
     // As in a mesh of processes, the handlers find the journal through the environment.
     process.env["JOURNAL_FOLDER"] = mesh.journal.folder;
-    const ids = Array.from({ length: count }, (_, at) => `n${at + 1}`);
+    const ids = Array.from({ length: count }, (_, index) => `n${index + 1}`);
     await Promise.all(ids.map((id) => mesh.startNode(id)));
     const { config } = mesh;
-    mesh.#gateway = await startGateway({ config, logger: mesh.#logger, ...mesh.#shared });
+    mesh.#gateway = await startGateway({ config, logger: mesh.#logger, ...mesh.#linkOptions });
     await mesh.ready(count);
     await waitFor("the mesh has reached the latest version", () =>
       mesh.http.supportsVersion(SUPPORTED_VERSION),
@@ -160,14 +162,14 @@ export class TestMesh {
   ): Promise<RunningNode> {
     const port = this.#ports[Number((startOptions.portOf ?? id).slice(1))];
     if (port === undefined) throw new Error(`no port is reserved for ${id}`);
-    this.#known.add(id);
+    this.#knownIds.add(id);
     const logger = this.#logger;
-    const shared = this.#shared;
+    const linkOptions = this.#linkOptions;
     const worker = { ...this.config.worker, handlers: this.journal.handlersOf(id) };
     const config = { ...this.config, worker, ...overrides };
     const { signal = new AbortController().signal } = startOptions;
     const clocks = this.clocksOf(id);
-    const node = await startNode({ config, id, port, logger, signal, clocks, ...shared });
+    const node = await startNode({ config, id, port, logger, signal, clocks, ...linkOptions });
     this.history.trackRoles(id, node);
     this.nodes.set(id, node);
     return node;
@@ -238,7 +240,7 @@ export class TestMesh {
   at(id: string): PeerClients {
     const node = this.nodes.get(id);
     if (node === undefined) throw new Error(`${id} is not running`);
-    return this.#pool.at(node.address);
+    return this.#pool.clientsFor(node.address);
   }
 
   /** Waits for a leader that a majority of the running nodes follow, and returns its id. */
@@ -354,9 +356,9 @@ export class TestMesh {
     timeoutMs = CALL_TIMEOUT_MS,
   ): Promise<SubmitTaskResponse> {
     return new Promise((resolve, reject) => {
-      const ready = { ...EMPTY_REQUEST, ...request };
+      const fullRequest = { ...EMPTY_REQUEST, ...request };
       const callOptions = { deadline: Date.now() + timeoutMs };
-      this.at(id).tasks.submitTask(ready, new Metadata(), callOptions, (error, response) => {
+      this.at(id).tasks.submitTask(fullRequest, new Metadata(), callOptions, (error, response) => {
         if (error === null) resolve(response);
         else reject(error);
       });

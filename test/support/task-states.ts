@@ -128,8 +128,14 @@ export class TaskStates {
           const status = runAtMs <= atMs ? TaskStatus.PENDING : TaskStatus.SCHEDULED;
           const sequence = taskSequence(index, position);
           const deadline = deadlineAtMs(definition);
-          const fresh = { attempts: 0, losses: 0, lapses: 0, fence: 0, deadlineAtMs: deadline };
-          this.tasks.set(id, { definition, sequence, status, runAtMs, ...fresh });
+          const resetFields = {
+            attempts: 0,
+            losses: 0,
+            lapses: 0,
+            fence: 0,
+            deadlineAtMs: deadline,
+          };
+          this.tasks.set(id, { definition, sequence, status, runAtMs, ...resetFields });
           const pending = this.pending(id);
           const isReported = definition.uniqueKey !== "" && status === TaskStatus.PENDING;
           return pending !== undefined && isReported && outcome.promoted.push(pending);
@@ -170,8 +176,8 @@ export class TaskStates {
           const task = this.tasks.get(id);
           if (task?.status !== TaskStatus.DEAD && task?.status !== TaskStatus.CANCELLED) continue;
           if (this.uniqueKeyOwner(task.definition.uniqueKey) !== undefined) continue;
-          const fresh = { attempts: 0, losses: 0, lapses: 0, deadlineAtMs: 0 };
-          Object.assign(task, { status: TaskStatus.PENDING, ...fresh });
+          const resetFields = { attempts: 0, losses: 0, lapses: 0, deadlineAtMs: 0 };
+          Object.assign(task, { status: TaskStatus.PENDING, ...resetFields });
           const pending = this.pending(id);
           if (pending !== undefined) outcome.retried.push({ id, result: "pending", task: pending });
         }

@@ -78,18 +78,18 @@ export class TcpBalancer {
         this.#sockets.delete(from);
         to.destroySoon();
       });
-      from.pipe(this.#limited(cut)).pipe(to);
+      from.pipe(this.#createLimiter(cut)).pipe(to);
     }
   }
 
-  #limited(cut: () => void): Transform {
+  #createLimiter(cut: () => void): Transform {
     const { maxBytes = Infinity, bitsPerSecond } = this.limits;
     let bytes = 0;
     let freeAtMs = 0;
     const pace = async (stream: Transform, chunk: Buffer, rate: number): Promise<void> => {
       freeAtMs = Math.max(freeAtMs, performance.now());
-      for (let at = 0; at < chunk.length; at += PACKET_BYTES) {
-        const packet = chunk.subarray(at, at + PACKET_BYTES);
+      for (let offset = 0; offset < chunk.length; offset += PACKET_BYTES) {
+        const packet = chunk.subarray(offset, offset + PACKET_BYTES);
         freeAtMs += (packet.length * 8_000) / rate;
         await sleep(Math.max(0, freeAtMs - performance.now()));
         stream.push(packet);

@@ -48,8 +48,8 @@ export class TestTokens {
   }
 
   /** Calls a gateway as `admin`. */
-  fetch(send: Fetch = fetch): Fetch {
-    return withTokenHeader(send, () => Promise.resolve(this.admin));
+  fetch(baseFetch: Fetch = fetch): Fetch {
+    return withTokenHeader(baseFetch, () => Promise.resolve(this.admin));
   }
 
   drop(name: string): void {

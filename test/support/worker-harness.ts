@@ -22,10 +22,10 @@ export class FakeChannel implements LeaderChannel {
   sendKeepalive(keepalive: WorkerKeepalive): void {
     this.keepalives.push(keepalive.sequence);
   }
-  progress = (): void => undefined;
-  logs = (): void => undefined;
+  sendProgress = (): void => undefined;
+  sendLogs = (): void => undefined;
 
-  reports(reports: readonly TaskReport[]): void {
+  sendReports(reports: readonly TaskReport[]): void {
     this.sent.push(...reports);
   }
   get summaries(): string[] {

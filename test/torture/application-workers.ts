@@ -33,10 +33,10 @@ export class ApplicationWorkers {
     const { credentials } = mesh;
     const nodeAddresses = (await mesh.http.workers()).map(({ address }) => address);
     const nodes = onlyAddress === undefined ? nodeAddresses : [onlyAddress];
-    for (let workerAt = 1; workerAt <= count; workerAt += 1) {
+    for (let index = 1; index <= count; index += 1) {
       const link = await WorkerLink.start();
       link.allowedAddress = onlyAddress;
-      const name = `app${workerAt}`;
+      const name = `app${index}`;
       const env = link.environment;
       workers.#run(link, {
         name,
@@ -44,11 +44,11 @@ export class ApplicationWorkers {
         types: ["hold"],
         concurrency: SLOTS,
         journal,
-        proofs: credentials,
+        credentials,
         env,
       });
     }
-    await Promise.all(workers.#workers.map((worker) => worker.process.attached()));
+    await Promise.all(workers.#workers.map((worker) => worker.process.waitUntilAttached()));
     return workers;
   }
 
@@ -56,12 +56,12 @@ export class ApplicationWorkers {
     return this.#workers.length;
   }
 
-  pid(workerAt: number): number {
-    return this.#workerAt(workerAt).process.pid;
+  pid(index: number): number {
+    return this.#workerAt(index).process.pid;
   }
 
-  link(workerAt: number): WorkerLink {
-    return this.#workerAt(workerAt).link;
+  link(index: number): WorkerLink {
+    return this.#workerAt(index).link;
   }
 
   async close(): Promise<void> {
@@ -74,9 +74,9 @@ export class ApplicationWorkers {
     );
   }
 
-  #workerAt(workerAt: number): SupervisedWorker {
-    const worker = this.#workers[workerAt];
-    if (worker === undefined) throw new Error(`there is no worker ${workerAt}`);
+  #workerAt(index: number): SupervisedWorker {
+    const worker = this.#workers[index];
+    if (worker === undefined) throw new Error(`there is no worker ${index}`);
     return worker;
   }
 
@@ -84,7 +84,7 @@ export class ApplicationWorkers {
     const worker = { link, process: ExternalWorkerProcess.launch(options) };
     this.#workers.push(worker);
     const restartOnExit = async (): Promise<void> => {
-      const { code, stderr } = await worker.process.ended;
+      const { code, stderr } = await worker.process.exited;
       if (this.#stopped) return;
       // The code is null if a signal killed it.
       if (code !== null) {

@@ -1,6 +1,6 @@
 // Injects faults into a mesh of processes. Each fault heals automatically: `up` restarts killed processes, and
 // frozen ones are resumed.
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import { GATEWAY_PEER, REDIS_PEER } from "../../src/rpc/links/link-rule.js";
 import type { Prng } from "../simulation/prng.js";
 import type { MeshProcess } from "../support/mesh-process.js";
@@ -68,7 +68,7 @@ export class FaultInjection {
   readonly frozen: Freeze[] = [];
   readonly done: Record<string, number> = {};
   /** Whether Redis may have lost data, such as task outcomes that only it held. */
-  redisLost = false;
+  mayHaveLostRedisData = false;
 
   constructor(
     mesh: MeshProcess,
@@ -127,7 +127,7 @@ export class FaultInjection {
       case "second-process":
         return this.#machine.injectFault(fault, this.#mesh, this.#randomNode(), this.#random);
       default:
-        this.redisLost ||= this.#redis.mayLoseData(fault);
+        this.mayHaveLostRedisData ||= this.#redis.mayLoseData(fault);
         return this.#redis.injectFault(fault);
     }
   }
@@ -174,18 +174,18 @@ export class FaultInjection {
     const forMs = this.#random.between(CUT_MS.min, CUT_MS.max);
     const rule = { both, cut: true, forMs };
     for (const [from, to] of pairs) await this.#impair({ from, to, ...rule });
-    await pause(forMs);
+    await sleep(forMs);
   }
 
-  async #cutWorker(at: number): Promise<void> {
-    const link = this.#workers.link(at);
+  async #cutWorker(workerIndex: number): Promise<void> {
+    const link = this.#workers.link(workerIndex);
     link.cut(this.#random.pick(CUT_DIRECTIONS));
     await sleepWithin(this.#random, CUT_MS);
     link.heal();
   }
 
-  async #lockOutWorker(at: number): Promise<void> {
-    const link = this.#workers.link(at);
+  async #lockOutWorker(workerIndex: number): Promise<void> {
+    const link = this.#workers.link(workerIndex);
     link.lockOut();
     await sleepWithin(this.#random, LOCK_OUT_MS);
     link.heal();

@@ -57,7 +57,7 @@ export class GroupRedis implements TorturedRedis {
       case "wipe-redis":
         await primary.kill();
         await sleepWithin(this.#random, DOWN_MS);
-        return primary.failAll();
+        return primary.restartEmpty();
       case "fail-over-redis":
         return this.#failOver(primary);
       case "promote-replica":
@@ -137,14 +137,14 @@ export class GroupRedis implements TorturedRedis {
    * again.
    */
   async #measureLag(appliedIndex: number, replica: RedisServer): Promise<void> {
-    const found = await waitFor("the replica has lost its link to the primary", async () => {
+    const replicaState = await waitFor("the replica has lost its link to the primary", async () => {
       const state = await replicationStateOf(replica, MESH);
       return state.link !== "connected" && state;
     });
-    if (found.role === "master") return;
+    if (replicaState.role === "master") return;
     this.#compared += 1;
-    if (found.appliedIndex >= appliedIndex) return;
+    if (replicaState.appliedIndex >= appliedIndex) return;
     this.#lagging += 1;
-    this.#maxLag = Math.max(this.#maxLag, appliedIndex - found.appliedIndex);
+    this.#maxLag = Math.max(this.#maxLag, appliedIndex - replicaState.appliedIndex);
   }
 }

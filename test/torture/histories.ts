@@ -1,7 +1,7 @@
 // Checks linearizability on a mesh of processes. Nodes are killed, frozen and disconnected while clients
 // submit, read, cancel, retry and resubmit. Each call must appear to take effect once, between its start and
 // its end.
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Prng } from "../simulation/prng.js";
 import { COMPACTING } from "../support/compacting.js";
 import { MeshProcess } from "../support/mesh-process.js";
@@ -90,7 +90,7 @@ export async function runHistoryCheck(options: HistoriesOptions): Promise<Histor
     historyClients.start(clients);
     const endsAtMs = performance.now() + durationMs;
     while (performance.now() < endsAtMs) {
-      await pause(faultRandom.below(MAX_PAUSE_MS));
+      await sleep(faultRandom.below(MAX_PAUSE_MS));
       const fault = faultRandom.pick(faults) ?? "kill-node";
       log(`${historyClients.histories.length} tasks, ${historyClients.calls} calls: ${fault}`);
       await faultInjection.injectFault(fault).catch((error: unknown) => {

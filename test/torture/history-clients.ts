@@ -1,5 +1,5 @@
 // Clients that submit, read, cancel and retry a few shared tasks, and record each call's times and outcome.
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import type { Prng } from "../simulation/prng.js";
 import type { HttpResponse, MeshHttp, ProblemView, TaskView } from "../support/mesh-http.js";
 import type { TaskCall, TaskOperation, CallOutcome, TaskState } from "./task-linearizability.js";
@@ -66,12 +66,12 @@ export class HistoryClients {
       const choice = this.#random.below(100);
       if (history === undefined || choice < 12) await this.#submitNew();
       else if (choice < 20 || history.id === undefined) await this.#submit(history);
-      else await this.#act(history, history.id, choice);
-      await pause(this.#random.below(MAX_PAUSE_MS));
+      else await this.#makeRandomCall(history, history.id, choice);
+      await sleep(this.#random.below(MAX_PAUSE_MS));
     }
   }
 
-  #act(history: TaskHistory, id: string, choice: number): Promise<void> {
+  #makeRandomCall(history: TaskHistory, id: string, choice: number): Promise<void> {
     if (choice < 50) return this.#read(history);
     if (choice < 68) return this.#change(history, "cancel", "DELETE", `/tasks/${id}`);
     if (choice < 90) return this.#change(history, "retry", "POST", `/tasks/${id}/retry`);
@@ -120,14 +120,14 @@ export class HistoryClients {
     const key = this.#random.chance(0.5) ? `change-${this.#random.below(2 ** 31)}` : undefined;
     const first = await this.#call(history, call, method, path, body, key);
     if (key === undefined || this.#random.chance(0.5)) return;
-    await pause(this.#random.below(200));
+    await sleep(this.#random.below(200));
     const { operation, reply } = await this.#send(history, call, method, path, body, key);
     if (operation === undefined) return;
     if (first.outcome.kind === "unknown") {
       // Both calls are one operation, which took effect at some time after the first started.
-      const at = history.operations.indexOf(first);
+      const index = history.operations.indexOf(first);
       if (operation.outcome.kind === "unknown") return;
-      history.operations[at] = { ...operation, startMs: first.startMs };
+      history.operations[index] = { ...operation, startMs: first.startMs };
     } else if (
       operation.outcome.kind !== "unknown" &&
       operation.outcome.kind !== first.outcome.kind

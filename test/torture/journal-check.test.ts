@@ -14,8 +14,8 @@ const line = (event: JournalLine["event"], fence: number, atNs: number, pid = fe
 });
 const overlaps = (
   lines: readonly JournalLine[],
-  frozen: readonly Freeze[] = [],
-): readonly string[] => new JournalChecker(lines).overlaps(frozen).map(({ message }) => message);
+  freezes: readonly Freeze[] = [],
+): readonly string[] => new JournalChecker(lines).overlaps(freezes).map(({ message }) => message);
 
 describe("two runs of a task", () => {
   test("may follow one another", () => {
@@ -60,12 +60,12 @@ describe("two runs of a task", () => {
 
 test("a run after the one that completed the task is reported", () => {
   const lines = [line("started", 1, 10), line("ended", 1, 20), line("started", 2, 30)];
-  const after = (status: string, fence: number) =>
+  const violationsFor = (status: string, fence: number) =>
     new JournalChecker(lines)
       .runsAfterCompletion(new Map([["a", { status, fence }]]))
       .map(({ message }) => message);
 
-  expect(after("completed", 1)).toEqual(["run 2 began, and run 1 had completed it"]);
-  expect(after("completed", 2)).toEqual([]);
-  expect(after("running", 1)).toEqual([]);
+  expect(violationsFor("completed", 1)).toEqual(["run 2 began, and run 1 had completed it"]);
+  expect(violationsFor("completed", 2)).toEqual([]);
+  expect(violationsFor("running", 1)).toEqual([]);
 });

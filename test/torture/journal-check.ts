@@ -7,10 +7,10 @@ interface Run {
   readonly pid: number;
   readonly startedNs: bigint;
   /** Time of its last start or "running" event. */
-  seenNs: bigint;
+  lastSeenNs: bigint;
   /** When it finished or was aborted. Undefined if its process or thread was killed first. */
   stoppedNs: bigint | undefined;
-  ended: boolean;
+  isFinished: boolean;
 }
 
 /** A time during which a process was frozen. */
@@ -48,7 +48,7 @@ export class JournalChecker {
 
   /** Whether any run of the task finished. */
   hasFinished(id: string): boolean {
-    return this.#runs.get(id)?.some(({ ended: isFinished }) => isFinished) ?? false;
+    return this.#runs.get(id)?.some(({ isFinished }) => isFinished) ?? false;
   }
 
   /**
@@ -74,19 +74,19 @@ export class JournalChecker {
    * Returns the tasks that two handlers ran at the same time. A frozen process is aborted only when it resumes.
    * It does nothing until then, so it does not count as an owner.
    */
-  overlaps(frozen: readonly Freeze[]): Violation[] {
+  overlaps(freezes: readonly Freeze[]): Violation[] {
     const found: Violation[] = [];
     for (const [id, runs] of this.#runs) {
       const inOrder = [...runs].sort((a, b) => a.fence - b.fence);
-      inOrder.forEach((run, at) => {
-        const next = inOrder[at + 1];
+      inOrder.forEach((run, index) => {
+        const next = inOrder[index + 1];
         if (next === undefined) return;
         // A run whose process or unresponsive thread was killed lasted until its last event.
-        const stoppedNs = run.stoppedNs ?? run.seenNs;
+        const stoppedNs = run.stoppedNs ?? run.lastSeenNs;
         if (stoppedNs <= next.startedNs) return;
         // Only a run that started before the freeze is exempt. A resumed process must detect that it lost the
         // lease.
-        const wasFrozen = frozen.some(
+        const wasFrozen = freezes.some(
           ({ pid, fromNs, toNs }) =>
             pid === run.pid &&
             run.startedNs <= fromNs &&
@@ -110,12 +110,19 @@ export class JournalChecker {
     const run = runs.find((one) => one.fence === fence);
     const seenNs = BigInt(atNs);
     if (event === "started") {
-      runs.push({ fence, pid, startedNs: seenNs, seenNs, stoppedNs: undefined, ended: false });
+      runs.push({
+        fence,
+        pid,
+        startedNs: seenNs,
+        lastSeenNs: seenNs,
+        stoppedNs: undefined,
+        isFinished: false,
+      });
     } else if (event === "running") {
-      if (run !== undefined) run.seenNs = seenNs;
+      if (run !== undefined) run.lastSeenNs = seenNs;
     } else if (run !== undefined) {
       run.stoppedNs ??= BigInt(atNs);
-      if (event === "ended") run.ended = true;
+      if (event === "ended") run.isFinished = true;
     }
   }
 }

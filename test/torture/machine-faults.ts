@@ -5,7 +5,7 @@ import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
 import { cliEntry, packageRoot, plainEnvironment } from "../cli/built-cli.js";
 import type { Prng } from "../simulation/prng.js";
@@ -26,12 +26,12 @@ const UNSHARE = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"];
 const canUnshare = spawnSync(UNSHARE[0] ?? "", [...UNSHARE.slice(1), "true"]).status === 0;
 
 export class MachineFaults {
-  readonly #clocks = mkdtempSync(path.join(tmpdir(), "taskmesh-clocks-"));
+  readonly #clockFolder = mkdtempSync(path.join(tmpdir(), "taskmesh-clocks-"));
   /** Environment variables for the mesh's processes. */
   readonly environment: NodeJS.ProcessEnv;
 
   constructor(environment: NodeJS.ProcessEnv) {
-    const clocks = { CLOCK_FOLDER: this.#clocks, NODE_OPTIONS: `--import=${clockModule}` };
+    const clocks = { CLOCK_FOLDER: this.#clockFolder, NODE_OPTIONS: `--import=${clockModule}` };
     this.environment = { ...environment, ...clocks };
   }
 
@@ -42,19 +42,19 @@ export class MachineFaults {
     id: string,
     random: Prng,
   ): Promise<void> {
-    if (fault === "second-process") return this.#startSecond(mesh, id, random.chance(0.5));
-    const clock = path.join(this.#clocks, id);
+    if (fault === "second-process") return this.#startSecondProcess(mesh, id, random.chance(0.5));
+    const clock = path.join(this.#clockFolder, id);
     writeFileSync(clock, String(random.pick(JUMPS_MS)));
-    await pause(random.between(SKEW_DURATION_MS.min, SKEW_DURATION_MS.max));
+    await sleep(random.between(SKEW_DURATION_MS.min, SKEW_DURATION_MS.max));
     rmSync(clock, { force: true });
   }
 
   remove(): void {
-    rmSync(this.#clocks, { recursive: true, force: true });
+    rmSync(this.#clockFolder, { recursive: true, force: true });
   }
 
   /** @param isIsolated whether to run it in its own PID namespace, like a container */
-  async #startSecond(mesh: MeshProcess, id: string, isIsolated: boolean): Promise<void> {
+  async #startSecondProcess(mesh: MeshProcess, id: string, isIsolated: boolean): Promise<void> {
     const [port = 0] = await freePorts(1);
     const node = ["node", "--id", id, "--port", String(port), "--config", mesh.configFile];
     const [command = "", ...args] = [
@@ -64,7 +64,7 @@ export class MachineFaults {
     const env = plainEnvironment(this.environment);
     const second = spawn(command, args, { cwd: mesh.folder, env, stdio: "ignore" });
     const exited = once(second, "exit");
-    await Promise.race([exited, pause(SECOND_PROCESS_MS, undefined, { ref: false })]);
+    await Promise.race([exited, sleep(SECOND_PROCESS_MS, undefined, { ref: false })]);
     second.kill("SIGKILL");
     await exited;
   }

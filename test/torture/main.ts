@@ -55,16 +55,16 @@ function faultsOf(defaults: readonly Fault[]): readonly Fault[] {
 
 /** Checks histories for consecutive seeds. */
 async function checkHistories(): Promise<void> {
-  const first = numberFlag("seed", values.seed ?? String(Date.now() % 2 ** 31), 0, 2 ** 32 - 1);
+  const firstSeed = numberFlag("seed", values.seed ?? String(Date.now() % 2 ** 31), 0, 2 ** 32 - 1);
   const runs = numberFlag("runs", values.runs, 1, 10_000);
   const minutes = numberFlag("minutes", values.minutes, 0.1, 600);
   const nodes = numberFlag("nodes", values.nodes, 1, 5);
   const clients = numberFlag("clients", values.clients, 1, 64);
   const { secured } = values;
   const faults = faultsOf(HISTORY_FAULTS);
-  let found = 0;
+  let violationCount = 0;
   for (let run = 0; run < runs; run += 1) {
-    const seed = first + run;
+    const seed = firstSeed + run;
     const durationMs = minutes * 60_000;
     let text = "starting the mesh";
     const log = (line: string): void => void (text = line);
@@ -78,9 +78,9 @@ async function checkHistories(): Promise<void> {
       const replayFlags = `--histories --seed ${seed} --minutes ${minutes} --nodes ${nodes} --clients ${clients}`;
       print(`replay: npm run torture -- ${replayFlags} --faults ${faults.join()}${SECURED_FLAG}`);
     }
-    found += violations.length;
+    violationCount += violations.length;
   }
-  if (found > 0) process.exitCode = 1;
+  if (violationCount > 0) process.exitCode = 1;
 }
 
 if (values.help) print(USAGE);

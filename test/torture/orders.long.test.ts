@@ -36,7 +36,7 @@ const FAULTS = [
 const STEPS_PER_FAULT = 300;
 const TIMEOUT_MS = 120_000;
 
-interface Entry {
+interface StepEntry {
   readonly id: string;
   readonly name: string;
   readonly fence: number;
@@ -47,7 +47,7 @@ interface Entry {
 /** Follows the workers' journal, whose lines are in real-time order. */
 class StepJournal {
   readonly file: string;
-  readonly commits = new Map<string, Entry>();
+  readonly commits = new Map<string, StepEntry>();
   readonly violations: string[] = [];
   executions = 0;
   #offset = 0;
@@ -65,11 +65,11 @@ class StepJournal {
     const lines = readFileSync(this.file).toString("latin1", this.#offset).split("\n");
     for (const line of lines.slice(0, -1)) {
       this.#offset += line.length + 1;
-      this.#check(JSON.parse(line) as Entry);
+      this.#check(JSON.parse(line) as StepEntry);
     }
   }
 
-  #check(entry: Entry): void {
+  #check(entry: StepEntry): void {
     const key = `${entry.id} ${entry.name}`;
     const first = this.commits.get(key);
     if (entry.committed === null) {
@@ -148,9 +148,9 @@ async function approve(id: string): Promise<void> {
 
 test("1,000 orders finish, no committed step runs again and no event is lost", async () => {
   await retrying(() => client.queues.pause("default"));
-  const submit = (at: number) =>
-    retrying(() => client.submit("order", null, { idempotencyKey: `order-${at}` }));
-  const orders = await Promise.all(Array.from({ length: ORDERS }, (_, at) => submit(at)));
+  const submit = (index: number) =>
+    retrying(() => client.submit("order", null, { idempotencyKey: `order-${index}` }));
+  const orders = await Promise.all(Array.from({ length: ORDERS }, (_, index) => submit(index)));
   const ids = orders.map(({ id }) => id);
   // A dependent task preserves the results when Redis is wiped. It runs after the last fault.
   await retrying(() => client.queues.pause("audit"));
@@ -159,7 +159,7 @@ test("1,000 orders finish, no committed step runs again and no event is lost", a
   );
   // Events arrive before the order starts, as it suspends, or during a later fault.
   const third = (remainder: number): Set<string> =>
-    new Set(ids.filter((_, at) => at % 3 === remainder));
+    new Set(ids.filter((_, index) => index % 3 === remainder));
   const [early, racing, late] = [third(0), third(1), third(2)];
   const approvals = [...early].map(approve);
   const approveCharged = (waiting: Set<string>): void => {
@@ -170,7 +170,7 @@ test("1,000 orders finish, no committed step runs again and no event is lost", a
       approvals.push(approve(id));
     }
   };
-  const untilCommitted = (steps: number): Promise<true> => {
+  const waitForCommittedSteps = (steps: number): Promise<true> => {
     const probe = (): true => {
       approveCharged(racing);
       if (journal.commits.size >= steps) return true;
@@ -182,12 +182,12 @@ test("1,000 orders finish, no committed step runs again and no event is lost", a
   await retrying(() => client.queues.resume("default"));
 
   for (const [index, fault] of FAULTS.entries()) {
-    await untilCommitted((index + 1) * STEPS_PER_FAULT);
+    await waitForCommittedSteps((index + 1) * STEPS_PER_FAULT);
     approveCharged(late);
     await waitFor(fault, () => inject(fault), TIMEOUT_MS);
   }
   approvals.push(...[...late].map(approve));
-  await untilCommitted(3 * ORDERS);
+  await waitForCommittedSteps(3 * ORDERS);
   await Promise.all(approvals);
   await retrying(() => client.queues.resume("audit"));
   const results = await audit.result({ timeoutMs: TIMEOUT_MS });

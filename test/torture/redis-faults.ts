@@ -1,5 +1,5 @@
 // Defines the Redis faults of a torture run, for a single server that `up` starts or a group with sentinels.
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Redis } from "ioredis";
 import type { Prng } from "../simulation/prng.js";
 
@@ -40,7 +40,7 @@ export function isGroupFault(fault: string): fault is GroupFault {
 }
 
 export function sleepWithin(random: Prng, { min, max }: typeof FREEZE_MS): Promise<void> {
-  return pause(random.between(min, max));
+  return sleep(random.between(min, max));
 }
 
 /** @throws Error if Redis is already down */

@@ -1,6 +1,6 @@
 // Submits tasks at a steady rate regardless of faults, and records the acknowledged ones. An unacknowledged
 // task may or may not exist.
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import type { Prng } from "../simulation/prng.js";
 import type { BatchView, MeshHttp } from "../support/mesh-http.js";
 
@@ -51,7 +51,7 @@ export class SteadyLoad {
   async stop(): Promise<void> {
     this.#stopped = true;
     await this.#running;
-    while (this.#inFlight > 0) await pause(10);
+    while (this.#inFlight > 0) await sleep(10);
   }
 
   async #run(): Promise<void> {
@@ -59,20 +59,20 @@ export class SteadyLoad {
     let dueMs = performance.now();
     while (!this.#stopped) {
       dueMs += everyMs;
-      if (this.#inFlight < MAX_IN_FLIGHT) void this.#batch();
-      else this.#count("not sent");
-      await pause(Math.max(0, dueMs - performance.now()));
+      if (this.#inFlight < MAX_IN_FLIGHT) void this.#submitBatch();
+      else this.#countRejection("not sent");
+      await sleep(Math.max(0, dueMs - performance.now()));
     }
   }
 
-  async #batch(): Promise<void> {
+  async #submitBatch(): Promise<void> {
     this.#inFlight += 1;
-    const items = Array.from({ length: BATCH_ITEMS }, (_, at) => ({
+    const items = Array.from({ length: BATCH_ITEMS }, (_, index) => ({
       type: "hold",
       queue: QUEUE,
       priority: this.#random.below(10),
       data: {
-        ms: at === 0 ? LONG_RUN_MS : this.#random.below(MAX_RUN_MS),
+        ms: index === 0 ? LONG_RUN_MS : this.#random.below(MAX_RUN_MS),
         failures: this.#random.below(10) === 0 ? 1 : 0,
       },
       maxAttempts: 20,
@@ -81,16 +81,16 @@ export class SteadyLoad {
     try {
       for (const { id, code } of (await this.#random.pick(this.#submitters)?.(items)) ?? []) {
         if (id !== undefined) this.acknowledged.add(id);
-        if (code !== undefined) this.#count(code);
+        if (code !== undefined) this.#countRejection(code);
       }
     } catch {
-      this.#count("no response", BATCH_ITEMS);
+      this.#countRejection("no response", BATCH_ITEMS);
     } finally {
       this.#inFlight -= 1;
     }
   }
 
-  #count(reason: string, items = 1): void {
+  #countRejection(reason: string, items = 1): void {
     this.refused[reason] = (this.refused[reason] ?? 0) + items;
   }
 }

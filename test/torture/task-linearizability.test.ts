@@ -18,11 +18,11 @@ const dead: CallOutcome = { kind: "seen", states: ["dead"] };
 
 /** Builds a history of sequential calls. */
 const sequential = (...calls: readonly (readonly [TaskCall, CallOutcome])[]): TaskOperation[] =>
-  calls.map(([call, outcome], at) => ({
+  calls.map(([call, outcome], index) => ({
     call,
     outcome,
-    startMs: 2 * at,
-    endMs: outcome.kind === "unknown" ? Infinity : 2 * at + 1,
+    startMs: 2 * index,
+    endMs: outcome.kind === "unknown" ? Infinity : 2 * index + 1,
   }));
 
 test.each<[string, TaskOperation[], "completed" | "dead"]>([

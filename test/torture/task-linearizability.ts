@@ -83,7 +83,7 @@ function transitionOf(call: TaskCall, state: TaskState): TaskState | undefined {
 class Search {
   readonly #operations: readonly TaskOperation[];
   readonly #finalBit: number;
-  readonly #seen = new Set<string>();
+  readonly #visited = new Set<string>();
   #furthest = -1;
   stuckAt: TaskOperation | undefined;
 
@@ -98,23 +98,23 @@ class Search {
 
   /** @param done the operations that are already linearized */
   #searchFrom(done: ReadonlySet<number>, states: number): boolean {
-    const remaining = this.#operations.flatMap((_, at) => (done.has(at) ? [] : at));
-    const required = remaining.filter((at) => this.#operations[at]?.endMs !== Infinity);
+    const remaining = this.#operations.flatMap((_, index) => (done.has(index) ? [] : index));
+    const required = remaining.filter((index) => this.#operations[index]?.endMs !== Infinity);
     if (required.length === 0) return true;
     const key = `${states} ${remaining.join()}`;
-    if (this.#seen.has(key)) return false;
-    this.#seen.add(key);
-    const firstEndMs = Math.min(...required.map((at) => this.#operations[at]?.endMs ?? 0));
-    for (const at of remaining) {
-      const operation = this.#operations[at];
+    if (this.#visited.has(key)) return false;
+    this.#visited.add(key);
+    const firstEndMs = Math.min(...required.map((index) => this.#operations[index]?.endMs ?? 0));
+    for (const index of remaining) {
+      const operation = this.#operations[index];
       if (operation === undefined || operation.startMs > firstEndMs) break;
       const next = this.#apply(states, operation);
-      if (next !== 0 && this.#searchFrom(new Set(done).add(at), next)) return true;
+      if (next !== 0 && this.#searchFrom(new Set(done).add(index), next)) return true;
     }
     if (done.size > this.#furthest) {
       this.#furthest = done.size;
       this.stuckAt = required
-        .map((at) => this.#operations[at])
+        .map((index) => this.#operations[index])
         .find((one) => one?.endMs === firstEndMs);
     }
     return false;

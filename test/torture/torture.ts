@@ -1,6 +1,6 @@
 // Runs a mesh of processes under steady load and random faults, heals it and checks its guarantees: every
 // acknowledged task finished exactly once, none was lost, and no task had two handlers at a time.
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Prng } from "../simulation/prng.js";
 import { byPosition, EventClient } from "../support/event-client.js";
 import { Journal, journalHandlers } from "../support/journal.js";
@@ -94,13 +94,16 @@ async function tortureWith(
     },
     env: machine.environment,
   });
-  const client = new EventClient(`${mesh.http.url}/events?queue=${QUEUE}&only=task`, mesh.fetch);
+  const eventClient = new EventClient(
+    `${mesh.http.url}/events?queue=${QUEUE}&only=task`,
+    mesh.fetch,
+  );
   let workers: ApplicationWorkers | undefined;
   let front: ProxyFront | undefined;
   try {
     front = proxy && (await ProxyFront.start(proxy, mesh));
     workers = await ApplicationWorkers.start(WORKERS, mesh, journal, front?.grpc.address);
-    await waitFor("the event stream is open", () => client.isOpen);
+    await waitFor("the event stream is open", () => eventClient.isOpen);
     // Separate random streams keep the faults independent of the load's speed.
     const faultRandom = random.fork("faults");
     const load = new SteadyLoad(
@@ -119,10 +122,10 @@ async function tortureWith(
         log(`the proxy is down for ${downMs} ms`);
         await front.restart(downMs);
       }
-      await pause(faultRandom.below(MAX_PAUSE_MS));
+      await sleep(faultRandom.below(MAX_PAUSE_MS));
       const fault = faultRandom.pick(faults) ?? "kill-node";
       log(
-        `${load.acknowledged.size} acknowledged, ${client.changes.length} changes received: ${fault}`,
+        `${load.acknowledged.size} acknowledged, ${eventClient.changes.length} changes received: ${fault}`,
       );
       // A fault can fail because an earlier one has already killed its target.
       await faultInjection.injectFault(fault).catch((error: unknown) => {
@@ -138,7 +141,7 @@ async function tortureWith(
     await waitFor("Redis is connected", async () => (await mesh.http.cluster()).redis.connected);
     const records = new Map((await mesh.http.tasksOf(QUEUE)).map((record) => [record.id, record]));
     const healedMs = performance.now() - healedFromMs;
-    const missingEvents = await findMissingEvents(records, client);
+    const missingEvents = await findMissingEvents(records, eventClient);
     const { contradictions } = await mesh.http.expectOk<{
       readonly contradictions: readonly { readonly taskId: string | null; readonly text: string }[];
     }>("POST", "/cluster/verify");
@@ -156,10 +159,10 @@ async function tortureWith(
           load.acknowledged,
           records,
           journalChecker,
-          client,
-          faultInjection.redisLost,
+          eventClient,
+          faultInjection.mayHaveLostRedisData,
         ),
-        ...findDuplicates(records, client),
+        ...findDuplicates(records, eventClient),
         ...missingEvents,
         ...workers.violations,
         ...journalChecker.overlaps(faultInjection.frozen),
@@ -169,7 +172,7 @@ async function tortureWith(
       timeline: (id) => journalChecker.timeline(id),
     };
   } finally {
-    client.close();
+    eventClient.close();
     await workers?.close();
     await front?.close();
     await mesh.close();
@@ -196,11 +199,11 @@ function findLostTasks(
   acknowledged: ReadonlySet<string>,
   records: ReadonlyMap<string, TaskView>,
   journalChecker: JournalChecker,
-  client: EventClient,
+  eventClient: EventClient,
   mayHaveLostData: boolean,
 ): Violation[] {
   const reported = new Set(
-    client.changes.flatMap(({ id, status }) => (status === "completed" ? id : [])),
+    eventClient.changes.flatMap(({ id, status }) => (status === "completed" ? id : [])),
   );
   const found: Violation[] = [];
   for (const id of acknowledged) {
@@ -225,15 +228,15 @@ function findLostTasks(
  */
 async function findMissingEvents(
   records: ReadonlyMap<string, TaskView>,
-  client: EventClient,
+  eventClient: EventClient,
 ): Promise<Violation[]> {
   const completions = [...records.values()]
     .filter(({ status }) => status === "completed")
     .sort((a, b) => Date.parse(a.finishedAt ?? "") - Date.parse(b.finishedAt ?? ""));
-  const required = client.resets === 0 ? completions : completions.slice(-1);
+  const required = eventClient.resets === 0 ? completions : completions.slice(-1);
   const missing = (): readonly TaskView[] => {
     const reported = new Set(
-      client.changes.flatMap(({ id, status }) => (status === "completed" ? id : [])),
+      eventClient.changes.flatMap(({ id, status }) => (status === "completed" ? id : [])),
     );
     return required.filter(({ id }) => !reported.has(id));
   };
@@ -248,24 +251,27 @@ async function findMissingEvents(
 }
 
 /** Returns the tasks that completed more than once, or whose events were duplicated or out of order. */
-function findDuplicates(records: ReadonlyMap<string, TaskView>, client: EventClient): Violation[] {
+function findDuplicates(
+  records: ReadonlyMap<string, TaskView>,
+  eventClient: EventClient,
+): Violation[] {
   const found: Violation[] = [];
   for (const { id, history } of records.values()) {
     const completions = history.filter(({ outcome }) => outcome === "completed").length;
     if (completions > 1) found.push({ id, message: `completed ${completions} times` });
   }
-  const ends = new Map<string, number>();
-  client.changes.forEach(({ id, status, at }, position) => {
-    if (status === "completed") ends.set(id, (ends.get(id) ?? 0) + 1);
-    const before = client.changes[position - 1];
-    if (before !== undefined && byPosition(before.at, at) >= 0) {
+  const completionCounts = new Map<string, number>();
+  eventClient.changes.forEach(({ id, status, at }, position) => {
+    if (status === "completed") completionCounts.set(id, (completionCounts.get(id) ?? 0) + 1);
+    const previous = eventClient.changes[position - 1];
+    if (previous !== undefined && byPosition(previous.at, at) >= 0) {
       found.push({
         id,
-        message: `the change at ${at} was delivered after the one at ${before.at}`,
+        message: `the change at ${at} was delivered after the one at ${previous.at}`,
       });
     }
   });
-  for (const [id, count] of ends) {
+  for (const [id, count] of completionCounts) {
     if (count > 1) found.push({ id, message: `reported as completed ${count} times` });
   }
   return found;

@@ -34,9 +34,9 @@ export interface HostHarness {
   /** Runs a task and returns its outcome. */
   outcome(type: string, overrides?: Partial<TaskAssignment>): Promise<Outcome>;
   /** Waits until a handler has written its marker file next to the module, just before it blocks. */
-  blocked(): Promise<void>;
+  waitUntilBlocked(): Promise<void>;
   /** Waits until `count` handlers have signalled their start by reporting progress. */
-  running(count?: number): Promise<void>;
+  waitUntilRunning(count?: number): Promise<void>;
 }
 
 interface StartedHost {
@@ -110,12 +110,22 @@ export async function hostHarness(
     );
   const outcome: HostHarness["outcome"] = (type, overrides) =>
     waitForOutcome(start(type, overrides).taskId);
-  const running: HostHarness["running"] = (count = 1) =>
+  const waitUntilRunning: HostHarness["waitUntilRunning"] = (count = 1) =>
     vi.waitFor(() => expect(progress).toHaveLength(count), { timeout: 20_000 });
-  const blocked: HostHarness["blocked"] = () =>
+  const waitUntilBlocked: HostHarness["waitUntilBlocked"] = () =>
     vi.waitFor(() => expect(existsSync(join(folder, "blocked"))).toBe(true), { timeout: 20_000 });
   const collected = { reports, lines, progress, logged };
-  return { executor, host, folder, ...collected, start, waitForOutcome, outcome, running, blocked };
+  return {
+    executor,
+    host,
+    folder,
+    ...collected,
+    start,
+    waitForOutcome,
+    outcome,
+    waitUntilRunning,
+    waitUntilBlocked,
+  };
 }
 
 /** Returns the failure in an outcome. Throws for any other outcome. */

@@ -92,7 +92,7 @@ const prefetched = (taskId: string, ms: number, timeoutMs = 0) => ({
   ...direct(taskId, ms, timeoutMs),
   startByMs: machineMs() + PREFETCH_WAIT_MS,
 });
-const returnedIds = ({ reports }: Pick<Harness, "reports">): string[] =>
+const handedBackIds = ({ reports }: Pick<Harness, "reports">): string[] =>
   reports.filter(({ outcome }) => outcome?.value === UNSTARTED).map(({ taskId }) => taskId);
 
 describe.each([
@@ -127,7 +127,7 @@ describe.each([
     executor.run(prefetched("c", 1));
 
     await advance(PREFETCH_WAIT_MS / 2);
-    expect(returnedIds({ reports })).toEqual(["b", "c"]);
+    expect(handedBackIds({ reports })).toEqual(["b", "c"]);
     await advance(10);
     expect(started).toEqual(["a"]);
   });
@@ -140,7 +140,7 @@ describe.each([
 
     await advance(1);
 
-    expect(returnedIds({ reports })).toEqual(["a", "b"]);
+    expect(handedBackIds({ reports })).toEqual(["a", "b"]);
     expect(started).toEqual(["c"]);
   });
 
@@ -164,7 +164,7 @@ test("prefetched tasks are handed back in time while the handlers' thread is blo
   executor.run(prefetched("b", 1));
 
   await advance(PREFETCH_WAIT_MS);
-  expect(returnedIds({ reports })).toEqual(["b"]);
+  expect(handedBackIds({ reports })).toEqual(["b"]);
 
   for (const read of unread) read();
   await advance(10);

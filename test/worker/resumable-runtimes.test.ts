@@ -40,7 +40,7 @@ const HANDLERS = `{
 }`;
 const moduleOf = (thread: boolean): string =>
   `export default Object.fromEntries(Object.entries(${HANDLERS}).map(([type, handler]) => [type, { handler, thread: ${thread} }]));`;
-const { default: inline } = (await import(
+const { default: inlineHandlers } = (await import(
   `data:text/javascript,${encodeURIComponent(`const console = { log() {} }; export default ${HANDLERS}`)}`
 )) as { readonly default: Record<string, TaskHandler> };
 
@@ -52,7 +52,7 @@ const openApplication: OpenRuntime = (options) => {
   const cell = new SharedCell();
   const host = new ApplicationPlace((batch) => port1.postMessage(batch), cell);
   const runner = new HandlerRunner({
-    handlers: new Map(Object.entries(inline)),
+    handlers: new Map(Object.entries(inlineHandlers)),
     lease: { isHeld: true },
     cell,
     slots: 2,
@@ -65,12 +65,14 @@ const openApplication: OpenRuntime = (options) => {
       else runner.handleCommand(command);
     }
   });
-  const handlers = registryOfUser(Object.keys(inline).map((type) => [type, { thread: false }]));
+  const handlers = registryOfUser(
+    Object.keys(inlineHandlers).map((type) => [type, { thread: false }]),
+  );
   return harnessWith({}, { ...options, handlers, places: { thread: NULL_PLACE, host } });
 };
 
 const RUNTIMES = {
-  "the node's thread": (options) => harnessWith(inline, options),
+  "the node's thread": (options) => harnessWith(inlineHandlers, options),
   "a host thread": (options) => hostHarness(moduleOf(false), {}, options),
   "a host process": (options) => hostHarness(moduleOf(false), { isolation: "process" }, options),
   "a pool thread": (options) => hostHarness(moduleOf(true), {}, options),
@@ -82,7 +84,7 @@ async function openRuntime(open: OpenRuntime) {
   const woken: SuspendedRun[] = [];
   const lost: SuspendedRun[] = [];
   const { executor, reports } = await open({
-    ask: ({ taskId, fence }, request) => {
+    handleRequest: ({ taskId, fence }, request) => {
       const stored = steps.get(taskId) ?? new Map<string, StoredStep>();
       steps.set(taskId, stored);
       if (request.kind !== "record")
@@ -97,7 +99,7 @@ async function openRuntime(open: OpenRuntime) {
   const start = (type: string, fence: number, resumed = false): void =>
     executor.run(assignmentOf(type, { taskId: type, fence, resumed }));
   const outcome = (fence: number) =>
-    until(() => {
+    waitUntil(() => {
       const report = reports.find((one) => one.fence === fence);
       expect(report).toBeDefined();
       return report?.outcome;
@@ -105,7 +107,7 @@ async function openRuntime(open: OpenRuntime) {
   return { executor, steps, woken, lost, start, outcome };
 }
 
-function until<Value>(check: () => Value): Promise<Value> {
+function waitUntil<Value>(check: () => Value): Promise<Value> {
   return vi.waitFor(check, { timeout: 10_000, interval: 10 });
 }
 
@@ -116,7 +118,7 @@ describe.each(Object.entries(RUNTIMES))("a run in %s", (_name, open: OpenRuntime
     const { start, outcome, woken } = await openRuntime(open);
     start("races", 1);
     expect(await outcome(1)).toMatchObject({ $case: "suspended" });
-    await until(() => expect(woken).toEqual([{ taskId: "races", fence: 1 }]));
+    await waitUntil(() => expect(woken).toEqual([{ taskId: "races", fence: 1 }]));
     start("races", 9, true);
     expect(await outcome(9)).toEqual(CONTINUED);
   });
@@ -124,7 +126,7 @@ describe.each(Object.entries(RUNTIMES))("a run in %s", (_name, open: OpenRuntime
   test("hands its task back between steps when the worker drains", async () => {
     const { executor, start, outcome, steps } = await openRuntime(open);
     start("loops", 1);
-    await until(() => expect(steps.get("loops")?.size).toBeGreaterThan(0));
+    await waitUntil(() => expect(steps.get("loops")?.size).toBeGreaterThan(0));
     await executor.stop(60_000);
     expect(await outcome(1)).toMatchObject({ $case: "suspended" });
   });
@@ -140,7 +142,7 @@ describe.each(["a host thread", "a host process", "a pool thread"] as const)(
         start("waits", 1);
         await outcome(1);
         start(culprit, 2);
-        await until(() => expect(lost).toEqual([{ taskId: "waits", fence: 1 }]));
+        await waitUntil(() => expect(lost).toEqual([{ taskId: "waits", fence: 1 }]));
       },
     );
   },
@@ -149,11 +151,11 @@ describe.each(["a host thread", "a host process", "a pool thread"] as const)(
 test("a woken task waits for its own pool thread, although another is available", async () => {
   const { executor, start, outcome, woken } = await openRuntime(RUNTIMES["a pool thread"]);
   start("races", 1);
-  await until(() => expect(woken).toHaveLength(1));
+  await waitUntil(() => expect(woken).toHaveLength(1));
   await outcome(1);
   start("holds", 2);
   start("races", 9, true);
-  await until(() => expect(executor.counts()).toMatchObject({ running: 1, waiting: 1 }));
+  await waitUntil(() => expect(executor.counts()).toMatchObject({ running: 1, waiting: 1 }));
   executor.abort("holds", 2, "cancelled");
   expect(await outcome(9)).toEqual(CONTINUED);
 });
@@ -164,7 +166,7 @@ test("the output of a continued run is attributed to its task", async () => {
     hostHarness(moduleOf(false), { logger: { info, warn: vi.fn() } }, options),
   );
   start("races", 1);
-  await until(() => expect(woken).toHaveLength(1));
+  await waitUntil(() => expect(woken).toHaveLength(1));
   start("races", 9, true);
   await outcome(9);
   expect(info).toHaveBeenCalledWith(expect.objectContaining({ taskId: "races" }), "continued");
@@ -188,7 +190,7 @@ test("lost runs are replayed a few at a time", async () => {
   new WakeSender(send).onLost(runs);
   expect(send).toHaveBeenCalledTimes(16);
   gate.resolve(undefined);
-  await until(() => expect(send).toHaveBeenCalledTimes(100));
+  await waitUntil(() => expect(send).toHaveBeenCalledTimes(100));
 });
 
 test("a stopping worker sends wakes until it has stopped, and leaves replays to the leader", () => {

@@ -36,7 +36,7 @@ export class ScriptedTask {
       wake: this.wake,
       handler,
       middleware,
-      order: this.order,
+      stopOrder: this.order,
       maxResultBytes: 1_000,
       nowMs: Date.now,
       assignment: assignmentOf("job", { taskId: this.#id, fence, resumed: this.steps.length > 0 }),

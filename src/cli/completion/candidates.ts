@@ -8,7 +8,7 @@ interface ParsedLine {
   /** Number of positional arguments already typed. */
   readonly argumentCount: number;
   /** The option whose value is under the cursor. */
-  readonly open: Option | undefined;
+  readonly pendingOption: Option | undefined;
   readonly onlyArguments: boolean;
   readonly typedOptions: TypedOptions;
 }
@@ -19,18 +19,15 @@ export async function candidatesFor(
   words: readonly string[],
 ): Promise<readonly Candidate[]> {
   const current = words.at(-1) ?? "";
-  const {
-    command,
-    argumentCount,
-    open: pendingOption,
-    onlyArguments,
-    typedOptions,
-  } = parseLine(root, words.slice(0, -1));
+  const { command, argumentCount, pendingOption, onlyArguments, typedOptions } = parseLine(
+    root,
+    words.slice(0, -1),
+  );
   if (pendingOption !== undefined) return valueCandidates(pendingOption, current, typedOptions);
   if (current.startsWith("-") && !onlyArguments) {
     const [flag = "", value] = splitAtEquals(current);
     const option = value === undefined ? undefined : optionOf(command, flag);
-    if (option === undefined) return matching(optionsOf(command), current);
+    if (option === undefined) return filterByPrefix(optionsOf(command), current);
     const values = await valueCandidates(option, value ?? "", typedOptions);
     return values.map((one) => withPrefix(`${flag}=`, one));
   }
@@ -46,7 +43,7 @@ export async function candidatesFor(
     argument === undefined || names.length > 0
       ? []
       : await valueCandidates(argument, current, typedOptions);
-  return [...matching(names, current), ...values];
+  return [...filterByPrefix(names, current), ...values];
 }
 
 function parseLine(root: Command, words: readonly string[]): ParsedLine {
@@ -74,34 +71,34 @@ function parseLine(root: Command, words: readonly string[]): ParsedLine {
       else command = subcommand;
     }
   }
-  return { command, argumentCount, open: pendingOption, onlyArguments, typedOptions };
+  return { command, argumentCount, pendingOption, onlyArguments, typedOptions };
 }
 
 /** In a comma-separated list, only the last item is completed. */
 async function valueCandidates(
-  slot: Option | Argument,
+  parameter: Option | Argument,
   current: string,
   typedOptions: TypedOptions,
 ): Promise<readonly Candidate[]> {
-  const { kind, isList } = kindOf(slot);
+  const { kind, isList } = kindOf(parameter);
   const prefix = isList ? current.slice(0, current.lastIndexOf(",") + 1) : "";
-  const choices = slot.argChoices?.map((value) => ({ value }));
+  const choices = parameter.argChoices?.map((value) => ({ value }));
   const values = choices ?? (await valuesOf(kind, typedOptions));
-  return matching(
+  return filterByPrefix(
     values.map((one) => withPrefix(prefix, one)),
     current,
   );
 }
 
 /** Derives the kind of value from its placeholder ("<queue>") or its option name ("--queue <list>"). */
-function kindOf(slot: Option | Argument): {
+function kindOf(parameter: Option | Argument): {
   readonly kind: readonly string[];
   readonly isList: boolean;
 } {
-  if (!("flags" in slot)) return { kind: [slot.name()], isList: false };
-  const [, placeholder = ""] = /[<[](.+?)[\]>]/.exec(slot.flags) ?? [];
+  if (!("flags" in parameter)) return { kind: [parameter.name()], isList: false };
+  const [, placeholder = ""] = /[<[](.+?)[\]>]/.exec(parameter.flags) ?? [];
   return {
-    kind: [placeholder, slot.name()],
+    kind: [placeholder, parameter.name()],
     isList: ["list", "ids", "labels"].includes(placeholder),
   };
 }
@@ -124,7 +121,7 @@ function splitAtEquals(word: string): readonly string[] {
   return index < 0 ? [word] : [word.slice(0, index), word.slice(index + 1)];
 }
 
-function matching(candidates: readonly Candidate[], current: string): readonly Candidate[] {
+function filterByPrefix(candidates: readonly Candidate[], current: string): readonly Candidate[] {
   return candidates.filter(({ value }) => value.startsWith(current) || isShellDirective(value));
 }
 

@@ -24,38 +24,38 @@ type Source = (gateway: Gateway) => Promise<readonly Candidate[]>;
 /** Completion is interactive, so slower results are dropped. */
 const TIMEOUT_MS = 700;
 const MAX_TASKS = 20;
-const MAX_DESCRIPTION = 80;
+const MAX_DESCRIPTION_LENGTH = 80;
 /** Names that are safe to pass to the shell: one line, and neither an option nor a ":" directive. */
 const SAFE_NAME = /^(?![:-])\P{Cc}{1,256}$/u;
 
-const fixed =
+const fixedSource =
   (...values: readonly string[]): Source =>
   () =>
     Promise.resolve(values.map((value) => ({ value })));
 
-const workers = async (gateway: Gateway): Promise<readonly WorkerJson[]> =>
+const fetchWorkers = async (gateway: Gateway): Promise<readonly WorkerJson[]> =>
   objectsOf((await gateway().call<WorkersJson>("/workers")).workers);
 
 /** Returns a candidate for a name from the gateway, or none if the name is unsafe. */
 function safeCandidate(value: unknown, ...details: readonly unknown[]): readonly Candidate[] {
   if (typeof value !== "string" || !SAFE_NAME.test(value)) return [];
-  const description = truncate(details.map(textOf).join(", "), MAX_DESCRIPTION);
+  const description = truncate(details.map(textOf).join(", "), MAX_DESCRIPTION_LENGTH);
   return [{ value, description }];
 }
 
-const nodes: Source = async (gateway) =>
-  (await workers(gateway)).flatMap(({ id, role, state }) => safeCandidate(id, role, state));
+const nodeSource: Source = async (gateway) =>
+  (await fetchWorkers(gateway)).flatMap(({ id, role, state }) => safeCandidate(id, role, state));
 
-const peers: Source = async (gateway) => [
-  ...(await fixed("gateway", "redis")(gateway)),
-  ...(await nodes(gateway).catch(ignoreExpectedError)),
+const peerSource: Source = async (gateway) => [
+  ...(await fixedSource("gateway", "redis")(gateway)),
+  ...(await nodeSource(gateway).catch(ignoreExpectedError)),
 ];
 
 /** The distinct types or labels across all nodes. */
 const nodeFieldSource =
   (field: "types" | "labels"): Source =>
   async (gateway) => {
-    const lists = (await workers(gateway)).map((worker) => worker[field]);
+    const lists = (await fetchWorkers(gateway)).map((worker) => worker[field]);
     const items = lists.flatMap((list): readonly unknown[] => (Array.isArray(list) ? list : []));
     // "*" stands for a fallback handler and is not a type.
     const texts = items.filter((item): item is string => typeof item === "string" && item !== "*");
@@ -69,42 +69,44 @@ const nameSource =
       (await gateway().call<Partial<QueuePage & SchedulePage>>(`/${resource}`))[resource],
     ).flatMap(({ name }) => safeCandidate(name));
 
-const recentTasks = async (gateway: Gateway): Promise<readonly TaskJson[]> =>
+const fetchRecentTasks = async (gateway: Gateway): Promise<readonly TaskJson[]> =>
   objectsOf((await gateway().call<TaskPage>(`/tasks?limit=${MAX_TASKS}`)).tasks);
 
-const tasks: Source = async (gateway) =>
-  (await recentTasks(gateway)).flatMap(({ id, type, status }) => safeCandidate(id, type, status));
+const taskSource: Source = async (gateway) =>
+  (await fetchRecentTasks(gateway)).flatMap(({ id, type, status }) =>
+    safeCandidate(id, type, status),
+  );
 
 /** The keys of recent tasks. */
-const keys =
+const keySource =
   (keyOf: (task: TaskJson) => unknown): Source =>
   async (gateway) =>
-    [...new Set((await recentTasks(gateway)).map(keyOf))].flatMap((key) => safeCandidate(key));
+    [...new Set((await fetchRecentTasks(gateway)).map(keyOf))].flatMap((key) => safeCandidate(key));
 
 /**
  * Keyed by the placeholder name in the command definition. The shell expands values that start with a colon.
  */
 const SOURCES: Readonly<Record<string, Source>> = {
-  file: fixed(":files"),
-  config: fixed(":files"),
-  folder: fixed(":folders"),
-  status: fixed("scheduled", "pending", "running", "completed", "dead", "cancelled"),
-  priority: fixed("high", "normal", "low"),
-  node: nodes,
-  worker: nodes,
-  a: peers,
-  b: peers,
+  file: fixedSource(":files"),
+  config: fixedSource(":files"),
+  folder: fixedSource(":folders"),
+  status: fixedSource("scheduled", "pending", "running", "completed", "dead", "cancelled"),
+  priority: fixedSource("high", "normal", "low"),
+  node: nodeSource,
+  worker: nodeSource,
+  a: peerSource,
+  b: peerSource,
   address: async (gateway) =>
-    (await workers(gateway)).flatMap(({ id, address }) => safeCandidate(address, id)),
+    (await fetchWorkers(gateway)).flatMap(({ id, address }) => safeCandidate(address, id)),
   type: nodeFieldSource("types"),
   labels: nodeFieldSource("labels"),
   queue: nameSource("queues"),
   schedule: nameSource("schedules"),
-  id: tasks,
-  ids: tasks,
-  "concurrency-key": keys((task) => task.concurrencyKey),
-  "unique-key": keys((task) => task.uniqueKey),
-  "debounce-key": keys((task) => task.debounce?.key),
+  id: taskSource,
+  ids: taskSource,
+  "concurrency-key": keySource((task) => task.concurrencyKey),
+  "unique-key": keySource((task) => task.uniqueKey),
+  "debounce-key": keySource((task) => task.debounce?.key),
 };
 
 /**

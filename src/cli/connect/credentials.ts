@@ -23,10 +23,9 @@ export async function channelOf(
   token?: string,
 ): Promise<ChannelCredentials | undefined> {
   const accessToken = await tokenOf(config, token);
-  if (config.tls.folder === undefined) return channelWith(undefined, accessToken, config);
-  const { nodeChannelCredentials: nodeChannel } =
-    await import("../../security/tls/grpc-credentials.js");
-  return channelWith(nodeChannel(await ownCertificate(config)), accessToken, config);
+  if (config.tls.folder === undefined) return withAccessToken(undefined, accessToken, config);
+  const { nodeChannelCredentials } = await import("../../security/tls/grpc-credentials.js");
+  return withAccessToken(nodeChannelCredentials(await ownCertificate(config)), accessToken, config);
 }
 
 /**
@@ -84,7 +83,7 @@ async function ownCertificate(config: TlsConfig): Promise<CertificateWatch | und
 // this machine has it.
 
 /** Printable ASCII without spaces, so that the token is valid in a header. */
-const TOKEN = /^[\x21-\x7e]{1,8192}$/;
+const TOKEN_PATTERN = /^[\x21-\x7e]{1,8192}$/;
 
 /**
  * @param fromOption the value of `--token`
@@ -97,7 +96,7 @@ async function tokenOf(
   const { TASKMESH_TOKEN: fromEnvironment, TASKMESH_TOKEN_FILE: file } = process.env;
   const token = fromOption ?? (fromEnvironment === "" ? undefined : fromEnvironment);
   if (token !== undefined) {
-    if (TOKEN.test(token)) return token;
+    if (TOKEN_PATTERN.test(token)) return token;
     throw new ExitError(
       "the token is malformed: pass it exactly as it was printed",
       exitCode.usage,
@@ -113,7 +112,7 @@ async function tokenOf(
 }
 
 /** Adds the token to the channel credentials. */
-async function channelWith(
+async function withAccessToken(
   channel: ChannelCredentials | undefined,
   token: string | undefined,
   { tls }: Pick<Config, "tls">,

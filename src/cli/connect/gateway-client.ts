@@ -71,13 +71,13 @@ function responseError(response: Response, body: ProblemJson | undefined): ExitE
 }
 
 async function send(
-  { url: base, fetch: sendTo }: Gateway,
+  { url: base, fetch: fetchGateway }: Gateway,
   path: string,
   options: CallOptions,
 ): Promise<Response> {
   const hasBody = options.body !== undefined;
   try {
-    return await sendTo(`${base}${path}`, {
+    return await fetchGateway(`${base}${path}`, {
       method: options.method ?? "GET",
       headers: { ...(hasBody ? { "content-type": "application/json" } : {}), ...options.headers },
       ...(hasBody ? { body: JSON.stringify(options.body) } : {}),
@@ -163,7 +163,9 @@ export function objectOf(value: unknown): JsonObject {
 }
 
 /** Builds a query string including the "?". Empty if no value is defined. */
-export function searchOf(values: Readonly<Record<string, string | number | undefined>>): string {
+export function queryStringOf(
+  values: Readonly<Record<string, string | number | undefined>>,
+): string {
   const query = new URLSearchParams();
   for (const [name, value] of Object.entries(values)) {
     if (value !== undefined) query.set(name, String(value));

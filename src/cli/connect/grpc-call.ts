@@ -92,14 +92,21 @@ export type GrpcMethod = MethodDefinition<object, object>;
 
 const PROTO_FOLDER = fileURLToPath(new URL("../../../proto", import.meta.url));
 /** Field names in camel case, 64-bit integers and enums as strings, bytes as base64. */
-const JSON_FORM = { longs: String, enums: String, bytes: String, defaults: true } as const;
+const JSON_LOADER_OPTIONS = {
+  longs: String,
+  enums: String,
+  bytes: String,
+  defaults: true,
+} as const;
 
 /** Every method, by its full name: package.Service/Method. */
 export function grpcMethods(): ReadonlyMap<string, GrpcMethod> {
   const files = readdirSync(PROTO_FOLDER, { recursive: true, encoding: "utf8" }).filter((name) =>
     name.endsWith(".proto"),
   );
-  const methods = Object.values(loadSync(files, { ...JSON_FORM, includeDirs: [PROTO_FOLDER] }))
+  const methods = Object.values(
+    loadSync(files, { ...JSON_LOADER_OPTIONS, includeDirs: [PROTO_FOLDER] }),
+  )
     .filter(isService)
     .flatMap((service) => Object.values(service))
     .map((method) => [method.path.slice(1), method] as const);

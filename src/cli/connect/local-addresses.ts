@@ -42,9 +42,9 @@ export function metricsPort({ nodes, metrics }: Config, { port }: LocalNode): nu
 }
 
 /** Environment variables for the ports that depend on a node's position. Other ports come from the config. */
-export function portSettings(config: Config, place: LocalNode): Readonly<Record<string, string>> {
-  const advertised = advertisedPort(config, place);
-  const metrics = metricsPort(config, place);
+export function portSettings(config: Config, node: LocalNode): Readonly<Record<string, string>> {
+  const advertised = advertisedPort(config, node);
+  const metrics = metricsPort(config, node);
   return {
     ...(advertised === undefined ? {} : { TASKMESH_NODES_ADVERTISE_PORT: String(advertised) }),
     ...(metrics === undefined ? {} : { TASKMESH_METRICS_PORT: String(metrics) }),
@@ -55,6 +55,6 @@ export function portSettings(config: Config, place: LocalNode): Readonly<Record<
 export function gatewayUrl(config: Config): string {
   const { gateway, tls } = config;
   const isSecure = tls.folder !== undefined || gateway.certificate !== undefined;
-  const place = joinHostPort(reachableHost(gateway.host), gateway.port);
-  return `${isSecure ? "https" : "http"}://${place}`;
+  const address = joinHostPort(reachableHost(gateway.host), gateway.port);
+  return `${isSecure ? "https" : "http"}://${address}`;
 }

@@ -4,7 +4,7 @@ import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import type { ClusterJson } from "../../contract/resources/cluster.js";
 import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { Config } from "../../platform/config/schema.js";
-import { taskIds } from "../../rpc/transport/task-ids.js";
+import { createTaskIdGenerator } from "../../rpc/transport/task-ids.js";
 import { addDeduplicated, ownerJobIdOf } from "../../sdk/bullmq/deduplication.js";
 import { checkedDelay, decodeEnvelope, isFinished } from "../../sdk/bullmq/job-format.js";
 import { findTask, variableChanges, withEnvelope } from "../../sdk/bullmq/jobs.js";
@@ -23,12 +23,12 @@ import { TASK_REMOVED_REASON, PAYLOAD_HIDDEN_REASON } from "./destination.js";
 import type { ImportedScheduler, Outcome, Target } from "./target.js";
 
 /** The fields of BullMQ's global concurrency and of its global rate limit. */
-const LIMITS = [["concurrency"], ["max", "duration"]] as const;
+const LIMIT_FIELDS = [["concurrency"], ["max", "duration"]] as const;
 const ID_TAKEN = "its ID belongs to another job in the mesh; let BullMQ finish it";
 const NUMBER_TAKEN =
   "the backend has already reserved its ID for new jobs in the mesh; let BullMQ finish it";
 
-const newTaskId = taskIds();
+const newTaskId = createTaskIdGenerator();
 
 interface Settings {
   readonly allowLosses: boolean;
@@ -69,7 +69,7 @@ export class BackendTarget implements Target {
   readonly #queue: MeshQueue;
   readonly #settings: Settings;
   readonly close: () => Promise<void>;
-  #numbers: readonly NumberRange[] = [];
+  #reservedRanges: readonly NumberRange[] = [];
   #deduplications: ReadonlyMap<string, Deduplication> = new Map();
 
   constructor(source: BullQueue, queue: MeshQueue, settings: Settings) {
@@ -84,13 +84,15 @@ export class BackendTarget implements Target {
     const queue = this.#queue;
     const isDryRun = this.#settings.dryRun !== undefined;
     // The numbers of finished jobs are reserved too, because the application may have stored them.
-    let last = await source.lastNumber();
-    for (const id of jobIds) if (this.#isNumber(id)) last = Math.max(last, Number(id));
-    this.#numbers = await reserveNumbers(queue.variables, last, isDryRun);
+    let last = await source.lastJobNumber();
+    for (const id of jobIds) if (this.#isNumericId(id)) last = Math.max(last, Number(id));
+    this.#reservedRanges = await reserveNumbers(queue.variables, last, isDryRun);
     if (isDryRun) return;
 
     const [sourceMeta, current] = await Promise.all([source.meta(), queue.settings.meta()]);
-    const limits = LIMITS.filter(([field]) => field in sourceMeta && !(field in current)).flat();
+    const limits = LIMIT_FIELDS.filter(
+      ([field]) => field in sourceMeta && !(field in current),
+    ).flat();
     await queue.settings.setMeta(
       Object.fromEntries(limits.map((field) => [field, sourceMeta[field]])),
     );
@@ -107,7 +109,7 @@ export class BackendTarget implements Target {
     );
   }
 
-  async jobs(jobs: readonly BullJob[]): Promise<ReadonlyMap<BullJob, Outcome>> {
+  async importJobs(jobs: readonly BullJob[]): Promise<ReadonlyMap<BullJob, Outcome>> {
     const checked = jobs.map((job) => [job, this.#check(job)] as const);
     const retention = await this.#retentionFor(checked.map(([, job]) => job));
     const outcomes = checked.map(
@@ -117,12 +119,12 @@ export class BackendTarget implements Target {
     return new Map(await Promise.all(outcomes));
   }
 
-  async scheduler(original: BullScheduler): Promise<ImportedScheduler | LeftBehind> {
+  async importScheduler(original: BullScheduler): Promise<ImportedScheduler | LeftBehind> {
     const queue = this.#queue;
     const scheduler = backendSchedulerOf(original);
     if (scheduler.kind === "left") return scheduler;
     const job = this.#check(scheduler.nextJob);
-    if (job.kind === "left") return leftBehind(`next job: ${job.why}`);
+    if (job.kind === "left") return leftBehind(`next job: ${job.reason}`);
     const { value } = scheduler;
     const key = schedulerKey(value.id);
     // Write the scheduler first: a job that started without it would not add its successor.
@@ -137,10 +139,10 @@ export class BackendTarget implements Target {
     const nextJob = await this.#import(job, await this.#retentionFor([job]));
     if (nextJob.kind === "imported") return { ...nextJob, nextJob };
     if (isWritten) await queue.variables.replace(key, current, { value: undefined });
-    return leftBehind(`next job: ${nextJob.why}`);
+    return leftBehind(`next job: ${nextJob.reason}`);
   }
 
-  #isNumber(jobId: string): boolean {
+  #isNumericId(jobId: string): boolean {
     return this.#queue.taskIds.taskIdOf(jobId) !== undefined;
   }
 
@@ -154,10 +156,10 @@ export class BackendTarget implements Target {
     const highest = priorityLevels?.at(-1) ?? MAX_PRIORITY;
     if ((opts.priority ?? 0) > highest)
       return leftBehind(`its priority is above ${highest}; give it a level with --priority-levels`);
-    const isNumbered = this.#isNumber(id);
+    const isNumbered = this.#isNumericId(id);
     if (
       isNumbered &&
-      !this.#numbers.some(({ first, last }) => Number(id) >= first && Number(id) <= last)
+      !this.#reservedRanges.some(({ first, last }) => Number(id) >= first && Number(id) <= last)
     )
       return leftBehind(NUMBER_TAKEN);
     const { runAtMs } = original;
@@ -261,14 +263,14 @@ function differenceOf(job: CheckedJob, task: Task): LeftBehind | undefined {
   const { name, timestamp, opts, attempts } = job.envelope;
   if (envelope.timestamp !== timestamp || envelope.name !== name) return leftBehind(ID_TAKEN);
   const earlyMs = (job.runAtMs ?? 0) - task.runAtMs;
-  const isEqual = {
+  const matchesByField = {
     data: JSON.stringify(JSON.parse(data)) === JSON.stringify(JSON.parse(job.data)),
     options: JSON.stringify(envelope.opts) === JSON.stringify(opts),
     attempts: envelope.attempts?.started === attempts?.started,
     // Once the task has started, retries change its due time.
     delay: task.fence > 0 || earlyMs === 0 || (earlyMs < 0 && task.status !== TaskStatus.SCHEDULED),
   };
-  const fields = Object.entries(isEqual).flatMap(([field, equal]) => (equal ? [] : field));
+  const fields = Object.entries(matchesByField).flatMap(([field, equal]) => (equal ? [] : field));
   if (fields.length === 0) return undefined;
   return leftBehind(
     `imported earlier with different ${fields.join(", ")}; reconcile the two copies manually`,

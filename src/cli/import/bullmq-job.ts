@@ -22,7 +22,7 @@ export interface TranslationOptions {
 /** Why a job or scheduler stays in BullMQ. */
 export interface LeftBehind {
   readonly kind: "left";
-  readonly why: string;
+  readonly reason: string;
 }
 
 export interface TaskDraft {
@@ -163,5 +163,5 @@ export function parseOptions(text: string | undefined): JsonObject | undefined {
 }
 
 export function leftBehind(reason: string): LeftBehind {
-  return { kind: "left", why: reason };
+  return { kind: "left", reason };
 }

@@ -78,7 +78,7 @@ export function scheduleOfScheduler(
   );
   if (task.kind === "left") return task;
   const nextTask = nextJob && taskOfJob(nextJob, translation);
-  if (nextTask?.kind === "left") return leftBehind(`next job: ${nextTask.why}`);
+  if (nextTask?.kind === "left") return leftBehind(`next job: ${nextTask.reason}`);
   const isEdited = ["data", "priority"].some(
     (field) => nextTask !== undefined && !isDeepStrictEqual(nextTask.body[field], task.body[field]),
   );
@@ -112,10 +112,10 @@ function limitsOf(
   nextAtMs: number,
   isUpcoming: boolean,
 ): ScheduleLimits | LeftBehind {
-  const endMs = timeOf(repeat["endDate"]);
+  const endMs = parseTimeMs(repeat["endDate"]);
   const end = endMs > 0 ? { endAt: new Date(endMs).toISOString() } : {};
   const total = Number(repeat["limit"]) || Infinity;
-  if (everyMs === undefined && total === Infinity && timeOf(repeat["startDate"]) <= Date.now())
+  if (everyMs === undefined && total === Infinity && parseTimeMs(repeat["startDate"]) <= Date.now())
     return end;
   const startMs = isUpcoming ? nextAtMs : nextAtMs + (everyMs ?? 1);
   // BullMQ's count includes the next job.
@@ -129,7 +129,7 @@ function limitsOf(
 }
 
 /** Milliseconds since the epoch, or 0 if the option is not set. */
-function timeOf(option: unknown): number {
+function parseTimeMs(option: unknown): number {
   return Number(textOf(option)) || Date.parse(textOf(option)) || 0;
 }
 

@@ -13,7 +13,7 @@ const STATE_KEYS = {
 /** Suffixes of the keys in which a flow's parent tracks its children and their results. */
 const CHILD_KEYS = ["dependencies", "processed", "failed", "unsuccessful"];
 /** A delayed job's score is its due time multiplied by this, plus a sequence number. */
-const SCORES_PER_MS = 4_096;
+const SCORE_UNITS_PER_MS = 4_096;
 const NO_TTL = -1;
 const PAGE_IDS = 10_000;
 const BATCH_JOBS = 200;
@@ -157,7 +157,7 @@ export class BullQueue {
   }
 
   /** The highest job ID that the queue has generated. */
-  async lastNumber(): Promise<number> {
+  async lastJobNumber(): Promise<number> {
     return Number(await this.#redis.get(this.#key("id")));
   }
 
@@ -190,7 +190,7 @@ export class BullQueue {
   async list(state: JobState): Promise<readonly JobRef[]> {
     const key = this.#key(STATE_KEYS[state]);
     if (state !== "waiting" && state !== "paused") {
-      return Array.from(await this.#scores(key), ([id, score]) => ({ id, state, score }));
+      return Array.from(await this.#readScores(key), ([id, score]) => ({ id, state, score }));
     }
     // A job that is added between two pages shifts the list, which repeats an ID.
     const ids = new Set(await readAllPages((from, to) => this.#redis.lrange(key, from, to)));
@@ -205,26 +205,26 @@ export class BullQueue {
   async *batches(refs: readonly JobRef[]): AsyncGenerator<readonly BullJob[]> {
     for (let from = 0; from < refs.length; from += BATCH_JOBS) {
       const page = refs.slice(from, from + BATCH_JOBS);
-      const lengths = this.#redis.pipeline();
-      for (const { id } of page) lengths.hstrlen(this.#key(id), "data");
-      const sizes = (await repliesOf(lengths)).map(Number);
+      const pipeline = this.#redis.pipeline();
+      for (const { id } of page) pipeline.hstrlen(this.#key(id), "data");
+      const sizes = (await repliesOf(pipeline)).map(Number);
       let start = 0;
       let bytes = 0;
       for (const [at, size] of sizes.entries()) {
         if (at > start && bytes + size > BATCH_DATA_BYTES) {
-          yield await this.#read(page.slice(start, at));
+          yield await this.#readJobs(page.slice(start, at));
           start = at;
           bytes = 0;
         }
         bytes += size;
       }
-      yield await this.#read(page.slice(start));
+      yield await this.#readJobs(page.slice(start));
     }
   }
 
   /** Reads job schedulers and repeatable jobs, and finds the next job of each among `refs`. */
   async *schedulers(refs: readonly JobRef[]): AsyncGenerator<BullScheduler> {
-    const scores = await this.#scores(this.#key("repeat"));
+    const scores = await this.#readScores(this.#key("repeat"));
     // The middle of `repeat:…:time` differs between releases, so match on the `rjk` field.
     const repeated = refs.filter(({ id, state }) => id.startsWith("repeat:") && state !== "failed");
     const nextRefs = new Map<string, JobRef>();
@@ -234,7 +234,7 @@ export class BullQueue {
     }
     for (const [id, nextMs] of scores) {
       const ref = nextRefs.get(id);
-      const [nextJob] = ref === undefined ? [] : await this.#read([ref]);
+      const [nextJob] = ref === undefined ? [] : await this.#readJobs([ref]);
       yield { id, nextMs, nextJob, fields: await this.#redis.hgetall(this.#key(`repeat:${id}`)) };
     }
   }
@@ -262,7 +262,7 @@ export class BullQueue {
   }
 
   /** Reads the jobs in one pipeline, and omits those that no longer exist. */
-  async #read(refs: readonly JobRef[]): Promise<readonly BullJob[]> {
+  async #readJobs(refs: readonly JobRef[]): Promise<readonly BullJob[]> {
     const pipeline = this.#redis.pipeline();
     for (const { id } of refs) {
       pipeline
@@ -282,7 +282,7 @@ export class BullQueue {
         ...ref,
         fields,
         runAtMs:
-          ref.state === "delayed" ? Math.floor(Number(ref.score) / SCORES_PER_MS) : undefined,
+          ref.state === "delayed" ? Math.floor(Number(ref.score) / SCORE_UNITS_PER_MS) : undefined,
         logLines,
         hasChildren: childKeys > 0,
         hasSuccessor: deid !== undefined && (await this.#redis.exists(this.#key(`dn:${deid}`))) > 0,
@@ -291,7 +291,7 @@ export class BullQueue {
     return (await Promise.all(jobs)).filter(({ fields }) => Object.keys(fields).length > 0);
   }
 
-  async #scores(key: string): Promise<ReadonlyMap<string, number>> {
+  async #readScores(key: string): Promise<ReadonlyMap<string, number>> {
     const flat = await readAllPages((from, to) =>
       this.#redis.zrange(key, from, String(to), "WITHSCORES"),
     );

@@ -21,7 +21,7 @@ export function importCommand(): Command {
       .option(
         "--priority-levels <limits>",
         "with --backend: the highest BullMQ priority of each level, such as 1,10,100",
-        priorityLevels,
+        parsePriorityLevels,
       )
       .option("--into <queue>", "destination queue (default: the same name)")
       .option("--type <type>", "task type for all jobs (default: each job's name)")
@@ -37,7 +37,7 @@ export function importCommand(): Command {
   );
 }
 
-function priorityLevels(text: string): readonly number[] {
+function parsePriorityLevels(text: string): readonly number[] {
   const limits = text.split(",").map(Number);
   const isAscending = limits.every(
     (limit, at) => Number.isInteger(limit) && limit > (limits[at - 1] ?? 0),

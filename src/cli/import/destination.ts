@@ -48,12 +48,12 @@ export function meshDestination(gateway: GatewayClient): Destination {
     async schedule(draft) {
       const known = await checkSchedule(gateway, draft);
       if (known !== undefined) return known;
-      const put = { method: "PUT", body: draft.body, accept: [413, 422] } as const;
+      const putOptions = { method: "PUT", body: draft.body, accept: [413, 422] } as const;
       const response = await gateway.call<ScheduleJson | ProblemJson>(
         `/schedules/${draft.name}`,
-        put,
+        putOptions,
       );
-      return "cron" in response ? storedSchedule(response) : rejected(response);
+      return "cron" in response ? storedSchedule(response) : rejectionOf(response);
     },
   };
 }
@@ -156,7 +156,7 @@ async function postBatch(
 
 /** A known idempotency key returns the task of an earlier import, and the job may have changed since then. */
 function receiptOf(sent: JsonObject, result: BatchResult): Receipt {
-  if (!("task" in result)) return rejected(result.error);
+  if (!("task" in result)) return rejectionOf(result.error);
   const { task } = result;
   if (task.payloadHidden === true) return leftBehind(PAYLOAD_HIDDEN_REASON);
   const fields = differences(sent, task, ["type", "data", "queue"]);
@@ -167,7 +167,7 @@ function receiptOf(sent: JsonObject, result: BatchResult): Receipt {
     const isDelayed = task.status === "scheduled";
     if (earlyMs > 0 || (earlyMs < 0 && isDelayed)) fields.push("runAt");
   }
-  if (fields.length === 0) return stored(task);
+  if (fields.length === 0) return storedTask(task);
   return leftBehind(
     `imported earlier with different ${fields.join(", ")}; reconcile the two copies manually`,
   );
@@ -183,7 +183,7 @@ function dataBytes({ data }: JsonObject): number {
   return Buffer.byteLength(JSON.stringify(data));
 }
 
-function stored({ createdAt }: TaskJson): Receipt {
+function storedTask({ createdAt }: TaskJson): Receipt {
   return { kind: "stored", createdAtMs: Date.parse(textOf(createdAt)) };
 }
 
@@ -191,7 +191,7 @@ function storedSchedule({ createdAt, startAt }: ScheduleJson): Receipt {
   return { kind: "stored", createdAtMs: Date.parse(textOf(createdAt)), startAt };
 }
 
-function rejected({ code, detail }: ProblemJson): LeftBehind {
+function rejectionOf({ code, detail }: ProblemJson): LeftBehind {
   if (code === "gone") return leftBehind(TASK_REMOVED_REASON);
   return leftBehind(`rejected: ${textOf(detail)}`);
 }

@@ -176,7 +176,7 @@ class Importer {
       if (scheduler.nextJob !== undefined) refs.delete(scheduler.nextJob.id);
       const skipped = await this.#importScheduler(scheduler);
       if (skipped !== undefined)
-        addCount(this.report.left, `scheduler ${scheduler.id}: ${skipped.why}`);
+        addCount(this.report.left, `scheduler ${scheduler.id}: ${skipped.reason}`);
     }
     let done = 0;
     for await (const jobs of this.#source.batches([...refs.values()])) {
@@ -206,13 +206,13 @@ class Importer {
   }
 
   async #importScheduler(scheduler: BullScheduler): Promise<LeftBehind | undefined> {
-    const outcome = await this.#target.scheduler(scheduler);
+    const outcome = await this.#target.importScheduler(scheduler);
     if (outcome.kind === "left") return outcome;
     this.report.schedules += 1;
     for (const loss of outcome.losses) addCount(this.report.omitted, loss);
     const { nextJob } = outcome;
     if (nextJob?.kind === "left")
-      return leftBehind(`imported without its next job: ${nextJob.why}`);
+      return leftBehind(`imported without its next job: ${nextJob.reason}`);
     if (nextJob !== undefined) this.report.tasks += 1;
     const changed = await this.#drain([{ scheduler, job: scheduler.nextJob }]);
     return changed > 0 ? leftBehind(CHANGED_REASON) : undefined;
@@ -220,8 +220,8 @@ class Importer {
 
   async #importJobs(jobs: readonly BullJob[]): Promise<void> {
     const imported: Removal[] = [];
-    for (const [job, outcome] of await this.#target.jobs(jobs)) {
-      if (outcome.kind === "left") addCount(this.report.left, outcome.why);
+    for (const [job, outcome] of await this.#target.importJobs(jobs)) {
+      if (outcome.kind === "left") addCount(this.report.left, outcome.reason);
       else {
         imported.push({ job });
         for (const loss of outcome.losses) addCount(this.report.omitted, loss);

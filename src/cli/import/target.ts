@@ -24,8 +24,8 @@ export interface Target {
    */
   prepare?(jobIds: ReadonlySet<string>): Promise<void>;
   /** Stores the jobs in order. */
-  jobs(jobs: readonly BullJob[]): Promise<ReadonlyMap<BullJob, Outcome>>;
+  importJobs(jobs: readonly BullJob[]): Promise<ReadonlyMap<BullJob, Outcome>>;
   /** Never overwrites anything in the mesh. */
-  scheduler(scheduler: BullScheduler): Promise<ImportedScheduler | LeftBehind>;
+  importScheduler(scheduler: BullScheduler): Promise<ImportedScheduler | LeftBehind>;
   close?(): Promise<void>;
 }

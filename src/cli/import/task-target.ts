@@ -24,7 +24,7 @@ export class TaskTarget implements Target {
     this.#timezone = timezone;
   }
 
-  async jobs(jobs: readonly BullJob[]): Promise<ReadonlyMap<BullJob, Outcome>> {
+  async importJobs(jobs: readonly BullJob[]): Promise<ReadonlyMap<BullJob, Outcome>> {
     const outcomes = new Map<BullJob, Outcome>();
     const drafts = jobs.flatMap((job) => {
       const draft = taskOfJob(job, this.#translation);
@@ -42,7 +42,7 @@ export class TaskTarget implements Target {
     return outcomes;
   }
 
-  async scheduler(scheduler: BullScheduler): Promise<ImportedScheduler | LeftBehind> {
+  async importScheduler(scheduler: BullScheduler): Promise<ImportedScheduler | LeftBehind> {
     const draft = scheduleOfScheduler(scheduler, this.#translation, this.#timezone);
     if (draft.kind === "left") return draft;
     this.#warnIfBuiltin(draft.body.task);

@@ -25,7 +25,7 @@ import {
   startInGroups,
 } from "./readiness.js";
 import { pingRedis, requireRedis } from "./redis/redis-ping.js";
-import { redisPort } from "./redis/redis-port.js";
+import { chooseRedisPort } from "./redis/redis-port.js";
 import { ensureRedisServer } from "./redis/redis-server.js";
 import { stopLimits } from "./shutdown.js";
 import { type ChildSpec, SupervisedChild } from "./supervised-child.js";
@@ -58,7 +58,7 @@ export class MeshLauncher {
   #redisSpec: ChildSpec | undefined;
   #endpoint: RedisEndpoint | undefined;
   /** Credentials for the nodes' readiness checks. */
-  #channel: ChannelCredentials | undefined;
+  #channelCredentials: ChannelCredentials | undefined;
   #nodes: readonly SupervisedChild[] = [];
   #gateway: SupervisedChild | undefined;
   #stopped: Promise<void> | undefined;
@@ -74,7 +74,7 @@ export class MeshLauncher {
 
   /** Starts every process and waits until all are ready. Returns the Redis in use. */
   async start(): Promise<RedisEndpoint> {
-    this.#channel = await channelOf(this.#options.config);
+    this.#channelCredentials = await channelOf(this.#options.config);
     const endpoint = await this.#startRedis();
     this.#endpoint = endpoint;
     this.#checkNotStopped();
@@ -92,8 +92,8 @@ export class MeshLauncher {
   }
 
   /** Starts more nodes and waits until they are ready. */
-  addNodes(places: readonly LocalNode[]): Promise<void> {
-    return this.#startNodes(places, START_CONCURRENCY);
+  addNodes(newNodes: readonly LocalNode[]): Promise<void> {
+    return this.#startNodes(newNodes, START_CONCURRENCY);
   }
 
   /** How many processes have become ready, out of the expected total. */
@@ -163,20 +163,22 @@ export class MeshLauncher {
     return Math.min(count, Math.max(voters, START_CONCURRENCY));
   }
 
-  async #startNodes(places: readonly LocalNode[], firstGroupSize: number): Promise<void> {
+  async #startNodes(newNodes: readonly LocalNode[], firstGroupSize: number): Promise<void> {
     const { logger, report } = this.#options;
     const env = this.#childEnvironment();
-    const added = places.map((place) => new SupervisedChild(this.#nodeSpec(place, env), logger));
+    const added = newNodes.map(
+      (localNode) => new SupervisedChild(this.#nodeSpec(localNode, env), logger),
+    );
     this.#nodes = [...this.#nodes, ...added];
-    if (places.length > firstGroupSize) {
+    if (newNodes.length > firstGroupSize) {
       const first = firstGroupSize === START_CONCURRENCY ? "" : `${firstGroupSize} first, then `;
-      report(`starting ${places.length} nodes, ${first}${START_CONCURRENCY} at a time`);
+      report(`starting ${newNodes.length} nodes, ${first}${START_CONCURRENCY} at a time`);
     }
     await startInGroups(added, {
       groupSize: START_CONCURRENCY,
       firstGroupSize,
       check: () => this.#checkNotStopped(),
-      onGroup: (progress) => report(progressLine(progress, places.length)),
+      onGroup: (progress) => report(progressLine(progress, newNodes.length)),
     });
   }
 
@@ -212,7 +214,7 @@ export class MeshLauncher {
     }
     const program = await ensureRedisServer(report, this.#environment(), this.#installAbort.signal);
     const folder = path.join(config.nodes.dataDir, "redis");
-    const port = await redisPort(folder, config.redis.port, report);
+    const port = await chooseRedisPort(folder, config.redis.port, report);
     this.#checkNotStopped();
     const url = `redis://127.0.0.1:${port}`;
     this.#redisSpec = this.#createRedisSpec(program, folder, port, url);
@@ -243,19 +245,20 @@ export class MeshLauncher {
     };
   }
 
-  #nodeSpec(place: LocalNode, env: NodeJS.ProcessEnv): ChildSpec {
+  #nodeSpec(localNode: LocalNode, env: NodeJS.ProcessEnv): ChildSpec {
     const { config, file, restart } = this.#options;
     const limits = stopLimits(config);
     return {
-      name: place.id,
+      name: localNode.id,
       args: childArguments(
-        ["node", "--id", place.id, "--port", String(place.port)],
+        ["node", "--id", localNode.id, "--port", String(localNode.port)],
         config.nodes.heapMb,
         file,
       ),
-      env: { ...env, ...portSettings(config, place) },
+      env: { ...env, ...portSettings(config, localNode) },
       output: this.#options.output,
-      checkReadiness: () => checkNodeReadiness(nodeAddress(config, place.port), this.#channel),
+      checkReadiness: () =>
+        checkNodeReadiness(nodeAddress(config, localNode.port), this.#channelCredentials),
       readyTimeoutMs: this.#readyTimeoutMs,
       stopTimeoutMs: limits.nodeMs + limits.marginMs,
       restart,

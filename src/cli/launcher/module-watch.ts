@@ -30,7 +30,7 @@ export class ModuleWatch {
    */
   static async start(file: string, onChange: () => Promise<void>): Promise<ModuleWatch> {
     const module = new ModuleWatch(file, onChange);
-    module.#contentHash = await module.#read();
+    module.#contentHash = await module.#rescan();
     module.#scheduleCheck(POLL_MS);
     return module;
   }
@@ -49,7 +49,7 @@ export class ModuleWatch {
 
   async #check(): Promise<void> {
     this.#isChecking = true;
-    const contentHash = await this.#read();
+    const contentHash = await this.#rescan();
     if (contentHash !== this.#contentHash && !this.#isClosed) {
       this.#contentHash = contentHash;
       await this.#onChange();
@@ -59,12 +59,12 @@ export class ModuleWatch {
   }
 
   /** Rereads the module's files and returns a hash of their contents. */
-  async #read(): Promise<string> {
+  async #rescan(): Promise<string> {
     const files = await moduleFiles(this.#file);
     const hash = createHash("sha256");
     for (const [file, text] of files) hash.update(`${file}\0${text.length}\0${text}`);
-    const watchers = new Set([this.#file, ...files.keys()].map((file) => path.dirname(file)));
-    for (const folder of watchers) this.#watch(folder);
+    const folders = new Set([this.#file, ...files.keys()].map((file) => path.dirname(file)));
+    for (const folder of folders) this.#watch(folder);
     return hash.digest("hex");
   }
 

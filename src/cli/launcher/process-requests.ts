@@ -4,7 +4,7 @@ import {
   type HeldState,
   type ProcessAction,
   type ProcessControl,
-  ProcessRefusal,
+  ProcessRejection,
 } from "../../gateway/process-control.js";
 import type {
   HeldNode,
@@ -57,18 +57,18 @@ class ProcessRequests implements ProcessControl {
 
   async #send(command: ProcessCommand): Promise<readonly string[]> {
     this.#lastRequestId += 1;
-    const lastRequestId = this.#lastRequestId;
-    const message: ProcessRequest = { kind: "process", request: lastRequestId, order: command };
+    const requestId = this.#lastRequestId;
+    const message: ProcessRequest = { kind: "process", request: requestId, order: command };
     const outcome = await new Promise<ProcessOutcome>((resolve) => {
       const timer = setTimeout(() => resolve("no-answer"), REQUEST_TIMEOUT_MS);
-      this.#pending.set(lastRequestId, (response) => {
+      this.#pending.set(requestId, (response) => {
         clearTimeout(timer);
         resolve(response);
       });
       process.send?.(message, () => undefined);
     });
-    this.#pending.delete(lastRequestId);
-    if (typeof outcome === "string") throw new ProcessRefusal(outcome);
+    this.#pending.delete(requestId);
+    if (typeof outcome === "string") throw new ProcessRejection(outcome);
     return outcome;
   }
 }

@@ -53,9 +53,9 @@ export function describePortOwner(port: number): string | undefined {
 /** Nodes and gateways that an `up` started for this data folder. */
 export function processesOfMesh(dataDir: string): readonly ProcessInfo[] {
   return allProcesses().filter(({ pid, command }) => {
-    const scriptIndex = command.findIndex((part) => path.basename(part) === ENTRY_SCRIPT);
-    const part = scriptIndex < 0 ? undefined : command[scriptIndex + 1];
-    if (part === undefined || !MESH_SUBCOMMANDS.includes(part)) return false;
+    const scriptIndex = command.findIndex((argument) => path.basename(argument) === ENTRY_SCRIPT);
+    const subcommand = scriptIndex < 0 ? undefined : command[scriptIndex + 1];
+    if (subcommand === undefined || !MESH_SUBCOMMANDS.includes(subcommand)) return false;
     return readText(`/proc/${pid}/environ`).split("\0").includes(`TASKMESH_DATA=${dataDir}`);
   });
 }
@@ -92,7 +92,7 @@ function allProcesses(): ProcessInfo[] {
   return pids.flatMap((pid) => {
     const command = readText(`/proc/${pid}/cmdline`)
       .split("\0")
-      .filter((part) => part !== "");
+      .filter((argument) => argument !== "");
     return command.length === 0 ? [] : [{ pid: Number(pid), command }];
   });
 }

@@ -14,9 +14,9 @@ const SERVING = Buffer.from([0x08, 0x01]);
 /** Returns undefined if the node's gRPC health is SERVING, or else the reason why it is not ready. */
 export async function checkNodeReadiness(
   address: string,
-  channel: ChannelCredentials = credentials.createInsecure(),
+  channelCredentials: ChannelCredentials = credentials.createInsecure(),
 ): Promise<string | undefined> {
-  const client = new Client(address, channel, NODE_CHANNEL_OPTIONS);
+  const client = new Client(address, channelCredentials, NODE_CHANNEL_OPTIONS);
   // HealthCheckRequest for the whole server: every field empty.
   const serializeEmpty = (): Buffer => Buffer.alloc(0);
   const check: UnaryStub<null, Buffer | undefined> = (...call) =>
@@ -56,7 +56,7 @@ export interface Startable {
   /**
    * Resolves to true once the child has started, which is before it is ready, or to false if it exits first.
    */
-  running(): Promise<boolean>;
+  waitUntilRunning(): Promise<boolean>;
 }
 
 export interface GroupStartOptions {
@@ -69,14 +69,14 @@ export interface GroupStartOptions {
   /** Called when a group has started or its wait has timed out, if more groups follow. */
   readonly onGroup: (progress: GroupProgress) => void;
   /** Default 20 s. */
-  readonly waitLimitMs?: number;
+  readonly groupTimeoutMs?: number;
 }
 
 export interface GroupProgress {
   /** The names of the group's children, in order. */
   readonly group: readonly string[];
   /** Whether every child in the group is running. */
-  readonly runs: boolean;
+  readonly isRunning: boolean;
   /** The number of children started so far. */
   readonly started: number;
 }
@@ -89,7 +89,7 @@ export async function startInGroups(
     firstGroupSize,
     check,
     onGroup,
-    waitLimitMs: groupTimeoutMs = GROUP_TIMEOUT_MS,
+    groupTimeoutMs = GROUP_TIMEOUT_MS,
   }: GroupStartOptions,
 ): Promise<void> {
   const ready: Promise<void>[] = [];
@@ -106,7 +106,7 @@ export async function startInGroups(
       falseAfter(groupTimeoutMs),
     ]);
     check();
-    onGroup({ group: group.map(({ name }) => name), runs: isRunning, started: ready.length });
+    onGroup({ group: group.map(({ name }) => name), isRunning, started: ready.length });
   }
   await Promise.all(ready);
 }
@@ -115,7 +115,7 @@ async function areAllRunning(
   group: readonly Startable[],
   allReady: Promise<boolean>,
 ): Promise<boolean> {
-  const running = await Promise.all(group.map((child) => child.running()));
+  const running = await Promise.all(group.map((child) => child.waitUntilRunning()));
   // If a child has exited, its `start()` rejects with the reason.
   return running.every(Boolean) || allReady;
 }
@@ -129,10 +129,7 @@ async function falseAfter(groupTimeoutMs: number): Promise<boolean> {
  * Formats the progress message for a group of nodes.
  * @param count total number of nodes
  */
-export function progressLine(
-  { group, runs: isRunning, started }: GroupProgress,
-  count: number,
-): string {
+export function progressLine({ group, isRunning, started }: GroupProgress, count: number): string {
   const [first = "", last = first] = [group[0], group.at(-1)];
   const names = group.length === 1 ? first : `${first} to ${last}`;
   const verb = group.length === 1 ? "runs" : "run";

@@ -16,7 +16,7 @@ import { MeshLauncher } from "./mesh-launcher.js";
 import { ModuleWatch } from "./module-watch.js";
 import { checkPorts, type PortClaim } from "./ports.js";
 import { processesOfMesh, describeProcess } from "./processes.js";
-import { stopSignal } from "./shutdown.js";
+import { waitForStopSignal } from "./shutdown.js";
 
 /** More nodes than this are shown as a range. */
 const MAX_NODES_SHOWN = 5;
@@ -47,7 +47,7 @@ export async function up(options: UpOptions): Promise<void> {
   const launcher = new MeshLauncher({ config, file, restart, logger, report });
   // Keep the text short, because the children's output overwrites it.
   const progress = new Progress(() => ({ text: "ready", ...launcher.readiness }));
-  const stopRequested = stopSignal(() => {
+  const stopRequested = waitForStopSignal(() => {
     launcher.kill();
     process.exit(1);
   });
@@ -111,31 +111,31 @@ function flagsOf(options: UpOptions): Override[] {
 }
 
 async function lockDataFolder(folder: string): Promise<Lock> {
-  let attempt: Awaited<ReturnType<typeof tryLock>>;
+  let lockResult: Awaited<ReturnType<typeof tryLock>>;
   try {
-    attempt = await tryLock(folder, "up");
+    lockResult = await tryLock(folder, "up");
   } catch (error) {
     const reason = error instanceof Error && "code" in error ? String(error.code) : String(error);
     throw new ExitError(
       `the data directory ${folder} cannot be written (${reason}); choose another with --data or TASKMESH_DATA`,
     );
   }
-  if (attempt.kind === "taken") return attempt.lock;
+  if (lockResult.kind === "taken") return lockResult.lock;
   throw new ExitError(
     `the data directory ${folder} is in use by another "taskmesh up" ` +
-      `(${describeHolder(attempt.by)}); stop it, or choose another with --data or ` +
+      `(${describeHolder(lockResult.by)}); stop it, or choose another with --data or ` +
       "TASKMESH_DATA",
   );
 }
 
 function portClaims(config: Config): PortClaim[] {
-  const nodes = localNodes(config).map((place) => ({
+  const nodes = localNodes(config).map((node) => ({
     host: config.nodes.host,
-    port: place.port,
+    port: node.port,
     setting: "TASKMESH_GRPC_PORT or nodes.grpcPort",
   }));
-  const metrics = localNodes(config).flatMap((place): PortClaim[] => {
-    const port = metricsPort(config, place);
+  const metrics = localNodes(config).flatMap((node): PortClaim[] => {
+    const port = metricsPort(config, node);
     if (port === undefined) return [];
     return [{ host: config.metrics.host, port, setting: "TASKMESH_METRICS_PORT or metrics.port" }];
   });

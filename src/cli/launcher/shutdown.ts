@@ -6,7 +6,7 @@ import type { Config } from "../../platform/config/schema.js";
 
 /** Allowance for flushing spans to an unresponsive trace collector. */
 const SPAN_FLUSH_MS = 1_000;
-const AFTER_GRACE_MS = 5_000 + SPAN_FLUSH_MS;
+const NODE_CLEANUP_MS = 5_000 + SPAN_FLUSH_MS;
 const GATEWAY_STOP_MS = 5_000 + SPAN_FLUSH_MS;
 const REDIS_STOP_MS = 12_000;
 /** How much longer `up` waits than the child's own timeout. */
@@ -21,7 +21,7 @@ export interface StopLimits {
 
 export function stopLimits(config: Config): StopLimits {
   return {
-    nodeMs: config.worker.stopGraceMs + config.worker.threads.abortGraceMs + AFTER_GRACE_MS,
+    nodeMs: config.worker.stopGraceMs + config.worker.threads.abortGraceMs + NODE_CLEANUP_MS,
     gatewayMs: GATEWAY_STOP_MS,
     redisMs: REDIS_STOP_MS,
     marginMs: MARGIN_MS,
@@ -35,7 +35,7 @@ const SIGNAL_DEBOUNCE_MS = 500;
 const PARENT_POLL_MS = 1_000;
 
 /** Resolves on the first stop request, and calls `onSecondSignal` on the second. */
-export function stopSignal(onSecondSignal: () => void): Promise<undefined> {
+export function waitForStopSignal(onSecondSignal: () => void): Promise<undefined> {
   return new Promise((resolve) => {
     let firstAtMs: number | undefined;
     const onSignal = (): void => {

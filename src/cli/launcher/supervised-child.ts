@@ -72,14 +72,14 @@ export class SupervisedChild {
   async start(): Promise<void> {
     this.#spawn();
     const { readyTimeoutMs } = this.#spec;
-    const deadline = performance.now() + readyTimeoutMs;
+    const deadlineMs = performance.now() + readyTimeoutMs;
     for (;;) {
       if (this.#process === undefined) {
         throw new ExitError(this.#exitLine ?? `${this.#spec.name} exited before it was ready`);
       }
       const reason = await this.#spec.checkReadiness();
       if (reason === undefined) break;
-      if (performance.now() > deadline) {
+      if (performance.now() > deadlineMs) {
         throw new ExitError(
           `${this.#spec.name} was not ready within ${readyTimeoutMs / 1_000} s (${reason})`,
         );
@@ -92,7 +92,7 @@ export class SupervisedChild {
   /**
    * Waits until the child reports that it has started, which is before it is ready. False if it exits first.
    */
-  async running(): Promise<boolean> {
+  async waitUntilRunning(): Promise<boolean> {
     await Promise.race([this.#started, this.#exited]);
     return this.#process !== undefined;
   }

@@ -10,7 +10,7 @@ import { ExitError, exitCode } from "../exit.js";
 import { print, printError } from "../terminal/output.js";
 import { MeshLauncher } from "./mesh-launcher.js";
 import { findFreePortRange } from "./ports.js";
-import { stopSignal } from "./shutdown.js";
+import { waitForStopSignal } from "./shutdown.js";
 
 const STDERR_FD = 2;
 const EXIT_GRACE_MS = 500;
@@ -21,10 +21,13 @@ const IGNORED_VARIABLE = /^(REDIS_URL$|TASKMESH_(?!REDIS_SERVER$))/;
 export async function runTemporaryMesh(configFile: string | undefined): Promise<void> {
   const directory = mkdtempSync(path.join(tmpdir(), "taskmesh-temporary-"));
   process.once("exit", () => rmSync(directory, { recursive: true, force: true, maxRetries: 3 }));
-  const defaults = path.join(directory, CONFIG_FILE);
-  writeFileSync(defaults, JSON.stringify({ log: { level: "warn" }, worker: { stopGraceMs: 0 } }));
+  const defaultConfigFile = path.join(directory, CONFIG_FILE);
+  writeFileSync(
+    defaultConfigFile,
+    JSON.stringify({ log: { level: "warn" }, worker: { stopGraceMs: 0 } }),
+  );
   const env = await isolatedEnvironment(directory);
-  const { config, file } = loadConfig({ file: configFile ?? defaults, env });
+  const { config, file } = loadConfig({ file: configFile ?? defaultConfigFile, env });
   if (endpointOf(config) !== undefined) {
     const message = `--temporary starts its own Redis; remove the Redis address from ${file}`;
     throw new ExitError(message, exitCode.usage);
@@ -38,7 +41,10 @@ export async function runTemporaryMesh(configFile: string | undefined): Promise<
     logger: createLogger({ log: config.log, stream: process.stderr }),
     report: (line) => printError(`taskmesh: ${line}`),
   });
-  const stopRequested = Promise.race([stopSignal(() => launcher.kill()), inputClosed()]);
+  const stopRequested = Promise.race([
+    waitForStopSignal(() => launcher.kill()),
+    waitForStdinClose(),
+  ]);
   try {
     const redis = await Promise.race([launcher.start(), stopRequested]);
     if (redis === undefined) return;
@@ -77,9 +83,9 @@ async function isolatedEnvironment(directory: string): Promise<NodeJS.ProcessEnv
 }
 
 /** The kernel closes the pipe even if the test runner is killed. */
-function inputClosed(): Promise<undefined> {
+function waitForStdinClose(): Promise<undefined> {
   return new Promise((resolve) => {
-    const closed = (): void => resolve(undefined);
-    process.stdin.once("end", closed).once("error", closed).resume();
+    const onClosed = (): void => resolve(undefined);
+    process.stdin.once("end", onClosed).once("error", onClosed).resume();
   });
 }

@@ -52,13 +52,13 @@ export async function relay(options: RelayOptions): Promise<void> {
     throw usageError(`--poll must be ${POLL_MS.min}ms to ${POLL_MS.max / 1_000}s`);
   const database = await databaseOf(options.databaseUrl);
   const { config } = configOf(options);
-  const directory = await nodesOf(options, config);
+  const directory = await nodeDirectoryOf(options, config);
   const channel = await channelOf(config, options.token);
   const logger = createLogger({ log: config.log, fields: { [logField.component]: "outbox" } });
   captureGrpcLog(logger);
   const start = async (): Promise<RunningRelay> => {
     const mesh = relayClient(directory, channel);
-    const running = new RunningRelay({
+    const runningRelay = new RunningRelay({
       ...{ database, mesh, pollMs, listen },
       log: ({ level, message, fields }) => logger[level](fields, message),
       closeMesh: () => mesh.stop(),
@@ -67,15 +67,15 @@ export async function relay(options: RelayOptions): Promise<void> {
       await serveMetrics({
         host: metricsHost,
         port: metricsPort,
-        text: () => running.metrics(),
+        text: () => runningRelay.metrics(),
         onError: (error) => logger.error(`cannot collect metrics: ${reasonOf(error)}`),
       }).catch(async (error: unknown) => {
-        await running.stop();
+        await runningRelay.stop();
         throw new ExitError(`cannot serve metrics: ${reasonOf(error)}`);
       });
     }
     logger.info("the relay has started");
-    return running;
+    return runningRelay;
   };
   await hostComponent({ start, logger, stopTimeoutMs: STOP_TIMEOUT_MS });
 }
@@ -84,12 +84,12 @@ async function databaseOf(urlOption: string | undefined): Promise<Database> {
   const url = urlOption ?? process.env["DATABASE_URL"];
   if (url === undefined) throw usageError("pass --database-url, or set DATABASE_URL");
   const source = urlOption === undefined ? "DATABASE_URL" : "--database-url";
-  return Database.at(url, source).catch((error: unknown) => {
+  return Database.fromUrl(url, source).catch((error: unknown) => {
     throw usageError(reasonOf(error));
   });
 }
 
-async function nodesOf(
+async function nodeDirectoryOf(
   { nodes, url, token }: RelayOptions,
   config: Config,
 ): Promise<NodeDirectory> {

@@ -3,7 +3,7 @@ import { Command } from "commander";
 import { baseCommand, durationParser, integerParser } from "../context.js";
 import type { InitOptions, RelayOptions } from "./actions.js";
 
-const DATABASE_URL = [
+const DATABASE_URL_OPTION = [
   "--database-url <url>",
   "postgresql://user:password@host:5432/database (default: DATABASE_URL)",
 ] as const;
@@ -11,13 +11,13 @@ const DATABASE_URL = [
 export function outboxCommand(): Command {
   const init = new Command("init")
     .description("create the table taskmesh_outbox, if it does not exist")
-    .option(...DATABASE_URL)
+    .option(...DATABASE_URL_OPTION)
     .option("--print", "print the SQL for a migration instead of running it")
     .action(async (options: InitOptions) => {
       await (await import("./actions.js")).init(options);
     });
   const relay = baseCommand("relay", "turn each committed row of taskmesh_outbox into a task")
-    .option(...DATABASE_URL)
+    .option(...DATABASE_URL_OPTION)
     .option("--nodes <addresses>", "host:port of nodes, comma-separated (default: from the config)")
     .option("--url <url>", "URL of a gateway to discover the nodes from")
     .option(

@@ -10,7 +10,7 @@ interface ScenarioEntry {
   /** The sizes that the user can set, with their defaults. */
   readonly sizes: Partial<Sizes>;
   /** Defaults for --pause, which give the user time to inspect the mesh. */
-  readonly whenPaused?: Partial<Sizes>;
+  readonly pausedSizes?: Partial<Sizes>;
   /** Imported lazily because other commands do not need it. */
   readonly load: () => Promise<Scenario>;
 }
@@ -20,14 +20,14 @@ const SCENARIOS: readonly ScenarioEntry[] = [
     name: "kill-worker",
     description: "three nodes, 20 tasks, one node is killed: the others run its tasks",
     sizes: { tasks: 20, taskMs: 1_000 },
-    whenPaused: { taskMs: 20_000 },
+    pausedSizes: { taskMs: 20_000 },
     load: async () => (await import("./worker-failures.js")).killWorker,
   },
   {
     name: "freeze-worker",
     description: "a node is frozen: it keeps its tasks until its lease expires",
     sizes: { tasks: 20, taskMs: 2_000 },
-    whenPaused: { taskMs: 20_000 },
+    pausedSizes: { taskMs: 20_000 },
     load: async () => (await import("./worker-failures.js")).freezeWorker,
   },
   {
@@ -89,13 +89,7 @@ export function scenarioCommand(): Command {
   return parent;
 }
 
-function commandOf({
-  name,
-  description,
-  sizes,
-  whenPaused: pausedSizes,
-  load,
-}: ScenarioEntry): Command {
+function commandOf({ name, description, sizes, pausedSizes, load }: ScenarioEntry): Command {
   const command = new Command(name)
     .description(description)
     .option("--json", "print the results as one JSON object; narration goes to stderr")

@@ -28,17 +28,17 @@ const AUTO_HEAL_AFTER_MS = 3_600_000;
 
 /** Observations made during the partition. */
 interface PartitionObservations {
-  readonly old: string;
+  readonly oldLeaderId: string;
   readonly oldTerm: number;
   readonly atMs: number;
   readonly leader: NodeView;
   readonly newLeaderMs: number;
   /** Why the old leader rejected a task. Undefined if it accepted the task. */
-  readonly refusal: string | undefined;
+  readonly rejection: string | undefined;
 }
 
 export const partition: Scenario = {
-  shape: () => ({ nodes: NODES.length, chaos: true }),
+  meshSpec: () => ({ nodes: NODES.length, chaos: true }),
 
   async run(context: ScenarioContext): Promise<Outcome> {
     const { mesh, narration, steps, sizes, signal } = context;
@@ -49,34 +49,36 @@ export const partition: Scenario = {
     submitter.start();
     await sleep(STEADY_LOAD_MS, undefined, { signal });
 
-    const cut = await isolateLeader(context);
-    await showProgressUntil(context, submitter, cut.atMs + sizes.forMs);
-    const duringPartition = submitter.sentIn(cut.atMs, Date.now());
+    const isolation = await isolateLeader(context);
+    await showProgressUntil(context, submitter, isolation.atMs + sizes.forMs);
+    const duringPartition = submitter.sentIn(isolation.atMs, Date.now());
     await steps.next(
       "the links are healed",
-      `${cut.old} sees the newer term, becomes a follower and discards its uncommitted entries`,
+      `${isolation.oldLeaderId} sees the newer term, becomes a follower and discards its uncommitted entries`,
       { path: "/cluster" },
     );
     await mesh.client.heal();
     const healedAtMs = Date.now();
-    const agreed = await until("all nodes agree", () => agreedView(context), { signal });
+    const convergedView = await until("all nodes agree", () => getConvergedView(context), {
+      signal,
+    });
     const agreedMs = Date.now() - healedAtMs;
     narration.announce(
-      `after ${agreedMs} ms all agree that ${agreed.leaderId} leads, in term ${agreed.term}, with one log`,
+      `after ${agreedMs} ms all agree that ${convergedView.leaderId} leads, in term ${convergedView.term}, with one log`,
     );
     await sleep(STEADY_LOAD_MS, undefined, { signal });
     await submitter.stop();
     const ids = submitter.acknowledged.map(({ id }) => id);
     const tasks = await waitUntilFinished(context, ids);
     narration.announce("every task has finished");
-    const moved = tasks.filter(
+    const reassigned = tasks.filter(
       ({ history }) => new Set(history.map(({ workerId }) => workerId)).size > 1,
     );
-    const longestMs = Math.max(0, ...duringPartition.map(({ tookMs }) => tookMs));
+    const longestMs = Math.max(0, ...duringPartition.map(({ latencyMs: tookMs }) => tookMs));
     return {
       figures: [
-        { key: "cutMs", label: "cut for", value: healedAtMs - cut.atMs, unit: "ms" },
-        { key: "newLeaderMs", label: "new leader after", value: cut.newLeaderMs, unit: "ms" },
+        { key: "cutMs", label: "cut for", value: healedAtMs - isolation.atMs, unit: "ms" },
+        { key: "newLeaderMs", label: "new leader after", value: isolation.newLeaderMs, unit: "ms" },
         {
           key: "longestAckMs",
           label: "slowest response during the partition",
@@ -89,25 +91,29 @@ export const partition: Scenario = {
           value: duringPartition.length,
         },
         { key: "refused", label: "submissions rejected", value: submitter.rejections.length },
-        { key: "movedTasks", label: "tasks that ran elsewhere instead", value: moved.length },
+        { key: "movedTasks", label: "tasks that ran elsewhere instead", value: reassigned.length },
         { key: "agreedMs", label: "time to converge after healing", value: agreedMs, unit: "ms" },
         { key: "acknowledged", label: "total tasks acknowledged", value: ids.length },
       ],
       promises: [
         {
           promise: "the majority elects a leader in a later term",
-          found: `${cut.leader.leaderId} in term ${cut.leader.term}, after ${cut.old} in term ${cut.oldTerm}`,
-          held: cut.leader.leaderId !== cut.old && cut.leader.term > cut.oldTerm,
+          found: `${isolation.leader.leaderId} in term ${isolation.leader.term}, after ${isolation.oldLeaderId} in term ${isolation.oldTerm}`,
+          held:
+            isolation.leader.leaderId !== isolation.oldLeaderId &&
+            isolation.leader.term > isolation.oldTerm,
         },
         {
           promise: "the old leader acknowledges nothing",
-          found: cut.refusal ?? `${cut.old} accepted a task`,
-          held: cut.refusal !== undefined,
+          found: isolation.rejection ?? `${isolation.oldLeaderId} accepted a task`,
+          held: isolation.rejection !== undefined,
         },
         {
           promise: "submissions are still acknowledged",
           found: `${duringPartition.length} acknowledged, ${submitter.rejections[0] ?? "none rejected"}`,
-          held: duringPartition.some(({ sentAtMs }) => sentAtMs > cut.atMs + cut.newLeaderMs),
+          held: duringPartition.some(
+            ({ sentAtMs }) => sentAtMs > isolation.atMs + isolation.newLeaderMs,
+          ),
         },
         completedOnceCheck(ids, tasks),
         await auditCheck(context),
@@ -152,11 +158,11 @@ async function isolateLeader({
   narration.announce(
     `${leader.leaderId} leads the majority in term ${leader.term}, after ${newLeaderMs} ms`,
   );
-  const rejection = await rejectionOf(mesh.nodeAt(oldLeaderId));
+  const rejection = await trySubmit(mesh.nodeAt(oldLeaderId));
   narration.announce(
     `a task is submitted to ${oldLeaderId}: ${rejection ?? "unexpectedly accepted"}`,
   );
-  return { old: oldLeaderId, oldTerm, atMs, leader, newLeaderMs, refusal: rejection };
+  return { oldLeaderId, oldTerm, atMs, leader, newLeaderMs, rejection };
 }
 
 async function showProgressUntil(
@@ -170,7 +176,7 @@ async function showProgressUntil(
     if (remainingMs <= 0) return;
     await sleep(Math.min(remainingMs, 200), undefined, { signal });
     const elapsedSeconds = seconds - Math.max(0, Math.round((untilMs - Date.now()) / 1_000));
-    narration.progress(
+    narration.showProgress(
       elapsedSeconds,
       seconds,
       `s cut; ${submitter.acknowledged.length} tasks acknowledged`,
@@ -179,7 +185,7 @@ async function showProgressUntil(
 }
 
 /** Returns the leader's view if all nodes agree on the leader and term, and have applied its commit index. */
-async function agreedView({ mesh }: ScenarioContext): Promise<NodeView | undefined> {
+async function getConvergedView({ mesh }: ScenarioContext): Promise<NodeView | undefined> {
   const views = await Promise.all(NODES.map((id) => getNodeView(mesh.nodeAt(id))));
   const leader = views.find(({ nodeId, leaderId }) => nodeId === leaderId);
   if (leader === undefined) return undefined;
@@ -219,7 +225,7 @@ async function getNodeView({
 }
 
 /** Submits a task and returns why the node rejected it, or undefined if it was acknowledged. */
-async function rejectionOf({
+async function trySubmit({
   address,
   channel = credentials.createInsecure(),
 }: TargetNode): Promise<string | undefined> {

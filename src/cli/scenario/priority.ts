@@ -11,7 +11,7 @@ const CONCURRENCY = 1;
 const HIGH_SHARE = 0.25;
 
 export const priority: Scenario = {
-  shape: () => ({ nodes: NODES, concurrency: CONCURRENCY }),
+  meshSpec: () => ({ nodes: NODES, concurrency: CONCURRENCY }),
 
   async run(context: ScenarioContext): Promise<Outcome> {
     const { mesh, narration, steps, sizes } = context;
@@ -37,10 +37,10 @@ export const priority: Scenario = {
 
     const ids = [...normal, ...high];
     const tasks = await waitUntilFinished(context, ids);
-    const order = startOrder(tasks);
-    const firstHigh = order.findIndex(({ id }) => high.includes(id));
-    const lastHigh = order.findLastIndex(({ id }) => high.includes(id));
-    const overtaken = order.slice(lastHigh + 1).length;
+    const tasksByStart = sortByStart(tasks);
+    const firstHigh = tasksByStart.findIndex(({ id }) => high.includes(id));
+    const lastHigh = tasksByStart.findLastIndex(({ id }) => high.includes(id));
+    const overtaken = tasksByStart.slice(lastHigh + 1).length;
     narration.announce(
       `the high-priority tasks started in positions ${firstHigh + 1} to ${lastHigh + 1} of ${ids.length}: ` +
         `they overtook ${overtaken} normal ones`,
@@ -68,9 +68,14 @@ export const priority: Scenario = {
         { key: "overtakenTasks", label: "normal tasks overtaken", value: overtaken },
       ],
       promises: [
-        overtakingCheck(order.slice(0, lastHigh), new Set(normal), firstHigh, acknowledgedAtMs),
-        fifoCheck("high", high, order),
-        fifoCheck("normal", normal, order),
+        overtakingCheck(
+          tasksByStart.slice(0, lastHigh),
+          new Set(normal),
+          firstHigh,
+          acknowledgedAtMs,
+        ),
+        fifoCheck("high", high, tasksByStart),
+        fifoCheck("normal", normal, tasksByStart),
         completedOnceCheck(ids, tasks),
         await auditCheck(context),
       ],
@@ -79,27 +84,27 @@ export const priority: Scenario = {
 };
 
 /** Sorts by the log index of the first assignment. Tasks in the same entry started together. */
-function startOrder(tasks: readonly ObservedTask[]): readonly ObservedTask[] {
+function sortByStart(tasks: readonly ObservedTask[]): readonly ObservedTask[] {
   return [...tasks].sort((a, b) => (firstFence(a) ?? 0) - (firstFence(b) ?? 0));
 }
 
 /** Checks that no normal task started ahead of an already acknowledged high-priority task. */
 export function overtakingCheck(
-  ahead: readonly ObservedTask[],
+  tasksAhead: readonly ObservedTask[],
   normal: ReadonlySet<string>,
   firstHigh: number,
   acknowledgedAtMs: number,
 ): GuaranteeCheck {
   // A task is assigned shortly before its handler starts.
   const latestMs = acknowledgedAtMs + ASSIGNED_TO_STARTED_MS;
-  const late = ahead.filter(
+  const violations = tasksAhead.filter(
     ({ id, history }, position) =>
       normal.has(id) && (position > firstHigh || (history[0]?.startedAt ?? 0) > latestMs),
   );
   return {
     promise: "no normal task starts while a high one waits",
-    found: late.length === 0 ? "none did" : `${late.length} did`,
-    held: late.length === 0,
+    found: violations.length === 0 ? "none did" : `${violations.length} did`,
+    held: violations.length === 0,
   };
 }
 
@@ -110,14 +115,14 @@ const ASSIGNED_TO_STARTED_MS = 250;
 export function fifoCheck(
   level: string,
   submitted: readonly string[],
-  order: readonly ObservedTask[],
+  tasksByStart: readonly ObservedTask[],
 ): GuaranteeCheck {
-  const fences = new Map(order.map((task) => [task.id, firstFence(task) ?? 0]));
+  const fences = new Map(tasksByStart.map((task) => [task.id, firstFence(task) ?? 0]));
   const fenceOf = (id: string | undefined): number => fences.get(id ?? "") ?? 0;
-  const early = submitted.filter((id, index) => fenceOf(id) < fenceOf(submitted[index - 1]));
+  const outOfOrder = submitted.filter((id, index) => fenceOf(id) < fenceOf(submitted[index - 1]));
   return {
     promise: `${level} tasks start in the order in which they were submitted`,
-    found: early.length === 0 ? `all ${submitted.length} did` : `${early.length} did not`,
-    held: early.length === 0,
+    found: outOfOrder.length === 0 ? `all ${submitted.length} did` : `${outOfOrder.length} did not`,
+    held: outOfOrder.length === 0,
   };
 }

@@ -12,7 +12,7 @@ const TASK_MS = 100;
 const STEADY_LOAD_MS = 2_000;
 
 export const redisOutage: Scenario = {
-  shape: () => ({ nodes: 3 }),
+  meshSpec: () => ({ nodes: 3 }),
 
   async run(context: ScenarioContext): Promise<Outcome> {
     const { mesh, narration, steps, sizes, signal } = context;
@@ -109,7 +109,7 @@ export const redisOutage: Scenario = {
 };
 
 function latencyMeasurements(duringOutage: readonly Acknowledgement[]): readonly Measurement[] {
-  const latenciesMs = duringOutage.map(({ tookMs }) => tookMs);
+  const latenciesMs = duringOutage.map(({ latencyMs: tookMs }) => tookMs);
   const label = "response during the outage";
   return [
     {
@@ -134,7 +134,7 @@ async function watchOutage(
     await sleep(Math.min(remainingMs, 200), undefined, { signal });
     const seconds = Math.round((Date.now() - killedAtMs) / 1_000);
     const text = `s without Redis; ${submitter.acknowledged.length - before} submissions acknowledged`;
-    narration.progress(seconds, Math.round(sizes.forMs / 1_000), text);
+    narration.showProgress(seconds, Math.round(sizes.forMs / 1_000), text);
   }
   narration.announce(
     `${submitter.acknowledged.length - before} submissions were acknowledged meanwhile`,

@@ -19,11 +19,11 @@ const MAX_WAIT_MS = 5_000;
 interface Restart {
   readonly fromMs: number;
   readonly toMs: number;
-  readonly ledBefore: boolean;
+  readonly wasLeader: boolean;
 }
 
 export const rollingRestart: Scenario = {
-  shape: () => ({ nodes: NODES }),
+  meshSpec: () => ({ nodes: NODES }),
 
   async run(context: ScenarioContext): Promise<Outcome> {
     const { mesh, steps, sizes, signal } = context;
@@ -49,10 +49,10 @@ export const rollingRestart: Scenario = {
     const ids = submitter.acknowledged.map(({ id }) => id);
     const tasks = await waitUntilFinished(context, ids);
     await steps.report("every task has finished", "no client had to retry");
-    const leaderRestarts = restarts.filter(({ ledBefore: wasLeader }) => wasLeader);
-    const waits = leaderRestarts.map((one) => longestWaitMs(submitter, one));
-    const medianMs = median(waits);
-    const followerRestarts = restarts.filter(({ ledBefore: wasLeader }) => !wasLeader);
+    const leaderRestarts = restarts.filter(({ wasLeader }) => wasLeader);
+    const waitsMs = leaderRestarts.map((one) => longestWaitMs(submitter, one));
+    const medianMs = median(waitsMs);
+    const followerRestarts = restarts.filter(({ wasLeader }) => !wasLeader);
     return {
       figures: [
         { key: "restarts", label: "nodes restarted", value: restarts.length },
@@ -74,7 +74,7 @@ export const rollingRestart: Scenario = {
         {
           key: "handoverWaitMaxMs",
           label: "… (slowest)",
-          value: Math.max(...waits),
+          value: Math.max(...waitsMs),
           unit: "ms",
         },
         {
@@ -115,7 +115,7 @@ async function restart(
   const fromMs = Date.now();
   await mesh.restartNode(id);
   await waitForActiveNodes(mesh.client, NODES, { signal });
-  const restarted = { fromMs, toMs: Date.now(), ledBefore: leader === id };
+  const restarted = { fromMs, toMs: Date.now(), wasLeader: leader === id };
   narration.announce(
     `${id}${leader === id ? ", the leader," : ""} was stopped and is back after ` +
       `${restarted.toMs - fromMs} ms; no submission waited longer than ` +
@@ -125,5 +125,5 @@ async function restart(
 }
 
 function longestWaitMs(submitter: SteadySubmitter, { fromMs, toMs }: Restart): number {
-  return Math.max(0, ...submitter.sentIn(fromMs, toMs).map(({ tookMs }) => tookMs));
+  return Math.max(0, ...submitter.sentIn(fromMs, toMs).map(({ latencyMs: tookMs }) => tookMs));
 }

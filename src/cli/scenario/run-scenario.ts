@@ -1,7 +1,7 @@
 // Runs a scenario on its own mesh, prints the narration and results, and cleans up, even on Ctrl+C. The exit
 // code reports whether every guarantee held.
 import { ExitError, exitCode } from "../exit.js";
-import { stopSignal } from "../launcher/shutdown.js";
+import { waitForStopSignal } from "../launcher/shutdown.js";
 import { paint, printJson, visibleLength } from "../terminal/output.js";
 import { formatProgress } from "../terminal/progress.js";
 import { roleOrStateOf } from "../watch/mesh-lines.js";
@@ -29,12 +29,12 @@ export async function runScenario(
   options: RunOptions,
 ): Promise<void> {
   const narration = new Narration(options.json ? process.stderr : process.stdout);
-  const shape = { ...scenario.shape(sizes), secured: options.secured };
+  const meshSpec = { ...scenario.meshSpec(sizes), secured: options.secured };
   const abortController = new AbortController();
   const steps = new Steps(options.pause, narration, () => mesh.addresses, abortController.signal);
-  narration.announce(`starting Redis, ${shape.nodes} nodes and a gateway for this scenario`);
-  const mesh = await ScenarioMesh.prepare(shape, (line) => narration.announce(line));
-  const stopRequested = stopSignal(() => {
+  narration.announce(`starting Redis, ${meshSpec.nodes} nodes and a gateway for this scenario`);
+  const mesh = await ScenarioMesh.prepare(meshSpec, (line) => narration.announce(line));
+  const stopRequested = waitForStopSignal(() => {
     mesh.kill();
     process.exit(exitCode.failed);
   });
@@ -54,12 +54,12 @@ export async function runScenario(
   printOutcome(name, outcome, narration, options.json);
 
   async function startAndRun(): Promise<Outcome> {
-    narration.show((out) => [formatProgress({ text: "ready", ...mesh.readiness }, out)]);
+    narration.showLiveView((out) => [formatProgress({ text: "ready", ...mesh.readiness }, out)]);
     await mesh.start(abortController.signal);
     narration.announce("all nodes accept tasks");
     const overview = new OverviewFeed(mesh.gateway);
     void overview.follow(abortController.signal);
-    narration.show((out) => liveView(overview, out));
+    narration.showLiveView((out) => liveView(overview, out));
     return scenario.run({ mesh, narration, steps, signal: abortController.signal, sizes });
   }
 }
@@ -76,14 +76,16 @@ function printOutcome(name: string, outcome: Outcome, narration: Narration, json
     });
   } else {
     const width = Math.max(...figures.map(({ label }) => label.length));
-    narration.line();
+    narration.printLine();
     for (const { label, value, unit } of figures) {
-      narration.line(`  ${paint("dim", label.padEnd(width))}  ${value}${unit ? ` ${unit}` : ""}`);
+      narration.printLine(
+        `  ${paint("dim", label.padEnd(width))}  ${value}${unit ? ` ${unit}` : ""}`,
+      );
     }
-    narration.line();
+    narration.printLine();
     for (const { promise, found, held } of promises) {
       const verdict = held ? paint("green", "held  ") : paint("red", "broken");
-      narration.line(`  ${verdict}  ${promise}: ${found}`);
+      narration.printLine(`  ${verdict}  ${promise}: ${found}`);
     }
   }
   if (violationCount > 0)
@@ -97,17 +99,14 @@ const MAX_TASKS_DRAWN = 24;
 const STATUS_WIDTH = 14;
 
 /** Returns no lines before the first frame, and only the outage while the gateway is unavailable. */
-function liveView(
-  { frame, events: happenings, outage }: OverviewFeed,
-  out: NodeJS.WriteStream,
-): string[] {
+function liveView({ frame, events, outage }: OverviewFeed, out: NodeJS.WriteStream): string[] {
   if (frame === undefined) return [];
   if (outage !== undefined) return [paint("red", outage.reason, out)];
-  const last = happenings.at(-1)?.text;
+  const lastEventText = events.at(-1)?.text;
   return [
     ...frame.nodes.map((node) => nodeLine(node, frame, out)),
     ...countLines(frame.counts, out),
-    ...(last === undefined ? [] : [paint("dim", last, out)]),
+    ...(lastEventText === undefined ? [] : [paint("dim", lastEventText, out)]),
   ];
 }
 

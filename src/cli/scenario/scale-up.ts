@@ -17,7 +17,7 @@ const BASELINE_TASKS = 6;
 const MIN_SPEEDUP = 1.2;
 
 export const scaleUp: Scenario = {
-  shape: () => ({ nodes: INITIAL_MEMBERS, spareNodes: NEW_NODES, concurrency: CONCURRENCY }),
+  meshSpec: () => ({ nodes: INITIAL_MEMBERS, spareNodes: NEW_NODES, concurrency: CONCURRENCY }),
 
   async run(context: ScenarioContext): Promise<Outcome> {
     const { mesh, narration, steps, sizes, signal } = context;
@@ -40,15 +40,15 @@ export const scaleUp: Scenario = {
     );
     const tasks = await waitUntilFinished(context, ids);
     await steps.report("every task has finished", "each node has counted what it ran");
-    const { before, after, joinedAtMs } = throughput(tasks, newNodes);
+    const { before, after, joinedAtMs } = measureThroughput(tasks, newNodes);
     narration.announce(`throughput before ${before} tasks/s, after ${after} tasks/s`);
     const voters = await until(
       `${VOTERS} of ${INITIAL_MEMBERS + NEW_NODES} members vote`,
       async () => {
         const { members } = await mesh.client.cluster();
-        const found = members.filter(({ voter }) => voter).length;
-        return members.length === INITIAL_MEMBERS + NEW_NODES && found === VOTERS
-          ? found
+        const voterCount = members.filter(({ voter }) => voter).length;
+        return members.length === INITIAL_MEMBERS + NEW_NODES && voterCount === VOTERS
+          ? voterCount
           : undefined;
       },
       { signal },
@@ -118,7 +118,7 @@ function tasksRunOn(
  * Tasks finished per second. `before` runs from the first finish to the first start on a new node. `after` runs
  * from when every new node has finished a task until the backlog is empty.
  */
-function throughput(tasks: readonly ObservedTask[], newNodes: readonly string[]) {
+function measureThroughput(tasks: readonly ObservedTask[], newNodes: readonly string[]) {
   const finishTimes = tasks.map(({ finishedAt = 0 }) => finishedAt);
   const startTimes = tasks.map(({ startedAt = 0 }) => startedAt);
   const tasksByNewNode = newNodes.map((id) => tasksRunOn(tasks, [id]));

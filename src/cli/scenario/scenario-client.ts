@@ -53,7 +53,7 @@ export function firstFence({ history, fence }: ObservedTask): number | undefined
 /** The queue for all scenario tasks. */
 export const QUEUE = "scenario";
 
-const PAGE_TASKS = 1_000;
+const TASKS_PER_PAGE = 1_000;
 const AUDIT_TIMEOUT_MS = 60_000;
 
 export interface NewTask {
@@ -92,13 +92,13 @@ export class ScenarioClient {
 
   /** Every task of the scenario, newest first. */
   async tasks(): Promise<readonly ObservedTask[]> {
-    const found: ObservedTask[] = [];
+    const allTasks: ObservedTask[] = [];
     let cursor: string | null = "";
     while (cursor !== null) {
-      const query = new URLSearchParams({ queue: QUEUE, limit: String(PAGE_TASKS) });
+      const query = new URLSearchParams({ queue: QUEUE, limit: String(TASKS_PER_PAGE) });
       if (cursor !== "") query.set("cursor", cursor);
       const response: TaskPage = await this.#gateway.call(`/tasks?${query.toString()}`);
-      found.push(
+      allTasks.push(
         ...response.tasks.map((task) => ({
           ...withTimesInMs(task),
           history: task.history.map(withTimesInMs),
@@ -106,7 +106,7 @@ export class ScenarioClient {
       );
       cursor = response.nextCursor;
     }
-    return found;
+    return allTasks;
   }
 
   async workers(): Promise<readonly WorkerJson[]> {

@@ -46,11 +46,11 @@ export class ScenarioMesh {
   readonly client: ScenarioClient;
   readonly #config: Config;
   /** Credentials for calls to nodes. Undefined if the mesh is not secured. */
-  #channel: ChannelCredentials | undefined;
+  #channelCredentials: ChannelCredentials | undefined;
   readonly #launcher: MeshLauncher;
   readonly #folder: string;
   readonly #logFd: number;
-  #redis = "";
+  #redisAddress = "";
 
   private constructor(
     readonly gateway: GatewayClient,
@@ -96,8 +96,9 @@ export class ScenarioMesh {
 
   /** Starts the mesh and waits until every node accepts tasks. */
   async start(signal: AbortSignal): Promise<void> {
-    if (this.token !== undefined) this.#channel = await channelOf(this.#config, this.token);
-    this.#redis = formatEndpoint(await this.#launcher.start());
+    if (this.token !== undefined)
+      this.#channelCredentials = await channelOf(this.#config, this.token);
+    this.#redisAddress = formatEndpoint(await this.#launcher.start());
     await waitForActiveNodes(this.client, this.#config.nodes.count, { signal });
   }
 
@@ -106,7 +107,7 @@ export class ScenarioMesh {
     const ca = certificateFiles(this.#config, { role: "client" })?.ca;
     const { token } = this;
     const secured = ca === undefined || token === undefined ? undefined : { ca, token };
-    return { gateway: this.client.url, redis: this.#redis, secured };
+    return { gateway: this.client.url, redis: this.#redisAddress, secured };
   }
 
   /** How many processes are ready, out of the expected total. */
@@ -129,26 +130,26 @@ export class ScenarioMesh {
 
   /** Gracefully restarts a node with its data, and resolves when it is ready. */
   async restartNode(id: string): Promise<void> {
-    const place = this.#placeOf(id);
+    const node = this.#localNodeOf(id);
     await this.#launcher.stopNode(id);
-    await this.#launcher.addNodes([place]);
+    await this.#launcher.addNodes([node]);
   }
 
   /** Starts `count` more nodes and resolves with their IDs when they are ready. */
   async addNodes(count: number): Promise<readonly string[]> {
     const { nodes } = this.#config;
-    const places = Array.from({ length: count }, (_, index) => ({
+    const newNodes = Array.from({ length: count }, (_, index) => ({
       id: `n${nodes.count + index + 1}`,
       port: nodes.grpcPort + nodes.count + index,
     }));
-    await this.#launcher.addNodes(places);
-    return places.map(({ id }) => id);
+    await this.#launcher.addNodes(newNodes);
+    return newNodes.map(({ id }) => id);
   }
 
   /** The address and credentials of one of the initial nodes. */
   nodeAt(id: string): TargetNode {
-    const address = nodeAddress(this.#config, this.#placeOf(id).port);
-    return { address, channel: this.#channel };
+    const address = nodeAddress(this.#config, this.#localNodeOf(id).port);
+    return { address, channel: this.#channelCredentials };
   }
 
   /** Kills Redis; it stays down. */
@@ -165,31 +166,31 @@ export class ScenarioMesh {
   async close(keep: boolean): Promise<void> {
     await this.#launcher.stop();
     closeSync(this.#logFd);
-    if (!keep) this.#remove();
+    if (!keep) this.#removeFolder();
   }
 
   /** Kills the mesh and removes its folder immediately. */
   kill(): void {
     this.#launcher.kill();
-    this.#remove();
+    this.#removeFolder();
   }
 
-  #placeOf(id: string): LocalNode {
-    const place = localNodes(this.#config).find((one) => one.id === id);
-    if (place === undefined) throw new Error(`${id} is not an initial member`);
-    return place;
+  #localNodeOf(id: string): LocalNode {
+    const node = localNodes(this.#config).find((one) => one.id === id);
+    if (node === undefined) throw new Error(`${id} is not an initial member`);
+    return node;
   }
 
-  #remove(): void {
+  #removeFolder(): void {
     rmSync(this.#folder, { recursive: true, force: true, maxRetries: 5 });
   }
 }
 
 /** Also issues certificates for the nodes that may join later. */
 async function secureMesh(config: Config, { nodes, spareNodes = 0 }: MeshSpec): Promise<string> {
-  const { createCredentials: secure } = await import("./security.js");
+  const { createCredentials } = await import("./security.js");
   const ids = Array.from({ length: nodes + spareNodes }, (_, at) => `n${at + 1}`);
-  return secure(config, ids);
+  return createCredentials(config, ids);
 }
 
 function settingsOf(spec: MeshSpec, firstPort: number): Readonly<Record<string, unknown>> {

@@ -46,7 +46,7 @@ export interface ScenarioContext {
 }
 
 export interface Scenario {
-  shape(sizes: Sizes): MeshSpec;
+  meshSpec(sizes: Sizes): MeshSpec;
   /** @throws ExitError if the experiment could not be run */
   run(context: ScenarioContext): Promise<Outcome>;
 }

@@ -10,7 +10,7 @@ export interface Acknowledgement {
   readonly id: string;
   readonly sentAtMs: number;
   /** Time from request to response. */
-  readonly tookMs: number;
+  readonly latencyMs: number;
 }
 
 export class SteadySubmitter {
@@ -67,7 +67,7 @@ export class SteadySubmitter {
     this.#inFlight += 1;
     try {
       const id = await this.#client.submit(this.#task);
-      this.acknowledged.push({ id, sentAtMs, tookMs: Date.now() - sentAtMs });
+      this.acknowledged.push({ id, sentAtMs, latencyMs: Date.now() - sentAtMs });
     } catch (error) {
       this.rejections.push(exitLineOf(error) ?? String(error));
     } finally {

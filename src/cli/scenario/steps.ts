@@ -130,7 +130,7 @@ export class Narration {
   }
 
   /** Prints a line without a timestamp. */
-  line(text = ""): void {
+  printLine(text = ""): void {
     this.#progress = undefined;
     this.#live.clear();
     this.#out.write(`${text}\n`);
@@ -140,22 +140,22 @@ export class Narration {
   /** Prints a timestamped event. */
   announce(text: string): void {
     const seconds = (this.elapsedMs / 1_000).toFixed(2).padStart(TIME_WIDTH);
-    this.line(`${paint("dim", `${seconds} s`, this.#out)}  ${text}`);
+    this.printLine(`${paint("dim", `${seconds} s`, this.#out)}  ${text}`);
   }
 
   /** Prints details of the previous event. */
   explain(text: string): void {
-    this.line(`${INDENT}${paint("dim", text, this.#out)}`);
+    this.printLine(`${INDENT}${paint("dim", text, this.#out)}`);
   }
 
   /** Shows a live view below the narration, on a terminal only. `render` is called for every redraw. */
-  show(render: (out: NodeJS.WriteStream) => readonly string[]): void {
+  showLiveView(render: (out: NodeJS.WriteStream) => readonly string[]): void {
     this.#render = () => render(this.#out);
-    if (this.#live.isShown) this.#timer ??= setInterval(() => this.#draw(), REDRAW_MS).unref();
+    if (this.#live.isEnabled) this.#timer ??= setInterval(() => this.#draw(), REDRAW_MS).unref();
   }
 
   /** Shows progress below the live view, until the next line or call. */
-  progress(done: number, total: number, text: string): void {
+  showProgress(done: number, total: number, text: string): void {
     this.#progress = formatProgress({ text, done, total }, this.#out);
     this.#draw();
   }

@@ -21,19 +21,19 @@ export async function until<T>(
   check: () => Promise<T | undefined>,
   { signal, timeoutMs = TIMEOUT_MS }: UntilOptions,
 ): Promise<T> {
-  const deadline = performance.now() + timeoutMs;
+  const deadlineMs = performance.now() + timeoutMs;
   let lastError: string;
   for (;;) {
     try {
-      const found = await check();
-      if (found !== undefined) return found;
+      const result = await check();
+      if (result !== undefined) return result;
       lastError = "";
     } catch (error) {
       // Calls can fail during fault injection. Any other error is a bug.
       if (!(error instanceof ExitError)) throw error;
       lastError = ` (${error.exitLine})`;
     }
-    if (performance.now() > deadline) {
+    if (performance.now() > deadlineMs) {
       throw new ExitError(
         `timed out after ${timeoutMs / 1_000} s waiting until ${condition}${lastError}`,
       );

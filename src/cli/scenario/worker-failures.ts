@@ -18,7 +18,7 @@ const BRIEF_FREEZE_MS = 1_500;
 /** The announcement of the step that injects the fault. */
 interface Fault {
   readonly action: string;
-  readonly why: string;
+  readonly explanation: string;
 }
 
 interface Reassignment {
@@ -27,14 +27,14 @@ interface Reassignment {
 }
 
 export const killWorker: Scenario = {
-  shape: () => ({ nodes: 3 }),
+  meshSpec: () => ({ nodes: 3 }),
 
   async run(context: ScenarioContext): Promise<Outcome> {
     const { mesh, narration, steps } = context;
     const ids: string[] = [];
     const victim = await submitAndChooseVictim(context, ids, {
       action: "kill -9",
-      why: "the kernel closes its connections, so the leader need not wait for its lease",
+      explanation: "the kernel closes its connections, so the leader need not wait for its lease",
     });
     const killedAtMs = mesh.signalNode(victim, "SIGKILL");
 
@@ -45,18 +45,20 @@ export const killWorker: Scenario = {
         `${victim} had finished its tasks before it was killed: try again with a larger --task-ms`,
       );
     }
-    const times = reassignments.map(({ afterMs }) => afterMs);
-    const slowestMs = Math.max(...times);
-    const medianMs = median(times);
+    const delaysMs = reassignments.map(({ afterMs }) => afterMs);
+    const slowestMs = Math.max(...delaysMs);
+    const medianMs = median(delaysMs);
     narration.announce(
       `its ${reassignments.length} tasks were redistributed in ${medianMs} ms (median; slowest ${slowestMs} ms): ${describeDestinations(reassignments)}`,
     );
-    const moved = tasks.find((one) => reassignmentsFrom(one, victim, killedAtMs).length > 0);
+    const reassignedTask = tasks.find(
+      (one) => reassignmentsFrom(one, victim, killedAtMs).length > 0,
+    );
     await steps.report(
       "every task has finished",
       "each task records why it was assigned to its node",
       {
-        path: `/tasks/${moved?.id ?? ""}/why`,
+        path: `/tasks/${reassignedTask?.id ?? ""}/why`,
         redis: "zrange '{tm:taskmesh}:completed' 0 -1",
       },
     );
@@ -81,14 +83,14 @@ export const killWorker: Scenario = {
 };
 
 export const freezeWorker: Scenario = {
-  shape: () => ({ nodes: 3, leaseMs: LEASE_MS }),
+  meshSpec: () => ({ nodes: 3, leaseMs: LEASE_MS }),
 
   async run(context: ScenarioContext): Promise<Outcome> {
     const { narration, signal } = context;
     const ids: string[] = [];
     const brieflyFrozen = await submitAndChooseVictim(context, ids, {
       action: "briefly freeze",
-      why: `its connections stay open, so it keeps its tasks for its lease: ${LEASE_MS / 1_000} s here, 30 s by default`,
+      explanation: `its connections stay open, so it keeps its tasks for its lease: ${LEASE_MS / 1_000} s here, 30 s by default`,
     });
     await whileFrozen(context, brieflyFrozen, () => sleep(BRIEF_FREEZE_MS, undefined, { signal }));
     const restarted = (await waitUntilFinished(context, ids)).filter(
@@ -100,7 +102,8 @@ export const freezeWorker: Scenario = {
 
     const victim = await submitAndChooseVictim(context, ids, {
       action: "indefinitely freeze",
-      why: "it might still be running them, so the leader waits for its lease plus a 25% margin",
+      explanation:
+        "it might still be running them, so the leader waits for its lease plus a 25% margin",
     });
     const frozenAtMs = Date.now();
     const tasks = await whileFrozen(context, victim, () => waitUntilFinished(context, ids));
@@ -157,7 +160,7 @@ function measurementMs(key: string, label: string, value: number) {
 async function submitAndChooseVictim(
   context: ScenarioContext,
   ids: string[],
-  { action, why }: Fault,
+  { action, explanation }: Fault,
 ): Promise<string> {
   const { mesh, narration, steps, sizes } = context;
   const task = { type: "sleep", data: { ms: sizes.taskMs } } as const;
@@ -174,7 +177,7 @@ async function submitAndChooseVictim(
         ids.length === tasks.length && tasks.every(({ startedAt }) => startedAt !== undefined),
     );
     const { id, running } = await chooseVictim(context, started);
-    await steps.next(`${action} ${id}, which runs ${running} of them`, why, {
+    await steps.next(`${action} ${id}, which runs ${running} of them`, explanation, {
       path: "/tasks?status=running",
       redis: "zrange '{tm:taskmesh}:running' 0 -1",
     });
@@ -210,10 +213,10 @@ function reassignmentsFrom(
   from: string,
   failedAtMs: number,
 ): Reassignment[] {
-  const lost = history.findIndex(
+  const lostIndex = history.findIndex(
     ({ outcome, workerId }) => (outcome === "lost" || outcome === "lapsed") && workerId === from,
   );
-  const next = lost < 0 ? undefined : history[lost + 1];
+  const next = lostIndex < 0 ? undefined : history[lostIndex + 1];
   if (next?.startedAt === undefined || next.workerId === null) return [];
   return [{ to: next.workerId, afterMs: next.startedAt - failedAtMs }];
 }

@@ -16,21 +16,21 @@ export class LiveLines {
   }
 
   /** Whether the output is a terminal that can show live lines. */
-  get isShown(): boolean {
+  get isEnabled(): boolean {
     return isScreen(this.#out);
   }
 
   /** Replaces the previous lines with these. */
   draw(lines: readonly string[]): void {
-    if (!this.isShown || lines.length === 0) return;
+    if (!this.isEnabled || lines.length === 0) return;
     this.#unregister ??= this.#registerCleanup();
     // Clip the lines so that they neither wrap nor scroll out of place.
     const { columns, rows } = screenSize(this.#out);
     const shown = lines.slice(0, Math.max(1, rows - 1)).map((line) => clipLine(line, columns - 1));
     // Move the cursor back to the first line, so that other output overwrites them.
-    const up = shown.length > 1 ? `\u001b[${shown.length - 1}A` : "";
+    const cursorUp = shown.length > 1 ? `\u001b[${shown.length - 1}A` : "";
     // Overwrite instead of clearing first, to avoid flicker.
-    this.#out.write(`\r${shown.join(`${CLEAR_LINE}\n`)}${CLEAR_BELOW}${up}\r`);
+    this.#out.write(`\r${shown.join(`${CLEAR_LINE}\n`)}${CLEAR_BELOW}${cursorUp}\r`);
   }
 
   /** Erases the lines, so that the next output takes their place. */

@@ -137,7 +137,7 @@ const STATUS_STYLE: Readonly<Record<string, Style>> = {
 };
 
 /** A status word in its colour. */
-export function status(word: string, out: NodeJS.WriteStream = process.stdout): string {
+export function paintStatus(word: string, out: NodeJS.WriteStream = process.stdout): string {
   const style = STATUS_STYLE[word];
   return style === undefined ? word : paint(style, word, out);
 }

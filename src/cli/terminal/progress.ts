@@ -35,7 +35,7 @@ export class Progress {
   /** @param getState returns the current progress; called for every redraw */
   constructor(getState: () => ProgressState) {
     this.#getState = getState;
-    if (this.#lines.isShown) this.#timer = setInterval(() => this.#draw(), REDRAW_MS).unref();
+    if (this.#lines.isEnabled) this.#timer = setInterval(() => this.#draw(), REDRAW_MS).unref();
   }
 
   /** Removes the indicator permanently. */

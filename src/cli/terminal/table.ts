@@ -9,7 +9,7 @@ export interface Column {
   /** Replaces the title and cells if the table is too wide. */
   readonly narrow?: { readonly title: string; readonly cell?: CellText };
   /** If the table is still too wide, cells are truncated to no less than this. Only for uncoloured cells. */
-  readonly min?: number;
+  readonly minWidth?: number;
   /** Dropped as a last resort, rightmost first. The JSON output still has the field. */
   readonly isOptional?: boolean;
 }
@@ -78,11 +78,11 @@ function fitToWidth(columnData: readonly ColumnData[], width: number): readonly 
     const widest = shown.reduce((max, data) =>
       spareWidthOf(data) > spareWidthOf(max) ? data : max,
     );
-    const last = shown.findLast(({ column }) => column.isOptional);
+    const lastOptional = shown.findLast(({ column }) => column.isOptional);
     if (spareWidthOf(widest) > 0) {
       const space = widthOf(widest) - 1;
       shown = shown.map((data) => (data === widest ? truncateColumn(data, space) : data));
-    } else if (last !== undefined) shown = shown.filter((data) => data !== last);
+    } else if (lastOptional !== undefined) shown = shown.filter((data) => data !== lastOptional);
     else return shown;
   }
 }
@@ -90,7 +90,7 @@ function fitToWidth(columnData: readonly ColumnData[], width: number): readonly 
 function toNarrowForm(data: ColumnData): ColumnData {
   const { narrow } = data.column;
   if (narrow === undefined) return data;
-  const cells = narrow.cell === undefined ? data.cells : textsOf(data.cells, narrow.cell);
+  const cells = narrow.cell === undefined ? data.cells : mapCells(data.cells, narrow.cell);
   return { ...data, title: narrow.title, cells };
 }
 
@@ -104,7 +104,7 @@ function truncateColumn(data: ColumnData, space: number): ColumnData {
 
 /** How many characters can be cut from the column's width. */
 function spareWidthOf(data: ColumnData): number {
-  const { min } = data.column;
+  const { minWidth: min } = data.column;
   return min === undefined ? 0 : Math.max(0, widthOf(data) - min);
 }
 
@@ -119,7 +119,7 @@ function totalWidthOf(columnData: readonly ColumnData[]): number {
   );
 }
 
-function textsOf(cells: readonly string[], textOf: CellText): readonly string[] {
+function mapCells(cells: readonly string[], textOf: CellText): readonly string[] {
   return cells.map((cell) => textOf(cell));
 }
 

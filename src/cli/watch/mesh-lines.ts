@@ -1,5 +1,5 @@
 // Renders each node's role, running tasks and log position as terminal lines.
-import { paint, status } from "../terminal/output.js";
+import { paint, paintStatus } from "../terminal/output.js";
 import { type Column, table, appendGraphics } from "../terminal/table.js";
 import type { MeshFrame, MeshNode } from "./overview-schema.js";
 
@@ -96,7 +96,7 @@ export function roleOrStateOf(
   { role, state, silentForMs }: MeshNode,
   out: NodeJS.WriteStream = process.stdout,
 ): string {
-  if (state === "active") return status(role, out);
+  if (state === "active") return paintStatus(role, out);
   const seconds = silentForMs === null ? "" : ` ${Math.round(silentForMs / 1_000)} s`;
   return paint(state.startsWith("drain") ? "yellow" : "red", `${state}${seconds}`, out);
 }

@@ -4,14 +4,14 @@ import { ExitError } from "../exit.js";
 import { textOf } from "../connect/gateway-client.js";
 import { truncate } from "../terminal/output.js";
 
-const MAX_TEXT = 1_000;
+const MAX_TEXT_LENGTH = 1_000;
 /** More than any real mesh has. */
 const MAX_NODES = 1_000;
 
 /** Text for display: escaped, on one line and truncated, so that it cannot control or flood the terminal. */
 export const displayText = z
   .string()
-  .transform((text) => truncate(textOf(text.slice(0, 2 * MAX_TEXT)), MAX_TEXT));
+  .transform((text) => truncate(textOf(text.slice(0, 2 * MAX_TEXT_LENGTH)), MAX_TEXT_LENGTH));
 
 const node = z.object({
   id: displayText,

@@ -1,5 +1,5 @@
 // Renders the full-screen view of the mesh: nodes, logs, queues and recent events. It is pure.
-import { paint, status, visibleLength, wrapText } from "../terminal/output.js";
+import { paint, paintStatus, visibleLength, wrapText } from "../terminal/output.js";
 import { table, appendGraphics, clockTime, formatDuration } from "../terminal/table.js";
 import { sparkline } from "../terminal/progress.js";
 import { LEGEND, meshLines } from "./mesh-lines.js";
@@ -10,7 +10,7 @@ import type { ThroughputSeries, QueueView } from "./queue-feed.js";
 export interface ViewState {
   readonly frame: MeshFrame | undefined;
   /** Oldest first. */
-  readonly happenings: readonly MeshEvent[];
+  readonly events: readonly MeshEvent[];
   readonly outage: Outage | undefined;
   readonly queues: readonly QueueView[];
   readonly throughput: ThroughputSeries;
@@ -39,8 +39,8 @@ export function renderView(view: ViewState, size: ScreenSize, nowMs: number): st
   if (frame === undefined) {
     return [...warning, ...(outage === undefined ? ["connecting to the gateway …"] : [])];
   }
-  const head = [...warning, ...headerLines(frame, view.throughput, size.columns)];
-  const remainingRows = size.rows - head.length - MIN_EVENT_ROWS - NODE_OVERHEAD_ROWS;
+  const header = [...warning, ...headerLines(frame, view.throughput, size.columns)];
+  const remainingRows = size.rows - header.length - MIN_EVENT_ROWS - NODE_OVERHEAD_ROWS;
   const queueCount = Math.min(
     MAX_QUEUES,
     Math.max(1, remainingRows - frame.nodes.length - QUEUE_OVERHEAD_ROWS),
@@ -50,9 +50,9 @@ export function renderView(view: ViewState, size: ScreenSize, nowMs: number): st
   // Reserve a row for the count of omitted nodes.
   const nodeCount = frame.nodes.length <= nodeRows ? nodeRows : nodeRows - 1;
   const nodes = meshLines(frame, nodeCount, size.columns);
-  const above = [...head, "", ...nodes, paint("dim", LEGEND), ...queues];
-  const eventText = recentEventLines(view.happenings, size.rows - above.length - 2, size.columns);
-  return [...above, "", ...eventText].slice(0, size.rows);
+  const above = [...header, "", ...nodes, paint("dim", LEGEND), ...queues];
+  const formattedLines = recentEventLines(view.events, size.rows - above.length - 2, size.columns);
+  return [...above, "", ...formattedLines].slice(0, size.rows);
 }
 
 /** The warning that the view is stale. */
@@ -75,7 +75,7 @@ export function headerLines(
 ): string[] {
   const { mesh, health, term, leaderId, rates } = frame;
   const leaderText = leaderId === null ? paint("red", "no leader") : `${leaderId} leads`;
-  const summary = `${paint("bold", mesh)}  ${status(health.status)}  term ${term}, ${leaderText}`;
+  const summary = `${paint("bold", mesh)}  ${paintStatus(health.status)}  term ${term}, ${leaderText}`;
   const clock = paint("dim", clockTime(frame.atMs));
   const gap = Math.max(2, columns - visibleLength(summary) - visibleLength(clock));
   const reasons = health.reasons.flatMap(({ message }) => wrapText(message, columns));
@@ -97,8 +97,8 @@ export function headerLines(
 
 function queueLines(queues: readonly QueueView[], count: number, columns: number): string[] {
   if (queues.length === 0) return [];
-  const head = [
-    { title: "QUEUE", min: 8 },
+  const header = [
+    { title: "QUEUE", minWidth: 8 },
     "STATE",
     "WAITING",
     "RUNNING",
@@ -115,7 +115,7 @@ function queueLines(queues: readonly QueueView[], count: number, columns: number
     ),
     String(Math.round((throughput.at(-1) ?? 0) * 10) / 10),
   ]);
-  const lines = table(head, rows, columns - MIN_SPARKLINE_WIDTH);
+  const lines = table(header, rows, columns - MIN_SPARKLINE_WIDTH);
   const hiddenCount = queues.length - rows.length;
   return [
     "",
@@ -135,9 +135,9 @@ function lastOf(throughput: ThroughputSeries, count: number): ThroughputSeries {
 function recentEventLines(events: readonly MeshEvent[], rows: number, columns: number): string[] {
   const lines: string[] = [];
   for (const event of events.toReversed()) {
-    const eventText = eventLines(event, columns);
-    if (lines.length + eventText.length > rows) break;
-    lines.push(...eventText);
+    const formattedLines = eventLines(event, columns);
+    if (lines.length + formattedLines.length > rows) break;
+    lines.push(...formattedLines);
   }
   const title = lines.length === 0 ? "no events in the last ten minutes" : "RECENT EVENTS";
   return [paint("dim", title), ...lines];

@@ -19,7 +19,7 @@ const PLAIN_COLUMNS = 100;
 
 /** Runs until the user quits. */
 export function watchMesh(gateway: GatewayClient): Promise<void> {
-  return isScreen(process.stdout) ? watchOnScreen(gateway) : watchInLines(gateway);
+  return isScreen(process.stdout) ? watchOnScreen(gateway) : watchAsText(gateway);
 }
 
 async function watchOnScreen(gateway: GatewayClient): Promise<void> {
@@ -30,7 +30,7 @@ async function watchOnScreen(gateway: GatewayClient): Promise<void> {
     const { frame, events, outage } = overview;
     const view = {
       frame,
-      happenings: events,
+      events,
       outage,
       queues: queues.queues,
       throughput: queues.throughput,
@@ -42,14 +42,14 @@ async function watchOnScreen(gateway: GatewayClient): Promise<void> {
   const queues = new QueueFeed(gateway, drawSoon);
   const screen = new FullScreen({ onResize: draw, onQuit: () => abortController.abort() });
   screen.open();
-  const clock = setInterval(draw, CLOCK_TICK_MS);
+  const clockTimer = setInterval(draw, CLOCK_TICK_MS);
   try {
     await Promise.race([
       Promise.all([overview.follow(abortController.signal), queues.follow(abortController.signal)]),
       new Promise((resolve) => abortController.signal.addEventListener("abort", resolve)),
     ]);
   } finally {
-    clearInterval(clock);
+    clearInterval(clockTimer);
     clearTimeout(drawTimer);
     screen.close();
   }
@@ -57,7 +57,7 @@ async function watchOnScreen(gateway: GatewayClient): Promise<void> {
   process.exit();
 }
 
-async function watchInLines(gateway: GatewayClient): Promise<never> {
+async function watchAsText(gateway: GatewayClient): Promise<never> {
   const overview = new OverviewFeed(gateway);
   void overview.follow(new AbortController().signal);
   let shownState = "";
@@ -70,8 +70,8 @@ async function watchInLines(gateway: GatewayClient): Promise<never> {
       lastEventId === undefined ? [] : events.slice(indexOfEvent(lastEventId, events) + 1);
     if (frame !== undefined) lastEventId = events.at(-1)?.id ?? "";
     for (const line of newEvents.flatMap((one) => eventLines(one, columns))) print(line);
-    const state = stateOf(frame, outage?.reason);
-    if (state !== shownState) for (const line of blockOf(frame, outage, columns)) print(line);
+    const state = stateKeyOf(frame, outage?.reason);
+    if (state !== shownState) for (const line of statusLines(frame, outage, columns)) print(line);
     shownState = state;
     await sleep(POLL_MS);
   }
@@ -81,7 +81,7 @@ function indexOfEvent(id: string, events: readonly MeshEvent[]): number {
   return events.findIndex((one) => one.id === id);
 }
 
-function blockOf(
+function statusLines(
   frame: MeshFrame | undefined,
   outage: Outage | undefined,
   columns: number,
@@ -92,7 +92,7 @@ function blockOf(
 }
 
 /** A summary that changes with roles and states, but not with counters. */
-function stateOf(frame: MeshFrame | undefined, outageReason: string | undefined): string {
+function stateKeyOf(frame: MeshFrame | undefined, outageReason: string | undefined): string {
   if (outageReason !== undefined || frame === undefined) return outageReason ?? "";
   const { term, leaderId, health, redis, nodes } = frame;
   const nodeStates = nodes.map(({ id, role, state }) => `${id} ${role} ${state}`);

@@ -37,8 +37,9 @@ export function parseDateTime(text: string): ParsedDateTime {
   const [year, month, day] = [part("year"), part("month"), part("day")];
   const [hour, minute, second] = [part("hour"), part("minute"), part("second")];
   if (year < FIRST_YEAR) return invalid(`must not be before ${FIRST_YEAR}`);
-  const days = month >= 1 && month <= 12 ? new Date(Date.UTC(year, month, 0)).getUTCDate() : 0;
-  if (day < 1 || day > days) {
+  const daysInMonth =
+    month >= 1 && month <= 12 ? new Date(Date.UTC(year, month, 0)).getUTCDate() : 0;
+  if (day < 1 || day > daysInMonth) {
     return invalid(`has a date that does not exist: ${text.slice(0, 10)}`);
   }
   if (hour > 23) return invalid("has an hour past 23: midnight is 00:00 of the next day");
@@ -48,13 +49,13 @@ export function parseDateTime(text: string): ParsedDateTime {
   }
   const offsetMinutes =
     (parts["sign"] === "-" ? -1 : 1) * (part("zoneHour") * 60 + part("zoneMinute"));
-  const wholeMs = Date.UTC(year, month - 1, day, hour, minute - offsetMinutes, second);
-  if (second === 60 && !isStartOfMonth(wholeMs)) {
+  const wholeSecondsMs = Date.UTC(year, month - 1, day, hour, minute - offsetMinutes, second);
+  if (second === 60 && !isStartOfMonth(wholeSecondsMs)) {
     return invalid(
       "has an invalid leap second: only 23:59:60 UTC on the last day of a month is allowed",
     );
   }
-  const atMs = wholeMs + Math.ceil(Number(`0.${parts["fraction"] ?? "0"}`) * 1_000);
+  const atMs = wholeSecondsMs + Math.ceil(Number(`0.${parts["fraction"] ?? "0"}`) * 1_000);
   if (atMs < 0) return invalid(`must not be before ${FIRST_YEAR}`);
   if (new Date(atMs).getUTCFullYear() > LAST_YEAR) {
     return invalid(`must not be after ${LAST_YEAR}`);

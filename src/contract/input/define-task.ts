@@ -82,7 +82,7 @@ export function defineTask(
     "must be the id of a task",
   );
   const debounce = checkedDebounce(request);
-  const runAtMs = runAt(debounce ?? request, nowMs);
+  const runAtMs = resolveRunAtMs(debounce ?? request, nowMs);
   const data = checkedData(request.data, defaults.maxDataBytes);
   const backoff = checkedBackoff(request.backoff, defaults.backoff);
   const deadlineMs = checkedDeadline(request.deadlineMs, runAtMs - nowMs);
@@ -113,7 +113,7 @@ export function defineTask(
     deadlineMs,
     uniqueKey,
     after,
-    onDependencyFailure: dependencyFailure(request.onDependencyFailure, after),
+    onDependencyFailure: checkedOnDependencyFailure(request.onDependencyFailure, after),
     schedule: "",
     parent: request.parent,
     joinsParent: (request.parent !== "" && request.detached !== true) || undefined,
@@ -156,7 +156,7 @@ export function defineEdit(
   return {
     data: data === undefined ? undefined : payloadText(checkedData(data, maxDataBytes)),
     priority,
-    runAtMs: isRescheduled ? runAt(request, nowMs) : undefined,
+    runAtMs: isRescheduled ? resolveRunAtMs(request, nowMs) : undefined,
   };
 }
 
@@ -247,24 +247,24 @@ function checkedAfter(requested: string[], id: string): string[] {
   if (requested.length === 0) return requested;
   requireThat(requested.length <= LIMITS.dependencies, "after", DEPENDENCIES_RULE);
   const after = [...new Set(requested)];
-  for (const other of after) {
+  for (const dependencyId of after) {
     requireThat(
-      isUlid(other),
+      isUlid(dependencyId),
       "after",
-      `must contain task ids, and "${truncate(other)}" is not one`,
+      `must contain task ids, and "${truncate(dependencyId)}" is not one`,
     );
-    requireThat(other !== id, "after", "must not name the task itself");
+    requireThat(dependencyId !== id, "after", "must not name the task itself");
   }
   return after;
 }
 
-function dependencyFailure(
+function checkedOnDependencyFailure(
   requested: OnDependencyFailure,
   after: readonly string[],
 ): OnDependencyFailure {
   if (after.length > 0) {
-    const isRun = requested === OnDependencyFailure.RUN;
-    return isRun ? OnDependencyFailure.RUN : OnDependencyFailure.CANCEL;
+    const shouldRun = requested === OnDependencyFailure.RUN;
+    return shouldRun ? OnDependencyFailure.RUN : OnDependencyFailure.CANCEL;
   }
   requireThat(
     requested === OnDependencyFailure.UNSPECIFIED,
@@ -294,19 +294,22 @@ function checkedData(data: Payload, maxBytes: number): Payload {
   return data;
 }
 
-function runAt(request: Pick<SubmitTaskRequest, "delayMs" | "runAtMs">, nowMs: number): number {
+function resolveRunAtMs(
+  request: Pick<SubmitTaskRequest, "delayMs" | "runAtMs">,
+  nowMs: number,
+): number {
   const { delayMs, runAtMs } = request;
   requireThat(
     delayMs === undefined || runAtMs === undefined,
     "runAt",
     "cannot be combined with delayMs",
   );
-  const at = runAtMs === undefined ? nowMs + (delayMs ?? 0) : timestampMs(runAtMs);
+  const resolvedMs = runAtMs === undefined ? nowMs + (delayMs ?? 0) : timestampMs(runAtMs);
   const field = runAtMs === undefined ? "delayMs" : "runAt";
   requireThat(delayMs === undefined || delayMs >= 0, "delayMs", "must not be negative");
   requireThat(runAtMs === undefined || runAtMs >= 0, "runAt", "must not be before 1970");
-  requireThat(at <= nowMs + LIMITS.aheadMs, field, "must be within ten years");
-  return Math.max(at, nowMs);
+  requireThat(resolvedMs <= nowMs + LIMITS.aheadMs, field, "must be within ten years");
+  return Math.max(resolvedMs, nowMs);
 }
 
 function checkedBackoff(requested: Backoff | undefined, fallback: Backoff): Backoff {

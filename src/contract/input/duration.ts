@@ -47,7 +47,7 @@ export function parseDurationMs(text: string, bareUnit: "ms" | "s"): number | un
 const OUTPUT_UNITS = { d: 86_400_000, h: 3_600_000, m: 60_000, s: 1_000, ms: 1 };
 
 /** Formats a positive duration without rounding, such as "1h30m". */
-export function exactDuration(ms: number): string {
+export function formatExactDuration(ms: number): string {
   let remainingMs = ms;
   let text = "";
   for (const [unit, unitMs] of Object.entries(OUTPUT_UNITS)) {

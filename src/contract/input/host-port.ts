@@ -18,12 +18,12 @@ export function joinHostPort(host: string, port: number): string {
 
 /** Returns undefined for invalid text, such as an IPv6 address without brackets. */
 export function parseHostPort(text: string): HostPort | undefined {
-  const [, inner, plain = "", digits = ""] =
+  const [, bracketedHost, plainHost = "", digits = ""] =
     /^(?:\[([^[\]]+)\]|([^\s:[\]/]+)):(\d{1,5})$/.exec(text) ?? [];
   const port = Number(digits);
   if (digits === "" || port > HIGHEST_PORT) return undefined;
-  if (inner === undefined) return { host: plain, port };
-  return isIPv6(inner) ? { host: inner, port } : undefined;
+  if (bracketedHost === undefined) return { host: plainHost, port };
+  return isIPv6(bracketedHost) ? { host: bracketedHost, port } : undefined;
 }
 
 /** Whether the text is a host name or IP address, without a port or brackets. */

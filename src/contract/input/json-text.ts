@@ -1,7 +1,7 @@
 // Parses all external JSON by the same rules: request bodies, task data and handler results. It rejects text
 // that would not survive a round trip.
 import { tokenFault } from "./json-tokens.js";
-import { illFormedIn, WELL_FORMED_RULE } from "./text-rule.js";
+import { findIllFormedPath, WELL_FORMED_RULE } from "./text-rule.js";
 
 /** Maximum nesting of task data and results, because their readers may be recursive. */
 export const MAX_JSON_DEPTH = 100;
@@ -30,7 +30,7 @@ export type JsonParseResult =
 
 /**
  * Parses JSON, rejecting rounded integers and duplicate keys. Keys such as `__proto__` are ordinary keys.
- * `illFormedIn` separately checks that strings are well formed.
+ * `findIllFormedPath` separately checks that strings are well formed.
  */
 export function readJson(text: string, maxDepth: number): JsonParseResult {
   let value: unknown;
@@ -55,7 +55,7 @@ export function jsonFaultOf(text: string): JsonFault | undefined {
   if (result.kind === "fault") return result.fault;
   // In well-formed text, only an escape can produce an unpaired surrogate.
   if (!text.includes("\\u") && text.isWellFormed()) return undefined;
-  const path = illFormedIn(result.value);
+  const path = findIllFormedPath(result.value);
   return path === undefined ? undefined : { path, problem: WELL_FORMED_RULE, isSyntax: false };
 }
 

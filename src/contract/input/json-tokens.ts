@@ -14,7 +14,7 @@ interface OpenContainer {
   readonly keys: Set<string> | undefined;
   awaitsKey: boolean;
   /** The current key or index. */
-  step: string | number;
+  segment: string | number;
 }
 
 const NUMBER = /-?\d[\d.eE+-]*/y;
@@ -23,16 +23,16 @@ const INTEGER = /^-?\d+$/;
 /** @param text must be valid JSON */
 export function tokenFault(text: string): TokenFault | undefined {
   const open: OpenContainer[] = [];
-  const path = (): string[] => open.map(({ step: segment }) => String(segment));
+  const path = (): string[] => open.map(({ segment }) => String(segment));
   for (let at = 0; at < text.length; at += 1) {
     const top = open.at(-1);
     const character = text.charAt(at);
     switch (character) {
       case "{":
-        open.push({ keys: new Set(), awaitsKey: true, step: "" });
+        open.push({ keys: new Set(), awaitsKey: true, segment: "" });
         break;
       case "[":
-        open.push({ keys: undefined, awaitsKey: false, step: 0 });
+        open.push({ keys: undefined, awaitsKey: false, segment: 0 });
         break;
       case "}":
       case "]":
@@ -46,8 +46,8 @@ export function tokenFault(text: string): TokenFault | undefined {
         if (top?.awaitsKey === true && recordKey(top, text.slice(at, end))) {
           return {
             path: path().slice(0, -1),
-            key: String(top.step),
-            problem: `has a duplicate key ${JSON.stringify(top.step)}`,
+            key: String(top.segment),
+            problem: `has a duplicate key ${JSON.stringify(top.segment)}`,
           };
         }
         at = end - 1;
@@ -69,18 +69,18 @@ export function tokenFault(text: string): TokenFault | undefined {
 }
 
 function advance(open: OpenContainer): void {
-  if (typeof open.step === "number") open.step += 1;
+  if (typeof open.segment === "number") open.segment += 1;
   else open.awaitsKey = true;
 }
 
 /** Records the key, and returns true if it is a duplicate. */
 function recordKey(object: OpenContainer, literal: string): boolean {
   const key = JSON.parse(literal) as string;
-  const isKnown = object.keys?.has(key) === true;
+  const isDuplicate = object.keys?.has(key) === true;
   object.keys?.add(key);
-  object.step = key.toWellFormed();
+  object.segment = key.toWellFormed();
   object.awaitsKey = false;
-  return isKnown;
+  return isDuplicate;
 }
 
 /** Returns the index after the closing quote of the string that begins at `start`. */

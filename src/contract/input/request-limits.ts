@@ -94,7 +94,7 @@ export const LEASE_LIMITS = { minMs: 100, maxMs: 3_600_000 } as const;
 const ENCODED_ID_BYTES = 29;
 
 /** The approximate size of the fields of a task that can be large, for limiting batches and pages. */
-export function bulkBytes(task: {
+export function approximateTaskBytes(task: {
   readonly data: { readonly length: number };
   readonly after: readonly string[];
 }): number {

@@ -36,11 +36,11 @@ export function headerText(header: string): string | undefined {
 }
 
 /** Returns the path of the first ill-formed string or key in a JSON value, or undefined if there is none. */
-export function illFormedIn(value: unknown): readonly string[] | undefined {
+export function findIllFormedPath(value: unknown): readonly string[] | undefined {
   if (typeof value === "string") return value.isWellFormed() ? undefined : [];
   if (typeof value !== "object" || value === null) return undefined;
-  for (const [key, inner] of Object.entries(value)) {
-    const path = key.isWellFormed() ? illFormedIn(inner) : [];
+  for (const [key, member] of Object.entries(value)) {
+    const path = key.isWellFormed() ? findIllFormedPath(member) : [];
     if (path !== undefined) return [key.toWellFormed(), ...path];
   }
   return undefined;

@@ -190,7 +190,7 @@ export const CLUSTER_EVENT = table<wire.WatchClusterResponse, LeaderFields | "no
 const CONTRADICTION = table<wire.Contradiction>()({ taskId: textOrNull, text });
 
 export const VERIFICATION = table<wire.VerifyResponse>()({
-  consistent: flag.example(true).from((found) => found.contradictionCount === 0),
+  consistent: flag.example(true).from((response) => response.contradictionCount === 0),
   tasks: count,
   assignments: count,
   tableIndex: count,

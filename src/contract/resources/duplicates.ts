@@ -12,16 +12,16 @@ export type Difference = "type" | "queue" | "data";
  * compared.
  */
 export function differences(task: Task, submitted: SubmitTaskRequest): Difference[] {
-  const differs: Difference[] = [];
-  if (task.type !== submitted.type) differs.push("type");
-  if (task.queue !== (submitted.queue || DEFAULT_QUEUE)) differs.push("queue");
+  const fields: Difference[] = [];
+  if (task.type !== submitted.type) fields.push("type");
+  if (task.queue !== (submitted.queue || DEFAULT_QUEUE)) fields.push("queue");
   const isComparable = task.payloadHidden !== true && submitted.debounce === undefined;
-  if (isComparable && !isSameJson(task.data, payloadText(submitted.data))) differs.push("data");
-  return differs;
+  if (isComparable && !isSameJson(task.data, payloadText(submitted.data))) fields.push("data");
+  return fields;
 }
 
 /** A warning if the key belongs to a task of another type or queue, and the caller chose no scope. */
-export function keyConflict(task: Task, submitted: SubmitTaskRequest): string | undefined {
+export function keyConflictWarning(task: Task, submitted: SubmitTaskRequest): string | undefined {
   const { type, keyScope, idempotencyKey } = submitted;
   const queue = submitted.queue || DEFAULT_QUEUE;
   if (keyScope !== undefined || (task.type === type && task.queue === queue)) return undefined;

@@ -134,13 +134,13 @@ const NO_ITEMS: readonly never[] = [];
 function objectCodec<Message>(rows: Rows<Message>): Codec<Message, unknown> {
   const fields = Object.entries(rows).map(([name, row], at) => {
     const { codec, read } = row instanceof Codec ? { codec: row, read: undefined } : row;
-    const last: { wire: unknown; member: string } = { wire: Number.NaN, member: "" };
+    const cache: { wire: unknown; member: string } = { wire: Number.NaN, member: "" };
     return {
       name,
       read,
       codec: codec as Codec<unknown, unknown>,
       key: `${at === 0 ? "" : ","}"${name}":`,
-      last,
+      last: cache,
     };
   });
   const shapes = Object.fromEntries(fields.map(({ name, codec }) => [name, codec.shape]));
@@ -160,19 +160,19 @@ function objectCodec<Message>(rows: Rows<Message>): Codec<Message, unknown> {
 
   function json(message: Message): string {
     let result = "{";
-    for (const { name, read, codec, key, last } of fields) {
+    for (const { name, read, codec, key, last: cache } of fields) {
       const fieldValue = read ? read(message) : message[name as keyof Message];
       const wire = Array.isArray(fieldValue) && fieldValue.length === 0 ? NO_ITEMS : fieldValue;
       // Consecutive messages share most values, so each row caches the JSON of its last short, immutable value.
-      if (wire === last.wire) {
-        result += last.member;
+      if (wire === cache.wire) {
+        result += cache.member;
         continue;
       }
       const converted = codec.json(wire);
       const member = converted === "" ? "" : key + converted;
       if ((typeof wire !== "object" || wire === NO_ITEMS) && member.length <= MAX_CACHED_LENGTH) {
-        last.wire = wire;
-        last.member = member;
+        cache.wire = wire;
+        cache.member = member;
       }
       result += member;
     }
@@ -225,10 +225,10 @@ function identity<T>(value: T): T {
 }
 
 /** Most strings are plain names, which are faster to quote without JSON.stringify. */
-const PLAIN = /^[\w.:-]*$/;
+const NEEDS_NO_ESCAPING = /^[\w.:-]*$/;
 
-function quoted(value: string): string {
-  return PLAIN.test(value) ? `"${value}"` : JSON.stringify(value);
+function quote(value: string): string {
+  return NEEDS_NO_ESCAPING.test(value) ? `"${value}"` : JSON.stringify(value);
 }
 
 /** Formatting a date is slow, and consecutive times usually fall in the same minute. */
@@ -243,7 +243,7 @@ function timeJson(ms: number): string {
   return `"${lastMinute.prefix}${digits.slice(0, 2)}.${digits.slice(2)}Z"`;
 }
 
-export const text = new Codec<string, string>({ kind: "string" }, "…", identity, quoted);
+export const text = new Codec<string, string>({ kind: "string" }, "…", identity, quote);
 export const textOrNull = text.nullable("");
 export const texts = list(text);
 export const count = new Codec<number, number>({ kind: "count" }, 0, identity, String);

@@ -116,8 +116,9 @@ export function isRetentionOnly({
   perKey,
   retention,
 }: QueueLimits): boolean {
-  const setsOthers = concurrency > 0 || weight > 0 || rate !== undefined || perKey !== undefined;
-  return retention !== undefined && !setsOthers;
+  const setsOtherLimits =
+    concurrency > 0 || weight > 0 || rate !== undefined || perKey !== undefined;
+  return retention !== undefined && !setsOtherLimits;
 }
 
 function wireRate(rate: LimitsInput["rate"]): RateLimit | undefined {

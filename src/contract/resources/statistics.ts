@@ -50,9 +50,9 @@ export type StatisticsJson = JsonOf<typeof STATISTICS>;
 export type SeriesJson = JsonOf<typeof SERIES>;
 
 function perSecond(counts: readonly number[], { stepMs, currentMs = stepMs }: Steps): number[] {
-  return counts.map((tasks, at) => {
+  return counts.map((taskCount, at) => {
     // A rate over less than a second would be mostly noise.
     const seconds = Math.max(1, (at === counts.length - 1 ? currentMs : stepMs) / 1_000);
-    return Number((tasks / seconds).toFixed(3));
+    return Number((taskCount / seconds).toFixed(3));
   });
 }

@@ -372,15 +372,15 @@ export function deathReason({
 }
 
 export function taskJson(task: Task): string {
-  return isNew(task) ? `${openTaskJson(task)}}` : TASK.json(task);
+  return canUseCachedJson(task) ? `${unclosedTaskJson(task)}}` : TASK.json(task);
 }
 
 export function deadLetterJson(task: Task): string {
-  return `${openTaskJson(task)},"reason":"${deathReason(task)}"}`;
+  return `${unclosedTaskJson(task)},"reason":"${deathReason(task)}"}`;
 }
 
 /** The JSON members that follow a page of tasks. */
-export function pageEnd({ nextCursor, searched }: ListTasksResponse): string {
+export function pageSuffixJson({ nextCursor, searched }: ListTasksResponse): string {
   return `"nextCursor":${cursor.json(nextCursor)},"searched":${searched}`;
 }
 
@@ -391,8 +391,8 @@ export function pageEnd({ nextCursor, searched }: ListTasksResponse): string {
 let cachedTail: { readonly task: Task; readonly tail: string } | undefined;
 
 /** A task as JSON text without the closing brace, so that the caller can append members. */
-export function openTaskJson(task: Task): string {
-  if (!isNew(task)) return TASK.json(task).slice(0, -1);
+export function unclosedTaskJson(task: Task): string {
+  if (!canUseCachedJson(task)) return TASK.json(task).slice(0, -1);
   if (cachedTail === undefined || !hasSameTail(cachedTail.task, task)) {
     const withoutData = { ...task, data: "" };
     const tail = TASK.json(withoutData).slice(headJson(withoutData).length, -1);
@@ -409,7 +409,7 @@ function headJson({ id, type, data, concurrencyKey }: Task): string {
  * Whether the task has none of the optional fields that rule out the cached JSON. Together with `hasSameTail`, this
  * must cover every field; test/gateway/task-json.test.ts checks it.
  */
-function isNew(task: Task): boolean {
+function canUseCachedJson(task: Task): boolean {
   return (
     task.finishedAtMs === undefined &&
     task.result === undefined &&

@@ -2,7 +2,7 @@
 // and the result that it returns.
 import type { InputOf, OutputOf, StandardSchema } from "./standard-schema.js";
 import type { TaskOptions } from "../resources/submission.js";
-import { warnOfUnknownOptions } from "./warnings.js";
+import { warnAboutUnknownOptions } from "./warnings.js";
 
 /**
  * A task type. With schemas, the sender provides their input and the receiver gets their output.
@@ -31,7 +31,7 @@ type InferTaskType<Schemas extends TaskSchemas> = TaskType<
   Schemas["result"] extends StandardSchema ? OutputOf<Schemas["result"]> : unknown
 >;
 
-const DEFAULTABLE = Object.keys({
+const DEFAULTABLE_OPTIONS = Object.keys({
   queue: true,
   priority: true,
   maxAttempts: true,
@@ -55,8 +55,10 @@ export function task<const Schemas extends TaskSchemas & TaskOptions>(
   definition: Schemas,
 ): InferTaskType<Schemas>;
 export function task(definition: TaskSchemas & TaskOptions = {}): TaskType {
-  warnOfUnknownOptions("task()", definition, ["data", "result", ...DEFAULTABLE]);
-  const defaults = Object.entries(definition).filter(([name]) => DEFAULTABLE.includes(name));
+  warnAboutUnknownOptions("task()", definition, ["data", "result", ...DEFAULTABLE_OPTIONS]);
+  const defaults = Object.entries(definition).filter(([name]) =>
+    DEFAULTABLE_OPTIONS.includes(name),
+  );
   return defaults.length === 0
     ? definition
     : { ...definition, defaults: Object.fromEntries(defaults) };

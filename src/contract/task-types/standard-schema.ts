@@ -50,9 +50,9 @@ export async function checkValue<Output>(
   schema: StandardSchema<unknown, Output>,
   value: unknown,
 ): Promise<CheckedValue<Output>> {
-  const verdict = await schema["~standard"].validate(value);
-  if (verdict.issues === undefined) return { kind: "value", value: verdict.value };
-  const [first = { message: "does not match its schema" }, ...others] = verdict.issues;
+  const result = await schema["~standard"].validate(value);
+  if (result.issues === undefined) return { kind: "value", value: result.value };
+  const [first = { message: "does not match its schema" }, ...others] = result.issues;
   const suffix = others.length === 0 ? "" : ` (and ${others.length} more)`;
   return { kind: "fault", path: pathOf(first), message: first.message + suffix };
 }

@@ -15,7 +15,7 @@ function warnOnce(code: string, message: string): void {
   process.emitWarning(message, { type: "TaskmeshWarning", code });
 }
 
-export function warnOfUnknownOptions(
+export function warnAboutUnknownOptions(
   caller: string,
   options: object,
   valid: readonly string[],
@@ -29,7 +29,7 @@ export function warnOfUnknownOptions(
   }
 }
 
-export function warnOfChangedChild(childType: string): void {
+export function warnAboutChangedChild(childType: string): void {
   warnOnce(
     "TASKMESH_CHILD_CHANGED",
     `ctx.submit("${childType}") was ignored, because an earlier run submitted different data at the same position. ` +
@@ -37,7 +37,7 @@ export function warnOfChangedChild(childType: string): void {
   );
 }
 
-export function warnOfKeyConflict(message: string): void {
+export function warnAboutKeyConflict(message: string): void {
   warnOnce("TASKMESH_KEY_CONFLICT", message);
 }
 
@@ -47,7 +47,7 @@ interface Loss {
 }
 
 /** Warns about the first part of `value` that JSON drops or replaces. Call it after serializing. */
-export function warnOfJsonLoss(
+export function warnAboutJsonLoss(
   name: string,
   field: string,
   value: unknown,

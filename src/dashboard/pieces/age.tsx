@@ -9,8 +9,8 @@ const UNITS = [
 
 /** Formats a duration, rounded down: "3 s", "4 min", "2 h". Less than a second is "0 s". */
 export function formatDuration(ms: number): string {
-  const fitting = UNITS.find((one) => ms >= one.ms) ?? UNITS[3];
-  return `${Math.max(0, Math.floor(ms / fitting.ms))} ${fitting.unit}`;
+  const largestUnit = UNITS.find((one) => ms >= one.ms) ?? UNITS[3];
+  return `${Math.max(0, Math.floor(ms / largestUnit.ms))} ${largestUnit.unit}`;
 }
 
 /** Formats an elapsed time: "0 ms", "412 ms", "1.2 s", "4 min". */
@@ -36,19 +36,24 @@ export interface AgeProps {
 }
 
 export function Age({ atMs, nowMs, ago }: AgeProps) {
-  const exact = new Date(atMs).toISOString();
+  const isoTime = new Date(atMs).toISOString();
   return (
-    <time class="figure" dateTime={exact} title={exact} onCopy={(event) => copyExact(event, exact)}>
+    <time
+      class="figure"
+      dateTime={isoTime}
+      title={isoTime}
+      onCopy={(event) => copyExact(event, isoTime)}
+    >
       {formatDuration(nowMs - atMs)}
       {ago ? " ago" : ""}
     </time>
   );
 }
 
-function copyExact(event: ClipboardEvent, exact: string): void {
+function copyExact(event: ClipboardEvent, isoTime: string): void {
   const selected = getSelection()?.toString().trim();
   const isFullySelected = selected === (event.currentTarget as HTMLElement).textContent;
   if (!isFullySelected || event.clipboardData === null) return;
-  event.clipboardData.setData("text/plain", exact);
+  event.clipboardData.setData("text/plain", isoTime);
   event.preventDefault();
 }

@@ -19,7 +19,7 @@ interface ActionTexts {
   readonly verb: string;
   readonly progressLabel: string;
   /** The participle of the result notice, as in "12 tasks retried.". */
-  readonly done: string;
+  readonly pastParticiple: string;
   readonly consequence: string;
   /** Shown if the action applies to none of the tasks. */
   readonly eligibility: string;
@@ -29,14 +29,14 @@ const ACTION_TEXTS: Readonly<Record<BulkAction, ActionTexts>> = {
   retry: {
     verb: "Retry",
     progressLabel: "Retrying",
-    done: "retried",
+    pastParticiple: "retried",
     consequence: "They restart from the first attempt with the same data.",
     eligibility: "Only dead and cancelled tasks can be retried.",
   },
   cancel: {
     verb: "Cancel",
     progressLabel: "Cancelling",
-    done: "cancelled",
+    pastParticiple: "cancelled",
     consequence:
       "Waiting tasks will not start, and running tasks are aborted. A cancelled task can be retried.",
     eligibility: "Only unfinished tasks can be cancelled.",
@@ -44,7 +44,7 @@ const ACTION_TEXTS: Readonly<Record<BulkAction, ActionTexts>> = {
   delete: {
     verb: "Delete",
     progressLabel: "Deleting",
-    done: "deleted",
+    pastParticiple: "deleted",
     consequence:
       "They are permanently deleted with their data, results, steps and logs. This cannot be undone.",
     eligibility: "Only finished tasks that no other task needs can be deleted.",
@@ -52,7 +52,7 @@ const ACTION_TEXTS: Readonly<Record<BulkAction, ActionTexts>> = {
   drop: {
     verb: "Drop",
     progressLabel: "Dropping",
-    done: "dropped",
+    pastParticiple: "dropped",
     consequence: "They are permanently deleted with their data and errors. This cannot be undone.",
     eligibility: "Only dead tasks can be dropped.",
   },
@@ -81,7 +81,7 @@ export async function runBulkAction(
   descendants?: true,
 ): Promise<number> {
   if (bulkProgress.peek() !== undefined) return 0;
-  const { progressLabel, done, eligibility } = ACTION_TEXTS[action];
+  const { progressLabel, pastParticiple, eligibility } = ACTION_TEXTS[action];
   try {
     const counted = await forEachPage("Counting", { action, dryRun: true }, target);
     if (counted.isStopped) return 0;
@@ -93,7 +93,7 @@ export async function runBulkAction(
       return 0;
     const { count, problem } = await forEachPage(progressLabel, { action, descendants }, target);
     refetchAll();
-    const outcome = `${tasksText(count)} ${done}`;
+    const outcome = `${tasksText(count)} ${pastParticiple}`;
     if (problem === undefined) showNotice(`${outcome}.`);
     else showError(new Error(`${outcome}, then: ${problem}`));
     return count;
@@ -111,13 +111,13 @@ function confirmationFor(
 ): Confirmation {
   const { verb, consequence, eligibility } = ACTION_TEXTS[action];
   const unaffected = (ids?.size ?? count) - count;
-  const rest =
+  const unaffectedText =
     unaffected === 0
       ? ""
       : ` ${eligibility} The other ${formatNumber(unaffected)} are not affected.`;
   return {
     title: `${verb} ${tasksText(count)}${descendants ? " and all descendants" : ""}?`,
-    consequence: consequence + rest,
+    consequence: consequence + unaffectedText,
     action: `${verb} ${formatNumber(count)}`,
   };
 }
@@ -147,11 +147,11 @@ async function forEachPage(
   const stop = (): void => void (isStopped = true);
   const shouldContinue = (): boolean => !isStopped;
   try {
-    for (const part of partsOf(target)) {
+    for (const selector of selectorsOf(target)) {
       let cursor: string | null = null;
       do {
         bulkProgress.value = { progressLabel, count, stop };
-        const body = { ...request, ...part, ...(cursor === null ? {} : { cursor }) };
+        const body = { ...request, ...selector, ...(cursor === null ? {} : { cursor }) };
         const page: ActionPage = await call<ActionPage>("POST", "tasks/actions", body);
         count += page.count;
         cursor = page.nextCursor;
@@ -167,11 +167,11 @@ async function forEachPage(
   }
 }
 
-function partsOf({ ids, filter }: BulkTarget): readonly Readonly<Record<string, unknown>>[] {
+function selectorsOf({ ids, filter }: BulkTarget): readonly Readonly<Record<string, unknown>>[] {
   if (ids === undefined) return [{ filter }];
   const all = [...ids];
-  const starts = Array.from({ length: Math.ceil(all.length / IDS_PER_CALL) }, (_, i) => i);
-  return starts.map((i) => ({ ids: all.slice(i * IDS_PER_CALL, (i + 1) * IDS_PER_CALL) }));
+  const batchIndexes = Array.from({ length: Math.ceil(all.length / IDS_PER_CALL) }, (_, i) => i);
+  return batchIndexes.map((i) => ({ ids: all.slice(i * IDS_PER_CALL, (i + 1) * IDS_PER_CALL) }));
 }
 
 function tasksText(count: number): string {

@@ -24,7 +24,7 @@ export interface ChartProps {
   /** The time of each value. */
   readonly timesMs: readonly number[];
   /** Lower limit for the top of the y-axis, so that small values look small. */
-  readonly minTop: number;
+  readonly minScaleMax: number;
   /** Formats a value: "1.2 s". */
   readonly format: (value: number) => string;
 }
@@ -134,8 +134,8 @@ function bridgeGaps(
 /** A value with no neighbor cannot be part of a line, so it is drawn as a dot. */
 function isolatedPoints({ data }: uPlot, series: number): number[] {
   const values = Array.from(data[series] ?? []);
-  const isKnown = (at: number): boolean => at in values && values[at] !== null;
-  return [...values.keys()].filter((at) => isKnown(at) && !isKnown(at - 1) && !isKnown(at + 1));
+  const hasValue = (at: number): boolean => at in values && values[at] !== null;
+  return [...values.keys()].filter((at) => hasValue(at) && !hasValue(at - 1) && !hasValue(at + 1));
 }
 
 function optionsFor(
@@ -167,7 +167,7 @@ function optionsFor(
       y: false,
     },
     scales: {
-      y: { range: (_plot, _min, max) => [0, Math.max(currentProps().minTop, max * 1.08)] },
+      y: { range: (_plot, _min, max) => [0, Math.max(currentProps().minScaleMax, max * 1.08)] },
     },
     axes: [
       {

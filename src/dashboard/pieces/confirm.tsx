@@ -18,9 +18,7 @@ interface PendingConfirmation extends Confirmation {
 }
 
 const pendingConfirmation = signal<PendingConfirmation | undefined>(undefined);
-const notice = signal<{ readonly text: string; readonly isProblem: boolean } | undefined>(
-  undefined,
-);
+const notice = signal<{ readonly text: string; readonly isError: boolean } | undefined>(undefined);
 let noticeTimer: ReturnType<typeof setTimeout> | undefined;
 
 const NOTICE_MS = 6_000;
@@ -39,13 +37,13 @@ export function requestConfirmation(confirmation: Confirmation): Promise<boolean
   });
 }
 
-/** Awaits `work` and shows a notice: `done(result)` on success, or else the error. */
+/** Awaits `work` and shows a notice: `successText(result)` on success, or else the error. */
 export async function runAndNotify<T>(
   work: Promise<T>,
-  done: (result: T) => string,
+  successText: (result: T) => string,
 ): Promise<void> {
   try {
-    showNotice(done(await work));
+    showNotice(successText(await work));
     refetchAll();
   } catch (error) {
     showError(error);
@@ -55,14 +53,14 @@ export async function runAndNotify<T>(
 /** Shows a notice that disappears automatically. */
 export function showNotice(text: string): void {
   clearTimeout(noticeTimer);
-  notice.value = { text, isProblem: false };
+  notice.value = { text, isError: false };
   noticeTimer = setTimeout(() => (notice.value = undefined), NOTICE_MS);
 }
 
 /** Shows an error notice that stays until it is closed. */
 export function showError(error: unknown): void {
   clearTimeout(noticeTimer);
-  notice.value = { text: reasonOf(error), isProblem: true };
+  notice.value = { text: reasonOf(error), isError: true };
 }
 
 /** Renders the dialog and the notice. The shell mounts it once. */
@@ -75,7 +73,7 @@ export function Dialogs() {
       <div
         class="notice"
         role="status"
-        data-problem={notice.value?.isProblem}
+        data-problem={notice.value?.isError}
         hidden={notice.value === undefined}
       >
         {notice.value?.text}

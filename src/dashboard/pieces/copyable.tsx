@@ -10,15 +10,15 @@ export interface CopyableProps {
 }
 
 export function Copyable({ text, short = text }: CopyableProps) {
-  const copied = useSignal<string | null>(null);
+  const copiedText = useSignal<string | null>(null);
   const copy = async (event: MouseEvent): Promise<void> => {
     event.stopPropagation();
     // Over plain HTTP, browsers offer the clipboard only on localhost. Elsewhere, select the text for manual
     // copying.
     if (isSecureContext) await navigator.clipboard.writeText(text);
     else getSelection()?.selectAllChildren(event.currentTarget as HTMLElement);
-    copied.value = isSecureContext ? text : null;
-    setTimeout(() => (copied.value = null), COPIED_NOTICE_MS);
+    copiedText.value = isSecureContext ? text : null;
+    setTimeout(() => (copiedText.value = null), COPIED_NOTICE_MS);
   };
   return (
     <button
@@ -27,7 +27,7 @@ export function Copyable({ text, short = text }: CopyableProps) {
       title={`Copy ${text}`}
       onClick={(event) => void copy(event)}
     >
-      {copied.value === text ? "copied" : short}
+      {copiedText.value === text ? "copied" : short}
     </button>
   );
 }

@@ -49,11 +49,12 @@ export function Table<Row>(latest: TableProps<Row>) {
   const id = useId();
   const grid = useRef<HTMLDivElement>(null);
   const activeKey = useSignal<string | null>(null);
-  const view = useSignal({ top: 0, height: 0 });
+  const viewport = useSignal({ top: 0, height: 0 });
   const measure = (): void => {
     if (grid.current === null) return;
     const { scrollTop: top, clientHeight: height } = grid.current;
-    if (top !== view.peek().top || height !== view.peek().height) view.value = { top, height };
+    if (top !== viewport.peek().top || height !== viewport.peek().height)
+      viewport.value = { top, height };
   };
   useLayoutEffect(() => {
     measure();
@@ -61,22 +62,23 @@ export function Table<Row>(latest: TableProps<Row>) {
     if (grid.current !== null) observer.observe(grid.current);
     return () => observer.disconnect();
   }, [rows.length === 0]);
-  const first = Math.max(0, Math.floor(view.value.top / ROW_PX) - OVERSCAN_ROWS);
+  const first = Math.max(0, Math.floor(viewport.value.top / ROW_PX) - OVERSCAN_ROWS);
   const end = Math.min(
     rows.length,
-    Math.ceil((view.value.top + view.value.height) / ROW_PX) + OVERSCAN_ROWS,
+    Math.ceil((viewport.value.top + viewport.value.height) / ROW_PX) + OVERSCAN_ROWS,
   );
   useEffect(() => onRangeRendered?.(first, end), [first, end, rows.length]);
   const renderedRows = rows.slice(first, end);
   const slots = useRowSlots(renderedRows.map(keyOf));
-  const activeAt = rows.findIndex((row) => keyOf(row) === activeKey.value);
-  const moveTo = (at: number): void => {
-    const row = rows[Math.max(0, Math.min(rows.length - 1, at))];
+  const activeIndex = rows.findIndex((row) => keyOf(row) === activeKey.value);
+  const moveTo = (index: number): void => {
+    const row = rows[Math.max(0, Math.min(rows.length - 1, index))];
     if (row === undefined) return;
     activeKey.value = keyOf(row);
     scrollIntoView(grid.current, rows.indexOf(row));
   };
-  const columns = [...checkboxColumns(props, activeAt, activeKey), ...props.columns];
+  const pageRows = Math.floor(viewport.value.height / ROW_PX) - 2;
+  const columns = [...checkboxColumns(props, activeIndex, activeKey), ...props.columns];
   if (rows.length === 0) return <>{empty}</>;
   return (
     <div
@@ -86,18 +88,13 @@ export function Table<Row>(latest: TableProps<Row>) {
       aria-label={label}
       aria-rowcount={rows.length + 1}
       aria-multiselectable={selected !== undefined}
-      aria-activedescendant={activeAt < first || activeAt >= end ? undefined : `${id}-${activeAt}`}
+      aria-activedescendant={
+        activeIndex < first || activeIndex >= end ? undefined : `${id}-${activeIndex}`
+      }
       tabIndex={0}
       style={tracksOf(columns)}
       onScroll={measure}
-      onKeyDown={(event) =>
-        onKey(event, {
-          ...props,
-          activeAt,
-          moveTo,
-          pageRows: Math.floor(view.value.height / ROW_PX) - 2,
-        })
-      }
+      onKeyDown={(event) => onKey(event, { ...props, activeIndex, moveTo, pageRows })}
     >
       <Head columns={columns} />
       <div
@@ -107,19 +104,19 @@ export function Table<Row>(latest: TableProps<Row>) {
         onPointerDown={freeze}
       >
         {renderedRows.map((row, offset) => {
-          const at = first + offset;
+          const index = first + offset;
           const key = keyOf(row);
           return (
             <div
               key={slots[offset]}
-              id={`${id}-${at}`}
+              id={`${id}-${index}`}
               role="row"
               class="row"
-              aria-rowindex={at + 2}
+              aria-rowindex={index + 2}
               aria-selected={selected?.has(key)}
-              data-active={at === activeAt}
+              data-active={index === activeIndex}
               data-opens={props.onOpen !== undefined}
-              style={{ top: `${at * ROW_PX}px` }}
+              style={{ top: `${index * ROW_PX}px` }}
               onClick={() => {
                 activeKey.value = key;
                 props.onOpen?.(row);
@@ -137,22 +134,26 @@ export function Table<Row>(latest: TableProps<Row>) {
 function useRowSlots(keys: readonly string[]): readonly number[] {
   const previous = useRef<ReadonlyMap<string, number>>(new Map());
   const slots = slotsOf(previous.current, keys);
-  previous.current = new Map(keys.map((key, at) => [key, slots[at] ?? 0]));
+  previous.current = new Map(keys.map((key, index) => [key, slots[index] ?? 0]));
   return slots;
 }
 
 /** The checkbox column, if rows are selectable. Shift-click selects from the active row to the clicked one. */
 function checkboxColumns<Row>(
   { rows, keyOf, selected, onSelect }: TableProps<Row>,
-  activeAt: number,
+  activeIndex: number,
   activeKey: Signal<string | null>,
 ): readonly Column<Row>[] {
   if (selected === undefined) return [];
   const select = (row: Row, isRange: boolean): void => {
-    const at = rows.indexOf(row);
-    const range = rows.slice(Math.min(activeAt, at), Math.max(activeAt, at) + 1).map(keyOf);
-    const isSingleRow = !isRange || activeAt === -1;
-    onSelect?.(isSingleRow ? toggled(selected, keyOf(row)) : new Set([...selected, ...range]));
+    const index = rows.indexOf(row);
+    const range = rows
+      .slice(Math.min(activeIndex, index), Math.max(activeIndex, index) + 1)
+      .map(keyOf);
+    const isSingleRow = !isRange || activeIndex === -1;
+    onSelect?.(
+      isSingleRow ? withKeyToggled(selected, keyOf(row)) : new Set([...selected, ...range]),
+    );
     activeKey.value = keyOf(row);
   };
   const checkboxColumn: Column<Row> = {
@@ -202,48 +203,48 @@ function Cells<Row>({
 }
 
 interface KeyContext<Row> extends TableProps<Row> {
-  readonly activeAt: number;
-  readonly moveTo: (at: number) => void;
+  readonly activeIndex: number;
+  readonly moveTo: (index: number) => void;
   readonly pageRows: number;
 }
 
 function onKey<Row>(event: KeyboardEvent, context: KeyContext<Row>): void {
-  const { rows, keyOf, activeAt, moveTo, pageRows, onOpen, selected, onSelect } = context;
+  const { rows, keyOf, activeIndex, moveTo, pageRows, onOpen, selected, onSelect } = context;
   // Ignore keys pressed on a button inside a cell.
   if (event.target !== event.currentTarget) return;
   if (event.ctrlKey || event.metaKey || event.altKey) return;
-  const active = rows[activeAt];
-  const moves: Readonly<Record<string, number>> = {
-    ArrowDown: activeAt + 1,
-    ArrowUp: activeAt - 1,
-    PageDown: activeAt + pageRows,
-    PageUp: activeAt - pageRows,
+  const active = rows[activeIndex];
+  const targetByKey: Readonly<Record<string, number>> = {
+    ArrowDown: activeIndex + 1,
+    ArrowUp: activeIndex - 1,
+    PageDown: activeIndex + pageRows,
+    PageUp: activeIndex - pageRows,
     Home: 0,
     End: rows.length - 1,
   };
-  const move = moves[event.key];
-  if (move !== undefined) moveTo(move);
+  const targetIndex = targetByKey[event.key];
+  if (targetIndex !== undefined) moveTo(targetIndex);
   else if (active === undefined) return;
   else if (event.key === "Enter" && onOpen !== undefined) onOpen(active);
   else if (event.key === "x" && selected !== undefined)
-    onSelect?.(toggled(selected, keyOf(active)));
+    onSelect?.(withKeyToggled(selected, keyOf(active)));
   else return;
   event.preventDefault();
 }
 
 /** Returns `selected` with `key` toggled. */
-export function toggled(selected: ReadonlySet<string>, key: string): ReadonlySet<string> {
+export function withKeyToggled(selected: ReadonlySet<string>, key: string): ReadonlySet<string> {
   const next = new Set(selected);
   if (!next.delete(key)) next.add(key);
   return next;
 }
 
-function scrollIntoView(grid: HTMLElement | null, at: number): void {
+function scrollIntoView(grid: HTMLElement | null, index: number): void {
   if (grid === null) return;
-  const top = at * ROW_PX;
+  const top = index * ROW_PX;
   // The header covers the height of one row.
-  const lowest = top + 2 * ROW_PX - grid.clientHeight;
-  grid.scrollTop = Math.min(top, Math.max(lowest, grid.scrollTop));
+  const minScrollTop = top + 2 * ROW_PX - grid.clientHeight;
+  grid.scrollTop = Math.min(top, Math.max(minScrollTop, grid.scrollTop));
 }
 
 function tracksOf<Row>(columns: readonly Column<Row>[]): Record<string, string> {

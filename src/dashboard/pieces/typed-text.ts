@@ -4,7 +4,7 @@ import type { RefObject } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
 
 /** Returns a `ref` for the field. The field is overwritten only when `text` changes. */
-export function useTypedText(text: string): RefObject<HTMLInputElement> {
+export function useSyncedInput(text: string): RefObject<HTMLInputElement> {
   const field = useRef<HTMLInputElement>(null);
   useLayoutEffect(() => {
     if (field.current !== null) field.current.value = text;

@@ -6,13 +6,13 @@ import { useEffect, useRef, useErrorBoundary } from "preact/hooks";
 import type { Snapshot } from "../state/history.js";
 import { Dialogs, showError } from "../pieces/confirm.js";
 import { Empty } from "../pieces/empty.js";
-import { useTypedText } from "../pieces/typed-text.js";
+import { useSyncedInput } from "../pieces/typed-text.js";
 import { reasonOf } from "../state/calls.js";
 import { activeKeys, type KeyBinding, useKeys } from "../state/keys.js";
 import { currentRoute, goTo, setParams, hrefOf } from "../state/route.js";
 import { loggedInAs, logOut } from "../state/session.js";
 import { shownSnapshot } from "../state/store.js";
-import { nextTheme, theme } from "../state/theme.js";
+import { cycleTheme, theme } from "../state/theme.js";
 import { DeadLetters } from "../views/dead-letters/dead-letters.js";
 import { HealthView } from "../views/health/health.js";
 import { MeshView } from "../views/mesh/mesh.js";
@@ -61,7 +61,7 @@ function focusSearch(): void {
 function Search() {
   const { view, id, params } = currentRoute();
   const isInList = view === "tasks" && id === null;
-  const field = useTypedText(isInList ? (params["q"] ?? "") : "");
+  const field = useSyncedInput(isInList ? (params["q"] ?? "") : "");
   const search = (event: SubmitEvent): void => {
     event.preventDefault();
     const input = (event.currentTarget as HTMLFormElement).elements.namedItem(SEARCH_FIELD_ID);
@@ -87,7 +87,7 @@ function Search() {
 
 // The `?` dialog, which lists the keyboard shortcuts of the current view.
 
-const isOpen = signal(false);
+const isShortcutListOpen = signal(false);
 
 const TABLE_SHORTCUTS = [
   { keys: "↑ ↓", description: "move in a table" },
@@ -95,19 +95,19 @@ const TABLE_SHORTCUTS = [
   { keys: "x", description: "select the row" },
 ] as const;
 
-function openKeyList(): void {
-  isOpen.value = true;
+function openShortcutList(): void {
+  isShortcutListOpen.value = true;
 }
 
-function KeyList() {
-  return isOpen.value ? <KeyDialog /> : null;
+function ShortcutList() {
+  return isShortcutListOpen.value ? <ShortcutDialog /> : null;
 }
 
-function KeyDialog() {
+function ShortcutDialog() {
   const dialog = useRef<HTMLDialogElement>(null);
   useEffect(() => dialog.current?.showModal(), []);
   return (
-    <dialog ref={dialog} aria-labelledby="keys" onClose={() => (isOpen.value = false)}>
+    <dialog ref={dialog} aria-labelledby="keys" onClose={() => (isShortcutListOpen.value = false)}>
       <h2 id="keys">Keyboard shortcuts</h2>
       <dl class="keys">
         {[...activeKeys(), ...TABLE_SHORTCUTS].map(({ keys, description }) => (
@@ -135,7 +135,7 @@ const KEYS: readonly KeyBinding[] = [
     run: () => goTo(name),
   })),
   { keys: "/", description: "search tasks", run: focusSearch },
-  { keys: "?", description: "show this list", run: openKeyList },
+  { keys: "?", description: "show this list", run: openShortcutList },
 ];
 
 export function Shell() {
@@ -156,7 +156,7 @@ export function Shell() {
       </main>
       {snapshot === undefined ? null : <Timeline snapshot={snapshot} />}
       <Dialogs />
-      <KeyList />
+      <ShortcutList />
     </>
   );
 }
@@ -174,10 +174,15 @@ function Navigation() {
       <a href={hrefOf("mesh", null, { learn: "README" })}>Learn</a>
       <span class="spring" />
       <Search />
-      <button type="button" class="quiet" onClick={nextTheme}>
+      <button type="button" class="quiet" onClick={cycleTheme}>
         Theme: {theme.value}
       </button>
-      <button type="button" class="quiet" onClick={openKeyList} aria-label="Keyboard shortcuts">
+      <button
+        type="button"
+        class="quiet"
+        onClick={openShortcutList}
+        aria-label="Keyboard shortcuts"
+      >
         ?
       </button>
       {name === null ? null : (

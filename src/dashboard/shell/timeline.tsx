@@ -10,8 +10,8 @@ import { readRecording, saveRecording } from "../state/recording.js";
 import { endMs, openRecording, shownHistory, shownSnapshot } from "../state/store.js";
 
 const KEYS: readonly KeyBinding[] = [
-  { keys: ",", description: "previous event", run: () => step(-1) },
-  { keys: ".", description: "next event", run: () => step(1) },
+  { keys: ",", description: "previous event", run: () => stepToEvent(-1) },
+  { keys: ".", description: "next event", run: () => stepToEvent(1) },
   { keys: "p", description: "pause or play", run: togglePlayback },
   { keys: "l", description: "back to now", run: () => seekTo(null) },
 ];
@@ -26,14 +26,22 @@ export function Timeline({ snapshot }: { readonly snapshot: Snapshot }) {
   return (
     <footer class="timeline" aria-label="Timeline">
       <div class="steps">
-        <button type="button" onClick={() => step(-1)} disabled={adjacentEvent(-1) === undefined}>
+        <button
+          type="button"
+          onClick={() => stepToEvent(-1)}
+          disabled={adjacentEvent(-1) === undefined}
+        >
           <span aria-hidden="true">◀</span>
           <span class="word"> Step back</span>
         </button>
         <button type="button" class="play" onClick={togglePlayback}>
           {isPlaying ? "Pause view" : "Play"}
         </button>
-        <button type="button" onClick={() => step(1)} disabled={adjacentEvent(1) === undefined}>
+        <button
+          type="button"
+          onClick={() => stepToEvent(1)}
+          disabled={adjacentEvent(1) === undefined}
+        >
           <span class="word">Step forward </span>
           <span aria-hidden="true">▶</span>
         </button>
@@ -142,13 +150,13 @@ function adjacentEvent(direction: 1 | -1): OverviewEvent | undefined {
   const { history } = shownHistory.value;
   const snapshot = shownSnapshot.value;
   if (snapshot === undefined) return undefined;
-  const after = firstAfter(history.events, snapshot.nowMs);
-  if (direction === 1) return snapshot.isPast ? history.events[after] : undefined;
-  const isAtEvent = snapshot.isPast && history.events[after - 1]?.atMs === snapshot.nowMs;
-  return history.events[after - (isAtEvent ? 2 : 1)];
+  const nextIndex = firstAfter(history.events, snapshot.nowMs);
+  if (direction === 1) return snapshot.isPast ? history.events[nextIndex] : undefined;
+  const isAtEvent = snapshot.isPast && history.events[nextIndex - 1]?.atMs === snapshot.nowMs;
+  return history.events[nextIndex - (isAtEvent ? 2 : 1)];
 }
 
-function step(direction: 1 | -1): void {
+function stepToEvent(direction: 1 | -1): void {
   const event = adjacentEvent(direction);
   if (event !== undefined) seekTo(event.atMs);
 }

@@ -119,12 +119,12 @@ export class History {
   // Events are timed by the nodes' clocks and frames by the gateway's, so a frame may already reflect an event
   // with a slightly later time. A burst of events is therefore replayed onto a frame from before it.
   #timeBeforeBurst(eventCount: number, atMs: number): number {
-    let quietMs = atMs;
-    for (const { atMs: beforeMs } of this.#events.slice(0, eventCount).reverse()) {
-      if (quietMs - beforeMs > BURST_GAP_MS || atMs - beforeMs > MAX_BURST_MS) break;
-      quietMs = beforeMs - CLOCK_SKEW_MS;
+    let beforeBurstMs = atMs;
+    for (const { atMs: eventMs } of this.#events.slice(0, eventCount).reverse()) {
+      if (beforeBurstMs - eventMs > BURST_GAP_MS || atMs - eventMs > MAX_BURST_MS) break;
+      beforeBurstMs = eventMs - CLOCK_SKEW_MS;
     }
-    return quietMs;
+    return beforeBurstMs;
   }
 
   /** The events up to `atMs`, oldest first. */
@@ -140,14 +140,14 @@ export class History {
   // IDs have the form "gateway-number" and increase within a gateway. A different gateway resends the last
   // minutes under its own IDs.
   #isNew({ id, atMs }: Frame | OverviewEvent): boolean {
-    const [gatewayId = "", lastSequence = ""] = id.split("-");
+    const [gatewayId = "", sequence = ""] = id.split("-");
     if (gatewayId !== this.#gatewayId) {
       this.#gatewayId = gatewayId;
       this.#lastSequence = 0;
       this.#knownUntilMs = this.newest?.atMs ?? Number.NEGATIVE_INFINITY;
     }
-    if (Number(lastSequence) <= this.#lastSequence) return false;
-    this.#lastSequence = Number(lastSequence);
+    if (Number(sequence) <= this.#lastSequence) return false;
+    this.#lastSequence = Number(sequence);
     const isResent = atMs <= this.#knownUntilMs && atMs > this.#knownUntilMs - RETENTION_MS;
     return !isResent;
   }
@@ -221,7 +221,7 @@ function applyEvent(frame: Frame, event: OverviewEvent): Frame {
     case "lease-lost":
       return { ...frame, nodes: withNodeChange({ leaseLeftMs: 0 }) };
     case "process":
-      return { ...frame, nodes: withNodeChange(processAfter(facts["kind"])) };
+      return { ...frame, nodes: withNodeChange(nodeChangeOf(facts["kind"])) };
     case "health":
       return { ...frame, health: healthAfter(facts) };
     case "redis":
@@ -240,7 +240,7 @@ function healthAfter(facts: OverviewEvent["facts"]): Frame["health"] {
 }
 
 /** @param kind the kind of a finding in src/gateway/overview/differences.ts */
-function processAfter(kind: unknown): Partial<FrameNode> {
+function nodeChangeOf(kind: unknown): Partial<FrameNode> {
   switch (kind) {
     case "killed":
       return { state: "stopped", role: "unknown" };

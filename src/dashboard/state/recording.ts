@@ -17,8 +17,11 @@ export function saveRecording(history: History): void {
   });
   const link = document.createElement("a");
   link.href = URL.createObjectURL(new Blob([content], { type: "application/json" }));
-  const at = new Date(history.newest?.atMs ?? 0).toISOString().slice(0, 19).replaceAll(":", "-");
-  link.download = `taskmesh-${at}.json`;
+  const timestamp = new Date(history.newest?.atMs ?? 0)
+    .toISOString()
+    .slice(0, 19)
+    .replaceAll(":", "-");
+  link.download = `taskmesh-${timestamp}.json`;
   link.click();
   setTimeout(() => URL.revokeObjectURL(link.href), 10_000);
 }

@@ -3,7 +3,7 @@
 import { signal, useSignal, useSignalEffect } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import { call, CallFailed, reasonOf } from "./calls.js";
-import { newestFrame, pastMs } from "./store.js";
+import { newestFrame, pastTimeMs } from "./store.js";
 
 /** Default minimum interval between calls for the same path. */
 const MIN_INTERVAL_MS = 1_000;
@@ -61,12 +61,12 @@ export function useResponse<T>(
   }, [path]);
   useSignalEffect(() => {
     const requestedPath = (changeCount.value, currentPath.value);
-    const viewedAtMs = options.coversPast === true ? null : pastMs.value;
+    const viewedAtMs = options.coversPast === true ? null : pastTimeMs.value;
     response.value = requestedPath === null ? undefined : newestResponse(requestedPath, viewedAtMs);
     if (requestedPath === null || viewedAtMs !== null) return undefined;
     return keepFresh(requestedPath, options, {
-      onResponse: (one) => {
-        response.value = one;
+      onResponse: (entry) => {
+        response.value = entry;
         problem.value = null;
       },
       onError: (error) => {

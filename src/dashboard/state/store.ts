@@ -9,7 +9,7 @@ import { seekTo, displayedTimeMs } from "./playback.js";
 /** The gateway sends an update at least every 5 s. */
 const STALE_AFTER_MS = 12_000;
 
-const live = new History();
+const liveHistory = new History();
 /** An open recording replaces the live mesh. */
 const recording = signal<History | undefined>(undefined);
 /** Incremented when the history changes, to invalidate computed values. */
@@ -31,11 +31,11 @@ export function startStore(): void {
       clockOffsetMs = wasClockAdjusted
         ? observedOffsetMs
         : Math.max(clockOffsetMs ?? observedOffsetMs, observedOffsetMs);
-      live.addFrame(frame, chars);
+      liveHistory.addFrame(frame, chars);
       scheduleDraw();
     },
     onEvent: (meshEvent) => {
-      live.addEvent(meshEvent);
+      liveHistory.addEvent(meshEvent);
       scheduleDraw();
     },
     onConnected: (connected) => {
@@ -57,7 +57,7 @@ function scheduleDraw(): void {
 
 /** The displayed history: the live mesh or a recording. A component that reads it re-renders as it grows. */
 export const shownHistory = computed(() => ({
-  history: (version.value, recording.value ?? live),
+  history: (version.value, recording.value ?? liveHistory),
   isRecording: recording.value !== undefined,
 }));
 
@@ -69,7 +69,7 @@ export const endMs = computed(() =>
 );
 
 /** The latest live frame, regardless of what is displayed. Undefined before the first. */
-export const newestFrame = computed<Frame | undefined>(() => (version.value, live.newest));
+export const newestFrame = computed<Frame | undefined>(() => (version.value, liveHistory.newest));
 
 /** The displayed snapshot: of the present, or of a selected time in the past. */
 export const shownSnapshot = computed<Snapshot | undefined>(() => {
@@ -87,13 +87,13 @@ export const shownSnapshot = computed<Snapshot | undefined>(() => {
 });
 
 /** The displayed time, or null in the live view. */
-export const pastMs = computed(() =>
+export const pastTimeMs = computed(() =>
   shownSnapshot.value?.isPast === true ? shownSnapshot.value.nowMs : null,
 );
 
 /** Opens a recording. Undefined returns to the live mesh. */
-export function openRecording(opened: Recording | undefined): void {
-  recording.value = opened && History.of(opened);
+export function openRecording(newRecording: Recording | undefined): void {
+  recording.value = newRecording && History.of(newRecording);
   seekTo(null);
 }
 

@@ -4,15 +4,16 @@ import { signal } from "@preact/signals";
 export type Theme = "system" | "light" | "dark";
 
 const STORAGE_KEY = "taskmesh.theme";
-const ORDER: readonly Theme[] = ["system", "light", "dark"];
+const THEME_ORDER: readonly Theme[] = ["system", "light", "dark"];
 
 export const theme = signal<Theme>(storedTheme());
-apply(theme.value);
+applyTheme(theme.value);
 
 /** Cycles through system, light and dark. */
-export function nextTheme(): void {
-  theme.value = ORDER[(ORDER.indexOf(theme.value) + 1) % ORDER.length] ?? "system";
-  apply(theme.value);
+export function cycleTheme(): void {
+  theme.value =
+    THEME_ORDER[(THEME_ORDER.indexOf(theme.value) + 1) % THEME_ORDER.length] ?? "system";
+  applyTheme(theme.value);
   try {
     localStorage.setItem(STORAGE_KEY, theme.value);
   } catch {
@@ -20,14 +21,14 @@ export function nextTheme(): void {
   }
 }
 
-function apply(chosen: Theme): void {
+function applyTheme(chosen: Theme): void {
   document.documentElement.dataset["theme"] = chosen;
 }
 
 function storedTheme(): Theme {
   try {
     const stored = localStorage.getItem(STORAGE_KEY);
-    return ORDER.find((one) => one === stored) ?? "system";
+    return THEME_ORDER.find((one) => one === stored) ?? "system";
   } catch {
     return "system";
   }

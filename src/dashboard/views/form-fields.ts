@@ -12,7 +12,7 @@ export function fieldText(fields: FormData, name: string): string {
  * Parses a duration into milliseconds.
  * @throws Error if the text is not a duration
  */
-export function durationOf(title: string, text: string): number {
+export function parseDurationField(title: string, text: string): number {
   const ms = parseDurationMs(text, "ms");
   if (ms === undefined) throw new Error(`${title} ${DURATION_RULE}.`);
   return ms;
@@ -22,7 +22,7 @@ export function durationOf(title: string, text: string): number {
  * Parses JSON. Empty text means null.
  * @throws Error if the text is not valid JSON
  */
-export function jsonOf(field: string, text: string): unknown {
+export function parseJsonField(field: string, text: string): unknown {
   if (text === "") return null;
   try {
     return parseFormJson(field, text);

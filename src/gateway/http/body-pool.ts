@@ -64,7 +64,7 @@ export class BodyPool {
   #completeBytes = 0;
   /** Bodies that are still arriving, oldest first. */
   readonly #arriving = new Set<BodyCharge>();
-  readonly #waiter = new Map<BodyCharge, Waiter>();
+  readonly #waiters = new Map<BodyCharge, Waiter>();
 
   constructor(sizeBytes: number) {
     this.#sizeBytes = sizeBytes;
@@ -89,14 +89,14 @@ export class BodyPool {
       return;
     }
     const timer = setTimeout(() => {
-      this.#waiter.delete(charge);
+      this.#waiters.delete(charge);
       callback(false);
     }, waitMs);
     const settle = (granted: boolean): void => {
       clearTimeout(timer);
       callback(granted);
     };
-    this.#waiter.set(charge, { bytes, callback: settle });
+    this.#waiters.set(charge, { bytes, callback: settle });
   }
 
   recordComplete(charge: BodyCharge): void {
@@ -108,8 +108,8 @@ export class BodyPool {
   release(charge: BodyCharge): void {
     if (!this.#arriving.delete(charge)) this.#completeBytes -= charge.bytes;
     this.#heldBytes -= charge.bytes;
-    const waiter = this.#waiter.get(charge);
-    this.#waiter.delete(charge);
+    const waiter = this.#waiters.get(charge);
+    this.#waiters.delete(charge);
     waiter?.callback(false);
     this.#admitWaiters();
   }
@@ -121,9 +121,9 @@ export class BodyPool {
   }
 
   #admitWaiters(): void {
-    for (const [charge, { bytes, callback }] of this.#waiter) {
+    for (const [charge, { bytes, callback }] of this.#waiters) {
       if (!this.#canAdmit(charge, bytes)) continue;
-      this.#waiter.delete(charge);
+      this.#waiters.delete(charge);
       this.#heldBytes += bytes;
       callback(true);
     }

@@ -13,21 +13,21 @@ import { HttpProblem } from "./problem.js";
 import { classifyOrigin, type SessionCookie } from "./session-cookie.js";
 import { pathPrefix } from "./public-address.js";
 
-const STATUS = { unauthenticated: 401, forbidden: 403, rate_limited: 429 } as const;
+const STATUS_BY_CODE = { unauthenticated: 401, forbidden: 403, rate_limited: 429 } as const;
 const MISSING_TOKEN: Principal = {
   kind: "stranger",
   reason: "this call requires a token, but none was sent",
 };
 
-export interface GateOptions {
+export interface RequestAuthOptions {
   /** The mesh's name. */
   readonly mesh: string;
   /** Whether clients must present a mesh certificate. */
-  readonly certified: boolean;
+  readonly requiresCertificate: boolean;
   /** Default: no token is required. */
   readonly tokens?: KnownTokens | undefined;
   /** Default: no rate limit. */
-  readonly rates?: CallRateLimiter | undefined;
+  readonly rateLimiter?: CallRateLimiter | undefined;
   /** Records who changed what. Default: no audit log. */
   readonly audit?: AuditLog | undefined;
   readonly cookie: SessionCookie;
@@ -46,13 +46,13 @@ export function setCaller(request: FastifyRequest, caller: Principal): void {
 }
 
 /** Rejects unauthorized calls. Call it before adding any route. */
-export function gateCalls(app: FastifyInstance, options: GateOptions): void {
-  const { tokens, rates, audit } = options;
-  const identify = createIdentifier(options);
+export function authorizeRequests(app: FastifyInstance, options: RequestAuthOptions): void {
+  const { tokens, rateLimiter, audit } = options;
+  const identify = createCallerIdentifier(options);
   const openCalls = tokens && new LongRunningCalls(tokens);
   if (audit !== undefined) auditCalls(app, audit);
   app.addHook("onRoute", ({ method, url }) => {
-    for (const one of [method].flat()) httpRight(one, url);
+    for (const methodName of [method].flat()) httpRight(methodName, url);
   });
   app.addHook("onRequest", (request, reply, done) => {
     const { url } = request.routeOptions;
@@ -71,10 +71,10 @@ export function gateCalls(app: FastifyInstance, options: GateOptions): void {
         // The client's CA may become trusted soon, which takes effect only on a new connection.
         else if (principal.kind === "stranger") reply.header("connection", "close");
         const { code, message, retryAfterMs } = rejection;
-        done(new HttpProblem(STATUS[code], code, message, { retryAfterMs }));
+        done(new HttpProblem(STATUS_BY_CODE[code], code, message, { retryAfterMs }));
         return;
       }
-      const retryAfterMs = right === "public" ? 0 : (rates?.take(principal) ?? 0);
+      const retryAfterMs = right === "public" ? 0 : (rateLimiter?.tryAcquire(principal) ?? 0);
       if (retryAfterMs > 0) {
         const detail = "rate limit exceeded: too many calls per second";
         done(new HttpProblem(429, "rate_limited", detail, { retryAfterMs }));
@@ -87,7 +87,8 @@ export function gateCalls(app: FastifyInstance, options: GateOptions): void {
       }
       done();
     };
-    const credential = bearerTokenOf(request.headers.authorization) ?? options.cookie.of(request);
+    const credential =
+      bearerTokenOf(request.headers.authorization) ?? options.cookie.sessionOf(request);
     const verification = tokens?.verifyJwt(credential);
     if (verification === undefined) authorize();
     else void verification.then(authorize);
@@ -118,7 +119,7 @@ function auditCalls(app: FastifyInstance, audit: AuditLog): void {
 }
 
 /** Identifies the caller by its token, its session cookie, or its connection's certificate. */
-function createIdentifier({ mesh, certified, tokens, cookie }: GateOptions) {
+function createCallerIdentifier({ mesh, requiresCertificate, tokens, cookie }: RequestAuthOptions) {
   const principalsBySocket = new WeakMap<object, Principal>();
   const certificateOwnerOf = (socket: object): Principal => {
     const principal = principalsBySocket.get(socket) ?? principalOfSocket(socket, mesh);
@@ -127,9 +128,11 @@ function createIdentifier({ mesh, certified, tokens, cookie }: GateOptions) {
   };
   return (request: FastifyRequest, address?: () => string): Principal => {
     const { authorization } = request.headers;
-    const certificateOwner = certified ? certificateOwnerOf(request.raw.socket) : undefined;
+    const certificateOwner = requiresCertificate
+      ? certificateOwnerOf(request.raw.socket)
+      : undefined;
     if (tokens === undefined) return certificateOwner ?? ANYBODY;
-    const session = authorization === undefined ? cookie.of(request) : undefined;
+    const session = authorization === undefined ? cookie.sessionOf(request) : undefined;
     if (session === undefined)
       return authenticate(certificateOwner ?? MISSING_TOKEN, authorization, tokens, address);
     // CSRF protection: any page can make a browser send the cookie. Reads are safe, because that page cannot

@@ -5,7 +5,7 @@ import type { FastifyReply } from "fastify";
 export function clientSignal(
   reply: FastifyReply,
   stopping: AbortSignal,
-): { readonly signal: AbortSignal; readonly done: () => void } {
+): { readonly signal: AbortSignal; readonly cleanup: () => void } {
   const controller = new AbortController();
   const response = reply.raw;
   const onClose = (): void => {
@@ -17,7 +17,7 @@ export function clientSignal(
   if (stopping.aborted) onStop();
   return {
     signal: controller.signal,
-    done: () => {
+    cleanup: () => {
       response.off("close", onClose);
       stopping.removeEventListener("abort", onStop);
     },

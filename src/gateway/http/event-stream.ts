@@ -94,7 +94,7 @@ export class EventWriter {
   }
 
   /** Writes the frame when the socket can take it. Until then, a newer frame replaces it. */
-  offer(frame: string): void {
+  writeLatest(frame: string): void {
     this.#pendingFrame = frame;
     if (!this.#response.writableNeedDrain) this.#flushPending();
   }

@@ -86,7 +86,7 @@ interface CachedCall {
   readonly fingerprint: string;
   /** By the monotonic clock. */
   readonly expiresAtMs: number;
-  readonly answer: Promise<unknown>;
+  readonly result: Promise<unknown>;
 }
 
 export class IdempotentCalls {
@@ -96,25 +96,25 @@ export class IdempotentCalls {
    * Runs `action`, or returns its earlier result. A failed call runs again.
    * @throws HttpProblem 422 if the key is invalid or was used with another body
    */
-  async once<T>(request: FastifyRequest, action: () => Promise<T>): Promise<T> {
+  async runOnce<T>(request: FastifyRequest, action: () => Promise<T>): Promise<T> {
     if (idempotencyKeyOf(request) === undefined) return action();
     const { id, fingerprint } = operationOf(request);
-    const known = this.#calls.get(id);
-    if (known !== undefined && known.expiresAtMs > performance.now()) {
-      if (known.fingerprint === fingerprint) return known.answer as Promise<T>;
+    const cached = this.#calls.get(id);
+    if (cached !== undefined && cached.expiresAtMs > performance.now()) {
+      if (cached.fingerprint === fingerprint) return cached.result as Promise<T>;
       const detail = "this Idempotency-Key was already used with a different body: use another key";
       throw new HttpProblem(422, "key_reused", detail);
     }
     const result = action();
     const expiresAtMs = performance.now() + KEY_WINDOW_MS;
     this.#calls.delete(id);
-    this.#calls.set(id, { fingerprint, expiresAtMs, answer: result });
+    this.#calls.set(id, { fingerprint, expiresAtMs, result });
     const [oldest] = this.#calls.keys();
     if (this.#calls.size > MAX_CALLS && oldest !== undefined) this.#calls.delete(oldest);
     try {
       return await result;
     } catch (error) {
-      if (this.#calls.get(id)?.answer === result) this.#calls.delete(id);
+      if (this.#calls.get(id)?.result === result) this.#calls.delete(id);
       throw error;
     }
   }

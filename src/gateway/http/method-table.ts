@@ -22,7 +22,7 @@ export class MethodTable {
   }
 
   /** The methods of a path, sorted. Empty for an unknown path. */
-  allowed(path: string): readonly string[] {
+  allowedMethods(path: string): readonly string[] {
     const found = new Set<string>();
     for (const { match, methods } of this.#paths.values()) {
       if (match.test(path)) for (const method of methods) found.add(method);

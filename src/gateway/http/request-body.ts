@@ -67,11 +67,11 @@ const LEVELS_AROUND_DATA = 4;
  * @param index the position of the text in the body, if the body is an array
  */
 export function parseJson(text: string, index?: number): unknown {
-  const outer = index === undefined ? [] : [index];
-  const result = readJson(text, MAX_JSON_DEPTH + LEVELS_AROUND_DATA - outer.length);
+  const pathPrefix = index === undefined ? [] : [index];
+  const result = readJson(text, MAX_JSON_DEPTH + LEVELS_AROUND_DATA - pathPrefix.length);
   if (result.kind === "value") return result.value;
   const { path, problem, isSyntax } = result.fault;
-  const location = [...outer, ...path].join(".") || "the body";
+  const location = [...pathPrefix, ...path].join(".") || "the body";
   const item = index === undefined ? "" : `item ${index}: `;
   const detail = isSyntax ? `the body is not JSON: ${item}${problem}` : `${location} ${problem}`;
   throw new HttpProblem(400, "malformed_json", detail);

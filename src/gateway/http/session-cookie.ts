@@ -17,7 +17,7 @@ export class SessionCookie {
   }
 
   /** The request's session, if any. */
-  of({ headers }: Pick<FastifyRequest, "headers">): string | undefined {
+  sessionOf({ headers }: Pick<FastifyRequest, "headers">): string | undefined {
     return parseCookie(headers.cookie ?? "")[this.#name] || undefined;
   }
 
@@ -25,7 +25,7 @@ export class SessionCookie {
    * The Set-Cookie value.
    * @param maxAgeMs 0 removes the cookie
    */
-  header(session: string, maxAgeMs: number): string {
+  setCookieHeader(session: string, maxAgeMs: number): string {
     return stringifySetCookie({
       name: this.#name,
       value: session,

@@ -3,7 +3,7 @@ import { type ServerResponse, STATUS_CODES } from "node:http";
 import type { Socket } from "node:net";
 import type { Problem } from "../../gen/mesh/v1/task_service.js";
 import { DEFAULT_RETRY_AFTER_MS } from "../../rpc/calls/fixed-limits.js";
-import { MeshRefusal } from "../../rpc/calls/mesh-rejection.js";
+import { MeshRejection } from "../../rpc/calls/mesh-rejection.js";
 import { HttpProblem, PROBLEM_CONTENT_TYPE, problemBody } from "./problem.js";
 
 interface FrameworkError {
@@ -18,11 +18,11 @@ interface FrameworkError {
  */
 export function toProblem(error: unknown, bodyLimit?: number): HttpProblem {
   if (error instanceof HttpProblem) return error;
-  if (error instanceof MeshRefusal) return fromMesh(error.problem);
-  const framework = frameworkError(error);
-  if (framework !== undefined) {
-    const known = fromFramework(framework, bodyLimit);
-    if (known !== undefined) return known;
+  if (error instanceof MeshRejection) return fromMesh(error.problem);
+  const fastifyError = frameworkError(error);
+  if (fastifyError !== undefined) {
+    const problem = fromFramework(fastifyError, bodyLimit);
+    if (problem !== undefined) return problem;
   }
   return new HttpProblem(500, "internal", "internal error; see the gateway's log");
 }

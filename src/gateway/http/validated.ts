@@ -1,7 +1,7 @@
 // Validates external input against a schema, and reports errors as one problem that names the fields.
 import type { FastifyRequest } from "fastify";
 import { z } from "zod";
-import { illFormedIn, WELL_FORMED_RULE } from "../../contract/input/text-rule.js";
+import { findIllFormedPath, WELL_FORMED_RULE } from "../../contract/input/text-rule.js";
 import { MAX_LISTED_ERRORS, MAX_VALIDATED_ENTRIES } from "./fixed-limits.js";
 import { type FieldError, invalidFields, HttpProblem } from "./problem.js";
 
@@ -28,7 +28,7 @@ export function requireSameName(inPath: string, inBody: string | null | undefine
 /** The parsed value. Throws HttpProblem 422 "invalid_field". */
 export function validated<T>(schema: z.ZodType<T>, value: unknown): T {
   rejectHugeCollections(value, []);
-  const illFormed = illFormedIn(value);
+  const illFormed = findIllFormedPath(value);
   if (illFormed !== undefined) {
     throw invalidFields([{ field: illFormed.join("."), message: WELL_FORMED_RULE }]);
   }

@@ -6,7 +6,7 @@ import { OPERATIONS, type RoutedName } from "../../contract/operations.js";
 import { VERSION } from "../../platform/config/version.js";
 import { name } from "../schemas/query-schema.js";
 import { schedule as scheduleDefinition, scheduleName } from "../schemas/schedule-schema.js";
-import { type Description, routeOf } from "../routes/endpoint.js";
+import { type EndpointDescription, routeOf } from "../routes/endpoint.js";
 import { SECTIONS } from "../routes/index.js";
 import { submission } from "../submissions/submission-schema.js";
 import { type ErrorCode, ERRORS, errorsOf } from "./error-codes.js";
@@ -65,7 +65,7 @@ const PARAMS: Readonly<Record<string, z.ZodObject>> = {
 };
 
 /** An endpoint joined with its row in the operation table. */
-export interface DescribedCall extends Omit<Description, "response"> {
+export interface DescribedCall extends Omit<EndpointDescription, "response"> {
   readonly id: RoutedName;
   readonly tag: string;
   readonly method: string;
@@ -78,7 +78,7 @@ export interface DescribedCall extends Omit<Description, "response"> {
 }
 
 export const CALLS: readonly DescribedCall[] = SECTIONS.flatMap(({ title, endpoints }) =>
-  Object.entries<Description>(endpoints).map(([key, endpoint]) => {
+  Object.entries<EndpointDescription>(endpoints).map(([key, endpoint]) => {
     const id = key as RoutedName;
     const { method, url } = routeOf(id);
     return {
@@ -100,10 +100,15 @@ export const CALLS: readonly DescribedCall[] = SECTIONS.flatMap(({ title, endpoi
  * plugin and every schema would have to load at start-up.
  */
 export async function openApi(): Promise<object> {
-  const used = CALLS.flatMap((call) => [call.params, call.query, call.body?.schema, call.response]);
+  const usedSchemas = CALLS.flatMap((call) => [
+    call.params,
+    call.query,
+    call.body?.schema,
+    call.response,
+  ]);
   const schemas = jsonSchemas(
     COMPONENTS,
-    used.filter((schema) => schema !== undefined),
+    usedSchemas.filter((schema) => schema !== undefined),
   );
   const app = fastify();
   await app.register(swagger, {
@@ -165,7 +170,10 @@ function routeSchema(call: DescribedCall, schemas: JsonSchemas): FastifySchema {
   };
 }
 
-function requestBodyOf(body: NonNullable<Description["body"]>, schemas: JsonSchemas): object {
+function requestBodyOf(
+  body: NonNullable<EndpointDescription["body"]>,
+  schemas: JsonSchemas,
+): object {
   const examples = Object.entries(body.examples).map(
     ([title, value]) => [title, { value }] as const,
   );

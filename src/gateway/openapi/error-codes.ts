@@ -103,12 +103,12 @@ export function errorsOf(
     errors = [],
   }: { local?: true; changes?: boolean; errors?: readonly ErrorCode[] },
 ): readonly ErrorCode[] {
-  const all = new Set([
+  const codes = new Set([
     ...errors,
     ...COMMON_ERRORS,
     ...(method === "GET" ? [] : WRITE_ERRORS),
     ...(local === true ? [] : MESH_ERRORS),
     ...(changes === true ? MUTATION_ERRORS : []),
   ]);
-  return [...all].sort((a, b) => ERRORS[a].status - ERRORS[b].status);
+  return [...codes].sort((a, b) => ERRORS[a].status - ERRORS[b].status);
 }

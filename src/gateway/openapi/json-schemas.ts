@@ -3,9 +3,9 @@ import { z } from "zod";
 
 export type JsonSchema = z.core.JSONSchema.BaseSchema;
 
-const REFERENCE = "#/components/schemas/";
+const REFERENCE_PREFIX = "#/components/schemas/";
 /** ID prefix of unnamed schemas, which are inlined. */
-const UNNAMED = "unnamed:";
+const UNNAMED_PREFIX = "unnamed:";
 
 export interface JsonSchemas {
   /** The named schemas. */
@@ -26,29 +26,33 @@ export function jsonSchemas(
   for (const [id, schema] of Object.entries(named)) registry.add(schema, { id });
   let unnamedCount = 0;
   for (const schema of others) {
-    if (!registry.has(schema)) registry.add(schema, { id: `${UNNAMED}${unnamedCount++}` });
+    if (!registry.has(schema)) registry.add(schema, { id: `${UNNAMED_PREFIX}${unnamedCount++}` });
   }
   const { schemas } = z.toJSONSchema(registry, {
     io: "input",
-    uri: (id) => `${REFERENCE}${id}`,
+    uri: (id) => `${REFERENCE_PREFIX}${id}`,
     override: ({ jsonSchema }) => removeRedundantConstraints(jsonSchema),
   });
-  const all = new Map(Object.entries(schemas).map(([id, schema]) => [id, withoutIds(schema)]));
+  const schemasById = new Map(
+    Object.entries(schemas).map(([id, schema]) => [id, withoutIds(schema)]),
+  );
   return {
-    components: Object.fromEntries([...all].filter(([id]) => !id.startsWith(UNNAMED))),
+    components: Object.fromEntries(
+      [...schemasById].filter(([id]) => !id.startsWith(UNNAMED_PREFIX)),
+    ),
     of(schema) {
       const id = registry.get(schema)?.id ?? "";
-      const found = all.get(id);
-      if (found === undefined) throw new Error("a schema that was not asked for");
-      return id.startsWith(UNNAMED) ? found : { $ref: `${REFERENCE}${id}` };
+      const jsonSchema = schemasById.get(id);
+      if (jsonSchema === undefined) throw new Error("the schema was not registered for conversion");
+      return id.startsWith(UNNAMED_PREFIX) ? jsonSchema : { $ref: `${REFERENCE_PREFIX}${id}` };
     },
   };
 }
 
 /** The name of the referenced component. Undefined if the schema is not a reference. */
 function referencedName(schema: JsonSchema): string | undefined {
-  return schema.$ref?.startsWith(REFERENCE) === true
-    ? schema.$ref.slice(REFERENCE.length)
+  return schema.$ref?.startsWith(REFERENCE_PREFIX) === true
+    ? schema.$ref.slice(REFERENCE_PREFIX.length)
     : undefined;
 }
 
@@ -80,14 +84,14 @@ export function exampleOf(
   schema: JsonSchema,
   components: Readonly<Record<string, JsonSchema>>,
 ): unknown {
-  const inner = (part: JsonSchema["items"]): unknown =>
+  const exampleOfPart = (part: JsonSchema["items"]): unknown =>
     typeof part === "object" && !Array.isArray(part) ? exampleOf(part, components) : null;
   const [example] = schema.examples ?? [];
   if (example !== undefined) return example;
   const referenced = components[referencedName(schema) ?? ""];
-  if (referenced !== undefined) return inner(referenced);
+  if (referenced !== undefined) return exampleOfPart(referenced);
   const [first] = schema.anyOf ?? schema.enum ?? [];
-  if (schema.anyOf !== undefined) return inner(first as JsonSchema);
+  if (schema.anyOf !== undefined) return exampleOfPart(first as JsonSchema);
   if (first !== undefined) return first;
   if (schema.const !== undefined) return schema.const;
   // A list of types means that the value is nullable.
@@ -95,10 +99,10 @@ export function exampleOf(
   switch (schema.type) {
     case "object": {
       const { properties = {}, required = [] } = schema;
-      return Object.fromEntries(required.map((key) => [key, inner(properties[key])]));
+      return Object.fromEntries(required.map((key) => [key, exampleOfPart(properties[key])]));
     }
     case "array":
-      return [inner(schema.items)];
+      return [exampleOfPart(schema.items)];
     case "integer":
     case "number":
       return schema.minimum ?? 0;

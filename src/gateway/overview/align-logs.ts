@@ -22,22 +22,25 @@ export function alignLogs<Node extends LogSample>(
   replication: Replication,
 ): { readonly nodes: Node[]; readonly maxCommit: number } {
   const { term, leaderId, voterIds } = replication;
-  const known = samples.map((node) => ({ ...node, log: knownLog(node, samples, replication) }));
-  const leader = known.find((node) => node.id === leaderId && node.term === term)?.log;
+  const estimated = samples.map((node) => ({
+    ...node,
+    log: estimateLog(node, samples, replication),
+  }));
+  const leaderLog = estimated.find((node) => node.id === leaderId && node.term === term)?.log;
   // A node in another term may really have a longer log than the leader.
-  const stored = known.map((node) =>
-    leader !== undefined && node.term === term
-      ? { ...node, log: capLast(node.log, leader.last) }
+  const capped = estimated.map((node) =>
+    leaderLog !== undefined && node.term === term
+      ? { ...node, log: capLast(node.log, leaderLog.last) }
       : node,
   );
   // A voter without a sample is not shown, so it contradicts nothing.
-  const onDisk = voterIds
-    .map((id) => stored.find((node) => node.id === id)?.log.durable ?? Number.MAX_SAFE_INTEGER)
+  const durableIndexes = voterIds
+    .map((id) => capped.find((node) => node.id === id)?.log.durable ?? Number.MAX_SAFE_INTEGER)
     .sort((a, b) => b - a);
-  const onMajority = onDisk[Math.floor(onDisk.length / 2)] ?? Infinity;
-  const maxCommit = Math.min(onMajority, leader?.commit ?? Infinity);
+  const majorityIndex = durableIndexes[Math.floor(durableIndexes.length / 2)] ?? Infinity;
+  const maxCommit = Math.min(majorityIndex, leaderLog?.commit ?? Infinity);
   return {
-    nodes: stored.map((node) => ({ ...node, log: capCommit(node.log, maxCommit) })),
+    nodes: capped.map((node) => ({ ...node, log: capCommit(node.log, maxCommit) })),
     maxCommit,
   };
 }
@@ -46,7 +49,7 @@ export function alignLogs<Node extends LogSample>(
  * Estimates the log of a silent node from the other samples. A node that only this gateway cannot reach still
  * replicates, so its stale sample must not hold back the others.
  */
-function knownLog(
+function estimateLog(
   { id, log, silentForMs }: LogSample,
   samples: readonly LogSample[],
   { leaderId, matchIndexes }: Replication,

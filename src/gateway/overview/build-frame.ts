@@ -16,7 +16,7 @@ import type {
   NodeState,
   Rates,
 } from "../../contract/resources/overview.js";
-import type { SurveyResult } from "./survey.js";
+import type { PollResult } from "./survey.js";
 
 /** The gateway's view of one node. */
 export interface FollowedNode {
@@ -32,14 +32,14 @@ export interface FollowedNode {
 export interface FrameParts {
   readonly atMs: number;
   readonly nodes: readonly FollowedNode[];
-  readonly survey: SurveyResult;
+  readonly lastPoll: PollResult;
   /** The latest successful responses, used if those of the last poll are missing. */
-  readonly lastKnown: SurveyResult;
+  readonly lastKnown: PollResult;
   readonly rates: Rates;
   /** This gateway's link rules. */
   readonly rules: readonly ActiveLinkRule[];
   readonly registryError: string | undefined;
-  readonly certificateTrouble: string | undefined;
+  readonly certificateProblem: string | undefined;
   readonly chaos: Frame["chaos"];
   readonly readOnly: boolean;
 }
@@ -61,11 +61,11 @@ const STATES: Readonly<Partial<Record<WorkerState, NodeState>>> = {
 };
 
 /** Sorts n2 before n10. */
-const BY_NAME = new Intl.Collator("en", { numeric: true });
+const NAME_COLLATOR = new Intl.Collator("en", { numeric: true });
 const NO_LOG = { first: 0, last: 0, durable: 0, commit: 0, applied: 0, snapshot: 0 };
 
 export function buildFrame(parts: FrameParts): FrameContent {
-  const { atMs, survey, lastKnown, nodes, rates, chaos } = parts;
+  const { atMs, lastPoll, lastKnown, nodes, rates, chaos } = parts;
   const { cluster } = lastKnown;
   const workers = new Map((lastKnown.leader?.workers ?? []).map((worker) => [worker.id, worker]));
   const isListed = (one: string): boolean =>
@@ -74,17 +74,17 @@ export function buildFrame(parts: FrameParts): FrameContent {
     cluster.members.some((member) => member.id === one);
   const shown = nodes
     .filter((node) => node.silentForMs === undefined || isListed(node.id))
-    .sort((a, b) => BY_NAME.compare(a.id, b.id));
+    .sort((a, b) => NAME_COLLATOR.compare(a.id, b.id));
   const { term, leaderId } = leadershipOf(shown);
   // Take the leader from the nodes' live reports, because the last poll is slightly older.
-  const surveyed = survey.cluster && { ...survey.cluster, leaderId: leaderId ?? "" };
+  const polledCluster = lastPoll.cluster && { ...lastPoll.cluster, leaderId: leaderId ?? "" };
   const { status, findings } = assessHealth({
-    cluster: surveyed,
-    leader: survey.leader,
+    cluster: polledCluster,
+    leader: lastPoll.leader,
     registryError: parts.registryError,
-    certificateTrouble: parts.certificateTrouble,
+    certificateProblem: parts.certificateProblem,
   });
-  const { connected = false, error = "" } = survey.cluster?.redis ?? {};
+  const { connected = false, error = "" } = lastPoll.cluster?.redis ?? {};
   const sampled = shown.map((node) => nodeOf(node, workers.get(node.id), leaderId === node.id));
   const leaderLinks = shown.find(({ id }) => id === leaderId)?.nodeStatus?.links ?? [];
   const voters =
@@ -200,7 +200,8 @@ function linksOf({ rules, lastKnown }: FrameParts, nodes: readonly FollowedNode[
     if (silentForMs !== undefined) continue;
     for (const { to, connected, roundTripMs = null } of nodeStatus?.links ?? []) {
       const state = connected ? "up" : "down";
-      if (shown.has(to)) put({ from, to, rttMs: rounded(roundTripMs), state, impaired: null });
+      if (shown.has(to))
+        put({ from, to, rttMs: roundToHundredths(roundTripMs), state, impaired: null });
     }
   }
   const reporting = nodes.filter(({ silentForMs }) => silentForMs === undefined);
@@ -216,9 +217,9 @@ function linksOf({ rules, lastKnown }: FrameParts, nodes: readonly FollowedNode[
   return [...links.values()];
 }
 
-const rounded = (ms: number | null): number | null => ms && Math.round(ms * 100) / 100;
+const roundToHundredths = (ms: number | null): number | null => ms && Math.round(ms * 100) / 100;
 
-function countsOf({ cluster }: SurveyResult): Frame["counts"] {
+function countsOf({ cluster }: PollResult): Frame["counts"] {
   if (cluster?.counts === undefined) return null;
   const { scheduled, pending, running, completed, dead, cancelled } = cluster.counts;
   return { scheduled, pending, running, completed, dead, cancelled };

@@ -31,12 +31,12 @@ function nodeDifferences(before: FrameNode, current: FrameNode): Finding[] {
   const findings: Finding[] = [];
   // A node that has never reported cannot have gone silent.
   if (before.pid === null) return [];
-  const isHeld = state === "frozen" || state === "stopped";
+  const hasInjectedFault = state === "frozen" || state === "stopped";
   if (state !== before.state) {
-    if (isHeld) findings.push({ kind: state === "frozen" ? "frozen" : "killed", id });
+    if (hasInjectedFault) findings.push({ kind: state === "frozen" ? "frozen" : "killed", id });
     else if (before.state === "frozen") findings.push({ kind: "thawed", id });
   }
-  if (before.silentForMs === null && current.silentForMs !== null && !isHeld) {
+  if (before.silentForMs === null && current.silentForMs !== null && !hasInjectedFault) {
     findings.push({ kind: "silent", id });
   }
   const isNewProcess = pid !== null && pid !== before.pid;

@@ -28,7 +28,7 @@ export function describeNodeEvent(
     case "campaign": {
       const { takeover, supporters } = kind.value;
       const others = supporters.filter((id) => id !== nodeId);
-      const support = others.length === 0 ? "" : `, after pre-votes from ${listOf(others)}`;
+      const support = others.length === 0 ? "" : `, after pre-votes from ${formatList(others)}`;
       const reason = takeover ? ", as part of a leadership transfer" : support;
       const text = `${nodeId} starts an election for term ${term}${reason}`;
       const section = takeover ? "§3.10" : "§3.4";
@@ -60,7 +60,7 @@ export function describeNodeEvent(
     case "leaseLost": {
       const { running } = kind.value;
       const consequence =
-        running === 0 ? "and cannot start tasks" : `and aborts its ${count(running, "task")}`;
+        running === 0 ? "and cannot start tasks" : `and aborts its ${pluralize(running, "task")}`;
       const text = `${nodeId} lost its lease ${consequence}`;
       return { kind: "lease-lost", text, concept: "lease", section: null, facts };
     }
@@ -87,15 +87,15 @@ export function describeLinkChange(rule: LinkRule, isBidirectional = false): Eve
     ...(delayMs + jitterMs > 0
       ? [`is delayed by ${delayMs}${jitterMs > 0 ? `–${delayMs + jitterMs}` : ""} ms`]
       : []),
-    ...(loss > 0 ? [`drops ${percent(loss)} of messages`] : []),
-    ...(duplicate > 0 ? [`duplicates ${percent(duplicate)} of messages`] : []),
+    ...(loss > 0 ? [`drops ${formatPercent(loss)} of messages`] : []),
+    ...(duplicate > 0 ? [`duplicates ${formatPercent(duplicate)} of messages`] : []),
     ...(bandwidthBytesPerSecond > 0 ? [`is limited to ${bandwidthBytesPerSecond} bytes/s`] : []),
   ];
   const state = cut
     ? "is cut (injected fault)"
     : parts.length === 0
       ? "is restored"
-      : `${listOf(parts)} (injected fault)`;
+      : `${formatList(parts)} (injected fault)`;
   const link = isBidirectional ? `between ${from} and ${to}` : `from ${from} to ${to}`;
   const facts = { from, to, both: isBidirectional, cut, delayMs, jitterMs, loss };
   return {
@@ -115,7 +115,7 @@ export function describeFinding(finding: Finding): EventDescription {
       return { kind: "process", text, concept: "health-checks", section: null, facts: finding };
     }
     case "heard": {
-      const text = `${finding.id} is responding again after ${seconds(finding.afterMs)}`;
+      const text = `${finding.id} is responding again after ${formatSeconds(finding.afterMs)}`;
       return { kind: "process", text, concept: "health-checks", section: null, facts: finding };
     }
     case "started": {
@@ -143,8 +143,8 @@ export function describeFinding(finding: Finding): EventDescription {
     }
     case "health": {
       const { status, reason } = finding;
-      const why = reason === undefined ? "" : `: ${reason}`;
-      const text = `The mesh is ${status}${why}`;
+      const reasonSuffix = reason === undefined ? "" : `: ${reason}`;
+      const text = `The mesh is ${status}${reasonSuffix}`;
       return { kind: "health", text, concept: "health-checks", section: null, facts: finding };
     }
   }
@@ -157,7 +157,10 @@ function describeVote(nodeId: string, term: number, vote: Vote): EventDescriptio
   const decision = onTrial
     ? `would ${isGranted ? "" : "not "}vote for ${candidate}`
     : `${isGranted ? "votes" : "does not vote"} for ${candidate} in term ${term}`;
-  const { why: reason, section } = REJECTIONS[rejection] ?? { why: "", section: "§3.4" };
+  const { reasonSuffix: reason, section } = REJECTIONS[rejection] ?? {
+    reasonSuffix: "",
+    section: "§3.4",
+  };
   const text = `${nodeId} ${decision}${reason}`;
   const concept = onTrial ? "pre-vote" : "consensus";
   return { kind: "vote", text, concept, section: isGranted && onTrial ? "§9.6" : section, facts };
@@ -169,11 +172,13 @@ const PROCESS_FAULTS = {
   killed: "was killed; its tasks are reassigned once the leader detects the crash",
 } as const;
 
-const REJECTIONS: Readonly<Partial<Record<VoteRefusal, { why: string; section: string }>>> = {
-  [VoteRefusal.HEARS_LEADER]: { why: ": it has an active leader", section: "§4.2.3" },
-  [VoteRefusal.LOG_BEHIND]: { why: ", whose log is behind", section: "§3.6.1" },
-  [VoteRefusal.VOTED]: { why: ": it has already voted", section: "§3.4" },
-  [VoteRefusal.KNOWN_TERM]: { why: ": it is in that term already", section: "§9.6" },
+const REJECTIONS: Readonly<
+  Partial<Record<VoteRefusal, { reasonSuffix: string; section: string }>>
+> = {
+  [VoteRefusal.HEARS_LEADER]: { reasonSuffix: ": it has an active leader", section: "§4.2.3" },
+  [VoteRefusal.LOG_BEHIND]: { reasonSuffix: ", whose log is behind", section: "§3.6.1" },
+  [VoteRefusal.VOTED]: { reasonSuffix: ": it has already voted", section: "§3.4" },
+  [VoteRefusal.KNOWN_TERM]: { reasonSuffix: ": it is in that term already", section: "§9.6" },
 };
 
 function describeMemberChange(id: string, change: MemberChange): EventDescription | undefined {
@@ -204,11 +209,13 @@ function describeMemberChange(id: string, change: MemberChange): EventDescriptio
   }
 }
 
-function listOf(ids: readonly string[]): string {
-  return ids.length < 2 ? ids.join("") : `${ids.slice(0, -1).join(", ")} and ${ids.at(-1) ?? ""}`;
+function formatList(items: readonly string[]): string {
+  return items.length < 2
+    ? items.join("")
+    : `${items.slice(0, -1).join(", ")} and ${items.at(-1) ?? ""}`;
 }
 
-const count = (number: number, noun: string): string =>
+const pluralize = (number: number, noun: string): string =>
   number === 1 ? `one ${noun}` : `${number} ${noun}s`;
-const percent = (share: number): string => `${Number((share * 100).toPrecision(3))}%`;
-const seconds = (ms: number): string => `${(ms / 1_000).toFixed(1)} s`;
+const formatPercent = (share: number): string => `${Number((share * 100).toPrecision(3))}%`;
+const formatSeconds = (ms: number): string => `${(ms / 1_000).toFixed(1)} s`;

@@ -17,7 +17,7 @@ export interface HealthInput {
   /** Why the gateway cannot reach Redis for discovery. Undefined if it can. */
   readonly registryError: string | undefined;
   /** A current or upcoming problem with the gateway's certificate. */
-  readonly certificateTrouble?: string | undefined;
+  readonly certificateProblem?: string | undefined;
 }
 
 /** A problem, with a stable code and a message. */
@@ -48,11 +48,11 @@ export interface HealthAssessment {
  * Unhealthy means that tasks cannot be submitted. Degraded means that something is wrong but work continues.
  */
 export function assessHealth(input: HealthInput): HealthAssessment {
-  const { cluster, leader, registryError, certificateTrouble: certificateProblem } = input;
+  const { cluster, leader, registryError, certificateProblem } = input;
   const fatal: HealthFinding[] = [];
-  const minor: HealthFinding[] = [];
+  const degraded: HealthFinding[] = [];
   const addDegraded = (code: HealthFinding["code"], message: string): void => {
-    minor.push({ code, message });
+    degraded.push({ code, message });
   };
   if (cluster === undefined) {
     fatal.push({ code: "no-node", message: "no node of the mesh is responding" });
@@ -69,8 +69,8 @@ export function assessHealth(input: HealthInput): HealthAssessment {
         error.includes("(OOM)") ? error : `Redis is behind the log: ${error}`,
       );
     }
-    for (const one of cluster.contradictions) {
-      addDegraded("contradiction", `the log is inconsistent: ${one}`);
+    for (const contradiction of cluster.contradictions) {
+      addDegraded("contradiction", `the log is inconsistent: ${contradiction}`);
     }
     for (const { id, reachable } of cluster.members) {
       if (!reachable && id !== cluster.nodeId) {
@@ -96,8 +96,8 @@ export function assessHealth(input: HealthInput): HealthAssessment {
     if (fatal.length === 0)
       addDegraded("workers-unknown", "the leader did not return its list of workers");
   } else if (countActive(workers) === 0) addDegraded("no-worker", "no worker is accepting tasks");
-  const status = fatal.length > 0 ? "unhealthy" : minor.length > 0 ? "degraded" : "healthy";
-  return { status, findings: [...fatal, ...minor] };
+  const status = fatal.length > 0 ? "unhealthy" : degraded.length > 0 ? "degraded" : "healthy";
+  return { status, findings: [...fatal, ...degraded] };
 }
 
 /** The response of `GET /health`. */

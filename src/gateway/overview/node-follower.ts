@@ -1,6 +1,6 @@
 // Follows one node's status stream for as long as the node is known. If the stream breaks, it resumes after the
 // last event.
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import { type ClientPool, waitForConnection } from "../../rpc/transport/client-pool.js";
 import type {
   NodeHappening,
@@ -21,7 +21,7 @@ const CLOCK_JUMP_MS = 5_000;
 
 export interface ReceivedEvent {
   readonly nodeId: string;
-  readonly happening: NodeHappening;
+  readonly event: NodeHappening;
   /** By this process's clock. */
   readonly atMs: number;
 }
@@ -40,7 +40,7 @@ export class NodeFollower {
   /** The node's latest status. */
   nodeStatus: NodeStanding | undefined;
   /** Identifies the node process that sent `nodeStatus`. */
-  process = 0;
+  processId = 0;
   #sequence = 0;
   /** Monotonic. */
   #receivedAtMs = performance.now();
@@ -71,15 +71,15 @@ export class NodeFollower {
     while (!signal.aborted) {
       await this.#follow(signal).catch(() => undefined);
       this.#isConnected = false;
-      await pause(RETRY_MS, undefined, { signal }).catch(() => undefined);
+      await sleep(RETRY_MS, undefined, { signal }).catch(() => undefined);
     }
   }
 
   async #follow(signal: AbortSignal): Promise<void> {
     const { pool, address } = this.#options;
-    const peer = pool.at(address);
+    const peer = pool.clientsFor(address);
     if (!(await waitForConnection(peer, Date.now() + CONNECT_TIMEOUT_MS))) return;
-    const call = peer.cluster.watchNode({ process: this.process, after: this.#sequence });
+    const call = peer.cluster.watchNode({ process: this.processId, after: this.#sequence });
     const cancel = (): void => call.cancel();
     signal.addEventListener("abort", cancel, { once: true });
     if (signal.aborted) cancel();
@@ -105,7 +105,7 @@ export class NodeFollower {
     this.#receivedAtMs = performance.now();
     this.#isConnected = true;
     const clockOffsetMs = Date.now() - nowMs;
-    const isNewProcess = process !== this.process;
+    const isNewProcess = process !== this.processId;
     // A new process restarts its sequence numbers.
     if (isNewProcess) this.#sequence = 0;
     const shouldResetOffset =
@@ -113,12 +113,12 @@ export class NodeFollower {
     this.#clockOffsetMs = shouldResetOffset
       ? clockOffsetMs
       : Math.min(this.#clockOffsetMs, clockOffsetMs);
-    this.process = process;
+    this.processId = process;
     if (nodeStatus === undefined) return;
     this.nodeStatus = nodeStatus;
     this.#sequence = events.at(-1)?.sequence ?? this.#sequence;
     const correctionMs =
       Math.abs(this.#clockOffsetMs) < MIN_CLOCK_OFFSET_MS ? 0 : this.#clockOffsetMs;
-    onUpdate(events.map((one) => ({ nodeId, happening: one, atMs: one.atMs + correctionMs })));
+    onUpdate(events.map((one) => ({ nodeId, event: one, atMs: one.atMs + correctionMs })));
   }
 }

@@ -12,7 +12,7 @@ import { differences, type Finding } from "./differences.js";
 import type { FrameContent, EventContent, Rates } from "../../contract/resources/overview.js";
 import { type ReceivedEvent, NodeFollower } from "./node-follower.js";
 import { describeFinding } from "./event-descriptions.js";
-import { Survey, type SurveyResult } from "./survey.js";
+import { ClusterPoller, type PollResult } from "./survey.js";
 import { Timeline, ReorderBuffer } from "./timeline.js";
 
 /** Minimum interval between frames. */
@@ -34,7 +34,7 @@ export interface OverviewOptions {
   /** Whether this gateway is read-only. Default: false. */
   readonly readOnly?: boolean;
   /** Returns a current or upcoming problem with the gateway's certificate. */
-  readonly certificateTrouble?: (() => string | undefined) | undefined;
+  readonly certificateProblem?: (() => string | undefined) | undefined;
 }
 
 export class Overview {
@@ -42,7 +42,7 @@ export class Overview {
   readonly timeline = new Timeline();
   readonly #pool: ClientPool;
   readonly #followers = new Map<string, NodeFollower>();
-  readonly #survey: Survey;
+  readonly #poller: ClusterPoller;
   readonly #rates = new TaskRates();
   readonly #reorderBuffer = new ReorderBuffer();
   /** When each process was frozen, killed or released, in milliseconds since the epoch. */
@@ -56,7 +56,7 @@ export class Overview {
   constructor(options: OverviewOptions) {
     this.#options = options;
     this.#pool = new ClientPool({ ...options.connections, maxPeers: MAX_PEERS });
-    this.#survey = new Survey(options.mesh);
+    this.#poller = new ClusterPoller(options.mesh);
     options.processes?.onHeldChange(() => this.#recordFaultChanges());
   }
 
@@ -107,26 +107,30 @@ export class Overview {
     const leader = this.#followers.get(leaderId ?? "");
     const silent = nodes.filter(({ silentForMs }) => silentForMs !== undefined);
     const applied = leader?.nodeStatus?.log?.applied ?? 0;
-    this.#survey.startIfDue(`${term} ${leaderId ?? ""} ${applied} ${silent.length}`);
-    if (this.#survey.latest !== undefined) {
-      const rates = this.#rates.update(leader?.nodeStatus, leader?.process ?? 0, performance.now());
-      this.#publish(this.#frameOf(nodes, this.#survey.latest, rates));
+    this.#poller.startIfDue(`${term} ${leaderId ?? ""} ${applied} ${silent.length}`);
+    if (this.#poller.latest !== undefined) {
+      const rates = this.#rates.update(
+        leader?.nodeStatus,
+        leader?.processId ?? 0,
+        performance.now(),
+      );
+      this.#publish(this.#frameOf(nodes, this.#poller.latest, rates));
     }
     for (const event of this.#reorderBuffer.takeReady()) this.timeline.addEvent(event);
     if (!this.#reorderBuffer.isEmpty) this.#scheduleRefresh();
   }
 
-  #frameOf(nodes: readonly FollowedNode[], survey: SurveyResult, rates: Rates): FrameContent {
+  #frameOf(nodes: readonly FollowedNode[], lastPoll: PollResult, rates: Rates): FrameContent {
     const { table, directory, processes, readOnly = false } = this.#options;
     return buildFrame({
       atMs: Date.now(),
       nodes,
-      survey,
-      lastKnown: this.#survey.lastKnown,
+      lastPoll,
+      lastKnown: this.#poller.lastKnown,
       rates,
       rules: (table?.rules() ?? []).map(wireActiveRule),
       registryError: directory.redisError,
-      certificateTrouble: this.#options.certificateTrouble?.(),
+      certificateProblem: this.#options.certificateProblem?.(),
       chaos: { enabled: table !== undefined, processes: processes !== undefined },
       readOnly,
     });
@@ -147,7 +151,7 @@ export class Overview {
       return;
     this.#publishedFingerprint = fingerprint;
     this.#publishedAtMs = nowMs;
-    this.timeline.addFrame(frame, shapeOf(frame));
+    this.timeline.addFrame(frame, topologyFingerprintOf(frame));
   }
 
   #syncFollowers(): void {
@@ -160,7 +164,7 @@ export class Overview {
     for (const [id, address] of known) {
       if (this.#followers.has(id)) continue;
       const onUpdate = (events: readonly ReceivedEvent[]): void => {
-        for (const one of events) this.#reorderBuffer.addNodeEvent(one);
+        for (const event of events) this.#reorderBuffer.addNodeEvent(event);
         this.#scheduleRefresh();
       };
       this.#followers.set(id, new NodeFollower({ id, address, pool: this.#pool, onUpdate }));
@@ -199,7 +203,14 @@ function contentFingerprintOf(frame: FrameContent): string {
 }
 
 /** A fingerprint that changes with roles, states and links, but not with counters. */
-function shapeOf({ term, leaderId, nodes, links, health, redis }: FrameContent): string {
+function topologyFingerprintOf({
+  term,
+  leaderId,
+  nodes,
+  links,
+  health,
+  redis,
+}: FrameContent): string {
   const nodeStates = nodes.map(({ id, role, state }) => `${id} ${role} ${state}`);
   const linkStates = links.map(({ from, to, state, impaired }) => {
     return `${from} ${to} ${state} ${impaired === null ? "whole" : "impaired"}`;
@@ -223,7 +234,7 @@ interface Sample {
   readonly atMs: number;
   /** The process that reported the counters. */
   readonly process: number;
-  readonly counted: readonly [number, number, number, number, number];
+  readonly counters: readonly [number, number, number, number, number];
 }
 
 export class TaskRates {
@@ -242,14 +253,14 @@ export class TaskRates {
     const counters = [submitted, started, completed, failed, log?.commit ?? 0] as const;
     const base = this.#base;
     if (base?.process !== process) {
-      this.#base = { atMs, process, counted: counters };
+      this.#base = { atMs, process, counters };
       return this.#rates;
     }
     const elapsedMs = atMs - base.atMs;
     if (elapsedMs < WINDOW_MS) return this.#rates;
-    this.#base = { atMs, process, counted: counters };
+    this.#base = { atMs, process, counters };
     const perSecond = (at: 0 | 1 | 2 | 3 | 4): number =>
-      Math.round(((counters[at] - base.counted[at]) * 10_000) / elapsedMs) / 10;
+      Math.round(((counters[at] - base.counters[at]) * 10_000) / elapsedMs) / 10;
     this.#rates = {
       submittedPerSecond: perSecond(0),
       startedPerSecond: perSecond(1),

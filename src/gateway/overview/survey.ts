@@ -9,16 +9,16 @@ const BUSY_INTERVAL_MS = 1_000;
 /** Interval between polls while the mesh is idle. */
 const IDLE_INTERVAL_MS = 5_000;
 
-export interface SurveyResult {
+export interface PollResult {
   /** Undefined if no node responded. */
   readonly cluster: GetClusterResponse | undefined;
   /** Undefined if no leader responded. */
   readonly leader: ListWorkersResponse | undefined;
 }
 
-export class Survey {
+export class ClusterPoller {
   readonly #mesh: Pick<Mesh, "cluster" | "workers">;
-  #latest: SurveyResult | undefined;
+  #latest: PollResult | undefined;
   /** The last successful responses, kept for when no node responds. */
   #lastCluster: GetClusterResponse | undefined;
   #lastLeader: ListWorkersResponse | undefined;
@@ -31,12 +31,12 @@ export class Survey {
   }
 
   /** Undefined until the first poll finishes. */
-  get latest(): SurveyResult | undefined {
+  get latest(): PollResult | undefined {
     return this.#latest;
   }
 
   /** The last successful responses, however old. */
-  get lastKnown(): SurveyResult {
+  get lastKnown(): PollResult {
     return { cluster: this.#lastCluster, leader: this.#lastLeader };
   }
 

@@ -21,14 +21,14 @@ const MAX_WRITE_LENGTH = 65_536;
 export const OVERVIEW_ID = /^([0-9a-z]{1,12})-(\d{1,15})$/;
 
 type Entry = {
-  readonly number: number;
+  readonly sequence: number;
   readonly atMs: number;
   /** The serialized server-sent event. */
   readonly text: string;
 } & (
-  | { readonly kind: "happening"; readonly happening: OverviewEvent }
+  | { readonly kind: "happening"; readonly event: OverviewEvent }
   /** A frame is always retained if its `shape` differs from the previous one's. */
-  | { readonly kind: "frame"; readonly shape: string }
+  | { readonly kind: "frame"; readonly topologyFingerprint: string }
 );
 
 export class Timeline {
@@ -46,42 +46,42 @@ export class Timeline {
   }
 
   /** Adds a frame and assigns its ID. */
-  addFrame(content: FrameContent, shape: string): void {
-    const { number: sequence, id } = this.#next();
+  addFrame(content: FrameContent, topologyFingerprint: string): void {
+    const { sequence, id } = this.#nextId();
     const frame = { id, ...content };
     const [last, beforeLast] = [this.#lastFrame(0), this.#lastFrame(1)];
     const shouldRetainLast =
       last === undefined ||
       beforeLast === undefined ||
-      last.shape !== beforeLast.shape ||
-      last.shape !== shape ||
+      last.topologyFingerprint !== beforeLast.topologyFingerprint ||
+      last.topologyFingerprint !== topologyFingerprint ||
       // The difference is negative if the clock was set back.
       Math.abs(last.atMs - beforeLast.atMs) >= RETAINED_FRAME_INTERVAL_MS;
     if (!shouldRetainLast) this.#entries.splice(this.#entries.lastIndexOf(last), 1);
     this.#frame = frame;
     this.#add({
       kind: "frame",
-      number: sequence,
+      sequence,
       atMs: frame.atMs,
-      shape,
+      topologyFingerprint,
       text: eventText("frame", frame),
     });
   }
 
   /** Adds an event and assigns its ID. */
   addEvent(content: EventContent): void {
-    const { number: sequence, id } = this.#next();
+    const { sequence, id } = this.#nextId();
     const event = { id, ...content };
     const text = eventText("happening", event);
     this.#eventCount += 1;
-    this.#add({ kind: "happening", number: sequence, atMs: event.atMs, happening: event, text });
+    this.#add({ kind: "happening", sequence, atMs: event.atMs, event, text });
   }
 
   /** The retained events after `id`, or all of them. */
   eventsAfter(id: string | undefined): readonly OverviewEvent[] {
-    const after = this.#sequenceOf(id);
+    const afterSequence = this.#sequenceOf(id);
     return this.#entries.flatMap((entry) =>
-      entry.kind === "happening" && entry.number > after ? [entry.happening] : [],
+      entry.kind === "happening" && entry.sequence > afterSequence ? [entry.event] : [],
     );
   }
 
@@ -90,12 +90,12 @@ export class Timeline {
    * frames that newer ones have replaced.
    */
   async *follow(id: string | undefined, signal: AbortSignal): AsyncIterable<string> {
-    let after = this.#sequenceOf(id);
+    let afterSequence = this.#sequenceOf(id);
     while (!signal.aborted) {
       let text = "";
-      for (const entry of this.#entriesAfter(after)) {
+      for (const entry of this.#entriesAfter(afterSequence)) {
         text += entry.text;
-        after = entry.number;
+        afterSequence = entry.sequence;
         if (text.length >= MAX_WRITE_LENGTH) break;
       }
       if (text === "") await this.#waitForEntry(signal);
@@ -103,9 +103,9 @@ export class Timeline {
     }
   }
 
-  #next(): { readonly number: number; readonly id: string } {
+  #nextId(): { readonly sequence: number; readonly id: string } {
     this.#sequence += 1;
-    return { number: this.#sequence, id: `${this.#epoch}-${this.#sequence}` };
+    return { sequence: this.#sequence, id: `${this.#epoch}-${this.#sequence}` };
   }
 
   /** An ID from another gateway or an earlier process counts as 0. */
@@ -134,7 +134,7 @@ export class Timeline {
   }
 
   #entriesAfter(sequence: number): readonly Entry[] {
-    const first = this.#entries.findLastIndex((entry) => entry.number <= sequence);
+    const first = this.#entries.findLastIndex((entry) => entry.sequence <= sequence);
     return this.#entries.slice(first + 1);
   }
 
@@ -172,7 +172,7 @@ function eventText(kind: "frame" | "happening", content: Frame | OverviewEvent):
 const REORDER_DELAY_MS = 600;
 
 interface BufferedEvent {
-  readonly heardAtMs: number;
+  readonly receivedAtMs: number;
   readonly content: EventContent;
   /** Set if a link was impaired or healed. */
   readonly rule: LinkRule | undefined;
@@ -186,7 +186,7 @@ export class ReorderBuffer {
   }
 
   /** Adds an event that a node reported. */
-  addNodeEvent({ nodeId, happening: event, atMs }: ReceivedEvent): void {
+  addNodeEvent({ nodeId, event, atMs }: ReceivedEvent): void {
     const { term, kind } = event;
     const description = describeNodeEvent(nodeId, event);
     if (description === undefined) return;
@@ -202,7 +202,7 @@ export class ReorderBuffer {
   /** Removes and returns, in order, the events that no earlier event can still precede. */
   takeReady(nowMs = performance.now()): readonly EventContent[] {
     const settled = this.#buffered.filter(
-      ({ heardAtMs: receivedAtMs }) => receivedAtMs <= nowMs - REORDER_DELAY_MS,
+      ({ receivedAtMs }) => receivedAtMs <= nowMs - REORDER_DELAY_MS,
     );
     if (settled.length === 0) return [];
     const untilMs = Math.max(...settled.map(({ content }) => content.atMs));
@@ -213,21 +213,21 @@ export class ReorderBuffer {
   }
 
   #add(content: EventContent, rule: LinkRule | undefined): void {
-    this.#buffered.push({ heardAtMs: performance.now(), content, rule });
+    this.#buffered.push({ receivedAtMs: performance.now(), content, rule });
   }
 }
 
 /** Merges identical changes to both directions of a link into one event. */
 function mergeLinkEvents(events: readonly BufferedEvent[]): readonly BufferedEvent[] {
   const merged = new Set<BufferedEvent>();
-  return events.flatMap((one) => {
-    const { rule, content } = one;
-    if (rule === undefined) return [one];
-    if (merged.has(one)) return [];
+  return events.flatMap((event) => {
+    const { rule, content } = event;
+    if (rule === undefined) return [event];
+    if (merged.has(event)) return [];
     const reverse = events.find((other) => !merged.has(other) && isReverseOf(rule, other.rule));
-    if (reverse === undefined) return [one];
+    if (reverse === undefined) return [event];
     merged.add(reverse);
-    return [{ ...one, content: { ...content, ...describeLinkChange(rule, true) } }];
+    return [{ ...event, content: { ...content, ...describeLinkChange(rule, true) } }];
   });
 }
 

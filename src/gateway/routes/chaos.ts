@@ -1,9 +1,9 @@
 // /chaos: fault injection. It impairs links and freezes or kills node processes, if the configuration allows
 // it.
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import type { FastifyInstance } from "fastify";
 import { z } from "zod";
-import { MeshRefusal, unavailable } from "../../rpc/calls/mesh-rejection.js";
+import { MeshRejection, unavailable } from "../../rpc/calls/mesh-rejection.js";
 import {
   type LinkPair,
   type LinkControl,
@@ -29,7 +29,7 @@ import { validated, requireNoQuery } from "../http/validated.js";
 import {
   type ProcessAction,
   NOT_SUPERVISED,
-  ProcessRefusal,
+  ProcessRejection,
   type ProcessRejectionReason,
 } from "../process-control.js";
 import type { RouteContext } from "./context.js";
@@ -38,7 +38,7 @@ import { routeOf, type Section } from "./endpoint.js";
 // The request schemas of /chaos/links.
 
 const peer = z.string().regex(PEER_NAME, 'must be the id of a node, "gateway" or "redis"');
-const share = z.number().min(0).max(1).default(0);
+const fraction = z.number().min(0).max(1).default(0);
 const intUpTo = (max: number) => z.int().min(0).max(max).default(0);
 
 /** The body of PUT /chaos/links. */
@@ -49,8 +49,8 @@ const linkBody = z.strictObject({
   cut: z.boolean().default(false).describe("Silently drop all traffic."),
   delayMs: intUpTo(MAX_DELAY_MS).describe("Delay added to all traffic."),
   jitterMs: intUpTo(MAX_JITTER_MS).describe("Maximum additional random delay."),
-  loss: share.describe("Fraction of Raft messages to drop; other traffic is delayed instead."),
-  duplicate: share.describe("Fraction of Raft messages to deliver twice."),
+  loss: fraction.describe("Fraction of Raft messages to drop; other traffic is delayed instead."),
+  duplicate: fraction.describe("Fraction of Raft messages to deliver twice."),
   bandwidthBytesPerSecond: intUpTo(MAX_BYTES_PER_SECOND).describe("0 means unlimited."),
   forMs: intUpTo(MAX_RULE_MS).describe("Time until the link heals automatically; 0 means never."),
 });
@@ -113,7 +113,7 @@ function linkPairFrom(query: unknown): LinkPair | undefined {
 
 /** How long to wait for released nodes to respond. */
 const RELEASED_NODE_TIMEOUT_MS = 5_000;
-const RELEASED_RETRY_MS = 250;
+const HEAL_RETRY_MS = 250;
 
 export const chaosSection = {
   title: "Chaos",
@@ -149,14 +149,14 @@ export const chaosSection = {
         const links = requireChaos(context);
         requireBody(request.body, "a JSON object");
         const { rule, both } = linkRuleFrom(request.body);
-        const set = (): Promise<LinkChangeResult> => links.set(rule, both);
+        const setRule = (): Promise<LinkChangeResult> => links.set(rule, both);
         try {
           return requireApplied(
-            await set().catch(async (error: unknown) => {
+            await setRule().catch(async (error: unknown) => {
               if (!(error instanceof UnknownPeer)) throw error;
               // A gateway that has just started must first learn the members from the leader.
               await context.mesh.cluster("short");
-              return set();
+              return setRule();
             }),
           );
         } catch (error) {
@@ -205,7 +205,7 @@ export const chaosSection = {
       handle: async ({ context }) => {
         const links = requireChaos(context);
         const { processes } = context;
-        const releasing = processes && rejectedAsProblem(processes.releaseAll(), "any node");
+        const releasing = processes && mapRejectionToProblem(processes.releaseAll(), "any node");
         // Release first, because a frozen node cannot receive the heal request. Links are healed even if this
         // fails.
         const released = (await releasing?.catch(() => undefined)) ?? [];
@@ -230,8 +230,8 @@ export function controlNodeRoute(app: FastifyInstance, context: RouteContext): v
       requireBody(request.body, "a JSON object");
       const { action, forMs } = processActionFrom(request.body);
       const { id } = request.params;
-      return calls.once(request, async () => {
-        await rejectedAsProblem(processes.perform(id, action, forMs), id);
+      return calls.runOnce(request, async () => {
+        await mapRejectionToProblem(processes.perform(id, action, forMs), id);
         return { id, action };
       });
     },
@@ -250,10 +250,10 @@ async function healAfterRelease(
 ): Promise<LinkChangeResult> {
   const deadlineMs = performance.now() + RELEASED_NODE_TIMEOUT_MS;
   for (;;) {
-    const reach = await links.heal();
-    const isWaitingForNode = reach.unreachable.some(({ id }) => released.includes(id));
-    if (!isWaitingForNode || performance.now() >= deadlineMs) return reach;
-    await pause(RELEASED_RETRY_MS);
+    const result = await links.heal();
+    const isWaitingForNode = result.unreachable.some(({ id }) => released.includes(id));
+    if (!isWaitingForNode || performance.now() >= deadlineMs) return result;
+    await sleep(HEAL_RETRY_MS);
   }
 }
 
@@ -264,7 +264,7 @@ function requireApplied({
   refused: rejection,
 }: LinkChangeResult): Record<string, unknown> {
   if (at.length > 0) return { at, unreachable };
-  if (rejection !== undefined) throw new MeshRefusal(rejection);
+  if (rejection !== undefined) throw new MeshRejection(rejection);
   const reasons = unreachable.map(({ id, reason }) => `${id}: ${reason}`).join("; ");
   throw unavailable("no_node", `neither end of the link could be reached (${reasons})`);
 }
@@ -273,11 +273,11 @@ function asProblem(error: InvalidLinkRule): HttpProblem {
   return invalidFields([{ field: apiFieldOf(error), message: error.reason }]);
 }
 
-async function rejectedAsProblem<T>(operation: Promise<T>, id: string): Promise<T> {
+async function mapRejectionToProblem<T>(operation: Promise<T>, id: string): Promise<T> {
   try {
     return await operation;
   } catch (error) {
-    throw error instanceof ProcessRefusal ? REJECTIONS[error.reason](id) : error;
+    throw error instanceof ProcessRejection ? REJECTIONS[error.reason](id) : error;
   }
 }
 

@@ -60,7 +60,7 @@ export const clusterSection = {
       description: "Reads every task without pausing the mesh.",
       response: ({ verification }) => verification,
       handle: async ({ rpc, reply, context: { stopping } }) => {
-        const { signal, done } = clientSignal(reply, stopping);
+        const { signal, cleanup: done } = clientSignal(reply, stopping);
         try {
           return VERIFICATION.value(await rpc({}, { signal }));
         } finally {
@@ -86,7 +86,7 @@ export const clusterSection = {
           cluster,
           leader,
           registryError: directory.redisError,
-          certificateTrouble: certificates?.problem ?? access?.trouble,
+          certificateProblem: certificates?.problem ?? access?.problem,
         });
         if (report.status === "unhealthy") reply.code(503).header("retry-after", "1");
         return report;

@@ -3,7 +3,7 @@ import type { FastifyReply, FastifyRequest } from "fastify";
 import type { ProcessAccess } from "../../security/access/process-access.js";
 import type { LinkControl } from "../../rpc/links/link-control.js";
 import type { Config } from "../../platform/config/schema.js";
-import { MeshRefusal } from "../../rpc/calls/mesh-rejection.js";
+import { MeshRejection } from "../../rpc/calls/mesh-rejection.js";
 import type { GatewayCertificates } from "../gateway-certificates.js";
 import type { CallerMesh, Mesh, Registry } from "../mesh.js";
 import type { Overview } from "../overview/overview.js";
@@ -24,7 +24,7 @@ export interface RouteContext {
   /** Default: HTTP, and no TLS to the nodes. */
   readonly certificates?: GatewayCertificates | undefined;
   /** Default: no tokens and no rate limit. */
-  readonly access?: Pick<ProcessAccess, "tokens" | "rates" | "audit" | "trouble"> | undefined;
+  readonly access?: Pick<ProcessAccess, "tokens" | "rateLimiter" | "audit" | "problem"> | undefined;
   /** Set if node processes can be frozen and killed. */
   readonly processes?: ProcessControl | undefined;
 }
@@ -45,6 +45,6 @@ export function taskIdFrom(id: string): string {
 }
 
 /** Whether the error means that the mesh was unavailable, rather than that the request was invalid. */
-export function isUnavailable(error: unknown): error is MeshRefusal {
-  return error instanceof MeshRefusal && error.problem.httpStatus === 503;
+export function isUnavailable(error: unknown): error is MeshRejection {
+  return error instanceof MeshRejection && error.problem.httpStatus === 503;
 }

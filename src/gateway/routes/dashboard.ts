@@ -13,7 +13,7 @@ const BUILD_DIRECTORY = fileURLToPath(new URL("../../../dist/dashboard", import.
 /**
  * The page may load only its own files and call only its own gateway. Inline scripts and styles are forbidden.
  */
-const POLICY = [
+const CONTENT_SECURITY_POLICY = [
   "default-src 'none'",
   "script-src 'self'",
   "style-src 'self'",
@@ -77,7 +77,7 @@ export function dashboardRoutes(app: FastifyInstance, methods: MethodTable): voi
     // Always revalidated, because it names the assets of its build.
     const cacheOptions = { maxAge: 0, immutable: false };
     return reply
-      .header("content-security-policy", POLICY)
+      .header("content-security-policy", CONTENT_SECURITY_POLICY)
       .sendFile("index.html", BUILD_DIRECTORY, cacheOptions);
   });
 }

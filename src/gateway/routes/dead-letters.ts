@@ -3,7 +3,11 @@ import { z } from "zod";
 import type { DeadLetterPage, GroupPage, SchemaKeys } from "../../contract/resources/responses.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import { splitList } from "../../contract/input/text-rule.js";
-import { DEAD_LETTER_GROUP, deadLetterJson, pageEnd } from "../../contract/resources/task.js";
+import {
+  DEAD_LETTER_GROUP,
+  deadLetterJson,
+  pageSuffixJson,
+} from "../../contract/resources/task.js";
 import type { DeadLetterSelection } from "../../gen/mesh/v1/task_service.js";
 import { validated } from "../http/validated.js";
 import { name, pageLimit, pageQuery, plainText } from "../schemas/query-schema.js";
@@ -52,8 +56,8 @@ const deadLetterQuery = z.strictObject({
  * @throws HttpProblem 422 naming every invalid field
  */
 function selectionFrom(body: unknown, query?: unknown): DeadLetterSelection {
-  const inQuery = query !== undefined && (body === undefined || body === null);
-  const parsed = inQuery
+  const isInQuery = query !== undefined && (body === undefined || body === null);
+  const parsed = isInQuery
     ? validated(deadLetterQuery, query)
     : validated(deadLetterBody, body ?? {});
   const { ids: selectedIds = [], type = "", queue = "", limit = 0 } = parsed;
@@ -77,8 +81,8 @@ export const deadLetterSection = {
       errors: ["invalid_cursor", "not_upgraded"],
       handle: async ({ mesh, request, reply }) => {
         const page = await mesh.call("listTasks", deadLettersRequestFrom(request.query));
-        const letters = page.tasks.map(deadLetterJson).join(",");
-        return sendJson(reply, `{"deadLetters":[${letters}],${pageEnd(page)}}`);
+        const deadLetters = page.tasks.map(deadLetterJson).join(",");
+        return sendJson(reply, `{"deadLetters":[${deadLetters}],${pageSuffixJson(page)}}`);
       },
     },
     groupDeadLetters: {

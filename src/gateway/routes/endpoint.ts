@@ -16,7 +16,7 @@ import type * as responses from "../openapi/responses.js";
 import { operationOf } from "../http/idempotency.js";
 import type { RouteContext } from "./context.js";
 
-export interface Description {
+export interface EndpointDescription {
   readonly summary: string;
   /** Markdown. */
   readonly description?: string;
@@ -65,7 +65,7 @@ export interface Call<Name extends RoutedName> {
     : never;
 }
 
-export interface Endpoint<Name extends RoutedName> extends Description {
+export interface Endpoint<Name extends RoutedName> extends EndpointDescription {
   /** Replaces the default, which rejects a query or body that the endpoint does not declare. */
   readonly preHandler?: RouteOptions["preHandler"];
   /** "manual": the route has its own state or body parser, and `buildServer` adds it separately. */

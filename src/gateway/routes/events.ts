@@ -52,18 +52,18 @@ export const eventSection = {
 export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
   const { mesh, meshOf, config, stopping } = context;
   const maxClients = config.limits.eventClients;
-  let clients = 0;
+  let clientCount = 0;
 
   // A HEAD request would never finish.
   app.get(routeOf("watchEvents").url, { exposeHeadRoute: false }, async (request, reply) => {
     const { watch, only } = eventsRequestFrom(request.query);
     const from = resumePositionOf(request) ?? watch.from;
-    if (clients >= maxClients) {
+    if (clientCount >= maxClients) {
       const detail = `this gateway has reached its limit of ${maxClients} event stream clients`;
       throw new HttpProblem(503, "overloaded", detail, { retryAfterMs: 5_000 });
     }
-    clients += 1;
-    const { signal, done } = clientSignal(reply, stopping);
+    clientCount += 1;
+    const { signal, cleanup: done } = clientSignal(reply, stopping);
     const callerMesh = meshOf(request);
     const steps =
       only === "cluster"
@@ -77,11 +77,11 @@ export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
       reply.hijack();
       const writer = new EventWriter(reply.raw);
       if (only !== "task") {
-        unsubscribe = mesh.onCluster((state) => writer.offer(clusterFrame(state)));
+        unsubscribe = mesh.onCluster((state) => writer.writeLatest(clusterFrame(state)));
       }
-      await stream(writer, first?.value, steps, signal);
+      await streamSteps(writer, first?.value, steps, signal);
     } finally {
-      clients -= 1;
+      clientCount -= 1;
       unsubscribe?.();
       done();
       await steps?.return?.();
@@ -100,7 +100,7 @@ function resumePositionOf(request: FastifyRequest): WatchPosition | undefined {
   ]);
 }
 
-async function stream(
+async function streamSteps(
   writer: EventWriter,
   first: WatchStep | undefined,
   rest: AsyncIterator<WatchStep> | undefined,

@@ -5,7 +5,7 @@ import { queueSection } from "./queues.js";
 import { scheduleSection } from "./schedules.js";
 import { eventSection } from "./events.js";
 import { clusterSection } from "./cluster.js";
-import { measurementSection } from "./metrics.js";
+import { metricsSection } from "./metrics.js";
 import { chaosSection } from "./chaos.js";
 import { sessionSection } from "./session.js";
 import { referenceSection } from "./dashboard.js";
@@ -19,7 +19,7 @@ export const SECTIONS: readonly Section[] = [
   scheduleSection,
   eventSection,
   clusterSection,
-  measurementSection,
+  metricsSection,
   chaosSection,
   sessionSection,
   referenceSection,
@@ -32,7 +32,7 @@ export const ENDPOINTS: Endpoints = {
   ...scheduleSection.endpoints,
   ...eventSection.endpoints,
   ...clusterSection.endpoints,
-  ...measurementSection.endpoints,
+  ...metricsSection.endpoints,
   ...chaosSection.endpoints,
   ...sessionSection.endpoints,
   ...referenceSection.endpoints,

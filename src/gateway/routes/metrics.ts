@@ -10,7 +10,7 @@ import { STATISTICS } from "../../contract/resources/statistics.js";
 import { z } from "zod";
 import { routeOf, type Section } from "./endpoint.js";
 
-export const measurementSection = {
+export const metricsSection = {
   title: "Measurements",
   description: "Statistics for charts and metrics for Prometheus.",
   endpoints: {
@@ -44,15 +44,15 @@ export const measurementSection = {
 
 /**
  * Adds `GET /metrics`, and `GET /metrics/targets` for Prometheus' http_sd_configs.
- * @param text renders the gateway's own metrics
+ * @param renderMetrics renders the gateway's own metrics
  */
 export function metricsRoutes(
   app: FastifyInstance,
   { directory, mesh, certificates }: RouteContext,
-  text: () => Promise<string>,
+  renderMetrics: () => Promise<string>,
 ): void {
   app.get(routeOf("getMetrics").url, async (_request, reply) =>
-    reply.header("content-type", Metrics.contentType).send(await text()),
+    reply.header("content-type", Metrics.contentType).send(await renderMetrics()),
   );
 
   // Nodes use TLS if the gateway has a mesh certificate. Prometheus reads the scheme from this label.

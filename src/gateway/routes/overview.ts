@@ -26,7 +26,7 @@ export const overviewQuery = z.strictObject({
 export function overviewRoutes(app: FastifyInstance, context: RouteContext): void {
   const { overview, config, stopping } = context;
   const maxClients = config.limits.eventClients;
-  let clients = 0;
+  let clientCount = 0;
 
   // A HEAD request would never finish.
   app.get(routeOf("watchOverview").url, { exposeHeadRoute: false }, async (request, reply) => {
@@ -37,12 +37,12 @@ export function overviewRoutes(app: FastifyInstance, context: RouteContext): voi
       if (timeline.frame === undefined) throw notReadyProblem();
       return { frame: timeline.frame, happenings: timeline.eventsAfter(after) };
     }
-    if (clients >= maxClients) {
+    if (clientCount >= maxClients) {
       const detail = `this gateway has reached its limit of ${maxClients} overview clients`;
       throw new HttpProblem(503, "overloaded", detail, { retryAfterMs: 5_000 });
     }
-    clients += 1;
-    const { signal, done } = clientSignal(reply, stopping);
+    clientCount += 1;
+    const { signal, cleanup: done } = clientSignal(reply, stopping);
     reply.hijack();
     const writer = new EventWriter(reply.raw);
     try {
@@ -50,7 +50,7 @@ export function overviewRoutes(app: FastifyInstance, context: RouteContext): voi
     } catch {
       // The client disconnected. It reconnects with the last ID that it saw.
     } finally {
-      clients -= 1;
+      clientCount -= 1;
       done();
       writer.end();
     }

@@ -14,11 +14,11 @@ const HTTP_POLICY = "script-src 'self'; style-src 'self'; img-src 'self' data:; 
 
 /** Adds `/openapi.json`, `/docs` and `/docs/grpc`. Each is loaded and built on first request. */
 export function referenceRoutes(app: FastifyInstance): void {
-  const document = once(async () => {
+  const loadDocument = once(async () => {
     const { openApi } = await import("../openapi/document.js");
     return openApi();
   });
-  const grpc = once(async () => {
+  const loadGrpcPage = once(async () => {
     const { grpcPage, STYLE_POLICY } = await import("../openapi/page/grpc-page.js");
     return { text: grpcPage(), headers: pageHeaders(STYLE_POLICY) };
   });
@@ -26,7 +26,7 @@ export function referenceRoutes(app: FastifyInstance): void {
   app.get("/openapi.json", { preHandler: requireNoInput }, async (request, reply) => {
     const servers = [{ url: pathPrefix(request) || "/" }];
     reply.header("vary", VARY_BY_ADDRESS);
-    return sendJson(reply, JSON.stringify({ ...(await document()), servers }));
+    return sendJson(reply, JSON.stringify({ ...(await loadDocument()), servers }));
   });
 
   app.get("/docs", { preHandler: requireNoInput }, async (request, reply) => {
@@ -42,15 +42,15 @@ export function referenceRoutes(app: FastifyInstance): void {
   });
 
   app.get("/docs/grpc", { preHandler: requireNoInput }, async (_request, reply) => {
-    const { text, headers } = await grpc();
+    const { text, headers } = await loadGrpcPage();
     return reply.headers(headers).send(text);
   });
 }
 
-function pageHeaders(allowed: string): Record<string, string> {
+function pageHeaders(directives: string): Record<string, string> {
   return {
     "content-type": "text/html; charset=utf-8",
-    "content-security-policy": `default-src 'none'; ${allowed}; base-uri 'none'; form-action 'none'; frame-ancestors 'none'`,
+    "content-security-policy": `default-src 'none'; ${directives}; base-uri 'none'; form-action 'none'; frame-ancestors 'none'`,
   };
 }
 

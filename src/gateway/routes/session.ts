@@ -68,7 +68,7 @@ export function sessionRoutes(app: FastifyInstance, options: SessionOptions): vo
 
   app.get(routeOf("getSession").url, { preHandler: requireNoInput }, (request, reply) => {
     reply.header("cache-control", "no-store");
-    return viewOf(callerOf(request), tokens !== undefined);
+    return sessionResponseOf(callerOf(request), tokens !== undefined);
   });
 
   app.post(routeOf("logIn").url, { preHandler: requireNoQuery }, async (request, reply) => {
@@ -78,7 +78,7 @@ export function sessionRoutes(app: FastifyInstance, options: SessionOptions): vo
       throw new HttpProblem(403, "forbidden", "login is allowed only from the gateway's own pages");
     }
     // Authentication is disabled.
-    if (tokens === undefined) return viewOf(callerOf(request), false);
+    if (tokens === undefined) return sessionResponseOf(callerOf(request), false);
     await tokens.verifyJwt(token.trim());
     const principal = tokens.authenticateToken(() => request.ip, token.trim());
     if (principal.kind === "stranger" && principal.retryAfterMs !== undefined) {
@@ -94,24 +94,28 @@ export function sessionRoutes(app: FastifyInstance, options: SessionOptions): vo
       throw new HttpProblem(422, "invalid_field", detail, { field: "token" });
     }
     setCaller(request, session.principal);
-    reply.header("set-cookie", cookie.header(session.text, session.untilMs - Date.now()));
-    return viewOf(session.principal, true);
+    reply.header("set-cookie", cookie.setCookieHeader(session.text, session.untilMs - Date.now()));
+    return sessionResponseOf(session.principal, true);
   });
 
   app.delete(routeOf("logOut").url, { preHandler: requireNoInput }, (request, reply) => {
-    reply.header("set-cookie", cookie.header("", 0));
-    if (tokens === undefined) return viewOf(callerOf(request), false);
+    reply.header("set-cookie", cookie.setCookieHeader("", 0));
+    if (tokens === undefined) return sessionResponseOf(callerOf(request), false);
     return { name: null, takesToken: true, may: [] };
   });
 }
 
 /** The caller's name and rights, from which the dashboard decides what to offer. */
-function viewOf(principal: Principal, takesToken: boolean) {
-  const may = RIGHTS.flatMap((right) => {
+function sessionResponseOf(principal: Principal, takesToken: boolean) {
+  const permissions = RIGHTS.flatMap((right) => {
     const scope = scopeOfPrincipal(principal, right);
     return scope === undefined ? [] : [{ right, queues: queuesIn(scope) }];
   });
-  return { name: principal.kind === "granted" ? nameOf(principal) : null, takesToken, may };
+  return {
+    name: principal.kind === "granted" ? nameOf(principal) : null,
+    takesToken,
+    may: permissions,
+  };
 }
 
 function queuesIn(scope: QueueScope): readonly string[] | null {

@@ -18,7 +18,7 @@ import { routeOf } from "./endpoint.js";
 /** A longer body queues behind other large batches before it is parsed. */
 const SMALL_BATCH_LENGTH = 4_096;
 /** Items to parse or format before yielding the event loop. */
-const ITEMS_PER_TURN = 250;
+const ITEMS_PER_YIELD = 250;
 
 interface Rejected {
   readonly kind: "error";
@@ -40,7 +40,7 @@ export function taskBatchRoutes(app: FastifyInstance, context: RouteContext): vo
   const { batchBodyBytes } = config.limits;
 
   // Only this route accepts NDJSON.
-  app.register((scope, _options, registered) => {
+  app.register((scope, _options, done) => {
     addBodyParser(
       scope,
       ["application/x-ndjson", "application/ndjson", "application/jsonl"],
@@ -60,37 +60,37 @@ export function taskBatchRoutes(app: FastifyInstance, context: RouteContext): vo
       async (request, reply) => {
         requireBody(request.body, "a JSON array");
         const items = batchItems(request.body, config.limits);
-        const shared = submissionContext(request, config);
-        if (shared.idempotencyKey !== undefined) {
+        const sharedContext = submissionContext(request, config);
+        if (sharedContext.idempotencyKey !== undefined) {
           const detail = "is not supported for a batch: set idempotencyKey on each item";
           throw new HttpProblem(422, "invalid_field", detail, { field: "Idempotency-Key" });
         }
         const mesh = context.meshOf(request);
         const isSmall = request.body.text.length <= SMALL_BATCH_LENGTH;
-        const results = await submitItems(items, shared, mesh, isSmall);
+        const results = await submitItems(items, sharedContext, mesh, isSmall);
         rejectIfNothingAccepted(results);
         return sendJson(reply, resultsJson(results));
       },
     );
-    registered();
+    done();
   });
 }
 
 /** Rejects invalid items locally and submits the rest together. */
 async function submitItems(
   items: Iterable<BatchItem>,
-  shared: SubmissionContext,
+  sharedContext: SubmissionContext,
   mesh: Pick<CallerMesh, "submitAll" | "submitBulk">,
   isSmall: boolean,
 ): Promise<readonly ItemResult[]> {
   let read: readonly ParsedItem[] = [];
   const parseAll = async (): Promise<SubmitTaskRequest[]> => {
-    read = await mapInTurns(items, (item) => parseItem(item, shared));
+    read = await mapWithYields(items, (item) => parseItem(item, sharedContext));
     return read.flatMap((item) => (item.kind === "asked" ? item.submission : []));
   };
   const outcomes = await (isSmall ? mesh.submitAll(await parseAll()) : mesh.submitBulk(parseAll));
   const remaining = outcomes.values();
-  return mapInTurns(read, (item) =>
+  return mapWithYields(read, (item) =>
     item.kind === "invalid" ? item : resultOf(item.submission, remaining.next().value),
   );
 }
@@ -100,16 +100,19 @@ function resultOf(submission: SubmitTaskRequest, outcome: SubmitOutcome | undefi
   return catchAsItemError(() => ({ kind: "task", json: submittedJson(outcome.value, submission) }));
 }
 
-async function mapInTurns<From, To>(items: Iterable<From>, map: (item: From) => To): Promise<To[]> {
+async function mapWithYields<From, To>(
+  items: Iterable<From>,
+  map: (item: From) => To,
+): Promise<To[]> {
   const mapped: To[] = [];
-  for (const item of items) if (mapped.push(map(item)) % ITEMS_PER_TURN === 0) await nextTurn();
+  for (const item of items) if (mapped.push(map(item)) % ITEMS_PER_YIELD === 0) await nextTurn();
   return mapped;
 }
 
-function parseItem(item: BatchItem, shared: SubmissionContext): ParsedItem {
+function parseItem(item: BatchItem, sharedContext: SubmissionContext): ParsedItem {
   if (item.kind === "problem") return { kind: "invalid", json: errorJson(item.problem) };
   try {
-    return { kind: "asked", submission: submissionFrom(item.value, shared) };
+    return { kind: "asked", submission: submissionFrom(item.value, sharedContext) };
   } catch (error) {
     return { kind: "invalid", json: errorJson(error) };
   }

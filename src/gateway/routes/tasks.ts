@@ -4,7 +4,7 @@ import { HttpProblem, invalidFields } from "../http/problem.js";
 import {
   TASK_LOG,
   TASK_RESULTS,
-  pageEnd,
+  pageSuffixJson,
   taskJson,
   isTerminal,
 } from "../../contract/resources/task.js";
@@ -144,7 +144,7 @@ export const taskSection = {
         const page = await rpc(listRequestFrom(request.query));
         return sendJson(
           reply,
-          `{"tasks":[${page.tasks.map(taskJson).join(",")}],${pageEnd(page)}}`,
+          `{"tasks":[${page.tasks.map(taskJson).join(",")}],${pageSuffixJson(page)}}`,
         );
       },
     },
@@ -177,13 +177,13 @@ export const taskSection = {
       errors: ["not_found"],
       handle: async ({ request, reply, params, mesh, context: { config, stopping } }) => {
         const id = taskIdFrom(params.id);
-        const read = getRequestFrom(id, request.query, config.limits.waitMs);
-        const { signal, done } = clientSignal(reply, stopping);
+        const longPoll = getRequestFrom(id, request.query, config.limits.waitMs);
+        const { signal, cleanup: done } = clientSignal(reply, stopping);
         try {
-          const task = await mesh.get(read.request, signal);
-          const shouldContinueWait = read.next !== undefined && !isTerminal(task.status);
+          const task = await mesh.get(longPoll.request, signal);
+          const shouldContinueWait = longPoll.next !== undefined && !isTerminal(task.status);
           if (shouldContinueWait)
-            reply.header("link", `<${pathPrefix(request)}${read.next}>; rel="next"`);
+            reply.header("link", `<${pathPrefix(request)}${longPoll.next}>; rel="next"`);
           return await sendJson(reply, taskJson(task));
         } catch (error) {
           throw signal.aborted ? stoppingProblem() : error;
@@ -336,9 +336,9 @@ async function changeTasks({ rpc, mesh, request }: Call<"changeTasks">): Promise
     });
     return { count, nextCursor: nextCursor || null, searched };
   }
-  const changed = await rpc({ action, filter, limit, cursor, descendants });
-  const { nextCursor } = changed;
-  return { count: changed.ids.length, ids: changed.ids, nextCursor: nextCursor || null };
+  const response = await rpc({ action, filter, limit, cursor, descendants });
+  const { nextCursor } = response;
+  return { count: response.ids.length, ids: response.ids, nextCursor: nextCursor || null };
 }
 
 /** The client sees this only if the gateway is stopping. Otherwise it has already disconnected. */

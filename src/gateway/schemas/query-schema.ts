@@ -157,7 +157,7 @@ export function logsRequestFrom(id: string, query: unknown): ListTaskLogsRequest
 export function statisticsRequestFrom(query: unknown): GetStatisticsRequest {
   const { window = "1h", queue = "", type = "", current, step } = validated(statisticsQuery, query);
   return {
-    windowMs: checkedMs("window", window, HOUR_MS),
+    windowMs: parseDurationParam("window", window, HOUR_MS),
     queue,
     type,
     current: current === undefined ? undefined : current === "true",
@@ -177,7 +177,8 @@ export interface LongPollRequest {
  */
 export function getRequestFrom(id: string, query: unknown, maxWaitMs: number): LongPollRequest {
   const { wait, consistency, minIndex = 0 } = validated(getQuery, query);
-  const requestedMs = wait === undefined ? 0 : checkedMs("wait", wait, SUBMISSION_LIMITS.attemptMs);
+  const requestedMs =
+    wait === undefined ? 0 : parseDurationParam("wait", wait, SUBMISSION_LIMITS.attemptMs);
   const waitMs = Math.min(requestedMs, maxWaitMs);
   const linearizable = consistency === "linearizable";
   const consistencyParam = linearizable ? "&consistency=linearizable" : "";
@@ -190,7 +191,7 @@ export function getRequestFrom(id: string, query: unknown, maxWaitMs: number): L
   };
 }
 
-function checkedMs(field: string, text: string, maxMs: number): number {
+function parseDurationParam(field: string, text: string, maxMs: number): number {
   const ms = parseDurationMs(text, "s");
   if (ms === undefined) {
     throw invalidFields([{ field, message: DURATION_RULE }]);

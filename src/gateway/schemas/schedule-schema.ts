@@ -117,12 +117,12 @@ export function scheduleFrom(name: string, body: unknown, backoff: Backoff): Put
 /** @throws HttpProblem 422 naming every invalid field */
 export function syncFrom(body: unknown, backoff: Backoff): SyncSchedulesRequest {
   const { owner, schedules, takeOver } = validated(scheduleSync, body);
-  const puts = Object.entries(schedules).map(([name, value]) => {
+  const putRequests = Object.entries(schedules).map(([name, value]) => {
     if ((value.name ?? name) === name) return putRequestOf(name, value, backoff);
     const message = "must match its key, or be omitted";
     throw invalidFields([{ field: `schedules.${name}.name`, message }]);
   });
-  return { owner, schedules: puts, takeOver: takeOver ?? false };
+  return { owner, schedules: putRequests, takeOver: takeOver ?? false };
 }
 
 function putRequestOf(

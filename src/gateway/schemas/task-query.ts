@@ -118,7 +118,7 @@ export function filterOf(
   ids: readonly string[] = [],
 ): TaskFilter {
   return {
-    statuses: (parsed.status ?? []).map((word) => statusByName[word]),
+    statuses: (parsed.status ?? []).map((statusName) => statusByName[statusName]),
     types: parsed.type ?? [],
     queues: parsed.queue ?? [],
     workerIds: parsed.worker ?? [],

@@ -14,12 +14,12 @@ export function submissionContext(
   return {
     backoff: config.retries.backoff,
     idempotencyKey: idempotencyKeyOf(request),
-    traceparent: traceparent(request),
+    traceparent: traceparentOf(request),
     tracestate: limitTracestate(request.headers["tracestate"]?.toString()),
   };
 }
 
-function traceparent(request: FastifyRequest): string | undefined {
+function traceparentOf(request: FastifyRequest): string | undefined {
   const value = request.headers["traceparent"];
   return typeof value === "string" && parseTraceparent(value) ? value : undefined;
 }

@@ -1,8 +1,8 @@
 // Builds the response to a submission: the task and its durability receipt.
-import { differences, keyConflict } from "../../contract/resources/duplicates.js";
+import { differences, keyConflictWarning } from "../../contract/resources/duplicates.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
 import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
-import { openTaskJson } from "../../contract/resources/task.js";
+import { unclosedTaskJson } from "../../contract/resources/task.js";
 
 /**
  * Serializes the submitted task with its `durability`. It adds `differs` if the key returned an existing task
@@ -15,10 +15,11 @@ export function submittedJson(
 ): string {
   const task = requirePresent(returnedTask);
   const differs = created ? [] : differences(task, request);
-  const warning = (created ? undefined : keyConflict(task, request)) ?? runAtWarning(request);
+  const warning =
+    (created ? undefined : keyConflictWarning(task, request)) ?? runAtWarning(request);
   const differsJson = differs.length === 0 ? "" : `,"differs":${JSON.stringify(differs)}`;
-  const warnings = warning === undefined ? "" : `,"warnings":${JSON.stringify([warning])}`;
-  return `${openTaskJson(task)},"durability":{"level":"quorum","index":${index}}${differsJson}${warnings}}`;
+  const warningsJson = warning === undefined ? "" : `,"warnings":${JSON.stringify([warning])}`;
+  return `${unclosedTaskJson(task)},"durability":{"level":"quorum","index":${index}}${differsJson}${warningsJson}}`;
 }
 
 /** September 2001. Dates written as digits (20300131, 203001311200) and delays (60000) are below it. */

@@ -201,7 +201,7 @@ const SURROGATE_ESCAPE = "\\ud";
  * @throws HttpProblem 422 naming every invalid field
  */
 export function submissionFrom(body: unknown, context: SubmissionContext): SubmitTaskRequest {
-  if (isPlainSubmission(body)) {
+  if (isSimpleSubmission(body)) {
     const request = requestOf(body, context);
     if (!request.data.includes(SURROGATE_ESCAPE)) return request;
   }
@@ -241,21 +241,21 @@ function backoffOf(
 
 type Check = (value: unknown) => boolean;
 
-const text =
+const textCheck =
   (maxLength: number): Check =>
   (value) =>
     typeof value === "string" && value !== "" && value.length <= maxLength && isPlain(value);
 
-const integer =
+const integerCheck =
   (min: number, max: number): Check =>
   (value) =>
     Number.isSafeInteger(value) && Number(value) >= min && Number(value) <= max;
 
-const isPriorityNumber = integer(0, MAX.priority);
+const isPriorityNumber = integerCheck(0, MAX.priority);
 
 /** Each check must be at least as strict as the schema's rule. */
 const CHECKS: ReadonlyMap<string, Check> = new Map([
-  ["type", text(MAX.typeLength)],
+  ["type", textCheck(MAX.typeLength)],
   ["data", () => true],
   ["queue", (value) => typeof value === "string" && isName(value)],
   [
@@ -263,16 +263,16 @@ const CHECKS: ReadonlyMap<string, Check> = new Map([
     (value) =>
       typeof value === "string" ? Object.hasOwn(PRIORITY_BY_WORD, value) : isPriorityNumber(value),
   ],
-  ["maxAttempts", integer(1, MAX.attempts)],
-  ["timeoutMs", integer(0, MAX.attemptMs)],
-  ["delayMs", integer(0, MAX.aheadMs)],
-  ["idempotencyKey", text(MAX.keyLength)],
-  ["uniqueKey", text(MAX.keyLength)],
-  ["concurrencyKey", text(MAX.keyLength)],
+  ["maxAttempts", integerCheck(1, MAX.attempts)],
+  ["timeoutMs", integerCheck(0, MAX.attemptMs)],
+  ["delayMs", integerCheck(0, MAX.aheadMs)],
+  ["idempotencyKey", textCheck(MAX.keyLength)],
+  ["uniqueKey", textCheck(MAX.keyLength)],
+  ["concurrencyKey", textCheck(MAX.keyLength)],
 ]);
 
 /** True only if the schema would accept the body unchanged. Strings in `data` are not checked. */
-export function isPlainSubmission(body: unknown): body is Submission {
+export function isSimpleSubmission(body: unknown): body is Submission {
   if (typeof body !== "object" || body === null || !Object.hasOwn(body, "type")) return false;
   for (const [key, value] of Object.entries(body)) {
     if (CHECKS.get(key)?.(value) !== true) return false;

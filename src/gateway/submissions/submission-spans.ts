@@ -10,7 +10,7 @@ import {
 } from "../../platform/tracing/send-spans.js";
 import { rpcAttributes, spanAttribute, type Tracing } from "../../platform/tracing/tracing.js";
 import { isSampled, type TraceCarrier } from "../../platform/tracing/trace-context.js";
-import { MeshRefusal } from "../../rpc/calls/mesh-rejection.js";
+import { MeshRejection } from "../../rpc/calls/mesh-rejection.js";
 import type { SendBatch } from "../../rpc/calls/submission-batcher.js";
 import { contextOf } from "../../platform/tracing/propagation.js";
 
@@ -73,6 +73,6 @@ async function submitInSpan(
 }
 
 function errorTypeOf(error: unknown): string {
-  if (error instanceof MeshRefusal) return error.problem.code;
+  if (error instanceof MeshRejection) return error.problem.code;
   return error instanceof Error ? error.name : "unknown";
 }

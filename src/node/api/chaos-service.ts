@@ -3,7 +3,7 @@ import { checkPeer, InvalidLinkRule, noImpairment } from "../../rpc/links/link-r
 import { CHAOS_DISABLED } from "../../rpc/links/link-table.js";
 import { QueueError } from "../../contract/errors.js";
 import type { LinkControl, LinkPair, LinkChangeResult } from "../../rpc/links/link-control.js";
-import { invalidRule, internalRule, wireRule } from "../../rpc/links/link-rule-codec.js";
+import { invalidRuleError, internalRule, wireRule } from "../../rpc/links/link-rule-codec.js";
 import type { Handlers } from "./handlers.js";
 
 /** @param control undefined if chaos is disabled, in which case every call is rejected */
@@ -13,7 +13,7 @@ export function chaosHandlers(control: LinkControl | undefined, nodeId: string):
     try {
       return await use(control);
     } catch (error) {
-      throw error instanceof InvalidLinkRule ? invalidRule(error) : error;
+      throw error instanceof InvalidLinkRule ? invalidRuleError(error) : error;
     }
   };
   return {

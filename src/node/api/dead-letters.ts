@@ -14,13 +14,13 @@ import {
 } from "../../gen/mesh/v1/task_service.js";
 import { isBulkCursor } from "../../queue/redis/search/bulk-cursor.js";
 
-const EVERY_TASK = TaskFilter.decode(new Uint8Array());
-const NO_SELECTION = DeadLetterSelection.decode(new Uint8Array());
+const EMPTY_FILTER = TaskFilter.decode(new Uint8Array());
+const EMPTY_SELECTION = DeadLetterSelection.decode(new Uint8Array());
 
 /** @throws QueueError "invalid_field", and what `change` throws */
 export async function changeDeadLetters(
   action: TaskAction,
-  { selection = NO_SELECTION, operation }: RetryDeadLettersRequest,
+  { selection = EMPTY_SELECTION, operation }: RetryDeadLettersRequest,
   change: (request: ChangeTasksRequest) => Promise<ChangeTasksResponse>,
 ): Promise<RetryDeadLettersResponse> {
   const { ids, type, queue, limit, cursor = "" } = selection;
@@ -36,7 +36,7 @@ export async function changeDeadLetters(
     "or at least one of type, queue and limit is required",
   );
   const filter = {
-    ...EVERY_TASK,
+    ...EMPTY_FILTER,
     ids,
     statuses: [TaskStatus.DEAD],
     types: type === "" ? [] : [type],

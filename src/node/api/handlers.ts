@@ -131,7 +131,7 @@ export interface ClusterReads {
 }
 
 /** A node's reports about itself. */
-export interface SelfReads {
+export interface LocalNodeReads {
   /** Streams the node's state and events, now and on each change, until `signal` is aborted. */
   watch(request: WatchNodeRequest, signal: AbortSignal): AsyncIterable<WatchNodeResponse>;
 }
@@ -150,13 +150,13 @@ type SubmitMany = UnaryMethod<SubmitTasksRequest, ResponseOf<"submitTasks">>;
 
 /** Adds tracing to client submissions. */
 export interface TracedSubmissions {
-  one(submit: SubmitOne): SubmitOne;
-  many(submit: SubmitMany): SubmitMany;
+  submitOne(submit: SubmitOne): SubmitOne;
+  submitMany(submit: SubmitMany): SubmitMany;
 }
 
 interface Submissions {
-  readonly one: SubmitOne;
-  readonly many: SubmitMany;
+  readonly submitOne: SubmitOne;
+  readonly submitMany: SubmitMany;
 }
 
 export function taskHandlers(
@@ -165,11 +165,11 @@ export function taskHandlers(
   submissions: Submissions,
   tracing?: TracedSubmissions,
 ): Handlers<"tasks"> {
-  const one: SubmitOne = (request, context) => submissions.one(request, context);
-  const many: SubmitMany = (request, context) => submissions.many(request, context);
+  const submitOne: SubmitOne = (request, context) => submissions.submitOne(request, context);
+  const submitMany: SubmitMany = (request, context) => submissions.submitMany(request, context);
   return {
-    submitTask: tracing?.one(one) ?? one,
-    submitTasks: tracing?.many(many) ?? many,
+    submitTask: tracing?.submitOne(submitOne) ?? submitOne,
+    submitTasks: tracing?.submitMany(submitMany) ?? submitMany,
     getTask: async (request, { signal }) => ({ task: await reads.get(request, signal) }),
     listTasks: (request) => reads.list(request),
     listTaskLogs: (request) => reads.logs(request),
@@ -197,7 +197,7 @@ export function taskHandlers(
 export function clusterHandlers(
   leader: LeaderClusterOperations,
   reads: ClusterReads,
-  self: SelfReads,
+  self: LocalNodeReads,
 ): Handlers<"cluster"> {
   return {
     getCluster: (request) => reads.cluster(request),

@@ -13,7 +13,7 @@ import type { StallWatch } from "../../worker/agent/stall-watch.js";
 export function createSelfWatch(
   parts: NodeParts,
   consensus: Consensus,
-  { agent, stalls, reporter }: WatchedParts,
+  { agent, stalls, reporter }: StatusSources,
 ): SelfWatch {
   const { id, description, storage } = parts;
   const { raft, machine, links, logTime } = consensus;
@@ -27,7 +27,7 @@ export function createSelfWatch(
     ...{ raft, machine, links },
     firstIndex: () => storage.firstIndex(),
     silentMs: reporter.silentMs,
-    leaseLeftMs: () => agent.leaseLeftMs,
+    leaseLeftMs: () => agent.leaseRemainingMs,
     stalls: () => stalls.counts().stalls,
     roundTripMs: (peer: string) => logTime.exchange.roundTripMs(peer),
     rules: () =>
@@ -37,7 +37,7 @@ export function createSelfWatch(
   return new SelfWatch(reporter.nodeEventLog, () => buildNodeStatus(statusSources));
 }
 
-interface WatchedParts {
+interface StatusSources {
   readonly agent: WorkerAgent;
   readonly stalls: StallWatch;
   readonly reporter: EventReporter;

@@ -19,11 +19,11 @@ export function createEventReporter(
   raft: () => RaftNode,
 ): EventReporter {
   const nodeEventLog = new NodeEventLog(clocks);
-  let ledUntilMs = Number.NEGATIVE_INFINITY;
+  let steppedDownAtMs = Number.NEGATIVE_INFINITY;
   const silentMs = (ticks: number | undefined): number | undefined => {
-    const sinceLedMs = performance.now() - ledUntilMs;
+    const sinceLeadershipMs = performance.now() - steppedDownAtMs;
     const sinceContactMs = (ticks ?? Number.POSITIVE_INFINITY) * config.raft.tickMs;
-    const silenceMs = Math.min(sinceLedMs, sinceContactMs);
+    const silenceMs = Math.min(sinceLeadershipMs, sinceContactMs);
     return Number.isFinite(silenceMs) ? Math.round(silenceMs) : undefined;
   };
   return {
@@ -32,7 +32,7 @@ export function createEventReporter(
     recordRaftEvents: (events) => {
       const context = { silentMs, voters: () => voters(raft()).length };
       for (const event of events) {
-        if (event.kind === "stepped-down") ledUntilMs = performance.now();
+        if (event.kind === "stepped-down") steppedDownAtMs = performance.now();
         recordRaftEvent(nodeEventLog, event, context);
       }
     },

@@ -1,6 +1,6 @@
 // Connects a node's metrics to their sources, and serves them on a port.
 import { statfs } from "node:fs/promises";
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import type { Socket } from "node:net";
 import { principalOfSocket } from "../../security/access/connection.js";
 import { rejectionOf } from "../../security/access/principal.js";
@@ -16,7 +16,7 @@ import {
 import { type MetricsServer, serveMetrics } from "../../platform/telemetry/metrics-server.js";
 import { secureContextOptions } from "../../security/tls/certificate-files.js";
 import { addNodeMetrics, type NodeMetricsParts } from "../metrics/node-metrics.js";
-import { addRaftMetrics, lagBehind } from "../metrics/raft-metrics.js";
+import { addRaftMetrics, redisLag } from "../metrics/raft-metrics.js";
 import { addTaskMetrics } from "../metrics/task-metrics.js";
 import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
 import type { Consensus } from "./node-consensus.js";
@@ -52,7 +52,7 @@ export async function exportMetrics(
   const tlsOptions = certificates && {
     context: () => secureContextOptions(certificates.current),
     onChange: (listener: () => void) => certificates.onChange(listener),
-    rejection: (socket: Socket) =>
+    rejectionReason: (socket: Socket) =>
       rejectionOf(principalOfSocket(socket, config.mesh), "read")?.message,
   };
   const serverOptions = { host, port, text, onError, certificates: tlsOptions };
@@ -70,7 +70,7 @@ export async function exportMetrics(
 
 /** Connects every metric to its source, and returns a function that renders them. */
 function createRenderer(
-  { config, id, storage, redis, writer, certificates, links: ownLinks }: NodeParts,
+  { config, id, storage, redis, writer, certificates, links: localLinks }: NodeParts,
   metrics: Metrics,
   consensus: Consensus,
   { statistics, agent, stalls }: MetricSources,
@@ -92,24 +92,24 @@ function createRenderer(
     mesh: config.mesh,
     nodeId: id,
     version: VERSION,
-    slots: { all: config.worker.concurrency, used: () => agent.executor.assignments().length },
+    slots: { max: config.worker.concurrency, used: () => agent.executor.assignments().length },
     workers: () => (isLeader() ? countUnhealthyWorkers(consensus) : undefined),
-    holdsLease: () => agent.leaseLeftMs !== undefined,
+    holdsLease: () => agent.leaseRemainingMs !== undefined,
     stalls: () => stalls.counts().stalls,
     links: () =>
       links.status().map(({ to, connected }) => ({
         connected,
-        impaired: ownLinks?.isImpaired(to) ?? false,
+        impaired: localLinks?.isImpaired(to) ?? false,
       })),
     redis: {
       isConnected: () => redis.state.connected,
       // The registry heartbeat is the only write on an idle mesh.
       isWriteFailing: () =>
-        writer.registrationError !== undefined ||
+        writer.lastErrorReply !== undefined ||
         (leadership.leader?.redisState.kind ?? "in-sync") !== "in-sync",
       lag: () =>
         isLeader()
-          ? lagBehind(storage, machine.appliedIndex, redis.appliedWatch.applied)
+          ? redisLag(storage, machine.appliedIndex, redis.appliedWatch.appliedIndex)
           : undefined,
     },
   });
@@ -141,7 +141,7 @@ function countUnhealthyWorkers({
 /** Undefined if Redis is unavailable, fails or hangs. The other metrics are still reported. */
 async function readDepths({ depths }: NodeStatistics): Promise<TaskDepths | undefined> {
   const controller = new AbortController();
-  const timeout = pause(DEPTHS_TIMEOUT_MS, undefined, { signal: controller.signal });
+  const timeout = sleep(DEPTHS_TIMEOUT_MS, undefined, { signal: controller.signal });
   try {
     return await Promise.race([depths.read(), timeout]);
   } catch {

@@ -33,7 +33,7 @@ export class NodeAddresses {
   }
 
   /** The ID of the node at an address, if it is known. */
-  nameAt(address: string): string | undefined {
+  nodeIdAt(address: string): string | undefined {
     const { registry, raft } = this.#options;
     return [...registry.records(), ...members(raft())].find((one) => one.address === address)?.id;
   }

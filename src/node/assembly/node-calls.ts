@@ -32,9 +32,9 @@ import type { NodeStatistics } from "./node-statistics.js";
 
 /** The node's lifecycle stage. */
 export interface NodeStage {
-  up: boolean;
-  draining: boolean;
-  stopping: boolean;
+  isUp: boolean;
+  isDraining: boolean;
+  isStopping: boolean;
 }
 
 export function createHealth(
@@ -43,16 +43,16 @@ export function createHealth(
   stage: Readonly<NodeStage>,
 ): NodeHealth {
   return new NodeHealth(() => ({
-    isUp: stage.up,
-    isDraining: stage.draining,
-    isStopping: stage.stopping,
+    isUp: stage.isUp,
+    isDraining: stage.isDraining,
+    isStopping: stage.isStopping,
     leadership: leadership.leadership().kind,
     mayImpairLinks: links !== undefined,
   }));
 }
 
 export function createReads(
-  { config, redis, keyring: seals }: NodeParts,
+  { config, redis, keyring }: NodeParts,
   { raft, machine, logTime }: Consensus,
   feed: TaskFeed,
 ): { readonly events: TaskEvents; readonly reads: NodeTaskReads } {
@@ -72,7 +72,7 @@ export function createReads(
     redisConnected: () => redis.state.connected,
     feed,
     events,
-    keyring: seals,
+    keyring,
     maxWaitMs: config.limits.waitMs,
     now: () => logTime.clock.now(),
   });
@@ -100,7 +100,7 @@ export function createClusterView(
     isImpaired: (peer) => parts.links?.isImpaired(peer) ?? false,
     workers: new WorkerView({ raft, leadership, machine, addressOf, clockAheadMs }),
     redis,
-    registryRejection: () => writer.registrationError,
+    registryRejection: () => writer.lastErrorReply,
     reader: redis.reader,
     statistics,
     appliedWatch: redis.appliedWatch,
@@ -145,7 +145,7 @@ export function serveCalls(
     logTime: () => logTime.clock.state(),
     membershipReconciler,
     audit: createAudit(parts, consensus),
-    taskWhy: createTaskWhy(parts, consensus, served.reads),
+    explainer: createTaskExplainer(parts, consensus, served.reads),
     onAcknowledged: (durationMs) => instruments?.recordSubmitLatency(durationMs),
   });
   return serveNode({
@@ -164,7 +164,7 @@ export function serveCalls(
     admissions: operations,
     onIntroduction: consensus.onIntroduction,
     incarnations,
-    clock: (peer, reading) => {
+    onClockReading: (peer, reading) => {
       if (!incarnations.isReplaced(peer)) logTime.exchange.receive(peer.nodeId, reading);
     },
     schedules: scheduleHandlers(leadership, parts.keyring),
@@ -194,15 +194,15 @@ function createQueueHandlers(
   { leadership, machine, logTime }: Consensus,
   reads: NodeTaskReads,
 ): Handlers<"queues"> {
-  const acknowledged = (): Promise<number> => reads.waitForAcknowledged();
+  const waitForAcknowledged = (): Promise<number> => reads.waitForAcknowledged();
   const now = (): number => logTime.clock.now();
   return {
-    ...queueHandlers({ leadership, machine, reader: redis.queues, acknowledged, now }),
+    ...queueHandlers({ leadership, machine, reader: redis.queues, waitForAcknowledged, now }),
     ...variableHandlers({
       leadership,
       reader: redis.reader,
       variables: redis.variables,
-      acknowledged,
+      waitForAcknowledged,
       version: () => machine.version.active,
       now,
     }),
@@ -211,11 +211,11 @@ function createQueueHandlers(
 
 /** Undefined if there is neither authentication nor an audit log. */
 function callGateOptions({ config, access, certificates }: NodeParts): CallGateOptions | undefined {
-  const { tokens, rates, audit } = access;
+  const { tokens, rateLimiter: rates, audit } = access;
   const certified = certificates !== undefined;
   if (tokens === undefined && audit === undefined && !certified) return undefined;
   const { hidePayloads: hidesPayloads } = config.access;
-  return { mesh: config.mesh, certified, tokens, rates, audit, hidesPayloads };
+  return { mesh: config.mesh, certified, tokens, rateLimiter: rates, audit, hidesPayloads };
 }
 
 function createAudit(parts: NodeParts, { machine, raft }: Consensus): Audit {
@@ -232,7 +232,7 @@ function createAudit(parts: NodeParts, { machine, raft }: Consensus): Audit {
   });
 }
 
-function createTaskWhy(
+function createTaskExplainer(
   { id, redis, storage }: NodeParts,
   { leadership, raft, machine }: Consensus,
   reads: NodeTaskReads,

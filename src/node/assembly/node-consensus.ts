@@ -68,15 +68,17 @@ export interface Consensus {
 }
 
 /** Observers that must exist before Raft does. */
-interface Watchers {
+interface ConsensusObservers {
   readonly stalls: StallWatch;
   readonly reporter: EventReporter;
 }
 
 /** Assembles Raft, the state machine and the leader components, without starting them. */
-export function createConsensus(parts: NodeParts, { stalls, reporter }: Watchers): Consensus {
-  const { config, meshId, registry, logger, links: own } = parts;
-  const { storage, redis } = parts;
+export function createConsensus(
+  parts: NodeParts,
+  { stalls, reporter }: ConsensusObservers,
+): Consensus {
+  const { config, meshId, registry, logger, storage, redis, links: localLinks } = parts;
   const channel = parts.access.channel();
   const { appliedWatch } = redis;
   const machine = new QueueMachine(
@@ -90,7 +92,7 @@ export function createConsensus(parts: NodeParts, { stalls, reporter }: Watchers
     raft: () => raft,
   });
   const addressOf = (id: string): string | undefined => addresses.addressOf(id);
-  const nameOf = (address: string): string | undefined => addresses.nameAt(address);
+  const nodeIdAt = (address: string): string | undefined => addresses.nodeIdAt(address);
   const self = { nodeId: parts.id, incarnation: storage.identity?.incarnation ?? 0 };
   const caller = { mesh: config.mesh, meshId: () => meshId, node: self };
   const logTime = createLogTime(parts, machine, {
@@ -100,7 +102,7 @@ export function createConsensus(parts: NodeParts, { stalls, reporter }: Watchers
   const now = (): number => logTime.clock.now();
   const links = createLinks(parts, {
     ...{ caller, self, incarnations, addressOf, logTime },
-    credentials: own?.credentials("messages", nameOf, channel) ?? channel,
+    credentials: localLinks?.credentials("messages", nodeIdAt, channel) ?? channel,
     raft: () => raft,
   });
   const notices = new CommitNotices(links);
@@ -128,7 +130,7 @@ export function createConsensus(parts: NodeParts, { stalls, reporter }: Watchers
     addressOf,
     logger,
     emptyCommand: () => CommandBatch.encode({ atMs: now(), commands: [] }).finish(),
-    open: (startIndex, onLost) => {
+    openLeader: (startIndex, onLost) => {
       logTime.clock.startLeading();
       return openLeader(
         parts,
@@ -149,7 +151,7 @@ export function createConsensus(parts: NodeParts, { stalls, reporter }: Watchers
     logger,
   });
   raft.onMembership(() => versions.check());
-  const peerCredentials = own?.credentials("calls", nameOf, channel) ?? channel;
+  const peerCredentials = localLinks?.credentials("calls", nodeIdAt, channel) ?? channel;
   const onIntroduction = (peer: Introduction): void => {
     if (addresses.recordIntroduction(peer)) links.retryNow(peer.nodeId);
   };
@@ -170,7 +172,7 @@ type LinkDependencies = Pick<Consensus, "caller" | "incarnations" | "addressOf" 
 };
 
 function createLinks(
-  { id, meshId, description, links: own }: NodeParts,
+  { id, meshId, description, links: localLinks }: NodeParts,
   { caller, self, incarnations, addressOf, logTime, credentials, raft }: LinkDependencies,
 ): PeerLinks {
   return new PeerLinks({
@@ -181,11 +183,12 @@ function createLinks(
     self: { ...self, address: description.address },
     addressOf,
     onUnreachable: (peer) => raft().reportUnreachable(nodeId(peer)),
-    onGone: (peer) => raft().reportExited(nodeId(peer)),
+    onExited: (peer) => raft().reportExited(nodeId(peer)),
     onSuperseded: (supersedingMeshId) =>
       exitProcess(new MeshMismatch(id, meshId, supersedingMeshId, true)),
     credentials,
-    surviving: own && ((peer, messages) => own.applyLossAndDuplication(peer, messages)),
+    applyFaults:
+      localLinks && ((peer, messages) => localLinks.applyLossAndDuplication(peer, messages)),
     clockFor: (peer) => logTime.exchange.nextReading(peer),
     loopDelayMs: () => raft().loopDelayMs,
   });
@@ -199,7 +202,7 @@ function mirrorSettings(
   const settings = new SettingsMirror({
     settings: () => machine.settings(),
     isLeader: () => leadership.leader !== undefined,
-    store: (all) => redis.settings.retain(all),
+    store: (all) => redis.settings.enqueue(all),
   });
   machine.onApplied(({ changesSettings }) => {
     if (changesSettings) settings.scheduleWrite();
@@ -222,7 +225,7 @@ export function createMembershipReconciler(
     isConnected: (peer) => links.isConnected(peer),
     workers: () => leadership.leader?.workers,
     rules: config.nodes,
-    electionMs: config.raft.electionTicks * config.raft.tickMs,
+    electionTimeoutMs: config.raft.electionTicks * config.raft.tickMs,
     logger,
   });
 }
@@ -255,7 +258,7 @@ type LeaderDependencies = Pick<Consensus, "raft" | "machine" | "sessions" | "not
 };
 
 function openLeader(
-  { config, clocks, storage, redis, instruments, logger, keyring: seals, spans }: NodeParts,
+  { config, clocks, storage, redis, instruments, logger, keyring, spans }: NodeParts,
   { raft, machine, sessions, notices, settings, now }: LeaderDependencies,
   startIndex: number,
   onLost: (reason: string) => void,
@@ -265,8 +268,8 @@ function openLeader(
     termAt: (index: number) => storage.term(logIndex(index)),
     confirmLeadership: () => raft.readIndex(),
   };
-  const own = withRollbackCheck(redis.applier, ownLog, exitProcess);
-  const applier = spans?.withSpans(own) ?? own;
+  const redisApplier = withRollbackCheck(redis.applier, ownLog, exitProcess);
+  const applier = spans?.withSpans(redisApplier) ?? redisApplier;
   /** The nodes that run or relay the tasks that an entry assigns. */
   const assigneesOf = ({ commands }: CommandBatch): string[] =>
     commands.flatMap(({ kind }) => {
@@ -285,9 +288,9 @@ function openLeader(
         instruments?.trackProposal(proposal);
         if (proposal.kind === "accepted") {
           const { index, term } = proposal;
-          machine.proposed({ index, term, batch });
+          machine.recordProposed({ index, term, batch });
           spans?.proposed({ index, term, batch });
-          if (isDeferrable(batch)) notices.mayDefer(index, assigneesOf(batch));
+          if (isDeferrable(batch)) notices.markDeferrable(index, assigneesOf(batch));
         }
         return proposal;
       },
@@ -303,8 +306,8 @@ function openLeader(
       logger,
     }),
     reader: redis.reader,
-    storeProgress: (all) => redis.progress.retain(all),
-    storeLogLines: (all) => redis.logWriter.retain(all),
+    storeProgress: (all) => redis.progress.enqueue(all),
+    storeLogLines: (all) => redis.logWriter.enqueue(all),
     table: machine.table,
     schedules: machine.schedules,
     queues: machine.queues,
@@ -323,7 +326,7 @@ function openLeader(
     onStep: spans && ((step) => spans.recordStep(step)),
     version: () => machine.version.active,
     random: Math.random,
-    keyring: seals,
+    keyring,
     toRejection: (error) => ({ outcome: { $case: "refused", value: problemFrom(error) } }),
     logger,
     onLost,

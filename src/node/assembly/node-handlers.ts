@@ -74,10 +74,10 @@ export function createThreads(
 export function hostHello(
   host: HostSupervisor | undefined,
 ): Pick<WorkerHello, "heldTypes" | "handlerTrouble" | "blockingTypes"> {
-  const { isUnavailable: isHeld = false, problem = "", blockingTypes = [] } = host?.status() ?? {};
-  const hosted = (host?.types ?? []).filter(({ thread }) => !thread).map(({ name }) => name);
+  const { isUnavailable = false, problem = "", blockingTypes = [] } = host?.status() ?? {};
+  const hostedTypes = (host?.types ?? []).filter(({ thread }) => !thread).map(({ name }) => name);
   return {
-    heldTypes: isHeld ? hosted : [],
+    heldTypes: isUnavailable ? hostedTypes : [],
     handlerTrouble: problem,
     blockingTypes: [...blockingTypes],
   };

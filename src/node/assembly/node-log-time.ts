@@ -41,9 +41,9 @@ export function createLogTime(
 function logClockEvent(logger: Logger, event: ClockEvent): void {
   switch (event.kind) {
     case "refused": {
-      const { byMs, requiredMs: heldMs } = event;
+      const { byMs, requiredMs } = event;
       const text = `the clocks jumped by ${formatDuration(byMs)}: log time will follow only if the change persists`;
-      logger.warn({ byMs: Math.round(byMs), heldMs }, text);
+      logger.warn({ byMs: Math.round(byMs), heldMs: requiredMs }, text);
       return;
     }
     case "confirmed": {

@@ -65,7 +65,7 @@ export function startCrashDetection(
         const address = addressOf(member);
         return address === undefined
           ? { kind: "unreachable" }
-          : inquire(clients.at(address), workerIds, timeoutMs);
+          : inquire(clients.clientsFor(address), workerIds, timeoutMs);
       },
       onCrashed: (workerId) => {
         if (!sessions.isUnconfirmed) leader.attempts.releaseCrashed(workerId);

@@ -28,7 +28,7 @@ import {
   checkChannelAccess,
   describeDenial,
 } from "../../platform/redis/access.js";
-import { warningOf } from "../../platform/redis/inspection.js";
+import { serverWarningOf } from "../../platform/redis/inspection.js";
 import {
   combinedState,
   RedisConnection,
@@ -150,7 +150,7 @@ export class NodeRedis {
     return new RedisAudit({
       redis: this.#reader.client,
       keys: this.#keys,
-      shows: minIndex,
+      minIndex,
       onFinding,
     });
   }
@@ -175,7 +175,7 @@ export class NodeRedis {
   /** Calls `listener` on each connection to a Redis that is too old or evicts keys when full. */
   onWarning(listener: (warning: string) => void): void {
     this.onConnected(() => {
-      void warningOf(this.#writer.client).then((warning) => {
+      void serverWarningOf(this.#writer.client).then((warning) => {
         if (warning !== undefined) listener(warning);
       });
     });

@@ -76,16 +76,16 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
     listSteps: (request) => reads.steps(request),
     listResults: (request) => reads.results(request),
     submit: (item, signal) =>
-      server.submissions.one(item, { ...detachedContext(Infinity), signal }),
+      server.submissions.submitOne(item, { ...detachedContext(Infinity), signal }),
   });
   const membershipReconciler = createMembershipReconciler(parts, consensus);
-  const stage: NodeStage = { up: false, draining: false, stopping: false };
+  const stage: NodeStage = { isUp: false, isDraining: false, isStopping: false };
   const link = createLeaderLink(parts, consensus, agent, () => ({
-    draining: stage.draining,
+    draining: stage.isDraining,
     ...stalls.counts(),
   }));
   const drain = createDrain(parts, consensus, agent, () => {
-    stage.draining = true;
+    stage.isDraining = true;
     health.update();
     link.resendHello();
   });
@@ -106,16 +106,8 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   const statistics = createStatistics(parts, consensus);
   const cluster = createClusterView(parts, consensus, statistics);
   const selfWatch = createSelfWatch(parts, consensus, { agent, stalls, reporter });
-  const served = {
-    reads,
-    cluster,
-    selfWatch,
-    health,
-    membershipReconciler,
-    agent,
-    externalWorkers,
-  };
-  const server = await serveCalls(parts, consensus, served);
+  const served = { reads, cluster, selfWatch, health, agent, externalWorkers };
+  const server = await serveCalls(parts, consensus, { ...served, membershipReconciler });
   const metrics = await exportMetrics(parts, consensus, { statistics, agent, stalls }).catch(
     async (error: unknown) => {
       await server.close(0);
@@ -126,7 +118,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   const stopCrashDetection = startCrashDetection(parts, consensus, agent);
   exitOnTakeover(parts, stage);
   raft.start();
-  stage.up = true;
+  stage.isUp = true;
   health.update();
   // Announce immediately too, because peers may be backing off from the previous process.
   consensus.introduce();
@@ -136,7 +128,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   logger.info({ address: server.address, mesh: config.mesh }, "node is up");
   let stopping: Promise<void> | undefined;
   const stop = async (): Promise<void> => {
-    stage.draining = stage.stopping = true;
+    stage.isDraining = stage.isStopping = true;
     health.update();
     events.close();
     cluster.changes.close();
@@ -203,9 +195,9 @@ function followLog(
 /** Exits the process if its mesh is superseded or another process takes over its name. */
 function exitOnTakeover({ writer, access }: NodeParts, stage: NodeStage): void {
   writer.onSuperseded(exitProcess);
-  writer.onRival((rival) => {
-    void takeoverFailure(writer.record, rival, access.channel()).then((failure) => {
-      if (failure !== undefined && !stage.stopping) exitProcess(failure);
+  writer.onDuplicateNode((otherProcess) => {
+    void takeoverFailure(writer.record, otherProcess, access.channel()).then((failure) => {
+      if (failure !== undefined && !stage.isStopping) exitProcess(failure);
     });
   });
 }

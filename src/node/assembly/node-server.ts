@@ -22,7 +22,7 @@ import { createReflectionServices } from "../api/server/reflection-service.js";
 import { SubmissionForwarder } from "../api/forwarding/submission-forwarder.js";
 import {
   type ClusterReads,
-  type SelfReads,
+  type LocalNodeReads,
   type TaskReads,
   type TracedSubmissions,
   clusterHandlers,
@@ -80,10 +80,10 @@ export interface NodeServerOptions {
   /** The current incarnation of each member. */
   readonly incarnations: Incarnations;
   /** Called when a peer reports its clock. */
-  readonly clock: (peer: Introduction, reading: ClockReading) => void;
+  readonly onClockReading: (peer: Introduction, reading: ClockReading) => void;
   readonly reads: TaskReads;
   readonly cluster: ClusterReads;
-  readonly selfWatch: SelfReads;
+  readonly selfWatch: LocalNodeReads;
   readonly sessions: LeaderSessions;
   readonly externalWorkers: ExternalWorkerBackend;
   readonly presence: PresenceService;
@@ -162,8 +162,8 @@ export async function serveNode(options: NodeServerOptions): Promise<NodeServer>
       definition: RaftServiceService,
       implementation: createRaftService({
         meshId: () => options.meshId,
-        introduced: options.onIntroduction,
-        clock: options.clock,
+        onIntroduction: options.onIntroduction,
+        onClockReading: options.onClockReading,
         onLoopDelay: (peer, delayMs) => options.raft.reportLoopDelay(nodeId(peer.nodeId), delayMs),
         receive: (messages, sender) => {
           options.raft.receive(
@@ -180,7 +180,7 @@ export async function serveNode(options: NodeServerOptions): Promise<NodeServer>
     host: options.host,
     port: options.port,
     services: services.map((service) => withReceiverCheck(service, receiver, log)),
-    extend: [(grpc) => options.health.addToServer(grpc)],
+    extensions: [(grpc) => options.health.addToServer(grpc)],
     onCall: options.onCall,
     certificates: options.certificates,
     gate: options.gate,

@@ -1,5 +1,5 @@
 // Wires up a node's task statistics, which are counted from the applied log and sampled once per step.
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import type { GetStatisticsRequest, GetStatisticsResponse } from "../../gen/mesh/v1/statistics.js";
 import { isRedisFailure } from "../../queue/redis/errors.js";
 import { FINE_STEP_MS, STEP_MS } from "../../queue/statistics/task-series.js";
@@ -32,7 +32,7 @@ export function createStatistics(
   const depths = new TaskDepthReader({
     ...{ reader: redis.reader, queues: redis.queues, table: machine.table, now },
     hasQueue: (name) => tasks.hasQueue(name),
-    redisIndex: () => redis.appliedWatch.applied,
+    redisIndex: () => redis.appliedWatch.appliedIndex,
     logIndex: () => machine.appliedIndex,
   });
   /** Terms that this node led and whose entries may still be applied. */
@@ -47,7 +47,7 @@ export function createStatistics(
   machine.onRestored(() => tasks.skipTo(machine.lastAtMs));
   const replayDeadlineMs = performance.now() + STEP_MS;
   let isReplayed = false;
-  let countAtMs = 0;
+  let nextCountAtMs = 0;
   const sample = async (): Promise<void> => {
     const startMs = performance.now();
     // Advancing to the present during the replay would count old entries in the current step.
@@ -55,12 +55,15 @@ export function createStatistics(
     isReplayed ||= (leader !== undefined && applied >= commit) || startMs >= replayDeadlineMs;
     if (!isReplayed) return;
     tasks.sample(undefined, now());
-    if (startMs < countAtMs) return;
-    countAtMs = startMs + MAX_COUNT_INTERVAL_MS;
+    if (startMs < nextCountAtMs) return;
+    nextCountAtMs = startMs + MAX_COUNT_INTERVAL_MS;
     try {
-      const counted = await depths.read();
-      tasks.sample(counted, now());
-      countAtMs = Math.min(countAtMs, startMs + counted.queues.size * COUNT_INTERVAL_PER_QUEUE_MS);
+      const taskDepths = await depths.read();
+      tasks.sample(taskDepths, now());
+      nextCountAtMs = Math.min(
+        nextCountAtMs,
+        startMs + taskDepths.queues.size * COUNT_INTERVAL_PER_QUEUE_MS,
+      );
     } catch (error) {
       // The sample is left empty.
       if (!isRedisFailure(error)) logger.error({ err: error }, "failed to count tasks");
@@ -75,11 +78,11 @@ export function createStatistics(
       .read()
       .catch(() => undefined)
       .finally(() => (pendingRead = undefined));
-    const fresh = await Promise.race([
+    const currentDepths = await Promise.race([
       pendingRead,
-      pause(CURRENT_DEPTHS_TIMEOUT_MS, undefined, { ref: false }),
+      sleep(CURRENT_DEPTHS_TIMEOUT_MS, undefined, { ref: false }),
     ]);
-    return tasks.readCurrent(request, fresh, now());
+    return tasks.readCurrent(request, currentDepths, now());
   };
   let timer: NodeJS.Timeout | undefined;
   let isStopped = false;

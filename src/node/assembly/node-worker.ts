@@ -51,7 +51,7 @@ export function createAgent(
         nowMs: () => clocks.wallMs(),
         report,
         mayStart,
-        ask: (assignment, request, signal) => calls.handle(assignment, request, signal),
+        handleRequest: (assignment, request, signal) => calls.handle(assignment, request, signal),
         failed: (assignment, result) => writeFailure(loggerOf(assignment), assignment, result),
         progress: (taskId, fence, percent = 0, data) => progress({ taskId, fence, percent, data }),
         line: (assignment, line) => {
@@ -109,7 +109,7 @@ export function createLeaderLink(
       },
       meshId,
       ...hostHello(host),
-      certificateTrouble: certificates?.problem ?? access.trouble ?? keys.problem ?? "",
+      certificateTrouble: certificates?.problem ?? access.problem ?? keys.problem ?? "",
       leaseMs: longLeaseMs(config.worker),
       prefetch: MAX_PREFETCH,
       speaks: SUPPORTED_VERSION,
@@ -125,7 +125,7 @@ export function createLeaderLink(
     // If Redis is unavailable, the heartbeat writes them later.
     writer.update({ types: handlers.types }).catch(() => undefined);
   });
-  certificates?.onTrouble(() => link.resendHello());
+  certificates?.onProblem(() => link.resendHello());
   keys.onProblem(() => link.resendHello());
   return link;
 }

@@ -10,7 +10,7 @@ import { ClientPool } from "../../rpc/transport/client-pool.js";
 import type { Config } from "../../platform/config/schema.js";
 import type { OwnMesh } from "../../platform/discovery/registry-writer.js";
 import { Registry } from "../../platform/discovery/registry.js";
-import { linkTable, type LinkTable } from "../../rpc/links/link-table.js";
+import { createLinkTable, type LinkTable } from "../../rpc/links/link-table.js";
 import { LocalLinks } from "../../rpc/links/local-links.js";
 import { type Clocks, PROCESS_CLOCKS } from "../../queue/log-time/clocks.js";
 import {
@@ -107,7 +107,7 @@ async function assemble(
   });
   cleanups.push(() => storage.close());
   requireOwnDataDir(dir, storage, id, config.mesh);
-  const links = createOwnLinks(options);
+  const links = createLocalLinks(options);
   const connector = links?.redisConnector();
   if (storage.identity === undefined) await requireUsableRedis(endpoint, config);
   const redis = new NodeRedis({ config, nodeId: id, endpoint, connector, keyring });
@@ -131,7 +131,7 @@ async function assemble(
     pid: process.pid,
     startedAtMs: Date.now(),
   };
-  const writer = registry.writer({ ...description, draining: false }, ownMeshOf(storage));
+  const writer = registry.createWriter({ ...description, draining: false }, ownMeshOf(storage));
   cleanups.push(() => writer.stop());
   await registry.start();
   const nameParts = { address, registry, storage, channel: access.channel() };
@@ -162,7 +162,7 @@ async function assemble(
   return node;
 }
 
-interface NameParts {
+interface ClaimNameOptions {
   readonly address: string;
   readonly registry: Registry;
   readonly storage: RaftStorage;
@@ -176,7 +176,7 @@ interface NameParts {
  */
 async function claimName(
   options: StartNodeOptions,
-  { address, registry, storage, channel }: NameParts,
+  { address, registry, storage, channel }: ClaimNameOptions,
   cleanups: (() => Promise<void> | void)[],
 ): Promise<() => Promise<void>> {
   const { id } = options;
@@ -184,20 +184,20 @@ async function claimName(
   const needsRedis = storage.identity === undefined;
   const { signal = new AbortController().signal } = options;
   const releaseStartLock = await registry.acquireStartupLock(
-    { nodeId: id, starter, needsRedis },
+    { nodeId: id, starterId: starter, needsRedis },
     signal,
   );
   cleanups.push(releaseStartLock);
   const registered = registry.watch.get(id);
   const { formation } = registry.watch;
   const { voters, learners } = storage.membership;
-  const initialMembers = [...voters, ...learners, ...(formation?.members ?? [])];
-  const knownMesh = storage.identity?.meshId ?? registered?.meshId ?? formation?.meshId;
+  const knownMembers = [...voters, ...learners, ...(formation?.members ?? [])];
+  const knownMeshId = storage.identity?.meshId ?? registered?.meshId ?? formation?.meshId;
   const hasMoved = registered !== undefined && registered.host !== hostname();
-  const ownName = { id, address, meshId: knownMesh, hasMoved, channel };
-  await requireNameUnused(ownName, [
+  const nodeIdentity = { id, address, meshId: knownMeshId, hasMoved, channel };
+  await requireNameUnused(nodeIdentity, [
     registered?.address,
-    ...initialMembers.filter((member) => member.id === id).map((member) => member.address),
+    ...knownMembers.filter((member) => member.id === id).map((member) => member.address),
   ]);
   return releaseStartLock;
 }
@@ -252,11 +252,11 @@ async function bootstrapOrJoin(
   },
 ): Promise<string> {
   const { registry, links, access } = parts;
-  const nameOf = (address: string): string | undefined =>
+  const nodeIdAt = (address: string): string | undefined =>
     registry.watch.records().find((record) => record.address === address)?.id;
   const caller = { mesh: config.mesh, meshId: () => undefined };
   const channel = access.channel();
-  const credentials = links?.credentials("calls", nameOf, channel) ?? channel;
+  const credentials = links?.credentials("calls", nodeIdAt, channel) ?? channel;
   const clients = new ClientPool({ credentials, caller });
   try {
     const { mesh } = config;
@@ -267,8 +267,8 @@ async function bootstrapOrJoin(
   }
 }
 
-function createOwnLinks({ config, id, links }: StartNodeOptions): LocalLinks | undefined {
-  const table = links ?? linkTable(config.chaos);
+function createLocalLinks({ config, id, links }: StartNodeOptions): LocalLinks | undefined {
+  const table = links ?? createLinkTable(config.chaos);
   return table === undefined ? undefined : new LocalLinks(table, id);
 }
 

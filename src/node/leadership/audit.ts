@@ -11,7 +11,7 @@ import type { LogAudit } from "./log-audit.js";
 import { asUnavailable } from "../reads/task-reads.js";
 
 /** Contradictions beyond this limit are only counted. */
-const MAX_REPORTED = 100;
+const MAX_REPORTED_FINDINGS = 100;
 /** How long to wait for Redis to catch up with the table. */
 const CATCH_UP_TIMEOUT_MS = 10_000;
 const RETRY_AFTER_MS = 5_000;
@@ -66,7 +66,7 @@ export class Audit {
     let count = 0;
     const report = (finding: AuditFinding): void => {
       count += 1;
-      if (contradictions.length < MAX_REPORTED) contradictions.push(finding);
+      if (contradictions.length < MAX_REPORTED_FINDINGS) contradictions.push(finding);
     };
     const tableIndex = this.#parts.appliedIndex();
     const assigned = new Map<string, RunningTask>();
@@ -83,16 +83,16 @@ export class Audit {
     }
     const audit = this.#parts.redisAudit(tableIndex, report);
     const { tasks, running } = await audit.checkAll(signal);
-    await audit.counts(signal);
+    await audit.checkCounts(signal);
     await this.#parts.logAudit.run(tableIndex, report, signal);
     // An attempt that started or ended after the table was read is not a contradiction.
-    for (const run of running) {
-      if (run.changedIndex > tableIndex) continue;
-      const owner = assigned.get(run.taskId);
+    for (const storedTask of running) {
+      if (storedTask.changedIndex > tableIndex) continue;
+      const owner = assigned.get(storedTask.taskId);
       if (owner === undefined)
-        report({ taskId: run.taskId, text: `${runText(run)}, without an owner` });
-      else if (!isSameAttempt(owner, run))
-        report({ taskId: run.taskId, text: differenceText(owner, run) });
+        report({ taskId: storedTask.taskId, text: `${runText(storedTask)}, without an owner` });
+      else if (!isSameAttempt(owner, storedTask))
+        report({ taskId: storedTask.taskId, text: differenceText(owner, storedTask) });
     }
     await this.#checkAssigned(assigned, tableIndex, report);
     const redisIndex = await this.#checkAppliedEntry(report);
@@ -116,13 +116,15 @@ export class Audit {
     const stored = new Map<string, StoredRunningTask>();
     // The full scan has already reported any findings about their sets.
     const audit = this.#parts.redisAudit(tableIndex, () => undefined);
-    for (const run of await audit.checkTasks("", [...assigned.keys()])) stored.set(run.taskId, run);
+    for (const storedTask of await audit.checkTasks("", [...assigned.keys()]))
+      stored.set(storedTask.taskId, storedTask);
     for (const [taskId, owner] of assigned) {
-      const run = stored.get(taskId);
-      if (run !== undefined && run.fence >= owner.fence) continue;
+      const storedTask = stored.get(taskId);
+      if (storedTask !== undefined && storedTask.fence >= owner.fence) continue;
       // If Redis shows the attempt as ended, so must the table, which is never behind Redis.
       if (this.#parts.table.get(taskId)?.fence !== owner.fence) continue;
-      const text = run === undefined ? "is not running in Redis" : differenceText(owner, run);
+      const text =
+        storedTask === undefined ? "is not running in Redis" : differenceText(owner, storedTask);
       report({ taskId, text: `is run by ${owner.nodeId} (fence ${owner.fence}), and ${text}` });
     }
   }
@@ -147,14 +149,14 @@ function interruptionMessage(error: unknown): string | undefined {
   return error instanceof SnapshotReplaced ? `${error.message}: verify it later` : undefined;
 }
 
-function isSameAttempt(owner: RunningTask, run: StoredRunningTask): boolean {
-  return owner.nodeId === run.nodeId && owner.fence === run.fence;
+function isSameAttempt(owner: RunningTask, storedTask: StoredRunningTask): boolean {
+  return owner.nodeId === storedTask.nodeId && owner.fence === storedTask.fence;
 }
 
 function runText({ nodeId, fence }: StoredRunningTask): string {
   return `runs on ${nodeId} (fence ${fence}) in Redis`;
 }
 
-function differenceText(owner: RunningTask, run: StoredRunningTask): string {
-  return `${runText(run)}, on ${owner.nodeId} (fence ${owner.fence}) in the assignment table`;
+function differenceText(owner: RunningTask, storedTask: StoredRunningTask): string {
+  return `${runText(storedTask)}, on ${owner.nodeId} (fence ${owner.fence}) in the assignment table`;
 }

@@ -55,7 +55,7 @@ export class FamilyChanges {
     const { leadership, changes } = this.#options;
     return this.#deduplicate("dependents", request.operation, async () => {
       const { operations } = leadership.requireLeader();
-      const { ids, readAt } = await this.#plan(request);
+      const { ids, readAt } = await this.#planRetry(request);
       for (let from = 0; from < ids.length; from += TASKS_PER_ENTRY) {
         const chunk = ids.slice(from, from + TASKS_PER_ENTRY);
         await operations.runSubOperation(
@@ -119,13 +119,13 @@ export class FamilyChanges {
     { operation, within }: ChangeTasksRequest,
   ): Promise<void> {
     return this.#deduplicate("descendants", operation, async () => {
-      const readStates = await this.#readStates(ids);
+      const states = await this.#readStates(ids);
       const branches = new Map<string, IndexedTask[]>();
-      for (const parent of parentsAmong(readStates)) {
-        const { closedBy, parent: after = "" } = readStates.get(parent.id)?.options ?? {};
+      for (const parent of parentsAmong(states)) {
+        const { closedBy, parent: grandparentId = "" } = states.get(parent.id)?.options ?? {};
         // A task without `closedBy` has been retried since. One whose parent is also in the page is reached
         // through that parent.
-        if (closedBy === undefined || readStates.get(after)?.options.closedBy === closedBy)
+        if (closedBy === undefined || states.get(grandparentId)?.options.closedBy === closedBy)
           continue;
         branches.set(closedBy, [...(branches.get(closedBy) ?? []), parent]);
       }
@@ -146,14 +146,14 @@ export class FamilyChanges {
     this.#options.leadership.requireLeader();
     if (this.#options.version() < FAMILY_SINCE) throw familyNotSupported(field);
     const key = JSON.stringify([operation?.id, operation?.fingerprint]);
-    const running = this.#inFlight.get(key) ?? change().finally(() => this.#inFlight.delete(key));
-    this.#inFlight.set(key, running);
+    const promise = this.#inFlight.get(key) ?? change().finally(() => this.#inFlight.delete(key));
+    this.#inFlight.set(key, promise);
     // The cast is safe, because the fingerprint in the key identifies one kind of request.
-    return running as Promise<T>;
+    return promise as Promise<T>;
   }
 
   /** The relatives to retry. Empty if this call will not retry the task itself. */
-  async #plan({ id, operation, within }: RetryTaskRequest): Promise<RetryPlan> {
+  async #planRetry({ id, operation, within }: RetryTaskRequest): Promise<RetryPlan> {
     const { leadership, reader, raft } = this.#options;
     while (leadership.requireLeader().operations.isNew(operation)) {
       const readAt = raft.status().commit;
@@ -274,13 +274,13 @@ export class FamilyChanges {
     const { family } = this.#options.reader;
     for (const { id, sequence } of parents) {
       for (let after = sequence, isLast = false; !isLast;) {
-        const { tasks, isExhausted: exhausted } = await this.#read(() =>
+        const { tasks, isExhausted } = await this.#read(() =>
           family.children(id, after, TASKS_PER_ENTRY),
         );
-        const readStates = await this.#readStates(tasks.map((task) => task.id));
-        yield [...readStates].filter(([, { queue }]) => queues?.includes(queue) !== false);
+        const states = await this.#readStates(tasks.map((task) => task.id));
+        yield [...states].filter(([, { queue }]) => queues?.includes(queue) !== false);
         after = tasks.at(-1)?.sequence ?? after;
-        isLast = exhausted;
+        isLast = isExhausted;
       }
     }
   }
@@ -305,8 +305,8 @@ export class FamilyChanges {
   }
 }
 
-function parentsAmong(readStates: Iterable<readonly [string, RunState]>): IndexedTask[] {
-  return [...readStates].flatMap(([id, { sequence, options }]) =>
+function parentsAmong(states: Iterable<readonly [string, RunState]>): IndexedTask[] {
+  return [...states].flatMap(([id, { sequence, options }]) =>
     options.children === undefined ? [] : [{ id, sequence }],
   );
 }

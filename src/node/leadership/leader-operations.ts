@@ -63,7 +63,7 @@ export interface LeaderOperationsOptions {
   readonly logTime: () => LogTimeState | undefined;
   readonly membershipReconciler: MembershipReconciler;
   readonly audit: Audit;
-  readonly taskWhy: TaskExplainer;
+  readonly explainer: TaskExplainer;
   /** Called with the latency of each submit call. */
   readonly onAcknowledged: (durationMs: number) => void;
 }
@@ -127,7 +127,7 @@ export class LeaderOperations
 
   /** @throws QueueError "not_leader", "not_found", or "redis_unavailable" if only Redis knows the task */
   why(request: WhyTaskRequest, signal: AbortSignal): Promise<WhyTaskResponse> {
-    return this.#options.taskWhy.explain(request, signal);
+    return this.#options.explainer.explain(request, signal);
   }
 
   async recordSteps(request: RecordStepsRequest, timeoutMs: number): Promise<RecordStepsResponse> {
@@ -169,8 +169,8 @@ export class LeaderOperations
       leader,
     );
     if (isFirst) this.#transfer = this.#transferLeadership(to);
-    const transferred = await this.#transfer;
-    if (transferred !== undefined) return transferred;
+    const transferResponse = await this.#transfer;
+    if (transferResponse !== undefined) return transferResponse;
     const { leader: leaderId = "", term } = this.#options.raft.softState;
     if (to === "" ? leaderId !== String(Buffer.from(known.note)) : leaderId === to) {
       return { leaderId, term };
@@ -241,9 +241,9 @@ export class LeaderOperations
    * Admits a node, or returns the reason why not.
    * @throws QueueError "not_leader"
    */
-  async join({ nodeId: id, ...applicant }: JoinMeshRequest): Promise<JoinMeshResponse> {
+  async join({ nodeId: id, ...joinRequest }: JoinMeshRequest): Promise<JoinMeshResponse> {
     this.#options.leadership.requireLeader();
-    return this.#options.membershipReconciler.join({ id, ...applicant });
+    return this.#options.membershipReconciler.join({ id, ...joinRequest });
   }
 }
 
@@ -253,8 +253,8 @@ function workerNotFound(id: string): QueueError {
 
 function logTimeMessage(state: LogTimeState | undefined): LogTime | undefined {
   if (state === undefined) return undefined;
-  const { nowMs, aheadMs, rejectedJumpCount: refusedJumps } = state;
-  return { nowMs, aheadMs, refusedJumps, reasons: logTimeReasons(state) };
+  const { nowMs, aheadMs, rejectedJumpCount } = state;
+  return { nowMs, aheadMs, refusedJumps: rejectedJumpCount, reasons: logTimeReasons(state) };
 }
 
 // Converts a rejected leadership transfer into an error for the caller.

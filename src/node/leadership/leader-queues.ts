@@ -21,23 +21,23 @@ import type { QueueMachine } from "../../queue/state/queue-machine.js";
 const MAX_PAGE_SIZE = 1_000;
 const DEFAULT_PAGE_SIZE = 100;
 
-export interface MeshQueuesOptions {
+export interface LeaderQueuesOptions {
   readonly leadership: LeadershipTracker;
   readonly machine: QueueMachine;
   readonly reader: QueueReader;
   /** Resolves once Redis has applied everything that was acknowledged. */
-  readonly acknowledged: () => Promise<unknown>;
+  readonly waitForAcknowledged: () => Promise<unknown>;
   readonly now: () => number;
 }
 
 export function queueHandlers(
-  options: MeshQueuesOptions,
+  options: LeaderQueuesOptions,
 ): Omit<Handlers<"queues">, keyof VariableHandlers> {
   const queues = new LeaderQueues(options);
   return {
     listQueues: (request) => queues.list(request),
     getQueue: async ({ name, linearizable }) => {
-      if (linearizable === true) await options.acknowledged();
+      if (linearizable === true) await options.waitForAcknowledged();
       return { queue: await queues.get(name), nowMs: Math.floor(options.now()) };
     },
     limitQueue: async (request) => ({ queue: await queues.limit(request) }),
@@ -48,8 +48,8 @@ export function queueHandlers(
 
 /** Every method rejects with QueueError "not_leader" on another node. */
 class LeaderQueues {
-  readonly #options: MeshQueuesOptions;
-  constructor(options: MeshQueuesOptions) {
+  readonly #options: LeaderQueuesOptions;
+  constructor(options: LeaderQueuesOptions) {
     this.#options = options;
   }
 
@@ -69,7 +69,7 @@ class LeaderQueues {
     const configured = [...machine.queues.names()].filter((name) => name > request.after);
     const names = [...new Set([...namesInRedis, ...configured])].sort().slice(0, limit + 1);
     const pageNames = names.slice(0, limit);
-    const page = await this.#pageNames(pageNames.map((name) => queues.get(name)));
+    const page = await this.#addCounts(pageNames.map((name) => queues.get(name)));
     return { queues: page, nextAfter: names.length > limit ? (pageNames.at(-1) ?? "") : "" };
   }
 
@@ -99,17 +99,17 @@ class LeaderQueues {
   }
 
   async #queueWithCounts(controls: Controls): Promise<Queue> {
-    const [queue] = await this.#pageNames([controls]);
+    const [queue] = await this.#addCounts([controls]);
     return queue ?? { controls, counts: undefined };
   }
 
   /** Omits the counts while Redis is unavailable. */
-  async #pageNames(allControls: readonly Controls[]): Promise<Queue[]> {
+  async #addCounts(allControls: readonly Controls[]): Promise<Queue[]> {
     const { reader, machine } = this.#options;
     const running = new Map<string, number>();
     /** The priorities of each queue's prefetched tasks. */
     const prefetched = new Map<string, number[]>();
-    const waiting = machine.table.waiting();
+    const waiting = machine.table.awaitingSlot();
     for (const task of machine.table.tasks()) {
       const { queue, priority } = task.assignment;
       if (waiting.has(task)) {

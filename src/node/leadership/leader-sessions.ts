@@ -1,6 +1,6 @@
 // The leader's side of the worker streams. It passes sessions to the current term's leader, and responds to
 // each keepalive with a lease.
-import { requireMayTakeOver } from "../api/workers/session-takeover.js";
+import { checkTakeover } from "../api/workers/session-takeover.js";
 import type { WorkerSession, WorkerSessions } from "../api/workers/worker-attach-service.js";
 import type {
   LeaseGrant,
@@ -74,7 +74,7 @@ export class LeaderSessions implements WorkerSessions {
       const message = "the worker reconnected on a newer stream";
       throw new QueueError("superseded", message);
     }
-    if (previous !== undefined) requireMayTakeOver(session.hello, previous.hello.queues);
+    if (previous !== undefined) checkTakeover(session.hello, previous.hello.queues);
     previous?.close("the node reconnected");
     this.#sessions.set(session.nodeId, session);
     this.#leader?.attach(session.hello);
@@ -104,16 +104,16 @@ export class LeaderSessions implements WorkerSessions {
     }
     const { term, lastIndex } = this.#options;
     const lease = { leaseMs: leader.grantLease(nodeId), term: term(), index: lastIndex() };
-    const grants = { keepalive, lease, permitMs: leader.recall.grant(nodeId, permit) };
-    this.#grants.set(session, grants);
-    this.#send(session, grants);
+    const grant = { keepalive, lease, permitMs: leader.recall.grant(nodeId, permit) };
+    this.#grants.set(session, grant);
+    this.#send(session, grant);
   }
 
   /** Repeats the worker's latest grant with the new recall. That extends neither its lease nor its permit. */
   #announceRecall(workerId: string): void {
     const session = this.#sessions.get(workerId);
-    const grants = session && this.#grants.get(session);
-    if (session !== undefined && grants?.permitMs !== undefined) this.#send(session, grants);
+    const grant = session && this.#grants.get(session);
+    if (session !== undefined && grant?.permitMs !== undefined) this.#send(session, grant);
   }
 
   #send(session: WorkerSession, { keepalive, lease, permitMs }: Grant): void {
@@ -174,7 +174,7 @@ export class LeaderSessions implements WorkerSessions {
   }
 
   /** Handler log lines are stored in Redis, but never written to the Raft log. */
-  lines(session: WorkerSession, logs: readonly TaskLog[]): void {
+  logs(session: WorkerSession, logs: readonly TaskLog[]): void {
     this.#leader?.attempts.recordLogLines(session.nodeId, logs);
   }
 

@@ -15,14 +15,14 @@ import type { VariableReader } from "../../queue/redis/variable-reader.js";
 import type { Handlers } from "../api/handlers.js";
 import { asUnavailable } from "../reads/task-reads.js";
 
-const NO_WRITE = VariableWrite.decode(new Uint8Array());
+const EMPTY_WRITE = VariableWrite.decode(new Uint8Array());
 
 export interface VariableHandlersOptions {
   readonly leadership: { requireLeader(): { readonly variables: VariableWriter } };
   readonly reader: Pick<TaskReader, "readAtIndex">;
   readonly variables: Pick<VariableReader, "read">;
   /** Resolves with a log index that includes every acknowledged write, once Redis has applied it. */
-  readonly acknowledged: () => Promise<number>;
+  readonly waitForAcknowledged: () => Promise<number>;
   /** The active mesh version. */
   readonly version: () => number;
   readonly now: () => number;
@@ -31,7 +31,7 @@ export interface VariableHandlersOptions {
 export type VariableHandlers = Pick<Handlers<"queues">, "readVariables" | "writeVariables">;
 
 export function variableHandlers(options: VariableHandlersOptions): VariableHandlers {
-  const { leadership, reader, variables, acknowledged, version, now } = options;
+  const { leadership, reader, variables, waitForAcknowledged, version, now } = options;
 
   function check(call: string, { name, selectors }: ReadVariablesRequest): void {
     leadership.requireLeader();
@@ -49,14 +49,14 @@ export function variableHandlers(options: VariableHandlersOptions): VariableHand
     readVariables: async (request) => {
       check("readVariables", request);
       try {
-        return { pages: await read(request, await acknowledged()) };
+        return { pages: await read(request, await waitForAcknowledged()) };
       } catch (error) {
         throw asUnavailable(error);
       }
     },
     writeVariables: async (request) => {
       check("writeVariables", request);
-      const { name, write = NO_WRITE } = request;
+      const { name, write = EMPTY_WRITE } = request;
       const [outcome, index] = await leadership.requireLeader().variables.write(name, write);
       try {
         return { outcome, pages: await read(request, index) };

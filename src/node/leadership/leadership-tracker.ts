@@ -16,7 +16,7 @@ export interface LeadershipOptions {
   readonly sessions: LeaderSessions;
   readonly addressOf: (nodeId: string) => string | undefined;
   /** Builds the leader of a term that began with the entry at `startIndex`. */
-  readonly open: (startIndex: number, onLost: (reason: string) => void) => QueueLeader;
+  readonly openLeader: (startIndex: number, onLost: (reason: string) => void) => QueueLeader;
   /** A command that changes nothing. */
   readonly emptyCommand: () => Uint8Array;
   readonly logger: Logger;
@@ -31,7 +31,7 @@ export class LeadershipTracker implements LeadershipView {
 
   constructor(options: LeadershipOptions) {
     this.#options = options;
-    options.raft.onSoftState((state) => this.#softStateChanged(state));
+    options.raft.onSoftState((state) => this.#onSoftStateChange(state));
   }
 
   /** This node's queue leader. Undefined if it does not lead, or has only just been elected. */
@@ -83,7 +83,7 @@ export class LeadershipTracker implements LeadershipView {
     await this.#closing;
   }
 
-  #softStateChanged({ role, leader, term }: SoftState): void {
+  #onSoftStateChange({ role, leader, term }: SoftState): void {
     this.#options.logger.info({ term, leaderId: leader, role }, "raft role");
     this.#close();
     this.#notify();
@@ -100,7 +100,7 @@ export class LeadershipTracker implements LeadershipView {
     // Wait for the previous leader's write to Redis, because the writes of one process must not overlap.
     void this.#closing.then(() => {
       if (!isCurrent()) return;
-      const leader = this.#options.open(startIndex, (reason) => {
+      const leader = this.#options.openLeader(startIndex, (reason) => {
         if (this.#leader === leader) this.#restart(reason);
       });
       this.#leader = leader;

@@ -1,7 +1,7 @@
 // Checks Redis against the log. A task that is unfinished in the newest snapshot, or submitted after it, must
 // be in Redis unless an entry finished it. Only this check finds a task that is missing from both the sets and
 // the states.
-import { setImmediate as turn } from "node:timers/promises";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { CommittedLog } from "../../queue/leader/redis-sync.js";
 import type { AuditFinding } from "../../queue/redis/audit.js";
@@ -20,7 +20,7 @@ import { logIndex, SnapshotReplaced } from "../../raft/index.js";
 const TASKS_PER_LOOKUP = 200;
 const ENTRIES_PER_READ = 64;
 /** Missing tasks may have finished. The log is reread for each batch of this size. */
-const MAX_MISSING = 20_000;
+const MISSING_BATCH_SIZE = 20_000;
 /** The audit restarts if a new snapshot compacts the log while it is being read. */
 const MAX_TRIES = 3;
 
@@ -74,20 +74,20 @@ export class LogAudit {
   async #findLost(throughIndex: number, signal: AbortSignal): Promise<readonly string[]> {
     const snapshot = this.#parts.snapshot(signal);
     const from = (snapshot?.index ?? 0) + 1;
-    const findLost: string[] = [];
-    let findMissing: ExpectedTask[] = [];
+    const lostIds: string[] = [];
+    let missing: ExpectedTask[] = [];
     const checkMissing = async (): Promise<void> => {
-      findLost.push(...(await this.#findUnfinished(findMissing, from, signal)));
-      findMissing = [];
+      lostIds.push(...(await this.#findUnfinished(missing, from, signal)));
+      missing = [];
     };
     for await (const chunk of inChunks(
       this.#expectedTasks(snapshot?.content, from, throughIndex, signal),
     )) {
-      findMissing.push(...(await this.#findMissing(chunk, throughIndex)));
-      if (findMissing.length >= MAX_MISSING) await checkMissing();
+      missing.push(...(await this.#findMissing(chunk, throughIndex)));
+      if (missing.length >= MISSING_BATCH_SIZE) await checkMissing();
     }
-    if (findMissing.length > 0) await checkMissing();
-    return findLost;
+    if (missing.length > 0) await checkMissing();
+    return lostIds;
   }
 
   async *#expectedTasks(
@@ -139,11 +139,11 @@ export class LogAudit {
 
   /** The missing tasks that no entry has finished. A finished task may have been removed since. */
   async #findUnfinished(
-    findMissing: readonly ExpectedTask[],
+    missing: readonly ExpectedTask[],
     from: number,
     signal: AbortSignal,
   ): Promise<ReadonlySet<string>> {
-    const unfinished = new Set(findMissing.map(({ id }) => id));
+    const unfinished = new Set(missing.map(({ id }) => id));
     for await (const { batch } of this.#entries(from, this.#parts.log.appliedIndex(), signal)) {
       for (const { kind: outer } of batch?.commands ?? []) {
         const kind = outer?.$case === "operate" ? outer.value.command?.kind : outer;
@@ -174,7 +174,7 @@ export class LogAudit {
       const chunk = log.read(next, Math.min(ENTRIES_PER_READ, to - next + 1));
       yield* chunk;
       next += Math.max(1, chunk.length);
-      await turn();
+      await nextTurn();
     }
   }
 }
@@ -186,12 +186,12 @@ function isUnfinished(status: TaskStatus): boolean {
 async function* inChunks(
   tasks: AsyncIterable<ExpectedTask>,
 ): AsyncIterable<readonly ExpectedTask[]> {
-  let group: ExpectedTask[] = [];
+  let chunk: ExpectedTask[] = [];
   for await (const task of tasks) {
-    group.push(task);
-    if (group.length < TASKS_PER_LOOKUP) continue;
-    yield group;
-    group = [];
+    chunk.push(task);
+    if (chunk.length < TASKS_PER_LOOKUP) continue;
+    yield chunk;
+    chunk = [];
   }
-  if (group.length > 0) yield group;
+  if (chunk.length > 0) yield chunk;
 }

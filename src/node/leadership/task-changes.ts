@@ -74,7 +74,7 @@ export class TaskChanges {
     const { known } = await (successor === undefined
       ? operations.run(operation, this.retryCommand([id], false, { descendantsReadAt }))
       : operations.reject(operation, supersededError(id, successor)));
-    const { task, previousStatus, uniqueKeyOwner: keyOwner } = await this.responseTo(known);
+    const { task, previousStatus, uniqueKeyOwner } = await this.responseTo(known);
     if (task !== undefined) return task;
     if (previousStatus === TaskStatus.UNSPECIFIED) throw notFound(id);
     if (previousStatus !== TaskStatus.DEAD && previousStatus !== TaskStatus.CANCELLED) {
@@ -83,7 +83,9 @@ export class TaskChanges {
       throw new QueueError("not_retryable", message);
     }
     const other =
-      keyOwner === undefined ? "another unfinished task" : `unfinished task ${keyOwner}`;
+      uniqueKeyOwner === undefined
+        ? "another unfinished task"
+        : `unfinished task ${uniqueKeyOwner}`;
     const state = await this.#stateOf(id);
     const field = state && definitionOf(state).debounce ? "debounce" : "uniqueKey";
     const key = field === "debounce" ? "debounce key" : field;
@@ -169,8 +171,8 @@ export class TaskChanges {
 
   /** Waits briefly until finished tasks have released the relatives that they no longer need. */
   async waitUntilSettled(): Promise<void> {
-    const untilMs = performance.now() + SETTLE_TIMEOUT_MS;
-    while ((await this.#read((reader) => reader.isSettling())) && performance.now() < untilMs) {
+    const deadlineMs = performance.now() + SETTLE_TIMEOUT_MS;
+    while ((await this.#read((reader) => reader.isSettling())) && performance.now() < deadlineMs) {
       await sleep(SETTLE_POLL_MS);
     }
   }

@@ -30,13 +30,13 @@ export class VersionActivator {
     const leader = this.#options.leader();
     const { version, logger } = this.#options;
     if (leader === undefined || this.#isProposing) return;
-    const common = this.#commonVersion(leader);
-    if (common <= version.active) return;
+    const commonVersion = this.#commonVersion(leader);
+    if (commonVersion <= version.active) return;
     this.#isProposing = true;
     leader
-      .command({ $case: "activateVersion", value: { version: common } })
+      .command({ $case: "activateVersion", value: { version: commonVersion } })
       .then((logIndex) =>
-        logger.info({ version: common, logIndex }, "a newer mesh version was activated"),
+        logger.info({ version: commonVersion, logIndex }, "a newer mesh version was activated"),
       )
       // The next leader checks again.
       .catch((error: unknown) => logger.debug({ err: error }, "the version was not activated"))
@@ -46,12 +46,12 @@ export class VersionActivator {
   /** The latest version that every member supports. A disconnected member may be of any release. */
   #commonVersion({ workers }: Pick<QueueLeader, "workers">): number {
     const { voters, outgoing, learners } = this.#options.raft.status().membership;
-    let common = SUPPORTED_VERSION;
+    let commonVersion = SUPPORTED_VERSION;
     for (const { id } of [...voters, ...outgoing, ...learners]) {
       const worker = workers.get(id);
       const supportedVersion = worker?.connected === true ? worker.hello.speaks : FIRST_VERSION;
-      common = Math.min(common, Math.max(FIRST_VERSION, supportedVersion));
+      commonVersion = Math.min(commonVersion, Math.max(FIRST_VERSION, supportedVersion));
     }
-    return common;
+    return commonVersion;
   }
 }

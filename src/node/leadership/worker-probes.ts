@@ -14,15 +14,15 @@ import type {
 import type { Logger } from "../../platform/telemetry/logger.js";
 
 /** Fractions of the lease without a keepalive after which a node is probed, and its lease revoked. */
-const SUSPECT_AFTER = 0.7;
-const REVOKE_AFTER = 0.85;
+const SUSPECT_AFTER_LEASES = 0.7;
+const REVOKE_AFTER_LEASES = 0.85;
 /** Probe timeouts as fractions of the lease, for direct and relayed probes. */
-const DIRECT_TIMEOUT = 0.15;
-const RELAYED_TIMEOUT = 0.4;
+const DIRECT_TIMEOUT_LEASES = 0.15;
+const RELAYED_TIMEOUT_LEASES = 0.4;
 /** Minimum interval between checks, as a fraction of the lease. */
-const MIN_CHECK_INTERVAL = 0.05;
+const MIN_CHECK_INTERVAL_LEASES = 0.05;
 /** Number of peers that probe a node that the leader cannot reach. */
-const RELAYS = 3;
+const RELAY_COUNT = 3;
 /** Maximum number of nodes probed concurrently. */
 const MAX_CONCURRENT_PROBES = 16;
 /** Probe interval for a node that is considered lost. */
@@ -95,7 +95,7 @@ export class WorkerProbes {
         this.#probing.delete(worker.id);
         const { leaseMs, monotonicMs } = this.#options;
         const isLost = leader.workers.isLost(worker.id, monotonicMs());
-        const waitMs = isLost ? LOST_PROBE_INTERVAL_MS : DIRECT_TIMEOUT * leaseMs;
+        const waitMs = isLost ? LOST_PROBE_INTERVAL_MS : DIRECT_TIMEOUT_LEASES * leaseMs;
         this.#notBeforeMs.set(worker.id, monotonicMs() + waitMs);
       });
     }
@@ -105,28 +105,28 @@ export class WorkerProbes {
     this.#timer = setTimeout(() => {
       this.check();
       this.#scheduleCheck();
-    }, this.#nextCheckShare() * this.#options.leaseMs);
+    }, this.#nextCheckInLeases() * this.#options.leaseMs);
   }
 
   /** The fraction of the lease before any node can become due for a probe. */
-  #nextCheckShare(): number {
+  #nextCheckInLeases(): number {
     // If this node becomes the leader meanwhile, silence is counted from that moment.
-    let share = SUSPECT_AFTER / 2;
+    let leases = SUSPECT_AFTER_LEASES / 2;
     for (const worker of this.#options.leader()?.workers.all() ?? []) {
-      if (this.#isProbed(worker))
-        share = Math.min(share, this.#suspectAfter() - this.#silenceInLeases(worker));
+      if (this.#canProbe(worker))
+        leases = Math.min(leases, this.#suspectAfterLeases() - this.#silenceInLeases(worker));
     }
-    return Math.max(MIN_CHECK_INTERVAL, share);
+    return Math.max(MIN_CHECK_INTERVAL_LEASES, leases);
   }
 
   /** An external worker has no port to probe. Its lease expires, or it attaches through another node. */
-  #isProbed({ id }: AttachedWorker): boolean {
+  #canProbe({ id }: AttachedWorker): boolean {
     return id !== this.#options.nodeId && !isExternalWorker(id);
   }
 
   #isDue(worker: AttachedWorker): boolean {
-    if (!this.#isProbed(worker) || this.#probing.has(worker.id)) return false;
-    if (this.#silenceInLeases(worker) < this.#suspectAfter()) {
+    if (!this.#canProbe(worker) || this.#probing.has(worker.id)) return false;
+    if (this.#silenceInLeases(worker) < this.#suspectAfterLeases()) {
       this.#notBeforeMs.delete(worker.id);
       return false;
     }
@@ -134,9 +134,9 @@ export class WorkerProbes {
   }
 
   /** The slack never extends into the last short lease, in which the node must be reached. */
-  #suspectAfter(): number {
+  #suspectAfterLeases(): number {
     const { slackMs, leaseMs, longLeaseMs = leaseMs } = this.#options;
-    return SUSPECT_AFTER + Math.min(slackMs?.() ?? 0, longLeaseMs - leaseMs) / leaseMs;
+    return SUSPECT_AFTER_LEASES + Math.min(slackMs?.() ?? 0, longLeaseMs - leaseMs) / leaseMs;
   }
 
   /** Time since the last grant, as a multiple of the lease. */
@@ -147,17 +147,17 @@ export class WorkerProbes {
   async #probeWorker(leader: ProbingLeader, worker: AttachedWorker): Promise<void> {
     const { leaseMs, probe } = this.#options;
     const { lastGrantMs } = worker;
-    const direct = this.#request(worker, true);
-    const timeoutMs = DIRECT_TIMEOUT * leaseMs;
+    const direct = this.#buildRequest(worker, true);
+    const timeoutMs = DIRECT_TIMEOUT_LEASES * leaseMs;
     const reply = await probe(worker.hello.address, direct, timeoutMs);
     if (worker.lastGrantMs !== lastGrantMs) return;
     if (reply.reached) {
       this.#handleResponse(leader, worker, direct, reply, "direct");
       return;
     }
-    const relayed = this.#request(worker, false);
-    const responses = this.#relays(leader, worker).map(({ hello }) =>
-      probe(hello.address, relayed, RELAYED_TIMEOUT * leaseMs),
+    const relayed = this.#buildRequest(worker, false);
+    const responses = this.#chooseRelays(leader, worker).map(({ hello }) =>
+      probe(hello.address, relayed, RELAYED_TIMEOUT_LEASES * leaseMs),
     );
     const reached = await firstReached(responses);
     // Tasks that it has released stay released, even if it has sent a keepalive meanwhile.
@@ -167,23 +167,25 @@ export class WorkerProbes {
   }
 
   /** The lease is not revoked while the node may still renew it. */
-  #request(worker: AttachedWorker, direct: boolean): ProbeRequest {
+  #buildRequest(worker: AttachedWorker, direct: boolean): ProbeRequest {
     const { meshId, term, lastIndex, leaseMs, longLeaseMs = leaseMs } = this.#options;
     const beforeLastShortLease = longLeaseMs / leaseMs - 1;
     const mayRenew =
-      this.#silenceInLeases(worker) < beforeLastShortLease + (direct ? REVOKE_AFTER : 0);
+      this.#silenceInLeases(worker) < beforeLastShortLease + (direct ? REVOKE_AFTER_LEASES : 0);
     const revocation = mayRenew ? undefined : { term: term(), index: lastIndex() };
     const { startedAtMs } = worker.hello;
     return { meshId, nodeId: worker.id, direct, revocation, startedAtMs };
   }
 
-  #relays(leader: ProbingLeader, silent: AttachedWorker): AttachedWorker[] {
+  #chooseRelays(leader: ProbingLeader, silent: AttachedWorker): AttachedWorker[] {
     const responsive = [...leader.workers.all()].filter(
       (one) =>
-        this.#isProbed(one) && one.id !== silent.id && this.#silenceInLeases(one) < SUSPECT_AFTER,
+        this.#canProbe(one) &&
+        one.id !== silent.id &&
+        this.#silenceInLeases(one) < SUSPECT_AFTER_LEASES,
     );
     const chosen: AttachedWorker[] = [];
-    while (chosen.length < RELAYS && responsive.length > 0) {
+    while (chosen.length < RELAY_COUNT && responsive.length > 0) {
       chosen.push(...responsive.splice(Math.floor(this.#options.random() * responsive.length), 1));
     }
     return chosen;

@@ -45,7 +45,7 @@ export async function ensureMembership(options: BootstrapOptions): Promise<strin
     if (isFresh(storage)) await registerInitialMember(options, storage.identity.meshId);
     return storage.identity.meshId;
   }
-  const outcome = await registry.form({ nodeId: id, expect, voters }, signal);
+  const outcome = await registry.form({ nodeId: id, expectedNodes: expect, voters }, signal);
   const { meshId, members } = outcome;
   let membership = emptyMembership;
   let incarnation: number | undefined;
@@ -173,7 +173,7 @@ async function requestJoin(
   member: string,
   request: JoinMeshRequest,
 ): Promise<JoinMeshResponse> {
-  const { membership } = clients.at(member);
+  const { membership } = clients.clientsFor(member);
   const callOptions = { deadlineMs: Date.now() + CALL_TIMEOUT_MS };
   const result = await callUnary(membership.joinMesh.bind(membership), request, callOptions);
   if (result.error === null) return result.response;

@@ -22,13 +22,13 @@ interface PendingJoin extends JoinRequest {
 
 export class JoinRequests {
   readonly #waiting = new Map<string, PendingJoin>();
-  readonly #markAdmitted = new Map<string, { readonly process: string; readonly atMs: number }>();
+  readonly #admitted = new Map<string, { readonly process: string; readonly atMs: number }>();
 
   /**
    * Resolves with undefined once admitted, or else with the obstacle.
    * @throws QueueError "overloaded"
    */
-  add(request: JoinRequest, obstacle: () => string): Promise<string | undefined> {
+  add(request: JoinRequest, describeObstacle: () => string): Promise<string | undefined> {
     const conflict = this.#hasConflict(request);
     if (conflict) return Promise.resolve(`another process is joining as ${request.id}`);
     if (this.#waiting.size >= MAX_JOINS && !this.#waiting.has(request.id)) {
@@ -39,7 +39,7 @@ export class JoinRequests {
     // The same process is retrying, so it did not get the first response.
     this.#waiting.get(request.id)?.respond("superseded by a newer request from the same process");
     return new Promise((resolve) => {
-      const timer = setTimeout(() => waiting.respond(obstacle()), WAIT_TIMEOUT_MS);
+      const timer = setTimeout(() => waiting.respond(describeObstacle()), WAIT_TIMEOUT_MS);
       const waiting: PendingJoin = {
         ...request,
         respond: (reason) => {
@@ -64,7 +64,7 @@ export class JoinRequests {
   markAdmitted(id: string): void {
     const waiting = this.#waiting.get(id);
     if (waiting === undefined) return;
-    this.#markAdmitted.set(id, { process: waiting.process, atMs: performance.now() });
+    this.#admitted.set(id, { process: waiting.process, atMs: performance.now() });
     waiting.respond(undefined);
   }
 
@@ -75,10 +75,10 @@ export class JoinRequests {
 
   #hasConflict({ id, process }: JoinRequest): boolean {
     const nowMs = performance.now();
-    for (const [admittedId, { atMs }] of this.#markAdmitted) {
-      if (nowMs - atMs > NAME_RESERVED_MS) this.#markAdmitted.delete(admittedId);
+    for (const [admittedId, { atMs }] of this.#admitted) {
+      if (nowMs - atMs > NAME_RESERVED_MS) this.#admitted.delete(admittedId);
     }
-    const conflict = this.#waiting.get(id) ?? this.#markAdmitted.get(id);
+    const conflict = this.#waiting.get(id) ?? this.#admitted.get(id);
     return conflict !== undefined && conflict.process !== process;
   }
 }

@@ -23,7 +23,7 @@ interface Follower {
   sinceResponseMs: number;
   aliveForMs: number;
   /** The round ends at this index, the leader's last when the round began. */
-  roundEnd: number;
+  roundEndIndex: number;
   roundElapsedMs: number;
   caughtUp: boolean;
 }
@@ -55,9 +55,9 @@ export class MemberWatch {
       follower.sinceResponseMs = recentActive ? 0 : follower.sinceResponseMs + elapsedMs;
       follower.aliveForMs = this.#isAlive(follower) ? follower.aliveForMs + elapsedMs : 0;
       follower.roundElapsedMs += elapsedMs;
-      if (match >= follower.roundEnd) {
+      if (match >= follower.roundEndIndex) {
         follower.caughtUp = follower.roundElapsedMs <= this.#options.roundMs;
-        follower.roundEnd = lastIndex;
+        follower.roundEndIndex = lastIndex;
         follower.roundElapsedMs = 0;
       } else if (follower.roundElapsedMs > this.#options.roundMs) {
         follower.caughtUp = false;
@@ -89,7 +89,7 @@ function newFollower(lastIndex: number): Follower {
     hasResponded: false,
     sinceResponseMs: 0,
     aliveForMs: 0,
-    roundEnd: lastIndex,
+    roundEndIndex: lastIndex,
     roundElapsedMs: 0,
     caughtUp: false,
   };

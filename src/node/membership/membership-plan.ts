@@ -76,21 +76,21 @@ export function planMembership(
   view: MembershipView,
   rules: MembershipRules,
 ): MembershipStep | undefined {
-  const plan = new Plan(view, rules);
+  const planner = new MembershipPlanner(view, rules);
   // First restore connectivity, then fault tolerance.
   return (
-    plan.updateAddresses() ??
-    plan.replaceWiped() ??
-    plan.admit() ??
-    plan.replaceDead() ??
-    plan.retireDrained() ??
-    plan.promote() ??
-    plan.demoteSurplus() ??
-    plan.removeDeparted()
+    planner.updateAddresses() ??
+    planner.replaceWiped() ??
+    planner.admit() ??
+    planner.replaceDead() ??
+    planner.retireDrained() ??
+    planner.promote() ??
+    planner.demoteSurplus() ??
+    planner.removeDeparted()
   );
 }
 
-class Plan {
+class MembershipPlanner {
   readonly #view: MembershipView;
   readonly #rules: MembershipRules;
   readonly #voters: readonly MemberView[];
@@ -124,7 +124,7 @@ class Plan {
   replaceWiped(): MembershipStep | undefined {
     const wiped = this.#view.members.find(({ lostState, alive }) => lostState && !alive);
     if (wiped === undefined) return undefined;
-    return this.#replace("state-lost", wiped, remove(wiped));
+    return this.#replace("state-lost", wiped, removalOf(wiped));
   }
 
   admit(): MembershipStep | undefined {
@@ -147,7 +147,7 @@ class Plan {
     // With too many voters, the dead one is demoted first and is not replaced.
     const others = this.#voters.filter((one) => one !== dead && !one.draining);
     if (others.length >= this.#rules.voters) return undefined;
-    return this.#ifSafe("voter-dead", [remove(dead), promotion(successor)]);
+    return this.#ifSafe("voter-dead", [removalOf(dead), promotion(successor)]);
   }
 
   /**
@@ -191,7 +191,7 @@ class Plan {
       ({ alive, draining, registered, silentForMs }) =>
         !registered && !alive && (draining || silentForMs >= this.#rules.removeLearnerAfterMs),
     );
-    return step("learner-gone", departed.map(remove));
+    return step("learner-gone", departed.map(removalOf));
   }
 
   /** Removes or demotes a member. If too few voters would remain, promotes a learner in the same step. */
@@ -273,7 +273,7 @@ function idOf(change: MemberChange): NodeId {
   return change.kind === "remove" ? change.id : change.member.id;
 }
 
-const remove = ({ id }: MemberView): MemberChange => ({ kind: "remove", id: nodeId(id) });
+const removalOf = ({ id }: MemberView): MemberChange => ({ kind: "remove", id: nodeId(id) });
 
 const promotion = (learner: MemberView): MemberChange => ({
   kind: "add-voter",

@@ -54,7 +54,7 @@ export interface MembershipReconcilerOptions {
   readonly workers: () => { get(id: string): AttachedWorker | undefined } | undefined;
   readonly rules: Omit<MembershipRules, "steadyMs">;
   /** Minimum time without a leader before an election. */
-  readonly electionMs: number;
+  readonly electionTimeoutMs: number;
   readonly logger: Logger;
 }
 
@@ -70,7 +70,7 @@ export class MembershipReconciler {
 
   constructor(options: MembershipReconcilerOptions) {
     this.#options = options;
-    this.#pollIntervalMs = options.electionMs / POLLS_PER_TIMEOUT;
+    this.#pollIntervalMs = options.electionTimeoutMs / POLLS_PER_TIMEOUT;
     this.#timer = setInterval(() => this.#poll(), this.#pollIntervalMs);
     this.#stopWatching = options.registry.onChange(() => this.check());
   }
@@ -88,7 +88,7 @@ export class MembershipReconciler {
         `${speaks}: upgrade the node`;
       return { admitted: false, reason, incarnation: 0 };
     }
-    const admission = this.#joins.add(request, () => this.#obstacle(request.id));
+    const admission = this.#joins.add(request, () => this.#describeObstacle(request.id));
     this.check();
     const reason = await admission;
     const admitted = raft.status().membership.learners.find(({ id }) => id === nodeId(request.id));
@@ -106,8 +106,8 @@ export class MembershipReconciler {
     if (this.#isChanging) return;
     const view = this.#view();
     if (view === undefined) return;
-    const { rules, electionMs } = this.#options;
-    const steadyMs = STEADY_TIMEOUTS * electionMs;
+    const { rules, electionTimeoutMs } = this.#options;
+    const steadyMs = STEADY_TIMEOUTS * electionTimeoutMs;
     const step = planMembership(view, { ...rules, steadyMs });
     if (step === undefined) return;
     this.#isChanging = true;
@@ -138,10 +138,13 @@ export class MembershipReconciler {
   }
 
   #memberWatch(term: number): MemberWatch {
-    const { electionMs } = this.#options;
+    const { electionTimeoutMs } = this.#options;
     if (this.#watch?.term !== term) {
-      const watch = { aliveWithinMs: SILENT_TIMEOUTS * electionMs, roundMs: electionMs };
-      this.#watch = { term, members: new MemberWatch(watch) };
+      const watchOptions = {
+        aliveWithinMs: SILENT_TIMEOUTS * electionTimeoutMs,
+        roundMs: electionTimeoutMs,
+      };
+      this.#watch = { term, members: new MemberWatch(watchOptions) };
     }
     return this.#watch.members;
   }
@@ -156,11 +159,11 @@ export class MembershipReconciler {
     if (status.role !== "leader" || outgoing.length > 0 || status.membershipIndex > status.commit) {
       return undefined;
     }
-    const memberWatch = [
+    const members = [
       ...voters.map((member) => this.#memberView(member, true, status)),
       ...learners.map((member) => this.#memberView(member, false, status)),
     ];
-    const memberIds = new Set(memberWatch.map(({ id }) => id));
+    const memberIds = new Set(members.map(({ id }) => id));
     const nonMembers = new Map<string, NonMember>();
     for (const record of registry.records()) {
       const { id, address, incarnation = 0 } = record;
@@ -175,7 +178,7 @@ export class MembershipReconciler {
     }
     return {
       leaderId: status.id,
-      members: memberWatch,
+      members,
       nonMembers: [...nonMembers.values()].filter(({ id }) => !memberIds.has(id)),
     };
   }
@@ -191,7 +194,7 @@ export class MembershipReconciler {
     const worker = this.#options.workers()?.get(id);
     const hello = worker?.connected === true ? worker.hello : undefined;
     const startedAtMs = hello?.startedAtMs ?? (registered ? record.startedAtMs : undefined);
-    const isReadable = registered && registry.redisReachable;
+    const isRecordCurrent = registered && registry.redisReachable;
     return {
       id,
       address,
@@ -200,7 +203,7 @@ export class MembershipReconciler {
       ...(id === status.id ? LEADER_STATE : this.#stateOf(id, status.term)),
       draining: drains.isDrained(id, startedAtMs),
       registered,
-      announcedAddress: hello?.address ?? (isReadable ? record.address : undefined),
+      announcedAddress: hello?.address ?? (isRecordCurrent ? record.address : undefined),
       lostState: this.#joins.has(id),
     };
   }
@@ -231,10 +234,10 @@ export class MembershipReconciler {
   }
 
   /** Why a process under this name cannot join yet. */
-  #obstacle(id: string): string {
+  #describeObstacle(id: string): string {
     const { membership, role, term } = this.#options.raft.status();
-    const includesId = (memberWatch: readonly { readonly id: string }[]): boolean =>
-      memberWatch.some((member) => member.id === nodeId(id));
+    const includesId = (members: readonly { readonly id: string }[]): boolean =>
+      members.some((member) => member.id === nodeId(id));
     if (role !== "leader") return "the contacted node is no longer the leader";
     if (!includesId(membership.voters) && !includesId(membership.learners)) {
       return "its admission is not committed yet";

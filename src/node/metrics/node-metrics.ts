@@ -6,7 +6,7 @@ export interface NodeMetricsParts {
   readonly nodeId: string;
   readonly version: string;
   /** The maximum and current number of running tasks. */
-  readonly slots: { readonly all: number; readonly used: () => number };
+  readonly slots: { readonly max: number; readonly used: () => number };
   /** Counts for the whole mesh; undefined unless this node is the leader. */
   readonly workers: () => { readonly stuck: number; readonly silent: number } | undefined;
   readonly holdsLease: () => boolean;
@@ -35,7 +35,7 @@ export function addNodeMetrics(metrics: Metrics, parts: NodeMetricsParts): void 
   );
   metrics.gauge(
     { name: "taskmesh_worker_slots", help: "Maximum number of concurrent tasks on this node." },
-    () => slots.all,
+    () => slots.max,
   );
   metrics.gauge(
     { name: "taskmesh_worker_slots_used", help: "Tasks running on this node." },

@@ -68,20 +68,20 @@ function addLeadership(metrics: Metrics, raft: RaftMetricsParts["raft"]): void {
 
 function addVoters(metrics: Metrics, raft: RaftMetricsParts["raft"]): void {
   /** Only the leader receives responses from all voters. */
-  const asLeader = (read: (status: RaftStatus) => number) => () => {
+  const ifLeader = (read: (status: RaftStatus) => number) => () => {
     const status = raft.status();
     return status.role === "leader" ? read(status) : undefined;
   };
   metrics.gauge(
     { name: "taskmesh_raft_voters", help: "Number of voters. Leader only." },
-    asLeader(({ membership }) => membership.voters.length),
+    ifLeader(({ membership }) => membership.voters.length),
   );
   metrics.gauge(
     {
       name: "taskmesh_raft_voters_active",
       help: "Recently responsive voters, including the leader. Leader only.",
     },
-    asLeader(({ id, membership, peers }) => {
+    ifLeader(({ id, membership, peers }) => {
       const active = new Set(peers.filter(({ recentActive }) => recentActive).map((one) => one.id));
       return membership.voters.filter((voter) => voter.id === id || active.has(voter.id)).length;
     }),
@@ -102,7 +102,7 @@ function addIndexes(metrics: Metrics, raft: RaftMetricsParts["raft"]): void {
 }
 
 /** How far Redis is behind the log, in entries and bytes. */
-export function lagBehind(
+export function redisLag(
   storage: Pick<RaftStorage, "sizeBytes">,
   appliedIndex: number,
   redisIndex: number,

@@ -3,7 +3,7 @@
 import type { TaskDepth } from "../../queue/statistics/task-series.js";
 import type { TaskDepths, TaskStatistics } from "../../queue/statistics/task-statistics.js";
 import {
-  type Durations,
+  type DurationHistogram,
   OUTCOMES,
   type Outcome,
   type TaskTally,
@@ -54,7 +54,7 @@ export function addTaskMetrics(metrics: Metrics, parts: TaskMetricsParts): void 
     );
   }
   const series = function* (
-    durationsOf: (tally: TaskTally) => Durations,
+    durationsOf: (tally: TaskTally) => DurationHistogram,
   ): Iterable<BucketedSeries<"queue" | "type">> {
     for (const { queue, type, tally } of statistics.leaderTotals()) {
       const durations = durationsOf(tally);
@@ -73,7 +73,7 @@ export function addTaskMetrics(metrics: Metrics, parts: TaskMetricsParts): void 
       labels: ["queue", "type"],
     },
     BUCKETS,
-    () => series(({ waiting }) => waiting),
+    () => series(({ waitTimes }) => waitTimes),
   );
   metrics.bucketed(
     {
@@ -82,7 +82,7 @@ export function addTaskMetrics(metrics: Metrics, parts: TaskMetricsParts): void 
       labels: ["queue", "type"],
     },
     BUCKETS,
-    () => series(({ running }) => running),
+    () => series(({ runTimes }) => runTimes),
   );
 }
 

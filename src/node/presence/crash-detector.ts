@@ -11,7 +11,7 @@ import {
   SHORT_GRACE,
 } from "../../worker/presence/timing.js";
 
-const ROUND_MS = 100;
+const ROUND_INTERVAL_MS = 100;
 /**
  * A member that misses a round restarts the grace period, and the evidence may expire before that ends. A round
  * therefore waits for as long as a stalled member's evidence is valid.
@@ -28,21 +28,21 @@ interface Proof {
    * Whether the proof is a node's closed port, which shows that it is dead. Otherwise the worker is either dead
    * or has aborted its tasks.
    */
-  readonly byPort: boolean;
+  readonly usesClosedPort: boolean;
 }
 
-const PROXIED: Proof = {
+const PROXIED_PROOF: Proof = {
   evidence: "closedWithLongGrace",
   graceMs: LONG_GRACE.releaseMs,
-  byPort: false,
+  usesClosedPort: false,
 };
 const WORKER_PROOFS: readonly Proof[] = [
-  { evidence: "closed", graceMs: SHORT_GRACE.releaseMs, byPort: false },
-  PROXIED,
+  { evidence: "closed", graceMs: SHORT_GRACE.releaseMs, usesClosedPort: false },
+  PROXIED_PROOF,
 ];
 const NODE_PROOFS: readonly Proof[] = [
-  { evidence: "closed", graceMs: NODE_GRACE_MS, byPort: true },
-  PROXIED,
+  { evidence: "closed", graceMs: NODE_GRACE_MS, usesClosedPort: true },
+  PROXIED_PROOF,
 ];
 
 export interface CrashDetectorOptions {
@@ -76,7 +76,7 @@ export class CrashDetector {
 
   constructor(options: CrashDetectorOptions) {
     this.#options = options;
-    this.#timer = setInterval(() => this.#tick(), ROUND_MS);
+    this.#timer = setInterval(() => this.#tick(), ROUND_INTERVAL_MS);
   }
 
   stop(): void {
@@ -122,7 +122,7 @@ export class CrashDetector {
         const key = `${proof.evidence} ${id}`;
         // A member that stopped responding cannot report whether the worker was connected to it since the
         // previous round.
-        if (hasLostWitness && !proof.byPort) previous.delete(key);
+        if (hasLostWitness && !proof.usesClosedPort) previous.delete(key);
         // The responses are not simultaneous. The worker is known to be absent at every member only from the
         // end of one round to the start of a later one.
         const sinceMs = Math.max(previous.get(key) ?? endMs, endMs - absentForMs, lastAttachedMs);
@@ -137,16 +137,16 @@ export class CrashDetector {
 /** Time since the worker's last stream closed; undefined unless the results point to a crash. */
 function absenceMsOf(
   workerId: string,
-  { evidence, byPort }: Proof,
+  { evidence, usesClosedPort }: Proof,
   results: ReadonlyMap<string, InquiryResult>,
 ): number | undefined {
   const ownResult = results.get(workerId)?.kind;
-  if (byPort ? ownResult !== "not-listening" : ownResult === "answered") return undefined;
+  if (usesClosedPort ? ownResult !== "not-listening" : ownResult === "answered") return undefined;
   let isClosed = false;
   let absentForMs = Infinity;
   for (const [member, result] of results) {
     // The worker may still be connected to that member.
-    if (result.kind === "unreachable" && member !== workerId && !byPort) return undefined;
+    if (result.kind === "unreachable" && member !== workerId && !usesClosedPort) return undefined;
     const testimony = result.kind === "answered" ? result.testimonies.get(workerId) : undefined;
     if (testimony === undefined) continue;
     if (testimony.present) return undefined;

@@ -74,7 +74,7 @@ export class Witness implements PresenceWitness {
     this.#workers.set(workerId, records);
   }
 
-  closed({ workerId }: HoldRequest, stream: object): void {
+  onStreamClosed({ workerId }: HoldRequest, stream: object): void {
     const record = this.#workers.get(workerId)?.find((other) => other.stream === stream);
     const nowMs = this.#monotonicMs();
     if (record !== undefined && nowMs - record.pingedAtMs <= HEALTHY_MS) record.closedAtMs = nowMs;
@@ -90,12 +90,12 @@ export class Witness implements PresenceWitness {
         if (nowMs - record.pingedAtMs >= ATTESTATION_MS) continue;
         return { workerId, present: true, closed: false, absentForMs: 0 };
       }
-      const agoMs = Math.floor(nowMs - record.closedAtMs);
-      const isEvidence = ({ reportMs: testimonyMs, exposureMs }: Grace): boolean =>
-        agoMs < testimonyMs && nowMs - record.confirmedAtMs < exposureMs;
+      const sinceCloseMs = Math.floor(nowMs - record.closedAtMs);
+      const isEvidence = ({ reportMs, exposureMs }: Grace): boolean =>
+        sinceCloseMs < reportMs && nowMs - record.confirmedAtMs < exposureMs;
       closed ||= !record.isProxied && isEvidence(SHORT_GRACE);
       closedWithLongGrace ||= record.hasLongGrace && isEvidence(LONG_GRACE);
-      absentForMs = Math.min(absentForMs, agoMs);
+      absentForMs = Math.min(absentForMs, sinceCloseMs);
     }
     if (absentForMs >= LONG_GRACE.reportMs) return undefined;
     return { workerId, present: false, closed, closedWithLongGrace, absentForMs };

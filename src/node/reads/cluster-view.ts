@@ -67,7 +67,7 @@ export class ClusterView implements ClusterReads {
       lastIndex: status.lastIndex,
       commitIndex: status.commit,
       appliedIndex: status.applied,
-      redisAppliedIndex: appliedWatch.applied,
+      redisAppliedIndex: appliedWatch.appliedIndex,
       members: this.#members(status),
       links: this.#links(),
       counts,
@@ -117,8 +117,8 @@ export class ClusterView implements ClusterReads {
 
   #redisError(connected: boolean, error: string | undefined): string {
     if (!connected) return error ?? "not connected";
-    const sync = this.#options.leadership.leader?.redisState;
-    if (sync !== undefined && sync.kind !== "in-sync") return sync.reason;
+    const redisState = this.#options.leadership.leader?.redisState;
+    if (redisState !== undefined && redisState.kind !== "in-sync") return redisState.reason;
     return this.#options.registryRejection() ?? "";
   }
 
@@ -128,7 +128,7 @@ export class ClusterView implements ClusterReads {
       const { queues, ...counts } = await this.#options.reader.counts();
       const { table, queues: controls } = this.#options.machine;
       // Redis stores prefetched tasks as running. Those without a slot are shown as pending.
-      const waiting = table.waiting();
+      const waiting = table.awaitingSlot();
       const prefetched = new Map<string, number>();
       for (const {
         assignment: { queue },
@@ -136,7 +136,7 @@ export class ClusterView implements ClusterReads {
         prefetched.set(queue, (prefetched.get(queue) ?? 0) + 1);
       // Redis may also trail the table, and still count tasks that have finished.
       const limit =
-        waiting.size > 0 ? table.size - waiting.size : Math.max(table.size, this.#slots());
+        waiting.size > 0 ? table.size - waiting.size : Math.max(table.size, this.#totalSlots());
       const running = Math.min(counts.running, limit);
       return {
         ...counts,
@@ -155,7 +155,7 @@ export class ClusterView implements ClusterReads {
   }
 
   /** The total slots of all workers, which only the leader knows. */
-  #slots(): number {
+  #totalSlots(): number {
     const workers = this.#options.leadership.leader?.workers;
     if (workers === undefined) return Infinity;
     return [...workers.all()].reduce((sum, { hello }) => sum + hello.concurrency, 0);
@@ -220,7 +220,7 @@ class ClusterWatch {
 
   /** Call when the state may have changed. */
   notify(): void {
-    for (const waiters of this.#waiters) waiters();
+    for (const wake of this.#waiters) wake();
   }
 
   /** Yields the current state and each change, until `signal` is aborted. */
@@ -244,17 +244,17 @@ class ClusterWatch {
 
   #waitForChange(signal: AbortSignal): Promise<void> {
     return new Promise((resolve) => {
-      const waiters = (): void => {
-        this.#waiters.delete(waiters);
-        signal.removeEventListener("abort", waiters);
+      const wake = (): void => {
+        this.#waiters.delete(wake);
+        signal.removeEventListener("abort", wake);
         if (this.#waiters.size === 0) {
           clearInterval(this.#timer);
           this.#timer = undefined;
         }
         resolve();
       };
-      this.#waiters.add(waiters);
-      signal.addEventListener("abort", waiters, { once: true });
+      this.#waiters.add(wake);
+      signal.addEventListener("abort", wake, { once: true });
       this.#timer ??= setInterval(() => this.notify(), POLL_INTERVAL_MS);
     });
   }

@@ -19,17 +19,17 @@ const DEPENDENCIES_PER_DELAY_MS = 20;
 
 export interface FinishWaiterParts {
   readonly machine: Pick<QueueMachine, "appliedIndex" | "table">;
-  readonly appliedWatch: Pick<AppliedIndexWatch, "applied" | "waitFor">;
+  readonly appliedWatch: Pick<AppliedIndexWatch, "appliedIndex" | "waitFor">;
   readonly feed: Pick<TaskFeed, "watch">;
   /**
-   * Reads the task as of at least the entry at `minIndex`. Waits for Redis until shortly after `untilMs` on the
+   * Reads the task as of at least the entry at `minIndex`. Waits for Redis until shortly after `deadlineMs` on the
    * monotonic clock, or until the signal is aborted.
    * @throws QueueError "not_found", "no_leader", "redis_unavailable"
    */
   readonly find: (
     id: string,
     minIndex: number,
-    untilMs: number,
+    deadlineMs: number,
     signal: AbortSignal,
   ) => Promise<Task>;
 }
@@ -42,30 +42,30 @@ export class FinishWaiter {
   }
 
   /**
-   * Resolves when the task has finished, at `untilMs` on the monotonic clock, or when the signal is aborted.
+   * Resolves when the task has finished, at `deadlineMs` on the monotonic clock, or when the signal is aborted.
    *
    * @param minIndex index of an entry that the response must reflect
    * @throws QueueError as `find` does; "redis_unavailable" only after the timeout
    */
-  async wait(id: string, minIndex: number, untilMs: number, signal: AbortSignal): Promise<Task> {
+  async wait(id: string, minIndex: number, deadlineMs: number, signal: AbortSignal): Promise<Task> {
     const { feed, find } = this.#parts;
     let requiredIndex = minIndex;
     for (;;) {
       // Register before reading the task, so that it cannot finish unnoticed in between.
-      const watch = feed.watch(id, Math.max(0, untilMs - performance.now()), signal);
+      const watch = feed.watch(id, Math.max(0, deadlineMs - performance.now()), signal);
       try {
         const isRunning = this.#isRunning(id, requiredIndex);
         const task = isRunning
           ? undefined
-          : await this.#readCurrent(id, requiredIndex, untilMs, signal);
+          : await this.#readCurrent(id, requiredIndex, deadlineMs, signal);
         if (task !== undefined && isTerminal(task.status)) return task;
         if (task === undefined || task.waitsFor.length === 0) watch.markIndependent();
-        const index = await watch.ended;
-        if (index === undefined) return await find(id, requiredIndex, untilMs, signal);
+        const index = await watch.finishIndex;
+        if (index === undefined) return await find(id, requiredIndex, deadlineMs, signal);
         requiredIndex = Math.max(requiredIndex, index);
         const delayMs = Math.min(
           (task?.waitsFor.length ?? 0) / DEPENDENCIES_PER_DELAY_MS,
-          untilMs - performance.now(),
+          deadlineMs - performance.now(),
         );
         if (delayMs >= 1) await sleep(delayMs);
       } finally {
@@ -80,7 +80,7 @@ export class FinishWaiter {
    */
   #isRunning(id: string, minIndex: number): boolean {
     const { machine, appliedWatch } = this.#parts;
-    const isBehind = machine.appliedIndex < Math.max(minIndex, appliedWatch.applied);
+    const isBehind = machine.appliedIndex < Math.max(minIndex, appliedWatch.appliedIndex);
     return !isBehind && machine.table.get(id) !== undefined;
   }
 
@@ -88,31 +88,32 @@ export class FinishWaiter {
   async #readCurrent(
     id: string,
     minIndex: number,
-    untilMs: number,
+    deadlineMs: number,
     signal: AbortSignal,
   ): Promise<Task> {
     const { machine, appliedWatch } = this.#parts;
     const logIndex = machine.appliedIndex;
-    const readCurrent = Math.min(logIndex, appliedWatch.applied);
-    const task = await this.#findWithRetry(id, Math.max(minIndex, readCurrent), untilMs, signal);
-    if (isTerminal(task.status) || readCurrent === logIndex) return task;
-    const isCaughtUp = await appliedWatch.waitFor(logIndex, untilMs - performance.now(), signal);
-    return isCaughtUp ? this.#findWithRetry(id, logIndex, untilMs, signal) : task;
+    const readIndex = Math.min(logIndex, appliedWatch.appliedIndex);
+    const task = await this.#findWithRetry(id, Math.max(minIndex, readIndex), deadlineMs, signal);
+    if (isTerminal(task.status) || readIndex === logIndex) return task;
+    const isCaughtUp = await appliedWatch.waitFor(logIndex, deadlineMs - performance.now(), signal);
+    return isCaughtUp ? this.#findWithRetry(id, logIndex, deadlineMs, signal) : task;
   }
 
   /** Reads the task, retrying until the deadline while Redis is unavailable. */
   async #findWithRetry(
     id: string,
     minIndex: number,
-    untilMs: number,
+    deadlineMs: number,
     signal: AbortSignal,
   ): Promise<Task> {
     for (let waitMs = INITIAL_RETRY_MS; ; waitMs = Math.min(2 * waitMs, MAX_RETRY_MS)) {
       try {
-        return await this.#parts.find(id, minIndex, untilMs, signal);
+        return await this.#parts.find(id, minIndex, deadlineMs, signal);
       } catch (error) {
         const isUnavailable = error instanceof QueueError && error.code === "redis_unavailable";
-        if (!isUnavailable || signal.aborted || performance.now() + waitMs > untilMs) throw error;
+        if (!isUnavailable || signal.aborted || performance.now() + waitMs > deadlineMs)
+          throw error;
       }
       await sleep(waitMs);
     }

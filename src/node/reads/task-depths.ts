@@ -16,7 +16,7 @@ const HEAD_TASKS = 8;
 export interface DepthsOptions {
   readonly reader: Pick<TaskReader, "counts" | "pendingQueues" | "pendingHead">;
   readonly queues: Pick<QueueReader, "counts">;
-  readonly table: Pick<AssignmentTable, "tasks" | "waiting">;
+  readonly table: Pick<AssignmentTable, "tasks" | "awaitingSlot">;
   /** Whether the queue already has its own series. */
   readonly hasQueue: (name: string) => boolean;
   /** The last log index that Redis is known to reflect. */
@@ -45,7 +45,7 @@ interface StoredDepth {
 }
 
 /** The heads of the lanes of one queue. */
-interface Head {
+interface QueueHead {
   readonly oldestMs: number;
   readonly types: ReadonlySet<string>;
 }
@@ -64,12 +64,12 @@ export class TaskDepthReader {
     const index = redisIndex();
     // Also read if Redis is behind. Otherwise the stale counts would be used throughout an outage.
     if (this.#stored?.index !== index || index < logIndex())
-      this.#stored = { index, ...(await this.#read()) };
+      this.#stored = { index, ...(await this.#readFromRedis()) };
     const { all, queues } = this.#stored;
     const runningByQueue = new Map<string, number>();
     const runningByType = new Map<string, number>();
     let total = 0;
-    const waiting = table.waiting();
+    const waiting = table.awaitingSlot();
     const waitingByQueue = new Map<string, number>();
     for (const task of table.tasks()) {
       const { assignment } = task;
@@ -105,7 +105,7 @@ export class TaskDepthReader {
     };
   }
 
-  async #read(): Promise<Omit<StoredDepths, "index">> {
+  async #readFromRedis(): Promise<Omit<StoredDepths, "index">> {
     const { reader, queues, hasQueue } = this.#options;
     const [total, lanes] = await Promise.all([reader.counts(), reader.pendingQueues()]);
     // With too many queues, prefer those that already have a series, then those with the most pending tasks.
@@ -120,7 +120,7 @@ export class TaskDepthReader {
     const reported = new Set(names);
     const [counts, heads] = await Promise.all([
       queues.counts(names),
-      this.#heads(lanes.filter(({ queue }) => reported.has(queue))),
+      this.#readHeads(lanes.filter(({ queue }) => reported.has(queue))),
     ]);
     const stored = new Map(
       counts.map(({ scheduled, pending, dead }, position): [string, StoredDepth] => {
@@ -138,8 +138,8 @@ export class TaskDepthReader {
     return { all, queues: stored };
   }
 
-  async #heads(lanes: readonly PendingLane[]): Promise<ReadonlyMap<string, Head>> {
-    const found = new Map<string, Head>();
+  async #readHeads(lanes: readonly PendingLane[]): Promise<ReadonlyMap<string, QueueHead>> {
+    const found = new Map<string, QueueHead>();
     const { reader } = this.#options;
     const heads = await Promise.all(
       lanes.map(({ queue, priority }) =>

@@ -27,14 +27,14 @@ const MAX_WATCHES = 1_000;
 /** Maximum number of IDs per watch. */
 const MAX_WATCHED_IDS = 1_000;
 /** How often a batched watch reports its position if nothing matched. */
-const PROGRESS_MS = 5_000;
+const PROGRESS_INTERVAL_MS = 5_000;
 /** Retry delay after Redis fails, or has not reached the watch's position. */
 const RETRY_MS = 250;
 /** Changes sent per event loop turn, across all watches. */
 const CHANGES_PER_TURN = 2_000;
 
 export interface TaskEventsOptions {
-  readonly tail: Pick<EventTail, "open" | "from" | "waitForRecord">;
+  readonly tail: Pick<EventTail, "open" | "recordsFrom" | "waitForRecord">;
   readonly reader: Pick<EventReader, "read" | "oldestIndex">;
   /** Index of the last entry that this node has applied. */
   readonly appliedIndex: () => number;
@@ -118,19 +118,19 @@ export class TaskEvents {
     let reported: EventPosition | undefined;
     let reportedAtMs = Number.NEGATIVE_INFINITY;
     while (!stopSignal.aborted) {
-      const { recordsPerRead, retryMs } = await this.#read(next, reported === undefined, pages);
+      const { records, retryMs } = await this.#read(next, reported === undefined, pages);
       if (reported === undefined) {
         if (request.batched) yield progressMessage(next);
         reported = next;
         reportedAtMs = performance.now();
       }
-      for (const record of recordsPerRead) {
+      for (const record of records) {
         const start = next;
         next = record.next;
         const changes = record.changes.filter(
           (change) => !isBefore(change, start) && matches(change),
         );
-        const isDue = performance.now() - reportedAtMs >= PROGRESS_MS;
+        const isDue = performance.now() - reportedAtMs >= PROGRESS_INTERVAL_MS;
         await this.#turnBudget.take(1 + changes.length);
         if (changes.length === 0 && !isDue) continue;
         if (request.batched) yield batchMessage(record, changes);
@@ -139,11 +139,11 @@ export class TaskEvents {
         reportedAtMs = performance.now();
         if (isAborted(stopSignal)) return;
       }
-      if (recordsPerRead.length > 0) continue;
+      if (records.length > 0) continue;
       if (
         request.batched &&
         isBefore(reported, next) &&
-        performance.now() - reportedAtMs >= PROGRESS_MS
+        performance.now() - reportedAtMs >= PROGRESS_INTERVAL_MS
       ) {
         yield progressMessage(next);
         reported = next;
@@ -158,18 +158,18 @@ export class TaskEvents {
     from: EventPosition,
     isFirst: boolean,
     pages: EventPages,
-  ): Promise<{ readonly recordsPerRead: readonly EventRecord[]; readonly retryMs: number }> {
+  ): Promise<{ readonly records: readonly EventRecord[]; readonly retryMs: number }> {
     const { tail } = this.#options;
-    const live = isFirst ? undefined : tail.from(from);
-    if (live !== undefined) return { recordsPerRead: live, retryMs: PROGRESS_MS };
+    const live = isFirst ? undefined : tail.recordsFrom(from);
+    if (live !== undefined) return { records: live, retryMs: PROGRESS_INTERVAL_MS };
     // Charge a whole turn, because this page is read and decoded for one watch only.
     await this.#turnBudget.take(CHANGES_PER_TURN);
     try {
-      return { recordsPerRead: await pages.from(from), retryMs: RETRY_MS };
+      return { records: await pages.readFrom(from), retryMs: RETRY_MS };
     } catch (error) {
       if (error instanceof EventsGone) throw eventsGoneError(error.message, error.oldestIndex);
       if (!isRedisFailure(error)) throw error;
-      return { recordsPerRead: [], retryMs: RETRY_MS };
+      return { records: [], retryMs: RETRY_MS };
     }
   }
 }
@@ -194,7 +194,7 @@ function filterOf({
 
 // Builds batched watch messages. The message for a whole record is built once and shared by all watchers.
 
-const NO_CHANGE = WatchTasksResponse.decode(new Uint8Array());
+const EMPTY_MESSAGE = WatchTasksResponse.decode(new Uint8Array());
 
 const fullRecordMessage = oncePerObject(({ next, changes }: EventRecord) =>
   message(next, [...changes]),
@@ -212,7 +212,7 @@ function progressMessage(next: EventPosition): WatchTasksResponse {
 }
 
 function message(next: EventPosition, changes: TaskChange[]): WatchTasksResponse {
-  return { ...NO_CHANGE, ...next, changes };
+  return { ...EMPTY_MESSAGE, ...next, changes };
 }
 
 // Pages through the event stream for a watch that is behind the in-memory tail. Pages are sized by their number
@@ -232,7 +232,7 @@ class EventPages {
    * The records from a position on, as `EventReader.read`.
    * @throws EventsGone, RedisUnavailable
    */
-  async from(position: EventPosition): Promise<readonly EventRecord[]> {
+  async readFrom(position: EventPosition): Promise<readonly EventRecord[]> {
     const page = await this.#reader.read(position, this.#recordsPerRead);
     const changes = page.reduce((sum, record) => sum + record.changes.length, 0);
     // A record has from one to about a hundred changes. Assume that the next ones are the size of these.

@@ -13,7 +13,7 @@ export interface TaskWatch {
    * The index of an entry that may have finished the task, which should then be read again. Undefined on
    * timeout or abort.
    */
-  readonly ended: Promise<number | undefined>;
+  readonly finishIndex: Promise<number | undefined>;
   /** Declares that the task has no dependencies, so Settle commands cannot affect it. */
   markIndependent(): void;
   /** Cancels the watch. */
@@ -23,7 +23,7 @@ export interface TaskWatch {
 export class TaskFeed {
   readonly #waiters = new Map<string, Set<Waiter>>();
   /** Waiters whose task may have dependencies. The log does not record which such tasks a Settle finishes. */
-  readonly #dependent = new Set<Waiter>();
+  readonly #dependentWaiters = new Set<Waiter>();
   #waiterCount = 0;
 
   /** Notifies the waiters of the tasks that an applied entry finished. */
@@ -42,7 +42,7 @@ export class TaskFeed {
    */
   onRestored(index: number): void {
     for (const waiters of [...this.#waiters.values()])
-      for (const ended of [...waiters]) ended(index);
+      for (const waiter of [...waiters]) waiter(index);
   }
 
   /**
@@ -57,7 +57,7 @@ export class TaskFeed {
     }
     let markIndependent = (): void => undefined;
     let stop = (): void => undefined;
-    const ended = new Promise<number | undefined>((resolve) => {
+    const finishIndex = new Promise<number | undefined>((resolve) => {
       const settle = (index: number | undefined): void => {
         clearTimeout(timer);
         signal.removeEventListener("abort", cancel);
@@ -69,34 +69,34 @@ export class TaskFeed {
       signal.addEventListener("abort", cancel, { once: true });
       this.#add(id, settle);
       stop = cancel;
-      markIndependent = () => void this.#dependent.delete(settle);
+      markIndependent = () => void this.#dependentWaiters.delete(settle);
       if (signal.aborted) cancel();
     });
-    return { ended, markIndependent, stop };
+    return { finishIndex, markIndependent, stop };
   }
 
-  #add(id: string, ended: Waiter): void {
+  #add(id: string, waiter: Waiter): void {
     const waiters = this.#waiters.get(id);
-    if (waiters === undefined) this.#waiters.set(id, new Set([ended]));
-    else waiters.add(ended);
-    this.#dependent.add(ended);
+    if (waiters === undefined) this.#waiters.set(id, new Set([waiter]));
+    else waiters.add(waiter);
+    this.#dependentWaiters.add(waiter);
     this.#waiterCount += 1;
   }
 
-  #remove(id: string, ended: Waiter): void {
+  #remove(id: string, waiter: Waiter): void {
     const waiters = this.#waiters.get(id);
-    if (waiters?.delete(ended) !== true) return;
-    this.#dependent.delete(ended);
+    if (waiters?.delete(waiter) !== true) return;
+    this.#dependentWaiters.delete(waiter);
     this.#waiterCount -= 1;
     if (waiters.size === 0) this.#waiters.delete(id);
   }
 
   #notifyDependent(index: number): void {
-    for (const ended of [...this.#dependent]) ended(index);
+    for (const waiter of [...this.#dependentWaiters]) waiter(index);
   }
 
   #notify(id: string, index: number): void {
-    for (const ended of [...(this.#waiters.get(id) ?? [])]) ended(index);
+    for (const waiter of [...(this.#waiters.get(id) ?? [])]) waiter(index);
   }
 }
 

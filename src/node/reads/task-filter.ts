@@ -6,7 +6,7 @@ import { SEARCH_LIMITS, SUBMISSION_LIMITS } from "../../contract/input/request-l
 import { isPlain, PLAIN_RULE } from "../../contract/input/text-rule.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import {
-  TaskFilter as AskedFilter,
+  TaskFilter as FilterMessage,
   TaskOrder,
   TaskAction,
 } from "../../gen/mesh/v1/task_selection.js";
@@ -15,13 +15,13 @@ import type { Order } from "../../queue/redis/search/sequence-index.js";
 import type { TaskFilter } from "../../queue/redis/search/task-filter.js";
 import { checkedConcurrencyKey, checkedKey } from "../../contract/input/define-task.js";
 
-const NO_FILTER = AskedFilter.decode(new Uint8Array());
+const EMPTY_FILTER = FilterMessage.decode(new Uint8Array());
 
 /** @throws QueueError "invalid_field" */
 export function listFilterOf({ filter, status, type, queue }: ListTasksRequest): TaskFilter {
   const { statuses = [], types = [], queues = [] } = filter ?? {};
   return taskFilterOf({
-    ...(filter ?? NO_FILTER),
+    ...(filter ?? EMPTY_FILTER),
     statuses: [...statuses, status].filter(isSet),
     types: [...types, type].filter(isSet),
     queues: [...queues, queue].filter(isSet),
@@ -29,8 +29,9 @@ export function listFilterOf({ filter, status, type, queue }: ListTasksRequest):
 }
 
 /** @throws QueueError "invalid_field" */
-export function taskFilterOf(requested: AskedFilter | undefined): TaskFilter {
-  const { statuses, types, queues, workerIds, ids, text, error, ...rest } = requested ?? NO_FILTER;
+export function taskFilterOf(requested: FilterMessage | undefined): TaskFilter {
+  const { statuses, types, queues, workerIds, ids, text, error, ...rest } =
+    requested ?? EMPTY_FILTER;
   statuses.forEach(requireKnownStatus);
   queues.forEach(requireQueueName);
   const { values, textLength, ids: maxIds } = SEARCH_LIMITS;

@@ -57,9 +57,9 @@ const MAX_PAGE_SIZE = 1_000;
 /** Time limit for counting, after which a partial count is returned. */
 const COUNT_TIMEOUT_MS = 500;
 /** How long a read waits for Redis to catch up. The caller's deadline is only slightly longer. */
-const FRESHNESS_MS = 1_500;
+const CATCH_UP_TIMEOUT_MS = 1_500;
 /** The catch-up timeout for a list, which limits its delay under continuous writes. */
-const LIST_FRESHNESS_MS = 250;
+const LIST_CATCH_UP_TIMEOUT_MS = 250;
 /** Retry delay if the Redis server being read is behind the index that another one published. */
 const BEHIND_RETRY_MS = 50;
 const RETRY_AFTER_MS = 1_000;
@@ -75,7 +75,7 @@ export interface TaskReadsOptions {
   > & { readonly family: Pick<TaskReader["family"], "results"> };
   readonly logs: Pick<LogReader, "read">;
   readonly logWriter: Pick<LogWriter, "append">;
-  readonly appliedWatch: Pick<AppliedIndexWatch, "applied" | "highestIndex" | "waitFor">;
+  readonly appliedWatch: Pick<AppliedIndexWatch, "appliedIndex" | "highestIndex" | "waitFor">;
   readonly redisConnected: () => boolean;
   readonly feed: Pick<TaskFeed, "watch">;
   readonly events: Pick<TaskEvents, "watch">;
@@ -93,8 +93,8 @@ export class NodeTaskReads implements TaskReads {
     this.#options = options;
     this.#finishWaiter = new FinishWaiter({
       ...options,
-      find: (id, requiredIndex, untilMs, signal) =>
-        this.#find(id, requiredIndex, untilMs + FRESHNESS_MS, signal),
+      find: (id, requiredIndex, deadlineMs, signal) =>
+        this.#find(id, requiredIndex, deadlineMs + CATCH_UP_TIMEOUT_MS, signal),
     });
   }
 
@@ -112,10 +112,10 @@ export class NodeTaskReads implements TaskReads {
     const readIndex = request.linearizable ? await this.#readIndex() : 0;
     const requiredIndex = Math.max(readIndex, request.minIndex);
     if (request.waitMs === 0) {
-      return this.#find(request.id, requiredIndex, performance.now() + FRESHNESS_MS);
+      return this.#find(request.id, requiredIndex, performance.now() + CATCH_UP_TIMEOUT_MS);
     }
-    const untilMs = performance.now() + request.waitMs;
-    return this.#finishWaiter.wait(request.id, requiredIndex, untilMs, signal);
+    const deadlineMs = performance.now() + request.waitMs;
+    return this.#finishWaiter.wait(request.id, requiredIndex, deadlineMs, signal);
   }
 
   /**
@@ -174,7 +174,7 @@ export class NodeTaskReads implements TaskReads {
   async logs(request: ListTaskLogsRequest): Promise<ListTaskLogsResponse> {
     const { id, attempt, cursor } = request;
     const limit = pageLimit(request.limit, MAX_PAGE_SIZE);
-    await this.#find(id, 0, performance.now() + FRESHNESS_MS);
+    await this.#find(id, 0, performance.now() + CATCH_UP_TIMEOUT_MS);
     try {
       return await this.#options.logs.read(id, {
         attempt: attempt === 0 ? undefined : attempt,
@@ -191,9 +191,13 @@ export class NodeTaskReads implements TaskReads {
     const { logWriter, now } = this.#options;
     const isWithinLimit = messages.length <= MAX_APPENDED_LINES;
     requireThat(isWithinLimit, "messages", `must have at most ${MAX_APPENDED_LINES} items`);
-    const areShort = messages.every(({ length }) => length <= MAX_APPENDED_LENGTH);
-    requireThat(areShort, "messages", `must have at most ${MAX_APPENDED_LENGTH} characters each`);
-    const { attempts } = await this.#find(id, 0, performance.now() + FRESHNESS_MS);
+    const areWithinLength = messages.every(({ length }) => length <= MAX_APPENDED_LENGTH);
+    requireThat(
+      areWithinLength,
+      "messages",
+      `must have at most ${MAX_APPENDED_LENGTH} characters each`,
+    );
+    const { attempts } = await this.#find(id, 0, performance.now() + CATCH_UP_TIMEOUT_MS);
     const line = { atMs: Math.floor(now()), attempt: attempts, level: "info", fields: "" };
     try {
       const lines = messages.map((message) => ({ ...line, message }));
@@ -213,7 +217,7 @@ export class NodeTaskReads implements TaskReads {
     const running = machine.table.get(id);
     const isReplay = running?.fence === fence && running.assignment.resumed === true;
     const requiredIndex = isReplay ? fence : await this.#readIndex();
-    await appliedWatch.waitFor(requiredIndex, FRESHNESS_MS);
+    await appliedWatch.waitFor(requiredIndex, CATCH_UP_TIMEOUT_MS);
     const stored = await reader
       .readAtIndex(requiredIndex, () => reader.getSteps(id, cursor))
       .catch((error: unknown) => {
@@ -238,7 +242,7 @@ export class NodeTaskReads implements TaskReads {
     const query = { ...request, limit: pageLimit(request.limit, MAX_PAGE_SIZE) };
     const read = async (requiredIndex: number): Promise<ListTaskResultsResponse | undefined> => {
       const { appliedWatch, reader } = this.#options;
-      await appliedWatch.waitFor(requiredIndex, FRESHNESS_MS);
+      await appliedWatch.waitFor(requiredIndex, CATCH_UP_TIMEOUT_MS);
       try {
         const page = await reader.readAtIndex(requiredIndex, () => reader.family.results(query));
         // A page takes several reads. If Redis was wiped between them, results would seem to be gone.
@@ -279,8 +283,8 @@ export class NodeTaskReads implements TaskReads {
 
   async #awaitApplied(index: number): Promise<void> {
     const { appliedWatch } = this.#options;
-    if (!(await appliedWatch.waitFor(index, FRESHNESS_MS))) {
-      throw asUnavailable(new RedisBehind(appliedWatch.applied, index));
+    if (!(await appliedWatch.waitFor(index, CATCH_UP_TIMEOUT_MS))) {
+      throw asUnavailable(new RedisBehind(appliedWatch.appliedIndex, index));
     }
   }
 
@@ -293,7 +297,7 @@ export class NodeTaskReads implements TaskReads {
    */
   async #search<T>(read: (reader: TaskReadsOptions["reader"]) => Promise<T>): Promise<T> {
     const { reader, appliedWatch, machine } = this.#options;
-    await appliedWatch.waitFor(machine.appliedIndex, LIST_FRESHNESS_MS);
+    await appliedWatch.waitFor(machine.appliedIndex, LIST_CATCH_UP_TIMEOUT_MS);
     const requiredIndex = Math.min(appliedWatch.highestIndex, machine.appliedIndex);
     try {
       return await reader.readAtIndex(requiredIndex, () => read(reader));
@@ -318,9 +322,9 @@ export class NodeTaskReads implements TaskReads {
     const running = redisConnected() ? undefined : this.#fromLog(id, requiredIndex);
     if (running !== undefined) return running;
     try {
-      const task = await this.#read(id, requiredIndex, deadlineMs, signal);
+      const task = await this.#readFromRedis(id, requiredIndex, deadlineMs, signal);
       if (task !== undefined) return task;
-      const reread = await this.#read(id, await this.#readIndex(), deadlineMs, signal);
+      const reread = await this.#readFromRedis(id, await this.#readIndex(), deadlineMs, signal);
       if (reread !== undefined) return reread;
     } catch (error) {
       const fromLog = isRedisFailure(error) ? this.#fromLog(id, requiredIndex) : undefined;
@@ -334,7 +338,7 @@ export class NodeTaskReads implements TaskReads {
    * The published applied index may come from a different Redis server than the one being read, because
    * connections switch one at a time in a failover.
    */
-  async #read(
+  async #readFromRedis(
     id: string,
     requiredIndex: number,
     deadlineMs: number,
@@ -343,7 +347,7 @@ export class NodeTaskReads implements TaskReads {
     const { appliedWatch, reader } = this.#options;
     const remainingMs = Math.max(0, deadlineMs - performance.now());
     if (!(await appliedWatch.waitFor(requiredIndex, remainingMs, signal))) {
-      throw new RedisBehind(appliedWatch.applied, requiredIndex);
+      throw new RedisBehind(appliedWatch.appliedIndex, requiredIndex);
     }
     for (;;) {
       try {

@@ -96,8 +96,8 @@ export class WorkerView {
     if (this.hasCommittedDrain(id)) {
       const { voters, outgoing } = raft.status().membership;
       const isVoter = [...voters, ...outgoing].some((member) => member.id === id);
-      const isDone = !isVoter && machine.table.countOfNode(id) === 0;
-      return isDone ? WorkerState.DRAINED : WorkerState.DRAINING;
+      const isDrained = !isVoter && machine.table.countOfNode(id) === 0;
+      return isDrained ? WorkerState.DRAINED : WorkerState.DRAINING;
     }
     // A frozen node keeps its connection but sends no keepalives: that is "silent".
     if (attached?.connected !== true || attached.silent) return WorkerState.LOST;

@@ -8,10 +8,10 @@ import { RecoveryRefused, rejectionFrom } from "./errors.js";
 
 /** Increment when an older release could not restore the new format. */
 export const BACKUP_FORMAT = 1;
-const MANIFEST = "manifest.json";
-const IDENTITY = "identity";
+const MANIFEST_FILE = "manifest.json";
+const IDENTITY_FILE = "identity";
 /** Renamed so that no node can start from a manually unpacked backup. */
-const PACKED_IDENTITY = "identity.backup";
+const PACKED_IDENTITY_FILE = "identity.backup";
 
 const manifestSchema = z.object({
   format: z.int(),
@@ -34,13 +34,13 @@ export async function packBackup(
   file: string,
   manifest: BackupManifest,
 ): Promise<void> {
-  await rename(path.join(folder, IDENTITY), path.join(folder, PACKED_IDENTITY));
-  await writeFile(path.join(folder, MANIFEST), `${JSON.stringify(manifest, undefined, 2)}\n`);
-  const names = (await readdir(folder)).filter((name) => name !== MANIFEST).sort();
+  await rename(path.join(folder, IDENTITY_FILE), path.join(folder, PACKED_IDENTITY_FILE));
+  await writeFile(path.join(folder, MANIFEST_FILE), `${JSON.stringify(manifest, undefined, 2)}\n`);
+  const names = (await readdir(folder)).filter((name) => name !== MANIFEST_FILE).sort();
   const tempFile = `${file}.part`;
   try {
     await tar.create({ gzip: true, cwd: folder, file: tempFile, portable: true, mode: 0o600 }, [
-      MANIFEST,
+      MANIFEST_FILE,
       ...names,
     ]);
     await syncFile(tempFile);
@@ -59,7 +59,7 @@ export async function readManifest(file: string): Promise<BackupManifest> {
       file,
       strict: true,
       onReadEntry: (entry) => {
-        if (entry.path === MANIFEST) manifests.push(entry.concat().then(String));
+        if (entry.path === MANIFEST_FILE) manifests.push(entry.concat().then(String));
         else entry.resume();
       },
     });
@@ -81,12 +81,12 @@ export async function unpackBackup(file: string, folder: string): Promise<void> 
       strict: true,
       // Extract only regular files at the top level. A backup contains nothing else.
       filter: (name, entry) =>
-        name !== MANIFEST &&
+        name !== MANIFEST_FILE &&
         path.basename(name) === name &&
         "type" in entry &&
         entry.type === "File",
     });
-    await rename(path.join(folder, PACKED_IDENTITY), path.join(folder, IDENTITY));
+    await rename(path.join(folder, PACKED_IDENTITY_FILE), path.join(folder, IDENTITY_FILE));
   } catch (error) {
     throw rejectionFrom(error, `${file} could not be unpacked`);
   }
@@ -97,10 +97,10 @@ function parseManifest(file: string, text: string): BackupManifest {
   try {
     json = JSON.parse(text);
   } catch {
-    throw new RecoveryRefused(`${file} is not a node backup: it has no ${MANIFEST}`);
+    throw new RecoveryRefused(`${file} is not a node backup: it has no ${MANIFEST_FILE}`);
   }
   const parsed = manifestSchema.safeParse(json);
-  if (!parsed.success) throw new RecoveryRefused(`${file}: its ${MANIFEST} cannot be read`);
+  if (!parsed.success) throw new RecoveryRefused(`${file}: its ${MANIFEST_FILE} cannot be read`);
   const { format, version } = parsed.data;
   if (format !== BACKUP_FORMAT) {
     throw new RecoveryRefused(

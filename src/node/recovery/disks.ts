@@ -13,7 +13,7 @@ export interface Disk {
 }
 
 /** The non-empty directories under `nodesDir`, sorted by name. */
-export async function disksIn(nodesDir: string): Promise<readonly Disk[]> {
+export async function listDisks(nodesDir: string): Promise<readonly Disk[]> {
   const names = await readdir(nodesDir).catch(() => []);
   const disks = await Promise.all(
     // A recovery's staging directories start with a dot.
@@ -64,7 +64,7 @@ export class StagedFolder {
     /** The final location. */
     readonly folder: string,
     /** The staging directory, initially empty. */
-    readonly aside: string,
+    readonly stagingDir: string,
   ) {}
 
   /** @throws RecoveryRefused if the directory is not empty, or cannot be written */
@@ -84,12 +84,13 @@ export class StagedFolder {
    * @throws RecoveryRefused if the destination is no longer empty
    */
   async commit(): Promise<void> {
-    for (const name of await readdir(this.aside)) await sync(path.join(this.aside, name));
-    await sync(this.aside);
+    for (const name of await readdir(this.stagingDir))
+      await fsyncPath(path.join(this.stagingDir, name));
+    await fsyncPath(this.stagingDir);
     await requireEmpty(this.folder);
-    await rename(this.aside, this.folder);
+    await rename(this.stagingDir, this.folder);
     const nodesDir = path.dirname(this.folder);
-    await sync(nodesDir);
+    await fsyncPath(nodesDir);
     for (const name of await readdir(nodesDir)) {
       const leftover = path.join(nodesDir, name);
       if (leftover.startsWith(stagingPrefixOf(this.folder)))
@@ -99,7 +100,7 @@ export class StagedFolder {
 
   /** Does nothing after `commit`. */
   async discard(): Promise<void> {
-    await rm(this.aside, { recursive: true, force: true });
+    await rm(this.stagingDir, { recursive: true, force: true });
   }
 }
 
@@ -115,7 +116,7 @@ async function requireEmpty(folder: string): Promise<void> {
   );
 }
 
-async function sync(file: string): Promise<void> {
+async function fsyncPath(file: string): Promise<void> {
   const handle = await open(file, "r");
   try {
     await handle.sync();

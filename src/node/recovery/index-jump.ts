@@ -6,7 +6,7 @@ import { RecoveryRefused } from "./errors.js";
 /** An upper limit on the rate at which a mesh writes entries. Under load, commands share an entry. */
 const PEAK_ENTRIES_PER_MS = 10;
 /** After this time the jump grows more slowly, so that a very old backup still fits in the index range. */
-const PEAK_MS = 30 * 86_400_000;
+const PEAK_DURATION_MS = 30 * 86_400_000;
 const AVERAGE_ENTRIES_PER_MS = 1;
 /** Covers a clock that is almost three hours behind. */
 const MIN_JUMP = 100_000_000;
@@ -32,7 +32,7 @@ export function recoveredIndex(
   { nowMs, knownIndex }: JumpEvidence,
 ): number {
   const elapsedMs = Math.max(0, Math.ceil(nowMs - last.atMs));
-  const peakMs = Math.min(elapsedMs, PEAK_MS);
+  const peakMs = Math.min(elapsedMs, PEAK_DURATION_MS);
   const maxWritten = peakMs * PEAK_ENTRIES_PER_MS + (elapsedMs - peakMs) * AVERAGE_ENTRIES_PER_MS;
   const estimate = last.index + maxWritten + MIN_JUMP;
   const index = knownIndex < estimate ? estimate : knownIndex + MIN_JUMP;

@@ -30,7 +30,7 @@ const RELEASES_PER_ENTRY = 1_000;
 /** Stored with each interrupted attempt. */
 const RECOVERY_CAUSE = "the mesh was recovered";
 /** A start time that no worker reports. */
-const NO_PROCESS = -1;
+const UNMATCHED_START_TIME_MS = -1;
 
 /** What remains of the lost mesh. Its content is read twice. */
 export interface SurvivingState {
@@ -83,7 +83,7 @@ async function replayTables({ snapshot, entries }: SurvivingState): Promise<Queu
   // it.
   const suspensions = machine.suspensions.toSnapshot(machine.lastAtMs);
   machine.suspensions.restore(
-    suspensions.map((one) => ({ ...one, workerStartedAtMs: NO_PROCESS })),
+    suspensions.map((one) => ({ ...one, workerStartedAtMs: UNMATCHED_START_TIME_MS })),
   );
   return machine;
 }

@@ -17,7 +17,7 @@ import {
 import { ClientPool } from "../../rpc/transport/client-pool.js";
 import { identifyListener } from "../api/peers/identify-listener.js";
 import { type BackupManifest, readManifest, unpackBackup } from "./backup-file.js";
-import { disksIn, objectionOf, StagedFolder } from "./disks.js";
+import { listDisks, objectionOf, StagedFolder } from "./disks.js";
 import { RecoveryRefused, rejectionFrom } from "./errors.js";
 import { recoveredState, survivingStateOf } from "./recovered-state.js";
 import {
@@ -59,14 +59,14 @@ export async function planFromSurvivor(
   const { serverId, meshId, meshName } = identity;
   const { voters, outgoing, learners } = remains.membership;
   const isOther = ({ id }: { readonly id: string }): boolean => id !== serverId;
-  const voting = [...voters, ...outgoing].filter(isOther);
-  const probe = (members: typeof voting) => probeMembers(members, meshId, channel);
+  const otherVoters = [...voters, ...outgoing].filter(isOther);
+  const probe = (members: typeof otherVoters) => probeMembers(members, meshId, channel);
   const others = [
-    ...(await probe(voting)).map((one) => ({ ...one, isVoter: true })),
+    ...(await probe(otherVoters)).map((one) => ({ ...one, isVoter: true })),
     ...(await probe(learners.filter(isOther))).map((one) => ({ ...one, isVoter: false })),
   ];
   const redisResult = await queryRedis(target, remains.lastIndex);
-  const objection = objectionOf(await disksIn(path.dirname(folder)), meshId, remains.membership);
+  const objection = objectionOf(await listDisks(path.dirname(folder)), meshId, remains.membership);
   return { folder, nodeId: serverId, meshId, meshName, remains, others, objection, ...redisResult };
 }
 
@@ -147,7 +147,7 @@ export async function unpackToStaging(
   const manifest = await readManifest(file);
   const staged = await StagedFolder.begin(path.join(nodesDir, manifest.nodeId));
   try {
-    await unpackBackup(file, staged.aside);
+    await unpackBackup(file, staged.stagingDir);
     return { manifest, staged };
   } catch (error) {
     await staged.discard();
@@ -190,14 +190,14 @@ export async function recoverFromRedis(
   await requireNoLiveNode(evidence, options.channel);
   await requireNoDisk(path.dirname(folder));
   const staged = await StagedFolder.begin(folder);
-  const contentFile = `${staged.aside}.content`;
+  const contentFile = `${staged.stagingDir}.content`;
   const redis = await connectRedis(target);
   try {
     const source = { redis, keys: new RedisKeys(target.mesh) };
     const snapshot = await snapshotFromRedis(source, contentFile, nowMs);
     const state = await recoveredState(snapshot, { nowMs, knownIndex: aboveFence });
     const meshId = ulid();
-    const storage = await openRaftStorage({ dir: staged.aside });
+    const storage = await openRaftStorage({ dir: staged.stagingDir });
     try {
       const known = [...evidence.supersedes, evidence.meshId, evidence.queueMeshId].filter(
         (one) => one !== undefined,
@@ -247,7 +247,7 @@ async function requireNoLiveNode(
 
 /** Rejects if any disk survives, because it has acknowledged entries that may not have reached Redis. */
 async function requireNoDisk(nodesDir: string): Promise<void> {
-  const survivors = (await disksIn(nodesDir)).map(({ id }) => id);
+  const survivors = (await listDisks(nodesDir)).map(({ id }) => id);
   if (survivors.length === 0) return;
   throw new RecoveryRefused(
     `${nodesDir} has the disk of ${survivors.join(", ")}: if they are a majority of the ` +
@@ -313,13 +313,13 @@ async function probeMembers(
 ): Promise<readonly ProbedMember[]> {
   const clients = new ClientPool({ maxPeers: members.length, credentials });
   try {
-    return await Promise.all(members.map((member) => look(clients, member, meshId)));
+    return await Promise.all(members.map((member) => probeMember(clients, member, meshId)));
   } finally {
     clients.close();
   }
 }
 
-async function look(
+async function probeMember(
   clients: ClientPool,
   { id, address }: MemberAddress,
   meshId: string,

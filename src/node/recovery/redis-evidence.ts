@@ -12,7 +12,7 @@ import type { RedisEndpoint } from "../../platform/redis/endpoint.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
 
 /** Tasks beyond this limit are only counted. */
-const MAX_NAMED = 20;
+const MAX_LISTED_TASKS = 20;
 
 export interface RedisEvidence {
   /** The last entry that Redis reflects: 0 for none, or negative after an incomplete restore. */
@@ -73,17 +73,17 @@ export async function readRedisEvidence(
     const [count, ids] = await callRedis(() =>
       Promise.all([
         redis.zcount(keys.all, firstLostSequence, "+inf"),
-        redis.zrangebyscore(keys.all, firstLostSequence, "+inf", "LIMIT", 0, MAX_NAMED),
+        redis.zrangebyscore(keys.all, firstLostSequence, "+inf", "LIMIT", 0, MAX_LISTED_TASKS),
       ]),
     );
     const tasksPast = { count, ids };
-    return { index, term, tasksPast, queueMeshId: meshId, ...(await registered(target)) };
+    return { index, term, tasksPast, queueMeshId: meshId, ...(await readRegistry(target)) };
   } finally {
     redis.disconnect();
   }
 }
 
-async function registered({ endpoint, mesh, timeoutMs, logger }: RedisTarget) {
+async function readRegistry({ endpoint, mesh, timeoutMs, logger }: RedisTarget) {
   const registry = new Registry({
     mesh,
     redis: { endpoint, commandTimeoutMs: timeoutMs },

@@ -47,10 +47,15 @@ export async function snapshotFromRedis(
       }
       totals.tasks += piece.tasks.length;
       for (const task of piece.tasks) {
-        const run = decodeRunState(task.state);
-        const { createdAtMs } = definitionOf(run);
-        totals.lastAtMs = Math.max(totals.lastAtMs, createdAtMs, run.startedAtMs, run.finishedAtMs);
-        if (run.status === TaskStatus.RUNNING) totals.running += 1;
+        const runState = decodeRunState(task.state);
+        const { createdAtMs } = definitionOf(runState);
+        totals.lastAtMs = Math.max(
+          totals.lastAtMs,
+          createdAtMs,
+          runState.startedAtMs,
+          runState.finishedAtMs,
+        );
+        if (runState.status === TaskStatus.RUNNING) totals.running += 1;
       }
       const tasks = piece.tasks.map((task) => ({ ...task }));
       yield encodeFrame({ $case: "tasks", value: { tasks } });

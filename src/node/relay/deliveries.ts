@@ -1,6 +1,6 @@
 // Queues the tasks that are assigned to an external worker but not yet sent, because their definition is
 // missing or the stream is busy. One message is sent at a time, so that leases get through.
-import { bulkBytes } from "../../contract/input/request-limits.js";
+import { approximateTaskBytes } from "../../contract/input/request-limits.js";
 import { withHandlerFields } from "../../contract/resources/submission.js";
 import type { TaskToRun } from "../../gen/mesh/v1/external_worker_service.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
@@ -13,13 +13,13 @@ import { DefinitionQueue, type DefinitionSources } from "../../worker/agent/defi
 /** Maximum characters per message. gRPC's default limit is 4 MiB. */
 const MAX_MESSAGE_LENGTH = 524_288;
 /** The limit starts here on each stream and doubles, so that a proxy's limit lets some tasks through. */
-const FIRST_MESSAGE_LENGTH = 32_768;
+const INITIAL_MESSAGE_LENGTH = 32_768;
 /** Maximum tasks in one message, because their metadata and dependencies also take space. */
 const MAX_TASKS_PER_MESSAGE = 200;
 
 export interface DeliveriesOptions extends DefinitionSources {
   /** Whether a write is pending. `flush` is called when it finishes. */
-  readonly mustWait: () => boolean;
+  readonly isSending: () => boolean;
   readonly send: (tasks: TaskToRun[]) => void;
   /** Called for an attempt that cannot be decrypted, and so is not sent. */
   readonly reject: (running: RunningTask, reason: DecryptionError) => void;
@@ -34,7 +34,7 @@ export interface DeliveriesOptions extends DefinitionSources {
 
 export class Deliveries extends DefinitionQueue {
   readonly #options: DeliveriesOptions;
-  #maxLength = FIRST_MESSAGE_LENGTH;
+  #maxLength = INITIAL_MESSAGE_LENGTH;
 
   constructor(options: DeliveriesOptions) {
     super({ ...options, onReady: () => this.flush() });
@@ -43,11 +43,11 @@ export class Deliveries extends DefinitionQueue {
 
   /** Sends one message, if it can. */
   flush(): void {
-    if (this.size === 0 || this.#options.mustWait()) return;
+    if (this.size === 0 || this.#options.isSending()) return;
     const batch: TaskToRun[] = [];
     let length = 0;
     this.drain((running, stored) => {
-      length += bulkBytes(stored);
+      length += approximateTaskBytes(stored);
       if (batch.length > 0 && (length > this.#maxLength || batch.length >= MAX_TASKS_PER_MESSAGE))
         return false;
       const definition = this.#decrypt(running, stored);

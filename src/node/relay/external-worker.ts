@@ -4,7 +4,7 @@
 // is between the leader and the worker only, because the worker measures it from its request, regardless of any
 // delay here.
 import { QueueError } from "../../contract/errors.js";
-import { bulkBytes } from "../../contract/input/request-limits.js";
+import { approximateTaskBytes } from "../../contract/input/request-limits.js";
 import type { WorkerConnection, WorkerRelay } from "../api/workers/external-worker-service.js";
 import {
   type FromWorker,
@@ -40,9 +40,9 @@ import type { LeaderLink, LinkChannel, LinkedAgent } from "./leader-link.js";
 import { Deliveries, type DeliveriesOptions } from "./deliveries.js";
 import { LineLimiter, sanitizeReport } from "./report-limits.js";
 
-export type EndingChange = Extract<QueueChange, { readonly running: RunningTask | undefined }>;
+export type AttemptChange = Extract<QueueChange, { readonly running: RunningTask | undefined }>;
 
-const CAUSES: Readonly<Record<Exclude<EndingChange["kind"], "assigned">, AttemptEndingCause>> = {
+const CAUSES: Readonly<Record<Exclude<AttemptChange["kind"], "assigned">, AttemptEndingCause>> = {
   finished: AttemptEndingCause.REPORTED,
   released: AttemptEndingCause.RELEASED,
   cancelled: AttemptEndingCause.CANCELLED,
@@ -51,11 +51,11 @@ const CAUSES: Readonly<Record<Exclude<EndingChange["kind"], "assigned">, Attempt
 /** A silent stream is closed after this long. The worker may be frozen, or may have exited behind a proxy. */
 const MAX_SILENCE_MS = 30_000;
 /** A message of at least this size is announced first, so that a worker on a slow link waits for it. */
-const ANNOUNCED_BYTES = 32_768;
+const ANNOUNCE_THRESHOLD_BYTES = 32_768;
 
 export interface ExternalWorkerOptions extends Omit<
   DeliveriesOptions,
-  "mustWait" | "send" | "reject" | "handBack"
+  "isSending" | "send" | "reject" | "handBack"
 > {
   readonly id: string;
   readonly hello: ExternalWorkerHello;
@@ -65,9 +65,9 @@ export interface ExternalWorkerOptions extends Omit<
   readonly appliedIndex: () => number;
   readonly link: (agent: LinkedAgent, hello: () => WorkerHello) => WorkerLink;
   /** Converts the worker's hello for the leader. */
-  readonly describe: (hello: ExternalWorkerHello) => WorkerHello;
+  readonly toLeaderHello: (hello: ExternalWorkerHello) => WorkerHello;
   readonly welcome: () => WorkerWelcome;
-  readonly onExit: () => void;
+  readonly onClose: () => void;
 }
 
 /** The link to the current leader. */
@@ -80,7 +80,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
   readonly #deliveries: Deliveries;
   readonly #lineLimiter = new LineLimiter();
   /** Attempts that were not sent, because this node could not decrypt them or deliver them in time. */
-  readonly #unsentReports = new ReportOutbox((reports) => this.#channel?.reports(reports));
+  readonly #unsentReports = new ReportOutbox((reports) => this.#channel?.sendReports(reports));
   readonly #link: WorkerLink;
   /** Fences, by task, of the attempts that the worker was sent or holds from an earlier stream. */
   readonly #heldFences: Map<string, number>;
@@ -109,13 +109,14 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
     this.#silenceTimer = setTimeout(() => this.close(silenceError()), MAX_SILENCE_MS);
     this.#deliveries = new Deliveries({
       ...options,
-      mustWait: () => connection.isSending,
+      isSending: () => connection.isSending,
       send: (tasks) => {
         // The new tasks may include another attempt of a task that has just ended.
         this.#sendEndings();
         for (const { taskId, fence } of tasks) this.#heldFences.set(taskId, fence);
-        const bytes = tasks.reduce((sum, task) => sum + bulkBytes(task), 0);
-        if (bytes >= ANNOUNCED_BYTES) connection.send({ $case: "incomingBytes", value: bytes });
+        const bytes = tasks.reduce((sum, task) => sum + approximateTaskBytes(task), 0);
+        if (bytes >= ANNOUNCE_THRESHOLD_BYTES)
+          connection.send({ $case: "incomingBytes", value: bytes });
         connection.send({ $case: "assignments", value: { tasks } });
       },
       reject: (runningAttempt, reason) =>
@@ -123,7 +124,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
       handBack: (runningAttempt) =>
         this.#unsentReports.add(handBackReport(runningAttempt, UNSTARTED)),
     });
-    this.#link = options.link(this, () => options.describe(this.#hello));
+    this.#link = options.link(this, () => options.toLeaderHello(this.#hello));
   }
 
   /** The queues that it serves. Empty means all. */
@@ -164,7 +165,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
   }
 
   /** The log has assigned or ended one of the worker's attempts. Call `flush` afterwards. */
-  onChange(change: EndingChange, runningAttempt: RunningTask): void {
+  onChange(change: AttemptChange, runningAttempt: RunningTask): void {
     if (!this.#isWelcomed) return;
     if (change.kind === "assigned") {
       this.#deliver(runningAttempt);
@@ -192,7 +193,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
     if (this.#isCaughtUp) this.#link.follow();
   }
 
-  received(message: FromWorker): void {
+  onMessage(message: FromWorker): void {
     this.#silenceTimer.refresh();
     if (message.$case === "hello") {
       this.#hello = { ...message.value, held: [] };
@@ -208,7 +209,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
         break;
       case "reports": {
         const ownReports = message.value.reports.filter((one) => this.#isOwnAttempt(one));
-        if (ownReports.length > 0) channel.reports(ownReports.map(sanitizeReport));
+        if (ownReports.length > 0) channel.sendReports(ownReports.map(sanitizeReport));
         break;
       }
       case "progress":
@@ -221,7 +222,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
     if (channel.isFull) this.#options.connection.pause();
   }
 
-  written(): void {
+  onWritten(): void {
     const lease = this.#pendingLease;
     this.#pendingLease = undefined;
     if (lease !== undefined) this.leaseGranted(lease);
@@ -232,7 +233,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
     clearTimeout(this.#silenceTimer);
     this.#link.stop();
     this.#deliveries.stop();
-    this.#options.onExit();
+    this.#options.onClose();
   }
 
   /**
@@ -283,7 +284,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
 
   #forwardProgress(channel: LinkChannel, updates: readonly TaskProgress[]): void {
     const valid: TaskProgress[] = [];
-    for (const update of updates.filter((forwardProgress) => this.#isOwnAttempt(forwardProgress))) {
+    for (const update of updates.filter((one) => this.#isOwnAttempt(one))) {
       const { taskId, fence, percent, data } = update;
       const problem = progressProblem(percent, data);
       if (problem === undefined) {
@@ -294,17 +295,17 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
         this.#forwardLogs(channel, [{ taskId, fence, lines: [line] }]);
       }
     }
-    if (valid.length > 0) channel.progress(valid);
+    if (valid.length > 0) channel.sendProgress(valid);
   }
 
-  #forwardLogs(channel: LinkChannel, forwardLogs: readonly TaskLog[]): void {
-    const allowed = forwardLogs.flatMap((log) => {
+  #forwardLogs(channel: LinkChannel, logs: readonly TaskLog[]): void {
+    const allowed = logs.flatMap((log) => {
       const runningAttempt = this.#runningAttempt(log.taskId, log.fence);
       return runningAttempt === undefined
         ? []
         : this.#lineLimiter.filter(log, runningAttempt.assignment.attempt);
     });
-    if (allowed.length > 0) channel.logs(allowed);
+    if (allowed.length > 0) channel.sendLogs(allowed);
   }
 
   #deliver(runningAttempt: RunningTask): void {

@@ -3,7 +3,7 @@ import type {
   ExternalWorkerBackend,
   WorkerConnection,
 } from "../api/workers/external-worker-service.js";
-import { foreignSessionError, requireMayTakeOver } from "../api/workers/session-takeover.js";
+import { foreignSessionError, checkTakeover } from "../api/workers/session-takeover.js";
 import type {
   ExternalWorkerHello,
   WorkerWelcome,
@@ -41,7 +41,7 @@ export class ExternalWorkers implements ExternalWorkerBackend {
   readonly #options: ExternalWorkersOptions;
   readonly #workers = new Map<string, ExternalWorker>();
   /** Workers that have seen more of the log than this node has applied. */
-  readonly #ahead = new Set<ExternalWorker>();
+  readonly #workersAhead = new Set<ExternalWorker>();
   #isStopped = false;
 
   constructor(options: ExternalWorkersOptions) {
@@ -49,11 +49,11 @@ export class ExternalWorkers implements ExternalWorkerBackend {
   }
 
   /** @throws QueueError "no_leader", "overloaded", "superseded", "forbidden" */
-  connected(hello: ExternalWorkerHello, connection: WorkerConnection): ExternalWorker {
+  connect(hello: ExternalWorkerHello, connection: WorkerConnection): ExternalWorker {
     if (this.#isStopped) throw stoppingError();
     const id = externalWorkerId(hello.name, hello.session);
     const previous = this.#workers.get(id);
-    if (previous !== undefined) requireMayTakeOver(hello, previous.queues);
+    if (previous !== undefined) checkTakeover(hello, previous.queues);
     const running = [...this.#options.machine.table.ofNode(id)];
     if (!running.every(({ assignment }) => connection.canServe(assignment.queue)))
       throw foreignSessionError();
@@ -72,17 +72,20 @@ export class ExternalWorkers implements ExternalWorkerBackend {
       table: machine.table,
       appliedIndex: () => machine.appliedIndex,
       definitions: machine.definitions,
-      describe: (newest) => ({ ...this.#describe(id, hello.attachment, newest), leaseMs }),
+      toLeaderHello: (newest) => ({
+        ...this.#toLeaderHello(id, hello.attachment, newest),
+        leaseMs,
+      }),
       welcome: () => this.#welcome(id, leaseMs),
-      onExit: () => {
+      onClose: () => {
         if (this.#workers.get(id) === worker) this.#workers.delete(id);
-        this.#ahead.delete(worker);
+        this.#workersAhead.delete(worker);
         logger.info({ worker: id }, "external worker detached");
       },
     });
     this.#workers.set(id, worker);
     logger.info({ worker: id, concurrency: hello.slots }, "external worker attached");
-    if (!worker.startIfCaughtUp(machine.appliedIndex)) this.#ahead.add(worker);
+    if (!worker.startIfCaughtUp(machine.appliedIndex)) this.#workersAhead.add(worker);
     return worker;
   }
 
@@ -119,7 +122,8 @@ export class ExternalWorkers implements ExternalWorkerBackend {
   }
 
   #startCaughtUpWorkers(index: number): void {
-    for (const worker of this.#ahead) if (worker.startIfCaughtUp(index)) this.#ahead.delete(worker);
+    for (const worker of this.#workersAhead)
+      if (worker.startIfCaughtUp(index)) this.#workersAhead.delete(worker);
   }
 
   /** An index that the session saw in an earlier mesh at this address belongs to another log. */
@@ -141,7 +145,7 @@ export class ExternalWorkers implements ExternalWorkerBackend {
     };
   }
 
-  #describe(id: string, attachment: number, hello: ExternalWorkerHello): WorkerHello {
+  #toLeaderHello(id: string, attachment: number, hello: ExternalWorkerHello): WorkerHello {
     const { nodeId, address, meshId } = this.#options;
     const { slots, types, labels, queues, host, pid, version, startedAtMs } = hello;
     const { stuck = "", paused, fallback } = hello;

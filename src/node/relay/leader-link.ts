@@ -21,7 +21,7 @@ import {
 import { reportMessages } from "../../worker/agent/outboxes.js";
 import type { LeaderChannel } from "../../worker/agent/worker-agent.js";
 
-const RECONNECT_MS = 100;
+const RECONNECT_DELAY_MS = 100;
 
 export interface LinkChannel extends LeaderChannel {
   /** Whether the leader is reading too slowly. The agent's `onDrain` is called once it catches up. */
@@ -62,8 +62,8 @@ interface Connection {
 
 interface ConnectionListener {
   leaseGranted(lease: LeaseGrant): void;
-  drained(): void;
-  ended(): void;
+  onDrain(): void;
+  onClose(): void;
 }
 
 interface Attachment {
@@ -121,10 +121,10 @@ export class LeaderLink {
     const isCurrent = (): boolean => this.#attachment?.channel === channel;
     const listener: ConnectionListener = {
       leaseGranted: (lease) => agent.leaseGranted(lease),
-      drained: () => {
+      onDrain: () => {
         if (isCurrent()) agent.onDrain?.();
       },
-      ended: () => {
+      onClose: () => {
         if (isCurrent()) this.#disconnectAndRetry();
       },
     };
@@ -138,9 +138,9 @@ export class LeaderLink {
         return connection.isFull();
       },
       sendKeepalive: (value) => send({ $case: "keepalive", value }),
-      progress: (tasks) => send({ $case: "progress", value: { tasks: [...tasks] } }),
-      logs: (tasks) => send({ $case: "logs", value: { tasks: [...tasks] } }),
-      reports: (reports) => {
+      sendProgress: (tasks) => send({ $case: "progress", value: { tasks: [...tasks] } }),
+      sendLogs: (tasks) => send({ $case: "logs", value: { tasks: [...tasks] } }),
+      sendReports: (reports) => {
         for (const part of reportMessages(reports)) {
           send({ $case: "reports", value: { reports: [...part] } });
         }
@@ -158,7 +158,7 @@ export class LeaderLink {
   #disconnectAndRetry(): void {
     this.#close();
     if (this.#isStopped) return;
-    this.#retryTimer = setTimeout(() => this.follow(), RECONNECT_MS);
+    this.#retryTimer = setTimeout(() => this.follow(), RECONNECT_DELAY_MS);
   }
 }
 
@@ -177,9 +177,9 @@ function connectByStream(
   stream.on("data", ({ kind }: AttachResponse) => {
     if (kind !== undefined) listener.leaseGranted(kind.value);
   });
-  stream.on("drain", () => listener.drained());
-  stream.on("error", () => listener.ended());
-  stream.on("end", () => listener.ended());
+  stream.on("drain", () => listener.onDrain());
+  stream.on("error", () => listener.onClose());
+  stream.on("end", () => listener.onClose());
   return {
     isFull: () => stream.writableNeedDrain,
     send: (kind) => {
@@ -204,7 +204,7 @@ function connectLocally(sessions: WorkerSessions, listener: ConnectionListener):
   const disconnect = (): void => {
     isOpen = false;
     if (session !== undefined) sessions.detached(session);
-    listener.ended();
+    listener.onClose();
   };
   const attach = (hello: WorkerHello): void => {
     const newSession: WorkerSession = {

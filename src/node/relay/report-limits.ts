@@ -102,25 +102,25 @@ function sanitizeLine(line: TaskLogLine, attempt: number, nowMs: number): TaskLo
 
 export class LineLimiter {
   /** By task. Bounded by the worker's slots, because each is removed when its attempt ends. */
-  readonly #allowances = new Map<string, LogRateLimiter>();
+  readonly #limiters = new Map<string, LogRateLimiter>();
 
   /** Returns the allowed lines, truncated to their limits. An extra line reports how many were dropped. */
   filter({ taskId, fence, lines }: TaskLog, attempt: number): TaskLog {
-    const allowance = this.#allowances.get(taskId) ?? new LogRateLimiter();
-    this.#allowances.set(taskId, allowance);
+    const limiter = this.#limiters.get(taskId) ?? new LogRateLimiter();
+    this.#limiters.set(taskId, limiter);
     const nowMs = Date.now();
-    const passed: TaskLogLine[] = [];
+    const allowedLines: TaskLogLine[] = [];
     for (const line of lines) {
-      if (!allowance.take(nowMs)) continue;
-      const dropped = allowance.takeDroppedCount();
-      if (dropped > 0) passed.push(droppedLinesNotice(dropped, attempt, nowMs));
-      passed.push(sanitizeLine(line, attempt, nowMs));
+      if (!limiter.tryAcquire(nowMs)) continue;
+      const dropped = limiter.takeDroppedCount();
+      if (dropped > 0) allowedLines.push(droppedLinesNotice(dropped, attempt, nowMs));
+      allowedLines.push(sanitizeLine(line, attempt, nowMs));
     }
-    return { taskId, fence, lines: passed };
+    return { taskId, fence, lines: allowedLines };
   }
 
   release(taskId: string): void {
-    this.#allowances.delete(taskId);
+    this.#limiters.delete(taskId);
   }
 }
 

@@ -41,15 +41,15 @@ const BUSY_RETRY = { firstMs: 250, halvesAfterMs: 15_000, minMs: 10 };
  * How long to wait for this node's log to reach the dump. A follower is normally a few round trips behind
  * Redis.
  */
-const MAX_BEHIND_MS = 10_000;
-const BEHIND_POLL_MS = 20;
-const MAX_REQUESTED_TRIES = 30;
-const REQUESTED_DELAY_MS = 500;
+const CATCH_UP_TIMEOUT_MS = 10_000;
+const CATCH_UP_POLL_MS = 20;
+const MAX_SNAPSHOT_TRIES = 30;
+const SNAPSHOT_TRY_DELAY_MS = 500;
 
 export interface QueueSnapshotsOptions {
   readonly dump: RedisDumpOptions;
   readonly storage: Pick<RaftStorage, "snapshot" | "term">;
-  readonly appliedWatch: Pick<AppliedIndexWatch, "applied">;
+  readonly appliedWatch: Pick<AppliedIndexWatch, "appliedIndex">;
 }
 
 export class QueueSnapshots implements SnapshotSource {
@@ -63,11 +63,11 @@ export class QueueSnapshots implements SnapshotSource {
    * @throws RedisUnavailable; its content throws DumpLost too
    */
   async take(machine: QueueMachine, signal: AbortSignal): Promise<StateSnapshot | undefined> {
-    const dump = await this.#begin(machine, signal);
+    const dump = await this.#beginDump(machine, signal);
     if (dump === undefined) return undefined;
     try {
-      const newest = this.#options.storage.snapshot()?.index ?? 0;
-      if (dump.index > newest && (await waitForIndex(machine, dump.index, signal))) {
+      const newestIndex = this.#options.storage.snapshot()?.index ?? 0;
+      if (dump.index > newestIndex && (await waitForIndex(machine, dump.index, signal))) {
         if (this.#options.storage.term(logIndex(dump.index)) === dump.term) {
           const content = contentOf(dump, machine.tableImage(), machine.recoveredIndex);
           return { index: logIndex(dump.index), content };
@@ -83,10 +83,10 @@ export class QueueSnapshots implements SnapshotSource {
 
   /** Entries that Redis has not applied must stay in the log, for whichever node leads next to replay. */
   mayCompactThrough(): number {
-    return this.#options.appliedWatch.applied;
+    return this.#options.appliedWatch.appliedIndex;
   }
 
-  async #begin(machine: QueueMachine, signal: AbortSignal): Promise<RedisDump | undefined> {
+  async #beginDump(machine: QueueMachine, signal: AbortSignal): Promise<RedisDump | undefined> {
     const startMs = performance.now();
     while (!signal.aborted) {
       const hasTtl = machine.version.active < DUMP_DEADLINE_SINCE;
@@ -110,9 +110,9 @@ export function takeRequestedSnapshots(
     raft.snapshotIndex > 0 && raft.snapshotIndex < machine.snapshotNeededAt;
   const take = async (): Promise<void> => {
     isTaking = true;
-    for (let tries = 0; tries < MAX_REQUESTED_TRIES && isNeeded(); tries += 1) {
+    for (let tries = 0; tries < MAX_SNAPSHOT_TRIES && isNeeded(); tries += 1) {
       // Redis must apply the entry first.
-      await sleep(REQUESTED_DELAY_MS, undefined, { ref: false });
+      await sleep(SNAPSHOT_TRY_DELAY_MS, undefined, { ref: false });
       await raft.takeSnapshot().catch(() => undefined);
     }
     isTaking = false;
@@ -172,9 +172,9 @@ async function waitForIndex(
   index: number,
   signal: AbortSignal,
 ): Promise<boolean> {
-  const deadlineMs = performance.now() + MAX_BEHIND_MS;
+  const deadlineMs = performance.now() + CATCH_UP_TIMEOUT_MS;
   while (machine.appliedIndex < index && !signal.aborted && performance.now() < deadlineMs) {
-    await sleep(BEHIND_POLL_MS, undefined, { signal }).catch(() => undefined);
+    await sleep(CATCH_UP_POLL_MS, undefined, { signal }).catch(() => undefined);
   }
   return machine.appliedIndex >= index && !signal.aborted;
 }

@@ -26,7 +26,7 @@ export class CallSpans implements TracedSubmissions {
   }
 
   /** Wraps the single-task submit method with spans for direct client calls. */
-  one(
+  submitOne(
     submit: UnaryMethod<SubmitTaskRequest, SubmitTaskResponse>,
   ): UnaryMethod<SubmitTaskRequest, SubmitTaskResponse> {
     return (request, context) =>
@@ -45,7 +45,7 @@ export class CallSpans implements TracedSubmissions {
   }
 
   /** Wraps the batch submit method with spans for direct client calls. */
-  many(
+  submitMany(
     submit: UnaryMethod<SubmitTasksRequest, SubmitTasksResponse>,
   ): UnaryMethod<SubmitTasksRequest, SubmitTasksResponse> {
     return (request, context) =>

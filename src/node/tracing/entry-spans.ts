@@ -60,7 +60,7 @@ export class EntrySpans {
     const traces: TraceSpans[] = [];
     for (const { task, names } of commands.values()) {
       if (traces.length === MAX_TRACES_PER_ENTRY) break;
-      traces.push(this.#begin(index, term, task, names));
+      traces.push(this.#startTraceSpans(index, term, task, names));
     }
     const stage = { isPersisted: false, isCommitted: false, isInRedis: false };
     this.#entries.set(index, { term, traces, ...stage });
@@ -85,7 +85,7 @@ export class EntrySpans {
     entry.isCommitted = true;
     for (const trace of entry.traces) {
       trace.commit.end();
-      trace.apply = this.#start("redis apply", trace);
+      trace.apply = this.#startSpan("redis apply", trace);
     }
   }
 
@@ -143,23 +143,31 @@ export class EntrySpans {
     }
   }
 
-  #begin(index: number, term: number, task: TracedTask, names: readonly string[]): TraceSpans {
+  #startTraceSpans(
+    index: number,
+    term: number,
+    task: TracedTask,
+    names: readonly string[],
+  ): TraceSpans {
     const attributes = {
       [spanAttribute.index]: index,
       [spanAttribute.term]: term,
       [spanAttribute.commands]: [...names],
     };
     const spanOptions = { parent: contextOf(task, "remote"), attributes };
-    const commit = this.#start("raft commit", spanOptions);
+    const commit = this.#startSpan("raft commit", spanOptions);
     return {
       ...spanOptions,
       commit,
-      persist: this.#start("raft persist", spanOptions),
+      persist: this.#startSpan("raft persist", spanOptions),
       apply: undefined,
     };
   }
 
-  #start(name: string, { parent, attributes }: Pick<TraceSpans, "parent" | "attributes">): Span {
+  #startSpan(
+    name: string,
+    { parent, attributes }: Pick<TraceSpans, "parent" | "attributes">,
+  ): Span {
     return this.#tracing.tracer.startSpan(name, { attributes }, parent);
   }
 }

@@ -7,9 +7,9 @@ import type { ClockSample } from "../../queue/log-time/real-time.js";
 /** How often a peer's clock is sampled. */
 const SAMPLE_INTERVAL_MS = 1_000;
 /** An older round-trip measurement is stale. */
-const ROUND_TRIP_FRESH_MS = 3 * SAMPLE_INTERVAL_MS;
+const ROUND_TRIP_MAX_AGE_MS = 3 * SAMPLE_INTERVAL_MS;
 /** Outstanding stamps per peer. Older ones are discarded. */
-const MAX_OUTSTANDING = 16;
+const MAX_OUTSTANDING_STAMPS = 16;
 /** Stamps start at a random value in this range, so that they differ from those of the previous process. */
 const STAMP_RANGE = 2 ** 48;
 
@@ -79,7 +79,7 @@ export class ClockExchange {
     const roundTrip = this.#peers.get(peerId)?.roundTrip;
     if (roundTrip === undefined) return undefined;
     const ageMs = this.#parts.clocks.monotonicMs() - roundTrip.atMs;
-    return ageMs <= ROUND_TRIP_FRESH_MS ? Math.max(0, roundTrip.ms) : undefined;
+    return ageMs <= ROUND_TRIP_MAX_AGE_MS ? Math.max(0, roundTrip.ms) : undefined;
   }
 
   #issueStamp(peer: Peer, nowMs: number): number {
@@ -87,7 +87,7 @@ export class ClockExchange {
     peer.stampedAtMs = nowMs;
     peer.sent.set(this.#stamp, nowMs);
     for (const oldest of peer.sent.keys()) {
-      if (peer.sent.size <= MAX_OUTSTANDING) break;
+      if (peer.sent.size <= MAX_OUTSTANDING_STAMPS) break;
       peer.sent.delete(oldest);
     }
     return this.#stamp;

@@ -21,7 +21,7 @@ export class CommitNotices implements RaftTransport {
   }
 
   /** Marks an entry whose commit only `assignees` need to learn of immediately. */
-  mayDefer(index: number, assignees: readonly string[]): void {
+  markDeferrable(index: number, assignees: readonly string[]): void {
     this.#deferrable.set(index, assignees);
     for (const oldest of this.#deferrable.keys()) {
       if (this.#deferrable.size <= MAX_DEFERRABLE_ENTRIES) break;

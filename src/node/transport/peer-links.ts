@@ -39,13 +39,13 @@ export interface PeerLinksOptions {
   /** Called when the messages in flight to a peer are lost. */
   readonly onUnreachable: (nodeId: string) => void;
   /** Called when nothing listens at a peer's address, so its process has probably exited. */
-  readonly onGone: (nodeId: string) => void;
+  readonly onExited: (nodeId: string) => void;
   /** Called when a peer belongs to a mesh that replaced this one in a disaster recovery. */
   readonly onSuperseded?: ((meshId: string) => void) | undefined;
   /** Default: no TLS. */
   readonly credentials?: ChannelCredentials | undefined;
   /** Applies injected loss and duplication to the messages for a peer. Default: none. */
-  readonly surviving?:
+  readonly applyFaults?:
     ((nodeId: string, messages: readonly Message[]) => readonly Message[]) | undefined;
   /** The clock reading to attach to the next messages to a peer. Default: none. */
   readonly clockFor?: (nodeId: string) => ClockReading | undefined;
@@ -123,14 +123,14 @@ class PeerLink {
   #introducedOn: ClientDuplexStream<ExchangeRequest, ExchangeResponse> | undefined;
   #client: RaftServiceClient | undefined;
   #address: string | undefined;
-  #connected = false;
+  #isConnected = false;
   /**
    * Bytes queued on the current stream. It is replaced with the stream, so old write callbacks do not affect
    * it.
    */
   #queue = { bytes: 0 };
-  #outgoing = 0;
-  #dropped = 0;
+  #sentCount = 0;
+  #droppedCount = 0;
   /** Failures since the link was last stable. */
   #failures = 0;
   #connectedAtMs = 0;
@@ -143,12 +143,12 @@ class PeerLink {
   }
 
   send(outgoing: readonly Message[]): void {
-    const messages = this.#options.surviving?.(this.#peer, outgoing) ?? outgoing;
-    if (messages !== outgoing) this.#drop(Math.max(0, outgoing.length - messages.length));
+    const messages = this.#options.applyFaults?.(this.#peer, outgoing) ?? outgoing;
+    if (messages !== outgoing) this.#countDropped(Math.max(0, outgoing.length - messages.length));
     if (messages.length === 0) return;
     const stream = this.#open();
     if (stream === undefined || this.#queue.bytes > MAX_QUEUED_BYTES) {
-      this.#drop(messages.length);
+      this.#countDropped(messages.length);
       return;
     }
     const { meshId, clockFor } = this.#options;
@@ -158,7 +158,7 @@ class PeerLink {
     const bytes = sizeOf(messages);
     const queue = this.#queue;
     queue.bytes += bytes;
-    this.#outgoing += messages.length;
+    this.#sentCount += messages.length;
     stream.write(request, () => {
       queue.bytes -= bytes;
     });
@@ -183,9 +183,9 @@ class PeerLink {
   status(): LinkStatus {
     return {
       to: this.#peer,
-      connected: this.#connected,
-      sentMessages: this.#outgoing,
-      droppedMessages: this.#dropped,
+      connected: this.#isConnected,
+      sentMessages: this.#sentCount,
+      droppedMessages: this.#droppedCount,
     };
   }
 
@@ -224,7 +224,7 @@ class PeerLink {
     const isCurrent = (): boolean => this.#stream === stream;
     stream.on("metadata", () => {
       if (!isCurrent()) return;
-      this.#connected = true;
+      this.#isConnected = true;
       this.#connectedAtMs = performance.now();
     });
     stream.on("data", () => undefined);
@@ -243,9 +243,9 @@ class PeerLink {
 
   #onBroken(isNotListening: boolean): void {
     const nowMs = performance.now();
-    if (this.#connected && nowMs - this.#connectedAtMs >= RECONNECT_MAX_MS) this.#failures = 0;
+    if (this.#isConnected && nowMs - this.#connectedAtMs >= RECONNECT_MAX_MS) this.#failures = 0;
     this.#stream = undefined;
-    this.#connected = false;
+    this.#isConnected = false;
     this.#queue = { bytes: 0 };
     const waitMs = backoffMs(this.#failures);
     this.#failures += 1;
@@ -257,19 +257,19 @@ class PeerLink {
       this.#open();
     }, waitMs).unref();
     this.#options.onUnreachable(this.#peer);
-    if (isNotListening) this.#options.onGone(this.#peer);
+    if (isNotListening) this.#options.onExited(this.#peer);
   }
 
   #resetAddress(address: string | undefined): void {
     this.#address = address;
     this.close();
-    this.#connected = false;
+    this.#isConnected = false;
     this.#queue = { bytes: 0 };
     this.#notBeforeMs = 0;
   }
 
-  #drop(count: number): void {
-    this.#dropped += count;
+  #countDropped(count: number): void {
+    this.#droppedCount += count;
   }
 }
 

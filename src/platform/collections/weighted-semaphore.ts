@@ -7,18 +7,18 @@ interface Waiter {
 }
 
 export class WeightedSemaphore {
-  #free: number;
-  readonly #waiter = new Set<Waiter>();
+  #available: number;
+  readonly #waiters = new Set<Waiter>();
 
   /** @param size maximum total weight held at a time */
   constructor(size: number) {
-    this.#free = size;
+    this.#available = size;
   }
 
   /** Acquires the weight if it is available and nobody is waiting. */
   tryAcquire(weight: number): boolean {
-    if (this.#waiter.size > 0 || weight > this.#free) return false;
-    this.#free -= weight;
+    if (this.#waiters.size > 0 || weight > this.#available) return false;
+    this.#available -= weight;
     return true;
   }
 
@@ -37,25 +37,25 @@ export class WeightedSemaphore {
         },
       };
       const timer = setTimeout(() => {
-        this.#waiter.delete(waiter);
+        this.#waiters.delete(waiter);
         resolve(false);
         // Later waiters may have a smaller weight.
-        this.#admit();
+        this.#admitWaiters();
       }, waitMs);
-      this.#waiter.add(waiter);
+      this.#waiters.add(waiter);
     });
   }
 
   release(weight: number): void {
-    this.#free += weight;
-    this.#admit();
+    this.#available += weight;
+    this.#admitWaiters();
   }
 
-  #admit(): void {
-    for (const waiter of this.#waiter) {
-      if (waiter.weight > this.#free) return;
-      this.#waiter.delete(waiter);
-      this.#free -= waiter.weight;
+  #admitWaiters(): void {
+    for (const waiter of this.#waiters) {
+      if (waiter.weight > this.#available) return;
+      this.#waiters.delete(waiter);
+      this.#available -= waiter.weight;
       waiter.admit();
     }
   }

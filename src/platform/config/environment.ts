@@ -56,7 +56,7 @@ export function variableOf(path: readonly string[]): string {
 }
 
 /** Every variable that sets a leaf. Later ones take precedence. */
-export function variables(): ReadonlyMap<string, ConfigLeaf> {
+export function leavesByVariable(): ReadonlyMap<string, ConfigLeaf> {
   const byPath = new Map(configLeaves.map((leaf) => [leaf.path.join("."), leaf]));
   const result = new Map(configLeaves.map((leaf) => [variableOf(leaf.path), leaf]));
   for (const [variable, path] of SHORT_NAMES) {
@@ -84,7 +84,7 @@ export function readEnvironment(
   faults: ConfigFault[];
   warnings: ConfigFault[];
 } {
-  const known = variables();
+  const known = leavesByVariable();
   const links = serviceLinks(env);
   const overrides: Override[] = [];
   const encodingFaults: ConfigFault[] = [];
@@ -102,7 +102,7 @@ export function readEnvironment(
     overrides.push({ variable, path: leaf.path, value: valueOf(leaf, text) });
   }
   const names = [...known.keys(), ...OTHER_VARIABLES.keys()];
-  const unknown = Object.keys(env)
+  const unknownFaults = Object.keys(env)
     .filter((variable) => variable.startsWith(PREFIX) && !names.includes(variable))
     .filter((variable) => !links.has(variable))
     .map((variable): ConfigFault => {
@@ -116,10 +116,11 @@ export function readEnvironment(
             : `did you mean ${intended}?`,
       };
     });
-  if (!allowsUnknown) return { overrides, faults: [...encodingFaults, ...unknown], warnings: [] };
+  if (!allowsUnknown)
+    return { overrides, faults: [...encodingFaults, ...unknownFaults], warnings: [] };
   // Compared without the prefix, which would make any two short names look alike.
   const suffixes = names.map((name) => name.replace(PREFIX, ""));
-  const warnings = unknown.filter(
+  const warnings = unknownFaults.filter(
     ({ source }) => nearest(source.replace(PREFIX, ""), suffixes) !== undefined,
   );
   return { overrides, faults: encodingFaults, warnings };
@@ -164,12 +165,12 @@ function serviceLinks(env: Environment): ReadonlySet<string> {
     .map((name) => name.slice(0, -SERVICE_HOST.length))
     .filter((service) => env[`${service}_SERVICE_PORT`] !== undefined);
   const links = Object.keys(env).filter((name) =>
-    services.some((service) => isLink(name, service, env[name] ?? "")),
+    services.some((service) => isServiceLink(name, service, env[name] ?? "")),
   );
   return new Set(links);
 }
 
-function isLink(name: string, service: string, value: string): boolean {
+function isServiceLink(name: string, service: string, value: string): boolean {
   if (!name.startsWith(`${service}_`)) return false;
   const rest = name.slice(service.length + 1);
   // A port that the user set is a number, and is kept.

@@ -39,7 +39,7 @@ interface Container {
 export function parseJson(source: string): JsonSource {
   const text = source.replace(/^\uFEFF/, "");
   const positions = new Map<string, Position>();
-  const open: Container[] = [];
+  const openContainers: Container[] = [];
   /** What the grammar allows next. The parser reports any unknown token only as "InvalidSymbol". */
   let expected: string | undefined = "a value";
 
@@ -55,31 +55,31 @@ export function parseJson(source: string): JsonSource {
     if (!positions.has(name)) positions.set(name, { line: line + 1, column: column + 1 });
   };
   const expectItem = (): void => {
-    expected = open.at(-1)?.closer === "}" ? EXPECTED_KEY : "a value";
+    expected = openContainers.at(-1)?.closer === "}" ? EXPECTED_KEY : "a value";
   };
   const expectSeparator = (): void => {
-    const closer = open.at(-1)?.closer;
+    const closer = openContainers.at(-1)?.closer;
     expected = closer && `"${closer}" or a comma`;
   };
-  const begin =
+  const beginContainer =
     (closer: Container["closer"]): Required<JSONVisitor>["onArrayBegin"] =>
     (_offset, _length, line, column, path) => {
       record(path(), line, column);
-      open.push({ closer, keys: new Set() });
+      openContainers.push({ closer, keys: new Set() });
       expectItem();
     };
-  const end = (): void => {
-    open.pop();
+  const endContainer = (): void => {
+    openContainers.pop();
     expectSeparator();
   };
 
   const visitor: JSONVisitor = {
-    onObjectBegin: begin("}"),
-    onArrayBegin: begin("]"),
-    onObjectEnd: end,
-    onArrayEnd: end,
+    onObjectBegin: beginContainer("}"),
+    onArrayBegin: beginContainer("]"),
+    onObjectEnd: endContainer,
+    onArrayEnd: endContainer,
     onObjectProperty(key, _offset, _length, line, column, path) {
-      const keys = open.at(-1)?.keys;
+      const keys = openContainers.at(-1)?.keys;
       if (keys?.has(key) === true) fail(line, column, `duplicate key "${key}"`);
       keys?.add(key);
       record([...path(), key], line, column, key);

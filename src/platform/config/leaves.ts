@@ -23,7 +23,7 @@ export function configJsonSchema(): z.core.JSONSchema.BaseSchema {
 }
 
 /** Every leaf, in the order of the schema. */
-export const configLeaves: readonly ConfigLeaf[] = collect(configJsonSchema(), []);
+export const configLeaves: readonly ConfigLeaf[] = collectLeaves(configJsonSchema(), []);
 
 /** The valid keys of the section at `path`. Empty if it is not a section. */
 export function keysOf(path: readonly string[]): readonly string[] {
@@ -33,7 +33,9 @@ export function keysOf(path: readonly string[]): readonly string[] {
 /** The setting at `path`, which may include user-chosen keys. Undefined for a section or an unknown path. */
 export function leafAt(path: readonly string[]): ConfigLeaf | undefined {
   const node = schemaAt(path);
-  return node === undefined || node.properties !== undefined ? undefined : collect(node, path)[0];
+  return node === undefined || node.properties !== undefined
+    ? undefined
+    : collectLeaves(node, path)[0];
 }
 
 function schemaAt(path: readonly string[]): z.core.JSONSchema.BaseSchema | undefined {
@@ -45,11 +47,11 @@ function schemaAt(path: readonly string[]): z.core.JSONSchema.BaseSchema | undef
   return typeof node === "object" ? node : undefined;
 }
 
-function collect(node: z.core.JSONSchema._JSONSchema, path: readonly string[]): ConfigLeaf[] {
+function collectLeaves(node: z.core.JSONSchema._JSONSchema, path: readonly string[]): ConfigLeaf[] {
   if (typeof node === "boolean") return [];
   if (node.properties !== undefined) {
     return Object.entries(node.properties).flatMap(([key, child]) =>
-      key === "$schema" ? [] : collect(child, [...path, key]),
+      key === "$schema" ? [] : collectLeaves(child, [...path, key]),
     );
   }
   const choices = node.enum?.map(String) ?? [];

@@ -94,23 +94,23 @@ export function loadConfig(options: LoadOptions = {}): LoadedConfig {
   const merged = overrides.reduce(withOverride, content.value);
   const schema = options.isIncomplete === true ? incompleteConfigSchema : configSchema;
   const parsed = schema.safeParse(merged);
-  const sourceOf = sources(content, overrides, cwd);
+  const sourceOf = faultSourceResolver(content, overrides, cwd);
   const schemaFaults = parsed.success
     ? []
     : parsed.error.issues.flatMap((issue) => explainIssue(issue, merged, sourceOf));
   if (!parsed.success || faults.length > 0) throw new ConfigError([...schemaFaults, ...faults]);
   const config = withAbsolutePaths(parsed.data, content, overrides, cwd);
-  const isDefaultData =
+  const isDefaultDataDirectory =
     userFile === undefined && overrideOf(["nodes", "dataDir"], overrides) === undefined;
-  const data = isDefaultData
+  const dataDirectory = isDefaultDataDirectory
     ? chooseDataDirectory(path.resolve(cwd, parsed.data.nodes.dataDir), config.nodes.dataDir)
     : checkDataDirectory(config.nodes.dataDir);
   for (const warning of warnings) options.onWarning?.(faultLine(warning));
-  if (data.warning !== undefined) options.onWarning?.(data.warning);
+  if (dataDirectory.warning !== undefined) options.onWarning?.(dataDirectory.warning);
   return {
-    config: { ...config, nodes: { ...config.nodes, dataDir: data.directory } },
+    config: { ...config, nodes: { ...config.nodes, dataDir: dataDirectory.directory } },
     file: content.file,
-    sourceOf: valueSources(content, overrides, cwd),
+    sourceOf: valueSourceResolver(content, overrides, cwd),
   };
 }
 
@@ -172,7 +172,7 @@ function setAt(input: unknown, keys: readonly string[], value: unknown): unknown
   return { ...input, [key]: setAt(child, rest, value) };
 }
 
-function sources(content: FileContent, overrides: readonly Override[], cwd: string) {
+function faultSourceResolver(content: FileContent, overrides: readonly Override[], cwd: string) {
   return (keys: readonly string[]): string => {
     const override = overrideOf(keys, overrides);
     if (override !== undefined) return override.variable;
@@ -183,7 +183,7 @@ function sources(content: FileContent, overrides: readonly Override[], cwd: stri
   };
 }
 
-function valueSources(content: FileContent, overrides: readonly Override[], cwd: string) {
+function valueSourceResolver(content: FileContent, overrides: readonly Override[], cwd: string) {
   return (keys: readonly string[]): ValueSource => {
     const override = overrideOf(keys, overrides);
     if (override !== undefined) {
@@ -203,8 +203,8 @@ function overrideOf(keys: readonly string[], overrides: readonly Override[]): Ov
 }
 
 function displayPath(file: string, cwd: string): string {
-  const place = path.relative(cwd, file);
-  return place.startsWith("..") ? file : place;
+  const relativePath = path.relative(cwd, file);
+  return relativePath.startsWith("..") ? file : relativePath;
 }
 
 function formatLocation(file: string, position: Position | undefined): string {
@@ -218,7 +218,7 @@ function withAbsolutePaths(
   cwd: string,
 ): Config {
   const fileFolder = content.file === undefined ? cwd : path.dirname(content.file);
-  const absolute = (key: string, value: string): string => {
+  const resolvePath = (key: string, value: string): string => {
     const fromEnvironment = overrides.some((override) => override.path.join(".") === key);
     return path.resolve(fromEnvironment ? cwd : fileFolder, value);
   };
@@ -229,7 +229,7 @@ function withAbsolutePaths(
       result,
     );
     if (typeof value !== "string") return result;
-    return setAt(result, keys, absolute(keys.join("."), value)) as Config;
+    return setAt(result, keys, resolvePath(keys.join("."), value)) as Config;
   }, config);
 }
 
@@ -246,20 +246,20 @@ export interface DataDirectory {
  * @param legacy the default, resolved against the package as releases before mesh version 3 did
  */
 function chooseDataDirectory(preferred: string, legacy: string): DataDirectory {
-  if (preferred === legacy || !holdsMesh(legacy)) return { directory: preferred };
+  if (preferred === legacy || !containsMesh(legacy)) return { directory: preferred };
   // A checkout is not reinstalled, so its own mesh is safe where it is.
-  if (!isInNodeModules(legacy)) return { directory: holdsMesh(preferred) ? preferred : legacy };
-  if (holdsMesh(preferred)) {
+  if (!isInNodeModules(legacy)) return { directory: containsMesh(preferred) ? preferred : legacy };
+  if (containsMesh(preferred)) {
     return {
       directory: preferred,
-      warning: `using ${preferred}, but ${legacy} also holds a mesh; to open that one, set TASKMESH_DATA=${quoted(legacy)}`,
+      warning: `using ${preferred}, but ${legacy} also holds a mesh; to open that one, set TASKMESH_DATA=${shellQuote(legacy)}`,
     };
   }
   // Not moved automatically: a running node may have it open.
-  const move = `mkdir -p ${quoted(preferred)} && mv ${quoted(legacy)}/* ${quoted(preferred)}`;
+  const moveCommand = `mkdir -p ${shellQuote(preferred)} && mv ${shellQuote(legacy)}/* ${shellQuote(preferred)}`;
   return {
     directory: legacy,
-    warning: `the data in ${legacy} is inside the taskmesh package and is deleted if the package is reinstalled or removed; stop the mesh, then run: ${move}`,
+    warning: `the data in ${legacy} is inside the taskmesh package and is deleted if the package is reinstalled or removed; stop the mesh, then run: ${moveCommand}`,
   };
 }
 
@@ -276,10 +276,10 @@ function isInNodeModules(directory: string): boolean {
   return directory.split(path.sep).includes("node_modules");
 }
 
-function holdsMesh(directory: string): boolean {
+function containsMesh(directory: string): boolean {
   return existsSync(path.join(directory, "nodes"));
 }
 
-function quoted(text: string): string {
+function shellQuote(text: string): string {
   return `'${text.replaceAll("'", String.raw`'\''`)}'`;
 }

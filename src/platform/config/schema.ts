@@ -186,7 +186,7 @@ const events = z
 
 const DAY_MS = 86_400_000;
 
-const retained = (maxAgeMs: number, maxCount: number) =>
+const retentionRule = (maxAgeMs: number, maxCount: number) =>
   z
     .strictObject({
       maxAgeMs: milliseconds(0, 3_650 * DAY_MS)
@@ -212,9 +212,9 @@ const retained = (maxAgeMs: number, maxCount: number) =>
 
 const retention = z
   .strictObject({
-    completed: retained(3_600_000, 100_000),
-    dead: retained(7 * DAY_MS, 100_000),
-    cancelled: retained(DAY_MS, 100_000),
+    completed: retentionRule(3_600_000, 100_000),
+    dead: retentionRule(7 * DAY_MS, 100_000),
+    cancelled: retentionRule(DAY_MS, 100_000),
   })
   .prefault({})
   .describe("Retention of finished tasks. Tasks beyond these limits are permanently deleted.");

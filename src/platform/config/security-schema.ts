@@ -5,7 +5,7 @@ import { milliseconds } from "./value-types.js";
 
 // The `tls` section. Listening on a non-loopback address without TLS requires an explicit opt-in.
 
-const file = (name: string) => z.string().min(1).default(name);
+const fileWithDefault = (name: string) => z.string().min(1).default(name);
 
 export const tls = z
   .strictObject({
@@ -17,11 +17,11 @@ export const tls = z
         "Certificate directory created by `taskmesh certs init`. If set, mesh connections " +
           "use mutual TLS. Default: no TLS.",
       ),
-    ca: file("ca.crt").describe("File in `folder` containing one or more trusted CAs."),
-    certificate: file("{name}.crt").describe(
+    ca: fileWithDefault("ca.crt").describe("File in `folder` containing one or more trusted CAs."),
+    certificate: fileWithDefault("{name}.crt").describe(
       "Certificate file in `folder`; {name} expands to node-<id>, gateway or client.",
     ),
-    key: file("{name}.key").describe("Private key file in `folder`."),
+    key: fileWithDefault("{name}.key").describe("Private key file in `folder`."),
     insecure: z
       .boolean()
       .default(false)

@@ -10,7 +10,7 @@ const KEY = "workers:active";
  * ARGV holds the TTL in ms (0 for none), followed by the IDs. Redis lets a script that starts with DEL write
  * even when memory is full.
  */
-const REPLACE = `
+const REPLACE_SCRIPT = `
 redis.call("DEL", KEYS[1])
 redis.call("SADD", KEYS[1], unpack(ARGV, 2))
 if ARGV[1] ~= "0" then redis.call("PEXPIRE", KEYS[1], ARGV[1]) end
@@ -30,7 +30,7 @@ export interface ActiveWorkersOptions {
 
 export class ActiveWorkers {
   readonly #options: ActiveWorkersOptions;
-  readonly #onDue = (): void => void this.#write().catch(ignoreFailure);
+  readonly #writeInBackground = (): void => void this.#write().catch(ignoreFailure);
   readonly #unwatch: () => void;
   readonly #timer: NodeJS.Timeout;
   /** In a cluster, the key is not in the mesh's slot. */
@@ -39,8 +39,8 @@ export class ActiveWorkers {
 
   constructor(options: ActiveWorkersOptions) {
     this.#options = options;
-    this.#unwatch = options.registry.onChange(this.#onDue);
-    this.#timer = setInterval(this.#onDue, options.ttlMs / 2);
+    this.#unwatch = options.registry.onChange(this.#writeInBackground);
+    this.#timer = setInterval(this.#writeInBackground, options.ttlMs / 2);
   }
 
   /** Call it before the registry's connection is closed. */
@@ -58,13 +58,13 @@ export class ActiveWorkers {
     if (ids[0] !== nodeId) return;
     if (redis.isCluster && this.#shard === undefined) {
       this.#shard = connectToShardOf(KEY);
-      this.#shard.onChange(this.#onDue);
+      this.#shard.onChange(this.#writeInBackground);
     }
     const { client, state } = this.#shard ?? redis;
     if (!state.connected) return;
     // A TTL would let a volatile-* policy evict the set.
     this.#lacksTtl = isEvictionNear(await client.info("memory"));
-    await client.eval(REPLACE, 1, KEY, this.#lacksTtl ? 0 : ttlMs, ...ids);
+    await client.eval(REPLACE_SCRIPT, 1, KEY, this.#lacksTtl ? 0 : ttlMs, ...ids);
   }
 }
 

@@ -35,7 +35,7 @@ export type FormationOutcome =
 export interface FormationOptions {
   readonly nodeId: string;
   /** Number of nodes required to bootstrap a mesh. */
-  readonly expect: number;
+  readonly expectedNodes: number;
   /** Number of voters, if this node bootstraps the mesh. */
   readonly voters: number;
   /**
@@ -79,11 +79,11 @@ export async function joinFormation(
 }
 
 async function tryForm(
-  { scripts, nodeId, expect, voters, settleMs, logger }: FormationOptions,
+  { scripts, nodeId, expectedNodes, voters, settleMs, logger }: FormationOptions,
   meshId: string,
 ): Promise<FormReply | undefined> {
   try {
-    return await scripts.form({ nodeId, expect, meshId, voters, settleMs });
+    return await scripts.form({ nodeId, expectedNodes, meshId, voters, settleMs });
   } catch (error) {
     logger.debug({ err: error }, "registry: cannot request formation, Redis is unavailable");
     return undefined;
@@ -107,25 +107,25 @@ class ChangeWaiter {
   readonly #signal: AbortSignal;
   readonly #woken: Promise<void>;
   readonly #unwatch: () => void;
-  #waiter: () => void = () => undefined;
+  #wake: () => void = () => undefined;
   #timer: NodeJS.Timeout | undefined;
 
   constructor(watch: RegistryView, signal: AbortSignal) {
     this.#signal = signal;
-    this.#woken = new Promise((resolve) => (this.#waiter = resolve));
-    this.#unwatch = watch.onChange(this.#waiter);
-    signal.addEventListener("abort", this.#waiter, { once: true });
+    this.#woken = new Promise((resolve) => (this.#wake = resolve));
+    this.#unwatch = watch.onChange(this.#wake);
+    signal.addEventListener("abort", this.#wake, { once: true });
   }
 
   async wait(ms: number): Promise<void> {
-    this.#timer = setTimeout(this.#waiter, ms);
+    this.#timer = setTimeout(this.#wake, ms);
     await this.#woken;
   }
 
   cancel(): void {
     clearTimeout(this.#timer);
     this.#unwatch();
-    this.#signal.removeEventListener("abort", this.#waiter);
+    this.#signal.removeEventListener("abort", this.#wake);
   }
 }
 
@@ -153,7 +153,7 @@ class WaitingLog {
       case undefined:
         return "waiting for Redis, to find the other nodes";
       case "waiting": {
-        const missing = this.#options.expect - reply.registered;
+        const missing = this.#options.expectedNodes - reply.registered;
         return `waiting for ${missing} more ${missing === 1 ? "node" : "nodes"} to form a mesh`;
       }
       case "settling":

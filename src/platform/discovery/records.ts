@@ -2,15 +2,15 @@
 import { z } from "zod";
 import { parseHostPort } from "../../contract/input/host-port.js";
 
-const MAX_LIST = 1_024;
+const MAX_LIST_LENGTH = 1_024;
 const shortText = z.string().min(1).max(256);
 
 const nodeSchema = z.object({
   id: shortText,
   address: z.string().refine((text) => parseHostPort(text) !== undefined, "must be host:port"),
   concurrency: z.int().min(0).max(1_000_000),
-  labels: z.array(shortText).max(MAX_LIST).readonly(),
-  types: z.array(shortText).max(MAX_LIST).readonly(),
+  labels: z.array(shortText).max(MAX_LIST_LENGTH).readonly(),
+  types: z.array(shortText).max(MAX_LIST_LENGTH).readonly(),
   version: z.string().max(256),
   meshId: shortText.optional(),
   incarnation: z.int().min(0).optional(),

@@ -5,16 +5,16 @@ import { z } from "zod";
 import { RegistryReplyError } from "./errors.js";
 import type { RegistryKeys } from "./keys.js";
 
-const script = (file: string): string =>
+const readScript = (file: string): string =>
   readFileSync(new URL(`./scripts/${file}`, import.meta.url), "utf8");
 
-const leasesSource = script("leases.lua");
-const heartbeatSource = leasesSource + script("heartbeat.lua");
-const renewSource = leasesSource + script("renew.lua");
-const unregisterSource = leasesSource + script("unregister.lua");
-const readSource = leasesSource + script("read.lua");
-const formSource = leasesSource + script("form.lua");
-const turnSource = leasesSource + script("turn.lua");
+const leasesSource = readScript("leases.lua");
+const heartbeatSource = leasesSource + readScript("heartbeat.lua");
+const renewSource = leasesSource + readScript("renew.lua");
+const unregisterSource = leasesSource + readScript("unregister.lua");
+const readSource = leasesSource + readScript("read.lua");
+const formSource = leasesSource + readScript("form.lua");
+const startupLockSource = leasesSource + readScript("turn.lua");
 
 const heartbeatReply = z.tuple([
   z.enum(["registered", "mismatch", "replaced"]),
@@ -23,7 +23,7 @@ const heartbeatReply = z.tuple([
 ]);
 const renewReply = z.tuple([z.string().nullable(), z.string().nullable()]);
 const readReply = z.array(z.string()).min(1);
-const turnReply = z.string();
+const startupLockReply = z.string();
 const formReply = z.union([
   z.tuple([z.literal("formed"), z.string(), z.number()]),
   z.tuple([z.literal("waiting"), z.number()]),
@@ -59,7 +59,7 @@ export interface RegistryContent {
 
 export interface FormArguments {
   readonly nodeId: string;
-  readonly expect: number;
+  readonly expectedNodes: number;
   readonly meshId: string;
   readonly voters: number;
   readonly settleMs: number;
@@ -116,9 +116,9 @@ export class RegistryScripts {
    * Acquires or extends the startup lock for a node ID, or releases it if `ttlMs` is 0. Returns the resulting
    * holder.
    */
-  async turn(id: string, starterId: string, ttlMs: number): Promise<string> {
+  async updateStartupLock(id: string, starterId: string, ttlMs: number): Promise<string> {
     const key = this.#keys.startLock(id);
-    return parse(turnReply, await this.#run(turnSource, [key], starterId, ttlMs));
+    return parse(startupLockReply, await this.#run(startupLockSource, [key], starterId, ttlMs));
   }
 
   async read(): Promise<RegistryContent> {
@@ -137,7 +137,7 @@ export class RegistryScripts {
       await this.#run(
         formSource,
         [index, formation, stateful, since],
-        ...[args.expect, args.meshId, args.settleMs, args.nodeId, channel, args.voters],
+        ...[args.expectedNodes, args.meshId, args.settleMs, args.nodeId, channel, args.voters],
       ),
     );
     switch (reply[0]) {

@@ -55,15 +55,15 @@ export interface RegistryWatchOptions {
 
 export class RegistryWatch implements RegistryView {
   readonly #options: RegistryWatchOptions;
-  #known = new Map<string, NodeRecord>();
-  #knownFormation: Formation | undefined;
+  #records = new Map<string, NodeRecord>();
+  #formation: Formation | undefined;
   #failure: string | undefined = "not read yet";
   /** When each known record was first found missing, on this process's monotonic clock. */
   readonly #missingSince = new Map<string, number>();
   /** IDs of nodes that left gracefully since the last refresh. */
   readonly #departed = new Set<string>();
   /** Invalid records, remembered so that each is logged once. */
-  #skipped = new Map<string, string>();
+  #invalidRecords = new Map<string, string>();
   readonly #listeners = new Set<RegistryListener>();
   readonly #refreshes = new SingleFlight(() => this.#readOnce());
   readonly #onTimer = (): void => this.#refreshInBackground();
@@ -87,15 +87,15 @@ export class RegistryWatch implements RegistryView {
   }
 
   get formation(): Formation | undefined {
-    return this.#knownFormation;
+    return this.#formation;
   }
 
   records(): readonly NodeRecord[] {
-    return [...this.#known.values()].sort((a, b) => (a.id < b.id ? -1 : 1));
+    return [...this.#records.values()].sort((a, b) => (a.id < b.id ? -1 : 1));
   }
 
   get(id: string): NodeRecord | undefined {
-    return this.#known.get(id);
+    return this.#records.get(id);
   }
 
   onChange(listener: RegistryListener): () => void {
@@ -177,16 +177,16 @@ export class RegistryWatch implements RegistryView {
     const updated: NodeRecord[] = [];
     for (const record of found.values()) {
       this.#missingSince.delete(record.id);
-      const before = this.#known.get(record.id);
+      const before = this.#records.get(record.id);
       if (before === undefined) added.push(record);
       else if (encodeNodeRecord(before) !== encodeNodeRecord(record)) updated.push(record);
     }
     const removed = this.#expireMissing(found);
     this.#departed.clear();
-    this.#known = found;
+    this.#records = found;
     const formationChanged = this.#applyFormation(content.formation);
     if (added.length + updated.length + removed.length > 0 || formationChanged) {
-      this.#emit({ added, updated, removed, formation: this.#knownFormation });
+      this.#emit({ added, updated, removed, formation: this.#formation });
     }
   }
 
@@ -195,7 +195,7 @@ export class RegistryWatch implements RegistryView {
     const now = performance.now();
     const { missingGraceMs } = this.#options;
     const removed: NodeRecord[] = [];
-    for (const [id, record] of this.#known) {
+    for (const [id, record] of this.#records) {
       if (found.has(id)) continue;
       const since = this.#missingSince.get(id) ?? now;
       if (this.#departed.has(id) || now - since >= missingGraceMs) {
@@ -218,26 +218,26 @@ export class RegistryWatch implements RegistryView {
   #applyFormation(text: string | undefined): boolean {
     const formation = text === undefined ? undefined : decodeFormation(text);
     if (formation === undefined) return false;
-    const changed = JSON.stringify(formation) !== JSON.stringify(this.#knownFormation);
-    this.#knownFormation = formation;
+    const changed = JSON.stringify(formation) !== JSON.stringify(this.#formation);
+    this.#formation = formation;
     return changed;
   }
 
   #decode(records: ReadonlyMap<string, string>): Map<string, NodeRecord> {
     const decoded = new Map<string, NodeRecord>();
-    const skipped = new Map<string, string>();
+    const invalidRecords = new Map<string, string>();
     for (const [id, text] of records) {
       const record = decodeNodeRecord(text);
       if (record?.id === id) {
         decoded.set(id, record);
         continue;
       }
-      skipped.set(id, text);
-      if (this.#skipped.get(id) !== text) {
+      invalidRecords.set(id, text);
+      if (this.#invalidRecords.get(id) !== text) {
         this.#options.logger.warn({ nodeId: id }, "registry: skipped an invalid record");
       }
     }
-    this.#skipped = skipped;
+    this.#invalidRecords = invalidRecords;
     return decoded;
   }
 

@@ -53,7 +53,7 @@ export class RegistryWriter {
   readonly #heartbeats = new SingleFlight(() => this.#heartbeat());
   readonly #onTimer = (): void => this.#heartbeatInBackground();
   #onSuperseded: (error: MeshMismatch) => void = () => undefined;
-  #onRival: (rival: NodeRecord) => void = () => undefined;
+  #onDuplicateNode: (otherRecord: NodeRecord) => void = () => undefined;
   #unwatch: () => void = () => undefined;
   #lastErrorReply: string | undefined;
   /** The mesh ID in the last successful registration. */
@@ -79,7 +79,7 @@ export class RegistryWriter {
   }
 
   /** The error that Redis returned for the last heartbeat, for example because it is full. */
-  get registrationError(): string | undefined {
+  get lastErrorReply(): string | undefined {
     return this.#lastErrorReply;
   }
 
@@ -124,8 +124,8 @@ export class RegistryWriter {
   }
 
   /** Calls the listener whenever this node overwrites another process's record. */
-  onRival(listener: (rival: NodeRecord) => void): void {
-    this.#onRival = listener;
+  onDuplicateNode(listener: (otherRecord: NodeRecord) => void): void {
+    this.#onDuplicateNode = listener;
   }
 
   /** Sets the members used to rewrite a missing formation record. Call it when they change. */
@@ -187,8 +187,9 @@ export class RegistryWriter {
         this.#heartbeatsSinceWrite = 0;
       }
       this.#recordRegistrationError(this.#rejectionOf(reply, mesh));
-      const before = decodeNodeRecord(reply.before ?? "");
-      if (before !== undefined && !isSameProcess(before, current)) this.#onRival(before);
+      const previous = decodeNodeRecord(reply.before ?? "");
+      if (previous !== undefined && !isSameProcess(previous, current))
+        this.#onDuplicateNode(previous);
     } catch (error) {
       this.#recordFailure(error);
     }
@@ -205,9 +206,9 @@ export class RegistryWriter {
   }
 
   #recordFailure(error: unknown): void {
-    const before = this.#lastErrorReply;
+    const previous = this.#lastErrorReply;
     this.#lastErrorReply = errorReplyOf(error);
-    if (this.#lastErrorReply === undefined || this.#lastErrorReply === before) {
+    if (this.#lastErrorReply === undefined || this.#lastErrorReply === previous) {
       this.#options.logger.debug({ err: error }, "registry: heartbeat failed");
     } else {
       this.#options.logger.warn(
@@ -230,9 +231,9 @@ export class RegistryWriter {
   }
 
   #recordRegistrationError(registrationError: MeshMismatch | NodeReplaced | undefined): void {
-    const before = this.#registrationError;
+    const previous = this.#registrationError;
     this.#registrationError = registrationError;
-    if (registrationError === undefined || registrationError.message === before?.message) return;
+    if (registrationError === undefined || registrationError.message === previous?.message) return;
     this.#options.logger.error(
       { reason: registrationError.message },
       "registry: registration failed",

@@ -37,13 +37,13 @@ export interface RegistryOptions {
 
 export interface StartOptions {
   readonly nodeId: string;
-  readonly starter: string;
+  readonly starterId: string;
   readonly needsRedis: boolean;
 }
 
 export interface FormOptions {
   readonly nodeId: string;
-  readonly expect: number;
+  readonly expectedNodes: number;
   readonly voters: number;
   /** See FormationOptions. Default 1,600. */
   readonly settleMs?: number;
@@ -88,7 +88,7 @@ export class Registry {
    * Creates a writer for this process's node. Start it to register.
    * @param mesh the mesh of the node's Raft state, if any
    */
-  writer(record: Omit<NodeRecord, "meshId">, mesh: OwnMesh | undefined): RegistryWriter {
+  createWriter(record: Omit<NodeRecord, "meshId">, mesh: OwnMesh | undefined): RegistryWriter {
     const { mesh: name, ttlMs = TTL_MS } = this.#options;
     if (name === DEFAULT_MESH) {
       this.#activeWorkers ??= new ActiveWorkers({
@@ -114,13 +114,13 @@ export class Registry {
    * @param needsRedis whether the node has no log yet
    */
   async acquireStartupLock(
-    { nodeId, starter, needsRedis }: StartOptions,
+    { nodeId, starterId, needsRedis }: StartOptions,
     signal: AbortSignal,
   ): Promise<() => Promise<void>> {
     const { logger, ttlMs = TTL_MS } = this.#options;
     const scripts = this.#scripts;
     const release = await acquireStartupLock(
-      { scripts, nodeId, starter, needsRedis, ttlMs, logger },
+      { scripts, nodeId, starterId, needsRedis, ttlMs, logger },
       signal,
     );
     await this.watch.refresh();
@@ -132,7 +132,7 @@ export class Registry {
     return joinFormation(
       {
         nodeId: options.nodeId,
-        expect: options.expect,
+        expectedNodes: options.expectedNodes,
         voters: options.voters,
         settleMs: options.settleMs ?? SETTLE_MS,
         scripts: this.#scripts,
@@ -159,8 +159,8 @@ export class Registry {
   async #waitForFirstAttempt(): Promise<void> {
     if (this.#redis.state.connected) return;
     await new Promise<void>((resolve) => {
-      const stop = this.#redis.onChange(() => {
-        stop();
+      const unsubscribe = this.#redis.onChange(() => {
+        unsubscribe();
         resolve();
       });
     });
@@ -175,10 +175,10 @@ const RETRY_MS = 250;
 const RENEWALS_PER_TTL = 5;
 
 export interface StartupLockOptions {
-  readonly scripts: Pick<RegistryScripts, "turn">;
+  readonly scripts: Pick<RegistryScripts, "updateStartupLock">;
   readonly nodeId: string;
   /** Identifies this process among others that are starting. Stable across restarts. */
-  readonly starter: string;
+  readonly starterId: string;
   readonly ttlMs: number;
   /** A node without a log must wait for Redis. A node with a log can start without it. */
   readonly needsRedis: boolean;
@@ -194,13 +194,13 @@ export async function acquireStartupLock(
   options: StartupLockOptions,
   signal: AbortSignal,
 ): Promise<() => Promise<void>> {
-  const { scripts, nodeId, starter, ttlMs, needsRedis, logger } = options;
+  const { scripts, nodeId, starterId, ttlMs, needsRedis, logger } = options;
   let firstSeen: { readonly holder: string; readonly atMs: number } | undefined;
   let lastMessage = "";
   for (;;) {
     signal.throwIfAborted();
-    const holder = await scripts.turn(nodeId, starter, ttlMs).catch(() => undefined);
-    if (holder === starter || (holder === undefined && !needsRedis)) break;
+    const holder = await scripts.updateStartupLock(nodeId, starterId, ttlMs).catch(() => undefined);
+    if (holder === starterId || (holder === undefined && !needsRedis)) break;
     if (holder !== firstSeen?.holder) firstSeen = undefined;
     if (holder !== undefined) firstSeen ??= { holder, atMs: performance.now() };
     // An unrenewed lock would have expired by now.
@@ -215,10 +215,11 @@ export async function acquireStartupLock(
     lastMessage = text;
     await sleep(RETRY_MS, undefined, { signal }).catch(() => undefined);
   }
-  const extend = (): unknown => scripts.turn(nodeId, starter, ttlMs).catch(() => undefined);
+  const extend = (): unknown =>
+    scripts.updateStartupLock(nodeId, starterId, ttlMs).catch(() => undefined);
   const timer = setInterval(extend, ttlMs / RENEWALS_PER_TTL);
   return async () => {
     clearInterval(timer);
-    await scripts.turn(nodeId, starter, 0).catch(() => undefined);
+    await scripts.updateStartupLock(nodeId, starterId, 0).catch(() => undefined);
   };
 }

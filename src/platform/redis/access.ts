@@ -9,7 +9,7 @@ const source = readFileSync(new URL("./scripts/access.lua", import.meta.url), "u
 const digest = createHash("sha1").update(source).digest("hex");
 
 /** Maximum number of commands named in the message. The rest are counted. */
-const MAX_NAMED = 5;
+const MAX_NAMED_COMMANDS = 5;
 
 export const ACCESS_REMEDY = "grant that user all commands on the mesh's keys and channels";
 
@@ -80,6 +80,7 @@ function denialOf(error: unknown): Denial {
 /** @param denied alternating command names and reasons */
 function describeDeniedCommands(denied: readonly string[]): string {
   const commands = denied.filter((_, at) => at % 2 === 0);
-  const more = commands.length > MAX_NAMED ? ` and ${commands.length - MAX_NAMED} more` : "";
-  return `NOPERM its user may not call ${commands.slice(0, MAX_NAMED).join(", ")}${more}`;
+  const more =
+    commands.length > MAX_NAMED_COMMANDS ? ` and ${commands.length - MAX_NAMED_COMMANDS} more` : "";
+  return `NOPERM its user may not call ${commands.slice(0, MAX_NAMED_COMMANDS).join(", ")}${more}`;
 }

@@ -34,8 +34,8 @@ export function createClient(
   };
   const redis =
     "url" in endpoint
-      ? clientOfUrl(endpoint.url, clientOptions)
-      : new Redis({ ...groupOptions(endpoint, timeoutMs), ...clientOptions });
+      ? clientFromUrl(endpoint.url, clientOptions)
+      : new Redis({ ...sentinelOptions(endpoint, timeoutMs), ...clientOptions });
   // ioredis would continue in database 0, which may hold another mesh. The error is emitted before the client
   // is ready.
   redis.on("error", (error: Error) => {
@@ -55,7 +55,7 @@ export function setAddress({ options }: Redis, { host, port }: HostPort): void {
   options.port = port;
 }
 
-function clientOfUrl(text: string, options: ClientOptions): Redis {
+function clientFromUrl(text: string, options: ClientOptions): Redis {
   const url = new URL(text);
   // If a URL has only one of the two credentials, ioredis overrides the other with an empty string.
   const username = decodeURIComponent(url.username) || (options.username ?? "");
@@ -103,7 +103,7 @@ function withServerName(address: string): (HostPort & { readonly servername: str
     : null;
 }
 
-function groupOptions(group: SentinelGroup, timeoutMs: number): ClientOptions {
+function sentinelOptions(group: SentinelGroup, timeoutMs: number): ClientOptions {
   const { sentinels, name, database, sentinelUsername, sentinelPassword, tls } = group;
   return {
     sentinels: sentinels.map(({ host, port }) => ({ host, port })),

@@ -53,7 +53,7 @@ export class ShardRouter {
    * Detects a cluster on a new connection, learns its nodes, and redirects to the slot's primary.
    * @returns the error reply if the cluster is down
    */
-  async locate(): Promise<string | undefined> {
+  async locatePrimary(): Promise<string | undefined> {
     const client = this.#client;
     this.#isCluster = isCluster(await client.info("cluster"));
     if (!this.#isCluster) return undefined;

@@ -58,7 +58,7 @@ export class RedisConnection {
   readonly #options: RedisConnectionOptions;
   readonly client: Redis;
   readonly #router: ShardRouter | undefined;
-  #current: RedisConnectionState = { connected: false, error: undefined };
+  #currentState: RedisConnectionState = { connected: false, error: undefined };
   readonly #listeners = new Set<(state: RedisConnectionState) => void>();
   readonly #probeTimer: NodeJS.Timeout;
   /** Bytes received as of the last probe. */
@@ -77,7 +77,9 @@ export class RedisConnection {
     }
     this.client.on("connect", () => this.#reportIfLoading());
     this.client.on("ready", () => void this.#check());
-    this.client.on("close", () => this.#setState({ connected: false, error: this.#current.error }));
+    this.client.on("close", () =>
+      this.#setState({ connected: false, error: this.#currentState.error }),
+    );
     // Without a listener, a socket error would crash the process.
     this.client.on("error", (error: Error) => this.#recordError(error));
     this.client.on("end", () => this.#scheduleReconnect());
@@ -88,7 +90,7 @@ export class RedisConnection {
   }
 
   get state(): RedisConnectionState {
-    return this.#current;
+    return this.#currentState;
   }
 
   /** False until the first connection has been made. */
@@ -131,7 +133,7 @@ export class RedisConnection {
       connection === this.#connectionCount &&
       this.client.status === "ready" &&
       this.#router?.isRedirecting !== true;
-    let reason = await this.#router?.locate().catch(() => undefined);
+    let reason = await this.#router?.locatePrimary().catch(() => undefined);
     if (!isCurrent()) return;
     // An error in the check does not show that the server is unusable. Later commands will surface it.
     reason ??= await check?.(this.client).catch(() => undefined);
@@ -144,21 +146,21 @@ export class RedisConnection {
   #recordError(error: Error): void {
     // This error is a side effect of the disconnection and would hide its cause.
     if (NOT_WRITABLE.test(error.message)) return;
-    this.#setState({ connected: this.#current.connected, error: textOf(error) });
+    this.#setState({ connected: this.#currentState.connected, error: errorMessageOf(error) });
   }
 
   #setState(next: RedisConnectionState): void {
-    const before = this.#current;
+    const before = this.#currentState;
     if (this.#closed || (next.connected === before.connected && next.error === before.error))
       return;
-    this.#current = next;
+    this.#currentState = next;
     this.#logStateChange(before);
     for (const listener of [...this.#listeners]) listener(next);
   }
 
   #logStateChange(before: RedisConnectionState): void {
     const { name, logger } = this.#options;
-    const { connected, error } = this.#current;
+    const { connected, error } = this.#currentState;
     if (connected && before.error !== undefined) logger?.info(`${name}: Redis is back`);
     else if (!connected) {
       logger?.warn({ reason: error }, `${name}: Redis is not reachable, retrying`);
@@ -200,7 +202,7 @@ export class RedisConnection {
   #reportIfLoading(): void {
     this.client.info("persistence").then(
       (text) => {
-        if (this.#current.connected || !/^loading:1/m.test(text)) return;
+        if (this.#currentState.connected || !/^loading:1/m.test(text)) return;
         this.#setState({ connected: false, error: "LOADING Redis is loading its data" });
       },
       () => undefined,
@@ -230,7 +232,7 @@ export class RedisConnection {
         const target = movedTo(this.client, error);
         if (target !== undefined) this.#router?.redirect(target);
         // A primary that is cut off from its cluster replies CLUSTERDOWN; another node may have the slot.
-        const isCutOff = this.#current.connected && isClusterDown(error);
+        const isCutOff = this.#currentState.connected && isClusterDown(error);
         if (!isCutOff && !READ_ONLY.test(error.message)) return false;
         this.#recordError(error);
         return !this.client.stream.writableEnded;
@@ -240,8 +242,8 @@ export class RedisConnection {
 }
 
 /** Returns the state of the first unhealthy connection, or a healthy state if there is none. */
-export function combinedState(connectionCount: readonly RedisConnection[]): RedisConnectionState {
-  const states = connectionCount.map(({ state }) => state);
+export function combinedState(connections: readonly RedisConnection[]): RedisConnectionState {
+  const states = connections.map(({ state }) => state);
   return (
     states.find(({ connected }) => !connected) ??
     states.find(({ error }) => error !== undefined) ?? { connected: true, error: undefined }
@@ -249,7 +251,7 @@ export function combinedState(connectionCount: readonly RedisConnection[]): Redi
 }
 
 /** Node reports a refused dual-stack connect as an AggregateError with an empty message. */
-function textOf(error: Error & { code?: unknown }): string {
+function errorMessageOf(error: Error & { code?: unknown }): string {
   if (error.message !== "") return selectFailureOf(error) ?? error.message;
   return typeof error.code === "string" ? error.code : error.name;
 }

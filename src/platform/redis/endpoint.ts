@@ -48,7 +48,7 @@ export function endpointOf({ redis }: Pick<Config, "redis">): RedisEndpoint | un
   if (sentinels.length === 0) return undefined;
   const { name, database, sentinelUsername, sentinelPassword } = redis;
   return {
-    sentinels: sentinels.map(hostPort),
+    sentinels: sentinels.map(toHostPort),
     ...{ name, database, username, password, sentinelUsername, sentinelPassword },
     ...(redis.tls ? { tls: files } : {}),
   };
@@ -66,7 +66,7 @@ export function describeEndpoint(endpoint: RedisEndpoint): string {
   return `Redis ${"url" in endpoint ? "at" : "of the group"} ${formatEndpoint(endpoint)}`;
 }
 
-function hostPort(sentinel: string | HostPort): HostPort {
+function toHostPort(sentinel: string | HostPort): HostPort {
   if (typeof sentinel !== "string") return sentinel;
   const parsed = parseHostPort(sentinel);
   if (parsed === undefined)

@@ -76,10 +76,10 @@ export async function inspectRedis(
  * Returns a warning about the server behind an open connection, which may differ from the one inspected at
  * startup. Undefined if INFO is not allowed.
  */
-export async function warningOf(redis: Redis): Promise<string | undefined> {
+export async function serverWarningOf(redis: Redis): Promise<string | undefined> {
   try {
     const info = await redis.info();
-    const outdatedVersion = oldVersion(info);
+    const outdatedVersion = unsupportedVersionOf(info);
     return outdatedVersion === undefined
       ? evictionWarning(info)
       : `this is ${outdatedVersion}: ${VERSION_REMEDY}`;
@@ -90,7 +90,7 @@ export async function warningOf(redis: Redis): Promise<string | undefined> {
 
 function findingOf(info: string): RedisFinding {
   if (/^loading:1/m.test(info)) return { kind: "away", reason: "it is loading its data" };
-  const outdatedVersion = oldVersion(info);
+  const outdatedVersion = unsupportedVersionOf(info);
   if (outdatedVersion !== undefined) {
     return { kind: "unusable", reason: `it is ${outdatedVersion}`, remedy: VERSION_REMEDY };
   }
@@ -104,7 +104,7 @@ function findingOf(info: string): RedisFinding {
 }
 
 /** Returns the version name if it is too old. Valkey reports the Redis version that it is compatible with. */
-function oldVersion(info: string): string | undefined {
+function unsupportedVersionOf(info: string): string | undefined {
   const [, version = "", major, minor] = /^redis_version:((\d+)\.(\d+)\S*)/m.exec(info) ?? [];
   if (version === "") return undefined;
   const isOld =

@@ -34,7 +34,7 @@ export interface MetricsCertificates {
   readonly context: () => SecureContextOptions;
   readonly onChange: (listener: () => void) => void;
   /** Returns why the client may not read metrics, or undefined if it may. */
-  readonly rejection: (socket: Socket) => string | undefined;
+  readonly rejectionReason: (socket: Socket) => string | undefined;
 }
 
 export interface MetricsServer {
@@ -71,12 +71,12 @@ function createMetricsServer(
 ): Server | SecureServer {
   const timeouts = { requestTimeout: HTTP_TIMEOUT_MS, headersTimeout: HTTP_TIMEOUT_MS };
   if (certificates === undefined) return createServer(timeouts, serve);
-  const { context, onChange, rejection } = certificates;
+  const { context, onChange, rejectionReason } = certificates;
   const clientCertOptions = { requestCert: true, rejectUnauthorized: false };
   const server = createSecureServer(
     { ...timeouts, ...context(), ...clientCertOptions },
     (request, response) => {
-      const reason = rejection(request.socket);
+      const reason = rejectionReason(request.socket);
       if (reason === undefined) serve(request, response);
       else response.writeHead(401).end(`${reason}\n`);
     },

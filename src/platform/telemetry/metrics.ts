@@ -49,18 +49,13 @@ class BucketedHistogram<Label extends string> extends Histogram<Label> {
     return Promise.resolve({ name, help, type: "histogram", values, aggregator: "sum" });
   }
 
-  #values({
-    labels,
-    countUpTo: upTo,
-    count,
-    sum,
-  }: BucketedSeries<Label>): readonly ExportedValue[] {
+  #values({ labels, countUpTo, count, sum }: BucketedSeries<Label>): readonly ExportedValue[] {
     const { name, buckets = [] } = this.#configuration;
     const valueOf = (suffix: string, value: number, ownLabels = {}): ExportedValue => ({
       ...{ metricName: `${name}_${suffix}`, labels: ownLabels, sharedLabels: labels, value },
     });
     return [
-      ...buckets.map((bound) => valueOf("bucket", upTo(bound), { le: bound })),
+      ...buckets.map((bound) => valueOf("bucket", countUpTo(bound), { le: bound })),
       valueOf("bucket", count, { le: "+Inf" }),
       valueOf("sum", sum),
       valueOf("count", count),
@@ -180,7 +175,7 @@ export class Metrics {
 /** Returns `count` bucket bounds, each twice the previous one. */
 export function exponentialBuckets(first: number, count: number): readonly number[] {
   // Rounded to keep floating-point noise out of the labels.
-  return Array.from({ length: count }, (_, at) => Number((first * 2 ** at).toPrecision(12)));
+  return Array.from({ length: count }, (_, index) => Number((first * 2 ** index).toPrecision(12)));
 }
 
 // Node.js process metrics: CPU, memory, garbage collection and event loop lag.

@@ -19,7 +19,7 @@ export interface TracedAttempt {
 
 export interface HandlerSpans {
   /** Runs a handler in its own span if its task is traced. Passes its result or error through. */
-  readonly around: (attempt: TracedAttempt, run: () => unknown) => unknown;
+  readonly runTraced: (attempt: TracedAttempt, run: () => unknown) => unknown;
   /** Starts exporting pending spans immediately. */
   readonly flush: () => void;
   /** Exports pending spans and shuts down, waiting up to a second. */
@@ -33,7 +33,7 @@ export interface HandlerSpans {
 export async function openHandlerSpans(subject: TracingSubject): Promise<HandlerSpans> {
   const exporter = await registerSdk(subject);
   const tracer = trace.getTracer("taskmesh");
-  const around = (attempt: TracedAttempt, run: () => unknown): unknown => {
+  const runTraced = (attempt: TracedAttempt, run: () => unknown): unknown => {
     if (attempt.traceparent === "") return run();
     const parent = attemptContext(attempt.traceparent, attempt.taskId, attempt.fence);
     if (parent === undefined) return run();
@@ -50,7 +50,7 @@ export async function openHandlerSpans(subject: TracingSubject): Promise<Handler
     const span = tracer.startSpan(`handle ${attempt.type}`, { attributes }, parentContext);
     return context.with(trace.setSpan(parentContext, span), () => runInSpan(span, run));
   };
-  return { around, ...exporter };
+  return { runTraced, ...exporter };
 }
 
 async function runInSpan(span: Span, run: () => unknown): Promise<unknown> {

@@ -92,13 +92,13 @@ async function createExporter(env: NodeJS.ProcessEnv): Promise<SpanExporter> {
 
 /** OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES take precedence. */
 function resourceOf({ mesh, instance }: TracingSubject): Resource {
-  const custom = resourceFromAttributes({
+  const serviceResource = resourceFromAttributes({
     "service.name": SCOPE,
     "service.namespace": mesh,
     "service.instance.id": instance,
   });
   return defaultResource()
-    .merge(custom)
+    .merge(serviceResource)
     .merge(detectResources({ detectors: [envDetector] }));
 }
 
@@ -148,8 +148,14 @@ function forwardDiagnostics(logger: Pick<Logger, "warn">): void {
     logger.warn({ reason }, "OpenTelemetry reported a problem");
   };
   const ignore = (): void => undefined;
-  const custom = { error: warnOnce, warn: warnOnce, info: ignore, debug: ignore, verbose: ignore };
-  diag.setLogger(custom, { logLevel: DiagLogLevel.WARN, suppressOverrideMessage: true });
+  const diagLogger = {
+    error: warnOnce,
+    warn: warnOnce,
+    info: ignore,
+    debug: ignore,
+    verbose: ignore,
+  };
+  diag.setLogger(diagLogger, { logLevel: DiagLogLevel.WARN, suppressOverrideMessage: true });
 }
 
 async function closeWithin(provider: NodeTracerProvider, timeoutMs: number): Promise<void> {

@@ -10,7 +10,7 @@ import { carrierOf, contextOf } from "./propagation.js";
 /** Signals that a caller has aborted. An AbortSignal or a cheaper equivalent. */
 export interface CallerSignal extends Pick<AbortSignal, "aborted" | "reason"> {
   /** Reports the delivery stage of the caller's items. */
-  reached?(stage: DeliveryStage): void;
+  onStage?(stage: DeliveryStage): void;
 }
 
 /**

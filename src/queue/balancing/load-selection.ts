@@ -22,21 +22,21 @@ export class RankedNode {
   pass = 0;
 
   constructor(
-    readonly opening: SlotOffer,
+    readonly offer: SlotOffer,
     type: string,
-    readonly standing: Ranking,
+    readonly ranking: Ranking,
   ) {
-    this.#slowness = opening.worker.serviceTimes.slowness(type);
+    this.#slowness = offer.worker.serviceTimes.slowness(type);
   }
 
   /** The relative time that the node needs to finish its running tasks. */
   currentLoad(): number {
-    return (this.opening.worker.running * this.#slowness) / this.standing.capacity;
+    return (this.offer.worker.running * this.#slowness) / this.ranking.capacity;
   }
 
   /** A slow node gets fewer turns. */
   get weight(): number {
-    return this.standing.tieBreakWeight / this.#slowness;
+    return this.ranking.tieBreakWeight / this.#slowness;
   }
 }
 
@@ -65,7 +65,7 @@ export class LoadSelection implements Selection {
     this.#share = share;
     for (const node of nodes) {
       node.load = node.currentLoad();
-      node.pass = share.passOf(node.opening.worker.id);
+      node.pass = share.passOf(node.offer.worker.id);
     }
     this.#heap = new MinHeap(nodes, isBefore);
   }
@@ -75,14 +75,14 @@ export class LoadSelection implements Selection {
     for (let first = this.#heap.first(); first !== undefined; first = this.#heap.first()) {
       // Loads only grow during a turn, so if the first node's load is current, it is the least loaded.
       const load = first.currentLoad();
-      if (first.opening.freeSlots === 0) this.#heap.removeFirst();
+      if (first.offer.freeSlots === 0) this.#heap.removeFirst();
       else if (load !== first.load) {
         first.load = load;
         this.#heap.fixFirst();
       } else {
-        this.#share.recordTurn(first.opening.worker.id, first.weight);
-        first.pass = this.#share.passOf(first.opening.worker.id);
-        return first.opening;
+        this.#share.recordTurn(first.offer.worker.id, first.weight);
+        first.pass = this.#share.passOf(first.offer.worker.id);
+        return first.offer;
       }
     }
     throw new Error("no offer has a free slot");
@@ -90,6 +90,6 @@ export class LoadSelection implements Selection {
 }
 
 function isBefore(a: RankedNode, b: RankedNode): boolean {
-  if (a.standing.rank !== b.standing.rank) return a.standing.rank < b.standing.rank;
+  if (a.ranking.rank !== b.ranking.rank) return a.ranking.rank < b.ranking.rank;
   return a.load === b.load ? a.pass < b.pass : a.load < b.load;
 }

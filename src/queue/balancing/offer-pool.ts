@@ -63,20 +63,20 @@ class OfferPool {
     const { type, requires } = requirements;
     if (requires.length === 0) {
       let group = this.#byType.get(type);
-      if (group === undefined) this.#byType.set(type, (group = this.#group(requirements)));
+      if (group === undefined) this.#byType.set(type, (group = this.#createGroup(requirements)));
       return group;
     }
     const known = this.#byLabelArray.get(requires);
     if (known?.type === type) return known;
     const key = JSON.stringify([type, ...requires]);
-    let createGroup = this.#byRequirements.get(key);
-    if (createGroup === undefined)
-      this.#byRequirements.set(key, (createGroup = this.#group(requirements)));
-    this.#byLabelArray.set(requires, createGroup);
-    return createGroup;
+    let labelGroup = this.#byRequirements.get(key);
+    if (labelGroup === undefined)
+      this.#byRequirements.set(key, (labelGroup = this.#createGroup(requirements)));
+    this.#byLabelArray.set(requires, labelGroup);
+    return labelGroup;
   }
 
-  #group({ type, requires }: TaskRequirements): CandidateGroup {
+  #createGroup({ type, requires }: TaskRequirements): CandidateGroup {
     const offers = this.#offers.filter(({ worker }) => canRunTask(worker, type, requires));
     return { type, offers, selection: undefined };
   }

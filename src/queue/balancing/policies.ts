@@ -128,8 +128,8 @@ class TwoChoices implements Selection {
     if (first === undefined) throw new Error("no offer has a free slot");
     const second = this.#draw(first);
     return second !== undefined && second.currentLoad() < first.currentLoad()
-      ? second.opening
-      : first.opening;
+      ? second.offer
+      : first.offer;
   }
 
   /** Draws a random node with a free slot, other than `except`. Full nodes are removed when drawn. */
@@ -138,27 +138,27 @@ class TwoChoices implements Selection {
       // `except` is the last element, so it is outside the range drawn from.
       const count = this.#candidates.length - (except === undefined ? 0 : 1);
       if (count === 0) return undefined;
-      const at = Math.floor(this.#random() * count);
-      const drawn = this.#candidates[at];
+      const index = Math.floor(this.#random() * count);
+      const drawn = this.#candidates[index];
       if (drawn === undefined) throw new Error("random numbers must be in [0, 1)");
-      const isFree = drawn.opening.freeSlots > 0;
+      const isFree = drawn.offer.freeSlots > 0;
       if (isFree && except !== undefined) return drawn;
       const last = this.#candidates.length - 1;
       if (isFree) {
-        this.#swap(at, last);
+        this.#swap(index, last);
         return drawn;
       }
-      this.#swap(at, count - 1);
+      this.#swap(index, count - 1);
       this.#swap(count - 1, last);
       this.#candidates.pop();
     }
   }
 
-  #swap(at: number, other: number): void {
-    const [first, second] = [this.#candidates[at], this.#candidates[other]];
+  #swap(index: number, otherIndex: number): void {
+    const [first, second] = [this.#candidates[index], this.#candidates[otherIndex]];
     if (first === undefined || second === undefined) return;
-    this.#candidates[at] = second;
-    this.#candidates[other] = first;
+    this.#candidates[index] = second;
+    this.#candidates[otherIndex] = first;
   }
 }
 

@@ -95,11 +95,12 @@ export class QueueControls {
     const resolved = resolvedLimits(limits);
     const changesRetentionOnly = limits !== undefined && isRetentionOnly(limits);
     // An older mesh version has no retention setting to remove.
-    const partial = this.#version() < TASK_CONTROL_SINCE ? undefined : { ...resolved, weight: 0 };
+    const retentionOnlyLimits =
+      this.#version() < TASK_CONTROL_SINCE ? undefined : { ...resolved, weight: 0 };
     return this.#configure(operation, {
       name,
       paused: undefined,
-      limits: changesRetentionOnly ? partial : resolved,
+      limits: changesRetentionOnly ? retentionOnlyLimits : resolved,
       configured: undefined,
     });
   }
@@ -197,13 +198,13 @@ export function configuredChanges(
   version: number = SUPPORTED_VERSION,
 ): readonly ConfigureQueueCommand[] {
   const changes: ConfigureQueueCommand[] = [];
-  for (const [name, given] of configuration) {
-    const usesKeys = version >= KEYS_SINCE && hasKeyLimits(given.perKey);
-    const usesRetention = version >= TASK_CONTROL_SINCE && hasRetention(given.retention);
+  for (const [name, configuredLimits] of configuration) {
+    const usesKeys = version >= KEYS_SINCE && hasKeyLimits(configuredLimits.perKey);
+    const usesRetention = version >= TASK_CONTROL_SINCE && hasRetention(configuredLimits.retention);
     const limits = resolvedLimits({
-      ...given,
-      perKey: usesKeys ? given.perKey : undefined,
-      retention: usesRetention ? given.retention : undefined,
+      ...configuredLimits,
+      perKey: usesKeys ? configuredLimits.perKey : undefined,
+      retention: usesRetention ? configuredLimits.retention : undefined,
     });
     const previous = table.get(name)?.configured;
     if (previous !== undefined && isEqualLimits(previous, limits)) continue;

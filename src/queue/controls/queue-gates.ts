@@ -42,7 +42,7 @@ export interface QueueGate {
 export class QueueGates implements QueueGate {
   readonly #speculative = new QueueTable();
   /** Running tasks by queue, excluding those whose end is proposed. Zero counts are removed. */
-  readonly #running = new Map<string, number>();
+  readonly #runningByQueue = new Map<string, number>();
   /**
    * Running tasks by "<queue>:<key>". They are counted even without a limit, because one can be set at any
    * time.
@@ -127,7 +127,7 @@ export class QueueGates implements QueueGate {
 
   /** The queue's running tasks, excluding those whose end is proposed. */
   running(queue: string): number {
-    return this.#running.get(queue) ?? 0;
+    return this.#runningByQueue.get(queue) ?? 0;
   }
 
   recordStart(queue: string, atMs: number, key?: string): void {
@@ -161,21 +161,21 @@ export class QueueGates implements QueueGate {
   }
 
   /** Returns the new count of the key. */
-  #adjustCounts(queue: string, key: string | undefined, change: 1 | -1): number | undefined {
-    addTo(this.#running, queue, change);
-    return key === undefined ? undefined : addTo(this.#runningByKey, `${queue}:${key}`, change);
+  #adjustCounts(queue: string, key: string | undefined, delta: 1 | -1): number | undefined {
+    addTo(this.#runningByQueue, queue, delta);
+    return key === undefined ? undefined : addTo(this.#runningByKey, `${queue}:${key}`, delta);
   }
 }
 
 function addTo(
   counts: Pick<HighChurnMap<string, number>, "get" | "set" | "delete">,
   name: string,
-  change: number,
+  delta: number,
 ): number {
-  const adjustCounts = (counts.get(name) ?? 0) + change;
-  if (adjustCounts === 0) counts.delete(name);
-  else counts.set(name, adjustCounts);
-  return adjustCounts;
+  const count = (counts.get(name) ?? 0) + delta;
+  if (count === 0) counts.delete(name);
+  else counts.set(name, count);
+  return count;
 }
 
 // Shares starts among queues by stride scheduling (Waldspurger 1995). A queue of weight 3 starts three tasks

@@ -36,7 +36,7 @@ interface WaitingTask {
 export class Affinity {
   readonly #parts: AffinityParts;
   /** Waiting tasks by worker ID, oldest first. */
-  readonly #entry = new Map<string, Set<WaitingTask>>();
+  readonly #waitingByWorker = new Map<string, Set<WaitingTask>>();
   #waitingCount = 0;
 
   constructor(parts: AffinityParts) {
@@ -59,17 +59,23 @@ export class Affinity {
     if (suspension === undefined || !isWoken(suspension)) return false;
     const worker = this.workerOf(task);
     if (worker === undefined || this.#waitingCount >= MAX_WAITING) return false;
-    const entry = { task, suspension, untilMs: this.#parts.now() + AFFINITY_WAIT_MS };
-    this.#entry.set(worker.id, (this.#entry.get(worker.id) ?? new Set<WaitingTask>()).add(entry));
+    const waitingTask = { task, suspension, untilMs: this.#parts.now() + AFFINITY_WAIT_MS };
+    this.#waitingByWorker.set(
+      worker.id,
+      (this.#waitingByWorker.get(worker.id) ?? new Set<WaitingTask>()).add(waitingTask),
+    );
     this.#waitingCount += 1;
     return true;
   }
 
   /** Drops the tasks that a client operation has changed. Redis reports those that are still pending. */
   dropTaken(): void {
-    for (const waitingTasks of this.#entry.values()) {
-      for (const entry of waitingTasks) {
-        if (this.#parts.speculativeState.isTaken(entry.task.id) && waitingTasks.delete(entry))
+    for (const waitingTasks of this.#waitingByWorker.values()) {
+      for (const waitingTask of waitingTasks) {
+        if (
+          this.#parts.speculativeState.isTaken(waitingTask.task.id) &&
+          waitingTasks.delete(waitingTask)
+        )
           this.#waitingCount -= 1;
       }
     }
@@ -80,10 +86,10 @@ export class Affinity {
    */
   release(index: number, atMs: number): void {
     const { suspensions, speculativeState, pending, promotions } = this.#parts;
-    for (const [workerId, waitingTasks] of this.#entry) {
+    for (const [workerId, waitingTasks] of this.#waitingByWorker) {
       let releasedCount = 0;
-      for (const entry of waitingTasks) {
-        const { task, suspension, untilMs } = entry;
+      for (const waitingTask of waitingTasks) {
+        const { task, suspension, untilMs } = waitingTask;
         // The task may have been cancelled, or a backlog read may already have loaded it.
         if (suspensions.get(task.id) === suspension && !speculativeState.isTaken(task.id)) {
           const worker = this.workerOf(task);
@@ -96,10 +102,10 @@ export class Affinity {
           // is proposed.
           promotions.schedule(atMs);
         }
-        waitingTasks.delete(entry);
+        waitingTasks.delete(waitingTask);
         this.#waitingCount -= 1;
       }
-      if (waitingTasks.size === 0) this.#entry.delete(workerId);
+      if (waitingTasks.size === 0) this.#waitingByWorker.delete(workerId);
     }
   }
 }

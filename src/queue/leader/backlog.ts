@@ -28,7 +28,7 @@ const UNSERVED_CHECK_MS = 500;
 
 export interface BacklogReader {
   /** Runs `read`. Throws RedisUnavailable if Redis does not reflect the log up to `index`. */
-  readAtIndex<T>(index: number, refillLine: () => Promise<T>): Promise<T>;
+  readAtIndex<T>(index: number, read: () => Promise<T>): Promise<T>;
   /**
    * Returns the next page of line names. If the backlog index is incomplete, builds part of it and returns
    * "indexing".
@@ -167,8 +167,8 @@ export class Backlog {
     const query = loader.planRead(this.#readLimit, now());
     const page = await reader.readAtIndex(redisIndex, () => reader.readLine(query));
     loader.load(query, page, (id) => speculativeState.isTaken(id), now());
-    const refilled = page.flows.reduce((sum, { tasks }) => sum + tasks.length, 0);
-    return ROUND_TRIP_COST + refilled + page.scanned.length;
+    const taskCount = page.flows.reduce((sum, { tasks }) => sum + tasks.length, 0);
+    return ROUND_TRIP_COST + taskCount + page.scanned.length;
   }
 
   async #readHeads(redisIndex: number): Promise<void> {

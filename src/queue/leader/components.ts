@@ -183,9 +183,9 @@ export function createRedisPipeline(
   const uniqueKeyOutcomes = new UniqueKeyOutcomes(slackMs);
   const deadlines = new DeadlineMonitor({
     now,
-    stored: (nowMs, limit, redisIndex) =>
+    readStoredDeadlines: (nowMs, limit, redisIndex) =>
       reader.readAtIndex(redisIndex, () => reader.deadlines(nowMs, limit)),
-    running: () => table.tasks(),
+    runningTasks: () => table.tasks(),
     propose: (taskIds) => proposer.command({ $case: "overdue", value: { taskIds } }),
   });
   const dependencies = new DependencyResolver({ reader, proposer, promotions });

@@ -23,15 +23,19 @@ export interface DeadlineMonitorParts {
   /** Milliseconds since the epoch. */
   readonly now: () => number;
   /** Rejects while Redis is unavailable or behind `redisIndex`. */
-  readonly stored: (nowMs: number, limit: number, redisIndex: number) => Promise<StoredDeadlines>;
-  readonly running: () => Iterable<RunningTask>;
+  readonly readStoredDeadlines: (
+    nowMs: number,
+    limit: number,
+    redisIndex: number,
+  ) => Promise<StoredDeadlines>;
+  readonly runningTasks: () => Iterable<RunningTask>;
   /** Resolves with the index of the committed command. */
   readonly propose: (taskIds: string[]) => Promise<number>;
 }
 
 export class DeadlineMonitor {
   readonly #parts: DeadlineMonitorParts;
-  #nextMs = Infinity;
+  #nextCheckAtMs = Infinity;
   #timer: NodeJS.Timeout | undefined;
   /**
    * Index of an overdue command that Redis has not applied. Until it has, Redis would return the same tasks.
@@ -65,8 +69,8 @@ export class DeadlineMonitor {
 
   #track(atMs: number, index: number): void {
     this.#lastSubmitIndex = Math.max(this.#lastSubmitIndex, index);
-    if (atMs >= this.#nextMs) return;
-    this.#nextMs = atMs;
+    if (atMs >= this.#nextCheckAtMs) return;
+    this.#nextCheckAtMs = atMs;
     this.#arm();
   }
 
@@ -90,26 +94,26 @@ export class DeadlineMonitor {
     if (this.#isChecking || this.#stopped) return;
     this.#isChecking = true;
     this.#needsReload = false;
-    this.#nextMs = Infinity;
+    this.#nextCheckAtMs = Infinity;
     this.#recheckAtIndex =
       this.#lastSubmitIndex > this.#redisIndex ? this.#lastSubmitIndex : Infinity;
     const nowMs = this.#parts.now();
     try {
       const stored = await this.#readStored(nowMs);
       const overdue = new Set(stored.overdue);
-      for (const { assignment } of this.#parts.running()) {
+      for (const { assignment } of this.#parts.runningTasks()) {
         const { taskId, deadlineAtMs: atMs } = assignment;
         if (atMs === 0) continue;
-        if (atMs > nowMs) this.#nextMs = Math.min(this.#nextMs, atMs);
+        if (atMs > nowMs) this.#nextCheckAtMs = Math.min(this.#nextCheckAtMs, atMs);
         else if (overdue.size < MAX_OVERDUE_PER_ENTRY) overdue.add(taskId);
       }
-      this.#nextMs = Math.min(this.#nextMs, stored.nextMs ?? Infinity);
+      this.#nextCheckAtMs = Math.min(this.#nextCheckAtMs, stored.nextMs ?? Infinity);
       if (overdue.size > 0 && !this.#hasStopped()) {
         const index = await this.#parts.propose([...overdue]);
         if (index > this.#redisIndex) this.#proposedIndex = index;
-        else this.#nextMs = nowMs;
+        else this.#nextCheckAtMs = nowMs;
         // The entry was full, so check again immediately.
-        if (overdue.size >= MAX_OVERDUE_PER_ENTRY) this.#nextMs = nowMs;
+        if (overdue.size >= MAX_OVERDUE_PER_ENTRY) this.#nextCheckAtMs = nowMs;
       }
     } catch {
       // The leader is closing. The next leader will check again.
@@ -123,14 +127,14 @@ export class DeadlineMonitor {
    * Reads deadlines from Redis. Returns none if Redis is unavailable, so that only running tasks are checked.
    */
   async #readStored(nowMs: number): Promise<StoredDeadlines> {
-    const none = { overdue: [], nextMs: undefined };
-    if (this.#proposedIndex > 0) return none;
+    const noDeadlines = { overdue: [], nextMs: undefined };
+    if (this.#proposedIndex > 0) return noDeadlines;
     try {
-      return await this.#parts.stored(nowMs, MAX_OVERDUE_PER_ENTRY, this.#redisIndex);
+      return await this.#parts.readStoredDeadlines(nowMs, MAX_OVERDUE_PER_ENTRY, this.#redisIndex);
     } catch {
       this.#needsReload = true;
-      this.#nextMs = nowMs + RETRY_AFTER_MS;
-      return none;
+      this.#nextCheckAtMs = nowMs + RETRY_AFTER_MS;
+      return noDeadlines;
     }
   }
 
@@ -141,8 +145,8 @@ export class DeadlineMonitor {
 
   #arm(): void {
     clearTimeout(this.#timer);
-    if (this.#stopped || this.#nextMs === Infinity) return;
-    const waitMs = timerDelayMs(this.#nextMs, this.#parts.now(), MIN_WAIT_MS);
+    if (this.#stopped || this.#nextCheckAtMs === Infinity) return;
+    const waitMs = timerDelayMs(this.#nextCheckAtMs, this.#parts.now(), MIN_WAIT_MS);
     this.#timer = setTimeout(() => void this.#check(), waitMs);
   }
 }

@@ -61,12 +61,12 @@ export interface ExistingTask {
 /** The results of looking up submissions in Redis. */
 export interface LookupResult {
   /** The submitted IDs that exist in Redis. Undefined if Redis was needed and did not respond. */
-  readonly stored: ReadonlySet<string> | undefined;
+  readonly storedIds: ReadonlySet<string> | undefined;
   /** Task IDs by idempotency key. Undefined if Redis was needed and did not respond. */
   readonly keys: ReadonlyMap<string, string> | undefined;
   readonly uniqueKeyOwners: ReadonlyMap<string, string> | undefined;
   /** The matching task by submission ID, for submissions whose unique key also matches finished tasks. */
-  readonly retained: ReadonlyMap<string, string> | undefined;
+  readonly retainedMatches: ReadonlyMap<string, string> | undefined;
   /** Whether each task in `after` exists; undefined if Redis was needed and did not respond. */
   readonly dependencies: ReadonlyMap<string, boolean> | undefined;
 }
@@ -75,10 +75,10 @@ const COMMITTED = Promise.resolve(undefined);
 
 /** The result for submissions that need no Redis lookup. */
 const EMPTY_LOOKUP: LookupResult = {
-  stored: new Set(),
+  storedIds: new Set(),
   keys: new Map(),
   uniqueKeyOwners: new Map(),
-  retained: new Map(),
+  retainedMatches: new Map(),
   dependencies: new Map(),
 };
 
@@ -135,28 +135,28 @@ export class Deduplicator {
   ): Promise<LookupResult> {
     if (!isResend && !definitions.some(refersToOtherTasks)) return EMPTY_LOOKUP;
     const unknown = definitions.filter((definition) => this.findRecent(definition) === undefined);
-    const distinct = (
+    const distinctKeys = (
       keysOf: (definition: TaskDefinition) => readonly string[],
     ): readonly string[] => [...new Set(unknown.flatMap(keysOf).filter((text) => text !== ""))];
     const { reader, now } = this.#parts;
-    const [stored, keys, uniqueKeyOwners, retained, dependencies] = await Promise.all([
+    const [storedIds, keys, uniqueKeyOwners, retainedMatches, dependencies] = await Promise.all([
       isResend && unknown.length > 0 ? this.#storedIds(unknown) : new Set<string>(),
       this.#readIfAny(
-        distinct((task) => [idempotencyKeyOf(task)]),
+        distinctKeys((task) => [idempotencyKeyOf(task)]),
         new Map<string, string>(),
         (keys) => reader.idempotent(keys, now()),
       ),
       this.#readIfAny(
-        distinct((task) => [uniqueKeyOf(task)]),
+        distinctKeys((task) => [uniqueKeyOf(task)]),
         new Map<string, string>(),
         (keys) => reader.uniqueKeyOwners(keys),
       ),
       this.#readIfAny(matchingFinished, new Map<string, string>(), (tasks) =>
         reader.newestWithKey(tasks),
       ),
-      this.#checkDependencies(distinct(({ after }) => after)),
+      this.#checkDependencies(distinctKeys(({ after }) => after)),
     ]);
-    return { stored, keys, uniqueKeyOwners, retained, dependencies };
+    return { storedIds, keys, uniqueKeyOwners, retainedMatches, dependencies };
   }
 
   /**
@@ -177,12 +177,12 @@ export class Deduplicator {
     const index = proposer.lastIndex;
     const isReadable = (await this.#read(() => Promise.resolve(true))) ?? false;
     if (!isReadable || !(await progress.reached(index))) return undefined;
-    const stored = await this.#read(() => reader.existing(unconfirmed));
-    if (stored === undefined) return undefined;
+    const storedIds = await this.#read(() => reader.existing(unconfirmed));
+    if (storedIds === undefined) return undefined;
     for (const id of unconfirmed) {
       // An earlier slice of the same request may be submitting the unknown task right now.
-      if (!stored.has(id) && !wasKnown.has(id)) exists.delete(id);
-      else exists.set(id, stored.has(id));
+      if (!storedIds.has(id) && !wasKnown.has(id)) exists.delete(id);
+      else exists.set(id, storedIds.has(id));
     }
     return exists;
   }
@@ -215,16 +215,16 @@ export class Deduplicator {
   /** Returns the task that a submission duplicates, or undefined if it is new. */
   find(
     definition: TaskDefinition,
-    { stored, keys, uniqueKeyOwners, retained }: LookupResult,
+    { storedIds, keys, uniqueKeyOwners, retainedMatches }: LookupResult,
   ): ExistingTask | undefined {
     const recent = this.findRecent(definition);
     if (recent !== undefined) return recent;
     const { id } = definition;
-    const storedId = stored?.has(id) === true ? id : keys?.get(idempotencyKeyOf(definition));
+    const storedId = storedIds?.has(id) === true ? id : keys?.get(idempotencyKeyOf(definition));
     if (storedId !== undefined) {
       return { id: storedId, definition: undefined, committed: COMMITTED, isStored: true };
     }
-    const ownerId = uniqueKeyOwners?.get(uniqueKeyOf(definition)) ?? retained?.get(id);
+    const ownerId = uniqueKeyOwners?.get(uniqueKeyOf(definition)) ?? retainedMatches?.get(id);
     // An adoption changes the parent, so the submission must enter the log.
     if (ownerId === undefined || (definition.adoptsDuplicate === true && ownerId !== id))
       return undefined;
@@ -239,20 +239,20 @@ export class Deduplicator {
    */
   rejectionOf(
     { idempotencyKey, uniqueKey, debounce, after, parent, joinsParent }: TaskDefinition,
-    { stored, keys, uniqueKeyOwners, retained, dependencies }: LookupResult,
+    { storedIds, keys, uniqueKeyOwners, retainedMatches, dependencies }: LookupResult,
     earlierIds: ReadonlySet<string>,
   ): QueueError | undefined {
     // A parent may resubmit its children much later. The cache is sure to have them only if it still has the
     // parent.
     if (
-      stored === undefined &&
+      storedIds === undefined &&
       joinsParent === true &&
       this.#parts.definitions.get(parent) === undefined
     ) {
       return redisRequiredError("look up the children of the parent");
     }
     if (keys === undefined && idempotencyKey !== "") return redisRequiredError("look up the key");
-    if ((uniqueKeyOwners === undefined || retained === undefined) && uniqueKey !== "")
+    if ((uniqueKeyOwners === undefined || retainedMatches === undefined) && uniqueKey !== "")
       return redisRequiredError("look up the uniqueKey");
     if (debounce !== undefined && !this.#isReadable())
       return redisRequiredError("look up the debounce key");
@@ -326,8 +326,8 @@ function refersToOtherTasks(task: TaskDefinition): boolean {
   return task.idempotencyKey !== "" || mayMatchExisting(task) || task.after.length > 0;
 }
 
-function redisRequiredError(what: string): QueueError {
-  return new QueueError("redis_unavailable", `Redis is needed to ${what}`, {
+function redisRequiredError(action: string): QueueError {
+  return new QueueError("redis_unavailable", `Redis is needed to ${action}`, {
     retryAfterMs: 1_000,
   });
 }

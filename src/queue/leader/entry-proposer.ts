@@ -102,7 +102,7 @@ export class EntryProposer {
   readonly #parts: EntryProposerParts;
   readonly #outgoing = new OutgoingCommands();
   readonly #rateLimitAlarm: QueueAlarm;
-  #inFlight = 0;
+  #entriesInFlight = 0;
   #submitsInFlight = 0;
   /** Entries proposed since an attempt last finished. */
   #entriesSinceFinish = THROTTLED_ENTRIES_AFTER_FINISH;
@@ -178,7 +178,7 @@ export class EntryProposer {
 
   /** Proposes a command that needs no special handling here. Resolves with its committed index. */
   command(kind: NonNullable<Command["kind"]>): Promise<number> {
-    return this.#enqueue(() => this.#outgoing.other({ kind }));
+    return this.#enqueue(() => this.#outgoing.addCommand({ kind }));
   }
 
   /** Submits schedule occurrences. Each is recorded in the same entry that submits its task. */
@@ -217,7 +217,7 @@ export class EntryProposer {
    */
   propose(): ProposedEntry | undefined {
     const { log, speculativeState, proposalTrigger } = this.#parts;
-    if (this.#closed || this.#inFlight >= MAX_ENTRIES_IN_FLIGHT || !log.writable()) {
+    if (this.#closed || this.#entriesInFlight >= MAX_ENTRIES_IN_FLIGHT || !log.writable()) {
       return undefined;
     }
     if (this.#shouldDelayResults()) return undefined;
@@ -334,12 +334,12 @@ export class EntryProposer {
       this.#abort(reason);
       return;
     }
-    this.#inFlight += 1;
+    this.#entriesInFlight += 1;
     this.#submitsInFlight += submits.length;
     this.#entriesSinceFinish += 1;
     proposal.committed.then(
       () => {
-        this.#inFlight -= 1;
+        this.#entriesInFlight -= 1;
         this.#submitsInFlight -= submits.length;
         for (const { resolve } of waiting) resolve(index);
         this.#parts.proposalTrigger.request();

@@ -82,8 +82,8 @@ export class KnownTypes {
         ? "start a worker for it first"
         : `did you mean ${JSON.stringify(suggestion)}?`;
     const known = types.slice(0, MAX_LISTED_TYPES).join(", ");
-    const more = types.length > MAX_LISTED_TYPES ? ", …" : "";
-    const listing = types.length === 0 ? "no types are known" : `known types: ${known}${more}`;
+    const ellipsis = types.length > MAX_LISTED_TYPES ? ", …" : "";
+    const listing = types.length === 0 ? "no types are known" : `known types: ${known}${ellipsis}`;
     return `no active worker handles type ${JSON.stringify(type)}: ${listing}; ${remedy}`;
   }
 
@@ -116,7 +116,7 @@ export class KnownTypes {
       if (this.#closed) throw notLeaderError();
       const remainingMs = this.#stableSinceMs + ATTACH_GRACE_MS - monotonicMs();
       if (remainingMs <= 0) return;
-      await this.#nextAttach(remainingMs);
+      await this.#waitForAttach(remainingMs);
     }
   }
 
@@ -132,18 +132,18 @@ export class KnownTypes {
   }
 
   #wake(): void {
-    for (const done of this.#waiters) done();
+    for (const wake of this.#waiters) wake();
   }
 
-  #nextAttach(timeoutMs: number): Promise<void> {
+  #waitForAttach(timeoutMs: number): Promise<void> {
     return new Promise((resolve) => {
-      const done = (): void => {
+      const wake = (): void => {
         clearTimeout(timer);
-        this.#waiters.delete(done);
+        this.#waiters.delete(wake);
         resolve();
       };
-      const timer = setTimeout(done, timeoutMs);
-      this.#waiters.add(done);
+      const timer = setTimeout(wake, timeoutMs);
+      this.#waiters.add(wake);
     });
   }
 }
@@ -179,8 +179,8 @@ export class TypeRecorder {
   }
 
   names(): readonly string[] {
-    const all = [...this.#parts.table.toSnapshot(), ...this.#uncommitted.toSnapshot()];
-    return all.map(({ name }) => name).filter(isType);
+    const declaredTypes = [...this.#parts.table.toSnapshot(), ...this.#uncommitted.toSnapshot()];
+    return declaredTypes.map(({ name }) => name).filter(isType);
   }
 
   record({ nodeId, types, examples, fallback, queues }: WorkerHello): void {

@@ -236,8 +236,8 @@ export class QueueLeader {
   }
 
   #releaseExpiredLeases(): void {
-    const { mayReleaseTasks: mayRelease, monotonicMs, slackMs } = this.#parts;
-    if (mayRelease?.() === false) return;
+    const { mayReleaseTasks, monotonicMs, slackMs } = this.#parts;
+    if (mayReleaseTasks?.() === false) return;
     this.attempts.releaseLost(monotonicMs(), slackMs?.());
     this.#scheduler.proposalTrigger.request();
   }

@@ -49,7 +49,7 @@ export function matchTasks(
   let opensAtMs = Infinity;
   let remaining = limit;
 
-  const fill = (
+  const fillSlots = (
     available: readonly SlotOffer[],
     limitCredit?: (task: PendingTask) => void,
   ): void => {
@@ -82,24 +82,24 @@ export function matchTasks(
     opensAtMs = Math.min(opensAtMs, round.opensAtMs);
   };
 
-  const openings = workers.offers(policy);
-  fill(openings);
+  const slotOffers = workers.offers(policy);
+  fillSlots(slotOffers);
   // A round that finds overdue tasks may stop before every free slot is filled.
   if (credit?.isEnabled === true && pending.size > 0 && overdue.length === 0) {
     const prefetchOffers = workers.offers(policy, (worker) => credit.creditOf(worker, atMs));
-    fill(prefetchOffers, creditLimiter(prefetchOffers, credit, atMs));
+    fillSlots(prefetchOffers, creditLimiter(prefetchOffers, credit, atMs));
   }
   for (const nodeId of byNode.keys()) {
     const worker = workers.get(nodeId);
-    const isListed = openings.some((offer) => offer.worker === worker);
-    if (worker !== undefined && !isListed) openings.push({ worker, freeSlots: 0 });
+    const isListed = slotOffers.some((offer) => offer.worker === worker);
+    if (worker !== undefined && !isListed) slotOffers.push({ worker, freeSlots: 0 });
   }
   const assigns = [...byNode].map(([nodeId, assignments]) => ({
     nodeId,
     assignments,
     leaseMs: workers.requestedLeaseMs(nodeId),
   }));
-  return { assigns, offers: openings, opensAtMs, overdue };
+  return { assigns, offers: slotOffers, opensAtMs, overdue };
 }
 
 /**
@@ -130,7 +130,7 @@ function creditLimiter(
 function hasSameRequirements(a: QueuedRequirements, b: QueuedRequirements): boolean {
   if (a.type !== b.type || a.queue !== b.queue || a.requires.length !== b.requires.length)
     return false;
-  return a.requires.every((label, at) => label === b.requires[at]);
+  return a.requires.every((label, index) => label === b.requires[index]);
 }
 
 function assignmentOf(task: PendingTask): Assignment {

@@ -103,11 +103,11 @@ export class OutgoingCommands {
   }
 
   operate(operate: OperateCommand): Promise<number> {
-    return wait(this.#operations, operate);
+    return enqueueAndWait(this.#operations, operate);
   }
 
-  other(command: Command): Promise<number> {
-    return wait(this.#others, command);
+  addCommand(command: Command): Promise<number> {
+    return enqueueAndWait(this.#others, command);
   }
 
   /** An occurrence is never split across entries. */
@@ -181,12 +181,12 @@ export class OutgoingCommands {
    * run uncounted or after a pause.
    */
   #takeOperations(): Waiter<OperateCommand>[] {
-    const blockedAt = this.#operations.findIndex(({ value }) => {
+    const firstBlocked = this.#operations.findIndex(({ value }) => {
       const names = schedulesChangedBy(value);
       return names.length > 0 && this.#fires.some(({ command }) => names.includes(command.name));
     });
-    if (blockedAt === 0) return [];
-    const maxCount = blockedAt < 0 ? MAX_OPERATIONS : Math.min(blockedAt, MAX_OPERATIONS);
+    if (firstBlocked === 0) return [];
+    const maxCount = firstBlocked < 0 ? MAX_OPERATIONS : Math.min(firstBlocked, MAX_OPERATIONS);
     return takeWithin(this.#operations, maxCount, ({ value }) => operationLength(value));
   }
 }
@@ -283,14 +283,14 @@ function scheduleLength({ schedule }: PutScheduleCommand): number {
 
 /** Takes the oldest items within `maxCount` and MAX_TEXT_LENGTH, but at least one. */
 function takeWithin<T>(queue: T[], maxCount: number, lengthOf: (item: T) => number): T[] {
-  let taken = 0;
+  let takenCount = 0;
   let totalLength = 0;
   for (const item of queue) {
     totalLength += lengthOf(item);
-    if (taken > 0 && (taken >= maxCount || totalLength > MAX_TEXT_LENGTH)) break;
-    taken += 1;
+    if (takenCount > 0 && (takenCount >= maxCount || totalLength > MAX_TEXT_LENGTH)) break;
+    takenCount += 1;
   }
-  return queue.splice(0, taken);
+  return queue.splice(0, takenCount);
 }
 
 // Tasks or steps wait for a log entry in arrival order. One call's items may span several entries.
@@ -305,7 +305,7 @@ export interface TakenItems<Item> {
 class WaitingItems<Item> {
   #calls: Waiter<readonly Item[]>[] = [];
   /** How many of the oldest call's items are already in entries. */
-  #taken = 0;
+  #takenCount = 0;
   #count = 0;
 
   /** The number of items, not calls. */
@@ -316,7 +316,7 @@ class WaitingItems<Item> {
   /** Resolves with the index of the entry that holds the last item, once all are committed. */
   add(items: readonly Item[]): Promise<number> {
     this.#count += items.length;
-    return wait(this.#calls, items);
+    return enqueueAndWait(this.#calls, items);
   }
 
   /**
@@ -329,16 +329,16 @@ class WaitingItems<Item> {
     const waiting: Resolvers[] = [];
     let totalLength = 0;
     for (const { value, waiting: caller } of this.#calls) {
-      while (this.#taken < value.length && items.length < maxCount) {
-        const item = value[this.#taken] as Item;
+      while (this.#takenCount < value.length && items.length < maxCount) {
+        const item = value[this.#takenCount] as Item;
         totalLength += lengthOf(item);
         if (totalLength > maxLength && items.length > 0) break;
         items.push(item);
-        this.#taken += 1;
+        this.#takenCount += 1;
       }
-      if (this.#taken < value.length) break;
+      if (this.#takenCount < value.length) break;
       waiting.push(caller);
-      this.#taken = 0;
+      this.#takenCount = 0;
     }
     this.#calls.splice(0, waiting.length);
     this.#count -= items.length;
@@ -348,12 +348,12 @@ class WaitingItems<Item> {
   /** Rejects all waiting calls. The outcome of a partly proposed call is unknown. */
   rejectAll(error: unknown): void {
     const calls = this.#calls;
-    const isPartlyProposed = this.#taken > 0;
+    const isPartlyProposed = this.#takenCount > 0;
     this.#calls = [];
-    this.#taken = 0;
+    this.#takenCount = 0;
     this.#count = 0;
-    for (const [at, { waiting }] of calls.entries()) {
-      waiting.reject(at === 0 && isPartlyProposed ? partlyProposedError(error) : error);
+    for (const [position, { waiting }] of calls.entries()) {
+      waiting.reject(position === 0 && isPartlyProposed ? partlyProposedError(error) : error);
     }
   }
 }
@@ -376,7 +376,7 @@ export interface Waiter<T> {
 }
 
 /** Enqueues `value`, and resolves with the index at which it commits. */
-export function wait<T>(queue: Waiter<T>[], value: T): Promise<number> {
+export function enqueueAndWait<T>(queue: Waiter<T>[], value: T): Promise<number> {
   return new Promise((resolve, reject) => {
     queue.push({ value, waiting: { resolve, reject } });
   });

@@ -28,7 +28,7 @@ const RAMP_FACTOR = 8;
 const MAX_RAMP = 64;
 /** A task this close to its deadline is not prefetched, because the deadline could pass while it waits. */
 const DEADLINE_MARGIN_MS = 2_000;
-const MAX_SUSPECTS = 20 * MAX_PREFETCH;
+const MAX_INELIGIBLE_TASKS = 20 * MAX_PREFETCH;
 
 export interface PrefetchCreditParts {
   readonly isEnabled: () => boolean;
@@ -53,7 +53,7 @@ export class PrefetchCredit {
    * Prefetched tasks that may have started on a lost worker. Their next attempt gets a real slot, so that
    * another loss is counted.
    */
-  readonly #suspects = new OldestFirstMap<string, true>();
+  readonly #ineligibleTasks = new OldestFirstMap<string, true>();
   /** Moving mean of the time from proposing an assignment to its commit. */
   #commitMs = 0;
 
@@ -84,13 +84,16 @@ export class PrefetchCredit {
     const horizonMs = this.#horizonMs;
     // Synchronous handlers share one thread, so they finish far fewer tasks than their slots suggest.
     const observedPerMs = this.#decayedCompletions(worker, nowMs).count / horizonMs;
-    const perMs = Math.min(worker.hello.concurrency / runMs, GROWTH_FACTOR * observedPerMs);
-    return Math.max(0, Math.ceil(perMs * (horizonMs + runMs)) - worker.running);
+    const completionsPerMs = Math.min(
+      worker.hello.concurrency / runMs,
+      GROWTH_FACTOR * observedPerMs,
+    );
+    return Math.max(0, Math.ceil(completionsPerMs * (horizonMs + runMs)) - worker.running);
   }
 
   /** Whether the task may be prefetched at all. */
   allows({ id, queue, losses, lapses, deadlineAtMs }: PendingTask, nowMs: number): boolean {
-    if (losses + lapses > 0 || this.#suspects.has(id)) return false;
+    if (losses + lapses > 0 || this.#ineligibleTasks.has(id)) return false;
     if (deadlineAtMs > 0 && deadlineAtMs < nowMs + DEADLINE_MARGIN_MS) return false;
     return this.#parts.gates.allowsPrefetch(queue);
   }
@@ -108,9 +111,9 @@ export class PrefetchCredit {
    * Excludes a task from prefetch. Call it when the release is proposed, because the same entry may assign the
    * task again.
    */
-  markSuspect(taskId: string): void {
-    this.#suspects.set(taskId, true);
-    if (this.#suspects.size > MAX_SUSPECTS) this.#suspects.takeOldest();
+  markIneligible(taskId: string): void {
+    this.#ineligibleTasks.set(taskId, true);
+    if (this.#ineligibleTasks.size > MAX_INELIGIBLE_TASKS) this.#ineligibleTasks.takeOldest();
   }
 
   committed(changes: readonly QueueChange[]): void {

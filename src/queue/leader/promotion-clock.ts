@@ -5,7 +5,7 @@ import { timerDelayMs } from "../log-time/clocks.js";
 export class PromotionClock {
   readonly #now: () => number;
   readonly #onDue: () => void;
-  #nextMs: number | undefined;
+  #nextDueAtMs: number | undefined;
   #isInFlight = false;
   #timer: NodeJS.Timeout | undefined;
   #stopped = false;
@@ -21,16 +21,17 @@ export class PromotionClock {
 
   /** Records that a task is due at `runAtMs`. */
   schedule(runAtMs: number): void {
-    if (this.#nextMs !== undefined && this.#nextMs <= runAtMs) return;
-    this.#nextMs = runAtMs;
+    if (this.#nextDueAtMs !== undefined && this.#nextDueAtMs <= runAtMs) return;
+    this.#nextDueAtMs = runAtMs;
     this.#arm();
   }
 
   /** Whether to propose a promotion now. Returns true only once until `complete` is called. */
   tryBegin(nowMs: number): boolean {
-    if (this.#isInFlight || this.#nextMs === undefined || this.#nextMs > nowMs) return false;
+    if (this.#isInFlight || this.#nextDueAtMs === undefined || this.#nextDueAtMs > nowMs)
+      return false;
     this.#isInFlight = true;
-    this.#nextMs = undefined;
+    this.#nextDueAtMs = undefined;
     return true;
   }
 
@@ -50,18 +51,18 @@ export class PromotionClock {
     this.#stopped = true;
     clearTimeout(this.#timer);
     this.#timer = undefined;
-    this.#nextMs = undefined;
+    this.#nextDueAtMs = undefined;
   }
 
   #arm(): void {
     clearTimeout(this.#timer);
-    if (this.#stopped || this.#isInFlight || this.#nextMs === undefined) return;
+    if (this.#stopped || this.#isInFlight || this.#nextDueAtMs === undefined) return;
     this.#timer = setTimeout(
       () => {
-        if (this.#nextMs !== undefined && this.#nextMs > this.#now()) this.#arm();
+        if (this.#nextDueAtMs !== undefined && this.#nextDueAtMs > this.#now()) this.#arm();
         else this.#onDue();
       },
-      timerDelayMs(this.#nextMs, this.#now()),
+      timerDelayMs(this.#nextDueAtMs, this.#now()),
     );
   }
 }

@@ -68,7 +68,7 @@ export class RedisProgress implements RedisSyncEvents {
    * Only outcomes after this index are new. A Redis that is behind it, for example after losing writes, shows
    * tasks as pending that were already assigned.
    */
-  #trustedFrom: number;
+  #trustedAfterIndex: number;
   /** The last known applied index of Redis. */
   #redisIndex = 0;
   #state: SyncState = { kind: "in-sync" };
@@ -83,7 +83,7 @@ export class RedisProgress implements RedisSyncEvents {
 
   constructor(parts: RedisProgressParts) {
     this.#parts = parts;
-    this.#trustedFrom = parts.startIndex;
+    this.#trustedAfterIndex = parts.startIndex;
     this.occurrences = new OccurrenceResolver({
       table: parts.schedules,
       reader: parts.reader,
@@ -169,7 +169,7 @@ export class RedisProgress implements RedisSyncEvents {
     uniqueKeyOutcomes.redisReached(redisIndex);
     deadlines.redisReached(redisIndex);
     dependencies.redisReached(redisIndex);
-    if (this.#closed || redisIndex < this.#trustedFrom) return true;
+    if (this.#closed || redisIndex < this.#trustedAfterIndex) return true;
     try {
       await this.#read(redisIndex, hasPromoted);
     } catch (error) {
@@ -201,12 +201,12 @@ export class RedisProgress implements RedisSyncEvents {
   }
 
   #handleOutcomes(redisIndex: number, outcomes: readonly ApplyOutcome[]): void {
-    const previousTrustedFrom = this.#trustedFrom;
+    const previousTrustedAfterIndex = this.#trustedAfterIndex;
     for (const outcome of outcomes) {
-      if (outcome.index > previousTrustedFrom) this.#handleOutcome(outcome);
-      this.#trustedFrom = Math.max(this.#trustedFrom, outcome.index);
+      if (outcome.index > previousTrustedAfterIndex) this.#handleOutcome(outcome);
+      this.#trustedAfterIndex = Math.max(this.#trustedAfterIndex, outcome.index);
     }
-    this.#trustedFrom = Math.max(this.#trustedFrom, redisIndex);
+    this.#trustedAfterIndex = Math.max(this.#trustedAfterIndex, redisIndex);
   }
 
   /** Processes what only Redis knows, such as tasks that became pending, duplicates and contradictions. */

@@ -78,7 +78,7 @@ export class RedisSync {
   /** Entries from `index` onward are not applied until the timer fires or something else wakes the loop. */
   #deferred: { readonly index: number; readonly timer: NodeJS.Timeout } | undefined;
   #wake: (() => void) | undefined;
-  #retry: (() => void) | undefined;
+  #endRetryDelay: (() => void) | undefined;
   #loop: Promise<void> | undefined;
   readonly #stopping = new AbortController();
 
@@ -135,7 +135,7 @@ export class RedisSync {
 
   /** Ends the retry delay because Redis may be available again. */
   retryNow(): void {
-    this.#retry?.();
+    this.#endRetryDelay?.();
   }
 
   async #run(): Promise<void> {
@@ -294,13 +294,13 @@ export class RedisSync {
     });
   }
 
-  #waitForRetry(afterMs = RETRY_AFTER_MS): Promise<void> {
+  #waitForRetry(delayMs = RETRY_AFTER_MS): Promise<void> {
     if (this.#stopped) return Promise.resolve();
     return new Promise((resolve) => {
-      const timer = setTimeout(() => this.retryNow(), afterMs);
-      this.#retry = () => {
+      const timer = setTimeout(() => this.retryNow(), delayMs);
+      this.#endRetryDelay = () => {
         clearTimeout(timer);
-        this.#retry = undefined;
+        this.#endRetryDelay = undefined;
         resolve();
       };
     });

@@ -23,8 +23,8 @@ const TASKS_MEASURED_PER_MS = 10;
 const DEFAULT_MAX_BYTES = 1_073_741_824;
 /** If maxmemory is set: the share of it that each status may retain once Redis has used a given share. */
 const PRESSURE_LEVELS = [
-  { used: 0.95, kept: 0.05 },
-  { used: 0.8, kept: 0.25 },
+  { usedShare: 0.95, retainedShare: 0.05 },
+  { usedShare: 0.8, retainedShare: 0.25 },
 ] as const;
 /** Clients need a chance to read the newest results, however full Redis is. */
 const MIN_DEFAULT_BYTES = 1_048_576;
@@ -142,12 +142,12 @@ export class Retention {
 
   /** Updates the cutoff of a set and returns the number of tasks measured. */
   async #measureSet(limit: SizeLimit): Promise<number> {
-    const { status, ownAge, measured: last } = limit;
+    const { status, ownAge, measured: lastMeasurement } = limit;
     if (ownAge && !this.#overrides.hasOwnAges) return 0;
     const { reader, memory, settings } = this.#parts;
     const index = this.#redisIndex;
     const maxBytes = byteLimit(status, settings, memory.latest);
-    if (last?.index === index && last.maxBytes === maxBytes) return 0;
+    if (lastMeasurement?.index === index && lastMeasurement.maxBytes === maxBytes) return 0;
     limit.cutoffMs = undefined;
     limit.measured = undefined;
     // Usually all of the data in Redis fits within the limit.
@@ -175,7 +175,7 @@ export class Retention {
     try {
       const { reader, proposer, settings } = this.#parts;
       const overrides = this.#overrides;
-      const planReclaim = await this.#planReclaim();
+      const reclaim = await this.#planReclaim();
       const sets = await reader.readAtIndex(redisIndex, () =>
         reader.finishedSets(overrides.queuesWithCountLimit()),
       );
@@ -183,21 +183,21 @@ export class Retention {
         ({ ownAge, queue }) => ownAge !== true && queue === undefined,
       );
       const ownCutoffsMs = this.#cutoffsMs(true);
-      const overridden = overrides.planRemovals(sets, (status) => ({
+      const overridePlan = overrides.planRemovals(sets, (status) => ({
         maxCount: limitsOf(status, settings)?.maxCount ?? 0,
         cutoffMs: ownCutoffsMs.get(status) ?? -Infinity,
       }));
       const rules = [
         ...rulesFor(finishedSets, settings, this.#parts.now(), this.#cutoffsMs(false)),
-        ...overridden.rules,
+        ...overridePlan.rules,
       ];
-      if (rules.length === 0 && planReclaim === undefined) {
+      if (rules.length === 0 && reclaim === undefined) {
         this.#checkedIndex = redisIndex;
-        this.#idleUntilMs = Math.min(nextExpiryMs(finishedSets, settings), overridden.nextDueMs);
+        this.#idleUntilMs = Math.min(nextExpiryMs(finishedSets, settings), overridePlan.nextDueMs);
         return;
       }
-      if (this.#isStopped()) return;
-      const value = { rules, limit: MAX_EXPIRED_PER_ENTRY, ...planReclaim };
+      if (this.#hasStopped()) return;
+      const value = { rules, limit: MAX_EXPIRED_PER_ENTRY, ...reclaim };
       const index = await proposer.expire(value);
       if (index > this.#redisIndex) this.#proposedIndex = index;
     } catch {
@@ -226,7 +226,7 @@ export class Retention {
   }
 
   /** Call after each await, because the leader may have closed in the meantime. */
-  #isStopped(): boolean {
+  #hasStopped(): boolean {
     return this.#stopped;
   }
 }
@@ -249,7 +249,8 @@ export function byteLimit(
 /** Undefined unless Redis is near its maxmemory. */
 function retainedShare(memory: RedisMemory | undefined): number | undefined {
   if (memory === undefined) return undefined;
-  return PRESSURE_LEVELS.find(({ used }) => memory.usedBytes >= used * memory.maxBytes)?.kept;
+  return PRESSURE_LEVELS.find(({ usedShare }) => memory.usedBytes >= usedShare * memory.maxBytes)
+    ?.retainedShare;
 }
 
 /** Returns a removal rule for each status that exceeds its limits. */

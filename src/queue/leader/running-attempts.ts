@@ -85,14 +85,14 @@ export class RunningAttempts {
 
   /** Stores the progress of running tasks, ignoring stale fences and other workers' tasks. */
   recordProgress(nodeId: string, updates: readonly TaskProgress[]): void {
-    const current = this.#filterOwned(nodeId, updates);
-    if (current.length > 0) this.#parts.storeProgress?.(current);
+    const owned = this.#filterOwned(nodeId, updates);
+    if (owned.length > 0) this.#parts.storeProgress?.(owned);
   }
 
   /** Stores handlers' log lines, with the same checks as `recordProgress`. */
   recordLogLines(nodeId: string, updates: readonly TaskLog[]): void {
-    const current = this.#filterOwned(nodeId, updates);
-    if (current.length > 0) this.#parts.storeLogLines?.(current);
+    const owned = this.#filterOwned(nodeId, updates);
+    if (owned.length > 0) this.#parts.storeLogLines?.(owned);
   }
 
   #filterOwned<T extends { readonly taskId: string; readonly fence: number }>(
@@ -112,9 +112,9 @@ export class RunningAttempts {
   /** Retries early reports after a committed entry is applied to the table. */
   committed(): void {
     if (this.#earlyReports.size === 0) return;
-    const early = [...this.#earlyReports.values()];
+    const earlyReports = [...this.#earlyReports.values()];
     this.#earlyReports.clear();
-    for (const { nodeId, report } of early) this.report(nodeId, [report]);
+    for (const { nodeId, report } of earlyReports) this.report(nodeId, [report]);
   }
 
   /**
@@ -204,11 +204,13 @@ export class RunningAttempts {
   #releaseAll(nodeId: string, loss: Loss, cause: string): void {
     const { table, workers, logger } = this.#parts;
     const rules = this.#rules();
-    const isLeaving = workers.isShuttingDown(nodeId);
+    const isShuttingDown = workers.isShuttingDown(nodeId);
     const taskCount = [...table.ofNode(nodeId)].filter((running) =>
       this.#endAttempt(
         running,
-        isLeaving ? endingOfShutdown(running) : endingOfWorkerLoss(running, loss, rules, cause),
+        isShuttingDown
+          ? endingOfShutdown(running)
+          : endingOfWorkerLoss(running, loss, rules, cause),
       ),
     ).length;
     if (taskCount === 0) return;
@@ -223,7 +225,7 @@ export class RunningAttempts {
     if (ending.kind === "finish") return proposer.finish(ending.finish);
     const { release } = ending;
     const isInterrupted = release.unstarted !== true && release.suspension === undefined;
-    if (isPrefetched(running) && isInterrupted) credit?.markSuspect(release.taskId);
+    if (isPrefetched(running) && isInterrupted) credit?.markIneligible(release.taskId);
     return proposer.release(release);
   }
 

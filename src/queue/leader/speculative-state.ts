@@ -37,7 +37,7 @@ export interface SpeculativeStateParts {
 export class SpeculativeState {
   readonly #parts: SpeculativeStateParts;
   /** Running tasks whose end is proposed. Their slots count as free. Bounded by the slot count. */
-  readonly #ending = new Set<string>();
+  readonly #endingTaskIds = new Set<string>();
   /**
    * The entry index of each proposed assignment, in log order, until Redis applies it. Bounded by the limit on
    * unapplied bytes.
@@ -75,7 +75,7 @@ export class SpeculativeState {
   runningOn(nodeId: string): number {
     let running = 0;
     for (const { assignment } of this.#parts.table.ofNode(nodeId)) {
-      if (!this.#ending.has(assignment.taskId)) running += 1;
+      if (!this.#endingTaskIds.has(assignment.taskId)) running += 1;
     }
     return running;
   }
@@ -139,7 +139,7 @@ export class SpeculativeState {
     const parent = this.#parts.table.get(task.parent)?.assignment;
     const late =
       parent === undefined ||
-      this.#ending.has(task.parent) ||
+      this.#endingTaskIds.has(task.parent) ||
       this.#proposedCancels.has(task.parent);
     const ordered = this.#isOrdered(task);
     const parentOrdered = !late && this.#isOrdered(parent);
@@ -199,12 +199,12 @@ export class SpeculativeState {
       switch (change.kind) {
         case "finished":
         case "released":
-          this.#ending.delete(change.running.assignment.taskId);
+          this.#endingTaskIds.delete(change.running.assignment.taskId);
           break;
         case "cancelled":
         case "overdue":
           // The assignment may have been in flight when the end was proposed, so its slot was not freed then.
-          if (change.running !== undefined && !this.#ending.delete(change.taskId)) {
+          if (change.running !== undefined && !this.#endingTaskIds.delete(change.taskId)) {
             this.#parts.holds?.begin(change.running);
             this.#freeSlot(change.running);
           }
@@ -295,7 +295,7 @@ export class SpeculativeState {
   #applyCancel(id: string, index: number): void {
     const { table, pending, holds } = this.#parts;
     const running = endedByCancel(table, id);
-    if (running !== undefined && !this.#ending.has(id)) {
+    if (running !== undefined && !this.#endingTaskIds.has(id)) {
       holds?.begin(running);
       this.#endAttempt(running);
     }
@@ -323,8 +323,8 @@ export class SpeculativeState {
 
   /** Returns false if there is no attempt to end, or its end is already proposed. */
   #endAttempt(running: RunningTask | undefined): boolean {
-    if (running === undefined || this.#ending.has(running.assignment.taskId)) return false;
-    this.#ending.add(running.assignment.taskId);
+    if (running === undefined || this.#endingTaskIds.has(running.assignment.taskId)) return false;
+    this.#endingTaskIds.add(running.assignment.taskId);
     this.#freeSlot(running);
     return true;
   }

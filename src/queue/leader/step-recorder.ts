@@ -72,7 +72,7 @@ interface Usage {
 export class StepRecorder {
   readonly #parts: StepRecorderParts;
   /** The writes of each entry whose verdicts have not arrived, by log index. */
-  readonly #proposed = new Map<number, readonly StepWrite[]>();
+  readonly #proposedWrites = new Map<number, readonly StepWrite[]>();
   readonly #verdicts = new WeakMap<StepWrite, StepVerdict | undefined>();
   readonly #usage = {
     user: new WeakMap<RunningTask, Usage>(),
@@ -112,8 +112,10 @@ export class StepRecorder {
     try {
       const writes = steps.map((step) => this.#withBudget(step));
       const rejections = writes.map((step) => this.#rejectionBeforeCommit(step, queues));
-      await this.#commit(writes.filter((_, at) => rejections[at] === undefined));
-      return writes.map((step, at) => rejections[at] ?? this.#rejectionAfterCommit(step));
+      await this.#commit(writes.filter((_, position) => rejections[position] === undefined));
+      return writes.map(
+        (step, position) => rejections[position] ?? this.#rejectionAfterCommit(step),
+      );
     } finally {
       release?.();
     }
@@ -158,15 +160,17 @@ export class StepRecorder {
   }
 
   trackEntry({ index, steps }: ProposedEntry): void {
-    if (steps.length > 0) this.#proposed.set(index, steps);
+    if (steps.length > 0) this.#proposedWrites.set(index, steps);
   }
 
   handleOutcome({ index, stepVerdicts }: ApplyOutcome): void {
-    this.#proposed.get(index)?.forEach((step, at) => this.#verdicts.set(step, stepVerdicts?.[at]));
+    this.#proposedWrites
+      .get(index)
+      ?.forEach((step, position) => this.#verdicts.set(step, stepVerdicts?.[position]));
     // Outcomes arrive in log order, so an earlier entry without one will never get it.
-    for (const proposedIndex of this.#proposed.keys()) {
+    for (const proposedIndex of this.#proposedWrites.keys()) {
       if (proposedIndex > index) break;
-      this.#proposed.delete(proposedIndex);
+      this.#proposedWrites.delete(proposedIndex);
     }
   }
 

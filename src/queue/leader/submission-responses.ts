@@ -39,21 +39,21 @@ export class SubmissionResponses {
   /**
    * The result for a task that this submission created. Undefined if it resolved, or may have resolved, to
    * another task.
-   * @param brief tracks earlier results if the caller requested brief responses
+   * @param similarTasks tracks earlier results if the caller requested brief responses
    */
   forCreated(
     { definition, position }: { readonly definition: TaskDefinition; readonly position: number },
     { index, resolvedIds }: CommitResult,
-    brief: SimilarTasks | undefined,
+    similarTasks: SimilarTasks | undefined,
   ): SubmitTaskResult | undefined {
     const { id } = definition;
     if ((resolvedIds.get(id) ?? id) !== id) return undefined;
     const { table, now } = this.#parts;
     const running = table.get(id);
-    const reference = brief?.responseFor(definition, running, position);
+    const reference = similarTasks?.responseFor(definition, running, position);
     if (reference !== undefined) return reference;
     const task = taskFromLog(definition, running, now());
-    if (brief?.withoutData === true) task.data = "";
+    if (similarTasks?.withoutData === true) task.data = "";
     return { outcome: { $case: "submitted", value: { task, created: true, index } } };
   }
 

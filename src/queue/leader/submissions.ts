@@ -10,7 +10,7 @@ import type {
   SubmitTasksRequest,
 } from "../../gen/mesh/v1/task_service.js";
 import { attemptFinishedError, expiredError, QueueError } from "../../contract/errors.js";
-import { bulkBytes, ITEM_CREDIT_BYTES } from "../../contract/input/request-limits.js";
+import { approximateTaskBytes, ITEM_CREDIT_BYTES } from "../../contract/input/request-limits.js";
 import { isRedisFailure } from "../redis/errors.js";
 import { adaptToMeshVersion, mayMatchExisting, uniqueKeyOf } from "../state/definition-rules.js";
 import { SUPPORTED_VERSION } from "../state/mesh-version.js";
@@ -113,7 +113,9 @@ export class Submissions {
     const sizes = slices.map(({ bytes }) => bytes);
     const starts = flowControl.enqueue({ sender: request.sender, timeoutMs }, sizes);
     try {
-      await Promise.all(slices.map((slice, at) => this.#submitSlice(call, slice, starts[at])));
+      await Promise.all(
+        slices.map((slice, index) => this.#submitSlice(call, slice, starts[index])),
+      );
     } catch (error) {
       // "not_leader" would claim that no slice was committed.
       const isPartial = slices.length > 1 && call.acceptedIds.size > 0 && proposer.isClosed;
@@ -183,8 +185,8 @@ export class Submissions {
   #defineAll({ request, results }: Call, { from, to }: Slice): Item[] {
     const items: Item[] = [];
     const nowMs = this.#parts.now();
-    request.items.slice(from, to).forEach((submitted, at) => {
-      const position = from + at;
+    request.items.slice(from, to).forEach((submitted, index) => {
+      const position = from + index;
       try {
         items.push({ position, definition: this.#define(submitted, nowMs), existing: undefined });
       } catch (error) {
@@ -196,11 +198,13 @@ export class Submissions {
 
   async #respondToAll(items: readonly Item[], commit: CommitResult, call: Call): Promise<void> {
     const duplicateResponses: Promise<void>[] = [];
-    const brief =
+    const similarTasks =
       call.request.brief === true ? new SimilarTasks(call.request.withoutData) : undefined;
     for (const item of items) {
       const created =
-        item.existing === undefined ? this.#responses.forCreated(item, commit, brief) : undefined;
+        item.existing === undefined
+          ? this.#responses.forCreated(item, commit, similarTasks)
+          : undefined;
       if (created === undefined)
         duplicateResponses.push(this.#respondToDuplicate(item, commit, call));
       else call.results[item.position] = created;
@@ -259,15 +263,15 @@ export class Submissions {
    */
   #deduplicate(items: readonly Item[], lookup: LookupResult, call: Call): Item[] {
     const deduplicator = this.#deduplicator;
-    const { results, acceptedIds: earlierIds } = call;
+    const { results, acceptedIds } = call;
     return items.filter((item) => {
       const { definition } = item;
       item.existing = deduplicator.find(definition, lookup);
       const rejection =
         item.existing === undefined
-          ? deduplicator.rejectionOf(definition, lookup, earlierIds)
+          ? deduplicator.rejectionOf(definition, lookup, acceptedIds)
           : undefined;
-      if (rejection === undefined) earlierIds.add(definition.id);
+      if (rejection === undefined) acceptedIds.add(definition.id);
       else results[item.position] = this.#parts.toRejection(rejection);
       return rejection === undefined;
     });
@@ -351,11 +355,11 @@ function slicesOf(items: readonly SubmitTaskRequest[], sliceBytes: number): Slic
   const slices: Slice[] = [];
   let from = 0;
   let bytes = 0;
-  items.forEach((item, at) => {
-    bytes += ITEM_CREDIT_BYTES + bulkBytes(item);
-    if (bytes < sliceBytes && at < items.length - 1) return;
-    slices.push({ from, to: at + 1, bytes });
-    from = at + 1;
+  items.forEach((item, index) => {
+    bytes += ITEM_CREDIT_BYTES + approximateTaskBytes(item);
+    if (bytes < sliceBytes && index < items.length - 1) return;
+    slices.push({ from, to: index + 1, bytes });
+    from = index + 1;
     bytes = 0;
   });
   return slices;

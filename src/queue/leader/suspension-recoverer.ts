@@ -62,8 +62,8 @@ export class SuspensionRecoverer {
     if (due.length === 0) return;
     this.#isWaking = true;
     // If the commit fails, the suspensions stay listed for the next sweep or the next leader.
-    const done = (): void => void (this.#isWaking = false);
-    wake(due).then(done, done);
+    const onSettled = (): void => void (this.#isWaking = false);
+    wake(due).then(onSettled, onSettled);
   }
 
   /** Rechecks the process of each new suspension, which may commit after that process has exited. */

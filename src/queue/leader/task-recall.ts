@@ -52,28 +52,28 @@ export class TaskRecall {
   /** Recalls in progress. Each lasts no longer than a permit. */
   readonly #activeRecalls = new Set<Recall>();
   /** Covers whatever an earlier leader was recalling. */
-  readonly #inherited: Recall;
-  #index: number;
+  readonly #inheritedRecall: Recall;
+  #recallIndex: number;
   #onBegin: ((workerId: string) => void) | undefined;
   #closed = false;
 
   constructor(parts: TaskRecallParts) {
     this.#parts = parts;
-    this.#index = parts.startIndex;
+    this.#recallIndex = parts.startIndex;
     const expiresAtMs = parts.monotonicMs() + parts.handoverMs + PERMIT_EXPIRY_MS;
-    this.#inherited = {
-      index: this.#index,
+    this.#inheritedRecall = {
+      index: this.#recallIndex,
       unconfirmed: undefined,
       taskIds: new Set(),
       expiresAtMs,
       waiters: [],
     };
-    this.#activeRecalls.add(this.#inherited);
+    this.#activeRecalls.add(this.#inheritedRecall);
   }
 
   /** The current recall index, which is sent with every lease. */
   get index(): number {
-    return this.#index;
+    return this.#recallIndex;
   }
 
   /** Sets the only listener, which notifies a worker of a recall before its next keepalive. */
@@ -105,7 +105,7 @@ export class TaskRecall {
     recalledIndex: number,
   ): Pick<LeaseGrant, "recallIndex" | "permit"> {
     const { table, queues } = this.#parts;
-    const recallIndex = this.#index;
+    const recallIndex = this.#recallIndex;
     if (permitMs === undefined) return { recallIndex };
     const keptTaskIds: string[] = [];
     for (const running of recalledIndex < recallIndex ? table.ofNode(workerId) : []) {
@@ -139,7 +139,7 @@ export class TaskRecall {
    */
   async awaitCancelled(taskIds: readonly string[], index: number): Promise<void> {
     const affects = (recall: Recall): boolean =>
-      recall === this.#inherited
+      recall === this.#inheritedRecall
         ? index <= this.#parts.startIndex
         : taskIds.some((id) => recall.taskIds.has(id));
     await Promise.all([...this.#activeRecalls].filter(affects).map((recall) => this.#wait(recall)));
@@ -187,15 +187,21 @@ export class TaskRecall {
   #begin(tasks: readonly RunningTask[]): Recall {
     const { workers, appliedIndex, monotonicMs } = this.#parts;
     // The index must exceed every earlier one, because a worker reads the kept tasks only once per index.
-    this.#index = Math.max(this.#index, appliedIndex());
+    this.#recallIndex = Math.max(this.#recallIndex, appliedIndex());
     const unconfirmed = new Set(tasks.map(({ nodeId }) => nodeId));
-    let expiresAtMs = Math.max(this.#inherited.expiresAtMs, monotonicMs() + PERMIT_EXPIRY_MS);
+    let expiresAtMs = Math.max(this.#inheritedRecall.expiresAtMs, monotonicMs() + PERMIT_EXPIRY_MS);
     for (const workerId of unconfirmed) {
       expiresAtMs = Math.max(expiresAtMs, workers.get(workerId)?.permitExpiresAtMs ?? 0);
       this.#onBegin?.(workerId);
     }
     const taskIds = new Set(tasks.map(({ assignment }) => assignment.taskId));
-    const recall: Recall = { index: this.#index, unconfirmed, taskIds, expiresAtMs, waiters: [] };
+    const recall: Recall = {
+      index: this.#recallIndex,
+      unconfirmed,
+      taskIds,
+      expiresAtMs,
+      waiters: [],
+    };
     this.#activeRecalls.add(recall);
     return recall;
   }

@@ -236,14 +236,14 @@ export class WorkerDirectory {
     policy: Pick<BalancerPolicy, "shareOf">,
     creditOf?: (worker: AttachedWorker) => number,
   ): SlotOffer[] {
-    const perShare = this.#recentPerShare(policy);
+    const recentPerShare = this.#recentPerShare(policy);
     const offers: SlotOffer[] = [];
     for (const worker of this.#workers.values()) {
       if (!this.acceptsWork(worker)) continue;
       const credit = creditOf?.(worker);
       if (credit === 0) continue;
       const capacity = worker.hello.concurrency + (credit ?? 0);
-      const excess = excessAssignments(worker, policy.shareOf(worker), perShare);
+      const excess = excessAssignments(worker, policy.shareOf(worker), recentPerShare);
       const heldBack = Math.min(excess, capacity * (1 - MIN_SLOT_SHARE));
       const freeSlots = Math.ceil(capacity - heldBack) - worker.running;
       if (freeSlots > 0) offers.push({ worker, freeSlots });
@@ -279,16 +279,16 @@ export class WorkerDirectory {
 
   /** Recent assignments per unit of share, across the mesh. */
   #recentPerShare(policy: Pick<BalancerPolicy, "shareOf">): number {
-    let recent = 0;
-    let shares = 0;
+    let recentAssignments = 0;
+    let totalShares = 0;
     for (const worker of this.#workers.values()) {
       // A worker without recent assignments serves other types. Holding slots back for it would only waste
       // them.
       if (!worker.connected || worker.recentAssignments < 1) continue;
-      recent += worker.recentAssignments;
-      shares += policy.shareOf(worker) ?? 0;
+      recentAssignments += worker.recentAssignments;
+      totalShares += policy.shareOf(worker) ?? 0;
     }
-    return shares === 0 ? 0 : recent / shares;
+    return totalShares === 0 ? 0 : recentAssignments / totalShares;
   }
 
   /** Records a finished attempt in the node's timing statistics. */
@@ -316,11 +316,11 @@ export class WorkerDirectory {
     this.#serviceTimes.compare(connected.map(({ serviceTimes }) => serviceTimes));
   }
 
-  adjustRunning(id: string, change: 1 | -1): void {
+  adjustRunning(id: string, delta: 1 | -1): void {
     const worker = this.#workers.get(id);
     if (worker === undefined) return;
-    worker.running += change;
-    if (change > 0) worker.recentAssignments += 1;
+    worker.running += delta;
+    if (delta > 0) worker.recentAssignments += 1;
   }
 
   /** Removes from every node the example types that an application has taken over. */

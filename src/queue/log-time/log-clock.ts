@@ -65,7 +65,7 @@ export class LogClock {
   /** The monotonic time at which the latest timestamp was applied. */
   #timestampAppliedAtMs: number;
   /** Undefined while this node does not lead. */
-  #term: LeaderTerm | undefined;
+  #leaderTerm: LeaderTerm | undefined;
   /** Created when this process first becomes the leader. */
   #realTime: RealTime | undefined;
   #rejectedJumpCount = 0;
@@ -80,7 +80,7 @@ export class LogClock {
   /** Log time in whole milliseconds since the epoch. It never decreases while this node leads. */
   now(): number {
     const atMs = this.#parts.clocks.monotonicMs();
-    const term = this.#term;
+    const term = this.#leaderTerm;
     if (term === undefined) return Math.floor(this.#followerNowMs(atMs));
     if (atMs - term.checkedAtMs >= CHECK_INTERVAL_MS) this.#checkClocks(term, atMs);
     else advance(term, atMs, this.#realOffsetMs());
@@ -102,7 +102,7 @@ export class LogClock {
     const startMs = this.#timestampMs === 0 ? this.#parts.clocks.wallMs() : logMs;
     this.#realTime ??= new RealTime(startMs - atMs);
     const term = { logMs, atMs, checkedAtMs: atMs };
-    this.#term = term;
+    this.#leaderTerm = term;
     this.#checkClocks(term, atMs);
     // This term has no timestamps yet, so step to an undisputed real time instead of slewing.
     if (this.#realTime.rejectedJump === undefined) this.#catchUp(term);
@@ -110,7 +110,7 @@ export class LogClock {
 
   /** Call when this node stops leading. */
   stopLeading(): void {
-    this.#term = undefined;
+    this.#leaderTerm = undefined;
     this.#outliers = new Map();
   }
 
@@ -122,7 +122,7 @@ export class LogClock {
   /** Undefined if this node is not the leader. */
   state(): LogTimeState | undefined {
     const nowMs = this.now();
-    const term = this.#term;
+    const term = this.#leaderTerm;
     if (term === undefined) return undefined;
     return {
       nowMs,
@@ -138,7 +138,7 @@ export class LogClock {
    * sample or this node is not the leader.
    */
   clockAheadMs(nodeId: string): number | undefined {
-    if (this.#term === undefined) return undefined;
+    if (this.#leaderTerm === undefined) return undefined;
     const offsetMs = this.#offsetMs(nodeId, this.#parts.clocks.monotonicMs());
     return offsetMs === undefined ? undefined : Math.round(offsetMs - this.#realOffsetMs());
   }
@@ -257,7 +257,10 @@ export function logTimeReasons({ aheadMs, rejectedJump, outliers }: LogTimeState
 export function formatDuration(ms: number): string {
   const absoluteMs = Math.abs(ms);
   // Use a unit only from two upward, because "90 seconds" is more precise than "1 minute".
-  const [name, unitMs] = UNITS.find(([, one]) => absoluteMs >= 2 * one) ?? ["seconds", 1_000];
+  const [name, unitMs] = UNITS.find(([, candidateMs]) => absoluteMs >= 2 * candidateMs) ?? [
+    "seconds",
+    1_000,
+  ];
   return `${Math.round(absoluteMs / unitMs)} ${name}`;
 }
 

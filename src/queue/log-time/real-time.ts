@@ -40,8 +40,8 @@ export class RealTime {
   #offsetMs: number;
   /** Whether a majority of the clocks has been sampled. The first such reading is accepted without delay. */
   #isConfirmed = false;
-  #pending: { readonly offsetMs: number; readonly sinceMs: number } | undefined;
-  #jump: RejectedJump | undefined;
+  #pendingJump: { readonly offsetMs: number; readonly sinceMs: number } | undefined;
+  #rejectedJump: RejectedJump | undefined;
 
   /** @param initialOffsetMs the initial offset, extrapolated from the log */
   constructor(initialOffsetMs: number) {
@@ -53,7 +53,7 @@ export class RealTime {
   }
 
   get rejectedJump(): RejectedJump | undefined {
-    return this.#jump;
+    return this.#rejectedJump;
   }
 
   /** @param nowMs monotonic time */
@@ -73,21 +73,21 @@ export class RealTime {
     }
     const requiredMs =
       majority === undefined || isSoleVoter ? UNCONFIRMED_JUMP_DELAY_MS : MAJORITY_JUMP_DELAY_MS;
-    const pending = this.#pending;
-    this.#jump = { byMs, requiredMs };
-    if (pending === undefined || Math.abs(pending.offsetMs - offsetMs) > MAX_STEP_MS) {
-      this.#pending = { offsetMs, sinceMs: nowMs };
-      return { kind: "refused", jump: this.#jump };
+    const pendingJump = this.#pendingJump;
+    this.#rejectedJump = { byMs, requiredMs };
+    if (pendingJump === undefined || Math.abs(pendingJump.offsetMs - offsetMs) > MAX_STEP_MS) {
+      this.#pendingJump = { offsetMs, sinceMs: nowMs };
+      return { kind: "refused", jump: this.#rejectedJump };
     }
-    if (nowMs - pending.sinceMs < requiredMs) return { kind: "none" };
+    if (nowMs - pendingJump.sinceMs < requiredMs) return { kind: "none" };
     this.#accept(offsetMs);
     return { kind: "followed", byMs };
   }
 
   #accept(offsetMs: number): void {
     this.#offsetMs = offsetMs;
-    this.#pending = undefined;
-    this.#jump = undefined;
+    this.#pendingJump = undefined;
+    this.#rejectedJump = undefined;
   }
 }
 
@@ -157,9 +157,9 @@ export interface MedianOffsets {
 /** The median of the known clocks. Undefined unless they are a majority of the voters. */
 export function medianOfMajority(
   known: readonly number[],
-  voters: number,
+  voterCount: number,
 ): MedianOffsets | undefined {
-  if (known.length <= voters / 2) return undefined;
+  if (known.length <= voterCount / 2) return undefined;
   const sorted = [...known].sort((a, b) => a - b);
   const lowMs = sorted[Math.floor((sorted.length - 1) / 2)];
   const highMs = sorted[Math.floor(sorted.length / 2)];

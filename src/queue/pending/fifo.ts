@@ -3,7 +3,7 @@
 import type { PendingTask } from "../task/pending-task.js";
 
 /** Consumed slots are removed once there are this many and they make up half of the array. */
-const COMPACT_AT = 32;
+const MIN_SLOTS_TO_COMPACT = 32;
 
 export class Fifo {
   #items: (PendingTask | undefined)[] = [];
@@ -28,9 +28,9 @@ export class Fifo {
       this.#items.push(task);
       return true;
     }
-    const at = this.#lowerBound(task.sequence);
-    if (this.#items[at]?.sequence === task.sequence) return false;
-    this.#items.splice(at, 0, task);
+    const position = this.#lowerBound(task.sequence);
+    if (this.#items[position]?.sequence === task.sequence) return false;
+    this.#items.splice(position, 0, task);
     return true;
   }
 
@@ -40,7 +40,7 @@ export class Fifo {
     if (task === undefined) return undefined;
     this.#items[this.#head] = undefined;
     this.#head += 1;
-    if (this.#head >= COMPACT_AT && this.#head * 2 >= this.#items.length) {
+    if (this.#head >= MIN_SLOTS_TO_COMPACT && this.#head * 2 >= this.#items.length) {
       this.#items = this.#items.slice(this.#head);
       this.#head = 0;
     }
@@ -54,13 +54,13 @@ export class Fifo {
 
   /** Removes the task with this sequence, and returns whether it was present. */
   remove(sequence: number): boolean {
-    const at = this.first()?.sequence === sequence ? this.#head : this.#lowerBound(sequence);
-    if (this.#items[at]?.sequence !== sequence) return false;
-    if (at === this.#head) {
+    const position = this.first()?.sequence === sequence ? this.#head : this.#lowerBound(sequence);
+    if (this.#items[position]?.sequence !== sequence) return false;
+    if (position === this.#head) {
       this.shift();
       return true;
     }
-    this.#items.splice(at, 1);
+    this.#items.splice(position, 1);
     return true;
   }
 

@@ -101,8 +101,8 @@ export class LineLoader {
       this.#scan = { afterKey: NO_KEY, beforeSequence, runnableKeys: 0, blockedKeys: 0 };
       this.#scanDueMs = Infinity;
     }
-    const keys = Math.min(Math.ceil(maxTasks / 2), cache.maxKeys - cache.activeKeys);
-    return { ...query, scan: { afterKey: this.#scan.afterKey, limit: keys } };
+    const keyLimit = Math.min(Math.ceil(maxTasks / 2), cache.maxKeys - cache.activeKeys);
+    return { ...query, scan: { afterKey: this.#scan.afterKey, limit: keyLimit } };
   }
 
   /**
@@ -112,23 +112,23 @@ export class LineLoader {
   load(query: LineQuery, page: LinePage, isTaken: (id: string) => boolean, nowMs: number): void {
     const cache = this.#cache;
     if (cache.capacity === 0 || query.ordered !== this.#context.gate.isOrdered(this.#queue)) return;
-    const refilled = query.flows.flatMap(({ key, afterSequence }, at) => {
-      const [flow, read] = [cache.flows.get(key), page.flows[at]];
+    const refilledFlows = query.flows.flatMap(({ key, afterSequence }, position) => {
+      const [flow, flowPage] = [cache.flows.get(key), page.flows[position]];
       // If tasks were evicted during the read, loading the page would leave a gap.
-      if (flow?.cursor !== afterSequence || read === undefined) return [];
-      cache.fill(flow, read, isTaken);
+      if (flow?.cursor !== afterSequence || flowPage === undefined) return [];
+      cache.fill(flow, flowPage, isTaken);
       return flow;
     });
-    const found = this.#loadScan(query, page, isTaken, nowMs);
+    const scannedFlows = this.#loadScan(query, page, isTaken, nowMs);
     cache.mergeUnapplied();
-    for (const flow of [...refilled, ...found]) {
+    for (const flow of [...refilledFlows, ...scannedFlows]) {
       cache.truncate(flow, cache.flowCapacity);
       cache.lowFlows.delete(flow);
       cache.update(flow);
     }
     // These keys may be evicted again after one turn, so reading ahead for them would be wasted.
     if (this.#scan === undefined && !this.isOversubscribed) return;
-    for (const flow of found) if (flow.tasks.size > 0) cache.lowFlows.delete(flow);
+    for (const flow of scannedFlows) if (flow.tasks.size > 0) cache.lowFlows.delete(flow);
   }
 
   /** Opens a flow for each scanned key that can use one, and returns those flows. */
@@ -141,10 +141,10 @@ export class LineLoader {
     const cache = this.#cache;
     const scan = this.#scan;
     if (scan === undefined || query.scan === undefined) return [];
-    const found: Flow[] = [];
-    for (const read of page.scanned) {
-      const { key } = read;
-      const [first] = read.tasks;
+    const scannedFlows: Flow[] = [];
+    for (const flowPage of page.scanned) {
+      const { key } = flowPage;
+      const [first] = flowPage.tasks;
       scan.afterKey = key;
       const opensAtMs = this.#context.gate.keyOpensAtMs(this.#queue, key, nowMs);
       const isRateLimited = opensAtMs > nowMs && opensAtMs < Infinity;
@@ -156,8 +156,8 @@ export class LineLoader {
       else if (first.sequence >= scan.beforeSequence) this.requestScan();
       else {
         const flow = cache.open(key, UNREAD);
-        cache.fill(flow, read, isTaken);
-        found.push(flow);
+        cache.fill(flow, flowPage, isTaken);
+        scannedFlows.push(flow);
       }
     }
     if (page.scanned.length < query.scan.limit) {
@@ -165,7 +165,7 @@ export class LineLoader {
       this.#scanPausedUntilMs = nowMs + Math.floor(scan.blockedKeys * PAUSE_PER_SKIP_MS);
       if (scan.runnableKeys < cache.maxKeys) this.isOversubscribed = false;
     }
-    return found;
+    return scannedFlows;
   }
 
   #needsScan(nowMs: number): boolean {

@@ -7,7 +7,7 @@ export class MinHeap<T> {
   constructor(items: readonly T[], isBefore: (a: T, b: T) => boolean) {
     this.#isBefore = isBefore;
     this.#items = [...items];
-    for (let at = (items.length >>> 1) - 1; at >= 0; at -= 1) this.#siftDown(at);
+    for (let index = (items.length >>> 1) - 1; index >= 0; index -= 1) this.#siftDown(index);
   }
 
   get size(): number {
@@ -16,15 +16,15 @@ export class MinHeap<T> {
 
   push(item: T): void {
     const items = this.#items;
-    let at = items.length;
-    while (at > 0) {
-      const parentAt = (at - 1) >>> 1;
-      const parent = items[parentAt];
+    let index = items.length;
+    while (index > 0) {
+      const parentIndex = (index - 1) >>> 1;
+      const parent = items[parentIndex];
       if (parent === undefined || !this.#isBefore(item, parent)) break;
-      items[at] = parent;
-      at = parentAt;
+      items[index] = parent;
+      index = parentIndex;
     }
-    items[at] = item;
+    items[index] = item;
   }
 
   first(): T | undefined {
@@ -47,17 +47,17 @@ export class MinHeap<T> {
     const items = this.#items;
     const item = items[start];
     if (item === undefined) return;
-    let at = start;
+    let index = start;
     for (;;) {
-      const left = items[2 * at + 1];
-      const right = items[2 * at + 2];
+      const left = items[2 * index + 1];
+      const right = items[2 * index + 2];
       if (left === undefined) break;
       const isRight = right !== undefined && this.#isBefore(right, left);
       const child = isRight ? right : left;
       if (!this.#isBefore(child, item)) break;
-      items[at] = child;
-      at = 2 * at + (isRight ? 2 : 1);
+      items[index] = child;
+      index = 2 * index + (isRight ? 2 : 1);
     }
-    items[at] = item;
+    items[index] = item;
   }
 }

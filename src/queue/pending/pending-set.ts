@@ -41,16 +41,16 @@ export interface PendingSetOptions {
    */
   readonly agingMs?: number | undefined;
   /** Whether a live worker, busy or not, can run the tasks of a line. Default: always. */
-  readonly isServed?: ((lineFor: LineId) => boolean) | undefined;
+  readonly isServed?: ((line: LineId) => boolean) | undefined;
 }
 
 export class PendingSet {
   readonly #limits: PendingLimits;
-  readonly #isServed: (lineFor: LineId) => boolean;
+  readonly #isServed: (line: LineId) => boolean;
   readonly #context: LineContext;
   readonly #levels: PriorityLevels;
   readonly #lines = new Map<string, Line>();
-  readonly #paused = new Set<Line>();
+  readonly #pausedLines = new Set<Line>();
   /** Consecutive tasks usually share a line, and this saves building its name for each. */
   #lastLine: Line | undefined;
   #sizeAfterTrim = 0;
@@ -66,7 +66,7 @@ export class PendingSet {
       byId: new Map(),
       lowWater: limits.lowWater,
       capacity: () => {
-        const activeLines = Math.max(1, this.#lines.size - this.#paused.size);
+        const activeLines = Math.max(1, this.#lines.size - this.#pausedLines.size);
         return Math.max(limits.minLineCapacity, Math.floor(limits.maxTasks / activeLines));
       },
       redisIndex: 0,
@@ -101,7 +101,7 @@ export class PendingSet {
       this.isOrdered(queue)
     ) {
       // A manually retried task displaces a newer head.
-      for (const lineFor of this.#levels.linesOf(queue)) lineFor.evictKey(concurrencyKey, sequence);
+      for (const line of this.#levels.linesOf(queue)) line.evictKey(concurrencyKey, sequence);
     }
     this.#lineFor(task).add(task, index);
     this.#trim();
@@ -112,8 +112,7 @@ export class PendingSet {
     if (!this.isOrdered(task.queue) || this.get(task.id) !== undefined) return;
     // Evict any newer head. A child that was the head in its parent's place loses that place when the parent
     // does.
-    for (const lineFor of this.#levels.linesOf(task.queue))
-      lineFor.evictKey(keyOf(task), task.sequence);
+    for (const line of this.#levels.linesOf(task.queue)) line.evictKey(keyOf(task), task.sequence);
     this.#lineFor(task).addHead(task);
   }
 
@@ -138,7 +137,7 @@ export class PendingSet {
 
   /** Unblocks a key that has dropped below its concurrency limit. */
   unblock(queue: string, key: string): void {
-    for (const lineFor of this.#levels.linesOf(queue)) lineFor.unblock(key);
+    for (const line of this.#levels.linesOf(queue)) line.unblock(key);
   }
 
   /** Call after the queue's controls have changed in the gate. */
@@ -146,22 +145,22 @@ export class PendingSet {
     const orderChanged = wasOrdered !== this.isOrdered(queue);
     // An ordered queue does not keep lines that contain no head.
     if (orderChanged && wasOrdered) this.needsListing = true;
-    for (const lineFor of this.#levels.linesOf(queue)) {
-      if (orderChanged) lineFor.evictAllKeys();
-      lineFor.unblockAll();
+    for (const line of this.#levels.linesOf(queue)) {
+      if (orderChanged) line.evictAllKeys();
+      line.unblockAll();
       if (this.#context.gate.isPaused(queue)) {
-        this.#paused.add(lineFor);
-        lineFor.trim();
-      } else this.#paused.delete(lineFor);
+        this.#pausedLines.add(line);
+        line.trim();
+      } else this.#pausedLines.delete(line);
     }
   }
 
   /** Reloads all lines, because Redis may have unknown tasks, as at the start of a term or after an outage. */
   reopen(): void {
     this.needsListing = true;
-    for (const lineFor of this.#lines.values()) {
-      if (this.isOrdered(lineFor.queue)) lineFor.evictAllKeys();
-      lineFor.isListed = false;
+    for (const line of this.#lines.values()) {
+      if (this.isOrdered(line.queue)) line.evictAllKeys();
+      line.isListed = false;
     }
   }
 
@@ -170,9 +169,9 @@ export class PendingSet {
     const id = parseLineName(name);
     const isWithinLimit = this.#lines.size < this.#limits.maxLines || this.#lines.has(name);
     if (!isWithinLimit && !this.#isServed(id)) return false;
-    const lineFor = this.#lineFor(id);
-    if (!lineFor.isListed) lineFor.reopen();
-    lineFor.isListed = true;
+    const line = this.#lineFor(id);
+    if (!line.isListed) line.reopen();
+    line.isListed = true;
     return true;
   }
 
@@ -182,11 +181,11 @@ export class PendingSet {
    */
   dropUnserved(): boolean {
     const countBefore = this.#lines.size;
-    for (const lineFor of this.#lines.values()) {
+    for (const line of this.#lines.values()) {
       if (this.#lines.size <= this.#limits.maxLines) break;
-      if (!lineFor.isApplied || this.#isServed(lineFor)) continue;
-      lineFor.trim(0);
-      this.#close(lineFor);
+      if (!line.isApplied || this.#isServed(line)) continue;
+      line.trim(0);
+      this.#close(line);
     }
     return this.#lines.size < countBefore;
   }
@@ -195,9 +194,9 @@ export class PendingSet {
   redisReached(index: number, checkHead: (task: PendingTask) => void): void {
     if (index <= this.#context.redisIndex) return;
     this.#context.redisIndex = index;
-    for (const lineFor of this.#lines.values()) {
-      lineFor.redisReached(checkHead);
-      if (lineFor.isIdle) this.#close(lineFor);
+    for (const line of this.#lines.values()) {
+      line.redisReached(checkHead);
+      if (line.isIdle) this.#close(line);
     }
     this.#trim();
   }
@@ -205,14 +204,13 @@ export class PendingSet {
   /** The lines that need a read, by ascending priority. */
   linesToRead(nowMs: number): Line[] {
     const lines: Line[] = [];
-    for (const lineFor of this.#lines.values())
-      if (lineFor.loader.needsRead(nowMs)) lines.push(lineFor);
+    for (const line of this.#lines.values()) if (line.loader.needsRead(nowMs)) lines.push(line);
     return lines.sort((a, b) => a.priority - b.priority);
   }
 
-  readonly #take = (lineFor: Line, task: PendingTask): void => {
-    lineFor.remove(task);
-    if (lineFor.isIdle) this.#close(lineFor);
+  readonly #take = (line: Line, task: PendingTask): void => {
+    line.remove(task);
+    if (line.isIdle) this.#close(line);
   };
 
   /** Trims the lines. Those that filled before other lines or keys appeared may exceed their share. */
@@ -220,29 +218,29 @@ export class PendingSet {
     this.#sizeAfterTrim = Math.min(this.#sizeAfterTrim, this.size);
     const { maxTasks } = this.#limits;
     if (this.size <= maxTasks + Math.max(maxTasks, this.#sizeAfterTrim)) return;
-    for (const lineFor of this.#lines.values()) lineFor.trim();
+    for (const line of this.#lines.values()) line.trim();
     this.#sizeAfterTrim = this.size;
   }
 
   #lineFor(id: LineId): Line {
     if (this.#lastLine !== undefined && isSameLine(this.#lastLine, id)) return this.#lastLine;
     const name = lineName(id);
-    let lineFor = this.#lines.get(name);
-    if (lineFor === undefined) {
-      lineFor = new Line(name, id, this.#context);
-      this.#lines.set(name, lineFor);
-      this.#levels.add(lineFor);
-      if (this.#context.gate.isPaused(id.queue)) this.#paused.add(lineFor);
+    let line = this.#lines.get(name);
+    if (line === undefined) {
+      line = new Line(name, id, this.#context);
+      this.#lines.set(name, line);
+      this.#levels.add(line);
+      if (this.#context.gate.isPaused(id.queue)) this.#pausedLines.add(line);
     }
-    this.#lastLine = lineFor;
-    return lineFor;
+    this.#lastLine = line;
+    return line;
   }
 
-  #close(lineFor: Line): void {
+  #close(line: Line): void {
     this.#lastLine = undefined;
-    this.#lines.delete(lineFor.name);
-    this.#paused.delete(lineFor);
-    this.#levels.delete(lineFor);
+    this.#lines.delete(line.name);
+    this.#pausedLines.delete(line);
+    this.#levels.delete(line);
   }
 }
 
@@ -252,6 +250,6 @@ function isSameLine(a: LineId, b: LineId): boolean {
     a.queue === b.queue &&
     a.priority === b.priority &&
     a.requires.length === b.requires.length &&
-    a.requires.every((label, at) => label === b.requires[at])
+    a.requires.every((label, index) => label === b.requires[index])
   );
 }

@@ -26,7 +26,7 @@ interface PriorityLevel {
   readonly byQueue: Map<string, Set<Line>>;
   readonly share: FairShare;
   /** Starts that have bypassed its aged tasks since aging last gave it a start. */
-  bypassed: number;
+  bypassCount: number;
 }
 
 /** The scheduling state that outlives a round. */
@@ -37,7 +37,7 @@ export class PriorityLevels {
       priority,
       byQueue: new Map(),
       share: new FairShare(),
-      bypassed: 0,
+      bypassCount: 0,
     }),
   );
   #bypassingStarts = 0;
@@ -71,13 +71,13 @@ export class PriorityLevels {
   /** Which of the `aged` levels gets the next start, if any. */
   pickAgedLevel(aged: readonly PriorityLevel[]): PriorityLevel | undefined {
     if (aged.length === 0 || this.#bypassingStarts < AGED_START_INTERVAL - 1) return undefined;
-    return aged.reduce((a, b) => (a.bypassed > b.bypassed ? a : b));
+    return aged.reduce((a, b) => (a.bypassCount > b.bypassCount ? a : b));
   }
 
   /** Records that `started` got a start that the `aged` levels could have taken. */
   countStart(started: PriorityLevel, aged: readonly PriorityLevel[]): void {
     if (aged.length === 0) return;
-    for (const level of aged) level.bypassed = level === started ? 0 : level.bypassed + 1;
+    for (const level of aged) level.bypassCount = level === started ? 0 : level.bypassCount + 1;
     this.#bypassingStarts = aged.includes(started) ? 0 : this.#bypassingStarts + 1;
   }
 }
@@ -98,7 +98,7 @@ interface QueueCandidate {
   /** The queue's virtual time, as in stride scheduling. The lowest goes first. */
   pass: number;
   /** The sequence of its next task, which breaks ties between equal shares. */
-  first: number;
+  firstSequence: number;
 }
 
 interface Choice {
@@ -113,7 +113,7 @@ export class SchedulingRound {
   /** Levels that may still start a task, the highest last. */
   readonly #levels: PriorityLevel[];
   /** Levels that may still have a runnable aged task. */
-  #aged: readonly PriorityLevel[];
+  #agedLevels: readonly PriorityLevel[];
   /** The queues that may still start a task, by priority. */
   readonly #candidates: (MinHeap<QueueCandidate> | undefined)[] = [];
   #opensAtMs = Infinity;
@@ -122,7 +122,7 @@ export class SchedulingRound {
   constructor(parts: SchedulingRoundParts) {
     this.#parts = parts;
     this.#levels = parts.levels.nonEmptyLevels();
-    this.#aged = parts.levels.agingMs > 0 ? this.#levels.slice(0, -1) : [];
+    this.#agedLevels = parts.levels.agingMs > 0 ? this.#levels.slice(0, -1) : [];
   }
 
   /** When a queue or key that was skipped for its rate may start a task; Infinity if none was. */
@@ -161,7 +161,9 @@ export class SchedulingRound {
     const candidates = (this.#candidates[level.priority] ??= candidatesOf(level));
     for (let next = candidates.first(); next !== undefined; next = candidates.first()) {
       if (this.#overdue.length >= MAX_OVERDUE) return undefined;
-      const choice = this.#isOpen(next.queue) ? this.#chooseIn(level, next, isRunnable) : undefined;
+      const choice = this.#isOpen(next.queue)
+        ? this.#chooseInQueue(level, next, isRunnable)
+        : undefined;
       if (choice === undefined) candidates.removeFirst();
       else if (isOverdue(choice.task, this.#parts.nowMs)) {
         this.#parts.take(choice.line, choice.task);
@@ -172,7 +174,7 @@ export class SchedulingRound {
   }
 
   /** The oldest runnable task of the key that has waited longest for its turn. */
-  #chooseIn(
+  #chooseInQueue(
     level: PriorityLevel,
     candidate: QueueCandidate,
     isRunnable: RunnablePredicate,
@@ -195,11 +197,11 @@ export class SchedulingRound {
 
   /** Aging picks only the priority. The usual order applies within it, so shares are not disturbed. */
   #chooseAged(top: PriorityLevel, isRunnable: RunnablePredicate): Choice | undefined {
-    if (this.#aged.length === 0) return undefined;
-    this.#aged = this.#aged.filter(
+    if (this.#agedLevels.length === 0) return undefined;
+    this.#agedLevels = this.#agedLevels.filter(
       (level) => level.priority < top.priority && this.#hasAged(level, isRunnable),
     );
-    const level = this.#parts.levels.pickAgedLevel(this.#aged);
+    const level = this.#parts.levels.pickAgedLevel(this.#agedLevels);
     return level && this.#choose(level, isRunnable);
   }
 
@@ -226,13 +228,13 @@ export class SchedulingRound {
     const { levels, gate, nowMs, take } = this.#parts;
     const { queue, lines } = candidate;
     take(line, task);
-    levels.countStart(level, this.#aged);
+    levels.countStart(level, this.#agedLevels);
     // A key gets one turn, however many types it uses.
-    for (const each of lines) each.endTurn(keyOf(task), each === line);
+    for (const queueLine of lines) queueLine.endTurn(keyOf(task), queueLine === line);
     gate.recordStart(queue, nowMs, task.concurrencyKey);
     level.share.recordTurn(queue, gate.weightOf(queue));
     candidate.pass = level.share.passOf(queue);
-    candidate.first = firstSequence(lines);
+    candidate.firstSequence = firstSequence(lines);
     this.#candidates[level.priority]?.fixFirst();
     return task;
   }
@@ -250,13 +252,13 @@ function candidatesOf({ byQueue, share }: PriorityLevel): MinHeap<QueueCandidate
     queue,
     lines: new Set(lines),
     pass: share.passOf(queue),
-    first: firstSequence(lines),
+    firstSequence: firstSequence(lines),
   }));
   return new MinHeap(candidates, isBefore);
 }
 
 function isBefore(a: QueueCandidate, b: QueueCandidate): boolean {
-  return a.pass === b.pass ? a.first < b.first : a.pass < b.pass;
+  return a.pass === b.pass ? a.firstSequence < b.firstSequence : a.pass < b.pass;
 }
 
 function firstSequence(lines: Iterable<Line>): number {

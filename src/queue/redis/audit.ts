@@ -10,7 +10,7 @@ import { storedStatus } from "./records/stored-enums.js";
 import { RedisScript } from "./script.js";
 
 /** A step of this size takes about a millisecond of Redis time. */
-const STEP_TASKS = 200;
+const TASKS_PER_STEP = 200;
 
 const auditScript = new RedisScript("audit.lua");
 
@@ -34,7 +34,7 @@ export interface RedisAuditOptions {
   /** Tasks counted per step. Smaller in tests. */
   readonly countedPerStep?: number;
   /** The minimum applied index that every read must reflect. Default 0. */
-  readonly shows?: number;
+  readonly minIndex?: number;
   /** Called for each finding as it is found. */
   readonly onFinding: (finding: AuditFinding) => void;
 }
@@ -64,16 +64,16 @@ export class RedisAudit {
 
   /** Checks the given tasks. Resolves with those that are running. */
   async checkTasks(set: string, ids: readonly string[]): Promise<StoredRunningTask[]> {
-    const { redis, keys, onFinding, shows: minIndex = 0 } = this.#options;
+    const { redis, keys, onFinding, minIndex = 0 } = this.#options;
     const running: StoredRunningTask[] = [];
-    for (let start = 0; start < ids.length; start += STEP_TASKS) {
-      const batch = ids.slice(start, start + STEP_TASKS);
+    for (let start = 0; start < ids.length; start += TASKS_PER_STEP) {
+      const batch = ids.slice(start, start + TASKS_PER_STEP);
       const reply = await callRedis(() => auditScript.run(redis, keys.prefix, [set, ...batch]));
-      const [applied, findings, runs] = reply as [Buffer, Buffer[], Buffer[]];
+      const [applied, findings, runningRows] = reply as [Buffer, Buffer[], Buffer[]];
       const { index } = parseApplied(applied.toString("latin1"));
       if (index < minIndex) throw new RedisBehind(index, minIndex);
       for (const [taskId = "", text = ""] of chunk(findings, 2)) onFinding({ taskId, text });
-      for (const [taskId = "", nodeId = "", fence, changed] of chunk(runs, 4)) {
+      for (const [taskId = "", nodeId = "", fence, changed] of chunk(runningRows, 4)) {
         running.push({ taskId, nodeId, fence: Number(fence), changedIndex: Number(changed) });
       }
     }
@@ -84,7 +84,7 @@ export class RedisAudit {
    * Compares each queue's stored counts with its actual tasks.
    * @throws CountingLost if Redis repeatedly loses writes during the count
    */
-  async counts(signal: AbortSignal): Promise<void> {
+  async checkCounts(signal: AbortSignal): Promise<void> {
     for (const { queue, status, stored, actual } of await auditCounts(this.#options, signal)) {
       const state = TaskStatus[status].toLowerCase();
       const text = `${stored} ${state} tasks are counted in the queue ${queue}, which has ${actual}`;
@@ -100,9 +100,9 @@ export class RedisAudit {
     let cursor = "0";
     do {
       signal.throwIfAborted();
-      const at = cursor;
+      const position = cursor;
       const [next, names] = await callRedis(() =>
-        redis.scan(at, "MATCH", pattern, "COUNT", STEP_TASKS),
+        redis.scan(position, "MATCH", pattern, "COUNT", TASKS_PER_STEP),
       );
       cursor = next;
       if (names.length > 0) yield names.map((name) => name.slice(start.length));
@@ -119,14 +119,14 @@ export class RedisAudit {
       keys.endedDead,
       keys.endedCancelled,
     ];
-    const all = [
+    const setKeys = [
       ...taskSets,
       ...retentionSets,
       keys.deadlines,
       keys.held,
       ...lanes.map((lane) => keys.lane(lane)),
     ];
-    return all.map((key) => key.slice(keys.prefix.length));
+    return setKeys.map((key) => key.slice(keys.prefix.length));
   }
 
   async *#members(set: string, signal: AbortSignal): AsyncIterable<readonly string[]> {
@@ -134,9 +134,9 @@ export class RedisAudit {
     let cursor = "0";
     do {
       signal.throwIfAborted();
-      const at = cursor;
+      const offset = cursor;
       const [next, pairs] = await callRedis(() =>
-        redis.zscan(keys.prefix + set, at, "COUNT", STEP_TASKS),
+        redis.zscan(keys.prefix + set, offset, "COUNT", TASKS_PER_STEP),
       );
       cursor = next;
       yield pairs.filter((_, position) => position % 2 === 0);
@@ -145,11 +145,11 @@ export class RedisAudit {
 }
 
 function chunk(values: readonly Buffer[], size: number): string[][] {
-  const found: string[][] = [];
+  const chunks: string[][] = [];
   for (let start = 0; start < values.length; start += size) {
-    found.push(values.slice(start, start + size).map((value) => value.toString("utf8")));
+    chunks.push(values.slice(start, start + size).map((value) => value.toString("utf8")));
   }
-  return found;
+  return chunks;
 }
 
 // The count audit recounts each queue's tasks by status. The counting-*.lua scripts keep it exact while the
@@ -158,8 +158,8 @@ function chunk(values: readonly Buffer[], size: number): string[][] {
 /** A count that makes no progress for this long is considered abandoned. */
 const LEASE_MS = 30_000;
 /** A step blocks Redis for about a millisecond. */
-const COUNT_STEP_TASKS = 500;
-const STEP_QUEUES = 100;
+const TASKS_COUNTED_PER_STEP = 500;
+const QUEUES_PER_STEP = 100;
 /** Maximum tries before CountingLost is thrown. */
 const MAX_TRIES = 3;
 
@@ -207,7 +207,7 @@ export async function auditCounts(
 }
 
 async function runCount(
-  { redis, keys, countedPerStep = COUNT_STEP_TASKS }: CountAuditOptions,
+  { redis, keys, countedPerStep = TASKS_COUNTED_PER_STEP }: CountAuditOptions,
   signal: AbortSignal,
 ): Promise<readonly CountMismatch[]> {
   const owner = randomUUID();
@@ -217,7 +217,7 @@ async function runCount(
   await run(beginScript, [owner, LEASE_MS]);
   for (let step = 0; ; step += 1) {
     signal.throwIfAborted();
-    const reply = await run(nextScript, [owner, step, countedPerStep, STEP_QUEUES]);
+    const reply = await run(nextScript, [owner, step, countedPerStep, QUEUES_PER_STEP]);
     const [isDone, ...differences] = reply as [number, ...Buffer[]];
     mismatches.push(...parseMismatches(differences.map((value) => value.toString("utf8"))));
     if (isDone === 1) return mismatches;
@@ -225,8 +225,8 @@ async function runCount(
 }
 
 function* parseMismatches(differences: readonly string[]): Iterable<CountMismatch> {
-  for (let at = 0; at < differences.length; at += 4) {
-    const [queue = "", status, stored, actual] = differences.slice(at, at + 4);
+  for (let position = 0; position < differences.length; position += 4) {
+    const [queue = "", status, stored, actual] = differences.slice(position, position + 4);
     yield {
       queue,
       status: storedStatus(Number(status)),

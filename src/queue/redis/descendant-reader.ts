@@ -50,9 +50,9 @@ export async function readDescendants(
   const [state, applied, next, ...rows] = reply as [Buffer, Buffer, Buffer, ...Buffer[]];
   return {
     state: decodeRunState(state),
-    tasks: Array.from({ length: rows.length / 2 }, (_, at) => ({
-      id: rows[2 * at]?.toString() ?? "",
-      cursor: rows[2 * at + 1]?.toString("base64url") ?? "",
+    tasks: Array.from({ length: rows.length / 2 }, (_, row) => ({
+      id: rows[2 * row]?.toString() ?? "",
+      cursor: rows[2 * row + 1]?.toString("base64url") ?? "",
     })),
     nextCursor: next.toString("base64url"),
     index: Number.parseInt(applied.toString(), 10),

@@ -93,7 +93,7 @@ export class RedisDump {
       maxImageBytes,
       options.hasTtl === true ? 1 : 0,
     ];
-    const reply = await call(options, beginScript, args);
+    const reply = await runScript(options, beginScript, args);
     const applied = (reply as Buffer).toString("latin1");
     if (applied === "") return undefined;
     const [index, term] = applied.split(" ");
@@ -118,7 +118,7 @@ export class RedisDump {
     for (;;) {
       const startMs = performance.now();
       const args = [this.#owner, this.#step, maxItemsPerPiece, MAX_BYTES_PER_PIECE];
-      const [kind, ...values] = (await call(this.#options, nextScript, args)) as Buffer[];
+      const [kind, ...values] = (await runScript(this.#options, nextScript, args)) as Buffer[];
       this.#step += 1;
       if (kind?.toString("latin1") === "end") break;
       const elapsedMs = performance.now() - startMs;
@@ -135,11 +135,11 @@ export class RedisDump {
    * @throws RedisUnavailable
    */
   async finish(): Promise<void> {
-    await call(this.#options, endScript, [this.#owner]);
+    await runScript(this.#options, endScript, [this.#owner]);
   }
 }
 
-function call(
+function runScript(
   { redis, keys }: RedisDumpOptions,
   script: RedisScript,
   args: readonly (string | number)[],
@@ -149,8 +149,8 @@ function call(
 
 function tasksOf(values: readonly Buffer[]): StoredTask[] {
   const tasks: StoredTask[] = [];
-  for (let at = 0; at < values.length; at += 4) {
-    const [id, state, data, steps] = values.slice(at, at + 4);
+  for (let offset = 0; offset < values.length; offset += 4) {
+    const [id, state, data, steps] = values.slice(offset, offset + 4);
     if (id === undefined || state === undefined || data === undefined) break;
     tasks.push({
       id: id.toString("utf8"),
@@ -169,8 +169,8 @@ function tasksOf(values: readonly Buffer[]): StoredTask[] {
 function* keyPieces(values: readonly Buffer[]): Generator<DumpPiece> {
   let keys: StoredKey[] = [];
   let bytes = 0;
-  for (let at = 0; at < values.length; at += 2) {
-    const [key, value] = values.slice(at, at + 2);
+  for (let offset = 0; offset < values.length; offset += 2) {
+    const [key, value] = values.slice(offset, offset + 2);
     if (key === undefined || value === undefined) break;
     if (bytes > MAX_BYTES_PER_PIECE) {
       yield { kind: "keys", keys };

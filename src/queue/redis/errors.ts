@@ -183,12 +183,12 @@ export function asUnusableDataError(
   error: unknown,
 ): ForeignMeshData | UnsupportedLayout | undefined {
   if (!isErrorReply(error)) return undefined;
-  const found = error.message.slice(error.message.indexOf(" ") + 1);
+  const detail = error.message.slice(error.message.indexOf(" ") + 1);
   switch (errorCode(error)) {
     case "FOREIGNMESH":
-      return new ForeignMeshData(found);
+      return new ForeignMeshData(detail);
     case "LATERLAYOUT":
-      return new UnsupportedLayout(Number(found));
+      return new UnsupportedLayout(Number(detail));
     default:
       return undefined;
   }

@@ -122,8 +122,8 @@ export class EventReader {
  * The next read reports it.
  */
 function contiguousPrefix(records: readonly EventRecord[]): readonly EventRecord[] {
-  const end = records.findIndex((record, at) => {
-    const previous = records[at - 1];
+  const end = records.findIndex((record, position) => {
+    const previous = records[position - 1];
     return previous !== undefined && !continuesFrom(record, previous.next);
   });
   return end < 0 ? records : records.slice(0, end);

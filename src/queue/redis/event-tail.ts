@@ -40,8 +40,8 @@ export class EventTail {
   #buffer: EventRecord[] = [];
   #bufferedChanges = 0;
   /** The tail delivers everything from this position onward. Undefined until Redis has responded. */
-  #next: EventPosition | undefined;
-  #readers = 0;
+  #nextPosition: EventPosition | undefined;
+  #readerCount = 0;
   #connection: RedisConnection | undefined;
   #lingerTimer: NodeJS.Timeout | undefined;
 
@@ -51,27 +51,27 @@ export class EventTail {
 
   /** Registers a reader and returns a function that unregisters it. The tail runs while any are registered. */
   open(): () => void {
-    this.#readers += 1;
+    this.#readerCount += 1;
     clearTimeout(this.#lingerTimer);
     if (this.#connection === undefined) {
       this.#connection = this.#options.connect();
       void this.#follow(this.#connection);
     }
-    let open = true;
+    let isOpen = true;
     return () => {
-      if (!open) return;
-      open = false;
-      this.#readers -= 1;
-      if (this.#readers === 0)
+      if (!isOpen) return;
+      isOpen = false;
+      this.#readerCount -= 1;
+      if (this.#readerCount === 0)
         this.#lingerTimer = setTimeout(() => this.close(), LINGER_MS).unref();
     };
   }
 
   /** The buffered records from `from` onward. Undefined if the buffer does not reach back that far. */
-  from(from: EventPosition): readonly EventRecord[] | undefined {
-    if (this.#next === undefined) return undefined;
+  recordsFrom(from: EventPosition): readonly EventRecord[] | undefined {
+    if (this.#nextPosition === undefined) return undefined;
     const [first] = this.#buffer;
-    if (first === undefined) return isBefore(from, this.#next) ? undefined : [];
+    if (first === undefined) return isBefore(from, this.#nextPosition) ? undefined : [];
     if (!continuesFrom(first, from)) return undefined;
     return this.#buffer.slice(firstAfter(this.#buffer, from));
   }
@@ -99,7 +99,7 @@ export class EventTail {
     this.#connection = undefined;
     this.#buffer = [];
     this.#bufferedChanges = 0;
-    this.#next = undefined;
+    this.#nextPosition = undefined;
   }
 
   async #follow(connection: RedisConnection): Promise<void> {
@@ -123,7 +123,7 @@ export class EventTail {
     const [row] = await connection.client.xrevrangeBuffer(keys.events, "+", "-", "COUNT", 1);
     if (this.#connection !== connection) return "0-0";
     const last = row === undefined ? undefined : toRecord(row, keyring);
-    this.#next = last?.next ?? { index: 1, position: 0 };
+    this.#nextPosition = last?.next ?? { index: 1, position: 0 };
     this.#notifyListeners();
     return last === undefined ? "0-0" : `${last.index}-${last.position}`;
   }
@@ -143,14 +143,14 @@ export class EventTail {
   }
 
   #append(record: EventRecord): void {
-    if (this.#next !== undefined && !continuesFrom(record, this.#next)) {
+    if (this.#nextPosition !== undefined && !continuesFrom(record, this.#nextPosition)) {
       // Redis trimmed the records in between. Readers that missed them find out when they read from Redis.
       this.#buffer = [];
       this.#bufferedChanges = 0;
     }
     this.#buffer.push(record);
     this.#bufferedChanges += weightOf(record);
-    this.#next = record.next;
+    this.#nextPosition = record.next;
     while (this.#bufferedChanges > MAX_BUFFERED_CHANGES && this.#buffer.length > 1) {
       this.#bufferedChanges -= weightOf(this.#buffer.shift());
     }
@@ -185,12 +185,12 @@ function firstAfter(records: readonly EventRecord[], from: EventPosition): numbe
 /** Waits for a reconnect or the timeout. */
 async function waitForReconnect(connection: RedisConnection, timeoutMs: number): Promise<void> {
   await new Promise<void>((resolve) => {
-    const stop = connection.onChange(({ connected }) => {
+    const stopWatching = connection.onChange(({ connected }) => {
       if (connected) done();
     });
     const done = (): void => {
       clearTimeout(timer);
-      stop();
+      stopWatching();
       resolve();
     };
     const timer = setTimeout(done, timeoutMs);

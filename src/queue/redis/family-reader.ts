@@ -142,21 +142,21 @@ export class FamilyReader {
       byCause.set(cause, dependents);
       return true;
     });
-    const reached = new Set(roots);
+    const visited = new Set(roots);
     for (const stack = [...roots]; stack.length > 0 && byCause.size > 0;) {
       const causes = stack.splice(-IDS_PER_READ);
       const cancelled = causes.flatMap((id) => byCause.get(id) ?? []).map(({ id }) => id);
       for (const id of [...cancelled, ...(await this.#dependentsOf(causes))]) {
-        if (!reached.has(id)) stack.push(id);
-        reached.add(id);
+        if (!visited.has(id)) stack.push(id);
+        visited.add(id);
       }
     }
-    const found = [...reached]
+    const cancelledTasks = [...visited]
       .flatMap((id) => byCause.get(id) ?? [])
       .sort((a, b) => a.sequence - b.sequence);
     return {
-      ids: found.map(({ id }) => id),
-      isComplete: found.every(({ isSettled }) => isSettled),
+      ids: cancelledTasks.map(({ id }) => id),
+      isComplete: cancelledTasks.every(({ isSettled }) => isSettled),
     };
   }
 
@@ -180,9 +180,9 @@ export class FamilyReader {
       for (const key of rows.flat()) pipeline.strlen(key);
     })) as number[];
     let bytes = 0;
-    const overflowAt = lengths.findIndex((length) => (bytes += length) > maxBytes);
+    const overflowIndex = lengths.findIndex((length) => (bytes += length) > maxBytes);
     const rowsThatFit =
-      overflowAt < 0 ? rows : rows.slice(0, Math.max(1, Math.floor(overflowAt / width)));
+      overflowIndex < 0 ? rows : rows.slice(0, Math.max(1, Math.floor(overflowIndex / width)));
     const values = await callRedis(() => redis.mgetBuffer(rowsThatFit.flat()));
     return rowsThatFit.map((row, i) =>
       row.map((_, column) => values[i * width + column] ?? undefined),

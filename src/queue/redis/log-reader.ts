@@ -46,15 +46,15 @@ export class LogReader {
     const entries = await callRedis(() =>
       this.#redis.xrangeBuffer(this.#keys.log(taskId), from, "+"),
     );
-    const found = entries.flatMap(([id, [, stored]]) => {
+    const matches = entries.flatMap(([id, [, stored]]) => {
       const line = stored === undefined ? undefined : TaskLogLine.decode(stored);
       const isRequested = line !== undefined && (attempt === undefined || line.attempt === attempt);
       return isRequested ? [{ id: id.toString("latin1"), line }] : [];
     });
-    const page = found.slice(0, limit);
+    const page = matches.slice(0, limit);
     return {
       lines: page.map(({ line }) => decryptLine(taskId, line, this.#keyring)),
-      nextCursor: found.length > limit ? (page.at(-1)?.id ?? "") : "",
+      nextCursor: matches.length > limit ? (page.at(-1)?.id ?? "") : "",
     };
   }
 }

@@ -76,17 +76,17 @@ export async function findByteCutoff(
   set: RetentionSet = {},
 ): Promise<ByteCutoff> {
   let cursor = "";
-  let budget = maxBytes;
+  let remainingBytes = maxBytes;
   let tasksMeasured = 0;
   do {
-    const args = [status, cursor, TASKS_PER_PAGE, budget, retentionSuffix(set)];
+    const args = [status, cursor, TASKS_PER_PAGE, remainingBytes, retentionSuffix(set)];
     const reply = await callRedis(() => retainedBytesScript.run(redis, keys.prefix, args));
-    const [tasks, bytes, next, endedAt] = reply as [number, number, Buffer, Buffer];
-    tasksMeasured += tasks;
+    const [taskCount, bytes, next, endedAt] = reply as [number, number, Buffer, Buffer];
+    tasksMeasured += taskCount;
     if (endedAt.length > 0) {
       return { endedBeforeMs: Math.floor(Number(endedAt.toString())) + 1, tasksMeasured };
     }
-    budget -= bytes;
+    remainingBytes -= bytes;
     cursor = next.toString();
   } while (cursor !== "");
   return { endedBeforeMs: undefined, tasksMeasured };

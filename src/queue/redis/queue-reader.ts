@@ -58,10 +58,10 @@ export class QueueReader {
         }
       }
     });
-    return names.map((_, at) => {
+    return names.map((_, index) => {
       const [statusScores, ...lanes] = replies.slice(
-        at * repliesPerQueue,
-        (at + 1) * repliesPerQueue,
+        index * repliesPerQueue,
+        (index + 1) * repliesPerQueue,
       ) as [string[], ...number[]];
       return {
         scheduled: countOf(statusScores, TaskStatus.SCHEDULED),
@@ -77,8 +77,8 @@ export class QueueReader {
 
 /** Reads one count from a reply of alternating statuses and scores. */
 function countOf(statusScores: readonly string[], status: TaskStatus): number {
-  for (let at = 0; at < statusScores.length; at += 2) {
-    if (statusScores[at] === String(status)) return Number(statusScores[at + 1]);
+  for (let index = 0; index < statusScores.length; index += 2) {
+    if (statusScores[index] === String(status)) return Number(statusScores[index + 1]);
   }
   return 0;
 }

@@ -125,8 +125,8 @@ export class TaskReader {
    */
   async readAtIndex<T>(index: number, read: () => Promise<T>): Promise<T> {
     // Send both together on one connection, so that the same server handles them.
-    const [, found] = await Promise.all([this.#assertApplied(index), read()]);
-    return found;
+    const [, result] = await Promise.all([this.#assertApplied(index), read()]);
+    return result;
   }
 
   async getTask(id: string): Promise<Task | undefined> {
@@ -342,11 +342,11 @@ export class TaskReader {
       const keyById = new Map(
         [...states].map(([id, state]) => [id, uniqueKeyOf(definitionOf(state))]),
       );
-      missing = missing.filter((task, at) => {
+      missing = missing.filter((task, position) => {
         const key = uniqueKeyOf(task);
-        const ownerId = candidates[at]?.find((id) => keyById.get(id) === key);
+        const ownerId = candidates[position]?.find((id) => keyById.get(id) === key);
         if (ownerId !== undefined) newest.set(task.id, ownerId);
-        return ownerId === undefined && candidates[at]?.length === depth;
+        return ownerId === undefined && candidates[position]?.length === depth;
       });
     }
     return newest;
@@ -407,17 +407,17 @@ export class TaskReader {
 
   /** Returns the task for each idempotency key that is still valid at `atMs`, the time of the submission. */
   async idempotent(keys: readonly string[], atMs: number): Promise<ReadonlyMap<string, string>> {
-    const found = new Map<string, string>();
-    if (keys.length === 0) return found;
+    const result = new Map<string, string>();
+    if (keys.length === 0) return result;
     const names = keys.map((key) => this.#keys.idempotent(key));
     const values = await callRedis(() => this.#redis.mgetBuffer(names));
     keys.forEach((key, i) => {
       const value = values[i];
       if (value === null || value === undefined) return;
       const [untilMs, id] = readPackedSequence(value);
-      if (asNumber(untilMs) > atMs) found.set(key, asText(id));
+      if (asNumber(untilMs) > atMs) result.set(key, asText(id));
     });
-    return found;
+    return result;
   }
 
   #run(script: RedisScript, args: readonly (string | number)[]): Promise<unknown> {

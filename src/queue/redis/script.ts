@@ -77,13 +77,13 @@ export function inlineConstants(source: string): string {
   const withoutDeclarations = source.replace(
     DECLARATION,
     (_all, names: string, literals: string) => {
-      const found = literals.match(new RegExp(LITERAL, "g")) ?? [];
-      for (const [at, name] of names.split(", ").entries()) {
+      const matched = literals.match(new RegExp(LITERAL, "g")) ?? [];
+      for (const [index, name] of names.split(", ").entries()) {
         if (values.has(name)) throw new Error(`a script declares the constant ${name} twice`);
-        values.set(name, found[at] ?? "nil");
+        values.set(name, matched[index] ?? "nil");
       }
       return "";
     },
   );
-  return withoutDeclarations.replace(CONSTANT_USE, (found) => values.get(found) ?? found);
+  return withoutDeclarations.replace(CONSTANT_USE, (matched) => values.get(matched) ?? matched);
 }

@@ -44,7 +44,7 @@ export class TaskStore {
   }
 
   /** The stored states, with null for unknown IDs. */
-  async stored(ids: readonly string[]): Promise<(Buffer | null)[]> {
+  async encodedStates(ids: readonly string[]): Promise<(Buffer | null)[]> {
     return this.#read(ids.map((id) => this.#keys.task(id)));
   }
 
@@ -68,7 +68,7 @@ export class TaskStore {
 
   /** States by ID, in the requested order. Unknown IDs are omitted. */
   async states(ids: readonly string[]): Promise<Map<string, RunState>> {
-    return decodeStates(ids, await this.stored(ids));
+    return decodeStates(ids, await this.encodedStates(ids));
   }
 
   /** Definitions with their data. Omits those whose data is missing, for example because Redis was flushed. */
@@ -91,10 +91,11 @@ export class TaskStore {
   ): Promise<Map<string, TaskDefinition>> {
     const stored = Array.from(states.values(), (state) => definitionOf(state));
     const storedSeparately = stored.filter(({ data }) => data.length === 0).map(({ id }) => id);
-    const read = storedSeparately.length === 0 ? undefined : await this.firstData(storedSeparately);
+    const separateData =
+      storedSeparately.length === 0 ? undefined : await this.firstData(storedSeparately);
     const definitions = new Map<string, TaskDefinition>();
     for (const definition of stored) {
-      const data = definition.data.length > 0 ? definition.data : read?.get(definition.id);
+      const data = definition.data.length > 0 ? definition.data : separateData?.get(definition.id);
       if (data === undefined) break;
       definition.data = data;
       if (data.length > 0) definitions.set(definition.id, definition);
@@ -116,13 +117,13 @@ export class TaskStore {
 
   /** Whole tasks in the order of `states`, optionally without the stack traces of their attempts. */
   tasks(states: ReadonlyMap<string, RunState>, detail: DetailLevel = "whole"): Promise<Task[]> {
-    return this.#assemble(states, this.#progress(states), detail);
+    return this.#assemble(states, this.#readProgress(states), detail);
   }
 
-  async #progress(states: ReadonlyMap<string, RunState>): Promise<StoredProgress> {
-    const started = [...states].filter(([, { fence }]) => fence > 0).map(([id]) => id);
-    const values = await this.#read(started.map((id) => this.#keys.progress(id)));
-    return new Map(started.map((id, i) => [id, values[i]]));
+  async #readProgress(states: ReadonlyMap<string, RunState>): Promise<StoredProgress> {
+    const startedIds = [...states].filter(([, { fence }]) => fence > 0).map(([id]) => id);
+    const values = await this.#read(startedIds.map((id) => this.#keys.progress(id)));
+    return new Map(startedIds.map((id, i) => [id, values[i]]));
   }
 
   async #assemble(
@@ -160,7 +161,7 @@ export class TaskStore {
       for (const key of sets) for (const id of waitsFor) pipeline.zscore(key, id);
     })) as (string | null)[];
     return waitsFor.filter((_, i) =>
-      sets.every((_key, set) => scores[set * waitsFor.length + i] === null),
+      sets.every((_key, setIndex) => scores[setIndex * waitsFor.length + i] === null),
     );
   }
 

@@ -44,7 +44,9 @@ export class VariableReader {
     const pages = (await callRedis(() =>
       script.run(this.#redis, this.#keys.prefix, [MAX_RESPONSE_BYTES, ...args]),
     )) as readonly StoredPage[];
-    return pages.map((page, at) => this.#pageOf(queue, selectors[at]?.taskId ?? "", page, nowMs));
+    return pages.map((page, index) =>
+      this.#pageOf(queue, selectors[index]?.taskId ?? "", page, nowMs),
+    );
   }
 
   #pageOf(queue: string, taskId: string, page: StoredPage, nowMs: number): VariablePage {
@@ -52,8 +54,8 @@ export class VariableReader {
     const keyOf = (stored: Buffer): string =>
       stored.toString().slice(variableKey(queue, taskId, "").length);
     const variables: Variable[] = [];
-    for (let at = 0; at < entries.length; at += 2) {
-      const [storedKey, stored] = entries.slice(at, at + 2) as [Buffer, Buffer];
+    for (let index = 0; index < entries.length; index += 2) {
+      const [storedKey, stored] = entries.slice(index, index + 2) as [Buffer, Buffer];
       const [until, fields] = readPackedSequence(stored);
       const [revision, text] = asArray(fields);
       const untilMs = asNumber(until);

@@ -21,7 +21,7 @@ interface Expression {
   /** Whether it matches only some hours of the day. */
   readonly hasFixedHours: boolean;
   /** The first occurrence at or after `wallMs`. */
-  first(wallMs: number): number | undefined;
+  firstAtOrAfter(wallMs: number): number | undefined;
 }
 
 /**
@@ -58,13 +58,15 @@ function firstOccurrenceFrom(cron: Expression, zone: TimeZone, fromMs: number): 
   let sinceMs = fromMs;
   for (;;) {
     const offsetMs = zone.offsetMs(sinceMs);
-    const wallMs = cron.first(Math.max(sinceMs + offsetMs, repeatedUntilMs(cron, zone, sinceMs)));
+    const wallMs = cron.firstAtOrAfter(
+      Math.max(sinceMs + offsetMs, repeatedUntilMs(cron, zone, sinceMs)),
+    );
     if (wallMs === undefined) return undefined;
     const atMs = wallMs - offsetMs;
     const change = zone.changeWithin(sinceMs, Math.min(atMs, sinceMs + SEARCH_WINDOW_MS));
     if (change !== undefined) {
-      const gapMs = change.afterMs - change.beforeMs;
-      const isInGap = wallMs < change.atMs + change.afterMs;
+      const gapMs = change.offsetAfterMs - change.offsetBeforeMs;
+      const isInGap = wallMs < change.atMs + change.offsetAfterMs;
       if (isInGap && gapMs <= MAX_GAP_MS && cron.hasFixedHours) return change.atMs;
       sinceMs = change.atMs;
     } else if (atMs <= sinceMs + SEARCH_WINDOW_MS) {
@@ -79,8 +81,8 @@ function firstOccurrenceFrom(cron: Expression, zone: TimeZone, fromMs: number): 
 function repeatedUntilMs(cron: Expression, zone: TimeZone, sinceMs: number): number {
   if (!cron.hasFixedHours) return -Infinity;
   const change = zone.changeWithin(sinceMs - SEARCH_WINDOW_MS, sinceMs);
-  if (change === undefined || change.afterMs > change.beforeMs) return -Infinity;
-  return change.atMs + change.beforeMs;
+  if (change === undefined || change.offsetAfterMs > change.offsetBeforeMs) return -Infinity;
+  return change.atMs + change.offsetBeforeMs;
 }
 
 function parseTimeZone(timezone: string): TimeZone {
@@ -104,7 +106,7 @@ function parseExpression(cron: string): Expression {
     const evaluator = new Cron(cron, { utcOffset: 0, paused: true, mode: MODE });
     return {
       hasFixedHours: hour.some((matches) => matches === 0),
-      first: (wallMs) => evaluator.nextRun(new Date(wallMs - 1))?.getTime(),
+      firstAtOrAfter: (wallMs) => evaluator.nextRun(new Date(wallMs - 1))?.getTime(),
     };
   } catch (cause) {
     throw invalidCron(cause);

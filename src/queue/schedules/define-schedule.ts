@@ -44,8 +44,8 @@ export function definePut(request: PutScheduleRequest, context: PutContext): Put
   const isRestart = current === undefined || schedule.startAtMs !== current.schedule.startAtMs;
   const mayFireNow =
     isRestart && originMs !== undefined && originMs > (current?.lastFiredAtMs ?? 0);
-  const next = mayFireNow ? firstOccurrence : occurrenceAfter;
-  const nextAtMs = schedule.paused ? undefined : next({ ...schedule, originMs }, nowMs);
+  const findOccurrence = mayFireNow ? firstOccurrence : occurrenceAfter;
+  const nextAtMs = schedule.paused ? undefined : findOccurrence({ ...schedule, originMs }, nowMs);
   if (nextAtMs === undefined && schedule.cron !== "") {
     const everFires = nextOccurrence(schedule.cron, schedule.timezone, nowMs) !== undefined;
     requireThat(everFires, "cron", "never fires");

@@ -29,7 +29,7 @@ export interface ScheduleClockParts {
   /** Proposes the occurrences in order, each within one entry. */
   readonly fire: (fires: readonly Fire[]) => void;
   /** Number of occurrences passed to `fire` that are not in an entry yet. */
-  readonly waiting: () => number;
+  readonly waitingFires: () => number;
   /** Whether every node can record skipped occurrences. */
   readonly countsSkips: () => boolean;
 }
@@ -102,7 +102,7 @@ export class ScheduleClock {
 
   #tick(): void {
     const nowMs = this.#parts.now();
-    const capacity = MAX_WAITING_FIRES - this.#parts.waiting();
+    const capacity = MAX_WAITING_FIRES - this.#parts.waitingFires();
     const fires: Fire[] = [];
     const countsSkips = this.#parts.countsSkips();
     for (const due of this.#due.values()) {
@@ -129,7 +129,7 @@ export class ScheduleClock {
       atMs = Math.min(atMs, this.#isBlocked(due, nowMs) ? nowMs + BACK_PRESSURE_MS : due.atMs);
     }
     if (atMs === Infinity) return;
-    const minDelayMs = this.#parts.waiting() >= MAX_WAITING_FIRES ? BACK_PRESSURE_MS : 0;
+    const minDelayMs = this.#parts.waitingFires() >= MAX_WAITING_FIRES ? BACK_PRESSURE_MS : 0;
     this.#timer = setTimeout(() => this.#tick(), timerDelayMs(atMs, nowMs, minDelayMs));
   }
 

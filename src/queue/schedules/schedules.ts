@@ -101,7 +101,7 @@ export class Schedules {
       ...{ table, now },
       fire: (fires) =>
         proposer.fire(fires.map((fire) => ({ ...fire, task: withTrace(fire.task, traceOf) }))),
-      waiting: () => proposer.waitingFires,
+      waitingFires: () => proposer.waitingFires,
       countsSkips: () => version() >= SCHEDULE_SKIPS_SINCE,
     });
   }
@@ -154,7 +154,7 @@ export class Schedules {
     this.#requireVersion("syncSchedules");
     const { owner, operation } = request;
     const { table, operations, templates, now, version } = this.#parts;
-    const listed = request.schedules.map(({ name }) => name);
+    const listedNames = request.schedules.map(({ name }) => name);
     const outcome = await this.#runOrReject(operation, async () => {
       const declared = await validateSyncRequest(request, templates);
       const apply = (): Promise<OperationOutcome> =>
@@ -171,12 +171,12 @@ export class Schedules {
       // Only a sync gives an owner new schedules, so the stale names are stable while its syncs are serialized.
       return () =>
         this.#serialize([`owner ${owner}`], () =>
-          this.#serialize([...listed, ...staleNames(request, table)], apply),
+          this.#serialize([...listedNames, ...staleNames(request, table)], apply),
         );
     });
     const response = SyncSchedulesResponse.decode(outcome.known.answer);
     if (response.owner === "") throw tooManySchedules("schedules");
-    const warnings = listed.flatMap((name) =>
+    const warnings = listedNames.flatMap((name) =>
       warningsOf(table.get(name)?.schedule).map((warning) => `${name}: ${warning}`),
     );
     return { ...response, warnings };

@@ -8,8 +8,8 @@ const MAX_CACHED_ZONES = 256;
 export interface ZoneChange {
   /** When the new offset takes effect, in milliseconds since the epoch. */
   readonly atMs: number;
-  readonly beforeMs: number;
-  readonly afterMs: number;
+  readonly offsetBeforeMs: number;
+  readonly offsetAfterMs: number;
 }
 
 const cache = new OldestFirstMap<string, TimeZone>();
@@ -67,15 +67,15 @@ export class TimeZone {
 
   /** The change after `fromMs`, up to `toMs`. The interval must be short enough to contain at most one. */
   changeWithin(fromMs: number, toMs: number): ZoneChange | undefined {
-    const beforeMs = this.offsetMs(fromMs);
-    const afterMs = this.offsetMs(toMs);
-    if (beforeMs === afterMs) return undefined;
+    const offsetBeforeMs = this.offsetMs(fromMs);
+    const offsetAfterMs = this.offsetMs(toMs);
+    if (offsetBeforeMs === offsetAfterMs) return undefined;
     let [lowSeconds, highSeconds] = [Math.floor(fromMs / 1_000), Math.ceil(toMs / 1_000)];
     while (highSeconds - lowSeconds > 1) {
       const middle = Math.floor((lowSeconds + highSeconds) / 2);
-      if (this.offsetMs(middle * 1_000) === beforeMs) lowSeconds = middle;
+      if (this.offsetMs(middle * 1_000) === offsetBeforeMs) lowSeconds = middle;
       else highSeconds = middle;
     }
-    return { atMs: highSeconds * 1_000, beforeMs, afterMs };
+    return { atMs: highSeconds * 1_000, offsetBeforeMs, offsetAfterMs };
   }
 }

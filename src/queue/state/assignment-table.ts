@@ -35,20 +35,20 @@ export class AssignmentTable {
   }
 
   /** Prefetched tasks that have no slot yet, as far as the log shows: workers start tasks in order. */
-  waiting(nodeIds: Iterable<string> = this.nodes()): Set<RunningTask> {
+  awaitingSlot(nodeIds: Iterable<string> = this.nodes()): Set<RunningTask> {
     const waiting = new Set<RunningTask>();
     for (const nodeId of nodeIds) {
-      let ahead = 0;
+      let tasksAhead = 0;
       for (const running of this.ofNode(nodeId)) {
-        if (ahead >= (running.assignment.behindSlots ?? Infinity)) waiting.add(running);
-        ahead += 1;
+        if (tasksAhead >= (running.assignment.behindSlots ?? Infinity)) waiting.add(running);
+        tasksAhead += 1;
       }
     }
     return waiting;
   }
 
   busySlotsOf(nodeId: string): number {
-    return this.countOfNode(nodeId) - this.waiting([nodeId]).size;
+    return this.countOfNode(nodeId) - this.awaitingSlot([nodeId]).size;
   }
 
   /** Nodes that run at least one task. */
@@ -154,14 +154,14 @@ export class AssignmentTable {
     const existing = this.#byTask.get(taskId);
     if (existing !== undefined) {
       this.#conflict =
-        `task ${taskId} was assigned at ${running.fence} to ${running.nodeId} while its ` +
-        `assignment of ${existing.fence} to ${existing.nodeId} stands`;
+        `task ${taskId} was assigned to ${running.nodeId} with fence ${running.fence} while its ` +
+        `assignment to ${existing.nodeId} with fence ${existing.fence} is still active`;
       return false;
     }
     this.#byTask.set(taskId, running);
-    const ofNode = this.#byNode.get(running.nodeId);
-    if (ofNode === undefined) this.#byNode.set(running.nodeId, new Map([[taskId, running]]));
-    else ofNode.set(taskId, running);
+    const nodeTasks = this.#byNode.get(running.nodeId);
+    if (nodeTasks === undefined) this.#byNode.set(running.nodeId, new Map([[taskId, running]]));
+    else nodeTasks.set(taskId, running);
     return true;
   }
 
@@ -170,9 +170,9 @@ export class AssignmentTable {
     if (running === undefined) return undefined;
     const { taskId } = running.assignment;
     this.#byTask.delete(taskId);
-    const ofNode = this.#byNode.get(running.nodeId);
-    ofNode?.delete(taskId);
-    if (ofNode?.size === 0) this.#byNode.delete(running.nodeId);
+    const nodeTasks = this.#byNode.get(running.nodeId);
+    nodeTasks?.delete(taskId);
+    if (nodeTasks?.size === 0) this.#byNode.delete(running.nodeId);
     return running;
   }
 }

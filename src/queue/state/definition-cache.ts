@@ -39,8 +39,8 @@ export class DefinitionCache {
   readonly #byKey = new Map<string, CachedTask>();
   readonly #submissions = new OldestFirstMap<number, Submission>();
   readonly #decoded = new OldestFirstMap<number, Submission>();
-  #count = 0;
-  #removals = 0;
+  #submissionCount = 0;
+  #removalCount = 0;
   #sizeBytes = 0;
   #decodedBytes = 0;
 
@@ -83,18 +83,18 @@ export class DefinitionCache {
 
   /** Whether any tasks have been removed since this one finished. Only Redis knows which. */
   mayBeRemoved(id: string): boolean {
-    return (this.#byId.get(id)?.removalsAtFinish ?? Infinity) < this.#removals;
+    return (this.#byId.get(id)?.removalsAtFinish ?? Infinity) < this.#removalCount;
   }
 
   /** Records a command that removes finished tasks. */
   markRemoval(): void {
-    this.#removals += 1;
+    this.#removalCount += 1;
   }
 
   /** Records that the task has finished. Does nothing if it is not cached. */
   markFinished(id: string): void {
     const cached = this.#byId.get(id);
-    if (cached !== undefined) cached.removalsAtFinish ??= this.#removals;
+    if (cached !== undefined) cached.removalsAtFinish ??= this.#removalCount;
   }
 
   /**
@@ -108,11 +108,11 @@ export class DefinitionCache {
   ): void {
     const submission = this.#cacheTasks(tasks, encoded);
     if (submission.tasks.length === 0) return;
-    this.#count += 1;
-    this.#submissions.set(this.#count, submission);
+    this.#submissionCount += 1;
+    this.#submissions.set(this.#submissionCount, submission);
     this.#sizeBytes += submission.weightBytes;
     while (this.#sizeBytes > this.#maxBytes) this.#evictOldest();
-    this.#decoded.set(this.#count, submission);
+    this.#decoded.set(this.#submissionCount, submission);
     this.#decodedBytes += submission.encodedBytes;
     while (this.#decodedBytes > MAX_DECODED_BYTES) this.#dropOldestDecoded();
   }

@@ -87,7 +87,7 @@ const SUBMIT_TAG = (1 << 3) | WireType.LengthDelimited;
 
 /** The bytes of each submit command, in order. Excludes those wrapped in client operations. */
 export function encodedSubmissions(entry: Uint8Array): Uint8Array[] {
-  const found: Uint8Array[] = [];
+  const submissions: Uint8Array[] = [];
   const reader = new BinaryReader(entry);
   while (reader.pos < reader.len) {
     const tag = reader.uint32();
@@ -99,9 +99,9 @@ export function encodedSubmissions(entry: Uint8Array): Uint8Array[] {
     const end = reader.pos + length;
     if (length > 0 && reader.uint32() === SUBMIT_TAG) {
       const submitLength = reader.uint32();
-      found.push(entry.subarray(reader.pos, reader.pos + submitLength));
+      submissions.push(entry.subarray(reader.pos, reader.pos + submitLength));
     }
     reader.pos = end;
   }
-  return found;
+  return submissions;
 }

@@ -8,7 +8,7 @@ import { afterStart, nextStartMs, type RateState, afterLimitChange, UNUSED_RATE 
  * The limit across all queues. Further keys wait for capacity, because evicting a key would break its rate
  * limit.
  */
-export const MAX_RATED_KEYS = 200_000;
+export const MAX_RATE_LIMITED_KEYS = 200_000;
 /** Keys that a queue may have even if other queues have filled the table. */
 const RESERVED_KEYS_PER_QUEUE = 100;
 const SWEEP_INTERVAL_MS = 1_000;
@@ -31,7 +31,7 @@ export class KeyRates {
   }
 
   hasCapacityFor(queue: string, key: string): boolean {
-    if (this.#size < MAX_RATED_KEYS) return true;
+    if (this.#size < MAX_RATE_LIMITED_KEYS) return true;
     const keys = this.#byQueue.get(queue);
     return keys === undefined || keys.size < RESERVED_KEYS_PER_QUEUE || keys.has(key);
   }

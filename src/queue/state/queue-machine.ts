@@ -78,7 +78,7 @@ export class QueueMachine implements StateMachine {
   readonly #restoreListeners = new Set<(meta: SnapshotIndex, tableIndex: number) => void>();
   /** After a restore, the tables already reflect the entries up to this index. */
   #tableIndex = 0;
-  readonly #recentEntry = new DecodedEntries(MAX_DECODED_BYTES);
+  readonly #recentEntries = new DecodedEntries(MAX_DECODED_BYTES);
   readonly #proposed = new ProposedEntries();
   readonly #listeners = new Set<(entry: AppliedEntry) => void>();
   #appliedIndex = 0;
@@ -122,7 +122,7 @@ export class QueueMachine implements StateMachine {
   }
 
   /** Remembers an entry that this leader proposed, so that it need not be decoded when committed. */
-  proposed(entry: ProposedEntry): void {
+  recordProposed(entry: ProposedEntry): void {
     this.#proposed.add(entry);
   }
 
@@ -134,8 +134,8 @@ export class QueueMachine implements StateMachine {
       const changes = this.#applyEntry(committed, entry.data);
       this.#appliedIndex = entry.index;
       this.#lastAtMs = Math.max(this.#lastAtMs, committed.batch?.atMs ?? 0);
-      if (proposed !== undefined) this.#recentEntry.push(proposed, entry.data.length);
-      for (const applyEntry of changes) this.#markIfFinished(applyEntry);
+      if (proposed !== undefined) this.#recentEntries.push(proposed, entry.data.length);
+      for (const change of changes) this.#markIfFinished(change);
       if (committed.batch?.commands.some(removesTasks) === true) this.definitions.markRemoval();
       this.statistics.count(changes);
       if (committed.batch?.commands.some(outdatesSnapshots) === true)
@@ -187,7 +187,7 @@ export class QueueMachine implements StateMachine {
   async restore(meta: SnapshotIndex, content: AsyncIterable<Uint8Array>): Promise<void> {
     const { header, restore } = await readTables(content, this.#tables);
     restore();
-    this.#recentEntry.clear();
+    this.#recentEntries.clear();
     this.#proposed.clear();
     this.#appliedIndex = meta.index;
     this.#tableIndex = header.tableIndex;
@@ -199,7 +199,7 @@ export class QueueMachine implements StateMachine {
 
   /** The entry, if this node proposed it and applied it recently. */
   recentEntry(index: number): CommittedEntry | undefined {
-    return this.#recentEntry.get(index);
+    return this.#recentEntries.get(index);
   }
 
   /** Applies the entry to the tables, unless a restored snapshot already includes it. */
@@ -274,16 +274,16 @@ export class QueueMachine implements StateMachine {
     }
   }
 
-  #markIfFinished(applyEntry: QueueChange): void {
-    switch (applyEntry.kind) {
+  #markIfFinished(change: QueueChange): void {
+    switch (change.kind) {
       case "finished":
-        if (applyEntry.finish.outcome?.$case !== "retry") {
-          this.definitions.markFinished(applyEntry.finish.taskId);
+        if (change.finish.outcome?.$case !== "retry") {
+          this.definitions.markFinished(change.finish.taskId);
         }
         break;
       case "cancelled":
       case "overdue":
-        this.definitions.markFinished(applyEntry.taskId);
+        this.definitions.markFinished(change.taskId);
         break;
       // Only Redis knows whether a retry takes effect: a completed task is not retried.
       case "retried":

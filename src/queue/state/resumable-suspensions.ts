@@ -12,7 +12,7 @@ import { SUSPENSION_SNAPSHOTS_SINCE } from "./mesh-version.js";
 export const PROVISIONAL_MS = 60_000;
 const MAX_SUSPENSIONS = 100_000;
 /** The fraction that is evicted at once, because finding the oldest entry of a Map can be slow. */
-const EVICTED_SHARE = 0.01;
+const EVICTED_FRACTION = 0.01;
 
 export interface WorkerProcess {
   readonly workerId: string;
@@ -129,7 +129,7 @@ export class ResumableSuspensions {
 
   #evict(): void {
     for (const taskId of this.#byTask.keys()) {
-      if (this.#byTask.size <= this.#maxSize * (1 - EVICTED_SHARE)) return;
+      if (this.#byTask.size <= this.#maxSize * (1 - EVICTED_FRACTION)) return;
       this.#remove(taskId);
     }
   }

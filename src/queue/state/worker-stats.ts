@@ -4,7 +4,7 @@ import { isExternalWorker } from "../../contract/input/identifiers.js";
 import type { QueueChange } from "../../contract/worker-protocol.js";
 
 /** Limits the external workers that are tracked, because each process has its own ID. */
-const MAX_EXTERNAL = 1_000;
+const MAX_EXTERNAL_WORKERS = 1_000;
 
 export interface WorkerStats {
   completed: number;
@@ -14,7 +14,7 @@ export interface WorkerStats {
 export class WorkerStatistics {
   readonly #byNode = new Map<string, WorkerStats>();
   /** IDs of external workers, in the order of their first finished attempt. */
-  readonly #external = new Set<string>();
+  readonly #externalIds = new Set<string>();
 
   of(nodeId: string): Readonly<WorkerStats> {
     return this.#byNode.get(nodeId) ?? { completed: 0, failed: 0 };
@@ -27,7 +27,7 @@ export class WorkerStatistics {
   /** Replaces the counts with the contents of a snapshot. */
   restore(entries: Iterable<readonly [nodeId: string, stats: Readonly<WorkerStats>]>): void {
     this.#byNode.clear();
-    this.#external.clear();
+    this.#externalIds.clear();
     for (const [nodeId, stats] of entries) this.#add(nodeId, { ...stats });
   }
 
@@ -49,10 +49,10 @@ export class WorkerStatistics {
   #add(nodeId: string, stats: WorkerStats): void {
     this.#byNode.set(nodeId, stats);
     if (!isExternalWorker(nodeId)) return;
-    this.#external.add(nodeId);
-    if (this.#external.size <= MAX_EXTERNAL) return;
-    const [oldest = ""] = this.#external;
-    this.#external.delete(oldest);
+    this.#externalIds.add(nodeId);
+    if (this.#externalIds.size <= MAX_EXTERNAL_WORKERS) return;
+    const [oldest = ""] = this.#externalIds;
+    this.#externalIds.delete(oldest);
     this.#byNode.delete(oldest);
   }
 }

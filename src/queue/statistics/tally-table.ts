@@ -1,7 +1,7 @@
 // Counts task transitions by queue and type. Clients choose both names, so names beyond a limit are counted as
 // `other`. Counting a task costs one lookup and a few additions, and readers collect the totals.
 import { AttemptOutcome } from "../../gen/mesh/v1/task.js";
-import { type QueueChange, startedBy } from "../../contract/worker-protocol.js";
+import { type QueueChange, attemptStartedBy } from "../../contract/worker-protocol.js";
 import { TaskTally } from "./task-tally.js";
 
 /** The label for all names beyond a limit. */
@@ -13,7 +13,7 @@ const MAX_ROWS = 200;
 /** A row that has been idle for this long can be evicted. */
 const IDLE_MS = 3_600_000;
 /** Minimum interval between scans for idle rows. */
-const SWEEP_MS = 10_000;
+const SWEEP_INTERVAL_MS = 10_000;
 
 export interface TaskLabels {
   readonly queue: string;
@@ -67,12 +67,12 @@ export class TallyTable {
   }
 
   #count(change: QueueChange): void {
-    const started = startedBy(change);
+    const started = attemptStartedBy(change);
     if (started !== undefined) {
-      const { counts, waiting } = this.#tallyOf(started.assignment);
+      const { counts, waitTimes } = this.#tallyOf(started.assignment);
       const atMs = change.kind === "finished" ? change.finish.startedAtMs : started.assignedAtMs;
       counts.started += 1;
-      waiting.add(atMs - started.assignment.runAtMs);
+      waitTimes.add(atMs - started.assignment.runAtMs);
     }
     switch (change.kind) {
       case "submitted":
@@ -102,7 +102,7 @@ export class TallyTable {
 
   #countFinish({ running, finish }: Extract<QueueChange, { readonly kind: "finished" }>): void {
     const tally = this.#tallyOf(running.assignment);
-    tally.running.add(finish.finishedAtMs - finish.startedAtMs);
+    tally.runTimes.add(finish.finishedAtMs - finish.startedAtMs);
     if (finish.outcome?.$case === "completed") {
       tally.counts.completed += 1;
       return;
@@ -142,7 +142,7 @@ export class TallyTable {
   #evictIdle(): void {
     // Throttled, because every task of an unknown queue gets here while the table is full.
     if (this.#atMs < this.#nextSweepMs) return;
-    this.#nextSweepMs = this.#atMs + SWEEP_MS;
+    this.#nextSweepMs = this.#atMs + SWEEP_INTERVAL_MS;
     for (const [queue, rowsByType] of this.#rows) {
       for (const [type, { atMs, recent }] of rowsByType) {
         if (atMs > this.#atMs - IDLE_MS || !recent.isEmpty) continue;

@@ -71,8 +71,8 @@ export class Series {
     submitted.set(step, tally?.counts.submitted ?? NaN);
     completed.set(step, tally?.counts.completed ?? NaN);
     failed.set(step, tally?.counts.failed ?? NaN);
-    this.#waitingMs.set(step, (q) => tally?.waiting.quantileMs(q) ?? NaN);
-    this.#runningMs.set(step, (q) => tally?.running.quantileMs(q) ?? NaN);
+    this.#waitingMs.set(step, (q) => tally?.waitTimes.quantileMs(q) ?? NaN);
+    this.#runningMs.set(step, (q) => tally?.runTimes.quantileMs(q) ?? NaN);
   }
 
   /** Records the depths for a step. */

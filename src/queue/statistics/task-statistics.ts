@@ -25,7 +25,7 @@ export interface TaskDepths {
 interface TrackedSeries {
   readonly series: Series;
   /** Counts of the step in progress. */
-  readonly open: TaskTally;
+  readonly currentTally: TaskTally;
   /** The last step with any activity. */
   lastStep: number;
 }
@@ -107,7 +107,11 @@ export class TaskStatistics {
 
 /** All series at one resolution. */
 class History {
-  readonly #all: TrackedSeries = { series: new Series(), open: new TaskTally(), lastStep: 0 };
+  readonly #all: TrackedSeries = {
+    series: new Series(),
+    currentTally: new TaskTally(),
+    lastStep: 0,
+  };
   readonly #queues = new Map<string, TrackedSeries>();
   readonly #types = new Map<string, TrackedSeries>();
   /** The step in progress, counted from the epoch. Undefined until an entry is applied. */
@@ -131,9 +135,9 @@ class History {
     if (this.#step === undefined) return;
     const step = Math.max(this.#stepOf(atMs), this.#step);
     this.#collect();
-    for (const tracked of this.#tracked()) {
+    for (const tracked of this.#allSeries()) {
       for (const missed of lastSteps(this.#step, step)) tracked.series.close(missed, undefined);
-      tracked.open.clear();
+      tracked.currentTally.clear();
     }
     this.#step = step;
     this.#completeFrom = step;
@@ -142,10 +146,10 @@ class History {
   sample(depths: TaskDepths | undefined, nowMs: number): void {
     if (this.#step === undefined) return;
     this.#advanceToStep(this.#stepOf(nowMs));
-    if (depths !== undefined) this.#record(depths, this.#step);
+    if (depths !== undefined) this.#recordDepths(depths, this.#step);
   }
 
-  #record(depths: TaskDepths, step: number): void {
+  #recordDepths(depths: TaskDepths, step: number): void {
     this.#all.series.sample(step, depths.all);
     for (const [name, depth] of depths.queues) {
       const { pending = 0, running = 0, scheduled = 0 } = depth;
@@ -179,8 +183,8 @@ class History {
     const step = this.#step;
     if (step === undefined) return this.read(request);
     this.#collect();
-    if (depths !== undefined) this.#record(depths, step);
-    for (const { series, open } of this.#tracked()) series.close(step, open);
+    if (depths !== undefined) this.#recordDepths(depths, step);
+    for (const { series, currentTally } of this.#allSeries()) series.close(step, currentTally);
     return {
       ...this.#readUpTo(step + 1, request),
       currentMs: Math.max(0, Math.round(nowMs - step * this.#stepMs)),
@@ -191,11 +195,11 @@ class History {
     const steps = windowMs === 0 ? STEPS - 1 : Math.ceil(windowMs / this.#stepMs);
     const from = Math.max(0, to - Math.min(steps, STEPS - 1));
     const select = (
-      all: Map<string, TrackedSeries>,
+      seriesByName: Map<string, TrackedSeries>,
       selectedName: string,
       otherFilter: string,
     ): TaskSeries[] =>
-      [...all]
+      [...seriesByName]
         .filter(([name]) => (selectedName === "" ? otherFilter === "" : name === selectedName))
         .map(([name, { series }]) => series.read(name, from, to));
     return {
@@ -216,46 +220,47 @@ class History {
     }
     if (previous === undefined || step <= previous) return;
     this.#collect();
-    for (const tracked of this.#tracked()) {
-      tracked.series.close(previous, tracked.open);
-      tracked.open.clear();
+    for (const tracked of this.#allSeries()) {
+      tracked.series.close(previous, tracked.currentTally);
+      tracked.currentTally.clear();
       // Nothing was committed in between.
       for (const idleStep of lastSteps(previous + 1, step))
         tracked.series.close(idleStep, EMPTY_TALLY);
       for (const next of lastSteps(previous + 1, step + 1)) tracked.series.sample(next, {});
     }
     this.#step = step;
-    for (const all of [this.#queues, this.#types]) {
-      for (const [name, { lastStep }] of all) if (lastStep <= step - STEPS) all.delete(name);
+    for (const seriesByName of [this.#queues, this.#types]) {
+      for (const [name, { lastStep }] of seriesByName)
+        if (lastStep <= step - STEPS) seriesByName.delete(name);
     }
   }
 
   add({ queue, type }: TaskLabels, tally: TaskTally): void {
-    this.#all.open.addAll(tally);
-    this.#track(this.#queues, queue, MAX_QUEUES).open.addAll(tally);
-    this.#track(this.#types, type, MAX_TYPES).open.addAll(tally);
+    this.#all.currentTally.addAll(tally);
+    this.#track(this.#queues, queue, MAX_QUEUES).currentTally.addAll(tally);
+    this.#track(this.#types, type, MAX_TYPES).currentTally.addAll(tally);
   }
 
   #stepOf(atMs: number): number {
     return Math.floor(atMs / this.#stepMs);
   }
 
-  #track(all: Map<string, TrackedSeries>, name: string, maxSize: number): TrackedSeries {
+  #track(seriesByName: Map<string, TrackedSeries>, name: string, maxSize: number): TrackedSeries {
     const step = this.#step ?? 0;
-    const label = all.has(name) || all.size < maxSize ? name : OTHER;
-    let tracked = all.get(label);
+    const label = seriesByName.has(name) || seriesByName.size < maxSize ? name : OTHER;
+    let tracked = seriesByName.get(label);
     if (tracked === undefined) {
-      tracked = { series: new Series(), open: new TaskTally(), lastStep: step };
+      tracked = { series: new Series(), currentTally: new TaskTally(), lastStep: step };
       // The new series had no activity in the earlier steps.
       for (const idleStep of lastSteps(this.#completeFrom, step))
         tracked.series.close(idleStep, EMPTY_TALLY);
-      all.set(label, tracked);
+      seriesByName.set(label, tracked);
     }
     tracked.lastStep = step;
     return tracked;
   }
 
-  *#tracked(): Iterable<TrackedSeries> {
+  *#allSeries(): Iterable<TrackedSeries> {
     yield this.#all;
     yield* this.#queues.values();
     yield* this.#types.values();

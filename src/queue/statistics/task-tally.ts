@@ -14,11 +14,11 @@ export const OUTCOMES = [
 export type Outcome = (typeof OUTCOMES)[number];
 
 export class TaskTally {
-  readonly counts: Record<Outcome, number> = noCounts();
+  readonly counts: Record<Outcome, number> = zeroCounts();
   /** Time from when a task could run until it was assigned. */
-  readonly waiting = new Durations();
+  readonly waitTimes = new DurationHistogram();
   /** Duration of finished attempts. */
-  readonly running = new Durations();
+  readonly runTimes = new DurationHistogram();
 
   get isEmpty(): boolean {
     return OUTCOMES.every((outcome) => this.counts[outcome] === 0);
@@ -26,18 +26,18 @@ export class TaskTally {
 
   addAll(other: TaskTally): void {
     for (const outcome of OUTCOMES) this.counts[outcome] += other.counts[outcome];
-    this.waiting.addAll(other.waiting);
-    this.running.addAll(other.running);
+    this.waitTimes.addAll(other.waitTimes);
+    this.runTimes.addAll(other.runTimes);
   }
 
   clear(): void {
-    Object.assign(this.counts, noCounts());
-    this.waiting.clear();
-    this.running.clear();
+    Object.assign(this.counts, zeroCounts());
+    this.waitTimes.clear();
+    this.runTimes.clear();
   }
 }
 
-function noCounts(): Record<Outcome, number> {
+function zeroCounts(): Record<Outcome, number> {
   return {
     ...{ submitted: 0, started: 0, completed: 0, failed: 0 },
     ...{ retried: 0, dead: 0, lapsed: 0, lost: 0 },
@@ -52,7 +52,7 @@ const BUCKETS_PER_DOUBLING = 8;
 const DOUBLINGS = 31;
 const BUCKETS = BUCKETS_PER_DOUBLING * DOUBLINGS + 1;
 
-export class Durations {
+export class DurationHistogram {
   /** Bucket `i` counts durations above 2^((i − 1) / 8) ms and up to 2^(i / 8) ms. */
   readonly #counts = new Float64Array(BUCKETS);
   #count = 0;
@@ -75,7 +75,7 @@ export class Durations {
     this.#sumMs += Math.max(0, ms);
   }
 
-  addAll(other: Durations): void {
+  addAll(other: DurationHistogram): void {
     if (other.#count === 0) return;
     for (const [bucket, count] of other.#counts.entries()) {
       if (count > 0) this.#counts[bucket] = (this.#counts[bucket] ?? 0) + count;

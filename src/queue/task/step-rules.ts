@@ -63,12 +63,12 @@ export function suspensionProblem(
     return `waiting for descendants requires mesh version ${DESCENDANTS_SINCE}: upgrade and start every node`;
   }
   // Only one wake event is exempt, so that the limit still bounds the size of a suspension.
-  const waits = sleeps.length + events.length - Number(events.some(isWakeEvent));
+  const waitCount = sleeps.length + events.length - Number(events.some(isWakeEvent));
   if (sleeps.length + events.length === 0 && !children && snoozeMs === undefined) {
     return "a suspension must set sleeps, events, children or snooze_ms";
   }
-  if (waits > STEP_LIMITS.openWaits) {
-    return `a task can wait for ${STEP_LIMITS.openWaits} sleeps and events at a time, not ${waits}: use child tasks`;
+  if (waitCount > STEP_LIMITS.openWaits) {
+    return `a task can wait for ${STEP_LIMITS.openWaits} sleeps and events at a time, not ${waitCount}: use child tasks`;
   }
   if (![...sleeps, ...events].every(isStepName)) return `the name of a wait ${NAME_RULE}`;
   return (snoozeMs ?? 0) > SUBMISSION_LIMITS.aheadMs ? `a snooze ${DURATION_RULE}` : undefined;

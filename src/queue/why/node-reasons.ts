@@ -35,22 +35,22 @@ export function nodeReasons(
     relativeServiceTime: candidate.node.serviceTimes.overall,
   });
   const withType = inQueue.filter(({ node }) => hasHandler(node, type));
-  const live = withType.filter(({ acceptsWork: takesWork }) => takesWork);
-  if (live.length === 0) {
+  const activeNodes = withType.filter(({ acceptsWork }) => acceptsWork);
+  if (activeNodes.length === 0) {
     const servesOtherQueues = allNodes.some(
-      ({ node, acceptsWork: takesWork }) => takesWork && hasHandler(node, type),
+      ({ node, acceptsWork }) => acceptsWork && hasHandler(node, type),
     );
     return [noTypeReason(type, servesOtherQueues ? queue : undefined, withType.map(describe))];
   }
-  const withLabels = live.filter((one) => missingLabelsOf(one).length === 0);
+  const withLabels = activeNodes.filter((one) => missingLabelsOf(one).length === 0);
   if (withLabels.length === 0) {
     const inactive = withType.filter(
       (one) => !one.acceptsWork && missingLabelsOf(one).length === 0,
     );
     const missing = requires.filter((label) =>
-      live.every((one) => missingLabelsOf(one).includes(label)),
+      activeNodes.every((one) => missingLabelsOf(one).includes(label)),
     );
-    return [noLabelsReason(type, missing, live.map(describe), inactive.map(describe))];
+    return [noLabelsReason(type, missing, activeNodes.map(describe), inactive.map(describe))];
   }
   const eligible = withLabels.filter(({ node }) => !isTypeOnHold(node.hello, type));
   if (eligible.length === 0) {
@@ -60,8 +60,8 @@ export function nodeReasons(
     const causes = listText(withLabels, ({ node }) => `${node.id}: ${node.hello.handlerTrouble}`);
     return [reason("worker_stuck", `every eligible worker is stuck; ${causes}`, { nodes })];
   }
-  const full = eligible.map(describe);
-  return full.some(({ freeSlots }) => freeSlots > 0) ? [] : [noSlotReason(full)];
+  const candidates = eligible.map(describe);
+  return candidates.some(({ freeSlots }) => freeSlots > 0) ? [] : [noSlotReason(candidates)];
 }
 
 /** @param queue set if active workers handle the type, but none of them serves this queue */
@@ -78,12 +78,12 @@ function noTypeReason(
 function noLabelsReason(
   type: string,
   missingLabels: string[],
-  live: readonly ConsideredNode[],
+  activeNodes: readonly ConsideredNode[],
   inactive: readonly ConsideredNode[],
 ): Reason {
   const prefix = `no active worker that handles ${JSON.stringify(type)} has`;
   const missingText = listText(
-    live,
+    activeNodes,
     ({ id, missingLabels }) => `${id} lacks ${missingLabels.join(" and ")}`,
   );
   const message =
@@ -91,7 +91,7 @@ function noLabelsReason(
       ? `${prefix} the label ${missingLabels.join(", nor ")}`
       : `${prefix} all of its labels: ${missingText}`;
   return reason("no_node_with_labels", `${message}${inactiveText(inactive)}`, {
-    nodes: [...live, ...inactive],
+    nodes: [...activeNodes, ...inactive],
     missingLabels,
   });
 }
@@ -101,14 +101,14 @@ function hostRestartingReason(type: string, nodes: readonly ConsideredNode[]): R
   return reason("handler_host_restarting", message, { nodes: [...nodes] });
 }
 
-function noSlotReason(full: readonly ConsideredNode[]): Reason {
-  const overShare = full.filter(({ running, concurrency }) => running < concurrency);
+function noSlotReason(candidates: readonly ConsideredNode[]): Reason {
+  const overShare = candidates.filter(({ running, concurrency }) => running < concurrency);
   const suffix =
     overShare.length === 0
       ? ""
       : `; ${listText(overShare, ({ id }) => id)} recently ran more than a fair share and must wait for others`;
-  const message = `no eligible worker has a free slot: ${listText(full, loadText)}${suffix}`;
-  return reason("no_free_slot", message, { nodes: [...full] });
+  const message = `no eligible worker has a free slot: ${listText(candidates, loadText)}${suffix}`;
+  return reason("no_free_slot", message, { nodes: [...candidates] });
 }
 
 /** Describes the nodes that would be eligible if they were accepting work. */

@@ -40,7 +40,7 @@ export class Placements {
   readonly #maxPlacements: number;
   readonly #maxConsidered: number;
   readonly #byIndex = new OldestFirstMap<number, Placement>();
-  #considered = 0;
+  #consideredCount = 0;
 
   constructor(maxPlacements = MAX_PLACEMENTS, maxConsidered = MAX_CONSIDERED) {
     this.#maxPlacements = maxPlacements;
@@ -58,7 +58,7 @@ export class Placements {
       assigns.map(({ nodeId, assignments }) => [nodeId, assignments.length]),
     );
     const considered = offers.map(({ worker, freeSlots }) => {
-      const { id, hello, running, serviceTimes: pace } = worker;
+      const { id, hello, running, serviceTimes } = worker;
       const assignedToNode = assignedByNode.get(id) ?? 0;
       // Prefetched tasks occupy no slot.
       const busySlots = Math.min(running - assignedToNode, hello.concurrency);
@@ -67,14 +67,14 @@ export class Placements {
         hello,
         running: busySlots,
         freeSlots: Math.min(freeSlots + assignedToNode, hello.concurrency - busySlots),
-        relativeServiceTime: pace.overall,
+        relativeServiceTime: serviceTimes.overall,
       };
     });
     const assigned = [...assignedByNode.values()].reduce((sum, count) => sum + count, 0);
     this.#byIndex.set(index, { index, atMs, policy, assigned, considered });
-    this.#considered += considered.length;
+    this.#consideredCount += considered.length;
     while (this.#byIndex.size > 1 && this.#isFull()) {
-      this.#considered -= this.#byIndex.takeOldest()?.considered.length ?? 0;
+      this.#consideredCount -= this.#byIndex.takeOldest()?.considered.length ?? 0;
     }
   }
 
@@ -84,6 +84,6 @@ export class Placements {
   }
 
   #isFull(): boolean {
-    return this.#byIndex.size > this.#maxPlacements || this.#considered > this.#maxConsidered;
+    return this.#byIndex.size > this.#maxPlacements || this.#consideredCount > this.#maxConsidered;
   }
 }

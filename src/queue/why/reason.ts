@@ -3,7 +3,7 @@ import type { ConsideredNode, Reason } from "../../gen/mesh/v1/task_why.js";
 
 /** Maximum number of nodes in a reason's details. Its message lists fewer. */
 const MAX_NODES = 50;
-const MAX_NAMED = 5;
+const MAX_LISTED_ITEMS = 5;
 
 /** Details that are not given are left empty. */
 export function reason(code: string, message: string, details: Partial<Reason> = {}): Reason {
@@ -24,9 +24,9 @@ export function reason(code: string, message: string, details: Partial<Reason> =
 
 /** Joins the first few items with commas, followed by the number of remaining ones. */
 export function listText<T>(items: readonly T[], format: (one: T) => string): string {
-  const named = items.slice(0, MAX_NAMED).map(format).join(", ");
-  const remaining = items.length - MAX_NAMED;
-  return remaining > 0 ? `${named} and ${remaining} more` : named;
+  const listed = items.slice(0, MAX_LISTED_ITEMS).map(format).join(", ");
+  const remaining = items.length - MAX_LISTED_ITEMS;
+  return remaining > 0 ? `${listed} and ${remaining} more` : listed;
 }
 
 /** Formats milliseconds since the epoch for display. */

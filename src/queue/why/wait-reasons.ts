@@ -4,7 +4,7 @@ import type { Reason } from "../../gen/mesh/v1/task_why.js";
 import { AttemptOutcome, type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { BalancerPolicy } from "../balancing/policy.js";
 import type { QueueGates } from "../controls/queue-gates.js";
-import { MAX_RATED_KEYS } from "../state/key-rates.js";
+import { MAX_RATE_LIMITED_KEYS } from "../state/key-rates.js";
 import { nodeReasons, type NodeAvailability } from "./node-reasons.js";
 import { listText, reason, timeText } from "./reason.js";
 
@@ -123,12 +123,11 @@ export class WaitReasons {
   ): Reason[] {
     if (key === undefined) return [];
     const { gates, now } = this.#parts;
-    const {
-      running,
-      concurrency,
-      nextStartMs,
-      isRateTableFull: isWaitingForRoom,
-    } = gates.keyUsageOf(queue, key, now());
+    const { running, concurrency, nextStartMs, isRateTableFull } = gates.keyUsageOf(
+      queue,
+      key,
+      now(),
+    );
     const reasons: Reason[] = [];
     if (gates.isOrdered(queue) && keyHeadId !== id) {
       const message = `its key ${key} is ordered, and the earlier task ${keyHeadId} has not finished`;
@@ -138,8 +137,8 @@ export class WaitReasons {
       reasons.push(reason("key_concurrency", message, { count: running, limit: concurrency }));
     }
     if (nextStartMs > now()) {
-      const message = isWaitingForRoom
-        ? `its key ${key} is waiting for room: the mesh already tracks the rates of ${MAX_RATED_KEYS} keys`
+      const message = isRateTableFull
+        ? `its key ${key} is waiting for room: the mesh already tracks the rates of ${MAX_RATE_LIMITED_KEYS} keys`
         : `its key ${key} has reached its rate limit: the next task may start at ${timeText(nextStartMs)}`;
       reasons.push(reason("key_rate", message, { atMs: nextStartMs }));
     }
@@ -228,8 +227,12 @@ function notDueReason({ runAtMs, history, schedule }: WaitingTask): Reason {
     const message = `attempt ${last.attempt} did not complete, and its backoff lasts until ${timeText(runAtMs)}`;
     return reason("retry_backoff", message, { atMs: runAtMs, index: last.endedIndex });
   }
-  const of = schedule === "" ? "" : ` by the schedule ${schedule}`;
-  return reason("delayed", `it was submitted${of} to run no earlier than ${timeText(runAtMs)}`, {
-    atMs: runAtMs,
-  });
+  const scheduleText = schedule === "" ? "" : ` by the schedule ${schedule}`;
+  return reason(
+    "delayed",
+    `it was submitted${scheduleText} to run no earlier than ${timeText(runAtMs)}`,
+    {
+      atMs: runAtMs,
+    },
+  );
 }

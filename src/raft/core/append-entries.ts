@@ -116,7 +116,7 @@ function assertMatchesCommitted(state: RaftState, message: AppendRequest): void 
     const localTerm = log.term(index);
     invariant(
       localTerm === undefined || localTerm === term,
-      `append of ${message.from} conflicts with the committed entry ${index}`,
+      `an append from ${message.from} conflicts with the committed entry ${index}`,
     );
   };
   check(message.prevLogIndex, message.prevLogTerm);

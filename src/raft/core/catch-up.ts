@@ -70,8 +70,8 @@ export function handleLogOffer(state: RaftState, voter: NodeId): void {
   if (!config.catchUp || catchUp?.kind === "writing") return;
   if (catchUp === undefined) {
     startFetch(state, voter, [], log.lastIndex, log.lastTerm);
-  } else if (catchUp.voter !== voter && !catchUp.others.includes(voter)) {
-    catchUp.others.push(voter);
+  } else if (catchUp.voter !== voter && !catchUp.otherVoters.includes(voter)) {
+    catchUp.otherVoters.push(voter);
   }
 }
 
@@ -86,7 +86,7 @@ function startFetch(
   const catchUp: CatchUpFetching = {
     kind: "asking",
     voter,
-    others: otherVoters,
+    otherVoters,
     baseIndex,
     baseTerm,
     buffered: [],
@@ -207,12 +207,12 @@ function backtrack(
   if (catchUp.buffered.length > 0 || base >= catchUp.baseIndex || baseTerm === undefined) {
     tryNextVoter(state, catchUp);
   } else {
-    startFetch(state, catchUp.voter, catchUp.others, base, baseTerm);
+    startFetch(state, catchUp.voter, catchUp.otherVoters, base, baseTerm);
   }
 }
 
 /** Abandons the current voter and tries the next one, if any. */
-function tryNextVoter(state: RaftState, { others: otherVoters }: CatchUpFetching): void {
+function tryNextVoter(state: RaftState, { otherVoters }: CatchUpFetching): void {
   const [next, ...rest] = otherVoters;
   const { log } = state;
   if (next === undefined) state.catchUp = undefined;

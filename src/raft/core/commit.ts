@@ -18,10 +18,16 @@ interface LeaderLog {
  * The commit rule (§3.6.2). Returns the highest index that the leader of `currentTerm` may treat as committed.
  * The entry there must be one that no future leader can overwrite. The commit index never decreases.
  *
- * @param stored the highest index that a quorum is known to have on disk
+ * @param quorumMatchIndex the highest index that a quorum is known to have on disk
  */
-export function nextCommitIndex(log: LeaderLog, currentTerm: Term, stored: LogIndex): LogIndex {
-  return stored > log.commit && log.term(stored) === currentTerm ? stored : log.commit;
+export function nextCommitIndex(
+  log: LeaderLog,
+  currentTerm: Term,
+  quorumMatchIndex: LogIndex,
+): LogIndex {
+  return quorumMatchIndex > log.commit && log.term(quorumMatchIndex) === currentTerm
+    ? quorumMatchIndex
+    : log.commit;
 }
 
 /**
@@ -33,11 +39,11 @@ export function maybeCommit(state: RaftState): void {
   if (leadership === undefined) return;
   const { peers, uncommitted } = leadership;
   // If the leader is a voter, it counts only the entries on its own disk (§10.2.1).
-  const stored = quorumIndex(state.memberships.current.quorum, (id) =>
+  const quorumMatchIndex = quorumIndex(state.memberships.current.quorum, (id) =>
     id === state.id ? log.persisted : (peers.get(id)?.match ?? 0),
   );
-  invariant(Number.isFinite(stored), "the leader's configuration has no voters");
-  const index = nextCommitIndex(log, state.term, logIndex(stored));
+  invariant(Number.isFinite(quorumMatchIndex), "the leader's configuration has no voters");
+  const index = nextCommitIndex(log, state.term, logIndex(quorumMatchIndex));
   if (!log.commitTo(index)) return;
   leadership.replicationDue = true;
   let batch = uncommitted.batches[0];

@@ -114,14 +114,14 @@ export function shouldGrantVote(voter: Voter, request: Candidacy): boolean {
  *
  * The candidate's log must qualify as it does for a vote, and a working leader must not be disrupted.
  *
- * @param hearsLeader the voter is the leader, or heard from one within the minimum election timeout
+ * @param isLeaderActive the voter is the leader, or heard from one within the minimum election timeout
  */
 export function shouldGrantPreVote(
   voter: Voter,
   request: Candidacy,
-  hearsLeader: boolean,
+  isLeaderActive: boolean,
 ): boolean {
-  return request.term > voter.term && isUpToDate(request, voter.log) && !hearsLeader;
+  return request.term > voter.term && isUpToDate(request, voter.log) && !isLeaderActive;
 }
 
 /**
@@ -171,12 +171,16 @@ function emitVoteEvent(
   { from: candidate, term, preVote: isPreVote }: VoteRequest,
   { granted, isLogUpToDate }: { readonly granted: boolean; readonly isLogUpToDate: boolean },
 ): void {
-  const rejection = (): VoteRejection => {
+  const rejectionReason = (): VoteRejection => {
     if (isPreVote ? hasActiveLeader(state) : state.leader !== undefined) return "hears-leader";
     if (!isLogUpToDate) return "log-behind";
     return isPreVote ? "known-term" : "voted";
   };
-  const details = { candidate, onTrial: isPreVote, refusal: granted ? undefined : rejection() };
+  const details = {
+    candidate,
+    onTrial: isPreVote,
+    refusal: granted ? undefined : rejectionReason(),
+  };
   state.outbox.events.push({ kind: "vote", term, ...details });
 }
 

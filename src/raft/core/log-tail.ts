@@ -61,13 +61,13 @@ export class LogTail {
 
   /** Returns the entries in [from, to). */
   slice(from: LogIndex, to: LogIndex): Entry[] {
-    invariant(from >= this.#firstIndex, "the tail was asked for entries before it");
+    invariant(from >= this.#firstIndex, "the requested entries precede the tail");
     return this.#slots.slice(this.#slot(from), this.#slot(to));
   }
 
   /** Like `slice`, but limited to `maxBytes`. The first entry is always included. */
   sliceLimited(from: LogIndex, to: LogIndex, maxBytes: number): Entry[] {
-    invariant(from >= this.#firstIndex, "the tail was asked for entries before it");
+    invariant(from >= this.#firstIndex, "the requested entries precede the tail");
     const limited: Entry[] = [];
     let bytes = 0;
     for (let slot = this.#slot(from); slot < this.#slot(to); slot += 1) {

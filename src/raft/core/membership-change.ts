@@ -136,14 +136,14 @@ function stepDownAfterRemoval(state: RaftState): void {
  * Stops tracking a removed server once it has been notified of its removal, or after two election timeouts. A
  * server that never learns of its removal cannot win any votes.
  */
-export function tickDeparted(state: RaftState): void {
+export function tickRemovedPeers(state: RaftState): void {
   const { leadership, log, config } = state;
   if (leadership === undefined) return;
   for (const [id, progress] of leadership.peers) {
-    const { removalIndex: departsAt } = progress;
-    if (departsAt === undefined || departsAt > log.commit) continue;
+    const { removalIndex } = progress;
+    if (removalIndex === undefined || removalIndex > log.commit) continue;
     progress.ticksSinceRemoval += 1;
-    const knowsOfRemoval = progress.match >= departsAt && progress.sentCommit >= departsAt;
+    const knowsOfRemoval = progress.match >= removalIndex && progress.sentCommit >= removalIndex;
     if (knowsOfRemoval || progress.ticksSinceRemoval >= 2 * config.electionTicks)
       leadership.peers.delete(id);
   }

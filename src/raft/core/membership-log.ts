@@ -37,7 +37,7 @@ export class MembershipLog {
     while (next < end) {
       const entries = log.entries(next, end, SCAN_BYTES);
       const last = entries.at(-1);
-      invariant(last !== undefined, `entry ${next} cannot be read at the start`);
+      invariant(last !== undefined, `entry ${next} cannot be read at startup`);
       memberships.append(entries);
       next = logIndex(last.index + 1);
     }
@@ -58,7 +58,7 @@ export class MembershipLog {
 
   /** The configuration in effect at `index`. Undefined if `index` precedes the oldest record. */
   at(index: LogIndex): Membership | undefined {
-    return this.#records.findLast((each) => each.index <= index)?.membership;
+    return this.#records.findLast((record) => record.index <= index)?.membership;
   }
 
   /** Records the configurations among appended entries. Returns whether there were any. */
@@ -76,13 +76,13 @@ export class MembershipLog {
   /** Drops the configurations from `index` onward. Returns whether the current one changed. */
   truncateFrom(index: LogIndex): boolean {
     if (this.current.index < index) return false;
-    this.#records = this.#records.filter((each) => each.index < index);
+    this.#records = this.#records.filter((record) => record.index < index);
     return true;
   }
 
   /** Drops the configurations that were superseded at or before the compacted index. */
   compactTo(index: LogIndex): void {
-    const base = this.#records.findLastIndex((each) => each.index <= index);
+    const base = this.#records.findLastIndex((record) => record.index <= index);
     if (base > 0) this.#records = this.#records.slice(base);
   }
 

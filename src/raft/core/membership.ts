@@ -73,7 +73,9 @@ export function decodeMembership(data: Uint8Array): Membership {
   }
   const fields = asRecord(parsed);
   if (fields["version"] !== ENCODING_VERSION) {
-    throw new InvariantViolation(`membership entry of version ${String(fields["version"])}`);
+    throw new InvariantViolation(
+      `membership entry has unsupported version ${String(fields["version"])}`,
+    );
   }
   return {
     voters: decodeMembers(fields["voters"]),
@@ -91,12 +93,15 @@ function asRecord(value: unknown): Record<string, unknown> {
 }
 
 function decodeMembers(value: unknown): readonly Member[] {
-  if (!Array.isArray(value)) throw new InvariantViolation("membership entry lacks a list");
+  if (!Array.isArray(value))
+    throw new InvariantViolation("membership entry is missing a member list");
   return value.map((fields: unknown) => {
     if (!Array.isArray(fields)) throw new InvariantViolation("member is not a list");
     const [id, address, incarnation = 0] = fields as readonly unknown[];
     if (typeof id !== "string" || typeof address !== "string" || typeof incarnation !== "number") {
-      throw new InvariantViolation("member is not two strings, and a number at most");
+      throw new InvariantViolation(
+        "member must have a string ID, a string address and an optional numeric incarnation",
+      );
     }
     return memberOf(nodeId(id), address, incarnation);
   });

@@ -16,15 +16,16 @@ const MAX_CHECKSUM = 2 ** 32 - 1;
 /** Returns the reason why a message is malformed, or undefined if a correct server could have sent it. */
 export function validateMessage(message: Message): string | undefined {
   const { term, admittedAt = 0 } = message;
-  if (!isValidCounter(term)) return `term ${term}`;
-  if (!isValidCounter(admittedAt)) return `admitted at ${admittedAt}`;
+  if (!isValidCounter(term)) return `invalid term ${term}`;
+  if (!isValidCounter(admittedAt)) return `invalid admission index ${admittedAt}`;
   switch (message.kind) {
     case "vote-request":
       return validatePosition(message.lastLogIndex, message.lastLogTerm, term);
     case "catch-up-request":
       return validatePosition(message.prevLogIndex, message.prevLogTerm, term);
     case "append-request":
-      if (!isValidCounter(message.leaderCommit)) return `commit ${message.leaderCommit}`;
+      if (!isValidCounter(message.leaderCommit))
+        return `invalid commit index ${message.leaderCommit}`;
       return validateEntries(message, message.entries, term);
     case "catch-up-response": {
       const { result } = message;
@@ -35,33 +36,37 @@ export function validateMessage(message: Message): string | undefined {
     }
     case "append-response": {
       const { result } = message;
-      if (result.success) return isValidCounter(result.matchIndex) ? undefined : "match index";
-      if (!isValidCounter(result.rejectedIndex)) return `rejected index ${result.rejectedIndex}`;
+      if (result.success)
+        return isValidCounter(result.matchIndex) ? undefined : "invalid match index";
+      if (!isValidCounter(result.rejectedIndex))
+        return `invalid rejected index ${result.rejectedIndex}`;
       return validatePosition(result.hintIndex, result.hintTerm, term);
     }
     case "heartbeat":
       return isValidCounter(message.commit) && isValidCounter(message.readRound)
         ? undefined
-        : "commit or round";
+        : "invalid commit index or read round";
     case "heartbeat-response": {
       const { readRound, leadershipPriority } = message;
       return isValidCounter(readRound) && leadershipPriority <= MAX_LEADERSHIP_PRIORITY
         ? undefined
-        : `round ${readRound} or priority ${leadershipPriority}`;
+        : `invalid read round ${readRound} or priority ${leadershipPriority}`;
     }
     case "snapshot-chunk":
       return validateChunk(message);
     case "snapshot-response": {
       const { index, result } = message;
-      if (!isValidCounter(index)) return `index ${index}`;
+      if (!isValidCounter(index)) return `invalid snapshot index ${index}`;
       if (result.kind === "progress")
-        return isValidSize(result.nextOffset) ? undefined : "next offset";
+        return isValidSize(result.nextOffset) ? undefined : "invalid next offset";
       return result.kind === "installed" && !isValidCounter(result.matchIndex)
-        ? "match index"
+        ? "invalid match index"
         : undefined;
     }
     case "read-index-response":
-      return isValidCounter(message.readIndex ?? 0) ? undefined : `read index ${message.readIndex}`;
+      return isValidCounter(message.readIndex ?? 0)
+        ? undefined
+        : `invalid read index ${message.readIndex}`;
     case "vote-response":
     case "timeout-now":
     case "read-index-request":
@@ -74,7 +79,7 @@ function validatePosition(index: LogIndex, entryTerm: Term, term: Term): string 
   const isInRange = isValidCounter(index) && entryTerm >= 0 && entryTerm <= term;
   return isInRange && (index === 0) === (entryTerm === 0)
     ? undefined
-    : `entry ${index} of term ${entryTerm}, said in term ${term}`;
+    : `invalid log position (index ${index}, term ${entryTerm}) in a message of term ${term}`;
 }
 
 function validateEntries(
@@ -83,11 +88,11 @@ function validateEntries(
   term: Term,
 ): string | undefined {
   if (!isValidCounter(prevLogIndex + entries.length))
-    return `${entries.length} after ${prevLogIndex}`;
+    return `${entries.length} entries after index ${prevLogIndex} are out of range`;
   let previousTerm = prevLogTerm;
   for (const entry of entries) {
     if (entry.term < Math.max(previousTerm, 1) || entry.term > term) {
-      return `an entry of term ${entry.term} after one of ${previousTerm}, in term ${term}`;
+      return `invalid entry term ${entry.term} after term ${previousTerm} in a message of term ${term}`;
     }
     previousTerm = entry.term;
     const problem = validateEntryData(entry);
@@ -101,7 +106,7 @@ function validateEntryData({ kind, data }: Entry): string | undefined {
     case "command":
       return undefined;
     case "noop":
-      return data.length === 0 ? undefined : "a noop with data";
+      return data.length === 0 ? undefined : "a no-op entry with data";
     case "membership":
       try {
         return validateMembership(decodeMembership(data));
@@ -118,12 +123,12 @@ function validateMembership(membership: Membership): string | undefined {
   const lists = [voters, outgoing, learners].map((list) => list.map(({ id }) => id));
   return lists.every((ids) => new Set(ids).size === ids.length && !ids.some((id) => id === ""))
     ? undefined
-    : "a configuration that names a member twice, or none";
+    : "a configuration with a duplicate or empty member ID";
 }
 
 function validateChunk({ meta, offset, data, done, term }: SnapshotChunk): string | undefined {
   const { index, sizeBytes, checksum, membership } = meta;
-  if (index === 0 || meta.term === 0) return "a snapshot of nothing";
+  if (index === 0 || meta.term === 0) return "a snapshot with index or term 0";
   const end = offset + data.byteLength;
   if (
     !isValidSize(offset) ||
@@ -131,9 +136,9 @@ function validateChunk({ meta, offset, data, done, term }: SnapshotChunk): strin
     end > sizeBytes ||
     done !== (end === sizeBytes)
   ) {
-    return `bytes ${offset} to ${end} of ${sizeBytes}, ${done ? "the last" : "not the last"}`;
+    return `invalid snapshot chunk: bytes ${offset} to ${end} of ${sizeBytes}, done=${done}`;
   }
-  if (!(checksum >= 0 && checksum <= MAX_CHECKSUM)) return `checksum ${checksum}`;
+  if (!(checksum >= 0 && checksum <= MAX_CHECKSUM)) return `invalid checksum ${checksum}`;
   return validatePosition(index, meta.term, term) ?? validateMembership(membership);
 }
 

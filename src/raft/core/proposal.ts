@@ -17,7 +17,7 @@ export function propose(state: RaftState, data: readonly Uint8Array[]): ProposeR
   if (leadership === undefined) return reject("not-leader");
   if (leadership.transfer !== undefined) return reject("transferring");
   const { uncommitted } = leadership;
-  const bytes = data.reduce((sum, each) => sum + each.byteLength, 0);
+  const bytes = data.reduce((sum, command) => sum + command.byteLength, 0);
   // Accept an oversized batch if nothing else is uncommitted. Otherwise it could never be proposed.
   if (uncommitted.bytes > 0 && uncommitted.bytes + bytes > config.maxUncommittedBytes) {
     return reject("too-many-uncommitted");

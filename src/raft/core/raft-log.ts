@@ -36,7 +36,7 @@ export class RaftLog {
     const last = reader.lastIndex();
     const snapshotIndex = reader.snapshot()?.index ?? logIndex(0);
     invariant(applied >= snapshotIndex, "the state machine is behind the snapshot on disk");
-    invariant(commit <= last, "the log on disk ends before what was committed");
+    invariant(commit <= last, "the log on disk ends before the commit index");
     invariant(applied <= last, "the log on disk ends before the applied index");
     this.#reader = reader;
     this.#tail = new LogTail(logIndex(last + 1));
@@ -46,7 +46,7 @@ export class RaftLog {
     this.#applying = applied;
     this.#applied = applied;
     const lastTerm = this.term(last);
-    invariant(lastTerm !== undefined, "the last entry's term is known at a start");
+    invariant(lastTerm !== undefined, "the last entry's term must be known at startup");
     this.#lastTerm = lastTerm;
   }
 
@@ -128,7 +128,7 @@ export class RaftLog {
     invariant(index > this.#commit, `committed entry ${index} would be dropped`);
     const lastRetainedIndex = logIndex(index - 1);
     const lastTerm = this.term(lastRetainedIndex);
-    invariant(lastTerm !== undefined, "what is kept ends with an entry that is known");
+    invariant(lastTerm !== undefined, "the term of the last retained entry must be known");
     this.#lastTerm = lastTerm;
     if (index <= this.#tail.firstIndex) this.#tail.reset(index);
     else this.#tail.truncateFrom(index);
@@ -170,7 +170,7 @@ export class RaftLog {
     return true;
   }
 
-  hasCommitted(maxApplyingBytes: number): boolean {
+  hasEntriesToApply(maxApplyingBytes: number): boolean {
     return (
       this.#applying < Math.min(this.#commit, this.#persisted) &&
       this.#applyingBytes < maxApplyingBytes
@@ -182,7 +182,7 @@ export class RaftLog {
    * the local disk, so that the state machine is never ahead of the log after a crash.
    */
   takeCommitted(maxApplyingBytes: number): readonly Entry[] {
-    if (!this.hasCommitted(maxApplyingBytes)) return [];
+    if (!this.hasEntriesToApply(maxApplyingBytes)) return [];
     const from = logIndex(this.#applying + 1);
     const to = logIndex(Math.min(this.#commit, this.#persisted) + 1);
     const entries = this.entries(from, to, maxApplyingBytes - this.#applyingBytes);
@@ -200,7 +200,7 @@ export class RaftLog {
   }
 
   markApplied(index: LogIndex): void {
-    invariant(index <= this.#applying, `applied ${index} was never handed out`);
+    invariant(index <= this.#applying, `applied ${index} was never delivered for applying`);
     invariant(index >= this.#applied, "the applied index must not decrease");
     this.#applied = index;
     let batch = this.#applyingBatches[0];

@@ -22,14 +22,14 @@ export function isCommitCurrent(commit: LogIndex, termStart: LogIndex): boolean 
  * Whether a quorum has confirmed that this server was still the leader when `round` began (§6.4).
  * Rounds are numbered upward, and acknowledging a round also acknowledges all earlier ones.
  *
- * @param acked the latest round that a server has acknowledged, or 0; the leader acknowledges its own
+ * @param ackedRoundOf the latest round that a server has acknowledged, or 0; the leader acknowledges its own
  */
 export function isRoundConfirmed(
   round: number,
   quorum: Quorum,
-  acked: (id: NodeId) => number,
+  ackedRoundOf: (id: NodeId) => number,
 ): boolean {
-  return quorumIndex(quorum, acked) >= round;
+  return quorumIndex(quorum, ackedRoundOf) >= round;
 }
 
 /** Starts a local read. A follower forwards it to the leader. */
@@ -126,9 +126,9 @@ export function maybeConfirmReads(state: RaftState): void {
   let oldest = reads.rounds[0];
   if (oldest === undefined) return;
   const { quorum } = state.memberships.current;
-  const acked = (id: NodeId): number =>
+  const ackedRoundOf = (id: NodeId): number =>
     id === state.id ? reads.lastRound : (peers.get(id)?.ackedRound ?? 0);
-  while (oldest !== undefined && isRoundConfirmed(oldest.round, quorum, acked)) {
+  while (oldest !== undefined && isRoundConfirmed(oldest.round, quorum, ackedRoundOf)) {
     for (const request of oldest.requests) respondToRead(state, request, oldest.readIndex);
     reads.pending -= oldest.requests.length;
     reads.rounds.shift();

@@ -34,8 +34,8 @@ export function takeReady(state: RaftState): Ready {
   const { outbox, log, memberships, disk } = state;
   maybeStartReadRound(state);
   // Applying entries often triggers another proposal, whose append can carry the commit index.
-  const hasCommitted = canApply(state);
-  maybeReplicate(state, hasCommitted);
+  const hasEntriesToApply = canApply(state);
+  maybeReplicate(state, hasEntriesToApply);
   const softState = softStateChanged(state) ? softStateOf(state) : undefined;
   if (softState !== undefined) disk.lastSoftState = softState;
   const write = takeWrite(state);
@@ -44,7 +44,7 @@ export function takeReady(state: RaftState): Ready {
     membership: outbox.membershipChanged ? memberships.current.membership : undefined,
     messages: outbox.messages,
     write,
-    committed: hasCommitted ? log.takeCommitted(state.config.maxApplyingBytes) : [],
+    committed: hasEntriesToApply ? log.takeCommitted(state.config.maxApplyingBytes) : [],
     reads: outbox.reads,
     restore: outbox.restore,
     events: outbox.events,
@@ -85,7 +85,7 @@ export function handlePersisted(
  * disk.
  */
 function canApply({ receiving, log, config }: RaftState): boolean {
-  return receiving.installing === undefined && log.hasCommitted(config.maxApplyingBytes);
+  return receiving.installing === undefined && log.hasEntriesToApply(config.maxApplyingBytes);
 }
 
 /**
@@ -127,8 +127,8 @@ function takeWrite(state: RaftState): Write | undefined {
   const chunk = takeChunk(state);
   const entries = log.takeUnwritten(sequence);
   const { term, vote } = state;
-  const installs = chunk?.done === true ? chunk.meta : undefined;
-  disk.writes.push({ sequence, term, vote, completedSnapshot: installs });
+  const completedSnapshot = chunk?.done === true ? chunk.meta : undefined;
+  disk.writes.push({ sequence, term, vote, completedSnapshot });
   const { messagesAfter } = outbox;
   outbox.messagesAfter = [];
   return {

@@ -97,7 +97,7 @@ export interface CatchUpFetching {
   readonly kind: "asking";
   readonly voter: NodeId;
   /** Other voters that offered their logs, to try if `voter` cannot supply the entries. */
-  readonly others: NodeId[];
+  readonly otherVoters: NodeId[];
   /** The local entry that `buffered` follows. commit <= baseIndex <= lastIndex. */
   readonly baseIndex: LogIndex;
   readonly baseTerm: Term;

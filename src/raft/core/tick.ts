@@ -2,7 +2,7 @@
 import { maybeCampaign } from "./election.js";
 import { broadcastHeartbeat } from "./heartbeat.js";
 import { maybeTransferToHigherPriority, tickTransfer } from "./leadership-transfer.js";
-import { tickDeparted } from "./membership-change.js";
+import { tickRemovedPeers } from "./membership-change.js";
 import { quorumVote } from "./quorum/joint.js";
 import { tickForwardedReads } from "./read-index.js";
 import { becomeFollower } from "./roles.js";
@@ -48,7 +48,7 @@ function tickLeader(state: RaftState, leadership: Leadership, elapsedTicks: numb
   }
   tickTransfer(state);
   tickSnapshots(state);
-  tickDeparted(state);
+  tickRemovedPeers(state);
   leadership.heartbeatElapsed += 1;
   if (leadership.heartbeatElapsed >= heartbeatInterval(state)) broadcastHeartbeat(state);
 }
@@ -75,9 +75,9 @@ function startQuorumPeriod(state: RaftState, leadership: Leadership): void {
 /** Check-quorum (§6.2). Only responses count, because a link may work in one direction only. */
 function hasQuorum(state: RaftState, { peers }: Leadership): boolean {
   if (!state.config.checkQuorum) return true;
-  const active = quorumVote(state.memberships.current.quorum, (id) => {
+  const quorumResult = quorumVote(state.memberships.current.quorum, (id) => {
     const progress = peers.get(id);
     return id === state.id || progress?.recentActive === true || progress?.isNewlyAdded === true;
   });
-  return active === "won";
+  return quorumResult === "won";
 }

@@ -34,9 +34,9 @@ function buildTables(): Int32Array {
     for (let bit = 0; bit < 8; bit += 1) crc = crc & 1 ? (crc >>> 1) ^ POLYNOMIAL : crc >>> 1;
     built[byte] = crc;
   }
-  for (let at = 256; at < built.length; at += 1) {
-    const previous = built[at - 256] ?? 0;
-    built[at] = (previous >>> 8) ^ (built[previous & 0xff] ?? 0);
+  for (let offset = 256; offset < built.length; offset += 1) {
+    const previous = built[offset - 256] ?? 0;
+    built[offset] = (previous >>> 8) ^ (built[previous & 0xff] ?? 0);
   }
   return built;
 }
@@ -57,24 +57,25 @@ export function crc32c(
   }
   // The `?? 0` fallbacks are never used and have no measurable cost.
   let crc = ~previous;
-  let at = start;
-  for (; at + SLICES <= end; at += SLICES) {
+  let offset = start;
+  for (; offset + SLICES <= end; offset += SLICES) {
     const low =
       crc ^
-      ((bytes[at] ?? 0) |
-        ((bytes[at + 1] ?? 0) << 8) |
-        ((bytes[at + 2] ?? 0) << 16) |
-        ((bytes[at + 3] ?? 0) << 24));
+      ((bytes[offset] ?? 0) |
+        ((bytes[offset + 1] ?? 0) << 8) |
+        ((bytes[offset + 2] ?? 0) << 16) |
+        ((bytes[offset + 3] ?? 0) << 24));
     crc =
       (tables[0x700 + (low & 0xff)] ?? 0) ^
       (tables[0x600 + ((low >>> 8) & 0xff)] ?? 0) ^
       (tables[0x500 + ((low >>> 16) & 0xff)] ?? 0) ^
       (tables[0x400 + (low >>> 24)] ?? 0) ^
-      (tables[0x300 + (bytes[at + 4] ?? 0)] ?? 0) ^
-      (tables[0x200 + (bytes[at + 5] ?? 0)] ?? 0) ^
-      (tables[0x100 + (bytes[at + 6] ?? 0)] ?? 0) ^
-      (tables[bytes[at + 7] ?? 0] ?? 0);
+      (tables[0x300 + (bytes[offset + 4] ?? 0)] ?? 0) ^
+      (tables[0x200 + (bytes[offset + 5] ?? 0)] ?? 0) ^
+      (tables[0x100 + (bytes[offset + 6] ?? 0)] ?? 0) ^
+      (tables[bytes[offset + 7] ?? 0] ?? 0);
   }
-  for (; at < end; at += 1) crc = (crc >>> 8) ^ (tables[(crc ^ (bytes[at] ?? 0)) & 0xff] ?? 0);
+  for (; offset < end; offset += 1)
+    crc = (crc >>> 8) ^ (tables[(crc ^ (bytes[offset] ?? 0)) & 0xff] ?? 0);
   return ~crc >>> 0;
 }

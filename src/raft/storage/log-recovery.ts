@@ -76,8 +76,8 @@ export async function isLogUnused(files: FileSystem, dir: string): Promise<boole
 
 /** Returns the sequence numbers of the segments in a directory, in order. */
 async function listSegments(files: FileSystem, dir: string): Promise<readonly number[]> {
-  const numbers = (await files.list(dir)).flatMap((name) => sequenceOf(name) ?? []);
-  return numbers.sort((a, b) => a - b);
+  const sequences = (await files.list(dir)).flatMap((name) => sequenceOf(name) ?? []);
+  return sequences.sort((a, b) => a - b);
 }
 
 /**
@@ -146,9 +146,9 @@ async function readSegment(
     throw new LogCorrupt(path, 0, header.reason);
   }
   const scan = scanRecords(bytes);
-  const { invalidAt: brokenAt, hasDurableAfter, end } = scan;
-  if (brokenAt !== undefined && (!isLast || hasDurableAfter)) {
-    throw new LogCorrupt(path, brokenAt, "a record does not match its checksum");
+  const { invalidAt, hasDurableAfter, end } = scan;
+  if (invalidAt !== undefined && (!isLast || hasDurableAfter)) {
+    throw new LogCorrupt(path, invalidAt, "a record does not match its checksum");
   }
   const isTruncated = end < bytes.byteLength || scan.nextBatch === 0;
   if (!isLast && isTruncated) throw new LogCorrupt(path, end, "the file is truncated");

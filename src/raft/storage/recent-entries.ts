@@ -5,7 +5,7 @@ import type { Entry } from "../core/index.js";
 /** Approximate size of an entry excluding its data. */
 const ENTRY_OVERHEAD_BYTES = 128;
 /** Minimum number of dropped slots before the array is compacted. */
-const COMPACT_SLOTS = 1024;
+const MIN_SLOTS_TO_COMPACT = 1024;
 
 /** Holds a contiguous suffix of the log, which may be empty. */
 export class RecentEntries {
@@ -48,7 +48,7 @@ export class RecentEntries {
     this.#slots[this.#head] = undefined;
     this.#head += 1;
     if (this.#head === this.#slots.length) this.clear();
-    else if (this.#head >= COMPACT_SLOTS && this.#head * 2 >= this.#slots.length) {
+    else if (this.#head >= MIN_SLOTS_TO_COMPACT && this.#head * 2 >= this.#slots.length) {
       this.#slots = this.#slots.slice(this.#head);
       this.#head = 0;
     }

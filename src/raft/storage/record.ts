@@ -18,11 +18,11 @@ export const RECORD_HEADER_BYTES = 16;
 const ENTRY_HEADER_BYTES = 16;
 const HARD_STATE_HEADER_BYTES = 17;
 
-const LENGTH_AT = 4;
-const BATCH_AT = 8;
-const KIND_AT = 12;
-const FLAGS_AT = 13;
-const MARKER_AT = 14;
+const LENGTH_OFFSET = 4;
+const BATCH_OFFSET = 8;
+const KIND_OFFSET = 12;
+const FLAGS_OFFSET = 13;
+const MARKER_OFFSET = 14;
 /** Makes it cheap to search for the next record after a damaged one. */
 const MARKER = 0x7a52;
 const FLAG_BATCH_END = 1;
@@ -70,71 +70,73 @@ export function sizeOf(writes: readonly LogRecords[]): number {
   return size;
 }
 
-/** Writes an entry record at `at` and returns its end offset. */
+/** Writes an entry record at `offset` and returns its end offset. */
 export function putEntry(
   into: Buffer,
-  at: number,
+  offset: number,
   entry: Entry,
   batch: number,
   isBatchEnd: boolean,
 ): number {
-  const body = at + RECORD_HEADER_BYTES;
-  putUint64(into, body, entry.index);
-  putUint64(into, body + 8, entry.term);
-  into.set(entry.data, body + ENTRY_HEADER_BYTES);
-  const end = body + ENTRY_HEADER_BYTES + entry.data.byteLength;
-  putRecordHeader(into, at, end, batch, KINDS[entry.kind], isBatchEnd);
+  const bodyOffset = offset + RECORD_HEADER_BYTES;
+  putUint64(into, bodyOffset, entry.index);
+  putUint64(into, bodyOffset + 8, entry.term);
+  into.set(entry.data, bodyOffset + ENTRY_HEADER_BYTES);
+  const end = bodyOffset + ENTRY_HEADER_BYTES + entry.data.byteLength;
+  putRecordHeader(into, offset, end, batch, KINDS[entry.kind], isBatchEnd);
   return end;
 }
 
-/** Writes a hard state record at `at` and returns its end offset. */
+/** Writes a hard state record at `offset` and returns its end offset. */
 export function putHardState(
   into: Buffer,
-  at: number,
+  offset: number,
   state: HardState,
   batch: number,
   isBatchEnd: boolean,
 ): number {
-  const body = at + RECORD_HEADER_BYTES;
-  putUint64(into, body, state.term);
-  putUint64(into, body + 8, state.commit);
-  into.writeUInt8(state.vote === undefined ? 0 : 1, body + 16);
-  const voteAt = body + HARD_STATE_HEADER_BYTES;
-  const end = voteAt + into.write(state.vote ?? "", voteAt, "utf8");
-  putRecordHeader(into, at, end, batch, HARD_STATE, isBatchEnd);
+  const bodyOffset = offset + RECORD_HEADER_BYTES;
+  putUint64(into, bodyOffset, state.term);
+  putUint64(into, bodyOffset + 8, state.commit);
+  into.writeUInt8(state.vote === undefined ? 0 : 1, bodyOffset + 16);
+  const voteOffset = bodyOffset + HARD_STATE_HEADER_BYTES;
+  const end = voteOffset + into.write(state.vote ?? "", voteOffset, "utf8");
+  putRecordHeader(into, offset, end, batch, HARD_STATE, isBatchEnd);
   return end;
 }
 
 function putRecordHeader(
   into: Buffer,
-  at: number,
+  offset: number,
   end: number,
   batch: number,
   kind: number,
   isBatchEnd: boolean,
 ): void {
-  into.writeUInt32LE(end - at - RECORD_HEADER_BYTES, at + LENGTH_AT);
-  into.writeUInt32LE(batch, at + BATCH_AT);
-  into.writeUInt8(kind, at + KIND_AT);
-  into.writeUInt8(isBatchEnd ? FLAG_BATCH_END : 0, at + FLAGS_AT);
-  into.writeUInt16LE(MARKER, at + MARKER_AT);
-  into.writeUInt32LE(crc32c(into, 0, at + LENGTH_AT, end), at);
+  into.writeUInt32LE(end - offset - RECORD_HEADER_BYTES, offset + LENGTH_OFFSET);
+  into.writeUInt32LE(batch, offset + BATCH_OFFSET);
+  into.writeUInt8(kind, offset + KIND_OFFSET);
+  into.writeUInt8(isBatchEnd ? FLAG_BATCH_END : 0, offset + FLAGS_OFFSET);
+  into.writeUInt16LE(MARKER, offset + MARKER_OFFSET);
+  into.writeUInt32LE(crc32c(into, 0, offset + LENGTH_OFFSET, end), offset);
 }
 
 /** Reads the record at `offset`. Undefined if it is incomplete or invalid. */
 export function readRecord(bytes: Buffer, offset: number): RecordHeader | undefined {
-  const body = offset + RECORD_HEADER_BYTES;
-  if (body > bytes.byteLength) return undefined;
-  if (bytes.readUInt16LE(offset + MARKER_AT) !== MARKER) return undefined;
-  const end = body + bytes.readUInt32LE(offset + LENGTH_AT);
+  const bodyOffset = offset + RECORD_HEADER_BYTES;
+  if (bodyOffset > bytes.byteLength) return undefined;
+  if (bytes.readUInt16LE(offset + MARKER_OFFSET) !== MARKER) return undefined;
+  const end = bodyOffset + bytes.readUInt32LE(offset + LENGTH_OFFSET);
   if (end > bytes.byteLength) return undefined;
-  const kind = bytes.readUInt8(offset + KIND_AT);
+  const kind = bytes.readUInt8(offset + KIND_OFFSET);
   const isHardState = kind === HARD_STATE;
   if (!isHardState && !ENTRY_KINDS.has(kind)) return undefined;
-  if (end - body < (isHardState ? HARD_STATE_HEADER_BYTES : ENTRY_HEADER_BYTES)) return undefined;
-  if (crc32c(bytes, 0, offset + LENGTH_AT, end) !== bytes.readUInt32LE(offset)) return undefined;
-  const isBatchEnd = (bytes.readUInt8(offset + FLAGS_AT) & FLAG_BATCH_END) !== 0;
-  return { offset, end, batch: bytes.readUInt32LE(offset + BATCH_AT), isHardState, isBatchEnd };
+  if (end - bodyOffset < (isHardState ? HARD_STATE_HEADER_BYTES : ENTRY_HEADER_BYTES))
+    return undefined;
+  if (crc32c(bytes, 0, offset + LENGTH_OFFSET, end) !== bytes.readUInt32LE(offset))
+    return undefined;
+  const isBatchEnd = (bytes.readUInt8(offset + FLAGS_OFFSET) & FLAG_BATCH_END) !== 0;
+  return { offset, end, batch: bytes.readUInt32LE(offset + BATCH_OFFSET), isHardState, isBatchEnd };
 }
 
 /** Reads the entry's index from a validated record. */
@@ -151,26 +153,26 @@ export function entryOf(bytes: Buffer, { offset, end }: RecordHeader): Entry {
   return {
     index: logIndex(entryIndexAt(bytes, offset)),
     term: term(entryTermAt(bytes, offset)),
-    kind: ENTRY_KINDS.get(bytes.readUInt8(offset + KIND_AT)) ?? "command",
+    kind: ENTRY_KINDS.get(bytes.readUInt8(offset + KIND_OFFSET)) ?? "command",
     data: bytes.subarray(offset + RECORD_HEADER_BYTES + ENTRY_HEADER_BYTES, end),
   };
 }
 
 export function hardStateOf(bytes: Buffer, { offset, end }: RecordHeader): HardState {
-  const body = offset + RECORD_HEADER_BYTES;
-  const vote = nodeId(bytes.toString("utf8", body + HARD_STATE_HEADER_BYTES, end));
+  const bodyOffset = offset + RECORD_HEADER_BYTES;
+  const vote = nodeId(bytes.toString("utf8", bodyOffset + HARD_STATE_HEADER_BYTES, end));
   return {
-    term: term(readUint64(bytes, body)),
-    vote: bytes.readUInt8(body + 16) === 0 ? undefined : vote,
-    commit: logIndex(readUint64(bytes, body + 8)),
+    term: term(readUint64(bytes, bodyOffset)),
+    vote: bytes.readUInt8(bodyOffset + 16) === 0 ? undefined : vote,
+    commit: logIndex(readUint64(bytes, bodyOffset + 8)),
   };
 }
 
-export function putUint64(into: Buffer, at: number, value: number): void {
-  into.writeUInt32LE(value % TWO_TO_32, at);
-  into.writeUInt32LE(Math.floor(value / TWO_TO_32), at + 4);
+export function putUint64(into: Buffer, offset: number, value: number): void {
+  into.writeUInt32LE(value % TWO_TO_32, offset);
+  into.writeUInt32LE(Math.floor(value / TWO_TO_32), offset + 4);
 }
 
-export function readUint64(bytes: Buffer, at: number): number {
-  return bytes.readUInt32LE(at) + bytes.readUInt32LE(at + 4) * TWO_TO_32;
+export function readUint64(bytes: Buffer, offset: number): number {
+  return bytes.readUInt32LE(offset) + bytes.readUInt32LE(offset + 4) * TWO_TO_32;
 }

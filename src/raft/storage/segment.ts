@@ -8,12 +8,12 @@ export const SEGMENT_HEADER_BYTES = 48;
 
 const MAGIC = Buffer.from("RAFTLOG\n", "latin1");
 const FORMAT_VERSION = 1;
-const VERSION_AT = 8;
-const FLAGS_AT = 12;
-const SEQUENCE_AT = 16;
-const FIRST_INDEX_AT = 24;
-const TERM_BEFORE_AT = 32;
-const CRC_AT = 44;
+const VERSION_OFFSET = 8;
+const FLAGS_OFFSET = 12;
+const SEQUENCE_OFFSET = 16;
+const FIRST_INDEX_OFFSET = 24;
+const TERM_BEFORE_OFFSET = 32;
+const CRC_OFFSET = 44;
 const FLAG_RESTARTS_LOG = 1;
 const NAME_PATTERN = /^log-(\d{12})$/;
 
@@ -46,12 +46,12 @@ export function sequenceOf(name: string): number | undefined {
 export function putSegmentHeader(into: Buffer, header: SegmentHeader): void {
   into.fill(0, 0, SEGMENT_HEADER_BYTES);
   MAGIC.copy(into);
-  into.writeUInt32LE(FORMAT_VERSION, VERSION_AT);
-  into.writeUInt32LE(header.restartsLog ? FLAG_RESTARTS_LOG : 0, FLAGS_AT);
-  putUint64(into, SEQUENCE_AT, header.sequence);
-  putUint64(into, FIRST_INDEX_AT, header.firstIndex);
-  putUint64(into, TERM_BEFORE_AT, header.termBefore);
-  into.writeUInt32LE(crc32c(into, 0, 0, CRC_AT), CRC_AT);
+  into.writeUInt32LE(FORMAT_VERSION, VERSION_OFFSET);
+  into.writeUInt32LE(header.restartsLog ? FLAG_RESTARTS_LOG : 0, FLAGS_OFFSET);
+  putUint64(into, SEQUENCE_OFFSET, header.sequence);
+  putUint64(into, FIRST_INDEX_OFFSET, header.firstIndex);
+  putUint64(into, TERM_BEFORE_OFFSET, header.termBefore);
+  into.writeUInt32LE(crc32c(into, 0, 0, CRC_OFFSET), CRC_OFFSET);
 }
 
 /** A "broken" header may be a torn write. A "foreign" header is intact but has an unsupported format. */
@@ -63,23 +63,23 @@ export function readSegmentHeader(bytes: Buffer): HeaderReadResult {
   if (bytes.byteLength < SEGMENT_HEADER_BYTES) {
     return { kind: "broken", reason: "the header is truncated" };
   }
-  if (crc32c(bytes, 0, 0, CRC_AT) !== bytes.readUInt32LE(CRC_AT)) {
+  if (crc32c(bytes, 0, 0, CRC_OFFSET) !== bytes.readUInt32LE(CRC_OFFSET)) {
     return { kind: "broken", reason: "the header does not match its checksum" };
   }
   if (!bytes.subarray(0, MAGIC.byteLength).equals(MAGIC)) {
     return { kind: "foreign", reason: "not a segment of a log" };
   }
-  const version = bytes.readUInt32LE(VERSION_AT);
+  const version = bytes.readUInt32LE(VERSION_OFFSET);
   if (version !== FORMAT_VERSION) {
     const reason = `format version ${version}, this program reads ${FORMAT_VERSION}`;
     return { kind: "foreign", reason };
   }
   return {
     kind: "segment",
-    sequence: readUint64(bytes, SEQUENCE_AT),
-    firstIndex: readUint64(bytes, FIRST_INDEX_AT),
-    termBefore: readUint64(bytes, TERM_BEFORE_AT),
-    restartsLog: (bytes.readUInt32LE(FLAGS_AT) & FLAG_RESTARTS_LOG) !== 0,
+    sequence: readUint64(bytes, SEQUENCE_OFFSET),
+    firstIndex: readUint64(bytes, FIRST_INDEX_OFFSET),
+    termBefore: readUint64(bytes, TERM_BEFORE_OFFSET),
+    restartsLog: (bytes.readUInt32LE(FLAGS_OFFSET) & FLAG_RESTARTS_LOG) !== 0,
   };
 }
 
@@ -99,19 +99,19 @@ export interface Scan {
 /** Reads the records after a segment's header, up to the first invalid one. */
 export function scanRecords(bytes: Buffer): Scan {
   const records: RecordHeader[] = [];
-  let at = SEGMENT_HEADER_BYTES;
-  let lastComplete = { end: at, records: 0, nextBatch: 0 };
-  while (at < bytes.byteLength) {
-    const record = readRecord(bytes, at);
+  let offset = SEGMENT_HEADER_BYTES;
+  let lastComplete = { end: offset, records: 0, nextBatch: 0 };
+  while (offset < bytes.byteLength) {
+    const record = readRecord(bytes, offset);
     // A record with an unexpected batch number is invalid.
     if (record?.batch !== lastComplete.nextBatch) break;
     records.push(record);
-    at = record.end;
+    offset = record.end;
     if (record.isBatchEnd) {
-      lastComplete = { end: at, records: records.length, nextBatch: record.batch + 1 };
+      lastComplete = { end: offset, records: records.length, nextBatch: record.batch + 1 };
     }
   }
-  const invalidAt = at < bytes.byteLength ? at : undefined;
+  const invalidAt = offset < bytes.byteLength ? offset : undefined;
   records.length = lastComplete.records;
   return {
     records,
@@ -129,11 +129,11 @@ export function scanRecords(bytes: Buffer): Scan {
  * whose pages may have reached the disk in any order.
  */
 function hasLaterBatch(bytes: Buffer, from: number, batch: number): boolean {
-  for (let at = from; at < bytes.byteLength; at += 1) {
-    const record = readRecord(bytes, at);
+  for (let offset = from; offset < bytes.byteLength; offset += 1) {
+    const record = readRecord(bytes, offset);
     if (record === undefined) continue;
     if (record.batch > batch) return true;
-    at = record.end - 1;
+    offset = record.end - 1;
   }
   return false;
 }

@@ -54,7 +54,7 @@ export class SegmentedLog {
   readonly #index: EntryIndex;
   readonly #recent: RecentEntries;
   #hardState: HardState;
-  #end: number;
+  #endOffset: number;
   #nextBatch: number;
   #scratch = Buffer.allocUnsafeSlow(SCRATCH_BYTES);
   /** Serializes the removal of dropped segments, oldest first. */
@@ -67,7 +67,7 @@ export class SegmentedLog {
     this.#index = recovered.index;
     this.#recent = new RecentEntries(options.cacheBytes);
     this.#hardState = recovered.hardState;
-    this.#end = recovered.end;
+    this.#endOffset = recovered.end;
     this.#nextBatch = recovered.nextBatch;
   }
 
@@ -122,16 +122,16 @@ export class SegmentedLog {
     if (writes.length === 0) return;
     const lowestIndex = this.#checkOrder(writes);
     const size = sizeOf(writes);
-    const active = this.#active();
+    const active = this.#activeSegment();
     const isFull =
-      this.#end > SEGMENT_HEADER_BYTES && this.#end + size > this.#options.segmentBytes;
+      this.#endOffset > SEGMENT_HEADER_BYTES && this.#endOffset + size > this.#options.segmentBytes;
     // A segment holds no index below its firstIndex, so a truncation before that starts a new segment.
     if (!isFull && lowestIndex >= active.firstIndex) {
       const bytes = this.#encode(0, size, writes, this.#nextBatch);
-      await active.file.write(bytes, this.#end);
+      await active.file.write(bytes, this.#endOffset);
       await active.file.sync();
-      this.#publish(active, this.#end, writes);
-      this.#end += size;
+      this.#publish(active, this.#endOffset, writes);
+      this.#endOffset += size;
       this.#nextBatch += 1;
       return;
     }
@@ -164,7 +164,7 @@ export class SegmentedLog {
     for (const { file } of this.#segments) await file.close();
   }
 
-  #active(): Segment {
+  #activeSegment(): Segment {
     const active = this.#segments.at(-1);
     invariant(active !== undefined, "the log has no segment");
     return active;
@@ -189,21 +189,26 @@ export class SegmentedLog {
     return lowestIndex;
   }
 
-  /** Encodes a batch, leaving `reserved` bytes in front for a header. */
-  #encode(reserved: number, size: number, writes: readonly LogRecords[], batch: number): Buffer {
-    const total = reserved + size;
+  /** Encodes a batch, leaving `reservedBytes` bytes in front for a header. */
+  #encode(
+    reservedBytes: number,
+    size: number,
+    writes: readonly LogRecords[],
+    batch: number,
+  ): Buffer {
+    const total = reservedBytes + size;
     const into = total <= SCRATCH_BYTES ? this.#scratch : Buffer.allocUnsafeSlow(total);
-    let at = reserved;
+    let offset = reservedBytes;
     for (const [place, { hardState, entries }] of writes.entries()) {
       const isLast = place === writes.length - 1;
       if (hardState !== undefined) {
-        at = putHardState(into, at, hardState, batch, isLast && entries.length === 0);
+        offset = putHardState(into, offset, hardState, batch, isLast && entries.length === 0);
       }
       for (const [position, entry] of entries.entries()) {
-        at = putEntry(into, at, entry, batch, isLast && position === entries.length - 1);
+        offset = putEntry(into, offset, entry, batch, isLast && position === entries.length - 1);
       }
     }
-    invariant(at === total, "the encoded batch does not have the computed size");
+    invariant(offset === total, "the encoded batch does not have the computed size");
     return into.subarray(0, total);
   }
 
@@ -213,7 +218,7 @@ export class SegmentedLog {
     writes: readonly LogRecords[],
   ): Promise<void> {
     const { dir, files } = this.#options;
-    const header = { ...start, sequence: this.#active().sequence + 1 };
+    const header = { ...start, sequence: this.#activeSegment().sequence + 1 };
     const batch = [{ hardState: this.#hardState, entries: [] }, ...writes];
     const size = sizeOf(batch);
     const bytes = this.#encode(SEGMENT_HEADER_BYTES, size, batch, 0);
@@ -234,23 +239,23 @@ export class SegmentedLog {
     this.#segments.push(segment);
     this.#bySequence.set(segment.sequence, segment);
     this.#publish(segment, SEGMENT_HEADER_BYTES, batch);
-    this.#end = bytes.byteLength;
+    this.#endOffset = bytes.byteLength;
     this.#nextBatch = 1;
   }
 
   /** Makes a durable batch visible to readers. */
   #publish(segment: Segment, start: number, writes: readonly LogRecords[]): void {
-    let at = start;
+    let offset = start;
     for (const { hardState, entries } of writes) {
       if (hardState !== undefined) {
         this.#hardState = hardState;
-        at += hardStateRecordBytes(hardState);
+        offset += hardStateRecordBytes(hardState);
       }
       for (const entry of entries) {
         const length = entryRecordBytes(entry.data.byteLength);
-        this.#index.put(entry.index, entry.term, segment.sequence, at, length);
+        this.#index.put(entry.index, entry.term, segment.sequence, offset, length);
         this.#recent.push(entry);
-        at += length;
+        offset += length;
       }
     }
   }
@@ -288,13 +293,13 @@ export class SegmentedLog {
     invariant(segment !== undefined, `segment ${first.segment} is not part of the log`);
     const bytes = Buffer.allocUnsafeSlow(end - first.offset);
     const length = segment.file.readSync(bytes, first.offset);
-    const read = bytes.subarray(0, length);
+    const data = bytes.subarray(0, length);
     return locations.map((place, position) => {
-      const record = readRecord(read, place.offset - first.offset);
-      if (record === undefined || entryIndexAt(read, record.offset) !== from + position) {
+      const record = readRecord(data, place.offset - first.offset);
+      if (record === undefined || entryIndexAt(data, record.offset) !== from + position) {
         throw new LogCorrupt(segment.path, place.offset, `entry ${from + position} is not there`);
       }
-      return entryOf(read, record);
+      return entryOf(data, record);
     });
   }
 }

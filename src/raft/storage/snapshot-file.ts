@@ -72,28 +72,28 @@ export async function openSnapshot(files: FileSystem, filePath: string): Promise
 }
 
 async function readDescription(file: OpenFile, filePath: string): Promise<SnapshotMeta> {
-  const trailerAt = file.sizeBytes - TRAILER_BYTES;
+  const trailerOffset = file.sizeBytes - TRAILER_BYTES;
   const corruptionError = (reason: string) =>
-    new LogCorrupt(filePath, Math.max(trailerAt, 0), reason);
-  if (trailerAt < 0) throw corruptionError("the snapshot is truncated");
+    new LogCorrupt(filePath, Math.max(trailerOffset, 0), reason);
+  if (trailerOffset < 0) throw corruptionError("the snapshot is truncated");
   const trailer = Buffer.alloc(TRAILER_BYTES);
-  await file.read(trailer, trailerAt);
+  await file.read(trailer, trailerOffset);
   const descriptionBytes = trailer.readUInt32LE(0);
-  const descriptionAt = trailerAt - descriptionBytes;
-  if (!trailer.subarray(8).equals(MAGIC) || descriptionAt < 0) {
+  const descriptionOffset = trailerOffset - descriptionBytes;
+  if (!trailer.subarray(8).equals(MAGIC) || descriptionOffset < 0) {
     throw corruptionError("the snapshot has no trailer");
   }
   if (descriptionBytes > MAX_DESCRIPTION_BYTES) {
     throw corruptionError(`the snapshot has a description of ${descriptionBytes} bytes`);
   }
   const description = Buffer.alloc(descriptionBytes);
-  await file.read(description, descriptionAt);
+  await file.read(description, descriptionOffset);
   if (crc32c(description) !== trailer.readUInt32LE(4)) {
     throw corruptionError("the snapshot's description does not match its checksum");
   }
   const meta = metaOf(description);
-  if (meta?.sizeBytes !== descriptionAt) {
-    throw corruptionError("the snapshot's description does not fit the file");
+  if (meta?.sizeBytes !== descriptionOffset) {
+    throw corruptionError("the snapshot's description is inconsistent with the file");
   }
   return meta;
 }
@@ -129,11 +129,14 @@ function isNumber(value: unknown): value is number {
 async function checksumOf(file: OpenFile, sizeBytes: number): Promise<number> {
   const buffer = Buffer.allocUnsafe(Math.min(READ_BYTES, sizeBytes));
   let checksum = 0;
-  for (let at = 0; at < sizeBytes;) {
-    const read = await file.read(buffer.subarray(0, Math.min(READ_BYTES, sizeBytes - at)), at);
-    if (read === 0) break;
-    checksum = crc32c(buffer, checksum, 0, read);
-    at += read;
+  for (let offset = 0; offset < sizeBytes;) {
+    const bytesRead = await file.read(
+      buffer.subarray(0, Math.min(READ_BYTES, sizeBytes - offset)),
+      offset,
+    );
+    if (bytesRead === 0) break;
+    checksum = crc32c(buffer, checksum, 0, bytesRead);
+    offset += bytesRead;
   }
   return checksum;
 }

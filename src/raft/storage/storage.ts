@@ -112,7 +112,7 @@ export class RaftStorage implements DurableLog {
     beginsAtTerm: Term,
   ): Promise<void> {
     const contents = this.#contents;
-    invariant(contents !== undefined, "the data folder is not initialised");
+    invariant(contents !== undefined, "the data directory is not initialized");
     const { identity, membership } = contents.stored;
     const supersedes = [...new Set([...identity.supersedes, identity.meshId, ...alsoSuperseded])];
     const mesh = { meshId, meshName: meshName ?? identity.meshName, supersedes, beginsAtTerm };
@@ -156,11 +156,11 @@ export class RaftStorage implements DurableLog {
   /** Reads a snapshot's whole content. Undefined if it has been replaced. */
   snapshotContent(meta: SnapshotMeta): Uint8Array | undefined {
     const parts: Uint8Array[] = [];
-    for (let at = 0; at < meta.sizeBytes;) {
-      const part = this.snapshotChunk(meta, at, READ_BYTES);
+    for (let offset = 0; offset < meta.sizeBytes;) {
+      const part = this.snapshotChunk(meta, offset, READ_BYTES);
       if (part === undefined || part.byteLength === 0) return undefined;
       parts.push(part);
-      at += part.byteLength;
+      offset += part.byteLength;
     }
     return Buffer.concat(parts);
   }
@@ -262,7 +262,7 @@ export class RaftStorage implements DurableLog {
   }
 
   get #log(): SegmentedLog {
-    invariant(this.#contents !== undefined, "the data folder is not initialised");
+    invariant(this.#contents !== undefined, "the data directory is not initialized");
     return this.#contents.log;
   }
 
@@ -282,7 +282,7 @@ export class RaftStorage implements DurableLog {
 
   async #guarded<Result>(
     work: () => Promise<Result>,
-    isHarmless: () => boolean = () => false,
+    isNonFatal: () => boolean = () => false,
   ): Promise<Result> {
     if (this.#terminalError !== undefined) throw this.#terminalError;
     const result = work();
@@ -290,7 +290,7 @@ export class RaftStorage implements DurableLog {
     try {
       return await result;
     } catch (error) {
-      if (isHarmless()) throw error;
+      if (isNonFatal()) throw error;
       if (error instanceof DataFolderLost) throw error;
       // After any other error, the state of the disk is unknown.
       const failure = new StorageFailure(this.#context.dir, error);

@@ -6,7 +6,7 @@ import { ITEM_CREDIT_BYTES } from "../../contract/input/request-limits.js";
 import type { CallerSignal } from "../../platform/tracing/send-spans.js";
 import { BODY_TOO_LARGE, isTransient } from "../transport/call-outcome.js";
 import { CREDIT_WAIT_MS } from "./fixed-limits.js";
-import { MeshRefusal, unavailable } from "./mesh-rejection.js";
+import { MeshRejection, unavailable } from "./mesh-rejection.js";
 
 const KIB = 1_024;
 /** Credit assumed until the first response. */
@@ -72,8 +72,8 @@ export class Batcher<Item, Outcome> {
   readonly #options: BatcherOptions<Item, Outcome>;
   readonly #sender = randomUUID();
   readonly #keysInFlight = new Set<string>();
-  #first: Group<Item, Outcome> | undefined;
-  #last: Group<Item, Outcome> | undefined;
+  #firstGroup: Group<Item, Outcome> | undefined;
+  #lastGroup: Group<Item, Outcome> | undefined;
   #waitingItems = 0;
   #waitingDataBytes = 0;
   #creditBytes = INITIAL_CREDIT_BYTES;
@@ -85,7 +85,7 @@ export class Batcher<Item, Outcome> {
   /** Whether the latest call had to leave items for the next one. */
   #lastCallLeftItems = false;
   /** The latest rate limit error that delayed a call. */
-  #rateLimit: { readonly error: MeshRefusal; readonly atMs: number } | undefined;
+  #rateLimit: { readonly error: MeshRejection; readonly atMs: number } | undefined;
   #onCapacity: (() => void) | undefined;
 
   constructor(options: BatcherOptions<Item, Outcome>) {
@@ -120,12 +120,12 @@ export class Batcher<Item, Outcome> {
         settled: 0,
         next: undefined,
       };
-      if (this.#last === undefined) this.#first = group;
-      else this.#last.next = group;
-      this.#last = group;
+      if (this.#lastGroup === undefined) this.#firstGroup = group;
+      else this.#lastGroup.next = group;
+      this.#lastGroup = group;
       this.#waitingItems += items.length;
       for (const bytes of group.dataBytes) this.#waitingDataBytes += bytes;
-      caller?.reached?.("waiting");
+      caller?.onStage?.("waiting");
       this.#schedule();
     });
   }
@@ -154,7 +154,7 @@ export class Batcher<Item, Outcome> {
     while (this.#callsInFlight < maxCallsInFlight && this.#inFlightBytes < this.#creditBytes) {
       const call = this.#buildCall();
       if (call.items.length === 0) break;
-      const leavesItems = this.#first !== undefined;
+      const leavesItems = this.#firstGroup !== undefined;
       void this.#send(call, this.#lastCallLeftItems || leavesItems);
       this.#lastCallLeftItems = leavesItems;
     }
@@ -171,7 +171,7 @@ export class Batcher<Item, Outcome> {
     const expiredBeforeMs = performance.now() - maxWaitMs;
     const { error, atMs = -Infinity } = this.#rateLimit ?? {};
     let expiryError = atMs > expiredBeforeMs ? error : undefined;
-    for (let group = this.#first; group !== undefined; group = this.#first) {
+    for (let group = this.#firstGroup; group !== undefined; group = this.#firstGroup) {
       if (group.caller?.aborted === true) {
         this.#failFirstGroup(group, group.caller.reason);
         continue;
@@ -194,7 +194,7 @@ export class Batcher<Item, Outcome> {
       }
       if (part.to > part.from) {
         call.parts.push(part);
-        group.caller?.reached?.("connecting");
+        group.caller?.onStage?.("connecting");
       }
       this.#dequeue(group, part.to);
       if (part.to < group.items.length) break;
@@ -217,15 +217,15 @@ export class Batcher<Item, Outcome> {
     this.#callsInFlight -= 1;
     this.#inFlightBytes -= bytes;
     for (const key of keys) this.#keysInFlight.delete(key);
-    let at = 0;
+    let position = 0;
     for (const { group, from, to } of parts) {
-      for (let index = from; index < to; index += 1, at += 1) {
-        group.outcomes[index] = outcomes[at] as Outcome | Failed;
+      for (let index = from; index < to; index += 1, position += 1) {
+        group.outcomes[index] = outcomes[position] as Outcome | Failed;
       }
       settle(group, to - from);
     }
     // Callers that just got a response often write again in this iteration.
-    if (this.#first !== undefined) this.#schedule();
+    if (this.#firstGroup !== undefined) this.#schedule();
   }
 
   /** Sends the items in halves, one after the other, if a proxy rejects them as too large. */
@@ -237,7 +237,7 @@ export class Batcher<Item, Outcome> {
       this.#maxCallBytes = Math.min(MAX_CALL_BYTES, this.#maxCallBytes * CALL_GROWTH);
       return response.outcomes;
     } catch (error) {
-      const code = error instanceof MeshRefusal ? error.problem.code : undefined;
+      const code = error instanceof MeshRejection ? error.problem.code : undefined;
       if (items.length > 1 && (code === BODY_TOO_LARGE || code === "outcome_unknown")) {
         const bytes = items.reduce((sum, item) => sum + ITEM_CREDIT_BYTES + dataBytesOf(item), 0);
         this.#maxCallBytes = Math.max(MIN_CALL_BYTES, Math.min(this.#maxCallBytes, bytes / 2));
@@ -246,11 +246,11 @@ export class Batcher<Item, Outcome> {
       if (items.length === 1) return [{ $case: "failed", error }];
     }
     const [first, second] = [items.slice(0, items.length >> 1), items.slice(items.length >> 1)];
-    const accepted = await this.#sendOrSplit(first, true);
-    const rest = await this.#sendOrSplit(second, true).catch((error: unknown) =>
+    const firstOutcomes = await this.#sendOrSplit(first, true);
+    const secondOutcomes = await this.#sendOrSplit(second, true).catch((error: unknown) =>
       second.map((): Failed => ({ $case: "failed", error })),
     );
-    return [...accepted, ...rest];
+    return [...firstOutcomes, ...secondOutcomes];
   }
 
   /** Waits out rate limits. They count calls, and the caller did not choose to split its write into several. */
@@ -260,7 +260,7 @@ export class Batcher<Item, Outcome> {
       try {
         return await this.#options.send(items, this.#sender);
       } catch (error) {
-        if (!(error instanceof MeshRefusal) || error.problem.code !== "rate_limited") throw error;
+        if (!(error instanceof MeshRejection) || error.problem.code !== "rate_limited") throw error;
         const { retryAfterMs } = error.problem;
         if (performance.now() + retryAfterMs > deadlineMs) throw error;
         this.#rateLimit = { error, atMs: performance.now() };
@@ -271,13 +271,13 @@ export class Batcher<Item, Outcome> {
 
   /** Fails the items that waited through all the retries of a failed call, because they would fail too. */
   #failWaiting(cause: unknown, addedByMs: number): void {
-    if (!(cause instanceof MeshRefusal) || !isTransient(cause.problem)) return;
+    if (!(cause instanceof MeshRejection) || !isTransient(cause.problem)) return;
     const error =
       cause.problem.code === "outcome_unknown"
         ? unavailable("no_leader", "not accepted: the leader did not respond to an earlier call")
         : cause;
-    while (this.#first !== undefined && this.#first.addedAtMs <= addedByMs) {
-      this.#failFirstGroup(this.#first, error);
+    while (this.#firstGroup !== undefined && this.#firstGroup.addedAtMs <= addedByMs) {
+      this.#failFirstGroup(this.#firstGroup, error);
     }
     this.#schedule();
   }
@@ -285,7 +285,8 @@ export class Batcher<Item, Outcome> {
   #failFirstGroup(group: Group<Item, Outcome>, error: unknown): void {
     const { dequeued, items, outcomes } = group;
     this.#dequeue(group, items.length);
-    for (let at = dequeued; at < items.length; at += 1) outcomes[at] = { $case: "failed", error };
+    for (let position = dequeued; position < items.length; position += 1)
+      outcomes[position] = { $case: "failed", error };
     settle(group, items.length - dequeued);
   }
 
@@ -296,9 +297,9 @@ export class Batcher<Item, Outcome> {
       this.#waitingDataBytes -= group.dataBytes[group.dequeued] ?? 0;
     }
     if (to < group.items.length) return;
-    this.#first = group.next;
+    this.#firstGroup = group.next;
     group.next = undefined;
-    if (this.#first === undefined) this.#last = undefined;
+    if (this.#firstGroup === undefined) this.#lastGroup = undefined;
   }
 }
 

@@ -1,5 +1,5 @@
 // The errors that client calls can fail with.
-import { MeshRefusal } from "./mesh-rejection.js";
+import { MeshRejection } from "./mesh-rejection.js";
 import type { Task } from "../../contract/task-types/task.js";
 
 /** The remedy appended to each error code's message. Empty if the mesh's message is sufficient. */
@@ -107,9 +107,9 @@ export function invalidField(field: string, rule: string, cause?: unknown): Refu
 
 const isErrorCode = (code: string): code is ErrorCode => Object.hasOwn(REMEDIES, code);
 
-/** Converts a MeshRefusal to a client error. Returns any other error unchanged. */
-export function errorFrom(error: unknown): unknown {
-  if (!(error instanceof MeshRefusal)) return error;
+/** Converts a MeshRejection to a client error. Returns any other error unchanged. */
+export function toClientError(error: unknown): unknown {
+  if (!(error instanceof MeshRejection)) return error;
   const { code, message, field, httpStatus, retryAfterMs } = error.problem;
   const knownCode = isErrorCode(code) ? code : "internal";
   const details = {

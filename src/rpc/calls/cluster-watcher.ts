@@ -1,6 +1,6 @@
 // Watches cluster state while there are listeners, preferably at the leader. All clients of a gateway share one
 // watch.
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import { type ClientPool, waitForConnection } from "../transport/client-pool.js";
 import { isAborted } from "../transport/is-aborted.js";
 import type { WatchClusterResponse } from "../../gen/mesh/v1/cluster_service.js";
@@ -50,13 +50,13 @@ export class ClusterWatcher {
       if (this.#leaders.leader === undefined) await this.#leaders.lookUp();
       const address = this.#leaders.leader ?? this.#peers.roundRobin()[0];
       if (address !== undefined) await this.#followAt(address, signal);
-      await pause(WATCH_RETRY_MS, undefined, { signal }).catch(() => undefined);
+      await sleep(WATCH_RETRY_MS, undefined, { signal }).catch(() => undefined);
     }
   }
 
   /** Follows one node until its stream ends or it reports a different leader. */
   async #followAt(address: string, signal: AbortSignal): Promise<void> {
-    const peer = this.#pool.at(address);
+    const peer = this.#pool.clientsFor(address);
     if (!(await waitForConnection(peer, Date.now() + CONNECT_TIMEOUT_MS)) || isAborted(signal)) {
       this.#leaders.invalidate(address);
       return;

@@ -134,7 +134,7 @@ export class LeaderTracker {
    * updated.
    */
   #queryNode(address: string): Promise<void> {
-    const node = { peer: this.#pool.at(address), address };
+    const node = { peer: this.#pool.clientsFor(address), address };
     const timeoutMs = LEADER_LOOKUP_TIMEOUT_MS + this.#slackMs;
     const limits = {
       connectMs: CONNECT_TIMEOUT_MS + this.#slackMs,

@@ -18,7 +18,7 @@ import {
   CONNECT_TIMEOUT_MS,
   MAX_ATTEMPT_TIMEOUT_MS,
 } from "./fixed-limits.js";
-import { MeshRefusal, notAccepted, unavailable } from "./mesh-rejection.js";
+import { MeshRejection, notAccepted, unavailable } from "./mesh-rejection.js";
 import type { Peers } from "./peers.js";
 import { type Attempts, retryCall } from "./retry.js";
 import {
@@ -103,7 +103,7 @@ export class MeshCaller {
   /**
    * Calls an operation as the contract table specifies. A write's expiry is given in this process's clock and
    * converted to log time here.
-   * @throws MeshRefusal as `call` does
+   * @throws MeshRejection as `call` does
    */
   invoke<Name extends UnaryName>(
     name: Name,
@@ -134,7 +134,7 @@ export class MeshCaller {
     try {
       return await send(logTimeOf);
     } catch (error) {
-      const logTimeMs = error instanceof MeshRefusal ? error.problem.logTimeMs : 0;
+      const logTimeMs = error instanceof MeshRejection ? error.problem.logTimeMs : 0;
       if (logTimeMs === 0) throw error;
       this.#logTimeAheadMs = logTimeMs - Date.now();
       return send(logTimeOf);
@@ -142,7 +142,7 @@ export class MeshCaller {
   }
 
   /**
-   * @throws MeshRefusal with the node's Problem, or with "no_node", "no_leader" or "outcome_unknown" on
+   * @throws MeshRejection with the node's Problem, or with "no_node", "no_leader" or "outcome_unknown" on
    *   timeout. Throws the signal's reason on abort.
    */
   async call<Request, Response>(operation: MeshOperation<Request, Response>): Promise<Response> {
@@ -167,7 +167,7 @@ export class MeshCaller {
       case "answered":
         return outcome.response;
       case "refused":
-        throw new MeshRefusal(outcome.problem, outcome.error);
+        throw new MeshRejection(outcome.problem, outcome.error);
       case "unknown": {
         const message = "the response was lost: the call may or may not have taken effect";
         throw unavailable("outcome_unknown", message, outcome.error);
@@ -195,9 +195,9 @@ export class MeshCaller {
       onDelivery?.("sent");
       return stub(peer)(request, metadata, options, callback);
     };
-    let last: CallFailure = NO_NODE_KNOWN;
+    let lastFailure: CallFailure = NO_NODE_KNOWN;
     for (const address of this.#candidates(target)) {
-      const node = { peer: this.#pool.at(address), address };
+      const node = { peer: this.#pool.clientsFor(address), address };
       const { slackMs } = this.#leaders;
       const limits = {
         connectMs: CONNECT_TIMEOUT_MS + slackMs,
@@ -208,7 +208,7 @@ export class MeshCaller {
       if (outcome.kind === "not-done" && !isUnreachable(outcome)) onDelivery?.("returned");
       this.#peers.recordReachability(address, !isUnreachable(outcome));
       if (outcome.kind === "answered" || outcome.kind === "refused") return outcome;
-      last = outcome;
+      lastFailure = outcome;
       this.#leaders.invalidate(address);
       this.#peers.avoid(address);
       // A node that is unreachable or belongs to another mesh did nothing, so the next one is tried
@@ -219,7 +219,7 @@ export class MeshCaller {
         outcome.kind === "lost" && reasonOf(outcome.error) !== SILENT_STREAM;
       break;
     }
-    return last;
+    return lastFailure;
   }
 
   /**
@@ -228,7 +228,7 @@ export class MeshCaller {
    */
   #transport<Request, Response>(
     operation: MeshOperation<Request, Response>,
-    { count, remainingMs: leftMs }: Attempts,
+    { count, remainingMs }: Attempts,
     { wasInterrupted }: CallProgress,
   ): { readonly stub: PeerStub<Request, Response>; readonly timeoutMs: number } {
     const {
@@ -244,7 +244,7 @@ export class MeshCaller {
     if (stream === undefined || version < CALL_STREAMS_SINCE) {
       const timeoutMs = Math.max(
         tryMs,
-        Math.min(tryMs * 2 ** count, leftMs, MAX_ATTEMPT_TIMEOUT_MS),
+        Math.min(tryMs * 2 ** count, remainingMs, MAX_ATTEMPT_TIMEOUT_MS),
       );
       return target === "any" && repeat === "none"
         ? {
@@ -265,13 +265,13 @@ export class MeshCaller {
         const stopWatching = this.#leaders.onNewLeader(() => call.cancel());
         return call;
       };
-    const timeoutMs = Math.max(tryMs, leftMs) + RESPONSE_GRACE_MS + uploadMs;
+    const timeoutMs = Math.max(tryMs, remainingMs) + RESPONSE_GRACE_MS + uploadMs;
     return { stub: cancelOnNewLeader, timeoutMs };
   }
 
   #candidates(target: "leader" | "any"): readonly string[] {
     const { leader } = this.#leaders;
-    const first = target === "leader" ? leader : this.#peers.forReads(leader);
+    const first = target === "leader" ? leader : this.#peers.pickForReads(leader);
     return this.#peers.reachableFirst(first);
   }
 }
@@ -300,13 +300,16 @@ function isWrongOrUnreachableNode(outcome: CallFailure): boolean {
   return isWrongNode || isUnreachable(outcome);
 }
 
-function retriesExhaustedError(last: CallFailure, lookupFailure: string | undefined): MeshRefusal {
-  if (last.kind === "not-done" && last.problem !== undefined) {
-    const { code, message } = last.problem;
-    if (code === "wrong_node") return unavailable(code, message, last.error);
-    return unavailable("no_leader", "no leader with a quorum was found in time", last.error);
+function retriesExhaustedError(
+  lastFailure: CallFailure,
+  lookupFailure: string | undefined,
+): MeshRejection {
+  if (lastFailure.kind === "not-done" && lastFailure.problem !== undefined) {
+    const { code, message } = lastFailure.problem;
+    if (code === "wrong_node") return unavailable(code, message, lastFailure.error);
+    return unavailable("no_leader", "no leader with a quorum was found in time", lastFailure.error);
   }
-  const verb = last.kind === "lost" ? "responded" : "could be reached";
+  const verb = lastFailure.kind === "lost" ? "responded" : "could be reached";
   const lookup = lookupFailure === undefined ? "" : ` (${lookupFailure})`;
-  return unavailable("no_node", `no node of the mesh ${verb} in time${lookup}`, last.error);
+  return unavailable("no_node", `no node of the mesh ${verb} in time${lookup}`, lastFailure.error);
 }

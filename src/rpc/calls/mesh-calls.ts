@@ -3,7 +3,7 @@
 import { notUpgraded } from "../../contract/input/mesh-versions.js";
 import type { PeerPool } from "../transport/client-pool.js";
 import { stubOf } from "../transport/unary-client.js";
-import { taskIds } from "../transport/task-ids.js";
+import { createTaskIdGenerator } from "../transport/task-ids.js";
 import type {
   GetClusterResponse,
   ListWorkersResponse,
@@ -31,7 +31,7 @@ import {
 } from "./fixed-limits.js";
 import { type CallLimits, MeshCaller } from "./mesh-caller.js";
 import { withVersionCheck, requirementOf } from "./version-support.js";
-import { MeshRefusal, notAccepted, unavailable } from "./mesh-rejection.js";
+import { MeshRejection, notAccepted, unavailable } from "./mesh-rejection.js";
 import { problemFrom } from "../transport/status.js";
 import type { Peers } from "./peers.js";
 import { requirePresent } from "./responses.js";
@@ -73,7 +73,7 @@ export class MeshCalls {
   readonly #deps: MeshCallsDeps;
   readonly #caller: MeshCaller;
   readonly #taskWatch: TaskWatch;
-  readonly #newId = taskIds();
+  readonly #newId = createTaskIdGenerator();
   /** The leader serves senders round-robin, so large batches cannot delay small writes. */
   readonly #interactive: Lane;
   readonly #bulk: Lane;
@@ -109,7 +109,7 @@ export class MeshCalls {
 
   /**
    * Calls a unary operation. Submissions use `submit`, which makes them safe to resend.
-   * @throws MeshRefusal if the mesh rejects the call or does not respond in time
+   * @throws MeshRejection if the mesh rejects the call or does not respond in time
    */
   async call<Name extends Exclude<UnaryName, "submitTask" | "submitTasks">>(
     name: Name,
@@ -118,7 +118,7 @@ export class MeshCalls {
   ): Promise<ResponseOf<Name>> {
     const required = requirementOf(name, request);
     if (required !== undefined && !(await this.#supports(required[1], limits))) {
-      throw new MeshRefusal(problemFrom(notUpgraded(...required)));
+      throw new MeshRejection(problemFrom(notUpgraded(...required)));
     }
     const invoke = (): Promise<ResponseOf<Name>> => this.#caller.invoke(name, request, limits);
     const { right, scans }: RpcRow = RPCS[name];
@@ -151,7 +151,7 @@ export class MeshCalls {
     const cluster = await this.#caller
       .invoke("getCluster", { withoutCounts: true }, limits)
       .catch((error: unknown) => {
-        throw error instanceof MeshRefusal ? notAccepted(error) : error;
+        throw error instanceof MeshRejection ? notAccepted(error) : error;
       });
     leaders.learn(cluster);
     return cluster.version >= version;
@@ -160,7 +160,7 @@ export class MeshCalls {
   /**
    * Submits one task, batched with concurrent submissions. Resends never create a duplicate.
    * @param signal withdraws the task if it is still waiting to be sent
-   * @throws MeshRefusal with the item's own error, "overloaded", "no_leader" or "outcome_unknown"
+   * @throws MeshRejection with the item's own error, "overloaded", "no_leader" or "outcome_unknown"
    */
   submit(item: SubmitTaskRequest, signal?: CallerSignal): Promise<SubmitTaskResponse> {
     return this.#interactive.submit(this.#withId(item), signal);
@@ -174,7 +174,7 @@ export class MeshCalls {
   /**
    * Submits a large batch. `read` is called only once the mesh has capacity for it, so a batch that
    * waits or is rejected is never parsed.
-   * @throws MeshRefusal "overloaded" if it waits too long; whatever `read` throws
+   * @throws MeshRejection "overloaded" if it waits too long; whatever `read` throws
    */
   async submitBulk(
     read: () => Promise<readonly SubmitTaskRequest[]>,
@@ -192,7 +192,7 @@ export class MeshCalls {
     return outcomes;
   }
 
-  /** @throws MeshRefusal */
+  /** @throws MeshRejection */
   recordSteps(request: RequestOf<"recordSteps">): Promise<ResponseOf<"recordSteps">> {
     return this.#caller.invoke("recordSteps", request, {
       stream: (peer) => peer.steps,
@@ -206,7 +206,7 @@ export class MeshCalls {
 
   /**
    * Reads a task. Tasks submitted through this gateway have read-your-writes consistency.
-   * @throws MeshRefusal, or the reason of `signal`
+   * @throws MeshRejection, or the reason of `signal`
    */
   async get(
     request: GetTaskRequest,
@@ -246,7 +246,7 @@ export class MeshCalls {
 
   /**
    * Returns the leader's view of the workers, and the log time.
-   * @throws MeshRefusal
+   * @throws MeshRejection
    */
   workers(profile: TimeoutProfile = "normal"): Promise<ListWorkersResponse> {
     return this.#caller.invoke("listWorkers", {}, this.#limitsOf(profile));
@@ -254,7 +254,7 @@ export class MeshCalls {
 
   /**
    * Returns the leader's view of the mesh.
-   * @throws MeshRefusal
+   * @throws MeshRejection
    */
   async cluster(profile: TimeoutProfile = "normal"): Promise<GetClusterResponse> {
     const cluster = await this.#caller.invoke(
@@ -268,7 +268,7 @@ export class MeshCalls {
 
   /**
    * Fetches the membership from any node.
-   * @throws MeshRefusal
+   * @throws MeshRejection
    */
   async fetchMembers(limits: CallLimits = {}): Promise<void> {
     const cluster = await this.#caller.invoke(
@@ -281,7 +281,7 @@ export class MeshCalls {
 
   /**
    * Transfers leadership. Resolves once another node is leader.
-   * @throws MeshRefusal
+   * @throws MeshRejection
    */
   async transfer(to: string, operation: Operation): Promise<TransferLeadershipResponse> {
     const response = await this.#caller.invoke("transferLeadership", { to, operation });

@@ -46,8 +46,8 @@ export class MeshClient extends MeshCalls {
    * Returns calls made on behalf of another caller. Nodes authorize them with that caller's permissions.
    * @param caller as formatted by `callerText`
    */
-  callingFor(caller: string): MeshCalls {
-    return new MeshCalls({ ...this.#deps, pool: this.#deps.pool.callingFor(caller) });
+  forCaller(caller: string): MeshCalls {
+    return new MeshCalls({ ...this.#deps, pool: this.#deps.pool.forCaller(caller) });
   }
 
   /** The address of every known node, by ID. */

@@ -3,8 +3,8 @@ import type { Problem } from "../../gen/mesh/v1/task_service.js";
 import { DEFAULT_RETRY_AFTER_MS } from "./fixed-limits.js";
 
 /** Thrown if the mesh rejects a call or no node responds. */
-export class MeshRefusal extends Error {
-  override readonly name = "MeshRefusal";
+export class MeshRejection extends Error {
+  override readonly name = "MeshRejection";
 
   constructor(
     readonly problem: Problem,
@@ -15,15 +15,15 @@ export class MeshRefusal extends Error {
 }
 
 /** Creates a retryable 503 error. */
-export function unavailable(code: string, message: string, cause?: unknown): MeshRefusal {
+export function unavailable(code: string, message: string, cause?: unknown): MeshRejection {
   const retryAfterMs = DEFAULT_RETRY_AFTER_MS;
   const problem = { code, message, field: "", httpStatus: 503, retryAfterMs, logTimeMs: 0 };
-  return new MeshRefusal(problem, cause);
+  return new MeshRejection(problem, cause);
 }
 
 /** Marks a failure after which a write is known to have had no effect. */
-export function notAccepted({ problem, cause }: MeshRefusal): MeshRefusal {
-  return new MeshRefusal({ ...problem, message: `not accepted: ${problem.message}` }, cause);
+export function notAccepted({ problem, cause }: MeshRejection): MeshRejection {
+  return new MeshRejection({ ...problem, message: `not accepted: ${problem.message}` }, cause);
 }
 
 /** Resolves to undefined if the mesh rejects the call or does not respond. */
@@ -31,7 +31,7 @@ export async function orUndefined<T>(response: Promise<T>): Promise<T | undefine
   try {
     return await response;
   } catch (error) {
-    if (error instanceof MeshRefusal) return undefined;
+    if (error instanceof MeshRejection) return undefined;
     throw error;
   }
 }

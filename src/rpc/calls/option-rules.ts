@@ -2,7 +2,7 @@
 import { invalidField } from "./client-errors.js";
 
 /** A predicate, and the error text that follows the option's name if it fails. */
-export type Rule = readonly [holds: (value: unknown) => boolean, words: string];
+export type Rule = readonly [isValid: (value: unknown) => boolean, expected: string];
 
 /** One rule per option. */
 export type Rules<Options> = Readonly<Record<keyof Options, Rule>>;

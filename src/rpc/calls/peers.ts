@@ -65,14 +65,14 @@ export class Peers {
   nameOf(address: string): string | undefined {
     const known = [
       ...this.#directory.records(),
-      ...[...this.#members].map(([id, at]) => ({ id, address: at })),
+      ...[...this.#members].map(([id, memberAddress]) => ({ id, address: memberAddress })),
       ...(this.#directory.formation?.members ?? []),
     ];
     return known.find((node) => node.address === address)?.id;
   }
 
   /** Picks a node for reads. Prefers a responsive node other than the leader, which is the busiest. */
-  forReads(leader: string | undefined): string | undefined {
+  pickForReads(leader: string | undefined): string | undefined {
     if (this.#readAddress === undefined || this.#readAddress === leader) {
       const known = this.roundRobin();
       const responsive = known.filter((address) => !this.#isAvoided(address));
@@ -112,10 +112,10 @@ export class Peers {
    * Records whether an address could be reached. Calls do not retry a failed address while another works, but
    * the leader tracker does.
    */
-  recordReachability(address: string, isReached: boolean): void {
+  recordReachability(address: string, isReachable: boolean): void {
     const before = this.#reachability.get(address) ?? "never";
     this.#reachability.delete(address);
-    if (isReached) this.#reachability.set(address, "reachable");
+    if (isReachable) this.#reachability.set(address, "reachable");
     else this.#reachability.set(address, before === "never" ? "never" : "lost");
     for (const oldest of this.#reachability.keys()) {
       if (this.#reachability.size <= 2 * MAX_PEERS) break;

@@ -23,9 +23,9 @@ export class RecentSubmissions {
   /** Wraps `submit` to remember accepted submissions. */
   wrapSubmit(submit: Submit): Submit {
     return async (item, signal) => {
-      const sentTo = this.#currentMeshId();
+      const meshIdAtSend = this.#currentMeshId();
       const response = await submit(item, signal);
-      this.#add([response], sentTo);
+      this.#add([response], meshIdAtSend);
       return response;
     };
   }
@@ -33,11 +33,11 @@ export class RecentSubmissions {
   /** Like `wrapSubmit`, for batches. */
   wrapSubmitAll(submitAll: SubmitAll): SubmitAll {
     return async (items) => {
-      const sentTo = this.#currentMeshId();
+      const meshIdAtSend = this.#currentMeshId();
       const outcomes = await submitAll(items);
       this.#add(
         outcomes.flatMap((outcome) => (outcome.$case === "submitted" ? outcome.value : [])),
-        sentTo,
+        meshIdAtSend,
       );
       return outcomes;
     };
@@ -45,12 +45,12 @@ export class RecentSubmissions {
 
   /**
    * When full, drops the older half of the entries.
-   * @param sentTo the mesh known at send time. If it has changed since, either mesh may have accepted the
+   * @param meshIdAtSend the mesh known at send time. If it has changed since, either mesh may have accepted the
    *   submission.
    */
-  #add(accepted: readonly SubmitTaskResponse[], sentTo: string | undefined): void {
+  #add(accepted: readonly SubmitTaskResponse[], meshIdAtSend: string | undefined): void {
     this.#forgetOtherMesh();
-    if (sentTo !== undefined && sentTo !== this.#meshId) return;
+    if (meshIdAtSend !== undefined && meshIdAtSend !== this.#meshId) return;
     for (const { task, index } of accepted) {
       if (task !== undefined) this.#newer.set(task.id, index);
       if (this.#newer.size < MAX_RECENT_SUBMISSIONS / 2) continue;

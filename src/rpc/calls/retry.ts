@@ -61,16 +61,16 @@ export async function retryCall<Response>(
       if (maxResends !== undefined) deadlineMs = performance.now() + retryForMs();
     }
     const mayHaveChanged = lostResponses > 0 && repeat !== "none";
-    const unknown = { kind: "unknown", error: outcome.error } as const;
+    const unknownOutcome = { kind: "unknown", error: outcome.error } as const;
     if (outcome.kind === "refused") {
-      return mayHaveChanged && isTransient(outcome.problem) ? unknown : outcome;
+      return mayHaveChanged && isTransient(outcome.problem) ? unknownOutcome : outcome;
     }
     const mayContinue =
       performance.now() < deadlineMs &&
       lostResponses <= (maxResends ?? Infinity) &&
       isFinal?.(outcome) !== true;
     if (mayContinue) return undefined;
-    return mayHaveChanged ? unknown : { kind: "gave-up", last: outcome };
+    return mayHaveChanged ? unknownOutcome : { kind: "gave-up", last: outcome };
   };
 
   // The first attempt is made directly, so that a call that succeeds pays nothing for p-retry.

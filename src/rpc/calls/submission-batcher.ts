@@ -1,6 +1,6 @@
 // Sends submissions to the leader in batches. Their IDs and expiry are fixed before the first attempt, so a
 // resend creates no duplicate.
-import { bulkBytes } from "../../contract/input/request-limits.js";
+import { approximateTaskBytes } from "../../contract/input/request-limits.js";
 import type {
   SubmitTaskRequest,
   SubmitTaskResponse,
@@ -46,14 +46,17 @@ export class SubmissionBatcher extends Batcher<SubmitTaskRequest, SubmitOutcome>
       keyOf: ({ concurrencyKey, debounce }) => concurrencyKey ?? debounce?.key,
       send: async (items, sender) => {
         const { results, creditBytes } = await send(items, sender);
-        return { outcomes: items.map((item, at) => outcomeOf(results, at, item)), creditBytes };
+        return {
+          outcomes: items.map((item, index) => outcomeOf(results, index, item)),
+          creditBytes,
+        };
       },
     });
   }
 
   /** Rejects with the item's own problem or that of its call, or with the reason of `caller`. */
   async submit(item: SubmitTaskRequest, caller?: CallerSignal): Promise<SubmitTaskResponse> {
-    if (caller?.reached !== undefined) deliveryTrackers.set(item, caller);
+    if (caller?.onStage !== undefined) deliveryTrackers.set(item, caller);
     const [outcome] = await this.add([item], caller);
     if (outcome?.$case === "submitted") return outcome.value;
     throw outcome?.error;
@@ -63,7 +66,7 @@ export class SubmissionBatcher extends Batcher<SubmitTaskRequest, SubmitOutcome>
 /** Counts UTF-8 bytes, because proxies limit those. The item's fixed credit covers the rest. */
 function encodedBytesOf(item: SubmitTaskRequest): number {
   const { data, after, metadata, requires, idempotencyKey, uniqueKey, concurrencyKey = "" } = item;
-  let bytes = bulkBytes({ data: { length: Buffer.byteLength(data) }, after });
+  let bytes = approximateTaskBytes({ data: { length: Buffer.byteLength(data) }, after });
   bytes += Buffer.byteLength(idempotencyKey + uniqueKey + concurrencyKey + requires.join());
   if (item.debounce !== undefined) bytes += Buffer.byteLength(item.debounce.key);
   for (const [key, value] of Object.entries(metadata)) bytes += Buffer.byteLength(key + value);
@@ -71,7 +74,7 @@ function encodedBytesOf(item: SubmitTaskRequest): number {
 }
 
 /**
- * The returned function rejects with `MeshRefusal` if the whole call fails. An item whose caller aborts before
+ * The returned function rejects with `MeshRejection` if the whole call fails. An item whose caller aborts before
  * it is delivered is left out, because that caller reports it as not accepted.
  */
 export function batchSender(caller: Pick<MeshCaller, "call" | "inLogTime">): SendBatch {
@@ -96,7 +99,7 @@ export function batchSender(caller: Pick<MeshCaller, "call" | "inLogTime">): Sen
         },
         onDelivery: (stage) => {
           deliveries += stage === "sent" ? 1 : -1;
-          for (const item of items) deliveryTrackers.get(item)?.reached?.(stage);
+          for (const item of items) deliveryTrackers.get(item)?.onStage?.(stage);
         },
         repeat: "same",
         tryMs: SUBMIT_ATTEMPT_TIMEOUT_MS,

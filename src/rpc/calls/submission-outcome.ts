@@ -6,19 +6,19 @@ import type {
   SubmitTaskResult,
 } from "../../gen/mesh/v1/task_service.js";
 import type { Submit } from "../../platform/tracing/send-spans.js";
-import { MeshRefusal, unavailable } from "./mesh-rejection.js";
+import { MeshRejection, unavailable } from "./mesh-rejection.js";
 import { payloadText } from "../../wire/payload.js";
 
 /**
  * Never throws.
- * @param at position of the item in the call
+ * @param position position of the item in the call
  */
 export function outcomeOf(
   results: readonly SubmitTaskResult[],
-  at: number,
+  position: number,
   item: SubmitTaskRequest,
 ): SubmitOutcome {
-  const outcome = results[at]?.outcome;
+  const outcome = results[position]?.outcome;
   switch (outcome?.$case) {
     case "submitted": {
       const { value } = outcome;
@@ -32,9 +32,9 @@ export function outcomeOf(
         : { $case: "submitted", value: { ...value, created: true } };
     }
     case "refused":
-      return { $case: "failed", error: new MeshRefusal(outcome.value) };
+      return { $case: "failed", error: new MeshRejection(outcome.value) };
     case "like": {
-      const other = outcome.value < at ? results[outcome.value]?.outcome : undefined;
+      const other = outcome.value < position ? results[outcome.value]?.outcome : undefined;
       const value =
         other?.$case === "submitted" ? expandAbbreviatedTask(other.value, item) : undefined;
       return value === undefined

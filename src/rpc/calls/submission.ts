@@ -19,7 +19,7 @@ import type {
   SubmitOptions,
   TaskType,
 } from "../../contract/task-types/index.js";
-import { warnOfJsonLoss } from "../../contract/task-types/warnings.js";
+import { warnAboutJsonLoss } from "../../contract/task-types/warnings.js";
 import { invalidField } from "./client-errors.js";
 import {
   DURATION,
@@ -101,7 +101,7 @@ export function submissionOf(
   requireString("type", type);
   const options = withoutNulls(rawOptions);
   validateOptions(SUBMIT_RULES, options);
-  warnOfJsonLoss(type, "metadata", options.metadata);
+  warnAboutJsonLoss(type, "metadata", options.metadata);
   const backoff = options.backoff && withoutNulls(options.backoff);
   if (backoff !== undefined) validateOptions(BACKOFF_RULES, backoff, "backoff.");
   if (options.debounce)
@@ -136,7 +136,7 @@ export async function serializeTaskData(
   type: TaskType | undefined,
 ): Promise<string> {
   const text = jsonOf(data, "data");
-  warnOfJsonLoss(name, "data", data);
+  warnAboutJsonLoss(name, "data", data);
   if (type?.data === undefined) return text;
   const checked = await checkValue(type.data, JSON.parse(text));
   if (checked.kind === "value") return text;

@@ -1,6 +1,6 @@
 // Watches task changes through any available node. After a node fails, the watch resumes at another after the
 // last delivered change, so none is missed or repeated.
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import { waitForConnection, type PeerPool } from "../transport/client-pool.js";
 import { oldestIndexOf, problemOf } from "../transport/status.js";
 import { isAborted } from "../transport/is-aborted.js";
@@ -8,7 +8,7 @@ import type { WatchTasksResponse } from "../../gen/mesh/v1/task_service.js";
 import { messagesOf } from "./responses.js";
 import type { LeaderTracker } from "./leader-tracker.js";
 import { CONNECT_TIMEOUT_MS, WATCH_RETRY_MS } from "./fixed-limits.js";
-import { MeshRefusal, unavailable } from "./mesh-rejection.js";
+import { MeshRejection, unavailable } from "./mesh-rejection.js";
 import type { Peers } from "./peers.js";
 
 /** A position in the log: change number `position` of entry `index`, as in WatchTasks. */
@@ -77,7 +77,7 @@ export class TaskWatch {
 
   /**
    * Yields changes in log order until `signal` is aborted. The first step arrives once a node serves the watch.
-   * @throws MeshRefusal if no node serves it within `retryForMs` of the start, or if a node rejects the request
+   * @throws MeshRejection if no node serves it within `retryForMs` of the start, or if a node rejects the request
    */
   async *follow(
     request: WatchRequest,
@@ -106,7 +106,7 @@ export class TaskWatch {
               value.error,
             );
           }
-          await pause(WATCH_RETRY_MS, undefined, { signal }).catch(() => undefined);
+          await sleep(WATCH_RETRY_MS, undefined, { signal }).catch(() => undefined);
         } else {
           from = { index: value.oldestIndex, position: 0 };
           hasStarted = true;
@@ -123,9 +123,9 @@ export class TaskWatch {
     signal: AbortSignal,
   ): AsyncGenerator<Extract<WatchStep, { kind: "changes" }>, StreamEnd> {
     if (this.#leaders.leader === undefined) await this.#leaders.lookUp();
-    const address = this.#peers.forReads(this.#leaders.leader);
+    const address = this.#peers.pickForReads(this.#leaders.leader);
     if (address === undefined) return connectionLost("", new Error("no node is known"));
-    const peer = this.#pool.at(address);
+    const peer = this.#pool.clientsFor(address);
     if (!(await waitForConnection(peer, Date.now() + CONNECT_TIMEOUT_MS))) {
       return connectionLost(address, new Error(`no connection to ${address}`));
     }
@@ -152,7 +152,7 @@ export class TaskWatch {
       if (oldestIndex !== undefined) return { kind: "gone", oldestIndex };
       const problem = problemOf(error);
       const isClientError = problem !== undefined && problem.httpStatus < 500;
-      if (isClientError && !isAborted(signal)) throw new MeshRefusal(problem, error);
+      if (isClientError && !isAborted(signal)) throw new MeshRejection(problem, error);
       return connectionLost(address, error);
     } finally {
       signal.removeEventListener("abort", cancel);

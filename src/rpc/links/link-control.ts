@@ -148,8 +148,10 @@ export class LinkControl {
     const { self, nodes } = this.#options;
     const ids = [...nodes().keys()];
     const results = await this.#callPeers(ids, (peer) => peer.chaos.listLinks.bind(peer.chaos), {});
-    const rules = results.map((one) =>
-      one.kind === "answered" ? { id: one.id, links: one.response.links } : { id: "", links: [] },
+    const rules = results.map((result) =>
+      result.kind === "answered"
+        ? { id: result.id, links: result.response.links }
+        : { id: "", links: [] },
     );
     const links = mergedRules([...rules, { id: self, links: this.localRules() }]);
     return { links, unreachable: summarizeResults(results).unreachable };
@@ -194,7 +196,7 @@ export class LinkControl {
     if (address === undefined) {
       return { kind: "failed", id, reason: "its address is not known", problem: undefined };
     }
-    const node = { peer: this.#directPool.at(address), address };
+    const node = { peer: this.#directPool.clientsFor(address), address };
     const limits = { connectMs: LINK_CONNECT_TIMEOUT_MS, timeoutMs: LINK_CALL_TIMEOUT_MS };
     const outcome = await tryPeer(node, stub, request, limits);
     switch (outcome.kind) {
@@ -219,15 +221,15 @@ function summarizeResults(
   results: readonly PeerResult<unknown>[],
   self?: string,
 ): LinkChangeResult {
-  const at: string[] = self === undefined ? [] : [self];
+  const appliedBy: string[] = self === undefined ? [] : [self];
   const unreachable: UnreachablePeer[] = [];
-  let refused: Problem | undefined;
+  let rejection: Problem | undefined;
   for (const result of results) {
-    if (result.kind === "answered") at.push(result.id);
+    if (result.kind === "answered") appliedBy.push(result.id);
     else {
       unreachable.push({ id: result.id, reason: result.reason });
-      refused ??= result.problem;
+      rejection ??= result.problem;
     }
   }
-  return { at: at.sort(), unreachable, refused };
+  return { at: appliedBy.sort(), unreachable, refused: rejection };
 }

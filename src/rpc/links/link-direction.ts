@@ -8,7 +8,7 @@ const MAX_RETRANSMITS = 6;
 
 export class LinkDirection {
   readonly #random: () => number;
-  readonly #watchers = new Set<() => void>();
+  readonly #listeners = new Set<() => void>();
   #rule: LinkRule | undefined;
   /** Time until which the bandwidth is in use. */
   #busyUntilMs = 0;
@@ -38,13 +38,13 @@ export class LinkDirection {
   setRule(rule: LinkRule | undefined): void {
     this.#rule = rule;
     this.#busyUntilMs = 0;
-    for (const listener of [...this.#watchers]) listener();
+    for (const listener of [...this.#listeners]) listener();
   }
 
   /** Calls `listener` after each rule change. Returns a function that unsubscribes. */
   onChange(listener: () => void): () => void {
-    this.#watchers.add(listener);
-    return () => this.#watchers.delete(listener);
+    this.#listeners.add(listener);
+    return () => this.#listeners.delete(listener);
   }
 
   /**
@@ -63,8 +63,12 @@ export class LinkDirection {
     atMs += rule.delayMs;
     if (rule.jitterMs > 0) atMs += rule.jitterMs * this.#random();
     if (!retransmits) return atMs;
-    for (let tries = 0; tries < MAX_RETRANSMITS && this.#shouldDrop(rule); tries += 1) {
-      atMs += RETRANSMIT_MS * 2 ** tries;
+    for (
+      let retransmitCount = 0;
+      retransmitCount < MAX_RETRANSMITS && this.#shouldDrop(rule);
+      retransmitCount += 1
+    ) {
+      atMs += RETRANSMIT_MS * 2 ** retransmitCount;
     }
     return atMs;
   }

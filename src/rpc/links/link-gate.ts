@@ -13,7 +13,7 @@ export class LinkGate {
   #waiting: Packet[] = [];
   #heldBytes = 0;
   #timer: NodeJS.Timeout | undefined;
-  #stopWatching: (() => void) | undefined;
+  #unsubscribe: (() => void) | undefined;
   #releasing = false;
 
   /** @param retransmits see LinkDirection.arrivalMs */
@@ -45,7 +45,7 @@ export class LinkGate {
     const arrivalMs = this.link.arrivalMs(bytes, nowMs, this.#retransmits);
     this.#waiting.push({ bytes, dueMs: Math.max(previousDueMs, arrivalMs), deliver });
     this.#heldBytes += bytes;
-    this.#stopWatching ??= this.link.onChange(() => this.#release());
+    this.#unsubscribe ??= this.link.onChange(() => this.#release());
     this.#release();
   }
 
@@ -53,7 +53,7 @@ export class LinkGate {
   clear(): void {
     this.#waiting = [];
     this.#heldBytes = 0;
-    this.#stopWaiting();
+    this.#disarm();
   }
 
   #release(): void {
@@ -78,7 +78,7 @@ export class LinkGate {
   #armTimer(): void {
     const [head] = this.#waiting;
     if (head === undefined) {
-      this.#stopWaiting();
+      this.#disarm();
       return;
     }
     clearTimeout(this.#timer);
@@ -87,9 +87,9 @@ export class LinkGate {
     this.#timer = setTimeout(() => this.#release(), waitMs).unref();
   }
 
-  #stopWaiting(): void {
+  #disarm(): void {
     clearTimeout(this.#timer);
-    this.#stopWatching?.();
-    this.#stopWatching = undefined;
+    this.#unsubscribe?.();
+    this.#unsubscribe = undefined;
   }
 }

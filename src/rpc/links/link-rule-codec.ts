@@ -1,20 +1,20 @@
 // Converts link rules between their wire and internal formats.
 import { type ActiveLinkRule, LinkRule } from "../../gen/mesh/v1/chaos_service.js";
 import type {
-  ActiveLinkRule as OwnActiveRule,
+  ActiveLinkRule as InternalActiveRule,
   InvalidLinkRule,
-  LinkRule as OwnRule,
+  LinkRule as InternalRule,
 } from "../links/link-rule.js";
 import { QueueError } from "../../contract/errors.js";
 
 /** Fields whose API names differ from their internal names. */
-const API_FIELD_NAMES: Partial<Record<keyof OwnRule, keyof LinkRule>> = {
+const API_FIELD_NAMES: Partial<Record<keyof InternalRule, keyof LinkRule>> = {
   lossRate: "loss",
   duplicateRate: "duplicate",
   bytesPerSecond: "bandwidthBytesPerSecond",
 };
 
-export function wireRule(rule: OwnRule): LinkRule {
+export function wireRule(rule: InternalRule): LinkRule {
   const { lossRate, duplicateRate, bytesPerSecond, ...rest } = rule;
   return {
     ...rest,
@@ -25,7 +25,7 @@ export function wireRule(rule: OwnRule): LinkRule {
 }
 
 /** Converts a wire rule to the internal format, without validating it. */
-export function internalRule(rule: LinkRule): OwnRule {
+export function internalRule(rule: LinkRule): InternalRule {
   const { loss, duplicate, bandwidthBytesPerSecond, ...rest } = rule;
   return {
     ...rest,
@@ -36,7 +36,7 @@ export function internalRule(rule: LinkRule): OwnRule {
 }
 
 /** Converts an active rule, with its remaining time, to the wire format. */
-export function wireActiveRule({ healsInMs, ...rule }: OwnActiveRule): ActiveLinkRule {
+export function wireActiveRule({ healsInMs, ...rule }: InternalActiveRule): ActiveLinkRule {
   return { rule: wireRule(rule), healsInMs };
 }
 
@@ -46,7 +46,7 @@ export function apiFieldOf({ field }: InvalidLinkRule): string {
 }
 
 /** Converts an invalid rule to the "invalid_field" error that clients see. */
-export function invalidRule(error: InvalidLinkRule): QueueError {
+export function invalidRuleError(error: InvalidLinkRule): QueueError {
   const field = apiFieldOf(error);
   return new QueueError("invalid_field", `${field}: ${error.reason}`, { field, cause: error });
 }

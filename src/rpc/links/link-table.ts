@@ -26,7 +26,7 @@ export interface ChaosConfig {
 
 export class LinkTable {
   readonly #directions = new Map<string, LinkDirection>();
-  readonly #rules = new Map<string, { readonly rule: LinkRule; readonly end: RuleExpiry }>();
+  readonly #rules = new Map<string, { readonly rule: LinkRule; readonly expiry: RuleExpiry }>();
 
   readonly #listeners = new Set<(rule: LinkRule) => void>();
 
@@ -69,7 +69,7 @@ export class LinkTable {
     if (!this.#directions.has(key) && this.#directions.size >= MAX_DIRECTIONS) {
       throw new InvalidLinkRule("from", `the limit of ${MAX_DIRECTIONS} links is reached`);
     }
-    this.#drop(key);
+    this.#removeRule(key);
     const direction = this.direction(rule.from, rule.to);
     if (isNoOp(rule)) {
       direction.setRule(undefined);
@@ -77,7 +77,7 @@ export class LinkTable {
       return;
     }
     const expiry = scheduleExpiry(rule.forMs, () => this.heal({ from: rule.from, to: rule.to }));
-    this.#rules.set(key, { rule, end: expiry });
+    this.#rules.set(key, { rule, expiry });
     direction.setRule(rule);
     this.#notify(rule);
   }
@@ -87,7 +87,7 @@ export class LinkTable {
     let healed = 0;
     for (const [key, { rule }] of [...this.#rules]) {
       if ((from ?? rule.from) !== rule.from || (to ?? rule.to) !== rule.to) continue;
-      this.#drop(key);
+      this.#removeRule(key);
       this.direction(rule.from, rule.to).setRule(undefined);
       this.#notify(noImpairment(rule.from, rule.to));
       healed += 1;
@@ -99,15 +99,15 @@ export class LinkTable {
   rules(): readonly ActiveLinkRule[] {
     return [...this.#rules]
       .sort(([a], [b]) => (a < b ? -1 : 1))
-      .map(([, { rule, end: expiry }]) => ({ ...rule, healsInMs: expiry.remainingMs() }));
+      .map(([, { rule, expiry }]) => ({ ...rule, healsInMs: expiry.remainingMs() }));
   }
 
   #notify(rule: LinkRule): void {
     for (const listener of this.#listeners) listener(rule);
   }
 
-  #drop(key: string): void {
-    this.#rules.get(key)?.end.cancel();
+  #removeRule(key: string): void {
+    this.#rules.get(key)?.expiry.cancel();
     this.#rules.delete(key);
   }
 }
@@ -118,7 +118,7 @@ export const CHAOS_DISABLED =
   "for nodes and gateway, and start them again";
 
 /** Creates a process's table. Undefined if fault injection is disabled. */
-export function linkTable(chaos: ChaosConfig): LinkTable | undefined {
+export function createLinkTable(chaos: ChaosConfig): LinkTable | undefined {
   return chaos.enabled ? new LinkTable(chaos.seed) : undefined;
 }
 
@@ -155,8 +155,8 @@ export function seededRandom(seed: number): () => number {
 /** FNV-1a hash, which gives each link its own seed. */
 function seedOf(text: string): number {
   let hash = 0x811c9dc5;
-  for (let at = 0; at < text.length; at += 1) {
-    hash = Math.imul(hash ^ text.charCodeAt(at), 0x01000193);
+  for (let index = 0; index < text.length; index += 1) {
+    hash = Math.imul(hash ^ text.charCodeAt(index), 0x01000193);
   }
   return hash >>> 0;
 }

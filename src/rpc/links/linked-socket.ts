@@ -26,17 +26,17 @@ export class LinkedSocket extends Duplex {
   /** As in net.Socket. The keepalive reads them. */
   bytesRead = 0;
   bytesWritten = 0;
-  readonly #out: LinkGate;
-  readonly #in: LinkGate;
+  readonly #outboundGate: LinkGate;
+  readonly #inboundGate: LinkGate;
   #raw: Socket | undefined;
-  #whenConnected: (() => void)[] = [];
+  #connectCallbacks: (() => void)[] = [];
   #idle: { readonly ms: number; timer: NodeJS.Timeout } | undefined;
-  #ended = false;
+  #hasReceivedFin = false;
 
   private constructor({ outbound, inbound, retransmits }: LinkEnds) {
     super({ allowHalfOpen: false });
-    this.#out = new LinkGate(outbound, retransmits);
-    this.#in = new LinkGate(inbound, retransmits);
+    this.#outboundGate = new LinkGate(outbound, retransmits);
+    this.#inboundGate = new LinkGate(inbound, retransmits);
   }
 
   /** Wraps an established connection. */
@@ -111,7 +111,7 @@ export class LinkedSocket extends Duplex {
 
   override _final(done: Done): void {
     this.#onceConnected((raw) => {
-      this.#out.send(0, () => {
+      this.#outboundGate.send(0, () => {
         if (raw.destroyed) done();
         else raw.end(() => done());
       });
@@ -119,34 +119,34 @@ export class LinkedSocket extends Duplex {
   }
 
   override _read(): void {
-    if (this.#in.heldBytes <= RECEIVE_BUFFER_BYTES) this.#raw?.resume();
+    if (this.#inboundGate.heldBytes <= RECEIVE_BUFFER_BYTES) this.#raw?.resume();
   }
 
   override _destroy(error: Error | null, done: Done): void {
     this.setTimeout(0);
-    this.#whenConnected = [];
-    this.#in.clear();
+    this.#connectCallbacks = [];
+    this.#inboundGate.clear();
     this.#closeRaw();
     done(error);
   }
 
   /** Simulates SYN and SYN-ACK, so a cut in either direction prevents the connection. */
   #handshake(onConnected: () => void): void {
-    this.#out.send(0, () => this.#in.send(0, onConnected));
+    this.#outboundGate.send(0, () => this.#inboundGate.send(0, onConnected));
   }
 
   #markConnected(): void {
     this.connecting = false;
     this.emit("connect");
-    const waiting = this.#whenConnected;
-    this.#whenConnected = [];
+    const waiting = this.#connectCallbacks;
+    this.#connectCallbacks = [];
     for (const callback of waiting) callback();
   }
 
   #onceConnected(use: (raw: Socket) => void): void {
     const raw = this.#raw;
     if (this.connecting || raw === undefined) {
-      this.#whenConnected.push(() => this.#onceConnected(use));
+      this.#connectCallbacks.push(() => this.#onceConnected(use));
     } else use(raw);
   }
 
@@ -154,27 +154,27 @@ export class LinkedSocket extends Duplex {
     this.#raw = raw;
     raw.on("data", (chunk: Buffer) => this.#handleData(raw, chunk));
     raw.on("end", () => {
-      this.#ended = true;
-      this.#in.send(0, () => this.push(null));
+      this.#hasReceivedFin = true;
+      this.#inboundGate.send(0, () => this.push(null));
     });
     raw.on("error", (error) => {
-      this.#in.send(0, () => this.destroy(error));
+      this.#inboundGate.send(0, () => this.destroy(error));
     });
     raw.on("close", () => {
       // After a FIN, let the reader drain the stream.
-      if (!this.#ended) this.#in.send(0, () => this.destroy());
+      if (!this.#hasReceivedFin) this.#inboundGate.send(0, () => this.destroy());
     });
   }
 
   #handleData(raw: Socket, chunk: Buffer): void {
     if (this.destroyed) return;
-    this.#in.send(chunk.length, () => {
+    this.#inboundGate.send(chunk.length, () => {
       this.#resetIdleTimer();
       this.bytesRead += chunk.length;
       if (!this.push(chunk)) raw.pause();
-      else if (raw.isPaused() && this.#in.heldBytes <= RECEIVE_BUFFER_BYTES) raw.resume();
+      else if (raw.isPaused() && this.#inboundGate.heldBytes <= RECEIVE_BUFFER_BYTES) raw.resume();
     });
-    if (this.#in.heldBytes > RECEIVE_BUFFER_BYTES) raw.pause();
+    if (this.#inboundGate.heldBytes > RECEIVE_BUFFER_BYTES) raw.pause();
   }
 
   #write(chunks: readonly Buffer[], done: Done): void {
@@ -182,7 +182,7 @@ export class LinkedSocket extends Duplex {
     this.bytesWritten += bytes;
     this.#onceConnected((raw) => {
       this.#resetIdleTimer();
-      if (this.#out.isOpen) {
+      if (this.#outboundGate.isOpen) {
         writeAll(raw, chunks, done);
         return;
       }
@@ -191,8 +191,8 @@ export class LinkedSocket extends Duplex {
         if (!isDone) done(error);
         isDone = true;
       };
-      this.#out.send(bytes, () => writeAll(raw, chunks, doneOnce));
-      if (this.#out.heldBytes <= SEND_BUFFER_BYTES) doneOnce();
+      this.#outboundGate.send(bytes, () => writeAll(raw, chunks, doneOnce));
+      if (this.#outboundGate.heldBytes <= SEND_BUFFER_BYTES) doneOnce();
     });
   }
 
@@ -202,17 +202,17 @@ export class LinkedSocket extends Duplex {
    */
   #closeRaw(): void {
     const raw = this.#raw;
-    if (raw === undefined || raw.destroyed || this.#out.isOpen) {
-      this.#out.clear();
+    if (raw === undefined || raw.destroyed || this.#outboundGate.isOpen) {
+      this.#outboundGate.clear();
       raw?.destroy();
       return;
     }
     raw.pause();
     raw.unref();
-    if (this.#out.link.isCut) {
-      this.#out.clear();
-      this.#out.send(0, () => raw.resetAndDestroy());
-    } else this.#out.send(0, () => raw.destroy());
+    if (this.#outboundGate.link.isCut) {
+      this.#outboundGate.clear();
+      this.#outboundGate.send(0, () => raw.resetAndDestroy());
+    } else this.#outboundGate.send(0, () => raw.destroy());
   }
 
   #resetIdleTimer(): void {
@@ -236,8 +236,8 @@ function isSocketLike(stream: Duplex): stream is Socket {
 function writeAll(raw: Socket, chunks: readonly Buffer[], done: Done): void {
   const last = chunks.length - 1;
   if (last > 0) raw.cork();
-  chunks.forEach((chunk, at) => {
-    if (at === last) raw.write(chunk, done);
+  chunks.forEach((chunk, index) => {
+    if (index === last) raw.write(chunk, done);
     else raw.write(chunk);
   });
   if (last > 0) raw.uncork();

@@ -26,7 +26,7 @@ export type CallOutcome<Response> =
 /** @param error the error from a node's operation or from a call to a node */
 export function failureOf(error: unknown): CallFailure {
   const problem = error instanceof QueueError ? problemFrom(error) : problemOf(error);
-  if (problem !== undefined) return rejectionOf(problem, error);
+  if (problem !== undefined) return failureOfProblem(problem, error);
   if (!isServiceError(error)) return { kind: "refused", problem: problemFrom(error), error };
   if (error.details.includes("HTTP status code 413")) {
     const message = `a proxy rejected the request as too large (HTTP 413); ${PROXY_LIMIT_HINT}`;
@@ -93,7 +93,7 @@ export function reasonOf(error: unknown): string {
   return problemOf(error)?.message ?? error.details.replace(EMPTY_DETAILS, "");
 }
 
-function rejectionOf(problem: Problem, error: unknown): CallFailure {
+function failureOfProblem(problem: Problem, error: unknown): CallFailure {
   switch (problem.code) {
     case "not_leader":
     case "no_leader":

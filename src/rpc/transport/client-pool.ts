@@ -59,7 +59,7 @@ export interface ClientPoolOptions {
 
 /** The nodes, by host:port. */
 export interface PeerPool {
-  at(address: string): PeerClients;
+  clientsFor(address: string): PeerClients;
 }
 
 /** The lifetime of a channel that is opened after its pool was closed. */
@@ -91,8 +91,8 @@ export class ClientPool implements PeerPool {
    * Returns the clients for the node at an address. They share one channel, opened on first use. Above the
    * limit, the least recently used peer is closed.
    */
-  at(address: string): PeerClients {
-    const peer = this.#peers.get(address) ?? this.#channelOwner(address);
+  clientsFor(address: string): PeerClients {
+    const peer = this.#peers.get(address) ?? this.#openChannel(address);
     this.#peers.delete(address);
     this.#peers.set(address, peer);
     for (const [oldest, unused] of this.#peers) {
@@ -107,12 +107,12 @@ export class ClientPool implements PeerPool {
    * Returns a view of the same connections whose calls are made on behalf of another caller.
    * @param caller as formatted by `callerText`
    */
-  callingFor(caller: string): PeerPool {
+  forCaller(caller: string): PeerPool {
     const interceptors = [...this.#interceptors, onBehalfOf(caller)];
     const cache = new WeakMap<PeerClients, PeerClients>();
     return {
-      at: (address) => {
-        const peer = this.at(address);
+      clientsFor: (address) => {
+        const peer = this.clientsFor(address);
         const callerClients =
           cache.get(peer) ?? this.#createClients(address, peer.tasks, interceptors);
         cache.set(peer, callerClients);
@@ -136,7 +136,7 @@ export class ClientPool implements PeerPool {
     );
   }
 
-  #channelOwner(address: string): PeerClients {
+  #openChannel(address: string): PeerClients {
     // A call that was in flight may still try another node. Its channel would otherwise reconnect forever.
     if (this.#isClosed) setTimeout(() => this.close(), LATE_CHANNEL_LIFETIME_MS).unref();
     const interceptors = this.#interceptors;

@@ -33,14 +33,14 @@ export function commentsOf(file: DescFile): ReadonlyMap<Documented | DescFile, s
   // The numbers are field numbers in descriptor.proto. See SourceCodeInfo there.
   const declared: (readonly [Documented | DescFile, string])[] = [
     [file, "2"],
-    ...file.services.flatMap((service, at) => [
-      [service, `6,${at}`] as const,
+    ...file.services.flatMap((service, index) => [
+      [service, `6,${index}`] as const,
       ...service.methods.map(
-        (method, methodIndex) => [method, `6,${at},2,${methodIndex}`] as const,
+        (method, methodIndex) => [method, `6,${index},2,${methodIndex}`] as const,
       ),
     ]),
-    ...file.messages.flatMap((message, at) => messagePaths(message, `4,${at}`)),
-    ...file.enums.flatMap((one, at) => enumPaths(one, `5,${at}`)),
+    ...file.messages.flatMap((message, index) => messagePaths(message, `4,${index}`)),
+    ...file.enums.flatMap((enumType, index) => enumPaths(enumType, `5,${index}`)),
   ];
   return new Map(declared.map(([descriptor, path]) => [descriptor, byPath.get(path) ?? ""]));
 }
@@ -48,15 +48,17 @@ export function commentsOf(file: DescFile): ReadonlyMap<Documented | DescFile, s
 function messagePaths(message: DescMessage, path: string): (readonly [Documented, string])[] {
   return [
     [message, path],
-    ...message.fields.map((field, at) => [field, `${path},2,${at}`] as const),
-    ...message.nestedMessages.flatMap((nested, at) => messagePaths(nested, `${path},3,${at}`)),
-    ...message.nestedEnums.flatMap((nested, at) => enumPaths(nested, `${path},4,${at}`)),
+    ...message.fields.map((field, index) => [field, `${path},2,${index}`] as const),
+    ...message.nestedMessages.flatMap((nested, index) =>
+      messagePaths(nested, `${path},3,${index}`),
+    ),
+    ...message.nestedEnums.flatMap((nested, index) => enumPaths(nested, `${path},4,${index}`)),
   ];
 }
 
 function enumPaths(descriptor: DescEnum, path: string): (readonly [Documented, string])[] {
   return [
     [descriptor, path],
-    ...descriptor.values.map((value, at) => [value, `${path},2,${at}`] as const),
+    ...descriptor.values.map((value, index) => [value, `${path},2,${index}`] as const),
   ];
 }

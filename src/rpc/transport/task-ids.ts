@@ -13,17 +13,17 @@ const TAIL_RANGE = 2 ** 30;
 const HALF_HEAD_RANGE = 2 ** 25;
 
 /** Returns a generator of strictly increasing ULIDs. */
-export function taskIds(): () => string {
-  let atMs = 0;
+export function createTaskIdGenerator(): () => string {
+  let timestampMs = 0;
   let head = "";
   let tail = TAIL_RANGE;
   return () => {
     const nowMs = Date.now();
     tail += 1;
-    if (nowMs > atMs || tail >= TAIL_RANGE) {
-      atMs = Math.max(nowMs, atMs + 1);
+    if (nowMs > timestampMs || tail >= TAIL_RANGE) {
+      timestampMs = Math.max(nowMs, timestampMs + 1);
       head =
-        toBase32(atMs, 10) +
+        toBase32(timestampMs, 10) +
         toBase32(randomInt(HALF_HEAD_RANGE), 5) +
         toBase32(randomInt(HALF_HEAD_RANGE), 5);
       tail = randomInt(TAIL_RANGE);

@@ -70,7 +70,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   readonly #role: Role;
   readonly #listener = { name: "" };
   /** The jobs of the latest listing. BullMQ reads each of them by ID immediately after the listing. */
-  readonly #listed = new Map<string, StoredJob>();
+  readonly #listedJobs = new Map<string, StoredJob>();
   readonly #calls = new Set<Promise<unknown>>();
   readonly #release: (() => Promise<void>) | undefined;
   #consumer: Consumer | undefined;
@@ -279,9 +279,9 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
 
   async extendLocks(jobIds: string[], tokens: string[], duration: number): Promise<string[]> {
     const extended = await Promise.all(
-      jobIds.map((id, at) => this.extendLock(id, tokens[at] ?? "", duration)),
+      jobIds.map((id, index) => this.extendLock(id, tokens[index] ?? "", duration)),
     );
-    return jobIds.filter((_, at) => extended[at] === 0);
+    return jobIds.filter((_, index) => extended[index] === 0);
   }
 
   // Changing jobs
@@ -465,7 +465,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
 
   async getJobData(id: string | number): Promise<JobJson | undefined> {
     const jobId = String(id);
-    const job = this.#listed.get(jobId) ?? (await this.#run((queue) => findJob(queue, jobId)));
+    const job = this.#listedJobs.get(jobId) ?? (await this.#run((queue) => findJob(queue, jobId)));
     return job && jobJsonOf(job);
   }
 
@@ -497,9 +497,9 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   getCounts(types: JobType[], delayedBefore?: number): Promise<number[]> {
     return this.#run(async (queue) => {
       const counts = await countJobs(queue, types);
-      const at = types.indexOf("delayed");
-      if (delayedBefore !== undefined && at >= 0)
-        counts[at] = await countDueBefore(queue, delayedBefore);
+      const index = types.indexOf("delayed");
+      if (delayedBefore !== undefined && index >= 0)
+        counts[index] = await countDueBefore(queue, delayedBefore);
       return counts;
     });
   }
@@ -516,8 +516,8 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
         return asc && ["wait", "waiting", "active"].includes(type) ? jobs.reverse() : jobs;
       };
       const ranges = await Promise.all(types.map(read));
-      for (const job of ranges.flat()) this.#listed.set(job.envelope.id, job);
-      setImmediate(() => this.#listed.clear());
+      for (const job of ranges.flat()) this.#listedJobs.set(job.envelope.id, job);
+      setImmediate(() => this.#listedJobs.clear());
       return ranges.map((jobs) => jobs.map(({ envelope }) => envelope.id) as [string]);
     });
   }

@@ -13,7 +13,7 @@ import {
   attemptsOf,
   decodeEnvelope,
   jobJsonOf,
-  stallsOf,
+  countStalls,
   UNNAMED_WORKER,
 } from "./job-format.js";
 import { jobsOf } from "./jobs.js";
@@ -59,8 +59,8 @@ export class Consumer {
   #hasBacklog = false;
   /** Counts the interruptions, so that a fetch notices one. */
   #interruptions = 0;
-  #skipsFetch = false;
-  #sweepAfter: string | undefined;
+  #shouldSkipFetch = false;
+  #sweepCursor: string | undefined;
 
   constructor(
     queue: MeshQueue,
@@ -102,8 +102,8 @@ export class Consumer {
 
   /** Returns a job if the queue has one that may start now. */
   async fetch(token: string): Promise<Fetched> {
-    if (this.#skipsFetch) {
-      this.#skipsFetch = false;
+    if (this.#shouldSkipFetch) {
+      this.#shouldSkipFetch = false;
       return NO_JOB;
     }
     this.#isAutomatic = AUTOMATIC_TOKEN.test(token);
@@ -138,7 +138,7 @@ export class Consumer {
     this.#openSlots();
     await this.#intake.whilePulling(() => this.#intake.waitForTask(timeoutMs));
     // BullMQ fetches after every wait, even if it interrupted the wait in order to pause or close.
-    this.#skipsFetch = interruptions !== this.#interruptions;
+    this.#shouldSkipFetch = interruptions !== this.#interruptions;
     return this.#intake.hasTask;
   }
 
@@ -157,7 +157,7 @@ export class Consumer {
   /** Returns the jobs that this worker has found stalled since the last call. BullMQ calls it periodically. */
   async maintain(): Promise<string[]> {
     try {
-      this.#sweepAfter = await sweepParents(this.#queue, this.#sweepAfter);
+      this.#sweepCursor = await sweepParents(this.#queue, this.#sweepCursor);
     } catch (error) {
       if (!(error instanceof UnavailableError)) throw error;
     }
@@ -188,7 +188,7 @@ export class Consumer {
       if (waitMs > 0) return waitMs;
       if (!isInterrupted()) this.#openSlots();
       await this.#awaitTask(isInterrupted);
-      if (limiter !== undefined && this.#intake.hasTask) waitMs = await limiter.take();
+      if (limiter !== undefined && this.#intake.hasTask) waitMs = await limiter.tryAcquire();
       return waitMs > 0 ? waitMs : this.#intake.start();
     } finally {
       if (!this.#isAutomatic || limiter?.mayBeFull === true) this.#intake.pause();
@@ -288,9 +288,9 @@ export class Consumer {
       return;
     }
     const { task, changes, envelope } = held.job;
-    if (stallsOf(task, attemptsOf(held.job).fence) === 0) return;
+    if (countStalls(task, attemptsOf(held.job).fence) === 0) return;
     if (this.#stalledIds.length < MAX_STALLED_IDS) this.#stalledIds.push(envelope.id);
-    if (stallsOf(task) > (this.options.maxStalledCount ?? 1) && envelope.scheduler === undefined)
+    if (countStalls(task) > (this.options.maxStalledCount ?? 1) && envelope.scheduler === undefined)
       changes.failure ??= "job stalled more than allowable limit";
   }
 

@@ -2,7 +2,7 @@
 // A waiting parent is scheduled far in the future, and the process that resolves its last child reschedules it.
 import type { DependenciesOpts, IQueueBackend, ParentKeys } from "bullmq";
 import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
-import { missingParent, otherParent } from "./errors.js";
+import { missingParent, parentNotReplaceable } from "./errors.js";
 import {
   type AnyJob,
   attemptsOf,
@@ -117,7 +117,7 @@ export async function adoptChild(queue: MeshQueue, task: Task, parent: Parent): 
       await (
         await resolveChild(queue, job, parent, undefined)
       )?.();
-      throw otherParent(`${parent.queueKey}:${parent.id}`);
+      throw parentNotReplaceable(`${parent.queueKey}:${parent.id}`);
     }
   }
   await changeJob(queue, job, "addJob", { parent });
@@ -188,7 +188,7 @@ async function resolveChild(
   extraChanges: NonNullable<Write["changes"]> = [],
 ): Promise<Release | undefined> {
   const parentQueue = queueOf(queue, parent);
-  const { left: remaining } = await removeUnprocessed(
+  const { remaining } = await removeUnprocessed(
     parentQueue,
     parent,
     queue.jobKey(job.envelope.id),
@@ -206,7 +206,7 @@ async function removeUnprocessed(
   jobKey: string,
   outcome?: readonly [Outcome, unknown],
   extraChanges: NonNullable<Write["changes"]> = [],
-): Promise<{ readonly wasUnprocessed: boolean; readonly left: number }> {
+): Promise<{ readonly wasUnprocessed: boolean; readonly remaining: number }> {
   const unprocessed = { taskId, key: childKey("unprocessed", jobKey) };
   const stored =
     outcome === undefined ? [] : [{ taskId, key: childKey(outcome[0], jobKey), value: outcome[1] }];
@@ -217,7 +217,7 @@ async function removeUnprocessed(
     },
     { taskId, key: OUTCOMES.unprocessed, limit: 0 },
   );
-  return { wasUnprocessed: isWritten, left: pages[0]?.count ?? 0 };
+  return { wasUnprocessed: isWritten, remaining: pages[0]?.count ?? 0 };
 }
 
 /**
@@ -231,7 +231,7 @@ export async function detachChild(
   const parent = parentOf(job);
   if (parent === undefined) return false;
   const parentQueue = queueOf(queue, parent);
-  const { wasUnprocessed, left: remaining } = await removeUnprocessed(
+  const { wasUnprocessed, remaining } = await removeUnprocessed(
     parentQueue,
     parent,
     queue.jobKey(job.envelope.id),
@@ -300,14 +300,14 @@ export async function sweepParents(
       { taskId, key: OUTCOMES.unprocessed },
       SWEEP_LIMIT,
     );
-    await Promise.all(children.map(({ value }) => resolveFinished(queue, value)));
+    await Promise.all(children.map(({ value }) => resolveIfFinished(queue, value)));
     await releaseIfReady(queue, taskId);
   }
   return page?.nextAfter;
 }
 
 /** The mesh can also finish a task without BullMQ, such as one that crashes its workers or is cancelled. */
-async function resolveFinished(from: MeshQueue, child: Child): Promise<void> {
+async function resolveIfFinished(from: MeshQueue, child: Child): Promise<void> {
   const queue = from.qualifiedSibling(child.queue);
   const task = await newestTask(queue, child.id);
   const [job] = task === undefined ? [] : await jobsOf(queue, [task]);

@@ -23,7 +23,7 @@ export const missingParent = (parentKey: string, command: string): Error =>
 export const lockMismatch = (id: string, command: string): Error =>
   errorWithCode(-6, `Lock mismatch for job ${id}. Cmd ${command} from active`);
 
-export const otherParent = (parentKey: string): Error =>
+export const parentNotReplaceable = (parentKey: string): Error =>
   errorWithCode(-7, `The parent job ${parentKey} cannot be replaced. addJob`);
 
 export const ownedByScheduler = (id: string): Error =>

@@ -3,7 +3,7 @@
 import { positionAfter, type WatchStep } from "../../rpc/calls/task-watch.js";
 import { AttemptOutcome, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { WatchTasksResponse as Change } from "../../gen/mesh/v1/task_service.js";
-import { errorFrom } from "../../rpc/calls/client-errors.js";
+import { toClientError } from "../../rpc/calls/client-errors.js";
 import { unsupported } from "./errors.js";
 import { attemptsOf, resultOf, type StoredJob } from "./job-format.js";
 import { jobsOf } from "./jobs.js";
@@ -70,7 +70,7 @@ export class EventReader {
 
   /** Receives the next message of the watch, and more while a lookup is in flight. */
   #receive(): Promise<void> {
-    return (this.#pendingReceive ??= this.#step().finally(() => {
+    return (this.#pendingReceive ??= this.#receiveOnce().finally(() => {
       this.#pendingReceive = undefined;
       const { length } = this.#changes;
       if (length > 0 && length < MAX_BATCH && this.#steps !== undefined && !this.#isClosed())
@@ -78,19 +78,19 @@ export class EventReader {
     }));
   }
 
-  async #step(): Promise<void> {
+  async #receiveOnce(): Promise<void> {
     try {
       const isFirst = !this.#isEstablished;
-      const pendingReceive = await (this.#steps ??= this.#watch()).next();
-      if (pendingReceive.done === true) return;
-      const { value } = pendingReceive;
+      const next = await (this.#steps ??= this.#watch()).next();
+      if (next.done === true) return;
+      const { value } = next;
       this.#isEstablished = true;
       if (value.kind === "changes") this.#changes.push(...value.changes);
       else if (!isFirst)
         this.#onError(new Error("events were missed, because the mesh no longer retains them"));
     } catch (error) {
       this.#steps = undefined;
-      throw errorFrom(error);
+      throw toClientError(error);
     }
   }
 
@@ -144,9 +144,9 @@ export class EventReader {
   #eventsOf(change: Change, job: StoredJob | undefined): Notice[] {
     const { id, status, notice } = change;
     if (notice !== undefined) return noticeOf(notice);
-    const trackedJobs = this.#trackedJobs.get(id);
+    const trackedJob = this.#trackedJobs.get(id);
     this.#trackedJobs.delete(id);
-    const jobId = trackedJobs?.jobId ?? job?.envelope.id ?? this.#queue.taskIds.jobIdOf(id);
+    const jobId = trackedJob?.jobId ?? job?.envelope.id ?? this.#queue.taskIds.jobIdOf(id);
     if (status === TaskStatus.COMPLETED || status === TaskStatus.DEAD) {
       this.#hasFinishedJobs = true;
       if (job !== undefined) return finalEvents(change, job);
@@ -159,7 +159,7 @@ export class EventReader {
     }
     // The backend that removes a job publishes the "removed" event itself.
     if (status === TaskStatus.CANCELLED || jobId === undefined) return [];
-    const events = nonFinalEvents(change, jobId, trackedJobs?.state, job);
+    const events = nonFinalEvents(change, jobId, trackedJob?.state, job);
     const { event: state = "waiting" } = events.findLast(({ event }) => event !== "stalled") ?? {};
     this.#trackedJobs.set(id, { jobId, state: String(state) });
     if (this.#trackedJobs.size > MAX_TRACKED_JOBS)
@@ -212,13 +212,13 @@ function nonFinalEvents(
       { event: "stalled", jobId },
     ];
   if (ended !== undefined) {
-    const { next: pendingReceive, dueAtMs = change.atMs } = job?.changes.attempts ?? {};
-    if (status === TaskStatus.PENDING || pendingReceive === undefined)
+    const { next, dueAtMs = change.atMs } = job?.changes.attempts ?? {};
+    if (status === TaskStatus.PENDING || next === undefined)
       return [{ ...waiting, prev: "active" }];
     return [
-      pendingReceive === "delayed"
-        ? { event: pendingReceive, jobId, delay: dueAtMs }
-        : { event: pendingReceive, jobId, prev: "active" },
+      next === "delayed"
+        ? { event: next, jobId, delay: dueAtMs }
+        : { event: next, jobId, prev: "active" },
     ];
   }
   const { name = "", opts = {}, timestamp = 0, hasChildren } = job?.envelope ?? {};

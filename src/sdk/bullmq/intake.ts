@@ -76,7 +76,7 @@ export class Intake {
   #isClosed = false;
   #activePulls = 0;
   #startCount = 0;
-  #stopIdleTimer: (() => void) | undefined;
+  #stopUnclaimedTimer: (() => void) | undefined;
   #onAttached: () => void = () => undefined;
 
   constructor(queue: MeshQueue, options: IntakeOptions) {
@@ -151,7 +151,7 @@ export class Intake {
     this.#isClosed = true;
     this.pause();
     this.interrupt();
-    this.#stopIdleTimer?.();
+    this.#stopUnclaimedTimer?.();
     await this.#opened;
     // The last reports need a few more microtasks to reach the outbox.
     await new Promise((resolve) => setImmediate(resolve));
@@ -162,11 +162,11 @@ export class Intake {
   }
 
   async #open(queue: MeshQueue): Promise<void> {
-    const { secured, directory } = await queue.session.prepareConnection();
+    const { credentials, directory } = await queue.session.prepareConnection();
     if (this.#isClosed) return;
     const prefetches = (): boolean => this.prefetches;
     this.#worker = new MeshWorker({
-      mesh: { directory, channel: secured.channel },
+      mesh: { directory, channel: credentials.channel },
       setting: {
         ...this.#capacity,
         name: this.#options.name,
@@ -183,7 +183,7 @@ export class Intake {
       session: randomBytes(SESSION_BYTES).toString("hex"),
       version: VERSION,
       application: this.#application,
-      onExit: (attempts) => this.#handleEndedAttempts(attempts),
+      onAttemptsEnded: (attempts) => this.#handleFinishedAttempts(attempts),
       isReportAwaited: () => this.#awaitedReports > 0,
     });
     this.#worker.start();
@@ -244,10 +244,10 @@ export class Intake {
    * paused or its concurrency is lowered.
    */
   #watchUnclaimed(): void {
-    if (this.#stopIdleTimer !== undefined || this.#runner.waiting.size === 0) return;
+    if (this.#stopUnclaimedTimer !== undefined || this.#runner.waiting.size === 0) return;
     const startCount = this.#startCount;
-    this.#stopIdleTimer = startTimer(UNCLAIMED_TIMEOUT_MS, () => {
-      this.#stopIdleTimer = undefined;
+    this.#stopUnclaimedTimer = startTimer(UNCLAIMED_TIMEOUT_MS, () => {
+      this.#stopUnclaimedTimer = undefined;
       // Prefetched tasks have their own time limit.
       const hasSlot = [...this.#runner.waiting].some(
         ([, { assignment }]) => assignment.startByMs === undefined,
@@ -284,7 +284,7 @@ export class Intake {
     };
   }
 
-  #handleEndedAttempts(attempts: readonly AttemptEnding[]): void {
+  #handleFinishedAttempts(attempts: readonly AttemptEnding[]): void {
     for (const { taskId, fence, cause } of attempts) {
       const report = this.#reports.get(taskId);
       if (report?.fence !== fence) continue;

@@ -247,7 +247,7 @@ export function mustWaitForChildren({ envelope, changes }: AnyJob): boolean {
   );
 }
 
-export function stallsOf({ history }: TaskState, afterFence = 0): number {
+export function countStalls({ history }: TaskState, afterFence = 0): number {
   return history.filter(
     ({ outcome, fence }) =>
       fence > afterFence && (outcome === AttemptOutcome.LOST || outcome === AttemptOutcome.LAPSED),
@@ -262,7 +262,7 @@ export function attemptsOf({ task, envelope, changes }: AnyJob): Attempts {
   return {
     ...stored,
     made: stored.made + Number(isFinished(task)),
-    started: stored.started + stallsOf(task, stored.fence) + Number(isStarted),
+    started: stored.started + countStalls(task, stored.fence) + Number(isStarted),
     failedReason: task.status === TaskStatus.DEAD ? task.error?.message : stored.failedReason,
   };
 }
@@ -288,7 +288,7 @@ export function jobJsonOf(job: AnyJob): JobJson {
     progress: changes.progress ?? 0,
     attemptsMade: made,
     attemptsStarted: started,
-    stalledCounter: stallsOf(task),
+    stalledCounter: countStalls(task),
     processedOn:
       task.status === TaskStatus.RUNNING || isFinished(task) || failedReason !== undefined
         ? task.startedAtMs

@@ -39,7 +39,7 @@ export async function removeJob(
     : [];
   const isActive = ({ task }: StoredJob): boolean => task.status === TaskStatus.RUNNING;
   if (isActive(job) || descendants.some((one) => isActive(one.job))) return false;
-  if ((await remove(queue, [job], false)).length === 0) return false;
+  if ((await removeJobs(queue, [job], false)).length === 0) return false;
   await publishRemoved(queue, [job]);
   await removeAll(descendants);
   return true;
@@ -106,7 +106,7 @@ async function publishRemoved(queue: MeshQueue, jobs: readonly StoredJob[]): Pro
  * @param removesParents as in BullMQ's `clean` and `drain`, a parent in the same queue that loses its last
  *   child is removed too. Otherwise it starts.
  */
-async function remove(
+async function removeJobs(
   queue: MeshQueue,
   jobs: readonly StoredJob[],
   removesParents: boolean,
@@ -138,7 +138,7 @@ async function removeReferences(
     const task =
       removesParents && parent.queue === queue ? await queue.task(parent.taskId) : undefined;
     if (task !== undefined && stateOf(task) === "waiting-children")
-      await remove(queue, await jobsOf(queue, [task]), true);
+      await removeJobs(queue, await jobsOf(queue, [task]), true);
     else await releaseIfReady(parent.queue, parent.taskId);
   };
   await Promise.all(jobs.map(removeReferencesOf));
@@ -167,9 +167,9 @@ export async function removeInState(
       oldEnough.map((job) => isNextIteration(queue, job)),
     );
     const jobs = oldEnough
-      .filter((_, at) => areNextIterations[at] === false)
+      .filter((_, index) => areNextIterations[index] === false)
       .slice(0, limit - ids.length);
-    for (const { envelope } of await remove(queue, jobs, true)) ids.push(envelope.id);
+    for (const { envelope } of await removeJobs(queue, jobs, true)) ids.push(envelope.id);
     if (ids.length >= limit) break;
   }
   return ids;

@@ -85,8 +85,8 @@ export async function jobsOf(queue: MeshQueue, tasks: readonly Task[]): Promise<
   const pages = await queue.variables.read(
     changed.map(({ task }) => ({ taskId: task.id, key: CHANGES_PREFIX })),
   );
-  for (const [at, { changes }] of changed.entries()) {
-    for (const { key, value } of pages[at]?.variables ?? [])
+  for (const [index, { changes }] of changed.entries()) {
+    for (const { key, value } of pages[index]?.variables ?? [])
       Reflect.set(changes, key.slice(CHANGES_PREFIX.length), value);
   }
   return jobs;
@@ -123,8 +123,9 @@ export async function changeJob(
   const write = { changes: variableChanges(task.id, changes), notices };
   if (!(await queue.variables.write(write)).isWritten) throw missingJob(envelope.id, command);
   if (task.status === TaskStatus.RUNNING || isFinished(task)) return false;
-  const isFlagged = task.fence > 0 || envelope.hasChanges === true || envelope.hasChildren === true;
-  if (isFlagged && !("data" in changes))
+  const mayHaveVariables =
+    task.fence > 0 || envelope.hasChanges === true || envelope.hasChildren === true;
+  if (mayHaveVariables && !("data" in changes))
     return Object.keys(edit).length === 0 || editTask(queue, task.id, edit);
   // The new data goes into the envelope too, so that the dashboard shows it.
   const data = "data" in changes ? JSON.stringify(changes.data) : job.data;

@@ -26,7 +26,7 @@ export class Limiter {
   }
 
   /** Counts the start of a job and returns 0, or returns how long to wait. */
-  async take(): Promise<number> {
+  async tryAcquire(): Promise<number> {
     for (;;) {
       const waitMs = this.mayBeFull ? await this.waitMs() : 0;
       if (waitMs > 0) return waitMs;

@@ -44,11 +44,13 @@ async function countsOf(
 /** A type that BullMQ 6 no longer uses, such as "paused", has no jobs. */
 export async function countJobs(queue: MeshQueue, types: readonly string[]): Promise<number[]> {
   await queue.waitForPendingWrites();
-  const has = (...names: string[]): boolean => names.some((name) => types.includes(name));
+  const isRequested = (...names: string[]): boolean => names.some((name) => types.includes(name));
   const [counts, [parents = 0], removed] = await Promise.all([
     countsOf(queue),
-    has("delayed", "waiting-children") ? queue.variables.count({ key: WAITING_PREFIX }) : [],
-    has("completed", "failed") ? queue.tasks(queue.recentlyRemoved()) : [],
+    isRequested("delayed", "waiting-children")
+      ? queue.variables.count({ key: WAITING_PREFIX })
+      : [],
+    isRequested("completed", "failed") ? queue.tasks(queue.recentlyRemoved()) : [],
   ]);
   const retention = counts.controls?.limits?.retention;
   const finishedCount = (count: number, status: TaskStatus, max = Infinity): number =>

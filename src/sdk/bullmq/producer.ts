@@ -40,12 +40,16 @@ export async function addFlows(
   const results = new Map<NewJob, AddedJob | Error>();
   const taskIds = new Map<string, string>();
   const errors = new Map<string | undefined, Error>();
-  for (let rest = nodes; rest.length > 0; rest = rest.filter((node) => !results.has(node))) {
-    const pendingKeys = new Set(rest.map(keyOf));
-    const level = rest.filter(({ job }) => !pendingKeys.has(job.parentKey ?? ""));
+  for (
+    let remaining = nodes;
+    remaining.length > 0;
+    remaining = remaining.filter((node) => !results.has(node))
+  ) {
+    const pendingKeys = new Set(remaining.map(keyOf));
+    const level = remaining.filter(({ job }) => !pendingKeys.has(job.parentKey ?? ""));
     // A job that names itself or a descendant as its parent fails the parent lookup.
     const byQueue = new Map<MeshQueue, (typeof nodes)[number][]>();
-    for (const node of level.length > 0 ? level : rest) {
+    for (const node of level.length > 0 ? level : remaining) {
       const error = errors.get(node.job.parentKey);
       if (error !== undefined) {
         results.set(node, error);
@@ -53,8 +57,8 @@ export async function addFlows(
       } else if (byQueue.get(node.queue)?.push(node) === undefined) byQueue.set(node.queue, [node]);
     }
     const additions = [...byQueue].flatMap(([queue, toAdd]) =>
-      startAdding(queue, toAdd, taskIds).map(async (addition, at) => {
-        const node = toAdd[at] as (typeof nodes)[number];
+      startAdding(queue, toAdd, taskIds).map(async (addition, index) => {
+        const node = toAdd[index] as (typeof nodes)[number];
         const result = await addition.catch((error: unknown) => error as Error);
         results.set(node, result);
         if (result instanceof Error) errors.set(keyOf(node), result);
@@ -82,7 +86,7 @@ function startAdding(
 ): Promise<AddedJob>[] {
   for (const { job } of jobs) checkJob(queue, job);
   const drafts = draftAll(queue, jobs, parents);
-  return jobs.map((_, at) => {
+  return jobs.map((_, index) => {
     const previous = queue.lastSent;
     let markSent = (): void => undefined;
     queue.lastSent = new Promise<void>((resolve) => (markSent = resolve));
@@ -93,7 +97,7 @@ function startAdding(
       return existing;
     };
     return drafts
-      .then((allDrafts) => addDraft(queue, allDrafts[at] as Draft | Error, send))
+      .then((allDrafts) => addDraft(queue, allDrafts[index] as Draft | Error, send))
       .finally(() => void previous.then(markSent));
   });
 }
@@ -118,7 +122,7 @@ async function draftAll(
   jobs: readonly NewJob[],
   knownParents: ReadonlyMap<string, string>,
 ): Promise<(Draft | Error)[]> {
-  const unnamedCount = jobs.filter(({ jobId }) => !jobId).length;
+  const withoutIdCount = jobs.filter(({ jobId }) => !jobId).length;
   const lookups = new Map<string, Promise<Parent | Error>>();
   const parentOf = async ({
     job: { parent, parentKey = "" },
@@ -131,14 +135,14 @@ async function draftAll(
   };
   const hasParents = jobs.some(({ job }) => job.parent !== undefined);
   const [firstNumber, retention, parents] = await Promise.all([
-    unnamedCount > 0 ? queue.numbers.allocate(unnamedCount) : 0,
+    withoutIdCount > 0 ? queue.numbers.allocate(withoutIdCount) : 0,
     queue.settings.retentionFor(jobs.map(({ job }) => job.opts)),
     hasParents ? Promise.all(jobs.map(parentOf)) : [],
     queue.watchesReady,
   ]);
   let number = firstNumber - 1;
-  const drafts = jobs.map(({ job, jobId, parentKeyOpts }, at) => {
-    const parent = parents[at];
+  const drafts = jobs.map(({ job, jobId, parentKeyOpts }, index) => {
+    const parent = parents[index];
     if (parent instanceof Error) return parent;
     const envelope: Envelope = {
       id: jobId || String((number += 1)),

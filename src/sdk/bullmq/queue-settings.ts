@@ -23,7 +23,7 @@ interface KeepRule {
   readonly ageMs?: number | undefined;
 }
 
-function keepOf(option: KeepOptions["removeOnComplete"]): KeepRule {
+function keepRuleOf(option: KeepOptions["removeOnComplete"]): KeepRule {
   if (option === true) return { count: 0 };
   const { count, age }: { count?: number; age?: number } =
     typeof option === "number" ? { count: option } : option || {};
@@ -34,7 +34,7 @@ function keepOf(option: KeepOptions["removeOnComplete"]): KeepRule {
 }
 
 export function removesImmediately(option: KeepOptions["removeOnComplete"]): boolean {
-  return keepOf(option).count === 0;
+  return keepRuleOf(option).count === 0;
 }
 
 export class QueueSettings {
@@ -44,7 +44,7 @@ export class QueueSettings {
   #retention: Promise<QueueRetention> | undefined;
   #retentionAtMs = 0;
   /** The lowest retention counts that the jobs of this process have requested. */
-  #counts: QueueRetention = {};
+  #retentionCounts: QueueRetention = {};
 
   constructor(session: Session, meshQueue: string) {
     this.#session = session;
@@ -85,7 +85,7 @@ export class QueueSettings {
   }
 
   async reset(): Promise<void> {
-    this.#counts = {};
+    this.#retentionCounts = {};
     this.#retention = undefined;
     await this.#setLimits({ ...NO_LIMITS, retention: {} });
     await this.#setLimits(NO_LIMITS);
@@ -97,19 +97,19 @@ export class QueueSettings {
    * count applies to the whole queue, so the lowest one wins.
    */
   retentionFor(jobs: readonly KeepOptions[]): Promise<QueueRetention> {
-    const before = this.#counts;
+    const before = this.#retentionCounts;
     for (const { removeOnComplete, removeOnFail } of jobs) {
-      this.#lowerCount("completedCount", keepOf(removeOnComplete).count);
-      this.#lowerCount("deadCount", keepOf(removeOnFail).count);
+      this.#lowerCount("completedCount", keepRuleOf(removeOnComplete).count);
+      this.#lowerCount("deadCount", keepRuleOf(removeOnFail).count);
     }
     const isCurrent =
-      before === this.#counts && monotonicMs() - this.#retentionAtMs < RETENTION_CACHE_MS;
-    return (isCurrent && this.#retention) || this.#ensureRetention(this.#counts);
+      before === this.#retentionCounts && monotonicMs() - this.#retentionAtMs < RETENTION_CACHE_MS;
+    return (isCurrent && this.#retention) || this.#ensureRetention(this.#retentionCounts);
   }
 
   /** A worker's rules apply to the jobs that are added afterwards. */
   async applyWorkerRules({ removeOnComplete, removeOnFail }: KeepOptions): Promise<void> {
-    const [completed, dead] = [keepOf(removeOnComplete), keepOf(removeOnFail)];
+    const [completed, dead] = [keepRuleOf(removeOnComplete), keepRuleOf(removeOnFail)];
     const rules = Object.entries({
       completedCount: completed.count,
       completedMs: completed.ageMs,
@@ -117,20 +117,20 @@ export class QueueSettings {
       deadMs: dead.ageMs,
     }).filter(([, value]) => value !== undefined);
     if (rules.length > 0)
-      await this.#ensureRetention({ ...Object.fromEntries(rules), ...this.#counts });
+      await this.#ensureRetention({ ...Object.fromEntries(rules), ...this.#retentionCounts });
   }
 
   #lowerCount(field: "completedCount" | "deadCount", count: number | undefined): void {
-    if (count !== undefined && count > 0 && count < (this.#counts[field] ?? Infinity))
-      this.#counts = { ...this.#counts, [field]: count };
+    if (count !== undefined && count > 0 && count < (this.#retentionCounts[field] ?? Infinity))
+      this.#retentionCounts = { ...this.#retentionCounts, [field]: count };
   }
 
-  #ensureRetention(wanted: QueueRetention): Promise<QueueRetention> {
+  #ensureRetention(requested: QueueRetention): Promise<QueueRetention> {
     const update = async (): Promise<QueueRetention> => {
       const current = (await this.#controls()).limits?.retention ?? {};
-      const fields = Object.keys(wanted) as (keyof QueueRetention)[];
-      if (fields.every((field) => current[field] === wanted[field])) return current;
-      const retention = { ...current, ...wanted };
+      const fields = Object.keys(requested) as (keyof QueueRetention)[];
+      if (fields.every((field) => current[field] === requested[field])) return current;
+      const retention = { ...current, ...requested };
       await this.#setLimits({ ...NO_LIMITS, retention });
       return retention;
     };
@@ -157,7 +157,7 @@ export function taskRetentionOf(
   const ageOf = (keep: KeepRule, queueAgeMs: number | undefined): number =>
     keep.count === 0 ? 0 : Math.ceil(keep.ageMs ?? queueAgeMs ?? SUBMISSION_LIMITS.aheadMs);
   return {
-    completedMs: ageOf(keepOf(options.removeOnComplete), queueRetention.completedMs),
-    deadMs: ageOf(keepOf(options.removeOnFail), queueRetention.deadMs),
+    completedMs: ageOf(keepRuleOf(options.removeOnComplete), queueRetention.completedMs),
+    deadMs: ageOf(keepRuleOf(options.removeOnFail), queueRetention.deadMs),
   };
 }

@@ -4,7 +4,7 @@ import type { Queue } from "../../gen/mesh/v1/queue_service.js";
 import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
 import { WeightedSemaphore } from "../../platform/collections/weighted-semaphore.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
-import { errorFrom, TaskmeshError } from "../../rpc/calls/client-errors.js";
+import { toClientError, TaskmeshError } from "../../rpc/calls/client-errors.js";
 import { validateOptions, type Rule } from "../../rpc/calls/option-rules.js";
 import type { WatchRequest, WatchStep } from "../../rpc/calls/task-watch.js";
 import { newOperation } from "../../rpc/transport/operation-id.js";
@@ -88,7 +88,7 @@ export class Session {
       if (this.#refCount > 0 || this.#isClosed) return;
       this.#isClosed = true;
       this.#connection.stop();
-      (await this.#prepared?.catch(() => undefined))?.secured.close();
+      (await this.#prepared?.catch(() => undefined))?.credentials.close();
     };
   }
 
@@ -159,7 +159,7 @@ export class Session {
     } catch (error) {
       // Invalid credentials are detected on the first call. Report them as the cause of every later failure.
       this.#connection.calls.closing.throwIfAborted();
-      throw errorFrom(error);
+      throw toClientError(error);
     }
   }
 }

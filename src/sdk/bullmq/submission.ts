@@ -4,7 +4,7 @@ import type { QueueRetention } from "../../gen/mesh/v1/queue.js";
 import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
 import { payloadText } from "../../wire/payload.js";
-import { taskIds } from "../../rpc/transport/task-ids.js";
+import { createTaskIdGenerator } from "../../rpc/transport/task-ids.js";
 import { unsupported } from "./errors.js";
 import {
   checkedDelay,
@@ -18,7 +18,7 @@ import { withEnvelope } from "./jobs.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { hasCode } from "./session.js";
 
-const newTaskId = taskIds();
+const newTaskId = createTaskIdGenerator();
 
 export interface Draft {
   readonly envelope: Envelope;

@@ -228,9 +228,9 @@ export class Transitions {
   }
 
   #recordMetric(consumer: Consumer | undefined, outcome: "completed" | "failed"): void {
-    const counted = consumer?.metrics?.[outcome].record(Date.now());
-    if (counted !== undefined)
-      this.#queue.trackWrite(this.#queue.session.track(counted).catch(consumer?.onError));
+    const recorded = consumer?.metrics?.[outcome].record(Date.now());
+    if (recorded !== undefined)
+      this.#queue.trackWrite(this.#queue.session.track(recorded).catch(consumer?.onError));
   }
 
   /** An outage must not fail a job that has been processed, so this retries for as long as the job is held. */

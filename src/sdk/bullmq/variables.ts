@@ -127,10 +127,10 @@ export class Variables {
    */
   async replace<Value>(
     key: string,
-    read: Stored<Value> | undefined,
+    expected: Stored<Value> | undefined,
     change: Omit<NonNullable<Write["changes"]>[number], "key">,
   ): Promise<{ readonly isWritten: boolean; readonly current: Stored<Value> | undefined }> {
-    const conditions = [{ key, revision: read?.revision ?? 0 }];
+    const conditions = [{ key, revision: expected?.revision ?? 0 }];
     const write = { conditions, changes: [{ key, ...change }] };
     const { isWritten, pages } = await this.write<Value>(write, { key });
     return { isWritten, current: pages[0]?.variables[0] };

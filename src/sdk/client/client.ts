@@ -2,7 +2,7 @@
 import { payload, type ValueOf } from "../../contract/resources/fields.js";
 import { STEP } from "../../contract/resources/step.js";
 import { PRIORITY_BY_WORD } from "../../contract/input/request-limits.js";
-import { differences, keyConflict } from "../../contract/resources/duplicates.js";
+import { differences, keyConflictWarning } from "../../contract/resources/duplicates.js";
 import { TaskAction } from "../../gen/mesh/v1/task_selection.js";
 import {
   type BulkCancelOptions,
@@ -10,7 +10,7 @@ import {
   changeTasks,
   type TaskSelection,
 } from "./bulk-actions.js";
-import { warnOfJsonLoss, warnOfKeyConflict } from "../../contract/task-types/warnings.js";
+import { warnAboutJsonLoss, warnAboutKeyConflict } from "../../contract/task-types/warnings.js";
 import { newOperation } from "../../rpc/transport/operation-id.js";
 import type { MeshClient } from "../../rpc/calls/mesh-client.js";
 import { type Task as WireTask, TaskStatus as WireStatus } from "../../gen/mesh/v1/task.js";
@@ -25,7 +25,7 @@ import type {
 import { withDefaults } from "../../contract/task-types/define-tasks.js";
 import { waitForFinish, TaskHandle } from "./task-handle.js";
 import {
-  errorFrom,
+  toClientError,
   invalidField,
   RefusedError,
   TaskFailedError,
@@ -166,18 +166,18 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     options: SubmitOptions = {},
     call: CallOptions = {},
   ): Promise<TaskHandle<ResultOf<Types[Name]>>> {
-    const turn = this.#reserveKeyOrder(type, options);
+    const ticket = this.#reserveKeyOrder(type, options);
     let delivery: Delivery | undefined;
     try {
       return await this.#calls.run(
         call,
-        (openCall) => this.#send(type, data, options, (delivery = new Delivery(openCall)), turn),
+        (openCall) => this.#send(type, data, options, (delivery = new Delivery(openCall)), ticket),
         SUBMISSION_TIMEOUT_DETAIL,
       );
     } catch (error) {
       throw delivery?.unsentError(error) ?? error;
     } finally {
-      turn?.release();
+      ticket?.release();
     }
   }
 
@@ -197,8 +197,8 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     for (let from = 0; from < tasks.length; from += MAX_SUBMIT_BATCH) {
       const batch = tasks.slice(from, from + MAX_SUBMIT_BATCH);
       const settled = await this.#submitBatch(batch, call, failedKeys);
-      for (const [at, task] of batch.entries()) {
-        if (!(settled[at]?.error instanceof UnavailableError) || !isObject(task)) continue;
+      for (const [index, task] of batch.entries()) {
+        if (!(settled[index]?.error instanceof UnavailableError) || !isObject(task)) continue;
         failedKeys.add(this.#keyOf(task.type, task));
       }
       failedKeys.delete(undefined);
@@ -294,7 +294,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
       this.#mesh.call("editTask", request, limits),
     );
     const edited = taskFrom(requirePresent(task));
-    warnOfJsonLoss(edited.type, "data", changes.data);
+    warnAboutJsonLoss(edited.type, "data", changes.data);
     return edited;
   }
 
@@ -344,7 +344,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     requireString("name", name);
     validateOptions({ name: KEY }, { name });
     const request = { id, name, value: jsonOf(value, "value") };
-    warnOfJsonLoss(name, "value", value, "event");
+    warnAboutJsonLoss(name, "value", value, "event");
     const { created } = await this.#calls.run(call, ({ limits }) =>
       this.#mesh.call("sendEvent", request, limits),
     );
@@ -408,8 +408,8 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     const id = task?.id ?? "";
     const result = (call: CallOptions): Promise<unknown> => this.#resultOf(type, id, call);
     if (created || task === undefined) return new TaskHandle(id, created, result);
-    const conflict = keyConflict(task, request);
-    if (conflict !== undefined) warnOfKeyConflict(conflict);
+    const conflict = keyConflictWarning(task, request);
+    if (conflict !== undefined) warnAboutKeyConflict(conflict);
     return new TaskHandle(id, false, result, differences(task, request));
   }
 
@@ -429,28 +429,28 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     data: unknown,
     rawInput: SubmitOptions,
     delivery: Delivery,
-    turn: KeyTicket | undefined,
+    ticket: KeyTicket | undefined,
   ): Promise<TaskHandle> {
     const task = { type, data, options: withDefaults(this.#types?.[type], rawInput) };
     return this.#middleware.length === 0
-      ? this.#transmit(task, delivery, turn)
-      : this.#intercept(0, task, delivery, turn);
+      ? this.#transmit(task, delivery, ticket)
+      : this.#intercept(0, task, delivery, ticket);
   }
 
   async #intercept(
     index: number,
     task: OutgoingTask,
     delivery: Delivery,
-    turn: KeyTicket | undefined,
+    ticket: KeyTicket | undefined,
   ): Promise<TaskHandle> {
     const middleware = this.#middleware[index];
     if (middleware === undefined) {
-      return this.#transmit(task, delivery, turn).catch((error: unknown) => {
-        throw errorFrom(error);
+      return this.#transmit(task, delivery, ticket).catch((error: unknown) => {
+        throw toClientError(error);
       });
     }
     const handle = await middleware(task, (changed = task) =>
-      this.#intercept(index + 1, changed, delivery, turn),
+      this.#intercept(index + 1, changed, delivery, ticket),
     );
     if (!isObject(handle)) throw invalidField("middleware", "must return the result of next()");
     return handle;
@@ -459,16 +459,16 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   async #transmit(
     { type, data, options }: OutgoingTask,
     delivery: Delivery,
-    turn: KeyTicket | undefined,
+    ticket: KeyTicket | undefined,
   ): Promise<TaskHandle> {
     const request = submissionOf(
       type,
       await serializeTaskData(type, data, this.#types?.[type]),
       options,
     );
-    if (turn !== undefined) await turn.ready;
+    if (ticket !== undefined) await ticket.ready;
     const response = this.#mesh.submit(request, delivery);
-    turn?.release();
+    ticket?.release();
     return this.#handleOf(request, await response);
   }
 
@@ -480,40 +480,40 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   ): Promise<SubmissionOutcome[]> {
     const deliveries: Delivery[] = [];
     const settled = tasks.map((): SubmissionOutcome | undefined => undefined);
-    const turns = tasks.map((task) =>
+    const tickets = tasks.map((task) =>
       isObject(task) ? this.#reserveKeyOrder(task.type, task) : undefined,
     );
     const submitOne = async (
       task: Submission<Types>,
-      at: number,
+      index: number,
       openCall: OpenCall,
     ): Promise<SubmissionOutcome> => {
       try {
         if (!isObject(task)) throw invalidField("task", "must be an object with type and data");
         const { type, data, ...options } = task;
         if (failedKeys.has(this.#keyOf(type, options)))
-          return (settled[at] = skippedAfterKeyFailure());
-        const delivery = (deliveries[at] = new Delivery(openCall));
-        const handle = await this.#send(type, data, options, delivery, turns[at]);
-        return (settled[at] = { handle });
+          return (settled[index] = skippedAfterKeyFailure());
+        const delivery = (deliveries[index] = new Delivery(openCall));
+        const handle = await this.#send(type, data, options, delivery, tickets[index]);
+        return (settled[index] = { handle });
       } catch (error) {
         const isIntercepted = this.#middleware.length > 0 && !openCall.aborted;
-        return (settled[at] = isIntercepted ? interceptedOutcome(error) : failedOutcome(error));
+        return (settled[index] = isIntercepted ? interceptedOutcome(error) : failedOutcome(error));
       } finally {
-        turns[at]?.release();
+        tickets[index]?.release();
       }
     };
     try {
       return await this.#calls.run(
         call,
-        (openCall) => Promise.all(tasks.map((task, at) => submitOne(task, at, openCall))),
+        (openCall) => Promise.all(tasks.map((task, index) => submitOne(task, index, openCall))),
         SUBMISSION_TIMEOUT_DETAIL,
       );
     } catch (error) {
-      for (const turn of turns) turn?.release();
+      for (const ticket of tickets) ticket?.release();
       const failed = failedOutcome(error);
-      return settled.map((outcome, at) => {
-        const unsent = outcome === undefined ? deliveries[at]?.unsentError(error) : undefined;
+      return settled.map((outcome, index) => {
+        const unsent = outcome === undefined ? deliveries[index]?.unsentError(error) : undefined;
         return outcome ?? (unsent === undefined ? failed : { error: unsent });
       });
     }
@@ -562,7 +562,7 @@ function checkedEdit(rawInput: TaskEdit): TaskEdit {
 
 /** Rethrows anything that is not the outcome of a task, such as the caller's abort reason. */
 function failedOutcome(thrown: unknown): SubmissionOutcome {
-  const error = errorFrom(thrown);
+  const error = toClientError(thrown);
   if (error instanceof TaskmeshError) return { error };
   throw error;
 }

@@ -52,7 +52,7 @@ export async function connect<const Types extends TaskTypes = TaskTypes>(
   validateOptions(RULES, options);
   const { tasks, middleware, timeoutMs = DEFAULT_TIMEOUT_MS, tls } = options;
   const calls = new OpenCalls(timeoutMs);
-  const { secured: credentials, directory } = await prepareConnection(options);
+  const { credentials, directory } = await prepareConnection(options);
   const { channel } = credentials;
   const mesh = new MeshClient({ directory, retryForMs: retryTimeOf(timeoutMs), channel });
   const stop = (): void => {
@@ -101,7 +101,7 @@ export function lazyConnection(
       calls.fail(error);
       throw error;
     });
-    if (isStopped) prepared.secured.close();
+    if (isStopped) prepared.credentials.close();
     else mesh.start();
     const source = prepared.directory;
     if (source instanceof DiscoveredNodes) await source.lookUp();
@@ -111,18 +111,18 @@ export function lazyConnection(
   const mesh: MeshClient = new MeshClient({
     directory,
     retryForMs: retryTimeOf(timeoutMs),
-    channel: () => prepared?.secured.channel,
+    channel: () => prepared?.credentials.channel,
   });
   const stop = (): void => {
     isStopped = true;
     mesh.stop();
-    prepared?.secured.close();
+    prepared?.credentials.close();
   };
   return { mesh, calls, stop };
 }
 
 export interface PreparedConnection {
-  readonly secured: LoadedCredentials;
+  readonly credentials: LoadedCredentials;
   readonly directory: NodeDirectory;
 }
 
@@ -130,7 +130,7 @@ export interface PreparedConnection {
 export async function prepareConnection(options: MeshPlace & Proofs): Promise<PreparedConnection> {
   const credentials = await loadCredentials(options);
   try {
-    return { secured: credentials, directory: await directoryOf(options, credentials.fetch) };
+    return { credentials, directory: await directoryOf(options, credentials.fetch) };
   } catch (error) {
     credentials.close();
     throw error;

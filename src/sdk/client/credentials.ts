@@ -15,7 +15,7 @@ import {
 } from "../../rpc/calls/option-rules.js";
 
 /** A token, or a token file that is reloaded when it changes. */
-export type TokenPlace = string | { readonly file: string };
+export type TokenOption = string | { readonly file: string };
 
 /** Credentials for authenticating to the mesh. */
 export interface Proofs {
@@ -25,7 +25,7 @@ export interface Proofs {
    */
   readonly tls?: CertificateSource | undefined;
   /** A token created by `taskmesh tokens add`, or the `{file}` that contains it. */
-  readonly token?: TokenPlace | undefined;
+  readonly token?: TokenOption | undefined;
   /** Allows sending the token to other machines in plaintext, without TLS. Default: false. */
   readonly insecure?: boolean | undefined;
 }
@@ -75,9 +75,8 @@ async function channelOf(
   insecure: boolean | undefined,
 ): Promise<ChannelCredentials | undefined> {
   if (certificates === undefined && token === undefined) return undefined;
-  const { nodeChannelCredentials: nodeChannel } =
-    await import("../../security/tls/grpc-credentials.js");
-  const channel = nodeChannel(certificates);
+  const { nodeChannelCredentials } = await import("../../security/tls/grpc-credentials.js");
+  const channel = nodeChannelCredentials(certificates);
   if (token === undefined) return channel;
   const { withToken } = await import("../../security/access/token-credentials.js");
   return withToken(channel, { token, insecure });
@@ -108,7 +107,7 @@ interface TokenSource {
   readonly close: () => void;
 }
 
-async function loadToken(source: TokenPlace): Promise<TokenSource> {
+async function loadToken(source: TokenOption): Promise<TokenSource> {
   if (isString(source)) {
     if (!TOKEN.test(source))
       throw invalidField("token", "is not a valid token: pass it exactly as it was printed");

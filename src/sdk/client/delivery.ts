@@ -22,7 +22,7 @@ export class Delivery implements CallerSignal {
     return this.#call.reason as unknown;
   }
 
-  reached(stage: DeliveryStage): void {
+  onStage(stage: DeliveryStage): void {
     if (stage === "sent") this.#deliveries += 1;
     else this.#stage = stage;
     if (stage === "returned") this.#deliveries -= 1;
@@ -32,8 +32,8 @@ export class Delivery implements CallerSignal {
   unsentError(error: unknown): UnavailableError | undefined {
     const isTimeout = error instanceof UnavailableError && error.code === "timed_out";
     if (!isTimeout || this.#deliveries > 0) return undefined;
-    const [code, when] = UNSENT_ERRORS[this.#stage];
-    return new UnavailableError(code, `not accepted: the call timed out ${when}`, {
+    const [code, detail] = UNSENT_ERRORS[this.#stage];
+    return new UnavailableError(code, `not accepted: the call timed out ${detail}`, {
       retryAfterMs: DEFAULT_RETRY_AFTER_MS,
     });
   }

@@ -1,7 +1,7 @@
 // Tracks a client's calls in flight and limits their number. A call is aborted by its timeout, its caller's
 // signal or close().
 import type { CallLimits } from "../../rpc/calls/mesh-caller.js";
-import { errorFrom, TaskmeshError, UnavailableError } from "../../rpc/calls/client-errors.js";
+import { toClientError, TaskmeshError, UnavailableError } from "../../rpc/calls/client-errors.js";
 import { DEFAULT_RETRY_AFTER_MS } from "../../rpc/calls/fixed-limits.js";
 import { LAST_ATTEMPT_MS, MAX_OPEN_CALLS, MAX_TIMEOUT_MS } from "./fixed-limits.js";
 import { validateOptions, type Rules } from "../../rpc/calls/option-rules.js";
@@ -128,7 +128,7 @@ export class OpenCalls {
         call(openCall).then(resolve, reject);
       });
     } catch (error) {
-      throw errorFrom(error);
+      throw toClientError(error);
     } finally {
       cleanUp();
     }
@@ -217,7 +217,7 @@ export class SharedSignals {
     }
     const calls = new Set([call]);
     const listener = (): void => {
-      for (const one of calls) one.abort(signal.reason);
+      for (const sharingCall of calls) sharingCall.abort(signal.reason);
     };
     signal.addEventListener("abort", listener, { once: true });
     this.#shared.set(signal, { calls, listener });

@@ -1,6 +1,6 @@
 // Discovers node addresses from the registry in Redis. It disconnects after each read, so an application keeps
 // no Redis connection.
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import { redis as redisSection } from "../../platform/config/redis-schema.js";
 import { Registry } from "../../platform/discovery/registry.js";
 import { endpointOf, formatEndpoint } from "../../platform/redis/endpoint.js";
@@ -46,7 +46,7 @@ export function registryLookup(location: string | RegistryPlace): FindNodes {
   return async () => {
     const registry = new Registry({ mesh, redis, logger });
     try {
-      await Promise.race([registry.start(), pause(LOOKUP_TIMEOUT_MS, undefined, { ref: false })]);
+      await Promise.race([registry.start(), sleep(LOOKUP_TIMEOUT_MS, undefined, { ref: false })]);
       const { watch } = registry;
       const nodes = new Map((watch.formation?.members ?? []).map((node) => [node.id, node]));
       for (const node of watch.records()) nodes.set(node.id, node);

@@ -4,7 +4,7 @@ import type { MeshClient } from "../../rpc/calls/mesh-client.js";
 import { positionAfter, type WatchRequest, type WatchStep } from "../../rpc/calls/task-watch.js";
 import { type AttemptOutcomeWord, outcomeName, statusName } from "../../contract/resources/task.js";
 import type { WatchTasksResponse } from "../../gen/mesh/v1/task_service.js";
-import { errorFrom, invalidField, UnavailableError } from "../../rpc/calls/client-errors.js";
+import { toClientError, invalidField, UnavailableError } from "../../rpc/calls/client-errors.js";
 import { validateOptions, type Rules, STRING, STRINGS } from "../../rpc/calls/option-rules.js";
 import type { TaskStatus } from "../../contract/task-types/task.js";
 
@@ -66,7 +66,7 @@ export class TaskChanges implements AsyncIterable<TaskChange> {
     try {
       await this.#firstStep;
     } catch (error) {
-      throw errorFrom(error);
+      throw toClientError(error);
     }
   }
 
@@ -86,7 +86,7 @@ export class TaskChanges implements AsyncIterable<TaskChange> {
       }
       this.#signal.throwIfAborted();
     } catch (error) {
-      throw errorFrom(error);
+      throw toClientError(error);
     } finally {
       this.#abortController.abort();
       await this.#steps.return?.();

@@ -89,7 +89,7 @@ export function selectionOf(input: TaskFilter): {
   validateOptions(RULES, filter);
   return {
     filter: {
-      statuses: listOf(filter.status).map((word) => statusByName[word]),
+      statuses: listOf(filter.status).map((name) => statusByName[name]),
       types: listOf(filter.type),
       queues: listOf(filter.queue),
       workerIds: listOf(filter.worker),

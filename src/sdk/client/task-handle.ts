@@ -1,9 +1,9 @@
 // A handle to a submitted task, which can wait for the task to finish.
 import type { Difference } from "../../contract/resources/duplicates.js";
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import type { Task } from "../../gen/mesh/v1/task.js";
 import type { MeshClient } from "../../rpc/calls/mesh-client.js";
-import { MeshRefusal } from "../../rpc/calls/mesh-rejection.js";
+import { MeshRejection } from "../../rpc/calls/mesh-rejection.js";
 import { isTerminal } from "../../contract/resources/task.js";
 import { LONG_POLL_MS, POLL_MS } from "./fixed-limits.js";
 import type { CallOptions, OpenCall } from "./open-calls.js";
@@ -46,7 +46,7 @@ const MIN_WAIT_MS = 1_000;
 
 /**
  * Waits for a task to finish and returns it. Retries across node failures and other temporary errors.
- * @throws MeshRefusal "not_found" or another permanent error, or the reason of the signal
+ * @throws MeshRejection "not_found" or another permanent error, or the reason of the signal
  */
 export async function waitForFinish(
   mesh: Pick<MeshClient, "get">,
@@ -61,7 +61,7 @@ export async function waitForFinish(
       if (isTerminal(task.status)) return task;
       if (waitMs > 0) continue;
     } catch (error) {
-      if (!(error instanceof MeshRefusal)) throw error;
+      if (!(error instanceof MeshRejection)) throw error;
       const { field, httpStatus } = error.problem;
       if (field === "wait") {
         // The wait exceeds the nodes' `limits.waitMs`.
@@ -70,6 +70,6 @@ export async function waitForFinish(
       }
       if (httpStatus < 500) throw error;
     }
-    await pause(POLL_MS, undefined, { signal });
+    await sleep(POLL_MS, undefined, { signal });
   }
 }

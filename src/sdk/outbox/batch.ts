@@ -4,7 +4,7 @@ import { DEFAULT_QUEUE } from "../../contract/input/identifiers.js";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { RefusedError } from "../../rpc/calls/client-errors.js";
 import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";
-import { MeshRefusal } from "../../rpc/calls/mesh-rejection.js";
+import { MeshRejection } from "../../rpc/calls/mesh-rejection.js";
 import { isTransient } from "../../rpc/transport/call-outcome.js";
 import { submissionOfRow } from "./row-submission.js";
 import type { BatchTransaction, Blocker, Row, Verdict } from "./table.js";
@@ -31,7 +31,7 @@ export class Batch {
   readonly #mesh: RelayMesh;
   readonly #rows: readonly Row[];
   /** For each line, the `seq` of its earliest waiting row. */
-  readonly #blocked = new Map<string, bigint>();
+  readonly #blockedLines = new Map<string, bigint>();
   #items: Item[] = [];
   #failure: Error | undefined;
 
@@ -62,15 +62,15 @@ export class Batch {
   async submit(table: Pick<BatchTransaction, "blockers">): Promise<void> {
     const awaitedLines = new Set(this.#items.flatMap(linesAwaitedBy));
     const blockers = await table.blockers(this.#rows, [...awaitedLines]);
-    for (const { line, seq } of blockers) this.#blocked.set(line, BigInt(seq));
+    for (const { line, seq } of blockers) this.#blockedLines.set(line, BigInt(seq));
     await this.#releaseUnorderedKeys(blockers);
     await this.#skipAlreadyRelayed();
     const deadlineMs = performance.now() + MAX_BATCH_MS;
     while (this.#failure === undefined && this.#items.length > 0) {
       const round = this.#takeRound();
       const outcomes = await this.#mesh.submitAll(round.map(({ request }) => request));
-      for (const [at, item] of round.entries()) {
-        const outcome = outcomes[at];
+      for (const [index, item] of round.entries()) {
+        const outcome = outcomes[index];
         if (outcome?.$case === "submitted") this.verdicts.set(item.row, RELAYED);
         else this.#fail(item, outcome?.error);
       }
@@ -84,15 +84,15 @@ export class Batch {
    */
   async #releaseUnorderedKeys(blockers: readonly Blocker[]): Promise<void> {
     const seen = new Set(blockers.map(({ line }) => line));
-    const contested = new Set<string>();
+    const queuesWithSharedKeys = new Set<string>();
     for (const { row, request } of this.#items) {
       if (row.keyLine === null) continue;
-      if (seen.has(row.keyLine)) contested.add(request.queue);
+      if (seen.has(row.keyLine)) queuesWithSharedKeys.add(request.queue);
       seen.add(row.keyLine);
     }
     const unordered = new Set<string>();
     await Promise.all(
-      [...contested].map(async (queue) => {
+      [...queuesWithSharedKeys].map(async (queue) => {
         if (!(await this.#mayBeOrdered(queue))) unordered.add(queue);
       }),
     );
@@ -132,26 +132,26 @@ export class Batch {
   /** Removes the items that can be sent now, and those that must wait for a blocked line. */
   #takeRound(): Item[] {
     const round: Item[] = [];
-    const later: Item[] = [];
+    const deferred: Item[] = [];
     const usedLines = new Set<string>();
     for (const item of this.#items) {
       const awaitedLines = linesAwaitedBy(item);
       const blocker = awaitedLines
-        .map((line) => this.#blocked.get(line))
+        .map((line) => this.#blockedLines.get(line))
         .find((seq) => seq !== undefined && seq < BigInt(item.row.seq));
       if (blocker !== undefined) {
         this.#markWaiting(item, `waits for the row with seq ${blocker}`);
         continue;
       }
-      (awaitedLines.some((line) => usedLines.has(line)) ? later : round).push(item);
+      (awaitedLines.some((line) => usedLines.has(line)) ? deferred : round).push(item);
       for (const line of linesBlockedBy(item)) usedLines.add(line);
     }
-    this.#items = later;
+    this.#items = deferred;
     return round;
   }
 
   #fail(item: Item, error: unknown): void {
-    if (!(error instanceof MeshRefusal) || isTemporary(error)) {
+    if (!(error instanceof MeshRejection) || isTemporary(error)) {
       this.#failure ??= asError(error);
       return;
     }
@@ -170,7 +170,7 @@ export class Batch {
     this.verdicts.set(item.row, { status: "waiting", error });
     const seq = BigInt(item.row.seq);
     for (const line of linesBlockedBy(item)) {
-      if (seq <= (this.#blocked.get(line) ?? seq)) this.#blocked.set(line, seq);
+      if (seq <= (this.#blockedLines.get(line) ?? seq)) this.#blockedLines.set(line, seq);
     }
   }
 }
@@ -188,14 +188,14 @@ function linesBlockedBy({ lines, row }: Item): readonly string[] {
  * others.
  */
 function isTemporary(error: unknown): boolean {
-  if (!(error instanceof MeshRefusal)) return true;
+  if (!(error instanceof MeshRejection)) return true;
   const { code } = error.problem;
   if (code === "not_upgraded" || code === "internal") return false;
   return code === "unauthenticated" || isTransient(error.problem);
 }
 
 function codeOf(error: unknown): string | undefined {
-  return error instanceof MeshRefusal ? error.problem.code : undefined;
+  return error instanceof MeshRejection ? error.problem.code : undefined;
 }
 
 function asError(error: unknown): Error {

@@ -29,7 +29,7 @@ export class Database {
    * Loads the driver without connecting.
    * @throws RefusedError "invalid_field"; Error if `pg` is not installed
    */
-  static async at(url: unknown, field = "databaseUrl"): Promise<Database> {
+  static async fromUrl(url: unknown, field = "databaseUrl"): Promise<Database> {
     if (typeof url !== "string" || !DATABASE_URL.test(url)) throw invalidField(field, URL_RULE);
     return new Database(await loadDriver(), url);
   }

@@ -8,7 +8,7 @@ import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { invalidField, RefusedError } from "../../rpc/calls/client-errors.js";
 import { validateOptions, isArray, isObject } from "../../rpc/calls/option-rules.js";
 import { serializeTaskData, submissionOf } from "../../rpc/calls/submission.js";
-import { taskIds } from "../../rpc/transport/task-ids.js";
+import { createTaskIdGenerator } from "../../rpc/transport/task-ids.js";
 import type { Submission } from "../client/client.js";
 
 /** Runs SQL with `$1` parameters on the caller's transaction, as a client of `pg` does. */
@@ -55,7 +55,7 @@ export function createOutbox<const Types extends TaskTypes = TaskTypes>(
   options: OutboxOptions<Types> = {},
 ): Outbox<Types> {
   validateOptions({ tasks: [isObject, "must be the result of defineTasks()"] }, options);
-  const newId = taskIds();
+  const newId = createTaskIdGenerator();
 
   async function rowOf(type: string, value: unknown, submitOptions: SubmitOptions) {
     const declared = options.tasks?.[type];

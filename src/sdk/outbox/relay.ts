@@ -143,15 +143,15 @@ export class RunningRelay {
    * those just rejected.
    */
   #record({ verdicts }: Batch, previous: RowStatus): void {
-    const setAside = new Map<string, { row: Row; error: string; rows: number }>();
+    const unrelayed = new Map<string, { row: Row; error: string; rows: number }>();
     for (const [row, verdict] of verdicts) {
       if (verdict.status === "relayed") this.#relayed += 1;
       else if (verdict.status !== previous) {
-        const first = setAside.get(verdict.status) ?? { row, error: verdict.error, rows: 0 };
-        setAside.set(verdict.status, { ...first, rows: first.rows + 1 });
+        const first = unrelayed.get(verdict.status) ?? { row, error: verdict.error, rows: 0 };
+        unrelayed.set(verdict.status, { ...first, rows: first.rows + 1 });
       }
     }
-    for (const [status, { row, error, rows }] of setAside) {
+    for (const [status, { row, error, rows }] of unrelayed) {
       this.#log("warn", `rows of taskmesh_outbox are ${status}`, { rows, firstId: row.id, error });
     }
   }

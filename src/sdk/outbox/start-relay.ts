@@ -61,7 +61,7 @@ const RULES: Rules<RelayOptions> = {
 export async function startRelay(options: RelayOptions): Promise<Relay> {
   validateOptions(RULES, options);
   const { databaseUrl, pollMs = POLL_MS.default, listen = true, log = writeLine } = options;
-  const database = await Database.at(databaseUrl);
+  const database = await Database.fromUrl(databaseUrl);
   const credentials = await loadCredentials(options);
   try {
     const mesh = relayClient(await directoryOf(options, credentials.fetch), credentials.channel);

@@ -200,15 +200,15 @@ class LaneWorker {
   #open(): void {
     try {
       this.#link = new MeshLink(this.#options, this.#handlers, this.#lane, {
-        attached: (id) => {
+        onAttached: (id) => {
           this.#id = id;
           this.#isAttached = true;
           this.#sendWakes();
           this.#settleStart?.resolve();
         },
-        rejected: (message) => this.#abort(new Error(`the mesh rejected the worker: ${message}`)),
-        failed: (error) => this.#handleThreadFailure(error),
-        wakeAfterExit: (run) => {
+        onRejected: (message) => this.#abort(new Error(`the mesh rejected the worker: ${message}`)),
+        onFailed: (error) => this.#handleThreadFailure(error),
+        onWakeAfterExit: (run) => {
           if (this.#stopped !== undefined) return;
           this.#unsentWakes.push(run);
           this.#sendWakes();

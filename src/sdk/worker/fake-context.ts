@@ -223,7 +223,7 @@ class FakeChildren {
         ]),
       };
     };
-    return { check, isPassed: () => log.findMarker(name) !== undefined };
+    return { check, wasCompleted: () => log.findMarker(name) !== undefined };
   }
 }
 

@@ -65,10 +65,10 @@ export class HandlerRunner {
 
   /** Takes effect immediately. After a pause or a reduction, waiting tasks return to their queues. */
   setCapacity(capacity: Capacity): void {
-    const shrinks = capacity.slots < this.#capacity.slots;
-    this.#hasShrunk ||= shrinks;
+    const isShrinking = capacity.slots < this.#capacity.slots;
+    this.#hasShrunk ||= isShrinking;
     this.#capacity = capacity;
-    if (shrinks || capacity.isPaused) {
+    if (isShrinking || capacity.isPaused) {
       for (const [number] of [...this.#runner.waiting]) this.#runner.handBack(number, UNSTARTED);
     }
     this.resume();

@@ -131,9 +131,9 @@ export function wrapHandlers<Types extends TaskTypes>(
 function withChildDefaults(handler: TaskHandler, tasks: TaskTypes = {}): TaskHandler {
   if (Object.values(tasks).every((type) => type.defaults === undefined)) return handler;
   return (task, context) => {
-    const original = context.submit;
+    const originalSubmit = context.submit;
     const submit: HandlerContext["submit"] = (type, data, options = {}) =>
-      original(type, data, withDefaults(tasks[type], options));
+      originalSubmit(type, data, withDefaults(tasks[type], options));
     // Each attempt has its own context. A copy would read `signal`, which is created lazily.
     return handler(task, Object.assign(context, { submit }));
   };

@@ -47,13 +47,13 @@ function threadModules(): unknown {
 
 export interface MeshLinkListener {
   /** The leader has registered the worker under this ID. */
-  readonly attached: (workerId: string) => void;
+  readonly onAttached: (workerId: string) => void;
   /** The mesh rejected the worker. */
-  readonly rejected: (message: string) => void;
+  readonly onRejected: (message: string) => void;
   /** The thread exited unexpectedly. Running attempts have been aborted. */
-  readonly failed: (error: unknown) => void;
+  readonly onFailed: (error: unknown) => void;
   /** A suspended run that this link started needs to be woken, but the thread has exited. */
-  readonly wakeAfterExit: (run: SuspendedRun) => void;
+  readonly onWakeAfterExit: (run: SuspendedRun) => void;
 }
 
 export class MeshLink {
@@ -145,7 +145,7 @@ export class MeshLink {
   #send(batch: readonly FromApplication[]): void {
     if (this.#hasExited) {
       for (const message of batch)
-        if (message.kind === "wake") this.#listener.wakeAfterExit(message.run);
+        if (message.kind === "wake") this.#listener.onWakeAfterExit(message.run);
     } else {
       this.#port.postMessage(batch);
     }
@@ -158,13 +158,13 @@ export class MeshLink {
         this.#runner.resume();
         break;
       case "attached":
-        this.#listener.attached(message.workerId);
+        this.#listener.onAttached(message.workerId);
         break;
       case "said":
         this.#options.log(message.line);
         break;
       case "refused":
-        this.#listener.rejected(message.message);
+        this.#listener.onRejected(message.message);
         break;
       case "stopped":
         void this.#thread.terminate();
@@ -180,6 +180,6 @@ export class MeshLink {
     this.#lease.set(0);
     this.#runner.abandon();
     this.#resolveExit();
-    if (!this.#stopping) this.#listener.failed(failure);
+    if (!this.#stopping) this.#listener.onFailed(failure);
   }
 }

@@ -3,7 +3,7 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { monotonicMs, setImmediate, startTimer } from "../../worker/attempts/real-time.js";
 import type { ReplayPlan } from "../../worker/attempts/replay.js";
 import type { Interruption } from "../../worker/attempts/run-state.js";
-import { type Settled, Steps, TaskSnoozed } from "../../worker/attempts/steps.js";
+import { type SettledOutcome, Steps, TaskSnoozed } from "../../worker/attempts/steps.js";
 import type { MemorySteps } from "./memory-steps.js";
 
 /** How long the handler's own timers and I/O may take before simulated time moves on. */
@@ -13,13 +13,14 @@ const NATIVE_POLL_MS = 5;
 /** Keeps code that outlives a suspended run out of the replay, which has the same context. */
 const currentRun = new AsyncLocalStorage<{ readonly store: MemorySteps; readonly steps: Steps }>();
 
-type RunOutcome = Interruption | (Settled & { readonly kind: "settled"; readonly steps: Steps });
+type RunOutcome =
+  Interruption | (SettledOutcome & { readonly kind: "settled"; readonly steps: Steps });
 
 export class SimulatedRuns {
   readonly #store: MemorySteps;
   readonly #taskType: string;
   readonly #onRun: () => void;
-  #latest: Steps;
+  #latestSteps: Steps;
 
   /** @param onRun is called before each call of the handler */
   constructor(store: MemorySteps, taskType: string, onRun: () => void) {
@@ -33,12 +34,12 @@ export class SimulatedRuns {
       store.advance(interruption.suspension);
       steps.run.resume();
     });
-    this.#latest = steps;
+    this.#latestSteps = steps;
   }
 
   get steps(): Steps {
     const current = currentRun.getStore();
-    return current?.store === this.#store ? current.steps : this.#latest;
+    return current?.store === this.#store ? current.steps : this.#latestSteps;
   }
 
   /** Runs one attempt. */
@@ -67,7 +68,7 @@ export class SimulatedRuns {
   }
 
   #run(code: () => unknown, plan: ReplayPlan): Promise<RunOutcome> {
-    const resources = activeResources();
+    const resourcesBefore = activeResources();
     return new Promise((resolve) => {
       let activityCount = 0;
       const onInterrupted = async (interruption: Interruption): Promise<void> => {
@@ -78,7 +79,7 @@ export class SimulatedRuns {
         while (
           isResumable &&
           activityCount === activityBefore &&
-          activeResources() > resources &&
+          activeResources() > resourcesBefore &&
           monotonicMs() < deadlineMs
         )
           await new Promise((settle) => startTimer(NATIVE_POLL_MS, () => setImmediate(settle)));
@@ -91,13 +92,13 @@ export class SimulatedRuns {
       };
       const steps = this.#createSteps(
         plan,
-        (one) => void onInterrupted(one),
+        (interruption) => void onInterrupted(interruption),
         () => (activityCount += 1),
       );
-      this.#latest = steps;
+      this.#latestSteps = steps;
       this.#onRun();
-      const finish = async (outcome: Settled): Promise<void> =>
-        resolve({ ...(await steps.finishWait(outcome, true)), kind: "settled", steps });
+      const finish = async (outcome: SettledOutcome): Promise<void> =>
+        resolve({ ...(await steps.finishHandler(outcome, true)), kind: "settled", steps });
       void new Promise((settle) =>
         settle(currentRun.run({ store: this.#store, steps }, code)),
       ).then(

@@ -3,7 +3,7 @@ import { parseHostPort } from "../../contract/input/host-port.js";
 import { isWorkerName, WORKER_NAME_RULE } from "../../contract/input/identifiers.js";
 import { LEASE_LIMITS } from "../../contract/input/request-limits.js";
 import type { TaskTypes } from "../../contract/task-types/index.js";
-import { warnOfUnknownOptions } from "../../contract/task-types/warnings.js";
+import { warnAboutUnknownOptions } from "../../contract/task-types/warnings.js";
 import { FALLBACK_TYPE, MAX_WORKER_SLOTS } from "../../contract/worker-protocol.js";
 import { FUNCTIONS } from "../../rpc/calls/option-rules.js";
 import type { WorkerMiddleware } from "../../worker/attempts/handler.js";
@@ -101,7 +101,7 @@ const OPTION_NAMES = Object.keys({
 export function resolveOptions<Types extends TaskTypes>(
   options: WorkerOptions<Types>,
 ): ResolvedOptions {
-  warnOfUnknownOptions("createWorker()", options, OPTION_NAMES);
+  warnAboutUnknownOptions("createWorker()", options, OPTION_NAMES);
   const {
     name = "worker",
     middleware = [],
@@ -245,7 +245,7 @@ function baseLanesOf(
     const slots = Number(String(concurrency) || DEFAULT_CONCURRENCY);
     return [{ types, queues, slots: checkSlots("concurrency", slots) }];
   }
-  warnOfUnknownOptions("concurrency", concurrency, ["types", "others", "queues"]);
+  warnAboutUnknownOptions("concurrency", concurrency, ["types", "others", "queues"]);
   const lanes =
     concurrency.queues === undefined
       ? lanesByType(concurrency, types, queues)

@@ -105,9 +105,9 @@ export class AuditLog {
   /** Renames `gateway.jsonl` to `gateway.jsonl.1`, that to `.2`, and so on. */
   #rotate(): void {
     try {
-      for (let at = this.#options.files - 1; at > 0; at -= 1) {
-        const newer = at === 1 ? this.#file : `${this.#file}.${at - 1}`;
-        if (statSync(newer, { throwIfNoEntry: false })) renameSync(newer, `${this.#file}.${at}`);
+      for (let index = this.#options.files - 1; index > 0; index -= 1) {
+        const newer = index === 1 ? this.#file : `${this.#file}.${index - 1}`;
+        if (statSync(newer, { throwIfNoEntry: false })) renameSync(newer, `${this.#file}.${index}`);
       }
       if (this.#options.files === 1) rmSync(this.#file, { force: true });
       this.#isOpening = true;

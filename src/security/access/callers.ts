@@ -14,19 +14,19 @@ export function bearerTokenOf(authorization: string | undefined): string | undef
 }
 
 /**
- * @param certified the principal of the connection's certificate
+ * @param certificatePrincipal the principal of the connection's certificate
  * @param authorization the `authorization` header or metadata value
  * @param tokens undefined if only certificates are used
  * @param address the caller's address, used to rate-limit invalid tokens. Omit it to recheck a caller that was
  *   already admitted.
  */
 export function authenticate(
-  certified: Principal,
+  certificatePrincipal: Principal,
   authorization: string | undefined,
   tokens: KnownTokens | undefined,
   address?: () => string,
 ): Principal {
-  if (tokens === undefined) return certified;
+  if (tokens === undefined) return certificatePrincipal;
   if (authorization !== undefined) {
     const token = bearerTokenOf(authorization);
     if (token !== undefined) {
@@ -37,9 +37,10 @@ export function authenticate(
     return { kind: "stranger", reason: 'authorization must be "Bearer" and a token' };
   }
   // A client certificate only permits the connection. The client's token determines its rights.
-  const isMeshProcess = certified.kind === "certified" && certified.identity.role !== "client";
+  const isMeshProcess =
+    certificatePrincipal.kind === "certified" && certificatePrincipal.identity.role !== "client";
   return isMeshProcess
-    ? certified
+    ? certificatePrincipal
     : { kind: "stranger", reason: "authentication required: no token was provided" };
 }
 

@@ -67,7 +67,7 @@ export function grantsErrorOf(grants: readonly Grant[]): string | undefined {
 /** Parses `submit` or `submit:mail,reports`. Undefined if the role is unknown. */
 export function parseGrant(text: string): Grant | undefined {
   const [name = "", ...rest] = text.split(":");
-  const role = ROLES.find((one) => one === name);
+  const role = ROLES.find((candidate) => candidate === name);
   if (role === undefined) return undefined;
   return rest.length === 0 ? { role } : { role, queues: rest.join(":").split(",") };
 }

@@ -16,9 +16,9 @@ type Service = Readonly<Record<string, { readonly path: string }>>;
 /** Returns the path and the required right of each method of the service. */
 function rightsByPath<S extends Service>(
   service: S,
-  rows: Readonly<Record<keyof S, Right>>,
+  rights: Readonly<Record<keyof S, Right>>,
 ): readonly (readonly [string, Right])[] {
-  return Object.entries(service).map(([method, { path }]) => [path, rows[method as keyof S]]);
+  return Object.entries(service).map(([method, { path }]) => [path, rights[method as keyof S]]);
 }
 
 /** Right by path, `/package.Service/Method`. */

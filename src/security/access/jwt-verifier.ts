@@ -65,10 +65,10 @@ export class JwtVerifier {
     this.#settings = settings;
     const { keysFile, keysUrl } = settings;
     if (keysFile === undefined) {
-      const fetched = new FetchedKeys(keysUrl ?? "", log);
-      this.#keys = () => fetched.find;
+      const remoteKeys = new RemoteKeySet(keysUrl ?? "", log);
+      this.#keys = () => remoteKeys.find;
       this.#refreshTimer = setInterval(() => {
-        void fetched.refresh().then(() => this.#reverifyAll());
+        void remoteKeys.refresh().then(() => this.#reverifyAll());
       }, keyRefreshIntervalMs).unref();
     } else {
       const file = new WatchedFile({ file: keysFile, read: loadKeySet, log });
@@ -86,11 +86,11 @@ export class JwtVerifier {
   /** Verifies a token and caches the result. Returns undefined if a valid result is already cached. */
   verify(token: string, nowMs = Date.now()): Promise<void> | undefined {
     if (isFresh(this.#results.get(token), nowMs)) return undefined;
-    return this.#verifyUncached(token).then((results) => {
+    return this.#verifyUncached(token).then((result) => {
       this.#results.delete(token);
       this.#results.set(
         token,
-        results ??
+        result ??
           rejectedResult("cannot be verified: the identity provider's keys are unavailable"),
       );
       const [oldest = ""] = this.#results.keys();
@@ -100,8 +100,8 @@ export class JwtVerifier {
 
   /** Returns the principal of a token that `verify` has checked, or an unauthenticated one. */
   principalOfToken(token: string, nowMs = Date.now()): Principal {
-    const results = this.#results.get(token);
-    if (results !== undefined && results.expiresAtMs > nowMs) return results.principal;
+    const result = this.#results.get(token);
+    if (result !== undefined && result.expiresAtMs > nowMs) return result.principal;
     return unauthenticated("has expired");
   }
 
@@ -122,9 +122,9 @@ export class JwtVerifier {
         this.#results.delete(token);
         continue;
       }
-      const results = await this.#verifyUncached(token);
+      const result = await this.#verifyUncached(token);
       // If the keys are temporarily unavailable, keep the previous result.
-      if (results !== undefined && this.#results.has(token)) this.#results.set(token, results);
+      if (result !== undefined && this.#results.has(token)) this.#results.set(token, result);
     }
   }
 
@@ -163,9 +163,12 @@ export class JwtVerifier {
     const names = typeof claim === "string" ? claim.split(" ") : Array.isArray(claim) ? claim : [];
     const grantsByValue = new Map<unknown, string[]>();
     for (const mapping of roles) {
-      const at = mapping.lastIndexOf("=");
-      const name = mapping.slice(0, at);
-      grantsByValue.set(name, [...(grantsByValue.get(name) ?? []), mapping.slice(at + 1)]);
+      const separatorIndex = mapping.lastIndexOf("=");
+      const name = mapping.slice(0, separatorIndex);
+      grantsByValue.set(name, [
+        ...(grantsByValue.get(name) ?? []),
+        mapping.slice(separatorIndex + 1),
+      ]);
     }
     return (
       names
@@ -210,9 +213,9 @@ function rejectedResult(reason: string): VerificationResult {
 }
 
 /** Whether a cached result is still valid. */
-function isFresh(results: VerificationResult | undefined, nowMs: number): boolean {
+function isFresh(result: VerificationResult | undefined, nowMs: number): boolean {
   return (
-    results !== undefined && results.expiresAtMs > nowMs && results.reverifyAtMs > performance.now()
+    result !== undefined && result.expiresAtMs > nowMs && result.reverifyAtMs > performance.now()
   );
 }
 
@@ -228,7 +231,7 @@ const MAX_AGE_MS = 3_600_000;
 /** Minimum time between downloads that tokens trigger, so that callers cannot flood the provider. */
 const COOLDOWN_MS = { afterSuccess: 30_000, afterFailure: 5_000 } as const;
 
-class FetchedKeys {
+class RemoteKeySet {
   readonly #remote: ReturnType<typeof createRemoteJWKSet>;
   readonly #log: FileLog | undefined;
   #keys: JWTVerifyGetKey | undefined;
@@ -246,13 +249,13 @@ class FetchedKeys {
   /** Finds the key of a token. Waits for the provider only if the key is not cached. */
   readonly find: JWTVerifyGetKey = async (header, token) => {
     try {
-      const cached = this.#unexpired();
+      const cached = this.#unexpiredKeys();
       if (cached !== undefined) return await cached(header, token);
     } catch (error) {
       if (!(error instanceof errors.JWKSNoMatchingKey)) throw error;
     }
     await (performance.now() >= this.#cooldownEndsAtMs ? this.refresh() : this.#download);
-    const keys = this.#unexpired();
+    const keys = this.#unexpiredKeys();
     if (keys === undefined) throw new Error("the identity provider's keys are unavailable");
     return keys(header, token);
   };
@@ -267,7 +270,7 @@ class FetchedKeys {
     return this.#download;
   }
 
-  #unexpired(): JWTVerifyGetKey | undefined {
+  #unexpiredKeys(): JWTVerifyGetKey | undefined {
     return performance.now() < this.#expiresAtMs ? this.#keys : undefined;
   }
 

@@ -39,7 +39,7 @@ export interface NewSession {
 export interface KnownTokensOptions {
   readonly file: string;
   /** Set if an identity provider's tokens are also accepted. */
-  readonly signed?: JwtVerifier | undefined;
+  readonly jwtVerifier?: JwtVerifier | undefined;
   readonly log?: FileLog | undefined;
   /** Poll interval for the file. Default: 5,000. */
   readonly checkIntervalMs?: number | undefined;
@@ -50,12 +50,12 @@ export class KnownTokens {
   /** Verified tokens and sessions, each with the hash of the token that verified it. */
   readonly #verified = new OldestFirstMap<string, string>();
   readonly #invalidTokenLimiter = new InvalidTokenLimiter();
-  readonly #signed: JwtVerifier | undefined;
+  readonly #jwtVerifier: JwtVerifier | undefined;
 
   /** @throws AccessError if the file cannot be used */
-  constructor({ signed, ...options }: KnownTokensOptions) {
+  constructor({ jwtVerifier, ...options }: KnownTokensOptions) {
     this.#file = new WatchedFile({ ...options, read: loadKnownTokens });
-    this.#signed = signed;
+    this.#jwtVerifier = jwtVerifier;
   }
 
   /** The current problem with the file, if any. */
@@ -75,8 +75,8 @@ export class KnownTokens {
 
   /** Returns the token's principal, or an unauthenticated one. */
   principalOfToken(token: string, nowMs = Date.now()): Principal {
-    const signed = this.#jwtVerifierFor(token);
-    if (signed !== undefined) return signed.principalOfToken(token, nowMs);
+    const jwtVerifier = this.#jwtVerifierFor(token);
+    if (jwtVerifier !== undefined) return jwtVerifier.principalOfToken(token, nowMs);
     const known = this.#file.current.get(tokenIdOf(token) ?? "");
     if (known === undefined || !this.#verify(token, known, verifyToken)) {
       return unauthenticated("is invalid or has been revoked");
@@ -120,10 +120,10 @@ export class KnownTokens {
   startSession(token: string, durationMs: number, nowMs = Date.now()): NewSession | undefined {
     const principal = this.principalOfToken(token, nowMs);
     if (principal.kind !== "granted") return undefined;
-    const signed = this.#jwtVerifierFor(token);
-    if (signed !== undefined) {
+    const jwtVerifier = this.#jwtVerifierFor(token);
+    if (jwtVerifier !== undefined) {
       // A JWT is short-lived, so it serves as its own session.
-      const untilMs = Math.min(nowMs + durationMs, signed.expiryOf(token));
+      const untilMs = Math.min(nowMs + durationMs, jwtVerifier.expiryOf(token));
       return { text: token, principal, untilMs };
     }
     const { expiresAtMs = 0 } = this.#file.current.get(tokenIdOf(token) ?? "") ?? {};
@@ -143,7 +143,7 @@ export class KnownTokens {
 
   close(): void {
     this.#file.close();
-    this.#signed?.close();
+    this.#jwtVerifier?.close();
   }
 
   #withRateLimit(
@@ -164,7 +164,7 @@ export class KnownTokens {
   }
 
   #jwtVerifierFor(credential: string): JwtVerifier | undefined {
-    return isJwt(credential) ? this.#signed : undefined;
+    return isJwt(credential) ? this.#jwtVerifier : undefined;
   }
 
   #verify(text: string, known: KnownToken, check: typeof verifyToken): boolean {

@@ -140,6 +140,6 @@ export function nameOf(principal: Principal): string {
     case "granted":
       return principal.name;
     case "stranger":
-      return "nobody who is known";
+      return "an unauthenticated caller";
   }
 }

@@ -33,7 +33,7 @@ export async function openAccess(options: AccessOptions): Promise<ProcessAccess>
 export class ProcessAccess {
   /** Undefined if token authentication is off. */
   readonly tokens: KnownTokens | undefined;
-  readonly rates: CallRateLimiter;
+  readonly rateLimiter: CallRateLimiter;
   /** Undefined if auditing is off. */
   readonly audit: AuditLog | undefined;
   readonly #meshToken: WatchedFile<string> | undefined;
@@ -41,10 +41,13 @@ export class ProcessAccess {
   readonly #insecure: boolean;
 
   /**
-   * @param signed set if an identity provider's tokens are accepted
+   * @param jwtVerifier set if an identity provider's tokens are accepted
    * @throws AccessError
    */
-  constructor({ name, config, certificates, log }: AccessOptions, signed: JwtVerifier | undefined) {
+  constructor(
+    { name, config, certificates, log }: AccessOptions,
+    jwtVerifier: JwtVerifier | undefined,
+  ) {
     const { tokensFile: file, meshTokenFile, auditFolder: folder } = config.access;
     const { auditFileBytes: maxBytes, auditFiles: files, callsPerSecond } = config.access;
     this.#certificates = certificates;
@@ -52,14 +55,14 @@ export class ProcessAccess {
     if (meshTokenFile !== undefined && certificates === undefined) {
       this.#meshToken = new WatchedFile({ file: meshTokenFile, read: readToken, log });
     }
-    this.tokens = file === undefined ? undefined : new KnownTokens({ file, signed, log });
-    this.rates = new CallRateLimiter(callsPerSecond);
+    this.tokens = file === undefined ? undefined : new KnownTokens({ file, jwtVerifier, log });
+    this.rateLimiter = new CallRateLimiter(callsPerSecond);
     this.audit =
       folder === undefined ? undefined : new AuditLog({ folder, name, maxBytes, files, log });
   }
 
   /** The current problem with the files, if any. */
-  get trouble(): string | undefined {
+  get problem(): string | undefined {
     return this.tokens?.problem ?? this.#meshToken?.problem;
   }
 

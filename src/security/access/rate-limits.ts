@@ -44,7 +44,7 @@ export class CallRateLimiter {
   }
 
   /** Counts a call and returns 0, or returns the milliseconds to wait if it is over the limit. */
-  take(caller: Principal, nowMs = performance.now()): number {
+  tryAcquire(caller: Principal, nowMs = performance.now()): number {
     // Nodes and gateways call on behalf of many clients.
     if (caller.kind !== "granted" || scopeOfPrincipal(caller, "mesh") !== undefined) return 0;
     const dueMs = this.#dueMs.get(caller);

@@ -67,10 +67,10 @@ export function encryptText(
   const bytes = Buffer.from(text);
   let ciphertext = `${CIPHERTEXT_PREFIX}${VERSION}.${key.id}`;
   let start = 0;
-  for (let number = 0; number === 0 || start < bytes.length; number += 1) {
-    const end = mode === "whole" ? bytes.length : start + pieceLength(number);
+  for (let pieceIndex = 0; pieceIndex === 0 || start < bytes.length; pieceIndex += 1) {
+    const end = mode === "whole" ? bytes.length : start + pieceLength(pieceIndex);
     const isLast = end >= bytes.length;
-    ciphertext += `.${encryptPiece(bytes.subarray(start, end), keys, associatedDataOf(context, number, isLast))}`;
+    ciphertext += `.${encryptPiece(bytes.subarray(start, end), keys, associatedDataOf(context, pieceIndex, isLast))}`;
     start = end;
   }
   return ciphertext;
@@ -88,12 +88,13 @@ export function decryptText(
   const keys = deriveKeys(key, context);
   const [, , ...pieces] = ciphertext.split(".");
   const decrypted: Buffer[] = [];
-  for (const [number, piece] of pieces.entries()) {
+  for (const [pieceIndex, piece] of pieces.entries()) {
     const bytes = Buffer.from(piece, "base64url");
-    const isLast = number === pieces.length - 1;
+    const isLast = pieceIndex === pieces.length - 1;
     const text =
-      (isLast ? decryptPiece(bytes, keys, associatedDataOf(context, number, true)) : undefined) ??
-      decryptPiece(bytes, keys, associatedDataOf(context, number, false));
+      (isLast
+        ? decryptPiece(bytes, keys, associatedDataOf(context, pieceIndex, true))
+        : undefined) ?? decryptPiece(bytes, keys, associatedDataOf(context, pieceIndex, false));
     if (text !== undefined) decrypted.push(text);
     else if (!isLast) throw new CiphertextAuthError();
   }
@@ -145,12 +146,12 @@ function decryptPiece(
   associatedData: Buffer,
 ): Buffer | undefined {
   if (ciphertext.length < NONCE_BYTES + TAG_BYTES) return undefined;
-  const tagAt = ciphertext.length - TAG_BYTES;
+  const tagOffset = ciphertext.length - TAG_BYTES;
   const decipher = createDecipheriv(CIPHER, keys.cipher, ciphertext.subarray(0, NONCE_BYTES), {
     authTagLength: TAG_BYTES,
   });
-  decipher.setAAD(associatedData).setAuthTag(ciphertext.subarray(tagAt));
-  const text = decipher.update(ciphertext.subarray(NONCE_BYTES, tagAt));
+  decipher.setAAD(associatedData).setAuthTag(ciphertext.subarray(tagOffset));
+  const text = decipher.update(ciphertext.subarray(NONCE_BYTES, tagOffset));
   try {
     return Buffer.concat([text, decipher.final()]);
   } catch {

@@ -16,11 +16,11 @@ export function mapErrorTexts(
     stack: convertField(stack, FIELD.stack),
     details: details && {
       code: convertField(details.code, "code"),
-      causes: details.causes.map((cause, at) => ({
+      causes: details.causes.map((cause, index) => ({
         ...cause,
-        name: convertField(cause.name, `causes.${at}.name`),
-        message: convertField(cause.message, `causes.${at}.message`),
-        code: convertField(cause.code, `causes.${at}.code`),
+        name: convertField(cause.name, `causes.${index}.name`),
+        message: convertField(cause.message, `causes.${index}.message`),
+        code: convertField(cause.code, `causes.${index}.code`),
       })),
     },
   };

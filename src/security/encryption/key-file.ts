@@ -42,7 +42,7 @@ export function readKeyFile(file: string): readonly StoredKey[] {
     throw new AccessError(`${file}: ${issue?.path.join(".") ?? ""} ${issue?.message ?? ""}`);
   }
   const ids = data.keys.map(({ id }) => id);
-  const duplicate = ids.find((id, at) => ids.indexOf(id) !== at);
+  const duplicate = ids.find((id, index) => ids.indexOf(id) !== index);
   if (duplicate !== undefined) throw new AccessError(`${file} has a duplicate key ${duplicate}`);
   return data.keys;
 }

@@ -64,7 +64,7 @@ export class CertificateFolder {
       [...new Set(hosts)],
       daysFromNow(days),
     );
-    const name = fileOf(identity);
+    const name = baseFileNameOf(identity);
     this.#write(`${name}.key`, issued.key);
     this.#write(`${name}.crt`, issued.certificate);
     return `${name}.crt`;
@@ -153,7 +153,7 @@ export class CertificateFolder {
 }
 
 /** The file name that the configuration expects by default. Additional clients get their name as a suffix. */
-function fileOf(identity: CertifiedIdentity): string {
+function baseFileNameOf(identity: CertifiedIdentity): string {
   const { role, name } = identity;
   if (role === "node") return `node-${name}`;
   return name === role ? role : `${role}-${name}`;

@@ -80,7 +80,9 @@ export class KeyPairWatch<Pair extends KeyPair = KeyPair> {
   /** When the certificate or its CA expires, in milliseconds since the epoch. */
   get expiresAtMs(): number {
     const { chain, authority } = this.#current;
-    return Math.min(...[...chain, authority ?? chain[0]].map((one) => validityOf(one).toMs));
+    return Math.min(
+      ...[...chain, authority ?? chain[0]].map((certificate) => validityOf(certificate).toMs),
+    );
   }
 
   /** A problem that an operator must fix, if any. */
@@ -100,7 +102,7 @@ export class KeyPairWatch<Pair extends KeyPair = KeyPair> {
   }
 
   /** Calls `listener` when `problem` changes or clears. */
-  onTrouble(listener: () => void): void {
+  onProblem(listener: () => void): void {
     this.#problemListeners.add(listener);
   }
 

@@ -24,7 +24,7 @@ export async function gatewayFetch(current: () => Certificates, mesh: string): P
     return { fingerprint: certificates.fingerprint, dispatcher: new Agent({ connect }) };
   };
   let agent = createAgent(current());
-  const secured = (url: string, init: object = {}) => {
+  const fetchOverTls = (url: string, init: object = {}) => {
     const certificates = current();
     if (certificates.fingerprint !== agent.fingerprint) {
       // Requests in flight finish first.
@@ -33,13 +33,13 @@ export async function gatewayFetch(current: () => Certificates, mesh: string): P
     }
     return send(url, { ...init, dispatcher: agent.dispatcher });
   };
-  return secured as unknown as Fetch;
+  return fetchOverTls as unknown as Fetch;
 }
 
 /** Adds the mesh CA to the default CAs of Node.js. Passing all of them as the `ca` option would take 200 ms. */
 function contextOf({ ca, certificate: cert, key }: Certificates) {
-  const secured = createSecureContext({ cert, key });
-  const { context } = secured as { readonly context: { addCACert(pem: Buffer): void } };
+  const secureContext = createSecureContext({ cert, key });
+  const { context } = secureContext as { readonly context: { addCACert(pem: Buffer): void } };
   context.addCACert(ca);
-  return secured;
+  return secureContext;
 }

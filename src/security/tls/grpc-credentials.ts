@@ -73,11 +73,11 @@ function peerIdentityError(raw: Buffer, mesh: string, expected: unknown): Error 
   const isNode = identity?.mesh === mesh && identity.role === "node";
   if (isNode && (expected === undefined || identity.name === expected)) return undefined;
   const found = identity === undefined ? "an unknown identity" : describeIdentity(identity);
-  const wanted = typeof expected === "string" ? `node ${expected}` : "a node";
+  const expectedDescription = typeof expected === "string" ? `node ${expected}` : "a node";
   const name = typeof expected === "string" ? expected : (identity?.name ?? "<id>");
   const remedy = creationHint({ mesh, role: "node", name });
   return new Error(
-    `the peer's certificate belongs to ${found}, not to ${wanted} of mesh ${mesh}: ${remedy}`,
+    `the peer's certificate belongs to ${found}, not to ${expectedDescription} of mesh ${mesh}: ${remedy}`,
   );
 }
 

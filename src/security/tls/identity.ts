@@ -48,7 +48,7 @@ export function identityOf(
     .map(({ value }) => value);
   const [uri = "", ...others] = uris;
   const [, mesh, role, name] = IDENTITY.exec(uri) ?? [];
-  const knownRole = CERTIFICATE_ROLES.find((one) => one === role);
+  const knownRole = CERTIFICATE_ROLES.find((candidate) => candidate === role);
   if (mesh === undefined || knownRole === undefined || name === undefined || others.length > 0) {
     return undefined;
   }

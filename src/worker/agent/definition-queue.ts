@@ -42,7 +42,7 @@ export class DefinitionQueue {
   readonly #options: DefinitionQueueOptions;
   /** Oldest first; limited by the worker's slots and prefetch credit. */
   readonly #tasks = new HighChurnMap<string, QueuedTask>();
-  readonly #startLimitTimer = new StartDeadlineTimer(
+  readonly #startDeadlineTimer = new StartDeadlineTimer(
     () => this.#tasks.values(),
     () => this.#returnPrefetched(),
   );
@@ -63,7 +63,7 @@ export class DefinitionQueue {
     const startByMs = isPrefetched(running) ? machineMs() + PREFETCH_WAIT_MS : undefined;
     const queued = { running, startByMs, fetched: undefined };
     this.#tasks.set(running.assignment.taskId, queued);
-    this.#startLimitTimer.watch(queued);
+    this.#startDeadlineTimer.watch(queued);
   }
 
   /** Removes an attempt. Returns false if it is not queued. */

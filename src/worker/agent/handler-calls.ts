@@ -2,7 +2,7 @@
 // retried, so that an election does not fail the attempt.
 import { createHash } from "node:crypto";
 import { setMaxListeners } from "node:events";
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import { wakeEventOf } from "../../contract/input/request-limits.js";
 import type { SubmitOptions } from "../../contract/task-types/index.js";
 import type { RequestOf, ResponseOf } from "../../contract/operations.js";
@@ -18,7 +18,7 @@ import type {
 import { attemptContext, formatTraceparent } from "../../platform/tracing/trace-context.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
 import { Batcher, type Failed } from "../../rpc/calls/batcher.js";
-import { MeshRefusal } from "../../rpc/calls/mesh-rejection.js";
+import { MeshRejection } from "../../rpc/calls/mesh-rejection.js";
 import { ERROR, statusName } from "../../contract/resources/task.js";
 import { isTransient } from "../../rpc/transport/call-outcome.js";
 import { INTERNAL_CODE, problemFrom } from "../../rpc/transport/status.js";
@@ -60,7 +60,7 @@ const RELATIONS = {
 };
 const NO_CHILDREN = { total: 0, completed: 0, dead: 0, cancelled: 0 };
 
-/** The mesh calls that handlers need. A rejected call throws QueueError or MeshRefusal. */
+/** The mesh calls that handlers need. A rejected call throws QueueError or MeshRejection. */
 export interface MeshAccess {
   submit(request: SubmitTaskRequest, signal: AbortSignal): Promise<SubmitTaskResponse>;
   /** Reads a task's current state. */
@@ -97,7 +97,10 @@ export class HandlerCalls {
         const { rejected, creditBytes } = await mesh.recordSteps({ steps, queues: [], sender });
         const outcomes = steps.map((): Failed | undefined => undefined);
         for (const { position, problem } of rejected) {
-          outcomes[position] = { $case: "failed", error: new MeshRefusal(requirePresent(problem)) };
+          outcomes[position] = {
+            $case: "failed",
+            error: new MeshRejection(requirePresent(problem)),
+          };
         }
         return { outcomes, creditBytes };
       },
@@ -212,19 +215,19 @@ export class HandlerCalls {
     type: string,
     signal: AbortSignal,
   ): Promise<Sibling[]> {
-    const listSiblings: Sibling[] = [];
+    const siblings: Sibling[] = [];
     let cursor = "";
     do {
       const nextPage = { relation: "children", cursor } as const;
       const page = await this.#listResults(parent, nextPage, SIBLINGS_PER_PAGE, signal);
       const read = async ({ id }: { id: string }): Promise<void> => {
         const child = await this.#findChild(parent, id, signal);
-        if (child !== null) listSiblings.push({ id, digest: child.digest });
+        if (child !== null) siblings.push({ id, digest: child.digest });
       };
       await Promise.all(page.results.filter((child) => child.type === type).map(read));
       cursor = page.nextCursor;
-    } while (cursor !== "" && listSiblings.length < MAX_SIBLINGS);
-    return listSiblings;
+    } while (cursor !== "" && siblings.length < MAX_SIBLINGS);
+    return siblings;
   }
 
   #minIndex(task: RequestingTask): number {
@@ -249,15 +252,15 @@ export class HandlerCalls {
   }
 
   async #readResults(task: RequestingTask, signal: AbortSignal): Promise<StoredResult[]> {
-    const readResults: StoredResult[] = [];
+    const results: StoredResult[] = [];
     let remainingBytes = MAX_RESULTS_BYTES;
     for await (const { id, status, resultJson } of this.#dependencies(task, signal)) {
       const sizeBytes = Buffer.byteLength(resultJson);
       const isLeftOut = sizeBytes > remainingBytes;
       if (!isLeftOut) remainingBytes -= sizeBytes;
-      readResults.push({ id, status, isLeftOut, resultJson: isLeftOut ? "" : resultJson });
+      results.push({ id, status, isLeftOut, resultJson: isLeftOut ? "" : resultJson });
     }
-    return readResults;
+    return results;
   }
 
   async *#dependencies(
@@ -291,9 +294,9 @@ export class HandlerCalls {
     signal: AbortSignal,
   ): Promise<RelatedPage> {
     const page = await this.#listResults(task, meshRequest, 0, signal);
-    const readResults = page.results.map((listRelated): RelatedPage["results"][number] => {
-      const { id, type, status, error, result = "" } = listRelated;
-      requireReadable(`the result of ${id}`, listRelated);
+    const results = page.results.map((relatedTask): RelatedPage["results"][number] => {
+      const { id, type, status, error, result = "" } = relatedTask;
+      requireReadable(`the result of ${id}`, relatedTask);
       return {
         id,
         type,
@@ -302,7 +305,7 @@ export class HandlerCalls {
         resultJson: result,
       };
     });
-    return { kind: "related", results: readResults, nextCursor: page.nextCursor };
+    return { kind: "related", results, nextCursor: page.nextCursor };
   }
 
   /** @param limit 0 for a full page */
@@ -350,7 +353,7 @@ async function withRetries<T>(
       const limitMs = problem.code === INTERNAL_CODE ? RETRY_FOR_MS : retryForMs;
       const isTemporary = isTransient(problem) && problem.code !== "not_upgraded";
       if (!isTemporary || performance.now() - startedAtMs >= limitMs) throw error;
-      await pause(Math.max(RETRY_MS, problem.retryAfterMs), undefined, { signal });
+      await sleep(Math.max(RETRY_MS, problem.retryAfterMs), undefined, { signal });
     }
   }
 }
@@ -395,7 +398,7 @@ function childSubmissionOf(
 }
 
 function toProblem(error: unknown): Problem {
-  return error instanceof MeshRefusal ? error.problem : problemFrom(error);
+  return error instanceof MeshRejection ? error.problem : problemFrom(error);
 }
 
 function rejectionResponse({ code, message, field, retryAfterMs }: Problem): MeshResponse {

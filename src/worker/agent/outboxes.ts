@@ -41,7 +41,7 @@ export class ReportOutbox {
   #windowLength = MAX_UNACKNOWLEDGED_LENGTH;
   readonly #resets = new WeakMap<TaskReport, number>();
   #lingerTimer: NodeJS.Timeout | undefined;
-  #endOfTurn: NodeJS.Immediate | undefined;
+  #flushImmediate: NodeJS.Immediate | undefined;
   #onEmpty: (() => void) | undefined;
 
   /**
@@ -90,7 +90,7 @@ export class ReportOutbox {
     this.#reports.set(report.taskId, report);
     this.#unsent.push(report);
     if (mayLinger) this.#lingerTimer ??= setTimeout(() => this.#flushUnsent(), LINGER_MS);
-    else this.#endOfTurn ??= setImmediate(() => this.#flushUnsent());
+    else this.#flushImmediate ??= setImmediate(() => this.#flushUnsent());
   }
 
   /** Sends the reports that no longer have to wait for an abort. */
@@ -98,14 +98,14 @@ export class ReportOutbox {
     if (this.#awaitingAbort.length === 0) return;
     this.#unsent = [...this.#awaitingAbort, ...this.#unsent];
     this.#awaitingAbort = [];
-    this.#endOfTurn ??= setImmediate(() => this.#flushUnsent());
+    this.#flushImmediate ??= setImmediate(() => this.#flushUnsent());
   }
 
   #flushUnsent(): void {
     clearTimeout(this.#lingerTimer);
-    clearImmediate(this.#endOfTurn);
+    clearImmediate(this.#flushImmediate);
     this.#lingerTimer = undefined;
-    this.#endOfTurn = undefined;
+    this.#flushImmediate = undefined;
     const unsent = this.#unsent.filter((report) => this.#reports.get(report.taskId) === report);
     this.#unsent = [];
     this.#sendWithinLimit(unsent);
@@ -143,7 +143,7 @@ export class ReportOutbox {
     this.#inFlightLength -= lengthOf(report);
     this.#windowLength = Math.min(MAX_UNACKNOWLEDGED_LENGTH, this.#windowLength + lengthOf(report));
     if (this.#waitingForWindow.size > 0)
-      this.#endOfTurn ??= setImmediate(() => this.#flushUnsent());
+      this.#flushImmediate ??= setImmediate(() => this.#flushUnsent());
   }
 
   /**

@@ -69,9 +69,9 @@ export class WorkerAgent {
       (reports) => this.#send(reports),
       (report) => this.executor.aborts.has(report),
     );
-    this.#progress = new ProgressOutbox((progress) => this.#channel?.progress(progress));
+    this.#progress = new ProgressOutbox((progress) => this.#channel?.sendProgress(progress));
     this.#logs = new LogOutbox((logs) => {
-      this.#channel?.logs(logs);
+      this.#channel?.sendLogs(logs);
       return this.#channel !== undefined;
     });
     this.#lease = new TimedLease({
@@ -130,7 +130,7 @@ export class WorkerAgent {
   }
 
   /** Remaining lease time in milliseconds. Undefined if the lease is not held. */
-  get leaseLeftMs(): number | undefined {
+  get leaseRemainingMs(): number | undefined {
     return this.#lease.isHeld() ? this.#lease.remainingMs() : undefined;
   }
 
@@ -343,7 +343,10 @@ export class WorkerAgent {
     if (this.#channel === undefined) return;
     const runningTaskIds = this.executor
       .possiblyRunning()
-      .filter((one) => one.concurrencyKey !== undefined && this.#permit.isRecalled(one))
+      .filter(
+        (assignment) =>
+          assignment.concurrencyKey !== undefined && this.#permit.isRecalled(assignment),
+      )
       .map(({ taskId }) => taskId);
     this.#channel.sendKeepalive({
       sequence: this.#lease.nextKeepalive(),
@@ -372,7 +375,7 @@ export class WorkerAgent {
     // Send progress and logs first. The leader ignores them once the attempt has ended.
     this.#progress.flush();
     this.#logs.flush();
-    this.#channel?.reports(reports);
+    this.#channel?.sendReports(reports);
   }
 
   #handBack(running: RunningTask, reason: string): void {
@@ -393,10 +396,10 @@ export class WorkerAgent {
 
 /** The connection to the current leader. */
 export interface LeaderChannel {
-  sendKeepalive(sendKeepalive: WorkerKeepalive): void;
-  reports(reports: readonly TaskReport[]): void;
-  progress(progress: readonly TaskProgress[]): void;
-  logs(logs: readonly TaskLog[]): void;
+  sendKeepalive(keepalive: WorkerKeepalive): void;
+  sendReports(reports: readonly TaskReport[]): void;
+  sendProgress(progress: readonly TaskProgress[]): void;
+  sendLogs(logs: readonly TaskLog[]): void;
 }
 
 export interface WorkerAgentOptions {

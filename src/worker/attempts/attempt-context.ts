@@ -60,7 +60,7 @@ export class AttemptContext {
   #options: AttemptContextOptions;
   readonly #isProbe: boolean;
   #bufferedLines: LogLine[] | undefined;
-  #allowance: LogRateLimiter | undefined;
+  #logRateLimiter: LogRateLimiter | undefined;
   #isClosed = false;
   /** Monotonic, because the wall clock may change while the handler runs. */
   #progressAtMs = Number.NEGATIVE_INFINITY;
@@ -135,7 +135,7 @@ export class AttemptContext {
     this.#options = options;
     this.#isClosed = false;
     Object.assign(this.context, { fence: options.assignment.fence, isSuspended: false });
-    for (const writeLine of this.#bufferedLines?.splice(0) ?? []) options.listener.line(writeLine);
+    for (const line of this.#bufferedLines?.splice(0) ?? []) options.listener.line(line);
     return true;
   }
 
@@ -151,7 +151,7 @@ export class AttemptContext {
   }
 
   #isMuted(): boolean {
-    return this.#isClosed || this.#isProbe || this.#options.order.isRequested;
+    return this.#isClosed || this.#isProbe || this.#options.stopOrder.isRequested;
   }
 
   #writeLine(level: LogLevel, message: string, fields: unknown): void {
@@ -163,14 +163,14 @@ export class AttemptContext {
       this.#bufferedLines.push(logLine(this.#options.nowMs(), level, message, fields));
     if (this.#isMuted()) return;
     const nowMs = this.#options.nowMs();
-    this.#allowance ??= new LogRateLimiter();
-    if (!this.#allowance.take(nowMs)) return;
+    this.#logRateLimiter ??= new LogRateLimiter();
+    if (!this.#logRateLimiter.tryAcquire(nowMs)) return;
     this.#reportDroppedLines();
     this.#options.listener.line(logLine(nowMs, level, message, fields));
   }
 
   #reportDroppedLines(): void {
-    const count = this.#allowance?.takeDroppedCount() ?? 0;
+    const count = this.#logRateLimiter?.takeDroppedCount() ?? 0;
     if (count === 0) return;
     const text = `${count} lines dropped: a task may write ${LINES_PER_SECOND} per second`;
     this.#options.listener.line(logLine(this.#options.nowMs(), "warn", text, undefined));
@@ -178,13 +178,13 @@ export class AttemptContext {
 
   #reportProgress(value: unknown): void {
     if (this.#isMuted()) return;
-    const reportProgress = progressOf(value);
-    if (reportProgress.kind === "invalid") {
-      if (!this.#hasWarnedOfProgress) this.#writeLine("warn", reportProgress.warning, undefined);
+    const progress = progressOf(value);
+    if (progress.kind === "invalid") {
+      if (!this.#hasWarnedOfProgress) this.#writeLine("warn", progress.warning, undefined);
       this.#hasWarnedOfProgress = true;
       return;
     }
-    this.#pendingProgress = reportProgress;
+    this.#pendingProgress = progress;
     const waitMs = this.#progressAtMs + PROGRESS_INTERVAL_MS - builtins.elapsedMs();
     if (waitMs <= 0) {
       this.#flushProgress();

@@ -68,7 +68,7 @@ export interface AttemptListener {
 /** What all attempts of an executor share. */
 export interface AttemptOwner {
   /** Runs the handler in its thread. Never rejects. */
-  readonly run: (attempt: Attempt, order: StopOrder) => Promise<AttemptResult>;
+  readonly run: (attempt: Attempt, stopOrder: StopOrder) => Promise<AttemptResult>;
   readonly progress: (assignment: TaskAssignment, percent?: number, data?: string) => void;
   readonly line: (assignment: TaskAssignment, line: LogLine) => void;
   /** Performs a handler's mesh request until `signal` is aborted. Never rejects. */
@@ -98,8 +98,8 @@ export class Attempt implements AttemptListener {
   #monotonicStartMs = builtins.elapsedMs();
   #measuredTimes: AttemptTimes | undefined;
   readonly #owner: AttemptOwner;
-  readonly #order = new StopOrder();
-  #stopTimeout: (() => void) | undefined;
+  readonly #stopOrder = new StopOrder();
+  #cancelTimeout: (() => void) | undefined;
   /** Once true, the handler's events are ignored. */
   #isDone = false;
   #hasLostLease = false;
@@ -138,7 +138,7 @@ export class Attempt implements AttemptListener {
     if (timeoutMs > 0 && !this.#isDone) {
       this.#startedAtMs = this.#owner.nowMs();
       this.#monotonicStartMs = builtins.elapsedMs();
-      this.#stopTimeout = startTimeout(timeoutMs, () => this.#handleTimeout());
+      this.#cancelTimeout = startTimeout(timeoutMs, () => this.#handleTimeout());
     }
   }
 
@@ -163,7 +163,7 @@ export class Attempt implements AttemptListener {
 
   /** Asks a handler in this thread to hand its task back before its next step. */
   drain(): void {
-    this.#order.isDraining = true;
+    this.#stopOrder.isDraining = true;
   }
 
   /** Aborts the handler. */
@@ -188,11 +188,11 @@ export class Attempt implements AttemptListener {
 
   sendRequest(request: MeshRequest): Promise<MeshResponse> {
     if (this.#isDone) return Promise.resolve(ABORTED_RESPONSE);
-    return this.#owner.sendRequest(this.assignment, request, this.#order.signal);
+    return this.#owner.sendRequest(this.assignment, request, this.#stopOrder.signal);
   }
 
   async #run(): Promise<void> {
-    const result = await this.#owner.run(this, this.#order);
+    const result = await this.#owner.run(this, this.#stopOrder);
     if (this.#hasLostLease && result.kind === "result") this.#owner.onSettled(this, result);
     else if (this.#heldFailure === undefined) this.#settle(result);
     else this.#reportHeldFailure();
@@ -201,9 +201,9 @@ export class Attempt implements AttemptListener {
   }
 
   #stopHandler(reason: AbortReason): void {
-    if (this.#host !== undefined && !this.#order.isRequested)
+    if (this.#host !== undefined && !this.#stopOrder.isRequested)
       this.#owner.aborts.add(this.assignment);
-    this.#order.request(reason);
+    this.#stopOrder.request(reason);
   }
 
   #handleTimeout(): void {
@@ -213,7 +213,7 @@ export class Attempt implements AttemptListener {
     else if (this.#markDone()) {
       // The task stays running in the log, which holds its key under any leader.
       this.#heldFailure = result;
-      this.#stopTimeout = startTimeout(KEY_HOLD_MS, () => this.#reportHeldFailure());
+      this.#cancelTimeout = startTimeout(KEY_HOLD_MS, () => this.#reportHeldFailure());
     }
     this.#stopHandler("timed-out");
   }
@@ -226,7 +226,7 @@ export class Attempt implements AttemptListener {
   #takeHeldFailure(): AttemptResult | undefined {
     const result = this.#heldFailure;
     this.#heldFailure = undefined;
-    this.#stopTimeout?.();
+    this.#cancelTimeout?.();
     return result;
   }
 
@@ -238,7 +238,7 @@ export class Attempt implements AttemptListener {
   #markDone(): boolean {
     if (this.#isDone) return false;
     this.#isDone = true;
-    this.#stopTimeout?.();
+    this.#cancelTimeout?.();
     return true;
   }
 }

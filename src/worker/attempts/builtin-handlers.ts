@@ -40,7 +40,7 @@ const cpuHandler: TaskHandler = async (task, context) => {
   while (burnedMs < ms) {
     context.signal.throwIfAborted();
     const slice = burn(Math.min(CPU_SLICE_MS, ms - burnedMs));
-    burnedMs += slice.tookMs;
+    burnedMs += slice.durationMs;
     rounds += slice.rounds;
     context.progress((burnedMs / ms) * 100);
     await nextTurn();
@@ -56,7 +56,7 @@ export const BUILTIN_TYPES: ReadonlyMap<string, TaskType> = new Map([
   ["cpu", { handler: cpuHandler, thread: true }],
 ]);
 
-function burn(sliceMs: number): { readonly tookMs: number; readonly rounds: number } {
+function burn(sliceMs: number): { readonly durationMs: number; readonly rounds: number } {
   const startedMs = performance.now();
   let rounds = 0;
   let elapsedMs: number;
@@ -65,7 +65,7 @@ function burn(sliceMs: number): { readonly tookMs: number; readonly rounds: numb
     rounds += 1;
     elapsedMs = performance.now() - startedMs;
   } while (elapsedMs < sliceMs);
-  return { tookMs: elapsedMs, rounds };
+  return { durationMs: elapsedMs, rounds };
 }
 
 /** Reads a number from 0 to `max`; throws a NonRetryableError that names the field. */

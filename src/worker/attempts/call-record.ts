@@ -14,7 +14,7 @@ export interface Call {
   readonly key: string;
   readonly isUnprompted: boolean;
   /** The number of outcomes that the handler had received when it made the call. */
-  readonly after: number;
+  readonly deliveriesBefore: number;
   /** No earlier run stored the call's outcome. */
   isLive: boolean;
   /** The call's outcome has a position in the step log, but has not reached the handler. */
@@ -99,7 +99,7 @@ export class CallRecord {
       label,
       key: `${count} ${label}`,
       isUnprompted,
-      after: this.deliveries,
+      deliveriesBefore: this.deliveries,
       isLive: false,
       isSettling: false,
       isListed: false,
@@ -115,7 +115,7 @@ export class CallRecord {
   }
 
   /** Whether the handler has received another outcome since it made the call. */
-  isOvertaken({ after: deliveriesBefore }: Call): boolean {
+  isOvertaken({ deliveriesBefore }: Call): boolean {
     return this.deliveries > deliveriesBefore;
   }
 
@@ -143,7 +143,7 @@ export class CallRecord {
     return Number.parseInt(key, 10) <= (this.#counts.get(labelOf(key)) ?? 0);
   }
 
-  mark(call: Call): void {
+  writeMarker(call: Call): void {
     this.#lastMarkerNumber ??= Math.max(
       0,
       ...Array.from(this.#log.markers("call:"), ([n]) => Number(n)),
@@ -182,7 +182,7 @@ export class CallRecord {
 
 function recordFullError(label: string, cause: Error): Error {
   return new NonRetryableError(
-    `the task has no room to record that it reached ${label}: ${cause.message}. ` +
+    `the task's step storage is too full to record that it reached ${label}: ${cause.message}. ` +
       "Move loops that mix I/O with ctx.submit inside a step, or split the work into child tasks",
     { cause },
   );

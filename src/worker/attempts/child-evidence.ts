@@ -38,13 +38,13 @@ export class ChildEvidence implements Evidence<Submission> {
     this.#step = step;
   }
 
-  isLater({ after }: Submission, child: ExistingChild): boolean {
+  isLater({ deliveriesBefore }: Submission, child: ExistingChild): boolean {
     const { calls } = this.#run;
     const next = this.#firstCallAfter(child);
     if (next === undefined) return false;
     // A stored result arrives immediately, and may overtake the I/O of a parallel branch.
     if (next.label.startsWith("step ") && calls.hasUnprompted) return false;
-    return calls.deliveryOrdinalOf(`${next.count} ${next.label}`) <= after;
+    return calls.deliveryOrdinalOf(`${next.count} ${next.label}`) <= deliveriesBefore;
   }
 
   wasLast(child: ExistingChild): boolean {

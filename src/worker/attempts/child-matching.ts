@@ -4,7 +4,7 @@
 // reads the existing children first. A call gets the child that has the same data. If there is none, its data
 // may differ in every run, so it *assumes* the child at its own position. Other calls, or the task's recorded
 // steps, can contradict that assumption. See docs/internals/decisions/0015-deterministic-child-ids.md.
-import { warnOfChangedChild } from "../../contract/task-types/warnings.js";
+import { warnAboutChangedChild } from "../../contract/task-types/warnings.js";
 import { type ExistingChild, shortDigest } from "./mesh-requests.js";
 
 /** If there are more children, all are identified by their position alone. */
@@ -20,7 +20,7 @@ export interface Submission {
   /** The call's `uniqueKey` may have matched another task, which leaves no child at its position. */
   readonly mayBeDeduplicated: boolean;
   /** The number of outcomes that the handler had received when it made the call. */
-  readonly after: number;
+  readonly deliveriesBefore: number;
 }
 
 export interface Placement<Call> {
@@ -45,7 +45,7 @@ export interface Evidence<Call> {
 
 type ReadChildren = (positions: readonly number[]) => Promise<readonly (ExistingChild | null)[]>;
 
-interface Pending<Call> {
+interface PendingCall<Call> {
   readonly call: Call;
   readonly digest: string;
   placement?: Placement<Call> | undefined;
@@ -63,10 +63,10 @@ export class ChildMatching<Call extends Submission> {
   /** The positions of the existing children that no call has matched or assumed. */
   readonly #unclaimed = new Set<number>();
   readonly #assumed = new Map<number, Call>();
-  readonly #taken = new Set<number>();
+  readonly #claimed = new Set<number>();
   /** Each match of a call to a child at another position. */
   readonly #moves: string[] = [];
-  readonly #pending: Pending<Call>[] = [];
+  readonly #pending: PendingCall<Call>[] = [];
   /** The positions of calls that failed before they were placed. No other call may assume their children. */
   readonly #failedPositions: number[] = [];
   #loaded: Promise<void> | undefined;
@@ -84,15 +84,15 @@ export class ChildMatching<Call extends Submission> {
 
   /** Returns undefined if the run has been stopped. Calls in the same microtask are placed together. */
   async place(call: Call): Promise<Placement<Call> | undefined> {
-    const pending: Pending<Call> = { call, digest: shortDigest(call.dataJson) };
+    const pending: PendingCall<Call> = { call, digest: shortDigest(call.dataJson) };
     this.#pending.push(pending);
     try {
       await (this.#loaded ??= this.#load());
     } catch (error) {
       // These calls fail, and the next one reads again.
       this.#loaded = undefined;
-      for (const failedPositions of this.#pending.splice(0))
-        this.#failedPositions.push(failedPositions.call.position);
+      for (const failedEntry of this.#pending.splice(0))
+        this.#failedPositions.push(failedEntry.call.position);
       throw error;
     }
     for (const position of this.#failedPositions.splice(0)) this.#claim(position);
@@ -106,8 +106,9 @@ export class ChildMatching<Call extends Submission> {
       let next = this.#firstPosition, size = MIN_READ_BATCH;
       this.#existing.size <= MAX_CHILDREN_READ;
     ) {
-      const children = await this.#read(Array.from({ length: size }, (_, at) => next + at));
-      for (const [at, child] of children.entries()) if (child !== null) this.#add(next + at, child);
+      const children = await this.#read(Array.from({ length: size }, (_, offset) => next + offset));
+      for (const [offset, child] of children.entries())
+        if (child !== null) this.#add(next + offset, child);
       this.#isComplete = this.#lastPosition < next;
       if (this.#isComplete) return;
       next += size;
@@ -123,8 +124,9 @@ export class ChildMatching<Call extends Submission> {
     this.#lastPosition = Math.max(this.#lastPosition, position);
   }
 
-  #placeAll(batch: readonly Pending<Call>[]): boolean {
-    const unplaced = (): Pending<Call>[] => batch.filter((one) => one.placement === undefined);
+  #placeAll(batch: readonly PendingCall<Call>[]): boolean {
+    const unplaced = (): PendingCall<Call>[] =>
+      batch.filter((entry) => entry.placement === undefined);
     for (const entry of batch) entry.placement = this.#matchSamePosition(entry);
     for (const entry of unplaced()) entry.placement = this.#matchOtherPosition(entry);
     const rest = unplaced();
@@ -135,9 +137,12 @@ export class ChildMatching<Call extends Submission> {
     return this.#toleratesContradictions;
   }
 
-  #matchSamePosition({ call: { position }, digest }: Pending<Call>): Placement<Call> | undefined {
+  #matchSamePosition({
+    call: { position },
+    digest,
+  }: PendingCall<Call>): Placement<Call> | undefined {
     if (!this.#isComplete) return { position, exists: this.#existing.has(position) };
-    if (this.#taken.has(position)) return undefined;
+    if (this.#claimed.has(position)) return undefined;
     // A gap: the child was rejected, lost in a crash or removed, or its `uniqueKey` matched another task.
     if (position < this.#lastPosition && !this.#existing.has(position))
       return this.#claim(position);
@@ -146,7 +151,7 @@ export class ChildMatching<Call extends Submission> {
       : undefined;
   }
 
-  #matchOtherPosition({ call, digest }: Pending<Call>): Placement<Call> | undefined {
+  #matchOtherPosition({ call, digest }: PendingCall<Call>): Placement<Call> | undefined {
     const positions = this.#unmatched.get(digest);
     const [position] = positions ?? [];
     if (position === undefined) return undefined;
@@ -166,29 +171,29 @@ export class ChildMatching<Call extends Submission> {
     const assumed = this.#unclaimed.has(call.position) ? call.position : other;
     if (assumed !== undefined) {
       this.#assumed.set(assumed, call);
-      warnOfChangedChild(this.#type);
+      warnAboutChangedChild(this.#type);
       return this.#claim(assumed);
     }
-    let position = this.#taken.has(call.position) ? this.#lastPosition + 1 : call.position;
-    while (this.#taken.has(position)) position += 1;
+    let position = this.#claimed.has(call.position) ? this.#lastPosition + 1 : call.position;
+    while (this.#claimed.has(position)) position += 1;
     return this.#claim(position);
   }
 
   #claim(position: number): Placement<Call> {
-    this.#taken.add(position);
+    this.#claimed.add(position);
     this.#unclaimed.delete(position);
     return { position, exists: this.#existing.has(position) };
   }
 
-  #isContradicted(placeUnmatched: readonly Pending<Call>[]): boolean {
+  #isContradicted(unmatched: readonly PendingCall<Call>[]): boolean {
     if (this.#assumed.size === 0) return false;
     if (this.#moves.length > 0) return true;
-    const lastPosition = this.#existing.get(this.#lastPosition);
-    return placeUnmatched.some(({ call, placement }) => {
+    const lastChild = this.#existing.get(this.#lastPosition);
+    return unmatched.some(({ call, placement }) => {
       const child = this.#existing.get(placement?.position ?? 0);
       if (child !== undefined) return this.#evidence.isLater(call, child);
       if (call.mayBeDeduplicated || placement?.position !== this.#lastPosition + 1) return false;
-      return lastPosition !== undefined && this.#evidence.wasLast(lastPosition);
+      return lastChild !== undefined && this.#evidence.wasLast(lastChild);
     });
   }
 }

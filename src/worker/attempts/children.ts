@@ -1,6 +1,6 @@
 // Identifies, submits and waits for the children of one run of a handler.
 import type { ChildOptions } from "../../contract/task-types/index.js";
-import { warnOfJsonLoss } from "../../contract/task-types/warnings.js";
+import { warnAboutJsonLoss } from "../../contract/task-types/warnings.js";
 import { ChildEvidence, REJECTED_CHILD_MARKER } from "./child-evidence.js";
 import { ChildMatching, type Submission } from "./child-matching.js";
 import {
@@ -74,7 +74,7 @@ const COUNT_FIELDS = ["total", "completed", "dead", "cancelled"] as const;
 export class Children {
   readonly #mesh: MeshRequests;
   readonly #run: RunState;
-  readonly #renamed: RenamedChildren;
+  readonly #renamedChildren: RenamedChildren;
   /** By step and type. */
   readonly #matchings = new Map<StepScope | undefined, Map<string, ChildMatching<ChildCall>>>();
   /** By name, the first call of each step that has submitted a child in this run. */
@@ -101,7 +101,7 @@ export class Children {
   constructor(mesh: MeshRequests, run: RunState) {
     this.#run = run;
     this.#mesh = mesh;
-    this.#renamed = new RenamedChildren(mesh, run);
+    this.#renamedChildren = new RenamedChildren(mesh, run);
   }
 
   /** Assigns the child's identity, and returns the function that submits it. See `HandlerContext.submit`. */
@@ -125,7 +125,7 @@ export class Children {
     };
     this.#arePositionsExact =
       wereExact && submitOptions.uniqueKey === undefined && !("idempotencyKey" in submitOptions);
-    warnOfJsonLoss(type, "data", data);
+    warnAboutJsonLoss(type, "data", data);
     const deliveriesBefore = this.#run.calls.deliveries;
     const mayBeDeduplicated = submitOptions.uniqueKey !== undefined;
     const { dataJson } = request;
@@ -133,7 +133,7 @@ export class Children {
       request,
       scope,
       position,
-      after: deliveriesBefore,
+      deliveriesBefore,
       dataJson,
       mayBeDeduplicated,
     };
@@ -144,7 +144,7 @@ export class Children {
       else this.#digests.set(type, (this.#digests.get(type) ?? "") + dataDigestOf(request));
     } else this.#keys.push(digestOf(request));
     const wait = this.#waitCount + 1;
-    return () => this.#track(this.#send(call, wait));
+    return () => this.#trackSubmission(this.#send(call, wait));
   }
 
   /** Starts a wait for the children so far, or for them and all their descendants. */
@@ -193,7 +193,7 @@ export class Children {
       const position = await this.#run.log.appendMarker(name, JSON.stringify(checkpoint));
       return { value: this.#toFinishedChildren(outcome), position };
     };
-    return { check, isPassed: () => this.#checkpoint(number) !== undefined };
+    return { check, wasCompleted: () => this.#checkpoint(number) !== undefined };
   }
 
   /** Whether this run has taken the IDs of children from a checkpoint that covers more of them. */
@@ -243,11 +243,11 @@ export class Children {
     return { ...current, revision: (stored.revision ?? 0) + 1 };
   }
 
-  async #track(submission: Promise<ChildTask>): Promise<ChildTask> {
+  async #trackSubmission(submission: Promise<ChildTask>): Promise<ChildTask> {
     this.#submitting.add(submission);
     try {
       const child = await submission;
-      this.#renamed.claim(child.id);
+      this.#renamedChildren.claim(child.id);
       return child;
     } catch (error) {
       this.#arePositionsExact = false;
@@ -263,7 +263,7 @@ export class Children {
     const hold = this.#holdUntilNextWait(call.request);
     // The submission is not tracked while it is held, because that would block an earlier wait.
     if (hold !== undefined) await hold;
-    return this.#track(this.#submit(call));
+    return this.#trackSubmission(this.#submit(call));
   }
 
   /**
@@ -300,7 +300,7 @@ export class Children {
   async #send(call: ChildCall, wait: number): Promise<ChildTask> {
     const { request, position } = call;
     const { log, replay, isProbe } = this.#run;
-    const isCovered = covers(this.#checkpoint(wait)?.value, call);
+    const isCovered = coversCall(this.#checkpoint(wait)?.value, call);
     // Once children of this type are being matched, every call must be matched to its child.
     const isMatched =
       this.#matchings.get(undefined)?.has(request.type) === true ||
@@ -332,7 +332,7 @@ export class Children {
   }
 
   async #submitNew(call: ChildCall, position: number): Promise<ChildTask> {
-    if (!this.#mayBeRenamed(call) || !(await this.#renamed.hasDuplicate(call.request)))
+    if (!this.#mayBeRenamed(call) || !(await this.#renamedChildren.hasDuplicate(call.request)))
       return this.#submitAt(call, position, false);
     void this.#diverge(renamedChildMessage(call.request));
     return abandonedResult(call);
@@ -340,7 +340,7 @@ export class Children {
 
   /** A submission with a unique key may have resolved to another task, which no lookup by identity finds. */
   #mayBeRenamed(call: ChildCall): boolean {
-    return !call.mayBeDeduplicated && this.#renamed.isBehindRecord;
+    return !call.mayBeDeduplicated && this.#renamedChildren.isBehindRecord;
   }
 
   #submitAt({ request, scope }: ChildCall, position: number, exists: boolean): Promise<ChildTask> {
@@ -365,7 +365,7 @@ export class Children {
         (positions) =>
           this.#mesh.existing(
             type,
-            positions.map((one) => identityOf(scope, one)),
+            positions.map((childPosition) => identityOf(scope, childPosition)),
           ),
         new ChildEvidence(this.#run, type, scope?.name),
       );
@@ -434,7 +434,7 @@ function identityOf(scope: StepScope | undefined, position: number): string {
 }
 
 /** Whether a finished wait covers a child at the call's position, with the same data if that is recorded. */
-function covers(checkpoint: Checkpoint | undefined, { request, position }: ChildCall): boolean {
+function coversCall(checkpoint: Checkpoint | undefined, { request, position }: ChildCall): boolean {
   const last = checkpoint?.positions?.[request.type] ?? 0;
   if (!(position <= last)) return false;
   const digests = checkpoint?.data?.[request.type] ?? "";

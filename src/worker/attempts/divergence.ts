@@ -86,12 +86,12 @@ export class DivergenceDetector {
    * Explains why a new call after an outcome is probably on a different branch than the recorded one. Undefined
    * if it is not.
    */
-  wrongBranchReason(call: Call, after: Turn): string | undefined {
-    const expected = this.#expectedAfter(after);
+  wrongBranchReason(call: Call, turn: Turn): string | undefined {
+    const expected = this.#expectedAfter(turn);
     if (expected === undefined || call.label.includes(`"${RESERVED_STEP_PREFIX}`)) return undefined;
-    const { label } = after.call;
+    const { label } = turn.call;
     const divergence = `this replay reached ${call.label} instead of ${expected.label}`;
-    const loss = after.loss?.();
+    const loss = turn.loss?.();
     if (loss !== undefined) return `${divergence}, after an error of ${label} that ${loss}`;
     const concurrentLabel = this.#missingConcurrentCall(label)?.label;
     if (concurrentLabel === undefined) return undefined;
@@ -108,8 +108,8 @@ export class DivergenceDetector {
    * For a divergence after this outcome, the position up to which to retry at the original pace. Undefined if
    * that would not help.
    */
-  positionToPace(after: Turn): number | undefined {
-    const step = this.#expectedAfter(after)?.step;
+  positionToPace(turn: Turn): number | undefined {
+    const step = this.#expectedAfter(turn)?.step;
     if (step === undefined) return undefined;
     this.#hasPacedReplayFailed ||= step.position <= (this.#paced.get(step.fence)?.to ?? -1);
     const elapsedMs = step.startedAtMs - (this.#firstStartsMs.get(step.fence) ?? Infinity);
@@ -143,11 +143,11 @@ export class DivergenceDetector {
   #missingConcurrentCall(label: string): RecordedCall | undefined {
     const labelledStep = this.#byLabel.get(label);
     if (labelledStep === undefined) return undefined;
-    return this.#recorded.find((one) => {
-      const { finishedAtMs = Infinity } = one.step;
+    return this.#recorded.find((recorded) => {
+      const { finishedAtMs = Infinity } = recorded.step;
       const finishedMeanwhile =
         labelledStep.startedAtMs < finishedAtMs && finishedAtMs <= (labelledStep.finishedAtMs ?? 0);
-      return finishedMeanwhile && !this.#wasCalled(one);
+      return finishedMeanwhile && !this.#wasCalled(recorded);
     });
   }
 

@@ -40,13 +40,14 @@ export class Executor {
   readonly #aborted = new Map<Attempt, number>();
   /** In arrival order. */
   readonly #waiting = new HighChurnMap<string, TaskAssignment>();
-  readonly #startLimit = new StartDeadlineTimer(
+  readonly #startDeadlineTimer = new StartDeadlineTimer(
     () => this.#waiting.values(),
     () => this.#returnPrefetched(),
   );
   #slots: number;
-  readonly #wake = (taskId: string, fence: number): void => this.#wakes?.onWake({ taskId, fence });
-  #wakes: WakeListener | undefined;
+  readonly #wake = (taskId: string, fence: number): void =>
+    this.#wakeListener?.onWake({ taskId, fence });
+  #wakeListener: WakeListener | undefined;
   #permitUntilMs = Number.POSITIVE_INFINITY;
   #completed = 0;
   #failed = 0;
@@ -64,7 +65,7 @@ export class Executor {
     this.#slots = options.slots;
     this.#maxResultBytes = options.maxResultBytes ?? DEFAULT_MAX_RESULT_BYTES;
     this.#nowMs = options.nowMs ?? Date.now;
-    const { progress, line, ask: handleRequest } = options;
+    const { progress, line, handleRequest } = options;
     this.#owner = {
       run: (attempt, stopOrder) => this.#runAttempt(attempt, stopOrder),
       progress: ({ taskId, fence }, percent, data) => progress?.(taskId, fence, percent, data),
@@ -79,8 +80,8 @@ export class Executor {
     };
     for (const { events } of Object.values(options.places)) {
       events.on("changed", () => this.#handlePlaceChange());
-      events.on("woke", (run) => this.#wakes?.onWake(run));
-      events.on("lost", (runs) => this.#wakes?.onLost(runs));
+      events.on("woke", (run) => this.#wakeListener?.onWake(run));
+      events.on("lost", (runs) => this.#wakeListener?.onLost(runs));
     }
   }
 
@@ -97,7 +98,7 @@ export class Executor {
 
   /** Sets the one listener for suspended runs, in this thread and in every place. */
   onWake(listener: WakeListener): void {
-    this.#wakes = listener;
+    this.#wakeListener = listener;
   }
 
   /**
@@ -119,7 +120,7 @@ export class Executor {
       return;
     }
     this.#waiting.set(taskId, assignment);
-    this.#startLimit.watch(assignment);
+    this.#startDeadlineTimer.watch(assignment);
     this.#schedule();
   }
 
@@ -149,18 +150,16 @@ export class Executor {
    * tasks are left to their start deadline, which keeps them in order.
    */
   async recall(matches: (assignment: TaskAssignment) => boolean): Promise<void> {
-    const isRecalled = (one: TaskAssignment): boolean =>
-      one.startByMs === undefined && matches(one);
+    const isRecalled = (assignment: TaskAssignment): boolean =>
+      assignment.startByMs === undefined && matches(assignment);
     for (const [taskId, assignment] of this.#waiting) {
       if (!isRecalled(assignment)) continue;
       this.#waiting.delete(taskId);
       this.#handBack(assignment, UNSTARTED);
     }
     // A host may not have received the abort yet.
-    const activeAttempts = this.#activeAttempts().filter(({ assignment }) =>
-      isRecalled(assignment),
-    );
-    await Promise.all(activeAttempts.map((attempt) => attempt.recall()));
+    const placed = this.#activeAttempts().filter(({ assignment }) => isRecalled(assignment));
+    await Promise.all(placed.map((attempt) => attempt.recall()));
   }
 
   /** The tasks whose handlers may be running, including those aborted in the last KEY_HOLD_MS. */
@@ -331,13 +330,13 @@ export class Executor {
   #runAttempt(attempt: Attempt, stopOrder: StopOrder): Promise<AttemptResult> {
     const { assignment, taskType } = attempt;
     const maxResultBytes = this.#maxResultBytes;
-    const activeAttempts = { assignment, maxResultBytes, order: stopOrder, listener: attempt };
-    if (taskType.place !== "node") return this.#options.places[taskType.place].run(activeAttempts);
+    const placed = { assignment, maxResultBytes, stopOrder, listener: attempt };
+    if (taskType.place !== "node") return this.#options.places[taskType.place].run(placed);
     return runHandler({
       handler: taskType.handler,
       nowMs: this.#nowMs,
       wake: this.#wake,
-      ...activeAttempts,
+      ...placed,
     });
   }
 
@@ -420,7 +419,7 @@ export interface ExecutorOptions {
    * Performs handlers' mesh requests until `signal` is aborted. Never rejects. Default: every request is
    * rejected.
    */
-  readonly ask?: (
+  readonly handleRequest?: (
     assignment: TaskAssignment,
     request: MeshRequest,
     signal: AbortSignal,

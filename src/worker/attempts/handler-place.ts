@@ -11,7 +11,7 @@ export interface PlacedAttempt {
   readonly assignment: TaskAssignment;
   readonly maxResultBytes: number;
   /** After a stop order, only a result is reported, and only if the reason was a lost lease. */
-  readonly order: StopOrder;
+  readonly stopOrder: StopOrder;
   readonly listener: AttemptListener;
 }
 

@@ -9,13 +9,13 @@ import { MeshRequests } from "./mesh-requests.js";
 import { monotonicMs } from "./real-time.js";
 import type { ReplayPlan } from "./replay.js";
 import { type Interruption, never } from "./run-state.js";
-import { type Settled, Steps } from "./steps.js";
+import { type SettledOutcome, Steps } from "./steps.js";
 import type { StopOrder } from "./stop-order.js";
 
 /** The attempt that a run currently belongs to. */
 export interface RunAttempt {
   readonly assignment: TaskAssignment;
-  readonly order: StopOrder;
+  readonly stopOrder: StopOrder;
   readonly listener: AttemptListener;
   /** Outermost first. */
   readonly middleware?: readonly unknown[] | undefined;
@@ -55,10 +55,10 @@ export class HandlerRun {
   #lazySteps: Steps | undefined;
   #lazyChildren: Children | undefined;
   /** Used only if there is middleware. */
-  #awaited: AwaitedCalls | undefined;
+  #awaitedCalls: AwaitedCalls | undefined;
   #frame: Frame | undefined;
   /** The frame that was interrupted, until an attempt continues it. */
-  #interrupted: Frame | undefined;
+  #interruptedFrame: Frame | undefined;
   #interruption: Interruption | undefined;
   #hasReportedActivity = false;
   #hasRunningSteps = false;
@@ -71,7 +71,7 @@ export class HandlerRun {
 
   constructor(attempt: RunAttempt, plan: ReplayPlan | undefined, listener: RunListener) {
     this.#attempt = attempt;
-    this.#stopOrder = attempt.order;
+    this.#stopOrder = attempt.stopOrder;
     this.#plan = plan;
     this.#listener = listener;
   }
@@ -82,8 +82,8 @@ export class HandlerRun {
 
   get signal(): AbortSignal {
     // Reading the signal checks for a pending stop order.
-    const { signal } = this.#attempt.order;
-    return this.#attempt.order === this.#stopOrder ? signal : this.#stopOrder.signal;
+    const { signal } = this.#attempt.stopOrder;
+    return this.#attempt.stopOrder === this.#stopOrder ? signal : this.#stopOrder.signal;
   }
 
   /** Undefined if the handler has not used steps. */
@@ -106,11 +106,11 @@ export class HandlerRun {
       taskType: this.#attempt.assignment.type,
       plan: this.#plan,
       startedAtMs: this.#startedAtMs,
-      isDraining: () => this.#attempt.order.isDraining,
-      minLingerMs: () => this.#awaited?.lingerMs ?? 0,
+      isDraining: () => this.#attempt.stopOrder.isDraining,
+      minLingerMs: () => this.#awaitedCalls?.lingerMs ?? 0,
       onInterrupted: (interruption) => {
         this.#interruption = interruption;
-        this.#interrupted = this.#frame;
+        this.#interruptedFrame = this.#frame;
         this.#listener.interrupted(interruption);
         this.#unwind();
       },
@@ -129,9 +129,9 @@ export class HandlerRun {
   enter(level: number, code: () => unknown): Promise<unknown> {
     return new Promise((resolve, reject) => {
       const outer = this.#frame;
-      if (this.#interruption === undefined && this.#interrupted?.level === level) {
-        this.#frame = Object.assign(this.#interrupted, { outer, resolve, reject });
-        this.#interrupted = undefined;
+      if (this.#interruption === undefined && this.#interruptedFrame?.level === level) {
+        this.#frame = Object.assign(this.#interruptedFrame, { outer, resolve, reject });
+        this.#interruptedFrame = undefined;
         this.#hasReportedActivity = false;
         this.steps.run.resume();
         return;
@@ -146,19 +146,19 @@ export class HandlerRun {
   /** Makes one of the handler context's calls, such as a step or a submission. */
   call<Value>(label: string, makeCall: () => Promise<Value>): Promise<Value> {
     if (this.#handlerLevel === 0) return makeCall();
-    this.#awaited ??= new AwaitedCalls(() => this.#lazySteps?.run.suspender.check());
-    return this.#awaited.watch(this.#callOnce(label, makeCall));
+    this.#awaitedCalls ??= new AwaitedCalls(() => this.#lazySteps?.run.suspender.check());
+    return this.#awaitedCalls.watch(this.#callOnce(label, makeCall));
   }
 
   /** Moves the suspended run to a new attempt. Returns false if the task has moved on without it. */
   async continueIn(attempt: RunAttempt): Promise<boolean> {
-    const { fence, attempt: number } = this.#attempt.assignment;
-    if (attempt.assignment.attempt !== number || this.#stopOrder.isRequested) return false;
+    const { fence, attempt: attemptNumber } = this.#attempt.assignment;
+    if (attempt.assignment.attempt !== attemptNumber || this.#stopOrder.isRequested) return false;
     const response = await attempt.listener.sendRequest({ kind: "steps" });
     if (response.kind !== "steps" || (response.suspendedFence ?? fence) !== fence) return false;
-    if (response.steps.some((step) => step.fence > fence) || attempt.order.isRequested)
+    if (response.steps.some((step) => step.fence > fence) || attempt.stopOrder.isRequested)
       return false;
-    const { signal } = attempt.order;
+    const { signal } = attempt.stopOrder;
     signal.addEventListener("abort", () =>
       this.#stopOrder.request((signal.reason as AttemptAborted).reason),
     );
@@ -184,7 +184,7 @@ export class HandlerRun {
   #callOnce<Value>(label: string, makeCall: () => Promise<Value>): Promise<Value> {
     const caller = currentLevel.getStore();
     if (caller?.run !== this || caller.level === this.#handlerLevel) return makeCall();
-    const isOutside = caller.level < (this.#interrupted?.level ?? 0);
+    const isOutside = caller.level < (this.#interruptedFrame?.level ?? 0);
     if (isOutside && this.#interruption !== undefined) {
       this.#unwind();
       return never();
@@ -202,15 +202,15 @@ export class HandlerRun {
   }
 
   async #runFrame(frame: Frame, code: () => unknown): Promise<void> {
-    let outcome: Settled;
+    let outcome: SettledOutcome;
     try {
       outcome = { isThrown: false, value: await code() };
     } catch (error) {
       outcome = { isThrown: true, value: error };
     }
-    const isUnwinding = this.#interrupted !== undefined && frame !== this.#interrupted;
+    const isUnwinding = this.#interruptedFrame !== undefined && frame !== this.#interruptedFrame;
     if (this.#lazySteps !== undefined && !isUnwinding) {
-      const finished = await this.#lazySteps.finishWait(
+      const finished = await this.#lazySteps.finishHandler(
         outcome,
         frame.level === this.#handlerLevel,
       );

@@ -55,7 +55,7 @@ export class LogRateLimiter {
   #droppedCount = 0;
 
   /** Whether one more line may be written. */
-  take(nowMs: number): boolean {
+  tryAcquire(nowMs: number): boolean {
     const elapsedMs = Math.max(0, nowMs - this.#refilledAtMs);
     this.#refilledAtMs = nowMs;
     this.#tokens = Math.min(MAX_LINE_BURST, this.#tokens + (elapsedMs * LINES_PER_SECOND) / 1_000);

@@ -52,16 +52,16 @@ export function resultOf(value: unknown, maxResultBytes: number): ReturnedResult
   let json: string | undefined;
   try {
     if (isLongerThan(value, Math.max(maxResultBytes, DEFAULT_MAX_RESULT_BYTES))) {
-      return unusableResult(
+      return unusableResultFailure(
         `the handler's result has too many bytes of JSON; the maximum is ${maxResultBytes}`,
       );
     }
     json = stringifyField("result", value === undefined ? null : value);
   } catch (error) {
-    return unusableResult(`the handler's result is not JSON: ${describeThrown(error)}`);
+    return unusableResultFailure(`the handler's result is not JSON: ${describeThrown(error)}`);
   }
   if (json === undefined)
-    return unusableResult(`the handler's result is not JSON: a ${typeof value}`);
+    return unusableResultFailure(`the handler's result is not JSON: a ${typeof value}`);
   return resultOfJson(json, maxResultBytes);
 }
 
@@ -69,14 +69,14 @@ export function resultOf(value: unknown, maxResultBytes: number): ReturnedResult
 export function resultOfJson(json: string, maxResultBytes: number): ReturnedResult {
   const sizeBytes = Buffer.byteLength(json);
   if (sizeBytes > maxResultBytes) {
-    return unusableResult(
+    return unusableResultFailure(
       `the handler's result has ${sizeBytes} bytes of JSON; the maximum is ${maxResultBytes}`,
     );
   }
   const fault = jsonFaultOf(json);
   if (fault !== undefined) {
     const value = ["result", ...fault.path].join(".");
-    return unusableResult(`the handler's ${value} ${fault.problem}`);
+    return unusableResultFailure(`the handler's ${value} ${fault.problem}`);
   }
   return { kind: "result", json };
 }
@@ -145,7 +145,7 @@ export function shortJsonOf(value: unknown): string | undefined {
   return isLongerThan(value, DEFAULT_MAX_RESULT_BYTES) ? undefined : jsonOf(value);
 }
 
-function unusableResult(message: string): ReturnedResult {
+function unusableResultFailure(message: string): ReturnedResult {
   return { kind: "failure", failure: failure("UnusableResult", message, false) };
 }
 
@@ -223,11 +223,11 @@ export function propertyOf(value: unknown, key: string | number): unknown {
 
 /** The name, message and stack as they were thrown. Never throws. */
 export function taskErrorOf(thrown: unknown): TaskError {
-  const named = nameAndMessageOf(thrown);
-  if (named !== undefined) {
+  const nameAndMessage = nameAndMessageOf(thrown);
+  if (nameAndMessage !== undefined) {
     return {
-      name: truncateText(named.name, MAX_ERROR_NAME_LENGTH),
-      message: truncateText(named.message, MAX_ERROR_MESSAGE_LENGTH),
+      name: truncateText(nameAndMessage.name, MAX_ERROR_NAME_LENGTH),
+      message: truncateText(nameAndMessage.message, MAX_ERROR_MESSAGE_LENGTH),
       stack: truncateText(stackOf(thrown), MAX_ERROR_STACK_LENGTH),
     };
   }

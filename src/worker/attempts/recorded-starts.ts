@@ -10,13 +10,15 @@ import type { StepLog, StoredStep } from "./step-log.js";
 
 /** The steps and waits that a replay calls again. Excludes markers, early events and nested steps. */
 export function handlerSteps(log: StepLog): StoredStep[] {
-  const nested = Array.from(log.markers("nested:"), ([, { position, value = '""' }]) => {
+  const nestedRanges = Array.from(log.markers("nested:"), ([, { position, value = '""' }]) => {
     const outer = log.find(StepKind.RUN, JSON.parse(value) as string);
     return { from: position, to: outer?.position ?? Infinity };
   });
   return log.steps
     .filter(({ name, fence }) => fence !== 0 && !name.startsWith(RESERVED_STEP_PREFIX))
-    .filter(({ position }) => !nested.some(({ from, to }) => from < position && position < to));
+    .filter(
+      ({ position }) => !nestedRanges.some(({ from, to }) => from < position && position < to),
+    );
 }
 
 export class RecordedStarts {

@@ -12,11 +12,11 @@ export class RenamedChildren {
   readonly #mesh: MeshRequests;
   readonly #run: RunState;
   /** The children that calls of this run have returned. */
-  readonly #claimed = new Set<string>();
+  readonly #claimedIds = new Set<string>();
   /** For each task type, the IDs of the existing children, grouped by the digest of their data. */
   readonly #byType = new Map<string, Promise<ReadonlyMap<string, readonly string[]>>>();
   /** The recorded calls that remain to be checked. The last element is a call that this run has not made. */
-  #recorded: RecordedCall[] | undefined;
+  #uncheckedCalls: RecordedCall[] | undefined;
 
   constructor(mesh: MeshRequests, run: RunState) {
     this.#mesh = mesh;
@@ -26,7 +26,7 @@ export class RenamedChildren {
   /** Whether an earlier run progressed further than this one has so far. */
   get isBehindRecord(): boolean {
     if (!this.#mesh.isResumed) return false;
-    const recorded = (this.#recorded ??= recordedCalls(this.#run.log));
+    const recorded = (this.#uncheckedCalls ??= recordedCalls(this.#run.log));
     for (let last = recorded.at(-1); last !== undefined; last = recorded.at(-1)) {
       if (!this.#run.calls.wasCalled(`${last.count} ${last.label}`)) return true;
       recorded.pop();
@@ -35,15 +35,15 @@ export class RenamedChildren {
   }
 
   claim(id: string): void {
-    if (this.#mesh.isResumed) this.#claimed.add(id);
+    if (this.#mesh.isResumed) this.#claimedIds.add(id);
   }
 
   /** Whether an existing child has the type and data of this new one, and belongs to no other call. */
   async hasDuplicate({ type, dataJson }: ChildRequest): Promise<boolean> {
-    const duplicates = (await this.#existing(type)).get(shortDigest(dataJson)) ?? [];
+    const duplicates = (await this.#existingChildren(type)).get(shortDigest(dataJson)) ?? [];
     // A parallel branch may still claim the duplicate, or catch up with the record.
     const deadlineMs = monotonicMs() + maxWaitMs(0);
-    while (this.isBehindRecord && duplicates.some((id) => !this.#claimed.has(id))) {
+    while (this.isBehindRecord && duplicates.some((id) => !this.#claimedIds.has(id))) {
       if (monotonicMs() >= deadlineMs) return true;
       await new Promise<void>((resolve) => startTimer(POLL_MS, resolve));
       this.#mesh.signal.throwIfAborted();
@@ -51,13 +51,13 @@ export class RenamedChildren {
     return false;
   }
 
-  #existing(type: string): Promise<ReadonlyMap<string, readonly string[]>> {
-    const existing = this.#byType.get(type) ?? this.#read(type);
+  #existingChildren(type: string): Promise<ReadonlyMap<string, readonly string[]>> {
+    const existing = this.#byType.get(type) ?? this.#readChildren(type);
     this.#byType.set(type, existing);
     return existing;
   }
 
-  async #read(type: string): Promise<ReadonlyMap<string, readonly string[]>> {
+  async #readChildren(type: string): Promise<ReadonlyMap<string, readonly string[]>> {
     const byDigest = new Map<string, string[]>();
     try {
       for (const { id, digest } of await this.#mesh.siblings(type)) {

@@ -35,12 +35,12 @@ export interface Probe {
 
 export interface ReplayListener {
   /** More outcomes may be deliverable. */
-  changed(): void;
+  onChange(): void;
   /** Called with the time for which the replay will wait, or with undefined when it has stopped waiting. */
-  waits(ms: number | undefined): void;
+  onWait(ms: number | undefined): void;
   restart(paced: readonly number[]): void;
-  diverged(error: Error): void;
-  probed(isIndependent: boolean): void;
+  onDiverged(error: Error): void;
+  onProbed(isIndependent: boolean): void;
 }
 
 interface Marker extends CallMarker {
@@ -55,8 +55,8 @@ interface BlockedCall {
   readonly call: Call;
   /** The outcome that the call followed. */
   readonly after: Turn | undefined;
-  /** @param isDeparture whether the record continues after that outcome with other calls */
-  readonly release: (isDeparture: boolean) => void;
+  /** @param hasDiverged whether the record continues after that outcome with other calls */
+  readonly release: (hasDiverged: boolean) => void;
 }
 
 /** Tolerance for timers and I/O that are slower than in the original run. */
@@ -96,7 +96,7 @@ export class Replay implements TurnPolicy {
   readonly #blockedCalls: BlockedCall[] = [];
   /** Calls of steps that have failed before. Unlike new work, they can wait for every marker. */
   readonly #retries: BlockedCall[] = [];
-  #departures: DivergenceDetector | undefined;
+  #divergenceDetector: DivergenceDetector | undefined;
   #latestTurn: Turn | undefined;
   /**
    * Markers of race winners that this run did not repeat. They are dropped once the handler rejoins its record.
@@ -148,7 +148,7 @@ export class Replay implements TurnPolicy {
     if (log.findMarker("skipped:starts") === undefined && this.#plan?.probe === undefined)
       this.#starts = new RecordedStarts(log, this.#calls);
     if (log.steps.length > 0 && this.#plan?.probe === undefined)
-      this.#departures = new DivergenceDetector(log, this.#calls, this.#plan?.paced ?? []);
+      this.#divergenceDetector = new DivergenceDetector(log, this.#calls, this.#plan?.paced ?? []);
     for (const [, { value = "" }] of log.markers("added:"))
       this.#addedCalls.add(JSON.parse(value) as string);
     for (const [id] of log.markers("rethrown:")) {
@@ -183,7 +183,7 @@ export class Replay implements TurnPolicy {
     if (this.#plan?.probe === undefined && isAtEnd) return undefined;
     return new Promise((release) => {
       this.#blockedCalls.push({ call, after, release: () => release() });
-      this.#listener.changed();
+      this.#listener.onChange();
     });
   }
 
@@ -195,7 +195,7 @@ export class Replay implements TurnPolicy {
     if (this.hasMarkerFor(call) || !this.#continuesAfter(error)) return false;
     return new Promise((release) => {
       this.#retries.push({ call, after: error, release });
-      this.#listener.changed();
+      this.#listener.onChange();
     });
   }
 
@@ -204,10 +204,10 @@ export class Replay implements TurnPolicy {
    * branch.
    */
   allows({ label }: Pick<Call, "label">): boolean {
-    const [missedMarkers] = this.#missedMarkers;
-    if (missedMarkers === undefined) return true;
+    const [missedMarker] = this.#missedMarkers;
+    if (missedMarker === undefined) return true;
     this.#diverge(
-      `an earlier run reached ${labelOf(missedMarkers.key)} while other steps were unfinished, but this replay ` +
+      `an earlier run reached ${labelOf(missedMarker.key)} while other steps were unfinished, but this replay ` +
         `reached ${label} instead. ${RESTORE_CODE_REMEDY}`,
     );
     return false;
@@ -221,10 +221,10 @@ export class Replay implements TurnPolicy {
     const after = this.#latestTurn;
     if (
       after?.loss?.() === undefined ||
-      this.#calls.deliveryOrdinalOf(after.call.key) !== call.after
+      this.#calls.deliveryOrdinalOf(after.call.key) !== call.deliveriesBefore
     )
       return true;
-    const problem = this.#departures?.wrongBranchReason(call, after);
+    const problem = this.#divergenceDetector?.wrongBranchReason(call, after);
     if (problem !== undefined) this.#diverge(problem);
     return problem === undefined;
   }
@@ -235,9 +235,9 @@ export class Replay implements TurnPolicy {
     if (this.#plan?.probe?.withheld.has(call.key) === true) return true;
     if (this.#addedCalls.has(call.key)) return false;
     const nextMarker = this.#nextMarker;
-    const gate = Math.max(position, this.#lastOpenPositionByCall.get(call.key) ?? -1);
+    const gatePosition = Math.max(position, this.#lastOpenPositionByCall.get(call.key) ?? -1);
     return (
-      (nextMarker !== undefined && nextMarker.position <= gate) ||
+      (nextMarker !== undefined && nextMarker.position <= gatePosition) ||
       this.#dueMs(turn) > this.#elapsedMs()
     );
   }
@@ -246,7 +246,7 @@ export class Replay implements TurnPolicy {
     return this.#plan?.probe !== undefined || this.#addedCalls.has(call.key);
   }
 
-  delivered(turn: Turn): void {
+  onDelivered(turn: Turn): void {
     const marker = this.#arrivals.get(turn.call.key)?.marker;
     if (marker !== undefined && turn.atMs !== undefined && this.#arrivalMs(turn) === 0) {
       const { run, position } = marker;
@@ -255,7 +255,7 @@ export class Replay implements TurnPolicy {
         Math.min(position, this.#firstEarlyDeliveryByRun.get(run) ?? Infinity),
       );
     }
-    this.#departures?.recordDelivery(turn.position);
+    this.#divergenceDetector?.recordDelivery(turn.position);
     this.#latestTurn = turn;
     this.#stalledAtMs = undefined;
   }
@@ -289,7 +289,7 @@ export class Replay implements TurnPolicy {
     if (this.#stopTimer === undefined) return;
     this.#stopTimer();
     this.#stopTimer = undefined;
-    this.#listener.waits(undefined);
+    this.#listener.onWait(undefined);
   }
 
   get #nextMarker(): Marker | undefined {
@@ -309,7 +309,7 @@ export class Replay implements TurnPolicy {
   /** When a stored outcome is due, if its run is being paced; otherwise 0. */
   #dueMs(turn: Turn): number {
     const arrivalMs = this.#nextMarker === undefined ? 0 : this.#arrivalMs(turn);
-    return arrivalMs || (this.#departures?.dueMs(turn.position, this.#elapsedMs()) ?? 0);
+    return arrivalMs || (this.#divergenceDetector?.dueMs(turn.position, this.#elapsedMs()) ?? 0);
   }
 
   /** Like `#dueMs`, using only the arrival times recorded in markers. */
@@ -372,14 +372,14 @@ export class Replay implements TurnPolicy {
   #concludeProbe({ counts }: Probe, nextMarker: Marker | undefined): void {
     const callCounts = this.#calls.counts;
     if ([...counts].every(([label, count]) => (callCounts.get(label) ?? 0) >= count)) {
-      this.#listener.probed(true);
+      this.#listener.onProbed(true);
       return;
     }
     const endMs = Math.max(
       this.#stallDeadlineMs(JITTER_MS),
       (nextMarker?.afterMs ?? 0) * SLOWDOWN_FACTOR + JITTER_MS,
     );
-    this.#runAt(endMs, () => this.#listener.probed(false));
+    this.#runAt(endMs, () => this.#listener.onProbed(false));
   }
 
   #release(): void {
@@ -387,7 +387,8 @@ export class Replay implements TurnPolicy {
     if (first === undefined || !this.allows(first.call)) return;
     if (this.#blockedCalls.some(({ after }) => this.#tryRestartPaced(after))) return;
     const [problem] = this.#blockedCalls.flatMap(
-      ({ call, after }) => (after && this.#departures?.wrongBranchReason(call, after)) ?? [],
+      ({ call, after }) =>
+        (after && this.#divergenceDetector?.wrongBranchReason(call, after)) ?? [],
     );
     if (problem === undefined)
       for (const { release } of this.#blockedCalls.splice(0)) release(false);
@@ -397,32 +398,32 @@ export class Replay implements TurnPolicy {
   /** @param notBeforeMs the time that a parallel branch may need to make the missing calls */
   #resolveRetry(retry: BlockedCall, notBeforeMs: number): void {
     const { after, release } = retry;
-    const isDeparture = this.#continuesAfter(after);
+    const hasDiverged = this.#continuesAfter(after);
     const conclude = (): void => {
       if (this.#tryRestartPaced(after)) return;
       this.#retries.shift();
-      release(isDeparture);
+      release(hasDiverged);
     };
     this.#runAt(
-      isDeparture ? Math.max(notBeforeMs, this.#stallDeadlineMs(WITHHOLD_MS)) : 0,
+      hasDiverged ? Math.max(notBeforeMs, this.#stallDeadlineMs(WITHHOLD_MS)) : 0,
       conclude,
     );
   }
 
   #continuesAfter(turn: Turn | undefined): boolean {
-    return turn !== undefined && this.#departures?.continuesAfter(turn) === true;
+    return turn !== undefined && this.#divergenceDetector?.continuesAfter(turn) === true;
   }
 
   /** The handler may depend on a clock, which does not advance if outcomes arrive immediately. */
   #tryRestartPaced(after: Turn | undefined): boolean {
-    const position = after && this.#departures?.positionToPace(after);
+    const position = after && this.#divergenceDetector?.positionToPace(after);
     if (position === undefined) return false;
     this.#listener.restart([...(this.#plan?.paced ?? []), position]);
     return true;
   }
 
   #diverge(message: string): void {
-    this.#listener.diverged(new ReplayDivergedError(message));
+    this.#listener.onDiverged(new ReplayDivergedError(message));
   }
 
   /** Records that later replays need not wait for this marker. */
@@ -447,10 +448,10 @@ export class Replay implements TurnPolicy {
     const remainingMs = atMs - this.#elapsedMs();
     if (remainingMs <= 0) {
       action();
-      this.#listener.changed();
+      this.#listener.onChange();
       return;
     }
-    this.#stopTimer = startTimer(remainingMs, () => this.#listener.changed());
-    this.#listener.waits(remainingMs);
+    this.#stopTimer = startTimer(remainingMs, () => this.#listener.onChange());
+    this.#listener.onWait(remainingMs);
   }
 }

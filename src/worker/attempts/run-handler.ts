@@ -1,7 +1,7 @@
 // Runs a handler in the current thread, from parsing the task's data to serializing its outcome.
 import { wakeEventOf } from "../../contract/input/request-limits.js";
 import { withHandlerFields } from "../../contract/resources/submission.js";
-import { warnOfJsonLoss } from "../../contract/task-types/warnings.js";
+import { warnAboutJsonLoss } from "../../contract/task-types/warnings.js";
 import type { Suspension } from "../../gen/mesh/v1/steps.js";
 import type { TaskFailure } from "../../gen/mesh/v1/worker_service.js";
 import { AttemptContext } from "./attempt-context.js";
@@ -59,7 +59,7 @@ const ABORTED_RESULT = handedBack("it was told to stop");
  * successful result can be reported. See `StopOrder.voidsResult`.
  */
 export async function runHandler(options: RunHandlerOptions): Promise<AttemptResult> {
-  const { assignment, order: stopOrder, maxResultBytes } = options;
+  const { assignment, stopOrder, maxResultBytes } = options;
   const { taskId, type } = assignment;
   let data: unknown;
   try {
@@ -72,14 +72,14 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
   if (isLate(assignment)) return UNSTARTED_RESULT;
   // A replay would restart the native timers of such a task, so its runs continue in place if they can.
   const hasNativeWork = assignment.resumed === true && resumableRuns.has(taskId);
-  const suspended = hasNativeWork ? resumableRuns.take(taskId) : undefined;
+  const suspendedContext = hasNativeWork ? resumableRuns.take(taskId) : undefined;
   let context =
-    suspended !== undefined && (await suspended.continueIn(options))
-      ? suspended
+    suspendedContext !== undefined && (await suspendedContext.continueIn(options))
+      ? suspendedContext
       : new AttemptContext(options, undefined, wake);
   try {
     // The task may have been cancelled during the wait above.
-    if (suspended !== undefined && stopOrder.isRequested) return ABORTED_RESULT;
+    if (suspendedContext !== undefined && stopOrder.isRequested) return ABORTED_RESULT;
     let value = await callHandler(options, data, context);
     while (context.run.interruption?.kind === "restart") {
       const plan = { steps: await context.run.mesh.list(), paced: context.run.interruption.paced };
@@ -97,7 +97,7 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
       return { kind: "suspended", suspension: await suspensionOf(context, interruption) };
     }
     const result = resultOf(value, maxResultBytes);
-    if (result.kind === "result") warnOfJsonLoss(type, "result", value);
+    if (result.kind === "result") warnAboutJsonLoss(type, "result", value);
     return result;
   } catch (error) {
     // Throwing in response to an abort is not a task failure.
@@ -116,9 +116,9 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
 }
 
 function wake(context: AttemptContext): void {
-  const { assignment, wake: send } = context.options;
+  const { assignment, wake: sendWake } = context.options;
   resumableRuns.hold(assignment.taskId, assignment.fence, context);
-  send?.(assignment.taskId, assignment.fence);
+  sendWake?.(assignment.taskId, assignment.fence);
 }
 
 async function suspensionOf(

@@ -78,7 +78,7 @@ export class RunState {
     this.functions = new StepFunctions(() => store.signal);
     this.suspender = new Suspender(
       {
-        suspended: (suspension, isResumable) => {
+        onSuspended: (suspension, isResumable) => {
           this.waits.stop();
           options.onInterrupted({ kind: "suspended", suspension, isResumable });
         },
@@ -89,11 +89,11 @@ export class RunState {
     );
     this.waits = new OpenWaits(store, this.suspender);
     this.replay = new Replay(this.log, this.calls, plan, elapsedMs, {
-      changed: () => void this.#continueReplay(),
-      waits: (ms) => this.#waitForReplay(ms),
+      onChange: () => void this.#continueReplay(),
+      onWait: (ms) => this.#waitForReplay(ms),
       restart: (paced) => void this.#abandon({ kind: "restart", paced }),
-      diverged: (error) => this.diverge(error),
-      probed: (isIndependent) => void this.#abandon({ kind: "probed", isIndependent }),
+      onDiverged: (error) => this.diverge(error),
+      onProbed: (isIndependent) => void this.#abandon({ kind: "probed", isIndependent }),
     });
     this.turns = new Turns(this.replay, () => this.suspender.isSuspended);
   }
@@ -141,7 +141,7 @@ export class RunState {
     if (this.isProbe || (isNew && this.#restartIfPremature(call))) return never();
     if (isNew) await this.replay.admit(call);
     if (this.suspender.isEnding) return never();
-    if (call.isUnprompted && !this.replay.hasMarkerFor(call)) this.calls.mark(call);
+    if (call.isUnprompted && !this.replay.hasMarkerFor(call)) this.calls.writeMarker(call);
   }
 
   /** Like `admit`, for a call that the record does not store, which a replay therefore cannot delay. */
@@ -152,7 +152,7 @@ export class RunState {
       if (this.#restartIfPremature(call) || !this.replay.allows(call)) return never();
       if (followsError && !this.replay.allowsAfterError(call)) return never();
       // The call may be on a branch that a race or an error selected.
-      if (followsError || this.calls.isContested(call)) this.calls.mark(call);
+      if (followsError || this.calls.isContested(call)) this.calls.writeMarker(call);
     }
     await this.calls.written;
   }

@@ -80,7 +80,7 @@ export function serializeError(error: unknown): string {
 function toStoredError(
   error: unknown,
   remainingCauses: number,
-  data: ErrorDataCopier,
+  copier: ErrorDataCopier,
 ): StoredError {
   const { name, message } = taskErrorOf(error);
   if (typeof error === "string") return message;
@@ -96,7 +96,7 @@ function toStoredError(
   const properties = new Map(
     [...keys]
       .filter(isExtraKey)
-      .map((key) => [key, data.copyProperty(key, propertyOf(error, key))] as const)
+      .map((key) => [key, copier.copyProperty(key, propertyOf(error, key))] as const)
       .filter(([, value]) => value !== undefined),
   );
   const omitted = Object.getOwnPropertyNames(error ?? {})
@@ -109,7 +109,7 @@ function toStoredError(
     message,
     [CLASS_KEY]: classNamesOf(error).join(),
     ...(omitted.length > 0 && { [OMITTED_KEY]: omitted }),
-    ...(hasCause && { [CAUSE_KEY]: toStoredError(cause, remainingCauses - 1, data) }),
+    ...(hasCause && { [CAUSE_KEY]: toStoredError(cause, remainingCauses - 1, copier) }),
   };
 }
 

@@ -146,9 +146,9 @@ export class StepFailures {
   ): Error | undefined {
     const sources = sourcesOf(thrown);
     const missed = this.#recentFailures.find(({ error, loss, position }) => {
-      const lost = loss?.();
+      const lossReason = loss?.();
       // Reading a missing property may itself have thrown.
-      const isCause = lost === LOST_CLASS ? sources.has(error) : lost !== undefined;
+      const isCause = lossReason === LOST_CLASS ? sources.has(error) : lossReason !== undefined;
       return isCause && hasUnreplayedAfter(position);
     });
     if (missed === undefined) return undefined;

@@ -13,7 +13,7 @@ export interface StepScope {
   isRunning: boolean;
   hasNested?: boolean;
   /** Set if the function called `ctx.snooze`. Its result is then discarded, even if it caught the error. */
-  snoozed?: Error;
+  snoozeError?: Error;
 }
 
 export type StepFunction = (signal: AbortSignal) => unknown;
@@ -44,7 +44,7 @@ export class StepFunctions {
           ? await (run as () => unknown)()
           : await this.#withSignal(name, run, policy),
       );
-      if (scope.snoozed !== undefined) throw scope.snoozed;
+      if (scope.snoozeError !== undefined) throw scope.snoozeError;
       return result;
     } finally {
       scope.isRunning = false;

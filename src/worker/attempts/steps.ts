@@ -1,9 +1,9 @@
 // Implements the durable steps and waits of one run of a handler.
 //
 // An unfinished wait returns a promise that does not settle, so no `catch` block can mistake it for a failure.
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as delay } from "node:timers/promises";
 import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
-import { warnOfJsonLoss } from "../../contract/task-types/warnings.js";
+import { warnAboutJsonLoss } from "../../contract/task-types/warnings.js";
 import { StepKind, StepStatus } from "../../gen/mesh/v1/steps.js";
 import { type Call, labelFor } from "./call-record.js";
 import {
@@ -53,10 +53,10 @@ export interface ChildrenWait<Children> {
   /** Returns undefined while a child is unfinished. */
   readonly check: () => Promise<Positioned<Children> | undefined>;
   /** Whether an earlier run has already completed this wait. */
-  readonly isPassed: () => boolean;
+  readonly wasCompleted: () => boolean;
 }
 
-export interface Settled {
+export interface SettledOutcome {
   readonly isThrown: boolean;
   readonly value: unknown;
 }
@@ -139,10 +139,10 @@ export class Steps {
     this.#requireBetweenSteps("waitForChildren");
     const descendants = includesDescendants(options);
     if (run.suspender.isEnding) return never();
-    const { check, isPassed } = start(descendants);
+    const { check, wasCompleted } = start(descendants);
     const call = run.begin("waitForChildren");
     const firstCheck: typeof check = () => {
-      call.isLive = !isPassed();
+      call.isLive = !wasCompleted();
       return check();
     };
     const { value, position } =
@@ -160,7 +160,7 @@ export class Steps {
   snooze(ms: number): never {
     const error = new TaskSnoozed(this.#snoozeFor(validateDuration("ctx.snooze: ms", ms)));
     for (let { scope } = this.run.functions; scope !== undefined; scope = scope.parent)
-      scope.snoozed = error;
+      scope.snoozeError = error;
     throw error;
   }
 
@@ -186,10 +186,10 @@ export class Steps {
    * interrupted first. Never rejects.
    * @returns the outcome to report, and whether any step functions are still running
    */
-  async finishWait(
-    outcome: Settled,
+  async finishHandler(
+    outcome: SettledOutcome,
     isHandler: boolean,
-  ): Promise<Settled & { readonly hasRunningSteps: boolean }> {
+  ): Promise<SettledOutcome & { readonly hasRunningSteps: boolean }> {
     const { run } = this;
     if (run.isAbandoned || run.isProbe) return never();
     if (run.suspender.snoozeMs === undefined) {
@@ -198,7 +198,7 @@ export class Steps {
         if (isHandler && !outcome.isThrown) await run.admitResult();
       } catch (error) {
         // The attempt was aborted, or its step log cannot be read.
-        return this.finishWait({ isThrown: true, value: error }, isHandler);
+        return this.finishHandler({ isThrown: true, value: error }, isHandler);
       }
     }
     const hasRunningSteps = !(await run.drain(outcome.isThrown || run.isInterrupted));
@@ -240,12 +240,12 @@ export class Steps {
     run: StepFunction,
     policy: StepPolicy | undefined,
   ): Promise<string | undefined> {
-    for (let attemptStep = 1; ; attemptStep += 1) {
+    for (let attempt = 1; ; attempt += 1) {
       const outcome = await this.#attemptStep(name, run, policy);
       if (!("error" in outcome)) return outcome.value;
       if (policy?.maxAttempts === undefined) throw outcome.error;
-      const { retryable, retryAfterMs = policy.backoffMs(attemptStep) } = failureOf(outcome.error);
-      if (attemptStep >= policy.maxAttempts || !retryable || outcome.repeats !== undefined) {
+      const { retryable, retryAfterMs = policy.backoffMs(attempt) } = failureOf(outcome.error);
+      if (attempt >= policy.maxAttempts || !retryable || outcome.repeats !== undefined) {
         this.run.failures.markExhausted(outcome);
         throw outcome.error;
       }
@@ -357,16 +357,16 @@ export class Steps {
       const marker = `nested:${(this.#nestedCount += 1)}:${log.steps.length}`;
       log.appendMarker(marker, JSON.stringify(scope.name)).catch(() => undefined);
     }
-    for (let attemptStep = 1; ; attemptStep += 1) {
+    for (let attempt = 1; ; attempt += 1) {
       try {
         const { value, durationMs } = await this.#callFunction(name, fn, policy);
         await log.append({ kind: StepKind.RUN, name, value, durationMs });
         return value;
       } catch (error) {
-        const { retryable, retryAfterMs = policy?.backoffMs(attemptStep) } = failureOf(error);
-        if (attemptStep >= (policy?.maxAttempts ?? 1) || !retryable || error instanceof TaskSnoozed)
+        const { retryable, retryAfterMs = policy?.backoffMs(attempt) } = failureOf(error);
+        if (attempt >= (policy?.maxAttempts ?? 1) || !retryable || error instanceof TaskSnoozed)
           throw error;
-        await pause(retryAfterMs, undefined, { signal: options.store.signal });
+        await delay(retryAfterMs, undefined, { signal: options.store.signal });
       }
     }
   }
@@ -384,7 +384,7 @@ export class Steps {
     );
     const durationMs = Math.round(monotonicMs() - startedAtMs);
     const value = serializeResult(name, result);
-    warnOfJsonLoss(options.taskType, "step result", result);
+    warnAboutJsonLoss(options.taskType, "step result", result);
     return { value, durationMs };
   }
 

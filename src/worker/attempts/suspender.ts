@@ -12,7 +12,7 @@ export interface OpenWait extends Partial<Suspension> {
 }
 
 export interface SuspenderListener {
-  suspended(currentSuspension: Suspension, isResumable: boolean): void;
+  onSuspended(suspension: Suspension, isResumable: boolean): void;
   /** Called when the suspended run makes a call, returns or throws. */
   onActivity(): void;
 }
@@ -160,14 +160,14 @@ export class Suspender {
   #suspendIfIdle(lingerMs: number): void {
     this.#stopLinger?.();
     if (this.isBusy || this.isSuspended) return;
-    const currentSuspension = this.#isClosed ? undefined : this.#currentSuspension();
-    if (currentSuspension !== undefined && this.keepsSlot) return;
-    if (currentSuspension !== undefined && lingerMs > 0) {
+    const suspension = this.#isClosed ? undefined : this.#currentSuspension();
+    if (suspension !== undefined && this.keepsSlot) return;
+    if (suspension !== undefined && lingerMs > 0) {
       this.#stopLinger = startTimer(lingerMs, () => this.#suspendIfIdle(0));
-    } else if (currentSuspension !== undefined) {
+    } else if (suspension !== undefined) {
       let resolve = (): void => undefined;
       this.#resumption = { promise: new Promise((settle) => (resolve = settle)), resolve };
-      this.#listener.suspended(currentSuspension, this.snoozeMs === undefined);
+      this.#listener.onSuspended(suspension, this.snoozeMs === undefined);
     }
     this.#onDrained?.();
   }

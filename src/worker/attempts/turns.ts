@@ -27,7 +27,7 @@ export interface TurnPolicy {
   isWithheld(turn: Turn): boolean;
   /** Whether the turn may be delivered while an earlier one is withheld. */
   mayOvertake(turn: Turn): boolean;
-  delivered(turn: Turn): void;
+  onDelivered(turn: Turn): void;
   /** Called when nothing more can be delivered and the handler's microtasks have run. */
   onIdle(withheld: readonly Turn[]): void;
 }
@@ -49,7 +49,7 @@ export class Turns {
   #requestsDelivered = 0;
   #isScheduled = false;
   #isInTurn = false;
-  #number = 0;
+  #turnCount = 0;
 
   constructor(policy: TurnPolicy, isPaused: () => boolean) {
     this.#policy = policy;
@@ -58,7 +58,7 @@ export class Turns {
 
   /** The number of turns so far. */
   get number(): number {
-    return this.#number;
+    return this.#turnCount;
   }
 
   /**
@@ -104,7 +104,7 @@ export class Turns {
 
   #begin(): void {
     this.#isInTurn = true;
-    this.#number += 1;
+    this.#turnCount += 1;
     this.schedule();
   }
 
@@ -133,7 +133,7 @@ export class Turns {
     );
     const [turn] = index < 0 ? [] : this.#turns.splice(index, 1);
     if (turn === undefined) this.#policy.onIdle(this.#turns);
-    else this.#policy.delivered(turn);
+    else this.#policy.onDelivered(turn);
     return turn?.deliver;
   }
 }

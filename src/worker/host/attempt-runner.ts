@@ -88,8 +88,8 @@ export class AttemptRunner {
         if (this.waiting.get(command.number)) this.handBack(command.number, UNSTARTED);
         this.#options.outbox.add({ kind: "recalled" });
         break;
-      case "answer":
-        this.#pendingRequests.handleResponse(command.question, command.answer);
+      case "response":
+        this.#pendingRequests.handleResponse(command.requestId, command.response);
         break;
       case "drain":
         this.#isDraining = true;
@@ -161,7 +161,7 @@ export class AttemptRunner {
       middleware,
       around,
       assignment,
-      order: stopOrder,
+      stopOrder,
       maxResultBytes,
       nowMs: builtins.nowMs,
       listener: {
@@ -169,7 +169,7 @@ export class AttemptRunner {
         line: (line) => outbox.add({ kind: "line", number, line }),
         sendRequest: (request) =>
           this.#pendingRequests.sendRequest((requestId) =>
-            outbox.add({ kind: "ask", number, question: requestId, request }),
+            outbox.add({ kind: "request", number, requestId, request }),
           ),
       },
       wake: (taskId, fence) => {

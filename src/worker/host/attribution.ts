@@ -16,9 +16,9 @@ export interface RunOwner {
 export class Attribution {
   readonly #storage = new AsyncLocalStorage<RunOwner>();
   readonly #cell: SharedCell | undefined;
-  readonly #onBlocked: (number: AttemptNumber, forMs: number) => void;
+  readonly #onBlocked: (number: AttemptNumber, durationMs: number) => void;
   /** The stack of enclosing attempts. Callbacks can nest, as when an emitter calls its listeners. */
-  readonly #outer: AttemptNumber[] = [];
+  readonly #enclosingAttempts: AttemptNumber[] = [];
   #depth = 0;
   #current: AttemptNumber = 0;
   #enteredAtMs = 0;
@@ -26,7 +26,7 @@ export class Attribution {
   /** @param onBlocked called when an attempt that blocked the event loop finally yields */
   constructor(
     cell: SharedCell | undefined,
-    onBlocked: (number: AttemptNumber, forMs: number) => void,
+    onBlocked: (number: AttemptNumber, durationMs: number) => void,
   ) {
     this.#cell = cell;
     this.#onBlocked = onBlocked;
@@ -54,7 +54,7 @@ export class Attribution {
   }
 
   #enter(number: AttemptNumber): void {
-    this.#outer[this.#depth] = this.#current;
+    this.#enclosingAttempts[this.#depth] = this.#current;
     this.#depth += 1;
     if (this.#current === 0 && number !== 0) this.#enteredAtMs = builtins.elapsedMs();
     this.#setCurrent(number);
@@ -63,11 +63,11 @@ export class Attribution {
   #leave(): void {
     const exited = this.#current;
     if (this.#depth > 0) this.#depth -= 1;
-    else this.#outer[0] = 0;
-    this.#setCurrent(this.#outer[this.#depth] ?? 0);
+    else this.#enclosingAttempts[0] = 0;
+    this.#setCurrent(this.#enclosingAttempts[this.#depth] ?? 0);
     if (exited === 0 || this.#current !== 0) return;
-    const forMs = builtins.elapsedMs() - this.#enteredAtMs;
-    if (forMs > BLOCKED_THRESHOLD_MS) this.#onBlocked(exited, Math.round(forMs));
+    const durationMs = builtins.elapsedMs() - this.#enteredAtMs;
+    if (durationMs > BLOCKED_THRESHOLD_MS) this.#onBlocked(exited, Math.round(durationMs));
   }
 
   #setCurrent(number: AttemptNumber): void {

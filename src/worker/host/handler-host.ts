@@ -37,7 +37,7 @@ export class HandlerHost {
   readonly #lease: HostLease;
   readonly #runner: AttemptRunner;
   /** The owners of the runs that have woken their task, by task ID. */
-  readonly #woken = new IsolatedMap<string, RunOwner>();
+  readonly #wokenOwners = new IsolatedMap<string, RunOwner>();
   #isScheduled = false;
   #isStopping = false;
 
@@ -60,8 +60,8 @@ export class HandlerHost {
       readNow: () => channel.readNow(),
       onFinished: () => this.#maybeExit(),
     });
-    this.#attribution = new Attribution(cell, (number, forMs) => {
-      this.#outbox.add({ kind: "blocked", number, forMs });
+    this.#attribution = new Attribution(cell, (number, durationMs) => {
+      this.#outbox.add({ kind: "blocked", number, forMs: durationMs });
     });
     this.#lease = new HostLease(
       () => channel.readNow(),
@@ -83,9 +83,9 @@ export class HandlerHost {
   }
 
   /** Reports why the host is about to exit, after all pending messages. */
-  reportCrash(how: string, thrown?: { readonly error: unknown }): void {
+  reportCrash(cause: string, thrown?: { readonly error: unknown }): void {
     const error = thrown === undefined ? undefined : failureOf(thrown.error).error;
-    this.#outbox.add({ kind: "fallen", number: this.current, how, error });
+    this.#outbox.add({ kind: "crashed", number: this.current, cause, error });
     this.#outbox.flush();
   }
 
@@ -161,7 +161,7 @@ export class HandlerHost {
     }
     this.#runner.start(assign, (run) => {
       const { taskId } = assignment;
-      const owner = this.#woken.get(taskId) ?? { number };
+      const owner = this.#wokenOwners.get(taskId) ?? { number };
       owner.number = number;
       const { handler, middleware } = taskType;
       const around = this.#options.around?.();
@@ -171,10 +171,10 @@ export class HandlerHost {
   }
 
   #recordWoken(taskId: string, owner: RunOwner): void {
-    this.#woken.set(taskId, owner);
-    for (const oldest of this.#woken.keys()) {
-      if (this.#woken.size <= MAX_WOKEN_RUNS) break;
-      this.#woken.delete(oldest);
+    this.#wokenOwners.set(taskId, owner);
+    for (const oldest of this.#wokenOwners.keys()) {
+      if (this.#wokenOwners.size <= MAX_WOKEN_RUNS) break;
+      this.#wokenOwners.delete(oldest);
     }
   }
 

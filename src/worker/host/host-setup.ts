@@ -17,8 +17,9 @@ export function interceptOwnSignals(
 ): void {
   const kill = process.kill.bind(process);
   process.kill = (pid, signal) => {
-    const isOwn = pid === process.pid || pid === process.ppid || pid === 0 || pid === -process.pid;
-    return signal === 0 || !isOwn ? kill(pid, signal) : onSignal(pid, signal);
+    const targetsThisProcess =
+      pid === process.pid || pid === process.ppid || pid === 0 || pid === -process.pid;
+    return signal === 0 || !targetsThisProcess ? kill(pid, signal) : onSignal(pid, signal);
   };
 }
 

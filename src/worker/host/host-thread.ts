@@ -3,5 +3,5 @@ import type { HostSettings } from "../protocol/messages.js";
 import { runHost } from "./run-host.js";
 import { takeThreadChannel } from "./thread-channel.js";
 
-const { setting, channel } = takeThreadChannel();
-await runHost(setting as HostSettings, channel);
+const { settings, channel } = takeThreadChannel();
+await runHost(settings as HostSettings, channel);

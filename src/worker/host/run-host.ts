@@ -28,7 +28,7 @@ export async function runHost(
     handlers: types,
     cell: cell && new SharedCell(cell),
     exit: () => void (spans?.close() ?? Promise.resolve()).then(() => exit(0)),
-    around: () => spans?.around,
+    around: () => spans?.runTraced,
   });
   interceptExit(host, exit);
   new OutputCapture((stream, text) => {
@@ -42,19 +42,19 @@ export async function runHost(
     host.flush();
     return undefined;
   }
-  const hosted: HostedType[] = [];
-  for (const [name, { thread }] of types) hosted[hosted.length] = { name, thread };
-  host.send({ kind: "hello", types: hosted });
+  const hostedTypes: HostedType[] = [];
+  for (const [name, { thread }] of types) hostedTypes[hostedTypes.length] = { name, thread };
+  host.send({ kind: "hello", types: hostedTypes });
   return host;
 }
 
 function rejectionOf(error: unknown) {
   if (error instanceof UserModuleError) {
     const { code, reason, type } = error;
-    return { kind: "refused", code, message: reason, type } as const;
+    return { kind: "load-failed", code, message: reason, type } as const;
   }
   const message = `failed to load: ${describeThrown(error)}`;
-  return { kind: "refused", code: "failed_to_load", message, type: undefined } as const;
+  return { kind: "load-failed", code: "failed_to_load", message, type: undefined } as const;
 }
 
 // `interceptExit` intercepts whatever terminates the host, so that it first flushes pending messages and
@@ -125,15 +125,15 @@ class OutputCapture {
 
   #handleChunk(stream: StreamName, chunk: string): void {
     const lines = (this.#partialLines[stream] + truncateText(chunk, MAX_READ_LENGTH)).split("\n");
-    const partialLines = lines.pop() ?? "";
+    const partialLine = lines.pop() ?? "";
     // An overlong line is reported in pieces.
-    if (partialLines.length > MAX_LINE_LENGTH) lines.push(partialLines);
-    this.#partialLines[stream] = partialLines.length > MAX_LINE_LENGTH ? "" : partialLines;
-    for (const emitLine of lines) this.#emitLine(stream, emitLine);
+    if (partialLine.length > MAX_LINE_LENGTH) lines.push(partialLine);
+    this.#partialLines[stream] = partialLine.length > MAX_LINE_LENGTH ? "" : partialLine;
+    for (const line of lines) this.#emitLine(stream, line);
   }
 
   #emitLine(stream: StreamName, text: string): void {
-    if (text === "" || !this.#rateLimiter.take(Date.now())) return;
+    if (text === "" || !this.#rateLimiter.tryAcquire(Date.now())) return;
     const dropped = this.#rateLimiter.takeDroppedCount();
     if (dropped > 0) {
       this.#onLine(stream, `${dropped} lines dropped: the limit is ${LINES_PER_SECOND} per second`);

@@ -5,9 +5,9 @@ import type { HostChannel, ToHost } from "../protocol/messages.js";
 type Batch = readonly ToHost[];
 
 /** Call it before handlers are loaded: it removes the port from `workerData`, which they can read. */
-export function takeThreadChannel(): { readonly channel: HostChannel; readonly setting: object } {
+export function takeThreadChannel(): { readonly channel: HostChannel; readonly settings: object } {
   const data = workerData as { port?: MessagePort };
-  const { port, ...setting } = data;
+  const { port, ...settings } = data;
   delete data.port;
   if (port === undefined) throw new Error("this file must be run in a worker thread of a node");
   const send = port.postMessage.bind(port);
@@ -26,5 +26,5 @@ export function takeThreadChannel(): { readonly channel: HostChannel; readonly s
       }
     },
   };
-  return { channel, setting };
+  return { channel, settings };
 }

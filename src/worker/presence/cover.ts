@@ -6,7 +6,7 @@ interface Exposure {
   readonly grace: Grace;
   /** The start of the current unbroken run of exposures with this grace period. */
   readonly sinceMs: number;
-  readonly coveredUntilBySlot: number;
+  readonly untilMs: number;
 }
 
 /**
@@ -37,7 +37,7 @@ export class Cover {
     const sinceMs = activeExposures.find((one) => one.grace === grace)?.sinceMs ?? nowMs;
     this.#exposures = [
       ...activeExposures.filter((one) => one.address !== address || one.grace !== grace),
-      { address, grace, sinceMs, coveredUntilBySlot: nowMs + grace.exposureMs },
+      { address, grace, sinceMs, untilMs: nowMs + grace.exposureMs },
     ];
   }
 
@@ -66,6 +66,6 @@ export class Cover {
   }
 
   #activeExposures(nowMs: number): readonly Exposure[] {
-    return this.#exposures.filter(({ coveredUntilBySlot }) => nowMs < coveredUntilBySlot);
+    return this.#exposures.filter(({ untilMs }) => nowMs < untilMs);
   }
 }

@@ -86,7 +86,7 @@ export class PresenceStreams {
     tried: new Set(),
   }));
   /** Addresses at which a stream has been established, and whether a proxy was in between. */
-  readonly #isProxied = new Map<string, boolean>();
+  readonly #isProxiedByAddress = new Map<string, boolean>();
   #coverCheckTimer: NodeJS.Timeout | undefined;
 
   constructor(options: PresenceStreamsOptions) {
@@ -133,15 +133,15 @@ export class PresenceStreams {
       });
     };
     const connection = dial(address, {
-      onResponse: ({ vouches, proxied = false }) => {
+      onResponse: ({ vouches: isAttested, proxied = false }) => {
         if (slot.connection !== connection) return;
-        if (vouches) this.#cover.recordAttestation(slot.number, sentAtMs);
+        if (isAttested) this.#cover.recordAttestation(slot.number, sentAtMs);
         if (isEstablished) {
           schedule(slot, PING_INTERVAL_MS, ping);
           return;
         }
         isEstablished = true;
-        this.#isProxied.set(address, proxied);
+        this.#isProxiedByAddress.set(address, proxied);
         slot.failures = slot.timeouts = 0;
         slot.tried.clear();
         ping();
@@ -158,7 +158,7 @@ export class PresenceStreams {
   #recordEnd(slot: number, address: string, wasEstablished: boolean, endReason: StreamEnd): void {
     const nowMs = this.#options.monotonicMs();
     const isNode = !isExternalWorker(this.#options.workerId);
-    const isProxied = this.#isProxied.get(address) === true;
+    const isProxied = this.#isProxiedByAddress.get(address) === true;
     this.#cover.recordStreamEnd(slot, nowMs);
     if (wasEstablished && endReason !== "ok") {
       this.#cover.expose(address, isNode || isProxied ? LONG_GRACE : SHORT_GRACE, nowMs);
@@ -175,12 +175,12 @@ export class PresenceStreams {
    */
   #nextAddress(slot: Slot): string | undefined {
     const addresses = this.#options.addresses();
-    for (const known of this.#isProxied.keys()) {
+    for (const known of this.#isProxiedByAddress.keys()) {
       if (!addresses.includes(known) && !this.#slots.some(({ address }) => address === known)) {
-        this.#isProxied.delete(known);
+        this.#isProxiedByAddress.delete(known);
       }
     }
-    const hasWorked = (address = ""): boolean => this.#isProxied.has(address);
+    const hasWorked = (address = ""): boolean => this.#isProxiedByAddress.has(address);
     const taken = this.#slots.filter((other) => other !== slot).map(({ address }) => address);
     const free = addresses.filter((address) => !taken.includes(address));
     const mustUseWorkingAddress = !taken.some(hasWorked) && free.some(hasWorked);

@@ -37,12 +37,7 @@ export class HostedAttempts implements AttemptHost {
     return this.#lastNumber;
   }
 
-  run({
-    assignment,
-    maxResultBytes,
-    order: stopOrder,
-    listener,
-  }: PlacedAttempt): Promise<AttemptResult> {
+  run({ assignment, maxResultBytes, stopOrder, listener }: PlacedAttempt): Promise<AttemptResult> {
     this.#lastNumber += 1;
     const number = this.#lastNumber;
     this.#suspended.delete(assignment.taskId);
@@ -100,12 +95,12 @@ export class HostedAttempts implements AttemptHost {
       case "line":
         attempt?.listener.line(event.line);
         break;
-      case "ask": {
-        const { question: requestId, request } = event;
+      case "request": {
+        const { requestId, request } = event;
         const pendingResponse =
           attempt?.listener.sendRequest(request) ?? Promise.resolve(ABORTED_RESPONSE);
         void pendingResponse.then((response) =>
-          this.#send({ kind: "answer", question: requestId, answer: response }),
+          this.#send({ kind: "response", requestId, response }),
         );
         break;
       }

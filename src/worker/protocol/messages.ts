@@ -8,15 +8,16 @@
 //   from host  started                  the handler is about to be called, so its timeout starts
 //   from host  progress, line           the handler's output
 //   from host  report                   the outcome; one for each assign that was not recalled
-//   from host  ask                      a handler's request to the mesh (response: answer)
+//   from host  request                  a handler's request to the mesh
+//   to host    response                 the mesh's response to that request
 //   from host  wake                     a suspended run needs its task back
 //   to host    drain                    handlers hand their tasks back before their next step
 //
-//   from host  hello | refused          the user's module has loaded, or has failed to load
+//   from host  hello | load-failed      the user's module has loaded, or has failed to load
 //   to host    grant                    extends the lease (response: acknowledged)
 //   to host    ping                     checks the event loop, also in the SDK (response: pong)
 //   from host  printed, blocked         console output; an attempt that blocked the event loop
-//   from host  fallen                   a crash report: why the host is about to exit
+//   from host  crashed                  a crash report: why the host is about to exit
 //   to host    stop                     exit once no handler is running
 import type { TaskError } from "../../gen/mesh/v1/task.js";
 import type { TracingSubject } from "../../platform/tracing/tracing.js";
@@ -42,7 +43,7 @@ export interface Assign {
 export type AttemptCommand =
   | Assign
   | { readonly kind: "cancel"; readonly number: AttemptNumber; readonly reason: AbortReason }
-  | { readonly kind: "answer"; readonly question: RequestId; readonly answer: MeshResponse }
+  | { readonly kind: "response"; readonly requestId: RequestId; readonly response: MeshResponse }
   /**
    * The time until which attempts may start, on the machine's monotonic clock. Before the first permit, there
    * is no limit.
@@ -90,9 +91,9 @@ export type AttemptEvent =
     }
   | { readonly kind: "line"; readonly number: AttemptNumber; readonly line: LogLine }
   | {
-      readonly kind: "ask";
+      readonly kind: "request";
       readonly number: AttemptNumber;
-      readonly question: RequestId;
+      readonly requestId: RequestId;
       readonly request: MeshRequest;
     }
   | {
@@ -109,7 +110,7 @@ export type FromHost =
   | AttemptEvent
   | { readonly kind: "hello"; readonly types: readonly HostedType[] }
   | {
-      readonly kind: "refused";
+      readonly kind: "load-failed";
       readonly code: UserModuleErrorCode;
       readonly message: string;
       readonly type: string | undefined;
@@ -124,11 +125,11 @@ export type FromHost =
     }
   | { readonly kind: "blocked"; readonly number: AttemptNumber; readonly forMs: number }
   | {
-      readonly kind: "fallen";
+      readonly kind: "crashed";
       /** The attempt whose code caused the exit. */
       readonly number: AttemptNumber;
       /** The cause as a verb phrase, such as "called process.exit(1)". */
-      readonly how: string;
+      readonly cause: string;
       readonly error: TaskError | undefined;
       /** Set by a pool thread, which sends this message only for code that a finished attempt left running. */
       readonly taskId?: string;

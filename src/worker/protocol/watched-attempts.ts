@@ -25,7 +25,7 @@ export class WatchedAttempts extends HostedAttempts {
   readonly #timer = setInterval(() => this.#heartbeat(), HEARTBEAT_MS).unref();
   /** Heartbeats since the unanswered ping. A freeze of the whole process adds one, however long it lasts. */
   #missedHeartbeats: number | undefined;
-  #cause: string | undefined;
+  #stuckReason: string | undefined;
   readonly #startDeadlineTimer = new StartDeadlineTimer(
     () => this.#unclaimed(),
     () => this.returnPrefetched(),
@@ -49,7 +49,7 @@ export class WatchedAttempts extends HostedAttempts {
 
   /** The reason why the host cannot start attempts. Undefined while its event loop is responsive. */
   get stuck(): string | undefined {
-    return this.#cause;
+    return this.#stuckReason;
   }
 
   override run(attempt: PlacedAttempt): Promise<AttemptResult> {
@@ -61,7 +61,7 @@ export class WatchedAttempts extends HostedAttempts {
   override handle(event: AttemptEvent | Pong): void {
     if (event.kind === "pong") {
       this.#missedHeartbeats = undefined;
-      if (this.#cause !== undefined) this.#setCause(undefined);
+      if (this.#stuckReason !== undefined) this.#setStuckReason(undefined);
     } else {
       super.handle(event);
     }
@@ -82,7 +82,7 @@ export class WatchedAttempts extends HostedAttempts {
 
   stopWatching(): void {
     clearInterval(this.#timer);
-    this.#cause = undefined;
+    this.#stuckReason = undefined;
   }
 
   *#unclaimed(): Iterable<TaskAssignment> {
@@ -111,7 +111,7 @@ export class WatchedAttempts extends HostedAttempts {
       .reverse();
     const running = suspects.length === 0 ? "" : ` while running ${suspects.join(", ")}`;
     const cause = `the event loop has been blocked for over ${STUCK_AFTER_MS / 1_000} s${running}`;
-    this.#setCause(
+    this.#setStuckReason(
       cause.length > MAX_CAUSE_LENGTH ? `${cause.slice(0, MAX_CAUSE_LENGTH - 1)}…` : cause,
     );
     for (const [number, { assignment, settle }] of openAttempts) {
@@ -123,8 +123,8 @@ export class WatchedAttempts extends HostedAttempts {
     }
   }
 
-  #setCause(cause: string | undefined): void {
-    this.#cause = cause;
+  #setStuckReason(cause: string | undefined): void {
+    this.#stuckReason = cause;
     this.#onStuckChange?.();
     this.events.emit("changed");
   }

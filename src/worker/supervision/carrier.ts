@@ -14,7 +14,7 @@ import {
 
 /** How a host exited, as far as the system reports it. */
 export type HostExit =
-  | { readonly kind: "exited"; readonly how: string; readonly code?: number }
+  | { readonly kind: "exited"; readonly cause: string; readonly code?: number }
   | { readonly kind: "out-of-memory" }
   | { readonly kind: "failed"; readonly error: unknown };
 
@@ -25,9 +25,9 @@ export interface HostCarrier {
 }
 
 export interface CarrierListener {
-  readonly batch: (batch: readonly FromHost[]) => void;
+  readonly onBatch: (batch: readonly FromHost[]) => void;
   /** Called once, after all of the host's messages. */
-  readonly end: (end: HostExit) => void;
+  readonly onExit: (exit: HostExit) => void;
 }
 
 // A host in a separate process, for code that may crash its process or that needs a dedicated one.
@@ -51,24 +51,24 @@ export function processCarrier(
   holdLifeline(child);
   let hasExited = false;
   let pipeFailure: HostExit | undefined;
-  const end = (how: HostExit): void => {
+  const exit = (hostExit: HostExit): void => {
     if (hasExited) return;
     hasExited = true;
-    listener.end(how);
+    listener.onExit(hostExit);
   };
   const pipe = child.stdio[HOST_PIPE_FD] as Socket;
   const send = openMessagePipe(
     pipe,
-    (batch) => listener.batch(batch as readonly FromHost[]),
+    (batch) => listener.onBatch(batch as readonly FromHost[]),
     (cause) => {
       const message = `something else wrote to file descriptor ${HOST_PIPE_FD}, its pipe to the node`;
       pipeFailure = { kind: "failed", error: new Error(message, { cause }) };
       child.kill("SIGKILL");
     },
   );
-  child.on("error", (error) => end({ kind: "failed", error }));
+  child.on("error", (error) => exit({ kind: "failed", error }));
   // Unlike "exit", "close" fires after the child's last message.
-  child.on("close", (code, signal) => end(pipeFailure ?? exitOf(code, signal)));
+  child.on("close", (code, signal) => exit(pipeFailure ?? exitOf(code, signal)));
   return {
     send,
     terminate: () => void child.kill("SIGKILL"),
@@ -77,11 +77,11 @@ export function processCarrier(
 
 function exitOf(code: number | null, signal: NodeJS.Signals | null): HostExit {
   if (signal === null) {
-    return { kind: "exited", how: `its process exited with code ${code ?? "unknown"}` };
+    return { kind: "exited", cause: `its process exited with code ${code ?? "unknown"}` };
   }
   // V8 aborts a process whose heap is full.
   if (signal === "SIGABRT") return { kind: "out-of-memory" };
-  return { kind: "exited", how: `its process was killed by ${signal}` };
+  return { kind: "exited", cause: `its process was killed by ${signal}` };
 }
 
 // A host in a thread of the node's process.
@@ -113,15 +113,17 @@ export function openThread(
     resourceLimits: { maxOldGenerationSizeMb: heapMb },
   });
   let failure: HostExit | undefined;
-  port.on("message", (batch: readonly FromHost[]) => listener.batch(batch));
+  port.on("message", (batch: readonly FromHost[]) => listener.onBatch(batch));
   thread.on("error", (error: unknown) => {
     failure = isOutOfMemory(error) ? { kind: "out-of-memory" } : { kind: "failed", error };
   });
   thread.on("exit", (code) => {
     // Its last messages may still be unread.
-    for (let last = receive(); last !== undefined; last = receive()) listener.batch(last.message);
+    for (let last = receive(); last !== undefined; last = receive()) listener.onBatch(last.message);
     port.close();
-    listener.end(failure ?? { kind: "exited", how: `its thread exited with code ${code}`, code });
+    listener.onExit(
+      failure ?? { kind: "exited", cause: `its thread exited with code ${code}`, code },
+    );
   });
   return {
     send: (batch) => port.postMessage(batch),

@@ -41,11 +41,11 @@ export interface HostInstanceOptions {
 export interface HostInstanceListener {
   readonly events: PlaceEvents;
   /** Called when the host's event loop has become stuck, or has recovered. */
-  readonly stuckChanged: () => void;
-  readonly blocked: (owner: TaskRef, forMs: number) => void;
-  readonly printed: (assignment: TaskAssignment | undefined, stream: string, text: string) => void;
+  readonly onStuckChange: () => void;
+  readonly onBlocked: (owner: TaskRef, durationMs: number) => void;
+  readonly onOutput: (assignment: TaskAssignment | undefined, stream: string, text: string) => void;
   /** Called once, after the host's attempts have been settled. */
-  readonly hasExited: (verdict: HostVerdict) => void;
+  readonly onExit: (verdict: HostVerdict) => void;
 }
 
 export class HostInstance {
@@ -74,8 +74,8 @@ export class HostInstance {
   #ready = false;
   #hasExited = false;
   #resolveExited: () => void = () => undefined;
-  #crashReport: HostEvidence["fallen"];
-  #blocked: HostEvidence["blocked"];
+  #crashReport: HostEvidence["crashReport"];
+  #blockReport: HostEvidence["blocked"];
 
   /** @param untilMs the lease's current expiry, on the machine's clock */
   constructor(options: HostInstanceOptions, untilMs: number, listener: HostInstanceListener) {
@@ -95,8 +95,8 @@ export class HostInstance {
       heapMb,
       { userModule, cell: this.#cell?.buffer, tracing },
       {
-        batch: (batch) => batch.forEach((message) => this.#handle(message)),
-        end: (handleExit) => this.#handleExit(handleExit),
+        onBatch: (batch) => batch.forEach((message) => this.#handle(message)),
+        onExit: (exit) => this.#handleExit(exit),
       },
     );
     this.#outbox = new BatchSender((batch) => this.#send(batch));
@@ -104,7 +104,7 @@ export class HostInstance {
       this.#outbox.add(command);
       if (command.kind === "cancel") this.#abortSequence ??= this.#sequence + 1;
     };
-    this.attempts = new WatchedAttempts(send, listener.events, this.#cell, listener.stuckChanged);
+    this.attempts = new WatchedAttempts(send, listener.events, this.#cell, listener.onStuckChange);
     this.#stopStartTimer = startTimeout(START_TIMEOUT_MS, () => {
       const reason = `it blocked the event loop for ${START_TIMEOUT_MS} ms while loading`;
       this.#failLoad(new UserModuleError("never_settles", userModule, reason));
@@ -149,7 +149,7 @@ export class HostInstance {
       case "hello":
         this.#handleHello(message.types);
         break;
-      case "refused": {
+      case "load-failed": {
         const { code, message: reason, type } = message;
         const errorOptions = type === undefined ? {} : { type };
         this.#failLoad(new UserModuleError(code, this.#options.userModule, reason, errorOptions));
@@ -167,15 +167,15 @@ export class HostInstance {
       }
       case "printed": {
         const { number, stream, text } = message;
-        this.#listener.printed(this.attempts.open.get(number)?.assignment, stream, text);
+        this.#listener.onOutput(this.attempts.open.get(number)?.assignment, stream, text);
         break;
       }
       case "blocked": {
         const attempt = this.attempts.open.get(message.number);
-        if (attempt !== undefined) this.#listener.blocked(attempt.assignment, message.forMs);
+        if (attempt !== undefined) this.#listener.onBlocked(attempt.assignment, message.forMs);
         break;
       }
-      case "fallen":
+      case "crashed":
         this.#crashReport = message;
         break;
       default:
@@ -188,7 +188,7 @@ export class HostInstance {
     this.#ready = true;
     this.#settleLoad?.resolve(types);
     this.#grant();
-    this.#heartbeat = setInterval(() => this.#listen(), this.#options.heartbeatMs);
+    this.#heartbeat = setInterval(() => this.#sendHeartbeat(), this.#options.heartbeatMs);
     this.#listener.events.emit("changed");
   }
 
@@ -198,18 +198,18 @@ export class HostInstance {
   }
 
   #handleAcknowledgement(sequence: number): void {
-    const wasFree = this.acceptsAttempts;
+    const wasAccepting = this.acceptsAttempts;
     for (let heartbeat = this.#acknowledged + 1; heartbeat <= sequence; heartbeat += 1) {
       this.#assignedBefore.delete(heartbeat);
     }
     this.#acknowledged = sequence;
     if (this.#abortSequence !== undefined && sequence >= this.#abortSequence)
       this.#abortSequence = undefined;
-    if (this.acceptsAttempts !== wasFree) this.#listener.events.emit("changed");
+    if (this.acceptsAttempts !== wasAccepting) this.#listener.events.emit("changed");
   }
 
   /** Counts heartbeats instead of elapsed time, because a node that stalled has sent none meanwhile. */
-  #listen(): void {
+  #sendHeartbeat(): void {
     const { heartbeatMs, maxBlockMs, abortGraceMs } = this.#options;
     const silentMs = this.#missedHeartbeats * heartbeatMs;
     const heartbeatsSinceAbort =
@@ -217,7 +217,7 @@ export class HostInstance {
     const isAbortIgnored =
       heartbeatsSinceAbort > 0 && heartbeatsSinceAbort * heartbeatMs >= abortGraceMs;
     if (silentMs >= maxBlockMs || isAbortIgnored) {
-      this.#blocked ??= { number: this.#cell?.current, forMs: Math.max(silentMs, heartbeatMs) };
+      this.#blockReport ??= { number: this.#cell?.current, forMs: Math.max(silentMs, heartbeatMs) };
       this.#carrier.terminate();
       return;
     }
@@ -252,28 +252,28 @@ export class HostInstance {
     return this.#assignedBefore.get(this.#acknowledged + 1) ?? this.attempts.lastNumber;
   }
 
-  #handleExit(handleExit: HostExit): void {
+  #handleExit(exit: HostExit): void {
     this.#hasExited = true;
     this.#stopStartTimer();
     clearInterval(this.#heartbeat);
     this.attempts.stopWatching();
     const { heapMb, userModule } = this.#options;
     const verdict = verdictOf({
-      end: handleExit,
-      fallen: this.#crashReport,
-      blocked: this.#blocked,
+      end: exit,
+      crashReport: this.#crashReport,
+      blocked: this.#blockReport,
       heapMb,
       attempts: new Map([...this.attempts.open].map(([number, one]) => [number, one.assignment])),
-      before: this.#finishedAttempts,
+      finishedAttempts: this.#finishedAttempts,
       startedThrough: this.#startedThrough,
     });
-    if (this.#blocked !== undefined && verdict.culprit !== undefined) {
-      this.#listener.blocked(verdict.culprit, this.#blocked.forMs);
+    if (this.#blockReport !== undefined && verdict.culprit !== undefined) {
+      this.#listener.onBlocked(verdict.culprit, this.#blockReport.forMs);
     }
-    const reason = `its handler host exited while loading it: ${verdict.why}`;
+    const reason = `its handler host exited while loading it: ${verdict.description}`;
     this.#settleLoad?.reject(new UserModuleError("failed_to_load", userModule, reason));
     this.attempts.hostExited((number) => verdict.results.get(number), verdict.culprit?.taskId);
     this.#resolveExited();
-    this.#listener.hasExited(verdict);
+    this.#listener.onExit(verdict);
   }
 }

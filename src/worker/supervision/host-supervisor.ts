@@ -35,7 +35,7 @@ export interface HostStatus {
 export class HostSupervisor implements HandlerPlace {
   readonly events = new PlaceEvents();
   readonly #options: HostSupervisorOptions;
-  readonly #blocking = new BlockingTypes();
+  readonly #blockingTypes = new BlockingTypes();
   readonly #statusListeners = new Set<() => void>();
   readonly #reloadListeners = new Set<() => void>();
   readonly #retiredHosts = new RetiredHosts();
@@ -131,7 +131,7 @@ export class HostSupervisor implements HandlerPlace {
     return {
       isUnavailable: this.rejection !== undefined,
       problem: this.#host.attempts.stuck ?? this.#problem,
-      blockingTypes: this.#blocking.list(),
+      blockingTypes: this.#blockingTypes.list(),
     };
   }
 
@@ -170,7 +170,7 @@ export class HostSupervisor implements HandlerPlace {
   #startHost(): HostInstance {
     const listener: HostInstanceListener = {
       events: this.events,
-      stuckChanged: () => {
+      onStuckChange: () => {
         if (host.attempts.stuck !== undefined) {
           this.#options.logger.warn(
             {},
@@ -179,13 +179,13 @@ export class HostSupervisor implements HandlerPlace {
         }
         this.#statusChanged();
       },
-      blocked: ({ type, taskId }, forMs) => this.#recordBlocking(type, taskId, forMs),
-      printed: (assignment, stream, text) => {
+      onBlocked: ({ type, taskId }, durationMs) => this.#recordBlocking(type, taskId, durationMs),
+      onOutput: (assignment, stream, text) => {
         const { taskId, type: taskType, attempt } = assignment ?? {};
         this.#options.logger.info({ taskId, taskType, attempt, stream }, text);
       },
-      hasExited: ({ why, culprit }) => {
-        if (!this.#closed && host === this.#host) this.#handleExit(why, culprit);
+      onExit: ({ description: reason, culprit }) => {
+        if (!this.#closed && host === this.#host) this.#handleExit(reason, culprit);
       },
     };
     const host = new HostInstance(this.#options, this.#untilMs, listener);
@@ -194,25 +194,25 @@ export class HostSupervisor implements HandlerPlace {
     return host;
   }
 
-  #recordBlocking(type: string, taskId: string, forMs: number): void {
-    if (!this.#blocking.record(type, forMs, performance.now())) return;
-    const fields = { taskType: type, taskId, durationMs: forMs };
+  #recordBlocking(type: string, taskId: string, durationMs: number): void {
+    if (!this.#blockingTypes.record(type, durationMs, performance.now())) return;
+    const fields = { taskType: type, taskId, durationMs };
     const message = "a handler blocked the event loop: set `thread: true` for its type";
     this.#options.logger.warn(fields, message);
     this.#statusChanged();
   }
 
-  #handleExit(why: string, culprit: TaskRef | undefined): void {
+  #handleExit(reason: string, culprit: TaskRef | undefined): void {
     clearTimeout(this.#stableTimer);
     this.#consecutiveExits += 1;
     const exits = this.#consecutiveExits;
     const waitMs =
       exits < 2 ? 0 : Math.min(MAX_RESTART_DELAY_MS, FIRST_RESTART_DELAY_MS * 2 ** (exits - 2));
     if (exits > 1) {
-      this.#problem = `the handler host has exited ${exits} times in a row, the last time because ${why}`;
+      this.#problem = `the handler host has exited ${exits} times in a row, the last time because ${reason}`;
     }
     const fields = { taskType: culprit?.type, taskId: culprit?.taskId, retryInMs: waitMs };
-    this.#options.logger.warn(fields, `the handler host exited and is restarting: ${why}`);
+    this.#options.logger.warn(fields, `the handler host exited and is restarting: ${reason}`);
     this.#restartTimer = setTimeout(() => this.#restart(), waitMs);
     this.events.emit("changed");
     this.#statusChanged();
@@ -268,17 +268,17 @@ class BlockingTypes {
   readonly #types = new Map<string, { count: number; longestMs: number; warnedAtMs: number }>();
 
   /** @returns whether to log a warning. Warnings are rate-limited per type. */
-  record(type: string, forMs: number, nowMs: number): boolean {
-    const known = this.#types.get(type) ?? {
+  record(type: string, durationMs: number, nowMs: number): boolean {
+    const stats = this.#types.get(type) ?? {
       count: 0,
       longestMs: 0,
       warnedAtMs: Number.NEGATIVE_INFINITY,
     };
-    this.#types.set(type, known);
-    known.count += 1;
-    known.longestMs = Math.max(known.longestMs, forMs);
-    if (nowMs - known.warnedAtMs < WARN_INTERVAL_MS) return false;
-    known.warnedAtMs = nowMs;
+    this.#types.set(type, stats);
+    stats.count += 1;
+    stats.longestMs = Math.max(stats.longestMs, durationMs);
+    if (nowMs - stats.warnedAtMs < WARN_INTERVAL_MS) return false;
+    stats.warnedAtMs = nowMs;
     return true;
   }
 
@@ -299,10 +299,10 @@ class RetiredHosts {
 
   /** Called when an attempt starts or finishes in the host. */
   adjustAttemptCount(host: HostInstance, change: 1 | -1): void {
-    const attemptCounts = (this.#attemptCounts.get(host) ?? 0) + change;
-    if (attemptCounts === 0) this.#attemptCounts.delete(host);
-    else this.#attemptCounts.set(host, attemptCounts);
-    if (attemptCounts === 0 && this.#retiredHosts.has(host)) void this.#stopHost(host);
+    const count = (this.#attemptCounts.get(host) ?? 0) + change;
+    if (count === 0) this.#attemptCounts.delete(host);
+    else this.#attemptCounts.set(host, count);
+    if (count === 0 && this.#retiredHosts.has(host)) void this.#stopHost(host);
   }
 
   /** Retires a host that takes no more attempts. */
@@ -339,7 +339,7 @@ class RetiredHosts {
   async #stopHost(host: HostInstance): Promise<void> {
     await host.stop();
     this.#retiredHosts.delete(host);
-    for (const handleExit of this.#exitListeners) handleExit();
+    for (const listener of this.#exitListeners) listener();
     this.#exitListeners.clear();
   }
 }

@@ -15,10 +15,10 @@ const MAX_NAMED_TYPES = 5;
 export interface HostEvidence {
   readonly end: HostExit;
   /** The host's own report of why it was exiting. */
-  readonly fallen:
+  readonly crashReport:
     | {
         readonly number: AttemptNumber;
-        readonly how: string;
+        readonly cause: string;
         readonly error: TaskError | undefined;
       }
     | undefined;
@@ -36,20 +36,20 @@ export interface HostEvidence {
   /** The attempts that were assigned and not reported, by number. */
   readonly attempts: ReadonlyMap<AttemptNumber, TaskAssignment>;
   /** Recently finished attempts, whose callbacks may still be running. */
-  readonly before: Pick<FinishedAttempts, "get">;
+  readonly finishedAttempts: Pick<FinishedAttempts, "get">;
   /** No attempt with a higher number had started. */
   readonly startedThrough: AttemptNumber;
 }
 
 export interface HostVerdict {
   /** A description for logs and health reports. */
-  readonly why: string;
+  readonly description: string;
   readonly culprit: TaskRef | undefined;
   readonly results: ReadonlyMap<AttemptNumber, AttemptResult>;
 }
 
 interface Cause {
-  readonly how: string;
+  readonly description: string;
   readonly remedy: string;
   /** The responsible attempt, or 0 if none is identified. */
   readonly number: AttemptNumber;
@@ -59,19 +59,21 @@ interface Cause {
 }
 
 export function verdictOf(evidence: HostEvidence): HostVerdict {
-  const { attempts, before, startedThrough } = evidence;
+  const { attempts, finishedAttempts, startedThrough } = evidence;
   const cause = causeOf(evidence);
   const started = [...attempts.keys()].filter((number) => number <= startedThrough);
-  const [only = 0, ...others] = started;
-  const identified = attempts.has(cause.number) ? cause.number : 0;
+  const [firstStarted = 0, ...others] = started;
+  const identifiedNumber = attempts.has(cause.number) ? cause.number : 0;
   const culpritNumber =
-    identified === 0 && cause.blamesSoleAttempt && others.length === 0 ? only : identified;
+    identifiedNumber === 0 && cause.blamesSoleAttempt && others.length === 0
+      ? firstStarted
+      : identifiedNumber;
   const running = attempts.get(culpritNumber);
-  const culprit = running ?? before.get(cause.number);
-  const why =
+  const culprit = running ?? finishedAttempts.get(cause.number);
+  const description =
     running === undefined
       ? reasonWithoutRunningCulprit(cause, culprit)
-      : `${nameOf(running)} ${cause.how}`;
+      : `${nameOf(running)} ${cause.description}`;
   const results = new Map<AttemptNumber, AttemptResult>();
   for (const number of attempts.keys()) {
     if (number === culpritNumber && running !== undefined) {
@@ -79,12 +81,12 @@ export function verdictOf(evidence: HostEvidence): HostVerdict {
     } else {
       const lost = culprit === undefined && number <= startedThrough;
       const reason = lost
-        ? `the handler host exited while running ${typesOf(started, attempts)}: ${cause.how}`
-        : `the handler host exited: ${why}`;
+        ? `the handler host exited while running ${typesOf(started, attempts)}: ${cause.description}`
+        : `the handler host exited: ${description}`;
       results.set(number, { kind: "given-back", reason, lost });
     }
   }
-  return { why, culprit, results };
+  return { description, culprit, results };
 }
 
 /**
@@ -92,53 +94,53 @@ export function verdictOf(evidence: HostEvidence): HostVerdict {
  * includes it.
  */
 function reasonWithoutRunningCulprit(
-  { how, remedy, error }: Cause,
+  { description, remedy, error }: Cause,
   finished: TaskRef | undefined,
 ): string {
-  if (finished === undefined) return how;
+  if (finished === undefined) return description;
   const errorSuffix = error === undefined ? "" : `: ${error.message}`;
-  return `${nameOf(finished)} ${how} after its attempt finished${errorSuffix}; ${remedy}`;
+  return `${nameOf(finished)} ${description} after its attempt finished${errorSuffix}; ${remedy}`;
 }
 
 function nameOf({ type, taskId }: TaskRef): string {
   return `${type} (task ${taskId})`;
 }
 
-function causeOf({ end, fallen, blocked, heapMb }: HostEvidence): Cause {
+function causeOf({ end, crashReport, blocked, heapMb }: HostEvidence): Cause {
   if (blocked !== undefined) {
     return {
-      how: `blocked its thread for ${formatThousands(blocked.forMs)} ms`,
+      description: `blocked its thread for ${formatThousands(blocked.forMs)} ms`,
       remedy: "give it `thread: true`",
       number: blocked.number ?? 0,
       blamesSoleAttempt: blocked.number === undefined,
     };
   }
-  if (fallen !== undefined) {
-    const { number, how, error } = fallen;
+  if (crashReport !== undefined) {
+    const { number, cause, error } = crashReport;
     const remedy =
       error === undefined
         ? "return or throw instead"
         : "await or catch its asynchronous work, so that only its own attempt fails";
-    return { how, remedy, number, blamesSoleAttempt: false, error };
+    return { description: cause, remedy, number, blamesSoleAttempt: false, error };
   }
   switch (end.kind) {
     case "out-of-memory":
       return {
-        how: `filled the heap of its handler host, ${heapMb} MB`,
+        description: `filled the heap of its handler host, ${heapMb} MB`,
         remedy: "reduce its memory use, or raise nodes.heapMb",
         number: 0,
         blamesSoleAttempt: true,
       };
     case "exited":
       return {
-        how: `terminated its handler host: ${end.how}`,
+        description: `terminated its handler host: ${end.cause}`,
         remedy: "see the node's preceding log and output",
         number: 0,
         blamesSoleAttempt: true,
       };
     case "failed":
       return {
-        how: `terminated its handler host: ${describeThrown(end.error)}`,
+        description: `terminated its handler host: ${describeThrown(end.error)}`,
         remedy: "see the node's log",
         number: 0,
         blamesSoleAttempt: true,
@@ -147,9 +149,9 @@ function causeOf({ end, fallen, blocked, heapMb }: HostEvidence): Cause {
 }
 
 function failureOfCulprit(culprit: TaskRef, cause: Cause): AttemptResult {
-  const { how, remedy, error } = cause;
+  const { description, remedy, error } = cause;
   const errorSuffix = error === undefined ? "" : `: ${error.message}`;
-  const message = `${nameOf(culprit)} ${how}${errorSuffix}; ${remedy}`;
+  const message = `${nameOf(culprit)} ${description}${errorSuffix}; ${remedy}`;
   const name = error?.name ?? "HandlerHostEnded";
   return {
     kind: "failure",

@@ -45,7 +45,7 @@ export class PoolThread {
   #hasSuspendedRuns = false;
   #hasStarted = false;
   /** Set if code that another attempt left behind is terminating the thread. */
-  #crashReport: Extract<FromHost, { kind: "fallen" }> | undefined;
+  #crashReport: Extract<FromHost, { kind: "crashed" }> | undefined;
 
   /** @param onRetired called when the thread stops accepting attempts, possibly more than once */
   constructor(options: PoolThreadOptions, onRetired: () => void) {
@@ -55,8 +55,8 @@ export class PoolThread {
     this.#onRetired = onRetired;
     this.#exited = new Promise((resolve) => (this.#onExited = resolve));
     this.#carrier = openThread(THREAD_FILE, heapMb, settings, {
-      batch: (batch) => batch.forEach((message) => this.#handle(message)),
-      end: (handleExit) => this.#handleExit(handleExit),
+      onBatch: (batch) => batch.forEach((message) => this.#handle(message)),
+      onExit: (exit) => this.#handleExit(exit),
     });
     this.#attempts = new HostedAttempts(
       (command) => {
@@ -102,28 +102,28 @@ export class PoolThread {
   #handle(message: FromHost): void {
     // The attempt's timeout has been running since it was given to the pool.
     if (message.kind === "started") this.#hasStarted = true;
-    else if (message.kind === "fallen") this.#crashReport ??= message;
+    else if (message.kind === "crashed") this.#crashReport ??= message;
     else this.#attempts.handle(message as AttemptEvent);
   }
 
-  #handleExit(handleExit: HostExit): void {
+  #handleExit(exit: HostExit): void {
     this.#retire();
-    this.#attempts.hostExited(() => this.#resultOf(handleExit), this.#crashReport?.taskId);
+    this.#attempts.hostExited(() => this.#resultOf(exit), this.#crashReport?.taskId);
     this.#onExited();
   }
 
-  #resultOf(handleExit: HostExit): AttemptResult {
-    if (this.#crashReport !== undefined) return handedBack(this.#crashReport.how);
-    if (this.#hasStarted || handleExit.kind !== "failed")
-      return { kind: "failure", failure: failureOfExit(handleExit) };
-    const reason = `a thread exited before the handler was called: ${describeThrown(handleExit.error)}`;
+  #resultOf(exit: HostExit): AttemptResult {
+    if (this.#crashReport !== undefined) return handedBack(this.#crashReport.cause);
+    if (this.#hasStarted || exit.kind !== "failed")
+      return { kind: "failure", failure: failureOfExit(exit) };
+    const reason = `a thread exited before the handler was called: ${describeThrown(exit.error)}`;
     return { kind: "given-back", reason, lost: true };
   }
 }
 
 /** The exit of a thread fails one attempt, which may be retried. */
-function failureOfExit(handleExit: HostExit): TaskFailure {
-  switch (handleExit.kind) {
+function failureOfExit(exit: HostExit): TaskFailure {
+  switch (exit.kind) {
     case "out-of-memory":
       return failure(
         "ThreadEnded",
@@ -131,10 +131,10 @@ function failureOfExit(handleExit: HostExit): TaskFailure {
         true,
       );
     case "exited": {
-      const message = `the handler terminated its thread: worker exited with code: ${handleExit.code}`;
+      const message = `the handler terminated its thread: worker exited with code: ${exit.code}`;
       return failure("ThreadEnded", message, true);
     }
     case "failed":
-      return failureOf(handleExit.error);
+      return failureOf(exit.error);
   }
 }

@@ -20,26 +20,26 @@ export class ThreadPool implements HandlerPlace {
   readonly rejection = undefined;
   readonly #options: ThreadPoolOptions;
   /** The threads that have the newest code. The others exit after their attempt. */
-  readonly #current = new Set<PoolThread>();
-  readonly #busy = new Set<PoolThread>();
+  readonly #currentThreads = new Set<PoolThread>();
+  readonly #busyThreads = new Set<PoolThread>();
   /** By task ID, the thread in which a suspended run has woken its task. */
-  readonly #pinned = new Map<string, PoolThread>();
+  readonly #pinnedThreads = new Map<string, PoolThread>();
 
   constructor(options: ThreadPoolOptions) {
     this.#options = options;
   }
 
   get hasFreeSlot(): boolean {
-    return this.#busy.size < this.#options.maxThreads;
+    return this.#busyThreads.size < this.#options.maxThreads;
   }
 
   mustWait(taskId: string): boolean {
     const thread = this.#pinnedThread(taskId);
-    return thread !== undefined && this.#busy.has(thread);
+    return thread !== undefined && this.#busyThreads.has(thread);
   }
 
   drain(): void {
-    for (const thread of this.#busy) thread.drain();
+    for (const thread of this.#busyThreads) thread.drain();
   }
 
   /** Never rejects. The thread stays busy until the handler has returned, or the thread has exited. */
@@ -51,50 +51,53 @@ export class ThreadPool implements HandlerPlace {
     } catch (error) {
       return { kind: "failure", failure: failureOf(error) };
     }
-    this.#busy.add(thread);
+    this.#busyThreads.add(thread);
     const result = await thread.run(attempt);
-    this.#busy.delete(thread);
-    if (!isResumable(result, fence)) this.#pinned.delete(taskId);
-    if (!this.#current.has(thread)) void thread.terminate();
+    this.#busyThreads.delete(thread);
+    if (!isResumable(result, fence)) this.#pinnedThreads.delete(taskId);
+    if (!this.#currentThreads.has(thread)) void thread.terminate();
     this.events.emit("changed");
     return result;
   }
 
   /** Attempts that start from now on load the user's module again; the others keep their code. */
   reload(): void {
-    for (const thread of this.#current) if (!this.#busy.has(thread)) void thread.terminate();
-    this.#current.clear();
+    for (const thread of this.#currentThreads)
+      if (!this.#busyThreads.has(thread)) void thread.terminate();
+    this.#currentThreads.clear();
     this.events.emit("changed");
   }
 
   /** Waits for the handlers, which must all have been aborted, and terminates the threads. */
   async close(): Promise<void> {
-    while (this.#busy.size > 0) await once(this.events, "changed");
-    await Promise.all(Array.from(this.#current, (thread) => thread.terminate()));
+    while (this.#busyThreads.size > 0) await once(this.events, "changed");
+    await Promise.all(Array.from(this.#currentThreads, (thread) => thread.terminate()));
   }
 
   #pinnedThread(taskId: string): PoolThread | undefined {
-    const thread = this.#pinned.get(taskId);
-    return thread !== undefined && this.#current.has(thread) ? thread : undefined;
+    const thread = this.#pinnedThreads.get(taskId);
+    return thread !== undefined && this.#currentThreads.has(thread) ? thread : undefined;
   }
 
   #idleThread(): PoolThread | undefined {
-    for (const thread of this.#current) if (!this.#busy.has(thread)) return thread;
+    for (const thread of this.#currentThreads) if (!this.#busyThreads.has(thread)) return thread;
     return undefined;
   }
 
   #startThread(): PoolThread {
-    const thread: PoolThread = new PoolThread(this.#options, () => this.#current.delete(thread));
+    const thread: PoolThread = new PoolThread(this.#options, () =>
+      this.#currentThreads.delete(thread),
+    );
     thread.events.on("lost", (runs) => this.events.emit("lost", runs));
     thread.events.on("woke", (run) => {
-      this.#pinned.set(run.taskId, thread);
-      for (const oldest of this.#pinned.keys()) {
-        if (this.#pinned.size <= MAX_PINNED_TASKS) break;
-        this.#pinned.delete(oldest);
+      this.#pinnedThreads.set(run.taskId, thread);
+      for (const oldest of this.#pinnedThreads.keys()) {
+        if (this.#pinnedThreads.size <= MAX_PINNED_TASKS) break;
+        this.#pinnedThreads.delete(oldest);
       }
       this.events.emit("woke", run);
     });
-    this.#current.add(thread);
+    this.#currentThreads.add(thread);
     return thread;
   }
 }

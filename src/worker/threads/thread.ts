@@ -29,8 +29,8 @@ interceptOwnSignals((pid) => {
   );
 });
 
-const { channel, setting } = takeThreadChannel();
-const { userModule, tracing, cell } = setting as PoolThreadSettings;
+const { channel, settings } = takeThreadChannel();
+const { userModule, tracing, cell } = settings as PoolThreadSettings;
 /** Messages are not batched, because a handler here may never yield. */
 const send = (message: FromHost): void => channel.send([message]);
 const runner = new AttemptRunner({
@@ -57,8 +57,8 @@ function reportLeftoverCrash(cause: string): void {
   if (owner === undefined || owner === running) return;
   // A continued run still executes in the context of the attempt that started it.
   if (owner.taskId === running?.taskId && owner.attempt === running.attempt) return;
-  const how = `${owner.type} (task ${owner.taskId}) terminated the thread after its attempt finished: ${cause}`;
-  send({ kind: "fallen", number: 0, how, error: undefined, taskId: owner.taskId });
+  const description = `${owner.type} (task ${owner.taskId}) terminated the thread after its attempt finished: ${cause}`;
+  send({ kind: "crashed", number: 0, cause: description, error: undefined, taskId: owner.taskId });
 }
 
 channel.onBatch((batch) => {
@@ -116,7 +116,7 @@ async function execute(
   run: (options: RunOptions) => Promise<AttemptResult>,
 ): Promise<AttemptResult> {
   running = assignment;
-  const options = { ...taskType, around: handlerSpans?.around };
+  const options = { ...taskType, around: handlerSpans?.runTraced };
   const result = await currentAssignment.run(running, () => run(options));
   running = undefined;
   // The next attempt may block this thread, or the pool may terminate it.

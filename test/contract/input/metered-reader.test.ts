@@ -11,7 +11,7 @@ import { submissionOf } from "../../../src/rpc/calls/submission.js";
 /** The gRPC message size limit. */
 const MAX_WIRE_BYTES = 64 * 1_048_576;
 
-const MESSAGE = "decoding it would use more than 256 MiB of memory";
+const ERROR_MESSAGE = "decoding it would use more than 256 MiB of memory";
 
 /** Encodes a length-delimited field. */
 function field(number: number, body: Uint8Array): Buffer {
@@ -25,24 +25,24 @@ function field(number: number, body: Uint8Array): Buffer {
 }
 
 /** Repeats a tiny field until the message is almost at the size limit. */
-function flood(number: number, text = ""): Buffer {
+function repeatField(number: number, text = ""): Buffer {
   return Buffer.alloc(MAX_WIRE_BYTES - 1_024, field(number, Buffer.from(text)));
 }
 
 test.each([
-  ["Raft messages", ExchangeRequest, () => flood(2)],
-  ["append entries", ExchangeRequest, () => field(2, field(6, flood(3)))],
-  ["members", ExchangeRequest, () => field(2, field(10, field(1, field(3, flood(1)))))],
-  ["submissions", SubmitTasksRequest, () => flood(1)],
-  ["task dependencies", SubmitTasksRequest, () => field(1, flood(32, "ab"))],
-  ["snapshot table records", SnapshotFrame, () => field(2, flood(2))],
-  ["snapshot tasks", SnapshotFrame, () => field(3, flood(1))],
+  ["Raft messages", ExchangeRequest, () => repeatField(2)],
+  ["append entries", ExchangeRequest, () => field(2, field(6, repeatField(3)))],
+  ["members", ExchangeRequest, () => field(2, field(10, field(1, field(3, repeatField(1)))))],
+  ["submissions", SubmitTasksRequest, () => repeatField(1)],
+  ["task dependencies", SubmitTasksRequest, () => field(1, repeatField(32, "ab"))],
+  ["snapshot table records", SnapshotFrame, () => field(2, repeatField(2))],
+  ["snapshot tasks", SnapshotFrame, () => field(3, repeatField(1))],
 ])(
   "a message full of tiny %s is rejected with an error that states the limit",
   (_label, type, bytes) => {
     const read = () => type.decode(new MeteredReader(bytes()));
 
-    expect(read).toThrow(new TooManyRecords(MESSAGE));
+    expect(read).toThrow(new TooManyRecords(ERROR_MESSAGE));
   },
 );
 

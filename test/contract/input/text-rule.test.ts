@@ -2,7 +2,7 @@
 import { describe, expect, it } from "vitest";
 import {
   headerText,
-  illFormedIn,
+  findIllFormedPath,
   isPlain,
   mayBeGarbled,
 } from "../../../src/contract/input/text-rule.js";
@@ -33,9 +33,9 @@ describe("the text of a header", () => {
 });
 
 it("reports the path of an unpaired surrogate in a key or a value", () => {
-  expect(illFormedIn({ a: [1, { b: "x\ud800" }] })).toEqual(["a", "1", "b"]);
-  expect(illFormedIn({ "x\udc00": 1 })).toEqual(["x\uFFFD"]);
-  expect(illFormedIn({ a: ["😀", null, 1] })).toBeUndefined();
+  expect(findIllFormedPath({ a: [1, { b: "x\ud800" }] })).toEqual(["a", "1", "b"]);
+  expect(findIllFormedPath({ "x\udc00": 1 })).toEqual(["x\uFFFD"]);
+  expect(findIllFormedPath({ a: ["😀", null, 1] })).toBeUndefined();
 });
 
 it("detects garbled text by its replacement characters", () => {

@@ -157,11 +157,11 @@ async function persistWrite(
 function assertComplete(store: SnapshotStore): void {
   const { meta } = store;
   if (meta === undefined) return;
-  const text = Buffer.from(contentOf(store, meta)).toString();
+  const text = Buffer.from(readSnapshot(store, meta)).toString();
   if (text !== CONTENTS[meta.index - LOG.length - 1])
     throw new MishandledInput(`it holds "${text}"`);
 }
 
-function contentOf(store: SnapshotStore, meta: SnapshotMeta): Uint8Array {
+function readSnapshot(store: SnapshotStore, meta: SnapshotMeta): Uint8Array {
   return store.read(meta, 0, 1_000) ?? new Uint8Array();
 }

@@ -17,13 +17,15 @@ const FORMATS: Partial<Record<string, (...args: never[]) => string>> = {
     `voter: vote=${voter.vote ?? "none"} leader=${voter.leader ?? "none"} ` +
     `last=${voter.log.lastIndex}@${voter.log.lastTerm}; ` +
     `request: from=${request.from} last=${request.lastLogIndex}@${request.lastLogTerm}`,
-  shouldGrantPreVote: (...[voter, request, hearsLeader]: Parameters<typeof shouldGrantPreVote>) =>
+  shouldGrantPreVote: (
+    ...[voter, request, isLeaderActive]: Parameters<typeof shouldGrantPreVote>
+  ) =>
     `voter: t${voter.term} last=${voter.log.lastIndex}@${voter.log.lastTerm}; ` +
     `request: t${request.term} last=${request.lastLogIndex}@${request.lastLogTerm}; ` +
-    `hearsLeader=${hearsLeader}`,
+    `isLeaderActive=${isLeaderActive}`,
   majorityVote: (...[voters, vote]: Parameters<typeof majorityVote>) => perVoter(voters, vote),
-  majorityIndex: (...[voters, reached]: Parameters<typeof majorityIndex>) =>
-    perVoter(voters, reached),
+  majorityIndex: (...[voters, progressOf]: Parameters<typeof majorityIndex>) =>
+    perVoter(voters, progressOf),
   checkConsistency: (...[log, request]: Parameters<typeof checkConsistency>) => {
     const previous = { index: request.prevLogIndex, term: request.prevLogTerm };
     const sent = [previous, ...request.entries.slice(0, MAX_ENTRIES_SHOWN)];
@@ -32,11 +34,11 @@ const FORMATS: Partial<Record<string, (...args: never[]) => string>> = {
     const localEntries = sent.map(({ index }) => `${index}@${log.term(index) ?? "none"}`).join(" ");
     return `log: commit=${log.commit} [${localEntries}]; request: prev=${prev} [${entries.join(" ")}]`;
   },
-  nextCommitIndex: (...[log, currentTerm, stored]: Parameters<typeof nextCommitIndex>) =>
-    `commit=${log.commit} currentTerm=${currentTerm} stored=${stored}@${log.term(stored) ?? "none"}`,
-  isRoundConfirmed: (...[round, quorum, acked]: Parameters<typeof isRoundConfirmed>) =>
-    `round=${round}; incoming: ${perVoter(quorum.incoming, acked)}; ` +
-    `outgoing: ${perVoter(quorum.outgoing, acked)}`,
+  nextCommitIndex: (...[log, currentTerm, quorumMatchIndex]: Parameters<typeof nextCommitIndex>) =>
+    `commit=${log.commit} currentTerm=${currentTerm} quorumMatchIndex=${quorumMatchIndex}@${log.term(quorumMatchIndex) ?? "none"}`,
+  isRoundConfirmed: (...[round, quorum, ackedRoundOf]: Parameters<typeof isRoundConfirmed>) =>
+    `round=${round}; incoming: ${perVoter(quorum.incoming, ackedRoundOf)}; ` +
+    `outgoing: ${perVoter(quorum.outgoing, ackedRoundOf)}`,
   acceptsFence: (...[running, fence]: Parameters<typeof acceptsFence>) =>
     `${running === undefined ? "undefined" : `{ fence: ${running.fence} }`}, ${fence}`,
 };

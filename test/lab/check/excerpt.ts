@@ -37,11 +37,11 @@ export function excerpt(
   const relevantLines = lines.filter(
     ({ kind, text }) => kind !== "event" || relevant.test(text) || FAULTS.test(text),
   );
-  const isWrong = ({ kind }: TraceLine): boolean => kind === "wrong";
+  const isWrongResult = ({ kind }: TraceLine): boolean => kind === "wrong";
   const callIndex =
     violation === undefined
-      ? relevantLines.findIndex(isWrong)
-      : relevantLines.findLastIndex(isWrong);
+      ? relevantLines.findIndex(isWrongResult)
+      : relevantLines.findLastIndex(isWrongResult);
   const call = relevantLines[callIndex];
   const namedNodes: readonly string[] = violation?.match(NODE_IDS) ?? [];
   if (call === undefined)

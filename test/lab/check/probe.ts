@@ -38,12 +38,15 @@ export function compareClass(name: string, Real: Constructor, Learner: Construct
     const real = new Real();
     const learner = callLearnerCode(name, () => new Learner());
     return Object.fromEntries(
-      methods.map((key) => [key, compareFunction(key, method(real, key), method(learner, key))]),
+      methods.map((key) => [
+        key,
+        compareFunction(key, boundMethod(real, key), boundMethod(learner, key)),
+      ]),
     );
   };
 }
 
-function method(instance: InstanceType<Constructor>, key: string): Callable {
+function boundMethod(instance: InstanceType<Constructor>, key: string): Callable {
   return (...args) => {
     if (instance[key] === undefined) throw new TypeError(`the method ${key} is missing`);
     return instance[key](...args);

@@ -28,7 +28,7 @@ async function busyFollower(mesh: TestMesh) {
       .filter(({ node, id }) => node === follower && ids.includes(id));
     return lines.length > 0 && lines.map(({ id }) => id);
   });
-  return { follower, its: taskIds };
+  return { follower, taskIds };
 }
 
 /**
@@ -46,7 +46,7 @@ describe("a follower that is cut off only from the leader", () => {
     "returns its tasks through a peer, and is reported as indirectly reachable until it reconnects",
     async (mesh) => {
       const leader = await mesh.leader();
-      const { follower, its: taskIds } = await busyFollower(mesh);
+      const { follower, taskIds } = await busyFollower(mesh);
       expect(await reachabilityOf(mesh, follower)).toBe("direct");
 
       mesh.faults.cut(leader, follower);
@@ -54,16 +54,16 @@ describe("a follower that is cut off only from the leader", () => {
       await waitFor("the follower is reachable through a peer", async () => {
         return (await reachabilityOf(mesh, follower)) === "through-peers";
       });
-      const starts = () =>
+      const startCount = () =>
         mesh.journal.lines().filter(({ node, event }) => node === follower && event === "started")
           .length;
-      const before = starts();
+      const before = startCount();
       for (const id of taskIds) {
         // The follower cannot have reported this to the leader directly.
         expect(await outcomesFrom(mesh, follower, id)).toEqual(["handed_back", "completed"]);
       }
       await mesh.submitMany(6, { type: "note" });
-      expect(starts()).toBe(before);
+      expect(startCount()).toBe(before);
       expect(mesh.currentLeader()).toBe(leader);
 
       mesh.faults.heal();
@@ -79,7 +79,7 @@ describe("a fully isolated follower", () => {
     "keeps its tasks until its lease expires, because no node can revoke it",
     async (mesh) => {
       const leader = await mesh.leader();
-      const { follower, its: taskIds } = await busyFollower(mesh);
+      const { follower, taskIds } = await busyFollower(mesh);
 
       mesh.faults.isolate(follower);
 

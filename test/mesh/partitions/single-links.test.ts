@@ -68,7 +68,7 @@ describe("a deposed leader that still reaches Redis and clients", () => {
 
     mesh.faults.partition([oldLeader], followers);
     const lateId = ulid();
-    const late = mesh.submitAt(oldLeader, { type: "note", id: lateId }, 4_000).then(
+    const lateOutcome = mesh.submitAt(oldLeader, { type: "note", id: lateId }, 4_000).then(
       () => "acknowledged",
       () => "refused",
     );
@@ -82,7 +82,7 @@ describe("a deposed leader that still reaches Redis and clients", () => {
       expect(followers).toContain(task.workerId);
       expect(task.history.map(({ outcome }) => outcome)).toEqual(["lost", "completed"]);
     }
-    expect(await late).toBe("refused");
+    expect(await lateOutcome).toBe("refused");
     mesh.faults.heal();
     await mesh.waitForCommonLeader();
     expect((await mesh.http.call("GET", `/tasks/${lateId}`)).status).toBe(404);

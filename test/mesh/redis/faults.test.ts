@@ -27,13 +27,13 @@ interface RedisFault {
   /** The reason that /health reports. */
   readonly reason: RegExp;
   /** Ends the fault, unless it clears automatically. */
-  readonly end?: (redis: RedisServer) => unknown;
+  readonly repair?: (redis: RedisServer) => unknown;
 }
 
 /** Injects the fault, with load running from before it starts until the mesh has recovered. */
 async function expectRecoveryFrom(
   mesh: TestMesh,
-  { inject, reason, end: repair }: RedisFault,
+  { inject, reason, repair }: RedisFault,
 ): Promise<void> {
   const firstSubmission = mesh.history.submissions.length;
   const load = mesh.load();
@@ -56,7 +56,7 @@ meshTest("the Redis password is changed, and its clients are disconnected", (mes
   expectRecoveryFrom(mesh, {
     inject: (redis) => redis.changePassword("second"),
     reason: /cannot reach Redis: WRONGPASS/,
-    end: (redis) => redis.changePassword(PASSWORD),
+    repair: (redis) => redis.changePassword(PASSWORD),
   }),
 );
 
@@ -64,7 +64,7 @@ meshTest("Redis becomes a read-only replica", (mesh) =>
   expectRecoveryFrom(mesh, {
     inject: (redis) => redis.withClient((client) => client.replicaof("127.0.0.1", 1)),
     reason: /READONLY/,
-    end: (redis) => redis.withClient((client) => client.replicaof("NO", "ONE")),
+    repair: (redis) => redis.withClient((client) => client.replicaof("NO", "ONE")),
   }),
 );
 
@@ -72,7 +72,7 @@ meshTest("Redis rejects writes because it has too few replicas", (mesh) =>
   expectRecoveryFrom(mesh, {
     inject: (redis) => redis.set("min-replicas-to-write", 1),
     reason: /behind the log: .*NOREPLICAS/,
-    end: (redis) => redis.set("min-replicas-to-write", 0),
+    repair: (redis) => redis.set("min-replicas-to-write", 0),
   }),
 );
 
@@ -87,7 +87,7 @@ meshTest("Redis is frozen", (mesh) =>
   expectRecoveryFrom(mesh, {
     inject: (redis) => redis.freeze(),
     reason: /cannot reach Redis/,
-    end: (redis) => redis.thaw(),
+    repair: (redis) => redis.thaw(),
   }),
 );
 
@@ -122,7 +122,7 @@ meshTest(
     for (let round = 1; round <= 10; round += 1) {
       await mesh.waitForAcknowledgements(5);
       proxy.loseResponses(2);
-      await waitFor("the proxy has dropped the responses", () => proxy.lost >= 2 * round);
+      await waitFor("the proxy has dropped the responses", () => proxy.lostResponses >= 2 * round);
     }
     await mesh.waitUntilHealthy();
     await load.stop();

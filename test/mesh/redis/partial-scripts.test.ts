@@ -60,7 +60,7 @@ for (const right of ["-@stream", "-zadd", "-set"]) {
     const load = mesh.load();
     await mesh.waitForAcknowledgements(10);
     await setAclRules(right);
-    const keyed = submitKeyed(mesh, right, 6);
+    const keyedSubmissions = submitKeyed(mesh, right, 6);
     await mesh.waitUntilDegraded(/NOPERM/);
     await mesh.waitForAcknowledgements(10);
 
@@ -68,7 +68,7 @@ for (const right of ["-@stream", "-zadd", "-set"]) {
 
     await mesh.waitUntilHealthy();
     await load.stop();
-    await expectAllCompleted(mesh, await Promise.all(keyed));
+    await expectAllCompleted(mesh, await Promise.all(keyedSubmissions));
   });
 }
 
@@ -98,7 +98,7 @@ meshTest(
     await mesh.waitForAcknowledgements(5);
     await load.stop();
     await setAclRules("-xadd");
-    const keyed = submitKeyed(mesh, "next", 6);
+    const keyedSubmissions = submitKeyed(mesh, "next", 6);
     await mesh.waitUntilDegraded(/NOPERM/);
     expect(await admin.get(keys.applied)).toMatch(/^-1 /);
     mesh.kill(leader);
@@ -108,7 +108,7 @@ meshTest(
 
     await mesh.restart(leader);
     await mesh.waitUntilHealthy();
-    await expectAllCompleted(mesh, await Promise.all(keyed));
+    await expectAllCompleted(mesh, await Promise.all(keyedSubmissions));
   },
 );
 

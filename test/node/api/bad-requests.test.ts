@@ -30,7 +30,7 @@ function rawClient(node: TestNode): Client {
 
 const identity = (bytes: Buffer): Buffer => bytes;
 
-function unary(node: TestNode, path: string, bytes: Buffer): Promise<ServiceError> {
+function unaryError(node: TestNode, path: string, bytes: Buffer): Promise<ServiceError> {
   return new Promise((resolve, reject) => {
     rawClient(node).makeUnaryRequest(path, identity, identity, bytes, (error) => {
       if (error === null) reject(new Error("the call unexpectedly succeeded"));
@@ -48,7 +48,7 @@ describe("a request that cannot be decoded", () => {
   ])("is rejected with INVALID_ARGUMENT: %s", async (_name, bytes, details) => {
     const node = await startNode();
 
-    const error = await unary(node, TaskServiceService.getTask.path, bytes);
+    const error = await unaryError(node, TaskServiceService.getTask.path, bytes);
 
     expect(error.code).toBe(status.INVALID_ARGUMENT);
     expect(error.details).toContain(details);
@@ -79,7 +79,7 @@ test.each(["getTask", "cancelTask", "retryTask", "whyTask", "listTaskLogs"] as c
     const node = await startNode();
     node.leadership.become({ kind: "self" });
 
-    const error = await unary(node, TaskServiceService[method].path, Buffer.alloc(0));
+    const error = await unaryError(node, TaskServiceService[method].path, Buffer.alloc(0));
 
     expect(error.code).toBe(status.INVALID_ARGUMENT);
     expect(error.details).toBe("id is required");

@@ -20,12 +20,15 @@ test("a connection signals when all sent messages have been written", async () =
     sendingStates.push(connection.isSending);
     const noop = (): void => undefined;
     return {
-      received: noop,
-      written: () => void sendingStates.push(connection.isSending),
+      onMessage: noop,
+      onWritten: () => void sendingStates.push(connection.isSending),
       onStreamEnd: noop,
     };
   };
-  const service = createExternalWorkerService({ workers: { connected }, log: new RecordingLog() });
+  const service = createExternalWorkerService({
+    workers: { connect: connected },
+    log: new RecordingLog(),
+  });
   const server = await createGrpcServer({ host: "127.0.0.1", port: 0, services: [service] });
   afterTest(() => server.close(0));
   const worker = new RawWorker(server.address, () => undefined);

@@ -21,7 +21,7 @@ import {
   taskOf,
 } from "./support.js";
 
-const forwarded = (hops: number): Metadata => {
+const forwardedMetadata = (hops: number): Metadata => {
   const metadata = new Metadata();
   metadata.set(FORWARDED_METADATA_KEY, String(hops));
   return metadata;
@@ -174,7 +174,7 @@ describe("a node with no known leader", () => {
 
   test("returns not_leader for a forwarded call", async () => {
     const node = await startNode({ leaderWaitMs: 50 });
-    const error = await failureOf(submit(node, {}, { metadata: forwarded(1) }));
+    const error = await failureOf(submit(node, {}, { metadata: forwardedMetadata(1) }));
     expect(problemOf(error)).toMatchObject({ code: "not_leader" });
   });
 
@@ -335,10 +335,10 @@ describe("forwarding during a leader change", () => {
     ]);
     newLeader.leadership.become({ kind: "self" });
     // This server never completes the HTTP/2 handshake.
-    const silent = createServer((socket) => afterTest(() => void socket.destroy()));
-    afterTest(() => void silent.close());
-    await once(silent.listen(0, "127.0.0.1"), "listening");
-    const address = `127.0.0.1:${(silent.address() as AddressInfo).port}`;
+    const unresponsiveServer = createServer((socket) => afterTest(() => void socket.destroy()));
+    afterTest(() => void unresponsiveServer.close());
+    await once(unresponsiveServer.listen(0, "127.0.0.1"), "listening");
+    const address = `127.0.0.1:${(unresponsiveServer.address() as AddressInfo).port}`;
     follower.leadership.become({ kind: "other", id: unreachable.address, address });
     const submitted = submit(follower, {}, { deadline: Date.now() + 30_000 });
     await vi.waitFor(() => expect(follower.leadership.listenerCount).toBe(1));

@@ -29,7 +29,7 @@ async function callRawServer(respond: (stream: ServerHttp2Stream) => void) {
   await new Promise<void>((listening) => node.listen(0, "127.0.0.1", listening));
   server = node;
   pool = new ClientPool();
-  const { tasks } = pool.at(`127.0.0.1:${(node.address() as AddressInfo).port}`);
+  const { tasks } = pool.clientsFor(`127.0.0.1:${(node.address() as AddressInfo).port}`);
   const request = { id: "a", waitMs: 0, linearizable: false, minIndex: 0 };
   return callUnary(tasks.getTask.bind(tasks), request, { deadlineMs: Date.now() + DEADLINE_MS });
 }

@@ -36,7 +36,7 @@ async function sendQueries(
   return responses.map(({ messageResponse }) => messageResponse);
 }
 
-const symbol = (value: string): ReflectionQuery => ({ $case: "fileContainingSymbol", value });
+const symbolQuery = (value: string): ReflectionQuery => ({ $case: "fileContainingSymbol", value });
 
 function filesOf(response: ServerReflectionResponse["messageResponse"]) {
   if (response?.$case !== "fileDescriptorResponse") throw new Error(JSON.stringify(response));
@@ -64,7 +64,7 @@ describe("server reflection", () => {
   test("describes a service well enough to call it", async () => {
     const node = await startNode();
     node.leadership.become({ kind: "self" });
-    const [response] = await sendQueries(node, [symbol("mesh.v1.TaskService")]);
+    const [response] = await sendQueries(node, [symbolQuery("mesh.v1.TaskService")]);
     const set = create(FileDescriptorSetSchema, { file: filesOf(response) });
 
     const loaded = loadFileDescriptorSetFromBuffer(
@@ -90,7 +90,7 @@ describe("server reflection", () => {
     ["grpc.health.v1.HealthCheckResponse.ServingStatus", "grpc/health/v1/health.proto"],
     ["grpc.health.v1.HealthCheckResponse.SERVING", "grpc/health/v1/health.proto"],
   ])("finds %s in %s, with the file's dependencies", async (name, file) => {
-    const [response] = await sendQueries(await startNode(), [symbol(name)]);
+    const [response] = await sendQueries(await startNode(), [symbolQuery(name)]);
 
     const files = filesOf(response);
     const names = files.map((each) => each.name);
@@ -100,8 +100,8 @@ describe("server reflection", () => {
   });
 
   test("returns an error for an unknown name and keeps the stream open", async () => {
-    const unknown = await sendQueries(await startNode(), [
-      symbol("mesh.v1.Nothing"),
+    const responses = await sendQueries(await startNode(), [
+      symbolQuery("mesh.v1.Nothing"),
       { $case: "fileByFilename", value: "mesh/v1/nothing.proto" },
       {
         $case: "fileContainingExtension",
@@ -113,7 +113,7 @@ describe("server reflection", () => {
       { $case: "allExtensionNumbersOfType", value: "mesh.v1.Task" },
     ]);
 
-    const codes = unknown.map((response) =>
+    const codes = responses.map((response) =>
       response?.$case === "errorResponse" ? response.value.errorCode : response?.$case,
     );
     const { NOT_FOUND, INVALID_ARGUMENT } = status;
@@ -131,7 +131,7 @@ describe("server reflection", () => {
   test("rejects an oversized request", async () => {
     const long = "x".repeat(MAX_REFLECTION_REQUEST_BYTES);
 
-    expect((await failureOf(sendQueries(await startNode(), [symbol(long)]))).code).toBe(
+    expect((await failureOf(sendQueries(await startNode(), [symbolQuery(long)]))).code).toBe(
       status.INTERNAL,
     );
   });

@@ -174,8 +174,8 @@ describe.skipIf(!hasGrpcurl)("a node's reflection service (needs grpcurl)", () =
     const node = await startNode();
     node.leadership.become({ kind: "self" });
     const data = '{"type":"process","data":"\\"hi\\"","priority":9}';
-    const release = await grpcurl(node, ["-d", data], ["mesh.v1.TaskService/SubmitTask"]);
-    expect(JSON.parse(release)).toMatchObject({
+    const output = await grpcurl(node, ["-d", data], ["mesh.v1.TaskService/SubmitTask"]);
+    expect(JSON.parse(output)).toMatchObject({
       task: { type: "process", data: '"hi"', status: "TASK_STATUS_PENDING" },
       created: true,
     });

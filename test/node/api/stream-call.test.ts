@@ -19,9 +19,9 @@ class ManualStream extends EventEmitter {
   sendMetadata(): void {
     // Not observed.
   }
-  write(message: number, writeCallbacks: () => void): boolean {
+  write(message: number, callback: () => void): boolean {
     this.written.push(message);
-    this.#writeCallbacks.push(writeCallbacks);
+    this.#writeCallbacks.push(callback);
     return true;
   }
   end(): void {

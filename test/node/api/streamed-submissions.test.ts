@@ -29,7 +29,7 @@ async function startLeader() {
   node.leadership.become({ kind: "self" });
   const pool = new ClientPool();
   afterTest(() => pool.close());
-  const peer = pool.at(node.address);
+  const peer = pool.clientsFor(node.address);
   const openStreamSpy = vi.spyOn(Client.prototype, "makeBidiStreamRequest");
   afterTest(() => openStreamSpy.mockRestore());
   const submit = (
@@ -41,7 +41,7 @@ async function startLeader() {
       { items: [submissionOf(item)], resend: false, ...overrides },
       { metadata: new Metadata(), deadline: Date.now() + 30_000 },
     );
-  return { node, submit, opened: openStreamSpy };
+  return { node, submit, openStreamSpy };
 }
 
 /** A client of nodes that all report `mesh.leader` and `mesh.term`. */
@@ -66,7 +66,7 @@ async function connectTo(nodes: TestNode[], mesh: { leader: TestNode; term: numb
 }
 
 test("a slow or rejected call does not affect the others on its stream", async () => {
-  const { node, submit, opened: openStreamSpy } = await startLeader();
+  const { node, submit, openStreamSpy } = await startLeader();
   const accept = node.queue.submit.bind(node.queue);
   let finishSlow = (): void => undefined;
   node.queue.submit = async (request) => {
@@ -88,7 +88,7 @@ test("a slow or rejected call does not affect the others on its stream", async (
 });
 
 test("a stream is replaced before it reaches a proxy's 1 MiB limit", async () => {
-  const { submit, opened: openStreamSpy } = await startLeader();
+  const { submit, openStreamSpy } = await startLeader();
   const data = JSON.stringify("x".repeat(400_000));
   const responses = await Promise.all(Array.from({ length: 6 }, () => submit({ data })));
   expect(responses.flatMap(({ results }) => results.map(typeOf))).toEqual(Array(6).fill("process"));
@@ -143,9 +143,11 @@ test("a submission is not resent to a slow leader, but is to a new one", async (
 
 test("concurrent searches are limited, and rejected if they wait too long", async () => {
   const { node } = await startLeader();
-  const finish: (() => void)[] = [];
+  const finishSearches: (() => void)[] = [];
   node.queue.count = () =>
-    new Promise((resolve) => finish.push(() => resolve({ count: 0, nextCursor: "", searched: 0 })));
+    new Promise((resolve) =>
+      finishSearches.push(() => resolve({ count: 0, nextCursor: "", searched: 0 })),
+    );
   const count = (options: { deadline?: number } = {}) =>
     call(
       node.tasks.countTasks.bind(node.tasks),
@@ -153,12 +155,12 @@ test("concurrent searches are limited, and rejected if they wait too long", asyn
       options,
     );
   const running = Array.from({ length: 8 }, () => count());
-  await expect.poll(() => finish.length).toBe(8);
+  await expect.poll(() => finishSearches.length).toBe(8);
 
   const error = await failureOf(count({ deadline: Date.now() + 2_000 }));
 
   expect(problemOf(error)).toMatchObject({ code: "overloaded", retryAfterMs: 1_000 });
-  expect(finish).toHaveLength(8);
-  for (const one of finish) one();
+  expect(finishSearches).toHaveLength(8);
+  for (const one of finishSearches) one();
   await Promise.all(running);
 });

@@ -48,7 +48,7 @@ class RecordingSessions implements WorkerSessions {
     this.events.push(["keepalive", session.nodeId, sequence]);
     session.sendLease(sequence, { leaseMs: 600, term: 3, index: 9 });
   }
-  lines(): void {
+  logs(): void {
     // Not used by these tests.
   }
   progress(): void {

@@ -15,7 +15,7 @@ import { createGrpcServer, type GrpcServer } from "../../../src/node/api/server/
 import {
   type BulkTaskOperations,
   type ClusterReads,
-  type SelfReads,
+  type LocalNodeReads,
   type LeaderClusterOperations,
   type LeaderTaskOperations,
   type Leadership,
@@ -152,7 +152,7 @@ export class FakeQueue implements LeaderTaskOperations, TaskReads, ClusterReads 
   watchCluster: ClusterReads["watchCluster"] = async function* () {
     /* Yields nothing. */
   };
-  watchNode: SelfReads["watch"] = async function* () {
+  watchNode: LocalNodeReads["watch"] = async function* () {
     /* Yields nothing. */
   };
   statistics: ClusterReads["statistics"] = () => GetStatisticsResponse.decode(new Uint8Array());
@@ -215,7 +215,7 @@ export async function startNode(
       ),
       ...createReflectionServices(log),
     ],
-    extend: [(grpc) => health.addToServer(grpc)],
+    extensions: [(grpc) => health.addToServer(grpc)],
   });
   const tasks = new TaskServiceClient(
     server.address,

@@ -17,7 +17,7 @@ async function startLeader() {
   return node;
 }
 
-const change = (id: string): WatchTasksResponse => ({
+const changeOf = (id: string): WatchTasksResponse => ({
   id,
   status: TaskStatus.PENDING,
   index: 1,
@@ -162,7 +162,7 @@ describe("WatchTasks", () => {
   test("sends changes in order until the source ends", async () => {
     const node = await startNode();
     node.queue.watch = async function* () {
-      for (const id of ["a", "b", "c"]) yield await Promise.resolve(change(id));
+      for (const id of ["a", "b", "c"]) yield await Promise.resolve(changeOf(id));
     };
     const seen: string[] = [];
     for await (const { id } of node.tasks.watchTasks(
@@ -177,7 +177,7 @@ describe("WatchTasks", () => {
     const node = await startNode();
     let isSourceAborted = false;
     node.queue.watch = async function* (_request, signal) {
-      yield change("a");
+      yield changeOf("a");
       await new Promise((resolve) => signal.addEventListener("abort", resolve));
       isSourceAborted = true;
     };
@@ -193,7 +193,7 @@ describe("WatchTasks", () => {
     let produced = 0;
     node.queue.watch = async function* () {
       for (; produced < 1_000_000; produced += 1) {
-        yield await Promise.resolve({ ...change("x"), queue: "q".repeat(10_000) });
+        yield await Promise.resolve({ ...changeOf("x"), queue: "q".repeat(10_000) });
       }
     };
     const watchStream = node.tasks.watchTasks(WATCH_ALL);
@@ -216,7 +216,7 @@ describe("WatchTasks", () => {
     const node = await startNode();
     const { QueueError } = await import("../../../src/contract/errors.js");
     node.queue.watch = async function* () {
-      yield await Promise.resolve(change("a"));
+      yield await Promise.resolve(changeOf("a"));
       throw new QueueError("redis_unavailable", "Redis is down");
     };
     const watchStream = node.tasks.watchTasks(WATCH_ALL);

@@ -64,7 +64,7 @@ test("a voter's messages are not redirected to an empty process that registers u
   const record = registry.watch.get(voter);
   if (record === undefined) throw new Error(`${voter} is not registered`);
   const address = "127.0.0.1:1";
-  const writer = registry.writer({ ...record, address, startedAtMs: Date.now() }, undefined);
+  const writer = registry.createWriter({ ...record, address, startedAtMs: Date.now() }, undefined);
   await writer.start();
   await waitFor(
     "the registry shows the new address",

@@ -32,7 +32,7 @@ const nodesFolder = (): string => path.join(mesh.config.nodes.dataDir, "nodes");
 
 function clusterAs(caller: Caller | undefined): Promise<GetClusterResponse> {
   const pool = new ClientPool({ caller });
-  const { cluster } = pool.at(mesh.addressOf("n1"));
+  const { cluster } = pool.clientsFor(mesh.addressOf("n1"));
   return new Promise<GetClusterResponse>((resolve, reject) => {
     cluster.getCluster({ withoutCounts: true }, (error, response) => {
       pool.close();
@@ -115,7 +115,7 @@ test("a node of a superseded mesh learns its successor's ID", async () => {
     self: { nodeId: "n2", address: "127.0.0.1:1", incarnation: 0 },
     addressOf: () => mesh.addressOf("n1"),
     onUnreachable: () => undefined,
-    onGone: () => undefined,
+    onExited: () => undefined,
     onSuperseded: (successor) => successors.push(successor),
   });
   links.introduce(["n1"]);

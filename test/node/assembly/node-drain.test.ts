@@ -20,7 +20,7 @@ function drainOf(drains: DrainTable) {
     },
     logger: createLogger({ log: { level: "silent", format: "json" } }),
   });
-  return { drain, did: actions };
+  return { drain, actions };
 }
 
 const commitDrain = (drains: DrainTable, nodeId: string, startedAtMs: number): void =>
@@ -32,7 +32,7 @@ const commitDrain = (drains: DrainTable, nodeId: string, startedAtMs: number): v
 describe("a draining node", () => {
   test("yields leadership, announces the drain and stops its work, exactly once", () => {
     const drains = new DrainTable();
-    const { drain, did: actions } = drainOf(drains);
+    const { drain, actions } = drainOf(drains);
     drain.check();
     expect(actions).toEqual([]);
 
@@ -45,7 +45,7 @@ describe("a draining node", () => {
 
   test("ignores a drain for another node or for an earlier process", () => {
     const drains = new DrainTable();
-    const { drain, did: actions } = drainOf(drains);
+    const { drain, actions } = drainOf(drains);
 
     commitDrain(drains, "n2", STARTED_MS);
     commitDrain(drains, "n1", STARTED_MS - 500);

@@ -23,13 +23,13 @@ function fakeLeader() {
 function fakeSession(nodeId: string) {
   const leases: number[] = [];
   const closed: string[] = [];
-  const one: WorkerSession = {
+  const session: WorkerSession = {
     nodeId,
     hello: workerHello(nodeId),
     sendLease: (sequence) => leases.push(sequence),
     close: (reason) => closed.push(reason),
   };
-  return { one, leases, closed };
+  return { session, leases, closed };
 }
 
 function createSessions(confirmLeadership: () => Promise<unknown> = () => Promise.resolve()) {
@@ -43,14 +43,14 @@ function createSessions(confirmLeadership: () => Promise<unknown> = () => Promis
 describe("a leader's sessions", () => {
   test("grant a lease only while this node leads", () => {
     const leaderSessions = createSessions();
-    const { one, leases } = fakeSession("n1");
-    leaderSessions.attached(one);
-    leaderSessions.keepalive(one, { sequence: 1 });
+    const { session, leases } = fakeSession("n1");
+    leaderSessions.attached(session);
+    leaderSessions.keepalive(session, { sequence: 1 });
     const { leader, calls } = fakeLeader();
     leaderSessions.serve(leader);
-    leaderSessions.keepalive(one, { sequence: 2 });
+    leaderSessions.keepalive(session, { sequence: 2 });
     leaderSessions.serve(undefined);
-    leaderSessions.keepalive(one, { sequence: 3 });
+    leaderSessions.keepalive(session, { sequence: 3 });
 
     expect(leases).toEqual([2]);
     expect(calls).toEqual(["attach n1", "granted n1"]);
@@ -61,13 +61,13 @@ describe("a leader's sessions", () => {
     const leaderSessions = createSessions(
       () => new Promise<void>((resolve) => confirmations.push(resolve)),
     );
-    const { one, leases } = fakeSession("n1");
-    leaderSessions.attached(one);
+    const { session, leases } = fakeSession("n1");
+    leaderSessions.attached(session);
     leaderSessions.serve(fakeLeader().leader);
 
     leaderSessions.quorumOverdue();
     leaderSessions.quorumOverdue();
-    leaderSessions.keepalive(one, { sequence: 1 });
+    leaderSessions.keepalive(session, { sequence: 1 });
     await turns();
     expect([leases, confirmations.length]).toEqual([[], 1]);
 
@@ -81,13 +81,13 @@ describe("a leader's sessions", () => {
     leaderSessions.serve(leader);
     const old = fakeSession("n1");
     const fresh = fakeSession("n1");
-    leaderSessions.attached(old.one);
-    leaderSessions.attached(fresh.one);
+    leaderSessions.attached(old.session);
+    leaderSessions.attached(fresh.session);
 
-    leaderSessions.keepalive(old.one, { sequence: 1 });
-    leaderSessions.hello(old.one, old.one.hello);
-    leaderSessions.detached(old.one);
-    leaderSessions.keepalive(fresh.one, { sequence: 2 });
+    leaderSessions.keepalive(old.session, { sequence: 1 });
+    leaderSessions.hello(old.session, old.session.hello);
+    leaderSessions.detached(old.session);
+    leaderSessions.keepalive(fresh.session, { sequence: 2 });
 
     expect(old.closed).toHaveLength(1);
     expect(old.leases).toEqual([]);
@@ -100,10 +100,10 @@ describe("a leader's sessions", () => {
     const { leader, calls } = fakeLeader();
     leaderSessions.serve(leader);
     const old = fakeSession("n1");
-    leaderSessions.attached(old.one);
-    leaderSessions.attached(fakeSession("n1").one);
+    leaderSessions.attached(old.session);
+    leaderSessions.attached(fakeSession("n1").session);
 
-    leaderSessions.reports(old.one, [taskReport("a", 1)]);
+    leaderSessions.reports(old.session, [taskReport("a", 1)]);
 
     expect(calls.at(-1)).toBe("report n1");
   });
@@ -117,19 +117,19 @@ describe("a leader's sessions after a stall", () => {
       new Promise((resolve, reject) =>
         requests.push({ accept: resolve, fail: () => reject(new Error()) }),
       );
-    return { asked: requests, confirm };
+    return { requests, confirm };
   }
 
   test("grant nothing until a quorum confirms leadership, and then grant the latest request", async () => {
-    const { asked: requests, confirm } = fakeQuorum();
+    const { requests, confirm } = fakeQuorum();
     const leaderSessions = createSessions(confirm);
     leaderSessions.serve(fakeLeader().leader);
-    const { one, leases } = fakeSession("n1");
-    leaderSessions.attached(one);
+    const { session, leases } = fakeSession("n1");
+    leaderSessions.attached(session);
 
     leaderSessions.markUnconfirmed();
-    leaderSessions.keepalive(one, { sequence: 1 });
-    leaderSessions.keepalive(one, { sequence: 2 });
+    leaderSessions.keepalive(session, { sequence: 1 });
+    leaderSessions.keepalive(session, { sequence: 2 });
     expect([leases, leaderSessions.isUnconfirmed]).toEqual([[], true]);
     requests[0]?.accept();
     await turns();
@@ -138,16 +138,16 @@ describe("a leader's sessions after a stall", () => {
   });
 
   test("retry the confirmation on the next keepalive if no quorum responded", async () => {
-    const { asked: requests, confirm } = fakeQuorum();
+    const { requests, confirm } = fakeQuorum();
     const leaderSessions = createSessions(confirm);
     leaderSessions.serve(fakeLeader().leader);
-    const { one, leases } = fakeSession("n1");
-    leaderSessions.attached(one);
+    const { session, leases } = fakeSession("n1");
+    leaderSessions.attached(session);
 
     leaderSessions.markUnconfirmed();
     requests[0]?.fail();
     await turns();
-    leaderSessions.keepalive(one, { sequence: 1 });
+    leaderSessions.keepalive(session, { sequence: 1 });
     expect([leases, leaderSessions.isUnconfirmed]).toEqual([[], true]);
     requests[1]?.accept();
     await turns();
@@ -156,14 +156,14 @@ describe("a leader's sessions after a stall", () => {
   });
 
   test("ignore a confirmation that was requested before another stall", async () => {
-    const { asked: requests, confirm } = fakeQuorum();
+    const { requests, confirm } = fakeQuorum();
     const leaderSessions = createSessions(confirm);
     leaderSessions.serve(fakeLeader().leader);
-    const { one, leases } = fakeSession("n1");
-    leaderSessions.attached(one);
+    const { session, leases } = fakeSession("n1");
+    leaderSessions.attached(session);
     leaderSessions.markUnconfirmed();
     leaderSessions.markUnconfirmed();
-    leaderSessions.keepalive(one, { sequence: 1 });
+    leaderSessions.keepalive(session, { sequence: 1 });
 
     requests[0]?.accept();
     await turns();
@@ -177,13 +177,13 @@ describe("a leader's sessions after a stall", () => {
   test("need no confirmation in a new term", () => {
     const leaderSessions = createSessions(() => new Promise(() => undefined));
     leaderSessions.serve(fakeLeader().leader);
-    const { one, leases } = fakeSession("n1");
-    leaderSessions.attached(one);
+    const { session, leases } = fakeSession("n1");
+    leaderSessions.attached(session);
     leaderSessions.markUnconfirmed();
 
     leaderSessions.serve(undefined);
     leaderSessions.serve(fakeLeader().leader);
-    leaderSessions.keepalive(one, { sequence: 1 });
+    leaderSessions.keepalive(session, { sequence: 1 });
 
     expect(leases).toEqual([1]);
   });

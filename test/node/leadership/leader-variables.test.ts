@@ -40,7 +40,7 @@ function fakeLeader({ version = 4, confirms = true } = {}) {
     leadership: { requireLeader: () => ({ variables }) },
     reader: { readAtIndex: (_index, read) => read() },
     variables: { read: () => Promise.reject(new RedisUnavailable("it is down")) },
-    acknowledged: () => Promise.resolve(0),
+    waitForAcknowledged: () => Promise.resolve(0),
     version: () => version,
     now: () => 0,
   });

@@ -22,7 +22,7 @@ function applierOn(redis: () => RedisPosition, isLeader = true) {
     apply: () => Promise.resolve([]),
   };
   return {
-    found: rollbacks,
+    rollbacks,
     applier: withRollbackCheck(applier, log, (error) => rollbacks.push(error)),
   };
 }
@@ -31,7 +31,7 @@ test.each([
   ["an entry beyond the end of the log", { index: 10, term: 2 }],
   ["an entry with a different term than the log's", { index: 8, term: 1 }],
 ])("a rollback is detected if Redis reflects %s", async (_, redis) => {
-  const { applier, found: rollbacks } = applierOn(() => redis);
+  const { applier, rollbacks } = applierOn(() => redis);
 
   await expect(applier.appliedIndex()).rejects.toThrow(
     "the data folders were restored from older copies",
@@ -40,7 +40,7 @@ test.each([
 });
 
 test("a deposed leader reports no rollback", async () => {
-  const { applier, found: rollbacks } = applierOn(() => ({ index: 10, term: 3 }), false);
+  const { applier, rollbacks } = applierOn(() => ({ index: 10, term: 3 }), false);
 
   await expect(applier.appliedIndex()).rejects.toThrow("deposed");
   expect(rollbacks).toEqual([]);
@@ -57,7 +57,7 @@ test.each([
 
 test("Redis is not checked again once it has matched the log", async () => {
   let redis = { index: 9, term: 2 };
-  const { applier, found: rollbacks } = applierOn(() => redis);
+  const { applier, rollbacks } = applierOn(() => redis);
   await applier.appliedIndex();
 
   redis = { index: 9, term: 999 };

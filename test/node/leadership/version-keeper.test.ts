@@ -10,11 +10,11 @@ type Leader = NonNullable<ReturnType<Options["leader"]>>;
 /**
  * A leader of n1 and n2. `speaks` is the highest version that n2 supports, or undefined if n2 has not attached.
  */
-function setUp(active: number, speaks: number | undefined) {
+function setUp(active: number, maxVersion: number | undefined) {
   const command = vi.fn(() => Promise.resolve(1));
   const hellos = new Map([
     ["n1", SUPPORTED_VERSION],
-    ["n2", speaks],
+    ["n2", maxVersion],
   ]);
   const leader = {
     command,
@@ -26,23 +26,23 @@ function setUp(active: number, speaks: number | undefined) {
     },
   } as unknown as Leader;
   const voters = ["n1", "n2"].map((id) => ({ id: nodeId(id), address: `${id}:1` }));
-  const keeper = new VersionActivator({
+  const activator = new VersionActivator({
     raft: { status: () => ({ membership: { ...emptyMembership, voters } }) },
     leader: () => leader,
     version: { active },
     logger: pino({ level: "silent" }),
   });
-  return { keeper, command };
+  return { activator, command };
 }
 
 const proposedCommands = (command: { readonly mock: { readonly calls: unknown[][] } }): unknown[] =>
   command.mock.calls.map(([kind]) => kind);
 
 test("the highest version that all members support is activated once", () => {
-  const { keeper, command } = setUp(SUPPORTED_VERSION - 1, SUPPORTED_VERSION + 1);
+  const { activator, command } = setUp(SUPPORTED_VERSION - 1, SUPPORTED_VERSION + 1);
 
-  keeper.check();
-  keeper.check();
+  activator.check();
+  activator.check();
 
   expect(proposedCommands(command)).toEqual([
     { $case: "activateVersion", value: { version: SUPPORTED_VERSION } },
@@ -50,9 +50,9 @@ test("the highest version that all members support is activated once", () => {
 });
 
 test("no version is activated while a member's version is unknown", () => {
-  const { keeper, command } = setUp(SUPPORTED_VERSION, undefined);
+  const { activator, command } = setUp(SUPPORTED_VERSION, undefined);
 
-  keeper.check();
+  activator.check();
 
   expect(proposedCommands(command)).toEqual([]);
 });

@@ -62,18 +62,18 @@ function createHarness(options = {}) {
     }
   };
   const reachability = (id: string) => workers.get(id)?.reachability;
-  const takesWork = (id: string) =>
+  const acceptsWork = (id: string) =>
     [...workers.all()].some((w) => w.id === id && workers.acceptsWork(w));
   return {
     workers,
-    answers: responders,
-    asked: sentProbes,
-    taken: reclaimed,
+    responders,
+    sentProbes,
+    reclaimed,
     state,
     probes,
-    pass: advance,
+    advance,
     reachability,
-    acceptsWork: takesWork,
+    acceptsWork,
   };
 }
 
@@ -86,19 +86,13 @@ describe("a leader with a silent node", () => {
   });
 
   test("does not probe itself or nodes that renew their leases", async () => {
-    const { asked: sentProbes, pass: advance } = createHarness();
+    const { sentProbes, advance } = createHarness();
     await advance(3 * LEASE_MS, "n1");
     expect(sentProbes).toEqual([]);
   });
 
   test("probes the node directly first, and revokes nothing if it responds", async () => {
-    const {
-      answers: responders,
-      asked: sentProbes,
-      taken: reclaimed,
-      pass: advance,
-      reachability,
-    } = createHarness();
+    const { responders, sentProbes, reclaimed, advance, reachability } = createHarness();
     responders.set("n2", alive);
 
     await advance(0.8 * LEASE_MS, "n2");
@@ -110,7 +104,7 @@ describe("a leader with a silent node", () => {
   });
 
   test("revokes the tasks of a node that responds but does not renew its lease", async () => {
-    const { answers: responders, taken: reclaimed, pass: advance, workers } = createHarness();
+    const { responders, reclaimed, advance, workers } = createHarness();
     responders.set("n2", (request) => ({ ...alive(request), reports: [taskReport("a", 1)] }));
 
     await advance(0.95 * LEASE_MS, "n2");
@@ -124,12 +118,10 @@ describe("a leader with a silent node", () => {
     ["postpones the probe under a long lease", 30 * LEASE_MS, 0],
     ["does not postpone the probe beyond the lease", LEASE_MS, 1],
   ] as const)("a shortage of CPU time %s", async ([, longLeaseMs, revocations]) => {
-    const {
-      answers: responders,
-      asked: sentProbes,
-      taken: reclaimed,
-      pass: advance,
-    } = createHarness({ longLeaseMs, slackMs: () => LEASE_MS });
+    const { responders, sentProbes, reclaimed, advance } = createHarness({
+      longLeaseMs,
+      slackMs: () => LEASE_MS,
+    });
     responders.set("n3", alive);
 
     await advance(0.8 * LEASE_MS, "n2");
@@ -138,14 +130,8 @@ describe("a leader with a silent node", () => {
   });
 
   test("probes through peers if the node does not respond, and reclaims the tasks that they revoke", async () => {
-    const {
-      answers: responders,
-      asked: sentProbes,
-      taken: reclaimed,
-      pass: advance,
-      reachability,
-      acceptsWork: takesWork,
-    } = createHarness();
+    const { responders, sentProbes, reclaimed, advance, reachability, acceptsWork } =
+      createHarness();
     responders.set("n3", alive);
 
     await advance(0.8 * LEASE_MS, "n2");
@@ -160,25 +146,20 @@ describe("a leader with a silent node", () => {
       startedAtMs: 1,
     });
     expect(reclaimed[0]).toMatchObject({ node: "n2", index: LAST_INDEX });
-    expect([reachability("n2"), takesWork("n2")]).toEqual(["through-peers", false]);
+    expect([reachability("n2"), acceptsWork("n2")]).toEqual(["through-peers", false]);
   });
 
   test("leaves an unreachable node's tasks to lease expiry", async () => {
-    const {
-      taken: reclaimed,
-      pass: advance,
-      reachability,
-      acceptsWork: takesWork,
-    } = createHarness();
+    const { reclaimed, advance, reachability, acceptsWork } = createHarness();
 
     await advance(3 * LEASE_MS, "n2");
 
     expect(reclaimed).toEqual([]);
-    expect([reachability("n2"), takesWork("n2")]).toEqual(["none", false]);
+    expect([reachability("n2"), acceptsWork("n2")]).toEqual(["none", false]);
   });
 
   test("reclaims nothing if another process responds under the node's id", async () => {
-    const { answers: responders, taken: reclaimed, pass: advance } = createHarness();
+    const { responders, reclaimed, advance } = createHarness();
     responders.set("n2", (request) => ({ ...alive(request), startedAtMs: 2 }));
 
     await advance(3 * LEASE_MS, "n2");
@@ -187,7 +168,7 @@ describe("a leader with a silent node", () => {
   });
 
   test("reclaims nothing if the node does not confirm the revocation", async () => {
-    const { answers: responders, taken: reclaimed, pass: advance } = createHarness();
+    const { responders, reclaimed, advance } = createHarness();
     responders.set("n2", (request) => ({ ...alive(request), revoked: false }));
 
     await advance(3 * LEASE_MS, "n2");
@@ -196,23 +177,18 @@ describe("a leader with a silent node", () => {
   });
 
   test("assigns work to the node again once it has a lease", async () => {
-    const {
-      answers: responders,
-      pass: advance,
-      reachability,
-      acceptsWork: takesWork,
-    } = createHarness();
+    const { responders, advance, reachability, acceptsWork } = createHarness();
     responders.set("n3", alive);
     await advance(LEASE_MS, "n2");
-    expect(takesWork("n2")).toBe(false);
+    expect(acceptsWork("n2")).toBe(false);
 
     await advance(100, "nobody");
 
-    expect([reachability("n2"), takesWork("n2")]).toEqual(["direct", true]);
+    expect([reachability("n2"), acceptsWork("n2")]).toEqual(["direct", true]);
   });
 
   test("probes a lost node periodically, and stops after stepping down", async () => {
-    const { asked: sentProbes, state, pass: advance } = createHarness();
+    const { sentProbes, state, advance } = createHarness();
     await advance(2 * LEASE_MS, "n2");
     const before = sentProbes.length;
     await advance(2_000, "n2");

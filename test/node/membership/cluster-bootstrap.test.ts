@@ -46,7 +46,7 @@ afterEach(async () => {
   await rm(folder, { recursive: true, force: true });
 });
 
-const isMarked = (): Promise<boolean> =>
+const isMarkedStateful = (): Promise<boolean> =>
   redis.withClient(async (client) => (await client.sismember(keys.stateful, SELF.id)) === 1);
 
 const openStorage = (): Promise<RaftStorage> => openRaftStorage({ dir: path.join(folder, "n1") });
@@ -136,7 +136,7 @@ test("a bootstrapping node waits until Redis has marked it as stateful", async (
   await redis.restart();
   await joined;
 
-  expect(await isMarked()).toBe(true);
+  expect(await isMarkedStateful()).toBe(true);
   await storage.close();
 });
 
@@ -150,7 +150,7 @@ test("a bootstrapping node that has not voted still waits after a restart", asyn
   await redis.restart();
 
   expect(await joined).toBe(meshId);
-  expect(await isMarked()).toBe(true);
+  expect(await isMarkedStateful()).toBe(true);
   await storage.close();
 });
 

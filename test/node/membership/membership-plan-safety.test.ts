@@ -47,14 +47,14 @@ describe("for any observed membership", () => {
           announcedAddress: moved ? "elsewhere:1" : undefined,
         };
       });
-      const strangers = hasJoiner ? [{ id: "n99", address: "n99:1", incarnation: 0 }] : [];
-      const view: MembershipView = { leaderId: "n1", members, nonMembers: strangers };
-      return { sight: view, rules: { ...RULES, voters } };
+      const nonMembers = hasJoiner ? [{ id: "n99", address: "n99:1", incarnation: 0 }] : [];
+      const view: MembershipView = { leaderId: "n1", members, nonMembers };
+      return { view, rules: { ...RULES, voters } };
     });
 
   test("a voter change has a live majority before and after, and keeps the leader", () => {
     fc.assert(
-      fc.property(views, ({ sight: view, rules }) => {
+      fc.property(views, ({ view, rules }) => {
         const step = planMembership(view, rules);
         if (step === undefined) return;
         const byId = new Map(view.members.map((one) => [one.id, one]));
@@ -92,7 +92,7 @@ describe("for any observed membership", () => {
 
   test("Raft accepts the planned change", () => {
     fc.assert(
-      fc.property(views, ({ sight: view, rules }) => {
+      fc.property(views, ({ view, rules }) => {
         const step = planMembership(view, rules);
         if (step === undefined) return;
         const membersWhere = (isVoter: boolean) =>
@@ -113,11 +113,11 @@ describe("for any observed membership", () => {
 
   test("applying the planned steps in sequence terminates", () => {
     fc.assert(
-      fc.property(views, ({ sight: view, rules }) => {
-        let { members, nonMembers: strangers } = view;
+      fc.property(views, ({ view, rules }) => {
+        let { members, nonMembers } = view;
         for (let steps = 0; ; steps += 1) {
           expect(steps).toBeLessThan(40);
-          const step = planMembership({ leaderId: "n1", members, nonMembers: strangers }, rules);
+          const step = planMembership({ leaderId: "n1", members, nonMembers }, rules);
           if (step === undefined) return;
           const voters = new Set(
             votersAfter(
@@ -131,7 +131,7 @@ describe("for any observed membership", () => {
               continue;
             }
             const { id, address } = change.member;
-            strangers = strangers.filter((one) => one.id !== id);
+            nonMembers = nonMembers.filter((one) => one.id !== id);
             if (!members.some((one) => one.id === id)) {
               members = [...members, learner(id, { aliveForMs: 0, alive: false })];
             }

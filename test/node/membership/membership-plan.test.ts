@@ -28,7 +28,7 @@ function formatPlan(
 }
 
 describe("the next membership change", () => {
-  const three = [voter("n1"), voter("n2"), voter("n3")];
+  const threeVoters = [voter("n1"), voter("n2"), voter("n3")];
   const joiner = { id: "n9", address: "n9:1", incarnation: 0 };
   const cases: readonly [
     string,
@@ -37,8 +37,8 @@ describe("the next membership change", () => {
     (readonly NonMember[])?,
     MembershipRules?,
   ][] = [
-    ["is none if the membership is healthy", "none", three],
-    ["adds a joining node as a learner immediately", "joined: ~n9", three, [joiner]],
+    ["is none if the membership is healthy", "none", threeVoters],
+    ["adds a joining node as a learner immediately", "joined: ~n9", threeVoters, [joiner]],
     [
       "promotes a learner if a voter is missing",
       "voters-missing: +n3",
@@ -49,7 +49,11 @@ describe("the next membership change", () => {
       "voters-missing: +n4",
       [voter("n1"), learner("n3", { aliveForMs: 5_000 }), learner("n4")],
     ],
-    ["promotes no learner beyond the configured number of voters", "none", [...three, learner("n4")]],
+    [
+      "promotes no learner beyond the configured number of voters",
+      "none",
+      [...threeVoters, learner("n4")],
+    ],
     [
       "does not promote a learner that is behind",
       "none",
@@ -60,7 +64,11 @@ describe("the next membership change", () => {
       "none",
       [voter("n1"), voter("n2"), learner("n3", { aliveForMs: 900 })],
     ],
-    ["does not promote a draining learner", "none", [voter("n1"), voter("n2"), learner("n3", DRAINING)]],
+    [
+      "does not promote a draining learner",
+      "none",
+      [voter("n1"), voter("n2"), learner("n3", DRAINING)],
+    ],
     [
       "does not promote a learner that does not respond",
       "none",
@@ -148,17 +156,17 @@ describe("the next membership change", () => {
     [
       "removes a drained learner whose process has exited",
       "learner-gone: -n4",
-      [...three, learner("n4", { ...DRAINING, ...DEAD, silentForMs: 2_000 })],
+      [...threeVoters, learner("n4", { ...DRAINING, ...DEAD, silentForMs: 2_000 })],
     ],
     [
       "keeps a drained learner that is unreachable but still registered",
       "none",
-      [...three, learner("n4", { ...DRAINING, ...DEAD, registered: true })],
+      [...threeVoters, learner("n4", { ...DRAINING, ...DEAD, registered: true })],
     ],
     [
       "removes a learner that has been dead for a long time",
       "learner-gone: -n4",
-      [...three, learner("n4", DEAD)],
+      [...threeVoters, learner("n4", DEAD)],
     ],
     [
       "immediately replaces a voter that lost its log with a learner",
@@ -180,7 +188,11 @@ describe("the next membership change", () => {
       "none",
       [voter("n1"), voter("n2"), voter("n3", { lostState: true })],
     ],
-    ["removes a learner that lost its log", "state-lost: -n4", [...three, learner("n4", LOST)]],
+    [
+      "removes a learner that lost its log",
+      "state-lost: -n4",
+      [...threeVoters, learner("n4", LOST)],
+    ],
     [
       "records a member's new address",
       "address-changed: +n2",
@@ -190,7 +202,7 @@ describe("the next membership change", () => {
       "past the configured number a follower gives up its vote, a dead one first",
       "voters-surplus: ~n2",
       [
-        ...three.slice(0, 1),
+        ...threeVoters.slice(0, 1),
         voter("n2", { ...DEAD, silentForMs: 5_000 }),
         voter("n3"),
         voter("n4"),
@@ -199,7 +211,7 @@ describe("the next membership change", () => {
     [
       "does not replace a dead voter that is surplus",
       "voters-surplus: ~n4",
-      [...three, voter("n4", DEAD), learner("n5")],
+      [...threeVoters, voter("n4", DEAD), learner("n5")],
     ],
   ];
 

@@ -78,7 +78,7 @@ export class SimulatedNode {
       clearTimeout(silenceTimer);
       const ping = isOk ? undefined : lastPing;
       if (ping !== undefined)
-        setTimeout(() => this.witness?.closed(ping, closeStream), this.closeLagMs);
+        setTimeout(() => this.witness?.onStreamClosed(ping, closeStream), this.closeLagMs);
       this.#send(() => listener.onEnd(isOk ? "ok" : isRejected ? "refused" : "broken"));
     };
     this.#streams.add(closeStream);

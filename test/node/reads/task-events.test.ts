@@ -16,7 +16,7 @@ import {
 const CHANGES_PER_RECORD = 100;
 const WATCH_ALL = { ...WatchTasksRequest.decode(new Uint8Array()), fromIndex: 1, batched: true };
 
-function record(index: number): EventRecord {
+function eventRecord(index: number): EventRecord {
   const changes = Array.from({ length: CHANGES_PER_RECORD }, (_, position) => ({
     ...{ index, position, id: `t${index}.${position}`, status: TaskStatus.PENDING, attempt: 0 },
     ...{ workerId: "", queue: "default", type: "process", atMs: 1, ended: undefined, changes: [] },
@@ -27,13 +27,13 @@ function record(index: number): EventRecord {
 
 /** A node whose event stream has `records` records, in memory from index `inMemoryFrom`. */
 function nodeWith(records: number, inMemoryFrom: number) {
-  const all = Array.from({ length: records }, (_, at) => record(at + 1));
+  const all = Array.from({ length: records }, (_, at) => eventRecord(at + 1));
   const after = (from: EventPosition) => all.filter(({ next }) => isBefore(from, next));
   const pageSizes: number[] = [];
   const events = new TaskEvents({
     tail: {
       open: () => () => undefined,
-      from: (from) => (from.index < inMemoryFrom ? undefined : after(from)),
+      recordsFrom: (from) => (from.index < inMemoryFrom ? undefined : after(from)),
       waitForRecord: (_timeoutMs, signal) =>
         new Promise((resolve) => signal.addEventListener("abort", () => resolve(), { once: true })),
     },

@@ -4,7 +4,7 @@ import type { QueueChange } from "../../../src/contract/worker-protocol.js";
 import { TaskFeed } from "../../../src/node/reads/task-feed.js";
 import { runningTask, stateOf } from "../../support/queue-fixtures.js";
 
-const finished = (id: string, $case: "completed" | "retry"): QueueChange => ({
+const finishedChange = (id: string, $case: "completed" | "retry"): QueueChange => ({
   kind: "finished",
   running: runningTask(id, 1),
   finish: {
@@ -24,11 +24,11 @@ const applyChanges = (feed: TaskFeed, ...changes: QueueChange[]): void =>
 describe("a call that waits for a task", () => {
   test("resolves with the index that finished it, and ignores a retried attempt", async () => {
     const feed = new TaskFeed();
-    const ended = feed.watch("a", 10_000, new AbortController().signal).ended;
+    const ended = feed.watch("a", 10_000, new AbortController().signal).finishIndex;
 
-    applyChanges(feed, finished("a", "retry"), finished("b", "completed"));
+    applyChanges(feed, finishedChange("a", "retry"), finishedChange("b", "completed"));
     expect(await stateOf(ended)).toBe("open");
-    applyChanges(feed, finished("a", "completed"));
+    applyChanges(feed, finishedChange("a", "completed"));
 
     expect(await ended).toBe(7);
   });
@@ -41,10 +41,10 @@ describe("a call that waits for a task", () => {
 
     applyChanges(feed, { kind: "settled" });
 
-    expect(await dependent.ended).toBe(7);
-    expect(await stateOf(independent.ended)).toBe("open");
+    expect(await dependent.finishIndex).toBe(7);
+    expect(await stateOf(independent.finishIndex)).toBe("open");
     applyChanges(feed, { kind: "cancelled", taskId: "b", running: undefined });
-    expect(await independent.ended).toBe(7);
+    expect(await independent.finishIndex).toBe(7);
   });
 
   test("wakes for every task when a snapshot is restored", async () => {
@@ -55,11 +55,13 @@ describe("a call that waits for a task", () => {
 
     feed.onRestored(40);
 
-    expect(await Promise.all([dependent.ended, independent.ended])).toEqual([40, 40]);
+    expect(await Promise.all([dependent.finishIndex, independent.finishIndex])).toEqual([40, 40]);
   });
 
   test("times out", async () => {
-    expect(await new TaskFeed().watch("a", 1, new AbortController().signal).ended).toBeUndefined();
+    expect(
+      await new TaskFeed().watch("a", 1, new AbortController().signal).finishIndex,
+    ).toBeUndefined();
   });
 
   test("returns immediately if the caller aborts before or during the wait", async () => {
@@ -68,8 +70,8 @@ describe("a call that waits for a task", () => {
     abortedBefore.abort();
     const abortedDuring = new AbortController();
 
-    const before = feed.watch("a", 60_000, abortedBefore.signal).ended;
-    const after = feed.watch("a", 60_000, abortedDuring.signal).ended;
+    const before = feed.watch("a", 60_000, abortedBefore.signal).finishIndex;
+    const after = feed.watch("a", 60_000, abortedDuring.signal).finishIndex;
     abortedDuring.abort();
 
     expect(await stateOf(before)).toBe("kept");

@@ -43,13 +43,13 @@ const NO_READER = {
 };
 
 /** The state that a node has from its log and from Redis, apart from the read itself. */
-interface Node {
+interface NodeState {
   readonly committed: number;
   readonly connected?: boolean;
   readonly definitions?: DefinitionCache;
   /** The last applied index that Redis has published. */
-  readonly applied?: number;
-  /** Overrides `applied`. */
+  readonly appliedIndex?: number;
+  /** Overrides `appliedIndex`. */
   readonly watch?: TaskReadsOptions["appliedWatch"];
   readonly reader?: TaskReadsOptions["reader"];
   /** The running tasks according to the node's log. */
@@ -62,19 +62,19 @@ interface Node {
 class FakeAppliedWatch {
   #onReached: (() => void) | undefined;
   readonly highestIndex: number;
-  constructor(public applied: number) {
-    this.highestIndex = applied;
+  constructor(public appliedIndex: number) {
+    this.highestIndex = appliedIndex;
   }
 
   waitFor(index: number): Promise<boolean> {
-    if (this.applied >= index) return Promise.resolve(true);
-    return new Promise((resolve) => (this.#onReached = () => resolve(this.applied >= index)));
+    if (this.appliedIndex >= index) return Promise.resolve(true);
+    return new Promise((resolve) => (this.#onReached = () => resolve(this.appliedIndex >= index)));
   }
-  isAwaited(): Promise<void> {
+  waitForWaiter(): Promise<void> {
     return vi.waitFor(() => expect(this.#onReached).toBeDefined());
   }
-  publish(applied: number): void {
-    this.applied = applied;
+  publish(appliedIndex: number): void {
+    this.appliedIndex = appliedIndex;
     this.#onReached?.();
   }
 }
@@ -83,13 +83,17 @@ function readsOf({
   committed,
   connected = true,
   definitions = new DefinitionCache(1_000),
-  applied = committed,
-  watch = { applied, highestIndex: applied, waitFor: (index) => Promise.resolve(index <= applied) },
+  appliedIndex = committed,
+  watch = {
+    appliedIndex,
+    highestIndex: appliedIndex,
+    waitFor: (index) => Promise.resolve(index <= appliedIndex),
+  },
   reader = connected ? log.reader : NO_READER,
   table = new AssignmentTable(),
   feed = new TaskFeed(),
   raft = { readIndex: () => Promise.resolve(logIndex(committed)) },
-}: Node): NodeTaskReads {
+}: NodeState): NodeTaskReads {
   return new NodeTaskReads({
     raft,
     machine: { appliedIndex: committed, definitions, table },
@@ -105,7 +109,7 @@ function readsOf({
   });
 }
 
-function read(query: Partial<GetTaskRequest>, node: Node): Promise<Task> {
+function read(query: Partial<GetTaskRequest>, node: NodeState): Promise<Task> {
   const request = { ...EMPTY_REQUEST, id: "a", ...query };
   return readsOf(node).get(request, new AbortController().signal);
 }
@@ -147,10 +151,10 @@ const COUNT_CANCELLABLE = {
 test.each([
   ["page", async (reads: NodeTaskReads) => (await reads.list(LIST_ALL)).tasks.length],
   ["count", async (reads: NodeTaskReads) => (await reads.count(COUNT_CANCELLABLE)).count],
-])("a %s waits briefly for Redis to catch up with the log", async (_, tasksOf) => {
+])("a %s waits briefly for Redis to catch up with the log", async (_, countTasks) => {
   const watch = new FakeAppliedWatch(0);
-  const result = tasksOf(readsOf({ committed: 1, watch }));
-  await watch.isAwaited();
+  const result = countTasks(readsOf({ committed: 1, watch }));
+  await watch.waitForWaiter();
   await log.append(submit("a"));
   watch.publish(1);
 
@@ -158,7 +162,7 @@ test.each([
 });
 
 test("a count that would omit acknowledged tasks is rejected", async () => {
-  const reads = readsOf({ committed: 2, applied: 1 });
+  const reads = readsOf({ committed: 2, appliedIndex: 1 });
 
   await expect(reads.count(COUNT_CANCELLABLE)).rejects.toMatchObject({ code: "redis_unavailable" });
 });
@@ -178,7 +182,7 @@ describe("a wait for a task that has finished in the log but not in Redis", () =
     const redis = new FakeAppliedWatch(1);
 
     const result = read(longWait, { committed: 3, definitions: finishedDefinitions, watch: redis });
-    await redis.isAwaited();
+    await redis.waitForWaiter();
     await completeTask();
     redis.publish(3);
 
@@ -246,7 +250,7 @@ describe("a wait for a running task", () => {
     await log.append(finish(completed("a", 2)));
     const result = await read(
       { waitMs: LONG_MS },
-      { committed: 2, applied: FINISH_INDEX, reader, table },
+      { committed: 2, appliedIndex: FINISH_INDEX, reader, table },
     );
 
     expect(result.status).toBe(TaskStatus.COMPLETED);
@@ -263,7 +267,7 @@ test("a cancelled call stops waiting for Redis", async () => {
       ? aborted
       : Promise.reject(new Error("the wait did not receive the caller's signal")),
   );
-  const watch = { applied: 1, highestIndex: 1, waitFor };
+  const watch = { appliedIndex: 1, highestIndex: 1, waitFor };
   const query = { ...EMPTY_REQUEST, id: "a", waitMs: LONG_MS, minIndex: 9 };
 
   const result = readsOf({ committed: 1, watch }).get(query, caller.signal);
@@ -280,20 +284,25 @@ describe("if Redis is unavailable or lagging", () => {
   test.each([{}, { minIndex: 2 }, { linearizable: true }])(
     "an unfinished task is read from the log: %o",
     async (query) => {
-      const result = await read(query, { committed: 2, connected: false, definitions, applied: 0 });
+      const result = await read(query, {
+        committed: 2,
+        connected: false,
+        definitions,
+        appliedIndex: 0,
+      });
 
       expect(result).toMatchObject({ id: "a", status: TaskStatus.PENDING });
     },
   );
 
   test("an unfinished task is also read from the log if Redis only lags", async () => {
-    const result = await read({ minIndex: 2 }, { committed: 2, definitions, applied: 1 });
+    const result = await read({ minIndex: 2 }, { committed: 2, definitions, appliedIndex: 1 });
 
     expect(result).toMatchObject({ id: "a", status: TaskStatus.PENDING });
   });
 
   test("a list is rejected until a flushed Redis has been restored", async () => {
-    const watch = { applied: 0, highestIndex: 2, waitFor: () => Promise.resolve(false) };
+    const watch = { appliedIndex: 0, highestIndex: 2, waitFor: () => Promise.resolve(false) };
     const reads = readsOf({ committed: 3, watch });
     await log.append(submit("a"));
 

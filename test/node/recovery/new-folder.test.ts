@@ -11,7 +11,7 @@ import {
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { disksIn, StagedFolder } from "../../../src/node/recovery/disks.js";
+import { listDisks, StagedFolder } from "../../../src/node/recovery/disks.js";
 
 let nodes: string;
 let folder: string;
@@ -23,13 +23,13 @@ afterEach(() => rmSync(nodes, { recursive: true }));
 
 test("an incomplete folder is invisible to nodes and does not block the next recovery", async () => {
   const killed = await StagedFolder.begin(folder);
-  writeFileSync(path.join(killed.aside, "identity"), "half");
+  writeFileSync(path.join(killed.stagingDir, "identity"), "half");
   expect(existsSync(folder)).toBe(false);
-  expect(await disksIn(nodes)).toEqual([]);
+  expect(await listDisks(nodes)).toEqual([]);
 
   const created = await StagedFolder.begin(folder);
-  expect(readdirSync(created.aside)).toEqual([]);
-  writeFileSync(path.join(created.aside, "identity"), "whole");
+  expect(readdirSync(created.stagingDir)).toEqual([]);
+  writeFileSync(path.join(created.stagingDir, "identity"), "whole");
   await created.commit();
   await created.discard();
 
@@ -39,8 +39,8 @@ test("an incomplete folder is invisible to nodes and does not block the next rec
 
 test("only one of two concurrent recoveries commits its folder, which stays intact", async () => {
   const [first, second] = [await StagedFolder.begin(folder), await StagedFolder.begin(folder)];
-  writeFileSync(path.join(first.aside, "identity"), "first");
-  writeFileSync(path.join(second.aside, "identity"), "second");
+  writeFileSync(path.join(first.stagingDir, "identity"), "first");
+  writeFileSync(path.join(second.stagingDir, "identity"), "second");
 
   await first.commit();
 

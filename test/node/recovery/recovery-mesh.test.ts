@@ -134,10 +134,10 @@ test("a backup taken under load is restored completely, even without Redis data"
   await simulateDisaster("n1", "n2", "n3");
   await mesh.wipeRedis();
 
-  const { manifest, staged: unpacked } = await unpackToStaging(file, nodesFolder());
+  const { manifest, staged } = await unpackToStaging(file, nodesFolder());
   expect(existsSync(folderOf(leader))).toBe(false);
-  await recoverFolder(mesh, unpacked.aside);
-  await unpacked.commit();
+  await recoverFolder(mesh, staged.stagingDir);
+  await staged.commit();
 
   expect(manifest.nodeId).toBe(leader);
   await mesh.restart(leader);
@@ -159,7 +159,10 @@ test("recovery from Redis alone restores tasks and settings, and reruns running 
   await waitFor("Redis has the initial settings", async () => (await settingsIndex()) > 0);
   const before = await settingsIndex();
   await mesh.http.expectOk("POST", "/queues/mail/pause");
-  await waitFor("Redis shows that the queue is paused", async () => (await settingsIndex()) > before);
+  await waitFor(
+    "Redis shows that the queue is paused",
+    async () => (await settingsIndex()) > before,
+  );
   await waitFor("Redis shows all scheduled tasks", async () => {
     const { scheduled } = await mesh.http.counts();
     return scheduled === 5;
@@ -224,9 +227,9 @@ test("restoring a backup revokes a live worker's attempts, and never repeats a f
     const oldAttempt = assigned.at(-1) as TaskToRun;
     await simulateDisaster("n1");
     if (losesRedis) await mesh.wipeRedis();
-    const { staged: unpacked } = await unpackToStaging(file, nodesFolder());
-    await recoverFolder(mesh, unpacked.aside);
-    await unpacked.commit();
+    const { staged } = await unpackToStaging(file, nodesFolder());
+    await recoverFolder(mesh, staged.stagingDir);
+    await staged.commit();
     await mesh.restart("n1");
     const worker = await attach();
     worker.report(oldAttempt, { $case: "result", value: "1" });

@@ -14,7 +14,7 @@ import { assign, cancel, completed, released, submit } from "../../support/worke
 const SESSION = "0123456789abcdef";
 const ID = `mailer~${SESSION}`;
 
-type Kind = ReturnType<typeof submit>;
+type CommandKind = ReturnType<typeof submit>;
 
 class FakeStream {
   readonly sent: ToWorker[] = [];
@@ -25,8 +25,9 @@ class FakeStream {
   written: () => void = () => undefined;
   isSending = false;
   isPaused = false;
-  reached: readonly string[] | "all" = "all";
-  canServe = (queue: string): boolean => this.reached === "all" || this.reached.includes(queue);
+  allowedQueues: readonly string[] | "all" = "all";
+  canServe = (queue: string): boolean =>
+    this.allowedQueues === "all" || this.allowedQueues.includes(queue);
   pause = (): void => void (this.isPaused = true);
   resume = (): void => void (this.isPaused = false);
   send = (message: ToWorker): void => void this.sent.push(message);
@@ -46,7 +47,7 @@ class FakeStream {
 
 /** A fake link to the current leader. */
 class FakeLeader {
-  readonly delivered: unknown[] = [];
+  readonly received: unknown[] = [];
   agent: LinkedAgent | undefined;
   isFull = false;
   #channel: LinkChannel | undefined;
@@ -57,10 +58,10 @@ class FakeLeader {
   };
 
   elect(): void {
-    const delivered = (message: unknown): void => void this.delivered.push(message);
+    const record = (message: unknown): void => void this.received.push(message);
     const isFull = (): boolean => this.isFull;
     this.#channel ??= {
-      ...{ sendKeepalive: delivered, reports: delivered, progress: delivered, logs: delivered },
+      ...{ sendKeepalive: record, sendReports: record, sendProgress: record, sendLogs: record },
       get isFull() {
         return isFull();
       },
@@ -88,7 +89,7 @@ function setUpNode() {
     logger: logger as never,
   });
   machine.onApplied((entry) => workers.entryApplied(entry));
-  const apply = (...kinds: Kind[]): number => {
+  const apply = (...kinds: CommandKind[]): number => {
     const index = machine.appliedIndex + 1;
     const batch = { atMs: 1, commands: kinds.map((kind) => ({ kind })) };
     const data = CommandBatch.encode(batch).finish();
@@ -97,15 +98,15 @@ function setUpNode() {
   };
   const connect = (
     hello: Partial<ExternalWorkerHello> = {},
-    reached: FakeStream["reached"] = "all",
+    allowedQueues: FakeStream["allowedQueues"] = "all",
   ): FakeStream => {
     const stream = new FakeStream();
-    stream.reached = reached;
+    stream.allowedQueues = allowedQueues;
     const baseHello = { ...ExternalWorkerHello.decode(new Uint8Array()), attachment: 1, ...hello };
     const fullHello = { ...baseHello, name: "mailer", session: SESSION, slots: 4 };
-    const relay = workers.connected(fullHello, stream);
-    stream.receive = (message) => relay.received(message);
-    stream.written = () => relay.written();
+    const relay = workers.connect(fullHello, stream);
+    stream.receive = (message) => relay.onMessage(message);
+    stream.written = () => relay.onWritten();
     return stream;
   };
   return { apply, connect, leader };
@@ -230,12 +231,12 @@ describe("a node that relays for an external worker", () => {
 
     leader.stepDown();
     stream.receive(report);
-    expect(leader.delivered).toEqual([]);
+    expect(leader.received).toEqual([]);
     leader.elect();
     stream.receive(report);
 
     expect(stream.delivered).toEqual(["welcome", "a@2", "welcome"]);
-    expect(leader.delivered).toMatchObject([[{ taskId: "a", fence }]]);
+    expect(leader.received).toMatchObject([[{ taskId: "a", fence }]]);
   });
 
   test("pauses the worker's stream while the link to the leader is full", () => {
@@ -280,7 +281,7 @@ describe("a node that relays for an external worker", () => {
       stream.receive({ $case: "logs", value: { tasks: [{ ...one, lines }] } });
     }
 
-    expect(leader.delivered).toEqual([]);
+    expect(leader.received).toEqual([]);
   });
 
   test("clamps progress, and replaces an invalid value with a warning", () => {
@@ -293,9 +294,9 @@ describe("a node that relays for an external worker", () => {
       stream.receive({ $case: "progress", value: { tasks: [{ ...attempt, ...value }] } });
     }
 
-    const delivered = JSON.stringify(leader.delivered);
-    expect(delivered.match(/"percent":\w+|"data"/g)).toEqual(['"percent":100']);
-    expect(delivered.match(/progress was ignored/g)).toHaveLength(2);
+    const receivedJson = JSON.stringify(leader.received);
+    expect(receivedJson.match(/"percent":\w+|"data"/g)).toEqual(['"percent":100']);
+    expect(receivedJson.match(/progress was ignored/g)).toHaveLength(2);
   });
 
   test("neither sends nor accepts anything about tasks outside the token's queues", () => {
@@ -306,7 +307,7 @@ describe("a node that relays for an external worker", () => {
     stream.receive({ $case: "reports", value: { reports: [taskReport("a", fence)] } });
 
     expect(stream.delivered).toEqual(["welcome"]);
-    expect(leader.delivered).toEqual([]);
+    expect(leader.received).toEqual([]);
     expect(() => connect({ attachment: 2 }, ["mail"])).toThrow(/start a new session/);
     expect(connect({ attachment: 2 }).delivered).toEqual(["welcome", `a@${fence}`]);
   });

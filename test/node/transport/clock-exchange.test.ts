@@ -11,7 +11,7 @@ let n1: ClockExchange;
 let n2: ClockExchange;
 let samples: ClockSample[];
 
-function exchange(clocks: FakeClocks, onSample: (id: string, sample: ClockSample) => void) {
+function createExchange(clocks: FakeClocks, onSample: (id: string, sample: ClockSample) => void) {
   const isMember = (id: string): boolean => id !== "stranger";
   return new ClockExchange({ clocks, random: () => 0.5, isMember, onSample });
 }
@@ -20,8 +20,8 @@ beforeEach(() => {
   localClocks = new FakeClocks(1_000_000, 7);
   peerClocks = new FakeClocks(5_000_000, 90_000);
   samples = [];
-  n1 = exchange(localClocks, (_, sample) => samples.push(sample));
-  n2 = exchange(peerClocks, () => undefined);
+  n1 = createExchange(localClocks, (_, sample) => samples.push(sample));
+  n2 = createExchange(peerClocks, () => undefined);
 });
 
 function advance(ms: number): void {

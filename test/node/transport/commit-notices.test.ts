@@ -30,7 +30,7 @@ function setUp() {
 
 test("only the assignee is notified of a submission's commit immediately", () => {
   const { notices, append, sent } = setUp();
-  notices.mayDefer(2, ["b"]);
+  notices.markDeferrable(2, ["b"]);
   expect(append(2)).toEqual(["b:2"]);
   vi.advanceTimersByTime(5);
   expect(sent).toEqual(["c:2"]);
@@ -38,7 +38,7 @@ test("only the assignee is notified of a submission's commit immediately", () =>
 
 test("the next entry replaces a deferred notice", () => {
   const { notices, append, sent } = setUp();
-  notices.mayDefer(2, []);
+  notices.markDeferrable(2, []);
   expect([append(2), append(2, ["entry 3"])]).toEqual([[], ["b:2", "c:2"]]);
   vi.runAllTimers();
   expect(sent).toEqual([]);
@@ -46,7 +46,7 @@ test("the next entry replaces a deferred notice", () => {
 
 test("a notice is not deferred if it covers an entry that was not marked as deferrable", () => {
   const { notices, append } = setUp();
-  notices.mayDefer(3, []);
+  notices.markDeferrable(3, []);
   expect(append(3)).toEqual(["b:3", "c:3"]);
 });
 

@@ -37,7 +37,7 @@ beforeEach(async () => {
     self: { nodeId: SELF, address: "127.0.0.1:1", incarnation: 0 },
     addressOf: () => address,
     onUnreachable: () => (unreachableCount += 1),
-    onGone: () => (goneCount += 1),
+    onExited: () => (goneCount += 1),
     credentials: new LocalLinks(table, SELF).credentials("messages", () => PEER),
   });
   links.send([message]);
@@ -96,7 +96,7 @@ test("a link reconnects when the peer's name resolves to a new address", async (
     self: { nodeId: SELF, address: "127.0.0.1:1", incarnation: 0 },
     addressOf: () => `n2.mesh.test:${port}`,
     onUnreachable: () => undefined,
-    onGone: () => undefined,
+    onExited: () => undefined,
   });
   try {
     byName.send([message]);
@@ -155,16 +155,16 @@ test("a partition does not declare the peer gone, and messages arrive once it he
   // The other link sends later and has to connect first, so its message can arrive first only because of the
   // partition.
   const other = nodeId("other");
-  const uncut = new PeerLinks({
+  const otherLinks = new PeerLinks({
     meshId: MESH,
     self: { nodeId: other, address: "127.0.0.1:1", incarnation: 0 },
     addressOf: () => peer.address,
     onUnreachable: () => undefined,
-    onGone: () => undefined,
+    onExited: () => undefined,
     credentials: new LocalLinks(table, other).credentials("messages", () => PEER),
   });
-  onTestFinished(() => uncut.close());
-  uncut.send([{ ...message, from: other }]);
+  onTestFinished(() => otherLinks.close());
+  otherLinks.send([{ ...message, from: other }]);
   await waitFor("the other link has delivered its message", () => received.length > 1);
   expect(received.map(({ from }) => from)).toEqual([SELF, other]);
 

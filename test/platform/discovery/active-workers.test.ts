@@ -10,7 +10,7 @@ const activeWorkers = async (): Promise<string> =>
 
 async function startNode(mesh: string, id: string) {
   const registry = await fixture.bench.registry({ mesh });
-  const writer = registry.writer(recordOf(id), undefined);
+  const writer = registry.createWriter(recordOf(id), undefined);
   await writer.start();
   return { registry, writer };
 }

@@ -45,7 +45,7 @@ test("a crashed node expires and leaves no keys", async () => {
 test("nodes can bootstrap a mesh", async () => {
   const { registry } = await fixture.bench.node("n1");
 
-  await registry.form({ nodeId: "n1", expect: 1, voters: 1, settleMs: 0 }, neverAborted);
+  await registry.form({ nodeId: "n1", expectedNodes: 1, voters: 1, settleMs: 0 }, neverAborted);
 
   await expect.poll(() => registry.watch.formation?.members).toMatchObject([{ id: "n1" }]);
 });
@@ -53,7 +53,10 @@ test("nodes can bootstrap a mesh", async () => {
 test("only one process at a time starts under a name", async () => {
   const registry = await fixture.bench.registry({ ttlMs: 1_000 });
   const start = (starter: string) =>
-    registry.acquireStartupLock({ nodeId: "n1", starter, needsRedis: true }, neverAborted);
+    registry.acquireStartupLock(
+      { nodeId: "n1", starterId: starter, needsRedis: true },
+      neverAborted,
+    );
   const release = await start("a");
 
   await expect(start("b").finally(release)).rejects.toThrow(NameTaken);
@@ -63,7 +66,7 @@ test("workers:active is not evicted, and expires after the last node has stopped
   const activeWorkers = () =>
     fixture.redis.withClient((client) => client.smembers("workers:active"));
   const registry = await fixture.bench.registry({ mesh: "taskmesh" });
-  const writer = registry.writer(recordOf("n1"), undefined);
+  const writer = registry.createWriter(recordOf("n1"), undefined);
   await writer.start();
   await expect.poll(activeWorkers).toEqual(["n1"]);
 

@@ -14,7 +14,7 @@ const fixture = useRegistryFixture();
 
 async function form(id: string, expected: number, settleMs = 0): Promise<FormationOutcome> {
   const { registry } = await fixture.bench.node(id);
-  return registry.form({ nodeId: id, expect: expected, voters: 3, settleMs }, neverAborted);
+  return registry.form({ nodeId: id, expectedNodes: expected, voters: 3, settleMs }, neverAborted);
 }
 
 describe("formation", () => {
@@ -76,9 +76,13 @@ describe("formation", () => {
     const { writer } = await fixture.bench.node("n1");
     await writer.adopt(initialMember);
 
-    const again = await form("n1", 1);
+    const outcome = await form("n1", 1);
 
-    expect(again).toMatchObject({ kind: "joiner", meshId: initialMember.meshId, stateLost: true });
+    expect(outcome).toMatchObject({
+      kind: "joiner",
+      meshId: initialMember.meshId,
+      stateLost: true,
+    });
   });
 
   it("does not let a node bootstrap from a rewritten record", async () => {
@@ -99,7 +103,10 @@ describe("formation", () => {
   it("rejects with the signal's reason when aborted", async () => {
     const { registry } = await fixture.bench.node("n1");
     const stop = new AbortController();
-    const outcome = registry.form({ nodeId: "n1", expect: 2, voters: 3, settleMs: 0 }, stop.signal);
+    const outcome = registry.form(
+      { nodeId: "n1", expectedNodes: 2, voters: 3, settleMs: 0 },
+      stop.signal,
+    );
 
     stop.abort(new Error("stopping"));
 

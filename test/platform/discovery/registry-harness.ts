@@ -50,7 +50,7 @@ export class RegistryHarness {
 
   async node(id: string, mesh?: OwnMesh): Promise<{ registry: Registry; writer: RegistryWriter }> {
     const registry = await this.registry();
-    const writer = registry.writer(recordOf(id), mesh);
+    const writer = registry.createWriter(recordOf(id), mesh);
     this.#writers.push(writer);
     await writer.start();
     return { registry, writer };

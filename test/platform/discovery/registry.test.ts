@@ -47,14 +47,14 @@ describe("two processes with the same id", () => {
   it("detect each other, and a process's own updates do not count as a rival", async () => {
     const { writer: first } = await fixture.bench.node("n1");
     const rivalStartTimes: number[] = [];
-    first.onRival(({ startedAtMs }) => rivalStartTimes.push(startedAtMs));
+    first.onDuplicateNode(({ startedAtMs }) => rivalStartTimes.push(startedAtMs));
     await first.update({ draining: true });
     await first.update({ draining: false });
     expect(rivalStartTimes).toEqual([]);
 
     const registry = await fixture.bench.registry();
     const startedAtMs = 1_800_000_000_000;
-    const second = registry.writer({ ...recordOf("n1"), startedAtMs }, undefined);
+    const second = registry.createWriter({ ...recordOf("n1"), startedAtMs }, undefined);
     await second.start();
 
     await until(() => rivalStartTimes.includes(startedAtMs));

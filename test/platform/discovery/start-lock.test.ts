@@ -10,7 +10,10 @@ const fixture = useRegistryFixture();
 
 async function acquireLock(starter: string, needsRedis = true): Promise<() => Promise<void>> {
   const registry = await fixture.bench.registry({ ttlMs: 500 });
-  return registry.acquireStartupLock({ nodeId: "n1", starter, needsRedis }, neverAborted);
+  return registry.acquireStartupLock(
+    { nodeId: "n1", starterId: starter, needsRedis },
+    neverAborted,
+  );
 }
 
 describe("the start lock for a node id", () => {

@@ -1,5 +1,5 @@
 // Waits for a condition instead of a fixed time.
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 
 const POLL_INTERVAL_MS = 10;
 const TIMEOUT_MS = 20_000;
@@ -10,6 +10,6 @@ export async function until(condition: () => boolean | Promise<boolean>): Promis
   while (!(await condition())) {
     if (performance.now() > deadline)
       throw new Error(`condition not met within ${TIMEOUT_MS} ms: ${String(condition)}`);
-    await pause(POLL_INTERVAL_MS);
+    await sleep(POLL_INTERVAL_MS);
   }
 }

@@ -136,7 +136,7 @@ describe("a server that rejects undeclared script keys", () => {
   const REMEDY = "--default_lua_flags=allow-undeclared-keys";
 
   /** Starts a proxy that makes the access script run `onUndeclared` for a key that is not in KEYS. */
-  async function strictServer(onUndeclared: string): Promise<string> {
+  async function startStrictProxy(onUndeclared: string): Promise<string> {
     const strict = `local real = redis
       local redis = { pcall = function(command, key, ...)
         if key and key ~= KEYS[1] then ${onUndeclared} end
@@ -163,7 +163,7 @@ describe("a server that rejects undeclared script keys", () => {
     'error("script tried accessing undeclared key")',
     'error("bad lua script for redis cluster, all the keys that the script uses should be passed using the KEYS array")',
   ])("is reported with the remedy: %s", async (onUndeclared) => {
-    const url = await strictServer(onUndeclared);
+    const url = await startStrictProxy(onUndeclared);
 
     const result = await inspect(url);
     expect(result.kind === "unusable" && result.remedy).toContain(REMEDY);

@@ -38,8 +38,8 @@ describe("metrics", () => {
   test("an externally counted histogram is exported like any other", async () => {
     const metrics = new Metrics();
     const buckets = exponentialBuckets(0.25, 3);
-    const own = metrics.histogram({ name: "own", help: "Own.", labels: ["queue"] }, buckets);
-    for (const value of [0.25, 0.3, 9]) own.observe({ queue: "mail" }, value);
+    const histogram = metrics.histogram({ name: "own", help: "Own.", labels: ["queue"] }, buckets);
+    for (const value of [0.25, 0.3, 9]) histogram.observe({ queue: "mail" }, value);
     metrics.bucketed({ name: "other", help: "Own.", labels: ["queue"] }, buckets, () => [
       {
         ...{ labels: { queue: "mail" }, count: 3, sum: 9.55 },

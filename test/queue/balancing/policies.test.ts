@@ -36,7 +36,7 @@ const task = fc.record({
   requires: fc.subarray(LABELS),
   queue: fc.constantFrom(...QUEUES),
 });
-const turn = fc.record({
+const round = fc.record({
   tasks: fc.array(task, { maxLength: MAX_TASKS }),
   /** Number of running attempts that finish before this round. */
   ended: fc.nat(20),
@@ -63,10 +63,10 @@ describe.each(POLICY_NAMES)("under %s", (policyName) => {
     fc.assert(
       fc.property(
         fc.array(node, { minLength: 1, maxLength: 6 }),
-        fc.array(turn, { minLength: 1, maxLength: 5 }),
+        fc.array(round, { minLength: 1, maxLength: 5 }),
         settings,
         fc.integer(),
-        (nodes, turns, policySettings, seed) => {
+        (nodes, rounds, policySettings, seed) => {
           const policy = createPolicy(
             { policy: policyName, ...policySettings },
             seededRandom(seed),
@@ -90,12 +90,12 @@ describe.each(POLICY_NAMES)("under %s", (policyName) => {
           const waiting = new Map<string, QueuedRequirements>();
           const running: string[] = [];
           let index = 0;
-          for (const { tasks, ended } of turns) {
-            for (const id of running.splice(0, ended)) workers.adjustRunning(id, -1);
-            for (const need of tasks) {
+          for (const { tasks, ended: finishedCount } of rounds) {
+            for (const id of running.splice(0, finishedCount)) workers.adjustRunning(id, -1);
+            for (const requirements of tasks) {
               index += 1;
-              pending.add(pendingTask(`t${index}`, index, need), index);
-              waiting.set(`t${index}`, need);
+              pending.add(pendingTask(`t${index}`, index, requirements), index);
+              waiting.set(`t${index}`, requirements);
             }
 
             const { assigns } = matchTasks(pending, workers, policy, 1_000, NOW_MS);
@@ -103,8 +103,8 @@ describe.each(POLICY_NAMES)("under %s", (policyName) => {
             for (const { nodeId, assignments } of assigns) {
               const worker = workers.get(nodeId);
               expect(nodes[Number(nodeId.slice(1))]?.standing).toBe("active");
-              for (const { taskId, ...need } of assignments) {
-                expect(worker !== undefined && canRun(worker, need)).toBe(true);
+              for (const { taskId, ...requirements } of assignments) {
+                expect(worker !== undefined && canRun(worker, requirements)).toBe(true);
                 expect(waiting.delete(taskId)).toBe(true);
                 running.push(nodeId);
               }
@@ -114,9 +114,9 @@ describe.each(POLICY_NAMES)("under %s", (policyName) => {
               expect(assigned).toBeLessThanOrEqual(hello.concurrency);
             }
             for (const { worker } of workers.offers(policy)) {
-              for (const [id, need] of waiting) {
+              for (const [id, requirements] of waiting) {
                 expect(
-                  canRun(worker, need),
+                  canRun(worker, requirements),
                   `${id} is waiting although ${worker.id} has a free slot`,
                 ).toBe(false);
               }
@@ -144,7 +144,9 @@ describe("a node's relative slowness", () => {
     return workers;
   }
   const slownessOf = (workers: WorkerDirectory) =>
-    [...workers.all()].map(({ serviceTimes: pace }) => Number(pace.slowness("process").toFixed(2)));
+    [...workers.all()].map(({ serviceTimes }) =>
+      Number(serviceTimes.slowness("process").toFixed(2)),
+    );
 
   test("is rounded to steps, so that noise has no effect", () => {
     expect(slownessOf(directoryWith({ a: 100, b: 140, c: 80, d: 470, e: 60 }, 20))).toEqual([

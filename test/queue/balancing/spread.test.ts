@@ -17,7 +17,7 @@ function node(id: string, durationMs: number, labels: readonly string[] = []): S
   return { id, slots: SLOTS, durationMs: () => durationMs, labels };
 }
 
-const ONE_SLOW = [1, 2, 3, 4].map((at) => node(`n${at}`, 100)).concat(node("n5", 400));
+const NODES_WITH_ONE_SLOW = [1, 2, 3, 4].map((at) => node(`n${at}`, 100)).concat(node("n5", 400));
 
 function policyOf(policy: PolicyName) {
   const weights = new Map([
@@ -41,7 +41,7 @@ function row(
   return name.padEnd(8) + cells.join("");
 }
 
-function tableOf(policy: PolicyName, nodes = ONE_SLOW): string[] {
+function tableOf(policy: PolicyName, nodes = NODES_WITH_ONE_SLOW): string[] {
   return Object.entries(LOADS).map(([name, everyMs]) => {
     const spread = simulateSpread(policyOf(policy), nodes, { tasks: TASKS, everyMs });
     for (const peak of spread.peakRunning.values()) expect(peak).toBeLessThanOrEqual(SLOTS);
@@ -122,7 +122,7 @@ test("label-aware prefers a type's affinity nodes, and overflows to others when 
 test("a node gets fewer tasks while it is slow, and its full share once it recovers", () => {
   const slowFromMs = 20_000;
   const slowToMs = 40_000;
-  const nodes = ONE_SLOW.slice(0, 4).concat({
+  const nodes = NODES_WITH_ONE_SLOW.slice(0, 4).concat({
     id: "n5",
     slots: SLOTS,
     durationMs: (atMs) => (atMs >= slowFromMs && atMs < slowToMs ? 400 : 100),

@@ -19,7 +19,7 @@ class QueueOrderHarness {
   nowMs = NOW_MS;
   #index = 0;
 
-  set(name: string, limits: Partial<QueueLimits>, paused?: boolean): void {
+  configure(name: string, limits: Partial<QueueLimits>, paused?: boolean): void {
     this.gates.configure(
       { name, paused, limits: { ...NO_LIMITS, ...limits }, configured: undefined },
       this.nowMs,
@@ -37,10 +37,10 @@ class QueueOrderHarness {
 
   /** Starts up to `count` tasks in one round, and returns their queues. */
   start(count: number): string[] {
-    const turn = this.pending.startRound(this.nowMs);
+    const round = this.pending.startRound(this.nowMs);
     const queues: string[] = [];
     while (queues.length < count) {
-      const task = turn.take(() => true);
+      const task = round.take(() => true);
       if (task === undefined) break;
       queues.push(task.queue);
     }
@@ -56,42 +56,42 @@ function counts(queues: readonly string[]): Record<string, number> {
 
 describe("queues at the same priority", () => {
   test("take turns, regardless of backlog size", () => {
-    const order = new QueueOrderHarness();
-    order.add("huge", 10_000);
-    order.add("small", 5);
+    const harness = new QueueOrderHarness();
+    harness.add("huge", 10_000);
+    harness.add("small", 5);
 
-    expect(order.start(4)).toEqual(["huge", "small", "huge", "small"]);
-    expect(counts(order.start(6))).toEqual({ huge: 3, small: 3 });
-    expect(counts(order.start(6))).toEqual({ huge: 6 });
+    expect(harness.start(4)).toEqual(["huge", "small", "huge", "small"]);
+    expect(counts(harness.start(6))).toEqual({ huge: 3, small: 3 });
+    expect(counts(harness.start(6))).toEqual({ huge: 6 });
   });
 
   test("share by weight, within one round and across rounds", () => {
-    const order = new QueueOrderHarness();
-    order.set("a", { weight: 5 });
-    order.set("b", { weight: 3 });
-    for (const queue of ["a", "b", "c"]) order.add(queue, 2_000);
+    const harness = new QueueOrderHarness();
+    harness.configure("a", { weight: 5 });
+    harness.configure("b", { weight: 3 });
+    for (const queue of ["a", "b", "c"]) harness.add(queue, 2_000);
 
-    expect(counts(order.start(900))).toEqual({ a: 500, b: 300, c: 100 });
-    const single = Array.from({ length: 900 }, () => order.start(1)).flat();
+    expect(counts(harness.start(900))).toEqual({ a: 500, b: 300, c: 100 });
+    const single = Array.from({ length: 900 }, () => harness.start(1)).flat();
     expect(counts(single)).toEqual({ a: 500, b: 300, c: 100 });
   });
 
   test("accumulate no credit while idle", () => {
-    const order = new QueueOrderHarness();
-    order.add("busy", 1_000);
-    order.start(500);
-    order.add("late", 100);
+    const harness = new QueueOrderHarness();
+    harness.add("busy", 1_000);
+    harness.start(500);
+    harness.add("late", 100);
 
-    expect(counts(order.start(100))).toEqual({ busy: 50, late: 50 });
+    expect(counts(harness.start(100))).toEqual({ busy: 50, late: 50 });
   });
 
   test("a queue that submits one task at a time gets no more than its share", () => {
-    const order = new QueueOrderHarness();
-    order.add("steady", 100);
+    const harness = new QueueOrderHarness();
+    harness.add("steady", 100);
     const started: string[] = [];
-    for (let round = 0; round < 50; round += 1) {
-      order.add("dripping");
-      started.push(...order.start(2));
+    for (let runRound = 0; runRound < 50; runRound += 1) {
+      harness.add("dripping");
+      started.push(...harness.start(2));
     }
 
     expect(counts(started)).toEqual({ steady: 50, dripping: 50 });
@@ -100,93 +100,93 @@ describe("queues at the same priority", () => {
 
 describe("priority", () => {
   test("takes precedence over queue weights", () => {
-    const order = new QueueOrderHarness();
-    order.set("a", { weight: 100 });
-    order.add("a", 3, 5);
-    order.add("b", 3, 6);
+    const harness = new QueueOrderHarness();
+    harness.configure("a", { weight: 100 });
+    harness.add("a", 3, 5);
+    harness.add("b", 3, 6);
 
-    expect(order.start(6)).toEqual(["b", "b", "b", "a", "a", "a"]);
+    expect(harness.start(6)).toEqual(["b", "b", "b", "a", "a", "a"]);
   });
 
   test("is strict until a task has aged, and then yields one start in ten", () => {
-    const order = new QueueOrderHarness();
-    order.add("lowest", 100, 0);
-    order.add("low", 100, 3);
-    order.add("high", 1_000, 9);
-    order.nowMs += AGING_MS - 1;
-    expect(counts(order.start(100))).toEqual({ high: 100 });
+    const harness = new QueueOrderHarness();
+    harness.add("lowest", 100, 0);
+    harness.add("low", 100, 3);
+    harness.add("high", 1_000, 9);
+    harness.nowMs += AGING_MS - 1;
+    expect(counts(harness.start(100))).toEqual({ high: 100 });
 
-    order.nowMs += 1;
+    harness.nowMs += 1;
 
-    expect(counts(order.start(100))).toEqual({ high: 90, low: 5, lowest: 5 });
-    const single = Array.from({ length: 100 }, () => order.start(1)).flat();
+    expect(counts(harness.start(100))).toEqual({ high: 90, low: 5, lowest: 5 });
+    const single = Array.from({ length: 100 }, () => harness.start(1)).flat();
     expect(counts(single)).toEqual({ high: 90, low: 5, lowest: 5 });
   });
 
   test("divides the aged share by weight, not by age", () => {
-    const order = new QueueOrderHarness();
-    order.set("fresh", { weight: 3 });
-    order.add("old", 100);
-    order.nowMs += 60 * AGING_MS;
-    order.add("fresh", 100);
-    order.add("high", 1_000, 9);
+    const harness = new QueueOrderHarness();
+    harness.configure("fresh", { weight: 3 });
+    harness.add("old", 100);
+    harness.nowMs += 60 * AGING_MS;
+    harness.add("fresh", 100);
+    harness.add("high", 1_000, 9);
 
-    expect(counts(order.start(400))).toEqual({ high: 360, fresh: 30, old: 10 });
+    expect(counts(harness.start(400))).toEqual({ high: 360, fresh: 30, old: 10 });
   });
 
   test("yields nothing to an aged task that no worker can run", () => {
-    const order = new QueueOrderHarness();
-    order.pending.add(
+    const harness = new QueueOrderHarness();
+    harness.pending.add(
       pendingTask("gpu", 1, { priority: 0, requires: ["gpu"], runAtMs: NOW_MS }),
       1,
     );
-    order.nowMs += 20 * AGING_MS;
-    order.add("default", 1, 0);
-    order.add("b", 20, 5);
+    harness.nowMs += 20 * AGING_MS;
+    harness.add("default", 1, 0);
+    harness.add("b", 20, 5);
 
-    const turn = order.pending.startRound(order.nowMs);
+    const round = harness.pending.startRound(harness.nowMs);
     const needsNoLabels: RunnablePredicate = ({ requires }) => requires.length === 0;
 
-    expect(counts(Array.from({ length: 20 }, () => turn.take(needsNoLabels)?.queue ?? ""))).toEqual(
-      {
-        b: 20,
-      },
-    );
+    expect(
+      counts(Array.from({ length: 20 }, () => round.take(needsNoLabels)?.queue ?? "")),
+    ).toEqual({
+      b: 20,
+    });
   });
 });
 
 describe("a blocked queue", () => {
   test("is skipped while paused, and holds nothing in memory", () => {
-    const order = new QueueOrderHarness();
-    order.add("held", 1_000, 9);
-    order.set("held", {}, true);
-    order.add("held", 1_000, 9);
-    order.add("free", 2, 0);
+    const harness = new QueueOrderHarness();
+    harness.add("held", 1_000, 9);
+    harness.configure("held", {}, true);
+    harness.add("held", 1_000, 9);
+    harness.add("free", 2, 0);
 
-    expect(order.pending.size).toBe(2);
-    expect(order.start(10)).toEqual(["free", "free"]);
+    expect(harness.pending.size).toBe(2);
+    expect(harness.start(10)).toEqual(["free", "free"]);
     // Once resumed, it is read from Redis again.
-    order.set("held", {}, false);
-    expect(order.pending.linesToRead(NOW_MS)).toMatchObject([{ queue: "held", priority: 9 }]);
+    harness.configure("held", {}, false);
+    expect(harness.pending.linesToRead(NOW_MS)).toMatchObject([{ queue: "held", priority: 9 }]);
   });
 
   test("is not read from Redis while it is paused", () => {
-    const order = new QueueOrderHarness();
-    order.set("held", {}, true);
-    order.pending.addListedLine(lineName(pendingTask("a", 1, { queue: "held" })));
+    const harness = new QueueOrderHarness();
+    harness.configure("held", {}, true);
+    harness.pending.addListedLine(lineName(pendingTask("a", 1, { queue: "held" })));
 
-    expect(order.pending.linesToRead(NOW_MS)).toEqual([]);
+    expect(harness.pending.linesToRead(NOW_MS)).toEqual([]);
   });
 
   test("is skipped at its concurrency limit until a task finishes", () => {
-    const order = new QueueOrderHarness();
-    order.set("few", { concurrency: 2 });
-    order.add("few", 10, 9);
-    order.add("free", 3, 0);
+    const harness = new QueueOrderHarness();
+    harness.configure("few", { concurrency: 2 });
+    harness.add("few", 10, 9);
+    harness.add("free", 3, 0);
 
-    expect(order.start(4)).toEqual(["few", "few", "free", "free"]);
-    order.gates.recordEnd("few");
-    expect(order.start(4)).toEqual(["few", "free"]);
+    expect(harness.start(4)).toEqual(["few", "few", "free", "free"]);
+    harness.gates.recordEnd("few");
+    expect(harness.start(4)).toEqual(["few", "free"]);
   });
 
   test("counts tasks that are already running when a leader is elected", () => {
@@ -207,15 +207,15 @@ describe("a blocked queue", () => {
   });
 
   test("reports when its rate limit allows the next start", () => {
-    const order = new QueueOrderHarness();
-    order.set("slow", { rate: { count: 1, perMs: 250, burst: 1 } });
-    order.add("slow", 2);
-    order.add("free", 1);
-    const turn = order.pending.startRound(order.nowMs);
-    const queues = [1, 2, 3].map(() => turn.take(() => true)?.queue);
+    const harness = new QueueOrderHarness();
+    harness.configure("slow", { rate: { count: 1, perMs: 250, burst: 1 } });
+    harness.add("slow", 2);
+    harness.add("free", 1);
+    const round = harness.pending.startRound(harness.nowMs);
+    const queues = [1, 2, 3].map(() => round.take(() => true)?.queue);
 
     expect(queues).toEqual(["slow", "free", undefined]);
-    expect(turn.opensAtMs).toBe(NOW_MS + 250);
+    expect(round.opensAtMs).toBe(NOW_MS + 250);
   });
 });
 
@@ -236,39 +236,39 @@ describe("for any settings and submissions", () => {
     });
     fc.assert(
       fc.property(fc.array(action, { maxLength: 60 }), (actions) => {
-        const order = new QueueOrderHarness();
+        const harness = new QueueOrderHarness();
         let unstarted = 0;
         const running: string[] = [];
-        const round = (slots: number): void => {
-          const started = order.start(slots);
+        const runRound = (slots: number): void => {
+          const started = harness.start(slots);
           unstarted -= started.length;
           running.push(...started);
           for (const [name, count] of Object.entries(counts(running))) {
-            const { concurrency = 0 } = set.get(name) ?? {};
+            const { concurrency = 0 } = limitsByQueue.get(name) ?? {};
             // Lowering a limit only prevents new starts.
             if (concurrency > 0 && started.includes(name)) {
               expect(count).toBeLessThanOrEqual(concurrency);
             }
           }
         };
-        const set = new Map<string, QueueLimits>();
+        const limitsByQueue = new Map<string, QueueLimits>();
         for (const { queue: name, limits: requested, count, priority, slots } of actions) {
           if (slots === 0) {
-            order.set(name, requested);
-            set.set(name, requested);
+            harness.configure(name, requested);
+            limitsByQueue.set(name, requested);
           }
-          order.add(name, count, priority);
+          harness.add(name, count, priority);
           unstarted += count;
-          round(slots);
+          runRound(slots);
           const finished = running.shift();
-          if (finished !== undefined) order.gates.recordEnd(finished);
-          order.nowMs += 50;
+          if (finished !== undefined) harness.gates.recordEnd(finished);
+          harness.nowMs += 50;
         }
         // As tasks finish and time passes, every task eventually starts.
         for (let rounds = 0; rounds < 2_000 && unstarted > 0; rounds += 1) {
-          for (const finished of running.splice(0)) order.gates.recordEnd(finished);
-          order.nowMs += 50;
-          round(3);
+          for (const finished of running.splice(0)) harness.gates.recordEnd(finished);
+          harness.nowMs += 50;
+          runRound(3);
         }
         expect(unstarted).toBe(0);
       }),

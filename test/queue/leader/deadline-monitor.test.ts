@@ -12,14 +12,14 @@ test("a clock jump past a deadline is detected within a minute", async () => {
   const overdue: string[] = [];
   const deadlines = new DeadlineMonitor({
     now: () => Date.now(),
-    stored: (nowMs) => {
+    readStoredDeadlines: (nowMs) => {
       const isOverdue = nowMs >= HOUR_MS && overdue.length === 0;
       return Promise.resolve({
         overdue: isOverdue ? ["a"] : [],
         nextMs: overdue.length === 0 ? HOUR_MS : undefined,
       });
     },
-    running: () => [],
+    runningTasks: () => [],
     propose: (taskIds) => {
       overdue.push(...taskIds);
       return Promise.resolve(1);

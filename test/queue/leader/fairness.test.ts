@@ -9,38 +9,38 @@ import { submission } from "../../support/queue-fixtures.js";
 import { SimulatedLeader } from "../../support/simulated-leader.js";
 
 const HOUR_MS = 3_600_000;
-let mesh: SimulatedLeader;
+let simulation: SimulatedLeader;
 
 beforeEach(() => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval"] });
-  mesh = new SimulatedLeader();
+  simulation = new SimulatedLeader();
 });
 afterEach(async () => {
-  await mesh.close();
+  await simulation.close();
   vi.useRealTimers();
-  expect(mesh.wrong).toEqual([]);
+  expect(simulation.violations).toEqual([]);
 });
 
 async function submit(count: number, fields: Partial<SubmitTaskRequest> = {}): Promise<string[]> {
   const ids = Array.from({ length: count }, () => ulid());
-  for (const id of ids) mesh.submit(submission({ id, queue: "a", ...fields }));
-  await mesh.quiesce();
+  for (const id of ids) simulation.submit(submission({ id, queue: "a", ...fields }));
+  await simulation.quiesce();
   return ids;
 }
 
 async function runningTasks(afterMs = 0): Promise<string[]> {
-  await mesh.quiesce();
-  await mesh.advance(afterMs);
-  await mesh.quiesce();
-  return Array.from(mesh.table.tasks(), ({ assignment }) => assignment.taskId);
+  await simulation.quiesce();
+  await simulation.advance(afterMs);
+  await simulation.quiesce();
+  return Array.from(simulation.table.tasks(), ({ assignment }) => assignment.taskId);
 }
 
 /** Completes the task of a one-slot worker `count` times, and returns the tasks that start. */
 async function nextStarts(count: number): Promise<string[]> {
   const started: string[] = [];
   for (let n = 0; n < count; n += 1) {
-    await mesh.quiesce();
-    mesh.report(0);
+    await simulation.quiesce();
+    simulation.report(0);
     started.push(...(await runningTasks()));
   }
   return started;
@@ -48,15 +48,15 @@ async function nextStarts(count: number): Promise<string[]> {
 
 function limitKeys(rule: Partial<PerKeyLimits>): Promise<void> {
   const perKey = { concurrency: 0, rate: undefined, ordered: false, ...rule };
-  mesh.limit("a", { ...NO_LIMITS, perKey });
-  return mesh.quiesce();
+  simulation.limit("a", { ...NO_LIMITS, perKey });
+  return simulation.quiesce();
 }
 
 async function loseLeaderAndRedis(): Promise<void> {
-  await mesh.quiesce();
-  mesh.redis.loseWritesAfter(0);
-  await mesh.changeLeader(0);
-  await mesh.quiesce();
+  await simulation.quiesce();
+  simulation.redis.loseWritesAfter(0);
+  await simulation.changeLeader(0);
+  await simulation.quiesce();
 }
 
 function failure(retryable: boolean): TaskReport["outcome"] {
@@ -65,16 +65,16 @@ function failure(retryable: boolean): TaskReport["outcome"] {
 }
 
 function keyOf(id: string): string | undefined {
-  return mesh.model.tasks.get(id)?.definition.concurrencyKey;
+  return simulation.model.tasks.get(id)?.definition.concurrencyKey;
 }
 
 describe("a backlog", () => {
   test.each([{ type: "slow" }, { requires: ["gpu"] }])(
     "of %j does not block other tasks after a leader change",
     async (requirements) => {
-      mesh.capabilities.set("busy", { types: ["slow", "process"], labels: ["gpu"] });
-      mesh.attach("busy", 1);
-      mesh.attach("idle", 5);
+      simulation.capabilities.set("busy", { types: ["slow", "process"], labels: ["gpu"] });
+      simulation.attach("busy", 1);
+      simulation.attach("idle", 5);
       await submit(50, requirements);
       await loseLeaderAndRedis();
 
@@ -88,9 +88,9 @@ describe("a backlog", () => {
     "that is an hour old gives the next slot to %j",
     async (fields) => {
       await submit(50);
-      mesh.clocks.advance(HOUR_MS);
-      await mesh.advance(0);
-      mesh.attach("n1", 1);
+      simulation.clocks.advance(HOUR_MS);
+      await simulation.advance(0);
+      simulation.attach("n1", 1);
       await nextStarts(12);
 
       const ids = await submit(1, fields);
@@ -102,8 +102,8 @@ describe("a backlog", () => {
   test("with more labels than the leader tracks runs when a worker arrives", async () => {
     for (let n = 0; n < 30; n += 1) await submit(1, { requires: [`host-${n}`] });
     const ids = await submit(2, { requires: ["last"] });
-    mesh.capabilities.set("n1", { types: ["process"], labels: ["last"] });
-    mesh.attach("n1");
+    simulation.capabilities.set("n1", { types: ["process"], labels: ["last"] });
+    simulation.attach("n1");
 
     expect(await runningTasks(1_100)).toEqual(ids);
   });
@@ -111,8 +111,8 @@ describe("a backlog", () => {
 
 describe("keys", () => {
   test.each(["process", "other"])("take turns with a new key of type %s", async (type) => {
-    mesh.capabilities.set("n1", { types: ["process", "other"], labels: [] });
-    mesh.attach("n1", 1);
+    simulation.capabilities.set("n1", { types: ["process", "other"], labels: [] });
+    simulation.attach("n1", 1);
     await submit(50, { concurrencyKey: "big" });
     await loseLeaderAndRedis();
     await submit(2, { concurrencyKey: "new", type });
@@ -123,7 +123,7 @@ describe("keys", () => {
   test("take turns when there are more than fit in memory", async () => {
     for (let n = 0; n < 12; n += 1) await submit(4, { concurrencyKey: `k${n}` });
     await loseLeaderAndRedis();
-    mesh.attach("n1", 1);
+    simulation.attach("n1", 1);
 
     for (let round = 0; round < 3; round += 1) {
       expect(new Set((await nextStarts(12)).map(keyOf)).size).toBe(12);
@@ -134,16 +134,16 @@ describe("keys", () => {
     const earlyIds = await submit(3, { concurrencyKey: "a" });
     for (let n = 100; n < 140; n += 1) {
       await submit(1, { concurrencyKey: `order-${n}` });
-      if (n === 106) mesh.attach("n1", 1);
+      if (n === 106) simulation.attach("n1", 1);
       await nextStarts(1);
     }
 
-    expect(earlyIds.map((id) => mesh.model.tasks.get(id)?.attempts)).toEqual([1, 1, 1]);
+    expect(earlyIds.map((id) => simulation.model.tasks.get(id)?.attempts)).toEqual([1, 1, 1]);
   });
 
   test("keep their concurrency limit after losing the leader and Redis", async () => {
     await limitKeys({ concurrency: 2 });
-    mesh.attach("n1", 50);
+    simulation.attach("n1", 50);
     for (let n = 0; n < 8; n += 1) await submit(5, { concurrencyKey: `k${n}` });
     await submit(5);
     await loseLeaderAndRedis();
@@ -154,7 +154,7 @@ describe("keys", () => {
 
   test("keep their rate limit after losing the leader and Redis", async () => {
     await limitKeys({ rate: { count: 1, perMs: 500, burst: 1 } });
-    mesh.attach("n1", 50);
+    simulation.attach("n1", 50);
     for (let n = 0; n < 8; n += 1) await submit(5, { concurrencyKey: `k${n}` });
     await loseLeaderAndRedis();
 
@@ -169,10 +169,10 @@ describe("an ordered key", () => {
   test("keeps the order of an existing backlog across priorities and a retry", async () => {
     const ids = [...(await submit(3, key)), ...(await submit(3, { ...key, priority: 9 }))];
     await limitKeys({ ordered: true });
-    mesh.attach("n1", 5);
+    simulation.attach("n1", 5);
     expect(await runningTasks()).toEqual([ids[0]]);
 
-    mesh.report(0, failure(true));
+    simulation.report(0, failure(true));
     await loseLeaderAndRedis();
 
     expect(await runningTasks()).toEqual([]);
@@ -182,14 +182,14 @@ describe("an ordered key", () => {
 
   test("waits for a delayed head, but not for a cancelled or dead one", async () => {
     await limitKeys({ ordered: true });
-    mesh.attach("n1", 5);
+    simulation.attach("n1", 5);
     const [delayed = ""] = await submit(1, { ...key, delayMs: HOUR_MS });
     const [first, second] = await submit(2, key);
     expect(await runningTasks(200)).toEqual([]);
 
-    mesh.cancel(delayed);
+    simulation.cancel(delayed);
     expect(await runningTasks()).toEqual([first]);
-    mesh.report(0, failure(false));
+    simulation.report(0, failure(false));
     expect(await runningTasks()).toEqual([second]);
   });
 
@@ -197,11 +197,11 @@ describe("an ordered key", () => {
     await limitKeys({ ordered: true });
     const [first = ""] = await submit(1, key);
     const later = await submit(2, { ...key, priority: 9 });
-    mesh.cancel(first);
-    await mesh.quiesce();
-    mesh.retry(first);
-    await mesh.quiesce();
-    mesh.attach("n1", 5);
+    simulation.cancel(first);
+    await simulation.quiesce();
+    simulation.retry(first);
+    await simulation.quiesce();
+    simulation.attach("n1", 5);
 
     expect(await runningTasks()).toEqual([first]);
     expect(await nextStarts(2)).toEqual(later);
@@ -209,7 +209,7 @@ describe("an ordered key", () => {
 
   test("releases its backlog when the rule is removed", async () => {
     await limitKeys({ ordered: true });
-    mesh.attach("n1", 20);
+    simulation.attach("n1", 20);
     const ids = await submit(10, key);
     await limitKeys({});
 

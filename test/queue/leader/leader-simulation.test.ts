@@ -53,10 +53,10 @@ const submit = fc
     ),
     keys: fc.constantFrom(0, 0, 1, 2, 9),
   })
-  .map(({ count, need, keys, ...rest }): Step => (leader, nextId) => {
+  .map(({ count, need: requirements, keys, ...rest }): Step => (leader, nextId) => {
     for (let sent = 0; sent < count; sent += 1) {
       const concurrencyKey = keys === 0 ? undefined : `k${leader.requests.length % keys}`;
-      leader.submit(submission({ id: nextId(), concurrencyKey, ...need, ...rest }));
+      leader.submit(submission({ id: nextId(), concurrencyKey, ...requirements, ...rest }));
     }
   });
 const queue = fc.constantFrom(...QUEUES);
@@ -206,7 +206,8 @@ const step = fc.oneof(
   weighted(
     1,
     fc.nat(6).map((n): Step => ({ redis }) => {
-      redis.readsAt = redis.readsAt === undefined ? Math.max(0, redis.index - n) : undefined;
+      redis.staleReadIndex =
+        redis.staleReadIndex === undefined ? Math.max(0, redis.index - n) : undefined;
     }),
   ),
   weighted(
@@ -267,7 +268,7 @@ describe("the queue leader", () => {
           const unfinished = [...leader.model.tasks].filter(
             ([, { status }]) => !FINISHED.has(status),
           );
-          expect(leader.wrong).toEqual([]);
+          expect(leader.violations).toEqual([]);
           expect(unfinished.map(([id, { status }]) => `${id} ${status}`)).toEqual([]);
           expect([...leader.acknowledged].filter((id) => !leader.model.tasks.has(id))).toEqual([]);
           expect([...leader.leader.workers.all()].map(({ running }) => running)).toEqual([0, 0]);
@@ -296,7 +297,7 @@ describe("the queue leader", () => {
     }
 
     async function electWithReadsAt(leader: SimulatedLeader, index: number): Promise<void> {
-      leader.redis.readsAt = index;
+      leader.redis.staleReadIndex = index;
       await leader.changeLeader(0);
       leader.attach("n1");
       for (let round = 0; round < 5; round += 1) {
@@ -326,7 +327,7 @@ describe("the queue leader", () => {
       await electWithReadsAt(leader, after);
       await leader.settle();
 
-      expect(leader.wrong).toEqual([]);
+      expect(leader.violations).toEqual([]);
       await leader.close();
     });
   });

@@ -97,7 +97,7 @@ describe("a duplicate call", () => {
 
     expect(leader.table.get(ID)?.nodeId).toBe("n1");
     leader.checkSlots();
-    expect(leader.wrong).toEqual([]);
+    expect(leader.violations).toEqual([]);
     await leader.close();
   });
 
@@ -166,7 +166,7 @@ describe("calls from several clients in one entry", () => {
     const indexes = (await Promise.all(response)).map(({ known }) => known.index);
     expect(new Set(indexes).size).toBe(1);
     expect(statusOf(leader)).toBe(expected);
-    expect(leader.wrong).toEqual([]);
+    expect(leader.violations).toEqual([]);
     leader.checkSlots();
     await leader.close();
   });

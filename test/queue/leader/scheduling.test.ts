@@ -123,13 +123,13 @@ describe("the order of pending tasks of one kind", () => {
       fc.property(fc.array(step, { maxLength: 200 }), (steps) => {
         const fifo = new Fifo();
         let model: number[] = [];
-        for (const { act, sequence } of steps) {
-          if (act === "insert") {
+        for (const { act: action, sequence } of steps) {
+          if (action === "insert") {
             const isNew = !model.includes(sequence);
             expect(fifo.insert(pendingTask(`t${sequence}`, 1, { sequence }))).toBe(isNew);
             if (isNew) model = [...model, sequence].sort((a, b) => a - b);
-          } else if (act === "shift") expect(fifo.shift()?.sequence).toBe(model.shift());
-          else if (act === "pop") expect(fifo.pop()?.sequence).toBe(model.pop());
+          } else if (action === "shift") expect(fifo.shift()?.sequence).toBe(model.shift());
+          else if (action === "pop") expect(fifo.pop()?.sequence).toBe(model.pop());
           else {
             expect(fifo.remove(sequence)).toBe(model.includes(sequence));
             model = model.filter((each) => each !== sequence);

@@ -68,7 +68,7 @@ test("a lost reply from Redis is not an acknowledgement", async () => {
 
 describe("a step is acknowledged without Redis", () => {
   const seenFromStart = { startIndex: 0 };
-  const unknown = { code: "outcome_unknown" };
+  const outcomeUnknown = { code: "outcome_unknown" };
 
   test("if this leader has seen every step of the task", async () => {
     expect(await recorderWith(undefined, seenFromStart).record(REQUEST)).toEqual([undefined]);
@@ -78,7 +78,7 @@ describe("a step is acknowledged without Redis", () => {
     const table = new AssignmentTable();
     table.restore([runningTask("a", 1, { resumed: true })]);
     const recorder = recorderWith(undefined, { ...seenFromStart, table });
-    await expect(recorder.record(REQUEST)).rejects.toMatchObject(unknown);
+    await expect(recorder.record(REQUEST)).rejects.toMatchObject(outcomeUnknown);
   });
 
   test("unless the attempt ended before the commit", async () => {
@@ -91,7 +91,7 @@ describe("a step is acknowledged without Redis", () => {
       },
     };
     const recorder = recorderWith(undefined, { ...seenFromStart, table, proposer });
-    await expect(recorder.record(REQUEST)).rejects.toMatchObject(unknown);
+    await expect(recorder.record(REQUEST)).rejects.toMatchObject(outcomeUnknown);
   });
 
   test("unless the task may exceed its limit once the values are encrypted", async () => {
@@ -99,7 +99,7 @@ describe("a step is acknowledged without Redis", () => {
     const value = JSON.stringify("x".repeat(1_000_000));
     const large = () => ({ steps: [{ ...STEP, value }], queues: [] });
     for (let count = 0; count < 4; count += 1) await recorder.record(large());
-    await expect(recorder.record(large())).rejects.toMatchObject(unknown);
+    await expect(recorder.record(large())).rejects.toMatchObject(outcomeUnknown);
   });
 });
 

@@ -120,7 +120,7 @@ function createFixture() {
     proposed,
     redis,
     inMemory,
-    failures: failProposals,
+    failProposals,
     definitions,
   };
 }
@@ -217,7 +217,7 @@ describe("a submission that is sent twice", () => {
   });
 
   test("fails for every caller if the first one's outcome is unknown", async () => {
-    const { submit, failures: failProposals } = createFixture();
+    const { submit, failProposals } = createFixture();
     const first = submit([submission({ id: A })]);
     const second = submit([submission({ id: A })]);
     await turns();
@@ -271,7 +271,7 @@ describe("a request with several items", () => {
   });
 
   test("has an unknown outcome if the term ends between its slices", async () => {
-    const { submit, failures: failProposals } = createFixture();
+    const { submit, failProposals } = createFixture();
     const call = submit(submissionsOf(1_000));
     await turns();
     failProposals[0]?.();

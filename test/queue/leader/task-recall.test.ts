@@ -6,38 +6,38 @@ import type { SubmitTaskRequest } from "../../../src/gen/mesh/v1/task_service.js
 import { submission, turns } from "../../support/queue-fixtures.js";
 import { SimulatedLeader } from "../../support/simulated-leader.js";
 
-let mesh: SimulatedLeader;
+let simulation: SimulatedLeader;
 
 beforeEach(async () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval"] });
-  mesh = new SimulatedLeader();
-  mesh.attach("n1", 4);
-  await mesh.quiesce();
-  await mesh.advance(2_000);
+  simulation = new SimulatedLeader();
+  simulation.attach("n1", 4);
+  await simulation.quiesce();
+  await simulation.advance(2_000);
   requestPermit(PERMIT_MS);
 });
 afterEach(async () => {
-  await mesh.close();
+  await simulation.close();
   vi.useRealTimers();
-  expect(mesh.wrong).toEqual([]);
+  expect(simulation.violations).toEqual([]);
 });
 
 function requestPermit(permitMs: number): number | undefined {
-  return mesh.leader.recall.grant("n1", { permitMs, runningTaskIds: [] });
+  return simulation.leader.recall.grant("n1", { permitMs, runningTaskIds: [] });
 }
 
 async function submit(queue: string, overrides: Partial<SubmitTaskRequest> = {}): Promise<string> {
   const id = ulid();
-  mesh.submit(submission({ id, queue, ...overrides }));
-  await mesh.quiesce();
+  simulation.submit(submission({ id, queue, ...overrides }));
+  await simulation.quiesce();
   return id;
 }
 
 async function pause(queue: string): Promise<{ isComplete: boolean }> {
-  mesh.pause(queue, true);
-  await mesh.quiesce();
+  simulation.pause(queue, true);
+  await simulation.quiesce();
   const state = { isComplete: false };
-  mesh.leader.recall.recallQueue(queue).then(
+  simulation.leader.recall.recallQueue(queue).then(
     () => (state.isComplete = true),
     () => undefined,
   );
@@ -48,14 +48,14 @@ async function pause(queue: string): Promise<{ isComplete: boolean }> {
 test("a recall keeps the tasks that it does not affect, even under a new leader", async () => {
   const [, cancelled, kept] = [await submit("a"), await submit("b"), await submit("b")];
   const keptIds = (confirmed = 0) =>
-    mesh.leader.recall.permitTerms("n1", PERMIT_MS, confirmed).permit?.keptTaskIds;
+    simulation.leader.recall.permitTerms("n1", PERMIT_MS, confirmed).permit?.keptTaskIds;
 
-  mesh.cancel(cancelled);
+  simulation.cancel(cancelled);
   await pause("a");
   expect(keptIds()).toEqual([kept]);
-  expect(keptIds(mesh.leader.recall.index)).toEqual([]);
+  expect(keptIds(simulation.leader.recall.index)).toEqual([]);
 
-  await mesh.changeLeader(0);
+  await simulation.changeLeader(0);
   expect(keptIds()).toEqual([kept]);
 });
 
@@ -64,43 +64,43 @@ test("a pause waits out the permit of a silent worker, which is capped at the ma
   expect(requestPermit(10 * MAX_PERMIT_MS)).toBe(MAX_PERMIT_MS);
   const state = await pause("a");
 
-  await mesh.advance(MAX_PERMIT_MS);
+  await simulation.advance(MAX_PERMIT_MS);
   expect(state.isComplete).toBe(false);
-  await mesh.advance(MAX_PERMIT_MS / 2);
+  await simulation.advance(MAX_PERMIT_MS / 2);
   expect(state.isComplete).toBe(true);
 });
 
 test("a pause does not wait for a worker that requests no permit", async () => {
   await submit("a");
-  mesh.leader.recall.grant("n1", undefined);
+  simulation.leader.recall.grant("n1", undefined);
 
   expect(await pause("a")).toEqual({ isComplete: true });
 });
 
 describe.each(["cancel", "deadline"])("after a %s, an ordered key", (cause) => {
-  const isRunning = (id: string): boolean => mesh.table.get(id) !== undefined;
+  const isRunning = (id: string): boolean => simulation.table.get(id) !== undefined;
 
   async function endFirstAttempt(): Promise<[string, string]> {
     const perKey = { ordered: true, concurrency: 0, rate: undefined };
-    mesh.limit("a", { concurrency: 0, rate: undefined, weight: 1, perKey });
-    await mesh.quiesce();
+    simulation.limit("a", { concurrency: 0, rate: undefined, weight: 1, perKey });
+    await simulation.quiesce();
     const first = await submit("a", { concurrencyKey: "k", deadlineMs: 1_000 });
     const next = await submit("a", { concurrencyKey: "k" });
     expect([first, next].map(isRunning)).toEqual([true, false]);
-    if (cause === "cancel") mesh.cancel(first);
+    if (cause === "cancel") simulation.cancel(first);
     await advance(cause === "cancel" ? 0 : 1_100);
     expect([first, next].map(isRunning)).toEqual([false, false]);
     return [first, next];
   }
 
   async function advance(ms: number): Promise<void> {
-    await mesh.advance(ms);
-    await mesh.quiesce();
+    await simulation.advance(ms);
+    await simulation.quiesce();
   }
 
   test("is released when the worker reports that the handler has returned", async () => {
     const [first, next] = await endFirstAttempt();
-    const { holds, recall } = mesh.leader;
+    const { holds, recall } = simulation.leader;
 
     holds.handleConfirmation("n1", recall.index - 1, []);
     holds.handleConfirmation("n1", recall.index, [first]);

@@ -29,8 +29,8 @@ const hello = {
 };
 
 function freeSlots(directory: WorkerDirectory): number {
-  const [opening] = directory.offers({ shareOf: () => 1 });
-  return opening?.freeSlots ?? 0;
+  const [offer] = directory.offers({ shareOf: () => 1 });
+  return offer?.freeSlots ?? 0;
 }
 
 describe("the kind of a node's loss", () => {

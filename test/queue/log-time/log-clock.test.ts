@@ -11,9 +11,9 @@ import {
 import { FakeClocks } from "../../support/fake-clocks.js";
 
 const NOW_MS = Date.parse("2027-01-01T00:00:00Z");
-const SECOND = 1_000;
-const MINUTE = 60 * SECOND;
-const DAY = 86_400 * SECOND;
+const SECOND_MS = 1_000;
+const MINUTE_MS = 60 * SECOND_MS;
+const DAY_MS = 86_400 * SECOND_MS;
 
 let clocks: FakeClocks;
 let events: ClockEvent[];
@@ -79,7 +79,7 @@ describe("log time", () => {
     setPeers("n2", "n3");
     becomeLeader();
 
-    expect(advance(10 * SECOND)).toBe(NOW_MS + 10 * SECOND);
+    expect(advance(10 * SECOND_MS)).toBe(NOW_MS + 10 * SECOND_MS);
     expect(events).toEqual([]);
     expect(reasons()).toEqual([]);
   });
@@ -87,8 +87,8 @@ describe("log time", () => {
   test("catches up before the first timestamp if the mesh was down for a year", () => {
     setPeers("n2", "n3");
 
-    expect(becomeLeader(365 * DAY)).toBe(NOW_MS);
-    expect(events).toEqual([{ kind: "confirmed", byMs: 365 * DAY }]);
+    expect(becomeLeader(365 * DAY_MS)).toBe(NOW_MS);
+    expect(events).toEqual([{ kind: "confirmed", byMs: 365 * DAY_MS }]);
     expect(reasons()).toEqual([]);
   });
 
@@ -96,7 +96,7 @@ describe("log time", () => {
     clock.startLeading();
     expect(clock.now()).toBe(NOW_MS);
 
-    clocks.stepWallClock(400 * DAY);
+    clocks.stepWallClock(400 * DAY_MS);
     clock = new LogClock({ nodeId: "n1", clocks, voters: () => voters, onEvent: () => undefined });
     setPeers("n2", "n3");
     clock.startLeading();
@@ -104,101 +104,101 @@ describe("log time", () => {
   });
 
   test("follows the node's clock immediately if the only voter was down for a year", () => {
-    expect(becomeLeader(365 * DAY)).toBe(NOW_MS);
+    expect(becomeLeader(365 * DAY_MS)).toBe(NOW_MS);
   });
 
   test("continues from the last timestamp until a majority's clocks are known", () => {
     voters = ["n1", "n2", "n3"];
-    expect(becomeLeader(DAY)).toBe(NOW_MS - DAY);
-    expect(advance(5 * SECOND)).toBe(NOW_MS - DAY + 5 * SECOND);
+    expect(becomeLeader(DAY_MS)).toBe(NOW_MS - DAY_MS);
+    expect(advance(5 * SECOND_MS)).toBe(NOW_MS - DAY_MS + 5 * SECOND_MS);
 
     setPeers("n2");
 
-    expect(advance(SECOND)).toBe(NOW_MS + 6 * SECOND);
+    expect(advance(SECOND_MS)).toBe(NOW_MS + 6 * SECOND_MS);
   });
 
   test("on a non-leader that has seen no timestamp is its own clock", () => {
-    clocks.advance(SECOND);
+    clocks.advance(SECOND_MS);
 
-    expect(clock.now()).toBe(NOW_MS + SECOND);
+    expect(clock.now()).toBe(NOW_MS + SECOND_MS);
   });
 
   test("advances from the newest timestamp while another node leads", () => {
     clock.recordTimestamp(NOW_MS);
-    advance(5 * SECOND);
+    advance(5 * SECOND_MS);
 
-    expect(clock.now()).toBe(NOW_MS + 5 * SECOND);
+    expect(clock.now()).toBe(NOW_MS + 5 * SECOND_MS);
   });
 
   test("runs at most 25% faster to close a small gap", () => {
     setPeers("n2", "n3");
     becomeLeader();
-    clocks.stepWallClock(10 * SECOND);
-    for (const id of peerOffsetsMs.keys()) peerOffsetsMs.set(id, 10 * SECOND);
+    clocks.stepWallClock(10 * SECOND_MS);
+    for (const id of peerOffsetsMs.keys()) peerOffsetsMs.set(id, 10 * SECOND_MS);
 
-    expect(advance(20 * SECOND)).toBeCloseTo(NOW_MS + 25 * SECOND, -3);
-    expect(advance(40 * SECOND)).toBe(NOW_MS + 70 * SECOND);
+    expect(advance(20 * SECOND_MS)).toBeCloseTo(NOW_MS + 25 * SECOND_MS, -3);
+    expect(advance(40 * SECOND_MS)).toBe(NOW_MS + 70 * SECOND_MS);
     expect(events).toEqual([]);
   });
 });
 
 describe("a leader whose clock is wrong", () => {
-  test.each([400 * DAY, -400 * DAY, -MINUTE, MINUTE])(
+  test.each([400 * DAY_MS, -400 * DAY_MS, -MINUTE_MS, MINUTE_MS])(
     "by %i ms for six seconds uses the other clocks",
     (byMs) => {
       setPeers("n2", "n3");
       becomeLeader();
       clocks.stepWallClock(byMs);
 
-      expect(advance(6 * SECOND)).toBe(NOW_MS + 6 * SECOND);
+      expect(advance(6 * SECOND_MS)).toBe(NOW_MS + 6 * SECOND_MS);
       clocks.stepWallClock(-byMs);
-      expect(advance(6 * SECOND)).toBe(NOW_MS + 12 * SECOND);
+      expect(advance(6 * SECOND_MS)).toBe(NOW_MS + 12 * SECOND_MS);
     },
   );
 
   test("is reported once, and for as long as it is wrong", () => {
     setPeers("n2", "n3");
     becomeLeader();
-    clocks.stepWallClock(400 * DAY);
-    advance(30 * SECOND);
+    clocks.stepWallClock(400 * DAY_MS);
+    advance(30 * SECOND_MS);
 
     expect(reasons()).toEqual([
       "the clock of node n1 is 400 days ahead and is being ignored: correct it",
     ]);
     expect(eventKinds()).toEqual(["astray"]);
-    expect(clock.clockAheadMs("n1")).toBe(400 * DAY);
+    expect(clock.clockAheadMs("n1")).toBe(400 * DAY_MS);
 
-    clocks.stepWallClock(-400 * DAY);
-    advance(SECOND);
+    clocks.stepWallClock(-400 * DAY_MS);
+    advance(SECOND_MS);
     expect(reasons()).toEqual([]);
     expect(eventKinds()).toEqual(["astray", "right-again"]);
   });
 
   test("at its election also uses the other clocks", () => {
-    clocks.stepWallClock(400 * DAY);
+    clocks.stepWallClock(400 * DAY_MS);
     setPeers("n2", "n3");
 
-    expect(becomeLeader(DAY)).toBe(NOW_MS);
+    expect(becomeLeader(DAY_MS)).toBe(NOW_MS);
     expect(reasons()).toEqual([expect.stringContaining("node n1 is 400 days ahead")]);
   });
 
   test("has no effect with two voters, because either clock could be right", () => {
     setPeers("n2");
     becomeLeader();
-    clocks.stepWallClock(400 * DAY);
-    expect(advance(5 * MINUTE)).toBe(NOW_MS + 5 * MINUTE);
+    clocks.stepWallClock(400 * DAY_MS);
+    expect(advance(5 * MINUTE_MS)).toBe(NOW_MS + 5 * MINUTE_MS);
 
-    peerOffsetsMs.set("n2", -400 * DAY);
-    expect(advance(5 * MINUTE)).toBe(NOW_MS + 10 * MINUTE);
+    peerOffsetsMs.set("n2", -400 * DAY_MS);
+    expect(advance(5 * MINUTE_MS)).toBe(NOW_MS + 10 * MINUTE_MS);
   });
 
   test("uses the correct clocks if two of five are wrong", () => {
     setPeers("n2", "n3", "n4", "n5");
-    peerOffsetsMs.set("n2", 400 * DAY);
-    peerOffsetsMs.set("n3", -DAY);
+    peerOffsetsMs.set("n2", 400 * DAY_MS);
+    peerOffsetsMs.set("n3", -DAY_MS);
     becomeLeader();
 
-    expect(advance(SECOND)).toBe(NOW_MS + SECOND);
+    expect(advance(SECOND_MS)).toBe(NOW_MS + SECOND_MS);
     expect(reasons()).toHaveLength(2);
   });
 });
@@ -213,14 +213,14 @@ describe("a jump in a majority's clocks", () => {
   test("is ignored if it lasts only six seconds", () => {
     setPeers("n2", "n3");
     becomeLeader();
-    shiftAllClocks(400 * DAY);
-    expect(advance(6 * SECOND)).toBe(NOW_MS + 6 * SECOND);
+    shiftAllClocks(400 * DAY_MS);
+    expect(advance(6 * SECOND_MS)).toBe(NOW_MS + 6 * SECOND_MS);
     expect(reasons()[0]).toBe(
       "the clocks were set forward by 400 days; log time ignores the change unless it lasts for 10 seconds",
     );
-    shiftAllClocks(-400 * DAY);
+    shiftAllClocks(-400 * DAY_MS);
 
-    expect(advance(MINUTE)).toBe(NOW_MS + 66 * SECOND);
+    expect(advance(MINUTE_MS)).toBe(NOW_MS + 66 * SECOND_MS);
     expect(eventKinds().filter((kind) => kind === "refused")).toHaveLength(1);
     expect(reasons()).toEqual([]);
   });
@@ -228,9 +228,9 @@ describe("a jump in a majority's clocks", () => {
   test("is followed once it has lasted ten seconds", () => {
     setPeers("n2", "n3");
     becomeLeader();
-    shiftAllClocks(400 * DAY);
+    shiftAllClocks(400 * DAY_MS);
 
-    expect(advance(11 * SECOND)).toBe(NOW_MS + 400 * DAY + 11 * SECOND);
+    expect(advance(11 * SECOND_MS)).toBe(NOW_MS + 400 * DAY_MS + 11 * SECOND_MS);
     expect(eventKinds()).toContain("followed");
     expect(clock.state()?.rejectedJumpCount).toBe(1);
   });
@@ -238,58 +238,58 @@ describe("a jump in a majority's clocks", () => {
   test("backwards slows log time but never stops it", () => {
     setPeers("n2", "n3");
     becomeLeader();
-    shiftAllClocks(-MINUTE);
+    shiftAllClocks(-MINUTE_MS);
 
-    expect(advance(100 * SECOND)).toBeCloseTo(NOW_MS + 100 * SECOND * MIN_SLEW_RATE, -3);
-    expect(advance(200 * SECOND)).toBeCloseTo(NOW_MS + 240 * SECOND, -3);
-    expect(advance(MINUTE)).toBe(NOW_MS + 300 * SECOND);
+    expect(advance(100 * SECOND_MS)).toBeCloseTo(NOW_MS + 100 * SECOND_MS * MIN_SLEW_RATE, -3);
+    expect(advance(200 * SECOND_MS)).toBeCloseTo(NOW_MS + 240 * SECOND_MS, -3);
+    expect(advance(MINUTE_MS)).toBe(NOW_MS + 300 * SECOND_MS);
   });
 });
 
 describe("a single voter's clock", () => {
   test("is ignored if it is ahead for only six seconds", () => {
     becomeLeader();
-    clocks.stepWallClock(400 * DAY);
-    advance(6 * SECOND);
-    clocks.stepWallClock(-400 * DAY);
+    clocks.stepWallClock(400 * DAY_MS);
+    advance(6 * SECOND_MS);
+    clocks.stepWallClock(-400 * DAY_MS);
 
-    expect(advance(MINUTE)).toBe(NOW_MS + 66 * SECOND);
+    expect(advance(MINUTE_MS)).toBe(NOW_MS + 66 * SECOND_MS);
     expect(eventKinds()).toEqual(["refused"]);
   });
 
   test("is followed once a jump has lasted a minute", () => {
     becomeLeader();
-    clocks.stepWallClock(DAY);
+    clocks.stepWallClock(DAY_MS);
 
-    expect(advance(59 * SECOND)).toBe(NOW_MS + 59 * SECOND);
+    expect(advance(59 * SECOND_MS)).toBe(NOW_MS + 59 * SECOND_MS);
     expect(reasons()).toEqual([expect.stringContaining("unless it lasts for 60 seconds")]);
-    expect(advance(2 * SECOND)).toBe(NOW_MS + DAY + 61 * SECOND);
+    expect(advance(2 * SECOND_MS)).toBe(NOW_MS + DAY_MS + 61 * SECOND_MS);
     expect(eventKinds()).toEqual(["refused", "followed"]);
   });
 
   test("is not trusted just because the node is re-elected", () => {
     becomeLeader();
-    clocks.stepWallClock(400 * DAY);
-    advance(SECOND);
+    clocks.stepWallClock(400 * DAY_MS);
+    advance(SECOND_MS);
     clock.stopLeading();
     clock.startLeading();
 
-    expect(advance(SECOND)).toBe(NOW_MS + 2 * SECOND);
+    expect(advance(SECOND_MS)).toBe(NOW_MS + 2 * SECOND_MS);
   });
 });
 
 describe("log time that an earlier version left 400 days ahead", () => {
   test("runs slower and reports the offset", () => {
     setPeers("n2", "n3");
-    const fromMs = becomeLeader(-400 * DAY);
-    expect(fromMs).toBe(NOW_MS + 400 * DAY);
+    const fromMs = becomeLeader(-400 * DAY_MS);
+    expect(fromMs).toBe(NOW_MS + 400 * DAY_MS);
 
-    expect(advance(100 * SECOND)).toBe(fromMs + 80 * SECOND);
+    expect(advance(100 * SECOND_MS)).toBe(fromMs + 80 * SECOND_MS);
     expect(reasons()).toEqual([
       "log time is 400 days ahead of real time and runs slower until they match",
     ]);
-    expect(clock.state()?.aheadMs).toBe(400 * DAY - 20 * SECOND);
-    expect(events).toEqual([{ kind: "confirmed", byMs: -400 * DAY }]);
+    expect(clock.state()?.aheadMs).toBe(400 * DAY_MS - 20 * SECOND_MS);
+    expect(events).toEqual([{ kind: "confirmed", byMs: -400 * DAY_MS }]);
   });
 });
 
@@ -297,28 +297,28 @@ describe("after a machine sleeps", () => {
   test("log time catches up ten seconds after all voters wake", () => {
     setPeers("n2", "n3");
     becomeLeader();
-    clocks.suspend(8 * 3_600 * SECOND);
-    realMs += 8 * 3_600 * SECOND;
+    clocks.suspend(8 * 3_600 * SECOND_MS);
+    realMs += 8 * 3_600 * SECOND_MS;
 
-    advance(30 * SECOND);
+    advance(30 * SECOND_MS);
 
     expect(clock.now()).toBe(realMs);
   });
 
   test("log time catches up a minute after a single voter wakes", () => {
     becomeLeader();
-    clocks.suspend(DAY);
-    realMs += DAY;
+    clocks.suspend(DAY_MS);
+    realMs += DAY_MS;
 
-    expect(advance(2 * MINUTE)).toBe(realMs);
+    expect(advance(2 * MINUTE_MS)).toBe(realMs);
   });
 
   test("log time closes a short gap gradually", () => {
     becomeLeader();
-    clocks.suspend(20 * SECOND);
-    realMs += 20 * SECOND;
+    clocks.suspend(20 * SECOND_MS);
+    realMs += 20 * SECOND_MS;
 
-    expect(advance(90 * SECOND)).toBe(realMs);
+    expect(advance(90 * SECOND_MS)).toBe(realMs);
     expect(events).toEqual([]);
   });
 });
@@ -326,7 +326,15 @@ describe("after a machine sleeps", () => {
 test("log time never goes back or stops, and stays near real time while one clock is wrong", () => {
   const change = fc.record({
     node: fc.constantFrom("n1", "n2", "n3"),
-    byMs: fc.constantFrom(400 * DAY, -400 * DAY, -MINUTE, 30 * SECOND, 5, -5, 2 * MINUTE),
+    byMs: fc.constantFrom(
+      400 * DAY_MS,
+      -400 * DAY_MS,
+      -MINUTE_MS,
+      30 * SECOND_MS,
+      5,
+      -5,
+      2 * MINUTE_MS,
+    ),
     forMs: fc.integer({ min: 1, max: 9_000 }),
     isReElected: fc.boolean(),
   });
@@ -357,7 +365,7 @@ test("log time never goes back or stops, and stays near real time while one cloc
         const nextMs = advance(forMs, 50);
         expect(nextMs - lastMs).toBeGreaterThanOrEqual(Math.floor(forMs * MIN_SLEW_RATE) - 1);
         expect(nextMs - lastMs).toBeLessThanOrEqual(Math.ceil(forMs * MAX_SLEW_RATE) + 1);
-        expect(Math.abs(nextMs - realMs)).toBeLessThan(MINUTE);
+        expect(Math.abs(nextMs - realMs)).toBeLessThan(MINUTE_MS);
         shiftClock(-byMs);
         lastMs = advance(1_000, 50);
       }

@@ -43,7 +43,7 @@ async function audit(): Promise<{
   const auditor = new RedisAudit({ redis, keys, onFinding, countedPerStep: 1 });
   const { signal } = new AbortController();
   const summary = await auditor.checkAll(signal);
-  await auditor.counts(signal);
+  await auditor.checkCounts(signal);
   return { found: findings.map(({ taskId, text }) => `${taskId} ${text}`), ...summary };
 }
 
@@ -62,7 +62,7 @@ describe("the audit", () => {
   it("rejects a Redis that is behind the required index", async () => {
     await createTaskInEachState();
     const auditAt = (requiredIndex: number) =>
-      new RedisAudit({ redis, keys, shows: requiredIndex, onFinding: () => undefined }).checkAll(
+      new RedisAudit({ redis, keys, minIndex: requiredIndex, onFinding: () => undefined }).checkAll(
         new AbortController().signal,
       );
     expect((await auditAt(1)).tasks).toBe(6);
@@ -100,7 +100,7 @@ describe("the audit", () => {
         const found: AuditFinding[] = [];
         const onFinding = (finding: AuditFinding): unknown => found.push(finding);
         const auditor = new RedisAudit({ redis, keys, onFinding, countedPerStep: 1 });
-        const counting = auditor.counts(new AbortController().signal);
+        const counting = auditor.checkCounts(new AbortController().signal);
         // Each call runs between two steps of the count.
         for (const entry of entries.slice(start)) await fresh.applier.apply([entry]);
         await counting;
@@ -128,7 +128,7 @@ describe("the audit", () => {
         },
       });
       const auditor = new RedisAudit({ redis: client, keys, onFinding: () => undefined });
-      await auditor.counts(new AbortController().signal).finally(() => client.disconnect());
+      await auditor.checkCounts(new AbortController().signal).finally(() => client.disconnect());
     };
 
     await expect(countWithLosses(1)).resolves.toBeUndefined();

@@ -114,7 +114,7 @@ describe("AppliedIndexWatch", () => {
   it("resolves a wait once its index is applied", async () => {
     const second = watch.waitFor(2, FOREVER_MS);
     await log.append(submit("a"));
-    await expect.poll(() => watch.applied, POLL_OPTIONS).toBe(1);
+    await expect.poll(() => watch.appliedIndex, POLL_OPTIONS).toBe(1);
     await log.append(submit("b"));
     expect(await second).toBe(true);
     expect(await watch.waitFor(1, 0)).toBe(true);

@@ -13,11 +13,14 @@ import { type StoredContent, stateOf, withTwoRedis } from "./stored-content.js";
 const redisAt = withTwoRedis();
 const freshRedis = (server: 0 | 1): ReturnType<typeof redisAt> => redisAt(server);
 
-/** Reads a dump piece by piece, calling `between` before each piece. */
-async function readDump(dump: RedisDump, between: () => Promise<void>): Promise<StoredContent> {
+/** Reads a dump piece by piece, calling `beforeEachPiece` before each piece. */
+async function readDump(
+  dump: RedisDump,
+  beforeEachPiece: () => Promise<void>,
+): Promise<StoredContent> {
   const tasks = new Map<string, string>();
   const keys = new Map<string, string>();
-  await between();
+  await beforeEachPiece();
   for await (const piece of dump.pieces()) {
     if (piece.kind === "keys") {
       for (const { key, value } of piece.keys) keys.set(key, Buffer.from(value).toString("hex"));
@@ -27,7 +30,7 @@ async function readDump(dump: RedisDump, between: () => Promise<void>): Promise<
         tasks.set(id, Buffer.concat([state, data]).toString("hex"));
       }
     }
-    await between();
+    await beforeEachPiece();
   }
   return { tasks, keys };
 }

@@ -150,8 +150,8 @@ describe("an edit", () => {
 });
 
 it("a task with its own retention is removed by that limit, once clients have had time to read it", async () => {
-  const own = definition("own", { retention: { completedMs: 1_000 } });
-  await log.append([submit(own, "plain"), assign(["own", "plain"])]);
+  const taskWithRetention = definition("own", { retention: { completedMs: 1_000 } });
+  await log.append([submit(taskWithRetention, "plain"), assign(["own", "plain"])]);
   await log.append(finish(completed("own", 1), completed("plain", 1)));
   const rule = { status: COMPLETED, endedBeforeMs: AT_MS + 5_000, maxCount: 10 };
 

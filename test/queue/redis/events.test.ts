@@ -250,27 +250,27 @@ describe("the tail of the stream", () => {
     return tail;
   }
   const idsFrom = (tail: EventTail, from: EventPosition) =>
-    tail.from(from)?.flatMap(({ changes }) => changes.map(({ id }) => id));
+    tail.recordsFrom(from)?.flatMap(({ changes }) => changes.map(({ id }) => id));
 
   it("has only the events added after it started", async () => {
     await log.append(submit("before"));
     const tail = createTail();
     tail.open();
     const next = { index: 2, position: 0 };
-    await vi.waitFor(() => expect(tail.from(next)).toEqual([]));
+    await vi.waitFor(() => expect(tail.recordsFrom(next)).toEqual([]));
 
     await log.append(submit("a", "b"));
     await log.append(submit("c"));
 
     await vi.waitFor(() => expect(idsFrom(tail, next)).toEqual(["a", "b", "c"]));
     expect(idsFrom(tail, { index: 3, position: 0 })).toEqual(["c"]);
-    expect(tail.from(START)).toBeUndefined();
+    expect(tail.recordsFrom(START)).toBeUndefined();
   });
 
   it("wakes a waiting reader", async () => {
     const tail = createTail();
     tail.open();
-    await vi.waitFor(() => expect(tail.from(START)).toEqual([]));
+    await vi.waitFor(() => expect(tail.recordsFrom(START)).toEqual([]));
     const woken = tail.waitForRecord(60_000, new AbortController().signal);
 
     await log.append(submit("a"));
@@ -284,7 +284,7 @@ describe("the tail of the stream", () => {
     const tail = createTail();
     tail.open();
     const next = { index: 2, position: 0 };
-    await vi.waitFor(() => expect(tail.from(next)).toEqual([]));
+    await vi.waitFor(() => expect(tail.recordsFrom(next)).toEqual([]));
     await log.append(submit("b"));
     await vi.waitFor(() => expect(idsFrom(tail, next)).toEqual(["b"]));
 

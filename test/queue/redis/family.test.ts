@@ -70,8 +70,8 @@ const retryTree = (id: string, descendantsReadAt: number): CommandKind => ({
   $case: "retry",
   value: { taskIds: [id], onlyDead: false, awaitsDependencies: true, descendantsReadAt },
 });
-const LATE = { late: true, ordered: false, parentOrdered: false };
-const ORDERED = { late: false, ordered: true, parentOrdered: true };
+const LATE_PLACEMENT = { late: true, ordered: false, parentOrdered: false };
+const ORDERED_PLACEMENT = { late: false, ordered: true, parentOrdered: true };
 const expireAll = (limit = 1_000): CommandKind =>
   expire(
     limit,
@@ -94,22 +94,22 @@ async function settleAll(log: AppliedLog): Promise<void> {
   while (await log.reader.isSettling()) await log.append(settle(500));
 }
 
-/** Rebuilds the second Redis from a snapshot of the first and from the entries that `meanwhile` appends. */
+/** Rebuilds the second Redis from a snapshot of the first and from the entries that `duringDump` appends. */
 async function rebuildFromSnapshot(
   { redis, log }: LoggedRedis,
-  meanwhile?: () => Promise<unknown>,
-  found = 0,
+  duringDump?: () => Promise<unknown>,
+  foundIndex = 0,
 ): Promise<LoggedRedis> {
   const index = log.lastIndex;
   const dump = await RedisDump.begin({ redis, keys: log.keys, maxItemsPerPiece: 3 });
-  await meanwhile?.();
+  await duringDump?.();
   const content: DumpPiece[] = [];
   for await (const piece of dump?.pieces() ?? []) content.push(piece);
   const restored = await freshRedis(1);
-  await restored.log.applier.apply(log.entries.slice(0, found));
+  await restored.log.applier.apply(log.entries.slice(0, foundIndex));
   await new RedisRestorer(restored.redis, log.keys).restore(
     { index, term: 1, content },
-    { foundIndex: found, leaderTerm: 1, signal },
+    { foundIndex, leaderTerm: 1, signal },
   );
   await restored.log.applier.apply(log.entries.slice(index));
   restored.log.entries.push(...log.entries);
@@ -133,13 +133,13 @@ async function descendantsOf(
 }
 
 async function auditFindings({ redis, log }: LoggedRedis): Promise<AuditFinding[]> {
-  const found: AuditFinding[] = [];
+  const findings: AuditFinding[] = [];
   await new RedisAudit({
     redis,
     keys: log.keys,
-    onFinding: (current) => found.push(current),
+    onFinding: (finding) => findings.push(finding),
   }).checkAll(signal);
-  return found;
+  return findings;
 }
 
 /** Returns the states of the tasks in `ids`, and the sets that determine what later entries do. */
@@ -253,7 +253,7 @@ it("cancels late children after a restore, and retries those that the leader has
   await current.log.append([submit("parent"), cancelTree(current.log, "parent")]);
   const { log } = await rebuildFromSnapshot(current);
   await log.append(
-    submit({ ...child("late", "parent"), placement: LATE }, child("unflagged", "parent")),
+    submit({ ...child("late", "parent"), placement: LATE_PLACEMENT }, child("unflagged", "parent")),
   );
   expect([await statusOf(log, "late"), await statusOf(log, "unflagged")]).toEqual([
     CANCELLED,
@@ -261,7 +261,7 @@ it("cancels late children after a restore, and retries those that the leader has
   ]);
   await log.append([
     retryTree("parent", 1),
-    submit({ ...child("next", "parent"), placement: LATE }),
+    submit({ ...child("next", "parent"), placement: LATE_PLACEMENT }),
   ]);
   expect((await taskOf(log, "parent")).children).toMatchObject({ total: 3, cancelled: 0 });
 });
@@ -294,7 +294,11 @@ it("includes a completed dependency in a snapshot that races its submission", as
 
 it.each<[string, Partial<TaskDefinition>, string]>([
   ["shares the key", {}, "leaf"],
-  ["is in an unordered queue", { queue: "free", placement: { ...ORDERED, ordered: false } }, "mid"],
+  [
+    "is in an unordered queue",
+    { queue: "free", placement: { ...ORDERED_PLACEMENT, ordered: false } },
+    "mid",
+  ],
   ["has another ordered key", { concurrencyKey: "other" }, "next"],
   ["depends on an unrelated task", { after: ["next"], holdsDependencies: true }, "next"],
 ])("finds the first task of an ordered key if a grandchild %s", async (_, fields, head) => {
@@ -312,7 +316,12 @@ it.each<[string, Partial<TaskDefinition>, string]>([
     const releases = [{ ...attempt, reason: AttemptOutcome.SUSPENDED, suspension }];
     await current.log.append([
       assign([task.parent]),
-      submit({ ...task, ...keyed, placement: ORDERED, ...(task.id === "leaf" && fields) }),
+      submit({
+        ...task,
+        ...keyed,
+        placement: ORDERED_PLACEMENT,
+        ...(task.id === "leaf" && fields),
+      }),
       { $case: "release", value: { releases } },
     ]);
   }
@@ -425,7 +434,7 @@ async function applyAction(log: AppliedLog, action: Action, isVersion4: boolean)
     parent,
     joinsParent: parent !== "",
     concurrencyKey: "k",
-    placement: parent === "" ? undefined : { ...ORDERED, late: true },
+    placement: parent === "" ? undefined : { ...ORDERED_PLACEMENT, late: true },
     ...(isVersion4 && { uniqueKey, adoptsDuplicate: parent !== "", joinsAncestors: parent !== "" }),
   };
   const kinds = {
@@ -560,8 +569,8 @@ it("a second parent adopts the task that owns a unique key, and keeps it until t
     });
     expect((await log.reader.getSteps("q", ""))?.page.steps).toEqual([]);
   }
-  const again = await first.log.append(submitted(sharedChild("c", "q")));
-  expect(again.duplicates).toEqual([{ id: "c", existingId: "a" }]);
+  const resubmitted = await first.log.append(submitted(sharedChild("c", "q")));
+  expect(resubmitted.duplicates).toEqual([{ id: "c", existingId: "a" }]);
   await restored.log.applier.apply(first.log.entries.slice(-1));
   expect(await statusOf(restored.log, "c")).toBeUndefined();
   await run(first.log, ["q"], "0");

@@ -37,9 +37,9 @@ async function loseNode(loss: Loss): Promise<number | "dead"> {
 }
 
 async function loseNodeRepeatedly(loss: Loss, times: number): Promise<(number | "dead")[]> {
-  const waits: (number | "dead")[] = [];
-  for (let at = 0; at < times; at += 1) waits.push(await loseNode(loss));
-  return waits;
+  const delaysMs: (number | "dead")[] = [];
+  for (let at = 0; at < times; at += 1) delaysMs.push(await loseNode(loss));
+  return delaysMs;
 }
 
 describe("a task that repeatedly loses its node", () => {

@@ -17,7 +17,7 @@ export interface ModelTask {
   runAtMs: number;
   fence: number;
   workerId: string;
-  ended: number;
+  endedAttempts: number;
   /** When the task finished. */
   endedAtMs: number;
   /** 0 if the task has no deadline. */
@@ -111,7 +111,7 @@ export class TaskModel {
         for (const { taskId, fence, outcome, finishedAtMs } of kind.value.outcomes) {
           const task = this.#running(taskId, fence);
           if (task === undefined) continue;
-          task.ended += 1;
+          task.endedAttempts += 1;
           task.endedAtMs = finishedAtMs;
           if (outcome?.$case === "completed") this.#finish(taskId, task, TaskStatus.COMPLETED);
           if (outcome?.$case === "dead") this.#finish(taskId, task, TaskStatus.DEAD);
@@ -130,7 +130,7 @@ export class TaskModel {
           task.attempts = Math.max(0, task.attempts - 1);
           if (reason === AttemptOutcome.LOST) task.losses += 1;
           if (reason === AttemptOutcome.LAPSED) task.lapses += 1;
-          task.ended += 1;
+          task.endedAttempts += 1;
         }
         return;
       case "cancel":
@@ -179,7 +179,7 @@ export class TaskModel {
       lapses: 0,
       fence: 0,
       workerId: "",
-      ended: 0,
+      endedAttempts: 0,
       endedAtMs: 0,
       deadlineAtMs: deadlineAtMs(definition),
       uniqueKey,
@@ -226,7 +226,7 @@ export class TaskModel {
     if (task === undefined) return;
     const { deadlineAtMs: deadline } = task;
     if (this.#isLive(id) && deadline > 0 && deadline <= atMs) {
-      if (task.status === TaskStatus.RUNNING) task.ended += 1;
+      if (task.status === TaskStatus.RUNNING) task.endedAttempts += 1;
       task.endedAtMs = atMs;
       this.#finish(id, task, TaskStatus.DEAD);
     } else if (task.status === TaskStatus.PENDING) this.#promoted.push(id);
@@ -278,7 +278,7 @@ export class TaskModel {
     const task = this.tasks.get(id);
     this.reported.push(`cancel ${id} ${task?.status ?? TaskStatus.UNSPECIFIED}`);
     if (task === undefined) return;
-    if (task.status === TaskStatus.RUNNING) task.ended += 1;
+    if (task.status === TaskStatus.RUNNING) task.endedAttempts += 1;
     if (!LIVE_STATUSES.includes(task.status)) return;
     task.endedAtMs = atMs;
     this.#finish(id, task, TaskStatus.CANCELLED);
@@ -311,11 +311,14 @@ export class TaskModel {
   #expire({ rules, limit }: ExpireCommand): void {
     let remaining = limit;
     for (const { status, endedBeforeMs, maxCount } of rules) {
-      const ended = [...this.tasks]
+      const finished = [...this.tasks]
         .filter(([, task]) => task.status === status)
         .sort(([a, x], [b, y]) => x.endedAtMs - y.endedAtMs || (a < b ? -1 : 1));
-      const due = ended.filter(([, { endedAtMs }]) => endedAtMs < endedBeforeMs).length;
-      const removed = ended.slice(0, Math.min(remaining, Math.max(due, ended.length - maxCount)));
+      const due = finished.filter(([, { endedAtMs }]) => endedAtMs < endedBeforeMs).length;
+      const removed = finished.slice(
+        0,
+        Math.min(remaining, Math.max(due, finished.length - maxCount)),
+      );
       for (const [id] of removed) if (!this.settling.has(id)) this.#remove(id);
       remaining -= removed.length;
     }

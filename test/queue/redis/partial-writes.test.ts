@@ -32,7 +32,7 @@ const WRITE_COMMANDS = [
 const freshRedis = withTwoRedis();
 let client: Redis;
 /** The second Redis, connected as a user with restricted permissions. */
-let limited: LoggedRedis;
+let restricted: LoggedRedis;
 let admin: Redis;
 
 beforeAll(async () => {
@@ -40,7 +40,7 @@ beforeAll(async () => {
   await setAclRules("+@all");
   const { host = "", port = 0 } = admin.options;
   client = new Redis({ host, port, username: USER, password: "any" });
-  limited = { redis: client, log: new AppliedLog(client, "test") };
+  restricted = { redis: client, log: new AppliedLog(client, "test") };
 });
 afterAll(() => client.disconnect());
 
@@ -64,26 +64,30 @@ async function snapshotOf({ redis, log }: LoggedRedis): Promise<DumpPiece[]> {
   return pieces;
 }
 
-async function restoreTo(index: number, pieces: Iterable<DumpPiece>, found: number): Promise<void> {
-  const restorer = new RedisRestorer(limited.redis, limited.log.keys);
+async function restoreTo(
+  index: number,
+  pieces: Iterable<DumpPiece>,
+  foundIndex: number,
+): Promise<void> {
+  const restorer = new RedisRestorer(restricted.redis, restricted.log.keys);
   const source = { index, term: index === 0 ? 0 : 1, content: pieces };
-  await restorer.restore(source, { foundIndex: found, leaderTerm: 2, signal: neverAborted });
+  await restorer.restore(source, { foundIndex, leaderTerm: 2, signal: neverAborted });
 }
 
 async function auditFindings(): Promise<AuditFinding[]> {
-  const found: AuditFinding[] = [];
-  const { redis, log } = limited;
+  const findings: AuditFinding[] = [];
+  const { redis, log } = restricted;
   const audit = new RedisAudit({
     redis,
     keys: log.keys,
-    onFinding: (reference) => found.push(reference),
+    onFinding: (finding) => findings.push(finding),
   });
   await audit.checkAll(neverAborted);
-  await audit.counts(neverAborted);
-  return found;
+  await audit.checkCounts(neverAborted);
+  return findings;
 }
 
-function ownedBy(redis: Redis, meshId: string, supersedes: readonly string[] = []) {
+function clientsForMesh(redis: Redis, meshId: string, supersedes: readonly string[] = []) {
   const { keys } = new AppliedLog(redis, "test");
   const owner = () => ({ meshId, supersedes });
   const applier = new RedisApplier({ redis, keys, owner });
@@ -105,22 +109,24 @@ describe("a script that fails midway", () => {
         const pieces = index === 0 ? [] : await snapshotOf(reference);
         await reference.log.applier.apply(log.slice(index));
         await freshRedis(1);
-        await limited.log.applier.apply(log.slice(0, appliedBeforeFault));
+        await restricted.log.applier.apply(log.slice(0, appliedBeforeFault));
 
         await setAclRules(`-${command}`);
-        await limited.log.applier.apply(log.slice(appliedBeforeFault)).catch((error: unknown) => {
-          expect(error).toMatchObject({ name: "RedisRefused", code: "NOPERM" });
-        });
+        await restricted.log.applier
+          .apply(log.slice(appliedBeforeFault))
+          .catch((error: unknown) => {
+            expect(error).toMatchObject({ name: "RedisRefused", code: "NOPERM" });
+          });
         await setAclRules("+@all");
 
-        const found = await limited.log.applier.appliedIndex();
-        if (found === PARTIALLY_UPDATED) {
+        const foundIndex = await restricted.log.applier.appliedIndex();
+        if (foundIndex === PARTIALLY_UPDATED) {
           partialWrites += 1;
-          await restoreTo(index, pieces, found);
+          await restoreTo(index, pieces, foundIndex);
         }
-        const from = found === PARTIALLY_UPDATED ? index : found;
-        await limited.log.applier.apply(log.slice(from));
-        expect(await content(limited)).toEqual(await content(reference));
+        const from = foundIndex === PARTIALLY_UPDATED ? index : foundIndex;
+        await restricted.log.applier.apply(log.slice(from));
+        expect(await content(restricted)).toEqual(await content(reference));
         expect(await auditFindings()).toEqual([]);
       }),
       { numRuns: 150 },
@@ -130,17 +136,17 @@ describe("a script that fails midway", () => {
 
   it("blocks applies, dumps and counts until Redis is restored", async () => {
     await freshRedis(1);
-    await limited.log.applier.apply([entry(1, [keyed("a")])]);
+    await restricted.log.applier.apply([entry(1, [keyed("a")])]);
     await setAclRules("-xadd");
-    const rejected = limited.log.applier.apply([entry(2, [keyed("b")])]);
+    const rejected = restricted.log.applier.apply([entry(2, [keyed("b")])]);
     await expect(rejected).rejects.toThrow(RedisRefused);
     await setAclRules("+@all");
 
-    const retried = limited.log.applier.apply([entry(2, [keyed("b")])]);
+    const retried = restricted.log.applier.apply([entry(2, [keyed("b")])]);
     await expect(retried).rejects.toThrow(AppliedIndexMismatch);
     await expect(retried).rejects.toMatchObject({ applied: PARTIALLY_UPDATED });
-    expect(await snapshotOf(limited)).toEqual([]);
-    const { redis, log } = limited;
+    expect(await snapshotOf(restricted)).toEqual([]);
+    const { redis, log } = restricted;
     await expect(auditCounts({ redis, keys: log.keys }, neverAborted)).rejects.toThrow(
       CountingLost,
     );
@@ -155,15 +161,15 @@ describe("a script that fails midway", () => {
     const expected = await content(reference);
     for (const command of ["mset", "zadd", "zincrby", "set"]) {
       await freshRedis(1);
-      await limited.log.applier.apply(reference.log.entries);
-      await admin.set(limited.log.keys.applied, "-1 0 4 -");
+      await restricted.log.applier.apply(reference.log.entries);
+      await admin.set(restricted.log.keys.applied, "-1 0 4 -");
       await setAclRules(`-${command}`);
       await expect(restoreTo(4, pieces, PARTIALLY_UPDATED)).rejects.toThrow(RedisRefused);
       await setAclRules("+@all");
 
-      expect(await limited.log.applier.appliedIndex()).toBe(PARTIALLY_UPDATED);
+      expect(await restricted.log.applier.appliedIndex()).toBe(PARTIALLY_UPDATED);
       await restoreTo(4, pieces, PARTIALLY_UPDATED);
-      expect(await content(limited)).toEqual(expected);
+      expect(await content(restricted)).toEqual(expected);
     }
   });
 
@@ -184,15 +190,15 @@ describe("a script that fails midway", () => {
     await reference.log.append(assign(["a"]));
     const expected = await content(reference);
     await freshRedis(1);
-    await limited.log.applier.apply(reference.log.entries.slice(0, 2));
+    await restricted.log.applier.apply(reference.log.entries.slice(0, 2));
 
-    await admin.del(limited.log.keys.prefix + name);
-    await admin.rpush(limited.log.keys.prefix + name, "mine");
-    await limited.log.applier.apply(reference.log.entries.slice(2)).catch(() => undefined);
+    await admin.del(restricted.log.keys.prefix + name);
+    await admin.rpush(restricted.log.keys.prefix + name, "mine");
+    await restricted.log.applier.apply(reference.log.entries.slice(2)).catch(() => undefined);
 
-    await restoreTo(2, pieces, await limited.log.applier.appliedIndex());
-    await limited.log.applier.apply(reference.log.entries.slice(2));
-    expect(await content(limited)).toEqual(expected);
+    await restoreTo(2, pieces, await restricted.log.applier.appliedIndex());
+    await restricted.log.applier.apply(reference.log.entries.slice(2));
+    expect(await content(restricted)).toEqual(expected);
   });
 
   it("a script killed before it wrote is retried without a restore", () => {
@@ -213,14 +219,14 @@ describe("a queue written by a later release", () => {
     const later = value?.replace(/\d+$/, String(STATE_LAYOUT + 1)) ?? "";
     await redis.set(log.keys.applied, later);
 
-    const { applier, restorer } = ownedBy(redis, "first");
-    const found = `layout ${STATE_LAYOUT + 1}, but this release supports up to ${STATE_LAYOUT}: start the release`;
+    const { applier, restorer } = clientsForMesh(redis, "first");
+    const reason = `layout ${STATE_LAYOUT + 1}, but this release supports up to ${STATE_LAYOUT}: start the release`;
     await expect(applier.apply([entry(2, [keyed("b")])])).rejects.toThrow(UnsupportedLayout);
     const source = { index: 0, term: 0, content: [] };
     const options = { foundIndex: 1, leaderTerm: 1, signal: neverAborted };
-    await expect(restorer.restore(source, options)).rejects.toThrow(found);
+    await expect(restorer.restore(source, options)).rejects.toThrow(reason);
     await expect(RedisDump.begin({ redis, keys: log.keys })).rejects.toThrow(UnsupportedLayout);
-    expect(await unusableReason(redis, log.keys, undefined)).toContain(found);
+    expect(await unusableReason(redis, log.keys, undefined)).toContain(reason);
     expect(await redis.get(log.keys.applied)).toBe(later);
   });
 });
@@ -228,7 +234,7 @@ describe("a queue written by a later release", () => {
 describe("another mesh's queue under the same keys", () => {
   it("is not written or overwritten by a restore", async () => {
     const { redis } = await freshRedis(0);
-    const [first, second] = [ownedBy(redis, "first"), ownedBy(redis, "second")];
+    const [first, second] = [clientsForMesh(redis, "first"), clientsForMesh(redis, "second")];
     await first.applier.apply([entry(1, [keyed("a")])]);
     const before = (await redis.keys("*")).sort();
 
@@ -249,25 +255,25 @@ describe("another mesh's queue under the same keys", () => {
     const pieces = await snapshotOf(reference);
     await reference.log.applier.apply([entry(2, [keyed("c")])]);
     const other = await freshRedis(1);
-    await ownedBy(other.redis, "old").applier.apply([
+    await clientsForMesh(other.redis, "old").applier.apply([
       entry(1, [keyed("a")]),
       entry(2, [keyed("b")]),
       entry(3, [assign(["a"])]),
     ]);
 
-    const { applier, restorer } = ownedBy(other.redis, "new", ["older", "old"]);
-    const found = await applier.appliedIndex();
-    expect(found).toBe(PARTIALLY_UPDATED);
+    const { applier, restorer } = clientsForMesh(other.redis, "new", ["older", "old"]);
+    const foundIndex = await applier.appliedIndex();
+    expect(foundIndex).toBe(PARTIALLY_UPDATED);
     await expect(applier.apply([entry(4, [keyed("d")])])).rejects.toMatchObject({
       applied: PARTIALLY_UPDATED,
     });
     const source = { index: 1, term: 1, content: pieces };
-    await restorer.restore(source, { foundIndex: found, leaderTerm: 9, signal: neverAborted });
+    await restorer.restore(source, { foundIndex, leaderTerm: 9, signal: neverAborted });
     await applier.apply([entry(2, [keyed("c")])]);
 
     expect(await content(other)).toEqual(await content(reference));
-    await expect(ownedBy(other.redis, "old").applier.appliedIndex()).resolves.toBe(2);
-    const late = ownedBy(other.redis, "old").applier.apply([entry(3, [assign(["a"])])]);
+    await expect(clientsForMesh(other.redis, "old").applier.appliedIndex()).resolves.toBe(2);
+    const late = clientsForMesh(other.redis, "old").applier.apply([entry(3, [assign(["a"])])]);
     await expect(late).rejects.toThrow(ForeignMeshData);
   });
 });

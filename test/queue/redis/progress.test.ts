@@ -24,7 +24,7 @@ async function writeProgress(
     ...updates,
     ["mark", fence, markerPercent] as const,
   ]) {
-    writer.retain([{ taskId, fence: taskFence, percent }]);
+    writer.enqueue([{ taskId, fence: taskFence, percent }]);
   }
   await waitFor(
     "the marker is stored",

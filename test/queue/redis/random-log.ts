@@ -251,13 +251,13 @@ const editRecipe = fc
     key: fc.nat(),
     deletes: fc.nat(3),
   })
-  .map(({ id: taskId, delayMs, key, deletes, ...values }): Recipe => (atMs) => {
+  .map(({ id: taskId, delayMs, key, deletes: deleteRoll, ...values }): Recipe => (atMs) => {
     const runAtMs = delayMs === undefined ? undefined : atMs + delayMs - 20;
     const taskIds = [taskId];
     return operate(
       `edit${key}`,
       atMs + 50,
-      deletes === 0
+      deleteRoll === 0
         ? { $case: "drop", value: { taskIds, anyFinished: true } }
         : { $case: "edit", value: { taskIds, ...values, runAtMs, dataOwner: "" } },
     );
@@ -265,9 +265,9 @@ const editRecipe = fc
 
 const overrideRecipe = fc
   .tuple(ruleRecipe, fc.constantFrom({ ownAge: true }, { queue: "mail" }))
-  .map(([{ ageMs, ...rule }, set]): Recipe => (atMs) => ({
+  .map(([{ ageMs, ...rule }, ruleOverrides]): Recipe => (atMs) => ({
     $case: "expire",
-    value: { limit: 3, rules: [{ ...rule, ...set, endedBeforeMs: atMs - ageMs }] },
+    value: { limit: 3, rules: [{ ...rule, ...ruleOverrides, endedBeforeMs: atMs - ageMs }] },
   }));
 
 /** Logs of the commands that model.ts describes. */

@@ -138,9 +138,12 @@ describe("expire", () => {
     await log.append([submit("a"), assign(["a"]), finish(dead("a", 1))]);
     await log.append([retry("a"), cancel("a")]);
 
-    const ended = (await log.reader.finishedSets()).map(({ status, count }) => [status, count]);
-    expect(ended).toContainEqual([TaskStatus.DEAD, 0]);
-    expect(ended).toContainEqual([TaskStatus.CANCELLED, 1]);
+    const finishedCounts = (await log.reader.finishedSets()).map(({ status, count }) => [
+      status,
+      count,
+    ]);
+    expect(finishedCounts).toContainEqual([TaskStatus.DEAD, 0]);
+    expect(finishedCounts).toContainEqual([TaskStatus.CANCELLED, 1]);
   });
 
   it("keeps an idempotency key until its window ends", async () => {

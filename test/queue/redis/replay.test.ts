@@ -85,25 +85,25 @@ describe("a random log", () => {
         const ids = [...model.tasks.keys()];
         const tasks = await reader.getTasks(ids);
         for (const [i, id] of ids.entries()) {
-          const known = model.tasks.get(id);
-          if (known === undefined) throw new Error(`no task ${id} in the model`);
+          const modelTask = model.tasks.get(id);
+          if (modelTask === undefined) throw new Error(`no task ${id} in the model`);
           const {
             losses,
             lapses,
-            ended,
+            endedAttempts,
             endedAtMs,
             deadlineAtMs,
             waitsFor,
-            cancelsOnDependencyFailure: cancels,
+            cancelsOnDependencyFailure,
             ...visible
-          } = known;
+          } = modelTask;
           expect(tasks[i]).toMatchObject({ id, ...visible });
           expect(tasks[i]?.deadlineAtMs).toBe(deadlineAtMs || undefined);
-          const isScheduled = known.status === TaskStatus.SCHEDULED;
+          const isScheduled = modelTask.status === TaskStatus.SCHEDULED;
           expect(tasks[i]?.waitsFor).toEqual(isScheduled ? waitsFor : []);
           const { CANCEL, RUN } = OnDependencyFailure;
-          expect(tasks[i]?.onDependencyFailure).toBe(cancels ? CANCEL : RUN);
-          expect(tasks[i]?.history).toHaveLength(Math.min(20, ended));
+          expect(tasks[i]?.onDependencyFailure).toBe(cancelsOnDependencyFailure ? CANCEL : RUN);
+          expect(tasks[i]?.history).toHaveLength(Math.min(20, endedAttempts));
           expect(Math.min(losses, lapses)).toBeGreaterThanOrEqual(0);
           if (tasks[i]?.status === TaskStatus.DEAD) expect(tasks[i].finishedAtMs).toBe(endedAtMs);
         }
@@ -165,8 +165,8 @@ async function expectIndexesToAgree(reader: AppliedLog["reader"], model: TaskMod
   }
   expect([...losses.keys()].sort()).toEqual(inModel(TaskStatus.PENDING).sort());
   for (const [id, counts] of losses) {
-    const known = model.tasks.get(id);
-    expect(counts).toEqual([known?.losses, known?.lapses]);
+    const modelTask = model.tasks.get(id);
+    expect(counts).toEqual([modelTask?.losses, modelTask?.lapses]);
   }
   const due = [...model.tasks.values()].filter((task) => {
     return task.status === TaskStatus.SCHEDULED && task.waitsFor.length === 0;

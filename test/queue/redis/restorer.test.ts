@@ -66,15 +66,15 @@ function failingAtCall(redis: Redis, call: number, failsAfterExecution: boolean)
 
 /** Returns the audit's findings. */
 async function auditFindings({ redis, log }: LoggedRedis): Promise<AuditFinding[]> {
-  const found: AuditFinding[] = [];
+  const findings: AuditFinding[] = [];
   const audit = new RedisAudit({
     redis,
     keys: log.keys,
-    onFinding: (original) => found.push(original),
+    onFinding: (finding) => findings.push(finding),
   });
   await audit.checkAll(neverAborted);
-  await audit.counts(neverAborted);
-  return found;
+  await audit.checkCounts(neverAborted);
+  return findings;
 }
 
 async function dumpAllKeys(redis: Redis): Promise<Map<string, string>> {
@@ -135,12 +135,12 @@ describe("restoring Redis from a snapshot", () => {
 
         await restore(target, content, { index, foundIndex: laggingIndex });
 
-        const [expected, found] = [await stateOf(original), await stateOf(target)];
-        const restored = [...found.tasks].filter(
+        const [expected, actual] = [await stateOf(original), await stateOf(target)];
+        const restored = [...actual.tasks].filter(
           ([id]) => expected.tasks.has(id) || !completedBefore.includes(id),
         );
         expect(restored.sort()).toEqual([...expected.tasks].sort());
-        expect([...found.keys].sort()).toEqual([...expected.keys].sort());
+        expect([...actual.keys].sort()).toEqual([...expected.keys].sort());
         expect(await target.log.applier.appliedIndex()).toBe(index);
         expect(await target.log.reader.nextScheduledAtMs()).toBe(
           await original.log.reader.nextScheduledAtMs(),
@@ -249,12 +249,12 @@ describe("restoring Redis from a snapshot", () => {
           return;
         }
         breaks += 1;
-        const found = await target.log.applier.appliedIndex();
-        if (found === PARTIALLY_UPDATED) {
+        const foundIndex = await target.log.applier.appliedIndex();
+        if (foundIndex === PARTIALLY_UPDATED) {
           const late = target.log.applier.apply([entry(1, [submit("x")])]);
           await expect(late).rejects.toMatchObject({ applied: PARTIALLY_UPDATED });
         }
-        if (found !== 10) await restore(target, content, { foundIndex: found });
+        if (foundIndex !== 10) await restore(target, content, { foundIndex });
         expect(await dumpAllKeys(target.redis)).toEqual(expected);
       }
     }
@@ -282,9 +282,8 @@ describe("restoring Redis from a snapshot", () => {
 
       await expect(restore(target, interruptedContent())).rejects.toThrow(RestoreInterrupted);
 
-      const found = await target.log.applier.appliedIndex();
-      if (change !== "taken over by a later leader")
-        await restore(target, content, { foundIndex: found });
+      const foundIndex = await target.log.applier.appliedIndex();
+      if (change !== "taken over by a later leader") await restore(target, content, { foundIndex });
       expect([...(await stateOf(target)).tasks]).toEqual([...(await stateOf(original)).tasks]);
     },
   );

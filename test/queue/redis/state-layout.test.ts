@@ -105,13 +105,13 @@ test("decodeRunState reads every field of the pinned bytes", () => {
 });
 
 test("StateView reads fields in any order", () => {
-  const head = new StateView(bytesOf(DEAD));
+  const view = new StateView(bytesOf(DEAD));
 
-  expect(head.options.deadlineAtMs).toBe(AT_MS + 60_000);
-  expect(head.error).toEqual(bytesOf({ error: DEAD.error }).subarray(2));
-  expect([head.workerId, head.type, head.queue]).toEqual(["node-1", "process", "default"]);
-  expect([head.sequence, head.finishedAtMs]).toEqual([16_384, AT_MS + 9]);
-  expect(head.status).toBe(TaskStatus.DEAD);
+  expect(view.options.deadlineAtMs).toBe(AT_MS + 60_000);
+  expect(view.error).toEqual(bytesOf({ error: DEAD.error }).subarray(2));
+  expect([view.workerId, view.type, view.queue]).toEqual(["node-1", "process", "default"]);
+  expect([view.sequence, view.finishedAtMs]).toEqual([16_384, AT_MS + 9]);
+  expect(view.status).toBe(TaskStatus.DEAD);
 });
 
 test("NEW_STATE rejects an unknown field", () => {

@@ -68,7 +68,7 @@ async function start(...ids: string[]): Promise<void> {
   await log.append([submit(...ids), assign(ids)]);
 }
 
-async function verdicts(...steps: StepWrite[]): Promise<unknown> {
+async function recordAndGetVerdicts(...steps: StepWrite[]): Promise<unknown> {
   return (await log.append(record(...steps))).stepVerdicts;
 }
 
@@ -87,11 +87,11 @@ async function audit(): Promise<AuditFinding[]> {
 
 test("the first write under the current fence wins", async () => {
   await start("a");
-  expect(await verdicts(step("x"), step("x", { value: "2" }), step("void", { value: "" }))).toEqual(
-    ["stored", "repeated", "stored"],
-  );
+  expect(
+    await recordAndGetVerdicts(step("x"), step("x", { value: "2" }), step("void", { value: "" })),
+  ).toEqual(["stored", "repeated", "stored"]);
   await log.append([release("a", 1), assign(["a"])]);
-  expect(await verdicts(step("y"))).toEqual(["too-late"]);
+  expect(await recordAndGetVerdicts(step("y"))).toEqual(["too-late"]);
   expect((await log.append(suspend({ snoozeMs: 1 }))).stale).toEqual(["a"]);
   expect(await stepsOf("a")).toMatchObject([
     { name: "x", value: "1" },
@@ -161,7 +161,7 @@ test("a dead task keeps steps and events for a retry, and other finished tasks r
     cancel("c"),
   ]);
   const events = ["a", "b", "c", "d", "e"].map((taskId) => event("ok", { taskId }));
-  expect(await verdicts(...events)).toEqual([
+  expect(await recordAndGetVerdicts(...events)).toEqual([
     "stored",
     "too-late",
     "too-late",
@@ -183,7 +183,7 @@ test.each([
   await log.append(
     record(...names.map((name) => write(name, { value: "1".repeat(bytes - name.length) }))),
   );
-  expect(await verdicts(write("x"), write("0"), other("y"))).toEqual([
+  expect(await recordAndGetVerdicts(write("x"), write("0"), other("y"))).toEqual([
     "over-limit",
     "repeated",
     "stored",
@@ -267,7 +267,7 @@ test("reserved records have their own budgets, even after a restore", async () =
   const valueOfSize = (name: string, bytes: number): string => "1".repeat(bytes - name.length);
   await start("a");
   expect(
-    await verdicts(
+    await recordAndGetVerdicts(
       step("taskmesh:a", {
         ...reserved,
         value: valueOfSize("taskmesh:a", STEP_LIMITS.reservedStepBytes),
@@ -290,11 +290,9 @@ test("reserved records have their own budgets, even after a restore", async () =
   );
 
   // Without the flag, as in an older log, the name counts against the user's limits.
-  expect(await verdicts(step("taskmesh:c", reserved), step("taskmesh:old"), event("z"))).toEqual([
-    "over-limit",
-    "stored",
-    "stored",
-  ]);
+  expect(
+    await recordAndGetVerdicts(step("taskmesh:c", reserved), step("taskmesh:old"), event("z")),
+  ).toEqual(["over-limit", "stored", "stored"]);
   expect((await stepsOf("a")).map(({ kind, name }) => [kind, name])).toEqual([
     [StepKind.RUN, "taskmesh:a"],
     [StepKind.EVENT, "taskmesh:b"],

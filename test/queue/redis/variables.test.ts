@@ -75,10 +75,10 @@ async function submitCompleted(id: string): Promise<void> {
   ]);
 }
 
-/** @param meanwhile runs after the dump has begun, and before any of it is read */
-async function takeDump(meanwhile?: () => Promise<unknown>): Promise<DumpPiece[]> {
+/** @param duringDump runs after the dump has begun, and before any of it is read */
+async function takeDump(duringDump?: () => Promise<unknown>): Promise<DumpPiece[]> {
   const dump = await RedisDump.begin({ redis: current.redis, keys: current.log.keys });
-  await meanwhile?.();
+  await duringDump?.();
   const pieces: DumpPiece[] = [];
   for await (const piece of dump?.pieces() ?? []) pieces.push(piece);
   return pieces;
@@ -301,13 +301,13 @@ test("a node keeps only a few MiB of notices in memory", async () => {
   const tail = new EventTail({ keys: current.log.keys, commandTimeoutMs: 10_000, connect });
   onTestFinished(() => tail.close());
   tail.open();
-  await expect.poll(() => tail.from({ index: 1, position: 0 })).toEqual([]);
+  await expect.poll(() => tail.recordsFrom({ index: 1, position: 0 })).toEqual([]);
 
   const notices = Array.from({ length: 64 }, () => "x".repeat(16_384));
   for (let count = 0; count < 6; count++) await write({ notices });
 
-  await expect.poll(() => tail.from({ index: 6, position: 0 })?.length).toBe(1);
-  expect(tail.from({ index: 1, position: 0 }) === undefined).toBe(true);
+  await expect.poll(() => tail.recordsFrom({ index: 6, position: 0 })?.length).toBe(1);
+  expect(tail.recordsFrom({ index: 1, position: 0 }) === undefined).toBe(true);
 });
 
 test("only permitted Redis commands are used, on keys of the mesh's cluster slot", async () => {

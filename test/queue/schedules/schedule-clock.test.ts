@@ -13,7 +13,7 @@ import { ScheduleTable } from "../../../src/queue/state/schedule-table.js";
 import { taskDefinition } from "../../support/queue-fixtures.js";
 
 const START_MS = Date.parse("2026-01-10T00:00:00Z");
-const SECOND = 1_000;
+const SECOND_MS = 1_000;
 
 /** A fake log that holds a schedule table and elects successive leaders. */
 class ScheduleLog {
@@ -50,7 +50,7 @@ class ScheduleLog {
     this.#clock = new ScheduleClock({
       table: this.table,
       now: () => Date.now(),
-      waiting: () => this.waiting,
+      waitingFires: () => this.waiting,
       countsSkips: () => this.countsSkips,
       fire: (fires) => {
         for (const fire of fires) {
@@ -67,7 +67,7 @@ class ScheduleLog {
   /** The committed occurrences, in seconds from the start. */
   occurrences(name = "s"): number[] {
     const matching = this.fires.filter(({ command }) => command.name === name);
-    return matching.map(({ command }) => (command.firedAtMs - START_MS) / SECOND);
+    return matching.map(({ command }) => (command.firedAtMs - START_MS) / SECOND_MS);
   }
 }
 
@@ -79,12 +79,12 @@ beforeEach(() => {
 afterEach(() => vi.useRealTimers());
 
 const advance = (seconds: number): Promise<unknown> =>
-  vi.advanceTimersByTimeAsync(seconds * SECOND);
+  vi.advanceTimersByTimeAsync(seconds * SECOND_MS);
 
 describe("the schedule clock", () => {
   test("stops at the limit while catching up on lost proposals", async () => {
-    log.put({ cron: "", everyMs: SECOND, limit: 4 }, START_MS + SECOND);
-    log.elect(({ command }) => command.firedAtMs <= START_MS + SECOND);
+    log.put({ cron: "", everyMs: SECOND_MS, limit: 4 }, START_MS + SECOND_MS);
+    log.elect(({ command }) => command.firedAtMs <= START_MS + SECOND_MS);
     await advance(10);
 
     log.elect();
@@ -95,7 +95,7 @@ describe("the schedule clock", () => {
   });
 
   test("submits each occurrence at its time, as a task that names the schedule", async () => {
-    log.put({}, START_MS + SECOND);
+    log.put({}, START_MS + SECOND_MS);
     log.elect();
 
     await advance(3);
@@ -103,21 +103,21 @@ describe("the schedule clock", () => {
     expect(log.occurrences()).toEqual([1, 2, 3]);
     expect(log.fires[0]?.task).toMatchObject({
       schedule: "s",
-      createdAtMs: START_MS + SECOND,
-      runAtMs: START_MS + SECOND,
+      createdAtMs: START_MS + SECOND_MS,
+      runAtMs: START_MS + SECOND_MS,
     });
     expect(new Set(log.fires.map(({ task }) => task.id)).size).toBe(3);
     expect(log.table.get("s")).toMatchObject({
       fired: 3,
-      lastFiredAtMs: START_MS + 3 * SECOND,
-      nextAtMs: START_MS + 4 * SECOND,
+      lastFiredAtMs: START_MS + 3 * SECOND_MS,
+      nextAtMs: START_MS + 4 * SECOND_MS,
       lastTaskId: log.fires.at(-1)?.task.id,
     });
   });
 
   test("continues under a new leader without gaps or repeats", async () => {
-    log.put({}, START_MS + SECOND);
-    log.elect(({ command }) => command.firedAtMs <= START_MS + 2 * SECOND);
+    log.put({}, START_MS + SECOND_MS);
+    log.elect(({ command }) => command.firedAtMs <= START_MS + 2 * SECOND_MS);
     await advance(5);
 
     log.elect();
@@ -133,7 +133,7 @@ describe("the schedule clock", () => {
   ])(
     "handles missed occurrences according to the misfire policy (%s)",
     async (misfire, expected) => {
-      log.put({ misfire }, START_MS + SECOND);
+      log.put({ misfire }, START_MS + SECOND_MS);
       await advance(120);
 
       log.elect();
@@ -154,13 +154,13 @@ describe("the schedule clock", () => {
   });
 
   test("submits nothing for a schedule while a change to it is in flight", async () => {
-    log.put({}, START_MS + SECOND);
-    log.put({ name: "other" }, START_MS + SECOND);
+    log.put({}, START_MS + SECOND_MS);
+    log.put({ name: "other" }, START_MS + SECOND_MS);
     const clock = log.elect();
     clock.hold("s");
     await advance(3);
 
-    log.put({ cron: "*/10 * * * * *" }, START_MS + 10 * SECOND);
+    log.put({ cron: "*/10 * * * * *" }, START_MS + 10 * SECOND_MS);
     clock.onChanged("s");
     await advance(7);
 
@@ -169,7 +169,7 @@ describe("the schedule clock", () => {
   });
 
   test("does not resubmit an occurrence after a change that has no effect", async () => {
-    log.put({}, START_MS + SECOND);
+    log.put({}, START_MS + SECOND_MS);
     const proposed: Fire[] = [];
     const clock = log.elect((fire) => {
       // Not applied yet.
@@ -183,23 +183,25 @@ describe("the schedule clock", () => {
     }
     await advance(1);
 
-    expect(proposed.map(({ command }) => (command.firedAtMs - START_MS) / SECOND)).toEqual([1, 2]);
+    expect(proposed.map(({ command }) => (command.firedAtMs - START_MS) / SECOND_MS)).toEqual([
+      1, 2,
+    ]);
   });
 
   test("ignores a fire command for an older revision", () => {
-    log.put({}, START_MS + SECOND);
-    log.put({ cron: "*/5 * * * * *" }, START_MS + 5 * SECOND);
+    log.put({}, START_MS + SECOND_MS);
+    log.put({ cron: "*/5 * * * * *" }, START_MS + 5 * SECOND_MS);
 
     log.apply({
       $case: "fireSchedule",
       value: { name: "s", revision: 1, firedAtMs: START_MS, taskId: "t", nextAtMs: START_MS },
     });
 
-    expect(log.table.get("s")).toMatchObject({ fired: 0, nextAtMs: START_MS + 5 * SECOND });
+    expect(log.table.get("s")).toMatchObject({ fired: 0, nextAtMs: START_MS + 5 * SECOND_MS });
   });
 
   test("waits while the log is backed up, and then catches up", async () => {
-    log.put({}, START_MS + SECOND);
+    log.put({}, START_MS + SECOND_MS);
     log.waiting = 1_000;
     log.elect();
     await advance(3);
@@ -213,7 +215,7 @@ describe("the schedule clock", () => {
 
   test("fires many schedules on time", async () => {
     const names = Array.from({ length: 500 }, (_, at) => `s${at}`);
-    for (const name of names) log.put({ name, cron: "0 * * * * *" }, START_MS + 60 * SECOND);
+    for (const name of names) log.put({ name, cron: "0 * * * * *" }, START_MS + 60 * SECOND_MS);
     log.elect();
 
     await advance(61);
@@ -232,7 +234,7 @@ describe("occurrences with a unique key", () => {
   }
 
   test("are counted once when they are resolved, even after a snapshot", async () => {
-    log.put({ task }, START_MS + SECOND);
+    log.put({ task }, START_MS + SECOND_MS);
     log.elect();
     await advance(2);
     expect(log.table.get("s")).toMatchObject({ fired: 0, lastTaskId: "" });
@@ -247,17 +249,17 @@ describe("occurrences with a unique key", () => {
       fired: 2,
       skipped: 1,
       lastTaskId: log.fires[0]?.task.id,
-      lastTaskAtMs: START_MS + SECOND,
-      lastSkippedAtMs: START_MS + 2 * SECOND,
+      lastTaskAtMs: START_MS + SECOND_MS,
+      lastSkippedAtMs: START_MS + 2 * SECOND_MS,
     });
     expect(log.table.withUnresolved()).toEqual([]);
   });
 
   test("do not replace a later task when they are resolved late", async () => {
-    log.put({ task }, START_MS + SECOND);
+    log.put({ task }, START_MS + SECOND_MS);
     log.elect();
     await advance(1);
-    log.put({}, START_MS + 2 * SECOND);
+    log.put({}, START_MS + 2 * SECOND_MS);
     log.elect();
     await advance(1);
 
@@ -267,7 +269,7 @@ describe("occurrences with a unique key", () => {
   });
 
   test("wait while too many are unresolved", async () => {
-    log.put({ task }, START_MS + SECOND);
+    log.put({ task }, START_MS + SECOND_MS);
     log.elect();
     await advance(MAX_UNRESOLVED + 5);
     expect(log.fires).toHaveLength(MAX_UNRESOLVED);
@@ -280,7 +282,7 @@ describe("occurrences with a unique key", () => {
 
   test("are counted immediately while older nodes are members", async () => {
     log.countsSkips = false;
-    log.put({ task }, START_MS + SECOND);
+    log.put({ task }, START_MS + SECOND_MS);
     log.elect();
 
     await advance(2);
@@ -290,7 +292,7 @@ describe("occurrences with a unique key", () => {
 });
 
 test("a change to a schedule is logged after the schedule's queued occurrences", async () => {
-  log.put({}, START_MS + SECOND);
+  log.put({}, START_MS + SECOND_MS);
   log.elect();
   await advance(600);
   const outgoing = new OutgoingCommands();

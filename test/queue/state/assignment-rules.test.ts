@@ -71,7 +71,7 @@ const step = fc.record({
 type ValueOf<A> = A extends fc.Arbitrary<infer T> ? T : never;
 type Step = ValueOf<typeof step>;
 
-const EMPTY: Outgoing = {
+const EMPTY_OUTGOING: Outgoing = {
   submits: [],
   steps: [],
   finishes: [],
@@ -135,7 +135,7 @@ class Harness {
     const submits = IDS.map((id, at) =>
       definition(id, { requires: [], deadlineMs: deadlinesMs[at] ?? 0 }),
     );
-    await this.#append(this.#propose({ ...EMPTY, submits }));
+    await this.#append(this.#propose({ ...EMPTY_OUTGOING, submits }));
   }
 
   async run(next: Step): Promise<void> {
@@ -155,19 +155,19 @@ class Harness {
     // Only an entry in flight can end an attempt without the leader's knowledge.
     const maxSuperseded = this.#inFlight.length > 0 ? finishes.length + releases.length : 0;
     const others = next.overdue.map((id) => ({ kind: overdue(id) }));
-    const kinds = this.#propose({ ...EMPTY, finishes, releases, operations, others });
+    const kinds = this.#propose({ ...EMPTY_OUTGOING, finishes, releases, operations, others });
     // A real leader drops rejected reports. Here they are logged to show that they would have had no effect.
     kinds.push(...rejected, promote(10), ...(next.assigns ? this.#assign() : []));
 
     const { changes, outcome } = await this.#append(kinds);
-    const ended = changes.flatMap((change): (Finish | Release)[] => {
+    const endings = changes.flatMap((change): (Finish | Release)[] => {
       if (change.kind === "finished") return [change.finish];
       return change.kind === "released" ? [change.release] : [];
     });
     const accepted = new Set([...finishes, ...releases]);
-    expect(ended.filter((one) => !accepted.has(one))).toEqual([]);
-    expect(accepted.size - ended.length).toBeLessThanOrEqual(maxSuperseded);
-    expect(outcome.stale).toHaveLength(next.reports.length - ended.length);
+    expect(endings.filter((one) => !accepted.has(one))).toEqual([]);
+    expect(accepted.size - endings.length).toBeLessThanOrEqual(maxSuperseded);
+    expect(outcome.stale).toHaveLength(next.reports.length - endings.length);
     expect(outcome.contradictions).toEqual([]);
 
     const running = next.reassigned.filter((id) => this.#latest.table.get(id) !== undefined);

@@ -78,7 +78,7 @@ describe("payload views", () => {
   function applyBatch(batch: CommandBatch): { machine: QueueMachine; data: Uint8Array } {
     const machine = new QueueMachine();
     const { data, batch: decoded } = encodeBatch(batch, 3);
-    machine.proposed({ index: 1, term: 1, batch: decoded });
+    machine.recordProposed({ index: 1, term: 1, batch: decoded });
     machine.apply([{ index: logIndex(1), term: term(1), kind: "command", data }]);
     return { machine, data };
   }

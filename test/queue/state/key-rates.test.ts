@@ -1,6 +1,6 @@
 // Tests that per-key rate state is replicated and bounded.
 import { expect, test } from "vitest";
-import { KeyRates, MAX_RATED_KEYS } from "../../../src/queue/state/key-rates.js";
+import { KeyRates, MAX_RATE_LIMITED_KEYS } from "../../../src/queue/state/key-rates.js";
 import { NOW_MS } from "../../support/queue-fixtures.js";
 
 const RATE = { count: 1, perMs: 500, burst: 1 };
@@ -20,7 +20,7 @@ test("a restored table continues exactly like the original", () => {
 
 test("a full table delays new keys until old ones have refilled", () => {
   const rates = new KeyRates();
-  for (let n = 0; n < MAX_RATED_KEYS; n += 1) rates.recordStart("q", `k${n}`, RATE, NOW_MS);
+  for (let n = 0; n < MAX_RATE_LIMITED_KEYS; n += 1) rates.recordStart("q", `k${n}`, RATE, NOW_MS);
 
   expect(rates.nextStartMs("q", "new", RATE)).toBe(NOW_MS + 1_000);
   expect(rates.nextStartMs("other", "new", RATE)).toBe(0);

@@ -19,7 +19,7 @@ const entry = (index: number, entryTerm: number, batch: CommandBatch): Entry => 
 test("the machine applies the batch that was proposed, without decoding it", () => {
   const machine = new QueueMachine();
   const batch = drain("n1");
-  machine.proposed({ index: 1, term: 1, batch });
+  machine.recordProposed({ index: 1, term: 1, batch });
 
   machine.apply([entry(1, 1, batch)]);
 
@@ -29,7 +29,7 @@ test("the machine applies the batch that was proposed, without decoding it", () 
 
 test("the machine applies the committed entry if another leader replaced the proposal", () => {
   const machine = new QueueMachine();
-  machine.proposed({ index: 1, term: 1, batch: drain("n1") });
+  machine.recordProposed({ index: 1, term: 1, batch: drain("n1") });
 
   machine.apply([entry(1, 2, drain("n2"))]);
 

@@ -19,9 +19,9 @@ import {
 import { type Entry, logIndex, type SnapshotMeta, term } from "../../../src/raft/index.js";
 import { NOW_MS, runningTask, taskDefinition } from "../../support/queue-fixtures.js";
 
-type Kind = NonNullable<CommandBatch["commands"][number]["kind"]>;
+type CommandKind = NonNullable<CommandBatch["commands"][number]["kind"]>;
 
-function entry(index: number, atMs: number, ...kinds: Kind[]): Entry {
+function entry(index: number, atMs: number, ...kinds: CommandKind[]): Entry {
   const batch = { atMs, commands: kinds.map((kind) => ({ kind })) };
   const data = CommandBatch.encode(batch).finish();
   return { index: logIndex(index), term: term(2), kind: "command", data };
@@ -32,11 +32,11 @@ const noop = (index: number): Entry => ({
   kind: "noop",
   data: new Uint8Array(),
 });
-const submit = (id: string): Kind => ({
+const submit = (id: string): CommandKind => ({
   $case: "submit",
   value: { tasks: [taskDefinition(id)] },
 });
-const assign = (id: string): Kind => ({
+const assign = (id: string): CommandKind => ({
   $case: "assign",
   value: { nodeId: "n1", assignments: [runningTask(id, 0).assignment] },
 });
@@ -81,13 +81,13 @@ describe("the queue's state machine", () => {
     expect(machine.definitions.hasFinished("a")).toBe(true);
   });
 
-  test.each<Kind>([
+  test.each<CommandKind>([
     { $case: "expire", value: { rules: [], limit: 1 } },
     { $case: "drop", value: { taskIds: ["before"] } },
   ])("only a task that finished before $$case may have been removed", (removal) => {
     const machine = new QueueMachine();
     const ids = ["before", "later", "unfinished"];
-    const cancel = (id: string): Kind => ({ $case: "cancel", value: { taskIds: [id] } });
+    const cancel = (id: string): CommandKind => ({ $case: "cancel", value: { taskIds: [id] } });
 
     machine.apply([
       entry(1, NOW_MS, ...ids.map(submit), cancel("before"), removal),
@@ -102,7 +102,7 @@ describe("the queue's state machine", () => {
     const batch = { atMs: NOW_MS, commands: [] };
 
     for (let index = 1; index < 20_000; index += 1) {
-      machine.proposed({ index, term: 2, batch });
+      machine.recordProposed({ index, term: 2, batch });
       machine.apply([entry(index, NOW_MS)]);
     }
     machine.apply([entry(20_000, NOW_MS)]);
@@ -139,7 +139,7 @@ describe("the queue's state machine", () => {
     expect(target.tableImage().tableIndex).toBe(5);
   });
 
-  test.each<Kind>([
+  test.each<CommandKind>([
     { $case: "cancel", value: { taskIds: ["a"] } },
     { $case: "overdue", value: { taskIds: ["a"] } },
   ])(
@@ -206,7 +206,7 @@ describe("the queue's state machine", () => {
 
     expect(machine.table.get("a")?.fence).toBe(1);
     expect(contradictions).toHaveLength(1);
-    expect(contradictions[0]).toContain("task a was assigned at 2");
+    expect(contradictions[0]).toMatch(/task a was assigned to \S+ with fence 2/);
     expect(machine.appliedIndex).toBe(3);
   });
 });

@@ -122,16 +122,18 @@ describe("the retry delay", () => {
 
   test("is still jittered at maxMs, downwards", () => {
     const policy = { ...BACKOFF, delayMs: 100, maxMs: 1_000, jitter: 1 };
-    const waits = [0, 0.5, 0.999].map((randomValue) => retryDelayMs(policy, 20, () => randomValue));
+    const delaysMs = [0, 0.5, 0.999].map((randomValue) =>
+      retryDelayMs(policy, 20, () => randomValue),
+    );
 
-    expect(waits).toEqual([500, 750, 1_000]);
+    expect(delaysMs).toEqual([500, 750, 1_000]);
   });
 
   test("doubles with each attempt up to maxMs", () => {
     const policy = { ...BACKOFF, jitter: 0, delayMs: 100, maxMs: 500 };
-    const waits = [1, 2, 3, 4, 1_000].map((attempt) => retryDelayMs(policy, attempt, () => 0));
+    const delaysMs = [1, 2, 3, 4, 1_000].map((attempt) => retryDelayMs(policy, attempt, () => 0));
 
-    expect(waits).toEqual([100, 200, 400, 500, 500]);
+    expect(delaysMs).toEqual([100, 200, 400, 500, 500]);
   });
 });
 
@@ -209,12 +211,12 @@ describe("the outcome of an attempt", () => {
     ["set forward during the attempt", 20, 400 * DAY_MS, 0, 100],
   ])(
     "has timestamps within log time if the worker's clock is %s",
-    (_clock, started, finished, expectedStart, expectedEnd) => {
+    (_clock, startedOffsetMs, finishedOffsetMs, expectedStart, expectedEnd) => {
       const running = { ...runningTask("a", 7), assignedAtMs: NOW_MS };
       const report = {
         ...taskReport("a", 7),
-        startedAtMs: NOW_MS + started,
-        finishedAtMs: NOW_MS + finished,
+        startedAtMs: NOW_MS + startedOffsetMs,
+        finishedAtMs: NOW_MS + finishedOffsetMs,
       };
 
       const ending = endingOf(running, report, { ...rules, nowMs: NOW_MS + 100 });
@@ -242,8 +244,8 @@ describe("the outcome of an attempt", () => {
   });
 
   test("retries immediately after the first loss, then backs off up to a limit", () => {
-    const waits = [0, 1, 2, 3, 4].map((lapses) => {
-      const kind = endingOfLoss(
+    const delaysMs = [0, 1, 2, 3, 4].map((lapses) => {
+      const ending = endingOfLoss(
         runningTask("a", 7, { lapses }),
         "lapsed",
         {
@@ -252,10 +254,10 @@ describe("the outcome of an attempt", () => {
         },
         LEASE_LOST,
       );
-      return kind.kind === "release" ? kind.release.runAtMs : "dead";
+      return ending.kind === "release" ? ending.release.runAtMs : "dead";
     });
 
-    expect(waits).toEqual(
+    expect(delaysMs).toEqual(
       [0, 1_000, 2_000, 3_000, 3_000].map((ms) => (ms === 0 ? 0 : NOW_MS + ms)),
     );
   });

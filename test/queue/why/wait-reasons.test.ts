@@ -42,7 +42,7 @@ function createFixture() {
     expect(others).toEqual([]);
     return first;
   };
-  return { gates, workers, seen: view, attach, told: reasonsOf, codes, only: onlyReason };
+  return { gates, workers, view, attach, reasonsOf, codes, onlyReason };
 }
 
 function waitingTask(overrides: Partial<Task>): Task {
@@ -67,7 +67,7 @@ describe("a pending task", () => {
   });
 
   test("reports its queue's pause, concurrency limit and rate limit together", () => {
-    const { attach, gates, codes, only: onlyReason } = createFixture();
+    const { attach, gates, codes, onlyReason } = createFixture();
     attach("n1");
     const rate = { count: 1, perMs: 60_000, burst: 1 };
     gates.configure(
@@ -96,7 +96,7 @@ describe("a pending task", () => {
   });
 
   test("reports that no active node handles its type, with the state of the inactive ones", () => {
-    const { attach, workers, only: onlyReason } = createFixture();
+    const { attach, workers, onlyReason } = createFixture();
     attach("n1");
     attach("n2", { types: ["mail"] });
     attach("n3", { types: ["mail"] });
@@ -114,7 +114,7 @@ describe("a pending task", () => {
   });
 
   test("reports which labels each node lacks", () => {
-    const { attach, only: onlyReason } = createFixture();
+    const { attach, onlyReason } = createFixture();
     attach("n1", { labels: ["eu"] });
     attach("n2", { labels: ["gpu"] });
 
@@ -137,7 +137,7 @@ describe("a pending task", () => {
   });
 
   test("reports that the eligible nodes are full, even if others have free slots", () => {
-    const { attach, only: onlyReason } = createFixture();
+    const { attach, onlyReason } = createFixture();
     attach("n1", { labels: ["gpu"], concurrency: 2 }, 2);
     attach("n2");
 
@@ -149,7 +149,7 @@ describe("a pending task", () => {
   });
 
   test("waits for Redis only if it is not in memory", () => {
-    const { attach, seen: view, codes, only: onlyReason } = createFixture();
+    const { attach, view, codes, onlyReason } = createFixture();
     attach("n1");
     view.state = REDIS_UNAVAILABLE;
     const behind = { ...IN_SYNC, redisIndex: 4 };
@@ -171,7 +171,7 @@ describe("a pending task", () => {
   });
 
   test("reports how many tasks are ahead of it", () => {
-    const { attach, gates, told: reasonsOf, codes } = createFixture();
+    const { attach, gates, reasonsOf, codes } = createFixture();
     attach("n1");
     const position = { ...IN_SYNC, ahead: 12 };
 
@@ -184,7 +184,7 @@ describe("a pending task", () => {
   });
 
   test("that is being assigned reports only the index of that entry", () => {
-    const { gates, seen: view, only: onlyReason } = createFixture();
+    const { gates, view, onlyReason } = createFixture();
     gates.configure({ name: "default", paused: true, limits: undefined, configured: undefined }, 1);
     view.claimedAt = 10;
 
@@ -196,7 +196,7 @@ describe("a scheduled task", () => {
   const scheduled = { status: TaskStatus.SCHEDULED };
 
   test("waits for its run time", () => {
-    const { only: onlyReason } = createFixture();
+    const { onlyReason } = createFixture();
 
     expect(onlyReason({ ...scheduled, runAtMs: NOW_MS + 5 })).toMatchObject({
       code: "delayed",
@@ -205,7 +205,7 @@ describe("a scheduled task", () => {
   });
 
   test("waits for its backoff to pass", () => {
-    const { only: onlyReason } = createFixture();
+    const { onlyReason } = createFixture();
     const attempt = { attempt: 1, workerId: "n1", fence: 3, startedAtMs: 1, finishedAtMs: 2 };
     const outcome = AttemptOutcome.FAILED;
     const history = [{ ...attempt, outcome, error: "it broke", endedIndex: 4, stack: "" }];
@@ -218,7 +218,7 @@ describe("a scheduled task", () => {
   });
 
   test("waits for both its dependencies and its run time", () => {
-    const { codes, only: onlyReason } = createFixture();
+    const { codes, onlyReason } = createFixture();
 
     expect(onlyReason({ ...scheduled, waitsFor: ["b", "c"] })).toMatchObject({
       code: "waiting_for_tasks",
@@ -231,7 +231,7 @@ describe("a scheduled task", () => {
   });
 
   test("that is due waits to be promoted, or for Redis", () => {
-    const { codes, seen: view } = createFixture();
+    const { codes, view } = createFixture();
     view.inMemory = false;
     expect(codes(scheduled)).toEqual(["due"]);
 
@@ -251,7 +251,7 @@ test.each([
   [{ wakeAtMs: NOW_MS + 1 }, { snoozed: /resumes by/ }],
   [{ sleeps: ["nap"], wakeAtMs: NOW_MS }, { due: /is due/ }],
 ])("a suspended task reports what it waits for: %j", (waits, expected) => {
-  const reasons = createFixture().told({
+  const reasons = createFixture().reasonsOf({
     status: TaskStatus.SCHEDULED,
     suspension: { sleeps: [], events: [], children: false, ...waits },
     children: { total: 10, completed: 3, dead: 2, cancelled: 1 },

@@ -32,7 +32,7 @@ function clusterLedByFirst(draws: Draws = {}, onDraw: (drawnBy: NodeId) => void 
   return cluster;
 }
 
-function passTime(cluster: ScenarioCluster, ticks: number): void {
+function advanceTicks(cluster: ScenarioCluster, ticks: number): void {
   const up = IDS.filter((id) => cluster.isUp(id));
   for (let tick = 0; tick < ticks; tick += 1) {
     for (const id of up) cluster.core(id).tick();
@@ -54,7 +54,7 @@ describe("a leader that has exited", () => {
     const cluster = clusterLedByFirst({ [SECOND]: [0], [THIRD]: [0.9] });
 
     crashFirst(cluster);
-    passTime(cluster, FAST_ELECTION_TICKS);
+    advanceTicks(cluster, FAST_ELECTION_TICKS);
 
     expect(rolesOf(cluster, [SECOND, THIRD])).toEqual(["follower", "leader"]);
   });
@@ -65,7 +65,7 @@ describe("a leader that has exited", () => {
     const cluster = clusterLedByFirst({ [SECOND]: [0, 0, 0], [THIRD]: [0, 0, 0.9] });
 
     crashFirst(cluster);
-    passTime(cluster, 2 * FAST_ELECTION_TICKS);
+    advanceTicks(cluster, 2 * FAST_ELECTION_TICKS);
 
     const terms = [SECOND, THIRD].map((id) => cluster.core(id).status().term);
     expect(Math.max(...terms)).toBeGreaterThan(2);
@@ -77,10 +77,10 @@ describe("a leader that has exited", () => {
     const cluster = clusterLedByFirst({}, (drawnBy) => (draws += drawnBy === SECOND ? 1 : 0));
     crashFirst(cluster);
     cluster.crash(THIRD);
-    passTime(cluster, ELECTION_TICKS);
+    advanceTicks(cluster, ELECTION_TICKS);
     draws = 0;
 
-    passTime(cluster, 6 * ELECTION_TICKS);
+    advanceTicks(cluster, 6 * ELECTION_TICKS);
 
     // One random number per election timeout, which is 1.5 times the minimum.
     expect(draws).toBeLessThanOrEqual(4);
@@ -90,7 +90,7 @@ describe("a leader that has exited", () => {
   it("is replaced only after the normal election timeout if no server was notified", () => {
     const cluster = clusterLedByFirst();
     cluster.crash(FIRST);
-    passTime(cluster, ELECTION_TICKS - 1);
+    advanceTicks(cluster, ELECTION_TICKS - 1);
     expect(rolesOf(cluster, [SECOND, THIRD])).toEqual(["follower", "follower"]);
   });
 });
@@ -109,9 +109,9 @@ describe("a live leader that is falsely reported to have exited", () => {
         const cluster = clusterLedByFirst({ [SECOND]: draws(), [THIRD]: draws() });
         for (const { id, ticks } of reports) {
           cluster.core(id).reportExited(FIRST);
-          passTime(cluster, ticks);
+          advanceTicks(cluster, ticks);
         }
-        passTime(cluster, 3 * ELECTION_TICKS);
+        advanceTicks(cluster, 3 * ELECTION_TICKS);
         const { role, term } = cluster.core(FIRST).status();
         expect({ role, term }).toEqual({ role: "leader", term: 1 });
       }),
@@ -122,10 +122,10 @@ describe("a live leader that is falsely reported to have exited", () => {
   it("gets a full election timeout again after its next message", () => {
     const cluster = clusterLedByFirst();
     cluster.core(SECOND).reportExited(FIRST);
-    passTime(cluster, 1);
+    advanceTicks(cluster, 1);
     cluster.crash(FIRST);
 
-    passTime(cluster, ELECTION_TICKS - 1);
+    advanceTicks(cluster, ELECTION_TICKS - 1);
 
     expect(cluster.core(SECOND).status().role).toBe("follower");
   });
@@ -138,7 +138,7 @@ describe("another follower that has exited", () => {
     cluster.core(SECOND).reportExited(THIRD);
     cluster.crash(FIRST);
 
-    passTime(cluster, ELECTION_TICKS - 1);
+    advanceTicks(cluster, ELECTION_TICKS - 1);
 
     expect(cluster.core(SECOND).status().role).toBe("follower");
   });

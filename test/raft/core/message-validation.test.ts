@@ -55,7 +55,12 @@ const VALID = {
       hintTerm: term(0),
     },
   },
-  willing: { ...envelope, kind: "heartbeat-response", readRound: 0, leadershipPriority: 10 },
+  heartbeatResponse: {
+    ...envelope,
+    kind: "heartbeat-response",
+    readRound: 0,
+    leadershipPriority: 10,
+  },
   chunk: {
     ...envelope,
     kind: "snapshot-chunk",
@@ -112,7 +117,7 @@ describe("a message", () => {
       "a hint with an index but no term",
       { ...VALID.rejection, result: { ...VALID.rejection.result, hintIndex: logIndex(1) } },
     ],
-    ["a priority that is out of range", { ...VALID.willing, leadershipPriority: 11 }],
+    ["a priority that is out of range", { ...VALID.heartbeatResponse, leadershipPriority: 11 }],
     ["a chunk that exceeds the snapshot's size", withMeta({ sizeBytes: 3 })],
     ["a last chunk that ends before the snapshot does", withMeta({ sizeBytes: 5 })],
     ["a snapshot at index 0", withMeta({ index: logIndex(0) })],

@@ -8,7 +8,7 @@ import type { NodeId } from "../../../src/raft/core/index.js";
 
 /** Enough for check-quorum and a few elections with split votes. */
 const TICKS_TO_ELECT = 400;
-const TICKS_TO_KEEP = 200;
+const TICKS_TO_STAY_LEADER = 200;
 const RUNS = 60;
 
 function seededRandom(seed: number): () => number {
@@ -28,7 +28,7 @@ function newCluster(size: number, seed: number): { cluster: ScenarioCluster; ids
   return { cluster, ids };
 }
 
-function passTime(cluster: ScenarioCluster, ids: readonly NodeId[], ticks: number): void {
+function advanceTicks(cluster: ScenarioCluster, ids: readonly NodeId[], ticks: number): void {
   for (let tick = 0; tick < ticks; tick += 1) {
     for (const id of ids) cluster.core(id).tick();
     cluster.stabilize(ids);
@@ -98,12 +98,12 @@ describe("a cluster with links that are down", () => {
         const reachesMajority = (id: NodeId) => (neighbours.get(id) ?? 0) * 2 > size;
         fc.pre(ids.some(reachesMajority));
         // when time passes
-        passTime(cluster, ids, TICKS_TO_ELECT);
+        advanceTicks(cluster, ids, TICKS_TO_ELECT);
         // then a server that reaches a majority is elected, commits and stays leader
         const leader = leaderOf(cluster, ids);
         expect(reachesMajority(leader.id)).toBe(true);
         const result = cluster.core(leader.id).propose([new Uint8Array(1)]);
-        passTime(cluster, ids, TICKS_TO_KEEP);
+        advanceTicks(cluster, ids, TICKS_TO_STAY_LEADER);
         expect(leaderOf(cluster, ids)).toEqual(leader);
         const { commit } = cluster.core(leader.id).status();
         expect(result).toMatchObject({ kind: "accepted", index: commit });

@@ -112,9 +112,9 @@ describe("a joint quorum", () => {
     const voterSet = fc.uniqueArray(fc.constantFrom(..."ABCDEFGHI".split("")), { maxLength: 7 });
     const values = fc.array(fc.nat(9), { minLength: 9, maxLength: 9 });
     fc.assert(
-      fc.property(voterSet, voterSet, values, (incoming, outgoing, reached) => {
+      fc.property(voterSet, voterSet, values, (incoming, outgoing, matchIndexes) => {
         fc.pre(incoming.length > 0);
-        const matchIndexOf = (id: string) => reached["ABCDEFGHI".indexOf(id)] ?? 0;
+        const matchIndexOf = (id: string) => matchIndexes["ABCDEFGHI".indexOf(id)] ?? 0;
         const quorum = { incoming: incoming.map(nodeId), outgoing: outgoing.map(nodeId) };
         const hasMajority = (half: string[], index: number) =>
           half.length === 0 ||

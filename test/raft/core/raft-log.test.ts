@@ -107,11 +107,11 @@ describe("the log", () => {
   it("delivers only entries that are committed and persisted locally", () => {
     log.append(entries(1, 1, 3));
     log.commitTo(index(2));
-    expect(log.hasCommitted(NO_LIMIT)).toBe(false);
+    expect(log.hasEntriesToApply(NO_LIMIT)).toBe(false);
     write(1);
     log.markPersisted(1);
     expect(log.takeCommitted(NO_LIMIT).map((entry) => entry.index)).toEqual([1, 2]);
-    expect(log.hasCommitted(NO_LIMIT)).toBe(false);
+    expect(log.hasEntriesToApply(NO_LIMIT)).toBe(false);
   });
 
   it("holds entries back while the bytes being applied are at the limit", () => {

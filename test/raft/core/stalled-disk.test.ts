@@ -49,7 +49,11 @@ function startLeader(): Server {
 }
 
 /** Ticks without completing any of A's writes. Returns the messages that A sends. */
-function passTime(server: Server, ticks: number, kinds: RequestKinds = REQUEST_KINDS): Message[] {
+function advanceTicks(
+  server: Server,
+  ticks: number,
+  kinds: RequestKinds = REQUEST_KINDS,
+): Message[] {
   const sent: Message[] = [];
   for (let tick = 0; tick < ticks; tick += 1) {
     server.core.tick();
@@ -68,7 +72,7 @@ const transfersLeadership = (sent: readonly Message[]): boolean =>
 it("a leader transfers leadership if its disk stalls", () => {
   const server = startLeader();
 
-  const sent = passTime(server, 4 * ELECTION_TICKS);
+  const sent = advanceTicks(server, 4 * ELECTION_TICKS);
 
   expect(server.core.status()).toMatchObject({ commit: 2, persistedIndex: 1, applied: 1 });
   expect(transfersLeadership(sent)).toBe(true);
@@ -77,7 +81,7 @@ it("a leader transfers leadership if its disk stalls", () => {
 it("a leader keeps leadership if its followers acknowledge nothing either", () => {
   const server = startLeader();
 
-  const sent = passTime(server, 4 * ELECTION_TICKS, ["heartbeat"]);
+  const sent = advanceTicks(server, 4 * ELECTION_TICKS, ["heartbeat"]);
 
   expect(transfersLeadership(sent)).toBe(false);
   expect(server.core.status().role).toBe("leader");
@@ -91,7 +95,7 @@ it("a leader keeps leadership if its disk is slow but makes progress", () => {
     expect(ready.write).toBeDefined();
     respond(server, ready.messages);
     sent.push(
-      ...passTime(server, ELECTION_TICKS),
+      ...advanceTicks(server, ELECTION_TICKS),
       ...processReady(server, ready),
       ...processAll(server),
     );

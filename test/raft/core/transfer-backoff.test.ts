@@ -86,7 +86,7 @@ it("is not a transfer target while it lacks committed entries", () => {
   server.core.propose([new Uint8Array(1)]);
   processAll(server);
   acknowledge(B, 2);
-  const passTimeout = () => {
+  const advanceElectionTimeout = () => {
     for (let tick = 0; tick < ELECTION_TICKS; tick += 1) {
       for (const [from, leadershipPriority] of [[B, 5] as const, [C, 10] as const]) {
         const response = { readRound: 0, leadershipPriority };
@@ -96,11 +96,11 @@ it("is not a transfer target while it lacks committed entries", () => {
       processAll(server);
     }
   };
-  passTimeout();
+  advanceElectionTimeout();
   expect(server.core.status()).toMatchObject({ role: "leader", commit: 2 });
   expect(server.core.canPropose()).toBe(true);
   // and leadership is transferred only once C catches up
   acknowledge(C, 2);
-  passTimeout();
+  advanceElectionTimeout();
   expect(server.core.canPropose()).toBe(false);
 });

@@ -224,10 +224,10 @@ test("a crash at any step of compacting truncated segments leaves the same log",
   let crashes = 0;
   for (;;) {
     const dir = await newFolder();
-    let left = Infinity;
+    let remainingOperations = Infinity;
     const files = watchedFileSystem(() => {
-      if (left === 0) throw new Error("crash");
-      left -= 1;
+      if (remainingOperations === 0) throw new Error("crash");
+      remainingOperations -= 1;
     });
     const storage = await openNew(dir, { files, segmentBytes: 100 });
     // Segments start at entries 1 to 6, and later ones start at 3 and 4 again, truncating the earlier ones.
@@ -235,12 +235,12 @@ test("a crash at any step of compacting truncated segments leaves the same log",
       await storage.write([write({ hardState: hardState(2), entries: entries(from, from) })]);
     }
     await storage.saveSnapshot(snapshotMeta(4, 1, new Uint8Array()), chunksOf("state"));
-    left = crashes;
+    remainingOperations = crashes;
     const isComplete = await storage.compact(logIndex(4), 0).then(
       () => true,
       () => false,
     );
-    left = Infinity;
+    remainingOperations = Infinity;
     const copy = await crashCopy(dir);
     await storage.close();
 
@@ -304,12 +304,12 @@ test("a lock is taken over if its process was killed or its pid was reused", asy
   child.kill("SIGKILL");
   await once(child, "exit");
   await mkdir(dir, { recursive: true });
-  const left = { ...ownHolder(false), pid, startTime: "1" };
-  await writeFile(path.join(dir, `lock-${pid}-0123456789abcdef`), JSON.stringify(left));
+  const staleHolder = { ...ownHolder(false), pid, startTime: "1" };
+  await writeFile(path.join(dir, `lock-${pid}-0123456789abcdef`), JSON.stringify(staleHolder));
   const canDetectPidReuse = process.platform === "linux";
   if (canDetectPidReuse) {
     const name = `lock-${process.ppid}-0123456789abcdef`;
-    await writeFile(path.join(dir, name), JSON.stringify({ ...left, pid: process.ppid }));
+    await writeFile(path.join(dir, name), JSON.stringify({ ...staleHolder, pid: process.ppid }));
   }
 
   await withStorage(dir, async () => {

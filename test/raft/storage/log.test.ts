@@ -48,12 +48,12 @@ test("CRC-32C falls back to JavaScript if the addon cannot be loaded", async () 
   expect(Number(execFileSync(process.execPath, args))).toBe(crc32c(new Uint8Array(5_000)));
 });
 
-test("a new folder has no identity and can be initialised only once", async () => {
+test("a new folder has no identity and can be initialized only once", async () => {
   const dir = await newFolder();
   await withStorage(dir, async (storage) => {
     expect(storage.identity).toBeUndefined();
     await storage.initialise(IDENTITY, MEMBERSHIP);
-    await expect(storage.initialise(IDENTITY, MEMBERSHIP)).rejects.toThrow("once");
+    await expect(storage.initialise(IDENTITY, MEMBERSHIP)).rejects.toThrow("already initialized");
   });
   await withStorage(dir, (storage) => {
     expect(storage.identity).toMatchObject(IDENTITY);

@@ -92,17 +92,17 @@ export class LossyDisk implements FileSystem {
     const inCopy = (file: string) => path.join(copy, path.basename(file));
     for (const write of this.writes.toReversed())
       await revertSectors(write, inCopy(write.file.name), random);
-    for (const name of this.#directoryChanges.toReversed()) {
+    for (const change of this.#directoryChanges.toReversed()) {
       if (random() < 0.5) continue;
-      switch (name.kind) {
+      switch (change.kind) {
         case "created":
-          await rm(inCopy(name.name), { force: true });
+          await rm(inCopy(change.name), { force: true });
           break;
         case "renamed":
-          await rename(inCopy(name.to), inCopy(name.from)).catch(() => undefined);
+          await rename(inCopy(change.to), inCopy(change.from)).catch(() => undefined);
           break;
         case "removed":
-          await writeFile(inCopy(name.name), name.bytes);
+          await writeFile(inCopy(change.name), change.bytes);
           break;
       }
     }

@@ -1,12 +1,12 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { Batcher, type BatcherOptions, type Failed } from "../../../src/rpc/calls/batcher.js";
-import { MeshRefusal, unavailable } from "../../../src/rpc/calls/mesh-rejection.js";
+import { MeshRejection, unavailable } from "../../../src/rpc/calls/mesh-rejection.js";
 
 const KIB = 1_024;
 const numbers = (count: number) => Array.from({ length: count }, (_, at) => at);
 const codeOf = (outcome: number | Failed) =>
-  typeof outcome === "number" ? "accepted" : (outcome.error as MeshRefusal).problem.code;
+  typeof outcome === "number" ? "accepted" : (outcome.error as MeshRejection).problem.code;
 const codes = (outcomes: readonly (number | Failed)[]) => new Set(outcomes.map(codeOf));
 
 interface Call {
@@ -109,7 +109,7 @@ test("a rate limit delays the calls of a split batch, and rejects a lone call", 
     dataBytesOf: () => 0,
     send: (outcomes) =>
       (calls += 1) % 2 === 1
-        ? Promise.reject(new MeshRefusal({ ...problem, retryAfterMs: 1 }))
+        ? Promise.reject(new MeshRejection({ ...problem, retryAfterMs: 1 }))
         : Promise.resolve({ outcomes }),
   });
 

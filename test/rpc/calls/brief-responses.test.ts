@@ -135,7 +135,7 @@ const traced: Middleware = (leader) => {
   const tracing = { tracer, setNextSpanId: () => undefined, close: () => Promise.resolve() };
   const { signal } = new AbortController();
   const context = { signal, deadlineMs: Infinity, metadata: new Metadata() };
-  const submit = new CallSpans(tracing).many(leader);
+  const submit = new CallSpans(tracing).submitMany(leader);
   return (request) => submit(request, context);
 };
 

@@ -1,7 +1,7 @@
 // Tests how the client handles invalid submission responses from a faulty leader.
 import { ulid } from "ulid";
 import { expect, test } from "vitest";
-import { MeshRefusal } from "../../../src/rpc/calls/mesh-rejection.js";
+import { MeshRejection } from "../../../src/rpc/calls/mesh-rejection.js";
 import { SubmissionBatcher } from "../../../src/rpc/calls/submission-batcher.js";
 import { submissionOf } from "../../../src/rpc/calls/submission.js";
 import { Task } from "../../../src/gen/mesh/v1/task.js";
@@ -31,12 +31,12 @@ async function callerResults(
   const all = await batcher.add(ITEMS);
   return all.map((one) => {
     if (one.$case === "submitted") return one.value.task?.id;
-    return one.error instanceof MeshRefusal ? one.error.problem.code : String(one.error);
+    return one.error instanceof MeshRejection ? one.error.problem.code : String(one.error);
   });
 }
 
 const [first = "", second = "", third = ""] = IDS;
-const unknown = "outcome_unknown";
+const OUTCOME_UNKNOWN = "outcome_unknown";
 
 test.each<[string, readonly Outcome[], readonly string[]]>([
   [
@@ -47,40 +47,44 @@ test.each<[string, readonly Outcome[], readonly string[]]>([
   [
     "a reference to itself",
     [submitted(first), referenceTo(1), referenceTo(0)],
-    [first, unknown, third],
+    [first, OUTCOME_UNKNOWN, third],
   ],
   [
     "a reference to a later result",
     [referenceTo(2), submitted(second), submitted(third)],
-    [unknown, second, third],
+    [OUTCOME_UNKNOWN, second, third],
   ],
   [
     "a reference that is out of range",
     [submitted(first), referenceTo(3), referenceTo(2 ** 32 - 1)],
-    [first, unknown, unknown],
+    [first, OUTCOME_UNKNOWN, OUTCOME_UNKNOWN],
   ],
   [
     "a reference to another reference",
     [submitted(first), referenceTo(0), referenceTo(1)],
-    [first, second, unknown],
+    [first, second, OUTCOME_UNKNOWN],
   ],
   [
     "a reference to a rejection",
     [rejected, referenceTo(0), submitted(third)],
-    ["gone", unknown, third],
+    ["gone", OUTCOME_UNKNOWN, third],
   ],
   [
     "a reference to a task that already existed",
     [submitted(first, false), referenceTo(0), referenceTo(0)],
-    [first, unknown, unknown],
+    [first, OUTCOME_UNKNOWN, OUTCOME_UNKNOWN],
   ],
-  ["no task", [submitted(undefined), referenceTo(0), submitted(third)], [unknown, unknown, third]],
+  [
+    "no task",
+    [submitted(undefined), referenceTo(0), submitted(third)],
+    [OUTCOME_UNKNOWN, OUTCOME_UNKNOWN, third],
+  ],
   [
     "tasks with other ids",
     [submitted(ulid()), submitted(ulid(), false)],
-    [unknown, unknown, unknown],
+    [OUTCOME_UNKNOWN, OUTCOME_UNKNOWN, OUTCOME_UNKNOWN],
   ],
-  ["nothing", [undefined], [unknown, unknown, unknown]],
+  ["nothing", [undefined], [OUTCOME_UNKNOWN, OUTCOME_UNKNOWN, OUTCOME_UNKNOWN]],
 ])("a submission whose response has %s", async (_label, outcomes, expected) => {
   expect(await callerResults(outcomes)).toEqual(expected);
 });

@@ -19,7 +19,7 @@ test("a call to a CPU-starved mesh tries a second node after a timeout", async (
     tasks: { getChannel: () => channel },
     cluster: { getCluster },
   } as unknown as PeerClients;
-  const pool = { at: () => peer } as unknown as ClientPool;
+  const pool = { clientsFor: () => peer } as unknown as ClientPool;
   const peers = new Peers({ records: () => members, formation: undefined });
   const leaders = new LeaderTracker(pool, peers);
   leaders.learn({ members, leaderAddress: "a:1", term: 1, slackMs: 3_000 });

@@ -14,24 +14,24 @@ afterEach(() => vi.useRealTimers());
 
 describe("reads", () => {
   it("avoid the leader", () => {
-    for (const leader of ["a:1", "b:1", "a:1"]) expect(peers.forReads(leader)).not.toBe(leader);
+    for (const leader of ["a:1", "b:1", "a:1"]) expect(peers.pickForReads(leader)).not.toBe(leader);
   });
 
   it("go to the leader only while no other node responds", () => {
     peers.avoid("b:1");
-    expect(peers.forReads("a:1")).toBe("a:1");
+    expect(peers.pickForReads("a:1")).toBe("a:1");
     vi.advanceTimersByTime(AVOID_MS - 1);
-    expect(peers.forReads("a:1")).toBe("a:1");
+    expect(peers.pickForReads("a:1")).toBe("a:1");
 
     vi.advanceTimersByTime(1);
 
-    expect(peers.forReads("a:1")).toBe("b:1");
+    expect(peers.pickForReads("a:1")).toBe("b:1");
   });
 
   it("go to any node if none has responded recently", () => {
     for (const { address } of members) peers.avoid(address);
 
-    expect(["a:1", "b:1"]).toContain(peers.forReads("a:1"));
+    expect(["a:1", "b:1"]).toContain(peers.pickForReads("a:1"));
   });
 });
 

@@ -7,7 +7,7 @@ test("a channel that is opened after its pool was closed does not stay open", ()
   onTestFinished(() => void vi.useRealTimers());
   const pool = new ClientPool();
   pool.close();
-  const channel = pool.at("127.0.0.1:1").tasks.getChannel();
+  const channel = pool.clientsFor("127.0.0.1:1").tasks.getChannel();
   expect(channel.getConnectivityState(false)).toBe(connectivityState.IDLE);
 
   vi.advanceTimersByTime(10_000);

@@ -82,10 +82,10 @@ export class Application {
 }
 
 /** Returns a promise and the function that resolves it. */
-export function gate(): { readonly opened: Promise<void>; readonly resources: () => void } {
-  let resources = (): void => undefined;
-  const opened = new Promise<void>((resolve) => (resources = resolve));
-  return { opened, resources };
+export function gate(): { readonly opened: Promise<void>; readonly open: () => void } {
+  let open = (): void => undefined;
+  const opened = new Promise<void>((resolve) => (open = resolve));
+  return { opened, open };
 }
 
 /** Resolves to the call's value, or to its error message if it rejects. */

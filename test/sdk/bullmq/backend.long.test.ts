@@ -68,7 +68,7 @@ function newApplication(queue: string): Application {
   return app;
 }
 
-function onMesh(queue: string, overrides?: BackendOverrides): Application {
+function newMeshApplication(queue: string, overrides?: BackendOverrides): Application {
   setDefaultBackendFactory(taskmeshBackend(backendOptions(overrides)));
   return newApplication(queue);
 }
@@ -88,7 +88,7 @@ describe("a program behaves the same on a mesh as on Redis", () => {
       expect(onRedis).toMatchObject(program.expected);
       await redis.withClient((client) => client.flushall());
 
-      expect(await observe(program, onMesh(`program-${index}`))).toEqual(onRedis);
+      expect(await observe(program, newMeshApplication(`program-${index}`))).toEqual(onRedis);
       expect(await redis.withClient((client) => client.dbsize())).toBe(0);
     });
   }
@@ -104,15 +104,18 @@ describe("only on a mesh", () => {
     ],
     ["a delay of nine years", (queue) => queue.add("a", {}, { delay: 1e12 })],
     ["trimEvents", (queue) => queue.trimEvents(10)],
-  ])("%s is rejected with an error that names it, and nothing is stored", async ([feature, use]) => {
-    const queue = onMesh("unsupported").queue();
+  ])(
+    "%s is rejected with an error that names it, and nothing is stored",
+    async ([feature, use]) => {
+      const queue = newMeshApplication("unsupported").queue();
 
-    await expect(use(queue)).rejects.toThrow(`does not support ${feature}`);
-    expect(await queue.count()).toBe(0);
-  });
+      await expect(use(queue)).rejects.toThrow(`does not support ${feature}`);
+      expect(await queue.count()).toBe(0);
+    },
+  );
 
   test("the priority option maps an application's priorities to levels", async () => {
-    const app = onMesh("mapped", { priority: (priority) => priority / 100 });
+    const app = newMeshApplication("mapped", { priority: (priority) => priority / 100 });
     const queue = app.queue();
     await queue.add("low", {}, { priority: 900 });
     await queue.add("high", {}, { priority: 100 });
@@ -122,7 +125,7 @@ describe("only on a mesh", () => {
   });
 
   test("a scoped token runs jobs in its queue, and cannot use another", async () => {
-    const app = onMesh("{scoped}", { token: scopedToken });
+    const app = newMeshApplication("{scoped}", { token: scopedToken });
     const [queue, events] = [app.queue(), await app.events()];
     app.worker(async (job) => {
       await job.log("started");
@@ -145,7 +148,7 @@ describe("only on a mesh", () => {
   });
 
   test("the jobs of a killed worker process resume before their locks would expire", async () => {
-    const app = onMesh("killed");
+    const app = newMeshApplication("killed");
     const queue = app.queue();
     await queue.addBulk(["a", "b", "c"].map((name) => ({ name, data: {} })));
     const script = fileURLToPath(new URL("stuck-worker.mjs", import.meta.url));
@@ -184,7 +187,7 @@ describe("only on a mesh", () => {
     "replicas that upsert a scheduler together leave one job: $hours",
     async ({ hours }) => {
       // Each queue has its own connection.
-      const queues = hours.map(() => onMesh(`replicas-${hours.join("")}`).queue());
+      const queues = hours.map(() => newMeshApplication(`replicas-${hours.join("")}`).queue());
       await Promise.all(queues.map((queue) => queue.count()));
 
       await Promise.all(
@@ -200,7 +203,7 @@ describe("only on a mesh", () => {
   );
 
   test("a parent that an operator starts keeps waiting, and fails when its child is cancelled", async () => {
-    const app = onMesh("operated");
+    const app = newMeshApplication("operated");
     const child = {
       name: "child",
       queueName: "operated-child",
@@ -228,10 +231,10 @@ describe("only on a mesh", () => {
 
   // This test must run last, because it leaves the mesh with two nodes.
   test("a leader failure neither loses nor duplicates jobs", async () => {
-    const app = onMesh("failover");
+    const app = newMeshApplication("failover");
     const [queue, events] = [app.queue(), await app.events()];
-    const announced = new Set<string>();
-    events.on("completed", ({ jobId }) => announced.add(jobId));
+    const completedIds = new Set<string>();
+    events.on("completed", ({ jobId }) => completedIds.add(jobId));
     const killed = gate();
     app.worker(({ data }) => killed.opened.then(() => data), { concurrency: 5 });
     const add = (from: number) =>
@@ -240,16 +243,16 @@ describe("only on a mesh", () => {
     await waitForCounts(queue, { active: 5 });
     const leader = await mesh.leader();
 
-    const during = add(20);
+    const addingDuringFailover = add(20);
     mesh.kill(leader);
-    killed.resources();
-    const jobs = [...before, ...(await during), ...(await add(40))];
+    killed.open();
+    const jobs = [...before, ...(await addingDuringFailover), ...(await add(40))];
 
     await waitForCounts(queue, { completed: 60, waiting: 0, active: 0, failed: 0 });
     const results = (await queue.getCompleted()).map(
       ({ id, returnvalue }) => [id, returnvalue] as const,
     );
     expect(new Map(results)).toEqual(new Map(jobs.map(({ id, data }) => [id, data])));
-    await expect.poll(() => announced.size).toBe(60);
+    await expect.poll(() => completedIds.size).toBe(60);
   });
 });

@@ -84,7 +84,9 @@ export const IMPLICIT_PROGRAMS: readonly Program[] = [
       const deep: unknown = JSON.parse(`${"[".repeat(150)}${"]".repeat(150)}`);
       const values = ["\ud83d", deep, 2 ** 60, { "bullmq:json": "1" }];
       app.worker(({ name }) => Promise.resolve(values[Number(name)]));
-      const jobs = await queue.addBulk(values.map((_, at) => ({ name: String(at), data: {} })));
+      const jobs = await queue.addBulk(
+        values.map((_, index) => ({ name: String(index), data: {} })),
+      );
       const awaited = await Promise.all(jobs.map((job) => job.waitUntilFinished(events)));
       const stored = await Promise.all(
         jobs.map(async ({ id = "" }) => (await queue.getJob(id))?.returnvalue),

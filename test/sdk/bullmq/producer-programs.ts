@@ -132,7 +132,7 @@ export const PRODUCER_PROGRAMS: readonly Program[] = [
       // On a mesh, a worker that has run short jobs prefetches more, and those count as active.
       const busy = await queue.add("busy", {});
       const started = gate();
-      app.worker(() => new Promise(started.resources));
+      app.worker(() => new Promise(started.open));
       await started.opened;
       await queue.addBulk(["w1", "w2", "w3"].map((name) => ({ name, data: {} })));
       await queue.add("urgent", {}, { priority: 2 });
@@ -219,11 +219,11 @@ export const PRODUCER_PROGRAMS: readonly Program[] = [
       const edited = await queue.add("edited", { version: 1 }, { priority: 3 });
       const raised = await queue.add("raised", {}, { priority: 7 });
       const promoted = await queue.add("promoted", {}, { delay: HOUR_MS });
-      const hurried = await queue.add("hurried", {}, { delay: HOUR_MS, priority: 9 });
+      const rescheduled = await queue.add("hurried", {}, { delay: HOUR_MS, priority: 9 });
       await edited.updateData({ version: 2 });
       await raised.changePriority({ priority: 1 });
       await promoted.promote();
-      await hurried.changeDelay(1);
+      await rescheduled.changeDelay(1);
       const errors = [await outcomeOf(promoted.promote()), await outcomeOf(edited.changeDelay(5))];
       const order = await runAndRecordOrder(app, 4);
       const [editedView, raisedView] = [
@@ -261,7 +261,7 @@ export const PRODUCER_PROGRAMS: readonly Program[] = [
       await queue.removeDeduplicationKey("t");
       await add("after release", { id: "t" });
       const [waiting, delayed] = [await queue.getWaiting(), await queue.getDelayed()].map(namesOf);
-      return { simple, order, isThrottled, isHolder: ownsKey, waiting, delayed };
+      return { simple, order, isThrottled, ownsKey, waiting, delayed };
     },
     expected: {
       simple: ["1", "1"],

@@ -9,7 +9,7 @@ const SANDBOXED_PROCESSOR = new URL("sandboxed-processor.mjs", import.meta.url);
 const ROUNDING_MS = 5;
 
 const gapsOf = (timesMs: readonly number[]): number[] =>
-  timesMs.slice(1).map((timeMs, at) => timeMs - (timesMs[at] ?? 0) + ROUNDING_MS);
+  timesMs.slice(1).map((timeMs, index) => timeMs - (timesMs[index] ?? 0) + ROUNDING_MS);
 
 export const WORKER_PROGRAMS: readonly Program[] = [
   {
@@ -40,7 +40,7 @@ export const WORKER_PROGRAMS: readonly Program[] = [
         throw new RangeError(`declined ${attemptsMade}`);
       });
       await waitForCounts(queue, { failed: 1 });
-      const hasWaited = gapsOf(startsMs).map((gapMs, at) => gapMs >= 80 * 2 ** at);
+      const hasWaited = gapsOf(startsMs).map((gapMs, index) => gapMs >= 80 * 2 ** index);
       const failed = await viewOf(queue, job.id);
       await job.retry();
       await waitForCounts(queue, { completed: 1 });
@@ -155,12 +155,12 @@ export const WORKER_PROGRAMS: readonly Program[] = [
         for (const line of ["one", "two", "three\nlines", "four"])
           lengths.push(await job.log(line));
         await job.updateProgress({ rows: 4 });
-        reported.resources();
+        reported.open();
         await finish.opened;
       });
       await reported.opened;
       const running = { job: await viewOf(queue, id), ...(await queue.getJobLogs(id)) };
-      finish.resources();
+      finish.open();
       await waitForCounts(queue, { completed: 1 });
       await queue.addJobLog(id, "audited");
       const newest = await queue.getJobLogs(id, 0, 1, false);
@@ -185,8 +185,9 @@ export const WORKER_PROGRAMS: readonly Program[] = [
       for (let n = 0; n < 2; n++)
         app.worker(() => Promise.resolve(startsMs.push(Date.now())), options);
       await waitForCounts(queue, { completed: 5 });
-      const earliestMs = (at: number): number => beginMs + Math.floor(at / 2) * 300 - ROUNDING_MS;
-      return { isInWindow: startsMs.map((startMs, at) => startMs >= earliestMs(at)) };
+      const earliestMs = (index: number): number =>
+        beginMs + Math.floor(index / 2) * 300 - ROUNDING_MS;
+      return { isInWindow: startsMs.map((startMs, index) => startMs >= earliestMs(index)) };
     },
     expected: { isInWindow: [true, true, true, true, true] },
   },
@@ -227,11 +228,11 @@ export const WORKER_PROGRAMS: readonly Program[] = [
       await worker.resume();
       await waitFor("one job has started", () => started.length === 1);
       worker.concurrency = 3;
-      first.resources();
+      first.open();
       await waitFor("three more jobs have started", () => started.length === 4);
       await waitForCounts(queue, { completed: 1, active: 3, waiting: 1 });
       const resized = started.toSorted();
-      rest.resources();
+      rest.open();
       await waitForCounts(queue, { completed: 5 });
       return { whilePaused, resized };
     },
@@ -248,7 +249,7 @@ export const WORKER_PROGRAMS: readonly Program[] = [
       await Promise.all(workers.map((worker) => worker.waitUntilReady()));
       await waitForCounts(queue, { active: 2, waiting: 4 });
       const full = [await queue.isMaxed(), await queue.getGlobalConcurrency()];
-      finish.resources();
+      finish.open();
       await waitForCounts(queue, { completed: 6 });
       return { full };
     },
@@ -302,7 +303,7 @@ export const WORKER_PROGRAMS: readonly Program[] = [
         (_job, _token, signal) =>
           new Promise((_, reject) => {
             signal?.addEventListener("abort", () => reject(new Error(String(signal.reason))));
-            started.resources();
+            started.open();
           }),
       );
       await started.opened;

@@ -17,7 +17,7 @@ import type { Task } from "../../../src/gen/mesh/v1/task.js";
 import { SubmitTasksRequest } from "../../../src/gen/mesh/v1/task_service.js";
 import { FakeNode } from "../../gateway/fake-node.js";
 
-const problem = { field: "", httpStatus: 422, retryAfterMs: 0, logTimeMs: 0 };
+const baseProblem = { field: "", httpStatus: 422, retryAfterMs: 0, logTimeMs: 0 };
 
 let nodes: readonly FakeNode[];
 let client: Client;
@@ -237,7 +237,7 @@ describe("concurrent submissions", () => {
 
   test("are rejected individually", async () => {
     nodeAt(0).rejectionOfType.set("emial", {
-      ...problem,
+      ...baseProblem,
       ...{ code: "unknown_type", message: "no active worker handles emial", field: "type" },
     });
 

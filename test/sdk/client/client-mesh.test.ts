@@ -211,14 +211,14 @@ describe("queues and schedules", () => {
 describe("during a leader failure", () => {
   test("every submission is accepted once and returns its result", async () => {
     const submitted: Promise<string>[] = [];
-    const submitting = setInterval(() => {
+    const submitTimer = setInterval(() => {
       submitted.push(client.submit("process", "x", { queue: "failover" }).then(({ id }) => id));
     }, 5);
     const leader = await mesh.leader();
 
     mesh.kill(leader);
     await mesh.leaderAmong([...mesh.nodes.keys()]);
-    clearInterval(submitting);
+    clearInterval(submitTimer);
 
     const ids = await Promise.all(submitted);
     await Promise.all(ids.map((id) => client.handle("process", id).result()));

@@ -12,7 +12,7 @@ import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 const HOUR_MS = 3_600_000;
 const LARGE_DATA = "x".repeat(2_000);
 const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-keys-"));
-const indexed = new Map<string, number>();
+const indexedVersions = new Map<string, number>();
 const gates = new Map<unknown, () => void>();
 let mesh: TestMesh;
 let client: Client;
@@ -47,7 +47,7 @@ beforeAll(async () => {
       asleep: (_, ctx) => ctx.waitForEvent("go"),
       index: ({ data }) => {
         const { document, version } = data as { document: string; version: number };
-        indexed.set(document, version);
+        indexedVersions.set(document, version);
       },
     },
   });
@@ -331,7 +331,7 @@ test(
   "debounce keeps the last update after the leader is killed and Redis is wiped",
   { timeout: 120_000 },
   async () => {
-    const documents = Array.from({ length: 20 }, (_, at) => `document ${at}`);
+    const documents = Array.from({ length: 20 }, (_, index) => `document ${index}`);
     const update = (document: string, version: number) =>
       vi.waitFor(
         () =>
@@ -349,7 +349,7 @@ test(
       await updates;
     }
 
-    await vi.waitFor(() => expect([...indexed.values()]).toEqual(documents.map(() => 20)), {
+    await vi.waitFor(() => expect([...indexedVersions.values()]).toEqual(documents.map(() => 20)), {
       timeout: 60_000,
     });
     expect(await mesh.http.expectOk("POST", "/cluster/verify")).toMatchObject({ consistent: true });

@@ -23,8 +23,8 @@ const tasks = defineTasks({
   email: task<{ to: string }, { sent: boolean }>(),
   remind: task({ data: z.object({ at: z.coerce.date<string>() }) }),
 });
-type Typed = Client<typeof tasks>;
-declare const client: Typed;
+type TypedClient = Client<typeof tasks>;
+declare const client: TypedClient;
 
 test("task type names are available at run time", () => {
   expect(Object.keys(tasks)).toEqual(["email", "remind"]);
@@ -37,13 +37,13 @@ describe("a client with task types", () => {
 
     expectTypeOf(submit).returns.resolves.toEqualTypeOf<TaskHandle<{ sent: boolean }>>();
     expectTypeOf(resultById).returns.resolves.toEqualTypeOf<{ sent: boolean }>();
-    expectTypeOf<Parameters<Typed["submit"]>[0]>().toEqualTypeOf<"email" | "remind">();
+    expectTypeOf<Parameters<TypedClient["submit"]>[0]>().toEqualTypeOf<"email" | "remind">();
     expectTypeOf<Parameters<typeof client.submit<"email">>[1]>().toEqualTypeOf<{ to: string }>();
     expectTypeOf<Parameters<typeof client.submit<"remind">>[1]>().toEqualTypeOf<{ at: string }>();
   });
 
   test("checks the data of each task in submitMany", () => {
-    type Item = Parameters<Typed["submitMany"]>[0][number];
+    type Item = Parameters<TypedClient["submitMany"]>[0][number];
 
     expectTypeOf<{ type: "email"; data: { to: string } }>().toExtend<Item>();
     expectTypeOf<{ type: "email"; data: { at: string } }>().not.toExtend<Item>();
@@ -51,7 +51,7 @@ describe("a client with task types", () => {
   });
 
   test("checks the task of a schedule", () => {
-    type Scheduled = Parameters<Typed["schedules"]["put"]>[1]["task"];
+    type Scheduled = Parameters<TypedClient["schedules"]["put"]>[1]["task"];
 
     expectTypeOf<{ type: "remind"; data: { at: string } }>().toExtend<Scheduled>();
     expectTypeOf<{ type: "remind"; data: { to: string } }>().not.toExtend<Scheduled>();
@@ -59,11 +59,11 @@ describe("a client with task types", () => {
 });
 
 test("a client without task types accepts any type and data", () => {
-  type Any = Awaited<ReturnType<typeof connect>>;
+  type UntypedClient = Awaited<ReturnType<typeof connect>>;
 
-  expectTypeOf<Parameters<Any["submit"]>[0]>().toEqualTypeOf<string>();
-  expectTypeOf<Parameters<Any["submit"]>[1]>().toBeUnknown();
-  expectTypeOf<Awaited<ReturnType<Any["get"]>>>().toEqualTypeOf<Task>();
+  expectTypeOf<Parameters<UntypedClient["submit"]>[0]>().toEqualTypeOf<string>();
+  expectTypeOf<Parameters<UntypedClient["submit"]>[1]>().toBeUnknown();
+  expectTypeOf<Awaited<ReturnType<UntypedClient["get"]>>>().toEqualTypeOf<Task>();
 });
 
 describe("ctx.submit with task types", () => {

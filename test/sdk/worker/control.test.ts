@@ -44,9 +44,14 @@ afterAll(async () => {
   rmSync(folder, { recursive: true, force: true });
 });
 
-async function start(options: Pick<WorkerOptions, "handlers" | "concurrency" | "queues">) {
-  const quiet = { stopOnSignals: false, stopGraceMs: 0, fastTakeover: false, log: () => undefined };
-  const worker = createWorker({ nodes, token: tokens.admin, ...quiet, ...options });
+async function startWorker(options: Pick<WorkerOptions, "handlers" | "concurrency" | "queues">) {
+  const baseOptions = {
+    stopOnSignals: false,
+    stopGraceMs: 0,
+    fastTakeover: false,
+    log: () => undefined,
+  };
+  const worker = createWorker({ nodes, token: tokens.admin, ...baseOptions, ...options });
   onTestFinished(() => worker.stop());
   await worker.start();
   return worker;
@@ -87,7 +92,7 @@ describe("pause", () => {
       // By then the worker has earned prefetch credit.
       if ((starts += 1) === 100) paused = worker.pause().then(() => starts);
     };
-    const worker = await start({ handlers: { short }, concurrency: 2 });
+    const worker = await startWorker({ handlers: { short }, concurrency: 2 });
     const handles = await submit("short", 200, { queue: "short", maxAttempts: 1 });
 
     const startsAtPause = await waitFor("the worker is paused", () => paused);
@@ -105,7 +110,7 @@ describe("pause", () => {
 
   test("a running task continues, and the worker is shown as paused", async () => {
     const { running, handler, finish } = gatedHandler();
-    const worker = await start({ handlers: { long: handler } });
+    const worker = await startWorker({ handlers: { long: handler } });
     const first = await client.submit("long", null);
     await waitFor("the task is running", () => running.size === 1);
 
@@ -130,7 +135,7 @@ describe("pause", () => {
 describe("setConcurrency", () => {
   test("raises and lowers the limit while tasks run", async () => {
     const { running, handler, finish } = gatedHandler();
-    const worker = await start({ handlers: { sized: handler }, concurrency: 1 });
+    const worker = await startWorker({ handlers: { sized: handler }, concurrency: 1 });
     await submit("sized", 6, { queue: "sized" });
     const counts = async () => (await client.queues.get("sized")).counts;
     await waitFor("one task is running", () => running.size === 1);
@@ -160,7 +165,7 @@ describe("setConcurrency", () => {
 describe("progress", () => {
   test("JSON is encrypted in Redis, and hidden from a reader", async () => {
     const value = { file: "größe plan.pdf", done: 1 };
-    await start({ handlers: { report: (_task, ctx) => ctx.progress(value) } });
+    await startWorker({ handlers: { report: (_task, ctx) => ctx.progress(value) } });
     const { id } = await client.submit("report", null);
 
     await expect.poll(() => client.get(id)).toMatchObject({ progress: null, progressData: value });
@@ -194,7 +199,10 @@ describe("a fallback handler", () => {
   const URL_TYPE = "https://example.social/users/größe/inbox?a=1,b={2}";
 
   test("handles unknown types in its queues, but not built-in types", async () => {
-    await start({ queues: ["inbox"], handlers: { own: () => "own", "*": ({ type }) => type } });
+    await startWorker({
+      queues: ["inbox"],
+      handlers: { own: () => "own", "*": ({ type }) => type },
+    });
     const resultOf = async (type: string, queue = "inbox"): Promise<unknown> =>
       (await client.submit(type, "text", { queue })).result();
 
@@ -209,7 +217,7 @@ describe("a fallback handler", () => {
   test("does not bypass the limit of a type", async () => {
     const { running, handler } = gatedHandler();
     const handlers = { video: handler, "*": () => "other" };
-    await start({ queues: ["media"], handlers, concurrency: { types: { video: 1 } } });
+    await startWorker({ queues: ["media"], handlers, concurrency: { types: { video: 1 } } });
 
     await submit("video", 3, { queue: "media" });
 
@@ -234,7 +242,7 @@ describe("a fallback handler", () => {
 
   test("lets the mesh accept unknown types while its worker is down, even after a leader restart", async () => {
     const options = { queues: ["later"], handlers: { "*": () => "caught" } };
-    await (await start(options)).stop();
+    await (await startWorker(options)).stop();
     await (await client.submit("process", "after the declaration")).result();
     mesh.kill("n1");
     await mesh.restart("n1");
@@ -242,7 +250,7 @@ describe("a fallback handler", () => {
 
     const handle = await client.submit("never-seen", null, { queue: "later" });
 
-    await start(options);
+    await startWorker(options);
     expect(await handle.result()).toBe("caught");
   });
 });

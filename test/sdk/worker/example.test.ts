@@ -13,7 +13,9 @@ beforeAll(async () => {
 afterAll(() => mesh.close(), 60_000);
 
 /** Runs an example unmodified. Resolves on its first output. */
-async function start(example: string): Promise<ChildProcessByStdio<null, Readable, Readable>> {
+async function startExample(
+  example: string,
+): Promise<ChildProcessByStdio<null, Readable, Readable>> {
   const file = fileURLToPath(new URL(`../../../docs/examples/${example}`, import.meta.url));
   const program = spawn(process.execPath, [file], {
     env: { ...process.env, TASKMESH_NODES: mesh.addressOf("n1") },
@@ -25,7 +27,7 @@ async function start(example: string): Promise<ChildProcessByStdio<null, Readabl
 }
 
 test("the example worker counts words and shuts down cleanly on SIGTERM", async () => {
-  const program = await start("word-worker.mjs");
+  const program = await startExample("word-worker.mjs");
   const exited = waitForExit(program);
 
   const data = { text: "To be or not to be" };
@@ -40,7 +42,7 @@ test("the example worker counts words and shuts down cleanly on SIGTERM", async 
 });
 
 test("the example worker that uses the protocol directly runs tasks", async () => {
-  await start("protocol-worker.mjs");
+  await startExample("protocol-worker.mjs");
 
   const tasks = await Promise.all(
     Array.from({ length: 20 }, () => mesh.http.submit({ type: "upper", data: "hello" })),

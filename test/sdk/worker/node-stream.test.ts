@@ -25,7 +25,7 @@ const SLOWDOWN_SEQUENCE = 5;
 
 const cleanups: (() => void)[] = [];
 afterEach(() => {
-  for (const close of cleanups.splice(0)) close();
+  for (const cleanup of cleanups.splice(0)) cleanup();
 });
 
 /**
@@ -76,7 +76,7 @@ async function startNode(
  * Starts a worker stream that renews its lease continuously.
  * @param onLease receives the number of consecutive leases from the current node
  */
-function attach(
+function startStream(
   addresses: readonly string[],
   onLease: (streak: number) => void,
   reasons: string[] = [],
@@ -100,7 +100,7 @@ function attach(
       onLease(streak);
       channel?.sendKeepalive({ sequence: streak + 1 });
     },
-    onBroken: () => undefined,
+    onDisconnected: () => undefined,
     onReset: () => undefined,
     onRejected: () => undefined,
     onNoNodes: () => undefined,
@@ -118,7 +118,7 @@ test("a worker stays on one node if all nodes are equally slow", async () => {
   const addresses = [await startNode(SLOW_RESPONSE_MS), await startNode(SLOW_RESPONSE_MS)];
   let longestStreak = 0;
 
-  attach(addresses, (streak) => (longestStreak = Math.max(longestStreak, streak)));
+  startStream(addresses, (streak) => (longestStreak = Math.max(longestStreak, streak)));
 
   await waitFor(
     "one node has granted many consecutive leases",
@@ -130,7 +130,7 @@ test("a worker stays on a node that slows down gradually", async () => {
   const addresses = [await startNode(SLOW_RESPONSE_MS / 2, SLOW_RESPONSE_MS), await startNode(0)];
   let leases = 0;
 
-  const abandonedNodes = attach(addresses, () => (leases += 1));
+  const abandonedNodes = startStream(addresses, () => (leases += 1));
 
   await waitFor("the worker has received many leases", () => leases >= CONSECUTIVE_LEASES);
   expect(abandonedNodes).toEqual([]);
@@ -140,7 +140,7 @@ test("a worker with a long lease tolerates a sudden delay", async () => {
   const addresses = [await startNode(0, 2 * SLOW_RESPONSE_MS, [], 30_000), await startNode(0)];
   let leases = 0;
 
-  const abandonedNodes = attach(addresses, () => (leases += 1));
+  const abandonedNodes = startStream(addresses, () => (leases += 1));
 
   await waitFor("a delayed lease arrives", () => leases > SLOWDOWN_SEQUENCE);
   expect(abandonedNodes).toEqual([]);
@@ -150,7 +150,7 @@ test("a worker does not leave a node because of its own stall", async () => {
   const addresses = [await startNode(0), await startNode(0)];
   let leases = 0;
 
-  const abandonedNodes = attach(addresses, () => {
+  const abandonedNodes = startStream(addresses, () => {
     leases += 1;
     // After the stall, expired timers fire before the node's response is read.
     if (leases <= STALLS) setImmediate(() => blockEventLoop(2 * LEASE_MS));
@@ -166,7 +166,7 @@ test("a worker does not retry a silent node under another address", async () => 
   const name = silent.replace("127.0.0.1", "localhost");
   let longestStreak = 0;
 
-  const abandonedNodes = attach(
+  const abandonedNodes = startStream(
     [name],
     (streak) => (longestStreak = Math.max(longestStreak, streak)),
   );
@@ -188,7 +188,7 @@ test("a plaintext worker at a TLS port suggests the tls option", async () => {
   await once(server, "listening");
   const reasons: string[] = [];
 
-  attach([`127.0.0.1:${(server.address() as AddressInfo).port}`], () => undefined, reasons);
+  startStream([`127.0.0.1:${(server.address() as AddressInfo).port}`], () => undefined, reasons);
 
   await waitFor("the hint is logged", () =>
     reasons.some((reason) => reason.endsWith("set the tls option")),

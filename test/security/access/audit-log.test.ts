@@ -36,10 +36,10 @@ test("each call is one line of JSON, whatever it contains", async () => {
 
 test("the size and number of files are limited", async () => {
   const audit = new AuditLog({ folder, name: "gateway", maxBytes: 10_000, files: 3, log });
-  for (let at = 0; at < 1_000; at += 1) {
-    audit.write({ ...CALL, target: `/${at}` });
-    if (at % 50 !== 49) continue;
-    const isWritten = (file: string): boolean => readFileSync(file, "utf8").includes(`"/${at}"`);
+  for (let index = 0; index < 1_000; index += 1) {
+    audit.write({ ...CALL, target: `/${index}` });
+    if (index % 50 !== 49) continue;
+    const isWritten = (file: string): boolean => readFileSync(file, "utf8").includes(`"/${index}"`);
     await waitFor("the latest line is written", () =>
       readdirSync(folder).some((file) => isWritten(path.join(folder, file))),
     );
@@ -56,26 +56,26 @@ test("the size and number of files are limited", async () => {
 test("with one file, the log is replaced when it reaches its size limit in bytes", async () => {
   const audit = new AuditLog({ folder, name: "gateway", maxBytes: 10_000, files: 1, log });
   const read = (): string => readFileSync(path.join(folder, "gateway.jsonl"), "utf8");
-  for (let at = 0; at < 30; at += 1) {
-    audit.write({ ...CALL, target: `/${at}/${"語".repeat(150)}` });
-    await waitFor("the line is written", () => read().includes(`"/${at}/`));
+  for (let index = 0; index < 30; index += 1) {
+    audit.write({ ...CALL, target: `/${index}/${"語".repeat(150)}` });
+    await waitFor("the line is written", () => read().includes(`"/${index}/`));
     expect(Buffer.byteLength(read())).toBeLessThanOrEqual(10_000);
   }
   audit.close();
 });
 
 test("each caller has a rate limit that refills over time", () => {
-  const rates = new CallRateLimiter(10);
+  const limiter = new CallRateLimiter(10);
   const ada = { kind: "granted", name: "ada", grants: [{ role: "read" }] } as const;
   const mesh = { kind: "granted", name: "mesh", grants: [{ role: "mesh" }] } as const;
-  const waitsMs = Array.from({ length: 20 }, () => rates.take(ada, 1_000));
+  const waitsMs = Array.from({ length: 20 }, () => limiter.tryAcquire(ada, 1_000));
 
   expect(waitsMs.filter((waitMs) => waitMs === 0)).toHaveLength(10);
   expect(waitsMs.at(-1)).toBe(100);
-  expect(rates.take(ada, 1_100)).toBe(0);
-  expect(rates.take(ada, 1_100)).toBe(100);
-  expect(rates.take({ ...ada }, 1_100)).toBe(0);
-  expect(Array.from({ length: 20 }, () => rates.take(mesh, 1_000)).every((ms) => ms === 0)).toBe(
-    true,
-  );
+  expect(limiter.tryAcquire(ada, 1_100)).toBe(0);
+  expect(limiter.tryAcquire(ada, 1_100)).toBe(100);
+  expect(limiter.tryAcquire({ ...ada }, 1_100)).toBe(0);
+  expect(
+    Array.from({ length: 20 }, () => limiter.tryAcquire(mesh, 1_000)).every((ms) => ms === 0),
+  ).toBe(true);
 });

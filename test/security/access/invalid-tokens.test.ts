@@ -65,17 +65,17 @@ test.each([
 
 describe("while a token is being guessed", () => {
   let tokens: TestTokens;
-  let known: KnownTokens;
+  let knownTokens: KnownTokens;
   const authenticateFrom = (address: string, token: string) =>
-    known.authenticateToken(() => address, token);
+    knownTokens.authenticateToken(() => address, token);
 
   beforeAll(() => {
     tokens = new TestTokens();
-    known = new KnownTokens({ file: tokens.file });
+    knownTokens = new KnownTokens({ file: tokens.file });
   });
 
   afterAll(() => {
-    known.close();
+    knownTokens.close();
     tokens.remove();
   });
 
@@ -93,7 +93,7 @@ describe("while a token is being guessed", () => {
   test("an expired token is always reported as expired", () => {
     const expiresAt = new Date(Date.now() - 1_000).toISOString();
     const old = tokens.addUntil("old", expiresAt, "read");
-    known.check();
+    knownTokens.check();
     const results = Array.from({ length: 1_000 }, () => authenticateFrom("10.0.0.9", old));
 
     expect(results).toEqual(

@@ -7,11 +7,11 @@ import { TestTokens } from "../../support/tokens.js";
 
 const DAY_MS = 86_400_000;
 /** Long enough that only the test triggers a reload. */
-const pollIntervalMs = 2 ** 30;
+const checkIntervalMs = 2 ** 30;
 
 describe("known tokens", () => {
   let tokens: TestTokens;
-  let known: KnownTokens;
+  let knownTokens: KnownTokens;
   const logged: string[] = [];
   const log = {
     info: (line: string) => logged.push(line),
@@ -21,22 +21,22 @@ describe("known tokens", () => {
   beforeEach(() => {
     logged.length = 0;
     tokens = new TestTokens();
-    known = new KnownTokens({ file: tokens.file, log, checkIntervalMs: pollIntervalMs });
+    knownTokens = new KnownTokens({ file: tokens.file, log, checkIntervalMs });
   });
 
   afterEach(() => {
-    known.close();
+    knownTokens.close();
     tokens.remove();
   });
 
   test("identify the owner of a valid token and reject any other token", () => {
-    const principal = known.principalOfToken(tokens.admin);
+    const principal = knownTokens.principalOfToken(tokens.admin);
     const changedChar = tokens.admin.at(-2) === "A" ? "B" : "A";
     const forged = tokens.admin.slice(0, -2) + changedChar + tokens.admin.slice(-1);
 
     expect(principal).toEqual({ kind: "granted", name: "admin", grants: [{ role: "admin" }] });
     for (const other of [forged, "", "taskmesh_", "a".repeat(100_000), `${tokens.admin}\n`]) {
-      expect(known.principalOfToken(other).kind).toBe("stranger");
+      expect(knownTokens.principalOfToken(other).kind).toBe("stranger");
     }
   });
 
@@ -50,13 +50,13 @@ describe("known tokens", () => {
 
   test("are reloaded when the file changes", () => {
     const ada = tokens.add("ada", "read");
-    const before = known.principalOfToken(ada);
-    known.check();
-    const after = known.principalOfToken(ada);
+    const before = knownTokens.principalOfToken(ada);
+    knownTokens.check();
+    const after = knownTokens.principalOfToken(ada);
     tokens.drop("ada");
-    known.check();
+    knownTokens.check();
 
-    expect([before.kind, after.kind, known.principalOfToken(ada).kind]).toEqual([
+    expect([before.kind, after.kind, knownTokens.principalOfToken(ada).kind]).toEqual([
       "stranger",
       "granted",
       "stranger",
@@ -68,24 +68,24 @@ describe("known tokens", () => {
     const text = readFileSync(tokens.file, "utf8");
     for (const broken of [text.slice(0, 100), "", '{"tokens":[{}]}']) {
       writeFileSync(tokens.file, broken);
-      known.check();
-      expect(known.problem).toBeUndefined();
-      known.check();
-      expect(known.problem).toContain("still in use");
-      expect(known.principalOfToken(tokens.admin).kind).toBe("granted");
+      knownTokens.check();
+      expect(knownTokens.problem).toBeUndefined();
+      knownTokens.check();
+      expect(knownTokens.problem).toContain("still in use");
+      expect(knownTokens.principalOfToken(tokens.admin).kind).toBe("granted");
       writeFileSync(tokens.file, text);
-      known.check();
-      expect(known.problem).toBeUndefined();
+      knownTokens.check();
+      expect(knownTokens.problem).toBeUndefined();
     }
     expect(logged.filter((line) => line.includes("still in use"))).toHaveLength(3);
   });
 
   test("expire", () => {
     const ada = tokens.addUntil("ada", new Date(Date.now() + DAY_MS).toISOString(), "read");
-    known.check();
+    knownTokens.check();
 
-    expect(known.principalOfToken(ada).kind).toBe("granted");
-    expect(known.principalOfToken(ada, Date.now() + 2 * DAY_MS)).toEqual({
+    expect(knownTokens.principalOfToken(ada).kind).toBe("granted");
+    expect(knownTokens.principalOfToken(ada, Date.now() + 2 * DAY_MS)).toEqual({
       kind: "stranger",
       reason: expect.stringContaining("expired on") as string,
     });
@@ -93,27 +93,29 @@ describe("known tokens", () => {
 
   describe("a session", () => {
     test("is valid until it expires or its token is removed", () => {
-      const session = known.startSession(tokens.admin, DAY_MS);
+      const session = knownTokens.startSession(tokens.admin, DAY_MS);
       const text = session?.text ?? "";
 
-      expect(known.principalOfSession(text)).toEqual(known.principalOfToken(tokens.admin));
-      expect(known.principalOfSession(text, Date.now() + 2 * DAY_MS).kind).toBe("stranger");
+      expect(knownTokens.principalOfSession(text)).toEqual(
+        knownTokens.principalOfToken(tokens.admin),
+      );
+      expect(knownTokens.principalOfSession(text, Date.now() + 2 * DAY_MS).kind).toBe("stranger");
       tokens.drop("admin");
-      known.check();
-      expect(known.principalOfSession(text).kind).toBe("stranger");
+      knownTokens.check();
+      expect(knownTokens.principalOfSession(text).kind).toBe("stranger");
     });
 
     test("does not outlive its token and cannot be extended", () => {
       const expiresAt = new Date(Date.now() + DAY_MS).toISOString();
       const ada = tokens.addUntil("ada", expiresAt, "read");
-      known.check();
-      const session = known.startSession(ada, 9 * DAY_MS);
+      knownTokens.check();
+      const session = knownTokens.startSession(ada, 9 * DAY_MS);
       const text = session?.text ?? "";
       const extended = text.replace(/\.\d+\./, `.${Date.now() + 9 * DAY_MS}.`);
 
       expect(session?.untilMs).toBe(Date.parse(expiresAt));
-      expect(known.principalOfSession(text).kind).toBe("granted");
-      expect(known.principalOfSession(extended).kind).toBe("stranger");
+      expect(knownTokens.principalOfSession(text).kind).toBe("granted");
+      expect(knownTokens.principalOfSession(extended).kind).toBe("stranger");
     });
 
     test("cannot be forged from the token file", () => {
@@ -122,8 +124,8 @@ describe("known tokens", () => {
       const [, hash = ""] = /"hash": "([\w-]+)"/.exec(text) ?? [];
       const forged = createSession(`taskmesh_${id}_${hash}`, Date.now() + DAY_MS);
 
-      expect(known.principalOfSession(forged).kind).toBe("stranger");
-      expect(known.startSession(`taskmesh_${id}_${hash}`, DAY_MS)).toBeUndefined();
+      expect(knownTokens.principalOfSession(forged).kind).toBe("stranger");
+      expect(knownTokens.startSession(`taskmesh_${id}_${hash}`, DAY_MS)).toBeUndefined();
     });
   });
 });

@@ -13,16 +13,16 @@ test.each([
   ["nobody", "DNS:localhost", "has no mesh identity", "client"],
 ])(
   "the rejection of a certificate of %s explains how to create a valid one",
-  (_label, names, found, command) => {
+  (_label, names, expectedReason, command) => {
     const certificate = { subjectAltName: names };
 
     for (const [principal, expected] of [
-      [principalOf(certificate, "shop"), found],
+      [principalOf(certificate, "shop"), expectedReason],
       [principalOf(undefined, "shop"), "none was provided"],
       [principalOf(undefined, "shop", "CERT_HAS_EXPIRED"), "is invalid (CERT_HAS_EXPIRED)"],
     ] as const) {
       const reason = principal.kind === "stranger" ? principal.reason : "";
-      const certsArguments = expected === found ? command : "client";
+      const certsArguments = expected === expectedReason ? command : "client";
       expect(reason).toContain(expected);
       expect(reason).toContain(
         `create it with "taskmesh certs ${certsArguments} --config <file>", using a config with "mesh": "shop"`,

@@ -45,11 +45,11 @@ async function authenticate(token: string, settings: object = {}): Promise<unkno
       jwt: { ...("keysUrl" in settings ? {} : { keysFile }), ...ISSUER, ...settings },
     },
   });
-  const signed = access.jwt && new JwtVerifier(access.jwt, undefined);
-  const known = new KnownTokens({ file: tokens.file, signed });
-  await known.verifyJwt(token);
-  const principal = known.principalOfToken(token);
-  known.close();
+  const verifier = access.jwt && new JwtVerifier(access.jwt, undefined);
+  const knownTokens = new KnownTokens({ file: tokens.file, jwtVerifier: verifier });
+  await knownTokens.verifyJwt(token);
+  const principal = knownTokens.principalOfToken(token);
+  knownTokens.close();
   return principal;
 }
 
@@ -112,16 +112,19 @@ test("a token is rejected after its key is removed from the file", async () => {
     },
   });
   if (access.jwt === undefined) throw new Error("access.jwt is missing from the parsed config");
-  const signed = new JwtVerifier(access.jwt, undefined);
+  const verifier = new JwtVerifier(access.jwt, undefined);
   const token = await sign({ roles: ["read"] });
-  await signed.verify(token);
-  expect(signed.principalOfToken(token).kind).toBe("granted");
+  await verifier.verify(token);
+  expect(verifier.principalOfToken(token).kind).toBe("granted");
   const { publicKey } = await generateKeyPair("ES256");
   const other = { ...(await exportJWK(publicKey)), kid: "k2", alg: "ES256" };
   writeFileSync(file, JSON.stringify({ keys: [other] }));
 
-  await waitFor("the token is rejected", () => signed.principalOfToken(token).kind === "stranger");
-  signed.close();
+  await waitFor(
+    "the token is rejected",
+    () => verifier.principalOfToken(token).kind === "stranger",
+  );
+  verifier.close();
 });
 
 test("keys are fetched from the provider's URL", async () => {
@@ -154,17 +157,20 @@ test("a token survives a provider outage, but not the withdrawal of its key", as
   const files = { tokensFile: tokens.file, meshTokenFile: tokens.meshFile };
   const { access } = configSchema.parse({ access: { ...files, jwt } });
   if (access.jwt === undefined) throw new Error("access.jwt is missing from the parsed config");
-  const signed = new JwtVerifier(access.jwt, undefined, 20);
+  const verifier = new JwtVerifier(access.jwt, undefined, 20);
   const token = await sign({ roles: ["read"] });
-  await signed.verify(token);
+  await verifier.verify(token);
 
   responseBody = undefined;
   await waitFor("several key fetches have failed", () => failedFetches > 3);
-  expect(signed.principalOfToken(token).kind).toBe("granted");
+  expect(verifier.principalOfToken(token).kind).toBe("granted");
   responseBody = '{"keys":[]}';
-  await waitFor("the token is rejected", () => signed.principalOfToken(token).kind === "stranger");
+  await waitFor(
+    "the token is rejected",
+    () => verifier.principalOfToken(token).kind === "stranger",
+  );
 
-  signed.close();
+  verifier.close();
   server.closeAllConnections();
   server.close();
 });
@@ -172,7 +178,7 @@ test("a token survives a provider outage, but not the withdrawal of its key", as
 const HOUR_MS = 3_600_000;
 
 /** Creates a JwtVerifier from `access.jwt` settings. */
-function signedTokens(settings: object, log?: FileLog): JwtVerifier {
+function createVerifier(settings: object, log?: FileLog): JwtVerifier {
   const files = { tokensFile: tokens.file, meshTokenFile: tokens.meshFile };
   const { access } = configSchema.parse({ access: { ...files, jwt: { ...ISSUER, ...settings } } });
   if (access.jwt === undefined) throw new Error("access.jwt is missing from the parsed config");
@@ -181,18 +187,18 @@ function signedTokens(settings: object, log?: FileLog): JwtVerifier {
 
 test("a token rejected because the clock was ahead is accepted soon after the clock is fixed", async () => {
   vi.useFakeTimers({ toFake: ["Date", "performance"] });
-  const signed = signedTokens({ keysFile });
+  const verifier = createVerifier({ keysFile });
   const token = await sign({ roles: ["read"] });
   vi.setSystemTime(Date.now() + HOUR_MS);
-  await signed.verify(token);
-  expect(signed.principalOfToken(token).kind).toBe("stranger");
+  await verifier.verify(token);
+  expect(verifier.principalOfToken(token).kind).toBe("stranger");
 
   vi.setSystemTime(Date.now() - HOUR_MS);
   vi.advanceTimersByTime(6_000);
-  await signed.verify(token);
+  await verifier.verify(token);
 
-  expect(signed.principalOfToken(token)).toMatchObject(ADA);
-  signed.close();
+  expect(verifier.principalOfToken(token)).toMatchObject(ADA);
+  verifier.close();
 });
 
 test("a token with a new key is accepted even if the clock was set back since the last fetch", async () => {
@@ -200,18 +206,18 @@ test("a token with a new key is accepted even if the clock was set back since th
   const server = createServer((_request, response) => response.end(keys));
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
   const { port } = server.address() as AddressInfo;
-  const signed = signedTokens({ keysUrl: `http://127.0.0.1:${port}/jwks` });
+  const verifier = createVerifier({ keysUrl: `http://127.0.0.1:${port}/jwks` });
   vi.useFakeTimers({ toFake: ["Date", "performance"] });
-  await signed.verify(await sign({ roles: ["admin"] }));
+  await verifier.verify(await sign({ roles: ["admin"] }));
 
   vi.setSystemTime(Date.now() - 24 * HOUR_MS);
   vi.advanceTimersByTime(30_000);
   keys = keySet;
   const token = await sign({ roles: ["read"] });
-  await signed.verify(token);
+  await verifier.verify(token);
 
-  expect(signed.principalOfToken(token)).toMatchObject(ADA);
-  signed.close();
+  expect(verifier.principalOfToken(token)).toMatchObject(ADA);
+  verifier.close();
   server.closeAllConnections();
   server.close();
 });
@@ -250,12 +256,12 @@ test.for([
     const { port } = server.address() as AddressInfo;
     vi.useFakeTimers({ toFake: ["performance", "setInterval", "clearInterval"] });
     const log = { info: vi.fn<FileLog["info"]>(), warn: vi.fn<FileLog["warn"]>() };
-    const signed = signedTokens({ keysUrl: `http://127.0.0.1:${port}/jwks` }, log);
+    const verifier = createVerifier({ keysUrl: `http://127.0.0.1:${port}/jwks` }, log);
     context.onTestFinished(() => void server.close());
     const acceptsNewToken = async (): Promise<boolean> => {
       const token = await sign({ roles: ["read"], jti: randomUUID() });
-      await signed.verify(token);
-      return signed.principalOfToken(token).kind === "granted";
+      await verifier.verify(token);
+      return verifier.principalOfToken(token).kind === "granted";
     };
     expect(await acceptsNewToken()).toBe(true);
 
@@ -274,6 +280,6 @@ test.for([
     reply = [200, keySet];
     vi.advanceTimersByTime(5_000);
     expect(await acceptsNewToken()).toBe(true);
-    signed.close();
+    verifier.close();
   },
 );

@@ -46,9 +46,11 @@ describe("decryption fails", () => {
   test("if any character is changed or the text is truncated", () => {
     const encrypted = encrypt('"Hello"');
     const payloadStart = encrypted.lastIndexOf(".") + 1;
-    for (let at = payloadStart; at < encrypted.length - 1; at += 1) {
+    for (let index = payloadStart; index < encrypted.length - 1; index += 1) {
       const changed =
-        encrypted.slice(0, at) + (encrypted[at] === "A" ? "B" : "A") + encrypted.slice(at + 1);
+        encrypted.slice(0, index) +
+        (encrypted[index] === "A" ? "B" : "A") +
+        encrypted.slice(index + 1);
       expect(() => decryptText(changed, key, location)).toThrow(CiphertextAuthError);
     }
     expect(() => decryptText(encrypted.slice(0, -4), key, location)).toThrow(CiphertextAuthError);

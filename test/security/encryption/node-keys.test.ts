@@ -9,7 +9,7 @@ import { NodeKeys } from "../../../src/security/encryption/node-keys.js";
 import { DecryptionError, Keyring } from "../../../src/security/encryption/keyring.js";
 
 const location = { owner: "task 1", field: "data" };
-const openKeys: NodeKeys[] = [];
+const createdKeys: NodeKeys[] = [];
 let folder: string;
 let file: string;
 let log: string[];
@@ -20,7 +20,7 @@ beforeEach(() => {
   log = [];
 });
 afterEach(() => {
-  for (const keys of openKeys.splice(0)) keys.close();
+  for (const keys of createdKeys.splice(0)) keys.close();
   rmSync(folder, { recursive: true, force: true });
 });
 
@@ -33,7 +33,7 @@ function rotate(): string {
 function nodeWith(keysFile: string | undefined) {
   const record = (line: string): number => log.push(line);
   const keys = new NodeKeys({ file: keysFile, log: { info: record, warn: record } });
-  openKeys.push(keys);
+  createdKeys.push(keys);
   return { keys, keyring: new Keyring(keys) };
 }
 

@@ -7,9 +7,9 @@ import { TestCertificates } from "../../support/certificates.js";
 const NODE = { role: "node", id: "n1" } as const;
 const DAY_MS = 86_400_000;
 /** Long enough that only the test triggers a reload. */
-const pollIntervalMs = 2 ** 30;
+const checkIntervalMs = 2 ** 30;
 
-const span = (fromDays: number, toDays: number): ValidityPeriod => {
+const validityInDays = (fromDays: number, toDays: number): ValidityPeriod => {
   const nowMs = Date.now();
   return { fromMs: nowMs + fromDays * DAY_MS, toMs: nowMs + toDays * DAY_MS };
 };
@@ -37,7 +37,7 @@ describe("the certificate of a process", () => {
       owner,
       files,
       log,
-      checkIntervalMs: pollIntervalMs,
+      checkIntervalMs,
     });
   };
 
@@ -111,9 +111,9 @@ describe("the certificate of a process", () => {
   });
 
   test.each([
-    ["has expired", span(-10, -2), /expired on .*, 2 days ago: renew it/],
-    ["is not valid yet", span(3, 90), /is not valid before .*, 3 days from now/],
-    ["expires soon", span(-85, 5), /expires in 5 days, on .*: renew it/],
+    ["has expired", validityInDays(-10, -2), /expired on .*, 2 days ago: renew it/],
+    ["is not valid yet", validityInDays(3, 90), /is not valid before .*, 3 days from now/],
+    ["expires soon", validityInDays(-85, 5), /expires in 5 days, on .*: renew it/],
   ])("that %s causes a warning", async (_label, validity, message) => {
     await certificates.issue(NODE, validity);
 

@@ -12,7 +12,7 @@ import { assign, submit, workerHarness } from "../../support/worker-harness.js";
 import { hostHarness } from "../host-harness.js";
 
 /** A host that responds only when the test makes it. */
-class SilentHost extends HostedAttempts {
+class ManualHost extends HostedAttempts {
   readonly hasFreeSlot = true;
   readonly rejection = undefined;
   close = () => Promise.resolve();
@@ -34,9 +34,9 @@ function manualDeliveryTimeout() {
   return () => timeouts.forEach((fire) => fire());
 }
 
-async function runningInHost(...taskIds: string[]) {
+async function startTasksInHost(...taskIds: string[]) {
   const timeOut = manualDeliveryTimeout();
-  const host = new SilentHost(() => undefined, new PlaceEvents());
+  const host = new ManualHost(() => undefined, new PlaceEvents());
   const { agent, channel, grant, apply } = workerHarness({ host });
   onTestFinished(() => void agent.stop(0));
   agent.attached(channel);
@@ -52,7 +52,7 @@ async function runningInHost(...taskIds: string[]) {
 
 describe("a worker whose handlers run in a host", () => {
   test("confirms a revocation only after every abort is delivered", async () => {
-    const { agent, deliver } = await runningInHost("a", "b");
+    const { agent, deliver } = await startTasksInHost("a", "b");
     const confirm = vi.fn<(reports: readonly unknown[]) => void>();
 
     void agent.revoked(1).then(confirm);
@@ -64,7 +64,7 @@ describe("a worker whose handlers run in a host", () => {
   });
 
   test("hands tasks back only after their aborts are delivered, and in order", async () => {
-    const { agent, channel, deliver } = await runningInHost("a", "b", "waiting");
+    const { agent, channel, deliver } = await startTasksInHost("a", "b", "waiting");
 
     agent.stalled();
     await deliver(2);
@@ -78,7 +78,7 @@ describe("a worker whose handlers run in a host", () => {
   });
 
   test("hands a task back during a drain only after its abort is delivered", async () => {
-    const { agent, channel, deliver } = await runningInHost("a");
+    const { agent, channel, deliver } = await startTasksInHost("a");
 
     await agent.drain(0);
     await turns();
@@ -89,7 +89,7 @@ describe("a worker whose handlers run in a host", () => {
   });
 
   test("does not delay the result of another task", async () => {
-    const { agent, channel, host } = await runningInHost("a", "b");
+    const { agent, channel, host } = await startTasksInHost("a", "b");
 
     agent.executor.abort("a", 1, "cancelled");
     host.handle({ kind: "report", number: 2, result: { kind: "result", json: "1" } });
@@ -99,7 +99,7 @@ describe("a worker whose handlers run in a host", () => {
   });
 
   test("hands a task back after a timeout if its handler blocks the host", async () => {
-    const { agent, channel, timeOut } = await runningInHost("a");
+    const { agent, channel, timeOut } = await startTasksInHost("a");
     agent.stalled();
     await turns();
 
@@ -129,7 +129,7 @@ test.each([
   const { executor } = harness;
   const releaseFile = join(harness.folder, "release");
   const assignment = harness.start(type, { dataJson: JSON.stringify(releaseFile) });
-  await harness.running();
+  await harness.waitUntilRunning();
 
   executor.abort(assignment.taskId, assignment.fence, "cancelled");
   expect(executor.aborts.has(assignment)).toBe(true);

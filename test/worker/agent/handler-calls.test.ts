@@ -36,12 +36,12 @@ function fakeMesh(...rejections: QueueError[]) {
     if (rejection !== undefined) return Promise.reject(rejection);
     return Promise.resolve({ task: { ...NO_TASK, id: request.id }, created: true, index: 1 });
   };
-  return { taken: submitted, calls: new HandlerCalls({ ...NO_ACCESS, submit }) };
+  return { submitted, calls: new HandlerCalls({ ...NO_ACCESS, submit }) };
 }
 
 describe("a child", () => {
   test("has the same id in every attempt, distinct from its siblings and other parents' children", async () => {
-    const { taken: submitted, calls } = fakeMesh();
+    const { submitted, calls } = fakeMesh();
     const parent = ulid();
 
     for (const fence of [5, 9]) {
@@ -61,7 +61,7 @@ describe("a child", () => {
   });
 
   test("is traced under its parent's attempt and keeps its options", async () => {
-    const { taken: submitted, calls } = fakeMesh();
+    const { submitted, calls } = fakeMesh();
     const traceId = "0af7651916cd43dd8448eb211c80319c";
     const traceparent = `00-${traceId}-b7ad6b7169203331-01`;
     const runAt = "2030-01-31T12:00:00.000Z";
@@ -74,7 +74,7 @@ describe("a child", () => {
   });
 
   test("inherits the tracestate of its parent", async () => {
-    const { taken: submitted, calls } = fakeMesh();
+    const { submitted, calls } = fakeMesh();
     const traceparent = `00-${"a".repeat(32)}-b7ad6b7169203331-01`;
 
     await calls.handle(
@@ -102,7 +102,7 @@ describe("a child", () => {
   );
 
   test("is resent with the same id while there is no leader", async () => {
-    const { taken: submitted, calls } = fakeMesh(new QueueError("no_leader", "none"));
+    const { submitted, calls } = fakeMesh(new QueueError("no_leader", "none"));
 
     const response = await calls.handle(
       assignmentOf("p", { taskId: ulid() }),
@@ -146,7 +146,7 @@ describe("a child", () => {
   });
 
   test("that finished and was removed is not created again", async () => {
-    const { taken: submitted, calls } = fakeMesh(new QueueError("gone", "removed since"));
+    const { submitted, calls } = fakeMesh(new QueueError("gone", "removed since"));
 
     const response = await calls.handle(
       assignmentOf("p", { taskId: ulid() }),
@@ -159,9 +159,7 @@ describe("a child", () => {
   });
 
   test("is rejected with the invalid field's name, locally if possible", async () => {
-    const { taken: submitted, calls } = fakeMesh(
-      new QueueError("unknown_type", "no", { field: "type" }),
-    );
+    const { submitted, calls } = fakeMesh(new QueueError("unknown_type", "no", { field: "type" }));
     const task = assignmentOf("p", { taskId: ulid() });
 
     const unknown = await calls.handle(task, child(), liveSignal());

@@ -4,7 +4,7 @@ import { afterEach, describe, expect, test } from "vitest";
 import { StallWatch } from "../../../src/worker/agent/stall-watch.js";
 import { waitFor } from "../../support/wait-for.js";
 
-const COUNTED_MS = 2_000;
+const THRESHOLD_MS = 2_000;
 const watches: StallWatch[] = [];
 afterEach(() => {
   for (const watch of watches.splice(0)) watch.stop();
@@ -15,23 +15,23 @@ function setUp() {
   const counted: number[] = [];
   const watch = new StallWatch({
     monotonicMs: () => clock.ms,
-    thresholdMs: COUNTED_MS,
+    thresholdMs: THRESHOLD_MS,
     onThresholdExceeded: (stallMs) => counted.push(stallMs),
   });
   watches.push(watch);
   const notifications: string[] = [];
   watch.onStall(500, (stallMs) => notifications.push(`doubt ${stallMs}`));
-  watch.onStall(COUNTED_MS, (stallMs) => notifications.push(`give up ${stallMs}`));
+  watch.onStall(THRESHOLD_MS, (stallMs) => notifications.push(`give up ${stallMs}`));
   watch.start();
-  return { watch, clock, counted, told: notifications };
+  return { watch, clock, counted, notifications };
 }
 
 describe("StallWatch", () => {
   test("notifies listeners in order of their thresholds, and counts long stalls", () => {
-    const { watch, clock, counted, told: notifications } = setUp();
+    const { watch, clock, counted, notifications } = setUp();
 
-    for (const passedMs of [100, 501, 2_001, 500, 3_000]) {
-      clock.ms += passedMs;
+    for (const elapsedMs of [100, 501, 2_001, 500, 3_000]) {
+      clock.ms += elapsedMs;
       watch.check();
     }
 
@@ -47,7 +47,7 @@ describe("StallWatch", () => {
   });
 
   test("reports a stall only once", () => {
-    const { watch, clock, told: notifications } = setUp();
+    const { watch, clock, notifications } = setUp();
 
     clock.ms += 600;
     watch.check();
@@ -57,7 +57,7 @@ describe("StallWatch", () => {
   });
 
   test("detects nothing after it is stopped", () => {
-    const { watch, clock, told: notifications } = setUp();
+    const { watch, clock, notifications } = setUp();
 
     watch.stop();
     clock.ms += 10_000;

@@ -88,7 +88,7 @@ describe("a node's worker", () => {
     // No further messages arrive.
     const abortedAtMs: number[] = [];
     const reassignedAtMs: number[] = [];
-    for (let waited = 0; waited < 3 * LEASE_MS; waited += 10) {
+    for (let waitedMs = 0; waitedMs < 3 * LEASE_MS; waitedMs += 10) {
       await pass(10);
       if (contexts.get("a")?.signal.aborted === true) abortedAtMs.push(clock.ms);
       if (leader.isLost("n1", clock.ms)) reassignedAtMs.push(clock.ms);

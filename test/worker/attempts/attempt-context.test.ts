@@ -44,5 +44,5 @@ function contextOf(order: StopOrder): HandlerContext {
     sendRequest: () => Promise.resolve(ABORTED_RESPONSE),
   };
   const assignment = assignmentOf("test");
-  return new AttemptContext({ assignment, order, listener, nowMs: Date.now }).context;
+  return new AttemptContext({ assignment, stopOrder: order, listener, nowMs: Date.now }).context;
 }

@@ -68,11 +68,11 @@ describe("built-in handlers", () => {
   test("cpu yields to the event loop between slices", async () => {
     let turns = 0;
     let isDone = false;
-    const count = (): void => {
+    const countTurn = (): void => {
       turns += 1;
-      if (!isDone) setImmediate(count);
+      if (!isDone) setImmediate(countTurn);
     };
-    setImmediate(count);
+    setImmediate(countTurn);
     const turnsAtSlices: number[] = [];
     const progress = (): void => {
       turnsAtSlices.push(turns);

@@ -18,7 +18,11 @@ afterAll(() => rm(folder, { recursive: true, force: true }));
 const root = new URL("../../../", import.meta.url);
 
 /** Runs a handler from the tasks.mjs that a document shows, and returns its result. */
-async function run(document: string, type: string, data: unknown): Promise<unknown> {
+async function runDocumentedHandler(
+  document: string,
+  type: string,
+  data: unknown,
+): Promise<unknown> {
   const text = await readFile(new URL(document, root), "utf8");
   const source = /```js\n(\/\/ tasks\.mjs.*?)```/s.exec(text)?.[1];
   if (source === undefined) throw new Error(`${document} shows no tasks.mjs`);
@@ -26,10 +30,10 @@ async function run(document: string, type: string, data: unknown): Promise<unkno
   await writeFile(file, source);
   const handler = (await loadUserTypes(file)).get(type)?.handler;
   if (handler === undefined) throw new Error(`${document} has no type ${type}`);
-  const callMesh = (): Promise<MeshResponse> => Promise.resolve(ABORTED_RESPONSE);
-  const listener = { progress: () => undefined, line: () => undefined, sendRequest: callMesh };
+  const sendRequest = (): Promise<MeshResponse> => Promise.resolve(ABORTED_RESPONSE);
+  const listener = { progress: () => undefined, line: () => undefined, sendRequest };
   const { context } = new AttemptContext({
-    ...{ assignment: assignmentOf(type), order: new StopOrder(), nowMs: () => 0, listener },
+    ...{ assignment: assignmentOf(type), stopOrder: new StopOrder(), nowMs: () => 0, listener },
   });
   return handler(
     { id: "t", type, data, queue: "q", priority: 5, attempt: 1, metadata: {} },
@@ -42,5 +46,5 @@ test.each([
   ["README.md", "fibonacci", { n: 10 }, { value: 55 }],
   ["docs/guide/handlers.md", "primes", { below: 3_000 }, { count: 430 }],
 ])("%s: %s", async (document, type, data, result) => {
-  expect(await run(document, type, data)).toEqual(result);
+  expect(await runDocumentedHandler(document, type, data)).toEqual(result);
 });

@@ -31,7 +31,7 @@ function cycle(): object {
   return one;
 }
 
-function hostile(): object {
+function throwingObject(): object {
   return Object.defineProperty({}, "field", {
     enumerable: true,
     get: () => {
@@ -149,13 +149,13 @@ describe("Executor: outcomes", () => {
   });
 
   test("survives an error whose own properties throw", async () => {
-    const hostile = new Error("x");
-    Object.defineProperty(hostile, "message", {
+    const throwingError = new Error("x");
+    Object.defineProperty(throwingError, "message", {
       get: () => {
         throw new Error("ha");
       },
     });
-    const { executor, reports } = harnessWith({ h: () => Promise.reject(hostile) });
+    const { executor, reports } = harnessWith({ h: () => Promise.reject(throwingError) });
     executor.run(assignmentOf("h"));
     await vi.waitFor(() => expect(reports[0]?.outcome?.$case).toBe("failure"));
   });
@@ -216,7 +216,7 @@ describe("Executor: outcomes", () => {
     ["an object with a cycle", () => cycle(), "NonError", "a value that cannot be read: object"],
     [
       "an object whose getter throws",
-      () => hostile(),
+      () => throwingObject(),
       "NonError",
       "a value that cannot be read: object",
     ],
@@ -241,7 +241,7 @@ describe("Executor: outcomes", () => {
   test.each([
     ["a symbol", () => Symbol("odd"), "a symbol"],
     ["a revoked proxy", () => revokedProxy(), "proxy"],
-    ["a getter that throws", () => hostile(), "never"],
+    ["a getter that throws", () => throwingObject(), "never"],
     [
       "a toJSON that throws an unreadable value",
       () => ({

@@ -125,7 +125,7 @@ describe("Executor: aborts", () => {
           await new Promise((resolve) => ctx.signal.addEventListener("abort", resolve));
         },
       },
-      { ask: () => Promise.resolve({ kind: "recorded" }) },
+      { handleRequest: () => Promise.resolve({ kind: "recorded" }) },
     );
     executor.run(assignmentOf("h"));
     await vi.waitFor(() => expect(isWaiting).toBe(true));
@@ -292,11 +292,11 @@ describe("Executor: handler log lines", () => {
   });
 
   test("are rate limited with a burst, and dropped lines are counted", () => {
-    const allowance = new LogRateLimiter();
+    const limiter = new LogRateLimiter();
     const countAllowed = (count: number, nowMs: number): number =>
-      Array.from({ length: count }, () => allowance.take(nowMs)).filter(Boolean).length;
+      Array.from({ length: count }, () => limiter.tryAcquire(nowMs)).filter(Boolean).length;
     expect(countAllowed(MAX_LINE_BURST + 7, 0)).toBe(MAX_LINE_BURST);
-    expect(allowance.takeDroppedCount()).toBe(7);
+    expect(limiter.takeDroppedCount()).toBe(7);
     expect(countAllowed(LINES_PER_SECOND, 500)).toBe(LINES_PER_SECOND / 2);
     expect(countAllowed(5_000, 3_600_000)).toBe(MAX_LINE_BURST);
   });

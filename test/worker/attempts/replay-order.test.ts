@@ -25,15 +25,15 @@ const programs = fc.sample(fc.array(branch, { minLength: 2, maxLength: 4 }), {
   numRuns: 200,
 });
 
-async function check(program: (typeof programs)[number]): Promise<void> {
+async function checkProgram(program: (typeof programs)[number]): Promise<void> {
   const task = new ScriptedTask();
   let history: string[] = [];
   const handler: TaskHandler = (_, ctx) =>
     Promise.all(
       program.map(async (operations, index) => {
-        for (const [at, [kind, delay]] of operations.entries()) {
-          await OPERATIONS[kind](ctx, `${index}.${at}`, delay);
-          history.push(`${index}.${at}`);
+        for (const [operationIndex, [kind, delay]] of operations.entries()) {
+          await OPERATIONS[kind](ctx, `${index}.${operationIndex}`, delay);
+          history.push(`${index}.${operationIndex}`);
         }
         await ctx.step(`end ${index}`, () => null);
       }),
@@ -56,5 +56,5 @@ async function check(program: (typeof programs)[number]): Promise<void> {
 }
 
 test("a replay delivers outcomes in their original order", async () => {
-  await Promise.all(programs.map(check));
+  await Promise.all(programs.map(checkProgram));
 });

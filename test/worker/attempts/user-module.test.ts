@@ -9,7 +9,7 @@ import { loadUserTypes } from "../../../src/worker/attempts/user-module.js";
 import { registryOfUser } from "../support.js";
 
 let folder = "";
-let written = 0;
+let moduleCount = 0;
 
 beforeAll(async () => {
   folder = await mkdtemp(join(tmpdir(), "taskmesh-handlers-"));
@@ -19,8 +19,8 @@ afterAll(async () => {
 });
 
 async function moduleOf(source: string): Promise<string> {
-  written += 1;
-  const path = join(folder, `handlers-${written}.mjs`);
+  moduleCount += 1;
+  const path = join(folder, `handlers-${moduleCount}.mjs`);
   await writeFile(path, source);
   return path;
 }

@@ -42,7 +42,7 @@ export async function interpret(program, ctx, native, work) {
       case "settled":
         return Promise.allSettled(members.map(run));
       case "race":
-        return Promise.race(members.map((member, at) => run(member).then(() => at))).then(
+        return Promise.race(members.map((member, index) => run(member).then(() => index))).then(
           (winner) => act(`${id}=${winner}`, ms),
         );
       case "sequence":

@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import ts from "typescript";
 import { expect, test, vi } from "vitest";
 import { interpret } from "./interpreter.mjs";
-import { check, checkStopped } from "./programs.js";
+import { checkProgram, checkStopped } from "./programs.js";
 
 vi.mock("../../../src/worker/attempts/real-time.js", () => import("./virtual-clock.js"));
 
@@ -27,7 +27,7 @@ test.for(["native", "ES2016"])(
     const failed: string[][] = [];
 
     for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed += 1) {
-      const violations = await check(seed, run);
+      const violations = await checkProgram(seed, run);
       if (violations.length > 0) failed.push(violations);
     }
 

@@ -47,8 +47,8 @@ function generate(random: Prng, id: string, depth: number): Operation {
   const kind = random.pick<Operation["kind"]>(isLeaf ? LEAVES : GROUPS) ?? "step";
   const durationMs = (random.pick(DURATIONS_MS) ?? 0) + random.below(40);
   const count = isLeaf ? 0 : kind === "guarded" ? random.below(2) : 2 + random.below(2);
-  const members = Array.from({ length: count }, (_, at) =>
-    generate(random, `${id}.${at}`, depth - 1),
+  const members = Array.from({ length: count }, (_, index) =>
+    generate(random, `${id}.${index}`, depth - 1),
   );
   // An event that never arrives must not block the task if it loses a race.
   if (kind === "race" && random.chance(0.3))
@@ -112,12 +112,12 @@ export async function checkStopped(seed: number, run: typeof interpret): Promise
   if (json !== (fault === "cancel" ? undefined : '"complete"'))
     violations.push(`the outcome is ${JSON.stringify(outcome)}`);
   if (violations.length > 0)
-    violations.push(`seed ${seed}: ${fault}, then it ${ending}: ${describe(program)}`);
+    violations.push(`seed ${seed}: ${fault}, then it ${ending}: ${describeOperation(program)}`);
   return violations;
 }
 
 /** Returns one line for each violation. */
-export async function check(seed: number, run: typeof interpret): Promise<string[]> {
+export async function checkProgram(seed: number, run: typeof interpret): Promise<string[]> {
   const random = new Prng(seed);
   const body = generate(random, "p", 1 + random.below(3));
   // The sleep and the failure force a replay of the whole body.
@@ -171,11 +171,11 @@ export async function check(seed: number, run: typeof interpret): Promise<string
     const record = task.records.map(
       ({ name, value, fence, atMs }) => `${atMs} #${fence} ${name} ${value}`,
     );
-    violations.push(`seed ${seed}: ${describe(body)}`, ...record);
+    violations.push(`seed ${seed}: ${describeOperation(body)}`, ...record);
   }
   return violations;
 }
 
-function describe({ kind, ms, members }: Operation): string {
-  return `${kind}:${ms}${members.length === 0 ? "" : `(${members.map(describe).join(", ")})`}`;
+function describeOperation({ kind, ms, members }: Operation): string {
+  return `${kind}:${ms}${members.length === 0 ? "" : `(${members.map(describeOperation).join(", ")})`}`;
 }

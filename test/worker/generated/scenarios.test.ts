@@ -13,13 +13,13 @@ const HOUR_MS = 3_600_000;
 const hang = () => new Promise<never>(() => undefined);
 
 /** Returns a function that runs a named step, and the names of the steps that have run. */
-function effects() {
+function stepRecorder() {
   const done: string[] = [];
   const act = (ctx: HandlerContext, name: string) => ctx.step(name, () => done.push(name));
   return { done, act };
 }
 
-function failing(times: number, error: () => Error = () => new Error("failed")) {
+function failsTimes(times: number, error: () => Error = () => new Error("failed")) {
   const run = vi.fn(() => {
     if (run.mock.calls.length <= times) throw error();
     return "ok";
@@ -29,7 +29,7 @@ function failing(times: number, error: () => Error = () => new Error("failed")) 
 
 describe("a race against a native timer", () => {
   test.for([0, 3_000])("keeps its winner, with %i ms of I/O before the next step", async (ioMs) => {
-    const { done, act } = effects();
+    const { done, act } = stepRecorder();
     const task = new SimulatedTask(async (ctx, { native }) => {
       const isLate = await Promise.race([
         ctx.step("check", () => native(2_000)),
@@ -49,7 +49,7 @@ describe("a race against a native timer", () => {
     async (target) => {
       for (const checkMs of [300, 2_000]) {
         for (let fromMs = 0; fromMs < 4_000; fromMs += 200) {
-          const { done, act } = effects();
+          const { done, act } = stepRecorder();
           const task = new SimulatedTask(async (ctx, { native }) => {
             const check = ctx.step("check", () => native(checkMs));
             const isLate = await Promise.race([check, native(1_000).then(() => true)]);
@@ -104,7 +104,7 @@ describe("a deadline that is checked instead of raced", () => {
     ms: number,
     work: (...parts: [...Parameters<SimulatedHandler>, () => boolean]) => Promise<string>,
   ) {
-    const { done, act } = effects();
+    const { done, act } = stepRecorder();
     const task = new SimulatedTask(async (ctx, process) => {
       let isLate = false;
       void process.native(ms).then(() => (isLate = true));
@@ -143,7 +143,7 @@ describe("a deadline that is checked instead of raced", () => {
   });
 
   test.for([0, 50])("stops the retries of a helper with a backoff of %i ms", async (backoffMs) => {
-    const card = failing(2);
+    const card = failsTimes(2);
     const { done, task } = withDeadline(1_200, async (ctx, { native }, isLate) => {
       while (!isLate()) {
         if (await ctx.step("card", () => native(700).then(card)).catch(() => false)) return "ship";
@@ -165,9 +165,9 @@ describe("an error that loses its class in a replay", () => {
     ["an unregistered class", () => new Unregistered()],
     ["a plain object", () => ({ code: "card" }) as never],
   ] as const)("fails the attempt before another branch is taken: %s", async ([, error]) => {
-    const { done, act } = effects();
+    const { done, act } = stepRecorder();
     const task = new SimulatedTask(async (ctx) => {
-      await ctx.step("card", failing(1, error)).catch((thrown: unknown) => {
+      await ctx.step("card", failsTimes(1, error)).catch((thrown: unknown) => {
         return act(ctx, (thrown as object).constructor === Error ? "cancel" : "invoice");
       });
       await ctx.sleep("nap", 1_000);
@@ -181,8 +181,8 @@ describe("an error that loses its class in a replay", () => {
   });
 
   test("does not make a retry helper run the step again", async () => {
-    const { done, act } = effects();
-    const card = failing(1, () => new Unregistered());
+    const { done, act } = stepRecorder();
+    const card = failsTimes(1, () => new Unregistered());
     const task = new SimulatedTask(async (ctx, { native }) => {
       let result: unknown;
       for (
@@ -271,7 +271,7 @@ describe("the marker of a call that follows a native timer", () => {
 
   test("is stored once for a batch of submissions that follows a caught error", async () => {
     const task = new SimulatedTask(async (ctx, { native }) => {
-      await ctx.step("cache", failing(1)).catch(() => native(10));
+      await ctx.step("cache", failsTimes(1)).catch(() => native(10));
       for (const child of [1, 2, 3]) await ctx.submit("child", child);
       await ctx.sleep("nap", 1_000);
     });
@@ -363,7 +363,7 @@ test("a sleep times out a running step, which keeps its slot only briefly", asyn
 });
 
 test.for([10, 500])("an unhandled error is retried if its sibling takes %i ms", async (ms) => {
-  const charge = failing(1);
+  const charge = failsTimes(1);
   const task = new SimulatedTask(async (ctx, { native }) => {
     const [charged] = await Promise.allSettled([
       ctx.step("charge", () => native(100).then(charge)),
@@ -377,7 +377,7 @@ test.for([10, 500])("an unhandled error is retried if its sibling takes %i ms", 
 });
 
 test("a step's error is stored if a fallback follows it after I/O", async () => {
-  const [card, ship] = [failing(1), failing(1)];
+  const [card, ship] = [failsTimes(1), failsTimes(1)];
   const task = new SimulatedTask(async (ctx, { native }) => {
     await ctx.step("card", card).catch(() => native(50).then(() => ctx.step("invoice", () => 1)));
     await ctx.step("ship", ship);
@@ -424,7 +424,7 @@ describe("after a deploy", () => {
     ["reordered", "c b a", 0],
     ["reordered after I/O", "c b a", 50],
   ] as const)("a step can be %s", async ([, names, ioMs]) => {
-    const { done, act } = effects();
+    const { done, act } = stepRecorder();
     const inOrder =
       (order: string): SimulatedHandler =>
       async (ctx, { native }) => {
@@ -441,7 +441,7 @@ describe("after a deploy", () => {
   });
 
   test("a step can be added to every round of a loop at the cost of one more replay", async () => {
-    const { done, act } = effects();
+    const { done, act } = stepRecorder();
     const rounds =
       (isAdded: boolean): SimulatedHandler =>
       async (ctx, { native }) => {
@@ -458,8 +458,8 @@ describe("after a deploy", () => {
   });
 
   test("an abandoned step does not run again if it gets more attempts", async () => {
-    const { done, act } = effects();
-    const card = failing(1);
+    const { done, act } = stepRecorder();
+    const card = failsTimes(1);
     const payHandler =
       (options?: { maxAttempts: number }): SimulatedHandler =>
       (ctx) =>
@@ -475,7 +475,7 @@ describe("after a deploy", () => {
   });
 
   test("a replay fails if it would call an abandoned step endlessly", async () => {
-    const card = failing(1);
+    const card = failsTimes(1);
     const task = taskWithDeploy(
       (ctx) => ctx.step("card", card).catch(() => undefined),
       async (ctx) => {
@@ -489,7 +489,7 @@ describe("after a deploy", () => {
 
   describe.for(["step", "sleep"])("that removes the %s that won a race", (kind) => {
     function raceTask(pauseMs: number) {
-      const { done, act } = effects();
+      const { done, act } = stepRecorder();
       const version =
         (hasRival: boolean): SimulatedHandler =>
         async (ctx, { native }) => {
@@ -523,7 +523,7 @@ describe("after a deploy", () => {
   });
 
   test("a replay that would take the other branch of a race fails, and names the step", async () => {
-    const { done, act } = effects();
+    const { done, act } = stepRecorder();
     const withTimeout =
       (ms: number): SimulatedHandler =>
       async (ctx, { native }) => {
@@ -599,7 +599,7 @@ describe("a step can submit a child before a finished wait", () => {
   });
 
   test.for(["it", "an earlier step"])("if %s is retried", async (retriedStep) => {
-    const check = failing(1);
+    const check = failsTimes(1);
     const task = new SimulatedTask(async (ctx) => {
       await ctx.submit("pay");
       try {
@@ -631,7 +631,7 @@ describe("a step can submit a child before a finished wait", () => {
 
   test("if the step's error could not be stored", async () => {
     const task = new SimulatedTask(async (ctx) => {
-      const fee = () => (ctx.fence <= 2 ? failing(1)() : ctx.submit("fee"));
+      const fee = () => (ctx.fence <= 2 ? failsTimes(1)() : ctx.submit("fee"));
       await ctx.step("fee", fee).catch(() => undefined);
       await ctx.submit("pay");
       await ctx.waitForChildren();
@@ -723,7 +723,7 @@ describe("step options", () => {
   });
 
   test("a step with a timeout may finish before a sibling's failure fails the attempt", async () => {
-    const mail = failing(1);
+    const mail = failsTimes(1);
     let charges = 0;
     const task = new SimulatedTask((ctx, { native }) =>
       Promise.all([
@@ -738,7 +738,7 @@ describe("step options", () => {
 
   test("a long backoff frees the slot, and uses no attempt of the task", async () => {
     const calledAtMs: number[] = [];
-    const charge = failing(3);
+    const charge = failsTimes(3);
     const options = { maxAttempts: 4, backoff: { delayMs: 10_000 } };
     const task = new SimulatedTask((ctx) =>
       ctx.step("charge", () => (calledAtMs.push(monotonicMs()), charge()), options),
@@ -751,7 +751,7 @@ describe("step options", () => {
   });
 
   test("the last error of a step that has used its attempts is final", async () => {
-    const charge = failing(Infinity);
+    const charge = failsTimes(Infinity);
     const task = new SimulatedTask((ctx) => ctx.step("charge", charge, { maxAttempts: 2 }));
 
     expect(await task.finish()).toMatchObject({
@@ -778,7 +778,7 @@ test("a replayed error keeps a registered class", async () => {
     const error = await ctx
       .step(
         "card",
-        failing(1, () => new Expired("no")),
+        failsTimes(1, () => new Expired("no")),
       )
       .catch((thrown: unknown) => thrown);
     await ctx.sleep("nap", 1_000);

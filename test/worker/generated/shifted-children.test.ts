@@ -15,7 +15,7 @@ type Pause = (typeof PAUSES)[number];
  * batch, and "@" stands for the time. Returns the children's names, and the name of the child that each call
  * received.
  */
-async function deploy(before: string, after: string, pause: Pause) {
+async function runWithDeploy(before: string, after: string, pause: Pause) {
   let hasPassed = false;
   const task: SimulatedTask = new SimulatedTask(async (ctx) => {
     const isDeployed = pause === "a passed wait" ? hasPassed : ctx.fence > 1;
@@ -64,7 +64,7 @@ describe.for(PAUSES)("with a pause for %s", (pause) => {
     ["a a | a", "a a | a", "a a a", "a a a"],
   ] as const)("%s continues as %s", async ([before, after, children, result]) => {
     const isAdded = before.length < after.length && pause === "a passed wait";
-    expect(await deploy(before, after, pause)).toMatchObject(
+    expect(await runWithDeploy(before, after, pause)).toMatchObject(
       isAdded ? { children: "a b", result: DIVERGED } : { children, result },
     );
   });
@@ -76,7 +76,7 @@ describe.for(PAUSES)("with a pause for %s", (pause) => {
     ["a b | c", "b | c", "a b"],
     ["a+b | c", "b | c", "a b"],
   ] as const)("%s fails as %s", async ([before, after, children]) => {
-    expect(await deploy(before, after, pause)).toMatchObject({ children, result: DIVERGED });
+    expect(await runWithDeploy(before, after, pause)).toMatchObject({ children, result: DIVERGED });
   });
 
   // A plain retry has no record to compare with.
@@ -86,7 +86,7 @@ describe.for(PAUSES)("with a pause for %s", (pause) => {
     ["a@ | c@", "| c@", "a"],
     ["a@ |", "x@ a@ |", "a"],
   ] as const)("%s fails as %s, because the record differs", async ([before, after, children]) => {
-    expect(await deploy(before, after, pause)).toMatchObject({ children, result: DIVERGED });
+    expect(await runWithDeploy(before, after, pause)).toMatchObject({ children, result: DIVERGED });
   });
 });
 
@@ -183,7 +183,7 @@ test("children keep their positions if there are too many to match", async () =>
     { isLater: () => true, wasLast: () => true, tolerates: () => false },
   );
   const place = (position: number) =>
-    matching.place({ position, dataJson: "1", after: 0, mayBeDeduplicated: false });
+    matching.place({ position, dataJson: "1", deliveriesBefore: 0, mayBeDeduplicated: false });
 
   expect(await place(1)).toEqual({ position: 1, exists: true });
   expect(await place(20_000)).toEqual({ position: 20_000, exists: false });

@@ -30,12 +30,12 @@ const TAKEOVER_MS = 1_000;
 const PROVISIONAL_MS = 60_000;
 const CHILD_MS = 700;
 const MAX_ATTEMPTS = 3;
-let processes = 0;
+let processCount = 0;
 
 class WorkerProcess implements Process {
   isAlive = true;
   /** Suspended runs are stored by task ID and must not outlive their process, so each process uses a new ID. */
-  readonly taskId = `task-${(processes += 1)}`;
+  readonly taskId = `task-${(processCount += 1)}`;
   readonly native = (ms: number): Promise<void> =>
     new Promise((resolve) => startTimer(ms, () => this.isAlive && resolve()));
 }
@@ -87,7 +87,7 @@ export class SimulatedTask {
   }
 
   sendEventAt(atMs: number, name: string): void {
-    startTimer(atMs, () => this.#send(name));
+    startTimer(atMs, () => this.#sendEvent(name));
   }
 
   injectAt(atMs: number, fault: Fault): void {
@@ -100,7 +100,7 @@ export class SimulatedTask {
       if (fault === "shutdown" && running !== undefined) running.order.isDraining = true;
       else if (fault === "stall") running?.order.request("lease-lost");
       else if (fault === "timeout") running?.order.request("timed-out");
-      else this.#exit();
+      else this.#exitProcess();
       if (fault === "shutdown" || running === undefined) return;
       this.#running = undefined;
       this.#suspendedFence = 0;
@@ -121,15 +121,15 @@ export class SimulatedTask {
     );
   }
 
-  #exit(): void {
+  #exitProcess(): void {
     this.#process.isAlive = false;
     this.#process = new WorkerProcess();
     const fence = this.#fence;
     if (now() - (this.#suspended?.atMs ?? -Infinity) < PROVISIONAL_MS)
-      startTimer(TAKEOVER_MS, () => this.#send(`taskmesh:wake:${fence}`));
+      startTimer(TAKEOVER_MS, () => this.#sendEvent(`taskmesh:wake:${fence}`));
   }
 
-  #send(name: string): void {
+  #sendEvent(name: string): void {
     if (!this.#events.has(name)) this.#events.set(name, now());
     this.#resumeIfDue();
   }
@@ -142,14 +142,14 @@ export class SimulatedTask {
     this.#startedAtMs = now();
     order.onRequested(() => running === this.#running && this.stopped.set(order, undefined));
     const { taskId } = process;
-    const callMesh = async (request: MeshRequest): Promise<MeshResponse> => {
+    const sendRequest = async (request: MeshRequest): Promise<MeshResponse> => {
       if (!process.isAlive) await process.native(0);
       await sleep(HOP_MS);
       if (this.#isDown("requests")) await sleep((this.outage?.toMs ?? 0) - now());
-      const respond = this.#respond(request, running === this.#running);
+      const response = this.#respond(request, running === this.#running);
       if (this.#isDown("responses")) await sleep((this.outage?.toMs ?? 0) - now());
       await process.native(HOP_MS);
-      return respond;
+      return response;
     };
     void runHandler({
       handler: (_, ctx) => {
@@ -157,16 +157,16 @@ export class SimulatedTask {
         return this.handler(ctx, process);
       },
       middleware: this.middleware,
-      order,
+      stopOrder: order,
       assignment: assignmentOf("job", {
         taskId,
         fence,
         attempt: this.#attempt,
         resumed: fence > 1,
       }),
-      listener: { progress: () => undefined, line: () => undefined, sendRequest: callMesh },
+      listener: { progress: () => undefined, line: () => undefined, sendRequest },
       wake: (_, target) =>
-        void process.native(HOP_MS).then(() => this.#send(`taskmesh:wake:${target}`)),
+        void process.native(HOP_MS).then(() => this.#sendEvent(`taskmesh:wake:${target}`)),
       maxResultBytes: 1_000_000,
       nowMs: now,
     }).then(async (result) => {
@@ -175,7 +175,7 @@ export class SimulatedTask {
       if (running !== this.#running) return;
       this.#running = undefined;
       this.#report(result);
-      if (order.isDraining) this.#exit();
+      if (order.isDraining) this.#exitProcess();
     });
   }
 

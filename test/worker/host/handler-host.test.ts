@@ -101,7 +101,7 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
   test("forwards an abort, and ignores the handler's later output", async () => {
     const harness = await hostHarness(MODULE, { isolation });
     harness.start("polite");
-    await harness.running();
+    await harness.waitUntilRunning();
 
     expect(harness.executor.abort("polite", 7, "cancelled")).toBe(true);
 
@@ -115,11 +115,11 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
     async (type) => {
       const harness = await hostHarness(MODULE, { isolation });
       harness.start(type, { dataJson: `${BLOCK_MS}` });
-      await harness.running();
+      await harness.waitUntilRunning();
 
-      const inNode = await harness.outcome("process", { taskId: "in the node" });
+      const builtinOutcome = await harness.outcome("process", { taskId: "in the node" });
 
-      expect(inNode).toMatchObject({ $case: "result" });
+      expect(builtinOutcome).toMatchObject({ $case: "result" });
       expect(harness.reports.map(({ taskId }) => taskId)).toEqual(["in the node"]);
       expect(await harness.waitForOutcome(type)).toEqual({ $case: "result", value: '"done"' });
       const [blocking] = harness.host.status().blockingTypes;
@@ -144,7 +144,7 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
   test("is terminated only once a handler that blocks it is aborted", async () => {
     const harness = await hostHarness(MODULE, { isolation, abortGraceMs: 200 });
     harness.start("forever");
-    await harness.blocked();
+    await harness.waitUntilBlocked();
     harness.start("quick", { taskId: "unheard" });
     harness.executor.abort("forever", 7, "lease-lost");
     const queuedOutcome = await harness.waitForOutcome("unheard");
@@ -162,7 +162,7 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
   test("restarts after process.exit, fails that attempt and hands back the others", async () => {
     const harness = await hostHarness(MODULE, { isolation });
     harness.start("polite");
-    await harness.running();
+    await harness.waitUntilRunning();
 
     const { error, retryable } = failureIn(await harness.outcome("exits"));
 
@@ -183,7 +183,7 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
   ])("restarts after an %s error, which fails its attempt", async (type, name, message) => {
     const harness = await hostHarness(MODULE, { isolation });
     harness.start("polite");
-    await harness.running();
+    await harness.waitUntilRunning();
 
     const { error } = failureIn(await harness.outcome(type));
 
@@ -209,7 +209,7 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
     async () => {
       const harness = await hostHarness(MODULE, { isolation, heapMb: 48 });
       harness.start("polite");
-      await harness.running();
+      await harness.waitUntilRunning();
 
       const lost = await harness.outcome("hungry");
 
@@ -233,7 +233,7 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
   test("waits for aborted handlers before it stops with its node", async () => {
     const harness = await hostHarness(MODULE, { isolation });
     harness.start("polite");
-    await harness.running();
+    await harness.waitUntilRunning();
 
     await harness.executor.stop(0);
 
@@ -244,7 +244,7 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
   test("hands back its attempts if its node's lease expires", async () => {
     const harness = await hostHarness(MODULE, { isolation });
     harness.start("polite");
-    await harness.running();
+    await harness.waitUntilRunning();
 
     harness.host.setLease(100);
 
@@ -292,7 +292,7 @@ describe("a handler host", () => {
   test("delivers an abort to a handler that never yields", async () => {
     const harness = await hostHarness(MODULE);
     harness.start("spinning");
-    await harness.running();
+    await harness.waitUntilRunning();
     harness.executor.abort("spinning", 7, "cancelled");
 
     expect(await harness.outcome("quick")).toEqual({ $case: "result", value: "1" });
@@ -311,9 +311,9 @@ describe("a handler host", () => {
     const harness = await hostHarness(MODULE);
     const problems: string[] = [];
     harness.host.onStatusChange(() => {
-      const { isUnavailable: isHeld, problem: trouble } = harness.host.status();
-      if (isHeld && !problems.includes(trouble)) {
-        problems.push(trouble);
+      const { isUnavailable, problem } = harness.host.status();
+      if (isUnavailable && !problems.includes(problem)) {
+        problems.push(problem);
         harness.start("quick", { taskId: `held ${problems.length}` });
       }
     });
@@ -325,8 +325,8 @@ describe("a handler host", () => {
 
     expect(problems).toEqual(
       ["b", "c"].map(
-        (id, at) =>
-          `the handler host has exited ${at + 2} times in a row, the last time because exits (task ${id}) called process.exit(3)`,
+        (id, index) =>
+          `the handler host has exited ${index + 2} times in a row, the last time because exits (task ${id}) called process.exit(3)`,
       ),
     );
     for (const taskId of ["held 1", "held 2"]) {

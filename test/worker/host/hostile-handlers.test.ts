@@ -44,7 +44,7 @@ export default {
     const result = { kind: "result", json: '"forged"' };
     for (let number = 0; number < 9; number += 1) {
       say([{ kind: "report", number, result }]);
-      say([{ kind: "fallen", number, how: "forged" }]);
+      say([{ kind: "crashed", number, cause: "forged" }]);
     }
     for (const nonsense of [null, 1, [null], [{}], { then: 1 }]) say(nonsense);
     await later(50);
@@ -101,7 +101,7 @@ describe.each(["thread", "process"] as const)("in a host that is a %s", (isolati
   ])("a handler that %s does not affect the host", async (type) => {
     const harness = await hostHarness(MODULE, { isolation, maxBlockMs: 5_000 });
     harness.start("waits", { dataJson: "300" });
-    await harness.running();
+    await harness.waitUntilRunning();
 
     expect(await harness.outcome(type)).toEqual({ $case: "result", value: "null" });
 
@@ -116,7 +116,7 @@ describe.each(["thread", "process"] as const)("in a host that is a %s", (isolati
     async (type) => {
       const harness = await hostHarness(MODULE, { isolation, maxBlockMs: 5_000 });
       harness.start("waits", { dataJson: "300" });
-      await harness.running();
+      await harness.waitUntilRunning();
 
       expect(await harness.outcome(type)).toEqual(DONE);
 
@@ -132,12 +132,12 @@ describe.each(["thread", "process"] as const)("in a host that is a %s", (isolati
   test("concurrent results of hundreds of megabytes fail only their own tasks", async () => {
     const harness = await hostHarness(MODULE, { isolation });
     const types = ["huge text", "huge buffer", "huge text", "huge buffer"];
-    types.forEach((type, at) => harness.start(type, { taskId: `t${at}` }));
+    types.forEach((type, index) => harness.start(type, { taskId: `t${index}` }));
     harness.start("huge log");
     harness.start("huge error");
 
-    for (const at of types.keys()) {
-      const { error, retryable } = failureIn(await harness.waitForOutcome(`t${at}`));
+    for (const index of types.keys()) {
+      const { error, retryable } = failureIn(await harness.waitForOutcome(`t${index}`));
       expect([error?.name, retryable]).toEqual(["UnusableResult", false]);
       expect(error?.message).toContain("bytes of JSON; the maximum is");
     }
@@ -151,7 +151,7 @@ describe.each(["thread", "process"] as const)("in a host that is a %s", (isolati
   test("an error thrown after a handler returns is attributed to it, not to other tasks", async () => {
     const harness = await hostHarness(MODULE, { isolation });
     harness.start("polite");
-    await harness.running();
+    await harness.waitUntilRunning();
 
     expect(await harness.outcome("throws later", { dataJson: "100" })).toEqual(DONE);
 
@@ -177,7 +177,7 @@ describe.each(["thread", "process"] as const)("in a host that is a %s", (isolati
     async (type, expectedMessage) => {
       const harness = await hostHarness(MODULE, { isolation });
       harness.start("polite");
-      await harness.running();
+      await harness.waitUntilRunning();
 
       const { error } = failureIn(await harness.outcome(type));
 

@@ -7,7 +7,7 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { hostHarness } from "../host-harness.js";
 
 /** `hold` runs until the file named by its data exists, and returns the code version that it started with. */
-const version = (name: string, extraHandlers = ""): string => `
+const moduleSource = (name: string, extraHandlers = ""): string => `
 import { existsSync } from "node:fs";
 const later = () => new Promise((resolve) => setTimeout(resolve, 5));
 export default {
@@ -28,14 +28,14 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
     const folder = await mkdtemp(join(tmpdir(), "taskmesh-renewed-"));
     onTestFinished(() => rm(folder, { recursive: true, force: true }));
     const userModule = join(folder, "handlers.mjs");
-    await writeFile(userModule, version("first"));
+    await writeFile(userModule, moduleSource("first"));
     const harness = await hostHarness("", { isolation, userModule });
     const releaseFile = join(folder, "go on");
     harness.start("hold", { dataJson: JSON.stringify(releaseFile) });
-    await harness.running();
+    await harness.waitUntilRunning();
     expect(await harness.outcome("apart", { taskId: "apart 1" })).toEqual(resultOf("first"));
 
-    await writeFile(userModule, version("second", "added: () => 1,"));
+    await writeFile(userModule, moduleSource("second", "added: () => 1,"));
     await harness.host.reload();
 
     expect(await harness.outcome("which")).toEqual(resultOf("second"));
@@ -50,7 +50,7 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
     const folder = await mkdtemp(join(tmpdir(), "taskmesh-renewed-"));
     onTestFinished(() => rm(folder, { recursive: true, force: true }));
     const userModule = join(folder, "handlers.mjs");
-    await writeFile(userModule, version("first"));
+    await writeFile(userModule, moduleSource("first"));
     const harness = await hostHarness("", { isolation, userModule });
 
     await writeFile(userModule, "export default {\n  broken,\n};");
@@ -65,13 +65,13 @@ test("a waiting task is handed back if the new code lacks its type", async () =>
   const folder = await mkdtemp(join(tmpdir(), "taskmesh-renewed-"));
   onTestFinished(() => rm(folder, { recursive: true, force: true }));
   const userModule = join(folder, "handlers.mjs");
-  await writeFile(userModule, version("first", "leaves: () => 1,"));
+  await writeFile(userModule, moduleSource("first", "leaves: () => 1,"));
   const harness = await hostHarness("", { userModule }, { slots: 1 });
   harness.start("hold", { dataJson: JSON.stringify(join(folder, "go on")) });
-  await harness.running();
+  await harness.waitUntilRunning();
   harness.start("leaves");
 
-  await writeFile(userModule, version("second"));
+  await writeFile(userModule, moduleSource("second"));
   await harness.host.reload();
 
   await vi.waitFor(() => expect(harness.reports).toHaveLength(1));

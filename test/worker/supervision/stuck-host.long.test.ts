@@ -22,7 +22,7 @@ export default {
   hangs: (task, ctx) => new Promise((resolve) => ctx.signal.addEventListener("abort", resolve)),
 };
 `;
-const RETURNED = { $case: "handedBack", value: BLOCKED_LOOP_REASON };
+const HANDED_BACK = { $case: "handedBack", value: BLOCKED_LOOP_REASON };
 
 /** Blocks the host until the returned function is called. */
 function block(harness: HostHarness, type: string): () => void {
@@ -39,8 +39,10 @@ test.each(["blocks", "polls"])(
     const harness = await hostHarness(MODULE);
     const unblock = block(harness, type);
 
-    expect(await harness.outcome("count", { taskId: "behind", timeoutMs: 50 })).toEqual(RETURNED);
-    expect(await harness.outcome("count", { taskId: "later" })).toEqual(RETURNED);
+    expect(await harness.outcome("count", { taskId: "behind", timeoutMs: 50 })).toEqual(
+      HANDED_BACK,
+    );
+    expect(await harness.outcome("count", { taskId: "later" })).toEqual(HANDED_BACK);
     expect(harness.host.status().problem).toContain(`while running ${type} (task ${type})`);
 
     unblock();
@@ -57,7 +59,7 @@ test("in a host process, the timeout of a waiting task counts from its start", a
 
   await waitFor("the host is stuck", () => harness.host.status().isUnavailable);
   expect(harness.reports).toEqual([]);
-  expect(await harness.outcome("count")).toEqual(RETURNED);
+  expect(await harness.outcome("count")).toEqual(HANDED_BACK);
 
   unblock();
   expect(failureIn(await harness.waitForOutcome("hangs")).timedOut).toBe(true);

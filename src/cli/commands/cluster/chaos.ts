@@ -141,13 +141,19 @@ async function list(options: ClientOptions): Promise<void> {
   const response = await callGateway<LinkList>(gatewayOf(options), LINKS_PATH);
   const links = objectsOf(response.links);
   if (options.json !== true && links.length > 0) {
-    const head = ["FROM", "TO", { title: "WHAT", min: 20 }, "HEALS", { title: "AT", min: 6 }];
-    for (const line of table(head, links.map(row))) print(line);
+    const head = [
+      "FROM",
+      "TO",
+      { title: "WHAT", minWidth: 20 },
+      "HEALS",
+      { title: "AT", minWidth: 6 },
+    ];
+    for (const line of table(head, links.map(linkRow))) print(line);
   }
   printResponse(response, options, links.length === 0 ? "no link is impaired" : undefined);
 }
 
-function row(link: Link): string[] {
+function linkRow(link: Link): string[] {
   const { healsInMs } = link;
   const heals = healsInMs === 0 ? "manually" : `in ${(healsInMs / 1_000).toFixed(1)} s`;
   return [textOf(link.from), textOf(link.to), describeFault(link), heals, peersOf(link)];

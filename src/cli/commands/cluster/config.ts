@@ -52,7 +52,7 @@ function show(options: ConfigOptions): void {
     value === null ? "" : JSON.stringify(value),
     source.kind === "default" ? paint("dim", "default") : sourceText(source),
   ]);
-  for (const line of table(["KEY", { title: "VALUE", min: 16 }, "SOURCE"], rows)) print(line);
+  for (const line of table(["KEY", { title: "VALUE", minWidth: 16 }, "SOURCE"], rows)) print(line);
 }
 
 interface ShownValue {

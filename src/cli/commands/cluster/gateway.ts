@@ -20,13 +20,13 @@ export function gatewayCommand(): Command {
       const { captureGrpcLog, createLogger, logField } =
         await import("../../../platform/telemetry/logger.js");
       const { startGateway } = await import("../../../gateway/gateway.js");
-      const { hostComponent: host } = await import("../../launcher/hosted.js");
+      const { hostComponent } = await import("../../launcher/hosted.js");
       const logger = createLogger({
         log: config.log,
         fields: { [logField.component]: "gateway" },
       });
       captureGrpcLog(logger);
-      await host({
+      await hostComponent({
         start: () => startGateway({ config, logger, processes: processControl() }),
         logger,
         stopTimeoutMs: stopLimits(config).gatewayMs,

@@ -22,7 +22,7 @@ import { workerTable } from "./status.js";
 
 // `taskmesh drain`: permanently drains a node, and reports when its process can be stopped.
 
-const POLL_MS = 500;
+const POLL_INTERVAL_MS = 500;
 
 interface DrainOptions extends ClientOptions {
   readonly wait?: number;
@@ -58,21 +58,21 @@ async function waitUntilDrained(
   waitMs: number,
 ): Promise<WorkerJson> {
   const id = textOf(initial.id);
-  const deadline = performance.now() + waitMs;
+  const deadlineMs = performance.now() + waitMs;
   let worker: WorkerJson = initial;
   const progress = () => ({
     text: `${id} is ${textOf(worker.state)}, ${textOf(worker.running)} tasks running`,
   });
   return withProgress(progress, async () => {
     while (worker.state !== "drained") {
-      if (performance.now() > deadline) {
+      if (performance.now() > deadlineMs) {
         throw new ExitError(
           `${id} is still ${textOf(worker.state)} after ${waitMs / 1_000} s, with ` +
             `${textOf(worker.running)} tasks running; the drain continues, check it with ` +
             '"taskmesh workers"',
         );
       }
-      await sleep(POLL_MS);
+      await sleep(POLL_INTERVAL_MS);
       const response = await gateway.call<WorkersJson>("/workers");
       const result = objectsOf(response.workers).find((one) => one.id === id);
       // Its process has exited, and it is no longer a member.

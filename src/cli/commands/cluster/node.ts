@@ -30,11 +30,11 @@ export function nodeCommand(): Command {
       const { captureGrpcLog, createLogger, logField } =
         await import("../../../platform/telemetry/logger.js");
       const { startNode } = await import("../../../node/assembly/node.js");
-      const { hostComponent: host } = await import("../../launcher/hosted.js");
+      const { hostComponent } = await import("../../launcher/hosted.js");
       const fields = { [logField.component]: "node", [logField.nodeId]: id };
       const logger = createLogger({ log: config.log, fields });
       captureGrpcLog(logger);
-      await host({
+      await hostComponent({
         start: async () => {
           const running = await startNode({ config, id, port, logger });
           reloadOnRequest(running);

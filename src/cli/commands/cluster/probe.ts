@@ -40,9 +40,9 @@ export function probeCommand(): Command {
 
 async function probe(options: ProbeOptions): Promise<void> {
   const { config } = configOf(options);
-  const part = options.part ?? (await detectComponent(config));
+  const component = options.part ?? (await detectComponent(config));
   const checksReadiness = options.ready === true;
-  if (part === "gateway") {
+  if (component === "gateway") {
     const gateway = gatewayClient(gatewayUrl(config), fetchOf(config));
     await gateway.call(checksReadiness ? "/health/ready" : "/health/live");
   } else await probeNode(config, checksReadiness ? HEALTH_SERVICES.ready : HEALTH_SERVICES.alive);
@@ -55,9 +55,9 @@ async function detectComponent(config: Config): Promise<Component> {
   const host = url.hostname.replace(/^\[|\]$/g, "");
   return new Promise((resolve) => {
     const socket = connect({ host, port: config.gateway.port });
-    const settle = (part: Component) => () => {
+    const settle = (component: Component) => () => {
       socket.destroy();
-      resolve(part);
+      resolve(component);
     };
     socket.once("connect", settle("gateway")).once("error", settle("node"));
     socket.setTimeout(TIMEOUT_MS, settle("node"));

@@ -54,16 +54,16 @@ async function recover(options: RecoverOptions): Promise<void> {
 }
 
 async function fromBackup(options: RecoverOptions, file: string, config: Config): Promise<void> {
-  const { unpackToStaging: unpackAside } = await import("../../../node/recovery/recovery.js");
+  const { unpackToStaging } = await import("../../../node/recovery/recovery.js");
   const { manifest, staged } = await withProgress(`unpacking ${file}`, () =>
-    unpackAside(file, path.join(config.nodes.dataDir, "nodes")),
+    unpackToStaging(file, path.join(config.nodes.dataDir, "nodes")),
   );
   try {
     const { nodeId, mesh, takenAt, lastIndex } = manifest;
     if (options.json !== true) {
       print(`${file}: ${nodeId} of mesh ${mesh}, as of ${takenAt}, up to entry ${lastIndex}`);
     }
-    await fromDisk(options, config, { folder: staged.aside, place: () => staged.commit() });
+    await fromDisk(options, config, { folder: staged.stagingDir, commit: () => staged.commit() });
   } finally {
     await staged.discard();
   }
@@ -72,13 +72,13 @@ async function fromBackup(options: RecoverOptions, file: string, config: Config)
 interface Survivor {
   readonly folder: string;
   /** Moves the folder to the node's data directory, if it is not already there. */
-  readonly place?: () => Promise<void>;
+  readonly commit?: () => Promise<void>;
 }
 
 async function fromDisk(
   options: RecoverOptions,
   config: Config,
-  { folder, place }: Survivor,
+  { folder, commit }: Survivor,
 ): Promise<void> {
   const { obstacleOf, planFromSurvivor, recoverFromSurvivor } =
     await import("../../../node/recovery/recovery.js");
@@ -98,15 +98,15 @@ async function fromDisk(
   const recovered = await withProgress("recovering the mesh", () =>
     recoverFromSurvivor(plan, config.mesh, { nowMs: Date.now(), aboveFence: options.aboveFence }),
   );
-  await place?.();
+  await commit?.();
   if (options.json === true) printJson(recovered);
   else for (const line of nextSteps(config, plan, recovered)) print(line);
 }
 
 async function fromRedis(options: RecoverOptions, config: Config, nodesDir: string): Promise<void> {
   const id = options.id ?? "n1";
-  const place = localNodes(config).find((one) => one.id === id);
-  if (place === undefined) {
+  const localNode = localNodes(config).find((one) => one.id === id);
+  if (localNode === undefined) {
     throw new ExitError(`--id ${id}: the config has no such node`, exitCode.usage);
   }
   if (options.yes !== true) {
@@ -128,7 +128,7 @@ async function fromRedis(options: RecoverOptions, config: Config, nodesDir: stri
       nodeId: id,
       address: joinHostPort(
         config.nodes.advertise.host ?? config.nodes.host,
-        advertisedPort(config, place) ?? place.port,
+        advertisedPort(config, localNode) ?? localNode.port,
       ),
       nowMs: Date.now(),
       aboveFence: options.aboveFence,
@@ -159,7 +159,7 @@ async function fromRedis(options: RecoverOptions, config: Config, nodesDir: stri
 /** Returns the folder of the named node, or of the only node present. */
 async function findSurvivorFolder(nodesDir: string, id: string | undefined): Promise<string> {
   if (id !== undefined) return path.join(nodesDir, id);
-  const { disksIn } = await import("../../../node/recovery/disks.js");
+  const { listDisks: disksIn } = await import("../../../node/recovery/disks.js");
   const diskIds = (await disksIn(nodesDir)).map((disk) => disk.id);
   const [only, second] = diskIds;
   if (only === undefined) {
@@ -234,8 +234,8 @@ function redisLines({ redis, redisError, remains }: SurvivorPlan): string[] {
   if (index <= remains.lastIndex) {
     return [`Redis is at entry ${index}, which is in the log: no data loss detected`];
   }
-  const more = tasksPast.count - tasksPast.ids.length;
-  const ids = `${tasksPast.ids.join(", ")}${more > 0 ? ` and ${more} more` : ""}`;
+  const unlistedCount = tasksPast.count - tasksPast.ids.length;
+  const ids = `${tasksPast.ids.join(", ")}${unlistedCount > 0 ? ` and ${unlistedCount} more` : ""}`;
   return [
     `Redis is at entry ${index}: at least ${index - remains.lastIndex} committed entries are missing here`,
     tasksPast.count === 0

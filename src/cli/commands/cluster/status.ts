@@ -6,7 +6,7 @@ import type { HealthReport } from "../../../contract/resources/overview.js";
 import { type GatewayClient, objectOf, objectsOf, textOf } from "../../connect/gateway-client.js";
 import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
 import { ExitError, exitLineOf } from "../../exit.js";
-import { formatPairs, print, printError, printJson, status } from "../../terminal/output.js";
+import { formatPairs, print, printError, printJson, paintStatus } from "../../terminal/output.js";
 import { table, type Column } from "../../terminal/table.js";
 
 interface StatusOptions extends ClientOptions {
@@ -78,7 +78,7 @@ function statusLines(meshStatus: MeshStatus): string[] {
   const rows = Object.entries({ ...health, queues: undefined, tasks: counts })
     .map(
       ([name, value]) =>
-        [name, name === "status" ? status(textOf(value)) : formatValue(value)] as const,
+        [name, name === "status" ? paintStatus(textOf(value)) : formatValue(value)] as const,
     )
     .filter(([, text]) => text !== "");
   const lines = formatPairs(rows);
@@ -108,15 +108,15 @@ function formatValue(value: unknown): string {
 // `taskmesh workers`: lists the nodes that run tasks.
 
 const COLUMNS: readonly (string | Column)[] = [
-  { title: "ID", min: 6 },
-  { title: "ADDRESS", min: 15 },
+  { title: "ID", minWidth: 6 },
+  { title: "ADDRESS", minWidth: 15 },
   "ROLE",
   "STATE",
   { title: "RUNNING", narrow: { title: "RUN" } },
   { title: "COMPLETED", narrow: { title: "DONE" } },
   "FAILED",
-  { title: "LABELS", min: 6, isOptional: true },
-  { title: "HOST", min: 6, isOptional: true },
+  { title: "LABELS", minWidth: 6, isOptional: true },
+  { title: "HOST", minWidth: 6, isOptional: true },
   { title: "PID", isOptional: true },
 ];
 
@@ -134,8 +134,8 @@ export function workerTable(workers: readonly WorkerJson[]): string[] {
   const rows = workers.map((worker) => [
     textOf(worker.id),
     textOf(worker.address),
-    status(textOf(worker.role)),
-    status(worker.paused && worker.state === "active" ? "paused" : textOf(worker.state)),
+    paintStatus(textOf(worker.role)),
+    paintStatus(worker.paused && worker.state === "active" ? "paused" : textOf(worker.state)),
     `${textOf(worker.running)}/${orUnknown(worker.concurrency)}`,
     textOf(worker.completed),
     textOf(worker.failed),

@@ -30,7 +30,7 @@ export interface RedisSession {
   readonly redis: Redis;
   readonly mesh: string;
   /** The address, without the password. */
-  readonly place: string;
+  readonly address: string;
 }
 
 /**
@@ -75,7 +75,7 @@ export async function withRedis(
     await connectToShard(redis, keys.prefix);
     const problem = await unusableReason(redis, keys, undefined);
     if (problem !== undefined) throw new ExitError(problem);
-    await inspect({ redis, mesh: config.mesh, place: formatEndpoint(endpoint) });
+    await inspect({ redis, mesh: config.mesh, address: formatEndpoint(endpoint) });
   } finally {
     redis.disconnect();
   }

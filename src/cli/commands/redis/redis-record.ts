@@ -16,7 +16,7 @@ import {
 } from "../../../queue/redis/records/run-state.js";
 import { isEncrypted, keyIdOf } from "../../../security/encryption/cipher.js";
 import { textOf } from "../../connect/gateway-client.js";
-import { truncate, paint, formatPairs, status } from "../../terminal/output.js";
+import { truncate, paint, formatPairs, paintStatus } from "../../terminal/output.js";
 import { table, timeOfDay } from "../../terminal/table.js";
 import type { RedisSession } from "./redis-access.js";
 import { payloadText } from "../../../wire/payload.js";
@@ -30,7 +30,7 @@ export interface StoredPart {
 }
 
 /** A sorted set that contains the task, with the task's score. */
-export interface Membership {
+export interface SetMembership {
   readonly key: string;
   readonly score: number;
 }
@@ -117,7 +117,7 @@ async function membershipsOf(
   id: string,
   { queue, priority }: RunState,
   { uniqueKey, debounce }: TaskDefinition,
-): Promise<readonly Membership[]> {
+): Promise<readonly SetMembership[]> {
   const suffixes = [{}, { ownAge: true }, { queue }].map(retentionSuffix);
   const sets = [
     ...[keys.all, keys.lane(laneName(queue, priority)), keys.scheduled, keys.due, keys.running],
@@ -151,7 +151,7 @@ export function recordLines(record: TaskRecord): string[] {
   const { debounce } = definition;
   const rows: (readonly [string, string])[] = [
     ["key", `${record.key} (string, ${record.bytes} bytes)`],
-    ["status", status(record.status)],
+    ["status", paintStatus(record.status)],
     ["lane", `${record.lane}: priority and queue`],
     ["sequence", `${record.sequence}: position in log order`],
     ["type", textOf(definition.type)],
@@ -241,11 +241,11 @@ function historyLines({ history }: TaskRecord): string[] {
   const head = [
     { title: "ATTEMPT", narrow: { title: "TRY" } },
     "OUTCOME",
-    { title: "WORKER", min: 6 },
+    { title: "WORKER", minWidth: 6 },
     "FENCE",
     { title: "STARTED", narrow: { title: "STARTED", cell: timeOfDay } },
     { title: "ENDED BY ENTRY", narrow: { title: "ENTRY" } },
-    { title: "ERROR", min: 10 },
+    { title: "ERROR", minWidth: 10 },
   ];
   return ["", ...table(head, rows)];
 }

@@ -47,7 +47,7 @@ async function inspectRedis(
 }
 
 async function showKeys(
-  { redis, mesh, place: address }: RedisSession,
+  { redis, mesh, address }: RedisSession,
   options: RedisOptions,
 ): Promise<void> {
   const kinds: readonly KeyKind[] = [...queueKeyKinds(mesh), ...registryKeyKinds(mesh)];
@@ -93,7 +93,7 @@ async function sizeOf(redis: Redis, { key, type }: KeyKind): Promise<number | un
 async function showRecord(session: RedisSession, id: string, options: RedisOptions): Promise<void> {
   const record = await readRecord(session, id);
   if (record === undefined) {
-    throw new ExitError(`there is no record of a task ${id} in ${session.place}`);
+    throw new ExitError(`there is no record of a task ${id} in ${session.address}`);
   }
   if (options.json === true) printJson(record);
   else for (const line of recordLines(record)) print(line);

@@ -147,9 +147,9 @@ async function issue(
 /** Nodes and gateways are identified by role. The host names are for clients that verify only the name. */
 function hostsOf(role: string, { mesh, nodes, gateway }: Config, { host }: CertsOptions): string[] {
   if (role === "client") return [...host];
-  const listening = role === "node" ? [nodes.host, nodes.advertise.host ?? ""] : [gateway.host];
-  const specific = listening.filter((one) => one !== "" && !isWildcard(one));
-  return [...host, ...specific, `${role}.${mesh}`, ...LOCAL_HOSTS];
+  const listenHosts = role === "node" ? [nodes.host, nodes.advertise.host ?? ""] : [gateway.host];
+  const specificHosts = listenHosts.filter((one) => one !== "" && !isWildcard(one));
+  return [...host, ...specificHosts, `${role}.${mesh}`, ...LOCAL_HOSTS];
 }
 
 async function renew(options: CertsOptions): Promise<void> {
@@ -170,7 +170,7 @@ async function renew(options: CertsOptions): Promise<void> {
 }
 
 async function show(options: CertsOptions): Promise<void> {
-  const { validityWarning: ageTrouble, formatDuration: spanWords } =
+  const { validityWarning, formatDuration } =
     await import("../../../security/tls/certificate-age.js");
   const certificates = (await openFolder(options, incompleteConfigOf(options).config)).list();
   const nowMs = Date.now();
@@ -185,7 +185,7 @@ async function show(options: CertsOptions): Promise<void> {
   const rows = certificates.map(({ file, identity, validity }) => [
     file,
     `${identity.role} ${identity.name}`,
-    ageTrouble("it", validity, nowMs) ?? `valid for ${spanWords(validity.toMs - nowMs)}`,
+    validityWarning("it", validity, nowMs) ?? `valid for ${formatDuration(validity.toMs - nowMs)}`,
   ]);
   for (const line of table(["FILE", "WHO", "VALIDITY"], rows)) print(line);
 }

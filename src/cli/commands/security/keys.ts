@@ -48,11 +48,10 @@ function fileCommand(name: string, description: string): Command {
 }
 
 async function add(options: KeysOptions): Promise<void> {
-  const { updateKeyFile: changeKeyFile, newKey } =
-    await import("../../../security/encryption/key-file.js");
+  const { updateKeyFile, newKey } = await import("../../../security/encryption/key-file.js");
   const file = fileOf(options);
   const created = newKey(Date.now());
-  changeKeyFile(file, (keys) =>
+  updateKeyFile(file, (keys) =>
     options.standby === true ? [...keys, created] : [created, ...keys],
   );
   print(created.id);
@@ -62,9 +61,9 @@ async function add(options: KeysOptions): Promise<void> {
 }
 
 async function use(id: string, options: KeysOptions): Promise<void> {
-  const { updateKeyFile: changeKeyFile } = await import("../../../security/encryption/key-file.js");
+  const { updateKeyFile } = await import("../../../security/encryption/key-file.js");
   const file = fileOf(options);
-  changeKeyFile(file, (keys) => {
+  updateKeyFile(file, (keys) => {
     const key = keys.find((one) => one.id === id);
     if (key === undefined) throw keyNotFound(file, id);
     return [key, ...keys.filter((one) => one !== key)];
@@ -90,9 +89,9 @@ async function list(options: KeysOptions): Promise<void> {
 }
 
 async function remove(id: string, options: KeysOptions): Promise<void> {
-  const { updateKeyFile: changeKeyFile } = await import("../../../security/encryption/key-file.js");
+  const { updateKeyFile } = await import("../../../security/encryption/key-file.js");
   const file = fileOf(options);
-  changeKeyFile(file, (keys) => {
+  updateKeyFile(file, (keys) => {
     const others = keys.filter((one) => one.id !== id);
     if (others.length === keys.length) throw keyNotFound(file, id);
     if (keys[0]?.id !== id) return others;

@@ -74,17 +74,16 @@ async function add(name: string, options: TokensOptions): Promise<void> {
   if (!isName(name)) throw new ExitError(`${name}: a name ${NAME_RULE}`, exitCode.usage);
   const grants = await grantsOf(options.role);
   const { newToken } = await import("../../../security/access/access-token.js");
-  const { updateTokenFile: changeTokenFile } =
-    await import("../../../security/access/token-file.js");
+  const { updateTokenFile } = await import("../../../security/access/token-file.js");
   const { token, record } = newToken();
-  const now = Date.now();
+  const nowMs = Date.now();
   const expiresAt =
     options.days === undefined
       ? {}
-      : { expiresAt: new Date(now + options.days * DAY_MS).toISOString() };
-  const entry = { name, ...record, grants, createdAt: new Date(now).toISOString(), ...expiresAt };
+      : { expiresAt: new Date(nowMs + options.days * DAY_MS).toISOString() };
+  const entry = { name, ...record, grants, createdAt: new Date(nowMs).toISOString(), ...expiresAt };
   const file = fileOf(options);
-  changeTokenFile(file, (tokens) => {
+  updateTokenFile(file, (tokens) => {
     if (tokens.some((one) => one.name === name)) {
       throw new ExitError(
         `${file} already has a token for ${name}: remove it first, or choose another name`,
@@ -110,17 +109,13 @@ function writeToken(to: string, token: string): void {
 }
 
 async function grantsOf(texts: readonly string[]): Promise<readonly Grant[]> {
-  const {
-    grantsErrorOf: grantsFault,
-    parseGrant,
-    ROLES,
-  } = await import("../../../security/access/grants.js");
+  const { grantsErrorOf, parseGrant, ROLES } = await import("../../../security/access/grants.js");
   const grants = texts.map((text) => {
     const grant = parseGrant(text);
     if (grant !== undefined) return grant;
     throw new ExitError(`--role ${text}: expected one of ${ROLES.join(", ")}`, exitCode.usage);
   });
-  const problem = grantsFault(grants);
+  const problem = grantsErrorOf(grants);
   if (problem === undefined) return grants;
   throw new ExitError(
     `--role ${texts.join(" --role ") || "is missing: it"} ${problem}`,
@@ -154,10 +149,9 @@ async function list(options: TokensOptions): Promise<void> {
 }
 
 async function remove(name: string, options: TokensOptions): Promise<void> {
-  const { updateTokenFile: changeTokenFile } =
-    await import("../../../security/access/token-file.js");
+  const { updateTokenFile } = await import("../../../security/access/token-file.js");
   const file = fileOf(options);
-  changeTokenFile(file, (tokens) => {
+  updateTokenFile(file, (tokens) => {
     const others = tokens.filter((one) => one.name !== name);
     if (others.length < tokens.length) return others;
     throw new ExitError(`${file} has no token for ${name}: see "taskmesh tokens list"`);

@@ -14,11 +14,11 @@ import { parseData } from "./submit.js";
 import { withProgress } from "../../terminal/progress.js";
 
 /** Interval between checks for finished tasks. */
-const POLL_MS = 50;
+const POLL_INTERVAL_MS = 50;
 /** The benchmark fails if no task finishes for this long. */
 const STALL_TIMEOUT_MS = 60_000;
-const UNFINISHED = ["scheduled", "pending", "running"] as const;
-const FAILED = ["dead", "cancelled"] as const;
+const UNFINISHED_STATUSES = ["scheduled", "pending", "running"] as const;
+const FAILED_STATUSES = ["dead", "cancelled"] as const;
 
 type Counts = NonNullable<QueueJson["counts"]>;
 
@@ -39,7 +39,7 @@ interface Tally {
   /** Log index of the last acknowledged task. */
   index: number;
   /** Latency of each call. */
-  readonly responsesMs: number[];
+  readonly latenciesMs: number[];
 }
 
 export function benchCommand(): Command {
@@ -57,7 +57,7 @@ async function bench(options: BenchOptions): Promise<void> {
   const gateway = gatewayOf(options);
   const before = await countsOf(gateway, options.queue);
   if (before === undefined) throw new ExitError("Redis is unavailable, so tasks cannot be counted");
-  if (sumOf(before, UNFINISHED) > 0) {
+  if (sumOf(before, UNFINISHED_STATUSES) > 0) {
     const line = `queue ${options.queue} already has waiting tasks: choose another with --queue`;
     throw new ExitError(line, exitCode.usage);
   }
@@ -72,8 +72,8 @@ async function bench(options: BenchOptions): Promise<void> {
   const acknowledgedMs = performance.now() - startMs;
   const after = await waitUntilFinished(gateway, options.queue, tally);
   const finishedMs = performance.now() - startMs;
-  const failed = sumOf(after, FAILED) - sumOf(before, FAILED);
-  const { acknowledged, refused, responsesMs: latenciesMs } = tally;
+  const failed = sumOf(after, FAILED_STATUSES) - sumOf(before, FAILED_STATUSES);
+  const { acknowledged, refused, latenciesMs } = tally;
   const report = {
     tasks: options.tasks,
     clients: options.clients,
@@ -83,8 +83,8 @@ async function bench(options: BenchOptions): Promise<void> {
     completed: acknowledged - failed,
     acknowledgedPerSecond: perSecond(acknowledged, acknowledgedMs),
     completedPerSecond: perSecond(acknowledged - failed, finishedMs),
-    answerMedianMs: rounded(quantile(latenciesMs, 0.5)),
-    answer99Ms: rounded(quantile(latenciesMs, 0.99)),
+    answerMedianMs: roundToTenth(quantile(latenciesMs, 0.5)),
+    answer99Ms: roundToTenth(quantile(latenciesMs, 0.99)),
   };
   if (options.json === true) printJson(report);
   else {
@@ -97,7 +97,7 @@ async function bench(options: BenchOptions): Promise<void> {
 }
 
 function newTally(): Tally {
-  return { acknowledged: 0, refused: 0, firstRejection: undefined, index: 0, responsesMs: [] };
+  return { acknowledged: 0, refused: 0, firstRejection: undefined, index: 0, latenciesMs: [] };
 }
 
 async function submitAll(
@@ -122,7 +122,7 @@ async function submitAll(
         tally.firstRejection ??= reasonLineOf(error);
         return [];
       });
-      tally.responsesMs.push(performance.now() - sentMs);
+      tally.latenciesMs.push(performance.now() - sentMs);
       for (const result of results) addResult(result, tally);
     }
   };
@@ -163,7 +163,7 @@ async function waitUntilFinished(
   { acknowledged, index }: Tally,
 ): Promise<Counts> {
   let unfinished = Number.POSITIVE_INFINITY;
-  let changedMs = performance.now();
+  let lastProgressAtMs = performance.now();
   const progress = () => ({
     text: "tasks finished",
     done: Math.max(0, acknowledged - unfinished),
@@ -176,15 +176,17 @@ async function waitUntilFinished(
       const isApplied = cluster.redisAppliedIndex >= index;
       const counts = await countsOf(gateway, queue);
       const remaining =
-        counts === undefined || !isApplied ? Number.POSITIVE_INFINITY : sumOf(counts, UNFINISHED);
+        counts === undefined || !isApplied
+          ? Number.POSITIVE_INFINITY
+          : sumOf(counts, UNFINISHED_STATUSES);
       if (counts !== undefined && remaining === 0) return counts;
-      if (remaining < unfinished) [unfinished, changedMs] = [remaining, performance.now()];
-      if (performance.now() - changedMs > STALL_TIMEOUT_MS) {
+      if (remaining < unfinished) [unfinished, lastProgressAtMs] = [remaining, performance.now()];
+      if (performance.now() - lastProgressAtMs > STALL_TIMEOUT_MS) {
         throw new ExitError(
           `no task has finished for ${STALL_TIMEOUT_MS / 1_000} s: ${remaining} tasks remain`,
         );
       }
-      await sleep(POLL_MS);
+      await sleep(POLL_INTERVAL_MS);
     }
   });
 }
@@ -199,6 +201,6 @@ function sumOf(counts: Partial<Counts>, states: readonly (keyof Counts)[]): numb
   return states.reduce((sum, state) => sum + (counts[state] ?? 0), 0);
 }
 
-function rounded(ms: number): number {
+function roundToTenth(ms: number): number {
   return Math.round(ms * 10) / 10;
 }

@@ -12,7 +12,12 @@ import type {
   DeadLetterJson,
   ErrorJson,
 } from "../../../contract/resources/task.js";
-import { type GatewayClient, objectsOf, searchOf, textOf } from "../../connect/gateway-client.js";
+import {
+  type GatewayClient,
+  objectsOf,
+  queryStringOf,
+  textOf,
+} from "../../connect/gateway-client.js";
 import {
   callGateway,
   clientCommand,
@@ -43,12 +48,12 @@ type Action = (typeof ACTIONS)[number];
 
 const COLUMNS: readonly (string | Column)[] = [
   "ID",
-  { title: "TYPE", min: 6 },
-  { title: "QUEUE", min: 6 },
-  { title: "REASON", min: 12 },
+  { title: "TYPE", minWidth: 6 },
+  { title: "QUEUE", minWidth: 6 },
+  { title: "REASON", minWidth: 12 },
   { title: "ATTEMPTS", narrow: { title: "TRY" } },
   { title: "DIED", narrow: { title: "DIED", cell: relativeTime } },
-  { title: "ERROR", min: 10 },
+  { title: "ERROR", minWidth: 10 },
 ];
 const MAX_ERROR_LENGTH = 60;
 
@@ -75,7 +80,7 @@ async function list(options: DeadLetterOptions): Promise<void> {
   const { type, queue, limit, cursor } = options;
   const response = await callGateway<DeadLetterPage>(
     gatewayOf(options),
-    `/dead-letters${searchOf({ type, queue, limit, cursor })}`,
+    `/dead-letters${queryStringOf({ type, queue, limit, cursor })}`,
   );
   if (options.json === true) {
     printJson(response);
@@ -86,11 +91,11 @@ async function list(options: DeadLetterOptions): Promise<void> {
     print("no dead letters");
     return;
   }
-  for (const line of table(COLUMNS, letters.map(row))) print(line);
+  for (const line of table(COLUMNS, letters.map(deadLetterRow))) print(line);
   printNextCursor(textOf(response.nextCursor));
 }
 
-function row(letter: DeadLetterJson): string[] {
+function deadLetterRow(letter: DeadLetterJson): string[] {
   return [
     textOf(letter.id),
     textOf(letter.type),
@@ -149,12 +154,12 @@ function printResult(
   hasMore: boolean,
   { json }: ClientOptions,
 ): void {
-  const done = PAST_TENSE[action];
+  const pastTense = PAST_TENSE[action];
   if (json === true) {
-    printJson({ [done]: ids.length, ids, more: hasMore });
+    printJson({ [pastTense]: ids.length, ids, more: hasMore });
     return;
   }
-  print(`${ids.length} ${done}`);
+  print(`${ids.length} ${pastTense}`);
   if (hasMore) print("more tasks match: run the command again, or use --all");
 }
 
@@ -162,10 +167,10 @@ function printResult(
 
 const GROUP_COLUMNS: readonly (string | Column)[] = [
   "COUNT",
-  { title: "TYPE", min: 6 },
+  { title: "TYPE", minWidth: 6 },
   { title: "LAST DIED", narrow: { title: "LAST", cell: relativeTime } },
   "GROUP",
-  { title: "ERROR", min: 10 },
+  { title: "ERROR", minWidth: 10 },
 ];
 
 interface GroupOptions extends ClientOptions {
@@ -188,7 +193,7 @@ async function listGroups({ type, queue, ...options }: GroupOptions): Promise<vo
   await withProgress(progress, async () => {
     do {
       const response = await gateway.call<GroupPage>(
-        `/dead-letters/groups${searchOf({ type, queue, cursor })}`,
+        `/dead-letters/groups${queryStringOf({ type, queue, cursor })}`,
       );
       for (const group of objectsOf(response.groups)) mergeGroup(byId, group);
       searched += response.searched;

@@ -1,6 +1,6 @@
 // `taskmesh events`: prints the mesh's events until Ctrl+C. After losing the gateway, it reconnects and resumes
 // after the last event shown.
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import { type Command, Option } from "commander";
 import type { CLUSTER_EVENT } from "../../../contract/resources/cluster.js";
 import type { JsonOf } from "../../../contract/resources/fields.js";
@@ -8,9 +8,9 @@ import type { TaskEventJson } from "../../../contract/resources/responses.js";
 import { clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
 import { eventsOf, objectOf, objectsOf, textOf } from "../../connect/gateway-client.js";
 import { exitLineOf } from "../../exit.js";
-import { paint, print, printError, status } from "../../terminal/output.js";
+import { paint, print, printError, paintStatus } from "../../terminal/output.js";
 
-const RETRY_MS = 1_000;
+const RETRY_DELAY_MS = 1_000;
 
 interface EventsOptions extends ClientOptions {
   readonly type?: string;
@@ -49,7 +49,7 @@ async function follow(options: EventsOptions): Promise<never> {
       if (line === undefined || !hasReceivedEvent) throw error;
       printError(paint("red", line, process.stderr));
     }
-    await pause(RETRY_MS);
+    await sleep(RETRY_DELAY_MS);
   }
 }
 
@@ -81,7 +81,7 @@ function taskLine(task: TaskEventJson): string {
   const parts = [
     paint("dim", time),
     textOf(task.id),
-    status(textOf(task.status).padEnd(9)),
+    paintStatus(textOf(task.status).padEnd(9)),
     textOf(task.type),
     worker,
     attempt === "" ? "" : paint("dim", `attempt ${attempt}`),
@@ -102,7 +102,7 @@ function clusterLine(cluster: JsonOf<typeof CLUSTER_EVENT>): string {
   const leader = textOf(cluster.leader?.id);
   const redisProblem = cluster.redis.connected ? textOf(cluster.redis.error) : "down";
   const members = objectsOf(cluster.members).map(
-    (member) => `${textOf(member.id)} ${status(textOf(member.state))}`,
+    (member) => `${textOf(member.id)} ${paintStatus(textOf(member.state))}`,
   );
   const parts = [
     paint("dim", new Date().toISOString().slice(11, 23)),

@@ -13,7 +13,12 @@ import {
   integerParser,
 } from "../../context.js";
 import { ExitError, exitCode } from "../../exit.js";
-import { type GatewayClient, objectsOf, searchOf, textOf } from "../../connect/gateway-client.js";
+import {
+  type GatewayClient,
+  objectsOf,
+  queryStringOf,
+  textOf,
+} from "../../connect/gateway-client.js";
 import { print, printJson, printNextCursor } from "../../terminal/output.js";
 import { type Column, table } from "../../terminal/table.js";
 
@@ -47,7 +52,7 @@ interface QueueOptions extends ClientOptions {
 const ACTIONS = ["show", "pause", "resume", "set"] as const;
 type Action = (typeof ACTIONS)[number];
 const COLUMNS: readonly (string | Column)[] = [
-  { title: "QUEUE", min: 7 },
+  { title: "QUEUE", minWidth: 7 },
   "STATE",
   { title: "SCHEDULED", narrow: { title: "SCHED" } },
   { title: "PENDING", narrow: { title: "PEND" } },
@@ -138,7 +143,7 @@ async function list(options: ListOptions): Promise<void> {
   const { limit, cursor } = options;
   const response = await callGateway<QueuePage>(
     gatewayOf(options),
-    `/queues${searchOf({ limit, cursor })}`,
+    `/queues${queryStringOf({ limit, cursor })}`,
   );
   if (options.json === true) {
     printJson(response);
@@ -156,12 +161,12 @@ async function list(options: ListOptions): Promise<void> {
 async function queue(action: Action, name: string, options: QueueOptions): Promise<void> {
   const path = `/queues/${encodeURIComponent(name)}`;
   const gateway = gatewayOf(options);
-  const response = await callGateway<QueueJson>(gateway, ...callOf(action, path, options));
+  const response = await callGateway<QueueJson>(gateway, ...requestOf(action, path, options));
   if (options.json === true) printJson(response);
   else for (const line of queueTable([response])) print(line);
 }
 
-function callOf(
+function requestOf(
   action: Action,
   path: string,
   options: QueueOptions,
@@ -243,7 +248,7 @@ function queueTable(queues: readonly QueueJson[]): string[] {
     ...(perKey ? [`${textOf(name)} per key: ${perKeyText(perKey)}`] : []),
     ...(retention ? [`${textOf(name)} keeps ${retentionText(retention)}`] : []),
   ]);
-  return [...table(COLUMNS, queues.map(row)), ...(rules.length > 0 ? ["", ...rules] : [])];
+  return [...table(COLUMNS, queues.map(queueRow)), ...(rules.length > 0 ? ["", ...rules] : [])];
 }
 
 function perKeyText({ ordered, concurrency, rate }: NonNullable<QueueJson["perKey"]>): string {
@@ -259,15 +264,15 @@ function rateText({ count, perMs }: Rate): string {
   return `${textOf(count)}/${periodText(perMs)}`;
 }
 
-function row(one: QueueJson): string[] {
-  const { scheduled, pending, running, completed, dead, cancelled } = one.counts ?? {};
+function queueRow(queueJson: QueueJson): string[] {
+  const { scheduled, pending, running, completed, dead, cancelled } = queueJson.counts ?? {};
   return [
-    textOf(one.name),
-    one.paused ? "paused" : "open",
+    textOf(queueJson.name),
+    queueJson.paused ? "paused" : "open",
     ...[scheduled, pending, running, completed, dead, cancelled].map(textOf),
-    textOf(one.concurrency),
-    one.rate ? rateText(one.rate) : "",
-    textOf(one.weight),
+    textOf(queueJson.concurrency),
+    queueJson.rate ? rateText(queueJson.rate) : "",
+    textOf(queueJson.weight),
   ];
 }
 

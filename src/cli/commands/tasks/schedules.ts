@@ -4,7 +4,7 @@ import type { Command } from "commander";
 import type { ProblemJson, SchedulePage } from "../../../contract/resources/responses.js";
 import type { ScheduleJson, ScheduleSyncJson } from "../../../contract/resources/schedule.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
-import { exactDuration } from "../../../contract/input/duration.js";
+import { formatExactDuration } from "../../../contract/input/duration.js";
 import { SCHEDULE_LIMITS } from "../../../contract/input/request-limits.js";
 import {
   callGateway,
@@ -18,7 +18,12 @@ import {
 } from "../../context.js";
 import { jsonFaultOf } from "../../../contract/input/json-text.js";
 import { exitCode, ExitError } from "../../exit.js";
-import { type GatewayClient, objectsOf, searchOf, textOf } from "../../connect/gateway-client.js";
+import {
+  type GatewayClient,
+  objectsOf,
+  queryStringOf,
+  textOf,
+} from "../../connect/gateway-client.js";
 import { formatPairs, print, printJson, printNextCursor } from "../../terminal/output.js";
 import { type Column, table, relativeTime } from "../../terminal/table.js";
 import { parseData } from "./submit.js";
@@ -71,10 +76,10 @@ const SETTINGS = [
 const ACTIONS = ["pause", "resume", "run", "delete"] as const;
 
 const COLUMNS: readonly (string | Column)[] = [
-  { title: "NAME", min: 8 },
-  { title: "REPEATS", min: 9 },
-  { title: "TIMEZONE", min: 8 },
-  { title: "TYPE", min: 6 },
+  { title: "NAME", minWidth: 8 },
+  { title: "REPEATS", minWidth: 9 },
+  { title: "TIMEZONE", minWidth: 8 },
+  { title: "TYPE", minWidth: 6 },
   {
     title: "NEXT",
     narrow: {
@@ -143,7 +148,7 @@ async function list(options: ListOptions): Promise<void> {
   const { limit, cursor } = options;
   const response = await callGateway<SchedulePage>(
     gatewayOf(options),
-    `/schedules${searchOf({ limit, cursor })}`,
+    `/schedules${queryStringOf({ limit, cursor })}`,
   );
   if (options.json === true) {
     printJson(response);
@@ -155,7 +160,7 @@ async function list(options: ListOptions): Promise<void> {
     print("no schedules");
     return;
   }
-  for (const line of table(COLUMNS, schedules.map(row))) print(line);
+  for (const line of table(COLUMNS, schedules.map(scheduleRow))) print(line);
   printNextCursor(textOf(response.nextCursor));
 }
 
@@ -199,12 +204,14 @@ function printWarnings({ name, warnings }: ScheduleJson): void {
   for (const warning of warnings) warn(`schedule ${textOf(name)}: ${textOf(warning)}`);
 }
 
-function row(one: ScheduleJson): string[] {
+function scheduleRow(one: ScheduleJson): string[] {
   // A gateway or leader of an earlier release does not report skips.
   const skipped = one.skipped || 0;
   return [
     textOf(one.name),
-    typeof one.everyMs === "number" ? `every ${exactDuration(one.everyMs)}` : textOf(one.cron),
+    typeof one.everyMs === "number"
+      ? `every ${formatExactDuration(one.everyMs)}`
+      : textOf(one.cron),
     textOf(one.timezone),
     textOf(one.task.type),
     one.finished ? "finished" : one.paused ? "paused" : textOf(one.nextAt),

@@ -1,9 +1,9 @@
 // `taskmesh steps` and `taskmesh send-event`: inspect and wake a multi-step task.
 import type { Command } from "commander";
 import type { StepJson, StepPageJson } from "../../../contract/resources/step.js";
-import { objectsOf, searchOf, textOf } from "../../connect/gateway-client.js";
+import { objectsOf, queryStringOf, textOf } from "../../connect/gateway-client.js";
 import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
-import { truncate, print, printJson, printNextCursor, status } from "../../terminal/output.js";
+import { truncate, print, printJson, printNextCursor, paintStatus } from "../../terminal/output.js";
 import { type Column, relativeTime, table } from "../../terminal/table.js";
 import { parseData } from "./submit.js";
 
@@ -13,11 +13,11 @@ interface StepsOptions extends ClientOptions {
 
 const MAX_VALUE_CHARS = 60;
 const COLUMNS: readonly (string | Column)[] = [
-  { title: "NAME", min: 10 },
+  { title: "NAME", minWidth: 10 },
   "KIND",
   "STATUS",
   { title: "STARTED", narrow: { title: "AGE", cell: relativeTime } },
-  { title: "VALUE", min: 10 },
+  { title: "VALUE", minWidth: 10 },
 ];
 
 export function stepsCommand(): Command {
@@ -28,7 +28,7 @@ export function stepsCommand(): Command {
 }
 
 async function showSteps(id: string, options: StepsOptions): Promise<void> {
-  const path = `/tasks/${encodeURIComponent(id)}/steps${searchOf({ cursor: options.cursor })}`;
+  const path = `/tasks/${encodeURIComponent(id)}/steps${queryStringOf({ cursor: options.cursor })}`;
   const page = await callGateway<StepPageJson>(gatewayOf(options), path);
   if (options.json === true) {
     printJson(page);
@@ -37,7 +37,7 @@ async function showSteps(id: string, options: StepsOptions): Promise<void> {
   const rows = objectsOf(page.steps).map((step) => [
     textOf(step.name),
     textOf(step.kind),
-    status(textOf(step.status)),
+    paintStatus(textOf(step.status)),
     textOf(step.startedAt),
     truncate(valueText(step), MAX_VALUE_CHARS),
   ]);

@@ -51,7 +51,7 @@ interface SubmitOptions extends ClientOptions {
 const TERMINAL_STATUSES = ["completed", "dead", "cancelled"];
 const DEFAULT_WAIT_MS = 60_000;
 /** Maximum wait per call. Longer waits use several calls. */
-const CALL_WAIT_MS = 10_000;
+const MAX_WAIT_PER_CALL_MS = 10_000;
 
 export function submitCommand(): Command {
   return clientCommand("submit", "submit a task")
@@ -129,11 +129,7 @@ export function submitCommand(): Command {
         "action if a dependency fails (default: cancel)",
       ).choices(["cancel", "run"]),
     )
-    .option(
-      "--metadata <key=value>",
-      "metadata to store with the task (repeatable)",
-      metadataOption,
-    )
+    .option("--metadata <key=value>", "metadata to store with the task (repeatable)", parseMetadata)
     .option("--wait [time]", "wait for the task to finish (default: 60s)", durationParser("--wait"))
     .action((type: string, data: string | undefined, options: SubmitOptions) =>
       submit(type, data, options),
@@ -225,7 +221,7 @@ export function parseData(text: string): unknown {
 }
 
 /** @throws ExitError if the text is not key=value */
-function metadataOption(
+function parseMetadata(
   text: string,
   previous: Readonly<Record<string, string>> = {},
 ): Readonly<Record<string, string>> {
@@ -248,14 +244,14 @@ async function waitUntilFinished(
   submitted: TaskJson,
   waitMs: number,
 ): Promise<TaskJson> {
-  const deadline = performance.now() + waitMs;
+  const deadlineMs = performance.now() + waitMs;
   let task = submitted;
   const id = textOf(submitted.id);
   return withProgress(`waiting for ${id} to finish`, async () => {
     while (!TERMINAL_STATUSES.includes(textOf(task.status))) {
-      const remainingMs = deadline - performance.now();
+      const remainingMs = deadlineMs - performance.now();
       if (remainingMs <= 0) break;
-      const callMs = Math.min(Math.ceil(remainingMs), CALL_WAIT_MS);
+      const callMs = Math.min(Math.ceil(remainingMs), MAX_WAIT_PER_CALL_MS);
       const path = `/tasks/${encodeURIComponent(id)}?wait=${callMs}ms`;
       task = await gateway.call<TaskJson>(path, { waitMs: callMs });
     }

@@ -4,40 +4,40 @@ import { errorLines } from "../../../contract/error-text.js";
 import { debounceText, retentionText } from "../../../contract/option-text.js";
 import { attemptErrorText } from "../../../contract/worker-protocol.js";
 import { objectOf, objectsOf, textOf } from "../../connect/gateway-client.js";
-import { truncate, formatPairs, status } from "../../terminal/output.js";
+import { truncate, formatPairs, paintStatus } from "../../terminal/output.js";
 import { type Column, table, relativeTime, timeOfDay } from "../../terminal/table.js";
 
-const CELL_LENGTH = 40;
+const MAX_CELL_LENGTH = 40;
 
 /** Fields that are not listed with the others. The history gets a table, and warnings go to standard error. */
 const OMITTED_FIELDS = ["history", "warnings"];
 
 const TASK_COLUMNS: readonly (string | Column)[] = [
   "ID",
-  { title: "TYPE", min: 6 },
+  { title: "TYPE", minWidth: 6 },
   "STATUS",
-  { title: "QUEUE", min: 6 },
+  { title: "QUEUE", minWidth: 6 },
   { title: "PRIORITY", narrow: { title: "PRIO" }, isOptional: true },
   { title: "ATTEMPTS", narrow: { title: "TRY" } },
-  { title: "WORKER", min: 6 },
+  { title: "WORKER", minWidth: 6 },
   { title: "CREATED", narrow: { title: "AGE", cell: relativeTime } },
 ];
 
 const ATTEMPT_COLUMNS: readonly (string | Column)[] = [
   { title: "ATTEMPT", narrow: { title: "TRY" } },
   "OUTCOME",
-  { title: "WORKER", min: 6 },
+  { title: "WORKER", minWidth: 6 },
   "FENCE",
   { title: "STARTED", narrow: { title: "STARTED", cell: timeOfDay } },
-  { title: "ERROR", min: 10 },
+  { title: "ERROR", minWidth: 10 },
 ];
 
 export function taskTable(tasks: readonly TaskJson[]): string[] {
   const rows = tasks.map((task) => [
     textOf(task.id),
-    truncate(textOf(task.type), CELL_LENGTH),
-    status(textOf(task.status)),
-    truncate(textOf(task.queue), CELL_LENGTH),
+    truncate(textOf(task.type), MAX_CELL_LENGTH),
+    paintStatus(textOf(task.status)),
+    truncate(textOf(task.queue), MAX_CELL_LENGTH),
     textOf(task.priority),
     `${textOf(task.attempts)}/${textOf(task.maxAttempts)}`,
     textOf(task.workerId),
@@ -53,7 +53,7 @@ export function taskDetails(task: TaskJson): string[] {
   );
   const { debounce, retention } = task;
   const formatted: Readonly<Record<string, string | undefined>> = {
-    status: status(textOf(task.status)),
+    status: paintStatus(textOf(task.status)),
     debounce: debounce && `${textOf(debounce.key)} (${debounceText(debounce)})`,
     retention: retention && retentionText(retention),
     progressData: textOf(task.progressData),
@@ -76,7 +76,7 @@ function historyLines(task: TaskJson): string[] {
     textOf(attempt.workerId),
     textOf(attempt.fence),
     textOf(attempt.startedAt),
-    truncate(textOf(attemptErrorText(attempt)), CELL_LENGTH),
+    truncate(textOf(attemptErrorText(attempt)), MAX_CELL_LENGTH),
   ]);
   return ["", ...table(ATTEMPT_COLUMNS, rows), ...stackLines(attempts)];
 }

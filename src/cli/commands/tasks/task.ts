@@ -2,7 +2,12 @@
 import type { Command } from "commander";
 import type { TaskJson, TaskLogJson, TaskResultsJson } from "../../../contract/resources/task.js";
 import type { ReasonJson, WhyJson } from "../../../contract/resources/why.js";
-import { searchOf, type CallOptions, textOf, objectsOf } from "../../connect/gateway-client.js";
+import {
+  queryStringOf,
+  type CallOptions,
+  textOf,
+  objectsOf,
+} from "../../connect/gateway-client.js";
 import {
   callGateway,
   clientCommand,
@@ -11,7 +16,7 @@ import {
   gatewayOf,
   integerParser,
 } from "../../context.js";
-import { print, printJson, status, paint, printNextCursor } from "../../terminal/output.js";
+import { print, printJson, paintStatus, paint, printNextCursor } from "../../terminal/output.js";
 import { taskDetails } from "./task-view.js";
 
 // `taskmesh task`: shows the details of one task.
@@ -34,7 +39,7 @@ export function taskCommand(): Command {
 }
 
 async function showTask(id: string, options: TaskOptions): Promise<void> {
-  const search = searchOf({
+  const search = queryStringOf({
     wait: options.wait === undefined ? undefined : `${options.wait}ms`,
     consistency: options.linearizable === true ? "linearizable" : undefined,
   });
@@ -83,7 +88,7 @@ async function changeTask(
   const path = `/tasks/${encodeURIComponent(id)}${pathSuffix}`;
   const task = await callGateway<TaskJson>(gatewayOf(options), path, { method });
   if (options.json === true) printJson(task);
-  else print(`${textOf(task.id)} is ${status(textOf(task.status))}`);
+  else print(`${textOf(task.id)} is ${paintStatus(textOf(task.status))}`);
 }
 
 interface ResultsOptions extends ClientOptions {
@@ -103,7 +108,7 @@ export function resultsCommand(): Command {
 
 async function showResults(id: string, options: ResultsOptions): Promise<void> {
   const { dependencies, limit, cursor } = options;
-  const search = searchOf({ of: dependencies && "dependencies", limit, cursor });
+  const search = queryStringOf({ of: dependencies && "dependencies", limit, cursor });
   const path = `/tasks/${encodeURIComponent(id)}/results${search}`;
   const page = await callGateway<TaskResultsJson>(gatewayOf(options), path);
   if (options.json === true) {
@@ -112,7 +117,7 @@ async function showResults(id: string, options: ResultsOptions): Promise<void> {
   }
   for (const related of objectsOf(page.results)) {
     print(
-      `${textOf(related.id)} ${status(textOf(related.status))} ${JSON.stringify(related.error ?? related.result)}`,
+      `${textOf(related.id)} ${paintStatus(textOf(related.status))} ${JSON.stringify(related.error ?? related.result)}`,
     );
   }
   printNextCursor(textOf(page.nextCursor));
@@ -137,7 +142,7 @@ export function logsCommand(): Command {
 
 async function showLogs(id: string, options: LogsOptions): Promise<void> {
   const { attempt, limit, cursor } = options;
-  const path = `/tasks/${encodeURIComponent(id)}/logs${searchOf({ attempt, limit, cursor })}`;
+  const path = `/tasks/${encodeURIComponent(id)}/logs${queryStringOf({ attempt, limit, cursor })}`;
   const response = await callGateway<TaskLogJson>(gatewayOf(options), path);
   if (options.json === true) {
     printJson(response);
@@ -174,7 +179,7 @@ async function why(id: string, options: ClientOptions): Promise<void> {
 
 function whyLines(response: WhyJson): string[] {
   return [
-    `${textOf(response.id)} is ${status(textOf(response.status))}`,
+    `${textOf(response.id)} is ${paintStatus(textOf(response.status))}`,
     ...objectsOf(response.reasons).map(reasonLine),
     ...objectsOf(response.attempts).flatMap(attemptLines),
   ];

@@ -2,7 +2,12 @@
 import { Argument, type Command } from "commander";
 import type { ActionPage, TaskPage } from "../../../contract/resources/responses.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
-import { objectsOf, searchOf, textOf, type GatewayClient } from "../../connect/gateway-client.js";
+import {
+  objectsOf,
+  queryStringOf,
+  textOf,
+  type GatewayClient,
+} from "../../connect/gateway-client.js";
 import {
   clientCommand,
   type ClientOptions,
@@ -73,7 +78,7 @@ async function listTasks(options: TasksOptions): Promise<void> {
     do {
       const order = oldest === true ? "oldest" : undefined;
       const page = { ...filterOf(options), order, limit: limit - tasks.length, cursor };
-      const response = await gateway.call<Partial<TaskPage>>(`/tasks${searchOf(page)}`);
+      const response = await gateway.call<Partial<TaskPage>>(`/tasks${queryStringOf(page)}`);
       tasks.push(...objectsOf(response.tasks));
       searched += response.searched ?? 0;
       cursor = textOf(response.nextCursor) || undefined;
@@ -117,11 +122,11 @@ async function changeTasks(
   options: ClientOptions,
 ): Promise<void> {
   const count = await applyToAllPages(gatewayOf(options), change, isConfirmed);
-  const done = PAST_TENSE[change.action];
+  const pastTense = PAST_TENSE[change.action];
   const suffix = change.descendants === true ? ", with their descendants" : "";
-  if (options.json === true) printJson({ count, [done]: isConfirmed });
-  else if (isConfirmed) print(`${count} ${done}${suffix}`);
-  else print(`${count} would be ${done}${suffix}: add --yes to confirm`);
+  if (options.json === true) printJson({ count, [pastTense]: isConfirmed });
+  else if (isConfirmed) print(`${count} ${pastTense}${suffix}`);
+  else print(`${count} would be ${pastTense}${suffix}: add --yes to confirm`);
 }
 
 async function applyToAllPages(
@@ -130,8 +135,8 @@ async function applyToAllPages(
   isConfirmed: boolean,
 ): Promise<number> {
   let [count, cursor] = [0, change.cursor];
-  const done = isConfirmed ? PAST_TENSE[change.action] : "counted";
-  const progress = () => ({ text: `${count.toLocaleString("en")} tasks ${done}` });
+  const pastTense = isConfirmed ? PAST_TENSE[change.action] : "counted";
+  const progress = () => ({ text: `${count.toLocaleString("en")} tasks ${pastTense}` });
   return withProgress(progress, async () => {
     do {
       const body = { ...change, cursor, dryRun: !isConfirmed };

@@ -85,10 +85,10 @@ function serverArgs(folder: string, port: string, logFile: string): string[] {
 async function stopLeftoverRedis(folder: string): Promise<void> {
   const info = readRedisInfo(folder);
   if (info === undefined) return;
-  const deadline = performance.now() + STOP_TIMEOUT_MS;
+  const deadlineMs = performance.now() + STOP_TIMEOUT_MS;
   if (isStillRunning(info)) process.kill(info.pid, "SIGTERM");
   while (isStillRunning(info)) {
-    if (performance.now() > deadline) process.kill(info.pid, "SIGKILL");
+    if (performance.now() > deadlineMs) process.kill(info.pid, "SIGKILL");
     await sleep(POLL_MS);
   }
 }

@@ -11,7 +11,7 @@ const HOST = "127.0.0.1";
  * @param report reports any wait for the port
  * @throws ExitError if another process listens on the port
  */
-export async function redisPort(
+export async function chooseRedisPort(
   folder: string,
   configured: number | undefined,
   report: (line: string) => void,

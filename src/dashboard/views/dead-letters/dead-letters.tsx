@@ -39,7 +39,7 @@ export function DeadLetters({ snapshot }: { readonly snapshot: Snapshot }) {
       <div class="heading">
         <h1>Dead letters</h1>
         {groups.length === 0 ? null : <a href={hrefOf("tasks", null, DEAD_FILTER)}>list all</a>}
-        {canAct && groups.length > 0 ? <Actions of="all" filter={DEAD_FILTER} /> : null}
+        {canAct && groups.length > 0 ? <Actions targetLabel="all" filter={DEAD_FILTER} /> : null}
       </div>
       {nextCursor === null ? null : (
         <p>The groups cover the {formatNumber(searched)} most recently submitted tasks.</p>
@@ -60,7 +60,9 @@ export function DeadLetters({ snapshot }: { readonly snapshot: Snapshot }) {
       />
       {selected === undefined ? null : (
         <Group key={selected.id} group={selected}>
-          {canAct ? <Actions of="these" filter={{ ...DEAD_FILTER, group: selected.id }} /> : null}
+          {canAct ? (
+            <Actions targetLabel="these" filter={{ ...DEAD_FILTER, group: selected.id }} />
+          ) : null}
         </Group>
       )}
     </section>
@@ -96,11 +98,11 @@ function columnsAt(nowMs: number): readonly Column<DeadLetterGroupJson>[] {
 
 interface ActionsProps {
   /** Names the affected tasks in the button labels: "all" or "these". */
-  readonly of: string;
+  readonly targetLabel: string;
   readonly filter: TaskFilter;
 }
 
-function Actions({ of, filter }: ActionsProps) {
+function Actions({ targetLabel, filter }: ActionsProps) {
   const progress = bulkProgress.value;
   if (progress !== undefined) {
     return (
@@ -112,14 +114,14 @@ function Actions({ of, filter }: ActionsProps) {
       </span>
     );
   }
-  const act = (action: BulkAction) => () => void runBulkAction(action, { filter });
+  const clickHandlerFor = (action: BulkAction) => () => void runBulkAction(action, { filter });
   return (
     <span class="buttons">
-      <button type="button" onClick={act("retry")}>
-        Retry {of}…
+      <button type="button" onClick={clickHandlerFor("retry")}>
+        Retry {targetLabel}…
       </button>
-      <button type="button" class="danger" onClick={act("drop")}>
-        Drop {of}…
+      <button type="button" class="danger" onClick={clickHandlerFor("drop")}>
+        Drop {targetLabel}…
       </button>
     </span>
   );

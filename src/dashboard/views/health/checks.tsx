@@ -22,12 +22,12 @@ export function Checks({ frame }: { readonly frame: Frame }) {
       <caption class="unseen">Checks</caption>
       <tbody>
         {[
-          leader(frame),
-          voters(frame),
-          workers(frame),
-          redis(frame),
-          clocks(frame),
-          stalls(frame),
+          leaderCheck(frame),
+          votersCheck(frame),
+          workersCheck(frame),
+          redisCheck(frame),
+          clocksCheck(frame),
+          stallsCheck(frame),
         ].map(({ name, isHealthy, detail }) => (
           <tr key={name}>
             <th scope="row">{name}</th>
@@ -44,7 +44,7 @@ export function Checks({ frame }: { readonly frame: Frame }) {
   );
 }
 
-function leader({ leaderId, term }: Frame): Check {
+function leaderCheck({ leaderId, term }: Frame): Check {
   const detail =
     leaderId === null ? (
       `none in term ${term}`
@@ -56,20 +56,20 @@ function leader({ leaderId, term }: Frame): Check {
   return { name: "Leader", isHealthy: leaderId !== null, detail };
 }
 
-function voters({ nodes }: Frame): Check {
-  const all = nodes.filter(({ role }) => role !== "learner");
-  const reachable = all.filter(
+function votersCheck({ nodes }: Frame): Check {
+  const voterNodes = nodes.filter(({ role }) => role !== "learner");
+  const reachable = voterNodes.filter(
     ({ silentForMs, state }) => silentForMs === null && state !== "lost",
   ).length;
-  const spare = reachable - Math.floor(all.length / 2) - 1;
+  const toleratedFailures = reachable - Math.floor(voterNodes.length / 2) - 1;
   const detail =
-    spare < 0
-      ? `${reachable} of ${all.length} reachable: no majority`
-      : `${reachable} of ${all.length} reachable: ${spare === 0 ? "none" : spare} can fail without an outage`;
-  return { name: "Voters", isHealthy: reachable === all.length, detail };
+    toleratedFailures < 0
+      ? `${reachable} of ${voterNodes.length} reachable: no majority`
+      : `${reachable} of ${voterNodes.length} reachable: ${toleratedFailures === 0 ? "none" : toleratedFailures} can fail without an outage`;
+  return { name: "Voters", isHealthy: reachable === voterNodes.length, detail };
 }
 
-function workers({ nodes }: Frame): Check {
+function workersCheck({ nodes }: Frame): Check {
   const active = nodes.filter(({ state }) => state === "active");
   const sum = (pick: (node: (typeof active)[number]) => number): number =>
     active.reduce((total, node) => total + pick(node), 0);
@@ -83,7 +83,7 @@ function workers({ nodes }: Frame): Check {
   return { name: "Workers", isHealthy: active.length > 0, detail };
 }
 
-function redis({ redis: { connected, appliedIndex, error }, nodes }: Frame): Check {
+function redisCheck({ redis: { connected, appliedIndex, error }, nodes }: Frame): Check {
   const lag =
     appliedIndex === null
       ? null
@@ -103,13 +103,16 @@ function redis({ redis: { connected, appliedIndex, error }, nodes }: Frame): Che
   };
 }
 
-function clocks({ nodes }: Frame): Check {
-  const offsets = nodes.map(({ id, clockAheadMs }) => ({ id, offMs: Math.abs(clockAheadMs ?? 0) }));
-  const { id, offMs: offsetMs } = offsets.reduce(
-    (worst, one) => (one.offMs > worst.offMs ? one : worst),
+function clocksCheck({ nodes }: Frame): Check {
+  const offsets = nodes.map(({ id, clockAheadMs }) => ({
+    id,
+    offsetMs: Math.abs(clockAheadMs ?? 0),
+  }));
+  const { id, offsetMs } = offsets.reduce(
+    (worst, one) => (one.offsetMs > worst.offsetMs ? one : worst),
     {
       id: "",
-      offMs: 0,
+      offsetMs: 0,
     },
   );
   const detail =
@@ -123,11 +126,11 @@ function clocks({ nodes }: Frame): Check {
   return { name: "Clocks", isHealthy: offsetMs < MAX_CLOCK_OFFSET_MS, detail };
 }
 
-function stalls({ nodes }: Frame): Check {
+function stallsCheck({ nodes }: Frame): Check {
   const stalled = nodes.filter((node) => node.stalls > 0);
   const detail =
     stalled.length === 0
       ? "none"
-      : stalled.map(({ id, stalls: times }) => `${id} ${times}×`).join(", ");
+      : stalled.map(({ id, stalls: count }) => `${id} ${count}×`).join(", ");
   return { name: "Stalls", isHealthy: true, detail };
 }

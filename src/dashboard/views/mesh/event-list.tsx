@@ -22,7 +22,7 @@ export function EventList({ snapshot }: { readonly snapshot: Snapshot }) {
         </Empty>
       ) : (
         <ol>
-          {shown.map(({ happening: { id, atMs, text, concept, section }, times: count }, at) => (
+          {shown.map(({ event: { id, atMs, text, concept, section }, count }, at) => (
             <li key={id} aria-current={snapshot.isPast && at === 0 ? "step" : undefined}>
               <button
                 type="button"
@@ -68,9 +68,9 @@ export function ConceptLink({ concept, section = null }: ConceptLinkProps) {
 // Collapses repeated events. For example, a partitioned node requests votes every few seconds.
 
 export interface CollapsedEvent {
-  readonly happening: OverviewEvent;
+  readonly event: OverviewEvent;
   /** How often it occurred since the last different kind of event. */
-  readonly times: number;
+  readonly count: number;
 }
 
 /** These events repeat in rounds. Any other event ends a round. */
@@ -84,19 +84,19 @@ const REPEATING_KINDS: ReadonlySet<string> = new Set([
 /** Returns at most `max` events, newest first. */
 function collapseRepeats(events: readonly OverviewEvent[], max: number): readonly CollapsedEvent[] {
   const collapsed: CollapsedEvent[] = [];
-  let round = new Map<string, number>();
+  let indexByLabel = new Map<string, number>();
   for (let at = events.length - 1; at >= 0 && collapsed.length < max; at -= 1) {
     const event = events[at];
     if (event === undefined) break;
-    if (!REPEATING_KINDS.has(event.kind)) round = new Map();
+    if (!REPEATING_KINDS.has(event.kind)) indexByLabel = new Map();
     const label = event.text.replace(/\d+ ms/, "");
-    const index = round.get(label);
+    const index = indexByLabel.get(label);
     const existing = index === undefined ? undefined : collapsed[index];
     if (index !== undefined && existing !== undefined) {
-      collapsed[index] = { ...existing, times: existing.times + 1 };
+      collapsed[index] = { ...existing, count: existing.count + 1 };
     } else {
-      round.set(label, collapsed.length);
-      collapsed.push({ happening: event, times: 1 });
+      indexByLabel.set(label, collapsed.length);
+      collapsed.push({ event, count: 1 });
     }
   }
   return collapsed;

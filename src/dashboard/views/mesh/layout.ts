@@ -21,8 +21,8 @@ export function shownNodes({ nodes }: Frame): readonly FrameNode[] {
 /** Places nodes clockwise from the top in list order, so that none moves when the leader changes. */
 export function positionsOf(nodes: readonly FrameNode[]): ReadonlyMap<string, Position> {
   // Two nodes are placed side by side.
-  const startAt = nodes.length === 2 ? Math.PI : -Math.PI / 2;
-  const angles = nodes.map((_, at) => startAt + (2 * Math.PI * at) / nodes.length);
+  const startAngle = nodes.length === 2 ? Math.PI : -Math.PI / 2;
+  const angles = nodes.map((_, at) => startAngle + (2 * Math.PI * at) / nodes.length);
   const heights = angles.map(Math.sin);
   const [top, bottom] = [Math.min(...heights), Math.max(...heights)];
   // Stretch to the full height, because a ring of three is wider than it is tall.
@@ -41,7 +41,7 @@ export interface Link {
   readonly a: string;
   readonly b: string;
   readonly forward: FrameLink;
-  readonly back: FrameLink;
+  readonly reverse: FrameLink;
 }
 
 export function linksOf(frame: Frame): readonly Link[] {
@@ -58,7 +58,7 @@ export function linksOf(frame: Frame): readonly Link[] {
       a,
       b,
       forward,
-      back: directions.get(`${b} ${a}`) ?? { from: b, to: a, ...unknown },
+      reverse: directions.get(`${b} ${a}`) ?? { from: b, to: a, ...unknown },
     });
   }
   return links;

@@ -10,8 +10,8 @@ import { ConceptLink } from "./event-list.js";
 const MIN_ENTRIES = 32;
 const GROWTH_FACTOR = 4;
 
-const INDEXES = ["last", "durable", "commit", "applied", "snapshot"] as const;
-const TITLES: Readonly<Record<(typeof INDEXES)[number], string>> = {
+const LOG_POSITIONS = ["last", "durable", "commit", "applied", "snapshot"] as const;
+const TITLES: Readonly<Record<(typeof LOG_POSITIONS)[number], string>> = {
   last: "Received",
   durable: "On disk",
   commit: "Committed",
@@ -34,7 +34,7 @@ export function Logs({ frame }: { readonly frame: Frame }) {
           <tr>
             <th scope="col">Node</th>
             <td />
-            {INDEXES.map((index) => (
+            {LOG_POSITIONS.map((index) => (
               <th scope="col" key={index} class={index}>
                 {TITLES[index]}
               </th>
@@ -50,7 +50,7 @@ export function Logs({ frame }: { readonly frame: Frame }) {
               <td>
                 <Bar log={log} newest={newest} entryCount={entryCount} />
               </td>
-              {INDEXES.map((index) => (
+              {LOG_POSITIONS.map((index) => (
                 <td key={index} class={index}>
                   <Figure value={log[index]} />
                 </td>
@@ -66,7 +66,7 @@ export function Logs({ frame }: { readonly frame: Frame }) {
                 entryCount={entryCount}
               />
             </td>
-            {INDEXES.map((index) => (
+            {LOG_POSITIONS.map((index) => (
               <td key={index} class={index}>
                 {index === "applied" ? <Figure value={frame.redis.appliedIndex} /> : null}
               </td>

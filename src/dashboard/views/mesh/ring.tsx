@@ -105,13 +105,13 @@ function LinkLines({ link, positions, isSelected }: LinkLinesProps) {
   const middle = interpolate(from, to, 0.5);
   return (
     <g class="link" data-chosen={isSelected}>
-      <Line from={from} to={middle} class={stateOf(link.forward)} />
-      <Line from={to} to={middle} class={stateOf(link.back)} />
+      <Line from={from} to={middle} class={linkClassOf(link.forward)} />
+      <Line from={to} to={middle} class={linkClassOf(link.reverse)} />
     </g>
   );
 }
 
-function stateOf(direction: Link["forward"]): string {
+function linkClassOf(direction: Link["forward"]): string {
   if (direction.impaired?.cut === true || direction.state === "down") return "cut";
   return direction.impaired === null ? direction.state : "slow";
 }
@@ -167,7 +167,7 @@ function LinkLabel({ link, positions, isDense }: LinkLabelProps) {
   );
 }
 
-function labelOf({ a, b, forward, back: reverse }: Link): {
+function labelOf({ a, b, forward, reverse }: Link): {
   readonly text: string;
   readonly hasFault: boolean;
 } {
@@ -212,7 +212,7 @@ function RingNode({ node, frame, position, isSelected }: RingNodeProps) {
         {isActive ? <StateMark state={role} /> : <StateMark state={state} />}
         <span class="load">
           {hasOtherTerm ? `term ${node.term} · ` : ""}
-          {leaseOf(node)}
+          {leasePrefixOf(node)}
           <Figure value={running} />/<Figure value={concurrency} /> slots used
         </span>
         {workers.length === 0 ? null : (
@@ -225,7 +225,7 @@ function RingNode({ node, frame, position, isSelected }: RingNodeProps) {
   );
 }
 
-const leaseOf = ({ leaseLeftMs }: FrameNode): string =>
+const leasePrefixOf = ({ leaseLeftMs }: FrameNode): string =>
   leaseLeftMs === null || leaseLeftMs <= 0 ? "no lease · " : "";
 
 // Arrows for the messages of the selected event.

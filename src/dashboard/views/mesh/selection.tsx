@@ -49,7 +49,7 @@ export function SelectionPanel({
       {worker === undefined ? null : (
         <>
           <ExternalWorkerFacts worker={worker} />
-          <WorkerProblems only={id} />
+          <WorkerProblems workerId={id} />
         </>
       )}
       {node === undefined && link === undefined && worker === undefined ? (
@@ -68,7 +68,7 @@ const FAULTS = [
 ] as const;
 
 function LinkDetails({ link, canAct }: { readonly link: Link; readonly canAct: boolean }) {
-  const { a, b, forward, back: reverse } = link;
+  const { a, b, forward, reverse } = link;
   return (
     <>
       <Facts>
@@ -196,7 +196,7 @@ function NodeDetails({ node, frame, canAct }: NodeDetailsProps) {
           </a>
         </Fact>
       </Facts>
-      <WorkerProblems only={id} />
+      <WorkerProblems workerId={id} />
       {canAct ? <Actions node={node} frame={frame} /> : null}
     </>
   );

@@ -7,11 +7,11 @@ import { formatNumber } from "../../pieces/figure.js";
 import { formatSpan } from "../../pieces/age.js";
 import { type Scope, type ScopeHistory, useHistory, type Values } from "./statistics.js";
 
-type Scale = Pick<ChartProps, "format" | "minTop">;
+type Scale = Pick<ChartProps, "format" | "minScaleMax">;
 
-const COUNT_SCALE: Scale = { format: formatNumber, minTop: 1 };
+const COUNT_SCALE: Scale = { format: formatNumber, minScaleMax: 1 };
 /** In ms. */
-const DURATION_SCALE: Scale = { format: formatSpan, minTop: 10 };
+const DURATION_SCALE: Scale = { format: formatSpan, minScaleMax: 10 };
 
 interface ChartSpec {
   readonly title: string;

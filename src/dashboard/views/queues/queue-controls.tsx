@@ -11,7 +11,7 @@ import { useScrollIntoView } from "../../pieces/scroll-into-view.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { call } from "../../state/calls.js";
 import { canDo } from "../../state/session.js";
-import { durationOf, fieldText } from "../form-fields.js";
+import { parseDurationField, fieldText } from "../form-fields.js";
 import { pauseOrResume } from "./queue.js";
 
 type Rate = NonNullable<QueueJson["rate"]>;
@@ -205,7 +205,10 @@ async function saveLimits(fields: FormData, queue: QueueJson): Promise<void> {
 }
 
 /** Builds the body of `PUT /queues/{name}`. `burst` has no field, and is kept if the rate is unchanged. */
-function limitsOf(fields: FormData, { rate, perKey, retention: stored }: QueueJson): object {
+function limitsOf(
+  fields: FormData,
+  { rate, perKey, retention: storedRetention }: QueueJson,
+): object {
   const numberOf = (name: string): number | null => {
     const text = fields.get(name);
     return typeof text === "string" && text !== "" ? Number(text) : null;
@@ -218,7 +221,7 @@ function limitsOf(fields: FormData, { rate, perKey, retention: stored }: QueueJs
   };
   const [completedMs, deadMs] = RETENTION_STATUSES.map(({ status, title }) => {
     const text = fieldText(fields, `${status}Ms`);
-    return text === "" ? null : durationOf(`“${title}: keep for”`, text);
+    return text === "" ? null : parseDurationField(`“${title}: keep for”`, text);
   });
   const retention = {
     completedMs,
@@ -228,7 +231,7 @@ function limitsOf(fields: FormData, { rate, perKey, retention: stored }: QueueJs
   };
   return {
     // Omitting an unchanged retention keeps it, and lets a mesh below version 4 accept the other limits.
-    retention: retentionText(retention) === retentionText(stored) ? undefined : retention,
+    retention: retentionText(retention) === retentionText(storedRetention) ? undefined : retention,
     concurrency: numberOf("concurrency"),
     rate: rateOf("rate", rate),
     weight: numberOf("weight"),

@@ -1,7 +1,7 @@
 // Shows a schedule's task and timing, with actions to run, pause, edit and delete it.
 import { useSignal } from "@preact/signals";
 import type { ScheduleJson } from "../../../contract/resources/schedule.js";
-import { exactDuration } from "../../../contract/input/duration.js";
+import { formatExactDuration } from "../../../contract/input/duration.js";
 import type { Snapshot } from "../../state/history.js";
 import { Age } from "../../pieces/age.js";
 import { requestConfirmation, runAndNotify } from "../../pieces/confirm.js";
@@ -101,7 +101,7 @@ function TimingFacts({ schedule }: Pick<ScheduleDetailsProps, "schedule">) {
         </Fact>
       ) : (
         <Fact name="Every">
-          {exactDuration(everyMs)}, shown in {timezone}
+          {formatExactDuration(everyMs)}, shown in {timezone}
         </Fact>
       )}
       {startAt === null ? null : <Fact name="Start">{formatDate(startAt)}</Fact>}

@@ -39,7 +39,7 @@ export function ScheduleForm({ schedule, nowMs, onClose }: ScheduleFormProps) {
       if (schedule === undefined) await requireUnusedName(name);
       await putSchedule(name, {
         ...timing(),
-        task: templateFrom(textOf(fields, "task")),
+        task: parseTemplate(textOf(fields, "task")),
         paused: schedule?.paused || undefined,
         misfire: misfire.value,
       });
@@ -179,7 +179,7 @@ async function requireUnusedName(name: string): Promise<void> {
 }
 
 /** @throws Error if the text is not valid JSON or would not survive a round trip */
-function templateFrom(text: string): Template {
+function parseTemplate(text: string): Template {
   try {
     return parseFormJson("task", text) as Template;
   } catch (error) {

@@ -1,7 +1,7 @@
 // The schedules view: the list, the selected schedule, and the form for a new one.
 import type { SchedulePage } from "../../../contract/resources/responses.js";
 import type { ScheduleJson } from "../../../contract/resources/schedule.js";
-import { exactDuration } from "../../../contract/input/duration.js";
+import { formatExactDuration } from "../../../contract/input/duration.js";
 import type { Snapshot } from "../../state/history.js";
 import { Age, formatDuration } from "../../pieces/age.js";
 import { curl, Empty } from "../../pieces/empty.js";
@@ -79,7 +79,7 @@ function columnsAt(nowMs: number): readonly Column<ScheduleJson>[] {
       title: "Repeats",
       width: "minmax(10ch, 18ch)",
       cell: ({ cron, everyMs }) =>
-        everyMs === null ? <code>{cron}</code> : `every ${exactDuration(everyMs)}`,
+        everyMs === null ? <code>{cron}</code> : `every ${formatExactDuration(everyMs)}`,
     },
     { title: "Time zone", width: "16ch", isHiddenOnPhone: true, cell: ({ timezone }) => timezone },
     {

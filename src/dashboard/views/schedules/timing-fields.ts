@@ -2,7 +2,7 @@
 import { parseDateTime } from "../../../contract/input/date-time.js";
 import {
   DURATION_RULE,
-  exactDuration,
+  formatExactDuration,
   isBareNumber,
   parseDurationMs,
 } from "../../../contract/input/duration.js";
@@ -26,7 +26,7 @@ export function timingText(schedule: ScheduleJson | undefined): TimingText {
   return {
     isInterval: everyMs !== null,
     cron: schedule?.cron ?? "30 2 * * *",
-    every: everyMs === null ? "5m" : exactDuration(everyMs),
+    every: everyMs === null ? "5m" : formatExactDuration(everyMs),
     timezone: schedule?.timezone ?? Intl.DateTimeFormat().resolvedOptions().timeZone,
     startAt: schedule?.startAt ?? "",
     endAt: schedule?.endAt ?? "",
@@ -41,10 +41,10 @@ export function timingSettings(text: TimingText, stored: ScheduleJson | undefine
   if (!/^([1-9]\d*)?$/.test(limit)) throw new Error("The limit must be a positive whole number.");
   return {
     cron: text.isInterval ? null : cron,
-    everyMs: text.isInterval ? intervalMs(text.every) : null,
+    everyMs: text.isInterval ? parseIntervalMs(text.every) : null,
     timezone: text.timezone.trim(),
-    startAt: dateOf("start", text.startAt.trim()),
-    endAt: dateOf("end", text.endAt.trim()),
+    startAt: parseDateField("start", text.startAt.trim()),
+    endAt: parseDateField("end", text.endAt.trim()),
     limit: limit === "" ? null : Number(limit),
   };
 }
@@ -73,13 +73,13 @@ export function previewOf(
   };
 }
 
-function intervalMs(text: string): number {
+function parseIntervalMs(text: string): number {
   const ms = isBareNumber(text) ? undefined : parseDurationMs(text, "s");
   if (ms === undefined || ms === 0) throw new Error(`The interval ${DURATION_RULE}.`);
   return ms;
 }
 
-function dateOf(field: string, text: string): string | null {
+function parseDateField(field: string, text: string): string | null {
   if (text === "") return null;
   const parsed = parseDateTime(text);
   if (parsed.kind === "refused") throw new Error(`The ${field} ${parsed.reason}.`);

@@ -3,7 +3,7 @@ import type { FrameWorker } from "../../../contract/resources/overview.js";
 import type { AttemptJson, TaskJson } from "../../../contract/resources/task.js";
 import type { WhyJson } from "../../../contract/resources/why.js";
 import { attemptErrorText } from "../../../contract/worker-protocol.js";
-import { sentence } from "./task-history.js";
+import { formatSentence } from "./task-history.js";
 import { Figure } from "../../pieces/figure.js";
 import { hrefOf } from "../../state/route.js";
 import { processOf } from "../workers/external.js";
@@ -25,7 +25,7 @@ export function Attempts({ task: { history }, why, workers }: AttemptsProps) {
           <Attempt
             key={one.fence}
             why={one}
-            ended={history.find(({ fence }) => fence === one.fence)}
+            finishedAttempt={history.find(({ fence }) => fence === one.fence)}
             process={processOf(workers.find(({ id }) => id === one.workerId))}
             isOpen={at === 0}
           />
@@ -38,26 +38,29 @@ export function Attempts({ task: { history }, why, workers }: AttemptsProps) {
 interface AttemptProps {
   readonly why: WhyJson["attempts"][number];
   /** Undefined while the attempt is running. */
-  readonly ended: AttemptJson | undefined;
+  readonly finishedAttempt: AttemptJson | undefined;
   /** Host and PID of an external worker that is still connected; otherwise empty. */
   readonly process: string;
   readonly isOpen: boolean;
 }
 
-function Attempt({ why, ended, process, isOpen }: AttemptProps) {
+function Attempt({ why, finishedAttempt, process, isOpen }: AttemptProps) {
   const { attempt, workerId, fence, placed } = why;
-  const error = ended === undefined ? null : (ended.stack ?? attemptErrorText(ended));
+  const error =
+    finishedAttempt === undefined
+      ? null
+      : (finishedAttempt.stack ?? attemptErrorText(finishedAttempt));
   return (
     <li>
       <h3>
         Attempt {attempt} on <a href={hrefOf("workers", workerId)}>{workerId}</a>
         {process === "" ? "" : ` (${process})`}, fence <Figure value={fence} />
       </h3>
-      {placed === null ? null : <p class="aside">{sentence(placed)}</p>}
-      {why.ended === null || error !== null ? null : <p>{sentence(why.ended)}</p>}
+      {placed === null ? null : <p class="aside">{formatSentence(placed)}</p>}
+      {why.ended === null || error !== null ? null : <p>{formatSentence(why.ended)}</p>}
       {error === null ? null : (
         <details open={isOpen}>
-          <summary>{ended?.outcome.replaceAll("_", " ")}</summary>
+          <summary>{finishedAttempt?.outcome.replaceAll("_", " ")}</summary>
           <pre tabIndex={0}>{error}</pre>
         </details>
       )}

@@ -6,7 +6,7 @@ import type { QueuePage } from "../../../contract/resources/responses.js";
 import type { TaskFilter } from "../../state/calls.js";
 import { formatNumber } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
-import { useTypedText } from "../../pieces/typed-text.js";
+import { useSyncedInput } from "../../pieces/typed-text.js";
 import { useResponse } from "../../state/responses.js";
 import { setParams, currentRoute } from "../../state/route.js";
 import { endMs } from "../../state/store.js";
@@ -29,8 +29,8 @@ const KEY_NAMES = Object.keys(KEY_TITLES) as readonly (keyof typeof KEY_TITLES)[
 export function Filters({ frame }: { readonly frame: Frame }) {
   const filter = currentFilter();
   const types = useTypes();
-  const errorField = useTypedText(filter.error ?? "");
-  const external = externalWorkersOf(frame);
+  const errorField = useSyncedInput(filter.error ?? "");
+  const externalWorkers = externalWorkersOf(frame);
   const queues = useResponse<QueuePage>(QUEUES_PATH, {
     minIntervalMs: 10_000,
   }).data;
@@ -59,8 +59,8 @@ export function Filters({ frame }: { readonly frame: Frame }) {
         <SelectFilter
           name="worker"
           title="Worker"
-          options={[...frame.nodes, ...external].map(({ id }) => id)}
-          notes={new Map(external.map((worker) => [worker.id, processOf(worker)]))}
+          options={[...frame.nodes, ...externalWorkers].map(({ id }) => id)}
+          notes={new Map(externalWorkers.map((worker) => [worker.id, processOf(worker)]))}
         />
         <TimeFilter />
         <label>
@@ -94,7 +94,7 @@ export function Filters({ frame }: { readonly frame: Frame }) {
 }
 
 function KeyFilter({ name }: { readonly name: keyof typeof KEY_TITLES }) {
-  const field = useTypedText(currentFilter()[name] ?? "");
+  const field = useSyncedInput(currentFilter()[name] ?? "");
   return (
     <label>
       {KEY_TITLES[name]}
@@ -268,23 +268,23 @@ function TimeFilter() {
       </label>
       {isSet ? (
         <>
-          <Time name="from" title="from" value={from} />
-          <Time name="to" title="to" value={to} />
+          <TimeField name="from" title="from" value={from} />
+          <TimeField name="to" title="to" value={to} />
         </>
       ) : null}
     </>
   );
 }
 
-interface TimeProps {
+interface TimeFieldProps {
   readonly name: "from" | "to";
   readonly title: string;
   /** ISO 8601, as in the URL. */
   readonly value: string | undefined;
 }
 
-function Time({ name, title, value }: TimeProps) {
-  const field = useTypedText(localTime(value));
+function TimeField({ name, title, value }: TimeFieldProps) {
+  const field = useSyncedInput(localTime(value));
   const change = (local: string): void => {
     const atMs = Date.parse(local);
     setParams({ [name]: Number.isNaN(atMs) ? null : new Date(atMs).toISOString() });
@@ -306,6 +306,6 @@ function Time({ name, title, value }: TimeProps) {
 function localTime(iso: string | undefined): string {
   const atMs = Date.parse(iso ?? "");
   if (Number.isNaN(atMs)) return "";
-  const zoneMs = new Date(atMs).getTimezoneOffset() * 60_000;
-  return new Date(atMs - zoneMs).toISOString().slice(0, 19);
+  const zoneOffsetMs = new Date(atMs).getTimezoneOffset() * 60_000;
+  return new Date(atMs - zoneOffsetMs).toISOString().slice(0, 19);
 }

@@ -1,5 +1,5 @@
 // Builds the body of `POST /tasks` from the submit form's fields.
-import { durationOf, fieldText, jsonOf } from "../form-fields.js";
+import { parseDurationField, fieldText, parseJsonField } from "../form-fields.js";
 
 /**
  * The fields other than type and data. Each name is a path in the body of `POST /tasks`
@@ -61,7 +61,7 @@ export function submissionOf(fields: FormData): Record<string, unknown> {
   const textOf = (name: string): string => fieldText(fields, name);
   const body: Record<string, unknown> = {
     type: textOf("type"),
-    data: jsonOf("data", textOf("data")),
+    data: parseJsonField("data", textOf("data")),
   };
   for (const option of OPTIONS) {
     const text = textOf(option.name);
@@ -76,7 +76,7 @@ export function submissionOf(fields: FormData): Record<string, unknown> {
 
 function valueOf(option: (typeof OPTIONS)[number], text: string): unknown {
   if (option.name === "after") return text.split(/[\s,]+/).filter((id) => id !== "");
-  if ("isDuration" in option) return durationOf(option.title, text);
+  if ("isDuration" in option) return parseDurationField(option.title, text);
   // Send a non-number unchanged: the gateway's error names the field and the fix.
   const isNumber = "isNumber" in option || option.name === "priority";
   return isNumber && /^\d+$/.test(text) ? Number(text) : text;

@@ -12,7 +12,7 @@ import { Empty } from "../../pieces/empty.js";
 import { call, reasonOf } from "../../state/calls.js";
 import { currentRoute, goTo, hrefOf, setParams } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
-import { sentence } from "./task-history.js";
+import { formatSentence } from "./task-history.js";
 import { EXAMPLES, OPTIONS, submissionOf } from "./submission.js";
 import { useTypes } from "./types.js";
 
@@ -66,7 +66,7 @@ function Form({ type, types, copyFromId }: FormProps) {
     try {
       const fields = new FormData(event.currentTarget as HTMLFormElement);
       const task = await call<SubmittedTaskJson>("POST", "tasks", submissionOf(fields));
-      const warnings = submissionWarnings(task).map((message) => sentence({ message }));
+      const warnings = submissionWarnings(task).map((message) => formatSentence({ message }));
       if (warnings.length > 0) showError(warnings.join(" "));
       goTo("tasks", task.id);
     } catch (error) {
@@ -137,10 +137,10 @@ function useExample(type: string, copyFromId: string | null) {
   useEffect(() => {
     const abortController = new AbortController();
     const show = (data: unknown): void => {
-      const area = field.current;
-      if (area === null || area.value !== example.current) return;
+      const textarea = field.current;
+      if (textarea === null || textarea.value !== example.current) return;
       example.current = JSON.stringify(data, null, 2);
-      area.value = example.current;
+      textarea.value = example.current;
     };
     fetchExample(type, copyFromId, abortController.signal).then(show, () => undefined);
     return () => abortController.abort();

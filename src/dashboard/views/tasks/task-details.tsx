@@ -16,7 +16,7 @@ import { Attempts } from "./attempts.js";
 import { Dependencies } from "./dependencies.js";
 import { JsonText, Section } from "./section.js";
 import { StepTimeline } from "./step-timeline.js";
-import { historyOf, TaskHistory, sentence } from "./task-history.js";
+import { historyOf, TaskHistory, formatSentence } from "./task-history.js";
 import { TaskActions } from "./task-actions.js";
 
 export interface TaskDetailsProps {
@@ -40,7 +40,7 @@ export function TaskDetails({ id, snapshot }: TaskDetailsProps) {
       </div>
       <div class="why" role="status" aria-label="Status explanation">
         {why.data?.reasons.map((reason) => (
-          <p key={reason.code}>{sentence(reason)}</p>
+          <p key={reason.code}>{formatSentence(reason)}</p>
         ))}
         {why.data === undefined && why.problem !== null ? <p>{why.problem}</p> : null}
       </div>
@@ -95,8 +95,8 @@ function MissingTask({ id, problem, isPast }: MissingTaskProps) {
         <Empty>The dashboard had not loaded this task at that time.</Empty>
       ) : problem === null ? null : (
         <Empty>
-          {sentence({ message: problem })} Finished tasks can be deleted, or expire after their
-          retention period, and <code>{id}</code> may be one of them.{" "}
+          {formatSentence({ message: problem })} Finished tasks can be deleted, or expire after
+          their retention period, and <code>{id}</code> may be one of them.{" "}
           <a href={hrefOf("tasks")}>All tasks</a>
         </Empty>
       )}
@@ -152,10 +152,10 @@ function Settings({ task, traceId }: SettingsProps) {
           {backoff === null ? null : `, ${backoffText(backoff)}`}
         </Fact>
         {timeoutMs === null ? null : <Fact name="Timeout">{formatSpan(timeoutMs)} an attempt</Fact>}
-        <Time name="Not before" at={task.status === "scheduled" ? task.runAt : null} />
-        <Time name="Deadline" at={task.deadlineAt} />
+        <TimeFact name="Not before" at={task.status === "scheduled" ? task.runAt : null} />
+        <TimeFact name="Deadline" at={task.deadlineAt} />
         {requires.length === 0 ? null : <Fact name="Required labels">{requires.join(", ")}</Fact>}
-        <Keys task={task} />
+        <KeyFacts task={task} />
         {retention === "" ? null : <Fact name="Retention">{retention}</Fact>}
         {schedule === null ? null : (
           <Fact name="Schedule">
@@ -168,16 +168,16 @@ function Settings({ task, traceId }: SettingsProps) {
           </Fact>
         )}
         {Object.entries(task.metadata).map(([name, text]) => (
-          <Key key={name} name={name} text={text} />
+          <CopyableFact key={name} name={name} text={text} />
         ))}
-        <Key name="Trace" text={traceId} />
+        <CopyableFact name="Trace" text={traceId} />
       </Facts>
     </Section>
   );
 }
 
 /** Shows the task's keys. A key that other tasks can share links to those tasks. */
-function Keys({ task }: { readonly task: TaskJson }) {
+function KeyFacts({ task }: { readonly task: TaskJson }) {
   const { queue, type, concurrencyKey, uniqueKey, keyScope, debounce } = task;
   const scope = keyScope === undefined ? {} : { [keyScope]: task[keyScope] };
   return (
@@ -187,7 +187,7 @@ function Keys({ task }: { readonly task: TaskJson }) {
           <a href={hrefOf("tasks", null, { queue, concurrencyKey })}>{concurrencyKey}</a>
         </Fact>
       )}
-      <Key name="Idempotency key" text={task.idempotencyKey} />
+      <CopyableFact name="Idempotency key" text={task.idempotencyKey} />
       {uniqueKey === null ? null : (
         <Fact name="Unique key">
           <a href={hrefOf("tasks", null, { ...scope, uniqueKey })}>{uniqueKey}</a>
@@ -208,7 +208,7 @@ function Keys({ task }: { readonly task: TaskJson }) {
   );
 }
 
-function Time({ name, at }: { readonly name: string; readonly at: string | null }) {
+function TimeFact({ name, at }: { readonly name: string; readonly at: string | null }) {
   if (at === null) return null;
   return (
     <Fact name={name}>
@@ -217,7 +217,7 @@ function Time({ name, at }: { readonly name: string; readonly at: string | null 
   );
 }
 
-function Key({ name, text }: { readonly name: string; readonly text: string | null }) {
+function CopyableFact({ name, text }: { readonly name: string; readonly text: string | null }) {
   if (text === null) return null;
   return (
     <Fact name={name}>

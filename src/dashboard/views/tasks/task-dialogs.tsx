@@ -6,7 +6,7 @@ import type { TaskJson } from "../../../contract/resources/task.js";
 import { showNotice } from "../../pieces/confirm.js";
 import { refetchAll } from "../../state/responses.js";
 import { call, reasonOf } from "../../state/calls.js";
-import { durationOf, fieldText, jsonOf } from "../form-fields.js";
+import { parseDurationField, fieldText, parseJsonField } from "../form-fields.js";
 
 export interface TaskDialogProps {
   readonly task: TaskJson;
@@ -22,9 +22,9 @@ export function EditDialog({ task: latest, onClose }: TaskDialogProps) {
       fieldText(fields, name),
     );
     const changes = {
-      ...(text !== data && { data: jsonOf("data", text ?? "") }),
+      ...(text !== data && { data: parseJsonField("data", text ?? "") }),
       ...(Number(priority) !== task.priority && { priority: Number(priority) }),
-      ...(delay ? { delayMs: durationOf("Start in", delay) } : {}),
+      ...(delay ? { delayMs: parseDurationField("Start in", delay) } : {}),
       ...(runAt ? { runAt: new Date(runAt).toISOString() } : {}),
     };
     if (delay && runAt) throw new Error("Fill in only one of the two start times.");
@@ -70,7 +70,7 @@ export function EventDialog({ task, onClose }: TaskDialogProps) {
   const send = async (fields: FormData): Promise<string> => {
     const name = events[Number(fieldText(fields, "event"))] ?? "";
     const path = `tasks/${task.id}/events/${encodeURIComponent(name)}`;
-    const value = jsonOf("value", fieldText(fields, "value"));
+    const value = parseJsonField("value", fieldText(fields, "value"));
     const { created } = await call<{ readonly created: boolean }>("POST", path, value);
     return created ? `Sent ${name}.` : `The task already has ${name}, and keeps its first value.`;
   };

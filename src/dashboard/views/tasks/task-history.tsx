@@ -44,7 +44,7 @@ export function historyOf(
       finishedAttempt.startedAt ?? finishedAttempt.finishedAt ?? task.createdAt,
     );
     entries.push(
-      attempt(finishedAttempt, explanation, { startMs, waitedMs: startMs - waitingSinceMs }),
+      attemptEntry(finishedAttempt, explanation, { startMs, waitedMs: startMs - waitingSinceMs }),
     );
     waitingSinceMs = Date.parse(finishedAttempt.finishedAt ?? task.createdAt);
   }
@@ -62,8 +62,8 @@ function acceptanceEntry({ createdAt }: TaskJson, why: WhyJson | undefined): His
   };
 }
 
-function attempt(
-  { attempt: number, workerId, fence, outcome, startedAt, finishedAt, error }: AttemptJson,
+function attemptEntry(
+  { attempt: attemptNumber, workerId, fence, outcome, startedAt, finishedAt, error }: AttemptJson,
   why: WhyJson["attempts"][number] | undefined,
   { startMs, waitedMs }: { readonly startMs: number; readonly waitedMs: number },
 ): HistoryEntry {
@@ -72,7 +72,7 @@ function attempt(
   const durationSuffix = Number.isNaN(ranMs) ? "" : ` after ${formatSpan(ranMs)}`;
   return {
     state: STATE_OF_OUTCOME[outcome] ?? "cancelled",
-    title: `Attempt ${number} on ${workerId ?? "a worker"}`,
+    title: `Attempt ${attemptNumber} on ${workerId ?? "a worker"}`,
     atMs: startMs,
     precedingWait: waitText(waitedMs),
     lines: [
@@ -108,7 +108,7 @@ function finalEntry(
     };
   }
   if (finishedAt === null) {
-    const lines = reason === undefined ? [] : [sentence(reason).slice(0, MAX_LINE_LENGTH)];
+    const lines = reason === undefined ? [] : [formatSentence(reason).slice(0, MAX_LINE_LENGTH)];
     const title = `Waiting for ${formatSpan(nowMs - waitingSinceMs)}`;
     return { state: status, title, atMs: waitingSinceMs, precedingWait: null, lines };
   }
@@ -142,8 +142,8 @@ function logPositionText({
 }
 
 function fenceText(fence: number | null, term: number | null | undefined): string {
-  const inTerm = term === null || term === undefined ? "" : `, term ${term}`;
-  return fence === null ? "no fence yet" : `fence ${formatNumber(fence)}${inTerm}`;
+  const termSuffix = term === null || term === undefined ? "" : `, term ${term}`;
+  return fence === null ? "no fence yet" : `fence ${formatNumber(fence)}${termSuffix}`;
 }
 
 function waitText(ms: number): string | null {
@@ -175,7 +175,7 @@ export function TaskHistory({ entries }: { readonly entries: readonly HistoryEnt
 }
 
 /** Formats the message as a sentence. */
-export function sentence({ message }: Pick<ReasonJson, "message">): string {
+export function formatSentence({ message }: Pick<ReasonJson, "message">): string {
   const text = message.trim();
   // Node IDs stay lowercase, even at the start of a sentence.
   const first = /^n\d/.test(text) ? text.slice(0, 1) : text.slice(0, 1).toUpperCase();

@@ -25,7 +25,7 @@ const KEYS = [{ keys: "n", description: "submit a task", run: () => goTo("tasks"
 export function TaskList({ snapshot }: { readonly snapshot: Snapshot }) {
   useKeys(KEYS);
   const filter = currentFilter();
-  const { key, search, found: results } = useSearch(filter, currentOrder(), snapshot.isPast);
+  const { key, search, results } = useSearch(filter, currentOrder(), snapshot.isPast);
   const selection = useSignal<Selection>(new Set());
   useEffect(() => void (selection.value = new Set()), [key]);
   const canAct = canDo(snapshot, "operate");
@@ -69,9 +69,9 @@ export function TaskList({ snapshot }: { readonly snapshot: Snapshot }) {
         rows={rows}
         keyOf={({ id }) => id}
         onOpen={({ id }) => goTo("tasks", id)}
-        onRangeRendered={(first, end) => search.visibleRange(first, end)}
+        onRangeRendered={(first, end) => search.setVisibleRange(first, end)}
         {...(canAct ? selectionProps : {})}
-        empty={<NoTasks found={results} />}
+        empty={<NoTasks results={results} />}
       />
     </section>
   );
@@ -90,7 +90,7 @@ function resultSummary(results: SearchState, { frame, isPast, nowMs }: Snapshot)
   return rows.length === 0 ? "" : `${formatNumber(rows.length)}+ found`;
 }
 
-function NoTasks({ found: { isSearching, problem } }: { readonly found: SearchState }) {
+function NoTasks({ results: { isSearching, problem } }: { readonly results: SearchState }) {
   if (isSearching || problem !== null) return null;
   if (isFiltered(currentFilter())) {
     return (
@@ -189,17 +189,22 @@ export interface Search {
   readonly key: string;
   readonly search: TaskSearch;
   /** The results at the displayed time. */
-  readonly found: SearchState;
+  readonly results: SearchState;
 }
 
 function useSearch(filter: TaskFilter, order: Order, isPast: boolean): Search {
   const key = pathOf({ ...filter, order });
   const search = useMemo(() => {
     const fetchPage = (
-      { limit, ...from }: { limit: number },
+      { limit, ...position }: { limit: number },
       signal: AbortSignal,
     ): Promise<TaskPage> =>
-      call("GET", pathOf({ ...filter, order, ...from, limit: String(limit) }), undefined, signal);
+      call(
+        "GET",
+        pathOf({ ...filter, order, ...position, limit: String(limit) }),
+        undefined,
+        signal,
+      );
     return new TaskSearch(fetchPage, order);
   }, [key, isPast]);
   useEffect(() => {
@@ -207,7 +212,7 @@ function useSearch(filter: TaskFilter, order: Order, isPast: boolean): Search {
     const unsubscribe = newestFrame.subscribe(() => search.invalidate());
     return () => {
       unsubscribe();
-      search.end();
+      search.close();
     };
   }, [search]);
   const { rows } = search.state.value;
@@ -215,7 +220,7 @@ function useSearch(filter: TaskFilter, order: Order, isPast: boolean): Search {
     if (!isPast) cacheResponse(key, rows.slice(0, CACHED_ROWS));
   }, [rows]);
   const cachedRows = useResponse<readonly TaskJson[]>(isPast ? key : null).data;
-  return { key, search, found: isPast ? pastResults(cachedRows) : search.state.value };
+  return { key, search, results: isPast ? pastResults(cachedRows) : search.state.value };
 }
 
 function pastResults(rows: readonly TaskJson[] | undefined): SearchState {

@@ -65,28 +65,28 @@ export class TaskSearch {
   /** Schedules a refresh. Called on first display and whenever the mesh changes. */
   invalidate(): void {
     this.#isStale = true;
-    this.#advance();
+    this.#runNextJob();
   }
 
-  end(): void {
+  close(): void {
     clearTimeout(this.#timer);
     this.#abortController.abort();
   }
 
   /** Sets the range of visible rows. */
-  visibleRange(first: number, end: number): void {
+  setVisibleRange(first: number, end: number): void {
     this.#visibleRange = { first, end };
-    this.#advance();
+    this.#runNextJob();
   }
 
   /** Refreshes immediately, after this page has changed tasks. */
   refreshNow(): void {
     this.#isStale = true;
     this.#isUrgent = true;
-    this.#advance();
+    this.#runNextJob();
   }
 
-  #advance(): void {
+  #runNextJob(): void {
     if (this.#isBusy || this.#abortController.signal.aborted) return;
     const { rows, isComplete, problem } = this.state.peek();
     const wantsMore = !isComplete && rows.length < this.#visibleRange.end + PRELOAD_ROWS;
@@ -96,7 +96,7 @@ export class TaskSearch {
     // A failed load is retried when the mesh changes.
     if (wantsMore && (problem === null || isDue)) void this.#run(() => this.#loadMore());
     else if (isDue) void this.#run(() => this.#refresh());
-    else if (this.#isStale) this.#timer = setTimeout(() => this.#advance(), waitMs);
+    else if (this.#isStale) this.#timer = setTimeout(() => this.#runNextJob(), waitMs);
   }
 
   async #run(job: () => Promise<void>): Promise<void> {
@@ -116,7 +116,7 @@ export class TaskSearch {
       nowMs + Math.max(MIN_REFRESH_INTERVAL_MS, REFRESH_INTERVAL_FACTOR * (nowMs - startedMs));
     this.#isBusy = false;
     this.#update({ isSearching: false });
-    this.#advance();
+    this.#runNextJob();
   }
 
   /**
@@ -127,15 +127,15 @@ export class TaskSearch {
     const wantedCount = this.state.peek().rows.length + PAGE_SIZE;
     do {
       const cursor = this.#nextCursor;
-      const loadPage = await this.#loadPage(cursor);
-      const [first] = loadPage.tasks;
+      const page = await this.#loadPage(cursor);
+      const [first] = page.tasks;
       if (first !== undefined && cursor !== null) this.#cursors.set(first.id, cursor);
-      this.#nextCursor = loadPage.nextCursor;
+      this.#nextCursor = page.nextCursor;
       const { rows, searched } = this.state.peek();
       this.#update({
-        rows: appendUnique(rows, loadPage.tasks),
-        searched: searched + loadPage.searched,
-        isComplete: loadPage.nextCursor === null,
+        rows: appendUnique(rows, page.tasks),
+        searched: searched + page.searched,
+        isComplete: page.nextCursor === null,
       });
     } while (this.#nextCursor !== null && this.state.peek().rows.length < wantedCount);
   }
@@ -166,13 +166,13 @@ export class TaskSearch {
     const isPinned = cursor === null && this.#order === "newest";
     const to = new Date(Date.parse(first.createdAt) + 1).toISOString();
     const wantedCount = this.#visibleRange.end - start;
-    const fresh = (await this.#fetchRows(cursor, wantedCount, isPinned ? to : undefined)).rows;
+    const freshRows = (await this.#fetchRows(cursor, wantedCount, isPinned ? to : undefined)).rows;
     const indexById = new Map(rows.map(({ id }, at) => [id, at]));
-    const last = fresh.findLast(({ id }) => indexById.has(id));
+    const last = freshRows.findLast(({ id }) => indexById.has(id));
     const end = last === undefined ? start + wantedCount : (indexById.get(last.id) ?? start) + 1;
-    if (cursor !== null && fresh[0] !== undefined) this.#cursors.set(fresh[0].id, cursor);
+    if (cursor !== null && freshRows[0] !== undefined) this.#cursors.set(freshRows[0].id, cursor);
     this.#update({
-      rows: appendUnique(appendUnique(rows.slice(0, start), fresh), rows.slice(end)),
+      rows: appendUnique(appendUnique(rows.slice(0, start), freshRows), rows.slice(end)),
     });
   }
 
@@ -184,10 +184,10 @@ export class TaskSearch {
     let rows: readonly TaskJson[] = [];
     let [nextCursor, searched] = [from, 0];
     do {
-      const loadPage = await this.#loadPage(nextCursor, to);
-      rows = appendUnique(rows, loadPage.tasks);
-      nextCursor = loadPage.nextCursor;
-      searched += loadPage.searched;
+      const page = await this.#loadPage(nextCursor, to);
+      rows = appendUnique(rows, page.tasks);
+      nextCursor = page.nextCursor;
+      searched += page.searched;
     } while (nextCursor !== null && rows.length < wantedCount);
     return { rows, nextCursor, searched };
   }
@@ -205,8 +205,8 @@ export class TaskSearch {
 /** Appends `loadMore` to `rows` without duplicates, which occur if tasks move between fetches. */
 function appendUnique(
   rows: readonly TaskJson[],
-  loadMore: readonly TaskJson[],
+  moreRows: readonly TaskJson[],
 ): readonly TaskJson[] {
   const ids = new Set(rows.map(({ id }) => id));
-  return [...rows, ...loadMore.filter(({ id }) => !ids.has(id))];
+  return [...rows, ...moreRows.filter(({ id }) => !ids.has(id))];
 }

@@ -7,11 +7,11 @@ import { StateMark } from "../../pieces/state-mark.js";
 import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
 
-const BY_NAME = new Intl.Collator("en", { numeric: true });
+const NAME_COLLATOR = new Intl.Collator("en", { numeric: true });
 
 /** Sorted by ID. */
 export function externalWorkersOf({ workers = [] }: Frame): readonly FrameWorker[] {
-  return workers.toSorted((a, b) => BY_NAME.compare(a.id, b.id));
+  return workers.toSorted((a, b) => NAME_COLLATOR.compare(a.id, b.id));
 }
 
 /** Describes the worker's process, such as "box, PID 4711". Parts that it did not report are omitted. */

@@ -5,7 +5,7 @@ import { StateMark } from "../../pieces/state-mark.js";
 import { useResponse } from "../../state/responses.js";
 
 /** Shows all affected workers, or just the one with the ID `only`. Renders nothing if they are healthy. */
-export function WorkerProblems({ only: workerId }: { readonly only?: string }) {
+export function WorkerProblems({ workerId }: { readonly workerId?: string }) {
   const { data } = useResponse<WorkersJson>("workers");
   const workers = (data?.workers ?? []).filter(
     ({ id }) => workerId === undefined || id === workerId,

@@ -8,7 +8,7 @@ import { StateMark } from "../../pieces/state-mark.js";
 import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
 
-export function Worker({ node }: { readonly node: FrameNode }) {
+export function WorkerDetails({ node }: { readonly node: FrameNode }) {
   const { data, problem } = useResponse<WorkersJson>("workers");
   const worker = data?.workers.find(({ id }) => id === node.id);
   return (

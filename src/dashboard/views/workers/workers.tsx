@@ -16,13 +16,13 @@ import { currentRoute, goTo } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { ExternalWorkerFacts, processOf, stateOf } from "./external.js";
 import { WorkerProblems } from "./worker-problems.js";
-import { Worker } from "./worker.js";
+import { WorkerDetails } from "./worker.js";
 
 // Columns shared by nodes and external workers.
 
 export type WorkerCounts = Pick<WorkerJson, "running" | "concurrency" | "completed" | "failed">;
 
-const RUNNING: Column<WorkerCounts> = {
+const RUNNING_COLUMN: Column<WorkerCounts> = {
   title: "Running",
   width: "8ch",
   align: "end",
@@ -33,7 +33,7 @@ const RUNNING: Column<WorkerCounts> = {
   ),
 };
 
-const COMPLETED: Column<WorkerCounts> = {
+const COMPLETED_COLUMN: Column<WorkerCounts> = {
   title: "Completed",
   width: "11ch",
   align: "end",
@@ -41,7 +41,7 @@ const COMPLETED: Column<WorkerCounts> = {
   cell: ({ completed }) => <Figure value={completed} />,
 };
 
-const FAILED: Column<WorkerCounts> = {
+const FAILED_COLUMN: Column<WorkerCounts> = {
   title: "Failed",
   width: "8ch",
   align: "end",
@@ -53,7 +53,7 @@ const COLUMNS: readonly Column<FrameNode>[] = [
   { title: "Node", width: "minmax(5ch, 12ch)", cell: ({ id }) => <Copyable text={id} /> },
   { title: "Role", width: "13ch", cell: ({ role }) => <StateMark state={role} /> },
   { title: "State", width: "10ch", cell: ({ state }) => <StateMark state={state} /> },
-  RUNNING,
+  RUNNING_COLUMN,
   {
     title: "Lease left",
     width: "9ch",
@@ -62,8 +62,8 @@ const COLUMNS: readonly Column<FrameNode>[] = [
     cell: ({ leaseLeftMs }) =>
       leaseLeftMs === null ? "none" : <span class="figure">{formatSpan(leaseLeftMs)}</span>,
   },
-  COMPLETED,
-  FAILED,
+  COMPLETED_COLUMN,
+  FAILED_COLUMN,
   {
     title: "Stalls",
     width: "6ch",
@@ -90,7 +90,7 @@ export function Workers({ snapshot }: { readonly snapshot: Snapshot }) {
       <WorkerProblems />
       <Table
         label="Workers"
-        columns={canAct ? [...COLUMNS, DRAIN] : COLUMNS}
+        columns={canAct ? [...COLUMNS, DRAIN_COLUMN] : COLUMNS}
         rows={nodes}
         keyOf={({ id }) => id}
         onOpen={({ id }) => goTo("workers", id)}
@@ -100,13 +100,13 @@ export function Workers({ snapshot }: { readonly snapshot: Snapshot }) {
           </Empty>
         }
       />
-      {node === undefined ? null : <Worker node={node} />}
+      {node === undefined ? null : <WorkerDetails node={node} />}
       <ExternalWorkers selectedId={selectedId} />
     </section>
   );
 }
 
-const DRAIN: Column<FrameNode> = {
+const DRAIN_COLUMN: Column<FrameNode> = {
   title: "Action",
   isTitleHidden: true,
   width: "7ch",
@@ -146,9 +146,9 @@ const EXTERNAL_COLUMNS: readonly Column<WorkerJson>[] = [
     width: "10ch",
     cell: (worker) => <StateMark state={stateOf(worker)} />,
   },
-  RUNNING,
-  COMPLETED,
-  FAILED,
+  RUNNING_COLUMN,
+  COMPLETED_COLUMN,
+  FAILED_COLUMN,
   {
     title: "Task types",
     width: "minmax(10ch, 1fr)",

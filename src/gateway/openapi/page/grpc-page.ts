@@ -40,7 +40,7 @@ export function grpcPage(): string {
   const clientServices = services
     .filter((service) => rankOf(service) >= 0)
     .sort((a, b) => rankOf(a) - rankOf(b));
-  const others = services.filter((service) => rankOf(service) < 0);
+  const otherServices = services.filter((service) => rankOf(service) < 0);
   const types = referencedTypes(clientServices);
   const contents = clientServices.map(({ typeName, name, methods }) => [
     html`<a href="#${typeName}"><b>${name}</b></a>`,
@@ -81,7 +81,7 @@ export function grpcPage(): string {
           <section aria-labelledby="others">
             <h2 id="others">Other services</h2>
             <p>Internal node-to-node services and standard gRPC services.</p>
-            ${fieldList(others.map(otherService))}
+            ${fieldList(otherServices.map(otherServiceField))}
           </section>
         </main>
       </body>
@@ -118,7 +118,7 @@ function idOf({ parent, name }: DescMethod): string {
 }
 
 function typeHtml(type: Type): Html {
-  const about = prose(comments.get(type));
+  const description = prose(comments.get(type));
   const fields =
     type.kind === "message"
       ? fieldsHtml(type)
@@ -129,20 +129,20 @@ function typeHtml(type: Type): Html {
           }),
         );
   return html`<h3 id="${type.typeName}">${type.name}</h3>
-    ${about}${fields}`;
+    ${description}${fields}`;
 }
 
 function fieldsHtml({ fields }: DescMessage): Html {
   if (fields.length === 0) return html`<p>Nothing.</p>`;
   return fieldList(
     fields.map((field): Field => {
-      return { name: field.name, type: typeOf(field), description: comments.get(field) };
+      return { name: field.name, type: fieldTypeHtml(field), description: comments.get(field) };
     }),
   );
 }
 
-function typeOf(field: DescField): Html {
-  const type = typeIn(field);
+function fieldTypeHtml(field: DescField): Html {
+  const type = namedTypeOf(field);
   const name =
     type === undefined
       ? html`${ScalarType[field.scalar ?? ScalarType.STRING].toLowerCase()}`
@@ -153,11 +153,11 @@ function typeOf(field: DescField): Html {
   return field.proto.proto3Optional ? html`optional ${name}` : name;
 }
 
-function typeIn(field: DescField): Type | undefined {
+function namedTypeOf(field: DescField): Type | undefined {
   return field.message ?? field.enum;
 }
 
-function otherService(service: DescService): Field {
+function otherServiceField(service: DescService): Field {
   const names = service.methods.map(({ name }) => name).join(", ");
   const description = comments.get(service) || comments.get(service.file);
   return { name: service.typeName, type: html`${names}`, description };
@@ -167,7 +167,7 @@ function otherService(service: DescService): Field {
 function referencedTypes(services: readonly DescService[]): readonly Type[] {
   const found = new Set<Type>();
   const visit = ({ fields }: DescMessage): void => {
-    for (const type of fields.map(typeIn)) {
+    for (const type of fields.map(namedTypeOf)) {
       if (type === undefined || found.has(type)) continue;
       found.add(type);
       if (type.kind === "message") visit(type);

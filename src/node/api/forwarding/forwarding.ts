@@ -12,7 +12,7 @@ import { retryCall } from "../../../rpc/calls/retry.js";
 import type { ClientPool } from "../../../rpc/transport/client-pool.js";
 import {
   findLeader,
-  noLeader,
+  noLeaderError,
   hopsOf,
   type LeaderOperation,
   LeaderCaller,
@@ -52,7 +52,7 @@ export class Forwarder {
     this.#now = options.now ?? Date.now;
     this.#leadership = options.leadership;
     this.#leaderWaitMs = options.leaderWaitMs ?? DEFAULT_LEADER_WAIT_MS;
-    this.#caller = new LeaderCaller({ ...options, connectMs: this.#leaderWaitMs });
+    this.#caller = new LeaderCaller({ ...options, connectTimeoutMs: this.#leaderWaitMs });
   }
 
   /**
@@ -102,7 +102,7 @@ export class Forwarder {
     operation: LeaderOperation<Request, Response>,
     context: CallContext,
   ): Promise<Response> {
-    const { request, again: forResend, repeat } = operation;
+    const { request, forResend, repeat } = operation;
     // Use the monotonic clock, because the wall clock may be adjusted while the call waits.
     const deadlineMs = performance.now() + timeLeftMs(context);
     const outcome = await retryCall({
@@ -111,8 +111,10 @@ export class Forwarder {
         Math.min(this.#leaderWaitMs, (deadlineMs - performance.now()) * LEADER_WAIT_SHARE),
       maxResends: MAX_RESENDS,
       isFinal: (failure) => context.signal.aborted || foundNoLeader(failure),
-      attempt: async ({ remainingMs: leftMs, lostResponses }) => {
-        const leader = await findLeader(this.#leadership, leftMs, context.signal).catch(failureOf);
+      attempt: async ({ remainingMs, lostResponses }) => {
+        const leader = await findLeader(this.#leadership, remainingMs, context.signal).catch(
+          failureOf,
+        );
         if ("error" in leader) return leader;
         const outgoing = lostResponses > 0 ? (forResend?.(request) ?? request) : request;
         return this.#caller.run(operation, outgoing, leader, context, 0);
@@ -126,7 +128,7 @@ export class Forwarder {
       case "unknown":
         throw lostResponseError(repeat, outcome.error);
       case "gave-up":
-        throw noLeader(outcome.last.error);
+        throw noLeaderError(outcome.last.error);
     }
   }
 
@@ -179,7 +181,7 @@ function rejectionError({
 }
 
 function lostResponseError(repeat: RepeatEffect, cause: unknown): QueueError {
-  if (repeat === "none") return noLeader(cause);
+  if (repeat === "none") return noLeaderError(cause);
   return new QueueError("outcome_unknown", "the leader's response was lost", {
     retryAfterMs: OUTCOME_UNKNOWN_RETRY_AFTER_MS,
     cause,

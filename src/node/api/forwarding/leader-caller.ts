@@ -23,7 +23,7 @@ export const FORWARDED_METADATA_KEY = "taskmesh-forwarded";
 export interface LeaderOperation<Request, Response> {
   readonly request: Request;
   /** Adapts the request for a resend that may be a duplicate. Default: unchanged. */
-  readonly again?: (request: Request) => Request;
+  readonly forResend?: (request: Request) => Request;
   readonly repeat: RepeatEffect;
   readonly local: (request: Request) => Promise<Response>;
   readonly stub: PeerStub<Request, Response>;
@@ -33,7 +33,7 @@ export interface LeaderCallerOptions {
   readonly leadership: LeadershipView;
   readonly clients: ClientPool;
   /** Timeout for connecting to the leader. */
-  readonly connectMs: number;
+  readonly connectTimeoutMs: number;
 }
 
 export class LeaderCaller {
@@ -56,8 +56,8 @@ export class LeaderCaller {
         return { kind: "answered", response: await operation.local(request) };
       }
       const deadlineMs = Date.now() + timeLeftMs(context);
-      const peer = this.#options.clients.at(leader.address);
-      if (!(await this.#isConnected(peer, leader, deadlineMs))) {
+      const peer = this.#options.clients.clientsFor(leader.address);
+      if (!(await this.#waitForConnection(peer, leader, deadlineMs))) {
         const error = new Error(`no connection to ${leader.address}`);
         return { kind: "not-done", problem: undefined, error };
       }
@@ -100,9 +100,13 @@ export class LeaderCaller {
   }
 
   /** Waits for a connection to the leader. Resolves to false on timeout, or as soon as the leader changes. */
-  async #isConnected(peer: PeerClients, leader: KnownLeader, deadlineMs: number): Promise<boolean> {
-    const { leadership, connectMs } = this.#options;
-    const connectByMs = Math.min(deadlineMs, Date.now() + connectMs);
+  async #waitForConnection(
+    peer: PeerClients,
+    leader: KnownLeader,
+    deadlineMs: number,
+  ): Promise<boolean> {
+    const { leadership, connectTimeoutMs } = this.#options;
+    const connectDeadlineMs = Math.min(deadlineMs, Date.now() + connectTimeoutMs);
     return new Promise((resolve, reject) => {
       const unsubscribe = leadership.onChange(() => {
         if (hasLeaderChanged(leadership, leader)) finish(false);
@@ -111,7 +115,7 @@ export class LeaderCaller {
         unsubscribe();
         resolve(connected);
       };
-      waitForConnection(peer, connectByMs).then(finish, (error: unknown) => {
+      waitForConnection(peer, connectDeadlineMs).then(finish, (error: unknown) => {
         unsubscribe();
         reject(error instanceof Error ? error : new Error(String(error)));
       });
@@ -132,7 +136,7 @@ export type KnownLeader = Exclude<Leadership, { kind: "unknown" }>;
 /** When a caller that found no leader should try again. */
 export const NO_LEADER_RETRY_AFTER_MS = 1_000;
 
-export const noLeader = (cause?: unknown): QueueError =>
+export const noLeaderError = (cause?: unknown): QueueError =>
   new QueueError("no_leader", "no leader with a quorum was found in time", {
     retryAfterMs: NO_LEADER_RETRY_AFTER_MS,
     cause,
@@ -149,7 +153,7 @@ export async function findLeader(
     const leadership = view.leadership();
     if (leadership.kind !== "unknown") return leadership;
     const remainingMs = deadlineMs - performance.now();
-    if (remainingMs <= 0 || signal.aborted) throw noLeader();
+    if (remainingMs <= 0 || signal.aborted) throw noLeaderError();
     await waitForLeadershipChange(view, remainingMs, signal);
   }
 }

@@ -1,7 +1,7 @@
 // Forwards submissions to the leader. Every item gets its ID before it leaves this node, so that a resend
 // cannot create a second task.
 import { mayMatchExisting } from "../../../queue/state/definition-rules.js";
-import { bulkBytes } from "../../../contract/input/request-limits.js";
+import { approximateTaskBytes } from "../../../contract/input/request-limits.js";
 import { QueueError } from "../../../contract/errors.js";
 import type {
   SubmitTaskRequest,
@@ -10,12 +10,12 @@ import type {
   SubmitTasksRequest,
   SubmitTasksResponse,
 } from "../../../gen/mesh/v1/task_service.js";
-import { MeshRefusal } from "../../../rpc/calls/mesh-rejection.js";
+import { MeshRejection } from "../../../rpc/calls/mesh-rejection.js";
 import { Batcher } from "../../../rpc/calls/batcher.js";
 import { MAX_SUBMIT_ITEMS } from "../../../rpc/transport/fixed-limits.js";
 import { OPERATION_LIFETIME_MS } from "../../../rpc/transport/operation-id.js";
 import { queueErrorFrom } from "../../../rpc/transport/status.js";
-import { taskIds } from "../../../rpc/transport/task-ids.js";
+import { createTaskIdGenerator } from "../../../rpc/transport/task-ids.js";
 import { type CallContext, timeLeftMs } from "../server/unary-call.js";
 import type { LeaderTaskOperations } from "../handlers.js";
 import { detachedContext, type Forwarder } from "./forwarding.js";
@@ -33,7 +33,7 @@ export class SubmissionForwarder {
   readonly #operations: LeaderTaskOperations;
   readonly #forwarder: Forwarder;
   readonly #maxItems: number;
-  readonly #newId = taskIds();
+  readonly #newId = createTaskIdGenerator();
   /** Items that share a call must agree on whether they may have been sent before. */
   readonly #firstSendBatcher = this.#createBatcher(false);
   readonly #resendBatcher = this.#createBatcher(true);
@@ -45,7 +45,7 @@ export class SubmissionForwarder {
   }
 
   /** Submits one task. Throws if it is rejected. */
-  async one(item: SubmitTaskRequest, context: CallContext): Promise<SubmitTaskResponse> {
+  async submitOne(item: SubmitTaskRequest, context: CallContext): Promise<SubmitTaskResponse> {
     // A caller that chooses the ID may be resending.
     const resend = item.id !== "";
     // Unique and debounce keys need a Redis lookup, which must not delay other submissions.
@@ -72,7 +72,10 @@ export class SubmissionForwarder {
   }
 
   /** Submits a batch. Items are rejected individually. Throws "too_many_items" above the limit. */
-  async many(request: SubmitTasksRequest, context: CallContext): Promise<SubmitTasksResponse> {
+  async submitMany(
+    request: SubmitTasksRequest,
+    context: CallContext,
+  ): Promise<SubmitTasksResponse> {
     if (request.items.length > this.#maxItems) {
       throw new QueueError(
         "too_many_items",
@@ -87,7 +90,7 @@ export class SubmissionForwarder {
   /** Batches single submissions. Sent alone, each costs the leader twice the CPU time. */
   #createBatcher(resend: boolean): Batcher<SingleSubmission, SubmitTaskResult> {
     return new Batcher({
-      dataBytesOf: ({ item }) => bulkBytes(item),
+      dataBytesOf: ({ item }) => approximateTaskBytes(item),
       keyOf: ({ item }) => item.concurrencyKey,
       maxCallsInFlight: MAX_BATCH_CALLS_IN_FLIGHT,
       send: async (singles, sender) => {
@@ -102,13 +105,13 @@ export class SubmissionForwarder {
 
   async #submitBatched(
     item: SubmitTaskRequest,
-    createBatcher: Batcher<SingleSubmission, SubmitTaskResult>,
+    batcher: Batcher<SingleSubmission, SubmitTaskResult>,
     { deadlineMs, signal }: CallContext,
   ): Promise<SubmitTaskResult | undefined> {
-    const [result] = await createBatcher.add([{ item, deadlineMs }], signal);
+    const [result] = await batcher.add([{ item, deadlineMs }], signal);
     if (result === undefined || !("error" in result)) return result;
     const { error } = result;
-    throw error instanceof MeshRefusal ? (queueErrorFrom(error.problem) ?? error) : error;
+    throw error instanceof MeshRejection ? (queueErrorFrom(error.problem) ?? error) : error;
   }
 
   async #submit(
@@ -122,19 +125,19 @@ export class SubmissionForwarder {
       generatedIds.add(id);
       return { ...item, id };
     });
-    const run = (untilMs: number): Promise<SubmitTasksResponse> =>
+    const run = (expiresAtMs: number): Promise<SubmitTasksResponse> =>
       this.#forwarder.run<SubmitTasksRequest, SubmitTasksResponse>(
         {
           // A caller that does not know the IDs needs full tasks in the response.
           request: {
             items: itemsWithIds,
             resend,
-            expiresAtMs: untilMs,
+            expiresAtMs,
             brief: brief && generatedIds.size === 0,
             sender,
             withoutData,
           },
-          again: (request) => ({ ...request, resend: true }),
+          forResend: (request) => ({ ...request, resend: true }),
           repeat: "same",
           local: async (request) => ({
             results: await this.#operations.submit(request, timeLeftMs(context)),

@@ -5,8 +5,8 @@ import { Metadata } from "@grpc/grpc-js";
 import { parseHostPort } from "../../../contract/input/host-port.js";
 import { type ClientPool, waitForConnection } from "../../../rpc/transport/client-pool.js";
 
-const CONNECT_MS = 1_500;
-const RESPONSE_MS = 2_000;
+const CONNECT_TIMEOUT_MS = 1_500;
+const RESPONSE_TIMEOUT_MS = 2_000;
 
 export type ListenerIdentity =
   /** Nothing accepts connections there. */
@@ -20,15 +20,15 @@ export async function identifyListener(
   clients: ClientPool,
   address: string,
 ): Promise<ListenerIdentity> {
-  const peer = clients.at(address);
-  if (!(await waitForConnection(peer, Date.now() + CONNECT_MS))) {
+  const peer = clients.clientsFor(address);
+  if (!(await waitForConnection(peer, Date.now() + CONNECT_TIMEOUT_MS))) {
     // The kernel accepts connections for a frozen process, which may resume at any moment.
     return (await acceptsConnections(address))
       ? { kind: "silent", reason: "it accepts connections but does not respond" }
       : { kind: "nobody" };
   }
   return new Promise((resolve) => {
-    const callOptions = { deadline: Date.now() + RESPONSE_MS };
+    const callOptions = { deadline: Date.now() + RESPONSE_TIMEOUT_MS };
     peer.cluster.getCluster(
       { withoutCounts: true },
       new Metadata(),
@@ -45,7 +45,7 @@ function acceptsConnections(address: string): Promise<boolean> {
   const endpoint = parseHostPort(address);
   if (endpoint === undefined) return Promise.resolve(false);
   return new Promise((resolve) => {
-    const socket = connect({ ...endpoint, timeout: CONNECT_MS });
+    const socket = connect({ ...endpoint, timeout: CONNECT_TIMEOUT_MS });
     const finishWith = (isAccepted: boolean) => (): void => {
       socket.destroy();
       resolve(isAccepted);

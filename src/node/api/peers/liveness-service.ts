@@ -12,7 +12,7 @@ import { unaryHandler } from "../server/unary-call.js";
 import { callUnary } from "../../../rpc/transport/unary-client.js";
 
 /** Maximum timeout of a forwarded probe, whatever the caller's deadline. */
-const MAX_PROBE_MS = 5_000;
+const MAX_PROBE_TIMEOUT_MS = 5_000;
 /** Share of the caller's time that is reserved for the response. */
 const RESPONSE_TIME_SHARE = 0.2;
 
@@ -47,7 +47,7 @@ export function createLivenessService(options: LivenessServiceOptions): Liveness
       const address = request.direct ? undefined : addressOf(request.nodeId);
       if (address === undefined) return NOT_REACHED;
       const remainingMs =
-        Math.min(MAX_PROBE_MS, deadlineMs - Date.now()) * (1 - RESPONSE_TIME_SHARE);
+        Math.min(MAX_PROBE_TIMEOUT_MS, deadlineMs - Date.now()) * (1 - RESPONSE_TIME_SHARE);
       return probe(clients, address, { ...request, direct: true }, remainingMs);
     }, log),
   };
@@ -60,7 +60,7 @@ export async function probe(
   request: ProbeRequest,
   timeoutMs: number,
 ): Promise<ProbeResponse> {
-  const { liveness } = clients.at(address);
+  const { liveness } = clients.clientsFor(address);
   const callOptions = { deadlineMs: Date.now() + timeoutMs };
   const reply = await callUnary(liveness.probe.bind(liveness), request, callOptions);
   return reply.error === null ? reply.response : NOT_REACHED;

@@ -40,7 +40,7 @@ export function createMembershipService(
         {
           request,
           repeat: "same",
-          local: (local) => admissions.join(local),
+          local: (joinRequest) => admissions.join(joinRequest),
           stub: (peer) => peer.membership.joinMesh.bind(peer.membership),
         },
         context,
@@ -51,10 +51,10 @@ export function createMembershipService(
 
 function validateJoinRequest(
   { nodeId, address, meshId, process }: JoinMeshRequest,
-  local: string,
+  localMeshId: string,
 ): void {
-  if (meshId !== local) {
-    throw new QueueError("invalid_field", `this node belongs to mesh ${local}`, {
+  if (meshId !== localMeshId) {
+    throw new QueueError("invalid_field", `this node belongs to mesh ${localMeshId}`, {
       field: "mesh_id",
     });
   }

@@ -22,9 +22,9 @@ export interface RaftServiceOptions {
    */
   readonly receive: (messages: readonly RaftMessage[], sender: Introduction | undefined) => void;
   /** Called when a peer announces its address. */
-  readonly introduced?: (peer: Introduction) => void;
+  readonly onIntroduction?: (peer: Introduction) => void;
   /** Called when an introduced peer reports its clock. */
-  readonly clock?: (peer: Introduction, reading: ClockReading) => void;
+  readonly onClockReading?: (peer: Introduction, reading: ClockReading) => void;
   /** Called when an introduced peer reports its event loop delay. */
   readonly onLoopDelay?: (peer: Introduction, delayMs: number) => void;
   readonly log: TransportLogger;
@@ -67,9 +67,9 @@ export function createRaftService(options: RaftServiceOptions): RaftServiceServe
         }
         if (introduction !== undefined) {
           sender = introduction;
-          options.introduced?.(introduction);
+          options.onIntroduction?.(introduction);
         }
-        if (clock !== undefined && sender !== undefined) options.clock?.(sender, clock);
+        if (clock !== undefined && sender !== undefined) options.onClockReading?.(sender, clock);
         if (sender !== undefined) options.onLoopDelay?.(sender, batch.loopDelayMs ?? 0);
         try {
           receive(batch.messages, sender);

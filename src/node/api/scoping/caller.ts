@@ -39,7 +39,7 @@ export type ScopeRules = {
     : (message: ResponseOf<Name>, caller: ScopedCaller) => ResponseOf<Name> | undefined;
 };
 
-const EVERY_TASK = TaskFilter.decode(new Uint8Array());
+const EMPTY_FILTER = TaskFilter.decode(new Uint8Array());
 
 export class ScopedCaller {
   readonly #scope: CallerScope;
@@ -112,7 +112,7 @@ export class ScopedCaller {
    * @throws QueueError "forbidden" for a text search, which would cover hidden payloads
    */
   filter(requested: TaskFilter | undefined, queue = ""): TaskFilter | undefined {
-    const filter = requested ?? EVERY_TASK;
+    const filter = requested ?? EMPTY_FILTER;
     if (filter.text !== "" && this.#scope.payloads !== "all") {
       const message = "text search covers task data, so it requires the operate role";
       throw new QueueError("forbidden", message, { field: "q" });

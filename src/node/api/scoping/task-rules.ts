@@ -19,7 +19,7 @@ import type {
   SubmitTaskResult,
 } from "../../../gen/mesh/v1/task_service.js";
 import { problemFrom } from "../../../rpc/transport/status.js";
-import { taskIds } from "../../../rpc/transport/task-ids.js";
+import { createTaskIdGenerator } from "../../../rpc/transport/task-ids.js";
 import { changeDeadLetters } from "../dead-letters.js";
 import type { CallOperation, ScopeRules, ScopedCaller } from "./caller.js";
 
@@ -37,8 +37,8 @@ export const TASK_RULES = {
   },
   submitTasks: async (request, caller, callOperation) => {
     const checked = await Promise.all(request.items.map((item) => scopeOrReject(item, caller)));
-    const submission = checked.filter((one) => "item" in one);
-    const items = submission.map(({ item }) => item);
+    const accepted = checked.filter((one) => "item" in one);
+    const items = accepted.map(({ item }) => item);
     // Scoping needs the full task to decide what the caller may see.
     const { results, creditBytes } = await callOperation("submitTasks", {
       ...request,
@@ -46,7 +46,7 @@ export const TASK_RULES = {
       brief: false,
     });
     const scopedResults = results.map((result, index) =>
-      scopeResult(result, submission[index], caller),
+      scopeResult(result, accepted[index], caller),
     );
     const allResults = checked.map((one) =>
       "item" in one ? (scopedResults.shift() ?? NO_RESULT) : one,
@@ -72,11 +72,11 @@ export const TASK_RULES = {
   listTaskResults: async (request, caller, callOperation) => {
     if (request.id !== "") await caller.requireTask(request.id);
     const page = await callOperation("listTaskResults", request);
-    const results = page.results.flatMap((one): RelatedResult[] => {
-      if (!caller.canAccess(one.queue))
-        return request.relation === TaskRelation.DEPENDENCIES ? [removedTaskResult(one.id)] : [];
-      if (one.result === undefined || caller.canReadPayloads(one.queue)) return [one];
-      return [{ ...one, result: HIDDEN_PAYLOAD, payloadHidden: true }];
+    const results = page.results.flatMap((entry): RelatedResult[] => {
+      if (!caller.canAccess(entry.queue))
+        return request.relation === TaskRelation.DEPENDENCIES ? [removedTaskResult(entry.id)] : [];
+      if (entry.result === undefined || caller.canReadPayloads(entry.queue)) return [entry];
+      return [{ ...entry, result: HIDDEN_PAYLOAD, payloadHidden: true }];
     });
     return { ...page, results };
   },
@@ -95,8 +95,8 @@ export const TASK_RULES = {
         request.dependents === true ? withCallerScope(request, caller) : request,
       );
     } catch (error) {
-      const isTaken = error instanceof QueueError && error.field === "uniqueKey";
-      throw isTaken && caller.queues !== undefined ? keyTakenError(request.id) : error;
+      const isKeyTaken = error instanceof QueueError && error.field === "uniqueKey";
+      throw isKeyTaken && caller.queues !== undefined ? keyTakenError(request.id) : error;
     }
   },
   listTasks: async (request, caller, callOperation) => {
@@ -143,9 +143,9 @@ async function scopeSubmission(
   caller: ScopedCaller,
 ): Promise<ScopedSubmission> {
   caller.requireQueue(item.queue);
-  const isForeign =
+  const isParentHidden =
     item.parent !== "" && caller.queues !== undefined && (await caller.isHidden(item.parent));
-  if (isForeign) return maskHiddenDependencies({ ...item, detached: true }, caller);
+  if (isParentHidden) return maskHiddenDependencies({ ...item, detached: true }, caller);
   const mayAdopt = item.parent !== "" && item.uniqueKey !== "";
   return maskHiddenDependencies(mayAdopt ? withCallerScope(item, caller) : item, caller);
 }
@@ -246,7 +246,7 @@ async function changeTasks(
 // Hides tasks in `after` that are outside the caller's queues. Each is replaced with an ID that does not exist,
 // so the mesh runs its checks in the usual order and returns the same error as for an unknown ID.
 
-const newId = taskIds();
+const newId = createTaskIdGenerator();
 /** Each lookup reads a whole task. */
 const LOOKUPS_IN_FLIGHT = 100;
 

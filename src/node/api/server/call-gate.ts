@@ -50,7 +50,7 @@ export interface CallGateOptions {
   readonly certified: boolean;
   /** Undefined if tokens are not configured. */
   readonly tokens: KnownTokens | undefined;
-  readonly rates: CallRateLimiter;
+  readonly rateLimiter: CallRateLimiter;
   /** Whether task data and results require the operate role. */
   readonly hidesPayloads: boolean;
   /** Records who changed what. */
@@ -59,7 +59,7 @@ export interface CallGateOptions {
 
 /** An interceptor that rejects unauthorized calls to any service. */
 export function createCallGate(options: CallGateOptions): ServerInterceptor {
-  const { mesh, certified, tokens, rates, audit, hidesPayloads } = options;
+  const { mesh, certified, tokens, rateLimiter, audit, hidesPayloads } = options;
   const certificatePrincipalOf = certified ? certificateIdentifier(mesh) : () => ANYBODY;
   const openCalls = tokens && new LongRunningCalls(tokens);
   return ({ path }, call) => {
@@ -71,20 +71,20 @@ export function createCallGate(options: CallGateOptions): ServerInterceptor {
     let messageCount = 0;
     let chargeRate = (): number => 0;
     const writeAudit = (outcome: string): void => {
-      if (who === undefined) return;
+      if (callerName === undefined) return;
       const name = (carriedPath ?? path).slice(1);
-      audit?.write({ who, call: name, target, from: call.getPeer(), outcome });
+      audit?.write({ who: callerName, call: name, target, from: call.getPeer(), outcome });
     };
-    let who: string | undefined;
+    let callerName: string | undefined;
     let target = "";
     let untrack: (() => void) | undefined;
-    const admit = (metadata: Metadata): QueueError | undefined => {
+    const authorize = (metadata: Metadata): QueueError | undefined => {
       const credential = metadataText(metadata, "authorization");
       const identify = (address?: () => string): Principal =>
         authenticate(certificatePrincipalOf(call), credential, tokens, address);
       const sender = identify(() => addressOf(call));
       // A gateway audits the calls that it forwards, with its own caller's address.
-      if (shouldAudit && !isFromGateway(metadata, sender)) who = nameOf(sender);
+      if (shouldAudit && !isFromGateway(metadata, sender)) callerName = nameOf(sender);
       const forwardedCaller = forwardedCallerOf(metadata, sender);
       if (forwardedCaller !== undefined && "code" in forwardedCaller)
         return new QueueError(forwardedCaller.code, forwardedCaller.message);
@@ -96,7 +96,7 @@ export function createCallGate(options: CallGateOptions): ServerInterceptor {
         const { code, message, retryAfterMs } = rejection;
         return new QueueError(code, message, { retryAfterMs });
       }
-      chargeRate = () => rates.take(sender);
+      chargeRate = () => rateLimiter.tryAcquire(sender);
       const retryAfterMs = chargeRate();
       if (retryAfterMs > 0) return rateLimitError(retryAfterMs);
       // No handler needs the token.
@@ -121,7 +121,7 @@ export function createCallGate(options: CallGateOptions): ServerInterceptor {
           onCancel: () => untrack?.(),
           onReceiveMetadata: (metadata, proceed) => {
             const decide = (): void => {
-              const rejection = admit(metadata);
+              const rejection = authorize(metadata);
               if (rejection === undefined) proceed(metadata);
               else rejectCall(gate, rejection);
             };
@@ -131,7 +131,7 @@ export function createCallGate(options: CallGateOptions): ServerInterceptor {
             else void verification.then(decide);
           },
           onReceiveMessage: (message: object, proceed) => {
-            if (who !== undefined) target ||= targetOf(message);
+            if (callerName !== undefined) target ||= targetOf(message);
             messageCount += 1;
             // The first call was charged when the stream was opened.
             const retryAfterMs = carriedPath !== undefined && messageCount > 1 ? chargeRate() : 0;

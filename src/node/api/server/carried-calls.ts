@@ -16,7 +16,7 @@ import { contextOf, type UnaryMethod } from "./unary-call.js";
  * Limit on the calls of one stream whose response has not been written yet. Further messages stay in the
  * socket.
  */
-const MAX_OPEN_CALLS = 16;
+const MAX_CALLS_IN_FLIGHT = 16;
 
 const CARRIERS: readonly CarrierName[] = ["streamSubmissions", "streamSteps"];
 
@@ -41,7 +41,7 @@ export function carrierHandler<Request, Response>(
   return (call) => {
     const streamContext = contextOf(call);
     setMaxListeners(0, streamContext.signal);
-    let openCalls = 0;
+    let inFlightCount = 0;
     let isHalfClosed = false;
 
     const run = async ({ request, timeoutMs, rejection }: GatedRequest<Request>) => {
@@ -61,21 +61,21 @@ export function carrierHandler<Request, Response>(
       }
     };
     const onWritten = (): void => {
-      openCalls -= 1;
-      if (openCalls === MAX_OPEN_CALLS - 1) call.resume();
-      if (openCalls === 0 && isHalfClosed) call.end();
+      inFlightCount -= 1;
+      if (inFlightCount === MAX_CALLS_IN_FLIGHT - 1) call.resume();
+      if (inFlightCount === 0 && isHalfClosed) call.end();
     };
 
     call.on("data", (message: GatedRequest<Request>) => {
-      openCalls += 1;
-      if (openCalls === MAX_OPEN_CALLS) call.pause();
+      inFlightCount += 1;
+      if (inFlightCount === MAX_CALLS_IN_FLIGHT) call.pause();
       void run(message).then((outcome) => {
         if (call.writable && !call.cancelled) call.write({ id: message.id, outcome }, onWritten);
       });
     });
     call.on("end", () => {
       isHalfClosed = true;
-      if (openCalls === 0) call.end();
+      if (inFlightCount === 0) call.end();
     });
     call.on("error", (error: unknown) => {
       log.debug({ err: error, method: call.getPath() }, "a stream of calls ended");

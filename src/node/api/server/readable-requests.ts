@@ -8,7 +8,7 @@ import type { ServiceBinding } from "../../../rpc/transport/caller-identity.js";
 import { problemFrom, statusOf } from "../../../rpc/transport/status.js";
 
 /** Calls whose payloads go into the log as the bytes that arrived. */
-const SUBMISSIONS: ReadonlySet<string> = new Set([
+const SUBMISSION_METHODS: ReadonlySet<string> = new Set([
   "submitTask",
   "submitTasks",
   "streamSubmissions",
@@ -32,7 +32,7 @@ class UndecodableRequest {
 export function withStrictDecoding({ definition, implementation }: ServiceBinding): ServiceBinding {
   const served = Object.entries(definition).map(([name, method]) => {
     const handler = implementation[name];
-    const decode = strictDeserializer(method.requestDeserialize, SUBMISSIONS.has(name));
+    const decode = strictDeserializer(method.requestDeserialize, SUBMISSION_METHODS.has(name));
     if (handler === undefined) return { name, method, handler };
     if (method.requestStream) {
       const requestDeserialize = catchTooManyRecords(decode);

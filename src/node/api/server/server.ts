@@ -30,7 +30,7 @@ export interface GrpcServerOptions {
   readonly port: number;
   readonly services: readonly ServiceBinding[];
   /** Adds services that register themselves, such as health. */
-  readonly extend?: readonly ((server: Server) => void)[];
+  readonly extensions?: readonly ((server: Server) => void)[];
   /** Default: no TLS. */
   readonly certificates?: CertificateWatch | undefined;
   /** Authenticates and authorizes calls. Default: all calls are allowed. */
@@ -69,7 +69,7 @@ export async function createGrpcServer(options: GrpcServerOptions): Promise<Grpc
     const { definition, implementation } = withStrictDecoding(service);
     server.addService(definition, implementation);
   }
-  for (const add of options.extend ?? []) add(server);
+  for (const add of options.extensions ?? []) add(server);
   const credentials =
     certificates === undefined
       ? ServerCredentials.createInsecure()

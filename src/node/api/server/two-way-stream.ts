@@ -4,21 +4,21 @@ import { type TransportLogger, statusFrom } from "../../../rpc/transport/status.
 
 export interface StreamListener<Request> {
   /** A thrown error ends the stream with its status. */
-  received(request: Request): void;
+  onMessage(request: Request): void;
   /** Called when everything sent has been written and nothing is buffered in this process. */
-  written?(): void;
+  onWritten?(): void;
   /** Called once, after which nothing can be sent. */
-  ended(): void;
+  onClose(): void;
 }
 
-export class TwoWayStream<Request, Response> {
+export class BidiStream<Request, Response> {
   readonly #call: ServerDuplexStream<Request, Response>;
   readonly #log: TransportLogger;
   #listener: StreamListener<Request> | undefined;
   #isClosed = false;
   /** One shared callback, because a leader sends thousands of messages per second. */
   readonly #onWritten = (error: unknown): void => {
-    if (!this.#isClosed && !this.isSending && !error) this.#listener?.written?.();
+    if (!this.#isClosed && !this.isSending && !error) this.#listener?.onWritten?.();
   };
 
   constructor(call: ServerDuplexStream<Request, Response>, log: TransportLogger) {
@@ -32,7 +32,7 @@ export class TwoWayStream<Request, Response> {
     this.#call.on("data", (request: Request) => {
       if (this.#isClosed) return;
       try {
-        listener.received(request);
+        listener.onMessage(request);
       } catch (error) {
         this.reject(error);
       }
@@ -90,7 +90,7 @@ export class TwoWayStream<Request, Response> {
   #markClosed(): boolean {
     if (this.#isClosed) return false;
     this.#isClosed = true;
-    this.#listener?.ended();
+    this.#listener?.onClose();
     return true;
   }
 }

@@ -34,7 +34,7 @@ import type { TransportLogger } from "../../../rpc/transport/status.js";
 import type { QueueScope } from "../../../security/access/grants.js";
 import { callerScopeOf } from "../server/caller-scope.js";
 import { limitRequestSize } from "../server/readable-requests.js";
-import { TwoWayStream } from "../server/two-way-stream.js";
+import { BidiStream } from "../server/two-way-stream.js";
 
 /** The node's end of a worker's stream. */
 export interface WorkerConnection {
@@ -53,16 +53,16 @@ export interface WorkerConnection {
 /** Relays between one worker stream and the leader. */
 export interface WorkerRelay {
   /** Receives each message after the first hello. */
-  received(message: FromWorker): void;
+  onMessage(message: FromWorker): void;
   /** Called when all pending messages have been written. */
-  written(): void;
+  onWritten(): void;
   /** Called once, after which nothing can be sent. */
   onStreamEnd(): void;
 }
 
 export interface ExternalWorkerBackend {
   /** @throws QueueError to reject the worker */
-  connected(hello: ExternalWorkerHello, connection: WorkerConnection): WorkerRelay;
+  connect(hello: ExternalWorkerHello, connection: WorkerConnection): WorkerRelay;
 }
 
 export interface ExternalWorkerServiceOptions {
@@ -79,7 +79,7 @@ export function createExternalWorkerService(options: ExternalWorkerServiceOption
 }
 
 class WorkStream implements WorkerConnection {
-  readonly #stream: TwoWayStream<WorkRequest, WorkResponse>;
+  readonly #stream: BidiStream<WorkRequest, WorkResponse>;
   readonly #workers: ExternalWorkerBackend;
   /** Queues that the worker may serve. */
   readonly #allowedQueues: QueueScope;
@@ -89,16 +89,16 @@ class WorkStream implements WorkerConnection {
     call: ServerDuplexStream<WorkRequest, WorkResponse>,
     { workers, log }: ExternalWorkerServiceOptions,
   ) {
-    this.#stream = new TwoWayStream(call, log);
+    this.#stream = new BidiStream(call, log);
     this.#workers = workers;
     this.#allowedQueues = callerScopeOf(call.metadata)?.queues ?? "all";
   }
 
   start(): void {
     this.#stream.listen("an external worker's", {
-      received: (request) => this.#receive(request),
-      written: () => this.#relay?.written(),
-      ended: () => this.#relay?.onStreamEnd(),
+      onMessage: (request) => this.#receive(request),
+      onWritten: () => this.#relay?.onWritten(),
+      onClose: () => this.#relay?.onStreamEnd(),
     });
   }
 
@@ -134,14 +134,14 @@ class WorkStream implements WorkerConnection {
       kind.value.queues = this.#queuesFor(kind.value.queues);
     }
     if (this.#relay !== undefined) {
-      this.#relay.received(kind);
+      this.#relay.onMessage(kind);
       return;
     }
     if (kind.$case !== "hello") {
       const message = "the first message of a stream must be a hello";
       throw new QueueError("invalid_field", message, { field: "hello" });
     }
-    const relay = this.#workers.connected(kind.value, this);
+    const relay = this.#workers.connect(kind.value, this);
     // It may have been closed meanwhile.
     if (this.#stream.isClosed) relay.onStreamEnd();
     else this.#relay = relay;

@@ -16,7 +16,7 @@ import { callerScopeOf } from "../server/caller-scope.js";
 import type { PeerClients } from "../../../rpc/transport/client-pool.js";
 import type { TransportLogger } from "../../../rpc/transport/status.js";
 import { MAX_WORK_MESSAGE_BYTES } from "../../../rpc/transport/fixed-limits.js";
-import { TwoWayStream } from "../server/two-way-stream.js";
+import { BidiStream } from "../server/two-way-stream.js";
 import { unaryHandler } from "../server/unary-call.js";
 import { callUnary } from "../../../rpc/transport/unary-client.js";
 import { foreignSessionError } from "./session-takeover.js";
@@ -30,7 +30,7 @@ export interface PresenceWitness {
   /** @throws QueueError to reject the stream */
   onPing(ping: HoldRequest, stream: object, isProxied: boolean): void;
   /** Called when the stream was closed other than by this node. */
-  closed(lastPing: HoldRequest, stream: object): void;
+  onStreamClosed(lastPing: HoldRequest, stream: object): void;
   testify(workerId: string): Testimony | undefined;
 }
 
@@ -58,7 +58,7 @@ export class PresenceService {
   toService(): ServiceBinding {
     const { witness, log } = this.#options;
     const implementation: PresenceServiceServer = {
-      hold: (call) => this.#hold(call),
+      hold: (call) => this.#servePresence(call),
       inquire: unaryHandler(({ workerIds }) => {
         const testimonies = workerIds.flatMap((id) => witness.testify(id) ?? []);
         return Promise.resolve({ testimonies });
@@ -77,9 +77,9 @@ export class PresenceService {
     for (const closeCleanly of this.#streamClosers) closeCleanly();
   }
 
-  #hold(call: ServerDuplexStream<HoldRequest, HoldResponse>): void {
+  #servePresence(call: ServerDuplexStream<HoldRequest, HoldResponse>): void {
     const { witness, vouches, directAddresses, maxSilenceMs, queuesOf, log } = this.#options;
-    const stream = new TwoWayStream(call, log);
+    const stream = new BidiStream(call, log);
     const scope = callerScopeOf(call.metadata)?.queues ?? "all";
     const isForwarded = PROXY_HEADERS.some((name) => call.metadata.get(name).length > 0);
     let isProxied: boolean | undefined;
@@ -98,7 +98,7 @@ export class PresenceService {
       );
     });
     stream.listen("a presence", {
-      received: (ping) => {
+      onMessage: (ping) => {
         const { workerId, slot, address } = ping;
         const isSameWorker = workerId === (lastPing?.workerId ?? workerId);
         const isSameSlot = slot === (lastPing?.slot ?? slot);
@@ -119,10 +119,10 @@ export class PresenceService {
         silenceTimer.refresh();
         stream.send({ vouches: vouches(), proxied: isProxied });
       },
-      ended: () => {
+      onClose: () => {
         clearTimeout(silenceTimer);
         this.#streamClosers.delete(closeCleanly);
-        if (lastPing !== undefined) witness.closed(lastPing, stream);
+        if (lastPing !== undefined) witness.onStreamClosed(lastPing, stream);
       },
     });
     if (this.#isStopped) closeCleanly();

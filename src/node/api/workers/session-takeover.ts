@@ -8,7 +8,7 @@ import { QueueError } from "../../../contract/errors.js";
  * @param previousQueues the previous stream's queues; empty means all
  * @throws QueueError "forbidden"
  */
-export function requireMayTakeOver(
+export function checkTakeover(
   { queues }: { readonly queues: readonly string[] },
   previousQueues: readonly string[],
 ): void {

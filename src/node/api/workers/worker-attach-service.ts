@@ -20,7 +20,7 @@ import { requireCertifiedName } from "../server/call-gate.js";
 import type { TransportLogger } from "../../../rpc/transport/status.js";
 import { MAX_ATTACH_MESSAGE_BYTES } from "../../../rpc/transport/fixed-limits.js";
 import type { LeadershipView } from "../handlers.js";
-import { TwoWayStream } from "../server/two-way-stream.js";
+import { BidiStream } from "../server/two-way-stream.js";
 import type { ServiceBinding } from "../../../rpc/transport/caller-identity.js";
 
 /** One attached worker, from its first hello to the end of its stream. */
@@ -50,7 +50,7 @@ export interface WorkerSessions {
   reports(session: WorkerSession, reports: readonly TaskReport[]): void;
   progress(session: WorkerSession, progress: readonly TaskProgress[]): void;
   /** Log lines from the worker's handlers. */
-  lines(session: WorkerSession, logs: readonly TaskLog[]): void;
+  logs(session: WorkerSession, logs: readonly TaskLog[]): void;
   detached(session: WorkerSession): void;
 }
 
@@ -93,14 +93,14 @@ export function deliverToSession(
       sessions.progress(session, message.value.tasks);
       return;
     case "logs":
-      sessions.lines(session, message.value.tasks);
+      sessions.logs(session, message.value.tasks);
       return;
   }
 }
 
 class AttachedStream {
   readonly #call: ServerDuplexStream<AttachRequest, AttachResponse>;
-  readonly #stream: TwoWayStream<AttachRequest, AttachResponse>;
+  readonly #stream: BidiStream<AttachRequest, AttachResponse>;
   readonly #options: WorkerAttachOptions;
   #session: WorkerSession | undefined;
   #unsubscribe: (() => void) | undefined;
@@ -110,7 +110,7 @@ class AttachedStream {
     options: WorkerAttachOptions,
   ) {
     this.#call = call;
-    this.#stream = new TwoWayStream(call, options.log);
+    this.#stream = new BidiStream(call, options.log);
     this.#options = options;
   }
 
@@ -123,8 +123,8 @@ class AttachedStream {
       if (!this.#isLeader()) this.#stream.reject(notLeaderError());
     });
     this.#stream.listen("a worker's", {
-      received: (request) => this.#receive(request),
-      ended: () => {
+      onMessage: (request) => this.#receive(request),
+      onClose: () => {
         this.#unsubscribe?.();
         if (this.#session !== undefined) this.#options.sessions.detached(this.#session);
       },
@@ -145,7 +145,7 @@ class AttachedStream {
       const { nodeId, attachedBy } = kind.value;
       // An external worker is represented by the node that relays it.
       requireCertifiedName(this.#call.metadata, isExternalWorker(nodeId) ? attachedBy : nodeId);
-      const newSession = this.#open(kind.value);
+      const newSession = this.#createSession(kind.value);
       sessions.attached(newSession);
       // `detached` must now be called. The receiver may already have closed the session.
       if (this.#stream.isClosed) sessions.detached(newSession);
@@ -160,7 +160,7 @@ class AttachedStream {
     deliverToSession(sessions, session, kind);
   }
 
-  #open(hello: WorkerHello): WorkerSession {
+  #createSession(hello: WorkerHello): WorkerSession {
     return {
       nodeId: hello.nodeId,
       hello,

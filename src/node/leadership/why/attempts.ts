@@ -31,11 +31,11 @@ export interface AttemptSources {
 
 /** The ended attempts, oldest first, followed by the running one. */
 export function explainAttempts(task: Task, sources: AttemptSources): AttemptWhy[] {
-  const ended = task.history.map((record) => explainAttempt(task, record, sources, record));
-  if (task.status !== TaskStatus.RUNNING) return ended;
+  const endedAttempts = task.history.map((record) => explainAttempt(task, record, sources, record));
+  if (task.status !== TaskStatus.RUNNING) return endedAttempts;
   const { attempts, workerId, fence } = task;
   const running = { attempt: attempts, workerId, fence };
-  return [...ended, explainAttempt(task, running, sources, undefined)];
+  return [...endedAttempts, explainAttempt(task, running, sources, undefined)];
 }
 
 function explainAttempt(
@@ -49,12 +49,12 @@ function explainAttempt(
     workerId,
     fence,
     term: sources.termAt(fence) ?? 0,
-    placed: placed(task, workerId, sources.placementOf(fence)),
-    ended: record && ended(record, sources),
+    placed: placementReason(task, workerId, sources.placementOf(fence)),
+    ended: record && explainEnding(record, sources),
   };
 }
 
-function placed(
+function placementReason(
   task: Pick<Task, "type" | "requires" | "queue">,
   workerId: string,
   placement: Placement | undefined,
@@ -88,7 +88,7 @@ function consideredNode(worker: ConsideredWorker): ConsideredNode {
   return { ...load, state: "active", concurrency: hello.concurrency, missingLabels: [] };
 }
 
-function ended(record: AttemptRecord, sources: AttemptSources): Reason {
+function explainEnding(record: AttemptRecord, sources: AttemptSources): Reason {
   const { finishedAtMs, endedIndex: index } = record;
   const { code, message } = describeOutcome(record, sources);
   const term = index === 0 ? 0 : (sources.termAt(index) ?? 0);
@@ -132,14 +132,14 @@ function describeOutcome(
     case AttemptOutcome.SUSPENDED:
       return { code: "suspended", message: `its handler on ${workerId} suspended it to wait` };
     case AttemptOutcome.HANDED_BACK:
-      return handedBack(record, drainOf(workerId));
+      return describeHandBack(record, drainOf(workerId));
     case AttemptOutcome.UNSPECIFIED:
     case AttemptOutcome.UNRECOGNIZED:
       return { code: "unknown", message: `the outcome on ${workerId} is unknown` };
   }
 }
 
-function handedBack(
+function describeHandBack(
   { workerId, startedAtMs, finishedAtMs, error }: AttemptRecord,
   drain: DrainRecord | undefined,
 ): { readonly code: string; readonly message: string } {

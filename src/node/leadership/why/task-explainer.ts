@@ -69,7 +69,7 @@ export class TaskExplainer {
     const { nodeId, leadership, raft, machine, appliedWatch, termAt } = this.#parts;
     const leader = leadership.requireLeader();
     await appliedWatch.waitFor(machine.appliedIndex, CATCH_UP_TIMEOUT_MS);
-    const found = await this.#read(id, signal);
+    const found = await this.#readTask(id, signal);
     const finishingEntry = isTerminal(found.status)
       ? await this.#finishingEntry(found)
       : UNKNOWN_ENTRY;
@@ -85,7 +85,7 @@ export class TaskExplainer {
     const isWaiting = task.status === TaskStatus.PENDING || task.status === TaskStatus.SCHEDULED;
     const context = {
       appliedIndex: machine.appliedIndex,
-      redisIndex: appliedWatch.applied,
+      redisIndex: appliedWatch.appliedIndex,
       ...queuePosition,
     };
     const { status, queue } = task;
@@ -119,7 +119,7 @@ export class TaskExplainer {
   }
 
   /** The task from Redis, updated with a newer assignment from the assignment table. */
-  async #read(id: string, signal: AbortSignal): Promise<Task> {
+  async #readTask(id: string, signal: AbortSignal): Promise<Task> {
     const request = { id, waitMs: 0, linearizable: false, minIndex: 0 };
     const task = await this.#parts.reads.get(request, signal);
     const running = this.#parts.machine.table.get(id);
@@ -147,10 +147,10 @@ export class TaskExplainer {
   /** The entry that finished the task, from its last attempt or from the events while they are retained. */
   async #finishingEntry({ id, status, history, finishedAtMs }: Task): Promise<FinishingEntry> {
     const last = history.at(-1);
-    const byAttempt = last?.finishedAtMs === finishedAtMs ? (last?.endedIndex ?? 0) : 0;
+    const attemptEndIndex = last?.finishedAtMs === finishedAtMs ? (last?.endedIndex ?? 0) : 0;
     const index =
-      byAttempt > 0
-        ? byAttempt
+      attemptEndIndex > 0
+        ? attemptEndIndex
         : ((await this.#unlessUnavailable(() => this.#finishIndex(id, status))) ?? 0);
     return { index, term: index === 0 ? 0 : (this.#parts.termAt(index) ?? 0) };
   }

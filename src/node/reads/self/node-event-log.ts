@@ -13,7 +13,7 @@ const REPEAT_INTERVAL_MS = 5_000;
 /** Number of distinct events tracked for rate limiting. */
 const MAX_REPEAT_KEYS = 64;
 /** The wall clock has millisecond resolution, so a larger difference means that it was adjusted. */
-const CLOCK_ADJUSTED_MS = 2;
+const CLOCK_ADJUSTMENT_THRESHOLD_MS = 2;
 
 export class NodeEventLog {
   /** Distinguishes this process from earlier and later ones. */
@@ -44,8 +44,8 @@ export class NodeEventLog {
 
   /** The events after a sequence number, oldest first. */
   after(sequence: number): readonly NodeHappening[] {
-    const missing = Math.min(this.#sequence - sequence, MAX_EVENTS);
-    return missing <= 0 ? [] : this.#events.slice(-missing);
+    const newEventCount = Math.min(this.#sequence - sequence, MAX_EVENTS);
+    return newEventCount <= 0 ? [] : this.#events.slice(-newEventCount);
   }
 
   #isRateLimited(key: string): boolean {
@@ -64,7 +64,8 @@ export class NodeEventLog {
   /** Wall clock time with sub-millisecond resolution, for ordering the events of several nodes. */
   nowMs(): number {
     const aheadMs = this.#clocks.wallMs() - this.#clocks.monotonicMs();
-    if (Math.abs(aheadMs - this.#wallAheadMs) > CLOCK_ADJUSTED_MS) this.#wallAheadMs = aheadMs;
+    if (Math.abs(aheadMs - this.#wallAheadMs) > CLOCK_ADJUSTMENT_THRESHOLD_MS)
+      this.#wallAheadMs = aheadMs;
     return this.#clocks.monotonicMs() + this.#wallAheadMs;
   }
 }
@@ -93,8 +94,8 @@ export function recordRaftEvent(
   const { term } = event;
   switch (event.kind) {
     case "pre-vote": {
-      const { leaderGone, ticksSinceLeaderContact: silentTicks } = event;
-      const value = { silentMs: context.silentMs(silentTicks), leaderGone };
+      const { leaderGone, ticksSinceLeaderContact } = event;
+      const value = { silentMs: context.silentMs(ticksSinceLeaderContact), leaderGone };
       nodeEventLog.record(term, { $case: "preVote", value }, `pre-vote ${term}`);
       return;
     }
@@ -108,8 +109,8 @@ export function recordRaftEvent(
     }
     case "vote": {
       const { candidate, onTrial: isPreVote, refusal } = event;
-      const lastRecordedMs = refusal === undefined ? VoteRefusal.UNSPECIFIED : REJECTIONS[refusal];
-      const value = { candidate, onTrial: isPreVote, refusal: lastRecordedMs };
+      const rejection = refusal === undefined ? VoteRefusal.UNSPECIFIED : REJECTIONS[refusal];
+      const value = { candidate, onTrial: isPreVote, refusal: rejection };
       const repeatKey = `vote ${term} ${candidate} ${String(isPreVote)} ${refusal ?? ""}`;
       nodeEventLog.record(term, { $case: "vote", value }, repeatKey);
       return;

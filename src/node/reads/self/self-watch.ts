@@ -1,6 +1,6 @@
 // Streams this node's status and events to watchers, at most a few times per second, with heartbeats in
 // between. It does no work without watchers.
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import {
   NodeStanding,
   type WatchNodeRequest,
@@ -9,7 +9,7 @@ import {
   RaftRole,
   type TaskTotals,
 } from "../../../gen/mesh/v1/node_watch.js";
-import { type QueueChange, startedBy } from "../../../contract/worker-protocol.js";
+import { type QueueChange, attemptStartedBy } from "../../../contract/worker-protocol.js";
 import type { QueueMachine } from "../../../queue/state/queue-machine.js";
 import type { RaftNode, RaftStatus, Role } from "../../../raft/index.js";
 import { wireActiveRule } from "../../../rpc/links/link-rule-codec.js";
@@ -19,7 +19,7 @@ import type { NodeEventLog } from "./node-event-log.js";
 /** Poll interval. */
 const POLL_INTERVAL_MS = 250;
 /** Heartbeat interval. A longer silence means that the watcher has lost the node. */
-const HEARTBEAT_MS = 1_000;
+const HEARTBEAT_INTERVAL_MS = 1_000;
 /** The status is resent at this interval even if only its times have changed. */
 const STATUS_RESEND_MS = 5_000;
 
@@ -28,9 +28,9 @@ export class SelfWatch {
   readonly #readStatus: () => NodeStanding;
   readonly #closing = new AbortController();
 
-  constructor(nodeEventLog: NodeEventLog, readStatus: () => NodeStanding) {
+  constructor(nodeEventLog: NodeEventLog, status: () => NodeStanding) {
     this.#nodeEventLog = nodeEventLog;
-    this.#readStatus = readStatus;
+    this.#readStatus = status;
   }
 
   /** Yields everything after the position in `request`, until `signal` is aborted or the node stops. */
@@ -41,15 +41,15 @@ export class SelfWatch {
     let lastSent: Uint8Array = new Uint8Array();
     let [lastSentAtMs, statusSentAtMs] = [Number.NEGATIVE_INFINITY, Number.NEGATIVE_INFINITY];
     while (!stopSignal.aborted) {
-      const readStatus = this.#readStatus();
-      const content = NodeStanding.encode(withoutTimes(readStatus)).finish();
+      const status = this.#readStatus();
+      const content = NodeStanding.encode(withoutTimes(status)).finish();
       const events = [...this.#nodeEventLog.after(after)];
       const nowMs = performance.now();
       const hasUpdate =
         events.length > 0 ||
         Buffer.compare(content, lastSent) !== 0 ||
         nowMs - statusSentAtMs >= STATUS_RESEND_MS;
-      if (hasUpdate || nowMs - lastSentAtMs >= HEARTBEAT_MS - POLL_INTERVAL_MS / 2) {
+      if (hasUpdate || nowMs - lastSentAtMs >= HEARTBEAT_INTERVAL_MS - POLL_INTERVAL_MS / 2) {
         after = events.at(-1)?.sequence ?? after;
         lastSent = content;
         lastSentAtMs = nowMs;
@@ -57,12 +57,12 @@ export class SelfWatch {
         const sentAtMs = this.#nodeEventLog.nowMs();
         yield {
           process,
-          standing: hasUpdate ? readStatus : undefined,
+          standing: hasUpdate ? status : undefined,
           happenings: events,
           nowMs: sentAtMs,
         };
       }
-      await pause(POLL_INTERVAL_MS, undefined, { signal: stopSignal }).catch(() => undefined);
+      await sleep(POLL_INTERVAL_MS, undefined, { signal: stopSignal }).catch(() => undefined);
     }
   }
 
@@ -134,13 +134,13 @@ export function buildNodeStatus(parts: NodeStatusParts): NodeStanding {
 }
 
 /** The status without the fields that change with time alone, for detecting real changes. */
-function withoutTimes(readStatus: NodeStanding): NodeStanding {
+function withoutTimes(status: NodeStanding): NodeStanding {
   return {
-    ...readStatus,
+    ...status,
     heardLeaderMsAgo: undefined,
-    leaseLeftMs: readStatus.leaseLeftMs === undefined ? undefined : 1,
-    links: readStatus.links.map((link) => ({ ...link, roundTripMs: undefined })),
-    rules: readStatus.rules.map((rule) => ({ ...rule, healsInMs: 0 })),
+    leaseLeftMs: status.leaseLeftMs === undefined ? undefined : 1,
+    links: status.links.map((link) => ({ ...link, roundTripMs: undefined })),
+    rules: status.rules.map((rule) => ({ ...rule, healsInMs: 0 })),
   };
 }
 
@@ -168,7 +168,7 @@ export class TaskTotalsCounter {
   count(changes: readonly QueueChange[]): void {
     const totals = this.#totals;
     for (const change of changes) {
-      if (startedBy(change) !== undefined) totals.started += 1;
+      if (attemptStartedBy(change) !== undefined) totals.started += 1;
       if (change.kind === "submitted") totals.submitted += 1;
       else if (change.kind === "finished") {
         if (change.finish.outcome?.$case === "completed") totals.completed += 1;

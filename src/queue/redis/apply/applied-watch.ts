@@ -50,7 +50,7 @@ export class AppliedIndexWatch {
   }
 
   /** The last applied index that Redis published. It decreases if Redis loses writes. */
-  get applied(): number {
+  get appliedIndex(): number {
     return this.#appliedIndex;
   }
 

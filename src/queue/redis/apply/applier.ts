@@ -164,10 +164,11 @@ export async function unusableReason(
   keys: RedisKeys,
   owner: QueueOwner | undefined,
 ): Promise<string | undefined> {
-  const found = parseApplied(await redis.get(keys.applied));
-  if ((found.layout ?? 0) > STATE_LAYOUT) return new UnsupportedLayout(found.layout ?? 0).message;
-  if (classifyOwnership(found, owner) !== "foreign") return undefined;
-  return new ForeignMeshData(found.meshId ?? "").message;
+  const applied = parseApplied(await redis.get(keys.applied));
+  if ((applied.layout ?? 0) > STATE_LAYOUT)
+    return new UnsupportedLayout(applied.layout ?? 0).message;
+  if (classifyOwnership(applied, owner) !== "foreign") return undefined;
+  return new ForeignMeshData(applied.meshId ?? "").message;
 }
 
 /** @throws RedisUnavailable */

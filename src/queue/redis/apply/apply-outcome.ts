@@ -87,12 +87,12 @@ export function decodeOutcomes(bytes: Buffer): readonly ApplyOutcome[] {
         return { id: asText(id), existingId: asText(existingId) };
       }),
       stale: asArray(fields[2]).map(asText),
-      cancelled: asArray(fields[3]).map(cancelResult),
-      retried: asArray(fields[4]).map(retryResult),
+      cancelled: asArray(fields[3]).map(decodeCancelResult),
+      retried: asArray(fields[4]).map(decodeRetryResult),
       promoted: asArray(fields[5]).map((item) =>
         pendingTask(decodeRunState(asBytes(asArray(item)[1]))),
       ),
-      contradictions: asArray(fields[6]).map(contradiction),
+      contradictions: asArray(fields[6]).map(decodeContradiction),
       settling: asArray(fields[7]).map(asText),
       stepVerdicts: verdicts.length > 0 ? verdicts : undefined,
       variableWrites: writes.length > 0 ? writes : undefined,
@@ -105,7 +105,7 @@ export function decodeOutcomes(bytes: Buffer): readonly ApplyOutcome[] {
   });
 }
 
-function cancelResult(packed: Packed): CancelResult {
+function decodeCancelResult(packed: Packed): CancelResult {
   const [idField, statusField] = asArray(packed);
   const id = asText(idField);
   const status = statusOf(statusField);
@@ -121,7 +121,7 @@ function cancelResult(packed: Packed): CancelResult {
   }
 }
 
-function retryResult(packed: Packed): RetryResult {
+function decodeRetryResult(packed: Packed): RetryResult {
   const [idField, statusField, stateField] = asArray(packed);
   const id = asText(idField);
   const status = statusOf(statusField);
@@ -135,7 +135,7 @@ function retryResult(packed: Packed): RetryResult {
   return { id, result, status };
 }
 
-function contradiction(packed: Packed): Contradiction {
+function decodeContradiction(packed: Packed): Contradiction {
   const [idField, statusField] = asArray(packed);
   const id = asText(idField);
   switch (statusOf(statusField)) {

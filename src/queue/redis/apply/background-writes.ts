@@ -84,7 +84,7 @@ export class LogWriter {
   }
 
   /** Buffers lines to be written soon. Lines that exceed the buffer's limit are dropped. */
-  retain(updates: readonly AttemptLines[]): void {
+  enqueue(updates: readonly AttemptLines[]): void {
     for (const { taskId, fence, lines } of updates) {
       for (const logLine of lines) {
         const line = this.#encodeLine(taskId, logLine);
@@ -98,19 +98,24 @@ export class LogWriter {
 
   /**
    * Writes lines immediately, and returns the length of the log.
-   * @param retain how many of the newest lines to keep
+   * @param maxLines how many of the newest lines to keep
    * @throws RedisUnavailable
    */
-  async append(taskId: string, lines: readonly TaskLogLine[], retain?: number): Promise<number> {
-    const encodeLine = lines.map((line) => this.#encodeLine(taskId, line));
+  async append(taskId: string, lines: readonly TaskLogLine[], maxLines?: number): Promise<number> {
+    const encodedLines = lines.map((line) => this.#encodeLine(taskId, line));
     const key = this.#keys.log(taskId);
     await callRedis(() =>
-      logScript.run(this.#redis, this.#keys.prefix, [taskId, 0, encodeLine.length, ...encodeLine]),
+      logScript.run(this.#redis, this.#keys.prefix, [
+        taskId,
+        0,
+        encodedLines.length,
+        ...encodedLines,
+      ]),
     );
     const replies = await runPipeline(this.#redis, (pipeline) => {
       // An empty stream would keep its last ID, and reject the first line of the new log.
-      if (retain === 0) pipeline.del(key);
-      else if (retain !== undefined) pipeline.xtrim(key, "MAXLEN", retain);
+      if (maxLines === 0) pipeline.del(key);
+      else if (maxLines !== undefined) pipeline.xtrim(key, "MAXLEN", maxLines);
       pipeline.xlen(key);
     });
     return replies.at(-1) as number;
@@ -183,7 +188,7 @@ export class ProgressWriter {
   }
 
   /** Buffers the latest progress of each task. Updates that exceed the buffer's limit are dropped. */
-  retain(updates: readonly AttemptProgress[]): void {
+  enqueue(updates: readonly AttemptProgress[]): void {
     for (const update of updates) {
       if (this.#buffer.size < MAX_BUFFERED_TASKS || this.#buffer.has(update.taskId)) {
         this.#buffer.set(update.taskId, update);
@@ -235,7 +240,7 @@ export class SettingsWriter {
     this.#keys = keys;
   }
 
-  retain(settings: Settings): void {
+  enqueue(settings: Settings): void {
     this.#newest = settings;
     this.#writes.wake();
   }

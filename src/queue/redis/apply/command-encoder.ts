@@ -262,12 +262,16 @@ function writeOperate(w: EntryWriter, operate: OperateCommand): void {
 const EMPTY_DEFINITION = TaskDefinition.decode(new Uint8Array());
 
 function writeEdit(w: EntryWriter, { data, priority, runAtMs = -1 }: EditCommand): void {
-  const large = data !== undefined && isLarge(data);
-  const values = { data: large ? "" : (data ?? ""), priority: priority ?? 0, edited: true };
+  const isStoredSeparately = data !== undefined && isLarge(data);
+  const values = {
+    data: isStoredSeparately ? "" : (data ?? ""),
+    priority: priority ?? 0,
+    edited: true,
+  };
   w.array(5)
     .message(TaskDefinition, { ...EMPTY_DEFINITION, ...values })
     .boolean(data !== undefined)
-    .number(large ? w.payloads.push(data) : 0)
+    .number(isStoredSeparately ? w.payloads.push(data) : 0)
     .number(priority ?? -1)
     .number(runAtMs);
 }
@@ -334,8 +338,8 @@ function isLarge(data: Payload): boolean {
 }
 
 function writeSubmitItem(writer: EntryWriter, task: TaskDefinition, sequence: number): void {
-  const large = isLarge(task.data);
-  const stored = large ? { ...task, data: "" } : task;
+  const isStoredSeparately = isLarge(task.data);
+  const stored = isStoredSeparately ? { ...task, data: "" } : task;
   writer
     .text(task.id)
     .text(laneName(task.queue, task.priority))
@@ -343,7 +347,7 @@ function writeSubmitItem(writer: EntryWriter, task: TaskDefinition, sequence: nu
     .number(task.runAtMs)
     .text(idempotencyKeyOf(task))
     .message(TaskDefinition, stored)
-    .number(large ? writer.payloads.push(task.data) : 0)
+    .number(isStoredSeparately ? writer.payloads.push(task.data) : 0)
     .string(encodeOptions(task));
 }
 
@@ -352,8 +356,8 @@ function writeFinishItem(writer: PackedWriter, item: Finish): void {
   writer.text(item.taskId).number(item.fence).number(item.startedAtMs).number(item.finishedAtMs);
   switch (outcome?.$case) {
     case "completed": {
-      const large = outcome.value.length > INLINE_TEXT_LENGTH;
-      writer.number(TaskStatus.COMPLETED).text(outcome.value).boolean(large);
+      const isStoredSeparately = outcome.value.length > INLINE_TEXT_LENGTH;
+      writer.number(TaskStatus.COMPLETED).text(outcome.value).boolean(isStoredSeparately);
       break;
     }
     case "retry":

@@ -40,8 +40,8 @@ export interface EventRecord {
  */
 export function decodeEventRecord(id: string, bytes: Buffer, attempts?: Buffer): EventRecord {
   const { index, position } = parseRecordId(id);
-  const [previous, at, last, ...runs] = asArray(readPacked(bytes));
-  const atMs = asNumber(at);
+  const [previousIndex, packedAtMs, isLastRecord, ...runs] = asArray(readPacked(bytes));
+  const atMs = asNumber(packedAtMs);
   const endedByPosition = endedAttempts(attempts);
   const changes: TaskChange[] = [];
   for (let n = 0; n < runs.length; n += 6) {
@@ -63,10 +63,10 @@ export function decodeEventRecord(id: string, bytes: Buffer, attempts?: Buffer):
     }
   }
   const next =
-    last === true
+    isLastRecord === true
       ? { index: index + 1, position: 0 }
       : { index, position: position + changes.length };
-  return { index, position, previousIndex: asNumber(previous), changes, next };
+  return { index, position, previousIndex: asNumber(previousIndex), changes, next };
 }
 
 /** Decodes ended attempts, keyed by the change's position in its record. */

@@ -94,7 +94,7 @@ interface MessageType<T> {
 export class PackedWriter {
   #bytes: Buffer;
   #offset = 0;
-  readonly #messages = new WireWriter();
+  readonly #messageWriter = new WireWriter();
 
   constructor(initialBytes = INITIAL_BYTES) {
     this.#bytes = Buffer.allocUnsafe(initialBytes);
@@ -146,9 +146,9 @@ export class PackedWriter {
 
   /** Writes a protobuf message as a string. */
   message<T>(type: MessageType<T>, message: T): this {
-    const { length } = type.encode(message, this.#messages);
+    const { length } = type.encode(message, this.#messageWriter);
     this.#writeStringHeader(length);
-    this.#messages.finishInto(this.#bytes, this.#offset);
+    this.#messageWriter.finishInto(this.#bytes, this.#offset);
     this.#offset += length;
     return this;
   }

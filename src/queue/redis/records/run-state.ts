@@ -204,7 +204,7 @@ const FAMILY = {
   parent: 2,
   parentSequence: 3,
   childCounts: 5,
-  isKeeping: 10,
+  keepsResults: 10,
   closedBy: 11,
   byAncestor: 12,
   keyHold: 13,
@@ -290,7 +290,7 @@ function writeFamily(writer: PackedWriter, task: TaskDefinition, parent: string)
     .text(parent)
     .text("");
   for (let slot = 4; slot < FAMILY.length; slot += 1) {
-    writer.number(Number(slot === FAMILY.isKeeping && keepsResults === true));
+    writer.number(Number(slot === FAMILY.keepsResults && keepsResults === true));
   }
   if (!hasPlacement) return;
   writer
@@ -340,7 +340,7 @@ function descendantCountsOf(family: readonly Packed[]): ChildCounts | undefined 
   if ((tree[TREE.branches] ?? 0) === 0 || tree[TREE.branches] !== family[FAMILY.childCounts])
     return undefined;
   const sums = [tree[TREE.owned], tree[TREE.shared]].map((sum) => (sum === 0 ? [] : asArray(sum)));
-  const count = (at: number): number =>
-    sums.reduce((total, sum) => total + asNumber(sum[at] ?? 0), 0);
+  const count = (position: number): number =>
+    sums.reduce((total, sum) => total + asNumber(sum[position] ?? 0), 0);
   return { total: count(0), completed: count(1), dead: count(2), cancelled: count(3) };
 }

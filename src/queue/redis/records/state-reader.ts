@@ -48,8 +48,8 @@ export class StateReader {
     }
     const bytes = this.#bytes;
     let offset = this.#offset;
-    for (let at = this.#index; at < index; at += 1) {
-      const { width, isString } = FIELDS[at] as Field;
+    for (let fieldIndex = this.#index; fieldIndex < index; fieldIndex += 1) {
+      const { width, isString } = FIELDS[fieldIndex] as Field;
       if (isString) offset += width === 2 ? bytes.readUInt16BE(offset) : bytes.readUInt32BE(offset);
       offset += width;
     }

@@ -82,10 +82,10 @@ export class StateView extends StateReader {
   #seekDefinitionField(field: number): BinaryReader | undefined {
     const reader = new BinaryReader(this.bytes(FIELD.DEFINITION));
     while (reader.pos < reader.len) {
-      const [found, wireType] = reader.tag();
-      if (found === field) return reader;
+      const [fieldNumber, wireType] = reader.tag();
+      if (fieldNumber === field) return reader;
       // Fields are written in the order of their numbers.
-      if (found > field) return undefined;
+      if (fieldNumber > field) return undefined;
       reader.skip(wireType);
     }
     return undefined;

@@ -104,7 +104,7 @@ export function retryOrder(tasks: RelatedTasks): string[] {
  * therefore come before the ancestor too.
  */
 function constraintsForAncestors(tasks: RelatedTasks, constraint: Constraint): Constraint[] {
-  const found: Constraint[] = [];
+  const constraints: Constraint[] = [];
   let waiter: RelatedTask | undefined = constraint.first;
   for (
     let ancestor = parentOf(tasks, constraint.second);
@@ -113,9 +113,9 @@ function constraintsForAncestors(tasks: RelatedTasks, constraint: Constraint): C
   ) {
     while (waiter && waiter.sequence > ancestor.sequence) waiter = parentOf(tasks, waiter);
     if (waiter === ancestor) break;
-    if (ancestor.isSelected) found.push({ ...constraint, second: ancestor });
+    if (ancestor.isSelected) constraints.push({ ...constraint, second: ancestor });
   }
-  return found;
+  return constraints;
 }
 
 /**
@@ -135,14 +135,14 @@ function consecutivePairsByKey(
     if (turnOwner !== undefined) append(turnSharers, turnOwner, task);
     return turnOwner === undefined;
   });
-  const latest = new Map<string | undefined, RelatedTask>();
+  const latestByKey = new Map<string | undefined, RelatedTask>();
   // A retried task regains its place, but starts after the running task. The tasks in whose place that one runs
   // stay next to it, because cancelling one of them with its descendants also frees the key.
   const runningChain = new Set(oldestFirst.filter(({ isRunning }) => isRunning));
   for (const member of runningChain) runningChain.add(turnOwnerOf(member) ?? member);
   return postOrder([...runningChain, ...independent], turnSharers).flatMap((task) => {
-    const previous = latest.get(task.orderedKey);
-    latest.set(task.orderedKey, task);
+    const previous = latestByKey.get(task.orderedKey);
+    latestByKey.set(task.orderedKey, task);
     return previous === undefined ? [] : [[previous, task]];
   });
 }

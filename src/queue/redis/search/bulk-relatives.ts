@@ -33,8 +33,8 @@ export class RelativesReader {
   readonly #parts: TaskSearchParts;
   readonly #isOrdered: (queue: string) => boolean;
   readonly #tasks = new Map<string, RelatedTask>();
-  readonly #awaited = new Set<string>();
-  readonly #parents = new Set<string>();
+  readonly #awaitedIds = new Set<string>();
+  readonly #parentIds = new Set<string>();
   /** For each ordered key, the sequence above which its tasks have been read. */
   readonly #keysReadAbove = new Map<string, number>();
 
@@ -65,8 +65,8 @@ export class RelativesReader {
       sharesTurn: options.sharesTurn === true,
     };
     this.#tasks.set(id, task);
-    if (options.isAwaited === true) this.#awaited.add(id);
-    if (options.children !== undefined) this.#parents.add(id);
+    if (options.isAwaited === true) this.#awaitedIds.add(id);
+    if (options.children !== undefined) this.#parentIds.add(id);
     return task;
   }
 
@@ -105,7 +105,10 @@ export class RelativesReader {
   }
 
   async #load(ids: readonly string[], { select }: RelativesQuery): Promise<RelatedTask[]> {
-    const [states, selected] = await Promise.all([this.#parts.store.stored(ids), select(ids)]);
+    const [states, selected] = await Promise.all([
+      this.#parts.store.encodedStates(ids),
+      select(ids),
+    ]);
     return ids.flatMap((id, i) => {
       const stored = states[i];
       return stored ? [this.add(id, stored, selected.has(id))] : [];
@@ -118,8 +121,8 @@ export class RelativesReader {
     // A running task also blocks older tasks that were retried.
     const sequence = task.isRunning ? -1 : task.sequence;
     const sets = [
-      ...(followsChildren && this.#parents.has(id) ? [keys.children(id), keys.adopted(id)] : []),
-      ...(followsWaiters && this.#awaited.has(id) ? keys.dependents(id) : []),
+      ...(followsChildren && this.#parentIds.has(id) ? [keys.children(id), keys.adopted(id)] : []),
+      ...(followsWaiters && this.#awaitedIds.has(id) ? keys.dependents(id) : []),
     ].map((key): SetRead => ({ kind: "ids", key, min: "-inf" }));
     if (!followsWaiters || prefix === undefined || task.isFinished) return sets;
     const readAbove = this.#keysReadAbove.get(prefix) ?? Number.MAX_SAFE_INTEGER;
@@ -147,12 +150,13 @@ export class RelativesReader {
     const rest: SetRead[] = [];
     const ids = sets.flatMap((set, i) => {
       const reply = replies[i] ?? [];
-      const found =
+      const memberIds =
         set.kind === "key"
           ? reply.map((member) => idAfterSequence(member.slice(set.prefix.length)))
-          : reply.filter((_, at) => at % 2 === 0);
-      if (found.length === MEMBERS_PER_READ) rest.push({ ...set, min: `(${reply.at(-1) ?? ""}` });
-      return found;
+          : reply.filter((_, position) => position % 2 === 0);
+      if (memberIds.length === MEMBERS_PER_READ)
+        rest.push({ ...set, min: `(${reply.at(-1) ?? ""}` });
+      return memberIds;
     });
     return { ids, rest };
   }

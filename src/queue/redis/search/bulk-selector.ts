@@ -61,20 +61,22 @@ export class BulkSelector {
     const cachedPlan = cursor.plan && this.#plans.get(planKey(query, cursor.plan.id));
     if (cachedPlan !== undefined) return this.#pageOf(cachedPlan, query, cursor);
 
-    const found: { id: string; sequence: number; mayWait: boolean }[] = [];
+    const matches: { id: string; sequence: number; needsOrdering: boolean }[] = [];
     const limits = { order: "newest", waitLimitMs: query.waitLimitMs } as const;
     const rest = await this.#scan(query, cursor, limits, (id, stored) => {
       const view = new StateView(stored);
-      const mayWait = mayHaveToWait(view, query);
-      return found.push({ id, sequence: view.sequence, mayWait }) < query.limit && !mayWait;
+      const needsOrdering = mayNeedOrdering(view, query);
+      return (
+        matches.push({ id, sequence: view.sequence, needsOrdering }) < query.limit && !needsOrdering
+      );
     });
     const { startedAtMs } = cursor;
-    const [newest] = found;
+    const [newest] = matches;
     // A single task needs no ordering, and it may have many relatives to read.
-    const needsPlan = found.at(-1)?.mayWait === true && query.filter.ids?.length !== 1;
+    const needsPlan = matches.at(-1)?.needsOrdering === true && query.filter.ids?.length !== 1;
     if (newest === undefined || !needsPlan) {
       const nextCursor = rest && encodeBulkCursor({ range: rest, startedAtMs });
-      return { ids: found.map(({ id }) => id), nextCursor };
+      return { ids: matches.map(({ id }) => id), nextCursor };
     }
     const pinned = { range: { ...cursor.range, below: newest.sequence + 1 }, startedAtMs };
     return this.#pageOf(await this.#plan(query, pinned), query, pinned);
@@ -104,7 +106,7 @@ export class BulkSelector {
     const { id = randomInt(1, 2 ** 48), offset = 0 } = cursor.plan ?? {};
     const end = offset + query.limit;
     const planned = plan.ids.slice(offset, end);
-    const states = await this.#parts.store.stored(planned);
+    const states = await this.#parts.store.encodedStates(planned);
     const ids = planned.filter((_, i) => {
       const stored = states[i];
       if (!stored || hasFinishedSince(stored, cursor.startedAtMs)) return false;
@@ -157,7 +159,7 @@ export class BulkSelector {
 }
 
 /** Whether a task that the scan has not reached may have to be changed before this one. */
-function mayHaveToWait(view: StateView, { action, isOrdered }: BulkQuery): boolean {
+function mayNeedOrdering(view: StateView, { action, isOrdered }: BulkQuery): boolean {
   if (action === "drop") return false;
   if (isOrdered(view.queue) && view.concurrencyKey !== undefined) return true;
   const { parent, adopters = [], isAwaited, children } = view.options;

@@ -60,27 +60,27 @@ export async function readMerged(
       }
     }
   });
-  const found: IndexedTask[] = [];
+  const candidates: IndexedTask[] = [];
   /** Past this sequence, a set may have tasks that it did not return. */
   let completeThrough: number | undefined;
   for (const reply of replies as string[][]) {
     for (let i = 0; i + 1 < reply.length; i += 2) {
-      found.push({ id: reply[i] ?? "", sequence: Number(reply[i + 1]) });
+      candidates.push({ id: reply[i] ?? "", sequence: Number(reply[i + 1]) });
     }
-    const last = found.at(-1)?.sequence;
+    const last = candidates.at(-1)?.sequence;
     if (reply.length < perKey * 2 || last === undefined) continue;
     if (completeThrough === undefined || comesAfter(completeThrough, last, order))
       completeThrough = last;
   }
   if (keys.length > 1) {
     const sign = order === "newest" ? -1 : 1;
-    found.sort((a, b) => sign * (a.sequence - b.sequence));
+    candidates.sort((a, b) => sign * (a.sequence - b.sequence));
   }
   const cutoff = completeThrough;
   const confirmed =
     cutoff === undefined
-      ? found
-      : found.filter((task) => !comesAfter(task.sequence, cutoff, order));
+      ? candidates
+      : candidates.filter((task) => !comesAfter(task.sequence, cutoff, order));
   const tasks = confirmed.slice(0, count);
-  return { tasks, isExhausted: cutoff === undefined && tasks.length === found.length };
+  return { tasks, isExhausted: cutoff === undefined && tasks.length === candidates.length };
 }

@@ -198,23 +198,23 @@ const LETTER = /[A-Za-z]/;
 
 /** Finds a substring. Only the letters A to Z are case-insensitive. */
 class TextPattern {
-  readonly #inText: RegExp;
-  readonly #inBytes: RegExp;
+  readonly #textRegex: RegExp;
+  readonly #bytesRegex: RegExp;
 
   constructor(text: string) {
     // Data is JSON text, in which quotes and line breaks are escaped.
     const forms = [...new Set([text, JSON.stringify(text).slice(1, -1)])];
-    this.#inText = alternativesOf(forms);
-    this.#inBytes = alternativesOf(forms.map((form) => Buffer.from(form).toString("latin1")));
+    this.#textRegex = alternativesOf(forms);
+    this.#bytesRegex = alternativesOf(forms.map((form) => Buffer.from(form).toString("latin1")));
   }
 
   isIn(text: string): boolean {
-    return this.#inText.test(text);
+    return this.#textRegex.test(text);
   }
 
   /** Whether the UTF-8 bytes contain the text. */
   isInBytes(bytes: Buffer): boolean {
-    return this.#inBytes.test(bytes.toString("latin1"));
+    return this.#bytesRegex.test(bytes.toString("latin1"));
   }
 }
 

@@ -1,6 +1,6 @@
 // Lists filtered tasks in pages. The cost of a page does not depend on the total number of tasks.
 import type { Redis } from "ioredis";
-import { bulkBytes } from "../../../contract/input/request-limits.js";
+import { approximateTaskBytes } from "../../../contract/input/request-limits.js";
 import { type Task, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import { InvalidCursor } from "../errors.js";
 import type { RedisKeys } from "../keys.js";
@@ -13,9 +13,9 @@ import { type SearchResult, type TaskSearch, sourcesOf } from "./task-search.js"
 
 export const MAX_PAGE_TASKS = 1_000;
 /** Maximum size of the data and results in a page. A page may always hold one task, whatever its size. */
-const MAX_PAGE_TEXT = 8 * 1024 * 1024;
+const MAX_PAGE_TEXT_LENGTH = 8 * 1024 * 1024;
 /** Tasks whose data is read in one step. */
-const READ_STEP = 50;
+const TASKS_PER_READ = 50;
 /** Default time limit for filling a page when few tasks match. */
 const WAIT_LIMIT_MS = 50;
 
@@ -54,12 +54,12 @@ export async function listTasks(
   query: ListQuery,
 ): Promise<TaskPage> {
   const states = new Map<string, RunState>();
-  const end = await scanPage(
+  const searchResult = await scanPage(
     search,
     query,
     (id, state) => states.set(id, decodeRunState(state)).size,
   );
-  return readPage(store, states, end);
+  return readPage(store, states, searchResult);
 }
 
 /**
@@ -72,15 +72,18 @@ export async function listIds(search: TaskSearch, query: ListQuery): Promise<IdP
   return { ids, nextCursor: cursorOf(next) };
 }
 
-/** @param take receives each task of the page and returns the count so far */
+/** @param addToPage receives each task of the page and returns the count so far */
 function scanPage(
   search: TaskSearch,
   { cursor, limit, waitLimitMs = WAIT_LIMIT_MS, ...query }: ListQuery,
-  take: (id: string, state: Buffer) => number,
+  addToPage: (id: string, state: Buffer) => number,
 ): Promise<SearchResult> {
   const pageSize = Math.max(1, Math.min(limit, MAX_PAGE_TASKS));
   const after = cursor === undefined ? undefined : decodeCursor(cursor);
-  return search.run({ ...query, after, waitLimitMs }, (id, state) => take(id, state) < pageSize);
+  return search.run(
+    { ...query, after, waitLimitMs },
+    (id, state) => addToPage(id, state) < pageSize,
+  );
 }
 
 async function readPage(
@@ -91,12 +94,12 @@ async function readPage(
   const tasks: Task[] = [];
   const entries = [...states];
   let textLength = 0;
-  for (let start = 0; start < entries.length; start += READ_STEP) {
-    const batch = new Map(entries.slice(start, start + READ_STEP));
+  for (let start = 0; start < entries.length; start += TASKS_PER_READ) {
+    const batch = new Map(entries.slice(start, start + TASKS_PER_READ));
     for (const task of await store.tasks(batch, "without-stacks")) {
-      textLength += bulkBytes(task) + (task.result?.length ?? 0);
+      textLength += approximateTaskBytes(task) + (task.result?.length ?? 0);
       const last = tasks.at(-1);
-      if (last !== undefined && textLength > MAX_PAGE_TEXT) {
+      if (last !== undefined && textLength > MAX_PAGE_TEXT_LENGTH) {
         const sequence = states.get(last.id)?.sequence ?? 0;
         return { tasks, nextCursor: encodeCursor(sequence), searched };
       }

@@ -99,7 +99,7 @@ export class TaskSearch {
     const context = { redis: this.#redis, keys: this.#keys, store: this.#store };
     const [sources, range] = await Promise.all([
       sourcesOf(this.#redis, this.#keys, query),
-      sequencesOf(context, query),
+      sequenceRangeOf(context, query),
     ]);
     if (sources.length === 0) return { next: undefined, searched: 0 };
     const { above, below } = query.within ?? FULL_RANGE;
@@ -147,7 +147,7 @@ export class TaskSearch {
     const { above, below } = after === undefined ? within : rangeAfter(within, after, order);
     const matcher = new TaskMatcher(query, this.#keyring);
     const tasks: IndexedTask[] = [];
-    for (const [i, state] of (await this.#store.stored(ids)).entries()) {
+    for (const [i, state] of (await this.#store.encodedStates(ids)).entries()) {
       if (state === null) continue;
       const { sequence } = new StateView(state);
       if (sequence > above && sequence < below) {
@@ -166,7 +166,7 @@ export class TaskSearch {
    * and leaves the rest to the next step.
    */
   async #matchTasks(tasks: readonly IndexedTask[], matcher: TaskMatcher): Promise<CheckedTask[]> {
-    const states = await this.#store.stored(tasks.map(({ id }) => id));
+    const states = await this.#store.encodedStates(tasks.map(({ id }) => id));
     const matches = states.map((state) => (state === null ? "no" : matcher.match(state)));
     const separateDataIds = tasks.filter((_, i) => matches[i] === "by-data").map(({ id }) => id);
     const data =
@@ -226,7 +226,7 @@ export class TaskSearch {
     const ids = new Set([text]);
     if (byKey) ids.add(asText(readPackedSequence(byKey)[1]));
     if (byUnique) ids.add(byUnique.toString("utf8"));
-    const states = await this.#store.stored([...ids]);
+    const states = await this.#store.encodedStates([...ids]);
     return [...ids].filter((id, i) => hasIdOrKey(id, states[i] ?? undefined, text));
   }
 }
@@ -346,7 +346,7 @@ interface SearchContext {
 }
 
 /** The range contains every task of the period, and possibly others. */
-async function sequencesOf(
+async function sequenceRangeOf(
   context: SearchContext,
   { fromMs, toMs }: SubmissionTimes,
 ): Promise<SequenceRange> {
@@ -394,12 +394,12 @@ async function timesAt(
   { redis, keys, store }: SearchContext,
   ranks: readonly number[],
 ): Promise<{ rank: number; sequence: number; createdAtMs: number }[]> {
-  const found = (await runPipeline(redis, (pipeline) => {
+  const idsByRank = (await runPipeline(redis, (pipeline) => {
     for (const rank of ranks) pipeline.zrange(keys.all, rank, String(rank));
   })) as string[][];
-  const states = await store.states(found.flat());
+  const states = await store.states(idsByRank.flat());
   return ranks.flatMap((rank, i) => {
-    const state = states.get(found[i]?.[0] ?? "");
+    const state = states.get(idsByRank[i]?.[0] ?? "");
     if (state === undefined) return [];
     return [{ rank, sequence: state.sequence, createdAtMs: definitionOf(state).createdAtMs }];
   });

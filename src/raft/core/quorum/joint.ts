@@ -13,8 +13,11 @@ export interface Quorum {
 }
 
 /** The largest value that both majorities have reached. Infinity if there are no voters. */
-export function quorumIndex(quorum: Quorum, reached: (id: NodeId) => number): number {
-  return Math.min(majorityIndex(quorum.incoming, reached), majorityIndex(quorum.outgoing, reached));
+export function quorumIndex(quorum: Quorum, progressOf: (id: NodeId) => number): number {
+  return Math.min(
+    majorityIndex(quorum.incoming, progressOf),
+    majorityIndex(quorum.outgoing, progressOf),
+  );
 }
 
 /** A vote is won if both majorities are won, and lost if either is lost. */

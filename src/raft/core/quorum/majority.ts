@@ -12,11 +12,14 @@ export function majorityOf(voters: number): number {
  * The largest value that a majority of `voters` has reached or passed. Returns Infinity if there are
  * no voters, so that the empty half of a joint quorum imposes no limit.
  *
- * @param reached a voter's progress, such as the index of the last entry that it has stored
+ * @param progressOf a voter's progress, such as the index of the last entry that it has stored
  */
-export function majorityIndex(voters: readonly NodeId[], reached: (id: NodeId) => number): number {
+export function majorityIndex(
+  voters: readonly NodeId[],
+  progressOf: (id: NodeId) => number,
+): number {
   if (voters.length === 0) return Infinity;
-  const descending = voters.map(reached).sort((a, b) => b - a);
+  const descending = voters.map(progressOf).sort((a, b) => b - a);
   return descending[majorityOf(voters.length) - 1] ?? 0;
 }
 

@@ -49,7 +49,7 @@ export interface MeshWorkerOptions {
   readonly version: string;
   readonly application: ApplicationPlace;
   /** Called when the log has ended attempts, which makes their reports durable. */
-  readonly onExit?: (attempts: readonly AttemptEnding[]) => void;
+  readonly onAttemptsEnded?: (attempts: readonly AttemptEnding[]) => void;
   /** See `WorkerAgentOptions`. */
   readonly isReportAwaited?: () => boolean;
 }
@@ -115,12 +115,12 @@ export class MeshWorker {
           case "endings": {
             const { index, attempts } = message.value;
             this.#agent?.entryApplied({ index, changes: this.#tasks.recordEnded(index, attempts) });
-            options.onExit?.(attempts);
+            options.onAttemptsEnded?.(attempts);
             break;
           }
         }
       },
-      onBroken: (channel) => {
+      onDisconnected: (channel) => {
         this.#channel = undefined;
         this.#agent?.detached(channel);
       },
@@ -249,7 +249,7 @@ export class MeshWorker {
 
   #findWitnesses(workerId: string, agent: WorkerAgent): Promise<void> {
     return new Promise((resolve) => {
-      setTimeout(resolve, agent.leaseLeftMs === undefined ? FIRST_WITNESS_WAIT_MS : 0);
+      setTimeout(resolve, agent.leaseRemainingMs === undefined ? FIRST_WITNESS_WAIT_MS : 0);
       this.#presence = new PresenceStreams({
         workerId,
         addresses: () => this.#stream.nodes,
@@ -293,7 +293,7 @@ export class MeshWorker {
           places: { thread: NULL_PLACE, host: application },
           report,
           mayStart,
-          ask: (assignment, request, signal) => calls.handle(assignment, request, signal),
+          handleRequest: (assignment, request, signal) => calls.handle(assignment, request, signal),
           failed: (assignment, result) => this.#logFailure(assignment, result),
           progress: (taskId, fence, percent = 0, data) =>
             progress({ taskId, fence, percent, data }),

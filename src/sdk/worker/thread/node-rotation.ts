@@ -3,7 +3,7 @@
 
 export class NodeRotation {
   /** Addresses that have worked, least recently tried first. */
-  readonly #markReached = new Set<string>();
+  readonly #reached = new Set<string>();
   /** The rest of this round. */
   #round: string[] = [];
   /** Addresses that have been tried but have never worked. */
@@ -17,30 +17,30 @@ export class NodeRotation {
 
   /** Records a connection to `address`. If it later fails, it is tried last in the next round. */
   markReached(address: string): void {
-    this.#markReached.delete(address);
-    this.#markReached.add(address);
+    this.#reached.delete(address);
+    this.#reached.add(address);
     this.#round = [];
   }
 
   /** Whether `address` has never worked, although another one has. */
   isUnconfirmed(address: string): boolean {
-    return this.#markReached.size > 0 && !this.#markReached.has(address);
+    return this.#reached.size > 0 && !this.#reached.has(address);
   }
 
   /** Undefined if no address is known. */
   next(known: readonly string[]): string | undefined {
     if (this.#round.length === 0) {
-      for (const address of this.#markReached)
-        if (!known.includes(address)) this.#markReached.delete(address);
-      const others = known.filter((address) => !this.#markReached.has(address));
+      for (const address of this.#reached)
+        if (!known.includes(address)) this.#reached.delete(address);
+      const others = known.filter((address) => !this.#reached.has(address));
       if (others.every((address) => this.#tried.has(address))) this.#tried.clear();
       const untried = others.filter((address) => !this.#tried.has(address));
-      const other = untried[this.#markReached.size === 0 ? this.#offset % untried.length : 0];
-      this.#round = [...this.#markReached];
+      const other = untried[this.#reached.size === 0 ? this.#offset % untried.length : 0];
+      this.#round = [...this.#reached];
       if (other !== undefined) this.#round.splice(-1, 0, other);
     }
     const address = this.#round.shift();
-    if (address !== undefined && !this.#markReached.has(address)) this.#tried.add(address);
+    if (address !== undefined && !this.#reached.has(address)) this.#tried.add(address);
     return address;
   }
 }

@@ -74,7 +74,7 @@ export interface NodeStreamOptions extends MeshConnectionOptions {
   readonly hello: (attachment: number) => ExternalWorkerHello;
   readonly onWelcome: (welcome: WorkerWelcome, channel: LeaderChannel) => void;
   readonly onMessage: (message: Exclude<ToWorker, { $case: "welcome" | "incomingBytes" }>) => void;
-  readonly onBroken: (channel: LeaderChannel) => void;
+  readonly onDisconnected: (channel: LeaderChannel) => void;
   /** An established stream was reset without an error from the node. */
   readonly onReset: (node: string) => void;
   /** The mesh rejected the worker. No other node would accept it. */
@@ -94,7 +94,7 @@ interface Connection {
   channel: LeaderChannel | undefined;
   readonly sinceMs: number;
   /** Unacknowledged keepalives by sequence number: when each was sent, and `sentBytes` at that time. */
-  readonly pending: Map<number, { readonly atMs: number; readonly sentBytes: number }>;
+  readonly pendingKeepalives: Map<number, { readonly atMs: number; readonly sentBytes: number }>;
   sentBytes: number;
   /** Bytes sent before the latest acknowledged keepalive. */
   deliveredBytes: number;
@@ -168,7 +168,7 @@ export class NodeStream {
       stream: client.makeBidiStreamRequest(path, passThrough, responseDeserialize),
       channel: undefined,
       sinceMs: performance.now(),
-      pending: new Map(),
+      pendingKeepalives: new Map(),
       sentBytes: 0,
       deliveredBytes: 0,
       incomingBytes: 0,
@@ -237,14 +237,14 @@ export class NodeStream {
   }
 
   #acknowledgeKeepalive(connection: Connection, sequence: number): void {
-    const pending = connection.pending.get(sequence);
-    if (pending !== undefined) {
-      this.#recordResponseTime(pending.atMs);
-      connection.deliveredBytes = pending.sentBytes;
+    const keepalive = connection.pendingKeepalives.get(sequence);
+    if (keepalive !== undefined) {
+      this.#recordResponseTime(keepalive.atMs);
+      connection.deliveredBytes = keepalive.sentBytes;
     }
     // The response also acknowledges earlier keepalives.
-    for (const pendingSequence of connection.pending.keys())
-      if (pendingSequence <= sequence) connection.pending.delete(pendingSequence);
+    for (const pendingSequence of connection.pendingKeepalives.keys())
+      if (pendingSequence <= sequence) connection.pendingKeepalives.delete(pendingSequence);
   }
 
   #recordResponseTime(sentMs: number): void {
@@ -274,9 +274,9 @@ export class NodeStream {
     const sinceMs = performance.now();
     this.#timer = setTimeout(() => {
       const isDelayed = performance.now() - sinceMs > stepMs * DELAYED_STEP_FACTOR;
-      const counted = isDelayed ? steps : steps + 1;
-      if (counted < TIMEOUT_STEPS + Math.round(this.#transferMs(connection) / stepMs)) {
-        this.#scheduleTimeoutStep(connection, stepMs, counted);
+      const elapsedSteps = isDelayed ? steps : steps + 1;
+      if (elapsedSteps < TIMEOUT_STEPS + Math.round(this.#transferMs(connection) / stepMs)) {
+        this.#scheduleTimeoutStep(connection, stepMs, elapsedSteps);
         return;
       }
       const isConnected =
@@ -347,7 +347,7 @@ export class NodeStream {
   #disconnect(): Connection | undefined {
     const connection = this.#connection;
     this.#connection = undefined;
-    if (connection?.channel !== undefined) this.#options.onBroken(connection.channel);
+    if (connection?.channel !== undefined) this.#options.onDisconnected(connection.channel);
     connection?.client.close();
     return connection;
   }
@@ -356,15 +356,15 @@ export class NodeStream {
 function channelOf(connection: Connection): LeaderChannel {
   return {
     sendKeepalive: (value) => {
-      connection.pending.set(value.sequence, {
+      connection.pendingKeepalives.set(value.sequence, {
         atMs: performance.now(),
         sentBytes: connection.sentBytes,
       });
       send(connection, { $case: "keepalive", value });
     },
-    progress: (tasks) => send(connection, { $case: "progress", value: { tasks: [...tasks] } }),
-    logs: (tasks) => send(connection, { $case: "logs", value: { tasks: [...tasks] } }),
-    reports: (reports) => {
+    sendProgress: (tasks) => send(connection, { $case: "progress", value: { tasks: [...tasks] } }),
+    sendLogs: (tasks) => send(connection, { $case: "logs", value: { tasks: [...tasks] } }),
+    sendReports: (reports) => {
       for (const part of reportMessages(reports, REPORTS_MESSAGE_BYTES)) {
         send(connection, { $case: "reports", value: { reports: [...part] } });
       }
