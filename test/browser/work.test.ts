@@ -260,7 +260,13 @@ describe.skipIf(chromiumPath === undefined)(
       await page.getByLabel("Every").fill("200ms");
       await page.getByLabel("Limit of runs").fill("2");
       expect(await window.accessibilityViolations()).toEqual([]);
-      await page.getByRole("button", { name: "Save", exact: true }).click();
+      const save = page.getByRole("button", { name: "Save", exact: true });
+      // A failed check of the name must not count as a free name.
+      const outage = { status: 503, json: { code: "no_leader", detail: "There is no leader." } };
+      await page.route("**/schedules/app%3Atwice", (route) => route.fulfill(outage), { times: 1 });
+      await save.click();
+      await page.getByText("There is no leader.").waitFor();
+      await save.click();
 
       await page.getByRole("row").filter({ hasText: "app:twice" }).getByText("finished").waitFor();
       await page.getByText("0 of 2 runs left").waitFor();

@@ -2,7 +2,7 @@
 import { type Signal, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import type { ScheduleJson } from "../../../contract/resources/schedule.js";
-import { call, reasonOf } from "../../state/calls.js";
+import { call, CallFailed, reasonOf } from "../../state/calls.js";
 import { showNotice } from "../../pieces/confirm.js";
 import { refetchAll } from "../../state/responses.js";
 import { Occurrences } from "./occurrences.js";
@@ -168,12 +168,15 @@ function textOf(fields: FormData, name: string): string {
   return typeof value === "string" ? value.trim() : "";
 }
 
-/** @throws Error if a new schedule would overwrite an existing one */
+/** @throws Error if a new schedule would overwrite an existing one, or that cannot be checked */
 async function requireUnusedName(name: string): Promise<void> {
   const path = `schedules/${encodeURIComponent(name)}`;
   const isTaken = await call("GET", path).then(
     () => true,
-    () => false,
+    (error: unknown) => {
+      if (error instanceof CallFailed && error.code === "not_found") return false;
+      throw error;
+    },
   );
   if (isTaken) throw new Error(`The schedule “${name}” already exists. Select it to edit it.`);
 }
