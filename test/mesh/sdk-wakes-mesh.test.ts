@@ -32,7 +32,10 @@ test.each([
   const { id } = await mesh.http.submit({ type });
   await expect
     .poll(() => mesh.http.expectOk("GET", `/tasks/${id}`))
-    .toMatchObject({ history: [{ outcome: "suspended" }] });
+    // On a starved machine, the worker may lose its lease once before the task suspends.
+    .toMatchObject({
+      history: expect.arrayContaining([expect.objectContaining({ outcome: "suspended" })]),
+    });
 
   if (exits) await (await thread).terminate();
   io.resolve("read");
