@@ -188,7 +188,7 @@ describe("a gateway with tokens", () => {
     expect(lines.map((line) => JSON.parse(line) as object)).toMatchObject([
       { who: "admin", call: "POST /queues/:name/pause", target: url, outcome: "422" },
       { who: "reader", from: "127.0.0.1", outcome: "403" },
-      { who: "an unauthenticated caller", outcome: "401" },
+      { who: "nobody who is known", outcome: "401" },
     ]);
   });
 });

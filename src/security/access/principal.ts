@@ -140,6 +140,7 @@ export function nameOf(principal: Principal): string {
     case "granted":
       return principal.name;
     case "stranger":
-      return "an unauthenticated caller";
+      // Audit logs store this text.
+      return "nobody who is known";
   }
 }

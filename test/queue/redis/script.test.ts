@@ -50,5 +50,5 @@ it("constants are inlined, while field names, strings and comments are unchanged
     "local fields = { ONE = 2, [1] = KEY }",
     'return 1 == fields.ONE, "ONE" -- ONE',
   ]);
-  expect(() => inlineConstants("local ONE = 1\nlocal ONE = 2")).toThrow("called ONE");
+  expect(() => inlineConstants("local ONE = 1\nlocal ONE = 2")).toThrow("ONE twice");
 });

@@ -104,7 +104,7 @@ test("a chunk out of sequence throws, and a first chunk restarts the transfer", 
 
   await storage.write([first, second, first, second]);
 
-  await expect(storage.write([second])).rejects.toThrow("chunk of snapshot 20 at 300");
+  await expect(storage.write([second])).rejects.toThrow("chunk of snapshot 20 starts at 300");
   await storage.close();
   expect(await withStorage(dir, (reopened) => reopened.snapshot())).toBeUndefined();
   expect(await snapshotFiles(dir)).toEqual([]);
