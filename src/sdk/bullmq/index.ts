@@ -1,7 +1,7 @@
 /**
  * A backend that runs BullMQ 6 on a mesh.
  *
- * @module taskmesh/bullmq
+ * @module bullmq
  */
 export { taskmeshBackend } from "./factory.js";
 export { meshQueueName } from "./names.js";

@@ -18,6 +18,7 @@ import {
   loadCredentials,
 } from "./credentials.js";
 
+/** Pass one of `nodes`, `gateway` or `registry` ({@link MeshPlace}), and `token` or `tls` if required ({@link Proofs}). */
 export type ConnectOptions<Types extends TaskTypes = TaskTypes> = MeshPlace &
   Proofs & {
     /** Task types from `defineTasks`. Default: any type, with any data. */

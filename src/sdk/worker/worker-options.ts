@@ -17,7 +17,10 @@ const DEFAULT_STOP_GRACE_MS = 10_000;
 /** Receives the worker's log lines, for example to forward them to Pino or `console`. */
 export type WorkerLog = (line: SaidLine) => void;
 
-/** Connection options, as for a client, plus the worker's settings. */
+/**
+ * The worker's settings, and the same connection options as a client: one of `nodes`, `gateway` or `registry`
+ * ({@link MeshPlace}), and `token` or `tls` if required ({@link Proofs}).
+ */
 export type WorkerOptions<Types extends TaskTypes = TaskTypes> = MeshPlace &
   Proofs & {
     /** A handler for each task type that this process runs. The one named "*" handles all other types. */
