@@ -42,7 +42,7 @@ const LAYERS = {
     ["attempts"],
     ["typescript"],
   ],
-  "src/dashboard": [["shell"], ["views"], ["pieces"], ["state"]],
+  "src/dashboard": [["shell"], ["views"], ["components"], ["state"]],
   "src/raft": [["storage"], ["core"]],
 };
 

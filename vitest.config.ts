@@ -20,7 +20,7 @@ const LONG_TESTS = [
   "test/process/{chaos-nodes,events,external-workers,scenarios,tracing,up,upgrade}.test.ts",
   "test/process/{node-failures,redis-failures}.test.ts",
   "test/torture/{histories,torture}.test.ts",
-  "test/browser/{takeover,views,work}.test.ts",
+  "test/browser/{takeover,views,queues-and-schedules}.test.ts",
   "test/languages/python.test.ts",
   "test/mesh/{authorization-table,statistics-mesh}.test.ts",
 ];

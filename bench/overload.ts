@@ -15,7 +15,10 @@ const systems = Object.keys(TARGETS);
 const cases = Object.keys(CASES);
 const floods = Object.keys(FLOODS);
 
-const command = benchmark("overload", "Overloads each system. For the curve case, --svg draws the throughput curve.")
+const command = benchmark(
+  "overload",
+  "Overloads each system. For the curve case, --svg draws the throughput curve.",
+)
   .addOption(new Option("--cases <names...>", "run only these cases").choices(cases).default(cases))
   .addOption(
     new Option("--only <names...>", "measure only these systems").choices(systems).default(systems),

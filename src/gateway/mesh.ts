@@ -5,7 +5,7 @@ import type { ClusterListener } from "../rpc/calls/cluster-watcher.js";
 import type { MeshCalls } from "../rpc/calls/mesh-calls.js";
 import { callerText } from "../security/access/callers.js";
 import type { Principal } from "../security/access/principal.js";
-import { callerOf } from "./http/call-gate.js";
+import { callerOf } from "./http/request-auth.js";
 
 /** The registry in Redis, as the gateway reads it. */
 export type Registry = Pick<RegistryView, "records" | "formation" | "redisError">;

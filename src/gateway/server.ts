@@ -3,7 +3,7 @@ import fastify, { type FastifyInstance, type FastifyReply, type FastifyRequest }
 import { logField, type Logger } from "../platform/telemetry/logger.js";
 import { type ResponseBudget, limitResponses } from "./http/response-budget.js";
 import { limitBodies } from "./http/body-budget.js";
-import { authorizeRequests } from "./http/call-gate.js";
+import { authorizeRequests } from "./http/request-auth.js";
 import { createMeshResolver } from "./mesh.js";
 import { respondToClientError, toProblem } from "./http/to-problem.js";
 import type { GatewayCertificates } from "./gateway-certificates.js";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { slotsOf } from "../../src/dashboard/pieces/row-slots.js";
+import { slotsOf } from "../../src/dashboard/components/row-slots.js";
 
 /** Renders the lists in order and returns the slots of each. */
 function renderAll(...lists: readonly (readonly string[])[]): readonly (readonly number[])[] {

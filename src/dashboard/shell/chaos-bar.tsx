@@ -1,7 +1,7 @@
 // A bar above every view that lists the active injected faults, with a button that heals them all.
 import type { Frame, FrameLink } from "../../contract/resources/overview.js";
 import type { Snapshot } from "../state/history.js";
-import { runAndNotify } from "../pieces/confirm.js";
+import { runAndNotify } from "../components/confirm.js";
 import { call } from "../state/calls.js";
 import { canDo } from "../state/session.js";
 

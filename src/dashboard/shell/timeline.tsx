@@ -1,8 +1,8 @@
 // The timeline below every view. It shows the leaders and events of the last ten minutes, and navigates to any
 // time in them.
 import type { OverviewEvent } from "../../contract/resources/overview.js";
-import { formatClock } from "../pieces/age.js";
-import { runAndNotify } from "../pieces/confirm.js";
+import { formatClock } from "../components/age.js";
+import { runAndNotify } from "../components/confirm.js";
 import { firstAfter, RETENTION_MS, type History, type Snapshot } from "../state/history.js";
 import { type KeyBinding, useKeys } from "../state/keys.js";
 import { seekTo, play, playheadMs, type Speed, speed, SPEEDS } from "../state/playback.js";

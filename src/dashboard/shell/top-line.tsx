@@ -2,9 +2,9 @@
 // stale.
 import type { Frame } from "../../contract/resources/overview.js";
 import type { Snapshot } from "../state/history.js";
-import { formatClock, formatDuration } from "../pieces/age.js";
-import { Figure } from "../pieces/figure.js";
-import { StateMark } from "../pieces/state-mark.js";
+import { formatClock, formatDuration } from "../components/age.js";
+import { Figure } from "../components/figure.js";
+import { StateMark } from "../components/state-mark.js";
 import { seekTo } from "../state/playback.js";
 import { hrefOf } from "../state/route.js";
 import { freshness } from "../state/store.js";

@@ -5,7 +5,7 @@ import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import { headerText, isPlain, PLAIN_RULE } from "../../contract/input/text-rule.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import { newOperation } from "../../rpc/transport/operation-id.js";
-import { callerOf } from "./call-gate.js";
+import { callerOf } from "./request-auth.js";
 import { invalidFields, HttpProblem } from "./problem.js";
 
 // The identity of a mutating call. It is derived from the Idempotency-Key, so that it is the same on every

@@ -16,7 +16,7 @@ import type {
   NodeState,
   Rates,
 } from "../../contract/resources/overview.js";
-import type { PollResult } from "./survey.js";
+import type { PollResult } from "./cluster-poller.js";
 
 /** The gateway's view of one node. */
 export interface FollowedNode {

@@ -12,7 +12,7 @@ import { differences, type Finding } from "./differences.js";
 import type { FrameContent, EventContent, Rates } from "../../contract/resources/overview.js";
 import { type ReceivedEvent, NodeFollower } from "./node-follower.js";
 import { describeFinding } from "./event-descriptions.js";
-import { ClusterPoller, type PollResult } from "./survey.js";
+import { ClusterPoller, type PollResult } from "./cluster-poller.js";
 import { Timeline, ReorderBuffer } from "./timeline.js";
 
 /** Minimum interval between frames. */

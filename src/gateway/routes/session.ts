@@ -4,7 +4,7 @@ import { z } from "zod";
 import type { QueueScope, Right } from "../../security/access/grants.js";
 import type { KnownTokens } from "../../security/access/known-tokens.js";
 import { nameOf, type Principal, scopeOfPrincipal } from "../../security/access/principal.js";
-import { callerOf, setCaller } from "../http/call-gate.js";
+import { callerOf, setCaller } from "../http/request-auth.js";
 import { requireNoQuery, requireNoInput, validated } from "../http/validated.js";
 import { HttpProblem } from "../http/problem.js";
 import { requireBody } from "../http/request-body.js";

@@ -4,7 +4,7 @@ import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { Redis } from "ioredis";
 import type { Config } from "../../platform/config/schema.js";
 import type { RedisConnectorClass } from "../../rpc/links/redis-connector.js";
-import { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
+import { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
 import type { QueueOwner } from "../../queue/redis/apply/applied-value.js";
 import { unusableReason, RedisApplier } from "../../queue/redis/apply/applier.js";
 import { type AuditFinding, RedisAudit } from "../../queue/redis/audit.js";

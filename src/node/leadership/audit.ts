@@ -3,7 +3,7 @@ import type { VerifyResponse } from "../../gen/mesh/v1/cluster_service.js";
 import type { AssignmentTable } from "../../queue/state/assignment-table.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import { QueueError } from "../../contract/errors.js";
-import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
+import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
 import { CountingLost } from "../../queue/redis/errors.js";
 import type { AuditFinding, RedisAudit, StoredRunningTask } from "../../queue/redis/audit.js";
 import { SnapshotReplaced } from "../../raft/index.js";

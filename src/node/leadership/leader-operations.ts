@@ -25,7 +25,7 @@ import type {
 } from "../../gen/mesh/v1/task_service.js";
 import type { WhyTaskRequest, WhyTaskResponse } from "../../gen/mesh/v1/task_why.js";
 import { type LogTimeState, logTimeReasons } from "../../queue/log-time/log-clock.js";
-import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
+import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
 import type { OperationReader } from "../../queue/redis/operation-reader.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
 import {

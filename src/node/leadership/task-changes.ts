@@ -11,7 +11,7 @@ import type {
   RetryTaskRequest,
 } from "../../gen/mesh/v1/task_service.js";
 import { QueueError } from "../../contract/errors.js";
-import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
+import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
 import type { OperationResponse, OperationReader } from "../../queue/redis/operation-reader.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
 import { notUpgraded } from "../../contract/input/mesh-versions.js";

@@ -11,7 +11,7 @@ import {
 import type { GetStatisticsRequest, GetStatisticsResponse } from "../../gen/mesh/v1/statistics.js";
 import type { RedisConnectionState } from "../../platform/redis/connection.js";
 import type { QueueLeader } from "../../queue/leader/leader.js";
-import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
+import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
 import { isRedisFailure } from "../../queue/redis/errors.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";

@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Task } from "../../gen/mesh/v1/task.js";
 import { QueueError } from "../../contract/errors.js";
-import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
+import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
 import { isTerminal } from "../../queue/task/attempt-ending.js";
 import type { TaskFeed } from "./task-feed.js";

@@ -31,7 +31,7 @@ import type {
   ListTaskLogsResponse,
 } from "../../gen/mesh/v1/task_log.js";
 import { attemptFinishedError, QueueError, requireThat } from "../../contract/errors.js";
-import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
+import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
 import {
   InvalidCursor,
   isRedisFailure,

@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Logger } from "../../platform/telemetry/logger.js";
 import type { Applier, SnapshotRestorer } from "../../queue/leader/redis-sync.js";
-import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
+import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
 import { RedisDump, type RedisDumpOptions } from "../../queue/redis/dump.js";
 import {
   AppliedIndexMismatch,

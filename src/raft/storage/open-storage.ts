@@ -3,7 +3,7 @@ import path from "node:path";
 import { invariant } from "../core/errors.js";
 import { errorCode, StateLost, StorageFailure } from "./errors.js";
 import { type FileSystem, nodeFileSystem, type OpenFile } from "./file-system.js";
-import { type DataDirectoryLock, lockDataDirectory } from "./folder-lock.js";
+import { type DataDirectoryLock, lockDataDirectory } from "./directory-lock.js";
 import { type StorageContext, openLog } from "./storage-context.js";
 import { readIdentity } from "./identity.js";
 import { isLogUnused } from "./log-recovery.js";

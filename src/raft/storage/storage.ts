@@ -15,7 +15,7 @@ import {
 } from "../core/index.js";
 import type { DurableLog, WriteOutcome } from "./durable-log.js";
 import { DataFolderLost, LogCorrupt, StorageClosed, StorageFailure } from "./errors.js";
-import type { DataDirectoryLock } from "./folder-lock.js";
+import type { DataDirectoryLock } from "./directory-lock.js";
 import { type StorageContext, openLog } from "./storage-context.js";
 import { type StorageIdentity, type StoredIdentity, writeIdentity } from "./identity.js";
 import { createLog, NO_HARD_STATE } from "./log-recovery.js";

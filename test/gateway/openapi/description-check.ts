@@ -49,7 +49,8 @@ export function findMismatch({
 /** An undocumented field is also a mismatch. */
 function findSchemaMismatch(schema: z.ZodType, value: unknown, call: string): string | undefined {
   const parsed = schema.safeParse(value);
-  if (!parsed.success) return `the response of ${call} does not match its schema: ${parsed.error.message}`;
+  if (!parsed.success)
+    return `the response of ${call} does not match its schema: ${parsed.error.message}`;
   if (isDeepStrictEqual(parsed.data, value)) return undefined;
   const described = JSON.stringify(parsed.data);
   return `the response of ${call} has undocumented fields: got ${JSON.stringify(value)}, expected ${described}`;

@@ -1,6 +1,6 @@
 // Tests a Redis that is stopped, frozen, restarted or flushed. Calls must fail fast and recover automatically.
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
-import { AppliedIndexWatch } from "../../../src/queue/redis/apply/applied-watch.js";
+import { AppliedIndexWatch } from "../../../src/queue/redis/apply/applied-index-watch.js";
 import { RedisConnection } from "../../../src/platform/redis/connection.js";
 import { RedisUnavailable } from "../../../src/queue/redis/errors.js";
 import { RedisServer } from "../../support/redis-server.js";

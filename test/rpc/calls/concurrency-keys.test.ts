@@ -30,11 +30,9 @@ test("an older mesh receives only the items without a key", async () => {
     $case: "submitted",
     value: SubmitTaskResponse.decode(new Uint8Array()),
   } as const;
-  const send = vi
-    .fn<SendBatch>()
-    .mockResolvedValue({
-      results: [{ outcome: fullOutcome }, { outcome: { $case: "like", value: 0 } }],
-    });
+  const send = vi.fn<SendBatch>().mockResolvedValue({
+    results: [{ outcome: fullOutcome }, { outcome: { $case: "like", value: 0 } }],
+  });
   const items = [item("keyed", "a"), item("first"), item("second")];
 
   const { results } = await withVersionCheck(send, () => Promise.resolve(false))(items, "me");

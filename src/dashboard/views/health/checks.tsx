@@ -1,8 +1,8 @@
 // Shows each health check with its measurements, even when healthy, so that the user can see the margin.
 import type { ComponentChildren } from "preact";
 import type { Frame } from "../../../contract/resources/overview.js";
-import { Figure } from "../../pieces/figure.js";
-import { StateMark } from "../../pieces/state-mark.js";
+import { Figure } from "../../components/figure.js";
+import { StateMark } from "../../components/state-mark.js";
 import { hrefOf } from "../../state/route.js";
 
 /** Log time ignores a clock that differs from the others by more than this. */

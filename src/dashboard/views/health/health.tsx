@@ -1,8 +1,8 @@
 // The health view. It lists each problem with its meaning and remedy, followed by the checks.
 import type { Frame } from "../../../contract/resources/overview.js";
 import type { Snapshot } from "../../state/history.js";
-import { Copyable } from "../../pieces/copyable.js";
-import { StateMark } from "../../pieces/state-mark.js";
+import { Copyable } from "../../components/copyable.js";
+import { StateMark } from "../../components/state-mark.js";
 import { Checks } from "./checks.js";
 import "./health.css";
 

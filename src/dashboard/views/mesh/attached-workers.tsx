@@ -1,7 +1,7 @@
 // The external workers below the ring: a load gauge for each, grouped by node.
 import type { FrameWorker } from "../../../contract/resources/overview.js";
-import { Figure } from "../../pieces/figure.js";
-import { StateMark } from "../../pieces/state-mark.js";
+import { Figure } from "../../components/figure.js";
+import { StateMark } from "../../components/state-mark.js";
 import { hrefOf } from "../../state/route.js";
 import { processOf, stateOf } from "../workers/external.js";
 

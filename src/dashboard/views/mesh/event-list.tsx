@@ -1,8 +1,8 @@
 // The event list, newest first. Each event links to its time and to an explanation.
 import type { OverviewEvent } from "../../../contract/resources/overview.js";
 import type { Snapshot } from "../../state/history.js";
-import { formatClock } from "../../pieces/age.js";
-import { Empty } from "../../pieces/empty.js";
+import { formatClock } from "../../components/age.js";
+import { Empty } from "../../components/empty.js";
 import { seekTo } from "../../state/playback.js";
 import { currentRoute, hrefOf } from "../../state/route.js";
 import { hasPage, LEARN_PARAM } from "./concept.js";

@@ -1,7 +1,7 @@
 // Compares the tail of each node's log: received, on disk, committed and applied. The last row shows Redis's
 // position.
 import type { Frame, FrameNode } from "../../../contract/resources/overview.js";
-import { Figure } from "../../pieces/figure.js";
+import { Figure } from "../../components/figure.js";
 import { hrefOf } from "../../state/route.js";
 import { shownNodes } from "./layout.js";
 import { ConceptLink } from "./event-list.js";

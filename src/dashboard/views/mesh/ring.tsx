@@ -2,8 +2,8 @@
 // keeps its size on every screen. Nodes and links are anchors, so Enter opens them.
 import type { Frame, FrameNode, OverviewEvent } from "../../../contract/resources/overview.js";
 import type { Snapshot } from "../../state/history.js";
-import { Figure, formatNumber } from "../../pieces/figure.js";
-import { StateMark } from "../../pieces/state-mark.js";
+import { Figure, formatNumber } from "../../components/figure.js";
+import { StateMark } from "../../components/state-mark.js";
 import { hrefOf } from "../../state/route.js";
 import { WorkerLoad } from "./attached-workers.js";
 import {

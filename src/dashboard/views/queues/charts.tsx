@@ -1,10 +1,10 @@
 // Charts of the last hour, for all tasks, a queue or a type.
 import type { SeriesJson } from "../../../contract/resources/statistics.js";
 import type { Snapshot } from "../../state/history.js";
-import { Chart, type ChartProps, type Line } from "../../pieces/chart.js";
-import { Empty } from "../../pieces/empty.js";
-import { formatNumber } from "../../pieces/figure.js";
-import { formatSpan } from "../../pieces/age.js";
+import { Chart, type ChartProps, type Line } from "../../components/chart.js";
+import { Empty } from "../../components/empty.js";
+import { formatNumber } from "../../components/figure.js";
+import { formatSpan } from "../../components/age.js";
 import { type Scope, type ScopeHistory, useHistory, type Values } from "./statistics.js";
 
 type Scale = Pick<ChartProps, "format" | "minScaleMax">;

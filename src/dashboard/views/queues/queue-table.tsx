@@ -2,11 +2,11 @@
 import type { QueueJson } from "../../../contract/resources/queue.js";
 import type { SeriesJson } from "../../../contract/resources/statistics.js";
 import type { Snapshot } from "../../state/history.js";
-import { Empty, curl } from "../../pieces/empty.js";
-import { Figure, formatNumber } from "../../pieces/figure.js";
-import { formatSpan } from "../../pieces/age.js";
-import { StateMark } from "../../pieces/state-mark.js";
-import { type Column, Table } from "../../pieces/table.js";
+import { Empty, curl } from "../../components/empty.js";
+import { Figure, formatNumber } from "../../components/figure.js";
+import { formatSpan } from "../../components/age.js";
+import { StateMark } from "../../components/state-mark.js";
+import { type Column, Table } from "../../components/table.js";
 import { goTo } from "../../state/route.js";
 import { canDo, hasRight } from "../../state/session.js";
 import { MAX_PAGE_SIZE, pauseOrResume, useQueues } from "./queue.js";

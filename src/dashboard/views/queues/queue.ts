@@ -1,8 +1,8 @@
 // Lists, pauses and resumes queues through the gateway.
 import type { QueueJson } from "../../../contract/resources/queue.js";
 import type { QueuePage } from "../../../contract/resources/responses.js";
-import { requestConfirmation, runAndNotify } from "../../pieces/confirm.js";
-import { formatNumber } from "../../pieces/figure.js";
+import { requestConfirmation, runAndNotify } from "../../components/confirm.js";
+import { formatNumber } from "../../components/figure.js";
 import { useResponse } from "../../state/responses.js";
 import { call } from "../../state/calls.js";
 

@@ -1,10 +1,10 @@
 // The queues view: the current state, last hour and settings of each queue or task type.
 import type { SeriesJson } from "../../../contract/resources/statistics.js";
 import type { Snapshot } from "../../state/history.js";
-import { formatSpan } from "../../pieces/age.js";
-import { Empty } from "../../pieces/empty.js";
-import { Figure } from "../../pieces/figure.js";
-import { type Column, Table } from "../../pieces/table.js";
+import { formatSpan } from "../../components/age.js";
+import { Empty } from "../../components/empty.js";
+import { Figure } from "../../components/figure.js";
+import { type Column, Table } from "../../components/table.js";
 import { currentRoute, hrefOf, goTo } from "../../state/route.js";
 import { Charts } from "./charts.js";
 import { QueueControls } from "./queue-controls.js";

@@ -1,5 +1,5 @@
 // A schedule's next occurrences, computed by the same rules as on the leader.
-import { formatDuration } from "../../pieces/age.js";
+import { formatDuration } from "../../components/age.js";
 import { reasonOf } from "../../state/calls.js";
 import { occurrenceAfter, type Timing } from "../../../queue/schedules/timing.js";
 import { scheduleWarnings } from "../../../contract/input/cron-dialects.js";

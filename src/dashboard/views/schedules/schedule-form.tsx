@@ -3,7 +3,7 @@ import { type Signal, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import type { ScheduleJson } from "../../../contract/resources/schedule.js";
 import { call, CallFailed, reasonOf } from "../../state/calls.js";
-import { showNotice } from "../../pieces/confirm.js";
+import { showNotice } from "../../components/confirm.js";
 import { refetchAll } from "../../state/responses.js";
 import { Occurrences } from "./occurrences.js";
 import { putSchedule, type Template, withoutNulls } from "./schedule.js";

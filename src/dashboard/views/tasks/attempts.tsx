@@ -4,7 +4,7 @@ import type { AttemptJson, TaskJson } from "../../../contract/resources/task.js"
 import type { WhyJson } from "../../../contract/resources/why.js";
 import { attemptErrorText } from "../../../contract/worker-protocol.js";
 import { formatSentence } from "./task-history.js";
-import { Figure } from "../../pieces/figure.js";
+import { Figure } from "../../components/figure.js";
 import { hrefOf } from "../../state/route.js";
 import { processOf } from "../workers/external.js";
 import { Section } from "./section.js";

@@ -1,8 +1,8 @@
 // Shows a task's dependencies as a tree.
 import { useSignal } from "@preact/signals";
 import type { TaskJson } from "../../../contract/resources/task.js";
-import { Copyable } from "../../pieces/copyable.js";
-import { StateMark } from "../../pieces/state-mark.js";
+import { Copyable } from "../../components/copyable.js";
+import { StateMark } from "../../components/state-mark.js";
 import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
 import { Section } from "./section.js";

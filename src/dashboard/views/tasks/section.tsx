@@ -1,7 +1,7 @@
 // A titled section of the task page.
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
-import { formatNumber } from "../../pieces/figure.js";
+import { formatNumber } from "../../components/figure.js";
 
 export interface SectionProps {
   readonly title: string;

@@ -2,8 +2,8 @@
 import type { Signal } from "@preact/signals";
 import type { TaskJson, TaskStatusWord } from "../../../contract/resources/task.js";
 import type { TaskFilter } from "../../state/calls.js";
-import { runBulkAction, type BulkAction, bulkProgress } from "../../pieces/bulk-action.js";
-import { formatNumber } from "../../pieces/figure.js";
+import { runBulkAction, type BulkAction, bulkProgress } from "../../components/bulk-action.js";
+import { formatNumber } from "../../components/figure.js";
 
 /** Task IDs, or all tasks that match the filters, including those not loaded. */
 export type Selection = ReadonlySet<string> | "all";

@@ -1,8 +1,8 @@
 // The buttons that change one task.
 import { useSignal } from "@preact/signals";
 import type { TaskJson } from "../../../contract/resources/task.js";
-import { runBulkAction } from "../../pieces/bulk-action.js";
-import { requestConfirmation, runAndNotify } from "../../pieces/confirm.js";
+import { runBulkAction } from "../../components/bulk-action.js";
+import { requestConfirmation, runAndNotify } from "../../components/confirm.js";
 import { call } from "../../state/calls.js";
 import { goTo, hrefOf } from "../../state/route.js";
 import { EditDialog, EventDialog } from "./task-dialogs.js";

@@ -3,7 +3,7 @@ import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import type { TaskJson } from "../../../contract/resources/task.js";
-import { showNotice } from "../../pieces/confirm.js";
+import { showNotice } from "../../components/confirm.js";
 import { refetchAll } from "../../state/responses.js";
 import { call, reasonOf } from "../../state/calls.js";
 import { parseDurationField, fieldText, parseJsonField } from "../form-fields.js";

@@ -2,9 +2,9 @@
 import type { AttemptJson, TaskJson } from "../../../contract/resources/task.js";
 import type { ReasonJson, WhyJson } from "../../../contract/resources/why.js";
 import { attemptErrorText } from "../../../contract/worker-protocol.js";
-import { formatSpan, formatClock } from "../../pieces/age.js";
-import { formatNumber } from "../../pieces/figure.js";
-import { StateMark } from "../../pieces/state-mark.js";
+import { formatSpan, formatClock } from "../../components/age.js";
+import { formatNumber } from "../../components/figure.js";
+import { StateMark } from "../../components/state-mark.js";
 
 export interface HistoryEntry {
   /** A `StateMark` state. Null if the entry has none. */

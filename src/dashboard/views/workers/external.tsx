@@ -1,9 +1,9 @@
 // External workers, as the Mesh, Tasks and Workers views show them.
 import type { WorkersJson } from "../../../contract/resources/cluster.js";
 import type { Frame, FrameWorker } from "../../../contract/resources/overview.js";
-import { Fact, Facts } from "../../pieces/facts.js";
-import { Figure } from "../../pieces/figure.js";
-import { StateMark } from "../../pieces/state-mark.js";
+import { Fact, Facts } from "../../components/facts.js";
+import { Figure } from "../../components/figure.js";
+import { StateMark } from "../../components/state-mark.js";
 import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
 

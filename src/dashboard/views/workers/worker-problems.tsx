@@ -1,7 +1,7 @@
 // Workers that are silent or stuck, and what happens to their tasks.
 import type { WorkerJson, WorkersJson } from "../../../contract/resources/cluster.js";
-import { formatSpan } from "../../pieces/age.js";
-import { StateMark } from "../../pieces/state-mark.js";
+import { formatSpan } from "../../components/age.js";
+import { StateMark } from "../../components/state-mark.js";
 import { useResponse } from "../../state/responses.js";
 
 /** Shows all affected workers, or just the one with the ID `only`. Renders nothing if they are healthy. */

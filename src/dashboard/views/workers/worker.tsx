@@ -1,10 +1,10 @@
 // Details of one worker: its running tasks, its types, and any stalls or handler problems.
 import type { WorkerJson, WorkersJson } from "../../../contract/resources/cluster.js";
 import type { FrameNode } from "../../../contract/resources/overview.js";
-import { Copyable } from "../../pieces/copyable.js";
-import { Fact, Facts } from "../../pieces/facts.js";
-import { Figure } from "../../pieces/figure.js";
-import { StateMark } from "../../pieces/state-mark.js";
+import { Copyable } from "../../components/copyable.js";
+import { Fact, Facts } from "../../components/facts.js";
+import { Figure } from "../../components/figure.js";
+import { StateMark } from "../../components/state-mark.js";
 import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
 

@@ -9,7 +9,7 @@ import {
   type ServerReflectionResponse,
   ServerReflectionService,
 } from "../../../gen/grpc/reflection/v1/reflection.js";
-import { limitRequestSize } from "./readable-requests.js";
+import { limitRequestSize } from "./strict-decoding.js";
 import type { TransportLogger } from "../../../rpc/transport/status.js";
 import { MAX_REFLECTION_REQUEST_BYTES } from "../../../rpc/transport/fixed-limits.js";
 import { requestResponseHandler } from "./stream-call.js";

@@ -21,7 +21,7 @@ import type { CertificateWatch } from "../../../security/tls/certificate-watch.j
 import { NodeServerCredentials } from "../../../security/tls/grpc-credentials.js";
 import { type CallGateOptions, createCallGate } from "./call-gate.js";
 import { CARRIED_PATHS, carriedStatus } from "./carried-calls.js";
-import { withStrictDecoding } from "./readable-requests.js";
+import { withStrictDecoding } from "./strict-decoding.js";
 import type { ServiceBinding } from "../../../rpc/transport/caller-identity.js";
 
 export interface GrpcServerOptions {

@@ -33,8 +33,8 @@ import { MAX_WORK_MESSAGE_BYTES } from "../../../rpc/transport/fixed-limits.js";
 import type { TransportLogger } from "../../../rpc/transport/status.js";
 import type { QueueScope } from "../../../security/access/grants.js";
 import { callerScopeOf } from "../server/caller-scope.js";
-import { limitRequestSize } from "../server/readable-requests.js";
-import { BidiStream } from "../server/two-way-stream.js";
+import { limitRequestSize } from "../server/strict-decoding.js";
+import { BidiStream } from "../server/bidi-stream.js";
 
 /** The node's end of a worker's stream. */
 export interface WorkerConnection {

@@ -10,13 +10,13 @@ import {
 } from "../../../gen/mesh/v1/presence_service.js";
 import { isExternalWorker } from "../../../contract/input/identifiers.js";
 import { QueueError, requireThat } from "../../../contract/errors.js";
-import { limitRequestSize } from "../server/readable-requests.js";
+import { limitRequestSize } from "../server/strict-decoding.js";
 import { requireCertifiedName } from "../server/call-gate.js";
 import { callerScopeOf } from "../server/caller-scope.js";
 import type { PeerClients } from "../../../rpc/transport/client-pool.js";
 import type { TransportLogger } from "../../../rpc/transport/status.js";
 import { MAX_WORK_MESSAGE_BYTES } from "../../../rpc/transport/fixed-limits.js";
-import { BidiStream } from "../server/two-way-stream.js";
+import { BidiStream } from "../server/bidi-stream.js";
 import { unaryHandler } from "../server/unary-call.js";
 import { callUnary } from "../../../rpc/transport/unary-client.js";
 import { foreignSessionError } from "./session-takeover.js";

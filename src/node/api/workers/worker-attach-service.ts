@@ -15,12 +15,12 @@ import {
 } from "../../../gen/mesh/v1/worker_service.js";
 import { isExternalWorker } from "../../../contract/input/identifiers.js";
 import { QueueError } from "../../../contract/errors.js";
-import { limitRequestSize } from "../server/readable-requests.js";
+import { limitRequestSize } from "../server/strict-decoding.js";
 import { requireCertifiedName } from "../server/call-gate.js";
 import type { TransportLogger } from "../../../rpc/transport/status.js";
 import { MAX_ATTACH_MESSAGE_BYTES } from "../../../rpc/transport/fixed-limits.js";
 import type { LeadershipView } from "../handlers.js";
-import { BidiStream } from "../server/two-way-stream.js";
+import { BidiStream } from "../server/bidi-stream.js";
 import type { ServiceBinding } from "../../../rpc/transport/caller-identity.js";
 
 /** One attached worker, from its first hello to the end of its stream. */

@@ -10,7 +10,7 @@ import type {
 import { isSampled, parseTraceparent } from "../../../platform/tracing/trace-context.js";
 import type { QueueLeader } from "../../../queue/leader/leader.js";
 import { workerWaitReasons } from "../../../queue/leader/worker-diagnostics.js";
-import type { AppliedIndexWatch } from "../../../queue/redis/apply/applied-watch.js";
+import type { AppliedIndexWatch } from "../../../queue/redis/apply/applied-index-watch.js";
 import { isRedisFailure } from "../../../queue/redis/errors.js";
 import type { EventReader } from "../../../queue/redis/event-reader.js";
 import type { QueueReader } from "../../../queue/redis/queue-reader.js";
