@@ -2,6 +2,7 @@
 import type { Worker as Thread } from "node:worker_threads";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { createWorker } from "taskmesh/worker";
+import type { TaskView } from "../support/mesh-http.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { deferred } from "../worker/support.js";
 
@@ -31,11 +32,9 @@ test.each([
   await worker.start();
   const { id } = await mesh.http.submit({ type });
   await expect
-    .poll(() => mesh.http.expectOk("GET", `/tasks/${id}`))
+    .poll(async () => (await mesh.http.expectOk<TaskView>("GET", `/tasks/${id}`)).history)
     // On a starved machine, the worker may lose its lease once before the task suspends.
-    .toMatchObject({
-      history: expect.arrayContaining([expect.objectContaining({ outcome: "suspended" })]),
-    });
+    .toContainEqual(expect.objectContaining({ outcome: "suspended" }));
 
   if (exits) await (await thread).terminate();
   io.resolve("read");
