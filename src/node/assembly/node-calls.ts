@@ -260,8 +260,9 @@ async function respondToProbe(
   const isTarget = targetStartedAtMs === 0 || targetStartedAtMs === startedAtMs;
   const shouldRevoke =
     isTarget && revocation !== undefined && revocation.term >= raft.softState.term;
-  const reports = shouldRevoke ? [...(await agent.revoked(revocation.index))] : [];
-  return { reached: true, revoked: shouldRevoke, startedAtMs, reports };
+  if (!shouldRevoke) return { reached: true, revoked: false, startedAtMs, reports: [] };
+  const { isConfirmed, reports } = await agent.revoked(revocation.index);
+  return { reached: true, revoked: isConfirmed, startedAtMs, reports: [...reports] };
 }
 
 // Derives the grpc.health.v1.Health status of each service from the node's condition.

@@ -32,6 +32,7 @@ const LOST_PROBE_INTERVAL_MS = 1_000;
 export interface ProbingLeader {
   readonly workers: Pick<WorkerDirectory, "all" | "get" | "setReachability" | "isLost">;
   readonly attempts: {
+    report(nodeId: string, reports: readonly TaskReport[]): void;
     handleRevocation(nodeId: string, index: number, reports: readonly TaskReport[]): number;
   };
 }
@@ -200,7 +201,11 @@ export class WorkerProbes {
   ): void {
     leader.workers.setReachability(worker.id, reachability);
     // A response from another process with the same name proves nothing about the previous process.
-    if (!revoked || revocation === undefined || startedAtMs !== worker.hello.startedAtMs) return;
+    if (revocation === undefined || startedAtMs !== worker.hello.startedAtMs) return;
+    if (!revoked) {
+      leader.attempts.report(worker.id, reports);
+      return;
+    }
     const tasks = leader.attempts.handleRevocation(worker.id, revocation.index, reports);
     if (tasks === 0) return;
     const fields = { worker: worker.id, tasks, reachability };

@@ -41,6 +41,8 @@ import { machineMs } from "../attempts/machine-clock.js";
 import { payloadText } from "../../wire/payload.js";
 
 const STOP_ACK_TIMEOUT_MS = 3_000;
+/** Shorter than the leader's probe timeout, so that a blocked handler does not make the node unreachable. */
+export const REVOCATION_WAIT_MS = 30;
 /** The abort reason that a handler gets when the log ends its attempt. */
 const ABORT_REASONS = {
   finished: "superseded",
@@ -204,17 +206,22 @@ export class WorkerAgent {
 
   /**
    * The leader revokes its assignments up to `index`. None of them continues or starts here, even if a lease is
-   * granted later. Resolves once the aborts have reached their handlers.
+   * granted later.
    *
-   * @returns the reports of finished attempts that the log still shows as running
+   * @returns whether the aborts have reached their handlers, and the unacknowledged reports. If they have not,
+   *   the reports exclude hand-backs, and the leader must ask again or wait for the lease.
    */
-  async revoked(index: number): Promise<readonly TaskReport[]> {
+  async revoked(index: number): Promise<{ isConfirmed: boolean; reports: readonly TaskReport[] }> {
     this.#options.checkForStall?.();
     this.#lease.revoke();
     this.#awaiting.markStaleThrough(index);
     this.#abortAndHandBackAll(LEASE_REVOKED);
-    await this.executor.aborts.delivered();
-    return this.#outbox.all();
+    const { aborts } = this.executor;
+    const isConfirmed = await aborts.deliveredWithin(REVOCATION_WAIT_MS);
+    const reports = this.#outbox
+      .all()
+      .filter((one) => isConfirmed || !(aborts.has(one) || one.outcome?.$case === "handedBack"));
+    return { isConfirmed, reports };
   }
 
   /**

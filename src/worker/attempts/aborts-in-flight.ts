@@ -43,9 +43,16 @@ export class AbortsInFlight {
     this.#onRemoved = listener;
   }
 
-  /** Resolves when no abort is in flight. */
-  async delivered(): Promise<void> {
-    if (this.#aborts.size > 0) await new Promise<void>((resolve) => this.#onEmpty.push(resolve));
+  /** Resolves with true when no abort is in flight, or with false after `timeoutMs`. */
+  deliveredWithin(timeoutMs: number): Promise<boolean> {
+    if (this.#aborts.size === 0) return Promise.resolve(true);
+    return new Promise((resolve) => {
+      const stopTimer = startTimeout(timeoutMs, () => resolve(false));
+      this.#onEmpty.push(() => {
+        stopTimer();
+        resolve(true);
+      });
+    });
   }
 }
 

@@ -3,6 +3,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { STALLED } from "../../../src/contract/worker-protocol.js";
+import { REVOCATION_WAIT_MS } from "../../../src/worker/agent/worker-agent.js";
 import { ABORT_DELIVERY_MS } from "../../../src/worker/attempts/aborts-in-flight.js";
 import { PlaceEvents } from "../../../src/worker/attempts/handler-place.js";
 import { builtins } from "../../../src/worker/attempts/builtins.js";
@@ -18,20 +19,20 @@ class ManualHost extends HostedAttempts {
   close = () => Promise.resolve();
 }
 
-/** Replaces the delivery timeout with one that only the test can trigger. */
+/** Replaces the timeouts for abort delivery with ones that only the test can trigger. */
 function manualDeliveryTimeout() {
-  const timeouts: (() => void)[] = [];
+  const timeouts: { fire: () => void; ms: number }[] = [];
   const { setTimeout } = builtins;
   const spy = vi.spyOn(builtins, "setTimeout").mockImplementation(((
     fire: () => void,
     ms: number,
   ) => {
-    if (ms !== ABORT_DELIVERY_MS) return setTimeout(fire, ms);
-    timeouts.push(fire);
+    if (ms !== ABORT_DELIVERY_MS && ms !== REVOCATION_WAIT_MS) return setTimeout(fire, ms);
+    timeouts.push({ fire, ms });
     return undefined;
   }) as typeof setTimeout);
   onTestFinished(() => spy.mockRestore());
-  return () => timeouts.forEach((fire) => fire());
+  return (dueMs: number) => timeouts.filter(({ ms }) => ms === dueMs).forEach(({ fire }) => fire());
 }
 
 async function startTasksInHost(...taskIds: string[]) {
@@ -53,14 +54,25 @@ async function startTasksInHost(...taskIds: string[]) {
 describe("a worker whose handlers run in a host", () => {
   test("confirms a revocation only after every abort is delivered", async () => {
     const { agent, deliver } = await startTasksInHost("a", "b");
-    const confirm = vi.fn<(reports: readonly unknown[]) => void>();
+    const confirm = vi.fn<(response: unknown) => void>();
 
     void agent.revoked(1).then(confirm);
     await deliver(1);
     expect(confirm).not.toHaveBeenCalled();
 
     await deliver(2);
-    expect(confirm.mock.calls[0]?.[0]).toHaveLength(2);
+    expect(confirm.mock.calls).toMatchObject([[{ isConfirmed: true, reports: [{}, {}] }]]);
+  });
+
+  test("responds to a revocation with only its results while a handler is blocked", async () => {
+    const { agent, host, timeOut } = await runningInHost("blocked", "done");
+    host.handle({ kind: "report", number: 2, result: { kind: "result", json: "1" } });
+    await turns();
+
+    const response = agent.revoked(1);
+    timeOut(REVOCATION_WAIT_MS);
+
+    expect(await response).toMatchObject({ isConfirmed: false, reports: [{ taskId: "done" }] });
   });
 
   test("hands tasks back only after their aborts are delivered, and in order", async () => {
@@ -103,7 +115,7 @@ describe("a worker whose handlers run in a host", () => {
     agent.stalled();
     await turns();
 
-    timeOut();
+    timeOut(ABORT_DELIVERY_MS);
     await turns();
 
     expect(channel.summaries).toEqual([`a handedBack ${STALLED}`]);
@@ -133,7 +145,7 @@ test.each([
 
   executor.abort(assignment.taskId, assignment.fence, "cancelled");
   expect(executor.aborts.has(assignment)).toBe(true);
-  await executor.aborts.delivered();
+  expect(await executor.aborts.deliveredWithin(60_000)).toBe(true);
 
   expect(executor.possiblyRunning()).toEqual([assignment]);
   writeFileSync(releaseFile, "");

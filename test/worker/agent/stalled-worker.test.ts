@@ -96,7 +96,7 @@ describe("a node's worker whose lease is revoked", () => {
     finish.get("b")?.(1);
     await turns();
 
-    const reports = await agent.revoked(1);
+    const { reports } = await agent.revoked(1);
 
     expect(contexts.get("a")?.signal.aborted).toBe(true);
     expect(reports.map(({ taskId, outcome }) => `${taskId} ${outcome?.$case ?? ""}`)).toEqual([
