@@ -31,7 +31,9 @@ function createHarness(options = {}) {
   const sentProbes: { readonly at: string; readonly request: ProbeRequest }[] = [];
   const reclaimed: { node: string; index: number; reports: readonly TaskReport[] }[] = [];
   const state = { leads: true };
+  const reported: TaskReport[] = [];
   const attempts = {
+    report: (_node: string, reports: readonly TaskReport[]) => void reported.push(...reports),
     handleRevocation: (node: string, index: number, reports: readonly TaskReport[]) =>
       reclaimed.push({ node, index, reports }),
   };
@@ -69,6 +71,7 @@ function createHarness(options = {}) {
     responders,
     sentProbes,
     reclaimed,
+    reported,
     state,
     probes,
     advance,
@@ -167,13 +170,15 @@ describe("a leader with a silent node", () => {
     expect(reclaimed).toEqual([]);
   });
 
-  test("reclaims nothing if the node does not confirm the revocation", async () => {
-    const { responders, reclaimed, advance } = createHarness();
-    responders.set("n2", (request) => ({ ...alive(request), revoked: false }));
+  test("reclaims nothing, but takes the results, if the node does not confirm the revocation", async () => {
+    const { responders, reclaimed, reported, advance } = createHarness();
+    const reports = [taskReport("a", 3)];
+    responders.set("n2", (request) => ({ ...alive(request), revoked: false, reports }));
 
     await advance(3 * LEASE_MS, "n2");
 
     expect(reclaimed).toEqual([]);
+    expect(reported).toContain(reports[0]);
   });
 
   test("assigns work to the node again once it has a lease", async () => {

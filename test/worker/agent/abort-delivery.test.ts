@@ -65,7 +65,7 @@ describe("a worker whose handlers run in a host", () => {
   });
 
   test("responds to a revocation with only its results while a handler is blocked", async () => {
-    const { agent, host, timeOut } = await runningInHost("blocked", "done");
+    const { agent, host, timeOut } = await startTasksInHost("blocked", "done");
     host.handle({ kind: "report", number: 2, result: { kind: "result", json: "1" } });
     await turns();
 
