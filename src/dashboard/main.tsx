@@ -6,8 +6,8 @@ import { isLoginNeeded, loadSession } from "./state/session.js";
 import { startStore } from "./state/store.js";
 import "./styles/tokens.css";
 import "./styles/shell.css";
-import "./styles/pieces.css";
-import "./styles/parts.css";
+import "./styles/components.css";
+import "./styles/text-layout.css";
 import "./styles/timeline.css";
 
 const page = document.getElementById("page");

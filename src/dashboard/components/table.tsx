@@ -38,7 +38,7 @@ export interface TableProps<Row> {
   readonly empty: ComponentChildren;
 }
 
-/** Must match `--row` in styles/pieces.css. */
+/** Must match `--row` in styles/components.css. */
 const ROW_PX = 32;
 /** Extra rows rendered above and below the viewport, so that fast scrolling shows no gap. */
 const OVERSCAN_ROWS = 12;

@@ -183,7 +183,7 @@ export function writeFailure(
     [logField.taskType]: type,
     [logField.attempt]: attempt,
   };
-  if (result.kind === "given-back") {
+  if (result.kind === "handed-back") {
     logger.warn(fields, `an attempt was handed back: ${result.reason}`);
     return;
   }

@@ -10,7 +10,7 @@ import type { CancelTaskRequest, RetryTaskRequest } from "../../gen/mesh/v1/task
 import { definitionOf, type RunState } from "../../queue/redis/records/run-state.js";
 import type { IndexedTask } from "../../queue/redis/search/sequence-index.js";
 import { familyNotSupported, uniqueKeyOf } from "../../queue/state/definition-rules.js";
-import { FAMILY_SINCE } from "../../queue/state/mesh-version.js";
+import { TASK_RELATIONS_SINCE } from "../../queue/state/mesh-version.js";
 import type { RaftNode } from "../../raft/index.js";
 import { asUnavailable } from "../reads/task-reads.js";
 import type { TaskChanges, TaskChangesOptions } from "./task-changes.js";
@@ -144,7 +144,7 @@ export class FamilyChanges {
     change: () => Promise<T>,
   ): Promise<T> {
     this.#options.leadership.requireLeader();
-    if (this.#options.version() < FAMILY_SINCE) throw familyNotSupported(field);
+    if (this.#options.version() < TASK_RELATIONS_SINCE) throw familyNotSupported(field);
     const key = JSON.stringify([operation?.id, operation?.fingerprint]);
     const promise = this.#inFlight.get(key) ?? change().finally(() => this.#inFlight.delete(key));
     this.#inFlight.set(key, promise);

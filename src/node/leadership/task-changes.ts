@@ -18,7 +18,7 @@ import { notUpgraded } from "../../contract/input/mesh-versions.js";
 import { isTerminal } from "../../contract/resources/task.js";
 import { definitionOf, type RunState } from "../../queue/redis/records/run-state.js";
 import { FIELD, inputContext } from "../../security/encryption/cipher.js";
-import { FAMILY_SINCE, TASK_CONTROL_SINCE } from "../../queue/state/mesh-version.js";
+import { TASK_RELATIONS_SINCE, TASK_CONTROL_SINCE } from "../../queue/state/mesh-version.js";
 import type { KnownOperation } from "../../queue/state/operation-table.js";
 import { asUnavailable } from "../reads/task-reads.js";
 import type { LeadershipTracker } from "./leadership-tracker.js";
@@ -202,7 +202,7 @@ export class TaskChanges {
     onlyDead: boolean,
     family: Pick<RetryCommand, "descendantsReadAt" | "keepsDelays"> = {},
   ): NonNullable<Command["kind"]> {
-    const awaitsDependencies = this.#options.version() >= FAMILY_SINCE || undefined;
+    const awaitsDependencies = this.#options.version() >= TASK_RELATIONS_SINCE || undefined;
     return { $case: "retry", value: { taskIds, onlyDead, awaitsDependencies, ...family } };
   }
 

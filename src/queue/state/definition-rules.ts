@@ -6,7 +6,7 @@ import { QueueError } from "../../contract/errors.js";
 import {
   ADOPTION_SINCE,
   DESCENDANTS_SINCE,
-  FAMILY_SINCE,
+  TASK_RELATIONS_SINCE,
   KEYS_SINCE,
   METADATA_SINCE,
 } from "./mesh-version.js";
@@ -76,7 +76,10 @@ export function adaptToMeshVersion(definition: TaskDefinition, version: number):
   if (version < KEYS_SINCE && definition.concurrencyKey !== undefined) {
     throw keysNotSupported("concurrencyKey");
   }
-  if (version < FAMILY_SINCE && (definition.holdsDependencies ?? definition.joinsParent) === true) {
+  if (
+    version < TASK_RELATIONS_SINCE &&
+    (definition.holdsDependencies ?? definition.joinsParent) === true
+  ) {
     if (definition.after.length > MAX_DEPENDENCIES_BEFORE_FAMILY) {
       throw familyNotSupported(
         "after",
@@ -94,7 +97,7 @@ export function adaptToMeshVersion(definition: TaskDefinition, version: number):
       version,
     );
   }
-  if (version >= FAMILY_SINCE && definition.joinsParent === true) {
+  if (version >= TASK_RELATIONS_SINCE && definition.joinsParent === true) {
     const adopts = version >= ADOPTION_SINCE && definition.uniqueKey !== "";
     return {
       ...definition,
@@ -113,6 +116,6 @@ export function adaptToMeshVersion(definition: TaskDefinition, version: number):
 }
 
 export function familyNotSupported(field: string, feature: string = field): QueueError {
-  const message = `${feature} requires mesh version ${FAMILY_SINCE}: upgrade and start every node`;
+  const message = `${feature} requires mesh version ${TASK_RELATIONS_SINCE}: upgrade and start every node`;
   return new QueueError("not_upgraded", message, { field, retryAfterMs: RETRY_AFTER_MS });
 }

@@ -25,7 +25,7 @@ export const STEPS_SINCE = 3;
 /** From this version on, the log and snapshots record the task types that workers declare. */
 export const TYPES_SINCE = 3;
 /** From this version on, children are counted, needed results are kept, and retried tasks wait for their dependencies. */
-export const FAMILY_SINCE = 3;
+export const TASK_RELATIONS_SINCE = 3;
 /** From this version on, a dump has a deadline instead of a TTL. An older node would wait forever for an abandoned one. */
 export const DUMP_DEADLINE_SINCE = 4;
 /** From this version on, steps and events with the reserved prefix have their own budget. */

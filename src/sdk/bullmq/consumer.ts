@@ -284,7 +284,7 @@ export class Consumer {
       held.hasChildren = true;
     } catch (error) {
       const reason = `the job could not be read: ${String(error)}`;
-      void held.finish({ kind: "given-back", reason, lost: false }, true);
+      void held.finish({ kind: "handed-back", reason, lost: false }, true);
       return;
     }
     const { task, changes, envelope } = held.job;
@@ -303,6 +303,6 @@ export class Consumer {
   }
 
   #markStalled(held: HeldJob, reason: string): void {
-    this.#queue.trackWrite(held.finish({ kind: "given-back", reason, lost: true }, true));
+    this.#queue.trackWrite(held.finish({ kind: "handed-back", reason, lost: true }, true));
   }
 }

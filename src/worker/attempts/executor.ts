@@ -343,7 +343,7 @@ export class Executor {
   #handleSettled(attempt: Attempt, result: AttemptResult): void {
     this.#release(attempt);
     if (result.kind === "result") this.#completed += 1;
-    else if (result.kind === "given-back" && result.reason === UNSTARTED) this.#returnPrefetched();
+    else if (result.kind === "handed-back" && result.reason === UNSTARTED) this.#returnPrefetched();
     else if (result.kind !== "suspended") this.#options.failed?.(attempt.assignment, result);
     if (result.kind === "failure") this.#failed += 1;
     this.#report(attempt.assignment, attempt.times, outcomeOf(result));
@@ -382,7 +382,7 @@ function outcomeOf(result: AttemptResult): TaskReport["outcome"] {
       return { $case: "failure", value: result.failure };
     case "suspended":
       return { $case: "suspended", value: result.suspension };
-    case "given-back":
+    case "handed-back":
       return { $case: result.lost ? "lost" : "handedBack", value: result.reason };
   }
 }

@@ -1,7 +1,7 @@
 // Builds size-limited `ctx.log` lines that can be sent between threads and nodes.
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import type { TaskLog } from "./handler.js";
-import { truncateText, shortJsonOf } from "./outcome.js";
+import { truncateText, jsonIfSmall } from "./outcome.js";
 
 export type LogLevel = keyof TaskLog;
 
@@ -38,7 +38,7 @@ export function logLine(atMs: number, level: LogLevel, message: unknown, fields:
 /** Runs user code such as toJSON, getters and toString, which may throw. */
 function textOf(value: unknown): string {
   try {
-    return shortJsonOf(value) ?? String(value);
+    return jsonIfSmall(value) ?? String(value);
   } catch {
     return "";
   }

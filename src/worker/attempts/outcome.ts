@@ -38,7 +38,7 @@ export type AttemptResult =
    * The handler did not run, or was terminated by something else. Another node gets the task. `lost` means that
    * the handler may have crashed its host.
    */
-  | { readonly kind: "given-back"; readonly reason: string; readonly lost: boolean };
+  | { readonly kind: "handed-back"; readonly reason: string; readonly lost: boolean };
 
 type ReturnedResult = Extract<AttemptResult, { readonly kind: "result" | "failure" }>;
 
@@ -107,7 +107,7 @@ export function describeThrown(thrown: unknown): string {
 
 /** The task returns to its queue without using an attempt or counting as lost. */
 export function handedBack(reason: string): AttemptResult {
-  return { kind: "given-back", reason, lost: false };
+  return { kind: "handed-back", reason, lost: false };
 }
 
 /** The failure of an attempt that exceeded its timeout. */
@@ -141,7 +141,7 @@ export function jsonText(name: string, value: unknown, maxBytes: number): string
 }
 
 /** JSON text for display. Also undefined if the value is too large to serialize. */
-export function shortJsonOf(value: unknown): string | undefined {
+export function jsonIfSmall(value: unknown): string | undefined {
   return isLongerThan(value, DEFAULT_MAX_RESULT_BYTES) ? undefined : jsonOf(value);
 }
 
@@ -232,7 +232,7 @@ export function taskErrorOf(thrown: unknown): TaskError {
     };
   }
   const text = tryRead(() =>
-    typeof thrown === "object" && thrown !== null ? shortJsonOf(thrown) : String(thrown),
+    typeof thrown === "object" && thrown !== null ? jsonIfSmall(thrown) : String(thrown),
   );
   const message = typeof text === "string" ? text : `a value that cannot be read: ${typeof thrown}`;
   return { name: "NonError", message: truncateText(message, MAX_ERROR_MESSAGE_LENGTH), stack: "" };
@@ -246,7 +246,7 @@ function nameAndMessageOf(
   const name = textOf(() => Reflect.get(thrown, "name"));
   const message = textOf(() => Reflect.get(thrown, "message"));
   if (isError(thrown)) return { name: name || "Error", message };
-  return name === "" ? undefined : { name, message: message || textOf(() => shortJsonOf(thrown)) };
+  return name === "" ? undefined : { name, message: message || textOf(() => jsonIfSmall(thrown)) };
 }
 
 /** The value may be a proxy whose traps throw. */

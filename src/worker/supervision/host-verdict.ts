@@ -83,7 +83,7 @@ export function verdictOf(evidence: HostEvidence): HostVerdict {
       const reason = lost
         ? `the handler host exited while running ${typesOf(started, attempts)}: ${cause.description}`
         : `the handler host exited: ${description}`;
-      results.set(number, { kind: "given-back", reason, lost });
+      results.set(number, { kind: "handed-back", reason, lost });
     }
   }
   return { description, culprit, results };

@@ -117,7 +117,7 @@ export class PoolThread {
     if (this.#hasStarted || exit.kind !== "failed")
       return { kind: "failure", failure: failureOfExit(exit) };
     const reason = `a thread exited before the handler was called: ${describeThrown(exit.error)}`;
-    return { kind: "given-back", reason, lost: true };
+    return { kind: "handed-back", reason, lost: true };
   }
 }
 

@@ -40,7 +40,7 @@ describe("the node's log of a failed attempt", () => {
   test("gives the reason for a hand-back", () => {
     const reason = "the handler host ended: resize (task t2) called process.exit(1)";
 
-    expect(warningsOf({ kind: "given-back", reason, lost: false })).toEqual([
+    expect(warningsOf({ kind: "handed-back", reason, lost: false })).toEqual([
       [{ taskId: "t1", taskType: "resize", attempt: 2 }, `an attempt was handed back: ${reason}`],
     ]);
   });

@@ -8,7 +8,7 @@ import { requirementOf } from "../../../src/rpc/calls/version-support.js";
 
 const selection = { ids: [], type: "", queue: "mail", limit: 0 };
 
-test("the leader rejects descendants before mesh version 4", async () => {
+test("the leader rejects the descendants option before mesh version 4", async () => {
   const options = { leadership: { requireLeader: () => ({}) }, version: () => 3 };
   const bulk = new BulkChanges(options as unknown as BulkChangesOptions);
   const empty = ChangeTasksRequest.decode(new Uint8Array());

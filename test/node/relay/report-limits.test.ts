@@ -76,7 +76,7 @@ test("log lines get the log's attempt number, a plausible time and valid JSON fi
   expect(lines[0]?.atMs).toBeGreaterThanOrEqual(NOW_MS);
 });
 
-test("a task has the same log line limit as in a node", () => {
+test("a task has the same log line limit on an external worker as on a node", () => {
   const flood = Array.from({ length: 100_000 }, () => line);
 
   const { lines } = new LineLimiter().filter({ taskId: "a", fence: 7, lines: flood }, 1);

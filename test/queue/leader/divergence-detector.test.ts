@@ -39,7 +39,7 @@ describe("trust in Redis", () => {
     expect(detector.divergence).toBeUndefined();
   });
 
-  test("is lost after a contradiction, but not again if the same one survives the restore", () => {
+  test("is withdrawn when Redis contradicts the log, but only once if a restore does not remove the contradiction", () => {
     const detector = new DivergenceDetector();
     expect(detector.isContradicted([emptyOutcome(4), contradictionAt(5)])).toBe(true);
     expect(detector.divergence).toBe("Redis contradicts entry 5 of the log: task a is not-found");

@@ -65,7 +65,7 @@ describe("a type that no node handles", () => {
     expect(call.outcomeSoFar()).toBe("unknown");
   });
 
-  test("is left to the next leader when the term ends", async () => {
+  test("fails when leadership is lost, so that the next leader handles it", async () => {
     const call = startWaiting("mail");
     types.close();
     await vi.advanceTimersByTimeAsync(0);

@@ -97,7 +97,7 @@ describe("debounce", () => {
     expect(retried).toMatchObject([{ result: "not-retryable" }]);
   });
 
-  it("adds another follow-up if the first was cancelled", async () => {
+  it("queues another task behind the running one if the first such task was cancelled", async () => {
     await submitDebounced("a", "1", 0);
     await start("a", 100);
     await submitDebounced("b", "2", 110);

@@ -44,7 +44,7 @@ describe("the leader's placements", () => {
     expect(known).toEqual([3, 4, 5]);
   });
 
-  test("cover fewer entries if there are many nodes, but at least one", () => {
+  test("are retained for fewer log entries if there are many nodes, but for at least one", () => {
     const placements = new Placements(100, 5);
     placements.record(1, NOW_MS, POLICY, decisionWith(1, 1, 1));
     placements.record(2, NOW_MS, POLICY, decisionWith(1, 1, 1));

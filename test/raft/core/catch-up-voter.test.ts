@@ -52,7 +52,7 @@ describe("a voter", () => {
     expect(processAll(server)).toMatchObject([{ granted: false, offersLog: false }]);
   });
 
-  it("neither offers nor sends its log while it knows a leader", () => {
+  it("neither advertises nor sends its log while it knows a leader", () => {
     const server = start([1, 2], TERM);
     server.core.step(heartbeat);
     processAll(server);
@@ -63,7 +63,7 @@ describe("a voter", () => {
     expect(server.core.status()).toMatchObject({ term: TERM, leader: C });
   });
 
-  it("neither offers nor sends its log while it installs a snapshot", () => {
+  it("neither advertises nor sends its log while it installs a snapshot", () => {
     const server = start([1, 2], TERM, { preVote: false, checkQuorum: false });
     const data = new Uint8Array(4);
     const membership = membershipOf([A, B, C]);

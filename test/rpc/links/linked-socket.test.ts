@@ -136,7 +136,7 @@ describe("a cut", () => {
     await once(socket, "connect");
   });
 
-  test("hides a local close and discards the data sent during the cut", async () => {
+  test("keeps the peer from seeing a local close, and discards the data sent during the cut", async () => {
     const { socket } = await establishConnection();
     const [peer] = accepted;
     cut("a", "b");

@@ -128,7 +128,7 @@ describe("a deadline that is checked instead of raced", () => {
     expect(done).toEqual([branch]);
   });
 
-  test("exits a loop of steps in the same round in a replay", async () => {
+  test("exits a loop of steps at the same iteration in a replay", async () => {
     const polls: number[] = [];
     const { done, task } = withDeadline(1_500, async (ctx, { native }, isLate) => {
       for (let round = 0; !isLate(); round += 1) {

@@ -24,7 +24,7 @@ function verdict(evidence: Partial<HostEvidence>) {
     ...evidence,
   });
   const reported = [...results.values()].map((result) =>
-    result.kind === "given-back" ? (result.lost ? "lost" : "given back") : result.kind,
+    result.kind === "handed-back" ? (result.lost ? "lost" : "given back") : result.kind,
   );
   return { reported, culprit: culprit?.type, description };
 }

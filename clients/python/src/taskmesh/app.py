@@ -398,7 +398,7 @@ class App:
         if task is None or not isinstance(data, dict):
             return json_of(data)
         return native_json(data) or json_of(
-            {key: task._plain_argument(key, value) for key, value in data.items()}
+            {key: task._argument_as_json(key, value) for key, value in data.items()}
         )
 
     def _result_type(self, name: str) -> Any:
@@ -557,7 +557,7 @@ class Task(Generic[P, R]):
                 return self._annotation(name)
         return Any
 
-    def _plain_argument(self, key: str, value: Any) -> Any:
+    def _argument_as_json(self, key: str, value: Any) -> Any:
         """:raises ValueError: if the handler would receive another value"""
         text, change = encode_as(value, self._parameter_type(key), f"data.{key}", FOR_PYTHON)
         if change and change.is_loss:

@@ -58,7 +58,7 @@ local function check_task(id, state)
   local family, held = family_of(state), is_held(state)
   if family and family[PARENT] ~= "" then expect_in(id, CHILDREN_OF .. family[PARENT], state[SEQUENCE]) end
   local tree = family and family[TREE]
-  if tree and tree[IS_STALE] == 1 then expect_in(id, STALE_BRANCHES, tree[REPORT] == 0 and 1 or 0) end
+  if tree and tree[IS_STALE] == 1 then expect_in(id, STALE_BRANCHES, tree[REPORTED_COUNTS] == 0 and 1 or 0) end
   if held and status == COMPLETED and not is_awaited(state) then expect_in(id, HELD, state[SEQUENCE]) end
   if FINISHED_INDEX[status] and not held then
     local key, score, queue_set = retention_of(state, status)

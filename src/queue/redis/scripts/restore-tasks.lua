@@ -26,7 +26,7 @@ local function restore_family(id, state)
     redis.call("ZREM", RELEASING, id .. " " .. state[SEQUENCE])
   end
   if family[TREE] and family[TREE][IS_STALE] == 1 then index_stale_branch(id, family[TREE]) end
-  if family[HELD_BY_PARENT] == 0 or holding_parent(family) then return end
+  if family[HELD_BY_PARENT] == 0 or retaining_parent(family) then return end
   redis.call("ZADD", RELEASING, "LT", state[SEQUENCE], family[PARENT] .. " " .. family[PARENT_SEQUENCE])
 end
 

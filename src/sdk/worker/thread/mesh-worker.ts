@@ -323,7 +323,7 @@ export class MeshWorker {
 
   #logFailure({ taskId, type, attempt }: TaskAssignment, result: FailedResult): void {
     const fields = { taskId, taskType: type, attempt };
-    if (result.kind === "given-back") {
+    if (result.kind === "handed-back") {
       const level = result.reason === BLOCKED_LOOP_REASON ? "debug" : "warn";
       this.#log(level, `an attempt was handed back: ${result.reason}`, fields);
       return;

@@ -30,7 +30,7 @@ function adoption.waiters_of(id, limit)
   local state = tasks[id]
   local family = family_of(state, true)
   local ids = { unpack(family[ADOPTERS] or {}) }
-  if holding_parent(family) then ids[#ids + 1] = family[PARENT] end
+  if retaining_parent(family) then ids[#ids + 1] = family[PARENT] end
   if state[STATUS] == COMPLETED or not is_awaited(state) then return ids end
   flush() -- the dependents that this batch has added
   for _, key in ipairs({ DEPENDENTS .. id, DEPENDENTS .. id .. ON_FAILURE }) do
@@ -74,7 +74,7 @@ end
 function adoption.is_counted(family, parent_id)
   local MAX_HEIGHT = 100
   for _ = 1, MAX_HEIGHT do
-    local parent = family[TREE] and family[TREE][IS_BRANCH] == 1 and holding_parent(family)
+    local parent = family[TREE] and family[TREE][IS_BRANCH] == 1 and retaining_parent(family)
     if not parent then return false end
     if family[PARENT] == parent_id then return true end
     family = family_of(parent)
@@ -111,7 +111,7 @@ function adoption.link(entry, parent_id, id, sequence, holder_id, scope)
 
   local family = adoption.family_of(holder)
   local parent_family = holder == parent and family or adoption.family_of(parent)
-  if is_new and has_capacity then family[KEEPERS] = family[KEEPERS] + 1 end
+  if is_new and has_capacity then family[UNCOMPLETED_DEPENDENTS] = family[UNCOMPLETED_DEPENDENTS] + 1 end
   if is_child then
     table.insert(family[ADOPTERS], parent_id)
     adoption.share_branch(family, parent_id, parent_family)
@@ -138,7 +138,7 @@ function adoption.release(entry, parent_id, parent)
     -- Ignore a newer task that reuses the ID of a removed one.
     if state and tonumber(state[SEQUENCE]) < math.abs(score) then
       local family = adoption.family_of(state)
-      family[KEEPERS] = math.max(0, family[KEEPERS] - 1)
+      family[UNCOMPLETED_DEPENDENTS] = math.max(0, family[UNCOMPLETED_DEPENDENTS] - 1)
       local at = index_in(family[ADOPTERS], parent_id)
       if at then table.remove(family[ADOPTERS], at) end
       at = family[TREE] and index_in(family[TREE][SHARED_WITH], parent_id)

@@ -75,6 +75,6 @@ end
 -- Returns the members that list a task in KEY_ORDER while it blocks its key: one or two.
 local function order_members(id, state, prefix)
   local place, family = place_of(state[SEQUENCE]) .. id, family_of(state)
-  if not family or family[SHARES_TURN] == 0 then return prefix .. place end
+  if not family or family[INHERITS_POSITION] == 0 then return prefix .. place end
   return prefix .. place, string.sub(prefix, 1, -2) .. "\1" .. family[PARENT] .. "\0" .. place
 end

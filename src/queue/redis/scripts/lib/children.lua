@@ -49,10 +49,10 @@ function children.join(entry, state)
   local parent_family = family_of(parent, true)
   if is_parent_ordered and parent_family[CHILD_TOTAL] == 0 then parent_family[KEY_HOLD] = KEEPS_KEY end
   if parent_family[KEY_HOLD] == KEEPS_KEY and order_prefix(state) == order_prefix(parent) then
-    family[SHARES_TURN] = 1
+    family[INHERITS_POSITION] = 1
   end
-  if is_late and parent_family[CLOSED_BY] ~= 0 then
-    family[CLOSED_BY], family[BY_ANCESTOR] = parent_family[CLOSED_BY], 1
+  if is_late and parent_family[CANCELLED_BY] ~= 0 then
+    family[CANCELLED_BY], family[BY_ANCESTOR] = parent_family[CANCELLED_BY], 1
   end
   if joins_ancestors then
     descendants.tree_of(family)[IS_BRANCH] = 1
@@ -64,7 +64,8 @@ function children.join(entry, state)
   parent.has_new_children = true -- they enter the index at the next flush
   touch(entry, family[PARENT])
   if is_finished(parent) then descendants.update(entry, family[PARENT]) end
-  if (is_ordered and family[SHARES_TURN] == 0) or (family[IS_HOLDING] == 1 and children.waits_outside(state, parent)) then
+  if (is_ordered and family[INHERITS_POSITION] == 0)
+    or (family[IS_HOLDING] == 1 and children.waits_outside(state, parent)) then
     children.yield_keys(entry, family)
   end
   return is_late, family[BY_ANCESTOR] == 1

@@ -4,13 +4,13 @@
 -- joins its parent's cancellation, if any, and is otherwise the root itself.
 local function mark_cancellation_root(entry, id, state, root)
   local family = family_of(state, true)
-  if family[CLOSED_BY] ~= 0 then return end
+  if family[CANCELLED_BY] ~= 0 then return end
   if root == "" then
-    local parent = holding_parent(family)
-    local parent_root = parent and family_of(parent, true)[CLOSED_BY] or 0
+    local parent = retaining_parent(family)
+    local parent_root = parent and family_of(parent, true)[CANCELLED_BY] or 0
     root = parent_root ~= 0 and parent_root or id
   end
-  family[CLOSED_BY], family[BY_ANCESTOR] = root, (id == root or is_finished(state)) and 0 or 1
+  family[CANCELLED_BY], family[BY_ANCESTOR] = root, (id == root or is_finished(state)) and 0 or 1
   set_family(state, family)
   touch(entry, id)
 end
@@ -62,11 +62,11 @@ end
 local function rejoin_family(entry, id, state)
   local family = family_of(state)
   if not family then return end
-  family[CLOSED_BY], family[BY_ANCESTOR] = 0, 0
+  family[CANCELLED_BY], family[BY_ANCESTOR] = 0, 0
   set_family(state, family)
   children.count(entry, family, state[STATUS], -1)
   -- Dependents that were retried first are already waiting for it.
-  if family[HOLDERS] > 0 then mark_awaited(entry, id) end
+  if family[UNFINISHED_DEPENDENTS] > 0 then mark_awaited(entry, id) end
 end
 
 -- A task that needs its dependencies to complete also waits for failed ones, which may be retried next.
@@ -94,7 +94,7 @@ local function with_late_children(requested_ids, from)
   local ids = { unpack(requested_ids) }
   for _, id in ipairs(ids) do
     local family = tasks[id] and family_of(tasks[id])
-    if family and family[CLOSED_BY] ~= 0 and family[CHILD_TOTAL] > 0 then
+    if family and family[CANCELLED_BY] ~= 0 and family[CHILD_TOTAL] > 0 then
       local late = redis.call("ZRANGEBYSCORE", CHILDREN_OF .. id, from, "+inf")
       load(late)
       for _, child in ipairs(late) do

@@ -22,7 +22,7 @@ local function dependencies_of(state)
 end
 
 -- Holds (+1) or releases (-1) the dependencies of a task, and returns those that exist. The deltas are added
--- to their HOLDERS and KEEPERS.
+-- to their UNFINISHED_DEPENDENTS and UNCOMPLETED_DEPENDENTS.
 local function hold_dependencies(entry, state, ids, holders_delta, keepers_delta)
   local sequence, existing = tonumber(state[SEQUENCE]), {}
   load(ids)
@@ -31,8 +31,8 @@ local function hold_dependencies(entry, state, ids, holders_delta, keepers_delta
     -- Ignore a newer task that reuses the ID of a removed dependency.
     if dependency and tonumber(dependency[SEQUENCE]) < sequence then
       local family = family_of(dependency, true)
-      family[HOLDERS] = math.max(0, family[HOLDERS] + holders_delta)
-      family[KEEPERS] = math.max(0, family[KEEPERS] + keepers_delta)
+      family[UNFINISHED_DEPENDENTS] = math.max(0, family[UNFINISHED_DEPENDENTS] + holders_delta)
+      family[UNCOMPLETED_DEPENDENTS] = math.max(0, family[UNCOMPLETED_DEPENDENTS] + keepers_delta)
       set_family(dependency, family)
       touch(entry, id)
       existing[#existing + 1] = id

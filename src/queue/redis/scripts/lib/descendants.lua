@@ -50,7 +50,7 @@ function descendants.update(entry, id, budget)
     local family = family_of(state)
     local tree = family and family[TREE]
     if not tree then return budget end
-    local before, after = tree[REPORT], 0
+    local before, after = tree[REPORTED_COUNTS], 0
     if is_finished(state) and not is_open_sum(tree[OWNED]) then
       local status = state[STATUS]
       after = descendants.replace({ 1, status == COMPLETED and 1 or 0, status == DEAD and 1 or 0,
@@ -58,7 +58,7 @@ function descendants.update(entry, id, budget)
     end
     if before == 0 and after == 0 and tree[IS_STALE] == 0 then return budget end
     if tree[IS_STALE] == 1 then redis.call("ZREM", STALE_BRANCHES, id) end
-    if budget > 0 then tree[REPORT], tree[IS_STALE] = after, 0 else tree[IS_STALE] = 1 end
+    if budget > 0 then tree[REPORTED_COUNTS], tree[IS_STALE] = after, 0 else tree[IS_STALE] = 1 end
     set_family(state, family)
     touch(entry, id)
     if tree[IS_STALE] == 1 then
@@ -69,7 +69,7 @@ function descendants.update(entry, id, budget)
     budget = budget - 1 - #tree[SHARED_WITH]
     load(tree[SHARED_WITH])
     for _, adopter in ipairs(tree[SHARED_WITH]) do descendants.deliver(entry, adopter, SHARED, before, after) end
-    if tree[IS_BRANCH] == 0 or not holding_parent(family) then return budget end
+    if tree[IS_BRANCH] == 0 or not retaining_parent(family) then return budget end
     id = family[PARENT]
     descendants.deliver(entry, id, OWNED, before, after)
     if not is_finished(tasks[id]) then return budget end

@@ -7,26 +7,26 @@ local CANCEL_ON_FAILURE = 3 -- 1: it is cancelled if a dependency does not compl
 local AWAITED = 4 -- 1: other tasks wait for it, so it must be settled once it finishes
 local WAITS = 5 -- IDs of the dependencies that have not completed yet
 local FAMILY = 6 -- 0 or absent, or since mesh version 3 an array of:
-local HOLDERS = 1 -- number of unfinished tasks that depend on this one
-local IS_HOLDING = 2 -- 1: it counts in HOLDERS of its dependencies
+local UNFINISHED_DEPENDENTS = 1 -- number of unfinished tasks that depend on this one
+local IS_HOLDING = 2 -- 1: it counts in UNFINISHED_DEPENDENTS of its dependencies
 local PARENT, PARENT_SEQUENCE = 3, 4 -- "" for none; the sequence is "" unless the parent counts it
 local HELD_BY_PARENT = 5 -- 1 until the parent has completed or is removed
 local CHILD_TOTAL, CHILD_COMPLETED, CHILD_DEAD, CHILD_CANCELLED = 6, 7, 8, 9
-local KEEPERS = 10 -- number of tasks that depend on this one and have not completed
-local IS_KEEPING = 11 -- 1: it counts in KEEPERS of its dependencies
-local CLOSED_BY = 12 -- 0, or the ID of the task whose cancellation with descendants reached it
-local BY_ANCESTOR = 13 -- 1: CLOSED_BY is an ancestor, and this task was unfinished when it was cancelled
+local UNCOMPLETED_DEPENDENTS = 10 -- number of tasks that depend on this one and have not completed
+local IS_KEEPING = 11 -- 1: it counts in UNCOMPLETED_DEPENDENTS of its dependencies
+local CANCELLED_BY = 12 -- 0, or the ID of the task whose cancellation with descendants reached it
+local BY_ANCESTOR = 13 -- 1: CANCELLED_BY is an ancestor, and this task was unfinished when it was cancelled
 local KEY_HOLD = 14 -- whether it blocks its ordered key while it waits for children: 0 or a value below
 local KEEPS_KEY, YIELDS_KEY = 1, 2
-local SHARES_TURN = 15 -- 1: it runs in its parent's place while the parent waits
+local INHERITS_POSITION = 15 -- 1: it runs in its parent's place while the parent waits
 local PLACEMENT = 16 -- only in a submission: {late, ordered, parent ordered, adopts, joins ancestors, scope}
 -- Since mesh version 4, and absent unless adoption.lua or descendants.lua has set them:
-local HAS_LINKS = 17 -- 1: it counts in KEEPERS of the tasks that it links to
+local HAS_LINKS = 17 -- 1: it counts in UNCOMPLETED_DEPENDENTS of the tasks that it links to
 local ADOPTERS = 18 -- IDs of the other parents that count it, until they have completed or are removed
 local TREE = 19 -- an array of the following. A sum is {total, completed, dead, cancelled}, or 0.
 local IS_BRANCH = 1 -- 1: its parent counts its branch
-local REPORT = 2 -- the sum of its branch as others count it; 0 for open
-local IS_STALE = 3 -- 1: Settle has yet to update REPORT
+local REPORTED_COUNTS = 2 -- the sum of its branch as others count it; 0 for open
+local IS_STALE = 3 -- 1: Settle has yet to update REPORTED_COUNTS
 local OWNED, SHARED = 4, 5 -- the sums of the branches of its own children, and of its adopted ones
 local BRANCHES = 6 -- number of children that these sums cover
 local SHARED_WITH = 7 -- IDs of the adopters that count its branch
@@ -57,14 +57,16 @@ local function family_of(state, create)
     if not create then return nil end
     family = { 0, 0, "", "" }
   end
-  for slot = #family + 1, SHARES_TURN do family[slot] = 0 end
+  for slot = #family + 1, INHERITS_POSITION do family[slot] = 0 end
   return family
 end
 
 local function set_family(state, family)
   local options = options_of(state)
-  local is_empty = family[PARENT] == "" and family[HOLDERS] + family[IS_HOLDING] + family[CHILD_TOTAL] == 0
-    and family[KEEPERS] + family[IS_KEEPING] == 0 and family[CLOSED_BY] == 0 and family[HAS_LINKS] ~= 1
+  local is_empty = family[PARENT] == ""
+    and family[UNFINISHED_DEPENDENTS] + family[IS_HOLDING] + family[CHILD_TOTAL] == 0
+    and family[UNCOMPLETED_DEPENDENTS] + family[IS_KEEPING] == 0
+    and family[CANCELLED_BY] == 0 and family[HAS_LINKS] ~= 1
   options[FAMILY] = is_empty and 0 or family
   set_options(state, options)
 end
@@ -92,7 +94,7 @@ local function holds_children(state)
 end
 
 -- The state of a task's parent if it holds its children. Any other parent may be missing in a replay.
-local function holding_parent(family)
+local function retaining_parent(family)
   if family[PARENT_SEQUENCE] == "" then return nil end
   if tasks[family[PARENT]] == nil then load({ family[PARENT] }) end
   local parent = tasks[family[PARENT]]
@@ -100,7 +102,7 @@ local function holding_parent(family)
 end
 
 local function index_stale_branch(id, tree)
-  redis.call("ZADD", STALE_BRANCHES, tree[REPORT] == 0 and 1 or 0, id)
+  redis.call("ZADD", STALE_BRANCHES, tree[REPORTED_COUNTS] == 0 and 1 or 0, id)
 end
 
 -- A held task is needed by another one: it is in every snapshot, and in no retention index.
@@ -108,8 +110,8 @@ local function is_held(state)
   local family = family_of(state)
   if not family then return false end
   local tree = family[TREE]
-  return family[HOLDERS] > 0 or family[HELD_BY_PARENT] == 1 or has_open_children(family)
-    or (family[KEEPERS] > 0 and state[STATUS] == COMPLETED)
+  return family[UNFINISHED_DEPENDENTS] > 0 or family[HELD_BY_PARENT] == 1 or has_open_children(family)
+    or (family[UNCOMPLETED_DEPENDENTS] > 0 and state[STATUS] == COMPLETED)
     or (tree ~= nil and (tree[IS_STALE] == 1 or #tree[SHARED_WITH] > 0))
 end
 

@@ -44,7 +44,7 @@ local function clear_holds(state)
   set_options(state, options)
   local family = family_of(state)
   if not family then return end
-  family[HOLDERS], family[KEEPERS], family[HELD_BY_PARENT], family[TREE] = 0, 0, 0, nil
+  family[UNFINISHED_DEPENDENTS], family[UNCOMPLETED_DEPENDENTS], family[HELD_BY_PARENT], family[TREE] = 0, 0, 0, nil
   if has_open_children(family) then
     for slot = CHILD_TOTAL, CHILD_CANCELLED do family[slot] = 0 end
   end
