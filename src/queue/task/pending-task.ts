@@ -94,6 +94,7 @@ export function pendingFromRelease(
 }
 
 function requireBackoff(id: string, backoff: Backoff | undefined): Backoff {
-  if (backoff === undefined) throw new Error(`task ${id} has no backoff: its defaults were never resolved`);
+  if (backoff === undefined)
+    throw new Error(`task ${id} has no backoff: its defaults were never resolved`);
   return backoff;
 }

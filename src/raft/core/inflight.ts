@@ -36,7 +36,10 @@ export class InflightWindow {
 
   add(lastIndex: LogIndex, bytes: number): void {
     invariant(!this.isFull(), "a message was added to a full window");
-    invariant((this.#messages.at(-1)?.lastIndex ?? 0) < lastIndex, "in-flight messages are not in index order");
+    invariant(
+      (this.#messages.at(-1)?.lastIndex ?? 0) < lastIndex,
+      "in-flight messages are not in index order",
+    );
     this.#messages.push({ lastIndex, bytes });
     this.#bytes += bytes;
   }
