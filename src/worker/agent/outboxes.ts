@@ -219,7 +219,7 @@ export function* reportMessages(
   if (part.length > 0) yield part;
 }
 
-function isHandBack({ outcome }: TaskReport): boolean {
+export function isHandBack({ outcome }: TaskReport): boolean {
   return outcome?.$case === "handedBack";
 }
 

@@ -34,6 +34,7 @@ import {
   ReportOutbox,
   decryptionFailureReport,
   handBackReport,
+  isHandBack,
 } from "./outboxes.js";
 import { StartPermit } from "./start-permit.js";
 import { type SendWake, WakeSender } from "./wake-sender.js";
@@ -220,7 +221,7 @@ export class WorkerAgent {
     const isConfirmed = await aborts.deliveredWithin(REVOCATION_WAIT_MS);
     const reports = this.#outbox
       .all()
-      .filter((one) => isConfirmed || !(aborts.has(one) || one.outcome?.$case === "handedBack"));
+      .filter((one) => isConfirmed || !(aborts.has(one) || isHandBack(one)));
     return { isConfirmed, reports };
   }
 
