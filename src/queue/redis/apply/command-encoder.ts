@@ -32,7 +32,7 @@ import {
   taskOperationOf,
 } from "./command-cost.js";
 import { PackedWriter } from "../records/message-pack.js";
-import { AWAITED_RELATIVES, encodeOptions, ELSEWHERE } from "../records/run-state.js";
+import { AWAITED_RELATIVES, encodeOptions, STORED_SEPARATELY } from "../records/run-state.js";
 import type { Payload } from "../../../wire/payload.js";
 import type { StepWrite } from "../../../gen/mesh/v1/steps.js";
 
@@ -375,7 +375,7 @@ function writeFinishItem(writer: PackedWriter, item: Finish): void {
 
 function writeFailure(writer: PackedWriter, { error, timedOut }: Dead, runAtMs: number): void {
   const stack = truncate(error?.stack ?? "", MAX_ERROR_STACK_LENGTH);
-  writer.message(TaskError, storedError(error, stack === "" ? "" : ELSEWHERE));
+  writer.message(TaskError, storedError(error, stack === "" ? "" : STORED_SEPARATELY));
   writer.array(4).number(attemptOutcome(timedOut)).text(historyText(error)).number(runAtMs);
   writer.text(stack);
 }

@@ -27,7 +27,7 @@ import { storedOutcome, storedStatus } from "./stored-enums.js";
  * Marks a result stored in a separate key, or an error stack stored in the history. No real text has this
  * value.
  */
-export const ELSEWHERE = "\u0001";
+export const STORED_SEPARATELY = "\u0001";
 /** Marks an attempt's stack as equal to that of the next attempt that has one. */
 const SAME_AS_NEXT = "\u0001";
 
@@ -127,13 +127,13 @@ function suspensionOf(stored: Buffer | undefined, runAtMs: number): TaskSuspensi
 
 function resultOf(stored: string): RunState["result"] {
   if (stored === "") return { kind: "none" };
-  return stored === ELSEWHERE ? { kind: "elsewhere" } : { kind: "inline", text: stored };
+  return stored === STORED_SEPARATELY ? { kind: "elsewhere" } : { kind: "inline", text: stored };
 }
 
 function errorOf(stored: Buffer, history: readonly AttemptRecord[]): TaskError | undefined {
   if (stored.length === 0) return undefined;
   const error = TaskError.decode(stored);
-  if (error.stack !== ELSEWHERE) return error;
+  if (error.stack !== STORED_SEPARATELY) return error;
   return { ...error, stack: history.findLast(({ stack }) => stack !== "")?.stack ?? "" };
 }
 

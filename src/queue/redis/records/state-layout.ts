@@ -39,9 +39,9 @@ export const FIELD = defineFields({
   WORKER: "string16",
   /** TaskDefinition in protobuf. Large data is stored in a separate key. */
   DEFINITION: "string32",
-  /** TaskError in protobuf, or "". Its stack is the marker `ELSEWHERE` if the history has it. */
+  /** TaskError in protobuf, or "". Its stack is the marker `STORED_SEPARATELY` if the history has it. */
   ERROR: "string16",
-  /** JSON text, "" for none, or the marker `ELSEWHERE` if it is stored in a separate key. */
+  /** JSON text, "" for none, or the marker `STORED_SEPARATELY` if it is stored in a separate key. */
   RESULT: "string32",
   /** Ended attempts except a completed one, oldest first, in MessagePack; "" for none. */
   HISTORY: "string32",
