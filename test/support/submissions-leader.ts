@@ -4,7 +4,7 @@ import type { Task, TaskDefinition } from "../../src/gen/mesh/v1/task.js";
 import { problemFrom } from "../../src/rpc/transport/status.js";
 import { FlowController } from "../../src/queue/leader/flow-controller.js";
 import { Submissions } from "../../src/queue/leader/submissions.js";
-import { UniqueKeyOutcomes } from "../../src/queue/leader/unique-key-outcomes.js";
+import { Verdicts } from "../../src/queue/leader/verdicts.js";
 import { AssignmentTable } from "../../src/queue/state/assignment-table.js";
 import { DefinitionCache } from "../../src/queue/state/definition-cache.js";
 import { SUPPORTED_VERSION } from "../../src/queue/state/mesh-version.js";
@@ -25,7 +25,7 @@ export function submissionsLeader(
   const stored = new Map<string, TaskDefinition>();
   const table = new AssignmentTable();
   const definitions = new DefinitionCache(1_000_000);
-  const uniqueKeyOutcomes = new UniqueKeyOutcomes();
+  const verdicts = new Verdicts(() => Promise.resolve(true));
   let index = 6;
 
   const ownerOf = (key: string): string | undefined =>
@@ -43,8 +43,8 @@ export function submissionsLeader(
     const assign = { $case: "assign", value: { nodeId: "n1", assignments } } as const;
     table.apply(index, { atMs: NOW_MS, commands: [{ kind: assign }] });
     definitions.add(tasks.filter(({ id }) => stored.has(id)));
-    uniqueKeyOutcomes.handleOutcome({ duplicates } as never);
-    uniqueKeyOutcomes.redisReached(index);
+    const outcome = { index, duplicates };
+    queueMicrotask(() => verdicts.record(outcome as never));
     return Promise.resolve(index);
   };
   const taskOf = (id: string): Task | undefined => {
@@ -55,7 +55,7 @@ export function submissionsLeader(
     new Map(keys.flatMap((key) => [[key, idOf(key)]] as const).filter(isFound));
 
   return new Submissions({
-    ...{ table, definitions, uniqueKeyOutcomes, now: () => NOW_MS, version: () => version },
+    ...{ table, definitions, verdicts, now: () => NOW_MS, version: () => version },
     proposer: {
       isClosed: false,
       lastExpiry: undefined,

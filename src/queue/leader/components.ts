@@ -5,7 +5,6 @@ import type { BalancerPolicy } from "../balancing/policy.js";
 import { QueueControls } from "../controls/queue-controls.js";
 import { QueueGates } from "../controls/queue-gates.js";
 import { PendingSet } from "../pending/pending-set.js";
-import type { ApplyOutcome } from "../redis/apply/apply-outcome.js";
 import { Schedules } from "../schedules/schedules.js";
 import { PREFETCH_SINCE, START_PERMITS_SINCE } from "../state/mesh-version.js";
 import { Placements } from "../why/placements.js";
@@ -35,8 +34,8 @@ import { StepRecorder } from "./step-recorder.js";
 import { Submissions } from "./submissions.js";
 import { SuspensionRecoverer } from "./suspension-recoverer.js";
 import { TaskRecall } from "./task-recall.js";
-import { UniqueKeyOutcomes } from "./unique-key-outcomes.js";
 import { VariableWriter } from "./variable-writer.js";
+import { Verdicts } from "./verdicts.js";
 import { WorkerDirectory } from "./worker-directory.js";
 
 /** Builds log entries: it batches commands, and assigns pending tasks to the workers' free slots. */
@@ -151,7 +150,7 @@ export interface RedisPipeline {
   readonly sync: RedisSync;
   readonly progress: RedisProgress;
   readonly backlog: Backlog;
-  readonly uniqueKeyOutcomes: UniqueKeyOutcomes;
+  readonly verdicts: Verdicts;
   readonly deadlines: DeadlineMonitor;
   readonly dependencies: DependencyResolver;
   readonly memory: MemoryMonitor;
@@ -161,14 +160,12 @@ export interface RedisPipeline {
 export interface RedisPipelineEvents {
   /** Called when Redis has applied more entries. */
   readonly onApplied: () => void;
-  /** Receives each new outcome. */
-  readonly onOutcome: (outcome: ApplyOutcome) => void;
 }
 
 export function createRedisPipeline(
   parts: ResolvedLeaderParts,
   { log, proposalTrigger, proposer, speculativeState, pending, promotions, affinity }: Scheduler,
-  { onApplied, onOutcome }: RedisPipelineEvents,
+  { onApplied }: RedisPipelineEvents,
 ): RedisPipeline {
   const { reader, committedLog, table, queues, schedules, definitions } = parts;
   const { startIndex, now, slackMs, version, logger } = parts;
@@ -180,7 +177,7 @@ export function createRedisPipeline(
     now,
     readLimit: parts.backlogReadLimit,
   });
-  const uniqueKeyOutcomes = new UniqueKeyOutcomes(slackMs);
+  const verdicts: Verdicts = new Verdicts((index) => progress.reached(index));
   const deadlines = new DeadlineMonitor({
     now,
     readStoredDeadlines: (nowMs, limit, redisIndex) =>
@@ -215,17 +212,16 @@ export function createRedisPipeline(
     promotions,
     affinity,
     backlog,
-    uniqueKeyOutcomes,
+    verdicts,
     deadlines,
     dependencies,
     memory,
     retention,
     onApplied,
-    onOutcome,
     onAwaited: () => sync.wake(),
   });
   const sync: RedisSync = new RedisSync(committedLog, parts.applier, progress, parts.snapshots);
-  return { sync, progress, backlog, uniqueKeyOutcomes, deadlines, dependencies, memory, retention };
+  return { sync, progress, backlog, verdicts, deadlines, dependencies, memory, retention };
 }
 
 /** Serves calls: it admits and validates them, passes their commands to the proposer, and responds. */
@@ -245,7 +241,7 @@ export interface RequestHandlers {
 export function createRequestHandlers(
   parts: ResolvedLeaderParts,
   { log, proposer, speculativeState, workers }: Scheduler,
-  { progress, uniqueKeyOutcomes, memory }: RedisPipeline,
+  { progress, verdicts, memory }: RedisPipeline,
 ): RequestHandlers {
   const { settings, reader, committedLog, table, definitions, now, monotonicMs, version } = parts;
   const admission = new Admission({
@@ -284,7 +280,7 @@ export function createRequestHandlers(
     proposer,
     speculativeState,
     progress,
-    uniqueKeyOutcomes,
+    verdicts,
     reader,
     committedLog,
     table,
@@ -302,13 +298,14 @@ export function createRequestHandlers(
     flowControl,
     proposer,
     progress,
+    verdicts,
     committedLog,
     table,
     version,
     startIndex: parts.startIndex,
     onStep: parts.onStep,
   });
-  const variables = new VariableWriter({ admission, flowControl, proposer, progress });
+  const variables = new VariableWriter({ admission, flowControl, proposer, progress, verdicts });
   const queues = new QueueControls(parts.queues, operations, version);
   const schedules = new Schedules({
     table: parts.schedules,

@@ -3,7 +3,7 @@
 // 1. The request handlers and the supervisor turn client calls and worker reports into commands.
 // 2. The scheduler proposes the waiting commands and new assignments as one log entry (`#propose`).
 // 3. Raft commits the entry, and the node applies it to the replicated tables (`committed`).
-// 4. The Redis pipeline applies it to Redis, which reports the outcome (`#handleOutcome`).
+// 4. The Redis pipeline applies it to Redis, which reports the outcome (verdicts.ts).
 //
 // components.ts defines these four groups and shows what each component depends on.
 import { notLeaderError } from "../../contract/errors.js";
@@ -13,7 +13,6 @@ import type { Command } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import { configuredChanges } from "../controls/queue-controls.js";
-import type { ApplyOutcome } from "../redis/apply/apply-outcome.js";
 import { SHUTDOWNS_SINCE } from "../state/mesh-version.js";
 import type { WaitReasons } from "../why/wait-reasons.js";
 import { CoalescingTrigger } from "./coalescing-trigger.js";
@@ -75,7 +74,6 @@ export class QueueLeader {
     this.#scheduler = createScheduler(this.#parts, () => this.#propose());
     this.#redis = createRedisPipeline(this.#parts, this.#scheduler, {
       onApplied: () => this.flowControl.releaseHeld(),
-      onOutcome: (outcome) => this.#handleOutcome(outcome),
     });
     this.#handlers = createRequestHandlers(this.#parts, this.#scheduler, this.#redis);
     this.#supervisor = createSupervisor(this.#parts, this.#scheduler, this.#handlers);
@@ -139,12 +137,6 @@ export class QueueLeader {
     // The microtask delays the Redis write until the commit notices of this event loop iteration are sent.
     if (this.#deferrable.delete(index)) this.#redis.sync.defer();
     else queueMicrotask(() => this.#applyTrigger.request());
-  }
-
-  /** Passes the outcome of an entry to the calls that wait for it. */
-  #handleOutcome(outcome: ApplyOutcome): void {
-    this.steps.handleOutcome(outcome);
-    this.variables.handleOutcome(outcome);
   }
 
   // Workers
@@ -270,7 +262,6 @@ export class QueueLeader {
     this.#redis.deadlines.stop();
     this.schedules.stop();
 
-    this.#redis.uniqueKeyOutcomes.close();
     this.#handlers.types.close();
     this.recall.close();
     this.#redis.progress.close();

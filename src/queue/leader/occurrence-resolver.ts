@@ -1,9 +1,11 @@
 // Records whether schedule occurrences with a unique key created a task. Only Redis knows that, so the leader
 // reads the result and writes it to the log, which updates the schedule table on every node. Until then the
-// table lists the occurrence as unresolved, so the next leader can resolve it.
+// table lists the occurrence as unresolved, so the next leader can resolve it. That leader never received the
+// outcome, which is why the result is read from Redis.
 import type { Command } from "../../gen/mesh/v1/command.js";
 import { isRedisFailure } from "../redis/errors.js";
 import type { ScheduleTable } from "../state/schedule-table.js";
+import type { Verdicts } from "./verdicts.js";
 
 /** Limits the size of one log entry. */
 const MAX_RESOLUTIONS_PER_COMMAND = 500;
@@ -18,11 +20,8 @@ export interface OccurrenceResolverParts {
     readonly lastIndex: number;
     command(kind: NonNullable<Command["kind"]>): Promise<number>;
   };
-  /**
-   * Waits until Redis has applied the log up to `index`. Resolves with false if Redis is unavailable or too
-   * slow.
-   */
-  readonly reached: (index: number) => Promise<boolean>;
+  readonly verdicts: Pick<Verdicts, "of">;
+  readonly isInSync: () => boolean;
 }
 
 export class OccurrenceResolver {
@@ -67,9 +66,10 @@ export class OccurrenceResolver {
 
   /** Waits until all proposed occurrences are resolved, unless Redis is unavailable. */
   async flush(): Promise<void> {
-    const { proposer, reached } = this.#parts;
-    const index = proposer.lastIndex;
-    if (!(await reached(index))) return;
+    const { proposer, verdicts, isInSync } = this.#parts;
+    if (!isInSync()) return;
+    const { index, isApplied } = await verdicts.of(Promise.resolve(proposer.lastIndex));
+    if (!isApplied) return;
     try {
       await this.resolve(index);
     } catch (error) {

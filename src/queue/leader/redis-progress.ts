@@ -1,6 +1,7 @@
 // Tracks how much of the log Redis has applied. As Redis advances, it processes the outcomes, drops the
 // speculative state that Redis now reflects and reads the backlog.
 import type { DefinitionCache } from "../state/definition-cache.js";
+import { mayMatchExisting } from "../state/definition-rules.js";
 import type { PendingSet } from "../pending/pending-set.js";
 import type { ApplyOutcome } from "../redis/apply/apply-outcome.js";
 import { RedisUnavailable } from "../redis/errors.js";
@@ -21,7 +22,7 @@ import type { MemoryMonitor } from "./memory-monitor.js";
 import type { PromotionClock } from "./promotion-clock.js";
 import type { CommittedLog, RedisSyncEvents, SyncState } from "./redis-sync.js";
 import type { Retention } from "./retention.js";
-import type { UniqueKeyOutcomes } from "./unique-key-outcomes.js";
+import type { Verdicts } from "./verdicts.js";
 
 /** How long to wait for Redis to apply a committed entry. */
 const APPLY_TIMEOUT_MS = 2_000;
@@ -43,7 +44,7 @@ export interface RedisProgressParts {
   readonly affinity?: Pick<Affinity, "tryHold">;
   readonly speculativeState: SpeculativeState;
   readonly promotions: PromotionClock;
-  readonly uniqueKeyOutcomes: UniqueKeyOutcomes;
+  readonly verdicts: Verdicts;
   readonly deadlines: DeadlineMonitor;
   readonly dependencies: DependencyResolver;
   readonly retention: Retention;
@@ -51,8 +52,6 @@ export interface RedisProgressParts {
   readonly proposer: EntryProposer;
   readonly memory: MemoryMonitor;
   readonly proposalTrigger: CoalescingTrigger;
-  /** Receives each new outcome. */
-  readonly onOutcome?: (outcome: ApplyOutcome) => void;
   /** Called when Redis has applied more entries. */
   readonly onApplied?: () => void;
   /** Called when a caller starts waiting for Redis, so that no entry stays deferred. */
@@ -88,7 +87,8 @@ export class RedisProgress implements RedisSyncEvents {
       table: parts.schedules,
       reader: parts.reader,
       proposer: parts.proposer,
-      reached: async (index) => this.#state.kind === "in-sync" && this.reached(index),
+      verdicts: parts.verdicts,
+      isInSync: () => this.#state.kind === "in-sync",
     });
   }
 
@@ -156,7 +156,7 @@ export class RedisProgress implements RedisSyncEvents {
 
   async onProgress(redisIndex: number, outcomes: readonly ApplyOutcome[]): Promise<boolean> {
     const { log, speculativeState, pending, proposalTrigger } = this.#parts;
-    const { retention, uniqueKeyOutcomes, deadlines, dependencies } = this.#parts;
+    const { retention, deadlines, dependencies } = this.#parts;
     this.#redisIndex = redisIndex;
     for (const { index, settle } of this.#waiters) if (index <= redisIndex) settle(true);
     log.redisReached(redisIndex);
@@ -166,7 +166,6 @@ export class RedisProgress implements RedisSyncEvents {
     // This must follow the outcomes, because a later entry in the batch may supersede one of them.
     const hasPromoted = speculativeState.redisReached(redisIndex);
     retention.redisReached(redisIndex);
-    uniqueKeyOutcomes.redisReached(redisIndex);
     deadlines.redisReached(redisIndex);
     dependencies.redisReached(redisIndex);
     if (this.#closed || redisIndex < this.#trustedAfterIndex) return true;
@@ -211,11 +210,10 @@ export class RedisProgress implements RedisSyncEvents {
 
   /** Processes what only Redis knows, such as tasks that became pending, duplicates and contradictions. */
   #handleOutcome(outcome: ApplyOutcome): void {
-    const { speculativeState, pending, uniqueKeyOutcomes, definitions, logger } = this.#parts;
+    const { speculativeState, pending, verdicts, definitions, logger } = this.#parts;
     const retried = outcome.retried.flatMap((one) => (one.result === "pending" ? one.task : []));
-    uniqueKeyOutcomes.handleOutcome(outcome);
+    verdicts.record(outcome);
     this.#parts.dependencies.handleOutcome(outcome);
-    this.#parts.onOutcome?.(outcome);
     if (outcome.wakeAtMs !== undefined) this.#parts.promotions.schedule(outcome.wakeAtMs);
     for (const key of outcome.releasedKeys) this.#parts.backlog.checkHead(key);
     // An entry's operations apply in order, so one may cancel a task that an earlier one retried.
@@ -230,9 +228,9 @@ export class RedisProgress implements RedisSyncEvents {
     for (const { id } of outcome.duplicates) {
       const sequence = pending.get(id)?.sequence ?? 0;
       if (sequence >= taskSequence(outcome.index, 0)) pending.remove(id);
-      // A schedule occurrence is skipped if another task holds its key, so that duplicate is expected.
-      const { schedule = "" } = definitions.get(id) ?? {};
-      if (schedule !== "" || uniqueKeyOutcomes.isTracking(id)) continue;
+      // Only Redis can detect that another task holds the key, so such a duplicate is expected.
+      const definition = definitions.get(id);
+      if (definition !== undefined && mayMatchExisting(definition)) continue;
       logger.warn({ taskId: id, index: outcome.index }, "a known task was submitted again");
     }
     for (const { id, reason } of outcome.contradictions) {

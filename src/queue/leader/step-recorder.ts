@@ -16,7 +16,7 @@ import {
   type StepWrite,
 } from "../../gen/mesh/v1/steps.js";
 import type { RecordStepsRequest } from "../../gen/mesh/v1/task_service.js";
-import type { ApplyOutcome, StepVerdict } from "../redis/apply/apply-outcome.js";
+import type { StepVerdict } from "../redis/apply/apply-outcome.js";
 import { RESERVED_STEPS_SINCE, SUPPORTED_VERSION, STEPS_SINCE } from "../state/mesh-version.js";
 import {
   checkNameAndValue,
@@ -30,6 +30,7 @@ import type { FlowController } from "./flow-controller.js";
 import type { LeaderParts } from "./leader-parts.js";
 import { stepLength } from "./outgoing-commands.js";
 import type { RedisProgress } from "./redis-progress.js";
+import type { Verdicts } from "./verdicts.js";
 
 /** An upper bound on the size of an encrypted value: base64 expansion plus a header. */
 const ENCRYPTION_GROWTH = 2;
@@ -60,6 +61,7 @@ export interface StepRecorderParts extends Pick<
   readonly committedLog: Pick<LeaderParts["committedLog"], "appliedIndex">;
   readonly proposer: Pick<EntryProposer, "recordSteps">;
   readonly progress: Pick<RedisProgress, "state" | "reached">;
+  readonly verdicts: Pick<Verdicts, "of">;
   readonly admission: Pick<Admission, "admitSubmission" | "admitSteps">;
 }
 
@@ -71,9 +73,8 @@ interface Usage {
 
 export class StepRecorder {
   readonly #parts: StepRecorderParts;
-  /** The writes of each entry whose verdicts have not arrived, by log index. */
-  readonly #proposedWrites = new Map<number, readonly StepWrite[]>();
-  readonly #verdicts = new WeakMap<StepWrite, StepVerdict | undefined>();
+  /** Where each proposed write is in the log. Redis reports an entry's verdicts by position. */
+  readonly #locations = new WeakMap<StepWrite, { index: number; position: number }>();
   readonly #usage = {
     user: new WeakMap<RunningTask, Usage>(),
     reserved: new WeakMap<RunningTask, Usage>(),
@@ -112,9 +113,11 @@ export class StepRecorder {
     try {
       const writes = steps.map((step) => this.#withBudget(step));
       const rejections = writes.map((step) => this.#rejectionBeforeCommit(step, queues));
-      await this.#commit(writes.filter((_, position) => rejections[position] === undefined));
+      const valid = writes.filter((_, position) => rejections[position] === undefined);
+      const verdictOf = await this.#commit(valid);
       return writes.map(
-        (step, position) => rejections[position] ?? this.#rejectionAfterCommit(step),
+        (step, position) =>
+          rejections[position] ?? this.#rejectionAfterCommit(step, verdictOf(step)),
       );
     } finally {
       release?.();
@@ -132,8 +135,8 @@ export class StepRecorder {
     const event = this.#eventOf(id, name, value);
     const { events, eventBytes } = BUDGETS[budgetOf(event)];
     const release = await this.#parts.flowControl.enqueue({}, [creditBytesOf([event])])[0];
-    await this.#commit([event]).finally(release);
-    switch (this.#verdictOf(event)) {
+    const verdictOf = await this.#commit([event]).finally(release);
+    switch (verdictOf(event)) {
       case "stored":
         return { created: true };
       case "repeated":
@@ -160,18 +163,7 @@ export class StepRecorder {
   }
 
   trackEntry({ index, steps }: ProposedEntry): void {
-    if (steps.length > 0) this.#proposedWrites.set(index, steps);
-  }
-
-  handleOutcome({ index, stepVerdicts }: ApplyOutcome): void {
-    this.#proposedWrites
-      .get(index)
-      ?.forEach((step, position) => this.#verdicts.set(step, stepVerdicts?.[position]));
-    // Outcomes arrive in log order, so an earlier entry without one will never get it.
-    for (const proposedIndex of this.#proposedWrites.keys()) {
-      if (proposedIndex > index) break;
-      this.#proposedWrites.delete(proposedIndex);
-    }
+    steps.forEach((step, position) => this.#locations.set(step, { index, position }));
   }
 
   #eventOf(taskId: string, name: string, value: string): StepWrite {
@@ -223,17 +215,27 @@ export class StepRecorder {
     }
   }
 
-  async #commit(steps: readonly StepWrite[]): Promise<void> {
-    if (steps.length === 0) return;
-    const { proposer, progress, table, onStep } = this.#parts;
+  /** @returns a function that gives a step's verdict, or throws QueueError "outcome_unknown" */
+  async #commit(steps: readonly StepWrite[]): Promise<(step: StepWrite) => StepVerdict> {
+    if (steps.length === 0) return () => "stored";
+    const { proposer, verdicts, table, onStep } = this.#parts;
     const isWithinLimits = steps.map((step) => this.#countTowardLimits(step)).every(Boolean);
-    const lastIndex = await proposer.recordSteps(steps);
-    // An attempt that is still running was running when its step was applied.
-    const isStored =
-      isWithinLimits && steps.every(({ taskId, fence }) => table.get(taskId)?.fence === fence);
-    // Only Redis can distinguish a new step from a repeated one, which must not reach `onStep`.
-    if (!isStored || onStep !== undefined) await progress.reached(lastIndex);
-    else for (const step of steps) this.#verdicts.set(step, "stored");
+    let needsVerdict = true;
+    const { outcomes } = await verdicts.of(proposer.recordSteps(steps), () => {
+      // An attempt that is still running was running when its step was applied.
+      const isStored =
+        isWithinLimits && steps.every(({ taskId, fence }) => table.get(taskId)?.fence === fence);
+      // Only Redis can distinguish a new step from a repeated one, which must not reach `onStep`.
+      return (needsVerdict = !isStored || onStep !== undefined);
+    });
+    if (!needsVerdict) return () => "stored";
+    return (step) => {
+      const { index, position = 0 } = this.#locations.get(step) ?? {};
+      const verdict = outcomes.find((one) => one.index === index)?.stepVerdicts?.[position];
+      if (verdict !== undefined) return verdict;
+      const message = "Redis did not confirm the write: send it again";
+      throw new QueueError("outcome_unknown", message, RETRY);
+    };
   }
 
   /** Counts a step, and returns whether its task is certain to stay within the limits. */
@@ -254,24 +256,13 @@ export class StepRecorder {
     return usage.steps <= BUDGETS[budget].steps && usage.bytes <= BUDGETS[budget].stepBytes;
   }
 
-  #rejectionAfterCommit(step: StepWrite): QueueError | undefined {
-    const verdict = this.#verdictOf(step);
+  #rejectionAfterCommit(step: StepWrite, verdict: StepVerdict): QueueError | undefined {
     if (verdict === "stored") this.#parts.onStep?.(step);
     if (verdict === "stored" || verdict === "repeated") return undefined;
     if (verdict !== "over-limit") return attemptFinishedError(step.taskId, step.fence);
     const { steps, stepBytes } = BUDGETS[budgetOf(step)];
     const limit = `${steps} ${step.reserved === true ? "internal " : ""}steps and ${stepBytes} bytes of results`;
     return overLimitError(step.name, `${limit}: move work into child tasks, or return less`);
-  }
-
-  #verdictOf(step: StepWrite): StepVerdict {
-    const verdict = this.#verdicts.get(step);
-    if (verdict !== undefined) return verdict;
-    throw new QueueError(
-      "outcome_unknown",
-      "Redis did not confirm the write: send it again",
-      RETRY,
-    );
   }
 }
 

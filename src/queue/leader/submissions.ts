@@ -35,14 +35,14 @@ import {
   SubmissionResponses,
   type SubmissionResponsesParts,
 } from "./submission-responses.js";
-import { outcomeUnknown, type UniqueKeyOutcomes } from "./unique-key-outcomes.js";
+import type { Verdicts } from "./verdicts.js";
 
 export interface SubmissionParts extends DeduplicatorParts, SubmissionResponsesParts {
   readonly reader: DeduplicatorParts["reader"];
   readonly admission: Pick<Admission, "admitSubmission">;
   readonly flowControl: Pick<FlowController, "enqueue" | "sliceBytes">;
   readonly proposer: Pick<EntryProposer, "submit" | "isClosed" | "lastExpiry" | "lastIndex">;
-  readonly uniqueKeyOutcomes: UniqueKeyOutcomes;
+  readonly verdicts: Pick<Verdicts, "of">;
   readonly defaults: SubmissionDefaults;
   readonly types: Pick<KnownTypes, "waitForWorkers" | "accepts" | "rejectionMessage">;
   /** The active mesh version. Default: the latest. */
@@ -299,21 +299,26 @@ export class Submissions {
   }
 
   async #propose(tasks: readonly TaskDefinition[]): Promise<CommitResult> {
-    const tracked = tasks
-      .filter(mayMatchExisting)
-      .map((task) => ({ task, outcome: this.#parts.uniqueKeyOutcomes.track(task.id) }));
-    try {
-      const index = tasks.length === 0 ? 0 : await this.#parts.proposer.submit(tasks);
-      const resolvedIds = tracked.map(async ({ task, outcome }) => {
-        const resolvedId = outcome
-          .wait(index)
-          .then((existingId) => existingId ?? this.#readResolvedId(task, index));
-        return [task.id, await resolvedId.catch(asQueueError)] as const;
-      });
-      return { index, resolvedIds: new Map(await Promise.all(resolvedIds)) };
-    } finally {
-      for (const { outcome } of tracked) outcome.drop();
-    }
+    if (tasks.length === 0) return { index: 0, resolvedIds: new Map() };
+    const { proposer, verdicts } = this.#parts;
+    const committed = proposer.submit(tasks);
+    // Whether a submission with a unique or debounce key created a task is known only after Redis has applied it.
+    const keyed = tasks.filter(mayMatchExisting);
+    if (keyed.length === 0) return { index: await committed, resolvedIds: new Map() };
+    const { index, isApplied, outcomes } = await verdicts.of(committed);
+    const existingIds = new Map(
+      outcomes.flatMap(({ duplicates }) => duplicates.map((one) => [one.id, one.existingId])),
+    );
+    const resolvedIds = keyed.map(async (task) => {
+      // A report of a duplicate can be lost, so its absence does not show that the task was created.
+      const resolvedId =
+        existingIds.get(task.id) ??
+        (isApplied
+          ? await this.#readResolvedId(task, index).catch(asQueueError)
+          : outcomeUnknown());
+      return [task.id, resolvedId] as const;
+    });
+    return { index, resolvedIds: new Map(await Promise.all(resolvedIds)) };
   }
 
   /**
@@ -363,6 +368,12 @@ function slicesOf(items: readonly SubmitTaskRequest[], sliceBytes: number): Slic
     bytes = 0;
   });
   return slices;
+}
+
+/** The error for a committed submission whose outcome cannot be read. */
+function outcomeUnknown(): QueueError {
+  const message = "could not check the key in Redis: submit the task again";
+  return new QueueError("outcome_unknown", message, { retryAfterMs: 1_000 });
 }
 
 function leadershipLostError(): QueueError {

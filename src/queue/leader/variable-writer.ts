@@ -1,16 +1,15 @@
 // Commits writes of variables. Redis checks their conditions, so a write is acknowledged once Redis has
 // applied its entry and returned the outcome.
-import { randomBytes } from "node:crypto";
 import { QueueError } from "../../contract/errors.js";
 import { ITEM_CREDIT_BYTES } from "../../contract/input/request-limits.js";
 import { bytesOf, checkWrite, itemCountOf } from "../../contract/input/variable-rules.js";
 import type { QueueVariableWrite } from "../../gen/mesh/v1/command.js";
 import type { VariableOutcome, VariableWrite } from "../../gen/mesh/v1/variable.js";
-import type { ApplyOutcome } from "../redis/apply/apply-outcome.js";
 import type { Admission } from "./admission.js";
 import type { EntryProposer } from "./entry-proposer.js";
 import type { FlowController } from "./flow-controller.js";
 import type { RedisProgress } from "./redis-progress.js";
+import type { Verdicts } from "./verdicts.js";
 
 /** Limits per command. The first write is always accepted, whatever its size. */
 const MAX_WRITES = 1_000;
@@ -21,7 +20,8 @@ const RETRY = { retryAfterMs: 200 };
 export interface VariableWriterParts {
   readonly flowControl: Pick<FlowController, "enqueue">;
   readonly proposer: Pick<EntryProposer, "command">;
-  readonly progress: Pick<RedisProgress, "state" | "reached">;
+  readonly progress: Pick<RedisProgress, "state">;
+  readonly verdicts: Pick<Verdicts, "of">;
   readonly admission: Pick<Admission, "admitSteps">;
 }
 
@@ -30,15 +30,13 @@ interface Batch {
   items: number;
   bytes: number;
   readonly committed: Promise<number>;
+  /** The outcomes that Redis reported, by the ID of the write. */
+  readonly outcomes: Promise<ReadonlyMap<string, VariableOutcome>>;
 }
 
 export class VariableWriter {
   readonly #parts: VariableWriterParts;
-  /** Distinguishes this leader's writes from those of earlier leaders, whose outcomes it may also receive. */
-  readonly #idPrefix = randomBytes(6).toString("base64url");
   #writeCount = 0;
-  /** By the ID of each write in flight. */
-  readonly #outcomes = new Map<string, VariableOutcome | undefined>();
   /** The batch that has not been proposed yet and still accepts writes. */
   #openBatch: Batch | undefined;
   #lastCommitted: Promise<unknown> = Promise.resolve();
@@ -63,28 +61,15 @@ export class VariableWriter {
     admission.admitSteps();
     const bytes = ITEM_CREDIT_BYTES + bytesOf(write);
     const release = await flowControl.enqueue({}, [bytes])[0];
-    const id = `${this.#idPrefix}${(this.#writeCount += 1).toString(36)}`;
-    this.#outcomes.set(id, undefined);
-    try {
-      const index = await this.#add({ id, queue, write }, itemCountOf(write), bytes).finally(
-        release,
-      );
-      await progress.reached(index);
-      const outcome = this.#outcomes.get(id);
-      if (outcome !== undefined) return [outcome, index];
-      throw new QueueError("outcome_unknown", "Redis did not confirm the write", RETRY);
-    } finally {
-      this.#outcomes.delete(id);
-    }
+    const id = (this.#writeCount += 1).toString(36);
+    const { committed, outcomes } = this.#add({ id, queue, write }, itemCountOf(write), bytes);
+    const index = await committed.finally(release);
+    const outcome = (await outcomes).get(id);
+    if (outcome !== undefined) return [outcome, index];
+    throw new QueueError("outcome_unknown", "Redis did not confirm the write", RETRY);
   }
 
-  handleOutcome({ variableWrites = [] }: ApplyOutcome): void {
-    for (const [id, outcome] of variableWrites) {
-      if (this.#outcomes.has(id)) this.#outcomes.set(id, outcome);
-    }
-  }
-
-  #add(write: QueueVariableWrite, items: number, bytes: number): Promise<number> {
+  #add(write: QueueVariableWrite, items: number, bytes: number): Batch {
     const openBatch = this.#openBatch;
     const fits =
       openBatch !== undefined &&
@@ -95,7 +80,7 @@ export class VariableWriter {
     batch.writes.push(write);
     batch.items += items;
     batch.bytes += bytes;
-    return batch.committed;
+    return batch;
   }
 
   /** One command is in flight at a time. Writes that arrive meanwhile share the next. */
@@ -106,6 +91,11 @@ export class VariableWriter {
       return this.#parts.proposer.command({ $case: "writeVariables", value: { writes } });
     });
     this.#lastCommitted = committed.catch(() => undefined);
-    return (this.#openBatch = { writes, items: 0, bytes: 0, committed });
+    const outcomes = this.#parts.verdicts.of(committed).then(
+      ({ outcome }) => new Map(outcome?.variableWrites),
+      // The writers receive this error from `committed`.
+      () => new Map<string, VariableOutcome>(),
+    );
+    return (this.#openBatch = { writes, items: 0, bytes: 0, committed, outcomes });
   }
 }

@@ -5,6 +5,7 @@ import type { WriteVariablesCommand } from "../../../src/gen/mesh/v1/command.js"
 import { VariableOutcome, type VariableSelector } from "../../../src/gen/mesh/v1/variable.js";
 import { variableHandlers } from "../../../src/node/leadership/leader-variables.js";
 import { VariableWriter } from "../../../src/queue/leader/variable-writer.js";
+import { Verdicts } from "../../../src/queue/leader/verdicts.js";
 import { RedisUnavailable } from "../../../src/queue/redis/errors.js";
 import { withVersionCheck } from "../../../src/rpc/calls/version-support.js";
 import { emptyOutcome } from "../../queue/redis/applied-log.js";
@@ -22,16 +23,18 @@ const CONTEXT = {
 /** A leader that commits immediately, and whose Redis cannot be read. */
 function fakeLeader({ version = 4, confirms = true } = {}) {
   const commands: WriteVariablesCommand[] = [];
-  const variables: VariableWriter = new VariableWriter({
+  const verdicts = new Verdicts(() => Promise.resolve(confirms));
+  const variables = new VariableWriter({
+    verdicts,
     flowControl: { enqueue: () => [] },
     admission: { admitSteps: () => undefined },
-    progress: { state: { kind: "in-sync" }, reached: () => Promise.resolve(confirms) },
+    progress: { state: { kind: "in-sync" } },
     proposer: {
       command: (kind) => {
         if (kind.$case !== "writeVariables") throw new Error(`unexpected ${kind.$case}`);
         const index = commands.push(kind.value);
         const written = kind.value.writes.map(({ id }) => [id, VariableOutcome.WRITTEN] as const);
-        if (confirms) variables.handleOutcome({ ...emptyOutcome(index), variableWrites: written });
+        if (confirms) verdicts.record({ ...emptyOutcome(index), variableWrites: written });
         return Promise.resolve(index);
       },
     },

@@ -5,6 +5,7 @@ import type { TaskReport } from "../../../src/gen/mesh/v1/worker_service.js";
 import { Admission } from "../../../src/queue/leader/admission.js";
 import { FlowController } from "../../../src/queue/leader/flow-controller.js";
 import { StepRecorder, type StepRecorderParts } from "../../../src/queue/leader/step-recorder.js";
+import { Verdicts } from "../../../src/queue/leader/verdicts.js";
 import type { StepVerdict } from "../../../src/queue/redis/apply/apply-outcome.js";
 import { AssignmentTable } from "../../../src/queue/state/assignment-table.js";
 import { endingOf } from "../../../src/queue/task/attempt-ending.js";
@@ -33,7 +34,9 @@ function recorderWith(
 ): StepRecorder {
   const table = new AssignmentTable();
   table.restore([runningTask("a", 1)]);
+  const verdicts = new Verdicts(() => Promise.resolve(true));
   const recorder: StepRecorder = new StepRecorder({
+    verdicts,
     table,
     startIndex: 1,
     flowControl: new FlowController({ monotonicMs: () => 0, redisLagMs: () => 0 }),
@@ -43,8 +46,8 @@ function recorderWith(
     proposer: {
       recordSteps: (steps) => {
         recorder.trackEntry({ index: 2, tasks: [], steps });
-        if (verdict !== undefined)
-          recorder.handleOutcome({ ...emptyOutcome(2), stepVerdicts: [verdict] });
+        const outcome = { ...emptyOutcome(2), stepVerdicts: [verdict] };
+        if (verdict !== undefined) queueMicrotask(() => verdicts.record(outcome));
         return Promise.resolve(2);
       },
     },

@@ -5,7 +5,7 @@ import { describe, expect, test } from "vitest";
 import type { Task, TaskDefinition } from "../../../src/gen/mesh/v1/task.js";
 import type { SubmitTaskRequest, SubmitTaskResult } from "../../../src/gen/mesh/v1/task_service.js";
 import { AssignmentTable } from "../../../src/queue/state/assignment-table.js";
-import { UniqueKeyOutcomes } from "../../../src/queue/leader/unique-key-outcomes.js";
+import { Verdicts } from "../../../src/queue/leader/verdicts.js";
 import { DefinitionCache } from "../../../src/queue/state/definition-cache.js";
 import { QueueError } from "../../../src/contract/errors.js";
 import { RedisUnavailable } from "../../../src/queue/redis/errors.js";
@@ -64,7 +64,7 @@ function createFixture() {
     table: new AssignmentTable(),
     committedLog: { appliedIndex: () => applied.index },
     definitions,
-    uniqueKeyOutcomes: new UniqueKeyOutcomes(),
+    verdicts: new Verdicts(() => Promise.resolve(false)),
     reader: {
       uniqueKeyOwners: () => Promise.resolve(new Map()),
       newestWithKey: () => Promise.resolve(new Map()),
