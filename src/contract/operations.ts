@@ -273,6 +273,19 @@ export const RPCS = {
     runsOn: "leader",
     tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
   },
+  transact: {
+    right: "operate",
+    scope: "custom",
+    runsOn: "leader",
+    idempotentWrite: true,
+    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
+  },
+  queryQueue: {
+    right: "operate",
+    scope: "queue",
+    runsOn: "leader",
+    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
+  },
   writeVariables: {
     right: "operate",
     scope: "queue",

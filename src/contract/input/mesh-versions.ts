@@ -4,6 +4,8 @@ import { QueueError } from "../errors.js";
 
 /** From this mesh version on, tasks can be debounced, edited, deleted, found by key and given a retention. */
 export const TASK_CONTROL_SINCE = 4;
+/** From this mesh version on, batches can be atomic, and transactions and queries are available. */
+export const TRANSACTIONS_SINCE = 5;
 
 /** A new mesh activates its version within this time. */
 const RETRY_AFTER_MS = 1_000;

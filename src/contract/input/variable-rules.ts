@@ -14,6 +14,9 @@ export const VARIABLE_LIMITS = {
    */
   items: 1_000,
   writeBytes: 1_310_720,
+  /** Including those that its tasks own. */
+  perQueue: 5_000_000,
+  bytesPerQueue: 2_147_483_648,
 } as const;
 
 const { keyLength, valueBytes, noticeBytes, items, writeBytes } = VARIABLE_LIMITS;
@@ -68,7 +71,8 @@ function checkKey(
   requireThat(fits, `${field}.key`, `must have ${minLength} to ${keyLength} characters`);
 }
 
-function checkText(field: string, text: string, maxBytes: number): void {
+/** @throws QueueError "invalid_field" */
+export function checkText(field: string, text: string, maxBytes: number): void {
   requireThat(Buffer.byteLength(text) <= maxBytes, field, `must have at most ${maxBytes} bytes`);
   requireThat(!STARTS_WITH_CONTROL.test(text), field, "must not start with a control character");
 }

@@ -202,6 +202,7 @@ function createQueueHandlers(
       leadership,
       reader: redis.reader,
       variables: redis.variables,
+      queries: redis.queries,
       waitForAcknowledged,
       version: () => machine.version.active,
       now,

@@ -22,6 +22,7 @@ import { OperationReader } from "../../queue/redis/operation-reader.js";
 import { QueueReader } from "../../queue/redis/queue-reader.js";
 import { TaskReader } from "../../queue/redis/reader.js";
 import { RedisRestorer } from "../../queue/redis/restorer.js";
+import { QueryReader } from "../../queue/redis/query-reader.js";
 import { VariableReader } from "../../queue/redis/variable-reader.js";
 import {
   checkCommandAccess,
@@ -56,6 +57,7 @@ export class NodeRedis {
   readonly operations: OperationReader;
   readonly queues: QueueReader;
   readonly variables: VariableReader;
+  readonly queries: QueryReader;
   readonly applier: RedisApplier;
   readonly restorer: RedisRestorer;
   readonly progress: ProgressWriter;
@@ -98,6 +100,7 @@ export class NodeRedis {
     this.operations = new OperationReader(readerOptions);
     this.queues = new QueueReader(this.#reader.client, keys);
     this.variables = new VariableReader(readerOptions);
+    this.queries = new QueryReader(readerOptions);
     this.applier = new RedisApplier({
       redis: this.#writer.client,
       keys,

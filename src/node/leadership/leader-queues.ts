@@ -83,9 +83,9 @@ class LeaderQueues {
   }
 
   /** @throws QueueError "not_leader", "invalid_field", "too_many_items", "overloaded" */
-  async limit({ name, limits, operation }: LimitQueueRequest): Promise<Queue> {
+  async limit({ name, limits, operation, only }: LimitQueueRequest): Promise<Queue> {
     const { queues, recall } = this.#options.leadership.requireLeader();
-    const controls = await queues.setLimits(operation, name, limits);
+    const controls = await queues.setLimits(operation, name, limits, only);
     await recall.recallQueue(name);
     return this.#queueWithCounts(controls);
   }

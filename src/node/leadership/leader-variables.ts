@@ -1,6 +1,10 @@
-// Serves the calls that read and write the variables of a queue.
+// Serves the calls on which frameworks are built: variables, transactions and queries.
 import { QueueError } from "../../contract/errors.js";
-import { notUpgraded, TASK_CONTROL_SINCE } from "../../contract/input/mesh-versions.js";
+import {
+  notUpgraded,
+  TASK_CONTROL_SINCE,
+  TRANSACTIONS_SINCE,
+} from "../../contract/input/mesh-versions.js";
 import { checkSelectors } from "../../contract/input/variable-rules.js";
 import {
   type ReadVariablesRequest,
@@ -8,19 +12,25 @@ import {
   type VariablePage,
   VariableWrite,
 } from "../../gen/mesh/v1/variable.js";
+import type { Transactions } from "../../queue/leader/transactions.js";
 import type { VariableWriter } from "../../queue/leader/variable-writer.js";
 import { isRedisFailure } from "../../queue/redis/errors.js";
+import type { QueryReader } from "../../queue/redis/query-reader.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
 import type { VariableReader } from "../../queue/redis/variable-reader.js";
+import { problemFrom } from "../../rpc/transport/status.js";
 import type { Handlers } from "../api/handlers.js";
 import { asUnavailable } from "../reads/task-reads.js";
 
 const EMPTY_WRITE = VariableWrite.decode(new Uint8Array());
 
 export interface VariableHandlersOptions {
-  readonly leadership: { requireLeader(): { readonly variables: VariableWriter } };
+  readonly leadership: {
+    requireLeader(): { readonly variables: VariableWriter; readonly transactions: Transactions };
+  };
   readonly reader: Pick<TaskReader, "readAtIndex">;
   readonly variables: Pick<VariableReader, "read">;
+  readonly queries: Pick<QueryReader, "query">;
   /** Resolves with a log index that includes every acknowledged write, once Redis has applied it. */
   readonly waitForAcknowledged: () => Promise<number>;
   /** The active mesh version. */
@@ -28,10 +38,13 @@ export interface VariableHandlersOptions {
   readonly now: () => number;
 }
 
-export type VariableHandlers = Pick<Handlers<"queues">, "readVariables" | "writeVariables">;
+export type VariableHandlers = Pick<
+  Handlers<"queues">,
+  "readVariables" | "writeVariables" | "transact" | "queryQueue"
+>;
 
 export function variableHandlers(options: VariableHandlersOptions): VariableHandlers {
-  const { leadership, reader, variables, waitForAcknowledged, version, now } = options;
+  const { leadership, reader, variables, queries, waitForAcknowledged, version, now } = options;
 
   function check(call: string, { name, selectors }: ReadVariablesRequest): void {
     leadership.requireLeader();
@@ -46,6 +59,19 @@ export function variableHandlers(options: VariableHandlersOptions): VariableHand
   }
 
   return {
+    transact: (request) => leadership.requireLeader().transactions.transact(request, problemFrom),
+    queryQueue: async (request) => {
+      leadership.requireLeader();
+      if (version() < TRANSACTIONS_SINCE) throw notUpgraded("queryQueue", TRANSACTIONS_SINCE);
+      try {
+        const results = await reader.readAtIndex(await waitForAcknowledged(), () =>
+          queries.query(request, now()),
+        );
+        return { results, nowMs: Math.floor(now()) };
+      } catch (error) {
+        throw asUnavailable(error);
+      }
+    },
     readVariables: async (request) => {
       check("readVariables", request);
       try {

@@ -102,7 +102,8 @@ function taskToRun(
     tracestate,
     after,
     createdAtMs: definition.createdAtMs,
-    resumed: assignment.resumed,
+    // A listed task is marked as edited if it has variables or children, which its worker must read as well.
+    resumed: assignment.resumed ?? (assignment.place === undefined ? undefined : definition.edited),
     ordered: isOrdered ? true : undefined,
     prefetched: assignment.behindSlots === undefined ? undefined : true,
   });

@@ -16,11 +16,12 @@ import {
   type QueueLimits,
   type RateLimit,
 } from "../../gen/mesh/v1/queue.js";
-import { notUpgraded } from "../../contract/input/mesh-versions.js";
+import { notUpgraded, TRANSACTIONS_SINCE } from "../../contract/input/mesh-versions.js";
 import { hasRetention, isRetentionOnly } from "../../contract/resources/queue.js";
 import { KEYS_SINCE, SUPPORTED_VERSION, TASK_CONTROL_SINCE } from "../state/mesh-version.js";
 import { checkedRetention } from "../../contract/input/define-task.js";
 import {
+  SEPARATE_LIMITS,
   DEFAULT_WEIGHT,
   MAX_CONFIGURED_QUEUES,
   NO_LIMITS,
@@ -85,7 +86,12 @@ export class QueueControls {
     operation: Operation | undefined,
     name: string,
     limits: QueueLimits | undefined,
+    only?: string,
   ): Promise<Controls> {
+    if (only !== undefined && this.#version() < TRANSACTIONS_SINCE)
+      throw notUpgraded("only", TRANSACTIONS_SINCE);
+    const isKnown = only === undefined || SEPARATE_LIMITS.some((known) => known === only);
+    requireThat(isKnown, "only", `must be one of ${SEPARATE_LIMITS.join(", ")}`);
     if (hasKeyLimits(limits?.perKey) && this.#version() < KEYS_SINCE) {
       throw keysNotSupported("perKey");
     }
@@ -93,7 +99,8 @@ export class QueueControls {
       throw notUpgraded("retention", TASK_CONTROL_SINCE);
     }
     const resolved = resolvedLimits(limits);
-    const changesRetentionOnly = limits !== undefined && isRetentionOnly(limits);
+    const changesRetentionOnly =
+      limits !== undefined && only === undefined && isRetentionOnly(limits);
     // An older mesh version has no retention setting to remove.
     const retentionOnlyLimits =
       this.#version() < TASK_CONTROL_SINCE ? undefined : { ...resolved, weight: 0 };
@@ -102,6 +109,7 @@ export class QueueControls {
       paused: undefined,
       limits: changesRetentionOnly ? retentionOnlyLimits : resolved,
       configured: undefined,
+      only,
     });
   }
 

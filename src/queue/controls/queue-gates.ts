@@ -40,6 +40,8 @@ export interface QueueGate {
 }
 
 export class QueueGates implements QueueGate {
+  /** The queues whose pending tasks a transaction in flight may change. See leader/transaction-queue.ts. */
+  readonly closedQueues = new Set<string>();
   readonly #speculative = new QueueTable();
   /** Running tasks by queue, excluding those whose end is proposed. Zero counts are removed. */
   readonly #runningByQueue = new Map<string, number>();
@@ -66,6 +68,7 @@ export class QueueGates implements QueueGate {
   }
 
   opensAtMs(queue: string): number {
+    if (this.closedQueues.has(queue)) return Infinity;
     const controls = this.#speculative.get(queue);
     if (controls === undefined) return 0;
     const { concurrency } = this.#speculative.limitsOf(queue);

@@ -70,13 +70,14 @@ export class Affinity {
 
   /** Drops the tasks that a client operation has changed. Redis reports those that are still pending. */
   dropTaken(): void {
+    this.drop(({ id }) => this.#parts.speculativeState.isTaken(id));
+  }
+
+  /** Stops holding the tasks that match. */
+  drop(matches: (task: PendingTask) => boolean): void {
     for (const waitingTasks of this.#waitingByWorker.values()) {
       for (const waitingTask of waitingTasks) {
-        if (
-          this.#parts.speculativeState.isTaken(waitingTask.task.id) &&
-          waitingTasks.delete(waitingTask)
-        )
-          this.#waitingCount -= 1;
+        if (matches(waitingTask.task) && waitingTasks.delete(waitingTask)) this.#waitingCount -= 1;
       }
     }
   }

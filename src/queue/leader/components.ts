@@ -34,6 +34,9 @@ import { StepRecorder } from "./step-recorder.js";
 import { Submissions } from "./submissions.js";
 import { SuspensionRecoverer } from "./suspension-recoverer.js";
 import { TaskRecall } from "./task-recall.js";
+import { TransactionQueue } from "./transaction-queue.js";
+import { Transactions } from "./transactions.js";
+import { VariableQuota } from "./variable-quota.js";
 import { VariableWriter } from "./variable-writer.js";
 import { Verdicts } from "./verdicts.js";
 import { WorkerDirectory } from "./worker-directory.js";
@@ -45,6 +48,7 @@ export interface Scheduler {
   readonly proposalTrigger: CoalescingTrigger;
   readonly proposer: EntryProposer;
   readonly speculativeState: SpeculativeState;
+  readonly transactionQueue: TransactionQueue;
   // These components decide which tasks may start.
   readonly pending: PendingSet;
   readonly gates: QueueGates;
@@ -111,6 +115,14 @@ export function createScheduler(parts: ResolvedLeaderParts, propose: () => void)
     now,
   });
   const placements = new Placements();
+  const transactionQueue = new TransactionQueue({
+    table,
+    speculativeState,
+    gates,
+    pending,
+    affinity,
+    appliedIndex: () => parts.committedLog.appliedIndex(),
+  });
 
   const proposer = new EntryProposer({
     log,
@@ -122,6 +134,7 @@ export function createScheduler(parts: ResolvedLeaderParts, propose: () => void)
     policy,
     credit,
     affinity,
+    transactions: transactionQueue,
     placements,
     now,
     version,
@@ -133,6 +146,7 @@ export function createScheduler(parts: ResolvedLeaderParts, propose: () => void)
     proposalTrigger,
     proposer,
     speculativeState,
+    transactionQueue,
     pending,
     gates,
     holds,
@@ -164,7 +178,16 @@ export interface RedisPipelineEvents {
 
 export function createRedisPipeline(
   parts: ResolvedLeaderParts,
-  { log, proposalTrigger, proposer, speculativeState, pending, promotions, affinity }: Scheduler,
+  {
+    log,
+    proposalTrigger,
+    proposer,
+    speculativeState,
+    pending,
+    promotions,
+    affinity,
+    transactionQueue,
+  }: Scheduler,
   { onApplied }: RedisPipelineEvents,
 ): RedisPipeline {
   const { reader, committedLog, table, queues, schedules, definitions } = parts;
@@ -213,6 +236,7 @@ export function createRedisPipeline(
     affinity,
     backlog,
     verdicts,
+    transactions: transactionQueue,
     deadlines,
     dependencies,
     memory,
@@ -234,6 +258,7 @@ export interface RequestHandlers {
   readonly operations: Operations;
   readonly steps: StepRecorder;
   readonly variables: VariableWriter;
+  readonly transactions: Transactions;
   readonly queues: QueueControls;
   readonly schedules: Schedules;
 }
@@ -305,7 +330,18 @@ export function createRequestHandlers(
     startIndex: parts.startIndex,
     onStep: parts.onStep,
   });
-  const variables = new VariableWriter({ admission, flowControl, proposer, progress, verdicts });
+  const quota = new VariableQuota(reader, monotonicMs);
+  const writerParts = { admission, flowControl, proposer, progress, verdicts, quota };
+  const variables = new VariableWriter(writerParts);
+  const transactions = new Transactions({
+    ...writerParts,
+    speculativeState,
+    types,
+    defaults: settings.defaults,
+    keyring: parts.keyring,
+    now,
+    version,
+  });
   const queues = new QueueControls(parts.queues, operations, version);
   const schedules = new Schedules({
     table: parts.schedules,
@@ -325,6 +361,7 @@ export function createRequestHandlers(
     operations,
     steps,
     variables,
+    transactions,
     queues,
     schedules,
   };

@@ -23,6 +23,11 @@ import type { SpeculativeState } from "./speculative-state.js";
 import { matchTasks } from "./matching.js";
 import { commandsOf, type Outgoing, OutgoingCommands } from "./outgoing-commands.js";
 import type { PromotionClock } from "./promotion-clock.js";
+import {
+  EntryTransactions,
+  type TransactionCall,
+  type TransactionQueue,
+} from "./transaction-queue.js";
 import type { WorkerDirectory } from "./worker-directory.js";
 import type { PrefetchCredit } from "./prefetch-credit.js";
 import { isDeferrable } from "../state/deferral.js";
@@ -72,6 +77,8 @@ export interface EntryProposerParts {
   readonly credit?: PrefetchCredit;
   /** Default: a resumed task goes to any worker. */
   readonly affinity?: Affinity;
+  /** Default: transactions are rejected. */
+  readonly transactions?: TransactionQueue;
   readonly promotions: PromotionClock;
   /** Records why each task was assigned to its node. */
   readonly placements: Placements;
@@ -176,6 +183,13 @@ export class EntryProposer {
     return this.#enqueue(() => this.#outgoing.operate(operate));
   }
 
+  /** Resolves with the index at which the call's transactions were committed. */
+  transact(call: TransactionCall): Promise<number> {
+    return this.#enqueue(
+      () => this.#parts.transactions?.add(call) ?? Promise.reject(notLeaderError()),
+    );
+  }
+
   /** Proposes a command that needs no special handling here. Resolves with its committed index. */
   command(kind: NonNullable<Command["kind"]>): Promise<number> {
     return this.#enqueue(() => this.#outgoing.addCommand({ kind }));
@@ -216,7 +230,7 @@ export class EntryProposer {
    * @returns the tasks that it submits
    */
   propose(): ProposedEntry | undefined {
-    const { log, speculativeState, proposalTrigger } = this.#parts;
+    const { log, speculativeState, proposalTrigger, transactions } = this.#parts;
     if (this.#closed || this.#entriesInFlight >= MAX_ENTRIES_IN_FLIGHT || !log.writable()) {
       return undefined;
     }
@@ -233,11 +247,17 @@ export class EntryProposer {
     speculativeState.recordEntry(outgoing, index, atMs);
     if (outgoing.operations.length > 0) this.#parts.affinity?.dropTaken();
     this.#parts.affinity?.release(index, atMs);
-    commands.push(...this.#promote(index, atMs), ...this.#assign(index, atMs));
+    const entry = new EntryTransactions(index, atMs, outgoing.submits.length);
+    commands.push(
+      ...(transactions?.take(entry, false) ?? []),
+      ...this.#promote(index, atMs),
+      ...this.#assign(index, atMs),
+      ...(transactions?.take(entry, true) ?? []),
+    );
     if (commands.length === 0) return undefined;
     const batch = { atMs, commands };
-    this.#append(index, batch, outgoing);
-    if (!this.#outgoing.isEmpty) proposalTrigger.request();
+    this.#append(index, batch, { ...outgoing, waiting: [...outgoing.waiting, ...entry.waiting] });
+    if (!this.#outgoing.isEmpty || transactions?.isEmpty === false) proposalTrigger.request();
     return {
       index,
       tasks: outgoing.submits,
@@ -252,6 +272,7 @@ export class EntryProposer {
     this.#rateLimitAlarm.stop();
     this.#endResultWait("none");
     this.#outgoing.rejectAll(error);
+    this.#parts.transactions?.rejectAll(error);
   }
 
   /**
@@ -260,7 +281,8 @@ export class EntryProposer {
    * submission's entry, unless tasks are pending.
    */
   #shouldDelayResults(): boolean {
-    const { pending, proposalTrigger } = this.#parts;
+    const { pending, proposalTrigger, transactions } = this.#parts;
+    if (transactions?.isEmpty === false) return false;
     if (this.#resultWait === "over" || !this.#outgoing.hasOnlyFinishes || pending.size > 0) {
       return false;
     }

@@ -24,6 +24,7 @@ import { ResumableSuspensions } from "../state/resumable-suspensions.js";
 import type { ScheduleTable } from "../state/schedule-table.js";
 import type { SubmissionDefaults } from "../../contract/input/define-task.js";
 import type { SubmissionReader } from "./deduplicator.js";
+import type { QuotaReader } from "./variable-quota.js";
 import type { Keyring } from "../../security/encryption/keyring.js";
 import type { StepWrite } from "../../gen/mesh/v1/steps.js";
 
@@ -59,6 +60,7 @@ export interface LeaderReader
     DeadlineReader,
     DependencyReader,
     RetentionReader,
+    QuotaReader,
     MemoryReader {}
 
 export interface LeaderLogger {

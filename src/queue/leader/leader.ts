@@ -46,6 +46,7 @@ export class QueueLeader {
   readonly operations: RequestHandlers["operations"];
   readonly steps: RequestHandlers["steps"];
   readonly variables: RequestHandlers["variables"];
+  readonly transactions: RequestHandlers["transactions"];
   readonly queues: RequestHandlers["queues"];
   readonly schedules: RequestHandlers["schedules"];
   readonly attempts: Supervisor["attempts"];
@@ -86,6 +87,7 @@ export class QueueLeader {
     this.operations = this.#handlers.operations;
     this.steps = this.#handlers.steps;
     this.variables = this.#handlers.variables;
+    this.transactions = this.#handlers.transactions;
     this.queues = this.#handlers.queues;
     this.schedules = this.#handlers.schedules;
     this.attempts = this.#supervisor.attempts;

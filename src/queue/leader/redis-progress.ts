@@ -22,6 +22,7 @@ import type { MemoryMonitor } from "./memory-monitor.js";
 import type { PromotionClock } from "./promotion-clock.js";
 import type { CommittedLog, RedisSyncEvents, SyncState } from "./redis-sync.js";
 import type { Retention } from "./retention.js";
+import type { TransactionQueue } from "./transaction-queue.js";
 import type { Verdicts } from "./verdicts.js";
 
 /** How long to wait for Redis to apply a committed entry. */
@@ -45,6 +46,7 @@ export interface RedisProgressParts {
   readonly speculativeState: SpeculativeState;
   readonly promotions: PromotionClock;
   readonly verdicts: Verdicts;
+  readonly transactions?: TransactionQueue;
   readonly deadlines: DeadlineMonitor;
   readonly dependencies: DependencyResolver;
   readonly retention: Retention;
@@ -165,6 +167,9 @@ export class RedisProgress implements RedisSyncEvents {
     this.#handleOutcomes(redisIndex, outcomes);
     // This must follow the outcomes, because a later entry in the batch may supersede one of them.
     const hasPromoted = speculativeState.redisReached(redisIndex);
+    const { transactions, proposer, backlog } = this.#parts;
+    if (transactions?.redisReached(redisIndex, proposer.lastIndex) === true) backlog.invalidate();
+    if (transactions?.isEmpty === false) proposalTrigger.request();
     retention.redisReached(redisIndex);
     deadlines.redisReached(redisIndex);
     dependencies.redisReached(redisIndex);
@@ -213,6 +218,7 @@ export class RedisProgress implements RedisSyncEvents {
     const { speculativeState, pending, verdicts, definitions, logger } = this.#parts;
     const retried = outcome.retried.flatMap((one) => (one.result === "pending" ? one.task : []));
     verdicts.record(outcome);
+    this.#parts.transactions?.handleOutcome(outcome);
     this.#parts.dependencies.handleOutcome(outcome);
     if (outcome.wakeAtMs !== undefined) this.#parts.promotions.schedule(outcome.wakeAtMs);
     for (const key of outcome.releasedKeys) this.#parts.backlog.checkHead(key);

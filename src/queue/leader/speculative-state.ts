@@ -127,8 +127,8 @@ export class SpeculativeState {
     return true;
   }
 
-  /** Records a proposed release, with the same checks as `recordFinish`. */
-  recordRelease(release: Release): boolean {
+  /** Records a proposed release or the end of an attempt by a transaction, with the same checks as `recordFinish`. */
+  recordRelease(release: Pick<Release, "taskId" | "fence">): boolean {
     return this.#endAttempt(endedByReport(this.#parts.table, release));
   }
 

@@ -9,6 +9,7 @@ import type { Admission } from "./admission.js";
 import type { EntryProposer } from "./entry-proposer.js";
 import type { FlowController } from "./flow-controller.js";
 import type { RedisProgress } from "./redis-progress.js";
+import type { VariableQuota } from "./variable-quota.js";
 import type { Verdicts } from "./verdicts.js";
 
 /** Limits per command. The first write is always accepted, whatever its size. */
@@ -23,6 +24,8 @@ export interface VariableWriterParts {
   readonly progress: Pick<RedisProgress, "state">;
   readonly verdicts: Pick<Verdicts, "of">;
   readonly admission: Pick<Admission, "admitSteps">;
+  /** Default: no limits. */
+  readonly quota?: Pick<VariableQuota, "check">;
 }
 
 interface Batch {
@@ -52,6 +55,7 @@ export class VariableWriter {
   async write(queue: string, write: VariableWrite): Promise<[VariableOutcome, number]> {
     const { flowControl, progress, admission } = this.#parts;
     checkWrite(write);
+    if (write.changes.some(({ value }) => value !== undefined)) this.#parts.quota?.check(queue);
     if (progress.state.kind !== "in-sync") {
       const message = "variables cannot be written until Redis is available";
       throw new QueueError("redis_unavailable", message, RETRY);

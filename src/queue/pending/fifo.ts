@@ -1,6 +1,6 @@
-// Pending tasks in sequence order. Operations at both ends are cheap, and a task that is handed back regains
+// Pending tasks in the order of their places. Operations at both ends are cheap, and a task that is handed back regains
 // its original position.
-import type { PendingTask } from "../task/pending-task.js";
+import { type PendingTask, type Place, placeOf } from "../task/pending-task.js";
 
 /** Consumed slots are removed once there are this many and they make up half of the array. */
 const MIN_SLOTS_TO_COMPACT = 32;
@@ -21,15 +21,16 @@ export class Fifo {
     return this.size === 0 ? undefined : this.#items[this.#items.length - 1];
   }
 
-  /** Returns false if a task with this sequence is already present. */
+  /** Returns false if a task with this place is already present. */
   insert(task: PendingTask): boolean {
     const last = this.last();
-    if (last === undefined || last.sequence < task.sequence) {
+    const place = placeOf(task);
+    if (last === undefined || placeOf(last) < place) {
       this.#items.push(task);
       return true;
     }
-    const position = this.#lowerBound(task.sequence);
-    if (this.#items[position]?.sequence === task.sequence) return false;
+    const position = this.#lowerBound(place);
+    if (this.#placeAt(position) === place) return false;
     this.#items.splice(position, 0, task);
     return true;
   }
@@ -52,10 +53,10 @@ export class Fifo {
     return this.size === 0 ? undefined : this.#items.pop();
   }
 
-  /** Removes the task with this sequence, and returns whether it was present. */
-  remove(sequence: number): boolean {
-    const position = this.first()?.sequence === sequence ? this.#head : this.#lowerBound(sequence);
-    if (this.#items[position]?.sequence !== sequence) return false;
+  /** Removes the task with this place, and returns whether it was present. */
+  remove(place: Place): boolean {
+    const position = this.#placeAt(this.#head) === place ? this.#head : this.#lowerBound(place);
+    if (this.#placeAt(position) !== place) return false;
     if (position === this.#head) {
       this.shift();
       return true;
@@ -64,14 +65,18 @@ export class Fifo {
     return true;
   }
 
-  /** The first position, from the head onward, whose sequence is at least `sequence`. */
-  #lowerBound(sequence: number): number {
+  #placeAt(position: number): Place | undefined {
+    const task = this.#items[position];
+    return task && placeOf(task);
+  }
+
+  /** The first position, from the head onward, whose place is at least `place`. */
+  #lowerBound(place: Place): number {
     let low = this.#head;
     let high = this.#items.length;
     while (low < high) {
       const middle = (low + high) >>> 1;
-      const item = this.#items[middle];
-      if (item !== undefined && item.sequence < sequence) low = middle + 1;
+      if ((this.#placeAt(middle) ?? Infinity) < place) low = middle + 1;
       else high = middle;
     }
     return low;

@@ -1,4 +1,5 @@
 // A flow, as in fair queuing: the pending tasks of one line that share a concurrency key, or have none.
+import type { Place } from "../task/pending-task.js";
 import { Fifo } from "./fifo.js";
 
 /** The cursor of a flow that must be read from its beginning. */
@@ -20,10 +21,10 @@ export class Flow {
   previous: Flow | undefined;
   next: Flow | undefined;
 
-  /** @param cursor every pending task of the flow up to this sequence is in `tasks` */
+  /** @param cursor every pending task of the flow up to this place is in `tasks` */
   constructor(
     readonly key: string,
-    public cursor: number,
+    public cursor: Place,
   ) {}
 
   get firstSequence(): number {

@@ -5,7 +5,12 @@
 // its entry, and every read is merged with that buffer.
 import type { QueueGate } from "../controls/queue-gates.js";
 import { type FlowPage, keyOf, NO_KEY } from "../task/backlog-query.js";
-import { pendingFromRedis, type PendingTask } from "../task/pending-task.js";
+import {
+  adjacentPlace,
+  placeOf,
+  pendingFromRedis,
+  type PendingTask,
+} from "../task/pending-task.js";
 import { COMPLETE, Flow } from "./flow.js";
 import type { RoundRobin, TicketCounter } from "./round-robin.js";
 
@@ -101,7 +106,7 @@ export class LineCache {
   /** Adds a task that the entry at `index` makes pending. It is evicted if older tasks may be in Redis. */
   insert(flow: Flow, task: PendingTask, index: number): void {
     flow.newestIndex = Math.max(flow.newestIndex, index);
-    if (task.sequence > flow.cursor) this.evict(task, index);
+    if (placeOf(task) > flow.cursor) this.evict(task, index);
     else {
       flow.tasks.insert(task);
       this.truncate(flow, this.flowCapacity);
@@ -112,7 +117,7 @@ export class LineCache {
   remove(task: PendingTask): void {
     this.#context.byId.delete(task.id);
     const flow = this.#flows.get(keyOf(task));
-    if (flow?.tasks.remove(task.sequence) === true) this.update(flow);
+    if (flow?.tasks.remove(placeOf(task)) === true) this.update(flow);
     else this.#unapplied.delete(task.id);
   }
 
@@ -120,7 +125,7 @@ export class LineCache {
   fill(flow: Flow, { tasks, hasMore }: FlowPage, isTaken: (id: string) => boolean): void {
     const { byId, redisIndex } = this.#context;
     for (const stored of tasks) {
-      flow.cursor = stored.sequence;
+      flow.cursor = placeOf(stored);
       if (byId.has(stored.id) || isTaken(stored.id)) continue;
       const task = pendingFromRedis(stored);
       byId.set(task.id, task);
@@ -134,7 +139,7 @@ export class LineCache {
   mergeUnapplied(): void {
     for (const { task, index } of this.#unapplied.values()) {
       const flow = this.#flows.get(keyOf(task));
-      if (flow === undefined || task.sequence > flow.cursor || this.isOrdered(flow.key)) continue;
+      if (flow === undefined || placeOf(task) > flow.cursor || this.isOrdered(flow.key)) continue;
       this.#unapplied.delete(task.id);
       flow.newestIndex = Math.max(flow.newestIndex, index);
       flow.tasks.insert(task);
@@ -164,7 +169,7 @@ export class LineCache {
     while (flow.tasks.size > size) {
       const task = flow.tasks.pop();
       if (task === undefined) return;
-      flow.cursor = Math.min(flow.cursor, task.sequence - 1);
+      if (placeOf(task) <= flow.cursor) flow.cursor = adjacentPlace(placeOf(task), -1);
       flow.exhaustedIndex = -1;
       this.evict(task, flow.newestIndex);
     }
@@ -197,6 +202,8 @@ export class LineCache {
     if (size === 0 && flow.state === "ready") this.#roundRobin.setState(flow, "empty");
     if (flow.cursor === COMPLETE) return;
     const lowWater = Math.min(this.#context.lowWater, this.flowCapacity / 2);
-    if (size <= lowWater || flow.firstSequence > flow.cursor) this.lowFlows.add(flow);
+    const first = flow.tasks.first();
+    if (size <= lowWater || first === undefined || placeOf(first) > flow.cursor)
+      this.lowFlows.add(flow);
   }
 }

@@ -123,6 +123,11 @@ export class PendingSet {
     return task;
   }
 
+  /** Removes every task of a queue, although Redis may have them as pending. Call `reopen` to read them again. */
+  removeQueue(queue: string): void {
+    for (const task of this.#context.byId.values()) if (task.queue === queue) this.remove(task.id);
+  }
+
   /**
    * Starts a round that picks the tasks to start now. It is invalid once anything else adds or removes a task.
    */

@@ -5,7 +5,7 @@ import { FairShare, type QueueGate } from "../controls/queue-gates.js";
 import { keyOf } from "../task/backlog-query.js";
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { isOverdue } from "../state/assignment-rules.js";
-import type { PendingTask } from "../task/pending-task.js";
+import { type PendingTask, placeOf } from "../task/pending-task.js";
 import type { Flow } from "./flow.js";
 import { MinHeap } from "./min-heap.js";
 import type { Line } from "./line.js";
@@ -189,7 +189,8 @@ export class SchedulingRound {
     let choice: Choice | undefined;
     for (const line of candidate.lines) {
       const task = line.firstOf(next.key);
-      if (task === undefined || task.sequence > (choice?.task.sequence ?? Infinity)) continue;
+      if (task === undefined || (choice !== undefined && placeOf(task) > placeOf(choice.task)))
+        continue;
       choice = { level, candidate, line, task };
     }
     return choice;

@@ -14,7 +14,7 @@ import {
 } from "./records/event-record.js";
 import type { RedisKeys } from "./keys.js";
 import type { TaskReaderOptions } from "./task-store.js";
-import { decryptMessage, decryptNotice } from "../../security/encryption/decrypt.js";
+import { decryptMessage, decryptNotice, decryptResult } from "../../security/encryption/decrypt.js";
 import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
 import { callRedis } from "./errors.js";
 
@@ -131,16 +131,27 @@ function contiguousPrefix(records: readonly EventRecord[]): readonly EventRecord
 
 /** Decodes a row of XRANGE or XREAD. */
 export function toRecord([id, fields]: [Buffer, Buffer[]], keyring: Keyring): EventRecord {
-  const [, value, , attempts] = fields;
+  const named = (name: string): Buffer | undefined => {
+    const at = fields.findIndex(
+      (field, position) => position % 2 === 0 && field.toString() === name,
+    );
+    return at < 0 ? undefined : fields[at + 1];
+  };
+  const [value, attempts, details] = [fields[1], named("a"), named("d")];
   if (value === undefined) throw new Error("an event stream record has no value");
-  const record = decodeEventRecord(id.toString(), value, attempts);
-  if (attempts === undefined && record.changes.every(({ notice }) => notice === undefined))
+  const record = decodeEventRecord(id.toString(), value, attempts, details);
+  if (
+    (attempts ?? details) === undefined &&
+    record.changes.every(({ notice }) => notice === undefined)
+  )
     return record;
   return { ...record, changes: record.changes.map((change) => decryptChange(change, keyring)) };
 }
 
 function decryptChange(change: TaskChange, keyring: Keyring): TaskChange {
-  const { id, queue, ended, notice } = change;
+  const { id, queue, ended, notice, details } = change;
+  if (details?.result !== undefined)
+    details.result = decryptResult(details.taskId, details.result, keyring);
   if (notice !== undefined) return { ...change, notice: decryptNotice(queue, notice, keyring) };
   if (ended === undefined) return change;
   return { ...change, ended: { ...ended, error: decryptMessage(id, ended.error, keyring) } };

@@ -62,10 +62,17 @@ export function queueKeyKinds(mesh: string): readonly KeyKind[] {
     kind(
       keys.idempotent("<key>"),
       "string",
-      "expiry and task of an idempotency key, the result of an operation, or a variable",
+      "expiry and task of an idempotency key, the results of an operation or session, or a variable",
     ),
     kind(keys.idempotentUntil, "zset", "idempotency keys by expiry time"),
     kind(prefixed("variables"), "zset", "keys of the variables of queues and tasks"),
+    kind(prefixed("variable-counts"), "zset", "how many variables each queue has"),
+    kind(prefixed("variable-bytes"), "zset", "the size of each queue's variables"),
+    kind(
+      prefixed("listed"),
+      "zset",
+      "listed tasks by queue, state and order, and by the parent that they block",
+    ),
     kind(keys.unique("<key>"), "string", "the unfinished task that has a unique key"),
     kind(prefixed("debouncing:<key>"), "zset", "unfinished tasks of a debounce key, by sequence"),
     kind(
@@ -86,6 +93,11 @@ export function queueKeyKinds(mesh: string): readonly KeyKind[] {
     kind(keys.staleBranches, "zset", "tasks whose ancestors have yet to count their descendants"),
     kind(keys.settling, "zset", "finished tasks whose dependents have not been updated yet"),
     kind(keys.events, "stream", "task changes for resuming watchers, limited in length"),
+    kind(
+      prefixed("large-events"),
+      "zset",
+      "large records of the events, which are limited in total size",
+    ),
     kind(keys.settings, "hash", "mesh settings, for recovery if all disks are lost"),
     kind(keys.appliedChannel, "channel", "publishes the applied index after each batch"),
     kind(keys.restoring, "hash", "a snapshot that is being loaded; nothing is applied meanwhile"),

@@ -164,6 +164,11 @@ export function variableKey(queue: string, taskId: string, key: string): string 
   return `\u0005${queue}\u0005${taskId}\u0005${key}`;
 }
 
+export function parseVariableKey(stored: string): { queue: string; taskId: string; key: string } {
+  const [, queue = "", taskId = "", ...key] = stored.split("\u0005");
+  return { queue, taskId, key: key.join("\u0005") };
+}
+
 /** Selects one of a status's retention sets. The default is the set under the mesh's limits. */
 export interface RetentionSet {
   /** The tasks with their own age limit, by the time of their expiry. */

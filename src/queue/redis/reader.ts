@@ -34,6 +34,7 @@ import {
 import { FamilyReader } from "./family-reader.js";
 import { runPipeline } from "./pipeline.js";
 import { decodeRunState, definitionOf, type RunState } from "./records/run-state.js";
+import { adjacentPlace } from "../task/pending-task.js";
 import { RedisScript } from "./script.js";
 import {
   type IdPage,
@@ -65,6 +66,7 @@ export const MAX_HEAD_TASKS = 4_096;
 const pendingHeadScript = new RedisScript("pending-head.lua");
 const linesScript = new RedisScript("backlog-lines.lua");
 const readLineScript = new RedisScript("backlog-read.lua");
+const fullQueuesScript = new RedisScript("variables-full.lua");
 const keyHeadsScript = new RedisScript("backlog-heads.lua");
 
 /** The number of pending tasks for a queue and priority. */
@@ -209,9 +211,19 @@ export class TaskReader {
     return names?.map((name) => name.toString("utf8")) ?? "indexing";
   }
 
+  /** The queues whose variables have reached a limit. */
+  async queuesOverQuota(limits: {
+    readonly perQueue: number;
+    readonly bytesPerQueue: number;
+  }): Promise<string[]> {
+    const names = await this.#run(fullQueuesScript, [limits.perQueue, limits.bytesPerQueue]);
+    return (names as Buffer[]).map(String);
+  }
+
   async readLine({ line, flows, scan, ordered }: LineQuery): Promise<LinePage> {
     const args = [line, scan?.afterKey ?? "", scan?.limit ?? 0, ordered ? 1 : 0];
-    for (const { key, afterSequence, limit } of flows) args.push(key, afterSequence + 1, limit);
+    for (const { key, afterSequence, limit } of flows)
+      args.push(key, String(adjacentPlace(afterSequence, 1)), limit);
     const reply = (await this.#run(readLineScript, args)) as Buffer;
     const pages = asArray(readPacked(reply)).map((page) => {
       const [key, hasMore, states] = asArray(page);

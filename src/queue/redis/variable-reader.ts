@@ -1,15 +1,28 @@
-// Reads the variables of a queue, as variable-commands.lua stores them.
+// Reads the variables of a queue, as kept-keys.lua stores them.
 import type { Redis } from "ioredis";
 import type { Variable, VariablePage, VariableSelector } from "../../gen/mesh/v1/variable.js";
-import { variableContext } from "../../security/encryption/cipher.js";
+import { ANY_TASK, FIELD, taskContext, variableContext } from "../../security/encryption/cipher.js";
+import { decryptMessage } from "../../security/encryption/decrypt.js";
 import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
 import { callRedis } from "./errors.js";
-import { NEVER_EXPIRES_MS, type RedisKeys, variableKey } from "./keys.js";
-import { asArray, asNumber, asText, readPackedSequence } from "./records/message-pack.js";
+import { NEVER_EXPIRES_MS, parseVariableKey, type RedisKeys, variableKey } from "./keys.js";
+import {
+  asArray,
+  asNumber,
+  asText,
+  type Packed,
+  readPackedSequence,
+} from "./records/message-pack.js";
 import { RedisScript } from "./script.js";
 import type { TaskReaderOptions } from "./task-store.js";
 
 const MAX_RESPONSE_BYTES = 2 * 1_048_576;
+
+/**
+ * What a variable holds, unless it is plain text; as in kept-keys.lua. "unbound" is text whose owner's ID was unknown
+ * when it was encrypted. The last two are copies of a child's outcome.
+ */
+export const VARIABLE_KIND = { unbound: 1, link: 2, result: 3, error: 4 } as const;
 
 const script = new RedisScript("variables-read.lua");
 
@@ -44,30 +57,63 @@ export class VariableReader {
     const pages = (await callRedis(() =>
       script.run(this.#redis, this.#keys.prefix, [MAX_RESPONSE_BYTES, ...args]),
     )) as readonly StoredPage[];
-    return pages.map((page, index) =>
-      this.#pageOf(queue, selectors[index]?.taskId ?? "", page, nowMs),
-    );
+    return pages.map(([count, last, ...entries]) => ({
+      variables: decodeVariables(entries, nowMs, this.#keyring),
+      count,
+      nextAfter: last.length === 0 ? undefined : parseVariableKey(last.toString()).key,
+    }));
   }
+}
 
-  #pageOf(queue: string, taskId: string, page: StoredPage, nowMs: number): VariablePage {
-    const [count, last, ...entries] = page;
-    const keyOf = (stored: Buffer): string =>
-      stored.toString().slice(variableKey(queue, taskId, "").length);
-    const variables: Variable[] = [];
-    for (let index = 0; index < entries.length; index += 2) {
-      const [storedKey, stored] = entries.slice(index, index + 2) as [Buffer, Buffer];
-      const [until, fields] = readPackedSequence(stored);
-      const [revision, text] = asArray(fields);
-      const untilMs = asNumber(until);
-      if (untilMs <= nowMs) continue;
-      const key = keyOf(storedKey);
-      variables.push({
-        key,
-        value: this.#keyring.decrypt(asText(text), variableContext(queue, taskId, key)),
-        revision: asNumber(revision),
-        ttlMs: untilMs === NEVER_EXPIRES_MS ? undefined : Math.ceil(untilMs - nowMs),
-      });
-    }
-    return { variables, count, nextAfter: last.length === 0 ? undefined : keyOf(last) };
+/**
+ * Decodes alternating stored keys and values, omitting those that have expired by `nowMs`.
+ * @throws DecryptionError
+ */
+export function decodeVariables(
+  entries: readonly Buffer[],
+  nowMs: number,
+  keyring: Keyring,
+): Variable[] {
+  const variables: Variable[] = [];
+  for (let index = 0; index < entries.length; index += 2) {
+    const [storedKey, stored] = entries.slice(index, index + 2) as [Buffer, Buffer];
+    const [until, fields] = readPackedSequence(stored);
+    const [revision, text, ...origin] = asArray(fields);
+    const untilMs = asNumber(until);
+    if (untilMs <= nowMs) continue;
+    variables.push({
+      key: parseVariableKey(storedKey.toString()).key,
+      value: variableText(storedKey.toString(), asText(text), origin, keyring),
+      revision: asNumber(revision),
+      ttlMs: untilMs === NEVER_EXPIRES_MS ? undefined : Math.ceil(untilMs - nowMs),
+    });
+  }
+  return variables;
+}
+
+/**
+ * Returns a variable's value as callers see it.
+ * @param origin its kind and its task, if it is not plain text
+ * @throws DecryptionError
+ */
+export function variableText(
+  storedKey: string,
+  text: string,
+  [kind, source]: readonly Packed[],
+  keyring: Keyring,
+): string {
+  const { queue, taskId, key } = parseVariableKey(storedKey);
+  switch (kind) {
+    case VARIABLE_KIND.link:
+      return text;
+    case VARIABLE_KIND.result:
+      return keyring.decrypt(text, taskContext(asText(source), FIELD.result));
+    case VARIABLE_KIND.error:
+      return JSON.stringify(decryptMessage(asText(source), text, keyring));
+    default:
+      return keyring.decrypt(
+        text,
+        variableContext(queue, kind === VARIABLE_KIND.unbound ? ANY_TASK : taskId, key),
+      );
   }
 }

@@ -4,6 +4,7 @@
 //
 //   Assign           starts an attempt, unless one is running. The entry's index is its fence.
 //   Finish, Release  end the running attempt if they carry its fence.
+//   Transact         ends an attempt exactly as its Finish or Release would.
 //   Cancel           ends the running attempt, whatever its fence.
 //   Overdue          ends the running attempt if its deadline has passed.
 import type { RunningTask } from "../../contract/worker-protocol.js";
@@ -59,7 +60,7 @@ export function newAttempt(
 /** The attempt that a Finish or Release ends, if any. */
 export function endedByReport(
   attempts: Attempts,
-  { taskId, fence }: Finish | Release,
+  { taskId, fence }: Pick<Finish | Release, "taskId" | "fence">,
 ): RunningTask | undefined {
   const running = attempts.get(taskId);
   return acceptsFence(running, fence) ? running : undefined;

@@ -1,8 +1,14 @@
 // Tracks which node runs which task. Every node holds the table in memory and changes it only by applying the
 // log, so it is identical at the same index. A task stays in it from Assign to Finish, Release or Cancel, so
 // slots and prefetch credit bound its size. assignment-rules.ts defines what each command does.
-import type { CommandBatch } from "../../gen/mesh/v1/command.js";
+import type {
+  CommandBatch,
+  Finish,
+  LoggedTransaction,
+  Release,
+} from "../../gen/mesh/v1/command.js";
 import type { RunningTask, QueueChange } from "../../contract/worker-protocol.js";
+import { submissionsOf } from "../task/define-transaction.js";
 import { endedByCancel, endedByDeadline, endedByReport, newAttempt } from "./assignment-rules.js";
 import { SUPPORTED_VERSION } from "./mesh-version.js";
 
@@ -78,16 +84,13 @@ export class AssignmentTable {
           }
           break;
         case "finish":
-          for (const finish of kind.value.outcomes) {
-            const running = this.#remove(endedByReport(this, finish));
-            if (running !== undefined) changes.push({ kind: "finished", running, finish });
-          }
+          for (const finish of kind.value.outcomes) this.#finish(finish, changes);
           break;
         case "release":
-          for (const release of kind.value.releases) {
-            const running = this.#remove(endedByReport(this, release));
-            if (running !== undefined) changes.push({ kind: "released", running, release });
-          }
+          for (const release of kind.value.releases) this.#release(release, changes);
+          break;
+        case "transact":
+          for (const transaction of kind.value.transactions) this.#transact(transaction, changes);
           break;
         case "cancel":
           for (const taskId of kind.value.taskIds) {
@@ -143,6 +146,29 @@ export class AssignmentTable {
     this.#byTask.clear();
     this.#byNode.clear();
     for (const running of tasks) this.#insert(running);
+  }
+
+  #finish(finish: Finish, changes: QueueChange[]): void {
+    const running = this.#remove(endedByReport(this, finish));
+    if (running !== undefined) changes.push({ kind: "finished", running, finish });
+  }
+
+  #release(release: Release, changes: QueueChange[]): void {
+    const running = this.#remove(endedByReport(this, release));
+    if (running !== undefined) changes.push({ kind: "released", running, release });
+  }
+
+  /** As with keys, a submission is counted even if Redis turns out not to create its task. */
+  #transact({ ending, changes: list }: LoggedTransaction, changes: QueueChange[]): void {
+    if (ending?.$case === "finish") this.#finish(ending.value, changes);
+    else if (ending !== undefined) this.#release(ending.value, changes);
+    for (const { task, placement } of submissionsOf(list)) {
+      if (task?.$case !== "definition") continue;
+      const scheduled =
+        task.value.runAtMs > task.value.createdAtMs ||
+        (placement?.kind?.$case ?? "front") !== "front";
+      changes.push({ kind: "submitted", task: task.value, scheduled });
+    }
   }
 
   /**

@@ -323,5 +323,5 @@ function outdatesSnapshots({ kind }: Command): boolean {
 
 function removesTasks({ kind }: Command): boolean {
   if (kind?.$case === "operate") return removesTasks(kind.value.command ?? { kind: undefined });
-  return kind?.$case === "expire" || kind?.$case === "drop";
+  return kind?.$case === "expire" || kind?.$case === "drop" || kind?.$case === "transact";
 }

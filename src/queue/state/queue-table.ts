@@ -15,6 +15,8 @@ import { KeyRates } from "./key-rates.js";
 /** Beyond this limit, the leader rejects settings for a new queue, and applying them has no effect. */
 export const MAX_CONFIGURED_QUEUES = 10_000;
 export const DEFAULT_WEIGHT = 1;
+/** The limits that can be changed without the others. */
+export const SEPARATE_LIMITS = ["concurrency", "rate", "weight"] as const;
 export const NO_LIMITS: QueueLimits = { concurrency: 0, rate: undefined, weight: DEFAULT_WEIGHT };
 
 interface Entry {
@@ -23,8 +25,14 @@ interface Entry {
 }
 
 /** Clients that predate per-key limits or retention omit them, so only an empty rule removes them. */
-function mergeLimits(before: QueueLimits, change: QueueLimits | undefined): QueueLimits {
+function mergeLimits(
+  before: QueueLimits,
+  change: QueueLimits | undefined,
+  only: string | undefined,
+): QueueLimits {
   if (change === undefined) return before;
+  const field = SEPARATE_LIMITS.find((known) => known === only);
+  if (field !== undefined) return { ...before, [field]: change[field] };
   const perKey = change.perKey ?? before.perKey;
   const retention = change.retention ?? before.retention;
   return {
@@ -92,13 +100,13 @@ export class QueueTable {
   }
 
   /** Applies a command at `atMs`. A queue that is left without settings is removed. */
-  configure({ name, paused, limits, configured }: ConfigureQueueCommand, atMs: number): void {
+  configure({ name, paused, limits, configured, only }: ConfigureQueueCommand, atMs: number): void {
     const before = this.#byName.get(name);
     if (before === undefined && this.#byName.size >= MAX_CONFIGURED_QUEUES) return;
     const after = {
       name,
       paused: paused ?? before?.controls.paused ?? false,
-      limits: mergeLimits(before?.controls.limits ?? NO_LIMITS, limits),
+      limits: mergeLimits(before?.controls.limits ?? NO_LIMITS, limits, only),
       configured:
         configured?.weight === 0 ? undefined : (configured ?? before?.controls.configured),
     };

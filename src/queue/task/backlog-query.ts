@@ -1,6 +1,6 @@
 // How the scheduler queries the backlog in Redis. A line holds the pending tasks with the same queue, priority,
 // type and labels. A flow is the part of a line with one concurrency key.
-import type { StoredPendingTask } from "./pending-task.js";
+import type { Place, StoredPendingTask } from "./pending-task.js";
 
 /** The key under which tasks without a concurrency key are scheduled. */
 export const NO_KEY = "";
@@ -17,7 +17,7 @@ export interface QueueKey {
 
 export interface FlowQuery {
   readonly key: string;
-  readonly afterSequence: number;
+  readonly afterSequence: Place;
   readonly limit: number;
 }
 

@@ -11,6 +11,8 @@ export interface StoredPendingTask {
   readonly priority: number;
   /** Position in submission order. Smaller is older. */
   readonly sequence: number;
+  /** Orders a listed task instead of its sequence. It is larger than any sequence; see listing.lua. */
+  readonly place?: bigint | undefined;
   /** Attempts that count so far. */
   readonly attempts: number;
   readonly maxAttempts: number;
@@ -31,6 +33,17 @@ export interface StoredPendingTask {
   readonly deadlineAtMs: number;
 }
 
+/** A task's position in its line. Smaller starts first. */
+export type Place = number | bigint;
+
+export function placeOf(task: StoredPendingTask): Place {
+  return task.place ?? task.sequence;
+}
+
+export function adjacentPlace(place: Place, step: 1 | -1): Place {
+  return typeof place === "bigint" ? place + BigInt(step) : place + step;
+}
+
 /** A pending task whose backoff is known to be set. */
 export interface PendingTask extends StoredPendingTask {
   readonly backoff: Backoff;
@@ -47,6 +60,7 @@ export function pendingFromDefinition(task: TaskDefinition, sequence: number): P
     queue: task.queue,
     priority: task.priority,
     sequence,
+    place: undefined,
     attempts: 0,
     maxAttempts: task.maxAttempts,
     backoff: requireBackoff(task.id, task.backoff),
@@ -78,6 +92,7 @@ export function pendingFromRelease(
     queue: assignment.queue,
     priority: assignment.priority,
     sequence: assignment.sequence,
+    place: assignment.place === undefined ? undefined : BigInt(assignment.place),
     attempts: assignment.attempt - 1,
     maxAttempts: assignment.maxAttempts,
     backoff: requireBackoff(assignment.taskId, assignment.backoff),

@@ -2,13 +2,18 @@
 // run a task without its options, or apply a bulk action to more tasks than the caller selected.
 import { BULK_SINCE } from "../../contract/input/bulk-actions.js";
 import { hasKeyLimits, KEYS_SINCE } from "../../contract/input/concurrency-keys.js";
-import { notUpgraded, TASK_CONTROL_SINCE } from "../../contract/input/mesh-versions.js";
+import {
+  notUpgraded,
+  TASK_CONTROL_SINCE,
+  TRANSACTIONS_SINCE,
+} from "../../contract/input/mesh-versions.js";
 import { intervalFieldOf, INTERVALS_SINCE } from "../../contract/input/schedule-rules.js";
 import type { UnaryName } from "../../contract/operations.js";
 import { hasRetention } from "../../contract/resources/queue.js";
 import type { QueueLimits } from "../../gen/mesh/v1/queue.js";
 import { KeyScope } from "../../gen/mesh/v1/task.js";
 import { TaskAction, type TaskFilter } from "../../gen/mesh/v1/task_selection.js";
+import type { LimitQueueRequest } from "../../gen/mesh/v1/queue_service.js";
 import type {
   DeadLetterSelection,
   SubmitTaskRequest,
@@ -43,6 +48,9 @@ export function requirementOf(name: UnaryName, request: object): Requirement | u
   const { action, filter, task, limits, selection, dependents, descendants }: VersionedRequest =
     request;
   if (TASK_CONTROL_CALLS.has(name)) return [name, TASK_CONTROL_SINCE];
+  if (name === "transact" || name === "queryQueue") return [name, TRANSACTIONS_SINCE];
+  if (name === "limitQueue" && (request as LimitQueueRequest).only !== undefined)
+    return ["only", TRANSACTIONS_SINCE];
   if (name === "runSchedule" || name === "syncSchedules") return [name, INTERVALS_SINCE];
   const scheduleField = name === "putSchedule" ? intervalFieldOf(request) : undefined;
   if (scheduleField !== undefined) return [scheduleField, INTERVALS_SINCE];

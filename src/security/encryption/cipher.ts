@@ -9,6 +9,7 @@
 // context are equal.
 import { createCipheriv, createDecipheriv, createHmac } from "node:crypto";
 import { StringDecoder } from "node:string_decoder";
+import { NUMBERED_PREFIX_LENGTH } from "../../contract/input/transaction-limits.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { Payload } from "../../wire/payload.js";
 
@@ -35,6 +36,8 @@ export interface EncryptionContext {
   readonly owner: string;
   /** Such as "data". */
   readonly field: string;
+  /** Other owners that the text may have been encrypted for. Only decryption uses them. */
+  readonly otherOwners?: readonly string[];
 }
 
 /** Use "in-pieces" for text that may be truncated after encryption. */
@@ -166,21 +169,31 @@ export type DataOwner = Pick<TaskDefinition, "id" | "schedule" | "queue" | "type
 
 /**
  * The context of a task's input. Tasks from a schedule share the schedule's input, and a debounced task can
- * have the data of any submission with its key.
+ * have the data of any submission with its key. A transaction binds a numbered task's input to the prefix of its ID,
+ * and edited data to the ID.
  */
 export function inputContext(
   { id, schedule, queue, type, debounce }: DataOwner,
   field: string,
 ): EncryptionContext {
+  const { owner } = taskContext(id, field);
   if (debounce !== undefined)
-    return { owner: `debounce ${JSON.stringify([queue, type, debounce.key])}`, field };
-  return schedule === "" ? taskContext(id, field) : { owner: `schedule ${schedule}`, field };
+    return {
+      owner: `debounce ${JSON.stringify([queue, type, debounce.key])}`,
+      field,
+      otherOwners: [owner],
+    };
+  if (schedule !== "") return { owner: `schedule ${schedule}`, field, otherOwners: [owner] };
+  return { owner, field, otherOwners: [`task ${id.slice(0, NUMBERED_PREFIX_LENGTH)}`] };
 }
 
 /** The context of a task's output. */
 export function taskContext(id: string, field: string): EncryptionContext {
   return { owner: `task ${id}`, field };
 }
+
+/** Stands for the owner of a variable that a transaction selects by anything but its ID. */
+export const ANY_TASK = "*";
 
 /** @param taskId empty for a variable of the queue */
 export function variableContext(queue: string, taskId: string, key: string): EncryptionContext {

@@ -81,6 +81,10 @@ export function decryptMessage(id: string, message: string, keyring: Keyring): s
   return new LenientDecryptor(keyring).plainText(message, taskContext(id, FIELD.message));
 }
 
+export function decryptResult(id: string, result: string, keyring: Keyring): string {
+  return new LenientDecryptor(keyring).json(result, taskContext(id, FIELD.result));
+}
+
 export function decryptNotice(queue: string, notice: string, keyring: Keyring): string {
   return new LenientDecryptor(keyring).plainText(notice, noticeContext(queue));
 }

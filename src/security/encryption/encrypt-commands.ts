@@ -5,12 +5,14 @@ import type {
   CommandBatch,
   Dead,
   Finish,
+  LoggedTransaction,
   OperateCommand,
   PutScheduleCommand,
   QueueVariableWrite,
   Release,
 } from "../../gen/mesh/v1/command.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
+import { encryptChanges } from "./encrypt-changes.js";
 import { mapErrorTexts } from "./error-texts.js";
 import {
   FIELD,
@@ -55,6 +57,10 @@ function encryptCommand(kind: Command["kind"], keyring: Keyring): Command["kind"
       if (!keyring.isEnabled) return kind;
       const writes = kind.value.writes.map((write) => encryptWrite(write, keyring));
       return { $case: "writeVariables", value: { writes } };
+    }
+    case "transact": {
+      const transactions = kind.value.transactions.map((one) => encryptTransaction(one, keyring));
+      return { $case: "transact", value: { ...kind.value, transactions } };
     }
     case "edit": {
       const { data, dataOwner: owner } = kind.value;
@@ -114,6 +120,20 @@ function encryptDefinition(task: TaskDefinition, keyring: Keyring): TaskDefiniti
     ...task,
     data: keyring.encrypt(payloadText(task.data), inputContext(task, FIELD.data)),
     metadata: Object.fromEntries(metadata) as Record<string, string>,
+  };
+}
+
+function encryptTransaction(transaction: LoggedTransaction, keyring: Keyring): LoggedTransaction {
+  const { queue, ending, changes } = transaction;
+  return {
+    ...transaction,
+    ending:
+      ending?.$case === "finish"
+        ? { $case: "finish", value: encryptFinish(ending.value, keyring) }
+        : ending,
+    changes: keyring.isEnabled
+      ? encryptChanges(changes, queue, keyring, (task) => encryptDefinition(task, keyring))
+      : changes,
   };
 }
 

@@ -70,15 +70,17 @@ export class Keyring {
         `encrypted with the key ${id}, which this node does not have: ${remedy}`,
       );
     }
-    try {
-      return decryptText(text, key, context);
-    } catch (error) {
-      if (!(error instanceof CiphertextAuthError)) throw error;
-      const subject = `${context.field} of ${context.owner}`;
-      throw this.#decryptionError(
-        `${subject} was modified after it was encrypted with the key ${id}`,
-      );
+    const { field, otherOwners = [] } = context;
+    for (const owner of [context.owner, ...otherOwners]) {
+      try {
+        return decryptText(text, key, { owner, field });
+      } catch (error) {
+        if (!(error instanceof CiphertextAuthError)) throw error;
+      }
     }
+    throw this.#decryptionError(
+      `${field} of ${context.owner} was modified after it was encrypted with the key ${id}`,
+    );
   }
 
   #decryptionError(reason: string): DecryptionError {

@@ -22,6 +22,13 @@ export const MESH_RULES = {
       nextAfter: names.length > pageNames.length ? (pageNames.at(-1) ?? "") : "",
     };
   },
+  // The leader rejects each transaction separately, because one call carries those of many callers.
+  transact: (request, caller, callOperation) => {
+    const queues = (request.within?.queues ?? caller.queues)?.filter((one) =>
+      caller.canAccess(one),
+    );
+    return callOperation("transact", { ...request, within: queues && { queues } });
+  },
   putSchedule: async (request, caller, callOperation) => {
     caller.requireQueue(request.task?.queue ?? "", "task.queue");
     const { name } = request;

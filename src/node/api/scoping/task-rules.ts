@@ -114,9 +114,13 @@ export const TASK_RULES = {
   watchTasks: (message, caller) => {
     const isVisible = ({ queue, notice }: typeof message): boolean =>
       caller.canAccess(queue) && (notice === undefined || caller.canReadPayloads(queue));
-    if (message.queue !== "") return isVisible(message) ? message : undefined;
+    const withoutResult = (change: typeof message): typeof message =>
+      change.details?.result === undefined || caller.canReadPayloads(change.queue)
+        ? change
+        : { ...change, details: { ...change.details, result: undefined } };
+    if (message.queue !== "") return isVisible(message) ? withoutResult(message) : undefined;
     // A batch of changes. It is sent even if empty, because it reports the watch's position.
-    const changes = message.changes.filter(isVisible);
+    const changes = message.changes.filter(isVisible).map(withoutResult);
     return { ...message, changes };
   },
 } satisfies Partial<ScopeRules>;

@@ -29,6 +29,7 @@ import {
 } from "../errors.js";
 import type { RedisKeys } from "../keys.js";
 import { runPipeline } from "../pipeline.js";
+import { submissionsOf } from "../../task/define-transaction.js";
 import { RedisScript } from "../script.js";
 
 /**
@@ -238,6 +239,12 @@ function textLength(entry: CommittedEntry): number {
       for (const { value } of kind.value.steps) length += value.length;
     } else if (kind?.$case === "writeVariables") {
       for (const { write } of kind.value.writes) length += write ? bytesOf(write) : 0;
+    } else if (kind?.$case === "transact") {
+      for (const { ending, changes } of kind.value.transactions) {
+        const outcome = ending?.$case === "finish" ? ending.value.outcome : undefined;
+        if (outcome?.$case === "completed") length += outcome.value.length;
+        for (const { task } of submissionsOf(changes)) length += task?.value.data.length ?? 0;
+      }
     } else if (kind?.$case === "finish") {
       for (const { outcome } of kind.value.outcomes) {
         if (outcome?.$case === "completed") length += outcome.value.length;

@@ -63,6 +63,10 @@ export interface ApplyOutcome {
   readonly stepVerdicts?: readonly (StepVerdict | undefined)[] | undefined;
   /** The ID and the outcome of each write of variables, if the entry has any. */
   readonly variableWrites?: readonly (readonly [string, VariableOutcome])[] | undefined;
+  /** The packed results of each Transact command, if the entry has any. */
+  readonly transactions?: readonly Buffer[] | undefined;
+  /** Pending tasks that transactions have changed. Those that are still pending are also in `promoted`. */
+  readonly evicted?: readonly string[] | undefined;
   /** The earliest wake time among the tasks that the entry suspended. */
   readonly wakeAtMs?: number | undefined;
 }
@@ -80,7 +84,10 @@ export function decodeOutcomes(bytes: Buffer): readonly ApplyOutcome[] {
       const [id, outcome] = asArray(item);
       return [asText(id), asNumber(outcome)] as const;
     });
+    const transactions = asArray(fields[12] ?? []).map(asBytes);
     return {
+      transactions: transactions.length > 0 ? transactions : undefined,
+      evicted: transactions.length > 0 ? asArray(fields[13]).map(asText) : undefined,
       index: asNumber(fields[0]),
       duplicates: asArray(fields[1]).map((item) => {
         const [id, existingId] = asArray(item);
@@ -96,7 +103,7 @@ export function decodeOutcomes(bytes: Buffer): readonly ApplyOutcome[] {
       settling: asArray(fields[7]).map(asText),
       stepVerdicts: verdicts.length > 0 ? verdicts : undefined,
       variableWrites: writes.length > 0 ? writes : undefined,
-      wakeAtMs: wakeTimes.length > 0 ? Math.min(...wakeTimes) : undefined,
+      wakeAtMs: wakeTimes.length > 0 ? wakeTimes.reduce((a, b) => Math.min(a, b)) : undefined,
       releasedKeys: asArray(fields[8]).map((item) => {
         const [queue = "", key = ""] = asText(item).split("\0");
         return { queue, key };

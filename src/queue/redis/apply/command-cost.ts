@@ -46,6 +46,9 @@ export function estimateTaskCount(batch: CommandBatch | undefined): number {
       case "writeVariables":
         for (const { write } of kind.value.writes) count += 1 + (write ? itemCountOf(write) : 0);
         break;
+      case "transact":
+        for (const { changes } of kind.value.transactions) count += Math.max(1, changes.length / 3);
+        break;
       case "release":
         count += kind.value.releases.length;
         break;
@@ -118,6 +121,7 @@ export function changesRedis({ kind }: Command): boolean {
     case "overdue":
     case "keep":
     case "writeVariables":
+    case "transact":
     case "settle":
       return true;
   }

@@ -12,6 +12,7 @@ import type {
   Release,
   RetryCommand,
   KeepCommand,
+  TransactCommand,
   WriteVariablesCommand,
 } from "../../../gen/mesh/v1/command.js";
 import {
@@ -33,6 +34,7 @@ import {
 } from "./command-cost.js";
 import { PackedWriter } from "../records/message-pack.js";
 import { AWAITED_RELATIVES, encodeOptions, STORED_SEPARATELY } from "../records/run-state.js";
+import { TransactionEncoder } from "./transaction-encoder.js";
 import type { Payload } from "../../../wire/payload.js";
 import type { StepWrite } from "../../../gen/mesh/v1/steps.js";
 
@@ -70,6 +72,7 @@ const KIND = {
   suspend: 91,
   keep: 95,
   writeVariables: 96,
+  transact: 97,
 };
 
 /** Added to the step kind of a reserved write, as in step-commands.lua. */
@@ -104,7 +107,9 @@ function writeEntry(writer: EntryWriter, index: number, batch: CommandBatch): vo
   // Sequences continue across all submissions in the entry. See taskSequence.
   let sequence = index * MAX_TASKS_PER_ENTRY;
   for (const command of commands) {
-    writeCommand(writer, command, sequence, batch.atMs);
+    if (command.kind?.$case === "transact")
+      sequence = writeTransact(writer, command.kind.value, sequence, batch.atMs);
+    else writeCommand(writer, command, sequence, batch.atMs);
     if (command.kind?.$case === "submit") sequence += command.kind.value.tasks.length;
   }
 }
@@ -172,6 +177,7 @@ function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs:
     case "operate":
       writeOperate(w, kind.value);
       break;
+    case "transact":
     case "edit":
     case "putSchedule":
     case "deleteSchedule":
@@ -187,6 +193,31 @@ function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs:
     case undefined:
       break;
   }
+}
+
+/** Returns the next unused sequence. */
+function writeTransact(
+  w: EntryWriter,
+  command: TransactCommand,
+  firstSequence: number,
+  atMs: number,
+): number {
+  let sequence = firstSequence;
+  w.array(5).number(KIND.transact);
+  new TransactionEncoder(
+    w,
+    {
+      submitItem: (task) => writeSubmitItem(w, task, sequence++),
+      editSource: (edit) => writeEditSource(w, edit),
+      ending: ({ $case, value }) => {
+        if ($case === "release") return writeReleases(w, [value]);
+        writeHeader(w, KIND.finish, 2, 7);
+        writeFinishItem(w, value);
+      },
+    },
+    atMs,
+  ).write(command);
+  return sequence;
 }
 
 function writeExpire(w: EntryWriter, expire: ExpireCommand): void {
@@ -261,19 +292,20 @@ function writeOperate(w: EntryWriter, operate: OperateCommand): void {
 
 const EMPTY_DEFINITION = TaskDefinition.decode(new Uint8Array());
 
-function writeEdit(w: EntryWriter, { data, priority, runAtMs = -1 }: EditCommand): void {
+function writeEdit(w: EntryWriter, edit: EditCommand): void {
+  writeEditSource(w.array(5), edit);
+  w.number(edit.priority ?? -1).number(edit.runAtMs ?? -1);
+}
+
+function writeEditSource(
+  w: EntryWriter,
+  { data, priority }: Pick<EditCommand, "data" | "priority">,
+): void {
   const isStoredSeparately = data !== undefined && isLarge(data);
-  const values = {
-    data: isStoredSeparately ? "" : (data ?? ""),
-    priority: priority ?? 0,
-    edited: true,
-  };
-  w.array(5)
-    .message(TaskDefinition, { ...EMPTY_DEFINITION, ...values })
+  const values = { data: isStoredSeparately ? "" : (data ?? ""), priority: priority ?? 0 };
+  w.message(TaskDefinition, { ...EMPTY_DEFINITION, ...values })
     .boolean(data !== undefined)
-    .number(isStoredSeparately ? w.payloads.push(data) : 0)
-    .number(priority ?? -1)
-    .number(runAtMs);
+    .number(isStoredSeparately ? w.payloads.push(data) : 0);
 }
 
 function writeRetryFlags(w: PackedWriter, command: RetryCommand): void {

@@ -3,7 +3,7 @@
 import { TaskStatus } from "../../../gen/mesh/v1/task.js";
 import type { EndedAttempt, WatchTasksResponse } from "../../../gen/mesh/v1/task_service.js";
 import { parseLaneName } from "../keys.js";
-import { asArray, asNumber, asText, readPacked } from "./message-pack.js";
+import { asArray, asNumber, asText, type Packed, readPacked } from "./message-pack.js";
 import { storedOutcome, storedStatus } from "./stored-enums.js";
 
 /** An entry with more changes continues in the next record. */
@@ -36,9 +36,15 @@ export interface EventRecord {
 /**
  * Decodes a stream record.
  * @param attempts the record's ended attempts, if any
+ * @param details the details of its changes, if any
  * @throws if the record is malformed
  */
-export function decodeEventRecord(id: string, bytes: Buffer, attempts?: Buffer): EventRecord {
+export function decodeEventRecord(
+  id: string,
+  bytes: Buffer,
+  attempts?: Buffer,
+  details?: Buffer,
+): EventRecord {
   const { index, position } = parseRecordId(id);
   const [previousIndex, packedAtMs, isLastRecord, ...runs] = asArray(readPacked(bytes));
   const atMs = asNumber(packedAtMs);
@@ -62,11 +68,30 @@ export function decodeEventRecord(id: string, bytes: Buffer, attempts?: Buffer):
       );
     }
   }
+  if (details !== undefined) addDetails(changes, asArray(readPacked(details)));
   const next =
     isLastRecord === true
       ? { index: index + 1, position: 0 }
       : { index, position: position + changes.length };
   return { index, position, previousIndex: asNumber(previousIndex), changes, next };
+}
+
+function addDetails(changes: readonly TaskChange[], list: readonly Packed[]): void {
+  for (let n = 0; n < list.length; n += 2) {
+    const change = changes[asNumber(list[n])];
+    const [externalId, number = 0, previous = 0, runAtMs = 0, result, taskId] = asArray(
+      list[n + 1],
+    );
+    if (change === undefined) continue;
+    change.details = {
+      externalId: asText(externalId),
+      number: asNumber(number),
+      previous: asNumber(previous),
+      runAtMs: asNumber(runAtMs),
+      result: result === undefined ? undefined : asText(result),
+      taskId: taskId === undefined ? "" : asText(taskId),
+    };
+  }
 }
 
 /** Decodes ended attempts, keyed by the change's position in its record. */

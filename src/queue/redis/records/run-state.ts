@@ -4,6 +4,7 @@ import {
   type ChildCounts,
   TaskDefinition,
   TaskError,
+  type TaskState,
   type TaskStatus,
   type TaskSuspension,
   OnDependencyFailure,
@@ -16,6 +17,7 @@ import {
   asNumber,
   asText,
   readPacked,
+  readPackedSequence,
   type Packed,
   PackedWriter,
 } from "./message-pack.js";
@@ -65,6 +67,19 @@ export interface RunState {
   readonly options: TaskOptions;
   /** What a suspended task waits for, excluding its internal wake event. */
   readonly suspension?: TaskSuspension | undefined;
+  readonly listing?: Listing | undefined;
+}
+
+/** What a transaction has added to a listed task. listing.lua defines the same layout. */
+export interface Listing {
+  readonly externalId: string;
+  readonly rank: number;
+  readonly state: TaskState;
+  /** Digits; empty unless the task is pending or running. */
+  readonly place: string;
+  readonly blockers: number;
+  /** Whether it blocks its parent. */
+  readonly blocks: boolean;
 }
 
 /**
@@ -83,6 +98,8 @@ export function decodeRunState(bytes: Buffer): RunState {
   const changedIndex = reader.number(FIELD.CHANGED);
   const options = decodeOptions(reader.bytes(FIELD.OPTIONS));
   const runAtMs = reader.number(FIELD.RUN_AT);
+  const trailer = reader.trailer();
+  const [suspension = false, listing] = trailer === undefined ? [] : readPackedSequence(trailer);
   return {
     status: storedStatus(reader.number(FIELD.STATUS)),
     attempts: reader.number(FIELD.ATTEMPTS),
@@ -102,7 +119,8 @@ export function decodeRunState(bytes: Buffer): RunState {
     history,
     changedIndex,
     options,
-    suspension: suspensionOf(reader.trailer(), runAtMs),
+    suspension: suspension === false ? undefined : suspensionOf(suspension, runAtMs),
+    listing: listing === undefined ? undefined : listingOf(listing),
   };
 }
 
@@ -111,9 +129,20 @@ export function definitionOf(state: RunState): TaskDefinition {
   return TaskDefinition.decode(state.definition);
 }
 
-function suspensionOf(stored: Buffer | undefined, runAtMs: number): TaskSuspension | undefined {
-  if (stored === undefined) return undefined;
-  const [isTimed, children, sleeps, events] = asArray(readPacked(stored));
+function listingOf(stored: Packed): Listing {
+  const [externalId, rank, sortKey, place, blockers, , parentage] = asArray(stored);
+  return {
+    externalId: asText(externalId),
+    rank: asNumber(rank),
+    state: Number(asText(sortKey).charAt(0)),
+    place: asText(place),
+    blockers: asNumber(blockers),
+    blocks: parentage !== 0 && asArray(parentage)[2] === true,
+  };
+}
+
+function suspensionOf(stored: Packed, runAtMs: number): TaskSuspension {
+  const [isTimed, children, sleeps, events] = asArray(stored);
   return {
     sleeps: asArray(sleeps).map(asText),
     events: asArray(events)

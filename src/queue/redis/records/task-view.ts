@@ -47,6 +47,7 @@ export function pendingTask(state: RunState): StoredPendingTask {
     queue: state.queue,
     priority: state.priority,
     sequence: state.sequence,
+    place: state.listing?.place ? BigInt(state.listing.place) : undefined,
     attempts: state.attempts,
     maxAttempts: definition.maxAttempts,
     backoff: definition.backoff,
@@ -56,7 +57,11 @@ export function pendingTask(state: RunState): StoredPendingTask {
     losses: state.losses,
     lapses: state.lapses,
     resumed: state.history.length > 0 || undefined,
-    mutable: definition.edited === true || definition.debounce !== undefined || undefined,
+    mutable:
+      definition.edited === true ||
+      definition.debounce !== undefined ||
+      state.listing !== undefined ||
+      undefined,
     runAtMs: state.runAtMs,
     deadlineAtMs: state.options.deadlineAtMs,
   };

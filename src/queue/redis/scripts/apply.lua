@@ -27,8 +27,8 @@ local entries = ARGV[4] ~= "" and cmsgpack.unpack(ARGV[4]) or {}
 local transitions, strides = {}, {}
 --- @enclose "run-commands.lua"
 -- Redis recreates every function on each call, so the less common commands are defined only if needed.
-local FIRST_STEP_KIND, LAST_STEP_KIND, VARIABLES_KIND = 90, 91, 96
-local has_other_commands = false
+local FIRST_STEP_KIND, LAST_STEP_KIND, VARIABLES_KIND, TRANSACT_KIND = 90, 91, 96, 97
+local has_other_commands, has_transactions = false, false
 do
   local has_steps, has_variables = false, false
   for _, entry in ipairs(entries) do
@@ -36,6 +36,7 @@ do
       local kind = command[1]
       if kind >= FIRST_STEP_KIND and kind <= LAST_STEP_KIND then has_steps = true
       elseif kind == VARIABLES_KIND then has_variables = true
+      elseif kind == TRANSACT_KIND then has_other_commands, has_transactions = true, true
       elseif not transitions[kind] then has_other_commands = true end
     end
   end
@@ -50,12 +51,18 @@ if has_other_commands then
 --- @include "removal.lua"
 -- Releases the children and dependencies of a dead or cancelled task. Call it before removing the task.
 local function release_relatives(entry, id, state)
+  local ready_id = state.listing and state.listing[PARENTAGE] ~= 0 and parentage.unblock(entry, id)
+  if ready_id then parentage.wake(entry, ready_id) end
   children.begin_release(entry, id, state)
   local family = family_of(state)
   if family and family[IS_KEEPING] == 1 then hold_dependencies(entry, state, (dependencies_of(state)), 0, -1) end
 end
+local revive
 --- @enclose "client-commands.lua"
 --- @enclose "upkeep-commands.lua"
+  if has_transactions then
+--- @enclose "transaction-commands.lua"
+  end
 end
 
 local rejection = position.open(ARGV[6])

@@ -73,6 +73,9 @@ local function check_task(id, state)
   if status == PENDING and is_backlog_indexed and not redis.call("ZSCORE", BACKLOG, backlog_member(id, state)) then
     report_mismatch(id, "is missing in the set backlog")
   end
+  for _, member in ipairs(state.listing and { listings.members(id, state, state.listing) } or {}) do
+    if member and not redis.call("ZSCORE", LISTED, member) then report_mismatch(id, "is missing in the set listed") end
+  end
   local prefix = order_prefix(state)
   for _, member in ipairs(prefix and { order_members(id, state, prefix) } or {}) do
     local is_listed = redis.call("ZSCORE", KEY_ORDER, member) ~= false

@@ -3,12 +3,13 @@
 -- ARGV[1]  token   ARGV[2] step   ARGV[3…] key, its expiry and task in MessagePack, …
 --- @include "allow-oom.lua"
 --- @include "restoring.lua"
+--- @include "variable-index.lua"
 local interrupted = advance_restore()
 if interrupted then return interrupted end
 for i = 3, #ARGV, 2 do
   local until_ms = cmsgpack.unpack(ARGV[i + 1])
+  index_variable(ARGV[i], ARGV[i + 1])
   redis.call("SET", IDEMPOTENT .. ARGV[i], ARGV[i + 1])
   redis.call("ZADD", IDEMPOTENT_UNTIL, until_ms, ARGV[i])
-  if string.sub(ARGV[i], 1, 1) == VARIABLE_MARK then redis.call("ZADD", VARIABLES, 0, ARGV[i]) end
 end
 return redis.status_reply("OK")

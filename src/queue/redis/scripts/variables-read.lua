@@ -3,13 +3,7 @@
 -- ARGV[1]  approximate limit of the response, in bytes
 -- ARGV[2…] for each selector: stored key or prefix, the key to start after or "", limit or -1 for one key
 -- Returns  for each selector that fits: {count, the last key if there are more or "", key, stored value, …}
---- @include "keys.lua"
-
--- The number of keys that sort before `bound`. ZLEXCOUNT is not among the commands that an ACL must allow.
-local function count_before(bound)
-  local first = redis.call("ZRANGEBYLEX", VARIABLES, "[" .. bound, "+", "LIMIT", 0, 1)[1]
-  return first and redis.call("ZRANK", VARIABLES, first) or redis.call("ZCARD", VARIABLES)
-end
+--- @include "listing.lua"
 
 local bytes_left, pages = tonumber(ARGV[1]), {}
 for at = 2, #ARGV, 3 do
@@ -18,7 +12,7 @@ for at = 2, #ARGV, 3 do
   local keys, page = { key }, { 0, "" }
   if limit >= 0 then
     local from, to = "[" .. key, "(" .. key .. "\255"
-    page[1] = count_before(key .. "\255") - count_before(key)
+    page[1] = listings.count_before(VARIABLES, key .. "\255") - listings.count_before(VARIABLES, key)
     keys = limit == 0 and {}
       or redis.call("ZRANGEBYLEX", VARIABLES, after == "" and from or "(" .. after, to, "LIMIT", 0, limit + 1)
   end

@@ -5,8 +5,10 @@
 --              and, if they share the turn of their parent: <queue> \0 <key> \1 <parent ID> \0 <place>
 -- A line groups the tasks that have the same lane ("<priority>:<queue>"), type and labels. Its name is these
 -- parts joined by \1; none of them contains a control character. <key> is the concurrency key. <place> orders
--- tasks by submission: the sequence number, prefixed with its length, followed by the task ID.
+-- tasks by submission: the sequence number, prefixed with its length, followed by the task ID. A listed task
+-- has its own, longer number instead.
 --- @include "options.lua"
+--- @include "listing.lua"
 local TYPE_TAG, LABEL_TAG, KEY_TAG = 18, 74, 362 -- protobuf tags of TaskDefinition
 local ENCODED_KEY_TAG = "\234\2"
 
@@ -57,9 +59,10 @@ local function line_and_key(state)
   return line, ""
 end
 
-local function backlog_member(id, state)
+-- `digits` defaults to the task's current position.
+local function backlog_member(id, state, digits)
   local line, key = line_and_key(state)
-  return line .. "\0" .. key .. "\0" .. place_of(state[SEQUENCE]) .. id
+  return line .. "\0" .. key .. "\0" .. place_of(digits or state.listing and state.listing[PLACE] or state[SEQUENCE]) .. id
 end
 
 -- Returns "<queue>\0<key>\0", or false for a task without a key.

@@ -56,9 +56,9 @@ if dump then
   -- Saves the data and steps of a task that is being removed, because its image may lack them. An unchanged
   -- completed task is omitted instead: the log can only remove it, and retention can remove more during one
   -- dump than the images' size limit allows. One with variables is kept, because the dump has those, and a
-  -- replay removes them only with their task.
-  function save_data_image(id, state, has_variables)
-    if state[STATUS] == COMPLETED and state[CHANGED] <= dump.index and not has_variables then originals[id] = nil end
+  -- replay removes them only with their task. So is a listed one, which transactions may have read.
+  function save_data_image(id, state, is_kept)
+    if state[STATUS] == COMPLETED and state[CHANGED] <= dump.index and not is_kept then originals[id] = nil end
     if tonumber(state[SEQUENCE]) > dump.max_sequence then return end
     if dump.stage > STAGE.IMAGES or (state[CHANGED] <= dump.index and not originals[id]) then return end
     -- Store "" for no data, because a new task with the same ID might have some.

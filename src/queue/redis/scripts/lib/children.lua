@@ -104,7 +104,9 @@ function children.count_in(entry, id, status, delta)
   parent_family[slot] = math.max(0, parent_family[slot] + delta)
   set_family(parent, parent_family)
   local has_open = awaits_descendants(parent) and has_open_descendants or has_open_children
-  if not awaits_children(parent) or has_open(parent_family) then return touch(entry, id) end
+  if not awaits_children(parent) or parent.suspension[FOR_CHILDREN] == BLOCKING_CHILDREN or has_open(parent_family) then
+    return touch(entry, id)
+  end
   resume(entry, id)
 end
 
@@ -128,7 +130,8 @@ end
 function children.release(entry, id)
   local state = tasks[id]
   local family = family_of(state)
-  if not family or family[CHILD_TOTAL] == 0 then return end
+  -- The children of a listed task are not held; see parentage.lua.
+  if not family or family[CHILD_TOTAL] == 0 or (state.listing and not family[TREE]) then return end
   local key, after = CHILDREN_OF .. id, "(" .. state[SEQUENCE]
   if state.has_new_children then flush() end
   local first = redis.call("ZRANGEBYSCORE", key, after, "+inf", "WITHSCORES", "LIMIT", 0, 1)[2]

@@ -62,11 +62,24 @@ end
 local function rejoin_family(entry, id, state)
   local family = family_of(state)
   if not family then return end
+  if state.listing then parentage.reopen(entry, id) end
   family[CANCELLED_BY], family[BY_ANCESTOR] = 0, 0
   set_family(state, family)
   children.count(entry, family, state[STATUS], -1)
   -- Dependents that were retried first are already waiting for it.
   if family[UNFINISHED_DEPENDENTS] > 0 then mark_awaited(entry, id) end
+end
+
+-- Makes a finished task pending, with no attempts and no deadline. Returns false if another task has its key.
+function revive(entry, id, state)
+  if key_holder(state) then return false end
+  if state[STATUS] == COMPLETED and dump then save_data_image(id, state, true) end
+  if state[RESULT] == STORED_SEPARATELY then redis.call("DEL", RESULT_OF .. id) end
+  if state[OPTIONS] ~= "" then reset_options(id, state) end
+  rejoin_family(entry, id, state)
+  state[STATUS], state[ATTEMPTS], state[ERROR], state[RESULT] = PENDING, 0, "", ""
+  state[LOSSES], state[LAPSES], state[RUN_AT], state[FINISHED_AT] = 0, 0, entry[2], 0
+  return true
 end
 
 -- A task that needs its dependencies to complete also waits for failed ones, which may be retried next.
@@ -121,15 +134,14 @@ local function retry(entry, command)
     local state = tasks[id]
     previous_status[i] = state and state[STATUS] or 0
     local is_retryable = previous_status[i] == DEAD or (previous_status[i] == CANCELLED and not only_dead)
-    if is_retryable and not key_holder(state) then
-      local keeps_delay = (keeps_delays or i > #command[2]) and state[RUN_AT] > entry[2] and state[HISTORY] == ""
-        and family_of(state, true)[BY_ANCESTOR] == 1
-      if state[OPTIONS] ~= "" then reset_options(id, state) end
-      rejoin_family(entry, id, state)
-      state[STATUS], state[ATTEMPTS], state[ERROR] = keeps_delay and SCHEDULED or PENDING, 0, ""
-      state[LOSSES], state[LAPSES] = 0, 0
-      state[RUN_AT], state[FINISHED_AT] = keeps_delay and state[RUN_AT] or entry[2], 0
-      if keeps_delay then report(entry, OUTCOME.WAKE_TIMES, state[RUN_AT]) end
+    local run_at = is_retryable and state[RUN_AT]
+    local keeps_delay = is_retryable and (keeps_delays or i > #command[2]) and run_at > entry[2]
+      and state[HISTORY] == "" and family_of(state, true)[BY_ANCESTOR] == 1
+    if is_retryable and revive(entry, id, state) then
+      if keeps_delay then
+        state[STATUS], state[RUN_AT] = SCHEDULED, run_at
+        report(entry, OUTCOME.WAKE_TIMES, run_at)
+      end
       changed[#changed + 1], is_retried[i] = id, true
     end
   end

@@ -62,6 +62,7 @@ local function on_finished(entry, id, state)
       hold_dependencies(entry, state, (dependencies_of(state)), -1, -was_keeping)
     end
     children.count(entry, family, state[STATUS], 1)
+    if state.listing and state.listing[PARENTAGE] ~= 0 then parentage.finished(entry, id) end
     if family[TREE] then descendants.update(entry, id) end
     if state[STATUS] == COMPLETED then children.begin_release(entry, id, state) end
   end

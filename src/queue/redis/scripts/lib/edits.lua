@@ -25,16 +25,31 @@ setmetatable(edits, { __index = function(_, name)
     return at, at
   end
 
+  edits.field_span = field_span
+
+  -- `encoded` includes the tag, or is "" to remove the field.
+  function edits.set_field(state, tag, encoded)
+    local start, rest = field_span(state[DEFINITION], tag)
+    state[DEFINITION] = string.sub(state[DEFINITION], 1, start - 1) .. encoded .. string.sub(state[DEFINITION], rest)
+  end
+
   local function copy_field(state, source, tag)
     local from, to = field_span(source, tag)
-    local start, rest = field_span(state[DEFINITION], tag)
-    state[DEFINITION] = string.sub(state[DEFINITION], 1, start - 1) .. string.sub(source, from, to - 1)
-      .. string.sub(state[DEFINITION], rest)
+    edits.set_field(state, tag, string.sub(source, from, to - 1))
+  end
+
+  -- Marks a task as more than its submission. A listed task that has variables or children is marked too, so that its
+  -- worker knows to read them.
+  function edits.mark_edited(entry, id)
+    local start, rest = field_span(tasks[id][DEFINITION], EDITED_TAG)
+    if start < rest then return end
+    edits.set_field(tasks[id], EDITED_TAG, "\136\3\1")
+    touch(entry, id)
   end
 
   -- `position` is that of large data among the payload arguments, or 0 if `source` contains the data.
   local function replace_data(entry, id, source, position)
-    if dump then save_data_image(id, tasks[id]) end
+    if dump then save_data_image(id, tasks[id], true) end
     copy_field(tasks[id], source, DATA_TAG)
     if position > 0 then redis.call("SET", DATA .. id, ARGV[6 + position]) else redis.call("DEL", DATA .. id) end
     touch(entry, id)
@@ -53,7 +68,7 @@ setmetatable(edits, { __index = function(_, name)
   -- A pending task leaves its lane first, because flush finds the lane in the state.
   local function move_to_priority(entry, id, priority)
     local state, status = tasks[id], tasks[id][STATUS]
-    state[STATUS] = SCHEDULED
+    if status == PENDING then state[STATUS] = SCHEDULED end
     touch(entry, id)
     flush()
     state[STATUS], state[LANE] = status, priority .. ":" .. queue_of(state[LANE])
@@ -69,18 +84,23 @@ setmetatable(edits, { __index = function(_, name)
     return suspension[IS_TIMED] == 0
   end
 
+  -- Replaces the data or the priority (-1: unchanged) of a task that is not running.
+  function edits.redefine(entry, id, source, has_data, position, priority)
+    if has_data then replace_data(entry, id, source, position) end
+    if priority >= 0 then
+      copy_field(tasks[id], source, PRIORITY_TAG)
+      move_to_priority(entry, id, priority)
+    end
+    if has_data or priority >= 0 then edits.mark_edited(entry, id) end
+  end
+
   -- Returns whether the task was changed. The leader has evicted the task from memory, and is notified
   -- if it is pending afterwards.
   function edits.edit(entry, id, source, has_data, position, priority, run_at)
     local state = tasks[id]
     if not state or state[STATUS] == RUNNING or is_finished(state) then return false end
     if run_at >= 0 and state.suspension and has_waits(state.suspension) then return false end
-    if has_data then replace_data(entry, id, source, position) end
-    if priority >= 0 then
-      copy_field(state, source, PRIORITY_TAG)
-      move_to_priority(entry, id, priority)
-    end
-    if has_data or priority >= 0 then copy_field(state, source, EDITED_TAG) end
+    edits.redefine(entry, id, source, has_data, position, priority)
     if run_at >= 0 then reschedule(entry, id, run_at) end
     report(entry, OUTCOME.PROMOTED, id)
     return true

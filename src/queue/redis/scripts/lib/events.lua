@@ -5,6 +5,8 @@
 -- status, …}: runs of changes that differ only in the task.
 --   previous  index of the previous entry that changed a task, so that a reader can detect a gap
 --   last      whether these are the last changes of the entry
+-- Field "d" is present if changes have details: {change, {external ID, number, previous state, run at, result, task},
+-- change, …}, where the values after the first are optional.
 -- Field "a" is present if the changes ended attempts (see add_ended_attempt). The record's ID is <log index>-<position
 -- of its first change in the entry>. The same log produces the same records.
 --- @include "attempt-history.lua"
@@ -25,11 +27,13 @@ local function add_ended_attempt(list, change, attempt, outcome, message)
 end
 
 local previous_event_index -- set by apply.lua
-local record_change, append_events
+local record_change, record_notice, append_events
 do
   local MAX_CHANGES = 128 -- per record
   local records, record, remaining = {}, nil, 0
-  local ended_attempts = {} -- record number -> attempts that ended in it
+  -- Notices and results can be large, so the records above the first size are limited to the second in total.
+  local LARGE_RECORD_BYTES, MAX_LARGE_BYTES = 16384, 67108864
+  local ended_attempts, all_details = {}, {} -- by record number
   local byte, sub = string.byte, string.sub
   local run, run_size, run_status, run_attempts, run_worker, run_lane, run_type
 
@@ -44,7 +48,7 @@ do
   end
 
   -- Records a task's current state as a change.
-  function record_change(id, state)
+  function record_change(id, state, details)
     local status, attempts, worker, lane = state[STATUS], state[ATTEMPTS], state[WORKER], state[LANE]
     local type = type_of(id, state[DEFINITION])
     if remaining == 0 then
@@ -55,6 +59,10 @@ do
       ended_attempts[#records] =
         add_ended_attempt(ended_attempts[#records] or {}, MAX_CHANGES - remaining, unpack(state.ended))
       state.ended = nil
+    end
+    if details then
+      local list = all_details[#records] or {}
+      all_details[#records], list[#list + 1], list[#list + 2] = list, MAX_CHANGES - remaining, details
     end
     remaining = remaining - 1
     if status == run_status and attempts == run_attempts and worker == run_worker
@@ -70,6 +78,23 @@ do
     record[n + 4], record[n + 5], record[n + 6] = lane, type, run
   end
 
+  -- A notice is a change without a status whose ID is the text.
+  local notice_source = { [STATUS] = 0, [ATTEMPTS] = 0, [WORKER] = "", [DEFINITION] = "" }
+  function record_notice(queue, text, details)
+    notice_source[LANE] = "0:" .. queue
+    record_change(text, notice_source, details)
+  end
+
+  -- Counts a large record, and trims the stream to the newest of them that fit.
+  local function limit_large_records(id, size)
+    local total = size + (tonumber(redis.call("ZRANGE", LARGE_EVENTS, -1, -1, "WITHSCORES")[2]) or 0)
+    redis.call("ZADD", LARGE_EVENTS, total, id)
+    local old = redis.call("ZRANGEBYSCORE", LARGE_EVENTS, "-inf", total - MAX_LARGE_BYTES)
+    if #old == 0 then return end
+    redis.call("XTRIM", EVENTS, "MINID", old[#old])
+    redis.call("ZREM", LARGE_EVENTS, unpack(old))
+  end
+
   -- Appends the entry's changes to the stream. A record may already exist if Redis kept the stream and lost the
   -- rest. It is then identical, so the error is ignored.
   function append_events(entry, max_records)
@@ -80,11 +105,15 @@ do
       local id = entry[1] .. "-" .. (n - 1) * MAX_CHANGES
       local fields = { "e", cmsgpack.pack(event_record) }
       if ended_attempts[n] then fields[3], fields[4] = "a", cmsgpack.pack(ended_attempts[n]) end
+      local details = all_details[n] and cmsgpack.pack(all_details[n]) or ""
+      if details ~= "" then fields[#fields + 1], fields[#fields + 2] = "d", details end
       local reply = redis.pcall("XADD", EVENTS, "MAXLEN", "~", max_records, id, unpack(fields))
       if reply.err and not string.find(reply.err, "equal or smaller", 1, true) then
         error(reply.err)
       end
+      local size = #fields[2] + #details
+      if size > LARGE_RECORD_BYTES and not reply.err then limit_large_records(id, size) end
     end
-    previous_event_index, records, remaining, ended_attempts = entry[1], {}, 0, {}
+    previous_event_index, records, remaining, ended_attempts, all_details = entry[1], {}, 0, {}, {}
   end
 end

@@ -2,6 +2,7 @@
 -- and most calls have no such tasks, so the modules are defined on first use.
 --- @include "outcome.lua"
 --- @include "flush.lua"
+--- @include "edits.lua"
 
 -- Reports that the head of a task's key may have changed, so that the leader reloads it.
 local function release_key(entry, state)
@@ -9,16 +10,18 @@ local function release_key(entry, state)
   if prefix then report(entry, OUTCOME.RELEASED_KEYS, prefix) end
 end
 
-local children, descendants, adoption = {}, {}, {}
+local children, descendants, adoption, parentage = {}, {}, {}, {}
 do
   local on_first_use = {}
   function on_first_use.__index(module, name)
 --- @include "descendants.lua"
 --- @include "adoption.lua"
 --- @include "children.lua"
+--- @include "parentage.lua"
     return rawget(module, name)
   end
   setmetatable(children, on_first_use)
   setmetatable(descendants, on_first_use)
   setmetatable(adoption, on_first_use)
+  setmetatable(parentage, on_first_use)
 end

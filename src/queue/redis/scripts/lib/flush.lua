@@ -41,6 +41,12 @@ do
     end
   end
 
+  local function replace_member(adds, removes, old, new)
+    if old == new then return end
+    if old then add(removes.of(LISTED), old) end
+    if new then add(adds.of(LISTED), "0", new) end
+  end
+
   function unindex_finished(removes, id, state, status)
     local key, _, queue_set = retention_of(state, status)
     add(removes.of(key), id)
@@ -48,6 +54,7 @@ do
   end
 
   function flush()
+    if #changed == 0 then return write_counts() end
     local writes, adds, removes, changed_lanes, lanes_with_new_tasks = {}, argument_lists(), argument_lists(), {}, {}
     for n, id in ipairs(changed) do
       local state, before = tasks[id], stored_status[id]
@@ -65,12 +72,17 @@ do
         end
         local key = status_set_of(state, status)
         add(adds.of(key), sequence, id)
-        if status == PENDING then
-          changed_lanes[key] = true
-          add(adds.of(BACKLOG), "0", backlog_member(id, state))
-        elseif before == PENDING then
-          add(removes.of(BACKLOG), backlog_member(id, state))
-        end
+        if status == PENDING then changed_lanes[key] = true end
+      end
+      if before ~= status or (state.listing and state.listing[PLACE] ~= state.indexed_place) then
+        if before == PENDING then add(removes.of(BACKLOG), backlog_member(id, state, state.indexed_place or sequence)) end
+        if status == PENDING then add(adds.of(BACKLOG), "0", backlog_member(id, state)) end
+      end
+      if state.listing then
+        local old_member, old_blocker = before and state.indexed_member, before and state.indexed_blocker
+        listings.remember(id, state)
+        replace_member(adds, removes, old_member, state.indexed_member)
+        replace_member(adds, removes, old_blocker, state.indexed_blocker)
       end
       local prefix = not (before == PENDING and status == RUNNING) and order_prefix(state)
       if prefix then

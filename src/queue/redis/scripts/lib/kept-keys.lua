@@ -1,6 +1,7 @@
 -- Keys that are kept until their window expires. An idempotency key maps to the task submitted with it, and an
 -- operation's key to what the operation changed.
 --- @include "working-set.lua"
+--- @include "variable-index.lua"
 local function task_of_key(key, at_ms)
   local stored = redis.call("GET", IDEMPOTENT .. key)
   if stored then
@@ -9,11 +10,31 @@ local function task_of_key(key, at_ms)
   end
 end
 
+-- A variable is stored like a key, so it expires and is snapshotted likewise. Its value is {revision, text}, followed
+-- by a kind and a task ID if it is not plain text. variable-reader.ts decodes it.
+local VARIABLE_TEXT, VARIABLE_KIND, VARIABLE_TASK = 2, 3, 4
+local LINK_VARIABLE, RESULT_VARIABLE, ERROR_VARIABLE = 2, 3, 4
+local NEVER, TASKS_PER_ENTRY = 9007199254740991, 16384 -- as in keys.ts and committed-entry.ts
+
+-- Returns the variable and its expiry, or nil.
+local function variable_of(key, at_ms)
+  local stored = redis.call("GET", IDEMPOTENT .. key)
+  if not stored then return nil end
+  local until_ms, variable = cmsgpack.unpack(stored)
+  if until_ms <= at_ms then return nil end
+  return variable, until_ms
+end
+
+-- Nobody can read a variable between two writes of one entry, so transactions share a revision.
+local function revision_of_entry(entry)
+  return (entry[1] + 1) * TASKS_PER_ENTRY - 1
+end
+
 local function delete_key(key)
   if dump then save_key_image(key) end
+  index_variable(key, nil)
   redis.call("DEL", IDEMPOTENT .. key)
   redis.call("ZREM", IDEMPOTENT_UNTIL, key)
-  if string.sub(key, 1, 1) == VARIABLE_MARK then redis.call("ZREM", VARIABLES, key) end
 end
 
 local function remove_expired_keys(at_ms, limit)
@@ -25,7 +46,9 @@ end
 -- only on the log, not on how entries are batched.
 local function store_key(key, id, at_ms, until_ms)
   if dump then save_key_image(key) end
-  redis.call("SET", IDEMPOTENT .. key, cmsgpack.pack(until_ms, id))
+  local value = cmsgpack.pack(until_ms, id)
+  index_variable(key, value)
+  redis.call("SET", IDEMPOTENT .. key, value)
   redis.call("ZADD", IDEMPOTENT_UNTIL, until_ms, key)
   remove_expired_keys(at_ms, 2)
 end

@@ -24,6 +24,9 @@ local IDEMPOTENT = PREFIX .. "idempotent:"
 local IDEMPOTENT_UNTIL = PREFIX .. "idempotent-until"
 local VARIABLES = PREFIX .. "variables" -- the IDEMPOTENT keys that are variables, in byte order
 local VARIABLE_MARK = "\5" -- starts such a key, and separates its parts; see variableKey in keys.ts
+-- Per queue, as scores: the number of its variables, and their size
+local VARIABLE_COUNTS, VARIABLE_BYTES = PREFIX .. "variable-counts", PREFIX .. "variable-bytes"
+local LISTED = PREFIX .. "listed" -- see listing.lua
 local DEADLINES = PREFIX .. "deadlines" -- unfinished tasks, by deadline
 local UNIQUE = PREFIX .. "unique:" -- per unique key: the task that holds it
 local DEBOUNCING = PREFIX .. "debouncing:" -- per debounce key: its unfinished tasks, by sequence
@@ -37,6 +40,7 @@ local RELEASING = PREFIX .. "releasing" -- "<parent> <its sequence>", by the seq
 -- Tasks whose ancestors have an outdated count of their branch; 0: it is counted as closed
 local STALE_BRANCHES = PREFIX .. "stale-branches"
 local EVENTS = PREFIX .. "events"
+local LARGE_EVENTS = PREFIX .. "large-events" -- IDs of large records of EVENTS, by their cumulative size
 -- Hash: the audit that is counting tasks, and the sequence it has reached. See counting-next.lua.
 local COUNTING = PREFIX .. "counting"
 local COUNTED = PREFIX .. "counting:tasks" -- hash: "<status>:<queue>" -> count so far

@@ -2,7 +2,7 @@
 --- @include "working-set.lua"
 local OUTCOME = {
   DUPLICATES = 2, STALE = 3, CANCELLED = 4, RETRIED = 5, PROMOTED = 6, CONTRADICTIONS = 7, SETTLING = 8,
-  RELEASED_KEYS = 9, STEP_VERDICTS = 10, WAKE_TIMES = 11, VARIABLE_WRITES = 12,
+  RELEASED_KEYS = 9, STEP_VERDICTS = 10, WAKE_TIMES = 11, VARIABLE_WRITES = 12, TRANSACTIONS = 13, EVICTED = 14,
 }
 local outcomes = {}
 
@@ -10,10 +10,12 @@ local outcomes = {}
 -- later command in the entry may have cancelled one.
 local function close_outcome(entry)
   if not entry.outcome then return end
-  local pending = {}
+  local pending, is_listed = {}, {}
   for _, id in ipairs(entry.outcome[OUTCOME.PROMOTED]) do
     local state = tasks[id]
-    if state and state[STATUS] == PENDING then pending[#pending + 1] = { id, pack_state(state) } end
+    if state and state[STATUS] == PENDING and not is_listed[id] then
+      pending[#pending + 1], is_listed[id] = { id, pack_state(state) }, true
+    end
   end
   entry.outcome[OUTCOME.PROMOTED] = pending
 end
@@ -21,7 +23,7 @@ end
 -- The outcome is created on first use, because most entries have nothing to report.
 local function report(entry, list, value)
   if not entry.outcome then
-    entry.outcome = { entry[1], {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {} }
+    entry.outcome = { entry[1], {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {} }
     outcomes[#outcomes + 1] = entry.outcome
   end
   local values = entry.outcome[list]

@@ -17,7 +17,7 @@ local function remove_tasks(ids, keeps_variables)
       variables = redis.call("ZRANGEBYLEX", VARIABLES, "[" .. prefix, "(" .. prefix .. "\255")
       for _, key in ipairs(variables) do delete_key(key) end
     end
-    if dump then save_data_image(id, tasks[id], #variables > 0) end
+    if dump then save_data_image(id, tasks[id], #variables > 0 or tasks[id].listing) end
     for _, prefix in ipairs(key_prefixes) do add(task_keys, prefix .. id) end
     count_transition(tasks[id], status)
     add(removes.of(ALL), id)
@@ -25,6 +25,7 @@ local function remove_tasks(ids, keeps_variables)
     unindex_finished(removes, id, tasks[id], status)
     local keyed = tasks[id][OPTIONS] ~= "" and keyed_index(options_of(tasks[id]))
     if keyed then add(removes.of(keyed), id) end
+    if tasks[id].listing then add(removes.of(LISTED), tasks[id].indexed_member, tasks[id].indexed_blocker) end
     local family = family_of(tasks[id])
     if family and family[PARENT] ~= "" then add(removes.of(CHILDREN_OF .. family[PARENT]), id) end
     tasks[id], stored_status[id] = false, nil

@@ -6,7 +6,7 @@
 -- submission may be merged into another task, see edits.lua.
 -- command: kind, items (id, lane, sequence, run at, idempotency key, definition,
 --          position of its data among the payload arguments (0: in the definition), options as in a state),
---          expiry of the idempotency keys
+--          expiry of the idempotency keys, a transaction's function that completes a new state (optional)
 local function submit(entry, command)
   local at_ms, items, until_ms = entry[2], command[2], command[3]
   for i = 1, #items, 8 do
@@ -24,7 +24,7 @@ local function submit(entry, command)
       if existing and key ~= "" then store_key(key, existing, at_ms, until_ms) end
     end
     if existing then
-      report(entry, OUTCOME.DUPLICATES, { id, existing })
+      if not command[4] then report(entry, OUTCOME.DUPLICATES, { id, existing }) end
     else
       local status = run_at <= at_ms and PENDING or SCHEDULED
       tasks[id] = NEW_STATE {
@@ -32,6 +32,7 @@ local function submit(entry, command)
         DEFINITION = items[i + 5], OPTIONS = options,
       }
       if unique ~= "" then redis.call("SET", UNIQUE .. unique, id) end
+      if command[4] then command[4](tasks[id]) end
       local is_late, is_cancelled
       if options ~= "" then is_late, is_cancelled = children.join(entry, tasks[id]) end
       if is_cancelled then
@@ -44,8 +45,8 @@ local function submit(entry, command)
         begin_waiting(entry, id)
       else
         mark_changed(entry, id)
-        local is_unknown_to_leader = unique ~= "" or is_late or (unpacked and unpacked[DEBOUNCE])
-        if is_unknown_to_leader and status == PENDING then report(entry, OUTCOME.PROMOTED, id) end
+        local is_unknown_to_leader = unique ~= "" or is_late or (unpacked and unpacked[DEBOUNCE]) or command[4]
+        if is_unknown_to_leader and tasks[id][STATUS] == PENDING then report(entry, OUTCOME.PROMOTED, id) end
       end
       if data > 0 then redis.call("SET", DATA .. id, ARGV[6 + data]) end
       if key ~= "" then store_key(key, id, at_ms, until_ms) end

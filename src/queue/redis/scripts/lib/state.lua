@@ -7,17 +7,23 @@ local STORED_SEPARATELY = "\1"
 -- A suspended task has MessagePack after the fields, unpacked as `state.suspension`:
 -- {1 if it resumes at RUN_AT, 0 or the relatives that it waits for, {sleep, …}, {event, …}}.
 local IS_TIMED, FOR_CHILDREN, FOR_SLEEPS, FOR_EVENTS = 1, 2, 3, 4
-local DIRECT_CHILDREN, ALL_DESCENDANTS = 1, 2
+local DIRECT_CHILDREN, ALL_DESCENDANTS, BLOCKING_CHILDREN = 1, 2, 3
+-- A listed task has a second value there, `state.listing`; see listing.lua. The first is then false unless it is
+-- suspended.
 
 local function pack_state(state)
   local packed = struct.pack(STATE_FORMAT, STATE_VALUES(state))
+  if state.listing then return packed .. cmsgpack.pack(state.suspension or false, state.listing) end
   return state.suspension and packed .. cmsgpack.pack(state.suspension) or packed
 end
 
 local function unpack_state(value)
   local state = { struct.unpack(STATE_FORMAT, value) }
   local rest = state[STATE_FIELD_COUNT + 1] -- struct.unpack also returns where it stopped
-  if rest <= #value then state.suspension = cmsgpack.unpack(string.sub(value, rest)) end
+  if rest <= #value then
+    local suspension, listing = cmsgpack.unpack(string.sub(value, rest))
+    state.suspension, state.listing = suspension or nil, listing
+  end
   return state
 end
 
@@ -40,6 +46,12 @@ local FINISHED_INDEX = {
   [DEAD] = PREFIX .. "ended:dead",
   [CANCELLED] = PREFIX .. "ended:cancelled",
 }
+
+-- The result of a completed task. A snapshot may lack a large one that the log removes later.
+local function result_of(id, state)
+  if state[RESULT] ~= STORED_SEPARATELY then return state[RESULT] end
+  return redis.call("GET", RESULT_OF .. id) or "null"
+end
 
 -- Whether a report with this fence takes effect, as in state/assignment-rules.ts.
 local function has_fence(state, fence)

@@ -1,17 +1,7 @@
--- WriteVariables: conditional changes of variables, and notices for watchers. A variable is stored like an
--- idempotency key (see kept-keys.lua), with the value {revision, text}, so it expires and is snapshotted likewise.
+-- WriteVariables: conditional changes of variables, and notices for watchers. See kept-keys.lua.
 -- command: kind, writes {id, queue, revision, {key, revision or -1 for any, …},
 --          {task or "", key, value or false, expiry, whether it keeps an earlier expiry, …}, {notice, …}}
 local WRITTEN, CONDITION_FAILED, NO_OWNER = 1, 2, 3 -- mesh.v1.VariableOutcome
-
--- Returns the revision and the expiry, or 0 if the variable does not exist.
-local function revision_of(key, at_ms)
-  local stored = redis.call("GET", IDEMPOTENT .. key)
-  if not stored then return 0 end
-  local until_ms, variable = cmsgpack.unpack(stored)
-  if until_ms <= at_ms then return 0 end
-  return variable[1], until_ms
-end
 
 local function write_variables(entry, _, queue, revision, conditions, changes, notices)
   local at_ms = entry[2]
@@ -23,7 +13,7 @@ local function write_variables(entry, _, queue, revision, conditions, changes, n
     end
   end
   for i = 1, #conditions, 2 do
-    local found, expected = revision_of(conditions[i], at_ms), conditions[i + 1]
+    local found, expected = (variable_of(conditions[i], at_ms) or { 0 })[1], conditions[i + 1]
     if found ~= expected and (expected >= 0 or found == 0) then return CONDITION_FAILED end
   end
   for i = 1, #changes, 5 do
@@ -31,16 +21,13 @@ local function write_variables(entry, _, queue, revision, conditions, changes, n
     -- A snapshot may omit a completed task that is unchanged, and a replay would then reject this write.
     if id ~= "" and tasks[id][STATUS] == COMPLETED then touch(entry, id) end
     if value then
-      if keeps_expiry then until_ms = select(2, revision_of(key, at_ms)) or until_ms end
-      redis.call("ZADD", VARIABLES, 0, key)
+      if keeps_expiry then until_ms = select(2, variable_of(key, at_ms)) or until_ms end
       store_key(key, { revision, value }, at_ms, until_ms)
     else
       delete_key(key)
     end
   end
-  -- In the event stream, a notice is a change without a status whose ID is the text.
-  local source = { [STATUS] = 0, [ATTEMPTS] = 0, [WORKER] = "", [LANE] = "0:" .. queue, [DEFINITION] = "" }
-  for _, notice in ipairs(notices) do record_change(notice, source) end
+  for _, notice in ipairs(notices) do record_notice(queue, notice) end
   return WRITTEN
 end
 

@@ -1,6 +1,7 @@
 -- The tasks that a batch touches. They are read with one MGET, changed in memory and written with one MSET.
 -- Transitions edit only states, and set membership is derived from the status.
 --- @include "before-images.lua"
+--- @include "listing.lua"
 local tasks = {} -- id -> state, or false if the task does not exist
 local stored_status = {} -- id -> status stored in Redis
 local changed, is_changed = {}, {} -- ids in the order of their first change
@@ -26,6 +27,7 @@ local function load(ids)
       if tasks[id] == nil then
         tasks[id] = value and unpack_state(value)
         stored_status[id] = value and tasks[id][STATUS] or nil
+        if value and tasks[id].listing then listings.remember(id, tasks[id]) end
         if dump and value then remember_original(id, value, tasks[id]) end
       end
     end
@@ -37,6 +39,7 @@ local function touch(entry, id)
   local state = tasks[id]
   state[CHANGED] = entry[1]
   if state.suspension and state[STATUS] ~= SCHEDULED then state.suspension = nil end
+  if state.listing then listings.update(entry, state) end
   if not is_changed[id] then
     is_changed[id] = true
     changed[#changed + 1] = id
@@ -46,7 +49,14 @@ end
 -- Like touch, but also emits an event. Call it once per transition, after the state has been updated.
 local function mark_changed(entry, id)
   touch(entry, id)
-  record_change(id, tasks[id])
+  local state, details = tasks[id], nil
+  -- A transaction publishes its own notices about the changes that it asks for.
+  if state.listing and state[STATUS] ~= RUNNING and (state.is_announced or not entry.is_requested) then
+    details = { state.listing[EXTERNAL_ID], 0, tonumber(state.previous) or 0, state[RUN_AT] }
+    if state[STATUS] == COMPLETED then details[5], details[6] = result_of(id, state), id end
+    state.is_announced = nil
+  end
+  record_change(id, state, details)
 end
 
 -- Appends to a list that stores its length, because the # operator performs a search.

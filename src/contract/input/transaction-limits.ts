@@ -1,0 +1,24 @@
+// The limits of transactions and queries. docs/reference/transactions.md states them.
+
+export const TRANSACTION_LIMITS = {
+  /** Per call, counting every branch. */
+  submissions: 10_000,
+  /** Conditions and changes per call. */
+  items: 200_000,
+  /** Per call, as the text of its data, results, keys, values and notices. */
+  bytes: 16 * 1_048_576,
+  /** Calls of one session that may be in flight. */
+  callsInFlight: 16,
+  /** How long a call can be sent again. As in transaction-commands.lua. */
+  resendMs: 900_000,
+  branchDepth: 8,
+  externalIdLength: 4_096,
+  keyLength: 8_192,
+  rank: 9_999_999,
+  trimmedTasks: 10_000,
+  /** Queries per call, and tasks or variables per query. */
+  queries: 1_000,
+} as const;
+
+/** The length of the part of a numbered ID that the caller chooses. */
+export const NUMBERED_PREFIX_LENGTH = 16;

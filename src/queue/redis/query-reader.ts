@@ -1,0 +1,225 @@
+// Runs the queries of QueryQueue. One script selects the tasks and variables, so they belong to one position of the
+// log. Large data and results are read afterwards.
+import type { Redis } from "ioredis";
+import { requireThat } from "../../contract/errors.js";
+import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
+import { TRANSACTION_LIMITS as LIMITS } from "../../contract/input/transaction-limits.js";
+import type {
+  FoundTask,
+  Query,
+  QueryQueueRequest,
+  QueryResult,
+  TaskRange,
+} from "../../gen/mesh/v1/query.js";
+import { Task, TaskState, TaskStatus } from "../../gen/mesh/v1/task.js";
+import type { TaskRef } from "../../gen/mesh/v1/transaction.js";
+import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
+import { checkStates, checkTaskRef } from "../task/define-transaction.js";
+import { stateDigits, writeTaskRef } from "./apply/transaction-encoder.js";
+import { callRedis } from "./errors.js";
+import { parseVariableKey, type RedisKeys } from "./keys.js";
+import {
+  asArray,
+  asBytes,
+  asNumber,
+  asText,
+  type Packed,
+  PackedWriter,
+  readPacked,
+} from "./records/message-pack.js";
+import { decodeRunState, definitionOf, type RunState } from "./records/run-state.js";
+import { RedisScript } from "./script.js";
+import { type TaskReaderOptions, TaskStore } from "./task-store.js";
+import { decodeVariables } from "./variable-reader.js";
+
+const MAX_RESPONSE_BYTES = 2 * 1_048_576;
+const KIND = { task: 1, range: 2, variables: 3, unlisted: 4 };
+/** Sorts after every digit and every character of a task ID. */
+const LAST = "~";
+const MAX_TIME_MS = 99_999_999_999_999;
+const EMPTY_TASK = Task.decode(new Uint8Array());
+
+const STATES_OF_STATUS: Partial<Record<TaskStatus, readonly [TaskState, ...TaskState[]]>> = {
+  [TaskStatus.SCHEDULED]: [TaskState.DELAYED, TaskState.WAITING_FOR_CHILDREN, TaskState.PARKED],
+  [TaskStatus.PENDING]: [TaskState.PENDING],
+  [TaskStatus.RUNNING]: [TaskState.RUNNING],
+  [TaskStatus.COMPLETED]: [TaskState.COMPLETED],
+  [TaskStatus.DEAD]: [TaskState.DEAD],
+  [TaskStatus.CANCELLED]: [TaskState.CANCELLED],
+};
+
+const script = new RedisScript("query.lua");
+
+export class QueryReader {
+  readonly #redis: Redis;
+  readonly #keys: RedisKeys;
+  readonly #keyring: Keyring;
+  readonly #store: TaskStore;
+
+  constructor({ redis, keys, keyring = EMPTY_KEYRING }: TaskReaderOptions) {
+    this.#redis = redis;
+    this.#keys = keys;
+    this.#keyring = keyring;
+    this.#store = new TaskStore(redis, keys, keyring);
+  }
+
+  /** @throws QueueError "invalid_field", RedisUnavailable, DecryptionError */
+  async query(request: QueryQueueRequest, nowMs: number): Promise<QueryResult[]> {
+    const packed = encodeRequest(request, nowMs);
+    const reply = await callRedis(() => script.run(this.#redis, this.#keys.prefix, [packed]));
+    const pages = asArray(readPacked(reply as Buffer)).map((page) => {
+      const [count, cursor, tasks, variables] = asArray(page);
+      return { count, cursor, found: pairsOf(asArray(tasks)), variables };
+    });
+    const own = pages
+      .flatMap(({ found }) => found)
+      .filter(({ state }) => state.queue === request.name);
+    const stored = await this.#store.tasks(new Map(own.map(({ id, state }) => [id, state])));
+    const tasks = new Map(stored.map((task) => [task.id, task]));
+    const variablesOf = (list: Packed | undefined) =>
+      decodeVariables(asArray(list).map(asBytes), nowMs, this.#keyring);
+    return pages.map(({ count, cursor, found, variables }, position) => {
+      const isRange = request.queries[position]?.kind?.$case === "range";
+      const lastKey = isRange ? "" : asText(cursor);
+      return {
+        count: asNumber(count),
+        cursor: isRange ? asBytes(cursor) : Buffer.alloc(0),
+        nextAfter: lastKey === "" ? undefined : parseVariableKey(lastKey).key,
+        variables: variablesOf(variables),
+        // A task with large data may have been deleted since the script ran.
+        tasks: found.flatMap(({ id, state, variables: list }) => {
+          if (state.queue !== request.name) return foreignTask(id, state);
+          const task = tasks.get(id);
+          return task === undefined
+            ? []
+            : { ...describe(state), task, variables: variablesOf(list) };
+        }),
+      };
+    });
+  }
+}
+
+function pairsOf(
+  list: readonly Packed[],
+): { id: string; state: RunState; variables: Packed | undefined }[] {
+  return Array.from({ length: list.length / 2 }, (_, pair) => {
+    const state = decodeRunState(asBytes(list[2 * pair]));
+    return { id: definitionOf(state).id, state, variables: list[2 * pair + 1] };
+  });
+}
+
+function describe({
+  status,
+  listing,
+  changedIndex,
+}: RunState): Omit<FoundTask, "task" | "variables"> {
+  return {
+    state: listing?.state ?? STATES_OF_STATUS[status]?.[0] ?? TaskState.UNSPECIFIED,
+    externalId: listing?.externalId,
+    rank: listing?.rank ?? 0,
+    revision: changedIndex,
+    blockers: listing?.blockers ?? 0,
+    blocks: listing?.blocks ?? false,
+  };
+}
+
+function foreignTask(id: string, { queue }: RunState): FoundTask {
+  const task = { ...EMPTY_TASK, id, queue };
+  return {
+    task,
+    state: TaskState.UNSPECIFIED,
+    rank: 0,
+    revision: 0,
+    blockers: 0,
+    blocks: true,
+    variables: [],
+  };
+}
+
+function encodeRequest(
+  { name, queries, variablePrefix }: QueryQueueRequest,
+  nowMs: number,
+): Buffer {
+  requireThat(isName(name), "name", NAME_RULE);
+  requireThat(
+    queries.length <= LIMITS.queries,
+    "queries",
+    `must have at most ${LIMITS.queries} items`,
+  );
+  const w = new PackedWriter(1_024)
+    .array(5)
+    .text(name)
+    .number(Math.floor(nowMs))
+    .number(MAX_RESPONSE_BYTES);
+  w.text(variablePrefix).array(queries.length);
+  for (const query of queries) writeQuery(w, query, name);
+  return w.finish();
+}
+
+function writeQuery(w: PackedWriter, { kind }: Query, queue: string): void {
+  const writeRef = (ref: TaskRef | undefined, field: string): void => {
+    if (ref !== undefined) checkTaskRef(ref, field);
+    writeTaskRef(w, ref && { ...ref, queue }, queue);
+  };
+  switch (kind?.$case) {
+    case "task":
+      w.array(2).number(KIND.task);
+      return writeRef(kind.value, "queries.task");
+    case "range": {
+      const { blocking, reversed, start, end, limit, cursor } = kind.value;
+      const [from, to] = blocking === undefined ? boundsOf(kind.value) : ["", LAST];
+      w.array(9).number(KIND.range);
+      writeRef(blocking, "queries.range.blocking");
+      w.text(from).text(to).boolean(reversed).number(start).number(end);
+      w.number(checkedLimit(limit, "queries.range.limit")).string(cursor);
+      return;
+    }
+    case "variables": {
+      const { owner, key, isPrefix, after, limit } = kind.value;
+      requireThat(
+        after === "" || after.startsWith(key),
+        "queries.variables.after",
+        "must be the nextAfter of the previous page",
+      );
+      w.array(6).number(KIND.variables);
+      writeRef(owner, "queries.variables.owner");
+      w.text(key)
+        .boolean(isPrefix)
+        .text(after)
+        .number(checkedLimit(limit, "queries.variables.limit"));
+      return;
+    }
+    case "unlisted": {
+      const states = kind.value === TaskStatus.RUNNING ? undefined : STATES_OF_STATUS[kind.value];
+      requireThat(states !== undefined, "queries.unlisted", "must be a status other than running");
+      w.array(3)
+        .number(KIND.unlisted)
+        .number(kind.value)
+        .text(stateDigits(states ?? []));
+      return;
+    }
+    case undefined:
+      requireThat(false, "queries", "has an item without a known kind");
+  }
+}
+
+/** The first sort key of a range and the first one after it. See listing.lua. */
+function boundsOf({
+  state,
+  minRank,
+  maxRank = LIMITS.rank,
+  beforeMs,
+}: TaskRange): [string, string] {
+  checkStates([state], "queries.range.state");
+  const digit = stateDigits([state]);
+  const rankKey = (rank: number): string =>
+    `${digit}1${String(Math.min(rank, LIMITS.rank)).padStart(7, "0")}`;
+  if (state === TaskState.PENDING) return [rankKey(minRank), rankKey(maxRank) + LAST];
+  if (beforeMs === undefined) return [digit, digit + LAST];
+  return [digit, digit + String(Math.min(Math.max(0, beforeMs), MAX_TIME_MS)).padStart(14, "0")];
+}
+
+function checkedLimit(limit: number, field: string): number {
+  requireThat(limit <= LIMITS.queries, field, `must be at most ${LIMITS.queries}`);
+  return limit;
+}

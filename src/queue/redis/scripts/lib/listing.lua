@@ -1,0 +1,83 @@
+-- Listed tasks: those that a transaction has given an external ID. They are ordered by rank, and indexed by queue and
+-- state. The index is derived from `state.listing`, and records/run-state.ts reads the same layout.
+--   LISTED  <queue> \0 <sort key> <task ID>
+--           \1 <sequence of a parent> \1 <ID of a child that blocks it>
+-- A sort key is the digit of a mesh.v1.TaskState, followed by the place of a pending task, or by a time and a tick.
+--- @include "state.lua"
+local EXTERNAL_ID, RANK, SORT_KEY = 1, 2, 3
+local PLACE = 4 -- digits that order it in its line; "" unless it is pending or running
+local BLOCKERS = 5 -- number of children that block it
+local PARK = 6 -- 0, or an array of:
+local PARK_HELD, PARK_DELAY, PARK_FRONT, PARK_NOTICE = 1, 2, 3, 4
+local PARENTAGE = 7 -- 0, or an array of:
+local BLOCKED_ID, BLOCKED_SEQUENCE, IS_BLOCKING, RESULT_KEY, ERROR_KEY, FAILURE_POLICY = 1, 2, 3, 4, 5, 6
+local IS_DELAYED, IS_PENDING, IS_WAITING_FOR_CHILDREN, IS_PARKED = "1", "2", "7", "8"
+local TASK_ID_LENGTH = 26
+
+local listings = {}
+
+-- Returns the digit of a task's mesh.v1.TaskState.
+function listings.state_of(state)
+  if state.suspension and state.listing and state.listing[PARK] ~= 0 then
+    return state.suspension[FOR_CHILDREN] == 0 and IS_PARKED or IS_WAITING_FOR_CHILDREN
+  end
+  return string.sub("1234?56", state[STATUS], state[STATUS])
+end
+
+-- Orders the changes of one entry.
+function listings.tick(entry)
+  entry.ticks = (entry.ticks or 0) + 1
+  return entry[1], entry.ticks
+end
+
+-- A place at the front or the back of a rank. The leading digit keeps its length fixed.
+function listings.place(rank, is_front, index, tick)
+  if is_front then return string.format("1%07d0%012d%06d", rank, 999999999999 - index, 999999 - tick) end
+  return string.format("1%07d1%012d%06d", rank, index, tick)
+end
+
+-- Updates the place and the sort key after a change. A task that becomes pending joins the back of its rank, unless
+-- it was running or has been given a place.
+function listings.update(entry, state)
+  local listing, status = state.listing, state[STATUS]
+  if not state.suspension then listing[PARK] = 0 end
+  if status ~= PENDING and status ~= RUNNING then
+    listing[PLACE] = ""
+  elseif listing[PLACE] == "" then
+    listing[PLACE] = listings.place(listing[RANK], false, listings.tick(entry))
+  end
+  state.previous = string.sub(listing[SORT_KEY], 1, 1)
+  if status == PENDING then
+    listing[SORT_KEY] = IS_PENDING .. listing[PLACE]
+    return
+  end
+  local at_ms = state[status == SCHEDULED and RUN_AT or status == RUNNING and STARTED_AT or FINISHED_AT]
+  local prefix = string.format("%s%014d", listings.state_of(state), at_ms)
+  if string.sub(listing[SORT_KEY], 1, #prefix) ~= prefix then
+    listing[SORT_KEY] = string.format("%s%012d%06d", prefix, listings.tick(entry))
+  end
+end
+
+function listings.blockers_prefix(parent_sequence)
+  return "\1" .. parent_sequence .. "\1"
+end
+
+-- Returns a listed task's members of LISTED. The second is false unless it blocks its parent.
+function listings.members(id, state, listing)
+  local parentage = listing[PARENTAGE]
+  return string.match(state[LANE], ":(.*)$") .. "\0" .. listing[SORT_KEY] .. id,
+    parentage ~= 0 and parentage[IS_BLOCKING] and listings.blockers_prefix(parentage[BLOCKED_SEQUENCE]) .. id
+end
+
+-- Records what the indexes hold for a task, so that a flush can remove it.
+function listings.remember(id, state)
+  state.indexed_place = state.listing[PLACE]
+  state.indexed_member, state.indexed_blocker = listings.members(id, state, state.listing)
+end
+
+-- The number of members of a lexicographic set that sort before `bound`. ZLEXCOUNT is not among the commands that an
+-- ACL must allow.
+function listings.count_before(set, bound)
+  local first = redis.call("ZRANGEBYLEX", set, "[" .. bound, "+", "LIMIT", 0, 1)[1]
+  return first and redis.call("ZRANK", set, first) or redis.call("ZCARD", set)
+end

@@ -1,0 +1,103 @@
+-- Runs the queries of one call; see query.proto and query-reader.ts.
+-- KEYS[1]  prefix of the mesh, see keys.lua
+-- ARGV[1]  in MessagePack: {queue, log time, approximate limit of the response in bytes, variable prefix, queries}
+-- Returns  in MessagePack, for each query that fits: {count, cursor, {state, variables, …}, variables}.
+--          Variables are {stored key, stored value, …}.
+--- @include "task-refs.lua"
+local TASK_QUERY, RANGE_QUERY, VARIABLE_QUERY, UNLISTED_QUERY = 1, 2, 3, 4
+local MAX_TASK_VARIABLES, MAX_PRIORITY = 100, 9
+local queue, now_ms, bytes_left, variable_prefix, queries = unpack((cmsgpack.unpack(ARGV[1])))
+
+-- Returns the variables that fit, and the last key if others follow.
+local function read_variables(keys, limit, is_divisible)
+  local list = {}
+  for i, key in ipairs(keys) do
+    if i > limit or (is_divisible and i > 1 and bytes_left <= 0) then return list, keys[i - 1] end
+    local stored = redis.call("GET", IDEMPOTENT .. key)
+    if stored then list[#list + 1], list[#list + 2], bytes_left = key, stored, bytes_left - #key - #stored end
+  end
+  return list, ""
+end
+
+local function keys_with(prefix, after, limit)
+  local from = after == "" and "[" .. prefix or "(" .. after
+  return redis.call("ZRANGEBYLEX", VARIABLES, from, "(" .. prefix .. "\255", "LIMIT", 0, limit)
+end
+
+local function count_with(set, prefix)
+  return listings.count_before(set, prefix .. "\255") - listings.count_before(set, prefix)
+end
+
+local function add_task(list, id)
+  local stored = redis.call("GET", STATE .. id)
+  local keys = variable_prefix == "" and {} or keys_with(refs.variable_key(queue, id, variable_prefix), "", MAX_TASK_VARIABLES)
+  list[#list + 1], list[#list + 2] = stored, (read_variables(keys, MAX_TASK_VARIABLES))
+  bytes_left = bytes_left - #stored - redis.call("STRLEN", DATA .. id) - redis.call("STRLEN", RESULT_OF .. id)
+end
+
+local run = {}
+
+run[TASK_QUERY] = function(ref)
+  local id, list = refs.find(ref, now_ms, 0), {}
+  if id then add_task(list, id) end
+  return { id and 1 or 0, "", list, {} }
+end
+
+-- A cursor is the last member that was returned, and the number of members that the slice still had.
+run[RANGE_QUERY] = function(blocked_ref, from, to, is_reversed, start, stop, limit, cursor)
+  local prefix = queue .. "\0"
+  if blocked_ref then
+    local _, parent = refs.find(blocked_ref, now_ms, 0)
+    if not parent then return { 0, "", {}, {} } end
+    prefix = listings.blockers_prefix(parent[SEQUENCE])
+  end
+  local first = listings.count_before(LISTED, prefix .. from)
+  local count = math.max(0, listings.count_before(LISTED, prefix .. to) - first)
+  local remaining, last_member = string.match(cursor, "^(%d+) (.*)$")
+  if remaining then
+    local position = listings.count_before(LISTED, prefix .. last_member .. (is_reversed and "" or "\0")) - first
+    start = math.max(0, is_reversed and count - position or position)
+    stop = start + remaining - 1
+  else
+    start, stop = start < 0 and math.max(0, count + start) or start, stop < 0 and count + stop or stop
+  end
+  stop = math.min(stop, count - 1)
+  local size, list = math.min(limit, stop - start + 1), {}
+  if size <= 0 then return { count, "", list, {} } end
+  local lowest = first + (is_reversed and count - start - size or start)
+  local members = redis.call("ZRANGE", LISTED, lowest, lowest + size - 1)
+  for n = 1, size do
+    local member = members[is_reversed and size + 1 - n or n]
+    add_task(list, string.sub(member, -TASK_ID_LENGTH))
+    if start + n <= stop and (n == size or bytes_left <= 0) then
+      return { count, string.format("%d ", stop - start - n + 1) .. string.sub(member, #prefix + 1), list, {} }
+    end
+  end
+  return { count, "", list, {} }
+end
+
+run[VARIABLE_QUERY] = function(owner_ref, key, is_prefix, after, limit)
+  local id = owner_ref and refs.find(owner_ref, now_ms, 0)
+  if owner_ref and not id then return { 0, "", {}, {} } end
+  local stored_key = refs.variable_key(queue, id or "", key)
+  if not is_prefix then return { 0, "", {}, (read_variables({ stored_key }, 1)) } end
+  local keys = limit == 0 and {} or keys_with(stored_key, after == "" and "" or refs.variable_key(queue, id or "", after), limit + 1)
+  local list, last_key = read_variables(keys, limit, true)
+  return { count_with(VARIABLES, stored_key), last_key, {}, list }
+end
+
+run[UNLISTED_QUERY] = function(status, digits)
+  local count = tonumber(redis.call("ZSCORE", COUNTS .. queue, status)) or 0
+  for priority = 0, status == PENDING and MAX_PRIORITY or -1 do
+    count = count + redis.call("ZCARD", PENDING_IN .. priority .. ":" .. queue)
+  end
+  for digit in string.gmatch(digits, ".") do count = count - count_with(LISTED, queue .. "\0" .. digit) end
+  return { math.max(0, count), "", {}, {} }
+end
+
+local results = {}
+for i, query in ipairs(queries) do
+  if bytes_left <= 0 then break end
+  results[i] = run[query[1]](unpack(query, 2))
+end
+return cmsgpack.pack(results)
