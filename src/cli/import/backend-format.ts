@@ -27,7 +27,7 @@ const RECREATE_HINT = "recreate it with upsertJobScheduler";
 
 export interface BackendJob {
   readonly kind: "job";
-  readonly envelope: Envelope;
+  readonly envelope: Envelope & { readonly id: string };
   /** JSON text. */
   readonly data: string;
   readonly changes: JobChanges;
@@ -45,7 +45,7 @@ export function backendJobOf(job: BullJob): BackendJob | LeftBehind {
   const blocker = importBlockerOf(job, stored);
   if (blocker !== undefined) return blocker;
 
-  const { lifo, ...opts } = optionsOf(stored);
+  const opts = optionsOf(stored);
   // changePriority(), changeDelay() and retries update a hash field and leave the options as they were.
   const priority = Number(job.fields["priority"] ?? opts.priority ?? 0);
   const delay = Number(job.fields["delay"] ?? 0);
@@ -56,7 +56,7 @@ export function backendJobOf(job: BullJob): BackendJob | LeftBehind {
   const made = attemptsMadeOf(job);
   const started = job.state === "failed" ? 0 : Number(ats ?? made);
   const hasRun = started > 0 || failedReason !== undefined;
-  const envelope: Envelope = {
+  const envelope = {
     id: job.id,
     name,
     opts: priority === (opts.priority ?? 0) ? opts : { ...opts, priority },
@@ -65,7 +65,7 @@ export function backendJobOf(job: BullJob): BackendJob | LeftBehind {
     hasChanges: Object.keys(changes).length > 0 || undefined,
     attempts: hasRun ? { made, started, fence: 0, failedReason, stacktrace } : undefined,
   };
-  const losses = [...(job.logLines > 0 ? ["logs"] : []), ...(lifo === true ? ["lifo option"] : [])];
+  const losses = job.logLines > 0 ? ["logs"] : [];
   return { kind: "job", envelope, data, changes, losses };
 }
 

@@ -1,17 +1,21 @@
 // Imports jobs, job schedulers and deduplication IDs for the BullMQ backend, through that backend's modules.
 import { isDeepStrictEqual } from "node:util";
-import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import type { ClusterJson } from "../../contract/resources/cluster.js";
 import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { Config } from "../../platform/config/schema.js";
 import { createTaskIdGenerator } from "../../rpc/transport/task-ids.js";
-import { addDeduplicated, ownerJobIdOf } from "../../sdk/bullmq/deduplication.js";
-import { checkedDelay, decodeEnvelope, isFinished } from "../../sdk/bullmq/job-format.js";
-import { findTask, variableChanges, withEnvelope } from "../../sdk/bullmq/jobs.js";
+import { claimFor } from "../../sdk/bullmq/adoption.js";
+import { hasRevision, isSet, not, when, writeJson } from "../../sdk/bullmq/changes.js";
+import {
+  checkedDelay,
+  decodeEnvelope,
+  submissionOf,
+  writeChanges,
+} from "../../sdk/bullmq/job-format.js";
 import { MeshQueue } from "../../sdk/bullmq/mesh-queue.js";
-import { findScheduler, schedulerKey } from "../../sdk/bullmq/schedulers.js";
+import { readMeta, writeMeta } from "../../sdk/bullmq/queue-settings.js";
+import { findScheduler, schedulerVariable } from "../../sdk/bullmq/schedulers.js";
 import { hasCode, Session } from "../../sdk/bullmq/session.js";
-import { checkJob, type Draft, draftOf } from "../../sdk/bullmq/submission.js";
 import { payloadText } from "../../wire/payload.js";
 import { sdkCredentialsOf } from "../connect/credentials.js";
 import { type GatewayClient, objectsOf, textOf } from "../connect/gateway-client.js";
@@ -86,16 +90,14 @@ export class BackendTarget implements Target {
     // The numbers of finished jobs are reserved too, because the application may have stored them.
     let last = await source.lastJobNumber();
     for (const id of jobIds) if (this.#isNumericId(id)) last = Math.max(last, Number(id));
-    this.#reservedRanges = await reserveNumbers(queue.variables, last, isDryRun);
+    this.#reservedRanges = await reserveNumbers(queue, last, isDryRun);
     if (isDryRun) return;
 
-    const [sourceMeta, current] = await Promise.all([source.meta(), queue.settings.meta()]);
+    const [sourceMeta, current] = await Promise.all([source.meta(), readMeta(queue)]);
     const limits = LIMIT_FIELDS.filter(
       ([field]) => field in sourceMeta && !(field in current),
     ).flat();
-    await queue.settings.setMeta(
-      Object.fromEntries(limits.map((field) => [field, sourceMeta[field]])),
-    );
+    await writeMeta(queue, Object.fromEntries(limits.map((field) => [field, sourceMeta[field]])));
 
     this.#deduplications = await source.deduplications();
     // An ID with a TTL outlasts its job.
@@ -104,17 +106,16 @@ export class BackendTarget implements Target {
     );
     await Promise.all(
       orphans.map(([id, deduplication]) =>
-        this.#claimDeduplicationId(id, deduplication, newTaskId()),
+        this.#claimDeduplicationId(id, deduplication, undefined),
       ),
     );
   }
 
   async importJobs(jobs: readonly BullJob[]): Promise<ReadonlyMap<BullJob, Outcome>> {
     const checked = jobs.map((job) => [job, this.#check(job)] as const);
-    const retention = await this.#retentionFor(checked.map(([, job]) => job));
     const outcomes = checked.map(
       async ([original, job]) =>
-        [original, job.kind === "left" ? job : await this.#import(job, retention)] as const,
+        [original, job.kind === "left" ? job : await this.#import(job)] as const,
     );
     return new Map(await Promise.all(outcomes));
   }
@@ -126,19 +127,23 @@ export class BackendTarget implements Target {
     const job = this.#check(scheduler.nextJob);
     if (job.kind === "left") return leftBehind(`next job: ${job.reason}`);
     const { value } = scheduler;
-    const key = schedulerKey(value.id);
+    const variable = schedulerVariable(queue, value.id);
     // Write the scheduler first: a job that started without it would not add its successor.
-    const { isWritten, current } =
-      this.#settings.dryRun === undefined
-        ? await queue.variables.replace(key, undefined, { value })
-        : { isWritten: false, current: await findScheduler(queue, value.id) };
+    const isWritten =
+      this.#settings.dryRun === undefined &&
+      (await queue.transact([writeJson(variable, value)], { conditions: [not(isSet(variable))] }))
+        .applied;
+    const current = await findScheduler(queue, value.id);
     if (current !== undefined && !isDeepStrictEqual(current.value, value))
       return leftBehind(
         "the mesh already has a scheduler with this ID; remove the one you do not need",
       );
-    const nextJob = await this.#import(job, await this.#retentionFor([job]));
+    const nextJob = await this.#import(job);
     if (nextJob.kind === "imported") return { ...nextJob, nextJob };
-    if (isWritten) await queue.variables.replace(key, current, { value: undefined });
+    if (isWritten)
+      await queue.transact([writeJson(variable, undefined)], {
+        conditions: [hasRevision(variable, current?.revision)],
+      });
     return leftBehind(`next job: ${nextJob.reason}`);
   }
 
@@ -153,7 +158,7 @@ export class BackendTarget implements Target {
     const { id, opts } = job.envelope;
     const { allowLosses, priorityLevels } = this.#settings;
     if (job.losses.length > 0 && !allowLosses) return rejectAsLossy(job.losses);
-    const highest = priorityLevels?.at(-1) ?? MAX_PRIORITY;
+    const highest = priorityLevels?.at(-1) ?? Infinity;
     if ((opts.priority ?? 0) > highest)
       return leftBehind(`its priority is above ${highest}; give it a level with --priority-levels`);
     const isNumbered = this.#isNumericId(id);
@@ -164,7 +169,6 @@ export class BackendTarget implements Target {
       return leftBehind(NUMBER_TAKEN);
     const { runAtMs } = original;
     try {
-      checkJob(this.#queue, { opts });
       checkedDelay((runAtMs ?? 0) - Date.now());
     } catch (error) {
       return leftBehind(error instanceof Error ? error.message : String(error));
@@ -172,27 +176,18 @@ export class BackendTarget implements Target {
     return { ...job, runAtMs, isNumbered };
   }
 
-  /** Sets the queue's retention counts, as adding these jobs would. */
-  async #retentionFor(
-    jobs: readonly (CheckedJob | LeftBehind)[],
-  ): Promise<Draft["queueRetention"]> {
-    if (this.#settings.dryRun !== undefined) return {};
-    return this.#queue.settings.retentionFor(
-      jobs.flatMap((job) => (job.kind === "left" ? [] : job.envelope.opts)),
-    );
-  }
-
   /** Sends the task before the first `await`, which keeps the jobs in order. Every step is idempotent. */
-  async #import(job: CheckedJob, retention: Draft["queueRetention"]): Promise<Outcome> {
+  async #import(job: CheckedJob): Promise<Outcome> {
     const queue = this.#queue;
     const { envelope, data, runAtMs, losses } = job;
-    const { request } = draftOf(queue, envelope, data, retention, job.isNumbered);
+    const taskId = queue.taskIds.taskIdOf(envelope.id) ?? newTaskId();
+    const request = submissionOf(queue.meshName, taskId, envelope, data, !job.isNumbered);
     const encoded = payloadText(request.data);
     const { dryRun } = this.#settings;
     if (dryRun !== undefined) {
       if (Buffer.byteLength(encoded) > dryRun.maxDataBytes)
         return leftBehind(`data exceeds limits.bodyBytes (${dryRun.maxDataBytes})`);
-      const existing = await findTask(queue, envelope.id);
+      const existing = (await queue.findTask(queue.jobRef(envelope.id)))?.task;
       return (existing && differenceOf(job, existing)) ?? { kind: "imported", losses };
     }
     // The task ID alone cannot detect a duplicate if the earlier copy was removed when it finished.
@@ -201,13 +196,18 @@ export class BackendTarget implements Target {
       envelope.id,
       String(envelope.timestamp),
     );
-    const submission = { ...request, delayMs: undefined, runAtMs, idempotencyKey };
+    const submission = {
+      ...request,
+      runAtMs,
+      idempotencyKey,
+      matchesFinished: !job.isNumbered || undefined,
+    };
     let task: Task | undefined;
     try {
-      const response = await withEnvelope(envelope, data, encoded, (text) =>
-        queue.session.submit({ ...submission, data: text }),
-      );
-      task = response.created ? response.task : await queue.task(response.task?.id ?? request.id);
+      const response = await queue.session.submit(submission);
+      task = response.created
+        ? response.task
+        : (await queue.findTask(queue.taskRef(response.task?.id ?? request.id)))?.task;
       if (task === undefined) return leftBehind(TASK_REMOVED_REASON);
       const difference = response.created ? undefined : differenceOf(job, task);
       if (difference !== undefined) return difference;
@@ -223,15 +223,18 @@ export class BackendTarget implements Target {
 
   /** Stores the parts of a job that are outside its task, unless the mesh has newer ones. */
   async #storeExtras({ envelope, changes }: CheckedJob, task: Task): Promise<void> {
-    for (const change of variableChanges(task.id, changes)) {
-      const conditions = [{ taskId: task.id, key: change.key, revision: 0 }];
-      await this.#queue.variables.write({ conditions, changes: [change] });
-    }
+    const queue = this.#queue;
+    const ref = queue.taskRef(task.id);
+    const writes = writeChanges(ref, changes).map((change) => {
+      const variable = change.kind?.$case === "set" ? change.kind.value.variable : undefined;
+      return when(variable === undefined ? [] : [not(isSet(variable))], change);
+    });
+    if (writes.length > 0) await queue.transact(writes);
     const id = envelope.opts.deduplication?.id ?? "";
     const deduplication = this.#deduplications.get(id);
     if (
       deduplication?.jobId === envelope.id &&
-      (deduplication.expiresAtMs !== undefined || !isFinished(task))
+      (deduplication.expiresAtMs !== undefined || task.finishedAtMs === undefined)
     )
       await this.#claimDeduplicationId(id, deduplication, task.id);
   }
@@ -240,16 +243,12 @@ export class BackendTarget implements Target {
   async #claimDeduplicationId(
     id: string,
     { jobId, expiresAtMs }: Deduplication,
-    taskId: string,
+    taskId: string | undefined,
   ): Promise<void> {
     const queue = this.#queue;
-    if ((await ownerJobIdOf(queue, id)) !== null) return;
     const ttl = expiresAtMs === undefined ? undefined : expiresAtMs - Date.now();
     if (ttl !== undefined && ttl <= 0) return;
-    const opts = { deduplication: { id, ...(ttl !== undefined && { ttl }) } };
-    const draft = draftOf(queue, { id: jobId, name: "", opts, timestamp: 0 }, "{}", {});
-    const claimant = { ...draft, request: { ...draft.request, id: taskId } };
-    await addDeduplicated(queue, claimant, () => Promise.resolve(undefined));
+    await queue.transact(claimFor(queue, id, jobId, taskId, ttl));
   }
 }
 
@@ -259,7 +258,7 @@ export class BackendTarget implements Target {
 function differenceOf(job: CheckedJob, task: Task): LeftBehind | undefined {
   if (task.payloadHidden === true || task.unopened !== undefined)
     return leftBehind(PAYLOAD_HIDDEN_REASON);
-  const { envelope, data } = decodeEnvelope(task.id, task.data, task.createdAtMs);
+  const { envelope, data } = decodeEnvelope(task.data, task.createdAtMs);
   const { name, timestamp, opts, attempts } = job.envelope;
   if (envelope.timestamp !== timestamp || envelope.name !== name) return leftBehind(ID_TAKEN);
   const earlyMs = (job.runAtMs ?? 0) - task.runAtMs;

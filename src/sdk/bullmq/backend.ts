@@ -1,5 +1,6 @@
 // BullMQ's backend interface. Each method adapts BullMQ's arguments and results to one module of this folder.
 import { EventEmitter } from "node:events";
+import { setTimeout as sleep } from "node:timers/promises";
 import type {
   DependenciesOpts,
   IQueueBackend,
@@ -8,7 +9,6 @@ import type {
   JobsOptions,
   JobState,
   JobType,
-  KeepJobs,
   MinimalJob,
   MoveToDelayedOpts,
   MoveToWaitingChildrenOpts,
@@ -20,31 +20,33 @@ import type {
   RetryOptions,
 } from "bullmq";
 import { WorkerState } from "../../gen/mesh/v1/cluster_service.js";
+import { TaskState } from "../../gen/mesh/v1/task.js";
+import type { TaskRef } from "../../gen/mesh/v1/transaction.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
+import { type Call, CallOrder } from "./call-order.js";
 import { Consumer, type Fetched } from "./consumer.js";
-import { ownerJobIdOf, releaseId } from "./deduplication.js";
+import { ownerIdOf, releaseId } from "./deduplication.js";
 import { childrenOf, countChildren, dependenciesOf, type Outcome } from "./dependencies.js";
 import { connectionClosed, unsupported } from "./errors.js";
 import { EventReader } from "./event-reader.js";
 import {
   attemptsOf,
+  decodeResult,
+  type Job,
   jobJsonOf,
-  mustWaitForChildren,
-  resultOf,
   stateOf,
-  type StoredJob,
   UNNAMED_WORKER,
 } from "./job-format.js";
 import { obliterate, removeInState, removeJob, removeUnprocessedChildren } from "./job-removal.js";
 import * as updates from "./job-updates.js";
-import { findJob, findOutcome, findTask, jobsOf } from "./jobs.js";
 import { fillWindow, removeWindow, windowTtlMs } from "./limiter.js";
-import { countByPriority, countDueBefore, countJobs, rangeOf } from "./listing.js";
+import { countByPriority, countJobs, listJobs } from "./listing.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { readMetrics } from "./metrics.js";
-import { addFlows, addJobs, type NewJob } from "./producer.js";
+import { addJobs, type NewJob, outsideParentsOf } from "./producer.js";
+import { isShared, readMeta, setPaused, writeMeta } from "./queue-settings.js";
 import * as schedulers from "./schedulers.js";
-import { type FailureFields, Transitions } from "./transitions.js";
+import { type FailureFields, type KeepOption, Transitions } from "./transitions.js";
 
 /** A "sibling" backend serves one queue of a flow. It shares the connection of the backend that created it. */
 export type Role = "queue" | "worker" | "events" | "sibling";
@@ -54,7 +56,7 @@ type Result<Name extends keyof IQueueBackend> = IQueueBackend[Name] extends (
 ) => infer Returned
   ? Returned
   : never;
-type KeepOption = boolean | number | KeepJobs;
+type Work<T> = (queue: MeshQueue) => Promise<T>;
 
 function sliceRange<Item>(items: readonly Item[], start: number, end: number): Item[] {
   return items.slice(start, end === -1 ? undefined : end + 1);
@@ -68,10 +70,9 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   readonly #queue: MeshQueue;
   readonly #options: QueueBaseOptions;
   readonly #role: Role;
-  readonly #listener = { name: "" };
   /** The jobs of the latest listing. BullMQ reads each of them by ID immediately after the listing. */
-  readonly #listedJobs = new Map<string, StoredJob>();
-  readonly #calls = new Set<Promise<unknown>>();
+  readonly #listedJobs = new Map<string, Job>();
+  readonly #order: CallOrder;
   readonly #release: (() => Promise<void>) | undefined;
   #consumer: Consumer | undefined;
   #events: EventReader | undefined;
@@ -82,6 +83,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     this.#queue = queue;
     this.#options = options;
     this.#role = role;
+    this.#order = new CallOrder(role !== "worker");
     this.#release = role === "sibling" ? undefined : queue.session.acquire();
   }
 
@@ -104,11 +106,9 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   /** `QueueEvents` calls this when it starts to run, so its events start at this point. */
   setName(name: string): Promise<void> {
     if (this.#role !== "events" || this.closing !== undefined) return Promise.resolve();
-    this.#listener.name = name;
-    this.#queue.listeners.add(this.#listener);
     const { lastEventId } = this.#options as QueueEventsOptions;
     this.#events ??= new EventReader(this.#queue, lastEventId, this.#emitError);
-    this.#queue.trackWatch(this.#events.ready());
+    this.#queue.listeners.set(this.#events, name);
     return Promise.resolve();
   }
 
@@ -129,7 +129,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   }
 
   getClientList(): Promise<string[]> {
-    return this.#run(async ({ session, taskType, listeners }) => {
+    return this.#read(undefined, async ({ session, taskType, listeners }) => {
       const { workers } = await session.call("listWorkers", {});
       const lines = workers
         .filter(({ types, state }) => types.includes(taskType) && state !== WorkerState.LOST)
@@ -137,45 +137,42 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
           const [name] = id.split("~");
           return `id=${id} addr=${host} name=${this.clientName(name === UNNAMED_WORKER ? "" : `:w:${name}`)}`;
         });
-      return [[...lines, ...Array.from(listeners, ({ name }) => `name=${name}`)].join("\n")];
+      return [[...lines, ...Array.from(listeners.values(), (name) => `name=${name}`)].join("\n")];
     });
   }
 
   // Adding
 
   async addJob(job: JobJson, jobId: string, parentKeyOpts?: ParentKeyOpts): Promise<string> {
-    const [id = ""] = await this.addJobs([{ job, jobId, parentKeyOpts }]);
+    const [id = ""] = await this.#add([{ queue: this.#queue, job, jobId, parentKeyOpts }], false);
+    if (id instanceof Error) throw id;
     return id;
   }
 
-  addJobs(entries: NewJob[]): Promise<string[]> {
-    return this.#run((queue) => addJobs(queue, entries));
+  /** As on Redis, a job that was not added has its error code as its ID. */
+  async addJobs(entries: Omit<NewJob, "queue">[]): Promise<string[]> {
+    const ids = await this.#add(
+      entries.map((entry) => ({ ...entry, queue: this.#queue })),
+      false,
+    );
+    return ids.map((id) => (id instanceof Error ? codeOf(id) : id) as string);
   }
 
-  addFlow(entries: Parameters<IQueueBackend["addFlow"]>[0]): Result<"addFlow"> {
-    return this.#run((flowQueue) =>
-      addFlows(
-        entries.map(({ jobData: job, prefix, queueName, ...node }) => ({
-          ...node,
-          job,
-          queue: flowQueue.sibling(queueName, prefix),
-        })),
-      ),
-    );
+  async addFlow(entries: Parameters<IQueueBackend["addFlow"]>[0]): Result<"addFlow"> {
+    const jobs = entries.map(({ jobData: job, prefix, queueName, ...node }) => ({
+      ...node,
+      job,
+      queue: this.#queue.sibling(queueName, prefix),
+    }));
+    return (await this.#add(jobs, true)).map((id) => [null, id instanceof Error ? codeOf(id) : id]);
   }
 
   // Working
 
-  async moveToActive(token: string): Promise<Fetched> {
-    while (this.closing === undefined) {
-      const fetched = await this.#worker.fetch(token);
-      const job = this.#queue.held.get(fetched[1])?.job;
-      // An operator can make the task of a waiting parent due.
-      if (job === undefined || !mustWaitForChildren(job)) return fetched;
-      const attempt = await this.#attempt(fetched[1], token, "moveToActive");
-      if (!(await attempt.waitForChildren({}))) return fetched;
-    }
-    return [null, "", 0, 0];
+  moveToActive(token: string): Promise<Fetched> {
+    return this.closing === undefined
+      ? this.#worker.fetch(token)
+      : Promise.resolve([null, "", 0, 0]);
   }
 
   async waitForJob(blockTimeout: number): Result<"waitForJob"> {
@@ -200,8 +197,8 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     token: string,
     fetchNext: boolean,
   ): Result<"moveToCompleted"> {
-    return this.#finish(job, token, fetchNext, (attempt) =>
-      attempt.complete(value, keep, this.#consumer),
+    return this.#finish(job, "completed", token, fetchNext, (attempt) =>
+      attempt.complete(value, keep, fetchNext),
     );
   }
 
@@ -213,8 +210,8 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     fetchNext: boolean,
     fields?: FailureFields,
   ): Result<"moveToFailed"> {
-    return this.#finish(job, token, fetchNext, (attempt) =>
-      attempt.fail({ ...fields, failedReason }, keep, this.#consumer),
+    return this.#finish(job, "failed", token, fetchNext, (attempt) =>
+      attempt.fail({ ...fields, failedReason }, keep, fetchNext),
     );
   }
 
@@ -226,45 +223,51 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     options: MoveToDelayedOpts = {},
   ): Promise<Fetched | []> {
     const fields = options.skipAttempt === true ? undefined : (options.fieldsToUpdate ?? {});
-    const attempt = await this.#attempt(jobId, token, "moveToDelayed");
-    await this.#run(() => attempt.requeue(timestamp + delay - Date.now(), fields));
-    return (await this.#fetchNextAfter(attempt, token ?? "", options.fetchNext === true)) ?? [];
+    const { held } = await this.#end(jobId, token, "moveToDelayed", async (attempt) => {
+      await attempt.delay(timestamp, delay, fields);
+      return attempt;
+    });
+    const next = options.fetchNext === true ? await this.#consumer?.fetchNext(held) : undefined;
+    return next?.[0] ? next : [];
   }
 
-  async retryJob(
+  retryJob(
     jobId: string,
-    _lifo: boolean,
+    lifo: boolean,
     token?: string,
     options: RetryJobOpts = {},
   ): Promise<void> {
-    const attempt = await this.#attempt(jobId, token, "retryJob");
-    await this.#run(() => attempt.requeue(0, options.fieldsToUpdate ?? {}));
+    return this.#end(jobId, token, "retryJob", (attempt) =>
+      attempt.retry(lifo, options.fieldsToUpdate ?? {}),
+    );
   }
 
   /** Returns how long the limiter blocks. */
-  async moveJobFromActiveToWait(jobId: string, token?: string): Promise<number> {
-    const attempt = await this.#attempt(jobId, token, "moveJobFromActiveToWait");
-    return this.#run(async ({ variables }) => {
-      const waitMs = Math.max(0, await windowTtlMs(variables, undefined));
-      if (waitMs > 0) this.#consumer?.pauseIntake();
-      await attempt.requeue(0, undefined);
+  moveJobFromActiveToWait(jobId: string, token?: string): Promise<number> {
+    return this.#end(jobId, token, "moveJobFromActiveToWait", async (attempt) => {
+      const waitMs = Math.max(
+        0,
+        await attempt.held.retry(() => windowTtlMs(this.#queue, undefined)),
+      );
+      if (waitMs > 0) attempt.held.consumer.pauseIntake();
+      await attempt.retry(true, undefined);
       return waitMs;
     });
   }
 
-  async moveToWaitingChildren(
+  moveToWaitingChildren(
     jobId: string,
     token: string,
     options: MoveToWaitingChildrenOpts = {},
   ): Promise<boolean> {
-    const attempt = await this.#attempt(jobId, token, "moveToWaitingChildren");
-    return this.#run(() => attempt.waitForChildren(options));
+    return this.#end(jobId, token, "moveToWaitingChildren", (attempt) =>
+      attempt.waitForChildren(options),
+    );
   }
 
+  /** The mesh detects stalled jobs itself, so this only reports them. */
   moveStalledJobsToWait(): Promise<string[]> {
-    return this.closing === undefined
-      ? this.#run(() => this.#worker.maintain())
-      : Promise.resolve([]);
+    return Promise.resolve(this.closing === undefined ? this.#worker.takeStalledIds() : []);
   }
 
   /**
@@ -286,48 +289,54 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
 
   // Changing jobs
 
-  updateData(job: MinimalJob, data: unknown): Promise<void> {
-    return this.#run((queue) => updates.updateData(queue, job.id ?? "", data));
+  updateData({ id = "" }: MinimalJob, data: unknown): Promise<void> {
+    const mode = this.#queue.held.has(id) ? "send" : "plan";
+    return this.#run({ mode, jobId: id, kind: "updateData" }, (queue) =>
+      updates.updateData(queue, id, data),
+    );
   }
 
   updateProgress(jobId: string, progress: JobProgress): Promise<void> {
-    return this.#run((queue) => updates.updateProgress(queue, jobId, progress));
+    return this.#run({ mode: "send", jobId }, (queue) =>
+      updates.updateProgress(queue, jobId, progress),
+    );
   }
 
   addLog(jobId: string, logRow: unknown, keepLogs?: number): Promise<number> {
-    return this.#run((queue) =>
+    return this.#plan(jobId, "log", (queue) =>
       updates.appendLog(queue, jobId, [String(logRow)], keepLogs || undefined),
     );
   }
 
   async clearLogs(jobId: string, keepLogs = 0): Promise<void> {
-    await this.#run((queue) => updates.appendLog(queue, jobId, [], keepLogs));
+    await this.#plan(jobId, "log", (queue) => updates.appendLog(queue, jobId, [], keepLogs));
   }
 
   changeDelay(jobId: string, delay: number): Promise<void> {
-    return this.#run((queue) => updates.changeDelay(queue, jobId, delay, "changeDelay"));
+    return this.#plan(jobId, "change", (queue) => updates.changeDelay(queue, jobId, delay));
   }
 
   promote(jobId: string): Promise<void> {
-    return this.#run((queue) => updates.changeDelay(queue, jobId, 0, "promote"));
+    return this.#plan(jobId, "change", (queue) => updates.promote(queue, jobId));
   }
 
   async promoteJobs(): Promise<number> {
-    await this.#run(updates.promoteAll);
+    await this.#planAll((queue) => updates.moveAllToWait(queue, TaskState.DELAYED));
     return 0;
   }
 
-  async changePriority(jobId: string, priority = 0, lifo = false): Promise<void> {
-    if (lifo) throw unsupported("the lifo option", "use priorities instead");
-    await this.#run((queue) => updates.changePriority(queue, jobId, priority));
+  changePriority(jobId: string, priority = 0, lifo = false): Promise<void> {
+    return this.#plan(jobId, "change", (queue) =>
+      updates.changePriority(queue, jobId, priority, lifo),
+    );
   }
 
   retryFinishedJob(
-    job: MinimalJob,
+    { id = "" }: MinimalJob,
     state: "failed" | "completed",
     options: RetryOptions = {},
   ): Promise<void> {
-    return this.#run((queue) => updates.retryJob(queue, job.id ?? "", state, options));
+    return this.#plan(id, "change", (queue) => updates.retryJob(queue, id, state, options));
   }
 
   async retryFinishedJobs(
@@ -335,41 +344,48 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     _count?: number,
     timestamp = Date.now(),
   ): Promise<number> {
-    await this.#run((queue) => updates.retryAll(queue, state, timestamp));
+    const finished = state === "failed" ? TaskState.DEAD : TaskState.COMPLETED;
+    await this.#planAll((queue) =>
+      updates.moveAllToWait(queue, finished, queue.session.clock.meshTimeOf(timestamp) + 1),
+    );
     return 0;
   }
 
   removeChildDependency(jobId: string, parentKey: string): Promise<boolean> {
-    return this.#run((queue) => updates.removeFromParent(queue, jobId, parentKey));
+    return this.#plan(jobId, "detach", (queue) =>
+      updates.removeFromParent(queue, jobId, parentKey),
+    );
   }
 
   // Removing
 
   async remove(jobId: string, removeChildren: boolean): Promise<number> {
-    return Number(await this.#run((queue) => removeJob(queue, jobId, removeChildren)));
+    return Number(
+      await this.#plan(jobId, "remove", (queue) => removeJob(queue, String(jobId), removeChildren)),
+    );
   }
 
   removeUnprocessedChildren(jobId: string): Promise<void> {
-    return this.#run((queue) => removeUnprocessedChildren(queue, jobId));
+    return this.#plan(jobId, "removeChildren", (queue) => removeUnprocessedChildren(queue, jobId));
   }
 
   drain(delayed: boolean): Promise<void> {
-    return this.#run(async (queue) => {
-      for (const state of [...(delayed ? ["delayed"] : []), "waiting", "prioritized"])
-        await removeInState(queue, state);
+    return this.#planAll(async (queue) => {
+      for (const type of ["wait", ...(delayed ? ["delayed"] : []), "prioritized"])
+        await removeInState(queue, type);
     });
   }
 
   cleanJobsByState(state: string, timestamp: number, limit = 0): Promise<string[]> {
-    return this.#run(async (queue) => {
+    return this.#planAll(async (queue) => {
       const ids = await removeInState(queue, state, timestamp, limit || Infinity);
-      await queue.variables.publish({ event: "cleaned", count: ids.length });
+      await queue.transact([queue.publish({ event: "cleaned", count: ids.length })]);
       return ids;
     });
   }
 
   async obliterate({ force }: { force: boolean }): Promise<number> {
-    await this.#run((queue) => obliterate(queue, force));
+    await this.#planAll((queue) => obliterate(queue, force));
     return 0;
   }
 
@@ -386,15 +402,21 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   // Deduplication
 
   getDeduplicationJobId(id: string): Promise<string | null> {
-    return this.#run((queue) => ownerJobIdOf(queue, id));
+    return this.#run({ mode: "read" }, (queue) => ownerIdOf(queue, id), this.#claimsReady());
   }
 
-  async removeDeduplicationKey(id: string, jobId: string): Promise<number> {
-    return Number(await this.#run((queue) => releaseId(queue, id, (ownerId) => ownerId === jobId)));
+  async removeDeduplicationKey(id: string, jobId?: string): Promise<number> {
+    return Number(
+      await this.#run(
+        { mode: "send" },
+        (queue) => releaseId(queue, id, jobId),
+        this.#claimsReady(),
+      ),
+    );
   }
 
-  async deleteDeduplicationKey(id: string): Promise<number> {
-    return Number(await this.#run((queue) => releaseId(queue, id)));
+  deleteDeduplicationKey(id: string): Promise<number> {
+    return this.removeDeduplicationKey(id);
   }
 
   // Schedulers
@@ -407,10 +429,8 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     repeat: RepeatableOptions,
     jobOptions: JobsOptions,
   ): Promise<[string, number]> {
-    return this.#run((queue) =>
-      queue.runInOrder(schedulers.schedulerKey(id), () =>
-        schedulers.upsertScheduler(queue, { id, data, template, repeat }, nextMillis, jobOptions),
-      ),
+    return this.#plan(`repeat:${id}`, "upsert", (queue) =>
+      schedulers.upsertScheduler(queue, { id, data, template, repeat }, nextMillis, jobOptions),
     );
   }
 
@@ -419,38 +439,41 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     nextMillis: number,
     _data: string,
     jobOptions: JobsOptions,
-    producerId?: string,
+    producerId = "",
   ): Promise<string | null> {
-    return this.#run((queue) =>
-      schedulers.advanceScheduler(queue, id, nextMillis, jobOptions, producerId),
-    );
+    return this.#plan(`repeat:${id}`, "advance", (queue) => {
+      const advance = (): Promise<string | null> =>
+        schedulers.advanceScheduler(queue, id, nextMillis, jobOptions, producerId);
+      return queue.held.get(producerId)?.retry(advance) ?? advance();
+    });
   }
 
   /** Returns 0 if the scheduler existed. */
   async removeJobScheduler(id: string): Promise<number> {
-    const existed = await this.#run((queue) =>
-      queue.runInOrder(schedulers.schedulerKey(id), () => schedulers.removeScheduler(queue, id)),
+    return Number(
+      !(await this.#plan(`repeat:${id}`, "unschedule", (queue) =>
+        schedulers.removeScheduler(queue, id),
+      )),
     );
-    return Number(!existed);
   }
 
   async getJobScheduler(id: string): Promise<[string[] | null, string | null]> {
-    const scheduler = (await this.#run((queue) => schedulers.findScheduler(queue, id)))?.value;
+    const scheduler = await this.#scheduler(id);
     if (scheduler === undefined) return [null, null];
     return [Object.entries(schedulers.fieldsOf(scheduler)).flat(), String(scheduler.nextAtMs)];
   }
 
   async isJobScheduler(id: string): Promise<boolean> {
-    return (await this.#run((queue) => schedulers.findScheduler(queue, id))) !== undefined;
+    return (await this.#scheduler(id)) !== undefined;
   }
 
   async getJobSchedulerData(id: string): Promise<Record<string, string>> {
-    const scheduler = (await this.#run((queue) => schedulers.findScheduler(queue, id)))?.value;
+    const scheduler = await this.#scheduler(id);
     return scheduler === undefined ? {} : schedulers.fieldsOf(scheduler);
   }
 
   async getJobSchedulersRange(start: number, end: number, asc: boolean): Promise<string[]> {
-    const all = await this.#run(schedulers.listSchedulers);
+    const all = await this.#read(undefined, schedulers.listSchedulers);
     return sliceRange(asc ? all : all.reverse(), start, end).flatMap(({ id, nextAtMs }) => [
       id,
       String(nextAtMs),
@@ -458,20 +481,19 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   }
 
   getJobSchedulersCount(): Promise<number> {
-    return this.#run(schedulers.countSchedulers);
+    return this.#read(undefined, schedulers.countSchedulers);
   }
 
   // Reading jobs
 
   async getJobData(id: string | number): Promise<JobJson | undefined> {
-    const jobId = String(id);
-    const job = this.#listedJobs.get(jobId) ?? (await this.#run((queue) => findJob(queue, jobId)));
+    const job = this.#listedJobs.get(String(id)) ?? (await this.#job(id));
     return job && jobJsonOf(job);
   }
 
   async getState(jobId: string): Promise<JobState | "unknown"> {
-    const task = await this.#run((queue) => findTask(queue, jobId));
-    return task === undefined ? "unknown" : stateOf(task);
+    const job = await this.#job(jobId);
+    return job === undefined ? "unknown" : stateOf(job);
   }
 
   async isJobInState(state: string, jobId: string): Promise<boolean> {
@@ -480,68 +502,58 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
 
   /** 1 if completed, 2 if failed, -1 if it does not exist, and otherwise 0. */
   async isFinished(jobId: string, withValue = false): Result<"isFinished"> {
-    const job = await this.#run((queue) => findOutcome(queue, jobId));
-    const state = job && stateOf(job.task);
+    const job = await this.#job(jobId);
     let outcome: [number, string] = [0, ""];
-    if (job === undefined) outcome = [-1, `Missing key for job ${this.toKey(jobId)}. isFinished`];
-    else if (state === "completed") outcome = [1, resultOf(job.task)];
-    else if (state === "failed") outcome = [2, attemptsOf(job).failedReason ?? ""];
+    if (job === undefined) {
+      outcome = [-1, `Missing key for job ${this.toKey(jobId)}. isFinished`];
+      // The job may have been removed as it finished. `waitUntilFinished` must get that event before this response.
+      if (withValue)
+        await Promise.all(Array.from(this.#queue.listeners.keys(), (reader) => reader.catchUp()));
+    } else if (job.state === TaskState.COMPLETED) outcome = [1, decodeResult(job.task.result)];
+    else if (job.state === TaskState.DEAD) outcome = [2, attemptsOf(job).failedReason ?? ""];
     return withValue ? outcome : outcome[0];
   }
 
   async getJobLogs(jobId: string, start: number, end: number, asc: boolean): Result<"getJobLogs"> {
-    const lines = await this.#run((queue) => updates.readLog(queue, jobId));
+    const lines = await this.#read(jobId, (queue) => updates.readLog(queue, jobId));
     return { count: lines.length, logs: sliceRange(asc ? lines : lines.reverse(), start, end) };
   }
 
   getCounts(types: JobType[], delayedBefore?: number): Promise<number[]> {
-    return this.#run(async (queue) => {
-      const counts = await countJobs(queue, types);
-      const index = types.indexOf("delayed");
-      if (delayedBefore !== undefined && index >= 0)
-        counts[index] = await countDueBefore(queue, delayedBefore);
-      return counts;
-    });
+    return this.#read(undefined, (queue) => countJobs(queue, types, delayedBefore));
   }
 
   getCountsPerPriority(priorities: number[]): Promise<number[]> {
-    return this.#run((queue) => countByPriority(queue, priorities));
+    return this.#read(undefined, (queue) => countByPriority(queue, priorities));
   }
 
-  getRanges(types: JobType[], start = 0, end = -1, asc = false): Result<"getRanges"> {
-    return this.#run(async (queue) => {
-      const read = async (type: JobType): Promise<StoredJob[]> => {
-        const jobs = await jobsOf(queue, await rangeOf(queue, type, [start, end], asc));
-        // BullMQ reverses these, because Redis keeps them as lists.
-        return asc && ["wait", "waiting", "active"].includes(type) ? jobs.reverse() : jobs;
-      };
-      const ranges = await Promise.all(types.map(read));
-      for (const job of ranges.flat()) this.#listedJobs.set(job.envelope.id, job);
-      setImmediate(() => this.#listedJobs.clear());
-      return ranges.map((jobs) => jobs.map(({ envelope }) => envelope.id) as [string]);
-    });
+  async getRanges(types: JobType[], start = 0, end = -1, asc = false): Result<"getRanges"> {
+    const lists = await this.#read(undefined, (queue) => listJobs(queue, types, start, end, asc));
+    for (const job of lists.flat()) this.#listedJobs.set(job.id, job);
+    setImmediate(() => this.#listedJobs.clear());
+    return lists.map((jobs) => jobs.map(({ id }) => id) as [string]);
   }
 
   getDependencyCounts(jobId: string, types: string[]): Promise<number[]> {
-    return this.#withParentTask(jobId, (queue, taskId) =>
-      countChildren(queue, taskId, types as Outcome[]),
+    return this.#readChildren(jobId, (queue, job) =>
+      Promise.all(types.map((type) => countChildren(queue, job, type as Outcome))),
     );
   }
 
   getDependencies(jobId: string, options: DependenciesOpts): Result<"getDependencies"> {
-    return this.#withParentTask(jobId, (queue, taskId) => dependenciesOf(queue, taskId, options));
+    return this.#readChildren(jobId, (queue, job) => dependenciesOf(queue, job, options));
   }
 
   async getProcessedChildrenValues(jobId: string): Promise<Record<string, string>> {
-    const children = await this.#withParentTask(jobId, (queue, taskId) =>
-      childrenOf(queue, taskId, "processed"),
+    const children = await this.#readChildren(jobId, (queue, job) =>
+      childrenOf(queue, job, "processed"),
     );
     return Object.fromEntries(children.map(([key, value]) => [key, JSON.stringify(value)]));
   }
 
   async getIgnoredChildrenFailures(jobId: string): Promise<Record<string, string>> {
-    const children = await this.#withParentTask(jobId, (queue, taskId) =>
-      childrenOf(queue, taskId, "ignored"),
+    const children = await this.#readChildren(jobId, (queue, job) =>
+      childrenOf(queue, job, "ignored"),
     );
     return Object.fromEntries(children) as Record<string, string>;
   }
@@ -550,14 +562,14 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   paginate(key: string, { start, end }: { start: number; end: number }): Result<"paginate"> {
     const [, jobId = "", kind] =
       /^(.*):(processed|dependencies)$/s.exec(key.slice(this.qualifiedName.length + 1)) ?? [];
-    return this.#withParentTask(jobId, async (queue, taskId) => {
-      if (kind === undefined)
-        throw unsupported(`paginating ${key}`, "use getJobs or getDependencies");
-      const children = await childrenOf(queue, taskId, kind === "processed" ? kind : "unprocessed");
+    if (kind === undefined)
+      return Promise.reject(unsupported(`paginating ${key}`, "use getJobs or getDependencies"));
+    return this.#readChildren(jobId, async (queue, parent) => {
+      const children = await childrenOf(queue, parent, kind === "processed" ? kind : "unprocessed");
       const page = sliceRange(children, start, end);
       const jobs = page.map(([child]) => {
         const { prefix, queueName, id } = queue.parseJobKey(child);
-        return findJob(queue.sibling(queueName, prefix), id);
+        return queue.sibling(queueName, prefix).findJob(id);
       });
       return {
         cursor: "0",
@@ -569,38 +581,42 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   }
 
   getMetrics(type: "completed" | "failed", start = 0, end = -1): Result<"getMetrics"> {
-    return this.#run((queue) => readMetrics(queue, type, start, end));
+    return this.#read(undefined, (queue) => readMetrics(queue, type, start, end));
   }
 
   // The queue
 
   pause(isPaused: boolean): Promise<void> {
-    return this.#run(async ({ settings, variables }) => {
-      await settings.setPaused(isPaused);
-      await variables.publish({ event: isPaused ? "paused" : "resumed" });
-    });
+    return this.#planAll((queue) => setPaused(queue, isPaused));
   }
 
   async isMaxed(): Promise<boolean> {
-    const { controls, counts } = await this.#run((queue) => queue.status());
+    const { controls, counts } = await this.#read(undefined, ({ session, meshName }) =>
+      session.getQueue(meshName),
+    );
     const concurrency = controls?.limits?.concurrency ?? 0;
     return concurrency > 0 && (counts?.running ?? 0) >= concurrency;
   }
 
-  async setQueueMeta(values: Record<string, string | number>): Promise<number> {
-    await this.#run(({ settings }) => settings.setMeta(values));
-    return Object.keys(values).length;
-  }
-
-  async removeQueueMetaFields(fields: string[]): Promise<number> {
-    await this.#run(({ settings }) =>
-      settings.setMeta(Object.fromEntries(fields.map((field) => [field, undefined]))),
-    );
+  async setQueueMeta(values: Record<string, string | number | undefined>): Promise<number> {
+    const fields = Object.keys(values);
+    await (isShared(fields)
+      ? this.#planAll((queue) => writeMeta(queue, values))
+      : writeMeta(this.#queue, values));
     return fields.length;
   }
 
+  /** Returns how many of the fields existed. */
+  removeQueueMetaFields(fields: string[]): Promise<number> {
+    return this.#planAll(async (queue) => {
+      const meta = await readMeta(queue);
+      await writeMeta(queue, Object.fromEntries(fields.map((field) => [field, undefined])));
+      return fields.filter((field) => field in meta).length;
+    });
+  }
+
   getQueueMeta(): Promise<Record<string, string>> {
-    return this.#run(({ settings }) => settings.meta());
+    return this.#read(undefined, readMeta);
   }
 
   async getQueueMetaFields(fields: string[]): Promise<(string | null)[]> {
@@ -617,15 +633,15 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   }
 
   setRateLimit(expireTimeMs: number): Promise<void> {
-    return this.#run(({ variables }) => fillWindow(variables, expireTimeMs));
+    return this.#run({ mode: "send" }, (queue) => fillWindow(queue, expireTimeMs));
   }
 
   getRateLimitTtl(maxJobs?: number): Promise<number> {
-    return this.#run(({ variables }) => windowTtlMs(variables, maxJobs));
+    return this.#read(undefined, (queue) => windowTtlMs(queue, maxJobs));
   }
 
   async removeRateLimitKey(): Promise<number> {
-    return Number(await this.#run(({ variables }) => removeWindow(variables)));
+    return Number(await this.#run({ mode: "send" }, removeWindow));
   }
 
   // Events
@@ -635,7 +651,10 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
    * return value.
    */
   async publishEvent(fields: Record<string, string | number>): Promise<string> {
-    await this.#run(({ variables }) => variables.publish(fields));
+    const event = Object.fromEntries(
+      Object.entries(fields).map(([name, value]) => [name, String(value)]),
+    );
+    await this.#run({ mode: "send" }, (queue) => queue.transact([queue.publish(event)]));
     return "";
   }
 
@@ -659,67 +678,132 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     if (this.listenerCount("error") > 0) this.emit("error", error);
   };
 
-  /** Closing waits for the calls that have started. */
-  async #run<T>(call: (queue: MeshQueue) => Promise<T>): Promise<T> {
-    if (this.closing !== undefined) throw connectionClosed();
-    const result = this.#queue.session.track(call(this.#queue));
-    this.#calls.add(result);
-    try {
-      return await result;
-    } finally {
-      this.#calls.delete(result);
+  /** A `QueueEvents` that was created before the call misses none of its events. */
+  #run<T>(call: Call, work: Work<T>, ready?: Promise<unknown>): Promise<T> {
+    if (this.closing !== undefined) return Promise.reject(connectionClosed());
+    const queue = this.#queue;
+    let waits = ready;
+    if (call.mode !== "read") {
+      this.#listedJobs.clear();
+      for (const { starting } of queue.listeners.keys())
+        if (starting !== undefined) waits = Promise.all([waits, starting]);
     }
+    return this.#order.run(call, async () => work(queue), waits);
   }
 
-  #withParentTask<T>(
-    jobId: string,
-    read: (queue: MeshQueue, taskId: string | undefined) => Promise<T>,
-  ): Promise<T> {
-    return this.#run(async (queue) =>
-      read(queue, queue.held.get(jobId)?.job.task.id ?? (await findTask(queue, jobId))?.id),
+  /** A job's own worker waits out an outage. */
+  #read<T>(jobId: string | undefined, work: Work<T>): Promise<T> {
+    return this.#run(
+      { mode: "read", jobId },
+      (queue) => queue.held.get(jobId ?? "")?.retry(() => work(queue)) ?? work(queue),
     );
   }
 
-  #attempt(jobId: string, token: string | undefined, command: string): Promise<Transitions> {
-    return Transitions.of(this.#queue, jobId, token, command);
+  #plan<T>(jobId: string, kind: string, work: Work<T>): Promise<T> {
+    return this.#run({ mode: "plan", jobId, kind }, work);
+  }
+
+  #planAll<T>(work: Work<T>): Promise<T> {
+    return this.#run({ mode: "plan" }, work);
+  }
+
+  #claimsReady(): Promise<void> | undefined {
+    return this.closing === undefined ? this.#queue.adoption.claimsReady() : undefined;
+  }
+
+  #job(id: string | number): Promise<Job | undefined> {
+    return this.#read(String(id), (queue) => queue.findJob(String(id)));
+  }
+
+  async #scheduler(id: string): Promise<schedulers.Scheduler | undefined> {
+    return (await this.#read(`repeat:${id}`, (queue) => schedulers.findScheduler(queue, id)))
+      ?.value;
+  }
+
+  #readChildren<T>(
+    jobId: string,
+    read: (queue: MeshQueue, job: TaskRef) => Promise<T>,
+  ): Promise<T> {
+    return this.#read(jobId, async (queue) => {
+      const job = queue.held.get(jobId)?.job ?? (await queue.findJob(jobId));
+      return read(queue, job === undefined ? queue.jobRef(jobId) : queue.taskRef(job.task.id));
+    });
+  }
+
+  #add(jobs: readonly NewJob[], isFlow: boolean): Promise<(string | Error)[]> {
+    if (this.closing !== undefined) return Promise.reject(connectionClosed());
+    const [first] = jobs;
+    // What an earlier release has stored must be converted before a transaction can rely on it.
+    const conversions: unknown[] = outsideParentsOf(jobs).map(([queue, id]) => queue.findJob(id));
+    for (const { queue, job } of jobs) {
+      const claims = job.opts.deduplication && queue.adoption.claimsReady();
+      if (claims !== undefined) conversions.push(claims);
+    }
+    const isAlone =
+      jobs.length === 1 &&
+      first?.job.parent === undefined &&
+      first?.job.opts.deduplication === undefined;
+    const call = { mode: "send", jobId: (isAlone && first?.jobId) || undefined } as const;
+    return this.#run(
+      call,
+      (queue) => addJobs(isFlow && first ? first.queue : queue, jobs, isFlow),
+      conversions.length > 0 ? Promise.all(conversions) : undefined,
+    );
+  }
+
+  /** @param command BullMQ's name for the call */
+  #end<T>(
+    jobId: string,
+    token: string | undefined,
+    command: string,
+    end: (attempt: Transitions) => Promise<T>,
+  ): Promise<T> {
+    return this.#run({ mode: "send", jobId }, async (queue) =>
+      end(await Transitions.of(queue, jobId, token, command)),
+    );
   }
 
   async #finish(
     job: MinimalJob,
+    outcome: "completed" | "failed",
     token: string,
     fetchNext: boolean,
     finish: (attempt: Transitions) => Promise<void>,
   ): Result<"moveToCompleted"> {
+    const consumer = this.#consumer;
     const { concurrency } = (job as { queue?: { concurrency?: unknown } }).queue ?? {};
-    if (this.#consumer !== undefined && typeof concurrency === "number")
-      this.#consumer.concurrency = concurrency;
-    const attempt = await this.#attempt(job.id ?? "", token, "moveToFinished");
+    if (consumer !== undefined && typeof concurrency === "number")
+      consumer.concurrency = concurrency;
     const finishedOn = Date.now();
-    await this.#run(() => finish(attempt));
-    return { finishedOn, result: await this.#fetchNextAfter(attempt, token, fetchNext) };
-  }
-
-  /**
-   * Fetches the next job if the caller requested one. Skipped for BullMQ's worker loop, which makes its own
-   * fetch if this returns nothing.
-   */
-  async #fetchNextAfter(
-    attempt: Transitions,
-    token: string,
-    fetchNext: boolean,
-  ): Promise<Fetched | undefined> {
-    if (!fetchNext || attempt.isAutomatic || this.#role !== "worker") return undefined;
-    const next = await this.moveToActive(token);
-    return next[0] === null ? undefined : next;
+    const held = await this.#end(job.id ?? "", token, "moveToFinished", async (attempt) => {
+      // The worker is pausing or closing, or has too many jobs, so the mesh must not fill this slot.
+      if (!fetchNext && attempt.held.isAutomatic) attempt.held.consumer.pauseIntake();
+      await finish(attempt);
+      await attempt.held.consumer.metrics?.[outcome].record(finishedOn).catch(this.#emitError);
+      return attempt.held;
+    });
+    return {
+      finishedOn,
+      result: fetchNext && this.closing === undefined ? await consumer?.fetchNext(held) : undefined,
+    };
   }
 
   async #close(): Promise<void> {
+    if (this.#events !== undefined) this.#queue.listeners.delete(this.#events);
     this.#events?.close();
-    this.#queue.listeners.delete(this.#listener);
-    // Close the consumer first, because a call may keep retrying for as long as its job is held.
+    this.#consumer?.interrupt();
+    // The calls of a job would wait out an outage of any length.
+    const stop = new AbortController();
+    const timeout =
+      this.#consumer && sleep(this.#queue.session.timeoutMs, undefined, { signal: stop.signal });
+    await Promise.race([this.#order.drain(), ...(timeout ? [timeout.catch(() => undefined)] : [])]);
+    stop.abort();
     await this.#consumer?.close();
-    await Promise.allSettled(this.#calls);
     await this.#release?.();
     this.emit("close");
   }
+}
+
+function codeOf(error: Error): number {
+  return (error as Error & { code: number }).code;
 }

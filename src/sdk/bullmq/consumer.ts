@@ -1,22 +1,23 @@
 // Fetches jobs for a BullMQ worker and maintains their locks.
 import type { JobJson, WorkerOptions } from "bullmq";
+import pRetry from "p-retry";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { LEASE_LIMITS } from "../../contract/input/request-limits.js";
-import { TaskStatus } from "../../gen/mesh/v1/task.js";
-import { monotonicMs } from "../../worker/attempts/real-time.js";
+import { UNSTARTED } from "../../contract/worker-protocol.js";
+import { TaskState } from "../../gen/mesh/v1/task.js";
 import { UnavailableError } from "../../rpc/calls/client-errors.js";
-import { sweepParents } from "./dependencies.js";
-import type { HeldJob } from "./held-job.js";
+import { monotonicMs } from "../../worker/attempts/real-time.js";
+import { hasOldParent } from "./adoption.js";
+import { failedChildOf } from "./dependencies.js";
 import { type Attempt, Intake } from "./intake.js";
 import {
-  type AnyJob,
   attemptsOf,
-  decodeEnvelope,
-  jobJsonOf,
   countStalls,
+  decodeEnvelope,
+  type Job,
+  jobJsonOf,
   UNNAMED_WORKER,
 } from "./job-format.js";
-import { jobsOf } from "./jobs.js";
 import { Limiter } from "./limiter.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { MetricsRecorder } from "./metrics.js";
@@ -35,6 +36,9 @@ const FETCH_TIMEOUT_MS = 2_000;
 const RECHECK_MS = 50;
 /** How long a fetch waits for a task that may have been assigned to this worker already. */
 const IN_FLIGHT_WAIT_MS = { automatic: 50, manual: 250 };
+/** How long a job that has finished waits for the task that takes its slot. */
+const SUCCESSOR_WAIT_MS = 20;
+const RETRY = { retries: Infinity, minTimeout: 100, maxTimeout: 500 };
 const MAX_DASHBOARD_PROGRESS = 2_048;
 const MAX_STALLED_IDS = 1_000;
 
@@ -42,6 +46,62 @@ const MAX_STALLED_IDS = 1_000;
 export type Fetched = [JobJson | null, string, number, number];
 
 const NO_JOB: Fetched = [null, "", 0, 0];
+
+/** A job that a worker of this process has started: one attempt of its task, and BullMQ's lock on it. */
+export class HeldJob {
+  /** False if the job is known to have none. */
+  mayHaveChildren = false;
+  /** The revision of the failed child's variable, if this attempt fails for that child. */
+  failedChildRevision: number | undefined;
+  /** On the monotonic clock. */
+  lockedUntilMs: number;
+  isEnding = false;
+  #hasEnded = false;
+
+  /** @param isAutomatic true if a processor runs the job, false if the application fetched it with `getNextJob` */
+  constructor(
+    readonly consumer: Consumer,
+    readonly attempt: Attempt,
+    readonly token: string,
+    readonly isAutomatic: boolean,
+    public job: Job,
+  ) {
+    this.lockedUntilMs = monotonicMs() + (consumer.options.lockDuration ?? 0);
+  }
+
+  isHeld(): boolean {
+    return !this.#hasEnded && this.attempt.isHeld();
+  }
+
+  /** Waits for the transaction that ends the attempt. If that is rejected, the job stays active. */
+  async end<T>(transaction: Promise<T>): Promise<T> {
+    this.consumer.setEnding(this, true);
+    try {
+      const result = await transaction;
+      this.#hasEnded = true;
+      this.consumer.forget(this);
+      return result;
+    } finally {
+      this.consumer.setEnding(this, false);
+    }
+  }
+
+  /** An outage must not fail a job, so this retries for as long as the job is held. */
+  retry<T>(call: () => Promise<T>): Promise<T> {
+    const shouldRetry = ({ error }: { error: Error }): boolean =>
+      error instanceof UnavailableError && this.isHeld();
+    return pRetry(call, { ...RETRY, shouldRetry });
+  }
+
+  /** Shows progress in the dashboard. */
+  showProgress(value: unknown): void {
+    const text = JSON.stringify(value);
+    if (typeof value === "number" && value >= 0 && value <= 100)
+      this.attempt.progress(value, undefined);
+    else if (text.length <= MAX_DASHBOARD_PROGRESS && jsonFaultOf(text) === undefined)
+      this.attempt.progress(undefined, text);
+  }
+}
 
 export class Consumer {
   /** Follows the worker's `concurrency`, which BullMQ does not pass to its backend when it changes. */
@@ -60,7 +120,7 @@ export class Consumer {
   /** Counts the interruptions, so that a fetch notices one. */
   #interruptions = 0;
   #shouldSkipFetch = false;
-  #sweepCursor: string | undefined;
+  #endingCount = 0;
 
   constructor(
     queue: MeshQueue,
@@ -77,7 +137,7 @@ export class Consumer {
       stalledInterval = 0,
     } = options;
     this.concurrency = concurrency;
-    this.#limiter = limiter && new Limiter(queue.variables, limiter);
+    this.#limiter = limiter && new Limiter(queue, limiter);
     const recorderOf = (outcome: "completed" | "failed"): MetricsRecorder =>
       new MetricsRecorder(queue, outcome, metrics?.maxDataPoints ?? 0);
     this.metrics = metrics?.maxDataPoints
@@ -92,12 +152,20 @@ export class Consumer {
       leaseMs,
       onError,
     });
-    const configured = queue.session.track(queue.settings.applyWorkerRules(options)).catch(onError);
-    this.ready = Promise.all([this.#intake.attached, configured]).then(() => undefined);
+    this.ready = this.#intake.attached;
+    // Jobs that an earlier release stored are ordered and counted only once they are adopted.
+    this.ready
+      .then(() => queue.adoption.withAllJobs(() => Promise.resolve()))
+      .catch(() => undefined);
     this.#lockCheck = setInterval(
       () => this.#checkLocks(),
       Math.min(lockDuration, stalledInterval) || MIN_LEASE_MS,
     ).unref();
+  }
+
+  /** The jobs that have started, except those whose end has been sent. */
+  get runningCount(): number {
+    return this.#held.size - this.#endingCount;
   }
 
   /** Returns a job if the queue has one that may start now. */
@@ -107,29 +175,36 @@ export class Consumer {
       return NO_JOB;
     }
     this.#isAutomatic = AUTOMATIC_TOKEN.test(token);
-    this.#intake.prefetches = this.#isAutomatic && this.#limiter === undefined;
-    const hasArrived = this.#intake.prefetches && this.#intake.hasTask;
-    if (hasArrived) this.#openSlots();
-    const attempt = hasArrived
-      ? this.#intake.start()
-      : await this.#intake.whilePulling(() => this.#pull());
-    if (typeof attempt === "number") return [null, "", attempt, 0];
-    if (attempt === undefined) return NO_JOB;
-    const held = this.#trackJob(attempt, token);
-    const { envelope } = held.job;
-    const submission = this.#queue.submitting.get(attempt.assignment.taskId);
-    // Applications rely on `add` returning before a worker of the same process starts the job.
-    if (submission !== undefined) await submission;
-    if (
-      attempt.assignment.resumed === true ||
-      envelope.hasChanges === true ||
-      envelope.hasChildren === true
-    )
-      await this.#loadStoredState(held);
-    if (!held.isHeld()) return this.fetch(token);
-    const job = jobJsonOf(held.job);
-    if (this.options.name !== undefined) job.processedBy = this.options.name;
-    return [job, job.id, 0, 0];
+    const interruptions = this.#interruptions;
+    const isInterrupted = (): boolean => interruptions !== this.#interruptions;
+    const limiter = this.#limiter;
+    let attempt: Attempt | undefined;
+    try {
+      const waitMs = limiter?.mayBeFull === true ? await limiter.waitMs() : 0;
+      if (waitMs > 0) return [null, "", waitMs, 0];
+      if (!isInterrupted()) this.#openSlots();
+      if (!this.#intake.hasTask)
+        await this.#intake.whilePulling(() => this.#awaitTask(isInterrupted));
+      attempt = this.#intake.start();
+    } finally {
+      if (!this.#isAutomatic || limiter?.mayBeFull === true) this.#intake.pause();
+    }
+    return attempt === undefined
+      ? NO_JOB
+      : ((await this.#begin(attempt, token)) ?? this.fetch(token));
+  }
+
+  /** Returns the job that takes the slot of one that has just ended. Otherwise BullMQ makes its own fetch. */
+  async fetchNext({ token, isAutomatic }: HeldJob): Promise<Fetched | undefined> {
+    if (!isAutomatic)
+      return this.fetch(token).then((fetched) =>
+        fetched[0] === null && fetched[2] === 0 ? undefined : fetched,
+      );
+    const intake = this.#intake;
+    if (this.#hasBacklog && !intake.hasTask)
+      await intake.whilePulling(() => intake.waitForTask(SUCCESSOR_WAIT_MS));
+    const attempt = intake.start();
+    return attempt && this.#begin(attempt, token);
   }
 
   /** Resolves with whether a job has arrived. */
@@ -142,9 +217,10 @@ export class Consumer {
     return this.#intake.hasTask;
   }
 
-  /** Stops accepting jobs until the next fetch, because BullMQ is about to wait for the limiter. */
+  /** Stops accepting jobs until the next fetch, because BullMQ is about to pause or to wait for the limiter. */
   pauseIntake(): void {
     this.#intake.pause();
+    this.#intake.interrupt();
   }
 
   /** Interrupts pending waits, and stops accepting jobs until the next fetch. */
@@ -155,13 +231,19 @@ export class Consumer {
   }
 
   /** Returns the jobs that this worker has found stalled since the last call. BullMQ calls it periodically. */
-  async maintain(): Promise<string[]> {
-    try {
-      this.#sweepCursor = await sweepParents(this.#queue, this.#sweepCursor);
-    } catch (error) {
-      if (!(error instanceof UnavailableError)) throw error;
-    }
+  takeStalledIds(): string[] {
     return this.#stalledIds.splice(0);
+  }
+
+  setEnding(held: HeldJob, isEnding: boolean): void {
+    if (this.#held.has(held)) this.#endingCount += Number(isEnding) - Number(held.isEnding);
+    held.isEnding = isEnding;
+  }
+
+  forget(held: HeldJob): void {
+    this.setEnding(held, false);
+    this.#held.delete(held);
+    if (this.#queue.held.get(held.job.id) === held) this.#queue.held.delete(held.job.id);
   }
 
   /** Jobs that are still active count as stalled, as they would once their locks had expired. */
@@ -169,30 +251,13 @@ export class Consumer {
     clearInterval(this.#lockCheck);
     this.interrupt();
     for (const held of this.#held)
-      this.#markStalled(held, "the worker was closed while the job was active");
+      void this.#handBack(held, "the worker was closed while the job was active", true);
     await this.#intake.close();
   }
 
   #openSlots(): void {
     const needed = this.#held.size + 1;
     this.#intake.open(this.#isAutomatic ? Math.max(this.concurrency, needed) : needed);
-  }
-
-  /** Returns a number if the limiter blocks for that many milliseconds. */
-  async #pull(): Promise<Attempt | number | undefined> {
-    const limiter = this.#limiter;
-    const interruptions = this.#interruptions;
-    const isInterrupted = (): boolean => interruptions !== this.#interruptions;
-    try {
-      let waitMs = limiter?.mayBeFull === true ? await limiter.waitMs() : 0;
-      if (waitMs > 0) return waitMs;
-      if (!isInterrupted()) this.#openSlots();
-      await this.#awaitTask(isInterrupted);
-      if (limiter !== undefined && this.#intake.hasTask) waitMs = await limiter.tryAcquire();
-      return waitMs > 0 ? waitMs : this.#intake.start();
-    } finally {
-      if (!this.#isAutomatic || limiter?.mayBeFull === true) this.#intake.pause();
-    }
   }
 
   /**
@@ -208,7 +273,7 @@ export class Consumer {
       if (this.#hasBacklog) await intake.waitForTask(RECHECK_MS);
       if (isDone()) return;
       let running = 0;
-      const status = this.#queue.lastAdded.then(() => this.#queue.status());
+      const status = this.#queue.session.getQueue(this.#queue.meshName);
       const check = status.then(({ counts, controls }) => {
         const { concurrency = 0, rate } = controls?.limits ?? {};
         running = counts?.running ?? 0;
@@ -227,82 +292,79 @@ export class Consumer {
     }
   }
 
-  #trackJob(attempt: Attempt, token: string): HeldJob {
-    const { assignment } = attempt;
-    const { taskId: id, fence, dataJson, createdAtMs = Date.now() } = assignment;
-    const task = {
-      id,
-      fence,
-      status: TaskStatus.RUNNING,
-      history: [],
-      workerId: UNNAMED_WORKER,
-      startedAtMs: Date.now(),
-    };
-    const job: AnyJob = { task, ...decodeEnvelope(id, dataJson, createdAtMs), changes: {} };
-    const held: HeldJob = {
-      assignment,
-      token,
-      job,
-      isAutomatic: this.#isAutomatic,
-      hasChildren: false,
-      lastWrite: Promise.resolve(),
-      lockedUntilMs: monotonicMs() + (this.options.lockDuration ?? 0),
-      isHeld: attempt.isHeld,
-      finish: (result, isAwaited) => {
-        this.#untrackJob(held);
-        return attempt.finish(result, isAwaited);
-      },
-      showProgress: (value) => {
-        const text = JSON.stringify(value);
-        if (typeof value === "number" && value >= 0 && value <= 100)
-          attempt.progress(value, undefined);
-        else if (text.length <= MAX_DASHBOARD_PROGRESS && jsonFaultOf(text) === undefined)
-          attempt.progress(undefined, text);
-      },
-    };
-    for (const other of this.#held) if (!other.isHeld()) this.#untrackJob(other);
+  /** Makes an assigned task an active job. Returns undefined if it had to be handed back. */
+  async #begin(attempt: Attempt, token: string): Promise<Fetched | undefined> {
+    const queue = this.#queue;
+    const { taskId: id, fence, dataJson, resumed, createdAtMs = Date.now() } = attempt.assignment;
+    const { envelope, data } = decodeEnvelope(dataJson, createdAtMs);
+    const task = { id, fence, history: [], workerId: UNNAMED_WORKER, startedAtMs: Date.now() };
+    const held = new HeldJob(this, attempt, token, this.#isAutomatic, {
+      ...{ id: envelope.id ?? queue.taskIds.jobIdOf(id) ?? id, task, envelope, data, changes: {} },
+      ...{ state: TaskState.RUNNING, rank: 0, revision: 0, blockers: 0, blocks: false },
+    });
     this.#held.add(held);
-    this.#queue.held.set(job.envelope.id, held);
-    return held;
-  }
-
-  #untrackJob(held: HeldJob): void {
-    const { id } = held.job.envelope;
-    this.#held.delete(held);
-    if (this.#queue.held.get(id) === held) this.#queue.held.delete(id);
-  }
-
-  /** Reads what earlier attempts and other clients have stored with the job. */
-  async #loadStoredState(held: HeldJob): Promise<void> {
-    const { taskId, fence } = held.assignment;
+    const active = queue.publish({ event: "active", jobId: held.job.id, prev: "waiting" });
     try {
-      const task = await this.#queue.task(taskId);
-      const [stored] = task?.fence === fence ? await jobsOf(this.#queue, [task]) : [];
-      if (stored === undefined)
-        throw new Error(`task ${taskId} is no longer assigned to this worker`);
-      held.job = { ...stored, task: { ...stored.task, startedAtMs: Date.now() } };
-      held.hasChildren = true;
+      if (resumed === true || envelope.v === undefined)
+        await held.retry(() => this.#loadStoredState(held));
+      if (this.#limiter === undefined || held.job.changes.failure !== undefined) {
+        // Its own sender keeps this event ahead of the job's others.
+        queue.transact([active], {}, true).catch(() => undefined);
+      } else {
+        const waitMs = await this.#limiter.tryAcquire([active]);
+        if (this.#limiter.mayBeFull) this.#intake.pause();
+        if (waitMs > 0)
+          return await this.#handBack(held, UNSTARTED, false).then(() => [null, "", waitMs, 0]);
+      }
     } catch (error) {
-      const reason = `the job could not be read: ${String(error)}`;
-      void held.finish({ kind: "handed-back", reason, lost: false }, true);
-      return;
+      await this.#handBack(held, `the job could not be started: ${String(error)}`, false);
     }
-    const { task, changes, envelope } = held.job;
-    if (countStalls(task, attemptsOf(held.job).fence) === 0) return;
-    if (this.#stalledIds.length < MAX_STALLED_IDS) this.#stalledIds.push(envelope.id);
-    if (countStalls(task) > (this.options.maxStalledCount ?? 1) && envelope.scheduler === undefined)
-      changes.failure ??= "job stalled more than allowable limit";
+    if (!held.isHeld()) return void this.forget(held);
+    queue.held.set(held.job.id, held);
+    const job = jobJsonOf(held.job);
+    if (this.options.name !== undefined) job.processedBy = this.options.name;
+    return [job, job.id, 0, 0];
+  }
+
+  /** Reads what earlier attempts, children and other clients have stored with the job. */
+  async #loadStoredState(held: HeldJob): Promise<void> {
+    const queue = this.#queue;
+    const { id, fence } = held.job.task;
+    const ref = queue.taskRef(id);
+    const [job, failedChild] = await Promise.all([queue.findJob(ref), failedChildOf(queue, ref)]);
+    if (job?.task.fence !== fence)
+      throw new Error(`task ${id} is no longer assigned to this worker`);
+    if (hasOldParent(job)) await queue.adoption.adopt(job);
+    held.job = { ...job, task: { ...job.task, startedAtMs: Date.now() } };
+    held.mayHaveChildren = job.task.children !== undefined || failedChild !== undefined;
+    const attempts = attemptsOf(job);
+    if (failedChild !== undefined && failedChild.revision > (attempts.failedForChild ?? 0)) {
+      job.changes.failure = `child ${failedChild.jobKey} failed`;
+      held.failedChildRevision = failedChild.revision;
+    }
+    if (countStalls(job, attempts.fence) === 0) return;
+    if (this.#stalledIds.length < MAX_STALLED_IDS) this.#stalledIds.push(job.id);
+    if (
+      countStalls(job) > (this.options.maxStalledCount ?? 1) &&
+      job.envelope.scheduler === undefined
+    )
+      job.changes.failure ??= "job stalled more than allowable limit";
   }
 
   /** A lock must be found expired twice, because after a blocked event loop its renewal is due as well. */
   #checkLocks(): void {
-    const expired = [...this.#held].filter(({ lockedUntilMs }) => lockedUntilMs < monotonicMs());
+    for (const held of this.#held) if (!held.isHeld() && !held.isEnding) this.forget(held);
+    const expired = [...this.#held].filter(
+      ({ lockedUntilMs, isEnding }) => !isEnding && lockedUntilMs < monotonicMs(),
+    );
     for (const held of expired)
-      if (this.#expired.has(held)) this.#markStalled(held, "the job's lock expired");
+      if (this.#expired.has(held)) void this.#handBack(held, "the job's lock expired", true);
     this.#expired = new Set(expired);
   }
 
-  #markStalled(held: HeldJob, reason: string): void {
-    this.#queue.trackWrite(held.finish({ kind: "handed-back", reason, lost: true }, true));
+  /** @param isStalled the attempt counts as lost */
+  #handBack(held: HeldJob, reason: string, isStalled: boolean): Promise<void> {
+    this.forget(held);
+    return held.attempt.handBack(reason, isStalled);
   }
 }

@@ -1,219 +1,199 @@
-// Implements BullMQ's deduplication. A queue variable names the job that owns each deduplication ID. A producer
-// claims the ID and then submits the job. A claim whose task never appears is taken over, so a crash between
-// the two steps loses no later job.
-import { setTimeout as sleep } from "node:timers/promises";
-import { OnDependencyFailure, type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
-import { monotonicMs } from "../../worker/attempts/real-time.js";
-import { type AnyJob, isFinished, stateOf } from "./job-format.js";
+// BullMQ's deduplication. A variable, the claim, links each deduplication ID to the job that owns it. With
+// `keepLastIfActive`, a second one links to the parked job that follows the active owner.
+import type { JobsOptions } from "bullmq";
+import { TaskState } from "../../gen/mesh/v1/task.js";
+import type { Change, TaskRef, VariableRef } from "../../gen/mesh/v1/transaction.js";
+import {
+  atTime,
+  deleteTask,
+  edit,
+  exists,
+  FROM_MESH,
+  inState,
+  isSet,
+  type JobEvent,
+  not,
+  parked,
+  publish,
+  RELEASED,
+  report,
+  stopWhen,
+  taskRef,
+  variableRef,
+  when,
+  write,
+} from "./changes.js";
+import { checkedDelay, type Job, writeChanges } from "./job-format.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { keyOf } from "./names.js";
-import type { Draft } from "./submission.js";
-import { removeTasks } from "./task-removal.js";
-import { memberKey, type Stored } from "./variables.js";
+import type { Draft } from "./producer.js";
 
-const CLAIM_PREFIX = "deduplication/";
+type Options = NonNullable<JobsOptions["deduplication"]>;
 
-/** How long the task of another producer's claim may take to appear. */
-const CLAIM_TIMEOUT_MS = 5_000;
-const POLL_MS = 20;
+const UNFINISHED = [
+  TaskState.DELAYED,
+  TaskState.PENDING,
+  TaskState.RUNNING,
+  TaskState.WAITING_FOR_CHILDREN,
+];
 
-interface Claim {
-  readonly id: string;
-  readonly taskId: string;
-  /** Set for a claim with a TTL, which outlasts its task, once that task has been submitted. */
-  readonly isSubmitted?: true;
-  /** With `keepLastIfActive`: the active job that this one follows. */
-  readonly follows?: Pick<Claim, "id" | "taskId">;
-}
-
-type Send = (draft: Draft) => Promise<Task | undefined>;
-
-const claimKey = (id: string): string => memberKey(CLAIM_PREFIX, keyOf(id));
-
-/**
- * Returns the new job, or the existing job that it duplicates. Calls with the same deduplication ID are
- * serialized.
- */
-export function addDeduplicated(queue: MeshQueue, draft: Draft, send: Send): Promise<Claim> {
-  const key = claimKey(draft.envelope.opts.deduplication?.id ?? "");
-  return queue.runInOrder(key, () => new DeduplicatedAdd(queue, draft, send, key).run());
-}
-
-class DeduplicatedAdd {
+/** The variables of one deduplication ID, and the tasks that they link to. */
+export class Claim {
+  readonly variable: VariableRef;
+  readonly owner: TaskRef;
   readonly #queue: MeshQueue;
-  readonly #draft: Draft;
-  readonly #send: Send;
-  readonly #key: string;
-  readonly #options: NonNullable<Draft["envelope"]["opts"]["deduplication"]>;
-  readonly #ownClaim: Claim;
-  readonly #ttlMs: number | undefined;
+  readonly #followerVariable: VariableRef;
+  readonly #follower: TaskRef;
 
-  constructor(queue: MeshQueue, draft: Draft, send: Send, key: string) {
+  /** @param isKey `id` is already in the form of `keyOf` */
+  constructor(queue: MeshQueue, id: string, isKey = false) {
+    const { meshName } = queue;
+    const key = isKey ? id : keyOf(id);
     this.#queue = queue;
-    this.#draft = draft;
-    this.#send = send;
-    this.#key = key;
-    this.#options = draft.envelope.opts.deduplication ?? { id: "" };
-    this.#ownClaim = { id: draft.envelope.id, taskId: draft.request.id };
-    const { ttl = 0, keepLastIfActive = false } = this.#options;
-    this.#ttlMs = ttl > 0 && !keepLastIfActive ? ttl : undefined;
-  }
-
-  async run(): Promise<Claim> {
-    const queue = this.#queue;
-    const key = this.#key;
-    let stored: Stored<Claim> | undefined;
-    let missing: { readonly taskId: string; readonly sinceMs: number } | undefined;
-    for (;;) {
-      // Finding this job's own claim means that the write was sent twice.
-      const otherClaim = stored?.value.taskId === this.#ownClaim.taskId ? undefined : stored;
-      const owner = otherClaim && (await queue.task(otherClaim.value.taskId));
-      if (
-        otherClaim !== undefined &&
-        owner === undefined &&
-        otherClaim.value.isSubmitted !== true
-      ) {
-        if (missing?.taskId !== otherClaim.value.taskId)
-          missing = { taskId: otherClaim.value.taskId, sinceMs: monotonicMs() };
-        if (monotonicMs() - missing.sinceMs < CLAIM_TIMEOUT_MS) {
-          await sleep(POLL_MS);
-          stored = await queue.variables.get({ key });
-          continue;
-        }
-      }
-      const result =
-        otherClaim !== undefined && isLive(otherClaim, owner)
-          ? await this.#deduplicate(otherClaim, owner)
-          : await this.#claim(stored, this.#ownClaim, false);
-      if ("taskId" in result) return result;
-      stored = result.current;
-    }
-  }
-
-  async #deduplicate(stored: Stored<Claim>, owner: Task | undefined): Promise<Claim | Conflict> {
-    const { replace = false, extend = false, keepLastIfActive = false } = this.#options;
-    const isFollower = owner !== undefined && owner.waitsFor.length > 0;
-    if (
-      owner !== undefined &&
-      keepLastIfActive &&
-      (isFollower || owner.status === TaskStatus.RUNNING)
-    ) {
-      const { id, taskId } = (isFollower && stored.value.follows) || stored.value;
-      const result = await this.#claim(
-        stored,
-        { ...this.#ownClaim, follows: { id, taskId } },
-        false,
-      );
-      if (!("taskId" in result)) return result;
-      if (isFollower) await removeTasks(this.#queue, [owner]);
-      return this.#publishDeduplicated({ id, taskId }, this.#ownClaim.id);
-    }
-    if (
-      owner !== undefined &&
-      replace &&
-      owner.status === TaskStatus.SCHEDULED &&
-      stateOf(owner) === "delayed"
-    ) {
-      const result = await this.#claim(stored, this.#ownClaim, !extend);
-      if (!("taskId" in result)) return result;
-      const { id } = stored.value;
-      if ((await removeTasks(this.#queue, [owner])).size > 0)
-        await this.#queue.variables.publish({ event: "removed", jobId: id, prev: "delayed" });
-      return this.#publishDeduplicated(result, id);
-    }
-    if (extend && !replace && this.#ttlMs !== undefined) {
-      const change = { value: { ...stored.value, isSubmitted: true }, ttlMs: this.#ttlMs };
-      const { isWritten, current } = await this.#queue.variables.replace(this.#key, stored, change);
-      if (!isWritten) return { current };
-    }
-    return this.#publishDeduplicated(stored.value, this.#ownClaim.id);
-  }
-
-  /** Claims the ID and submits the job, unless the variable has changed since it was read. */
-  async #claim(
-    stored: Stored<Claim> | undefined,
-    claim: Claim,
-    keepsTtl: boolean,
-  ): Promise<Claim | Conflict> {
-    const queue = this.#queue;
-    const key = this.#key;
-    const draft = this.#draft;
-    const ttl = { ttlMs: this.#ttlMs, keepsTtl: keepsTtl && stored?.ttlMs !== undefined };
-    const { isWritten, current } = await queue.variables.replace(key, stored, {
-      value: claim,
-      ...ttl,
+    this.variable = variableRef(meshName, `claim/${key}`);
+    this.owner = taskRef(meshName, { link: this.variable.key });
+    this.#followerVariable = variableRef(meshName, `follower/${key}`);
+    this.#follower = taskRef(meshName, {
+      link: this.#followerVariable.key,
+      states: [TaskState.PARKED],
     });
-    if (!isWritten) return { current };
-    const replaceOwnClaim = async (value: Claim | undefined): Promise<void> => {
-      if (current?.value.taskId !== claim.taskId) return;
-      await queue.variables.replace(key, current, { value, ...ttl, keepsTtl: true });
-    };
-    const after = claim.follows && {
-      after: [claim.follows.taskId],
-      onDependencyFailure: OnDependencyFailure.RUN,
-    };
-    const existing = await this.#send({ ...draft, request: { ...draft.request, ...after } });
-    if (existing !== undefined) await replaceOwnClaim(stored?.value);
-    else if (this.#ttlMs !== undefined) await replaceOwnClaim({ ...claim, isSubmitted: true });
-    return { id: claim.id, taskId: existing?.id ?? claim.taskId };
   }
 
-  async #publishDeduplicated(retained: Claim, droppedId: string): Promise<Claim> {
-    await this.#queue.variables.publish({
+  link(task: TaskRef, ttlMs?: number, keepsTtl = false): Change {
+    return write(this.variable, { $case: "link", value: task }, { ttlMs, keepsTtl });
+  }
+
+  /**
+   * Adds a job unless it is a duplicate.
+   * @param tag reported with the ID of the job that it duplicates
+   */
+  add(draft: Draft, options: Options, tag: number): Change[] {
+    const { id, ttl = 0, extend = false, keepLastIfActive = false } = options;
+    // BullMQ neither replaces nor reschedules a job for the parent of a flow.
+    const isPlain = draft.envelope.hasChildren !== true;
+    const replace = isPlain && options.replace === true;
+    const ttlMs = ttl > 0 && !keepLastIfActive ? Math.ceil(ttl) : undefined;
+    const queue = this.#queue.meshName;
+    const delayedOwner = inState(this.owner, TaskState.DELAYED);
+    const deduplicated = (
+      jobId: JobEvent[string],
+      deduplicatedJobId: JobEvent[string],
+    ): JobEvent => ({
       event: "deduplicated",
-      jobId: retained.id,
-      deduplicationId: this.#options.id,
-      deduplicatedJobId: droppedId,
+      jobId,
+      deduplicationId: id,
+      deduplicatedJobId,
     });
-    return retained;
+    const dropped = [
+      publish(queue, [deduplicated(FROM_MESH.subjectId, draft.eventId)], this.owner),
+      report(tag, this.owner),
+    ];
+    const changes = [
+      // The mesh can also finish a job without BullMQ, such as one that is cancelled or crashes its workers.
+      when(
+        [
+          isSet(this.variable, { permanent: true }),
+          not(exists(inState(this.owner, ...UNFINISHED))),
+        ],
+        ...this.#delete(),
+      ),
+    ];
+    if (keepLastIfActive) {
+      const { opts, name } = draft.envelope;
+      const notice = JSON.stringify([{ event: "added", jobId: FROM_MESH.subjectId, name }]);
+      const placement = parked({
+        held: true,
+        delayMs: checkedDelay(opts.delay ?? 0),
+        front: opts.lifo === true,
+        notice,
+      });
+      changes.push(
+        stopWhen(
+          [exists(inState(this.owner, TaskState.RUNNING))],
+          deleteTask(this.#follower),
+          draft.submit(placement),
+          write(this.#followerVariable, { $case: "link", value: draft.ref }),
+          this.link(this.owner),
+          ...dropped,
+        ),
+      );
+    }
+    if (!replace && extend && ttl > 0) dropped.unshift(this.link(this.owner, ttlMs));
+    if (isPlain && !replace && options.reschedule === true) {
+      const { dueAtMs, envelope } = draft;
+      dropped.push(
+        when(
+          [exists(delayedOwner)],
+          edit(delayedOwner, { placement: atTime(this.#queue.session.clock.meshTimeOf(dueAtMs)) }),
+          ...writeChanges(delayedOwner, { delay: envelope.opts.delay ?? 0 }),
+          publish(
+            queue,
+            [{ event: "delayed", jobId: FROM_MESH.subjectId, delay: dueAtMs }],
+            this.owner,
+          ),
+        ),
+      );
+    }
+    if (!replace)
+      return [
+        ...changes,
+        stopWhen([isSet(this.variable)], ...dropped),
+        ...draft.changes,
+        this.link(draft.ref, ttlMs),
+      ];
+    const removed = { event: "removed", jobId: FROM_MESH.subjectId, prev: "delayed" };
+    return [
+      ...changes,
+      // BullMQ emits no event if it cannot replace the owner.
+      stopWhen([isSet(this.variable), not(exists(delayedOwner))], report(tag, this.owner)),
+      when(
+        [exists(delayedOwner)],
+        publish(queue, [removed, deduplicated(draft.eventId, FROM_MESH.subjectId)], this.owner),
+        deleteTask(delayedOwner),
+      ),
+      ...draft.changes,
+      this.link(draft.ref, ttlMs, ttlMs !== undefined && !extend),
+    ];
+  }
+
+  /** Frees the ID after its owner has finished, unless it has a TTL, and adds the job that follows the owner. */
+  finish(jobId: string): Change[] {
+    return [
+      when([isSet(this.variable, { permanent: true, linksTo: jobId })], write(this.variable)),
+      when(
+        [exists(this.#follower)],
+        this.link(this.#follower),
+        edit(this.#follower, { placement: RELEASED }),
+        write(this.#followerVariable),
+      ),
+    ];
+  }
+
+  /** Frees the ID if this job owns it. */
+  remove(jobId: string): Change {
+    return when([isSet(this.variable, { linksTo: jobId })], ...this.#delete());
+  }
+
+  #delete(): Change[] {
+    return [write(this.variable), deleteTask(this.#follower), write(this.#followerVariable)];
   }
 }
 
-interface Conflict {
-  readonly current: Stored<Claim> | undefined;
+export function claimOf(queue: MeshQueue, { envelope }: Job): Claim | undefined {
+  const id = envelope.opts.deduplication?.id;
+  return id ? new Claim(queue, id) : undefined;
 }
 
-/** A claim lasts for its TTL, or without one until its job finishes. */
-function isLive({ value, ttlMs }: Stored<Claim>, owner: Task | undefined): boolean {
-  if (owner === undefined) return value.isSubmitted === true;
-  return ttlMs !== undefined || !(isFinished(owner) || owner.status === TaskStatus.CANCELLED);
-}
-
-export async function ownerJobIdOf(queue: MeshQueue, id: string): Promise<string | null> {
-  await queue.waitForPendingWrites();
-  const stored = await queue.variables.get<Claim>({ key: claimKey(id) });
-  const owner = stored && (await queue.task(stored.value.taskId));
-  if (stored === undefined || !isLive(stored, owner)) return null;
-  const isFollower = owner !== undefined && owner.waitsFor.length > 0;
-  return ((isFollower && stored.value.follows) || stored.value).id;
+export async function ownerIdOf(queue: MeshQueue, id: string): Promise<string | null> {
+  return (await queue.readText(new Claim(queue, id).variable))?.value ?? null;
 }
 
 /**
  * Frees a deduplication ID, and returns whether it was held.
- * @param isHeldBy selects the claims to delete
+ * @param linksTo the job that must hold it
  */
-export async function releaseId(
-  queue: MeshQueue,
-  id: string,
-  isHeldBy: (jobId: string, hasTtl: boolean) => boolean = () => true,
-): Promise<boolean> {
-  const key = claimKey(id);
-  let stored = await queue.variables.get<Claim>({ key });
-  while (stored !== undefined && isHeldBy(stored.value.id, stored.ttlMs !== undefined)) {
-    const { isWritten, current } = await queue.variables.replace(key, stored, { value: undefined });
-    if (isWritten) return true;
-    stored = current;
-  }
-  return false;
-}
-
-/** @param isRemoval a removal also frees an ID that has a TTL */
-export async function releaseIdOf(
-  queue: MeshQueue,
-  { envelope }: AnyJob,
-  isRemoval: boolean,
-): Promise<void> {
-  const id = envelope.opts.deduplication?.id;
-  if (id === undefined) return;
-  await releaseId(queue, id, (owner, hasTtl) => owner === envelope.id && (isRemoval || !hasTtl));
+export async function releaseId(queue: MeshQueue, id: string, linksTo?: string): Promise<boolean> {
+  const { variable } = new Claim(queue, id);
+  return (await queue.transact([write(variable)], { conditions: [isSet(variable, { linksTo })] }))
+    .applied;
 }

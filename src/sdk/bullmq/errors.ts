@@ -48,6 +48,12 @@ export const iterationExists = (): Error =>
     "Cannot create job scheduler iteration - job ID already exists. addJobScheduler",
   );
 
+export const slotsBusy = (): Error =>
+  errorWithCode(
+    -11,
+    "Cannot create job scheduler iteration - current and next time slots already have jobs. addJobScheduler",
+  );
+
 export const connectionClosed = (): Error => new Error("Connection is closed.");
 
 export function unsupported(feature: string, remedy: string): Error {

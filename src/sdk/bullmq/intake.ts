@@ -5,15 +5,11 @@
 // with BullMQ's locks, a processor that blocks the event loop for longer than the lease loses its job.
 import { randomBytes } from "node:crypto";
 import { MAX_WORKER_SLOTS, UNSTARTED } from "../../contract/worker-protocol.js";
-import {
-  type AttemptEnding,
-  AttemptEndingCause,
-} from "../../gen/mesh/v1/external_worker_service.js";
+import type { AttemptEnding } from "../../gen/mesh/v1/external_worker_service.js";
 import { VERSION } from "../../platform/config/version.js";
 import type { TaskAssignment } from "../../worker/attempts/attempt.js";
 import { type AttemptResult, handedBack } from "../../worker/attempts/outcome.js";
 import { startTimer } from "../../worker/attempts/real-time.js";
-import { isLate } from "../../worker/attempts/start-deadline.js";
 import { AttemptRunner } from "../../worker/host/attempt-runner.js";
 import { BatchSender } from "../../worker/protocol/batch-sender.js";
 import type { Assign, AttemptEvent } from "../../worker/protocol/messages.js";
@@ -35,23 +31,16 @@ export interface IntakeOptions {
 
 export interface Attempt {
   readonly assignment: TaskAssignment;
+  /** False once the attempt has ended or the mesh has revoked it. */
   readonly isHeld: () => boolean;
-  readonly finish: (result: AttemptResult, isAwaited: boolean) => Promise<boolean>;
+  /** Returns the task to its queue, and resolves once the attempt has ended. Transactions end it in any other way. */
+  readonly handBack: (reason: string, lost: boolean) => Promise<void>;
   readonly progress: (percent: number | undefined, data: string | undefined) => void;
-}
-
-interface Report {
-  readonly fence: number;
-  readonly isAwaited: boolean;
-  readonly expectedCause: AttemptEndingCause;
-  readonly resolve: (isAccepted: boolean) => void;
 }
 
 export class Intake {
   /** Resolves once the worker has attached to the leader or has been closed. */
   readonly attached: Promise<void>;
-  /** Whether short tasks may be assigned ahead of a free slot. */
-  prefetches = false;
   readonly #options: IntakeOptions;
   readonly #cell = new SharedCell();
   readonly #lease = new LeaseCell();
@@ -65,13 +54,14 @@ export class Intake {
     cell: this.#cell,
     reportsTimes: true,
   });
-  /** The reports that are not durable yet, by task ID. */
-  readonly #reports = new Map<string, Report>();
+  /** Resolves the hand-backs that are not durable yet, by task ID and fence. */
+  readonly #handBacks = new Map<string, () => void>();
   readonly #waiters = new Set<() => void>();
   readonly #opened: Promise<void>;
   #worker: MeshWorker | undefined;
   #capacity: Capacity = { slots: 1, isPaused: true };
-  #awaitedReports = 0;
+  /** A busy machine can fail the first tries of many workers that start together. */
+  readonly #reportsErrorsFromMs: number;
   #isAttached = false;
   #isClosed = false;
   #activePulls = 0;
@@ -81,6 +71,7 @@ export class Intake {
 
   constructor(queue: MeshQueue, options: IntakeOptions) {
     this.#options = options;
+    this.#reportsErrorsFromMs = performance.now() + queue.session.timeoutMs;
     this.attached = new Promise((resolve) => (this.#onAttached = resolve));
     this.#opened = this.#open(queue).catch((error: unknown) => options.onError(error as Error));
   }
@@ -157,14 +148,13 @@ export class Intake {
     await new Promise((resolve) => setImmediate(resolve));
     this.#outbox.flush();
     await this.#worker?.stop(0);
-    for (const { resolve } of this.#reports.values()) resolve(false);
+    for (const resolve of this.#handBacks.values()) resolve();
     this.#onAttached();
   }
 
   async #open(queue: MeshQueue): Promise<void> {
     const { credentials, directory } = await queue.session.prepareConnection();
     if (this.#isClosed) return;
-    const prefetches = (): boolean => this.prefetches;
     this.#worker = new MeshWorker({
       mesh: { directory, channel: credentials.channel },
       setting: {
@@ -175,16 +165,17 @@ export class Intake {
         labels: [],
         leaseMs: this.#options.leaseMs,
         fastTakeover: true,
-        get prefetch() {
-          return prefetches();
-        },
+        // A job that waits in the worker could not be removed or overtaken.
+        prefetch: false,
         lease: this.#lease.buffer,
       },
       session: randomBytes(SESSION_BYTES).toString("hex"),
       version: VERSION,
       application: this.#application,
       onAttemptsEnded: (attempts) => this.#handleFinishedAttempts(attempts),
-      isReportAwaited: () => this.#awaitedReports > 0,
+      isReportAwaited: () => true,
+      // BullMQ cannot stop a processor, so giving up a job early would only make it run twice.
+      outlivesWitnesses: true,
     });
     this.#worker.start();
   }
@@ -207,8 +198,13 @@ export class Intake {
           this.#onAttached();
           break;
         case "said":
-          // Later warnings are about failed jobs and reconnections, which BullMQ reports in its own way.
-          if (!this.#isAttached && !this.#isClosed && message.line.level === "warn")
+          // As with Redis, failing to connect is an error. BullMQ reports later problems in its own way.
+          if (
+            !this.#isAttached &&
+            !this.#isClosed &&
+            performance.now() > this.#reportsErrorsFromMs &&
+            message.line.level === "warn"
+          )
             this.#options.onError(new Error(message.line.message));
           break;
         case "refused":
@@ -227,15 +223,8 @@ export class Intake {
   }
 
   #nextStartable(): Assign | undefined {
-    for (const [number, assign] of this.#runner.waiting) {
-      const { assignment } = assign;
-      if (isLate(assignment) && number > this.#cell.prefetchedThrough)
-        this.#application.returnPrefetched();
-      const isReturned =
-        assignment.startByMs !== undefined && number <= this.#cell.prefetchedThrough;
-      if (!isReturned) return this.#runner.mayStart && this.#lease.isHeld ? assign : undefined;
-      this.#runner.waiting.delete(number);
-    }
+    for (const [, assign] of this.#runner.waiting)
+      return this.#runner.mayStart && this.#lease.isHeld ? assign : undefined;
     return undefined;
   }
 
@@ -248,12 +237,13 @@ export class Intake {
     const startCount = this.#startCount;
     this.#stopUnclaimedTimer = startTimer(UNCLAIMED_TIMEOUT_MS, () => {
       this.#stopUnclaimedTimer = undefined;
-      // Prefetched tasks have their own time limit.
-      const hasSlot = [...this.#runner.waiting].some(
-        ([, { assignment }]) => assignment.startByMs === undefined,
-      );
-      if (hasSlot && startCount === this.#startCount && this.#activePulls === 0) this.pause();
-      else if (hasSlot) this.#watchUnclaimed();
+      if (
+        this.#runner.waiting.size > 0 &&
+        startCount === this.#startCount &&
+        this.#activePulls === 0
+      )
+        this.pause();
+      else this.#watchUnclaimed();
     });
   }
 
@@ -265,33 +255,23 @@ export class Intake {
       isHeld = false;
       settle(handedBack(reason));
     });
-    const finish = (result: AttemptResult, isAwaited: boolean): Promise<boolean> => {
-      if (!isHeld) return Promise.resolve(false);
-      isHeld = false;
-      settle(result);
-      this.#awaitedReports += Number(isAwaited);
-      const isFinal = result.kind === "result" || result.kind === "failure";
-      const expectedCause = isFinal ? AttemptEndingCause.REPORTED : AttemptEndingCause.RELEASED;
-      return new Promise((resolve) =>
-        this.#reports.set(taskId, { fence, isAwaited, expectedCause, resolve }),
-      );
-    };
     return {
       assignment,
       isHeld: () => isHeld,
-      finish,
+      handBack: (reason, lost) => {
+        if (!isHeld) return Promise.resolve();
+        isHeld = false;
+        settle({ kind: "handed-back", reason, lost });
+        return new Promise((resolve) => this.#handBacks.set(`${taskId} ${fence}`, resolve));
+      },
       progress: (percent, data) => this.#outbox.add({ kind: "progress", number, percent, data }),
     };
   }
 
   #handleFinishedAttempts(attempts: readonly AttemptEnding[]): void {
-    for (const { taskId, fence, cause } of attempts) {
-      const report = this.#reports.get(taskId);
-      if (report?.fence !== fence) continue;
-      this.#reports.delete(taskId);
-      this.#awaitedReports -= Number(report.isAwaited);
-      // After a reconnection, a node may not know why an attempt ended.
-      report.resolve(cause === report.expectedCause || cause === AttemptEndingCause.UNSPECIFIED);
+    for (const { taskId, fence } of this.#handBacks.size === 0 ? [] : attempts) {
+      this.#handBacks.get(`${taskId} ${fence}`)?.();
+      this.#handBacks.delete(`${taskId} ${fence}`);
     }
   }
 }

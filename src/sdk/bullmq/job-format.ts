@@ -1,30 +1,43 @@
-// How a BullMQ job is stored. The task's data is an envelope that holds the job's initial fields. Later changes
-// are stored as variables of the task, because a running task cannot be edited.
+// How a BullMQ job is stored. It is a listed task whose external ID is the job's ID and whose rank is its priority.
+// The task's data is an envelope that holds the job's initial fields. Later changes are variables of the task.
 import type { JobJson, JobProgress, JobsOptions, JobState, ParentKeys } from "bullmq";
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
-import type { QueueRetention } from "../../gen/mesh/v1/queue.js";
-import { AttemptOutcome, KeyScope, type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
+import type { FoundTask } from "../../gen/mesh/v1/query.js";
+import { AttemptOutcome, KeyScope, type Task, TaskState } from "../../gen/mesh/v1/task.js";
 import { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
+import type { Change, TaskRef } from "../../gen/mesh/v1/transaction.js";
+import { requirePresent } from "../../rpc/calls/responses.js";
+import { variableRef, writeJson } from "./changes.js";
 import { unsupported } from "./errors.js";
 import { keyOf, taskTypeOf } from "./names.js";
-import { taskRetentionOf } from "./queue-settings.js";
 
-const DAY_MS = 86_400_000;
-/** A waiting parent is scheduled this far ahead. It is rescheduled when its last child is resolved. */
-export const PARENT_DELAY_MS = 3_650 * DAY_MS;
-/** A longer delay could not be distinguished from that of a waiting parent. */
-const MAX_DELAY_MS = PARENT_DELAY_MS - 365 * DAY_MS;
+export const CHANGES_PREFIX = "job/";
 /** The default worker name. */
 export const UNNAMED_WORKER = "bullmq";
+/** Distinguishes the envelopes of listed tasks from those of release 0.2, and of other clients. */
+export const ENVELOPE_VERSION = 2;
 
 const TEXT_RESULT_PREFIX = '{"bullmq:json":';
 const EMPTY_SUBMISSION = SubmitTaskRequest.decode(new Uint8Array());
 
+/** A cancelled task is a removed job, and a parked one is a job that deduplication has not added yet. */
+export const VISIBLE_STATES = [
+  TaskState.DELAYED,
+  TaskState.PENDING,
+  TaskState.RUNNING,
+  TaskState.COMPLETED,
+  TaskState.DEAD,
+  TaskState.WAITING_FOR_CHILDREN,
+];
+
 export interface Parent extends ParentKeys {
   readonly id: string;
-  readonly taskId: string;
+  /** The qualified name of the child's queue. */
+  readonly childQueueKey?: string;
+  /** Set only by release 0.2, until the child is adopted. */
+  readonly taskId?: string;
 }
 
 /** The counters of a job, as of the end of one attempt. */
@@ -37,13 +50,14 @@ export interface Attempts {
   readonly stacktrace?: string | undefined;
   /** The telemetry context for the next attempt. */
   readonly trace?: string | undefined;
-  /** The state that the attempt moved the job to. Events are derived from it. */
-  readonly next?: "delayed" | "waiting-children" | undefined;
-  readonly dueAtMs?: number | undefined;
+  /** The revision of the last failure of a child that this job has failed for. */
+  readonly failedForChild?: number | undefined;
 }
 
 export interface Envelope {
-  readonly id: string;
+  readonly v?: typeof ENVELOPE_VERSION | undefined;
+  /** Undefined in a task whose number the mesh chooses. */
+  readonly id?: string | undefined;
   readonly name: string;
   readonly opts: JobsOptions;
   readonly timestamp: number;
@@ -51,7 +65,7 @@ export interface Envelope {
   readonly scheduler?: string | undefined;
   /** The job was added as the parent of a flow. */
   readonly hasChildren?: true | undefined;
-  /** The task has variables, so a worker must read them even before the first attempt. */
+  /** The task has variables, although it is not listed yet. */
   readonly hasChanges?: true | undefined;
   /** The counters of an earlier task of the same job. */
   readonly attempts?: Attempts | undefined;
@@ -59,6 +73,7 @@ export interface Envelope {
 
 /** Each field is a variable with the prefix "job/". */
 export interface JobChanges {
+  /** Set while the job is active, because a running task cannot be edited. */
   data?: unknown;
   progress?: JobProgress;
   attempts?: Attempts;
@@ -68,48 +83,36 @@ export interface JobChanges {
   parent?: Parent | null;
   /** Why the job's next attempt fails without being processed. */
   failure?: string;
-  /** The job does not wait for its remaining children. */
-  continues?: true;
 }
 
-type TaskState = Pick<
-  Task,
-  | "id"
-  | "status"
-  | "fence"
-  | "history"
-  | "workerId"
-  | "startedAtMs"
-  | "finishedAtMs"
-  | "result"
-  | "error"
->;
-
-export interface StoredJob<State extends TaskState = Task> {
-  readonly task: State;
+export interface Job extends Pick<
+  FoundTask,
+  "state" | "rank" | "revision" | "blockers" | "blocks"
+> {
+  readonly id: string;
+  readonly task: Pick<
+    Task,
+    "id" | "fence" | "history" | "workerId" | "startedAtMs" | "finishedAtMs" | "result" | "error"
+  > &
+    Partial<Pick<Task, "priority" | "runAtMs" | "createdAtMs" | "retention" | "children">>;
   readonly envelope: Envelope;
   /** JSON text. */
   readonly data: string;
   readonly changes: JobChanges;
 }
 
-export type AnyJob = StoredJob<TaskState>;
-
 /**
- * @param asText stores the data as a string. Unlike BullMQ, the mesh rejects JSON that other languages would
- *   misread, such as an integer above 2^53.
+ * Unlike BullMQ, the mesh rejects JSON that other languages would misread, such as an integer above 2^53. Such data
+ * is stored as a string.
  */
-export function encodeEnvelope(envelope: Envelope, data: string, asText = false): string {
+export function encodeEnvelope(envelope: Envelope, data: string): string {
   const head = JSON.stringify(envelope).slice(0, -1);
-  return asText ? `${head},"json":${JSON.stringify(data)}}` : `${head},"data":${data}}`;
+  const text = `${head},"data":${data}}`;
+  return jsonFaultOf(text) === undefined ? text : `${head},"json":${JSON.stringify(data)}}`;
 }
 
 /** Another client may omit fields, which get their defaults, or send the data without an envelope. */
-export function decodeEnvelope(
-  taskId: string,
-  text: string,
-  createdAtMs: number,
-): Pick<StoredJob, "envelope" | "data"> {
+export function decodeEnvelope(text: string, createdAtMs: number): Pick<Job, "envelope" | "data"> {
   const parsed = JSON.parse(text || "null") as Partial<
     Envelope & { data: unknown; json: string }
   > | null;
@@ -117,9 +120,38 @@ export function decodeEnvelope(
     typeof parsed === "object" && parsed !== null && ("data" in parsed || "json" in parsed);
   const { data, json, ...fields } = isEnvelope ? parsed : { data: parsed ?? {}, json: undefined };
   return {
-    envelope: { id: taskId, name: "", opts: {}, timestamp: createdAtMs, ...fields },
+    envelope: { name: "", opts: {}, timestamp: createdAtMs, ...fields },
     data: json ?? JSON.stringify(data),
   };
+}
+
+/** @param number the job ID that the task's ID encodes, if any */
+export function jobOf(found: FoundTask, number: string | undefined): Job {
+  const task = requirePresent(found.task);
+  if (task.unopened !== undefined)
+    throw new Error(`task ${task.id} cannot be read: ${task.unopened}`);
+  const { envelope, data } = decodeEnvelope(task.data, task.createdAtMs);
+  const changes = Object.fromEntries(
+    found.variables.map(({ key, value }) => [key.slice(CHANGES_PREFIX.length), JSON.parse(value)]),
+  ) as JobChanges;
+  return {
+    ...found,
+    id: found.externalId ?? envelope.id ?? number ?? task.id,
+    task,
+    envelope,
+    data,
+    changes,
+  };
+}
+
+/** An undefined value deletes its variable. */
+export function writeChanges(
+  job: TaskRef,
+  changes: { readonly [Field in keyof JobChanges]?: JobChanges[Field] | undefined },
+): Change[] {
+  return Object.entries(changes).map(([field, value]) =>
+    writeJson(variableRef(job, CHANGES_PREFIX + field), value),
+  );
 }
 
 /** Stores a result as a string if the mesh would reject its JSON, for the same reason as the data. */
@@ -128,178 +160,142 @@ export function encodeResult(json: string): string {
   return isPlain ? json : `${TEXT_RESULT_PREFIX}${JSON.stringify(json)}}`;
 }
 
-/** Returns the task's result as JSON text. */
-export function resultOf({ result = "null" }: Pick<Task, "result">): string {
-  if (!result.startsWith(TEXT_RESULT_PREFIX)) return result;
-  return JSON.parse(result.slice(TEXT_RESULT_PREFIX.length, -1)) as string;
+/** Returns a stored result as JSON text. */
+export function decodeResult(stored = "null"): string {
+  if (!stored.startsWith(TEXT_RESULT_PREFIX)) return stored;
+  return JSON.parse(stored.slice(TEXT_RESULT_PREFIX.length, -1)) as string;
 }
 
+/** The unique key of a job that has its own ID. */
 export function jobKeyOf(jobId: string): string {
   return `bullmq:${keyOf(jobId)}`;
 }
 
-/**
- * Converts a job's priority to a mesh priority. A job without a priority runs first.
- * @param map see `BackendOptions.priority`
- */
-export function meshPriorityOf(priority = 0, map?: (priority: number) => number): number {
-  if (priority === 0) return MAX_PRIORITY;
-  const level = map === undefined ? priority : map(priority);
-  if (Number.isInteger(level) && level >= 1 && level <= MAX_PRIORITY) return MAX_PRIORITY - level;
-  throw map === undefined
-    ? unsupported(
-        `priority ${priority}`,
-        "use 1 to 9, or map your priorities to them with the backend's priority option",
-      )
-    : new TypeError(
-        `the priority option must return 1 to 9, but returned ${level} for ${priority}`,
-      );
-}
-
 export function checkedDelay(delayMs: number): number {
-  if (delayMs >= MAX_DELAY_MS)
-    throw unsupported("a delay of nine years or more", "use a shorter one");
+  if (delayMs >= SUBMISSION_LIMITS.aheadMs)
+    throw unsupported("a delay of over ten years", "use a shorter one");
   return Math.max(0, Math.ceil(delayMs) || 0);
 }
 
-export interface Placement {
-  readonly taskId: string;
-  readonly meshQueue: string;
-  readonly priority: number;
-  /** When a delayed job is due. An absolute time preserves the order of jobs that are due together. */
-  readonly runAtMs: number | undefined;
-  /** The job is found by a unique key, because its task ID cannot be derived from its job ID. */
-  readonly isKeyed: boolean;
-  readonly queueRetention: QueueRetention;
-}
-
 /**
- * Builds the submission for a job. BullMQ decides each retry, so the mesh's attempts and backoff are used only
- * for display in the dashboard.
+ * Builds the submission for a job. BullMQ decides each retry, so the mesh's attempts are used only for display. It
+ * also keeps a finished job until it is removed, so the mesh's default ages do not apply.
+ *
+ * @param isKeyed the job is found by a unique key, because its task ID cannot be derived from its job ID
  */
 export function submissionOf(
+  queue: string,
+  taskId: string,
   envelope: Envelope,
   data: string,
-  placement: Placement,
+  isKeyed: boolean,
 ): SubmitTaskRequest {
-  const { opts } = envelope;
+  const { attempts, aheadMs } = SUBMISSION_LIMITS;
   return {
     ...EMPTY_SUBMISSION,
-    id: placement.taskId,
-    type: taskTypeOf(placement.meshQueue),
-    queue: placement.meshQueue,
+    id: taskId,
+    type: taskTypeOf(queue),
+    queue,
     data: encodeEnvelope(envelope, data),
-    priority: placement.priority,
-    ...(envelope.hasChildren === true
-      ? { delayMs: PARENT_DELAY_MS }
-      : { runAtMs: placement.runAtMs }),
-    maxAttempts: Math.min(
-      Math.max(1, Math.ceil(opts.attempts ?? 1) || 1),
-      SUBMISSION_LIMITS.attempts,
-    ),
-    retention: taskRetentionOf(opts, placement.queueRetention),
+    // One priority for all jobs, because aging would let a lower one overtake.
+    priority: MAX_PRIORITY,
+    maxAttempts: Math.min(Math.max(1, Math.ceil(envelope.opts.attempts ?? 1) || 1), attempts),
+    retention: { completedMs: aheadMs, deadMs: aheadMs },
     acceptsUnknownType: true,
-    ...(placement.isKeyed && {
-      uniqueKey: jobKeyOf(envelope.id),
-      keyScope: KeyScope.QUEUE,
-      matchesFinished: true,
-    }),
+    uniqueKey: isKeyed ? jobKeyOf(envelope.id ?? "") : "",
+    keyScope: isKeyed ? KeyScope.QUEUE : undefined,
   };
 }
 
-export function isFinished({ status }: Pick<Task, "status">): boolean {
-  return status === TaskStatus.COMPLETED || status === TaskStatus.DEAD;
+export function isFinished({ state }: Job): boolean {
+  return state === TaskState.COMPLETED || state === TaskState.DEAD;
 }
 
-/**
- * Whether BullMQ considers the job removed. The mesh retains its task briefly, so that events can be read from
- * it.
- */
-export function isRemoved({ status, retention }: Task): boolean {
-  if (status === TaskStatus.COMPLETED) return retention?.completedMs === 0;
-  return status === TaskStatus.CANCELLED || (status === TaskStatus.DEAD && retention?.deadMs === 0);
-}
-
-export function stateOf(task: Task): JobState {
-  switch (task.status) {
-    case TaskStatus.COMPLETED:
+export function stateOf({ state, rank }: Job): JobState {
+  switch (state) {
+    case TaskState.COMPLETED:
       return "completed";
-    case TaskStatus.RUNNING:
+    case TaskState.RUNNING:
       return "active";
-    case TaskStatus.PENDING:
-      return task.priority === MAX_PRIORITY ? "waiting" : "prioritized";
-    case TaskStatus.SCHEDULED:
-    case TaskStatus.FAILED:
-      return task.runAtMs - task.createdAtMs > MAX_DELAY_MS ? "waiting-children" : "delayed";
+    case TaskState.PENDING:
+      return rank === 0 ? "waiting" : "prioritized";
+    case TaskState.DELAYED:
+      return "delayed";
+    case TaskState.WAITING_FOR_CHILDREN:
+      return "waiting-children";
     default:
       return "failed";
   }
 }
 
-export function parentOf({ envelope, changes }: AnyJob): Parent | undefined {
+export function parentOf({ envelope, changes }: Job): Parent | undefined {
   return changes.parent === undefined ? envelope.parent : (changes.parent ?? undefined);
 }
 
-/** Whether the job is the parent of a flow and no failed child has ended its wait. */
-export function mustWaitForChildren({ envelope, changes }: AnyJob): boolean {
-  return (
-    envelope.hasChildren === true && changes.failure === undefined && changes.continues !== true
-  );
+export function priorityOf({ envelope, changes }: Job): number {
+  return changes.priority ?? envelope.opts.priority ?? 0;
 }
 
-export function countStalls({ history }: TaskState, afterFence = 0): number {
-  return history.filter(
+export function countStalls({ task }: Job, afterFence = 0): number {
+  return task.history.filter(
     ({ outcome, fence }) =>
       fence > afterFence && (outcome === AttemptOutcome.LOST || outcome === AttemptOutcome.LAPSED),
   ).length;
 }
 
 /** Returns the stored counters plus the attempts that the mesh has recorded since. */
-export function attemptsOf({ task, envelope, changes }: AnyJob): Attempts {
+export function attemptsOf(job: Job): Attempts {
+  const { task, state, envelope, changes } = job;
   const stored = changes.attempts ?? envelope.attempts ?? { made: 0, started: 0, fence: 0 };
   if (task.fence <= stored.fence) return stored;
-  const isStarted = task.status === TaskStatus.RUNNING || isFinished(task);
+  const isStarted = state === TaskState.RUNNING || isFinished(job);
   return {
     ...stored,
-    made: stored.made + Number(isFinished(task)),
-    started: stored.started + countStalls(task, stored.fence) + Number(isStarted),
-    failedReason: task.status === TaskStatus.DEAD ? task.error?.message : stored.failedReason,
+    made: stored.made + Number(isFinished(job)),
+    started: stored.started + countStalls(job, stored.fence) + Number(isStarted),
+    failedReason: state === TaskState.DEAD ? task.error?.message : stored.failedReason,
   };
 }
 
-export function jobJsonOf(job: AnyJob): JobJson {
-  const { task, envelope, changes } = job;
+export function jobJsonOf(job: Job): JobJson {
+  const { task, state, envelope, changes } = job;
   const { opts } = envelope;
   const { made, started, failedReason, stacktrace, trace } = attemptsOf(job);
   const [worker = ""] = task.workerId.split("~");
-  const parent = parentOf(job);
-  const { taskId: _, ...parentKeys } = parent ?? { taskId: "" };
+  const {
+    taskId: _,
+    childQueueKey: __,
+    ...parent
+  } = parentOf(job) ?? { id: undefined, queueKey: "" };
+  const isWaiting = state === TaskState.DELAYED || state === TaskState.WAITING_FOR_CHILDREN;
+  // A retry of a finished job clears the time of its last attempt.
+  const wasRetried =
+    task.error === undefined && task.history.at(-1)?.outcome !== AttemptOutcome.SUSPENDED;
+  const hasStart =
+    state === TaskState.RUNNING || isFinished(job) || !wasRetried || countStalls(job) > 0;
   // BullMQ's type does not allow the undefined values that its own backends return.
   return {
-    id: envelope.id,
+    id: job.id,
     name: envelope.name,
     data: "data" in changes ? JSON.stringify(changes.data) : job.data,
     opts:
       trace === undefined ? opts : { ...opts, telemetry: { ...opts.telemetry, metadata: trace } },
     timestamp: envelope.timestamp,
     // BullMQ resets the delay when a job becomes due.
-    delay: task.status === TaskStatus.SCHEDULED ? (changes.delay ?? opts.delay ?? 0) : 0,
-    priority: changes.priority ?? opts.priority ?? 0,
+    delay: isWaiting ? (changes.delay ?? opts.delay ?? 0) : 0,
+    priority: priorityOf(job),
     progress: changes.progress ?? 0,
     attemptsMade: made,
     attemptsStarted: started,
-    stalledCounter: countStalls(task),
-    processedOn:
-      task.status === TaskStatus.RUNNING || isFinished(task) || failedReason !== undefined
-        ? task.startedAtMs
-        : undefined,
-    processedBy: worker === UNNAMED_WORKER ? undefined : worker,
-    finishedOn: isFinished(task) ? task.finishedAtMs : undefined,
-    returnvalue: task.result && resultOf(task),
+    stalledCounter: countStalls(job),
+    processedOn: hasStart ? task.startedAtMs : undefined,
+    processedBy: worker === UNNAMED_WORKER || worker === "" ? undefined : worker,
+    finishedOn: isFinished(job) ? task.finishedAtMs : undefined,
+    returnvalue: task.result && decodeResult(task.result),
     failedReason,
     stacktrace,
-    parent: parent && parentKeys,
-    parentKey: parent && `${parent.queueKey}:${parent.id}`,
+    parent: parent.id === undefined ? undefined : parent,
+    parentKey: parent.id && `${parent.queueKey}:${parent.id}`,
     repeatJobKey: envelope.scheduler,
     deduplicationId: opts.deduplication?.id,
     deferredFailure: changes.failure,

@@ -1,191 +1,200 @@
-// Removes jobs and the references to them. It can remove one job with its children, the jobs in a state, or the
-// whole queue.
-import { TaskStatus } from "../../gen/mesh/v1/task.js";
-import { TaskAction } from "../../gen/mesh/v1/task_selection.js";
-import { releaseIdOf } from "./deduplication.js";
+// Removes jobs: one with its children, those in a state, or the whole queue.
+import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
+import { TaskState } from "../../gen/mesh/v1/task.js";
+import type { Change, Condition } from "../../gen/mesh/v1/transaction.js";
 import {
-  childrenOf,
-  detachChild,
-  type Outcome,
-  OUTCOMES,
-  releaseIfReady,
-  WAITING_PREFIX,
-} from "./dependencies.js";
+  deleteTask,
+  edit,
+  exists,
+  hasTaskIn,
+  inState,
+  not,
+  report,
+  stopWhen,
+  when,
+  write,
+} from "./changes.js";
+import { claimOf } from "./deduplication.js";
+import { childrenOf, unprocessedChildren } from "./dependencies.js";
 import { ownedByScheduler } from "./errors.js";
-import { isFinished, stateOf, type StoredJob } from "./job-format.js";
-import { COUNTER_KEY } from "./job-numbers.js";
-import { findJob, jobsOf } from "./jobs.js";
-import { pagesInState } from "./listing.js";
+import { isFinished, type Job, jobJsonOf, stateOf, VISIBLE_STATES } from "./job-format.js";
+import { isUnchanged } from "./job-updates.js";
+import { rangeOf } from "./listing.js";
 import type { MeshQueue } from "./mesh-queue.js";
+import { resetSettings } from "./queue-settings.js";
 import { isNextIteration } from "./schedulers.js";
-import { changeTasks, removeTasks } from "./task-removal.js";
+import { hasCode } from "./session.js";
 
-interface LocatedJob {
-  readonly queue: MeshQueue;
-  readonly job: StoredJob;
+const ALL_STATES = [...VISIBLE_STATES, TaskState.PARKED, TaskState.CANCELLED];
+
+/** The transaction that removes a job and its descendants. */
+class Removal {
+  readonly conditions: Condition[] = [];
+  changes: Change[] = [];
+  /** Whether one of the jobs is active, and so cannot be removed. */
+  isLocked = false;
+
+  /** @param isUnprocessedOnly leaves the children that are active or have finished */
+  constructor(readonly isUnprocessedOnly: boolean) {}
+
+  async addJob(queue: MeshQueue, job: Job, withChildren: boolean): Promise<void> {
+    const ref = queue.taskRef(job.task.id);
+    this.conditions.push(isUnchanged(queue, job));
+    const isActive = job.state === TaskState.RUNNING;
+    if (this.isUnprocessedOnly && (isActive || job.state === TaskState.DEAD)) return;
+    this.isLocked ||= isActive;
+    if (job.blocks) this.changes.push(edit(ref, { detaches: true }));
+    if (withChildren) await this.addChildren(queue, job);
+    const state = stateOf(job);
+    const removed = (prev: string): Change =>
+      queue.publish({ event: "removed", jobId: job.id, prev });
+    let event = removed(state === "waiting" ? "wait" : state);
+    // The removal of its last child wakes a waiting parent.
+    if (state === "waiting-children")
+      event = when([], stopWhen([not(exists(inState(ref, job.state)))], removed("wait")), event);
+    this.changes.push(
+      event,
+      ...releaseClaim(queue, job),
+      deleteTask(job.blockers > 0 ? ref : inState(ref, job.state)),
+    );
+  }
+
+  async addChildren(queue: MeshQueue, job: Job): Promise<void> {
+    if (job.task.children === undefined && job.envelope.v !== undefined) return;
+    const ref = queue.taskRef(job.task.id);
+    const outcomes = this.isUnprocessedOnly ? [] : (["processed", "ignored", "failed"] as const);
+    const finished = (
+      await Promise.all(outcomes.map((outcome) => childrenOf(queue, ref, outcome)))
+    ).flat();
+    const found = finished.map(async ([jobKey]) => {
+      const { prefix, queueName, id } = queue.parseJobKey(jobKey);
+      const childQueue = queue.sibling(queueName, prefix);
+      return [childQueue, await childQueue.findJob(id)] as const;
+    });
+    const children = await Promise.all([Promise.all(found), unprocessedChildren(queue, ref)]);
+    for (const [childQueue, child] of children.flat())
+      if (child !== undefined) await this.addJob(childQueue, child, true);
+  }
 }
 
-/** Returns false if the job or one of the descendants is active. */
+function releaseClaim(queue: MeshQueue, job: Job): Change[] {
+  const claim = claimOf(queue, job);
+  return claim === undefined ? [] : [claim.remove(job.id)];
+}
+
+/** Returns false if the job or one of the children to remove is active. */
 export async function removeJob(
   queue: MeshQueue,
   jobId: string,
   withChildren: boolean,
 ): Promise<boolean> {
-  const job = await findJob(queue, jobId);
-  if (job === undefined) return true;
-  if (await isNextIteration(queue, job)) throw ownedByScheduler(jobId);
-  const descendants = withChildren
-    ? await descendantsOf({ queue, job }, Object.keys(OUTCOMES) as Outcome[])
-    : [];
-  const isActive = ({ task }: StoredJob): boolean => task.status === TaskStatus.RUNNING;
-  if (isActive(job) || descendants.some((one) => isActive(one.job))) return false;
-  if ((await removeJobs(queue, [job], false)).length === 0) return false;
-  await publishRemoved(queue, [job]);
-  await removeAll(descendants);
-  return true;
+  for (;;) {
+    const job = await queue.findJob(jobId);
+    if (job === undefined) return true;
+    if (await isNextIteration(queue, job)) throw ownedByScheduler(jobId);
+    const removal = new Removal(false);
+    await removal.addJob(queue, job, withChildren);
+    if (removal.isLocked) return false;
+    if ((await queue.transact(removal.changes, { conditions: removal.conditions })).applied)
+      return true;
+  }
 }
 
 export async function removeUnprocessedChildren(queue: MeshQueue, jobId: string): Promise<void> {
-  const job = await findJob(queue, jobId);
-  const descendants = job === undefined ? [] : await descendantsOf({ queue, job }, ["unprocessed"]);
-  await removeAll(
-    descendants.filter(
-      ({ job: { task } }) => task.status !== TaskStatus.RUNNING && !isFinished(task),
-    ),
-  );
-}
-
-/** Parents come before their children. */
-async function descendantsOf(
-  { queue, job }: LocatedJob,
-  outcomes: readonly Outcome[],
-): Promise<LocatedJob[]> {
-  const children = await Promise.all(
-    outcomes.map((outcome) => childrenOf(queue, job.task.id, outcome)),
-  );
-  const branches = children.flat().map(async ([key]) => {
-    const { prefix, queueName, id } = queue.parseJobKey(key);
-    const childQueue = queue.sibling(queueName, prefix);
-    const child = await findJob(childQueue, id);
-    if (child === undefined) return [];
-    return [
-      { queue: childQueue, job: child },
-      ...(await descendantsOf({ queue: childQueue, job: child }, outcomes)),
-    ];
-  });
-  return (await Promise.all(branches)).flat();
-}
-
-async function removeAll(locatedJobs: readonly LocatedJob[]): Promise<void> {
-  const byQueue = new Map<MeshQueue, StoredJob[]>();
-  for (const { queue, job } of locatedJobs)
-    if (byQueue.get(queue)?.push(job) === undefined) byQueue.set(queue, [job]);
-  // Remove all tasks first. Otherwise a parent could start because its children were removed.
-  const removals = [...byQueue].map(
-    async ([queue, jobs]) => [queue, await removeJobTasks(queue, jobs)] as const,
-  );
-  for (const [queue, jobs] of await Promise.all(removals)) {
-    await removeReferences(queue, jobs, false);
-    await publishRemoved(queue, jobs);
+  for (let isApplied = false; !isApplied;) {
+    const job = await queue.findJob(jobId);
+    if (job === undefined) return;
+    const removal = new Removal(true);
+    await removal.addChildren(queue, job);
+    isApplied = (await queue.transact(removal.changes, { conditions: removal.conditions })).applied;
   }
 }
 
-async function publishRemoved(queue: MeshQueue, jobs: readonly StoredJob[]): Promise<void> {
-  const publish = ({ task, envelope }: StoredJob): Promise<void> => {
-    const state = stateOf(task);
-    return queue.variables.publish({
-      event: "removed",
-      jobId: envelope.id,
-      prev: state === "waiting" ? "wait" : state,
-    });
-  };
-  await Promise.all(jobs.map(publish));
-}
-
 /**
- * @param removesParents as in BullMQ's `clean` and `drain`, a parent in the same queue that loses its last
- *   child is removed too. Otherwise it starts.
+ * Deletes the jobs that are still in the state in which they were read, and returns their IDs. As in BullMQ, this
+ * emits no events, and also deletes a parent in the same queue that loses its last child.
  */
-async function removeJobs(
-  queue: MeshQueue,
-  jobs: readonly StoredJob[],
-  removesParents: boolean,
-): Promise<StoredJob[]> {
-  const removed = await removeJobTasks(queue, jobs);
-  await removeReferences(queue, removed, removesParents);
-  return removed;
-}
-
-async function removeJobTasks(queue: MeshQueue, jobs: readonly StoredJob[]): Promise<StoredJob[]> {
-  const ids = await removeTasks(
-    queue,
-    jobs.map(({ task }) => task),
-  );
-  return jobs.filter(({ task }) => ids.has(task.id));
-}
-
-async function removeReferences(
-  queue: MeshQueue,
-  jobs: readonly StoredJob[],
-  removesParents: boolean,
-): Promise<void> {
-  const parents = jobs.filter(({ task }) => stateOf(task) === "waiting-children");
-  await queue.variables.delete(parents.map(({ task }) => ({ key: WAITING_PREFIX + task.id })));
-  const removeReferencesOf = async (job: StoredJob): Promise<void> => {
-    await releaseIdOf(queue, job, !isFinished(job.task));
-    const parent = await detachChild(queue, job);
-    if (typeof parent === "boolean") return;
-    const task =
-      removesParents && parent.queue === queue ? await queue.task(parent.taskId) : undefined;
-    if (task !== undefined && stateOf(task) === "waiting-children")
-      await removeJobs(queue, await jobsOf(queue, [task]), true);
-    else await releaseIfReady(parent.queue, parent.taskId);
-  };
-  await Promise.all(jobs.map(removeReferencesOf));
+async function deleteJobs(queue: MeshQueue, jobs: readonly Job[]): Promise<string[]> {
+  if (jobs.length === 0) return [];
+  const changes = jobs.map((job, position) => {
+    const ref = inState(queue.taskRef(job.task.id), job.state);
+    return when(
+      [exists(ref)],
+      report(position),
+      ...releaseClaim(queue, job),
+      deleteTask(ref, true),
+    );
+  });
+  return (await queue.transact(changes)).reports.map(({ tag }) => jobs[tag]?.id ?? "");
 }
 
 /**
- * Removes the oldest jobs in a state, except the next job of a scheduler, and returns their IDs.
- * @param untilMs only those that were added, started or finished by then
+ * Removes the oldest jobs of one of BullMQ's lists, one page per transaction, and returns their IDs.
+ * @param untilMs the latest time at which they finished, or else were last started or added
  */
 export async function removeInState(
   queue: MeshQueue,
-  state: string,
+  type: string,
   untilMs = Infinity,
   limit = Infinity,
 ): Promise<string[]> {
-  const ids: string[] = [];
-  // An active job always has a lock here, and BullMQ does not remove those.
-  if (state === "active") return ids;
-  const meshUntilMs = await queue.meshTimeOf(untilMs);
-  for await (const tasks of pagesInState(queue, state)) {
-    const oldEnough = (await jobsOf(queue, tasks)).filter(({ task, envelope }) => {
-      const changedAtMs = task.finishedAtMs ?? task.startedAtMs;
-      return changedAtMs === undefined ? envelope.timestamp <= untilMs : changedAtMs <= meshUntilMs;
-    });
-    const areNextIterations = await Promise.all(
-      oldEnough.map((job) => isNextIteration(queue, job)),
+  const range = rangeOf(type);
+  // Every active job is locked.
+  if (range === undefined || range.state === TaskState.RUNNING) return [];
+  await queue.adoption.withAllJobs(() => Promise.resolve());
+  const hasFinished = range.state === TaskState.COMPLETED || range.state === TaskState.DEAD;
+  const beforeMs =
+    hasFinished && untilMs < Infinity ? queue.session.clock.meshTimeOf(untilMs) + 1 : undefined;
+  const isOld = (job: Job): boolean => {
+    const { processedOn, timestamp } = jobJsonOf(job);
+    return (
+      isFinished(job) ||
+      ((type === "prioritized" ? undefined : processedOn) ?? timestamp) <= untilMs
     );
-    const jobs = oldEnough
-      .filter((_, index) => areNextIterations[index] === false)
-      .slice(0, limit - ids.length);
-    for (const { envelope } of await removeJobs(queue, jobs, true)) ids.push(envelope.id);
-    if (ids.length >= limit) break;
+  };
+  const ids: string[] = [];
+  for await (const page of queue.pages({
+    ...range,
+    beforeMs,
+    end: limit === Infinity ? -1 : limit - 1,
+  })) {
+    const jobs = page.map((found) => queue.jobOf(found)).filter(isOld);
+    const isKept = await Promise.all(jobs.map((job) => isNextIteration(queue, job)));
+    ids.push(
+      ...(await deleteJobs(
+        queue,
+        jobs.filter((_, index) => isKept[index] === false),
+      )),
+    );
   }
-  return ids;
+  return type === "wait" || type === "waiting" ? ids.reverse() : ids;
 }
 
+/** BullMQ has paused the queue. */
 export async function obliterate(queue: MeshQueue, force: boolean): Promise<void> {
-  await queue.waitForPendingWrites();
-  if (!force && ((await queue.status()).counts?.running ?? 0) > 0)
-    throw new Error("Cannot obliterate queue with active jobs");
-  // Parents in other queues must not wait for these jobs.
-  for (const state of ["waiting-children", "delayed", "prioritized", "wait"])
-    await removeInState(queue, state);
-  await changeTasks(queue, TaskAction.CANCEL, {});
-  await changeTasks(queue, TaskAction.DELETE, {});
-  // The counter stays, because other processes may hold numbers from it.
-  const keys = await queue.variables.keys();
-  await queue.variables.delete(keys.filter((key) => key !== COUNTER_KEY).map((key) => ({ key })));
-  await queue.settings.reset();
+  const active = await queue.adoption.withAllJobs(() => queue.count({ state: TaskState.RUNNING }));
+  if (active > 0 && !force) throw new Error("Cannot obliterate queue with active jobs");
+  for await (const page of queue.pages({ state: TaskState.RUNNING })) {
+    const cancellations = page.map(({ task }) =>
+      queue.session.change("cancelTask", { id: task?.id ?? "" }).catch((error: unknown) => {
+        if (!hasCode(error, "already_ended", "not_found")) throw error;
+      }),
+    );
+    await Promise.all(cancellations);
+  }
+  for (const state of ALL_STATES)
+    for await (const page of queue.pages({ state }))
+      await deleteJobs(
+        queue,
+        page.map((found) => queue.jobOf(found)),
+      );
+  const variables = await queue.list(queue.variable(""));
+  while (variables.length > 0) {
+    // A job that was added meanwhile needs its variables, and its number must not be used again.
+    const changes = variables
+      .splice(0, TRANSACTION_LIMITS.queries)
+      .map(({ key }) => write(queue.variable(key)));
+    await queue.transact(changes, { conditions: [not(hasTaskIn(...ALL_STATES))] });
+  }
+  await resetSettings(queue);
 }

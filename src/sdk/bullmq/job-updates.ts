@@ -1,76 +1,209 @@
-// Changes that any client can make to a job: its data, progress, log, delay and priority, and retries.
+// Changes jobs that this process does not have to be running. Most changes read the job, and apply only if it is
+// still as it was read.
 import type { JobProgress, RetryOptions } from "bullmq";
-import { VARIABLE_LIMITS } from "../../contract/input/variable-rules.js";
-import { TaskStatus } from "../../gen/mesh/v1/task.js";
-import { detachChild, releaseIfReady, reopenChild } from "./dependencies.js";
-import { missingJob, missingParent, notInState, unsupported } from "./errors.js";
+import { TaskState } from "../../gen/mesh/v1/task.js";
+import type { Change, Condition, TaskRef } from "../../gen/mesh/v1/transaction.js";
+import { atEnd, atTime, edit, exists, when } from "./changes.js";
+import { missingJob, missingParent, notInState } from "./errors.js";
 import {
   attemptsOf,
   checkedDelay,
-  meshPriorityOf,
+  encodeEnvelope,
+  type Job,
   parentOf,
+  priorityOf,
   stateOf,
-  type StoredJob,
+  writeChanges,
 } from "./job-format.js";
-import {
-  changeJob,
-  findTask,
-  jobsOf,
-  type NewChanges,
-  requireJob,
-  variableChanges,
-} from "./jobs.js";
-import { pagesInState } from "./listing.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { hasCode } from "./session.js";
-import { draftOf, submitDraft } from "./submission.js";
-import { removeTasks } from "./task-removal.js";
-import type { Notice } from "./variables.js";
 
-/** How many jobs of a bulk call are changed at a time. */
-const BULK_SIZE = 100;
+export function isUnchanged(queue: MeshQueue, { task, revision }: Job): Condition {
+  return exists(queue.taskRef(task.id), { revision });
+}
 
-async function update(
+/**
+ * @param command BullMQ's name for the call, which ends its error messages
+ * @param plan returns the changes for the job as it is now
+ */
+async function changeJob(
   queue: MeshQueue,
   jobId: string,
   command: string,
-  changes: NewChanges,
-  notices: readonly Notice[] = [],
+  plan: (job: Job, ref: TaskRef) => Change[],
+): Promise<void> {
+  for (let isApplied = false; !isApplied;) {
+    const job = await queue.findJob(jobId);
+    if (job === undefined)
+      throw command === "promote"
+        ? notInState(jobId, "delayed", command)
+        : missingJob(jobId, command);
+    const changes = plan(job, { ...queue.taskRef(job.task.id), states: [job.state] });
+    isApplied = (await queue.transact(changes, { conditions: [isUnchanged(queue, job)] })).applied;
+  }
+}
+
+/** Applies changes that do not depend on the job's state. A job's own worker waits out an outage. */
+async function writeToJob(
+  queue: MeshQueue,
+  jobId: string,
+  command: string,
+  changesOf: (ref: TaskRef) => Change[],
 ): Promise<void> {
   const held = queue.held.get(jobId);
-  if (held === undefined) {
-    await changeJob(queue, await requireJob(queue, jobId, command), command, changes, { notices });
-    return;
-  }
-  const write = { changes: variableChanges(held.job.task.id, changes), notices };
-  // Processors often do not await this, and the next call must not overtake it.
-  const written = held.lastWrite.then(() => queue.variables.write(write));
-  held.lastWrite = written.catch(() => undefined);
-  queue.trackWrite(written);
-  if (!(await written).isWritten) throw missingJob(jobId, command);
+  const ref = held === undefined ? queue.jobRef(jobId) : queue.taskRef(held.job.task.id);
+  const { applied } = await queue.transact(
+    changesOf(ref),
+    { conditions: [exists(ref)] },
+    held !== undefined,
+  );
+  if (!applied) throw missingJob(jobId, command);
 }
 
 export function updateData(queue: MeshQueue, jobId: string, data: unknown): Promise<void> {
-  return update(queue, jobId, "updateData", { data: data ?? null });
+  const json = (JSON.stringify(data) as string | undefined) ?? "{}";
+  const override = (ref: TaskRef): Change[] => writeChanges(ref, { data: JSON.parse(json) });
+  if (queue.held.has(jobId)) return writeToJob(queue, jobId, "updateData", override);
+  return changeJob(queue, jobId, "updateData", ({ state, envelope }, ref) =>
+    state === TaskState.RUNNING
+      ? override(ref)
+      : [
+          edit(ref, { data: encodeEnvelope(envelope, json) }),
+          ...writeChanges(ref, { data: undefined }),
+        ],
+  );
 }
 
 export function updateProgress(
   queue: MeshQueue,
   jobId: string,
-  progress: JobProgress = 0,
+  progress: JobProgress,
 ): Promise<void> {
-  const notice = { event: "progress", jobId, data: JSON.stringify(progress) };
-  const { noticeBytes } = VARIABLE_LIMITS;
-  if (Buffer.byteLength(JSON.stringify(notice)) > noticeBytes)
-    throw unsupported(`progress of over ${noticeBytes} bytes`, "report less, or use updateData");
   queue.held.get(jobId)?.showProgress(progress);
-  return update(queue, jobId, "updateProgress", { progress }, [notice]);
+  const event = { event: "progress", jobId, data: JSON.stringify(progress) };
+  return writeToJob(queue, jobId, "updateProgress", (ref) => [
+    ...writeChanges(ref, { progress }),
+    queue.publish(event),
+  ]);
 }
 
-/**
- * Appends to a job's log and returns its number of lines.
- * @param keep how many of the newest lines to keep. Default: all.
- */
+export function changeDelay(queue: MeshQueue, jobId: string, delay: number): Promise<void> {
+  const dueAtMs = Date.now() + checkedDelay(delay);
+  return changeJob(queue, jobId, "changeDelay", ({ state }, ref) => {
+    if (state !== TaskState.DELAYED) throw notInState(jobId, "delayed", "changeDelay");
+    return [
+      edit(ref, { placement: atTime(queue.session.clock.meshTimeOf(dueAtMs)) }),
+      ...writeChanges(ref, { delay }),
+      queue.publish({ event: "delayed", jobId, delay: dueAtMs }),
+    ];
+  });
+}
+
+export function promote(queue: MeshQueue, jobId: string): Promise<void> {
+  return changeJob(queue, jobId, "promote", (job, ref) => {
+    if (job.state !== TaskState.DELAYED) throw notInState(jobId, "delayed", "promote");
+    return moveToWait(queue, job, ref, false);
+  });
+}
+
+export function changePriority(
+  queue: MeshQueue,
+  jobId: string,
+  priority: number,
+  isLifo: boolean,
+): Promise<void> {
+  const rank = queue.session.rankOf(priority);
+  return changeJob(queue, jobId, "changePriority", ({ state }, ref) => [
+    edit(ref, { rank, placement: state === TaskState.PENDING ? atEnd(isLifo) : undefined }),
+    ...writeChanges(ref, { priority }),
+  ]);
+}
+
+export function retryJob(
+  queue: MeshQueue,
+  jobId: string,
+  state: "failed" | "completed",
+  options: RetryOptions,
+): Promise<void> {
+  return changeJob(queue, jobId, "reprocessJob", (job, ref) => {
+    if (stateOf(job) !== state) throw notInState(jobId, state, "reprocessJob");
+    return moveToWait(
+      queue,
+      job,
+      ref,
+      job.envelope.opts.lifo === true && priorityOf(job) === 0,
+      options,
+    );
+  });
+}
+
+/** Makes a delayed or finished job wait. */
+function moveToWait(
+  queue: MeshQueue,
+  job: Job,
+  ref: TaskRef,
+  isFront: boolean,
+  options: RetryOptions = {},
+): Change[] {
+  const prev = stateOf(job);
+  const changes = [
+    edit(ref, { placement: atEnd(isFront) }),
+    queue.publish({ event: "waiting", jobId: job.id, prev }),
+  ];
+  if (prev === "delayed") return changes;
+  const { made, started, failedReason, ...rest } = attemptsOf(job);
+  const attempts = {
+    ...rest,
+    made: options.resetAttemptsMade === true ? 0 : made,
+    started: options.resetAttemptsStarted === true ? 0 : started,
+    failedReason: prev === "failed" ? undefined : failedReason,
+    fence: job.task.fence,
+  };
+  return [...writeChanges(ref, { attempts }), ...changes];
+}
+
+/** Moves every job in a state to waiting, one page per transaction. */
+export async function moveAllToWait(
+  queue: MeshQueue,
+  state: TaskState,
+  beforeMs?: number,
+): Promise<void> {
+  await queue.adoption.withAllJobs(() => Promise.resolve());
+  for await (const page of queue.pages({ state, beforeMs })) {
+    const changes = page.map((found) => {
+      const job = queue.jobOf(found);
+      const ref = { ...queue.taskRef(job.task.id), states: [state] };
+      return when([exists(ref)], ...moveToWait(queue, job, ref, false));
+    });
+    if (changes.length > 0) await queue.transact(changes);
+  }
+}
+
+/** Returns false if the job was not an unprocessed child. */
+export async function removeFromParent(
+  queue: MeshQueue,
+  jobId: string,
+  parentKey: string,
+): Promise<boolean> {
+  const command = "removeChildDependency";
+  const { prefix, queueName, id } = queue.parseJobKey(parentKey);
+  const [child, parent] = await Promise.all([
+    queue.findJob(jobId),
+    queue.sibling(queueName, prefix).findJob(id),
+  ]);
+  if (child === undefined) throw missingJob(jobId, command);
+  if (parent === undefined) throw missingParent(parentKey, command);
+  let isRemoved = false;
+  await changeJob(queue, jobId, command, (job, ref) => {
+    const current = parentOf(job);
+    isRemoved =
+      job.blocks && current !== undefined && `${current.queueKey}:${current.id}` === parentKey;
+    return isRemoved ? [edit(ref, { detaches: true }), ...writeChanges(ref, { parent: null })] : [];
+  });
+  return isRemoved;
+}
+
+/** Returns the number of lines. Logs bypass the Raft log, like those of any task. */
 export async function appendLog(
   queue: MeshQueue,
   jobId: string,
@@ -78,15 +211,12 @@ export async function appendLog(
   keep: number | undefined,
 ): Promise<number> {
   const held = queue.held.get(jobId);
-  const id = held?.job.task.id ?? (await findTask(queue, jobId))?.id;
+  const id = (held?.job ?? (await queue.findJob(jobId)))?.task.id;
   if (id === undefined) throw missingJob(jobId, "addLog");
-  const appended = (held?.lastWrite ?? Promise.resolve()).then(() =>
-    queue.session.call("appendTaskLog", { id, messages, keep }),
-  );
-  if (held !== undefined) held.lastWrite = appended.catch(() => undefined);
-  queue.trackWrite(appended);
+  const append = (): Promise<{ count: number }> =>
+    queue.session.call("appendTaskLog", { id, messages, keep });
   try {
-    return (await appended).count;
+    return (await (held?.retry(append) ?? append())).count;
   } catch (error) {
     throw hasCode(error, "not_found") ? missingJob(jobId, "addLog") : error;
   }
@@ -94,147 +224,13 @@ export async function appendLog(
 
 /** A task's log has at most one page. */
 export async function readLog(queue: MeshQueue, jobId: string): Promise<string[]> {
-  const task = await findTask(queue, jobId);
-  if (task === undefined) return [];
+  const job = await queue.findJob(jobId);
+  if (job === undefined) return [];
   const { lines } = await queue.session.call("listTaskLogs", {
-    id: task.id,
+    id: job.task.id,
     attempt: 0,
     limit: 0,
     cursor: "",
   });
   return lines.map(({ message }) => message);
-}
-
-export async function changeDelay(
-  queue: MeshQueue,
-  jobId: string,
-  delay: number,
-  command: string,
-): Promise<void> {
-  const job = await requireJob(queue, jobId, command);
-  if (
-    stateOf(job.task) !== "delayed" ||
-    !(await reschedule(queue, job, checkedDelay(delay), command))
-  )
-    throw notInState(jobId, "delayed", command);
-}
-
-function reschedule(
-  queue: MeshQueue,
-  job: StoredJob,
-  delayMs: number,
-  command: string,
-): Promise<boolean> {
-  const notices =
-    delayMs > 0 ? [{ event: "delayed", jobId: job.envelope.id, delay: Date.now() + delayMs }] : [];
-  return changeJob(queue, job, command, { delay: delayMs }, { delayMs, notices });
-}
-
-export async function promoteAll(queue: MeshQueue): Promise<void> {
-  for await (const tasks of pagesInState(queue, "delayed", undefined, BULK_SIZE)) {
-    const jobs = await jobsOf(queue, tasks);
-    await Promise.all(jobs.map((job) => reschedule(queue, job, 0, "promote")));
-  }
-}
-
-export async function changePriority(
-  queue: MeshQueue,
-  jobId: string,
-  priority: number,
-): Promise<void> {
-  const edit = { priority: meshPriorityOf(priority, queue.session.options.priority) };
-  const job = await requireJob(queue, jobId, "changePriority");
-  await changeJob(queue, job, "changePriority", { priority }, edit);
-}
-
-/** Returns whether the parent was waiting for the job. */
-export async function removeFromParent(
-  queue: MeshQueue,
-  jobId: string,
-  parentKey: string,
-): Promise<boolean> {
-  const command = "removeChildDependency";
-  const job = await requireJob(queue, jobId, command);
-  const { queueKey, id = "" } = parentOf(job) ?? {};
-  if (
-    queueKey === undefined ||
-    (await findTask(queue.qualifiedSibling(queueKey), id)) === undefined
-  )
-    throw missingParent(parentKey, command);
-  const parent = await detachChild(queue, job);
-  if (parent === false) return false;
-  await changeJob(queue, job, command, { parent: null });
-  if (parent !== true) await releaseIfReady(parent.queue, parent.taskId);
-  return true;
-}
-
-export async function retryJob(
-  queue: MeshQueue,
-  jobId: string,
-  state: string,
-  options: RetryOptions,
-): Promise<void> {
-  const job = await requireJob(queue, jobId, "reprocessJob");
-  if (stateOf(job.task) !== state || !(await retry(queue, job, options)))
-    throw notInState(jobId, state, "reprocessJob");
-}
-
-/** Retries the jobs that finished by `untilMs`. */
-export async function retryAll(queue: MeshQueue, state: string, untilMs: number): Promise<void> {
-  const meshUntilMs = await queue.meshTimeOf(untilMs);
-  for await (const tasks of pagesInState(queue, state, undefined, BULK_SIZE)) {
-    const jobs = await jobsOf(
-      queue,
-      tasks.filter(({ finishedAtMs = 0 }) => finishedAtMs <= meshUntilMs),
-    );
-    await Promise.all(jobs.map((job) => retry(queue, job, {})));
-  }
-}
-
-/** Returns false if another client has retried the job first. */
-async function retry(queue: MeshQueue, job: StoredJob, options: RetryOptions): Promise<boolean> {
-  const { task } = job;
-  const { made, started, stacktrace } = attemptsOf(job);
-  const attempts = {
-    made: options.resetAttemptsMade === true ? 0 : made,
-    started: options.resetAttemptsStarted === true ? 0 : started,
-    fence: task.fence,
-    stacktrace,
-  };
-  await reopenChild(queue, job);
-  if (task.status === TaskStatus.COMPLETED) return resubmit(queue, job, attempts);
-  await queue.variables.write({ changes: variableChanges(task.id, { attempts }) });
-  try {
-    await queue.session.change("retryTask", { id: task.id });
-    return true;
-  } catch (error) {
-    if (hasCode(error, "not_retryable", "not_found")) return false;
-    throw error;
-  }
-}
-
-/** The mesh does not run a completed task again, so the job gets a new one. */
-async function resubmit(
-  queue: MeshQueue,
-  job: StoredJob,
-  attempts: ReturnType<typeof attemptsOf>,
-): Promise<boolean> {
-  const { changes, envelope: oldEnvelope } = job;
-  const priority = changes.priority ?? oldEnvelope.opts.priority ?? 0;
-  const opts = { ...oldEnvelope.opts, priority, delay: 0 };
-  const envelope = {
-    ...oldEnvelope,
-    opts,
-    attempts,
-    parent: parentOf(job),
-    hasChildren: undefined,
-  };
-  const data = "data" in changes ? JSON.stringify(changes.data) : job.data;
-  const draft = draftOf(queue, envelope, data, await queue.settings.retentionFor([opts]));
-  const existing = await submitDraft(queue, {
-    ...draft,
-    request: { ...draft.request, matchesFinished: undefined },
-  });
-  await removeTasks(queue, [job.task]);
-  return existing === undefined;
 }

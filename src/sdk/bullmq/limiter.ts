@@ -1,67 +1,61 @@
-// The `limiter` of BullMQ's workers: a fixed window that all workers of a queue share, in one variable.
-import type { Stored, Variables } from "./variables.js";
+// The `limiter` of BullMQ's workers: a fixed window that all workers of a queue share, as a counter that expires.
+import type { Change } from "../../gen/mesh/v1/transaction.js";
+import { increment, isSet, report, stopWhen, write } from "./changes.js";
+import type { MeshQueue } from "./mesh-queue.js";
 
 const KEY = "limiter";
 
 export class Limiter {
+  readonly #queue: MeshQueue;
   readonly #limit: { readonly max: number; readonly duration: number };
-  readonly #variables: Variables;
-  /** The window as it was last seen, which saves a read while no other worker changes it. */
-  #window: Stored<number> | undefined;
+  /** False if the window had capacity when this worker last used it. */
+  mayBeFull = false;
 
-  constructor(variables: Variables, limit: { readonly max: number; readonly duration: number }) {
+  constructor(queue: MeshQueue, limit: { readonly max: number; readonly duration: number }) {
+    this.#queue = queue;
     this.#limit = limit;
-    this.#variables = variables;
-  }
-
-  /** False if the window had capacity when it was last read. */
-  get mayBeFull(): boolean {
-    return (this.#window?.value ?? 0) >= this.#limit.max;
   }
 
   /** Returns how long the window stays full, in milliseconds. */
   async waitMs(): Promise<number> {
-    this.#window = await this.#variables.get({ key: KEY });
-    return this.mayBeFull ? (this.#window?.ttlMs ?? 0) : 0;
+    const waitMs = await windowTtlMs(this.#queue, this.#limit.max);
+    this.mayBeFull = waitMs > 0;
+    return waitMs;
   }
 
-  /** Counts the start of a job and returns 0, or returns how long to wait. */
-  async tryAcquire(): Promise<number> {
-    for (;;) {
-      const waitMs = this.mayBeFull ? await this.waitMs() : 0;
-      if (waitMs > 0) return waitMs;
-      const change = {
-        value: (this.#window?.value ?? 0) + 1,
-        ttlMs: this.#limit.duration,
-        keepsTtl: true,
-      };
-      const { isWritten, current } = await this.#variables.replace(KEY, this.#window, change);
-      this.#window = current;
-      if (isWritten) return 0;
-    }
+  /** Counts the start of a job, applies `changes` and returns 0, or returns how long to wait. */
+  async tryAcquire(changes: readonly Change[]): Promise<number> {
+    const queue = this.#queue;
+    const { max, duration } = this.#limit;
+    const window = queue.variable(KEY);
+    const all = [
+      stopWhen([isSet(window, { atLeast: Math.ceil(max) })], report(0, undefined, window)),
+      increment(window, Math.max(1, Math.floor(Math.abs(duration)))),
+      ...changes,
+    ];
+    const { reports, number } = await queue.adoption.withCounter(KEY, () =>
+      queue.transact(all, {}, true),
+    );
+    this.mayBeFull = reports.length > 0 || number >= max;
+    return reports[0]?.ttlMs ?? 0;
   }
 }
 
-export async function fillWindow(variables: Variables, ttlMs: number): Promise<void> {
-  const value = ttlMs > 0 ? Number.MAX_SAFE_INTEGER : undefined;
-  await variables.write({ changes: [{ key: KEY, value, ttlMs: value && ttlMs }] });
+export async function fillWindow(queue: MeshQueue, ttlMs: number): Promise<void> {
+  const value =
+    ttlMs > 0 ? ({ $case: "counter", value: Number.MAX_SAFE_INTEGER } as const) : undefined;
+  await queue.transact([write(queue.variable(KEY), value, { ttlMs: value && Math.ceil(ttlMs) })]);
 }
 
 /** Returns whether there was a window. */
-export async function removeWindow(variables: Variables): Promise<boolean> {
-  const write = { conditions: [{ key: KEY }], changes: [{ key: KEY, value: undefined }] };
-  return (await variables.write(write)).isWritten;
+export async function removeWindow(queue: MeshQueue): Promise<boolean> {
+  const window = queue.variable(KEY);
+  return (await queue.transact([write(window)], { conditions: [isSet(window)] })).applied;
 }
 
-/**
- * The remaining time of the window, if at least `maxJobs` have started in it. Without `maxJobs`, -2 means no
- * window.
- */
-export async function windowTtlMs(
-  variables: Variables,
-  maxJobs: number | undefined,
-): Promise<number> {
-  const window = await variables.get<number>({ key: KEY });
+/** The remaining time of the window, if at least `maxJobs` have started in it. Without `maxJobs`, -2 means no window. */
+export async function windowTtlMs(queue: MeshQueue, maxJobs: number | undefined): Promise<number> {
+  const window = await queue.read<number>(queue.variable(KEY));
   if (!maxJobs) return window?.ttlMs ?? -2;
   return window !== undefined && window.value >= maxJobs ? (window.ttlMs ?? 0) : 0;
 }

@@ -1,135 +1,85 @@
-// Counts and lists jobs by state.
-import { MAX_PRIORITY } from "../../contract/input/define-task.js";
-import type { Queue } from "../../gen/mesh/v1/queue_service.js";
-import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
-import { TaskOrder } from "../../gen/mesh/v1/task_selection.js";
-import { WAITING_PREFIX } from "./dependencies.js";
-import { isRemoved, meshPriorityOf, stateOf } from "./job-format.js";
+// Counts and lists jobs by state. The mesh orders and slices each list.
+import type { JobType } from "bullmq";
+import type { TaskRange } from "../../gen/mesh/v1/query.js";
+import { TaskState } from "../../gen/mesh/v1/task.js";
+import type { Job } from "./job-format.js";
 import type { MeshQueue } from "./mesh-queue.js";
+import { countSchedulers } from "./schedulers.js";
 
-const PAGE_TASKS = 500;
-/**
- * The mesh lists tasks in submission order. If a state has at most this many, all are read and sorted as in
- * BullMQ.
- */
-const MAX_SORTED = 1_000;
+const WAITING = { state: TaskState.PENDING, maxRank: 0 };
+/** The jobs of a paused queue stay in "wait", so "paused" is always empty. */
+const RANGES = new Map<string, Partial<TaskRange>>([
+  ["wait", WAITING],
+  ["waiting", WAITING],
+  ["prioritized", { state: TaskState.PENDING, minRank: 1 }],
+  ["delayed", { state: TaskState.DELAYED }],
+  ["waiting-children", { state: TaskState.WAITING_FOR_CHILDREN }],
+  ["active", { state: TaskState.RUNNING }],
+  ["completed", { state: TaskState.COMPLETED }],
+  ["failed", { state: TaskState.DEAD }],
+]);
 
-interface Listing {
-  readonly status: TaskStatus;
-  readonly rank?: (task: Task) => number;
+export function rangeOf(type: string): Partial<TaskRange> | undefined {
+  return RANGES.get(type);
 }
 
-const LISTINGS: Readonly<Record<string, Listing | undefined>> = {
-  waiting: { status: TaskStatus.PENDING },
-  prioritized: { status: TaskStatus.PENDING, rank: ({ priority }) => -priority },
-  delayed: { status: TaskStatus.SCHEDULED, rank: ({ runAtMs }) => runAtMs },
-  "waiting-children": { status: TaskStatus.SCHEDULED },
-  active: { status: TaskStatus.RUNNING },
-  completed: { status: TaskStatus.COMPLETED, rank: ({ finishedAtMs = 0 }) => finishedAtMs },
-  failed: { status: TaskStatus.DEAD, rank: ({ finishedAtMs = 0 }) => finishedAtMs },
-};
-
-const canonicalState = (type: string): string => (type === "wait" ? "waiting" : type);
-
-async function countsOf(
+/** @param delayedBeforeMs counts only the delayed jobs that are due earlier */
+export function countJobs(
   queue: MeshQueue,
-): Promise<Required<Queue>["counts"] & Pick<Queue, "controls">> {
-  await queue.waitForPendingWrites();
-  const { counts, controls } = await queue.status();
-  if (counts === undefined)
-    throw new Error("the jobs cannot be counted while the mesh's Redis is unavailable");
-  return { ...counts, controls };
-}
-
-/** A type that BullMQ 6 no longer uses, such as "paused", has no jobs. */
-export async function countJobs(queue: MeshQueue, types: readonly string[]): Promise<number[]> {
-  await queue.waitForPendingWrites();
-  const isRequested = (...names: string[]): boolean => names.some((name) => types.includes(name));
-  const [counts, [parents = 0], removed] = await Promise.all([
-    countsOf(queue),
-    isRequested("delayed", "waiting-children")
-      ? queue.variables.count({ key: WAITING_PREFIX })
-      : [],
-    isRequested("completed", "failed") ? queue.tasks(queue.recentlyRemoved()) : [],
-  ]);
-  const retention = counts.controls?.limits?.retention;
-  const finishedCount = (count: number, status: TaskStatus, max = Infinity): number =>
-    Math.min(max, Math.max(0, count - removed.filter((task) => task.status === status).length));
-  const waiting = counts.pendingByPriority[MAX_PRIORITY] ?? 0;
-  const byType: Record<string, number | undefined> = {
-    waiting,
-    prioritized: counts.pending - waiting,
-    delayed: Math.max(0, counts.scheduled - parents),
-    "waiting-children": Math.min(parents, counts.scheduled),
-    active: counts.running,
-    completed: finishedCount(counts.completed, TaskStatus.COMPLETED, retention?.completedCount),
-    failed: finishedCount(counts.dead, TaskStatus.DEAD, retention?.deadCount),
+  types: readonly JobType[],
+  delayedBeforeMs?: number,
+): Promise<number[]> {
+  const count = async (type: JobType): Promise<number> => {
+    const range = rangeOf(type);
+    if (range === undefined) return type === "repeat" ? countSchedulers(queue) : 0;
+    const isLimited = type === "delayed" && delayedBeforeMs !== undefined;
+    return queue.count({
+      ...range,
+      beforeMs: isLimited ? queue.session.clock.meshTimeOf(delayedBeforeMs) : undefined,
+    });
   };
-  return types.map((type) => byType[canonicalState(type)] ?? 0);
+  return queue.adoption.withAllJobs(() => Promise.all(types.map(count)));
 }
 
-/** Priorities that share a level are counted together. */
-export async function countByPriority(
+export function countByPriority(
   queue: MeshQueue,
   priorities: readonly number[],
 ): Promise<number[]> {
-  const { pendingByPriority } = await countsOf(queue);
-  const map = queue.session.options.priority;
-  return priorities.map((priority) =>
-    map === undefined && priority > MAX_PRIORITY
-      ? 0
-      : (pendingByPriority[meshPriorityOf(priority, map)] ?? 0),
+  const ranks = priorities.map((priority) => queue.session.rankOf(priority));
+  return queue.adoption.withAllJobs(() =>
+    Promise.all(
+      ranks.map((rank) => queue.count({ state: TaskState.PENDING, minRank: rank, maxRank: rank })),
+    ),
   );
 }
 
-export async function countDueBefore(queue: MeshQueue, timeMs: number): Promise<number> {
-  const beforeMs = queue.session.clock.meshTimeOf(timeMs);
-  let count = 0;
-  for await (const tasks of pagesInState(queue, "delayed"))
-    count += tasks.filter(({ runAtMs }) => runAtMs < beforeMs).length;
-  return count;
+/** One list for each type. `start` and `end` are positions, as in Redis. */
+export function listJobs(
+  queue: MeshQueue,
+  types: readonly JobType[],
+  start: number,
+  end: number,
+  asc: boolean,
+): Promise<Job[][]> {
+  const list = async (type: JobType): Promise<Job[]> => {
+    const range = rangeOf(type);
+    const jobs: Job[] = [];
+    if (range === undefined) return jobs;
+    for await (const page of queue.pages({
+      ...range,
+      start: positionOf(start),
+      end: positionOf(end),
+      reversed: !asc,
+    }))
+      for (const found of page) jobs.push(queue.jobOf(found));
+    // BullMQ reverses these, because Redis keeps them as lists.
+    return asc && (range === WAITING || type === "active") ? jobs.reverse() : jobs;
+  };
+  return queue.adoption.withAllJobs(() => Promise.all(types.map(list)));
 }
 
-export async function* pagesInState(
-  queue: MeshQueue,
-  type: string,
-  order: TaskOrder = TaskOrder.OLDEST,
-  pageSize = PAGE_TASKS,
-): AsyncGenerator<Task[]> {
-  const state = canonicalState(type);
-  const status = LISTINGS[state]?.status;
-  if (status === undefined) return;
-  await queue.waitForPendingWrites();
-  for await (const tasks of queue.pages({ statuses: [status] }, pageSize, order))
-    yield tasks.filter(
-      (task) => stateOf(task) === state && !isRemoved(task) && !queue.isRemoved(task.id),
-    );
-}
-
-/** The tasks from `start` to `end`, inclusive. A negative position counts from the end. */
-export async function rangeOf(
-  queue: MeshQueue,
-  type: string,
-  [start, end]: readonly [number, number],
-  isAscending: boolean,
-): Promise<Task[]> {
-  const [count = 0] = await countJobs(queue, [type]);
-  const { status, rank } = LISTINGS[canonicalState(type)] ?? {};
-  const isFinished = status === TaskStatus.COMPLETED || status === TaskStatus.DEAD;
-  if (count === 0) return [];
-  const readsAll = start < 0 || end < 0 || (rank !== undefined && count <= MAX_SORTED);
-  const order = isAscending && !readsAll ? TaskOrder.OLDEST : TaskOrder.NEWEST;
-  // Finished tasks share one index with those of other queues, so reading past the last would scan them all.
-  const needed = readsAll ? (isFinished ? count : Infinity) : end + 1;
-  let tasks: Task[] = [];
-  for await (const page of pagesInState(queue, type, order, Math.min(needed, PAGE_TASKS))) {
-    tasks.push(...page);
-    if (tasks.length >= needed) break;
-  }
-  if (readsAll) {
-    tasks = tasks.slice(0, needed).reverse();
-    if (rank !== undefined) tasks.sort((a, b) => rank(a) - rank(b));
-    if (!isAscending) tasks.reverse();
-  }
-  return tasks.slice(start, end === -1 ? undefined : end + 1);
+/** Applications pass strings from queries, and Infinity. */
+function positionOf(value: number | string): number {
+  const limit = 2 ** 40;
+  return Math.max(-limit, Math.min(limit, Math.trunc(Number(value)) || 0));
 }

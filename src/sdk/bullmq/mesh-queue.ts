@@ -1,56 +1,75 @@
-// One BullMQ queue, and the state that all of its BullMQ objects in this process share.
-import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
-import type { Task } from "../../gen/mesh/v1/task.js";
-import type { Queue } from "../../gen/mesh/v1/queue_service.js";
-import { TaskFilter, TaskOrder } from "../../gen/mesh/v1/task_selection.js";
-import { ListTasksRequest } from "../../gen/mesh/v1/task_service.js";
-import { monotonicMs } from "../../worker/attempts/real-time.js";
-import type { HeldJob } from "./held-job.js";
-import { JobNumbers } from "./job-numbers.js";
+// One BullMQ queue on the mesh: its references, queries and transactions, and the state that all of its BullMQ
+// objects in this process share.
+import { isUlid } from "../../contract/input/identifiers.js";
+import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
+import type { FoundTask, Query, QueryResult, TaskRange } from "../../gen/mesh/v1/query.js";
+import { TaskState } from "../../gen/mesh/v1/task.js";
+import type {
+  Change,
+  Transaction,
+  TransactionResult,
+  TaskRef,
+  VariableRef,
+} from "../../gen/mesh/v1/transaction.js";
+import type { Variable } from "../../gen/mesh/v1/variable.js";
+import { requirePresent } from "../../rpc/calls/responses.js";
+import { Adoption } from "./adoption.js";
+import { type JobEvent, publish, taskRef, variableRef } from "./changes.js";
+import type { HeldJob } from "./consumer.js";
+import type { EventReader } from "./event-reader.js";
+import { CHANGES_PREFIX, type Job, jobKeyOf, jobOf, VISIBLE_STATES } from "./job-format.js";
 import { DEFAULT_PREFIX, meshQueueName, NumberedTaskIds, taskTypeOf } from "./names.js";
-import { QueueSettings } from "./queue-settings.js";
-import { hasCode, type Session } from "./session.js";
-import { Variables } from "./variables.js";
+import type { Session } from "./session.js";
 
-const EMPTY_FILTER = TaskFilter.decode(new Uint8Array());
-const EMPTY_LIST_REQUEST = ListTasksRequest.decode(new Uint8Array());
-/** A read stops waiting for this process's writes after this long. The mesh is then unavailable anyway. */
-const PENDING_WRITES_TIMEOUT_MS = 10_000;
-/** The mesh removes a task at least 2 s after it finishes, and normally within this time. */
-const REMOVAL_WINDOW_MS = 10_000;
-const MAX_REMOVED = 1_000;
-
+const PAGE_SIZE = TRANSACTION_LIMITS.queries;
 const QUEUES = new WeakMap<Session, Map<string, MeshQueue>>();
+
+const WHOLE_RANGE: TaskRange = {
+  state: TaskState.UNSPECIFIED,
+  blocking: undefined,
+  minRank: 0,
+  reversed: false,
+  start: 0,
+  end: -1,
+  limit: 0,
+  cursor: Buffer.alloc(0),
+};
+
+export interface Stored<Value> {
+  readonly value: Value;
+  readonly revision: number;
+  readonly ttlMs: number | undefined;
+}
+
+interface WaitingQuery {
+  readonly query: Query;
+  readonly resolve: (result: QueryResult) => void;
+  readonly reject: (error: unknown) => void;
+}
+
+/** Only counts the tasks, unless it has a `limit`. */
+export function rangeQuery(fields: Partial<TaskRange>): Query {
+  return { kind: { $case: "range", value: { ...WHOLE_RANGE, ...fields } } };
+}
+
+/** With a limit of 0, only counts the variables. */
+export function prefixQuery({ owner, key }: VariableRef, limit = 0, after = ""): Query {
+  return { kind: { $case: "variables", value: { owner, key, isPrefix: true, after, limit } } };
+}
 
 export class MeshQueue {
   readonly qualifiedName: string;
   readonly meshName: string;
   readonly taskType: string;
   readonly taskIds: NumberedTaskIds;
-  readonly variables: Variables;
-  readonly numbers: JobNumbers;
-  readonly settings: QueueSettings;
+  readonly adoption: Adoption;
   /** The jobs that workers of this process are running, by job ID. */
   readonly held = new Map<string, HeldJob>();
-  /** The connection names of this process's `QueueEvents`. */
-  readonly listeners = new Set<{ readonly name: string }>();
-  /** Resolves once the jobs that were added so far have been sent, which keeps them in order. */
-  lastSent: Promise<unknown> = Promise.resolve();
-  /** Resolves once the latest call that adds jobs has finished. */
-  lastAdded: Promise<unknown> = Promise.resolve();
-  /**
-   * For each task that is being submitted, by ID: a promise that resolves once the caller has received the
-   * response.
-   */
-  readonly submitting = new Map<string, Promise<unknown>>();
-  /** Resolves once the watches of this process are established. */
-  watchesReady: Promise<void> = Promise.resolve();
-  /** The latest call of `runInOrder` that is in flight, by its key. */
-  readonly #lastCallByKey = new Map<string, Promise<unknown>>();
-  #nextTurn: Promise<unknown> | undefined;
-  readonly #pendingWrites = new Set<Promise<unknown>>();
-  /** Finish times, by task ID, of the jobs that BullMQ considers removed but the mesh may still retain. */
-  readonly #removed = new Map<string, number>();
+  /** This process's `QueueEvents`, with the names of their connections. */
+  readonly listeners = new Map<EventReader, string>();
+  /** The fields that every `Queue` writes when it is created. They have no meaning for the mesh. */
+  readonly localMeta: Record<string, string> = {};
+  #waitingQueries: WaitingQuery[] = [];
 
   static of(session: Session, name: string, prefix: string = DEFAULT_PREFIX): MeshQueue {
     const key = `${prefix}:${name}`;
@@ -69,10 +88,10 @@ export class MeshQueue {
     this.meshName = meshQueueName(name, prefix);
     this.taskType = taskTypeOf(this.meshName);
     this.taskIds = new NumberedTaskIds(this.meshName);
-    this.variables = new Variables(session, this.meshName);
-    this.numbers = new JobNumbers(this.variables);
-    this.settings = new QueueSettings(session, this.meshName);
+    this.adoption = new Adoption(this);
   }
+
+  // Names
 
   /** Another queue on the same connection. */
   sibling(name: string, prefix?: string): MeshQueue {
@@ -97,120 +116,136 @@ export class MeshQueue {
     return { prefix: key.slice(0, end), queueName, id: id.join(":") };
   }
 
+  /** Selects a job, unless it was cancelled or has not been added yet. */
+  jobRef(jobId: string): TaskRef {
+    const id = this.taskIds.taskIdOf(jobId);
+    if (id !== undefined) return taskRef(this.meshName, { id, states: VISIBLE_STATES });
+    // A task from another client has its own ID as its job ID.
+    const fields = { uniqueKey: jobKeyOf(jobId), id: isUlid(jobId) ? jobId : "" };
+    return taskRef(this.meshName, { ...fields, states: VISIBLE_STATES });
+  }
+
+  taskRef(id: string): TaskRef {
+    return taskRef(this.meshName, { id });
+  }
+
+  variable(key: string): VariableRef {
+    return variableRef(this.meshName, key);
+  }
+
+  // Writing
+
+  publish(...events: JobEvent[]): Change {
+    return publish(this.meshName, events);
+  }
+
   /**
-   * Tracks a submission until its caller has the response. The response passes through several promises, so
-   * this waits for the next event loop turn.
+   * Queues a transaction synchronously.
+   * @param isPatient waits out an outage, as the calls of a BullMQ worker do
    */
-  trackSubmission(taskId: string, submission: Promise<unknown>): void {
-    const afterTurn = async (): Promise<void> => {
-      await (this.#nextTurn ??= nextTurn().then(() => (this.#nextTurn = undefined)));
-      this.submitting.delete(taskId);
+  transact(
+    changes: Change[],
+    fields?: Partial<Transaction>,
+    isPatient = false,
+  ): Promise<TransactionResult> {
+    const transaction = {
+      queue: this.meshName,
+      conditions: [],
+      attempt: undefined,
+      ordered: false,
+      changes,
+      ...fields,
     };
-    this.submitting.set(taskId, submission.then(afterTurn, afterTurn));
+    return this.session.transact(transaction, isPatient);
   }
 
-  /** Runs the changes of one variable in the order of the calls, as one connection to Redis would. */
-  runInOrder<T>(key: string, change: () => Promise<T>): Promise<T> {
-    const result = (this.#lastCallByKey.get(key) ?? Promise.resolve()).then(change, change);
-    const forget = (): boolean =>
-      this.#lastCallByKey.get(key) === result && this.#lastCallByKey.delete(key);
-    this.#lastCallByKey.set(key, result);
-    result.then(forget, forget);
-    return result;
+  // Reading
+
+  /** Queries that are made together share a call, and see the same state unless their results are large. */
+  query(query: Query): Promise<QueryResult> {
+    return new Promise((resolve, reject) => {
+      if (this.#waitingQueries.push({ query, resolve, reject }) === 1)
+        setImmediate(() => void this.#sendQueries());
+    });
   }
 
-  /** Makes later reads in this process wait for a write that its caller does not wait for. */
-  trackWrite(write: Promise<unknown>): void {
-    const done = (): boolean => this.#pendingWrites.delete(write);
-    this.#pendingWrites.add(write);
-    write.then(done, done);
-  }
-
-  /** Makes later additions wait for a watch, so that a new `QueueEvents` misses none of their events. */
-  trackWatch(watch: Promise<void>): void {
-    this.watchesReady = Promise.allSettled([this.watchesReady, watch]).then(() => undefined);
-  }
-
-  async waitForPendingWrites(): Promise<void> {
-    if (this.#pendingWrites.size === 0) return;
-    const stop = new AbortController();
-    const timeout = sleep(PENDING_WRITES_TIMEOUT_MS, undefined, { signal: stop.signal }).catch(
-      () => undefined,
-    );
-    await Promise.race([Promise.allSettled(this.#pendingWrites), timeout]);
-    stop.abort();
-  }
-
-  markRemoved(taskId: string): void {
-    this.#removed.set(taskId, monotonicMs());
-    for (const [oldest] of this.#removed) {
-      if (this.#removed.size <= MAX_REMOVED) break;
-      this.#removed.delete(oldest);
-    }
-  }
-
-  /** @param beforeMs on the monotonic clock */
-  isRemoved(taskId: string, beforeMs = Infinity): boolean {
-    return (this.#removed.get(taskId) ?? Infinity) < beforeMs;
-  }
-
-  recentlyRemoved(): string[] {
-    const sinceMs = monotonicMs() - REMOVAL_WINDOW_MS;
-    return [...this.#removed].flatMap(([id, atMs]) => (atMs > sinceMs ? id : []));
-  }
-
-  /** The controls and the current counts. */
-  status(): Promise<Queue> {
-    return this.session.getQueue(this.meshName, true);
-  }
-
-  /** Converts a local time to log time, after measuring the clock offset again. */
-  async meshTimeOf(localMs: number): Promise<number> {
-    await this.status();
-    return this.session.clock.meshTimeOf(localMs);
-  }
-
-  async task(id: string): Promise<Task | undefined> {
+  async #sendQueries(): Promise<void> {
+    const waiting = this.#waitingQueries;
+    this.#waitingQueries = [];
     try {
-      const request = { id, waitMs: 0, linearizable: true, minIndex: 0 };
-      const { task } = await this.session.call("getTask", request);
-      return task?.queue === this.meshName ? task : undefined;
+      while (waiting.length > 0) {
+        const queries = waiting.slice(0, PAGE_SIZE).map(({ query }) => query);
+        const results = await this.session.query({
+          name: this.meshName,
+          queries,
+          variablePrefix: CHANGES_PREFIX,
+        });
+        for (const result of results) waiting.shift()?.resolve(result);
+      }
     } catch (error) {
-      if (hasCode(error, "not_found")) return undefined;
-      throw error;
+      for (const { reject } of waiting) reject(error);
     }
   }
 
-  filter(fields: Partial<TaskFilter>): TaskFilter {
-    return { ...EMPTY_FILTER, queues: [this.meshName], types: [this.taskType], ...fields };
+  async findTask(ref: TaskRef): Promise<FoundTask | undefined> {
+    return (await this.query({ kind: { $case: "task", value: ref } })).tasks[0];
   }
 
-  /** Pages of the queue's tasks, in the order of submission. */
-  async *pages(
-    fields: Partial<TaskFilter>,
-    limit: number,
-    order: TaskOrder = TaskOrder.OLDEST,
-  ): AsyncGenerator<readonly Task[]> {
-    const request = {
-      ...EMPTY_LIST_REQUEST,
-      filter: this.filter(fields),
-      limit,
-      order,
-      linearizable: true,
-    };
-    let cursor = "";
+  /** Reads a job, after adopting it if an earlier release or another client has stored it. */
+  async findJob(selector: string | TaskRef): Promise<Job | undefined> {
+    const ref = typeof selector === "string" ? this.jobRef(selector) : selector;
+    let found = await this.findTask(ref);
+    if (found !== undefined && found.externalId === undefined) {
+      await this.adoption.adopt(this.jobOf(found));
+      found = await this.findTask(ref);
+    }
+    return found && this.jobOf(found);
+  }
+
+  jobOf(found: FoundTask): Job {
+    return jobOf(found, this.taskIds.jobIdOf(requirePresent(found.task).id));
+  }
+
+  async count(fields: Partial<TaskRange>): Promise<number> {
+    return (await this.query(rangeQuery(fields))).count;
+  }
+
+  /** The tasks of a range, in pages. Tasks that join the range later do not prolong it. */
+  async *pages(fields: Partial<TaskRange>): AsyncGenerator<readonly FoundTask[]> {
+    let { cursor } = WHOLE_RANGE;
     do {
-      const page = await this.session.call("listTasks", { ...request, cursor });
-      if (page.tasks.length > 0) yield page.tasks;
-      cursor = page.nextCursor;
-    } while (cursor !== "");
+      const page = await this.query(rangeQuery({ limit: PAGE_SIZE, ...fields, cursor }));
+      yield page.tasks;
+      ({ cursor } = page);
+    } while (cursor.length > 0);
   }
 
-  /** Returns the tasks that exist, for up to 1,000 IDs. */
-  async tasks(ids: readonly string[]): Promise<Task[]> {
-    const tasks: Task[] = [];
-    if (ids.length === 0) return tasks;
-    for await (const page of this.pages({ ids: [...ids] }, ids.length)) tasks.push(...page);
-    return tasks;
+  async readText({ owner, key }: VariableRef): Promise<Variable | undefined> {
+    const value = { owner, key, isPrefix: false, after: "", limit: 0 };
+    return (await this.query({ kind: { $case: "variables", value } })).variables[0];
+  }
+
+  async read<Value>(ref: VariableRef): Promise<Stored<Value> | undefined> {
+    const variable = await this.readText(ref);
+    return (
+      variable && {
+        value: JSON.parse(variable.value) as Value,
+        revision: variable.revision,
+        ttlMs: variable.ttlMs,
+      }
+    );
+  }
+
+  /** The variables whose keys start with that of `prefix`. */
+  async list(prefix: VariableRef, limit = Infinity): Promise<Variable[]> {
+    const variables: Variable[] = [];
+    for (let after: string | undefined = ""; after !== undefined && variables.length < limit;) {
+      const page: QueryResult = await this.query(
+        prefixQuery(prefix, Math.min(PAGE_SIZE, limit - variables.length), after),
+      );
+      variables.push(...page.variables);
+      after = page.nextAfter;
+    }
+    return variables;
   }
 }

@@ -1,6 +1,6 @@
 // The `metrics` option of BullMQ's workers: finished jobs in total and per minute, in one variable per outcome.
+import { hasRevision, writeJson } from "./changes.js";
 import type { MeshQueue } from "./mesh-queue.js";
-import type { Stored } from "./variables.js";
 
 type Outcome = "completed" | "failed";
 
@@ -41,7 +41,6 @@ export class MetricsRecorder {
   readonly #outcome: Outcome;
   readonly #maxMinutes: number;
   #timesMs: number[] = [];
-  #stored: Stored<Series> | undefined;
   #lastWrite: Promise<unknown> = Promise.resolve();
 
   constructor(queue: MeshQueue, outcome: Outcome, maxMinutes: number) {
@@ -62,15 +61,16 @@ export class MetricsRecorder {
   async #write(): Promise<void> {
     const timesMs = this.#timesMs;
     this.#timesMs = [];
-    for (let isWritten = false; !isWritten;) {
+    const queue = this.#queue;
+    const variable = queue.variable(keyOf(this.#outcome));
+    for (let isApplied = false; !isApplied;) {
+      const stored = await queue.read<Series>(variable);
       const value = timesMs.reduce(
         (series, atMs) => withJob(series, atMs, this.#maxMinutes),
-        this.#stored?.value,
+        stored?.value,
       );
-      const written = await this.#queue.variables.replace(keyOf(this.#outcome), this.#stored, {
-        value,
-      });
-      ({ isWritten, current: this.#stored } = written);
+      const conditions = [hasRevision(variable, stored?.revision)];
+      isApplied = (await queue.transact([writeJson(variable, value)], { conditions })).applied;
     }
   }
 }
@@ -81,8 +81,7 @@ export async function readMetrics(
   start: number,
   end: number,
 ): Promise<[string[], string[], number]> {
-  await queue.waitForPendingWrites();
-  const series = (await queue.variables.get<Series>({ key: keyOf(outcome) }))?.value;
+  const series = (await queue.read<Series>(queue.variable(keyOf(outcome))))?.value;
   if (series === undefined) return [[], [], 0];
   const { count, sinceMs, countBefore, minutes } = series;
   const range = minutes.slice(start, end === -1 ? undefined : end + 1);

@@ -1,16 +1,19 @@
 // How BullMQ's names map to those of the mesh.
 import { createHash } from "node:crypto";
 import { isName } from "../../contract/input/identifiers.js";
+import { NUMBERED_PREFIX_LENGTH } from "../../contract/input/transaction-limits.js";
 import { isPlain } from "../../contract/input/text-rule.js";
 
 export const DEFAULT_PREFIX = "bull";
+
+/** The variable that holds the last job number of a queue. */
+export const COUNTER_KEY = "last-id";
 
 const MAX_READABLE_LENGTH = 50;
 const MAX_KEY_LENGTH = 200;
 /** Crockford's base 32, as in a ULID. */
 const DIGITS = "0123456789ABCDEFGHJKMNPQRSTVWXYZ";
 const NUMBER_LENGTH = 10;
-const QUEUE_PREFIX_LENGTH = 16;
 
 function digestOf(text: string): Buffer {
   return createHash("sha256").update(JSON.stringify(text)).digest();
@@ -48,13 +51,13 @@ export function keyOf(id: string): string {
  * from the queue, followed by the number.
  */
 export class NumberedTaskIds {
-  readonly #queuePrefix: string;
+  readonly prefix: string;
 
   constructor(meshQueue: string) {
-    const digits = [...digestOf(meshQueue).subarray(1, QUEUE_PREFIX_LENGTH)].map(
+    const digits = [...digestOf(meshQueue).subarray(1, NUMBERED_PREFIX_LENGTH)].map(
       (byte) => DIGITS[byte % 32],
     );
-    this.#queuePrefix = `0${digits.join("")}`;
+    this.prefix = `0${digits.join("")}`;
   }
 
   /** Undefined if the job ID is not a valid job number. */
@@ -62,15 +65,14 @@ export class NumberedTaskIds {
     if (!/^[1-9]\d{0,14}$/.test(jobId)) return undefined;
     const digits = Number(jobId).toString(32).padStart(NUMBER_LENGTH, "0");
     return (
-      this.#queuePrefix +
-      digits.replace(/[a-v]/g, (digit) => DIGITS[Number.parseInt(digit, 32)] ?? "")
+      this.prefix + digits.replace(/[a-v]/g, (digit) => DIGITS[Number.parseInt(digit, 32)] ?? "")
     );
   }
 
   jobIdOf(taskId: string): string | undefined {
-    if (!taskId.startsWith(this.#queuePrefix)) return undefined;
+    if (!taskId.startsWith(this.prefix)) return undefined;
     let number = 0;
-    for (const digit of taskId.slice(QUEUE_PREFIX_LENGTH))
+    for (const digit of taskId.slice(NUMBERED_PREFIX_LENGTH))
       number = number * 32 + DIGITS.indexOf(digit);
     return String(number);
   }

@@ -1,164 +1,327 @@
-// Adds jobs and flows, in the order of the calls.
-import type { JobJson, ParentKeyOpts } from "bullmq";
-import type { Task } from "../../gen/mesh/v1/task.js";
-import { addDeduplicated } from "./deduplication.js";
-import { addDependencies, adoptChild, findParent } from "./dependencies.js";
-import type { Envelope, Parent } from "./job-format.js";
+// Adds jobs and flows. Each call is one transaction, in which the mesh also numbers the jobs and detects duplicates.
+import type { JobJson, JobsOptions, ParentKeyOpts } from "bullmq";
+import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
+import { TaskState } from "../../gen/mesh/v1/task.js";
+import type {
+  Change,
+  Placement,
+  TaskRef,
+  TransactionResult,
+} from "../../gen/mesh/v1/transaction.js";
+import { weightOf } from "../../rpc/calls/transaction-sender.js";
+import { createTaskIdGenerator } from "../../rpc/transport/task-ids.js";
+import {
+  atEnd,
+  atTime,
+  edit,
+  exists,
+  FROM_MESH,
+  increment,
+  inState,
+  isSet,
+  type JobEvent,
+  not,
+  parked,
+  RELEASED,
+  report,
+  stopWhen,
+  taskRef,
+  variableRef,
+  when,
+  write,
+  writeJson,
+} from "./changes.js";
+import { Claim } from "./deduplication.js";
+import { parentageOf, parentRef } from "./dependencies.js";
+import { missingParent, parentNotReplaceable, unsupported } from "./errors.js";
+import {
+  checkedDelay,
+  type Envelope,
+  ENVELOPE_VERSION,
+  submissionOf,
+  VISIBLE_STATES,
+  writeChanges,
+} from "./job-format.js";
 import type { MeshQueue } from "./mesh-queue.js";
-import { checkJob, type Draft, draftOf, submitDraft } from "./submission.js";
+import { COUNTER_KEY } from "./names.js";
+import { hasCode } from "./session.js";
+
+/** What the mesh reports about the job at one position, if it does not add it. */
+const OUTCOME = { deduplicated: 0, missingParent: 1, otherParent: 2, count: 3 } as const;
+/** Marks a parent to which one of its flow's children could not be attached. */
+const UNATTACHED_KEY = "unattached";
+/** Text can take more bytes than characters. */
+const MAX_TRANSACTION_WEIGHT = TRANSACTION_LIMITS.bytes / 2;
+
+const JOB_OPTIONS = new Set<string>([
+  "attempts",
+  "backoff",
+  "continueParentOnFailure",
+  "deduplication",
+  "delay",
+  "failParentOnFailure",
+  "ignoreDependencyOnFailure",
+  "jobId",
+  "keepLogs",
+  "lifo",
+  "parent",
+  "prevMillis",
+  "priority",
+  "removeDependencyOnFailure",
+  "removeOnComplete",
+  "removeOnFail",
+  "repeat",
+  "repeatJobKey",
+  "sizeLimit",
+  "stackTraceLimit",
+  "telemetry",
+  "timestamp",
+]);
+const DEDUPLICATION_OPTIONS = new Set<string>([
+  "extend",
+  "id",
+  "keepLastIfActive",
+  "replace",
+  "reschedule",
+  "ttl",
+]);
+
+const newTaskId = createTaskIdGenerator();
 
 export interface NewJob {
+  readonly queue: MeshQueue;
   readonly job: JobJson;
   readonly jobId: string | undefined;
   readonly parentKeyOpts?: ParentKeyOpts | undefined;
 }
 
-interface AddedJob {
-  readonly id: string;
-  readonly taskId: string;
+/** A job that is about to be added. */
+export interface Draft {
+  readonly envelope: Envelope;
+  readonly ref: TaskRef;
+  /** Its ID in an event. */
+  readonly eventId: JobEvent[string];
+  readonly dueAtMs: number;
+  /** Submits it as its options ask, and publishes its events. */
+  readonly changes: readonly Change[];
+  /** Only submits it. */
+  readonly submit: (placement: Placement) => Change;
 }
 
-/** Sends a draft once the jobs that were added before it have been sent. Call it once, if at all. */
-export type Send = (draft: Draft) => Promise<Task | undefined>;
+/** Throws for options that the backend would otherwise ignore. */
+export function checkOptions(opts: JobsOptions): void {
+  const check = (options: object, known: ReadonlySet<string>, prefix: string): void => {
+    for (const [name, value] of Object.entries(options))
+      if (value !== undefined && !known.has(name))
+        throw unsupported(`the option ${prefix}${name}`, "remove it");
+  };
+  check(opts, JOB_OPTIONS, "");
+  check(opts.deduplication ?? {}, DEDUPLICATION_OPTIONS, "deduplication.");
+}
 
-/** Returns the IDs of the jobs. For a duplicate, it returns the ID of the existing job. */
-export async function addJobs(queue: MeshQueue, jobs: readonly NewJob[]): Promise<string[]> {
-  const added = Promise.all(startAdding(queue, jobs, new Map()));
-  queue.lastAdded = added.catch(() => undefined);
-  return (await added).map(({ id }) => id);
+/** @param fields without an ID, the job gets the transaction's number */
+export function draftOf(queue: MeshQueue, fields: Envelope, data: string): Draft {
+  const envelope = { v: ENVELOPE_VERSION, ...fields } as const;
+  const { id, name, opts, timestamp, parent, hasChildren } = envelope;
+  const { meshName, taskIds, session } = queue;
+  const numbered = id === undefined;
+  const taskId = numbered ? taskIds.prefix : newTaskId();
+  const request = submissionOf(meshName, taskId, envelope, data, !numbered);
+  const delayMs = checkedDelay(opts.delay ?? 0);
+  const dueAtMs = timestamp + delayMs;
+  const rank = session.rankOf(opts.priority);
+  const parentage = parent && parentageOf(queue, id, parent);
+  const submit = (placement: Placement | undefined): Change => {
+    const value = {
+      task: { $case: "request", value: request } as const,
+      numbered,
+      externalId: id,
+      rank,
+      placement,
+      parentage,
+    };
+    return { kind: { $case: "submit", value } };
+  };
+
+  const jobId = id ?? FROM_MESH.number;
+  let placement = opts.lifo === true && rank === 0 ? atEnd(true) : undefined;
+  let event: JobEvent = { event: "waiting", jobId };
+  if (hasChildren === true) {
+    placement = parked({ held: true, forChildren: true, delayMs, front: true });
+    event = { event: "waiting-children", jobId };
+  } else if (delayMs > 0) {
+    placement = atTime(session.clock.meshTimeOf(dueAtMs));
+    event = { event: "delayed", jobId, delay: dueAtMs };
+  }
+  const changes = [submit(placement), queue.publish({ event: "added", jobId, name }, event)];
+  return {
+    envelope,
+    ref: taskRef(meshName, { id: taskId, numbered }),
+    eventId: jobId,
+    dueAtMs,
+    changes,
+    submit,
+  };
+}
+
+/** The changes that add the job at `position` of its transaction. */
+function additionOf(
+  { queue, job, jobId, parentKeyOpts }: NewJob,
+  position: number,
+  flowKeys: ReadonlySet<string>,
+): Change[] {
+  checkOptions(job.opts);
+  const id = jobId || undefined;
+  const parent = job.parent && {
+    ...job.parent,
+    id: String(job.parent.id),
+    childQueueKey: queue.qualifiedName,
+  };
+  const { name, opts, timestamp, repeatJobKey: scheduler } = job;
+  const hasChildren = parentKeyOpts?.addToWaitingChildren === true || undefined;
+  const draft = draftOf(
+    queue,
+    { id: id && String(id), name, opts, timestamp, parent, scheduler, hasChildren },
+    job.data,
+  );
+  const tag = position * OUTCOME.count;
+  const changes = [increment(queue.variable(COUNTER_KEY))];
+  const parentTask = parent && parentRef(queue, parent);
+  if (parentTask !== undefined) {
+    changes.unshift(stopWhen([not(exists(parentTask))], report(tag + OUTCOME.missingParent)));
+    const held = queue.qualifiedSibling(parent?.queueKey ?? "").held.get(parent?.id ?? "");
+    if (held !== undefined) held.mayHaveChildren = true;
+  }
+  // BullMQ generates a UUID for each job of a flow that has no ID of its own.
+  if (id !== undefined && (opts.jobId !== undefined || flowKeys.size === 0)) {
+    // With `keepLastIfActive`, a job replaces the one that is parked behind the active owner.
+    const states =
+      opts.deduplication?.keepLastIfActive === true
+        ? VISIBLE_STATES
+        : [...VISIBLE_STATES, TaskState.PARKED];
+    const existing = inState(queue.jobRef(id), ...states);
+    const attach: Change[] = [];
+    if (parent !== undefined && parentTask !== undefined) {
+      const conflict = [report(tag + OUTCOME.otherParent)];
+      if (flowKeys.has(job.parentKey ?? ""))
+        conflict.push(writeJson(variableRef(parentTask, UNATTACHED_KEY), true));
+      changes.push(stopWhen([exists(existing, { otherParentThan: parentTask })], ...conflict));
+      attach.push(
+        edit(existing, { parentage: parentageOf(queue, id, parent) }),
+        ...writeChanges(existing, { parent }),
+      );
+    }
+    changes.push(
+      stopWhen([exists(existing)], ...attach, queue.publish({ event: "duplicated", jobId: id })),
+    );
+  }
+  const { deduplication } = opts;
+  if (deduplication?.id)
+    changes.push(
+      ...new Claim(queue, deduplication.id).add(draft, deduplication, tag + OUTCOME.deduplicated),
+    );
+  else changes.push(...draft.changes);
+  // The branch limits how far an exit skips.
+  return changes.length === 1 + draft.changes.length ? changes : [when([], ...changes)];
+}
+
+/** Lets the parents of a flow wake, once all their children are in place. */
+function releasesOf(jobs: readonly NewJob[]): Change[] {
+  const mayConflict = new Set(
+    jobs.filter(({ job }) => job.opts.jobId !== undefined).map(({ job }) => job.parentKey),
+  );
+  return jobs.flatMap(({ queue, job, jobId = "", parentKeyOpts }) => {
+    if (parentKeyOpts?.addToWaitingChildren !== true) return [];
+    const parent = inState(queue.jobRef(jobId), TaskState.WAITING_FOR_CHILDREN);
+    const release = edit(parent, { placement: RELEASED });
+    if (!mayConflict.has(queue.jobKey(jobId))) return release;
+    // As in BullMQ, such a parent waits for its other children, or forever if it has none.
+    const unattached = variableRef(parent, UNATTACHED_KEY);
+    const placement = parked({
+      forChildren: true,
+      delayMs: checkedDelay(job.opts.delay ?? 0),
+      front: true,
+    });
+    return when(
+      [],
+      stopWhen([isSet(unattached)], write(unattached), edit(parent, { placement })),
+      release,
+    );
+  });
 }
 
 /**
- * Adds the levels of flows from the top, so that a parent exists before its children do.
- * @returns the ID of each job, or why it or an ancestor was not added
+ * Adds jobs in one transaction. A call beyond the limits of a transaction becomes several, in order.
+ * @returns the ID of each job, which for a duplicate is that of the existing job, or why it was not added
  */
-export async function addFlows(
-  nodes: readonly (NewJob & { readonly queue: MeshQueue })[],
-): Promise<[Error | null, string | number][]> {
-  for (const { queue, job } of nodes) checkJob(queue, job);
-  const keyOf = ({ queue, jobId }: (typeof nodes)[number]): string => queue.jobKey(jobId ?? "");
-  const results = new Map<NewJob, AddedJob | Error>();
-  const taskIds = new Map<string, string>();
-  const errors = new Map<string | undefined, Error>();
-  for (
-    let remaining = nodes;
-    remaining.length > 0;
-    remaining = remaining.filter((node) => !results.has(node))
-  ) {
-    const pendingKeys = new Set(remaining.map(keyOf));
-    const level = remaining.filter(({ job }) => !pendingKeys.has(job.parentKey ?? ""));
-    // A job that names itself or a descendant as its parent fails the parent lookup.
-    const byQueue = new Map<MeshQueue, (typeof nodes)[number][]>();
-    for (const node of level.length > 0 ? level : remaining) {
-      const error = errors.get(node.job.parentKey);
-      if (error !== undefined) {
-        results.set(node, error);
-        errors.set(keyOf(node), error);
-      } else if (byQueue.get(node.queue)?.push(node) === undefined) byQueue.set(node.queue, [node]);
-    }
-    const additions = [...byQueue].flatMap(([queue, toAdd]) =>
-      startAdding(queue, toAdd, taskIds).map(async (addition, index) => {
-        const node = toAdd[index] as (typeof nodes)[number];
-        const result = await addition.catch((error: unknown) => error as Error);
-        results.set(node, result);
-        if (result instanceof Error) errors.set(keyOf(node), result);
-        else taskIds.set(keyOf(node), result.taskId);
-      }),
-    );
-    await Promise.all(additions);
+export async function addJobs(
+  queue: MeshQueue,
+  jobs: readonly NewJob[],
+  isFlow = false,
+): Promise<(string | Error)[]> {
+  const flowKeys = new Set(isFlow ? jobs.map((one) => one.queue.jobKey(one.jobId ?? "")) : []);
+  const parts = [{ jobs: [] as NewJob[], changes: [] as Change[], weight: 0, submissions: 0 }];
+  for (const job of jobs) {
+    let part = parts.at(-1) as (typeof parts)[number];
+    const submissions = job.job.opts.deduplication?.keepLastIfActive === true ? 2 : 1;
+    if (
+      part.weight > MAX_TRANSACTION_WEIGHT ||
+      part.submissions + submissions > TRANSACTION_LIMITS.submissions
+    )
+      parts.push((part = { jobs: [], changes: [], weight: 0, submissions: 0 }));
+    const changes = additionOf(job, part.jobs.push(job) - 1, flowKeys);
+    part.changes.push(...changes);
+    part.weight += weightOf(changes);
+    part.submissions += submissions;
   }
-  // BullMQ checks only the results of the roots, so it would not notice a missing child.
-  const [failure] = [...errors.values()].filter(
-    (error) => !("code" in error) || typeof error.code !== "number",
-  );
-  if (failure !== undefined) throw failure;
-  return nodes.map((node) => {
-    const result = results.get(node) as AddedJob | Error;
-    return result instanceof Error ? [result, 0] : [null, result.id];
-  });
-}
-
-/** @param parents the task IDs of parents that are known, by job key */
-function startAdding(
-  queue: MeshQueue,
-  jobs: readonly NewJob[],
-  parents: ReadonlyMap<string, string>,
-): Promise<AddedJob>[] {
-  for (const { job } of jobs) checkJob(queue, job);
-  const drafts = draftAll(queue, jobs, parents);
-  return jobs.map((_, index) => {
-    const previous = queue.lastSent;
-    let markSent = (): void => undefined;
-    queue.lastSent = new Promise<void>((resolve) => (markSent = resolve));
-    const send: Send = async (draft) => {
-      await previous;
-      const existing = submitDraft(queue, draft);
-      markSent();
-      return existing;
-    };
-    return drafts
-      .then((allDrafts) => addDraft(queue, allDrafts[index] as Draft | Error, send))
-      .finally(() => void previous.then(markSent));
-  });
-}
-
-async function addDraft(queue: MeshQueue, draft: Draft | Error, send: Send): Promise<AddedJob> {
-  if (draft instanceof Error) throw draft;
-  const { id, opts, parent } = draft.envelope;
-  const sendOnce: Send = async (toAdd) => {
-    const existing = await send(toAdd);
-    if (existing === undefined) return undefined;
-    if (parent !== undefined) await adoptChild(queue, existing, parent);
-    await queue.variables.publish({ event: "duplicated", jobId: id });
-    return existing;
-  };
-  if (opts.deduplication !== undefined) return addDeduplicated(queue, draft, sendOnce);
-  return { id, taskId: (await sendOnce(draft))?.id ?? draft.request.id };
-}
-
-/** Gives the jobs their IDs, and registers them with their parents. */
-async function draftAll(
-  queue: MeshQueue,
-  jobs: readonly NewJob[],
-  knownParents: ReadonlyMap<string, string>,
-): Promise<(Draft | Error)[]> {
-  const withoutIdCount = jobs.filter(({ jobId }) => !jobId).length;
-  const lookups = new Map<string, Promise<Parent | Error>>();
-  const parentOf = async ({
-    job: { parent, parentKey = "" },
-  }: NewJob): Promise<Parent | Error | undefined> => {
-    if (parent === undefined) return undefined;
-    const lookup = lookups.get(parentKey) ?? findParent(queue, parent, knownParents.get(parentKey));
-    lookups.set(parentKey, lookup);
-    const found = await lookup;
-    return found instanceof Error ? found : { ...parent, id: found.id, taskId: found.taskId };
-  };
-  const hasParents = jobs.some(({ job }) => job.parent !== undefined);
-  const [firstNumber, retention, parents] = await Promise.all([
-    withoutIdCount > 0 ? queue.numbers.allocate(withoutIdCount) : 0,
-    queue.settings.retentionFor(jobs.map(({ job }) => job.opts)),
-    hasParents ? Promise.all(jobs.map(parentOf)) : [],
-    queue.watchesReady,
-  ]);
-  let number = firstNumber - 1;
-  const drafts = jobs.map(({ job, jobId, parentKeyOpts }, index) => {
-    const parent = parents[index];
-    if (parent instanceof Error) return parent;
-    const envelope: Envelope = {
-      id: jobId || String((number += 1)),
-      name: job.name,
-      opts: job.opts,
-      timestamp: job.timestamp,
-      parent,
-      scheduler: job.repeatJobKey,
-      hasChildren: parentKeyOpts?.addToWaitingChildren === true || undefined,
-    };
-    return draftOf(queue, envelope, job.data, retention, !jobId);
-  });
-  if (hasParents)
-    await addDependencies(
-      queue,
-      drafts.filter((draft) => "envelope" in draft),
+  const sent = parts.map(async (part, index) => {
+    const isLast = index === parts.length - 1;
+    const changes = isFlow && isLast ? part.changes.concat(releasesOf(jobs)) : part.changes;
+    const queues = part.jobs.map((job) => job.queue);
+    return idsOf(
+      part.jobs,
+      await queue.adoption.withCounter(COUNTER_KEY, () => queue.transact(changes), queues),
     );
-  return drafts;
+  });
+  try {
+    return (await Promise.all(sent)).flat();
+  } catch (error) {
+    if (hasCode(error, "outcome_unknown"))
+      error.message =
+        "the job may or may not have been added; give it a jobId to add it again safely";
+    throw error;
+  }
+}
+
+/** Every job takes a number from its queue, unless its parent is missing. Only `addBulk` and `add` use the numbers. */
+function idsOf(
+  jobs: readonly NewJob[],
+  { number, reports }: TransactionResult,
+): (string | Error)[] {
+  const byTag = new Map(reports.map(({ tag, value }) => [tag, value]));
+  let nextNumber = number;
+  return jobs
+    .map((job, position) => [job, position * OUTCOME.count] as const)
+    .reverse()
+    .map(([{ job, jobId }, tag]) => {
+      if (byTag.has(tag + OUTCOME.missingParent))
+        return missingParent(job.parentKey ?? "", "addJob");
+      const ownId = jobId || String(nextNumber);
+      nextNumber -= 1;
+      if (byTag.has(tag + OUTCOME.otherParent)) return parentNotReplaceable(job.parentKey ?? "");
+      return byTag.get(tag + OUTCOME.deduplicated) ?? ownId;
+    })
+    .reverse();
+}
+
+/** The parents that the jobs name, other than each other and those that this process is running. */
+export function outsideParentsOf(jobs: readonly NewJob[]): (readonly [MeshQueue, string])[] {
+  if (jobs.every(({ job }) => job.parent === undefined)) return [];
+  const seen = new Set(jobs.map(({ queue, jobId = "" }) => queue.jobKey(jobId)));
+  return jobs.flatMap(({ queue, job: { parent, parentKey = "" } }) => {
+    if (parent === undefined || seen.has(parentKey)) return [];
+    seen.add(parentKey);
+    const [parentQueue, id] = [queue.qualifiedSibling(parent.queueKey), String(parent.id)];
+    return parentQueue.held.has(id) ? [] : [[parentQueue, id] as const];
+  });
 }

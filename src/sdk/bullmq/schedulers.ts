@@ -1,17 +1,28 @@
 // BullMQ's job schedulers. As in BullMQ, a scheduler always has one delayed job, and the worker that starts it
-// adds the next. A variable holds the template and the time of that job.
+// adds the next. A variable holds the template and the time of that job, and changes in the same transaction.
 import type { JobsOptions, RepeatableOptions } from "bullmq";
-import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
-import { iterationExists } from "./errors.js";
-import { isFinished, type StoredJob } from "./job-format.js";
-import { findTask, replaceJob } from "./jobs.js";
-import type { MeshQueue } from "./mesh-queue.js";
-import { keyOf } from "./names.js";
-import { checkJob, type Draft, draftOf, submitDraft } from "./submission.js";
-import { removeTasks } from "./task-removal.js";
-import { memberKey, type Stored } from "./variables.js";
+import { TaskState } from "../../gen/mesh/v1/task.js";
+import type { Change, Condition, VariableRef } from "../../gen/mesh/v1/transaction.js";
+import {
+  deleteTask,
+  exists,
+  hasRevision,
+  increment,
+  inState,
+  memberKey,
+  not,
+  when,
+  writeJson,
+} from "./changes.js";
+import { iterationExists, slotsBusy } from "./errors.js";
+import { isFinished, type Job } from "./job-format.js";
+import { type MeshQueue, prefixQuery, type Stored } from "./mesh-queue.js";
+import { COUNTER_KEY, keyOf } from "./names.js";
+import { checkOptions, draftOf } from "./producer.js";
 
 const SCHEDULER_PREFIX = "scheduler/";
+/** How many later slots BullMQ tries if the next one already has a job. */
+const MAX_SLOTS = 32;
 
 export interface Scheduler {
   readonly id: string;
@@ -21,15 +32,12 @@ export interface Scheduler {
   readonly template: JobsOptions;
   readonly iteration: number;
   readonly nextAtMs: number;
-  /** The job whose start added the next one. */
-  readonly producerId?: string | undefined;
 }
 
-export const schedulerKey = (id: string): string => memberKey(SCHEDULER_PREFIX, keyOf(id));
 const iterationId = (id: string, atMs: number): string => `repeat:${id}:${atMs}`;
 
-function isWaiting(task: Task | undefined): task is Task {
-  return task?.status === TaskStatus.SCHEDULED || task?.status === TaskStatus.PENDING;
+export function schedulerVariable(queue: MeshQueue, id: string): VariableRef {
+  return queue.variable(memberKey(SCHEDULER_PREFIX, keyOf(id)));
 }
 
 /** The first time after `nowMs` that is `offset` past a multiple of the interval. */
@@ -55,27 +63,26 @@ export function findScheduler(
   queue: MeshQueue,
   id: string,
 ): Promise<Stored<Scheduler> | undefined> {
-  return queue.variables.get({ key: schedulerKey(id) });
+  return queue.read(schedulerVariable(queue, id));
 }
 
 /** Returns the schedulers, sorted by the time of their next jobs. */
 export async function listSchedulers(queue: MeshQueue): Promise<Scheduler[]> {
-  const all = await queue.variables.list<Scheduler>({ key: SCHEDULER_PREFIX });
-  return all.map(({ value }) => value).sort((a, b) => a.nextAtMs - b.nextAtMs);
+  const all = await queue.list(queue.variable(SCHEDULER_PREFIX));
+  return all
+    .map(({ value }) => JSON.parse(value) as Scheduler)
+    .sort((a, b) => a.nextAtMs - b.nextAtMs);
 }
 
 export async function countSchedulers(queue: MeshQueue): Promise<number> {
-  return (await queue.variables.count({ key: SCHEDULER_PREFIX }))[0] ?? 0;
+  return (await queue.query(prefixQuery(queue.variable(SCHEDULER_PREFIX)))).count;
 }
 
 /** Whether the job is its scheduler's next iteration. Removing that job would stop the scheduler. */
-export async function isNextIteration(
-  queue: MeshQueue,
-  { task, envelope }: StoredJob,
-): Promise<boolean> {
-  if (envelope.scheduler === undefined || isFinished(task)) return false;
-  const scheduler = (await findScheduler(queue, envelope.scheduler))?.value;
-  return scheduler !== undefined && envelope.id === iterationId(scheduler.id, scheduler.nextAtMs);
+export async function isNextIteration(queue: MeshQueue, job: Job): Promise<boolean> {
+  if (job.envelope.scheduler === undefined || isFinished(job)) return false;
+  const scheduler = (await findScheduler(queue, job.envelope.scheduler))?.value;
+  return scheduler !== undefined && job.id === iterationId(scheduler.id, scheduler.nextAtMs);
 }
 
 /**
@@ -88,83 +95,54 @@ export async function upsertScheduler(
   patternAtMs: number,
   jobOptions: JobsOptions,
 ): Promise<[string, number]> {
-  checkJob(queue, { opts: jobOptions });
+  checkOptions(jobOptions);
   const { id, repeat } = definition;
   const { every } = repeat;
-  for (let stored = await findScheduler(queue, id); ;) {
-    const oldScheduler = stored?.value;
-    const nextAtMs = await nextTimeOf(queue, definition, oldScheduler, patternAtMs);
+  for (;;) {
+    const stored = await findScheduler(queue, id);
+    const old = stored?.value;
+    const previous = old && (await queue.findJob(iterationId(id, old.nextAtMs)));
+    const isUnstarted =
+      previous?.state === TaskState.DELAYED || previous?.state === TaskState.PENDING;
+    const unstartedAtMs = isUnstarted ? old?.nextAtMs : undefined;
+    const nowMs = Date.now();
+    let nextAtMs = patternAtMs;
+    if (every) {
+      const isSameInterval = old?.repeat.every === every;
+      nextAtMs = Math.floor(
+        isSameInterval ? (unstartedAtMs ?? nextInterval(old, nowMs)) : firstInterval(repeat, nowMs),
+      );
+    }
     const offset = every ? repeat.offset || nextAtMs % every : 0;
-    const iteration = oldScheduler?.iteration ?? 1;
-    const scheduler = { ...definition, repeat: { ...repeat, offset }, iteration, nextAtMs };
-    const { isWritten, current } = await queue.variables.replace(schedulerKey(id), stored, {
-      value: scheduler,
-    });
-    stored = current;
-    if (!isWritten) continue;
-    const draft = await iterationOf(queue, scheduler, jobOptions);
-    await addIteration(queue, scheduler, draft);
-    if (oldScheduler !== undefined && oldScheduler.nextAtMs !== nextAtMs)
-      await removeIteration(queue, oldScheduler);
-    return [draft.envelope.id, draft.envelope.opts.delay ?? 0];
+    for (
+      let slots = 0;
+      nextAtMs !== unstartedAtMs && (await queue.findJob(iterationId(id, nextAtMs)));
+      slots += 1
+    ) {
+      // Another process may have just added that job together with the scheduler, and the write will fail.
+      if ((await findScheduler(queue, id))?.revision !== stored?.revision) break;
+      if (every && slots < MAX_SLOTS) nextAtMs += every;
+      else if (every) throw slotsBusy();
+      // That occurrence was promoted and has started, so keep the one after it.
+      else if (unstartedAtMs !== undefined) nextAtMs = unstartedAtMs;
+      else throw iterationExists();
+    }
+    const scheduler = {
+      ...definition,
+      repeat: { ...repeat, offset },
+      iteration: old?.iteration ?? 1,
+      nextAtMs,
+    };
+    const replaced = isUnstarted
+      ? inState(queue.taskRef(previous.task.id), TaskState.DELAYED, TaskState.PENDING)
+      : undefined;
+    const conditions = replaced === undefined ? [] : [exists(replaced)];
+    if (nextAtMs !== unstartedAtMs)
+      conditions.push(not(exists(queue.jobRef(iterationId(id, nextAtMs)))));
+    const changes = replaced === undefined ? [] : [deleteTask(replaced)];
+    if (await storeWithJob(queue, scheduler, stored, jobOptions, conditions, changes))
+      return [iterationId(id, nextAtMs), Math.max(0, nextAtMs - nowMs)];
   }
-}
-
-async function nextTimeOf(
-  queue: MeshQueue,
-  { id, repeat }: Pick<Scheduler, "id" | "repeat">,
-  oldScheduler: Scheduler | undefined,
-  patternAtMs: number,
-): Promise<number> {
-  const { every } = repeat;
-  const previous = oldScheduler && (await findTask(queue, iterationId(id, oldScheduler.nextAtMs)));
-  // A missing job is about to be submitted by the replica that wrote the variable.
-  const unstartedAtMs =
-    previous === undefined || isWaiting(previous) ? oldScheduler?.nextAtMs : undefined;
-  let atMs = patternAtMs;
-  if (every) {
-    const isUnchanged = oldScheduler?.repeat.every === every;
-    atMs = Math.floor(
-      isUnchanged
-        ? (unstartedAtMs ?? nextInterval(oldScheduler, Date.now()))
-        : firstInterval(repeat, Date.now()),
-    );
-  }
-  while (atMs !== unstartedAtMs) {
-    const task = await findTask(queue, iterationId(id, atMs));
-    if (task === undefined) break;
-    // Another replica has just created the scheduler, and the write will fail.
-    if ((await findScheduler(queue, id))?.value.nextAtMs !== oldScheduler?.nextAtMs) break;
-    if (every) atMs += every;
-    // That occurrence was promoted and has started, so keep the one after it.
-    else if (unstartedAtMs !== undefined) atMs = unstartedAtMs;
-    else throw iterationExists();
-  }
-  return atMs;
-}
-
-/**
- * Submits or updates the next job. An upsert checks for the old job after it has written the variable, and
- * reads the variable after it has submitted the new job. Of two concurrent upserts, one therefore sees the
- * other.
- */
-async function addIteration(queue: MeshQueue, scheduler: Scheduler, draft: Draft): Promise<void> {
-  const { envelope, data, request } = draft;
-  const existing = await submitDraft(queue, draft);
-  const current = (await findScheduler(queue, scheduler.id))?.value;
-  if (current?.nextAtMs !== scheduler.nextAtMs) {
-    if (current?.producerId !== envelope.id) await removeIteration(queue, scheduler);
-    return;
-  }
-  // If the job has started meanwhile, its worker adds the next one from the new template.
-  if (!isWaiting(existing) || JSON.stringify(current) !== JSON.stringify(scheduler)) return;
-  const runAtMs = queue.session.clock.meshTimeOf(scheduler.nextAtMs);
-  await replaceJob(queue, existing.id, envelope, data, { priority: request.priority, runAtMs });
-}
-
-async function removeIteration(queue: MeshQueue, { id, nextAtMs }: Scheduler): Promise<void> {
-  const task = await findTask(queue, iterationId(id, nextAtMs));
-  if (isWaiting(task)) await removeTasks(queue, [task]);
 }
 
 /** Adds the job after `producerId`, which has just started. Returns its ID, or null if none is due. */
@@ -175,55 +153,75 @@ export async function advanceScheduler(
   jobOptions: JobsOptions,
   producerId: string | undefined,
 ): Promise<string | null> {
-  let stored = await findScheduler(queue, id);
-  while (stored !== undefined && producerId === iterationId(id, stored.value.nextAtMs)) {
-    const oldScheduler = stored.value;
-    const nextAtMs = oldScheduler.repeat.every
-      ? nextInterval(oldScheduler, Date.now())
-      : patternAtMs;
-    if (nextAtMs === oldScheduler.nextAtMs) return null;
-    const value = { ...oldScheduler, nextAtMs, iteration: oldScheduler.iteration + 1, producerId };
-    stored = (await queue.variables.replace(schedulerKey(id), stored, { value })).current;
+  for (;;) {
+    const stored = await findScheduler(queue, id);
+    if (stored === undefined || producerId !== iterationId(id, stored.value.nextAtMs)) return null;
+    const old = stored.value;
+    const nextAtMs = old.repeat.every ? nextInterval(old, Date.now()) : patternAtMs;
+    const jobId = iterationId(id, nextAtMs);
+    if ((await queue.findJob(jobId)) !== undefined) {
+      await queue.transact([queue.publish({ event: "duplicated", jobId })]);
+      return null;
+    }
+    const scheduler = { ...old, nextAtMs, iteration: old.iteration + 1 };
+    if (
+      await storeWithJob(
+        queue,
+        scheduler,
+        stored,
+        jobOptions,
+        [not(exists(queue.jobRef(jobId)))],
+        [],
+      )
+    )
+      return jobId;
   }
-  // The check also passes when the producing job runs again, in case its first worker failed before adding the
-  // next job.
-  if (stored === undefined || stored.value.producerId !== producerId) return null;
-  const draft = await iterationOf(queue, stored.value, jobOptions);
-  const { id: jobId } = draft.envelope;
-  if ((await submitDraft(queue, draft)) === undefined) return jobId;
-  await queue.variables.publish({ event: "duplicated", jobId });
-  return null;
 }
 
-async function iterationOf(
+/** Writes a scheduler and adds its next job. Returns false if the scheduler has changed, or a condition fails. */
+async function storeWithJob(
   queue: MeshQueue,
   scheduler: Scheduler,
+  stored: Stored<Scheduler> | undefined,
   options: JobsOptions,
-): Promise<Draft> {
-  const retention = await queue.settings.retentionFor([options]);
+  conditions: readonly Condition[],
+  changes: readonly Change[],
+): Promise<boolean> {
+  const variable = schedulerVariable(queue, scheduler.id);
   const id = iterationId(scheduler.id, scheduler.nextAtMs);
   const timestamp = Date.now();
   const opts = { ...options, jobId: id, delay: Math.max(0, scheduler.nextAtMs - timestamp) };
-  const envelope = { id, name: scheduler.repeat.name, opts, timestamp, scheduler: scheduler.id };
-  return draftOf(queue, envelope, scheduler.data, retention);
+  const draft = draftOf(
+    queue,
+    { id, name: scheduler.repeat.name, opts, timestamp, scheduler: scheduler.id },
+    scheduler.data,
+  );
+  const all = [
+    ...changes,
+    writeJson(variable, scheduler),
+    increment(queue.variable(COUNTER_KEY)),
+    ...draft.changes,
+  ];
+  const fields = { conditions: [hasRevision(variable, stored?.revision), ...conditions] };
+  return (await queue.adoption.withCounter(COUNTER_KEY, () => queue.transact(all, fields))).applied;
 }
 
 /** Returns whether the scheduler existed. */
 export async function removeScheduler(queue: MeshQueue, id: string): Promise<boolean> {
-  for (let stored = await findScheduler(queue, id); stored !== undefined;) {
-    const { isWritten, current } = await queue.variables.replace(schedulerKey(id), stored, {
-      value: undefined,
-    });
-    if (isWritten) {
-      const jobId = iterationId(id, stored.value.nextAtMs);
-      const task = await findTask(queue, jobId);
-      if (task?.status === TaskStatus.SCHEDULED && (await removeTasks(queue, [task])).size > 0)
-        await queue.variables.publish({ event: "removed", jobId, prev: "delayed" });
+  const variable = schedulerVariable(queue, id);
+  for (;;) {
+    const stored = await findScheduler(queue, id);
+    if (stored === undefined) return false;
+    const jobId = iterationId(id, stored.value.nextAtMs);
+    const job = inState(queue.jobRef(jobId), TaskState.DELAYED);
+    const removed = queue.publish({ event: "removed", jobId, prev: "delayed" });
+    const changes = [when([exists(job)], deleteTask(job), removed), writeJson(variable, undefined)];
+    if (
+      (await queue.transact(changes, { conditions: [hasRevision(variable, stored.revision)] }))
+        .applied
+    )
       return true;
-    }
-    stored = current;
   }
-  return false;
 }
 
 /** The fields from which BullMQ builds its description of a scheduler. */

@@ -1,11 +1,21 @@
 // The connection to the mesh that the BullMQ objects of one factory share.
 import type { RequestOf, ResponseOf, UnaryName } from "../../contract/operations.js";
+import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
+import type { QueryQueueRequest, QueryResult } from "../../gen/mesh/v1/query.js";
+import type {
+  Transaction,
+  TransactionResult,
+  TransactRequest,
+  TransactResponse,
+} from "../../gen/mesh/v1/transaction.js";
 import type { Queue } from "../../gen/mesh/v1/queue_service.js";
 import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
 import { WeightedSemaphore } from "../../platform/collections/weighted-semaphore.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
 import { toClientError, TaskmeshError } from "../../rpc/calls/client-errors.js";
 import { validateOptions, type Rule } from "../../rpc/calls/option-rules.js";
+import { MAX_RETRY_MS, TransactionSender } from "../../rpc/calls/transaction-sender.js";
+import { MeshRejection } from "../../rpc/calls/mesh-rejection.js";
 import type { WatchRequest, WatchStep } from "../../rpc/calls/task-watch.js";
 import { newOperation } from "../../rpc/transport/operation-id.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
@@ -18,15 +28,18 @@ import { CREDENTIAL_RULES, type Proofs } from "../client/credentials.js";
 import { connectionClosed } from "./errors.js";
 import { MeshClock } from "./mesh-clock.js";
 
-/** Connection options, as for a client, and the mapping of priorities. */
+/** Connection options, as for a client. */
 export type BackendOptions = MeshPlace &
   Proofs & {
     /**
-     * Maps a job's priority to one of the nine levels, from 1 (first) to 9. Jobs on one level run in the order
-     * in which they were added. Default: 1 to 9 are unchanged, and any other priority is rejected.
+     * Maps a job's priority to the one that orders it. Default: it is unchanged.
+     * @deprecated The backend supports BullMQ's whole range of priorities.
      */
     readonly priority?: ((priority: number) => number) | undefined;
-    /** How long a call is retried while the mesh is unavailable, in milliseconds. Default: 10,000. */
+    /**
+     * How long a call is retried while the mesh is unavailable, in milliseconds. The calls of an active job are
+     * retried for ten minutes. Default: 10,000.
+     */
     readonly timeoutMs?: number | undefined;
   };
 
@@ -35,7 +48,7 @@ const RULES = {
   nodes: ANY,
   gateway: ANY,
   registry: ANY,
-  priority: [(value) => typeof value === "function", "must be a function that returns 1 to 9"],
+  priority: [(value) => typeof value === "function", "must be a function that returns a priority"],
   timeoutMs: CALL_RULES.timeoutMs,
   ...CREDENTIAL_RULES,
 } satisfies Record<string, Rule>;
@@ -52,6 +65,7 @@ export function hasCode(error: unknown, ...codes: readonly string[]): error is T
 
 /** Applications start thousands of calls at once, which Redis queues and a node would reject. */
 const MAX_CALLS = 256;
+const DEFAULT_TIMEOUT_MS = 10_000;
 
 type CallName = Exclude<UnaryName, "submitTask" | "submitTasks">;
 
@@ -60,7 +74,8 @@ export class Session {
   readonly clock = new MeshClock();
   readonly #connection: Connection;
   readonly #callSlots = new WeightedSemaphore(MAX_CALLS);
-  readonly #inFlight = new Set<Promise<unknown>>();
+  readonly #sender: TransactionSender;
+  readonly #patientSender: TransactionSender;
   #refCount = 0;
   #isClosed = false;
   #ready: Promise<void> | undefined;
@@ -69,6 +84,23 @@ export class Session {
   constructor(options: BackendOptions) {
     this.options = options;
     this.#connection = lazyConnection(options);
+    const call = (request: TransactRequest): Promise<TransactResponse> =>
+      this.#observingClock(
+        this.#run(() => this.#connection.mesh.call("transact", request, { retryForMs: 0 })),
+      );
+    this.#sender = new TransactionSender({ call, timeoutMs: this.timeoutMs });
+    this.#patientSender = new TransactionSender({ call, timeoutMs: MAX_RETRY_MS });
+  }
+
+  get timeoutMs(): number {
+    return this.options.timeoutMs ?? DEFAULT_TIMEOUT_MS;
+  }
+
+  /** The rank of a task for a job's priority. A job without a priority starts first. */
+  rankOf(priority = 0): number {
+    const rank = priority === 0 ? 0 : (this.options.priority?.(priority) ?? priority);
+    if (Number.isInteger(rank) && rank >= 0 && rank <= TRANSACTION_LIMITS.rank) return rank;
+    throw new TypeError(`priority must be an integer from 0 to 2097152, but is ${rank}`);
   }
 
   get isClosed(): boolean {
@@ -83,21 +115,11 @@ export class Session {
     this.#refCount += 1;
     return async () => {
       this.#refCount -= 1;
-      while (this.#refCount === 0 && this.#inFlight.size > 0)
-        await Promise.allSettled(this.#inFlight);
       if (this.#refCount > 0 || this.#isClosed) return;
       this.#isClosed = true;
       this.#connection.stop();
       (await this.#prepared?.catch(() => undefined))?.credentials.close();
     };
-  }
-
-  /** Keeps the connection open until the work has finished. */
-  track<T>(work: Promise<T>): Promise<T> {
-    const done = (): boolean => this.#inFlight.delete(work);
-    this.#inFlight.add(work);
-    work.then(done, done);
-    return work;
   }
 
   /** Resolves once a node has responded. After a failure, the next call tries again. */
@@ -128,12 +150,22 @@ export class Session {
     }
   }
 
-  /** Also updates `clock` from the response. */
-  async getQueue(name: string, linearizable: boolean): Promise<Queue> {
-    const sentAtMs = monotonicMs();
-    const { queue, nowMs } = await this.call("getQueue", { name, linearizable });
-    if (nowMs !== undefined) this.clock.observe(nowMs, sentAtMs);
-    return requirePresent(queue);
+  async getQueue(name: string): Promise<Queue> {
+    return requirePresent((await this.call("getQueue", { name, linearizable: true })).queue);
+  }
+
+  async query(request: QueryQueueRequest): Promise<QueryResult[]> {
+    return (await this.#observingClock(this.call("queryQueue", request))).results;
+  }
+
+  /**
+   * Queues a transaction synchronously, and rejects if it is invalid.
+   * @param isPatient retries for as long as the mesh can detect a repeat, instead of `timeoutMs`
+   */
+  async transact(transaction: Transaction, isPatient: boolean): Promise<TransactionResult> {
+    const result = await (isPatient ? this.#patientSender : this.#sender).send(transaction);
+    if (result.rejected !== undefined) throw toClientError(new MeshRejection(result.rejected));
+    return result;
   }
 
   /** Makes a call that takes effect once, however often it is sent. */
@@ -150,6 +182,13 @@ export class Session {
 
   watch(request: WatchRequest, signal: AbortSignal): AsyncIterable<WatchStep> {
     return this.#connection.mesh.watch(request, signal);
+  }
+
+  async #observingClock<T extends { readonly nowMs: number }>(call: Promise<T>): Promise<T> {
+    const sentAtMs = monotonicMs();
+    const response = await call;
+    this.clock.observe(response.nowMs, sentAtMs);
+    return response;
   }
 
   async #run<T>(call: () => Promise<T>): Promise<T> {

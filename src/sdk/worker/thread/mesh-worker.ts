@@ -52,6 +52,11 @@ export interface MeshWorkerOptions {
   readonly onAttemptsEnded?: (attempts: readonly AttemptEnding[]) => void;
   /** See `WorkerAgentOptions`. */
   readonly isReportAwaited?: () => boolean;
+  /**
+   * Keeps attempts for the rest of the lease when the connections to all witnesses break, although a witness that is
+   * still alive may report this process as dead.
+   */
+  readonly outlivesWitnesses?: boolean;
 }
 
 type Availability = Pick<ExternalWorkerHello, "stuck" | "draining" | "paused" | "slots">;
@@ -256,7 +261,9 @@ export class MeshWorker {
         dial: grpcDialer(this.#options.mesh.channel),
         monotonicMs: () => performance.now(),
         onEstablished: resolve,
-        onUncovered: () => agent.disconnected(),
+        onUncovered: () => {
+          if (this.#options.outlivesWitnesses !== true) agent.disconnected();
+        },
       });
     });
   }

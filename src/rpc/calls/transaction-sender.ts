@@ -1,0 +1,143 @@
+// Sends transactions in call order, exactly once each. Those that arrive together share a call, and several calls
+// are in flight at a time. A call that fails is sent again with the same sequence, so the mesh can keep the order and
+// detect a repeat.
+import { randomUUID } from "node:crypto";
+import pRetry from "p-retry";
+import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
+import type {
+  Change,
+  Transaction,
+  TransactionResult,
+  TransactRequest,
+  TransactResponse,
+} from "../../gen/mesh/v1/transaction.js";
+import { UnavailableError } from "./client-errors.js";
+
+const MAX_CALLS_IN_FLIGHT = 2;
+/** A call's first transaction may exceed it. */
+const MAX_CALL_WEIGHT = 512 * 1_024;
+/** What a change costs apart from its text, in bytes. */
+const CHANGE_WEIGHT = 100;
+const BACKOFF = { retries: Infinity, minTimeout: 20, maxTimeout: 500, randomize: true };
+/** Leaves a margin for the last try. */
+export const MAX_RETRY_MS = TRANSACTION_LIMITS.resendMs - 300_000;
+
+export interface TransactionSenderOptions {
+  /** Makes one try. It must reject with an `UnavailableError` if another may succeed. */
+  readonly call: (request: TransactRequest) => Promise<TransactResponse>;
+  /** How long a transaction waits while no call succeeds, up to `MAX_RETRY_MS`. */
+  readonly timeoutMs: number;
+}
+
+interface Waiting {
+  readonly transaction: Transaction;
+  readonly sinceMs: number;
+  readonly resolve: (result: TransactionResult) => void;
+  readonly reject: (error: unknown) => void;
+}
+
+/** Estimates the size of changes, in bytes. */
+export function weightOf(changes: readonly Change[]): number {
+  let weight = 0;
+  for (const { kind } of changes) {
+    weight += CHANGE_WEIGHT;
+    if (kind?.$case === "branch") weight += weightOf(kind.value.changes);
+    else if (kind?.$case === "submit") weight += kind.value.task?.value.data.length ?? 0;
+    else if (kind?.$case === "edit") weight += kind.value.data?.length ?? 0;
+    else if (kind?.$case === "publish") weight += kind.value.text.length;
+    else if (kind?.$case === "set" && kind.value.value?.$case === "text")
+      weight += kind.value.value.value.length;
+  }
+  return weight;
+}
+
+export class TransactionSender {
+  readonly #options: TransactionSenderOptions;
+  readonly #session = randomUUID();
+  #waiting: Waiting[] = [];
+  /** The sequences of the calls in flight, in ascending order. */
+  readonly #inFlight = new Set<number>();
+  #lastSequence = 0;
+  #lastSuccessMs = 0;
+  #isFlushScheduled = false;
+
+  constructor(options: TransactionSenderOptions) {
+    this.#options = options;
+  }
+
+  /** @throws UnavailableError "outcome_unknown" if the transaction may have been applied */
+  send(transaction: Transaction): Promise<TransactionResult> {
+    this.#scheduleFlush();
+    return new Promise((resolve, reject) => {
+      this.#waiting.push({ transaction, sinceMs: performance.now(), resolve, reject });
+    });
+  }
+
+  get #settledThrough(): number {
+    return (this.#inFlight.values().next().value ?? this.#lastSequence + 1) - 1;
+  }
+
+  #scheduleFlush(): void {
+    if (this.#isFlushScheduled) return;
+    this.#isFlushScheduled = true;
+    setImmediate(() => {
+      this.#isFlushScheduled = false;
+      while (
+        this.#waiting.length > 0 &&
+        this.#lastSequence - this.#settledThrough < MAX_CALLS_IN_FLIGHT
+      )
+        void this.#sendCall(this.#takeCall());
+    });
+  }
+
+  #takeCall(): Waiting[] {
+    let weight = 0;
+    const end = this.#waiting.findIndex(({ transaction: { changes, attempt } }, position) => {
+      const outcome = attempt?.outcome;
+      weight +=
+        CHANGE_WEIGHT +
+        weightOf(changes) +
+        (outcome?.$case === "completed" ? outcome.value.length : 0);
+      return position > 0 && weight > MAX_CALL_WEIGHT;
+    });
+    return this.#waiting.splice(0, end < 0 ? Infinity : end);
+  }
+
+  async #sendCall(items: readonly Waiting[]): Promise<void> {
+    const { call, timeoutMs } = this.#options;
+    const sequence = (this.#lastSequence += 1);
+    const transactions = items.map(({ transaction }) => transaction);
+    const sinceMs = items.at(-1)?.sinceMs ?? 0;
+    let unknownOutcome: unknown;
+    this.#inFlight.add(sequence);
+    try {
+      const { results } = await pRetry(
+        () =>
+          call({
+            transactions,
+            session: this.#session,
+            sequence,
+            settledThrough: this.#settledThrough,
+          }),
+        {
+          ...BACKOFF,
+          shouldRetry: ({ error }) => {
+            if (!(error instanceof UnavailableError)) return false;
+            if (error.code === "outcome_unknown") unknownOutcome = error;
+            return (
+              performance.now() <
+              Math.max(sinceMs, this.#lastSuccessMs) + Math.min(timeoutMs, MAX_RETRY_MS)
+            );
+          },
+        },
+      );
+      this.#lastSuccessMs = performance.now();
+      for (const [position, result] of results.entries()) items[position]?.resolve(result);
+    } catch (error) {
+      for (const { reject } of items) reject(unknownOutcome ?? error);
+    } finally {
+      this.#inFlight.delete(sequence);
+      if (this.#waiting.length > 0) this.#scheduleFlush();
+    }
+  }
+}
