@@ -3,7 +3,13 @@
 import assert from "node:assert/strict";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
-import { createPostgresBackend, Queue, setDefaultBackendFactory, Worker } from "bullmq";
+import {
+  createPostgresBackend,
+  FlowProducer,
+  Queue,
+  setDefaultBackendFactory,
+  Worker,
+} from "bullmq";
 import { taskmeshBackend } from "taskmesh/bullmq";
 
 const {
@@ -17,12 +23,22 @@ if (nodes !== undefined) setDefaultBackendFactory(taskmeshBackend({ nodes }));
 if (postgres !== undefined) setDefaultBackendFactory(createPostgresBackend);
 const connection = postgres ?? redis;
 
-/** @typedef {{name: string, jobs: number, concurrency: number}} Request */
+/** @typedef {"plain" | "ids" | "deduplication" | "limiter" | "flows"} Variant */
+/** @typedef {{name: string, variant?: Variant, jobs: number, concurrency: number, queues: number}} Request */
 
 const BATCH = 500;
+/** A parent and its children. */
+const FLOW_JOBS = 5;
+const LIMITER = { max: 1_000_000, duration: 1_000 };
+const LISTED_JOBS = 10;
+const LIST_CALLS = 101;
+/** A slow list is called fewer times. */
+const LIST_BUDGET_MS = 3_000;
 const POLL_MS = 5;
-const TIMEOUT_MS = 120_000;
-const COMMANDS = { backlog, stream, add, hold, held };
+const TIMEOUT_MS = 300_000;
+const COMMANDS = { backlog, stream, list, idle, errors, add, hold, held };
+/** `error` events of the queues and workers that `idle` has opened. */
+let errorEvents = 0;
 /** Jobs that `hold` has started. */
 let startedJobs = 0;
 
@@ -33,38 +49,84 @@ for await (const line of createInterface(process.stdin)) {
 process.exit();
 
 /** Adds all jobs in batches, and then starts a worker. @param {Request} request */
-async function backlog({ name, jobs, concurrency }) {
-  const queue = await openQueue(name);
-  const added = await measureRate(jobs, () => addBulk(queue, jobs));
-  const worker = await createIdleWorker(name, concurrency);
+async function backlog(request) {
+  const { queue, jobs, addAll, close } = await openProducer(request);
+  const added = await measureRate(jobs, addAll);
+  const worker = await createIdleWorker(request);
   const completed = await measureRate(jobs, () => runToCompletion(queue, worker, jobs));
-  await Promise.all([worker.close(), queue.close()]);
-  return { "added per s": added, "completed per s": completed };
+  await Promise.all([worker.close(), close()]);
+  return { "addBulk, added per s": added, "backlog, completed per s": completed };
 }
 
 /** Adds jobs one by one, from `concurrency` callers, while a worker runs. @param {Request} request */
-async function stream({ name, jobs, concurrency }) {
-  const queue = await openQueue(name);
-  const worker = await createIdleWorker(name, concurrency);
+async function stream(request) {
+  const { queue, jobs, items, addOne, close } = await openProducer(request);
+  const worker = await createIdleWorker(request);
   let count = 0;
   const produce = async () => {
-    while (count < jobs) await queue.add("job", { n: (count += 1) });
+    while (count < items) await addOne((count += 1));
   };
   const completed = await measureRate(jobs, () =>
     Promise.all([
       runToCompletion(queue, worker, jobs),
-      ...Array.from({ length: concurrency }, produce),
+      ...Array.from({ length: request.concurrency }, produce),
     ]),
   );
-  await Promise.all([worker.close(), queue.close()]);
-  return { "completed per s": completed };
+  await Promise.all([worker.close(), close()]);
+  return { "add while a worker runs, completed per s": completed };
+}
+
+/**
+ * Lists the ten waiting jobs of a queue whose older jobs are all prioritized. Then fails every job, and lists
+ * the oldest failure.
+ * @param {Request} request
+ */
+async function list({ name, jobs, concurrency }) {
+  const queue = await openQueue(name);
+  const jobOf = (/** @type {number} */ n) => ({
+    name: "job",
+    data: { n },
+    opts: n < jobs - LISTED_JOBS ? { priority: 1 } : {},
+  });
+  await inBatches(jobs, BATCH, (numbers) => queue.addBulk(numbers.map(jobOf)));
+  const waitingMs = await measureListMs(LISTED_JOBS, () => queue.getWaiting(0, LISTED_JOBS - 1));
+  let failures = 0;
+  const worker = new Worker(name, () => Promise.reject(new Error("failed")), {
+    connection,
+    concurrency,
+  });
+  worker.on("failed", () => (failures += 1));
+  await waitUntil(
+    "the jobs have failed",
+    async () => failures >= jobs && (await queue.getFailedCount()) === jobs,
+  );
+  await worker.close();
+  const failedMs = await measureListMs(1, () => queue.getFailed(-1, -1));
+  await queue.close();
+  return { "getWaiting(0, 9)": waitingMs, "getFailed(-1, -1)": failedMs };
+}
+
+/** Opens all queues and their workers together, as an application does at startup. @param {Request} request */
+async function idle({ name, queues }) {
+  const opened = Array.from({ length: queues }, (_, at) => [
+    new Queue(`${name}-${at}`, { connection }).on("error", () => (errorEvents += 1)),
+    new Worker(`${name}-${at}`, async () => undefined, { connection }).on(
+      "error",
+      () => (errorEvents += 1),
+    ),
+  ]);
+  await Promise.all(opened.flat().map((one) => one.waitUntilReady()));
+}
+
+async function errors() {
+  return { "error events": errorEvents };
 }
 
 /** @param {Request} request */
-async function add({ name, jobs }) {
-  const queue = await openQueue(name);
-  await addBulk(queue, jobs);
-  await queue.close();
+async function add(request) {
+  const { addAll, close } = await openProducer(request);
+  await addAll();
+  await close();
 }
 
 /** Starts a worker whose jobs never finish. @param {Request} request */
@@ -85,19 +147,52 @@ async function openQueue(name) {
   return queue;
 }
 
-/** @param {Queue} queue @param {number} jobs */
-async function addBulk(queue, jobs) {
-  for (let from = 0; from < jobs; from += BATCH) {
-    const length = Math.min(BATCH, jobs - from);
-    await queue.addBulk(
-      Array.from({ length }, (_, at) => ({ name: "job", data: { n: from + at } })),
-    );
-  }
+/** Adds items, which are jobs or whole flows. The number of jobs is rounded up to whole items. @param {Request} request */
+async function openProducer({ name, variant, jobs }) {
+  const queue = await openQueue(name);
+  const flows = variant === "flows" ? new FlowProducer({ connection }) : undefined;
+  await flows?.waitUntilReady();
+  const itemJobs = flows === undefined ? 1 : FLOW_JOBS;
+  const items = Math.ceil(jobs / itemJobs);
+  const optionsOf = (/** @type {number} */ n) => ({
+    ...(variant === "ids" && { jobId: `job-${n}` }),
+    ...(variant === "deduplication" && { deduplication: { id: `key-${n}` } }),
+  });
+  const jobOf = (/** @type {number} */ n) => ({ name: "job", data: { n }, opts: optionsOf(n) });
+  const flowOf = (/** @type {number} */ n) => {
+    const node = () => ({ name: "job", queueName: name, data: { n } });
+    return { ...node(), children: Array.from({ length: FLOW_JOBS - 1 }, node) };
+  };
+  return {
+    queue,
+    items,
+    jobs: items * itemJobs,
+    addOne: (/** @type {number} */ n) =>
+      flows?.add(flowOf(n)) ?? queue.add("job", { n }, optionsOf(n)),
+    addAll: () =>
+      inBatches(
+        items,
+        BATCH / itemJobs,
+        (numbers) => flows?.addBulk(numbers.map(flowOf)) ?? queue.addBulk(numbers.map(jobOf)),
+      ),
+    close: () => Promise.all([queue.close(), flows?.close()]),
+  };
 }
 
-/** @param {string} name @param {number} concurrency */
-async function createIdleWorker(name, concurrency) {
-  const options = { connection, concurrency, autorun: false };
+/** @param {number} count @param {number} size @param {(numbers: number[]) => Promise<unknown>} addBatch */
+async function inBatches(count, size, addBatch) {
+  for (let from = 0; from < count; from += size)
+    await addBatch(Array.from({ length: Math.min(size, count - from) }, (_, at) => from + at));
+}
+
+/** @param {Request} request */
+async function createIdleWorker({ name, variant, concurrency }) {
+  const options = {
+    connection,
+    concurrency,
+    autorun: false,
+    ...(variant === "limiter" && { limiter: LIMITER }),
+  };
   const worker = new Worker(name, async (job) => /** @type {unknown} */ (job.data), options);
   await worker.waitUntilReady();
   return worker;
@@ -124,6 +219,18 @@ async function measureRate(jobs, work) {
   const startMs = performance.now();
   await work();
   return (1_000 * jobs) / (performance.now() - startMs);
+}
+
+/** Returns the median time of a call. @param {number} length @param {() => Promise<unknown[]>} read */
+async function measureListMs(length, read) {
+  const deadlineMs = performance.now() + LIST_BUDGET_MS;
+  const timesMs = [];
+  do {
+    const startMs = performance.now();
+    assert.equal((await read()).length, length);
+    timesMs.push(performance.now() - startMs);
+  } while (timesMs.length < LIST_CALLS && performance.now() < deadlineMs);
+  return timesMs.toSorted((a, b) => a - b)[Math.floor(timesMs.length / 2)];
 }
 
 /** @param {string} description @param {() => boolean | Promise<boolean>} condition */
