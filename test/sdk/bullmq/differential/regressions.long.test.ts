@@ -1,0 +1,277 @@
+// Programs that once lost jobs or hung on a mesh. Each runs on Redis too, which confirms its expectations.
+import { setTimeout as sleep } from "node:timers/promises";
+import { Queue, QueueEvents } from "bullmq";
+import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
+import { waitFor } from "../../../support/wait-for.js";
+import {
+  Application,
+  gate,
+  HOUR_MS,
+  namesOf,
+  type TestJob,
+  waitForCounts,
+} from "../application.js";
+import { Backend } from "./backends.js";
+import { runEpisode } from "./episodes.js";
+
+/** These durations are the faults themselves, not waits for an outcome. */
+const OUTAGE_MS = 2_000;
+const BLOCKED_MS = 6_000;
+
+const range = (length: number) => Array.from({ length }, (_, index) => index);
+
+describe.for([
+  { name: "Redis", start: () => Backend.onRedis({ appendOnly: true }) },
+  { name: "a mesh", start: () => Backend.onMesh(3) },
+])("on $name", { timeout: 60_000 }, ({ start }) => {
+  let backend: Backend;
+  let app: Application;
+  let queues = 0;
+
+  beforeAll(async () => {
+    backend = await start();
+  }, 300_000);
+
+  afterAll(() => backend.close());
+
+  beforeEach(({ onTestFinished }) => {
+    backend.select();
+    const current = (app = new Application(`regression-${++queues}`, backend.connection));
+    onTestFinished(async () => {
+      await Promise.all([backend.kill(), current.close()]);
+    }, 10_000);
+  });
+
+  test("a job that is added while its namesake is being removed survives", async () => {
+    const queue = app.queue();
+    await queue.add("old", {}, { jobId: "a" });
+
+    await Promise.all([queue.remove("a"), queue.add("new", {}, { jobId: "a" })]);
+
+    expect(namesOf(await queue.getJobs())).toEqual(["new"]);
+  });
+
+  test("concurrent changes of two global limits both apply", async () => {
+    const queue = app.queue();
+
+    await Promise.all([queue.setGlobalConcurrency(3), queue.setGlobalRateLimit(5, 1_000)]);
+
+    expect(await queue.getMeta()).toMatchObject({ concurrency: 3, max: 5, duration: 1_000 });
+  });
+
+  test.for([0, 1])(
+    "concurrent adds share a deduplication ID if add %i has a job ID",
+    { timeout: 15_000 },
+    async (position) => {
+      const queue = app.queue();
+      const add = (index: number) =>
+        queue.add("a", index, {
+          deduplication: { id: "d" },
+          ...(index === position && { jobId: "own" }),
+        });
+
+      const jobs = [...(await Promise.all([add(0), add(1)])), await add(2)];
+
+      expect(jobs.map(({ id }) => id)).toEqual(range(3).map(() => (position === 0 ? "own" : "1")));
+      expect((await queue.getJobs()).map(({ data }) => data)).toEqual([0]);
+    },
+  );
+
+  test("blocked and resumed listeners receive the results of removed jobs", async () => {
+    const [queue, events, blocked] = [app.queue(), await app.events(), backend.remote("listener")];
+    const recorded = () => blocked.request<[string, object][]>("recorded", app.name);
+    let lastEventId = "";
+    events.on("cleaned", (_, id) => (lastEventId = id));
+    await blocked.request("listen", app.name);
+    await waitFor("both listeners receive events", async () => {
+      await queue.clean(HOUR_MS, 1);
+      return (await recorded()).length > 0 && lastEventId !== "";
+    });
+    const live: unknown[] = [];
+    events.on("completed", (event) => live.push(event));
+    const expected = range(10).map((n) => ({ jobId: `j${n}`, returnvalue: n }));
+
+    blocked.suspend();
+    for (const n of range(10)) await queue.add("a", n, { jobId: `j${n}`, removeOnComplete: true });
+    app.worker(({ data }) => Promise.resolve(data));
+    await expect.poll(() => live).toMatchObject(expected);
+    await sleep(BLOCKED_MS);
+    blocked.resume();
+    const resumed = new QueueEvents(app.name, { connection: app.connection, lastEventId });
+    const replayed: unknown[] = [];
+    resumed.on("completed", (event) => replayed.push(event));
+
+    const received = async () => ({
+      replayed,
+      blocked: (await recorded()).flatMap(([name, event]) => (name === "completed" ? [event] : [])),
+    });
+    await expect
+      .poll(received)
+      .toMatchObject({ replayed: expected, blocked: expected })
+      .finally(() => resumed.close());
+  });
+
+  test("a worker's removeOnFail spares jobs that opt out, and ends with the worker", async () => {
+    const queue = app.queue();
+    const fail = () => Promise.reject(new Error("no"));
+    const failures: string[] = [];
+    const run = async (options: object, count: number) => {
+      const worker = app.worker(fail, options);
+      worker.on("failed", (job) => failures.push(job?.name ?? ""));
+      await waitFor(`${count} jobs have failed`, () => failures.length === count);
+      await worker.close();
+    };
+    await queue.add("kept", {}, { removeOnFail: false });
+    await queue.add("removed", {});
+    await run({ removeOnFail: { count: 0 } }, 2);
+    await queue.add("later", {});
+    await run({}, 3);
+
+    // The fault is a delayed deletion, so there is no condition to wait for.
+    await sleep(backend.mesh ? BLOCKED_MS : 0);
+
+    expect(namesOf(await queue.getFailed())).toEqual(["later", "kept"]);
+  });
+
+  test("300 concurrent debounced adds run once, with the last version", async () => {
+    const queue = app.queue();
+    const versions: unknown[] = [];
+    await app.worker(({ data }) => Promise.resolve(versions.push(data))).waitUntilReady();
+    const deduplication = { id: "d", ttl: 2_000, extend: true, replace: true };
+
+    await Promise.all(
+      range(300).map((n) => queue.add("a", n + 1, { delay: 2_000, deduplication })),
+    );
+
+    await waitForCounts(queue, { delayed: 0, waiting: 0, active: 0 });
+    expect(versions).toEqual([300]);
+  });
+
+  test("the flows of killed producers are complete or absent", async () => {
+    for (const afterMs of range(8)) {
+      const episode = { name: "killedProducer", call: "flow", size: 50, afterMs } as const;
+      const own = new Application(`${app.name}-${afterMs}`, app.connection);
+
+      const outcome = await runEpisode(episode, own, backend).finally(() => own.close());
+
+      expect(outcome).toEqual({ partial: [], unlisted: 0 });
+    }
+  });
+
+  test("a short list does not download the rest of the queue", async () => {
+    const [queue, reader] = [app.queue(), backend.remote("peer")];
+    const add = (count: number, opts = {}) =>
+      queue.addBulk(range(count).map(() => ({ name: "a", data: "x".repeat(200), opts })));
+    await add(500);
+    const worker = app.worker(() => Promise.reject(new Error("no")), { concurrency: 50 });
+    await waitForCounts(queue, { failed: 500 });
+    await worker.close();
+    await add(2_000, { priority: 1 });
+    await add(10);
+    await reader.request("call", app.name, {}, "count");
+    const read = async (...call: unknown[]) => {
+      const before = await reader.request<number>("bytesRead");
+      const { length } = await reader.request<unknown[]>("call", app.name, {}, ...call);
+      return { length, bytes: (await reader.request<number>("bytesRead")) - before };
+    };
+
+    const lists = [await read("getWaiting", 0, 9), await read("getFailed", -1, -1)];
+
+    expect(lists.map(({ length }) => length)).toEqual([10, 1]);
+    for (const { bytes } of lists) {
+      expect(bytes).toBeGreaterThan(0);
+      expect.soft(bytes).toBeLessThan(30_000);
+    }
+  });
+
+  test("deduplication.reschedule moves the delayed job", async () => {
+    const queue = app.queue();
+    const deduplication = { id: "d", reschedule: true };
+    const { id = "" } = await queue.add("first", {}, { delay: HOUR_MS, deduplication });
+
+    await queue.add("second", {}, { delay: 2 * HOUR_MS, deduplication });
+
+    expect(await queue.getJob(id)).toMatchObject({ name: "first", delay: 2 * HOUR_MS });
+  });
+
+  test("a job fails if its processor throws an object with a numeric message", async () => {
+    const queue = app.queue();
+    const { id = "" } = await queue.add("a", {});
+
+    const error = { message: 404 } as unknown as Error;
+    app.worker(() => Promise.reject(error));
+
+    await expect.poll(() => queue.getJobState(id)).toBe("failed");
+    expect((await queue.getJob(id))?.failedReason).toBe("404");
+  });
+
+  test("200 queues with workers and listeners start without an error event", async () => {
+    const { connection } = app;
+    const errors: string[] = [];
+    const names = range(200).map((n) => `${app.name}-${n}`);
+    const queues = names.map((name) => new Queue(name, { connection }));
+    const listeners = names.map((name) => new QueueEvents(name, { connection }));
+    let completed = 0;
+    const workers = names.map((name) => app.worker(() => Promise.resolve(++completed), {}, name));
+    for (const one of [...queues, ...listeners, ...workers] as NodeJS.EventEmitter[]) {
+      one.on("error", ({ message }: Error) => errors.push(message));
+    }
+
+    try {
+      await Promise.all(queues.map((queue) => queue.add("a", {})));
+      await waitFor("every job has run", () => completed === names.length);
+      expect(errors).toEqual([]);
+    } finally {
+      await Promise.all([...queues, ...listeners].map((one) => one.close()));
+    }
+  });
+
+  test("a processor's calls wait while Redis restarts", async () => {
+    const queue = app.queue();
+    const calls: Record<string, (job: TestJob) => Promise<unknown>> = {
+      updateProgress: (job) => job.updateProgress(50),
+      updateData: (job) => job.updateData("new"),
+      log: (job) => job.log("line"),
+      getState: (job) => job.getState(),
+      add: () => queue.add("later", {}, { delay: HOUR_MS, jobId: "later" }),
+    };
+    const names = Object.keys(calls);
+    let [started, isRestarted] = [0, false];
+    const run = async (job: TestJob) => {
+      started += 1;
+      while (!isRestarted) await Promise.all([calls[job.name]?.(job), sleep(20)]);
+    };
+    app.worker(run, { concurrency: names.length });
+    await queue.addBulk(names.map((name) => ({ name, data: {} })));
+    await waitFor("the jobs have started", () => started === names.length);
+
+    await backend.restartRedis(OUTAGE_MS).finally(() => (isRestarted = true));
+
+    await waitForCounts(queue, { active: 0, waiting: 0 });
+    const failures = (await queue.getFailed()).map((job) => `${job.name}: ${job.failedReason}`);
+    expect(failures).toEqual([]);
+    expect(started).toBe(names.length);
+  });
+
+  test("a job keeps its lock while all servers restart", async () => {
+    const queue = app.queue();
+    const finish = gate();
+    const runs: string[] = [];
+    const run = async ({ name }: { name: string }) => {
+      runs.push(name);
+      if (name === "long") await finish.opened;
+    };
+    app.worker(run, { concurrency: 3 });
+    await queue.add("long", {});
+    await waitFor("the job has started", () => runs.length > 0);
+
+    await backend.restartServers();
+    // A job that has lost its lock would start before this one.
+    await queue.add("probe", {}, { delay: OUTAGE_MS });
+    await waitFor("the worker has reconnected", () => runs.includes("probe"));
+    finish.open();
+
+    await waitForCounts(queue, { completed: 2 });
+    expect(runs).toEqual(["long", "probe"]);
+  });
+});
