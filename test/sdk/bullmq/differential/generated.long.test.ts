@@ -9,10 +9,10 @@ import { generateProgram, type Program } from "./generator.js";
 import { Interpreter, settle } from "./interpreter.js";
 import { firstDifference, Normalizer } from "./observations.js";
 
-const QUICK_SEEDS = 16;
+const QUICK_SEEDS = 17;
 const setting = (name: string) => process.env[`DIFF_${name}`];
 const listOf = (name: string) => setting(name)?.split(",") ?? [];
-const firstSeed = Number(setting("SEED") ?? 1);
+const firstSeed = Number(setting("SEED") ?? 0);
 const seedCount = Number(setting("SEEDS") ?? (setting("SEED") === undefined ? QUICK_SEEDS : 1));
 const durationMs = Number(setting("MINUTES") ?? 0) * 60_000;
 const faults = listOf("FAULTS");

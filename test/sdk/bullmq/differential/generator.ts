@@ -43,6 +43,8 @@ type Weighted<T> = readonly (readonly [weight: number, make: () => T])[];
 
 const STEPS = 20;
 const MAX_PRIORITY = 2 ** 21 - 1;
+/** It has the shape of a legacy repeatable job's key, which a worker has to look up. */
+const LEGACY_SCHEDULER_ID = "t:u::v:1";
 const PARENT_OPTIONS = [
   "failParentOnFailure",
   "continueParentOnFailure",
@@ -53,9 +55,33 @@ const PARENT_OPTIONS = [
 const LISTS = ["waiting", "prioritized", "delayed", "active", "completed", "failed"] as const;
 export const STATES = [...LISTS, "waiting-children"] as const satisfies JobType[];
 
+/** Seed 0: sequences that a short run of other seeds is unlikely to contain. */
+const RARE_CALLS: readonly Call[] = [
+  ["queue", "upsertJobScheduler", LEGACY_SCHEDULER_ID, { every: 5 * HOUR_MS }],
+  ["worker", "getNextJob", "$token", { block: false }],
+  ["queue", "add", "n", {}, { jobId: "x", deduplication: { id: "d1" } }],
+  ["x", "removeDeduplicationKey"],
+  [
+    "flows",
+    "add",
+    {
+      name: "parent",
+      queueName: "$a",
+      opts: { jobId: "y" },
+      children: [{ name: "child", queueName: "$b" }],
+    },
+  ],
+  ["flows", "getFlow", { id: "y", queueName: "$a" }],
+];
+
 /** @param without names of options, methods, actions, episodes and kinds of steps to leave out */
 export function generateProgram(seed: number, without: ReadonlySet<string>): Program {
-  return new Generator(seed, without).program();
+  const program = new Generator(seed, without).program();
+  if (seed !== 0) return program;
+  return {
+    ...program,
+    steps: [{ kind: "awaited", queue: "a", calls: RARE_CALLS }, ...program.steps],
+  };
 }
 
 class Generator {
@@ -378,8 +404,7 @@ class Generator {
   readonly #hours = () => this.#int(1, 3) * HOUR_MS;
   readonly #customId = () => this.#pick("x", "y", "z", "p:q:r");
   readonly #deduplicationId = () => this.#pick("d1", "d1", "d2");
-  /** The second has the shape of a legacy repeatable job's key, which a worker has to look up. */
-  readonly #schedulerId = () => this.#pick("s", "t:u::v:1");
+  readonly #schedulerId = () => this.#pick("s", LEGACY_SCHEDULER_ID);
 
   #options(probability: number, table: Record<string, () => unknown>): Record<string, unknown> {
     const chosen = Object.entries(table).filter(([name]) => {
