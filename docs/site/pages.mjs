@@ -12,8 +12,6 @@ export const MERMAID = "assets/mermaid.js";
 const IMAGE = /\.(png|svg|webp)$/;
 /** Matches code first, so that text in code is never taken for a link. */
 const CODE_OR_LINK = /^```.*?^```|`[^`\n]*`|\]\((?!\w+:)([^)#\s]+)/gms;
-/** The references exist only on the site, so the Markdown links to the instructions for building it. */
-const SDK_LINK = /\[(Python|TypeScript) SDK reference\]\([./]*CONTRIBUTING\.md#the-manual\)/g;
 
 /**
  * Writes every page of the manual and the files that they link to. A source file becomes a page of
@@ -43,7 +41,7 @@ export function writePages(root, target) {
 
   // The loop also visits the pages that `include` adds.
   for (const page of pages) {
-    const checked = readFileSync(path.join(root, page), "utf8").replace(
+    const text = readFileSync(path.join(root, page), "utf8").replace(
       CODE_OR_LINK,
       (match, /** @type {string | undefined} */ href) => {
         if (href === undefined) return match;
@@ -54,10 +52,6 @@ export function writePages(root, target) {
         return match + include(file);
       },
     );
-    const text = checked.replace(SDK_LINK, (_, /** @type {string} */ language) => {
-      const reference = `docs/sdk/${language.toLowerCase()}/README.md`;
-      return `[${language} SDK reference](${path.relative(path.dirname(page), reference)})`;
-    });
     // Without a local copy, the theme would load Mermaid from a CDN.
     const script = `\n<script src="${path.relative(path.dirname(page), MERMAID)}"></script>\n`;
     write(path.join(target, page), text.includes("```mermaid") ? text + script : text);

@@ -1,9 +1,12 @@
 // Tests that generated files are up to date with their sources.
+import { spawnSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
 import { generatedHash } from "../../src/bootstrap/setup.mjs";
 import { configJsonSchema } from "../../src/platform/config/leaves.js";
+import { buildCli } from "../cli/built-cli.js";
 import { commandsPage, settingsPage } from "../support/reference-pages.js";
+import { pythonSdkPage, typescriptSdkPage } from "../support/sdk-pages.js";
 
 const read = (file: string) => readFileSync(new URL(`../../${file}`, import.meta.url), "utf8");
 
@@ -23,5 +26,20 @@ describe("generated files", () => {
     ["settings.md", settingsPage],
   ])("%s is up to date (npm run docs:reference)", async (file, render) => {
     await expect(await render()).toMatchFileSnapshot(`../../docs/reference/${file}`);
+  });
+
+  test("typescript-sdk.md is up to date (npm run docs:reference)", async () => {
+    buildCli();
+
+    await expect(await typescriptSdkPage()).toMatchFileSnapshot(
+      "../../docs/reference/typescript-sdk.md",
+    );
+  }, 300_000);
+
+  test("python-sdk.md is up to date (npm run docs:reference)", async (context) => {
+    const check = "import sys; sys.exit(sys.version_info < (3, 11))";
+    if (spawnSync("python3", ["-c", check]).status !== 0) context.skip("Python 3.11 is missing");
+
+    await expect(await pythonSdkPage()).toMatchFileSnapshot("../../docs/reference/python-sdk.md");
   });
 });

@@ -1,6 +1,6 @@
 // Renders the reference pages that are generated from the CLI definition and the config schema.
 import type { Command } from "commander";
-import { format } from "prettier";
+import { format, resolveConfig } from "prettier";
 import type { z } from "zod";
 import { program } from "../../src/cli/main.js";
 import { configJsonSchema } from "../../src/platform/config/leaves.js";
@@ -123,6 +123,7 @@ function escapeCell(text: string): string {
     .replaceAll("|", "\\|");
 }
 
-function page([title, ...blocks]: readonly string[]): Promise<string> {
-  return format([title, NOTICE, ...blocks].join("\n\n"), { parser: "markdown" });
+export async function page([title, ...blocks]: readonly string[]): Promise<string> {
+  const options = await resolveConfig(new URL(import.meta.url));
+  return format([title, NOTICE, ...blocks].join("\n\n"), { ...options, parser: "markdown" });
 }
