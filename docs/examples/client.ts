@@ -6,13 +6,13 @@ const tasks = defineTasks({
   fail: task<{ times: number }>(),
 });
 
-const mesh = await connect({ nodes: "localhost:50051", tasks });
+const client = await connect({ nodes: "localhost:50051", tasks });
 
-const greeting = await mesh.submit("process", "Hello World", { priority: "high" });
+const greeting = await client.submit("process", "Hello World", { priority: "high" });
 const { output } = await greeting.result({ timeoutMs: 10_000 });
 console.log(output);
 
-const failing = await mesh.submit("fail", { times: 5 }, { maxAttempts: 1 });
+const failing = await client.submit("fail", { times: 5 }, { maxAttempts: 1 });
 try {
   await failing.result();
 } catch (error) {
@@ -20,4 +20,4 @@ try {
   console.log(`${error.code} after ${error.task.attempts} attempt`);
 }
 
-await mesh.close();
+await client.close();

@@ -30,12 +30,12 @@ function runBlock(page: string, text: string, scope: object): Promise<unknown> {
 }
 
 test("the examples of a delayed task and of schedules run as printed", async () => {
-  await runBlock("schedules.md", "delayMs", { mesh: client });
-  await runBlock("schedules.md", "nightly", { mesh: client });
+  await runBlock("schedules.md", "delayMs", { client });
+  await runBlock("schedules.md", "nightly", { client });
 
   expect(await client.schedules.get("nightly")).toMatchObject({ task: { uniqueKey: "nightly" } });
-  await runBlock("schedules.md", "startAt", { mesh: client });
-  await runBlock("schedules.md", "sync(", { mesh: client });
+  await runBlock("schedules.md", "startAt", { client });
+  await runBlock("schedules.md", "sync(", { client });
   expect((await client.schedules.get("trial:reminders")).limit).toBe(3);
   expect((await client.schedules.get("billing:rates")).owner).toBe("billing");
 });
@@ -49,7 +49,7 @@ test("an ordered key waits for its oldest task, and another key does not", async
   };
   await mesh.startWorker({ handlers: { post } });
 
-  await runBlock("concurrency-keys.md", "ledger", { mesh: client });
+  await runBlock("concurrency-keys.md", "ledger", { client });
 
   await vi.waitFor(() => expect(posted).toEqual([50, 100, -30]));
 });

@@ -41,8 +41,8 @@ const worker = createWorker({
 });
 await worker.start();
 
-const mesh = await connect({ nodes, tasks });
-const report = await mesh.submit("report", { names: ["a.txt", "b.txt", "c.txt"] });
+const client = await connect({ nodes, tasks });
+const report = await client.submit("report", { names: ["a.txt", "b.txt", "c.txt"] });
 console.log(await report.result());
 
-await Promise.all([worker.stop(), mesh.close()]);
+await Promise.all([worker.stop(), client.close()]);

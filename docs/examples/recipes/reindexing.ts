@@ -11,14 +11,14 @@ const worker = createWorker({
   handlers: { reindex: ({ data }) => console.log(`indexed ${data.id}: ${data.text}`) },
 });
 await worker.start();
-const mesh = await connect({ nodes, tasks });
+const client = await connect({ nodes, tasks });
 
 function saved(id: string, text: string) {
   const debounce = { key: id, delayMs: 2_000, maxDelayMs: 30_000 };
-  return mesh.submit("reindex", { id, text }, { debounce });
+  return client.submit("reindex", { id, text }, { debounce });
 }
 
 const edits = await Promise.all(["H", "Hel", "Hello"].map((text) => saved("readme", text)));
 await Promise.all(edits.map((edit) => edit.result()));
 
-await Promise.all([worker.stop(), mesh.close()]);
+await Promise.all([worker.stop(), client.close()]);

@@ -53,10 +53,10 @@ const worker = createWorker({
 });
 await worker.start();
 
-const mesh = await connect({ nodes, tasks });
+const client = await connect({ nodes, tasks });
 for (const card of ["valid", "expired"]) {
-  const trip = await mesh.submit("trip", { card });
+  const trip = await client.submit("trip", { card });
   console.log("=>", await trip.result());
 }
 
-await Promise.all([worker.stop(), mesh.close()]);
+await Promise.all([worker.stop(), client.close()]);

@@ -37,8 +37,8 @@ const worker = createWorker({
 });
 await worker.start();
 
-const mesh = await connect({ nodes, tasks });
-await mesh.queues.limit("webhooks", {
+const client = await connect({ nodes, tasks });
+await client.queues.limit("webhooks", {
   perKey: { concurrency: 2, rate: { count: 2, perMs: 1_000, burst: 1 } },
 });
 
@@ -55,10 +55,10 @@ const deliveries = [];
 for (const [customer, count] of Object.entries({ acme: 5, globex: 1 })) {
   for (let n = 1; n <= count; n++) {
     const data = { url: `http://127.0.0.1:${port}/${customer}`, event: `invoice-${n}` };
-    deliveries.push(await mesh.submit("webhook", data, { concurrencyKey: customer }));
+    deliveries.push(await client.submit("webhook", data, { concurrencyKey: customer }));
   }
 }
 await Promise.all(deliveries.map((delivery) => delivery.result()));
 
 server.close();
-await Promise.all([worker.stop(), mesh.close()]);
+await Promise.all([worker.stop(), client.close()]);
