@@ -1,5 +1,6 @@
 // The Python tests that start web servers, process pools and Django projects.
-import { readFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
 import path from "node:path";
 import { expect, onTestFinished, test, type TestContext } from "vitest";
 import { startTestMesh } from "taskmesh/testing";
@@ -47,6 +48,28 @@ test("the Django recipe prints the page's output", { timeout: RUN_TIMEOUT_MS }, 
     PATH: [path.dirname(python.interpreter), process.env["PATH"]].join(path.delimiter),
   };
   const [worker = "", client = ""] = blocks("sh");
+
+  await new ShellCommand(worker, folder, env).waitForOutput("takes tasks");
+
+  expect([await new ShellCommand(client, folder, env).expectExit()]).toEqual(blocks("text"));
+});
+
+test("the retry example prints the page's output", { timeout: RUN_TIMEOUT_MS }, async (context) => {
+  python.skipIfMissing(context);
+  const blocks = (language: string) => codeBlocks("guide/retries.md", language);
+  const [program = ""] = blocks("python");
+  expect(program).toBe(readFileSync(path.join(packageRoot, "docs/examples/retries.py"), "utf8"));
+  // The program writes to its working directory.
+  const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-retries-"));
+  onTestFinished(() => rmSync(folder, { recursive: true }));
+  writeFileSync(path.join(folder, "retries.py"), program);
+  const mesh = await startTestMesh();
+  onTestFinished(() => mesh.stop());
+  const env = {
+    TASKMESH_NODES: mesh.nodes[0],
+    PATH: [path.dirname(python.interpreter), process.env["PATH"]].join(path.delimiter),
+  };
+  const [, worker = "", client = ""] = blocks("sh");
 
   await new ShellCommand(worker, folder, env).waitForOutput("takes tasks");
 
