@@ -71,6 +71,16 @@ export interface LookupResult {
   readonly dependencies: ReadonlyMap<string, boolean> | undefined;
 }
 
+/** Tasks per round of Redis reads. Thousands of commands at a time would delay Raft's heartbeats. */
+const TASKS_PER_READ = 500;
+
+/** Splits tasks into the groups that are read from Redis one after another. */
+export function* readGroups<T>(tasks: readonly T[]): Generator<readonly T[]> {
+  for (let from = 0; from < tasks.length; from += TASKS_PER_READ) {
+    yield tasks.slice(from, from + TASKS_PER_READ);
+  }
+}
+
 const COMMITTED = Promise.resolve(undefined);
 
 /** The result for submissions that need no Redis lookup. */

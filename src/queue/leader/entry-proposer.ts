@@ -21,7 +21,12 @@ import type { Affinity } from "./affinity.js";
 import type { CoalescingTrigger } from "./coalescing-trigger.js";
 import type { SpeculativeState } from "./speculative-state.js";
 import { matchTasks } from "./matching.js";
-import { commandsOf, type Outgoing, OutgoingCommands } from "./outgoing-commands.js";
+import {
+  commandsOf,
+  type Outgoing,
+  OutgoingCommands,
+  type WholeSubmit,
+} from "./outgoing-commands.js";
 import type { PromotionClock } from "./promotion-clock.js";
 import {
   EntryTransactions,
@@ -102,6 +107,7 @@ export interface ProposedTasks {
 
 export interface ProposedEntry extends ProposedTasks {
   readonly steps: readonly StepWrite[];
+  readonly commands: readonly Command[];
   readonly isDeferrable?: boolean;
 }
 
@@ -143,8 +149,8 @@ export class EntryProposer {
   }
 
   /** Resolves with the log index at which the tasks were committed. */
-  submit(tasks: readonly TaskDefinition[]): Promise<number> {
-    const committed = this.#enqueue(() => this.#outgoing.submit(tasks));
+  submit(tasks: readonly TaskDefinition[], whole?: WholeSubmit): Promise<number> {
+    const committed = this.#enqueue(() => this.#outgoing.submit(tasks, whole));
     if (tasks.some(({ after }) => after.length > 0))
       this.#lastDependentSubmit = committed.catch(() => 0);
     return committed;
@@ -262,6 +268,7 @@ export class EntryProposer {
       index,
       tasks: outgoing.submits,
       steps: outgoing.steps,
+      commands,
       isDeferrable: isDeferrable(batch),
     };
   }

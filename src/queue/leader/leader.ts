@@ -117,6 +117,7 @@ export class QueueLeader {
     if (entry !== undefined) {
       deadlines.trackEntry(entry);
       this.steps.trackEntry(entry);
+      this.submissions.atomicBatches.trackEntry(entry.commands);
       if (entry.isDeferrable) this.#deferrable.add(entry.index);
     } else if (backlog.needsRead) {
       // A scheduling round that found only blocked keys has freed memory for others.

@@ -43,6 +43,15 @@ export interface Outgoing {
   readonly waiting: readonly Resolvers[];
 }
 
+/** Keeps the tasks of a submission in one entry, even if they exceed its usual limits. */
+export interface WholeSubmit {
+  /**
+   * Called immediately before the tasks enter the log. No command precedes them in their entry. If it returns an
+   * error, they are withdrawn and the submission rejects with it.
+   */
+  readonly check?: (() => Error | undefined) | undefined;
+}
+
 export class OutgoingCommands {
   readonly #submissions = new WaitingItems<TaskDefinition>();
   /** Submissions and steps are limited by `FlowController`. */
@@ -93,8 +102,8 @@ export class OutgoingCommands {
   }
 
   /** Resolves with the log index by which all of the tasks are committed. */
-  submit(tasks: readonly TaskDefinition[]): Promise<number> {
-    return this.#submissions.add(tasks);
+  submit(tasks: readonly TaskDefinition[], whole?: WholeSubmit): Promise<number> {
+    return this.#submissions.add(tasks, whole);
   }
 
   /** Resolves with the log index by which all of the steps are committed. */
@@ -293,7 +302,8 @@ function takeWithin<T>(queue: T[], maxCount: number, lengthOf: (item: T) => numb
   return queue.splice(0, takenCount);
 }
 
-// Tasks or steps wait for a log entry in arrival order. One call's items may span several entries.
+// Tasks or steps wait for a log entry in arrival order. One call's items may span several entries, unless
+// it is a `WholeSubmit`.
 
 /** The items taken for one entry. */
 export interface TakenItems<Item> {
@@ -303,7 +313,7 @@ export interface TakenItems<Item> {
 }
 
 class WaitingItems<Item> {
-  #calls: Waiter<readonly Item[]>[] = [];
+  #calls: (Waiter<readonly Item[]> & { readonly whole: WholeSubmit | undefined })[] = [];
   /** How many of the oldest call's items are already in entries. */
   #takenCount = 0;
   #count = 0;
@@ -314,13 +324,16 @@ class WaitingItems<Item> {
   }
 
   /** Resolves with the index of the entry that holds the last item, once all are committed. */
-  add(items: readonly Item[]): Promise<number> {
+  add(items: readonly Item[], whole?: WholeSubmit): Promise<number> {
     this.#count += items.length;
-    return enqueueAndWait(this.#calls, items);
+    return new Promise((resolve, reject) => {
+      this.#calls.push({ value: items, whole, waiting: { resolve, reject } });
+    });
   }
 
   /**
-   * Takes the oldest items, up to `maxCount` items and `maxLength` characters. The first item may exceed `maxLength`.
+   * Takes the oldest items, up to `maxCount` items and `maxLength` characters. The first item may exceed `maxLength`,
+   * and a whole call that comes first may exceed both.
    *
    * @param lengthOf the length of an item's client-supplied fields
    */
@@ -328,7 +341,25 @@ class WaitingItems<Item> {
     const items: Item[] = [];
     const waiting: Resolvers[] = [];
     let totalLength = 0;
-    for (const { value, waiting: caller } of this.#calls) {
+    let withdrawnCount = 0;
+    for (const { value, whole, waiting: caller } of this.#calls) {
+      if (whole !== undefined) {
+        const mustBeFirst = whole.check !== undefined || items.length + value.length > maxCount;
+        if (maxCount === 0 || (mustBeFirst && items.length > 0)) break;
+        const length = value.reduce((sum, item) => sum + lengthOf(item), 0);
+        if (totalLength + length > maxLength && items.length > 0) break;
+        const error = whole.check?.();
+        if (error === undefined) {
+          for (const item of value) items.push(item);
+          totalLength += length;
+          waiting.push(caller);
+        } else {
+          this.#count -= value.length;
+          withdrawnCount += 1;
+          caller.reject(error);
+        }
+        continue;
+      }
       while (this.#takenCount < value.length && items.length < maxCount) {
         const item = value[this.#takenCount] as Item;
         totalLength += lengthOf(item);
@@ -340,7 +371,7 @@ class WaitingItems<Item> {
       waiting.push(caller);
       this.#takenCount = 0;
     }
-    this.#calls.splice(0, waiting.length);
+    this.#calls.splice(0, waiting.length + withdrawnCount);
     this.#count -= items.length;
     return { items, waiting };
   }

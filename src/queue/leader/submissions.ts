@@ -1,6 +1,11 @@
 // Handles submissions. It rejects invalid ones, detects duplicates and responds once the rest are durable on a
 // majority.
-import { notUpgraded, TASK_CONTROL_SINCE } from "../../contract/input/mesh-versions.js";
+import { checkAtomicSize, itemError } from "../../contract/input/atomic-batch.js";
+import {
+  notUpgraded,
+  TASK_CONTROL_SINCE,
+  TRANSACTIONS_SINCE,
+} from "../../contract/input/mesh-versions.js";
 import { ulid } from "ulid";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type {
@@ -20,6 +25,7 @@ import {
   type SubmissionDefaults,
 } from "../../contract/input/define-task.js";
 import type { Admission } from "./admission.js";
+import { AtomicBatches } from "./atomic-batches.js";
 import type { EntryProposer } from "./entry-proposer.js";
 import { type FlowController, type ReleaseSlice } from "./flow-controller.js";
 import {
@@ -28,8 +34,10 @@ import {
   type DeduplicatorParts,
   type LookupResult,
   type CommitResult,
+  readGroups,
 } from "./deduplicator.js";
 import type { KnownTypes } from "./known-types.js";
+import type { WholeSubmit } from "./outgoing-commands.js";
 import {
   SimilarTasks,
   SubmissionResponses,
@@ -87,6 +95,7 @@ const INTERRUPTION_CODES: ReadonlySet<string> = new Set([
 ]);
 
 export class Submissions {
+  readonly atomicBatches: AtomicBatches;
   readonly #parts: SubmissionParts;
   readonly #deduplicator: Deduplicator;
   readonly #responses: SubmissionResponses;
@@ -95,17 +104,28 @@ export class Submissions {
     this.#parts = parts;
     this.#deduplicator = new Deduplicator(parts);
     this.#responses = new SubmissionResponses(parts);
+    this.atomicBatches = new AtomicBatches({
+      ...parts,
+      deduplicator: this.#deduplicator,
+      responses: this.#responses,
+      propose: (tasks, whole) => {
+        const items = tasks.map((definition) => ({ definition, existing: undefined }));
+        return this.#proposeNew(items, whole).proposed;
+      },
+    });
   }
 
   /**
-   * Returns a result for each item, in order. Items are accepted or rejected independently.
+   * Returns a result for each item, in order. Items are accepted or rejected independently, unless the request is
+   * atomic.
    * @param timeoutMs how long the call may wait before it starts
-   * @throws QueueError "overloaded", "not_leader", "outcome_unknown"
+   * @throws QueueError "overloaded", "not_leader", "outcome_unknown", or the error of an atomic batch's item
    */
   async submit(request: SubmitTasksRequest, timeoutMs?: number): Promise<SubmitTaskResult[]> {
     const { admission, flowControl, types, proposer } = this.#parts;
     admission.admitSubmission();
     this.#rejectExpired(request);
+    if (request.atomic === true) return this.#submitAtomic(request, timeoutMs);
     await types.waitForWorkers(request.items);
     const results: SubmitTaskResult[] = request.items.map(() => NO_RESULT);
     const call: Call = { request, results, acceptedIds: new Set(), proposed: undefined };
@@ -125,6 +145,35 @@ export class Submissions {
     // rejected item.
     if (proposer.isClosed && results.some(isInterrupted)) throw leadershipLostError();
     return results;
+  }
+
+  async #submitAtomic(
+    request: SubmitTasksRequest,
+    timeoutMs?: number,
+  ): Promise<SubmitTaskResult[]> {
+    const { flowControl, types, version, now } = this.#parts;
+    const { items, sender } = request;
+    // An older node would drop the field when it forwards a batch.
+    if ((version?.() ?? SUPPORTED_VERSION) < TRANSACTIONS_SINCE) {
+      throw notUpgraded("atomic", TRANSACTIONS_SINCE);
+    }
+    checkAtomicSize(items);
+    await types.waitForWorkers(items);
+    const sizes = slicesOf(items, Infinity).map(({ bytes }) => bytes);
+    const release = await flowControl.enqueue({ sender, timeoutMs }, sizes)[0];
+    try {
+      const nowMs = now();
+      const definitions = items.map((item, position) => {
+        try {
+          return this.#define(item, nowMs);
+        } catch (error) {
+          throw itemError(position, error);
+        }
+      });
+      return await this.atomicBatches.submit(request, definitions);
+    } finally {
+      release?.();
+    }
   }
 
   /** Submits a task that the leader defined from a schedule's template. */
@@ -278,7 +327,10 @@ export class Submissions {
   }
 
   /** Proposes the new items. An ID or key that repeats within a request counts once. */
-  #proposeNew(items: readonly Item[]): { readonly proposed: Promise<CommitResult> } {
+  #proposeNew(
+    items: readonly Omit<Item, "position">[],
+    whole?: WholeSubmit,
+  ): { readonly proposed: Promise<CommitResult> } {
     const newTasks: TaskDefinition[] = [];
     let settle: (outcome: Promise<CommitResult>) => void = () => undefined;
     const committed = new Promise<CommitResult>((resolve) => (settle = resolve));
@@ -291,17 +343,17 @@ export class Submissions {
       newTasks.push(definition);
       this.#deduplicator.register(definition, committed);
     }
-    const proposed = this.#propose(newTasks).finally(() => {
+    const proposed = this.#propose(newTasks, whole).finally(() => {
       for (const definition of newTasks) this.#deduplicator.unregister(definition);
     });
     settle(proposed);
     return { proposed };
   }
 
-  async #propose(tasks: readonly TaskDefinition[]): Promise<CommitResult> {
+  async #propose(tasks: readonly TaskDefinition[], whole?: WholeSubmit): Promise<CommitResult> {
     if (tasks.length === 0) return { index: 0, resolvedIds: new Map() };
-    const { proposer, verdicts } = this.#parts;
-    const committed = proposer.submit(tasks);
+    const { proposer, verdicts, reader } = this.#parts;
+    const committed = proposer.submit(tasks, whole);
     // Whether a submission with a unique or debounce key created a task is known only after Redis has applied it.
     const keyed = tasks.filter(mayMatchExisting);
     if (keyed.length === 0) return { index: await committed, resolvedIds: new Map() };
@@ -309,28 +361,32 @@ export class Submissions {
     const existingIds = new Map(
       outcomes.flatMap(({ duplicates }) => duplicates.map((one) => [one.id, one.existingId])),
     );
-    const resolvedIds = keyed.map(async (task) => {
-      // A report of a duplicate can be lost, so its absence does not show that the task was created.
-      const resolvedId =
-        existingIds.get(task.id) ??
-        (isApplied
-          ? await this.#readResolvedId(task, index).catch(asQueueError)
-          : outcomeUnknown());
-      return [task.id, resolvedId] as const;
-    });
-    return { index, resolvedIds: new Map(await Promise.all(resolvedIds)) };
+    const resolvedIds = new Map<string, string | QueueError>();
+    const unreported: TaskDefinition[] = [];
+    for (const task of keyed) {
+      const resolvedId = existingIds.get(task.id) ?? (isApplied ? undefined : outcomeUnknown());
+      if (resolvedId === undefined) unreported.push(task);
+      else resolvedIds.set(task.id, resolvedId);
+    }
+    // A report of a duplicate can be lost, so its absence does not show that the task was created.
+    for (const group of readGroups(unreported)) {
+      const stored = reader.readAtIndex(index, () => reader.existing(group.map(({ id }) => id)));
+      const reads = group.map(async (task) => {
+        const resolvedId = stored.then((ids) =>
+          ids.has(task.id) ? task.id : this.#readKeyOwner(task, index),
+        );
+        resolvedIds.set(task.id, await resolvedId.catch(asQueueError));
+      });
+      await Promise.all(reads);
+    }
+    return { index, resolvedIds };
   }
 
-  /**
-   * Reads from Redis the ID of the task that the submission at `index` resolved to. Redis must have applied
-   * that entry.
-   */
-  async #readResolvedId(task: TaskDefinition, index: number): Promise<string> {
-    const { id, adoptsDuplicate, debounce } = task;
+  /** Reads from Redis the ID of the task that a duplicate at `index` resolved to. Redis must have applied that entry. */
+  async #readKeyOwner(task: TaskDefinition, index: number): Promise<string> {
+    const { adoptsDuplicate, debounce } = task;
     const uniqueKey = uniqueKeyOf(task);
     const { reader } = this.#parts;
-    const stored = await reader.readAtIndex(index, () => reader.existing([id]));
-    if (stored.has(id)) return id;
     // The key's current owner may not be the task that was adopted or merged into. A resend reports the right
     // one.
     if (adoptsDuplicate === true || debounce !== undefined) throw outcomeUnknown();

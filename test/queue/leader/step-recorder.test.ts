@@ -45,7 +45,7 @@ function recorderWith(
     progress: { state: { kind: "in-sync" }, reached: () => Promise.resolve(true) },
     proposer: {
       recordSteps: (steps) => {
-        recorder.trackEntry({ index: 2, tasks: [], steps });
+        recorder.trackEntry({ index: 2, tasks: [], steps, commands: [] });
         const outcome = { ...emptyOutcome(2), stepVerdicts: [verdict] };
         if (verdict !== undefined) queueMicrotask(() => verdicts.record(outcome));
         return Promise.resolve(2);

@@ -11,6 +11,7 @@ import { QueueError } from "../../../src/contract/errors.js";
 import { RedisUnavailable } from "../../../src/queue/redis/errors.js";
 import { FlowController } from "../../../src/queue/leader/flow-controller.js";
 import { Submissions } from "../../../src/queue/leader/submissions.js";
+import { submissionsLeader } from "../../support/submissions-leader.js";
 import { taskFromLog } from "../../../src/queue/task/task-from-log.js";
 import {
   BACKOFF,
@@ -352,4 +353,12 @@ test.each([
   await commit();
 
   expect(await results).toEqual([expected]);
+});
+
+test("an atomic batch requires mesh version 5", async () => {
+  const request = { items: [submission({})], resend: false, atomic: true };
+  await expect(submissionsLeader("", 4).submit(request)).rejects.toMatchObject({
+    code: "not_upgraded",
+    field: "atomic",
+  });
 });

@@ -71,7 +71,7 @@ export class SubmissionForwarder {
     }
   }
 
-  /** Submits a batch. Items are rejected individually. Throws "too_many_items" above the limit. */
+  /** Submits a batch. Items are rejected individually, unless it is atomic. Throws "too_many_items" above the limit. */
   async submitMany(
     request: SubmitTasksRequest,
     context: CallContext,
@@ -83,7 +83,7 @@ export class SubmissionForwarder {
         { field: "items" },
       );
     }
-    if (request.items.length === 0) return { results: [] };
+    if (request.items.length === 0) return { results: [], atomic: request.atomic };
     return this.#submit(request, context);
   }
 
@@ -115,7 +115,7 @@ export class SubmissionForwarder {
   }
 
   async #submit(
-    { items, resend, expiresAtMs, brief, sender, withoutData }: SubmitTasksRequest,
+    { items, resend, expiresAtMs, brief, sender, withoutData, atomic, within }: SubmitTasksRequest,
     context: CallContext,
   ): Promise<SubmitTasksResponse> {
     const generatedIds = new Set<string>();
@@ -136,12 +136,15 @@ export class SubmissionForwarder {
             brief: brief && generatedIds.size === 0,
             sender,
             withoutData,
+            atomic,
+            within,
           },
           forResend: (request) => ({ ...request, resend: true }),
           repeat: "same",
           local: async (request) => ({
             results: await this.#operations.submit(request, timeLeftMs(context)),
             creditBytes: this.#operations.creditBytes(sender),
+            atomic,
           }),
           stub: (peer) => (request, metadata, callOptions, callback) => {
             // Items that came with IDs may have been delayed here while their sender tried another node.
@@ -152,14 +155,15 @@ export class SubmissionForwarder {
         },
         context,
       );
-    const { results, creditBytes } = await (expiresAtMs === undefined
+    const response = await (expiresAtMs === undefined
       ? this.#forwarder.withLogTime((nowMs) => run(nowMs + OPERATION_LIFETIME_MS))
       : run(expiresAtMs));
+    const { results } = response;
     if (results.length !== items.length) {
       throw new Error(`${items.length} submissions got ${results.length} results`);
     }
-    if (generatedIds.size === 0) return { results, creditBytes };
-    return { results: results.map((result) => markCreated(result, generatedIds)), creditBytes };
+    if (generatedIds.size === 0) return response;
+    return { ...response, results: results.map((result) => markCreated(result, generatedIds)) };
   }
 }
 

@@ -1,5 +1,6 @@
 // Scoping rules for mesh.v1.TaskService.
 import { QueueError } from "../../../contract/errors.js";
+import { itemError, positionIn } from "../../../contract/input/atomic-batch.js";
 import { SUBMISSION_LIMITS } from "../../../contract/input/request-limits.js";
 import {
   type QueueScope,
@@ -17,6 +18,8 @@ import type {
   SubmitTaskRequest,
   SubmitTaskResponse,
   SubmitTaskResult,
+  SubmitTasksRequest,
+  SubmitTasksResponse,
 } from "../../../gen/mesh/v1/task_service.js";
 import { problemFrom } from "../../../rpc/transport/status.js";
 import { createTaskIdGenerator } from "../../../rpc/transport/task-ids.js";
@@ -36,6 +39,7 @@ export const TASK_RULES = {
     }
   },
   submitTasks: async (request, caller, callOperation) => {
+    if (request.atomic === true) return submitAtomic(request, caller, callOperation);
     const checked = await Promise.all(request.items.map((item) => scopeOrReject(item, caller)));
     const accepted = checked.filter((one) => "item" in one);
     const items = accepted.map(({ item }) => item);
@@ -152,6 +156,37 @@ async function scopeSubmission(
   if (isParentHidden) return maskHiddenDependencies({ ...item, detached: true }, caller);
   const mayAdopt = item.parent !== "" && item.uniqueKey !== "";
   return maskHiddenDependencies(mayAdopt ? withCallerScope(item, caller) : item, caller);
+}
+
+/** One item that the caller may not submit rejects the batch. The leader checks the tasks that its keys match. */
+async function submitAtomic(
+  request: SubmitTasksRequest,
+  caller: ScopedCaller,
+  callOperation: CallOperation,
+): Promise<SubmitTasksResponse> {
+  const checked = await Promise.allSettled(
+    request.items.map((item) => scopeSubmission(item, caller)),
+  );
+  const scoped = checked.map((one, position) => {
+    if (one.status === "rejected") throw itemError(position, one.reason);
+    return one.value;
+  });
+  const items = scoped.map(({ item }) => item);
+  try {
+    const forwarded = withCallerScope({ ...request, items, brief: false }, caller);
+    const response = await callOperation("submitTasks", forwarded);
+    const results = response.results.map((result, at) => scopeResult(result, scoped[at], caller));
+    return { ...response, results };
+  } catch (error) {
+    if (!(error instanceof QueueError) || caller.queues === undefined) throw error;
+    const position = positionIn(error.field);
+    if (position === undefined) throw error;
+    const submission = scoped[position];
+    if (submission === undefined) throw error;
+    if (error.code === "gone") throw itemError(position, goneError(submission.item));
+    const { code, message, field = "", retryAfterMs } = error;
+    throw new QueueError(code, submission.restoreIds(message), { field, retryAfterMs });
+  }
 }
 
 async function scopeOrReject(
