@@ -220,15 +220,16 @@ export class StepRecorder {
     if (steps.length === 0) return () => "stored";
     const { proposer, verdicts, table, onStep } = this.#parts;
     const isWithinLimits = steps.map((step) => this.#countTowardLimits(step)).every(Boolean);
-    let needsVerdict = true;
+    const commit = { needsVerdict: true };
     const { outcomes } = await verdicts.of(proposer.recordSteps(steps), () => {
       // An attempt that is still running was running when its step was applied.
       const isStored =
         isWithinLimits && steps.every(({ taskId, fence }) => table.get(taskId)?.fence === fence);
       // Only Redis can distinguish a new step from a repeated one, which must not reach `onStep`.
-      return (needsVerdict = !isStored || onStep !== undefined);
+      commit.needsVerdict = !isStored || onStep !== undefined;
+      return commit.needsVerdict;
     });
-    if (!needsVerdict) return () => "stored";
+    if (!commit.needsVerdict) return () => "stored";
     return (step) => {
       const { index, position = 0 } = this.#locations.get(step) ?? {};
       const verdict = outcomes.find((one) => one.index === index)?.stepVerdicts?.[position];
