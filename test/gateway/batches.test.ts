@@ -1,4 +1,4 @@
-// Tests that each item of a batch is accepted or rejected independently.
+// Tests that each item of a batch is accepted or rejected independently, unless the batch is atomic.
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import { problem } from "./fake-responses.js";
 import { FakeMesh } from "./fake-mesh.js";
@@ -12,10 +12,10 @@ beforeEach(() => mesh.tasks.clear());
 
 describe("POST /tasks/batch", () => {
   afterEach(() => mesh.node("n1").rejectionOfType.clear());
-  const batch = (payload: string, contentType = "application/json") =>
+  const batch = (payload: string, contentType = "application/json", query = "") =>
     mesh.app.inject({
       method: "POST",
-      url: "/tasks/batch",
+      url: `/tasks/batch${query}`,
       payload,
       headers: { "content-type": contentType },
     });
@@ -71,6 +71,28 @@ describe("POST /tasks/batch", () => {
     expect(response.statusCode).toBe(422);
     expect(response.json()).toMatchObject({ code: "too_many_items" });
     expect(mesh.tasks.size).toBe(0);
+  });
+
+  it.each([
+    ["?atomic=true", '{"type":"process"}\n{oops', 400, "malformed_json", "items.1"],
+    ["?atomic=true", '{"type":"process"}\n{"type":3}', 422, "invalid_field", "items.1.type"],
+    // The fake mesh has version 1, and would ignore the field.
+    ["?atomic=true", '{"type":"process"}', 503, "not_upgraded", "atomic"],
+    ["?atomic=yes", '{"type":"process"}', 422, "invalid_field", "atomic"],
+    ["?atomic=true&wait=1s", '{"type":"process"}', 422, "invalid_field", "wait"],
+  ])("sends nothing for %s with %j", async (query, payload, status, code, field) => {
+    const response = await batch(payload, "application/x-ndjson", query);
+
+    expect(response.json()).toMatchObject({ status, code, field });
+    expect(mesh.tasks.size).toBe(0);
+  });
+
+  it("accepts positions in after only if the batch is atomic", async () => {
+    const payload = '[{"type":"process"},{"type":"process","after":[0]}]';
+
+    expect((await batch(payload, undefined, "?atomic=false")).json()).toMatchObject({
+      results: [{ task: {} }, { error: { field: "after.0" } }],
+    });
   });
 
   it("returns no results for an empty batch", async () => {

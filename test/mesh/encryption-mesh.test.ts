@@ -166,6 +166,22 @@ test("payloads are encrypted on disk and in Redis, and readable by authorized ca
   expect(filesWith(logging.id, redis).length).toBeGreaterThan(0);
 }, 90_000);
 
+test("the tasks of an atomic batch are encrypted", async () => {
+  const item = { type: "process", data: SECRET, metadata: { note: SECRET }, uniqueKey: "atomic" };
+  const items = [item, item, { type: "gather", data: SECRET.repeat(200), after: [1] }];
+
+  const { results } = await mesh.http.expectOk<{ results: { task: { id: string } }[] }>(
+    ...(["POST", "/tasks/batch?atomic=true", items] as const),
+  );
+
+  expect(results).toMatchObject(items.map(({ data }) => ({ task: { data } })));
+  expect(await mesh.http.waitUntilFinished(results[2]?.task.id ?? "")).toMatchObject({
+    result: [{ result: { output: `Processed: ${SECRET}` } }],
+  });
+  const folders = [mesh.config.nodes.dataDir, await mesh.redis.saveRdb()];
+  expect(folders.flatMap((one) => filesWith(SECRET, one))).toEqual([]);
+});
+
 test("a repeated submission is compared with the original's plaintext", async () => {
   const submit = (data: string) =>
     mesh.http.expectOk("POST", "/tasks", { type: "process", data, idempotencyKey: "once" });

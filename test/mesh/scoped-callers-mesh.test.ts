@@ -117,6 +117,32 @@ describe("a token scoped to the mail queue", () => {
       if (task) await mailHttp.expectOk("DELETE", `/tasks/${task.id}`);
   });
 
+  test("stores nothing from an atomic batch with an item that reaches another queue", async () => {
+    const own = { ...DELAYED_TASK, queue: "mail", metadata: { batch: "atomic" } };
+    const keys = { idempotencyKey: "atomic of reports", uniqueKey: "atomic of reports" };
+    const { id } = await mesh.http.submit({ ...DELAYED_TASK, ...keys, queue: "reports" });
+    const submit = <Body>(fields: object) =>
+      mailHttp.call<Body>("POST", "/tasks/batch?atomic=true", [own, { ...own, ...fields }]);
+
+    for (const [field, value, code] of [
+      ["queue", "reports", "403 forbidden"],
+      ["after", [foreignTask.id], "422 invalid_field"],
+      ["idempotencyKey", keys.idempotencyKey, "410 gone"],
+      ["uniqueKey", keys.uniqueKey, "410 gone"],
+    ] as const) {
+      const response = await submit<ProblemView>({ [field]: value });
+      expect([codeOf(response), response.body.field]).toEqual([code, `items.1.${field}`]);
+      expect(response.body.detail).not.toContain(id);
+      if (field === "after") expect(response.body.detail).toContain(foreignTask.id);
+    }
+    const { body } = await submit<{ results: { task: TaskView }[] }>({ after: [0] });
+    const ids = body.results.map(({ task }) => task.id);
+    expect((await mailHttp.task(ids[1] ?? "")).waitsFor).toEqual([ids[0]]);
+    const stored = (await mesh.http.tasksOf("mail")).filter(({ metadata }) => "batch" in metadata);
+    expect(stored.map((task) => task.id).sort()).toEqual(ids);
+    await mailHttp.expectOk("DELETE", `/tasks/${ids[0]}`);
+  });
+
   test("gets the same response for another queue's key as for a deleted task", async () => {
     for (const field of ["idempotencyKey", "uniqueKey"]) {
       const key = { ...DELAYED_TASK, [field]: `of reports by ${field}` };

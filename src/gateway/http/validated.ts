@@ -151,12 +151,17 @@ export function rejectSubmissionQuery(
   reply: unknown,
   done: () => void,
 ): void {
+  rejectWait(request);
+  requireNoQuery(request, reply, done);
+}
+
+/** @throws HttpProblem 422 if a submission has the parameter `wait` */
+export function rejectWait(request: FastifyRequest): void {
   if (Object.hasOwn(request.query ?? {}, "wait")) {
     const detail =
       "wait: nothing was submitted; submit without it, then call GET /tasks/{id}?wait=10s";
     throw new HttpProblem(422, "invalid_field", detail, { field: "wait" });
   }
-  requireNoQuery(request, reply, done);
 }
 
 /**

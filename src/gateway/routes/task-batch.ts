@@ -1,13 +1,20 @@
-// POST /tasks/batch: submits many tasks, accepting or rejecting each independently.
+// POST /tasks/batch: submits many tasks, accepting or rejecting each independently, or atomically.
 import { setImmediate as nextTurn } from "node:timers/promises";
 import type { FastifyInstance } from "fastify";
+import {
+  itemField,
+  itemMessage,
+  POSITION_RULE,
+  resolvePositions,
+} from "../../contract/input/atomic-batch.js";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import type { SubmitOutcome } from "../../rpc/calls/submission-outcome.js";
 import { type BatchBody, type BatchItem, batchItems } from "../http/batch-body.js";
-import { rejectSubmissionQuery } from "../http/validated.js";
+import { rejectWait, validated } from "../http/validated.js";
 import type { CallerMesh } from "../mesh.js";
-import { HttpProblem, problemBody } from "../http/problem.js";
+import { HttpProblem, invalidFields, problemBody } from "../http/problem.js";
 import { requireBody, addBodyParser } from "../http/request-body.js";
+import { batchQuery } from "../schemas/query-schema.js";
 import { isUnavailable, type RouteContext, sendJson } from "./context.js";
 import { submissionContext } from "../submissions/submission-context.js";
 import { submissionFrom, type SubmissionContext } from "../submissions/submission-schema.js";
@@ -56,8 +63,10 @@ export function taskBatchRoutes(app: FastifyInstance, context: RouteContext): vo
     );
     scope.post<{ Body: BatchBody }>(
       routeOf("submitTasks").url,
-      { bodyLimit: batchBodyBytes, preHandler: rejectSubmissionQuery },
+      { bodyLimit: batchBodyBytes },
       async (request, reply) => {
+        rejectWait(request);
+        const isAtomic = validated(batchQuery, request.query).atomic === "true";
         requireBody(request.body, "a JSON array");
         const items = batchItems(request.body, config.limits);
         const sharedContext = submissionContext(request, config);
@@ -67,7 +76,8 @@ export function taskBatchRoutes(app: FastifyInstance, context: RouteContext): vo
         }
         const mesh = context.meshOf(request);
         const isSmall = request.body.text.length <= SMALL_BATCH_LENGTH;
-        const results = await submitItems(items, sharedContext, mesh, isSmall);
+        const submit = isAtomic ? submitAtomically : submitItems;
+        const results = await submit(items, sharedContext, mesh, isSmall);
         rejectIfNothingAccepted(results);
         return sendJson(reply, resultsJson(results));
       },
@@ -93,6 +103,56 @@ async function submitItems(
   return mapWithYields(read, (item) =>
     item.kind === "invalid" ? item : resultOf(item.submission, remaining.next().value),
   );
+}
+
+/** @throws HttpProblem or MeshRejection naming the first rejected item */
+async function submitAtomically(
+  items: Iterable<BatchItem>,
+  sharedContext: SubmissionContext,
+  mesh: Pick<CallerMesh, "newId" | "submitAtomic" | "submitAtomicBulk">,
+  isSmall: boolean,
+): Promise<readonly ItemResult[]> {
+  const ids: string[] = [];
+  let submissions: readonly SubmitTaskRequest[] = [];
+  const parse = (item: BatchItem): SubmitTaskRequest => {
+    const [position, id] = [ids.length, mesh.newId()];
+    ids.push(id);
+    try {
+      if (item.kind === "problem") throw item.problem;
+      return { ...submissionFrom(withIds(item.value, position, ids), sharedContext), id };
+    } catch (error) {
+      throw error instanceof HttpProblem ? itemProblem(position, error) : error;
+    }
+  };
+  const parseAll = async (): Promise<readonly SubmitTaskRequest[]> =>
+    (submissions = await mapWithYields(items, parse));
+  const responses = await (isSmall
+    ? mesh.submitAtomic(await parseAll())
+    : mesh.submitAtomicBulk(parseAll));
+  const remaining = responses.values();
+  return mapWithYields(submissions, (submission) => {
+    const { value } = remaining.next();
+    return resultOf(submission, value && { $case: "submitted", value });
+  });
+}
+
+/** Replaces the positions in an item's `after` with IDs. The schema validates the rest. */
+function withIds(item: unknown, position: number, ids: readonly string[]): unknown {
+  if (typeof item !== "object" || item === null || !("after" in item)) return item;
+  if (!Array.isArray(item.after)) return item;
+  const after = resolvePositions<unknown>(item.after, position, ids);
+  if (after === undefined) throw invalidFields([{ field: "after", message: POSITION_RULE }]);
+  return { ...item, after };
+}
+
+function itemProblem(
+  position: number,
+  { status, code, detail, options }: HttpProblem,
+): HttpProblem {
+  return new HttpProblem(status, code, itemMessage(position, detail), {
+    field: itemField(position, options.field),
+    errors: options.errors?.map((error) => ({ ...error, field: itemField(position, error.field) })),
+  });
 }
 
 function resultOf(submission: SubmitTaskRequest, outcome: SubmitOutcome | undefined): ItemResult {

@@ -10,6 +10,7 @@ import {
 } from "../../contract/resources/task.js";
 import { rejectSubmissionQuery, requireNoBody, validated } from "../http/validated.js";
 import {
+  batchQuery,
   getRequestFrom,
   logsRequestFrom,
   pageQuery,
@@ -23,6 +24,7 @@ import { requireBody } from "../http/request-body.js";
 import { sendJson, taskIdFrom } from "./context.js";
 import { submissionContext } from "../submissions/submission-context.js";
 import {
+  batchItem,
   editFrom,
   submissionFrom,
   submission,
@@ -113,9 +115,12 @@ export const taskSection = {
       summary: "Submit many tasks",
       description:
         "A JSON array, or one JSON object per line as `application/x-ndjson`. Each item is " +
-        "accepted or rejected independently. Results are in request order.",
+        "accepted or rejected independently. Results are in request order. With `atomic=true`, " +
+        "all items are stored or none, and the error names the rejected item. An atomic " +
+        "batch has at most 10,000 items, 8 MiB of data and options, and 20,000 entries in `after`.",
+      query: batchQuery,
       body: {
-        schema: z.array(submission),
+        schema: z.array(batchItem),
         examples: {
           "One accepted, one rejected": [
             { type: "process", data: 1 },
@@ -129,7 +134,14 @@ export const taskSection = {
             z.union([z.object({ task: submittedTask }), z.object({ error: problem })]),
           ),
         }),
-      errors: ["too_many_items", "outcome_unknown"],
+      errors: [
+        "too_many_items",
+        "unknown_type",
+        "gone",
+        "already_ended",
+        "outcome_unknown",
+        "not_upgraded",
+      ],
       handle: "manual",
     },
     listTasks: {

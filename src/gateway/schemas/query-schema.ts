@@ -51,6 +51,10 @@ export const namedPageQuery = z.strictObject({
   cursor: name.describe(CURSOR_DESCRIPTION).optional(),
 });
 
+export const batchQuery = z.strictObject({
+  atomic: z.enum(["true", "false"]).describe("Store all of the tasks or none.").optional(),
+});
+
 export const statisticsQuery = z.strictObject({
   window: z
     .string()

@@ -163,6 +163,18 @@ export const submission = taskTemplate
     error: "can only be used with after",
   });
 
+/** Describes an item of a batch. In an atomic one, positions are replaced with IDs before validation. */
+export const batchItem = z.strictObject({
+  ...submission.shape,
+  after: z
+    .array(z.union([ulid, z.int().min(0)]))
+    .max(MAX.dependencies)
+    .describe(
+      "Ids of tasks that must finish first. In an atomic batch, also positions of earlier items, counted from 0.",
+    )
+    .nullish(),
+});
+
 /** The body of PATCH /tasks/{id}. */
 export const taskEdit = z.strictObject({
   data: z.unknown().describe("Replaces the data. Any JSON value, including `null`.").optional(),

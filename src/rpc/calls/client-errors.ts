@@ -1,4 +1,5 @@
 // The errors that client calls can fail with.
+import { itemField, itemMessage } from "../../contract/input/atomic-batch.js";
 import { MeshRejection } from "./mesh-rejection.js";
 import type { Task } from "../../contract/task-types/task.js";
 
@@ -103,6 +104,13 @@ export class TaskFailedError extends TaskmeshError {
  */
 export function invalidField(field: string, rule: string, cause?: unknown): RefusedError {
   return new RefusedError("invalid_field", `${field} ${rule}`, { field, cause });
+}
+
+/** Turns the error of one item into that of its atomic batch. Other errors are returned unchanged. */
+export function atomicItemError(position: number, error: unknown): unknown {
+  if (!(error instanceof RefusedError)) return error;
+  const details = { field: itemField(position, error.field), cause: error };
+  return new RefusedError(error.code, itemMessage(position, error.message), details);
 }
 
 const isErrorCode = (code: string): code is ErrorCode => Object.hasOwn(REMEDIES, code);

@@ -1,5 +1,6 @@
 // The calls that can be made to the mesh: idempotent submissions, reads, changes and cluster administration.
 // There is one shared instance, or one for each caller whose calls are forwarded.
+import { randomUUID } from "node:crypto";
 import { notUpgraded } from "../../contract/input/mesh-versions.js";
 import type { PeerPool } from "../transport/client-pool.js";
 import { stubOf } from "../transport/unary-client.js";
@@ -19,6 +20,7 @@ import type {
 } from "../../gen/mesh/v1/task_service.js";
 import type { CallerSignal, Submit } from "../../platform/tracing/send-spans.js";
 import { WeightedSemaphore } from "../../platform/collections/weighted-semaphore.js";
+import { GatheredBatch, sendAtomic } from "./atomic-batch.js";
 import type { LeaderTracker } from "./leader-tracker.js";
 import {
   CALL_ATTEMPT_TIMEOUT_MS,
@@ -79,6 +81,7 @@ export class MeshCalls {
   readonly #bulk: Lane;
   /** Admits large batches one at a time, as the leader accepts the earlier ones. */
   readonly #bulkAdmission = new WeightedSemaphore(1);
+  readonly #atomicSender = randomUUID();
   readonly #readSlots = new WeightedSemaphore(MAX_READS_IN_FLIGHT);
   readonly #scanSlots = new WeightedSemaphore(MAX_SCANS_IN_FLIGHT);
 
@@ -179,10 +182,7 @@ export class MeshCalls {
   async submitBulk(
     read: () => Promise<readonly SubmitTaskRequest[]>,
   ): Promise<readonly SubmitOutcome[]> {
-    if (!(await this.#bulkAdmission.acquire(1, CREDIT_WAIT_MS))) {
-      const message = `not accepted: waited ${CREDIT_WAIT_MS} ms for the overloaded mesh`;
-      throw unavailable("overloaded", message);
-    }
+    await this.#admitBulk();
     let outcomes: Promise<readonly SubmitOutcome[]>;
     try {
       outcomes = this.#bulk.submitAll(await read());
@@ -190,6 +190,54 @@ export class MeshCalls {
       void this.#bulk.waitForCapacity().then(() => this.#bulkAdmission.release(1));
     }
     return outcomes;
+  }
+
+  async #admitBulk(): Promise<void> {
+    if (await this.#bulkAdmission.acquire(1, CREDIT_WAIT_MS)) return;
+    const message = `not accepted: waited ${CREDIT_WAIT_MS} ms for the overloaded mesh`;
+    throw unavailable("overloaded", message);
+  }
+
+  /** A new task ID, for an item that later items of an atomic batch depend on. */
+  newId(): string {
+    return this.#newId();
+  }
+
+  /**
+   * Stores all of the tasks or none. Resends never create a duplicate.
+   * @throws MeshRejection, which names the item if one was rejected
+   */
+  async submitAtomic(
+    tasks: readonly SubmitTaskRequest[],
+    limits: CallLimits = {},
+  ): Promise<SubmitTaskResponse[]> {
+    const { recent, spans } = this.#deps;
+    const sender = {
+      caller: this.#caller,
+      supports: (version: number) => this.#supports(version, { ...limits, onDelivery: undefined }),
+      sender: this.#atomicSender,
+    };
+    const batch = new GatheredBatch(tasks.length, (items) => sendAtomic(sender, items, limits));
+    const responses = tasks.map((task, position) => {
+      const add: Submit = (item) => batch.add(position, item);
+      return recent.wrapSubmit(spans?.wrapSubmit(add) ?? add)(this.#withId(task));
+    });
+    return Promise.all(responses);
+  }
+
+  /**
+   * Like `submitAtomic`, for a large batch. It takes turns with those of `submitBulk`, and `read` is called only
+   * when its turn has come.
+   */
+  async submitAtomicBulk(
+    read: () => Promise<readonly SubmitTaskRequest[]>,
+  ): Promise<SubmitTaskResponse[]> {
+    await this.#admitBulk();
+    try {
+      return await this.submitAtomic(await read());
+    } finally {
+      this.#bulkAdmission.release(1);
+    }
   }
 
   /** @throws MeshRejection */

@@ -1,6 +1,7 @@
 // The application client, which submits, awaits, finds and changes tasks.
 import { payload, type ValueOf } from "../../contract/resources/fields.js";
 import { STEP } from "../../contract/resources/step.js";
+import { POSITION_RULE, resolvePositions } from "../../contract/input/atomic-batch.js";
 import { PRIORITY_BY_WORD } from "../../contract/input/request-limits.js";
 import { differences, keyConflictWarning } from "../../contract/resources/duplicates.js";
 import { TaskAction } from "../../gen/mesh/v1/task_selection.js";
@@ -12,6 +13,7 @@ import {
 } from "./bulk-actions.js";
 import { warnAboutJsonLoss, warnAboutKeyConflict } from "../../contract/task-types/warnings.js";
 import { newOperation } from "../../rpc/transport/operation-id.js";
+import { GatheredBatch } from "../../rpc/calls/atomic-batch.js";
 import type { MeshClient } from "../../rpc/calls/mesh-client.js";
 import { type Task as WireTask, TaskStatus as WireStatus } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
@@ -25,6 +27,7 @@ import type {
 import { withDefaults } from "../../contract/task-types/define-tasks.js";
 import { waitForFinish, TaskHandle } from "./task-handle.js";
 import {
+  atomicItemError,
   toClientError,
   invalidField,
   RefusedError,
@@ -72,6 +75,21 @@ export type Submission<Types extends TaskTypes> = {
   };
 }[NameOf<Types>];
 
+/** One task in an atomic `submitMany` call. */
+export type AtomicSubmission<Types extends TaskTypes> = {
+  [Name in NameOf<Types>]: Omit<SubmitOptions, "after"> & {
+    readonly type: Name;
+    readonly data: DataOf<Types[Name]>;
+    /** Ids of tasks, or positions of earlier tasks in this call, that must finish first. */
+    readonly after?: readonly (string | number)[] | undefined;
+  };
+}[NameOf<Types>];
+
+export interface SubmitManyOptions extends CallOptions {
+  /** Stores all of the tasks or none. Requires mesh version 5. */
+  readonly atomic?: boolean | undefined;
+}
+
 /** The outcome of one submission. Each is accepted or rejected independently. */
 export type SubmissionOutcome<Result = unknown> =
   | { readonly handle: TaskHandle<Result>; readonly error?: undefined }
@@ -114,6 +132,9 @@ export type ClientMiddleware = (
   task: OutgoingTask,
   next: (task?: OutgoingTask) => Promise<TaskHandle>,
 ) => Promise<TaskHandle>;
+
+/** Sends a task that has passed the middleware. */
+type Transmit = (task: OutgoingTask) => Promise<TaskHandle>;
 
 /** @internal */
 export interface Connection {
@@ -182,16 +203,41 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   }
 
   /**
+   * Stores all of the tasks or none: up to 10,000, with 8 MiB of data and options. A number in `after` is the
+   * position of an earlier task in `tasks`.
+   *
+   * @returns the outcomes, in input order. Each has a handle.
+   * @throws RefusedError with a field such as `items.3.queue` if a task is rejected; "too_many_items"
+   * @throws UnavailableError; after "timed_out" or "outcome_unknown" all of the tasks may have been accepted
+   */
+  submitMany(
+    tasks: readonly AtomicSubmission<Types>[],
+    options: SubmitManyOptions & { readonly atomic: true },
+  ): Promise<{ readonly handle: TaskHandle; readonly error?: undefined }[]>;
+  /**
    * Submits several tasks. Each is accepted or rejected independently, with one exception that preserves order:
    * after a task with a concurrency key fails temporarily, the remaining tasks with that key are not sent.
    *
    * @returns the outcomes, in input order
    */
-  async submitMany(
+  submitMany(
     tasks: readonly Submission<Types>[],
-    call: CallOptions = {},
+    options?: SubmitManyOptions,
+  ): Promise<SubmissionOutcome[]>;
+  async submitMany(
+    tasks: readonly AtomicSubmission<Types>[],
+    { atomic, ...call }: SubmitManyOptions = {},
   ): Promise<SubmissionOutcome[]> {
     if (!isArray(tasks)) throw invalidField("tasks", "must be an array");
+    validateOptions({ atomic: FLAG }, { atomic });
+    if (atomic !== true) return this.#submitEach(tasks as readonly Submission<Types>[], call);
+    return this.#calls.run(call, ({ limits }) => this.#submitAtomic(tasks, limits));
+  }
+
+  async #submitEach(
+    tasks: readonly Submission<Types>[],
+    call: CallOptions,
+  ): Promise<SubmissionOutcome[]> {
     const outcomes: SubmissionOutcome[] = [];
     const failedKeys = new Set<string | undefined>();
     for (let from = 0; from < tasks.length; from += MAX_SUBMIT_BATCH) {
@@ -431,36 +477,41 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     delivery: Delivery,
     ticket: KeyTicket | undefined,
   ): Promise<TaskHandle> {
-    const task = { type, data, options: withDefaults(this.#types?.[type], rawInput) };
-    return this.#middleware.length === 0
-      ? this.#transmit(task, delivery, ticket)
-      : this.#intercept(0, task, delivery, ticket);
+    return this.#throughMiddleware(type, data, rawInput, (task) =>
+      this.#transmit(task, delivery, ticket),
+    );
   }
 
-  async #intercept(
-    index: number,
-    task: OutgoingTask,
-    delivery: Delivery,
-    ticket: KeyTicket | undefined,
+  #throughMiddleware(
+    type: string,
+    data: unknown,
+    rawInput: SubmitOptions,
+    transmit: Transmit,
   ): Promise<TaskHandle> {
+    const task = { type, data, options: withDefaults(this.#types?.[type], rawInput) };
+    return this.#middleware.length === 0 ? transmit(task) : this.#intercept(0, task, transmit);
+  }
+
+  async #intercept(index: number, task: OutgoingTask, transmit: Transmit): Promise<TaskHandle> {
     const middleware = this.#middleware[index];
     if (middleware === undefined) {
-      return this.#transmit(task, delivery, ticket).catch((error: unknown) => {
+      return transmit(task).catch((error: unknown) => {
         throw toClientError(error);
       });
     }
     const handle = await middleware(task, (changed = task) =>
-      this.#intercept(index + 1, changed, delivery, ticket),
+      this.#intercept(index + 1, changed, transmit),
     );
     if (!isObject(handle)) throw invalidField("middleware", "must return the result of next()");
     return handle;
   }
 
   async #transmit(
-    { type, data, options }: OutgoingTask,
+    task: OutgoingTask,
     delivery: Delivery,
     ticket: KeyTicket | undefined,
   ): Promise<TaskHandle> {
+    const { type, data, options } = task;
     const request = submissionOf(
       type,
       await serializeTaskData(type, data, this.#types?.[type]),
@@ -470,6 +521,54 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     const response = this.#mesh.submit(request, delivery);
     ticket?.release();
     return this.#handleOf(request, await response);
+  }
+
+  /** The batch is sent once every task has passed the middleware. */
+  #submitAtomic(
+    tasks: readonly AtomicSubmission<Types>[],
+    limits: OpenCall["limits"],
+  ): Promise<SubmissionOutcome[]> {
+    const ids = Array.from(tasks, () => this.#mesh.newId());
+    const batch = new GatheredBatch(tasks.length, (items) =>
+      this.#mesh.submitAtomic(items, limits),
+    );
+    const reject = (position: number, thrown: unknown): never => {
+      if (!batch.isOpen(position)) throw thrown;
+      const error = atomicItemError(position, interceptedOutcome(thrown).error);
+      batch.fail(error);
+      throw error;
+    };
+    const submitOne = async (id: string, position: number): Promise<SubmissionOutcome> => {
+      const task = tasks[position];
+      if (task === undefined || !isObject(task))
+        throw invalidField("task", "must be an object with type and data");
+      const { type, data, after, ...rest } = task;
+      const resolved =
+        after && isArray(after) ? resolvePositions<string>(after, position, ids) : after;
+      if (resolved === undefined && after !== undefined) throw invalidField("after", POSITION_RULE);
+      const options = resolved === undefined ? rest : { ...rest, after: resolved };
+      let failure: { readonly error: unknown } | undefined;
+      const handle = await this.#throughMiddleware(type, data, options, async (one) => {
+        let request: SubmitTaskRequest;
+        try {
+          const text = await serializeTaskData(one.type, one.data, this.#types?.[one.type]);
+          request = { ...submissionOf(one.type, text, one.options), id };
+        } catch (error) {
+          failure = { error };
+          throw error;
+        }
+        return this.#handleOf(request, await batch.add(position, request));
+      });
+      // Middleware may return a handle without submitting the task, but it cannot hide an invalid one.
+      if (failure !== undefined && batch.isOpen(position)) throw failure.error;
+      batch.skip(position);
+      return { handle };
+    };
+    return Promise.all(
+      ids.map((id, position) =>
+        submitOne(id, position).catch((error: unknown) => reject(position, error)),
+      ),
+    );
   }
 
   /** The tasks share one timer. Those acknowledged before it expires keep their handles. */

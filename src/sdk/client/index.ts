@@ -13,6 +13,7 @@ export { connect, createClient, type ConnectOptions } from "./connect.js";
 export type { MeshPlace } from "./mesh-location.js";
 export type { Proofs } from "./credentials.js";
 export type {
+  AtomicSubmission,
   CancelOptions,
   Client,
   ClientMiddleware,
@@ -21,6 +22,7 @@ export type {
   Step,
   Submission,
   SubmissionOutcome,
+  SubmitManyOptions,
   TaskEdit,
 } from "./client.js";
 export type { BulkCancelOptions, BulkOptions, TaskSelection } from "./bulk-actions.js";
