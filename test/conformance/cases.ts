@@ -35,6 +35,52 @@ export const CASES: Cases = {
     expect(await sdk.submit([], options)).toBe(await sdk.submit([], options));
   },
 
+  async "an atomic batch has dependencies by position, also on an existing task"(sdk) {
+    const keyed = { uniqueKey: `atomic-${sdk.type}`, delayMs: HOUR_MS };
+    const existing = await sdk.submit([], keyed);
+    const items = [
+      [[], { delayMs: HOUR_MS }],
+      [[], keyed],
+      [[], { after: [0, 1] }],
+    ];
+    const tasks = await sdk.call<{ id: string; created: boolean }[]>("submitAtomic", items);
+    expect(tasks).toMatchObject([
+      { created: true },
+      { id: existing, created: false },
+      { created: true },
+    ]);
+    expect(await sdk.call("get", tasks[2]?.id)).toMatchObject({
+      waitsFor: [tasks[0]?.id, existing],
+    });
+  },
+
+  async "an atomic batch with a rejected item stores nothing"(sdk) {
+    const queue = `atomic-${sdk.type}`;
+    // The mesh rejects the first, and the SDK the others.
+    for (const options of [{ queue: "no spaces" }, { priority: "urgent" }, { after: [1] }]) {
+      await expect(
+        sdk.call("submitAtomic", [
+          [[], { queue }],
+          [[], options],
+        ]),
+      ).rejects.toMatchObject({
+        ...{ name: "RefusedError", code: "invalid_field" },
+        field: `items.1.${Object.keys(options).join()}`,
+      });
+    }
+    await sdk.result(await sdk.submit([]));
+    expect(await sdk.call("list", { queue })).toEqual([]);
+  },
+
+  async "an atomic batch has up to 10,000 tasks"(sdk) {
+    const items = Array.from({ length: 10_001 }, () => [[], { queue: "large", delayMs: HOUR_MS }]);
+    await expect(sdk.call("submitAtomic", items)).rejects.toMatchObject({
+      code: "too_many_items",
+      message: expect.stringContaining("the maximum is 10000") as string,
+    });
+    expect(await sdk.call("submitAtomic", items.slice(1))).toHaveLength(10_000);
+  },
+
   async "a duplicate reports how it differs, and a scope separates keys"(sdk) {
     const options = { uniqueKey: sdk.type, delayMs: HOUR_MS };
     const first = await sdk.submit([], options);

@@ -131,6 +131,11 @@ const client = await connect({
 /** @type {Record<string, (first: never, second: never, third: never) => unknown>} */
 const methods = {
   submit: async (script, options) => (await client.submit(type, { script }, options)).id,
+  submitAtomic: async (/** @type {[script: unknown, options: object][]} */ items) => {
+    const tasks = items.map(([script, options]) => ({ type, data: { script }, ...options }));
+    const outcomes = await client.submitMany(tasks, { atomic: true });
+    return outcomes.map(({ handle: { id, created } }) => ({ id, created }));
+  },
   result: (id) => client.handle(type, id).result({ timeoutMs: 30_000 }),
   get: (id) => client.get(id),
   cancel: (id, options) => client.cancel(id, options),

@@ -20,6 +20,7 @@ from taskmesh import (
     RetryAfterError,
     ScheduleSpec,
     Submission,
+    Submission,
     TaskmeshError,
     Worker,
     current_task,
@@ -193,6 +194,10 @@ async def call(request: list[Any]) -> Any:
     match request:
         case ["submit", script, options]:
             return (await invoke(app, "submit", TYPE, {"script": script}, **keywords(options))).id
+        case ["submitAtomic", items]:
+            batch = [Submission(TYPE, {"script": one}, keywords(options)) for one, options in items]
+            handles = await invoke(app, "submit_many", batch, atomic=True)
+            return [{"id": handle.id, "created": handle.created} for handle in handles]
         case ["result", id]:
             return await invoke(app.handle(id), "result", timeout=30)
         case ["get", id]:

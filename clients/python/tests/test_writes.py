@@ -296,6 +296,21 @@ def test_an_older_mesh_receives_only_tasks_without_a_key(leader: Leader, connect
     assert leader.items == [plain]
 
 
+@pytest.mark.parametrize(
+    ("version", "code", "call_count"), [(4, "not_upgraded", 0), (5, "outcome_unknown", 1)]
+)
+def test_an_atomic_batch_fails_at_a_node_that_ignores_the_field(
+    leader: Leader, connect: Connect, version: int, code: str, call_count: int
+) -> None:
+    leader.version = version
+    connection = connect()
+
+    with pytest.raises(UnavailableError, match="atomic") as raised:
+        connection.run(connection.submit_atomic([task(id="a")]))
+
+    assert (raised.value.code, len(leader.calls)) == (code, call_count)
+
+
 def test_a_malformed_result_leaves_the_outcome_unknown() -> None:
     results = [SubmitTaskResult(like=0), SubmitTaskResult(like=0), SubmitTaskResult()]
 

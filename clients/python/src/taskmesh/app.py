@@ -41,7 +41,7 @@ from .round_trip import FOR_PYTHON, encode_as
 from .schedules import Schedules
 from .search import Selection, change_tasks, filter_of, list_tasks, strict_filter_of
 from .soft_timeout import run_coroutine_with_limit, run_function_with_limit
-from .submitting import GROUP_SIZE, Group, Outgoing, SubmissionOutcome
+from .submitting import GROUP_SIZE, AtomicGroup, Group, Outgoing, SubmissionOutcome
 from .task_info import Duration, Key, Status, TaskInfo, seconds_of
 from .tls import Tls
 from .values import MismatchError, annotation_of, json_of, native_json, restore
@@ -207,18 +207,46 @@ class App:
         await self.connection.aafter_submitting([handle.id])
         return handle
 
-    def submit_many(self, tasks: Iterable[Submission]) -> builtins.list[SubmissionOutcome]:
-        """Submits tasks in batches. Returns a Handle or a TaskmeshError for each, in order."""
+    @overload
+    def submit_many(
+        self, tasks: Iterable[Submission], *, atomic: Literal[True]
+    ) -> builtins.list[Handle[Any]]: ...
+
+    @overload
+    def submit_many(
+        self, tasks: Iterable[Submission], *, atomic: bool = False
+    ) -> builtins.list[SubmissionOutcome]: ...
+
+    def submit_many(
+        self, tasks: Iterable[Submission], *, atomic: bool = False
+    ) -> builtins.list[Any]:
+        """Submits tasks in batches. Returns a Handle or a TaskmeshError for each, in order.
+
+        :param atomic: stores all of the tasks, up to 10,000, or raises an error that names the
+            rejected one. An integer in `after` is then the position of an earlier task
+        """
         outcomes: list[SubmissionOutcome] = []
-        for group in self._groups(tasks):
+        for group in self._groups(tasks, atomic):
             with group:
                 outcomes += self.connection.background.run(group.send())
         self.connection.after_submitting(one.id for one in outcomes if isinstance(one, Handle))
         return outcomes
 
-    async def asubmit_many(self, tasks: Iterable[Submission]) -> builtins.list[SubmissionOutcome]:
+    @overload
+    async def asubmit_many(
+        self, tasks: Iterable[Submission], *, atomic: Literal[True]
+    ) -> builtins.list[Handle[Any]]: ...
+
+    @overload
+    async def asubmit_many(
+        self, tasks: Iterable[Submission], *, atomic: bool = False
+    ) -> builtins.list[SubmissionOutcome]: ...
+
+    async def asubmit_many(
+        self, tasks: Iterable[Submission], *, atomic: bool = False
+    ) -> builtins.list[Any]:
         outcomes: list[SubmissionOutcome] = []
-        for group in self._groups(tasks):
+        for group in self._groups(tasks, atomic):
             with group:
                 outcomes += await self.connection.background.arun(group.send())
         await self.connection.aafter_submitting(
@@ -388,8 +416,11 @@ class App:
             raise invalid("tasks", "must hold Submissions, such as email.submission(to=...)")
         return Outgoing(self.connection, self._client_chain, self._result_type, self._encode, task)
 
-    def _groups(self, tasks: Iterable[Submission]) -> Iterator[Group]:
+    def _groups(self, tasks: Iterable[Submission], atomic: bool) -> Iterator[Group]:
         outgoing = map(self._outgoing, tasks)
+        if atomic:
+            yield AtomicGroup(list(outgoing), self.connection)
+            return
         while group := list(islice(outgoing, GROUP_SIZE)):
             yield Group(group, self.connection)
 

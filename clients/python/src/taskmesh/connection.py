@@ -70,6 +70,9 @@ class Connection:
     async def submit(self, task: SubmitTaskRequest) -> SubmitTaskResponse:
         return await self._writes.get().submit(task)
 
+    async def submit_atomic(self, tasks: Sequence[SubmitTaskRequest]) -> list[SubmitTaskResponse]:
+        return await self._writes.get().submit_atomic(tasks)
+
     def after_submitting(self, ids: Iterable[str]) -> None:
         """Called on the submitter's thread, where the eager mode runs the new tasks."""
 

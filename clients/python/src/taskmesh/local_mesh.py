@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import threading
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from typing import Any
@@ -103,6 +103,9 @@ class LocalMesh(Connection):
                 del self._tasks[oldest]
                 self._unstarted.pop(oldest, None)
         return SubmitTaskResponse(created=True)
+
+    async def submit_atomic(self, tasks: Sequence[SubmitTaskRequest]) -> list[SubmitTaskResponse]:
+        return [await self.submit(task) for task in tasks]
 
     async def get_task(self, id: str, wait: float, min_index: int, linearizable: bool) -> pb.Task:
         if (stored := self._tasks.get(id)) is None:

@@ -40,6 +40,8 @@ REQUIRED_VERSION = 3
 STREAMS_VERSION = 4
 #: The mesh version that introduced debouncing, edits, deletion, key scopes and retention.
 TASK_CONTROL_VERSION = 4
+#: The mesh version that introduced atomic batches.
+TRANSACTIONS_VERSION = 5
 
 TRY_TIMEOUT_SECONDS = 2.0
 MAX_TRY_TIMEOUT_SECONDS = 10.0

@@ -46,8 +46,9 @@ class Options(TypedDict, total=False):
     retention: Retention
     #: A tenant or account. Keys in a queue take turns, and its per-key limits apply to each.
     concurrency_key: Key
-    #: Handles or IDs of tasks that must finish first.
-    after: Handle[Any] | Sequence[str | Handle[Any]]
+    #: Handles or IDs of tasks that must finish first. In an atomic `submit_many`, an integer is
+    #: the position of an earlier task.
+    after: Handle[Any] | Sequence[str | int | Handle[Any]]
     #: What happens to this task if a dependency does not complete.
     on_dependency_failure: Literal["cancel", "run"]
     #: Searchable string pairs stored with the task.

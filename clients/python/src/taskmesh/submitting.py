@@ -13,10 +13,10 @@ from typing import Any, Self
 
 from .connection import Connection
 from .current_task import parent_link
-from .errors import TaskmeshError, invalid
+from .errors import RefusedError, TaskmeshError, invalid
 from .family import ResultTypes
 from .gen.task_pb2 import Task
-from .gen.task_service_pb2 import SubmitTaskRequest
+from .gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
 from .handle import Difference, Handle
 from .middleware import Chain
 from .option_values import warn_caller
@@ -48,6 +48,7 @@ class Outgoing:
             options["metadata"] = metadata.copy()
         self._submission = Submission(original.type, original.data, options)
         self._warning: str | None = None
+        self._is_atomic = False
 
     def __enter__(self) -> Self:
         task = self._submission
@@ -62,6 +63,8 @@ class Outgoing:
             if link is not None:
                 stack.enter_context(link.run.working())
             self._parent = None if task.options.get("child") is False else link
+            if self._is_atomic and self._parent is not None:
+                raise invalid("child", "must be False in an atomic batch that a handler submits")
             key = child_key(task.options, self._parent is not None)
             if self._parent is not None:
                 self._site = self._parent.family.adopt(self._request, key)
@@ -83,6 +86,19 @@ class Outgoing:
         self._submission.id = self._request.id = self._request.id or new_id()
         return self._request.id
 
+    def join_atomic(self, earlier_ids: Sequence[str]) -> None:
+        """Replaces the positions in `after` with the IDs of those tasks. Call it before entering."""
+        self._is_atomic = True
+        after = self._submission.options.get("after")
+        if isinstance(after, str | bytes) or not isinstance(after, Sequence):
+            return
+        if any(type(one) is int and not 0 <= one < len(earlier_ids) for one in after):
+            rule = "must contain handles, task IDs, or positions of earlier tasks, counted from 0"
+            raise invalid("after", rule)
+        self._submission.options["after"] = [
+            earlier_ids[one] if type(one) is int else one for one in after
+        ]
+
     async def send(self) -> Handle[Any]:
         request = self._request
         if self._parent is None:
@@ -92,6 +108,10 @@ class Outgoing:
         else:
             response = await self._parent.family.submit(self._connection, request, self._site)
             created = response.created
+        return self._handle_of(response, created)
+
+    def _handle_of(self, response: SubmitTaskResponse, created: bool) -> Handle[Any]:
+        request = self._request
         id = self._submission.id = response.task.id or request.id
         is_existing = not created and response.task.type != ""
         differs = _differences(response.task, request) if is_existing else ()
@@ -165,3 +185,39 @@ class Group:
         elif outcome is not None:
             error = (None, None, None)
         self._entered[index].run(self._tasks[index].__exit__, *error)
+
+
+class AtomicGroup(Group):
+    """Submissions that are all stored, or all rejected with one error."""
+
+    def __enter__(self) -> Self:
+        ids: list[str] = []
+        with ExitStack() as stack:
+            for index, task in enumerate(self._tasks):
+                context = copy_context()
+                try:
+                    task.join_atomic(ids)
+                    context.run(task.__enter__)
+                except RefusedError as error:
+                    raise _item_error(index, error) from error
+                self._entered[index] = context
+                stack.push(partial(self._exit_one, index))
+                ids.append(task.reserve_id())
+            self._stack = stack.pop_all()
+        return self
+
+    async def send(self) -> list[SubmissionOutcome]:
+        requests = [task._request for task in self._tasks]
+        if not requests:
+            return []
+        responses = await self._connection.timed(self._connection.submit_atomic(requests))
+        # A resent batch finds the tasks that its first try created.
+        return [
+            task._handle_of(response, response.created or response.task.id == request.id)
+            for task, request, response in zip(self._tasks, requests, responses, strict=True)
+        ]
+
+
+def _item_error(position: int, error: RefusedError) -> RefusedError:
+    field = f"items.{position}.{error.field}" if error.field else f"items.{position}"
+    return RefusedError(error.code, f"item {position} of the atomic batch: {error}", field=field)

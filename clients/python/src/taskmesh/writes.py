@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
+import uuid
 from collections.abc import Callable, Sequence
 from typing import Literal
 
 from .batcher import Batch, Batcher, BatchResponse
 from .delivery import current_delivery
-from .errors import UnavailableError
+from .errors import RefusedError, UnavailableError
 from .gen.steps_pb2 import StepWrite
 from .gen.task_service_pb2 import (
     RecordStepsRequest,
@@ -20,7 +21,7 @@ from .gen.task_service_pb2 import (
     SubmitTasksRequest,
     SubmitTasksResponse,
 )
-from .mesh import REQUIRED_VERSION, TASK_CONTROL_VERSION, Mesh, not_upgraded
+from .mesh import REQUIRED_VERSION, TASK_CONTROL_VERSION, TRANSACTIONS_VERSION, Mesh, not_upgraded
 from .outcomes import error_of, outcome_unknown
 
 #: The timeout of a submission's first attempt if the mesh has no streams. It doubles with each.
@@ -32,6 +33,9 @@ OPTION_VERSIONS: dict[Literal["concurrency_key", "debounce", "retention", "key_s
     "retention": TASK_CONTROL_VERSION,
     "key_scope": TASK_CONTROL_VERSION,
 }
+
+#: The limits of an atomic batch. The mesh also counts options toward the size.
+MAX_ATOMIC_ITEMS, MAX_ATOMIC_BYTES = 10_000, 8 * 1_048_576
 
 CROCKFORD = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 #: The two digits of every 10-bit number, which halves the work of encoding an ID.
@@ -45,6 +49,7 @@ class Writes:
         # Steps never expire here, because dropping one would repeat its work.
         self._steps = Batcher(self._send_steps, retry_for, now, expires=False)
         self._last_id = 0
+        self._retry_for, self._atomic_sender = retry_for, str(uuid.uuid4())
 
     def submit(self, task: SubmitTaskRequest) -> asyncio.Future[SubmitTaskResponse]:
         """The ID is fixed before the first attempt, so a resent submission stays one task.
@@ -53,6 +58,47 @@ class Writes:
         """
         task.id = task.id or self._new_ulid()
         return self._submissions.add(task, task.concurrency_key or task.debounce.key)
+
+    async def submit_atomic(self, tasks: Sequence[SubmitTaskRequest]) -> list[SubmitTaskResponse]:
+        """Stores all of the tasks or none, in one call. Each must have its ID."""
+        _require_at_most(len(tasks), MAX_ATOMIC_ITEMS, "items")
+        data_bytes = sum(len(task.data.encode()) for task in tasks)
+        _require_at_most(data_bytes, MAX_ATOMIC_BYTES, "bytes of data")
+        deadline = time.monotonic() + self._retry_for
+        if not await self._mesh.is_upgraded(self._retry_for, TRANSACTIONS_VERSION):
+            raise not_upgraded("atomic", TRANSACTIONS_VERSION)
+
+        async def send(expires_at_ms: int) -> SubmitTasksResponse:
+            response: SubmitTasksResponse = await self._mesh.call(
+                lambda node: node.tasks.SubmitTasks,
+                lambda sent_before: SubmitTasksRequest(
+                    items=tasks,
+                    atomic=True,
+                    resend=sent_before,
+                    expires_at_ms=expires_at_ms,
+                    brief=True,
+                    without_data=True,
+                    sender=self._atomic_sender,
+                ),
+                retry_for=deadline - time.monotonic(),
+                is_write=True,
+                stream=lambda node: node.tasks.StreamSubmissions,
+            )
+            return response
+
+        response = await self._mesh.with_log_time_expiry(send)
+        # The version check cannot exclude an outdated node that has not exited yet.
+        if not response.atomic:
+            raise UnavailableError(
+                "outcome_unknown",
+                f"a node older than mesh version {TRANSACTIONS_VERSION} ignored atomic, "
+                "so any of the tasks may have been stored: upgrade it",
+            )
+        outcomes = outcomes_of(tasks, response.results)
+        responses = [one for one in outcomes if isinstance(one, SubmitTaskResponse)]
+        if len(responses) < len(tasks):
+            raise outcome_unknown()
+        return responses
 
     async def record_step(self, step: StepWrite) -> None:
         """Returns once the step is durable. The steps of a task are committed in order."""
@@ -150,6 +196,13 @@ def new_id() -> str:
     milliseconds, microseconds = divmod(time.time_ns() // 1_000, 1_000)
     number = milliseconds << 80 | microseconds << 70 | secrets.randbits(70)
     return "".join(CROCKFORD[number >> shift & 31] for shift in range(125, -1, -5))
+
+
+def _require_at_most(amount: int, maximum: int, unit: str) -> None:
+    if amount > maximum:
+        remedy = "split it, or submit it without atomic"
+        message = f"the atomic batch has {amount} {unit}; the maximum is {maximum}: {remedy}"
+        raise RefusedError("too_many_items", message, field="items")
 
 
 def withdrawn_error() -> UnavailableError:

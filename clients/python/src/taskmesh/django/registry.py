@@ -136,7 +136,11 @@ class DjangoApp(App):
             return await sync_to_async(self.submit)(name, data, **options)
         return await super().asubmit(submission.type, data, **submission.options)
 
-    def submit_many(self, tasks: Iterable[Submission]) -> builtins.list[SubmissionOutcome]:
+    def submit_many(
+        self, tasks: Iterable[Submission], *, atomic: bool = False
+    ) -> builtins.list[Any]:
+        if atomic:
+            return super().submit_many(self._prepare_atomic(tasks), atomic=True)
         outcomes: dict[int, SubmissionOutcome] = {}
         immediate: dict[int, Submission] = {}
         submitters: dict[object, Callable[[Submission], Handle[Any]] | None] = {}
@@ -155,10 +159,20 @@ class DjangoApp(App):
             outcomes.update(zip(immediate, super().submit_many(immediate.values()), strict=True))
         return [outcomes[index] for index in range(len(outcomes))]
 
-    async def asubmit_many(self, tasks: Iterable[Submission]) -> builtins.list[SubmissionOutcome]:
+    async def asubmit_many(
+        self, tasks: Iterable[Submission], *, atomic: bool = False
+    ) -> builtins.list[Any]:
         if await sync_to_async(open_transactions)(True):
-            return await sync_to_async(self.submit_many)(tasks)
-        return await super().asubmit_many(self._prepare(one)[0] for one in tasks)
+            return await sync_to_async(self.submit_many)(tasks, atomic=atomic)
+        return await super().asubmit_many((self._prepare(one)[0] for one in tasks), atomic=atomic)
+
+    def _prepare_atomic(self, tasks: Iterable[Submission]) -> builtins.list[Submission]:
+        """Deferred submissions and the outbox send each task separately."""
+        prepared = [self._prepare(one) for one in tasks]
+        if any(open_transactions(on_commit) for _, on_commit in prepared):
+            remedy = "call it in transaction.on_commit, or set on_commit=False"
+            raise invalid("atomic", f"cannot wait for a database transaction: {remedy}")
+        return [submission for submission, _ in prepared]
 
     def _prepare(self, original: Submission) -> tuple[Submission, object]:
         """Separates `on_commit` from the options that the mesh knows."""
