@@ -63,6 +63,12 @@ export interface Task {
   closed?: { readonly by: number; readonly isCascaded: boolean };
 }
 
+/** Why an atomic batch was rejected. */
+export interface Rejection {
+  readonly status: number;
+  readonly position: number;
+}
+
 export interface QueueRules {
   paused: boolean;
   concurrency?: number;
@@ -155,6 +161,45 @@ export class Reference {
     if (failed !== undefined) this.#cancelDependent(task, failed);
     else if (spec.unserved === "overdue") this.#finish([task], "dead", "DeadlineExceeded");
     return { status: 201, task };
+  }
+
+  /**
+   * Submits all items or none. An item's `after` may contain the numbers of earlier items.
+   * @returns the task of each item, or the first rejection
+   */
+  submitAtomic(items: readonly (readonly [n: number, spec: Spec])[]): Task[] | Rejection {
+    const trial = new Reference();
+    trial.#state = structuredClone(this.#state);
+    const outcome = trial.#submitInOrder(items);
+    return Array.isArray(outcome) ? this.#submitInOrder(items) : outcome;
+  }
+
+  #submitInOrder(items: readonly (readonly [n: number, spec: Spec])[]): Task[] | Rejection {
+    const resolved = new Map<number, Task>();
+    for (const [position, [n, spec]] of items.entries()) {
+      const after = [...new Set(spec.after.map((one) => resolved.get(one)?.n ?? one))];
+      // An item keeps its unique key within the batch, even if a failed dependency cancels it.
+      const holder = [...resolved.values()].find(
+        (one) => resolved.has(one.n) && one.spec.uniqueKey === (spec.uniqueKey ?? null),
+      );
+      const { status, task } =
+        holder !== undefined && !this.#state.idempotencyKeys.has(spec.idempotencyKey ?? "")
+          ? { status: 200, task: holder }
+          : this.submit(n, { ...spec, after });
+      const matchesFailedTask = spec.after
+        .flatMap((one) => resolved.get(one) ?? [])
+        .some((one) => !resolved.has(one.n) && hasFailed(one));
+      if (
+        status !== 200 &&
+        status !== 410 &&
+        matchesFailedTask &&
+        spec.onDependencyFailure === "cancel"
+      )
+        return { status: 409, position };
+      if (task === undefined) return { status, position };
+      resolved.set(n, task);
+    }
+    return [...resolved.values()];
   }
 
   /** The newest unfinished task of a debounce key. */

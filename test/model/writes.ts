@@ -154,6 +154,55 @@ async function syncSchedules(
   }
 }
 
+/** @param drafts each with a choice of earlier items to depend on */
+async function submitAtomic(
+  world: World,
+  drafts: readonly (readonly [Draft, number[]])[],
+): Promise<void> {
+  const numbers = drafts.map(() => world.nextNumber());
+  const items = drafts.map(([one, choices], at) => {
+    // The model would expire the task before the next item.
+    const spec = specOf(world, { ...one, unserved: one.unserved && "forever" });
+    const positions = at === 0 ? [] : choices.map((choice) => choice % at);
+    const n = numbers[at] as number;
+    const after = [...spec.after.map((other) => world.ids.get(other)), ...positions];
+    const { onDependencyFailure } = spec;
+    return {
+      body: {
+        ...world.submission(n, spec),
+        ...(after.length > 0 && { after, onDependencyFailure }),
+      },
+      item: [
+        n,
+        { ...spec, after: [...spec.after, ...positions.map((p) => numbers[p] as number)] },
+      ] as const,
+    };
+  });
+  const { status, body } = await world.call<BatchView & { readonly field?: string }>(
+    "submitTasks",
+    {
+      query: { atomic: true },
+      body: items.map((one) => one.body),
+    },
+  );
+  const expected = world.model.submitAtomic(items.map(({ item }) => item));
+  if (!Array.isArray(expected)) {
+    // It is unspecified whether the key of a removed task is noticed before the faults of earlier items.
+    if (status === 410 && expected.status !== 410) return;
+    expect([status, body.field?.split(".")[1]]).toEqual([
+      expected.status,
+      String(expected.position),
+    ]);
+    return;
+  }
+  expect(status, JSON.stringify(body)).toBe(200);
+  for (const [at, task] of expected.entries()) {
+    const id = body.results[at]?.task?.id as string;
+    if (task.n === numbers[at]) world.ids.set(task.n, id);
+    expect(id).toBe(world.id(task));
+  }
+}
+
 const children = fc.array(draft, { minLength: 1, maxLength: 3 });
 
 export const WRITES = [
@@ -182,6 +231,17 @@ export const WRITES = [
         );
       }
     },
+  ),
+  command(
+    "submitAtomic",
+    5,
+    {
+      drafts: fc.array(fc.tuple(draft, fc.array(fc.nat(3), { maxLength: 2 })), {
+        minLength: 1,
+        maxLength: 4,
+      }),
+    },
+    (world, { drafts }) => submitAtomic(world, drafts),
   ),
   command("submitFamily", 5, { draft, children }, async (world, input) => {
     const parent = await submit(world, { ...input.draft, after: [], autopilot: undefined });
