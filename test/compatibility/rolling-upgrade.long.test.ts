@@ -77,6 +77,8 @@ test.skipIf(!hasHistory).for(RELEASES.filter(({ formatVersion }) => formatVersio
     onTestFinished(() => client.close());
     const keyed = { concurrencyKey: "tenant" };
     const setRule = () => client.queues.limit("keyed", { perKey: { ordered: true } });
+    const submitAtomic = () =>
+      client.submitMany([{ type: "process", data: "", queue: "atomic" }], { atomic: true });
     if (!hasFormat3) {
       // Nodes of format 2 would ignore these fields.
       for (const call of [
@@ -103,8 +105,12 @@ test.skipIf(!hasHistory).for(RELEASES.filter(({ formatVersion }) => formatVersio
       await mesh.waitUntilReady();
       await transferLeadershipTo(id);
       await expectProgress();
+      // An older node would store the valid items of an atomic batch.
+      if (id !== NODE_IDS.at(-1)) {
+        await expect(submitAtomic()).rejects.toMatchObject({ code: "not_upgraded" });
+      }
       // An older node would stop at the log entry of a pause.
-      if (id === NODE_IDS[0]) {
+      if (id === NODE_IDS[0] && release.formatVersion < 4) {
         await expect(client.schedules.pause("any")).rejects.toMatchObject({ code: "not_upgraded" });
       }
     }
@@ -116,6 +122,8 @@ test.skipIf(!hasHistory).for(RELEASES.filter(({ formatVersion }) => formatVersio
       WAIT_TIMEOUT_MS,
     );
     await expectProgress();
+    expect(await http.tasksOf("atomic")).toEqual([]);
+    await submitAtomic();
     const { perKey } = await setRule();
     await mesh.cli(oldBuild, "queue", "set", "keyed", "--weight", "2");
     expect(await client.queues.get("keyed")).toMatchObject({ weight: 2, perKey });

@@ -13,6 +13,7 @@ import {
   startShortSleep,
   startWorker,
   StoredWorkflows,
+  waitUntilSuspensionsAreFinal,
 } from "./stored-workflows.js";
 
 const SECRET = "Zoë 注文 🧾 ".repeat(100);
@@ -101,6 +102,7 @@ describe.skipIf(!hasHistory).each(RELEASES)(
       mesh.configure(encryption);
       await mesh.startAll(oldBuild);
       const inLog = [...(await writeTasks()), ...(await writeWorkflows(oldBuild, "log"))];
+      if (release.formatVersion >= 4) await waitUntilSuspensionsAreFinal();
       if (isFormat3) shortSleepId = await startShortSleep(mesh);
       const { commitIndex } = await http.cluster();
       await waitFor("Redis and every node have the whole log", async () => {

@@ -1,5 +1,8 @@
 // The data that format 3 introduced: steps, suspended tasks and ordered keys.
+import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "vitest";
+import { REATTACH_MS } from "../../src/queue/leader/suspension-recoverer.js";
+import { PROVISIONAL_MS } from "../../src/queue/state/resumable-suspensions.js";
 import type { TaskView } from "../support/mesh-http.js";
 import { waitFor } from "../support/wait-for.js";
 import { type MixedMesh, WAIT_TIMEOUT_MS } from "./mixed-mesh.js";
@@ -71,6 +74,14 @@ export async function startWorker(mesh: MixedMesh, build: string, name: string):
     waitFor("the worker has started", () => worker.stdout.includes("started"), WAIT_TIMEOUT_MS),
     worker.end.then(({ stderr }) => expect.fail(stderr)),
   ]);
+}
+
+/**
+ * Since format 4, a task is woken if its worker exits soon after suspending it, which would change the recorded
+ * responses. No call reports the end of that period.
+ */
+export function waitUntilSuspensionsAreFinal(): Promise<void> {
+  return sleep(PROVISIONAL_MS + 3 * REATTACH_MS);
 }
 
 /** Submits a short sleep and stops the release's worker, so that only this build can finish it. */
