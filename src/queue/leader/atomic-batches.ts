@@ -8,6 +8,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { notLeaderError, QueueError } from "../../contract/errors.js";
 import { itemError } from "../../contract/input/atomic-batch.js";
+import type { Change } from "../../gen/mesh/v1/transaction.js";
 import type { Command } from "../../gen/mesh/v1/command.js";
 import { OnDependencyFailure, type TaskDefinition, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskResult, SubmitTasksRequest } from "../../gen/mesh/v1/task_service.js";
@@ -401,6 +402,18 @@ class ConflictWatch {
       for (const id of kind.value.taskIds) this.#deletedIds.add(id);
     } else if (kind?.$case === "operate" && kind.value.command !== undefined) {
       this.see(kind.value.command);
+    } else if (kind?.$case === "transact") {
+      for (const { changes } of kind.value.transactions) this.#seeChanges(changes);
+    }
+  }
+
+  /** A task that is deleted by its key or its age cannot be identified here. */
+  #seeChanges(changes: readonly Change[]): void {
+    for (const { kind } of changes) {
+      if (kind?.$case === "branch") this.#seeChanges(kind.value.changes);
+      else if (kind?.$case === "delete") this.#deletedIds.add(kind.value.task?.id ?? "");
+      else if (kind?.$case === "submit" && kind.value.task?.$case === "definition")
+        this.#mayBeTaken ||= keysOf(kind.value.task.value).some((key) => this.#keys.has(key));
     }
   }
 
