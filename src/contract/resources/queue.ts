@@ -24,6 +24,7 @@ const RATE = table<RateLimit>()({
   count: count.example(10),
   perMs: count.example(1_000),
   burst: count.example(1),
+  fixedWindow: flag.describe("Absent if starts are evenly spaced.").optional(),
 });
 
 const PER_KEY = table<PerKeyLimits>()({
@@ -61,7 +62,8 @@ export const QUEUE = table<
 export type QueueJson = JsonOf<typeof QUEUE>;
 
 type Nullable<Fields> = { readonly [Name in keyof Fields]?: Fields[Name] | null | undefined };
-type RateInput = Pick<RateLimit, "count" | "perMs"> & Nullable<{ burst: number }>;
+type RateInput = Pick<RateLimit, "count" | "perMs"> &
+  Nullable<{ burst: number; fixedWindow: boolean }>;
 type LimitsInput = Nullable<{
   concurrency: number;
   rate: RateInput;
@@ -122,5 +124,7 @@ export function isRetentionOnly({
 }
 
 function wireRate(rate: LimitsInput["rate"]): RateLimit | undefined {
-  return rate ? { ...rate, burst: rate.burst ?? 0 } : undefined;
+  if (!rate) return undefined;
+  const { count: starts, perMs, burst, fixedWindow } = rate;
+  return { count: starts, perMs, burst: burst ?? 0, ...(fixedWindow === true && { fixedWindow }) };
 }

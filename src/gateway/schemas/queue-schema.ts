@@ -47,7 +47,16 @@ export const queueLimits = z.strictObject({
     .max(MAX.concurrency)
     .describe("Maximum number of running tasks across the mesh.")
     .nullish(),
-  rate: rate.nullish(),
+  rate: rate
+    .extend({
+      fixedWindow: z
+        .boolean()
+        .describe(
+          "Admit `count` starts at any pace in a window that opens with the first. `burst` has no effect.",
+        )
+        .nullish(),
+    })
+    .nullish(),
   weight: z
     .int()
     .min(1)

@@ -38,7 +38,12 @@ export function queueHandlers(
     listQueues: (request) => queues.list(request),
     getQueue: async ({ name, linearizable }) => {
       if (linearizable === true) await options.waitForAcknowledged();
-      return { queue: await queues.get(name), nowMs: Math.floor(options.now()) };
+      const queue = await queues.get(name);
+      const [nowMs, nextStartMs] = [
+        Math.floor(options.now()),
+        options.machine.queues.nextStartMs(name),
+      ];
+      return { queue, nowMs, nextStartMs: nextStartMs > nowMs ? nextStartMs : undefined };
     },
     limitQueue: async (request) => ({ queue: await queues.limit(request) }),
     pauseQueue: async (request) => ({ queue: await queues.pause(request, true) }),

@@ -90,6 +90,8 @@ export class QueueControls {
   ): Promise<Controls> {
     if (only !== undefined && this.#version() < TRANSACTIONS_SINCE)
       throw notUpgraded("only", TRANSACTIONS_SINCE);
+    if (limits?.rate?.fixedWindow === true && this.#version() < TRANSACTIONS_SINCE)
+      throw notUpgraded("rate.fixedWindow", TRANSACTIONS_SINCE);
     const isKnown = only === undefined || SEPARATE_LIMITS.some((known) => known === only);
     requireThat(isKnown, "only", `must be one of ${SEPARATE_LIMITS.join(", ")}`);
     if (hasKeyLimits(limits?.perKey) && this.#version() < KEYS_SINCE) {
@@ -174,10 +176,15 @@ function resolvedPerKey({ concurrency, rate, ordered }: PerKeyLimits): PerKeyLim
   const field = "perKey.concurrency";
   requireThat(concurrency <= MAX.concurrency, field, `must be at most ${MAX.concurrency}`);
   requireThat(!ordered || concurrency <= 1, field, ORDERED_CONCURRENCY_RULE);
+  requireThat(
+    rate?.fixedWindow !== true,
+    "perKey.rate.fixedWindow",
+    "must be absent: set a burst instead",
+  );
   return { concurrency, rate: rate && resolvedRate(rate, "perKey.rate"), ordered };
 }
 
-function resolvedRate({ count, perMs, burst }: RateLimit, field: string): RateLimit {
+function resolvedRate({ count, perMs, burst, fixedWindow }: RateLimit, field: string): RateLimit {
   requireThat(
     count >= 1 && count <= MAX.rateCount,
     `${field}.count`,
@@ -189,6 +196,7 @@ function resolvedRate({ count, perMs, burst }: RateLimit, field: string): RateLi
     `must be 1 to ${MAX.ratePerMs}`,
   );
   requireThat(burst <= MAX.rateCount, `${field}.burst`, `must be 1 to ${MAX.rateCount}`);
+  if (fixedWindow === true) return { count, perMs, burst: count, fixedWindow };
   const defaultBurst = Math.min(MAX.rateCount, Math.max(1, Math.floor((count * BURST_MS) / perMs)));
   return { count, perMs, burst: burst === 0 ? defaultBurst : burst };
 }

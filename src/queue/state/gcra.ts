@@ -4,7 +4,8 @@ import type { RateLimit } from "../../gen/mesh/v1/queue.js";
 
 /**
  * The theoretical arrival time: when the next start would occur if starts were evenly spaced. It is `wholeMs` +
- * `parts` / count, with `0 <= parts < count`, which avoids rounding errors.
+ * `parts` / count, with `0 <= parts < count`, which avoids rounding errors. For a fixed window, `wholeMs` is the
+ * window's end and `parts` is the number of starts in it.
  */
 export interface RateState {
   readonly wholeMs: number;
@@ -14,7 +15,11 @@ export interface RateState {
 export const UNUSED_RATE: RateState = { wholeMs: 0, parts: 0 };
 
 /** The earliest time at which the next task may start, in milliseconds since the epoch. */
-export function nextStartMs({ count, perMs, burst }: RateLimit, state: RateState): number {
+export function nextStartMs(
+  { count, perMs, burst, fixedWindow }: RateLimit,
+  state: RateState,
+): number {
+  if (fixedWindow === true) return state.parts < count ? 0 : state.wholeMs;
   return state.wholeMs + Math.ceil((state.parts - (burst - 1) * perMs) / count);
 }
 
@@ -22,7 +27,15 @@ export function nextStartMs({ count, perMs, burst }: RateLimit, state: RateState
  * The state after a start at `atMs`. Between any two starts that are w milliseconds apart, fewer than burst +
  * (w + 1) × count / perMs tasks start.
  */
-export function afterStart({ count, perMs }: RateLimit, state: RateState, atMs: number): RateState {
+export function afterStart(
+  { count, perMs, fixedWindow }: RateLimit,
+  state: RateState,
+  atMs: number,
+): RateState {
+  if (fixedWindow === true)
+    return atMs < state.wholeMs
+      ? { wholeMs: state.wholeMs, parts: state.parts + 1 }
+      : { wholeMs: atMs + perMs, parts: 1 };
   // The clock has millisecond resolution, so a start due within the last millisecond is not late.
   const isDue = state.wholeMs >= atMs || (state.wholeMs === atMs - 1 && state.parts > 0);
   const base = isDue ? state : { wholeMs: atMs, parts: 0 };

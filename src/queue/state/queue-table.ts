@@ -114,8 +114,11 @@ export class QueueTable {
     if (!isEqualRate(perKey?.rate, before?.controls.limits.perKey?.rate)) {
       this.keyRates.changeRate(name, perKey?.rate, atMs);
     }
-    const previousRate = before?.rate ?? UNUSED_RATE;
-    const isSameRate = isEqualRate(rate, before?.controls.limits.rate);
+    const previousLimit = before?.controls.limits.rate;
+    // The state of a fixed window means nothing to the other algorithm, and stays valid when its limit changes.
+    const isSameAlgorithm = rate?.fixedWindow === previousLimit?.fixedWindow;
+    const previousRate = (isSameAlgorithm ? before?.rate : undefined) ?? UNUSED_RATE;
+    const isSameRate = rate?.fixedWindow === true || isEqualRate(rate, previousLimit);
     this.#put(
       after,
       rate === undefined || isSameRate ? previousRate : afterLimitChange(rate, previousRate, atMs),
@@ -186,5 +189,10 @@ function hasRate({ rate, perKey }: QueueLimits): boolean {
 }
 
 function isEqualRate(a: RateLimit | undefined, b: RateLimit | undefined): boolean {
-  return a?.count === b?.count && a?.perMs === b?.perMs && a?.burst === b?.burst;
+  return (
+    a?.count === b?.count &&
+    a?.perMs === b?.perMs &&
+    a?.burst === b?.burst &&
+    a?.fixedWindow === b?.fixedWindow
+  );
 }

@@ -106,3 +106,22 @@ describe("a rate limit", () => {
     expect(next).toBe(NOW_MS + 105);
   });
 });
+
+describe("a fixed window", () => {
+  const limit = { count: 3, perMs: 100, burst: 3, fixedWindow: true };
+
+  test("admits its whole count at once, and the next task when the window closes", () => {
+    const starts = startsOf(limit, milliseconds(NOW_MS, NOW_MS + 250));
+
+    expect(starts.map((atMs) => atMs - NOW_MS)).toEqual([0, 0, 0, 100, 100, 100, 200, 200, 200]);
+  });
+
+  test("opens with its first start, and later starts do not extend it", () => {
+    const state = [30, 90, 129].reduce(
+      (before, offsetMs) => afterStart(limit, before, NOW_MS + offsetMs),
+      UNUSED_RATE,
+    );
+
+    expect(nextStartMs(limit, state)).toBe(NOW_MS + 130);
+  });
+});

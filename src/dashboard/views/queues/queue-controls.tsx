@@ -59,8 +59,9 @@ export function QueueControls({ queue, snapshot }: QueueControlsProps) {
   );
 }
 
-function rateText({ count, perMs, burst }: Rate): string {
-  return `${formatNumber(count)} in ${formatSpan(perMs)}, burst ${formatNumber(burst)}`;
+function rateText({ count, perMs, burst, fixedWindow }: Rate): string {
+  const pace = fixedWindow === true ? "fixed window" : `burst ${formatNumber(burst)}`;
+  return `${formatNumber(count)} in ${formatSpan(perMs)}, ${pace}`;
 }
 
 function perKeyText({ concurrency, rate, ordered }: NonNullable<QueueJson["perKey"]>): string {
