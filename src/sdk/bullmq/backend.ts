@@ -39,7 +39,7 @@ import {
 } from "./job-format.js";
 import { obliterate, removeInState, removeJob, removeUnprocessedChildren } from "./job-removal.js";
 import * as updates from "./job-updates.js";
-import { fillWindow, removeWindow, windowTtlMs } from "./limiter.js";
+import { fillWindow, limitTtlMs, removeWindow, windowTtlMs } from "./limiter.js";
 import { countByPriority, countJobs, listJobs } from "./listing.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { readMetrics } from "./metrics.js";
@@ -267,7 +267,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
 
   /** The mesh detects stalled jobs itself, so this only reports them. */
   moveStalledJobsToWait(): Promise<string[]> {
-    return Promise.resolve(this.closing === undefined ? this.#worker.takeStalledIds() : []);
+    return this.closing === undefined ? this.#worker.takeStalledIds() : Promise.resolve([]);
   }
 
   /**
@@ -361,7 +361,12 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
 
   async remove(jobId: string, removeChildren: boolean): Promise<number> {
     return Number(
-      await this.#plan(jobId, "remove", (queue) => removeJob(queue, String(jobId), removeChildren)),
+      await this.#plan(jobId, "remove", async (queue) => {
+        // BullMQ removes an active job if its lock has expired.
+        if ((queue.held.get(jobId)?.lockedUntilMs ?? Infinity) < monotonicMs())
+          await (await Transitions.of(queue, jobId, undefined, "removeJob")).remove();
+        return removeJob(queue, String(jobId), removeChildren);
+      }),
     );
   }
 
@@ -637,7 +642,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   }
 
   getRateLimitTtl(maxJobs?: number): Promise<number> {
-    return this.#read(undefined, (queue) => windowTtlMs(queue, maxJobs));
+    return this.#read(undefined, (queue) => limitTtlMs(queue, maxJobs));
   }
 
   async removeRateLimitKey(): Promise<number> {
@@ -663,10 +668,9 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     return entries.length === 0 ? null : [["events", entries]];
   }
 
+  /** All queues share one stream, which the mesh trims itself. */
   trimEvents(): Promise<number> {
-    return Promise.reject(
-      unsupported("trimEvents", "set events.maxEntries in the mesh's configuration"),
-    );
+    return Promise.resolve(0);
   }
 
   /** A worker validates its options after it has created its backend, so nothing starts before it is needed. */
@@ -782,10 +786,9 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
       await attempt.held.consumer.metrics?.[outcome].record(finishedOn).catch(this.#emitError);
       return attempt.held;
     });
-    return {
-      finishedOn,
-      result: fetchNext && this.closing === undefined ? await consumer?.fetchNext(held) : undefined,
-    };
+    const next =
+      fetchNext && this.closing === undefined ? await consumer?.fetchNext(held) : undefined;
+    return { finishedOn, result: next ?? (held.isAutomatic ? undefined : []) };
   }
 
   async #close(): Promise<void> {

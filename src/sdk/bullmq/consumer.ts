@@ -115,6 +115,7 @@ export class Consumer {
   readonly #lockCheck: NodeJS.Timeout;
   #expired = new Set<HeldJob>();
   #stalledIds: string[] = [];
+  #onStalled: (() => void) | undefined;
   #isAutomatic = false;
   #hasBacklog = false;
   /** Counts the interruptions, so that a fetch notices one. */
@@ -204,6 +205,7 @@ export class Consumer {
     if (this.#hasBacklog && !intake.hasTask)
       await intake.whilePulling(() => intake.waitForTask(SUCCESSOR_WAIT_MS));
     const attempt = intake.start();
+    if (attempt === undefined) intake.pauseUnlessPulled();
     return attempt && this.#begin(attempt, token);
   }
 
@@ -226,12 +228,15 @@ export class Consumer {
   /** Interrupts pending waits, and stops accepting jobs until the next fetch. */
   interrupt(): void {
     this.#interruptions += 1;
-    this.#intake.pause();
-    this.#intake.interrupt();
+    this.#onStalled?.();
+    this.pauseIntake();
   }
 
-  /** Returns the jobs that this worker has found stalled since the last call. BullMQ calls it periodically. */
-  takeStalledIds(): string[] {
+  /** Waits until this worker finds stalled jobs, or is interrupted. BullMQ calls it in a loop. */
+  async takeStalledIds(): Promise<string[]> {
+    this.#onStalled?.();
+    if (this.#stalledIds.length === 0)
+      await new Promise<void>((resolve) => (this.#onStalled = resolve));
     return this.#stalledIds.splice(0);
   }
 
@@ -344,6 +349,7 @@ export class Consumer {
     }
     if (countStalls(job, attempts.fence) === 0) return;
     if (this.#stalledIds.length < MAX_STALLED_IDS) this.#stalledIds.push(job.id);
+    this.#onStalled?.();
     if (
       countStalls(job) > (this.options.maxStalledCount ?? 1) &&
       job.envelope.scheduler === undefined

@@ -197,3 +197,8 @@ export async function releaseId(queue: MeshQueue, id: string, linksTo?: string):
   return (await queue.transact([write(variable)], { conditions: [isSet(variable, { linksTo })] }))
     .applied;
 }
+
+export function releaseClaim(queue: MeshQueue, job: Job): Change[] {
+  const claim = claimOf(queue, job);
+  return claim === undefined ? [] : [claim.remove(job.id)];
+}

@@ -98,6 +98,14 @@ export class Intake {
     for (const [number] of [...this.#runner.waiting]) this.#runner.handBack(number, UNSTARTED);
   }
 
+  /** Pauses if BullMQ does not ask for a job right away, as it does unless the worker was paused. */
+  pauseUnlessPulled(): void {
+    const startCount = this.#startCount;
+    setImmediate(() => {
+      if (this.#activePulls === 0 && startCount === this.#startCount) this.pause();
+    });
+  }
+
   /** Keeps arriving tasks from being returned as unclaimed while `pull` runs. */
   async whilePulling<T>(pull: () => Promise<T>): Promise<T> {
     this.#activePulls += 1;

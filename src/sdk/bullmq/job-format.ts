@@ -106,6 +106,9 @@ export interface Job extends Pick<
  * is stored as a string.
  */
 export function encodeEnvelope(envelope: Envelope, data: string): string {
+  // Redis does not store the option that a scheduler sets to null.
+  const { repeat } = envelope.opts as { repeat?: { offset?: number | null } };
+  if (repeat?.offset === null) delete repeat.offset;
   const head = JSON.stringify(envelope).slice(0, -1);
   const text = `${head},"data":${data}}`;
   return jsonFaultOf(text) === undefined ? text : `${head},"json":${JSON.stringify(data)}}`;

@@ -14,7 +14,7 @@ import {
   when,
   write,
 } from "./changes.js";
-import { claimOf } from "./deduplication.js";
+import { releaseClaim } from "./deduplication.js";
 import { childrenOf, unprocessedChildren } from "./dependencies.js";
 import { ownedByScheduler } from "./errors.js";
 import { isFinished, type Job, jobJsonOf, stateOf, VISIBLE_STATES } from "./job-format.js";
@@ -75,11 +75,6 @@ class Removal {
     for (const [childQueue, child] of children.flat())
       if (child !== undefined) await this.addJob(childQueue, child, true);
   }
-}
-
-function releaseClaim(queue: MeshQueue, job: Job): Change[] {
-  const claim = claimOf(queue, job);
-  return claim === undefined ? [] : [claim.remove(job.id)];
 }
 
 /** Returns false if the job or one of the children to remove is active. */

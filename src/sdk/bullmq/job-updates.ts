@@ -102,7 +102,7 @@ export function changeDelay(queue: MeshQueue, jobId: string, delay: number): Pro
 export function promote(queue: MeshQueue, jobId: string): Promise<void> {
   return changeJob(queue, jobId, "promote", (job, ref) => {
     if (job.state !== TaskState.DELAYED) throw notInState(jobId, "delayed", "promote");
-    return moveToWait(queue, job, ref, false);
+    return moveToWait(queue, job, ref, priorityOf(job), false);
   });
 }
 
@@ -127,13 +127,9 @@ export function retryJob(
 ): Promise<void> {
   return changeJob(queue, jobId, "reprocessJob", (job, ref) => {
     if (stateOf(job) !== state) throw notInState(jobId, state, "reprocessJob");
-    return moveToWait(
-      queue,
-      job,
-      ref,
-      job.envelope.opts.lifo === true && priorityOf(job) === 0,
-      options,
-    );
+    const priority = priorityOf(job);
+    const isFront = job.envelope.opts.lifo === true && priority === 0;
+    return moveToWait(queue, job, ref, priority, isFront, options);
   });
 }
 
@@ -142,12 +138,13 @@ function moveToWait(
   queue: MeshQueue,
   job: Job,
   ref: TaskRef,
+  priority: number,
   isFront: boolean,
   options: RetryOptions = {},
 ): Change[] {
   const prev = stateOf(job);
   const changes = [
-    edit(ref, { placement: atEnd(isFront) }),
+    edit(ref, { placement: atEnd(isFront), rank: queue.session.rankOf(priority) }),
     queue.publish({ event: "waiting", jobId: job.id, prev }),
   ];
   if (prev === "delayed") return changes;
@@ -162,7 +159,7 @@ function moveToWait(
   return [...writeChanges(ref, { attempts }), ...changes];
 }
 
-/** Moves every job in a state to waiting, one page per transaction. */
+/** Moves every job in a state to waiting, one page per transaction. As in BullMQ, priorities are ignored. */
 export async function moveAllToWait(
   queue: MeshQueue,
   state: TaskState,
@@ -173,7 +170,7 @@ export async function moveAllToWait(
     const changes = page.map((found) => {
       const job = queue.jobOf(found);
       const ref = { ...queue.taskRef(job.task.id), states: [state] };
-      return when([exists(ref)], ...moveToWait(queue, job, ref, false));
+      return when([exists(ref)], ...moveToWait(queue, job, ref, 0, false));
     });
     if (changes.length > 0) await queue.transact(changes);
   }

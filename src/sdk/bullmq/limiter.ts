@@ -53,6 +53,15 @@ export async function removeWindow(queue: MeshQueue): Promise<boolean> {
   return (await queue.transact([write(window)], { conditions: [isSet(window)] })).applied;
 }
 
+/** The remaining time of the global limit's window if that is full, and otherwise that of the workers' window. */
+export async function limitTtlMs(queue: MeshQueue, maxJobs: number | undefined): Promise<number> {
+  const [ttlMs, { nowMs = 0, nextStartMs }] = await Promise.all([
+    windowTtlMs(queue, maxJobs),
+    queue.session.call("getQueue", { name: queue.meshName, linearizable: true }),
+  ]);
+  return nextStartMs === undefined ? ttlMs : Math.max(ttlMs, nextStartMs - nowMs);
+}
+
 /** The remaining time of the window, if at least `maxJobs` have started in it. Without `maxJobs`, -2 means no window. */
 export async function windowTtlMs(queue: MeshQueue, maxJobs: number | undefined): Promise<number> {
   const window = await queue.read<number>(queue.variable(KEY));

@@ -47,7 +47,7 @@ export async function writeMeta(
   const rate =
     numberOf("max") === 0
       ? undefined
-      : { count: numberOf("max"), perMs: numberOf("duration"), burst: 0 };
+      : { count: numberOf("max"), perMs: numberOf("duration"), burst: 0, fixedWindow: true };
   const limits = { ...NO_LIMITS, concurrency: numberOf("concurrency"), rate };
   for (const only of changed)
     await queue.session.change("limitQueue", { name: queue.meshName, limits, only });

@@ -3,7 +3,7 @@
 import type { KeepJobs, MoveToWaitingChildrenOpts } from "bullmq";
 import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
 import { type TaskError, TaskState } from "../../gen/mesh/v1/task.js";
-import type { AttemptEnd, Change, TaskRef } from "../../gen/mesh/v1/transaction.js";
+import type { AttemptEnd, Change, Placement, TaskRef } from "../../gen/mesh/v1/transaction.js";
 import { DEFAULT_MAX_RESULT_BYTES } from "../../worker/attempts/outcome.js";
 import {
   atEnd,
@@ -21,7 +21,7 @@ import {
   when,
 } from "./changes.js";
 import type { HeldJob } from "./consumer.js";
-import { claimOf } from "./deduplication.js";
+import { claimOf, releaseClaim } from "./deduplication.js";
 import { countChildren } from "./dependencies.js";
 import {
   failedChildren,
@@ -146,7 +146,7 @@ export class Transitions {
     await this.#requeue(
       fields,
       [
-        edit(this.#ref, { placement }),
+        this.#place(placement),
         ...writeChanges(this.#ref, { delay: delayMs }),
         this.#queue.publish(event),
       ],
@@ -159,7 +159,7 @@ export class Transitions {
     const { job } = this.held;
     const placement = atEnd(fields === undefined || (isLifo && priorityOf(job) === 0));
     const event = { event: "waiting", jobId: job.id, prev: "active" };
-    await this.#requeue(fields, [edit(this.#ref, { placement }), this.#queue.publish(event)], true);
+    await this.#requeue(fields, [this.#place(placement), this.#queue.publish(event)], true);
   }
 
   /** Returns false if there is no child to wait for. */
@@ -174,7 +174,7 @@ export class Transitions {
     const isBlockedByChild = named?.blocks === true && parentOf(named)?.id === job.id;
     if (unprocessed === 0 || (child !== undefined && !isBlockedByChild)) return false;
     const changes = [
-      edit(this.#ref, { placement: parked({ held: true, forChildren: true, front: true }) }),
+      this.#place(parked({ held: true, forChildren: true, front: true })),
       ...writeChanges(this.#ref, { delay: 0 }),
       queue.publish({ event: "waiting-children", jobId: job.id, prev: "active" }),
       // The last child may have finished since it was counted.
@@ -182,6 +182,21 @@ export class Transitions {
     ];
     await this.#requeue(undefined, changes, false);
     return true;
+  }
+
+  async remove(): Promise<void> {
+    const queue = this.#queue;
+    const { job } = this.held;
+    const event = queue.publish({ event: "removed", jobId: job.id, prev: "active" });
+    await this.#end(undefined, [event, ...releaseClaim(queue, job), deleteTask(this.#ref)], false);
+  }
+
+  /** Restores the job's priority, which `retryJobs` and `promoteJobs` ignore for one attempt. */
+  #place(placement: Placement): Change {
+    return edit(this.#ref, {
+      placement,
+      rank: this.#queue.session.rankOf(priorityOf(this.held.job)),
+    });
   }
 
   /** Whether finishing may put a parent or a deduplicated job ahead of the jobs that are waiting. */
