@@ -112,6 +112,7 @@ do
       end
       -- One batch may retry a task and finish it with a different status.
       if before ~= status and FINISHED_INDEX[before] then unindex_finished(removes, id, state, before) end
+      if before == COMPLETED and not FINISHED_INDEX[status] then add(removes.of(HELD), id) end
       if state[OPTIONS] ~= "" then
         index_options(id, state, before)
         local family = not before and family_of(state)

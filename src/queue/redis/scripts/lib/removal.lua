@@ -25,7 +25,10 @@ local function remove_tasks(ids, keeps_variables)
     unindex_finished(removes, id, tasks[id], status)
     local keyed = tasks[id][OPTIONS] ~= "" and keyed_index(options_of(tasks[id]))
     if keyed then add(removes.of(keyed), id) end
-    if tasks[id].listing then add(removes.of(LISTED), tasks[id].indexed_member, tasks[id].indexed_blocker) end
+    if tasks[id].listing then
+      add(removes.of(LISTED), tasks[id].indexed_member, tasks[id].indexed_blocker)
+      add(removes.of(HELD), id) -- only a listed task can be deleted while it is held
+    end
     local family = family_of(tasks[id])
     if family and family[PARENT] ~= "" then add(removes.of(CHILDREN_OF .. family[PARENT]), id) end
     tasks[id], stored_status[id] = false, nil
