@@ -7,6 +7,7 @@ local refs = {}
 
 function refs.numbered_id(prefix, number)
   local digits = ""
+  number = number % 2 ^ 50 -- what ten digits can hold
   while number > 0 do
     local at = number % 32 + 1
     digits, number = string.sub("0123456789ABCDEFGHJKMNPQRSTVWXYZ", at, at) .. digits, math.floor(number / 32)

@@ -37,8 +37,14 @@ local function read_variable(key)
   if key then return variable_of(key, entry[2]) end
 end
 
+-- Counters stop at the limits of a safe integer, beyond which clients could not decode them.
+local MAX_COUNTER = 9007199254740991
+local function clamp(value)
+  return math.max(-MAX_COUNTER, math.min(value, MAX_COUNTER))
+end
+
 local function counter_value(variable)
-  return string.find(variable[VARIABLE_TEXT], "^%-?%d+$") and tonumber(variable[VARIABLE_TEXT])
+  return string.find(variable[VARIABLE_TEXT], "^%-?%d+$") and clamp(tonumber(variable[VARIABLE_TEXT]))
 end
 
 -- Returns {tag, revision, state, value, time to live, stored key of the variable, its kind, its task}.
@@ -265,7 +271,7 @@ changes[INCREMENT] = function(key, amount, until_ms)
     counters[key] = { value = variable and counter_value(variable) or 0, until_ms = stored_until_ms or until_ms }
     counter_keys[#counter_keys + 1] = key
   end
-  number = counters[key].value + amount
+  number = clamp(counters[key].value + amount)
   counters[key].value = number
 end
 
