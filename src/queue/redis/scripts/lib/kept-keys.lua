@@ -25,9 +25,10 @@ local function variable_of(key, at_ms)
   return variable, until_ms
 end
 
--- Nobody can read a variable between two writes of one entry, so transactions share a revision.
+-- The transactions of an entry share a revision until one of them reports it. WriteVariables uses lower ones.
+local FIRST_REVISION, MAX_REPORTED_REVISIONS = 2048, 14335
 local function revision_of_entry(entry)
-  return (entry[1] + 1) * TASKS_PER_ENTRY - 1
+  return entry[1] * TASKS_PER_ENTRY + FIRST_REVISION + (entry.reported_revisions or 0)
 end
 
 local function delete_key(key)

@@ -11,9 +11,10 @@ local counters, counter_keys
 
 local function find(ref)
   local id, state, link, examined = refs.find(ref, entry[2], number)
+  local revision = state and state[CHANGED]
   -- A snapshot may omit an unlisted completed task that is unchanged, and a replay would then decide otherwise.
   if examined and tasks[examined][STATUS] == COMPLETED and not tasks[examined].listing then touch(entry, examined) end
-  return id, state, link
+  return id, state, link, revision
 end
 
 local function external_id_of(ref)
@@ -33,7 +34,7 @@ end
 -- Returns the variable and its expiry, or nil.
 local function read_variable(key)
   local counter = key and counters[key]
-  if counter then return { revision_of_entry(entry), string.format("%d", counter.value) }, counter.until_ms end
+  if counter then return { counter.revision, string.format("%d", counter.value) }, counter.until_ms end
   if key then return variable_of(key, entry[2]) end
 end
 
@@ -51,13 +52,19 @@ end
 local function describe(tag, task_ref, variable_ref)
   if task_ref then
     local _, state = find(task_ref)
-    return { tag, state and state[CHANGED] or 0, state and tonumber(listings.state_of(state)) or 0, external_id_of(task_ref) }
+    -- The rest of this entry could change the task without changing its revision, so an outdated one is reported.
+    local revision = state and math.min(state[CHANGED], entry[1] - 1) or 0
+    return { tag, revision, state and tonumber(listings.state_of(state)) or 0, external_id_of(task_ref) }
   end
   local key = variable_ref and key_of(variable_ref)
   local variable, until_ms = read_variable(key)
   if not variable then return { tag } end
   local ttl_ms = until_ms == NEVER and 0 or until_ms - entry[2]
-  return { tag, variable[1], 0, variable[VARIABLE_TEXT], ttl_ms, key, variable[VARIABLE_KIND], variable[VARIABLE_TASK] }
+  local revision, reported = variable[1], entry.reported_revisions or 0
+  if revision == revision_of_entry(entry) then
+    if reported < MAX_REPORTED_REVISIONS then entry.reported_revisions = reported + 1 else revision = revision - 1 end
+  end
+  return { tag, revision, 0, variable[VARIABLE_TEXT], ttl_ms, key, variable[VARIABLE_KIND], variable[VARIABLE_TASK] }
 end
 
 -- Conditions: {kind, whether it is negated, …}
@@ -65,8 +72,8 @@ local TASK_TEST, VARIABLE_TEST, ANY_TASK_TEST = 1, 2, 3
 local tests = {}
 
 tests[TASK_TEST] = function(_, _, ref, revision, is_blocked, other_than)
-  local _, state = find(ref)
-  if not state or (revision and state[CHANGED] ~= revision) then return false end
+  local _, state, _, found_revision = find(ref)
+  if not state or (revision and found_revision ~= revision) then return false end
   if is_blocked and not (state.listing and state.listing[BLOCKERS] > 0) then return false end
   if not other_than then return true end
   local parent_id = parentage.parent_of(state)
@@ -272,7 +279,7 @@ changes[INCREMENT] = function(key, amount, until_ms)
     counter_keys[#counter_keys + 1] = key
   end
   number = clamp(counters[key].value + amount)
-  counters[key].value = number
+  counters[key].value, counters[key].revision = number, revision_of_entry(entry)
 end
 
 changes[PUBLISH] = function(target, text, subject, with_result, with_number)
