@@ -62,7 +62,8 @@ end
 local function with_result(id, stored)
   local state = unpack_state(stored)
   if state[RESULT] ~= STORED_SEPARATELY then return stored end
-  state[RESULT] = STORED_SEPARATELY .. (redis.call("GET", RESULT_OF .. id) or "")
+  local result = redis.call("HGET", DUMP_DATA, "result:" .. id) or redis.call("GET", RESULT_OF .. id)
+  state[RESULT] = STORED_SEPARATELY .. (result or "")
   return pack_state(state)
 end
 

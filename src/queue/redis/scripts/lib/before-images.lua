@@ -66,7 +66,10 @@ if dump then
     if redis.call("HSETNX", DUMP_DATA, id, data) == 1 then
       local exported = steps.export(id, dump.index)
       if exported ~= "" then redis.call("HSET", DUMP_DATA, "steps:" .. id, exported) end
-      dump.bytes, is_dump_changed = dump.bytes + #data + #exported + IMAGE_OVERHEAD, true
+      -- A transaction may copy the result to a parent before it deletes the task or runs it again.
+      local result = state.listing and state[FENCE] <= dump.index and redis.call("GET", RESULT_OF .. id) or ""
+      if result ~= "" then redis.call("HSET", DUMP_DATA, "result:" .. id, result) end
+      dump.bytes, is_dump_changed = dump.bytes + #data + #exported + #result + IMAGE_OVERHEAD, true
     end
   end
 
