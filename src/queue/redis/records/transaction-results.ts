@@ -7,7 +7,7 @@ import { parseVariableKey } from "../keys.js";
 import { variableText } from "../variable-reader.js";
 import { asArray, asNumber, asText, type Packed, readPacked } from "./message-pack.js";
 
-const [APPLIED, NOT_A_COUNTER] = [1, 2];
+const [APPLIED, NOT_A_COUNTER, REJECTED] = [1, 2, 3];
 
 export function rejectedResult(rejected: Problem | undefined): TransactionResult {
   return { applied: false, number: 0, reports: [], found: [], rejected };
@@ -25,6 +25,10 @@ export function decodeResults(
     if (verdict === APPLIED) {
       const [number, reports] = [asNumber(first), reportsOf(second)];
       return { applied: true, number, reports, found: [], rejected: undefined };
+    }
+    if (verdict === REJECTED) {
+      const message = "an earlier try of this transaction was rejected: send it in a new call";
+      return rejectedResult(toProblem(new QueueError("overloaded", message)));
     }
     if (verdict !== NOT_A_COUNTER) return { ...rejectedResult(undefined), found: reportsOf(first) };
     const message = `the variable ${parseVariableKey(asText(first)).key} is not a counter: set it to one first`;

@@ -295,8 +295,8 @@ changes[REPORT] = function(tag, task_ref, variable_ref)
   reports[#reports + 1] = describe(tag, task_ref, variable_ref)
 end
 
--- Returns {1, number, reports} if it was applied, {0, what its conditions found} if not, or {2, key} if a variable is
--- not a counter.
+-- Returns {1, number, reports} if it was applied, {0, what its conditions found} if not, {2, key} if a variable is
+-- not a counter, or {3} if the leader rejected it.
 local function apply_transaction(is_repeated, own_queue, conditions, own_counters, ending, list)
   queue, number, reports = own_queue, 0, {}
   if ending then
@@ -307,7 +307,9 @@ local function apply_transaction(is_repeated, own_queue, conditions, own_counter
     transitions[ending[1]](entry, ending)
     report(entry, OUTCOME.PROMOTED, id)
     if tasks[id][STATUS] == SCHEDULED then report(entry, OUTCOME.WAKE_TIMES, tasks[id][RUN_AT]) end
-  elseif is_repeated or queue == "" then
+  elseif queue == "" then
+    return { 3 }
+  elseif is_repeated then
     return { 0, {} }
   elseif not all_hold(conditions) then
     for i, test in ipairs(conditions) do
