@@ -40,7 +40,7 @@ export function decodeResults(
 
 function reportOf(fields: readonly Packed[], keyring: Keyring): Report {
   const [tag, revision = 0, state = 0, text, ttlMs = 0, storedKey, ...origin] = fields;
-  let value = text === undefined ? "" : asText(text);
+  let value = text === undefined || text === false ? "" : asText(text);
   if (storedKey !== undefined) value = variableText(asText(storedKey), value, origin, keyring);
   return {
     tag: asNumber(tag),
@@ -48,5 +48,6 @@ function reportOf(fields: readonly Packed[], keyring: Keyring): Report {
     state: asNumber(state),
     value,
     ttlMs: asNumber(ttlMs),
+    omitsValue: text === false || undefined,
   };
 }

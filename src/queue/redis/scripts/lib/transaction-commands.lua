@@ -9,6 +9,14 @@ local entry, queue, number, reports -- of the transaction in progress
 -- A counter is written once per command, however often it is incremented.
 local counters, counter_keys
 
+-- A small command could copy a large value any number of times. Reports and notices omit what exceeds this total.
+local MAX_COPIED_BYTES = 25165824
+local copied_bytes
+local function may_copy(text)
+  copied_bytes = copied_bytes + #text
+  return copied_bytes <= MAX_COPIED_BYTES
+end
+
 local function find(ref)
   local id, state, link, examined = refs.find(ref, entry[2], number)
   local revision = state and state[CHANGED]
@@ -48,13 +56,14 @@ local function counter_value(variable)
   return string.find(variable[VARIABLE_TEXT], "^%-?%d+$") and clamp(tonumber(variable[VARIABLE_TEXT]))
 end
 
--- Returns {tag, revision, state, value, time to live, stored key of the variable, its kind, its task}.
+-- Returns {tag, revision, state, value or false, time to live, stored key of the variable, its kind, its task}.
 local function describe(tag, task_ref, variable_ref)
   if task_ref then
     local _, state = find(task_ref)
     -- The rest of this entry could change the task without changing its revision, so an outdated one is reported.
     local revision = state and math.min(state[CHANGED], entry[1] - 1) or 0
-    return { tag, revision, state and tonumber(listings.state_of(state)) or 0, external_id_of(task_ref) }
+    local external_id = external_id_of(task_ref)
+    return { tag, revision, state and tonumber(listings.state_of(state)) or 0, may_copy(external_id) and external_id }
   end
   local key = variable_ref and key_of(variable_ref)
   local variable, until_ms = read_variable(key)
@@ -64,6 +73,7 @@ local function describe(tag, task_ref, variable_ref)
   if revision == revision_of_entry(entry) then
     if reported < MAX_REPORTED_REVISIONS then entry.reported_revisions = reported + 1 else revision = revision - 1 end
   end
+  if not may_copy(variable[VARIABLE_TEXT]) then return { tag, revision, 0, false, ttl_ms } end
   return { tag, revision, 0, variable[VARIABLE_TEXT], ttl_ms, key, variable[VARIABLE_KIND], variable[VARIABLE_TASK] }
 end
 
@@ -285,9 +295,8 @@ end
 changes[PUBLISH] = function(target, text, subject, with_result, with_number)
   local details = (subject or with_number) and { subject and external_id_of(subject) or "", with_number and number or 0 }
   local id = with_result and find(subject)
-  if id and tasks[id][STATUS] == COMPLETED then
-    details[3], details[4], details[5], details[6] = 0, 0, result_of(id, tasks[id]), id
-  end
+  local result = id and tasks[id][STATUS] == COMPLETED and copied_bytes < MAX_COPIED_BYTES and result_of(id, tasks[id])
+  if result and may_copy(result) then details[3], details[4], details[5], details[6] = 0, 0, result, id end
   record_notice(target, text, details)
 end
 
@@ -328,7 +337,7 @@ end
 -- A session is stored like an idempotency key: {settled through, sequence, packed results, sequence, …}.
 transitions[97] = function(current_entry, command)
   local key, sequence, settled = SESSION_PREFIX .. command[2], command[3], command[4]
-  entry, counters, counter_keys = current_entry, {}, {}
+  entry, counters, counter_keys, copied_bytes = current_entry, {}, {}, 0
   local session = command[2] ~= "" and task_of_key(key, entry[2]) or { 0 }
   local kept, packed = { math.max(settled, session[1]) }, nil
   for i = 2, #session, 2 do
