@@ -24,9 +24,10 @@ function listings.state_of(state)
   return string.sub("1234?56", state[STATUS], state[STATUS])
 end
 
--- Orders the changes of one entry.
+-- Orders the changes of one entry. Lower ticks are the positions of its submissions, for tasks that are listed later.
+local FIRST_TICK = 16384
 function listings.tick(entry)
-  entry.ticks = (entry.ticks or 0) + 1
+  entry.ticks = (entry.ticks or FIRST_TICK) + 1
   return entry[1], entry.ticks
 end
 

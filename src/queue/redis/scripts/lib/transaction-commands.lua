@@ -213,7 +213,7 @@ changes[EDIT] = function(ref, source, has_data, position, priority, external_id,
   if has_data or priority or external_id or rank or placement then begin_change(id) end
   if not is_running then edits.redefine(entry, id, source, has_data, position, priority or -1) end
   local is_new_rank = rank and not (state.listing and state.listing[RANK] == rank)
-  if external_id and not state.listing then
+  if external_id and not state.listing and not order_prefix(state) and not options_of(state)[DEBOUNCE] then
     -- It keeps its position in the order of submission.
     local sequence = tonumber(state[SEQUENCE])
     local own_place = listings.place(rank or 0, false, math.floor(sequence / TASKS_PER_ENTRY), sequence % TASKS_PER_ENTRY)
