@@ -137,5 +137,5 @@ function parentage.join(entry, id, parent_id, result_key, error_key, policy)
   state.listing[PARENTAGE] = { parent_id, parent[SEQUENCE], false, result_key, error_key, policy }
   parentage.set_blocking(entry, id, true)
   edits.mark_edited(entry, parent_id)
-  if state[STATUS] == COMPLETED then parentage.finished(entry, id) end
+  if state[STATUS] == COMPLETED or state[STATUS] == CANCELLED then parentage.finished(entry, id) end
 end
