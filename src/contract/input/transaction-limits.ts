@@ -14,6 +14,8 @@ export const TRANSACTION_LIMITS = {
   branchDepth: 8,
   externalIdLength: 4_096,
   keyLength: 8_192,
+  /** Each of an error's name, message and stack. */
+  errorLength: 65_536,
   rank: 9_999_999,
   trimmedTasks: 10_000,
   /** Queries per call, and tasks or variables per query. */

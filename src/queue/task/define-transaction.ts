@@ -146,6 +146,8 @@ class Definer {
       return { $case: "finish", value: { ...times, outcome: { $case: "completed", value } } };
     }
     const { name, message, stack } = outcome.value;
+    const fits = Math.max(name.length, message.length, stack.length) <= LIMITS.errorLength;
+    requireThat(fits, `attempt.${outcome.$case}`, ERROR_RULE);
     this.#footprint.bytes += name.length + message.length + stack.length;
     const value = { error: { name, message, stack }, timedOut: false, runAtMs: 0 };
     const $case = outcome.$case === "dead" ? "dead" : "retry";
@@ -301,7 +303,10 @@ class Definer {
     this.#checkTask(parent, `${field}.parent`);
     this.#footprint.bytes += resultKey.length + errorKey.length;
     requireThat(Math.max(resultKey.length, errorKey.length) <= LIMITS.keyLength, field, KEY_RULE);
-    requireThat(onFailure !== OnChildFailure.UNRECOGNIZED, `${field}.onFailure`, "is unknown");
+    const repeatsId = [resultKey, errorKey].some((key) => key.split("\u0001").length > 2);
+    requireThat(!repeatsId, field, "must have at most one U+0001 in each key");
+    const isKnown = onFailure >= OnChildFailure.UNSPECIFIED && onFailure <= OnChildFailure.START;
+    requireThat(isKnown, `${field}.onFailure`, "is unknown");
   }
 
   #checkCondition({ kind }: Condition): void {
@@ -373,6 +378,7 @@ class Definer {
 
 const LISTING_RULE = "is required for a rank, a placement or a parentage";
 const EXTERNAL_ID_RULE = `must have 1 to ${LIMITS.externalIdLength} characters`;
+const ERROR_RULE = `must have at most ${LIMITS.errorLength} characters in each field`;
 const RANK_RULE = `must be at most ${LIMITS.rank}`;
 
 function missing(field: string): QueueError {
