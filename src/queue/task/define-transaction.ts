@@ -235,6 +235,9 @@ class Definer {
     const isPlain =
       request.after.length === 0 && request.parent === "" && request.deadlineMs === undefined;
     requireThat(isPlain, "submit.request", "cannot have after, parent or deadlineMs");
+    // The leader assigns an ordinary submission with such a key before Redis has seen the transactions ahead of it.
+    const hasNoKey = request.idempotencyKey === "";
+    requireThat(hasNoKey, "submit.request", "cannot have an idempotencyKey: use a session");
     const isListed = numbered || externalId !== undefined;
     const needsListing = rank > 0 || placement !== undefined || parentage !== undefined;
     requireThat(isListed || !needsListing, "submit.externalId", LISTING_RULE);
