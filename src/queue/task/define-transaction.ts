@@ -257,7 +257,9 @@ class Definer {
     const defined = defineTask({ ...request, queue }, id, nowMs, defaults);
     this.#footprint.submissions += 1;
     this.#footprint.bytes += defined.data.length;
-    const value = completeTask(defined, request.acceptsUnknownType === true);
+    // Nodes may have cached a deleted task with this ID. They read a listed or edited task from Redis instead.
+    const marked = isListed || request.id === "" ? defined : { ...defined, edited: true };
+    const value = completeTask(marked, request.acceptsUnknownType === true);
     return { ...submit, task: { $case: "definition", value } };
   }
 
