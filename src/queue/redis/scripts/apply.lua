@@ -60,9 +60,11 @@ end
 local revive
 --- @enclose "client-commands.lua"
 --- @enclose "upkeep-commands.lua"
-  if has_transactions then
+  -- A function has its own limit of 200 local variables.
+  local function define_transactions()
 --- @enclose "transaction-commands.lua"
   end
+  if has_transactions then define_transactions() end
 end
 
 local rejection = position.open(ARGV[6])
