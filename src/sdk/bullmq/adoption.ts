@@ -1,11 +1,12 @@
-// Turns unlisted tasks into jobs. Release 0.2 stored every job that way, and other clients, such as the outbox and
-// the importer, still do. A job is adopted when it is read or started, and all are adopted before a list or a count.
+// Turns unlisted tasks into jobs. Release 0.2 stored every job that way, and other clients, such as the outbox, still
+// do. A job is adopted when it is read or started, and all are adopted before a list or a count.
+import { setTimeout as sleep } from "node:timers/promises";
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
-import { TaskState, TaskStatus } from "../../gen/mesh/v1/task.js";
-import { TaskFilter, TaskOrder } from "../../gen/mesh/v1/task_selection.js";
+import { type Task, TaskState, TaskStatus } from "../../gen/mesh/v1/task.js";
+import { TaskFilter } from "../../gen/mesh/v1/task_selection.js";
 import { ListTasksRequest } from "../../gen/mesh/v1/task_service.js";
-import type { Change } from "../../gen/mesh/v1/transaction.js";
+import type { Change, TaskRef } from "../../gen/mesh/v1/transaction.js";
 import {
   atEnd,
   deleteTask,
@@ -14,6 +15,7 @@ import {
   hasRevision,
   inState,
   isSet,
+  memberKey,
   memberOf,
   not,
   parked,
@@ -23,27 +25,28 @@ import {
   write,
 } from "./changes.js";
 import { Claim } from "./deduplication.js";
-import { countChildren, OUTCOMES, parentageOf, parentRef } from "./dependencies.js";
-import { checkedDelay, type Job, parentOf, priorityOf, writeChanges } from "./job-format.js";
+import { countChildren, OUTCOMES, parentageOf } from "./dependencies.js";
+import {
+  checkedDelay,
+  isFinished,
+  type Job,
+  parentOf,
+  priorityOf,
+  writeChanges,
+} from "./job-format.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { draftOf } from "./producer.js";
 import { hasCode } from "./session.js";
 
-const STATUSES = [
-  TaskStatus.PENDING,
-  TaskStatus.SCHEDULED,
-  TaskStatus.COMPLETED,
-  TaskStatus.DEAD,
-  TaskStatus.CANCELLED,
-];
-const EMPTY_FILTER = TaskFilter.decode(new Uint8Array());
-const EMPTY_LIST_REQUEST = ListTasksRequest.decode(new Uint8Array());
+const { PENDING, SCHEDULED, COMPLETED, DEAD, CANCELLED } = TaskStatus;
+const STATUSES = [PENDING, SCHEDULED, COMPLETED, DEAD, CANCELLED];
+const PAGE_SIZE = TRANSACTION_LIMITS.queries;
+/** How often, and for how long, an adoption checks a flow that a process of release 0.2 is still building. */
+const FLOW_POLLS = { count: 40, intervalMs: 50 };
 
 // How release 0.2 stored flows and deduplication IDs.
 /** A waiting parent was scheduled further ahead than this. */
 const PARENT_DELAY_MS = 3_285 * 86_400_000;
-/** A variable of the parent, for each child: {queue, id}. */
-const UNPROCESSED_PREFIX = "unprocessed/";
 /** A variable of the queue, for each waiting parent. */
 const WAITING_PREFIX = "waiting/";
 /** A variable of the queue, for each deduplication ID: {id, taskId}. */
@@ -51,7 +54,8 @@ const CLAIM_PREFIX = "deduplication/";
 
 /** Whether the job's parent still tracks it in a variable. */
 export function hasOldParent(job: Job): boolean {
-  return parentOf(job)?.taskId !== undefined;
+  const parent = parentOf(job);
+  return parent?.taskId !== undefined && parent.childQueueKey === undefined;
 }
 
 export class Adoption {
@@ -72,7 +76,9 @@ export class Adoption {
   async withAllJobs<T>(read: () => Promise<T>): Promise<T> {
     const [result, statuses] = await Promise.all([read(), this.#statusesToAdopt()]);
     if (statuses.length === 0) return result;
-    await (this.#pass ??= this.#adoptAll(statuses).finally(() => (this.#pass = undefined)));
+    // A pass that is in flight may have missed the newest jobs.
+    await this.#pass;
+    await (this.#pass ??= this.#adoptAll().finally(() => (this.#pass = undefined)));
     return read();
   }
 
@@ -90,7 +96,7 @@ export class Adoption {
 
   /**
    * Sends a transaction that increments a counter. Release 0.2 encrypted its counters like any other variable, so
-   * they may have to be converted first.
+   * they may have to be converted first, and again for as long as it is running.
    * @param queues those whose counter it increments
    */
   async withCounter<T>(
@@ -98,31 +104,35 @@ export class Adoption {
     send: () => Promise<T>,
     queues: readonly MeshQueue[] = [this.#queue],
   ): Promise<T> {
-    try {
-      return await send();
-    } catch (error) {
-      if (!hasCode(error, "invalid_field") || error.field !== "increment.key") throw error;
+    for (;;) {
+      try {
+        return await send();
+      } catch (error) {
+        if (!hasCode(error, "invalid_field") || error.field !== "increment.key") throw error;
+      }
+      for (const queue of new Set(queues)) {
+        const counter = queue.variable(key);
+        const stored = await queue.read<number>(counter);
+        const value = stored && ({ $case: "counter", value: stored.value } as const);
+        const conditions = [hasRevision(counter, stored?.revision)];
+        await queue.transact([write(counter, value, { keepsTtl: true })], { conditions });
+      }
     }
-    for (const queue of new Set(queues)) {
-      const counter = queue.variable(key);
-      const stored = await queue.read<number>(counter);
-      const change = write(counter, stored && { $case: "counter", value: stored.value }, {
-        keepsTtl: true,
-      });
-      await queue.transact([change], { conditions: [hasRevision(counter, stored?.revision)] });
-    }
-    return send();
   }
 
   /** Lists a job. If it belongs to a flow, attaches it to its parent and its children to it. */
   async adopt(job: Job): Promise<void> {
     await this.#adoptBranch(job);
-    const parent = parentOf(job);
-    if (parent?.taskId === undefined) return;
-    const parentQueue = this.#queue.qualifiedSibling(parent.queueKey);
-    const found = await parentQueue.findTask(parentRef(this.#queue, parent));
-    if (found?.task?.id === parent.taskId)
-      await parentQueue.adoption.#adoptBranch(parentQueue.jobOf(found));
+    if (!hasOldParent(job)) return;
+    const { queueKey = "", taskId = "" } = parentOf(job) ?? {};
+    const parentQueue = this.#queue.qualifiedSibling(queueKey);
+    const parent = await readJob(parentQueue, parentQueue.taskRef(taskId));
+    if (parent === undefined) return;
+    await parentQueue.adoption.#adoptBranch(parent);
+    if (job.state !== TaskState.RUNNING) return;
+    // The parent does not wait for a child that has been retried, or that was added during its adoption.
+    const conditions = [exists(inState(this.#queue.taskRef(job.task.id), job.state))];
+    await this.#queue.transact(attach(this.#queue, job, parentQueue, parent), { conditions });
   }
 
   #adoptBranch(job: Job): Promise<void> {
@@ -134,86 +144,68 @@ export class Adoption {
     return adoption;
   }
 
-  async #adoptWithChildren(job: Job): Promise<void> {
+  async #adoptWithChildren(job: Job, polls = 0): Promise<void> {
     const queue = this.#queue;
     const { task, state, envelope, changes } = job;
     const ref = queue.taskRef(task.id);
     const { completedMs, deadMs } = task.retention ?? {};
-    if (
-      (state === TaskState.COMPLETED
-        ? completedMs
-        : state === TaskState.DEAD
-          ? deadMs
-          : undefined) === 0
-    ) {
-      // It was removed when it finished.
-      await queue.transact([deleteTask(inState(ref, state))]);
-    }
+    const wasRemoved = isFinished(job) && (state === TaskState.DEAD ? deadMs : completedMs) === 0;
     const priority = task.priority === MAX_PRIORITY ? undefined : MAX_PRIORITY;
-    const listing = edit(ref, {
-      externalId: job.id,
-      rank: queue.session.rankOf(priorityOf(job)),
-      priority,
-    });
-    const mayHaveChildren =
-      envelope.hasChildren === true || task.fence > 0 || envelope.hasChanges === true;
-    if (!mayHaveChildren) return void (await queue.transact([listing]));
+    const rank = queue.session.rankOf(priorityOf(job));
+    const own = [edit(ref, { externalId: job.id, rank, priority })];
+    if (wasRemoved) own.push(deleteTask(inState(ref, state)));
+    if (!(envelope.hasChildren ?? envelope.hasChanges ?? task.fence > 0))
+      return void (await queue.transact(own));
 
-    const { attachments, isComplete } = await this.#attachChildren(job);
+    const children = await this.#attachChildren(job);
     const isWaiting =
       state === TaskState.DELAYED &&
       (task.runAtMs ?? 0) - (task.createdAtMs ?? 0) > PARENT_DELAY_MS;
-    const delayMs = task.fence > 0 ? 0 : checkedDelay(envelope.opts.delay ?? 0);
-    const stopsWaiting = changes.failure !== undefined || "continues" in changes;
-    const placement = stopsWaiting
-      ? atEnd(true)
-      : parked({ held: true, forChildren: true, delayMs, front: true });
-    await queue.transact([
-      listing,
-      ...(isWaiting ? [edit(inState(ref, TaskState.DELAYED), { placement })] : []),
-      ...attachments,
-      ...(isComplete
-        ? [edit(inState(ref, TaskState.WAITING_FOR_CHILDREN), { placement: RELEASED })]
-        : []),
-      write(queue.variable(WAITING_PREFIX + task.id)),
-    ]);
+    // Release 0.2 submits a parent, then writes a variable for each child, and then submits the children.
+    let isComplete = !children.includes(undefined);
+    if (isWaiting && task.fence === 0 && children.length === 0) {
+      const counts = await Promise.all(OUTCOMES.map((one) => countChildren(queue, ref, one)));
+      isComplete = counts.some((count) => count > 0);
+    }
+    // Its workers cannot release a parked parent, and do not wait for children that are attached.
+    const isChanging = !isComplete || (state === TaskState.RUNNING && children.length > 0);
+    if (isChanging && polls < FLOW_POLLS.count) {
+      await sleep(FLOW_POLLS.intervalMs);
+      const current = await readJob(queue, ref);
+      return current && this.#adoptWithChildren(current, polls + 1);
+    }
+    if (isWaiting) {
+      const delayMs = task.fence > 0 ? 0 : checkedDelay(envelope.opts.delay ?? 0);
+      const placement =
+        changes.failure !== undefined || "continues" in changes
+          ? atEnd(true)
+          : parked({ held: true, forChildren: true, delayMs, front: true });
+      own.push(edit(inState(ref, state), { placement }));
+    }
+    const rest = children.filter((change) => change !== undefined);
+    while (rest.length > PAGE_SIZE)
+      await queue.transact([...own.splice(0), ...rest.splice(0, PAGE_SIZE)]);
+    if (isComplete)
+      rest.push(edit(inState(ref, TaskState.WAITING_FOR_CHILDREN), { placement: RELEASED }));
+    await queue.transact([...own, ...rest, write(queue.variable(WAITING_PREFIX + task.id))]);
   }
 
-  /** `isComplete` is false while a producer of release 0.2 may still be adding the children. */
-  async #attachChildren(job: Job): Promise<{ attachments: Change[]; isComplete: boolean }> {
+  /** One change for each child that the job tracks in a variable, or undefined if that child does not exist yet. */
+  async #attachChildren(job: Job): Promise<(Change | undefined)[]> {
     const queue = this.#queue;
     const ref = queue.taskRef(job.task.id);
-    const [variables, counts] = await Promise.all([
-      queue.list(variableRef(ref, UNPROCESSED_PREFIX)),
-      Promise.all(OUTCOMES.map((outcome) => countChildren(queue, ref, outcome))),
-    ]);
-    const attachments = await Promise.all(
-      variables.map(async ({ key, value }) => {
-        const { queue: childQueueKey, id } = JSON.parse(value) as { queue: string; id: string };
-        const childQueue = queue.qualifiedSibling(childQueueKey);
-        const found = await childQueue.findTask(childQueue.jobRef(id));
-        if (found === undefined) return undefined;
-        const child = childQueue.jobOf(found);
-        if (found.externalId === undefined) await childQueue.adoption.#adoptBranch(child);
-        const { taskId: _, ...keys } = parentOf(child) ?? {};
-        const parent = { ...keys, id: job.id, queueKey: queue.qualifiedName, childQueueKey };
-        const childRef = childQueue.taskRef(child.task.id);
-        const attach = edit(childRef, { parentage: parentageOf(childQueue, id, parent) });
-        const variable = variableRef(ref, key);
-        return when(
-          [isSet(variable)],
-          attach,
-          ...writeChanges(childRef, { parent }),
-          write(variable),
-        );
-      }),
-    );
-    const hasChildren =
-      job.task.fence > 0 || variables.length > 0 || counts.some((count) => count > 0);
-    return {
-      attachments: attachments.filter((one) => one !== undefined),
-      isComplete: hasChildren && !attachments.includes(undefined),
-    };
+    const changes = (await queue.list(variableRef(ref, "unprocessed/"))).map(async (stored) => {
+      const { queue: queueKey, id } = JSON.parse(stored.value) as { queue: string; id: string };
+      const childQueue = queue.qualifiedSibling(queueKey);
+      const found = await childQueue.findTask(inState(childQueue.jobRef(id)));
+      if (found === undefined) return undefined;
+      const variable = variableRef(ref, stored.key);
+      if (found.state === TaskState.CANCELLED) return write(variable);
+      const child = childQueue.jobOf(found);
+      if (found.externalId === undefined) await childQueue.adoption.#adoptBranch(child);
+      return when([isSet(variable)], ...attach(childQueue, child, queue, job));
+    });
+    return Promise.all(changes);
   }
 
   async #countUnlisted(status: TaskStatus): Promise<number> {
@@ -227,77 +219,97 @@ export class Adoption {
     );
   }
 
-  /** The newest come first, so that the pending tasks keep their order meanwhile: unlisted ones start earlier. */
-  async #adoptAll(statuses: readonly TaskStatus[]): Promise<void> {
+  /**
+   * Pending jobs keep their order meanwhile. An unlisted task starts before the listed ones if it has the highest
+   * priority, so the newest of those is adopted first. The others start later, so the most urgent is adopted first.
+   */
+  async #adoptAll(): Promise<void> {
     const queue = this.#queue;
-    for (const status of statuses) {
-      const filter = {
-        ...EMPTY_FILTER,
-        queues: [queue.meshName],
-        types: [queue.taskType],
-        statuses: [status],
-      };
-      const request = {
-        ...EMPTY_LIST_REQUEST,
-        filter,
-        limit: TRANSACTION_LIMITS.queries,
-        order: TaskOrder.NEWEST,
-        linearizable: true,
-      };
-      let [cursor, remaining] = ["", 0];
+    for (const status of await this.#statusesToAdopt()) {
+      const fields = { queues: [queue.meshName], types: [queue.taskType], statuses: [status] };
+      const filter = { ...TaskFilter.decode(new Uint8Array()), ...fields };
+      const request = { ...ListTasksRequest.decode(new Uint8Array()), filter, limit: PAGE_SIZE };
+      const prioritized: { id: string; priority: number }[] = [];
+      let [cursor, adopted, remaining] = ["", 0, await this.#countUnlisted(status)];
+      const before = remaining;
       do {
-        const page = await queue.session.call("listTasks", { ...request, cursor });
-        await Promise.all(
-          page.tasks.map(async ({ id }) => {
-            const found = await queue.findTask(queue.taskRef(id));
-            if (found !== undefined && found.externalId === undefined)
-              await this.adopt(queue.jobOf(found));
-          }),
-        );
+        const page = await queue.session.call("listTasks", {
+          ...request,
+          cursor,
+          linearizable: true,
+        });
+        // Other lists order tasks that have the same time by their adoption.
+        const tasks = status === PENDING ? page.tasks : page.tasks.toReversed();
+        const isLater = ({ priority }: Task): boolean =>
+          status === PENDING && priority < MAX_PRIORITY;
+        for (const { id, priority } of tasks.filter(isLater)) prioritized.push({ id, priority });
+        adopted += await this.#adoptTasks(tasks.filter((task) => !isLater(task)));
         [cursor, remaining] = [page.nextCursor, await this.#countUnlisted(status)];
-      } while (cursor !== "" && remaining > 0);
-      this.#otherTasks.set(status, remaining);
+      } while (cursor !== "" && remaining > prioritized.length);
+      prioritized.reverse().sort((a, b) => b.priority - a.priority);
+      while (prioritized.length > 0)
+        adopted += await this.#adoptTasks(prioritized.splice(0, PAGE_SIZE));
+      this.#otherTasks.set(status, adopted === 0 && remaining === before ? remaining : 0);
     }
+  }
+
+  /** Returns how many of them were unlisted. */
+  async #adoptTasks(tasks: readonly { readonly id: string }[]): Promise<number> {
+    const queue = this.#queue;
+    const found = await Promise.all(tasks.map(({ id }) => queue.findTask(queue.taskRef(id))));
+    const jobs = found.flatMap((one) =>
+      one && one.externalId === undefined ? queue.jobOf(one) : [],
+    );
+    return (await Promise.all(jobs.map((job) => this.adopt(job)))).length;
   }
 
   async #convertClaims(): Promise<void> {
     const queue = this.#queue;
-    const converted = (await queue.list(queue.variable(CLAIM_PREFIX))).map(
-      async ({ key, value, ttlMs, revision }) => {
-        const { id, taskId } = JSON.parse(value) as { id: string; taskId: string };
-        const owner = await queue.findJob(queue.taskRef(taskId));
-        const old = queue.variable(key);
-        const changes = claimFor(
-          queue,
-          memberOf(CLAIM_PREFIX, key),
-          id,
-          owner?.task.id,
-          ttlMs,
-          true,
-        );
-        await queue.transact([...changes, write(old)], {
-          conditions: [hasRevision(old, revision)],
-        });
-      },
-    );
+    const claims = await queue.list(queue.variable(CLAIM_PREFIX));
+    const converted = claims.map(async ({ key, value, ttlMs, revision }) => {
+      const { id, taskId } = JSON.parse(value) as { id: string; taskId: string };
+      const owner = await queue.findJob(queue.taskRef(taskId));
+      const isFreed = ttlMs === undefined && owner !== undefined && isFinished(owner);
+      const claim = new Claim(queue, memberOf(CLAIM_PREFIX, key), true);
+      const changes = isFreed ? [] : claimFor(queue, claim, id, owner?.task.id, ttlMs);
+      const old = queue.variable(key);
+      await queue.transact([...changes, write(old)], { conditions: [hasRevision(old, revision)] });
+    });
     await Promise.all(converted);
   }
+}
+
+/** Reads a job without adopting it. */
+async function readJob(queue: MeshQueue, ref: TaskRef): Promise<Job | undefined> {
+  const found = await queue.findTask(ref);
+  return found && queue.jobOf(found);
+}
+
+/** Makes a child block its parent in the mesh, instead of the parent's variable for it. */
+function attach(queue: MeshQueue, child: Job, parentQueue: MeshQueue, { id, task }: Job): Change[] {
+  const keys = { id, queueKey: parentQueue.qualifiedName, taskId: task.id };
+  const parent = { ...parentOf(child), ...keys, childQueueKey: queue.qualifiedName };
+  const [ref, owner] = [queue.taskRef(child.task.id), parentQueue.taskRef(task.id)];
+  return [
+    ...OUTCOMES.map((one) =>
+      write(variableRef(owner, memberKey(`${one}/`, queue.jobKey(child.id)))),
+    ),
+    edit(ref, { parentage: parentageOf(queue, child.id, parent) }),
+    ...writeChanges(ref, { parent }),
+  ];
 }
 
 /**
  * Gives a deduplication ID to a job that was stored without it, unless another job has it.
  * @param taskId undefined if the job no longer exists. An ID with a TTL outlasts its job.
- * @param isKey `id` is already in the form of `keyOf`
  */
 export function claimFor(
   queue: MeshQueue,
-  id: string,
+  claim: Claim,
   jobId: string,
   taskId: string | undefined,
   ttlMs: number | undefined,
-  isKey = false,
 ): Change[] {
-  const claim = new Claim(queue, id, isKey);
   const isFree = [not(isSet(claim.variable))];
   if (taskId !== undefined) return [when(isFree, claim.link(queue.taskRef(taskId), ttlMs))];
   if (ttlMs === undefined) return [];

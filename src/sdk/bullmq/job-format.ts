@@ -36,7 +36,7 @@ export interface Parent extends ParentKeys {
   readonly id: string;
   /** The qualified name of the child's queue. */
   readonly childQueueKey?: string;
-  /** Set only by release 0.2, until the child is adopted. */
+  /** Only release 0.2 reads it. */
   readonly taskId?: string;
 }
 
@@ -194,6 +194,10 @@ export function submissionOf(
   isKeyed: boolean,
 ): SubmitTaskRequest {
   const { attempts, aheadMs } = SUBMISSION_LIMITS;
+  // A worker of release 0.2 leaves the removal to the mesh. Without it, the job's ID would never be free again.
+  const { jobId, removeOnComplete, removeOnFail } = envelope.opts;
+  const ageOf = (keep: unknown): number =>
+    keep === true && jobId !== undefined && envelope.parent === undefined ? 0 : aheadMs;
   return {
     ...EMPTY_SUBMISSION,
     id: taskId,
@@ -203,7 +207,7 @@ export function submissionOf(
     // One priority for all jobs, because aging would let a lower one overtake.
     priority: MAX_PRIORITY,
     maxAttempts: Math.min(Math.max(1, Math.ceil(envelope.opts.attempts ?? 1) || 1), attempts),
-    retention: { completedMs: aheadMs, deadMs: aheadMs },
+    retention: { completedMs: ageOf(removeOnComplete), deadMs: ageOf(removeOnFail) },
     acceptsUnknownType: true,
     uniqueKey: isKeyed ? jobKeyOf(envelope.id ?? "") : "",
     keyScope: isKeyed ? KeyScope.QUEUE : undefined,

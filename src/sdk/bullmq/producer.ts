@@ -50,6 +50,8 @@ import { hasCode } from "./session.js";
 const OUTCOME = { deduplicated: 0, missingParent: 1, otherParent: 2, count: 3 } as const;
 /** Marks a parent to which one of its flow's children could not be attached. */
 const UNATTACHED_KEY = "unattached";
+/** A worker of release 0.2 cannot finish a child whose parent has no task ID. It ignores one that does not exist. */
+const NO_TASK_ID = "0".repeat(26);
 /** Text can take more bytes than characters. */
 const MAX_TRANSACTION_WEIGHT = TRANSACTION_LIMITS.bytes / 2;
 
@@ -176,6 +178,7 @@ function additionOf(
     ...job.parent,
     id: String(job.parent.id),
     childQueueKey: queue.qualifiedName,
+    taskId: NO_TASK_ID,
   };
   const { name, opts, timestamp, repeatJobKey: scheduler } = job;
   const hasChildren = parentKeyOpts?.addToWaitingChildren === true || undefined;

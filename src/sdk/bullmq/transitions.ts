@@ -1,6 +1,7 @@
 // Ends the attempt of an active job as completed, failed, retried, delayed or waiting for children. Each is one
 // transaction, which the attempt's fence guards.
 import type { KeepJobs, MoveToWaitingChildrenOpts } from "bullmq";
+import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
 import { type TaskError, TaskState } from "../../gen/mesh/v1/task.js";
 import type { AttemptEnd, Change, Placement, TaskRef } from "../../gen/mesh/v1/transaction.js";
@@ -279,6 +280,9 @@ export class Transitions {
 
   #requeue(fields: FailureFields | undefined, changes: Change[], ordered: boolean): Promise<void> {
     const attempts = this.#counters(fields);
+    // A job that was adopted while it was running still has the priority that release 0.2 gave its task.
+    if ((this.held.job.task.priority ?? MAX_PRIORITY) !== MAX_PRIORITY)
+      changes.unshift(edit(this.#ref, { priority: MAX_PRIORITY }));
     const outcome = fields && ({ $case: "failed", value: errorOf(attempts) } as const);
     return this.#end(outcome, [...writeChanges(this.#ref, { attempts }), ...changes], ordered);
   }
