@@ -12,7 +12,7 @@ const UNRELATED = `getStatistics getMetrics listMetricsTargets watchCluster watc
   getSession logIn logOut listCalls getOpenApi readDocs readGrpcDocs`.split(/\s+/);
 
 test("the model's commands call every operation of the contract", () => {
-  const source = ["writes", "edits", "bulk", "reads", "faults"]
+  const source = ["writes", "edits", "transactions", "bulk", "reads", "faults"]
     .map((name) => readFileSync(new URL(`${name}.ts`, import.meta.url), "utf8"))
     .join();
   const missing = Object.keys(OPERATIONS).filter((name) => !source.includes(`"${name}"`));

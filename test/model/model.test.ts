@@ -12,6 +12,7 @@ import { EDITS } from "./edits.js";
 import { FAULTS, NODES, RECOVERIES } from "./faults.js";
 import { inspectSettings, READS } from "./reads.js";
 import { ScriptedWorker } from "./scripted-worker.js";
+import { TRANSACTIONS } from "./transactions.js";
 import { World } from "./world.js";
 import { WRITES } from "./writes.js";
 
@@ -22,7 +23,15 @@ const {
   MODEL_WITHOUT = "",
   MODEL_SHRINK,
 } = process.env;
-const ALL_COMMANDS = [...WRITES, ...EDITS, ...BULK, ...READS, ...FAULTS, ...RECOVERIES];
+const ALL_COMMANDS = [
+  ...WRITES,
+  ...EDITS,
+  ...TRANSACTIONS,
+  ...BULK,
+  ...READS,
+  ...FAULTS,
+  ...RECOVERIES,
+];
 
 // Tiny caches, windows and pages, so that a few tasks cross their boundaries.
 vi.mock(import("../../src/queue/state/definition-cache.js"), async (original) => {

@@ -90,6 +90,8 @@ export class Reference {
     idempotencyKeys: new Map<string, number>(),
     /** Settings that do not affect tasks here, by the path that returns them. */
     settings: new Map<string, object>(),
+    /** The variables that transactions have written, by key. */
+    variables: new Map<string, string>(),
   };
 
   get queues(): Map<string, QueueRules> {
@@ -98,6 +100,10 @@ export class Reference {
 
   get settings(): Map<string, object> {
     return this.#state.settings;
+  }
+
+  get variables(): Map<string, string> {
+    return this.#state.variables;
   }
 
   /** Returns a function that restores the current state. */

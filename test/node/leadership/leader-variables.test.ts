@@ -4,6 +4,9 @@ import { describe, expect, test } from "vitest";
 import type { WriteVariablesCommand } from "../../../src/gen/mesh/v1/command.js";
 import { VariableOutcome, type VariableSelector } from "../../../src/gen/mesh/v1/variable.js";
 import { variableHandlers } from "../../../src/node/leadership/leader-variables.js";
+import type { TransactRequest } from "../../../src/gen/mesh/v1/transaction.js";
+import { Transactions, type TransactionsParts } from "../../../src/queue/leader/transactions.js";
+import { changes, transaction } from "../../support/transactions.js";
 import { VariableWriter } from "../../../src/queue/leader/variable-writer.js";
 import { Verdicts } from "../../../src/queue/leader/verdicts.js";
 import { RedisUnavailable } from "../../../src/queue/redis/errors.js";
@@ -39,8 +42,16 @@ function fakeLeader({ version = 4, confirms = true } = {}) {
       },
     },
   });
+  // Only the checks that precede a proposal are tested here.
+  const transactions = new Transactions({
+    version: () => version,
+    progress: { state: { kind: "in-sync" } },
+    admission: { admitSteps: () => undefined },
+    now: () => 0,
+  } as TransactionsParts);
   const handlers = variableHandlers({
-    leadership: { requireLeader: () => ({ variables }) },
+    leadership: { requireLeader: () => ({ variables, transactions }) },
+    queries: { query: () => Promise.reject(new RedisUnavailable("it is down")) },
     reader: { readAtIndex: (_index, read) => read() },
     variables: { read: () => Promise.reject(new RedisUnavailable("it is down")) },
     waitForAcknowledged: () => Promise.resolve(0),
@@ -49,6 +60,13 @@ function fakeLeader({ version = 4, confirms = true } = {}) {
   });
   return {
     commands,
+    transact: async (fields: Partial<TransactRequest>) =>
+      handlers.transact(
+        { transactions: [], session: "s", sequence: 1, settledThrough: 0, ...fields },
+        CONTEXT,
+      ),
+    query: async () =>
+      handlers.queryQueue({ name: "mail", queries: [], variablePrefix: "" }, CONTEXT),
     read: async (selector: Partial<VariableSelector>, count = 1) =>
       handlers.readVariables(
         { name: "mail", selectors: times(count, variableSelector(selector)) },
@@ -146,4 +164,25 @@ describe("a mesh of version 3", () => {
     const results = await submissionsLeader("", 3).submit({ items, resend: false });
     expect(results).toMatchObject([{ outcome: { value } }]);
   });
+});
+
+test("transactions and queries need mesh version 5", async () => {
+  const { transact, query } = fakeLeader({ version: 4 });
+
+  await expect(transact({})).rejects.toMatchObject({ code: "not_upgraded" });
+  await expect(query()).rejects.toMatchObject({ code: "not_upgraded" });
+});
+
+test("an invalid call of Transact names its field", async () => {
+  const { transact } = fakeLeader({ version: 5 });
+  const large = transaction("mail", times(17, changes.publish("x".repeat(MIB))));
+
+  for (const [field, fields] of [
+    ["session", { session: "s".repeat(65) }],
+    ["sequence", { sequence: 0 }],
+    ["sequence", { sequence: 17 }],
+    ["transactions", { transactions: [large] }],
+  ] as [string, Partial<TransactRequest>][]) {
+    await expect(transact(fields)).rejects.toMatchObject({ field });
+  }
 });
