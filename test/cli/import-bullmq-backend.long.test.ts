@@ -182,10 +182,9 @@ test("jobs that the backend cannot import are reported and stay in Redis", SLOW,
   await queue.add("new", {}, { jobId: "taken" });
   await queue.upsertJobScheduler("taken", DAILY, { data: { new: true } });
   await redisQueue.add("old", {});
-  // The mesh has no job 2 yet, but its producer has reserved the number.
+  // The mesh has no job 2, but a job with its own ID has used the number.
   await redisQueue.add("old", {});
   await redisQueue.add("old", {}, { jobId: "taken" });
-  await redisQueue.add("old", {}, { jobId: "low", priority: 500 });
   await redisQueue.add("old", "x".repeat(1_100_000), { jobId: "large" });
   await (await redisQueue.add("old", {}, { jobId: "logged", lifo: true })).log("line");
   await redisQueue.upsertJobScheduler("taken", DAILY);
@@ -200,9 +199,8 @@ test("jobs that the backend cannot import are reported and stay in Redis", SLOW,
     for (const reason of [
       "already reserved its ID",
       "belongs to another job",
-      "--priority-levels",
       "bytes",
-      "would lose its logs and lifo option",
+      "would lose its logs;",
       "already has a scheduler",
       "does not run repeatable jobs",
       "part of a flow",
@@ -211,10 +209,54 @@ test("jobs that the backend cannot import are reported and stay in Redis", SLOW,
   }
   expect([await redisQueue.count(), await queue.count()]).toEqual([count, 3]);
 
-  const report = await runImport("--drain", "--allow-lossy", "--priority-levels", "10,1000");
-  expect([report.tasks, report.omitted]).toEqual([2, { logs: 1, "lifo option": 1 }]);
-  expect((await queue.getJob("low"))?.priority).toBe(500);
-  expect(await queue.getCountsPerPriority([2])).toEqual({ 2: 1 });
+  const report = await runImport("--drain", "--allow-lossy");
+  expect([report.tasks, report.omitted]).toEqual([1, { logs: 1 }]);
+});
+
+test("jobs run in the order in which BullMQ runs them", SLOW, async () => {
+  const redisQueue = closeAfterTest(new Queue(name, redisOptions()));
+  await redisQueue.add("stalled", {}, { priority: 40 });
+  const redisWorker = closeAfterTest(new Worker(name, null, redisOptions()));
+  await (await redisWorker.getNextJob("token")).moveToWait("token");
+  const variants = [{ priority: 2_097_151 }, {}, { priority: 10 }, { lifo: true }, { priority: 9 }];
+  // More than one batch.
+  await redisQueue.addBulk(
+    Array.from({ length: 250 }, (_, at) => ({
+      name: `job ${at}`,
+      data: {},
+      opts: variants[at % variants.length] ?? {},
+    })),
+  );
+  await redisQueue.upsertJobScheduler("tick", { every: HOUR_MS, limit: 1 });
+  await redisQueue.promoteJobs();
+  await redisQueue.add("after the tick", {});
+  const changed = await redisQueue.add("changed", {}, { priority: 500 });
+  await changed.changePriority({ priority: 10, lifo: true });
+  await redisQueue.add("overdue", {}, { delay: 1, priority: 9 });
+  await redisQueue.pause();
+
+  const report = await runImport();
+  expect([report.tasks, report.left, report.omitted]).toEqual([255, {}, {}]);
+
+  const ran: Record<"redis" | "mesh", string[]> = { redis: [], mesh: [] };
+  await redisQueue.resume();
+  closeAfterTest(
+    new Worker(name, (job) => Promise.resolve(ran.redis.push(job.name)), redisOptions()),
+  );
+  meshWorker((job) => Promise.resolve(ran.mesh.push(job.name)));
+  await expect.poll(() => [ran.redis.length, ran.mesh.length], POLL).toEqual([255, 255]);
+  expect(ran.mesh).toEqual(ran.redis);
+});
+
+test("--priority-levels ranks the priorities above its last level after it", SLOW, async () => {
+  const redisQueue = closeAfterTest(new Queue(name, redisOptions()));
+  for (const priority of [1, 10, 500, 5_000]) await redisQueue.add("job", {}, { priority });
+
+  expect((await runImport("--priority-levels", "10,1000")).left).toEqual({});
+
+  const queue = meshQueue();
+  expect((await queue.getJob("3"))?.priority).toBe(500);
+  expect(await queue.getCountsPerPriority([1, 2, 3])).toEqual({ 1: 2, 2: 1, 3: 1 });
 });
 
 test("options that do not apply are rejected", SLOW, async () => {

@@ -5,7 +5,8 @@ import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { Config } from "../../platform/config/schema.js";
 import { createTaskIdGenerator } from "../../rpc/transport/task-ids.js";
 import { claimFor } from "../../sdk/bullmq/adoption.js";
-import { hasRevision, isSet, not, when, writeJson } from "../../sdk/bullmq/changes.js";
+import { edit, hasRevision, isSet, not, when, writeJson } from "../../sdk/bullmq/changes.js";
+import { Claim } from "../../sdk/bullmq/deduplication.js";
 import {
   checkedDelay,
   decodeEnvelope,
@@ -36,14 +37,13 @@ const newTaskId = createTaskIdGenerator();
 
 interface Settings {
   readonly allowLosses: boolean;
-  /** The highest BullMQ priority of each level. */
-  readonly priorityLevels: readonly number[] | undefined;
   readonly dryRun: { readonly maxDataBytes: number } | undefined;
 }
 
 interface CheckedJob extends BackendJob {
   readonly runAtMs: number | undefined;
   readonly isNumbered: boolean;
+  readonly rank: number;
 }
 
 interface QueueOptions {
@@ -63,7 +63,7 @@ export async function backendQueue(
   const session = new Session({
     nodes: members.map(({ address }) => textOf(address)),
     ...(await sdkCredentialsOf(config, token)),
-    priority: levels && ((priority) => levels.findIndex((limit) => priority <= limit) + 1),
+    priority: levels && ((priority) => levels.filter((limit) => limit < priority).length + 1),
   });
   return MeshQueue.of(session, queue, prefix);
 }
@@ -156,24 +156,23 @@ export class BackendTarget implements Target {
     const job = backendJobOf(original);
     if (job.kind === "left") return job;
     const { id, opts } = job.envelope;
-    const { allowLosses, priorityLevels } = this.#settings;
-    if (job.losses.length > 0 && !allowLosses) return rejectAsLossy(job.losses);
-    const highest = priorityLevels?.at(-1) ?? Infinity;
-    if ((opts.priority ?? 0) > highest)
-      return leftBehind(`its priority is above ${highest}; give it a level with --priority-levels`);
+    if (job.losses.length > 0 && !this.#settings.allowLosses) return rejectAsLossy(job.losses);
     const isNumbered = this.#isNumericId(id);
     if (
       isNumbered &&
       !this.#reservedRanges.some(({ first, last }) => Number(id) >= first && Number(id) <= last)
     )
       return leftBehind(NUMBER_TAKEN);
-    const { runAtMs } = original;
+    const { runAtMs, state } = original;
+    // BullMQ can put a job that has a priority on the wait list, such as one that has stalled.
+    const isOnWaitList = state === "waiting" || state === "paused";
     try {
       checkedDelay((runAtMs ?? 0) - Date.now());
+      const rank = this.#queue.session.rankOf(isOnWaitList ? 0 : opts.priority);
+      return { ...job, runAtMs, isNumbered, rank };
     } catch (error) {
       return leftBehind(error instanceof Error ? error.message : String(error));
     }
-    return { ...job, runAtMs, isNumbered };
   }
 
   /** Sends the task before the first `await`, which keeps the jobs in order. Every step is idempotent. */
@@ -203,11 +202,14 @@ export class BackendTarget implements Target {
       matchesFinished: !job.isNumbered || undefined,
     };
     let task: Task | undefined;
+    let isListed = false;
     try {
       const response = await queue.session.submit(submission);
-      task = response.created
-        ? response.task
-        : (await queue.findTask(queue.taskRef(response.task?.id ?? request.id)))?.task;
+      const found = response.created
+        ? undefined
+        : await queue.findTask(queue.taskRef(response.task?.id ?? request.id));
+      task = response.created ? response.task : found?.task;
+      isListed = found?.externalId !== undefined;
       if (task === undefined) return leftBehind(TASK_REMOVED_REASON);
       const difference = response.created ? undefined : differenceOf(job, task);
       if (difference !== undefined) return difference;
@@ -217,18 +219,26 @@ export class BackendTarget implements Target {
         return leftBehind(`rejected: ${error.message}`);
       throw error;
     }
-    await this.#storeExtras(job, task);
+    await this.#storeExtras(job, task, isListed);
     return { kind: "imported", losses };
   }
 
-  /** Stores the parts of a job that are outside its task, unless the mesh has newer ones. */
-  async #storeExtras({ envelope, changes }: CheckedJob, task: Task): Promise<void> {
+  /**
+   * Stores the parts of a job that are outside its task, unless the mesh has newer ones. Listing the task gives it
+   * its rank, within which it keeps the order of submission.
+   */
+  async #storeExtras(
+    { envelope, changes, rank }: CheckedJob,
+    task: Task,
+    isListed: boolean,
+  ): Promise<void> {
     const queue = this.#queue;
     const ref = queue.taskRef(task.id);
     const writes = writeChanges(ref, changes).map((change) => {
       const variable = change.kind?.$case === "set" ? change.kind.value.variable : undefined;
       return when(variable === undefined ? [] : [not(isSet(variable))], change);
     });
+    if (!isListed) writes.push(edit(ref, { externalId: envelope.id, rank }));
     if (writes.length > 0) await queue.transact(writes);
     const id = envelope.opts.deduplication?.id ?? "";
     const deduplication = this.#deduplications.get(id);
@@ -248,7 +258,7 @@ export class BackendTarget implements Target {
     const queue = this.#queue;
     const ttl = expiresAtMs === undefined ? undefined : expiresAtMs - Date.now();
     if (ttl !== undefined && ttl <= 0) return;
-    await queue.transact(claimFor(queue, id, jobId, taskId, ttl));
+    await queue.transact(claimFor(queue, new Claim(queue, id), jobId, taskId, ttl));
   }
 }
 

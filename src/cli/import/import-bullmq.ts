@@ -103,7 +103,7 @@ export async function importBullmq(url: string, options: ImportOptions): Promise
 }
 
 async function targetOf(source: BullQueue, options: ImportOptions): Promise<Target> {
-  const { type, timezone, drain, allowLossy, priorityLevels } = options;
+  const { type, timezone, drain, allowLossy } = options;
   const allowLosses = drain !== true || allowLossy === true;
   const isDryRun = options.dryRun === true;
   const gateway = gatewayOf(options);
@@ -112,7 +112,7 @@ async function targetOf(source: BullQueue, options: ImportOptions): Promise<Targ
     const { BackendTarget, backendQueue } = await import("./backend-target.js");
     const queue = await backendQueue(gateway, config, options);
     const dryRun = isDryRun ? { maxDataBytes: config.limits.bodyBytes } : undefined;
-    return new BackendTarget(source, queue, { allowLosses, priorityLevels, dryRun });
+    return new BackendTarget(source, queue, { allowLosses, dryRun });
   }
   const destination = isDryRun
     ? await dryRunDestination(gateway, config)
@@ -170,20 +170,34 @@ class Importer {
   async run(): Promise<ImportReport> {
     const refs = await this.#listJobs();
     await this.#target.prepare?.(new Set(refs.keys()));
+    // A scheduler and its next job move together or stay together. A job that is due keeps its place in the queue.
+    const schedulersByJob = new Map<string, BullScheduler>();
     for await (const scheduler of this.#source.schedulers([...refs.values()])) {
       this.report.found.schedulers += 1;
-      // A scheduler and its next job move together or stay together.
-      if (scheduler.nextJob !== undefined) refs.delete(scheduler.nextJob.id);
-      const skipped = await this.#importScheduler(scheduler);
-      if (skipped !== undefined)
-        addCount(this.report.left, `scheduler ${scheduler.id}: ${skipped.reason}`);
+      const { nextJob } = scheduler;
+      if (nextJob !== undefined && (nextJob.runAtMs ?? 0) <= Date.now()) {
+        schedulersByJob.set(nextJob.id, scheduler);
+        continue;
+      }
+      if (nextJob !== undefined) refs.delete(nextJob.id);
+      await this.#moveScheduler(scheduler);
     }
     let done = 0;
-    for await (const jobs of this.#source.batches([...refs.values()])) {
-      this.progress = { text: "jobs", done, total: refs.size };
-      await this.#importJobs(jobs);
-      done += jobs.length;
+    let run: JobRef[] = [];
+    const importRun = async (): Promise<void> => {
+      for await (const jobs of this.#source.batches(run)) {
+        this.progress = { text: "jobs", done, total: refs.size - schedulersByJob.size };
+        await this.#importJobs(jobs);
+        done += jobs.length;
+      }
+      run = [];
+    };
+    for (const ref of refs.values()) {
+      const scheduler = schedulersByJob.get(ref.id);
+      if (scheduler === undefined) run.push(ref);
+      else await importRun().then(() => this.#moveScheduler(scheduler));
     }
+    await importRun();
     return this.report;
   }
 
@@ -203,6 +217,12 @@ class Importer {
     if (this.#options.backend === true)
       addCount(this.report.left, "completed; finished jobs are not imported", completed);
     return refs;
+  }
+
+  async #moveScheduler(scheduler: BullScheduler): Promise<void> {
+    const skipped = await this.#importScheduler(scheduler);
+    if (skipped !== undefined)
+      addCount(this.report.left, `scheduler ${scheduler.id}: ${skipped.reason}`);
   }
 
   async #importScheduler(scheduler: BullScheduler): Promise<LeftBehind | undefined> {
