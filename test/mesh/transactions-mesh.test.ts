@@ -78,10 +78,10 @@ function nodeAs(token: string): PeerClients {
 async function send(
   transactions: Transaction[],
   {
-    session = randomUUID() as string,
+    session = randomUUID(),
     sequence = 1,
-    node = undefined as PeerClients | undefined,
-  } = {},
+    node,
+  }: { session?: string; sequence?: number; node?: PeerClients } = {},
 ) {
   const request = { transactions, session, sequence, settledThrough: 0 };
   return (await waitFor("the call succeeds", () => callMesh(mesh, "transact", request, node)))
@@ -184,7 +184,7 @@ test("a backlog larger than the leader's memory starts in the order of its ranks
   expect(received.map(({ taskId }) => taskId)).toEqual(pending.map(({ task }) => task?.id));
 });
 
-test.each([
+test.each<[string, number, () => unknown]>([
   ["no fault", 1_000, () => undefined],
   ["lost responses of Redis", 2_000, () => proxy.loseResponses(4)],
   ["a restart of Redis", 3_000, () => mesh.stopRedis().then(() => mesh.startRedis())],

@@ -84,7 +84,13 @@ function changeOf(
   }
   const cancel = (): void => model.cancel(task.phase === "running" ? [] : [task]);
   if (kind === "cancel") return [changes.cancel(ref), cancel];
-  return [changes.delete(ref), () => [cancel(), (task.isRemoved = isFinished(task))]];
+  return [
+    changes.delete(ref),
+    () => {
+      cancel();
+      task.isRemoved = isFinished(task);
+    },
+  ];
 }
 
 export const TRANSACTIONS = [

@@ -216,6 +216,7 @@ export class TaskStates {
       case "configureQueue":
       case "recordSteps":
       case "writeVariables":
+      case "transact":
       case "keep":
       case "edit":
       case "declareTypes":

@@ -7,13 +7,14 @@ import { createTaskIdGenerator } from "../../rpc/transport/task-ids.js";
 import { claimFor } from "../../sdk/bullmq/adoption.js";
 import { edit, hasRevision, isSet, not, when, writeJson } from "../../sdk/bullmq/changes.js";
 import { Claim } from "../../sdk/bullmq/deduplication.js";
+import { openQueue } from "../../sdk/bullmq/factory.js";
 import {
   checkedDelay,
   decodeEnvelope,
   submissionOf,
   writeChanges,
 } from "../../sdk/bullmq/job-format.js";
-import { MeshQueue } from "../../sdk/bullmq/mesh-queue.js";
+import type { MeshQueue } from "../../sdk/bullmq/mesh-queue.js";
 import { readMeta, writeMeta } from "../../sdk/bullmq/queue-settings.js";
 import { findScheduler, schedulerVariable } from "../../sdk/bullmq/schedulers.js";
 import { hasCode, Session } from "../../sdk/bullmq/session.js";
@@ -63,9 +64,10 @@ export async function backendQueue(
   const session = new Session({
     nodes: members.map(({ address }) => textOf(address)),
     ...(await sdkCredentialsOf(config, token)),
+    // oxlint-disable-next-line typescript/no-deprecated -- mirrors the application's option
     priority: levels && ((priority) => levels.filter((limit) => limit < priority).length + 1),
   });
-  return MeshQueue.of(session, queue, prefix);
+  return openQueue(session, queue, prefix);
 }
 
 export class BackendTarget implements Target {
@@ -202,7 +204,7 @@ export class BackendTarget implements Target {
       matchesFinished: !job.isNumbered || undefined,
     };
     let task: Task | undefined;
-    let isListed = false;
+    let isListed: boolean;
     try {
       const response = await queue.session.submit(submission);
       const found = response.created

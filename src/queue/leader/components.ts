@@ -263,11 +263,33 @@ export interface RequestHandlers {
   readonly schedules: Schedules;
 }
 
+function createKnownTypes(
+  parts: ResolvedLeaderParts,
+  { proposer, workers }: Scheduler,
+): Pick<RequestHandlers, "types" | "typeRecorder"> {
+  const { settings, monotonicMs, version } = parts;
+  const typeRecorder =
+    parts.types &&
+    new TypeRecorder({
+      table: parts.types,
+      version,
+      propose: (types) => proposer.command({ $case: "declareTypes", value: { types } }),
+    });
+  const types = new KnownTypes({
+    workers,
+    monotonicMs,
+    recorded: typeRecorder,
+    acceptUnknown: settings.acceptUnknownTypes,
+  });
+  return { types, typeRecorder };
+}
+
 export function createRequestHandlers(
   parts: ResolvedLeaderParts,
-  { log, proposer, speculativeState, workers }: Scheduler,
+  scheduler: Scheduler,
   { progress, verdicts, memory }: RedisPipeline,
 ): RequestHandlers {
+  const { log, proposer, speculativeState } = scheduler;
   const { settings, reader, committedLog, table, definitions, now, monotonicMs, version } = parts;
   const admission = new Admission({
     log,
@@ -284,19 +306,7 @@ export function createRequestHandlers(
       return atMs === undefined || progress.state.kind !== "in-sync" ? 0 : now() - atMs;
     },
   });
-  const typeRecorder =
-    parts.types &&
-    new TypeRecorder({
-      table: parts.types,
-      version,
-      propose: (types) => proposer.command({ $case: "declareTypes", value: { types } }),
-    });
-  const types = new KnownTypes({
-    workers,
-    monotonicMs,
-    recorded: typeRecorder,
-    acceptUnknown: settings.acceptUnknownTypes,
-  });
+  const { types, typeRecorder } = createKnownTypes(parts, scheduler);
 
   const submissions = new Submissions({
     admission,

@@ -65,14 +65,7 @@ export function queueKeyKinds(mesh: string): readonly KeyKind[] {
       "expiry and task of an idempotency key, the results of an operation or session, or a variable",
     ),
     kind(keys.idempotentUntil, "zset", "idempotency keys by expiry time"),
-    kind(prefixed("variables"), "zset", "keys of the variables of queues and tasks"),
-    kind(prefixed("variable-counts"), "zset", "how many variables each queue has"),
-    kind(prefixed("variable-bytes"), "zset", "the size of each queue's variables"),
-    kind(
-      prefixed("listed"),
-      "zset",
-      "listed tasks by queue, state and order, and by the parent that they block",
-    ),
+    ...transactionKeyKinds(prefixed),
     kind(keys.unique("<key>"), "string", "the unfinished task that has a unique key"),
     kind(prefixed("debouncing:<key>"), "zset", "unfinished tasks of a debounce key, by sequence"),
     kind(
@@ -121,6 +114,19 @@ function backlogKeyKinds(prefixed: (name: string) => string): KeyKind[] {
       prefixed("backlog:rebuild"),
       "hash",
       "progress of rebuilding the backlog index after an upgrade",
+    ),
+  ];
+}
+
+function transactionKeyKinds(prefixed: (name: string) => string): KeyKind[] {
+  return [
+    kind(prefixed("variables"), "zset", "keys of the variables of queues and tasks"),
+    kind(prefixed("variable-counts"), "zset", "how many variables each queue has"),
+    kind(prefixed("variable-bytes"), "zset", "the size of each queue's variables"),
+    kind(
+      prefixed("listed"),
+      "zset",
+      "listed tasks by queue, state and order, and by the parent that they block",
     ),
   ];
 }

@@ -164,7 +164,8 @@ function writeQuery(w: PackedWriter, { kind }: Query, queue: string): void {
   switch (kind?.$case) {
     case "task":
       w.array(2).number(KIND.task);
-      return writeRef(kind.value, "queries.task");
+      writeRef(kind.value, "queries.task");
+      return;
     case "range": {
       const { blocking, reversed, start, end, limit, cursor } = kind.value;
       const [from, to] = blocking === undefined ? boundsOf(kind.value) : ["", LAST];

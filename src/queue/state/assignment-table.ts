@@ -8,7 +8,7 @@ import type {
   Release,
 } from "../../gen/mesh/v1/command.js";
 import type { RunningTask, QueueChange } from "../../contract/worker-protocol.js";
-import { submissionsOf } from "../task/define-transaction.js";
+import { submissionsOf } from "./definition-rules.js";
 import { endedByCancel, endedByDeadline, endedByReport, newAttempt } from "./assignment-rules.js";
 import { SUPPORTED_VERSION } from "./mesh-version.js";
 

@@ -10,6 +10,7 @@ import {
   KEYS_SINCE,
   METADATA_SINCE,
 } from "./mesh-version.js";
+import type { Change, SubmitChange } from "../../gen/mesh/v1/transaction.js";
 
 /** How long an idempotency key refers to the task submitted with it. */
 export const IDEMPOTENCY_WINDOW_MS = 24 * 60 * 60 * 1000;
@@ -118,4 +119,16 @@ export function adaptToMeshVersion(definition: TaskDefinition, version: number):
 export function familyNotSupported(field: string, feature: string = field): QueueError {
   const message = `${feature} requires mesh version ${TASK_RELATIONS_SINCE}: upgrade and start every node`;
   return new QueueError("not_upgraded", message, { field, retryAfterMs: RETRY_AFTER_MS });
+}
+
+/** The tasks that a list of changes may submit, in order. */
+export function submissionsOf(
+  changes: readonly Change[],
+  found: SubmitChange[] = [],
+): SubmitChange[] {
+  for (const { kind } of changes) {
+    if (kind?.$case === "submit") found.push(kind.value);
+    else if (kind?.$case === "branch") submissionsOf(kind.value.changes, found);
+  }
+  return found;
 }

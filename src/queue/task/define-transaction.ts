@@ -59,18 +59,6 @@ export function isById({ id, numbered, uniqueKey, link }: TaskRef): boolean {
   return id !== "" && !numbered && uniqueKey === "" && link === "";
 }
 
-/** The tasks that a list of changes may submit, in order. */
-export function submissionsOf(
-  changes: readonly Change[],
-  found: SubmitChange[] = [],
-): SubmitChange[] {
-  for (const { kind } of changes) {
-    if (kind?.$case === "submit") found.push(kind.value);
-    else if (kind?.$case === "branch") submissionsOf(kind.value.changes, found);
-  }
-  return found;
-}
-
 /** @throws QueueError "invalid_field" */
 export function checkTaskRef(ref: TaskRef | undefined, field: string): asserts ref is TaskRef {
   const { id = "", numbered = false, uniqueKey = "", link = "", states = [] } = ref ?? {};
@@ -327,7 +315,8 @@ class Definer {
         this.#footprint.bytes += kind.value.linksTo?.length ?? 0;
         return;
       case "anyTask":
-        return checkStates(kind.value.states, "condition.anyTask");
+        checkStates(kind.value.states, "condition.anyTask");
+        return;
       case undefined:
         throw missing("condition.kind");
     }

@@ -34,9 +34,8 @@ import {
   priorityOf,
   writeChanges,
 } from "./job-format.js";
-import type { MeshQueue } from "./mesh-queue.js";
+import type { Adopter, MeshQueue } from "./mesh-queue.js";
 import { draftOf } from "./producer.js";
-import { hasCode } from "./session.js";
 
 const { PENDING, SCHEDULED, COMPLETED, DEAD, CANCELLED } = TaskStatus;
 const STATUSES = [PENDING, SCHEDULED, COMPLETED, DEAD, CANCELLED];
@@ -58,7 +57,7 @@ export function hasOldParent(job: Job): boolean {
   return parent?.taskId !== undefined && parent.childQueueKey === undefined;
 }
 
-export class Adoption {
+export class Adoption implements Adopter {
   readonly #queue: MeshQueue;
   /** By status: the unlisted tasks that the last pass left, because they have another type. */
   readonly #otherTasks = new Map<TaskStatus, number>();
@@ -72,7 +71,6 @@ export class Adoption {
     this.#queue = queue;
   }
 
-  /** Runs a read of the queue's lists, and repeats it if jobs had to be adopted. */
   async withAllJobs<T>(read: () => Promise<T>): Promise<T> {
     const [result, statuses] = await Promise.all([read(), this.#statusesToAdopt()]);
     if (statuses.length === 0) return result;
@@ -82,7 +80,6 @@ export class Adoption {
     return read();
   }
 
-  /** Resolves once the deduplication IDs of release 0.2 are converted. Undefined if they already are. */
   claimsReady(): Promise<void> | undefined {
     if (this.#hasConvertedClaims) return undefined;
     return (this.#claims ??= this.#convertClaims().then(
@@ -94,48 +91,21 @@ export class Adoption {
     ));
   }
 
-  /**
-   * Sends a transaction that increments a counter. Release 0.2 encrypted its counters like any other variable, so
-   * they may have to be converted first, and again for as long as it is running.
-   * @param queues those whose counter it increments
-   */
-  async withCounter<T>(
-    key: string,
-    send: () => Promise<T>,
-    queues: readonly MeshQueue[] = [this.#queue],
-  ): Promise<T> {
-    for (;;) {
-      try {
-        return await send();
-      } catch (error) {
-        if (!hasCode(error, "invalid_field") || error.field !== "increment.key") throw error;
-      }
-      for (const queue of new Set(queues)) {
-        const counter = queue.variable(key);
-        const stored = await queue.read<number>(counter);
-        const value = stored && ({ $case: "counter", value: stored.value } as const);
-        const conditions = [hasRevision(counter, stored?.revision)];
-        await queue.transact([write(counter, value, { keepsTtl: true })], { conditions });
-      }
-    }
-  }
-
-  /** Lists a job. If it belongs to a flow, attaches it to its parent and its children to it. */
   async adopt(job: Job): Promise<void> {
-    await this.#adoptBranch(job);
+    await this.adoptBranch(job);
     if (!hasOldParent(job)) return;
     const { queueKey = "", taskId = "" } = parentOf(job) ?? {};
     const parentQueue = this.#queue.qualifiedSibling(queueKey);
     const parent = await readJob(parentQueue, parentQueue.taskRef(taskId));
     if (parent === undefined) return;
-    await parentQueue.adoption.#adoptBranch(parent);
+    await parentQueue.adoption.adoptBranch(parent);
     if (job.state !== TaskState.RUNNING) return;
     // The parent does not wait for a child that has been retried, or that was added during its adoption.
     const conditions = [exists(inState(this.#queue.taskRef(job.task.id), job.state))];
     await this.#queue.transact(attach(this.#queue, job, parentQueue, parent), { conditions });
   }
 
-  #adoptBranch(job: Job): Promise<void> {
+  adoptBranch(job: Job): Promise<void> {
     const { id } = job.task;
     const adoption =
       this.#inFlight.get(id) ??
@@ -154,8 +124,10 @@ export class Adoption {
     const rank = queue.session.rankOf(priorityOf(job));
     const own = [edit(ref, { externalId: job.id, rank, priority })];
     if (wasRemoved) own.push(deleteTask(inState(ref, state)));
-    if (!(envelope.hasChildren ?? envelope.hasChanges ?? task.fence > 0))
-      return void (await queue.transact(own));
+    if (!(envelope.hasChildren ?? envelope.hasChanges ?? task.fence > 0)) {
+      await queue.transact(own);
+      return;
+    }
 
     const children = await this.#attachChildren(job);
     const isWaiting =
@@ -202,7 +174,7 @@ export class Adoption {
       const variable = variableRef(ref, stored.key);
       if (found.state === TaskState.CANCELLED) return write(variable);
       const child = childQueue.jobOf(found);
-      if (found.externalId === undefined) await childQueue.adoption.#adoptBranch(child);
+      if (found.externalId === undefined) await childQueue.adoption.adoptBranch(child);
       return when([isSet(variable)], ...attach(childQueue, child, queue, job));
     });
     return Promise.all(changes);

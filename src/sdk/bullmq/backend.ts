@@ -351,21 +351,22 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     return 0;
   }
 
-  removeChildDependency(jobId: string, parentKey: string): Promise<boolean> {
+  removeChildDependency(jobId: string, parentKey: string | undefined): Promise<boolean> {
     return this.#plan(jobId, "detach", (queue) =>
-      updates.removeFromParent(queue, jobId, parentKey),
+      updates.removeFromParent(queue, jobId, String(parentKey)),
     );
   }
 
   // Removing
 
-  async remove(jobId: string, removeChildren: boolean): Promise<number> {
+  async remove(id: string | number, removeChildren: boolean): Promise<number> {
+    const jobId = String(id);
     return Number(
       await this.#plan(jobId, "remove", async (queue) => {
         // BullMQ removes an active job if its lock has expired.
         if ((queue.held.get(jobId)?.lockedUntilMs ?? Infinity) < monotonicMs())
           await (await Transitions.of(queue, jobId, undefined, "removeJob")).remove();
-        return removeJob(queue, String(jobId), removeChildren);
+        return removeJob(queue, jobId, removeChildren);
       }),
     );
   }
@@ -580,7 +581,9 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
         cursor: "0",
         total: children.length,
         items: page.map(([id, v]) => (kind === "processed" ? { id, v } : { id })),
-        jobs: (await Promise.all(jobs)).flatMap((job) => (job === undefined ? [] : jobJsonOf(job))),
+        jobs: (await Promise.all(jobs)).flatMap((job) =>
+          job === undefined ? [] : { ...jobJsonOf(job), id: undefined as never },
+        ),
       };
     });
   }
@@ -603,21 +606,16 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     return concurrency > 0 && (counts?.running ?? 0) >= concurrency;
   }
 
+  /** Returns how many of the fields are new. */
   async setQueueMeta(values: Record<string, string | number | undefined>): Promise<number> {
     const fields = Object.keys(values);
-    await (isShared(fields)
-      ? this.#planAll((queue) => writeMeta(queue, values))
-      : writeMeta(this.#queue, values));
-    return fields.length;
+    const write: Work<number> = (queue) => writeMeta(queue, values);
+    return fields.length - (await (isShared(fields) ? this.#planAll(write) : write(this.#queue)));
   }
 
-  /** Returns how many of the fields existed. */
   removeQueueMetaFields(fields: string[]): Promise<number> {
-    return this.#planAll(async (queue) => {
-      const meta = await readMeta(queue);
-      await writeMeta(queue, Object.fromEntries(fields.map((field) => [field, undefined])));
-      return fields.filter((field) => field in meta).length;
-    });
+    const values = Object.fromEntries(fields.map((field) => [field, undefined]));
+    return this.#planAll((queue) => writeMeta(queue, values));
   }
 
   getQueueMeta(): Promise<Record<string, string>> {
@@ -783,7 +781,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
       // The worker is pausing or closing, or has too many jobs, so the mesh must not fill this slot.
       if (!fetchNext && attempt.held.isAutomatic) attempt.held.consumer.pauseIntake();
       await finish(attempt);
-      await attempt.held.consumer.metrics?.[outcome].record(finishedOn).catch(this.#emitError);
+      await attempt.held.consumer.recordMetric(outcome, finishedOn)?.catch(this.#emitError);
       return attempt.held;
     });
     const next =

@@ -1,20 +1,17 @@
 // Fetches jobs for a BullMQ worker and maintains their locks.
 import type { JobJson, WorkerOptions } from "bullmq";
-import pRetry from "p-retry";
-import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { LEASE_LIMITS } from "../../contract/input/request-limits.js";
 import { UNSTARTED } from "../../contract/worker-protocol.js";
 import { TaskState } from "../../gen/mesh/v1/task.js";
-import { UnavailableError } from "../../rpc/calls/client-errors.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
 import { hasOldParent } from "./adoption.js";
 import { failedChildOf } from "./dependencies.js";
+import { HeldJob, type Holder } from "./held-job.js";
 import { type Attempt, Intake } from "./intake.js";
 import {
   attemptsOf,
   countStalls,
   decodeEnvelope,
-  type Job,
   jobJsonOf,
   UNNAMED_WORKER,
 } from "./job-format.js";
@@ -38,8 +35,6 @@ const RECHECK_MS = 50;
 const IN_FLIGHT_WAIT_MS = { automatic: 50, manual: 250 };
 /** How long a job that has finished waits for the task that takes its slot. */
 const SUCCESSOR_WAIT_MS = 20;
-const RETRY = { retries: Infinity, minTimeout: 100, maxTimeout: 500 };
-const MAX_DASHBOARD_PROGRESS = 2_048;
 const MAX_STALLED_IDS = 1_000;
 
 /** The job, its ID, how long the limiter blocks, and when the next delayed job is due. */
@@ -47,70 +42,14 @@ export type Fetched = [JobJson | null, string, number, number];
 
 const NO_JOB: Fetched = [null, "", 0, 0];
 
-/** A job that a worker of this process has started: one attempt of its task, and BullMQ's lock on it. */
-export class HeldJob {
-  /** False if the job is known to have none. */
-  mayHaveChildren = false;
-  /** The revision of the failed child's variable, if this attempt fails for that child. */
-  failedChildRevision: number | undefined;
-  /** On the monotonic clock. */
-  lockedUntilMs: number;
-  isEnding = false;
-  #hasEnded = false;
-
-  /** @param isAutomatic true if a processor runs the job, false if the application fetched it with `getNextJob` */
-  constructor(
-    readonly consumer: Consumer,
-    readonly attempt: Attempt,
-    readonly token: string,
-    readonly isAutomatic: boolean,
-    public job: Job,
-  ) {
-    this.lockedUntilMs = monotonicMs() + (consumer.options.lockDuration ?? 0);
-  }
-
-  isHeld(): boolean {
-    return !this.#hasEnded && this.attempt.isHeld();
-  }
-
-  /** Waits for the transaction that ends the attempt. If that is rejected, the job stays active. */
-  async end<T>(transaction: Promise<T>): Promise<T> {
-    this.consumer.setEnding(this, true);
-    try {
-      const result = await transaction;
-      this.#hasEnded = true;
-      this.consumer.forget(this);
-      return result;
-    } finally {
-      this.consumer.setEnding(this, false);
-    }
-  }
-
-  /** An outage must not fail a job, so this retries for as long as the job is held. */
-  retry<T>(call: () => Promise<T>): Promise<T> {
-    const shouldRetry = ({ error }: { error: Error }): boolean =>
-      error instanceof UnavailableError && this.isHeld();
-    return pRetry(call, { ...RETRY, shouldRetry });
-  }
-
-  /** Shows progress in the dashboard. */
-  showProgress(value: unknown): void {
-    const text = JSON.stringify(value);
-    if (typeof value === "number" && value >= 0 && value <= 100)
-      this.attempt.progress(value, undefined);
-    else if (text.length <= MAX_DASHBOARD_PROGRESS && jsonFaultOf(text) === undefined)
-      this.attempt.progress(undefined, text);
-  }
-}
-
-export class Consumer {
+export class Consumer implements Holder {
   /** Follows the worker's `concurrency`, which BullMQ does not pass to its backend when it changes. */
   concurrency: number;
-  readonly metrics: Readonly<Record<"completed" | "failed", MetricsRecorder>> | undefined;
   readonly ready: Promise<void>;
   readonly #queue: MeshQueue;
   readonly #intake: Intake;
   readonly #limiter: Limiter | undefined;
+  readonly #metrics: Partial<Record<"completed" | "failed", MetricsRecorder>> = {};
   readonly #held = new Set<HeldJob>();
   readonly #lockCheck: NodeJS.Timeout;
   #expired = new Set<HeldJob>();
@@ -129,26 +68,16 @@ export class Consumer {
     readonly onError: (error: Error) => void,
   ) {
     this.#queue = queue;
-    const {
-      name = "",
-      concurrency = 1,
-      limiter,
-      metrics,
-      lockDuration = 0,
-      stalledInterval = 0,
-    } = options;
+    const { name = "", concurrency = 1, limiter, lockDuration = 0, stalledInterval = 0 } = options;
     this.concurrency = concurrency;
     this.#limiter = limiter && new Limiter(queue, limiter);
-    const recorderOf = (outcome: "completed" | "failed"): MetricsRecorder =>
-      new MetricsRecorder(queue, outcome, metrics?.maxDataPoints ?? 0);
-    this.metrics = metrics?.maxDataPoints
-      ? { completed: recorderOf("completed"), failed: recorderOf("failed") }
-      : undefined;
     const leaseMs = Math.min(
       Math.max(MIN_LEASE_MS, Math.ceil(lockDuration + stalledInterval) || 0),
       LEASE_LIMITS.maxMs,
     );
-    this.#intake = new Intake(queue, {
+    this.#intake = new Intake(queue.session, {
+      queue: queue.meshName,
+      type: queue.taskType,
       name: readableName(name) ?? UNNAMED_WORKER,
       leaseMs,
       onError,
@@ -164,7 +93,6 @@ export class Consumer {
     ).unref();
   }
 
-  /** The jobs that have started, except those whose end has been sent. */
   get runningCount(): number {
     return this.#held.size - this.#endingCount;
   }
@@ -238,6 +166,16 @@ export class Consumer {
     if (this.#stalledIds.length === 0)
       await new Promise<void>((resolve) => (this.#onStalled = resolve));
     return this.#stalledIds.splice(0);
+  }
+
+  recordMetric(outcome: "completed" | "failed", atMs: number): Promise<unknown> | undefined {
+    const maxMinutes = this.options.metrics?.maxDataPoints;
+    if (!maxMinutes) return undefined;
+    return (this.#metrics[outcome] ??= new MetricsRecorder(
+      this.#queue,
+      outcome,
+      maxMinutes,
+    )).record(atMs);
   }
 
   setEnding(held: HeldJob, isEnding: boolean): void {
@@ -324,7 +262,10 @@ export class Consumer {
     } catch (error) {
       await this.#handBack(held, `the job could not be started: ${String(error)}`, false);
     }
-    if (!held.isHeld()) return void this.forget(held);
+    if (!held.isHeld()) {
+      this.forget(held);
+      return undefined;
+    }
     queue.held.set(held.job.id, held);
     const job = jobJsonOf(held.job);
     if (this.options.name !== undefined) job.processedBy = this.options.name;

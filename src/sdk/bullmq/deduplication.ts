@@ -23,10 +23,9 @@ import {
   when,
   write,
 } from "./changes.js";
-import { checkedDelay, type Job, writeChanges } from "./job-format.js";
+import { checkedDelay, type Draft, type Job, writeChanges } from "./job-format.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { keyOf } from "./names.js";
-import type { Draft } from "./producer.js";
 
 type Options = NonNullable<JobsOptions["deduplication"]>;
 

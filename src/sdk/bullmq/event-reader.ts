@@ -96,9 +96,8 @@ export class EventReader {
       throw unsupported(`the lastEventId ${id}`, "pass the ID of an event from this backend");
     const from = after && { ...after, position: after.position - Number(partial !== undefined) };
     const { session, meshName: queue, taskType: type } = this.#queue;
-    return session
-      .watch({ ids: [], type, queue, from, notices: true }, this.#closing.signal)
-      [Symbol.asyncIterator]();
+    const request = { ids: [], type, queue, from, notices: true };
+    return session.watch(request, this.#closing.signal)[Symbol.asyncIterator]();
   }
 
   #entriesOf(change: Change): StreamEntry[] {

@@ -17,7 +17,7 @@ import { SharedCell } from "../../worker/protocol/shared-cell.js";
 import { type Capacity, LeaseCell, type ToApplication } from "../worker/messages.js";
 import { ApplicationPlace } from "../worker/thread/application-place.js";
 import { MeshWorker } from "../worker/thread/mesh-worker.js";
-import type { MeshQueue } from "./mesh-queue.js";
+import type { Session } from "./session.js";
 
 /** A task that BullMQ does not pull within this time returns to its queue. */
 const UNCLAIMED_TIMEOUT_MS = 100;
@@ -25,6 +25,8 @@ const SESSION_BYTES = 8;
 
 export interface IntakeOptions {
   readonly name: string;
+  readonly queue: string;
+  readonly type: string;
   readonly leaseMs: number;
   readonly onError: (error: Error) => void;
 }
@@ -69,11 +71,11 @@ export class Intake {
   #stopUnclaimedTimer: (() => void) | undefined;
   #onAttached: () => void = () => undefined;
 
-  constructor(queue: MeshQueue, options: IntakeOptions) {
+  constructor(session: Session, options: IntakeOptions) {
     this.#options = options;
-    this.#reportsErrorsFromMs = performance.now() + queue.session.timeoutMs;
+    this.#reportsErrorsFromMs = performance.now() + session.timeoutMs;
     this.attached = new Promise((resolve) => (this.#onAttached = resolve));
-    this.#opened = this.#open(queue).catch((error: unknown) => options.onError(error as Error));
+    this.#opened = this.#open(session).catch((error: unknown) => options.onError(error as Error));
   }
 
   get isAttached(): boolean {
@@ -160,16 +162,16 @@ export class Intake {
     this.#onAttached();
   }
 
-  async #open(queue: MeshQueue): Promise<void> {
-    const { credentials, directory } = await queue.session.prepareConnection();
+  async #open(session: Session): Promise<void> {
+    const { credentials, directory } = await session.prepareConnection();
     if (this.#isClosed) return;
     this.#worker = new MeshWorker({
       mesh: { directory, channel: credentials.channel },
       setting: {
         ...this.#capacity,
         name: this.#options.name,
-        types: [queue.taskType],
-        queues: [queue.meshName],
+        types: [this.#options.type],
+        queues: [this.#options.queue],
         labels: [],
         leaseMs: this.#options.leaseMs,
         fastTakeover: true,

@@ -7,9 +7,9 @@ import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import type { FoundTask } from "../../gen/mesh/v1/query.js";
 import { AttemptOutcome, KeyScope, type Task, TaskState } from "../../gen/mesh/v1/task.js";
 import { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
-import type { Change, TaskRef } from "../../gen/mesh/v1/transaction.js";
+import type { Change, Placement, TaskRef } from "../../gen/mesh/v1/transaction.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
-import { variableRef, writeJson } from "./changes.js";
+import { type JobEvent, variableRef, writeJson } from "./changes.js";
 import { unsupported } from "./errors.js";
 import { keyOf, taskTypeOf } from "./names.js";
 
@@ -101,15 +101,28 @@ export interface Job extends Pick<
   readonly changes: JobChanges;
 }
 
+/** A job that is about to be added. */
+export interface Draft {
+  readonly envelope: Envelope;
+  readonly ref: TaskRef;
+  /** Its ID in an event. */
+  readonly eventId: JobEvent[string];
+  readonly dueAtMs: number;
+  /** Submits it as its options ask, and publishes its events. */
+  readonly changes: readonly Change[];
+  /** Only submits it. */
+  readonly submit: (placement: Placement) => Change;
+}
+
 /**
  * Unlike BullMQ, the mesh rejects JSON that other languages would misread, such as an integer above 2^53. Such data
  * is stored as a string.
  */
 export function encodeEnvelope(envelope: Envelope, data: string): string {
-  // Redis does not store the option that a scheduler sets to null.
-  const { repeat } = envelope.opts as { repeat?: { offset?: number | null } };
-  if (repeat?.offset === null) delete repeat.offset;
-  const head = JSON.stringify(envelope).slice(0, -1);
+  let head = JSON.stringify(envelope).slice(0, -1);
+  // Redis does not store an option that is null.
+  if (head.includes(":null"))
+    head = JSON.stringify(envelope, (_, value: unknown) => value ?? undefined).slice(0, -1);
   const text = `${head},"data":${data}}`;
   return jsonFaultOf(text) === undefined ? text : `${head},"json":${JSON.stringify(data)}}`;
 }
@@ -156,6 +169,9 @@ export function writeChanges(
     writeJson(variableRef(job, CHANGES_PREFIX + field), value),
   );
 }
+
+/** Undefined for a value that JSON cannot represent, such as a function. */
+export const jsonOf: (value: unknown) => string | undefined = JSON.stringify;
 
 /** Stores a result as a string if the mesh would reject its JSON, for the same reason as the data. */
 export function encodeResult(json: string): string {
@@ -268,7 +284,7 @@ export function jobJsonOf(job: Job): JobJson {
   const { task, state, envelope, changes } = job;
   const { opts } = envelope;
   const { made, started, failedReason, stacktrace, trace } = attemptsOf(job);
-  const [worker = ""] = task.workerId.split("~");
+  const workers = [...task.history, task].map(({ workerId }) => workerId.split("~")[0]);
   const {
     taskId: _,
     childQueueKey: __,
@@ -296,7 +312,7 @@ export function jobJsonOf(job: Job): JobJson {
     attemptsStarted: started,
     stalledCounter: countStalls(job),
     processedOn: hasStart ? task.startedAtMs : undefined,
-    processedBy: worker === UNNAMED_WORKER || worker === "" ? undefined : worker,
+    processedBy: workers.findLast((name) => name && name !== UNNAMED_WORKER),
     finishedOn: isFinished(job) ? task.finishedAtMs : undefined,
     returnvalue: task.result && decodeResult(task.result),
     failedReason,

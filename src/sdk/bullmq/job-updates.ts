@@ -10,6 +10,7 @@ import {
   checkedDelay,
   encodeEnvelope,
   type Job,
+  jsonOf,
   parentOf,
   priorityOf,
   stateOf,
@@ -61,7 +62,7 @@ async function writeToJob(
 }
 
 export function updateData(queue: MeshQueue, jobId: string, data: unknown): Promise<void> {
-  const json = (JSON.stringify(data) as string | undefined) ?? "{}";
+  const json = jsonOf(data) ?? "{}";
   const override = (ref: TaskRef): Change[] => writeChanges(ref, { data: JSON.parse(json) });
   if (queue.held.has(jobId)) return writeToJob(queue, jobId, "updateData", override);
   return changeJob(queue, jobId, "updateData", ({ state, envelope }, ref) =>

@@ -33,9 +33,7 @@ export class Limiter {
       increment(window, Math.max(1, Math.floor(Math.abs(duration)))),
       ...changes,
     ];
-    const { reports, number } = await queue.adoption.withCounter(KEY, () =>
-      queue.transact(all, {}, true),
-    );
+    const { reports, number } = await queue.withCounter(KEY, () => queue.transact(all, {}, true));
     this.mayBeFull = reports.length > 0 || number >= max;
     return reports[0]?.ttlMs ?? 0;
   }

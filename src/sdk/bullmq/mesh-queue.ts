@@ -13,16 +13,13 @@ import type {
 } from "../../gen/mesh/v1/transaction.js";
 import type { Variable } from "../../gen/mesh/v1/variable.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
-import { Adoption } from "./adoption.js";
-import { type JobEvent, publish, taskRef, variableRef } from "./changes.js";
-import type { HeldJob } from "./consumer.js";
-import type { EventReader } from "./event-reader.js";
+import { hasRevision, type JobEvent, publish, taskRef, variableRef, write } from "./changes.js";
+import type { HeldJob } from "./held-job.js";
 import { CHANGES_PREFIX, type Job, jobKeyOf, jobOf, VISIBLE_STATES } from "./job-format.js";
-import { DEFAULT_PREFIX, meshQueueName, NumberedTaskIds, taskTypeOf } from "./names.js";
-import type { Session } from "./session.js";
+import { meshQueueName, NumberedTaskIds, taskTypeOf } from "./names.js";
+import { hasCode, type Session } from "./session.js";
 
 const PAGE_SIZE = TRANSACTION_LIMITS.queries;
-const QUEUES = new WeakMap<Session, Map<string, MeshQueue>>();
 
 const WHOLE_RANGE: TaskRange = {
   state: TaskState.UNSPECIFIED,
@@ -39,6 +36,23 @@ export interface Stored<Value> {
   readonly value: Value;
   readonly revision: number;
   readonly ttlMs: number | undefined;
+}
+
+/** Converts what release 0.2 and other clients have stored. See adoption.ts. */
+export interface Adopter {
+  /** Lists a job. If it belongs to a flow, attaches it to its parent and its children to it. */
+  adopt(job: Job): Promise<void>;
+  /** Like `adopt`, but leaves the job's parent alone. */
+  adoptBranch(job: Job): Promise<void>;
+  /** Runs a read of the queue's lists, and repeats it if jobs had to be adopted. */
+  withAllJobs<T>(read: () => Promise<T>): Promise<T>;
+  /** Resolves once the deduplication IDs of release 0.2 are converted. Undefined if they already are. */
+  claimsReady(): Promise<void> | undefined;
+}
+
+interface Listener {
+  readonly starting: Promise<void> | undefined;
+  catchUp(): Promise<void>;
 }
 
 interface WaitingQuery {
@@ -62,41 +76,31 @@ export class MeshQueue {
   readonly meshName: string;
   readonly taskType: string;
   readonly taskIds: NumberedTaskIds;
-  readonly adoption: Adoption;
+  readonly adoption: Adopter;
   /** The jobs that workers of this process are running, by job ID. */
   readonly held = new Map<string, HeldJob>();
   /** This process's `QueueEvents`, with the names of their connections. */
-  readonly listeners = new Map<EventReader, string>();
+  readonly listeners = new Map<Listener, string>();
   /** The fields that every `Queue` writes when it is created. They have no meaning for the mesh. */
   readonly localMeta: Record<string, string> = {};
   #waitingQueries: WaitingQuery[] = [];
 
-  static of(session: Session, name: string, prefix: string = DEFAULT_PREFIX): MeshQueue {
-    const key = `${prefix}:${name}`;
-    const queues = QUEUES.get(session) ?? new Map<string, MeshQueue>();
-    const queue = queues.get(key) ?? new MeshQueue(session, name, prefix);
-    QUEUES.set(session, queues.set(key, queue));
-    return queue;
-  }
-
-  private constructor(
+  /** @param sibling returns another queue on the same connection */
+  constructor(
     readonly session: Session,
     readonly name: string,
     readonly prefix: string,
+    readonly sibling: (name: string, prefix?: string) => MeshQueue,
+    adopterOf: (queue: MeshQueue) => Adopter,
   ) {
     this.qualifiedName = `${prefix}:${name}`;
     this.meshName = meshQueueName(name, prefix);
     this.taskType = taskTypeOf(this.meshName);
     this.taskIds = new NumberedTaskIds(this.meshName);
-    this.adoption = new Adoption(this);
+    this.adoption = adopterOf(this);
   }
 
   // Names
-
-  /** Another queue on the same connection. */
-  sibling(name: string, prefix?: string): MeshQueue {
-    return MeshQueue.of(this.session, name, prefix);
-  }
 
   /** @param qualifiedName the prefix and the name, which has no colon */
   qualifiedSibling(qualifiedName: string): MeshQueue {
@@ -157,6 +161,32 @@ export class MeshQueue {
       ...fields,
     };
     return this.session.transact(transaction, isPatient);
+  }
+
+  /**
+   * Sends a transaction that increments a counter. Release 0.2 encrypted its counters like any other variable, so
+   * they may have to be converted first, and again for as long as it is running.
+   * @param queues those whose counter it increments
+   */
+  async withCounter<T>(
+    key: string,
+    send: () => Promise<T>,
+    queues: readonly MeshQueue[] = [this],
+  ): Promise<T> {
+    for (;;) {
+      try {
+        return await send();
+      } catch (error) {
+        if (!hasCode(error, "invalid_field") || error.field !== "increment.key") throw error;
+      }
+      for (const queue of new Set(queues)) {
+        const counter = queue.variable(key);
+        const stored = await queue.read<number>(counter);
+        const value = stored && ({ $case: "counter", value: stored.value } as const);
+        const conditions = [hasRevision(counter, stored?.revision)];
+        await queue.transact([write(counter, value, { keepsTtl: true })], { conditions });
+      }
+    }
   }
 
   // Reading

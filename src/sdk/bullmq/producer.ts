@@ -2,12 +2,7 @@
 import type { JobJson, JobsOptions, ParentKeyOpts } from "bullmq";
 import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
 import { TaskState } from "../../gen/mesh/v1/task.js";
-import type {
-  Change,
-  Placement,
-  TaskRef,
-  TransactionResult,
-} from "../../gen/mesh/v1/transaction.js";
+import type { Change, Placement, TransactionResult } from "../../gen/mesh/v1/transaction.js";
 import { weightOf } from "../../rpc/calls/transaction-sender.js";
 import { createTaskIdGenerator } from "../../rpc/transport/task-ids.js";
 import {
@@ -36,6 +31,7 @@ import { parentageOf, parentRef } from "./dependencies.js";
 import { missingParent, parentNotReplaceable, unsupported } from "./errors.js";
 import {
   checkedDelay,
+  type Draft,
   type Envelope,
   ENVELOPE_VERSION,
   submissionOf,
@@ -95,19 +91,6 @@ export interface NewJob {
   readonly job: JobJson;
   readonly jobId: string | undefined;
   readonly parentKeyOpts?: ParentKeyOpts | undefined;
-}
-
-/** A job that is about to be added. */
-export interface Draft {
-  readonly envelope: Envelope;
-  readonly ref: TaskRef;
-  /** Its ID in an event. */
-  readonly eventId: JobEvent[string];
-  readonly dueAtMs: number;
-  /** Submits it as its options ask, and publishes its events. */
-  readonly changes: readonly Change[];
-  /** Only submits it. */
-  readonly submit: (placement: Placement) => Change;
 }
 
 /** Throws for options that the backend would otherwise ignore. */
@@ -173,7 +156,8 @@ function additionOf(
   flowKeys: ReadonlySet<string>,
 ): Change[] {
   checkOptions(job.opts);
-  const id = jobId || undefined;
+  // BullMQ passes on a number, although its types do not allow one.
+  const id = jobId ? String(jobId as string | number) : undefined;
   const parent = job.parent && {
     ...job.parent,
     id: String(job.parent.id),
@@ -184,7 +168,7 @@ function additionOf(
   const hasChildren = parentKeyOpts?.addToWaitingChildren === true || undefined;
   const draft = draftOf(
     queue,
-    { id: id && String(id), name, opts, timestamp, parent, scheduler, hasChildren },
+    { id, name, opts, timestamp, parent, scheduler, hasChildren },
     job.data,
   );
   const tag = position * OUTCOME.count;
@@ -283,7 +267,7 @@ export async function addJobs(
     const queues = part.jobs.map((job) => job.queue);
     return idsOf(
       part.jobs,
-      await queue.adoption.withCounter(COUNTER_KEY, () => queue.transact(changes), queues),
+      await queue.withCounter(COUNTER_KEY, () => queue.transact(changes), queues),
     );
   });
   try {

@@ -31,11 +31,13 @@ export function isShared(fields: readonly string[]): boolean {
   return fields.some((field) => !LOCAL_FIELDS.has(field));
 }
 
-/** An undefined value removes its field. */
+/** An undefined value removes its field. Returns how many of the fields existed. */
 export async function writeMeta(
   queue: MeshQueue,
   values: Readonly<Record<string, string | number | undefined>>,
-): Promise<void> {
+): Promise<number> {
+  const fields = Object.keys(values);
+  const before = isShared(fields) ? await readMeta(queue) : { ...queue.localMeta };
   const changed = new Set<string>();
   for (const [field, value] of Object.entries(values)) {
     const limit = LIMIT_OF_FIELD.get(field);
@@ -51,6 +53,7 @@ export async function writeMeta(
   const limits = { ...NO_LIMITS, concurrency: numberOf("concurrency"), rate };
   for (const only of changed)
     await queue.session.change("limitQueue", { name: queue.meshName, limits, only });
+  return fields.filter((field) => field in before).length;
 }
 
 /** The event of a pause follows that of the last job that started, and the event of a resume precedes the next. */

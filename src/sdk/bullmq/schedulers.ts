@@ -98,6 +98,7 @@ export async function upsertScheduler(
   checkOptions(jobOptions);
   const { id, repeat } = definition;
   const { every } = repeat;
+  const nowMs = jobOptions.timestamp ?? Date.now();
   for (;;) {
     const stored = await findScheduler(queue, id);
     const old = stored?.value;
@@ -105,7 +106,6 @@ export async function upsertScheduler(
     const isUnstarted =
       previous?.state === TaskState.DELAYED || previous?.state === TaskState.PENDING;
     const unstartedAtMs = isUnstarted ? old?.nextAtMs : undefined;
-    const nowMs = Date.now();
     let nextAtMs = patternAtMs;
     if (every) {
       const isSameInterval = old?.repeat.every === every;
@@ -203,7 +203,7 @@ async function storeWithJob(
     ...draft.changes,
   ];
   const fields = { conditions: [hasRevision(variable, stored?.revision), ...conditions] };
-  return (await queue.adoption.withCounter(COUNTER_KEY, () => queue.transact(all, fields))).applied;
+  return (await queue.withCounter(COUNTER_KEY, () => queue.transact(all, fields))).applied;
 }
 
 /** Returns whether the scheduler existed. */

@@ -98,6 +98,7 @@ export class Session {
 
   /** The rank of a task for a job's priority. A job without a priority starts first. */
   rankOf(priority = 0): number {
+    // oxlint-disable-next-line typescript/no-deprecated -- released programs set it
     const rank = priority === 0 ? 0 : (this.options.priority?.(priority) ?? priority);
     if (Number.isInteger(rank) && rank >= 0 && rank <= TRANSACTION_LIMITS.rank) return rank;
     throw new TypeError(`priority must be an integer from 0 to 2097152, but is ${rank}`);

@@ -21,7 +21,6 @@ import {
   RELEASED,
   when,
 } from "./changes.js";
-import type { HeldJob } from "./consumer.js";
 import { claimOf, releaseClaim } from "./deduplication.js";
 import { countChildren } from "./dependencies.js";
 import {
@@ -32,11 +31,13 @@ import {
   notInState,
   pendingChildren,
 } from "./errors.js";
+import type { HeldJob } from "./held-job.js";
 import {
   type Attempts,
   attemptsOf,
   checkedDelay,
   encodeResult,
+  jsonOf,
   parentOf,
   priorityOf,
   writeChanges,
@@ -98,7 +99,7 @@ export class Transitions {
 
   async complete(value: unknown, keep: KeepOption, fetchNext: boolean): Promise<void> {
     const { job, mayHaveChildren, consumer } = this.held;
-    const stored = encodeResult((JSON.stringify(value) as string | undefined) ?? "null");
+    const stored = encodeResult(jsonOf(value) ?? "null");
     if (Buffer.byteLength(stored) > DEFAULT_MAX_RESULT_BYTES)
       throw new Error(
         `the result of job ${job.id} exceeds ${DEFAULT_MAX_RESULT_BYTES} bytes: store it elsewhere and return a reference`,
@@ -304,9 +305,7 @@ export class Transitions {
 
 function textOf(reason: unknown): string {
   if (reason === undefined || reason === null) return "";
-  return typeof reason === "string"
-    ? reason
-    : ((JSON.stringify(reason) as string | undefined) ?? "");
+  return typeof reason === "string" ? reason : (jsonOf(reason) ?? "");
 }
 
 /** The error that the dashboard shows. */

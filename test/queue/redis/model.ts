@@ -72,6 +72,7 @@ export class TaskModel {
       case "drainNode":
       case "recordSteps":
       case "writeVariables":
+      case "transact":
       case "keep":
       case "edit":
       case "declareTypes":

@@ -29,7 +29,7 @@ import {
 } from "../errors.js";
 import type { RedisKeys } from "../keys.js";
 import { runPipeline } from "../pipeline.js";
-import { submissionsOf } from "../../task/define-transaction.js";
+import { submissionsOf } from "../../state/definition-rules.js";
 import { RedisScript } from "../script.js";
 
 /**

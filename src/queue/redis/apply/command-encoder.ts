@@ -210,9 +210,11 @@ function writeTransact(
       submitItem: (task) => writeSubmitItem(w, task, sequence++),
       editSource: (edit) => writeEditSource(w, edit),
       ending: ({ $case, value }) => {
-        if ($case === "release") return writeReleases(w, [value]);
-        writeHeader(w, KIND.finish, 2, 7);
-        writeFinishItem(w, value);
+        if ($case === "release") writeReleases(w, [value]);
+        else {
+          writeHeader(w, KIND.finish, 2, 7);
+          writeFinishItem(w, value);
+        }
       },
     },
     atMs,

@@ -52,7 +52,14 @@ const PARENT_OPTIONS = [
   "removeDependencyOnFailure",
 ] as const;
 /** `waiting-children` is missing because Redis orders it by the millisecond in which a flow's node was created. */
-const LISTS = ["waiting", "prioritized", "delayed", "active", "completed", "failed"] as const;
+export const LISTS = [
+  "waiting",
+  "prioritized",
+  "delayed",
+  "active",
+  "completed",
+  "failed",
+] as const;
 export const STATES = [...LISTS, "waiting-children"] as const satisfies JobType[];
 
 /** Seed 0: sequences that a short run of other seeds is unlikely to contain. */
@@ -76,7 +83,12 @@ const RARE_CALLS: readonly Call[] = [
 
 /** @param without names of options, methods, actions, episodes and kinds of steps to leave out */
 export function generateProgram(seed: number, without: ReadonlySet<string>): Program {
-  const program = new Generator(seed, without).program();
+  // On a mesh, the global rate limit and the workers' limiter count separately, so a program uses one of them.
+  const otherLimit =
+    seed % 4 === 3
+      ? ["limiter", "limitRate", "rateLimit", "removeRateLimitKey"]
+      : ["setGlobalRateLimit"];
+  const program = new Generator(seed, new Set([...without, ...otherLimit])).program();
   if (seed !== 0) return program;
   return {
     ...program,

@@ -12,7 +12,15 @@ import {
 } from "../application.js";
 import type { Backend } from "./backends.js";
 import { runEpisode } from "./episodes.js";
-import { type Call, type Program, type QueueKey, QUEUES, STATES, type Step } from "./generator.js";
+import {
+  type Call,
+  LISTS,
+  type Program,
+  type QueueKey,
+  QUEUES,
+  STATES,
+  type Step,
+} from "./generator.js";
 import {
   arrangeEvents,
   type Normalizer,
@@ -128,7 +136,11 @@ export class Interpreter {
       for (const force of [false, true]) {
         result.obliterate.push(await settle(() => queue.obliterate({ force })));
       }
-      result.obliterate.push(await queue.getJobCounts(), await queue.getJobSchedulersCount());
+      // Redis leaves a parent whose children are in another queue.
+      result.obliterate.push(
+        await queue.getJobCounts(...LISTS),
+        await queue.getJobSchedulersCount(),
+      );
     }
     // BullMQ never calls these two methods, but an application can.
     queue.getBackend().once("close", Boolean);
@@ -293,7 +305,11 @@ export class Interpreter {
       const byId = Object.fromEntries(jobs.flat().map((job) => [job.id ?? "", job]));
       // Without this field, Redis stores the default as a side effect of the first event.
       meta.maxLenEvents ??= 10_000;
-      const state = { lists: site.lists, counts, byId, meta, schedulers };
+      const delays = [
+        ...(site.lists["delayed"] ?? []),
+        ...(site.lists["waiting-children"] ?? []),
+      ].map((id) => ({ delay: byId[id]?.delay, repeatJobKey: byId[id]?.repeatJobKey }));
+      const state = { lists: site.lists, counts, byId, delays, meta, schedulers };
       observation[key] = { state: this.normalizer.normalize(state), events };
     }
     return {

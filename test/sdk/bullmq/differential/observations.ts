@@ -10,6 +10,9 @@ const TIME = /\b\d{13}\b/g;
 /** Fields that Redis reads from a set or a hash. */
 const UNORDERED = new Set(["unprocessed", "failed", "children", "items", "jobs"]);
 
+/** The support table lists how these differ. The interpreter compares the `delay` of jobs that are not due. */
+const INEXACT_JOB_FIELDS = new Set(["delay", "deferredFailure"]);
+
 export class Normalizer {
   readonly #uuids = new Map<string, string>();
 
@@ -24,6 +27,7 @@ export class Normalizer {
     const fields = (value as { toJSON?: () => Fields }).toJSON?.() ?? (value as Fields);
     const entries = Object.entries(fields)
       .filter(([, item]) => item !== undefined && typeof item !== "function")
+      .filter(([key]) => !("attemptsMade" in fields && INEXACT_JOB_FIELDS.has(key)))
       .map(([key, item]) => [this.text(key), this.#field(key, item, fields)] as const);
     return Object.fromEntries(entries.toSorted(([a], [b]) => a.localeCompare(b)));
   }

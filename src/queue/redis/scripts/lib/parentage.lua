@@ -33,6 +33,15 @@ function parentage.wake(entry, id)
   parentage.start(entry, id, park[PARK_DELAY], park[PARK_FRONT])
 end
 
+-- Wakes a parent whose last blocking child was deleted or detached. See mesh.v1.Park.front.
+function parentage.wake_deserted(entry, id, is_silent)
+  local state = tasks[id]
+  local park = state.listing[PARK]
+  if park[PARK_FRONT] then park[PARK_DELAY], state.listing[RANK] = 0, 0 end
+  parentage.wake(entry, id)
+  state.is_announced = not is_silent
+end
+
 -- Whether a task is parked and has nothing left to wait for.
 function parentage.is_ready(state)
   local park = state.listing[PARK]

@@ -1,0 +1,77 @@
+// A job that a worker of this process has started: one attempt of its task, and BullMQ's lock on it.
+import type { WorkerOptions } from "bullmq";
+import pRetry from "p-retry";
+import { jsonFaultOf } from "../../contract/input/json-text.js";
+import { UnavailableError } from "../../rpc/calls/client-errors.js";
+import { monotonicMs } from "../../worker/attempts/real-time.js";
+import type { Attempt } from "./intake.js";
+import type { Job } from "./job-format.js";
+
+const RETRY = { retries: Infinity, minTimeout: 100, maxTimeout: 500 };
+const MAX_DASHBOARD_PROGRESS = 2_048;
+
+/** The worker that holds a job. Any BullMQ object of the process may end the job. */
+export interface Holder {
+  readonly options: WorkerOptions;
+  /** The jobs that have started, except those whose end has been sent. */
+  readonly runningCount: number;
+  setEnding(held: HeldJob, isEnding: boolean): void;
+  forget(held: HeldJob): void;
+  pauseIntake(): void;
+  recordMetric(outcome: "completed" | "failed", atMs: number): Promise<unknown> | undefined;
+}
+
+export class HeldJob {
+  /** False if the job is known to have none. */
+  mayHaveChildren = false;
+  /** The revision of the failed child's variable, if this attempt fails for that child. */
+  failedChildRevision: number | undefined;
+  /** On the monotonic clock. */
+  lockedUntilMs: number;
+  isEnding = false;
+  #hasEnded = false;
+
+  /** @param isAutomatic true if a processor runs the job, false if the application fetched it with `getNextJob` */
+  constructor(
+    readonly consumer: Holder,
+    readonly attempt: Attempt,
+    readonly token: string,
+    readonly isAutomatic: boolean,
+    public job: Job,
+  ) {
+    this.lockedUntilMs = monotonicMs() + (consumer.options.lockDuration ?? 0);
+  }
+
+  isHeld(): boolean {
+    return !this.#hasEnded && this.attempt.isHeld();
+  }
+
+  /** Waits for the transaction that ends the attempt. If that is rejected, the job stays active. */
+  async end<T>(transaction: Promise<T>): Promise<T> {
+    this.consumer.setEnding(this, true);
+    try {
+      const result = await transaction;
+      this.#hasEnded = true;
+      this.consumer.forget(this);
+      return result;
+    } finally {
+      this.consumer.setEnding(this, false);
+    }
+  }
+
+  /** An outage must not fail a job, so this retries for as long as the job is held. */
+  retry<T>(call: () => Promise<T>): Promise<T> {
+    const shouldRetry = ({ error }: { error: Error }): boolean =>
+      error instanceof UnavailableError && this.isHeld();
+    return pRetry(call, { ...RETRY, shouldRetry });
+  }
+
+  /** Shows progress in the dashboard. */
+  showProgress(value: unknown): void {
+    const text = JSON.stringify(value);
+    if (typeof value === "number" && value >= 0 && value <= 100)
+      this.attempt.progress(value, undefined);
+    else if (text.length <= MAX_DASHBOARD_PROGRESS && jsonFaultOf(text) === undefined)
+      this.attempt.progress(undefined, text);
+  }
+}
