@@ -190,8 +190,6 @@ class Definer {
       }
       case "increment": {
         const { queue, key, ttlMs } = kind.value;
-        const isAllowed = this.#transaction.attempt === undefined;
-        requireThat(isAllowed, "increment", "cannot be combined with attempt");
         this.#grow(this.#checkVariable({ queue, key, owner: undefined }, "increment"));
         checkDuration(ttlMs, "increment.ttlMs", 1);
         break;

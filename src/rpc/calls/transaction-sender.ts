@@ -22,16 +22,13 @@ const BACKOFF = { retries: Infinity, minTimeout: 20, maxTimeout: 500, randomize:
 /** Leaves a margin for the last try. */
 export const MAX_RETRY_MS = TRANSACTION_LIMITS.resendMs - 300_000;
 
-export interface TransactionSenderOptions {
-  /** Makes one try. It must reject with an `UnavailableError` if another may succeed. */
-  readonly call: (request: TransactRequest) => Promise<TransactResponse>;
-  /** How long a transaction waits while no call succeeds, up to `MAX_RETRY_MS`. */
-  readonly timeoutMs: number;
-}
+/** Makes one try. It must reject with an `UnavailableError` if another may succeed. */
+type Call = (request: TransactRequest) => Promise<TransactResponse>;
 
 interface Waiting {
   readonly transaction: Transaction;
   readonly sinceMs: number;
+  readonly timeoutMs: number;
   readonly resolve: (result: TransactionResult) => void;
   readonly reject: (error: unknown) => void;
 }
@@ -52,7 +49,7 @@ export function weightOf(changes: readonly Change[]): number {
 }
 
 export class TransactionSender {
-  readonly #options: TransactionSenderOptions;
+  readonly #call: Call;
   readonly #session = randomUUID();
   #waiting: Waiting[] = [];
   /** The sequences of the calls in flight, in ascending order. */
@@ -61,15 +58,18 @@ export class TransactionSender {
   #lastSuccessMs = 0;
   #isFlushScheduled = false;
 
-  constructor(options: TransactionSenderOptions) {
-    this.#options = options;
+  constructor(call: Call) {
+    this.#call = call;
   }
 
-  /** @throws UnavailableError "outcome_unknown" if the transaction may have been applied */
-  send(transaction: Transaction): Promise<TransactionResult> {
+  /**
+   * @param timeoutMs how long the transaction waits while no call succeeds, up to `MAX_RETRY_MS`
+   * @throws UnavailableError "outcome_unknown" if the transaction may have been applied
+   */
+  send(transaction: Transaction, timeoutMs: number): Promise<TransactionResult> {
     this.#scheduleFlush();
     return new Promise((resolve, reject) => {
-      this.#waiting.push({ transaction, sinceMs: performance.now(), resolve, reject });
+      this.#waiting.push({ transaction, sinceMs: performance.now(), timeoutMs, resolve, reject });
     });
   }
 
@@ -104,16 +104,14 @@ export class TransactionSender {
   }
 
   async #sendCall(items: readonly Waiting[]): Promise<void> {
-    const { call, timeoutMs } = this.#options;
     const sequence = (this.#lastSequence += 1);
     const transactions = items.map(({ transaction }) => transaction);
-    const sinceMs = items.at(-1)?.sinceMs ?? 0;
     let unknownOutcome: unknown;
     this.#inFlight.add(sequence);
     try {
       const { results } = await pRetry(
         () =>
-          call({
+          this.#call({
             transactions,
             session: this.#session,
             sequence,
@@ -124,10 +122,7 @@ export class TransactionSender {
           shouldRetry: ({ error }) => {
             if (!(error instanceof UnavailableError)) return false;
             if (error.code === "outcome_unknown") unknownOutcome = error;
-            return (
-              performance.now() <
-              Math.max(sinceMs, this.#lastSuccessMs) + Math.min(timeoutMs, MAX_RETRY_MS)
-            );
+            return this.#rejectExpired(items, error);
           },
         },
       );
@@ -139,5 +134,19 @@ export class TransactionSender {
       this.#inFlight.delete(sequence);
       if (this.#waiting.length > 0) this.#scheduleFlush();
     }
+  }
+
+  /** Returns whether a transaction of the failed call still waits. The call is then resent with all of them. */
+  #rejectExpired(items: readonly Waiting[], error: UnavailableError): boolean {
+    const nowMs = performance.now();
+    const hasExpired = ({ sinceMs, timeoutMs }: Waiting): boolean =>
+      nowMs >= Math.max(sinceMs, this.#lastSuccessMs) + Math.min(timeoutMs, MAX_RETRY_MS);
+    for (const { reject } of this.#waiting.filter(hasExpired)) reject(error);
+    this.#waiting = this.#waiting.filter((item) => !hasExpired(item));
+    const expired = items.filter(hasExpired);
+    if (expired.length === items.length) return false;
+    for (const { reject } of expired)
+      reject(new UnavailableError("outcome_unknown", error.message));
+    return true;
   }
 }

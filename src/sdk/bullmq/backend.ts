@@ -599,11 +599,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   }
 
   async isMaxed(): Promise<boolean> {
-    const { controls, counts } = await this.#read(undefined, ({ session, meshName }) =>
-      session.getQueue(meshName),
-    );
-    const concurrency = controls?.limits?.concurrency ?? 0;
-    return concurrency > 0 && (counts?.running ?? 0) >= concurrency;
+    return (await this.#read(undefined, (queue) => queue.status())).isMaxed;
   }
 
   /** Returns how many of the fields are new. */

@@ -108,18 +108,19 @@ export class Consumer implements Holder {
     const isInterrupted = (): boolean => interruptions !== this.#interruptions;
     const limiter = this.#limiter;
     let attempt: Attempt | undefined;
+    let waitMs: number;
     try {
-      const waitMs = limiter?.mayBeFull === true ? await limiter.waitMs() : 0;
+      waitMs = limiter?.mayBeFull === true ? await limiter.waitMs() : 0;
       if (waitMs > 0) return [null, "", waitMs, 0];
       if (!isInterrupted()) this.#openSlots();
       if (!this.#intake.hasTask)
-        await this.#intake.whilePulling(() => this.#awaitTask(isInterrupted));
+        waitMs = await this.#intake.whilePulling(() => this.#awaitTask(isInterrupted));
       attempt = this.#intake.start();
     } finally {
       if (!this.#isAutomatic || limiter?.mayBeFull === true) this.#intake.pause();
     }
     return attempt === undefined
-      ? NO_JOB
+      ? [null, "", waitMs, 0]
       : ((await this.#begin(attempt, token)) ?? this.fetch(token));
   }
 
@@ -205,8 +206,9 @@ export class Consumer implements Holder {
 
   /**
    * A fetch that returns nothing makes BullMQ emit "drained", so this first confirms that no job is waiting.
+   * @returns how long the global rate limit stays reached
    */
-  async #awaitTask(isInterrupted: () => boolean): Promise<void> {
+  async #awaitTask(isInterrupted: () => boolean): Promise<number> {
     const intake = this.#intake;
     const isDone = (): boolean => intake.hasTask || isInterrupted();
     while (!intake.isAttached && !isDone())
@@ -214,25 +216,21 @@ export class Consumer implements Holder {
     const deadlineMs = monotonicMs() + FETCH_TIMEOUT_MS;
     while (!isDone() && monotonicMs() < deadlineMs) {
       if (this.#hasBacklog) await intake.waitForTask(RECHECK_MS);
-      if (isDone()) return;
-      let running = 0;
-      const status = this.#queue.session.getQueue(this.#queue.meshName);
-      const check = status.then(({ counts, controls }) => {
-        const { concurrency = 0, rate } = controls?.limits ?? {};
-        running = counts?.running ?? 0;
-        const canStartJobs =
-          controls?.paused !== true &&
-          rate === undefined &&
-          (concurrency === 0 || running < concurrency);
-        this.#hasBacklog = canStartJobs && (counts?.pending ?? 0) > 0;
+      if (isDone()) break;
+      let [running, limitedForMs] = [0, 0];
+      const check = this.#queue.status().then((status) => {
+        ({ running, limitedForMs } = status);
+        this.#hasBacklog =
+          status.pending > 0 && !status.paused && !status.isMaxed && limitedForMs === 0;
       });
       await intake.waitForTask(FETCH_TIMEOUT_MS, check);
       if (isDone() || this.#hasBacklog) continue;
       // BullMQ starts the jobs that it has fetched only after this returns.
       if (running > this.#held.size && !(this.#isAutomatic && this.#held.size > 0))
         await intake.waitForTask(IN_FLIGHT_WAIT_MS[this.#isAutomatic ? "automatic" : "manual"]);
-      return;
+      return limitedForMs;
     }
+    return 0;
   }
 
   /** Makes an assigned task an active job. Returns undefined if it had to be handed back. */
@@ -250,11 +248,13 @@ export class Consumer implements Holder {
     try {
       if (resumed === true || envelope.v === undefined)
         await held.retry(() => this.#loadStoredState(held));
-      if (this.#limiter === undefined || held.job.changes.failure !== undefined) {
-        // Its own sender keeps this event ahead of the job's others.
+      if (this.#limiter === undefined) {
         queue.transact([active], {}, true).catch(() => undefined);
       } else {
-        const waitMs = await this.#limiter.tryAcquire([active]);
+        const waitMs = await this.#limiter.tryAcquire(
+          [active],
+          held.job.changes.failure === undefined,
+        );
         if (this.#limiter.mayBeFull) this.#intake.pause();
         if (waitMs > 0)
           return await this.#handBack(held, UNSTARTED, false).then(() => [null, "", waitMs, 0]);

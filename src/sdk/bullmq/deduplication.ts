@@ -9,6 +9,7 @@ import {
   edit,
   exists,
   FROM_MESH,
+  increment,
   inState,
   isSet,
   type JobEvent,
@@ -25,7 +26,7 @@ import {
 } from "./changes.js";
 import { checkedDelay, type Draft, type Job, writeChanges } from "./job-format.js";
 import type { MeshQueue } from "./mesh-queue.js";
-import { keyOf } from "./names.js";
+import { COUNTER_KEY, keyOf } from "./names.js";
 
 type Options = NonNullable<JobsOptions["deduplication"]>;
 
@@ -161,6 +162,7 @@ export class Claim {
       when([isSet(this.variable, { permanent: true, linksTo: jobId })], write(this.variable)),
       when(
         [exists(this.#follower)],
+        increment(this.#queue.variable(COUNTER_KEY)),
         this.link(this.#follower),
         edit(this.#follower, { placement: RELEASED }),
         write(this.#followerVariable),

@@ -210,6 +210,7 @@ export async function appendLog(
 ): Promise<number> {
   const held = queue.held.get(jobId);
   const id = (held?.job ?? (await queue.findJob(jobId)))?.task.id;
+  if (id === undefined && messages.length === 0) return 0;
   if (id === undefined) throw missingJob(jobId, "addLog");
   const append = (): Promise<{ count: number }> =>
     queue.session.call("appendTaskLog", { id, messages, keep });

@@ -23,14 +23,14 @@ export class Limiter {
     return waitMs;
   }
 
-  /** Counts the start of a job, applies `changes` and returns 0, or returns how long to wait. */
-  async tryAcquire(changes: readonly Change[]): Promise<number> {
+  /** Applies `changes` and returns 0, or returns how long to wait. */
+  async tryAcquire(changes: readonly Change[], isCounted: boolean): Promise<number> {
     const queue = this.#queue;
     const { max, duration } = this.#limit;
     const window = queue.variable(KEY);
     const all = [
       stopWhen([isSet(window, { atLeast: Math.ceil(max) })], report(0, undefined, window)),
-      increment(window, Math.max(1, Math.floor(Math.abs(duration)))),
+      ...(isCounted ? [increment(window, Math.max(1, Math.floor(Math.abs(duration))))] : []),
       ...changes,
     ];
     const { reports, number } = await queue.withCounter(KEY, () => queue.transact(all, {}, true));
@@ -53,11 +53,11 @@ export async function removeWindow(queue: MeshQueue): Promise<boolean> {
 
 /** The remaining time of the global limit's window if that is full, and otherwise that of the workers' window. */
 export async function limitTtlMs(queue: MeshQueue, maxJobs: number | undefined): Promise<number> {
-  const [ttlMs, { nowMs = 0, nextStartMs }] = await Promise.all([
+  const [ttlMs, { limitedForMs }] = await Promise.all([
     windowTtlMs(queue, maxJobs),
-    queue.session.call("getQueue", { name: queue.meshName, linearizable: true }),
+    queue.status(),
   ]);
-  return nextStartMs === undefined ? ttlMs : Math.max(ttlMs, nextStartMs - nowMs);
+  return limitedForMs > 0 ? Math.max(ttlMs, limitedForMs) : ttlMs;
 }
 
 /** The remaining time of the window, if at least `maxJobs` have started in it. Without `maxJobs`, -2 means no window. */

@@ -3,6 +3,7 @@
 import { isUlid } from "../../contract/input/identifiers.js";
 import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
 import type { FoundTask, Query, QueryResult, TaskRange } from "../../gen/mesh/v1/query.js";
+import type { QueueLimits } from "../../gen/mesh/v1/queue.js";
 import { TaskState } from "../../gen/mesh/v1/task.js";
 import type {
   Change,
@@ -48,6 +49,15 @@ export interface Adopter {
   withAllJobs<T>(read: () => Promise<T>): Promise<T>;
   /** Resolves once the deduplication IDs of release 0.2 are converted. Undefined if they already are. */
   claimsReady(): Promise<void> | undefined;
+}
+
+interface QueueStatus extends Pick<QueueLimits, "concurrency" | "rate"> {
+  readonly paused: boolean;
+  readonly pending: number;
+  readonly running: number;
+  readonly isMaxed: boolean;
+  /** How long the global rate limit stays reached. */
+  readonly limitedForMs: number;
 }
 
 interface Listener {
@@ -190,6 +200,23 @@ export class MeshQueue {
   }
 
   // Reading
+
+  async status(): Promise<QueueStatus> {
+    const request = { name: this.meshName, linearizable: true };
+    const { queue, nowMs = 0, nextStartMs = nowMs } = await this.session.call("getQueue", request);
+    const { counts: { pending = 0, running = 0 } = {}, controls } = requirePresent(queue);
+    const { paused, limits: { concurrency = 0, rate } = {} } = requirePresent(controls);
+    const isMaxed = concurrency > 0 && running >= concurrency;
+    return {
+      paused,
+      concurrency,
+      rate,
+      pending,
+      running,
+      isMaxed,
+      limitedForMs: nextStartMs - nowMs,
+    };
+  }
 
   /** Queries that are made together share a call, and see the same state unless their results are large. */
   query(query: Query): Promise<QueryResult> {

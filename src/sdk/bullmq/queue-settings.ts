@@ -1,6 +1,5 @@
 // BullMQ's queue-wide settings, as the pause and the limits of the mesh's queue.
 import { QueueLimits } from "../../gen/mesh/v1/queue.js";
-import { requirePresent } from "../../rpc/calls/responses.js";
 import { unsupported } from "./errors.js";
 import type { MeshQueue } from "./mesh-queue.js";
 
@@ -16,8 +15,7 @@ const LIMIT_OF_FIELD = new Map([
 ]);
 
 export async function readMeta(queue: MeshQueue): Promise<Meta> {
-  const { controls } = await queue.session.getQueue(queue.meshName);
-  const { paused, limits: { concurrency, rate } = NO_LIMITS } = requirePresent(controls);
+  const { paused, concurrency, rate } = await queue.status();
   return {
     ...queue.localMeta,
     ...(paused && { paused: "1" }),

@@ -2,16 +2,9 @@
 import type { RequestOf, ResponseOf, UnaryName } from "../../contract/operations.js";
 import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
 import type { QueryQueueRequest, QueryResult } from "../../gen/mesh/v1/query.js";
-import type {
-  Transaction,
-  TransactionResult,
-  TransactRequest,
-  TransactResponse,
-} from "../../gen/mesh/v1/transaction.js";
-import type { Queue } from "../../gen/mesh/v1/queue_service.js";
+import type { Transaction, TransactionResult } from "../../gen/mesh/v1/transaction.js";
 import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
 import { WeightedSemaphore } from "../../platform/collections/weighted-semaphore.js";
-import { requirePresent } from "../../rpc/calls/responses.js";
 import { toClientError, TaskmeshError } from "../../rpc/calls/client-errors.js";
 import { validateOptions, type Rule } from "../../rpc/calls/option-rules.js";
 import { MAX_RETRY_MS, TransactionSender } from "../../rpc/calls/transaction-sender.js";
@@ -75,7 +68,6 @@ export class Session {
   readonly #connection: Connection;
   readonly #callSlots = new WeightedSemaphore(MAX_CALLS);
   readonly #sender: TransactionSender;
-  readonly #patientSender: TransactionSender;
   #refCount = 0;
   #isClosed = false;
   #ready: Promise<void> | undefined;
@@ -84,12 +76,11 @@ export class Session {
   constructor(options: BackendOptions) {
     this.options = options;
     this.#connection = lazyConnection(options);
-    const call = (request: TransactRequest): Promise<TransactResponse> =>
+    this.#sender = new TransactionSender((request) =>
       this.#observingClock(
         this.#run(() => this.#connection.mesh.call("transact", request, { retryForMs: 0 })),
-      );
-    this.#sender = new TransactionSender({ call, timeoutMs: this.timeoutMs });
-    this.#patientSender = new TransactionSender({ call, timeoutMs: MAX_RETRY_MS });
+      ),
+    );
   }
 
   get timeoutMs(): number {
@@ -151,10 +142,6 @@ export class Session {
     }
   }
 
-  async getQueue(name: string): Promise<Queue> {
-    return requirePresent((await this.call("getQueue", { name, linearizable: true })).queue);
-  }
-
   async query(request: QueryQueueRequest): Promise<QueryResult[]> {
     return (await this.#observingClock(this.call("queryQueue", request))).results;
   }
@@ -164,7 +151,7 @@ export class Session {
    * @param isPatient retries for as long as the mesh can detect a repeat, instead of `timeoutMs`
    */
   async transact(transaction: Transaction, isPatient: boolean): Promise<TransactionResult> {
-    const result = await (isPatient ? this.#patientSender : this.#sender).send(transaction);
+    const result = await this.#sender.send(transaction, isPatient ? MAX_RETRY_MS : this.timeoutMs);
     if (result.rejected !== undefined) throw toClientError(new MeshRejection(result.rejected));
     return result;
   }

@@ -225,9 +225,8 @@ export class Transitions {
     const queue = this.#queue;
     const { job, consumer } = this.held;
     const changes = claimOf(queue, job)?.finish(job.id) ?? [];
-    changes.push(
-      publish(queue.meshName, events, state === TaskState.COMPLETED ? this.#ref : undefined),
-    );
+    // The event must copy a result before the job is removed, but follows that of a parent that a removal wakes.
+    if (state === TaskState.COMPLETED) changes.push(publish(queue.meshName, events, this.#ref));
     const {
       count = -1,
       age,
@@ -252,6 +251,7 @@ export class Transitions {
           value: { state, keep: Math.min(Math.floor(count), MAX_KEPT), limit: trimmedTasks },
         },
       });
+    if (state === TaskState.DEAD) changes.push(queue.publish(...events));
     // The queue cannot be drained while this worker runs another job. A worker that fetches also sees delayed jobs.
     if (consumer.runningCount <= 1) {
       const states = [

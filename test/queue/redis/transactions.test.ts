@@ -455,7 +455,6 @@ describe("an invalid transaction", () => {
     ["changes", { kind: undefined }],
     ["branch", nested],
     ["conditions", { ...attempt, conditions: [is.variable("k")] }],
-    ["increment", { ...attempt, changes: [change.increment("n")] }],
     ["attempt.taskId", ending("x", 1)],
     ["attempt.completed", ending(idOf(1), 1, outcomes.completed("{"))],
     ["attempt.dead", ending(idOf(1), 1, outcomes.dead("x".repeat(65_537)))],

@@ -307,7 +307,7 @@ class Generator {
         reschedule: () => true,
         keepLastIfActive: () => true,
       } satisfies Options<NonNullable<JobsOptions["deduplication"]>, "id">);
-    return {
+    const options: JobsOptions = {
       ...this.#templateOptions(),
       ...this.#options(0.5, {
         jobId: () => this.#customId(),
@@ -316,6 +316,8 @@ class Generator {
       } satisfies Record<PerJobOption, unknown>),
       ...this.#options(0.05, { sizeLimit: () => 40, timestamp: () => "$0h" }),
     };
+    // Without a delay, the job would be due. The mesh promotes it at once, and Redis when a worker fetches.
+    return options.deduplication?.reschedule === true ? { delay: HOUR_MS, ...options } : options;
   }
 
   /** The options that are also valid for a flow's node, a scheduler's template and a queue's defaults. */

@@ -65,6 +65,9 @@ export function stableResult(method: string, result: unknown): unknown {
     case "getRateLimitTtl":
     case "moveToWait":
       return Number(result) > 0 ? `${Math.round(Number(result) / HOUR_MS)}h` : result;
+    // Redis counts its own leftover keys, such as the logs of a job that was replaced.
+    case "removeOrphanedJobs":
+      return typeof result;
     case "getMetrics":
       return (result as { meta: { count: number } }).meta.count;
     default:

@@ -286,6 +286,7 @@ end
 changes[INCREMENT] = function(key, amount, until_ms)
   if not counters[key] then
     local variable, stored_until_ms = read_variable(key)
+    if variable and not counter_value(variable) then return end
     counters[key] = { value = variable and counter_value(variable) or 0, until_ms = stored_until_ms or until_ms }
     counter_keys[#counter_keys + 1] = key
   end
@@ -327,7 +328,7 @@ local function apply_transaction(is_repeated, own_queue, conditions, own_counter
     end
     return { 0, reports }
   end
-  for _, key in ipairs(own_counters) do
+  for _, key in ipairs(ending and {} or own_counters) do
     local variable = not counters[key] and read_variable(key)
     if variable and not counter_value(variable) then return { 2, key } end
   end
