@@ -228,6 +228,8 @@ export class RedisProgress implements RedisSyncEvents {
     for (const task of [...outcome.promoted, ...retried.filter((one) => !isCancelled(one))]) {
       if (speculativeState.isTakenSince(task.id, outcome.index)) continue;
       const promoted = pendingFromRedis(task);
+      // A listed task that is in memory is reported again when it gains a variable or a child.
+      if (promoted.place !== undefined && promoted.mutable) pending.remove(task.id);
       if (this.#parts.affinity?.tryHold(promoted) === true) this.#parts.proposalTrigger.request();
       else pending.add(promoted, outcome.index);
     }

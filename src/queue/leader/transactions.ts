@@ -9,7 +9,12 @@ import { TRANSACTION_LIMITS as LIMITS } from "../../contract/input/transaction-l
 import type { LoggedTransaction } from "../../gen/mesh/v1/command.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { Problem } from "../../gen/mesh/v1/task_service.js";
-import type { TransactRequest, TransactResponse } from "../../gen/mesh/v1/transaction.js";
+import type {
+  Change,
+  TransactionResult,
+  TransactRequest,
+  TransactResponse,
+} from "../../gen/mesh/v1/transaction.js";
 import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
 import { decodeResults, rejectedResult } from "../redis/records/transaction-results.js";
 import {
@@ -33,6 +38,7 @@ const TURN_TIMEOUT_MS = 1_000;
 /** A session that is forgotten only has to send its calls again. */
 const MAX_SESSIONS = 10_000;
 const REJECTED: LoggedTransaction = { queue: "", conditions: [], ending: undefined, changes: [] };
+const APPLIED: TransactionResult = { ...rejectedResult(undefined), applied: true };
 
 export interface TransactionsParts {
   readonly admission: Pick<Admission, "admitSubmission" | "admitSteps">;
@@ -89,13 +95,16 @@ export class Transactions {
       await waitForTurn(session, sequence);
     const creditBytes = ITEM_CREDIT_BYTES * Math.max(1, footprint.submissions) + footprint.bytes;
     const release = await flowControl.enqueue({ sender: sessionId }, [creditBytes])[0];
-    const verdict = verdicts.of(proposer.transact(call).finally(release));
+    const isNeeded = (): boolean => !transactions.every(isDecidedByLog);
+    const verdict = verdicts.of(proposer.transact(call).finally(release), isNeeded);
     if (session !== undefined) {
       session.queuedThrough = Math.max(session.queuedThrough, sequence);
       session.waiters.get(sequence + 1)?.();
     }
 
-    const packed = (await verdict).outcome?.transactions?.[call.position ?? -1];
+    const { outcome } = await verdict;
+    if (!isNeeded()) return { results: transactions.map(() => APPLIED), nowMs: Math.floor(now()) };
+    const packed = outcome?.transactions?.[call.position ?? -1];
     if (packed === undefined)
       throw new QueueError("outcome_unknown", "Redis did not confirm the transactions", RETRY);
     const results = decodeResults(packed, keyring, toProblem).map((result, position) => {
@@ -179,6 +188,25 @@ export class Transactions {
       this.#sessions.delete(this.#sessions.keys().next().value ?? "");
     return session;
   }
+}
+
+/**
+ * Whether a committed transaction is certain to apply and has nothing to report, so that its caller need not wait for
+ * Redis. The proposer has cleared a stale fence. Other changes could have been rejected in an earlier try.
+ */
+function isDecidedByLog({ queue, conditions, ending, changes }: LoggedTransaction): boolean {
+  if (ending !== undefined) return ending.value.fence !== 0 && !changes.some(hasReport);
+  return (
+    queue !== "" &&
+    conditions.length === 0 &&
+    changes.every(({ kind }) => kind?.$case === "publish")
+  );
+}
+
+function hasReport({ kind }: Change): boolean {
+  return (
+    kind?.$case === "report" || (kind?.$case === "branch" && kind.value.changes.some(hasReport))
+  );
 }
 
 /** Resolves once the previous call of the session is queued. @throws QueueError "overloaded" */

@@ -6,6 +6,7 @@ import { SubmitCommand } from "../../gen/mesh/v1/command.js";
 import { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
 import { IDEMPOTENCY_WINDOW_MS, idempotencyKeyOf } from "./definition-rules.js";
+import { ListedDefinitions } from "./listed-definitions.js";
 import { pinsLargerBuffer } from "../../wire/payload.js";
 
 /** Estimated memory overhead of a submission, and of each task ID and key in it. */
@@ -34,6 +35,7 @@ interface Submission {
 }
 
 export class DefinitionCache {
+  readonly listed = new ListedDefinitions();
   readonly #maxBytes: number;
   readonly #byId = new Map<string, CachedTask>();
   readonly #byKey = new Map<string, CachedTask>();

@@ -206,6 +206,7 @@ export class QueueMachine implements StateMachine {
   #applyEntry({ index, batch }: CommittedEntry, data: Uint8Array): readonly QueueChange[] {
     if (batch === undefined) return [];
     const submissions = encodedSubmissions(data);
+    this.definitions.listed.add(index, batch.commands);
     if (index <= this.#tableIndex) {
       // The table shows which unexpired operations took effect. Expired ones no longer matter.
       const tookEffect = ({ operation }: OperateCommand): boolean =>

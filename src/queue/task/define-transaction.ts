@@ -243,7 +243,7 @@ class Definer {
     const defined = defineTask({ ...request, queue }, id, nowMs, defaults);
     this.#footprint.submissions += 1;
     this.#footprint.bytes += defined.data.length;
-    // Nodes may have cached a deleted task with this ID. They read a listed or edited task from Redis instead.
+    // Nodes may have cached a deleted task with this ID. They do not look up a listed or edited task by its ID.
     const marked = isListed || request.id === "" ? defined : { ...defined, edited: true };
     const value = completeTask(marked, request.acceptsUnknownType === true);
     return { ...submit, task: { $case: "definition", value } };

@@ -13,7 +13,7 @@ import type {
 } from "../../gen/mesh/v1/transaction.js";
 import { UnavailableError } from "./client-errors.js";
 
-const MAX_CALLS_IN_FLIGHT = 2;
+const MAX_CALLS_IN_FLIGHT = 4;
 /** A call's first transaction may exceed it. */
 const MAX_CALL_WEIGHT = 512 * 1_024;
 /** What a change costs apart from its text, in bytes. */

@@ -14,7 +14,10 @@ import { machineMs } from "../attempts/machine-clock.js";
 const FETCH_RETRY_MS = 250;
 
 export interface DefinitionSources {
-  readonly definitions: { get(taskId: string): TaskDefinition | undefined };
+  readonly definitions: {
+    get(taskId: string): TaskDefinition | undefined;
+    readonly listed?: { get(taskId: string, sequence: number): TaskDefinition | undefined };
+  };
   /**
    * Reads from Redis, as of at least the log index `minIndex`. May return only the first definitions, to limit
    * memory; throws while Redis is down.
@@ -99,12 +102,10 @@ export class DefinitionQueue {
       // A prefetched task must not take the slot of an earlier task.
       const isBlocked = missing.length > 0 && isPrefetched(running);
       if (isBlocked && this.#fetching) return;
-      const index = requiredIndex(running);
-      const definition =
-        fetched ?? (index === 0 ? this.#options.definitions.get(taskId) : undefined);
+      const definition = fetched ?? this.#cachedDefinitionOf(running);
       if (definition === undefined) {
         missing.push(taskId);
-        minIndex = Math.max(minIndex, index);
+        minIndex = Math.max(minIndex, requiredIndex(running));
       } else if (!isBlocked) {
         if (!consume(running, definition)) return;
         this.#tasks.delete(taskId);
@@ -112,6 +113,15 @@ export class DefinitionQueue {
     }
     if (missing.length > 0 && !this.#fetching && !this.#stopped)
       void this.#fetch(missing, minIndex);
+  }
+
+  #cachedDefinitionOf({ assignment }: RunningTask): TaskDefinition | undefined {
+    const { taskId, mutable, place, sequence } = assignment;
+    const { definitions } = this.#options;
+    if (mutable === true) return undefined;
+    return place === undefined
+      ? definitions.get(taskId)
+      : definitions.listed?.get(taskId, sequence);
   }
 
   async #fetch(ids: readonly string[], minIndex: number): Promise<void> {
@@ -146,7 +156,7 @@ export class DefinitionQueue {
   }
 }
 
-/** The log index as of which the definition must be read; 0 if it never changes. */
+/** The log index as of which the definition must be read; 0 if it never changes. A listed task's ID can be reused. */
 function requiredIndex({ assignment, fence }: RunningTask): number {
-  return assignment.mutable === true ? fence : 0;
+  return assignment.mutable === true || assignment.place !== undefined ? fence : 0;
 }

@@ -57,11 +57,7 @@ export function pendingTask(state: RunState): StoredPendingTask {
     losses: state.losses,
     lapses: state.lapses,
     resumed: state.history.length > 0 || undefined,
-    mutable:
-      definition.edited === true ||
-      definition.debounce !== undefined ||
-      state.listing !== undefined ||
-      undefined,
+    mutable: definition.edited === true || definition.debounce !== undefined || undefined,
     runAtMs: state.runAtMs,
     deadlineAtMs: state.options.deadlineAtMs,
   };

@@ -45,6 +45,8 @@ setmetatable(edits, { __index = function(_, name)
     if start < rest then return end
     edits.set_field(tasks[id], EDITED_TAG, "\136\3\1")
     touch(entry, id)
+    -- The leader must learn that the definition in the log is outdated.
+    if tasks[id].listing then report(entry, OUTCOME.PROMOTED, id) end
   end
 
   -- `position` is that of large data among the payload arguments, or 0 if `source` contains the data.

@@ -44,6 +44,12 @@ local function options_of(state)
   return cmsgpack.unpack(state[OPTIONS])
 end
 
+-- Options by their packed form, for code that does not change them. Most tasks of a batch have the same.
+local shared_options = setmetatable({ [""] = { 0, "", 0, 0, {} } }, { __index = function(known, packed)
+  known[packed] = cmsgpack.unpack(packed)
+  return known[packed]
+end })
+
 local function set_options(state, options)
   local is_plain = options[DEADLINE] == 0 and options[UNIQUE_KEY] == "" and options[AWAITED] == 0
     and (options[FAMILY] or 0) == 0 and #options <= FAMILY
@@ -52,11 +58,9 @@ end
 
 -- Returns nil if the task has no relations, unless `create` is set.
 local function family_of(state, create)
-  local family = state[OPTIONS] ~= "" and options_of(state)[FAMILY] or 0
-  if family == 0 then
-    if not create then return nil end
-    family = { 0, 0, "", "" }
-  end
+  local has_family = (shared_options[state[OPTIONS]][FAMILY] or 0) ~= 0
+  if not has_family and not create then return nil end
+  local family = has_family and options_of(state)[FAMILY] or { 0, 0, "", "" }
   for slot = #family + 1, INHERITS_POSITION do family[slot] = 0 end
   return family
 end
@@ -128,7 +132,7 @@ local function is_finished(state)
 end
 
 local function is_waiting(state)
-  return state[OPTIONS] ~= "" and #options_of(state)[WAITS] > 0
+  return state[OPTIONS] ~= "" and #shared_options[state[OPTIONS]][WAITS] > 0
 end
 
 -- Whether a scheduled task becomes pending at RUN_AT.
@@ -139,7 +143,7 @@ end
 
 -- Whether other tasks wait for this one. If it has finished, they have not been settled yet.
 local function is_awaited(state)
-  return state[OPTIONS] ~= "" and options_of(state)[AWAITED] == 1
+  return state[OPTIONS] ~= "" and shared_options[state[OPTIONS]][AWAITED] == 1
 end
 
 -- Returns the unfinished task that holds a unique key, or nil. It checks the task's state, so that a stale key
@@ -162,7 +166,7 @@ end
 -- score there, and the set in which its queue counts it, if any. Their names are those of keys.ts.
 local function retention_of(state, status)
   local key = FINISHED_INDEX[status]
-  local retention = state[OPTIONS] ~= "" and options_of(state)[RETENTION]
+  local retention = state[OPTIONS] ~= "" and shared_options[state[OPTIONS]][RETENTION]
   if not retention then return key, state[FINISHED_AT] end
   local age_ms = retention[status == COMPLETED and 1 or 2]
   local queue_set = retention[3] == 1 and key .. ":queue:" .. string.match(state[LANE], ":(.*)$") or nil
@@ -199,7 +203,7 @@ end
 
 -- Called for each changed task that has options. `before` is the status stored in Redis, or nil.
 local function index_options(id, state, before)
-  local options = options_of(state)
+  local options = shared_options[state[OPTIONS]]
   local key, was_unfinished = options[UNIQUE_KEY], before and not FINISHED_INDEX[before]
   local debouncing, keyed = options[DEBOUNCE] and DEBOUNCING .. options[DEBOUNCE][1], keyed_index(options)
   -- A task from an earlier release is indexed when it finishes.

@@ -12,7 +12,8 @@ local function submit(entry, command)
   for i = 1, #items, 8 do
     local id, run_at, key, data = items[i], items[i + 3], items[i + 4], items[i + 6]
     local options = items[i + 7]
-    local unpacked = options ~= "" and cmsgpack.unpack(options)
+    local unpacked = options ~= "" and shared_options[options]
+    if unpacked and unpacked[DEBOUNCE] then unpacked = cmsgpack.unpack(options) end -- debouncing changes them
     local unique = unpacked and unpacked[UNIQUE_KEY] or ""
     local relations = unique ~= "" and unpacked[FAMILY] ~= 0 and unpacked[FAMILY]
     local adopts = relations and relations[PLACEMENT] and relations[PLACEMENT][4]

@@ -29,7 +29,7 @@ local function with_unique_key(queue, key)
   end
   for _, id in ipairs(redis.call("ZRANGE", KEYED .. "unique:" .. key, 0, MAX_KEYED_TASKS - 1, "REV")) do
     if tasks[id] == nil then load({ id }) end
-    if tasks[id] and options_of(tasks[id])[UNIQUE_KEY] == scoped then return id end
+    if tasks[id] and shared_options[tasks[id][OPTIONS]][UNIQUE_KEY] == scoped then return id end
   end
 end
 

@@ -312,11 +312,10 @@ local function apply_transaction(is_repeated, own_queue, conditions, own_counter
   queue, number, reports = own_queue, 0, {}
   if ending then
     local id, fence = ending[2][1], ending[2][2]
-    if tasks[id] == nil then load({ id }) end
     -- Every node ends this attempt, and the fence alone keeps that from happening twice.
     if not has_fence(tasks[id], fence) then return { 0, {} } end
     transitions[ending[1]](entry, ending)
-    report(entry, OUTCOME.PROMOTED, id)
+    if tasks[id][STATUS] == PENDING then report(entry, OUTCOME.PROMOTED, id) end
     if tasks[id][STATUS] == SCHEDULED then report(entry, OUTCOME.WAKE_TIMES, tasks[id][RUN_AT]) end
   elseif queue == "" then
     return { 3 }
@@ -333,7 +332,7 @@ local function apply_transaction(is_repeated, own_queue, conditions, own_counter
     if variable and not counter_value(variable) then return { 2, key } end
   end
   apply_all(list)
-  return { 1, number, reports }
+  return { 1, ending and 0 or number, reports }
 end
 
 -- A session is stored like an idempotency key: {settled through, sequence, packed results, sequence, …}.
@@ -347,6 +346,12 @@ transitions[97] = function(current_entry, command)
     if session[i] > kept[1] then kept[#kept + 1], kept[#kept + 2] = session[i], session[i + 1] end
   end
   local is_repeated, results = packed ~= nil or (command[2] ~= "" and sequence <= session[1]), {}
+  local ending_ids = {}
+  for _, transaction in ipairs(command[5]) do
+    local id = transaction[4] and transaction[4][2][1]
+    if id and tasks[id] == nil then ending_ids[#ending_ids + 1] = id end
+  end
+  load(ending_ids)
   entry.is_requested = true
   for i, transaction in ipairs(command[5]) do results[i] = apply_transaction(is_repeated, unpack(transaction)) end
   entry.is_requested = nil
