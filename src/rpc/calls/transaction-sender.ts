@@ -13,7 +13,9 @@ import type {
 } from "../../gen/mesh/v1/transaction.js";
 import { UnavailableError } from "./client-errors.js";
 
-const MAX_CALLS_IN_FLIGHT = 4;
+const MAX_CALLS_IN_FLIGHT = 8;
+/** A burst takes several calls, so that the leader and Redis can work at the same time. */
+const MAX_CALL_TRANSACTIONS = 100;
 /** A call's first transaction may exceed it. */
 const MAX_CALL_WEIGHT = 512 * 1_024;
 /** What a change costs apart from its text, in bytes. */
@@ -98,7 +100,7 @@ export class TransactionSender {
         CHANGE_WEIGHT +
         weightOf(changes) +
         (outcome?.$case === "completed" ? outcome.value.length : 0);
-      return position > 0 && weight > MAX_CALL_WEIGHT;
+      return position >= MAX_CALL_TRANSACTIONS || (position > 0 && weight > MAX_CALL_WEIGHT);
     });
     return this.#waiting.splice(0, end < 0 ? Infinity : end);
   }

@@ -70,7 +70,7 @@ local function order_prefix(state)
   if not string.find(state[DEFINITION], ENCODED_KEY_TAG, 1, true) then return false end
   if state.order_prefix == nil then
     local _, key = line_and_key(state)
-    state.order_prefix = key ~= "" and string.match(state[LANE], ":(.*)$") .. "\0" .. key .. "\0"
+    state.order_prefix = key ~= "" and queue_of(state[LANE]) .. "\0" .. key .. "\0"
   end
   return state.order_prefix
 end

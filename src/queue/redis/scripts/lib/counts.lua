@@ -4,10 +4,6 @@
 --- @include "state.lua"
 local HAS_COUNT = { [SCHEDULED] = true, [COMPLETED] = true, [DEAD] = true, [CANCELLED] = true }
 
-local function queue_of(lane)
-  return string.match(lane, ":(.*)$")
-end
-
 local count_transition, write_counts
 do
   -- Lane -> status -> change, for all tasks and for those that a running audit has counted.

@@ -66,7 +66,7 @@ end
 -- Returns a listed task's members of LISTED. The second is false unless it blocks its parent.
 function listings.members(id, state, listing)
   local parentage = listing[PARENTAGE]
-  return string.match(state[LANE], ":(.*)$") .. "\0" .. listing[SORT_KEY] .. id,
+  return queue_of(state[LANE]) .. "\0" .. listing[SORT_KEY] .. id,
     parentage ~= 0 and parentage[IS_BLOCKING] and listings.blockers_prefix(parentage[BLOCKED_SEQUENCE]) .. id
 end
 

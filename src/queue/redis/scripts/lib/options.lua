@@ -169,7 +169,7 @@ local function retention_of(state, status)
   local retention = state[OPTIONS] ~= "" and shared_options[state[OPTIONS]][RETENTION]
   if not retention then return key, state[FINISHED_AT] end
   local age_ms = retention[status == COMPLETED and 1 or 2]
-  local queue_set = retention[3] == 1 and key .. ":queue:" .. string.match(state[LANE], ":(.*)$") or nil
+  local queue_set = retention[3] == 1 and key .. ":queue:" .. queue_of(state[LANE]) or nil
   if age_ms < 0 then return key, state[FINISHED_AT], queue_set end
   return key .. ":own", state[FINISHED_AT] + age_ms, queue_set
 end

@@ -47,6 +47,16 @@ local FINISHED_INDEX = {
   [CANCELLED] = PREFIX .. "ended:cancelled",
 }
 
+local queue_of
+do
+  local queues = {} -- by lane
+  function queue_of(lane)
+    local queue = queues[lane] or string.match(lane, ":(.*)$")
+    queues[lane] = queue
+    return queue
+  end
+end
+
 -- The result of a completed task. A snapshot may lack a large one that the log removes later.
 local function result_of(id, state)
   if state[RESULT] ~= STORED_SEPARATELY then return state[RESULT] end

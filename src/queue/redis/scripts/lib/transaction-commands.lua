@@ -25,9 +25,10 @@ local function find(ref)
   return id, state, link, revision
 end
 
+-- Also returns the task's ID, if it exists.
 local function external_id_of(ref)
-  local _, state, link = find(ref)
-  return state and state.listing and state.listing[EXTERNAL_ID] or link and link[VARIABLE_TEXT] or ""
+  local id, state, link = find(ref)
+  return state and state.listing and state.listing[EXTERNAL_ID] or link and link[VARIABLE_TEXT] or "", id
 end
 
 -- Variables. A reference is {queue, owner or false, key}.
@@ -295,9 +296,10 @@ changes[INCREMENT] = function(key, amount, until_ms)
 end
 
 changes[PUBLISH] = function(target, text, subject, with_result, with_number)
-  local details = (subject or with_number) and { subject and external_id_of(subject) or "", with_number and number or 0 }
-  local id = with_result and find(subject)
-  local result = id and tasks[id][STATUS] == COMPLETED and copied_bytes < MAX_COPIED_BYTES and result_of(id, tasks[id])
+  local external_id, id = "", nil
+  if subject then external_id, id = external_id_of(subject) end
+  local details = (subject or with_number) and { external_id, with_number and number or 0 }
+  local result = with_result and id and tasks[id][STATUS] == COMPLETED and copied_bytes < MAX_COPIED_BYTES and result_of(id, tasks[id])
   if result and may_copy(result) then details[3], details[4], details[5], details[6] = 0, 0, result, id end
   record_notice(target, text, details)
 end
