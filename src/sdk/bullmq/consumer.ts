@@ -2,19 +2,12 @@
 import type { JobJson, WorkerOptions } from "bullmq";
 import { LEASE_LIMITS } from "../../contract/input/request-limits.js";
 import { UNSTARTED } from "../../contract/worker-protocol.js";
-import { TaskState } from "../../gen/mesh/v1/task.js";
+import type { TaskAssignment } from "../../worker/attempts/attempt.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
-import { hasOldParent } from "./adoption.js";
-import { failedChildOf } from "./dependencies.js";
-import { HeldJob, type Holder } from "./held-job.js";
+import { assignedJob, hasStoredState, readStoredState } from "./assigned-job.js";
+import { HeldJob, type Holder, type StoredState } from "./held-job.js";
 import { type Attempt, Intake } from "./intake.js";
-import {
-  attemptsOf,
-  countStalls,
-  decodeEnvelope,
-  jobJsonOf,
-  UNNAMED_WORKER,
-} from "./job-format.js";
+import { jobJsonOf, UNNAMED_WORKER } from "./job-format.js";
 import { Limiter } from "./limiter.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { MetricsRecorder } from "./metrics.js";
@@ -42,6 +35,12 @@ export type Fetched = [JobJson | null, string, number, number];
 
 const NO_JOB: Fetched = [null, "", 0, 0];
 
+interface Prepared {
+  readonly stored?: StoredState | undefined;
+  /** How long the limiter blocks. */
+  readonly waitMs?: number | undefined;
+}
+
 export class Consumer implements Holder {
   /** Follows the worker's `concurrency`, which BullMQ does not pass to its backend when it changes. */
   concurrency: number;
@@ -51,6 +50,7 @@ export class Consumer implements Holder {
   readonly #limiter: Limiter | undefined;
   readonly #metrics: Partial<Record<"completed" | "failed", MetricsRecorder>> = {};
   readonly #held = new Set<HeldJob>();
+  readonly #prepared = new WeakMap<TaskAssignment, Promise<Prepared>>();
   readonly #lockCheck: NodeJS.Timeout;
   #expired = new Set<HeldJob>();
   #stalledIds: string[] = [];
@@ -107,17 +107,18 @@ export class Consumer implements Holder {
     const interruptions = this.#interruptions;
     const isInterrupted = (): boolean => interruptions !== this.#interruptions;
     const limiter = this.#limiter;
+    const mayBeLimited = (): boolean => limiter?.mayBeFull === true && !this.#intake.hasTask;
     let attempt: Attempt | undefined;
     let waitMs: number;
     try {
-      waitMs = limiter?.mayBeFull === true ? await limiter.waitMs() : 0;
+      waitMs = mayBeLimited() ? await (limiter?.waitMs() ?? 0) : 0;
       if (waitMs > 0) return [null, "", waitMs, 0];
       if (!isInterrupted()) this.#openSlots();
       if (!this.#intake.hasTask)
         waitMs = await this.#intake.whilePulling(() => this.#awaitTask(isInterrupted));
       attempt = this.#intake.start();
     } finally {
-      if (!this.#isAutomatic || limiter?.mayBeFull === true) this.#intake.pause();
+      if (!this.#isAutomatic || mayBeLimited()) this.#intake.pause();
     }
     return attempt === undefined
       ? [null, "", waitMs, 0]
@@ -235,29 +236,27 @@ export class Consumer implements Holder {
 
   /** Makes an assigned task an active job. Returns undefined if it had to be handed back. */
   async #begin(attempt: Attempt, token: string): Promise<Fetched | undefined> {
-    const queue = this.#queue;
-    const { taskId: id, fence, dataJson, resumed, createdAtMs = Date.now() } = attempt.assignment;
-    const { envelope, data } = decodeEnvelope(dataJson, createdAtMs);
-    const task = { id, fence, history: [], workerId: UNNAMED_WORKER, startedAtMs: Date.now() };
-    const held = new HeldJob(this, attempt, token, this.#isAutomatic, {
-      ...{ id: envelope.id ?? queue.taskIds.jobIdOf(id) ?? id, task, envelope, data, changes: {} },
-      ...{ state: TaskState.RUNNING, rank: 0, revision: 0, blockers: 0, blocks: false },
-    });
+    const [queue, intake] = [this.#queue, this.#intake];
+    const held = new HeldJob(
+      this,
+      attempt,
+      token,
+      this.#isAutomatic,
+      assignedJob(queue, attempt.assignment),
+    );
     this.#held.add(held);
-    const active = queue.publish({ event: "active", jobId: held.job.id, prev: "waiting" });
     try {
-      if (resumed === true || envelope.v === undefined)
-        await held.retry(() => this.#loadStoredState(held));
-      if (this.#limiter === undefined) {
-        queue.transact([active], {}, true).catch(() => undefined);
-      } else {
-        const waitMs = await this.#limiter.tryAcquire(
-          [active],
-          held.job.changes.failure === undefined,
-        );
-        if (this.#limiter.mayBeFull) this.#intake.pause();
-        if (waitMs > 0)
-          return await this.#handBack(held, UNSTARTED, false).then(() => [null, "", waitMs, 0]);
+      const preparation = this.#prepare(attempt.assignment);
+      const { stored, waitMs = 0 } = preparation
+        ? await intake.whilePulling(() => preparation)
+        : {};
+      if (waitMs > 0 || (this.#limiter?.mayBeFull === true && !intake.hasTask)) intake.pause();
+      if (waitMs > 0)
+        return await this.#handBack(held, UNSTARTED, false).then(() => [null, "", waitMs, 0]);
+      if (stored !== undefined) held.restore(stored);
+      if (stored?.hasStalled === true && this.#stalledIds.length < MAX_STALLED_IDS) {
+        this.#stalledIds.push(held.job.id);
+        this.#onStalled?.();
       }
     } catch (error) {
       await this.#handBack(held, `the job could not be started: ${String(error)}`, false);
@@ -266,36 +265,41 @@ export class Consumer implements Holder {
       this.forget(held);
       return undefined;
     }
-    queue.held.set(held.job.id, held);
     const job = jobJsonOf(held.job);
+    queue.held.set(job.id, held);
+    const active = queue.publish({ event: "active", jobId: job.id, prev: "waiting" });
+    queue.transact([active], {}, true).catch(() => undefined);
     if (this.options.name !== undefined) job.processedBy = this.options.name;
     return [job, job.id, 0, 0];
   }
 
-  /** Reads what earlier attempts, children and other clients have stored with the job. */
-  async #loadStoredState(held: HeldJob): Promise<void> {
-    const queue = this.#queue;
-    const { id, fence } = held.job.task;
-    const ref = queue.taskRef(id);
-    const [job, failedChild] = await Promise.all([queue.findJob(ref), failedChildOf(queue, ref)]);
-    if (job?.task.fence !== fence)
-      throw new Error(`task ${id} is no longer assigned to this worker`);
-    if (hasOldParent(job)) await queue.adoption.adopt(job);
-    held.job = { ...job, task: { ...job.task, startedAtMs: Date.now() } };
-    held.mayHaveChildren = job.task.children !== undefined || failedChild !== undefined;
-    const attempts = attemptsOf(job);
-    if (failedChild !== undefined && failedChild.revision > (attempts.failedForChild ?? 0)) {
-      job.changes.failure = `child ${failedChild.jobKey} failed`;
-      held.failedChildRevision = failedChild.revision;
+  /**
+   * Reads a job's stored state and passes the limiter. Undefined if neither is needed. BullMQ fetches one job at a
+   * time, so this also prepares the tasks that are waiting behind it. The limiter sees them in order.
+   */
+  #prepare(assignment: TaskAssignment): Promise<Prepared> | undefined {
+    const limiter = this.#limiter;
+    const isUnprepared = (one: TaskAssignment): boolean =>
+      (limiter !== undefined || hasStoredState(one)) && !this.#prepared.has(one);
+    if (!isUnprepared(assignment)) return this.#prepared.get(assignment);
+    const batch = [assignment, ...this.#intake.assignments.filter(isUnprepared)];
+    const reads = batch.map(async (one) =>
+      hasStoredState(one) ? readStoredState(this.#queue, one, this.options) : undefined,
+    );
+    const allRead = Promise.allSettled(reads);
+    for (const [position, one] of batch.entries()) {
+      const prepared = allRead.then(async () => {
+        const stored = await reads[position];
+        return {
+          stored,
+          waitMs: await limiter?.tryAcquire(stored?.job.changes.failure === undefined),
+        };
+      });
+      // The task may be handed back before it is fetched.
+      prepared.catch(() => undefined);
+      this.#prepared.set(one, prepared);
     }
-    if (countStalls(job, attempts.fence) === 0) return;
-    if (this.#stalledIds.length < MAX_STALLED_IDS) this.#stalledIds.push(job.id);
-    this.#onStalled?.();
-    if (
-      countStalls(job) > (this.options.maxStalledCount ?? 1) &&
-      job.envelope.scheduler === undefined
-    )
-      job.changes.failure ??= "job stalled more than allowable limit";
+    return this.#prepared.get(assignment);
   }
 
   /** A lock must be found expired twice, because after a blocked event loop its renewal is due as well. */

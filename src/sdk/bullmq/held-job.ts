@@ -21,6 +21,13 @@ export interface Holder {
   recordMetric(outcome: "completed" | "failed", atMs: number): Promise<unknown> | undefined;
 }
 
+export interface StoredState extends Pick<
+  HeldJob,
+  "job" | "mayHaveChildren" | "failedChildRevision"
+> {
+  readonly hasStalled: boolean;
+}
+
 export class HeldJob {
   /** False if the job is known to have none. */
   mayHaveChildren = false;
@@ -40,6 +47,11 @@ export class HeldJob {
     public job: Job,
   ) {
     this.lockedUntilMs = monotonicMs() + (consumer.options.lockDuration ?? 0);
+  }
+
+  restore({ job, mayHaveChildren, failedChildRevision }: StoredState): void {
+    this.job = { ...job, task: { ...job.task, startedAtMs: Date.now() } };
+    [this.mayHaveChildren, this.failedChildRevision] = [mayHaveChildren, failedChildRevision];
   }
 
   isHeld(): boolean {

@@ -86,6 +86,11 @@ export class Intake {
     return this.#nextStartable() !== undefined;
   }
 
+  /** The tasks that have not started, in order. */
+  get assignments(): TaskAssignment[] {
+    return Array.from(this.#runner.waiting, ([, { assignment }]) => assignment);
+  }
+
   /** Starts accepting tasks, with this many slots. The worker stays paused once it is closed. */
   open(slots: number): void {
     this.#setCapacity({

@@ -1,5 +1,4 @@
 // The `limiter` of BullMQ's workers: a fixed window that all workers of a queue share, as a counter that expires.
-import type { Change } from "../../gen/mesh/v1/transaction.js";
 import { increment, isSet, report, stopWhen, write } from "./changes.js";
 import type { MeshQueue } from "./mesh-queue.js";
 
@@ -23,15 +22,14 @@ export class Limiter {
     return waitMs;
   }
 
-  /** Applies `changes` and returns 0, or returns how long to wait. */
-  async tryAcquire(changes: readonly Change[], isCounted: boolean): Promise<number> {
+  /** Returns 0 if a job may start, and otherwise how long to wait. */
+  async tryAcquire(isCounted: boolean): Promise<number> {
     const queue = this.#queue;
     const { max, duration } = this.#limit;
     const window = queue.variable(KEY);
     const all = [
       stopWhen([isSet(window, { atLeast: Math.ceil(max) })], report(0, undefined, window)),
       ...(isCounted ? [increment(window, Math.max(1, Math.floor(Math.abs(duration))))] : []),
-      ...changes,
     ];
     const { reports, number } = await queue.withCounter(KEY, () => queue.transact(all, {}, true));
     this.mayBeFull = reports.length > 0 || number >= max;

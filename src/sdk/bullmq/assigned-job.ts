@@ -1,0 +1,57 @@
+// Builds the job that a worker is about to start, from its assignment and from what is stored with its task.
+import type { WorkerOptions } from "bullmq";
+import { TaskState } from "../../gen/mesh/v1/task.js";
+import type { TaskAssignment } from "../../worker/attempts/attempt.js";
+import { hasOldParent } from "./adoption.js";
+import { failedChildOf } from "./dependencies.js";
+import type { StoredState } from "./held-job.js";
+import {
+  attemptsOf,
+  countStalls,
+  decodeEnvelope,
+  ENVELOPE_VERSION,
+  type Job,
+  UNNAMED_WORKER,
+} from "./job-format.js";
+import type { MeshQueue } from "./mesh-queue.js";
+
+export function assignedJob(queue: MeshQueue, assignment: TaskAssignment): Job {
+  const { taskId, fence, dataJson, createdAtMs = Date.now() } = assignment;
+  const { envelope, data } = decodeEnvelope(dataJson, createdAtMs);
+  const id = envelope.id ?? queue.taskIds.jobIdOf(taskId) ?? taskId;
+  const task = {
+    id: taskId,
+    fence,
+    history: [],
+    workerId: UNNAMED_WORKER,
+    startedAtMs: Date.now(),
+  };
+  const listing = { state: TaskState.RUNNING, rank: 0, revision: 0, blockers: 0, blocks: false };
+  return { id, task, envelope, data, changes: {}, ...listing };
+}
+
+/** Whether earlier attempts, children or other clients may have stored something with the job. */
+export function hasStoredState({ resumed, dataJson }: TaskAssignment): boolean {
+  return resumed === true || !dataJson.startsWith(`{"v":${ENVELOPE_VERSION},`);
+}
+
+export async function readStoredState(
+  queue: MeshQueue,
+  { taskId, fence }: TaskAssignment,
+  { maxStalledCount = 1 }: WorkerOptions,
+): Promise<StoredState> {
+  const ref = queue.taskRef(taskId);
+  const [job, failedChild] = await Promise.all([queue.findJob(ref), failedChildOf(queue, ref)]);
+  if (job?.task.fence !== fence)
+    throw new Error(`task ${taskId} is no longer assigned to this worker`);
+  if (hasOldParent(job)) await queue.adoption.adopt(job);
+  const attempts = attemptsOf(job);
+  const newFailure =
+    (failedChild?.revision ?? 0) > (attempts.failedForChild ?? 0) ? failedChild : undefined;
+  if (newFailure !== undefined) job.changes.failure = `child ${newFailure.jobKey} failed`;
+  const hasStalled = countStalls(job, attempts.fence) > 0;
+  if (hasStalled && countStalls(job) > maxStalledCount && job.envelope.scheduler === undefined)
+    job.changes.failure ??= "job stalled more than allowable limit";
+  const mayHaveChildren = job.task.children !== undefined || failedChild !== undefined;
+  return { job, hasStalled, mayHaveChildren, failedChildRevision: newFailure?.revision };
+}
