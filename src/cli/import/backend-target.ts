@@ -64,7 +64,6 @@ export async function backendQueue(
   const session = new Session({
     nodes: members.map(({ address }) => textOf(address)),
     ...(await sdkCredentialsOf(config, token)),
-    // oxlint-disable-next-line typescript/no-deprecated -- mirrors the application's option
     priority: levels && ((priority) => levels.filter((limit) => limit < priority).length + 1),
   });
   return openQueue(session, queue, prefix);

@@ -20,7 +20,7 @@ export function importCommand(): Command {
       )
       .option(
         "--priority-levels <limits>",
-        "only if the backend has the deprecated priority option: the highest priority of each level, such as 1,10,100",
+        "only if the backend has the priority option: the highest priority of each level, such as 1,10,100",
         parsePriorityLevels,
       )
       .option("--into <queue>", "destination queue (default: the same name)")

@@ -214,12 +214,9 @@ export class Intake {
           break;
         case "said":
           // As with Redis, failing to connect is an error. BullMQ reports later problems in its own way.
-          if (
-            !this.#isAttached &&
-            !this.#isClosed &&
-            performance.now() > this.#reportsErrorsFromMs &&
-            message.line.level === "warn"
-          )
+          if (this.#isAttached || this.#isClosed || performance.now() < this.#reportsErrorsFromMs)
+            break;
+          if (message.line.level === "warn" && !("stallMs" in message.line.fields))
             this.#options.onError(new Error(message.line.message));
           break;
         case "refused":

@@ -9,6 +9,10 @@ export class MeshClock {
   #sample: { readonly originMs: number; readonly errorMs: number } | undefined;
   #correctionMs = 0;
 
+  get isKnown(): boolean {
+    return this.#sample !== undefined;
+  }
+
   /** @param sentAtMs when the request was sent, on the monotonic clock */
   observe(meshNowMs: number, sentAtMs: number): void {
     const errorMs = (monotonicMs() - sentAtMs) / 2;

@@ -24,10 +24,7 @@ import { MeshClock } from "./mesh-clock.js";
 /** Connection options, as for a client. */
 export type BackendOptions = MeshPlace &
   Proofs & {
-    /**
-     * Maps a job's priority to the one that orders it. Default: it is unchanged.
-     * @deprecated The backend supports BullMQ's whole range of priorities.
-     */
+    /** Maps a job's priority to the one that orders it. Default: it is unchanged. */
     readonly priority?: ((priority: number) => number) | undefined;
     /**
      * How long a call is retried while the mesh is unavailable, in milliseconds. The calls of an active job are
@@ -89,7 +86,6 @@ export class Session {
 
   /** The rank of a task for a job's priority. A job without a priority starts first. */
   rankOf(priority = 0): number {
-    // oxlint-disable-next-line typescript/no-deprecated -- released programs set it
     const rank = priority === 0 ? 0 : (this.options.priority?.(priority) ?? priority);
     if (Number.isInteger(rank) && rank >= 0 && rank <= TRANSACTION_LIMITS.rank) return rank;
     throw new TypeError(`priority must be an integer from 0 to 2097152, but is ${rank}`);

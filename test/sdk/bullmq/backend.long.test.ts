@@ -96,14 +96,19 @@ describe("a program behaves the same on a mesh as on Redis", () => {
 
 describe("only on a mesh", () => {
   test.for<[string, (queue: TestQueue) => Promise<unknown>]>([
-    ["the lifo option", (queue) => queue.add("a", {}, { lifo: true })],
+    ["the option retries", (queue) => queue.add("a", {}, { retries: 3 } as object)],
     [
-      "priority 10",
+      "the option deduplication.window",
       (queue) =>
-        queue.addBulk([1, 10].map((priority) => ({ name: "a", data: {}, opts: { priority } }))),
+        queue.addBulk(
+          [{}, { deduplication: { id: "a", window: 1 } }].map((opts) => ({
+            name: "a",
+            data: {},
+            opts,
+          })),
+        ),
     ],
-    ["a delay of nine years", (queue) => queue.add("a", {}, { delay: 1e12 })],
-    ["trimEvents", (queue) => queue.trimEvents(10)],
+    ["a delay of over ten years", (queue) => queue.add("a", {}, { delay: 1e12 })],
   ])(
     "%s is rejected with an error that names it, and nothing is stored",
     async ([feature, use]) => {
@@ -202,7 +207,7 @@ describe("only on a mesh", () => {
     },
   );
 
-  test("a parent that an operator starts keeps waiting, and fails when its child is cancelled", async () => {
+  test("a flow is a family of tasks, and a cancelled child fails its parent", async () => {
     const app = newMeshApplication("operated");
     const child = {
       name: "child",
@@ -213,20 +218,67 @@ describe("only on a mesh", () => {
       .flows()
       .add({ name: "parent", queueName: app.name, children: [child] });
     const processed: string[] = [];
-    app.worker(({ name }) => Promise.resolve(processed.push(name)), { stalledInterval: 100 });
-    const taskOf = async (queue: string) =>
-      (await mesh.http.expectOk<{ tasks: [{ id: string }] }>("GET", `/tasks?queue=${queue}`))
-        .tasks[0];
+    app.worker(({ name }) => Promise.resolve(processed.push(name)));
+    const idsOf = async (query: string) =>
+      (await mesh.http.expectOk<{ tasks: { id: string }[] }>("GET", `/tasks?${query}`)).tasks.map(
+        ({ id }) => id,
+      );
+    const [[parentId], [childId]] = [
+      await idsOf(`queue=${app.name}`),
+      await idsOf(`queue=${child.queueName}`),
+    ];
 
-    await mesh.http.expectOk("PATCH", `/tasks/${(await taskOf(app.name)).id}`, { delayMs: 0 });
-    await expect
-      .poll(async () => (await app.queue().getJob(job.id ?? ""))?.attemptsStarted)
-      .toBe(1);
-    await expect.poll(() => job.getState()).toBe("waiting-children");
-    await mesh.http.expectOk("DELETE", `/tasks/${(await taskOf(child.queueName)).id}`);
+    expect(await idsOf(`parent=${parentId}`)).toEqual([childId]);
+    expect(JSON.stringify(await mesh.http.expectOk("GET", `/tasks/${parentId}/why`))).toContain(
+      "child",
+    );
+    await mesh.http.expectOk("DELETE", `/tasks/${childId}`);
 
     await expect.poll(() => job.getState()).toBe("failed");
     expect(processed).toEqual([]);
+  });
+
+  test("a job starts with the progress and data that it was given while it waited", async () => {
+    const app = newMeshApplication("changed");
+    const queue = app.queue();
+    const [first, second] = [await queue.add("a", "old"), await queue.add("b", "old")];
+    await Promise.all([first.updateProgress(40), second.updateData("new")]);
+    const seen: unknown[] = [];
+
+    app.worker(({ progress, data }) => Promise.resolve(seen.push([progress, data])));
+
+    await expect
+      .poll(() => seen)
+      .toEqual([
+        [40, "old"],
+        [0, "new"],
+      ]);
+  });
+
+  test("a job ID that is used again runs with its new data", async () => {
+    const app = newMeshApplication("reused");
+    const queue = app.queue();
+    await queue.add("a", "old");
+    await queue.obliterate();
+    await queue.add("a", "new");
+    const seen: unknown[] = [];
+
+    app.worker(({ id, data }) => Promise.resolve(seen.push([id, data])));
+
+    await expect.poll(() => seen).toEqual([["1", "new"]]);
+  });
+
+  test("a limiter admits its whole count to a worker with more slots", async () => {
+    const app = newMeshApplication("limited");
+    const queue = app.queue();
+    await queue.addBulk(Array.from({ length: 30 }, () => ({ name: "a", data: {} })));
+
+    app.worker(() => Promise.resolve(), {
+      concurrency: 20,
+      limiter: { max: 7, duration: 3_600_000 },
+    });
+
+    await waitForCounts(queue, { completed: 7, waiting: 23, active: 0 });
   });
 
   // This test must run last, because it leaves the mesh with two nodes.

@@ -280,7 +280,9 @@ export class MeshWorker {
       monotonicMs: () => performance.now(),
       thresholdMs: Math.min(REPORTED_STALL_MS, this.#longLeaseMs ?? leaseMs),
       onThresholdExceeded: (stallMs) => {
-        this.#log("warn", `the process stalled for ${Math.round(stallMs)} ms`);
+        this.#log("warn", `the process stalled for ${Math.round(stallMs)} ms`, {
+          stallMs: Math.round(stallMs),
+        });
         if (stallMs > (this.#longLeaseMs ?? leaseMs)) agent.stalled();
       },
     });

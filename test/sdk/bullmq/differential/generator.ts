@@ -86,7 +86,7 @@ export function generateProgram(seed: number, without: ReadonlySet<string>): Pro
   // On a mesh, the global rate limit and the workers' limiter count separately, so a program uses one of them.
   const otherLimit =
     seed % 4 === 3
-      ? ["limiter", "limitRate", "rateLimit", "removeRateLimitKey"]
+      ? ["limiter", "limitRate", "rateLimit", "removeRateLimitKey", "getRateLimitTtl", "moveToWait"]
       : ["setGlobalRateLimit"];
   const program = new Generator(seed, new Set([...without, ...otherLimit])).program();
   if (seed !== 0) return program;
