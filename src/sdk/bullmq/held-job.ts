@@ -6,8 +6,8 @@ import { UnavailableError } from "../../rpc/calls/client-errors.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
 import type { Attempt } from "./intake.js";
 import type { Job } from "./job-format.js";
+import { RETRY } from "./session.js";
 
-const RETRY = { retries: Infinity, minTimeout: 100, maxTimeout: 500 };
 const MAX_DASHBOARD_PROGRESS = 2_048;
 
 /** The worker that holds a job. Any BullMQ object of the process may end the job. */

@@ -1,8 +1,13 @@
 // The `limiter` of BullMQ's workers: a fixed window that all workers of a queue share, as a counter that expires.
+import type { Condition } from "../../gen/mesh/v1/transaction.js";
 import { increment, isSet, report, stopWhen, write } from "./changes.js";
 import type { MeshQueue } from "./mesh-queue.js";
 
 const KEY = "limiter";
+
+export function isWindowFull(queue: MeshQueue, max: number): Condition {
+  return isSet(queue.variable(KEY), { atLeast: Math.ceil(max) });
+}
 
 export class Limiter {
   readonly #queue: MeshQueue;
@@ -28,7 +33,7 @@ export class Limiter {
     const { max, duration } = this.#limit;
     const window = queue.variable(KEY);
     const all = [
-      stopWhen([isSet(window, { atLeast: Math.ceil(max) })], report(0, undefined, window)),
+      stopWhen([isWindowFull(queue, max)], report(0, undefined, window)),
       ...(isCounted ? [increment(window, Math.max(1, Math.floor(Math.abs(duration))))] : []),
     ];
     const { reports, number } = await queue.withCounter(KEY, () => queue.transact(all, {}, true));

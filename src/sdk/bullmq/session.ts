@@ -1,4 +1,5 @@
 // The connection to the mesh that the BullMQ objects of one factory share.
+import pRetry from "p-retry";
 import type { RequestOf, ResponseOf, UnaryName } from "../../contract/operations.js";
 import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
 import type { QueryQueueRequest, QueryResult } from "../../gen/mesh/v1/query.js";
@@ -56,6 +57,7 @@ export function hasCode(error: unknown, ...codes: readonly string[]): error is T
 /** Applications start thousands of calls at once, which Redis queues and a node would reject. */
 const MAX_CALLS = 256;
 const DEFAULT_TIMEOUT_MS = 10_000;
+export const RETRY = { retries: Infinity, minTimeout: 100, maxTimeout: 500 };
 
 type CallName = Exclude<UnaryName, "submitTask" | "submitTasks">;
 
@@ -132,7 +134,11 @@ export class Session {
     let isAdmitted = this.#callSlots.tryAcquire(1);
     while (!isAdmitted) isAdmitted = await this.#callSlots.acquire(1, MAX_TIMEOUT_MS);
     try {
-      return await this.#run(() => this.#connection.mesh.call(name, request));
+      return await pRetry(() => this.#run(() => this.#connection.mesh.call(name, request)), {
+        ...RETRY,
+        maxRetryTime: this.timeoutMs,
+        shouldRetry: ({ error }) => hasCode(error, "redis_unavailable"),
+      });
     } finally {
       this.#callSlots.release(1);
     }

@@ -4,7 +4,13 @@ import type { KeepJobs, MoveToWaitingChildrenOpts } from "bullmq";
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
 import { type TaskError, TaskState } from "../../gen/mesh/v1/task.js";
-import type { AttemptEnd, Change, Placement, TaskRef } from "../../gen/mesh/v1/transaction.js";
+import type {
+  AttemptEnd,
+  Change,
+  Placement,
+  TaskRef,
+  TrimChange,
+} from "../../gen/mesh/v1/transaction.js";
 import { DEFAULT_MAX_RESULT_BYTES } from "../../worker/attempts/outcome.js";
 import {
   atEnd,
@@ -42,6 +48,7 @@ import {
   priorityOf,
   writeChanges,
 } from "./job-format.js";
+import { isWindowFull } from "./limiter.js";
 import type { MeshQueue } from "./mesh-queue.js";
 
 /** With this token, BullMQ skips the check of the lock. */
@@ -227,40 +234,16 @@ export class Transitions {
     const changes = claimOf(queue, job)?.finish(job.id) ?? [];
     // The event must copy a result before the job is removed, but follows that of a parent that a removal wakes.
     if (state === TaskState.COMPLETED) changes.push(publish(queue.meshName, events, this.#ref));
-    const {
-      count = -1,
-      age,
-      limit = DEFAULT_AGE_LIMIT,
-    }: { count?: number; age?: number; limit?: number } = typeof keep === "object"
-      ? keep
-      : { count: keep === true ? 0 : keep === false ? -1 : (keep ?? -1) };
-    const { trimmedTasks } = TRANSACTION_LIMITS;
-    if (count === 0) changes.push(deleteTask(inState(this.#ref, state)));
-    if (count !== 0 && age !== undefined) {
-      const value = {
-        state,
-        ageMs: Math.max(0, Math.ceil(age * 1_000)),
-        limit: Math.min(Math.max(1, limit), trimmedTasks),
-      };
-      changes.push({ kind: { $case: "trim", value } });
-    }
-    if (count > 0)
-      changes.push({
-        kind: {
-          $case: "trim",
-          value: { state, keep: Math.min(Math.floor(count), MAX_KEPT), limit: trimmedTasks },
-        },
-      });
+    changes.push(...removalsOf(keep, this.#ref, state));
     if (state === TaskState.DEAD) changes.push(queue.publish(...events));
-    // The queue cannot be drained while this worker runs another job. A worker that fetches also sees delayed jobs.
-    if (consumer.runningCount <= 1) {
-      const states = [
-        TaskState.PENDING,
-        TaskState.RUNNING,
-        ...(fetchNext ? [TaskState.DELAYED] : []),
-      ];
-      changes.push(when([not(hasTaskIn(...states))], queue.publish({ event: "drained" })));
-    }
+    // The queue cannot be drained while this worker runs another job.
+    if (consumer.runningCount > 1) return changes;
+    const isBusy = [hasTaskIn(TaskState.PENDING, TaskState.RUNNING)];
+    const { limiter } = consumer.options;
+    // A worker that fetches also sees delayed jobs and its limiter.
+    if (fetchNext) isBusy.push(hasTaskIn(TaskState.DELAYED));
+    if (fetchNext && limiter) isBusy.push(isWindowFull(queue, limiter.max));
+    changes.push(when(isBusy.map(not), queue.publish({ event: "drained" })));
     return changes;
   }
 
@@ -301,6 +284,24 @@ export class Transitions {
     );
     if (!applied) throw missingLock(id, this.#command);
   }
+}
+
+/** Applies `removeOnComplete` or `removeOnFail` after a job has finished in `state`. */
+function removalsOf(keep: KeepOption = false, job: TaskRef, state: TaskState): Change[] {
+  const rule: { count?: number; age?: number; limit?: number } =
+    typeof keep === "object" ? keep : { count: keep === true ? 0 : keep === false ? -1 : keep };
+  const { count = -1, age, limit = DEFAULT_AGE_LIMIT } = rule;
+  if (count === 0) return [deleteTask(inState(job, state))];
+  const byAge =
+    age === undefined ? [] : [trim(state, limit, { ageMs: Math.max(0, Math.ceil(age * 1_000)) })];
+  return count < 0
+    ? byAge
+    : [...byAge, trim(state, Infinity, { keep: Math.min(Math.floor(count), MAX_KEPT) })];
+}
+
+function trim(state: TaskState, max: number, rule: Partial<TrimChange>): Change {
+  const limit = Math.min(Math.max(1, max), TRANSACTION_LIMITS.trimmedTasks);
+  return { kind: { $case: "trim", value: { state, limit, ...rule } } };
 }
 
 function textOf(reason: unknown): string {

@@ -81,14 +81,26 @@ const RARE_CALLS: readonly Call[] = [
   ["flows", "getFlow", { id: "y", queueName: "$a" }],
 ];
 
+/**
+ * Pairs that behave differently when combined, as the guide's support table describes. One seed in each period uses
+ * the first group, and the others use the second.
+ */
+const EXCLUSIVE: readonly (readonly [period: number, string[], string[]])[] = [
+  [
+    4,
+    ["setGlobalRateLimit"],
+    ["limiter", "limitRate", "rateLimit", "removeRateLimitKey", "getRateLimitTtl", "moveToWait"],
+  ],
+  [3, ["pause"], ["upsertJobScheduler"]],
+  [5, ["promoteJobs"], ["waitForChild", "moveToWaitingChildren"]],
+];
+
 /** @param without names of options, methods, actions, episodes and kinds of steps to leave out */
 export function generateProgram(seed: number, without: ReadonlySet<string>): Program {
-  // On a mesh, the global rate limit and the workers' limiter count separately, so a program uses one of them.
-  const otherLimit =
-    seed % 4 === 3
-      ? ["limiter", "limitRate", "rateLimit", "removeRateLimitKey", "getRateLimitTtl", "moveToWait"]
-      : ["setGlobalRateLimit"];
-  const program = new Generator(seed, new Set([...without, ...otherLimit])).program();
+  const excluded = EXCLUSIVE.flatMap(([period, rare, usual]) =>
+    seed % period === period - 1 ? usual : rare,
+  );
+  const program = new Generator(seed, new Set([...without, ...excluded])).program();
   if (seed !== 0) return program;
   return {
     ...program,
@@ -278,7 +290,7 @@ class Generator {
   }
 
   #add(overrides: object = {}): Call {
-    return ["queue", "add", this.#name(), this.#data(), { ...this.#jobOptions(), ...overrides }];
+    return ["queue", "add", this.#name(), this.#data(), this.#jobOptions(overrides)];
   }
 
   #flow(queue: QueueKey, depth: number): object {
@@ -298,7 +310,7 @@ class Generator {
     return this.#chance(0.8) && !this.#without.has(option) ? { [option]: true } : {};
   }
 
-  #jobOptions(): object {
+  #jobOptions(overrides: object = {}): object {
     const modes = () =>
       this.#options(0.7, {
         ttl: () => HOUR_MS,
@@ -315,7 +327,10 @@ class Generator {
         deduplication: () => ({ id: this.#deduplicationId(), ...modes() }),
       } satisfies Record<PerJobOption, unknown>),
       ...this.#options(0.05, { sizeLimit: () => 40, timestamp: () => "$0h" }),
+      ...overrides,
     };
+    // Redis lets another job take the ID of one that is kept, and overwrites that job later.
+    if (options.jobId && options.deduplication?.keepLastIfActive) options.jobId = this.#name();
     // Without a delay, the job would be due. The mesh promotes it at once, and Redis when a worker fetches.
     return options.deduplication?.reschedule === true ? { delay: HOUR_MS, ...options } : options;
   }
@@ -358,9 +373,10 @@ class Generator {
     } satisfies Options<WorkerOptions, ConnectionOption | OtherWorkerOption>);
   }
 
-  /** The intervals are not multiples of each other or of any delay, so that due times are hours apart. */
+  /** The intervals are not multiples of each other or of any delay, so that due times are hours apart. Patterns
+   * differ, because Redis would overwrite an occurrence that has started. */
   #scheduler(): unknown[] {
-    const [every, pattern] = [this.#pick(5, 7) * HOUR_MS, "0 0 1 * *"];
+    const [every, pattern] = [this.#pick(5, 7) * HOUR_MS, `${this.#serial % 60} 0 1 * *`];
     const timing = this.#pick<object>(
       { every },
       { every },

@@ -13,9 +13,9 @@ function parentage.parent_of(state)
 end
 
 -- Makes a scheduled task pending, or delays it. Watchers get the details, because no caller asked for this change.
-function parentage.start(entry, id, delay_ms, is_front)
+function parentage.start(entry, id, delay_ms, is_front, is_silent)
   local state = tasks[id]
-  state.suspension, state[RUN_AT], state.is_announced = nil, entry[2] + delay_ms, true
+  state.suspension, state[RUN_AT], state.is_announced = nil, entry[2] + delay_ms, not is_silent
   if delay_ms > 0 then
     report(entry, OUTCOME.WAKE_TIMES, state[RUN_AT])
   else
@@ -26,11 +26,11 @@ function parentage.start(entry, id, delay_ms, is_front)
   mark_changed(entry, id)
 end
 
-function parentage.wake(entry, id)
+function parentage.wake(entry, id, is_silent)
   local state = tasks[id]
   local park = state.listing[PARK]
   if park[PARK_NOTICE] ~= "" then record_notice(queue_of(state[LANE]), park[PARK_NOTICE], { state.listing[EXTERNAL_ID] }) end
-  parentage.start(entry, id, park[PARK_DELAY], park[PARK_FRONT])
+  parentage.start(entry, id, park[PARK_DELAY], park[PARK_FRONT], is_silent)
 end
 
 -- Wakes a parent whose last blocking child was deleted or detached. See mesh.v1.Park.front.
@@ -38,8 +38,7 @@ function parentage.wake_deserted(entry, id, is_silent)
   local state = tasks[id]
   local park = state.listing[PARK]
   if park[PARK_FRONT] then park[PARK_DELAY], state.listing[RANK] = 0, 0 end
-  parentage.wake(entry, id)
-  state.is_announced = not is_silent
+  parentage.wake(entry, id, is_silent)
 end
 
 -- Whether a task is parked and has nothing left to wait for.
