@@ -9,6 +9,7 @@ import { ListTasksRequest } from "../../gen/mesh/v1/task_service.js";
 import type { Change, TaskRef } from "../../gen/mesh/v1/transaction.js";
 import {
   atEnd,
+  awaitingChildren,
   deleteTask,
   edit,
   exists,
@@ -151,7 +152,7 @@ export class Adoption implements Adopter {
       const placement =
         changes.failure !== undefined || "continues" in changes
           ? atEnd(true)
-          : parked({ held: true, forChildren: true, delayMs, front: true });
+          : awaitingChildren(delayMs);
       own.push(edit(inState(ref, state), { placement }));
     }
     const rest = children.filter((change) => change !== undefined);
@@ -290,7 +291,7 @@ export function claimFor(
   return [
     when(
       [...isFree, not(exists(queue.jobRef(jobId)))],
-      submit(parked({ held: true })),
+      submit(parked({})),
       claim.link(ref, ttlMs),
       deleteTask(inState(ref, TaskState.PARKED)),
     ),

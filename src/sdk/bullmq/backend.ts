@@ -270,9 +270,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     return this.closing === undefined ? this.#worker.takeStalledIds() : Promise.resolve([]);
   }
 
-  /**
-   * The mesh's lease is renewed automatically. The lock only shows whether the application still wants the job.
-   */
+  /** The mesh's lease is renewed automatically. The lock only shows whether the application still wants the job. */
   extendLock(jobId: string, token: string, duration: number): Promise<number> {
     const held = this.#queue.held.get(jobId);
     const ownsLock = held?.token === token && held.isHeld();
@@ -359,16 +357,14 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
 
   // Removing
 
-  async remove(id: string | number, removeChildren: boolean): Promise<number> {
+  remove(id: string | number, removeChildren: boolean): Promise<number> {
     const jobId = String(id);
-    return Number(
-      await this.#plan(jobId, "remove", async (queue) => {
-        // BullMQ removes an active job if its lock has expired.
-        if ((queue.held.get(jobId)?.lockedUntilMs ?? Infinity) < monotonicMs())
-          await (await Transitions.of(queue, jobId, undefined, "removeJob")).remove();
-        return removeJob(queue, jobId, removeChildren);
-      }),
-    );
+    return this.#plan(jobId, "remove", async (queue) => {
+      // BullMQ removes an active job if its lock has expired.
+      if ((queue.held.get(jobId)?.lockedUntilMs ?? Infinity) < monotonicMs())
+        await (await Transitions.of(queue, jobId, undefined, "removeJob")).remove();
+      return Number(await removeJob(queue, jobId, removeChildren));
+    });
   }
 
   removeUnprocessedChildren(jobId: string): Promise<void> {
@@ -411,14 +407,9 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     return this.#run({ mode: "read" }, (queue) => ownerIdOf(queue, id), this.#claimsReady());
   }
 
-  async removeDeduplicationKey(id: string, jobId?: string): Promise<number> {
-    return Number(
-      await this.#run(
-        { mode: "send" },
-        (queue) => releaseId(queue, id, jobId),
-        this.#claimsReady(),
-      ),
-    );
+  removeDeduplicationKey(id: string, jobId?: string): Promise<number> {
+    const release: Work<boolean> = (queue) => releaseId(queue, id, jobId);
+    return this.#run({ mode: "send" }, release, this.#claimsReady()).then(Number);
   }
 
   deleteDeduplicationKey(id: string): Promise<number> {
@@ -456,11 +447,8 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
 
   /** Returns 0 if the scheduler existed. */
   async removeJobScheduler(id: string): Promise<number> {
-    return Number(
-      !(await this.#plan(`repeat:${id}`, "unschedule", (queue) =>
-        schedulers.removeScheduler(queue, id),
-      )),
-    );
+    const remove: Work<boolean> = (queue) => schedulers.removeScheduler(queue, id);
+    return Number(!(await this.#plan(`repeat:${id}`, "unschedule", remove)));
   }
 
   async getJobScheduler(id: string): Promise<[string[] | null, string | null]> {

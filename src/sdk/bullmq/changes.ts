@@ -115,16 +115,10 @@ export function increment({ queue, key }: VariableRef, ttlMs?: number): Change {
 export function publish(queue: string, events: readonly JobEvent[], subject?: TaskRef): Change {
   const uses = (marker: boolean): boolean =>
     events.some((event) => Object.values(event).includes(marker));
-  const [withResult, withNumber] = [
-    subject !== undefined && uses(FROM_MESH.result),
-    uses(FROM_MESH.number),
-  ];
-  return {
-    kind: {
-      $case: "publish",
-      value: { queue, text: JSON.stringify(events), subject, withResult, withNumber },
-    },
-  };
+  const withResult = subject !== undefined && uses(FROM_MESH.result);
+  const withNumber = uses(FROM_MESH.number);
+  const value = { queue, text: JSON.stringify(events), subject, withResult, withNumber };
+  return { kind: { $case: "publish", value } };
 }
 
 export function report(tag: number, task?: TaskRef, variable?: VariableRef): Change {
@@ -142,15 +136,12 @@ export function atTime(runAtMs: number): Placement {
 }
 
 export function parked(fields: Partial<Park>): Placement {
-  const value = {
-    held: false,
-    forChildren: false,
-    delayMs: 0,
-    front: false,
-    notice: "",
-    ...fields,
-  };
-  return { kind: { $case: "park", value } };
+  const value = { held: true, forChildren: false, delayMs: 0, front: false, notice: "" };
+  return { kind: { $case: "park", value: { ...value, ...fields } } };
+}
+
+export function awaitingChildren(delayMs = 0, held = true): Placement {
+  return parked({ held, forChildren: true, delayMs, front: true });
 }
 
 export const RELEASED: Placement = { kind: { $case: "release", value: true } };

@@ -19,9 +19,7 @@ import { readableName } from "./names.js";
  */
 const AUTOMATIC_TOKEN = /^[\da-f-]{36}:\d+$/;
 const MIN_LEASE_MS = 5_000;
-/**
- * How long a fetch waits for a pending task to arrive, and how often it checks that the queue still has one.
- */
+/** How long a fetch waits for a pending task to arrive, and how often it checks that the queue still has one. */
 const FETCH_TIMEOUT_MS = 2_000;
 const RECHECK_MS = 50;
 /** How long a fetch waits for a task that may have been assigned to this worker already. */
@@ -35,11 +33,8 @@ export type Fetched = [JobJson | null, string, number, number];
 
 const NO_JOB: Fetched = [null, "", 0, 0];
 
-interface Prepared {
-  readonly stored?: StoredState | undefined;
-  /** How long the limiter blocks. */
-  readonly waitMs?: number | undefined;
-}
+/** A job's stored state, and how long the limiter blocks. */
+type Prepared = readonly [stored?: StoredState | undefined, waitMs?: number | undefined];
 
 export class Consumer implements Holder {
   /** Follows the worker's `concurrency`, which BullMQ does not pass to its backend when it changes. */
@@ -60,7 +55,6 @@ export class Consumer implements Holder {
   /** Counts the interruptions, so that a fetch notices one. */
   #interruptions = 0;
   #shouldSkipFetch = false;
-  #endingCount = 0;
 
   constructor(
     queue: MeshQueue,
@@ -71,30 +65,24 @@ export class Consumer implements Holder {
     const { name = "", concurrency = 1, limiter, lockDuration = 0, stalledInterval = 0 } = options;
     this.concurrency = concurrency;
     this.#limiter = limiter && new Limiter(queue, limiter);
-    const leaseMs = Math.min(
-      Math.max(MIN_LEASE_MS, Math.ceil(lockDuration + stalledInterval) || 0),
-      LEASE_LIMITS.maxMs,
-    );
+    const lockMs = Math.ceil(lockDuration + stalledInterval) || 0;
     this.#intake = new Intake(queue.session, {
       queue: queue.meshName,
       type: queue.taskType,
       name: readableName(name) ?? UNNAMED_WORKER,
-      leaseMs,
+      leaseMs: Math.min(Math.max(MIN_LEASE_MS, lockMs), LEASE_LIMITS.maxMs),
       onError,
     });
     this.ready = this.#intake.attached;
     // Jobs that an earlier release stored are ordered and counted only once they are adopted.
-    this.ready
-      .then(() => queue.adoption.withAllJobs(() => Promise.resolve()))
-      .catch(() => undefined);
-    this.#lockCheck = setInterval(
-      () => this.#checkLocks(),
-      Math.min(lockDuration, stalledInterval) || MIN_LEASE_MS,
-    ).unref();
+    this.ready.then(() => queue.adoption.withAllJobs(() => this.ready)).catch(() => undefined);
+    const checkEveryMs = Math.min(lockDuration, stalledInterval) || MIN_LEASE_MS;
+    this.#lockCheck = setInterval(() => this.#checkLocks(), checkEveryMs).unref();
   }
 
-  get runningCount(): number {
-    return this.#held.size - this.#endingCount;
+  runsOtherJob(job: HeldJob): boolean {
+    for (const held of this.#held) if (held !== job && !held.isEnding) return true;
+    return false;
   }
 
   /** Returns a job if the queue has one that may start now. */
@@ -173,20 +161,11 @@ export class Consumer implements Holder {
   recordMetric(outcome: "completed" | "failed", atMs: number): Promise<unknown> | undefined {
     const maxMinutes = this.options.metrics?.maxDataPoints;
     if (!maxMinutes) return undefined;
-    return (this.#metrics[outcome] ??= new MetricsRecorder(
-      this.#queue,
-      outcome,
-      maxMinutes,
-    )).record(atMs);
-  }
-
-  setEnding(held: HeldJob, isEnding: boolean): void {
-    if (this.#held.has(held)) this.#endingCount += Number(isEnding) - Number(held.isEnding);
-    held.isEnding = isEnding;
+    this.#metrics[outcome] ??= new MetricsRecorder(this.#queue, outcome, maxMinutes);
+    return this.#metrics[outcome].record(atMs);
   }
 
   forget(held: HeldJob): void {
-    this.setEnding(held, false);
     this.#held.delete(held);
     if (this.#queue.held.get(held.job.id) === held) this.#queue.held.delete(held.job.id);
   }
@@ -237,19 +216,12 @@ export class Consumer implements Holder {
   /** Makes an assigned task an active job. Returns undefined if it had to be handed back. */
   async #begin(attempt: Attempt, token: string): Promise<Fetched | undefined> {
     const [queue, intake] = [this.#queue, this.#intake];
-    const held = new HeldJob(
-      this,
-      attempt,
-      token,
-      this.#isAutomatic,
-      assignedJob(queue, attempt.assignment),
-    );
+    const assigned = assignedJob(queue, attempt.assignment);
+    const held = new HeldJob(this, attempt, token, this.#isAutomatic, assigned);
     this.#held.add(held);
     try {
       const preparation = this.#prepare(attempt.assignment);
-      const { stored, waitMs = 0 } = preparation
-        ? await intake.whilePulling(() => preparation)
-        : {};
+      const [stored, waitMs = 0] = preparation ? await intake.whilePulling(() => preparation) : [];
       if (waitMs > 0 || (this.#limiter?.mayBeFull === true && !intake.hasTask)) intake.pause();
       if (waitMs > 0)
         return await this.#handBack(held, UNSTARTED, false).then(() => [null, "", waitMs, 0]);
@@ -288,12 +260,9 @@ export class Consumer implements Holder {
     );
     const allRead = Promise.allSettled(reads);
     for (const [position, one] of batch.entries()) {
-      const prepared = allRead.then(async () => {
+      const prepared = allRead.then(async (): Promise<Prepared> => {
         const stored = await reads[position];
-        return {
-          stored,
-          waitMs: await limiter?.tryAcquire(stored?.job.changes.failure === undefined),
-        };
+        return [stored, await limiter?.tryAcquire(stored?.job.changes.failure === undefined)];
       });
       // The task may be handed back before it is fetched.
       prepared.catch(() => undefined);

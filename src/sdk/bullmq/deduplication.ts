@@ -76,37 +76,23 @@ export class Claim {
     const queue = this.#queue.meshName;
     const delayedOwner = inState(this.owner, TaskState.DELAYED);
     const deduplicated = (
-      jobId: JobEvent[string],
-      deduplicatedJobId: JobEvent[string],
-    ): JobEvent => ({
-      event: "deduplicated",
-      jobId,
-      deduplicationId: id,
-      deduplicatedJobId,
-    });
+      jobId: Draft["eventId"],
+      deduplicatedJobId: Draft["eventId"],
+    ): JobEvent => ({ event: "deduplicated", jobId, deduplicationId: id, deduplicatedJobId });
     const dropped = [
       publish(queue, [deduplicated(FROM_MESH.subjectId, draft.eventId)], this.owner),
       report(tag, this.owner),
     ];
+    // The mesh can also finish a job without BullMQ, such as one that is cancelled or crashes its workers.
+    const hasFinished = not(exists(inState(this.owner, ...UNFINISHED)));
     const changes = [
-      // The mesh can also finish a job without BullMQ, such as one that is cancelled or crashes its workers.
-      when(
-        [
-          isSet(this.variable, { permanent: true }),
-          not(exists(inState(this.owner, ...UNFINISHED))),
-        ],
-        ...this.#delete(),
-      ),
+      when([isSet(this.variable, { permanent: true }), hasFinished], ...this.#delete()),
     ];
     if (keepLastIfActive) {
       const { opts, name } = draft.envelope;
       const notice = JSON.stringify([{ event: "added", jobId: FROM_MESH.subjectId, name }]);
-      const placement = parked({
-        held: true,
-        delayMs: checkedDelay(opts.delay ?? 0),
-        front: opts.lifo === true,
-        notice,
-      });
+      const delayMs = checkedDelay(opts.delay ?? 0);
+      const placement = parked({ delayMs, front: opts.lifo === true, notice });
       changes.push(
         stopWhen(
           [exists(inState(this.owner, TaskState.RUNNING))],
@@ -121,16 +107,13 @@ export class Claim {
     if (!replace && extend && ttl > 0) dropped.unshift(this.link(this.owner, ttlMs));
     if (isPlain && !replace && options.reschedule === true) {
       const { dueAtMs, envelope } = draft;
+      const delayed = { event: "delayed", jobId: FROM_MESH.subjectId, delay: dueAtMs };
       dropped.push(
         when(
           [exists(delayedOwner)],
           edit(delayedOwner, { placement: atTime(this.#queue.session.clock.meshTimeOf(dueAtMs)) }),
           ...writeChanges(delayedOwner, { delay: envelope.opts.delay ?? 0 }),
-          publish(
-            queue,
-            [{ event: "delayed", jobId: FROM_MESH.subjectId, delay: dueAtMs }],
-            this.owner,
-          ),
+          publish(queue, [delayed], this.owner),
         ),
       );
     }

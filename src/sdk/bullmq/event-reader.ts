@@ -8,18 +8,11 @@ import { toClientError } from "../../rpc/calls/client-errors.js";
 import { positionAfter, type WatchStep } from "../../rpc/calls/task-watch.js";
 import { FROM_MESH, type JobEvent } from "./changes.js";
 import { unsupported } from "./errors.js";
-import { decodeResult } from "./job-format.js";
+import { decodeResult, JOB_STATES } from "./job-format.js";
 import type { MeshQueue } from "./mesh-queue.js";
 
 /** The ID of an event, and its alternating field names and values. */
 export type StreamEntry = [string, string[]];
-
-const PREVIOUS_STATES = new Map([
-  [TaskState.DELAYED, "delayed"],
-  [TaskState.WAITING_FOR_CHILDREN, "waiting-children"],
-  [TaskState.DEAD, "failed"],
-  [TaskState.CANCELLED, "failed"],
-]);
 
 export class EventReader {
   /** Undefined once the watch is established. Never rejects. */
@@ -157,6 +150,6 @@ function eventsOfChange({ status, ended, details }: Change): JobEvent[] {
   // A job that was handed back before it started was never reported as active.
   if (previous === TaskState.RUNNING)
     return ended === undefined ? [] : [{ ...waiting, prev: "active" }];
-  const prev = PREVIOUS_STATES.get(previous);
+  const prev = previous === TaskState.CANCELLED ? "failed" : JOB_STATES.get(previous);
   return [prev === undefined ? waiting : { ...waiting, prev }];
 }

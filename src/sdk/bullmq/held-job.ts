@@ -13,9 +13,8 @@ const MAX_DASHBOARD_PROGRESS = 2_048;
 /** The worker that holds a job. Any BullMQ object of the process may end the job. */
 export interface Holder {
   readonly options: WorkerOptions;
-  /** The jobs that have started, except those whose end has been sent. */
-  readonly runningCount: number;
-  setEnding(held: HeldJob, isEnding: boolean): void;
+  /** Ignores the jobs whose end has been sent. */
+  runsOtherJob(held: HeldJob): boolean;
   forget(held: HeldJob): void;
   pauseIntake(): void;
   recordMetric(outcome: "completed" | "failed", atMs: number): Promise<unknown> | undefined;
@@ -60,14 +59,14 @@ export class HeldJob {
 
   /** Waits for the transaction that ends the attempt. If that is rejected, the job stays active. */
   async end<T>(transaction: Promise<T>): Promise<T> {
-    this.consumer.setEnding(this, true);
+    this.isEnding = true;
     try {
       const result = await transaction;
       this.#hasEnded = true;
       this.consumer.forget(this);
       return result;
     } finally {
-      this.consumer.setEnding(this, false);
+      this.isEnding = false;
     }
   }
 

@@ -23,14 +23,15 @@ const TEXT_RESULT_PREFIX = '{"bullmq:json":';
 const EMPTY_SUBMISSION = SubmitTaskRequest.decode(new Uint8Array());
 
 /** A cancelled task is a removed job, and a parked one is a job that deduplication has not added yet. */
-export const VISIBLE_STATES = [
-  TaskState.DELAYED,
-  TaskState.PENDING,
-  TaskState.RUNNING,
-  TaskState.COMPLETED,
-  TaskState.DEAD,
-  TaskState.WAITING_FOR_CHILDREN,
-];
+export const JOB_STATES: ReadonlyMap<TaskState, JobState> = new Map([
+  [TaskState.DELAYED, "delayed"],
+  [TaskState.PENDING, "waiting"],
+  [TaskState.RUNNING, "active"],
+  [TaskState.COMPLETED, "completed"],
+  [TaskState.DEAD, "failed"],
+  [TaskState.WAITING_FOR_CHILDREN, "waiting-children"],
+]);
+export const VISIBLE_STATES = [...JOB_STATES.keys()];
 
 export interface Parent extends ParentKeys {
   readonly id: string;
@@ -235,20 +236,9 @@ export function isFinished({ state }: Job): boolean {
 }
 
 export function stateOf({ state, rank }: Job): JobState {
-  switch (state) {
-    case TaskState.COMPLETED:
-      return "completed";
-    case TaskState.RUNNING:
-      return "active";
-    case TaskState.PENDING:
-      return rank === 0 ? "waiting" : "prioritized";
-    case TaskState.DELAYED:
-      return "delayed";
-    case TaskState.WAITING_FOR_CHILDREN:
-      return "waiting-children";
-    default:
-      return "failed";
-  }
+  return state === TaskState.PENDING && rank > 0
+    ? "prioritized"
+    : (JOB_STATES.get(state) ?? "failed");
 }
 
 export function parentOf({ envelope, changes }: Job): Parent | undefined {
@@ -285,11 +275,8 @@ export function jobJsonOf(job: Job): JobJson {
   const { opts } = envelope;
   const { made, started, failedReason, stacktrace, trace } = attemptsOf(job);
   const workers = [...task.history, task].map(({ workerId }) => workerId.split("~")[0]);
-  const {
-    taskId: _,
-    childQueueKey: __,
-    ...parent
-  } = parentOf(job) ?? { id: undefined, queueKey: "" };
+  const stored = parentOf(job);
+  const { taskId: _, childQueueKey: __, ...parent } = stored ?? { id: undefined, queueKey: "" };
   const isWaiting = state === TaskState.DELAYED || state === TaskState.WAITING_FOR_CHILDREN;
   // A retry of a finished job clears the time of its last attempt.
   const wasRetried =
@@ -317,7 +304,7 @@ export function jobJsonOf(job: Job): JobJson {
     returnvalue: task.result && decodeResult(task.result),
     failedReason,
     stacktrace,
-    parent: parent.id === undefined ? undefined : parent,
+    parent: stored && parent,
     parentKey: parent.id && `${parent.queueKey}:${parent.id}`,
     repeatJobKey: envelope.scheduler,
     deduplicationId: opts.deduplication?.id,

@@ -153,14 +153,10 @@ export async function removeInState(
     beforeMs,
     end: limit === Infinity ? -1 : limit - 1,
   })) {
-    const jobs = page.map((found) => queue.jobOf(found)).filter(isOld);
+    const jobs = page.map(queue.jobOf).filter(isOld);
     const isKept = await Promise.all(jobs.map((job) => isNextIteration(queue, job)));
-    ids.push(
-      ...(await deleteJobs(
-        queue,
-        jobs.filter((_, index) => isKept[index] === false),
-      )),
-    );
+    const removable = jobs.filter((_, index) => isKept[index] === false);
+    ids.push(...(await deleteJobs(queue, removable)));
   }
   return type === "wait" || type === "waiting" ? ids.reverse() : ids;
 }
@@ -178,11 +174,7 @@ export async function obliterate(queue: MeshQueue, force: boolean): Promise<void
     await Promise.all(cancellations);
   }
   for (const state of ALL_STATES)
-    for await (const page of queue.pages({ state }))
-      await deleteJobs(
-        queue,
-        page.map((found) => queue.jobOf(found)),
-      );
+    for await (const page of queue.pages({ state })) await deleteJobs(queue, page.map(queue.jobOf));
   const variables = await queue.list(queue.variable(""));
   while (variables.length > 0) {
     // A job that was added meanwhile needs its variables, and its number must not be used again.

@@ -259,9 +259,8 @@ export class MeshQueue {
     return found && this.jobOf(found);
   }
 
-  jobOf(found: FoundTask): Job {
-    return jobOf(found, this.taskIds.jobIdOf(requirePresent(found.task).id));
-  }
+  readonly jobOf = (found: FoundTask): Job =>
+    jobOf(found, this.taskIds.jobIdOf(requirePresent(found.task).id));
 
   async count(fields: Partial<TaskRange>): Promise<number> {
     return (await this.query(rangeQuery(fields))).count;

@@ -8,6 +8,7 @@ import { createTaskIdGenerator } from "../../rpc/transport/task-ids.js";
 import {
   atEnd,
   atTime,
+  awaitingChildren,
   edit,
   exists,
   FROM_MESH,
@@ -16,7 +17,6 @@ import {
   isSet,
   type JobEvent,
   not,
-  parked,
   RELEASED,
   report,
   stopWhen,
@@ -117,14 +117,8 @@ export function draftOf(queue: MeshQueue, fields: Envelope, data: string): Draft
   const rank = session.rankOf(opts.priority);
   const parentage = parent && parentageOf(queue, id, parent);
   const submit = (placement: Placement | undefined): Change => {
-    const value = {
-      task: { $case: "request", value: request } as const,
-      numbered,
-      externalId: id,
-      rank,
-      placement,
-      parentage,
-    };
+    const task = { $case: "request", value: request } as const;
+    const value = { task, numbered, externalId: id, rank, placement, parentage };
     return { kind: { $case: "submit", value } };
   };
 
@@ -132,21 +126,15 @@ export function draftOf(queue: MeshQueue, fields: Envelope, data: string): Draft
   let placement = opts.lifo === true && rank === 0 ? atEnd(true) : undefined;
   let event: JobEvent = { event: "waiting", jobId };
   if (hasChildren === true) {
-    placement = parked({ held: true, forChildren: true, delayMs, front: true });
+    placement = awaitingChildren(delayMs);
     event = { event: "waiting-children", jobId };
   } else if (delayMs > 0) {
     placement = atTime(session.clock.meshTimeOf(dueAtMs));
     event = { event: "delayed", jobId, delay: dueAtMs };
   }
   const changes = [submit(placement), queue.publish({ event: "added", jobId, name }, event)];
-  return {
-    envelope,
-    ref: taskRef(meshName, { id: taskId, numbered }),
-    eventId: jobId,
-    dueAtMs,
-    changes,
-    submit,
-  };
+  const ref = taskRef(meshName, { id: taskId, numbered });
+  return { envelope, ref, eventId: jobId, dueAtMs, changes, submit };
 }
 
 /** The changes that add the job at `position` of its transaction. */
@@ -224,16 +212,9 @@ function releasesOf(jobs: readonly NewJob[]): Change[] {
     if (!mayConflict.has(queue.jobKey(jobId))) return release;
     // As in BullMQ, such a parent waits for its other children, or forever if it has none.
     const unattached = variableRef(parent, UNATTACHED_KEY);
-    const placement = parked({
-      forChildren: true,
-      delayMs: checkedDelay(job.opts.delay ?? 0),
-      front: true,
-    });
-    return when(
-      [],
-      stopWhen([isSet(unattached)], write(unattached), edit(parent, { placement })),
-      release,
-    );
+    const placement = awaitingChildren(checkedDelay(job.opts.delay ?? 0), false);
+    const wait = stopWhen([isSet(unattached)], write(unattached), edit(parent, { placement }));
+    return when([], wait, release);
   });
 }
 

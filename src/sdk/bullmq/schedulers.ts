@@ -164,17 +164,8 @@ export async function advanceScheduler(
       return null;
     }
     const scheduler = { ...old, nextAtMs, iteration: old.iteration + 1 };
-    if (
-      await storeWithJob(
-        queue,
-        scheduler,
-        stored,
-        jobOptions,
-        [not(exists(queue.jobRef(jobId)))],
-        [],
-      )
-    )
-      return jobId;
+    const isFree = not(exists(queue.jobRef(jobId)));
+    if (await storeWithJob(queue, scheduler, stored, jobOptions, [isFree], [])) return jobId;
   }
 }
 
@@ -191,17 +182,9 @@ async function storeWithJob(
   const id = iterationId(scheduler.id, scheduler.nextAtMs);
   const timestamp = Date.now();
   const opts = { ...options, jobId: id, delay: Math.max(0, scheduler.nextAtMs - timestamp) };
-  const draft = draftOf(
-    queue,
-    { id, name: scheduler.repeat.name, opts, timestamp, scheduler: scheduler.id },
-    scheduler.data,
-  );
-  const all = [
-    ...changes,
-    writeJson(variable, scheduler),
-    increment(queue.variable(COUNTER_KEY)),
-    ...draft.changes,
-  ];
+  const envelope = { id, name: scheduler.repeat.name, opts, timestamp, scheduler: scheduler.id };
+  const all = [...changes, writeJson(variable, scheduler), increment(queue.variable(COUNTER_KEY))];
+  all.push(...draftOf(queue, envelope, scheduler.data).changes);
   const fields = { conditions: [hasRevision(variable, stored?.revision), ...conditions] };
   return (await queue.withCounter(COUNTER_KEY, () => queue.transact(all, fields))).applied;
 }
@@ -216,11 +199,8 @@ export async function removeScheduler(queue: MeshQueue, id: string): Promise<boo
     const job = inState(queue.jobRef(jobId), TaskState.DELAYED);
     const removed = queue.publish({ event: "removed", jobId, prev: "delayed" });
     const changes = [when([exists(job)], deleteTask(job), removed), writeJson(variable, undefined)];
-    if (
-      (await queue.transact(changes, { conditions: [hasRevision(variable, stored.revision)] }))
-        .applied
-    )
-      return true;
+    const conditions = [hasRevision(variable, stored.revision)];
+    if ((await queue.transact(changes, { conditions })).applied) return true;
   }
 }
 

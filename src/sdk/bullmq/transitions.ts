@@ -15,6 +15,7 @@ import { DEFAULT_MAX_RESULT_BYTES } from "../../worker/attempts/outcome.js";
 import {
   atEnd,
   atTime,
+  awaitingChildren,
   deleteTask,
   edit,
   FROM_MESH,
@@ -22,7 +23,6 @@ import {
   inState,
   type JobEvent,
   not,
-  parked,
   publish,
   RELEASED,
   when,
@@ -105,7 +105,7 @@ export class Transitions {
   }
 
   async complete(value: unknown, keep: KeepOption, fetchNext: boolean): Promise<void> {
-    const { job, mayHaveChildren, consumer } = this.held;
+    const { job, mayHaveChildren } = this.held;
     const stored = encodeResult(jsonOf(value) ?? "null");
     if (Buffer.byteLength(stored) > DEFAULT_MAX_RESULT_BYTES)
       throw new Error(
@@ -119,17 +119,12 @@ export class Transitions {
     const events = [
       { event: "completed", jobId: job.id, returnvalue: FROM_MESH.result, prev: "active" },
     ];
-    const changes = this.#finish(
-      TaskState.COMPLETED,
-      events,
-      keep ?? consumer.options.removeOnComplete,
-      fetchNext,
-    );
+    const changes = this.#finish(TaskState.COMPLETED, events, keep, fetchNext);
     await this.#end({ $case: "completed", value: stored }, changes, this.#startsOtherJob);
   }
 
   async fail(fields: FailureFields, keep: KeepOption, fetchNext: boolean): Promise<void> {
-    const { job, consumer, failedChildRevision } = this.held;
+    const { job, failedChildRevision } = this.held;
     const counters = this.#counters(fields);
     const attempts = {
       ...counters,
@@ -142,7 +137,7 @@ export class Transitions {
       events.push({ event: "retries-exhausted", jobId: job.id, attemptsMade: attempts.made });
     const changes = [
       ...writeChanges(this.#ref, { attempts, failure: undefined }),
-      ...this.#finish(TaskState.DEAD, events, keep ?? consumer.options.removeOnFail, fetchNext),
+      ...this.#finish(TaskState.DEAD, events, keep, fetchNext),
     ];
     await this.#end({ $case: "dead", value: errorOf(attempts) }, changes, this.#startsOtherJob);
   }
@@ -152,15 +147,8 @@ export class Transitions {
     const dueAtMs = fromMs + checkedDelay(delayMs);
     const placement = atTime(this.#queue.session.clock.meshTimeOf(dueAtMs));
     const event = { event: "delayed", jobId: this.held.job.id, delay: dueAtMs };
-    await this.#requeue(
-      fields,
-      [
-        this.#place(placement),
-        ...writeChanges(this.#ref, { delay: delayMs }),
-        this.#queue.publish(event),
-      ],
-      false,
-    );
+    const changes = [this.#place(placement), ...writeChanges(this.#ref, { delay: delayMs })];
+    await this.#requeue(fields, [...changes, this.#queue.publish(event)], false);
   }
 
   /** @param fields see `delay`. Such a job goes to the front of the queue. */
@@ -183,7 +171,7 @@ export class Transitions {
     const isBlockedByChild = named?.blocks === true && parentOf(named)?.id === job.id;
     if (unprocessed === 0 || (child !== undefined && !isBlockedByChild)) return false;
     const changes = [
-      this.#place(parked({ held: true, forChildren: true, front: true })),
+      this.#place(awaitingChildren()),
       ...writeChanges(this.#ref, { delay: 0 }),
       queue.publish({ event: "waiting-children", jobId: job.id, prev: "active" }),
       // The last child may have finished since it was counted.
@@ -234,10 +222,12 @@ export class Transitions {
     const changes = claimOf(queue, job)?.finish(job.id) ?? [];
     // The event must copy a result before the job is removed, but follows that of a parent that a removal wakes.
     if (state === TaskState.COMPLETED) changes.push(publish(queue.meshName, events, this.#ref));
-    changes.push(...removalsOf(keep, this.#ref, state));
+    const rule =
+      keep ?? consumer.options[state === TaskState.DEAD ? "removeOnFail" : "removeOnComplete"];
+    changes.push(...removalsOf(rule, this.#ref, state));
     if (state === TaskState.DEAD) changes.push(queue.publish(...events));
     // The queue cannot be drained while this worker runs another job.
-    if (consumer.runningCount > 1) return changes;
+    if (consumer.runsOtherJob(this.held)) return changes;
     const isBusy = [hasTaskIn(TaskState.PENDING, TaskState.RUNNING)];
     const { limiter } = consumer.options;
     // A worker that fetches also sees delayed jobs and its limiter.

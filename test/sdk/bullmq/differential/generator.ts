@@ -245,7 +245,7 @@ class Generator {
       [4, () => [held(), "moveToFailed", { message: this.#name() }, token(), false]],
       [1, () => [held(), "moveToDelayed", "$3h", token()]],
       [1, () => [held(), "moveToWait", token()]],
-      [1, () => [held(), "moveToWaitingChildren", token()]],
+      [1, () => [held(), "moveToWaitingChildren", "$token"]],
       [1, () => [held(), "extendLock", token(), HOUR_MS]],
     ];
   }
