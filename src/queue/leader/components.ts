@@ -328,20 +328,17 @@ export function createRequestHandlers(
     toRejection: parts.toRejection,
   });
   const operations = new Operations({ table: parts.operations, admission, proposer, now });
+  const proposing = { admission, flowControl, proposer, progress, verdicts };
+  const { startIndex, onStep } = parts;
   const steps = new StepRecorder({
-    admission,
-    flowControl,
-    proposer,
-    progress,
-    verdicts,
+    ...proposing,
     committedLog,
     table,
     version,
-    startIndex: parts.startIndex,
-    onStep: parts.onStep,
+    startIndex,
+    onStep,
   });
-  const quota = new VariableQuota(reader, monotonicMs);
-  const writerParts = { admission, flowControl, proposer, progress, verdicts, quota };
+  const writerParts = { ...proposing, quota: new VariableQuota(reader, monotonicMs) };
   const variables = new VariableWriter(writerParts);
   const transactions = new Transactions({
     ...writerParts,

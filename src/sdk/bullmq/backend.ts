@@ -311,7 +311,8 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   }
 
   changeDelay(jobId: string, delay: number): Promise<void> {
-    return this.#plan(jobId, "change", (queue) => updates.changeDelay(queue, jobId, delay));
+    const nowMs = Date.now();
+    return this.#plan(jobId, "change", (queue) => updates.changeDelay(queue, jobId, nowMs, delay));
   }
 
   promote(jobId: string): Promise<void> {

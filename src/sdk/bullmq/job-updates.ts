@@ -88,8 +88,13 @@ export function updateProgress(
   ]);
 }
 
-export function changeDelay(queue: MeshQueue, jobId: string, delay: number): Promise<void> {
-  const dueAtMs = Date.now() + checkedDelay(delay);
+export function changeDelay(
+  queue: MeshQueue,
+  jobId: string,
+  fromMs: number,
+  delay: number,
+): Promise<void> {
+  const dueAtMs = fromMs + checkedDelay(delay);
   return changeJob(queue, jobId, "changeDelay", ({ state }, ref) => {
     if (state !== TaskState.DELAYED) throw notInState(jobId, "delayed", "changeDelay");
     return [

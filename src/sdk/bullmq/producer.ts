@@ -145,7 +145,7 @@ function additionOf(
 ): Change[] {
   checkOptions(job.opts);
   // BullMQ passes on a number, although its types do not allow one.
-  const id = jobId ? String(jobId as string | number) : undefined;
+  const id = (typeof jobId === "number" ? String(jobId) : jobId) || undefined;
   const parent = job.parent && {
     ...job.parent,
     id: String(job.parent.id),
