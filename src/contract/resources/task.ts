@@ -161,7 +161,7 @@ const payloadHidden = literal(true)
 
 const timeOrNull = time.nullable().example(time.sample);
 
-const SUSPENSION = table<TaskSuspension>()({
+const SUSPENSION = table<TaskSuspension, "blockingChildren">()({
   sleeps: texts,
   events: texts,
   children: flag,

@@ -176,10 +176,11 @@ function aheadReasons(queue: string, ahead: number | undefined): Reason[] {
 
 /** One reason per kind of open wait; none once the task is due. */
 function suspensionReasons(
-  { sleeps, events, children, descendants, wakeAtMs: atMs }: NonNullable<Task["suspension"]>,
+  suspension: NonNullable<Task["suspension"]>,
   counts: Task["children"],
   nowMs: number,
 ): Reason[] {
+  const { sleeps, events, children, descendants, blockingChildren, wakeAtMs: atMs } = suspension;
   if (atMs !== undefined && atMs <= nowMs) return [];
   // With parallel waits, this is the earliest of their timers.
   const resumeText = atMs === undefined ? "" : ` and resumes by ${timeText(atMs)}`;
@@ -196,6 +197,9 @@ function suspensionReasons(
   if (children && counts !== undefined) {
     const { total, completed, dead, cancelled } = counts;
     const count = total - completed - dead - cancelled;
+    const deadBlockers = (blockingChildren ?? count) - count;
+    const deadText =
+      deadBlockers > 0 ? `, and ${deadBlockers} dead that must be retried or deleted` : "";
     const [code, message] =
       descendants === true
         ? [
@@ -204,10 +208,12 @@ function suspensionReasons(
           ]
         : [
             "waiting_for_children",
-            `it is waiting for its children: ${count} of ${total} unfinished`,
+            `it is waiting for its children: ${count} of ${total} unfinished${deadText}`,
           ];
     reasons.push(reason(code, message, { count, limit: total }));
   }
+  if (blockingChildren !== undefined && !children)
+    reasons.push(reason("waiting_for_event", "it is parked until a transaction releases it"));
   return reasons.length > 0
     ? reasons
     : [reason("snoozed", `it was snoozed${resumeText}`, { atMs })];

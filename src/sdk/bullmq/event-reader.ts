@@ -19,6 +19,7 @@ export class EventReader {
   starting: Promise<void> | undefined;
   readonly #queue: MeshQueue;
   readonly #onError: (error: Error) => void;
+  readonly #afterMs: number;
   readonly #closing = new AbortController();
   /** Resolves the calls of `catchUp`, by the text of their notice. */
   readonly #markers = new Map<string, () => void>();
@@ -31,7 +32,10 @@ export class EventReader {
   constructor(queue: MeshQueue, lastEventId: string | undefined, onError: (error: Error) => void) {
     this.#queue = queue;
     this.#onError = onError;
-    this.#lastEventId = lastEventId === "$" ? undefined : lastEventId;
+    // An ID from Redis starts with a time.
+    const time = /^\d{13}\b/.exec(lastEventId ?? "")?.[0];
+    this.#afterMs = time === undefined ? -Infinity : queue.session.clock.meshTimeOf(Number(time));
+    this.#lastEventId = lastEventId === "$" ? undefined : time === undefined ? lastEventId : "0";
     const established = (): void => void (this.starting = undefined);
     this.#first = this.#receive();
     this.starting = this.#first.then(established, established);
@@ -105,6 +109,7 @@ export class EventReader {
         ? Number(this.#lastEventId.slice(id.length + 1))
         : 0;
     this.#lastEventId = id;
+    if (change.atMs < this.#afterMs) return [];
     const events = notice === undefined ? eventsOfChange(change) : eventsOfNotice(notice);
     const valueOf = (value: JobEvent[string]): string => {
       if (value === FROM_MESH.subjectId) return details?.externalId ?? "";

@@ -101,6 +101,9 @@ export function checkOptions(opts: JobsOptions): void {
         throw unsupported(`the option ${prefix}${name}`, "remove it");
   };
   check(opts, JOB_OPTIONS, "");
+  const { externalIdLength } = TRANSACTION_LIMITS;
+  if ((opts.jobId?.length ?? 0) > externalIdLength)
+    throw unsupported(`a jobId of over ${externalIdLength} characters`, "use a hash of it");
   check(opts.deduplication ?? {}, DEDUPLICATION_OPTIONS, "deduplication.");
 }
 

@@ -87,10 +87,10 @@ export class Session {
   }
 
   /** The rank of a task for a job's priority. A job without a priority starts first. */
-  rankOf(priority = 0): number {
-    const rank = priority === 0 ? 0 : (this.options.priority?.(priority) ?? priority);
+  rankOf(priority: number | null | undefined): number {
+    const rank = priority ? (this.options.priority?.(priority) ?? priority) : 0;
     if (Number.isInteger(rank) && rank >= 0 && rank <= TRANSACTION_LIMITS.rank) return rank;
-    throw new TypeError(`priority must be an integer from 0 to 2097152, but is ${rank}`);
+    throw new TypeError(`priority must be an integer from 0 to 2097151, but is ${rank}`);
   }
 
   get isClosed(): boolean {

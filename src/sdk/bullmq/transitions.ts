@@ -60,7 +60,7 @@ const MAX_REASON_LENGTH = 65_536;
 const DEFAULT_AGE_LIMIT = 1_000;
 const MAX_KEPT = 2 ** 32 - 1;
 
-export type KeepOption = boolean | number | KeepJobs | undefined;
+export type KeepOption = boolean | number | KeepJobs | null | undefined;
 
 /** What BullMQ passes along with a failure. A processor can throw anything, so the reason has no fixed type. */
 export interface FailureFields {
@@ -277,9 +277,9 @@ export class Transitions {
 }
 
 /** Applies `removeOnComplete` or `removeOnFail` after a job has finished in `state`. */
-function removalsOf(keep: KeepOption = false, job: TaskRef, state: TaskState): Change[] {
-  const rule: { count?: number; age?: number; limit?: number } =
-    typeof keep === "object" ? keep : { count: keep === true ? 0 : keep === false ? -1 : keep };
+function removalsOf(keep: KeepOption, job: TaskRef, state: TaskState): Change[] {
+  const rule: { count?: number; age?: number; limit?: number } = (typeof keep === "object" &&
+    keep) || { count: keep === true ? 0 : typeof keep === "number" ? keep : -1 };
   const { count = -1, age, limit = DEFAULT_AGE_LIMIT } = rule;
   if (count === 0) return [deleteTask(inState(job, state))];
   const byAge =

@@ -2,7 +2,7 @@
 // mesh.
 import { spawn } from "node:child_process";
 import { fileURLToPath } from "node:url";
-import { setDefaultBackendFactory } from "bullmq";
+import { QueueEvents, setDefaultBackendFactory } from "bullmq";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import {
   type BackendOptions,
@@ -107,6 +107,10 @@ describe("only on a mesh", () => {
             opts,
           })),
         ),
+    ],
+    [
+      "a jobId of over 4096 characters",
+      (queue) => queue.add("a", {}, { jobId: "x".repeat(4_097) }),
     ],
     ["a delay of over ten years", (queue) => queue.add("a", {}, { delay: 1e12 })],
   ])(
@@ -236,6 +240,49 @@ describe("only on a mesh", () => {
 
     await expect.poll(() => job.getState()).toBe("failed");
     expect(processed).toEqual([]);
+  });
+
+  test("why reports a failed child that blocks its parent", async () => {
+    const app = newMeshApplication("blocked");
+    const children = [{ name: "child", queueName: app.name }];
+    await app.flows().add({ name: "parent", queueName: app.name, children });
+    app.worker(() => Promise.reject(new Error("no")));
+    await waitForCounts(app.queue(), { failed: 1 });
+
+    const { tasks } = await mesh.http.expectOk<{ tasks: [{ id: string }] }>(
+      "GET",
+      `/tasks?queue=${app.name}&status=scheduled`,
+    );
+
+    expect(JSON.stringify(await mesh.http.expectOk("GET", `/tasks/${tasks[0].id}/why`))).toContain(
+      "0 of 1 unfinished, and 1 dead that must be retried or deleted",
+    );
+  });
+
+  test("an event ID from Redis selects the events from its time onward", async () => {
+    const app = newMeshApplication("redis-event-id");
+    const queue = app.queue();
+    await queue.add("old", {});
+    const sinceMs = Date.now() + 1;
+    await waitFor("the time has passed", () => Date.now() > sinceMs + 50);
+    await queue.add("new", {});
+    const names: string[] = [];
+
+    const events = new QueueEvents(app.name, { connection: {}, lastEventId: `${sinceMs}-0` });
+    onTestFinished(() => events.close());
+    events.on("added", ({ name }) => names.push(name));
+
+    await expect.poll(() => names).toEqual(["new"]);
+  });
+
+  test("options that are null count as absent", async () => {
+    const app = newMeshApplication("nulls");
+    const names = ["priority", "delay", "jobId", "removeOnComplete", "deduplication", "lifo"];
+    await app.queue().add("a", {}, Object.fromEntries(names.map((name) => [name, null])));
+
+    app.worker(() => Promise.resolve(), { removeOnComplete: null as never });
+
+    await waitForCounts(app.queue(), { completed: 1 });
   });
 
   test("a job starts with the progress and data that it was given while it waited", async () => {

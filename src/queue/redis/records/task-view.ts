@@ -31,7 +31,10 @@ export function taskView(
     result,
     error: state.error,
     history: historyOf(state),
-    suspension: state.suspension,
+    suspension:
+      state.suspension && state.listing
+        ? { ...state.suspension, blockingChildren: state.listing.blockers }
+        : state.suspension,
     children: state.options.children,
     deadlineAtMs: state.options.deadlineAtMs === 0 ? undefined : state.options.deadlineAtMs,
     waitsFor: state.status === TaskStatus.SCHEDULED ? [...state.options.waitsFor] : [],
