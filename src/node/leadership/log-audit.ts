@@ -10,10 +10,12 @@ import type { TaskReader } from "../../queue/redis/reader.js";
 import { decodeRunState } from "../../queue/redis/records/run-state.js";
 import type { CommittedEntry } from "../../queue/state/committed-entry.js";
 import {
+  changedTasksOf,
   IDEMPOTENCY_WINDOW_MS,
   idempotencyKeyOf,
   mayMatchExisting,
 } from "../../queue/state/definition-rules.js";
+import { isById } from "../../queue/task/define-transaction.js";
 import { logIndex, SnapshotReplaced } from "../../raft/index.js";
 
 /** Tasks per lookup. */
@@ -38,6 +40,7 @@ export interface LogAuditParts {
 /** A task that must be in Redis unless it has finished. */
 interface ExpectedTask {
   readonly id: string;
+  readonly queue: string;
   /** The idempotency key that it was submitted with, which another task may hold. */
   readonly key: string;
   readonly atMs: number;
@@ -99,9 +102,10 @@ export class LogAudit {
     for await (const piece of content ?? []) {
       if (piece.kind !== "tasks") continue;
       for (const { id, state } of piece.tasks) {
-        const { status, options } = decodeRunState(Buffer.from(state));
-        // A task with dependencies may have been cancelled with them, without an entry that names it.
-        if (isUnfinished(status) && options.waitsFor.length === 0) yield { id, key: "", atMs: 0 };
+        const { status, options, queue, listing } = decodeRunState(Buffer.from(state));
+        // These may have been cancelled or deleted with another task, without an entry that names them.
+        if (options.waitsFor.length > 0 || listing !== undefined) continue;
+        if (isUnfinished(status)) yield { id, queue, key: "", atMs: 0 };
       }
     }
     for await (const { batch } of this.#entries(from, throughIndex, signal)) {
@@ -112,7 +116,12 @@ export class LogAudit {
           if (mayMatchExisting(task)) continue;
           // Redis cancels these without an entry that names them.
           if (task.after.length > 0 || task.placement?.late === true) continue;
-          yield { id: task.id, key: idempotencyKeyOf(task), atMs: batch?.atMs ?? 0 };
+          yield {
+            id: task.id,
+            queue: task.queue,
+            key: idempotencyKeyOf(task),
+            atMs: batch?.atMs ?? 0,
+          };
         }
       }
     }
@@ -144,6 +153,8 @@ export class LogAudit {
     signal: AbortSignal,
   ): Promise<ReadonlySet<string>> {
     const unfinished = new Set(missing.map(({ id }) => id));
+    /** The queues in which a transaction selected a task by a key or link, so that it could be any. */
+    const uncertainQueues = new Set<string>();
     for await (const { batch } of this.#entries(from, this.#parts.log.appliedIndex(), signal)) {
       for (const { kind: outer } of batch?.commands ?? []) {
         const kind = outer?.$case === "operate" ? outer.value.command?.kind : outer;
@@ -158,11 +169,22 @@ export class LogAudit {
           case "drop":
             for (const id of kind.value.taskIds) unfinished.delete(id);
             break;
+          case "transact":
+            for (const { queue, ending, changes } of kind.value.transactions) {
+              if (ending?.$case === "finish" && ending.value.outcome?.$case !== "retry")
+                unfinished.delete(ending.value.taskId);
+              for (const ref of changedTasksOf(changes)) {
+                if (isById(ref)) unfinished.delete(ref.id);
+                else uncertainQueues.add(ref.queue || queue);
+              }
+            }
+            break;
           default:
             break;
         }
       }
     }
+    for (const { id, queue } of missing) if (uncertainQueues.has(queue)) unfinished.delete(id);
     return unfinished;
   }
 

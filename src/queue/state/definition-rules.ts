@@ -10,7 +10,7 @@ import {
   KEYS_SINCE,
   METADATA_SINCE,
 } from "./mesh-version.js";
-import type { Change, SubmitChange } from "../../gen/mesh/v1/transaction.js";
+import type { Change, SubmitChange, TaskRef } from "../../gen/mesh/v1/transaction.js";
 
 /** How long an idempotency key refers to the task submitted with it. */
 export const IDEMPOTENCY_WINDOW_MS = 24 * 60 * 60 * 1000;
@@ -129,6 +129,17 @@ export function submissionsOf(
   for (const { kind } of changes) {
     if (kind?.$case === "submit") found.push(kind.value);
     else if (kind?.$case === "branch") submissionsOf(kind.value.changes, found);
+  }
+  return found;
+}
+
+/** The tasks that a list of changes may edit, cancel or delete. Only Redis knows whether it does. */
+export function changedTasksOf(changes: readonly Change[], found: TaskRef[] = []): TaskRef[] {
+  for (const { kind } of changes) {
+    if (kind?.$case === "branch") changedTasksOf(kind.value.changes, found);
+    else if (kind?.$case === "cancel") found.push(kind.value);
+    else if ((kind?.$case === "edit" || kind?.$case === "delete") && kind.value.task)
+      found.push(kind.value.task);
   }
   return found;
 }

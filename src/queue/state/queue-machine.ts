@@ -5,6 +5,7 @@ import { AssignmentTable } from "./assignment-table.js";
 import type { QueueChange } from "../../contract/worker-protocol.js";
 import { QueueTable } from "./queue-table.js";
 import { DefinitionCache } from "./definition-cache.js";
+import { changedTasksOf } from "./definition-rules.js";
 import { DrainTable } from "./drain-table.js";
 import { FULL_SNAPSHOTS_SINCE, MeshVersion } from "./mesh-version.js";
 import { committedEntry, type CommittedEntry } from "./committed-entry.js";
@@ -253,6 +254,8 @@ export class QueueMachine implements StateMachine {
     for (const { kind } of batch.commands) {
       if (kind?.$case === "edit")
         for (const id of kind.value.taskIds) this.definitions.markEdited(id);
+      for (const { changes } of kind?.$case === "transact" ? kind.value.transactions : [])
+        for (const { id } of changedTasksOf(changes)) this.definitions.markEdited(id);
       if (kind?.$case !== "submit") continue;
       const encoded = operationId === undefined ? submissions.shift() : undefined;
       this.definitions.add(kind.value.tasks, encoded);
