@@ -672,9 +672,8 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     let waits = ready;
     if (call.mode !== "read") {
       this.#listedJobs.clear();
-      // Any response reports the mesh's time, which a delay needs.
-      if (!queue.session.clock.isKnown)
-        waits = Promise.all([waits, queue.count({ state: TaskState.PARKED })]);
+      const clock = queue.session.clockReady(queue.meshName);
+      if (clock !== undefined) waits = Promise.all([waits, clock]);
       for (const { starting } of queue.listeners.keys())
         if (starting !== undefined) waits = Promise.all([waits, starting]);
     }

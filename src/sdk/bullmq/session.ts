@@ -70,6 +70,7 @@ export class Session {
   #refCount = 0;
   #isClosed = false;
   #ready: Promise<void> | undefined;
+  #firstQuery: Promise<unknown> | undefined;
   #prepared: Promise<PreparedConnection> | undefined;
 
   constructor(options: BackendOptions) {
@@ -122,6 +123,13 @@ export class Session {
     ));
   }
 
+  /** Resolves once a response has reported the mesh's time, which a delay needs. Undefined if one already has. */
+  clockReady(name: string): Promise<unknown> | undefined {
+    if (this.clock.isKnown) return undefined;
+    const request = { name, queries: [], variablePrefix: "" };
+    return (this.#firstQuery ??= this.query(request).finally(() => (this.#firstQuery = undefined)));
+  }
+
   /** The nodes and credentials for the streams of workers. */
   prepareConnection(): Promise<PreparedConnection> {
     return (this.#prepared ??= prepareConnection(this.options));
@@ -137,7 +145,8 @@ export class Session {
       return await pRetry(() => this.#run(() => this.#connection.mesh.call(name, request)), {
         ...RETRY,
         maxRetryTime: this.timeoutMs,
-        shouldRetry: ({ error }) => hasCode(error, "redis_unavailable"),
+        // A mesh that has just started raises its version within moments.
+        shouldRetry: ({ error }) => hasCode(error, "redis_unavailable", "not_upgraded"),
       });
     } finally {
       this.#callSlots.release(1);

@@ -55,7 +55,7 @@ export class Remote {
 export class Backend {
   readonly calledMethods = new Set<string>();
   readonly connection: { readonly host: string; readonly port: number };
-  readonly #meshOptions: { readonly nodes: string[] } | undefined;
+  readonly #meshOptions: { readonly nodes: string[]; readonly timeoutMs: number } | undefined;
   readonly #remotes = new Map<string, Remote>();
 
   private constructor(
@@ -65,7 +65,9 @@ export class Backend {
   ) {
     // On a mesh, nothing may use this connection, so it gets a port that no server can have.
     this.connection = { host: "127.0.0.1", port: mesh ? 0 : redis.port };
-    this.#meshOptions = mesh && { nodes: mesh.ports.slice(1).map((port) => `127.0.0.1:${port}`) };
+    const nodes = mesh?.ports.slice(1).map((port) => `127.0.0.1:${port}`);
+    // BullMQ's calls to Redis have no timeout, and a busy machine can exceed the default.
+    this.#meshOptions = nodes && { nodes, timeoutMs: 60_000 };
   }
 
   static async onRedis(options: { appendOnly?: boolean } = {}): Promise<Backend> {

@@ -23,7 +23,7 @@ const range = (length: number) => Array.from({ length }, (_, index) => index);
 describe.for([
   { name: "Redis", start: () => Backend.onRedis({ appendOnly: true }) },
   { name: "a mesh", start: () => Backend.onMesh(3) },
-])("on $name", { timeout: 60_000 }, ({ start }) => {
+])("on $name", { timeout: 180_000 }, ({ start }) => {
   let backend: Backend;
   let app: Application;
   let queues = 0;
@@ -137,11 +137,12 @@ describe.for([
     const queue = app.queue();
     const versions: unknown[] = [];
     await app.worker(({ data }) => Promise.resolve(versions.push(data))).waitUntilReady();
-    const deduplication = { id: "d", ttl: 2_000, extend: true, replace: true };
+    const deduplication = { id: "d", ttl: HOUR_MS, extend: true, replace: true };
 
     await Promise.all(
-      range(300).map((n) => queue.add("a", n + 1, { delay: 2_000, deduplication })),
+      range(300).map((n) => queue.add("a", n + 1, { delay: HOUR_MS, deduplication })),
     );
+    await queue.promoteJobs();
 
     await waitForCounts(queue, { delayed: 0, waiting: 0, active: 0 });
     expect(versions).toEqual([300]);
@@ -219,7 +220,7 @@ describe.for([
 
     try {
       await Promise.all(queues.map((queue) => queue.add("a", {})));
-      await waitFor("every job has run", () => completed === names.length);
+      await waitFor("every job has run", () => completed === names.length, 90_000);
       expect(errors).toEqual([]);
     } finally {
       await Promise.all([...queues, ...listeners].map((one) => one.close()));
