@@ -53,6 +53,8 @@ export interface Attempts {
   readonly trace?: string | undefined;
   /** The revision of the last failure of a child that this job has failed for. */
   readonly failedForChild?: number | undefined;
+  /** The fence of the attempt after which the finished job was last retried. */
+  readonly retriedAfter?: number | undefined;
 }
 
 export interface Envelope {
@@ -273,14 +275,15 @@ export function attemptsOf(job: Job): Attempts {
 export function jobJsonOf(job: Job): JobJson {
   const { task, state, envelope, changes } = job;
   const { opts } = envelope;
-  const { made, started, failedReason, stacktrace, trace } = attemptsOf(job);
+  const { made, started, failedReason, stacktrace, trace, retriedAfter = -1 } = attemptsOf(job);
   const workers = [...task.history, task].map(({ workerId }) => workerId.split("~")[0]);
   const stored = parentOf(job);
   const { taskId: _, childQueueKey: __, ...parent } = stored ?? { id: undefined, queueKey: "" };
   const isWaiting = state === TaskState.DELAYED || state === TaskState.WAITING_FOR_CHILDREN;
   // A retry of a finished job clears the time of its last attempt.
   const wasRetried =
-    task.error === undefined && task.history.at(-1)?.outcome !== AttemptOutcome.SUSPENDED;
+    retriedAfter >= task.fence ||
+    (task.error === undefined && task.history.at(-1)?.outcome !== AttemptOutcome.SUSPENDED);
   const hasStart =
     state === TaskState.RUNNING || isFinished(job) || !wasRetried || countStalls(job) > 0;
   // BullMQ's type does not allow the undefined values that its own backends return.

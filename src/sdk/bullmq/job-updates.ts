@@ -161,6 +161,7 @@ function moveToWait(
     started: options.resetAttemptsStarted === true ? 0 : started,
     failedReason: prev === "failed" ? undefined : failedReason,
     fence: job.task.fence,
+    retriedAfter: job.task.fence,
   };
   return [...writeChanges(ref, { attempts }), ...changes];
 }
