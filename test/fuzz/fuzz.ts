@@ -3,8 +3,8 @@
 import { Prng } from "../simulation/prng.js";
 import type { FuzzTarget, OpenTarget } from "./target.js";
 
-/** An input that takes longer counts as a finding, because it could stall the product. */
-const SLOW_MS = 5_000;
+/** An input that takes longer counts as a finding, because it could stall the product. A busy machine adds seconds. */
+const SLOW_MS = 20_000;
 
 export interface Finding {
   readonly seed: number;

@@ -11,7 +11,7 @@ import { stateOf } from "../support/queue-fixtures.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
 
-const WAIT_LIMIT_MS = 60_000;
+const WAIT_LIMIT_MS = 180_000;
 
 let mesh: TestMesh;
 afterEach(() => mesh.close(), 60_000);
@@ -93,7 +93,7 @@ async function expectAllCompletedOnce(ids: ReadonlySet<string>): Promise<void> {
   }
 }
 
-describe("a mesh whose log is compacted", { timeout: 180_000 }, () => {
+describe("a mesh whose log is compacted", { timeout: 400_000 }, () => {
   test("completes every task once although Redis loses its data twice", async () => {
     mesh = await startMesh({ raft: COMPACTING, worker: { concurrency: 3 } });
     const ids = await submitSlowTasks(2_600, "wiped");

@@ -55,7 +55,7 @@ export class TaskModel {
 
   /** Reports the tasks that the entry made pending and that still are. */
   closeEntry(): void {
-    for (const id of this.#promoted.splice(0)) {
+    for (const id of new Set(this.#promoted.splice(0))) {
       if (this.tasks.get(id)?.status === TaskStatus.PENDING) this.reported.push(`promote ${id}`);
     }
   }

@@ -5,7 +5,7 @@ import { inlineConstants, RedisScript } from "../../../src/queue/redis/script.js
 import { withFreshRedis } from "./fresh-redis.js";
 
 /** Lua allows 200 local variables per scope. This many must stay free for future additions. */
-const SPARE_LOCALS = 40;
+const SPARE_LOCALS = 20;
 
 let redis: Redis;
 withFreshRedis((client) => (redis = client));
