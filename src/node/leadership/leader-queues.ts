@@ -39,10 +39,8 @@ export function queueHandlers(
     getQueue: async ({ name, linearizable }) => {
       if (linearizable === true) await options.waitForAcknowledged();
       const queue = await queues.get(name);
-      const [nowMs, nextStartMs] = [
-        Math.floor(options.now()),
-        options.machine.queues.nextStartMs(name),
-      ];
+      const nowMs = Math.floor(options.now());
+      const nextStartMs = options.machine.queues.nextStartMs(name);
       return { queue, nowMs, nextStartMs: nextStartMs > nowMs ? nextStartMs : undefined };
     },
     limitQueue: async (request) => ({ queue: await queues.limit(request) }),

@@ -570,6 +570,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
         cursor: "0",
         total: children.length,
         items: page.map(([id, v]) => (kind === "processed" ? { id, v } : { id })),
+        // As on Redis, these jobs have no IDs.
         jobs: (await Promise.all(jobs)).flatMap((job) =>
           job === undefined ? [] : { ...jobJsonOf(job), id: undefined as never },
         ),

@@ -75,7 +75,9 @@ export class Consumer implements Holder {
     });
     this.ready = this.#intake.attached;
     // Jobs that an earlier release stored are ordered and counted only once they are adopted.
-    this.ready.then(() => queue.adoption.withAllJobs(() => this.ready)).catch(() => undefined);
+    this.ready
+      .then(() => queue.adoption.withAllJobs(() => Promise.resolve()))
+      .catch(() => undefined);
     const checkEveryMs = Math.min(lockDuration, stalledInterval) || MIN_LEASE_MS;
     this.#lockCheck = setInterval(() => this.#checkLocks(), checkEveryMs).unref();
   }

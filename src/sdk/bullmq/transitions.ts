@@ -55,7 +55,7 @@ import type { MeshQueue } from "./mesh-queue.js";
 const ANY_TOKEN = "0";
 /** Maximum total length of a job's stack traces, in characters. The oldest are dropped first. */
 const MAX_STACKTRACE_LENGTH = 200_000;
-const MAX_REASON_LENGTH = 65_536;
+const MAX_REASON_LENGTH = TRANSACTION_LIMITS.errorLength;
 /** How many jobs BullMQ removes at a time for their age. */
 const DEFAULT_AGE_LIMIT = 1_000;
 const MAX_KEPT = 2 ** 32 - 1;
@@ -278,15 +278,19 @@ export class Transitions {
 
 /** Applies `removeOnComplete` or `removeOnFail` after a job has finished in `state`. */
 function removalsOf(keep: KeepOption, job: TaskRef, state: TaskState): Change[] {
-  const rule: { count?: number; age?: number; limit?: number } = (typeof keep === "object" &&
-    keep) || { count: keep === true ? 0 : typeof keep === "number" ? keep : -1 };
-  const { count = -1, age, limit = DEFAULT_AGE_LIMIT } = rule;
+  const { count = -1, age, limit = DEFAULT_AGE_LIMIT } = ruleOf(keep);
   if (count === 0) return [deleteTask(inState(job, state))];
   const byAge =
     age === undefined ? [] : [trim(state, limit, { ageMs: Math.max(0, Math.ceil(age * 1_000)) })];
   return count < 0
     ? byAge
     : [...byAge, trim(state, Infinity, { keep: Math.min(Math.floor(count), MAX_KEPT) })];
+}
+
+function ruleOf(keep: KeepOption): { count?: number; age?: number; limit?: number } {
+  if (typeof keep === "number") return { count: keep };
+  if (typeof keep === "object") return keep ?? {};
+  return keep === true ? { count: 0 } : {};
 }
 
 function trim(state: TaskState, max: number, rule: Partial<TrimChange>): Change {

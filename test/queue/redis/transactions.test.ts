@@ -429,7 +429,7 @@ describe("limits", () => {
     expect(await eventReader().oldestIndex()).toBe(2);
   });
 
-  it("bound what one call copies into its results and notices", async () => {
+  it("limit what one call copies into its results and notices", async () => {
     const large = JSON.stringify("x".repeat(MEBIBYTE - 2));
     await mesh.run([change.list(1), change.set("k", large)]);
     await mesh.finish(1, outcomes.completed(large));

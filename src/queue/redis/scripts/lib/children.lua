@@ -103,8 +103,7 @@ function children.count_in(entry, id, status, delta)
   local slot = status == COMPLETED and CHILD_COMPLETED or status == DEAD and CHILD_DEAD or CHILD_CANCELLED
   parent_family[slot] = math.max(0, parent_family[slot] + delta)
   set_family(parent, parent_family)
-  local awaits_descendants = parent.suspension and parent.suspension[FOR_CHILDREN] == ALL_DESCENDANTS
-  local has_open = awaits_descendants and has_open_descendants or has_open_children
+  local has_open = awaits_descendants(parent) and has_open_descendants or has_open_children
   if not awaits_children(parent) or parent.suspension[FOR_CHILDREN] == BLOCKING_CHILDREN or has_open(parent_family) then
     return touch(entry, id)
   end

@@ -38,8 +38,7 @@ function descendants.deliver(entry, id, slot, before, after)
   local family = family_of(state)
   family[TREE][slot] = descendants.replace(family[TREE][slot], before, after)
   set_family(state, family)
-  local awaits_descendants = state.suspension and state.suspension[FOR_CHILDREN] == ALL_DESCENDANTS
-  if not awaits_descendants or has_open_descendants(family) then return touch(entry, id) end
+  if not awaits_descendants(state) or has_open_descendants(family) then return touch(entry, id) end
   resume(entry, id)
 end
 

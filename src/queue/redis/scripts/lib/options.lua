@@ -123,6 +123,10 @@ local function awaits_children(state)
   return state.suspension ~= nil and state.suspension[FOR_CHILDREN] ~= 0
 end
 
+local function awaits_descendants(state)
+  return state.suspension ~= nil and state.suspension[FOR_CHILDREN] == ALL_DESCENDANTS
+end
+
 local function is_finished(state)
   return FINISHED_INDEX[state[STATUS]] ~= nil
 end

@@ -34,7 +34,7 @@ function parentage.wake(entry, id, is_silent)
 end
 
 -- Wakes a parent whose last blocking child was deleted or detached. See mesh.v1.Park.front.
-function parentage.wake_deserted(entry, id, is_silent)
+function parentage.wake_after_removal(entry, id, is_silent)
   local state = tasks[id]
   local park = state.listing[PARK]
   if park[PARK_FRONT] then park[PARK_DELAY], state.listing[RANK] = 0, 0 end

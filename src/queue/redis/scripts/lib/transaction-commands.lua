@@ -144,7 +144,7 @@ local function adopt(id, ref, result_key, error_key, policy)
   local parent_id, parent = find(ref)
   if parent and parent.listing and parent_id ~= id and parentage.parent_of(tasks[id]) ~= parent_id then
     local ready_id = parentage.leave(entry, id)
-    if ready_id then parentage.wake_deserted(entry, ready_id) end
+    if ready_id then parentage.wake_after_removal(entry, ready_id) end
     parentage.join(entry, id, parent_id, result_key, error_key, policy)
   end
 end
@@ -169,7 +169,7 @@ local function release_task(ids, id, cascades)
   if ready_id and cascades and queue_of(tasks[ready_id][LANE]) == queue_of(state[LANE]) then
     release_task(ids, ready_id, true)
   elseif ready_id then
-    parentage.wake_deserted(entry, ready_id, cascades)
+    parentage.wake_after_removal(entry, ready_id, cascades)
   end
 end
 
@@ -225,7 +225,7 @@ changes[EDIT] = function(ref, source, has_data, position, priority, external_id,
   if is_new_rank then state.listing[RANK], state.listing[PLACE] = rank, "" end
   touch(entry, id)
   local ready_id = detaches and parentage.leave(entry, id)
-  if ready_id then parentage.wake_deserted(entry, ready_id) end
+  if ready_id then parentage.wake_after_removal(entry, ready_id) end
   if parent then adopt(id, unpack(parent)) end
   if not placement or is_running or is_waiting(state) then return end
   if placement[1] == RELEASES then
