@@ -8,7 +8,7 @@ import { expectCompletedOnce, submitLoad } from "../support/mesh-load.js";
 import { type MeshOptions, startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
 
-const TIMEOUT_MS = 120_000;
+const TIMEOUT_MS = 300_000;
 const QUICK_REPLACEMENT: MeshOptions["membership"] = {
   replaceVoterAfterMs: 2_000,
   removeLearnerAfterMs: 4_000,

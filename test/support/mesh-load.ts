@@ -1,9 +1,11 @@
 // Submits load to a mesh and checks that every acknowledged task completes.
+import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "vitest";
 import type { BatchView, MeshHttp } from "./mesh-http.js";
 import { waitFor } from "./wait-for.js";
 
 const CONCURRENT_BATCHES = 4;
+const POLL_MS = 200;
 const BATCH_TIMEOUT_MS = 45_000;
 
 export interface LoadOptions {
@@ -71,10 +73,25 @@ export async function expectCompletedOnce(
   queue: string,
   acknowledged: readonly string[],
 ): Promise<void> {
+  // The timeout applies to a stall. How long the whole backlog takes depends on the machine.
+  for (let fewest = Infinity; fewest > 0;) {
+    await waitFor(
+      `another task of ${queue} finishes`,
+      async () => {
+        const { pending, running, scheduled } = await http.counts();
+        if (pending + running + scheduled >= fewest)
+          throw new Error(`${pending} pending, ${running} running`);
+        fewest = pending + running + scheduled;
+        return true;
+      },
+      60_000,
+    );
+    if (fewest > 0) await sleep(POLL_MS);
+  }
   const completed = await waitFor(
     `${acknowledged.length} tasks of ${queue} are completed`,
     async () => {
-      // Counts are cheap, so list the tasks only once none is unfinished.
+      // A Redis that is being rebuilt can have no unfinished tasks for a moment.
       const { pending, running, scheduled } = await http.counts();
       if (pending + running + scheduled > 0) throw new Error(`${pending} pending, ${running} run`);
       const tasks = await http.tasksOf(queue, "completed");
