@@ -98,16 +98,19 @@ export class PendingReads {
 
   /** Rejects reads that have timed out. */
   expire(nowMs: number): void {
-    const error = new NoLeader("no leader confirmed the read in time");
+    // This runs on every tick, and an error captures a stack trace.
+    let error: NoLeader | undefined;
+    const timedOut = (): NoLeader =>
+      (error ??= new NoLeader("no leader confirmed the read in time"));
     for (const [requestId, read] of this.#awaitingIndex) {
       if (read.deadlineMs > nowMs) break;
       this.#awaitingIndex.delete(requestId);
-      read.reject(error);
+      read.reject(timedOut());
     }
     if (!this.#awaitingApply.some(({ read }) => read.deadlineMs <= nowMs)) return;
     const waiting = this.#awaitingApply;
     this.#awaitingApply = waiting.filter(({ read }) => read.deadlineMs > nowMs);
-    for (const { read } of waiting) if (read.deadlineMs <= nowMs) read.reject(error);
+    for (const { read } of waiting) if (read.deadlineMs <= nowMs) read.reject(timedOut());
   }
 
   rejectAll(error: Error): void {
